@@ -5,10 +5,13 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"testing"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/ntcp2"
 	"github.com/onelease/onelease/i2p/router/reseed"
+	"github.com/onelease/onelease/internal/routerenv"
 )
 
 // publicNetwork is the ID of the I2P network that everybody means.
@@ -71,6 +74,9 @@ type Network struct {
 	// Started, if set, is closed once all routers listen. Tunnels are built from then on: a
 	// router that can't be reached is not tried again for minutes.
 	Started <-chan struct{}
+	// Simulated is for this module's tests. It replaces the router's sockets and clock, and applies
+	// the rules of the public network.
+	Simulated routerenv.Machine
 }
 
 const (
@@ -101,6 +107,9 @@ func (c *Config) complete() error {
 		if !a.IsValid() || a.Port() == 0 {
 			return fmt.Errorf("router: Addresses has %v: want an IP address and a port that others can connect to", a)
 		}
+		if err := CheckAddress(a, !c.strict()); err != nil {
+			return fmt.Errorf("router: %w", err)
+		}
 	}
 	if c.Listen == nil {
 		c.Listen = c.Addresses
@@ -116,4 +125,29 @@ func (c *Config) networkID() int {
 		return publicNetwork
 	}
 	return c.Network.ID
+}
+
+// CheckAddress returns an error if peers cannot connect to a router that publishes a, in a private
+// network or the public one.
+func CheckAddress(a netip.AddrPort, private bool) error {
+	if a.Addr().IsUnspecified() || !private && !ntcp2.IsPublic(a.Addr()) {
+		return fmt.Errorf("address %v cannot be published: give the public IP address that peers see, and the local one as the listen address; or give none", a)
+	}
+	return nil
+}
+
+// strict reports whether the limits and diversity rules of the public network apply.
+func (c *Config) strict() bool { return c.Network == nil || c.Network.Simulated != nil }
+
+func (c *Config) machine() routerenv.Machine {
+	if c.Network != nil && c.Network.Simulated != nil {
+		return c.Network.Simulated
+	}
+	return routerenv.Host{}
+}
+
+// ipv6Only reports whether a router without Addresses must dial over IPv6, given the machine's
+// addresses. It never does beside IPv4, since IPv6 often bypasses the operator's VPN.
+func (c *Config) ipv6Only(local []netip.Addr) bool {
+	return len(c.Addresses) == 0 && len(local) > 0 && !slices.ContainsFunc(local, netip.Addr.Is4)
 }

@@ -2,7 +2,6 @@ package router
 
 import (
 	"strconv"
-	"time"
 
 	"github.com/onelease/onelease/i2p"
 )
@@ -41,8 +40,8 @@ func (c *Config) capabilities() string {
 }
 
 // describe signs what a router publishes of itself now.
-func describe(c *Config, k *keys) (*i2p.RouterInfo, error) {
-	info := i2p.RouterInfo{Published: time.Now(), Options: i2p.Mapping{
+func describe(c *Config, k *keys, ipv6Only bool) (*i2p.RouterInfo, error) {
+	info := i2p.RouterInfo{Published: c.machine().Now(), Options: i2p.Mapping{
 		"caps":           c.capabilities(),
 		"netId":          strconv.Itoa(c.networkID()),
 		"router.version": version,
@@ -51,9 +50,21 @@ func describe(c *Config, k *keys) (*i2p.RouterInfo, error) {
 		info.Addresses = append(info.Addresses, k.ntcp2.Address(a))
 	}
 	if len(info.Addresses) == 0 {
-		info.Addresses = append(info.Addresses, k.ntcp2.HiddenAddress(true, false))
+		// A private network may be on the IPv4 loopback.
+		info.Addresses = append(info.Addresses, k.ntcp2.HiddenAddress(!ipv6Only || !c.strict(), ipv6Only))
 	}
 	return i2p.SignRouterInfo(info, k.router)
+}
+
+// renewInfo signs a new RouterInfo and has it published.
+func (r *Router) renewInfo() {
+	info, err := describe(&r.config, r.keys, r.ipv6Only.Load())
+	if err != nil {
+		r.log.Error("cannot sign the router's RouterInfo", "err", err)
+		return
+	}
+	r.info.Store(info)
+	r.publishNow.signal()
 }
 
 // Describe returns what the router of a Config would publish, and makes its keys if
@@ -67,5 +78,5 @@ func Describe(config Config) (*i2p.RouterInfo, error) {
 	if err != nil {
 		return nil, err
 	}
-	return describe(&config, k)
+	return describe(&config, k, false)
 }

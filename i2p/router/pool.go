@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
@@ -16,7 +17,7 @@ import (
 type PoolConfig = tunnel.PoolConfig
 
 // A Pool is a Destination's part of a router: tunnels that it shares with nobody, and
-// the netDB as seen through them. Nothing tells others that two pools are of one router.
+// the netDB as seen through them. DESIGN.md lists what it shares with the router.
 type Pool struct {
 	*tunnel.Pool
 	r *Router
@@ -29,7 +30,7 @@ type Pool struct {
 // NewPool begins to build the tunnels of a Destination.
 func (r *Router) NewPool(config PoolConfig) *Pool {
 	p := &Pool{r: r}
-	p.client = netdb.NewClient(r.db, func(key i2np.ReplyKey, receive func([]i2np.Clove)) func() {
+	p.client = netdb.NewClient(r.db.Fork(), func(key i2np.ReplyKey, receive func([]i2np.Clove)) func() {
 		return p.Expect(key, receive)
 	}, r.log)
 	receive := config.Receive
@@ -118,7 +119,10 @@ func (p *Pool) Send(to i2p.Lease, key uint64, garlic []byte) error {
 func (p *Pool) BuildThrough(ctx context.Context, routers []i2p.Hash, inbound bool) error {
 	hops := make([]tunnel.Hop, len(routers))
 	for i, hash := range routers {
-		ri, err := p.r.exploratory.client.FindRouter(ctx, hash, p.r.exploratory.route)
+		if hash == p.r.hash || slices.Contains(p.r.config.Siblings, hash) {
+			return fmt.Errorf("router %v is this one or its sibling, and cannot be a hop: %w", hash, i2p.ErrInvalid)
+		}
+		ri, err := p.r.findContact(ctx, hash)
 		if err != nil {
 			return err
 		}

@@ -17,8 +17,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -26,10 +24,12 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
+	"github.com/onelease/onelease/i2p/router/internal/traits"
 	"github.com/onelease/onelease/i2p/router/netdb"
 	"github.com/onelease/onelease/i2p/router/ntcp2"
 	"github.com/onelease/onelease/i2p/router/peers"
 	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/internal/routerenv"
 )
 
 // ErrUnknownRouter says that a router is not in the netDB, as far as could be found.
@@ -41,20 +41,33 @@ type Router struct {
 	keys        *keys
 	hash        i2p.Hash // of its identity; each message needs it
 	log         *slog.Logger
-	db          *netdb.Database
-	client      *netdb.Client
+	machine     routerenv.Machine
 	peers       *peers.Table
-	transport   *ntcp2.Transport
+	transport   routerenv.Transport
 	tunnels     *tunnel.Tunnels
 	exploratory *Pool
 	info        atomic.Pointer[i2p.RouterInfo]
+	ipv6Only    atomic.Bool
 	clock       clock
+	neighbours  neighbours
+	health      health
+	counters    counters
 	floodfill   *netdb.Floodfill // in private networks only, else nil
+
+	// db has the routers that we sought: seeds and results of exploration. Hops and floodfills are
+	// chosen from it. contacts has those that others brought to us, and is only used to connect. In
+	// a private network they are the same.
+	db, contacts *netdb.Database
+	client       *netdb.Client // stores our RouterInfo, without tunnels
+	explorer     *netdb.Client // fills db, through the exploratory tunnels
+
+	publishNow, exploreNow, reseedNow trigger
 
 	ctx     context.Context // ends with Close
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 	finding finding
+	saving  sync.Mutex
 
 	closing  sync.Once
 	closeErr error
@@ -77,11 +90,23 @@ func Start(ctx context.Context, config Config) (*Router, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Router{config: config, keys: keys, hash: keys.router.Identity.Hash(), log: config.Log}
-	r.db = netdb.New(netdb.Config{Network: config.networkID(), Self: r.Hash()})
-	r.peers = peers.New(peers.Config{Routers: r.db.Routers, Reachable: r.reachable})
+	r := &Router{
+		config: config, keys: keys, hash: keys.router.Identity.Hash(), log: config.Log, machine: config.machine(),
+		health:     health{problems: map[ProblemKind]string{}, recovered: time.Now()},
+		publishNow: newTrigger(), exploreNow: newTrigger(), reseedNow: newTrigger(),
+	}
+	r.peers = peers.New(peers.Config{
+		Routers: func() []*i2p.RouterInfo { return r.db.Routers() }, Reachable: r.reachable, Strict: config.strict(),
+	})
 	r.peers.Exclude(config.Siblings...)
-	if err := r.load(); err != nil {
+	database := netdb.Config{Network: config.networkID(), Self: r.hash, Private: !config.strict(), Keep: r.peers.Proven, Now: r.machine.Now}
+	r.db = netdb.New(database)
+	if r.contacts = r.db; config.strict() {
+		r.contacts = netdb.New(database)
+	}
+	r.loadProfiles()
+	r.loadCache()
+	if err := r.loadSeeds(); err != nil {
 		return nil, err
 	}
 	if err := r.open(ctx); err != nil {
@@ -90,56 +115,33 @@ func Start(ctx context.Context, config Config) (*Router, error) {
 	return r, nil
 }
 
-// load reads the routers that are known, and how they served.
-func (r *Router) load() error {
-	if err := r.peers.Load(filepath.Join(r.config.Dir, profilesName)); err != nil {
-		return err
-	}
-	if _, err := r.db.Load(filepath.Join(r.config.Dir, netDBName)); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return err
-	}
-	for _, path := range r.config.Seeds {
-		if err := r.loadSeed(path); err != nil {
-			return err
-		}
-	}
-	if r.config.Network == nil {
-		return nil
-	}
-	for _, path := range r.config.Network.Routers {
-		if err := r.loadInfos(path); err != nil {
-			return err
-		}
-	}
-	for _, ri := range r.config.Network.Infos {
-		_ = r.db.Add(ri) // the own one, or one that is known, is not taken
-	}
-	return nil
-}
-
 // open starts transport and tunnels, and what runs beside them.
 func (r *Router) open(ctx context.Context) error {
 	r.ctx, r.cancel = context.WithCancel(context.Background())
-	private := r.config.Network != nil
-	info, err := describe(&r.config, r.keys)
+	private := !r.config.strict()
+	local, err := r.machine.Addresses()
+	booting := err == nil && len(local) == 0 // the network is not up yet
+	r.ipv6Only.Store(r.config.ipv6Only(local))
+	info, err := describe(&r.config, r.keys, r.ipv6Only.Load())
 	if err != nil {
 		return err
 	}
 	r.info.Store(info)
-	r.transport, err = ntcp2.New(ntcp2.Config{
-		Network:  byte(r.config.networkID()),
-		Private:  private,
-		Router:   r.Hash(),
-		Keys:     r.keys.ntcp2,
-		Info:     r.info.Load,
-		Listen:   r.config.Listen,
-		Receive:  r.handle,
-		Learned:  func(ri *i2p.RouterInfo) { _ = r.db.Add(ri) },
-		Closed:   r.closed,
-		Skew:     r.compareClock,
-		BytesIn:  r.config.Bandwidth,
-		BytesOut: r.config.Bandwidth,
-		Logger:   r.log,
+	r.transport, err = r.machine.NewTransport(ntcp2.Config{
+		Network:     byte(r.config.networkID()),
+		Private:     private,
+		Router:      r.Hash(),
+		Keys:        r.keys.ntcp2,
+		Info:        r.info.Load,
+		Listen:      r.config.Listen,
+		ListenEarly: booting,
+		Receive:     r.handle,
+		Learned:     r.addContact,
+		Closed:      r.closed,
+		Skew:        r.compareClock,
+		BytesIn:     r.config.Bandwidth,
+		BytesOut:    r.config.Bandwidth,
+		Logger:      r.log,
 	})
 	if err != nil {
 		return err
@@ -156,12 +158,25 @@ func (r *Router) open(ctx context.Context) error {
 	if private && r.config.Network.Floodfill {
 		r.floodfill = netdb.NewFloodfill(r.db, r.sendTo)
 	}
+	r.explorer = netdb.NewClient(r.db, func(key i2np.ReplyKey, receive func([]i2np.Clove)) func() {
+		return r.exploratory.Expect(key, receive)
+	}, r.log)
 	r.exploratory = r.NewPool(PoolConfig{
 		Exploratory: true, Key: r.keys.pool, Inbound: exploratoryQuantity, Outbound: exploratoryQuantity,
 		InboundLength: exploratoryLength, OutboundLength: exploratoryLength,
+		Receive: func(_ *tunnel.Inbound, m i2np.Message) {
+			if !r.explorer.Handle(m) {
+				r.counters.unexpected.Add(1)
+			}
+		},
 	})
 	r.transport.Serve()
-	for _, task := range []func(){r.reseed, r.publish, r.explore, r.housekeeping} {
+	if known, _ := r.db.Len(); r.config.Network == nil {
+		r.log.Info("joining the public I2P network", "known_routers", known)
+	} else {
+		r.log.Info("joining a private I2P network", "id", r.config.Network.ID, "known_routers", known)
+	}
+	for _, task := range []func(){r.reseed, r.publish, r.explore, r.refresh, r.monitor, r.housekeeping} {
 		r.running.Go(task)
 	}
 	context.AfterFunc(ctx, func() { _ = r.Close() })
@@ -198,45 +213,43 @@ func (r *Router) TunnelStats() tunnel.Stats { return r.tunnels.Stats() }
 // proposal 140's "Get Fast Tier".
 func (r *Router) FastTier() []i2p.Hash { return r.peers.Fast() }
 
-// reachable reports whether our transport can connect to a router.
-func (r *Router) reachable(ri *i2p.RouterInfo) bool {
-	return r.transport.Reachable(ri)
+// hasTunnels reports whether there is an exploratory tunnel in each direction.
+func (r *Router) hasTunnels() bool {
+	in, out := r.exploratory.Tunnels()
+	return len(in) > 0 && len(out) > 0
 }
 
-// closed notes that a peer can't be reached any more, or has just ended an idle
-// session: only if it can't be reached again are its tunnels lost.
-func (r *Router) closed(peer i2p.Hash, cause error) {
-	r.log.Debug("no session with a peer any more", "peer", peer, "err", cause)
-	r.running.Go(func() {
-		ctx, cancel := context.WithTimeout(r.ctx, 5*time.Second)
-		defer cancel()
-		if !r.tunnels.Neighbour(peer) {
-			return
-		}
-		if err := (*tunnelRouter)(r).Connect(ctx, peer); err != nil && r.ctx.Err() == nil {
-			r.peers.Unreachable(peer)
-			r.tunnels.Lost(peer)
-		}
-	})
+// reachable reports whether a router can be our neighbour. The diversity rules go by published
+// addresses, so a peer that is connected from another network cannot.
+func (r *Router) reachable(ri *i2p.RouterInfo) bool {
+	if remote, connected := r.transport.Remote(ri.Hash()); connected {
+		return !r.config.strict() || slices.Contains(traits.Of(ri).Networks, traits.Network(remote))
+	}
+	return r.transport.Reachable(ri)
 }
 
 // handle takes a message for this router, from a peer or out of garlic. Its body is
 // valid only during the call.
 func (r *Router) handle(from i2p.Hash, m i2np.Message) {
-	if r.tunnels.Handle(from, m) || r.client.Handle(m) || r.floodfill != nil && r.floodfill.Handle(m) {
+	r.neighbours.note(from, m)
+	if r.tunnels.Handle(from, m) || r.client.Handle(m) || r.handleContact(from, m) || r.floodfill != nil && r.floodfill.Handle(m) {
 		return
 	}
 	if m.Type != i2np.TypeGarlic || from == (i2p.Hash{}) { // garlic holds no garlic
+		r.counters.unexpected.Add(1)
 		return
 	}
 	cloves, err := i2np.OpenForRouter(r.keys.router.Encryption, m.Body)
 	if err != nil {
+		r.counters.unreadable.Add(1)
 		r.log.Debug("garlic that can't be read", "peer", from, "err", err)
 		return
 	}
 	for _, c := range cloves {
 		if c.Delivery == i2np.ToReceiver {
 			r.handle(i2p.Hash{}, c.Message)
+		} else {
+			r.counters.unexpected.Add(1)
 		}
 	}
 }
@@ -264,18 +277,27 @@ func (t *tunnelRouter) Send(to i2p.Hash, m i2np.Message) error {
 		r.handle(to, m)
 		return nil
 	}
-	if ri := r.db.Get(to); ri != nil {
-		return r.transport.Send(ri, m)
+	r.neighbours.note(to, m)
+	err := r.transport.SendConnected(to, m)
+	if err == ntcp2.ErrNotConnected {
+		ri := r.addressOf(to)
+		if ri == nil {
+			return r.finding.send(r, to, m)
+		}
+		err = r.transport.Send(ri, m)
 	}
-	return r.finding.send(r, to, m)
+	if err != nil {
+		r.counters.sendFailed.Add(1)
+	}
+	return err
 }
 
 func (t *tunnelRouter) Connect(ctx context.Context, to i2p.Hash) error {
 	r := (*Router)(t)
-	if r.transport.Connected(to) {
+	if _, connected := r.transport.Remote(to); connected {
 		return nil
 	}
-	ri := r.db.Get(to)
+	ri := r.addressOf(to)
 	if ri == nil {
 		return fmt.Errorf("connect to %v: %w", to, ErrUnknownRouter)
 	}
@@ -312,9 +334,11 @@ func (t *tunnelRouter) Built(hops []tunnel.Hop, took time.Duration, failed int, 
 	for i, h := range hops {
 		routers[i] = h.Router
 	}
+	r.counters.built(err)
 	switch {
 	case err == nil:
 		r.peers.Accepted(routers, took)
+	case took > r.health.sinceOutage(): // it began during a local outage
 	case errors.Is(err, tunnel.ErrNeighbour):
 		r.peers.Unreachable(routers[failed])
 	case failed >= 0:

@@ -1,6 +1,9 @@
 package router
 
 import (
+	"errors"
+	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"strings"
 	"time"
@@ -10,25 +13,56 @@ import (
 	"github.com/onelease/onelease/i2p/router/reseed"
 )
 
-// A router that knows fewer others than these asks the reseed servers, as i2pd does.
 const (
-	fewRouters    = 25
-	fewFloodfills = 5
-	reseedRetry   = 10 * time.Second
-	reseedMost    = 10 * time.Minute
+	// A router reseeds when it has fewer usable routers or floodfills than these, as i2pd does, or
+	// has had no tunnels for strandedTimeout.
+	fewRouters      = 25
+	fewFloodfills   = 5
+	strandedTimeout = 2 * time.Minute
+
+	reseedCheckInterval = 10 * time.Second
+	// The delay between attempts doubles up to a limit. Servers limit the requests per client, so
+	// the limit is low only while no request reaches one.
+	minRetryDelay       = 5 * time.Second
+	maxUnreachableDelay = 10 * time.Second
+	maxRetryDelay       = 10 * time.Minute
+	minRepeatDelay      = 10 * time.Minute
+	maxRepeatDelay      = 6 * time.Hour
 )
 
-// loadSeed takes the RouterInfos of a path that the operator gave.
+// loadSeeds reads the RouterInfos that the configuration names.
+func (r *Router) loadSeeds() error {
+	for _, path := range r.config.Seeds {
+		if err := r.loadSeed(path); err != nil {
+			return err
+		}
+	}
+	if r.config.Network == nil {
+		return nil
+	}
+	for _, path := range r.config.Network.Routers {
+		if err := r.loadInfos(path); err != nil {
+			return err
+		}
+	}
+	r.seed(r.config.Network.Infos)
+	return nil
+}
+
 func (r *Router) loadSeed(path string) error {
 	if !strings.HasSuffix(path, ".su3") {
 		return r.loadInfos(path)
 	}
 	infos, err := reseed.ReadFile(path, reseed.Config{Network: r.config.networkID(), Logger: r.log})
-	r.learn(infos)
+	if known, _ := r.db.Len(); errors.Is(err, reseed.ErrOld) && known > 0 {
+		r.log.Warn("ignoring an outdated seed file: the router knows peers from its last run", "err", err)
+		return nil
+	}
+	r.seed(infos)
 	return err
 }
 
-// loadInfos takes the RouterInfos of a file or a folder. A file without any is no error, since a
+// loadInfos reads the RouterInfos of a file or a folder. A file without any is no error, since a
 // stock router may be writing it just now.
 func (r *Router) loadInfos(path string) error {
 	if _, err := r.db.Load(path); err != nil {
@@ -40,42 +74,102 @@ func (r *Router) loadInfos(path string) error {
 	return nil
 }
 
-func (r *Router) learn(infos []*i2p.RouterInfo) {
+func (r *Router) seed(infos []*i2p.RouterInfo) {
 	for _, ri := range infos {
-		_ = r.db.Add(ri) // takes only newer ones; another error costs one router
+		_ = r.db.Seed(ri) // the database counts those it rejects
+	}
+	r.peers.Reload()
+}
+
+// reseedServers returns the servers to ask, or nil if the router relies on files.
+func (c *Config) reseedServers() *reseed.Config {
+	switch {
+	case c.Network != nil:
+		return c.Network.Reseed
+	case len(c.Seeds) > 0:
+		return nil
+	}
+	return &reseed.Config{}
+}
+
+// reseed fetches RouterInfos whenever the known ones do not suffice.
+func (r *Router) reseed() {
+	var (
+		next                    time.Time // of an attempt, at the earliest
+		retryDelay, repeatDelay time.Duration
+		failure                 error // of the last attempt
+		working                 = time.Now()
+	)
+	if r.config.reseedServers() == nil {
+		next = working.Add(reseedCheckInterval) // Start has just read the files
+	}
+	for r.ctx.Err() == nil {
+		hasTunnels := r.hasTunnels()
+		if hasTunnels || r.health.has(ProblemClock, ProblemAddress) { // other peers would not help
+			working = time.Now()
+		}
+		routers, floodfills := r.db.Usable()
+		few := routers < fewRouters || floodfills < fewFloodfills
+		if !r.config.strict() && hasTunnels && floodfills > 0 {
+			few = false // a private network may be that small
+		}
+		switch {
+		case !few && time.Since(working) < strandedTimeout:
+			if failure = nil; time.Since(next) > repeatDelay {
+				retryDelay, repeatDelay = 0, 0
+			}
+		case !time.Now().Before(next):
+			if failure = r.fetchSeeds(failure != nil); r.ctx.Err() != nil {
+				return
+			}
+			retryDelay = min(max(2*retryDelay, minRetryDelay), maxRetryDelay)
+			if errors.Is(failure, reseed.ErrUnreachable) {
+				retryDelay = min(retryDelay, maxUnreachableDelay)
+			}
+			next = time.Now().Add(retryDelay + rand.N(retryDelay))
+			if failure == nil && r.config.reseedServers() != nil {
+				retryDelay, repeatDelay = 0, min(max(2*repeatDelay, minRepeatDelay), maxRepeatDelay)
+				next = time.Now().Add(repeatDelay + rand.N(repeatDelay/4))
+			}
+		}
+		r.report(ProblemSeeds, r.seedProblem(failure, hasTunnels))
+		if r.reseedNow.wait(r.ctx, reseedCheckInterval) && failure != nil {
+			next = time.Time{} // certificates and files were checked against a wrong clock
+		}
 	}
 }
 
-// reseed asks the servers while too few routers are known.
-func (r *Router) reseed() {
-	var config reseed.Config
-	if network := r.config.Network; network != nil {
-		if network.Reseed == nil {
-			return
-		}
-		config = *network.Reseed
-	} else if len(r.config.Seeds) > 0 {
-		return
+// fetchSeeds asks the reseed servers, or reads the seed files again if there are none.
+func (r *Router) fetchSeeds(quiet bool) error {
+	servers := r.config.reseedServers()
+	if servers == nil {
+		return r.loadSeeds()
 	}
+	config := *servers
 	config.Network, config.Logger = r.config.networkID(), r.log
-	for pause := reseedRetry; ; pause = min(2*pause, reseedMost) {
-		if routers, floodfills := r.db.Len(); routers >= fewRouters && floodfills >= fewFloodfills {
-			return
-		}
-		infos, err := reseed.Fetch(r.ctx, config)
-		r.learn(infos)
-		if err == nil {
-			if err := r.save(); err != nil { // a process that is killed soon need not ask again
-				r.log.Error("the router's files can't be written", "err", err)
-			}
-			return
-		}
-		if r.ctx.Err() != nil {
-			return
-		}
-		r.log.Warn("the first routers could not be fetched: trying again; or give a reseed file, or a stock router's netDb folder", "err", err)
-		if !r.wait(pause + rand.N(pause)) {
-			return
-		}
+	if quiet {
+		config.Logger = slog.New(slog.DiscardHandler)
 	}
+	infos, err := reseed.Fetch(r.ctx, config)
+	if err != nil {
+		r.counters.reseedsFailed.Add(1)
+		return err
+	}
+	r.counters.reseeds.Add(1)
+	r.seed(infos)
+	r.log.Info("reseeded", "routers", len(infos))
+	_ = r.save() // reported as a Problem; a process that is killed soon need not ask again
+	return nil
+}
+
+func (r *Router) seedProblem(failure error, hasTunnels bool) string {
+	const fix = "give the router a recent reseed file, or a running router's netDb folder, as its seed"
+	switch _, floodfills := r.db.Usable(); {
+	case hasTunnels && floodfills > 0:
+	case failure != nil:
+		return fmt.Sprintf("reseeding failed and is being retried; if it keeps failing, %s: %v", fix, failure)
+	case floodfills == 0 && r.health.sinceOutage() >= reseedCheckInterval:
+		return "no working floodfill is known, and the seeds are outdated or have none: " + fix
+	}
+	return ""
 }

@@ -1,11 +1,12 @@
 package router
 
 import (
-	"slices"
-	"sync"
+	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/netdb"
 	"github.com/onelease/onelease/i2p/router/ntcp2"
 	"github.com/onelease/onelease/i2p/router/tunnel"
 )
@@ -31,75 +32,81 @@ type Status struct {
 	// ClockPeers peers. Routers a minute apart don't talk to each other.
 	ClockAhead time.Duration
 	ClockPeers int
+	// Network is the ID of the I2P network, 2 for the public one.
+	Network int
+	// Problems are the conditions that need the operator, the most likely cause first.
+	Problems []Problem
+
+	// The remaining fields count since Start.
+	Builds                 BuildStats
+	NetDB                  netdb.Stats
+	Drops                  DropStats
+	Reseeds, ReseedsFailed uint64
+}
+
+// BuildStats counts the builds of the router's and its Destinations' tunnels by result.
+type BuildStats struct {
+	// NoConnection means that the hop next to us was unreachable; Failed is any other error.
+	Succeeded, Refused, TimedOut, NoConnection, Failed uint64
+	// Died counts tunnels that were built, and later failed their tests.
+	Died uint64
+}
+
+// DropStats counts the messages that were dropped between the transport and the tunnels.
+type DropStats struct {
+	// Unreadable is garlic that could not be decrypted.
+	Unreadable uint64
+	// Unexpected messages were unsolicited, too late, or of an unsupported type.
+	Unexpected uint64
+	// NoRoute messages were for a router that could not be looked up.
+	NoRoute uint64
+	// SendFailed messages were for a peer with a full queue or without a usable address.
+	SendFailed uint64
+}
+
+type counters struct {
+	succeeded, refused, timedOut, noConnection, failed, died atomic.Uint64
+	unreadable, unexpected, noRoute, sendFailed              atomic.Uint64
+	reseeds, reseedsFailed                                   atomic.Uint64
+}
+
+// built counts the result of a tunnel build.
+func (c *counters) built(err error) {
+	switch _, refused := errors.AsType[*tunnel.RefusedError](err); {
+	case err == nil:
+		c.succeeded.Add(1)
+	case refused:
+		c.refused.Add(1)
+	case errors.Is(err, tunnel.ErrNoReply):
+		c.timedOut.Add(1)
+	case errors.Is(err, tunnel.ErrNeighbour):
+		c.noConnection.Add(1)
+	case errors.Is(err, tunnel.ErrDied):
+		c.died.Add(1)
+	default:
+		c.failed.Add(1)
+	}
 }
 
 // Status returns the figures of now.
 func (r *Router) Status() Status {
 	in, out := r.exploratory.Tunnels()
+	c := &r.counters
 	s := Status{
 		Hash: r.Hash(), Published: r.Info().Published, Fast: len(r.peers.Fast()), Connected: len(r.transport.Peers()),
 		Inbound: len(in), Outbound: len(out), Tunnels: r.tunnels.Stats(), Transport: r.transport.Stats(),
+		Network: r.config.networkID(), Problems: r.health.list(), NetDB: r.db.Stats(),
+		Builds: BuildStats{
+			Succeeded: c.succeeded.Load(), Refused: c.refused.Load(), TimedOut: c.timedOut.Load(),
+			NoConnection: c.noConnection.Load(), Failed: c.failed.Load(), Died: c.died.Load(),
+		},
+		Drops:   DropStats{Unreadable: c.unreadable.Load(), Unexpected: c.unexpected.Load(), NoRoute: c.noRoute.Load(), SendFailed: c.sendFailed.Load()},
+		Reseeds: c.reseeds.Load(), ReseedsFailed: c.reseedsFailed.Load(),
+	}
+	if r.contacts != r.db {
+		s.NetDB.RoutersRejected += r.contacts.Stats().RoutersRejected
 	}
 	s.Known, s.Floodfills = r.db.Len()
 	s.ClockAhead, s.ClockPeers = r.clock.ahead()
 	return s
-}
-
-// A clock compares ours with those of peers, which handshakes tell.
-type clock struct {
-	mu     sync.Mutex
-	peers  map[i2p.Hash]time.Duration // how far each is ahead
-	warned time.Time
-}
-
-const (
-	clockPeers = 64
-	// clockWrong is what several peers must agree on before the operator is told: from 60 s on
-	// routers refuse each other.
-	clockWrong     = 20 * time.Second
-	clockAgreement = 3
-	clockWarnEvery = time.Hour
-)
-
-// heard takes what a handshake told. It returns how wrong our clock is, if the operator must
-// be told now, else 0.
-func (c *clock) heard(peer i2p.Hash, ahead time.Duration) time.Duration {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.peers == nil || len(c.peers) >= clockPeers {
-		c.peers = map[i2p.Hash]time.Duration{}
-	}
-	c.peers[peer] = ahead
-	middle := c.middleLocked()
-	if len(c.peers) < clockAgreement || middle.Abs() < clockWrong || time.Since(c.warned) < clockWarnEvery {
-		return 0
-	}
-	c.warned = time.Now()
-	return middle
-}
-
-func (c *clock) ahead() (middle time.Duration, peers int) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.middleLocked(), len(c.peers)
-}
-
-// middleLocked is the median, which a few peers that lie don't move far.
-func (c *clock) middleLocked() time.Duration {
-	if len(c.peers) == 0 {
-		return 0
-	}
-	all := make([]time.Duration, 0, len(c.peers))
-	for _, ahead := range c.peers {
-		all = append(all, ahead)
-	}
-	slices.Sort(all)
-	return all[(len(all)-1)/2]
-}
-
-// compareClock has the operator told when our clock is wrong.
-func (r *Router) compareClock(peer i2p.Hash, ahead time.Duration) {
-	if wrong := r.clock.heard(peer, ahead); wrong != 0 {
-		r.log.Warn("this machine's clock is wrong: set it, and run NTP; from a minute on other routers refuse this one", "behind", wrong.Round(time.Second))
-	}
 }

@@ -2,11 +2,7 @@ package router
 
 import (
 	"context"
-	"errors"
 	"math/rand/v2"
-	"path/filepath"
-	"slices"
-	"sync"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
@@ -15,132 +11,137 @@ import (
 	"github.com/onelease/onelease/internal/retry"
 )
 
-// Times at which i2pd does the same, with its spread.
+// Intervals and their jitter are those of i2pd.
 const (
-	publishFirst  = 10 * time.Second
-	publishEvery  = 39 * time.Minute
-	publishSpread = 105 * time.Second
-	publishRetry  = 5 * time.Second
-	infoLife      = 30 * time.Minute
-	exploreEvery  = 55 * time.Second
-	exploreSpread = 170 * time.Second
-	manyRouters   = 2500
-	saveEvery     = 10 * time.Minute
+	publishDelay    = 10 * time.Second
+	publishInterval = 39 * time.Minute
+	publishJitter   = 105 * time.Second
+	publishRetry    = 5 * time.Second
+	maxPublishRetry = 40 * time.Second
+	infoLifetime    = 30 * time.Minute
+	exploreInterval = 55 * time.Second
+	exploreJitter   = 170 * time.Second
+	manyRouters     = 2500
+	saveInterval    = 10 * time.Minute
+	// A RouterInfo in use is looked up again at refreshAge.
+	refreshAge = time.Hour
+	// Nothing expires for expiryGrace after a start or an outage, while replacements are found.
+	expiryGrace = time.Hour
 )
+
+// saveRetry is the interval between attempts to save while the disk is full.
+const saveRetry = 30 * time.Second
 
 // wait returns false when the router closes first.
 func (r *Router) wait(d time.Duration) bool { return retry.Sleep(r.ctx, d) }
 
-// direct is the way of our own RouterInfo: everybody may know where it is from.
-func (r *Router) direct() (netdb.Route, error) {
-	return netdb.Route{Gateway: r.Hash(), Send: r.transport.Send}, nil
+// A trigger makes a periodic task run early.
+type trigger chan struct{}
+
+func newTrigger() trigger { return make(trigger, 1) }
+
+func (t trigger) signal() {
+	select {
+	case t <- struct{}{}:
+	default:
+	}
 }
 
-// publish keeps our RouterInfo in the netDB. The first time it is the one that peers
-// have since the start.
+// wait returns true on a signal, and false after d or when ctx is done.
+func (t trigger) wait(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-t:
+		return true
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return false
+}
+
+// direct is the route of our own RouterInfo: everybody may know where it is from.
+func (r *Router) direct() (netdb.Route, error) {
+	return netdb.Route{Gateway: r.Hash(), Send: r.transport.Send, Reachable: r.transport.Reachable}, nil
+}
+
+// publish keeps our RouterInfo current and in the netDB.
 func (r *Router) publish() {
-	for pause := publishFirst; r.wait(pause); {
-		pause = publishEvery + rand.N(publishSpread)
-		info, err := r.info.Load(), error(nil)
-		if time.Since(info.Published) > infoLife {
-			if info, err = describe(&r.config, r.keys); err == nil {
-				r.info.Store(info)
-			}
+	for pause, failures := publishDelay, 0; ; {
+		if r.publishNow.wait(r.ctx, pause); r.ctx.Err() != nil {
+			return
 		}
+		if r.machine.Now().Sub(r.Info().Published) > infoLifetime {
+			r.renewInfo() // signals publishNow
+			continue
+		}
+		pause = publishRetry + rand.N(publishRetry)
+		if r.health.has(ProblemOffline) {
+			continue // the floodfills would be blamed
+		}
+		_, err := r.client.Store(r.ctx, r.hash, i2p.StoreRouterInfo, i2np.StoredRouterInfo(r.Info()), r.direct)
 		if err == nil {
-			_, err = r.client.Store(r.ctx, info.Hash(), i2p.StoreRouterInfo, i2np.StoredRouterInfo(info), r.direct)
+			pause, failures = publishInterval-r.machine.Now().Sub(r.Info().Published)+rand.N(publishJitter), 0
+			continue
 		}
-		if err != nil && r.ctx.Err() == nil {
-			r.log.Warn("the router's own RouterInfo could not be published: it is tried again", "err", err)
-			pause = publishRetry + rand.N(publishRetry)
+		pause = min(pause<<min(failures, 3), maxPublishRetry)
+		if failures++; failures == 1 && r.ctx.Err() == nil {
+			r.log.Warn("cannot publish the router's RouterInfo: retrying", "err", err)
 		}
 	}
 }
 
-// explore finds new routers, more often while few are known.
+// explore finds new routers and floodfills, more often while few are known.
 func (r *Router) explore() {
 	for {
-		known, _ := r.db.Len()
-		pause, lookups := exploreEvery+rand.N(exploreSpread), 1
+		known, _ := r.db.Usable()
+		pause, lookups := exploreInterval+rand.N(exploreJitter), 1
 		if known < manyRouters {
-			pause = (exploreEvery + rand.N(exploreEvery)) / 2
+			pause = (exploreInterval + rand.N(exploreInterval)) / 2
 			lookups = min(max(1, 800/max(known, 1)), 9)
 		}
-		if !r.wait(pause) {
+		if r.exploreNow.wait(r.ctx, pause); r.ctx.Err() != nil {
 			return
 		}
+		if _, err := r.explorer.DiscoverFloodfills(r.ctx, r.exploratory.route); err != nil {
+			r.log.Debug("floodfill discovery failed", "err", err)
+		}
 		for range lookups {
-			ctx, cancel := context.WithTimeout(r.ctx, 30*time.Second)
-			_, err := r.exploratory.client.Explore(ctx, r.exploratory.route)
-			cancel()
-			if err != nil {
-				r.log.Debug("exploration of the netDB", "err", err)
+			if _, err := r.explorer.Explore(r.ctx, r.exploratory.route); err != nil {
+				r.log.Debug("netDB exploration failed", "err", err)
+			}
+		}
+	}
+}
+
+// refresh looks up old RouterInfos of fast peers, whose addresses and congestion flags may have
+// changed. It spaces the lookups, so that they do not show the fast tier as a group.
+func (r *Router) refresh() {
+	for r.wait(exploreInterval/2 + rand.N(exploreInterval)) {
+		fast := r.peers.Fast()
+		for _, i := range rand.Perm(len(fast)) {
+			if ri := r.db.Get(fast[i]); ri != nil && r.machine.Now().Sub(ri.Published) > refreshAge {
+				if _, err := r.explorer.RefreshRouter(r.ctx, fast[i], r.exploratory.route); err != nil {
+					r.log.Debug("cannot refresh a RouterInfo", "err", err)
+				}
 				break
 			}
 		}
 	}
 }
 
-// housekeeping forgets old routers, and saves the others now and then.
+// housekeeping expires old RouterInfos and saves the caches.
 func (r *Router) housekeeping() {
-	for r.wait(saveEvery + rand.N(saveEvery/10)) {
-		r.db.Expire()
-		if err := r.save(); err != nil {
-			r.log.Error("the router's files can't be written", "err", err)
+	due := time.Now().Add(saveInterval)
+	for r.wait(saveRetry) {
+		if time.Now().Before(due) && !r.health.has(ProblemDisk) {
+			continue
 		}
-	}
-}
-
-func (r *Router) save() error {
-	return errors.Join(r.db.Save(filepath.Join(r.config.Dir, netDBName)), r.peers.Save(filepath.Join(r.config.Dir, profilesName)))
-}
-
-// finding looks up routers that a tunnel's message is for and that we don't know, as
-// those after us in a tunnel that we carry for others.
-type finding struct {
-	mu      sync.Mutex
-	waiting map[i2p.Hash][]i2np.Message
-}
-
-// Bounds on what waits for a router to be found.
-const (
-	maxFinding  = 100
-	maxMessages = 20
-)
-
-var errTooManyLookups = errors.New("too many unknown routers are looked up already")
-
-func (f *finding) send(r *Router, to i2p.Hash, m i2np.Message) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	list, known := f.waiting[to]
-	if !known && len(f.waiting) >= maxFinding || len(list) >= maxMessages {
-		return errTooManyLookups
-	}
-	if f.waiting == nil {
-		f.waiting = map[i2p.Hash][]i2np.Message{}
-	}
-	m.Body = slices.Clone(m.Body)
-	f.waiting[to] = append(list, m)
-	if known {
-		return nil
-	}
-	r.running.Go(func() {
-		ctx, cancel := context.WithTimeout(r.ctx, 10*time.Second)
-		defer cancel()
-		ri, err := r.exploratory.client.FindRouter(ctx, to, r.exploratory.route)
-		f.mu.Lock()
-		list := f.waiting[to]
-		delete(f.waiting, to)
-		f.mu.Unlock()
-		for _, m := range list {
-			if err == nil {
-				err = r.transport.Send(ri, m)
-			}
+		due = time.Now().Add(saveInterval + rand.N(saveInterval/10))
+		if known, _ := r.db.Usable(); known > manyRouters || r.health.sinceOutage() > expiryGrace && !r.health.has(ProblemOffline, ProblemClock) {
+			r.db.Expire()
 		}
-		if err != nil {
-			r.log.Debug("messages for a router are lost", "router", to, "count", len(list), "err", err)
+		if r.contacts != r.db {
+			r.contacts.Expire()
 		}
-	})
-	return nil
+		_ = r.save() // reported as a Problem
+	}
 }

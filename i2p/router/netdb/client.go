@@ -13,297 +13,39 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
+	"github.com/onelease/onelease/internal/rtt"
 )
 
-// Patience with floodfills, as i2pd has it.
 const (
-	answerTime  = 1600 * time.Millisecond
-	answerExtra = 200 * time.Millisecond // at random on top
-	maxAsked    = 7
-	// maxNamed is of how many unknown routers in one answer the RouterInfos are fetched.
-	maxNamed = 3
+	// The next floodfill is tried when a reply is overdue by the measured round trips, within these
+	// bounds. The minimum and the jitter are i2pd's fixed timeout.
+	minTimeout    = 1600 * time.Millisecond
+	maxTimeout    = 6 * time.Second
+	timeoutJitter = 200 * time.Millisecond
+	// With nobody left to ask, a reply is awaited for lateFactor times its timeout.
+	lateFactor = 3
+
+	// maxAsked is the number of floodfills that one lookup or store tries.
+	maxAsked = 7
 )
 
 var (
-	// ErrNotFound says that floodfills answered and none has the entry.
+	// ErrNotFound means that floodfills answered and none has the entry.
 	ErrNotFound = i2p.ErrNotFound
-	// ErrNoAnswer says that no floodfill answered in time.
+	// ErrNoAnswer means that no floodfill answered in time.
 	ErrNoAnswer = errors.New("no floodfill answers")
-	// ErrNoFloodfill says that none is known.
+	// ErrNoFloodfill means that none is known.
 	ErrNoFloodfill = errors.New("no floodfill is known")
 )
 
-// A Route takes one message to a router, and says where the answer is awaited.
+// A Route takes one message to a router, and names where the reply is awaited.
 type Route struct {
 	Send func(to *i2p.RouterInfo, m i2np.Message) error
 	// Gateway and Tunnel are of an inbound tunnel, or the own router and 0.
 	Gateway i2p.Hash
 	Tunnel  uint32
-}
-
-// Client has the exchanges with floodfills. Each Destination has one of its own, which
-// only gets what comes by the Destination's tunnels.
-type Client struct {
-	db     *Database
-	expect func(i2np.ReplyKey, func([]i2np.Clove)) (cancel func())
-	log    *slog.Logger
-
-	mu      sync.Mutex
-	waiting map[uint32]func()                         // for a DeliveryStatus, by token
-	asked   map[i2p.Hash]map[chan<- i2np.Message]bool // for answers, by key
-}
-
-// NewClient makes a client. The function expect has garlic that comes with the
-// key's tag opened and given to its second argument, until it is cancelled.
-func NewClient(db *Database, expect func(i2np.ReplyKey, func([]i2np.Clove)) (cancel func()), log *slog.Logger) *Client {
-	return &Client{db: db, expect: expect, log: log,
-		waiting: map[uint32]func(){}, asked: map[i2p.Hash]map[chan<- i2np.Message]bool{}}
-}
-
-// Handle takes a message that came without garlic, and reports whether it was an
-// answer to this client: confirmations of stores always come so, and a Java
-// floodfill that is itself the gateway of the reply tunnel answers in clear. It does
-// not keep the message's body.
-func (c *Client) Handle(m i2np.Message) bool {
-	switch m.Type {
-	case i2np.TypeDeliveryStatus:
-		status, err := i2np.ParseDeliveryStatus(m.Body)
-		if err != nil {
-			return false
-		}
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		done, ok := c.waiting[status.ID]
-		if ok {
-			delete(c.waiting, status.ID)
-			done()
-		}
-		return ok
-	case i2np.TypeDatabaseStore, i2np.TypeSearchReply:
-		if len(m.Body) < i2p.HashSize {
-			return false
-		}
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		askers := c.asked[i2p.Hash(m.Body[:i2p.HashSize])]
-		if len(askers) > 0 {
-			m.Body = slices.Clone(m.Body)
-		}
-		for answers := range askers {
-			select {
-			case answers <- m:
-			default: // it has enough of them
-			}
-		}
-		return len(askers) > 0
-	}
-	return false
-}
-
-// FindLeaseSet looks up a Destination's LeaseSet through tunnels: route is called for
-// each floodfill that is asked. The entry is as stored, verified and for that key.
-func (c *Client) FindLeaseSet(ctx context.Context, destination i2p.Hash, route func() (Route, error)) (*i2p.LeaseSet2, error) {
-	ls, _, err := c.FindSigned(ctx, destination, route)
-	return ls, err
-}
-
-// FindSigned is FindLeaseSet, and returns the signed bytes too.
-func (c *Client) FindSigned(ctx context.Context, destination i2p.Hash, route func() (Route, error)) (*i2p.LeaseSet2, []byte, error) {
-	var ls *i2p.LeaseSet2
-	s, err := c.find(ctx, destination, i2np.LookupLeaseSet, route, func(s i2np.DatabaseStore) (err error) {
-		if ls, err = checkLeaseSet(s); err == nil && time.Since(ls.Expires) > maxAhead {
-			err = fmt.Errorf("it ended %v: %w", ls.Expires, ErrOutOfDate)
-		}
-		return err
-	})
-	if err != nil {
-		return nil, nil, fmt.Errorf("LeaseSet of %v: %w", destination, err)
-	}
-	return ls, s.Data, nil
-}
-
-func checkLeaseSet(s i2np.DatabaseStore) (*i2p.LeaseSet2, error) {
-	ls, err := i2p.ParseStored(append([]byte{byte(s.Type)}, s.Data...))
-	if err == nil {
-		err = ls.Verify()
-	}
-	if err != nil {
-		return nil, fmt.Errorf("LeaseSet of %v: %w", s.Key, err)
-	}
-	if ls.Destination.Hash() != s.Key {
-		return nil, fmt.Errorf("LeaseSet of %v for %v: %w", ls.Destination, s.Key, i2p.ErrInvalid)
-	}
-	return ls, nil
-}
-
-// FindRouter looks up a router that the database does not have, and adds it.
-func (c *Client) FindRouter(ctx context.Context, router i2p.Hash, route func() (Route, error)) (*i2p.RouterInfo, error) {
-	if ri := c.db.Get(router); ri != nil {
-		return ri, nil
-	}
-	var ri *i2p.RouterInfo
-	_, err := c.find(ctx, router, i2np.LookupRouterInfo, route, func(s i2np.DatabaseStore) (err error) {
-		ri, err = c.learn(s)
-		return err
-	})
-	if err != nil {
-		return nil, fmt.Errorf("RouterInfo of %v: %w", router, err)
-	}
-	return ri, nil
-}
-
-func (c *Client) learn(s i2np.DatabaseStore) (*i2p.RouterInfo, error) {
-	ri, err := s.RouterInfo()
-	if err == nil {
-		if err = c.db.Add(ri); errors.Is(err, ErrOlder) {
-			return c.db.Get(s.Key), nil
-		}
-	}
-	return ri, err
-}
-
-// find asks the closest floodfills, one after the other, and those that they name. An
-// entry for which check has an error is a lie or an old one: the next floodfill is asked.
-func (c *Client) find(
-	ctx context.Context, key i2p.Hash, kind i2np.LookupKind, route func() (Route, error), check func(i2np.DatabaseStore) error,
-) (i2np.DatabaseStore, error) {
-	asked := map[i2p.Hash]bool{}
-	result := ErrNoFloodfill
-	for len(asked) < maxAsked {
-		near := c.db.Floodfills(key, asked)
-		if len(near) == 0 {
-			break
-		}
-		floodfill := near[0]
-		way, err := route()
-		if err != nil {
-			return i2np.DatabaseStore{}, err
-		}
-		excluded := make([]i2p.Hash, 0, len(asked))
-		for h := range asked {
-			excluded = append(excluded, h)
-		}
-		asked[floodfill.Hash()] = true
-		m, err := c.ask(ctx, floodfill, key, kind, excluded, way)
-		switch {
-		case ctx.Err() != nil:
-			return i2np.DatabaseStore{}, ctx.Err()
-		case err != nil:
-			if result != ErrNotFound {
-				result = err
-			}
-		case m.Type == i2np.TypeDatabaseStore:
-			s, err := i2np.ParseDatabaseStore(m.Body)
-			if err == nil && s.Key == key {
-				if err = check(s); err == nil {
-					return s, nil
-				}
-			}
-			result = ErrNotFound
-			c.log.Debug("a floodfill has no valid entry", "router", floodfill.Hash(), "err", err)
-		default:
-			result = ErrNotFound
-			c.follow(ctx, floodfill, m, way)
-		}
-	}
-	return i2np.DatabaseStore{}, result
-}
-
-// follow fetches RouterInfos that a floodfill named in place of the entry, from
-// that floodfill, since it has them: some are closer floodfills.
-func (c *Client) follow(ctx context.Context, floodfill *i2p.RouterInfo, m i2np.Message, way Route) {
-	reply, err := i2np.ParseSearchReply(m.Body)
-	if err != nil {
-		return
-	}
-	var wait sync.WaitGroup
-	fetched := 0
-	for _, router := range reply.Peers {
-		if fetched == maxNamed || c.db.Get(router) != nil || router == c.db.self {
-			continue
-		}
-		fetched++
-		wait.Go(func() {
-			m, err := c.ask(ctx, floodfill, router, i2np.LookupRouterInfo, nil, way)
-			if err != nil || m.Type != i2np.TypeDatabaseStore {
-				return
-			}
-			if s, err := i2np.ParseDatabaseStore(m.Body); err == nil && s.Key == router {
-				_, _ = c.learn(s) // a lie is simply not taken
-			}
-		})
-	}
-	wait.Wait()
-}
-
-// Explore asks a floodfill for routers near a random key, and fetches those that
-// are new. It returns how many became known.
-func (c *Client) Explore(ctx context.Context, route func() (Route, error)) (int, error) {
-	var key i2p.Hash
-	rand.Read(key[:])
-	near := c.db.Floodfills(key, nil)
-	if len(near) == 0 {
-		return 0, ErrNoFloodfill
-	}
-	before, _ := c.db.Len()
-	way, err := route()
-	if err != nil {
-		return 0, err
-	}
-	m, err := c.ask(ctx, near[0], key, i2np.LookupExploration, nil, way)
-	if err != nil {
-		return 0, err
-	}
-	if m.Type == i2np.TypeSearchReply {
-		c.follow(ctx, near[0], m, way)
-	}
-	after, _ := c.db.Len()
-	return max(0, after-before), nil
-}
-
-// ask sends one lookup and returns its answer. The answer is sealed for a key of
-// its own; answers in clear are matched by the key that was asked for.
-func (c *Client) ask(ctx context.Context, floodfill *i2p.RouterInfo, key i2p.Hash, kind i2np.LookupKind, excluded []i2p.Hash, way Route) (i2np.Message, error) {
-	answers := make(chan i2np.Message, 4)
-	c.mu.Lock()
-	if c.asked[key] == nil {
-		c.asked[key] = map[chan<- i2np.Message]bool{}
-	}
-	c.asked[key][answers] = true
-	c.mu.Unlock()
-	defer func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		delete(c.asked[key], answers)
-		if len(c.asked[key]) == 0 {
-			delete(c.asked, key)
-		}
-	}()
-	lookup := i2np.DatabaseLookup{Key: key, Kind: kind, Excluded: excluded, Gateway: way.Gateway, Tunnel: way.Tunnel}
-	if way.Tunnel != 0 {
-		var reply i2np.ReplyKey
-		rand.Read(reply.Key[:])
-		rand.Read(reply.Tag[:])
-		lookup.Reply = &reply
-		cancel := c.expect(reply, func(cloves []i2np.Clove) {
-			for _, clove := range cloves {
-				c.Handle(clove.Message)
-			}
-		})
-		defer cancel()
-	}
-	ctx, cancel := context.WithTimeout(ctx, answerTime+mathrand.N(answerExtra))
-	defer cancel()
-	if err := way.send(floodfill, i2np.New(i2np.TypeDatabaseLookup, lookup.Body())); err != nil {
-		return i2np.Message{}, err
-	}
-	select {
-	case m := <-answers:
-		return m, nil
-	case <-ctx.Done():
-		c.log.Debug("a floodfill does not answer a lookup", "router", floodfill.Hash())
-		return i2np.Message{}, ErrNoAnswer
-	}
+	// Reachable, if set, reports whether Send can deliver to a floodfill.
+	Reachable func(*i2p.RouterInfo) bool
 }
 
 // send encrypts what goes through a tunnel for the floodfill, so that the tunnel's
@@ -323,117 +65,214 @@ func (way Route) send(to *i2p.RouterInfo, m i2np.Message) error {
 	return way.Send(to, sealed)
 }
 
-// Store gives an entry to the floodfill that is closest to it, and to the next ones
-// until one confirms that it has it. It returns the one that did.
-func (c *Client) Store(ctx context.Context, key i2p.Hash, kind i2p.StoreType, data []byte, route func() (Route, error)) (i2p.Hash, error) {
-	confirmed := make(chan i2p.Hash, maxAsked)
-	tried := map[i2p.Hash]bool{}
-	result := ErrNoFloodfill
-	for len(tried) < maxAsked {
-		near := c.db.Floodfills(key, tried)
-		if len(near) == 0 {
-			break
-		}
-		floodfill := near[0].Hash()
-		tried[floodfill] = true
-		way, err := route()
-		if err != nil {
-			return i2p.Hash{}, fmt.Errorf("store in the netDB: %w", err)
-		}
-		token, forget := c.awaitStatus(func() { confirmed <- floodfill })
-		defer forget() // at the end: a late confirmation counts while the next floodfill is tried
-		s := i2np.DatabaseStore{Key: key, Type: kind, Token: token, Gateway: way.Gateway, Tunnel: way.Tunnel, Data: data}
-		if result = way.send(near[0], i2np.New(i2np.TypeDatabaseStore, s.Body())); result != nil {
-			continue
-		}
-		select {
-		case floodfill := <-confirmed:
-			return floodfill, nil
-		case <-ctx.Done():
-			return i2p.Hash{}, fmt.Errorf("store in the netDB: %w", ctx.Err())
-		case <-time.After(answerTime + mathrand.N(answerExtra)):
-			result = ErrNoAnswer
-			c.log.Debug("a floodfill does not confirm a store", "router", floodfill)
-		}
-	}
-	return i2p.Hash{}, fmt.Errorf("store in the netDB: %w", result)
+// A Client looks up and stores entries at floodfills. It records the routers it learns, and which
+// floodfills fail, in its Database. Each Destination has its own Client, on a Fork.
+type Client struct {
+	db     *Database
+	expect func(i2np.ReplyKey, func([]i2np.Clove)) (cancel func())
+	log    *slog.Logger
+
+	mu      sync.Mutex
+	rtt     rtt.Estimator
+	waiting map[uint32]*query     // stores, by token
+	asked   map[i2p.Hash][]*query // lookups, by key, oldest first
 }
 
-// awaitStatus returns a new token, and calls done once if a DeliveryStatus names it
-// before forget is called. The call must not block.
-func (c *Client) awaitStatus(done func()) (token uint32, forget func()) {
-	token = i2np.RandomID()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.waiting[token] = done
-	return token, func() {
+// NewClient returns a client. The function expect must pass garlic that arrives with the key's
+// tag to its second argument, until it is canceled.
+func NewClient(db *Database, expect func(i2np.ReplyKey, func([]i2np.Clove)) (cancel func()), log *slog.Logger) *Client {
+	return &Client{db: db, expect: expect, log: log, waiting: map[uint32]*query{}, asked: map[i2p.Hash][]*query{}}
+}
+
+// Handle takes a message that came without garlic, and reports whether it was a reply to this
+// client. Acknowledgements of stores always come that way, and so do replies of a Java floodfill
+// that is itself the gateway of the reply tunnel. Handle does not keep the message's body.
+func (c *Client) Handle(m i2np.Message) bool {
+	switch m.Type {
+	case i2np.TypeDeliveryStatus:
+		status, err := i2np.ParseDeliveryStatus(m.Body)
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		delete(c.waiting, token)
+		q := c.waiting[status.ID]
+		if err != nil || q == nil {
+			return false
+		}
+		q.deliver(m, true)
+		return true
+	case i2np.TypeDatabaseStore, i2np.TypeSearchReply:
+		if len(m.Body) < i2p.HashSize {
+			return false
+		}
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		queries := c.asked[i2p.Hash(m.Body)]
+		for _, q := range queries {
+			q.deliver(m, q.inClear)
+		}
+		return len(queries) > 0
 	}
+	return false
 }
 
-// PublishLeaseSet stores a signed LeaseSet2, the bytes after its type, and then asks
-// a floodfill other than the one that took it, until that has it too or ctx ends: only
-// then do others find the Destination.
-func (c *Client) PublishLeaseSet(ctx context.Context, signed []byte, route func() (Route, error)) error {
-	ls, err := checkLeaseSet(i2np.DatabaseStore{Type: i2p.StoreLeaseSet2, Key: leaseSetKey(signed), Data: signed})
-	if err != nil {
-		return fmt.Errorf("publish: %w", err)
-	}
-	key := ls.Destination.Hash()
-	for {
-		took, err := c.Store(ctx, key, i2p.StoreLeaseSet2, signed, route)
-		if err != nil {
-			return err
-		}
-		if c.spread(ctx, key, ls.Published, took, route) {
-			return nil
-		}
-		if ctx.Err() != nil {
-			return fmt.Errorf("publish a LeaseSet: one floodfill has it, no other: %w", ctx.Err())
-		}
-	}
+// An exchange is the set of queries of one lookup or store. All of them accept replies until the
+// exchange is closed, so a late reply counts. One goroutine uses it.
+type exchange struct {
+	*Client
+	replies chan reply
+	queries []*query
 }
 
-func leaseSetKey(signed []byte) i2p.Hash {
-	destination, _, err := i2p.ParseDestination(signed)
-	if err != nil {
-		return i2p.Hash{}
-	}
-	return destination.Hash()
+// A query is one message to one floodfill.
+type query struct {
+	to       *i2p.RouterInfo
+	key      i2p.Hash
+	way      Route
+	inClear  bool // the floodfill may reply without encryption
+	sent     time.Time
+	timeout  time.Duration
+	answered bool
+	replies  chan<- reply
+	cancel   func()
 }
 
-// checkAfter is when i2pd looks whether a LeaseSet was passed on to others.
-const checkAfter, checkExtra = 5 * time.Second, 3 * time.Second
+type reply struct {
+	i2np.Message
+	query *query
+	// attributed is false for an unencrypted reply that may be from anybody.
+	attributed bool
+}
 
-func (c *Client) spread(ctx context.Context, key i2p.Hash, published time.Time, took i2p.Hash, route func() (Route, error)) bool {
+// replyQueue has room for a reply to every query of an exchange, and as many unsolicited ones.
+const replyQueue = 2 * maxAsked * (1 + maxNamed)
+
+func (q *query) deliver(m i2np.Message, attributed bool) {
+	if !attributed && len(q.replies) >= replyQueue/2 {
+		return
+	}
+	m.Body = slices.Clone(m.Body)
 	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(checkAfter + mathrand.N(checkExtra)):
+	case q.replies <- reply{m, q, attributed}:
+	default: // duplicates
 	}
-	for _, floodfill := range c.db.Floodfills(key, map[i2p.Hash]bool{took: true}) {
-		way, err := route()
-		if err != nil {
-			return false
-		}
-		m, err := c.ask(ctx, floodfill, key, i2np.LookupLeaseSet, []i2p.Hash{took}, way)
-		if err != nil {
-			if ctx.Err() != nil {
-				return false
+}
+
+func (q *query) due() time.Time { return q.sent.Add(q.timeout) }
+
+func (c *Client) newExchange() *exchange {
+	return &exchange{Client: c, replies: make(chan reply, replyQueue)}
+}
+
+func (x *exchange) newQuery(to *i2p.RouterInfo, key i2p.Hash, way Route) *query {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return &query{
+		to: to, key: key, way: way, inClear: way.Tunnel == 0 || way.Gateway == to.Hash(), replies: x.replies, sent: time.Now(),
+		timeout: min(max(x.rtt.Timeout(minTimeout), minTimeout), maxTimeout) + mathrand.N(timeoutJitter),
+	}
+}
+
+// sendLookup sends l, with a reply key of its own if the reply comes through a tunnel.
+func (x *exchange) sendLookup(to *i2p.RouterInfo, l i2np.DatabaseLookup, way Route) (*query, error) {
+	q := x.newQuery(to, l.Key, way)
+	l.Gateway, l.Tunnel = way.Gateway, way.Tunnel
+	forgetKey := func() {}
+	if way.Tunnel != 0 {
+		l.Reply = &i2np.ReplyKey{}
+		rand.Read(l.Reply.Key[:])
+		rand.Read(l.Reply.Tag[:])
+		forgetKey = x.expect(*l.Reply, func(cloves []i2np.Clove) {
+			if len(cloves) > 0 {
+				q.deliver(cloves[0].Message, true)
 			}
-			continue // it is not there: ask the next
-		}
-		if m.Type != i2np.TypeDatabaseStore {
-			return false
-		}
-		s, err := i2np.ParseDatabaseStore(m.Body)
-		if err != nil {
-			return false
-		}
-		ls, err := checkLeaseSet(s)
-		return err == nil && !ls.Published.Before(published)
+		})
 	}
-	return true // there is no other floodfill
+	x.mu.Lock()
+	x.asked[q.key] = append(x.asked[q.key], q)
+	x.mu.Unlock()
+	q.cancel = func() {
+		forgetKey()
+		x.mu.Lock()
+		defer x.mu.Unlock()
+		x.asked[q.key] = slices.DeleteFunc(x.asked[q.key], func(other *query) bool { return other == q })
+		if len(x.asked[q.key]) == 0 {
+			delete(x.asked, q.key)
+		}
+	}
+	return q, x.send(q, i2np.New(i2np.TypeDatabaseLookup, l.Body()))
+}
+
+// sendStore sends s with a token for the acknowledgement.
+func (x *exchange) sendStore(to *i2p.RouterInfo, s i2np.DatabaseStore, way Route) (*query, error) {
+	q := x.newQuery(to, s.Key, way)
+	s.Token, s.Gateway, s.Tunnel = i2np.RandomID(), way.Gateway, way.Tunnel
+	x.mu.Lock()
+	x.waiting[s.Token] = q
+	x.mu.Unlock()
+	q.cancel = func() {
+		x.mu.Lock()
+		defer x.mu.Unlock()
+		delete(x.waiting, s.Token)
+	}
+	return q, x.send(q, i2np.New(i2np.TypeDatabaseStore, s.Body()))
+}
+
+func (x *exchange) send(q *query, m i2np.Message) error {
+	if err := q.way.send(q.to, m); err != nil {
+		q.cancel()
+		return err
+	}
+	x.db.counters.queries.Add(1)
+	x.queries = append(x.queries, q)
+	return nil
+}
+
+// receive returns the next reply, or false at the deadline or when ctx is done.
+func (x *exchange) receive(ctx context.Context, deadline time.Time) (reply, bool) {
+	timer := time.NewTimer(time.Until(deadline))
+	defer timer.Stop()
+	for time.Now().Before(deadline) {
+		select {
+		case r := <-x.replies:
+			if r.query.answered {
+				continue
+			}
+			if r.attributed {
+				r.query.answered = true
+				x.db.update(r.query.to.Hash(), (*record).noteAnswer)
+				x.mu.Lock()
+				x.rtt.Add(time.Since(r.query.sent))
+				x.mu.Unlock()
+			}
+			return r, true
+		case <-timer.C:
+		case <-ctx.Done():
+			return reply{}, false
+		}
+	}
+	return reply{}, false
+}
+
+// lateDeadline returns when the last unanswered query is given up, or zero if there is none.
+func (x *exchange) lateDeadline() (deadline time.Time) {
+	for _, q := range x.queries {
+		if late := q.sent.Add(lateFactor * q.timeout); !q.answered && late.After(deadline) {
+			deadline = late
+		}
+	}
+	return deadline
+}
+
+// close stops accepting replies, and records the floodfills that answered none of their queries.
+func (x *exchange) close() {
+	for _, q := range x.queries {
+		q.cancel()
+		if q.answered || time.Now().Before(q.due()) {
+			continue
+		}
+		x.db.counters.timeouts.Add(1)
+		if !slices.ContainsFunc(x.queries, func(other *query) bool { return other.to == q.to && other.answered }) {
+			x.db.update(q.to.Hash(), (*record).noteTimeout)
+			x.log.Debug("floodfill did not answer", "router", q.to.Hash())
+		}
+	}
 }

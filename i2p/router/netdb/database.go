@@ -1,132 +1,236 @@
-// Package netdb is a router's part in I2P's network database as a client of it:
-// the RouterInfos that it knows, and the exchanges with floodfills that store and
-// find entries. It is no floodfill, and does not send anything itself.
+// Package netdb is a client of I2P's network database: the RouterInfos that a router knows, and
+// the exchanges with floodfills that store and find entries. It has no sockets; the caller
+// supplies a Route for each message. The router's DESIGN.md explains the rules.
 //
 //	db := netdb.New(netdb.Config{Network: 2, Self: keys.Identity.Hash()})
-//	n, err := db.Load("netDb")          // files of a stock router, or what Save wrote
-//	near := db.Floodfills(key, nil)     // the closest first, by today's routing key
+//	n, err := db.Load("netDb") // files of a stock router, or what Save wrote
+//	client := netdb.NewClient(db.Fork(), pool.Expect, log)
+//	ls, err := client.FindLeaseSet(ctx, destination, route)
 package netdb
 
 import (
-	"bytes"
-	"crypto/sha256"
+	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/internal/traits"
 )
 
-// Limits of what is kept and taken, those of i2pd where it has any.
+// Ages of RouterInfos, as in i2pd.
+const (
+	// A RouterInfo expires between minAge and maxAge, sooner in a larger database.
+	minAge = 90 * time.Minute
+	maxAge = 27 * time.Hour
+	// maxSeedAge applies to files and reseeds: an old address is better than none.
+	maxSeedAge = 180 * 24 * time.Hour
+	// maxAhead is the tolerated clock difference.
+	maxAhead = 2 * time.Minute
+)
+
+// Sizes of the database.
 const (
 	maxRouters = 20_000
-	// fewRouters is below which nothing expires.
+	// maxPerNetwork and maxUnaddressed keep one operator from filling the database.
+	maxPerNetwork  = 16
+	maxUnaddressed = 2500
+	// Nothing expires in a database of fewRouters or fewer.
 	fewRouters = 90
-	maxAge     = 27 * time.Hour
-	minAge     = 90 * time.Minute
-	// maxAhead is how far in the future a RouterInfo may have been published.
-	maxAhead = 2 * time.Minute
-	// recent is the age up to which a floodfill counts as there.
-	recent = time.Hour
+	// Expiry leaves the newest floodfillFloor floodfills, and the newest routerFloor other routers
+	// that have an address.
+	floodfillFloor = 100
+	routerFloor    = 200
 )
 
-// Reasons why a RouterInfo is not taken.
+// Reasons why a RouterInfo is rejected.
 var (
 	ErrOtherNetwork = errors.New("of another I2P network")
 	ErrOutOfDate    = errors.New("published too long ago, or in the future")
 	ErrOlder        = errors.New("a newer one is known")
+	ErrTooMany      = errors.New("too many routers are known, in total or in its address range")
 )
 
-// Config says whose database it is.
+// Config configures a Database.
 type Config struct {
 	// Network is the ID of the I2P network, 2 for the public one.
 	Network int
 	// Self is the own router, which is not kept.
 	Self i2p.Hash
+	// Private lifts the limits per address range and the requirements on floodfills, which a test
+	// network on one machine cannot meet.
+	Private bool
+	// Keep, if set, reports whether a router is in use. Its RouterInfo then lasts 27 hours whatever
+	// the size of the database. Keep is called without a lock held.
+	Keep func(i2p.Hash) bool
 	// Now is the clock, time.Now if nil.
 	Now func() time.Time
 }
 
 // A Database holds RouterInfos. It is safe for concurrent use; the RouterInfos
-// that it gives out must not be changed.
+// that it returns must not be changed.
 type Database struct {
-	network string
-	self    i2p.Hash
-	now     func() time.Time
+	config   Config
+	parent   *Database // nil unless made by Fork
+	counters *counters // shared with forks
 
-	mu         sync.RWMutex
-	routers    map[i2p.Hash]*i2p.RouterInfo
-	floodfills map[i2p.Hash]*i2p.RouterInfo
+	mu          sync.RWMutex
+	routers     map[i2p.Hash]*entry
+	floodfills  map[i2p.Hash]*entry
+	networks    traits.Census
+	unaddressed int
+	expired     time.Time // when Expire last ran
 }
 
-// New makes an empty database.
+// An entry is one router.
+type entry struct {
+	traits.Addresses
+	info     *i2p.RouterInfo
+	eligible bool // as a floodfill
+	record
+}
+
+// age is the time since the router was last known to run. A date in the future counts as old.
+func (e *entry) age(now time.Time) time.Duration {
+	age := now.Sub(e.info.Published).Abs()
+	if !e.answered.IsZero() {
+		age = min(age, now.Sub(e.answered))
+	}
+	return age
+}
+
+// New returns an empty database.
 func New(c Config) *Database {
 	if c.Now == nil {
 		c.Now = time.Now
 	}
 	return &Database{
-		network:    strconv.Itoa(c.Network),
-		self:       c.Self,
-		now:        c.Now,
-		routers:    map[i2p.Hash]*i2p.RouterInfo{},
-		floodfills: map[i2p.Hash]*i2p.RouterInfo{},
+		config: c, counters: &counters{}, expired: c.Now(),
+		routers: map[i2p.Hash]*entry{}, floodfills: map[i2p.Hash]*entry{}, networks: traits.Census{},
 	}
 }
 
-// Add takes a RouterInfo if it is of this network, signed, of an age that counts,
-// and newer than what is known of the router.
+// Fork returns a database for one Destination's Client. It copies db's floodfills on first use, and
+// again only when few of its own still work. Nothing that it learns reaches db or another fork. It
+// expires its entries by itself.
+func (db *Database) Fork() *Database {
+	// Self stays unset: a Destination that ignored one router would reveal where it runs.
+	fork := New(Config{Network: db.config.Network, Private: db.config.Private, Now: db.config.Now})
+	fork.parent, fork.counters = db, db.counters
+	return fork
+}
+
+// Add stores a RouterInfo if it is of this network, correctly signed, current, newer than the
+// stored one, and within the limit of its address range.
 func (db *Database) Add(ri *i2p.RouterInfo) error {
-	if ri.Options["netId"] != db.network {
-		return fmt.Errorf("RouterInfo: %w", ErrOtherNetwork)
+	if err := db.check(ri, false); err != nil {
+		return err
 	}
-	hash, now := ri.Hash(), db.now()
-	if ri.Published.Before(now.Add(-maxAge)) || ri.Published.After(now.Add(maxAhead)) {
-		return fmt.Errorf("RouterInfo of %v: %w", hash, ErrOutOfDate)
+	return db.insert(db.newEntry(ri))
+}
+
+// Seed is Add for a RouterInfo from a file or a reseed server. It may be up to 180 days old, or
+// dated in the future, since the clock may not be set yet.
+func (db *Database) Seed(ri *i2p.RouterInfo) error {
+	if err := db.check(ri, true); err != nil {
+		return err
 	}
-	if hash == db.self || db.has(ri) {
-		return fmt.Errorf("RouterInfo of %v: %w", hash, ErrOlder)
-	}
-	if err := ri.Verify(); err != nil {
-		return fmt.Errorf("RouterInfo of %v: %w", hash, err)
-	}
-	db.mu.Lock()
-	defer db.mu.Unlock()
-	if len(db.routers) >= maxRouters && db.routers[hash] == nil {
-		db.expireLocked(now)
-		if len(db.routers) >= maxRouters {
-			return fmt.Errorf("RouterInfo of %v: %d are known, which is enough", hash, maxRouters)
+	return db.insert(db.newEntry(ri))
+}
+
+// check verifies network, date and signature.
+func (db *Database) check(ri *i2p.RouterInfo, seed bool) (err error) {
+	switch age := db.config.Now().Sub(ri.Published); {
+	case ri.Options["netId"] != strconv.Itoa(db.config.Network):
+		err = ErrOtherNetwork
+	case age > maxSeedAge, !seed && (age > maxAge || age < -maxAhead):
+		err = ErrOutOfDate
+	default:
+		if known := db.Get(ri.Hash()); known == nil || !slices.Equal(known.Bytes(), ri.Bytes()) {
+			err = ri.Verify()
 		}
 	}
-	db.routers[hash] = ri
-	delete(db.floodfills, hash)
-	if IsFloodfill(ri) {
-		db.floodfills[hash] = ri
+	if err != nil {
+		db.counters.routersRejected.Add(1)
+		return fmt.Errorf("RouterInfo of %v: %w", ri.Hash(), err)
 	}
 	return nil
 }
 
-func (db *Database) has(ri *i2p.RouterInfo) bool {
-	known := db.Get(ri.Hash())
-	return known != nil && !ri.Published.After(known.Published)
+func (db *Database) newEntry(ri *i2p.RouterInfo) entry {
+	e := entry{Addresses: traits.Of(ri), info: ri}
+	e.eligible = IsFloodfill(ri) && (db.config.Private || eligibleFloodfill(ri, e.Addresses))
+	if db.config.Private {
+		e.Networks = nil
+	}
+	return e
 }
 
-// Get returns what is known of a router, or nil.
+// insert stores a checked entry.
+func (db *Database) insert(e entry) error {
+	hash := e.info.Hash()
+	db.mu.Lock()
+	defer db.mu.Unlock()
+	old := db.routers[hash]
+	if hash == db.config.Self || old != nil && !db.supersedes(e.info, old.info) {
+		return fmt.Errorf("RouterInfo of %v: %w", hash, ErrOlder)
+	}
+	if old != nil {
+		e.record = old.record // signing again does not clear failures
+		db.removeLocked(hash)
+	}
+	if len(db.routers) >= maxRouters || db.networks.Max(e.Addresses) >= maxPerNetwork || e.Transports == 0 && db.unaddressed >= maxUnaddressed {
+		db.counters.routersRejected.Add(1)
+		return fmt.Errorf("RouterInfo of %v: %w", hash, ErrTooMany)
+	}
+	db.routers[hash] = &e
+	if IsFloodfill(e.info) {
+		db.floodfills[hash] = &e
+	}
+	db.countLocked(&e, 1)
+	return nil
+}
+
+// supersedes reports whether ri replaces old: it is newer, or only old is dated in the future.
+func (db *Database) supersedes(ri, old *i2p.RouterInfo) bool {
+	future := db.config.Now().Add(maxAhead)
+	return ri.Published.After(old.Published) || old.Published.After(future) && !ri.Published.After(future)
+}
+
+func (db *Database) countLocked(e *entry, n int) {
+	db.networks.Add(e.Addresses, n)
+	if e.Transports == 0 {
+		db.unaddressed += n
+	}
+}
+
+// Get returns a router's RouterInfo, or nil.
 func (db *Database) Get(router i2p.Hash) *i2p.RouterInfo {
 	db.mu.RLock()
 	defer db.mu.RUnlock()
-	return db.routers[router]
+	if e := db.routers[router]; e != nil {
+		return e.info
+	}
+	return nil
 }
 
 // Remove forgets a router.
 func (db *Database) Remove(router i2p.Hash) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
-	delete(db.routers, router)
-	delete(db.floodfills, router)
+	db.removeLocked(router)
+}
+
+func (db *Database) removeLocked(router i2p.Hash) {
+	if e := db.routers[router]; e != nil {
+		db.countLocked(e, -1)
+		delete(db.routers, router)
+		delete(db.floodfills, router)
+	}
 }
 
 // Routers returns all RouterInfos, in no order.
@@ -134,88 +238,67 @@ func (db *Database) Routers() []*i2p.RouterInfo {
 	db.mu.RLock()
 	defer db.mu.RUnlock()
 	all := make([]*i2p.RouterInfo, 0, len(db.routers))
-	for _, ri := range db.routers {
-		all = append(all, ri)
+	for _, e := range db.routers {
+		all = append(all, e.info)
 	}
 	return all
 }
 
-// Len is how many routers are known, and how many of them are floodfills.
+// Len returns how many routers are known, and how many of them are floodfills.
 func (db *Database) Len() (routers, floodfills int) {
 	db.mu.RLock()
 	defer db.mu.RUnlock()
 	return len(db.routers), len(db.floodfills)
 }
 
-// Expire forgets routers that were published long ago: with 90 or fewer none, with
-// many more sooner, as i2pd does it.
-func (db *Database) Expire() {
-	db.mu.Lock()
-	defer db.mu.Unlock()
-	db.expireLocked(db.now())
-}
-
-func (db *Database) expireLocked(now time.Time) {
-	if len(db.routers) <= fewRouters {
-		return
-	}
-	age := minAge + (maxAge-minAge)*fewRouters/time.Duration(len(db.routers))
-	for hash, ri := range db.routers {
-		if now.Sub(ri.Published) > age {
-			delete(db.routers, hash)
-			delete(db.floodfills, hash)
-		}
-	}
-}
-
-// IsFloodfill reports whether a router says that it is a floodfill, and can be
-// spoken to as one: lookups and stores are encrypted for its X25519 key.
-func IsFloodfill(ri *i2p.RouterInfo) bool {
-	_, ok := ri.Identity.EncryptionKey()
-	return ok && strings.Contains(ri.Options["caps"], "f")
-}
-
-// RoutingKey is where key lies among the floodfills on the day of t (UTC).
-func RoutingKey(key i2p.Hash, t time.Time) i2p.Hash {
-	return sha256.Sum256(t.UTC().AppendFormat(key[:len(key):len(key)], "20060102"))
-}
-
-// Floodfills returns the floodfills for key, the closest first by the routing key
-// of today. Those that were not published for an hour come last, since most are
-// gone; those in except are left out.
-func (db *Database) Floodfills(key i2p.Hash, except map[i2p.Hash]bool) []*i2p.RouterInfo {
-	now := db.now()
-	target := RoutingKey(key, now)
-	type candidate struct {
-		ri       *i2p.RouterInfo
-		old      bool
-		distance i2p.Hash
-	}
+// Usable is Len without routers older than 27 hours, and without floodfills that are ineligible or
+// have stopped answering.
+func (db *Database) Usable() (routers, floodfills int) {
+	now := db.config.Now()
 	db.mu.RLock()
-	near := make([]candidate, 0, len(db.floodfills))
-	for hash, ri := range db.floodfills {
-		if except[hash] {
+	defer db.mu.RUnlock()
+	for _, e := range db.routers {
+		if e.age(now) > maxAge {
 			continue
 		}
-		c := candidate{ri: ri, old: now.Sub(ri.Published) > recent}
-		for i := range hash {
-			c.distance[i] = hash[i] ^ target[i]
+		routers++
+		if e.eligible && e.failures < manyFailures {
+			floodfills++
 		}
-		near = append(near, c)
 	}
-	db.mu.RUnlock()
-	slices.SortFunc(near, func(a, b candidate) int {
-		if a.old != b.old {
-			if a.old {
-				return 1
-			}
-			return -1
+	return routers, floodfills
+}
+
+// Expire removes old RouterInfos, sooner in a larger database, as i2pd does. However old they are,
+// it leaves 100 floodfills and 200 other routers with an address.
+func (db *Database) Expire() {
+	now := db.config.Now()
+	for _, ri := range db.expiring(now) {
+		if db.config.Keep == nil || now.Sub(ri.Published).Abs() > maxAge || !db.config.Keep(ri.Hash()) {
+			db.Remove(ri.Hash())
 		}
-		return bytes.Compare(a.distance[:], b.distance[:])
-	})
-	sorted := make([]*i2p.RouterInfo, len(near))
-	for i, c := range near {
-		sorted[i] = c.ri
 	}
-	return sorted
+}
+
+func (db *Database) expiring(now time.Time) (old []*i2p.RouterInfo) {
+	db.mu.Lock()
+	defer db.mu.Unlock()
+	db.expired = now
+	if len(db.routers) <= fewRouters {
+		return nil
+	}
+	limit := minAge + (maxAge-minAge)*fewRouters/time.Duration(len(db.routers))
+	newestFirst := slices.SortedFunc(maps.Values(db.routers), func(a, b *entry) int { return cmp.Compare(a.age(now), b.age(now)) })
+	floodfills, others := 0, 0
+	for _, e := range newestFirst {
+		switch {
+		case e.eligible && floodfills < floodfillFloor:
+			floodfills++
+		case !e.eligible && e.Transports != 0 && others < routerFloor:
+			others++
+		case e.age(now) > limit:
+			old = append(old, e.info)
+		}
+	}
+	return old
 }

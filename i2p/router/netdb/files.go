@@ -104,7 +104,7 @@ func (db *Database) addBytes(b []byte) int {
 		return 0
 	}
 	ri, err := i2p.ParseRouterInfo(b)
-	if err != nil || db.Add(ri) != nil {
+	if err != nil || db.Seed(ri) != nil {
 		return 0
 	}
 	return 1

@@ -86,7 +86,7 @@ func (f *Floodfill) keep(s i2np.DatabaseStore) bool {
 }
 
 func (f *Floodfill) answer(l i2np.DatabaseLookup) {
-	m := i2np.New(i2np.TypeSearchReply, i2np.SearchReply{Key: l.Key, Peers: f.name(l), From: f.db.self}.Body())
+	m := i2np.New(i2np.TypeSearchReply, i2np.SearchReply{Key: l.Key, Peers: f.name(l), From: f.db.config.Self}.Body())
 	if s, ok := f.find(l); ok {
 		m = i2np.New(i2np.TypeDatabaseStore, s.Body())
 	}

@@ -158,8 +158,8 @@ var reserved = func() (all []netip.Prefix) {
 	return all
 }()
 
-// isPublic reports whether a can be the address of a router on the Internet.
-func isPublic(a netip.Addr) bool {
+// IsPublic reports whether a can be the address of a router on the Internet.
+func IsPublic(a netip.Addr) bool {
 	a = a.Unmap()
 	return a.IsValid() && !slices.ContainsFunc(reserved, func(p netip.Prefix) bool { return p.Contains(a) })
 }

@@ -31,7 +31,7 @@ func (t *Transport) reachable(ri *i2p.RouterInfo) (to []target) {
 	for _, a := range targets(ri) {
 		host := a.host.Addr()
 		if host.Is4() && ipv4 || host.Is6() && ipv6 {
-			if t.cfg.Private || isPublic(host) {
+			if t.cfg.Private || IsPublic(host) {
 				to = append(to, a)
 			}
 		}
@@ -141,7 +141,7 @@ func (t *Transport) initiate(conn net.Conn, to *i2p.RouterInfo, a target) (*sess
 		return nil, err
 	}
 
-	b = make([]byte, helloSize+maxHelloPadding)
+	b = make([]byte, helloSize+maxPeerPadding)
 	if _, err = io.ReadFull(conn, b[:helloSize]); err != nil {
 		return nil, err
 	}
@@ -194,9 +194,12 @@ func (t *Transport) newSession(conn net.Conn) *session {
 
 // listen opens a port. Go's defaults would tell it from those of other routers:
 // keep-alive packets, and multipath TCP.
-func listen(at netip.AddrPort) (net.Listener, error) {
+func listen(at netip.AddrPort, early bool) (net.Listener, error) {
 	cfg := net.ListenConfig{KeepAlive: -1}
 	cfg.SetMultipathTCP(false)
+	if early {
+		cfg.Control = freeBind
+	}
 	network := "tcp4"
 	if at.Addr().Is6() {
 		network = "tcp6"
@@ -251,7 +254,7 @@ func (t *Transport) respond(conn net.Conn, from netip.Addr) (*session, *i2p.Rout
 	patience := between(handshakeTimeout, 4*handshakeTimeout)
 	began := time.Now()
 	conn.SetDeadline(began.Add(patience))
-	b := make([]byte, helloSize+maxHelloPadding)
+	b := make([]byte, helloSize+maxPeerPadding)
 	if _, err := io.ReadFull(conn, b[:helloSize]); err != nil {
 		return nil, nil, err
 	}

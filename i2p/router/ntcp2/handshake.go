@@ -23,6 +23,8 @@ const (
 	helloSize = keySize + optionsSize + noise.TagSize
 	// maxHelloPadding keeps them within 287 bytes, beyond which i2pd closes.
 	maxHelloPadding = 287 - helloSize
+	// maxPeerPadding is the most that the specification allows a peer, from version 0.9.69.
+	maxPeerPadding = 880
 	// staticSize is the size of the first part of message 3, the sealed static key.
 	staticSize = keySize + noise.TagSize
 	// maxPayload bounds the second part, which has a RouterInfo. Java I2P takes as much.
@@ -129,7 +131,7 @@ func (h *handshake) readHello(b []byte, private *ecdh.PrivateKey) (options, erro
 		payload: int(binary.BigEndian.Uint16(plain[4:])),
 		clock:   time.Unix(int64(binary.BigEndian.Uint32(plain[8:])), 0),
 	}
-	if o.padding > maxHelloPadding {
+	if o.padding > maxPeerPadding {
 		return o, fmt.Errorf("padding of %d bytes: %w", o.padding, errHandshake)
 	}
 	return o, nil

@@ -70,7 +70,7 @@ func (t *Transport) admit(conn net.Conn, from netip.Addr) (established func(erro
 	c, at := &t.crowd, site(from)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !t.cfg.Private && (!isPublic(from) || c.sites[at] >= t.cfg.MaxPerAddress || c.failures.count(at) >= maxFailures) {
+	if !t.cfg.Private && (!IsPublic(from) || c.sites[at] >= t.cfg.MaxPerAddress || c.failures.count(at) >= maxFailures) {
 		return nil, false
 	}
 	if c.total >= t.cfg.MaxIncoming || len(c.handshakes) >= t.cfg.MaxHandshakes && !c.endSlowestLocked() {

@@ -34,6 +34,8 @@ var (
 	// ErrRefused says that the peer ended our last session with it at once. It is
 	// left alone for refusalTime then.
 	ErrRefused = errors.New("the peer does not want a session")
+	// ErrNotConnected means that there is no session with the peer, nor an attempt at one.
+	ErrNotConnected = errors.New("not connected to the peer")
 )
 
 // A Config says how a Transport works. Router, Keys and Info are needed. Functions
@@ -53,6 +55,9 @@ type Config struct {
 	// Listen has the addresses to accept connections at. Without any the router
 	// only connects to others.
 	Listen []netip.AddrPort
+	// ListenEarly allows addresses in Listen that the machine does not have yet. It only has an
+	// effect on Linux.
+	ListenEarly bool
 	// Source has the addresses to connect from, at most one of each version of IP.
 	// Peers end a session that comes from another address than the published one.
 	// If empty, those in Listen are taken, or else the system chooses.
@@ -181,7 +186,7 @@ func New(cfg Config) (*Transport, error) {
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	for _, a := range cfg.Listen {
-		ln, err := listen(a)
+		ln, err := listen(a, cfg.ListenEarly)
 		if err != nil {
 			t.Close()
 			return nil, fmt.Errorf("ntcp2: %w", err)
@@ -246,6 +251,29 @@ func (t *Transport) Send(to *i2p.RouterInfo, m i2np.Message) error {
 		return err
 	}
 	return p.send(m)
+}
+
+// SendConnected is Send for a peer that is connected or being connected to, and needs no RouterInfo.
+func (t *Transport) SendConnected(to i2p.Hash, m i2np.Message) error {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	if p := t.peers[to]; p != nil {
+		return p.send(m)
+	}
+	return ErrNotConnected
+}
+
+// Reset closes all sessions and forgets which peers refused us, after a change of the machine's
+// network or clock.
+func (t *Transport) Reset() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	clear(t.refused)
+	for _, p := range t.peers {
+		for _, s := range p.sessions {
+			s.conn.Close()
+		}
+	}
 }
 
 // send is called with at least a read lock.
@@ -377,6 +405,7 @@ func (t *Transport) leave(s *session, err error) {
 	p.choose()
 	refused := s.refused(err)
 	if refused {
+		t.stats.rejected.Add(1)
 		t.refuseLocked(p.hash)
 	}
 	gone := len(p.sessions) == 0 && p.attempt == nil
@@ -430,10 +459,18 @@ func (t *Transport) Reachable(ri *i2p.RouterInfo) bool {
 
 // Connected reports whether there is a session with the peer.
 func (t *Transport) Connected(peer i2p.Hash) bool {
+	_, ok := t.Remote(peer)
+	return ok
+}
+
+// Remote returns the address of the current session with a peer, or false if there is none.
+func (t *Transport) Remote(peer i2p.Hash) (netip.Addr, bool) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	p := t.peers[peer]
-	return p != nil && len(p.sessions) > 0
+	if p := t.peers[peer]; p != nil && len(p.sessions) > 0 {
+		return p.sessions[len(p.sessions)-1].remote.Addr(), true
+	}
+	return netip.Addr{}, false
 }
 
 // A Peer is a router that there is a session with.
@@ -468,7 +505,7 @@ func (t *Transport) Peers() []Peer {
 
 type counters struct {
 	bytesReceived, bytesSent, messagesReceived, messagesSent atomic.Uint64
-	expired, dropped                                         atomic.Uint64
+	expired, dropped, rejected                               atomic.Uint64
 	accepted, refused, failedIn, connected, failedOut        atomic.Uint64
 }
 
@@ -481,6 +518,8 @@ type Stats struct {
 	// Accepted and Connected are sessions from and to others, FailedIn and
 	// FailedOut handshakes that led to none. Refused connections were too many.
 	Accepted, Connected, FailedIn, FailedOut, Refused uint64
+	// Rejected are sessions of ours that the peer closed right after the handshake.
+	Rejected uint64
 }
 
 // Stats returns what happened so far.
@@ -489,7 +528,7 @@ func (t *Transport) Stats() Stats {
 	return Stats{
 		BytesReceived: c.bytesReceived.Load(), BytesSent: c.bytesSent.Load(),
 		MessagesReceived: c.messagesReceived.Load(), MessagesSent: c.messagesSent.Load(),
-		Expired: c.expired.Load(), Dropped: c.dropped.Load(),
+		Expired: c.expired.Load(), Dropped: c.dropped.Load(), Rejected: c.rejected.Load(),
 		Accepted: c.accepted.Load(), Connected: c.connected.Load(),
 		FailedIn: c.failedIn.Load(), FailedOut: c.failedOut.Load(), Refused: c.refused.Load(),
 	}

@@ -338,11 +338,11 @@ func TestIsPublic(t *testing.T) {
 		"::": false, "::1": false, "fe80::1": false, "fd00::1": false, "ff02::1": false, "2001:db8::1": false, "201::1": false,
 		"8.8.8.8": true, "30.11.21.1": true, "2a00:1450::1": true,
 	} {
-		if got := isPublic(netip.MustParseAddr(address)); got != want {
-			t.Errorf("isPublic(%s) = %v", address, got)
+		if got := IsPublic(netip.MustParseAddr(address)); got != want {
+			t.Errorf("IsPublic(%s) = %v", address, got)
 		}
 	}
-	if isPublic(netip.Addr{}) {
+	if IsPublic(netip.Addr{}) {
 		t.Error("no address is public")
 	}
 }

@@ -136,7 +136,7 @@ func (s *session) run() {
 // refused reports whether the peer has ended our session as soon as it knew us.
 func (s *session) refused(err error) bool {
 	_, ours := err.(*endError)
-	return !s.incoming && !ours && !s.heard && time.Since(s.since) < 5*time.Second
+	return !s.incoming && !ours && !errors.Is(err, net.ErrClosed) && !s.heard && time.Since(s.since) < 5*time.Second
 }
 
 // errStopped says that the writer has ended because the reader has.

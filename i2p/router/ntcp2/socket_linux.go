@@ -11,10 +11,20 @@ import (
 // size of the send buffer: data on the way does not count.
 const maxUnsent = 64 << 10
 
+// freeBind lets a socket bind to an address that the machine does not have yet.
+func freeBind(_, _ string, raw syscall.RawConn) error {
+	return raw.Control(func(fd uintptr) { unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_FREEBIND, 1) })
+}
+
+// boundUnsent limits how much data waits in the kernel, and for how long. Without the timeout, a
+// session that an address change has cut would accept messages for a quarter of an hour.
 func boundUnsent(conn net.Conn) {
 	if tcp, ok := conn.(*net.TCPConn); ok {
 		if raw, err := tcp.SyscallConn(); err == nil {
-			raw.Control(func(fd uintptr) { unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, maxUnsent) })
+			raw.Control(func(fd uintptr) {
+				unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, maxUnsent)
+				unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(writeTimeout.Milliseconds()))
+			})
 		}
 	}
 }

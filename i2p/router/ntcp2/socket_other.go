@@ -2,9 +2,14 @@
 
 package ntcp2
 
-import "net"
+import (
+	"net"
+	"syscall"
+)
 
 // These do nothing here: see socket_linux.go.
 func quickAck(net.Conn) func() { return func() {} }
 
 func boundUnsent(net.Conn) {}
+
+func freeBind(_, _ string, _ syscall.RawConn) error { return nil }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"os"
 	"time"
 
@@ -19,8 +20,10 @@ const (
 	declinedFor    = 330 * time.Second
 	silentFor      = 3 * time.Minute
 	forgottenAfter = 36 * time.Hour
-	// halfLife is the number of answers after which older ones count half.
-	halfLife = 20
+	sweepInterval  = 10 * time.Minute
+	// Counts are halved every halfLife, and whenever they exceed maxCount.
+	halfLife = 2 * time.Hour
+	maxCount = 20
 )
 
 // A profile has our own measurements of a peer: its own claims do not count, since a
@@ -37,25 +40,57 @@ type profile struct {
 	Updated     time.Time
 }
 
-func (p *profile) decay() {
-	if p.Accepted+p.Refused > halfLife {
+// within reports whether t lies in the last d. A time saved by a clock that was ahead does not.
+func within(t time.Time, d time.Duration, now time.Time) bool {
+	return !t.IsZero() && !t.After(now) && now.Sub(t) <= d
+}
+
+// counts returns Accepted and Refused, decayed until now. A nil profile has none.
+func (p *profile) counts(now time.Time) (accepted, refused float64) {
+	if p == nil {
+		return 0, 0
+	}
+	weight := math.Exp2(-float64(max(now.Sub(p.Updated), 0)) / float64(halfLife))
+	return p.Accepted * weight, p.Refused * weight
+}
+
+func (p *profile) decay(now time.Time) {
+	p.Accepted, p.Refused = p.counts(now)
+	if p.Accepted+p.Refused > maxCount {
 		p.Accepted, p.Refused = p.Accepted/2, p.Refused/2
 	}
+	p.Updated = now
 }
 
-// usable reports whether nothing speaks against a tunnel through the peer now.
+func (p *profile) forgotten(now time.Time) bool { return now.Sub(p.Updated) >= forgottenAfter }
+
+// usable reports whether the peer is free of penalties.
 func (p *profile) usable(now time.Time) bool {
-	return p == nil || now.Sub(p.Unreachable) > unreachableFor && now.Sub(p.Declined) > declinedFor &&
-		now.Sub(p.Silent) > silentFor && (p.Refused < 5 || p.Accepted*4 >= p.Refused)
+	accepted, refused := p.counts(now)
+	return p == nil || !within(p.Unreachable, unreachableFor, now) && !within(p.Declined, declinedFor, now) &&
+		!within(p.Silent, silentFor, now) && (refused < 5 || accepted*4 >= refused)
 }
 
-// capacity is how likely the peer takes a tunnel, between 0 and 1; for a peer that
-// was never asked it is one half.
-func (p *profile) capacity() float64 {
-	if p == nil {
-		return 0.5
+// capacity estimates the probability that the peer accepts a tunnel; one half if it was never asked.
+func (p *profile) capacity(now time.Time) float64 {
+	accepted, refused := p.counts(now)
+	return (accepted + 1) / (accepted + refused + 2)
+}
+
+// proven reports whether recent acceptances outweigh failures.
+func (p *profile) proven(now time.Time) bool {
+	accepted, refused := p.counts(now)
+	return accepted > refused && accepted >= 0.25
+}
+
+// cost orders peers for the fast tier: latency, weighted by the failures to expect. Every proven
+// peer ranks before all others, however slow the network is.
+func (p *profile) cost(now time.Time) float64 {
+	if !p.proven(now) {
+		return math.Inf(1)
 	}
-	return (p.Accepted + 1) / (p.Accepted + p.Refused + 2)
+	capacity := p.capacity(now)
+	return p.Latency.Seconds() / (capacity * capacity * capacity)
 }
 
 // saved is the form of the file.
@@ -71,7 +106,10 @@ func (t *Table) Save(path string) error {
 	t.mu.Lock()
 	s := saved{Version: fileVersion, Profiles: map[string]*profile{}}
 	for hash, p := range t.profiles {
-		if t.now().Sub(p.Updated) < forgottenAfter {
+		if c, ok := t.provisional[hash]; ok {
+			p = &c.profile
+		}
+		if !p.forgotten(t.now()) {
 			s.Profiles[i2p.Base64.EncodeToString(hash[:])] = p
 		}
 	}
@@ -100,13 +138,13 @@ func (t *Table) Load(path string) error {
 		err = fmt.Errorf("format %d is of a newer version of this program", s.Version)
 	}
 	if err != nil {
-		return fmt.Errorf("profiles of peers, %s: %w; remove the file to begin anew", path, err)
+		return fmt.Errorf("profiles of peers, %s: %w", path, err)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for name, p := range s.Profiles {
 		hash, err := i2p.Base64.DecodeString(name)
-		if err == nil && len(hash) == i2p.HashSize && p != nil && t.now().Sub(p.Updated) < forgottenAfter {
+		if err == nil && len(hash) == i2p.HashSize && p != nil && !p.forgotten(t.now()) {
 			t.profiles[i2p.Hash(hash)] = p
 		}
 	}

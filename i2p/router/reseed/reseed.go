@@ -52,11 +52,16 @@ const (
 	enoughInfos   = 100
 	enoughServers = 2
 	serverTimeout = time.Minute
+	// maxInfoAge is the age up to which i2pd accepts a RouterInfo from a server.
+	maxInfoAge = 270 * time.Hour
 )
 
 // ErrPrivate says that the public servers are not asked for a private network, nor
 // by tests.
 var ErrPrivate = errors.New("reseed: the public servers are only for routers of the public network: name other Servers")
+
+// ErrUnreachable means that no server responded at all, as when the machine is offline.
+var ErrUnreachable = errors.New("no server is reachable")
 
 // Config says where RouterInfos come from. The zero value is for the public network.
 type Config struct {
@@ -106,12 +111,15 @@ func Fetch(ctx context.Context, cfg Config) ([]*i2p.RouterInfo, error) {
 	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	var errs []error
 	infos := map[i2p.Hash]*i2p.RouterInfo{}
-	answered := 0
+	answered, reached := 0, false
 	for _, i := range rand.Perm(len(cfg.Servers)) {
 		if ctx.Err() != nil || len(infos) >= enoughInfos && answered >= enoughServers {
 			break
 		}
 		some, err := fetch(ctx, &client, cfg.Servers[i], &cfg)
+		if _, noResponse := err.(*url.Error); !noResponse {
+			reached = true
+		}
 		if err != nil {
 			cfg.Logger.Warn("a reseed server failed", "server", cfg.Servers[i], "err", err)
 			errs = append(errs, fmt.Errorf("%s: %w", cfg.Servers[i], err))
@@ -125,6 +133,9 @@ func Fetch(ctx context.Context, cfg Config) ([]*i2p.RouterInfo, error) {
 		}
 	}
 	if len(infos) == 0 {
+		if !reached {
+			errs = append(errs, ErrUnreachable)
+		}
 		return nil, fmt.Errorf("reseed: no server had RouterInfos: %w", errors.Join(append(errs, context.Cause(ctx))...))
 	}
 	all := make([]*i2p.RouterInfo, 0, len(infos))
@@ -162,7 +173,15 @@ func fetch(ctx context.Context, client *http.Client, server string, cfg *Config)
 	if response.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("answered %s", response.Status)
 	}
-	return read(response.Body, cfg)
+	infos, err := read(response.Body, cfg)
+	if len(infos) == 0 {
+		return nil, err
+	}
+	infos = slices.DeleteFunc(infos, func(ri *i2p.RouterInfo) bool { return time.Since(ri.Published) > maxInfoAge })
+	if len(infos) == 0 {
+		return nil, fmt.Errorf("all RouterInfos are older than %v: %w", maxInfoAge, ErrOld)
+	}
+	return infos, nil
 }
 
 // ReadFile returns the RouterInfos of a su3 file.

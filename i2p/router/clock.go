@@ -1,0 +1,93 @@
+package router
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+)
+
+// A clock compares ours with those of peers, which handshakes tell.
+type clock struct {
+	mu     sync.Mutex
+	peers  map[i2p.Hash]time.Duration // how far each is ahead
+	median time.Duration
+	warned time.Time
+}
+
+const (
+	clockPeers = 64
+	// clockWrong is what several peers must agree on before the operator is told: from 60 s on
+	// routers refuse each other.
+	clockWrong     = 20 * time.Second
+	clockRejected  = time.Minute
+	clockAgreement = 3
+	clockWarnEvery = time.Hour
+)
+
+// heard takes what a handshake told. It returns how wrong our clock is, if the operator must
+// be told now, else 0.
+func (c *clock) heard(peer i2p.Hash, ahead time.Duration) time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.peers == nil {
+		c.peers = map[i2p.Hash]time.Duration{}
+	}
+	evict(c.peers, clockPeers)
+	c.peers[peer] = ahead
+	c.median = c.medianLocked()
+	if len(c.peers) < clockAgreement || c.median.Abs() < clockWrong || time.Since(c.warned) < clockWarnEvery {
+		return 0
+	}
+	c.warned = time.Now()
+	return c.median
+}
+
+func (c *clock) ahead() (median time.Duration, peers int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.median, len(c.peers)
+}
+
+// medianLocked returns the median, which a few peers that lie don't move far.
+func (c *clock) medianLocked() time.Duration {
+	if len(c.peers) == 0 {
+		return 0
+	}
+	all := make([]time.Duration, 0, len(c.peers))
+	for _, ahead := range c.peers {
+		all = append(all, ahead)
+	}
+	slices.Sort(all)
+	return all[(len(all)-1)/2]
+}
+
+// compareClock has the operator told when our clock is wrong.
+func (r *Router) compareClock(peer i2p.Hash, ahead time.Duration) {
+	if wrong := r.clock.heard(peer, ahead); wrong != 0 {
+		r.log.Warn("this machine's clock is wrong: set it, and run NTP; from a minute on other routers refuse this one", "behind", wrong.Round(time.Second))
+	}
+}
+
+// reset discards the comparisons, after our clock has changed.
+func (c *clock) reset() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	clear(c.peers)
+	c.median = 0
+}
+
+// problem returns the text of ProblemClock, or "".
+func (c *clock) problem() string {
+	ahead, peers := c.ahead()
+	if peers < clockAgreement || ahead.Abs() < clockRejected {
+		return ""
+	}
+	direction := "behind"
+	if ahead < 0 {
+		direction = "ahead"
+	}
+	return fmt.Sprintf("this machine's clock is %v %s, so other routers reject this one: set it, and run NTP", ahead.Abs().Round(time.Second), direction)
+}

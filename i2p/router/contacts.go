@@ -1,0 +1,119 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/i2np"
+)
+
+// addressOf returns the RouterInfo by which to connect to a router, or nil.
+func (r *Router) addressOf(router i2p.Hash) *i2p.RouterInfo {
+	if ri := r.db.Get(router); ri != nil {
+		return ri
+	}
+	return r.contacts.Get(router)
+}
+
+// addContact keeps a RouterInfo that somebody else chose for us.
+func (r *Router) addContact(ri *i2p.RouterInfo) {
+	_ = r.contacts.Add(ri) // the database counts those it rejects
+}
+
+// findContact is addressOf, with a lookup if the router is unknown.
+func (r *Router) findContact(ctx context.Context, router i2p.Hash) (*i2p.RouterInfo, error) {
+	if ri := r.addressOf(router); ri != nil {
+		return ri, nil
+	}
+	ri, err := r.exploratory.client.RefreshRouter(ctx, router, r.exploratory.route)
+	if err == nil {
+		r.addContact(ri)
+	}
+	return ri, err
+}
+
+// handleContact handles the netDB messages that connected peers exchange about themselves: i2pd
+// sends its RouterInfo to whoever connects, and Java asks for ours.
+func (r *Router) handleContact(from i2p.Hash, m i2np.Message) bool {
+	if from == (i2p.Hash{}) || from == r.hash { // out of garlic or a tunnel
+		return false
+	}
+	switch m.Type {
+	case i2np.TypeDatabaseStore:
+		s, err := i2np.ParseDatabaseStore(m.Body)
+		if err != nil || s.Key != from || s.Token != 0 {
+			return false
+		}
+		ri, err := s.RouterInfo()
+		if err == nil {
+			r.addContact(ri)
+		}
+		return err == nil
+	case i2np.TypeDatabaseLookup:
+		l, err := i2np.ParseDatabaseLookup(m.Body)
+		if err != nil || l.Key != r.hash || l.Gateway != from || l.Tunnel != 0 || l.Kind != i2np.LookupRouterInfo && l.Kind != i2np.LookupAny {
+			return false
+		}
+		s := i2np.DatabaseStore{Key: r.hash, Type: i2p.StoreRouterInfo, Data: i2np.StoredRouterInfo(r.Info())}
+		r.sendTo(from, 0, i2np.New(i2np.TypeDatabaseStore, s.Body()))
+		return true
+	}
+	return false
+}
+
+// finding looks up routers that a tunnel's message is for and that we don't know, as
+// those after us in a tunnel that we carry for others.
+type finding struct {
+	mu      sync.Mutex
+	waiting map[i2p.Hash][]i2np.Message
+}
+
+// Bounds on what waits for a router to be found.
+const (
+	maxFinding  = 100
+	maxMessages = 20
+)
+
+var errTooManyLookups = errors.New("too many unknown routers are looked up already")
+
+func (f *finding) send(r *Router, to i2p.Hash, m i2np.Message) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	list, known := f.waiting[to]
+	if !known && len(f.waiting) >= maxFinding || len(list) >= maxMessages {
+		r.counters.noRoute.Add(1)
+		return errTooManyLookups
+	}
+	if f.waiting == nil {
+		f.waiting = map[i2p.Hash][]i2np.Message{}
+	}
+	m.Body = slices.Clone(m.Body)
+	f.waiting[to] = append(list, m)
+	if known {
+		return nil
+	}
+	r.running.Go(func() {
+		ctx, cancel := context.WithTimeout(r.ctx, 10*time.Second)
+		defer cancel()
+		ri, err := r.findContact(ctx, to)
+		f.mu.Lock()
+		list := f.waiting[to]
+		delete(f.waiting, to)
+		f.mu.Unlock()
+		if err != nil {
+			r.counters.noRoute.Add(uint64(len(list)))
+			r.log.Debug("dropped messages for an unknown router", "router", to, "count", len(list), "err", err)
+			return
+		}
+		for _, m := range list {
+			if r.transport.Send(ri, m) != nil {
+				r.counters.sendFailed.Add(1)
+			}
+		}
+	})
+	return nil
+}

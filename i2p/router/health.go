@@ -1,0 +1,202 @@
+package router
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease/i2p/router/ntcp2"
+)
+
+// A Problem is a condition that the router cannot fix by itself. It disappears with its cause.
+type Problem struct {
+	Kind ProblemKind
+	// Text states the cause and the fix.
+	Text string
+}
+
+// A ProblemKind classifies a Problem. It is suitable as a metric label.
+type ProblemKind string
+
+// The kinds of Problem.
+const (
+	ProblemClock   ProblemKind = "clock"   // peers reject the machine's time
+	ProblemAddress ProblemKind = "address" // Config.Addresses or Listen is not the machine's
+	ProblemSeeds   ProblemKind = "seeds"   // too few routers are known, and no source has more
+	ProblemOffline ProblemKind = "offline" // nothing arrives from any peer
+	ProblemDisk    ProblemKind = "disk"    // the caches cannot be saved; the router still works
+)
+
+// ProblemKinds returns all kinds in the order of Status.Problems: causes before their effects.
+func ProblemKinds() []ProblemKind {
+	return []ProblemKind{ProblemClock, ProblemAddress, ProblemSeeds, ProblemOffline, ProblemDisk}
+}
+
+type health struct {
+	mu        sync.Mutex
+	problems  map[ProblemKind]string
+	recovered time.Time // the start, or the end of the last local outage
+}
+
+func (h *health) list() (all []Problem) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, kind := range ProblemKinds() {
+		if text := h.problems[kind]; text != "" {
+			all = append(all, Problem{kind, text})
+		}
+	}
+	return all
+}
+
+func (h *health) has(kinds ...ProblemKind) bool {
+	return slices.ContainsFunc(h.list(), func(p Problem) bool { return slices.Contains(kinds, p.Kind) })
+}
+
+// sinceOutage returns the time since the start or the end of the last local outage.
+func (h *health) sinceOutage() time.Duration {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return time.Since(h.recovered)
+}
+
+// report sets a problem, or clears it if text is empty. It logs when a problem begins and ends.
+func (r *Router) report(kind ProblemKind, text string) {
+	r.health.mu.Lock()
+	before := r.health.problems[kind]
+	r.health.problems[kind] = text
+	r.health.mu.Unlock()
+	if before == "" && text != "" {
+		r.log.Warn(text, "problem", kind)
+	} else if before != "" && text == "" {
+		r.log.Info("router problem resolved", "problem", kind)
+	}
+}
+
+// The monitor counts ticks rather than time, so a stalled process is not taken for an outage.
+const (
+	monitorInterval = time.Second
+	// Tunnel tests cause traffic every 10 to 15 s. After probeTicks without any, the router causes
+	// some. After offlineTicks it gives up its tunnels.
+	probeTicks   = 16
+	offlineTicks = 25
+	// addressTicks is how often the machine's addresses are read.
+	addressTicks = 5
+
+	// outageFailures failed connections without a message in between indicate a local cause.
+	outageFailures = 6
+	// addressRejections peers must drop us after the handshake before our address is suspected.
+	addressRejections = 3
+	// clockStep is the smallest jump of the wall clock that invalidates tunnels and the RouterInfo.
+	clockStep = 30 * time.Second
+)
+
+// A monitor detects faults of the machine: outages, clock steps and address changes.
+type monitor struct {
+	*Router
+	tick, wall time.Time   // monotonic and wall time of the previous tick
+	silent     int         // ticks since a message arrived
+	heard      ntcp2.Stats // as of that message
+	missing    netip.Addr  // an address of Config.Listen that the machine does not have
+}
+
+func (r *Router) monitor() {
+	m := monitor{Router: r, tick: time.Now(), wall: r.machine.Now()}
+	for i := 1; r.wait(monitorInterval); i++ {
+		now, wall := time.Now(), r.machine.Now()
+		if step := wall.Sub(m.wall) - now.Sub(m.tick); step.Abs() >= clockStep {
+			m.clockStepped(step)
+		}
+		if i%addressTicks == 0 {
+			m.checkAddresses()
+		}
+		stats := r.transport.Stats()
+		m.checkTraffic(stats)
+		address, clock := m.addressProblem(stats), r.clock.problem()
+		if address+clock != "" && r.hasTunnels() {
+			address, clock = "", "" // a few peers must not be able to declare a working router broken
+		}
+		r.report(ProblemAddress, address)
+		r.report(ProblemClock, clock)
+		m.tick, m.wall = now, wall
+	}
+}
+
+// clockStepped replaces everything that was dated by the old time. A suspend looks the same.
+func (m *monitor) clockStepped(step time.Duration) {
+	m.log.Info("the clock jumped: reconnecting", "by", step.Round(time.Second))
+	m.clock.reset()
+	m.renewInfo()
+	m.loadCache()
+	m.disconnect()
+	m.endOutage()
+	m.reseedNow.signal()
+}
+
+func (m *monitor) checkTraffic(stats ntcp2.Stats) {
+	if stats.MessagesReceived == m.heard.MessagesReceived {
+		switch m.silent++; m.silent {
+		case probeTicks:
+			m.exploreNow.signal()
+		case offlineTicks:
+			m.report(ProblemOffline, "no I2P router answers: check the machine's network connection, and that its firewall allows outgoing TCP")
+			m.disconnect()
+		}
+		return
+	}
+	failures := stats.FailedOut + stats.Rejected - m.heard.FailedOut - m.heard.Rejected
+	if m.silent >= offlineTicks || m.silent > 1 && failures >= outageFailures {
+		m.endOutage()
+	} else {
+		m.peers.Confirm(m.tick)
+	}
+	m.report(ProblemOffline, "")
+	m.silent, m.heard = 0, stats
+}
+
+// disconnect drops all sessions and own tunnels, so that pools stop reporting their leases.
+func (m *monitor) disconnect() {
+	neighbours := m.neighbours.take()
+	m.transport.Reset()
+	for _, peer := range neighbours {
+		m.tunnels.Lost(peer)
+	}
+}
+
+// endOutage withdraws the blame that peers received during a local outage.
+func (m *monitor) endOutage() {
+	m.health.mu.Lock()
+	m.health.recovered = time.Now()
+	m.health.mu.Unlock()
+	m.peers.Forgive()
+}
+
+func (m *monitor) checkAddresses() {
+	local, err := m.machine.Addresses()
+	if err != nil {
+		return // a sandbox may hide them
+	}
+	m.missing = netip.Addr{}
+	for _, listen := range m.config.Listen {
+		if a := listen.Addr().Unmap(); a.IsGlobalUnicast() && !slices.Contains(local, a) {
+			m.missing = a
+		}
+	}
+	if only := m.config.ipv6Only(local); len(local) > 0 && m.ipv6Only.Swap(only) != only {
+		m.log.Info("the machine's IP versions changed", "ipv6_only", only)
+		m.renewInfo()
+	}
+}
+
+func (m *monitor) addressProblem(stats ntcp2.Stats) string {
+	const fix = "correct the router's address setting and restart it, or remove the setting"
+	switch {
+	case m.missing.IsValid():
+		return fmt.Sprintf("this machine does not have the address %v: %s", m.missing, fix)
+	case len(m.config.Addresses) > 0 && stats.Rejected-m.heard.Rejected >= addressRejections:
+		return fmt.Sprintf("peers reject this router, probably because it publishes the address %v and connects from another: %s", m.config.Addresses, fix)
+	}
+	return ""
+}

@@ -1,0 +1,215 @@
+package netdb
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/internal/traits"
+)
+
+// IsFloodfill reports whether a router claims to be a floodfill, and has the X25519 key that
+// lookups and stores are encrypted for.
+func IsFloodfill(ri *i2p.RouterInfo) bool {
+	_, ok := ri.Identity.EncryptionKey()
+	return ok && strings.Contains(ri.Options["caps"], "f")
+}
+
+// eligibleFloodfill applies i2pd's requirements: any tunnel endpoint must be able to connect.
+func eligibleFloodfill(ri *i2p.RouterInfo, a traits.Addresses) bool {
+	return a.Transports&traits.IPv4 != 0 && !strings.ContainsAny(ri.Options["caps"], "UH") && traits.VersionAtLeast(ri, 0, 9, 62)
+}
+
+// RoutingKey is where key lies among the floodfills on the day of t (UTC).
+func RoutingKey(key i2p.Hash, t time.Time) i2p.Hash {
+	return sha256.Sum256(t.UTC().AppendFormat(key[:len(key):len(key)], "20060102"))
+}
+
+// compareDistance orders a and b by their XOR distance from target.
+func compareDistance(target, a, b i2p.Hash) int {
+	for i := range target {
+		if a[i] != b[i] {
+			return cmp.Compare(a[i]^target[i], b[i]^target[i])
+		}
+	}
+	return 0
+}
+
+// Floodfills returns the floodfills that are not in except, the closest to today's routing key first.
+func (db *Database) Floodfills(key i2p.Hash, except map[i2p.Hash]bool) []*i2p.RouterInfo {
+	target := RoutingKey(key, db.config.Now())
+	db.mu.RLock()
+	all := make([]*i2p.RouterInfo, 0, len(db.floodfills))
+	for hash, e := range db.floodfills {
+		if !except[hash] {
+			all = append(all, e.info)
+		}
+	}
+	db.mu.RUnlock()
+	slices.SortFunc(all, func(a, b *i2p.RouterInfo) int { return compareDistance(target, a.Hash(), b.Hash()) })
+	return all
+}
+
+// A record is our experience with a floodfill.
+type record struct {
+	answered  time.Time
+	failures  int       // consecutive timeouts
+	failed    time.Time // the last of them
+	lostStore time.Time // when it acknowledged a store that no other floodfill received
+}
+
+const (
+	// A floodfill is avoided for failurePenalty after a timeout, doubled with each further one.
+	failurePenalty = 2 * time.Minute
+	maxDoublings   = 6
+	// Fewer than manyFailures timeouts may be the fault of our tunnels.
+	manyFailures     = 3
+	lostStorePenalty = 30 * time.Minute
+
+	// A fork with fewer usable floodfills than forkMinimum copies those of its parent.
+	forkMinimum        = 20
+	forkExpireInterval = 10 * time.Minute
+)
+
+// update changes the record of a floodfill, if it is in the database.
+func (db *Database) update(floodfill i2p.Hash, change func(r *record, now time.Time)) {
+	db.mu.Lock()
+	defer db.mu.Unlock()
+	if e := db.floodfills[floodfill]; e != nil {
+		change(&e.record, db.config.Now())
+	}
+}
+
+func (r *record) noteAnswer(now time.Time)    { r.answered, r.failures = now, 0 }
+func (r *record) noteTimeout(now time.Time)   { r.failed, r.failures = now, r.failures+1 }
+func (r *record) noteLostStore(now time.Time) { r.lostStore = now }
+
+// maintainFork expires and refills a fork.
+func (db *Database) maintainFork() {
+	db.mu.RLock()
+	due := db.config.Now().Sub(db.expired) > forkExpireInterval
+	db.mu.RUnlock()
+	if due {
+		db.Expire()
+	}
+	if _, usable := db.Usable(); usable >= forkMinimum {
+		return
+	}
+	db.parent.mu.RLock()
+	defer db.parent.mu.RUnlock()
+	for _, e := range db.parent.floodfills {
+		// The record is not copied: a floodfill decides whether it answers the router.
+		_ = db.insert(entry{Addresses: e.Addresses, info: e.info, eligible: e.eligible}) // may be known already
+	}
+}
+
+// A standing groups floodfills. Distance decides within a group.
+type standing int
+
+const (
+	good    standing = iota
+	suspect          // failed recently, or not seen for a day
+	ineligible
+)
+
+// A selection yields the floodfills for one lookup or store, each at most once.
+type selection struct {
+	db     *Database
+	target i2p.Hash
+	store  bool
+	used   map[i2p.Hash]bool
+	// networks are those of the used floodfills. Only one floodfill per network is used, so that
+	// one operator cannot occupy all places around a key.
+	networks traits.Census
+	// named are floodfills that replies pointed to, including those that db had no room for.
+	named map[i2p.Hash]*entry
+}
+
+func (db *Database) selection(key i2p.Hash) *selection {
+	return &selection{
+		db: db, target: RoutingKey(key, db.config.Now()),
+		used: map[i2p.Hash]bool{}, networks: traits.Census{}, named: map[i2p.Hash]*entry{},
+	}
+}
+
+// use excludes a floodfill and its networks from further choices.
+func (s *selection) use(ri *i2p.RouterInfo) {
+	s.used[ri.Hash()] = true
+	s.networks.Add(s.db.newEntry(ri).Addresses, 1)
+}
+
+// name adds a router that a reply pointed to, and reports whether it is worth asking.
+func (s *selection) name(ri *i2p.RouterInfo) bool {
+	e := s.db.newEntry(ri)
+	if e.eligible {
+		s.named[ri.Hash()] = &e
+	}
+	return e.eligible && s.available(&e)
+}
+
+func (s *selection) available(e *entry) bool {
+	return !s.used[e.info.Hash()] && s.networks.Max(e.Addresses) == 0
+}
+
+// next returns the closest unused floodfill of the best standing, or nil.
+func (s *selection) next(way Route) *i2p.RouterInfo {
+	if s.db.parent != nil && len(s.used) == 0 {
+		s.db.maintainFork()
+	}
+	now := s.db.config.Now()
+	s.db.mu.RLock()
+	defer s.db.mu.RUnlock()
+	// A lost store counts against the whole network, or its next identity would lose the next one.
+	losing := traits.Census{}
+	if s.store {
+		for _, e := range s.db.floodfills {
+			if e.losesStores(now) {
+				losing.Add(e.Addresses, 1)
+			}
+		}
+	}
+	var best *i2p.RouterInfo
+	var bestStanding standing
+	consider := func(hash i2p.Hash, e *entry) {
+		closer := best == nil || compareDistance(s.target, hash, best.Hash()) < 0
+		if !closer && bestStanding == good || !s.available(e) || way.Reachable != nil && !way.Reachable(e.info) {
+			return
+		}
+		if st := s.standing(e, losing, now); best == nil || st < bestStanding || st == bestStanding && closer {
+			best, bestStanding = e.info, st
+		}
+	}
+	for hash, e := range s.db.floodfills {
+		consider(hash, e)
+	}
+	for hash, e := range s.named {
+		if s.db.floodfills[hash] == nil {
+			consider(hash, e)
+		}
+	}
+	if best != nil {
+		s.use(best)
+	}
+	return best
+}
+
+func (s *selection) standing(e *entry, losing traits.Census, now time.Time) standing {
+	switch {
+	case !e.eligible:
+		return ineligible
+	case s.store && (e.losesStores(now) || losing.Max(e.Addresses) > 0):
+		return suspect
+	case s.named[e.info.Hash()] != nil && e.failures < manyFailures:
+		return good // another floodfill believes that it is running
+	case e.failures > 0 && now.Sub(e.failed) < failurePenalty<<min(e.failures-1, maxDoublings), e.age(now) > maxAge:
+		return suspect
+	}
+	return good
+}
+
+func (r *record) losesStores(now time.Time) bool {
+	return !r.lostStore.IsZero() && now.Sub(r.lostStore) < lostStorePenalty
+}

@@ -1,0 +1,124 @@
+package netdb
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/i2np"
+	"github.com/onelease/onelease/internal/retry"
+)
+
+const (
+	// A stored LeaseSet is looked up after verifyDelay and up to verifyJitter, as in i2pd. The delay
+	// doubles with each unconfirmed store: Java floods a key at most three times in 90 s.
+	verifyDelay    = 5 * time.Second
+	verifyJitter   = 3 * time.Second
+	maxVerifyDelay = 80 * time.Second
+)
+
+// Store sends an entry to the closest floodfill, and to the next ones until one acknowledges it.
+// It returns the one that did.
+func (c *Client) Store(ctx context.Context, key i2p.Hash, kind i2p.StoreType, data []byte, route func() (Route, error)) (i2p.Hash, error) {
+	holder, err := c.store(ctx, i2np.DatabaseStore{Key: key, Type: kind, Data: data}, route)
+	if err != nil {
+		return i2p.Hash{}, err
+	}
+	return holder.Hash(), nil
+}
+
+func (c *Client) store(ctx context.Context, s i2np.DatabaseStore, route func() (Route, error)) (*i2p.RouterInfo, error) {
+	x := c.newExchange()
+	defer x.close()
+	floodfills := c.db.selection(s.Key)
+	floodfills.store = true
+	var ack reply
+	acknowledged, failure := false, ErrNoFloodfill
+	for i := 0; i < maxAsked && !acknowledged && ctx.Err() == nil; i++ {
+		way, err := route()
+		if err != nil {
+			failure = err
+			break
+		}
+		floodfill := floodfills.next(way)
+		if floodfill == nil {
+			break
+		}
+		q, err := x.sendStore(floodfill, s, way)
+		if failure = err; err == nil {
+			failure = ErrNoAnswer
+			ack, acknowledged = x.receive(ctx, q.due())
+		}
+	}
+	if !acknowledged {
+		ack, acknowledged = x.receive(ctx, x.lateDeadline())
+	}
+	if acknowledged {
+		c.db.counters.storesConfirmed.Add(1)
+		return ack.query.to, nil
+	}
+	if ctx.Err() != nil {
+		failure = ctx.Err()
+	}
+	if !errors.Is(failure, context.Canceled) {
+		c.db.counters.storesFailed.Add(1)
+	}
+	return nil, fmt.Errorf("store in the netDB: %w", failure)
+}
+
+// PublishLeaseSet stores a signed LeaseSet2, the bytes after its type. It returns nil once a lookup
+// has found it at a floodfill in another network than the one that acknowledged it. Until then it
+// stores the LeaseSet at other floodfills, with backoff. It fails if none acknowledges a store.
+func (c *Client) PublishLeaseSet(ctx context.Context, signed []byte, route func() (Route, error)) error {
+	destination, _, err := i2p.ParseDestination(signed)
+	if err != nil {
+		return fmt.Errorf("publish a LeaseSet: %w", err)
+	}
+	s := i2np.DatabaseStore{Key: destination.Hash(), Type: i2p.StoreLeaseSet2, Data: signed}
+	ls, err := checkLeaseSet(s)
+	if err != nil {
+		return fmt.Errorf("publish a LeaseSet: %w", err)
+	}
+	for delay := verifyDelay; ; delay = min(2*delay, maxVerifyDelay) {
+		holder, err := c.store(ctx, s, route)
+		if err != nil {
+			return err
+		}
+		retry.Sleep(ctx, delay+rand.N(verifyJitter))
+		err = c.verify(ctx, ls, holder, route)
+		if err == ErrNoFloodfill || err == ErrNoAnswer && c.db.config.Private {
+			err = c.verify(ctx, ls, nil, route) // the holder may be the only floodfill
+		}
+		switch {
+		case err == nil:
+			c.db.counters.publicationsConfirmed.Add(1)
+			return nil
+		case ctx.Err() != nil:
+			return fmt.Errorf("publish a LeaseSet: one floodfill has it, no other: %w", ctx.Err())
+		case err == ErrNotFound:
+			c.db.update(holder.Hash(), (*record).noteLostStore)
+		}
+		c.db.counters.publicationsUnconfirmed.Add(1)
+	}
+}
+
+// verify looks up ls as a visitor would, without the holder (if not nil) and its network.
+func (c *Client) verify(ctx context.Context, ls *i2p.LeaseSet2, holder *i2p.RouterInfo, route func() (Route, error)) error {
+	l := c.newLookup(ls.Destination.Hash(), i2np.LookupLeaseSet, route)
+	if holder != nil {
+		l.floodfills.use(holder)
+		l.exclude(holder.Hash())
+		l.attributedOnly = true // the holder knows a reply tunnel, and could confirm itself
+	}
+	l.accept = func(s i2np.DatabaseStore) error {
+		found, err := checkLeaseSet(s)
+		if err == nil && found.Published.Before(ls.Published) {
+			return errStale
+		}
+		return err
+	}
+	return l.run(ctx)
+}

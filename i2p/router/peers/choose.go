@@ -1,0 +1,172 @@
+package peers
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/internal/traits"
+)
+
+// A Request says what tunnel the peers are for.
+type Request struct {
+	Length int
+	// Key is the pool's secret: it fixes the quarters and the order.
+	Key [32]byte
+	// Exploratory tunnels are the router's own; they go through any reliable peer,
+	// and so find out which are fast.
+	Exploratory bool
+	// Used is in how many of Tunnels living tunnels each peer takes part.
+	Used    map[i2p.Hash]int
+	Tunnels int
+	// Listed says that the far end will be in a LeaseSet. It is drawn from all usable peers then, not
+	// from the fast ones: as on i2pd a gateway seldom comes back.
+	Listed bool
+	// Busy are peers that can't be the hop next to us now.
+	Busy map[i2p.Hash]bool
+}
+
+// rules are the diversity rules in force for a choice.
+type rules struct{ share, quarters, networks bool }
+
+// relaxations lists the order in which the rules are dropped, unless Config.Strict is set.
+var relaxations = []rules{{share: true, quarters: true, networks: true}, {quarters: true, networks: true}, {networks: true}, {}}
+
+// attempts is how often a choice starts over when its first hops leave no candidate for a later one.
+const attempts = 3
+
+// Choose returns the peers of a tunnel, the one next to us first.
+func (t *Table) Choose(r Request) ([]*i2p.RouterInfo, error) {
+	if r.Length < 1 {
+		return nil, fmt.Errorf("tunnel of %d hops", r.Length)
+	}
+	t.mu.Lock()
+	c := chooser{Request: r, tiers: t.tiersLocked(), config: &t.config}
+	t.mu.Unlock()
+	c.Listed = r.Listed && r.Length > 1
+	for _, c.fallback = range [][][]*peer{nil, {c.spare}, {c.spare, c.failed}} {
+		allowed := relaxations
+		if t.config.Strict {
+			allowed = allowed[:1]
+		} else if c.fallback == nil {
+			allowed = allowed[:len(allowed)-1] // a slow hop is better than two of one network
+		}
+		for _, c.rules = range allowed {
+			for range attempts {
+				if hops := c.choose(); hops != nil {
+					return hops, nil
+				}
+			}
+		}
+	}
+	return nil, fmt.Errorf("%w: %d, for %d hops", ErrTooFew, len(c.usable), r.Length)
+}
+
+type chooser struct {
+	Request
+	tiers
+	rules
+	config   *Config
+	fallback [][]*peer // tried after the usable peers
+}
+
+// choose fills the places from us outwards. It returns nil if one stays empty.
+func (c *chooser) choose() []*i2p.RouterInfo {
+	var hops []*peer
+	for range c.Length {
+		p := c.next(hops)
+		if p == nil {
+			return nil
+		}
+		hops = append(hops, p)
+	}
+	// Between the ends the key decides the order.
+	if len(hops) > 3 {
+		slices.SortFunc(hops[1:len(hops)-1], func(a, b *peer) int {
+			x, y := c.rank(a), c.rank(b)
+			return bytes.Compare(x[:], y[:])
+		})
+	}
+	infos := make([]*i2p.RouterInfo, len(hops))
+	for i, p := range hops {
+		infos[i] = p.info
+	}
+	return infos
+}
+
+// next draws the hop after the given ones from the best tier that has a candidate.
+func (c *chooser) next(hops []*peer) *peer {
+	from := [][]*peer{c.fast, c.reliable, c.usable}
+	if c.Listed && len(hops) == c.Length-1 {
+		from = from[2:]
+	} else if c.Exploratory {
+		from = from[1:]
+	}
+	for _, tier := range append(from, c.fallback...) {
+		for left := slices.Clone(tier); len(left) > 0; left = left[1:] {
+			i := c.config.IntN(len(left))
+			if c.fits(left[i], hops) {
+				return left[i]
+			}
+			left[i] = left[0]
+		}
+	}
+	return nil
+}
+
+// fits reports whether p may follow the given hops.
+func (c *chooser) fits(p *peer, hops []*peer) bool {
+	place := len(hops)
+	for i, other := range hops {
+		adjacent := i == place-1 || c.Length > 3 // middle hops are reordered
+		if other == p || adjacent && other.Transports&p.Transports == 0 || c.networks && related(p, other) {
+			return false
+		}
+	}
+	switch {
+	case c.networks && place == c.Length-1 && p.Transports&traits.IPv4 == 0:
+		return false // the far end exchanges messages with arbitrary routers
+	case c.networks && place == 0 && c.known.Max(p.Addresses) >= crowdSize:
+		return false
+	case c.share && c.Tunnels >= 3 && 3*(c.Used[p.hash]+1) > c.Tunnels+1:
+		return false
+	case c.quarters && !c.Exploratory && !c.inQuarter(p, place):
+		return false
+	}
+	return place > 0 || !c.Busy[p.hash] && c.config.Reachable(p.info)
+}
+
+// rank is a peer's position under the pool's key.
+func (c *chooser) rank(p *peer) i2p.Hash {
+	return sha256.Sum256(append(c.Key[:len(c.Key):len(c.Key)], p.hash[:]...))
+}
+
+// inQuarter reports whether a peer's quarter allows it a place. A listed gateway may be any peer
+// except the fast ones that can be our neighbour.
+func (c *chooser) inQuarter(p *peer, place int) bool {
+	quarter, length := c.rank(p)[0]&3, c.Length
+	switch {
+	case place == length-1 && c.Listed:
+		return !c.inQuarter(p, 0) || !slices.Contains(c.fast, p)
+	case length == 1:
+		return true
+	case length == 2:
+		return int(quarter/2) == place
+	case place == 0:
+		return quarter == 0
+	case place == length-1:
+		return quarter == 1
+	}
+	return quarter >= 2
+}
+
+// related reports whether two peers may have the same operator.
+func related(a, b *peer) bool {
+	if family := a.info.Options["family"]; family != "" && family == b.info.Options["family"] {
+		return true
+	}
+	return slices.ContainsFunc(a.Networks, func(n netip.Prefix) bool { return slices.Contains(b.Networks, n) })
+}

@@ -1,0 +1,199 @@
+package peers
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/internal/traits"
+)
+
+const (
+	minFast     = 12
+	maxFast     = 40
+	maxReliable = 100
+
+	// One network has at most usablePerNetwork usable peers, and one reliable peer.
+	usablePerNetwork = 2
+	// A network with crowdSize or more known routers supplies no reliable peer and no neighbour.
+	// A single place among the ten or so neighbours of a pool would be a tenth of its tunnels.
+	crowdSize = 12
+
+	// The tiers are rebuilt after tiersLifetime, or after shortLifetime while there are few peers.
+	tiersLifetime = 30 * time.Second
+	shortLifetime = 200 * time.Millisecond
+
+	// A peer whose RouterInfo is older than staleAge has probably left or moved.
+	staleAge = 27 * time.Hour
+)
+
+// A peer is an eligible router with its parsed claims. It is immutable.
+type peer struct {
+	traits.Addresses
+	info      *i2p.RouterInfo
+	hash      i2p.Hash
+	bandwidth int // index into bandwidthClasses
+	// slow peers claim little bandwidth or moderate congestion. Like i2pd, we keep them out of the
+	// tunnels of Destinations.
+	slow bool
+}
+
+const bandwidthClasses = "KLMNOPX"
+
+// newPeer returns nil if the router is not eligible.
+func newPeer(ri *i2p.RouterInfo) *peer {
+	if !eligible(ri) {
+		return nil
+	}
+	caps := ri.Options["caps"]
+	return &peer{
+		Addresses: traits.Of(ri), info: ri, hash: ri.Hash(), bandwidth: strings.LastIndexAny(bandwidthClasses, caps),
+		slow: !strings.ContainsAny(caps, "OPX") || strings.Contains(caps, "D"),
+	}
+}
+
+// eligible reports whether a router can be a hop by what it publishes: an X25519 key, short build
+// records, no severe congestion, and an NTCP2 address, the only kind that we can check.
+func eligible(ri *i2p.RouterInfo) bool {
+	if _, ok := ri.Identity.EncryptionKey(); !ok || strings.ContainsAny(ri.Options["caps"], "KUHEG") {
+		return false
+	}
+	return traits.VersionAtLeast(ri, 0, 9, 57) && traits.Of(ri).Transports&traits.NTCP2 != 0
+}
+
+// tiers are the peers to choose from. Slices are replaced, never changed.
+type tiers struct {
+	made     time.Time
+	fast     []*peer // for Destinations; a subset of reliable
+	reliable []*peer // for exploratory tunnels; a subset of usable
+	usable   []*peer // for listed gateways, in random order
+	spare    []*peer // slow, stale or (unless Config.Strict) over the limit of their network
+	failed   []*peer // penalized for a recent failure: the last resort
+	known    traits.Census
+}
+
+func (t *tiers) outdated(now time.Time) bool {
+	lifetime := tiersLifetime
+	if len(t.fast) < minFast {
+		lifetime = shortLifetime
+	}
+	return t.made.IsZero() || now.Sub(t.made) >= lifetime
+}
+
+// drop removes a peer that failed. Rebuilding the tiers from thousands of routers after each
+// failure would cost too much.
+func (t *tiers) drop(router i2p.Hash) {
+	for _, tier := range []*[]*peer{&t.fast, &t.reliable, &t.usable, &t.spare} {
+		if i := slices.IndexFunc(*tier, func(p *peer) bool { return p.hash == router }); i >= 0 {
+			*tier = slices.Concat((*tier)[:i], (*tier)[i+1:])
+		}
+	}
+	if len(t.fast) < minFast {
+		t.made = time.Time{}
+	}
+}
+
+// A ranked is a peer with its current measurements.
+type ranked struct {
+	*peer
+	profile  *profile
+	capacity float64
+	cost     float64
+	age      time.Duration // of its RouterInfo, in whole hours
+}
+
+// rankLocked returns the eligible peers, the most likely to accept a tunnel first.
+func (t *Table) rankLocked(now time.Time) []*ranked {
+	routers := t.config.Routers()
+	parsed := make(map[*i2p.RouterInfo]*peer, len(routers))
+	var all []*ranked
+	for _, ri := range routers {
+		p, ok := t.parsed[ri]
+		if !ok {
+			p = newPeer(ri)
+		}
+		if parsed[ri] = p; p != nil && !t.siblings[p.hash] {
+			profile := t.profiles[p.hash]
+			all = append(all, &ranked{p, profile, profile.capacity(now), profile.cost(now), now.Sub(ri.Published).Truncate(time.Hour)})
+		}
+	}
+	t.parsed = parsed
+	shuffle(all, t.config.IntN)
+	slices.SortFunc(all, func(a, b *ranked) int {
+		return cmp.Or(cmp.Compare(b.capacity, a.capacity), cmp.Compare(a.cost, b.cost), cmp.Compare(a.age, b.age), cmp.Compare(b.bandwidth, a.bandwidth))
+	})
+	return all
+}
+
+func (t *Table) tiersLocked() tiers {
+	now := t.now()
+	if !t.tiers.outdated(now) {
+		return t.tiers
+	}
+	all := t.rankLocked(now)
+	next := tiers{made: now, known: make(traits.Census, len(all))}
+	fresh, quick := 0, 0
+	for _, r := range all {
+		next.known.Add(r.Addresses, 1)
+		if !r.slow {
+			quick++
+			if r.age <= staleAge {
+				fresh++
+			}
+		}
+	}
+	var reliable, reserve, declined []*ranked
+	taken, failed := make(traits.Census, len(all)), traits.Census{}
+	for _, r := range all {
+		slow := r.slow && quick > 0
+		if !r.profile.usable(now) {
+			if failed.Add(r.Addresses, 1); !t.config.Strict || failed.Max(r.Addresses) <= usablePerNetwork {
+				next.failed = append(next.failed, r.peer)
+			}
+			if !slow && !within(r.profile.Unreachable, unreachableFor, now) {
+				declined = append(declined, r)
+			}
+			continue
+		}
+		taken.Add(r.Addresses, 1)
+		switch place := taken.Max(r.Addresses); {
+		case place > usablePerNetwork && t.config.Strict:
+		case slow, r.age > staleAge && fresh >= minFast && !r.profile.proven(now):
+			next.spare = append(next.spare, r.peer)
+		case place > usablePerNetwork:
+			next.spare, reserve = append(next.spare, r.peer), append(reserve, r)
+		case place > 1 || next.known.Max(r.Addresses) >= crowdSize || len(reliable) == maxReliable:
+			next.usable, reserve = append(next.usable, r.peer), append(reserve, r)
+		default:
+			next.usable, reliable = append(next.usable, r.peer), append(reliable, r)
+		}
+	}
+	if !t.config.Strict && len(reliable) < minFast { // a small network needs all its peers
+		slices.SortStableFunc(declined, func(a, b *ranked) int { return a.profile.Declined.Compare(b.profile.Declined) })
+		reserve = append(reserve, declined...)
+		for _, r := range reserve[:min(len(reserve), minFast-len(reliable))] {
+			if reliable = append(reliable, r); !slices.Contains(next.usable, r.peer) {
+				next.usable = append(next.usable, r.peer)
+			}
+		}
+	}
+	shuffle(next.usable, t.config.IntN)
+	shuffle(next.spare, t.config.IntN)
+	slices.SortStableFunc(reliable, func(a, b *ranked) int { return cmp.Compare(a.cost, b.cost) })
+	for _, r := range reliable {
+		next.reliable = append(next.reliable, r.peer)
+	}
+	next.fast = next.reliable[:min(max(minFast, len(reliable)/2), maxFast, len(reliable))]
+	t.tiers = next
+	return next
+}
+
+// shuffle is rand.Shuffle with another source of numbers.
+func shuffle[E any](all []E, intN func(int) int) {
+	for i := len(all) - 1; i > 0; i-- {
+		j := intN(i + 1)
+		all[i], all[j] = all[j], all[i]
+	}
+}

@@ -1,0 +1,88 @@
+package router
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/i2np"
+)
+
+// reconnectTimeout allows for a handshake with two lost segments.
+const reconnectTimeout = 8 * time.Second
+
+// closed reconnects to a peer that shares a tunnel with us, since it may only have closed an idle
+// session. It does so for own and transit tunnels alike, or the peer could tell them apart.
+func (r *Router) closed(peer i2p.Hash, cause error) {
+	r.log.Debug("session closed", "peer", peer, "err", cause)
+	r.running.Go(func() {
+		if !r.neighbours.has(peer) {
+			return
+		}
+		ctx, cancel := context.WithTimeout(r.ctx, reconnectTimeout)
+		defer cancel()
+		if err := (*tunnelRouter)(r).Connect(ctx, peer); err != nil && r.ctx.Err() == nil && r.tunnels.Neighbour(peer) {
+			r.peers.Unreachable(peer)
+			r.tunnels.Lost(peer)
+		}
+	})
+}
+
+// neighbours are the peers with which we exchanged a tunnel build message within the lifetime of a
+// tunnel. Membership depends only on what the peer has seen itself, not on whose tunnel it is.
+type neighbours struct {
+	mu    sync.Mutex
+	last  map[i2p.Hash]time.Time
+	swept time.Time
+}
+
+const (
+	neighbourLifetime = 11 * time.Minute
+	maxNeighbours     = 20_000
+)
+
+// note records a message to or from a peer.
+func (n *neighbours) note(peer i2p.Hash, m i2np.Message) {
+	if m.Type != i2np.TypeShortBuild {
+		return
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	now := time.Now()
+	if n.last == nil {
+		n.last = map[i2p.Hash]time.Time{}
+	}
+	if now.Sub(n.swept) > time.Minute {
+		n.swept = now
+		maps.DeleteFunc(n.last, func(_ i2p.Hash, at time.Time) bool { return now.Sub(at) > neighbourLifetime })
+	}
+	evict(n.last, maxNeighbours)
+	n.last[peer] = now
+}
+
+func (n *neighbours) has(peer i2p.Hash) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return time.Since(n.last[peer]) <= neighbourLifetime
+}
+
+// take returns all neighbours and forgets them.
+func (n *neighbours) take() []i2p.Hash {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	defer clear(n.last)
+	return slices.Collect(maps.Keys(n.last))
+}
+
+// evict removes random entries until m has fewer than limit.
+func evict[V any](m map[i2p.Hash]V, limit int) {
+	for key := range m {
+		if len(m) < limit {
+			return
+		}
+		delete(m, key)
+	}
+}

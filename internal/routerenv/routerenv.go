@@ -1,0 +1,65 @@
+// Package routerenv is the seam between a router and its machine: sockets, wall clock and network
+// interfaces. Package netsim has the only other implementation.
+package routerenv
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/i2np"
+	"github.com/onelease/onelease/i2p/router/ntcp2"
+)
+
+// A Machine is what a router runs on.
+type Machine interface {
+	NewTransport(ntcp2.Config) (Transport, error)
+	// Now reads the wall clock, which may be wrong or jump. It has no monotonic reading.
+	Now() time.Time
+	// Addresses returns the machine's IP addresses, without loopback and link-local ones.
+	Addresses() ([]netip.Addr, error)
+}
+
+// A Transport has the methods of ntcp2.Transport that a router uses.
+type Transport interface {
+	Serve()
+	Close() error
+	Reset()
+	Connect(context.Context, *i2p.RouterInfo) error
+	Send(*i2p.RouterInfo, i2np.Message) error
+	SendConnected(i2p.Hash, i2np.Message) error
+	Reachable(*i2p.RouterInfo) bool
+	Remote(i2p.Hash) (netip.Addr, bool)
+	Peers() []ntcp2.Peer
+	Stats() ntcp2.Stats
+}
+
+// Host is the real machine.
+type Host struct{}
+
+// NewTransport calls ntcp2.New.
+func (Host) NewTransport(c ntcp2.Config) (Transport, error) {
+	t, err := ntcp2.New(c)
+	if err != nil {
+		return nil, err
+	}
+	return t, nil
+}
+
+// Now implements Machine.
+func (Host) Now() time.Time { return time.Now().Round(0) }
+
+// Addresses implements Machine.
+func (Host) Addresses() (all []netip.Addr, err error) {
+	addresses, err := net.InterfaceAddrs()
+	for _, a := range addresses {
+		if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().IsGlobalUnicast() {
+			all = append(all, p.Addr())
+		}
+	}
+	return all, err
+}
+
+var _ Machine = Host{}
