@@ -126,7 +126,7 @@ func BenchmarkTakeOver(b *testing.B) {
 		}
 		x.adopt(x.newPair([32]byte{byte(i), byte(i >> 8)}, false, time.Now()))
 		x.pair.in[0].id = 1
-		disk.values[storeKey(x.number, sessionValue)] = x.state(x.pair.out.chain)
+		disk.values[storeKey(x.number, sessionValue)] = x.state(x.pair, x.pair.out.chain)
 		x.mu.Unlock()
 	}
 	for b.Loop() {

@@ -25,21 +25,22 @@ type FileStore struct {
 	syncing sync.Mutex
 	synced  uint64 // written is on the disk up to here
 
-	mu      sync.Mutex
-	taken   bool
-	file    *valueFile // nil before Take and after Close
-	values  map[uint64][]byte
-	written uint64 // values, in all files
+	mu        sync.Mutex
+	taken     bool
+	discarded error
+	file      *valueFile // nil before Take and after Close
+	values    map[uint64][]byte
+	written   uint64 // values, in all files
 }
 
 var errNotTaken = errors.New("store is used before Take or after Close")
 
 // NewFileStore returns the store in a directory, which it creates if need be, for one
 // Sessions: there are as many stores of a directory as there were processes. The key
-// seals the files: they are as secret as the messages that are still to come. On Linux
-// a file is not taken up if it was copied or restored from a backup, or if the machine
-// stopped while it was in use. Elsewhere keep the directory out of backups, and delete
-// it after a power cut.
+// seals the files: they are as secret as the messages that are still to come. Sessions
+// are not resumed from a file that was copied or restored from a backup, or was in use when the
+// machine stopped. Detecting that takes Linux and a file system with birth times; elsewhere they are
+// never resumed. A restored snapshot of the file system or machine is not detected.
 func NewFileStore(dir string, key [32]byte) (*FileStore, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
@@ -78,7 +79,7 @@ func (s *FileStore) Take() (map[uint64][]byte, error) {
 			return nil, errors.Join(err, file.Close())
 		}
 		if found != nil || err != nil {
-			values = found
+			values, s.discarded = found, err
 			break
 		}
 	}
@@ -92,6 +93,13 @@ func (s *FileStore) Take() (map[uint64][]byte, error) {
 	}
 	s.remove(older)
 	return values, nil
+}
+
+// Discarded returns why Take did not return the previous holder's values, or nil.
+func (s *FileStore) Discarded() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.discarded
 }
 
 // create makes the file after all others, and returns the numbers of those.
@@ -143,6 +151,7 @@ func (s *FileStore) files() ([]uint64, error) {
 // next holder deletes the rest.
 func (s *FileStore) remove(older []uint64) {
 	for _, number := range slices.Backward(older) {
+		removeMarkers(filePath(s.dir, number))
 		_ = os.Remove(filePath(s.dir, number))
 	}
 }
@@ -152,6 +161,7 @@ func (s *FileStore) Put(key uint64, value []byte, sync bool) error {
 	s.mu.Lock()
 	err := s.write(key, value)
 	written := s.written
+	sync = sync || err == nil && s.file.size >= s.file.limit // which compacts the file
 	s.mu.Unlock()
 	if err != nil || !sync {
 		return err
@@ -214,9 +224,14 @@ func (s *FileStore) sync(written uint64) error {
 	}
 	s.mu.Lock()
 	file, upTo := s.file, s.written
-	s.mu.Unlock()
 	if file == nil {
+		s.mu.Unlock()
 		return errNotTaken
+	}
+	count := file.count
+	s.mu.Unlock()
+	if err := file.marker.advance(count); err != nil {
+		return errors.Join(file.check(), err)
 	}
 	if err := file.Sync(); err != nil {
 		return err
@@ -248,6 +263,7 @@ func (s *FileStore) replace() error {
 	}
 	if err != nil {
 		_ = file.Close()
+		removeMarkers(file.Name())
 		// The next holder would take it for the newest.
 		if err := os.Remove(filePath(s.dir, file.number)); err != nil {
 			s.file = nil

@@ -71,8 +71,8 @@ func TestFileStore(t *testing.T) {
 		}
 		first = second
 	}
-	if files, _ := os.ReadDir(dir); len(files) != 1 {
-		t.Errorf("%d files are left, want 1", len(files))
+	if files, _ := os.ReadDir(dir); len(files) != 2 {
+		t.Errorf("%d files are left, want one and its marker", len(files))
 	}
 }
 

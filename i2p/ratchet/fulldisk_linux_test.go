@@ -40,3 +40,25 @@ func TestFileStoreFullDisk(t *testing.T) {
 		t.Error("the file is not replaced once there is room")
 	}
 }
+
+// CheckStore reports a full disk and, without any traffic, its end. The session then continues.
+func TestCheckStore(t *testing.T) {
+	signal.Ignore(unix.SIGXFSZ)
+	defer signal.Reset(unix.SIGXFSZ)
+	store, err := NewFileStore(t.TempDir(), [32]byte{1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer store.Close()
+	a, b := newSide(t, Config{}), newSide(t, Config{Store: store})
+	meet(t, a, b)
+	a.open(t, b.seal(t, 3, Options{}))
+	limitFiles(t, 0)
+	opened, full := b.Open(a.seal(t, 4, Options{}), &b.m), b.CheckStore()
+	limitFiles(t, unix.RLIM_INFINITY)
+	if after := b.CheckStore(); opened == nil || full == nil || after != nil {
+		t.Fatalf("on a full disk Open: %v, CheckStore: %v; afterwards: %v", opened, full, after)
+	}
+	b.open(t, a.seal(t, 5, Options{}))
+	a.open(t, b.seal(t, 5, Options{}))
+}

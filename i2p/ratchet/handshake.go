@@ -134,6 +134,8 @@ type initiator struct {
 	// question is what a reply acknowledges.
 	question ask
 	answered bool
+	// overtaken is set if another handshake completed while this one was open.
+	overtaken bool
 }
 
 // sealNewSession makes a New Session message of b[at:], whose first newSize bytes are
@@ -176,8 +178,9 @@ type responder struct {
 	kem       []byte        // encapsulation key, which takes five times as much once it is read
 	static    [keySize]byte // zero if the message is unbound
 	tags      chain         // of the replies
-	replied   time.Time     // first, zero before
-	leaseSet  uint64        // version of ours when the message came
+	expires   time.Time
+	first     uint32 // number of the pair that the first reply proposed, 0 before
+	leaseSet  uint64 // version of ours when the message came
 }
 
 // openNewSession opens a New Session message in place. secret is what our static key

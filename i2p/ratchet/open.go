@@ -24,6 +24,8 @@ type Message struct {
 	Acked []uint64
 	// Ended says that the sender ended the session. The next Seal begins anew.
 	Ended bool
+
+	hadLeaseSet bool // only the first one is verified
 }
 
 // Open reads a garlic message (the data of the I2NP message after its length) into
@@ -33,7 +35,11 @@ type Message struct {
 // The error is ErrUnknown for what nobody sent us, ErrReplay for what was opened
 // before, ErrBusy if more new sessions come than we take. All of them are normal on
 // a network, and there is nothing to do but to drop the message. ErrTakenOver is not.
-func (s *Sessions) Open(garlic []byte, m *Message) error {
+func (s *Sessions) Open(garlic []byte, m *Message) error { return s.OpenFrom(nil, 0, garlic, m) }
+
+// OpenFrom is Open for a message that came through a known router and inbound tunnel. Each of these
+// has a guaranteed share of MaxNewPerSecond, so junk through one does not shut out the others.
+func (s *Sessions) OpenFrom(router *Source, tunnel uint32, garlic []byte, m *Message) error {
 	*m = Message{Cloves: m.Cloves[:0], Acked: m.Acked[:0]}
 	if len(garlic) < tagSize+noise.TagSize {
 		return fmt.Errorf("%w: %d bytes", ErrUnknown, len(garlic))
@@ -42,7 +48,14 @@ func (s *Sessions) Open(garlic []byte, m *Message) error {
 	if in, number := s.index.find(tagOf(garlic)); in != nil {
 		return in.session.open(in, number, garlic, m, now)
 	}
-	return s.openNewSession(garlic, m, now)
+	if len(garlic) < suites[0].newSize()+noise.TagSize {
+		return ErrUnknown
+	}
+	share := router.share(tunnel, s.newcomers.rate)
+	if !s.newcomers.allowWith(share, now) {
+		return ErrBusy
+	}
+	return s.openNewSession(share, garlic, m, now)
 }
 
 func (x *Session) open(in *inbound, number int, garlic []byte, m *Message, now time.Time) error {
@@ -74,14 +87,14 @@ func (x *Session) open(in *inbound, number int, garlic []byte, m *Message, now t
 		x.heardOn(in, m, now)
 	}
 	err = x.read(payload, in, number, m, now)
-	if x.all.lasting && x.pair != nil && len(x.pair.out.ready) == 0 && x.saver.busy == nil {
-		x.save() // while the answer is being made
+	if x.all.lasting && x.pair != nil && x.saver.busy == nil && (len(x.pair.out.ready) == 0 || x.saver.stored < x.saver.state) {
+		x.save(x.pair) // while the answer is being made
 	}
 	return err
 }
 
-// openReply opens a reply to a New Session message of ours. The first one makes
-// the pair; the remote may have sent several before it hears from us.
+// openReply opens a reply to a New Session message of ours. The first one to each makes
+// a pair; the remote may have sent several before it hears from us.
 func (x *Session) openReply(in *inbound, number int, garlic []byte, m *Message, now time.Time) ([]byte, error) {
 	if !in.expects(number, tagOf(garlic)) {
 		return nil, ErrReplay
@@ -91,62 +104,21 @@ func (x *Session) openReply(in *inbound, number int, garlic []byte, m *Message, 
 		return nil, err
 	}
 	in.replied(&x.all.index, number)
-	x.confirmed(in.initiator.question, m)
-	in.initiator.question = ask{}
-	if !in.initiator.answered {
-		for _, other := range x.initiators {
-			other.initiator.answered = true // later replies bring data only
-		}
+	if h := in.initiator; !h.answered {
+		h.answered = true // later replies bring data only
+		x.confirmed(h.question, m, now)
 		p := x.newPair(secret, true, now)
 		p.begun = in.heard
-		x.adopt(p)
+		x.accept(p, h)
 	}
 	return payload, nil
 }
 
-// adopt makes a pair the one that our messages go by.
-func (x *Session) adopt(p *pair) {
-	x.end()
-	x.pair, x.responder, x.doubt = p, nil, doubt{}
-	x.known.Store(true)
-}
-
-// heardOn follows what it means that the remote used a tag set.
-func (x *Session) heardOn(in *inbound, m *Message, now time.Time) {
-	p := in.pair
-	if p.proposed {
-		x.confirmed(p.proposal, m)
-		x.choose(p)
-	}
-	p.used(in)
-}
-
-// choose makes the proposal that the remote has chosen the pair, and drops the others.
-func (x *Session) choose(p *pair) {
-	p.proposed, p.secret = false, [32]byte{}
-	x.others = slices.DeleteFunc(x.others, func(other *pair) bool {
-		if other.proposed {
-			other.stop(&x.all.index)
-		}
-		return other.proposed || other == p
-	})
-	x.adopt(p)
-}
-
-// used notes that the remote uses a tag set: once it does that with the newest one it
-// has our part of the exchange, and the sets before are over.
-func (p *pair) used(in *inbound) {
-	if in != p.in[len(p.in)-1] || !p.hearing.pending {
-		return
-	}
-	p.hearing.pending = false
-	for _, old := range p.in[:len(p.in)-1] {
-		old.replaced = true
-	}
-}
-
 // confirmed notes that the remote has a message of ours.
-func (x *Session) confirmed(question ask, m *Message) {
+func (x *Session) confirmed(question ask, m *Message, now time.Time) {
+	if !question.sent.IsZero() {
+		x.measure(now.Sub(question.sent))
+	}
 	if question.token != 0 {
 		m.Acked = append(m.Acked, question.token)
 	}
@@ -169,14 +141,16 @@ func (x *Session) read(payload []byte, in *inbound, number int, m *Message, now 
 		case !existing:
 		case kind == blockNextKey:
 			err = x.readNextKey(data, in, now)
-		case kind == blockAck:
-			x.readAcks(data, m)
-		case kind == blockAckRequest && in.pair == x.pair: // the acknowledgement goes by that one
-			x.acks = appendLast(x.acks, refer(in.id, number), maxAcks)
+		case kind == blockAck && in.pair == x.pair: // message numbers belong to one pair
+			x.readAcks(data, m, now)
+		case kind == blockAckRequest:
+			in.pair.acks = appendLast(in.pair.acks, refer(in.id, number), maxAcks)
 		case kind == blockTermination:
 			m.Ended = true
 			if in.pair == x.pair {
 				x.end()
+			} else {
+				in.pair.retire()
 			}
 		}
 		if err != nil {
@@ -195,55 +169,17 @@ func (x *Session) readClove(data []byte, m *Message) error {
 		m.Cloves = append(m.Cloves, clove)
 		return nil
 	}
-	if ls := x.readLeaseSet(clove.Body); ls != nil {
-		m.LeaseSet, x.vouched = ls, true
-		x.setLeaseSet(ls)
+	if !m.hadLeaseSet {
+		m.hadLeaseSet, m.LeaseSet = true, x.readLeaseSet(clove.Body)
 	}
 	return nil
 }
 
-// setLeaseSet keeps the LeaseSet of the remote, for a successor too: many remotes
-// publish none.
-func (x *Session) setLeaseSet(ls *i2p.LeaseSet2) {
-	x.leaseSet = ls
-	if x.all.lasting {
-		if value, err := ls.AppendBody(nil); err == nil {
-			// A successor without it must wait until the remote sends another one.
-			_ = x.all.store.Put(storeKey(x.number, leaseSetValue), append(value, ls.Signature...), false)
-		}
-	}
-}
-
-// readLeaseSet returns the LeaseSet of a DatabaseStore message if it is one of the
-// remote, and newer than the one that we have.
-func (x *Session) readLeaseSet(store []byte) *i2p.LeaseSet2 {
-	const header = i2p.HashSize + 1 + 4 // key, type, reply token
-	if len(store) < header || store[i2p.HashSize] != i2p.StoreLeaseSet2 || binary.BigEndian.Uint32(store[i2p.HashSize+1:]) != 0 {
-		return nil
-	}
-	ls, _, err := i2p.ParseLeaseSet2(store[header:])
-	if err != nil || ls.Destination.Hash() != i2p.Hash(store) {
-		return nil
-	}
-	if old := x.leaseSet; old != nil {
-		same := ls.Destination == old.Destination
-		if same && !ls.Published.After(old.Published) || !same && x.vouched {
-			x.vouched = true
-			return nil
-		}
-	}
-	ours := func(key i2p.EncryptionKey) bool { return string(key.Key) == string(x.remote[:]) }
-	if !slices.ContainsFunc(ls.Keys, ours) || ls.Verify() != nil {
-		return nil
-	}
-	return ls
-}
-
-func (x *Session) readAcks(data []byte, m *Message) {
+func (x *Session) readAcks(data []byte, m *Message, now time.Time) {
 	for ; len(data) >= 4; data = data[4:] {
 		message := reference(binary.BigEndian.Uint32(data))
 		if i := slices.IndexFunc(x.asks, func(a ask) bool { return a.message == message }); i >= 0 {
-			x.confirmed(x.asks[i], m)
+			x.confirmed(x.asks[i], m, now)
 			x.doubt = doubt{}
 			x.asks = slices.Delete(x.asks, i, i+1)
 		}
@@ -270,6 +206,7 @@ func (x *Session) readNextKey(data []byte, in *inbound, now time.Time) error {
 		x.saver.state++
 		return nil
 	}
+	p.keyRequested = true
 	if in != p.in[len(p.in)-1] || !part.same(forwardKey(in.id+1)) || !x.all.costly.allow(now) {
 		return nil
 	}
@@ -290,7 +227,7 @@ func (x *Session) readNextKey(data []byte, in *inbound, now time.Time) error {
 // that it takes a key exchange with one after the other, as in i2pd. But a short message can't be
 // of a type with ML-KEM. The first exchange was allowed; those that follow count too, so that a
 // flood of junk takes no more time than with a single key.
-func (s *Sessions) tryKeys(garlic []byte, now time.Time) (payload []byte, a *responder, err error) {
+func (s *Sessions) tryKeys(share quota, garlic []byte, now time.Time) (payload []byte, a *responder, err error) {
 	ephemeral := publicOf(garlic)
 	exchanges := 0
 	for i, own := range s.suites {
@@ -305,7 +242,7 @@ func (s *Sessions) tryKeys(garlic []byte, now time.Time) (payload []byte, a *res
 			}
 			if secret == nil {
 				if exchanges++; exchanges > 1 {
-					s.newcomers.charge()
+					s.newcomers.chargeWith(share)
 				}
 				if secret, err = noise.DH(s.keys[own], ephemeral[:]); err != nil {
 					return nil, nil, ErrUnknown
@@ -320,14 +257,8 @@ func (s *Sessions) tryKeys(garlic []byte, now time.Time) (payload []byte, a *res
 }
 
 // openNewSession opens the first message of a remote.
-func (s *Sessions) openNewSession(garlic []byte, m *Message, now time.Time) error {
-	if len(garlic) < suites[0].newSize()+noise.TagSize {
-		return ErrUnknown
-	}
-	if !s.newcomers.allow(now) {
-		return ErrBusy
-	}
-	payload, a, err := s.tryKeys(garlic, now)
+func (s *Sessions) openNewSession(share quota, garlic []byte, m *Message, now time.Time) error {
+	payload, a, err := s.tryKeys(share, garlic, now)
 	if err != nil {
 		return err
 	}
@@ -349,12 +280,6 @@ func (s *Sessions) openNewSession(garlic []byte, m *Message, now time.Time) erro
 	m.Session = x
 	x.heard = now
 	x.used.Store(now.UnixNano())
-	if x.pair == nil || now.Sub(x.pair.created) > siblingAge {
-		x.end() // the remote does not rely on it any more
-		x.responder, x.responding = a, now
-		if ours := s.leaseSet.Load(); ours != nil {
-			a.leaseSet = ours.version
-		}
-	}
+	x.respondTo(a, now)
 	return x.read(payload, nil, 0, m, now)
 }

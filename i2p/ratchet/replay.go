@@ -11,121 +11,95 @@ const (
 	// its New Session messages show it.
 	maxAge   = 5 * time.Minute
 	maxAhead = 2 * time.Minute
-	// maxReplays bounds the New Session messages that are remembered.
-	maxReplays = 1 << 16
-	// replaySlots is more than there are seconds from maxAge to maxAhead.
-	replaySlots = 512
+	// replayBatchSize is how many messages share a stored value, which is rewritten for each.
+	replayBatchSize = 16
 )
 
-// A replayFilter takes each New Session message once. It remembers their
-// ephemeral keys by the second in which they say they were sent, until that is too
-// long ago. If there are too many of them, the bound moves up: nothing is ever taken
-// twice, but a remote whose clock is behind is refused.
+// A replayFilter accepts each New Session message once. It remembers an ephemeral key for as long as
+// the message's date could be accepted, by the monotonic clock, so a step of the wall clock neither
+// empties the filter nor locks remotes out. Config.MaxNewPerSecond bounds its size.
 type replayFilter struct {
 	store Store
-	mu    sync.Mutex
-	slots [replaySlots]map[uint64]struct{}
-	count int
-	first int64 // the oldest second that is taken
+
+	mu      sync.Mutex
+	seen    map[uint64]struct{}
+	batches []*replayBatch // oldest first
+	next    uint64         // number of the next batch
+}
+
+// A replayBatch is stored as its newest date, 8 unused bytes, and the keys.
+type replayBatch struct {
+	number  uint64
+	newest  int64 // Unix seconds
+	updated time.Time
+	keys    []uint64
 }
 
 func (f *replayFilter) take(ephemeral [keySize]byte, sent, now time.Time) error {
+	if sent.Unix() < now.Add(-maxAge).Unix() || sent.After(now.Add(maxAhead)) {
+		return ErrReplay
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.forget(now.Add(-maxAge).Unix())
-	second := sent.Unix()
-	if second < f.first || second > now.Add(maxAhead).Unix() {
-		return ErrReplay
-	}
-	slot := &f.slots[second%replaySlots]
+	f.expire(now)
 	key := tagOf(ephemeral[:])
-	if _, ok := (*slot)[key]; ok {
+	if _, ok := f.seen[key]; ok {
 		return ErrReplay
 	}
-	if f.count == maxReplays {
-		f.forget(f.first + 1)
-		if second < f.first {
-			return ErrBusy
-		}
+	if n := len(f.batches); n == 0 || len(f.batches[n-1].keys) >= replayBatchSize {
+		f.begin(f.next)
 	}
-	if *slot == nil {
-		*slot = map[uint64]struct{}{}
-	}
-	(*slot)[key] = struct{}{}
-	f.count++
-	return f.save(second)
-}
-
-// save stores what came with a second, in the place of what came with the second
-// that used the slot before.
-func (f *replayFilter) save(second int64) error {
+	b := f.add(key, sent.Unix(), now)
 	if f.store == nil {
 		return nil
 	}
-	slot := f.slots[second%replaySlots]
-	value := make([]byte, 0, tagSize*(2+len(slot)))
-	value = binary.BigEndian.AppendUint64(value, uint64(second))
-	value = binary.BigEndian.AppendUint64(value, uint64(f.first))
-	for key := range slot {
+	value := make([]byte, 16, 16+tagSize*len(b.keys))
+	binary.BigEndian.PutUint64(value, uint64(b.newest))
+	for _, key := range b.keys {
 		value = appendTag(value, key)
 	}
-	return f.store.Put(storeKey(uint64(second%replaySlots), seenValue), value, false)
+	return f.store.Put(storeKey(b.number, seenValue), value, false)
 }
 
-func (f *replayFilter) load(value []byte, now time.Time) {
-	if len(value) < 16 {
+func (f *replayFilter) begin(number uint64) {
+	if f.seen == nil {
+		f.seen = map[uint64]struct{}{}
+	}
+	f.batches = append(f.batches, &replayBatch{number: number})
+	f.next = max(f.next, number+1)
+}
+
+// add puts a key into the newest batch, and returns that.
+func (f *replayFilter) add(key uint64, sent int64, now time.Time) *replayBatch {
+	b := f.batches[len(f.batches)-1]
+	b.keys, b.newest, b.updated = append(b.keys, key), max(b.newest, sent), now
+	f.seen[key] = struct{}{}
+	return b
+}
+
+func (f *replayFilter) load(number uint64, value []byte, now time.Time) {
+	if len(value) < 16 || int64(binary.BigEndian.Uint64(value)) < now.Add(-maxAge).Unix() {
+		f.erase(number)
 		return
 	}
-	second := int64(binary.BigEndian.Uint64(value))
-	if second < now.Add(-maxAge).Unix() || second > now.Add(maxAhead).Unix() {
-		return
-	}
-	f.first = max(f.first, int64(binary.BigEndian.Uint64(value[8:])))
-	keys := map[uint64]struct{}{}
-	for value = value[16:]; len(value) >= tagSize; value = value[tagSize:] {
-		keys[tagOf(value)] = struct{}{}
-	}
-	f.slots[second%replaySlots] = keys
-	f.count += len(keys)
-}
-
-// forget moves the bound up to a second, and further until there is room.
-func (f *replayFilter) forget(first int64) {
-	if first-f.first > replaySlots {
-		f.first = first - replaySlots
-	}
-	for f.first < first || f.count == maxReplays {
-		slot := &f.slots[f.first%replaySlots]
-		f.count -= len(*slot)
-		*slot = nil
-		f.first++
+	f.begin(number)
+	for keys := value[16:]; len(keys) >= tagSize; keys = keys[tagSize:] {
+		f.add(tagOf(keys), int64(binary.BigEndian.Uint64(value)), now)
 	}
 }
 
-// A limiter allows so many events a second, and as many at once after a quiet
-// second.
-type limiter struct {
-	mu   sync.Mutex
-	rate float64
-	left float64
-	last time.Time
-}
-
-func (l *limiter) allow(now time.Time) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.left = min(l.rate, l.left+l.rate*now.Sub(l.last).Seconds())
-	l.last = now
-	if l.left < 1 {
-		return false
+func (f *replayFilter) expire(now time.Time) {
+	for len(f.batches) > 0 && now.Sub(f.batches[0].updated) > maxAge+maxAhead+time.Second {
+		for _, key := range f.batches[0].keys {
+			delete(f.seen, key)
+		}
+		f.erase(f.batches[0].number)
+		f.batches = f.batches[1:]
 	}
-	l.left--
-	return true
 }
 
-// charge counts one more that can't be refused any more: the next ones wait for longer.
-func (l *limiter) charge() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.left--
+func (f *replayFilter) erase(number uint64) {
+	if f.store != nil {
+		_ = f.store.Delete(storeKey(number, seenValue)) // otherwise the next process does
+	}
 }

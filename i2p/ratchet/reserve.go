@@ -130,13 +130,13 @@ type saver struct {
 	err           error         // of the last attempt
 }
 
-// reserve makes sure that the next message may be sent: if it goes by the pair there
+// reserve makes sure that the next message may be sent: if it goes by a pair p there
 // is a key for it, and all that it tells the remote about is stored. It reports false
 // if it waited for that without x.mu, so that anything may have changed.
-func (x *Session) reserve(byPair bool) (bool, error) {
-	need := func() bool { return x.saver.stored < x.saver.state || byPair && len(x.pair.out.ready) == 0 }
-	if x.saver.busy == nil && (need() || byPair && len(x.pair.out.ready) < x.pair.out.reserveAhead()/2) {
-		x.save()
+func (x *Session) reserve(p *pair) (bool, error) {
+	need := func() bool { return x.saver.stored < x.saver.state || p != nil && len(p.out.ready) == 0 }
+	if x.saver.busy == nil && (need() || p != nil && len(p.out.ready) < p.out.reserveAhead()/2) {
+		x.save(p)
 	}
 	if !need() {
 		return true, nil
@@ -149,13 +149,13 @@ func (x *Session) reserve(byPair bool) (bool, error) {
 	return false, x.saver.err
 }
 
-// save begins to store the session, with more numbers reserved for its pair.
-func (x *Session) save() {
+// save begins to store the session, with more numbers reserved for p unless that is nil.
+func (x *Session) save(p *pair) {
 	state, out := x.saver.state, (*outbound)(nil)
 	var next chain
 	var keys []messageKey
-	if x.pair != nil {
-		out = x.pair.out
+	if p != nil {
+		out = p.out
 		next, keys = out.extend(max(0, out.reserveAhead()-len(out.ready)))
 	}
 	kept := next
@@ -175,9 +175,9 @@ func (x *Session) save() {
 		done(nil)
 		return
 	}
-	key, value := storeKey(x.number, sessionValue), x.state(kept)
+	key, value := storeKey(x.number, sessionValue), x.state(p, kept)
 	if out == nil {
-		// Without reserved numbers a power cut does no harm.
+		// Without newly reserved numbers a power cut does no harm.
 		done(x.all.store.Put(key, value, false))
 		return
 	}
@@ -215,8 +215,8 @@ func (x *Session) keepPosition(in *inbound, before int, now time.Time) error {
 		return nil
 	}
 	if before/farFromSaved != in.next()/farFromSaved && x.saver.busy == nil {
-		x.save()
+		x.save(x.pair)
 	}
-	position{Pair: in.pair.number, Set: uint16(in.id), Next: in.chain.NextKey, Heard: now.Unix()}.put(&x.position)
-	return x.all.store.Put(storeKey(x.number, positionValue), x.position[:], false)
+	x.positions = x.appendPositions(x.positions[:0], now)
+	return x.all.store.Put(storeKey(x.number, positionValue), x.positions, false)
 }

@@ -229,6 +229,7 @@ func restarts(t *rapid.T) {
 		},
 		"restart": func(t *rapid.T) {
 			i := side.Draw(t, "side")
+			checkRoundTrip(t, n.sides[i].Sessions)
 			n.sides[i].restart(t, &disks[i])
 			n.sides[i].askForKeys = 40 + 20*i
 		},

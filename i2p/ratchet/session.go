@@ -2,16 +2,17 @@ package ratchet
 
 import (
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/noise"
+	"github.com/onelease/onelease/internal/rtt"
 )
 
-// Times after which stock routers change their minds, and we with them.
+// These times match those of stock routers. Those that wait for the remote are minimums: see
+// Session.timeout.
 const (
 	// silence is how long a remote may say nothing before we begin anew, since
 	// it may have forgotten the session; a session of that age at least.
@@ -30,12 +31,18 @@ const (
 	sendLife = 8 * time.Minute
 	// idleLife is how long we keep a session that nobody uses.
 	idleLife = 10 * time.Minute
-	// handshakeLife is how long a New Session message waits for the answer.
-	handshakeLife = 90 * time.Second
-	// replyLife is how long our replies to one go on if the remote does not react, and
-	// proposalLife how long it may use what they proposed.
-	replyLife    = 15 * time.Second
-	proposalLife = 45 * time.Second
+	// handshakeLife is how long a New Session message waits for a reply. An idle i2pd replies
+	// only when it has something to send, up to 90 s later.
+	handshakeLife = 2 * time.Minute
+	// replyLife is how long we keep replying to one if the remote does not react.
+	replyLife = 15 * time.Second
+	// proposalLife is how long after a reply we may start to use the pair that it proposed.
+	// proposalRetention is how long the remote may do so with ours: the reply may be delayed.
+	proposalLife      = 45 * time.Second
+	proposalRetention = handshakeLife + proposalLife
+	// switchDelay is how long the remote must leave the current pair unused before we follow it to
+	// a sibling.
+	switchDelay = 2 * time.Second
 	// oldLife is how long after the last message of a tag set that was replaced
 	// we go on to listen for others.
 	oldLife = 3 * time.Minute
@@ -52,7 +59,9 @@ const (
 
 const (
 	maxInitiators = 8
-	maxPairs      = 2 * maxReplies
+	maxHandshakes = 16 // that the remote has open at a time
+	maxOthers     = 16 // siblings and retired pairs
+	maxProposals  = 2*maxReplies + maxHandshakes
 	maxReplies    = 24 // to one New Session message
 	maxSets       = 4  // of a pair, for the remote's messages
 	maxAcks       = 32
@@ -79,13 +88,13 @@ type Session struct {
 	pair      *pair  // that our messages go by, nil before the first answer
 	pairs     uint32 // that there were, to number them
 	saver     saver
-	position  [positionSize]byte // as it is stored
-	// others are earlier pairs, and those that we proposed to the remote by
-	// replies and that it has not used.
-	others     []*pair
+	positions []byte // as they are stored
+	// superseded is set while the remote has not used pair since it began another handshake.
+	superseded bool
+	others     []*pair // in all other states, oldest first
 	initiators []*inbound
-	responder  *responder
-	responding time.Time // since when
+	responders []*responder // oldest first
+	rtt        rtt.Estimator
 	heard      time.Time
 	doubt      doubt
 	renewed    time.Time // when we began anew last
@@ -94,8 +103,7 @@ type Session struct {
 	// publish a LeaseSet with the remote's key.
 	vouched bool
 
-	acks  []reference // that the remote waits for
-	asks  []ask
+	asks  []ask // by the current pair
 	asked time.Time
 	// told is the version of our LeaseSet that the remote has, sent the one that
 	// went out last.
@@ -106,25 +114,9 @@ type Session struct {
 // An ask is a message of ours that the remote is to acknowledge.
 type ask struct {
 	message  reference
+	sent     time.Time
 	token    uint64
 	leaseSet uint64 // version of ours within it, 0 for none
-}
-
-// A pair is the outcome of one handshake: tag sets for both directions.
-type pair struct {
-	number    uint32
-	created   time.Time
-	initiated bool      // our first message lets the remote go over to short ones
-	begun     time.Time // if initiated, when our New Session message went
-	out       *outbound
-	sent      time.Time
-	in        []*inbound // the newest last
-	sending   exchange   // for the tag sets of our messages
-	hearing   exchange   // for those of the remote's
-	// proposal is the reply that the pair came from, until the remote uses it.
-	proposal ask
-	proposed bool
-	secret   [32]byte // while proposed
 }
 
 // Options of one message.
@@ -138,13 +130,27 @@ type Options struct {
 	LeaseSet bool
 	// End tells the remote to forget the session after this message.
 	End bool
+	// Renew indicates that the remote may have lost the session, as after a restart. The message
+	// begins a new handshake, unless one began within the last round trips.
+	Renew bool
 }
 
-// LeaseSet returns the newest LeaseSet of the remote, nil if none is known.
+// LeaseSet returns the newest LeaseSet of the remote, nil if none is known or its offline
+// signature has expired.
 func (x *Session) LeaseSet() *i2p.LeaseSet2 {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+	if x.leaseSet == nil || delegationExpired(x.leaseSet) {
+		return nil
+	}
 	return x.leaseSet
+}
+
+// Forgotten reports whether the session expired or was evicted. Seal then starts a new one.
+func (x *Session) Forgotten() bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.forgotten
 }
 
 // Used returns when the last message was sent or received.
@@ -175,25 +181,26 @@ func (x *Session) Ready() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	now := time.Now()
-	return x.replies(now) || x.pair != nil && !x.expired(now)
+	return x.replying(now) || x.usable(now)
 }
 
-// replies reports whether the next message is a reply to the remote's first one.
-func (x *Session) replies(now time.Time) bool {
-	a := x.responder
-	return a != nil && (a.replied.IsZero() || now.Sub(a.replied) < replyLife)
-}
-
-// Due reports whether the remote waits for something that the next message
-// brings. Seal one without cloves if there is no other within a second or so.
-func (x *Session) Due() bool {
+// Owes reports whether the remote waits for a reply, an acknowledgement or a key that has not been
+// sent. If no other message follows within a second or so, seal empty ones until it is false.
+func (x *Session) Owes() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.replies(time.Now()) {
+	now := time.Now()
+	return x.unanswered(now) != nil || x.dueSibling() != nil || x.usable(now) && x.pair.due()
+}
+
+// Due is Owes, but stays true until the remote has confirmed a handshake or a change of keys.
+func (x *Session) Due() bool {
+	if x.Owes() {
 		return true
 	}
-	p := x.pair
-	return p != nil && (len(x.acks) > 0 || p.hearing.pending || p.initiated && p.sent.IsZero())
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.replying(time.Now()) || x.pair != nil && x.pair.hearing.pending
 }
 
 // Seal appends a garlic message with the cloves to b: the data of the I2NP
@@ -219,42 +226,59 @@ func (x *Session) Seal(b []byte, cloves []Clove, o Options) ([]byte, error) {
 		if err := x.all.check(now); err != nil {
 			return nil, err
 		}
-		switch {
-		case x.replies(now):
-			return x.sealReply(b, cloves, o, now)
-		case x.pair == nil || x.expired(now) || x.stale(now, o.LeaseSet) && now.Sub(x.renewed) > renewEvery:
-			return x.sealNewSession(b, cloves, o, now)
+		var p *pair
+		if len(cloves) == 0 && o == (Options{}) { // data takes only the newest handshake or the current pair
+			if a := x.unanswered(now); a != nil {
+				return x.sealReply(a, b, nil, o, now)
+			}
+			p = x.dueSibling()
 		}
-		if err := x.askForKeys(); err != nil {
-			return nil, err
+		if p == nil && x.replying(now) {
+			return x.sealReply(x.nextResponder(now), b, cloves, o, now)
 		}
-		if ok, err := x.reserve(true); err != nil {
+		if p == nil {
+			if !x.usable(now) || x.stale(now, len(cloves) > 0, o) && now.Sub(x.renewed) > x.timeout(renewEvery, 2) {
+				return x.sealNewSession(b, cloves, o, now)
+			}
+			if err := x.askForKeys(); err != nil {
+				return nil, err
+			}
+			p = x.pair
+		}
+		if ok, err := x.reserve(p); err != nil {
 			return nil, err
 		} else if ok {
-			return x.sealExisting(b, cloves, o, now)
+			return x.sealExisting(p, b, cloves, o, now)
 		}
 	}
 }
 
-// expired reports whether the pair is of no use any more.
-func (x *Session) expired(now time.Time) bool {
+// usable reports whether there is a current pair that the remote should still know.
+func (x *Session) usable(now time.Time) bool {
 	p := x.pair
-	if p.initiated && p.sent.IsZero() && now.Sub(p.begun) > proposalLife {
-		return true // the remote has given up what it proposed, since we never used it
+	switch {
+	case p == nil || x.superseded || p.exhausted():
+		return false
+	case p.sent.IsZero():
+		return !p.initiated || now.Sub(p.created) <= proposalLife
 	}
-	return p.out.number() >= maxMessages || p.out.share > lastShare || !p.sent.IsZero() && now.Sub(p.sent) > sendLife
+	return now.Sub(p.sent) <= sendLife || now.Sub(p.heard) < silence
 }
 
-// stale reports whether the remote may have forgotten the pair, or our place in it.
-func (x *Session) stale(now time.Time, urgent bool) bool {
-	return x.doubt.serious(now, urgent) || now.Sub(x.heard) > silence && now.Sub(x.pair.created) > silenceAge
+// stale reports whether the remote may have forgotten the pair, or our place in it. Silence alone
+// counts only if we have data to send: an idle i2pd still reads the old pair, and after our
+// handshake it would send its next requests as replies, of which with ML-KEM only the first is
+// readable.
+func (x *Session) stale(now time.Time, data bool, o Options) bool {
+	return o.Renew || x.inDoubt(now, o.LeaseSet) ||
+		data && now.Sub(x.heard) > silence && now.Sub(x.pair.created) > silenceAge
 }
 
 // A doubt is whether the remote still listens for the numbers of our messages. It cannot
 // read any more of them if too many were lost in a row. Only an acknowledgement ends the
 // doubt: a remote that can't read us still speaks.
 type doubt struct {
-	resumed bool      // since a restart
+	resumed bool      // since a restart, or a late reply
 	count   int       // messages since the last one that was acknowledged
 	since   time.Time // when the first of them went that asked for it
 }
@@ -265,12 +289,14 @@ func (d *doubt) sent(asks bool, now time.Time) {
 	}
 }
 
-func (d *doubt) serious(now time.Time, urgent bool) bool {
+// inDoubt reports whether an acknowledgement is overdue.
+func (x *Session) inDoubt(now time.Time, urgent bool) bool {
+	d := &x.doubt
 	if d.since.IsZero() || !d.resumed && d.count < doubtful {
 		return false
 	}
 	waited := now.Sub(d.since)
-	return waited > doubtTime || urgent && waited > urgentTime
+	return waited > x.timeout(doubtTime, 6) || urgent && waited > x.timeout(urgentTime, 4)
 }
 
 // askForKeys begins the change to the next tag set when it is time: at once if the numbers are shared
@@ -288,26 +314,27 @@ func (x *Session) askForKeys() error {
 	return p.sending.say(part)
 }
 
-func (x *Session) sealExisting(b []byte, cloves []Clove, o Options, now time.Time) ([]byte, error) {
-	p := x.pair
+func (x *Session) sealExisting(p *pair, b []byte, cloves []Clove, o Options, now time.Time) ([]byte, error) {
+	current := p == x.pair
 	at := len(b)
 	b = append(b, zeros[:tagSize]...)
-	question := ask{message: refer(p.out.id, p.out.number()), token: o.Token}
-	if ours := x.all.leaseSet.Load(); ours != nil && ours.version != x.told &&
-		(o.LeaseSet || ours.version != x.sent || now.Sub(x.sentAt) > confirmTime) {
+	question := ask{message: refer(p.out.id, p.out.number()), sent: now, token: o.Token}
+	if ours := x.all.leaseSet.Load(); current && ours != nil && ours.version != x.told &&
+		(o.LeaseSet || ours.version != x.sent || now.Sub(x.sentAt) > x.timeout(confirmTime, 2)) {
 		question.leaseSet = ours.version
 		b = appendLeaseSet(b, ours, now)
 	}
 	quiet := now.Sub(x.asked)
-	asks := question.leaseSet != 0 || question.token != 0 || quiet > askEvery || quiet > askInDoubt && x.doubt.count >= doubtful
+	asks := current && (question.leaseSet != 0 || question.token != 0 || quiet > askEvery ||
+		quiet > askInDoubt && (x.doubt.count >= doubtful || x.doubt.resumed))
 	if asks {
 		b = append(appendBlock(b, blockAckRequest, 1), 0)
 	}
 	for i := range cloves {
 		b = appendClove(b, &cloves[i], now)
 	}
-	if len(x.acks) > 0 {
-		b = appendAcks(b, x.acks)
+	if len(p.acks) > 0 {
+		b = appendAcks(b, p.acks)
 	}
 	if p.hearing.pending {
 		b = appendNextKey(b, &p.hearing.part)
@@ -328,9 +355,11 @@ func (x *Session) sealExisting(b []byte, cloves []Clove, o Options, now time.Tim
 	if question.leaseSet != 0 {
 		x.sent, x.sentAt = question.leaseSet, now
 	}
-	x.acks = x.acks[:0]
+	p.acks, p.keyRequested = p.acks[:0], false
 	p.sent = now
-	x.doubt.sent(asks, now)
+	if current {
+		x.doubt.sent(asks, now)
+	}
 	key := p.out.take()
 	appendTag(b[:at], key.tag)
 	b = noise.Seal(b[:at+tagSize], &key.key, uint64(key.number), b[at+tagSize:], b[at:at+tagSize])
@@ -343,7 +372,7 @@ func (x *Session) sealExisting(b []byte, cloves []Clove, o Options, now time.Tim
 func (x *Session) sealNewSession(b []byte, cloves []Clove, o Options, now time.Time) ([]byte, error) {
 	at := len(b)
 	b = append(b, make([]byte, x.suite.newSize())...)
-	question := ask{token: o.Token}
+	question := ask{sent: now, token: o.Token}
 	b = appendDateTime(b, now)
 	if ours := x.all.leaseSet.Load(); ours != nil {
 		question.leaseSet = ours.version
@@ -396,99 +425,6 @@ func (s *Sessions) SealOnce(b []byte, to *i2p.LeaseSet2, cloves []Clove) ([]byte
 	}
 	b, _, err := suite.sealNewSession(b, at, s.key, static[:], true)
 	return b, err
-}
-
-func (x *Session) sealReply(b []byte, cloves []Clove, o Options, now time.Time) ([]byte, error) {
-	a, at := x.responder, len(b)
-	b = append(b, make([]byte, a.suite.replySize())...)
-	question := ask{token: o.Token}
-	// The remote found us, so it has a LeaseSet. The first message after the replies
-	// brings the newest in any case.
-	if ours := x.all.leaseSet.Load(); ours != nil && ours.version != x.told && (o.LeaseSet || ours.version != a.leaseSet) {
-		question.leaseSet = ours.version
-		b = appendLeaseSet(b, ours, now)
-	}
-	for i := range cloves {
-		b = appendClove(b, &cloves[i], now)
-	}
-	b = appendPadding(b, at+a.suite.replySize())
-	if err := checkSize(len(b) - at); err != nil {
-		return nil, err
-	}
-	b, secret, err := a.seal(b, at)
-	if err != nil {
-		return nil, err
-	}
-	if a.replied.IsZero() {
-		a.replied = now
-	}
-	p := x.newPair(secret, false, now)
-	p.proposal, p.proposed, p.secret = question, true, secret
-	x.others = append(x.others, p)
-	x.dropPairs(max(0, len(x.others)-maxPairs))
-	x.saver.state++
-	for ok := false; !ok; {
-		if ok, err = x.reserve(false); err != nil {
-			return nil, err
-		}
-	}
-	return b, nil
-}
-
-// newPair makes the tag sets that follow from a handshake.
-func (x *Session) newPair(secret [32]byte, initiator bool, now time.Time) *pair {
-	mine, theirs, roots := split(secret)
-	if !initiator {
-		mine, theirs = theirs, mine
-		roots[0], roots[1] = roots[1], roots[0]
-	}
-	x.pairs++
-	own := x.all.shareOf(x.all.owner)
-	p := &pair{number: x.pairs, created: now, initiated: initiator, out: &outbound{chain: mine, root: roots[0], share: own}, sending: exchange{share: own}}
-	x.listen(p, &inbound{root: roots[1], chain: theirs}, firstWindow, now)
-	return p
-}
-
-// listen adds a tag set of the remote's messages to a pair, that many of them.
-func (x *Session) listen(p *pair, in *inbound, ahead int, now time.Time) {
-	in.session, in.pair, in.heard = x, p, now
-	if p.in = append(p.in, in); len(p.in) > maxSets {
-		p.in[0].stop(&x.all.index)
-		p.in = slices.Delete(p.in, 0, 1)
-	}
-	x.all.index.enter(in)
-	in.listen(&x.all.index, ahead)
-}
-
-// dropPairs gives up the oldest n other pairs.
-func (x *Session) dropPairs(n int) {
-	for _, p := range x.others[:n] {
-		p.stop(&x.all.index)
-	}
-	x.others = append(x.others[:0], x.others[n:]...)
-}
-
-func (p *pair) stop(index *tagIndex) {
-	for _, in := range p.in {
-		in.stop(index)
-	}
-	p.in = nil
-}
-
-// end gives the pair up for our messages. Messages of the remote that are on
-// their way are still read.
-func (x *Session) end() {
-	if x.pair == nil {
-		return
-	}
-	for _, in := range x.pair.in {
-		in.replaced = true
-	}
-	x.acks, x.asks = x.acks[:0], x.asks[:0] // numbers of its messages
-	x.others = append(x.others, x.pair)
-	x.dropPairs(max(0, len(x.others)-maxPairs))
-	x.pair = nil
-	x.known.Store(false)
 }
 
 func appendLeaseSet(b []byte, ours *ownLeaseSet, now time.Time) []byte {

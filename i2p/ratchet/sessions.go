@@ -72,7 +72,7 @@ type Sessions struct {
 	suites     []*suite
 	max        int
 	askForKeys int
-	store      Store
+	store      *watchedStore
 	lasting    bool // store is more than noStore
 	owner      uint64
 	index      tagIndex
@@ -110,7 +110,7 @@ func New(config Config) (*Sessions, error) {
 		max:        config.MaxSessions,
 		owner:      config.Owner,
 		askForKeys: cmp.Or(config.NewKeysAfter, askForKeys),
-		store:      noStore{},
+		store:      &watchedStore{Store: noStore{}},
 		begun:      time.Now(),
 		sessions:   map[[keySize]byte]*Session{},
 	}
@@ -151,7 +151,7 @@ func New(config Config) (*Sessions, error) {
 	}
 	s.oneKeyUntil.Store(time.Now().Add(oneKeyLife).UnixNano())
 	if config.Store != nil {
-		s.store, s.lasting = config.Store, true
+		s.store.Store, s.lasting = config.Store, true
 		if err := s.load(); err != nil {
 			return nil, fmt.Errorf("take over the sessions: %w", err)
 		}
@@ -213,6 +213,9 @@ func (s *Sessions) SetLeaseSet(signed []byte) error {
 // To returns the session with the Destination of a LeaseSet, a new one if there is
 // none. The caller has checked the LeaseSet's signature.
 func (s *Sessions) To(ls *i2p.LeaseSet2) (*Session, error) {
+	if delegationExpired(ls) {
+		return nil, fmt.Errorf("LeaseSet with an expired offline signature: %w", i2p.ErrInvalid)
+	}
 	s.mu.Lock()
 	var found *Session
 	for _, key := range ls.Keys {
@@ -250,6 +253,13 @@ func (s *Sessions) All() []*Session {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Collect(maps.Values(s.sessions))
+}
+
+// Len returns the number of sessions.
+func (s *Sessions) Len() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.sessions)
 }
 
 // choose returns the key of a LeaseSet for the type that we prefer.
@@ -358,11 +368,11 @@ func (x *Session) forgetLocked() {
 	}
 	x.all.mu.Unlock()
 	x.end()
-	x.dropPairs(len(x.others))
+	x.dropPairs(func(*pair) bool { return true })
 	for _, in := range x.initiators {
 		in.stop(&x.all.index)
 	}
-	x.initiators, x.responder = nil, nil
+	x.initiators, x.responders = nil, nil
 	x.erase()
 }
 
@@ -385,37 +395,6 @@ func (x *Session) sweep(now time.Time) {
 		}
 		return expired
 	})
-	if x.responder != nil && now.Sub(x.responding) > handshakeLife {
-		x.responder = nil
-	}
-	x.others = slices.DeleteFunc(x.others, func(p *pair) bool {
-		p.sweep(index, now)
-		return len(p.in) == 0
-	})
-	if x.pair != nil {
-		x.pair.sweep(index, now)
-		if now.Sub(used) > idleAfter {
-			x.pair.rest(index)
-		}
-	}
-}
-
-// sweep stops to listen for the tag sets that have served their time.
-func (p *pair) sweep(index *tagIndex, now time.Time) {
-	p.in = slices.DeleteFunc(p.in, func(in *inbound) bool {
-		expired := in.replaced && now.Sub(in.heard) > oldLife || p.proposed && now.Sub(p.created) > proposalLife
-		if expired {
-			in.stop(index)
-		}
-		return expired
-	})
-}
-
-// rest makes a pair small that nobody uses at the moment.
-func (p *pair) rest(index *tagIndex) {
-	for _, in := range p.in {
-		in.forget(index, len(in.late))
-		in.late = nil
-		in.rest(index, idleWindow)
-	}
+	x.responders = slices.DeleteFunc(x.responders, func(a *responder) bool { return !a.open(now) })
+	x.sweepPairs(now)
 }

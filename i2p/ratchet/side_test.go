@@ -53,7 +53,7 @@ func (s *side) publish(t tester) {
 			keys[i].Key = s.key.PublicKey().Bytes()
 		}
 	}
-	s.signed = &i2p.LeaseSet2{Destination: s.keys.Destination, Published: now, Expires: now.Add(10 * time.Minute), Keys: keys,
+	s.signed = &i2p.LeaseSet2{Destination: s.keys.Destination, Offline: s.keys.Offline, Published: now, Expires: now.Add(10 * time.Minute), Keys: keys,
 		Leases: []i2p.Lease{{Gateway: i2p.Hash{1}, Tunnel: 7, End: now.Add(10 * time.Minute)}}}
 	signed, err := s.signed.Sign(s.keys)
 	if err != nil {

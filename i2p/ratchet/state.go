@@ -17,8 +17,9 @@ import (
 // A stored session has, in big-endian order: a savedSession, its savedPair and the
 // pair's tag sets if there is one, and the proposals. With Config.Owner there follow the
 // makers, 8 bytes each, of the pair's tag set, of the key for the next one, and of each
-// proposal. Once a session has a pair, none of it can make the keys of messages that were sent
-// or received before.
+// proposal. The first releases stop there, and ignore what follows: a savedExtension, the handshake
+// number of each proposal, and the siblings, each as its number of tag sets, a savedPair, the tag sets
+// and its makers. A stored pair cannot make the keys of messages that were sent or received before.
 
 const stateVersion = 1
 
@@ -56,6 +57,17 @@ type savedSet struct {
 	Chain chain
 }
 
+// zeroRoots are the root keys that follow from a secret of zeros.
+var zeroRoots = sync.OnceValue(func() [2][32]byte {
+	_, _, roots := split([32]byte{})
+	return roots
+})
+
+// public reports whether anybody can compute the keys of the set.
+func (s savedSet) public() bool {
+	return s.Chain.Key == [32]byte{} || s.Root == zeroRoots()[0] || s.Root == zeroRoots()[1]
+}
+
 type savedExchange struct {
 	Own, Remote [32]byte
 	Pending     bool
@@ -69,21 +81,39 @@ type savedProposal struct {
 	Secret  [32]byte
 }
 
-// A position is what is stored for each message that is opened: the tag set that it
-// came in, and the first number that may still come.
+type savedExtension struct {
+	Superseded bool
+	RoundTrip  time.Duration // 0 if unknown
+	Siblings   byte
+}
+
+// A position is a tag set that the remote has used, and the first number that may still come in it.
+// All positions of a session are stored whenever a message is opened.
 type position struct {
 	Pair      uint32
 	Set, Next uint16
 	Heard     int64 // Unix seconds
 }
 
-const positionSize = 16
-
-func (p position) put(b *[positionSize]byte) {
-	binary.BigEndian.PutUint32(b[:], p.Pair)
-	binary.BigEndian.PutUint16(b[4:], p.Set)
-	binary.BigEndian.PutUint16(b[6:], p.Next)
-	binary.BigEndian.PutUint64(b[8:], uint64(p.Heard))
+// appendPositions starts with the current pair's newest tag set: the first releases read only one.
+func (x *Session) appendPositions(b []byte, now time.Time) []byte {
+	add := func(p *pair) {
+		for _, in := range slices.Backward(p.in) {
+			if in.next() > 0 {
+				b = binary.BigEndian.AppendUint32(b, p.number)
+				b = binary.BigEndian.AppendUint16(b, uint16(in.id))
+				b = binary.BigEndian.AppendUint16(b, in.chain.NextKey)
+				b = binary.BigEndian.AppendUint64(b, uint64(now.Unix()))
+			}
+		}
+	}
+	if x.pair != nil {
+		add(x.pair)
+	}
+	for _, p := range x.others {
+		add(p)
+	}
+	return b
 }
 
 func encode(b []byte, value any) []byte {
@@ -104,41 +134,74 @@ func decode(b *[]byte, value any) error {
 	return nil
 }
 
-// state encodes a session whose messages to the remote go on with next.
-func (x *Session) state(next chain) []byte {
+// state encodes a session. Messages by the pair reserving, which may be nil, continue with next.
+func (x *Session) state(reserving *pair, next chain) []byte {
 	s := savedSession{Version: stateVersion, Type: x.suite.kind, Remote: x.remote,
 		Heard: x.heard.Unix(), Used: time.Unix(0, x.used.Load()).Unix()}
-	var sets, proposals, makers []byte
-	made := func(mine share) {
-		if x.all.owner != 0 {
-			makers = binary.BigEndian.AppendUint64(makers, x.all.makerOf(mine))
+	extension := savedExtension{Superseded: x.superseded, RoundTrip: x.rtt.Smoothed()}
+	encodePair := func(p *pair) (b []byte, sets byte) {
+		out := savedSet{uint16(p.out.id), p.out.root, p.out.chain}
+		if p == reserving {
+			out.Chain = next
 		}
-	}
-	if p := x.pair; p != nil {
-		made(p.out.share)
-		made(p.sending.share)
-		sets = encode(sets, savedPair{Number: p.number, Created: p.created.Unix(), Sent: p.sent.Unix(),
-			Out:     savedSet{uint16(p.out.id), p.out.root, next},
-			Sending: p.sending.save(), Hearing: p.hearing.save()})
+		b = encode(b, savedPair{Number: p.number, Created: p.created.Unix(), Sent: p.sent.Unix(),
+			Out: out, Sending: p.sending.save(), Hearing: p.hearing.save()})
 		for _, in := range p.in {
 			if !in.replaced {
-				sets = encode(sets, savedSet{uint16(in.id), in.root, in.position()})
-				s.Sets++
+				b = encode(b, savedSet{uint16(in.id), in.root, in.position()})
+				sets++
 			}
 		}
+		return b, sets
+	}
+	var current, proposals, makers, handshakes, siblings []byte
+	if p := x.pair; p != nil {
+		current, s.Sets = encodePair(p)
+		makers = x.appendMakers(makers, p.out.share, p.sending.share)
 	}
 	for _, p := range x.others {
-		if p.proposed {
-			made(p.out.share)
+		switch {
+		case p.state == proposed:
 			proposals = encode(proposals, savedProposal{p.number, p.created.Unix(), p.secret})
+			makers = x.appendMakers(makers, p.out.share)
+			handshakes = encode(handshakes, p.handshake)
 			s.Proposals++
+		case p.isLive():
+			b, sets := encodePair(p)
+			siblings = x.appendMakers(append(append(siblings, sets), b...), p.out.share, p.sending.share)
+			extension.Siblings++
 		}
 	}
-	return slices.Concat(encode(nil, s), sets, proposals, makers)
+	return slices.Concat(encode(nil, s), current, proposals, makers, encode(nil, extension), handshakes, siblings)
 }
 
-// load reads what state encoded. pos is the position that was stored last.
-func (x *Session) load(b []byte, pos position, now time.Time) error {
+func (x *Session) appendMakers(b []byte, shares ...share) []byte {
+	for _, mine := range shares {
+		if x.all.owner != 0 {
+			b = binary.BigEndian.AppendUint64(b, x.all.makerOf(mine))
+		}
+	}
+	return b
+}
+
+func (x *Session) loadMakers(b *[]byte, shares ...*share) error {
+	if x.all.owner == 0 {
+		return nil
+	}
+	for _, mine := range shares {
+		var maker uint64
+		if err := decode(b, &maker); err != nil {
+			return err
+		}
+		if *mine = x.all.shareOf(maker); maker >= x.all.owner {
+			return fmt.Errorf("%w: made by process %d, which is not before %d", errState, maker, x.all.owner)
+		}
+	}
+	return nil
+}
+
+// load is the inverse of state. The session listens for no messages until seek is called.
+func (x *Session) load(b []byte, now time.Time) (err error) {
 	var s savedSession
 	if err := decode(&b, &s); err != nil {
 		return err
@@ -149,14 +212,15 @@ func (x *Session) load(b []byte, pos position, now time.Time) error {
 	if x.suite = suiteOf(s.Type); x.suite == nil {
 		return fmt.Errorf("%w: encryption type %d", errState, s.Type)
 	}
-	x.remote, x.heard = s.Remote, time.Unix(max(s.Heard, pos.Heard), 0)
-	x.used.Store(time.Unix(max(s.Used, pos.Heard), 0).UnixNano())
+	x.remote, x.heard = s.Remote, time.Unix(s.Heard, 0)
+	x.used.Store(time.Unix(s.Used, 0).UnixNano())
 	var shares []*share
 	if s.Sets > 0 {
-		p, err := x.loadPair(&b, int(s.Sets), pos, now)
+		p, err := x.loadPair(&b, int(s.Sets), now)
 		if err != nil {
 			return err
 		}
+		x.adopt(p)
 		shares = append(shares, &p.out.share, &p.sending.share)
 	}
 	for range s.Proposals {
@@ -165,62 +229,115 @@ func (x *Session) load(b []byte, pos position, now time.Time) error {
 			return err
 		}
 		p := x.newPair(proposal.Secret, false, time.Unix(proposal.Created, 0))
-		p.number, p.proposed = proposal.Number, true
+		p.number, p.state, p.handshake, p.secret = proposal.Number, proposed, proposal.Number, proposal.Secret
 		shares = append(shares, &p.out.share)
 		x.others = append(x.others, p)
-		if proposal.Number == pos.Pair {
-			p.in[0].skipTo(&x.all.index, int(pos.Next))
-			p.in[0].listen(&x.all.index, firstWindow)
-			x.choose(p)
-		}
 		x.pairs = max(x.pairs, proposal.Number)
 	}
-	if x.all.owner == 0 {
-		return nil
+	if err = x.loadMakers(&b, shares...); err == nil && len(b) > 0 {
+		err = x.loadExtension(b, now)
 	}
-	for _, mine := range shares {
-		var maker uint64
-		if err := decode(&b, &maker); err != nil {
+	// An earlier release stored zeros after a restart during a handshake. Anybody has that key.
+	x.dropPairs(func(p *pair) bool { return p.state == proposed && p.secret == [32]byte{} })
+	return err
+}
+
+func (x *Session) loadExtension(b []byte, now time.Time) error {
+	var s savedExtension
+	if err := decode(&b, &s); err != nil {
+		return err
+	}
+	if x.superseded = s.Superseded; s.RoundTrip > 0 {
+		x.measure(s.RoundTrip)
+	}
+	for _, p := range x.others {
+		if err := decode(&b, &p.handshake); err != nil {
 			return err
 		}
-		if *mine = x.all.shareOf(maker); maker >= x.all.owner {
-			return fmt.Errorf("%w: made by process %d, which is not before %d", errState, maker, x.all.owner)
+	}
+	for range s.Siblings {
+		var sets byte
+		if err := decode(&b, &sets); err != nil {
+			return err
+		}
+		p, err := x.loadPair(&b, int(sets), now)
+		if err != nil {
+			return err
+		}
+		x.others = append(x.others, p)
+		if err := x.loadMakers(&b, &p.out.share, &p.sending.share); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-func (x *Session) loadPair(b *[]byte, sets int, pos position, now time.Time) (*pair, error) {
+// seek advances a loaded session past the messages that were opened after it was stored.
+func (x *Session) seek(positions []byte, now time.Time) error {
+	pairs := slices.Clone(x.others)
+	if x.pair != nil {
+		pairs = append(pairs, x.pair)
+	}
+	used := map[*pair]bool{}
+	for len(positions) > 0 {
+		var pos position
+		if err := decode(&positions, &pos); err != nil {
+			return err
+		}
+		x.pairs = max(x.pairs, pos.Pair)
+		x.heard = time.Unix(max(x.heard.Unix(), pos.Heard), 0)
+		x.used.Store(max(x.used.Load(), x.heard.UnixNano()))
+		for _, p := range pairs {
+			i := slices.IndexFunc(p.in, func(in *inbound) bool { return in.id == int(pos.Set) })
+			if p.number != pos.Pair || i < 0 {
+				continue
+			}
+			used[p], p.heard = true, x.heard
+			p.in[i].skipTo(&x.all.index, int(pos.Next))
+			p.used(p.in[i])
+			if p.state == proposed {
+				x.choose(p)
+			}
+		}
+	}
+	// A pair without a position may have expired since, and its messages could be replayed.
+	x.dropPairs(func(p *pair) bool { return p.state != proposed && !used[p] })
+	for _, p := range pairs {
+		for _, in := range p.in {
+			ahead := window(in.id, in.next())
+			if now.Sub(x.heard) > busyTime { // little can be on its way
+				ahead = min(ahead, restartWindow)
+			}
+			in.listen(&x.all.index, ahead)
+		}
+	}
+	return nil
+}
+
+func (x *Session) loadPair(b *[]byte, sets int, now time.Time) (*pair, error) {
 	var s savedPair
 	if err := decode(b, &s); err != nil {
 		return nil, err
 	}
-	p := &pair{number: s.Number, created: time.Unix(s.Created, 0), sent: time.Unix(s.Sent, 0),
+	p := &pair{number: s.Number, created: time.Unix(s.Created, 0), sent: time.Unix(s.Sent, 0), heard: x.heard,
 		out: &outbound{id: int(s.Out.ID), root: s.Out.Root, chain: s.Out.Chain}}
 	if err := errors.Join(p.sending.load(s.Sending), p.hearing.load(s.Hearing)); err != nil {
 		return nil, err
 	}
-	for range sets {
-		var set savedSet
-		if err := decode(b, &set); err != nil {
-			return nil, err
-		}
-		in := &inbound{id: int(set.ID), root: set.Root, chain: set.Chain}
+	saved := make([]savedSet, sets)
+	if err := decode(b, saved); err != nil {
+		return nil, err
+	}
+	if s.Out.public() || slices.ContainsFunc(saved, savedSet.public) {
+		return nil, fmt.Errorf("%w: keys of a zero secret", errState)
+	}
+	for _, set := range saved {
+		in := &inbound{id: int(set.ID), root: set.Root, chain: set.Chain, marks: []mark{{set.Chain.NextTag, set.Chain.Tag}}}
 		for in.chain.NextTag < in.chain.NextKey {
 			in.chain.nextTag()
 		}
 		x.listen(p, in, 0, now)
-		if pos.Pair == p.number && pos.Set == set.ID {
-			in.skipTo(&x.all.index, int(pos.Next))
-			p.used(in)
-		}
-		ahead := window(in.id, in.next())
-		if now.Sub(x.heard) > busyTime { // little can be on its way
-			ahead = min(ahead, restartWindow)
-		}
-		in.listen(&x.all.index, ahead)
 	}
-	x.adopt(p)
 	x.pairs = max(x.pairs, p.number)
 	return p, nil
 }
@@ -247,10 +364,8 @@ func (e *exchange) load(s savedExchange) (err error) {
 
 // A savedValue is a session as it was stored.
 type savedValue struct {
-	number            uint64
-	session, leaseSet []byte
-	position          position
-	used              int64
+	number                       uint64
+	session, leaseSet, positions []byte
 }
 
 // load takes over the sessions of the process before.
@@ -267,18 +382,16 @@ func (s *Sessions) load() error {
 		switch number := key >> 2; key & 3 {
 		case sessionValue:
 			s.number = max(s.number, number)
-			v := savedValue{number: number, session: value, leaseSet: values[storeKey(number, leaseSetValue)]}
-			var head savedSession
-			pos := values[storeKey(number, positionValue)]
-			if b := value; decode(&b, &head) == nil && (pos == nil || decode(&pos, &v.position) == nil) {
-				v.used = max(head.Used, v.position.Heard)
-				saved = append(saved, v)
-			}
+			saved = append(saved, savedValue{number, value, values[storeKey(number, leaseSetValue)], values[storeKey(number, positionValue)]})
 		case seenValue:
-			s.replays.load(value, now)
+			s.replays.load(number, value, now)
 		case leaseSetValue:
 			if number >= recordNumber {
 				records[uint32(number)] = value
+			} else if values[storeKey(number, sessionValue)] == nil {
+				// The handshake got no reply, so no session will erase its LeaseSet.
+				s.number = max(s.number, number)
+				_ = s.store.Delete(key)
 			}
 		}
 	}
@@ -305,12 +418,13 @@ func (s *Sessions) loadSessions(saved []savedValue, now time.Time) {
 // remote to remember, is as good as none: the next message begins anew.
 func (s *Sessions) loadSession(v savedValue, now time.Time) {
 	x := &Session{all: s, number: v.number}
-	err := x.load(v.session, v.position, now)
-	x.doubt.resumed = true
-	if v.leaseSet != nil {
-		x.leaseSet, _, _ = i2p.ParseLeaseSet2(v.leaseSet)
+	err := x.load(v.session, now)
+	if err == nil {
+		err = x.seek(v.positions, now)
 	}
-	used := time.Unix(v.used, 0)
+	x.doubt.resumed = true
+	x.loadLeaseSet(v.leaseSet)
+	used := x.Used()
 	if err == nil && now.Sub(used) < idleLife && used.Sub(now) < time.Minute && s.resume(x) {
 		return
 	}

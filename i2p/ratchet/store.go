@@ -1,6 +1,9 @@
 package ratchet
 
-import "errors"
+import (
+	"errors"
+	"sync/atomic"
+)
 
 // ErrTakenOver says that another process has taken over the sessions. This one must
 // give them up: nothing it could send or read is its own any more.
@@ -28,7 +31,7 @@ type Store interface {
 	Check() error
 }
 
-// Kinds of values. A key is the number of a session, or of a second for
+// Kinds of values. A key is the number of a session, or of a replayBatch for
 // seenValue, times four, plus the kind.
 const (
 	sessionValue = iota
@@ -59,6 +62,34 @@ func (s *Sessions) Saved() map[uint32][]byte {
 		return *records
 	}
 	return nil
+}
+
+// A watchedStore remembers that its Store has failed.
+type watchedStore struct {
+	Store
+	failed atomic.Bool
+}
+
+func (s *watchedStore) Put(key uint64, value []byte, sync bool) error {
+	err := s.Store.Put(key, value, sync)
+	if err != nil {
+		s.failed.Store(true)
+	}
+	return err
+}
+
+// CheckStore returns why the Store cannot be written, such as a full disk, or nil. Nothing is sent
+// or received meanwhile. After a failure it tests the Store, so it also reports the recovery.
+func (s *Sessions) CheckStore() error {
+	if !s.store.failed.Load() {
+		return nil
+	}
+	key := storeKey(0, positionValue) // no session has number 0
+	if err := s.store.Put(key, make([]byte, 16<<10), true); err != nil {
+		return err
+	}
+	s.store.failed.Store(false)
+	return s.store.Delete(key)
 }
 
 // noStore is for sessions that end with the process.

@@ -24,7 +24,8 @@ import (
 //	...
 //
 // It begins with the values of the file before, which copiedKey ends. Without that the
-// file was never in use. closedKey is the last if the holder closed the file.
+// file was never in use. closedKey is the last if the holder closed the file. markerKey has the
+// identity of the file's marker.
 type valueFile struct {
 	*os.File
 	number uint64
@@ -33,6 +34,7 @@ type valueFile struct {
 	size   int64
 	limit  int64 // size at which a new file is begun
 	buffer []byte
+	marker marker
 }
 
 const (
@@ -44,9 +46,10 @@ const (
 	minLimit  = 64 << 20
 	copiedKey = ^uint64(0)
 	closedKey = copiedKey - 1
+	markerKey = copiedKey - 2
 )
 
-var errDamaged = errors.New("damaged file of sessions")
+var errDamaged = errors.New("unusable session file")
 
 func filePath(dir string, number uint64) string {
 	return filepath.Join(dir, filePrefix+strconv.FormatUint(number, 10))
@@ -77,6 +80,13 @@ func fileCipher(key [32]byte, salt []byte) cipher.AEAD {
 // begin copies the values that are to be in the file from the start, and waits until
 // they are on the disk.
 func (f *valueFile) begin(values map[uint64][]byte) error {
+	identity, err := f.marker.create(f.Name())
+	if err != nil {
+		return err
+	}
+	if err := f.write(markerKey, identity[:]); err != nil {
+		return err
+	}
 	for key, value := range values {
 		if err := f.write(key, value); err != nil {
 			return err
@@ -115,7 +125,8 @@ func (f *valueFile) check() error {
 	return nil
 }
 
-// readFile returns the values of a file, nil if it was never in use or is a copy. An
+// readFile returns the values of a file, nil if it was never in use. The error is errDamaged if
+// it may lack a reservation. An
 // incomplete value at the end was never stored: the process ended while writing it.
 func readFile(dir string, number uint64, key [32]byte) (map[uint64][]byte, error) {
 	f, err := os.Open(filePath(dir, number))
@@ -123,6 +134,7 @@ func readFile(dir string, number uint64, key [32]byte) (map[uint64][]byte, error
 		return nil, err
 	}
 	defer f.Close()
+	markers := readMarkers(f.Name()) // first, since the holder may still be writing
 	content, err := os.ReadFile(f.Name())
 	if err != nil || len(content) < headerSize {
 		return nil, err
@@ -132,9 +144,14 @@ func readFile(dir string, number uint64, key [32]byte) (map[uint64][]byte, error
 	if !bytes.HasPrefix(header, []byte(fileMagic)) || !bytes.HasPrefix(header[len(fileMagic)+saltSize:], identity[:]) {
 		return nil, fmt.Errorf("%w, or a copy of one: %s", errDamaged, f.Name())
 	}
+	if identity == [identitySize]byte{} || boot == [bootSize]byte{} {
+		return nil, fmt.Errorf("%w: this system cannot tell %s from a restored copy", errDamaged, f.Name())
+	}
 	aead := fileCipher(key, header[len(fileMagic):][:saltSize])
 	values, inUse, closed := map[uint64][]byte{}, false, false
-	for count := uint64(0); len(rest) >= 4; count++ {
+	var count uint64
+	var marker string
+	for ; len(rest) >= 4; count++ {
 		size := int(binary.BigEndian.Uint32(rest))
 		if size > len(rest)-4 {
 			break
@@ -149,6 +166,8 @@ func readFile(dir string, number uint64, key [32]byte) (map[uint64][]byte, error
 			inUse = true
 		case key == closedKey:
 			closed = true
+		case key == markerKey:
+			marker = string(value)
 		case len(value) == 0:
 			delete(values, key)
 		default:
@@ -162,6 +181,13 @@ func readFile(dir string, number uint64, key [32]byte) (map[uint64][]byte, error
 	if !closed && !bytes.HasSuffix(header, boot[:]) {
 		// The last values may not have reached the disk.
 		return nil, fmt.Errorf("%w: the machine stopped while %s was in use", errDamaged, f.Name())
+	}
+	if len(markers) == 0 { // the holder was creating or renaming it
+		markers = readMarkers(f.Name())
+	}
+	// Nothing is added to a closed file, so it cannot be an earlier version of itself.
+	if reserved, ok := markers[marker]; !closed && (!ok || count < reserved) {
+		return nil, fmt.Errorf("%w: %s may have been restored from a backup", errDamaged, f.Name())
 	}
 	return values, nil
 }

@@ -14,23 +14,24 @@ const (
 )
 
 // identityOf tells a file from its copies: its number in the file system and when it
-// was made there.
+// was made there. It is zero if the file system does not record both.
 func identityOf(f *os.File) (id [identitySize]byte) {
 	var stat unix.Statx_t
-	if err := unix.Statx(int(f.Fd()), "", unix.AT_EMPTY_PATH, unix.STATX_INO|unix.STATX_BTIME, &stat); err != nil {
+	if err := unix.Statx(int(f.Fd()), "", unix.AT_EMPTY_PATH, unix.STATX_INO|unix.STATX_BTIME, &stat); err != nil || stat.Mask&unix.STATX_BTIME == 0 {
 		return id
 	}
 	binary.BigEndian.PutUint64(id[:], stat.Ino)
-	if stat.Mask&unix.STATX_BTIME != 0 {
-		binary.BigEndian.PutUint64(id[8:], uint64(stat.Btime.Sec))
-		binary.BigEndian.PutUint32(id[16:], stat.Btime.Nsec)
-	}
+	binary.BigEndian.PutUint64(id[8:], uint64(stat.Btime.Sec))
+	binary.BigEndian.PutUint32(id[16:], stat.Btime.Nsec)
 	return id
 }
 
-// bootID changes whenever the machine starts.
+// bootID changes whenever the machine starts. It is zero if it is unknown.
 func bootID() (id [bootSize]byte) {
-	b, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	if err != nil {
+		return id
+	}
 	sum := sha256.Sum256(b)
 	copy(id[:], sum[:])
 	return id

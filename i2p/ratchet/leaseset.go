@@ -1,0 +1,76 @@
+package ratchet
+
+import (
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+)
+
+// These bound the memory that a remote's LeaseSet takes. i2pd has the same size limit.
+const (
+	maxLeaseSetSize    = 4 << 10
+	maxLeaseSetOptions = 64
+)
+
+// readLeaseSet keeps and returns the LeaseSet of a DatabaseStore message if it is the remote's own,
+// and newer than the one we have.
+func (x *Session) readLeaseSet(store []byte) *i2p.LeaseSet2 {
+	const header = i2p.HashSize + 1 + 4 // key, type, reply token
+	if len(store) < header || len(store) > header+maxLeaseSetSize ||
+		store[i2p.HashSize] != i2p.StoreLeaseSet2 || binary.BigEndian.Uint32(store[i2p.HashSize+1:]) != 0 {
+		return nil
+	}
+	ls, _, err := i2p.ParseLeaseSet2(store[header:])
+	if err != nil || ls.Destination.Hash() != i2p.Hash(store) || len(ls.Options) > maxLeaseSetOptions {
+		return nil
+	}
+	if old := x.leaseSet; old != nil {
+		same := ls.Destination == old.Destination
+		if same && !x.vouched {
+			x.vouched = true
+			x.setLeaseSet(old)
+		}
+		if same && !ls.Published.After(old.Published) || !same && x.vouched {
+			return nil
+		}
+	}
+	ours := func(key i2p.EncryptionKey) bool { return string(key.Key) == string(x.remote[:]) }
+	if !slices.ContainsFunc(ls.Keys, ours) || delegationExpired(ls) || ls.Verify() != nil {
+		return nil
+	}
+	x.vouched = true
+	x.setLeaseSet(ls)
+	return ls
+}
+
+// delegationExpired reports whether ls is signed by a transient key that is no longer valid.
+func delegationExpired(ls *i2p.LeaseSet2) bool {
+	return ls.Offline != nil && !time.Now().Before(ls.Offline.Expires)
+}
+
+// setLeaseSet keeps the remote's LeaseSet, also for a successor: many remotes publish none. The
+// stored value has one more byte if the remote vouched for it.
+func (x *Session) setLeaseSet(ls *i2p.LeaseSet2) {
+	x.leaseSet = ls
+	if !x.all.lasting {
+		return
+	}
+	value, err := ls.AppendBody(nil)
+	if err != nil {
+		return
+	}
+	if value = append(value, ls.Signature...); x.vouched {
+		value = append(value, 1)
+	}
+	// A successor without it must wait until the remote sends another one.
+	_ = x.all.store.Put(storeKey(x.number, leaseSetValue), value, false)
+}
+
+// loadLeaseSet reads what setLeaseSet stored.
+func (x *Session) loadLeaseSet(value []byte) {
+	if ls, size, err := i2p.ParseLeaseSet2(value); err == nil {
+		x.leaseSet, x.vouched = ls, size < len(value)
+	}
+}

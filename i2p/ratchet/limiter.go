@@ -1,0 +1,81 @@
+package ratchet
+
+import (
+	"sync"
+	"time"
+)
+
+// A limiter allows so many events a second, and as many in a burst after a quiet second.
+type limiter struct {
+	mu   sync.Mutex
+	rate float64
+	left float64
+	last time.Time
+}
+
+func (l *limiter) allow(now time.Time) bool { return l.take(now, 0) }
+
+// take allows an event if that leaves a debt of at most credit.
+func (l *limiter) take(now time.Time, credit float64) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.left = min(max(l.rate, 1), l.left+l.rate*now.Sub(l.last).Seconds())
+	l.last = now
+	if l.left+credit < 1 {
+		return false
+	}
+	l.left--
+	return true
+}
+
+// allowWith is allow, but an event within its quota may borrow from the next second. Events beyond
+// their quota repay the debt, so the total rate holds.
+func (l *limiter) allowWith(q quota, now time.Time) bool {
+	if q.tunnel != nil && q.tunnel.allow(now) && q.router.allow(now) {
+		return l.take(now, l.rate)
+	}
+	return l.allow(now)
+}
+
+// chargeWith counts one more event that can no longer be refused.
+func (l *limiter) chargeWith(q quota) {
+	for _, each := range [...]*limiter{l, q.tunnel} {
+		if each != nil {
+			each.mu.Lock()
+			each.left = max(each.left-1, -2*each.rate)
+			each.mu.Unlock()
+		}
+	}
+}
+
+// A quota is the part of a limiter's rate that is guaranteed to a tunnel. The zero value is none.
+type quota struct{ router, tunnel *limiter }
+
+// A Source holds the state that OpenFrom keeps for one router. The zero value is ready to use. It
+// must not be used by several goroutines at once.
+type Source struct {
+	router  limiter
+	tunnels [32]struct {
+		id uint32
+		limiter
+	}
+	next int // the entry to reuse
+}
+
+// share returns a tunnel's quota of rate. The router's limit is for one that invents tunnel numbers.
+// It is below half, since a message can cost two key exchanges.
+func (s *Source) share(tunnel uint32, rate float64) quota {
+	if s == nil {
+		return quota{}
+	}
+	i := 0
+	for i < len(s.tunnels) && s.tunnels[i].id != tunnel {
+		i++
+	}
+	if i == len(s.tunnels) {
+		i, s.next = s.next, (s.next+1)%len(s.tunnels)
+	}
+	t := &s.tunnels[i]
+	t.id, t.rate, s.router.rate = tunnel, rate/8, rate*2/5
+	return quota{&s.router, &t.limiter}
+}

@@ -1,0 +1,260 @@
+package ratchet
+
+import (
+	"slices"
+	"time"
+)
+
+// A pairState is the state of a pair:
+//
+//	our reply --> proposed --used by the remote--> live --ended or replaced--> retired
+//	the remote's reply -----------------------------^
+//
+// One live pair is current and carries our data. The other live ones are its siblings: i2pd starts
+// a handshake for each stream that begins before the first reply, and each stream keeps its own.
+type pairState uint8
+
+const (
+	live pairState = iota
+	proposed
+	retired // messages in flight are still read
+)
+
+// A pair is the outcome of one handshake: tag sets for both directions.
+type pair struct {
+	number      uint32
+	state       pairState
+	created     time.Time
+	initiated   bool      // our first message lets the remote switch to short ones
+	begun       time.Time // if initiated, when our New Session message was sent
+	sent, heard time.Time
+	out         *outbound
+	in          []*inbound // the newest last
+	sending     exchange   // for the tag sets of our messages
+	hearing     exchange   // for those of the remote's
+
+	// What the remote has asked for since our last message:
+	acks         []reference
+	keyRequested bool
+
+	// While proposed:
+	proposal  ask    // the reply that the pair came from
+	handshake uint32 // the same for all replies to one New Session message
+	secret    [32]byte
+}
+
+// due reports whether the remote waits for a message by this pair.
+func (p *pair) due() bool {
+	return !p.exhausted() && (len(p.acks) > 0 || p.keyRequested && p.hearing.pending || p.initiated && p.sent.IsZero())
+}
+
+// exhausted reports whether this process has no message numbers left in the pair.
+func (p *pair) exhausted() bool { return p.out.number() >= maxMessages || p.out.share > lastShare }
+
+func (p *pair) isLive() bool { return p.state == live }
+
+func (p *pair) retire() {
+	p.state = retired
+	for _, in := range p.in {
+		in.replaced = true
+	}
+}
+
+func (x *Session) dueSibling() *pair {
+	for _, p := range x.others {
+		if p.isLive() && p.due() {
+			return p
+		}
+	}
+	return nil
+}
+
+// accept takes the pair from the first reply to a handshake of ours.
+func (x *Session) accept(p *pair, h *initiator) {
+	if h.overtaken && x.pair != nil {
+		x.keep(p)
+		return
+	}
+	for _, other := range x.initiators {
+		other.initiator.overtaken = true
+	}
+	x.adopt(p)
+	// A late reply is either fresh, from an idle i2pd, or delayed, and then the remote may have
+	// dropped the pair. Use it, but require an acknowledgement.
+	x.doubt.resumed = p.created.Sub(p.begun) > replyLife
+}
+
+// heardOn updates the pairs after the remote has used a tag set.
+func (x *Session) heardOn(in *inbound, m *Message, now time.Time) {
+	p := in.pair
+	p.heard = now
+	switch {
+	case p.state == proposed:
+		x.confirmed(p.proposal, m, now)
+		x.choose(p)
+	case p == x.pair:
+		x.stopReplying()
+	case p.isLive() && !p.exhausted() &&
+		(!x.usable(now) || now.Sub(x.pair.heard) > x.timeout(switchDelay, 2) || x.inDoubt(now, true)):
+		x.adopt(p) // acknowledgements only come by a pair that the remote uses
+	}
+	p.used(in)
+}
+
+// choose makes a proposal live, and drops the other proposals of the same handshake.
+func (x *Session) choose(p *pair) {
+	p.state, p.secret = live, [32]byte{}
+	x.dropPairs(func(other *pair) bool { return other.state == proposed && other.handshake == p.handshake })
+	if x.pair == nil || x.superseded || p.created.Sub(x.pair.created) > siblingAge {
+		x.adopt(p)
+	}
+	x.saver.state++
+	x.evict()
+}
+
+// adopt makes p the current pair. The previous one is retired, unless the remote has several in use.
+func (x *Session) adopt(p *pair) {
+	old := x.pair
+	if old != nil {
+		sibling := func(other *pair) bool {
+			return other.isLive() && other.created.Sub(old.created).Abs() <= siblingAge
+		}
+		if !slices.ContainsFunc(x.others, sibling) {
+			old.retire()
+		}
+	}
+	x.others = slices.DeleteFunc(x.others, func(other *pair) bool { return other == p })
+	x.pair, x.asks, x.doubt = p, x.asks[:0], doubt{}
+	if old != nil {
+		x.keep(old)
+	}
+	x.stopReplying()
+	x.saver.state++
+	x.known.Store(true)
+}
+
+// end retires the current pair.
+func (x *Session) end() {
+	if x.pair == nil {
+		return
+	}
+	x.pair.retire()
+	x.keep(x.pair)
+	x.pair, x.asks, x.superseded = nil, x.asks[:0], false
+	x.known.Store(false)
+}
+
+// keep adds a pair that is not the current one.
+func (x *Session) keep(p *pair) {
+	x.others = append(x.others, p)
+	x.evict()
+}
+
+// evict drops the least recently used pair of a kind that has one too many.
+func (x *Session) evict() {
+	limit := func(proposals bool, most int) {
+		var oldest *pair
+		for _, p := range x.others {
+			if (p.state == proposed) != proposals {
+				continue
+			}
+			if most--; oldest == nil || p.heard.Before(oldest.heard) {
+				oldest = p
+			}
+		}
+		if most < 0 {
+			x.dropPairs(func(p *pair) bool { return p == oldest })
+		}
+	}
+	limit(true, maxProposals)
+	limit(false, maxOthers)
+}
+
+// dropPairs forgets the pairs, other than the current one, for which drop returns true.
+func (x *Session) dropPairs(drop func(*pair) bool) {
+	x.others = slices.DeleteFunc(x.others, func(p *pair) bool {
+		if !drop(p) {
+			return false
+		}
+		p.stop(&x.all.index)
+		return true
+	})
+}
+
+// sweepPairs drops expired pairs and tag sets, and shrinks idle ones.
+func (x *Session) sweepPairs(now time.Time) {
+	x.dropPairs(func(p *pair) bool {
+		p.sweep(&x.all.index, now)
+		idle := now.Sub(p.heard)
+		return len(p.in) == 0 || idle > idleLife || p.state == proposed && idle > proposalRetention
+	})
+	if x.pair != nil {
+		x.pair.sweep(&x.all.index, now)
+	}
+}
+
+func (p *pair) sweep(index *tagIndex, now time.Time) {
+	p.in = slices.DeleteFunc(p.in, func(in *inbound) bool {
+		expired := in.replaced && now.Sub(in.heard) > oldLife
+		if expired {
+			in.stop(index)
+		}
+		return expired
+	})
+	if now.Sub(p.heard) > idleAfter && now.Sub(p.sent) > idleAfter {
+		p.rest(index)
+	}
+}
+
+// newPair makes the tag sets that follow from a handshake.
+func (x *Session) newPair(secret [32]byte, initiator bool, now time.Time) *pair {
+	mine, theirs, roots := split(secret)
+	if !initiator {
+		mine, theirs = theirs, mine
+		roots[0], roots[1] = roots[1], roots[0]
+	}
+	x.pairs++
+	own := x.all.shareOf(x.all.owner)
+	p := &pair{number: x.pairs, created: now, heard: now, initiated: initiator, out: &outbound{chain: mine, root: roots[0], share: own}, sending: exchange{share: own}}
+	x.listen(p, &inbound{root: roots[1], chain: theirs}, firstWindow, now)
+	return p
+}
+
+// listen adds a tag set of the remote's messages to a pair, that many of them.
+func (x *Session) listen(p *pair, in *inbound, ahead int, now time.Time) {
+	in.session, in.pair, in.heard = x, p, now
+	if p.in = append(p.in, in); len(p.in) > maxSets {
+		p.in[0].stop(&x.all.index)
+		p.in = slices.Delete(p.in, 0, 1)
+	}
+	x.all.index.enter(in)
+	in.listen(&x.all.index, ahead)
+}
+
+func (p *pair) stop(index *tagIndex) {
+	for _, in := range p.in {
+		in.stop(index)
+	}
+	p.in = nil
+}
+
+// used notes that the remote uses a tag set: once it does that with the newest one it
+// has our part of the exchange, and the sets before are over.
+func (p *pair) used(in *inbound) {
+	if in != p.in[len(p.in)-1] || !p.hearing.pending {
+		return
+	}
+	p.hearing.pending = false
+	for _, old := range p.in[:len(p.in)-1] {
+		old.replaced = true
+	}
+}
+
+// rest makes a pair small that nobody uses at the moment.
+func (p *pair) rest(index *tagIndex) {
+	for _, in := range p.in {
+		in.forget(index, len(in.late))
+		in.late = nil
+		in.rest(index, idleWindow)
+	}
+}

@@ -1,0 +1,110 @@
+package ratchet
+
+import (
+	"slices"
+	"time"
+)
+
+// respondTo queues a handshake of the remote for replies. One that arrives just after another has
+// completed was already in flight, and the remote will use the completed one.
+func (x *Session) respondTo(a *responder, now time.Time) {
+	if x.pair != nil && now.Sub(x.pair.created) <= siblingAge {
+		return
+	}
+	a.expires = now.Add(silence)
+	if ours := x.all.leaseSet.Load(); ours != nil {
+		a.leaseSet = ours.version
+	}
+	x.responders = appendLast(x.responders, a, maxHandshakes)
+	x.superseded = x.pair != nil
+}
+
+func (a *responder) unanswered() bool { return a.first == 0 }
+
+// open reports whether the remote still reads replies to the handshake.
+func (a *responder) open(now time.Time) bool { return now.Before(a.expires) }
+
+// replying reports whether data must be sent in replies to a handshake.
+func (x *Session) replying(now time.Time) bool {
+	return (x.pair == nil || x.superseded) && slices.ContainsFunc(x.responders, func(a *responder) bool { return a.open(now) })
+}
+
+// unanswered returns an open handshake that has had no reply, or nil.
+func (x *Session) unanswered(now time.Time) *responder {
+	for _, a := range slices.Backward(x.responders) {
+		if a.unanswered() && a.open(now) {
+			return a
+		}
+	}
+	return nil
+}
+
+// stopReplying is called when the remote uses a pair. Each handshake still gets its first reply.
+func (x *Session) stopReplying() {
+	x.superseded = false
+	x.responders = slices.DeleteFunc(x.responders, func(a *responder) bool { return !a.unanswered() })
+}
+
+// nextResponder returns the newest handshake that has replies left, or nil. Only a first reply may
+// evict a proposal that is in flight.
+func (x *Session) nextResponder(now time.Time) *responder {
+	inFlight := 0
+	for _, p := range x.others {
+		if p.state == proposed && now.Sub(p.created) < replyLife {
+			inFlight++
+		}
+	}
+	if inFlight >= maxProposals-maxHandshakes {
+		return x.unanswered(now)
+	}
+	for _, a := range slices.Backward(x.responders) {
+		if a.open(now) && a.tags.NextTag < maxReplies {
+			return a
+		}
+	}
+	return nil
+}
+
+func (x *Session) sealReply(a *responder, b []byte, cloves []Clove, o Options, now time.Time) ([]byte, error) {
+	if a == nil {
+		return nil, ErrUnanswered
+	}
+	at := len(b)
+	b = append(b, make([]byte, a.suite.replySize())...)
+	question := ask{sent: now, token: o.Token}
+	// The remote found us, so it has a LeaseSet. The first message after the replies
+	// brings the newest in any case.
+	if ours := x.all.leaseSet.Load(); ours != nil && ours.version != x.told && (o.LeaseSet || ours.version != a.leaseSet) {
+		question.leaseSet = ours.version
+		b = appendLeaseSet(b, ours, now)
+	}
+	for i := range cloves {
+		b = appendClove(b, &cloves[i], now)
+	}
+	b = appendPadding(b, at+a.suite.replySize())
+	if err := checkSize(len(b) - at); err != nil {
+		return nil, err
+	}
+	b, secret, err := a.seal(b, at)
+	if err != nil {
+		return nil, err
+	}
+	p := x.newPair(secret, false, now)
+	if a.unanswered() {
+		a.first = p.number
+		for _, other := range x.responders {
+			if end := now.Add(replyLife); other.expires.After(end) {
+				other.expires = end
+			}
+		}
+	}
+	p.state, p.proposal, p.handshake, p.secret = proposed, question, a.first, secret
+	x.keep(p)
+	x.saver.state++
+	for ok := false; !ok; {
+		if ok, err = x.reserve(nil); err != nil {
+			return nil, err
+		}
+	}
+	return b, nil
+}
