@@ -20,7 +20,7 @@ const (
 	// its own estimate of the round trip time is bad. i2pd 2.58 changes its path when it gets a
 	// packet twice, so the timeout must not be too short.
 	ackDelay = 250 * time.Millisecond
-	// maxRTO is low, since a path may be replaced at any time.
+	// maxRTO is low, since a path may be replaced at any time. It yields to two round trips.
 	maxRTO = 8 * time.Second
 
 	// lossTolerated is the percentage of packets that tunnels may lose before the window
@@ -99,7 +99,7 @@ func (c *congestion) smooth(rtt time.Duration) {
 		c.rttvar += (diff - c.rttvar) / 4
 		c.srtt += (rtt - c.srtt) / 8
 	}
-	c.rto = min(c.srtt+max(4*c.rttvar, ackDelay), maxRTO)
+	c.rto = min(c.srtt+max(4*c.rttvar, ackDelay), c.maxTimeout())
 }
 
 // baseRTT returns the round trip time without queues, 0 if unknown.
@@ -111,7 +111,18 @@ func (c *congestion) baseRTT() time.Duration {
 }
 
 // timeout returns the retransmission timeout with its backoff.
-func (c *congestion) timeout() time.Duration { return min(c.rto<<min(c.backoff, 6), maxRTO) }
+func (c *congestion) timeout() time.Duration { return min(c.rto<<min(c.backoff, 6), c.maxTimeout()) }
+
+func (c *congestion) maxTimeout() time.Duration { return max(maxRTO, 2*c.srtt) }
+
+// resendDelay returns the header field of that name, in seconds. No receiver uses it, but before the
+// first sample any other value than i2pd's would identify us.
+func (c *congestion) resendDelay() uint8 {
+	if c.srtt == 0 {
+		return 9
+	}
+	return uint8(min(c.rto/time.Second, 255))
+}
 
 // reorderWindow returns how much later than its successors a packet may arrive before it counts
 // as lost.

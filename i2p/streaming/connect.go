@@ -178,7 +178,7 @@ func (s *Stack) receiveSync(p *Packet, in *Inbound) bool {
 		return false
 	}
 	remote, err := p.parseRemote()
-	if err != nil {
+	if err != nil || !in.Sender.MayBe(remote.Hash) {
 		s.counters.unsigned.Add(1)
 		return false
 	}
@@ -209,8 +209,9 @@ func (s *Stack) acceptSYN(l *listener, remote *Remote, p *Packet, in *Inbound) {
 	st.syn = synKey{remote.Hash, p.ReceiveID}
 	st.transient = p.transientSender(remote)
 	// Without our hash the SYN may be a replay of one that the peer sent to another
-	// Destination. Then the peer gets a SYN reply and nothing else, until it answers.
-	st.validated = p.NACKCount() == replayNACKs
+	// Destination. Unless it came by the peer's session, the peer gets only a SYN reply and the
+	// application no data, until the peer answers.
+	st.validated = p.NACKCount() == replayNACKs || in.Sender.Hash == remote.Hash
 	s.makeRoom(remote)
 	st.mu.Lock()
 	defer st.unlock(nil)
@@ -227,7 +228,7 @@ func (s *Stack) acceptSYN(l *listener, remote *Remote, p *Packet, in *Inbound) {
 	s.records.opened(st)
 	s.cfg.Link.Heard(remote, in.Via)
 	st.startLocked(p)
-	for early := range s.early.remove(p.ReceiveID, s.now()) {
+	for early := range s.early.remove(p.ReceiveID, remote, s.now()) {
 		st.processZeroRTTLocked(early, s.now())
 	}
 	st.outputLocked(s.now())
@@ -365,6 +366,7 @@ type earlyPackets struct {
 type earlyPacket struct {
 	id   uint32 // the peer's stream ID; 0 is an empty place
 	at   time.Duration
+	from Sender
 	data []byte
 }
 
@@ -381,12 +383,12 @@ func (e *earlyPackets) keep(id uint32, in *Inbound, now time.Duration) {
 	}
 	at := &e.packets[e.next]
 	e.next = (e.next + 1) % maxEarly
-	*at = earlyPacket{id: id, at: now, data: append(at.data[:0], in.Data...)}
+	*at = earlyPacket{id: id, at: now, from: in.Sender, data: append(at.data[:0], in.Data...)}
 }
 
 // remove removes and returns the packets for id that are not too old, in the order in which
 // they came.
-func (e *earlyPackets) remove(id uint32, now time.Duration) iter.Seq[*Packet] {
+func (e *earlyPackets) remove(id uint32, remote *Remote, now time.Duration) iter.Seq[*Packet] {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	var found [][]byte
@@ -396,7 +398,7 @@ func (e *earlyPackets) remove(id uint32, now time.Duration) iter.Seq[*Packet] {
 			continue
 		}
 		at.id = 0
-		if now-at.at <= earlyLife {
+		if now-at.at <= earlyLife && at.from.MayBe(remote.Hash) {
 			found = append(found, bytes.Clone(at.data))
 		}
 	}
@@ -495,7 +497,7 @@ func (s *Stack) makeRoom(remote *Remote) {
 func (st *Stream) endIfClosed() {
 	st.mu.Lock()
 	defer st.unlock(nil)
-	if st.appClosed && st.receiver.closed && st.sent == 1 && st.queue.len() == 1 && st.queue.at(0).flags == FlagClose {
+	if st.receiver.closed && st.deliveredLocked() {
 		st.endLocked(nil, st.stack.now())
 	}
 }

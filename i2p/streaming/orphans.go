@@ -275,7 +275,7 @@ func (s *Stack) receiveOrphan(p *Packet, in *Inbound) bool {
 	s.orphansMu.RLock()
 	e := s.orphans[p.SendID]
 	s.orphansMu.RUnlock()
-	if e == nil || p.ReceiveID != e.remoteID {
+	if e == nil || p.ReceiveID != e.remoteID || !s.checkSender(in.Sender, e.remote) {
 		return false
 	}
 	s.cfg.Link.Heard(e.remote, in.Via)

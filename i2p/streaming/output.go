@@ -154,6 +154,9 @@ func (st *Stream) transmitLocked(g *segment, now time.Duration) {
 	}
 	g.sends++
 	g.sentAt = now
+	if g.flags&FlagClose != 0 {
+		st.canWrite.Broadcast() // for Settle
+	}
 	st.congestion.onSent(now)
 	st.sendSegmentLocked(g)
 	if st.due.retry == 0 {
@@ -170,7 +173,7 @@ func (st *Stream) sendSegmentLocked(g *segment) {
 	p := Packet{
 		SendID: st.remoteID, ReceiveID: st.id, Seq: g.seq,
 		AckThrough:  st.receiver.next - 1,
-		ResendDelay: uint8(min(st.congestion.rto/time.Second, 255)),
+		ResendDelay: st.congestion.resendDelay(),
 		Flags:       g.flags,
 		Payload:     g.payload(),
 	}
@@ -587,6 +590,9 @@ func (st *Stream) nudge(since time.Duration) bool {
 		return false
 	}
 	now := st.stack.now()
+	if st.nudges == 0 {
+		st.nudgedAt = now
+	}
 	st.nudgeLocked(now)
 	st.nudges++
 	st.rearmLocked(now)
@@ -597,7 +603,7 @@ func (st *Stream) nudgeLocked(now time.Duration) {
 	c := &st.congestion
 	c.backoff = 0
 	if st.inFlight+st.lost > 0 {
-		if now-max(st.lastAck, st.queue.at(0).sentAt) > c.rto || st.nudges > 0 {
+		if now-max(st.lastAck, st.queue.at(0).sentAt) > c.rto || st.nudges > 0 && now-st.nudgedAt >= c.srtt {
 			st.markAllLostLocked()
 			c.restart(now)
 		}
@@ -614,7 +620,7 @@ func (st *Stream) nudgeLocked(now time.Duration) {
 	if sending {
 		st.sendNextMissingLocked()
 	}
-	if !sending || st.nudges%2 == 1 {
+	if !sending || st.nudges%2 == 1 || now-st.lastHeard > lately {
 		st.sendDuplicateLocked()
 	}
 }

@@ -17,6 +17,28 @@ type Inbound struct {
 	FromPort, ToPort uint16
 	// Via is passed to Link.Heard.
 	Via any
+	// Sender is what the encryption below knows of the sender. It is zero on stock routers.
+	Sender Sender
+}
+
+// A Sender is the Destination whose encrypted session a packet came by.
+type Sender struct {
+	// Hash is zero if the Destination is not known.
+	Hash i2p.Hash
+	// Anonymous indicates that the session is known, and that no Destination has claimed it.
+	Anonymous bool
+}
+
+// MayBe reports whether the packet may be from remote. It then needs other proof, such as a signature.
+func (s Sender) MayBe(remote i2p.Hash) bool { return s.Hash == i2p.Hash{} || s.Hash == remote }
+
+// checkSender is MayBe, and counts a packet that fails.
+func (s *Stack) checkSender(from Sender, remote *Remote) bool {
+	if !from.MayBe(remote.Hash) {
+		s.counters.unsigned.Add(1)
+		return false
+	}
+	return true
 }
 
 // Receive handles a packet. It returns false if the packet is malformed, belongs to no known
@@ -56,6 +78,9 @@ func (s *Stack) receiveKnown(p *Packet, in *Inbound) bool {
 	if st == nil {
 		return s.receiveOrphan(p, in)
 	}
+	if !s.checkSender(in.Sender, st.remote) {
+		return false
+	}
 	st.mu.Lock()
 	defer st.unlock(nil)
 	return st.receiveLocked(p, in)
@@ -64,12 +89,15 @@ func (s *Stack) receiveKnown(p *Packet, in *Inbound) bool {
 // receiveZeroRTT handles a packet that a peer sent before it got our SYN reply. Without a SYN
 // the packet is kept until one comes.
 func (s *Stack) receiveZeroRTT(p *Packet, in *Inbound) bool {
-	if p.ReceiveID == 0 || p.Seq == 0 && p.Flags&FlagReset == 0 {
+	if in.Sender.Anonymous || p.ReceiveID == 0 || p.Seq == 0 && p.Flags&FlagReset == 0 {
 		return false
 	}
 	st := s.findByPeerID(p.ReceiveID)
 	if st == nil {
 		s.early.keep(p.ReceiveID, in, s.now())
+		return false
+	}
+	if !s.checkSender(in.Sender, st.remote) {
 		return false
 	}
 	st.mu.Lock()
@@ -157,7 +185,10 @@ func (st *Stream) notePeerLocked(now time.Duration) {
 		st.gotReply = true
 		st.stack.records.opened(st)
 	}
-	st.validated = true
+	if !st.validated {
+		st.validated = true
+		st.canRead.Broadcast()
+	}
 	st.setIdleLocked(now)
 }
 
@@ -278,7 +309,7 @@ func (s *Stack) receivePing(p *Packet, in *Inbound) bool {
 		return true
 	}
 	remote, err := p.parseRemote()
-	if err != nil {
+	if err != nil || !in.Sender.MayBe(remote.Hash) {
 		s.counters.unsigned.Add(1)
 		return true
 	}

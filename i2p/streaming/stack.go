@@ -1,7 +1,6 @@
 package streaming
 
 import (
-	"context"
 	"crypto/rand"
 	"encoding/binary"
 	"errors"
@@ -289,7 +288,7 @@ func (s *Stack) streamsWith(remote i2p.Hash) []*Stream {
 	return streams
 }
 
-// Close resets all streams and closes all listeners.
+// Close resets all unfinished streams and closes all listeners.
 func (s *Stack) Close() error {
 	s.records.close()
 	s.mu.Lock()
@@ -307,6 +306,7 @@ func (s *Stack) Close() error {
 		l.Close()
 	}
 	for _, st := range streams {
+		st.endIfDelivered()
 		st.abort(net.ErrClosed)
 		s.forget(st)
 	}
@@ -488,36 +488,5 @@ func (s *Stack) forgetLocked(st *Stream) {
 	}
 	if s.byPeerID[st.syn.id] == st {
 		delete(s.byPeerID, st.syn.id)
-	}
-}
-
-// Settle waits until the streams that are closed by now have ended on both sides, with all
-// their data sent, or ctx ends. A program calls it before it exits: Close of a Stream sends in
-// the background, and Close of a Stack resets streams that have not ended. Settle does not wait
-// for open streams.
-func (s *Stack) Settle(ctx context.Context) {
-	s.mu.RLock()
-	streams := make([]*Stream, 0, s.open)
-	for _, byID := range s.peers {
-		for _, st := range byID {
-			streams = append(streams, st)
-		}
-	}
-	s.mu.RUnlock()
-	for _, st := range streams {
-		st.settle(ctx)
-	}
-}
-
-func (st *Stream) settle(ctx context.Context) {
-	defer context.AfterFunc(ctx, func() {
-		st.mu.Lock()
-		defer st.unlock(nil)
-		st.canWrite.Broadcast()
-	})()
-	st.mu.Lock()
-	defer st.unlock(nil)
-	for st.appClosed && st.state != ended && ctx.Err() == nil {
-		st.canWrite.Wait()
 	}
 }

@@ -1,6 +1,7 @@
 package streaming
 
 import (
+	"cmp"
 	"io"
 	"net"
 	"os"
@@ -76,6 +77,7 @@ type Stream struct {
 	lastHeard, lastData, lastAck time.Duration
 	unacked                      int           // packets since the last ack
 	ackedAt                      time.Duration // time of the last ack
+	nudgedAt                     time.Duration // first nudge since the peer was heard
 	nudges, probes               int
 	lateAnswers                  int // sent since the stream ended
 }
@@ -157,6 +159,9 @@ func (st *Stream) Read(b []byte) (n int, err error) {
 			return 0, os.ErrDeadlineExceeded
 		case len(b) == 0:
 			return 0, nil
+		case !st.validated && st.state == ended:
+			return 0, cmp.Or(st.err, io.EOF)
+		case !st.validated: // the data may not be the peer's
 		case st.receiver.unread > 0:
 			n := st.receiver.read(b, &st.stack.segments)
 			st.stack.counters.bytesIn.Add(uint64(n))
@@ -176,7 +181,7 @@ func (st *Stream) Read(b []byte) (n int, err error) {
 func (st *Stream) AwaitRead() {
 	st.mu.Lock()
 	defer st.unlock(nil)
-	for !st.appClosed && !st.readBy.passed() && st.receiver.unread == 0 && !st.receiver.closed && st.err == nil {
+	for !st.appClosed && !st.readBy.passed() && (!st.validated || st.receiver.unread == 0 && !st.receiver.closed) && st.err == nil {
 		st.canRead.Wait()
 	}
 }

@@ -1,0 +1,70 @@
+package streaming
+
+import "context"
+
+// Settle waits until the streams that are closed by now have delivered all their data and sent their
+// CLOSE, or ctx ends. A program calls it before it exits: Close of a Stream sends in the background,
+// and Close of a Stack resets unfinished streams. Settle does not wait for open streams, nor for the
+// ack of a CLOSE, which i2pd does not send once its own client has gone.
+func (s *Stack) Settle(ctx context.Context) {
+	for _, st := range s.openStreams() {
+		st.settle(ctx)
+	}
+}
+
+// Unfinished returns the number of streams that are open, or closed with data still to deliver.
+func (s *Stack) Unfinished() int {
+	n := 0
+	for _, st := range s.openStreams() {
+		st.mu.Lock()
+		if !st.deliveredLocked() {
+			n++
+		}
+		st.mu.Unlock()
+	}
+	return n
+}
+
+func (s *Stack) openStreams() []*Stream {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	streams := make([]*Stream, 0, s.open)
+	for _, byID := range s.peers {
+		for _, st := range byID {
+			streams = append(streams, st)
+		}
+	}
+	return streams
+}
+
+func (st *Stream) settle(ctx context.Context) {
+	defer context.AfterFunc(ctx, func() {
+		st.mu.Lock()
+		defer st.unlock(nil)
+		st.canWrite.Broadcast()
+	})()
+	st.mu.Lock()
+	defer st.unlock(nil)
+	for st.appClosed && !st.deliveredLocked() && ctx.Err() == nil {
+		st.canWrite.Wait()
+	}
+}
+
+// deliveredLocked reports whether the stream has ended, or is closed and lacks only the peer's CLOSE
+// or the ack of ours.
+func (st *Stream) deliveredLocked() bool {
+	return st.state == ended || st.appClosed && (st.closeAcked || st.sent == 1 && st.queue.at(0).flags == FlagClose)
+}
+
+// endIfDelivered ends such a stream without a reset. An unacked CLOSE is repeated one last time.
+func (st *Stream) endIfDelivered() {
+	st.mu.Lock()
+	defer st.unlock(nil)
+	if !st.deliveredLocked() {
+		return
+	}
+	if st.sent == 1 {
+		st.sendSegmentLocked(st.queue.at(0))
+	}
+	st.endLocked(nil, st.stack.now())
+}
