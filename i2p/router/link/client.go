@@ -1,6 +1,7 @@
 package link
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -9,6 +10,7 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/onelease/onelease/i2p"
 )
@@ -23,6 +25,9 @@ type Config struct {
 	// Inbound and Outbound are numbers of tunnels, Length their hops; 0 is the router's
 	// default.
 	Inbound, Outbound, Length int
+	// OutboundLength, if not 0, replaces Length for outbound tunnels. A router that has kept tunnels of
+	// another length than is given here builds new ones.
+	OutboundLength int
 	// Listed is how many of the inbound tunnels are for the Destination's LeaseSet, all if 0. Rhythm
 	// is the same number at each of its routers: see tunnel.PoolConfig.
 	Listed int
@@ -35,12 +40,14 @@ type Config struct {
 	Fence []byte
 	// Receive takes a garlic message, less its length, and may change it, but not keep it.
 	Receive func(garlic []byte)
+	// ReceiveFrom, if set, is called instead, with the tunnel number of the lease.
+	ReceiveFrom func(tunnel uint32, garlic []byte)
 	// Changed takes the leases of the listed tunnels whenever they have changed.
 	Changed func([]i2p.Lease)
 }
 
-// A Conn is a connection to a router, for any number of Destinations. It ends when the router
-// says nothing for a second.
+// A Conn is a connection to a router, for any number of Destinations. It is closed with ErrSilent
+// when the router stops responding.
 type Conn struct {
 	wire  *wire
 	pulse pulse
@@ -55,6 +62,7 @@ type Conn struct {
 // NewConn makes one of a connection, which it owns.
 func NewConn(conn net.Conn) *Conn {
 	c := &Conn{wire: newWire(conn), done: make(chan struct{}), sessions: map[uint32]*Session{}}
+	c.wire.timeout.Store(int64(minLossTimeout))
 	go c.run()
 	go c.wire.beat(c.done)
 	go c.watch()
@@ -169,7 +177,12 @@ func (s *Session) end(err error) {
 
 func (s *Session) open(ctx context.Context) error {
 	c := s.config
-	err := s.conn.wire.writeJSON(frameOpen, s.number, openRequest{Version: version, Key: c.Key[:], Inbound: c.Inbound, Outbound: c.Outbound, Length: c.Length, Listed: c.Listed, Rhythm: c.Rhythm, Program: c.Program, Fence: c.Fence})
+	q := openRequest{Version: version, Key: c.Key[:], Inbound: c.Inbound, Outbound: c.Outbound, Length: c.Length, Listed: c.Listed, Rhythm: c.Rhythm, Program: c.Program, Fence: c.Fence}
+	if c.OutboundLength != 0 && c.OutboundLength != c.Length {
+		q.InboundLength, q.OutboundLength = cmp.Or(c.Length, defaultLength), c.OutboundLength
+		q.Length = max(q.InboundLength, q.OutboundLength)
+	}
+	err := s.conn.wire.writeJSON(frameOpen, s.number, q)
 	if err != nil {
 		return err
 	}
@@ -204,7 +217,11 @@ func (s *Session) begin(r openReply) (err error) {
 func (s *Session) take(kind byte, body []byte) {
 	switch kind {
 	case frameReceive:
-		if len(body) > 4 {
+		switch {
+		case len(body) <= 4:
+		case s.config.ReceiveFrom != nil:
+			s.config.ReceiveFrom(binary.BigEndian.Uint32(body), body[4:])
+		case s.config.Receive != nil:
 			s.config.Receive(body[4:])
 		}
 	case frameTunnels:
@@ -236,7 +253,7 @@ func (s *Session) tunnels(b []byte) {
 	}
 	s.out.Store(int32(b[0]))
 	var leases []i2p.Lease
-	for b = b[1:]; len(b) >= i2p.Lease2Size; b = b[i2p.Lease2Size:] {
+	for b = b[1:]; len(b) >= i2p.Lease2Size && len(leases) < i2p.MaxLeases; b = b[i2p.Lease2Size:] {
 		if lease, err := i2p.ParseLease2(b); err == nil {
 			leases = append(leases, lease)
 		}
@@ -261,6 +278,9 @@ func (s *Session) answer(b []byte) {
 
 // Router is the router's hash.
 func (s *Session) Router() i2p.Hash { return s.router }
+
+// CanSend reports whether the router has an outbound tunnel for the session.
+func (s *Session) CanSend() bool { return s.out.Load() > 0 }
 
 // Resumed reports whether the router had kept the tunnels of an earlier session.
 func (s *Session) Resumed() bool { return s.resumed }
@@ -299,7 +319,7 @@ func (s *Session) Close() error {
 // Send takes a garlic message to a remote's inbound tunnel: by the same outbound tunnel for
 // the same key while that lives. It does not block.
 func (s *Session) Send(to i2p.Lease, key uint64, garlic []byte) error {
-	if s.out.Load() == 0 {
+	if !s.CanSend() {
 		return ErrNoTunnel
 	}
 	var head [i2p.Lease2Size + 8]byte
@@ -349,6 +369,9 @@ func (s *Session) FindLeaseSet(ctx context.Context, remote i2p.Hash) (*i2p.Lease
 	ls, _, err := i2p.ParseLeaseSet2(r.LeaseSet)
 	if err == nil {
 		err = ls.Verify()
+	}
+	if err == nil && ls.Offline != nil && !time.Now().Before(ls.Offline.Expires) {
+		err = fmt.Errorf("LeaseSet with an expired offline signature: %w", i2p.ErrInvalid)
 	}
 	if err == nil && ls.Destination.Hash() != remote {
 		err = fmt.Errorf("the router gave another Destination's LeaseSet: %w", i2p.ErrInvalid)

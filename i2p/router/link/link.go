@@ -23,6 +23,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
@@ -60,10 +61,9 @@ const (
 	maxFrame = 1 << 17
 	// queue bounds what waits to be written, in bytes.
 	queue = 4 << 20
-	// aliveEvery is how often each side says something at least, and silence how long it
-	// may say nothing until the other gives it up.
+	// aliveEvery is how often each side sends something. The first release closes a connection after
+	// one silent second.
 	aliveEvery = 250 * time.Millisecond
-	silence    = time.Second
 )
 
 // Errors that a router reports. They cross the link by their texts.
@@ -72,7 +72,7 @@ var (
 	ErrNotFound = i2p.ErrNotFound
 	// ErrNoTunnel says that the router has no tunnel to send by. It passes.
 	ErrNoTunnel = errors.New("the router has no tunnel")
-	// ErrSilent says that the other side did not say anything for a second.
+	// ErrSilent means that nothing arrived for 5 to 10 s, depending on the round trip.
 	ErrSilent = errors.New("the other side of the link is silent")
 	// ErrTakenOver says that a client with a later fencing token uses the tunnels.
 	ErrTakenOver = errors.New("another client has taken over the Destination's tunnels")
@@ -86,7 +86,9 @@ type openRequest struct {
 	Key               []byte
 	Program           uint64 `json:",omitempty"`
 	Inbound, Outbound int
-	Length            int
+	// Length is the greater of the two lengths, for routers that know only one.
+	Length                        int
+	InboundLength, OutboundLength int `json:",omitempty"`
 	// Listed and Rhythm are as in Config.
 	Listed int    `json:",omitempty"`
 	Rhythm uint64 `json:",omitempty"`
@@ -143,14 +145,17 @@ const frameHead = 1 + 4
 
 // wire reads and writes frames. Writing may be done by many goroutines.
 type wire struct {
-	conn   net.Conn
-	in     *bufio.Reader
-	out    *coalesce.Writer
-	buffer []byte
+	conn    net.Conn
+	in      *bufio.Reader
+	out     *coalesce.Writer
+	buffer  []byte
+	timeout atomic.Int64 // of a read, as a time.Duration
 }
 
 func newWire(conn net.Conn) *wire {
-	return &wire{conn: conn, in: bufio.NewReaderSize(conn, 64<<10), out: coalesce.New(conn, queue)}
+	w := &wire{conn: conn, in: bufio.NewReaderSize(conn, 64<<10), out: coalesce.New(conn, queue)}
+	w.timeout.Store(int64(maxLossTimeout))
+	return w
 }
 
 // close ends the connection; waiting frames get a second to be written.
@@ -190,7 +195,7 @@ func (w *wire) writeJSON(kind byte, session uint32, value any) error {
 // read returns the next frame, whose body is valid until the next call. It fails when
 // nothing comes for too long.
 func (w *wire) read() (kind byte, session uint32, body []byte, err error) {
-	w.conn.SetReadDeadline(time.Now().Add(silence))
+	w.conn.SetReadDeadline(time.Now().Add(time.Duration(w.timeout.Load())))
 	var head [4]byte
 	if _, err := io.ReadFull(w.in, head[:]); err != nil {
 		if timeout := net.Error(nil); errors.As(err, &timeout) && timeout.Timeout() {
@@ -221,9 +226,7 @@ func (w *wire) beat(done <-chan struct{}) {
 		case <-done:
 			return
 		case <-ticker.C:
-			if w.write(frameAlive, 0) != nil {
-				return
-			}
+			_ = w.write(frameAlive, 0) // a full queue has frames enough
 		}
 	}
 }

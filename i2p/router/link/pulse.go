@@ -3,82 +3,107 @@ package link
 import (
 	"sync/atomic"
 	"time"
+
+	"github.com/onelease/onelease/internal/rtt"
 )
 
-// A router that hangs and a cut cable leave the connection open: nothing comes, that is all. So
-// the client pings the router while it sends, and doubts it after a silence much longer than usual.
-// A doubt only has messages take another way until the next answer comes. That can happen on a busy
-// machine too, where the end of the connection would cost more.
+// A hung router or a cut cable leaves the connection open and silent. So does a lost TCP segment,
+// until it is retransmitted. The client therefore measures the round trip with pings, and expresses
+// its two timeouts in retransmissions of one segment:
+//
+//	responsive --two would have arrived--> suspected --four would have--> lost
+//	     ^------------- a ping is answered -----'
 
 const (
-	// glance is how often the client looks what has come. Silence is counted in glances: if this
-	// process itself does not run for a while, that counts as one.
-	glance = 25 * time.Millisecond
-	// A silence of leastDoubtful is doubtful, or one twice as long as the longest lately. So a false
-	// alarm is followed by another one after a longer silence only. An answer may take longer: it
-	// waits behind the messages of a fast download, but those of its visitor come meanwhile.
-	leastDoubtful = 200 * time.Millisecond
-	// forget is how many glances it takes, about, until a long silence counts little: 5 s.
-	forget = 200
+	// checkInterval is the unit in which silence is counted. If this process does not run for a
+	// while, that counts as one.
+	checkInterval = 25 * time.Millisecond
+	// Pings are continuous while the client sends, and otherwise idlePingInterval apart.
+	idlePingInterval = time.Second
+	// minRetransmission is what TCP adds to the round trip at least before it retransmits.
+	minRetransmission = 200 * time.Millisecond
+	// maxSuspectTimeout applies when pings queue behind data.
+	maxSuspectTimeout = 3 * time.Second
+	minLossTimeout    = 5 * time.Second
+	maxLossTimeout    = 10 * time.Second
+	// decayChecks is about how many checks a long silence is remembered for: 5 s.
+	decayChecks = 200
 )
 
-// A pulse is what is heard of a router.
+// A pulse tracks whether a router responds.
 type pulse struct {
 	sent     atomic.Bool // a message, since the last ping
-	heard    atomic.Bool // anything, since the last glance
-	answered atomic.Bool // a ping, since the last glance
+	heard    atomic.Bool // anything, since the last check
+	answered atomic.Bool // a ping, since the last check
 
-	// These are of the goroutine that watches.
-	asked   bool          // a ping has no answer yet
-	answers bool          // there was one: earlier versions give none
-	silent  int           // glances without anything
-	longest time.Duration // silence lately
-	doubted bool
+	// These belong to the goroutine that watches.
+	rtt       rtt.Estimator // has no sample with routers that are too old to answer pings
+	pinged    bool          // a ping is unanswered
+	sincePing time.Duration
+	silence   time.Duration // since the ping or the last frame
+	longest   time.Duration // recent silence
+	suspected bool
 }
 
-// look notes what has come, and reports whether the router is to be pinged now.
-func (p *pulse) look() (ping bool) {
+// retransmitted returns how long an answer takes if a segment is lost n times.
+func (p *pulse) retransmitted(n int) time.Duration {
+	return p.rtt.Timeout(0) + (1<<n-1)*(p.rtt.Smoothed()+minRetransmission)
+}
+
+// suspectTimeout is longer after a false alarm.
+func (p *pulse) suspectTimeout() time.Duration {
+	return min(max(p.retransmitted(2), 2*p.longest), maxSuspectTimeout)
+}
+
+func (p *pulse) lossTimeout() time.Duration {
+	return min(max(p.retransmitted(4), minLossTimeout), maxLossTimeout)
+}
+
+// check advances the state by one checkInterval, and reports whether to ping the router now.
+func (p *pulse) check() (ping bool) {
 	if p.answered.Swap(false) {
-		p.asked, p.answers, p.doubted = false, true, false
+		p.rtt.Add(p.sincePing)
+		p.pinged, p.suspected = false, false
 	}
-	if p.heard.Swap(false) || !p.asked {
-		p.longest = max(time.Duration(p.silent)*glance, p.longest-p.longest/forget)
-		p.silent = 0
-	} else if p.silent++; p.answers && time.Duration(p.silent)*glance >= max(2*p.longest, leastDoubtful) {
-		p.doubted = true
+	p.sincePing += checkInterval
+	measured := p.rtt.Smoothed() > 0
+	if p.heard.Swap(false) || !p.pinged {
+		p.longest, p.silence = max(p.silence, p.longest-p.longest/decayChecks), 0
+	} else if p.silence += checkInterval; measured && p.silence >= p.suspectTimeout() {
+		p.suspected = true
 	}
-	return !p.asked && (p.sent.Swap(false) || !p.answers)
+	return !p.pinged && (p.sent.Swap(false) || !measured || p.sincePing >= idlePingInterval)
 }
 
-// watch pings the router, and tells the sessions when it is doubted and when it answers again.
+// watch pings the router, and notifies the sessions when it is suspected and when it answers again.
 func (c *Conn) watch() {
-	ticker := time.NewTicker(glance)
+	ticker := time.NewTicker(checkInterval)
 	defer ticker.Stop()
-	for {
+	for p := &c.pulse; ; {
 		select {
 		case <-c.done:
 			return
 		case <-ticker.C:
 		}
-		before := c.pulse.doubted
-		if c.pulse.look() {
-			c.pulse.asked = c.wire.write(framePing, 0) == nil // there may be no room
+		before := p.suspected
+		if p.check() {
+			p.pinged, p.sincePing = c.wire.write(framePing, 0) == nil, 0 // the queue may be full
+			c.wire.timeout.Store(int64(p.lossTimeout()))
 		}
-		if c.pulse.doubted != before {
-			c.tell(c.pulse.doubted)
+		if p.suspected != before {
+			c.notify(p.suspected)
 		}
 	}
 }
 
-// tell has each session know whether the router is doubted.
-func (c *Conn) tell(doubted bool) {
+func (c *Conn) notify(suspected bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, s := range c.sessions {
 		select {
-		case <-s.doubts: // it was not taken, and is no longer true
+		case <-s.doubts: // unread, and no longer true
 		default:
 		}
-		s.doubts <- doubted
+		s.doubts <- suspected
 	}
 }

@@ -54,7 +54,7 @@ func (r *rig) serve() {
 			_ = r.wire.writeJSON(frameOpened, number, openReply{Version: version, Router: make([]byte, i2p.HashSize)})
 			_ = r.wire.write(frameTunnels, number, []byte{1})
 		case kind == framePing && !r.old:
-			r.sleep(rand.N(r.slow))
+			r.sleep(r.slow/2 + rand.N(r.slow/2+1))
 			_ = r.wire.write(framePing, 0, body)
 		}
 		r.runs <- struct{}{}
@@ -106,7 +106,7 @@ func TestDoubts(t *testing.T) {
 		}
 		<-r.runs
 		hangs := time.Now()
-		if doubted, err := r.send(t.Context()); !doubted || time.Since(hangs) > 300*time.Millisecond {
+		if doubted, err := r.send(t.Context()); !doubted || time.Since(hangs) > 1100*time.Millisecond {
 			t.Errorf("a router hangs: after %v doubted %v, %v", time.Since(hangs), doubted, err)
 		}
 		r.runs <- struct{}{}
@@ -115,7 +115,7 @@ func TestDoubts(t *testing.T) {
 		}
 		<-r.runs
 		hangs = time.Now()
-		if doubted, err := r.send(t.Context()); !doubted || time.Since(hangs) < leastDoubtful*3/2 {
+		if doubted, err := r.send(t.Context()); !doubted || time.Since(hangs) < 1200*time.Millisecond {
 			t.Errorf("it hangs again after a false alarm: after %v doubted %v, %v", time.Since(hangs), doubted, err)
 		}
 		if _, err := r.send(t.Context()); !errors.Is(err, ErrSilent) {
@@ -140,4 +140,27 @@ func TestNoDoubtWithoutAnswers(t *testing.T) {
 		}
 		r.runs <- struct{}{}
 	})
+}
+
+// One or two TCP retransmissions of a segment raise no suspicion, and four lose no router.
+func TestRetransmissionIsNoFailure(t *testing.T) {
+	for _, roundTrip := range []time.Duration{time.Millisecond, 60 * time.Millisecond, 160 * time.Millisecond, 400 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, roundTrip, false)
+			for _, losses := range []int{1, 2, 1, 2, 4} {
+				time.AfterFunc(20*time.Second, func() {
+					<-r.runs
+					r.sleep((1<<losses-1)*(roundTrip/2+minRetransmission) - checkInterval)
+					r.runs <- struct{}{}
+				})
+				ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second)
+				for ctx.Err() == nil {
+					if suspected, _ := r.send(ctx); suspected && losses <= 2 || r.Err() != nil {
+						t.Fatalf("round trip %v, %d losses in a row: suspected %v, error %v", roundTrip, losses, suspected, r.Err())
+					}
+				}
+				cancel()
+			}
+		})
+	}
 }

@@ -2,6 +2,7 @@ package link
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -11,12 +12,12 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/i2np"
-	"github.com/onelease/onelease/i2p/router/netdb"
 	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/internal/accept"
 )
@@ -24,24 +25,34 @@ import (
 const (
 	// kept is how long a Destination's tunnels outlive its client: a lease's life would be
 	// of no use to anybody else.
-	kept = 10 * time.Minute
-	// maxHeld bounds what comes while the client is away, in bytes.
-	maxHeld = 2 << 20
-	// maxClients bounds the Destinations of one connection, and maxAsked the questions that
-	// each has open.
-	maxClients = 10_000
-	maxAsked   = 64
-	askLimit   = time.Minute
+	kept           = 10 * time.Minute
+	requestTimeout = time.Minute
+	defaultLength  = 3
 )
 
-// server has the Destinations that use a router.
-type server struct {
-	r   *router.Router
-	log *slog.Logger
+// A Server lets other processes use a router. Its fields must not change after the first call.
+type Server struct {
+	Router *router.Router
+	// Log is slog.Default() if nil.
+	Log *slog.Logger
 
-	mu    sync.Mutex
+	held                          atomic.Int64 // bytes, for all absent clients
+	slow, absent, unsent, invalid atomic.Uint64
+
+	mu    sync.Mutex // taken before that of a served
 	pools map[sessionName]*served
+	ended []*served // by their clients, oldest first
 }
+
+// Drops returns the number of dropped messages by reason: "client_slow" and "client_absent" for
+// received ones, "client_unsent" and "client_invalid" for those of clients.
+func (s *Server) Drops() map[string]uint64 {
+	return map[string]uint64{
+		"client_slow": s.slow.Load(), "client_absent": s.absent.Load(), "client_unsent": s.unsent.Load(), "client_invalid": s.invalid.Load(),
+	}
+}
+
+func (s *Server) log() *slog.Logger { return cmp.Or(s.Log, slog.Default()) }
 
 // A sessionName is openRequest.Key and Program.
 type sessionName struct {
@@ -51,7 +62,11 @@ type sessionName struct {
 
 // served is a Destination's part of the router, with or without a client.
 type served struct {
-	pool *router.Pool
+	server  *Server
+	name    sessionName
+	lengths [2]int // inbound, outbound
+	pool    *router.Pool
+	builds  atomic.Int32
 
 	mu     sync.Mutex
 	client *client // nil while it is away
@@ -59,6 +74,7 @@ type served struct {
 	held   [][]byte
 	size   int
 	away   *time.Timer
+	closed bool
 }
 
 // A client is a session of a Destination on one connection.
@@ -69,21 +85,27 @@ type client struct {
 	served   *served
 	asked    chan struct{} // holds one for each question that is open
 	outbound int           // tunnels that it was told of
+	untold   atomic.Bool   // the last report did not fit into the queue
 }
 
-func (c *client) write(kind byte, parts ...[]byte) { _ = c.wire.write(kind, c.number, parts...) }
+// write reports whether the frame was queued.
+func (c *client) write(kind byte, parts ...[]byte) bool {
+	return c.wire.write(kind, c.number, parts...) == nil
+}
 
 // Serve takes the connections of Destinations until ctx ends. A nil log is slog.Default().
 func Serve(ctx context.Context, ln net.Listener, r *router.Router, log *slog.Logger) error {
-	if log == nil {
-		log = slog.Default()
-	}
-	s := &server{r: r, log: log, pools: map[sessionName]*served{}}
-	defer s.close()
-	return accept.Each(ctx, accept.Patient(ln, log), "accept clients of the router", s.serve)
+	return (&Server{Router: r, Log: log}).Serve(ctx, ln)
 }
 
-func (s *server) close() {
+// Serve accepts connections until ctx ends, and then closes all tunnels. It is called once.
+func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
+	s.pools = map[sessionName]*served{}
+	defer s.close()
+	return accept.Each(ctx, accept.Patient(ln, s.log()), "accept clients of the router", s.serve)
+}
+
+func (s *Server) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, d := range s.pools {
@@ -91,7 +113,7 @@ func (s *server) close() {
 	}
 }
 
-func (s *server) serve(ctx context.Context, conn net.Conn) {
+func (s *Server) serve(ctx context.Context, conn net.Conn) {
 	w := newWire(conn)
 	defer w.close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
@@ -101,96 +123,131 @@ func (s *server) serve(ctx context.Context, conn net.Conn) {
 	clients := map[uint32]*client{}
 	err := s.talk(ctx, w, clients)
 	for _, c := range clients {
-		c.served.leave(c, s.forget)
+		c.served.leave(c)
 	}
-	if ctx.Err() == nil {
-		s.log.Info("a client of the router has gone: its tunnels are kept for a while", "destinations", len(clients), "err", err)
+	if ctx.Err() == nil && len(clients) == 0 {
+		s.log().Debug("a connection without sessions was closed", "err", err)
+	} else if ctx.Err() == nil {
+		s.log().Info("a client of the router has gone: its tunnels are kept for a while", "destinations", len(clients), "err", err)
 	}
 }
 
 // open begins a session of a Destination, and returns nil if it was refused.
-func (s *server) open(w *wire, number uint32, body []byte) *client {
+func (s *Server) open(w *wire, number uint32, body []byte) *client {
 	var q openRequest
 	reply := openReply{Version: version}
 	refuse := func(err error) *client {
-		s.log.Warn("a client of the router was refused", "err", err)
+		s.log().Warn("a client of the router was refused", "err", err)
 		reply.Error = err.Error()
 		_ = w.writeJSON(frameOpened, number, reply)
 		return nil
 	}
-	if err := json.Unmarshal(body, &q); err != nil || len(q.Key) != 32 {
+	if err := json.Unmarshal(body, &q); err != nil {
 		return refuse(fmt.Errorf("no request for a session: %w", errors.Join(err, i2p.ErrInvalid)))
 	}
-	var d *served
-	d, reply.Resumed = s.find(q)
-	c := &client{wire: w, number: number, fence: q.Fence, served: d, asked: make(chan struct{}, maxAsked)}
-	if !d.admit(c) {
-		return refuse(ErrTakenOver)
+	if err := q.check(); err != nil {
+		return refuse(err)
 	}
-	self := s.r.Hash()
+	d, resumed, err := s.find(q)
+	if err != nil {
+		return refuse(err)
+	}
+	reply.Resumed = resumed
+	c := &client{wire: w, number: number, fence: q.Fence, served: d, asked: make(chan struct{}, maxRequests)}
+	self := s.Router.Hash()
 	reply.Router = self[:]
-	if w.writeJSON(frameOpened, number, reply) != nil {
-		return nil // the connection has ended
-	}
+	_ = w.writeJSON(frameOpened, number, reply) // if the connection is closed, the client leaves next
 	if !d.join(c) {
 		return nil
 	}
 	return c
 }
 
-// find returns the Destination's part of the router, a new one if there is none.
-func (s *server) find(q openRequest) (d *served, resumed bool) {
+// find returns the Destination's part of the router, a new one if there is none with the requested
+// lengths.
+func (s *Server) find(q openRequest) (d *served, resumed bool, err error) {
 	name := sessionName{[32]byte(q.Key), q.Program}
+	lengths := [2]int{cmp.Or(q.InboundLength, q.Length, defaultLength), cmp.Or(q.OutboundLength, q.Length, defaultLength)}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if d := s.pools[name]; d != nil {
-		d.pool.List(q.Listed)
-		return d, true
+	switch old := s.pools[name]; {
+	case old == nil && len(s.pools) >= maxPools:
+		return nil, false, errTooManySessions
+	case old == nil:
+	case !old.admit(q.Fence):
+		return nil, false, ErrTakenOver
+	case q.Length == 0 || old.lengths == lengths:
+		s.ended = slices.DeleteFunc(s.ended, func(d *served) bool { return d == old })
+		old.pool.List(q.Listed)
+		return old, true, nil
+	default:
+		s.forgetLocked(old)
 	}
-	d = &served{}
+	d = &served{server: s, name: name, lengths: lengths, fence: q.Fence}
 	d.mu.Lock() // the pool's functions wait for d.pool
 	defer d.mu.Unlock()
-	d.pool = s.r.NewPool(router.PoolConfig{
-		Key: name.key, Inbound: q.Inbound, Outbound: q.Outbound, InboundLength: q.Length, OutboundLength: q.Length,
+	d.pool = s.Router.NewPool(router.PoolConfig{
+		Key: name.key, Inbound: q.Inbound, Outbound: q.Outbound, InboundLength: lengths[0], OutboundLength: lengths[1],
 		Listed: q.Listed, Rhythm: q.Rhythm,
 		Receive: d.receive,
 		Changed: func([]i2p.Lease) { d.tell() },
 	})
 	s.pools[name] = d
-	return d, false
+	return d, false, nil
 }
 
-func (s *server) forget(d *served) {
+// end closes a session at its client's request. Its tunnels are kept, for a restart.
+func (s *Server) end(c *client) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for name, other := range s.pools {
-		if other == d {
-			delete(s.pools, name)
-		}
+	if !c.served.leave(c) {
+		return
 	}
+	if s.ended = append(s.ended, c.served); len(s.ended) > maxEndedPools {
+		s.forgetLocked(s.ended[0])
+	}
+}
+
+func (s *Server) forgetLocked(d *served) {
+	if s.pools[d.name] == d {
+		delete(s.pools, d.name)
+	}
+	s.ended = slices.DeleteFunc(s.ended, func(other *served) bool { return other == d })
+	d.mu.Lock()
+	d.closed = true
+	d.setClientLocked(nil)
+	d.mu.Unlock()
 	d.pool.Close()
 }
 
-// admit locks out all clients with an earlier fencing token than that of c, and reports whether c
-// is not such a client itself.
-func (d *served) admit(c *client) bool {
+// admit locks out all clients with an earlier fencing token, and reports whether fence is not such a
+// token itself.
+func (d *served) admit(fence []byte) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if bytes.Compare(c.fence, d.fence) < 0 {
+	if bytes.Compare(fence, d.fence) < 0 {
 		return false
 	}
-	d.fence = c.fence
+	d.fence = fence
 	return true
 }
 
 // join gives d a client, unless a later one was faster; an earlier one is cut off.
 func (d *served) join(c *client) bool {
 	d.mu.Lock()
-	if !bytes.Equal(c.fence, d.fence) {
+	if d.closed || !bytes.Equal(c.fence, d.fence) {
 		d.mu.Unlock()
 		c.write(frameEnded, []byte(ErrTakenOver.Error()))
 		return false
 	}
+	d.setClientLocked(c)
+	d.mu.Unlock()
+	d.tell()
+	return true
+}
+
+// setClientLocked cuts the current client off, and passes the held messages to c, which may be nil.
+func (d *served) setClientLocked(c *client) {
 	if d.away != nil {
 		d.away.Stop()
 	}
@@ -199,12 +256,12 @@ func (d *served) join(c *client) bool {
 	}
 	d.client = c
 	for _, m := range d.held {
-		c.write(frameReceive, m)
+		if c == nil || !c.write(frameReceive, m) {
+			d.server.absent.Add(1)
+		}
 	}
+	d.server.held.Add(-int64(d.size))
 	d.held, d.size = nil, 0
-	d.mu.Unlock()
-	d.tell()
-	return true
 }
 
 // serves reports whether c is the client, and is not locked out.
@@ -214,14 +271,20 @@ func (d *served) serves(c *client) bool {
 	return d.client == c && bytes.Equal(c.fence, d.fence)
 }
 
-// leave keeps the tunnels for the next client, and calls forget when none has come.
-func (d *served) leave(c *client, forget func(*served)) {
+// leave keeps the tunnels for the next client, and reports whether c was the current one.
+func (d *served) leave(c *client) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.client == c {
-		d.client = nil
-		d.away = time.AfterFunc(kept, func() { forget(d) })
+	if d.client != c {
+		return false
 	}
+	d.client = nil
+	d.away = time.AfterFunc(kept, func() {
+		d.server.mu.Lock()
+		defer d.server.mu.Unlock()
+		d.server.forgetLocked(d)
+	})
+	return true
 }
 
 func (d *served) receive(in *tunnel.Inbound, m i2np.Message) {
@@ -235,11 +298,17 @@ func (d *served) receive(in *tunnel.Inbound, m i2np.Message) {
 	head := binary.BigEndian.AppendUint32(nil, in.Lease().Tunnel)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.client != nil {
-		d.client.write(frameReceive, head, garlic) // a client that is too slow loses it
-	} else if d.size+len(garlic) <= maxHeld {
+	switch s := d.server; {
+	case d.client != nil:
+		if !d.client.write(frameReceive, head, garlic) {
+			s.slow.Add(1)
+		}
+	case d.closed || d.size+len(garlic) > maxHeld || s.held.Load() > maxHeldTotal:
+		s.absent.Add(1)
+	default:
 		d.held = append(d.held, append(head, garlic...))
 		d.size += len(garlic)
+		s.held.Add(int64(len(garlic)))
 	}
 }
 
@@ -255,11 +324,11 @@ func (d *served) tell() {
 	for _, lease := range d.pool.Leases() {
 		b = lease.AppendLease2(b)
 	}
-	d.client.write(frameTunnels, b)
+	d.client.untold.Store(!d.client.write(frameTunnels, b))
 }
 
 // talk serves the clients on a connection until it ends.
-func (s *server) talk(ctx context.Context, w *wire, clients map[uint32]*client) error {
+func (s *Server) talk(ctx context.Context, w *wire, clients map[uint32]*client) error {
 	for {
 		kind, number, body, err := w.read()
 		if err != nil {
@@ -273,23 +342,23 @@ func (s *server) talk(ctx context.Context, w *wire, clients map[uint32]*client) 
 			}
 		case kind == framePing:
 			_ = w.write(framePing, 0, body) // a client that is too slow doubts us
-		case kind == frameOpen && len(clients) >= maxClients:
-			_ = w.writeJSON(frameOpened, number, openReply{Version: version, Error: "too many Destinations use this connection"})
+		case kind == frameOpen && len(clients) >= maxSessions:
+			_ = w.writeJSON(frameOpened, number, openReply{Version: version, Error: errTooManySessions.Error()})
 		case kind == frameOpen && c == nil:
 			if c := s.open(w, number, body); c != nil {
 				clients[number] = c
 			}
 		case c == nil: // it has ended, or was refused
 		case kind == frameEnd:
-			c.served.leave(c, s.forget)
+			s.end(c)
 			delete(clients, number)
 		case !c.served.serves(c): // it may have sent more before it was told
 		case kind == frameSend:
 			c.served.send(body)
 		case kind == frameList && len(body) == 1:
-			c.served.pool.List(int(body[0]))
+			c.served.pool.List(min(int(body[0]), maxTunnels))
 		case kind == frameAsk:
-			if err := s.ask(ctx, c, body); err != nil {
+			if err := s.handleRequest(ctx, c, body); err != nil {
 				return err
 			}
 		}
@@ -298,91 +367,17 @@ func (s *server) talk(ctx context.Context, w *wire, clients map[uint32]*client) 
 
 // follow tells of outbound tunnels: the router's Changed is for inbound ones only.
 func (c *client) follow() {
-	if _, out := c.served.pool.Tunnels(); len(out) != c.outbound {
+	if _, out := c.served.pool.Tunnels(); len(out) != c.outbound || c.untold.Load() {
 		c.outbound = len(out)
 		c.served.tell()
 	}
 }
 
-// ask has a question answered when that is possible.
-func (s *server) ask(ctx context.Context, c *client, body []byte) error {
-	var q request
-	if err := json.Unmarshal(body, &q); err != nil {
-		return err
-	}
-	select {
-	case c.asked <- struct{}{}:
-	default:
-		return c.wire.writeJSON(frameReply, c.number, reply{ID: q.ID, Error: "too many questions are open"})
-	}
-	go func() {
-		defer func() { <-c.asked }()
-		ctx, cancel := context.WithTimeout(ctx, askLimit)
-		defer cancel()
-		_ = c.wire.writeJSON(frameReply, c.number, s.answer(ctx, c.served, q))
-	}()
-	return nil
-}
-
 func (d *served) send(b []byte) {
-	if len(b) < i2p.Lease2Size+8 {
-		return
-	}
 	to, err := i2p.ParseLease2(b)
-	if err != nil {
-		return
+	if err != nil || len(b) < i2p.Lease2Size+8 {
+		d.server.invalid.Add(1)
+	} else if d.pool.Send(to, binary.BigEndian.Uint64(b[i2p.Lease2Size:]), b[i2p.Lease2Size+8:]) != nil {
+		d.server.unsent.Add(1)
 	}
-	_ = d.pool.Send(to, binary.BigEndian.Uint64(b[i2p.Lease2Size:]), b[i2p.Lease2Size+8:]) // as lost as on the way
-}
-
-func (s *server) answer(ctx context.Context, d *served, q request) reply {
-	r := reply{ID: q.ID}
-	var err error
-	switch q.Method {
-	case methodFastTier:
-		r.Peers = hashes(s.r.FastTier())
-	case methodPool:
-		in, out := d.pool.Tunnels()
-		for _, t := range in {
-			r.In = append(r.In, Tunnel{hashes(t.Hops()), t.Lease().End})
-		}
-		for _, t := range out {
-			r.Out = append(r.Out, Tunnel{hashes(t.Hops()), t.Ends()})
-		}
-	case methodPublish:
-		err = d.pool.PublishLeaseSet(ctx, q.LeaseSet)
-	case methodFind:
-		r.LeaseSet, err = s.findLeaseSet(ctx, d, q.Hash)
-	case methodBuild:
-		err = s.build(ctx, d, q)
-	default:
-		err = fmt.Errorf("this version knows no method %.20q", q.Method)
-	}
-	if err != nil {
-		r.Error, r.NotFound = err.Error(), errors.Is(err, netdb.ErrNotFound)
-	}
-	return r
-}
-
-func (s *server) findLeaseSet(ctx context.Context, d *served, hash []byte) ([]byte, error) {
-	remote, err := parseHash(hash)
-	if err != nil {
-		return nil, err
-	}
-	return d.pool.FindSigned(ctx, remote)
-}
-
-func (s *server) build(ctx context.Context, d *served, q request) error {
-	hops := make([]i2p.Hash, 0, len(q.Hops))
-	for _, b := range q.Hops {
-		hash, err := parseHash(b)
-		if err != nil {
-			return err
-		}
-		if slices.Contains(hops, hash) {
-			return fmt.Errorf("router %v is there twice: %w", hash, i2p.ErrInvalid)
-		}
-		hops = append(hops, hash)
-	}
-	return d.pool.BuildThrough(ctx, hops, q.Inbound)
 }

@@ -1,0 +1,49 @@
+package link
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/onelease/onelease/i2p"
+)
+
+// All clients of a router share its access file, so quotas apply to a session or a connection.
+const (
+	maxLength  = 7
+	maxTunnels = i2p.MaxLeases // in each direction
+	// maxPoolTunnels is how many a session may have when it asks for one through given peers.
+	maxPoolTunnels = 4 * maxTunnels
+	// maxSessions bounds the Destinations of one connection, and maxPools those of the router.
+	maxSessions = 10_000
+	maxPools    = 2 * maxSessions
+	// maxEndedPools bounds the tunnel pools that are kept for sessions that their client has ended.
+	maxEndedPools = 64
+	// maxHeld bounds the bytes that are kept for an absent client, and maxHeldTotal those for all.
+	maxHeld      = 2 << 20
+	maxHeldTotal = 64 << 20
+	// maxRequests bounds the open requests of a session, and maxBuilds the builds among them.
+	maxRequests = 64
+	maxBuilds   = maxTunnels
+)
+
+var (
+	errTooManySessions = errors.New("too many Destinations use this connection or router")
+	errTooManyTunnels  = errors.New("the session has too many tunnels, or too many builds in progress")
+)
+
+func (q *openRequest) check() error {
+	if len(q.Key) != 32 {
+		return fmt.Errorf("session key of %d bytes, want 32: %w", len(q.Key), i2p.ErrInvalid)
+	}
+	for _, n := range []int{q.Inbound, q.Outbound, q.Listed} {
+		if n < 0 || n > maxTunnels {
+			return fmt.Errorf("%d tunnels, want up to %d: %w", n, maxTunnels, i2p.ErrInvalid)
+		}
+	}
+	for _, n := range []int{q.Length, q.InboundLength, q.OutboundLength} {
+		if n < 0 || n > maxLength {
+			return fmt.Errorf("tunnels of %d hops, want up to %d: %w", n, maxLength, i2p.ErrInvalid)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,91 @@
+package link
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/netdb"
+)
+
+// handleRequest replies asynchronously.
+func (s *Server) handleRequest(ctx context.Context, c *client, body []byte) error {
+	var q request
+	if err := json.Unmarshal(body, &q); err != nil {
+		return err
+	}
+	select {
+	case c.asked <- struct{}{}:
+	default:
+		return c.wire.writeJSON(frameReply, c.number, reply{ID: q.ID, Error: "too many questions are open"})
+	}
+	go func() {
+		defer func() { <-c.asked }()
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+		defer cancel()
+		_ = c.wire.writeJSON(frameReply, c.number, s.answer(ctx, c.served, q))
+	}()
+	return nil
+}
+
+func (s *Server) answer(ctx context.Context, d *served, q request) reply {
+	r := reply{ID: q.ID}
+	var err error
+	switch q.Method {
+	case methodFastTier:
+		r.Peers = hashes(s.Router.FastTier())
+	case methodPool:
+		in, out := d.pool.Tunnels()
+		for _, t := range in {
+			r.In = append(r.In, Tunnel{hashes(t.Hops()), t.Lease().End})
+		}
+		for _, t := range out {
+			r.Out = append(r.Out, Tunnel{hashes(t.Hops()), t.Ends()})
+		}
+	case methodPublish:
+		err = d.pool.PublishLeaseSet(ctx, q.LeaseSet)
+	case methodFind:
+		r.LeaseSet, err = s.findLeaseSet(ctx, d, q.Hash)
+	case methodBuild:
+		err = s.build(ctx, d, q)
+	default:
+		err = fmt.Errorf("this version knows no method %.20q", q.Method)
+	}
+	if err != nil {
+		r.Error, r.NotFound = err.Error(), errors.Is(err, netdb.ErrNotFound)
+	}
+	return r
+}
+
+func (s *Server) findLeaseSet(ctx context.Context, d *served, hash []byte) ([]byte, error) {
+	remote, err := parseHash(hash)
+	if err != nil {
+		return nil, err
+	}
+	return d.pool.FindSigned(ctx, remote)
+}
+
+func (s *Server) build(ctx context.Context, d *served, q request) error {
+	if len(q.Hops) == 0 || len(q.Hops) > maxLength {
+		return fmt.Errorf("tunnel of %d hops, want 1 to %d: %w", len(q.Hops), maxLength, i2p.ErrInvalid)
+	}
+	defer d.builds.Add(-1)
+	if in, out := d.pool.Tunnels(); d.builds.Add(1) > maxBuilds || len(in)+len(out) >= maxPoolTunnels {
+		return errTooManyTunnels
+	}
+	hops := make([]i2p.Hash, 0, len(q.Hops))
+	for _, b := range q.Hops {
+		hash, err := parseHash(b)
+		if err != nil {
+			return err
+		}
+		if slices.Contains(hops, hash) {
+			return fmt.Errorf("router %v is there twice: %w", hash, i2p.ErrInvalid)
+		}
+		hops = append(hops, hash)
+	}
+	return d.pool.BuildThrough(ctx, hops, q.Inbound)
+}
