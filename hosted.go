@@ -443,7 +443,10 @@ func (d *Hosted) startOwn(cfg backend.Config, publish bool) error {
 	config := Config{Keys: d.keys, Logger: log, listed: d.option("inbound.quantity")}
 	for _, r := range h.cfg.Routers {
 		own := *r.Own
-		own.Length = cmp.Or(d.option("inbound.length"), own.Length)
+		configured := cmp.Or(own.Length, defaultLength)
+		own.Length = cmp.Or(d.option("inbound.length"), configured)
+		// Earlier releases used the inbound length for both, and an upgrade must not shorten tunnels.
+		own.outboundLength = max(cmp.Or(d.option("outbound.length"), configured), own.Length)
 		own.Tunnels = cmp.Or(d.option("inbound.quantity"), own.Tunnels, hostedTunnels)
 		config.Routers = append(config.Routers, Router{Name: r.Name, Own: &own})
 	}

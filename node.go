@@ -247,7 +247,7 @@ func (n *Node) isFound() bool {
 		if own.StandsBy {
 			return own.Owner != ""
 		}
-		return !own.LeaseSet.Found.IsZero() || own.LeaseSet.Unpublished && !own.LeaseSet.Published.IsZero()
+		return own.Unreachable == nil && !own.LeaseSet.Published.IsZero()
 	}
 	leader := n.Balancer()
 	return leader != nil && leader.Status().GetNetDb().GetFoundMs() > 0

@@ -121,7 +121,7 @@ func (c *clustered) take(o ownership.Ownership) (*ownRouters, error) {
 		Endpoint: c.endpoint, Sign: c.client.Sign, Unpublished: c.cfg.Service == nil, Log: c.cfg.Logger,
 	})
 	owned.init()
-	owned.Go(func() { owned.publisher.Run(owned.ctx) })
+	owned.Go(owned.run)
 	owned.Go(func() {
 		defer store.Close()
 		c.note("copies of sessions", c.client.Copy(owned.ctx, o, store))
@@ -171,7 +171,7 @@ func (c *clustered) status() *OwnStatus {
 		return &OwnStatus{StandsBy: true}
 	}
 	known := c.client.Status()
-	s := &OwnStatus{}
+	s := &OwnStatus{Drops: c.endpoint.Drops()}
 	if owned := c.current(); owned != nil {
 		s = owned.status()
 	} else {
@@ -201,7 +201,7 @@ func (c *clustered) resign(host *backend.Host) {
 	defer cancel()
 	look := time.NewTicker(calmPoll)
 	defer look.Stop()
-	for host.Stats().Streams.Open > 0 && ctx.Err() == nil {
+	for !host.Idle() && ctx.Err() == nil {
 		select {
 		case <-look.C:
 		case <-ctx.Done():

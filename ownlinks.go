@@ -40,15 +40,16 @@ func (o *ownRouters) start(r Router) error {
 	way.ready.Lock()
 	way.Pool = started.NewPool(router.PoolConfig{
 		Key: secret, Listed: o.share(r.Name), Rhythm: o.rhythm,
-		InboundLength: r.Own.Length, OutboundLength: r.Own.Length, Inbound: r.Own.Tunnels, Outbound: r.Own.Tunnels,
-		Receive: func(_ *tunnel.Inbound, m i2np.Message) {
+		InboundLength: r.Own.Length, OutboundLength: cmp.Or(r.Own.outboundLength, r.Own.Length), Inbound: r.Own.Tunnels, Outbound: r.Own.Tunnels,
+		Receive: func(in *tunnel.Inbound, m i2np.Message) {
 			if garlic, err := i2np.Sealed(m.Body); err == nil && m.Type == i2np.TypeGarlic {
-				l.Receive(garlic)
+				l.ReceiveFrom(in.Lease().Tunnel, garlic)
 			}
 		},
 		Changed: func(leases []i2p.Lease) { o.report(l, r.Name, leases, way.PublishLeaseSet) },
 	})
 	way.ready.Unlock()
+	o.update(r.Name, func(r *ownRouter) { r.Embedded, r.canSend = started, way.canSend })
 	o.up(r.Name, l, way.List)
 	o.Go(func() {
 		<-o.ctx.Done()
@@ -73,6 +74,11 @@ func (w *poolWay) Send(to i2p.Lease, key uint64, garlic []byte) error {
 	return w.pool().Send(to, key, garlic)
 }
 
+func (w *poolWay) canSend() bool {
+	_, out := w.pool().Tunnels()
+	return len(out) > 0
+}
+
 func (w *poolWay) FindLeaseSet(ctx context.Context, remote i2p.Hash) (*i2p.LeaseSet2, error) {
 	return w.pool().FindLeaseSet(ctx, remote)
 }
@@ -83,8 +89,12 @@ func (w *poolWay) PublishLeaseSet(ctx context.Context, signed []byte) error {
 
 var errConnecting = errors.New("still connecting")
 
-// linkRetry is the pause before a lost router is connected to again.
-const linkRetry = 500 * time.Millisecond
+// linkRetry is the delay before reconnecting. It doubles up to maxLinkRetry while connections last
+// less than that, since each changes the LeaseSet twice.
+const (
+	linkRetry    = 500 * time.Millisecond
+	maxLinkRetry = 16 * time.Second
+)
 
 // linkDial is how long an attempt to connect may take. The system's own get rarer and rarer.
 const linkDial = 5 * time.Second
@@ -100,8 +110,15 @@ func (o *ownRouters) keepLinked(r Router, secret [32]byte) {
 		defer conn.Close()
 	}
 	var said time.Time
+	flapDelay := linkRetry
 	for o.ctx.Err() == nil {
+		start, delay := time.Now(), linkRetry
 		connected, err := o.linkOnce(r, conn, secret)
+		if time.Since(start) > maxLinkRetry {
+			flapDelay = linkRetry
+		} else if connected {
+			delay, flapDelay = flapDelay, min(2*flapDelay, maxLinkRetry)
+		}
 		o.lost(r.Name, cmp.Or(err, errConnecting))
 		if err != nil && o.ctx.Err() == nil && (connected || time.Since(said) >= linkSilence) {
 			said = time.Now()
@@ -109,7 +126,7 @@ func (o *ownRouters) keepLinked(r Router, secret [32]byte) {
 		}
 		select {
 		case <-o.ctx.Done():
-		case <-time.After(linkRetry):
+		case <-time.After(delay):
 		}
 	}
 }
@@ -117,8 +134,8 @@ func (o *ownRouters) keepLinked(r Router, secret [32]byte) {
 // linkOnce uses a router until it is lost, and reports whether it was connected at all.
 func (o *ownRouters) linkOnce(r Router, shared *link.Shared, secret [32]byte) (connected bool, err error) {
 	dialing, cancel := context.WithTimeout(o.ctx, linkDial)
+	defer cancel()
 	conn, err := shared.Connect(dialing)
-	cancel()
 	if err != nil {
 		return false, err
 	}
@@ -129,9 +146,10 @@ func (o *ownRouters) linkOnce(r Router, shared *link.Shared, secret [32]byte) (c
 	if o.owned != nil {
 		fence = o.owned.Fence()
 	}
-	way.Session, err = conn.Open(o.ctx, link.Config{
+	way.Session, err = conn.Open(dialing, link.Config{
 		Key: secret, Program: o.program, Fence: fence, Listed: o.share(r.Name), Rhythm: o.rhythm,
-		Length: r.Own.Length, Inbound: r.Own.Tunnels, Outbound: r.Own.Tunnels, Receive: l.Receive,
+		Length: cmp.Or(r.Own.Length, defaultLength), OutboundLength: r.Own.outboundLength,
+		Inbound: r.Own.Tunnels, Outbound: r.Own.Tunnels, ReceiveFrom: l.ReceiveFrom,
 		Changed: func(leases []i2p.Lease) { o.report(l, r.Name, leases, way.publish) },
 	})
 	close(way.opened)
@@ -139,13 +157,14 @@ func (o *ownRouters) linkOnce(r Router, shared *link.Shared, secret [32]byte) (c
 		l.Cancel()
 		return false, err
 	}
+	o.update(r.Name, func(r *ownRouter) { r.canSend = way.CanSend })
 	o.up(r.Name, l, way.Session.List)
 	o.cfg.Logger.Info("router is connected", "router", r.Name, "tunnels-kept", way.Session.Resumed())
 	for way.Session.Err() == nil {
 		select {
 		case doubted := <-way.Session.Doubts():
-			o.cfg.Logger.Debug("whether the router answers is in doubt", "router", r.Name, "doubted", doubted)
 			o.checkSigned(o.publisher.Doubt(l, doubted))
+			o.suspect(r.Name, doubted)
 		case <-way.Session.Done():
 		case <-o.ctx.Done():
 			way.Session.Close()
@@ -154,6 +173,7 @@ func (o *ownRouters) linkOnce(r Router, shared *link.Shared, secret [32]byte) (c
 	if o.ctx.Err() != nil {
 		return true, nil
 	}
+	o.update(r.Name, func(r *ownRouter) { r.Losses++ })
 	o.checkSigned(o.publisher.Forget(l))
 	return true, way.Session.Err()
 }

@@ -33,7 +33,7 @@ import (
 
 // An OwnRouter is an I2P router of Onelease itself. The Destination's encrypted sessions are
 // above all such routers, in the Node: when one is lost visitors go on by the others within
-// a second, also those that publish nothing, as browsers do.
+// a few round trips, also those that publish nothing, as browsers do.
 type OwnRouter struct {
 	// Dial connects to a router that is another process, "onelease router", maybe on
 	// another machine. The connection must be private: see package i2p/router/link.
@@ -47,11 +47,14 @@ type OwnRouter struct {
 	// has a share of the 5 that the LeaseSet lists of all routers together, as on one i2pd.
 	Tunnels int
 
-	shared *link.Shared // connection of several Destinations, by Dial; nil if there is one only
+	outboundLength int          // if not Length
+	shared         *link.Shared // connection of several Destinations, by Dial; nil if there is one only
 }
 
 // defaultOwnRouter is the Name of the router that Config.OwnRouter stands for.
 const defaultOwnRouter = "own"
+
+const defaultLength = 3
 
 // ownRouters is the leadership of a Node above routers of Onelease. There is no balancer:
 // the Node signs one LeaseSet of all their tunnels.
@@ -84,6 +87,7 @@ type ownRouter struct {
 	from    *endpoint.Link // the link that Leases and publish came by, maybe before up
 	publish endpoint.PublishFunc
 	list    func(tunnels int)
+	canSend func() bool
 	share   int       // of the LeaseSet's tunnels
 	told    int       // the share that the router knows
 	listed  bool      // the LeaseSet has its tunnels
@@ -94,67 +98,6 @@ type ownRouter struct {
 const replacedWithin = 3 * time.Minute
 
 func (r *ownRouter) serving() bool { return r.Up && time.Now().Before(r.serves) }
-
-// An OwnStatus is how a Destination above routers of Onelease is.
-type OwnStatus struct {
-	// LeaseSet is the one that all routers share.
-	LeaseSet endpoint.PublisherStatus
-	// Routers are in the order of Config.
-	Routers []OwnRouterStatus
-	// Owner is the backend that owns the Destination, if Config has a Cluster; empty while none is
-	// known. StandsBy says that it is another one: this Node uses no router then.
-	Owner    string
-	StandsBy bool
-	// Copies is how many of the owner's sessions with visitors this Node has then.
-	Copies int
-}
-
-// An OwnRouterStatus is what a Node knows of one of its own routers.
-type OwnRouterStatus struct {
-	Name string
-	// Up says that the router takes messages. It has tunnels some seconds later: Leases are
-	// its inbound ones.
-	Up     bool
-	Leases []i2p.Lease
-	// Serving says that visitors can come by it. It may have no lease for a moment, while others have:
-	// one that was lost is replaced as slowly as on i2pd.
-	Serving bool
-	// Err is why it is not Up.
-	Err error
-	// Draining says that it was taken out of service, by Node.Drain.
-	Draining bool
-	// Traffic counts what came and went by the router.
-	Traffic endpoint.RouterStats
-}
-
-// OwnRouters returns how the Node's own routers are; nil if it has none.
-func (n *Node) OwnRouters() *OwnStatus {
-	switch o := n.leadership.(type) {
-	case *ownRouters:
-		return o.status()
-	case *clustered:
-		return o.status()
-	}
-	return nil
-}
-
-func (o *ownRouters) status() *OwnStatus {
-	s := &OwnStatus{LeaseSet: o.publisher.Status()}
-	stats := o.endpoint.Stats()
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	for _, r := range o.cfg.Routers {
-		router := o.routers[r.Name].OwnRouterStatus
-		router.Serving = o.routers[r.Name].serving()
-		for _, stat := range stats {
-			if stat.Name == r.Name {
-				router.Traffic = stat
-			}
-		}
-		s.Routers = append(s.Routers, router)
-	}
-	return s
-}
 
 // up notes that a router can be reached; list is its List.
 func (o *ownRouters) up(name string, l *endpoint.Link, list func(int)) {
@@ -218,6 +161,7 @@ func (o *ownRouters) lost(name string, err error) {
 		o.publisher.Report(r.link, nil, nil) // it may have been listed since it was forgotten
 	}
 	r.Up, r.Err, r.Leases, r.link, r.listed, r.serves = false, err, nil, nil, false, time.Time{}
+	r.Suspected = false
 	o.arrangeLocked(nil)
 }
 
@@ -354,7 +298,7 @@ func startOwnRouters(note func(string, error), cfg *Config, store *solo.Store, p
 	if err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
-	o.Go(func() { o.publisher.Run(o.ctx) })
+	o.Go(o.run)
 	for _, r := range cfg.Routers {
 		if err := o.start(r); err != nil {
 			return nil, errors.Join(fmt.Errorf("router %s: %w", r.Name, err), o.end())
@@ -385,11 +329,15 @@ func prepareOwnRouters(note func(string, error), cfg *Config, store *solo.Store,
 	if err != nil {
 		return nil, err
 	}
+	if kept != nil && kept.Discarded() != nil {
+		cfg.Logger.Warn("stored sessions are not resumed: recent visitors must start new ones", "reason", kept.Discarded())
+	}
 	o := &ownRouters{note: note, cfg: *cfg, store: store, program: epoch, sessions: kept, endpoint: endpoint.New(endpoint.Config{Sessions: sessions, Log: cfg.Logger})}
 	if err := o.expectRouters(); err != nil {
 		return nil, err
 	}
 	publish.Keys, publish.Endpoint, publish.Commit, publish.Log = cfg.Keys, o.endpoint, o.commit, cfg.Logger
+	publish.Leases = cfg.listed
 	o.publisher = endpoint.NewPublisher(publish)
 	o.init()
 	return o, nil

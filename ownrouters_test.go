@@ -322,7 +322,9 @@ func TestReportBeforeUp(t *testing.T) {
 
 // Routers come and go while others are drained and put back: in the end the LeaseSet has the tunnels of the
 // routers that are there and in service.
-func TestOwnRoutersInAnyOrder(t *testing.T) {
+func TestOwnRoutersInAnyOrder(t *testing.T) { synctest.Test(t, routersInAnyOrder) }
+
+func routersInAnyOrder(t *testing.T) {
 	names := []string{"a", "b", "c"}
 	for range 20 {
 		o := siteOn(t, newKeys(t), t.TempDir(), names...)
@@ -346,6 +348,7 @@ func TestOwnRoutersInAnyOrder(t *testing.T) {
 			time.Sleep(rand.N(4 * time.Millisecond))
 		}
 		running.Wait()
+		time.Sleep(2 * time.Second)       // the signing rate is limited
 		_ = o.publisher.Forget("another") // has a LeaseSet signed
 		want := 0
 		for _, r := range o.status().Routers {

@@ -194,6 +194,9 @@ func (h *Host) receiveDatagram(via any, p sam.Packet) {
 	if err == errAnswered {
 		return
 	}
+	if err == nil && from != nil && !senderOf(via).MayBe(from.Hash) {
+		err = errForeignSession
+	}
 	if err != nil {
 		h.invalid.Add(1)
 		h.log.Debug("packet dropped", "frontend", nameOfVia(via), "error", err)
@@ -211,6 +214,8 @@ func nameOfVia(via any) string {
 	}
 	return "none"
 }
+
+var errForeignSession = errors.New("datagram came by the session of another Destination than its sender")
 
 // errAnswered says that a packet was for the Host itself.
 var errAnswered = errors.New("answered")

@@ -60,6 +60,16 @@ func (r ownRouters) Receive(p endpoint.Packet) {
 	}
 }
 
+// senderOf returns whose session a packet came by. Stock routers do not report that.
+func senderOf(via any) streaming.Sender {
+	peer, own := via.(*endpoint.Peer)
+	if !own {
+		return streaming.Sender{}
+	}
+	hash, known := peer.Destination()
+	return streaming.Sender{Hash: hash, Anonymous: !known}
+}
+
 // Active reports whether there are streams with a peer.
 func (r ownRouters) Active(peer i2p.Hash) bool {
 	stack := r.host.stack()
@@ -86,30 +96,11 @@ func (r ownRouters) heardDatagram(_ any, from i2p.Hash, sender *datagram.Sender,
 func (r ownRouters) heardRaw(any) {}
 
 func (r ownRouters) sendStream(to *streaming.Remote, fromPort, toPort uint16, packet []byte) error {
-	return r.endpoint.Send(to.Hash, payload.Payload{FromPort: fromPort, ToPort: toPort, Protocol: ProtocolStreaming, Data: packet})
+	return r.endpoint.Deliver(to.Hash, payload.Payload{FromPort: fromPort, ToPort: toPort, Protocol: ProtocolStreaming, Data: packet})
 }
 
 func (r ownRouters) sendDatagram(p sam.Packet, to i2p.Hash) error {
-	payload := payload.Payload{FromPort: p.FromPort, ToPort: p.ToPort, Protocol: p.Protocol, Data: p.Data}
-	err := r.endpoint.Send(to, payload)
-	if !errors.Is(err, endpoint.ErrUnknown) {
-		return err
-	}
-	// The first datagram to a peer waits until its LeaseSet is found.
-	payload.Data = append([]byte(nil), p.Data...)
-	go func() {
-		defer r.host.contain("a datagram is not sent")
-		ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
-		defer cancel()
-		err := r.endpoint.Find(ctx, to)
-		if err == nil {
-			err = r.endpoint.Send(to, payload)
-		}
-		if err != nil {
-			r.host.log.Debug("a datagram was not sent", "remote", to, "error", err)
-		}
-	}()
-	return nil
+	return r.endpoint.Deliver(to, payload.Payload{FromPort: p.FromPort, ToPort: p.ToPort, Protocol: p.Protocol, Data: p.Data})
 }
 
 func (r ownRouters) reach(ctx context.Context, to *streaming.Remote) error {

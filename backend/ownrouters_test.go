@@ -13,9 +13,12 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/endpoint"
+	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/ratchet"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/sessiontest"
 )
 
 // A cable joins Endpoints, as routers would: one message takes 10 ms, and the next one waits for it.
@@ -152,6 +155,36 @@ func TestOpenStreamsAfterRestart(t *testing.T) {
 		began := time.Now()
 		if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, streaming.ErrReset) || time.Since(began) > time.Second {
 			t.Errorf("the visitor reads %v after %v", err, time.Since(began))
+		}
+	})
+}
+
+// A signed packet counts only if it comes by its signer's session.
+func TestSenderIsAuthentic(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		site, alice, other := sessiontest.New(t, ratchet.Config{}, nil), sessiontest.New(t, ratchet.Config{}, nil), sessiontest.New(t, ratchet.Config{}, nil)
+		e := site.Endpoint()
+		link := e.Connect("", &cable{})
+		host, err := NewHost(Config{Endpoint: e, Destination: site.Keys.Destination, Signer: site.Keys})
+		if err != nil {
+			t.Fatal(err)
+		}
+		go host.Run(t.Context())
+		_, listenErr := host.Listen(0)
+		port, portErr := host.ListenPacket(Datagram3, 0)
+		packet := streaming.Packet{ReceiveID: 77, Flags: streaming.FlagSync | streaming.FlagFrom | streaming.FlagNoAck}
+		syn, err := packet.AppendSigned(nil, &datagram.Origin{Destination: alice.Keys.Destination, Signer: alice.Keys})
+		if err := errors.Join(listenErr, portErr, err); err != nil {
+			t.Fatal(err)
+		}
+		for _, sender := range []*sessiontest.Destination{other, alice} {
+			link.Receive(sender.Message(site, payload.Payload{Protocol: ProtocolStreaming, Data: syn}))
+			link.Receive(sender.Message(site, payload.Payload{Protocol: 20, Data: append(alice.Hash[:], 0, 3, 'x')}))
+			port.SetReadDeadline(time.Now().Add(time.Second))
+			_, _, err := port.ReadFrom(make([]byte, 10))
+			if accepted, want := host.Stats().Streams.Accepted == 1, sender == alice; accepted != want || (err == nil) != want {
+				t.Errorf("by Alice's session: %v; stream accepted: %v; datagram: %v", want, accepted, err)
+			}
 		}
 	})
 }

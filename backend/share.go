@@ -124,7 +124,7 @@ func (h *Host) Drain(ctx context.Context) error {
 		case <-h.stop:
 			return nil
 		case <-ticker.C:
-			if stack := h.stack(); h.transport.hasWeight(0) && (stack == nil || stack.Stats().Open == 0) {
+			if h.transport.hasWeight(0) && h.Idle() {
 				return nil
 			}
 		}

@@ -82,10 +82,16 @@ func (h *Host) Listen(port uint16) (net.Listener, error) {
 	return ln, err
 }
 
-// settle waits until streams that were closed have ended, for patience at most.
-func (h *Host) settle(patience time.Duration) {
+// Idle reports whether no stream is open or has data left to deliver.
+func (h *Host) Idle() bool {
+	stack := h.stack()
+	return stack == nil || stack.Unfinished() == 0
+}
+
+// settle waits until closed streams have delivered their data.
+func (h *Host) settle(timeout time.Duration) {
 	if stack := h.stack(); stack != nil {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
 		stack.Settle(ctx)
 	}
@@ -95,7 +101,7 @@ func (h *Host) settle(patience time.Duration) {
 // one. via is what the transport received it by; nil if it was sent in this process.
 func (h *Host) receiveStream(via any, p sam.Packet) bool {
 	stack := h.stack()
-	if stack == nil || !stack.Receive(streaming.Inbound{Data: p.Data, FromPort: p.FromPort, ToPort: p.ToPort, Via: via}) {
+	if stack == nil || !stack.Receive(streaming.Inbound{Data: p.Data, FromPort: p.FromPort, ToPort: p.ToPort, Via: via, Sender: senderOf(via)}) {
 		h.unclaimed.Add(1)
 		return false
 	}

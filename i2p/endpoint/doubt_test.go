@@ -19,6 +19,9 @@ type lanes struct {
 	mu        sync.Mutex
 	byTunnel  map[uint32]*lane
 	leaseSets map[i2p.Hash]*i2p.LeaseSet2
+	delay     time.Duration // one way
+
+	lookups, stores atomic.Int32
 }
 
 // A lane is a router in it.
@@ -31,6 +34,7 @@ type lane struct {
 }
 
 type message struct {
+	tunnel uint32
 	garlic []byte
 	due    time.Time
 }
@@ -42,7 +46,7 @@ func onLanes(t *testing.T, test func(ctx context.Context, t *testing.T, network 
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		test(ctx, t, &lanes{byTunnel: map[uint32]*lane{}, leaseSets: map[i2p.Hash]*i2p.LeaseSet2{}})
+		test(ctx, t, &lanes{delay: laneDelay, byTunnel: map[uint32]*lane{}, leaseSets: map[i2p.Hash]*i2p.LeaseSet2{}})
 	})
 }
 
@@ -50,12 +54,8 @@ func onLanes(t *testing.T, test func(ctx context.Context, t *testing.T, network 
 func (n *lanes) join(ctx context.Context, h *host) *lane {
 	r := &lane{net: n, messages: make(chan message, 10_000)}
 	r.link = h.endpoint.Connect("", r)
-	n.mu.Lock()
-	r.lease = i2p.Lease{Tunnel: uint32(len(n.byTunnel) + 1), End: time.Now().Add(9 * time.Minute)}
-	n.byTunnel[r.lease.Tunnel] = r
-	n.mu.Unlock()
 	h.links = append(h.links, r.link)
-	h.publisher.Report(r.link, []i2p.Lease{r.lease}, n.publish)
+	r.replaceTunnel(h)
 	go func() {
 		for {
 			var m message
@@ -70,14 +70,24 @@ func (n *lanes) join(ctx context.Context, h *host) *lane {
 				return
 			}
 			if !r.hung.Load() {
-				r.link.Receive(m.garlic)
+				r.link.ReceiveFrom(m.tunnel, m.garlic)
 			}
 		}
 	}()
 	return r
 }
 
+// replaceTunnel lists a new tunnel instead of the router's last one.
+func (r *lane) replaceTunnel(h *host) {
+	r.net.mu.Lock()
+	lease := i2p.Lease{Tunnel: uint32(len(r.net.byTunnel) + 1), End: time.Now().Add(9 * time.Minute)}
+	r.lease, r.net.byTunnel[lease.Tunnel] = lease, r
+	r.net.mu.Unlock()
+	h.publisher.Report(r.link, []i2p.Lease{lease}, r.net.publish)
+}
+
 func (n *lanes) publish(_ context.Context, signed []byte) error {
+	n.stores.Add(1)
 	ls, _, err := i2p.ParseLeaseSet2(signed)
 	if err != nil {
 		return err
@@ -91,13 +101,14 @@ func (n *lanes) publish(_ context.Context, signed []byte) error {
 func (r *lane) Send(to i2p.Lease, _ uint64, garlic []byte) error {
 	r.net.mu.Lock()
 	defer r.net.mu.Unlock()
-	if !r.hung.Load() {
-		r.net.byTunnel[to.Tunnel].messages <- message{bytes.Clone(garlic), time.Now().Add(laneDelay)}
+	if end := r.net.byTunnel[to.Tunnel]; end != nil && !r.hung.Load() && time.Now().Before(to.End) {
+		end.messages <- message{to.Tunnel, bytes.Clone(garlic), time.Now().Add(r.net.delay)}
 	}
 	return nil
 }
 
 func (r *lane) FindLeaseSet(_ context.Context, remote i2p.Hash) (*i2p.LeaseSet2, error) {
+	r.net.lookups.Add(1)
 	r.net.mu.Lock()
 	defer r.net.mu.Unlock()
 	if ls := r.net.leaseSets[remote]; ls != nil {

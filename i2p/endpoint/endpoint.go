@@ -63,8 +63,8 @@ type User interface {
 	// Active reports whether something is going on with a remote, such as a stream. These
 	// hear first, and more often, of a lost router.
 	Active(remote i2p.Hash) bool
-	// Moved says that a remote is told of a loss at lost: data that was on its way then
-	// should be sent again.
+	// Moved reports that the path to a remote failed at lost, or is about to expire. Streams
+	// that have received nothing since should send a packet that the remote answers.
 	Moved(remote i2p.Hash, lost time.Time)
 }
 
@@ -99,12 +99,16 @@ type Endpoint struct {
 	// links are the routers. The slice is replaced, never changed.
 	links atomic.Pointer[[]*Link]
 
+	expires     atomic.Int64 // of our LeaseSet, in Unix seconds
+	lookups     lookups
+	idleNotices noticeQueue
+	drops       drops
+
 	mu    sync.RWMutex // taken before that of a Peer
 	peers map[i2p.Hash]*Peer
 	// bySession are the same peers and those that did not say who they are.
-	bySession map[*ratchet.Session]*Peer
-	swept     time.Time
-	counters  counters
+	bySession  map[*ratchet.Session]*Peer
+	maintained bool // upkeep has a timer
 }
 
 // New makes an Endpoint without routers.
@@ -114,8 +118,9 @@ func New(config Config) *Endpoint {
 	}
 	e := &Endpoint{log: config.Log, ready: make(chan struct{})}
 	e.links.Store(&[]*Link{})
-	e.Take(config.Sessions)
+	e.lookups.byRemote = map[i2p.Hash]*lookup{}
 	e.Attach(nobody{})
+	e.Take(config.Sessions)
 	return e
 }
 
@@ -132,8 +137,11 @@ func (e *Endpoint) Take(sessions *ratchet.Sessions) {
 	}
 	for _, session := range sessions.All() { // those that an earlier process had
 		if ls := session.LeaseSet(); ls != nil {
-			p := &Peer{endpoint: e, session: session, remote: ls.Destination.Hash(), last: time.Now()}
-			e.peers[p.remote], e.bySession[session] = p, p
+			p := &Peer{endpoint: e, session: session, remote: ls.Destination.Hash(), verified: true, heardAt: time.Now()}
+			e.addLocked(p)
+			if other := e.peers[p.remote]; other == nil || other.session.Used().Before(session.Used()) {
+				e.peers[p.remote] = p
+			}
 		}
 	}
 }
@@ -181,15 +189,22 @@ func (e *Endpoint) SetLeaseSet(signed []byte) error {
 	if sessions == nil {
 		return ErrNoRouter
 	}
+	ls, _, err := i2p.ParseLeaseSet2(signed)
+	if err != nil {
+		return err
+	}
 	if err := sessions.SetLeaseSet(signed); err != nil {
 		return err
 	}
+	e.expires.Store(ls.Expires.Unix())
 	e.readyOnce.Do(func() { close(e.ready) })
 	if e.untold.Swap(false) {
-		e.tellAll(time.Now()) // those that know tunnels of an earlier process, or of a lost router
+		e.notifyAll(func(r route) bool { return r.link.closed.Load() || r.link.leaving.Load() }, true) // they know tunnels of an earlier process, or of a lost router
 	}
 	return nil
 }
+
+func (e *Endpoint) leaseSetExpires() time.Time { return time.Unix(e.expires.Load(), 0) }
 
 // A Link is a connected router.
 type Link struct {
@@ -199,7 +214,8 @@ type Link struct {
 	router   Router
 	inflater payload.Inflater
 	message  ratchet.Message
-	reading  sync.Mutex // for the two above
+	source   ratchet.Source
+	reading  sync.Mutex // for the three above
 
 	closed  atomic.Bool
 	leaving atomic.Bool
@@ -212,7 +228,7 @@ type Link struct {
 // SetLeaseSet should have got a LeaseSet without its tunnels.
 func (l *Link) Leave(on bool) {
 	if l.leaving.Swap(on) != on && on {
-		l.endpoint.tellAll(time.Now())
+		l.endpoint.notifyAll(l.carries, true)
 	}
 }
 
@@ -238,23 +254,29 @@ func (e *Endpoint) Ready(ctx context.Context) error {
 
 // Receive takes a garlic message, less its length, that came out of an inbound tunnel
 // of the router. It decrypts it in place.
-func (l *Link) Receive(garlic []byte) {
+func (l *Link) Receive(garlic []byte) { l.ReceiveFrom(0, garlic) }
+
+// ReceiveFrom is Receive with the tunnel number of the lease that the message came by. Junk through
+// one tunnel then does not shut out the others, and the failure of one disturbs only its users.
+func (l *Link) ReceiveFrom(tunnel uint32, garlic []byte) {
 	l.reading.Lock()
 	defer l.reading.Unlock()
 	e, m := l.endpoint, &l.message
 	l.traffic.received(len(garlic))
 	sessions := e.sessions.Load()
 	if sessions == nil {
+		e.drops.add(dropUnreadable)
 		return
 	}
-	if err := sessions.Open(garlic, m); err != nil {
-		e.counters.unreadable.Add(1)
+	if err := sessions.OpenFrom(&l.source, tunnel, garlic, m); err != nil {
+		e.drops.count(err)
 		e.log.Debug("garlic message dropped", "bytes", len(garlic), "err", err)
 		return
 	}
 	p := e.peerOf(m)
+	from, _ := p.Destination()
 	if p != nil {
-		p.heard(l, m)
+		p.heard(l, tunnel)
 	}
 	for _, c := range m.Cloves {
 		if c.Type != ratchet.TypeData || len(c.Body) < 4 {
@@ -266,14 +288,10 @@ func (l *Link) Receive(garlic []byte) {
 		}
 		payload, err := l.inflater.Parse(data)
 		if err != nil {
-			e.counters.unreadable.Add(1)
+			e.drops.add(dropMalformed)
 			continue
 		}
-		packet := Packet{Payload: payload, Peer: p}
-		if p != nil {
-			packet.From = p.name()
-		}
-		(*e.user.Load()).Receive(packet)
+		(*e.user.Load()).Receive(Packet{Payload: payload, From: from, Peer: p})
 	}
 	if p != nil {
 		p.answerSoon()
@@ -288,28 +306,33 @@ func (e *Endpoint) peerOf(m *ratchet.Message) *Peer {
 	e.mu.RLock()
 	p := e.bySession[m.Session]
 	e.mu.RUnlock()
-	if p != nil && (m.LeaseSet == nil || p.name() == m.LeaseSet.Destination.Hash()) {
+	if p != nil && m.LeaseSet == nil {
 		return p
 	}
+	return e.register(m.Session)
+}
+
+// register returns the peer of a session, under the name in its LeaseSet.
+func (e *Endpoint) register(session *ratchet.Session) *Peer {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.sweepLocked()
-	if p = e.bySession[m.Session]; p == nil {
-		p = &Peer{endpoint: e, session: m.Session}
-		e.bySession[m.Session] = p
+	p := e.bySession[session]
+	if p == nil {
+		p = &Peer{endpoint: e, session: session}
+		e.addLocked(p)
 	}
-	if ls := m.Session.LeaseSet(); ls != nil {
-		e.nameLocked(p, ls.Destination.Hash())
+	if ls := session.LeaseSet(); ls != nil {
+		e.nameLocked(p, ls.Destination.Hash(), true)
 	}
 	return p
 }
 
 // nameLocked notes whose peer p is. A remote that begins anew with another key has a new
 // session; the newest counts.
-func (e *Endpoint) nameLocked(p *Peer, remote i2p.Hash) {
+func (e *Endpoint) nameLocked(p *Peer, remote i2p.Hash, verified bool) {
 	p.mu.Lock()
 	before := p.remote
-	p.remote = remote
+	p.remote, p.verified = remote, verified
 	p.mu.Unlock()
 	if before != remote && e.peers[before] == p { // somebody else had published its key
 		delete(e.peers, before)
@@ -330,54 +353,8 @@ func (e *Endpoint) Identify(p *Peer, remote i2p.Hash) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.peers[remote] == nil {
-		e.nameLocked(p, remote)
+		e.nameLocked(p, remote, false)
 	}
-}
-
-// Find makes a remote known, so that Send works: by its LeaseSet in the netDB, unless it
-// spoke to us lately. It asks all routers at once, and takes the first answer.
-func (e *Endpoint) Find(ctx context.Context, remote i2p.Hash) error {
-	if p := e.peer(remote); p != nil && p.reachable(time.Now()) {
-		return nil
-	}
-	links := e.others(nil)
-	if len(links) == 0 {
-		return ErrNoRouter
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	type answer struct {
-		ls  *i2p.LeaseSet2
-		err error
-	}
-	answers := make(chan answer, len(links))
-	for _, l := range links[:min(len(links), lookups)] {
-		go func() {
-			ls, err := l.router.FindLeaseSet(ctx, remote)
-			answers <- answer{ls, err}
-		}()
-	}
-	var errs error
-	for range min(len(links), lookups) {
-		a := <-answers
-		if a.err == nil {
-			return e.learn(a.ls)
-		}
-		if errors.Is(a.err, i2p.ErrNotFound) {
-			defer time.AfterFunc(secondAnswer, cancel).Stop()
-		}
-		errs = errors.Join(errs, a.err)
-	}
-	return fmt.Errorf("find the remote: %w", errs)
-}
-
-// lookUp asks the netDB through any router.
-func (e *Endpoint) lookUp(ctx context.Context, destination i2p.Hash) (*i2p.LeaseSet2, error) {
-	links := *e.links.Load()
-	if len(links) == 0 {
-		return nil, ErrNoRouter
-	}
-	return links[rand.IntN(len(links))].router.FindLeaseSet(ctx, destination)
 }
 
 // LeaseSet returns the LeaseSet of a remote that is known, or nil.
@@ -385,35 +362,6 @@ func (e *Endpoint) LeaseSet(remote i2p.Hash) *i2p.LeaseSet2 {
 	if p := e.peer(remote); p != nil {
 		return p.session.LeaseSet()
 	}
-	return nil
-}
-
-const (
-	// lookups is how many routers look a remote up at once.
-	lookups = 2
-	// secondAnswer is how long the other router has, once one did not find the remote: it may
-	// still wait for tunnels.
-	secondAnswer = 5 * time.Second
-)
-
-func (e *Endpoint) learn(ls *i2p.LeaseSet2) error {
-	sessions := e.sessions.Load()
-	if sessions == nil {
-		return ErrNoRouter
-	}
-	session, err := sessions.To(ls)
-	if err != nil {
-		return err
-	}
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.sweepLocked()
-	p := e.bySession[session]
-	if p == nil {
-		p = &Peer{endpoint: e, session: session}
-		e.bySession[session] = p
-	}
-	e.nameLocked(p, ls.Destination.Hash())
 	return nil
 }
 
@@ -426,11 +374,15 @@ func (e *Endpoint) peer(remote i2p.Hash) *Peer {
 // Send seals a message and gives it to a router. It does not block. Whether the message
 // arrives is not known.
 func (e *Endpoint) Send(remote i2p.Hash, payload payload.Payload) error {
+	return e.drops.count(e.send(remote, frame(&payload)))
+}
+
+func (e *Endpoint) send(remote i2p.Hash, framed []byte) error {
 	p := e.peer(remote)
 	if p == nil {
 		return ErrUnknown
 	}
-	return p.send(&payload)
+	return p.send(framed)
 }
 
 // others are the routers but for one, in random order, those that leave or are doubted last.
@@ -450,23 +402,4 @@ func rank(l *Link) int {
 		return 1
 	}
 	return 0
-}
-
-// peerLife is how long a peer is kept that nobody hears of: as long as its sessions.
-const peerLife = 12 * time.Minute
-
-func (e *Endpoint) sweepLocked() {
-	now := time.Now()
-	if now.Sub(e.swept) < time.Minute {
-		return
-	}
-	e.swept = now
-	for session, p := range e.bySession {
-		if p.idleSince(now) > peerLife {
-			delete(e.bySession, session)
-			if e.peers[p.name()] == p {
-				delete(e.peers, p.name())
-			}
-		}
-	}
 }

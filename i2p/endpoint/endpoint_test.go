@@ -37,7 +37,16 @@ func newHost(ctx context.Context, t testing.TB, unpublished bool, routers ...*ro
 	if err != nil {
 		t.Fatal(err)
 	}
-	sessions, err := ratchet.New(ratchet.Config{})
+	return startHost(ctx, t, keys, unpublished, routers...)
+}
+
+// startHost starts a Destination that may have run before, without its sessions.
+func startHost(ctx context.Context, t testing.TB, keys *i2p.Keys, unpublished bool, routers ...*router.Router) *host {
+	key, err := keys.EpochKey(endpoint.KeyEpoch)
+	if err != nil {
+		t.Fatal(err)
+	}
+	sessions, err := ratchet.New(ratchet.Config{Key: key})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +102,7 @@ func (l *link) Heard(from *streaming.Remote, via any) {
 }
 
 func (l *link) Send(to *streaming.Remote, fromPort, toPort uint16, packet []byte) error {
-	return l.endpoint.Send(to.Hash, payload.Payload{FromPort: fromPort, ToPort: toPort, Protocol: 6, Data: packet})
+	return l.endpoint.Deliver(to.Hash, payload.Payload{FromPort: fromPort, ToPort: toPort, Protocol: 6, Data: packet})
 }
 
 func (h *host) dial(ctx context.Context, t testing.TB, remote i2p.Destination) net.Conn {

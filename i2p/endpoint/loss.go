@@ -1,94 +1,49 @@
 package endpoint
 
 import (
-	"maps"
 	"slices"
+	"sync"
 	"time"
 
+	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/ratchet"
 )
 
-// A tunnel that dies tells nobody: remotes would notice by their own timeouts only. So
-// each that may still use the lost router's tunnels is sent the new LeaseSet by another
-// router, again after longer and longer pauses, until it is heard.
-var (
-	pausesActive = []time.Duration{
-		250 * time.Millisecond, 500 * time.Millisecond, 750 * time.Millisecond, time.Second,
-		1250 * time.Millisecond, 1500 * time.Millisecond, 1750 * time.Millisecond,
-	}
-	// An idle i2pd does not answer, so that all of these are sent. The tunnel of its own that
-	// they take may be dead too, and replaced by the time of the last.
-	pausesIdle = []time.Duration{250 * time.Millisecond, 750 * time.Millisecond, 4 * time.Second, 20 * time.Second}
-)
+// Nothing tells a remote that a tunnel has died: it would notice only by its own timeouts. So remotes
+// that may still use one get our new LeaseSet by another path.
 
 const (
-	// idleEvery spreads the messages to idle remotes.
-	idleEvery = 5 * time.Millisecond
-	// knows is how long a remote may hold a LeaseSet of ours.
-	knows = 11 * time.Minute
-	// underWay is how long ago the last message of a stream may be that a doubt could hold up. A
-	// remote that is idle for longer hears of the loss, should it be one.
-	underWay = 2 * time.Second
-	// ahead is how far in the future a LeaseSet may be dated when a doubt has another one made. Each
-	// is a second later than the one before, and a busy machine may have many doubts.
-	ahead = 5 * time.Second
+	// A notice is repeated after a little more than a round trip, and then at growing intervals.
+	minNoticeInterval = 250 * time.Millisecond
+	activeRepeats     = 7
+	// An idle i2pd does not answer, so it gets all repeats. The remote's own tunnel may be dead too.
+	idleRepeats = 2
+	// idleNoticeInterval spreads the notices to idle remotes.
+	idleNoticeInterval = 5 * time.Millisecond
+	// earlyEnd is how long before its end a lease must be withdrawn to count as failed. A lease that
+	// is renewed is withdrawn later, and keeps working.
+	earlyEnd = 45 * time.Second
 )
 
-// Doubt says that a router does not answer, and may be lost, or with on false that it answers again.
-// Until then messages go by other routers. Remotes that have streams under way get a LeaseSet
-// without its tunnels, which is not published.
-func (p *Publisher) Doubt(l *Link, on bool) error {
-	if l.doubted.Swap(on) == on {
-		return nil
-	}
-	if !on {
-		if p.setDoubted(l, false) {
-			p.wake()
-		}
-		return nil
-	}
-	now := time.Now()
-	peers := l.endpoint.underWay(now)
-	if len(peers) == 0 || p.Status().Published.Sub(now) > ahead || !p.setDoubted(l, true) {
-		return nil
-	}
-	err := p.sign()
-	for _, peer := range peers {
-		peer.tell(now, time.Time{}, pausesActive)
-	}
-	return err
+// A notice tells one remote to stop using some of our tunnels.
+type notice struct {
+	lost    time.Time
+	moved   bool // data in flight may be lost
+	repeats int
+	// detour, if set, is sent instead of the Destination's LeaseSet while suspect is suspected.
+	detour  []ratchet.Clove
+	suspect *Link
 }
 
-// setDoubted reports whether that changes the LeaseSet.
-func (p *Publisher) setDoubted(l *Link, on bool) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	r := p.routers[l]
-	if r == nil || r.doubted == on {
-		return false
-	}
-	r.doubted, p.stale = on, true
-	return true
-}
-
-func (e *Endpoint) underWay(now time.Time) []*Peer {
-	e.mu.RLock()
-	peers := slices.Collect(maps.Values(e.peers))
-	e.mu.RUnlock()
-	return slices.DeleteFunc(peers, func(p *Peer) bool {
-		return p.idleSince(now) > underWay || !(*e.user.Load()).Active(p.name())
-	})
-}
-
-// Close says that the router is lost, or leaves. Before, SetLeaseSet should have got a
-// LeaseSet without its tunnels; remotes are told of it now.
+// Close reports that the router is lost, or leaves. SetLeaseSet should already have a LeaseSet
+// without its tunnels, which remotes are now sent.
 func (l *Link) Close() {
 	if l.remove() {
-		l.endpoint.tellAll(time.Now())
+		l.endpoint.notifyAll(l.carries, true)
 	}
 }
 
-// Cancel takes a router back that could not be reached: no remote knows tunnels of it.
+// Cancel removes a router that could not be reached: no remote knows tunnels of it.
 func (l *Link) Cancel() { l.remove() }
 
 // remove reports whether the router was there.
@@ -104,38 +59,112 @@ func (l *Link) remove() bool {
 	return true
 }
 
-// tellAll has all remotes hear of our LeaseSet that may still use tunnels lost by then.
-func (e *Endpoint) tellAll(lost time.Time) {
-	e.mu.RLock()
-	peers := slices.Collect(maps.Values(e.peers))
-	e.mu.RUnlock()
-	idle := time.Duration(0)
-	for _, p := range peers {
+func (l *Link) carries(r route) bool { return r.link == l }
+
+// leasesChanged notifies remotes if a lease has ended early.
+func (e *Endpoint) leasesChanged(before, after []i2p.Lease) {
+	var failed []uint32
+	for _, lease := range before {
+		if time.Until(lease.End) > earlyEnd && !slices.ContainsFunc(after, lease.SameTunnel) {
+			failed = append(failed, lease.Tunnel)
+		}
+	}
+	if len(failed) > 0 {
+		// Single tunnels fail often, so most idle remotes are notified only if nothing else is left.
+		e.notifyAll(func(r route) bool { return slices.Contains(failed, r.tunnel) }, 2*len(failed) >= len(before))
+	}
+}
+
+// notifyAll sends our LeaseSet to the remotes that are active or used an affected route, and with
+// everyone also to the other idle ones. Only affected remotes retransmit their data.
+func (e *Endpoint) notifyAll(affected func(route) bool, everyone bool) {
+	now := time.Now()
+	for _, p := range e.allPeers() {
+		n := notice{lost: now, moved: p.uses(affected)}
 		switch {
-		case (*e.user.Load()).Active(p.name()):
-			p.tell(lost, time.Time{}, pausesActive)
-		case p.idleSince(lost) < knows:
-			idle += idleEvery
-			time.AfterFunc(idle, func() { p.tell(lost, time.Time{}, pausesIdle) })
+		case e.active(p):
+			n.repeats = activeRepeats
+			p.notify(n)
+		case p.idle(now) > i2p.MaxLeaseSetLife:
+		case n.moved || everyone:
+			n.repeats = idleRepeats
+			e.idleNotices.push(p, n)
 		}
 	}
 }
 
-// tell sends the remote our LeaseSet, and again after each of the pauses. If nothing was heard
-// since the last time, it takes another way.
-func (p *Peer) tell(lost, last time.Time, pauses []time.Duration) {
-	if !last.IsZero() && p.session.Told() {
-		return
-	}
+// notify sends a notice and repeats it until the remote has reacted. It replaces an earlier one.
+func (p *Peer) notify(n notice) {
+	p.mu.Lock()
+	p.notices++
+	id := p.notices
+	p.mu.Unlock()
+	p.sendNotice(n, id, 0, time.Time{})
+}
+
+// sendNotice sends one copy. If nothing was received since the previous one, it takes another path.
+func (p *Peer) sendNotice(n notice, id, copies int, previous time.Time) {
 	now := time.Now()
 	p.mu.Lock()
-	if p.last.Before(last) {
-		_ = p.chooseLocked(now, true) // sealLocked says why there is none
+	silent := p.heardAt.Before(previous)
+	done := p.session.Told()
+	if n.suspect != nil {
+		done = !silent || !n.suspect.doubted.Load()
 	}
-	_ = p.sealLocked(nil, ratchet.Options{LeaseSet: true})
+	if copies > 0 && (done || id != p.notices) {
+		p.mu.Unlock()
+		return
+	}
+	p.endpoint.drops.count(p.sealLocked(n.detour, ratchet.Options{LeaseSet: n.suspect == nil}, silent, now))
 	p.mu.Unlock()
-	(*p.endpoint.user.Load()).Moved(p.name(), lost)
-	if len(pauses) > 0 {
-		time.AfterFunc(pauses[0], func() { p.tell(lost, now, pauses[1:]) })
+	if n.moved {
+		(*p.endpoint.user.Load()).Moved(p.name(), n.lost)
 	}
+	if copies < n.repeats {
+		wait := p.timeout(minNoticeInterval, 1.5) * time.Duration(copies+1)
+		time.AfterFunc(wait, func() { p.sendNotice(n, id, copies+1, now) })
+	}
+}
+
+// A noticeQueue paces notices. A remote is in it once, however many tunnels fail meanwhile.
+type noticeQueue struct {
+	mu           sync.Mutex
+	pending      map[*Peer]notice // nil while no timer runs
+	urgent, rest []*Peer
+}
+
+func (q *noticeQueue) push(p *Peer, n notice) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.pending == nil {
+		q.pending = map[*Peer]notice{}
+		time.AfterFunc(idleNoticeInterval, q.sendNext)
+	}
+	switch _, queued := q.pending[p]; {
+	case queued:
+		return
+	case n.moved:
+		q.urgent = append(q.urgent, p)
+	default:
+		q.rest = append(q.rest, p)
+	}
+	q.pending[p] = n
+}
+
+func (q *noticeQueue) sendNext() {
+	q.mu.Lock()
+	list := &q.urgent
+	if len(*list) == 0 {
+		list = &q.rest
+	}
+	p := (*list)[0]
+	*list = (*list)[1:]
+	n := q.pending[p]
+	if delete(q.pending, p); len(q.pending) > 0 {
+		time.AfterFunc(idleNoticeInterval, q.sendNext)
+	} else {
+		q.pending, q.urgent, q.rest = nil, nil, nil
+	}
+	q.mu.Unlock()
+	p.notify(n)
 }

@@ -2,7 +2,7 @@ package endpoint
 
 import (
 	"encoding/binary"
-	"math/rand/v2"
+	"errors"
 	"sync"
 	"time"
 
@@ -12,38 +12,36 @@ import (
 )
 
 const (
-	// lastUse is how long before its end a remote's tunnel is given up.
-	lastUse = 10 * time.Second
-	// A remote that has not answered for stuckAfter to more than stuckMessages is sent to
-	// by another router and to another of its tunnels: one of them may be dead.
-	stuckAfter    = 2 * time.Second
-	stuckMessages = 3
-	// answerAfter is when a remote gets what it waits for (acks, keys) by a message of its
-	// own, if there was none to take it along.
-	answerAfter = 100 * time.Millisecond
-	// patience is how long messages wait for the answer to the first one of a session:
-	// i2pd drops those that come within 200 ms of another first one.
-	patience   = 1500 * time.Millisecond
-	maxWaiting = 32
+	// answerDelay is how long an acknowledgement or key that the remote waits for may wait for a
+	// message to carry it.
+	answerDelay = 100 * time.Millisecond
+	// minHandshakeTimeout is the least time between two handshakes of ours: i2pd drops those that
+	// follow another within 200 ms.
+	minHandshakeTimeout = 1500 * time.Millisecond
 )
 
-// A Peer is what is known of the way to a remote.
+// A Peer is the state of the path to a remote.
 type Peer struct {
 	endpoint *Endpoint
 	session  *ratchet.Session
 
-	mu     sync.Mutex // also keeps messages in their order
-	remote i2p.Hash
-	link   *Link // by which we send
-	lease  i2p.Lease
-	last   time.Time // when a message came
-	// unanswered counts the messages since then; the first of them went at asked.
-	unanswered  int
-	asked, sent time.Time
-	elsewhere   int       // messages in a row that came by another router
-	greeted     time.Time // when the first message of a session went, that is not answered
-	waiting     [][]byte  // framed payloads that wait for the answer
-	due         bool      // answerSoon has a timer
+	mu       sync.Mutex // also keeps messages in order
+	remote   i2p.Hash
+	verified bool // remote's LeaseSet has the session's key
+	path     path
+	routes   []route
+
+	heardAt, sentAt time.Time // sentAt counts data only
+	silentSince     time.Time // first data since heardAt, zero if there was none
+	renew           bool      // the remote may have restarted
+	// oursExpires is when the newest LeaseSet that we sent to the remote expires.
+	oursExpires time.Time
+	notices     int // identifies the notice that is being repeated
+
+	handshakeAt time.Time // when our unanswered handshake began
+	held        holdQueue // until the handshake completes
+	retrying    bool      // flushLocked has a timer
+	answering   bool      // answerSoon has a timer
 	buffer      []byte
 }
 
@@ -53,24 +51,41 @@ func (p *Peer) name() i2p.Hash {
 	return p.remote
 }
 
-// inherit takes over what an earlier session's peer still wants to say.
+// Destination returns the remote whose valid LeaseSet has the session's key, if there is one. p may
+// be nil.
+func (p *Peer) Destination() (remote i2p.Hash, known bool) {
+	if p == nil {
+		return remote, false
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.verified || p.session.LeaseSet() == nil {
+		return remote, false
+	}
+	return p.remote, true
+}
+
+// inherit takes over the unsent messages of an earlier session's peer.
 func (p *Peer) inherit(old *Peer) {
 	old.mu.Lock()
-	waiting, link := old.waiting, old.link
-	old.waiting = nil
+	held, link := old.held, old.path.link
+	old.held = holdQueue{}
 	old.mu.Unlock()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.waiting = append(p.waiting, waiting...)
-	if p.link == nil {
-		p.link = link
+	for _, m := range held.messages {
+		p.held.push(m, &p.endpoint.drops)
+	}
+	if p.path.link == nil {
+		p.path.link = link
 	}
 }
 
-func (p *Peer) idleSince(now time.Time) time.Duration {
+// idle returns the time since data was last sent or anything was received.
+func (p *Peer) idle(now time.Time) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return now.Sub(later(p.last, p.sent))
+	return now.Sub(later(p.heardAt, p.sentAt))
 }
 
 func later(a, b time.Time) time.Time {
@@ -80,192 +95,120 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// reachable reports whether the remote has a tunnel that we know of.
-func (p *Peer) reachable(now time.Time) bool {
-	ls := p.session.LeaseSet()
-	if ls == nil {
-		return false
-	}
-	for _, lease := range ls.Leases {
-		if lease.End.Sub(now) > lastUse {
-			return true
-		}
-	}
-	return false
+// timeout returns that many round trips to the remote, or least if that is longer.
+func (p *Peer) timeout(least time.Duration, roundTrips float64) time.Duration {
+	return max(least, time.Duration(roundTrips*float64(p.session.RoundTrip())))
 }
 
-// heard notes a message of the remote. Both directions go by the same router, as they
-// would with a single one, but not after each single message that came otherwise.
-func (p *Peer) heard(l *Link, m *ratchet.Message) {
-	const settled = 20
+// heard records a message from the remote.
+func (p *Peer) heard(l *Link, tunnel uint32) {
+	now := time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.last, p.unanswered = time.Now(), 0
-	if l == p.link {
-		p.elsewhere = 0
-	} else if p.elsewhere++; p.link == nil || p.elsewhere > settled && rank(l) == 0 {
-		p.link, p.elsewhere = l, 0
-	}
-	if len(p.waiting) > 0 && p.session.Ready() {
-		p.flushLocked()
-	}
-	p.greeted = time.Time{}
+	p.heardAt, p.silentSince, p.handshakeAt, p.renew = now, time.Time{}, time.Time{}, false
+	p.path.heard(l)
+	p.usedLocked(l, tunnel, now)
+	p.flushLocked(now)
 }
 
-func (p *Peer) flushLocked() {
-	waiting := p.waiting
-	p.waiting = nil
-	for _, framed := range waiting {
-		_ = p.sealLocked(framed, ratchet.Options{}) // as lost as on any way
-	}
-}
-
-// send seals a payload, or keeps it for as long as the remote has not answered the first
-// message of a session.
-func (p *Peer) send(m *payload.Payload) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+// frame returns the body of an I2NP Data message.
+func frame(m *payload.Payload) []byte {
 	framed := payload.Append(make([]byte, 4, 4+m.FramedSize()), m.FromPort, m.ToPort, m.Protocol, m.Data)
 	binary.BigEndian.PutUint32(framed, uint32(len(framed)-4))
-	now := time.Now()
-	if !p.session.Ready() {
-		if now.Sub(p.greeted) < patience {
-			if len(p.waiting) < maxWaiting {
-				p.waiting = append(p.waiting, framed)
-			}
-			return nil
-		}
-		p.greeted = now
-		time.AfterFunc(patience, p.greetAgain)
-	}
-	return p.sealLocked(framed, ratchet.Options{})
+	return framed
 }
 
-// greetAgain sends what waits if there was no answer: each message then begins a session.
-func (p *Peer) greetAgain() {
+// send sends a framed payload, or holds it until the handshake has completed.
+func (p *Peer) send(framed []byte) error {
+	now := time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.waiting) == 0 || p.session.Ready() {
-		p.flushLocked()
-		return
+	if len(p.held.messages) == 0 {
+		if err := p.sendDataLocked(framed, now); !errors.Is(err, ratchet.ErrUnanswered) {
+			return err
+		}
 	}
-	framed := p.waiting[0]
-	p.waiting = p.waiting[1:]
-	p.greeted = time.Now()
-	_ = p.sealLocked(framed, ratchet.Options{})
-	time.AfterFunc(patience, p.greetAgain)
+	p.held.push(heldMessage{framed, now}, &p.endpoint.drops)
+	p.flushLocked(now)
+	return nil
 }
 
-// sealLocked sends a framed payload, or a message without any if it is nil.
-func (p *Peer) sealLocked(framed []byte, o ratchet.Options) error {
-	now := time.Now()
-	if p.unanswered == 0 {
-		p.asked = now
+// flushLocked sends the held messages that the session accepts, and schedules a retry for the rest.
+func (p *Peer) flushLocked(now time.Time) {
+	p.held.expire(now, &p.endpoint.drops)
+	for len(p.held.messages) > 0 {
+		err := p.sendDataLocked(p.held.messages[0].framed, now)
+		if errors.Is(err, ratchet.ErrUnanswered) {
+			break
+		}
+		p.endpoint.drops.count(err)
+		p.held.pop()
 	}
-	stuck := p.unanswered > stuckMessages && now.Sub(p.asked) > stuckAfter
-	if stuck {
-		p.asked = now // the next ones get as long
+	if len(p.held.messages) == 0 || p.retrying {
+		return
 	}
-	if err := p.chooseLocked(now, stuck); err != nil {
+	p.retrying = true
+	time.AfterFunc(minHandshakeTimeout/3, func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.retrying = false
+		p.flushLocked(time.Now())
+	})
+}
+
+// sendDataLocked returns ratchet.ErrUnanswered if the message must wait for a handshake.
+func (p *Peer) sendDataLocked(framed []byte, now time.Time) error {
+	ready := p.session.Ready()
+	if !ready && now.Sub(p.handshakeAt) < p.timeout(minHandshakeTimeout, 2) {
+		return ratchet.ErrUnanswered
+	}
+	clove := ratchet.Clove{Delivery: ratchet.ToDestination, To: p.remote, Type: ratchet.TypeData, Body: framed}
+	err := p.sealLocked([]ratchet.Clove{clove}, ratchet.Options{Renew: p.renew}, p.pathFailedLocked(now), now)
+	if err == nil && !ready {
+		p.handshakeAt = now
+	}
+	if errors.Is(err, ErrUnknown) || err == nil && p.leasesStaleLocked(now) {
+		p.endpoint.refresh(p.remote)
+	}
+	p.sentAt = now
+	return err
+}
+
+// sealLocked encrypts a message and sends it, by another path than the last if reroute is set.
+func (p *Peer) sealLocked(cloves []ratchet.Clove, o ratchet.Options, reroute bool, now time.Time) error {
+	if err := p.chooseLocked(now, reroute); err != nil {
 		return err
-	}
-	var cloves []ratchet.Clove
-	if framed != nil {
-		cloves = []ratchet.Clove{{Delivery: ratchet.ToDestination, To: p.remote, Type: ratchet.TypeData, Body: framed}}
 	}
 	garlic, err := p.session.Seal(p.buffer[:0], cloves, o)
 	if err != nil {
 		return err
 	}
-	p.buffer = garlic
-	p.unanswered++
-	p.sent = now
-	return p.passLocked(garlic)
-}
-
-// passLocked gives a sealed message to a router, to another one if it has no tunnel.
-func (p *Peer) passLocked(garlic []byte) error {
-	key := binary.BigEndian.Uint64(p.remote[:])
-	err := p.link.pass(p.lease, key, garlic)
-	if err == nil {
-		return nil
-	}
-	for _, other := range p.endpoint.others(p.link) {
-		if other.pass(p.lease, key, garlic) == nil {
-			p.link = other
-			return nil
-		}
-	}
+	p.buffer, p.oursExpires = garlic, p.endpoint.leaseSetExpires()
+	err = p.passLocked(garlic)
+	p.usedLocked(p.path.link, 0, now)
 	return err
 }
 
-func (l *Link) pass(to i2p.Lease, key uint64, garlic []byte) error {
-	err := l.router.Send(to, key, garlic)
-	if err == nil {
-		l.traffic.sent(len(garlic))
-	}
-	return err
-}
-
-// chooseLocked makes sure that there is a router and a tunnel of the remote's to send by:
-// the same as before while nothing speaks against them, else others at random.
-func (p *Peer) chooseLocked(now time.Time, stuck bool) error {
-	if lost := p.link == nil || p.link.closed.Load(); lost || stuck || rank(p.link) > 0 {
-		others := p.endpoint.others(p.link)
-		switch {
-		case len(others) > 0 && (lost || rank(others[0]) < rank(p.link) || stuck && rank(others[0]) == rank(p.link)):
-			p.link = others[0]
-		case lost:
-			return ErrNoRouter
-		}
-	}
-	ls := p.session.LeaseSet()
-	if ls == nil {
-		return ErrUnknown
-	}
-	if !stuck && p.lease.End.Sub(now) > lastUse && listed(ls, p.lease) {
-		return nil
-	}
-	old := p.lease
-	found := false
-	for _, i := range rand.Perm(len(ls.Leases)) {
-		lease := ls.Leases[i]
-		if lease.End.Sub(now) > lastUse && (!found || p.lease.SameTunnel(old)) {
-			p.lease, found = lease, true
-		}
-	}
-	if !found {
-		return ErrUnknown
-	}
-	return nil
-}
-
-func listed(ls *i2p.LeaseSet2, lease i2p.Lease) bool {
-	for _, l := range ls.Leases {
-		if l.SameTunnel(lease) {
-			return true
-		}
-	}
-	return false
-}
-
-// answerSoon sends the remote what it waits for unless another message does.
+// answerSoon sends the remote what it waits for, unless another message carries it first.
 func (p *Peer) answerSoon() {
-	if !p.session.Due() {
+	if !p.session.Owes() {
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.due {
+	if p.answering {
 		return
 	}
-	p.due = true
-	time.AfterFunc(answerAfter, func() {
+	p.answering = true
+	time.AfterFunc(answerDelay, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.due = false
-		if p.session.Due() {
-			_ = p.sealLocked(nil, ratchet.Options{})
+		p.answering = false
+		for p.session.Owes() { // once for each of the remote's handshakes
+			if err := p.sealLocked(nil, ratchet.Options{}, false, time.Now()); err != nil {
+				p.endpoint.drops.count(err)
+				return
+			}
 		}
 	})
 }

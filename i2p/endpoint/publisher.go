@@ -1,17 +1,13 @@
 package endpoint
 
 import (
-	"bytes"
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/likeness"
 )
 
 // A Publisher makes the LeaseSets of a Destination whose keys are in this process: one
@@ -27,12 +23,19 @@ type Publisher struct {
 
 	mu      sync.Mutex
 	routers map[any]*reported
+	joined  int // routers so far
 	current []byte
-	signed  time.Time // when current was
-	hidden  bool      // current says that it is not published
-	stale   bool      // another LeaseSet than current is due
-	urgent  bool      // the netDB must have it at once
-	status  PublisherStatus
+	listed  []i2p.Lease // in current
+	// signedAt is when the last LeaseSet was signed, and dated its Published. It may be a detour.
+	signedAt, dated time.Time
+	signErr         error
+	// confirmed are the leases that the netDB had last; findable is when one of them was last live.
+	confirmed []i2p.Lease
+	findable  time.Time
+	hidden    bool // current says that it is not published
+	stale     bool // another LeaseSet is due, even if no lease has changed
+	urgent    bool // the netDB must have it at once
+	status    PublisherStatus
 	// successor is the date of another program's newest LeaseSet; zero while this one publishes.
 	successor time.Time
 }
@@ -41,7 +44,7 @@ type Publisher struct {
 type PublisherStatus struct {
 	// Published and Expires are as the LeaseSet says; zero before the first.
 	Published, Expires time.Time
-	// Leases are those listed, of so many Routers.
+	// Leases are those listed, of so many Routers, without routers that are suspected.
 	Leases, Routers int
 	// Unpublished says that the netDB does not get it.
 	Unpublished bool
@@ -54,7 +57,9 @@ type PublisherStatus struct {
 // Publish has the LeaseSets published from now on, of a Publisher that began Unpublished.
 func (p *Publisher) Publish() {
 	p.mu.Lock()
-	p.config.Unpublished, p.stale, p.urgent = false, true, true
+	if p.config.Unpublished {
+		p.config.Unpublished, p.stale, p.urgent = false, true, true
+	}
 	p.mu.Unlock()
 	p.wake()
 }
@@ -79,6 +84,20 @@ func (p *Publisher) Status() PublisherStatus {
 	defer p.mu.Unlock()
 	s := p.status
 	s.Unpublished = p.config.Unpublished
+	s.Leases = len(p.listed)
+	for name, r := range p.routers {
+		listed := 0
+		for _, lease := range p.listed {
+			if slices.ContainsFunc(r.leases, lease.SameTunnel) {
+				listed++
+			}
+		}
+		if suspected(name) {
+			s.Leases -= listed
+		} else if listed > 0 {
+			s.Routers++
+		}
+	}
 	return s
 }
 
@@ -97,7 +116,10 @@ type PublisherConfig struct {
 	// Unpublished keeps the LeaseSet out of the netDB: remotes that we speak to get it
 	// all the same, others can't find the Destination.
 	Unpublished bool
-	Log         *slog.Logger
+	// Leases is how many leases the routers are to have together, and so the most that is listed of
+	// any one. 0 means 5.
+	Leases int
+	Log    *slog.Logger
 }
 
 // A PublishFunc publishes a signed LeaseSet2 by one router, and returns nil once others
@@ -105,21 +127,19 @@ type PublisherConfig struct {
 type PublishFunc func(ctx context.Context, signed []byte) error
 
 type reported struct {
-	leases  []i2p.Lease
-	publish PublishFunc
-	doubted bool // see Doubt
+	leases   []i2p.Lease
+	publish  PublishFunc
+	order    int  // keeps the choice stable if there are more leases than fit
+	misdated bool // no lease was valid when they were reported
 }
 
 const (
 	// settle is how long a change waits for others that belong to it.
 	settle = 200 * time.Millisecond
-	// The pause after a failed try to publish begins with publishSoon, doubles, and ends with
-	// publishAgain. After worryAfter the operator is told.
-	publishSoon  = 50 * time.Millisecond
-	publishAgain = 2 * time.Second
-	worryAfter   = 7
-	// lookEvery is how often the netDB is asked whether it still has the LeaseSet, as by i2pd.
-	lookEvery = 100 * time.Second
+	// maxAhead is how far in the future an urgent LeaseSet may be dated.
+	maxAhead = 5 * time.Second
+	// recheckInterval is how soon leases are listed that became valid when the clock was corrected.
+	recheckInterval = 10 * time.Second
 	// signAgain is the pause after a LeaseSet that was not signed.
 	signAgain = time.Second
 )
@@ -136,27 +156,32 @@ func NewPublisher(c PublisherConfig) *Publisher {
 // value; none, if the router is lost.
 func (p *Publisher) Report(router any, leases []i2p.Lease, publish PublishFunc) {
 	p.mu.Lock()
-	if _, known := p.routers[router]; len(leases) == 0 && !known {
-		p.mu.Unlock()
-		return
-	} else if len(leases) == 0 {
+	now := time.Now()
+	p.trackFindableLocked(now)
+	if len(leases) == 0 {
 		delete(p.routers, router)
 	} else {
-		p.routers[router] = &reported{leases: leases, publish: publish}
+		r := p.routers[router]
+		if r == nil {
+			p.joined++
+			r = &reported{order: p.joined}
+			p.routers[router] = r
+		}
+		r.leases, r.publish, r.misdated = leases, publish, len(validLeases(leases, 1, now)) == 0
 	}
-	p.stale = true
 	p.mu.Unlock()
 	p.wake()
 }
 
-// Forget takes a lost router's tunnels out of the LeaseSet at once, before remotes are
-// told by Link.Close.
+// Forget removes a lost router's tunnels from the LeaseSet immediately, before Link.Close notifies
+// remotes. If that is not possible yet, they are notified as soon as it is.
 func (p *Publisher) Forget(router any) error {
 	p.mu.Lock()
+	p.trackFindableLocked(time.Now())
 	delete(p.routers, router)
 	p.mu.Unlock()
-	err := p.sign()
-	if err != nil {
+	delay, err := p.sign(true)
+	if err != nil || delay > 0 {
 		p.config.Endpoint.untold.Store(true)
 	}
 	p.mu.Lock()
@@ -173,6 +198,8 @@ func (p *Publisher) Run(ctx context.Context) {
 	var again <-chan time.Time   // after a LeaseSet that was not signed, or not yet
 	var refresh <-chan time.Time // after Retire
 	var published publication
+	recheck := time.NewTicker(recheckInterval)
+	defer recheck.Stop()
 	urgent, failed := false, false
 	for {
 		select {
@@ -183,6 +210,10 @@ func (p *Publisher) Run(ctx context.Context) {
 		case <-refresh:
 			p.outdate()
 		case <-published.due:
+		case <-recheck.C:
+			if !p.due() {
+				continue
+			}
 		}
 		if p.Retired() {
 			stop()
@@ -194,7 +225,7 @@ func (p *Publisher) Run(ctx context.Context) {
 		case <-time.After(settle):
 		}
 		urgent = p.takeUrgent() || urgent // before, so that what is signed is what is urgent
-		signed, early, err := p.renew()
+		early, err := p.sign(false)
 		if err != nil {
 			if ctx.Err() != nil {
 				return
@@ -209,36 +240,12 @@ func (p *Publisher) Run(ctx context.Context) {
 		if early > 0 {
 			again = time.After(early)
 		}
-		if !p.unpublished() && published.begin(signed, urgent && early <= 0, time.Now()) {
-			urgent = urgent && early > 0 // the one that is urgent is not signed yet
-			stop()                       // publishing the LeaseSet before
+		if !p.unpublished() && published.begin(p.newest(), urgent && early <= 0, time.Now()) {
+			stop() // publishing the LeaseSet before
 			stop = p.startPublishing(ctx)
 		}
+		urgent = urgent && (early > 0 || p.unpublished()) // the urgent one is not signed yet
 	}
-}
-
-// A publication says when the netDB gets LeaseSets: it would tell ours from other sites if it got
-// each at once.
-type publication struct {
-	last, next []byte // published, and waiting for due
-	sent, at   time.Time
-	due        <-chan time.Time
-}
-
-// begin reports whether a LeaseSet is published now. If it has to wait, due is set.
-func (p *publication) begin(signed []byte, urgent bool, now time.Time) bool {
-	if bytes.Equal(signed, p.last) {
-		return false
-	}
-	if !bytes.Equal(signed, p.next) {
-		wait := likeness.PublishIn(p.sent, now)
-		p.next, p.at, p.due = signed, now.Add(wait), time.After(wait)
-	}
-	if !urgent && now.Before(p.at) {
-		return false
-	}
-	p.last, p.sent, p.due = signed, now, nil
-	return true
 }
 
 // takeUrgent reports whether a router was lost since the last call, or the Destination was not
@@ -251,23 +258,11 @@ func (p *Publisher) takeUrgent() bool {
 	return urgent
 }
 
-// renew signs a LeaseSet if one is due, and returns the current one. Each is dated a second later
-// than the one before at least. So that one can be made at once when a router is lost, all others
-// wait until theirs is not dated ahead of the clock: for early. That is not long, since all are dated
-// ahead if the clock was set back, or is not that of the machine that signs.
-func (p *Publisher) renew() (signed []byte, early time.Duration, err error) {
-	p.mu.Lock()
-	stale := p.stale
-	if stale && p.successor.IsZero() {
-		early = min(time.Until(p.status.Published.Add(time.Second)), time.Until(p.signed.Add(ahead)))
-	}
-	p.mu.Unlock()
-	if stale && early <= 0 {
-		err = p.sign()
-	}
+// newest returns the current LeaseSet, nil before the first.
+func (p *Publisher) newest() []byte {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.current, early, err
+	return p.current
 }
 
 // outdate has another LeaseSet made.
@@ -275,163 +270,4 @@ func (p *Publisher) outdate() {
 	p.mu.Lock()
 	p.stale = true
 	p.mu.Unlock()
-}
-
-func (p *Publisher) startPublishing(ctx context.Context) (stop context.CancelFunc) {
-	ctx, stop = context.WithCancel(ctx)
-	go p.publish(ctx)
-	return stop
-}
-
-// sign makes a LeaseSet of the tunnels that live.
-func (p *Publisher) sign() (err error) {
-	p.signing.Lock()
-	defer p.signing.Unlock()
-	defer func() {
-		if err != nil {
-			p.outdate()
-		}
-	}()
-	now := time.Now()
-	p.mu.Lock()
-	leases, routers := p.leasesLocked(now)
-	unpublished, retired := p.config.Unpublished, !p.successor.IsZero()
-	p.stale = false
-	p.mu.Unlock()
-	if retired {
-		shorten(leases, now)
-	}
-	if len(leases) == 0 {
-		return nil
-	}
-	ls := &i2p.LeaseSet2{Keys: p.config.Endpoint.Keys(), Leases: leases}
-	if unpublished {
-		ls.Flags = i2p.FlagUnpublished
-	}
-	sign := p.config.Sign
-	if sign == nil {
-		sign = p.signByKeys
-	}
-	signed, err := sign(ls)
-	if err != nil {
-		return err
-	}
-	if ls, _, err = i2p.ParseLeaseSet2(signed); err != nil {
-		return err
-	}
-	if err := p.config.Endpoint.SetLeaseSet(signed); err != nil {
-		return err
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.current, p.signed, p.hidden = signed, now, unpublished
-	p.status = PublisherStatus{Published: ls.Published, Expires: ls.Expires, Leases: len(leases), Routers: routers, Found: p.status.Found}
-	return nil
-}
-
-// signByKeys dates a LeaseSet, commits and signs it.
-func (p *Publisher) signByKeys(ls *i2p.LeaseSet2) ([]byte, error) {
-	ls.Destination, ls.Offline = p.config.Keys.Destination, p.config.Keys.Offline
-	ls.Published = time.Now().Truncate(time.Second)
-	if !ls.Published.After(p.version) {
-		ls.Published = p.version.Add(time.Second)
-	}
-	ls.Published = later(ls.Published, p.leastDate())
-	ls.Expires = Expiry(ls.Published, ls.Leases)
-	if p.config.Commit != nil {
-		if err := p.config.Commit(ls); err != nil {
-			return nil, fmt.Errorf("commit a LeaseSet: %w", err)
-		}
-	}
-	p.version = ls.Published
-	return ls.Sign(p.config.Keys)
-}
-
-// Expiry is when a LeaseSet ends that was published then: with its last tunnel, if it may live so
-// long.
-func Expiry(published time.Time, leases []i2p.Lease) time.Time {
-	end := slices.MaxFunc(leases, func(a, b i2p.Lease) int { return a.End.Compare(b.End) }).End
-	if latest := published.Add(i2p.MaxLeaseSetLife); end.After(latest) {
-		return latest
-	}
-	return end
-}
-
-// leasesLocked shares the places fairly between routers.
-func (p *Publisher) leasesLocked(now time.Time) (leases []i2p.Lease, routers int) {
-	var lists [][]i2p.Lease
-	for _, r := range p.routers {
-		if r.doubted {
-			continue
-		}
-		lists = append(lists, r.leases)
-		if slices.ContainsFunc(r.leases, func(l i2p.Lease) bool { return l.End.After(now) }) {
-			routers++
-		}
-	}
-	leases = likeness.List(lists, now)
-	return leases, min(routers, len(leases))
-}
-
-// publish has the current LeaseSet published by one router after the other until one
-// succeeds, and again when it is no longer found.
-func (p *Publisher) publish(ctx context.Context) {
-	failures := 0
-	for ctx.Err() == nil && !p.Retired() {
-		p.mu.Lock()
-		signed := p.current
-		var ways []PublishFunc
-		for _, r := range p.routers { // in Go's random order
-			ways = append(ways, r.publish)
-		}
-		p.mu.Unlock()
-		for _, publish := range ways {
-			err := publish(ctx, signed)
-			if ctx.Err() != nil {
-				return
-			}
-			p.note(err)
-			if err == nil {
-				p.watch(ctx, signed)
-				failures = 0
-				break
-			}
-			if failures++; failures == worryAfter { // at a start there may be no tunnel to send by
-				p.config.Log.Warn("the LeaseSet is not published yet: trying again", "err", err)
-			}
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(min(publishSoon<<min(failures, 10), publishAgain)):
-		}
-	}
-}
-
-// watch returns when others no longer find a LeaseSet that was published: floodfills come and go.
-func (p *Publisher) watch(ctx context.Context, signed []byte) {
-	ls, _, err := i2p.ParseLeaseSet2(signed)
-	for err == nil && ctx.Err() == nil {
-		select {
-		case <-ctx.Done():
-		case <-time.After(lookEvery):
-		}
-		switch found, err := p.config.Endpoint.lookUp(ctx, ls.Destination.Hash()); {
-		case ctx.Err() != nil:
-			return
-		case err == nil && !found.Published.Before(ls.Published):
-			p.note(nil)
-		case err == nil, errors.Is(err, i2p.ErrNotFound):
-			return
-		}
-	}
-}
-
-// note keeps how an attempt to publish went.
-func (p *Publisher) note(err error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.status.Err = err
-	if err == nil {
-		p.status.Found = time.Now()
-	}
 }

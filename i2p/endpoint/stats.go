@@ -1,12 +1,78 @@
 package endpoint
 
 import (
+	"errors"
 	"sync/atomic"
 	"time"
+
+	"github.com/onelease/onelease/i2p/ratchet"
 )
 
-// counters are of what belongs to no router.
-type counters struct{ unreadable atomic.Uint64 }
+type dropReason int
+
+const (
+	dropUnreadable dropReason = iota
+	dropReplay
+	dropSessionLimit
+	dropMalformed
+	dropSessionError
+	dropNoLeaseSet
+	dropNoTunnel
+	dropQueueFull
+	dropHandshakeTimeout
+	dropReasons
+)
+
+var dropNames = [dropReasons]string{
+	"unreadable", "replay", "session_limit", "malformed", "session_error", "no_leaseset", "no_tunnel", "queue_full", "handshake_timeout",
+}
+
+type drops [dropReasons]atomic.Uint64
+
+func (d *drops) add(reason dropReason) { d[reason].Add(1) }
+
+// count counts a message that was lost to err, if that is not nil, and returns err.
+func (d *drops) count(err error) error {
+	if err != nil {
+		d.add(reasonOf(err))
+	}
+	return err
+}
+
+func reasonOf(err error) dropReason {
+	switch {
+	case errors.Is(err, ratchet.ErrUnknown):
+		return dropUnreadable
+	case errors.Is(err, ratchet.ErrReplay):
+		return dropReplay
+	case errors.Is(err, ratchet.ErrBusy):
+		return dropSessionLimit
+	case errors.Is(err, ErrUnknown):
+		return dropNoLeaseSet
+	case errors.Is(err, ErrNoRouter), errors.As(err, new(routerError)):
+		return dropNoTunnel
+	}
+	return dropSessionError
+}
+
+// Drops returns the number of dropped messages by reason. Every reason is present:
+//
+//	unreadable         received, but for no session and no key of ours
+//	replay             received before, or dated too far from our clock
+//	session_limit      too many sessions, or too many new ones
+//	malformed          decrypted, but with an invalid payload
+//	session_error      any other failure of a session, such as a full disk
+//	no_leaseset        not sent: no lease of the remote is known
+//	no_tunnel          not sent: no router accepted it
+//	queue_full         not sent: too many wait for a handshake or lookup
+//	handshake_timeout  not sent: the remote did not complete the handshake
+func (e *Endpoint) Drops() map[string]uint64 {
+	counts := make(map[string]uint64, dropReasons)
+	for reason, name := range dropNames {
+		counts[name] = e.drops[reason].Load()
+	}
+	return counts
+}
 
 type traffic struct{ messagesIn, messagesOut, bytesIn, bytesOut atomic.Uint64 }
 
@@ -29,7 +95,7 @@ func (e *Endpoint) Stats() []RouterStats {
 	e.mu.RLock()
 	for _, p := range e.peers {
 		p.mu.Lock()
-		remotes[p.link]++
+		remotes[p.path.link]++
 		p.mu.Unlock()
 	}
 	e.mu.RUnlock()

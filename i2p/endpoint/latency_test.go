@@ -1,0 +1,282 @@
+package endpoint_test
+
+import (
+	"context"
+	"io"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+)
+
+// roundTrip is typical of the public network.
+const roundTrip = 1400 * time.Millisecond
+
+// A wan is a site on several routers, in a network with latency.
+type wan struct {
+	*lanes
+	ctx     context.Context
+	t       *testing.T
+	site    *host
+	routers []*lane
+}
+
+func onWAN(t *testing.T, routers int, serve func(net.Conn), test func(*testing.T, *wan)) {
+	onLanes(t, func(ctx context.Context, t *testing.T, network *lanes) {
+		network.delay = roundTrip / 2
+		w := &wan{lanes: network, ctx: ctx, t: t}
+		w.start(newHost(ctx, t, false), routers, serve)
+		test(t, w)
+		w.site.stack.Close()
+		time.Sleep(time.Second) // for serve to return
+	})
+}
+
+func (w *wan) start(site *host, routers int, serve func(net.Conn)) {
+	w.site, w.routers = site, nil
+	for range routers {
+		w.routers = append(w.routers, w.join(w.ctx, site))
+	}
+	ln, err := site.stack.Listen(80)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	go func() {
+		for conn, err := ln.Accept(); err == nil; conn, err = ln.Accept() {
+			go func() {
+				defer conn.Close()
+				serve(conn)
+			}()
+		}
+	}()
+	time.Sleep(time.Second)
+}
+
+// visitor returns a Destination that publishes no LeaseSet, and its router.
+func (w *wan) visitor() (*host, *lane) {
+	h := newHost(w.ctx, w.t, true)
+	r := w.join(w.ctx, h)
+	time.Sleep(time.Second)
+	return h, r
+}
+
+func (w *wan) dial(from *host) net.Conn { return from.dial(w.ctx, w.t, w.site.keys.Destination) }
+
+// serving returns the router of the site's only visitor.
+func (w *wan) serving() *lane {
+	for i, s := range w.site.endpoint.Stats() {
+		if s.Remotes > 0 {
+			return w.routers[i]
+		}
+	}
+	w.t.Fatal("no router has a visitor")
+	return nil
+}
+
+// failTunnel has a router's tunnel stop working, and the router replace it.
+func (w *wan) failTunnel(r *lane) {
+	w.mu.Lock()
+	w.byTunnel[r.lease.Tunnel] = nil
+	w.mu.Unlock()
+	r.replaceTunnel(w.site)
+}
+
+func (w *wan) knows(visitor *host, r *lane) bool {
+	return slices.ContainsFunc(visitor.endpoint.LeaseSet(w.site.keys.Destination.Hash()).Leases, r.lease.SameTunnel)
+}
+
+func echo(conn net.Conn) { io.Copy(conn, conn) }
+
+func trickle(conn net.Conn) {
+	for err := error(nil); err == nil; time.Sleep(100 * time.Millisecond) {
+		_, err = conn.Write(make([]byte, 1500))
+	}
+}
+
+// pass sends a byte, which must arrive in time.
+func pass(t *testing.T, from, to net.Conn, within time.Duration) {
+	t.Helper()
+	to.SetReadDeadline(time.Now().Add(within))
+	from.Write([]byte{1})
+	if _, err := to.Read(make([]byte, 1)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func longestPause(t *testing.T, conn net.Conn, during time.Duration) (pause time.Duration) {
+	t.Helper()
+	b := make([]byte, 1<<20)
+	for end, last := time.Now().Add(during), time.Now(); last.Before(end); last = time.Now() {
+		if _, err := conn.Read(b); err != nil {
+			t.Fatal(err)
+		}
+		pause = max(pause, time.Since(last))
+	}
+	return pause
+}
+
+func TestParallelFirstRequests(t *testing.T) {
+	const size = 60_000
+	onWAN(t, 3, func(conn net.Conn) { conn.Write(make([]byte, size)) }, func(t *testing.T, w *wan) {
+		visitor, _ := w.visitor()
+		start := time.Now()
+		var all sync.WaitGroup
+		for range 6 {
+			all.Go(func() {
+				if _, err := io.ReadFull(w.dial(visitor), make([]byte, size)); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		all.Wait()
+		if took, again := time.Since(start), w.site.stack.Stats().Retransmits; took > 5*roundTrip || again > 0 {
+			t.Errorf("six files took %v, with %d retransmissions", took, again)
+		}
+	})
+}
+
+func TestFailoverPause(t *testing.T) {
+	const suspectTimeout, lossTimeout = 1300 * time.Millisecond, 6 * time.Second // of a far router
+	for name, limit := range map[string]time.Duration{"killed": 2 * roundTrip, "black hole": 4 * roundTrip} {
+		onWAN(t, 3, trickle, func(t *testing.T, w *wan) {
+			visitor, _ := w.visitor()
+			conn := w.dial(visitor)
+			longestPause(t, conn, 30*time.Second)
+			r := w.serving()
+			r.hung.Store(true)
+			go func() {
+				if name == "black hole" {
+					time.Sleep(suspectTimeout)
+					w.site.publisher.Doubt(r.link, true)
+					time.Sleep(lossTimeout - suspectTimeout)
+				}
+				w.site.publisher.Forget(r.link)
+				r.link.Close()
+			}()
+			if pause := longestPause(t, conn, 30*time.Second); pause > limit {
+				t.Errorf("%s: the download paused for %v, want %v at most", name, pause, limit)
+			}
+		})
+	}
+}
+
+// A suspicion publishes nothing, and only the suspected router's visitors notice it.
+func TestSuspicionIsCheap(t *testing.T) {
+	onWAN(t, 3, trickle, func(t *testing.T, w *wan) {
+		visitor, _ := w.visitor()
+		conn := w.dial(visitor)
+		longestPause(t, conn, 10*time.Second)
+		serving, stores := w.serving(), w.stores.Load()
+		suspect := func(r *lane) {
+			w.site.publisher.Doubt(r.link, true)
+			longestPause(t, conn, time.Second)
+			w.site.publisher.Doubt(r.link, false)
+			longestPause(t, conn, 30*time.Second)
+		}
+		for _, r := range w.routers {
+			if r == serving {
+				continue
+			}
+			if suspect(r); !w.knows(visitor, r) || w.site.stack.Stats().Retransmits > 0 {
+				t.Error("the visitor of another router is disturbed")
+			}
+		}
+		suspect(serving)
+		if n := w.site.stack.Stats().Retransmits; w.knows(visitor, serving) || n > 2 {
+			t.Errorf("its visitor still lists the router: %v; %d retransmissions", w.knows(visitor, serving), n)
+		}
+		if n := w.stores.Load() - stores; n != 0 {
+			t.Errorf("%d LeaseSets were published", n)
+		}
+	})
+}
+
+// Either side can write to a stream that was idle for hours, although the visitor is not in the netDB.
+func TestIdleStream(t *testing.T) {
+	accepted := make(chan net.Conn, 1)
+	onWAN(t, 1, func(conn net.Conn) { accepted <- conn; echo(conn) }, func(t *testing.T, w *wan) {
+		visitor, r := w.visitor()
+		conn := w.dial(visitor)
+		server := <-accepted
+		for _, writer := range []net.Conn{server, conn} {
+			for range 20 {
+				time.Sleep(time.Until(r.lease.End) - 25*time.Second)
+				r.replaceTunnel(visitor)
+				w.routers[0].replaceTunnel(w.site)
+			}
+			time.Sleep(3 * time.Minute)
+			pass(t, writer, conn, 2*roundTrip)
+		}
+		if n := w.site.endpoint.Stats()[0].MessagesOut; n > 600 {
+			t.Errorf("%d messages in six idle hours", n)
+		}
+	})
+}
+
+// A server returns with other tunnels and without its sessions, while its old leases are still valid.
+func TestServerRestarted(t *testing.T) {
+	onWAN(t, 1, echo, func(t *testing.T, w *wan) {
+		visitor, _ := w.visitor()
+		conn := w.dial(visitor)
+		pass(t, conn, conn, 2*roundTrip)
+		time.Sleep(time.Minute)
+		w.routers[0].hung.Store(true)
+		w.start(startHost(w.ctx, t, w.site.keys, false), 1, echo)
+		start, lookups := time.Now(), w.lookups.Load()
+		conn = w.dial(visitor)
+		pass(t, conn, conn, 2*roundTrip)
+		if took, n := time.Since(start), w.lookups.Load()-lookups; took > 15*time.Second || n != 1 {
+			t.Errorf("the server was found again after %v and %d lookups", took, n)
+		}
+	})
+}
+
+func TestLeaseEndsEarly(t *testing.T) {
+	for _, open := range []bool{true, false} {
+		onWAN(t, 3, echo, func(t *testing.T, w *wan) {
+			visitor, _ := w.visitor()
+			if conn := w.dial(visitor); !open {
+				conn.Close()
+			}
+			time.Sleep(time.Minute)
+			r := w.serving()
+			w.failTunnel(r)
+			if time.Sleep(roundTrip); !w.knows(visitor, r) {
+				t.Errorf("stream open: %v: the visitor still has the dead lease", open)
+			}
+		})
+	}
+}
+
+func TestCheck(t *testing.T) {
+	onWAN(t, 1, echo, func(t *testing.T, w *wan) {
+		p, r := w.site.publisher, w.routers[0]
+		report := func(lifetime time.Duration, publish func(context.Context, []byte) error) func() {
+			return func() { p.Report(r.link, []i2p.Lease{{Tunnel: 99, End: time.Now().Add(lifetime)}}, publish) }
+		}
+		for want, fault := range map[string]func(){
+			"no router has an inbound tunnel": func() { p.Report(r.link, nil, nil) },
+			"check the clocks":                report(time.Hour, w.publish),
+			"the netDB has no LeaseSet":       report(9*time.Minute, func(context.Context, []byte) error { return io.EOF }),
+		} {
+			fault()
+			time.Sleep(50 * time.Second)
+			if err := p.Check(); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("Check: %v, want %q", err, want)
+			}
+			r.replaceTunnel(w.site)
+			time.Sleep(time.Second)
+			for range 3 { // a renewal is no fault
+				if err := p.Check(); err != nil {
+					t.Errorf("after %q: %v", want, err)
+				}
+				r.replaceTunnel(w.site)
+				time.Sleep(10 * time.Second)
+			}
+		}
+	})
+}

@@ -1,0 +1,209 @@
+package endpoint
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/payload"
+)
+
+const (
+	// lookupRouters is how many routers look a remote up concurrently.
+	lookupRouters = 2
+	// Once one of them has not found it, the other gets as long again, and at least
+	// minSecondAnswerTimeout. It may still be waiting for tunnels.
+	minSecondAnswerTimeout = 5 * time.Second
+	lookupTimeout          = time.Minute
+	// Lookups that no caller waits for are repeated at intervals that double between these bounds,
+	// for at most maxLookups remotes.
+	minLookupInterval = 2 * time.Second
+	maxLookupInterval = 30 * time.Second
+	maxLookups        = 1024
+	// A remote's leases count as dead after four round trips without an answer, but not before
+	// minDeadTimeout.
+	minDeadTimeout = 5 * time.Second
+)
+
+// lookups has the running and the recent lookups. No other lock is taken while mu is held.
+type lookups struct {
+	mu       sync.Mutex
+	byRemote map[i2p.Hash]*lookup
+}
+
+type lookup struct {
+	done     chan struct{}
+	err      error     // valid once done is closed
+	finished time.Time // zero while it runs
+	interval time.Duration
+	held     holdQueue
+}
+
+// Find makes a remote known, so that Send works. It asks the netDB unless a lease of the remote is
+// known already. Concurrent calls share one lookup.
+func (e *Endpoint) Find(ctx context.Context, remote i2p.Hash) error {
+	if p := e.peer(remote); p != nil && time.Until(p.leasesEnd()) > leaseMargin {
+		return nil
+	}
+	e.lookups.mu.Lock()
+	l := e.startLookupLocked(remote, true)
+	e.lookups.mu.Unlock()
+	select {
+	case <-l.done:
+		return l.err
+	case <-ctx.Done():
+		return fmt.Errorf("find the remote: %w", context.Cause(ctx))
+	}
+}
+
+// Deliver is Send, but holds a message for an unknown remote until a lookup has found it. If the
+// lookup fails, or one has just failed, the message is dropped and counted.
+func (e *Endpoint) Deliver(remote i2p.Hash, payload payload.Payload) error {
+	framed := frame(&payload)
+	err := e.send(remote, framed)
+	if !errors.Is(err, ErrUnknown) {
+		return e.drops.count(err)
+	}
+	e.lookups.mu.Lock()
+	defer e.lookups.mu.Unlock()
+	if l := e.startLookupLocked(remote, false); l != nil {
+		l.held.push(heldMessage{framed: framed}, &e.drops)
+	} else {
+		e.drops.add(dropNoLeaseSet)
+	}
+	return nil
+}
+
+// leasesStaleLocked records that data was sent, and reports whether the netDB may have better leases
+// than the known ones, which are expiring or get no answer.
+func (p *Peer) leasesStaleLocked(now time.Time) bool {
+	if p.silentSince.IsZero() || now.Sub(p.sentAt) > maxLookupInterval {
+		p.silentSince = now
+	}
+	if p.path.lease.End.Sub(now) > leaseMargin && !p.unansweredLocked(now) {
+		return false
+	}
+	ls := p.session.LeaseSet()
+	return ls == nil || ls.Flags&i2p.FlagUnpublished == 0
+}
+
+func (p *Peer) unansweredLocked(now time.Time) bool {
+	waited := now.Sub(p.silentSince)
+	return !p.silentSince.IsZero() && waited > minDeadTimeout && waited > p.timeout(0, 4)
+}
+
+// refresh looks a remote up in the background.
+func (e *Endpoint) refresh(remote i2p.Hash) {
+	e.lookups.mu.Lock()
+	defer e.lookups.mu.Unlock()
+	e.startLookupLocked(remote, false)
+}
+
+// startLookupLocked returns the running lookup of a remote, or starts one. Unless a caller waits for
+// it, it returns nil if the last one was too recent.
+func (e *Endpoint) startLookupLocked(remote i2p.Hash, awaited bool) *lookup {
+	l := &lookup{done: make(chan struct{}), interval: minLookupInterval}
+	switch last := e.lookups.byRemote[remote]; {
+	case last != nil && last.finished.IsZero():
+		return last
+	case awaited:
+	case last == nil && len(e.lookups.byRemote) >= maxLookups, last != nil && time.Since(last.finished) < last.interval:
+		return nil
+	case last != nil:
+		l.interval = min(2*last.interval, maxLookupInterval)
+	}
+	e.lookups.byRemote[remote] = l
+	go e.runLookup(remote, l)
+	return l
+}
+
+func (e *Endpoint) runLookup(remote i2p.Hash, l *lookup) {
+	before := e.LeaseSet(remote)
+	ls, err := e.askRouters(remote)
+	if err == nil {
+		err = e.learn(ls)
+	}
+	e.lookups.mu.Lock()
+	held := l.held
+	l.err, l.finished, l.held = err, time.Now(), holdQueue{}
+	e.lookups.mu.Unlock()
+	if p := e.peer(remote); p != nil && err == nil && before != nil && ls.Published.After(before.Published) {
+		p.foundAgain()
+	}
+	for _, m := range held.messages {
+		e.drops.count(e.send(remote, m.framed))
+	}
+	close(l.done)
+	time.AfterFunc(l.interval+exchangeGap, func() {
+		e.lookups.mu.Lock()
+		defer e.lookups.mu.Unlock()
+		if e.lookups.byRemote[remote] == l {
+			delete(e.lookups.byRemote, remote)
+		}
+	})
+}
+
+// foundAgain retransmits to a silent remote that has a new LeaseSet. It may have restarted without
+// its sessions.
+func (p *Peer) foundAgain() {
+	now := time.Now()
+	p.mu.Lock()
+	silent := p.unansweredLocked(now)
+	if silent {
+		p.renew, p.handshakeAt = true, time.Time{}
+	}
+	p.flushLocked(now)
+	p.mu.Unlock()
+	if silent {
+		(*p.endpoint.user.Load()).Moved(p.name(), now)
+	}
+}
+
+// askRouters returns the first LeaseSet that a router finds.
+func (e *Endpoint) askRouters(remote i2p.Hash) (*i2p.LeaseSet2, error) {
+	links := e.others(nil)
+	if len(links) == 0 {
+		return nil, ErrNoRouter
+	}
+	links = links[:min(len(links), lookupRouters)]
+	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
+	defer cancel()
+	type answer struct {
+		ls  *i2p.LeaseSet2
+		err error
+	}
+	answers, start := make(chan answer, len(links)), time.Now()
+	for _, l := range links {
+		go func() {
+			ls, err := l.router.FindLeaseSet(ctx, remote)
+			answers <- answer{ls, err}
+		}()
+	}
+	var errs error
+	for range links {
+		a := <-answers
+		if a.err == nil {
+			return a.ls, nil
+		}
+		if errors.Is(a.err, i2p.ErrNotFound) {
+			defer time.AfterFunc(max(time.Since(start), minSecondAnswerTimeout), cancel).Stop()
+		}
+		errs = errors.Join(errs, a.err)
+	}
+	return nil, fmt.Errorf("find the remote: %w", errs)
+}
+
+func (e *Endpoint) learn(ls *i2p.LeaseSet2) error {
+	sessions := e.sessions.Load()
+	if sessions == nil {
+		return ErrNoRouter
+	}
+	session, err := sessions.To(ls)
+	if err == nil {
+		e.register(session)
+	}
+	return err
+}

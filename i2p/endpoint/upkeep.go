@@ -1,0 +1,78 @@
+package endpoint
+
+import (
+	"maps"
+	"slices"
+	"time"
+)
+
+const (
+	upkeepInterval = 10 * time.Second
+	// keepAliveInterval is well below the eight minutes after which stock routers drop a session.
+	keepAliveInterval = 4 * time.Minute
+	// renewalWindow is how long before its end stock routers start to replace a tunnel.
+	renewalWindow = 30 * time.Second
+)
+
+func (e *Endpoint) allPeers() []*Peer {
+	e.mu.RLock()
+	defer e.mu.RUnlock()
+	return slices.Collect(maps.Values(e.peers))
+}
+
+func (e *Endpoint) active(p *Peer) bool { return (*e.user.Load()).Active(p.name()) }
+
+// addLocked adds a peer. Peers are removed with their sessions, so MaxSessions bounds both.
+func (e *Endpoint) addLocked(p *Peer) {
+	if sessions := e.sessions.Load(); sessions != nil && len(e.bySession) > sessions.Len()*5/4+8 {
+		e.pruneLocked()
+	}
+	e.bySession[p.session] = p
+	if !e.maintained {
+		e.maintained = true
+		time.AfterFunc(upkeepInterval, e.upkeep)
+	}
+}
+
+func (e *Endpoint) pruneLocked() {
+	for session, p := range e.bySession {
+		if session.Forgotten() {
+			delete(e.bySession, session)
+			if e.peers[p.name()] == p {
+				delete(e.peers, p.name())
+			}
+		}
+	}
+}
+
+// upkeep runs for as long as there are peers.
+func (e *Endpoint) upkeep() {
+	now := time.Now()
+	for _, p := range e.allPeers() {
+		if p.needsKeepAlive(now) && e.active(p) {
+			(*e.user.Load()).Moved(p.name(), now)
+		}
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.pruneLocked()
+	if e.maintained = len(e.bySession) > 0; e.maintained {
+		time.AfterFunc(upkeepInterval, e.upkeep)
+	}
+}
+
+// needsKeepAlive reports whether an idle stream must exchange a packet, and with it both LeaseSets.
+// A side that publishes none is unreachable once the other side's copy has expired. An empty message
+// would not do, since i2pd answers only packets of a stream.
+func (p *Peer) needsKeepAlive(now time.Time) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	silence, left := now.Sub(p.heardAt), p.leasesEnd().Sub(now)
+	switch {
+	case p.heardAt.IsZero(), min(silence, now.Sub(p.sentAt)) < upkeepInterval*9/10, left < -leaseGrace:
+		return false
+	case left < renewalWindow, silence > keepAliveInterval && silence < keepAliveInterval+time.Minute:
+		return true
+	}
+	return p.oursExpires.Sub(now) < 2*renewalWindow && p.endpoint.leaseSetExpires().After(p.oursExpires)
+}
