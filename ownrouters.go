@@ -88,16 +88,37 @@ type ownRouter struct {
 	publish endpoint.PublishFunc
 	list    func(tunnels int)
 	canSend func() bool
-	share   int       // of the LeaseSet's tunnels
-	told    int       // the share that the router knows
-	listed  bool      // the LeaseSet has its tunnels
-	serves  time.Time // until when it serves without another lease
+	share   int // of the LeaseSet's tunnels
+	// formerShare is a greater share, whose tunnels may live until formerUntil.
+	formerShare int
+	formerUntil time.Time
+	told        int       // the share that the router knows
+	listed      bool      // the LeaseSet has its tunnels
+	serves      time.Time // until when it serves without another lease
 }
 
 // replacedWithin is how long it may take until a router has another lease.
 const replacedWithin = 3 * time.Minute
 
 func (r *ownRouter) serving() bool { return r.Up && time.Now().Before(r.serves) }
+
+func (r *ownRouter) setShare(share int) {
+	if share < r.share {
+		r.formerShare, r.formerUntil = r.allowance(), time.Now().Add(i2p.MaxLeaseSetLife)
+	}
+	r.share = share
+}
+
+func (r *ownRouter) allowance() int {
+	if time.Now().Before(r.formerUntil) {
+		return max(r.share, r.formerShare)
+	}
+	return r.share
+}
+
+// listable returns no more leases than the router was asked for, so that a faulty one cannot attract
+// the other routers' visitors.
+func (r *ownRouter) listable() []i2p.Lease { return r.Leases[:min(len(r.Leases), r.allowance())] }
 
 // up notes that a router can be reached; list is its List.
 func (o *ownRouters) up(name string, l *endpoint.Link, list func(int)) {
@@ -131,7 +152,7 @@ func (o *ownRouters) arrangeLocked(changed *ownRouter) {
 		serving = append(serving, drained...)
 	}
 	for i, r := range serving {
-		if r.share = likeness.Share(cmp.Or(o.cfg.listed, likeness.Tunnels), i, len(serving)); r.Up && r.told != r.share {
+		if r.setShare(likeness.Share(cmp.Or(o.cfg.listed, likeness.Tunnels), i, len(serving))); r.Up && r.told != r.share {
 			r.told = r.share
 			r.list(r.share)
 		}
@@ -146,7 +167,7 @@ func (o *ownRouters) arrangeLocked(changed *ownRouter) {
 		r.link.Leave(!on)
 		var leases []i2p.Lease
 		if on {
-			leases = r.Leases
+			leases = r.listable()
 		}
 		o.publisher.Report(r.link, leases, r.publish)
 	}
@@ -204,7 +225,7 @@ func (o *ownRouters) drain(name string, on bool) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if r := o.routers[name]; r.link == l && r.listed { // all others were lost meanwhile
-		o.publisher.Report(l, r.Leases, r.publish)
+		o.publisher.Report(l, r.listable(), r.publish)
 	} else {
 		l.Leave(true)
 	}

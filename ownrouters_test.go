@@ -360,3 +360,14 @@ func routersInAnyOrder(t *testing.T) {
 		o.part.end()
 	}
 }
+
+func TestLeasesAreCutToShare(t *testing.T) {
+	o := siteOn(t, newKeys(t), t.TempDir(), "a", "b", "faulty")
+	o.connect("a", 1, func(int) {})
+	o.connect("b", 2, func(int) {})
+	o.report(o.connect("faulty", 3, func(int) {}), "faulty", slices.Concat(leaseOf(3), leaseOf(4), leaseOf(5)), nil)
+	_ = o.publisher.Forget("another") // has a LeaseSet signed
+	if n := o.status().LeaseSet.Leases; n != 3 {
+		t.Errorf("%d leases are listed, want one of each router", n)
+	}
+}

@@ -16,7 +16,7 @@ import (
 )
 
 // TestSoakHung has the router that serves a download hang, or the cable to it cut: the connection
-// stays open, and nothing comes. Visitors wait for half a second or so, unless their own routers'
+// stays open, and nothing comes. Visitors wait for a second or so, unless their own routers'
 // timers have them wait for longer.
 func TestSoakHung(t *testing.T) {
 	soakOnly(t)

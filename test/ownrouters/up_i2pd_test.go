@@ -94,6 +94,24 @@ func TestUp(t *testing.T) {
 			ends[signal] = append(ends[signal], time.Since(began))
 		}
 	}
+	// A finished page leaves nothing to wait for, although i2pd never acknowledges our CLOSE. Waiting
+	// for that takes 15 s.
+	s.Kill()
+	s.args = append(s.args, "--drain-limit", "5m")
+	s.launch()
+	if _, err := v.page(ctx); err != nil {
+		t.Fatal(err)
+	}
+	v.client.CloseIdleConnections()
+	time.Sleep(time.Second)
+	began := time.Now()
+	if err := syscall.Kill(s.Pid(), syscall.SIGTERM); err != nil {
+		t.Fatal(err)
+	}
+	s.awaitEnd(ctx)
+	if t.Logf("SIGTERM without a transfer: exit after %v", time.Since(began)); time.Since(began) > 10*time.Second {
+		t.Error("the site waits for a finished stream")
+	}
 	for signal, all := range waits {
 		slices.Sort(all)
 		middle, longest := all[(len(all)-1)/2].Round(time.Millisecond), all[len(all)-1].Round(time.Millisecond)

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -349,6 +350,8 @@ func (s *Session) ask(ctx context.Context, q request) (reply, error) {
 		switch {
 		case r.NotFound:
 			return r, ErrNotFound
+		case r.Unsupported:
+			return r, fmt.Errorf("%s: %w", strings.TrimSuffix(r.Error, ": "+i2p.ErrUnsupported.Error()), i2p.ErrUnsupported)
 		case r.Error != "":
 			return r, errors.New(r.Error)
 		}

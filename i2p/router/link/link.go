@@ -126,11 +126,13 @@ const (
 
 type reply struct {
 	ID       uint32
-	Error    string   `json:",omitempty"`
-	NotFound bool     `json:",omitempty"`
-	Peers    [][]byte `json:",omitempty"`
-	LeaseSet []byte   `json:",omitempty"`
-	In, Out  []Tunnel `json:",omitempty"`
+	Error    string `json:",omitempty"`
+	NotFound bool   `json:",omitempty"`
+	// Unsupported means that the LeaseSet is of a kind that the router cannot use.
+	Unsupported bool     `json:",omitempty"`
+	Peers       [][]byte `json:",omitempty"`
+	LeaseSet    []byte   `json:",omitempty"`
+	In, Out     []Tunnel `json:",omitempty"`
 }
 
 // A Tunnel is one of a Destination's at a router.

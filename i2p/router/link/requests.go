@@ -56,6 +56,7 @@ func (s *Server) answer(ctx context.Context, d *served, q request) reply {
 	}
 	if err != nil {
 		r.Error, r.NotFound = err.Error(), errors.Is(err, netdb.ErrNotFound)
+		r.Unsupported = errors.Is(err, i2p.ErrUnsupported)
 	}
 	return r
 }

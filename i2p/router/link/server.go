@@ -109,6 +109,11 @@ func (s *Server) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, d := range s.pools {
+		d.mu.Lock()
+		if d.away != nil {
+			d.away.Stop()
+		}
+		d.mu.Unlock()
 		d.pool.Close()
 	}
 }

@@ -1,0 +1,152 @@
+package link
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"io"
+	"log/slog"
+	"net"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router"
+)
+
+// frameOf returns a frame of session 1. A body that is not a []byte is encoded as JSON.
+func frameOf(kind byte, body any) []byte {
+	b, ok := body.([]byte)
+	if !ok {
+		b, _ = json.Marshal(body)
+	}
+	return slices.Concat(binary.BigEndian.AppendUint32(nil, uint32(frameHead+len(b))), []byte{kind, 0, 0, 0, 1}, b)
+}
+
+// isolatedRouter returns a router of a private network without peers.
+func isolatedRouter(t testing.TB) *router.Router {
+	r, err := router.Start(context.Background(), router.Config{Dir: t.TempDir(), Network: &router.Network{ID: 99}, Log: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { r.Close() })
+	return r
+}
+
+func newServer(t testing.TB, r *router.Router) *Server {
+	s := &Server{Router: r, Log: slog.New(slog.DiscardHandler), pools: map[sessionName]*served{}}
+	t.Cleanup(s.close)
+	return s
+}
+
+func (s *Server) connect(t *testing.T) *Conn {
+	here, there := net.Pipe()
+	go s.serve(t.Context(), there)
+	conn := NewConn(here)
+	t.Cleanup(func() { conn.Close() })
+	return conn
+}
+
+// Whatever one client sends, the router serves the next.
+func FuzzServer(f *testing.F) {
+	r := isolatedRouter(f)
+	self := r.Hash()
+	open := frameOf(frameOpen, openRequest{Version: version, Key: make([]byte, 32), Length: 1})
+	for _, method := range []string{methodFastTier, methodBuild, methodPool, methodPublish, methodFind} {
+		f.Add(slices.Concat(open, frameOf(frameAsk, request{Method: method, Hash: self[:], Hops: [][]byte{self[:]}, LeaseSet: []byte{1}})))
+	}
+	f.Add(slices.Concat(open, frameOf(frameSend, make([]byte, 60)), frameOf(frameList, []byte{200}), frameOf(framePing, nil), frameOf(frameEnd, nil), open))
+	f.Fuzz(func(t *testing.T, input []byte) {
+		s := newServer(t, r)
+		here, there := net.Pipe()
+		go io.Copy(io.Discard, here)
+		go func() {
+			here.Write(input)
+			here.Close()
+		}()
+		s.serve(t.Context(), there)
+		if _, err := s.connect(t).Open(t.Context(), Config{Key: self}); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// Whatever a router sends, the client gets a bounded number of leases and no forged LeaseSet.
+func FuzzClient(f *testing.F) {
+	opened := frameOf(frameOpened, openReply{Version: version, Router: make([]byte, i2p.HashSize)})
+	f.Add(opened, slices.Concat(frameOf(frameTunnels, make([]byte, 1+20*i2p.Lease2Size)), frameOf(frameReceive, make([]byte, 9))))
+	f.Add(opened, slices.Concat(frameOf(frameReply, reply{ID: 1, LeaseSet: make([]byte, 500)}), frameOf(frameEnded, []byte("why"))))
+	f.Fuzz(func(t *testing.T, first, second []byte) {
+		synctest.Test(t, func(t *testing.T) {
+			here, there := net.Pipe()
+			go io.Copy(io.Discard, there)
+			time.AfterFunc(time.Millisecond, func() { there.Write(first) })
+			time.AfterFunc(2*time.Millisecond, func() { there.Write(second); there.Close() })
+			conn := NewConn(here)
+			defer conn.Close()
+			s, err := conn.Open(t.Context(), Config{Changed: func(leases []i2p.Lease) {
+				if len(leases) > i2p.MaxLeases {
+					t.Errorf("%d leases", len(leases))
+				}
+			}})
+			if err != nil {
+				return
+			}
+			if _, err := s.FindLeaseSet(t.Context(), i2p.Hash{1}); err == nil {
+				t.Error("a LeaseSet of another Destination is accepted")
+			}
+		})
+	})
+}
+
+func TestQuotas(t *testing.T) {
+	s := newServer(t, isolatedRouter(t))
+	conn := s.connect(t)
+	for _, config := range []Config{{Outbound: 300}, {Inbound: -1}, {Listed: 17}, {Length: 9}, {OutboundLength: 9}} {
+		if _, err := conn.Open(t.Context(), config); err == nil {
+			t.Errorf("%+v is accepted", config)
+		}
+	}
+	var last *Session
+	for i := range byte(2 * maxEndedPools) {
+		if last != nil {
+			last.Close()
+		}
+		var err error
+		if last, err = conn.Open(t.Context(), Config{Key: [32]byte{1, i}}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, hops := range [][]i2p.Hash{nil, {s.Router.Hash()}, make([]i2p.Hash, 9)} {
+		if last.BuildTunnel(t.Context(), hops, true) == nil {
+			t.Errorf("a tunnel through %v is built", hops)
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if n := len(s.pools); n != maxEndedPools+1 {
+		t.Errorf("%d pools are kept, want %d", n, maxEndedPools+1)
+	}
+}
+
+// Kept tunnels are replaced when the lengths change, but not by a client that is fenced off.
+func TestChangedLength(t *testing.T) {
+	conn := newServer(t, isolatedRouter(t)).connect(t)
+	for i, step := range []struct {
+		config  Config
+		resumed bool
+		err     error
+	}{
+		{Config{Length: 2, Fence: []byte{2}}, false, nil},
+		{Config{Length: 1, Fence: []byte{1}}, false, ErrTakenOver},
+		{Config{Length: 2, Fence: []byte{2}}, true, nil},
+		{Config{Length: 2, OutboundLength: 3, Fence: []byte{2}}, false, nil},
+	} {
+		if s, err := conn.Open(t.Context(), step.config); !errors.Is(err, step.err) || err == nil && s.Resumed() != step.resumed {
+			t.Errorf("step %d: error %v, want %v and resumed %v", i, err, step.err, step.resumed)
+		}
+	}
+}
