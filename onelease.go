@@ -2,13 +2,13 @@
 // Destination, and connects to others. This is a whole site:
 //
 //	node, err := onelease.Start(onelease.Config{Dir: "site", OwnRouter: true})
-//	ln, err := node.Listen(80)
 //	fmt.Println("http://" + node.Destination().Base32())
-//	http.Serve(ln, handler)
+//	err = backend.HTTP(80, handler).Serve(ctx, node)
 //
 // Dir keeps the keys, so that the address is the same at the next start. OwnRouter has the
 // program bring its I2P router: nothing else has to run. [Node.Ready] waits until others can
-// find the site.
+// find the site. [Node.Listen] returns a net.Listener for other protocols; with http.Serve on it,
+// the Date header would reveal the machine's clock.
 //
 // A client dials in place of listening, by the same Node or one of its own:
 //

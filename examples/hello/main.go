@@ -3,11 +3,13 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"log"
 	"net/http"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/backend"
 )
 
 func main() {
@@ -15,10 +17,7 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	ln, err := node.Listen(80)
-	if err != nil {
-		log.Fatal(err)
-	}
 	fmt.Println("http://" + node.Destination().Base32())
-	log.Fatal(http.Serve(ln, http.FileServer(http.Dir("public"))))
+	site := backend.HTTP(80, http.FileServer(http.Dir("public"))) // unlike http.Serve, it hides your clock
+	log.Fatal(site.Serve(context.Background(), node))
 }

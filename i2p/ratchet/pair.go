@@ -33,7 +33,7 @@ type pair struct {
 	sending     exchange   // for the tag sets of our messages
 	hearing     exchange   // for those of the remote's
 
-	// What the remote has asked for since our last message:
+	// Requests of the remote since our last message:
 	acks         []reference
 	keyRequested bool
 

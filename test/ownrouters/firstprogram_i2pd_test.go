@@ -34,5 +34,13 @@ func TestFirstProgram(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	response, err := v.client.Get("http://" + v.site + "/")
+	if err != nil {
+		t.Fatal(err)
+	}
+	response.Body.Close()
+	if date := response.Header.Get("Date"); date != "" {
+		t.Errorf("the program reveals its clock: Date: %s", date)
+	}
 	t.Logf("the page was there %v after the program's start", took.Round(time.Millisecond))
 }
