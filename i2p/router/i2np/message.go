@@ -47,6 +47,8 @@ type Message struct {
 	ID      uint32
 	Expires time.Time
 	Body    []byte
+	// Urgent lets the message overtake others in the local send queue. It is not transmitted.
+	Urgent bool
 }
 
 // New makes a message with a random ID that expires after Lifetime.

@@ -39,6 +39,7 @@ type frame struct {
 	b        []byte
 	messages int
 	earliest uint32 // of their expirations, in Unix seconds
+	urgent   bool
 	pool     *sync.Pool
 }
 
@@ -67,7 +68,7 @@ func newFrame(size int) *frame {
 func (f *frame) fits(size int) bool { return len(f.b)+size+frameEnd <= cap(f.b) }
 
 func (f *frame) free() {
-	f.b, f.messages, f.earliest = f.b[:lengthSize], 0, 0
+	f.b, f.messages, f.earliest, f.urgent = f.b[:lengthSize], 0, 0, false
 	f.pool.Put(f)
 }
 
@@ -113,7 +114,8 @@ type queue struct {
 	bytes    int
 }
 
-// push copies m into the last frame, or into a new one.
+// push copies m into the last frame, or into a new one. Urgent messages have frames of their own,
+// ahead of the others.
 func (q *queue) push(m i2np.Message) error {
 	if len(m.Body) > MaxBody {
 		return ErrTooLong
@@ -121,18 +123,23 @@ func (q *queue) push(m i2np.Message) error {
 	size := messageHeader + len(m.Body)
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.fullLocked(size) {
+	if q.fullLocked(size, m.Urgent) {
 		q.dropExpiredLocked()
-		if q.fullLocked(size) {
+		if q.fullLocked(size, m.Urgent) {
 			return ErrFull
 		}
 	}
 	var f *frame
-	if n := len(q.frames); n > 0 && len(q.frames[n-1].b) < lengthSize+fullFrame && q.frames[n-1].fits(size) {
+	n := len(q.frames)
+	for m.Urgent && n > 0 && !q.frames[n-1].urgent {
+		n--
+	}
+	if n > 0 && q.frames[n-1].urgent == m.Urgent && len(q.frames[n-1].b) < lengthSize+fullFrame && q.frames[n-1].fits(size) {
 		f = q.frames[n-1]
 	} else {
 		f = newFrame(size)
-		q.frames = append(q.frames, f)
+		f.urgent = m.Urgent
+		q.frames = slices.Insert(q.frames, n, f)
 	}
 	f.append(m)
 	q.messages++
@@ -140,7 +147,11 @@ func (q *queue) push(m i2np.Message) error {
 	return nil
 }
 
-func (q *queue) fullLocked(size int) bool {
+// fullLocked lets urgent messages exceed the limits by an eighth.
+func (q *queue) fullLocked(size int, urgent bool) bool {
+	if urgent {
+		return q.messages >= q.maxMessages*9/8 || q.bytes+size > q.maxBytes*9/8
+	}
 	return q.messages >= q.maxMessages || q.bytes+size > q.maxBytes
 }
 

@@ -101,3 +101,16 @@ func TestLargestMessage(t *testing.T) {
 		t.Errorf("%d bytes came", len(m.Body))
 	}
 }
+
+// Urgent messages fit into a full queue, within a bound, and leave it first.
+func TestQueueUrgent(t *testing.T) {
+	q := &queue{maxMessages: 80, maxBytes: 1 << 20, expired: new(atomic.Uint64)}
+	m := i2np.New(i2np.TypeTunnelData, make([]byte, 1028))
+	for _, m.Urgent = range []bool{false, true} {
+		for q.push(m) == nil {
+		}
+	}
+	if f := q.pop(); !f.urgent || f.messages != 10 || q.len() != 80 {
+		t.Errorf("first frame: urgent %v, %d messages, %d left; want 10 urgent ones before 80", f.urgent, f.messages, q.len())
+	}
+}
