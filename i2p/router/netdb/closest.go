@@ -86,6 +86,7 @@ func (db *Database) update(floodfill i2p.Hash, change func(r *record, now time.T
 func (r *record) noteAnswer(now time.Time)    { r.answered, r.failures = now, 0 }
 func (r *record) noteTimeout(now time.Time)   { r.failed, r.failures = now, r.failures+1 }
 func (r *record) noteLostStore(now time.Time) { r.lostStore = now }
+func (r *record) noteServed(time.Time)        { r.lostStore = time.Time{} }
 
 // maintainFork expires and refills a fork.
 func (db *Database) maintainFork() {
@@ -200,7 +201,7 @@ func (s *selection) standing(e *entry, losing traits.Census, now time.Time) stan
 	switch {
 	case !e.eligible:
 		return ineligible
-	case s.store && (e.losesStores(now) || losing.Max(e.Addresses) > 0):
+	case s.store && (e.losesStores(now) || losing.Max(e.Addresses) > 0 || s.db.networks.Crowded(e.Addresses)):
 		return suspect
 	case s.named[e.info.Hash()] != nil && e.failures < manyFailures:
 		return good // another floodfill believes that it is running

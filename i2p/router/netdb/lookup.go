@@ -135,6 +135,7 @@ type lookup struct {
 	excluded []i2p.Hash // not to be named again
 	awaited  []*query   // the next floodfill is asked once these are answered or overdue
 	added    int        // RouterInfos
+	source   i2p.Hash   // the floodfill that had the entry
 	failure  error      // the most informative so far
 }
 
@@ -160,6 +161,7 @@ func (l *lookup) run(ctx context.Context) error {
 			return l.failure
 		}
 		if r, ok := l.receive(ctx, deadline); ok && l.handle(r) {
+			l.source = r.query.to.Hash()
 			return nil
 		}
 	}

@@ -120,5 +120,10 @@ func (c *Client) verify(ctx context.Context, ls *i2p.LeaseSet2, holder *i2p.Rout
 		}
 		return err
 	}
-	return l.run(ctx)
+	if err := l.run(ctx); err != nil {
+		return err
+	}
+	// If it was an earlier holder, it is honest, and those that it floods to are not.
+	c.db.update(l.source, (*record).noteServed)
+	return nil
 }

@@ -56,7 +56,11 @@ func (t *Table) Choose(r Request) ([]*i2p.RouterInfo, error) {
 		}
 		for _, c.rules = range allowed {
 			for range attempts {
-				if hops := c.choose(); hops != nil {
+				neighbour := c.next(nil)
+				if neighbour == nil {
+					break
+				}
+				if hops := c.extend(neighbour); hops != nil {
 					return hops, nil
 				}
 			}
@@ -73,10 +77,10 @@ type chooser struct {
 	fallback [][]*peer // tried after the usable peers
 }
 
-// choose fills the places from us outwards. It returns nil if one stays empty.
-func (c *chooser) choose() []*i2p.RouterInfo {
-	var hops []*peer
-	for range c.Length {
+// extend fills the places beyond the neighbour. It returns nil if one stays empty.
+func (c *chooser) extend(neighbour *peer) []*i2p.RouterInfo {
+	hops := []*peer{neighbour}
+	for len(hops) < c.Length {
 		p := c.next(hops)
 		if p == nil {
 			return nil
@@ -127,21 +131,25 @@ func (c *chooser) fits(p *peer, hops []*peer) bool {
 		}
 	}
 	switch {
+	case place == 0 && c.Busy[p.hash]:
+		return false
 	case c.networks && place == c.Length-1 && p.Transports&traits.IPv4 == 0:
 		return false // the far end exchanges messages with arbitrary routers
-	case c.networks && place == 0 && c.known.Max(p.Addresses) >= crowdSize:
+	case c.networks && place == 0 && c.known.Crowded(p.Addresses):
 		return false
 	case c.share && c.Tunnels >= 3 && 3*(c.Used[p.hash]+1) > c.Tunnels+1:
 		return false
 	case c.quarters && !c.Exploratory && !c.inQuarter(p, place):
 		return false
 	}
-	return place > 0 || !c.Busy[p.hash] && c.config.Reachable(p.info)
+	return place > 0 || c.config.Reachable(p.info)
 }
 
 // rank is a peer's position under the pool's key.
 func (c *chooser) rank(p *peer) i2p.Hash {
-	return sha256.Sum256(append(c.Key[:len(c.Key):len(c.Key)], p.hash[:]...))
+	var b [64]byte
+	copy(b[copy(b[:], c.Key[:]):], p.hash[:])
+	return sha256.Sum256(b[:])
 }
 
 // inQuarter reports whether a peer's quarter allows it a place. A listed gateway may be any peer

@@ -101,15 +101,15 @@ func (t *Table) Accepted(routers []i2p.Hash, took time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, r := range routers {
-		delete(t.provisional, r)
-		p := t.profileLocked(r)
-		p.Accepted++
-		p.Silent = time.Time{}
-		latency := took / time.Duration(len(routers))
-		if p.Latency != 0 {
-			latency = (3*p.Latency + latency) / 4
-		}
-		p.Latency = latency
+		t.answeredLocked(r, func(p *profile) {
+			p.Accepted++
+			p.Silent = time.Time{}
+			latency := took / time.Duration(len(routers))
+			if p.Latency != 0 {
+				latency = (3*p.Latency + latency) / 4
+			}
+			p.Latency = latency
+		})
 	}
 }
 
@@ -117,10 +117,10 @@ func (t *Table) Accepted(routers []i2p.Hash, took time.Duration) {
 func (t *Table) Declined(router i2p.Hash) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	delete(t.provisional, router)
-	p := t.profileLocked(router)
-	p.Refused++
-	p.Declined = t.now()
+	t.answeredLocked(router, func(p *profile) {
+		p.Refused++
+		p.Declined = t.now()
+	})
 	t.tiers.drop(router)
 }
 
@@ -154,6 +154,16 @@ func (t *Table) Unreachable(router i2p.Hash) {
 type checkpoint struct {
 	profile profile
 	at      time.Time
+}
+
+// answeredLocked records a peer's answer, which Forgive does not undo.
+func (t *Table) answeredLocked(router i2p.Hash, update func(*profile)) {
+	update(t.profileLocked(router))
+	if c, ok := t.provisional[router]; ok {
+		c.profile.decay(t.now())
+		update(&c.profile)
+		t.provisional[router] = c
+	}
 }
 
 // blameLocked is profileLocked for a change that Forgive can undo.

@@ -15,11 +15,10 @@ const (
 	maxFast     = 40
 	maxReliable = 100
 
-	// One network has at most usablePerNetwork usable peers, and one reliable peer.
+	// One network has at most usablePerNetwork usable peers, and one reliable peer. A crowded one has
+	// no reliable peer and is never our neighbour: a single place among the ten or so neighbours of
+	// a pool would be a tenth of its tunnels.
 	usablePerNetwork = 2
-	// A network with crowdSize or more known routers supplies no reliable peer and no neighbour.
-	// A single place among the ten or so neighbours of a pool would be a tenth of its tunnels.
-	crowdSize = 12
 
 	// The tiers are rebuilt after tiersLifetime, or after shortLifetime while there are few peers.
 	tiersLifetime = 30 * time.Second
@@ -164,7 +163,7 @@ func (t *Table) tiersLocked() tiers {
 			next.spare = append(next.spare, r.peer)
 		case place > usablePerNetwork:
 			next.spare, reserve = append(next.spare, r.peer), append(reserve, r)
-		case place > 1 || next.known.Max(r.Addresses) >= crowdSize || len(reliable) == maxReliable:
+		case place > 1 || next.known.Crowded(r.Addresses) || len(reliable) == maxReliable:
 			next.usable, reserve = append(next.usable, r.peer), append(reserve, r)
 		default:
 			next.usable, reliable = append(next.usable, r.peer), append(reliable, r)

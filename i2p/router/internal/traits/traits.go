@@ -94,6 +94,12 @@ func (c Census) Max(a Addresses) (n int) {
 	return n
 }
 
+// crowdSize is about 1 % of the routers in a typical database.
+const crowdSize = 12
+
+// Crowded reports whether a network of a has suspiciously many routers.
+func (c Census) Crowded(a Addresses) bool { return c.Max(a) >= crowdSize }
+
 // VersionAtLeast reports whether ri has the given version, such as 0, 9, 57, or a later one.
 func VersionAtLeast(ri *i2p.RouterInfo, want ...int) bool {
 	version := ri.Options["router.version"]
