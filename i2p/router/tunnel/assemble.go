@@ -12,7 +12,8 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 )
 
-// assembleTime is how long the fragments of a message are kept for the rest.
+// assembleTime is how long the fragments of a message are kept for the rest. They are sent back to
+// back on one path, so the round-trip time does not matter.
 const assembleTime = 10 * time.Second
 
 // An assembler puts messages together at the end of a tunnel. Fragments may come
@@ -23,6 +24,8 @@ type assembler struct {
 	// kilobyte each; shared, if not nil, how many more of all assemblers together.
 	limit  int
 	shared *atomic.Int64
+	// incomplete, if not nil, counts the messages that are abandoned.
+	incomplete *atomic.Uint64
 
 	kept     int
 	partials map[uint32]*partial // by message ID
@@ -202,6 +205,13 @@ func (a *assembler) put(f fragment) error {
 	return a.parse(to, b[:n])
 }
 
+func (a *assembler) abandon(id uint32, p *partial) {
+	if a.incomplete != nil {
+		a.incomplete.Add(1)
+	}
+	a.drop(id, p)
+}
+
 func (a *assembler) drop(id uint32, p *partial) {
 	for _, f := range p.fragments[:p.high+1] {
 		if f.kept != nil {
@@ -224,11 +234,11 @@ func (a *assembler) makeRoom(newest uint32) {
 			return
 		}
 		if id != newest {
-			a.drop(id, p)
+			a.abandon(id, p)
 		}
 	}
 	if tooMany() {
-		a.drop(newest, a.partials[newest])
+		a.abandon(newest, a.partials[newest])
 	}
 }
 
@@ -237,7 +247,7 @@ func (a *assembler) expire(now time.Time) {
 	a.expired = now
 	for id, p := range a.partials {
 		if now.Sub(p.since) > assembleTime {
-			a.drop(id, p)
+			a.abandon(id, p)
 		}
 	}
 }
@@ -245,6 +255,6 @@ func (a *assembler) expire(now time.Time) {
 // close forgets all unfinished messages.
 func (a *assembler) close() {
 	for id, p := range a.partials {
-		a.drop(id, p)
+		a.abandon(id, p)
 	}
 }

@@ -12,11 +12,10 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
+	"github.com/onelease/onelease/internal/rtt"
 )
 
 const (
-	// buildTime is how long the hops have for their answers.
-	buildTime = 10 * time.Second
 	// A request for an inbound tunnel follows a new connection to its last hop after
 	// a random time between these, unless the pool has no inbound tunnel yet.
 	connectedLeast = 300 * time.Millisecond
@@ -66,6 +65,7 @@ type plan struct {
 	first   uint32   // the tunnel's number at the first hop
 	reply   uint32   // ID of the message with the answers
 	records records  // as they go to the first hop
+	own     []byte   // our record of an inbound tunnel, as it must come back
 	end     i2p.Hash // where the last hop sends to: us, or the gateway for the reply
 	number  uint32   // the tunnel's number there
 }
@@ -107,6 +107,7 @@ func planTunnel(self i2p.Hash, hops []Hop, inbound bool, end i2p.Hash, number ui
 		if err := p.records.pretend(p.places[last+1], self); err != nil {
 			return nil, err
 		}
+		p.own = bytes.Clone(p.records.at(p.places[last+1]))
 	}
 	// Each hop masks the records of those after it; undone here, they find theirs.
 	for i := range hops {
@@ -125,6 +126,11 @@ func (p *plan) check(body []byte) (failed int, err error) {
 	}
 	if answers.len() != p.records.len() {
 		return -1, fmt.Errorf("build reply of %d records, want %d: %w", answers.len(), p.records.len(), i2p.ErrInvalid)
+	}
+	// A transit hop fails on a modified record. If we did not, the previous hop could tell that
+	// the tunnel ends here.
+	if p.inbound && !bytes.Equal(answers.at(p.places[len(p.hops)]), p.own) {
+		return -1, fmt.Errorf("build reply with our own record modified: %w", i2p.ErrInvalid)
 	}
 	failed, refusal := -1, byte(accepted)
 	for i := len(p.hops) - 1; i >= 0; i-- {
@@ -153,15 +159,17 @@ func (t *Tunnels) build(ctx context.Context, p *Pool, hops []Hop, inbound bool, 
 	}
 	begun := time.Now()
 	path, failed, err := t.tryBuild(ctx, p, hops, inbound, asked)
+	took := time.Since(begun)
+	if err == nil {
+		took = path.buildRTT // the hops are not ranked by our own connecting and waiting
+	}
 	if ctx.Err() == nil && !errors.Is(err, ErrNoTunnel) {
-		t.cfg.Router.Built(hops, time.Since(begun), failed, err)
+		t.cfg.Router.Built(hops, took, failed, err)
 	}
 	return path, err
 }
 
 func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops []Hop, inbound bool, asked time.Time) (_ *path, failed int, err error) {
-	ctx, cancel := context.WithTimeout(ctx, buildTime)
-	defer cancel()
 	// The request for an inbound tunnel goes by an outbound one, so that the gateway
 	// doesn't see us; the reply for an outbound tunnel comes by an inbound one. Only
 	// the router's first tunnels of all, of one hop, do without.
@@ -210,7 +218,9 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops []Hop, inbound boo
 
 	// The last hop of an inbound tunnel must be able to send to us, too.
 	begun := time.Now()
-	if err := t.cfg.Router.Connect(ctx, b.neighbour); err != nil {
+	connecting, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	if err := t.cfg.Router.Connect(connecting, b.neighbour); err != nil {
 		return nil, neighbour, fmt.Errorf("%v: %w: %w", b.neighbour, ErrNeighbour, err)
 	}
 	if inbound && time.Since(begun) > time.Millisecond && p.pick(true, nil) != nil {
@@ -222,6 +232,10 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops []Hop, inbound boo
 			return nil, -1, ctx.Err()
 		}
 	}
+	p.mu.Lock()
+	timeout := p.buildTimeoutLocked(p.sideOf(inbound))
+	p.mu.Unlock()
+	sent := time.Now()
 	m := i2np.New(i2np.TypeShortBuild, plan.records)
 	first := hops[0]
 	if inbound && other != nil {
@@ -244,18 +258,28 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops []Hop, inbound boo
 		}
 	case err := <-b.failed:
 		return nil, neighbour, err
+	case <-time.After(timeout):
+		return nil, -1, ErrNoReply
 	case <-ctx.Done():
 		return nil, -1, ErrNoReply
 	}
 	path, err := t.open(p, plan, asked)
-	return path, -1, err
+	if err != nil {
+		return nil, -1, err
+	}
+	path.buildRTT = time.Since(sent)
+	return path, -1, nil
 }
 
 // directReply receives the reply for an outbound tunnel from its endpoint itself.
 type directReply struct{ t *Tunnels }
 
-func (directReply) data(i2p.Hash, []byte)    {}
-func (r directReply) gateway(m i2np.Message) { r.t.fromTunnel(nil, m) }
+func (r directReply) data(i2p.Hash, []byte) { r.t.drops.unknownTunnel.Add(1) }
+func (r directReply) gateway(m i2np.Message) {
+	if !r.t.fromTunnel(nil, m) {
+		r.t.drops.invalid.Add(1)
+	}
+}
 
 // A path is a tunnel of ours, in either direction.
 type path struct {
@@ -264,14 +288,18 @@ type path struct {
 	in          *Inbound
 	out         *Outbound
 	asked, ends time.Time
+	buildRTT    time.Duration
 	mu          sync.Mutex // for the parts of in or out that messages change
 
 	// The pool's mutex guards the rest.
-	renew   time.Time // when its successor is built
-	first   bool      // one of the router's first, which only helps to build others
-	given   bool      // built by Pool.Build, in nobody's place
-	dead    bool
-	latency time.Duration // of a test by way of it, 0 before the first
+	renew time.Time // when its successor is built
+	first bool      // one of the router's first, which only helps to build others
+	given bool      // built by Pool.Build, in nobody's place
+	dead  bool
+
+	rtt     rtt.Estimator // of the tests through it
+	passed  bool          // a test came back during the current round
+	excused int           // consecutive failed rounds that congestion may explain
 
 	listed   bool      // for a LeaseSet; the rest is for such ones
 	vacant   time.Time // when it no longer fills its place, without a successor

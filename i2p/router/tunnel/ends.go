@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
@@ -18,11 +19,12 @@ type Inbound struct {
 	number    uint32 // here
 	layers    layers
 	assembler assembler
+	received  atomic.Int64 // valid tunnel messages in the current round of tests
 }
 
 func newInbound(t *Tunnels, p *path, lease i2p.Lease, ls layers) *Inbound {
 	in := &Inbound{path: p, t: t, lease: lease, layers: ls}
-	in.assembler = assembler{limit: ownFragments, deliver: in.deliver}
+	in.assembler = assembler{limit: ownFragments, deliver: in.deliver, incomplete: &t.drops.incomplete}
 	return in
 }
 
@@ -37,7 +39,7 @@ func (in *Inbound) Lease() i2p.Lease { return in.lease }
 func (in *Inbound) Hops() []i2p.Hash { return in.routers() }
 
 func (in *Inbound) data(from i2p.Hash, b []byte) {
-	if v := ivAndBlock(b); from != in.neighbour().Router || in.t.repeated.seen(v[:]) {
+	if !in.t.admit(from, in.neighbour().Router, b) {
 		return
 	}
 	in.mu.Lock()
@@ -45,13 +47,20 @@ func (in *Inbound) data(from i2p.Hash, b []byte) {
 	in.layers.undo(b)
 	if err := in.assembler.read(b); err != nil {
 		in.t.log.Debug("tunnels: inbound message", "hops", in.routers(), "err", err)
+		in.t.drops.invalid.Add(1)
+		return
 	}
+	in.received.Add(1)
 }
 
-func (in *Inbound) gateway(i2np.Message) {} // the gateway is another router
+func (in *Inbound) gateway(i2np.Message) { in.t.drops.unknownTunnel.Add(1) } // the gateway is another router
 
 func (in *Inbound) deliver(to target, m i2np.Message) {
-	if to.delivery != toEnd || in.t.fromTunnel(in.pool, m) {
+	if to.delivery != toEnd {
+		in.t.drops.invalid.Add(1)
+		return
+	}
+	if in.t.fromTunnel(in.pool, m) {
 		return
 	}
 	if receive := in.pool.cfg.Receive; receive != nil {

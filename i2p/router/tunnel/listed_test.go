@@ -36,7 +36,7 @@ func TestListedTunnels(t *testing.T) {
 				if slices.Contains(before, l) {
 					continue
 				}
-				if left := time.Until(l.End); left > life || left < life-buildTime {
+				if left := time.Until(l.End); left > life || left < life-minBuildTimeout {
 					t.Errorf("a new lease ends after %v", left)
 				}
 				if step := l.End.Unix() % 15; time.Since(first) > life && step != renewal && step != replacement {

@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/internal/likeness"
+	"github.com/onelease/onelease/internal/rtt"
 )
 
 const (
@@ -31,9 +32,6 @@ const (
 	// clocks are late. Its hops keep it for a minute.
 	linger = 45 * time.Second
 
-	// While tunnels are missing, a build that has no answer after patience is tried
-	// once more by other hops; the first may still succeed.
-	patience = 4 * time.Second
 	// After a failure, the next builds wait for a random time about retryLeast,
 	// doubled with each more in a row up to retryMost.
 	retryLeast = 200 * time.Millisecond
@@ -94,6 +92,10 @@ type Pool struct {
 	outbound side
 	changed  bool             // since the last call of Changed
 	byKey    map[uint64]*path // the outbound tunnels that Outbound gave out
+	// retired are inbound tunnels that were given up. They receive until they expire, since the
+	// verdict may be wrong and remotes still have their leases.
+	retired           []*path
+	buildRTT, testRTT rtt.Estimator
 }
 
 // A side has the tunnels of one direction and purpose.
@@ -170,6 +172,7 @@ func (p *Pool) Close() {
 		}
 		s.paths = nil
 	}
+	p.expireRetiredLocked(time.Now())
 }
 
 func (p *Pool) sides() [3]*side { return [3]*side{&p.listed, &p.inbound, &p.outbound} }
@@ -255,9 +258,9 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 		if s.listed && p.hurryLocked(now) {
 			hurry, living = true, 0
 		}
-		missing, wait := s.quantity-living, patience
+		missing, wait := s.quantity-living, p.hedgeDelayLocked()
 		if living >= s.quantity || !hurry { // the old ones live yet, or others do
-			wait = buildTime
+			wait = p.buildTimeoutLocked(s)
 		}
 		for _, started := range s.started {
 			due(started.Add(wait))
@@ -268,6 +271,9 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 		if s.listed {
 			p.renewLocked(now, living)
 			missing = min(missing, likeness.AtOnce)
+		}
+		if missing > 0 && !p.canBuildLocked(s) {
+			continue // a new exploratory tunnel wakes the pool
 		}
 		if !hurry {
 			missing = p.missingNowLocked(missing, now, due)
@@ -284,7 +290,23 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 			p.t.running.Go(func() { p.attempt(s, now, first) })
 		}
 	}
+	p.expireRetiredLocked(now)
+	for _, path := range p.retired {
+		due(path.gone())
+	}
 	return next
+}
+
+// expireRetiredLocked stops receiving on the retired tunnels that have expired, or on all if the
+// pool is closed.
+func (p *Pool) expireRetiredLocked(now time.Time) {
+	p.retired = slices.DeleteFunc(p.retired, func(path *path) bool {
+		expired := p.ctx.Err() != nil || !now.Before(path.gone())
+		if expired {
+			p.t.remove(path.in.number)
+		}
+		return expired
+	})
 }
 
 // attempt builds one tunnel.
@@ -399,7 +421,14 @@ func (p *Pool) Build(ctx context.Context, hops []Hop, inbound bool) (in *Inbound
 func (p *Pool) addLocked(s *side, path *path) {
 	if p.ctx.Err() != nil {
 		p.removeLocked(path)
+		p.expireRetiredLocked(time.Now())
 		return
+	}
+	p.buildRTT.Add(path.buildRTT)
+	if p.cfg.Exploratory {
+		for _, other := range p.t.allPools() {
+			other.wake()
+		}
 	}
 	path.renew = path.ends.Add(-between(renewLatest, renewEarliest))
 	if path.listed = s.listed; path.listed {
@@ -410,10 +439,10 @@ func (p *Pool) addLocked(s *side, path *path) {
 	p.changed = p.changed || s.listed
 }
 
-// removeLocked ends a tunnel; the caller takes it off its side.
+// removeLocked takes a tunnel out of use; the caller takes it off its side.
 func (p *Pool) removeLocked(path *path) {
 	if path.in != nil {
-		p.t.remove(path.in.number)
+		p.retired = append(p.retired, path)
 		p.changed = p.changed || path.dead && path.isListed(time.Now())
 		return
 	}
@@ -461,25 +490,41 @@ func (p *Pool) pick(inbound bool, fits func(*path) bool) *path {
 // manyFailures in a row may come from the pool's own tunnels that builds need.
 const manyFailures = 4
 
+// mayUse reports whether the build of a tunnel of the given length may pass through other. The
+// only hop of a startup tunnel knows our address, and would learn the far end of the new tunnel.
+// That is acceptable for the router's own tunnels, and where the far end knows our address anyway.
+func (p *Pool) mayUse(other *path, length int) bool {
+	return !other.first || p.cfg.Exploratory || length == 1
+}
+
+// canBuildLocked reports whether a build for s would find a companion. One that does not would
+// only use up a neighbour's quota and lengthen the backoff.
+func (p *Pool) canBuildLocked(s *side) bool {
+	if p.cfg.Exploratory || p.pickLocked(!s.inbound, nil) != nil {
+		return true
+	}
+	usable := func(other *path) bool { return p.mayUse(other, cmp.Or(len(s.given), s.length)) }
+	exploratory := p.t.exploratoryPool()
+	return exploratory != nil && exploratory.pick(!s.inbound, usable) != nil
+}
+
 // companion is the tunnel of the other direction that a build needs: the pool's
 // own, which links no two pools, or else the router's. It is nil, without an
 // error, if the router is to do without.
 func (p *Pool) companion(inbound bool, hops []Hop) (*path, error) {
+	usable := func(path *path) bool { return p.mayUse(path, len(hops)) }
 	fits := func(path *path) bool { // i2pd 2.45 often keeps a reply that is for a tunnel of its own
-		return inbound || path.end().Router != hops[len(hops)-1].Router
+		return usable(path) && (inbound || path.end().Router != hops[len(hops)-1].Router)
 	}
 	p.mu.Lock()
 	failures := p.sideOf(inbound).failures
 	p.mu.Unlock()
-	p.t.mu.RLock()
-	exploratory := p.t.exploratory
-	p.t.mu.RUnlock()
-	pools := []*Pool{p, exploratory}
+	pools := []*Pool{p, p.t.exploratoryPool()}
 	if failures >= manyFailures {
 		slices.Reverse(pools)
 	}
 	direct := p.cfg.Exploratory && len(hops) == 1
-	for _, rule := range []func(*path) bool{fits, nil} {
+	for _, rule := range []func(*path) bool{fits, usable} {
 		for _, pool := range pools {
 			if pool == nil {
 				continue

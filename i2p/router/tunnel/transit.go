@@ -61,7 +61,7 @@ type transits struct {
 	load    meter
 
 	requests, accepted peerCounter
-	records, data      replayFilter
+	records            replayFilter
 	fragments          atomic.Int64 // that endpoints may keep yet
 }
 
@@ -81,7 +81,6 @@ func (x *transits) start(t *Tunnels, cfg Transit) {
 	x.builds, x.waiting = make(chan buildMessage, buildQueue), make(chan *transit, gatewayQueue)
 	x.requests.window, x.accepted.window = requestsTime, neighbourTime
 	x.records = replayFilter{window: oldestRequest + newestRequest, capacity: replayMemory}
-	x.data = replayFilter{window: life, capacity: replayMemory}
 	x.fragments.Store(allFragments)
 	t.running.Go(x.flush)
 	t.running.Go(x.answer)
@@ -93,6 +92,7 @@ func (x *transits) request(from i2p.Hash, m i2np.Message) {
 	select {
 	case x.builds <- buildMessage{from, m}:
 	default:
+		x.t.drops.buildLimit.Add(1)
 	}
 }
 
@@ -117,30 +117,38 @@ func (x *transits) build(from i2p.Hash, m i2np.Message) {
 	t, now := x.t, time.Now()
 	records, err := parseRecords(m.Body)
 	if err != nil {
+		t.drops.invalid.Add(1)
 		return
 	}
 	place := records.find(t.self)
 	if place < 0 {
+		t.drops.invalid.Add(1)
 		return
 	}
 	known := from != i2p.Hash{} && from != t.self // else it came by a tunnel
 	count := int(x.count.Load())
 	if known && !x.requests.take(from, max(requestsLeast, min(requestsMost, count*requestsPercent/100), t.cfg.PerNeighbour)) {
+		t.drops.buildLimit.Add(1)
 		return
 	}
 	q, keys, err := records.open(place, t.cfg.Keys.Encryption)
-	if err != nil || x.records.seen(keys.reply[:]) {
+	if err != nil {
+		t.drops.invalid.Add(1)
+		return
+	}
+	if x.records.seen(keys.reply[:]) {
+		t.drops.replayed.Add(1)
 		return
 	}
 	age := now.Sub(q.at)
 	switch {
 	case age > oldestRequest+time.Minute || age < -newestRequest: // in whole minutes
+		t.drops.expired.Add(1)
 		return
-	case !q.gateway && !known: // only a gateway is asked through a tunnel
-		return
-	case !q.endpoint && q.nextRouter == t.self:
-		return
-	case !q.endpoint && !q.gateway && q.nextRouter == from:
+	case !q.gateway && !known, // only a gateway is asked through a tunnel
+		!q.endpoint && q.nextRouter == t.self,
+		!q.endpoint && !q.gateway && q.nextRouter == from:
+		t.drops.invalid.Add(1)
 		return
 	}
 	code := byte(refused)
@@ -179,7 +187,7 @@ func (x *transits) join(from i2p.Hash, q request, keys *hopKeys) bool {
 		hop.packer = newPacker(hop.forward)
 	}
 	if q.endpoint {
-		hop.end = &assembler{deliver: hop.deliver, limit: endFragments, shared: &x.fragments}
+		hop.end = &assembler{deliver: hop.deliver, limit: endFragments, shared: &x.fragments, incomplete: &x.t.drops.incomplete}
 	}
 	if !x.t.add(q.receive, hop) {
 		return false
@@ -213,6 +221,24 @@ func (x *transits) flush() {
 	}
 }
 
+// take reports whether size bytes fit into the transit bandwidth, and counts a drop if not.
+func (x *transits) take(size int) bool {
+	ok := x.load.take(size, x.cfg.Bandwidth)
+	if !ok {
+		x.t.drops.transitLimit.Add(1)
+	}
+	return ok
+}
+
+// expired reports whether m has expired, and counts a drop if so.
+func (x *transits) expired(m i2np.Message) bool {
+	expired := time.Since(m.Expires) > skew
+	if expired {
+		x.t.drops.expired.Add(1)
+	}
+	return expired
+}
+
 // A transit is our hop of somebody's tunnel.
 type transit struct {
 	x      *transits
@@ -230,10 +256,13 @@ type transit struct {
 // data passes on a tunnel message, with our layer added. At an endpoint that is the
 // last one.
 func (hop *transit) data(from i2p.Hash, b []byte) {
-	if hop.packer != nil || from != hop.from || !hop.x.load.take(len(b), hop.x.cfg.Bandwidth) {
+	t := hop.x.t
+	if hop.packer != nil {
+		t.drops.unknownTunnel.Add(1)
 		return
 	}
-	if v := ivAndBlock(b); hop.x.data.seen(v[:]) {
+	// The filter comes before the limit, which own tunnels do not have.
+	if !t.admit(from, hop.from, b) || !hop.x.take(len(b)) {
 		return
 	}
 	hop.mu.Lock()
@@ -243,12 +272,18 @@ func (hop *transit) data(from i2p.Hash, b []byte) {
 		return
 	}
 	hop.layer.encrypt(b)
-	_ = hop.end.read(b) // junk is the creator's loss
+	if hop.end.read(b) != nil {
+		t.drops.invalid.Add(1)
+	}
 }
 
 // gateway packs a message into the tunnel that begins here.
 func (hop *transit) gateway(m i2np.Message) {
-	if hop.packer == nil || time.Since(m.Expires) > skew || !hop.x.load.take(m.Size(), hop.x.cfg.Bandwidth) {
+	if hop.packer == nil {
+		hop.x.t.drops.unknownTunnel.Add(1)
+		return
+	}
+	if hop.x.expired(m) || !hop.x.take(m.Size()) {
 		return
 	}
 	hop.mu.Lock()
@@ -272,7 +307,7 @@ func (hop *transit) forward(b []byte) error {
 
 // deliver sends on what comes out of a tunnel at its endpoint.
 func (hop *transit) deliver(to target, m i2np.Message) {
-	if time.Since(m.Expires) > skew {
+	if hop.x.expired(m) {
 		return
 	}
 	router := hop.x.t.cfg.Router

@@ -111,7 +111,8 @@ type Tunnels struct {
 	self       i2p.Hash
 	neighbours peerCounter // the tunnels that the routers next to us were asked for
 	transits   transits
-	repeated   replayFilter    // of messages from our inbound tunnels
+	repeated   replayFilter // of tunnel messages: see admit
+	drops      dropCounters
 	ctx        context.Context // ends with Close
 	close      context.CancelFunc
 	running    sync.WaitGroup
@@ -153,7 +154,7 @@ func New(cfg Config) *Tunnels {
 		log:        cfg.Logger,
 		self:       cfg.Router.Hash(),
 		neighbours: peerCounter{window: neighbourTime},
-		repeated:   replayFilter{window: life, capacity: replayMemory},
+		repeated:   replayFilter{window: life, capacity: 2 * replayMemory},
 		receivers:  map[uint32]receiver{},
 		builds:     map[uint32]*building{},
 		expected:   map[[8]byte]expectation{},
@@ -170,11 +171,13 @@ type Stats struct {
 	// of their bandwidth that they use, 1 for all of it.
 	Transit     int
 	TransitLoad float64
+	// Drops counts since New.
+	Drops Drops
 }
 
 // Stats returns the figures of now.
 func (t *Tunnels) Stats() Stats {
-	return Stats{Transit: int(t.transits.count.Load()), TransitLoad: t.transits.load.now(t.transits.cfg.Bandwidth)}
+	return Stats{Transit: int(t.transits.count.Load()), TransitLoad: t.transits.load.now(t.transits.cfg.Bandwidth), Drops: t.drops.load()}
 }
 
 // Close ends all pools, and waits for what they do.
@@ -190,39 +193,54 @@ func (t *Tunnels) Close() {
 func (t *Tunnels) Handle(from i2p.Hash, m i2np.Message) bool {
 	switch m.Type {
 	case i2np.TypeTunnelData:
-		if len(m.Body) == messageSize {
-			if r := t.receiver(tunnelNumber(m.Body)); r != nil {
-				r.data(from, m.Body)
-			}
+		if len(m.Body) != messageSize {
+			t.drops.invalid.Add(1)
+		} else if r := t.receiver(tunnelNumber(m.Body)); r != nil {
+			r.data(from, m.Body)
+		} else {
+			t.drops.unknownTunnel.Add(1)
 		}
 		return true
 	case i2np.TypeTunnelGateway:
-		if len(m.Body) < gatewayHeader {
-			return true
-		}
-		number, body := tunnelNumber(m.Body), m.Body[gatewayHeader:]
-		r := t.receiver(number)
-		if size := int(binary.BigEndian.Uint16(m.Body[4:])); r == nil || size > len(body) {
-			return true
-		} else if inner, err := i2np.Parse(body[:size]); err == nil {
+		if inner, err := parseGateway(m.Body); err != nil {
+			t.drops.invalid.Add(1)
+		} else if r := t.receiver(tunnelNumber(m.Body)); r != nil {
 			r.gateway(inner)
+		} else {
+			t.drops.unknownTunnel.Add(1)
 		}
 		return true
 	case i2np.TypeShortBuild:
-		if b := t.building(m.ID); b != nil {
-			if b.inbound && from == b.neighbour {
-				b.answer(m.Body)
-			}
+		// The last hop of an inbound tunnel knows the ID of its reply. From anybody else, a
+		// message with that ID is a request like any other.
+		if b := t.building(m.ID); b != nil && b.inbound && from == b.neighbour {
+			b.answer(m.Body)
 		} else {
 			t.transits.request(from, m)
 		}
 		return true
 	case i2np.TypeShortBuildReply: // comes by tunnels
+		t.drops.invalid.Add(1)
 		return true
 	case i2np.TypeGarlic:
 		return t.tagged(nil, m)
 	}
 	return false
+}
+
+// admit checks the sender of a tunnel message, and that it is no replay. Own and transit tunnels
+// share the filter: with two, a neighbour could tell them apart by repeating a message of one
+// tunnel in another.
+func (t *Tunnels) admit(from, previous i2p.Hash, b []byte) bool {
+	if from != previous {
+		t.drops.unknownTunnel.Add(1)
+		return false
+	}
+	if v := ivAndBlock(b); t.repeated.seen(v[:]) {
+		t.drops.replayed.Add(1)
+		return false
+	}
+	return true
 }
 
 // fromTunnel takes what is for tunnels out of what comes by those of a pool: garlic
@@ -235,6 +253,8 @@ func (t *Tunnels) fromTunnel(p *Pool, m i2np.Message) bool {
 	case i2np.TypeShortBuildReply:
 		if b := t.building(m.ID); b != nil && !b.inbound && b.pool == p {
 			b.answer(m.Body)
+		} else {
+			t.drops.expired.Add(1)
 		}
 		return true
 	}
@@ -256,6 +276,30 @@ func GatewayMessage(tunnel uint32, m i2np.Message) i2np.Message {
 	b = binary.BigEndian.AppendUint32(b, tunnel)
 	b = binary.BigEndian.AppendUint16(b, uint16(m.Size()))
 	return i2np.New(i2np.TypeTunnelGateway, m.AppendTo(b))
+}
+
+// parseGateway returns the message inside the body of a TunnelGateway.
+func parseGateway(b []byte) (i2np.Message, error) {
+	if len(b) < gatewayHeader {
+		return i2np.Message{}, i2p.ErrTruncated
+	}
+	end := gatewayHeader + int(binary.BigEndian.Uint16(b[4:]))
+	if end > len(b) {
+		return i2np.Message{}, i2p.ErrTruncated
+	}
+	return i2np.Parse(b[gatewayHeader:end])
+}
+
+func (t *Tunnels) allPools() []*Pool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return slices.Collect(maps.Keys(t.pools))
+}
+
+func (t *Tunnels) exploratoryPool() *Pool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.exploratory
 }
 
 func (t *Tunnels) receiver(number uint32) receiver {
@@ -320,6 +364,7 @@ func (t *Tunnels) tagged(p *Pool, m i2np.Message) bool {
 	cloves, err := i2np.OpenTagged(e.key, m.Body)
 	if err != nil {
 		t.log.Debug("tunnels: expected garlic", "err", err)
+		t.drops.invalid.Add(1)
 		return true // the right one may still come
 	}
 	t.mu.Lock()
@@ -335,10 +380,7 @@ func (t *Tunnels) tagged(p *Pool, m i2np.Message) bool {
 // Neighbour reports whether a tunnel of ours begins or ends at a router, so that the
 // connection to it is worth keeping.
 func (t *Tunnels) Neighbour(router i2p.Hash) bool {
-	t.mu.RLock()
-	pools := slices.Collect(maps.Keys(t.pools))
-	t.mu.RUnlock()
-	return slices.ContainsFunc(pools, func(p *Pool) bool { return p.neighbour(router) })
+	return slices.ContainsFunc(t.allPools(), func(p *Pool) bool { return p.neighbour(router) })
 }
 
 func (p *Pool) neighbour(router i2p.Hash) bool {
@@ -356,17 +398,13 @@ func (p *Pool) neighbour(router i2p.Hash) bool {
 // end there are replaced at once, others by way of it are tested.
 func (t *Tunnels) Lost(peer i2p.Hash) {
 	t.mu.RLock()
-	var pools []*Pool
-	for p := range t.pools {
-		pools = append(pools, p)
-	}
 	for _, b := range t.builds {
 		if b.neighbour == peer {
 			b.fail(fmt.Errorf("%v: %w", peer, ErrNeighbour))
 		}
 	}
 	t.mu.RUnlock()
-	for _, p := range pools {
+	for _, p := range t.allPools() {
 		p.lost(peer)
 	}
 }

@@ -1,7 +1,9 @@
 package tunnel
 
 import (
+	"cmp"
 	"crypto/rand"
+	"maps"
 	mrand "math/rand/v2"
 	"slices"
 	"sync"
@@ -15,10 +17,10 @@ const (
 	testEarliest = 10 * time.Second
 	testLatest   = 15 * time.Second
 
-	// How long a test may take: four times the last one, within limits.
-	testLeast   = 2 * time.Second
-	testMost    = 10 * time.Second
-	testUnknown = 5 * time.Second
+	// An inbound tunnel that receives busyRate messages a second may have a queue at its hops, in
+	// which tests are delayed or lost. That excuses its outbound partner for maxExcused rounds.
+	busyRate   = 8
+	maxExcused = 3
 )
 
 // Doubt has the pool's tunnels tested at once: a remote did not answer, for one.
@@ -31,64 +33,86 @@ func (p *Pool) Doubt() {
 
 // watch finds the tunnels that died without a word at a hop that is not next to us.
 func (p *Pool) watch() {
+	timer := time.NewTimer(between(testEarliest, testLatest))
+	defer timer.Stop()
 	for {
 		select {
 		case <-p.ctx.Done():
 			return
 		case <-p.suspect:
-		case <-time.After(between(testEarliest, testLatest)):
+		case <-timer.C:
 		}
+		timer.Reset(between(testEarliest, testLatest)) // a slow round does not postpone the next
 		p.test()
 	}
 }
 
-// test sends a message to ourselves through each tunnel, out by one and back by
-// another. A tunnel that fails is tested once more, with one that passed if there
-// is any, and given up if it fails again.
+// test runs one round: it sends a message to ourselves through each tunnel, out by one and back by
+// another. A tunnel that fails is tested once more, with one that passed if there is any, and
+// given up if it fails again. Any valid message on an inbound tunnel counts as a pass.
 func (p *Pool) test() {
 	p.mu.Lock()
 	ins, outs := p.usableLocked(true, testable), p.usableLocked(false, testable)
+	for _, path := range slices.Concat(ins, outs) {
+		if path.passed = false; path.in != nil {
+			path.in.received.Store(0)
+		}
+	}
 	p.mu.Unlock()
 	mrand.Shuffle(len(ins), func(i, j int) { ins[i], ins[j] = ins[j], ins[i] })
 	mrand.Shuffle(len(outs), func(i, j int) { outs[i], outs[j] = outs[j], outs[i] })
-	tested := map[*path]bool{}
-	passed := p.roundTrips(append(match(ins, outs, tested), match(outs, ins, tested)...))
+	start, tested := time.Now(), map[*path]bool{}
+	p.roundTrips(append(match(ins, outs, tested), match(outs, ins, tested)...))
 
-	var failed []*path
-	for path := range tested {
-		if !passed[path] {
-			failed = append(failed, path)
+	retests := map[*path]pair{}
+	p.mu.Lock()
+	for one := range tested {
+		if one.worksLocked() {
+			continue
 		}
-	}
-	if len(failed) == 0 {
-		return
-	}
-	best := func(all []*path) []*path {
-		if good := slices.DeleteFunc(slices.Clone(all), func(path *path) bool { return !passed[path] }); len(good) > 0 {
-			return good
-		}
-		return all
-	}
-	ins, outs = best(ins), best(outs)
-	var again []pair
-	for _, one := range failed {
 		others := ins
 		if one.in != nil {
 			others = outs
 		}
-		again = append(again, match([]*path{one}, others, map[*path]bool{})...)
+		// It had a partner in the first test, so it finds one again.
+		retests[one] = match([]*path{one}, bestFirstLocked(others), map[*path]bool{})[0]
 	}
-	passed = p.roundTrips(again)
+	p.mu.Unlock()
+	p.roundTrips(slices.Collect(maps.Values(retests)))
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, path := range failed {
-		if !passed[path] && p.ctx.Err() == nil {
+	for path, pair := range retests {
+		congested := !pair.in.passed && float64(pair.in.in.received.Load()) > busyRate*time.Since(start).Seconds()
+		switch {
+		case path.worksLocked() || path.dead || p.ctx.Err() != nil:
+		case congested && path.excused < maxExcused:
+			path.excused++
+		default:
 			path.dead = true
 			p.t.cfg.Router.Built(path.hops, 0, -1, ErrDied)
 			p.t.log.Debug("tunnels: one failed its tests", "inbound", path.in != nil, "hops", path.routers())
+			p.wake()
 		}
 	}
-	p.wake()
+}
+
+// worksLocked reports whether anything has passed through the tunnel in the current round.
+func (p *path) worksLocked() bool { return p.passed || p.in != nil && p.in.received.Load() > 0 }
+
+// bestFirstLocked orders partners for a second test: those that passed, the fastest first, then
+// those that received data, then the rest.
+func bestFirstLocked(partners []*path) []*path {
+	rank := func(p *path) time.Duration {
+		switch {
+		case p.passed:
+			return p.rtt.Smoothed()
+		case p.worksLocked():
+			return testLifetime
+		}
+		return 2 * testLifetime
+	}
+	return slices.SortedStableFunc(slices.Values(partners), func(a, b *path) int { return cmp.Compare(rank(a), rank(b)) })
 }
 
 // A pair is an inbound and an outbound tunnel that are tested together.
@@ -116,56 +140,46 @@ func match(tunnels, partners []*path, done map[*path]bool) (pairs []pair) {
 // testable leaves out tunnels that end while they are tested: no hop is to blame for that.
 func testable(path *path) bool { return !path.first && time.Until(path.ends) > lastUse }
 
-// roundTrips tests pairs of an inbound and an outbound tunnel at the same time, and
-// returns the tunnels that passed.
-func (p *Pool) roundTrips(pairs []pair) map[*path]bool {
-	var (
-		mu      sync.Mutex
-		passed  = map[*path]bool{}
-		running sync.WaitGroup
-	)
+// roundTrips tests pairs concurrently, and returns when each has passed or timed out.
+func (p *Pool) roundTrips(pairs []pair) {
+	var running sync.WaitGroup
 	for _, pair := range pairs {
-		running.Go(func() {
-			if p.roundTrip(pair.in, pair.out) {
-				mu.Lock()
-				defer mu.Unlock()
-				passed[pair.in], passed[pair.out] = true, true
-			}
-		})
+		running.Go(func() { p.roundTrip(pair) })
 	}
 	running.Wait()
-	return passed
 }
 
-// roundTrip sends a message out and in again. It is garlic under a key for this one
-// time, so that the tunnels' far ends can't tell it from other messages.
-func (p *Pool) roundTrip(in, out *path) bool {
+// roundTrip sends a message out and in again. It is garlic under a one-time key, so that the
+// tunnels' far ends can't tell it from other messages. It still counts if it returns after the
+// timeout, which could otherwise never grow.
+func (p *Pool) roundTrip(pair pair) {
 	var key i2np.ReplyKey
 	rand.Read(key.Key[:])
 	rand.Read(key.Tag[:])
-	back := make(chan struct{})
-	defer p.Expect(key, func([]i2np.Clove) { close(back) })()
-	p.mu.Lock()
-	limit := testUnknown
-	if latency := max(in.latency, out.latency); latency > 0 {
-		limit = min(max(4*latency, testLeast), testMost)
-	}
-	p.mu.Unlock()
-	sent := time.Now()
-	status := i2np.New(i2np.TypeDeliveryStatus, i2np.DeliveryStatus{ID: newNumber(), At: sent}.Body())
-	if out.out.SendToTunnel(in.in.lease.Gateway, in.in.lease.Tunnel, i2np.SealTagged(key, i2np.Clove{Message: status})) != nil {
-		return false
-	}
-	timeout := time.NewTimer(limit)
-	defer timeout.Stop()
-	select {
-	case <-back:
+	sent, back := time.Now(), make(chan struct{})
+	expiry := time.AfterFunc(testLifetime, p.Expect(key, func([]i2np.Clove) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		in.latency, out.latency = time.Since(sent), time.Since(sent)
-		return true
-	case <-timeout.C:
+		took := time.Since(sent)
+		p.testRTT.Add(took)
+		for _, path := range []*path{pair.in, pair.out} {
+			path.passed, path.excused = true, 0
+			path.rtt.Add(took)
+		}
+		close(back)
+	}))
+	p.mu.Lock()
+	timeout := p.testTimeoutLocked(pair)
+	p.mu.Unlock()
+	status := i2np.New(i2np.TypeDeliveryStatus, i2np.DeliveryStatus{ID: newNumber(), At: sent}.Body())
+	m, lease := i2np.SealTagged(key, i2np.Clove{Message: status}), pair.in.in.lease
+	if pair.out.out.SendToTunnel(lease.Gateway, lease.Tunnel, m) != nil {
+		return
+	}
+	select {
+	case <-back:
+		expiry.Stop()
+	case <-time.After(timeout):
 	case <-p.ctx.Done():
 	}
-	return false
 }

@@ -1,0 +1,34 @@
+package tunnel
+
+import "sync/atomic"
+
+// Drops counts discarded messages by reason, for own and transit tunnels together. Errors of
+// Router.Send are not included: the router counts those.
+type Drops struct {
+	// UnknownTunnel messages named no tunnel that takes them from their sender.
+	UnknownTunnel uint64
+	// Invalid messages were malformed, failed a checksum or broke a rule of the protocol.
+	Invalid uint64
+	// Replayed messages and build requests had been seen before.
+	Replayed uint64
+	// Expired messages and build replies came too late.
+	Expired uint64
+	// Incomplete messages lacked a fragment when they timed out or memory was short.
+	Incomplete uint64
+	// TransitLimit messages exceeded Transit.Bandwidth.
+	TransitLimit uint64
+	// BuildLimit counts build requests over a neighbour's rate limit or the length of the queue.
+	BuildLimit uint64
+}
+
+type dropCounters struct {
+	unknownTunnel, invalid, replayed, expired, incomplete, transitLimit, buildLimit atomic.Uint64
+}
+
+func (c *dropCounters) load() Drops {
+	return Drops{
+		UnknownTunnel: c.unknownTunnel.Load(), Invalid: c.invalid.Load(), Replayed: c.replayed.Load(),
+		Expired: c.expired.Load(), Incomplete: c.incomplete.Load(),
+		TransitLimit: c.transitLimit.Load(), BuildLimit: c.buildLimit.Load(),
+	}
+}

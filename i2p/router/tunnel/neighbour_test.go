@@ -1,0 +1,101 @@
+package tunnel
+
+import (
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/i2np"
+)
+
+func unlimited(_ int, c *Config) { c.PerNeighbour = 1000 }
+
+func TestModifiedOwnRecordFailsBuild(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newNetwork(t, 10, unlimited)
+		us := net.order[0]
+		var modify atomic.Bool
+		net.meddle = func(_, to *node, m i2np.Message) (int, time.Duration) {
+			if r := records(m.Body); modify.Load() && to == us && m.Type == i2np.TypeShortBuild {
+				r.at(r.find(us.Hash()))[100] ^= 1
+			}
+			return 1, 0
+		}
+		p := startPool(t, net, PoolConfig{})
+		modify.Store(true)
+		if _, _, err := p.Build(t.Context(), []Hop{net.order[1].hop, net.order[2].hop}, true); !errors.Is(err, i2p.ErrInvalid) {
+			t.Errorf("Build = %v, want ErrInvalid", err)
+		}
+	})
+}
+
+// Each drop is counted, and a replay is one whether it first came by an own or a transit tunnel.
+func TestDrops(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newNetwork(t, 10, func(i int, c *Config) {
+			if unlimited(i, c); i == 0 {
+				c.Transit.Bandwidth = 1 << 16
+			}
+		})
+		in, us := startPool(t, net, PoolConfig{}).Inbound(), net.order[0].tunnels
+		neighbour := in.neighbour().Router
+		const transit, other, gateway, unknown = 1, 2, 3, 4
+		for _, n := range []uint32{transit, other, gateway} {
+			us.transits.join(neighbour, request{receive: n, next: n, gateway: n == gateway}, &hopKeys{})
+		}
+		send := func(tunnels ...uint32) {
+			b := make([]byte, messageSize)
+			rand.Read(b)
+			for _, n := range tunnels {
+				binary.BigEndian.PutUint32(b, n)
+				us.Handle(neighbour, dataMessage(slices.Clone(b)))
+			}
+		}
+		send(in.number, other)
+		send(transit, other)
+		send(unknown)
+		us.Handle(neighbour, GatewayMessage(gateway, i2np.Message{Type: i2np.TypeData, ID: 1, Expires: time.Now().Add(-time.Hour)}))
+		for range 1 << 16 / messageSize { // one message of the burst is spent already
+			send(transit)
+		}
+		_ = in.assembler.put(fragment{id: 1})
+		in.assembler.expire(time.Now().Add(time.Minute))
+		want := Drops{Invalid: 1, Replayed: 2, UnknownTunnel: 1, Expired: 1, TransitLimit: 1, Incomplete: 1}
+		if got := us.Stats().Drops; got != want {
+			t.Errorf("drops = %+v, want %+v", got, want)
+		}
+	})
+}
+
+// While the router has only its one-hop startup tunnels, a Destination builds nothing.
+func TestNoClientBuildsThroughStartupTunnels(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newNetwork(t, 5, unlimited)
+		us := net.order[0].tunnels
+		own := us.NewPool(PoolConfig{Exploratory: true, InboundLength: 5, OutboundLength: 5}) // more than there are
+		p := us.NewPool(PoolConfig{})
+		time.Sleep(time.Minute)
+		if in, out := own.Tunnels(); len(in)+len(out) == 0 {
+			t.Fatal("no startup tunnel")
+		}
+		if in, out := p.Tunnels(); len(in)+len(out) > 0 {
+			t.Fatalf("%d tunnels were built through startup tunnels", len(in)+len(out))
+		}
+		hops := []Hop{net.order[1].hop, net.order[2].hop}
+		for _, inbound := range []bool{true, false} {
+			if _, _, err := p.Build(t.Context(), hops, inbound); !errors.Is(err, ErrNoTunnel) {
+				t.Errorf("Build = %v, want ErrNoTunnel", err)
+			}
+		}
+		if _, _, err := own.Build(t.Context(), hops, own.Inbound() == nil); err != nil {
+			t.Fatal(err)
+		}
+		waitFull(t, p, time.Minute)
+	})
+}

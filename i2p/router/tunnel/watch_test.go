@@ -1,0 +1,69 @@
+package tunnel
+
+import (
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease/i2p/router/i2np"
+)
+
+// All tests are lost while data arrives on the inbound tunnel.
+func TestLostTests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newNetwork(t, 10, unlimited)
+		var lose atomic.Bool
+		var received atomic.Int32
+		net.meddle = func(from, _ *node, _ i2np.Message) (int, time.Duration) {
+			if lose.Load() && from == net.order[0] {
+				return 0, 0
+			}
+			return 1, 0
+		}
+		p := startPool(t, net, PoolConfig{
+			Inbound: 2, Outbound: 1, InboundHops: []Hop{net.order[1].hop}, OutboundHops: []Hop{net.order[2].hop},
+			Receive: func(*Inbound, i2np.Message) { received.Add(1) },
+		})
+		in, _ := p.Tunnels()
+		busy, idle := in[0], in[1]
+		send := func(in *Inbound, d time.Duration) {
+			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
+				_ = net.order[3].Send(in.lease.Gateway, GatewayMessage(in.lease.Tunnel, i2np.New(i2np.TypeData, nil)))
+			}
+		}
+		lose.Store(true)
+		send(busy, 35*time.Second)
+		if in, out := p.Tunnels(); len(in) != 1 || in[0] != busy || len(out) != 1 {
+			t.Fatalf("%d inbound and %d outbound tunnels, want the busy one and its partner", len(in), len(out))
+		}
+		send(busy, time.Minute)
+		if in, out := p.Tunnels(); len(in) != 1 || len(out) != 0 {
+			t.Errorf("%d inbound and %d outbound tunnels, want only the busy one", len(in), len(out))
+		}
+		received.Store(0)
+		if send(idle, time.Second); received.Load() != 20 {
+			t.Errorf("%d of 20 messages arrived on the tunnel that failed its tests", received.Load())
+		}
+		time.Sleep(time.Until(idle.gone()) + time.Second)
+		if p.t.receiver(idle.number) != nil {
+			t.Error("the failed tunnel outlives its lease")
+		}
+	})
+}
+
+// Builds and tests take 12 s, more than the initial timeouts.
+func TestSlowNetwork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newNetwork(t, 20, unlimited)
+		net.latency = 1700 * time.Millisecond
+		p := startPool(t, net, PoolConfig{Inbound: 2, Outbound: 2})
+		time.Sleep(time.Minute)
+		before := net.order[0].built()[ErrNoReply.Error()]
+		time.Sleep(2 * life)
+		waitFull(t, p, time.Minute)
+		if results := net.order[0].built(); results[ErrDied.Error()] > 0 || results[ErrNoReply.Error()] > before {
+			t.Errorf("results %v; want no death, and only the %d timeouts of the start", results, before)
+		}
+	})
+}
