@@ -3,11 +3,13 @@ package netdb
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,13 +20,14 @@ import (
 
 // router is somebody's router; a floodfill answers what it is asked, in memory.
 type router struct {
-	keys    *i2p.RouterKeys
-	info    *i2p.RouterInfo
-	mu      sync.Mutex
-	entries map[i2p.Hash]i2np.DatabaseStore
-	names   []i2p.Hash // in answers in place of an entry
-	silent  bool
-	clear   bool // answers without garlic, as Java's does from the gateway
+	keys     *i2p.RouterKeys
+	info     *i2p.RouterInfo
+	mu       sync.Mutex
+	entries  map[i2p.Hash]i2np.DatabaseStore
+	names    []i2p.Hash // in answers in place of an entry
+	silent   bool
+	discards bool // acknowledges stores without keeping them
+	clear    bool // answers without garlic, as Java's does from the gateway
 }
 
 func newRouter(t testing.TB, caps string, published time.Time) *router {
@@ -32,11 +35,29 @@ func newRouter(t testing.TB, caps string, published time.Time) *router {
 	if err != nil {
 		t.Fatal(err)
 	}
-	info, err := i2p.SignRouterInfo(i2p.RouterInfo{Published: published, Options: i2p.Mapping{"netId": "99", "caps": caps}}, keys)
+	r := &router{keys: keys, entries: map[i2p.Hash]i2np.DatabaseStore{}}
+	r.sign(t, caps, published, nextHost())
+	return r
+}
+
+var hosts atomic.Uint32
+
+// nextHost returns an address in a new /16.
+func nextHost() string {
+	n := hosts.Add(1)
+	return fmt.Sprintf("%d.%d.0.1", 20+n/256%64, n%256)
+}
+
+// sign gives r a new RouterInfo.
+func (r *router) sign(t testing.TB, caps string, published time.Time, host string) {
+	var err error
+	r.info, err = i2p.SignRouterInfo(i2p.RouterInfo{
+		Published: published, Options: i2p.Mapping{"netId": "99", "caps": caps, "router.version": "0.9.68"},
+		Addresses: []i2p.RouterAddress{{Style: "NTCP2", Options: i2p.Mapping{"host": host}}},
+	}, r.keys)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &router{keys: keys, info: info, entries: map[i2p.Hash]i2np.DatabaseStore{}}
 }
 
 // network joins a client with floodfills.
@@ -47,6 +68,7 @@ type network struct {
 	mu     sync.Mutex
 	tagged map[[8]byte]func(i2np.Message)
 	asked  int
+	delay  time.Duration // of replies
 }
 
 func newNetwork(t testing.TB, floodfills int) *network {
@@ -88,7 +110,7 @@ func (n *network) route() (Route, error) {
 		n.mu.Lock()
 		n.asked++
 		n.mu.Unlock()
-		go r.answer(n, cloves[0].Message)
+		time.AfterFunc(n.delay, func() { r.answer(n, cloves[0].Message) })
 		return nil
 	}}, nil
 }
@@ -103,7 +125,9 @@ func (r *router) answer(n *network, m i2np.Message) {
 		s, _ := i2np.ParseDatabaseStore(m.Body)
 		status := i2np.DeliveryStatus{ID: s.Token, At: time.Now()}
 		s.Token, s.Tunnel, s.Gateway = 0, 0, i2p.Hash{}
-		r.entries[s.Key] = s
+		if !r.discards {
+			r.entries[s.Key] = s
+		}
 		n.client.Handle(i2np.New(i2np.TypeDeliveryStatus, status.Body()))
 		return
 	}

@@ -188,3 +188,21 @@ func FuzzBlocks(f *testing.F) {
 		_, _ = n.readInfo(blocks, n.cfg.Keys.Static.PublicKey().Bytes(), loopback.Addr())
 	})
 }
+
+// Peers may pad their hello as far as the specification allows, which is more than we do.
+func TestLongPadding(t *testing.T) {
+	key, err := newEphemeral()
+	if err != nil {
+		t.Fatal(err)
+	}
+	static := key.PublicKey().Bytes()
+	for padding, ok := range map[int]bool{256: true, 880: true, 881: false} {
+		hello, err := newHandshake([32]byte{}, static, [16]byte{}, key).sendHello(static, options{}, make([]byte, padding))
+		if err == nil {
+			_, err = newHandshake([32]byte{}, static, [16]byte{}, key).readHello(hello, key)
+		}
+		if (err == nil) != ok {
+			t.Errorf("%d bytes of padding: %v", padding, err)
+		}
+	}
+}

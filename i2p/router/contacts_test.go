@@ -1,0 +1,145 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/i2np"
+	"github.com/onelease/onelease/i2p/router/ntcp2"
+	"github.com/onelease/onelease/internal/routerenv"
+)
+
+// A recorder is a machine whose transport only records what the router asks of it.
+type recorder struct {
+	routerenv.Host
+	*ntcp2.Transport
+
+	mu     sync.Mutex
+	remote netip.Addr // of all peers; invalid if none is connected
+	dialed []i2p.Hash
+	sent   []i2np.Message
+}
+
+func (m *recorder) NewTransport(c ntcp2.Config) (_ routerenv.Transport, err error) {
+	m.Transport, err = ntcp2.New(c)
+	return m, err
+}
+
+func (m *recorder) Addresses() ([]netip.Addr, error)   { return nil, nil }
+func (m *recorder) Remote(i2p.Hash) (netip.Addr, bool) { return m.remote, m.remote.IsValid() }
+
+func (m *recorder) Connect(_ context.Context, to *i2p.RouterInfo) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.dialed = append(m.dialed, to.Hash())
+	return nil
+}
+
+func (m *recorder) Send(to *i2p.RouterInfo, message i2np.Message) error {
+	return m.SendConnected(to.Hash(), message)
+}
+
+func (m *recorder) SendConnected(_ i2p.Hash, message i2np.Message) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.sent = append(m.sent, message)
+	return nil
+}
+
+// withRecorder runs f with a router that knows nobody, under the rules of the public network.
+func withRecorder(t *testing.T, f func(*testing.T, *Router, *recorder)) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &recorder{}
+		r, err := Start(t.Context(), Config{Dir: t.TempDir(), Network: &Network{ID: 99, Simulated: m}, Log: slog.New(slog.DiscardHandler)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer r.Close()
+		f(t, r, m)
+	})
+}
+
+func newPeer(t *testing.T) *i2p.RouterInfo {
+	ri, err := Describe(Config{Dir: t.TempDir(), Network: &Network{ID: 99}, Addresses: []netip.AddrPort{netip.MustParseAddrPort("127.1.0.1:1")}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return ri
+}
+
+// A reconnect depends on the build messages that a peer has seen, not on whether a tunnel is ours.
+func TestReconnectIsUniform(t *testing.T) {
+	withRecorder(t, func(t *testing.T, r *Router, m *recorder) {
+		previous, next, unrelated := newPeer(t), newPeer(t), newPeer(t)
+		build := i2np.New(i2np.TypeShortBuild, nil)
+		r.handle(previous.Hash(), build)
+		r.sendTo(next.Hash(), 0, build)
+		for range 2 { // the second time the tunnel has expired
+			for _, peer := range []*i2p.RouterInfo{previous, next, unrelated} {
+				r.addContact(peer)
+				r.closed(peer.Hash(), nil)
+				synctest.Wait()
+			}
+			time.Sleep(neighbourLifetime + time.Second)
+		}
+		if want := []i2p.Hash{previous.Hash(), next.Hash()}; !slices.Equal(m.dialed, want) {
+			t.Errorf("dialed %v, want %v", m.dialed, want)
+		}
+	})
+}
+
+// A connected peer gets our RouterInfo without being looked up. Its own only becomes a contact.
+func TestDirectNetDBMessages(t *testing.T) {
+	withRecorder(t, func(t *testing.T, r *Router, m *recorder) {
+		peer := newPeer(t)
+		lookUp := func(key, replyTo i2p.Hash) {
+			r.handle(peer.Hash(), i2np.New(i2np.TypeDatabaseLookup, i2np.DatabaseLookup{Key: key, Kind: i2np.LookupRouterInfo, Gateway: replyTo}.Body()))
+		}
+		lookUp(r.Hash(), peer.Hash())
+		r.handle(peer.Hash(), i2np.New(i2np.TypeDatabaseStore, i2np.DatabaseStore{Key: peer.Hash(), Data: i2np.StoredRouterInfo(peer)}.Body()))
+		lookUp(peer.Hash(), peer.Hash())
+		lookUp(r.Hash(), i2p.Hash{1})
+		if len(m.sent) != 1 || i2p.Hash(m.sent[0].Body) != r.Hash() || r.Status().Drops.Unexpected != 2 {
+			t.Errorf("%d replies and %+v, want our RouterInfo and two drops", len(m.sent), r.Status().Drops)
+		}
+		if r.addressOf(peer.Hash()) == nil || r.Status().Known != 0 {
+			t.Error("want the peer among the contacts only")
+		}
+	})
+}
+
+func TestNeighbourMustBeWhereItClaims(t *testing.T) {
+	withRecorder(t, func(t *testing.T, r *Router, m *recorder) {
+		peer := newPeer(t)
+		for from, want := range map[string]bool{"127.1.0.1": true, "127.2.0.1": false, "::1": false} {
+			if m.remote = netip.MustParseAddr(from); r.reachable(peer) != want {
+				t.Errorf("connected from %s: reachable is %v", from, !want)
+			}
+		}
+	})
+}
+
+func TestBuildThroughItself(t *testing.T) {
+	withRecorder(t, func(t *testing.T, r *Router, _ *recorder) {
+		if err := r.NewPool(PoolConfig{}).BuildThrough(t.Context(), []i2p.Hash{r.Hash()}, false); !errors.Is(err, i2p.ErrInvalid) {
+			t.Errorf("%v, want ErrInvalid", err)
+		}
+	})
+}
+
+func TestUnpublishableAddress(t *testing.T) {
+	for address, ok := range map[string]bool{"0.0.0.0:1": false, "[::]:1": false, "192.168.1.5:1": false, "100.64.0.1:1": false, "91.1.1.2:1": true} {
+		c := Config{Dir: "unused", Network: &Network{ID: 99, Simulated: &recorder{}}, Addresses: []netip.AddrPort{netip.MustParseAddrPort(address)}}
+		if err := c.complete(); (err == nil) != ok {
+			t.Errorf("%s: %v", address, err)
+		}
+	}
+}

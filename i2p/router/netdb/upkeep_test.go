@@ -1,0 +1,309 @@
+package netdb
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/i2np"
+)
+
+// closest returns the known floodfills, the closest to key first.
+func (n *network) closest(key i2p.Hash) (all []*router) {
+	for _, ri := range n.db.Floodfills(key, nil) {
+		all = append(all, n.all[ri.Hash()])
+	}
+	return all
+}
+
+func (r *router) holdLeaseSet(key i2p.Hash, signed []byte) {
+	r.entries[key] = i2np.DatabaseStore{Key: key, Type: i2p.StoreLeaseSet2, Data: signed}
+}
+
+// name makes r point to others, and serve their RouterInfos.
+func (r *router) name(others ...*router) {
+	for _, other := range others {
+		hash := other.info.Hash()
+		r.names, r.entries[hash] = append(r.names, hash), i2np.DatabaseStore{Key: hash, Data: i2np.StoredRouterInfo(other.info)}
+	}
+}
+
+// A floodfill with an older RouterInfo is still asked first if it is the closest.
+func TestLookupByDistance(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t, 20)
+		time.Sleep(5 * time.Hour)
+		signed, key := newLeaseSet(t)
+		all := n.closest(key)
+		for _, r := range all[1:] {
+			r.sign(t, "XfR", time.Now(), nextHost())
+			n.add(t, r, true)
+		}
+		all[0].holdLeaseSet(key, signed)
+		if _, err := n.client.FindLeaseSet(t.Context(), key, n.route); err != nil || n.asked != 1 {
+			t.Errorf("%v after %d queries, want success after 1", err, n.asked)
+		}
+	})
+}
+
+// Late replies count, and the timeout adapts so that later exchanges need a single query.
+func TestSlowReplies(t *testing.T) {
+	for _, delay := range []time.Duration{2 * time.Second, 5 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newNetwork(t, 3)
+			n.delay = delay
+			signed, key := newLeaseSet(t)
+			n.closest(key)[0].holdLeaseSet(key, signed)
+			start := time.Now()
+			if _, err := n.client.FindLeaseSet(t.Context(), key, n.route); err != nil || time.Since(start) != delay {
+				t.Errorf("replies after %v: %v after %v", delay, err, time.Since(start))
+			}
+			before := n.asked
+			if _, err := n.client.Store(t.Context(), key, i2p.StoreLeaseSet2, signed, n.route); err != nil || n.asked != before+1 {
+				t.Errorf("replies after %v: %v with %d stores, want 1", delay, err, n.asked-before)
+			}
+		})
+	}
+}
+
+// Publication is confirmed by a floodfill that only the lookup's replies reveal.
+func TestPublishWithFewKnown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t, 3)
+		signed, key := newLeaseSet(t)
+		unknown := n.add(t, newRouter(t, "XfR", time.Now()), false)
+		unknown.holdLeaseSet(key, signed)
+		n.closest(key)[1].name(unknown)
+		if err := n.client.PublishLeaseSet(t.Context(), signed, n.route); err != nil || n.db.Stats().StoresConfirmed != 1 {
+			t.Errorf("%v, %+v; want success after one store", err, n.db.Stats())
+		}
+	})
+}
+
+// Acknowledgements alone confirm nothing, nor does a reply that nobody was asked for.
+func TestPublishUnconfirmed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t, 10)
+		n.delay = time.Second
+		signed, key := newLeaseSet(t)
+		for _, r := range n.all {
+			r.discards = true
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+		defer cancel()
+		go func() {
+			for ; ctx.Err() == nil; time.Sleep(time.Second / 2) {
+				n.client.Handle(i2np.New(i2np.TypeDatabaseStore, i2np.DatabaseStore{Key: key, Type: i2p.StoreLeaseSet2, Data: signed}.Body()))
+			}
+		}()
+		err := n.client.PublishLeaseSet(ctx, signed, n.route)
+		if stores := n.db.Stats().StoresConfirmed; !errors.Is(err, context.DeadlineExceeded) || stores < 3 || stores > 7 {
+			t.Errorf("%v after %d stores, want a timeout after 3 to 7", err, stores)
+		}
+		time.Sleep(time.Second)
+	})
+}
+
+// Silent floodfills that are closest to a key do not keep it from being stored.
+func TestSilentFloodfills(t *testing.T) {
+	for name, row := range map[string]struct {
+		host    func() string
+		queries int // until a store is acknowledged
+	}{
+		"no address":    {func() string { return "" }, 1},
+		"IPv6 only":     {func() string { return "2a00::1" }, 1},
+		"one network":   {func() string { return "99.1.0.1" }, 2},
+		"many networks": {nextHost, maxAsked + 1},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n, key := newNetwork(t, 20), i2p.Hash{1}
+			for _, r := range n.closest(key)[:maxAsked] {
+				r.silent = true
+				r.sign(t, "XfR", time.Now().Add(time.Second), row.host())
+				n.add(t, r, true)
+			}
+			_, err := n.client.Store(t.Context(), key, i2p.StoreLeaseSet2, nil, n.route)
+			if err != nil {
+				_, err = n.client.Store(t.Context(), key, i2p.StoreLeaseSet2, nil, n.route)
+			}
+			if err != nil || n.asked != row.queries {
+				t.Errorf("%s: %v after %d queries, want success after %d", name, err, n.asked, row.queries)
+			}
+		})
+	}
+}
+
+// A Destination asks for a named router whether its router knows it, is it, or neither. It does
+// not use floodfills that the router learns later, and what it learns stays with it.
+func TestForkIsIsolated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, key := newNetwork(t, 2*forkMinimum), i2p.Hash{1}
+		n.client.db = n.db.Fork()
+		sibling := n.db.Fork()
+		self, known, unknown := newRouter(t, "XR", time.Now()), newRouter(t, "XR", time.Now()), newRouter(t, "XfR", time.Now())
+		n.db.config.Self = self.info.Hash()
+		n.add(t, known, true)
+		n.add(t, unknown, false)
+		n.closest(key)[0].name(self, known, unknown)
+		n.delay = time.Second
+		if _, err := n.client.FindLeaseSet(t.Context(), key, n.route); !errors.Is(err, ErrNotFound) {
+			t.Fatal(err)
+		}
+		if n.asked != maxAsked+3 || n.client.db.Get(self.info.Hash()) == nil {
+			t.Errorf("%d queries, want %d and one for each of 3 named routers", n.asked, maxAsked)
+		}
+		if sibling.maintainFork(); n.db.Get(unknown.info.Hash()) != nil || sibling.Get(unknown.info.Hash()) != nil {
+			t.Error("what a Destination learned reached the router or another Destination")
+		}
+		later := n.add(t, newRouter(t, "XfR", time.Now()), true)
+		if n.client.db.maintainFork(); n.client.db.Get(later.info.Hash()) != nil {
+			t.Error("what the router learned reached a running Destination")
+		}
+		time.Sleep(2 * maxAge)
+		if n.client.db.maintainFork(); n.client.db.Get(later.info.Hash()) == nil {
+			t.Error("a Destination without usable floodfills got none from the router")
+		}
+	})
+}
+
+func TestFindOwnRouter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, self := newNetwork(t, 1), newRouter(t, "XR", time.Now())
+		n.db.config.Self = self.info.Hash()
+		n.closest(i2p.Hash{})[0].name(self)
+		if ri, err := n.client.FindRouter(t.Context(), self.info.Hash(), n.route); ri == nil || err != nil {
+			t.Errorf("got %v, %v", ri, err)
+		}
+	})
+}
+
+// A site with another type of LeaseSet is not reported as absent.
+func TestUnsupportedLeaseSet(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t, 5)
+		signed, key := newLeaseSet(t)
+		n.closest(key)[0].entries[key] = i2np.DatabaseStore{Key: key, Type: i2p.StoreLeaseSet, Data: signed}
+		if _, err := n.client.FindLeaseSet(t.Context(), key, n.route); !errors.Is(err, i2p.ErrUnsupported) {
+			t.Errorf("%v, want ErrUnsupported", err)
+		}
+		n.closest(key)[4].holdLeaseSet(key, signed)
+		if _, err := n.client.FindLeaseSet(t.Context(), key, n.route); err != nil {
+			t.Errorf("one floodfill's claim hid a LeaseSet2: %v", err)
+		}
+	})
+}
+
+func TestExpiredOfflineSignature(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		owner, transient := must(i2p.GenerateKeys()), must(i2p.GenerateKeys())
+		ls := i2p.LeaseSet2{
+			Destination: owner.Destination, Published: time.Now(), Expires: time.Now().Add(10 * time.Minute),
+			Offline: must(i2p.SignOffline(owner, transient.Destination.SigningKey(), time.Now().Add(time.Minute))),
+			Keys:    []i2p.EncryptionKey{{Type: i2p.CryptoX25519, Key: make([]byte, 32)}},
+		}
+		n, key, signed := newNetwork(t, 1), owner.Destination.Hash(), must(ls.Sign(transient))
+		n.closest(key)[0].holdLeaseSet(key, signed)
+		if _, err := n.client.FindLeaseSet(t.Context(), key, n.route); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if _, err := n.client.FindLeaseSet(t.Context(), key, n.route); !errors.Is(err, ErrNotFound) {
+			t.Errorf("lookup: %v, want ErrNotFound", err)
+		}
+		if err := n.client.PublishLeaseSet(t.Context(), signed, n.route); !errors.Is(err, i2p.ErrSignature) {
+			t.Errorf("publication: %v, want ErrSignature", err)
+		}
+	})
+}
+
+// Expiry leaves enough of each kind, and the routers in use.
+func TestExpiryFloor(t *testing.T) {
+	now := time.Now()
+	inUse := newRouter(t, "XR", now.Add(-20*time.Hour)).info
+	db := New(Config{Network: 99, Now: func() time.Time { return now }, Keep: func(h i2p.Hash) bool { return h == inUse.Hash() }})
+	must(0, db.Add(inUse))
+	for i := range 500 {
+		must(0, db.Add(newRouter(t, []string{"XR", "XfR"}[i%2], now.Add(-10*time.Hour)).info))
+	}
+	for _, extra := range []int{1, 0} {
+		db.Expire()
+		if routers, floodfills := db.Len(); floodfills != floodfillFloor || routers != floodfillFloor+routerFloor+extra {
+			t.Errorf("%d routers and %d floodfills are left", routers, floodfills)
+		}
+		now = now.AddDate(0, 1, 0)
+	}
+}
+
+func TestSeedAges(t *testing.T) {
+	const day = 24 * time.Hour
+	db := New(Config{Network: 99})
+	for age, want := range map[time.Duration]error{30 * time.Hour: nil, 179 * day: nil, 181 * day: ErrOutOfDate, -day: nil} {
+		r := newRouter(t, "XR", time.Now().Add(-age))
+		if err := db.Seed(r.info); !errors.Is(err, want) {
+			t.Errorf("%v old: %v, want %v", age, err, want)
+		}
+		r.sign(t, "XR", time.Now(), nextHost())
+		if err := db.Add(r.info); err != nil {
+			t.Errorf("%v old: not replaced by a current one: %v", age, err)
+		}
+	}
+}
+
+func TestLimitPerNetwork(t *testing.T) {
+	for _, format := range []string{"99.1.%d.1", "::ffff:99.1.%d.1", "2a00:1:%d::1"} {
+		db := New(Config{Network: 99})
+		for i := range 2 * maxPerNetwork {
+			r := newRouter(t, "XR", time.Now().Add(-time.Minute))
+			must(0, db.Add(r.info)) // moving there later is no way around the limit
+			r.sign(t, "XR", time.Now(), fmt.Sprintf(format, i))
+			if err := db.Add(r.info); errors.Is(err, ErrTooMany) != (i >= maxPerNetwork) {
+				t.Errorf("%s, router %d: %v", format, i, err)
+			}
+		}
+		for _, ri := range db.Routers() {
+			db.Remove(ri.Hash())
+		}
+		if len(db.networks) != 0 {
+			t.Errorf("an empty database counts %v", db.networks)
+		}
+	}
+}
+
+// No reply makes a lookup panic, hang or return another Destination's LeaseSet.
+func FuzzReply(f *testing.F) {
+	signed, _ := newLeaseSet(f)
+	key, floodfill := i2p.Hash{1}, newRouter(f, "XfR", time.Now()).info
+	f.Add(true, i2np.DatabaseStore{Type: i2p.StoreLeaseSet2, Data: signed}.Body()[i2p.HashSize:])
+	f.Add(true, i2np.DatabaseStore{Data: i2np.StoredRouterInfo(floodfill)}.Body()[i2p.HashSize:])
+	f.Add(false, i2np.SearchReply{Peers: []i2p.Hash{key, {2}, {2}, floodfill.Hash()}}.Body()[i2p.HashSize:])
+	f.Fuzz(func(t *testing.T, store bool, body []byte) {
+		synctest.Test(t, func(t *testing.T) {
+			n := newNetwork(t, 0)
+			must(0, n.db.Seed(floodfill))
+			route := Route{Send: func(_ *i2p.RouterInfo, m i2np.Message) error {
+				reply := i2np.New(i2np.TypeSearchReply, slices.Concat(m.Body[:i2p.HashSize], body))
+				if store {
+					reply.Type = i2np.TypeDatabaseStore
+				}
+				n.client.Handle(reply)
+				return nil
+			}}
+			_, err := n.client.FindLeaseSet(t.Context(), key, func() (Route, error) { return route, nil })
+			if queries := n.db.Stats().Queries; err == nil || queries > 1+maxNamed || len(n.client.asked) > 0 {
+				t.Errorf("%v after %d queries; %d still registered", err, queries, len(n.client.asked))
+			}
+		})
+	})
+}
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}

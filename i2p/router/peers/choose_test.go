@@ -1,0 +1,126 @@
+package peers
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+)
+
+// add adds n routers whose hosts follow format, and returns their hashes.
+func (w *world) add(t testing.TB, n int, format, caps string) (added []i2p.Hash) {
+	for i := range n {
+		ri := newRouter(t, fmt.Sprintf(format, i), i2p.Mapping{"caps": caps})
+		w.routers, added = append(w.routers, ri), append(added, ri.Hash())
+	}
+	return added
+}
+
+// Routers that the other hops cannot reach, or that claim to be slow, are not chosen.
+func TestUnsuitableHops(t *testing.T) {
+	w := newWorld(t, 100, nil)
+	w.config.Reachable = func(ri *i2p.RouterInfo) bool { return !strings.Contains(ri.Addresses[0].Options["host"], ":") }
+	unsuitable := map[string][]i2p.Hash{
+		"IPv6 only": w.add(t, 20, "2a00:%d::1", "XR"), "Yggdrasil": w.add(t, 20, "201:%d::1", "XR"),
+		"class L": w.add(t, 50, "50.%d.0.1", "LR"), "congested": w.add(t, 50, "51.%d.0.1", "XRD"),
+	}
+	for i := range 500 {
+		for _, hop := range choose(t, w, Request{Length: 2 + i%3, Listed: i%2 == 0, Key: [32]byte{byte(i)}}) {
+			for kind, routers := range unsuitable {
+				if slices.Contains(routers, hop) {
+					t.Fatalf("chose a hop that is %s", kind)
+				}
+			}
+		}
+	}
+	choose(t, newWorld(t, 10, i2p.Mapping{"caps": "LR"}), Request{Length: 3}) // unless all are slow
+}
+
+// An SSU2 address is a claim that no connection of ours would check.
+func TestUncheckedAddress(t *testing.T) {
+	ri := newRouter(t, "1.2.3.4", nil)
+	if ri.Addresses[0].Style = "SSU2"; eligible(ri) {
+		t.Error("a router without an NTCP2 address is eligible")
+	}
+}
+
+func TestProvenPeersComeFirst(t *testing.T) {
+	w := newWorld(t, 300, nil)
+	proven := w.add(t, maxFast, "50.%d.0.1", "OR")
+	w.Accepted(proven, maxFast*2*time.Second)
+	if fast := w.Fast(); len(fast) != maxFast || slices.ContainsFunc(fast, func(h i2p.Hash) bool { return !slices.Contains(proven, h) }) {
+		t.Error("an untried peer ranks before one that accepted a slow build")
+	}
+}
+
+// Many identities in one network get few places, however well they perform.
+func TestOneNetwork(t *testing.T) {
+	for identities, wantFast := range map[int]int{5: 1, 200: 0} {
+		w := newWorld(t, 200, nil)
+		w.config.Strict = true
+		crowd := w.add(t, identities, "99.1.%d.1", "XR")
+		w.Accepted(crowd, time.Second)
+		count := func(hops []i2p.Hash) int {
+			return len(slices.DeleteFunc(slices.Clone(hops), func(h i2p.Hash) bool { return !slices.Contains(crowd, h) }))
+		}
+		neighbours, gateways := 0, 0
+		for i := range 2000 {
+			hops := choose(t, w, Request{Length: 3, Listed: true, Key: [32]byte{byte(i), byte(i >> 8)}})
+			if neighbours, gateways = neighbours+count(hops[:1]), gateways+count(hops[2:]); count(hops) > 1 {
+				t.Fatal("two hops of one network")
+			}
+		}
+		if count(w.Fast()) != wantFast || neighbours > 100*wantFast || gateways > 60 {
+			t.Errorf("%d identities: %d fast, neighbour of %d and gateway of %d in 2000 tunnels", identities, count(w.Fast()), neighbours, gateways)
+		}
+	}
+}
+
+func TestStrictNeverRelaxes(t *testing.T) {
+	oneNetwork := newWorld(t, 0, nil)
+	oneNetwork.add(t, 50, "99.1.%d.1", "XR")
+	for _, w := range []*world{oneNetwork, newWorld(t, 50, i2p.Mapping{"family": "one"})} {
+		choose(t, w, Request{Length: 3})
+		w.config.Strict = true
+		w.Reload()
+		if _, err := w.Choose(Request{Length: 3}); !errors.Is(err, ErrTooFew) {
+			t.Errorf("%v, want ErrTooFew", err)
+		}
+	}
+}
+
+// When every peer has failed, they are tried again; unconfirmed failures can be undone.
+func TestForgive(t *testing.T) {
+	w := newWorld(t, 0, nil)
+	all := w.add(t, 10, "50.%d.0.1", "XR")
+	w.Accepted(all, time.Second)
+	w.Unreachable(all[0])
+	w.clock = w.clock.Add(time.Second)
+	for _, h := range all[1:] {
+		w.Unreachable(h)
+	}
+	w.Confirm(w.clock)
+	choose(t, w, Request{Length: 3})
+	w.Forgive()
+	if fast := w.Fast(); len(fast) != 9 || slices.Contains(fast, all[0]) || !w.Proven(all[1]) {
+		t.Errorf("%d fast peers, want all but the one whose failure was confirmed", len(fast))
+	}
+}
+
+func TestProfilesAge(t *testing.T) {
+	w, refuser := newWorld(t, 0, nil), i2p.Hash{1}
+	for range 10 {
+		w.Declined(refuser)
+	}
+	if p := w.profiles[refuser]; p.usable(w.clock.Add(time.Hour)) || !p.usable(w.clock.Add(3*time.Hour)) {
+		t.Error("ten refusals should exclude a peer for more than one hour, and less than three")
+	}
+	w.clock = w.clock.Add(forgottenAfter)
+	if w.Declined(i2p.Hash{2}); w.profiles[refuser] != nil {
+		t.Error("an old profile stays in memory")
+	}
+}
