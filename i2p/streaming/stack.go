@@ -277,6 +277,17 @@ func (s *Stack) Streams(remote i2p.Hash) int {
 	return len(s.peers[remote])
 }
 
+// RoundTrip returns the longest smoothed round-trip time of the streams with a peer, 0 if none is
+// measured.
+func (s *Stack) RoundTrip(remote i2p.Hash) (longest time.Duration) {
+	for _, st := range s.streamsWith(remote) {
+		st.mu.Lock()
+		longest = max(longest, st.congestion.srtt)
+		st.mu.Unlock()
+	}
+	return longest
+}
+
 // streamsWith returns the streams with a peer.
 func (s *Stack) streamsWith(remote i2p.Hash) []*Stream {
 	s.mu.RLock()
