@@ -244,8 +244,10 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops []Hop, inbound boo
 				return nil, 0, err
 			}
 		}
+		m.Urgent = true
 		err = other.out.SendToRouter(first.Router, m)
 	} else {
+		m.Urgent = true // like the requests that we pass on
 		err = t.cfg.Router.Send(first.Router, m)
 	}
 	if err != nil {

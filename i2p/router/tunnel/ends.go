@@ -75,6 +75,7 @@ type Outbound struct {
 	number uint32 // at the first hop
 	layers layers
 	packer *packer
+	urgent bool // of the messages being sent
 }
 
 func newOutbound(t *Tunnels, p *path, number uint32, ls layers) *Outbound {
@@ -106,6 +107,7 @@ func (out *Outbound) send(to target, ms []i2np.Message) error {
 	if time.Now().After(out.ends) {
 		return fmt.Errorf("send by a tunnel that has ended: %w", ErrNoTunnel)
 	}
+	out.urgent = len(ms) == 1 && ms[0].Urgent
 	var err error
 	for _, m := range ms {
 		if err = out.packer.add(to, m); err != nil {
@@ -118,7 +120,9 @@ func (out *Outbound) send(to target, ms []i2np.Message) error {
 func (out *Outbound) emit(b []byte) error {
 	binary.BigEndian.PutUint32(b, out.number)
 	out.layers.undo(b)
-	return out.t.cfg.Router.Send(out.hops[0].Router, dataMessage(b))
+	m := dataMessage(b)
+	m.Urgent = out.urgent
+	return out.t.cfg.Router.Send(out.hops[0].Router, m)
 }
 
 func dataMessage(b []byte) i2np.Message {

@@ -156,7 +156,7 @@ func (x *transits) build(from i2p.Hash, m i2np.Message) {
 		code = accepted
 	}
 	records.answer(place, &keys, code)
-	reply := i2np.Message{Type: i2np.TypeShortBuild, ID: q.messageID, Expires: now.Add(i2np.Lifetime), Body: records}
+	reply := i2np.Message{Type: i2np.TypeShortBuild, ID: q.messageID, Expires: now.Add(i2np.Lifetime), Body: records, Urgent: true}
 	if q.endpoint {
 		reply.Type = i2np.TypeShortBuildReply
 		reply = GatewayMessage(q.next, i2np.SealTagged(keys.garlic, i2np.Clove{Message: reply}))
@@ -251,6 +251,7 @@ type transit struct {
 	packer *packer    // a gateway's
 	waits  bool       // for flush
 	end    *assembler // an endpoint's
+	decoy  time.Time  // when the next message is urgent
 }
 
 // data passes on a tunnel message, with our layer added. At an endpoint that is the
@@ -302,7 +303,13 @@ func (hop *transit) gateway(m i2np.Message) {
 func (hop *transit) forward(b []byte) error {
 	binary.BigEndian.PutUint32(b, hop.number)
 	hop.layer.encrypt(b)
-	return hop.x.t.cfg.Router.Send(hop.next, dataMessage(b))
+	m := dataMessage(b)
+	// The next hop can see from the expirations that tests of our own tunnels overtake a queue, so
+	// messages of a transit tunnel do that as often.
+	if m.Urgent = m.Expires.After(hop.decoy); m.Urgent {
+		hop.decoy = m.Expires.Add(between(testEarliest, testLatest))
+	}
+	return hop.x.t.cfg.Router.Send(hop.next, m)
 }
 
 // deliver sends on what comes out of a tunnel at its endpoint.

@@ -173,6 +173,7 @@ func (p *Pool) roundTrip(pair pair) {
 	p.mu.Unlock()
 	status := i2np.New(i2np.TypeDeliveryStatus, i2np.DeliveryStatus{ID: newNumber(), At: sent}.Body())
 	m, lease := i2np.SealTagged(key, i2np.Clove{Message: status}), pair.in.in.lease
+	m.Urgent = true // our own queue says nothing about the tunnel
 	if pair.out.out.SendToTunnel(lease.Gateway, lease.Tunnel, m) != nil {
 		return
 	}

@@ -67,3 +67,22 @@ func TestSlowNetwork(t *testing.T) {
 		}
 	})
 }
+
+// Tunnels pass their tests and are renewed although the send queue lets only urgent messages out.
+func TestFullSendQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newNetwork(t, 10, unlimited)
+		net.meddle = func(from, _ *node, m i2np.Message) (int, time.Duration) {
+			if from == net.order[0] && !m.Urgent {
+				return 0, 0
+			}
+			return 1, 0
+		}
+		p := startPool(t, net, PoolConfig{Inbound: 2, Outbound: 2})
+		time.Sleep(life)
+		waitFull(t, p, time.Minute)
+		if results := net.order[0].built(); len(results) != 1 {
+			t.Errorf("results %v, want only successes", results)
+		}
+	})
+}
