@@ -23,10 +23,10 @@ const (
 	smallest    = stateAt + sha256.Size
 )
 
-// startOver says how to go on without the last state. New LeaseSets are then dated by the clock,
+// restartDelay says when to go on without the last state. New LeaseSets are then dated by the clock,
 // and earlier ones are dated less than two minutes ahead of it (balancer.MaxAhead, and some more
 // for urgent ones).
-const startOver = "use an empty directory, no sooner than two minutes after the last program that signed for this Destination has ended"
+const restartDelay = "no sooner than two minutes after the last program that signed for this Destination has ended"
 
 // encode returns the content of the file.
 func encode(term uint64, state *ledger.State) ([]byte, error) {
@@ -76,7 +76,8 @@ func read(dir string) (term uint64, state *ledger.State, err error) {
 	case errors.Is(err, ledger.ErrVersion):
 		return 0, nil, fmt.Errorf("%s: %w", path, err)
 	case err != nil:
-		return 0, nil, fmt.Errorf("%s: %w; %s", path, err, startOver)
+		return 0, nil, fmt.Errorf("%s: %w; remove only this file, since the directory may hold the only copy of the Destination's keys, and start again %s",
+			path, err, restartDelay)
 	}
 	return term, state, nil
 }
@@ -103,8 +104,9 @@ func removeTemporary(dir string) {
 func refuseRaft(dir string) error {
 	for _, name := range []string{ledger.RaftFile, filepath.Join("raft", ledger.RaftFile), filepath.Join("b1", "raft", ledger.RaftFile)} {
 		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
-			return fmt.Errorf("%s has the state of a balancer on raft (%s), which one that is alone does not read; %s: %w",
-				dir, name, startOver, ledger.ErrInvalid)
+			return fmt.Errorf("%s has the state of a balancer on raft (%s), which one that is alone does not read; keep it, since it may hold the only copy of the Destination's keys, "+
+				"and start with those keys and a new directory, %s: %w",
+				dir, name, restartDelay, ledger.ErrInvalid)
 		}
 	}
 	return nil

@@ -175,7 +175,7 @@ func TestDamagedFileIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = Open(dir)
-	if !errors.Is(err, ledger.ErrCorrupt) || !strings.Contains(err.Error(), path) || !strings.Contains(err.Error(), "empty directory") {
+	if !errors.Is(err, ledger.ErrCorrupt) || !strings.Contains(err.Error(), path) || !strings.Contains(err.Error(), "remove only this file") {
 		t.Errorf("error %v, want one that names the file and what to do", err)
 	}
 	if err := os.WriteFile(path, good, 0o600); err != nil {

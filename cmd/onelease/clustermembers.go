@@ -174,7 +174,7 @@ type removal struct {
 }
 
 var removals = map[pki.Role]removal{
-	pki.Balancer: {clusterpb.ChangeRequest_KIND_REMOVE, "Removed balancer %s. Delete its directory: it holds the sealed keys."},
+	pki.Balancer: {clusterpb.ChangeRequest_KIND_REMOVE, "Removed balancer %s. Its directory still holds the sealed keys: destroy it only once you have checked that another balancer or a backup has them."},
 	pki.Frontend: {clusterpb.ChangeRequest_KIND_REMOVE_FRONTEND, "Removed frontend %s."},
 	pki.Backend:  {clusterpb.ChangeRequest_KIND_REMOVE_BACKEND, "Removed backend %s. A permission to sign that it holds is good until it ends."},
 	pki.Guest:    {clusterpb.ChangeRequest_KIND_REMOVE_GUEST, "Removed guest %s. Take it out of --guests-of of the frontends, which do not know."},

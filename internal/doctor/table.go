@@ -81,7 +81,7 @@ var Table = []Check{
 		{"file-open", Fail, "Others may read or write a file with a secret",
 			"chmod 600 FILE. If others use this machine, take the secret for known to them: anybody with a key file can run the Destination"},
 		{"ca-open", Warn, "A balancer's CA key is not sealed: an earlier version has left it open, and a copy of the directory is the cluster",
-			"Start the balancer with the passphrase or identity of the Destination's keys, or unlock it: it seals ca.key and removes it. Delete copies of the file"},
+			"Start the balancer with the passphrase or identity of the Destination's keys, or unlock it: it seals ca.key and removes it. Once ca.key.sealed is there and backed up, delete copies of the unsealed ca.key"},
 	}},
 	{checkDisk, "There is room to write", fileLimit, []Fault{
 		{"disk-full", Fail, "Less than 16 MiB are free, or no inode",

@@ -23,6 +23,13 @@ var (
 // ErrText says that a file is not text that can be read.
 var ErrText = errors.New("save it as UTF-8")
 
+// errZeroed is not ErrText: no editor can repair such a file.
+var errZeroed = errors.New("the file has only zero bytes, as after a power cut or a disk fault: restore it from a backup")
+
+func isZeroed(content []byte) bool {
+	return len(content) > 0 && len(bytes.TrimLeft(content, "\x00")) == 0
+}
+
 // Text is content without a byte-order mark, in UTF-8 if the mark is one of UTF-16, and with
 // newlines between lines that only carriage returns end, as old Mac programs write them.
 func Text(content []byte) []byte {
@@ -53,10 +60,13 @@ func decode(content []byte) []byte {
 }
 
 // CheckText returns ErrText, and the line, if text is not UTF-8 or has zero bytes, as UTF-16
-// without a mark.
+// without a mark. A text of nothing but zero bytes is reported as damaged.
 func CheckText(text []byte) (line int, err error) {
 	if utf8.Valid(text) && bytes.IndexByte(text, 0) < 0 {
 		return 0, nil
+	}
+	if isZeroed(text) {
+		return 1, errZeroed
 	}
 	for each := range bytes.Lines(text) {
 		line++
@@ -72,6 +82,9 @@ func CheckText(text []byte) (line int, err error) {
 
 // TextOf is Text, and an error with the line if CheckText finds one.
 func TextOf(content []byte) ([]byte, error) {
+	if isZeroed(content) {
+		return nil, Mistake(errZeroed)
+	}
 	text := Text(content)
 	if line, err := CheckText(text); err != nil {
 		return nil, Mistake(fmt.Errorf("line %d: %w", line, err))
@@ -169,6 +182,8 @@ func ExplainBinary(err error, content []byte) error {
 	switch {
 	case err == nil || len(content) == 0:
 		return err
+	case isZeroed(content):
+		cause = errZeroed
 	case IsText(text):
 		cause = errEncoded
 	case IsText(bytes.ReplaceAll(content, []byte{0}, nil)):
