@@ -158,6 +158,7 @@ func (d *Hosted) close() {
 	if d.own != nil {
 		published = d.store.State().Destination(d.hash).LastPublished
 		d.note("routers", d.own.end()) // closes the store
+		d.hosting.drops.remove(d.own.endpoint)
 	}
 	if d.lead != nil {
 		d.lead.end()
@@ -454,6 +455,7 @@ func (d *Hosted) startOwn(cfg backend.Config, publish bool) error {
 	if d.own, err = startOwnRouters(d.note, &config, d.store, endpoint.PublisherConfig{Unpublished: !publish}); err != nil {
 		return err
 	}
+	h.drops.add(d.own.endpoint)
 	cfg.Destination, cfg.Signer, cfg.Offline = d.keys.Destination, d.keys, d.keys.Offline
 	cfg.Logger = cmp.Or(cfg.Logger, log)
 	cfg.Neighbors, cfg.Endpoint, cfg.Frontends = &h.neighbors, d.own.endpoint, nil

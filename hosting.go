@@ -86,8 +86,9 @@ type Hosting struct {
 	past   past
 
 	neighbors backend.Neighbors
-	visitor   *Hosted // looks up others above routers of Onelease, else nil
-	lines     part    // to routers and Frontends; they end last
+	visitor   *Hosted    // looks up others above routers of Onelease, else nil
+	drops     dropTotals // on Onelease routers
+	lines     part       // to routers and Frontends; they end last
 }
 
 // An Opening is a Destination to be hosted.

@@ -107,3 +107,20 @@ groups:
         annotations:
           summary: Somebody guesses passwords of the SAM bridge
           description: Or a client has an old one, and tries on.
+
+      - alert: OneleaseBuildsFail
+        expr: >-
+          sum without (result) (rate(onelease_router_builds_total{result="succeeded"}[30m]))
+          < 0.05 * sum without (result) (rate(onelease_router_builds_total[30m]))
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "under 5 % of the tunnel builds of {{ $labels.instance }} succeed"
+          description: Check the router's status for clock and address problems. Otherwise the I2P network is congested.
+
+      - alert: OneleaseRouterFlaps
+        expr: increase(onelease_backend_router_losses_total[30m]) > 3
+        labels: {severity: warning}
+        annotations:
+          summary: "the connection to router {{ $labels.router }} keeps failing"
+          description: Check the network between the site and that router.

@@ -359,7 +359,7 @@ func (v backendView) text(w io.Writer) {
 			note = either(f.Draining, "drains", "")
 		}
 		rows = append(rows, []string{
-			f.Name, f.State, span(time.Since(f.Since)), strconv.Itoa(f.Remotes), strconv.Itoa(f.Stranded),
+			f.Name, f.State, either(f.Since.IsZero(), "-", span(time.Since(f.Since))), strconv.Itoa(f.Remotes), strconv.Itoa(f.Stranded),
 			strconv.FormatUint(f.PacketsIn, 10), strconv.FormatUint(f.PacketsOut, 10), strconv.FormatUint(f.Dropped, 10), note,
 		})
 	}

@@ -105,6 +105,7 @@ type fileView struct {
 	Role     string        `json:"role"`
 	OK       bool          `json:"ok"`
 	Problems []problemView `json:"problems"`
+	Warnings []string      `json:"warnings,omitempty"`
 }
 
 type problemView struct {
@@ -117,6 +118,9 @@ func (v configView) text(w io.Writer) {
 	for _, f := range v {
 		if f.OK {
 			fmt.Fprintf(w, "%s: ok, for onelease %s\n", f.File, f.Role)
+		}
+		for _, warning := range f.Warnings {
+			fmt.Fprintf(w, "%s: warning: %s\n", f.File, warning)
 		}
 		for _, p := range f.Problems {
 			fmt.Fprintf(w, "%s: %s\n", f.File, p.Error)
@@ -152,11 +156,12 @@ func checkFile(path, asked string) (fileView, error) {
 	}
 	config := r.empty()
 	doc, err := strict.ReadFile(path, config)
+	var warnings []string
 	if err == nil {
-		err = doc.Locate(r.check(config))
+		warnings, err = doc.Warnings(), doc.Locate(r.check(config))
 	}
 	found := problemsOf(err)
-	return fileView{path, r.name, len(found) == 0, found}, nil
+	return fileView{path, r.name, len(found) == 0, found, warnings}, nil
 }
 
 // problemsOf returns the mistakes that an error has.

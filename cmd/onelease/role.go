@@ -134,8 +134,8 @@ func (c *configFile) read(cmd *cobra.Command, into any) (err error) {
 		if c.doc, err = strict.ReadFile(c.path, into); err != nil {
 			return wrongUse(cmd, fmt.Errorf("configuration: %w", inFile(c.path, err)))
 		}
-		for _, moved := range c.doc.Moved() {
-			fmt.Fprintf(cmd.ErrOrStderr(), "onelease: warning: %s: %s\n", c.path, moved)
+		for _, warning := range c.doc.Warnings() {
+			fmt.Fprintf(cmd.ErrOrStderr(), "onelease: warning: %s: %s\n", c.path, warning)
 		}
 	}
 	c.applyTo(cmd, into)
@@ -304,6 +304,9 @@ func (k *keyFlags) applyTo(cmd *cobra.Command, config any) {
 	for _, key := range k.keys {
 		if key.Flag != "-" && key.Table == nil && cmd.Flags().Changed(key.Flag) {
 			fieldOf(v, key.Name).Set(fieldOf(k.with, key.Name))
+			if key.Empty != "" && fieldOf(v, key.Name).IsZero() {
+				fmt.Fprintf(cmd.ErrOrStderr(), "onelease: warning: --%s is empty, so %s\n", key.Flag, key.Empty)
+			}
 		}
 	}
 }

@@ -89,6 +89,13 @@ func (f *routerFlags) config(cmd *cobra.Command) (routerd.Config, error) {
 
 func routerText(s routerd.Status, w io.Writer) {
 	fmt.Fprintf(w, "Router       %s\n", s.Router)
+	switch s.Network {
+	case 0: // a router of an earlier version does not say
+	case 2:
+		fmt.Fprintln(w, "Network      public")
+	default:
+		fmt.Fprintf(w, "Network      private, ID %d\n", s.Network)
+	}
 	fmt.Fprintf(w, "Runs for     %s\n", span(time.Since(s.Since)))
 	fmt.Fprintf(w, "Clients      %d\n", s.Clients)
 	fmt.Fprintf(w, "Peers        %d connected, %d known, %d fast\n", s.Connected, s.Known, s.Fast)

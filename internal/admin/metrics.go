@@ -44,6 +44,13 @@ func MeasureAll[N Number](s *Snapshot, values map[string]N, labels ...string) {
 	}
 }
 
+// MeasureBy adds the values of a metric with one label, by that label's values.
+func MeasureBy[N Number](s *Snapshot, metric string, values map[string]N) {
+	for label, value := range values {
+		Measure(s, metric, value, label)
+	}
+}
+
 // MeasureIf adds 1 for yes and 0 for no.
 func MeasureIf(s *Snapshot, metric string, yes bool, labels ...string) {
 	value := 0

@@ -26,7 +26,7 @@ var Groups = []Group{
 	{RoleBackend, backendMetrics},
 	{RoleSAM, samMetrics},
 	{RoleUp, upMetrics()},
-	{RoleRouter, routerMetrics},
+	{RoleRouter, slices.Concat(routerProcessMetrics, routerMetrics)},
 }
 
 func gauge(name, help string, labels ...string) Metric {
@@ -105,6 +105,9 @@ var leaderMetrics = []Metric{
 var samMetrics = []Metric{
 	gauge("onelease_sam_router_up", "1 while the router, or the frontend beside it, can be reached.", "router"),
 	gauge("onelease_sam_router_destinations", "Destinations that have a session there, or are to get one.", "router"),
+	counter("onelease_sam_router_suspicions_total", "Times that the router became unresponsive (Onelease routers only).", "router"),
+	counter("onelease_sam_router_losses_total", "Times that the connection to it failed (Onelease routers only).", "router"),
+	counter("onelease_sam_messages_dropped_total", "End-to-end messages of all Destinations that were dropped (Onelease routers only).", "reason"),
 	gauge("onelease_sam_destinations", "Destinations that are open, those that open or close included."),
 	gauge("onelease_sam_connections", "Connections of clients, streams among them."),
 	gauge("onelease_sam_sessions", "Sessions, subsessions included.", "style"),
@@ -124,12 +127,16 @@ var samMetrics = []Metric{
 	counter("onelease_sam_datagrams_bad_total", "Datagrams by UDP that made no sense, or named no session that their sender may use."),
 }
 
+var routerProcessMetrics = []Metric{
+	gauge("onelease_router_clients", "Connections of programs that use the router."),
+}
+
+// routerMetrics are those that an embedded router has too.
 var routerMetrics = []Metric{
 	gauge("onelease_router_known", "Routers that this one knows of."),
 	gauge("onelease_router_floodfills", "Those of them that keep the netDB."),
 	gauge("onelease_router_fast", "Routers that tunnels are built through now."),
 	gauge("onelease_router_connected", "Peers that there is a session with."),
-	gauge("onelease_router_clients", "Connections of programs that use the router."),
 	gauge("onelease_router_tunnels", "The router's own tunnels, by direction: inbound or outbound.", "direction"),
 	gauge("onelease_router_carried_tunnels", "Tunnels that are carried for others."),
 	gauge("onelease_router_carried_load", "Part of their bandwidth that these use, 1 for all of it."),
@@ -138,14 +145,28 @@ var routerMetrics = []Metric{
 	counter("onelease_router_sent_bytes_total", "Bytes to peers."),
 	counter("onelease_router_refused_total", "Connections that were not let in, since there were too many."),
 	counter("onelease_router_failed_handshakes_total", "Handshakes that led to no session, both ways."),
+	counter("onelease_router_rejected_total", "Outgoing sessions that the peer closed right after the handshake, as it does if the published address is wrong."),
+	counter("onelease_router_builds_total", "Tunnel builds of the router and its Destinations: succeeded, refused, timed_out, no_connection or failed.", "result"),
+	counter("onelease_router_failed_tunnels_total", "Tunnels that were given up because they failed their tests."),
+	counter("onelease_router_lookups_total", "Lookups in the netDB: found, not_found, or failed if no floodfill answered.", "result"),
+	counter("onelease_router_stores_total", "Stores in the netDB: confirmed by a floodfill, or failed.", "result"),
+	counter("onelease_router_publications_total", "Stored LeaseSets: confirmed by a lookup at another floodfill, or unconfirmed.", "result"),
+	counter("onelease_router_netdb_queries_total", "Messages sent to floodfills."),
+	counter("onelease_router_netdb_timeouts_total", "Those that were not answered in time."),
+	counter("onelease_router_reseeds_total", "Reseeds: succeeded or failed.", "result"),
+	counter("onelease_router_dropped_total", "Messages that the router dropped.", "reason"),
 }
 
-// upMetrics are those of a node that has all parts: of each frontend, with its name, of the
-// balancer, which leads, and of the backend.
-func upMetrics() (all []Metric) {
-	for _, m := range frontendMetrics {
-		m.Labels = append([]string{"frontend"}, m.Labels...)
+// upMetrics are those of a node that has all parts: of each frontend and embedded router, with its
+// name, of the balancer, which leads, and of the backend.
+func upMetrics() []Metric {
+	return slices.Concat(withLabel("frontend", frontendMetrics), withLabel("router", routerMetrics), leaderMetrics, backendMetrics)
+}
+
+func withLabel(label string, metrics []Metric) (all []Metric) {
+	for _, m := range metrics {
+		m.Labels = append([]string{label}, m.Labels...)
 		all = append(all, m)
 	}
-	return slices.Concat(all, leaderMetrics, backendMetrics)
+	return all
 }

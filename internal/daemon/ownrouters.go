@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/onelease/onelease"
@@ -74,23 +75,66 @@ func (c *Config) openRouters() (all []onelease.Router, err error) {
 	return all, nil
 }
 
-// checkOwner adds the checks of a backend above routers of Onelease. It is ready if it stands by
-// for another one, or has a router.
-func (d *Daemon) checkOwner(s *admin.Snapshot, stats backend.Stats) {
-	own := d.node.OwnRouters()
+// checkOwner adds the checks of a backend on Onelease routers. It is ready if it stands by for
+// another one, or can serve new visitors.
+func checkOwner(s *admin.Snapshot, own *onelease.OwnStatus) {
 	if own.StandsBy {
 		s.Need("owner", own.Owner != "", "backend "+own.Owner+" owns the Destination, this one stands by", "no leading balancer has said yet which backend owns the Destination")
 		return
 	}
 	s.Need("owner", true, "this backend owns the Destination", "")
-	away := ""
+	CheckReachable(s, own)
+	up, away := 0, ""
 	for _, r := range own.Routers {
-		if !r.Up {
+		if r.Up {
+			up++
+		} else {
 			away += fmt.Sprintf("; %s: %v", r.Name, r.Err)
 		}
 	}
-	up := len(stats.Frontends)
 	text := fmt.Sprintf("%d of %d up", up, len(own.Routers))
 	s.Need("routers", up > 0, text, text+away)
 	s.Advise("all-routers", away == "", text, text+away)
+}
+
+// CheckReachable adds whether new visitors can be served on Onelease routers, and names the
+// routers that are connected but of no use.
+func CheckReachable(s *admin.Snapshot, own *onelease.OwnStatus) {
+	s.Need("reachable", own.Unreachable == nil, "new visitors can be served", fmt.Sprint(own.Unreachable))
+	for _, r := range own.Routers {
+		switch {
+		case !r.Up || r.Draining: // other checks report these
+		case r.Suspected:
+			s.Advise("serving "+r.Name, false, "", "the router is connected but unresponsive")
+		default:
+			s.Advise("serving "+r.Name, r.Serving, "it has tunnels", "the router has no tunnels for us: see its own status")
+		}
+	}
+}
+
+// MeasureOwn adds the metrics that a backend has only on Onelease routers.
+func MeasureOwn(s *admin.Snapshot, own *onelease.OwnStatus) {
+	for _, r := range own.Routers {
+		admin.Measure(s, "onelease_backend_router_suspicions_total", r.Suspicions, r.Name)
+		admin.Measure(s, "onelease_backend_router_losses_total", r.Losses, r.Name)
+	}
+	admin.MeasureBy(s, "onelease_backend_messages_dropped_total", own.Drops)
+}
+
+// AddDisconnected adds the Onelease routers that a Host omits because they are not connected, so
+// that a dead router shows as down instead of vanishing.
+func AddDisconnected(stats *backend.Stats, own *onelease.OwnStatus) {
+	if own.StandsBy {
+		return
+	}
+	for _, r := range own.Routers {
+		if slices.ContainsFunc(stats.Frontends, func(f backend.FrontendStats) bool { return f.Name == r.Name }) {
+			continue
+		}
+		f := backend.FrontendStats{Name: r.Name, State: backend.LinkConnecting, Draining: r.Draining}
+		if r.Err != nil {
+			f.State, f.Error = backend.LinkWaiting, r.Err.Error()
+		}
+		stats.Frontends = append(stats.Frontends, f)
+	}
 }

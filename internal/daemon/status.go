@@ -121,7 +121,15 @@ type Traffic struct {
 }
 
 // Status returns the present status. It has a meaning while Run runs.
-func (d *Daemon) Status() Status { return d.statusOf(d.host.Stats()) }
+func (d *Daemon) Status() Status { return d.statusOf(d.stats()) }
+
+func (d *Daemon) stats() backend.Stats {
+	stats := d.host.Stats()
+	if d.node != nil {
+		AddDisconnected(&stats, d.node.OwnRouters())
+	}
+	return stats
+}
 
 func (d *Daemon) statusOf(stats backend.Stats) Status {
 	s := StatusOf(stats, d.set, d.since)
@@ -203,13 +211,15 @@ func (u *unit) kind() string {
 
 // Watch returns the backend's checks, metrics and status.
 func (d *Daemon) Watch() *admin.Snapshot {
-	stats := d.host.Stats()
+	stats := d.stats()
 	status := d.statusOf(stats)
 	s := &admin.Snapshot{Role: admin.RoleBackend, Name: status.Name, Status: status}
 	s.Brief = fmt.Sprintf("%d streams, %d remotes", status.Streams, status.Remotes)
 	s.Need("drain", !status.Draining, "none", "it was told to end, and takes nothing new")
 	if d.node != nil {
-		d.checkOwner(s, stats)
+		own := d.node.OwnRouters()
+		checkOwner(s, own)
+		MeasureOwn(s, own)
 	} else {
 		CheckFrontends(s, stats.Frontends)
 	}

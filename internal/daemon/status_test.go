@@ -1,10 +1,12 @@
 package daemon
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/internal/admin"
@@ -22,6 +24,7 @@ func TestWatchMetrics(t *testing.T) {
 	s.Need("drain", true, "none", "")
 	Measure(s, backend.Stats{Frontends: links, SignsUntil: time.Now(), Stalls: backend.StallStats{Resumed: 1}}, false)
 	MeasureService(s, "site", plugin.Stats{})
+	MeasureOwn(s, &onelease.OwnStatus{Routers: []onelease.OwnRouterStatus{{Name: "a"}}, Drops: map[string]uint64{"no_tunnel": 1}})
 	admintest.Complete(t, s)
 }
 
@@ -52,6 +55,12 @@ func TestWatchChecks(t *testing.T) {
 	}{
 		{"one link of two", func(s *admin.Snapshot) { CheckFrontends(s, links) }, 200, "[!] all-frontends: 1 of 2 up; router-2 is waiting: refused\n"},
 		{"no link", func(s *admin.Snapshot) { CheckFrontends(s, links[1:]) }, 503, "[-] frontends: 0 of 1 up"},
+		{"unreachable owner", func(s *admin.Snapshot) {
+			checkOwner(s, &onelease.OwnStatus{Unreachable: errors.New("no lease"), Routers: []onelease.OwnRouterStatus{{Name: "a", Up: true}}})
+		}, 503, "[-] reachable: no lease\n[!] serving a: the router has no tunnels"},
+		{"suspected router", func(s *admin.Snapshot) {
+			checkOwner(s, &onelease.OwnStatus{Routers: []onelease.OwnRouterStatus{{Name: "a", Up: true, Suspected: true}}})
+		}, 200, "[!] serving a: the router is connected but unresponsive"},
 		{"plugin", func(s *admin.Snapshot) {
 			checkService(s, ServiceStatus{Name: "site", Kind: "plugin", Instances: []InstanceStatus{{State: "running"}, {State: "draining"}}})
 		}, 200, "[+] service site: 1 running\n"},

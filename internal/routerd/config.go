@@ -40,7 +40,7 @@ type Config struct {
 	Seeds     []string `toml:"seed" value:"path" example:"/var/lib/onelease/i2pseeds.su3" comment:"path of a reseed file (.su3) or of a stock router's netDb folder, with the first routers, in place of the public servers"`
 	Siblings  []string `toml:"sibling" value:"hash" example:"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=" comment:"hash of another router of yours, as its status shows it: none is ever part of another's tunnels"`
 	Clients   string   `toml:"clients" value:"host:port" example:"10.0.0.5:7670" comment:"host:port, or unix:PATH, where programs that have the access file use the router; router.sock in dir by default"`
-	Network   string   `toml:"network" value:"file" example:"/etc/onelease/network.toml" comment:"file that describes a private network, for tests; the public one by default"`
+	Network   string   `toml:"network" value:"file" example:"/etc/onelease/network.toml" comment:"file that describes a private network, for tests; the public one by default" empty:"the router joins the PUBLIC I2P network"`
 	// Address says where it can be watched, besides at control.sock in Dir.
 	admin.Address
 
@@ -64,6 +64,9 @@ func (c Config) complete() (Config, router.Config, error) {
 	err := cmp.Or(c.check(), c.Address.Check(), strict.CheckAddresses(c))
 	if err == nil {
 		r.Addresses, err = addresses(c.Addresses, "address")
+	}
+	for i, a := range r.Addresses {
+		err = cmp.Or(err, strict.At(router.CheckAddress(a, c.Network != ""), "address", i))
 	}
 	if err == nil {
 		r.Listen, err = addresses(c.Listen, "listen")

@@ -20,6 +20,7 @@ import (
 // A Process is a router with its sockets.
 type Process struct {
 	router  *router.Router
+	server  *link.Server
 	log     *slog.Logger
 	access  *link.Access
 	file    string // of access
@@ -67,6 +68,7 @@ func (p *Process) open(c *Config, config router.Config) (err error) {
 	}
 	p.clients = &counted{Listener: ln}
 	p.router, err = router.Start(context.Background(), config)
+	p.server = &link.Server{Router: p.router, Log: p.log}
 	return err
 }
 
@@ -79,7 +81,7 @@ func (p *Process) Run(ctx context.Context) error {
 	defer watcher.Close()
 	defer p.control.Serve(watcher.Handler(), p.log)()
 	defer p.admin.Show(watcher)()
-	err := link.Serve(ctx, p.clients, p.router, p.log)
+	err := p.server.Serve(ctx, p.clients)
 	if ctx.Err() != nil {
 		err = nil
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/daemon"
 	"github.com/onelease/onelease/internal/routers"
 	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/plugins/sambridge"
@@ -246,6 +247,9 @@ func (b *Bridge) Watch() *admin.Snapshot {
 	bridge, hosts := b.bridge.Status(), b.hosting.Routers()
 	s := &admin.Snapshot{Role: admin.RoleSAM, Status: b.statusOf(bridge, hosts)}
 	s.Brief = fmt.Sprintf("%d Destinations, %d connections, %d streams", b.hosting.Destinations(), bridge.Conns, bridge.Streams)
+	if own := b.hosting.OwnRouters(); own != nil {
+		watchOwn(s, own)
+	}
 	b.checkRouters(s, hosts)
 	for _, r := range hosts {
 		admin.MeasureIf(s, "onelease_sam_router_up", r.Up, r.Name)
@@ -256,17 +260,30 @@ func (b *Bridge) Watch() *admin.Snapshot {
 	return s
 }
 
+// watchOwn adds the checks and metrics that a bridge has only on Onelease routers.
+func watchOwn(s *admin.Snapshot, own *onelease.OwnStatus) {
+	daemon.CheckReachable(s, own)
+	for _, r := range own.Routers {
+		admin.Measure(s, "onelease_sam_router_suspicions_total", r.Suspicions, r.Name)
+		admin.Measure(s, "onelease_sam_router_losses_total", r.Losses, r.Name)
+	}
+	admin.MeasureBy(s, "onelease_sam_messages_dropped_total", own.Drops)
+}
+
 // checkRouters adds the checks of the routers: the bridge is ready while a new session could be
 // served and found.
 func (b *Bridge) checkRouters(s *admin.Snapshot, hosts []onelease.RouterStatus) {
-	up := map[string]int{}
+	up, down := map[string]int{}, "cannot be reached: does it run, and its I2CP?"
+	if len(b.cfg.OwnRouters) > 0 {
+		down = "cannot be reached: does it run, and is its access file current?"
+	}
 	for _, r := range hosts {
 		if r.Up {
 			for _, role := range b.rolesOf(r.Name) {
 				up[role]++
 			}
 		}
-		s.Advise("router "+r.Name, r.Up, "up", "cannot be reached: does it run, and its I2CP?")
+		s.Advise("router "+r.Name, r.Up, "up", down)
 	}
 	members, publishers := up[routers.Member], up[routers.Publisher]
 	s.Need("members", members > 0, fmt.Sprintf("%d up", members), "none is up: no session can be served")

@@ -21,14 +21,22 @@ const maxFile = 1 << 20
 
 // A Document has the lines of the keys in a file.
 type Document struct {
-	places map[string]place // by the path, joined
-	order  []string         // of the paths
-	moved  []string
+	places   map[string]place // by the path, joined
+	order    []string         // of the paths
+	warnings []string
 }
 
-// Moved has a warning for each path that begins with ~ and leads to a folder of that name, as
-// earlier versions read it: see userfile.Expand.
-func (d *Document) Moved() []string { return d.moved }
+// Warnings has one for each path that begins with ~ and leads to a folder of that name, as earlier
+// versions read it (see userfile.Expand), and for each explicit empty value with a Key.Empty.
+func (d *Document) Warnings() []string { return d.warnings }
+
+// warnEmpty adds the warning of Key.Empty if the document has the key.
+func (d *Document) warnEmpty(at []any, meaning string) {
+	key := At(errors.New("empty, so "+meaning), at...).(*keyError)
+	if _, given := d.places[join(key.path)]; given {
+		d.warnings = append(d.warnings, d.Locate(key).Error())
+	}
+}
 
 // A place is the position and the value of a key.
 type place struct {
@@ -226,6 +234,8 @@ func (d *Document) resolvePaths(v reflect.Value, dir string, path []any) error {
 		field, tag := v.FieldByIndex(of.Index), of.Tag
 		at := append(path[:len(path):len(path)], nameOf(of))
 		switch {
+		case tag.Get("empty") != "" && field.IsZero():
+			d.warnEmpty(at, tag.Get("empty"))
 		case isTables(field.Type()):
 			for n := range field.Len() {
 				if err := d.resolvePaths(field.Index(n), dir, append(at, n)); err != nil {
@@ -255,7 +265,7 @@ func (d *Document) resolvePath(text reflect.Value, dir string, at []any) error {
 		resolved = socket + resolved
 	}
 	if moved != "" {
-		d.moved = append(d.moved, moved)
+		d.warnings = append(d.warnings, moved)
 	}
 	if err != nil {
 		return Problems{d.Locate(At(err, at...)).(*Problem)}

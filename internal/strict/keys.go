@@ -30,6 +30,9 @@ type Key struct {
 	// Reload says that SIGHUP has a value that was changed, or the file that it names, take
 	// effect.
 	Reload bool
+	// Empty, if set, is what an empty value means. Giving one explicitly draws a warning, since it
+	// is often an unset variable in a template.
+	Empty string
 	// Type is that of the field. Table are the keys of a table of which there may be
 	// several.
 	Type  reflect.Type
@@ -49,7 +52,7 @@ func keys(t reflect.Type) (all []Key) {
 		tag := field.Tag
 		key := Key{
 			Name: name, Flag: tag.Get("flag"), Value: tag.Get("value"), Comment: tag.Get("comment"),
-			Shown: tag.Get("shown") != "", Reload: tag.Get("reload") != "", Type: field.Type,
+			Shown: tag.Get("shown") != "", Reload: tag.Get("reload") != "", Empty: tag.Get("empty"), Type: field.Type,
 		}
 		key.Default, key.Example = written(field.Type, tag.Get("default")), written(field.Type, tag.Get("example"))
 		if key.Flag == "" {

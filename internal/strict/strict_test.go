@@ -360,8 +360,8 @@ func TestHomePaths(t *testing.T) {
 	for _, want := range []string{filepath.Join(home, "site-1"), filepath.Join(dir, "~", "site-1")} {
 		var f savedFile
 		d, err := ReadFile(path, &f)
-		if err != nil || f.Dir != want || f.Admin != "unix:"+filepath.Join(home, "a.sock") || len(d.Moved()) > 0 != strings.HasPrefix(want, dir) {
-			t.Errorf("%q, %q, %v; want %q", f.Dir, d.Moved(), err, want)
+		if err != nil || f.Dir != want || f.Admin != "unix:"+filepath.Join(home, "a.sock") || len(d.Warnings()) > 0 != strings.HasPrefix(want, dir) {
+			t.Errorf("%q, %q, %v; want %q", f.Dir, d.Warnings(), err, want)
 		}
 		if err := os.MkdirAll(filepath.Join(dir, "~", "site-1"), 0o700); err != nil {
 			t.Fatal(err)
@@ -369,7 +369,7 @@ func TestHomePaths(t *testing.T) {
 	}
 	t.Chdir(dir)
 	var f savedFile
-	if d, err := ReadFile("up.toml", &f); err != nil || f.Dir != filepath.Join("~", "site-1") || len(d.Moved()) != 1 {
-		t.Errorf("from the file's directory: %q, %q, %v", f.Dir, d.Moved(), err)
+	if d, err := ReadFile("up.toml", &f); err != nil || f.Dir != filepath.Join("~", "site-1") || len(d.Warnings()) != 1 {
+		t.Errorf("from the file's directory: %q, %q, %v", f.Dir, d.Warnings(), err)
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/daemon"
 	"github.com/onelease/onelease/internal/routerd"
 	"github.com/onelease/onelease/internal/routers"
 	"github.com/onelease/onelease/internal/strict"
@@ -23,7 +25,7 @@ type OwnRouter struct {
 	Access    string   `toml:"access" value:"file" example:"/var/lib/onelease/router/router.access" comment:"file that onelease router has written, here or on another machine; without one the router runs within this process"`
 	Addresses []string `toml:"address" value:"ip:port" example:"203.0.113.7:23456" comment:"of a router within this process: ip:port at which other routers connect to it, which is published"`
 	Bandwidth int      `toml:"bandwidth" value:"KiB/s" default:"256" comment:"of a router within this process: limit in KiB/s for each direction"`
-	Network   string   `toml:"network" value:"file" example:"/etc/onelease/network.toml" comment:"of a router within this process: file that describes a private network, for tests"`
+	Network   string   `toml:"network" value:"file" example:"/etc/onelease/network.toml" comment:"of a router within this process: file that describes a private network, for tests" empty:"the router joins the PUBLIC I2P network"`
 }
 
 // ParseOwnRouter is routers.ParseOwn.
@@ -64,6 +66,9 @@ func (r *OwnRouter) addresses() (all []netip.AddrPort, err error) {
 		a, err := netip.ParseAddrPort(text)
 		if err != nil || a.Port() == 0 {
 			return nil, fmt.Errorf("router %q: address %q: want an IP address and a port, such as 203.0.113.7:23456", r.Name, text)
+		}
+		if router.CheckAddress(a, r.Network != "") != nil {
+			return nil, fmt.Errorf("router %q: address %v cannot be published: give a public IP address of this machine, or none; behind a NAT use onelease router with --listen", r.Name, a)
 		}
 		all = append(all, a)
 	}
@@ -111,7 +116,8 @@ func (c *Config) ownWarnings() (all []string) {
 // addOwnRouters describes routers of Onelease as frontends and a balancer would, so that status,
 // metrics and page are the same as above stock routers. Each router serves and publishes.
 func (l *state) addOwnRouters(s *onelease.OwnStatus, destination string) {
-	l.own = true
+	l.own = s
+	daemon.AddDisconnected(&l.stats, s)
 	set := s.LeaseSet
 	l.leader = &controlpb.Status{Leader: true, Destination: destination}
 	if !set.Published.IsZero() {
@@ -153,6 +159,23 @@ func (l *state) addOwnRouters(s *onelease.OwnStatus, destination string) {
 	l.leader.Publication = publicationOf(l.leader.Frontends, set.Published, set.Found)
 }
 
+// watchOwn adds the checks and metrics that a site has only on Onelease routers. The checks of an
+// embedded router are advisory, since another router may serve the site.
+func watchOwn(shown *admin.Snapshot, own *onelease.OwnStatus) {
+	daemon.CheckReachable(shown, own)
+	daemon.MeasureOwn(shown, own)
+	for _, r := range own.Routers {
+		if r.Embedded == nil {
+			continue
+		}
+		health := routerd.Health(r.Embedded.Status())
+		shown.Join(health, r.Name)
+		for _, c := range health.Checks {
+			shown.Advise(c.Name+" "+r.Name, c.OK, c.Text, c.Text)
+		}
+	}
+}
+
 // publicationOf has the LeaseSet given to all routers that are up: any of them publishes it.
 func publicationOf(routers []*controlpb.FrontendStatus, published, found time.Time) *controlpb.Publication {
 	if published.IsZero() {
@@ -164,8 +187,9 @@ func publicationOf(routers []*controlpb.FrontendStatus, published, found time.Ti
 			p.Publishers = append(p.Publishers, r.GetName())
 		}
 	}
+	p.TakenBy = p.Publishers // the check "reachable" reports whether the netDB has it
 	if !found.IsZero() {
-		p.TakenBy, p.TakenMs = p.Publishers, found.UnixMilli()
+		p.TakenMs = found.UnixMilli()
 	}
 	return p
 }

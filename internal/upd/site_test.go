@@ -15,10 +15,12 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/internal/admin"
 	"github.com/onelease/onelease/internal/admin/admintest"
 	"github.com/onelease/onelease/internal/daemon"
 	"github.com/onelease/onelease/internal/logtest"
+	"github.com/onelease/onelease/internal/routerd"
 	"github.com/onelease/onelease/internal/watch"
 	"github.com/onelease/onelease/test/embedded"
 )
@@ -102,6 +104,8 @@ func TestWatch(t *testing.T) {
 	watch.MeasureLeader(rare, &controlpb.Status{
 		RefugeUntilMs: 1, NetDb: &controlpb.NetDB{AtMs: 1}, Frontends: []*controlpb.FrontendStatus{{ClockKnown: true, Leases: []*controlpb.Lease{{EndMs: 1}}}},
 	})
+	daemon.MeasureOwn(rare, &onelease.OwnStatus{Routers: []onelease.OwnRouterStatus{{Name: "a"}}, Drops: map[string]uint64{"no_tunnel": 1}})
+	rare.Join(routerd.Health(router.Status{}), "a")
 	admintest.Complete(t, shown, rare)
 }
 
@@ -210,6 +214,26 @@ func TestWatchChecks(t *testing.T) {
 		checkLeader(s, &controlpb.Status{Merged: c.merged}, now)
 		if code, text := admintest.Readiness(s); code != c.code || !strings.Contains(text, c.line) {
 			t.Errorf("LeaseSet %s: %d, want %d with %q:\n%s", name, code, c.code, c.line, text)
+		}
+	}
+}
+
+func TestReachableOnStockRouters(t *testing.T) {
+	now := time.Now()
+	for want, c := range map[string]struct {
+		end    time.Time
+		misses uint32
+	}{
+		"[+] reachable": {now.Add(time.Minute), 1},
+		"[-] reachable: no member has an inbound tunnel": {now, 0},
+		"[-] reachable: the last 9 lookups":              {now.Add(time.Minute), 9},
+	} {
+		shown := (&View{}).show(&state{
+			at: now, leader: &controlpb.Status{NetDb: &controlpb.NetDB{Misses: c.misses}},
+			frontends: []frontend.Status{{Member: true, RouterUp: true, Pool: []i2p.Lease{{End: c.end}}}},
+		}, &daemon.Set{})
+		if _, text := admintest.Readiness(shown); !strings.Contains(text, want) {
+			t.Errorf("want %q in\n%s", want, text)
 		}
 	}
 }

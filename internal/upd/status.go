@@ -9,8 +9,10 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/frontend"
+	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/admin"
 	"github.com/onelease/onelease/internal/daemon"
 	"github.com/onelease/onelease/internal/watch"
@@ -62,8 +64,8 @@ type state struct {
 	frontends []frontend.Status // in the order of the routers
 	stats     backend.Stats
 	draining  bool
-	retired   *Retirement // nil while it publishes
-	own       bool        // the routers are of Onelease
+	retired   *Retirement         // nil while it publishes
+	own       *onelease.OwnStatus // nil on stock routers
 }
 
 func (v *View) state() *state {
@@ -90,7 +92,7 @@ func (v *View) status(l *state, set *daemon.Set) Status {
 		status.Balancer.Leader = ""
 	}
 	for i := range status.Balancer.Frontends {
-		status.Balancer.Frontends[i].OwnRouter = l.own
+		status.Balancer.Frontends[i].OwnRouter = l.own != nil
 	}
 	status.Backend.Destination, status.Backend.Draining = v.Destination, l.draining
 	for _, f := range l.frontends {
@@ -108,6 +110,11 @@ func (v *View) show(l *state, set *daemon.Set) *admin.Snapshot {
 		shown.Need("drain", !l.draining, "none", "it was told to end, and takes nothing new") // else "drain NAME" follows
 	}
 	shown.Brief = brief(l)
+	if l.own != nil {
+		watchOwn(shown, l.own)
+	} else {
+		checkReachable(shown, l)
+	}
 	checkLeader(shown, l.leader, l.at)
 	checkRoles(shown, l.frontends)
 	l.retired.show(shown, l.at)
@@ -135,6 +142,21 @@ func brief(l *state) string {
 		}
 	}
 	return fmt.Sprintf("%d of %d routers%s", up, len(l.frontends), watch.Brief(l.leader.GetMerged(), l.at))
+}
+
+// checkReachable adds whether new visitors can be served on stock routers, as far as I2CP tells.
+func checkReachable(shown *admin.Snapshot, l *state) {
+	serves := func(f frontend.Status) bool {
+		return f.Member && f.RouterUp && slices.ContainsFunc(f.Pool, func(lease i2p.Lease) bool { return lease.End.After(l.at) })
+	}
+	reason := ""
+	switch misses := l.leader.GetNetDb().GetMisses(); {
+	case !slices.ContainsFunc(l.frontends, serves):
+		reason = "no member has an inbound tunnel"
+	case misses >= balancer.MissesUntilGone:
+		reason = fmt.Sprintf("the last %d lookups did not find the site in the netDB", misses)
+	}
+	shown.Need("reachable", reason == "", "a member has inbound tunnels", reason)
 }
 
 // checkLeader makes the LeaseSet necessary for a site to be ready; the balancer's other checks

@@ -1,0 +1,127 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/i2p/router/privatenet"
+)
+
+func TestRouterSettings(t *testing.T) {
+	t.Parallel()
+	const warning = "empty, so the router joins the PUBLIC I2P network"
+	for role, head := range map[string]string{
+		"router": "dir = 'r'\n",
+		"up":     "dir = 's'\n[[service]]\nbuiltin = 'echo'\n[[own-router]]\nname = 'a'\n",
+	} {
+		path := filepath.Join(t.TempDir(), role+".toml")
+		for line, warns := range map[string]bool{"": false, `network = ""`: true} {
+			write(t, path, head+line)
+			if out := do(t, "config", "check", path); strings.Contains(out, warning) != warns {
+				t.Errorf("%s with %q: %s", role, line, out)
+			}
+		}
+		for _, address := range []string{"0.0.0.0:23456", "[::]:23456", "192.168.1.5:23456", "127.0.0.1:23456"} {
+			write(t, path, head+"address = ['"+address+"']")
+			if v, err := checkFile(path, ""); err != nil || v.OK || !strings.Contains(v.Problems[0].Error, "cannot be published") {
+				t.Errorf("%s with %s: %+v, %v", role, address, v, err)
+			}
+		}
+	}
+	// Without --dir no router starts.
+	if r := try(t, "", "router", "--network", ""); r.code != 2 || !strings.Contains(r.said, warning) {
+		t.Errorf("with an empty flag: %+v", r)
+	}
+}
+
+func TestZeroedFiles(t *testing.T) {
+	t.Parallel()
+	network, zeros := secretFile(t, "id = 99\n"), strings.Repeat("\x00", 679)
+	for _, name := range []string{"router.keys", "router.access", "site.dat"} {
+		dir := t.TempDir()
+		path := filepath.Join(dir, name)
+		if err := os.WriteFile(path, []byte(zeros), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		args := []string{"router", "--dir", dir, "--network", network}
+		if name == "site.dat" {
+			args = []string{"key", "show", path}
+		}
+		if r := try(t, "", args...); r.code == 0 || !strings.Contains(r.said, name) || !strings.Contains(r.said, "only zero bytes") {
+			t.Errorf("%s: %+v", name, r)
+		}
+		if after, _ := os.ReadFile(path); string(after) != zeros {
+			t.Errorf("%s was changed", name)
+		}
+	}
+}
+
+// TestOwnRouterStatus follows status and metrics of a router, a SAM bridge, and a site that also
+// has an embedded router, through the loss of the network and of the router.
+func TestOwnRouterStatus(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
+	t.Parallel()
+	dir := t.TempDir()
+	at := func(name string) string { return filepath.Join(dir, name) }
+	network, err := privatenet.Start(t.Context(), privatenet.Config{Dir: t.TempDir()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer network.Close()
+	private := network.Config("unused", router.Config{}).Network
+	seeds := t.TempDir()
+	for i, ri := range private.Infos {
+		write(t, filepath.Join(seeds, fmt.Sprintf("routerInfo-%d.dat", i)), string(ri.Bytes()))
+	}
+	write(t, at("network.toml"), fmt.Sprintf("id = %d\nrouters = [%q]", private.ID, seeds))
+	write(t, at("up.toml"), "[[own-router]]\nname = 'b'\nnetwork = 'network.toml'")
+	run := func(role string, args ...string) *process {
+		return start(t, append([]string{role, "--admin", "unix:" + at(role+".sock")}, args...)...)
+	}
+	await := func(role, path string, patterns ...string) {
+		t.Helper()
+		client := http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) {
+			return net.Dial("unix", at(role+".sock"))
+		}}}
+		for _, pattern := range patterns {
+			want := regexp.MustCompile(pattern)
+			until(t, role+" shows "+pattern, func() bool {
+				response, err := client.Get("http://localhost" + path)
+				if err != nil {
+					return false
+				}
+				defer response.Body.Close()
+				body, _ := io.ReadAll(response.Body)
+				return want.Match(body)
+			})
+		}
+	}
+	r := run("router", "--dir", at("r"), "--network", at("network.toml"))
+	await("router", "/metrics", `\nonelease_ready 1`, `builds_total{result="succeeded"} [1-9]`, `dropped_total{reason="client_slow"}`)
+	access := "a=" + at("r/router.access")
+	run("up", "--dir", at("site"), "--config", at("up.toml"), "--router", access, "--hops", "2", "--echo")
+	run("sam", "--listen", freeAddr(t), "--udp", "none", "--router", access)
+	await("up", "/metrics", `\nonelease_ready 1`, `builds_total{result="succeeded",router="b"} [1-9]`,
+		`onelease_backend_router_suspicions_total{router="a"}`, `onelease_backend_messages_dropped_total{`)
+	await("sam", "/metrics", `\nonelease_ready 1`, `onelease_sam_messages_dropped_total{`)
+
+	network.Close()
+	await("router", "/readyz", `\[-\] tunnels: \d inbound`)
+	await("up", "/readyz", `\[-\] reachable: `, `\[!\] tunnels b: `)
+	await("sam", "/readyz", `\[-\] reachable: `)
+
+	r.kill()
+	await("up", "/metrics", `onelease_backend_router_losses_total{router="a"} [1-9]`, `onelease_backend_frontend_up{frontend="a"} 0`)
+	await("sam", "/metrics", `onelease_sam_router_losses_total{router="a"} [1-9]`)
+}

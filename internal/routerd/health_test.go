@@ -1,0 +1,51 @@
+package routerd
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/admin/admintest"
+)
+
+func TestChecks(t *testing.T) {
+	problem := func(kind router.ProblemKind) func(*router.Status) {
+		return func(r *router.Status) { r.Problems = []router.Problem{{Kind: kind, Text: "cause"}} }
+	}
+	for line, change := range map[string]func(*router.Status){
+		"[+] clock: not compared": func(*router.Status) {},
+		"[+] clock: +0 s":         func(r *router.Status) { r.ClockPeers = 3 },
+		"[-] floodfills: none":    func(r *router.Status) { r.Floodfills = 0 },
+		"[-] tunnels: 0 inbound":  func(r *router.Status) { r.Inbound, r.Builds.Succeeded = 0, 9 },
+		"[-] clock: cause":        problem(router.ProblemClock),
+		"[-] address: cause":      problem(router.ProblemAddress),
+		"[-] offline: cause":      problem(router.ProblemOffline),
+		"[!] seeds: cause":        problem(router.ProblemSeeds),
+		"[!] disk: cause":         problem(router.ProblemDisk),
+	} {
+		r := router.Status{Connected: 1, Floodfills: 1, Inbound: 1, Outbound: 1}
+		change(&r)
+		s := Health(r)
+		if _, text := admintest.Readiness(s); !strings.Contains(text, line) || s.Ready() == strings.HasPrefix(line, "[-]") {
+			t.Errorf("want %q; ready is %v:\n%s", line, s.Ready(), text)
+		}
+		admin.Measure(s, "onelease_router_clients", 0)
+		admintest.Complete(t, s)
+	}
+}
+
+// A counter that is added to the router must get a metric.
+func TestEveryCounterIsExported(t *testing.T) {
+	var r router.Status
+	for _, counters := range []any{&r.Builds, &r.NetDB, &r.Drops, &r.Tunnels.Drops} {
+		for field, value := range reflect.ValueOf(counters).Elem().Fields() {
+			value.SetUint(4711)
+			if !strings.Contains(strings.Join(admintest.Lines(t, Health(r)), "\n"), " 4711") {
+				t.Errorf("no metric has %s of %T", field.Name, counters)
+			}
+			value.SetZero()
+		}
+	}
+}
