@@ -126,3 +126,22 @@ func TestJavaLimits(t *testing.T) {
 		}
 	})
 }
+
+// Failed connections during an outage do not count towards the neighbours' quotas.
+func TestQuotaAfterOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newNetwork(t, 6, nil)
+		for _, n := range net.order {
+			n.down.Store(true)
+		}
+		pool := net.order[0].tunnels.NewPool(PoolConfig{Exploratory: true, InboundLength: 2, OutboundLength: 2})
+		time.Sleep(time.Minute)
+		for _, n := range net.order {
+			n.down.Store(false)
+		}
+		waitFor(t, "tunnel", 20*time.Second, func() bool {
+			in, out := pool.Tunnels()
+			return len(in)+len(out) > 0
+		})
+	})
+}

@@ -59,6 +59,15 @@ func (c *peerCounter) take(peer i2p.Hash, limit int) bool {
 	return true
 }
 
+// refund undoes the last take.
+func (c *peerCounter) refund(peer i2p.Hash) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if times := c.times[peer]; len(times) > 0 {
+		c.times[peer] = times[:len(times)-1]
+	}
+}
+
 func (c *peerCounter) recentLocked(peer i2p.Hash, now time.Time) []time.Time {
 	times := c.times[peer]
 	for len(times) > 0 && now.Sub(times[0]) > c.window {

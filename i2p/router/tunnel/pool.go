@@ -262,12 +262,14 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 		if living >= s.quantity || !hurry { // the old ones live yet, or others do
 			wait = p.buildTimeoutLocked(s)
 		}
+		pending := 0 // builds that are not overdue
 		for _, started := range s.started {
 			due(started.Add(wait))
 			if now.Sub(started) < wait {
-				missing--
+				pending++
 			}
 		}
+		missing -= pending
 		if s.listed {
 			p.renewLocked(now, living)
 			missing = min(missing, likeness.AtOnce)
@@ -282,7 +284,7 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 		}
 		first := p.cfg.Exploratory && s.length > 1 && p.pickLocked(!s.inbound, nil) == nil
 		if first { // with one tunnel the others can be built
-			missing = min(missing, 1-len(s.started))
+			missing = min(missing, 1-pending)
 		}
 		for ; missing > 0 && len(s.started) < 2*s.quantity; missing-- {
 			s.started = append(s.started, now)
@@ -360,7 +362,20 @@ func (p *Pool) buildAny(s *side, first bool) (*path, error) {
 			return nil, err
 		}
 	}
-	return p.t.build(p.ctx, p, hops, s.inbound, p.asked(s))
+	path, err := p.t.build(p.ctx, p, hops, s.inbound, p.asked(s))
+	if errors.Is(err, ErrNeighbour) && len(s.given) == 0 {
+		// It saw no request. An outage would otherwise use up the quota of every neighbour.
+		p.t.neighbours.refund(s.neighbour(hops))
+	}
+	return path, err
+}
+
+// neighbour returns the hop next to us.
+func (s *side) neighbour(hops []Hop) i2p.Hash {
+	if s.inbound {
+		return hops[len(hops)-1].Router
+	}
+	return hops[0].Router
 }
 
 // choose asks the router for hops, and counts the one next to us.
@@ -388,11 +403,7 @@ func (p *Pool) choose(s *side, length int) ([]Hop, error) {
 		if len(hops) == 0 {
 			return nil, fmt.Errorf("no hops for a tunnel: %w", ErrNoTunnel)
 		}
-		neighbour := hops[0]
-		if s.inbound {
-			neighbour = hops[len(hops)-1]
-		}
-		if p.t.neighbours.take(neighbour.Router, p.t.cfg.PerNeighbour) {
+		if p.t.neighbours.take(s.neighbour(hops), p.t.cfg.PerNeighbour) {
 			return hops, nil
 		}
 	}
