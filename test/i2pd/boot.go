@@ -31,7 +31,7 @@ func (n *Network) boot(ctx context.Context) error {
 	if err := n.introduce(); err != nil {
 		return err
 	}
-	if err := n.each((*Router).launch); err != nil {
+	if err := n.each((*Router).Start); err != nil {
 		return err
 	}
 	return n.ready(ctx, n.routers...)
@@ -48,7 +48,7 @@ func (n *Network) each(do func(*Router) error) error {
 // makeIdentity runs the router until its router.info is final: i2pd rewrites that file
 // while it starts, and opens its I2CP server after all that.
 func (r *Router) makeIdentity(ctx context.Context) error {
-	if err := r.launch(); err != nil {
+	if err := r.Start(); err != nil {
 		return err
 	}
 	err := r.Await(ctx, "make its keys", func() error { return dialable(ctx, r.I2CPAddr()) })

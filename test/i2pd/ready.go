@@ -45,7 +45,7 @@ func (n *Network) ready(ctx context.Context, routers ...*Router) error {
 				return err
 			}
 			n.aborted.Add(1)
-			if err := r.launch(); err != nil {
+			if err := r.Start(); err != nil {
 				return err
 			}
 			return r.probe(ctx, watch)

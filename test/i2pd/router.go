@@ -52,6 +52,10 @@ func (r *Router) prepare() error {
 	if err := addAddress(r.number, r.addr.Addr()); err != nil {
 		return err
 	}
+	return r.writeConf()
+}
+
+func (r *Router) writeConf() error {
 	if err := os.MkdirAll(r.dir, 0o700); err != nil {
 		return err
 	}
@@ -95,14 +99,15 @@ func (r *Router) logPath() string  { return filepath.Join(r.dir, "i2pd.log") }
 // it is ready as Start has it.
 func (r *Router) Restart(ctx context.Context) error {
 	r.Kill()
-	if err := r.launch(); err != nil {
+	if err := r.Start(); err != nil {
 		return err
 	}
 	return r.network.ready(ctx, r)
 }
 
-// launch starts a process. TZ is for the webconsole, which writes local times.
-func (r *Router) launch() error {
+// Start starts the process and does not wait for it. TZ is for the webconsole, which writes local
+// times.
+func (r *Router) Start() error {
 	args := append([]string{"--datadir=" + r.dir, "--conf=" + filepath.Join(r.dir, "i2pd.conf")}, r.args...)
 	cmd := exec.Command(r.release.path, args...)
 	cmd.Env = append(os.Environ(), "TZ=UTC", "HOME="+r.dir)

@@ -53,7 +53,7 @@ func TestVictim(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := n.each((*Router).launch); err != nil {
+	if err := n.each((*Router).Start); err != nil {
 		t.Fatal(err)
 	}
 	os.Stdout.WriteString(victimReady + "\n")

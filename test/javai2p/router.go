@@ -32,9 +32,15 @@ const patience = 50 * time.Second
 // A Config says what routers to start; the zero value is one that is no floodfill.
 type Config struct {
 	Routers      int           // 0: 1
+	Addrs        []netip.Addr  // of the first routers; the others get one from i2pd.NewAddr
 	Floodfill    bool          // they hold the netDB too
 	Settings     string        // more lines of router.config, which win
 	ReadyTimeout time.Duration // 0: 4 minutes
+}
+
+// A Network is what the routers join, such as an *i2pd.Network.
+type Network interface {
+	RouterInfos() ([][]byte, error)
 }
 
 // A Router is one process of Java I2P, or what is left of it: addresses, keys and files stay
@@ -50,7 +56,7 @@ type Router struct {
 // Start lets routers of Java I2P join a network of i2pd, and returns when each has inbound
 // tunnels for its clients. They end with the test; when it has failed, their last warnings are
 // logged.
-func Start(tb testing.TB, net *i2pd.Network, cfg Config) []*Router {
+func Start(tb testing.TB, net Network, cfg Config) []*Router {
 	tb.Helper()
 	i2pd.RequireThat(tb, func() error {
 		_, err := findJava()
@@ -70,7 +76,7 @@ func Start(tb testing.TB, net *i2pd.Network, cfg Config) []*Router {
 	var routers []*Router
 	var group errgroup.Group
 	for i := range max(1, cfg.Routers) {
-		r := newRouter(tb, java, i)
+		r := newRouter(tb, java, i, cfg.addr(tb, i))
 		if err := r.prepare(cfg, infos); err != nil {
 			tb.Fatalf("prepare %s: %v", r, err)
 		}
@@ -85,10 +91,17 @@ func Start(tb testing.TB, net *i2pd.Network, cfg Config) []*Router {
 	return routers
 }
 
+func (c Config) addr(tb testing.TB, index int) netip.Addr {
+	if index < len(c.Addrs) {
+		return c.Addrs[index]
+	}
+	return i2pd.NewAddr(tb)
+}
+
 // newRouter gives a router its addresses: the I2CP server is on one of loopback, with the last
 // bytes of the public one.
-func newRouter(tb testing.TB, java java, index int) *Router {
-	addr, dir := i2pd.NewAddr(tb), tb.TempDir()
+func newRouter(tb testing.TB, java java, index int, addr netip.Addr) *Router {
+	dir := tb.TempDir()
 	local := addr.As4()
 	local[0] = 127
 	return &Router{

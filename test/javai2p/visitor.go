@@ -21,6 +21,8 @@ type VisitorOptions struct {
 	// Published has its LeaseSet in the netDB, as a SAM client's is. It then answers streams
 	// with the bytes that they bring.
 	Published bool
+	// Hops is the length of its tunnels; 0 means 1.
+	Hops int
 }
 
 // A Visitor opens streams with Java I2P's own streaming library, from a process of its own. A
@@ -41,7 +43,8 @@ func (r *Router) OpenVisitor(tb testing.TB, o VisitorOptions) *Visitor {
 	v := &Visitor{Process: i2pd.NewProcess("visitor of "+r.String(), out)}
 	cmd := r.java.command([]string{"-Di2p.dir.base=" + dir, "-Di2p.dir.config=" + dir}, "Visitor",
 		r.i2cp.Addr().String(), fmt.Sprint(r.i2cp.Port()),
-		"inbound.length=1", "outbound.length=1", "inbound.quantity=2", "outbound.quantity=2",
+		fmt.Sprint("inbound.length=", max(1, o.Hops)), fmt.Sprint("outbound.length=", max(1, o.Hops)),
+		"inbound.quantity=2", "outbound.quantity=2",
 		"i2cp.leaseSetEncType=4", "i2cp.destination.sigType=EdDSA_SHA512_Ed25519",
 		fmt.Sprintf("i2cp.dontPublishLeaseSet=%t", !o.Published),
 		"i2p.streaming.connectDelay=1000",

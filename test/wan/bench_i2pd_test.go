@@ -1,0 +1,158 @@
+//go:build linux
+
+package wan
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/test/i2pd"
+	"github.com/onelease/onelease/test/programs"
+)
+
+var (
+	profilesFlag = flag.String("profiles", "", "networks to measure in: 1 (delay), 2 (and slow hops), 3 (and dead routers, churn)")
+	sitesFlag    = flag.String("sites", "near,far stock,stock-far", "sites beside i2pd, each KIND or KIND=PROGRAM; a space starts another run")
+	phasesFlag   = flag.String("phases", "pages,six,down1,down1,down1,up1,up1,up1,kill,hole", "phases in order; also back, down8, up8 and idle")
+	strangers    = flag.Int("strangers", 5, "visitors that begin with six parallel requests")
+	othersFlag   = flag.Bool("others", true, "add a Java I2P visitor and an Onelease visitor")
+	logsFlag     = flag.String("logs", "", "absolute path of a directory to keep logs, metrics and tables in")
+	programFlag  = flag.String("program", "", "onelease to measure; built from this checkout by default")
+	seedFlag     = flag.Uint64("seed", 1, "seed for the hops' delays and the order of churn")
+)
+
+const (
+	// maxLate is the fraction of late packets above which a phase measures the machine, and is discarded.
+	maxLate = 0.02
+	// warmUp is how long hops and visitors run before the sites start.
+	warmUp = 40 * time.Second
+)
+
+// BenchmarkWAN prints a table for each profile and group of sites. It runs only with -profiles.
+func BenchmarkWAN(b *testing.B) {
+	if *profilesFlag == "" {
+		b.Skip("takes an hour: run make bench-wan")
+	}
+	i2pd.Require(b)
+	names := strings.Split(*phasesFlag, ",")
+	for _, name := range names {
+		if phases[name] == nil {
+			b.Fatalf("unknown phase %q", name)
+		}
+	}
+	program := *programFlag
+	if program == "" {
+		program = programs.Build(b, "cmd/onelease")
+	}
+	for number := range strings.SplitSeq(*profilesFlag, ",") {
+		p, err := strconv.Atoi(number)
+		if err != nil || profile(p) < withDelay || profile(p) > withChurn {
+			b.Fatalf("unknown profile %q: want 1, 2 or 3", number)
+		}
+		for i, group := range strings.Fields(*sitesFlag) {
+			name := fmt.Sprintf("profile%d-run%d", p, i+1)
+			b.Run(name, func(b *testing.B) {
+				dir := filepath.Join(cmp.Or(*logsFlag, b.TempDir()), name)
+				if _, err := os.Stat(dir); err == nil {
+					b.Fatalf("%s exists: choose another directory for -logs", dir)
+				}
+				w := newWorld(b, worldConfig{dir: dir, program: program, profile: profile(p), hops: 24, seed: *seedFlag})
+				newComparison(w, strings.Split("i2pd,"+group, ",")).run(names)
+			})
+		}
+	}
+}
+
+// A comparison runs the same phases on several sites at the same time.
+type comparison struct {
+	*world
+	audience
+	sites     []*site
+	results   []samples            // by site
+	last      []map[string]float64 // by site: its counters after the previous phase
+	discarded []string
+}
+
+func newComparison(w *world, specs []string) *comparison {
+	warm := time.After(warmUp)
+	c := &comparison{world: w, results: make([]samples, len(specs)), last: make([]map[string]float64, len(specs))}
+	c.scouts = w.newProxies("scout", 2)
+	c.readers = w.newProxies("reader", 12)
+	c.strangers = w.newProxies("stranger", *strangers)
+	if *othersFlag {
+		c.others = []*visitor{w.newJavaVisitor(), w.newOneleaseVisitor()}
+	}
+	for _, spec := range specs {
+		c.sites = append(c.sites, w.newSite(spec))
+	}
+	<-warm
+	return c
+}
+
+func (c *comparison) run(names []string) {
+	if c.profile >= withChurn {
+		c.startChurn()
+	}
+	begin := time.Now()
+	c.phase("start", (*trial).start)
+	var report string
+	for _, name := range names {
+		c.phase(name, phases[name])
+		report = fmt.Sprintf("profile %d, %v, discarded phases: %v\n%s",
+			c.profile, time.Since(begin).Round(time.Second), c.discarded, table(c.sites, c.results))
+		c.write("table", []byte(report))
+	}
+	fmt.Print(report)
+}
+
+func (c *comparison) phase(name string, run func(*trial)) {
+	c.events.Println("phase", name)
+	begin, before := time.Now(), c.net.Stats()
+	trials := make([]*trial, len(c.sites))
+	each(c.sites, func(i int, s *site) {
+		trials[i] = &trial{world: c.world, audience: &c.audience, site: s, timeout: pageTimeout}
+		run(trials[i])
+	})
+	late := c.net.Stats().LateSince(before)
+	fmt.Printf("%s %s: %.1f %% of packets late\n", time.Now().Format(time.TimeOnly), name, 100*late)
+	for i, t := range trials {
+		c.count(i, t, time.Since(begin))
+	}
+	if late > maxLate {
+		c.discarded = append(c.discarded, name)
+		return
+	}
+	for i, t := range trials {
+		for kind, values := range t.values {
+			c.results[i].add(kind, values...)
+		}
+	}
+}
+
+// count records how the counters of site i changed in a trial. False alarms count even if the phase is
+// discarded: a busy machine does not excuse them. The rest describes only trials without faults.
+func (c *comparison) count(i int, t *trial, took time.Duration) {
+	before, after := c.last[i], c.counters(t.site)
+	c.last[i] = after
+	if before == nil { // the start is not steady state
+		return
+	}
+	for name, value := range after {
+		change := value - before[name]
+		if name == suspicions || name == losses {
+			c.results[i].add(falsely(name), max(0, change-float64(t.faults)))
+		} else if t.faults == 0 {
+			t.add(name, change)
+		}
+	}
+	if t.faults == 0 {
+		t.add(seconds, took.Seconds())
+	}
+}

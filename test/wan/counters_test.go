@@ -1,0 +1,85 @@
+//go:build linux
+
+package wan
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+)
+
+// Names of counters. Those of Onelease are metrics, summed over labels.
+const (
+	suspicions  = "onelease_backend_router_suspicions_total"
+	losses      = "onelease_backend_router_losses_total"
+	retransmits = "onelease_streams_retransmits_total"
+	packetsOut  = "onelease_streams_packets_out_total"
+	leaseSets   = "LeaseSets"
+	seconds     = "seconds"
+)
+
+// counters returns the counters of a site and its routers, by name and also by name with labels.
+func (w *world) counters(s *site) map[string]float64 {
+	all := map[string]float64{leaseSets: float64(w.leaseSetsSeen(s))}
+	if s.control {
+		return all
+	}
+	nodes := []*node{s.server}
+	if !s.stock {
+		nodes = append(nodes, s.routers...)
+	}
+	for _, n := range nodes {
+		text, err := w.scrape(n)
+		if err != nil {
+			w.tb.Errorf("metrics of %s: %v", n, err)
+		}
+		for line := range strings.Lines(text) {
+			space := strings.LastIndexByte(line, ' ')
+			value, err := strconv.ParseFloat(strings.TrimSpace(line[space+1:]), 64)
+			if err != nil || !strings.HasPrefix(line, "onelease_") {
+				continue
+			}
+			all[line[:space]] += value
+			if name, _, labeled := strings.Cut(line, "{"); labeled {
+				all[name] += value
+			}
+		}
+	}
+	return all
+}
+
+// scrape returns a node's metrics, and keeps a copy beside its log.
+func (w *world) scrape(n *node) (string, error) {
+	ctx, cancel := context.WithTimeout(w.tb.Context(), pageTimeout)
+	defer cancel()
+	client := &http.Client{Transport: &http.Transport{
+		DisableKeepAlives: true,
+		DialContext:       func(ctx context.Context, _, addr string) (net.Conn, error) { return n.host.Dial(ctx, addr) },
+	}}
+	var text strings.Builder
+	err := n.Await(ctx, "serve its metrics", func() error {
+		text.Reset()
+		return get(ctx, client, "http://"+adminAddr+"/metrics", &text)
+	})
+	if err != nil {
+		return "", err
+	}
+	return text.String(), os.WriteFile(filepath.Join(w.dir, n.String(), "metrics"), []byte(text.String()), 0o600)
+}
+
+// leaseSetsSeen returns the most versions of a site's LeaseSet that any floodfill has stored. This is
+// the one count taken from a log, because i2pd has no metrics.
+func (w *world) leaseSetsSeen(s *site) (most int) {
+	for _, r := range w.floodfills {
+		lines, err := r.Mentions("LeaseSet2 updated: " + strings.TrimSuffix(s.b32, ".b32.i2p"))
+		if err != nil {
+			w.tb.Error(err)
+		}
+		most = max(most, len(lines))
+	}
+	return most
+}

@@ -1,0 +1,125 @@
+package netem
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"os/exec"
+	"runtime"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+const threadNamespace = "/proc/thread-self/ns/net"
+
+// deviceSetup is input for ip(8). The route names the congestion control, so that results do not
+// depend on the machine's default.
+const deviceSetup = `link set lo up
+link set wan mtu %d txqueuelen 4000 up
+addr add %v/32 dev wan
+route add %d.0.0.0/8 dev wan congctl cubic
+`
+
+// A Host is a network namespace whose only way out is a TUN device.
+type Host struct {
+	Addr netip.Addr
+
+	port
+	namespace *os.File
+	tun       int
+}
+
+// newHost sets up the calling thread's namespace.
+func newHost(addr netip.Addr, link Link) (*Host, error) {
+	tun, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, fmt.Errorf("open /dev/net/tun: %w", err)
+	}
+	h := &Host{Addr: addr, tun: tun, port: port{
+		link:    link,
+		paths:   map[*port]*path{},
+		deliver: func(b []byte) { rawIO(unix.SYS_WRITE, tun, b) },
+	}}
+	if err := h.configure(); err != nil {
+		unix.Close(tun)
+		return nil, err
+	}
+	return h, nil
+}
+
+func (h *Host) configure() error {
+	request, err := unix.NewIfreq("wan")
+	if err != nil {
+		return err
+	}
+	request.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI)
+	if err := unix.IoctlIfreq(h.tun, unix.TUNSETIFF, request); err != nil {
+		return fmt.Errorf("create a TUN device: %w", err)
+	}
+	ip := exec.Command("ip", "-batch", "-")
+	ip.Stdin = strings.NewReader(fmt.Sprintf(deviceSetup, mtu, h.Addr, firstOctet))
+	if out, err := ip.CombinedOutput(); err != nil {
+		return fmt.Errorf("run ip (package iproute2): %w: %s", err, out)
+	}
+	h.namespace, err = os.Open(threadNamespace)
+	return err
+}
+
+// Do calls f in the host's namespace. Sockets and processes that f creates belong to the host;
+// goroutines that it starts do not.
+func (h *Host) Do(f func() error) error {
+	return onThread(func() error {
+		if err := enter(h.namespace); err != nil {
+			return err
+		}
+		return f()
+	})
+}
+
+// Dial connects from the host to a numeric TCP address.
+func (h *Host) Dial(ctx context.Context, addr string) (conn net.Conn, err error) {
+	err = h.Do(func() error {
+		conn, err = new(net.Dialer).DialContext(ctx, "tcp4", addr)
+		return err
+	})
+	return conn, err
+}
+
+// Listen listens on a numeric TCP address of the host.
+func (h *Host) Listen(addr string) (ln net.Listener, err error) {
+	err = h.Do(func() error {
+		ln, err = net.Listen("tcp4", addr)
+		return err
+	})
+	return ln, err
+}
+
+// SetBlackHole sets whether all packets from and to the host are dropped.
+func (h *Host) SetBlackHole(on bool) { h.cut.Store(on) }
+
+// DirectBytes returns how many bytes were sent to the host over direct links.
+func (h *Host) DirectBytes() int64 { return h.directBytes.Load() }
+
+// onThread calls f on a locked thread, and restores the thread's namespace afterwards.
+func onThread(f func() error) error {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	home, err := os.Open(threadNamespace)
+	if err != nil {
+		return err
+	}
+	defer home.Close()
+	defer func() {
+		if err := enter(home); err != nil {
+			panic(err) // other goroutines would run in the wrong namespace
+		}
+	}()
+	return f()
+}
+
+func enter(namespace *os.File) error {
+	return os.NewSyscallError("setns", unix.Setns(int(namespace.Fd()), unix.CLONE_NEWNET))
+}

@@ -1,0 +1,96 @@
+package netem
+
+import (
+	"encoding/binary"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+)
+
+const ms = time.Millisecond
+
+// A pair is a sender and a receiver on a virtual clock.
+type pair struct {
+	scheduler
+	from, to   *port
+	now, first time.Duration
+	got        []uint32
+}
+
+func newPair(from, to Link) *pair {
+	p := &pair{scheduler: scheduler{random: rand.New(rand.NewPCG(1, 2))}}
+	p.from = &port{link: from, paths: map[*port]*path{}}
+	p.to = &port{link: to, deliver: func(b []byte) {
+		if len(p.got) == 0 {
+			p.first = p.now
+		}
+		p.got = append(p.got, binary.BigEndian.Uint32(b))
+	}}
+	return p
+}
+
+// run sends 1,000 packets of 1,000 bytes, one per step, and waits for them.
+func (p *pair) run(step time.Duration) {
+	p.got = p.got[:0]
+	for i := range uint32(1500) {
+		if i < 1000 {
+			packet := p.newPacket()
+			packet.size = 1000
+			binary.BigEndian.PutUint32(packet.data[:], i)
+			p.send(packet, p.from, p.to, p.now)
+		}
+		p.advance(p.now)
+		p.now += step
+	}
+}
+
+func TestLinks(t *testing.T) {
+	fast := Link{Delay: 50 * ms, Rate: 1e7}
+	slow := Link{Delay: 50 * ms, Rate: 1e5}
+	lossy := Link{Delay: 50 * ms, Rate: 1e7, Loss: 0.1}
+	for _, c := range []struct {
+		name        string
+		from, to    Link
+		direct      *Link
+		delay       time.Duration
+		least, most int
+	}{
+		{"delays add up", fast, fast, nil, 100 * ms, 1000, 1000},
+		{"slow sender", slow, fast, nil, 110 * ms, 425, 435}, // 4 s and a full queue
+		{"slow receiver", fast, slow, nil, 110 * ms, 425, 435},
+		{"losses add up", lossy, lossy, nil, 100 * ms, 770, 850},
+		{"direct", slow, lossy, &fast, 50 * ms, 1000, 1000},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			p := newPair(c.from, c.to)
+			p.from.pathTo(p.to).direct = c.direct
+			p.run(tick)
+			if n := len(p.got); n < c.least || n > c.most || !slices.IsSorted(p.got) {
+				t.Errorf("%d packets arrived (in order: %t), want %d to %d", n, slices.IsSorted(p.got), c.least, c.most)
+			}
+			if (p.first-c.delay).Abs() > 10*ms || p.stats.Late != 0 {
+				t.Errorf("delay %v with %d late packets, want %v and none", p.first, p.stats.Late, c.delay)
+			}
+		})
+	}
+}
+
+func TestBlackHole(t *testing.T) {
+	p := newPair(Link{Rate: 1e7}, Link{Rate: 1e7})
+	for _, end := range []*port{p.from, p.to} {
+		end.cut.Store(true)
+		if p.run(tick); len(p.got) != 0 {
+			t.Errorf("%d packets passed a black hole", len(p.got))
+		}
+		end.cut.Store(false)
+	}
+}
+
+func TestStarvedForwarderCountsLatePackets(t *testing.T) {
+	p := newPair(Link{Delay: 10 * ms, Rate: 1e7}, Link{Rate: 1e7})
+	p.run(50 * ms)
+	if late := p.stats.LateSince(Stats{}); late != 1 {
+		t.Errorf("%.2f of the packets count as late, want all", late)
+	}
+}

@@ -1,0 +1,251 @@
+//go:build linux
+
+package wan
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+)
+
+// pageTimeout is how long a visitor of the benchmark waits for a page.
+const pageTimeout = 30 * time.Second
+
+// Kinds of sample; each is the title of a row.
+const (
+	startTime    = "start to first page, s"
+	firstVisit   = "first visit, 30 kB"
+	repeatVisit  = "repeat visit, 30 kB"
+	smallPage    = "repeat visit, 1 kB"
+	sixCold      = "6 x 60 kB in parallel, no session"
+	sixWarm      = "6 x 60 kB in parallel, after a page"
+	pageAtFault  = "1 kB as a router fails"
+	pageAfter    = "1 kB, idle while a router was killed"
+	survivors    = "transfers that survived a router failure"
+	roundTripLen = "round trip before a failure, s"
+	unreported   = "warm-up"
+)
+
+func pageOf(visitor string) string { return "30 kB to " + visitor }
+
+func speedOf(d direction, streams int) string { return fmt.Sprintf("%s x %d, kB/s", d, streams) }
+
+func pauseOf(f fault, d direction, unit string) string {
+	return fmt.Sprintf("router %s: %s pause, %s", f, d, unit)
+}
+
+// An audience is the visitors of all sites.
+type audience struct {
+	scouts    []*visitor // wait for a site's first page
+	readers   []*visitor // at least five
+	strangers []*visitor // begin with parallel requests
+	others    []*visitor // Java I2P and Onelease
+}
+
+// A trial is one phase on one site.
+type trial struct {
+	*world
+	*audience
+	samples
+	site    *site
+	timeout time.Duration // of a page
+	faults  int           // routers taken away
+}
+
+var phases = map[string]func(*trial){
+	"pages": (*trial).pages,
+	"six":   (*trial).six,
+	"kill":  func(t *trial) { t.failover(killed) },
+	"hole":  func(t *trial) { t.failover(blackHoled) },
+	"back":  (*trial).back,
+	"down1": func(t *trial) { t.bulk(download, 1) },
+	"down8": func(t *trial) { t.bulk(download, 8) },
+	"up1":   func(t *trial) { t.bulk(upload, 1) },
+	"up8":   func(t *trial) { t.bulk(upload, 8) },
+	"idle":  func(*trial) { time.Sleep(time.Minute) },
+}
+
+// page fetches a page and records the time that it took.
+func (t *trial) page(v *visitor, kind string, size int) bool {
+	ctx, cancel := context.WithTimeout(t.tb.Context(), t.timeout)
+	defer cancel()
+	return t.timed(ctx, v, kind, download, source{size: size}, new(meter))
+}
+
+// timed runs a transfer and records its duration or failure.
+func (t *trial) timed(ctx context.Context, v *visitor, kind string, d direction, body source, m *meter) bool {
+	begin := time.Now()
+	err := v.transfer(ctx, t.site, d, body, m)
+	took := time.Since(begin).Seconds()
+	t.events.Printf("%s: %s: %s: %s of %d bytes in %.2f s, error %v", t.site.name, v.name, kind, d, m.received(), took, err)
+	if errors.Is(err, errCorrupt) {
+		t.tb.Errorf("%s to %s: %v", t.site.name, v.name, err)
+	}
+	if err != nil {
+		t.add(failed(kind), took)
+		return false
+	}
+	t.add(kind, took)
+	t.site.visited.Store(v, true)
+	return true
+}
+
+// start starts the site and its routers, and requests a page every second until one arrives.
+func (t *trial) start() {
+	ctx, cancel := context.WithTimeout(t.tb.Context(), startTimeout)
+	defer cancel()
+	begin := time.Now()
+	if err := t.startSite(ctx, t.site); err != nil {
+		t.tb.Error(err)
+		return
+	}
+	served := sync.OnceFunc(func() {
+		t.add(startTime, time.Since(begin).Seconds())
+		cancel()
+	})
+	var requests sync.WaitGroup
+	defer requests.Wait()
+	for i := 0; sleep(ctx, time.Second); i++ {
+		requests.Go(func() {
+			if t.scouts[i%len(t.scouts)].transfer(ctx, t.site, download, source{size: kB}, new(meter)) == nil {
+				served()
+			}
+		})
+	}
+}
+
+// pages has visitors arrive one after another and browse, for two minutes.
+func (t *trial) pages() {
+	end := time.Now().Add(2 * time.Minute)
+	visitors := slices.Concat(t.others, t.readers)
+	each(visitors, func(i int, v *visitor) {
+		time.Sleep(time.Duration(i) * 45 * time.Second / time.Duration(len(visitors)))
+		for n := 0; time.Now().Before(end); n++ {
+			switch _, visited := t.site.visited.Load(v); {
+			case i < len(t.others):
+				t.page(v, pageOf(v.name), 30*kB)
+			case !visited:
+				t.page(v, firstVisit, 30*kB)
+			case n%2 == 0:
+				t.page(v, repeatVisit, 30*kB)
+			default:
+				t.page(v, smallPage, kB)
+			}
+			time.Sleep(min(4*time.Second+rand.N(6*time.Second), time.Until(end)))
+		}
+	})
+}
+
+// six has visitors request six files in parallel, as browsers do. The strangers have no session if
+// their last request was over two minutes ago.
+func (t *trial) six() {
+	each(slices.Concat(t.strangers, t.readers[:2]), func(i int, v *visitor) {
+		time.Sleep(time.Duration(i) * 3 * time.Second)
+		kind := sixCold
+		if i >= len(t.strangers) {
+			kind = sixWarm
+			t.page(v, unreported, kB)
+		}
+		times(6, func(int) { t.page(v, kind, 60*kB) })
+	})
+}
+
+// bulk measures one visitor's throughput over 20 s from the request, slow start included.
+func (t *trial) bulk(d direction, streams int) {
+	const (
+		duration = 20 * time.Second
+		size     = 30 << 20 // more than can arrive, and within the proxy's limit for bodies
+	)
+	v, kind := t.readers[rand.N(len(t.readers))], speedOf(d, streams)
+	t.page(v, unreported, kB)
+	ctx, cancel := context.WithTimeout(t.tb.Context(), duration)
+	defer cancel()
+	meters := make([]meter, streams)
+	times(streams, func(i int) { t.timed(ctx, v, unreported, d, source{size: size}, &meters[i]) })
+	total := 0
+	for i := range meters {
+		total += meters[i].received()
+	}
+	t.add(kind, float64(total)/kB/duration.Seconds())
+}
+
+// failover takes the site's busiest router away during three slow downloads and two slow uploads. It
+// records the longest pause in each direction, because only some transfers use that router. The
+// control loses nothing: its pauses are those of the network.
+func (t *trial) failover(f fault) {
+	const (
+		rate   = 4 * kB
+		before = 8 * time.Second
+		watch  = 20 * time.Second
+	)
+	directions := []direction{download, download, download, upload, upload}
+	each(t.readers, func(_ int, v *visitor) {
+		if t.page(v, unreported, kB) {
+			t.page(v, roundTripLen, 100)
+		}
+	})
+	ctx, cancel := context.WithTimeout(t.tb.Context(), before+watch+t.timeout)
+	defer cancel()
+	var requests sync.WaitGroup
+	meters := make([]meter, len(directions))
+	body := source{size: rate * int((before + watch).Seconds()), rate: rate}
+	for i, d := range directions {
+		requests.Go(func() { t.timed(ctx, t.readers[i], survivors, d, body, &meters[i]) })
+	}
+	time.Sleep(before / 2)
+	victim := t.site.busiestRouter(before / 2)
+	failedAt := time.Now()
+	if victim != nil {
+		t.inject(victim, f)
+		defer t.restore(victim, f)
+	}
+	for _, v := range t.readers[len(directions):] {
+		requests.Go(func() { t.page(v, pageAtFault, kB) })
+	}
+	time.Sleep(watch)
+	longest := map[direction]float64{}
+	for i, d := range directions {
+		pause := meters[i].longestPause(failedAt).Seconds()
+		t.events.Printf("%s: %s: %s: %.2f", t.site.name, t.readers[i].name, pauseOf(f, d, "s"), pause)
+		longest[d] = max(longest[d], pause)
+	}
+	for d, pause := range longest {
+		t.add(pauseOf(f, d, "s"), pause)
+		t.add(pauseOf(f, d, "round trips"), pause/quantile(t.sorted(roundTripLen), 0.5))
+	}
+	requests.Wait()
+}
+
+// back kills a router while the visitors are idle and their sessions are old enough to be replaced.
+// They return 72 s later, so that their replies to the site's handshakes are late.
+func (t *trial) back() {
+	each(t.readers, func(_ int, v *visitor) { t.page(v, unreported, kB) })
+	time.Sleep(125 * time.Second)
+	returnAt := time.Now().Add(72 * time.Second)
+	if !t.site.control {
+		t.inject(t.site.routers[0], killed)
+		t.restore(t.site.routers[0], killed)
+	}
+	each(t.readers, func(_ int, v *visitor) {
+		times(3, func(i int) {
+			time.Sleep(time.Until(returnAt) + time.Duration(i)*8*time.Second)
+			t.page(v, pageAfter, kB)
+		})
+	})
+}
+
+func (t *trial) inject(router *node, f fault) {
+	t.events.Printf("%s: %s %s", t.site.name, router, f)
+	t.faults++
+	f.inject(router)
+}
+
+// restore repairs a router and gives it time to build tunnels.
+func (t *trial) restore(router *node, f fault) {
+	t.repair(router, f)
+	time.Sleep(8 * time.Second)
+}

@@ -1,0 +1,218 @@
+//go:build linux
+
+package wan
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/test/i2pd"
+	"github.com/onelease/onelease/test/wan/netem"
+)
+
+// Every host has its own loopback, so all use the same ports.
+const (
+	originAddr = "127.0.0.1:8080"
+	adminAddr  = "127.0.0.1:7680"
+)
+
+// serverTunnel offers no ML-KEM: with latency, that makes most first visits between two i2pd 2.59 fail.
+const serverTunnel = `[site]
+type = http
+host = 127.0.0.1
+port = 8080
+inport = 80
+i2cp.leaseSetEncType = 4
+keys = site.dat
+`
+
+// A siteKind says what serves a site.
+type siteKind struct {
+	control bool // a server tunnel of i2pd instead of "onelease up" on three routers
+	stock   bool // the routers are i2pd: two members and a publisher
+	far     bool // the routers are 30, 55 and 80 ms away, with 1 % loss
+}
+
+var siteKinds = map[string]siteKind{
+	"i2pd":      {control: true},
+	"near":      {},
+	"far":       {far: true},
+	"stock":     {stock: true},
+	"stock-far": {stock: true, far: true},
+}
+
+// A site is a web server behind a Destination.
+type site struct {
+	siteKind
+	name    string
+	b32     string
+	server  *node
+	routers []*node
+	origin  origin
+	visited sync.Map // the visitors that have had a page
+}
+
+// newSite prepares a site from KIND or KIND=PROGRAM; the second form compares builds of onelease.
+func (w *world) newSite(spec string) *site {
+	name, program, _ := strings.Cut(spec, "=")
+	kind, ok := siteKinds[name]
+	if !ok {
+		w.tb.Fatalf("unknown site %q: want near, far, stock or stock-far", name)
+	}
+	if program != "" {
+		name += "-" + filepath.Base(program)
+	}
+	program = cmp.Or(program, w.program)
+	keys, err := i2p.GenerateKeys()
+	w.check(err)
+	keyFile := w.write(name+"/site.dat", keys.Bytes())
+	s := &site{siteKind: kind, name: name, b32: keys.Destination.Base32()}
+	host := w.newHost(edgeLink)
+	go http.Serve(w.listen(host, originAddr), &s.origin)
+	if s.control {
+		s.server = w.newTunnels(name, host, serverTunnel)
+		return s
+	}
+	args := []string{"up", "--dir", w.path(name + "/state"), "--keys", keyFile, "--proxy", "http://" + originAddr, "--admin", adminAddr}
+	for i, role := range []string{"member", "member", "publisher"} {
+		label := string(rune('a' + i))
+		var router *node
+		var address string
+		if s.stock {
+			router, address = w.newStockRouter(name+"-"+label, host)
+			address += "," + role
+		} else {
+			router = w.newOwnRouter(name+"-"+label, program)
+			address = w.accessFile(router)
+		}
+		link := netem.Link{Rate: edgeLink.Rate}
+		if s.far {
+			link.Delay, link.Loss = time.Duration(30+25*i)*ms, 0.01
+		}
+		w.net.Connect(host, router.host, link)
+		s.routers = append(s.routers, router)
+		args = append(args, "--router", label+"="+address)
+	}
+	s.server = w.newOnelease(name, host, program, args...)
+	return s
+}
+
+// newOnelease prepares a command. It fails the test if it exits by itself.
+func (w *world) newOnelease(name string, host *netem.Host, program string, args ...string) *node {
+	p := i2pd.NewProcess(name, w.path(name+"/log"))
+	w.tb.Cleanup(func() {
+		if err := p.Crash(); err != nil {
+			w.tb.Errorf("%s exited: %v", p, err)
+		}
+		p.Kill()
+		if w.tb.Failed() {
+			w.tb.Logf("log of %s:\n%s", p, strings.Join(p.LastWords(20), "\n"))
+		}
+	})
+	args = append(args, "--log-level", "debug")
+	return &node{Process: p, host: host, launch: func() error { return p.Launch(exec.Command(program, args...)) }}
+}
+
+func (w *world) newOwnRouter(name, program string) *node {
+	host := w.newHost(edgeLink)
+	return w.newOnelease(name, host, program, "router", "--dir", w.path(name+"/state"), "--network", w.path("network.toml"),
+		"--address", host.Addr.String()+":20000", "--clients", host.Addr.String()+":7670", "--admin", adminAddr,
+		"--bandwidth", "8192", "--share=-1")
+}
+
+func (w *world) accessFile(router *node) string {
+	return filepath.Join(w.dir, router.String(), "state", "router.access")
+}
+
+func (w *world) awaitAccessFile(ctx context.Context, router *node) error {
+	return router.Await(ctx, "write its access file", func() error {
+		_, err := os.Stat(w.accessFile(router))
+		return err
+	})
+}
+
+// newStockRouter prepares an i2pd, and forwards an address on the client's loopback to its I2CP port,
+// as an operator's SSH tunnel would.
+func (w *world) newStockRouter(name string, client *netem.Host) (_ *node, i2cpAddr string) {
+	host := w.newHost(edgeLink)
+	n, r := w.newI2pd(name, host, i2pd.RouterConfig{NoTransit: true, Args: []string{"--i2cp.address=" + host.Addr.String()}})
+	target := netip.AddrPortFrom(host.Addr, netip.MustParseAddrPort(r.I2CPAddr()).Port())
+	ln := w.listen(client, r.I2CPAddr())
+	go func() {
+		for {
+			conn, err := ln.Accept()
+			if err != nil {
+				return
+			}
+			go forward(w.tb.Context(), conn, client, target.String())
+		}
+	}()
+	return n, r.I2CPAddr()
+}
+
+func forward(ctx context.Context, local net.Conn, from *netem.Host, target string) {
+	defer local.Close()
+	remote, err := from.Dial(ctx, target)
+	if err != nil {
+		return
+	}
+	go func() {
+		_, _ = io.Copy(remote, local)
+		remote.Close()
+	}()
+	_, _ = io.Copy(local, remote)
+}
+
+func (w *world) listen(host *netem.Host, addr string) net.Listener {
+	ln, err := host.Listen(addr)
+	w.check(err)
+	w.tb.Cleanup(func() { ln.Close() })
+	return ln
+}
+
+// startSite starts a site's processes.
+func (w *world) startSite(ctx context.Context, s *site) error {
+	for _, r := range s.routers {
+		if err := r.start(); err != nil {
+			return err
+		}
+		if !s.stock {
+			if err := w.awaitAccessFile(ctx, r); err != nil {
+				return err
+			}
+		}
+	}
+	return s.server.start()
+}
+
+// busiestRouter returns the router that the site sends most to in the given time, or nil for the control.
+func (s *site) busiestRouter(d time.Duration) *node {
+	before := map[*node]int64{}
+	for _, r := range s.routers {
+		before[r] = r.host.DirectBytes()
+	}
+	time.Sleep(d)
+	if s.control {
+		return nil
+	}
+	return slices.MaxFunc(s.routers, func(a, b *node) int {
+		return cmp.Compare(a.host.DirectBytes()-before[a], b.host.DirectBytes()-before[b])
+	})
+}
+
+func (s *site) url(format string, args ...any) string {
+	return "http://" + s.b32 + fmt.Sprintf(format, args...)
+}

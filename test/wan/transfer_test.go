@@ -1,0 +1,162 @@
+//go:build linux
+
+package wan
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"sync"
+	"time"
+)
+
+// pacingInterval is the time between the writes of a transfer with a fixed rate.
+const pacingInterval = 200 * ms
+
+var errCorrupt = errors.New("received bytes differ from those sent")
+
+// content is what all transfers carry, repeated as needed. It cannot be compressed.
+var content = func() []byte {
+	b := make([]byte, 1<<20)
+	rand.Read(b)
+	return b
+}()
+
+// A source reads as size bytes of content, at rate bytes per second unless that is 0.
+type source struct{ size, rate, offset int }
+
+func (s *source) Read(b []byte) (int, error) {
+	n := min(len(b), s.size-s.offset)
+	if n == 0 {
+		return 0, io.EOF
+	}
+	if s.rate > 0 {
+		time.Sleep(pacingInterval)
+		n = min(n, s.rate/int(time.Second/pacingInterval))
+	}
+	n = copy(b[:n], content[s.offset%len(content):])
+	s.offset += n
+	return n, nil
+}
+
+// A meter is the receiving end of a transfer. It verifies the bytes and times their arrival.
+type meter struct {
+	mu       sync.Mutex
+	bytes    int
+	arrivals []time.Time
+}
+
+func (m *meter) Write(b []byte) (int, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for i, c := range b {
+		if c != content[(m.bytes+i)%len(content)] {
+			return 0, errCorrupt
+		}
+	}
+	m.bytes += len(b)
+	m.arrivals = append(m.arrivals, time.Now())
+	return len(b), nil
+}
+
+func (m *meter) received() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.bytes
+}
+
+// longestPause returns the longest gap after an arrival that ended after since or still lasts.
+func (m *meter) longestPause(since time.Time) (longest time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	end := time.Now()
+	for i := len(m.arrivals) - 1; i >= 0 && !end.Before(since); i-- {
+		longest, end = max(longest, end.Sub(m.arrivals[i])), m.arrivals[i]
+	}
+	return longest
+}
+
+// An origin is a site's web server.
+type origin struct {
+	uploads sync.Map // meters by path
+}
+
+func (o *origin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if m, ok := o.uploads.LoadAndDelete(r.URL.Path); ok {
+		if _, err := io.Copy(m.(*meter), r.Body); err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+		}
+		return
+	}
+	var body source
+	if _, err := fmt.Sscanf(r.URL.Path, "/%d/%d", &body.size, &body.rate); err != nil {
+		http.NotFound(w, r)
+		return
+	}
+	w.Header().Set("Content-Type", "application/octet-stream")
+	w.Header().Set("Content-Length", strconv.Itoa(body.size))
+	_, _ = io.Copy(flusher{w}, &body) // the visitor reports errors
+}
+
+type flusher struct{ http.ResponseWriter }
+
+func (f flusher) Write(b []byte) (int, error) {
+	defer f.ResponseWriter.(http.Flusher).Flush()
+	return f.ResponseWriter.Write(b)
+}
+
+type direction string
+
+const (
+	download direction = "download"
+	upload   direction = "upload"
+)
+
+// transfer moves body between the visitor and a site. It returns nil if all of it arrived at m.
+func (v *visitor) transfer(ctx context.Context, s *site, d direction, body source, m *meter) (err error) {
+	if d == download {
+		err = get(ctx, v.client, s.url("/%d/%d", body.size, body.rate), m)
+	} else {
+		path := "/" + rand.Text()
+		s.origin.uploads.Store(path, m)
+		err = post(ctx, v.client, s.url("%s", path), body)
+	}
+	if err == nil && m.received() != body.size {
+		return io.ErrUnexpectedEOF
+	}
+	return err
+}
+
+func get(ctx context.Context, client *http.Client, url string, to io.Writer) error {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return err
+	}
+	return roundTrip(client, request, to)
+}
+
+func post(ctx context.Context, client *http.Client, url string, body source) error {
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, url, &body)
+	if err != nil {
+		return err
+	}
+	request.ContentLength = int64(body.size)
+	return roundTrip(client, request, io.Discard)
+}
+
+func roundTrip(client *http.Client, request *http.Request, to io.Writer) error {
+	response, err := client.Transport.RoundTrip(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return fmt.Errorf("status %s", response.Status)
+	}
+	_, err = io.Copy(to, response.Body)
+	return err
+}

@@ -1,0 +1,84 @@
+//go:build linux
+
+package wan
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"strings"
+
+	"github.com/onelease/onelease/test/i2pd/samclient"
+	"github.com/onelease/onelease/test/javai2p"
+)
+
+// A visitor has a Destination of its own with three-hop tunnels, and opens a stream for each request.
+type visitor struct {
+	name   string
+	client *http.Client
+}
+
+// newProxies starts an i2pd with n HTTP proxies. They do not publish their LeaseSets.
+func (w *world) newProxies(name string, n int) []*visitor {
+	host := w.newHost(edgeLink)
+	var conf strings.Builder
+	var visitors []*visitor
+	for i := range n {
+		port := 4400 + i
+		fmt.Fprintf(&conf, "[proxy%d]\ntype = httpproxy\nport = %d\nkeys = transient-%[1]d\n", i, port)
+		visitors = append(visitors, &visitor{fmt.Sprint(name, i), &http.Client{Transport: &http.Transport{
+			DisableKeepAlives: true,
+			Proxy:             http.ProxyURL(&url.URL{Scheme: "http", Host: fmt.Sprint("127.0.0.1:", port)}),
+			DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
+				conn, err := host.Dial(ctx, addr)
+				if err != nil {
+					return nil, err
+				}
+				// Without this an aborted upload would continue from the socket's buffer.
+				return conn, conn.(*net.TCPConn).SetLinger(0)
+			},
+		}}})
+	}
+	w.check(w.newTunnels(name, host, conf.String()).start())
+	return visitors
+}
+
+// newJavaVisitor starts Java I2P in the test's own namespace, where package javai2p reaches it.
+func (w *world) newJavaVisitor() *visitor {
+	host, err := w.net.AddSelf(edgeLink)
+	w.check(err)
+	router := javai2p.Start(w.tb, w, javai2p.Config{Addrs: []netip.Addr{host.Addr}})[0]
+	return &visitor{"Java I2P", router.OpenVisitor(w.tb, javai2p.VisitorOptions{Hops: 3}).HTTPClient()}
+}
+
+// newOneleaseVisitor starts a client of "onelease sam" on an Onelease router.
+func (w *world) newOneleaseVisitor() *visitor {
+	const samAddr = "127.0.0.1:7656"
+	ctx, cancel := context.WithTimeout(w.tb.Context(), startTimeout)
+	defer cancel()
+	router := w.newOwnRouter("sam-router", w.program)
+	w.check(router.start())
+	w.check(w.awaitAccessFile(ctx, router))
+	bridge := w.newOnelease("sam", router.host, w.program, "sam", "--listen", samAddr, "--udp", "none", "--router", "a="+w.accessFile(router))
+	w.check(bridge.start())
+	var session *samclient.Streams
+	open := func() (err error) {
+		session, err = samclient.OpenStreams(ctx, samAddr, samclient.Options{})
+		return err
+	}
+	w.check(bridge.Await(ctx, "open a session", func() error { return bridge.host.Do(open) }))
+	w.tb.Cleanup(func() { session.Close() })
+	return &visitor{"Onelease", &http.Client{Transport: &http.Transport{
+		DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, _, addr string) (conn net.Conn, err error) {
+			err = bridge.host.Do(func() error {
+				conn, err = session.Dial(ctx, strings.TrimSuffix(addr, ":80"))
+				return err
+			})
+			return conn, err
+		},
+	}}}
+}

@@ -1,0 +1,73 @@
+//go:build linux
+
+package wan
+
+import (
+	"os"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/test/i2pd"
+	"github.com/onelease/onelease/test/programs"
+)
+
+func TestMain(m *testing.M) {
+	// The forwarder must not wait for a processor that another goroutine holds.
+	runtime.GOMAXPROCS(max(8, runtime.GOMAXPROCS(0)))
+	os.Exit(i2pd.Main(m))
+}
+
+// With round trips over a second, a site on distant Onelease routers and one on stock routers serve
+// i2pd, Java I2P and Onelease. The first also serves parallel first requests, and survives a black
+// hole. The test counts results and times nothing.
+func TestWAN(t *testing.T) {
+	i2pd.Require(t)
+	w := newWorld(t, worldConfig{dir: t.TempDir(), program: programs.Build(t, "cmd/onelease"), profile: withDelay, hops: 20, seed: 1})
+	t.Cleanup(func() {
+		if t.Failed() {
+			events, _ := i2pd.Tail(w.path("events"), 200)
+			t.Log(strings.Join(events, "\n"))
+		}
+	})
+	proxies := w.newProxies("proxy", 9)
+	visitors := &audience{scouts: proxies[:1], strangers: proxies[1:3], readers: proxies[3:]}
+	visitors.others = []*visitor{w.newJavaVisitor(), w.newOneleaseVisitor()}
+	far := &trial{world: w, audience: visitors, site: w.newSite("far"), timeout: 90 * time.Second}
+	stock := &trial{world: w, audience: visitors, site: w.newSite("stock"), timeout: 90 * time.Second}
+
+	each([]*trial{far, stock}, func(_ int, tr *trial) {
+		tr.start()
+		each(slices.Concat(visitors.others, visitors.readers), func(_ int, v *visitor) {
+			if !tr.eventuallyServes(v) {
+				t.Errorf("%s did not serve %s", tr.site.name, v.name)
+			}
+		})
+		if tr == far {
+			tr.six()
+			tr.failover(blackHoled)
+		}
+	})
+
+	for _, kind := range []string{sixCold, sixWarm, survivors, pageAtFault} {
+		if ok, all := far.served(kind); ok != all || all == 0 {
+			t.Errorf("%s: %d of %d", kind, ok, all)
+		}
+	}
+	if n := w.counters(far.site)[losses]; n != 1 {
+		t.Errorf("%v routers were declared lost, want only the black-holed one", n)
+	}
+}
+
+// eventuallyServes allows a few attempts: a visitor that has just started may lack tunnels.
+func (t *trial) eventuallyServes(v *visitor) bool {
+	for range 4 {
+		if t.page(v, pageOf(v.name), 30*kB) {
+			return true
+		}
+		time.Sleep(10 * time.Second)
+	}
+	return false
+}

@@ -1,0 +1,265 @@
+//go:build linux
+
+package wan
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/onelease/onelease/test/i2pd"
+	"github.com/onelease/onelease/test/wan/netem"
+)
+
+const (
+	ms = time.Millisecond
+	kB = 1000
+
+	// startTimeout limits the start of a router or a site.
+	startTimeout = 4 * time.Minute
+)
+
+// A profile is a kind of network. Each includes the ones before it.
+type profile int
+
+const (
+	withDelay    profile = 1 + iota // 20 to 150 ms between two hops, one way
+	withSlowHops                    // every fourth hop is slow, some of them lossy
+	withChurn                       // half of the netDB is dead; hops refuse tunnels, lack a transport, and fail
+)
+
+// edgeLink connects the routers of sites and visitors.
+var edgeLink = netem.Link{Delay: 20 * ms, Rate: 10_000 * kB}
+
+// slowHops lists the slow hops. Class L admits to being slow; class P has little bandwidth left.
+var slowHops = []struct {
+	class string
+	rate  int
+	loss  float64
+}{{"L", 32 * kB, 0}, {"L", 48 * kB, 0.01}, {"P", 64 * kB, 0}, {"P", 128 * kB, 0.01}, {"P", 256 * kB, 0.02}, {"P", 256 * kB, 0}}
+
+type worldConfig struct {
+	dir     string // for logs and keys
+	program string // onelease
+	profile profile
+	hops    int
+	seed    uint64 // for the hops' delays and the order of churn
+}
+
+// A world is a running network of i2pd hops, which sites and visitors join.
+type world struct {
+	worldConfig
+	tb         testing.TB
+	net        *netem.Network
+	events     *log.Logger // a line for each request and fault
+	relays     []*node     // the live hops
+	floodfills []*i2pd.Router
+	infos      [][]byte // RouterInfos of all hops, dead ones included
+}
+
+// A node is a process on a host.
+type node struct {
+	*i2pd.Process
+	host   *netem.Host
+	launch func() error
+}
+
+func (n *node) start() error { return n.host.Do(n.launch) }
+
+func newWorld(tb testing.TB, cfg worldConfig) *world {
+	w := &world{worldConfig: cfg, tb: tb}
+	events, err := os.Create(w.path("events"))
+	w.check(err)
+	tb.Cleanup(func() { events.Close() })
+	w.events = log.New(events, "", log.Ltime|log.Lmicroseconds|log.LUTC)
+	w.net, err = netem.New()
+	w.check(err)
+	tb.Cleanup(w.net.Close)
+	w.startHops()
+	for i, info := range w.infos {
+		w.write(fmt.Sprintf("netDb/routerInfo-%d.dat", i), info)
+	}
+	w.write("network.toml", fmt.Appendf(nil, "id = 99\nrouters = [%q]\n", w.path("netDb")))
+	return w
+}
+
+// startHops creates all hops, introduces them to each other, and starts the live ones.
+func (w *world) startHops() {
+	total := w.hops
+	if w.profile >= withChurn {
+		total *= 2
+	}
+	ranks := rand.New(rand.NewPCG(w.seed, 0)).Perm(w.hops)
+	nodes, routers := make([]*node, total), make([]*i2pd.Router, total)
+	for i := range total {
+		link, cfg := w.describeHop(i%w.hops, ranks[i%w.hops])
+		nodes[i], routers[i] = w.newI2pd(fmt.Sprint("hop", i), w.newHost(link), cfg)
+		nodes[i].host.SetBlackHole(i >= w.hops)
+		if cfg.Floodfill && i < w.hops {
+			w.floodfills = append(w.floodfills, routers[i])
+		}
+	}
+	ctx, cancel := context.WithTimeout(w.tb.Context(), startTimeout)
+	defer cancel()
+	w.infos = make([][]byte, total)
+	var group errgroup.Group
+	for i, n := range nodes {
+		group.Go(func() error {
+			return n.host.Do(func() (err error) {
+				w.infos[i], err = routers[i].MakeIdentity(ctx)
+				return err
+			})
+		})
+	}
+	w.check(group.Wait())
+	w.relays = nodes[:w.hops]
+	for i, n := range w.relays {
+		w.check(routers[i].Learn(slices.Concat(w.infos[:i], w.infos[i+1:])))
+		w.check(n.start())
+	}
+}
+
+// describeHop returns the link and settings of hop i, which has the given rank by delay.
+func (w *world) describeHop(i, rank int) (netem.Link, i2pd.RouterConfig) {
+	link := netem.Link{Delay: 10*ms + 65*ms*time.Duration(rank)/time.Duration(w.hops-1), Rate: 1000 * kB}
+	var cfg i2pd.RouterConfig
+	switch {
+	case i%4 == 0:
+		cfg.Floodfill, cfg.Args = true, []string{"--loglevel=info"} // for leaseSetsSeen
+	case w.profile >= withSlowHops && i%4 == 1:
+		slow := slowHops[i/4%len(slowHops)]
+		link.Rate, link.Loss, cfg.Args = slow.rate, slow.loss, []string{"--bandwidth=" + slow.class}
+	case w.profile >= withChurn && i%8 == 2:
+		cfg.Args = []string{"--ntcp2.enabled=false"}
+	case w.profile >= withChurn && i%8 == 6:
+		cfg.Args = []string{"--limits.transittunnels=10"}
+	case w.profile >= withChurn && i == 3:
+		cfg.Args = []string{"--ssu2.enabled=false"}
+	}
+	return link, cfg
+}
+
+func (w *world) newHost(link netem.Link) *netem.Host {
+	host, err := w.net.Add(link)
+	w.check(err)
+	return host
+}
+
+// newI2pd prepares an i2pd that knows the hops and has i2pd's default exploratory tunnels.
+func (w *world) newI2pd(name string, host *netem.Host, cfg i2pd.RouterConfig) (*node, *i2pd.Router) {
+	cfg.Version, cfg.Dir, cfg.Addr = i2pd.Newest, w.path(name), host.Addr
+	cfg.Args = append(cfg.Args, "--exploratory.inbound.length=2", "--exploratory.outbound.length=2",
+		"--exploratory.inbound.quantity=3", "--exploratory.outbound.quantity=3")
+	r := i2pd.NewRouter(w.tb, cfg)
+	w.check(r.Learn(w.infos))
+	return &node{Process: r.Process, host: host, launch: r.Start}, r
+}
+
+// newTunnels prepares an i2pd that runs the given tunnels.conf and carries no transit.
+func (w *world) newTunnels(name string, host *netem.Host, conf string) *node {
+	args := []string{"--tunconf=" + w.write(name+"/tunnels.conf", []byte(conf))}
+	n, _ := w.newI2pd(name, host, i2pd.RouterConfig{NoTransit: true, Args: args})
+	return n
+}
+
+// RouterInfos implements javai2p.Network.
+func (w *world) RouterInfos() ([][]byte, error) { return w.infos, nil }
+
+// startChurn takes a hop away each minute, killed and black-holed in turn, for two minutes.
+func (w *world) startChurn() {
+	var churn sync.WaitGroup
+	w.tb.Cleanup(churn.Wait)
+	order := rand.New(rand.NewPCG(w.seed, 1)).Perm(w.hops)
+	churn.Go(func() {
+		for i := 0; sleep(w.tb.Context(), time.Minute); i++ {
+			hop, how := w.relays[order[i%w.hops]], faults[i%len(faults)]
+			w.events.Println("churn:", hop, how)
+			how.inject(hop)
+			churn.Go(func() {
+				if sleep(w.tb.Context(), 2*time.Minute) {
+					w.repair(hop, how)
+				}
+			})
+		}
+	})
+}
+
+// A fault is a way for a router to fail.
+type fault string
+
+const (
+	killed     fault = "killed"
+	blackHoled fault = "black-holed"
+)
+
+var faults = []fault{killed, blackHoled}
+
+func (f fault) inject(n *node) {
+	if f == killed {
+		n.Kill()
+	} else {
+		n.host.SetBlackHole(true)
+	}
+}
+
+func (w *world) repair(n *node, f fault) {
+	if f == blackHoled {
+		n.host.SetBlackHole(false)
+	} else if err := n.start(); err != nil {
+		w.tb.Error(err)
+	}
+}
+
+// path returns a path in the world's directory, and creates its parent.
+func (w *world) path(name string) string {
+	path := filepath.Join(w.dir, name)
+	w.check(os.MkdirAll(filepath.Dir(path), 0o700))
+	return path
+}
+
+func (w *world) write(name string, content []byte) (path string) {
+	path = w.path(name)
+	w.check(os.WriteFile(path, content, 0o600))
+	return path
+}
+
+// check is for the test's own goroutine.
+func (w *world) check(err error) {
+	w.tb.Helper()
+	if err != nil {
+		w.tb.Fatal(err)
+	}
+}
+
+// sleep reports false if ctx is canceled first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}
+
+// each calls f for all elements concurrently, and waits.
+func each[T any](all []T, f func(int, T)) {
+	times(len(all), func(i int) { f(i, all[i]) })
+}
+
+// times calls f n times concurrently, and waits.
+func times(n int, f func(int)) {
+	var calls sync.WaitGroup
+	for i := range n {
+		calls.Go(func() { f(i) })
+	}
+	calls.Wait()
+}
