@@ -214,6 +214,9 @@ func (b *Balancer) step(ctx context.Context, now time.Time) (time.Time, error) {
 	}
 	b.issuing.Lock()
 	defer b.issuing.Unlock()
+	if err := b.rewind(ctx, now); err != nil {
+		return now, err
+	}
 	pending, next := b.plan(now)
 	if len(pending) == 0 {
 		return next, nil

@@ -222,7 +222,7 @@ const clockTolerance = 5 * time.Second
 
 // A clock dates LeaseSets. It starts with the machine's time and then follows the monotonic
 // clock, so that a change of the machine's time has no effect. `published` must rise: a date far
-// ahead could not be taken back, and floodfills would refuse all later ones. If the frontends'
+// ahead makes floodfills refuse all later ones until it is rewound. If the frontends'
 // clocks differ, the clock follows theirs. They are beside working routers, which is a proof,
 // since a router whose clock is off by a minute has no tunnels.
 type clock struct {
@@ -275,6 +275,28 @@ func (b *Balancer) canDateLocked(now time.Time, issued ledger.Destination) bool 
 		return true
 	}
 	return b.dateLocked(now).Sub(time.Unix(int64(issued.LastPublished), 0)).Abs() < unconfirmedTolerance
+}
+
+// rewind recovers from a committed date far in the future, once a frontend has confirmed the clock.
+func (b *Balancer) rewind(ctx context.Context, now time.Time) error {
+	b.mu.Lock()
+	date := b.leastDateLocked(now)
+	confirmed := b.countLocked(func(f *frontend) bool { return f.attached && f.clockKnown }) > 0
+	burst := time.Duration(2*len(b.frontends)) * time.Second // the first LeaseSets ignore MaxAhead
+	b.mu.Unlock()
+	issued := b.issued()
+	if !confirmed || !issued.NeedsRewind(date.Add(burst)) {
+		return nil
+	}
+	if _, err := b.cfg.Store.Apply(ctx, ledger.RewindDate(b.hash, issued.LastSeq, date)); err != nil {
+		return fmt.Errorf("rewind a LeaseSet date in the future: %w", err)
+	}
+	b.log.Warn("the last LeaseSet was dated in the future: continuing from the present; check NTP",
+		"date", time.Unix(int64(issued.LastPublished), 0))
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.renewAllLocked()
+	return nil
 }
 
 // medianOffsetLocked returns the median difference of the frontends' clocks. Of two in the middle

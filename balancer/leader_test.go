@@ -550,3 +550,27 @@ func TestProbe(t *testing.T) {
 		}
 	})
 }
+
+func TestRecoversFromAFutureDate(t *testing.T) {
+	inBubble(t, Policy{}, func(w *bench) {
+		future := uint32(time.Now().Add(24 * time.Hour).Unix())
+		if _, err := w.store.Apply(w.ctx, ledger.Issue(w.b.hash, ledger.Record{Seq: 1, Published: future, Expires: future + 60})); err != nil {
+			t.Fatal(err)
+		}
+		w.succeed()
+		time.Sleep(time.Minute)
+		if w.b.issued().LastPublished != future || w.store.State().Version != ledger.BaseVersion {
+			t.Error("the date or the state's version changed before a frontend confirmed the clock")
+		}
+		member := w.attachWith(&controlpb.Hello{Version: controlVersion, Name: "m", Member: true, ClockMs: time.Now().UnixMilli()})
+		publisher := w.attach("p", false, true)
+		member.report(1, 3, true)
+		publisher.report(9, 1, true)
+		time.Sleep(DefaultPolicy().FirstWait)
+		for _, c := range []*caller{member, publisher} {
+			if ls := c.installed(); ls == nil || time.Until(ls.Published) > MaxAhead {
+				t.Errorf("%s got %+v, want a LeaseSet dated now", c.f.name, ls)
+			}
+		}
+	})
+}

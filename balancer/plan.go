@@ -15,7 +15,7 @@ import (
 
 // MaxAhead is how far `published` may be ahead of the clock for a LeaseSet that can wait.
 // Floodfills refuse dates two minutes ahead.
-const MaxAhead = 30 * time.Second
+const MaxAhead = ledger.MaxAhead
 
 // idleTime is the pause while nothing is due.
 const idleTime = time.Hour

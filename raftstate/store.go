@@ -288,14 +288,14 @@ func (s *Store) notify() {
 }
 
 // WriteVersion returns the version of the commands that this node writes as the leader: the
-// highest that all members can read, and at least the State's. It stays at the State's while a
-// member has not answered since this node's start.
+// highest that all members can read up to ledger.BaseVersion, and at least the State's. It stays at
+// the State's while a member has not answered since this node's start.
 func (s *Store) WriteVersion() uint32 {
 	version, _ := s.writeVersion()
-	return version
+	return min(version, max(ledger.BaseVersion, s.State().Version))
 }
 
-// writeVersion also returns the member that limits the version.
+// writeVersion returns the highest version that may be written, and the member that limits it.
 func (s *Store) writeVersion() (version uint32, holder string) {
 	at := s.State().Version
 	version, holder = s.replica.maxVersion, s.id
@@ -323,7 +323,7 @@ func (s *Store) nodeInfo(id string) nodeInfo {
 func (s *Store) withWriteVersion(cmd *statepb.Command) (*statepb.Command, error) {
 	version, holder := s.writeVersion()
 	if cmd.GetVersion() <= version {
-		return &statepb.Command{Version: version, Op: cmd.GetOp()}, nil
+		return &statepb.Command{Version: max(cmd.GetVersion(), s.WriteVersion()), Op: cmd.GetOp()}, nil
 	}
 	if err := s.Err(); err != nil {
 		return nil, err

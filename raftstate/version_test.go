@@ -260,7 +260,7 @@ func TestFailedLeaderIsReplaced(t *testing.T) {
 	})
 }
 
-func TestSingleNodeWritesTheNewestVersion(t *testing.T) {
+func TestSingleNodeWritesTheBaseVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := open(t, Config{InMemory: true})
 		defer s.Close()
@@ -271,7 +271,7 @@ func TestSingleNodeWritesTheNewestVersion(t *testing.T) {
 			}
 			now = now.Add(time.Hour)
 		}
-		if st := s.State(); st.Generation != 1_700_000_000_123 || st.Version != ledger.Version {
+		if st := s.State(); st.Generation != 1_700_000_000_123 || st.Version != ledger.BaseVersion {
 			t.Errorf("generation %d, version %d", st.Generation, st.Version)
 		}
 	})

@@ -32,6 +32,8 @@ func (s *State) Apply(term uint64, cmd *statepb.Command) (*State, Result, error)
 		err = next.issue(term, op.Issue)
 		d := next.Destinations[i2p.Hash(op.Issue.GetDestinationHash())]
 		result.Seq, result.Published = d.LastSeq, d.LastPublished
+	case *statepb.Command_RewindDate:
+		err = next.rewindDate(op.RewindDate)
 	default:
 		err = next.applyVersion2(cmd)
 	}

@@ -2,13 +2,12 @@
 // pools, and the last LeaseSets of each Destination. It is a small state machine: a State, and
 // commands that return a new one.
 //
-//	d := store.State().Destination(hash)
-//	seq, published := d.Next(time.Now())
-//	_, err := store.Apply(ctx, ledger.Issue(hash, ledger.Record{Seq: seq, Published: published, ...}))
+//	seq, published, err := ledger.NextDate(ctx, store, hash, time.Now())
+//	_, err = store.Apply(ctx, ledger.Issue(hash, ledger.Record{Seq: seq, Published: published, ...}))
 //	...       // err == nil: sign exactly that LeaseSet
 //
-// It guarantees a fencing token: no two LeaseSets of a Destination ever have the same seq or
-// published, and both rise in the order of the commands.
+// It guarantees a fencing token: no two LeaseSets of a Destination ever have the same seq, which
+// rises in the order of the commands. So does published, except by RewindDate.
 //
 // It has no LeaseSets, keys or clock: the balancer decides when to issue a LeaseSet, and whether
 // a pool is alive. Other packages store the state: raftstate replicates it between several

@@ -148,7 +148,7 @@ func checkFixture(t *testing.T, name string, s *ledger.State) {
 }
 
 func TestRefusesOtherVersions(t *testing.T) {
-	for _, version := range []byte{0, 3} {
+	for _, version := range []byte{0, ledger.Version + 1} {
 		_, err := ledger.Decode([]byte{1 << 3, version})
 		if !errors.Is(err, ledger.ErrVersion) {
 			t.Errorf("snapshot of version %d: error %v, want ErrVersion", version, err)

@@ -69,6 +69,8 @@ func Validate(cmd *statepb.Command) error {
 	case *statepb.Command_Issue:
 		return cmp.Or(validHash("Destination", op.Issue.GetDestinationHash()),
 			validRecords(op.Issue.GetRecords()))
+	case *statepb.Command_RewindDate:
+		return validRewind(cmd.GetVersion(), op.RewindDate)
 	}
 	if cmd.GetVersion() < 2 {
 		return fmt.Errorf("command without an operation that version 1 has: %w", ErrInvalid)

@@ -84,7 +84,7 @@ func (Kind) EnumDescriptor() ([]byte, []int) {
 // Command is one entry of the raft log.
 type Command struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1 or 2. A node that meets another one stops, since to skip what the others
+	// 1 to 3. A node that meets another one stops, since to skip what the others
 	// apply would make its state another than theirs.
 	Version uint32 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
 	// Types that are valid to be assigned to Op:
@@ -101,6 +101,7 @@ type Command struct {
 	//	*Command_PutInvite
 	//	*Command_UseInvite
 	//	*Command_RemoveInvite
+	//	*Command_RewindDate
 	Op            isCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -258,6 +259,15 @@ func (x *Command) GetRemoveInvite() *RemoveInvite {
 	return nil
 }
 
+func (x *Command) GetRewindDate() *RewindDate {
+	if x != nil {
+		if x, ok := x.Op.(*Command_RewindDate); ok {
+			return x.RewindDate
+		}
+	}
+	return nil
+}
+
 type isCommand_Op interface {
 	isCommand_Op()
 }
@@ -311,6 +321,11 @@ type Command_RemoveInvite struct {
 	RemoveInvite *RemoveInvite `protobuf:"bytes,13,opt,name=remove_invite,json=removeInvite,proto3,oneof"`
 }
 
+type Command_RewindDate struct {
+	// From version 3 on.
+	RewindDate *RewindDate `protobuf:"bytes,14,opt,name=rewind_date,json=rewindDate,proto3,oneof"`
+}
+
 func (*Command_PutFrontend) isCommand_Op() {}
 
 func (*Command_RemoveFrontend) isCommand_Op() {}
@@ -335,6 +350,72 @@ func (*Command_UseInvite) isCommand_Op() {}
 
 func (*Command_RemoveInvite) isCommand_Op() {}
 
+func (*Command_RewindDate) isCommand_Op() {}
+
+// RewindDate sets back a Destination's last date, which is too far in the
+// future for floodfills, and forgets its records.
+type RewindDate struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	DestinationHash []byte                 `protobuf:"bytes,1,opt,name=destination_hash,json=destinationHash,proto3" json:"destination_hash,omitempty"`
+	// Must be the Destination's last sequence number.
+	LastSeq uint64 `protobuf:"varint,2,opt,name=last_seq,json=lastSeq,proto3" json:"last_seq,omitempty"`
+	// Must be earlier than its last date.
+	PublishedUnix uint32 `protobuf:"varint,3,opt,name=published_unix,json=publishedUnix,proto3" json:"published_unix,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RewindDate) Reset() {
+	*x = RewindDate{}
+	mi := &file_raftstate_statepb_state_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RewindDate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RewindDate) ProtoMessage() {}
+
+func (x *RewindDate) ProtoReflect() protoreflect.Message {
+	mi := &file_raftstate_statepb_state_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RewindDate.ProtoReflect.Descriptor instead.
+func (*RewindDate) Descriptor() ([]byte, []int) {
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *RewindDate) GetDestinationHash() []byte {
+	if x != nil {
+		return x.DestinationHash
+	}
+	return nil
+}
+
+func (x *RewindDate) GetLastSeq() uint64 {
+	if x != nil {
+		return x.LastSeq
+	}
+	return 0
+}
+
+func (x *RewindDate) GetPublishedUnix() uint32 {
+	if x != nil {
+		return x.PublishedUnix
+	}
+	return 0
+}
+
 // Roles of a frontend's router. None is legal: the router is known, and
 // drained.
 type Roles struct {
@@ -351,7 +432,7 @@ type Roles struct {
 
 func (x *Roles) Reset() {
 	*x = Roles{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[1]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -363,7 +444,7 @@ func (x *Roles) String() string {
 func (*Roles) ProtoMessage() {}
 
 func (x *Roles) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[1]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -376,7 +457,7 @@ func (x *Roles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Roles.ProtoReflect.Descriptor instead.
 func (*Roles) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{1}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Roles) GetMember() bool {
@@ -415,7 +496,7 @@ type PutFrontend struct {
 
 func (x *PutFrontend) Reset() {
 	*x = PutFrontend{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[2]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -427,7 +508,7 @@ func (x *PutFrontend) String() string {
 func (*PutFrontend) ProtoMessage() {}
 
 func (x *PutFrontend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[2]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -440,7 +521,7 @@ func (x *PutFrontend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutFrontend.ProtoReflect.Descriptor instead.
 func (*PutFrontend) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{2}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *PutFrontend) GetName() string {
@@ -474,7 +555,7 @@ type RemoveFrontend struct {
 
 func (x *RemoveFrontend) Reset() {
 	*x = RemoveFrontend{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[3]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -486,7 +567,7 @@ func (x *RemoveFrontend) String() string {
 func (*RemoveFrontend) ProtoMessage() {}
 
 func (x *RemoveFrontend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[3]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -499,7 +580,7 @@ func (x *RemoveFrontend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveFrontend.ProtoReflect.Descriptor instead.
 func (*RemoveFrontend) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{3}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RemoveFrontend) GetName() string {
@@ -523,7 +604,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[4]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -535,7 +616,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[4]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -548,7 +629,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{4}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Lease) GetGateway() []byte {
@@ -587,7 +668,7 @@ type ReportPool struct {
 
 func (x *ReportPool) Reset() {
 	*x = ReportPool{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[5]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -599,7 +680,7 @@ func (x *ReportPool) String() string {
 func (*ReportPool) ProtoMessage() {}
 
 func (x *ReportPool) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[5]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -612,7 +693,7 @@ func (x *ReportPool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportPool.ProtoReflect.Descriptor instead.
 func (*ReportPool) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{5}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ReportPool) GetFrontend() string {
@@ -649,7 +730,7 @@ type SetEpoch struct {
 
 func (x *SetEpoch) Reset() {
 	*x = SetEpoch{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[6]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -661,7 +742,7 @@ func (x *SetEpoch) String() string {
 func (*SetEpoch) ProtoMessage() {}
 
 func (x *SetEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[6]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -674,7 +755,7 @@ func (x *SetEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEpoch.ProtoReflect.Descriptor instead.
 func (*SetEpoch) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{6}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SetEpoch) GetDestinationHash() []byte {
@@ -718,7 +799,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[7]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -730,7 +811,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[7]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -743,7 +824,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{7}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Record) GetSeq() uint64 {
@@ -800,7 +881,7 @@ type Issue struct {
 
 func (x *Issue) Reset() {
 	*x = Issue{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[8]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -812,7 +893,7 @@ func (x *Issue) String() string {
 func (*Issue) ProtoMessage() {}
 
 func (x *Issue) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[8]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -825,7 +906,7 @@ func (x *Issue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issue.ProtoReflect.Descriptor instead.
 func (*Issue) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{8}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Issue) GetDestinationHash() []byte {
@@ -854,7 +935,7 @@ type SetGeneration struct {
 
 func (x *SetGeneration) Reset() {
 	*x = SetGeneration{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[9]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -866,7 +947,7 @@ func (x *SetGeneration) String() string {
 func (*SetGeneration) ProtoMessage() {}
 
 func (x *SetGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[9]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -879,7 +960,7 @@ func (x *SetGeneration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetGeneration.ProtoReflect.Descriptor instead.
 func (*SetGeneration) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{9}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SetGeneration) GetGeneration() uint64 {
@@ -915,7 +996,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[10]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -927,7 +1008,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[10]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -940,7 +1021,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{10}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Policy) GetTunnels() uint32 {
@@ -1024,7 +1105,7 @@ type PutPolicy struct {
 
 func (x *PutPolicy) Reset() {
 	*x = PutPolicy{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1036,7 +1117,7 @@ func (x *PutPolicy) String() string {
 func (*PutPolicy) ProtoMessage() {}
 
 func (x *PutPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1049,7 +1130,7 @@ func (x *PutPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutPolicy.ProtoReflect.Descriptor instead.
 func (*PutPolicy) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{11}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *PutPolicy) GetDestinationHash() []byte {
@@ -1078,7 +1159,7 @@ type Delegate struct {
 
 func (x *Delegate) Reset() {
 	*x = Delegate{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1090,7 +1171,7 @@ func (x *Delegate) String() string {
 func (*Delegate) ProtoMessage() {}
 
 func (x *Delegate) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1103,7 +1184,7 @@ func (x *Delegate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delegate.ProtoReflect.Descriptor instead.
 func (*Delegate) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{12}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Delegate) GetDestinationHash() []byte {
@@ -1136,7 +1217,7 @@ type Delegation struct {
 
 func (x *Delegation) Reset() {
 	*x = Delegation{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1148,7 +1229,7 @@ func (x *Delegation) String() string {
 func (*Delegation) ProtoMessage() {}
 
 func (x *Delegation) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1161,7 +1242,7 @@ func (x *Delegation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delegation.ProtoReflect.Descriptor instead.
 func (*Delegation) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{13}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Delegation) GetBackend() string {
@@ -1203,7 +1284,7 @@ type RemoveDelegation struct {
 
 func (x *RemoveDelegation) Reset() {
 	*x = RemoveDelegation{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1215,7 +1296,7 @@ func (x *RemoveDelegation) String() string {
 func (*RemoveDelegation) ProtoMessage() {}
 
 func (x *RemoveDelegation) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1228,7 +1309,7 @@ func (x *RemoveDelegation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDelegation.ProtoReflect.Descriptor instead.
 func (*RemoveDelegation) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{14}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RemoveDelegation) GetDestinationHash() []byte {
@@ -1266,7 +1347,7 @@ type Invite struct {
 
 func (x *Invite) Reset() {
 	*x = Invite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1278,7 +1359,7 @@ func (x *Invite) String() string {
 func (*Invite) ProtoMessage() {}
 
 func (x *Invite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1291,7 +1372,7 @@ func (x *Invite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invite.ProtoReflect.Descriptor instead.
 func (*Invite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{15}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Invite) GetId() string {
@@ -1348,7 +1429,7 @@ type PutInvite struct {
 
 func (x *PutInvite) Reset() {
 	*x = PutInvite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1360,7 +1441,7 @@ func (x *PutInvite) String() string {
 func (*PutInvite) ProtoMessage() {}
 
 func (x *PutInvite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1373,7 +1454,7 @@ func (x *PutInvite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutInvite.ProtoReflect.Descriptor instead.
 func (*PutInvite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{16}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PutInvite) GetInvite() *Invite {
@@ -1401,7 +1482,7 @@ type UseInvite struct {
 
 func (x *UseInvite) Reset() {
 	*x = UseInvite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1413,7 +1494,7 @@ func (x *UseInvite) String() string {
 func (*UseInvite) ProtoMessage() {}
 
 func (x *UseInvite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1426,7 +1507,7 @@ func (x *UseInvite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseInvite.ProtoReflect.Descriptor instead.
 func (*UseInvite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{17}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *UseInvite) GetId() string {
@@ -1453,7 +1534,7 @@ type RemoveInvite struct {
 
 func (x *RemoveInvite) Reset() {
 	*x = RemoveInvite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1465,7 +1546,7 @@ func (x *RemoveInvite) String() string {
 func (*RemoveInvite) ProtoMessage() {}
 
 func (x *RemoveInvite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1478,7 +1559,7 @@ func (x *RemoveInvite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveInvite.ProtoReflect.Descriptor instead.
 func (*RemoveInvite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{18}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RemoveInvite) GetId() string {
@@ -1508,7 +1589,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1520,7 +1601,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1533,7 +1614,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{19}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Snapshot) GetVersion() uint32 {
@@ -1584,7 +1665,7 @@ type Frontend struct {
 
 func (x *Frontend) Reset() {
 	*x = Frontend{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1596,7 +1677,7 @@ func (x *Frontend) String() string {
 func (*Frontend) ProtoMessage() {}
 
 func (x *Frontend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1609,7 +1690,7 @@ func (x *Frontend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Frontend.ProtoReflect.Descriptor instead.
 func (*Frontend) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{20}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Frontend) GetName() string {
@@ -1669,7 +1750,7 @@ type Destination struct {
 
 func (x *Destination) Reset() {
 	*x = Destination{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1681,7 +1762,7 @@ func (x *Destination) String() string {
 func (*Destination) ProtoMessage() {}
 
 func (x *Destination) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1694,7 +1775,7 @@ func (x *Destination) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Destination.ProtoReflect.Descriptor instead.
 func (*Destination) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{21}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Destination) GetHash() []byte {
@@ -1771,7 +1852,7 @@ type IssuedRecord struct {
 
 func (x *IssuedRecord) Reset() {
 	*x = IssuedRecord{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1783,7 +1864,7 @@ func (x *IssuedRecord) String() string {
 func (*IssuedRecord) ProtoMessage() {}
 
 func (x *IssuedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1796,7 +1877,7 @@ func (x *IssuedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuedRecord.ProtoReflect.Descriptor instead.
 func (*IssuedRecord) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{22}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *IssuedRecord) GetRecord() *Record {
@@ -1831,7 +1912,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1843,7 +1924,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1856,7 +1937,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{23}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Backup) GetCluster() string {
@@ -1905,7 +1986,7 @@ var File_raftstate_statepb_state_proto protoreflect.FileDescriptor
 
 const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\n" +
-	"\x1draftstate/statepb/state.proto\x12\x11onelease.state.v1\"\xcb\x06\n" +
+	"\x1draftstate/statepb/state.proto\x12\x11onelease.state.v1\"\x8d\a\n" +
 	"\aCommand\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12C\n" +
 	"\fput_frontend\x18\x02 \x01(\v2\x1e.onelease.state.v1.PutFrontendH\x00R\vputFrontend\x12L\n" +
@@ -1924,8 +2005,15 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"put_invite\x18\v \x01(\v2\x1c.onelease.state.v1.PutInviteH\x00R\tputInvite\x12=\n" +
 	"\n" +
 	"use_invite\x18\f \x01(\v2\x1c.onelease.state.v1.UseInviteH\x00R\tuseInvite\x12F\n" +
-	"\rremove_invite\x18\r \x01(\v2\x1f.onelease.state.v1.RemoveInviteH\x00R\fremoveInviteB\x04\n" +
-	"\x02op\"U\n" +
+	"\rremove_invite\x18\r \x01(\v2\x1f.onelease.state.v1.RemoveInviteH\x00R\fremoveInvite\x12@\n" +
+	"\vrewind_date\x18\x0e \x01(\v2\x1d.onelease.state.v1.RewindDateH\x00R\n" +
+	"rewindDateB\x04\n" +
+	"\x02op\"y\n" +
+	"\n" +
+	"RewindDate\x12)\n" +
+	"\x10destination_hash\x18\x01 \x01(\fR\x0fdestinationHash\x12\x19\n" +
+	"\blast_seq\x18\x02 \x01(\x04R\alastSeq\x12%\n" +
+	"\x0epublished_unix\x18\x03 \x01(\rR\rpublishedUnix\"U\n" +
 	"\x05Roles\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\bR\x06member\x12\x1c\n" +
 	"\tpublisher\x18\x02 \x01(\bR\tpublisher\x12\x16\n" +
@@ -2060,69 +2148,71 @@ func file_raftstate_statepb_state_proto_rawDescGZIP() []byte {
 }
 
 var file_raftstate_statepb_state_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftstate_statepb_state_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_raftstate_statepb_state_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_raftstate_statepb_state_proto_goTypes = []any{
 	(Kind)(0),                // 0: onelease.state.v1.Kind
 	(*Command)(nil),          // 1: onelease.state.v1.Command
-	(*Roles)(nil),            // 2: onelease.state.v1.Roles
-	(*PutFrontend)(nil),      // 3: onelease.state.v1.PutFrontend
-	(*RemoveFrontend)(nil),   // 4: onelease.state.v1.RemoveFrontend
-	(*Lease)(nil),            // 5: onelease.state.v1.Lease
-	(*ReportPool)(nil),       // 6: onelease.state.v1.ReportPool
-	(*SetEpoch)(nil),         // 7: onelease.state.v1.SetEpoch
-	(*Record)(nil),           // 8: onelease.state.v1.Record
-	(*Issue)(nil),            // 9: onelease.state.v1.Issue
-	(*SetGeneration)(nil),    // 10: onelease.state.v1.SetGeneration
-	(*Policy)(nil),           // 11: onelease.state.v1.Policy
-	(*PutPolicy)(nil),        // 12: onelease.state.v1.PutPolicy
-	(*Delegate)(nil),         // 13: onelease.state.v1.Delegate
-	(*Delegation)(nil),       // 14: onelease.state.v1.Delegation
-	(*RemoveDelegation)(nil), // 15: onelease.state.v1.RemoveDelegation
-	(*Invite)(nil),           // 16: onelease.state.v1.Invite
-	(*PutInvite)(nil),        // 17: onelease.state.v1.PutInvite
-	(*UseInvite)(nil),        // 18: onelease.state.v1.UseInvite
-	(*RemoveInvite)(nil),     // 19: onelease.state.v1.RemoveInvite
-	(*Snapshot)(nil),         // 20: onelease.state.v1.Snapshot
-	(*Frontend)(nil),         // 21: onelease.state.v1.Frontend
-	(*Destination)(nil),      // 22: onelease.state.v1.Destination
-	(*IssuedRecord)(nil),     // 23: onelease.state.v1.IssuedRecord
-	(*Backup)(nil),           // 24: onelease.state.v1.Backup
+	(*RewindDate)(nil),       // 2: onelease.state.v1.RewindDate
+	(*Roles)(nil),            // 3: onelease.state.v1.Roles
+	(*PutFrontend)(nil),      // 4: onelease.state.v1.PutFrontend
+	(*RemoveFrontend)(nil),   // 5: onelease.state.v1.RemoveFrontend
+	(*Lease)(nil),            // 6: onelease.state.v1.Lease
+	(*ReportPool)(nil),       // 7: onelease.state.v1.ReportPool
+	(*SetEpoch)(nil),         // 8: onelease.state.v1.SetEpoch
+	(*Record)(nil),           // 9: onelease.state.v1.Record
+	(*Issue)(nil),            // 10: onelease.state.v1.Issue
+	(*SetGeneration)(nil),    // 11: onelease.state.v1.SetGeneration
+	(*Policy)(nil),           // 12: onelease.state.v1.Policy
+	(*PutPolicy)(nil),        // 13: onelease.state.v1.PutPolicy
+	(*Delegate)(nil),         // 14: onelease.state.v1.Delegate
+	(*Delegation)(nil),       // 15: onelease.state.v1.Delegation
+	(*RemoveDelegation)(nil), // 16: onelease.state.v1.RemoveDelegation
+	(*Invite)(nil),           // 17: onelease.state.v1.Invite
+	(*PutInvite)(nil),        // 18: onelease.state.v1.PutInvite
+	(*UseInvite)(nil),        // 19: onelease.state.v1.UseInvite
+	(*RemoveInvite)(nil),     // 20: onelease.state.v1.RemoveInvite
+	(*Snapshot)(nil),         // 21: onelease.state.v1.Snapshot
+	(*Frontend)(nil),         // 22: onelease.state.v1.Frontend
+	(*Destination)(nil),      // 23: onelease.state.v1.Destination
+	(*IssuedRecord)(nil),     // 24: onelease.state.v1.IssuedRecord
+	(*Backup)(nil),           // 25: onelease.state.v1.Backup
 }
 var file_raftstate_statepb_state_proto_depIdxs = []int32{
-	3,  // 0: onelease.state.v1.Command.put_frontend:type_name -> onelease.state.v1.PutFrontend
-	4,  // 1: onelease.state.v1.Command.remove_frontend:type_name -> onelease.state.v1.RemoveFrontend
-	6,  // 2: onelease.state.v1.Command.report_pool:type_name -> onelease.state.v1.ReportPool
-	7,  // 3: onelease.state.v1.Command.set_epoch:type_name -> onelease.state.v1.SetEpoch
-	9,  // 4: onelease.state.v1.Command.issue:type_name -> onelease.state.v1.Issue
-	10, // 5: onelease.state.v1.Command.set_generation:type_name -> onelease.state.v1.SetGeneration
-	12, // 6: onelease.state.v1.Command.put_policy:type_name -> onelease.state.v1.PutPolicy
-	13, // 7: onelease.state.v1.Command.delegate:type_name -> onelease.state.v1.Delegate
-	15, // 8: onelease.state.v1.Command.remove_delegation:type_name -> onelease.state.v1.RemoveDelegation
-	17, // 9: onelease.state.v1.Command.put_invite:type_name -> onelease.state.v1.PutInvite
-	18, // 10: onelease.state.v1.Command.use_invite:type_name -> onelease.state.v1.UseInvite
-	19, // 11: onelease.state.v1.Command.remove_invite:type_name -> onelease.state.v1.RemoveInvite
-	2,  // 12: onelease.state.v1.PutFrontend.roles:type_name -> onelease.state.v1.Roles
-	5,  // 13: onelease.state.v1.ReportPool.leases:type_name -> onelease.state.v1.Lease
-	0,  // 14: onelease.state.v1.Record.kind:type_name -> onelease.state.v1.Kind
-	8,  // 15: onelease.state.v1.Issue.records:type_name -> onelease.state.v1.Record
-	11, // 16: onelease.state.v1.PutPolicy.policy:type_name -> onelease.state.v1.Policy
-	14, // 17: onelease.state.v1.Delegate.delegation:type_name -> onelease.state.v1.Delegation
-	16, // 18: onelease.state.v1.PutInvite.invite:type_name -> onelease.state.v1.Invite
-	21, // 19: onelease.state.v1.Snapshot.frontends:type_name -> onelease.state.v1.Frontend
-	22, // 20: onelease.state.v1.Snapshot.destinations:type_name -> onelease.state.v1.Destination
-	16, // 21: onelease.state.v1.Snapshot.invites:type_name -> onelease.state.v1.Invite
-	2,  // 22: onelease.state.v1.Frontend.roles:type_name -> onelease.state.v1.Roles
-	5,  // 23: onelease.state.v1.Frontend.leases:type_name -> onelease.state.v1.Lease
-	23, // 24: onelease.state.v1.Destination.records:type_name -> onelease.state.v1.IssuedRecord
-	11, // 25: onelease.state.v1.Destination.policy:type_name -> onelease.state.v1.Policy
-	14, // 26: onelease.state.v1.Destination.delegations:type_name -> onelease.state.v1.Delegation
-	8,  // 27: onelease.state.v1.IssuedRecord.record:type_name -> onelease.state.v1.Record
-	20, // 28: onelease.state.v1.Backup.state:type_name -> onelease.state.v1.Snapshot
-	29, // [29:29] is the sub-list for method output_type
-	29, // [29:29] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	4,  // 0: onelease.state.v1.Command.put_frontend:type_name -> onelease.state.v1.PutFrontend
+	5,  // 1: onelease.state.v1.Command.remove_frontend:type_name -> onelease.state.v1.RemoveFrontend
+	7,  // 2: onelease.state.v1.Command.report_pool:type_name -> onelease.state.v1.ReportPool
+	8,  // 3: onelease.state.v1.Command.set_epoch:type_name -> onelease.state.v1.SetEpoch
+	10, // 4: onelease.state.v1.Command.issue:type_name -> onelease.state.v1.Issue
+	11, // 5: onelease.state.v1.Command.set_generation:type_name -> onelease.state.v1.SetGeneration
+	13, // 6: onelease.state.v1.Command.put_policy:type_name -> onelease.state.v1.PutPolicy
+	14, // 7: onelease.state.v1.Command.delegate:type_name -> onelease.state.v1.Delegate
+	16, // 8: onelease.state.v1.Command.remove_delegation:type_name -> onelease.state.v1.RemoveDelegation
+	18, // 9: onelease.state.v1.Command.put_invite:type_name -> onelease.state.v1.PutInvite
+	19, // 10: onelease.state.v1.Command.use_invite:type_name -> onelease.state.v1.UseInvite
+	20, // 11: onelease.state.v1.Command.remove_invite:type_name -> onelease.state.v1.RemoveInvite
+	2,  // 12: onelease.state.v1.Command.rewind_date:type_name -> onelease.state.v1.RewindDate
+	3,  // 13: onelease.state.v1.PutFrontend.roles:type_name -> onelease.state.v1.Roles
+	6,  // 14: onelease.state.v1.ReportPool.leases:type_name -> onelease.state.v1.Lease
+	0,  // 15: onelease.state.v1.Record.kind:type_name -> onelease.state.v1.Kind
+	9,  // 16: onelease.state.v1.Issue.records:type_name -> onelease.state.v1.Record
+	12, // 17: onelease.state.v1.PutPolicy.policy:type_name -> onelease.state.v1.Policy
+	15, // 18: onelease.state.v1.Delegate.delegation:type_name -> onelease.state.v1.Delegation
+	17, // 19: onelease.state.v1.PutInvite.invite:type_name -> onelease.state.v1.Invite
+	22, // 20: onelease.state.v1.Snapshot.frontends:type_name -> onelease.state.v1.Frontend
+	23, // 21: onelease.state.v1.Snapshot.destinations:type_name -> onelease.state.v1.Destination
+	17, // 22: onelease.state.v1.Snapshot.invites:type_name -> onelease.state.v1.Invite
+	3,  // 23: onelease.state.v1.Frontend.roles:type_name -> onelease.state.v1.Roles
+	6,  // 24: onelease.state.v1.Frontend.leases:type_name -> onelease.state.v1.Lease
+	24, // 25: onelease.state.v1.Destination.records:type_name -> onelease.state.v1.IssuedRecord
+	12, // 26: onelease.state.v1.Destination.policy:type_name -> onelease.state.v1.Policy
+	15, // 27: onelease.state.v1.Destination.delegations:type_name -> onelease.state.v1.Delegation
+	9,  // 28: onelease.state.v1.IssuedRecord.record:type_name -> onelease.state.v1.Record
+	21, // 29: onelease.state.v1.Backup.state:type_name -> onelease.state.v1.Snapshot
+	30, // [30:30] is the sub-list for method output_type
+	30, // [30:30] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_raftstate_statepb_state_proto_init() }
@@ -2143,6 +2233,7 @@ func file_raftstate_statepb_state_proto_init() {
 		(*Command_PutInvite)(nil),
 		(*Command_UseInvite)(nil),
 		(*Command_RemoveInvite)(nil),
+		(*Command_RewindDate)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2150,7 +2241,7 @@ func file_raftstate_statepb_state_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftstate_statepb_state_proto_rawDesc), len(file_raftstate_statepb_state_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   24,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

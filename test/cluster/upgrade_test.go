@@ -66,7 +66,7 @@ func TestRollingUpgrade(t *testing.T) {
 // invitation for one more role stands for whatever that format will add.
 const nextFormat = `package ledger
 
-const Version = %d
+const Version, BaseVersion = %d, Version
 
 func init() { inviteRoles["witness"] = Version }
 `
@@ -132,7 +132,7 @@ func (w *world) upgrade(p *process, program string) {
 // the log, with the first so many balancers upgraded.
 func (w *world) checkFormats(upgraded int) {
 	w.t.Helper()
-	written := oldFormat
+	written := uint32(ledger.BaseVersion)
 	if upgraded == balancers {
 		written = newFormat
 	}

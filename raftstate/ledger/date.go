@@ -1,0 +1,76 @@
+package ledger
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/raftstate/statepb"
+)
+
+const (
+	// MaxAhead is how far a LeaseSet's date may be ahead of the clock. Each date is at least a second
+	// after the last, so this also limits signing to one LeaseSet per second after a burst.
+	MaxAhead = 30 * time.Second
+	// refusedAhead is how far ahead a date must be for floodfills to refuse it.
+	refusedAhead = 2 * time.Minute
+)
+
+// ErrAhead means that the next date would be more than MaxAhead in the future. The error is temporary.
+var ErrAhead = errors.New("the last LeaseSet is dated too far ahead of the clock")
+
+// A Store holds a State and commits commands. Packages raftstate and balancer/solo provide one each.
+type Store interface {
+	State() *State
+	Apply(context.Context, *statepb.Command) (Result, error)
+}
+
+// NextDate is Destination.Next with a bound: it returns ErrAhead instead of a date more than MaxAhead
+// after now. It first rewinds the last date if NeedsRewind says so.
+func NextDate(ctx context.Context, store Store, destination i2p.Hash, now time.Time) (seq uint64, published uint32, err error) {
+	if d := store.State().Destination(destination); d.NeedsRewind(now) {
+		if _, err := store.Apply(ctx, RewindDate(destination, d.LastSeq, now)); err != nil {
+			return 0, 0, fmt.Errorf("rewind a LeaseSet date in the future: %w", err)
+		}
+	}
+	seq, published = store.State().Destination(destination).Next(now)
+	if ahead := time.Unix(int64(published), 0).Sub(now); ahead > MaxAhead {
+		return 0, 0, fmt.Errorf("%w (%v)", ErrAhead, ahead.Round(time.Second))
+	}
+	return seq, published, nil
+}
+
+// NeedsRewind reports whether the last date is so far ahead that floodfills refuse it and all later
+// ones, as after a clock was set forward and back.
+func (d Destination) NeedsRewind(now time.Time) bool {
+	return time.Unix(int64(d.LastPublished), 0).Sub(now) > refusedAhead
+}
+
+// RewindDate returns the command that sets a Destination's last date back to now. It fails with ErrStale
+// unless lastSeq is still the last sequence number and the last date is later. It has version 3.
+func RewindDate(destination i2p.Hash, lastSeq uint64, now time.Time) *statepb.Command {
+	return &statepb.Command{Version: 3, Op: &statepb.Command_RewindDate{
+		RewindDate: &statepb.RewindDate{DestinationHash: destination[:], LastSeq: lastSeq, PublishedUnix: unix32(now)},
+	}}
+}
+
+func validRewind(version uint32, cmd *statepb.RewindDate) error {
+	if version < 3 || cmd.GetPublishedUnix() == 0 {
+		return fmt.Errorf("rewind of version %d to date %d: want version 3 and a date: %w", version, cmd.GetPublishedUnix(), ErrInvalid)
+	}
+	return validHash("Destination", cmd.GetDestinationHash())
+}
+
+func (s *State) rewindDate(cmd *statepb.RewindDate) error {
+	hash := i2p.Hash(cmd.GetDestinationHash())
+	d := s.Destinations[hash]
+	if cmd.GetLastSeq() != d.LastSeq || cmd.GetPublishedUnix() >= d.LastPublished {
+		return fmt.Errorf("rewind seq %d to %d: the last issued is seq %d, published %d: %w",
+			cmd.GetLastSeq(), cmd.GetPublishedUnix(), d.LastSeq, d.LastPublished, ErrStale)
+	}
+	// The records go too, or a new leader would take their LeaseSets for fresh.
+	d.LastPublished, d.Merged, d.Own = cmd.GetPublishedUnix(), Record{}, nil
+	return s.setDestination(hash, d)
+}
