@@ -247,9 +247,10 @@ type probeSession struct {
 	failed  func(error)      // is called with the reason when there is no session
 	ended   <-chan struct{}  // closed when the test is over
 
-	upOnce, readyOnce, receivedOnce, loopedOnce sync.Once
-	up, ready                                   chan struct{} // closed when there is a session, and when the router has its LeaseSet
-	received, looped                            chan struct{} // closed when a message has come, and when one was sent without a tunnel
+	upOnce, readyOnce, loopedOnce sync.Once
+	up, ready                     chan struct{} // closed when there is a session, and when the router has its LeaseSet
+	looped                        chan struct{} // closed when a message was sent without a tunnel
+	received                      chan struct{} // gets a value for each message
 
 	mu        sync.Mutex
 	err       error // why there is no session
@@ -281,7 +282,8 @@ func (p *prober) newProbeSession(ctx context.Context, dontPublish bool, failed f
 		return nil, fmt.Errorf("generate keys: %w", err)
 	}
 	t := &probeSession{log: p.log, keys: keys, private: private, types: []i2p.CryptoType{i2p.CryptoX25519}, failed: failed, ended: ctx.Done()}
-	t.up, t.ready, t.received, t.looped = make(chan struct{}), make(chan struct{}), make(chan struct{}), make(chan struct{})
+	t.received = make(chan struct{}, hybridReplies)
+	t.up, t.ready, t.looped = make(chan struct{}), make(chan struct{}), make(chan struct{})
 	t.err = i2cp.ErrNoSession
 	t.options = maps.Clone(probeTunnels)
 	maps.Copy(t.options, i2cp.SessionOptions())
@@ -392,7 +394,12 @@ func (t *probeSession) leaseSet(leases []i2p.Lease, published time.Time) *i2p.Le
 }
 
 // Message implements i2cp.Handler. Only another probeSession sends any.
-func (t *probeSession) Message(i2cp.Payload) { t.receivedOnce.Do(func() { close(t.received) }) }
+func (t *probeSession) Message(i2cp.Payload) {
+	select {
+	case t.received <- struct{}{}:
+	default:
+	}
+}
 
 // MessageStatus implements i2cp.Handler.
 func (t *probeSession) MessageStatus(_ uint32, s i2cp.Status) {

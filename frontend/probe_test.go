@@ -181,12 +181,15 @@ func (c *countedConn) Close() error {
 func TestReadsHybrid(t *testing.T) {
 	without := simnet.I2PD260
 	without.Ratchet.Hybrid = false
+	faulty := simnet.I2PD260
+	faulty.Ratchet.OneHybridReply = true
 	for _, test := range []struct {
 		name    string
 		profile simnet.Profile
 		want    error
 	}{
 		{"i2pd 2.60", simnet.I2PD260, nil}, {"built with an old OpenSSL", without, errNoHybrid}, {"i2pd 2.45", simnet.I2PD245, errNoHybrid},
+		{"only its first reply is readable", faulty, errHybridReplies},
 		{"Java I2P, which needs no tunnel between the two", simnet.JavaI2P, errLoopback},
 	} {
 		t.Run(test.name, func(t *testing.T) {

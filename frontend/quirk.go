@@ -167,7 +167,16 @@ const hybridTime = 90 * time.Second
 // that is not published yet.
 const hybridAgain = 3 * time.Second
 
+// hybridReplies is how many replies the test sends in the handshake, and hybridReplyTimeout how long it
+// waits for two of them.
+const (
+	hybridReplies      = 4
+	hybridReplyTimeout = 5 * time.Second
+)
+
 var (
+	// errHybridReplies means that the test's message arrived, but not its replies.
+	errHybridReplies = errors.New("the router's replies in a post-quantum handshake are unreadable")
 	// errNoHybrid says that the test's message did not arrive.
 	errNoHybrid = errors.New("the router does not read post-quantum encryption")
 	// errLoopback says that the message arrived without encryption.
@@ -179,6 +188,9 @@ var (
 // LeaseSet and must receive a message from the other. No version tells: i2pd reads the types
 // since 2.58 if it was built with OpenSSL 3.5. The test takes some 20 s once the router has
 // built tunnels. The error says why the test has not shown it.
+//
+// More than one reply must arrive too. Of the replies that i2pd 2.59 sends before the handshake is
+// complete, only the first can be decrypted, which stalls new visitors when there is latency.
 func ReadsHybrid(ctx context.Context, router RouterConfig, options i2p.Mapping, log *slog.Logger) error {
 	p := &prober{&router, options, log}
 	return p.hybrid(ctx)
@@ -189,7 +201,7 @@ func (r RouterConfig) HybridTest(log *slog.Logger) func(context.Context) bool {
 	return func(ctx context.Context) bool {
 		err := ReadsHybrid(ctx, r, nil, slog.New(slog.DiscardHandler))
 		if err != nil && ctx.Err() == nil {
-			log.Debug("this router does not read post-quantum encryption", "router", r.Addr, "err", err)
+			log.Info("post-quantum encryption is not offered through this router", "router", r.Addr, "err", err)
 		}
 		return err == nil
 	}
@@ -263,8 +275,31 @@ func (p *prober) hybrid(ctx context.Context) error {
 	if !await(ctx, receiver.ready) || !await(ctx, sender.ready) {
 		return ErrProbeTunnels
 	}
-	group.Go(func() { receiver.renew(ctx) })
-	return sender.sendUntilReceived(ctx, receiver)
+	// The LeaseSet is not renewed: these versions retry a failed publication themselves, and i2pd 2.59
+	// retries forever, with a warning each time, one that is pending when the session closes.
+	if err := sender.sendUntilReceived(ctx, receiver); err != nil {
+		return err
+	}
+	return receiver.sendReplies(ctx, sender)
+}
+
+// sendReplies answers a session that has stopped sending, so the handshake stays incomplete.
+func (t *probeSession) sendReplies(ctx context.Context, to *probeSession) error {
+	ctx, cancel := context.WithTimeout(ctx, hybridReplyTimeout)
+	defer cancel()
+	for range hybridReplies {
+		t.send(to)
+	}
+	for arrived := range 2 {
+		if !await(ctx, to.received) {
+			return fmt.Errorf("%w: %d of %d arrived", errHybridReplies, arrived, hybridReplies)
+		}
+	}
+	return nil
+}
+
+func (t *probeSession) send(to *probeSession) {
+	t.client.Send(to.keys.Destination, 0, 0, i2cp.ProtocolRaw, []byte("onelease"), i2cp.SendOptions{Nonce: 1})
 }
 
 // statusDelay is how long after a message its status may come.
@@ -287,7 +322,7 @@ func (t *probeSession) sendUntilReceived(ctx context.Context, to *probeSession) 
 		case <-t.looped:
 			return errLoopback
 		case <-again.C:
-			t.client.Send(to.keys.Destination, 0, 0, i2cp.ProtocolRaw, []byte("onelease"), i2cp.SendOptions{Nonce: 1})
+			t.send(to)
 		case <-ctx.Done():
 			return errNoHybrid
 		}

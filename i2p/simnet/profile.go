@@ -83,6 +83,9 @@ type PublishRules struct {
 type RatchetRules struct {
 	// Hybrid supports encryption types 5 to 7, and uses them if both LeaseSets have one.
 	Hybrid bool
+	// OneHybridReply makes all but the first reply in a handshake of those types unreadable, as in
+	// i2pd 2.59.
+	OneHybridReply bool
 	// Inactive is the silence after which a sender starts a new session, if the old one is
 	// older than Takeover.
 	Inactive time.Duration

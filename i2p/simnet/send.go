@@ -122,6 +122,9 @@ func (s *ratchet) wrapLocked(payload []byte) *message {
 	if s.state == ratchetNewSent && d.profile().Ratchet.SilentUntilReply {
 		return nil
 	}
+	if s.state == ratchetReplied && s.hybrid && d.profile().Ratchet.OneHybridReply {
+		return nil
+	}
 	m := &message{by: d.router, session: s.id, payload: payload}
 	s.lastSent = time.Now()
 	s.bundleLocked(m, s.state != ratchetEstablished)
@@ -231,7 +234,7 @@ func (d *destination) receiveNewLocked(m *message) {
 		return
 	}
 	d.lastNew = time.Now()
-	s := &ratchet{owner: d, id: m.session, remote: m.from, state: ratchetReceived, lastReceived: d.lastNew}
+	s := &ratchet{owner: d, id: m.session, remote: m.from, hybrid: m.hybrid, state: ratchetReceived, lastReceived: d.lastNew}
 	d.addLocked(s)
 	d.observeLocked(EventNewSession, nil, "received")
 	d.processLocked(m, s)
