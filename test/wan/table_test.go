@@ -80,7 +80,12 @@ func medianRow(kind string) row {
 }
 
 func ratioRow(title, kind, per string, scale float64) row {
-	return row{title, kind, func(s *samples) string { return fmt.Sprintf("%.1f", scale*s.sum(kind)/s.sum(per)) }}
+	return row{title, kind, func(s *samples) string {
+		if s.sum(per) == 0 {
+			return "-"
+		}
+		return fmt.Sprintf("%.1f", scale*s.sum(kind)/s.sum(per))
+	}}
 }
 
 func sumRow(title, kind string) row {
@@ -107,6 +112,9 @@ func rows() []row {
 			return fmt.Sprintf("%d/%d", ok, all)
 		}},
 		ratioRow("packets retransmitted, %", retransmits, packetsOut, 100),
+		ratioRow("tunnel builds that succeeded, %", builds+`{result="succeeded"}`, builds, 100),
+		ratioRow("lookups that found, %", lookups+`{result="found"}`, lookups, 100),
+		sumRow("messages that routers dropped", drops),
 		ratioRow("LeaseSets at a floodfill per 10 min", leaseSets, seconds, 600),
 		sumRow("false router suspicions", falsely(suspicions)),
 		sumRow("false router losses", falsely(losses)),
