@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
+	"github.com/onelease/onelease/internal/rtt"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -97,7 +98,7 @@ func (c controlServer) Attach(stream attachStream) error {
 func (b *Balancer) serve(stream attachStream, f *frontend, s *controlStream) error {
 	in, failed := receive(stream)
 	b.mu.Lock()
-	lostAfter := b.policy.LostAfter
+	lostAfter := rtt.Silence(b.policy.LostAfter, f.roundTrip)
 	b.mu.Unlock()
 	silence := time.NewTimer(lostAfter)
 	defer silence.Stop()
@@ -190,6 +191,7 @@ func (b *Balancer) attach(ctx context.Context, hello *controlpb.Hello) (*fronten
 	first := f.stream == nil
 	f.attached, f.stream, f.sentSeq = true, newControlStream(), 0
 	f.reported, f.clockKnown = false, false
+	f.roundTrip = time.Duration(hello.GetRoundTripMs()) * time.Millisecond
 	b.noteClockLocked(f, hello.GetClockMs(), b.cfg.Now())
 	f.sendLocked(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Welcome{
 		Welcome: &controlpb.Welcome{

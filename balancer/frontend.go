@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/rtt"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -34,13 +35,14 @@ type frontend struct {
 
 	up              bool
 	leases          []i2p.Lease
-	changed         bool      // the per-router LeaseSet is to be renewed
-	requested       time.Time // since when the router waits for a LeaseSet; zero: it does not
-	wantsSession    bool      // a publisher waits until there is something to publish
-	inverted        bool      // the router publishes with dontPublishLeaseSet=true
-	hybrid          bool      // the router reads encryption types 5 to 7
-	publishesLatest bool      // the router needs no time between two LeaseSets
-	drainUntil      time.Time // when its session is to be closed; zero: no drain
+	changed         bool          // the per-router LeaseSet is to be renewed
+	requested       time.Time     // since when the router waits for a LeaseSet; zero: it does not
+	wantsSession    bool          // a publisher waits until there is something to publish
+	inverted        bool          // the router publishes with dontPublishLeaseSet=true
+	roundTrip       time.Duration // as the frontend measured it
+	hybrid          bool          // the router reads encryption types 5 to 7
+	publishesLatest bool          // the router needs no time between two LeaseSets
+	drainUntil      time.Time     // when its session is to be closed; zero: no drain
 
 	own          *signedLeaseSet // the per-router LeaseSet
 	ownAt        time.Time
@@ -186,10 +188,15 @@ func (b *Balancer) dropSilent(ctx context.Context, now time.Time) {
 
 // lostAtLocked returns when a frontend that is not attached counts as lost.
 func (b *Balancer) lostAtLocked(f *frontend) time.Time {
-	if f.stream == nil {
-		return b.takeoverEnds // it was attached to an earlier leader
+	if f.stream != nil {
+		return f.goneAt.Add(rtt.Reconnect(b.policy.ReattachTime, f.roundTrip))
 	}
-	return f.goneAt.Add(b.policy.ReattachTime)
+	// It was attached to an earlier leader. Assume that it is as distant as the farthest known one.
+	var farthest time.Duration
+	for _, other := range b.frontends {
+		farthest = max(farthest, other.roundTrip)
+	}
+	return b.takeoverEnds.Add(rtt.Silence(0, farthest) + rtt.Reconnect(0, farthest))
 }
 
 // sameTunnels reports whether a and b have the same tunnels, in any order.

@@ -55,7 +55,8 @@ type Policy struct {
 	RotationGap time.Duration
 	// HelloTime is how long RotateAfterHello waits.
 	HelloTime time.Duration
-	// LostAfter is how long a frontend may be silent before its stream is closed.
+	// LostAfter is how long a frontend may be silent before its stream is closed. It is extended
+	// by measured round trips, as are ReattachTime and TakeoverTime.
 	LostAfter time.Duration
 	// ReattachTime is how long a disconnected frontend may take to attach again before it counts
 	// as lost.

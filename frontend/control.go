@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/dialer"
+	"github.com/onelease/onelease/internal/rtt"
 )
 
 // controlVersion is the version of the control protocol that this package speaks.
@@ -140,7 +141,7 @@ func connect(c *ControlConfig, target string) (grpc.ClientConnInterface, func(),
 func dialerFor(c *ControlConfig) dialer.Dialer { return dialer.Dialer{Dial: c.Dial, TLS: c.TLS} }
 
 const (
-	// handshakeTimeout bounds the connection and the first answer, for which a
+	// handshakeTimeout bounds the connection, and then the first answer, for which a
 	// balancer may take a second. It is short because a new leader waits only four
 	// seconds for this frontend.
 	handshakeTimeout = 2500 * time.Millisecond
@@ -156,14 +157,15 @@ const (
 // A controlStream is one Attach stream. It ends when either side closes it, when the
 // leader is lost, or by close.
 type controlStream struct {
-	c        *controlClient
-	target   string
-	client   controlpb.ControlClient
-	ctx      context.Context // ends with the stream
-	cancel   context.CancelCauseFunc
-	stop     func() bool // detaches the stream from newControlStream's ctx
-	stream   attachStream
-	redirect string // the leader that the balancer named in the handshake
+	c         *controlClient
+	target    string
+	client    controlpb.ControlClient
+	ctx       context.Context // ends with the stream
+	cancel    context.CancelCauseFunc
+	stop      func() bool // detaches the stream from newControlStream's ctx
+	stream    attachStream
+	roundTrip time.Duration // measured in the handshake
+	redirect  string        // the leader that the balancer named in the handshake
 }
 
 type attachStream = controlpb.Control_AttachClient
@@ -192,10 +194,15 @@ func (s *controlStream) handshake(ctx context.Context) (*controlpb.Welcome, erro
 	timeout := time.AfterFunc(handshakeTimeout, func() { s.cancel(fmt.Errorf("no answer in %v", handshakeTimeout)) })
 	defer timeout.Stop()
 	var err error
+	begin := time.Now()
 	if s.stream, err = s.client.Attach(s.ctx); err != nil {
 		return nil, s.failed(err)
 	}
-	err = s.stream.Send(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Hello{Hello: s.c.helloMessage()}})
+	s.roundTrip = dialerFor(&s.c.frontend.cfg.Control).RoundTrip(time.Since(begin))
+	timeout.Reset(rtt.Silence(handshakeTimeout, s.roundTrip))
+	hello := s.c.helloMessage()
+	hello.RoundTripMs = uint32(s.roundTrip.Milliseconds())
+	err = s.stream.Send(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Hello{Hello: hello}})
 	if err != nil && !errors.Is(err, io.EOF) { // after EOF, Recv returns the reason
 		return nil, s.failed(err)
 	}
@@ -266,13 +273,14 @@ func (s *controlStream) send(messages ...*controlpb.FrontendMessage) error {
 
 // receiveLoop handles the leader's messages, and ends the stream when it is silent.
 func (s *controlStream) receiveLoop() {
-	silence := time.AfterFunc(maxSilence, func() {
-		s.cancel(fmt.Errorf("%w: it was silent for %v", errLost, maxSilence))
+	timeout := rtt.Silence(maxSilence, s.roundTrip)
+	silence := time.AfterFunc(timeout, func() {
+		s.cancel(fmt.Errorf("%w: it was silent for %v", errLost, timeout))
 	})
 	defer silence.Stop()
 	for {
 		m, err := s.stream.Recv()
-		silence.Reset(maxSilence)
+		silence.Reset(timeout)
 		if err != nil {
 			if errors.Is(err, io.EOF) {
 				err = fmt.Errorf("%w: it closed the stream", errLost)

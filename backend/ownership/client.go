@@ -29,6 +29,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/ratchet"
 	"github.com/onelease/onelease/internal/dialer"
+	"github.com/onelease/onelease/internal/rtt"
 )
 
 var (
@@ -100,10 +101,10 @@ type Status struct {
 const (
 	version = 1
 	// aliveEvery is how often each side says something at least, and silentTime how long it may
-	// say nothing until the other takes it for lost.
+	// say nothing until the other takes it for lost, before rtt.Silence extends it.
 	aliveEvery = 500 * time.Millisecond
 	silentTime = 2 * time.Second
-	// signTime bounds the wait for a signature.
+	// signTime bounds the wait for a leader, and then for its signature.
 	signTime = 2 * time.Second
 	// minRetry and maxRetry bound the pause before the next balancer is tried.
 	minRetry = 20 * time.Millisecond
@@ -125,8 +126,9 @@ type Client struct {
 
 // A line is a stream to the leader.
 type line struct {
-	stream clusterpb.Cluster_ServeClient
-	done   <-chan struct{}
+	stream    clusterpb.Cluster_ServeClient
+	done      <-chan struct{}
+	roundTrip time.Duration // measured while connecting
 
 	copies  bool          // others stand by; the Client's mu guards it
 	copied  uint64        // the ownership whose sessions go by the line; Copy alone has it
@@ -236,17 +238,21 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 	defer cancel()
 	silence := time.AfterFunc(silentTime, cancel)
 	defer silence.Stop()
+	begin := time.Now()
 	stream, err := clusterpb.NewClusterClient(conn).Serve(ctx)
 	if err != nil {
 		return "", false, plain(err)
 	}
 	l := &line{
 		stream: stream, done: ctx.Done(), copyAll: make(chan struct{}, 1), passed: make(chan struct{}, 1),
-		waiting: map[uint64]chan *clusterpb.SignedLeaseSet{},
+		waiting: map[uint64]chan *clusterpb.SignedLeaseSet{}, roundTrip: c.dialer().RoundTrip(time.Since(begin)),
 	}
+	timeout := rtt.Silence(silentTime, l.roundTrip)
+	silence.Reset(timeout)
 	c.mu.Lock()
 	hello := &clusterpb.BackendHello{
 		Version: version, Generation: c.owned.Generation, Number: c.owned.Number, Standby: c.config.Standby, KeyPerType: true,
+		RoundTripMs: uint32(l.roundTrip.Milliseconds()),
 	}
 	c.mu.Unlock()
 	if err := l.send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Hello{Hello: hello}}); err != nil {
@@ -263,31 +269,38 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 		if err != nil {
 			return "", connected, plain(err)
 		}
-		silence.Reset(silentTime)
-		switch kind := m.GetKind().(type) {
-		case *clusterpb.ToBackend_Elsewhere:
-			return kind.Elsewhere.GetLeader(), false, nil
-		case *clusterpb.ToBackend_Owner:
-			if err := c.hear(kind.Owner); err != nil {
-				return "", connected, err
-			}
-			if !connected {
-				connected = true
-				c.update(func() { c.line, c.status.Leader, c.status.Err = l, target, nil })
-			}
-		case *clusterpb.ToBackend_Signed:
-			l.answer(kind.Signed)
-		case *clusterpb.ToBackend_SendAll:
-			c.update(func() { l.copies = true })
-			signal(l.copyAll)
-		case *clusterpb.ToBackend_Passed:
-			signal(l.passed)
-		case *clusterpb.ToBackend_Sessions:
-			c.mu.Lock()
-			c.copies.take(kind.Sessions)
-			c.mu.Unlock()
+		silence.Reset(timeout)
+		if elsewhere := m.GetElsewhere(); elsewhere != nil {
+			return elsewhere.GetLeader(), false, nil
+		}
+		if err := c.handle(l, m); err != nil {
+			return "", connected, err
+		}
+		if !connected && m.GetOwner() != nil {
+			connected = true
+			c.update(func() { c.line, c.status.Leader, c.status.Err = l, target, nil })
 		}
 	}
+}
+
+// handle processes a message from the leader.
+func (c *Client) handle(l *line, m *clusterpb.ToBackend) error {
+	switch kind := m.GetKind().(type) {
+	case *clusterpb.ToBackend_Owner:
+		return c.hear(kind.Owner)
+	case *clusterpb.ToBackend_Signed:
+		l.answer(kind.Signed)
+	case *clusterpb.ToBackend_SendAll:
+		c.update(func() { l.copies = true })
+		signal(l.copyAll)
+	case *clusterpb.ToBackend_Passed:
+		signal(l.passed)
+	case *clusterpb.ToBackend_Sessions:
+		c.mu.Lock()
+		c.copies.take(kind.Sessions)
+		c.mu.Unlock()
+	}
+	return nil
 }
 
 // signal has the reader of c do something, at least once from now on.
@@ -405,10 +418,10 @@ func (c *Client) Sign(ls *i2p.LeaseSet2) ([]byte, error) {
 	for _, key := range ls.Keys {
 		request.KeyTypes = append(request.KeyTypes, uint32(key.Type))
 	}
-	return l.sign(ctx, request)
+	return l.sign(request)
 }
 
-func (l *line) sign(ctx context.Context, request *clusterpb.SignLeaseSet) ([]byte, error) {
+func (l *line) sign(request *clusterpb.SignLeaseSet) ([]byte, error) {
 	answer := make(chan *clusterpb.SignedLeaseSet, 1)
 	l.mu.Lock()
 	l.last++
@@ -430,7 +443,7 @@ func (l *line) sign(ctx context.Context, request *clusterpb.SignLeaseSet) ([]byt
 		}
 		return reply.GetLeaseSet(), nil
 	case <-l.done:
-	case <-ctx.Done():
+	case <-time.After(rtt.Silence(signTime, l.roundTrip)):
 	}
 	return nil, ErrNoLeader
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/i2p/ratchet"
+	"github.com/onelease/onelease/internal/rtt"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -36,15 +37,17 @@ const (
 	// ownedBy begins the reason of an epoch, before the name of the backend.
 	ownedBy = "owned by backend "
 	// aliveEvery is how often each side says something at least, and silentTime how long it may say
-	// nothing until the other takes it for lost.
+	// nothing until the other takes it for lost, before rtt.Silence extends it.
 	aliveEvery = 500 * time.Millisecond
 	silentTime = 2 * time.Second
 	// reconnectTime is how long the owner has to come back when its connection has broken, and
-	// findTime how long it has to find a new leader.
+	// findTime how long it has to find a new leader; patienceLocked extends both.
 	reconnectTime = 300 * time.Millisecond
 	findTime      = time.Second
 	// maxWaiting is how many messages wait for a backend.
 	maxWaiting = 16
+	// maxSigning is how many of a backend's requests for signatures are handled concurrently.
+	maxSigning = 4
 )
 
 // An ownership is which backend owns the Destination, or did last.
@@ -78,6 +81,8 @@ type owners struct {
 	// leads is since when this balancer leads, lost since when the owner is away. Zero: it does
 	// not, it is not.
 	leads, lost time.Time
+	// ownerRoundTrip is that of the owner's last connection.
+	ownerRoundTrip time.Duration
 }
 
 // A line leads to a backend.
@@ -87,6 +92,8 @@ type line struct {
 	standby bool
 	// keyPerType says that its sessions have a key for each encryption type.
 	keyPerType bool
+	roundTrip  time.Duration // as the backend measured it
+	signing    chan struct{} // a semaphore
 
 	out     chan *clusterpb.ToBackend
 	copies  chan *clusterpb.ToBackend // of the owner's sessions, which may wait
@@ -99,6 +106,8 @@ type line struct {
 	resigned bool
 	heard    time.Time
 }
+
+func (l *line) silenceTimeout() time.Duration { return rtt.Silence(silentTime, l.roundTrip) }
 
 func newOwners(n *Node) *owners {
 	return &owners{node: n, wake: make(chan struct{}, 1), lines: map[string]*line{}}
@@ -140,7 +149,7 @@ func (o *owners) step(now time.Time) time.Duration {
 		o.leads, o.lost = now, time.Time{}
 	}
 	for _, l := range o.lines {
-		if now.Sub(l.heard) > silentTime {
+		if now.Sub(l.heard) > l.silenceTimeout() {
 			o.node.cfg.Logger.Warn("a backend is silent", "backend", l.name)
 			o.dropLocked(l)
 		}
@@ -167,7 +176,7 @@ func (o *owners) step(now time.Time) time.Duration {
 func (o *owners) patienceLocked(last ownership, now time.Time) time.Duration {
 	l := o.lines[last.backend]
 	if l != nil && l.holds == last && !l.resigned {
-		o.lost = time.Time{}
+		o.lost, o.ownerRoundTrip = time.Time{}, l.roundTrip
 		return aliveEvery
 	}
 	if o.lost.IsZero() {
@@ -176,7 +185,9 @@ func (o *owners) patienceLocked(last ownership, now time.Time) time.Duration {
 	if l != nil { // it resigned, or is another process, without the sessions
 		return 0
 	}
-	return max(o.lost.Add(reconnectTime).Sub(now), o.leads.Add(findTime).Sub(now))
+	// A new leader has no round trip of the owner. Raft's timing indicates how distant the machines are.
+	find := max(findTime, 2*o.node.cfg.Preset.Heartbeat)
+	return max(o.lost.Add(rtt.Reconnect(reconnectTime, o.ownerRoundTrip)).Sub(now), o.leads.Add(find).Sub(now))
 }
 
 // successorLocked is the backend that owns the Destination if the owner is lost, nil if there is none:
@@ -210,7 +221,7 @@ func (o *owners) appoint(l *line, last ownership) error {
 	n.cfg.Logger.Info("a backend owns the Destination", "backend", l.name, "number", now.number)
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	l.holds, o.lost = now, time.Time{}
+	l.holds, o.lost, o.ownerRoundTrip = now, time.Time{}, l.roundTrip
 	for _, other := range o.lines {
 		o.tellLocked(other, now)
 	}
@@ -281,7 +292,8 @@ func (o *owners) dropLocked(l *line) {
 func (o *owners) attach(name string, hello *clusterpb.BackendHello) (*line, error) {
 	last, now := o.node.ownership(), time.Now()
 	l := &line{name: name, since: now, heard: now, standby: hello.GetStandby(), keyPerType: hello.GetKeyPerType(), done: make(chan struct{}),
-		out: make(chan *clusterpb.ToBackend, maxWaiting), copies: make(chan *clusterpb.ToBackend, 1)}
+		out: make(chan *clusterpb.ToBackend, maxWaiting), copies: make(chan *clusterpb.ToBackend, 1),
+		roundTrip: time.Duration(hello.GetRoundTripMs()) * time.Millisecond, signing: make(chan struct{}, maxSigning)}
 	l.close = sync.OnceFunc(func() { close(l.done) })
 	if hello.GetNumber() != 0 {
 		l.holds = ownership{name, hello.GetGeneration(), hello.GetNumber()}
@@ -427,7 +439,7 @@ func (o *owners) receive(l *line, stream clusterpb.Cluster_ServeServer) error {
 		o.mu.Unlock()
 		switch kind := m.GetKind().(type) {
 		case *clusterpb.FromBackend_Sign:
-			go o.answer(l, kind.Sign)
+			o.answer(l, kind.Sign)
 		case *clusterpb.FromBackend_Sessions:
 			l.passing.Lock() // the owner has waited for SessionsPassed, which comes a moment before the end
 			go o.pass(l, kind.Sessions)
@@ -440,11 +452,31 @@ func (o *owners) receive(l *line, stream clusterpb.Cluster_ServeServer) error {
 	}
 }
 
-// answer signs a LeaseSet for the owner.
+// answer signs a LeaseSet for the owner, asynchronously.
 func (o *owners) answer(l *line, r *clusterpb.SignLeaseSet) {
-	reply := &clusterpb.SignedLeaseSet{Id: r.GetId()}
-	var err error
-	if reply.LeaseSet, err = o.sign(l, r); err != nil {
+	select {
+	case l.signing <- struct{}{}:
+	default:
+		o.reply(l, r, nil, errTooManyRequests)
+		return
+	}
+	go func() {
+		signed, err := o.sign(l, r)
+		if errors.Is(err, ledger.ErrAhead) { // a date becomes free every second
+			select {
+			case <-time.After(time.Second):
+				signed, err = o.sign(l, r)
+			case <-l.done:
+			}
+		}
+		<-l.signing
+		o.reply(l, r, signed, err)
+	}()
+}
+
+func (o *owners) reply(l *line, r *clusterpb.SignLeaseSet, signed []byte, err error) {
+	reply := &clusterpb.SignedLeaseSet{Id: r.GetId(), LeaseSet: signed}
+	if err != nil {
 		reply.Error = err.Error()
 	}
 	o.mu.Lock()
@@ -452,7 +484,10 @@ func (o *owners) answer(l *line, r *clusterpb.SignLeaseSet) {
 	o.sendLocked(l, &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Signed{Signed: reply}})
 }
 
-var errNotOwner = errors.New("another backend owns the Destination")
+var (
+	errNotOwner        = errors.New("another backend owns the Destination")
+	errTooManyRequests = errors.New("too many LeaseSets are waiting to be signed")
+)
 
 // sign commits the number and date of a LeaseSet, and then signs exactly that.
 func (o *owners) sign(l *line, r *clusterpb.SignLeaseSet) ([]byte, error) {
@@ -463,7 +498,6 @@ func (o *owners) sign(l *line, r *clusterpb.SignLeaseSet) ([]byte, error) {
 		o.mu.Unlock()
 		return nil, errNotOwner
 	}
-	keyPerType := o.keyPerTypeLocked()
 	o.mu.Unlock()
 	keys, ok := n.memory.Keys()
 	if !ok {
@@ -477,8 +511,13 @@ func (o *owners) sign(l *line, r *clusterpb.SignLeaseSet) ([]byte, error) {
 		now = n.cfg.Now
 	}
 	hash := n.dest.Hash()
-	seq, published := n.store.State().Destination(hash).Next(now())
-	ls, err := unsigned(keys, r, keyPerType, time.Unix(int64(published), 0))
+	ctx, cancel := context.WithTimeout(n.ctx, silentTime)
+	defer cancel()
+	seq, published, err := ledger.NextDate(ctx, n.store, hash, now())
+	if err != nil {
+		return nil, err
+	}
+	ls, err := unsigned(keys, r, l.keyPerType, time.Unix(int64(published), 0))
 	if err != nil {
 		return nil, err
 	}
@@ -486,25 +525,11 @@ func (o *owners) sign(l *line, r *clusterpb.SignLeaseSet) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(n.ctx, silentTime)
-	defer cancel()
 	record := ledger.Record{Seq: seq, Published: published, Expires: uint32(ls.Expires.Unix()), Digest: sha256.Sum256(body)}
 	if _, err := n.store.Apply(ctx, ledger.Issue(hash, record)); err != nil {
 		return nil, fmt.Errorf("commit a LeaseSet: %w", err)
 	}
 	return ls.Sign(keys)
-}
-
-// keyPerTypeLocked reports whether LeaseSets list another key for each encryption type. Visitors
-// go on to use it with the next owner, so all backends must have it: those of earlier versions, as
-// there are during an upgrade, have one for all types.
-func (o *owners) keyPerTypeLocked() bool {
-	for _, l := range o.lines {
-		if !l.keyPerType {
-			return false
-		}
-	}
-	return true
 }
 
 // unsigned makes the LeaseSet that a backend asks for.
@@ -517,6 +542,10 @@ func unsigned(keys *i2p.Keys, r *clusterpb.SignLeaseSet, keyPerType bool, publis
 		lease, err := i2p.ParseLease2(b)
 		if err != nil {
 			return nil, err
+		}
+		// Routers refuse the whole LeaseSet for one lease that ends too late.
+		if latest := published.Add(i2p.MaxLeaseSetLife); lease.End.After(latest) {
+			lease.End = latest
 		}
 		if lease.End.After(published) {
 			ls.Leases = append(ls.Leases, lease)
@@ -557,15 +586,13 @@ func (o *owners) pass(l *line, m *clusterpb.Sessions) {
 		}
 	}
 	o.mu.Unlock()
-	timeout := time.NewTimer(silentTime)
-	defer timeout.Stop()
 	for _, other := range others {
 		select {
 		case other.copies <- &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Sessions{Sessions: m}}:
 		case <-other.done:
 		case <-l.done:
 			return
-		case <-timeout.C:
+		case <-time.After(other.silenceTimeout()):
 			o.detach(other)
 		}
 	}

@@ -380,8 +380,11 @@ type Hello struct {
 	ClockMs      int64                  `protobuf:"varint,6,opt,name=clock_ms,json=clockMs,proto3" json:"clock_ms,omitempty"`                  // Unix time in milliseconds as the frontend has it; 0: it does not say
 	// A balancer that it could not reach just now, as a Redirect had named it: another
 	// balancer that takes this one for the leader waits a moment for an election.
-	Unreachable   string `protobuf:"bytes,7,opt,name=unreachable,proto3" json:"unreachable,omitempty"`
-	Refuge        bool   `protobuf:"varint,8,opt,name=refuge,proto3" json:"refuge,omitempty"` // the router takes remotes in after a loss; not with member or publisher
+	Unreachable string `protobuf:"bytes,7,opt,name=unreachable,proto3" json:"unreachable,omitempty"`
+	Refuge      bool   `protobuf:"varint,8,opt,name=refuge,proto3" json:"refuge,omitempty"` // the router takes remotes in after a loss; not with member or publisher
+	// The round trip that the sender measured while it connected; 0 if unknown.
+	// Both sides extend their timeouts by it.
+	RoundTripMs   uint32 `protobuf:"varint,9,opt,name=round_trip_ms,json=roundTripMs,proto3" json:"round_trip_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -470,6 +473,13 @@ func (x *Hello) GetRefuge() bool {
 		return x.Refuge
 	}
 	return false
+}
+
+func (x *Hello) GetRoundTripMs() uint32 {
+	if x != nil {
+		return x.RoundTripMs
+	}
+	return 0
 }
 
 // Welcome names the Destination to host.
@@ -2173,7 +2183,7 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x05drain\x18\x06 \x01(\v2\x1a.onelease.control.v1.DrainH\x00R\x05drain\x12>\n" +
 	"\theartbeat\x18\a \x01(\v2\x1e.onelease.control.v1.HeartbeatH\x00R\theartbeat\x12/\n" +
 	"\x04look\x18\b \x01(\v2\x19.onelease.control.v1.LookH\x00R\x04lookB\x06\n" +
-	"\x04kind\"\xe6\x01\n" +
+	"\x04kind\"\x8a\x02\n" +
 	"\x05Hello\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -2182,7 +2192,8 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x0edrain_until_ms\x18\x05 \x01(\x03R\fdrainUntilMs\x12\x19\n" +
 	"\bclock_ms\x18\x06 \x01(\x03R\aclockMs\x12 \n" +
 	"\vunreachable\x18\a \x01(\tR\vunreachable\x12\x16\n" +
-	"\x06refuge\x18\b \x01(\bR\x06refuge\"\x83\x01\n" +
+	"\x06refuge\x18\b \x01(\bR\x06refuge\x12\"\n" +
+	"\rround_trip_ms\x18\t \x01(\rR\vroundTripMs\"\x83\x01\n" +
 	"\aWelcome\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12 \n" +
 	"\vdestination\x18\x02 \x01(\fR\vdestination\x12\x1e\n" +

@@ -16,6 +16,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/coalesce"
+	"github.com/onelease/onelease/internal/rtt"
 )
 
 // closeTimeout is how long the end of a session waits for the router.
@@ -38,6 +39,7 @@ type session struct {
 	alive        atomic.Bool  // the router has answered since the last keep-alive
 	unresponsive atomic.Bool  // keepAlive has closed the connection
 	skew         atomic.Int64 // the router's clock minus ours, in nanoseconds
+	roundTrip    atomic.Int64 // of the first GetDate, in nanoseconds
 
 	reconfiguring sync.Mutex        // held by Reconfigure
 	changed       chan SessionState // the router's answer to it
@@ -211,10 +213,12 @@ func (s *session) getRouter() error {
 	if err := s.sendFrame(s.getDate()); err != nil && !errors.Is(err, ErrNoSession) {
 		return err
 	} // if the router has closed the connection, await returns the reason
+	asked := time.Now()
 	body, err := s.await(TypeSetDate)
 	if err != nil {
 		return s.explain(err)
 	}
+	s.roundTrip.Store(int64(time.Since(asked)))
 	m, err := ParseSetDate(body)
 	if err == nil {
 		err = s.handleDate(body)
@@ -484,9 +488,10 @@ const (
 // It counts intervals, not time, and a Ticker drops intervals that were missed: if this process
 // was stopped or short of processor time, waiting frames are read first.
 func (s *session) keepAlive() {
-	ticker := time.NewTicker(s.client.cfg.KeepAlive / pingsPerKeepAlive)
+	interval := s.client.cfg.KeepAlive / pingsPerKeepAlive
+	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
-	for silent := 0; silent < maxUnanswered; {
+	for silent := 0; silent < s.maxSilent(interval); {
 		s.sendFrame(s.getDate()) // a full queue has a message to answer too
 		select {
 		case <-s.ended:
@@ -500,6 +505,11 @@ func (s *session) keepAlive() {
 	}
 	s.unresponsive.Store(true)
 	s.conn.Close()
+}
+
+// maxSilent returns maxUnanswered, plus the intervals that TCP's retransmissions to a distant router take.
+func (s *session) maxSilent(interval time.Duration) int {
+	return int(rtt.Silence(maxUnanswered*interval, time.Duration(s.roundTrip.Load())).Round(interval) / interval)
 }
 
 const (

@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/affinity"
 	"github.com/onelease/onelease/internal/coalesce"
+	"github.com/onelease/onelease/internal/rtt"
 )
 
 var (
@@ -75,7 +76,7 @@ type ClientConfig struct {
 	// PingInterval is the time between PINGs. Default 1 s.
 	PingInterval time.Duration
 	// PingTimeout is how long the server may be silent before the session ends with ErrHung.
-	// Default 2 s.
+	// Default 2 s. Eight round trips, measured by HELLO, are added for TCP's retransmissions.
 	PingTimeout time.Duration
 	// HandshakeTimeout limits HELLO and SESSION CREATE together. Default 10 s.
 	HandshakeTimeout time.Duration
@@ -228,6 +229,7 @@ func (c *PacketClient) handshake(ctx context.Context) error {
 	hello := AppendOption(AppendCommand(nil, KindHello), "MIN", "3.0")
 	hello = append(AppendOption(hello, "MAX", "3.3"), '\n')
 	cmd, err := c.ask(hello, KindHelloReply)
+	c.cfg.PingTimeout = rtt.Silence(c.cfg.PingTimeout, time.Since(c.start))
 	if err == nil {
 		cmd, err = c.ask(c.appendCreate(nil), KindSessionStatus)
 	}

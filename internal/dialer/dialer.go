@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
@@ -58,6 +59,16 @@ func (d Dialer) Connect(addr string) (*grpc.ClientConn, error) {
 		return nil, fmt.Errorf("balancer %s: %w", addr, err)
 	}
 	return conn, nil
+}
+
+// RoundTrip estimates a connection's round trip, in whole milliseconds, from the time that its first
+// stream took to open. That is a round trip for TCP, half of one or more for HTTP/2, and one and a half
+// for TLS.
+func (d Dialer) RoundTrip(opening time.Duration) time.Duration {
+	if d.TLS == nil {
+		opening *= 2
+	}
+	return (opening / 3).Truncate(time.Millisecond)
 }
 
 // Loopback reports whether addr, "host:port", is surely on the loopback.

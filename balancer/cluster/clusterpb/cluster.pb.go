@@ -1784,7 +1784,10 @@ type BackendHello struct {
 	Standby    bool   `protobuf:"varint,4,opt,name=standby,proto3" json:"standby,omitempty"` // it is to own the Destination only while no other backend can
 	// Its sessions have a key for each encryption type. Those of earlier versions have Owner.key for
 	// all, so LeaseSets list that one while such a backend is connected.
-	KeyPerType    bool `protobuf:"varint,5,opt,name=key_per_type,json=keyPerType,proto3" json:"key_per_type,omitempty"`
+	KeyPerType bool `protobuf:"varint,5,opt,name=key_per_type,json=keyPerType,proto3" json:"key_per_type,omitempty"`
+	// The round trip that the sender measured while it connected; 0 if unknown.
+	// Both sides extend their timeouts by it.
+	RoundTripMs   uint32 `protobuf:"varint,6,opt,name=round_trip_ms,json=roundTripMs,proto3" json:"round_trip_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1852,6 +1855,13 @@ func (x *BackendHello) GetKeyPerType() bool {
 		return x.KeyPerType
 	}
 	return false
+}
+
+func (x *BackendHello) GetRoundTripMs() uint32 {
+	if x != nil {
+		return x.RoundTripMs
+	}
+	return 0
 }
 
 // Elsewhere says that another balancer leads. The address is empty while none does.
@@ -2499,7 +2509,7 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x06passed\x18\x05 \x01(\v2#.onelease.cluster.v1.SessionsPassedH\x00R\x06passed\x129\n" +
 	"\bsend_all\x18\x06 \x01(\v2\x1c.onelease.cluster.v1.SendAllH\x00R\asendAll\x122\n" +
 	"\x05alive\x18\a \x01(\v2\x1a.onelease.cluster.v1.AliveH\x00R\x05aliveB\x06\n" +
-	"\x04kind\"\x9c\x01\n" +
+	"\x04kind\"\xc0\x01\n" +
 	"\fBackendHello\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1e\n" +
 	"\n" +
@@ -2508,7 +2518,8 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x18\n" +
 	"\astandby\x18\x04 \x01(\bR\astandby\x12 \n" +
 	"\fkey_per_type\x18\x05 \x01(\bR\n" +
-	"keyPerType\"#\n" +
+	"keyPerType\x12\"\n" +
+	"\rround_trip_ms\x18\x06 \x01(\rR\vroundTripMs\"#\n" +
 	"\tElsewhere\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\tR\x06leader\"\x83\x01\n" +
 	"\x05Owner\x12\x18\n" +

@@ -1,0 +1,64 @@
+package ownership_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/tcptest"
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+// A distant owner keeps the Destination through retransmissions and a broken connection, although a
+// nearby backend stands by. It loses it by a long silence.
+func TestDistantOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, balancers := startCluster(t, 1)
+		path := &tcptest.Path{RoundTrip: 300 * time.Millisecond}
+		far := joinBy(ctx, t, balancers, "far", path.Connect)
+		owned := await(ctx, t, "far owns the Destination", far.began)
+		near := join(ctx, t, balancers, "near")
+		time.Sleep(5 * time.Second)
+
+		path.Lose(3)
+		if _, err := far.sign(owned.Key); err != nil || path.Connections() != 1 {
+			t.Errorf("during retransmissions: %v, with %d connections", err, path.Connections())
+		}
+		path.Break()
+		time.Sleep(10 * time.Second)
+		if len(near.began) > 0 || path.Connections() != 2 {
+			t.Fatalf("%d takeovers and %d connections, want 0 and 2", len(near.began), path.Connections())
+		}
+		path.Lose(5)
+		time.Sleep(8 * time.Second)
+		if len(near.began) == 0 {
+			t.Error("a silent owner was not replaced")
+		}
+		time.Sleep(20 * time.Second) // until no dial is under way
+	})
+}
+
+// An owner that asks without pause, for leases that end tomorrow, gets valid LeaseSets at a bounded
+// rate, and its successor is served.
+func TestGreedyOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, balancers := startCluster(t, 1)
+		greedy := join(ctx, t, balancers, "a")
+		await(ctx, t, "a owns the Destination", greedy.began)
+		next := join(ctx, t, balancers, "b")
+		for range 60 {
+			ls, err := greedy.requestFor(24 * time.Hour)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if time.Until(ls.Published) > ledger.MaxAhead || ls.Leases[0].End.Sub(ls.Published) > i2p.MaxLeaseSetLife {
+				t.Fatalf("at %v: dated %v, with a lease until %v", time.Now(), ls.Published, ls.Leases[0].End)
+			}
+		}
+		greedy.disconnect(true)
+		if _, err := next.sign(await(ctx, t, "b owns the Destination", next.began).Key); err != nil {
+			t.Errorf("the successor: %v", err)
+		}
+	})
+}

@@ -1,0 +1,43 @@
+package frontend
+
+import (
+	"context"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/i2p/simnet"
+	"github.com/onelease/onelease/internal/tcptest"
+)
+
+// Retransmissions do not cost a distant router or leader its connection. A long silence does.
+func TestRetransmissionsAreNoFailure(t *testing.T) {
+	for name, lengthen := range map[string]func(*Config, *tcptest.Path){
+		"router": func(cfg *Config, path *tcptest.Path) {
+			dial := cfg.Router.Dial
+			cfg.Router.Dial = func(ctx context.Context) (net.Conn, error) { return path.Connect(dial(ctx)) }
+		},
+		"leader": func(cfg *Config, path *tcptest.Path) {
+			dial := cfg.Control.Dial
+			cfg.Control.Dial = func(ctx context.Context, addr string) (net.Conn, error) { return path.Connect(dial(ctx, addr)) }
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			path := &tcptest.Path{RoundTrip: 300 * time.Millisecond}
+			inWorld(t, simnet.I2PD258, func(cfg *Config) { lengthen(cfg, path) }, func(w *world) {
+				time.Sleep(time.Minute)
+				before := path.Connections()
+				path.Lose(3)
+				time.Sleep(10 * time.Second)
+				if path.Connections() != before {
+					w.t.Error("reconnected because of three retransmissions")
+				}
+				path.Lose(4)
+				time.Sleep(time.Minute)
+				if path.Connections() == before {
+					w.t.Error("7.5 s of silence went unnoticed")
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,21 @@
+package rtt
+
+import "time"
+
+// maxRoundTrip bounds the round trip that extends a timeout, since it may be one unlucky sample or a
+// peer's claim.
+const maxRoundTrip = time.Second
+
+// Silence returns how long a TCP connection with heartbeats may be silent, given the timeout for a
+// round trip of zero. TCP retransmits after a round trip plus 200 ms and then backs off, so a segment
+// that is lost three times is late by 1.4 s plus seven round trips. A base of 2 s covers that with
+// heartbeats 0.5 s apart.
+func Silence(base, roundTrip time.Duration) time.Duration {
+	return base + 8*min(roundTrip, maxRoundTrip)
+}
+
+// Reconnect returns how long a peer may take to replace a broken connection, given the time for a round
+// trip of zero. It allows a round trip each for noticing, TCP, TLS, HTTP/2 and the first message.
+func Reconnect(base, roundTrip time.Duration) time.Duration {
+	return base + 5*min(roundTrip, maxRoundTrip)
+}
