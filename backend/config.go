@@ -114,6 +114,7 @@ type Config struct {
 	HelloRate int
 	// HangTimeout is how long a frontend may leave pings without an answer until it
 	// counts as lost: 2 s.
+	// Eight measured round trips are added for TCP's retransmissions.
 	HangTimeout time.Duration
 	// ReceiveBuffer is how many bytes wait in each PacketConn: 1 MiB. Datagrams that
 	// come while it is full are dropped and counted.

@@ -45,10 +45,11 @@ var pingWaits = [...]time.Duration{
 	time.Second, 2 * time.Second, 4 * time.Second,
 }
 
-// pingWait is the wait after a number of pings.
-func pingWait(pings int) time.Duration {
+// pingWait is the wait after a number of pings. It is at least a round trip: no answer can come sooner,
+// and each repetition retransmits data.
+func pingWait(pings int, roundTrip time.Duration) time.Duration {
 	if pings <= len(pingWaits) {
-		return pingWaits[pings-1]
+		return min(max(pingWaits[pings-1], roundTrip), pingWaitMost)
 	}
 	return pingWaitMost
 }
@@ -147,10 +148,11 @@ func (f *frontends) endMigrationLocked(m *migration) {
 	m.peer.migration = nil
 }
 
-// A connectedPeer is a peer of a frontend, with the number of its streams.
+// A connectedPeer is a peer of a frontend, with the number and round trip of its streams.
 type connectedPeer struct {
 	*peer
-	streams int
+	streams  int
+	measured time.Duration
 }
 
 // peersOf returns the peers of c. It asks the Stack for their streams, so it must be
@@ -167,7 +169,7 @@ func (f *frontends) peersOf(c *frontendConn) (all []connectedPeer) {
 	f.mu.Unlock()
 	if stack := f.host.stack(); stack != nil {
 		for i := range all {
-			all[i].streams = stack.Streams(all[i].hash)
+			all[i].streams, all[i].measured = stack.Streams(all[i].hash), stack.RoundTrip(all[i].hash)
 		}
 	}
 	return all
@@ -194,6 +196,7 @@ func (f *frontends) migrateFromLost(c *frontendConn) {
 	defer f.mu.Unlock()
 	for _, p := range peers {
 		if p.conn == c { // still
+			p.roundTrip = p.measured
 			f.migrateLostLocked(p, now)
 		}
 	}
@@ -323,6 +326,7 @@ func (f *frontends) migrateFromDraining(c *frontendConn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, p := range peers {
+		p.roundTrip = p.measured
 		switch {
 		case p.conn != c || (p.migration != nil && p.migration.drains):
 		case p.migration != nil && !p.migration.arrived: // it was to come here and did not yet
@@ -393,7 +397,7 @@ func (f *frontends) advanceLocked(p *peer, c *frontendConn, now time.Time) {
 		m.from, m.to = c, c
 	default:
 		if m.drains {
-			p.leftUntil = now.Add(stragglerTime)
+			p.leftUntil = now.Add(max(stragglerTime, 2*p.roundTrip))
 		}
 		if f.host.stack() == nil {
 			f.endMigrationLocked(m)
@@ -410,7 +414,7 @@ func (f *frontends) arriveLocked(m *migration, c *frontendConn, now time.Time) {
 	due := now
 	if m.drains {
 		m.since, m.until = now, now.Add(migrationLimit)
-		due = now.Add(resumeCheck)
+		due = now.Add(max(resumeCheck, 2*m.peer.roundTrip))
 	}
 	f.scheduleLocked(&m.task, due)
 }
@@ -524,7 +528,7 @@ func (f *frontends) retargetLocked(m *migration, c *frontendConn, now time.Time)
 func (f *frontends) scheduleNextLocked(m *migration, now time.Time) {
 	m.pings++
 	m.task.reserved = false
-	wait := pingWait(m.pings)
+	wait := pingWait(m.pings, m.peer.roundTrip)
 	if m.drains && !m.arrived {
 		wait = pingWaitMost + rand.N(drainPingSpread)
 	}

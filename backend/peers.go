@@ -25,12 +25,17 @@ type peer struct {
 	// joined is when the first packet came in by conn; zero if none did. The peer's
 	// session with the router there is as old, or older.
 	joined time.Time
+	// arrived is joined, or when the peer returned after a long silence; followed is when its last
+	// packet came in by conn.
+	arrived, followed time.Time
 	// youngUntil is until when that session is surely too young for another router to
 	// take its place. It is zero if the session may be older than joined: when the
 	// frontend was not up for long by then, the peer may have had it before. That is
 	// ruled out if the peer came from another frontend, or was pinged since the loss.
 	youngUntil time.Time
 	migration  *migration // nil unless the peer has to change frontends
+	// roundTrip is that of its streams when its frontend was last lost or drained; 0 if unknown.
+	roundTrip time.Duration
 	// leftUntil is until when packets do not count that still come in by the draining
 	// frontend that the peer has left.
 	leftUntil time.Time
@@ -182,6 +187,10 @@ func (f *frontends) followLocked(p *peer, c *frontendConn, now time.Time) {
 	if from != nil && from != c {
 		f.moved++
 	}
+	if p.conn != c || p.joined.IsZero() || now.Sub(p.followed) > returnSilence {
+		p.arrived = now
+	}
+	p.followed = now
 	if p.conn != c || p.joined.IsZero() {
 		p.joined, p.youngUntil = now, time.Time{}
 		if pinged || from != nil && from != c || now.Sub(c.since) > sessionAge {
@@ -202,11 +211,15 @@ func (f *frontends) followLocked(p *peer, c *frontendConn, now time.Time) {
 // answered is kept by its stream for good, and no ping can replace it.
 const settleTime = 10 * time.Second
 
+// returnSilence is the silence after which a peer settles again, even with the same frontend: i2pd
+// begins new sessions after 90 s without a message.
+const returnSilence = time.Minute
+
 // staysLocked reports whether p keeps its frontend though a packet came in by c.
 func (p *peer) staysLocked(c *frontendConn, now time.Time) bool {
 	migrates := p.migration != nil && !p.migration.arrived
 	return !migrates && p.conn != nil && p.conn != c && p.conn.up() && !p.conn.draining &&
-		!p.joined.IsZero() && now.Sub(p.joined) < settleTime
+		!p.joined.IsZero() && now.Sub(p.arrived) < settleTime
 }
 
 // removedLocked ends what is under way for a peer that left its table. A search goes on: it

@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/rtt"
 )
 
 // HelloProtocol is the I2CP protocol of the ping ("hello") to a peer whose frontend was
@@ -122,7 +123,7 @@ func (f *frontends) pong(c *frontendConn, token pingToken) {
 // session and proves who it is. From then on it is a peer like others, which keeps its
 // frontend and migrates if that is lost.
 //
-// Datagrams that are sent meanwhile wait, for searchPatience at most. Then they go out as
+// Datagrams that are sent meanwhile wait, until the pong is overdue. Then they go out as
 // they would have, and datagrams that are sent searchAgain later try the next frontend: a
 // peer without streams, as some clients on Java I2P, answers no pings.
 type search struct {
@@ -136,6 +137,7 @@ type search struct {
 }
 
 const (
+	// searchPatience is the shortest wait for a pong, and the wait before any was timed.
 	searchPatience = 1500 * time.Millisecond
 	// searchAgain is when a peer that did not answer is searched again.
 	searchAgain = 20 * time.Second
@@ -156,6 +158,13 @@ type searches struct {
 	// rawBy is the frontend that a raw datagram last came in by, at rawAt.
 	rawBy *frontendConn
 	rawAt time.Time
+	// pongs has the times until pongs came, late ones included. They include the router's lookup.
+	pongs rtt.Estimator
+}
+
+// timeout returns how long datagrams wait for a pong.
+func (s *searches) timeout() time.Duration {
+	return min(max(s.pongs.Timeout(0), searchPatience), searchAgain/2)
 }
 
 // searchFirst takes p if it has to wait until its receiver is found.
@@ -231,7 +240,7 @@ func (f *frontends) newSearchLocked(p *peer, dest i2p.Destination) *search {
 	s := &search{peer: p, dest: dest, by: p.searchedBy, token: newPingToken(f.host.newID), task: task{reason: toFind, peer: p}}
 	p.search = s
 	f.searches.byHash[p.hash], f.searches.byID[s.token.id()] = s, s
-	f.scheduleLocked(&s.task, p.searchedAt.Add(searchPatience))
+	f.scheduleLocked(&s.task, p.searchedAt.Add(f.searches.timeout()))
 	return s
 }
 
@@ -253,6 +262,7 @@ func (f *frontends) foundBy(c *frontendConn, token pingToken) (*search, []sam.Pa
 	if s == nil || s.token != token {
 		return nil, nil
 	}
+	f.searches.pongs.Add(time.Since(s.peer.searchedAt))
 	f.heardLocked(c, s.peer.hash, datagram.NewSender(s.dest), time.Now())
 	waiting := f.endSearchLocked(s)
 	f.forgetSearchLocked(s)

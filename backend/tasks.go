@@ -238,7 +238,7 @@ func (f *frontends) doLocked(t *task, now time.Time) (do func()) {
 		f.giveUpLocked(p.migration)
 	case sendWaiting:
 		waiting := f.endSearchLocked(p.search)
-		f.scheduleLocked(t, now.Add(searchAgain-searchPatience))
+		f.scheduleLocked(t, p.searchedAt.Add(searchAgain))
 		return func() { f.sendWaiting(waiting, p.hash) }
 	case forgetSearch:
 		f.forgetSearchLocked(p.search)
