@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/internal/admin"
 	"github.com/onelease/onelease/internal/daemon"
 	"github.com/onelease/onelease/internal/demo"
+	"github.com/onelease/onelease/internal/routerd"
 	"github.com/onelease/onelease/internal/samd"
 	"github.com/onelease/onelease/internal/strict"
 	"github.com/onelease/onelease/internal/upd"
@@ -41,6 +42,7 @@ var printed = map[string]any{
 	"plugin reload": reloadedView{}, "plugin verify": verdictsView{}, "sam": samView{}, "status": nodeView{}, "up": upView{}, "version": versionView{},
 	"/history.json": admin.History{}, "/status.json of a balancer": watch.BalancerStatus{}, "/status.json of a frontend": watch.FrontendStatus{},
 	"/status.json of a backend": daemon.Status{}, "/status.json of sam": samd.Status{}, "/status.json of up": upd.Status{},
+	"/status.json of a router": routerd.Status{},
 }
 
 // TestReleasedNames: scripts, files of settings and dashboards that were made for the released
@@ -71,7 +73,11 @@ func TestReleasedNames(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for line := range strings.Lines(string(text)) {
+	added, err := os.ReadFile(filepath.Join(released, "testdata/4a45c36/commands.txt"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(text) + string(added)) {
 		if line = strings.TrimSpace(line); !now[line] {
 			t.Errorf("released, and not there any more: %s", line)
 		}
@@ -144,17 +150,25 @@ func addMetrics(t *testing.T, all map[string]bool) {
 // TestReleasedFiles: files of settings that the released version took are taken.
 func TestReleasedFiles(t *testing.T) {
 	t.Parallel()
-	dir := filepath.Join(released, "testdata", "config")
-	for _, r := range roles {
-		if r.name == "router" {
-			continue // it is younger
+	for _, dir := range []string{"testdata/config", "testdata/4a45c36/config"} {
+		files, err := os.ReadDir(filepath.Join(released, dir))
+		if err != nil {
+			t.Fatal(err)
 		}
-		if checked, err := checkFile(filepath.Join(dir, r.name+".toml"), ""); err != nil || !checked.OK {
-			t.Errorf("%s: %+v, %v", r.name, checked, err)
-		}
-		// All keys at once do not go together, and each can be read.
-		if _, err := strict.ReadFile(filepath.Join(dir, "all-"+r.name+".toml"), r.empty()); err != nil {
-			t.Errorf("%s: %v", r.name, err)
+		for _, file := range files {
+			path := filepath.Join(released, dir, file.Name())
+			name, allKeys := strings.CutPrefix(file.Name(), "all-")
+			r, err := roleOf(name)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if allKeys { // they do not go together, but each can be read
+				if _, err := strict.ReadFile(path, r.empty()); err != nil {
+					t.Errorf("%s: %v", path, err)
+				}
+			} else if checked, err := checkFile(path, ""); err != nil || !checked.OK {
+				t.Errorf("%s: %+v, %v", path, checked, err)
+			}
 		}
 	}
 }

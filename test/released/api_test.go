@@ -26,7 +26,8 @@ var record = flag.Bool("record", false, "write api.txt anew: only for what was n
 const module = "github.com/onelease/onelease"
 
 // TestAPI: programs that were written against the released packages compile. api.txt has
-// what those export, one a line. To rename something, leave the old name as an alias.
+// what those export, one a line, and testdata/4a45c36/api.txt what that release added.
+// To rename something, leave the old name as an alias.
 func TestAPI(t *testing.T) {
 	t.Parallel()
 	now, aliases := exported(t)
@@ -40,7 +41,9 @@ func TestAPI(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for line := range strings.Lines(string(text)) {
+	added, err := os.ReadFile("testdata/4a45c36/api.txt")
+	check(t, err)
+	for line := range strings.Lines(string(text) + string(added)) {
 		// A type may have become an alias of another.
 		name, of, _ := strings.Cut(strings.TrimSpace(line), ": ")
 		of = typeName.ReplaceAllStringFunc(of, func(old string) string { return cmp.Or(aliases[old], old) })

@@ -1,0 +1,178 @@
+package released_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"net"
+	"path/filepath"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/link"
+	"github.com/onelease/onelease/internal/linktest"
+	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/test/released/linkscript"
+)
+
+func transcript(t *testing.T) linkscript.Transcript {
+	return readJSON[linkscript.Transcript](t, "4a45c36/link/transcript.json")
+}
+
+// releasedPeer keeps conn alive as the release does, and returns the other frames. If silence is
+// not 0, it gives up after that long without any frame.
+func releasedPeer(conn net.Conn, silence time.Duration) <-chan linkscript.Frame {
+	frames := make(chan linkscript.Frame, 100)
+	go func() {
+		for range time.Tick(250 * time.Millisecond) {
+			if _, err := conn.Write(linkscript.Frame{Kind: "."}.Bytes()); err != nil {
+				return
+			}
+		}
+	}()
+	go func() {
+		defer close(frames)
+		defer conn.Close()
+		for {
+			if silence > 0 {
+				conn.SetReadDeadline(time.Now().Add(silence))
+			}
+			switch f, err := linkscript.ReadFrame(conn); {
+			case err != nil:
+				return
+			case f.Kind == "?":
+				conn.Write(f.Bytes())
+			case !f.IsKeepalive():
+				frames <- f
+			}
+		}
+	}()
+	return frames
+}
+
+// matches reports whether got is the recorded frame. JSON may have further keys, and other values
+// for the varying ones.
+func matches(got, recorded linkscript.Frame, varying ...string) bool {
+	if got.Kind != recorded.Kind || got.Session != recorded.Session {
+		return false
+	}
+	var have, want map[string]json.RawMessage
+	if json.Unmarshal(recorded.Body, &want) != nil || json.Unmarshal(got.Body, &have) != nil {
+		return bytes.Equal(got.Body, recorded.Body)
+	}
+	for key, value := range want {
+		if have[key] == nil || !slices.Contains(varying, key) && !bytes.Equal(have[key], value) {
+			return false
+		}
+	}
+	return true
+}
+
+// The current client sends what the released one sent, and understands the released router.
+func TestLinkToReleasedRouter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		recorded := transcript(t)
+		time.Sleep(time.Until(recorded.At))
+		client, router := memconn.Pair("router")
+		result := make(chan error)
+		go func() { result <- linkscript.Run(t.Context(), client, recorded.LeaseSet) }()
+		frames := releasedPeer(router, time.Second)
+		for _, f := range recorded.Frames {
+			if !f.FromClient {
+				router.Write(f.Bytes())
+			} else if got := <-frames; !matches(got, f, "Version") {
+				t.Errorf("the client sent %s %q, want %s %q", got.Kind, got.Body, f.Kind, f.Body)
+				break
+			}
+		}
+		router.Close()
+		if err := <-result; err != nil {
+			t.Error(err)
+		}
+		time.Sleep(time.Second) // for the keepalives to stop
+	})
+}
+
+// The current router answers the released client as the released router did.
+func TestLinkFromReleasedClient(t *testing.T) {
+	t.Parallel()
+	_, access := linktest.Serve(t.Context(), t, privateNetwork(t), "a")
+	conn, err := access.Dial(t.Context())
+	check(t, err)
+	defer conn.Close()
+	conn.SetDeadline(time.Now().Add(2 * time.Minute))
+	frames := releasedPeer(conn, 0)
+	var lease []byte // set once there are tunnels in both directions
+	next := func() linkscript.Frame {
+		f, ok := <-frames
+		if !ok {
+			t.Fatal("the connection closed")
+		}
+		if f.Kind == "T" && f.Body[0] > 0 && len(f.Body) > i2p.Lease2Size {
+			lease = f.Body[1:][:i2p.Lease2Size]
+		}
+		return f
+	}
+	for i, f := range transcript(t).Frames {
+		switch {
+		case f.Kind == "L":
+			return // the rest is valid only on the recorded network
+		case f.FromClient:
+			for i > 0 && lease == nil {
+				next()
+			}
+			if f.Kind == "S" {
+				copy(f.Body, lease)
+			}
+			conn.Write(f.Bytes())
+		case f.Kind != "T":
+			got := next()
+			for got.Kind == "T" {
+				got = next()
+			}
+			varying := []string{"Version", "Router", "Peers", "In", "Out"}
+			switch f.Kind {
+			case "R":
+				copy(f.Body[:4], got.Body) // the tunnel's number
+			case "o":
+				if f.Session != 1 {
+					varying = append(varying, "Resumed") // clients ignore it beside an error
+				}
+			case "a":
+				varying = append(varying, "Error") // only in "o" do clients compare the text
+			}
+			if !matches(got, f, varying...) {
+				t.Fatalf("the router sent %s %q, want %s %q", got.Kind, got.Body, f.Kind, f.Body)
+			}
+		}
+	}
+}
+
+// A released access file yields the same TLS key, so that both versions accept each other.
+func TestAccessFile(t *testing.T) {
+	t.Parallel()
+	access, err := link.ReadAccess(filepath.Join(copyOf(t, "4a45c36/router"), "router.access"))
+	check(t, err)
+	if access.Address != "127.0.0.1:7670" {
+		t.Errorf("address %q", access.Address)
+	}
+	access.Address = "127.0.0.1:0"
+	ln, err := access.Listen()
+	check(t, err)
+	defer ln.Close()
+	go func() {
+		if conn, err := ln.Accept(); err == nil {
+			conn.Read(make([]byte, 1))
+			conn.Close()
+		}
+	}()
+	access.Address = ln.Addr().String()
+	conn, err := access.Dial(t.Context())
+	check(t, err)
+	defer conn.Close()
+	if !linkscript.ServerKey(conn).Equal(transcript(t).ServerKey) {
+		t.Error("the router's TLS key has changed")
+	}
+}

@@ -1,0 +1,129 @@
+package released_test
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/i2p/router/netdb"
+	"github.com/onelease/onelease/i2p/router/peers"
+	"github.com/onelease/onelease/i2p/router/privatenet"
+	"github.com/onelease/onelease/internal/linktest"
+	"github.com/onelease/onelease/internal/routerd"
+)
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func readJSON[T any](t *testing.T, name string) (v T) {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join("testdata", name))
+	check(t, err)
+	check(t, json.Unmarshal(text, &v))
+	return v
+}
+
+func privateNetwork(t *testing.T) *privatenet.Network {
+	t.Helper()
+	network, err := privatenet.Start(t.Context(), privatenet.Config{Dir: t.TempDir()})
+	check(t, err)
+	t.Cleanup(func() { network.Close() })
+	return network
+}
+
+// A router keeps its identity, the routers that it knew and their profiles. The caches are loaded
+// directly, since a router starts without one that it cannot read.
+func TestRouterDirectory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		was := readJSON[struct{ Status routerd.Status }](t, "4a45c36/router-status.json").Status
+		time.Sleep(time.Until(was.Since) + 10*time.Minute)
+		network, err := routerd.ReadNetwork("testdata/4a45c36/network/network.toml")
+		check(t, err)
+		if network.ID != 99 || len(network.Routers) != 1 || network.Routers[0] != filepath.FromSlash("testdata/4a45c36/network/routers") {
+			t.Fatalf("network %+v", network)
+		}
+		dir := copyOf(t, "4a45c36/router")
+		info, err := router.Describe(router.Config{Dir: dir, Network: network})
+		check(t, err)
+		if hash := info.Hash(); i2p.Base64.EncodeToString(hash[:]) != was.Router {
+			t.Errorf("the router is %v, want %s", hash, was.Router)
+		}
+		db := netdb.New(netdb.Config{Network: network.ID, Self: info.Hash(), Private: true})
+		_, err = db.Load(filepath.Join(dir, "netdb"))
+		check(t, err)
+		if known, floodfills := db.Len(); known != was.Known || floodfills != was.Floodfills {
+			t.Errorf("%d routers and %d floodfills, want %d and %d", known, floodfills, was.Known, was.Floodfills)
+		}
+		table := peers.New(peers.Config{Routers: db.Routers})
+		check(t, table.Load(filepath.Join(dir, "peers.json")))
+		for _, ri := range db.Routers() {
+			if table.Proven(ri.Hash()) {
+				return
+			}
+		}
+		t.Error("no peer is known to have accepted a tunnel")
+	})
+}
+
+// servesOnOwnRouter runs the Destination on a private network until a visitor has got its page.
+func servesOnOwnRouter(t *testing.T, cfg onelease.Config, dest i2p.Destination) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	_, access := linktest.Serve(t.Context(), t, privateNetwork(t), "a")
+	cfg.Service, cfg.Logger = hello, quiet(t)
+	cfg.Routers = []onelease.Router{{Name: "a", Own: &onelease.OwnRouter{Dial: access.Dial, Length: 2}}}
+	site, err := onelease.Start(cfg)
+	check(t, err)
+	defer site.Close()
+	for site.OwnRouters().LeaseSet.Found.IsZero() {
+		check(t, ctx.Err())
+		time.Sleep(20 * time.Millisecond)
+	}
+	visitor, err := onelease.Start(onelease.Config{Dir: t.TempDir(), Logger: cfg.Logger, Routers: cfg.Routers})
+	check(t, err)
+	defer visitor.Close()
+	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: visitor.DialContext, DisableKeepAlives: true}}
+	response, err := client.Get("http://" + dest.Base32() + "/")
+	check(t, err)
+	response.Body.Close()
+}
+
+func TestSiteOnOwnRouters(t *testing.T) {
+	t.Parallel()
+	dir := copyOf(t, "4a45c36/up")
+	keys, err := i2p.ReadKeyFile(filepath.Join(dir, onelease.KeysFile))
+	check(t, err)
+	servesOnOwnRouter(t, onelease.Config{Dir: dir}, keys.Destination)
+}
+
+// The backend that stood by in the released cluster takes over and serves.
+func TestClusterOnOwnRouters(t *testing.T) {
+	t.Parallel()
+	dir, keys := copyOf(t, "4a45c36/cluster"), siteKeys(t)
+	local, err := cluster.StartLocal(t.Context(), cluster.LocalConfig{Dir: dir, Balancers: 1, Keys: keys, Logger: quiet(t)})
+	check(t, err)
+	defer local.Close()
+	var before uint64
+	for limit := time.Now().Add(time.Minute); before == 0 && time.Now().Before(limit); time.Sleep(10 * time.Millisecond) {
+		_, before = local.Issued() // 0 until raft has replayed its log
+	}
+	backend := &onelease.Cluster{Dir: filepath.Join(dir, "two"), Balancers: local.Addresses(), Dial: local.Dial}
+	servesOnOwnRouter(t, onelease.Config{Cluster: backend}, keys.Destination)
+	if _, after := local.Issued(); before == 0 || after <= before {
+		t.Errorf("the newest LeaseSet is number %d, and it was %d", after, before)
+	}
+}
