@@ -62,7 +62,8 @@ func TestLookup(t *testing.T) {
 		t.Error(err)
 	}
 	for _, name := range []string{hash.Base32(), strings.ToUpper(strings.TrimSuffix(hash.Base32(), ".b32.i2p")), v.Destination, " http://" + hash.Base32() + "/index.html"} {
-		if again := lookUp(t, name, "--router", i2pd); again.Destination != v.Destination || again.Name != hash.Base32() {
+		// A Destination in base64 may begin with a hyphen.
+		if again := lookUp(t, "--router", i2pd, "--", name); again.Destination != v.Destination || again.Name != hash.Base32() {
 			t.Errorf("by %.60s: %+v", name, again)
 		}
 	}
