@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/quietlog"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/raftstate/statepb"
 )
@@ -98,6 +99,7 @@ type Balancer struct {
 	mu           sync.Mutex
 	leading      bool          // after takeOver, until stepDown
 	leadership   chan struct{} // closed and replaced when leading changes
+	storeErr     error         // see StoreError
 	clock        clock
 	policy       Policy         // in force
 	policyOf     *ledger.Policy // the replicated part of policy
@@ -165,6 +167,7 @@ func (b *Balancer) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	defer b.stepDown()
+	var failures quietlog.Repeats
 	select { // the first step sees by itself who leads, and must not be undone by older news
 	case <-b.cfg.Store.LeaderCh():
 	default:
@@ -180,7 +183,7 @@ func (b *Balancer) Run(ctx context.Context) error {
 		}
 		next, err := b.step(ctx, b.cfg.Now())
 		if err != nil && ctx.Err() == nil {
-			b.log.Warn("LeaseSets not signed, trying again", "error", err)
+			b.log.Log(ctx, failures.Level(), "LeaseSets not signed, trying again", "error", err)
 			next = b.cfg.Now().Add(retryTime)
 		}
 		timer.Reset(time.Until(next))
@@ -232,6 +235,25 @@ func (b *Balancer) step(ctx context.Context, now time.Time) (time.Time, error) {
 	return now, nil
 }
 
+// apply commits a command, and records whether the Store works.
+func (b *Balancer) apply(ctx context.Context, command *statepb.Command) (ledger.Result, error) {
+	result, err := b.cfg.Store.Apply(ctx, command)
+	if err == nil || errors.Is(err, ledger.ErrUncertain) && ctx.Err() == nil {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.storeErr = err
+	}
+	return result, err
+}
+
+// StoreError returns why the last commit failed, such as a full disk, or nil if it succeeded. No
+// LeaseSet is signed without a commit.
+func (b *Balancer) StoreError() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.storeErr
+}
+
 // issued returns the Destination's last LeaseSets as committed.
 func (b *Balancer) issued() ledger.Destination {
 	return b.cfg.Store.State().Destination(b.hash)
@@ -246,7 +268,7 @@ func (b *Balancer) rotate(ctx context.Context, now time.Time) error {
 		return nil
 	}
 	epoch := b.issued().Epoch + 1
-	if _, err := b.cfg.Store.Apply(ctx, ledger.SetEpoch(b.hash, epoch, "a member was lost")); err != nil {
+	if _, err := b.apply(ctx, ledger.SetEpoch(b.hash, epoch, "a member was lost")); err != nil {
 		return fmt.Errorf("begin key epoch %d: %w", epoch, err)
 	}
 	b.log.Info("key epoch begins", "epoch", epoch)

@@ -165,7 +165,7 @@ func (b *Balancer) attach(ctx context.Context, hello *controlpb.Hello) (*fronten
 	if drained {
 		roles = ledger.Roles{}
 	}
-	result, err := b.cfg.Store.Apply(ctx, ledger.PutFrontend(hello.GetName(), b.hash, roles))
+	result, err := b.apply(ctx, ledger.PutFrontend(hello.GetName(), b.hash, roles))
 	if err != nil {
 		return nil, nil, status.Errorf(errorCode(err), "frontend %.80q not accepted: %.200v", hello.GetName(), err)
 	}
@@ -287,7 +287,7 @@ func (b *Balancer) handlePool(ctx context.Context, f *frontend, s *controlStream
 	if err != nil {
 		return status.Errorf(codes.InvalidArgument, "frontend %s: %v", f.name, err)
 	}
-	if _, err := b.cfg.Store.Apply(ctx, ledger.ReportPool(f.name, ledger.Pool{Up: report.GetUp(), Leases: leases})); err != nil {
+	if _, err := b.apply(ctx, ledger.ReportPool(f.name, ledger.Pool{Up: report.GetUp(), Leases: leases})); err != nil {
 		return status.Errorf(errorCode(err), "pool of %s not recorded: %v", f.name, err)
 	}
 	b.mu.Lock()
@@ -470,7 +470,7 @@ func (b *Balancer) delegate(ctx context.Context, r *controlpb.DelegateRequest) (
 	command := ledger.Delegate(b.hash, ledger.Delegation{
 		Backend: r.GetName(), Key: key.Key, SigType: uint16(key.Type), Expires: uint32(expires.Unix()),
 	})
-	if _, err := b.cfg.Store.Apply(ctx, command); err != nil {
+	if _, err := b.apply(ctx, command); err != nil {
 		return nil, status.Errorf(delegateErrorCode(err), "permission for backend %.80q not recorded: %v", r.GetName(), err)
 	}
 	offline, err := i2p.SignOffline(b.cfg.Keys, key, expires)

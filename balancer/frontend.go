@@ -180,7 +180,7 @@ func (b *Balancer) dropSilent(ctx context.Context, now time.Time) {
 	}
 	b.mu.Unlock()
 	for _, name := range lost {
-		if _, err := b.cfg.Store.Apply(ctx, ledger.ReportPool(name, ledger.Pool{})); err != nil {
+		if _, err := b.apply(ctx, ledger.ReportPool(name, ledger.Pool{})); err != nil {
 			b.log.Warn("loss not recorded", "frontend", name, "error", err)
 		}
 	}
@@ -249,7 +249,7 @@ func (b *Balancer) Drain(name string, on bool) error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), drainTime)
 	defer cancel()
-	if _, err := b.cfg.Store.Apply(ctx, ledger.PutFrontend(name, b.hash, roles)); err != nil {
+	if _, err := b.apply(ctx, ledger.PutFrontend(name, b.hash, roles)); err != nil {
 		return fmt.Errorf("drain %.80q: %w", name, err)
 	}
 	b.log.Info("drain", "frontend", name, "on", on)

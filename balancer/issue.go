@@ -42,7 +42,7 @@ func (b *Balancer) issue(ctx context.Context, pending []pendingLeaseSet, now tim
 	if err != nil {
 		return nil, err
 	}
-	result, err := b.cfg.Store.Apply(ctx, ledger.Issue(b.hash, records...))
+	result, err := b.apply(ctx, ledger.Issue(b.hash, records...))
 	if err != nil {
 		return nil, fmt.Errorf("commit %d LeaseSets: %w", len(pending), err)
 	}

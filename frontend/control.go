@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/dialer"
+	"github.com/onelease/onelease/internal/quietlog"
 	"github.com/onelease/onelease/internal/rtt"
 )
 
@@ -72,6 +73,7 @@ const maxPause = 2 * time.Second
 func (c *controlClient) run(ctx context.Context) {
 	cfg := &c.frontend.cfg.Control
 	search := dialer.NewLeaderSearch(dialerFor(cfg), cfg.Balancers, minRetry)
+	var failures quietlog.Repeats
 	for ctx.Err() == nil {
 		target := search.Next()
 		began := time.Now()
@@ -90,7 +92,7 @@ func (c *controlClient) run(ctx context.Context) {
 		} else if !errors.Is(err, dialer.ErrNoLeader) {
 			c.unreachable = target
 		}
-		c.log.Warn("not attached to a balancer", "balancer", target, "err", err)
+		c.log.Log(ctx, failures.Level(), "not attached to a balancer", "balancer", target, "err", err)
 		search.Pause(ctx, maxPause)
 	}
 }

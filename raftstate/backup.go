@@ -259,7 +259,7 @@ func (c *Config) writeRestored(f *files, b *Backup, members raft.Configuration) 
 		return err
 	}
 	if exists {
-		return fmt.Errorf("it %w; give an empty directory, or restore on the running leader", ErrBootstrapped)
+		return fmt.Errorf("it %w; keep it and give a new, empty directory, or restore on the running leader", ErrBootstrapped)
 	}
 	if err := c.checkIdentity(f.stable, false); err != nil {
 		return err

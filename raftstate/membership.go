@@ -214,7 +214,7 @@ func (s *Store) probe(ctx context.Context, id, addr string) error {
 	case at.ID != id:
 		return fmt.Errorf("at %s is node %q: %w", addr, at.ID, ErrNotMember)
 	case at.HasState:
-		return fmt.Errorf("it has state of another cluster, or of when it was a member; start it with an empty directory and without Bootstrap: %w", ErrNotMember)
+		return fmt.Errorf("it has state of another cluster, or of when it was a member; keep its directory, and start it with a new, empty directory and without Bootstrap: %w", ErrNotMember)
 	case at.Version < s.State().Version:
 		return fmt.Errorf("it reads up to version %d, and the state is of version %d; upgrade it, or raise its MaxVersion: %w",
 			at.Version, s.State().Version, ledger.ErrVersion)

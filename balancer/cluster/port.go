@@ -414,7 +414,7 @@ func (n *Node) checkPeer(id string, cert *x509.Certificate) error {
 		return err
 	}
 	if n.hasMembers() && !n.isMember(id) && n.store.Leader().ID != "" {
-		return fmt.Errorf("balancer %q is not a member of the cluster: %s", id, "remove its directory and join again with a new invitation")
+		return fmt.Errorf("balancer %q is not a member of the cluster: join again with a new invitation and a new directory; keep the old one, which may hold the sealed keys", id)
 	}
 	return nil
 }

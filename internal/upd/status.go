@@ -64,6 +64,7 @@ type state struct {
 	frontends []frontend.Status // in the order of the routers
 	stats     backend.Stats
 	draining  bool
+	diskErr   error               // on stock routers
 	retired   *Retirement         // nil while it publishes
 	own       *onelease.OwnStatus // nil on stock routers
 }
@@ -75,7 +76,7 @@ func (v *View) state() *state {
 		return l
 	}
 	if b := v.Node.Balancer(); b != nil {
-		l.leader = b.Status()
+		l.leader, l.diskErr = b.Status(), b.StoreError()
 	}
 	for _, name := range v.Routers {
 		l.frontends = append(l.frontends, v.Node.Frontend(name).Status())
@@ -146,6 +147,8 @@ func brief(l *state) string {
 
 // checkReachable adds whether new visitors can be served on stock routers, as far as I2CP tells.
 func checkReachable(shown *admin.Snapshot, l *state) {
+	shown.Need("disk", l.diskErr == nil, "the last write succeeded",
+		fmt.Sprintf("no LeaseSet can be signed: %v; check free space and permissions of --dir", l.diskErr))
 	serves := func(f frontend.Status) bool {
 		return f.Member && f.RouterUp && slices.ContainsFunc(f.Pool, func(lease i2p.Lease) bool { return lease.End.After(l.at) })
 	}

@@ -1,0 +1,29 @@
+package quietlog
+
+import (
+	"log/slog"
+	"time"
+)
+
+// Repeats keeps a retry loop from flooding the log. The zero value is ready for use by one goroutine.
+type Repeats struct {
+	since    time.Time
+	warnings int
+}
+
+const (
+	repeatBurst    = 5
+	repeatInterval = time.Minute
+)
+
+// Level returns the level for one more failure: a warning for the first few in each minute, and
+// debug for the rest.
+func (r *Repeats) Level() slog.Level {
+	if time.Since(r.since) >= repeatInterval {
+		r.since, r.warnings = time.Now(), 0
+	}
+	if r.warnings++; r.warnings > repeatBurst {
+		return slog.LevelDebug
+	}
+	return slog.LevelWarn
+}

@@ -1,0 +1,53 @@
+package upd
+
+import (
+	"log/slog"
+	"os"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/internal/admin/admintest"
+	"github.com/onelease/onelease/internal/logtest"
+	"github.com/onelease/onelease/test/embedded"
+)
+
+// On stock routers, a directory that cannot be written is named as the reason, is logged at a
+// modest rate, and needs no restart.
+func TestDiskFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := embedded.Start(embedded.Config{Members: 1})
+		defer network.Close()
+		dir, log := t.TempDir()+"/site", new(logtest.Buffer)
+		node, err := onelease.Start(onelease.Config{Dir: dir, Routers: network.Routers(), Logger: slog.New(slog.NewTextHandler(log, nil))})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer node.Close()
+		view := View{Node: node}
+		for _, r := range network.Routers() {
+			view.Routers = append(view.Routers, r.Name)
+		}
+		time.Sleep(time.Minute)
+		if err := os.Rename(dir, dir+".away"); err != nil {
+			t.Fatal(err)
+		}
+		const minutes = 12
+		time.Sleep(minutes * time.Minute)
+		if _, text := admintest.Readiness(view.Snapshot()); !strings.Contains(text, "[-] disk: ") || !strings.Contains(text, dir) || strings.Contains(text, "no member reports") {
+			t.Errorf("status:\n%s", text)
+		}
+		if lines := strings.Count(log.String(), "\n"); lines > 20*minutes {
+			t.Errorf("%d lines in %d minutes:\n%s", lines, minutes, log)
+		}
+		if err := os.Rename(dir+".away", dir); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if code, text := admintest.Readiness(view.Snapshot()); code != 200 {
+			t.Errorf("a minute after the repair:\n%s", text)
+		}
+	})
+}
