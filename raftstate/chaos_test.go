@@ -134,6 +134,9 @@ func (n *node) has(r ledger.Result) error {
 
 // The package's guarantees hold whatever happens to nodes and links. ONELEASE_SOAK=1 draws more.
 func TestNothingIsIssuedTwiceOrLost(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	seeds := 5
 	if os.Getenv("ONELEASE_SOAK") != "" {
 		seeds = 50

@@ -89,6 +89,9 @@ func (c *cluster) versionInLogs() uint32 {
 // A cluster is upgraded node by node while it issues records. Nothing is lost, no node fails, and
 // the new version is written only when all nodes read it.
 func TestRollingUpgrade(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{t: t, network: newNetwork(), dirs: true}
 		defer c.close()

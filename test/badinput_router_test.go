@@ -127,6 +127,9 @@ func bomb() []byte {
 // router does not speak I2CP as it should. The frontend has to say what is
 // wrong, and works as soon as its router does.
 func TestBadRouter(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	noise := make([]byte, 1<<20)
 	rand.NewChaCha8([32]byte{}).Read(noise)
 	whileServing(t, func(v *target) {

@@ -157,6 +157,9 @@ func TestRedirectsInACircle(t *testing.T) {
 // The balancers are away for longer than the permission lasts: it is kept, for
 // the backend to see that it is over, and renewed as soon as one is back.
 func TestBalancersAway(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	inBubble(t, nil, func(t *testing.T, r *running) {
 		r.run(func() {
 			r.within(time.Second, "a permission", func() bool { return r.Origin() != nil })

@@ -167,6 +167,9 @@ func startCluster(t *testing.T, n int) (context.Context, *cluster.Local) {
 
 // A leader that no backend reaches hands over to another balancer, and LeaseSets are signed again.
 func TestIsolatedLeader(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	ctx, balancers := startCluster(t, 3)
 	m := join(ctx, t, balancers, "a")

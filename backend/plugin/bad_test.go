@@ -200,6 +200,9 @@ func TestTheLogTellsWhatBreaksTheProtocol(t *testing.T) {
 // A plugin that takes memory without end is ended by its limit. Its last message
 // depends on whether a thread or the heap wanted more.
 func TestMemoryIsLimited(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	r := start(t, Config{Path: program(t, "hungry"), MustStart: true, StartLimit: time.Minute, Limits: Limits{MemoryMiB: 512}})
 	n := beside(t, r.node)
 	if err := <-r.done; err == nil || !strings.Contains(err.Error(), "ended before it was ready") {

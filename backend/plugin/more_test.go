@@ -112,6 +112,9 @@ func TestDatagramsThatAreNotRead(t *testing.T) {
 
 // Streams under load break with their plugin, each with an error, and later ones are served.
 func TestKillUnderLoad(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	for _, kind := range []string{"good", "served"} {
 		t.Run(kind, func(t *testing.T) { testKills(t, kind) })
 	}

@@ -76,6 +76,9 @@ func TestBackend(t *testing.T) {
 // TestBackendDrains: open streams go on when a backend is told to end, unless it is told
 // once more.
 func TestBackendDrains(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	d := newDeployment(t)
 	d.join("backend", "worker")
@@ -113,6 +116,9 @@ func TestBackendDrains(t *testing.T) {
 
 // TestBackendAlone has the Destination's keys, and its services in its own process.
 func TestBackendAlone(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	d := newDeployment(t)
 	control := filepath.Join(d.dir, "c")
@@ -187,6 +193,9 @@ func TestBackendBadInput(t *testing.T) {
 // TestBackendsShare: of two backends one is told to end. Its open streams go on, and its
 // visitor's next request is the other's.
 func TestBackendsShare(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	d := newDeployment(t)
 	other := map[string]string{"one": "two", "two": "one"}

@@ -171,6 +171,9 @@ func TestCopiedDirectory(t *testing.T) {
 
 // TestPassphrase seals the keys with one from a file.
 func TestPassphrase(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	dir, addr := filepath.Join(t.TempDir(), "b1"), freeAddr(t)
 	do(t, "cluster", "init", "--dir", dir, "--name", "b1", "--address", addr, "--keys", keyFile(t), "--passphrase-file", secretFile(t, "correct horse\n"))

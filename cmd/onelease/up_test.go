@@ -214,6 +214,9 @@ func (w *upWorld) wantDrained(names ...string) {
 
 // TestUpProxy passes on what visitors want, by a file, and takes what SIGHUP can.
 func TestUpProxy(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	w := newUpWorld(t)
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -279,6 +282,9 @@ func (w *upWorld) begin(b32 string) func() (int64, error) {
 // TestUpDrains: open streams go on when it is told to end, for as long as they may, or until
 // it is told once more.
 func TestUpDrains(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	const large = 700_000 // bytes: more than a stream has on its way
 	w := newUpWorld(t)

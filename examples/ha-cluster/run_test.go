@@ -21,6 +21,9 @@ const ports = 16
 
 // TestRun runs the script as it stands: it ends well, and leaves no file and no process.
 func TestRun(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	for _, tool := range []string{"bash", "curl"} {
 		_, err := exec.LookPath(tool)
 		switch {

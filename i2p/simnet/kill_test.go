@@ -91,6 +91,9 @@ var killCases = []killCase{
 // TestKill kills the member with the most remotes, and prints how long these were without an
 // answer. ONELEASE_SOAK=1 also has the cases in which another make of router does the same.
 func TestKill(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	type outcome struct {
 		name        string
 		least, most time.Duration

@@ -332,6 +332,9 @@ func (r *run) loss(from, to time.Time) float64 {
 // not measured; by its source it loses less, since it notices unacknowledged messages after
 // some 20 s and chooses another lease.
 func TestPlainMergedLoses(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	for _, c := range []struct {
 		profile     simnet.Profile
 		least, most float64
@@ -353,6 +356,9 @@ func TestPlainMergedLoses(t *testing.T) {
 // TestStickyLosesNothing shows the scheme that works: members install LeaseSets of only their
 // own leases, and packets are answered by the router by which they came.
 func TestStickyLosesNothing(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	lives := []time.Duration{90 * time.Second}
 	if os.Getenv("ONELEASE_SOAK") != "" {
 		lives = append(lives, 60*time.Second)

@@ -59,6 +59,9 @@ var streamCases = []streamCase{
 // TestStreamSurvives kills a stream's member and measures when data comes again: simnet must
 // not be better than measured stock routers.
 func TestStreamSurvives(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	for _, c := range streamCases {
 		t.Run(c.name+", "+c.profile.Name, func(t *testing.T) { synctest.Test(t, c.test) })
 	}

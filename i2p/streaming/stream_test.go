@@ -14,6 +14,9 @@ import (
 )
 
 func TestTransfers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	for _, c := range []struct {
 		name          string
 		loss, twice   float64

@@ -9,6 +9,9 @@ import (
 // TestBackendKilled: later requests are answered by the other, and of those under way only
 // its own are lost.
 func TestBackendKilled(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	cfg := config(30*time.Second, Sticky, killBackend)
 	cfg.Backends = 2
 	out, progress, err := runDemo(t, cfg, 0)
@@ -32,6 +35,9 @@ func TestBackendKilled(t *testing.T) {
 
 // TestBackendsBesideRouters: with several backends the rest is as with one.
 func TestBackendsBesideRouters(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	cfg := config(30*time.Second, Sticky, killRouter)
 	cfg.Backends = 3
 	out, _, err := runDemo(t, cfg, 0)

@@ -89,6 +89,9 @@ func checkKeys(t *testing.T, got map[string]any, want ...string) {
 
 // TestNothingKilled is `onelease demo --json --for 20s --kill none`.
 func TestNothingKilled(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	out, _, err := runDemo(t, config(20*time.Second, Sticky, killNone), 0)
 	r := parse(t, out)
 	if err != nil || r.LeaseSet.Leases != 12 || r.LeaseSet.Routers != 4 || !r.LeaseSet.InNetDB || r.LeaseSet.Publishes < 1 {

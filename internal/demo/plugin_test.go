@@ -48,6 +48,9 @@ func pluginDemo(t *testing.T, settings string, kill ...string) (Config, *bytes.B
 
 // TestPluginKilled: requests under way are lost, and no others.
 func TestPluginKilled(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	www := t.TempDir()
 	if err := os.WriteFile(filepath.Join(www, "index.html"), []byte("hello"), 0o644); err != nil {
 		t.Fatal(err)

@@ -10,6 +10,9 @@ import (
 // until these are two minutes old, the user sees for how long, and the demo
 // goes on until they are back.
 func TestYoung(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	cfg := config(30*time.Second, Sticky, killRouter)
 	cfg.Age = 0
 	began := time.Now()
@@ -27,6 +30,9 @@ func TestYoung(t *testing.T) {
 // TestDrained takes a router out of service: nothing is cut, also where nobody
 // else can reach the remotes.
 func TestDrained(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	for unpublished, long := range map[bool]time.Duration{false: 3 * time.Minute, true: 30 * time.Second} {
 		cfg := config(long, Sticky, killDrain)
 		cfg.Routers = 2
@@ -50,6 +56,9 @@ func TestDrained(t *testing.T) {
 
 // TestUnpublishedKilled: nobody but the router that is gone could reach them.
 func TestUnpublishedKilled(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	cfg := config(30*time.Second, Sticky, killRouter)
 	cfg.Unpublished = true
 	out, _, err := runDemo(t, cfg, 0)

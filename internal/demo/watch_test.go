@@ -48,6 +48,9 @@ func TestWatched(t *testing.T) {
 
 // The history of the demo has what happened in it: a router was killed, and a leader.
 func TestPlotted(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Setenv("TMPDIR", t.TempDir())
 	synctest.Test(t, func(t *testing.T) {
 		cfg := config(15*time.Second, Sticky, killRouter, killLeader)

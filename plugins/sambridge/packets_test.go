@@ -133,6 +133,9 @@ func (w *world) introduce(a, b *backend.Host) {
 // Datagrams of each style on the control connections, with ports of the session and of the
 // datagram.
 func TestDatagramsOnTheControlConnection(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	w := newWorld(t, nil)
 	all := w.sessions(
 		"STYLE=DATAGRAM ID=a1 FROM_PORT=3 TO_PORT=4", "STYLE=DATAGRAM ID=b1",

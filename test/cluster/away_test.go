@@ -9,6 +9,9 @@ import (
 // what they have, and before that runs out with the fallback LeaseSets; when the
 // balancers are back, all goes on by itself.
 func TestClusterAway(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	away := 70 * time.Second
 	if soak() {

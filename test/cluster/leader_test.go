@@ -18,6 +18,9 @@ import (
 // and then has the lead handed over: how long until a frontend has a LeaseSet of
 // the next leader? Requests and streams do not notice.
 func TestLeaderKilled(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	rounds, most := 5, 10*time.Second
 	if soak() {
 		rounds, most = 20, 700*time.Millisecond

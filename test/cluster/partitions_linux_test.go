@@ -24,6 +24,9 @@ type siege struct {
 // the history can be explained, nothing acknowledged is lost, and the remotes
 // notice nothing.
 func TestPartitions(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	needNamespaces(t)
 	t.Parallel()
 	c := newCables(t, balancers)

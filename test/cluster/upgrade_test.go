@@ -30,6 +30,9 @@ const (
 // the newer format is written only when the last old one is gone, which would end
 // if it met it. From then on an old one says so, and does not start.
 func TestRollingUpgrade(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	newer := newerProgram(t) // while no other test runs: the compiler takes all cores
 	t.Parallel()
 	w := newWorld(t, newLoopback(t, balancers), 3)

@@ -25,6 +25,9 @@ func pageLimit() time.Duration {
 
 // TestDocs runs the pages, side by side. With ONELEASE_TEST=netns it fails where it cannot.
 func TestDocs(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	if err := namespaces(t.Context(), t.TempDir()); err != nil {
 		if switches.On(switches.Netns) {
 			t.Fatal(err)

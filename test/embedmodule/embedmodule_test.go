@@ -43,6 +43,9 @@ func mainLines(t *testing.T, program string) int {
 // program, which README.md shows, serves a page on a private network, and the second
 // one prints it.
 func TestModule(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	m := New(t)
 	hello := m.Read("hello/main.go")
 	readme, err := os.ReadFile(filepath.Join(repository, "README.md"))

@@ -354,6 +354,9 @@ func TestHostingFrontendsConfig(t *testing.T) {
 // Many Destinations dial one remote in the same moment, and lose their router in the
 // same moment: all get through to it, though it takes in one new session in 200 ms.
 func TestHostingCrowd(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	inHosting(t, embedded.Config{}, onelease.HostingConfig{}, func(w *hostingWorld) {
 		remote := w.network.Remote()
 		defer remote.Close()

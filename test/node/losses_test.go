@@ -59,6 +59,9 @@ var survivalLink = simnet.Link{Latency: 40 * time.Millisecond, Jitter: 20 * time
 //
 // ONELEASE_SOAK=1 has a thousand streams for an hour, ONELEASE_SEED=2 other chances.
 func TestSurvival(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	s := survival{members: 6, remotes: 16, perRemote: 3, losses: 3 * time.Minute, every: time.Second}
 	if soak() {
 		s = survival{members: 8, remotes: 200, perRemote: 5, losses: time.Hour, every: 4 * time.Second}
@@ -216,6 +219,9 @@ func (s *streamRuns) finishSurvivors(ways *ways, limit time.Duration) {
 // TestSurvivalOfTwoBackends is TestSurvival with each remote's streams on two
 // backends: the second comes when the first has some of each, and gets the rest.
 func TestSurvivalOfTwoBackends(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	s := survival{members: 6, remotes: 16, perRemote: 2, losses: 3 * time.Minute, every: time.Second}
 	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *world) {
 		runs := &streamRuns{w: w}

@@ -76,6 +76,9 @@ func (s *streamRuns) finish(limit time.Duration) {
 // TestStreamsSurvive loses a member in the middle of downloads and uploads whose
 // sessions are old enough to be taken over.
 func TestStreamsSurvive(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	const remotes = 4
 	for _, test := range []struct {
 		name   string
@@ -628,6 +631,9 @@ var _ backend.Service = (*streamRuns)(nil)
 // TestLongRun serves for half an hour: every tunnel is rebuilt three times,
 // others fail, and 2 % of all messages are lost.
 func TestLongRun(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	const linkLoss = 0.02
 	issued := &issuedLeaseSets{t: t, byPublished: map[time.Time][]byte{}}
 	cfg := simnet.Config{

@@ -10,6 +10,9 @@ import (
 // each, how often does the observer put others into the right group? The figures are in
 // docs/own-routers.md and docs/security.md.
 func TestObserver(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	peers, sites, some := 1500, 300, 20
 	if raceEnabled {
 		peers, sites, some = 800, 50, 6

@@ -91,6 +91,9 @@ func TestCounter(t *testing.T) {
 }
 
 func TestPython(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	needsPython(t)
 	cfg := plugin.Config{Name: "shout", Path: "../../examples/plugin-python/shout.py", Settings: "port = 70", NoTLS: true}

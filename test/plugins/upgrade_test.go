@@ -23,6 +23,9 @@ import (
 // begun end as they would have, and new ones are served. ONELEASE_SOAK=1 does so
 // twenty times.
 func TestHotUpgrade(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	const visitors, size = 100, 200_000
 	root, want := siteOf(t, size)

@@ -62,6 +62,9 @@ const (
 // TestAbuse has bad clients do what they can while a good one uses a stream, a connection
 // and a session. It is served all the time, and nothing of the others stays.
 func TestAbuse(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	w := startWorld(t, processConfig{Users: [][2]string{{goodUser, goodPassword}}, Limits: sambridge.Limits{KeepTime: -1}})
 	good := w.startGood(t)
 	for _, a := range abuses {

@@ -22,6 +22,9 @@ const (
 // TestOwnCapacity holds sessions above routers of Onelease, which are not in the bridge's
 // process, and says what each costs.
 func TestOwnCapacity(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	sessions, limit := 10, 4*time.Minute
 	if soaking() {
 		sessions, limit = 1000, 20*time.Minute

@@ -71,6 +71,9 @@ func (j *javaLimits) take(from, to *node, m i2np.Message) (copies int, delay tim
 // it refuses to others counts at the next hop nevertheless, so that rarely one of its own is
 // one too many.
 func TestJavaLimits(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 120, func(i int, cfg *Config) {
 			if i > 0 {

@@ -16,6 +16,9 @@ import (
 // The leases of two routers are like those of one i2pd: tunnels end in step, each after ten minutes, and
 // the next one has the same gateway.
 func TestListedTunnels(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		const renewal, replacement = 2, 5 // seconds after whole quarters of a minute
 		net := newNetwork(t, 60, nil)
@@ -93,6 +96,9 @@ func TestOnlyTunnel(t *testing.T) {
 // A line that is gone for five seconds does not take the site out of the netDB, also when its tunnels
 // are renewed then. It rarely takes some seconds until there are others.
 func TestBlipAtRenewal(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	long := 0
 	for rhythm := range uint64(15) {
 		synctest.Test(t, func(t *testing.T) {
@@ -152,6 +158,9 @@ func TestListedSlowStart(t *testing.T) {
 
 // Where all neighbours were asked for as many tunnels as they grant, pools wait, and get those that there are.
 func TestNeighboursExhausted(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 10, nil)
 		n := net.order[0]
