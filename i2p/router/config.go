@@ -74,6 +74,8 @@ type Network struct {
 	// Started, if set, is closed once all routers listen. Tunnels are built from then on: a
 	// router that can't be reached is not tried again for minutes.
 	Started <-chan struct{}
+	// Sockets, if set, replaces TCP below the real transport.
+	Sockets ntcp2.Sockets
 	// Simulated is for this module's tests. It replaces the router's sockets and clock, and applies
 	// the rules of the public network.
 	Simulated routerenv.Machine
@@ -138,6 +140,13 @@ func CheckAddress(a netip.AddrPort, private bool) error {
 
 // strict reports whether the limits and diversity rules of the public network apply.
 func (c *Config) strict() bool { return c.Network == nil || c.Network.Simulated != nil }
+
+func (c *Config) sockets() ntcp2.Sockets {
+	if c.Network == nil {
+		return nil
+	}
+	return c.Network.Sockets
+}
 
 func (c *Config) machine() routerenv.Machine {
 	if c.Network != nil && c.Network.Simulated != nil {

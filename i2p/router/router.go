@@ -134,6 +134,7 @@ func (r *Router) open(ctx context.Context) error {
 		Keys:        r.keys.ntcp2,
 		Info:        r.info.Load,
 		Listen:      r.config.Listen,
+		Sockets:     r.config.sockets(),
 		ListenEarly: booting,
 		Receive:     r.handle,
 		Learned:     r.addContact,

@@ -62,6 +62,8 @@ type Config struct {
 	// Peers end a session that comes from another address than the published one.
 	// If empty, those in Listen are taken, or else the system chooses.
 	Source []netip.Addr
+	// Sockets, if set, replaces TCP.
+	Sockets Sockets
 
 	// Receive takes a message. Its Body is valid only during the call, and may be
 	// changed.
@@ -87,6 +89,14 @@ type Config struct {
 	MaxMessages, MaxBytes int
 	// Logger takes what goes wrong; nil is slog.Default(). Peers appear at debug level only.
 	Logger *slog.Logger
+}
+
+// Sockets makes connections in place of TCP, as for tests on a virtual clock. The RemoteAddr of a
+// connection must be a *net.TCPAddr.
+type Sockets interface {
+	Listen(at netip.AddrPort) (net.Listener, error)
+	// Dial connects from an address, which may be zero.
+	Dial(ctx context.Context, from netip.Addr, to netip.AddrPort) (net.Conn, error)
 }
 
 func (c *Config) complete() error {
@@ -185,8 +195,12 @@ func New(cfg Config) (*Transport, error) {
 		refused: map[i2p.Hash]time.Time{},
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
+	open := func(at netip.AddrPort) (net.Listener, error) { return listen(at, cfg.ListenEarly) }
+	if cfg.Sockets != nil {
+		open, t.connect = cfg.Sockets.Listen, cfg.Sockets.Dial
+	}
 	for _, a := range cfg.Listen {
-		ln, err := listen(a, cfg.ListenEarly)
+		ln, err := open(a)
 		if err != nil {
 			t.Close()
 			return nil, fmt.Errorf("ntcp2: %w", err)

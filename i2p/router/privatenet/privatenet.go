@@ -20,6 +20,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/i2p/router/ntcp2"
 )
 
 // Config says how large a network is. Only Dir is needed.
@@ -32,6 +33,8 @@ type Config struct {
 	ID int
 	// Log takes what the routers say; nil is nowhere.
 	Log *slog.Logger
+	// Sockets, if set, replaces TCP on loopback.
+	Sockets ntcp2.Sockets
 }
 
 // A Network is a running network.
@@ -86,7 +89,7 @@ func (n *Network) complete(c router.Config, name string) router.Config {
 	if c.Dir == "" {
 		c.Dir = filepath.Join(n.config.Dir, name)
 	}
-	c.Network = &router.Network{ID: n.config.ID, Infos: n.infos}
+	c.Network = &router.Network{ID: n.config.ID, Infos: n.infos, Sockets: n.config.Sockets}
 	if c.Addresses == nil {
 		c.Addresses = []netip.AddrPort{n.addressLocked()}
 	}
