@@ -167,7 +167,8 @@ func (r *Router) seedProblem(failure error, hasTunnels bool) string {
 	switch _, floodfills := r.db.Usable(); {
 	case hasTunnels && floodfills > 0:
 	case failure != nil:
-		return fmt.Sprintf("reseeding failed and is being retried; if it keeps failing, %s: %v", fix, failure)
+		first, _, _ := strings.Cut(failure.Error(), "\n") // there is a line for each server
+		return fmt.Sprintf("reseeding failed and is being retried; if it keeps failing, %s: %v", fix, first)
 	case floodfills == 0 && r.health.sinceOutage() >= reseedCheckInterval:
 		return "no working floodfill is known, and the seeds are outdated or have none: " + fix
 	}

@@ -25,7 +25,8 @@ const (
 	saveInterval    = 10 * time.Minute
 	// A RouterInfo in use is looked up again at refreshAge.
 	refreshAge = time.Hour
-	// Nothing expires for expiryGrace after a start or an outage, while replacements are found.
+	// Nothing expires for expiryGrace after a start or an outage, while replacements are found,
+	// unless the database is large.
 	expiryGrace = time.Hour
 )
 
@@ -136,7 +137,7 @@ func (r *Router) housekeeping() {
 			continue
 		}
 		due = time.Now().Add(saveInterval + rand.N(saveInterval/10))
-		if known, _ := r.db.Usable(); known > manyRouters || r.health.sinceOutage() > expiryGrace && !r.health.has(ProblemOffline, ProblemClock) {
+		if known, _ := r.db.Len(); known > 2*manyRouters || r.health.sinceOutage() > expiryGrace && !r.health.has(ProblemOffline, ProblemClock) {
 			r.db.Expire()
 		}
 		if r.contacts != r.db {

@@ -91,7 +91,7 @@ func (r *record) noteServed(time.Time)        { r.lostStore = time.Time{} }
 // maintainFork expires and refills a fork.
 func (db *Database) maintainFork() {
 	db.mu.RLock()
-	due := db.config.Now().Sub(db.expired) > forkExpireInterval
+	due := db.config.Now().Sub(db.expired).Abs() > forkExpireInterval
 	db.mu.RUnlock()
 	if due {
 		db.Expire()
@@ -205,12 +205,12 @@ func (s *selection) standing(e *entry, losing traits.Census, now time.Time) stan
 		return suspect
 	case s.named[e.info.Hash()] != nil && e.failures < manyFailures:
 		return good // another floodfill believes that it is running
-	case e.failures > 0 && now.Sub(e.failed) < failurePenalty<<min(e.failures-1, maxDoublings), e.age(now) > maxAge:
+	case e.failures > 0 && now.Sub(e.failed).Abs() < failurePenalty<<min(e.failures-1, maxDoublings), e.age(now) > maxAge:
 		return suspect
 	}
 	return good
 }
 
 func (r *record) losesStores(now time.Time) bool {
-	return !r.lostStore.IsZero() && now.Sub(r.lostStore) < lostStorePenalty
+	return !r.lostStore.IsZero() && now.Sub(r.lostStore).Abs() < lostStorePenalty
 }

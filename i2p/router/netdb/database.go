@@ -254,11 +254,11 @@ func (db *Database) Len() (routers, floodfills int) {
 // Usable is Len without routers older than 27 hours, and without floodfills that are ineligible or
 // have stopped answering.
 func (db *Database) Usable() (routers, floodfills int) {
-	now := db.config.Now()
+	oldest := db.config.Now().Add(-maxAge)
 	db.mu.RLock()
 	defer db.mu.RUnlock()
 	for _, e := range db.routers {
-		if e.age(now) > maxAge {
+		if e.info.Published.Before(oldest) && e.answered.Before(oldest) {
 			continue
 		}
 		routers++

@@ -171,6 +171,18 @@ func TestForkIsIsolated(t *testing.T) {
 	})
 }
 
+func TestRefreshRouter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t, 1)
+		peer := n.add(t, newRouter(t, "XR", time.Now().Add(-2*time.Hour)), true)
+		peer.sign(t, "XRG", time.Now(), nextHost())
+		n.closest(i2p.Hash{})[0].name(peer)
+		if _, err := n.client.RefreshRouter(t.Context(), peer.info.Hash(), n.route); err != nil || n.db.Get(peer.info.Hash()).Options["caps"] != "XRG" {
+			t.Errorf("the old RouterInfo was not replaced: %v", err)
+		}
+	})
+}
+
 func TestFindOwnRouter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, self := newNetwork(t, 1), newRouter(t, "XR", time.Now())

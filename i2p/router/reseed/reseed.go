@@ -10,6 +10,7 @@ package reseed
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -117,9 +118,9 @@ func Fetch(ctx context.Context, cfg Config) ([]*i2p.RouterInfo, error) {
 			break
 		}
 		some, err := fetch(ctx, &client, cfg.Servers[i], &cfg)
-		if _, noResponse := err.(*url.Error); !noResponse {
-			reached = true
-		}
+		_, noResponse := err.(*url.Error)
+		_, badCertificate := errors.AsType[*tls.CertificateVerificationError](err)
+		reached = reached || !noResponse || badCertificate
 		if err != nil {
 			cfg.Logger.Warn("a reseed server failed", "server", cfg.Servers[i], "err", err)
 			errs = append(errs, fmt.Errorf("%s: %w", cfg.Servers[i], err))

@@ -1,0 +1,27 @@
+package router_test
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/internal/retry"
+)
+
+// Over real NTCP2 sessions, a router that publishes another address than it has reports that.
+func TestWrongAddress(t *testing.T) {
+	r := join(t, startNetwork(t), "moved", router.Config{
+		Addresses: []netip.AddrPort{netip.MustParseAddrPort("127.254.0.1:23456")},
+		Listen:    []netip.AddrPort{netip.MustParseAddrPort("127.254.0.2:0")},
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	for !slices.ContainsFunc(r.Status().Problems, func(p router.Problem) bool { return p.Kind == router.ProblemAddress }) {
+		if !retry.Sleep(ctx, 50*time.Millisecond) {
+			t.Fatalf("the address is not reported: %+v", r.Status())
+		}
+	}
+}
