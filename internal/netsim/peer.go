@@ -1,0 +1,249 @@
+package netsim
+
+import (
+	"context"
+	"crypto/ecdh"
+	"encoding/binary"
+	"errors"
+	"log/slog"
+	"math"
+	"math/rand/v2"
+	"net/netip"
+	"strconv"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/i2np"
+	"github.com/onelease/onelease/i2p/router/ntcp2"
+	"github.com/onelease/onelease/i2p/router/tunnel"
+)
+
+// The population. docs/netdb.md says which figures are published and which are assumed.
+const (
+	firewalledShare = 0.45 // of all routers; no floodfill is firewalled
+	dualStackShare  = 0.3  // of reachable routers
+	slowShare       = 0.4  // class L, of reachable routers that are no floodfills
+
+	// A part-time router runs for onlineShare of a period of 4 to 24 hours.
+	partTimeShare          = 0.5
+	partTimeFloodfillShare = 0.2
+	onlineShare            = 0.6
+	// Identities have exponential lifetimes; a new one takes the place of each that leaves.
+	meanLifetime = 7 * 24 * time.Hour
+
+	// The delay of a hop is log-normal with this median; with jitter its mean is 125 ms.
+	medianDelay = 88 * time.Millisecond
+	// republishInterval is how often a running router signs a RouterInfo.
+	republishInterval = 40 * time.Minute
+)
+
+// A peer is a simulated router. It has no goroutine unless it is a hop.
+type peer struct {
+	n          *Network
+	keys       *i2p.RouterKeys
+	hash       i2p.Hash
+	position   uint64 // the start of hash
+	caps       string
+	ipv4, ipv6 netip.Addr // invalid if it publishes none
+	floodfill  bool
+	crowd      bool
+	delay      time.Duration
+	quality    float64 // multiplies the network's acceptance rate
+
+	generation    uint64
+	leaves        time.Time
+	period, phase time.Duration // period is 0 if it always runs
+
+	received int // messages
+}
+
+// peerLocked returns the current occupant of a slot.
+func (n *Network) peerLocked(slot int) *peer {
+	p := n.slots[slot]
+	if p == nil {
+		p = n.newPeerLocked(slot, 0, n.start)
+	}
+	for time.Since(p.leaves) > listedFor {
+		delete(n.peers, p.hash)
+		p = n.newPeerLocked(slot, p.generation+1, p.leaves)
+	}
+	n.slots[slot] = p
+	return p
+}
+
+func (n *Network) newPeerLocked(slot int, generation uint64, joins time.Time) *peer {
+	r := rand.New(rand.NewPCG(n.config.Seed<<32|generation, uint64(slot)))
+	random := func() (b [32]byte) {
+		for i := 0; i < len(b); i += 8 {
+			binary.BigEndian.PutUint64(b[i:], r.Uint64())
+		}
+		return b
+	}
+	secret, host := random(), random()
+	p := &peer{
+		n: n, keys: must(i2p.NewRouterKeys(must(ecdh.X25519().NewPrivateKey(secret[:])), random(), random())),
+		floodfill: slot < n.config.Crowd+n.config.Floodfills, caps: "XfR",
+		ipv4:  netip.AddrFrom4([4]byte{20 + host[0]%60, host[1], host[2], 1}),
+		delay: time.Duration(float64(medianDelay) * math.Exp(r.NormFloat64()/2)), quality: 0.75 + r.Float64()/2,
+		generation: generation, leaves: joins.Add(time.Duration(r.ExpFloat64() * float64(meanLifetime))),
+		phase: time.Duration(r.Int64N(int64(24 * time.Hour))),
+	}
+	p.hash = p.keys.Identity.Hash()
+	p.position = binary.BigEndian.Uint64(p.hash[:])
+	n.peers[p.hash] = p
+	if slot < n.config.Crowd { // and strangers, whose slots are negative
+		p.crowd, p.delay, p.quality, p.leaves = true, medianDelay/4, math.MaxFloat64, joins.AddDate(100, 0, 0)
+		if slot >= 0 {
+			p.ipv4 = netip.AddrFrom4([4]byte{99, 1, host[2], host[3]})
+		}
+		return p
+	}
+	partTime := partTimeFloodfillShare
+	if !p.floodfill {
+		partTime, p.caps = partTimeShare, []string{"OR", "PR", "XR"}[r.IntN(3)]
+		if r.Float64()*float64(n.config.Routers-n.config.Floodfills) < firewalledShare*float64(n.config.Routers) {
+			p.caps, p.ipv4 = "LU", netip.Addr{}
+		} else if r.Float64() < slowShare {
+			p.caps = "LR"
+		}
+	}
+	switch percent := r.IntN(100); { // congestion flags
+	case percent < 7:
+		p.caps, p.quality = p.caps+"D", p.quality/2
+	case percent < 12:
+		p.caps, p.quality = p.caps+"E", p.quality/10
+	case percent < 16:
+		p.caps, p.quality = p.caps+"G", 0
+	}
+	if p.ipv4.IsValid() && r.Float64() < dualStackShare {
+		p.ipv6 = netip.AddrFrom16([16]byte{0x2a, host[4], host[5], host[6], 15: 1})
+	}
+	if r.Float64() < partTime {
+		p.period = 4*time.Hour + time.Duration(r.Int64N(int64(20*time.Hour)))
+	}
+	return p
+}
+
+// lastSeen returns the latest time up to at when the peer was running.
+func (p *peer) lastSeen(at time.Time) time.Time {
+	if at.After(p.leaves) {
+		at = p.leaves
+	}
+	if p.period == 0 {
+		return at
+	}
+	offline := (time.Duration(at.UnixNano())+p.phase)%p.period - time.Duration(onlineShare*float64(p.period))
+	return at.Add(-max(offline, 0))
+}
+
+func (p *peer) running() bool { return time.Since(p.lastSeen(time.Now())) == 0 }
+
+// info returns the newest RouterInfo that the peer had signed at the given time.
+func (p *peer) info(at time.Time) *i2p.RouterInfo {
+	info := i2p.RouterInfo{
+		Published: p.lastSeen(at).Add(-p.phase).Truncate(republishInterval).Add(p.phase),
+		Options:   i2p.Mapping{"caps": p.caps, "netId": strconv.Itoa(networkID), "router.version": "0.9.68"},
+	}
+	for _, host := range []netip.Addr{p.ipv4, p.ipv6} {
+		if host.IsValid() {
+			info.Addresses = append(info.Addresses, ntcp2.Keys{Static: p.keys.Encryption}.Address(netip.AddrPortFrom(host, port)))
+		}
+	}
+	return must(i2p.SignRouterInfo(info, p.keys))
+}
+
+func (p *peer) delayLocked() time.Duration {
+	return time.Duration(float64(p.delay) * (1 + p.n.rand.ExpFloat64()/4))
+}
+
+// A hop is a peer's part in tunnels: the product's transit code, with Java's limits per neighbour.
+type hop struct {
+	accepting, refusing *tunnel.Tunnels // nil until needed
+	asked               time.Time
+}
+
+// perNeighbour leaves transit tunnels Java's four per neighbour, after the two reserved for own ones.
+const perNeighbour = 6
+
+func (p *peer) receive(from i2p.Hash, m i2np.Message) {
+	if !p.running() {
+		return
+	}
+	if m.Type == i2np.TypeGarlic {
+		cloves, err := i2np.OpenForRouter(p.keys.Encryption, m.Body)
+		if err != nil || len(cloves) == 0 {
+			return
+		}
+		from, m = i2p.Hash{}, cloves[0].Message
+	}
+	if tunnels := p.dispatch(m); tunnels != nil {
+		tunnels.Handle(from, m)
+	}
+}
+
+// dispatch handles a netDB message, or returns the tunnels that a message is for.
+func (p *peer) dispatch(m i2np.Message) *tunnel.Tunnels {
+	n := p.n
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	p.received++
+	switch {
+	case n.t.Context().Err() != nil:
+	case m.Type == i2np.TypeDatabaseStore && p.floodfill:
+		p.storeLocked(must(i2np.ParseDatabaseStore(m.Body)))
+	case m.Type == i2np.TypeDatabaseLookup && p.floodfill:
+		p.answerLocked(must(i2np.ParseDatabaseLookup(m.Body)))
+	case m.Type == i2np.TypeShortBuild:
+		return p.decideLocked()
+	case n.hops[p] != nil:
+		return n.hops[p].accepting
+	}
+	return nil
+}
+
+// decideLocked accepts, refuses or ignores a build request. Half of all failures are silent.
+func (p *peer) decideLocked() *tunnel.Tunnels {
+	n := p.n
+	accept := n.rand.Float64() < n.acceptance*p.quality
+	if !accept && n.rand.IntN(2) == 0 {
+		return nil
+	}
+	if n.hops[p] == nil {
+		n.hops[p] = &hop{}
+	}
+	h := n.hops[p]
+	h.asked = time.Now()
+	tunnels := &h.refusing
+	if accept {
+		tunnels = &h.accepting
+	}
+	if *tunnels == nil {
+		*tunnels = tunnel.New(tunnel.Config{
+			Router: p, Keys: p.keys, PerNeighbour: perNeighbour, Transit: tunnel.Transit{Off: !accept}, Logger: slog.New(slog.DiscardHandler),
+		})
+	}
+	return *tunnels
+}
+
+func (p *peer) Hash() i2p.Hash { return p.hash }
+
+func (p *peer) Send(to i2p.Hash, m i2np.Message) error {
+	p.n.mu.Lock()
+	defer p.n.mu.Unlock()
+	delay := p.delayLocked()
+	if m.Type == i2np.TypeShortBuild || m.Type == i2np.TypeGarlic {
+		delay *= connectFactor
+	}
+	p.n.sendLocked(p.hash, to, m, delay)
+	return nil
+}
+
+// connectFactor lengthens the delay of builds and netDB messages, which often need a new connection.
+const connectFactor = 3
+
+// A peer builds no tunnels of its own, so it needs none of these.
+func (p *peer) Connect(context.Context, i2p.Hash) error       { return errors.ErrUnsupported }
+func (p *peer) Choose(tunnel.Request) ([]tunnel.Hop, error)   { return nil, errors.ErrUnsupported }
+func (p *peer) Built([]tunnel.Hop, time.Duration, int, error) {}
+
+var _ tunnel.Router = (*peer)(nil)

@@ -1,0 +1,85 @@
+package netsim
+
+import (
+	"archive/zip"
+	"bytes"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/sha512"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease/i2p/router/reseed"
+)
+
+// A bundle has bundleSize routers, bundleFloodfills of them floodfills; a router fetches two.
+const (
+	bundleSize       = 77
+	bundleFloodfills = 50
+	signerName       = "reseed@simulated.invalid"
+)
+
+var signer = sync.OnceValue(func() *rsa.PrivateKey { return must(rsa.GenerateKey(rand.Reader, 4096)) })
+
+// SetSeedAge makes the reseed servers hand out bundles of the given age.
+func (n *Network) SetSeedAge(age time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.seedAge = age
+}
+
+// reseedServers answers a Machine's HTTP requests in memory.
+type reseedServers struct{ *Machine }
+
+func (s reseedServers) config() *reseed.Config {
+	return &reseed.Config{
+		Servers: []string{"https://a.invalid/", "https://b.invalid/", "https://c.invalid/"},
+		Signers: reseed.Signers{signerName: &signer().PublicKey}, Client: &http.Client{Transport: s},
+	}
+}
+
+func (s reseedServers) RoundTrip(*http.Request) (*http.Response, error) {
+	n := s.n
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if !s.onlineLocked() {
+		return nil, errUnreachable
+	}
+	made := time.Now().Add(-n.seedAge)
+	var content bytes.Buffer
+	archive := zip.NewWriter(&content)
+	for i := 0; i < bundleSize; {
+		slots := len(n.slots)
+		if i < bundleFloodfills {
+			slots = len(n.floodfills)
+		}
+		if p := n.peerLocked(n.rand.IntN(slots)); made.Sub(p.lastSeen(made)) < listedFor {
+			file := must(archive.CreateHeader(&zip.FileHeader{Name: fmt.Sprintf("routerInfo-%d.dat", i)}))
+			must(file.Write(p.info(made).Bytes()))
+			i++
+		}
+	}
+	if err := archive.Close(); err != nil {
+		return nil, err
+	}
+	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(bytes.NewReader(su3(content.Bytes(), made)))}, nil
+}
+
+// su3 signs a zip file. Package reseed describes the format.
+func su3(content []byte, made time.Time) []byte {
+	const headerSize, versionSize, rsa4096, contentReseed = 40, 16, 6, 3
+	b := make([]byte, headerSize+versionSize)
+	copy(b, "I2Psu3")
+	b[9], b[13], b[15], b[27] = rsa4096, versionSize, byte(len(signerName)), contentReseed
+	binary.BigEndian.PutUint16(b[10:], uint16(signer().Size()))
+	binary.BigEndian.PutUint64(b[16:], uint64(len(content)))
+	copy(b[headerSize:], strconv.FormatInt(made.Unix(), 10))
+	b = append(append(b, signerName...), content...)
+	sum := sha512.Sum512(b)
+	return append(b, must(rsa.SignPKCS1v15(nil, signer(), 0, sum[:]))...)
+}

@@ -1,0 +1,229 @@
+// Package simulated tests real routers in package netsim's model of the public network, on virtual
+// time. ONELEASE_SOAK=1 selects the long forms. docs/netdb.md has the results.
+package simulated
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/internal/netsim"
+)
+
+const day = 24 * time.Hour
+
+var soak = os.Getenv("ONELEASE_SOAK") == "1"
+
+// either returns long in a soak run, else short.
+func either[T any](short, long T) T {
+	if soak {
+		return long
+	}
+	return short
+}
+
+// simulate runs f in a new network, an hour before the routing keys rotate.
+func simulate(t *testing.T, c netsim.Config, f func(*testing.T, *netsim.Network)) {
+	if testing.Short() {
+		t.Skip("simulates a large network")
+	}
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(time.Date(2027, 1, 1, 23, 0, 0, 0, time.UTC)))
+		f(t, netsim.New(t, c))
+	})
+}
+
+// waitServed returns how long it takes until a new visitor is served.
+func waitServed(t *testing.T, site *netsim.Site, limit time.Duration) time.Duration {
+	t.Helper()
+	for waited := time.Duration(0); waited <= limit; waited += netsim.VisitDuration {
+		if site.Visit().Served() {
+			return waited
+		}
+	}
+	t.Fatalf("no visitor served after %v; publisher: %+v", limit, site.Publisher.Status())
+	return 0
+}
+
+// startSite returns a machine's router with a site that is being served.
+func startSite(t *testing.T, n *netsim.Network, m *netsim.Machine) (*router.Router, *netsim.Site) {
+	t.Helper()
+	r := m.Start()
+	site := n.NewSite(r)
+	waitServed(t, site, 5*time.Minute)
+	return r, site
+}
+
+type ratio struct{ good, all int }
+
+func (r *ratio) add(good bool) {
+	if r.all++; good {
+		r.good++
+	}
+}
+
+func (r ratio) percent() float64 { return 100 * float64(r.good) / float64(max(r.all, 1)) }
+func (r ratio) String() string   { return fmt.Sprintf("%.2f %% (%d of %d)", r.percent(), r.good, r.all) }
+
+// A survey visits a site every 15 s, and has it look up another site every minute.
+type survey struct {
+	served, leases, lookups ratio
+	lookupTimes             []time.Duration
+	remotes                 [30]*i2p.Keys // every other lookup is of one of these
+}
+
+func (s *survey) run(t *testing.T, n *netsim.Network, site *netsim.Site, d time.Duration) {
+	var lookups sync.WaitGroup
+	defer lookups.Wait()
+	lookups.Go(func() {
+		for range d / time.Minute {
+			next := time.After(time.Minute)
+			s.lookUp(t, n, site.Pools[0])
+			<-next
+		}
+	})
+	const interval = 15 * time.Second
+	for range d / interval {
+		v := site.Visit()
+		s.served.add(v.Served())
+		s.leases.good, s.leases.all = s.leases.good+v.Live, s.leases.all+v.Leases
+		time.Sleep(interval - netsim.VisitDuration)
+	}
+}
+
+func (s *survey) lookUp(t *testing.T, n *netsim.Network, pool *router.Pool) {
+	i := s.lookups.all % len(s.remotes)
+	if s.remotes[i] == nil || i%2 == 0 {
+		keys, err := i2p.GenerateKeys()
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		s.remotes[i] = keys
+	}
+	n.Publish(s.remotes[i])
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	start := time.Now()
+	_, err := pool.FindLeaseSet(ctx, s.remotes[i].Destination.Hash())
+	s.lookups.add(err == nil)
+	s.lookupTimes = append(s.lookupTimes, time.Since(start))
+}
+
+func (s *survey) String() string {
+	return fmt.Sprintf("served %v, live leases %v, lookups %v, median %v, p95 %v",
+		s.served, s.leases, s.lookups, percentile(s.lookupTimes, 50), percentile(s.lookupTimes, 95))
+}
+
+// require checks the targets of 99.9 % and 99 %. A short run has too few samples to resolve them,
+// and may miss a few more.
+func (s *survey) require(t *testing.T) {
+	t.Helper()
+	slack := either(3, 0)
+	if s.served.all-s.served.good > s.served.all/1000+slack || s.lookups.all-s.lookups.good > s.lookups.all/100+slack {
+		t.Errorf("%v; want 99.9 %% served and 99 %% of lookups", s)
+	}
+}
+
+func percentile(all []time.Duration, p int) time.Duration {
+	return slices.Sorted(slices.Values(all))[(len(all)-1)*p/100].Round(100 * time.Millisecond)
+}
+
+// builds returns the success rate of the tunnel builds between two readings.
+func builds(before, after router.BuildStats) ratio {
+	total := func(b router.BuildStats) uint64 {
+		return b.Succeeded + b.Refused + b.TimedOut + b.NoConnection + b.Failed
+	}
+	return ratio{int(after.Succeeded - before.Succeeded), int(total(after) - total(before))}
+}
+
+func liveHeap() float64 {
+	runtime.GC()
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return float64(m.HeapAlloc) / (1 << 20)
+}
+
+// A site on one new router without an address stays reachable, and keeps finding others, while
+// routers come and go, RouterInfos expire and the routing keys rotate.
+func TestAvailability(t *testing.T) {
+	var stores atomic.Int64
+	simulate(t, netsim.Config{Seed: 1, Stored: func(*i2p.LeaseSet2) { stores.Add(1) }}, func(t *testing.T, n *netsim.Network) {
+		if soak {
+			n.Populate()
+		}
+		base := liveHeap()
+		r, site := startSite(t, n, n.NewMachine())
+		var s survey
+		var heaps []float64
+		for range either(1, 7) {
+			s.run(t, n, site, either(4*time.Hour, day))
+			status := r.Status()
+			heaps = append(heaps, liveHeap()-base)
+			t.Logf("%v; %d routers, %d floodfills, %d connected, heap %.1f MiB", &s, status.Known, status.Floodfills, status.Connected, heaps[len(heaps)-1])
+			if status.Floodfills < 200 || status.Known > 5000 || len(status.Problems) > 0 {
+				t.Errorf("%d routers, %d floodfills, problems %v", status.Known, status.Floodfills, status.Problems)
+			}
+		}
+		s.require(t)
+		status := r.Status()
+		t.Logf("builds %v %+v; %+v; %+v", builds(router.BuildStats{}, status.Builds), status.Builds, status.NetDB, status.Drops)
+		if db := status.NetDB; status.Reseeds != 1 || db.PublicationsConfirmed < 10*max(db.PublicationsUnconfirmed, 1) {
+			t.Errorf("%d reseeds, %+v; want 1 reseed, and nine in ten stores confirmed by their first lookup", status.Reseeds, db)
+		}
+		if minutes := int64(s.lookups.all); stores.Load() < minutes/10 || stores.Load() > minutes {
+			t.Errorf("%d LeaseSet stores in %d minutes, want 1 to 10 in ten minutes", stores.Load(), minutes)
+		}
+		// Profiles are kept for 36 hours, so the second day is the first in a steady state.
+		if soak && min(heaps[5], heaps[6]) > 1.15*max(heaps[1], heaps[2]) {
+			t.Errorf("the heap grows: %.1f MiB", heaps)
+		}
+	})
+}
+
+// The router recovers unaided from a period in which 5 % of builds succeed.
+func TestCongestion(t *testing.T) {
+	simulate(t, netsim.Config{Seed: 2}, func(t *testing.T, n *netsim.Network) {
+		r, site := startSite(t, n, n.NewMachine())
+		time.Sleep(20 * time.Minute)
+		var during, after survey
+		before := r.Status().Builds
+		n.SetBuildSuccess(0.05)
+		during.run(t, n, site, either(30*time.Minute, day))
+		t.Logf("during: builds %v, %v", builds(before, r.Status().Builds), &during)
+		n.SetBuildSuccess(0.25)
+		t.Logf("served %v after it", waitServed(t, site, 3*time.Minute))
+		time.Sleep(5 * time.Minute)
+		after.run(t, n, site, either(30*time.Minute, 6*time.Hour))
+		t.Logf("after: %v", &after)
+		after.require(t)
+	})
+}
+
+// Three routers share one LeaseSet, and the site outlives two of them.
+func TestSeveralRouters(t *testing.T) {
+	simulate(t, netsim.Config{Seed: 3}, func(t *testing.T, n *netsim.Network) {
+		a, b := n.NewMachine(), n.NewMachine()
+		site := n.NewSite(n.NewMachine().Start(), a.Start(), b.Start())
+		time.Sleep(5 * time.Minute)
+		if s := site.Publisher.Status(); s.Routers < 2 || s.Found.IsZero() {
+			t.Errorf("publisher: %+v", s)
+		}
+		a.SetUnplugged(true)
+		b.SetUnplugged(true)
+		time.Sleep(12 * time.Minute)
+		waitServed(t, site, 2*time.Minute)
+		if s := site.Publisher.Status(); s.Routers != 1 {
+			t.Errorf("%d routers are listed, want 1", s.Routers)
+		}
+	})
+}

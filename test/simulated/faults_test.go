@@ -1,0 +1,323 @@
+package simulated
+
+import (
+	"encoding/json"
+	"log/slog"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/internal/netsim"
+)
+
+// small is cheap to create. Most builds succeed in it, so that time limits measure the router's
+// reaction rather than its luck.
+var small = netsim.Config{Seed: 5, Routers: 3000, Floodfills: 400, BuildSuccess: 1}
+
+var (
+	oldAddress  = netip.MustParseAddr("91.1.1.2")
+	newAddress  = netip.MustParseAddr("91.1.1.3")
+	ipv6Address = netip.MustParseAddr("2a00:1::2")
+)
+
+// A host is a machine with its router, site and log.
+type host struct {
+	*netsim.Machine
+	t      *testing.T
+	n      *netsim.Network
+	router *router.Router
+	site   *netsim.Site
+
+	mu  sync.Mutex
+	log strings.Builder
+}
+
+func newHost(t *testing.T, n *netsim.Network) *host {
+	h := &host{Machine: n.NewMachine(), t: t, n: n}
+	h.SetAddress(oldAddress)
+	h.Config.Log = slog.New(slog.NewTextHandler(h, nil))
+	return h
+}
+
+func (h *host) Write(b []byte) (int, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.log.Write(b)
+}
+
+func (h *host) logged(text string) int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return strings.Count(h.log.String(), text)
+}
+
+func (h *host) check(err error) {
+	h.t.Helper()
+	if err != nil {
+		h.t.Fatal(err)
+	}
+}
+
+func (h *host) start() {
+	h.router = h.Start()
+	h.site = h.n.NewSite(h.router)
+}
+
+// warmUp starts the router and lets it find good peers.
+func (h *host) warmUp() {
+	h.router, h.site = startSite(h.t, h.n, h.Machine)
+	time.Sleep(3 * time.Minute)
+}
+
+// runBefore leaves the directory of a router that has run.
+func (h *host) runBefore() {
+	r := h.Start()
+	r.NewPool(router.PoolConfig{})
+	time.Sleep(3 * time.Minute)
+	h.check(r.Close())
+}
+
+func (h *host) path(name string) string { return filepath.Join(h.Config.Dir, name) }
+
+// wantProblem checks that both the status and the log name a cause.
+func (h *host) wantProblem(kind router.ProblemKind, text string) {
+	h.t.Helper()
+	problems := h.router.Status().Problems
+	if len(problems) == 0 || problems[0].Kind != kind || !strings.Contains(problems[0].Text, text) || h.logged(text) == 0 {
+		h.t.Errorf("problems %v, logged %d times; want %s with %q first", problems, h.logged(text), kind, text)
+	}
+}
+
+func (h *host) wantNoLeases() {
+	h.t.Helper()
+	if leases := h.site.Pools[0].Leases(); len(leases) > 0 {
+		h.t.Errorf("%d leases are still reported", len(leases))
+	}
+}
+
+func wrongClockAtBoot(ahead time.Duration, text string) func(*host) {
+	return func(h *host) {
+		h.runBefore()
+		h.Config.Network.Reseed = nil // the saved netDB must survive
+		h.SetClock(ahead)
+		h.start()
+		time.Sleep(12 * time.Minute)
+		if text != "" {
+			h.wantProblem(router.ProblemClock, text)
+		}
+		h.SetClock(0)
+	}
+}
+
+func switchedOff(d time.Duration) func(*host) {
+	return func(h *host) {
+		h.runBefore()
+		time.Sleep(d)
+		h.start()
+	}
+}
+
+func unplugged(d time.Duration) func(*host) {
+	return func(h *host) {
+		h.warmUp()
+		h.SetUnplugged(true)
+		time.Sleep(30 * time.Second)
+		h.wantNoLeases()
+		h.wantProblem(router.ProblemOffline, "network connection")
+		time.Sleep(d - 30*time.Second)
+		h.SetUnplugged(false)
+	}
+}
+
+// Each fault's function returns at the moment when its cause ends.
+var faults = []struct {
+	name  string
+	limit time.Duration
+	run   func(*host)
+}{
+	{"first start", time.Minute, (*host).start},
+	{"seeds 90 hours old", time.Minute, func(h *host) {
+		h.n.SetSeedAge(90 * time.Hour)
+		h.start()
+	}},
+	{"network late at first start", time.Minute, func(h *host) {
+		h.SetAddress(netip.Addr{})
+		h.start()
+		time.Sleep(20 * time.Minute)
+		h.wantProblem(router.ProblemSeeds, "reseeding failed")
+		h.SetAddress(oldAddress)
+	}},
+	{"network 10 s late", time.Minute, func(h *host) {
+		h.runBefore()
+		h.SetAddress(netip.Addr{})
+		h.start()
+		time.Sleep(10 * time.Second)
+		h.SetAddress(oldAddress)
+	}},
+	{"unplugged for 40 s", time.Minute, unplugged(40 * time.Second)},
+	{"unplugged for 100 minutes", time.Minute, unplugged(100 * time.Minute)},
+	{"clock a day behind at boot", time.Minute, wrongClockAtBoot(-day, "24h0m0s behind")},
+	{"clock 2 hours ahead at boot", time.Minute, wrongClockAtBoot(2*time.Hour, "2h0m0s ahead")},
+	{"clock a year ahead at boot", time.Minute, wrongClockAtBoot(365*day, "")},
+	{"clock stepped and corrected", time.Minute, func(h *host) {
+		h.warmUp()
+		h.SetClock(3 * time.Hour)
+		time.Sleep(time.Minute)
+		h.wantNoLeases()
+		h.wantProblem(router.ProblemClock, "3h0m0s ahead")
+		h.SetClock(0)
+	}},
+	{"address changed", 150 * time.Second, func(h *host) {
+		h.warmUp()
+		h.SetAddress(newAddress)
+	}},
+	{"published address lost and regained", time.Minute, func(h *host) {
+		h.Config.Addresses = []netip.AddrPort{netip.AddrPortFrom(oldAddress, 23456)}
+		h.Config.Listen = []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:23456")}
+		h.warmUp()
+		h.SetAddress(newAddress)
+		time.Sleep(time.Minute)
+		h.wantNoLeases()
+		h.wantProblem(router.ProblemAddress, "91.1.1.2:23456")
+		h.SetAddress(oldAddress)
+	}},
+	{"IPv6 only", time.Minute, func(h *host) {
+		h.SetAddress(ipv6Address)
+		h.start()
+	}},
+	{"IPv4 replaced by IPv6", 150 * time.Second, func(h *host) {
+		h.warmUp()
+		h.SetAddress(ipv6Address)
+	}},
+	{"off for a night", time.Minute, switchedOff(10 * time.Hour)},
+	{"off for three weeks", time.Minute, switchedOff(21 * day)},
+	{"caches truncated", time.Minute, func(h *host) {
+		h.runBefore()
+		h.check(os.Truncate(h.path("netdb"), 3000))
+		h.check(os.Truncate(h.path("peers.json"), 0))
+		h.start()
+	}},
+}
+
+// New visitors are served soon after a fault of the machine ends, without a restart.
+func TestMachineFaults(t *testing.T) {
+	for _, fault := range faults {
+		t.Run(fault.name, func(t *testing.T) {
+			simulate(t, small, func(t *testing.T, n *netsim.Network) {
+				h := newHost(t, n)
+				fault.run(h)
+				t.Logf("served after %v", waitServed(t, h.site, fault.limit))
+				time.Sleep(30 * time.Second)
+				if problems := h.router.Status().Problems; len(problems) > 0 {
+					t.Errorf("still reported: %v", problems)
+				}
+				if h.logged(`"joining a private I2P network" id=99`) == 0 || h.logged("level=WARN") > 10 {
+					t.Errorf("want the network's name and few warnings in the log; got %d warnings", h.logged("level=WARN"))
+				}
+			})
+		})
+	}
+}
+
+// The same faults at the public network's build success, where the time depends on luck.
+func TestSoakRecoveryTimes(t *testing.T) {
+	if !soak {
+		t.Skip("set ONELEASE_SOAK=1")
+	}
+	for _, fault := range faults {
+		t.Run(fault.name, func(t *testing.T) {
+			var times []time.Duration
+			var inTime ratio
+			for seed := range uint64(10) {
+				c := small
+				c.Seed, c.BuildSuccess = seed, 0.25
+				simulate(t, c, func(t *testing.T, n *netsim.Network) {
+					h := newHost(t, n)
+					fault.run(h)
+					took := waitServed(t, h.site, 5*time.Minute)
+					times = append(times, took)
+					inTime.add(took <= fault.limit)
+				})
+			}
+			t.Logf("median %v, maximum %v, within %v: %v", percentile(times, 50), slices.Max(times), fault.limit, inTime)
+			if percentile(times, 50) > fault.limit {
+				t.Fail()
+			}
+		})
+	}
+}
+
+// A local outage leaves no mark on the peers' profiles, whether it ends or the router stops first.
+func TestOutageBlamesNobody(t *testing.T) {
+	for _, ends := range []bool{false, true} {
+		simulate(t, small, func(t *testing.T, n *netsim.Network) {
+			h := newHost(t, n)
+			h.warmUp()
+			from := time.Now()
+			h.SetAddress(netip.Addr{})
+			time.Sleep(5 * time.Minute)
+			until := time.Now()
+			if failed := h.router.Status().Builds.NoConnection; failed < 50 {
+				t.Fatalf("only %d connections failed", failed)
+			}
+			if ends {
+				h.SetAddress(oldAddress)
+				waitServed(t, h.site, time.Minute)
+			}
+			h.check(h.router.Close())
+			var saved struct {
+				Profiles map[string]struct{ Unreachable, Silent time.Time }
+			}
+			b, err := os.ReadFile(h.path("peers.json"))
+			h.check(err)
+			h.check(json.Unmarshal(b, &saved))
+			if len(saved.Profiles) == 0 {
+				t.Error("no profile was saved")
+			}
+			for _, p := range saved.Profiles {
+				if p.Unreachable.After(from) && p.Unreachable.Before(until) || p.Silent.After(from) && p.Silent.Before(until) {
+					t.Fatalf("a peer is blamed for the outage from %v to %v: %+v", from, until, p)
+				}
+			}
+		})
+	}
+}
+
+// A router that cannot write keeps serving, reports it, and saves again when it can.
+func TestUnwritableDirectory(t *testing.T) {
+	simulate(t, small, func(t *testing.T, n *netsim.Network) {
+		h := newHost(t, n)
+		h.warmUp()
+		h.check(os.RemoveAll(h.Config.Dir))
+		time.Sleep(12 * time.Minute)
+		h.wantProblem(router.ProblemDisk, "free space")
+		waitServed(t, h.site, 10*time.Second)
+		h.check(os.Mkdir(h.Config.Dir, 0o700))
+		time.Sleep(time.Minute)
+		if _, err := os.Stat(h.path("netdb")); err != nil || len(h.router.Status().Problems) > 0 {
+			t.Errorf("%v, problems %v", err, h.router.Status().Problems)
+		}
+	})
+}
+
+// Seeds beyond i2pd's age limit are reported, and the servers are asked again with backoff.
+func TestOutdatedReseedServers(t *testing.T) {
+	simulate(t, small, func(t *testing.T, n *netsim.Network) {
+		n.SetSeedAge(300 * time.Hour)
+		h := newHost(t, n)
+		h.start()
+		time.Sleep(time.Hour)
+		h.wantProblem(router.ProblemSeeds, "older than 270h")
+		if failed := h.router.Status().ReseedsFailed; failed < 2 || failed > 15 {
+			t.Errorf("%d attempts in an hour", failed)
+		}
+		n.SetSeedAge(0)
+		waitServed(t, h.site, 22*time.Minute)
+	})
+}

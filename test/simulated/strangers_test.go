@@ -1,0 +1,70 @@
+package simulated
+
+import (
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/netsim"
+)
+
+// 2,000 identities in one /16, beside 2,000 honest routers, rarely become our neighbour and cannot
+// block publication, although they are half of all floodfills and discard every store.
+func TestCrowd(t *testing.T) {
+	simulate(t, netsim.Config{Seed: 4, Routers: 2000, Floodfills: 2000, Crowd: 2000}, func(t *testing.T, n *netsim.Network) {
+		r := n.NewMachine().Start()
+		site := n.NewSite(r)
+		var neighbours, anywhere, confirmed, served ratio
+		seen := map[any]bool{}
+		count := func(tunnel any, hops []i2p.Hash, neighbour int) {
+			if seen[tunnel] {
+				return
+			}
+			seen[tunnel] = true
+			inCrowd := 0
+			for _, hop := range hops {
+				if n.InCrowd(hop) {
+					inCrowd++
+				}
+			}
+			if inCrowd > 1 {
+				t.Errorf("%d hops of a tunnel are in one /16", inCrowd)
+			}
+			neighbours.add(n.InCrowd(hops[neighbour]))
+			anywhere.add(inCrowd > 0)
+		}
+		time.Sleep(5 * time.Minute)
+		for range either(time.Hour, 12*time.Hour) / time.Minute {
+			time.Sleep(time.Minute - netsim.VisitDuration)
+			served.add(site.Visit().Served())
+			confirmed.add(time.Since(site.Publisher.Status().Found) < 5*time.Minute)
+			inbound, outbound := site.Pools[0].Tunnels()
+			for _, in := range inbound {
+				count(in, in.Hops(), len(in.Hops())-1)
+			}
+			for _, out := range outbound {
+				count(out, out.Hops(), 0)
+			}
+		}
+		t.Logf("neighbour in %v of tunnels, any hop in %v; publication confirmed %v; stock visitors served %v", neighbours, anywhere, confirmed, served)
+		if neighbours.all < 50 || neighbours.percent() >= 5 || confirmed.percent() < 90 {
+			t.Error("want a neighbour in under 5 % of tunnels, and a confirmed publication 90 % of the time")
+		}
+	})
+}
+
+// Routers that only introduce themselves to our router never see its Destinations: not as
+// floodfills, hops or gateways. Otherwise they would learn which sites it serves.
+func TestStrangersAreNotUsed(t *testing.T) {
+	simulate(t, small, func(t *testing.T, n *netsim.Network) {
+		r, before := startSite(t, n, n.NewMachine())
+		received := n.Introduce(r.Hash(), 1000)
+		after := n.NewSite(r)
+		time.Sleep(15 * time.Minute)
+		waitServed(t, before, time.Minute)
+		waitServed(t, after, time.Minute)
+		if got := received(); got != 0 {
+			t.Errorf("the strangers received %d messages", got)
+		}
+	})
+}
