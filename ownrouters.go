@@ -387,6 +387,13 @@ func (o *ownRouters) expectRouters() error {
 // Destination from now on, whatever happens to this process.
 func (o *ownRouters) commit(ls *i2p.LeaseSet2) error {
 	hash := o.cfg.Keys.Destination.Hash()
+	// The Publisher limits the signing rate, so only a clock step leaves a date this far ahead.
+	if d := o.store.State().Destination(hash); d.NeedsRewind(ls.Published) {
+		if _, err := o.store.Apply(o.ctx, ledger.RewindDate(hash, d.LastSeq, ls.Published)); err != nil {
+			return err
+		}
+		o.cfg.Logger.Warn("the last LeaseSet was dated in the future: continuing with the current time")
+	}
 	o.retirePredecessor(ls)
 	seq, published := o.store.State().Destination(hash).Next(ls.Published)
 	ls.Published = time.Unix(int64(published), 0)

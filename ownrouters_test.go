@@ -371,3 +371,18 @@ func TestLeasesAreCutToShare(t *testing.T) {
 		t.Errorf("%d leases are listed, want one of each router", n)
 	}
 }
+
+// A date that was committed while the clock was ahead does not keep the site out of the netDB.
+func TestFutureDateIsRewound(t *testing.T) {
+	keys := newKeys(t)
+	o, future := siteOn(t, keys, t.TempDir(), "a"), time.Now().Add(2*time.Hour)
+	err := o.commit(&i2p.LeaseSet2{Destination: keys.Destination, Published: future, Expires: future.Add(time.Minute), Keys: o.endpoint.Keys(), Leases: leaseOf(1)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	o.connect("a", 1, func(int) {})
+	err = o.publisher.Forget("another") // has a LeaseSet signed
+	if off := time.Until(o.status().LeaseSet.Published); err != nil || off.Abs() > time.Minute {
+		t.Errorf("the LeaseSet is dated %v from now: %v", off, err)
+	}
+}

@@ -138,6 +138,8 @@ const (
 	settle = 200 * time.Millisecond
 	// maxAhead is how far in the future an urgent LeaseSet may be dated.
 	maxAhead = 5 * time.Second
+	// Floodfills refuse a LeaseSet that is dated refusedAhead in the future, so no later one must outdate it.
+	refusedAhead = 2 * time.Minute
 	// recheckInterval is how soon leases are listed that became valid when the clock was corrected.
 	recheckInterval = 10 * time.Second
 	// signAgain is the pause after a LeaseSet that was not signed.

@@ -64,7 +64,8 @@ func (p *Publisher) dueLocked(leases []i2p.Lease, now time.Time) bool {
 		i := slices.IndexFunc(p.listed, l.SameTunnel)
 		return i >= 0 && l.End.Sub(p.listed[i].End) > retiredRefresh
 	})
-	return len(leases) > 0 && (p.stale || extended || lacksOneOf(p.listed, leases) || lacksOneOf(leases, p.listed))
+	clockSetBack := p.signedAt.Round(0).Sub(now) > refusedAhead
+	return len(leases) > 0 && (p.stale || clockSetBack || extended || lacksOneOf(p.listed, leases) || lacksOneOf(leases, p.listed))
 }
 
 // delayLocked returns how long the next LeaseSet must wait. Each is dated at least a second after the
@@ -145,7 +146,7 @@ func (p *Publisher) signDraft(draft *i2p.LeaseSet2) (*i2p.LeaseSet2, []byte, err
 func (p *Publisher) signByKeys(ls *i2p.LeaseSet2) ([]byte, error) {
 	ls.Destination, ls.Offline = p.config.Keys.Destination, p.config.Keys.Offline
 	ls.Published = time.Now().Truncate(time.Second)
-	if !ls.Published.After(p.version) {
+	if !ls.Published.After(p.version) && p.version.Sub(ls.Published) <= refusedAhead {
 		ls.Published = p.version.Add(time.Second)
 	}
 	ls.Published = later(ls.Published, p.leastDate())

@@ -32,7 +32,7 @@ func (x *Session) readLeaseSet(store []byte) *i2p.LeaseSet2 {
 			x.vouched = true
 			x.setLeaseSet(old)
 		}
-		if same && !ls.Published.After(old.Published) || !same && x.vouched {
+		if same && !replaces(ls, old) || !same && x.vouched {
 			return nil
 		}
 	}
@@ -43,6 +43,12 @@ func (x *Session) readLeaseSet(store []byte) *i2p.LeaseSet2 {
 	x.vouched = true
 	x.setLeaseSet(ls)
 	return ls
+}
+
+// replaces reports whether ls is newer than old, or old was dated by a clock that has since been
+// corrected.
+func replaces(ls, old *i2p.LeaseSet2) bool {
+	return ls.Published.After(old.Published) || time.Until(old.Published) > maxAhead && time.Until(ls.Published) <= maxAhead
 }
 
 // delegationExpired reports whether ls is signed by a transient key that is no longer valid.

@@ -239,7 +239,7 @@ func (s *Sessions) To(ls *i2p.LeaseSet2) (*Session, error) {
 	}
 	defer x.mu.Unlock()
 	switch old := x.leaseSet; {
-	case old == nil, old.Destination != ls.Destination && !x.vouched, old.Destination == ls.Destination && ls.Published.After(old.Published):
+	case old == nil, old.Destination != ls.Destination && !x.vouched, old.Destination == ls.Destination && replaces(ls, old):
 		x.setLeaseSet(ls)
 	case old.Destination != ls.Destination:
 		return nil, fmt.Errorf("LeaseSet with the key of another Destination: %w", i2p.ErrInvalid)
