@@ -107,6 +107,9 @@ type Config struct {
 	Replaces Predecessor
 	// Policy has the balancer's times and sizes; its zero value is a default.
 	Policy balancer.Policy
+	// AllowShorterTunnels confirms a policy, this one or the Cluster's, of fewer than 3 hops on Onelease
+	// routers. Earlier releases ignored it there, so without confirmation it only causes a warning.
+	AllowShorterTunnels bool
 	// Service runs on the Destination until the Node is closed. Start needs none: the
 	// program can Listen and dial by itself.
 	Service backend.Service
@@ -123,7 +126,8 @@ type Config struct {
 	// Logger gets all that the parts say. If nil, slog.Default gets warnings and errors.
 	Logger *slog.Logger
 
-	listed int // tunnels in the LeaseSet, above routers of Onelease: 5 if 0
+	options i2p.Mapping // of a SAM session on Onelease routers
+	listed  int         // tunnels in the LeaseSet, above routers of Onelease: 5 if 0
 }
 
 // ErrConfig says that a Config cannot work; the message names the field.
@@ -143,6 +147,9 @@ func (c Config) checkOwnRouters() error {
 			return fmt.Errorf("%w: a Router's Name is %.80q: want 1 to 64 of a-z, 0-9, \".\", \"_\" and \"-\", another for each", ErrConfig, r.Name)
 		}
 		names[r.Name] = true
+	}
+	if err := c.checkTunnels(); err != nil {
+		return fmt.Errorf("%w: %w", ErrConfig, err)
 	}
 	switch {
 	case c.Balancers != nil || len(c.Frontends) > 0 || len(c.Backends) > 0:

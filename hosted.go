@@ -441,15 +441,16 @@ func (d *Hosted) startOwn(cfg backend.Config, publish bool) error {
 	}
 	d.store = solo.Memory(d.hash, published, uint64(now.UnixMilli()))
 	log := quietlog.New(h.cfg.Logger)
-	config := Config{Keys: d.keys, Logger: log, listed: d.option("inbound.quantity")}
-	for _, r := range h.cfg.Routers {
-		own := *r.Own
-		configured := cmp.Or(own.Length, defaultLength)
-		own.Length = cmp.Or(d.option("inbound.length"), configured)
-		// Earlier releases used the inbound length for both, and an upgrade must not shorten tunnels.
-		own.outboundLength = max(cmp.Or(d.option("outbound.length"), configured), own.Length)
-		own.Tunnels = cmp.Or(d.option("inbound.quantity"), own.Tunnels, hostedTunnels)
-		config.Routers = append(config.Routers, Router{Name: r.Name, Own: &own})
+	config := Config{
+		Keys: d.keys, Logger: log, Routers: h.cfg.Routers, Policy: h.cfg.Policy, AllowShorterTunnels: h.cfg.AllowShorterTunnels,
+		listed: d.option("inbound.quantity"),
+	}
+	config.options = d.options.divide(&config.Policy, len(config.Routers))
+	if err := config.checkTunnels(); err != nil {
+		return fmt.Errorf("%w: %w", ErrOption, err)
+	}
+	if _, raised := config.tunnelSpec(config.Routers[0].Own, config.Policy); raised {
+		h.warnShorter.Do(func() { h.cfg.Logger.Warn(shorterTunnelsWarning) })
 	}
 	var err error
 	if d.own, err = startOwnRouters(d.note, &config, d.store, endpoint.PublisherConfig{Unpublished: !publish}); err != nil {

@@ -58,6 +58,9 @@ type HostingConfig struct {
 	// Policy is that of each Destination's balancer. Its Tunnels are 2 if 0, for
 	// each member, where Opening.Options say nothing.
 	Policy balancer.Policy
+	// AllowShorterTunnels is as in Config. It also confirms an outbound.length below inbound.length,
+	// and a negative lengthVariance, in Opening.Options.
+	AllowShorterTunnels bool
 	// Near has the Destinations hand over what they send each other within the process,
 	// as a router does for its own. No loss of a router then stops that; through the
 	// network it stands still for two minutes, since both ends lose the same router.
@@ -73,6 +76,8 @@ type HostingConfig struct {
 // keys are held in memory only, and nothing about them is kept. Its methods may be
 // called by many goroutines.
 type Hosting struct {
+	warnShorter sync.Once
+
 	cfg   HostingConfig
 	log   *slog.Logger
 	began time.Time

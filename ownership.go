@@ -1,6 +1,7 @@
 package onelease
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/delegate"
 	"github.com/onelease/onelease/backend/ownership"
+	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/i2p/ratchet"
 	"github.com/onelease/onelease/internal/nodedir"
@@ -26,8 +28,9 @@ type clustered struct {
 	client   *ownership.Client
 
 	mu        sync.Mutex
-	owned     *ownRouters // nil while the Node stands by
-	published bool        // Publish was called
+	owned     *ownRouters     // nil while the Node stands by
+	policy    balancer.Policy // the cluster's tunnels and hops
+	published bool            // Publish was called
 }
 
 func newClustered(n *Node, cfg Config) (leadership, error) {
@@ -49,7 +52,7 @@ func (c *clustered) backend(_ context.Context, cfg *backend.Config) error {
 	cfg.Endpoint = c.endpoint
 	c.client = ownership.New(ownership.Config{
 		Name: info.Name, Balancers: balancers, Dial: c.cfg.Cluster.Dial, TLS: pki.ClientTLS(creds, pki.Balancer, ""),
-		Standby: c.cfg.Cluster.Standby, Begin: c.begin, End: c.giveUp, Logger: c.cfg.Logger,
+		Standby: c.cfg.Cluster.Standby, Begin: c.begin, End: c.giveUp, Policy: c.setPolicy, Logger: c.cfg.Logger,
 	})
 	if err := c.run(creds, delegate.Config{Balancers: balancers, Dial: c.cfg.Cluster.Dial}, cfg); err != nil {
 		return err
@@ -91,6 +94,17 @@ func (c *clustered) keepReloaded(creds *pki.Reloader) {
 	}
 }
 
+// setPolicy applies the cluster's policy, or that of the Config where it sets nothing.
+func (c *clustered) setPolicy(tunnels, hops int) {
+	policy := balancer.Policy{Tunnels: cmp.Or(tunnels, c.cfg.Policy.Tunnels), Hops: cmp.Or(hops, c.cfg.Policy.Hops)}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.owned != nil && policy != c.policy {
+		c.owned.setPolicy(policy)
+	}
+	c.policy = policy
+}
+
 // begin takes the Destination over.
 func (c *clustered) begin(o ownership.Ownership) {
 	owned, err := c.take(o)
@@ -101,6 +115,9 @@ func (c *clustered) begin(o ownership.Ownership) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.owned = owned
+	if c.policy != owned.cfg.Policy {
+		owned.setPolicy(c.policy)
+	}
 	if c.published {
 		owned.publisher.Publish()
 	}
@@ -114,6 +131,9 @@ func (c *clustered) take(o ownership.Ownership) (*ownRouters, error) {
 	}
 	c.endpoint.Take(sessions)
 	owned := &ownRouters{note: c.note, cfg: c.cfg, owned: &o, endpoint: c.endpoint}
+	c.mu.Lock()
+	owned.cfg.Policy = c.policy
+	c.mu.Unlock()
 	if err := owned.expectRouters(); err != nil {
 		return nil, err
 	}

@@ -35,19 +35,19 @@ func (o *ownRouters) start(r Router) error {
 	if err != nil {
 		return err
 	}
+	spec, _ := o.tunnels(r.Name)
 	way := &poolWay{}
 	l := o.endpoint.Connect(r.Name, way)
 	way.ready.Lock()
 	way.Pool = started.NewPool(router.PoolConfig{
 		Key: secret, Listed: o.share(r.Name), Rhythm: o.rhythm,
-		InboundLength: r.Own.Length, OutboundLength: cmp.Or(r.Own.outboundLength, r.Own.Length), Inbound: r.Own.Tunnels, Outbound: r.Own.Tunnels,
 		Receive: func(in *tunnel.Inbound, m i2np.Message) {
 			if garlic, err := i2np.Sealed(m.Body); err == nil && m.Type == i2np.TypeGarlic {
 				l.ReceiveFrom(in.Lease().Tunnel, garlic)
 			}
 		},
 		Changed: func(leases []i2p.Lease) { o.report(l, r.Name, leases, way.PublishLeaseSet) },
-	})
+	}.WithSpec(spec))
 	way.ready.Unlock()
 	o.update(r.Name, func(r *ownRouter) { r.Embedded, r.canSend = started, way.canSend })
 	o.up(r.Name, l, way.List)
@@ -142,14 +142,14 @@ func (o *ownRouters) linkOnce(r Router, shared *link.Shared, secret [32]byte) (c
 	way := &linkWay{opened: make(chan struct{})}
 	l := o.endpoint.Connect(r.Name, way)
 	defer l.Close()
+	spec, rebuild := o.tunnels(r.Name)
 	var fence []byte
 	if o.owned != nil {
 		fence = o.owned.Fence()
 	}
 	way.Session, err = conn.Open(dialing, link.Config{
 		Key: secret, Program: o.program, Fence: fence, Listed: o.share(r.Name), Rhythm: o.rhythm,
-		Length: cmp.Or(r.Own.Length, defaultLength), OutboundLength: r.Own.outboundLength,
-		Inbound: r.Own.Tunnels, Outbound: r.Own.Tunnels, ReceiveFrom: l.ReceiveFrom,
+		Tunnels: spec, ReceiveFrom: l.ReceiveFrom,
 		Changed: func(leases []i2p.Lease) { o.report(l, r.Name, leases, way.publish) },
 	})
 	close(way.opened)
@@ -160,11 +160,20 @@ func (o *ownRouters) linkOnce(r Router, shared *link.Shared, secret [32]byte) (c
 	o.update(r.Name, func(r *ownRouter) { r.canSend = way.CanSend })
 	o.up(r.Name, l, way.Session.List)
 	o.cfg.Logger.Info("router is connected", "router", r.Name, "tunnels-kept", way.Session.Resumed())
+	if !way.Session.Exact() {
+		o.cfg.Logger.Warn("router is of an earlier release, and may not apply all tunnel settings: upgrade it", "router", r.Name)
+	}
 	for way.Session.Err() == nil {
 		select {
 		case doubted := <-way.Session.Doubts():
 			o.checkSigned(o.publisher.Doubt(l, doubted))
 			o.suspect(r.Name, doubted)
+		case <-rebuild:
+			if wanted, _ := o.tunnels(r.Name); wanted != spec {
+				o.cfg.Logger.Info("the policy has changed: replacing the router's tunnels", "router", r.Name)
+				o.checkSigned(o.publisher.Forget(l))
+				return true, way.Session.Close()
+			}
 		case <-way.Session.Done():
 		case <-o.ctx.Done():
 			way.Session.Close()

@@ -41,20 +41,17 @@ type OwnRouter struct {
 	// Config is of a router in this process, if Dial is nil. Without Dir it is in that of
 	// the Node.
 	Config router.Config
-	// Length is how many hops its tunnels have: 3 if 0, as those of stock routers.
+	// Length is how many hops its tunnels have. If 0, the policy decides: 3 by default.
 	Length int
-	// Tunnels are how many outbound tunnels the Destination has there: 5 if 0. Of inbound ones it
-	// has a share of the 5 that the LeaseSet lists of all routers together, as on one i2pd.
+	// Tunnels are how many outbound tunnels the Destination has there. If 0, the policy decides, or
+	// else they are 5. Of inbound ones it has a share of the LeaseSet's 5.
 	Tunnels int
 
-	outboundLength int          // if not Length
-	shared         *link.Shared // connection of several Destinations, by Dial; nil if there is one only
+	shared *link.Shared // connection of several Destinations, by Dial; nil if there is one only
 }
 
 // defaultOwnRouter is the Name of the router that Config.OwnRouter stands for.
 const defaultOwnRouter = "own"
-
-const defaultLength = 3
 
 // ownRouters is the leadership of a Node above routers of Onelease. There is no balancer:
 // the Node signs one LeaseSet of all their tunnels.
@@ -88,7 +85,8 @@ type ownRouter struct {
 	publish endpoint.PublishFunc
 	list    func(tunnels int)
 	canSend func() bool
-	share   int // of the LeaseSet's tunnels
+	rebuild chan struct{} // see ownRouters.tunnels
+	share   int           // of the LeaseSet's tunnels
 	// formerShare is a greater share, whose tunnels may live until formerUntil.
 	formerShare int
 	formerUntil time.Time
@@ -377,6 +375,7 @@ func (o *ownRouters) expectRouters() error {
 	for _, r := range o.cfg.Routers {
 		o.routers[r.Name] = &ownRouter{OwnRouterStatus: OwnRouterStatus{Name: r.Name, Err: errConnecting}}
 	}
+	o.setPolicy(o.cfg.Policy)
 	o.arrangeLocked(nil) // drained ones have a share too, for when they are back
 	o.resumeDrains()
 	o.arrangeLocked(nil)

@@ -48,6 +48,8 @@ type OwnRouterStatus struct {
 	// and Losses how often its connection failed.
 	Suspected          bool
 	Suspicions, Losses uint64
+	// Tunnels are those that the router is asked for.
+	Tunnels i2p.TunnelSpec
 	// Embedded is the router if it runs in this process, for its Status.
 	Embedded *router.Router
 }

@@ -407,11 +407,7 @@ func (b *Balancer) sendSessionLocked(f *frontend) error {
 // must not change. The netDB must not get a per-router LeaseSet; the value that prevents it
 // depends on the router's version.
 func (p Policy) options(wanted i2p.Mapping, member, publisher, inverted bool) i2p.Mapping {
-	options := i2p.Mapping{}
-	for _, direction := range []string{"inbound", "outbound"} {
-		options[direction+".quantity"] = strconv.Itoa(p.Tunnels)
-		options[direction+".length"] = strconv.Itoa(max(0, p.Hops))
-	}
+	options := p.TunnelSpec().Options()
 	maps.Copy(options, wanted)
 	if !member {
 		publisherOnly(options)

@@ -25,7 +25,8 @@ const (
 
 // A Policy has the balancer's times and sizes. Zero fields have the values of DefaultPolicy.
 type Policy struct {
-	// Tunnels is how many inbound tunnels each serving router builds.
+	// Tunnels is how many inbound tunnels each serving router builds, and how many outbound ones.
+	// Onelease routers share the LeaseSet's inbound tunnels, so there it sets only the outbound ones.
 	Tunnels int
 	// Hops is the length of all tunnels. -1 means zero hops, without any anonymity, for tests.
 	Hops int
@@ -100,6 +101,13 @@ func DefaultPolicy() Policy {
 		DelegationLife: 24 * time.Hour,          // a stolen key signs for a day at most; renewal after half of that gives the cluster as long to come back
 		DrainLimit:     10 * time.Minute,        // visitors have forgotten the published LeaseSet after 150 s; the rest is for downloads
 	}
+}
+
+// TunnelSpec returns the tunnels that p asks of each router.
+func (p Policy) TunnelSpec() i2p.TunnelSpec {
+	p = p.withDefaults()
+	side := i2p.TunnelSide{Length: max(p.Hops, 0), Quantity: p.Tunnels}
+	return i2p.TunnelSpec{Inbound: side, Outbound: side}
 }
 
 // policyFrom returns Config.Policy with the values that the replicated state overrides.

@@ -39,7 +39,7 @@ var (
 	ErrRefused = errors.New("the leading balancer refuses")
 )
 
-// Config is what a Client is made of. Only Dial, Standby and Logger may be left out.
+// Config is what a Client is made of. Only Dial, Standby, Policy and Logger may be left out.
 type Config struct {
 	// Name is the backend's, as in its certificate.
 	Name string
@@ -55,6 +55,9 @@ type Config struct {
 	// longer, or Run ends; never both at once.
 	Begin func(Ownership)
 	End   func()
+	// Policy receives the Tunnels and Hops of the cluster's policy, 0 where it sets none: before Begin,
+	// and whenever they change. It must not block.
+	Policy func(tunnels, hops int)
 	// Logger is slog.Default() if nil.
 	Logger *slog.Logger
 }
@@ -347,6 +350,9 @@ func (c *Client) hear(m *clusterpb.Owner) error {
 		}
 	} else {
 		now = Ownership{}
+	}
+	if c.config.Policy != nil {
+		c.config.Policy(int(m.GetTunnels()), int(m.GetHops()))
 	}
 	c.update(func() { c.owned, c.status.Owner, c.status.Owns = now, m.GetBackend(), owns })
 	return nil

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"crypto/hkdf"
 	"crypto/sha256"
@@ -67,6 +68,17 @@ func (n *Node) ownership() ownership {
 	return ownership{name, state.Generation, d.Epoch}
 }
 
+// A tunnelPolicy is the part of the policy that the owner applies.
+type tunnelPolicy struct {
+	tunnels uint32
+	hops    int32
+}
+
+func (n *Node) tunnelPolicy() tunnelPolicy {
+	set := cmp.Or(n.store.State().Destination(n.dest.Hash()).Policy, &ledger.Policy{})
+	return tunnelPolicy{cmp.Or(set.Tunnels, uint32(n.cfg.Policy.Tunnels)), cmp.Or(set.Hops, int32(n.cfg.Policy.Hops))}
+}
+
 // owners has the lines of the backends while this balancer leads.
 type owners struct {
 	node *Node
@@ -102,7 +114,8 @@ type line struct {
 	passing sync.Mutex // held while its sessions are passed on
 
 	// The owners' mu guards these.
-	holds    ownership // as it says, or was given
+	holds    ownership    // as it says, or was given
+	policy   tunnelPolicy // as it was last sent
 	resigned bool
 	heard    time.Time
 }
@@ -152,6 +165,8 @@ func (o *owners) step(now time.Time) time.Duration {
 		if now.Sub(l.heard) > l.silenceTimeout() {
 			o.node.cfg.Logger.Warn("a backend is silent", "backend", l.name)
 			o.dropLocked(l)
+		} else if l.holds == last && last.backend != "" && l.policy != o.node.tunnelPolicy() {
+			o.tellLocked(l, last)
 		}
 	}
 	wait := o.patienceLocked(last, now)
@@ -230,7 +245,8 @@ func (o *owners) appoint(l *line, last ownership) error {
 
 // tellLocked tells a backend who owns the Destination, and the owner all that it needs for that.
 func (o *owners) tellLocked(l *line, now ownership) {
-	m := &clusterpb.Owner{Backend: now.backend, Generation: now.generation, Number: now.number}
+	l.policy = o.node.tunnelPolicy()
+	m := &clusterpb.Owner{Backend: now.backend, Generation: now.generation, Number: now.number, Tunnels: l.policy.tunnels, Hops: l.policy.hops}
 	if l.holds == now {
 		if err := o.node.addOwnerKeys(m); err != nil {
 			o.node.cfg.Logger.Error("the owner can't get its keys", "error", err)

@@ -47,6 +47,8 @@ type Config struct {
 	// Address says where it can be watched, besides at Control.
 	admin.Address
 	Frontends []Frontend `toml:"frontend" shown:"yes" comment:"a frontend to attach to; there may be several of these tables"`
+	// AllowShorterTunnels is that of onelease.Config.
+	AllowShorterTunnels bool `toml:"allow-shorter-tunnels" default:"false" comment:"on Onelease routers, apply a cluster policy of fewer than 3 hops instead of warning"`
 	// OwnRouters are routers of Onelease, in place of Frontends.
 	OwnRouters []routers.Own `toml:"own-router" flag:"-" comment:"a router of Onelease itself, a process of onelease router, in place of frontends; there may be several of these tables, the same for all backends"`
 	// Services run side by side, and open ports of their own each.

@@ -37,7 +37,7 @@ func (d *Daemon) startNode() (ended <-chan struct{}, err error) {
 	done := make(chan struct{})
 	d.node, err = onelease.Start(onelease.Config{
 		Cluster: &onelease.Cluster{Dir: d.cfg.Dir, Balancers: d.cfg.Balancers, Standby: d.cfg.Standby},
-		Routers: d.routers,
+		Routers: d.routers, AllowShorterTunnels: d.cfg.AllowShorterTunnels,
 		Service: backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
 			defer close(done)
 			return d.set.Serve(ctx, node)

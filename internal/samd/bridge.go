@@ -66,7 +66,7 @@ func (b *Bridge) prepare() error {
 		return err
 	}
 	b.hosting, err = onelease.NewHosting(onelease.HostingConfig{
-		Routers: hosts, Frontends: frontends, Near: !b.cfg.Apart,
+		Routers: hosts, Frontends: frontends, Near: !b.cfg.Apart, AllowShorterTunnels: b.cfg.AllowShorterTunnels,
 		Max: b.cfg.MaxSessions, MaxPerOwner: b.cfg.MaxSessionsPerUser, Logger: b.cfg.Logger,
 	})
 	if err != nil {

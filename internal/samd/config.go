@@ -74,6 +74,8 @@ type Config struct {
 	// Frontends are those of a cluster that take guests, in place of Routers or with them.
 	Frontends []Frontend `toml:"frontend" comment:"a frontend of a cluster that takes guests; there may be several of these tables, with dir"`
 
+	// AllowShorterTunnels is that of onelease.HostingConfig.
+	AllowShorterTunnels bool `toml:"allow-shorter-tunnels" default:"false" comment:"on Onelease routers, apply a client's outbound.length below its inbound.length, and a negative lengthVariance, instead of warning"`
 	// OwnRouters are routers of Onelease, in place of Routers and Frontends.
 	OwnRouters []routers.Own `toml:"own-router" flag:"-" comment:"a router of Onelease itself, a process of onelease router, in place of stock ones; there may be several of these tables"`
 

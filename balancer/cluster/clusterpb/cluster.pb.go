@@ -1915,10 +1915,13 @@ type Owner struct {
 	Backend string                 `protobuf:"bytes,1,opt,name=backend,proto3" json:"backend,omitempty"`
 	// Number counts the owners, in the generation of the cluster's state: a later one has locked
 	// all earlier ones out.
-	Generation    uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
-	Number        uint64 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
-	Key           []byte `protobuf:"bytes,4,opt,name=key,proto3" json:"key,omitempty"`       // X25519, secret: of the sessions with visitors; those of other types are derived from it
-	Secret        []byte `protobuf:"bytes,5,opt,name=secret,proto3" json:"secret,omitempty"` // 32 bytes, from which all backends above the same routers derive their keys for those
+	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
+	Number     uint64 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
+	Key        []byte `protobuf:"bytes,4,opt,name=key,proto3" json:"key,omitempty"`       // X25519, secret: of the sessions with visitors; those of other types are derived from it
+	Secret     []byte `protobuf:"bytes,5,opt,name=secret,proto3" json:"secret,omitempty"` // 32 bytes, from which all backends above the same routers derive their keys for those
+	// As in Policy; 0 if it does not set them. The owner gets this message again when they change.
+	Tunnels       uint32 `protobuf:"varint,6,opt,name=tunnels,proto3" json:"tunnels,omitempty"`
+	Hops          int32  `protobuf:"varint,7,opt,name=hops,proto3" json:"hops,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1986,6 +1989,20 @@ func (x *Owner) GetSecret() []byte {
 		return x.Secret
 	}
 	return nil
+}
+
+func (x *Owner) GetTunnels() uint32 {
+	if x != nil {
+		return x.Tunnels
+	}
+	return 0
+}
+
+func (x *Owner) GetHops() int32 {
+	if x != nil {
+		return x.Hops
+	}
+	return 0
 }
 
 // SignLeaseSet asks for a LeaseSet of all routers' tunnels.
@@ -2521,7 +2538,7 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"keyPerType\x12\"\n" +
 	"\rround_trip_ms\x18\x06 \x01(\rR\vroundTripMs\"#\n" +
 	"\tElsewhere\x12\x16\n" +
-	"\x06leader\x18\x01 \x01(\tR\x06leader\"\x83\x01\n" +
+	"\x06leader\x18\x01 \x01(\tR\x06leader\"\xb1\x01\n" +
 	"\x05Owner\x12\x18\n" +
 	"\abackend\x18\x01 \x01(\tR\abackend\x12\x1e\n" +
 	"\n" +
@@ -2529,7 +2546,9 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"generation\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x10\n" +
 	"\x03key\x18\x04 \x01(\fR\x03key\x12\x16\n" +
-	"\x06secret\x18\x05 \x01(\fR\x06secret\"u\n" +
+	"\x06secret\x18\x05 \x01(\fR\x06secret\x12\x18\n" +
+	"\atunnels\x18\x06 \x01(\rR\atunnels\x12\x12\n" +
+	"\x04hops\x18\a \x01(\x05R\x04hops\"u\n" +
 	"\fSignLeaseSet\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
 	"\x06leases\x18\x02 \x01(\fR\x06leases\x12\x1b\n" +

@@ -1,7 +1,6 @@
 package link
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -26,9 +25,8 @@ type Config struct {
 	// Inbound and Outbound are numbers of tunnels, Length their hops; 0 is the router's
 	// default.
 	Inbound, Outbound, Length int
-	// OutboundLength, if not 0, replaces Length for outbound tunnels. A router that has kept tunnels of
-	// another length than is given here builds new ones.
-	OutboundLength int
+	// Tunnels, if not zero, replaces these three. A router that has kept other tunnels builds new ones.
+	Tunnels i2p.TunnelSpec
 	// Listed is how many of the inbound tunnels are for the Destination's LeaseSet, all if 0. Rhythm
 	// is the same number at each of its routers: see tunnel.PoolConfig.
 	Listed int
@@ -120,6 +118,7 @@ type Session struct {
 	opened  chan openReply
 	router  i2p.Hash
 	resumed bool
+	exact   bool
 	out     atomic.Int32 // outbound tunnels
 	doubts  chan bool    // has room for the newest
 	done    chan struct{}
@@ -179,9 +178,8 @@ func (s *Session) end(err error) {
 func (s *Session) open(ctx context.Context) error {
 	c := s.config
 	q := openRequest{Version: version, Key: c.Key[:], Inbound: c.Inbound, Outbound: c.Outbound, Length: c.Length, Listed: c.Listed, Rhythm: c.Rhythm, Program: c.Program, Fence: c.Fence}
-	if c.OutboundLength != 0 && c.OutboundLength != c.Length {
-		q.InboundLength, q.OutboundLength = cmp.Or(c.Length, defaultLength), c.OutboundLength
-		q.Length = max(q.InboundLength, q.OutboundLength)
+	if t := c.Tunnels; t != (i2p.TunnelSpec{}) {
+		q.Tunnels, q.Inbound, q.Outbound, q.Length = t, t.Inbound.Quantity, t.Outbound.Quantity, max(t.Inbound.Length, t.Outbound.Length)
 	}
 	err := s.conn.wire.writeJSON(frameOpen, s.number, q)
 	if err != nil {
@@ -209,7 +207,7 @@ func (s *Session) begin(r openReply) (err error) {
 	} else if r.Error != "" {
 		return errors.New(r.Error)
 	}
-	s.resumed = r.Resumed
+	s.resumed, s.exact = r.Resumed, r.Exact
 	s.router, err = parseHash(r.Router)
 	return err
 }
@@ -282,6 +280,10 @@ func (s *Session) Router() i2p.Hash { return s.router }
 
 // CanSend reports whether the router has an outbound tunnel for the session.
 func (s *Session) CanSend() bool { return s.out.Load() > 0 }
+
+// Exact reports whether the router has applied Config.Tunnels. One of the first release uses the
+// greater length in both directions without variance, and does not change tunnels that it has kept.
+func (s *Session) Exact() bool { return s.exact }
 
 // Resumed reports whether the router had kept the tunnels of an earlier session.
 func (s *Session) Resumed() bool { return s.resumed }

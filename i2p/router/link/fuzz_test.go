@@ -105,7 +105,7 @@ func FuzzClient(f *testing.F) {
 func TestQuotas(t *testing.T) {
 	s := newServer(t, isolatedRouter(t))
 	conn := s.connect(t)
-	for _, config := range []Config{{Outbound: 300}, {Inbound: -1}, {Listed: 17}, {Length: 9}, {OutboundLength: 9}} {
+	for _, config := range []Config{{Outbound: 300}, {Inbound: -1}, {Listed: 17}, {Length: 9}, {Tunnels: i2p.TunnelSpec{Inbound: i2p.TunnelSide{Quantity: 1}, Outbound: i2p.TunnelSide{Quantity: 1}}}} {
 		if _, err := conn.Open(t.Context(), config); err == nil {
 			t.Errorf("%+v is accepted", config)
 		}
@@ -143,7 +143,7 @@ func TestChangedLength(t *testing.T) {
 		{Config{Length: 2, Fence: []byte{2}}, false, nil},
 		{Config{Length: 1, Fence: []byte{1}}, false, ErrTakenOver},
 		{Config{Length: 2, Fence: []byte{2}}, true, nil},
-		{Config{Length: 2, OutboundLength: 3, Fence: []byte{2}}, false, nil},
+		{Config{Length: 3, Fence: []byte{2}}, false, nil},
 	} {
 		if s, err := conn.Open(t.Context(), step.config); !errors.Is(err, step.err) || err == nil && s.Resumed() != step.resumed {
 			t.Errorf("step %d: error %v, want %v and resumed %v", i, err, step.err, step.resumed)

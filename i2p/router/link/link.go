@@ -86,9 +86,9 @@ type openRequest struct {
 	Key               []byte
 	Program           uint64 `json:",omitempty"`
 	Inbound, Outbound int
-	// Length is the greater of the two lengths, for routers that know only one.
-	Length                        int
-	InboundLength, OutboundLength int `json:",omitempty"`
+	Length            int
+	// Tunnels replaces the three above, which remain for routers of the first release.
+	Tunnels i2p.TunnelSpec `json:",omitzero"`
 	// Listed and Rhythm are as in Config.
 	Listed int    `json:",omitempty"`
 	Rhythm uint64 `json:",omitempty"`
@@ -101,7 +101,9 @@ type openReply struct {
 	Router  []byte
 	// Resumed says that the tunnels are those of an earlier connection.
 	Resumed bool
-	Error   string `json:",omitempty"`
+	// Exact means that the router has applied openRequest.Tunnels.
+	Exact bool   `json:",omitempty"`
+	Error string `json:",omitempty"`
 }
 
 // request is one question to the router. The methods are proposal 140's.

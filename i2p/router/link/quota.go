@@ -1,15 +1,16 @@
 package link
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/tunnel"
 )
 
 // All clients of a router share its access file, so quotas apply to a session or a connection.
 const (
-	maxLength  = 7
 	maxTunnels = i2p.MaxLeases // in each direction
 	// maxPoolTunnels is how many a session may have when it asks for one through given peers.
 	maxPoolTunnels = 4 * maxTunnels
@@ -35,15 +36,16 @@ func (q *openRequest) check() error {
 	if len(q.Key) != 32 {
 		return fmt.Errorf("session key of %d bytes, want 32: %w", len(q.Key), i2p.ErrInvalid)
 	}
-	for _, n := range []int{q.Inbound, q.Outbound, q.Listed} {
-		if n < 0 || n > maxTunnels {
-			return fmt.Errorf("%d tunnels, want up to %d: %w", n, maxTunnels, i2p.ErrInvalid)
-		}
+	if q.Listed < 0 || q.Listed > maxTunnels {
+		return fmt.Errorf("%d listed tunnels, want up to %d: %w", q.Listed, maxTunnels, i2p.ErrInvalid)
 	}
-	for _, n := range []int{q.Length, q.InboundLength, q.OutboundLength} {
-		if n < 0 || n > maxLength {
-			return fmt.Errorf("tunnels of %d hops, want up to %d: %w", n, maxLength, i2p.ErrInvalid)
-		}
+	return tunnel.CheckSpec(q.spec())
+}
+
+// spec returns the requested tunnels, with the defaults for a client of the first release.
+func (q *openRequest) spec() i2p.TunnelSpec {
+	side := func(quantity int) i2p.TunnelSide {
+		return i2p.TunnelSide{Length: cmp.Or(q.Length, 3), Quantity: cmp.Or(quantity, 5)}
 	}
-	return nil
+	return cmp.Or(q.Tunnels, i2p.TunnelSpec{Inbound: side(q.Inbound), Outbound: side(q.Outbound)})
 }

@@ -70,8 +70,8 @@ func (s *Server) findLeaseSet(ctx context.Context, d *served, hash []byte) ([]by
 }
 
 func (s *Server) build(ctx context.Context, d *served, q request) error {
-	if len(q.Hops) == 0 || len(q.Hops) > maxLength {
-		return fmt.Errorf("tunnel of %d hops, want 1 to %d: %w", len(q.Hops), maxLength, i2p.ErrInvalid)
+	if len(q.Hops) == 0 || len(q.Hops) > i2p.MaxTunnelLength {
+		return fmt.Errorf("tunnel of %d hops, want 1 to %d: %w", len(q.Hops), i2p.MaxTunnelLength, i2p.ErrInvalid)
 	}
 	defer d.builds.Add(-1)
 	if in, out := d.pool.Tunnels(); d.builds.Add(1) > maxBuilds || len(in)+len(out) >= maxPoolTunnels {

@@ -27,7 +27,6 @@ const (
 	// of no use to anybody else.
 	kept           = 10 * time.Minute
 	requestTimeout = time.Minute
-	defaultLength  = 3
 )
 
 // A Server lets other processes use a router. Its fields must not change after the first call.
@@ -62,11 +61,11 @@ type sessionName struct {
 
 // served is a Destination's part of the router, with or without a client.
 type served struct {
-	server  *Server
-	name    sessionName
-	lengths [2]int // inbound, outbound
-	pool    *router.Pool
-	builds  atomic.Int32
+	server *Server
+	name   sessionName
+	spec   i2p.TunnelSpec
+	pool   *router.Pool
+	builds atomic.Int32
 
 	mu     sync.Mutex
 	client *client // nil while it is away
@@ -157,7 +156,7 @@ func (s *Server) open(w *wire, number uint32, body []byte) *client {
 	if err != nil {
 		return refuse(err)
 	}
-	reply.Resumed = resumed
+	reply.Resumed, reply.Exact = resumed, q.Tunnels == d.spec
 	c := &client{wire: w, number: number, fence: q.Fence, served: d, asked: make(chan struct{}, maxRequests)}
 	self := s.Router.Hash()
 	reply.Router = self[:]
@@ -169,10 +168,10 @@ func (s *Server) open(w *wire, number uint32, body []byte) *client {
 }
 
 // find returns the Destination's part of the router, a new one if there is none with the requested
-// lengths.
+// tunnels.
 func (s *Server) find(q openRequest) (d *served, resumed bool, err error) {
 	name := sessionName{[32]byte(q.Key), q.Program}
-	lengths := [2]int{cmp.Or(q.InboundLength, q.Length, defaultLength), cmp.Or(q.OutboundLength, q.Length, defaultLength)}
+	spec := q.spec()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch old := s.pools[name]; {
@@ -181,22 +180,21 @@ func (s *Server) find(q openRequest) (d *served, resumed bool, err error) {
 	case old == nil:
 	case !old.admit(q.Fence):
 		return nil, false, ErrTakenOver
-	case q.Length == 0 || old.lengths == lengths:
+	case q.Length == 0 || old.spec == spec:
 		s.ended = slices.DeleteFunc(s.ended, func(d *served) bool { return d == old })
 		old.pool.List(q.Listed)
 		return old, true, nil
 	default:
 		s.forgetLocked(old)
 	}
-	d = &served{server: s, name: name, lengths: lengths, fence: q.Fence}
+	d = &served{server: s, name: name, spec: spec, fence: q.Fence}
 	d.mu.Lock() // the pool's functions wait for d.pool
 	defer d.mu.Unlock()
 	d.pool = s.Router.NewPool(router.PoolConfig{
-		Key: name.key, Inbound: q.Inbound, Outbound: q.Outbound, InboundLength: lengths[0], OutboundLength: lengths[1],
-		Listed: q.Listed, Rhythm: q.Rhythm,
+		Key: name.key, Listed: q.Listed, Rhythm: q.Rhythm,
 		Receive: d.receive,
 		Changed: func([]i2p.Lease) { d.tell() },
-	})
+	}.WithSpec(spec))
 	s.pools[name] = d
 	return d, false, nil
 }

@@ -71,6 +71,8 @@ type PoolConfig struct {
 	// Changed takes the listed tunnels' leases when there is a new one, or one is gone
 	// before its end. There is one call at a time.
 	Changed func([]i2p.Lease)
+
+	inboundVariance, outboundVariance int // see WithSpec
 }
 
 // A Pool keeps a number of tunnels in both directions for one Destination. No other
@@ -351,8 +353,8 @@ func (p *Pool) buildAny(s *side, first bool) (*path, error) {
 	hops := s.given
 	if len(hops) == 0 {
 		length := s.length
-		if p.cfg.Variance > 0 {
-			length += rand.IntN(p.cfg.Variance + 1)
+		if variance := p.cfg.variance(s.inbound); variance > 0 {
+			length += rand.IntN(variance + 1)
 		}
 		if first {
 			length = 1

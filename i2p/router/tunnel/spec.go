@@ -1,0 +1,37 @@
+package tunnel
+
+import (
+	"fmt"
+
+	"github.com/onelease/onelease/i2p"
+)
+
+// ErrZeroHops means that a TunnelSpec allows tunnels without hops, which this package never builds.
+var ErrZeroHops = fmt.Errorf("tunnels of zero hops on an Onelease router: %w", i2p.ErrUnsupported)
+
+// CheckSpec returns why a pool cannot have such tunnels, or nil.
+func CheckSpec(spec i2p.TunnelSpec) error {
+	in, _ := spec.Inbound.Lengths()
+	out, _ := spec.Outbound.Lengths()
+	if err := spec.Check(); err != nil || min(in, out) > 0 {
+		return err
+	}
+	return ErrZeroHops
+}
+
+// WithSpec returns c with the lengths and quantities of a spec that has passed CheckSpec.
+func (c PoolConfig) WithSpec(spec i2p.TunnelSpec) PoolConfig {
+	least, most := spec.Inbound.Lengths()
+	c.InboundLength, c.inboundVariance = least, most-least
+	least, most = spec.Outbound.Lengths()
+	c.OutboundLength, c.outboundVariance = least, most-least
+	c.Inbound, c.Outbound, c.Variance = spec.Inbound.Quantity, spec.Outbound.Quantity, 0
+	return c
+}
+
+func (c *PoolConfig) variance(inbound bool) int {
+	if inbound {
+		return max(c.Variance, c.inboundVariance)
+	}
+	return max(c.Variance, c.outboundVariance)
+}
