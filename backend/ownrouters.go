@@ -60,6 +60,14 @@ func (r ownRouters) Receive(p endpoint.Packet) {
 	}
 }
 
+// A pathLink passes what streams know of a path to the Endpoint.
+type pathLink struct{ streamLink }
+
+func (l pathLink) PathFailed(to *streaming.Remote) { l.cfg.Endpoint.Reroute(to.Hash) }
+func (l pathLink) PeerDone(to *streaming.Remote)   { l.cfg.Endpoint.ExpectSilence(to.Hash) }
+
+var _ streaming.PathLink = pathLink{}
+
 // senderOf returns whose session a packet came by. Stock routers do not report that.
 func senderOf(via any) streaming.Sender {
 	peer, own := via.(*endpoint.Peer)

@@ -105,8 +105,12 @@ func (h *Host) SetWeight(weight int) error {
 	return nil
 }
 
-// drainCheck is how often Drain looks whether it is done.
-const drainCheck = 100 * time.Millisecond
+const (
+	// drainCheck is how often Drain looks whether it is done.
+	drainCheck = 100 * time.Millisecond
+	// finalAckTimeout is how long it waits for the acks of CLOSEs, which i2pd may never send.
+	finalAckTimeout = 600 * time.Millisecond
+)
 
 // Drain has new streams and datagrams go to other backends, and returns when all
 // frontends know and no stream is left, or with the error of ctx. SetWeight undoes
@@ -117,14 +121,16 @@ func (h *Host) Drain(ctx context.Context) error {
 	}
 	ticker := time.NewTicker(drainCheck)
 	defer ticker.Stop()
-	for {
+	for busy := time.Now(); ; {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("drain: %d streams are left: %w", h.Stats().Streams.Open, context.Cause(ctx))
 		case <-h.stop:
 			return nil
 		case <-ticker.C:
-			if h.transport.hasWeight(0) && h.Idle() {
+			if !h.Idle() {
+				busy = time.Now()
+			} else if h.transport.hasWeight(0) && (h.Stats().Streams.Open == 0 || time.Since(busy) >= finalAckTimeout) {
 				return nil
 			}
 		}

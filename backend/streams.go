@@ -28,7 +28,7 @@ func (h *Host) newStack(s *self) error {
 	cfg.Origin, cfg.Current = datagram.Origin{Destination: s.Destination}, s.origin
 	cfg.Link, cfg.NewID, cfg.Logger = streamLink{h}, h.newID, h.log
 	if h.cfg.Endpoint != nil {
-		cfg.Save = h.cfg.Endpoint.SaveStream
+		cfg.Link, cfg.Save = pathLink{streamLink{h}}, h.cfg.Endpoint.SaveStream
 	}
 	stack, err := streaming.New(cfg)
 	if err != nil {

@@ -21,6 +21,8 @@ type lanes struct {
 	leaseSets map[i2p.Hash]*i2p.LeaseSet2
 	delay     time.Duration // one way
 
+	lose func(from *lane, flow uint64) bool // may be nil
+
 	lookups, stores atomic.Int32
 }
 
@@ -98,9 +100,12 @@ func (n *lanes) publish(_ context.Context, signed []byte) error {
 	return nil
 }
 
-func (r *lane) Send(to i2p.Lease, _ uint64, garlic []byte) error {
+func (r *lane) Send(to i2p.Lease, flow uint64, garlic []byte) error {
 	r.net.mu.Lock()
 	defer r.net.mu.Unlock()
+	if r.net.lose != nil && r.net.lose(r, flow) {
+		return nil
+	}
 	if end := r.net.byTunnel[to.Tunnel]; end != nil && !r.hung.Load() && time.Now().Before(to.End) {
 		end.messages <- message{to.Tunnel, bytes.Clone(garlic), time.Now().Add(r.net.delay)}
 	}

@@ -101,6 +101,9 @@ func (l *link) Heard(from *streaming.Remote, via any) {
 	l.endpoint.Identify(via.(*endpoint.Peer), from.Hash)
 }
 
+func (l *link) PathFailed(to *streaming.Remote) { l.endpoint.Reroute(to.Hash) }
+func (l *link) PeerDone(to *streaming.Remote)   { l.endpoint.ExpectSilence(to.Hash) }
+
 func (l *link) Send(to *streaming.Remote, fromPort, toPort uint16, packet []byte) error {
 	return l.endpoint.Deliver(to.Hash, payload.Payload{FromPort: fromPort, ToPort: toPort, Protocol: 6, Data: packet})
 }

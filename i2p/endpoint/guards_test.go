@@ -161,7 +161,7 @@ func (c *counter) Receive(p endpoint.Packet) { c.packets++; c.from = p.From }
 func (*counter) Active(i2p.Hash) bool        { return false }
 func (*counter) Moved(i2p.Hash, time.Time)   {}
 
-// Whatever a remote or a router sends, the remote's next packet arrives under its name.
+// After any input from a remote or a router, the remote's next packet arrives under its name.
 func FuzzReceive(f *testing.F) {
 	other := sessiontest.New(f, ratchet.Config{}, nil)
 	framed := payload.Append(nil, 1, 2, payload.ProtocolStreaming, []byte("data"))

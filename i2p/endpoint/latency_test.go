@@ -1,8 +1,10 @@
 package endpoint_test
 
 import (
+	"cmp"
 	"context"
 	"io"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"strings"
@@ -162,6 +164,54 @@ func TestFailoverPause(t *testing.T) {
 			}
 		})
 	}
+}
+
+// watchFlows counts the site's outbound tunnels. The first one loses that many messages of ten.
+func (w *wan) watchFlows(tenths int) (count func() int) {
+	random, flows, first := rand.New(rand.NewPCG(1, 2)), map[uint64]bool{}, uint64(0)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.lose = func(from *lane, flow uint64) bool {
+		if !slices.Contains(w.routers, from) {
+			return false
+		}
+		first, flows[flow] = cmp.Or(first, flow), true
+		return flow == first && random.IntN(10) < tenths
+	}
+	return func() int {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		return len(flows)
+	}
+}
+
+// A congested path is never silent, but is left all the same.
+func TestLossyPathIsLeft(t *testing.T) {
+	onWAN(t, 1, trickle, func(t *testing.T, w *wan) {
+		visitor, _ := w.visitor()
+		conn := w.dial(visitor)
+		longestPause(t, conn, 10*time.Second)
+		paths := w.watchFlows(4)
+		if time.Sleep(4 * roundTrip); paths() != 2 {
+			t.Errorf("%d paths were used, want 2", paths())
+		}
+	})
+}
+
+// i2pd never acks the CLOSE that answers its own. The path that served it is kept for its next page.
+func TestWorkingPathIsKept(t *testing.T) {
+	onWAN(t, 1, echo, func(t *testing.T, w *wan) {
+		visitor, r := w.visitor()
+		conn := w.dial(visitor)
+		pass(t, conn, conn, 2*roundTrip)
+		time.Sleep(2 * roundTrip)
+		paths := w.watchFlows(0)
+		conn.Close()
+		r.hung.Store(true)
+		if time.Sleep(time.Minute); paths() != 1 {
+			t.Errorf("%d paths were used, want 1", paths())
+		}
+	})
 }
 
 // A suspicion publishes nothing, and only the suspected router's visitors notice it.

@@ -32,7 +32,9 @@ type path struct {
 	lease i2p.Lease
 
 	waitingSince time.Time // first unanswered data, zero if there is none
-	elsewhere    int       // messages in a row that arrived by another router
+	changedAt    time.Time
+	failed       bool // see Endpoint.Reroute
+	elsewhere    int  // messages in a row that arrived by another router
 }
 
 // heard records a message that arrived by l. Both directions use the same router, as they would with
@@ -46,13 +48,33 @@ func (p *path) heard(l *Link) {
 	}
 }
 
+// Reroute has the next message to a remote take another path, because the current one loses too much.
+// It does nothing within three round trips of the last change, whose effect is not known yet.
+func (e *Endpoint) Reroute(remote i2p.Hash) {
+	if p := e.peer(remote); p != nil {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.path.failed = time.Since(p.path.changedAt) > p.timeout(minPathTimeout, 3)
+	}
+}
+
+// ExpectSilence indicates that the remote need not answer the last message. Its silence then neither
+// replaces a working path nor starts a lookup.
+func (e *Endpoint) ExpectSilence(remote i2p.Hash) {
+	if p := e.peer(remote); p != nil {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.path.waitingSince, p.silentSince = time.Time{}, time.Time{}
+	}
+}
+
 // pathFailedLocked records that data is sent, and reports whether it should take another path.
 func (p *Peer) pathFailedLocked(now time.Time) bool {
 	if p.path.waitingSince.IsZero() || now.Sub(p.sentAt) > exchangeGap {
 		p.path.waitingSince = now
 	}
 	waited := now.Sub(p.path.waitingSince)
-	return waited >= minPathTimeout && waited >= p.timeout(0, 2)
+	return p.path.failed || waited >= minPathTimeout && waited >= p.timeout(0, 2)
 }
 
 // chooseLocked makes sure that the path has a router and a lease. It keeps both while they work; with
@@ -60,7 +82,7 @@ func (p *Peer) pathFailedLocked(now time.Time) bool {
 func (p *Peer) chooseLocked(now time.Time, reroute bool) error {
 	way := &p.path
 	if reroute {
-		way.waitingSince = now
+		way.waitingSince, way.changedAt, way.failed = now, now, false
 	}
 	if reroute || way.flow == 0 {
 		way.flow = rand.Uint64()
@@ -69,7 +91,7 @@ func (p *Peer) chooseLocked(now time.Time, reroute bool) error {
 		others := p.endpoint.others(way.link)
 		switch {
 		case len(others) > 0 && (lost || rank(others[0]) < rank(way.link) || reroute && rank(others[0]) == rank(way.link)):
-			way.link, way.waitingSince = others[0], now
+			way.link, way.waitingSince, way.changedAt = others[0], now, now
 		case lost:
 			return ErrNoRouter
 		}

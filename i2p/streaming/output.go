@@ -149,6 +149,9 @@ func (st *Stream) transmitLocked(g *segment, now time.Duration) {
 		st.lost--
 		st.inFlight++
 	}
+	if g.sends > 1 {
+		st.pathFailedLocked()
+	}
 	if g.sends > 0 {
 		st.stack.counters.retransmits.Add(1)
 	}
@@ -183,6 +186,9 @@ func (st *Stream) sendSegmentLocked(g *segment) {
 		st.sendPacketLocked(&p)
 	case g.flags&FlagClose != 0:
 		st.sendPacketLocked(&p)
+		if st.receiver.closed && st.stack.paths != nil {
+			st.stack.paths.PeerDone(st.remote)
+		}
 	default:
 		p.Payload = nil
 		p.AppendTo(g.packet()[:0])
@@ -508,12 +514,20 @@ func (st *Stream) retransmitLocked(now time.Duration) {
 		st.endLocked(ErrTimeout, now)
 		return
 	}
+	st.pathFailedLocked()
 	if c.backoff > 1 {
 		st.markAllLostLocked()
 		c.restart(now)
 	}
 	st.resendOldestLocked(now)
 	st.setRetryLocked(now)
+}
+
+// pathFailedLocked asks for another path, unless the peer has a reason not to ack.
+func (st *Stream) pathFailedLocked() {
+	if paths := st.stack.paths; paths != nil && !st.receiver.closed && !st.choked {
+		paths.PathFailed(st.remote)
+	}
 }
 
 // resendOldestLocked repeats the oldest unacked segments, at most two, or sends a new one if

@@ -67,6 +67,15 @@ type Link interface {
 	Heard(from *Remote, via any)
 }
 
+// A PathLink is a Link that has several paths to a peer. The same rules apply to its methods.
+type PathLink interface {
+	Link
+	// PathFailed reports a retransmission timeout, or a packet that was lost twice.
+	PathFailed(to *Remote)
+	// PeerDone follows our CLOSE to a peer that has closed first. i2pd does not answer it.
+	PeerDone(to *Remote)
+}
+
 // A Config configures a Stack. Origin and Link must be set; the zero value of the other fields
 // is a working default.
 type Config struct {
@@ -200,6 +209,7 @@ func withinLimit(n, limit int) bool { return limit < 0 || n < limit }
 // nothing is signed, verified or sent with it.
 type Stack struct {
 	cfg      Config
+	paths    PathLink // nil if cfg.Link is none
 	self     *Remote
 	epoch    time.Time
 	segments segmentPool
@@ -262,6 +272,7 @@ func New(cfg Config) (*Stack, error) {
 		orphans:   make(map[uint32]*ending),
 	}
 	s.scratch.New = func() any { b := make([]byte, 0, 4096); return &b }
+	s.paths, _ = cfg.Link.(PathLink)
 	s.limiter.init(cfg.Limits)
 	return s, nil
 }

@@ -50,7 +50,7 @@ func (s *Server) connect(t *testing.T) *Conn {
 	return conn
 }
 
-// Whatever one client sends, the router serves the next.
+// After any input from one client, the router serves the next.
 func FuzzServer(f *testing.F) {
 	r := isolatedRouter(f)
 	self := r.Hash()
@@ -74,7 +74,7 @@ func FuzzServer(f *testing.F) {
 	})
 }
 
-// Whatever a router sends, the client gets a bounded number of leases and no forged LeaseSet.
+// For any input from a router, the client gets a bounded number of leases and no forged LeaseSet.
 func FuzzClient(f *testing.F) {
 	opened := frameOf(frameOpened, openReply{Version: version, Router: make([]byte, i2p.HashSize)})
 	f.Add(opened, slices.Concat(frameOf(frameTunnels, make([]byte, 1+20*i2p.Lease2Size)), frameOf(frameReceive, make([]byte, 9))))
