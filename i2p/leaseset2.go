@@ -332,6 +332,12 @@ func (ls *LeaseSet2) Verify() error {
 	return nil
 }
 
+// OfflineExpired reports whether ls is signed by a transient key that is no longer valid. Such a
+// LeaseSet must be rejected, although it passes Verify.
+func (ls *LeaseSet2) OfflineExpired() bool {
+	return ls.Offline != nil && !time.Now().Before(ls.Offline.Expires)
+}
+
 // usualSize is enough for 16 leases and an Ed25519 Destination, in bytes.
 const usualSize = 1536
 

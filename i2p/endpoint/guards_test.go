@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"encoding/binary"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -148,6 +149,23 @@ func TestFaultyRouter(t *testing.T) {
 				t.Fatalf("after %d losses the LeaseSet is dated %v ahead", i, ahead)
 			}
 			time.Sleep(50 * time.Millisecond)
+		}
+	})
+}
+
+// A router that confirms publications without making them is found out before the old leases end.
+func TestFalseConfirmation(t *testing.T) {
+	onWAN(t, 2, echo, func(t *testing.T, w *wan) {
+		good, faulty := w.routers[0], w.routers[1]
+		for range 20 {
+			time.Sleep(5 * time.Minute)
+			good.replaceTunnel(w.site)
+			faulty.replaceTunnel(w.site)
+			w.site.publisher.Report(faulty.link, []i2p.Lease{faulty.lease}, func(context.Context, []byte) error { return nil })
+			time.Sleep(25 * time.Second)
+			if ls, _ := good.FindLeaseSet(w.ctx, w.site.keys.Destination.Hash()); !slices.ContainsFunc(ls.Leases, good.lease.SameTunnel) {
+				t.Fatal("the netDB lacks the new leases")
+			}
 		}
 	})
 }

@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"maps"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
@@ -20,6 +22,9 @@ const (
 	warnAfter = 7
 	// verifyInterval is how often the netDB is asked whether it still has the LeaseSet, as by i2pd.
 	verifyInterval = 100 * time.Second
+	// crossCheckDelay replaces the first of these intervals if the netDB's previous LeaseSet would not
+	// last that long: a faulty router may have confirmed the new one falsely.
+	crossCheckDelay = 10 * time.Second
 	// publishTimeout is how long one router may try before another one does.
 	publishTimeout = time.Minute
 )
@@ -59,9 +64,17 @@ func (p *Publisher) startPublishing(ctx context.Context) (stop context.CancelFun
 func (p *Publisher) publish(ctx context.Context) {
 	failures := 0
 	for ctx.Err() == nil && !p.Retired() {
-		for _, publish := range p.publishFuncs() {
+		for _, router := range p.responsive() {
 			p.mu.Lock()
-			signed, leases := p.current, p.listed
+			r, signed, leases, delay := p.routers[router], p.current, p.listed, verifyInterval
+			if r == nil {
+				p.mu.Unlock()
+				continue
+			}
+			publish := r.publish
+			if len(p.routers) > 1 && !p.anyLiveLocked(p.confirmed, time.Now().Add(verifyInterval)) {
+				delay = crossCheckDelay
+			}
 			p.mu.Unlock()
 			attempt, cancel := context.WithTimeout(ctx, publishTimeout)
 			err := publish(attempt, signed)
@@ -71,9 +84,11 @@ func (p *Publisher) publish(ctx context.Context) {
 			}
 			if err == nil {
 				p.confirm(leases)
-				p.watch(ctx, signed)
+				if p.watch(ctx, signed, router, delay); ctx.Err() != nil || p.Retired() {
+					return
+				}
 				failures = 0
-				break
+				continue
 			}
 			p.mu.Lock()
 			p.status.Err = err
@@ -89,33 +104,34 @@ func (p *Publisher) publish(ctx context.Context) {
 	}
 }
 
-// publishFuncs returns those of the responsive routers, in random order.
-func (p *Publisher) publishFuncs() (funcs []PublishFunc) {
+// responsive returns the routers that are not suspected, in random order.
+func (p *Publisher) responsive() []any {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for name, r := range p.routers {
-		if !suspected(name) {
-			funcs = append(funcs, r.publish)
-		}
-	}
-	rand.Shuffle(len(funcs), func(i, j int) { funcs[i], funcs[j] = funcs[j], funcs[i] })
-	return funcs
+	routers := slices.DeleteFunc(slices.Collect(maps.Keys(p.routers)), suspected)
+	rand.Shuffle(len(routers), func(i, j int) { routers[i], routers[j] = routers[j], routers[i] })
+	return routers
 }
 
-// watch returns when the netDB no longer has a LeaseSet that was published: floodfills come and go.
-func (p *Publisher) watch(ctx context.Context, signed []byte) {
+// watch returns when the netDB no longer has a LeaseSet that was published: floodfills come and go. It
+// asks another router than the one that published it, first after delay.
+func (p *Publisher) watch(ctx context.Context, signed []byte, router any, delay time.Duration) {
+	publisher, _ := router.(*Link)
 	ls, _, err := i2p.ParseLeaseSet2(signed)
-	for err == nil {
+	for ; err == nil; delay = verifyInterval {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(verifyInterval):
+		case <-time.After(delay):
 		}
-		links := p.config.Endpoint.others(nil)
+		links := append(p.config.Endpoint.others(publisher), p.config.Endpoint.others(nil)...)
 		if len(links) == 0 {
 			continue
 		}
-		switch found, err := links[0].router.FindLeaseSet(ctx, ls.Destination.Hash()); {
+		lookup, cancel := context.WithTimeout(ctx, lookupTimeout)
+		found, err := links[0].router.FindLeaseSet(lookup, ls.Destination.Hash())
+		cancel()
+		switch {
 		case ctx.Err() != nil:
 			return
 		case errors.Is(err, i2p.ErrNotFound):

@@ -145,6 +145,9 @@ func (p *Publisher) signDraft(draft *i2p.LeaseSet2) (*i2p.LeaseSet2, []byte, err
 // signByKeys dates a LeaseSet, commits and signs it.
 func (p *Publisher) signByKeys(ls *i2p.LeaseSet2) ([]byte, error) {
 	ls.Destination, ls.Offline = p.config.Keys.Destination, p.config.Keys.Offline
+	if ls.OfflineExpired() {
+		return nil, fmt.Errorf("the offline signature of the keys has expired: %w", i2p.ErrInvalid)
+	}
 	ls.Published = time.Now().Truncate(time.Second)
 	if !ls.Published.After(p.version) && p.version.Sub(ls.Published) <= refusedAhead {
 		ls.Published = p.version.Add(time.Second)

@@ -37,7 +37,7 @@ func (x *Session) readLeaseSet(store []byte) *i2p.LeaseSet2 {
 		}
 	}
 	ours := func(key i2p.EncryptionKey) bool { return string(key.Key) == string(x.remote[:]) }
-	if !slices.ContainsFunc(ls.Keys, ours) || delegationExpired(ls) || ls.Verify() != nil {
+	if !slices.ContainsFunc(ls.Keys, ours) || ls.OfflineExpired() || ls.Verify() != nil {
 		return nil
 	}
 	x.vouched = true
@@ -49,11 +49,6 @@ func (x *Session) readLeaseSet(store []byte) *i2p.LeaseSet2 {
 // corrected.
 func replaces(ls, old *i2p.LeaseSet2) bool {
 	return ls.Published.After(old.Published) || time.Until(old.Published) > maxAhead && time.Until(ls.Published) <= maxAhead
-}
-
-// delegationExpired reports whether ls is signed by a transient key that is no longer valid.
-func delegationExpired(ls *i2p.LeaseSet2) bool {
-	return ls.Offline != nil && !time.Now().Before(ls.Offline.Expires)
 }
 
 // setLeaseSet keeps the remote's LeaseSet, also for a successor: many remotes publish none. The

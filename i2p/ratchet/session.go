@@ -140,7 +140,7 @@ type Options struct {
 func (x *Session) LeaseSet() *i2p.LeaseSet2 {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.leaseSet == nil || delegationExpired(x.leaseSet) {
+	if x.leaseSet == nil || x.leaseSet.OfflineExpired() {
 		return nil
 	}
 	return x.leaseSet

@@ -213,7 +213,7 @@ func (s *Sessions) SetLeaseSet(signed []byte) error {
 // To returns the session with the Destination of a LeaseSet, a new one if there is
 // none. The caller has checked the LeaseSet's signature.
 func (s *Sessions) To(ls *i2p.LeaseSet2) (*Session, error) {
-	if delegationExpired(ls) {
+	if ls.OfflineExpired() {
 		return nil, fmt.Errorf("LeaseSet with an expired offline signature: %w", i2p.ErrInvalid)
 	}
 	s.mu.Lock()

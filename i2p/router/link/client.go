@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/onelease/onelease/i2p"
 )
@@ -375,7 +374,7 @@ func (s *Session) FindLeaseSet(ctx context.Context, remote i2p.Hash) (*i2p.Lease
 	if err == nil {
 		err = ls.Verify()
 	}
-	if err == nil && ls.Offline != nil && !time.Now().Before(ls.Offline.Expires) {
+	if err == nil && ls.OfflineExpired() {
 		err = fmt.Errorf("LeaseSet with an expired offline signature: %w", i2p.ErrInvalid)
 	}
 	if err == nil && ls.Destination.Hash() != remote {

@@ -57,7 +57,7 @@ func checkLeaseSet(s i2np.DatabaseStore) (*i2p.LeaseSet2, error) {
 		return nil, err
 	case ls.Destination.Hash() != s.Key:
 		return nil, fmt.Errorf("LeaseSet of %v for %v: %w", ls.Destination, s.Key, i2p.ErrInvalid)
-	case ls.Offline != nil && !time.Now().Before(ls.Offline.Expires):
+	case ls.OfflineExpired():
 		return nil, fmt.Errorf("the offline signature expired at %v: %w", ls.Offline.Expires, i2p.ErrSignature)
 	}
 	return ls, nil

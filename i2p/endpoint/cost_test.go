@@ -1,0 +1,68 @@
+package endpoint_test
+
+import (
+	"os"
+	"path/filepath"
+	"runtime"
+	"runtime/debug"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease/i2p/payload"
+	"github.com/onelease/onelease/i2p/ratchet"
+	"github.com/onelease/onelease/internal/sessiontest"
+)
+
+// A cost is what a site spends on strangers. Allocations stand for processor time, which a test cannot
+// assert on.
+type cost struct{ diskEach, allocationsEach, heap int64 }
+
+// strangers sends a site first messages of that many new Destinations per second, for two seconds.
+func strangers(t *testing.T, perSecond int64) (c cost) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		store, err := ratchet.NewFileStore(dir, [32]byte{1})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer store.Close()
+		site := sessiontest.New(t, ratchet.Config{Store: store, MaxSessions: 150, MaxNewPerSecond: 2000}, nil)
+		l := site.Endpoint().Connect("", &sink{})
+		messages := make([][]byte, 2*perSecond)
+		for i := range messages {
+			messages[i] = sessiontest.New(t, ratchet.Config{}, nil).Message(site, payload.Payload{})
+		}
+		var before, after runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&before)
+		defer debug.SetMemoryLimit(debug.SetMemoryLimit(int64(before.Sys-before.HeapReleased) + 16<<20))
+		for _, m := range messages {
+			l.Receive(m)
+			time.Sleep(time.Second / time.Duration(perSecond))
+		}
+		time.Sleep(time.Second)
+		runtime.GC()
+		runtime.ReadMemStats(&after)
+		file, err := os.Stat(filepath.Join(dir, "sessions.1"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		n := int64(len(messages))
+		c = cost{file.Size() / n, int64(after.Mallocs-before.Mallocs) / n, int64(after.HeapAlloc) - int64(before.HeapAlloc)}
+		runtime.KeepAlive(messages)
+	})
+	return c
+}
+
+// At ten times the default limit of newcomers each costs the same, and MaxSessions bounds the memory.
+func TestStrangersCostIsConstant(t *testing.T) {
+	if testing.Short() {
+		t.Skip("2,200 handshakes")
+	}
+	usual, tenfold := strangers(t, 100), strangers(t, 1000)
+	t.Logf("100 a second: %+v; 1,000 a second: %+v", usual, tenfold)
+	if tenfold.diskEach > usual.diskEach*5/4 || tenfold.allocationsEach > usual.allocationsEach*5/4 || tenfold.heap > 150*30_000 {
+		t.Error("the cost grows with the load")
+	}
+}
