@@ -7,6 +7,7 @@ package likeness
 
 import (
 	"cmp"
+	"hash/maphash"
 	"slices"
 	"time"
 
@@ -39,7 +40,7 @@ const (
 // Rhythm, and those of others have another.
 type Rhythm struct{ renew, replace time.Duration }
 
-// NewRhythm makes the Rhythm of a number, which is the Destination's own.
+// NewRhythm makes the Rhythm of a number, which a site draws at each start.
 func NewRhythm(number uint64) Rhythm {
 	const steps = uint64(tick / time.Second)
 	return Rhythm{time.Duration(number%steps) * time.Second, time.Duration(number/steps%steps) * time.Second}
@@ -88,12 +89,16 @@ func PublishIn(last, now time.Time) time.Duration {
 	return 0
 }
 
+// tieSeed orders leases that expire in the same second. i2pd orders them by memory address, which is
+// stable while they live and unrelated to anything in the LeaseSet.
+var tieSeed = maphash.MakeSeed()
+
 // List returns the leases of a LeaseSet, given those of each router: up to 16, of each in turn
 // the one that lives longest. The newest is first, so that the order tells nothing of the
 // routers.
 func List(routers [][]i2p.Lease, now time.Time) []i2p.Lease {
 	newest := func(a, b i2p.Lease) int {
-		return cmp.Or(b.End.Compare(a.End), cmp.Compare(a.Tunnel, b.Tunnel))
+		return cmp.Or(cmp.Compare(b.End.Unix(), a.End.Unix()), cmp.Compare(maphash.Comparable(tieSeed, a.Tunnel), maphash.Comparable(tieSeed, b.Tunnel)))
 	}
 	lists := make([][]i2p.Lease, len(routers))
 	for i, leases := range routers {

@@ -11,13 +11,13 @@ var features = [...]string{
 	"leases", "leases, deviation", "gateways in the day", "gateways of the leases",
 	"time between LeaseSets", "time between them, deviation", "within a minute of the last",
 	"first to last end", "time to the last end", "time to the first end", "newest first",
-	"gateway kept", "gateway back", "LeaseSets", "ends in step",
+	"gateway kept", "gateway back", "LeaseSets", "ends in step", "ties by tunnel ID",
 }
 
 // look computes the features. An observer who has all LeaseSets can do all this.
 func look(day []leaseSet) site {
 	var leases, apart, spread, last, first numbers
-	var several, quick, sorted, fresh, kept, back, inStep float64
+	var several, quick, sorted, fresh, kept, back, inStep, ties, rising float64
 	seen, known := map[int]bool{}, map[int]bool{} // gateways and tunnels
 	var before leaseSet
 	for i, ls := range day {
@@ -43,7 +43,12 @@ func look(day []leaseSet) site {
 		for gateway := range gateways {
 			seen[gateway] = true
 		}
-		for _, l := range ls.leases[1:] {
+		for j, l := range ls.leases[1:] {
+			if previous := ls.leases[j]; previous.end == l.end {
+				if ties++; previous.tunnel < l.tunnel {
+					rising++
+				}
+			}
 			if (ls.leases[0].end-l.end)%tick == 0 {
 				inStep += 1 / float64(len(ls.leases)-1)
 			}
@@ -68,6 +73,6 @@ func look(day []leaseSet) site {
 		leases.mean(), leases.deviation(), float64(len(seen)), several / leases.n,
 		apart.mean(), apart.deviation(), quick / leases.n,
 		spread.mean(), last.mean(), first.mean(), sorted / leases.n,
-		kept / fresh, back / fresh, leases.n, inStep / leases.n,
+		kept / fresh, back / fresh, leases.n, inStep / leases.n, (rising + 1) / (ties + 2),
 	}
 }
