@@ -339,6 +339,8 @@ func (t *tunnelRouter) Built(hops []tunnel.Hop, took time.Duration, failed int, 
 	switch {
 	case err == nil:
 		r.peers.Accepted(routers, took)
+	case errors.Is(err, tunnel.ErrSlow):
+		r.peers.Slow(routers, took)
 	case took > r.health.sinceOutage(): // it began during a local outage
 	case errors.Is(err, tunnel.ErrNeighbour):
 		r.peers.Unreachable(routers[failed])

@@ -48,7 +48,7 @@ type Status struct {
 type BuildStats struct {
 	// NoConnection means that the hop next to us was unreachable; Failed is any other error.
 	Succeeded, Refused, TimedOut, NoConnection, Failed uint64
-	// Died counts tunnels that were built, and later failed their tests.
+	// Died counts tunnels that were built, and later failed their tests or became too slow.
 	Died uint64
 }
 
@@ -81,7 +81,7 @@ func (c *counters) built(err error) {
 		c.timedOut.Add(1)
 	case errors.Is(err, tunnel.ErrNeighbour):
 		c.noConnection.Add(1)
-	case errors.Is(err, tunnel.ErrDied):
+	case errors.Is(err, tunnel.ErrDied), errors.Is(err, tunnel.ErrSlow):
 		c.died.Add(1)
 	default:
 		c.failed.Add(1)

@@ -137,7 +137,7 @@ func (c *chooser) fits(p *peer, hops []*peer) bool {
 		return false // the far end exchanges messages with arbitrary routers
 	case c.networks && place == 0 && c.known.Crowded(p.Addresses):
 		return false
-	case c.share && c.Tunnels >= 3 && 3*(c.Used[p.hash]+1) > c.Tunnels+1:
+	case c.share && c.Used[p.hash] > 0 && 3*(c.Used[p.hash]+1) > c.Tunnels+1:
 		return false
 	case c.quarters && !c.Exploratory && !c.inQuarter(p, place):
 		return false

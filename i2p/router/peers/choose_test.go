@@ -124,3 +124,12 @@ func TestProfilesAge(t *testing.T) {
 		t.Error("an old profile stays in memory")
 	}
 }
+
+func TestSlowPeersLeaveTheFastTier(t *testing.T) {
+	w := newWorld(t, 0, nil)
+	w.Accepted(w.add(t, 30, "50.%d.0.1", "XR"), 3*time.Second)
+	slow := w.Fast()[:3]
+	if w.Slow(slow, 4*time.Second); slices.Contains(w.Fast(), slow[0]) {
+		t.Error("a hop of a congested tunnel is still fast")
+	}
+}

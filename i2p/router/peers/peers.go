@@ -113,6 +113,21 @@ func (t *Table) Accepted(routers []i2p.Hash, took time.Duration) {
 	}
 }
 
+// Slow records that a tunnel through these routers was congested, with the given round-trip time.
+// They rank lower until faster builds outweigh it.
+func (t *Table) Slow(routers []i2p.Hash, took time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, r := range routers {
+		t.answeredLocked(r, func(p *profile) {
+			p.Accepted /= 2
+			p.Refused += 1 / float64(len(routers))
+			p.Latency = max(p.Latency, took/time.Duration(len(routers)))
+		})
+	}
+	t.tiers.made = time.Time{}
+}
+
 // Declined records that a router refused a tunnel.
 func (t *Table) Declined(router i2p.Hash) {
 	t.mu.Lock()

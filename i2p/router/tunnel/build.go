@@ -301,6 +301,8 @@ type path struct {
 
 	rtt     rtt.Estimator // of the tests through it
 	passed  bool          // a test came back during the current round
+	fastest time.Duration // of those tests
+	slow    bool          // an outbound tunnel that is only used if there is no other
 	excused int           // consecutive failed rounds that congestion may explain
 
 	listed   bool      // for a LeaseSet; the rest is for such ones

@@ -88,6 +88,8 @@ type Pool struct {
 	rhythm likeness.Rhythm
 	alone  bool // no other pool has tunnels of the Destination
 
+	choosing sync.Mutex // makes concurrent builds see each other's hops; taken before mu
+
 	mu       sync.Mutex
 	listed   side // inbound tunnels in the LeaseSet
 	inbound  side // others
@@ -109,6 +111,7 @@ type side struct {
 	key      [32]byte // for the order of peers
 	given    []Hop
 	paths    []*path
+	chosen   [][]Hop     // of the builds in progress
 	started  []time.Time // the builds that have no result yet
 	failures int         // in a row
 	retry    time.Time   // no build begins before
@@ -363,6 +366,11 @@ func (p *Pool) buildAny(s *side, first bool) (*path, error) {
 		if hops, err = p.choose(s, length); err != nil {
 			return nil, err
 		}
+		defer func() {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			s.chosen = slices.DeleteFunc(s.chosen, func(other []Hop) bool { return &other[0] == &hops[0] })
+		}()
 	}
 	path, err := p.t.build(p.ctx, p, hops, s.inbound, p.asked(s))
 	if errors.Is(err, ErrNeighbour) && len(s.given) == 0 {
@@ -382,6 +390,8 @@ func (s *side) neighbour(hops []Hop) i2p.Hash {
 
 // choose asks the router for hops, and counts the one next to us.
 func (p *Pool) choose(s *side, length int) ([]Hop, error) {
+	p.choosing.Lock()
+	defer p.choosing.Unlock()
 	r := Request{
 		Inbound: s.inbound, Exploratory: p.cfg.Exploratory, Length: min(length, maxRecords-1),
 		Key:  s.key,
@@ -389,10 +399,13 @@ func (p *Pool) choose(s *side, length int) ([]Hop, error) {
 	}
 	p.mu.Lock()
 	r.Listed = p.placeLocked(s).listed
-	paths := p.pathsLocked(s.inbound)
-	r.Tunnels = len(paths)
-	for _, path := range paths {
-		for _, h := range path.hops {
+	tunnels := slices.Clone(s.chosen)
+	for _, path := range p.pathsLocked(s.inbound) {
+		tunnels = append(tunnels, path.hops)
+	}
+	r.Tunnels = len(tunnels)
+	for _, hops := range tunnels {
+		for _, h := range hops {
 			r.Used[h.Router]++
 		}
 	}
@@ -406,6 +419,9 @@ func (p *Pool) choose(s *side, length int) ([]Hop, error) {
 			return nil, fmt.Errorf("no hops for a tunnel: %w", ErrNoTunnel)
 		}
 		if p.t.neighbours.take(s.neighbour(hops), p.t.cfg.PerNeighbour) {
+			p.mu.Lock()
+			s.chosen = append(s.chosen, hops)
+			p.mu.Unlock()
 			return hops, nil
 		}
 	}
@@ -603,7 +619,8 @@ func (p *Pool) pickOutboundLocked(fits func(*path) bool) *path {
 	now := time.Now()
 	fresh := func(path *path) bool { return now.Before(path.renew) }
 	for _, rule := range []func(*path) bool{
-		func(path *path) bool { return fits(path) && fresh(path) }, fits, fresh, nil,
+		func(path *path) bool { return fits(path) && fresh(path) },
+		func(path *path) bool { return fits(path) && !path.slow }, fits, fresh, nil,
 	} {
 		if path := p.pickLocked(false, rule); path != nil {
 			return path

@@ -42,6 +42,8 @@ var (
 	ErrNeighbour = errors.New("no connection to the hop next to us")
 	// ErrDied: messages no longer pass a tunnel.
 	ErrDied = errors.New("a tunnel died")
+	// ErrSlow: an outbound tunnel takes much longer than the others of its pool.
+	ErrSlow = errors.New("a tunnel is congested")
 	// ErrClosed: the pool or all tunnels were closed.
 	ErrClosed = errors.New("tunnels closed")
 )
@@ -69,7 +71,8 @@ type Router interface {
 	Choose(Request) ([]Hop, error)
 	// Built reports how the build of a tunnel went and how long it took, for the
 	// peers' profiles: hop failed is to blame, or nobody in particular if it is -1.
-	// A tunnel that dies before its end is reported once more, with ErrDied.
+	// A tunnel that dies before its end is reported once more, with ErrDied. So is a
+	// congested one, with ErrSlow and its round-trip time.
 	Built(hops []Hop, took time.Duration, failed int, err error)
 }
 

@@ -21,6 +21,11 @@ const (
 	// which tests are delayed or lost. That excuses its outbound partner for maxExcused rounds.
 	busyRate   = 8
 	maxExcused = 3
+
+	// An outbound tunnel is congested if two tests in a row take slowFactor times as long as the
+	// round's fastest, and slowMargin longer.
+	slowFactor = 2
+	slowMargin = time.Second
 )
 
 // Doubt has the pool's tunnels tested at once: a remote did not answer, for one.
@@ -67,7 +72,7 @@ func (p *Pool) test() {
 	retests := map[*path]pair{}
 	p.mu.Lock()
 	for one := range tested {
-		if one.worksLocked() {
+		if one.worksLocked() && !lagsLocked(one, outs) {
 			continue
 		}
 		others := ins
@@ -85,6 +90,8 @@ func (p *Pool) test() {
 	for path, pair := range retests {
 		congested := !pair.in.passed && float64(pair.in.in.received.Load()) > busyRate*time.Since(start).Seconds()
 		switch {
+		case lagsLocked(path, outs) && !lagsBehindLocked(pair.in, ins):
+			p.demoteLocked(path)
 		case path.worksLocked() || path.dead || p.ctx.Err() != nil:
 		case congested && path.excused < maxExcused:
 			path.excused++
@@ -95,6 +102,32 @@ func (p *Pool) test() {
 			p.wake()
 		}
 	}
+}
+
+// lagsBehindLocked reports whether a tunnel passed this round much later than one of the others.
+func lagsBehindLocked(one *path, others []*path) bool {
+	return one.passed && slices.ContainsFunc(others, func(other *path) bool {
+		return other.passed && one.fastest > max(slowFactor*other.fastest, other.fastest+slowMargin)
+	})
+}
+
+// lagsLocked reports whether an outbound tunnel newly appears congested.
+func lagsLocked(one *path, outs []*path) bool {
+	return one.out != nil && !one.slow && lagsBehindLocked(one, outs)
+}
+
+// demoteLocked moves traffic off a congested outbound tunnel, and has it replaced. The number of such
+// tunnels is bounded, so that a visitor's load cannot make the pool try ever more neighbours.
+func (p *Pool) demoteLocked(slow *path) {
+	demoted := p.usableLocked(false, func(other *path) bool { return other.slow })
+	if len(demoted) >= p.outbound.quantity {
+		return
+	}
+	slow.slow, slow.renew = true, time.Now()
+	maps.DeleteFunc(p.byKey, func(_ uint64, other *path) bool { return other == slow })
+	p.t.cfg.Router.Built(slow.hops, slow.fastest, -1, ErrSlow)
+	p.t.log.Debug("tunnels: replacing a congested one", "rtt", slow.fastest, "hops", slow.routers())
+	p.wake()
 }
 
 // worksLocked reports whether anything has passed through the tunnel in the current round.
@@ -163,6 +196,9 @@ func (p *Pool) roundTrip(pair pair) {
 		took := time.Since(sent)
 		p.testRTT.Add(took)
 		for _, path := range []*path{pair.in, pair.out} {
+			if !path.passed || took < path.fastest {
+				path.fastest = took
+			}
 			path.passed, path.excused = true, 0
 			path.rtt.Add(took)
 		}

@@ -86,3 +86,29 @@ func TestFullSendQueue(t *testing.T) {
 		}
 	})
 }
+
+// Traffic leaves an outbound tunnel whose first hop is congested, and the others are kept.
+func TestCongestedOutbound(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newNetwork(t, 40, unlimited)
+		var congested atomic.Uint32
+		net.meddle = func(_, _ *node, m i2np.Message) (int, time.Duration) {
+			if m.Type == i2np.TypeTunnelData && tunnelNumber(m.Body) == congested.Load() {
+				return 1, 1500 * time.Millisecond
+			}
+			return 1, 0
+		}
+		p := startPool(t, net, PoolConfig{Inbound: 4, Outbound: 4})
+		slow := p.Outbound(0)
+		congested.Store(slow.number)
+		time.Sleep(time.Minute)
+		for key := range uint64(50) {
+			if p.Outbound(key) == slow {
+				t.Fatal("the congested tunnel is still used")
+			}
+		}
+		if _, out := p.Tunnels(); len(out) < 5 || net.order[0].built()[ErrSlow.Error()] != 1 {
+			t.Errorf("%d tunnels, results %v; want one replacement", len(out), net.order[0].built())
+		}
+	})
+}
