@@ -288,7 +288,7 @@ func (b *Balancer) rewind(ctx context.Context, now time.Time) error {
 	if !confirmed || !issued.NeedsRewind(date.Add(burst)) {
 		return nil
 	}
-	if _, err := b.cfg.Store.Apply(ctx, ledger.RewindDate(b.hash, issued.LastSeq, date)); err != nil {
+	if _, err := b.apply(ctx, ledger.RewindDate(b.hash, issued.LastSeq, date)); err != nil {
 		return fmt.Errorf("rewind a LeaseSet date in the future: %w", err)
 	}
 	b.log.Warn("the last LeaseSet was dated in the future: continuing from the present; check NTP",
