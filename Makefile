@@ -1,11 +1,11 @@
 # Onelease. `make help` lists the targets.
 
 # There are two sets of flags for the compiler, so that no package is compiled three times: $(RACE)
-# for tests, and $(PROGRAM) for programs, as packaging/build.sh and tests build them (test/programs),
-# and for tests with real routers.
+# for test-race, and $(PROGRAM) for all other tests and for programs, as packaging/build.sh and tests
+# build them (test/programs).
 # The race detector leaves out the arithmetic of cryptography, which shares nothing and would take
 # up to twenty times as long.
-RACE := GOFLAGS="$$GOFLAGS -race -gcflags=crypto/internal/fips140/...=-race=0 -gcflags=golang.org/x/crypto/...=-race=0"
+RACE := CGO_ENABLED=1 GOFLAGS="$$GOFLAGS -race -gcflags=crypto/internal/fips140/...=-race=0 -gcflags=golang.org/x/crypto/...=-race=0"
 PROGRAM := CGO_ENABLED=0 GOFLAGS='-trimpath -buildvcs=false'
 # By default a process with the race detector waits for a second before it ends.
 export GORACE ?= atexit_sleep_ms=0
@@ -31,31 +31,43 @@ build: ## Build bin/onelease
 demo: build ## Show the job: a site on three routers, and one killed during a download
 	@bin/onelease demo
 
-# Vet compiles nearly all that the tests need. Beside these, which often wait for clocks,
-# staticcheck takes what they leave of the processor.
+# Many tests wait for clocks, so more run at a time than there are cores, the longest first. Vet is
+# part of lint. TESTFLAGS takes further flags, such as -v.
 .PHONY: test
-test: vet ## Vet, staticcheck and all tests with -race (real routers: test-i2pd)
-	$(MAKE) -j2 tests staticcheck NICE='nice -n 19'
+test: ## The quick tests; needs only Go
+	$(PROGRAM) go test -vet=off -short -p 4 -parallel 4 $(TESTFLAGS) $(LONG) ./...
+	$(PROGRAM) go -C tools test -vet=off $(TESTFLAGS) ./...
 
-# The longest go first, and three at a time. Vet has looked at all by then; go test would do it
-# again, for the race detector's variant of each dependency.
-.PHONY: tests
-tests:
-	$(RACE) go test -vet=off -p 3 $(addprefix ./,$(LONG)) ./...
+LONG := $(addprefix ./,test/cluster cmd/onelease test/node backend/plugin raftstate balancer/cluster internal/demo i2p/simnet \
+	test/samconform test/sambridge plugins/sambridge test/docs test/embedmodule backend)
+# Simulations are limited by the processor, so only their short forms get the race detector.
+SIMULATIONS := $(wildcard ./test/simulated ./test/overload)
 
-LONG := test/cluster cmd/onelease test/node backend/plugin raftstate balancer/cluster internal/demo i2p/simnet test/samconform \
-	test/sambridge plugins/sambridge test/docs test/embedmodule backend
+.PHONY: test-race tests
+test-race: ## Quick and long tests with the race detector; needs a C compiler, and root for some
+	$(RACE) go test -vet=off -p 3 $(TESTFLAGS) $(LONG) $$(go list ./... | grep -v $(SIMULATIONS:.%=-e %))
+	$(RACE) go test -vet=off -short $(TESTFLAGS) $(SIMULATIONS)
+tests: test-race
+
+.PHONY: test-long
+test-long: ## Hours of a simulated network, and overload, on a virtual clock
+	$(PROGRAM) go test -vet=off -timeout 25m $(TESTFLAGS) $(SIMULATIONS)
+
+.PHONY: lint
+lint: vet staticcheck ## Vet and staticcheck on both modules, and shellcheck, which must be installed
+	.ci/lint
 
 .PHONY: vet
 vet:
-	GOGC=400 $(RACE) go vet ./...
+	GOGC=400 $(PROGRAM) go vet ./...
+	$(PROGRAM) go -C tools vet ./...
 
 .PHONY: staticcheck
 staticcheck: # with GOGC it takes a quarter less, and some more memory
-	tool=$$($(PROGRAM) $(NICE) $(TOOL) -n staticcheck) && GOGC=400 $(RACE) $(NICE) $$tool ./...
+	export GOGC=400 $(PROGRAM) && tool=$$($(TOOL) -n staticcheck) && $$tool ./... && cd tools && $$tool ./...
 
 # Without the race detector: with it the tests take the processor time that dozens of stock routers
-# beside them need. The same code runs with it in "test", on simulated routers.
+# beside them need. The same code runs with it in "test-race", on simulated routers.
 I2PD := ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -ldflags=-w -count=1 -p 1 -parallel 4 -timeout 18m -v
 
 .PHONY: test-i2pd
@@ -132,9 +144,18 @@ bench: ## Merge and sign, packets per second against a bare loop, raft commits, 
 bench-i2pd: routers ## Packets per second and round trips through real i2pd routers
 	ONELEASE_TEST=i2pd go test -run "^$$$$" -bench . -timeout 30m ./test/...
 
+.PHONY: bench-wan
+bench-wan: routers ## Onelease beside i2pd in three networks with latency: about an hour; flags in ARGS, see docs/performance.md
+	ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -v -timeout 0 -run '^$$' -bench '^BenchmarkWAN$$' -benchtime 1x ./test/wan -args -profiles 1,2,3 $(ARGS)
+
 .PHONY: soak
-soak: routers ## The long form of the tests: minutes where CI takes seconds
-	ONELEASE_SOAK=1 ONELEASE_TEST=i2pd go test -race -count=1 -p 1 -timeout 180m -v ./i2p/simnet ./raftstate ./test/... ./i2p/router/tunnel
+soak: routers soak-simulated ## The long form of the tests: minutes where CI takes seconds
+	ONELEASE_SOAK=1 ONELEASE_TEST=i2pd go test -race -count=1 -p 1 -timeout 180m -v ./i2p/simnet ./raftstate ./i2p/router/tunnel \
+		$$(go list ./test/... | grep -v /test/simulated)
+
+.PHONY: soak-simulated
+soak-simulated: ## Seven days of the simulated network
+	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 2h -v ./test/simulated
 
 .PHONY: fuzz
 fuzz: ## Every fuzz target for 20 s each, and property tests with new seeds
@@ -152,7 +173,7 @@ generate: ## Make the generated files anew
 check: vet staticcheck generated ## Format, vet, staticcheck, generated files up to date
 
 .PHONY: generated
-generated: generate # without vet and staticcheck, which are part of make test
+generated: generate # without vet and staticcheck, which are part of make lint
 	@test -z "$$(gofmt -l .)" || { echo "not formatted: run gofmt -w on"; gofmt -l .; exit 1; }
 	@git diff --exit-code --stat -- $(PROTOS:.proto=.pb.go) balancer/controlpb/control_grpc.pb.go \
 		balancer/cluster/clusterpb/cluster_grpc.pb.go backend/pluginpb/plugin_grpc.pb.go docs/sam.md docs/sam-extension.md docs/metrics.md docs/troubleshooting.md docs/configuration.md \
