@@ -10,7 +10,7 @@ import (
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 )
 
-// Whatever the leader sends, an owner has a key, and inherits only values that were sealed under their
+// After any messages, an owner has a key, and inherits only values that were sealed under their
 // own number.
 func FuzzMessages(f *testing.F) {
 	const key, value = 7, "a session"
