@@ -134,9 +134,7 @@ func (c *clustered) take(o ownership.Ownership) (*ownRouters, error) {
 	c.mu.Lock()
 	owned.cfg.Policy = c.policy
 	c.mu.Unlock()
-	if err := owned.expectRouters(); err != nil {
-		return nil, err
-	}
+	owned.expectRouters()
 	owned.publisher = endpoint.NewPublisher(endpoint.PublisherConfig{
 		Endpoint: c.endpoint, Sign: c.client.Sign, Unpublished: c.cfg.Service == nil, Log: c.cfg.Logger,
 	})

@@ -5,10 +5,10 @@ import (
 	"context"
 	"crypto/hkdf"
 	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"net"
 	"path/filepath"
 	"slices"
@@ -352,9 +352,7 @@ func prepareOwnRouters(note func(string, error), cfg *Config, store *solo.Store,
 		cfg.Logger.Warn("stored sessions are not resumed: recent visitors must start new ones", "reason", kept.Discarded())
 	}
 	o := &ownRouters{note: note, cfg: *cfg, store: store, program: epoch, sessions: kept, endpoint: endpoint.New(endpoint.Config{Sessions: sessions, Log: cfg.Logger})}
-	if err := o.expectRouters(); err != nil {
-		return nil, err
-	}
+	o.expectRouters()
 	publish.Keys, publish.Endpoint, publish.Commit, publish.Log = cfg.Keys, o.endpoint, o.commit, cfg.Logger
 	publish.Leases = cfg.listed
 	o.publisher = endpoint.NewPublisher(publish)
@@ -363,13 +361,9 @@ func prepareOwnRouters(note func(string, error), cfg *Config, store *solo.Store,
 }
 
 // expectRouters notes the routers that will be started, or connected to.
-func (o *ownRouters) expectRouters() error {
-	rhythm, err := o.secret("") // no router has that name
-	if err != nil {
-		return err
-	}
+func (o *ownRouters) expectRouters() {
 	if len(o.cfg.Routers) > 1 {
-		o.rhythm = binary.BigEndian.Uint64(rhythm[:])
+		o.rhythm = rand.Uint64() | 1 // new at each start, as i2pd's phases are; never 0
 	}
 	o.routers = map[string]*ownRouter{}
 	for _, r := range o.cfg.Routers {
@@ -379,7 +373,6 @@ func (o *ownRouters) expectRouters() error {
 	o.arrangeLocked(nil) // drained ones have a share too, for when they are back
 	o.resumeDrains()
 	o.arrangeLocked(nil)
-	return nil
 }
 
 // commit takes the right to sign a LeaseSet, as a balancer does: it is the newest of the

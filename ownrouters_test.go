@@ -154,9 +154,7 @@ func siteOn(t *testing.T, keys *i2p.Keys, dir string, names ...string) *ownRoute
 		o.cfg.Routers = append(o.cfg.Routers, Router{Name: name})
 	}
 	o.init()
-	if err := o.expectRouters(); err != nil {
-		t.Fatal(err)
-	}
+	o.expectRouters()
 	return o
 }
 

@@ -183,6 +183,7 @@ func (s *Server) find(q openRequest) (d *served, resumed bool, err error) {
 	case q.Length == 0 || old.spec == spec:
 		s.ended = slices.DeleteFunc(s.ended, func(d *served) bool { return d == old })
 		old.pool.List(q.Listed)
+		old.pool.SetRhythm(q.Rhythm)
 		return old, true, nil
 	default:
 		s.forgetLocked(old)

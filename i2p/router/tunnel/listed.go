@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/likeness"
 )
 
 // The tunnels in a Destination's LeaseSet are looked after at the times that package likeness has, so
@@ -23,6 +24,17 @@ func (p *Pool) List(tunnels int) {
 		p.listLocked(tunnels)
 		p.wake()
 	}
+}
+
+// SetRhythm changes PoolConfig.Rhythm for the tunnels built from now on. A restarted site needs it to
+// keep its old and new pools in step.
+func (p *Pool) SetRhythm(rhythm uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.alone = rhythm == 0; !p.alone {
+		p.rhythm = likeness.NewRhythm(rhythm)
+	}
+	p.wake()
 }
 
 // listLocked has another inbound tunnel beside a single one: the router needs one for answers, also while

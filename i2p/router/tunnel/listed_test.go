@@ -193,3 +193,18 @@ func TestListFewer(t *testing.T) {
 		}
 	})
 }
+
+// After SetRhythm, new leases expire in step with the new schedule.
+func TestSetRhythm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := startPool(t, newNetwork(t, 10, unlimited), PoolConfig{Inbound: 2, Outbound: 2, Rhythm: 1})
+		p.SetRhythm(7*15 + 7) // both phases are 7 s
+		time.Sleep(2*life + time.Minute)
+		waitFull(t, p, time.Minute)
+		for _, lease := range p.Leases() {
+			if phase := lease.End.Unix() % 15; phase != 7 {
+				t.Errorf("a lease expires at phase %d, want 7", phase)
+			}
+		}
+	})
+}

@@ -85,12 +85,11 @@ type Pool struct {
 	kick    chan struct{} // something changed: look after the tunnels
 	suspect chan struct{} // test the tunnels now
 
-	rhythm likeness.Rhythm
-	alone  bool // no other pool has tunnels of the Destination
-
 	choosing sync.Mutex // makes concurrent builds see each other's hops; taken before mu
 
 	mu       sync.Mutex
+	rhythm   likeness.Rhythm
+	alone    bool // no other pool has tunnels of the Destination
 	listed   side // inbound tunnels in the LeaseSet
 	inbound  side // others
 	outbound side
