@@ -135,8 +135,11 @@ func (w *world) upgrade(p *process, program string) {
 // the log, with the first so many balancers upgraded.
 func (w *world) checkFormats(upgraded int) {
 	w.t.Helper()
-	written := uint32(ledger.BaseVersion)
-	if upgraded == balancers {
+	written := oldFormat
+	switch upgraded {
+	case 0:
+		written = ledger.BaseVersion
+	case balancers:
 		written = newFormat
 	}
 	reply, err := w.askMembers()
