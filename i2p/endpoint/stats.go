@@ -63,7 +63,7 @@ func reasonOf(err error) dropReason {
 //	malformed          decrypted, but with an invalid payload
 //	session_error      any other failure of a session, such as a full disk
 //	no_leaseset        not sent: no lease of the remote is known
-//	no_tunnel          not sent: no router accepted it
+//	no_tunnel          not sent: no router has a tunnel, or room in its queue
 //	queue_full         not sent: too many wait for a handshake or lookup
 //	handshake_timeout  not sent: the remote did not complete the handshake
 func (e *Endpoint) Drops() map[string]uint64 {
