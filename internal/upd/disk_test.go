@@ -51,3 +51,18 @@ func TestDiskFailure(t *testing.T) {
 		}
 	})
 }
+
+// The log does not announce a site that is published but cannot answer.
+func TestUnreachableIsNotServed(t *testing.T) {
+	log := new(logtest.Buffer)
+	p := progress{site: &Site{log: slog.New(slog.NewTextHandler(log, nil))}, routers: map[string]routerProgress{}}
+	own := &onelease.OwnStatus{Routers: []onelease.OwnRouterStatus{{Name: "a", Up: true, Serving: true}}}
+	own.LeaseSet.Published, own.LeaseSet.Found, own.LeaseSet.Routers = time.Now(), time.Now(), 1
+	for _, own.Unreachable = range []error{os.ErrPermission, nil} {
+		l := new(state)
+		l.addOwnRouters(own, "")
+		if p.log(l); strings.Contains(log.String(), "the site is served") != (own.Unreachable == nil) {
+			t.Errorf("unreachable: %v; log:\n%s", own.Unreachable, log)
+		}
+	}
+}

@@ -259,7 +259,7 @@ func (p *progress) log(l *state) {
 		}
 	}
 	m := l.leader.GetMerged()
-	if m == nil {
+	if m == nil || l.diskErr != nil || l.own != nil && l.own.Unreachable != nil {
 		return
 	}
 	p.published = p.published || isPublished(l.leader)
