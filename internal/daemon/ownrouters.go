@@ -107,7 +107,9 @@ func CheckReachable(s *admin.Snapshot, own *onelease.OwnStatus) {
 		case r.Suspected:
 			s.Advise("serving "+r.Name, false, "", "the router is connected but unresponsive")
 		default:
-			s.Advise("serving "+r.Name, r.Serving, "it has tunnels", "the router has no tunnels for us: see its own status")
+			// Serving outlasts the last lease, which is harmless only while others serve.
+			serving := r.Serving && (len(r.Leases) > 0 || own.Unreachable == nil)
+			s.Advise("serving "+r.Name, serving, "it has tunnels", "the router has no tunnels for us: see its own status")
 		}
 	}
 }
