@@ -35,18 +35,17 @@ demo: build ## Show the job: a site on three routers, and one killed during a do
 # part of lint. TESTFLAGS takes further flags, such as -v.
 .PHONY: test
 test: ## The quick tests; needs only Go
-	$(PROGRAM) go test -vet=off -short -p 4 -parallel 4 $(TESTFLAGS) $(LONG) ./...
+	$(PROGRAM) go test -vet=off -short -p 4 $(TESTFLAGS) $(LONG) ./...
 	$(PROGRAM) go -C tools test -vet=off $(TESTFLAGS) ./...
 
 LONG := $(addprefix ./,test/cluster cmd/onelease test/node backend/plugin raftstate balancer/cluster internal/demo i2p/simnet \
 	test/samconform test/sambridge plugins/sambridge test/docs test/embedmodule backend)
-# Simulations are limited by the processor, so only their short forms get the race detector.
-SIMULATIONS := $(wildcard ./test/simulated ./test/overload)
+# Simulations are limited by the processor, so they run without the race detector.
+SIMULATIONS := ./test/simulated ./test/overload
 
 .PHONY: test-race tests
 test-race: ## Quick and long tests with the race detector; needs a C compiler, and root for some
 	$(RACE) go test -vet=off -p 3 $(TESTFLAGS) $(LONG) $$(go list ./... | grep -v $(SIMULATIONS:.%=-e %))
-	$(RACE) go test -vet=off -short $(TESTFLAGS) $(SIMULATIONS)
 tests: test-race
 
 .PHONY: test-long

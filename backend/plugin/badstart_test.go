@@ -12,6 +12,9 @@ import (
 
 // The error names the reason why a program does not become a ready plugin.
 func TestProgramsThatAreNoPlugins(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	for kind, want := range map[string]struct {
 		is   error
 		says string

@@ -99,6 +99,9 @@ func TestReloads(t *testing.T) {
 }
 
 func TestReloadOfWhatDoesNotStart(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	p := install(t, "good-1")
 	r := start(t, Config{Path: p.path, StartLimit: 3 * time.Second}, fast)
 	pid := r.untilRunning()

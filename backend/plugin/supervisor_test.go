@@ -36,6 +36,9 @@ func testStreams(t *testing.T, kind string) {
 }
 
 func TestKilledPluginIsBackWithinASecond(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	r := start(t, Config{Path: program(t, "good")}, fast)
 	open := r.node.await(t, echoPort)
 	echo(t, open, "hello")

@@ -16,6 +16,9 @@ import (
 // TestBackend is a backend with a plugin as an operator has it: it is started, upgraded
 // well and badly, killed and told to end, and the site is there all the time.
 func TestBackend(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	d := newDeployment(t)
 	d.join("backend", "worker")
@@ -231,6 +234,9 @@ func TestBackendsShare(t *testing.T) {
 // TestBackendReloadsItsFile: SIGHUP takes the settings that the file has, all or none, and
 // what the file has wrong or cannot change leaves the site as it is.
 func TestBackendReloadsItsFile(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	d := newDeployment(t)
 	file := filepath.Join(d.dir, "backend.toml")

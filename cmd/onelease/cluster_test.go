@@ -20,6 +20,9 @@ import (
 // TestSession is a cluster as an operator makes it, grows it, loses its leader,
 // and repairs it. Each balancer is a process.
 func TestSession(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	s := newSite(t)
 	s.add("b2")
@@ -88,6 +91,9 @@ func TestFollowerIsMissed(t *testing.T) {
 
 // TestOperator gives commands with a certificate of their own.
 func TestOperator(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	s := newSite(t)
 	s.join("operator", "alice")
@@ -185,6 +191,9 @@ func TestPassphrase(t *testing.T) {
 
 // TestRecover: of three, one is left; and then not even its state.
 func TestRecover(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	s := newSite(t)
 	s.add("b2")

@@ -54,6 +54,9 @@ func TestDrainWaitsForNoHungProcess(t *testing.T) {
 
 // TestDrainCluster: the same commands with the directory of a cluster's node ask its leader.
 func TestDrainCluster(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	d := newDeployment(t)
 	until(t, "the leader knows both frontends", func() bool {

@@ -16,6 +16,9 @@ import (
 // TestFrontendServes runs one beside a router of the embedded network: its
 // tunnels are in the LeaseSet that the leader signs, and backends can attach.
 func TestFrontendServes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	s := newSite(t)
 	s.join("frontend", "router-1")

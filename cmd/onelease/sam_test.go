@@ -162,6 +162,9 @@ func TestSAM(t *testing.T) {
 // TestSAMOnFrontends is a bridge whose routers are reached by a cluster's frontends, in
 // processes of their own. One is killed: sessions go on by the other.
 func TestSAMOnFrontends(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	s := newSite(t)
 	network := embedded.Start(embedded.Config{Names: []string{"zzz.i2p"}})

@@ -45,6 +45,9 @@ type textFile struct {
 // saved it. Text that a mail program, a word processor or a spreadsheet has changed is read as
 // meant, or the error names the file.
 func TestSavedFiles(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	for kind, file := range textFiles(t) {
 		original, err := os.ReadFile(file.path)

@@ -13,6 +13,9 @@ import (
 // TestUpReplaces: a second process takes a site over on other routers. Visitors stay with the first,
 // newcomers go to the second, and both say how it is.
 func TestUpReplaces(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	w := newUpWorld(t)
 	old, v := w.up(append(w.routers, "--site", page(t, "old"))...)
@@ -38,9 +41,8 @@ func TestUpReplaces(t *testing.T) {
 	}
 	next.says("the replaced site publishes no more")
 	old.says("another process publishes the site from now on")
-	newcomer := w.network.Remote()
 	until(t, "newcomers go to the second", func() bool {
-		got, err := getBy(newcomer, v.Destination, "/")
+		got, err := getBy(w.network.Remote(), v.Destination, "/") // one that came too early stays with the first
 		return got == "new" && err == nil
 	})
 	w.wantPage(v.Destination, "old") // to its visitor

@@ -43,6 +43,9 @@ func TestSettingsExitCode(t *testing.T) {
 // TestBadFiles: a role that cannot use a file ends with the exit code that keeps a service manager
 // from starting it again, and names the file.
 func TestBadFiles(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	dir, work := filepath.Join(t.TempDir(), "b1"), t.TempDir()
 	secret := secretFile(t, "battery staple")

@@ -114,6 +114,9 @@ func TestNothingKilled(t *testing.T) {
 
 // TestMerged is the naive merge, which must be seen to lose requests.
 func TestMerged(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	out, _, err := runDemo(t, config(20*time.Second, Merged, killNone), 0)
 	r := parse(t, out)
 	if !errors.Is(err, ErrLost) || r.LeaseSet.Leases != 12 || r.LeaseSet.Routers != 4 {

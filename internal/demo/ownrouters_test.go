@@ -12,6 +12,9 @@ import (
 
 // TestOwnRouters is `onelease demo --json`.
 func TestOwnRouters(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	dir := t.TempDir()
 	t.Setenv("TMPDIR", dir)
 	var object, story bytes.Buffer

@@ -258,6 +258,9 @@ func TestStandbyBackend(t *testing.T) {
 // that the first has moved them. TestStreamsSurvive has all strikes on both makes of router;
 // here the short form has each strike once.
 func TestRouterLostUnderTwoBackends(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	for _, test := range []struct {
 		name   string
 		short  string        // the rest of the name of the one that the short form has
@@ -422,6 +425,9 @@ func (s *site) stop() {
 // TestBackendWithoutKey has streams signed by a permission of the leader, whose
 // death in their midst they do not notice.
 func TestBackendWithoutKey(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *world) {
 		runs := &streamRuns{w: w}
 		s := w.startSite(runs)
@@ -444,6 +450,9 @@ func TestBackendWithoutKey(t *testing.T) {
 // TestTwoBackendsOfACluster: backends that know nothing of each other share the
 // visitors by the names in their certificates, and sign with keys of their own.
 func TestTwoBackendsOfACluster(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *world) {
 		runs := &streamRuns{w: w}
 		s := w.startSite(runs.on(webOne))

@@ -65,6 +65,9 @@ func offlineKeys(t *testing.T) *i2p.Keys {
 
 // Where routers take them, offline-signed keys serve and dial.
 func TestHostingOfflineKeys(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	inHosting(t, embedded.Config{Profile: simnet.JavaI2P}, onelease.HostingConfig{}, func(w *hostingWorld) {
 		server := w.open(onelease.Opening{Keys: offlineKeys(t), Publish: true})
 		serveEcho(t, server, 7)

@@ -205,6 +205,9 @@ func withoutPools(test func()) {
 // processes. One such process is killed, and comes back; then the other is. Streams
 // survive, and in the end nothing is left anywhere.
 func TestHostingElsewhere(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	withoutPools(func() { synctest.Test(t, hostElsewhere) })
 }
 

@@ -257,6 +257,9 @@ const refuge = "refuge"
 // no LeaseSet, and has all begin a new stream every few seconds. Without a refuge
 // those of the lost member wait for as long as their routers keep its session.
 func TestRefuge(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	for _, profile := range []simnet.Profile{simnet.I2PD245, simnet.I2PD258} {
 		for _, with := range []bool{false, true} {
 			name := profile.Name + map[bool]string{false: " without", true: " with"}[with]
@@ -321,6 +324,9 @@ func (r *streamRun) begin() time.Time {
 // LeaseSets are newer than all before, by a new term of the state that the directory
 // has, and remotes are answered.
 func TestNodeRestarts(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *world) {
 		cfg := w.config()
 		for i := range cfg.Routers {
@@ -358,6 +364,9 @@ func TestNodeRestarts(t *testing.T) {
 // three, and load another. Between, their member's LeaseSet runs out, and must
 // not before their router would begin a new session.
 func TestReturningVisitors(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	for _, profile := range []simnet.Profile{simnet.I2PD245, simnet.I2PD258} {
 		for _, with := range []bool{false, true} {
 			if !soak() && with != (profile.Name == simnet.I2PD258.Name) {
