@@ -1,0 +1,165 @@
+// Package overload runs the whole stack, NTCP2 with its queues and bandwidth limit included, on a
+// virtual clock and under more load than the site's router can carry.
+package overload
+
+import (
+	"context"
+	"io"
+	"log/slog"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/i2p/router/link"
+	"github.com/onelease/onelease/i2p/router/privatenet"
+	"github.com/onelease/onelease/internal/memconn"
+)
+
+const (
+	visitors  = 50
+	bandwidth = 256 << 10 // of the site's router: the default
+	minutes   = 2
+
+	// backlog is how far a sender writes ahead of its receiver. It is less than a stream's buffer,
+	// so that the test ends soon, but all together are still 25 s of the router's bandwidth.
+	backlog   = 128 << 10
+	blockSize = 8 << 10
+)
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// In each minute of overload the payload is at least half the bandwidth and the site is reachable.
+// When the load ends, every stream still works.
+func TestOverload(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
+	for _, direction := range []string{"upload", "download"} {
+		t.Run(direction, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { overload(t, direction == "upload") })
+		})
+	}
+}
+
+func overload(t *testing.T, upload bool) {
+	site, limited, hosting := start(t)
+	ln, err := site.Listen(80)
+	check(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+	check(t, site.Ready(ctx))
+
+	var received, finished atomic.Int64
+	var stop atomic.Bool
+	begin := make(chan struct{})
+	for range visitors {
+		visitor, err := hosting.Open(ctx, onelease.Opening{})
+		check(t, err)
+		sender, err := visitor.Host().DialContext(ctx, "tcp", site.Host().Destination().Base32()+":80")
+		check(t, err)
+		defer sender.Close()
+		receiver, err := ln.Accept()
+		check(t, err)
+		defer receiver.Close()
+		if !upload {
+			sender, receiver = receiver, sender
+		}
+		unread := make(chan struct{}, backlog/blockSize)
+		go func() {
+			<-begin
+			send(t.Context(), sender, unread, &stop)
+		}()
+		go func() {
+			if receive(receiver, unread, &received) {
+				finished.Add(1)
+			}
+		}()
+	}
+	close(begin)
+	for minute := range minutes {
+		time.Sleep(time.Minute)
+		rate, status := received.Swap(0)/60, site.OwnRouters()
+		t.Logf("minute %d: %d KiB/s, %d tunnels given up", minute+1, rate>>10, limited.Status().Builds.Died)
+		streams := site.Host().Stats().Streams
+		t.Logf("%d of %d packets were repeats", streams.Duplicates+streams.Retransmits, max(streams.PacketsIn, streams.PacketsOut))
+		if rate < bandwidth/2 || status.Unreachable != nil {
+			t.Errorf("%d of %d bytes a second; unreachable: %v", rate, bandwidth, status.Unreachable)
+		}
+	}
+	stop.Store(true)
+	for end := time.Now().Add(5 * time.Minute); finished.Load() < visitors; time.Sleep(time.Second) {
+		if time.Now().After(end) {
+			t.Fatalf("%d of %d transfers finished", finished.Load(), visitors)
+		}
+	}
+}
+
+// send writes blocks until stop. The last one begins with a 1.
+func send(ctx context.Context, conn net.Conn, unread chan<- struct{}, stop *atomic.Bool) {
+	for block := make([]byte, blockSize); block[0] == 0; {
+		select {
+		case unread <- struct{}{}:
+		case <-ctx.Done():
+			return
+		}
+		if stop.Load() {
+			block[0] = 1
+		}
+		if _, err := conn.Write(block); err != nil {
+			return
+		}
+	}
+}
+
+// receive reports whether the last block arrived.
+func receive(conn net.Conn, unread <-chan struct{}, count *atomic.Int64) bool {
+	for block := make([]byte, blockSize); block[0] == 0; <-unread {
+		if _, err := io.ReadFull(conn, block); err != nil {
+			return false
+		}
+		count.Add(blockSize)
+	}
+	return true
+}
+
+// start returns a site, its limited router, and a Hosting for visitors on an unlimited one.
+func start(t *testing.T) (*onelease.Node, *router.Router, *onelease.Hosting) {
+	t.Cleanup(func() { time.Sleep(time.Minute) }) // for connections to wind down
+	ctx, cancel := context.WithCancel(context.Background())
+	t.Cleanup(cancel)
+	log := slog.New(slog.DiscardHandler)
+	network, err := privatenet.Start(ctx, privatenet.Config{Dir: t.TempDir(), Routers: 12, Sockets: new(sockets)})
+	check(t, err)
+	t.Cleanup(func() { network.Close() })
+	config := network.Config("site", router.Config{Share: -1, Bandwidth: bandwidth})
+	info, err := router.Describe(config)
+	check(t, err)
+	home, err := network.Join(ctx, "visitors", router.Config{Share: -1, Siblings: []i2p.Hash{info.Hash()}})
+	check(t, err)
+	config.Siblings = []i2p.Hash{home.Hash()}
+	limited, err := network.Join(ctx, "site", config)
+	check(t, err)
+
+	serve := func(r *router.Router, hops int) []onelease.Router {
+		ln := memconn.Listen("router")
+		go link.Serve(ctx, ln, r, log)
+		return []onelease.Router{{Name: "a", Own: &onelease.OwnRouter{Length: hops, Dial: ln.Dial}}}
+	}
+	site, err := onelease.Start(onelease.Config{Dir: t.TempDir(), Logger: log, Routers: serve(limited, 2)})
+	check(t, err)
+	t.Cleanup(func() { site.Close() })
+	hosting, err := onelease.NewHosting(onelease.HostingConfig{Logger: log, Routers: serve(home, 1)})
+	check(t, err)
+	t.Cleanup(func() { hosting.Close() })
+	return site, limited, hosting
+}
