@@ -100,6 +100,9 @@ func (v *target) sam(says string) string {
 
 // TestManyConnections has more SAM clients than are served, that say nothing.
 func TestManyConnections(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	whileServing(t, func(v *target) {
 		for range 300 {
 			conn, err := v.node.Frontend("a").DialSAM(context.Background())

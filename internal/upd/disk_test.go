@@ -17,6 +17,9 @@ import (
 // On stock routers, a directory that cannot be written is named as the reason, is logged at a
 // modest rate, and needs no restart.
 func TestDiskFailure(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		network := embedded.Start(embedded.Config{Members: 1})
 		defer network.Close()

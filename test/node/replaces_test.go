@@ -24,6 +24,9 @@ import (
 // publish nothing download, and others read a page for half a minute to three before they load
 // another. None waits, and no download breaks.
 func TestReplaced(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	profiles := []simnet.Profile{simnet.I2PD245, simnet.JavaI2P}
 	if soak() { // TestOnlyRouterReplaced always has it
 		profiles = append(profiles, simnet.I2PD258)
@@ -39,6 +42,9 @@ func TestReplaced(t *testing.T) {
 // visitors that come back when their LeaseSet is about to end hold one that is newer than the old
 // node's, and wait until it has made another.
 func TestOnlyRouterReplaced(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	profiles := []simnet.Profile{simnet.I2PD258}
 	if soak() { // TestReplaced always has it
 		profiles = append(profiles, simnet.I2PD245)
@@ -151,6 +157,9 @@ func TestSuccessorLost(t *testing.T) {
 // TestOwnRoutersReplaced is the same above a router of Onelease, which both nodes use: a download goes
 // on, the visitor of the old node stays there, and a newcomer goes to the new one.
 func TestOwnRoutersReplaced(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	network, err := privatenet.Start(ctx, privatenet.Config{Dir: t.TempDir()})

@@ -274,6 +274,9 @@ func TestRouterHangs(t *testing.T) {
 // TestPublisherAway has the publisher's router gone for good: the leases run
 // out of the netDB, and remotes that are there already are served on.
 func TestPublisherAway(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	inService(t, func(w *world, finish func() tally.Requests) {
 		w.network.Router(publish).Kill()
 		w.until(3*time.Minute, "the LeaseSet has expired", func() bool { return w.leaseSet() == nil })

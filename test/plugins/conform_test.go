@@ -13,6 +13,9 @@ import (
 
 // Our own plugins do what is asked of others'.
 func TestConform(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	for pkg, settings := range map[string]string{
 		"plugins/echo/cmd/echo":   "",

@@ -47,6 +47,9 @@ func TestEcho(t *testing.T) {
 }
 
 func TestSite(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	root := t.TempDir()
 	if err := os.WriteFile(filepath.Join(root, "index.html"), []byte("<p>hello"), 0o600); err != nil {
@@ -59,6 +62,9 @@ func TestSite(t *testing.T) {
 }
 
 func TestProxy(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	target := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, "behind ", r.URL.Path) }))
 	defer target.Close()
@@ -70,6 +76,9 @@ func TestProxy(t *testing.T) {
 
 // The counter counts on after its process was killed.
 func TestCounter(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "visitors")
 	w := start(t, plugin.Config{

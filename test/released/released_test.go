@@ -145,6 +145,9 @@ func TestOneProcess(t *testing.T) {
 // Three balancers elect one of them. Two frontends and a backend with their certificates
 // serve the Destination with it; a guest and an operator are who they were.
 func TestCluster(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	dir, keys := copyOf(t, "cluster"), siteKeys(t)
 	local, err := cluster.StartLocal(t.Context(), cluster.LocalConfig{Dir: dir, Balancers: 3, Keys: keys, Logger: quiet(t)})
@@ -219,6 +222,9 @@ func TestBackup(t *testing.T) {
 
 // Sealed keys open, and the balancer works with them.
 func TestBalancerAlone(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	dir := copyOf(t, "alone")
 	secret, err := keystore.PassphraseFile(filepath.Join(dir, "passphrase"))

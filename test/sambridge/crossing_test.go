@@ -14,6 +14,9 @@ import (
 // TestCrossing has a client try everything on the sessions of another user, and of nobody's:
 // they are not there for it, and receive nothing meanwhile.
 func TestCrossing(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	w := startWorld(t, processConfig{Users: [][2]string{{"alice", "a"}, {"bob", "b"}}})
 	alice := w.victim(t, "USER=alice PASSWORD=a")
 	nobody := w.victim(t, "")

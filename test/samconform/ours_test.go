@@ -25,6 +25,9 @@ var ours struct {
 // TestOnelease runs the suite against our bridge on the embedded network. It must support
 // every row.
 func TestOnelease(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	for _, r := range examineOurs(t) {
 		t.Run(r.row.section+": "+r.row.says, func(t *testing.T) {
