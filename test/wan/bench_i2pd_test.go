@@ -87,7 +87,7 @@ func newComparison(w *world, specs []string) *comparison {
 	c.readers = w.newProxies("reader", 12)
 	c.strangers = w.newProxies("stranger", *strangers)
 	if *othersFlag {
-		c.others = []*visitor{w.newJavaVisitor(), w.newOneleaseVisitor()}
+		c.others = []*visitor{w.newJavaVisitor(3), w.newOneleaseVisitor()}
 	}
 	for _, spec := range specs {
 		c.sites = append(c.sites, w.newSite(spec))

@@ -15,7 +15,7 @@ import (
 	"github.com/onelease/onelease/test/javai2p"
 )
 
-// A visitor has a Destination of its own with three-hop tunnels, and opens a stream for each request.
+// A visitor has a Destination of its own, and opens a stream for each request.
 type visitor struct {
 	name   string
 	client *http.Client
@@ -47,11 +47,11 @@ func (w *world) newProxies(name string, n int) []*visitor {
 }
 
 // newJavaVisitor starts Java I2P in the test's own namespace, where package javai2p reaches it.
-func (w *world) newJavaVisitor() *visitor {
+func (w *world) newJavaVisitor(hops int) *visitor {
 	host, err := w.net.AddSelf(edgeLink)
 	w.check(err)
 	router := javai2p.Start(w.tb, w, javai2p.Config{Addrs: []netip.Addr{host.Addr}})[0]
-	return &visitor{"Java I2P", router.OpenVisitor(w.tb, javai2p.VisitorOptions{Hops: 3}).HTTPClient()}
+	return &visitor{"Java I2P", router.OpenVisitor(w.tb, javai2p.VisitorOptions{Hops: hops}).HTTPClient()}
 }
 
 // newOneleaseVisitor starts a client of "onelease sam" on an Onelease router.

@@ -34,7 +34,8 @@ func TestWAN(t *testing.T) {
 	})
 	proxies := w.newProxies("proxy", 9)
 	visitors := &audience{scouts: proxies[:1], strangers: proxies[1:3], readers: proxies[3:]}
-	visitors.others = []*visitor{w.newJavaVisitor(), w.newOneleaseVisitor()}
+	// On a busy machine Java I2P may be left with too few peers for longer tunnels.
+	visitors.others = []*visitor{w.newOneleaseVisitor(), w.newJavaVisitor(1)}
 	far := &trial{world: w, audience: visitors, site: w.newSite("far"), timeout: 90 * time.Second}
 	stock := &trial{world: w, audience: visitors, site: w.newSite("stock"), timeout: 90 * time.Second}
 

@@ -126,6 +126,16 @@ func (w *world) startHops() {
 		w.check(routers[i].Learn(slices.Concat(w.infos[:i], w.infos[i+1:])))
 		w.check(n.start())
 	}
+	// Java I2P forgets peers that it cannot reach at its start. i2pd opens its I2CP port last.
+	for i, n := range w.relays {
+		w.check(n.Await(ctx, "listen", func() error {
+			conn, err := n.host.Dial(ctx, routers[i].I2CPAddr())
+			if err != nil {
+				return err
+			}
+			return conn.Close()
+		}))
+	}
 }
 
 // describeHop returns the link and settings of hop i, which has the given rank by delay.
