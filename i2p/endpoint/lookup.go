@@ -189,7 +189,8 @@ func (e *Endpoint) askRouters(remote i2p.Hash) (*i2p.LeaseSet2, error) {
 			return a.ls, nil
 		}
 		if errors.Is(a.err, i2p.ErrNotFound) {
-			defer time.AfterFunc(max(time.Since(start), minSecondAnswerTimeout), cancel).Stop()
+			timer := time.AfterFunc(max(time.Since(start), minSecondAnswerTimeout), cancel)
+			defer timer.Stop()
 		}
 		errs = errors.Join(errs, a.err)
 	}
