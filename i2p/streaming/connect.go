@@ -212,6 +212,7 @@ func (s *Stack) acceptSYN(l *listener, remote *Remote, p *Packet, in *Inbound) {
 	// Destination. Unless it came by the peer's session, the peer gets only a SYN reply and the
 	// application no data, until the peer answers.
 	st.validated = p.NACKCount() == replayNACKs || in.Sender.Hash == remote.Hash
+	st.lossyPath = s.lossy.has(remote.Hash, s.now())
 	s.makeRoom(remote)
 	st.mu.Lock()
 	defer st.unlock(nil)

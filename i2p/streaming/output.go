@@ -81,26 +81,6 @@ func (st *Stream) nextSegmentLocked(now time.Duration) *segment {
 	return g
 }
 
-// replyLead is how long the SYN reply and one more packet are ahead of the others, unless they are
-// acked before. A packet that a router on the way has to repeat is overtaken by later ones, and
-// i2pd ends a stream at once if two packets come before the SYN reply (libi2pd/Streaming.cpp,
-// HandleNextPacket: the second one sets its timer again, which runs at that moment). i2pd itself
-// sends the second packet after 150 ms, and each of the next as much later.
-const replyLead = 150 * time.Millisecond
-
-// afterReplyLocked returns when the next packet may go that would be the third of a stream that we
-// accepted, 0 if it need not wait.
-func (st *Stream) afterReplyLocked() time.Duration {
-	if st.sent < 2 {
-		return 0
-	}
-	reply := st.queue.at(0)
-	if reply.flags&FlagSync == 0 || reply.acked || reply.sends > 1 {
-		return 0
-	}
-	return reply.sentAt + replyLead
-}
-
 // A CLOSE waits after the last ack for closeDelay, and the longer the more packets were sent, up to
 // maxCloseDelay. After a CLOSE i2pd's SAM bridge passes at most one more buffer of data to its client
 // and drops the rest; a router's own streams lose it too (libi2pd_client/SAM.cpp, HandleI2PReceive).
@@ -313,6 +293,7 @@ func (st *Stream) markNACKedLocked(p *Packet, now time.Duration) {
 		}
 		g := st.queue.at(int(at))
 		g.missing = inAck
+		st.noteLossLocked(now)
 		if c := &st.congestion; !g.acked && !g.lost && now-g.sentAt > 2*c.srtt+c.reorderWindow() {
 			st.markLostLocked(g)
 		}
@@ -517,6 +498,9 @@ func (st *Stream) retransmitLocked(now time.Duration) {
 	if st.state == open && !st.validated && c.backoff >= maxSyncs {
 		st.endLocked(ErrTimeout, now)
 		return
+	}
+	if st.una <= 1 && st.sent > 1 { // i2pd may have dropped the stream
+		st.noteLossLocked(now)
 	}
 	st.pathFailedLocked()
 	if c.backoff > 1 {

@@ -217,6 +217,7 @@ type Stack struct {
 	counters counters
 	pings    tokenBucket
 	resets   tokenBucket
+	lossy    lossyPeers
 	early    earlyPackets
 	faults   fault.Log
 	closed   atomic.Bool // set with the lock
@@ -274,6 +275,7 @@ func New(cfg Config) (*Stack, error) {
 	s.scratch.New = func() any { b := make([]byte, 0, 4096); return &b }
 	s.paths, _ = cfg.Link.(PathLink)
 	s.limiter.init(cfg.Limits)
+	s.lossy.last.Size = maxPeers
 	return s, nil
 }
 

@@ -48,6 +48,8 @@ type Stream struct {
 	origin            *datagram.Origin
 	validated         bool // the peer has proved that it wants the stream: nobody replays its SYN
 	gotReply          bool // the peer knows our ID
+	lossyPath         bool // an earlier stream with the peer saw a loss
+	sawLoss           bool
 	appClosed         bool // Close was called
 	readBy, writeBy   deadline
 
