@@ -125,6 +125,9 @@ var plans = map[string]Plan{
 		{Of: "onelease router", Each: true, Not: joinsPublic},
 		{Of: "onelease backend", Not: "cmd/onelease runs such backends on a private network"},
 	}},
+	"docs/performance.md": {Notes: []Note{
+		{Of: "make ", Each: true, Not: "it takes an hour; TestWAN runs the same network"},
+	}},
 	"docs/packaging.md": {Notes: []Note{
 		{Of: "make ", Each: true, Not: "packaging/test.sh is one of them"},
 		{Of: "onelease config example", Each: true, Not: "packaging/testunits.sh runs the units"},
