@@ -51,6 +51,7 @@ func BenchmarkWAN(b *testing.B) {
 	if program == "" {
 		program = programs.Build(b, "cmd/onelease")
 	}
+	logs := cmp.Or(*logsFlag, b.TempDir()) // that of a sub-benchmark is too long for socket paths
 	for number := range strings.SplitSeq(*profilesFlag, ",") {
 		p, err := strconv.Atoi(number)
 		if err != nil || profile(p) < withDelay || profile(p) > withChurn {
@@ -59,7 +60,7 @@ func BenchmarkWAN(b *testing.B) {
 		for i, group := range strings.Fields(*sitesFlag) {
 			name := fmt.Sprintf("profile%d-run%d", p, i+1)
 			b.Run(name, func(b *testing.B) {
-				dir := filepath.Join(cmp.Or(*logsFlag, b.TempDir()), name)
+				dir := filepath.Join(logs, name)
 				if _, err := os.Stat(dir); err == nil {
 					b.Fatalf("%s exists: choose another directory for -logs", dir)
 				}
