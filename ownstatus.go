@@ -10,7 +10,7 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 )
 
-// An OwnStatus is how a Destination above routers of Onelease is.
+// An OwnStatus is how a Destination on Onelease routers is.
 type OwnStatus struct {
 	// LeaseSet is the one that all routers share.
 	LeaseSet endpoint.PublisherStatus
