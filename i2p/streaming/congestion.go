@@ -113,6 +113,17 @@ func (c *congestion) baseRTT() time.Duration {
 // timeout returns the retransmission timeout with its backoff.
 func (c *congestion) timeout() time.Duration { return min(c.rto<<min(c.backoff, 6), c.maxTimeout()) }
 
+// keepBackoff keeps the backed-off timeout until there is a sample (Karn's algorithm). Otherwise a round
+// trip that has grown beyond the timeout is never measured, and everything is sent twice. It keeps two
+// doublings at most, since a longer silence is a pause or an outage.
+func (c *congestion) keepBackoff() {
+	kept := c.timeout()
+	if c.srtt > 0 {
+		kept = min(kept, 4*(c.srtt+max(4*c.rttvar, ackDelay)))
+	}
+	c.rto = kept
+}
+
 func (c *congestion) maxTimeout() time.Duration { return max(maxRTO, 2*c.srtt) }
 
 // resendDelay returns the header field of that name, in seconds. No receiver uses it, but before the

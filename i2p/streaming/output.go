@@ -324,10 +324,8 @@ func (st *Stream) measureLocked(oldest, newest *segment, n int, now time.Duratio
 	if oldest.sends == 1 && newest.sends == 1 {
 		st.congestion.sample(now, now-oldest.sentAt, rtt)
 		st.congestion.unreliable = st.congestion.unreliable || oldest.flags&FlagSync != 0
-	} else if !st.choked { // timeouts during a pause say nothing about the path
-		// Karn's algorithm: keep the backed-off timeout until there is a sample. Otherwise a round
-		// trip that has grown beyond the timeout is never measured, and all is sent twice.
-		st.congestion.rto = st.congestion.timeout()
+	} else {
+		st.congestion.keepBackoff()
 	}
 	if newest.sends == 1 || rtt >= st.congestion.baseRTT()/2 {
 		if newest.sentAt >= st.newestSent {
