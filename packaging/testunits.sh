@@ -22,7 +22,7 @@ inside() {
 	as onelease plugin add /site --open-files 4096 >/dev/null
 	echo '<h1>still here</h1>' >/srv/www/index.html
 	chmod 755 /srv /srv/www
-	head -c 2M /dev/urandom >/srv/www/large
+	head -c 6M /dev/urandom >/srv/www/large
 	chmod 644 /srv/www/*
 	settings sam <<-X
 		admin = "unix:/run/onelease/sam.sock"
@@ -107,7 +107,7 @@ edit() {
 ends() {
 	local fetch
 	edit onelease-up@site TimeoutStopSec=2
-	curl -sSf --max-time 60 --limit-rate 200k --proxy http://127.0.0.1:4444 "http://$1/large" | cmp - /srv/www/large &
+	curl -sSf --max-time 90 --limit-rate 400k --proxy http://127.0.0.1:4444 "http://$1/large" | cmp - /srv/www/large &
 	fetch=$!
 	await "a stream is open" open_stream
 	SECONDS=0

@@ -65,7 +65,7 @@ const ofRouters = (c) => /^(router|router .*|frontends|all-frontends)$/.test(c.n
 const phrases = {
   balancer: "no balancer can be reached", clock: "this machine's clock is wrong", drain: "it was taken out of service", leader: "nobody leads the balancers",
   leaseset: "there is no valid LeaseSet", members: "no router that serves is up", peers: "it has no peers", publishers: "no router that publishes is up",
-  tunnels: "there are no tunnels",
+  seeds: "it has no peers that work as floodfills", tunnels: "there are no tunnels",
 };
 
 // problemOf is a check that fails in a few words, and why it does or what to do.
