@@ -16,6 +16,11 @@ func TestBackendKilled(t *testing.T) {
 	cfg.Backends = 2
 	out, progress, err := runDemo(t, cfg, 0)
 	r := parse(t, out)
+	if err == nil && r.Streams.BackendLost == r.Streams.Opened {
+		// Eight random Destinations all hash to one backend in 1 run of 128.
+		out, progress, err = runDemo(t, cfg, 0)
+		r = parse(t, out)
+	}
 	if err != nil || r.Requests.Lost > 0 || !r.LeaseSet.InNetDB {
 		t.Errorf("%v, requests %+v", err, r.Requests)
 	}
