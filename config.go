@@ -127,7 +127,7 @@ type Config struct {
 	Logger *slog.Logger
 
 	options i2p.Mapping // of a SAM session on Onelease routers
-	listed  int         // tunnels in the LeaseSet, above routers of Onelease: 5 if 0
+	listed  int         // tunnels in the LeaseSet, on Onelease routers: 5 if 0
 }
 
 // ErrConfig says that a Config cannot work; the message names the field.

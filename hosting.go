@@ -91,7 +91,7 @@ type Hosting struct {
 	past   past
 
 	neighbors backend.Neighbors
-	visitor   *Hosted    // looks up others above routers of Onelease, else nil
+	visitor   *Hosted    // looks up others on Onelease routers, else nil
 	drops     dropTotals // on Onelease routers
 	lines     part       // to routers and Frontends; they end last
 }

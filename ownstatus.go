@@ -17,7 +17,7 @@ type OwnStatus struct {
 	// Routers are in the order of Config.
 	Routers []OwnRouterStatus
 	// Owner is the backend that owns the Destination, if Config has a Cluster; empty while none is
-	// known. StandsBy says that it is another one: this Node uses no router then.
+	// known. StandsBy means that it is another one: this Node uses no router then.
 	Owner    string
 	StandsBy bool
 	// Copies is how many of the owner's sessions with visitors this Node has then.
@@ -31,16 +31,16 @@ type OwnStatus struct {
 // An OwnRouterStatus is what a Node knows of one of its own routers.
 type OwnRouterStatus struct {
 	Name string
-	// Up says that the router takes messages. It has tunnels some seconds later: Leases are
+	// Up means that the router takes messages. It has tunnels some seconds later: Leases are
 	// its inbound ones.
 	Up     bool
 	Leases []i2p.Lease
-	// Serving says that visitors can come by it. It may have no lease for a moment, while others have:
+	// Serving means that visitors can come by it. It may have no lease for a moment, while others have:
 	// one that was lost is replaced as slowly as on i2pd.
 	Serving bool
 	// Err is why it is not Up.
 	Err error
-	// Draining says that it was taken out of service, by Node.Drain.
+	// Draining means that it was taken out of service, by Node.Drain.
 	Draining bool
 	// Traffic counts what came and went by the router.
 	Traffic endpoint.RouterStats

@@ -11,7 +11,7 @@ import (
 )
 
 // A Publisher makes the LeaseSets of a Destination whose keys are in this process: one
-// of all routers' tunnels, signed anew whenever they change. In a cluster the balancers'
+// of all routers' tunnels, signed again whenever they change. In a cluster the balancers'
 // leader does that instead.
 type Publisher struct {
 	config  PublisherConfig
@@ -32,7 +32,7 @@ type Publisher struct {
 	// confirmed are the leases that the netDB had last; findable is when one of them was last live.
 	confirmed []i2p.Lease
 	findable  time.Time
-	hidden    bool // current says that it is not published
+	hidden    bool // current is marked unpublished
 	stale     bool // another LeaseSet is due, even if no lease has changed
 	urgent    bool // the netDB must have it at once
 	status    PublisherStatus

@@ -22,7 +22,7 @@ type Request struct {
 	// Used is in how many of Tunnels living tunnels each peer takes part.
 	Used    map[i2p.Hash]int
 	Tunnels int
-	// Listed says that the far end will be in a LeaseSet. It is drawn from all usable peers then, not
+	// Listed means that the far end will be in a LeaseSet. It is drawn from all usable peers then, not
 	// from the fast ones: as on i2pd a gateway seldom comes back.
 	Listed bool
 	// Busy are peers that can't be the hop next to us now.
