@@ -38,7 +38,7 @@ test: ## The quick tests; needs only Go
 	$(PROGRAM) go test -vet=off -short -p 4 $(TESTFLAGS) $(LONG) ./...
 	$(PROGRAM) go -C tools test -vet=off $(TESTFLAGS) ./...
 
-LONG := $(addprefix ./,test/cluster cmd/onelease test/node backend/plugin raftstate balancer/cluster internal/demo i2p/simnet \
+LONG := $(addprefix ./,test/cluster cmd/onelease test/node backend/plugin raftstate balancer/cluster internal/app/demo i2p/simnet \
 	test/samconform test/sambridge plugins/sambridge test/docs test/embedmodule backend)
 # Simulations are limited by the processor, so they run without the race detector.
 SIMULATIONS := ./test/simulated ./test/overload
@@ -164,7 +164,7 @@ fuzz: ## Every fuzz target for 20 s each, and property tests with new seeds
 generate: ## Make the generated files anew
 	$(PROGRAM) go -C tools run ./protogen -root .. $(PROTOS)
 	$(PROGRAM) go test -vet=off ./i2p/sam -run '^TestDocs$$' -count=1 -update >/dev/null
-	$(PROGRAM) go test -vet=off ./internal/doctor -run '^TestDocs$$' -count=1 -update >/dev/null
+	$(PROGRAM) go test -vet=off ./internal/app/doctor -run '^TestDocs$$' -count=1 -update >/dev/null
 	$(PROGRAM) go test -vet=off ./internal/admin -run '^TestDocs$$' -count=1 -update >/dev/null
 	$(PROGRAM) go test -vet=off ./cmd/onelease -run '^TestConfigDocs$$' -count=1 -update-config >/dev/null
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/onelease/onelease/internal/doctor"
+	"github.com/onelease/onelease/internal/app/doctor"
 )
 
 // A diagnosis is a report of doctor, and how it ended.

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onelease/onelease/internal/doctor"
-	"github.com/onelease/onelease/internal/upd"
+	"github.com/onelease/onelease/internal/app/doctor"
+	"github.com/onelease/onelease/internal/app/upd"
 )
 
 // tenNames are the page's, of tenMembers.

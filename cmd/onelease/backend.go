@@ -17,8 +17,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/backend/plugin/catalog"
-	"github.com/onelease/onelease/internal/daemon"
-	"github.com/onelease/onelease/internal/routers"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/internal/strict"
 )
 

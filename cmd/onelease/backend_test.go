@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/daemon"
+	"github.com/onelease/onelease/internal/app/daemon"
 )
 
 // TestBackend is a backend with a plugin as an operator has it: it is started, upgraded

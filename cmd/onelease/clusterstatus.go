@@ -13,7 +13,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/controlpb"
-	"github.com/onelease/onelease/internal/watch"
+	"github.com/onelease/onelease/internal/app/watch"
 )
 
 // errDegraded makes the command fail after it has shown the problems.

@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/demo"
-	"github.com/onelease/onelease/internal/samd"
+	"github.com/onelease/onelease/internal/app/demo"
+	"github.com/onelease/onelease/internal/app/samd"
 )
 
 const demoLong = `Demo shows what Onelease is for, within 20 seconds: a site is on three routers, a

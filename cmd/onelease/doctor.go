@@ -18,17 +18,17 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/daemon"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/doctor"
+	"github.com/onelease/onelease/internal/app/routers"
+	"github.com/onelease/onelease/internal/app/samd"
+	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/dialer"
-	"github.com/onelease/onelease/internal/doctor"
 	"github.com/onelease/onelease/internal/nodedir"
 	"github.com/onelease/onelease/internal/pki"
-	"github.com/onelease/onelease/internal/routers"
-	"github.com/onelease/onelease/internal/samd"
 	"github.com/onelease/onelease/internal/strict"
-	"github.com/onelease/onelease/internal/upd"
 	"github.com/onelease/onelease/internal/userfile"
-	"github.com/onelease/onelease/internal/watch"
 )
 
 const doctorLong = `Doctor checks a setup, before it runs and while it does, and names a cure for each problem

@@ -12,9 +12,9 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/daemon"
-	"github.com/onelease/onelease/internal/doctor"
-	"github.com/onelease/onelease/internal/samd"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/doctor"
+	"github.com/onelease/onelease/internal/app/samd"
 	"github.com/onelease/onelease/test/embedded"
 )
 

@@ -11,9 +11,9 @@ import (
 
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/controlpb"
-	"github.com/onelease/onelease/internal/daemon"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/upd"
 	"github.com/onelease/onelease/internal/nodedir"
-	"github.com/onelease/onelease/internal/upd"
 )
 
 func siteDrainCommand() *cobra.Command {

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/daemon"
-	"github.com/onelease/onelease/internal/upd"
-	"github.com/onelease/onelease/internal/watch"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/watch"
 )
 
 func TestDrainedOver(t *testing.T) {

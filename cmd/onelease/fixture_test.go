@@ -20,7 +20,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/daemon"
+	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/logtest"
 	siteplugin "github.com/onelease/onelease/plugins/site"
 	"github.com/onelease/onelease/test/embedded"

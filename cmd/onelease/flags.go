@@ -21,12 +21,12 @@ import (
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/daemon"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/routerd"
+	"github.com/onelease/onelease/internal/app/samd"
+	"github.com/onelease/onelease/internal/app/upd"
 	"github.com/onelease/onelease/internal/hostport"
 	"github.com/onelease/onelease/internal/pki"
-	"github.com/onelease/onelease/internal/routerd"
-	"github.com/onelease/onelease/internal/samd"
-	"github.com/onelease/onelease/internal/upd"
 	"github.com/onelease/onelease/internal/userfile"
 )
 

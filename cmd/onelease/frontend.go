@@ -18,10 +18,10 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/frontend/guest"
 	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/internal/dialer"
 	"github.com/onelease/onelease/internal/dirlock"
 	"github.com/onelease/onelease/internal/pki"
-	"github.com/onelease/onelease/internal/routers"
 	"github.com/onelease/onelease/internal/strict"
 	"github.com/onelease/onelease/internal/userfile"
 )

@@ -17,7 +17,7 @@ import (
 
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/backend/plugin/catalog"
-	"github.com/onelease/onelease/internal/daemon"
+	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/strict"
 	"github.com/onelease/onelease/internal/userfile"
 )

@@ -19,13 +19,13 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/daemon"
-	"github.com/onelease/onelease/internal/demo"
-	"github.com/onelease/onelease/internal/routerd"
-	"github.com/onelease/onelease/internal/samd"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/demo"
+	"github.com/onelease/onelease/internal/app/routerd"
+	"github.com/onelease/onelease/internal/app/samd"
+	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/strict"
-	"github.com/onelease/onelease/internal/upd"
-	"github.com/onelease/onelease/internal/watch"
 )
 
 var recordReleased = flag.Bool("record-released", false, "write commands.txt anew: only for what was never released")

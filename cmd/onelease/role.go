@@ -21,13 +21,13 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/frontend/guest"
 	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/daemon"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/routerd"
+	"github.com/onelease/onelease/internal/app/samd"
+	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/notify"
-	"github.com/onelease/onelease/internal/routerd"
-	"github.com/onelease/onelease/internal/samd"
 	"github.com/onelease/onelease/internal/strict"
-	"github.com/onelease/onelease/internal/upd"
-	"github.com/onelease/onelease/internal/watch"
 )
 
 // A role is a command whose process runs on, and which can be configured by a file.

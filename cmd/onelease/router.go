@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/routerd"
+	"github.com/onelease/onelease/internal/app/routerd"
 )
 
 const routerLong = `Router runs an I2P router of Onelease, until SIGINT or SIGTERM: no i2pd and no Java I2P

@@ -13,9 +13,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/onelease/onelease/internal/app/routers"
+	"github.com/onelease/onelease/internal/app/samd"
 	"github.com/onelease/onelease/internal/pki"
-	"github.com/onelease/onelease/internal/routers"
-	"github.com/onelease/onelease/internal/samd"
 	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/plugins/sambridge"
 )

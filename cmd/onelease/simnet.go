@@ -18,7 +18,7 @@ import (
 
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/demo"
+	"github.com/onelease/onelease/internal/app/demo"
 	"github.com/onelease/onelease/internal/dialer"
 	"github.com/onelease/onelease/internal/memconn"
 	"github.com/onelease/onelease/internal/simproxy"

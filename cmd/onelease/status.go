@@ -14,12 +14,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/daemon"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/samd"
+	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/nodedir"
 	"github.com/onelease/onelease/internal/pki"
-	"github.com/onelease/onelease/internal/samd"
-	"github.com/onelease/onelease/internal/upd"
-	"github.com/onelease/onelease/internal/watch"
 )
 
 // errNotReady makes the command fail after it has shown why.

@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/daemon"
-	"github.com/onelease/onelease/internal/routers"
-	"github.com/onelease/onelease/internal/upd"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/routers"
+	"github.com/onelease/onelease/internal/app/upd"
 )
 
 var upLong = `Up puts a site on several routers of this machine, until SIGINT or SIGTERM: the balancer,

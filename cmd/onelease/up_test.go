@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/upd"
+	"github.com/onelease/onelease/internal/app/upd"
 	"github.com/onelease/onelease/test/embedded"
 )
 

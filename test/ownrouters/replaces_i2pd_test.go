@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/daemon"
-	"github.com/onelease/onelease/internal/upd"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/upd"
 	"github.com/onelease/onelease/test/i2pd"
 )
 

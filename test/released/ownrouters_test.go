@@ -17,8 +17,8 @@ import (
 	"github.com/onelease/onelease/i2p/router/netdb"
 	"github.com/onelease/onelease/i2p/router/peers"
 	"github.com/onelease/onelease/i2p/router/privatenet"
+	"github.com/onelease/onelease/internal/app/routerd"
 	"github.com/onelease/onelease/internal/linktest"
-	"github.com/onelease/onelease/internal/routerd"
 )
 
 func check(t *testing.T, err error) {

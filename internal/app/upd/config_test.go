@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/daemon"
+	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/strict"
 )
 

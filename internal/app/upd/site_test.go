@@ -18,10 +18,10 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/internal/admin"
 	"github.com/onelease/onelease/internal/admin/admintest"
-	"github.com/onelease/onelease/internal/daemon"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/routerd"
+	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/logtest"
-	"github.com/onelease/onelease/internal/routerd"
-	"github.com/onelease/onelease/internal/watch"
 	"github.com/onelease/onelease/test/embedded"
 )
 

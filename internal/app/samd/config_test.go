@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/routers"
+	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/internal/strict"
 )
 

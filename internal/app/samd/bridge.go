@@ -14,8 +14,8 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/daemon"
-	"github.com/onelease/onelease/internal/routers"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/plugins/sambridge"
 )

@@ -14,8 +14,8 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/daemon"
-	"github.com/onelease/onelease/internal/watch"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/watch"
 )
 
 // A Status has the status of each part of a site, as if it ran by itself.

@@ -12,7 +12,7 @@ import (
 
 var update = flag.Bool("update", false, "write the generated table of docs/troubleshooting.md")
 
-const page = "../../docs/troubleshooting.md"
+const page = "../../../docs/troubleshooting.md"
 
 // The block is between these, in a page that is otherwise written by hand.
 var block = regexp.MustCompile(`(?s)(<!-- generated: checks; see make generate -->\n).*?(<!-- end -->)`)

@@ -10,7 +10,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/routers"
+	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/internal/strict"
 )
 

@@ -18,7 +18,7 @@ import (
 	"github.com/onelease/onelease/balancer/solo"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/daemon"
+	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/raftstate/ledger"
 )

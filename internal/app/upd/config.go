@@ -12,8 +12,8 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/daemon"
-	"github.com/onelease/onelease/internal/routers"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/internal/strict"
 	"github.com/onelease/onelease/internal/userfile"
 )

@@ -13,8 +13,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/simnet"
+	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/memconn"
-	"github.com/onelease/onelease/internal/watch"
 )
 
 const day = 24 * time.Hour

@@ -30,7 +30,7 @@ import (
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/daemon"
+	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/nodedir"
 	"github.com/onelease/onelease/internal/userfile"
 )

@@ -14,7 +14,7 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/daemon"
+	"github.com/onelease/onelease/internal/app/daemon"
 )
 
 // A Process is a router with its sockets.

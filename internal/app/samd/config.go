@@ -14,9 +14,9 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/internal/dialer"
 	"github.com/onelease/onelease/internal/pki"
-	"github.com/onelease/onelease/internal/routers"
 	"github.com/onelease/onelease/internal/strict"
 	"github.com/onelease/onelease/internal/userfile"
 )

@@ -9,7 +9,7 @@ import (
 
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/watch"
+	"github.com/onelease/onelease/internal/app/watch"
 )
 
 // Config describes the setup to check. The zero value has nothing to check.

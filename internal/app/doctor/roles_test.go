@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/watch"
+	"github.com/onelease/onelease/internal/app/watch"
 )
 
 // Routers of Onelease serve and publish, all of them: nothing is to be changed about that.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/watch"
+	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/webconsole"
 )
 

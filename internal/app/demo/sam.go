@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/samd"
 	"github.com/onelease/onelease/internal/dialer"
 	"github.com/onelease/onelease/internal/retry"
-	"github.com/onelease/onelease/internal/samd"
 	"github.com/onelease/onelease/test/embedded"
 )
 

@@ -20,7 +20,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/internal/admin"
 	"github.com/onelease/onelease/internal/admin/admintest"
-	"github.com/onelease/onelease/internal/routers"
+	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/plugins/sambridge"
 )
 
