@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
+	bolterrors "go.etcd.io/bbolt/errors"
 
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -98,7 +99,7 @@ func recoverFaults(path string, f func() error) (err error) {
 func openError(path string, err error) error {
 	var file *fs.PathError
 	switch {
-	case errors.Is(err, bbolt.ErrTimeout):
+	case errors.Is(err, bolterrors.ErrTimeout):
 		return fmt.Errorf("open %s: %w; stop the program that has it open, or use another directory", path, ledger.ErrLocked)
 	case errors.Is(err, ledger.ErrVersion):
 		return fmt.Errorf("open %s: %w; upgrade this program, or raise its MaxVersion", path, err)
