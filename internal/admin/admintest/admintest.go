@@ -60,7 +60,8 @@ func Readiness(s *admin.Snapshot) (code int, text string) {
 }
 
 func get(s *admin.Snapshot, path string) (int, string) {
-	watcher := admin.Watch(func() *admin.Snapshot { return s })
+	frozen := *s // the Watcher may still read it after Close, when the test changes s
+	watcher := admin.Watch(func() *admin.Snapshot { return &frozen })
 	defer watcher.Close()
 	w := httptest.NewRecorder()
 	watcher.Handler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
