@@ -94,7 +94,8 @@ type Endpoint struct {
 
 	ready     chan struct{} // closed with the first LeaseSet
 	readyOnce sync.Once
-	untold    atomic.Bool // remotes hear of the next LeaseSet at once
+	listed    atomic.Pointer[[]i2p.Lease] // in our LeaseSet
+	untold    atomic.Bool                 // remotes hear of the next LeaseSet at once
 
 	// links are the routers. The slice is replaced, never changed.
 	links atomic.Pointer[[]*Link]
@@ -197,9 +198,34 @@ func (e *Endpoint) SetLeaseSet(signed []byte) error {
 		return err
 	}
 	e.expires.Store(ls.Expires.Unix())
+	e.listed.Store(&ls.Leases)
 	e.readyOnce.Do(func() { close(e.ready) })
 	if e.untold.Swap(false) {
 		e.notifyAll(func(r route) bool { return r.link.closed.Load() || r.link.leaving.Load() }, true) // they know tunnels of an earlier process, or of a lost router
+	}
+	return nil
+}
+
+// ReplaceLeaseSet is SetLeaseSet, and also notifies the remotes of tunnels that were withdrawn early.
+func (e *Endpoint) ReplaceLeaseSet(signed []byte) error {
+	before, announced := e.listed.Load(), e.untold.Load()
+	err := e.SetLeaseSet(signed)
+	if err == nil && before != nil && !announced {
+		e.leasesChanged(*before, *e.listed.Load())
+	}
+	return err
+}
+
+// AnnounceNext has the next LeaseSet sent to all remotes immediately. It is for a router's loss that
+// the current LeaseSet does not reflect yet.
+func (e *Endpoint) AnnounceNext() { e.untold.Store(true) }
+
+// CheckStore returns an error while the session store cannot be written, which stops all traffic.
+func (e *Endpoint) CheckStore() error {
+	if sessions := e.sessions.Load(); sessions != nil {
+		if err := sessions.CheckStore(); err != nil {
+			return fmt.Errorf("cannot write the session store: %w", err)
+		}
 	}
 	return nil
 }
@@ -219,7 +245,7 @@ type Link struct {
 
 	closed  atomic.Bool
 	leaving atomic.Bool
-	doubted atomic.Bool // see Publisher.Doubt
+	doubted atomic.Bool // see Suspect
 	traffic traffic
 }
 

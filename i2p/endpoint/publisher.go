@@ -1,43 +1,29 @@
 package endpoint
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/leaseplan"
 )
 
-// A Publisher makes the LeaseSets of a Destination whose keys are in this process: one
-// of all routers' tunnels, signed again whenever they change. In a cluster the balancers'
-// leader does that instead.
+// A Publisher signs and publishes the LeaseSets of an Endpoint that has no balancer. It plans them
+// exactly as a balancer does. Onelease's own commands and onelease.Start always use a balancer.
 type Publisher struct {
-	config  PublisherConfig
-	changed chan struct{}
-	signing sync.Mutex // held while a LeaseSet is signed, and taken before mu
+	config PublisherConfig
+	plan   *leaseplan.Plan
+	wake   chan struct{}
 
-	// version is when the last LeaseSet was published: it must rise with each. signing guards it.
-	version time.Time
-
-	mu      sync.Mutex
-	routers map[any]*reported
-	joined  int // routers so far
-	current []byte
-	listed  []i2p.Lease // in current
-	// signedAt is when the last LeaseSet was signed, and dated its Published. It may be a detour.
-	signedAt, dated time.Time
-	signErr         error
-	// confirmed are the leases that the netDB had last; findable is when one of them was last live.
-	confirmed []i2p.Lease
-	findable  time.Time
-	hidden    bool // current is marked unpublished
-	stale     bool // another LeaseSet is due, even if no lease has changed
-	urgent    bool // the netDB must have it at once
-	status    PublisherStatus
-	// successor is the date of another program's newest LeaseSet; zero while this one publishes.
-	successor time.Time
+	mu      sync.Mutex // held while a LeaseSet is dated and signed
+	version time.Time  // the last date
+	least   time.Time  // the earliest next date, after Retire
 }
 
 // PublisherStatus tells how the newest LeaseSet is.
@@ -52,53 +38,6 @@ type PublisherStatus struct {
 	// before. Err is why the last attempt to publish it failed, nil if it did not.
 	Found time.Time
 	Err   error
-}
-
-// Publish has the LeaseSets published from now on, of a Publisher that began Unpublished.
-func (p *Publisher) Publish() {
-	p.mu.Lock()
-	if p.config.Unpublished {
-		p.config.Unpublished, p.stale, p.urgent = false, true, true
-	}
-	p.mu.Unlock()
-	p.wake()
-}
-
-// wake has Run sign a LeaseSet soon, if one is due, and publish it.
-func (p *Publisher) wake() {
-	select {
-	case p.changed <- struct{}{}:
-	default:
-	}
-}
-
-func (p *Publisher) unpublished() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.config.Unpublished || p.hidden || !p.successor.IsZero()
-}
-
-// Status returns how the newest LeaseSet is now.
-func (p *Publisher) Status() PublisherStatus {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	s := p.status
-	s.Unpublished = p.config.Unpublished
-	s.Leases = len(p.listed)
-	for name, r := range p.routers {
-		listed := 0
-		for _, lease := range p.listed {
-			if slices.ContainsFunc(r.leases, lease.SameTunnel) {
-				listed++
-			}
-		}
-		if suspected(name) {
-			s.Leases -= listed
-		} else if listed > 0 {
-			s.Routers++
-		}
-	}
-	return s
 }
 
 // PublisherConfig is what a Publisher works with: Endpoint, and Keys or Sign.
@@ -126,150 +65,150 @@ type PublisherConfig struct {
 // find it.
 type PublishFunc func(ctx context.Context, signed []byte) error
 
-type reported struct {
-	leases   []i2p.Lease
-	publish  PublishFunc
-	order    int  // keeps the choice stable if there are more leases than fit
-	misdated bool // no lease was valid when they were reported
-}
-
-const (
-	// settle is how long a change waits for others that belong to it.
-	settle = 200 * time.Millisecond
-	// maxAhead is how far in the future an urgent LeaseSet may be dated.
-	maxAhead = 5 * time.Second
-	// Floodfills refuse a LeaseSet that is dated refusedAhead in the future, so no later one must outdate it.
-	refusedAhead = 2 * time.Minute
-	// recheckInterval is how soon leases are listed that became valid when the clock was corrected.
-	recheckInterval = 10 * time.Second
-	// signAgain is the pause after a LeaseSet that was not signed.
-	signAgain = time.Second
-)
-
-// NewPublisher makes a Publisher that works while Run runs.
+// NewPublisher returns a Publisher that works while Run runs.
 func NewPublisher(c PublisherConfig) *Publisher {
-	if c.Log == nil {
-		c.Log = slog.Default()
-	}
-	return &Publisher{config: c, changed: make(chan struct{}, 1), routers: map[any]*reported{}}
+	p := &Publisher{config: c, wake: make(chan struct{}, 1)}
+	p.plan = leaseplan.New(leaseplan.Config{
+		Sign: p.sign, Install: p.install, Find: p.find, Now: time.Now,
+		Leases: c.Leases, Unpublished: c.Unpublished, Log: cmp.Or(c.Log, slog.Default()),
+		Suspected: func(router any) bool {
+			l, ok := router.(*Link)
+			return ok && l.doubted.Load()
+		},
+		Wake: func() {
+			select {
+			case p.wake <- struct{}{}:
+			default:
+			}
+		},
+	})
+	return p
 }
 
-// Report gives the living inbound tunnels of a router, which is named by any comparable
-// value; none, if the router is lost.
-func (p *Publisher) Report(router any, leases []i2p.Lease, publish PublishFunc) {
-	p.mu.Lock()
-	now := time.Now()
-	p.trackFindableLocked(now)
-	if len(leases) == 0 {
-		delete(p.routers, router)
-	} else {
-		r := p.routers[router]
-		if r == nil {
-			p.joined++
-			r = &reported{order: p.joined}
-			p.routers[router] = r
+// Run signs and publishes until ctx is canceled.
+func (p *Publisher) Run(ctx context.Context) {
+	for ctx.Err() == nil {
+		select {
+		case <-time.After(p.plan.Step(ctx)):
+		case <-p.wake:
+		case <-ctx.Done():
 		}
-		r.leases, r.publish, r.misdated = leases, publish, len(validLeases(leases, 1, now)) == 0
 	}
-	p.mu.Unlock()
-	p.wake()
+}
+
+// Publish starts publishing, if the Publisher began Unpublished.
+func (p *Publisher) Publish() { p.plan.Publish() }
+
+// Report sets the live inbound tunnels of a router, which is named by any comparable value.
+func (p *Publisher) Report(router any, leases []i2p.Lease, publish PublishFunc) {
+	p.plan.Report(router, leases, func(ctx context.Context, ls *leaseplan.Signed) error { return publish(ctx, ls.Bytes) })
 }
 
 // Forget removes a lost router's tunnels from the LeaseSet immediately, before Link.Close notifies
 // remotes. If that is not possible yet, they are notified as soon as it is.
 func (p *Publisher) Forget(router any) error {
-	p.mu.Lock()
-	p.trackFindableLocked(time.Now())
-	delete(p.routers, router)
-	p.mu.Unlock()
-	delay, err := p.sign(true)
-	if err != nil || delay > 0 {
-		p.config.Endpoint.untold.Store(true)
+	p.plan.Report(router, nil, nil)
+	err := p.plan.Renew()
+	if err != nil {
+		p.config.Endpoint.AnnounceNext()
 	}
-	p.mu.Lock()
-	p.urgent = true
-	p.mu.Unlock()
-	p.wake()
+	if errors.Is(err, leaseplan.ErrTooSoon) {
+		return nil
+	}
 	return err
 }
 
-// Run signs and publishes until ctx ends.
-func (p *Publisher) Run(ctx context.Context) {
-	stop := context.CancelFunc(func() {})
-	defer func() { stop() }()
-	var again <-chan time.Time   // after a LeaseSet that was not signed, or not yet
-	var refresh <-chan time.Time // after Retire
-	var published publication
-	recheck := time.NewTicker(recheckInterval)
-	defer recheck.Stop()
-	urgent, failed := false, false
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-p.changed:
-		case <-again:
-		case <-refresh:
-			p.outdate()
-		case <-published.due:
-		case <-recheck.C:
-			if !p.due() {
-				continue
-			}
-		}
-		if p.Retired() {
-			stop()
-			refresh = time.After(retiredRefresh)
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(settle):
-		}
-		urgent = p.takeUrgent() || urgent // before, so that what is signed is what is urgent
-		early, err := p.sign(false)
-		if err != nil {
-			if ctx.Err() != nil {
-				return
-			}
-			if !failed {
-				p.config.Log.Error("the LeaseSet was not signed: trying again", "err", err)
-			}
-			failed, again = true, time.After(signAgain)
-			continue
-		}
-		failed, again = false, nil
-		if early > 0 {
-			again = time.After(early)
-		}
-		if !p.unpublished() && published.begin(p.newest(), urgent && early <= 0, time.Now()) {
-			stop() // publishing the LeaseSet before
-			stop = p.startPublishing(ctx)
-		}
-		urgent = urgent && (early > 0 || p.unpublished()) // the urgent one is not signed yet
+// Doubt is Link.Suspect with a detour that this Publisher signs.
+func (p *Publisher) Doubt(l *Link, on bool) error { return l.Suspect(on, p.plan.Detour) }
+
+// Status describes the newest LeaseSet.
+func (p *Publisher) Status() PublisherStatus {
+	plan := p.plan.Status()
+	s := PublisherStatus{Leases: plan.Leases, Routers: plan.Routers, Unpublished: plan.Unpublished, Found: plan.Found, Err: plan.Err}
+	if ls := plan.Current; ls != nil {
+		s.Published, s.Expires = ls.Published, ls.Expires
 	}
+	return s
 }
 
-// takeUrgent reports whether a router was lost since the last call, or the Destination was not
-// published before.
-func (p *Publisher) takeUrgent() bool {
+// Check returns why new visitors cannot reach the Destination, or nil. For one that is unpublished or
+// retired the netDB does not matter.
+func (p *Publisher) Check() error { return cmp.Or(p.config.Endpoint.CheckStore(), p.plan.Check()) }
+
+// Retire leaves publishing to another program, whose next LeaseSet is to be dated published. It
+// returns that date, or a later one that the LeaseSet must have instead. Call it again before each, so
+// that ours stay newer: a remote with an open stream then keeps using our tunnels after a lookup.
+func (p *Publisher) Retire(published time.Time) time.Time {
+	defer p.plan.Retire()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	urgent := p.urgent
-	p.urgent = false
-	return urgent
+	published = later(published, p.version.Add(time.Second)).Truncate(time.Second)
+	p.least = published.Add(2 * time.Second) // its fallback may be one second newer
+	return published
 }
 
-// newest returns the current LeaseSet, nil before the first.
-func (p *Publisher) newest() []byte {
+// Retired reports whether Retire was called.
+func (p *Publisher) Retired() bool { return p.plan.Retired() }
+
+func (p *Publisher) install(ls *leaseplan.Signed, urgent bool) error {
+	if urgent { // the caller of Forget notifies remotes
+		return p.config.Endpoint.SetLeaseSet(ls.Bytes)
+	}
+	return p.config.Endpoint.ReplaceLeaseSet(ls.Bytes)
+}
+
+func (p *Publisher) find(ctx context.Context, destination i2p.Hash, except any) (*i2p.LeaseSet2, any, error) {
+	publisher, _ := except.(*Link)
+	links := append(p.config.Endpoint.others(publisher), p.config.Endpoint.others(nil)...)
+	if len(links) == 0 {
+		return nil, nil, ErrNoRouter
+	}
+	ls, err := links[0].router.FindLeaseSet(ctx, destination)
+	return ls, links[0], err
+}
+
+func (p *Publisher) sign(draft *i2p.LeaseSet2) (*leaseplan.Signed, error) {
+	sign := p.config.Sign
+	if sign == nil {
+		sign = p.signByKeys
+	}
+	draft.Keys = p.config.Endpoint.Keys()
+	signed, err := sign(draft)
+	if err != nil {
+		return nil, err
+	}
+	return leaseplan.Parse(signed)
+}
+
+// signByKeys dates a LeaseSet, commits and signs it.
+func (p *Publisher) signByKeys(ls *i2p.LeaseSet2) ([]byte, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.current
+	ls.Destination, ls.Offline = p.config.Keys.Destination, p.config.Keys.Offline
+	if ls.OfflineExpired() {
+		return nil, fmt.Errorf("the offline signature of the keys has expired: %w", i2p.ErrInvalid)
+	}
+	ls.Published = time.Now().Truncate(time.Second)
+	if !ls.Published.After(p.version) && p.version.Sub(ls.Published) <= leaseplan.RefusedAhead {
+		ls.Published = p.version.Add(time.Second)
+	}
+	ls.Published = later(ls.Published, p.least)
+	ls.Expires = Expiry(ls.Published, ls.Leases)
+	if p.config.Commit != nil {
+		if err := p.config.Commit(ls); err != nil {
+			return nil, fmt.Errorf("commit a LeaseSet: %w", err)
+		}
+	}
+	p.version = ls.Published
+	return ls.Sign(p.config.Keys)
 }
 
-// outdate has another LeaseSet made.
-func (p *Publisher) outdate() {
-	p.mu.Lock()
-	p.stale = true
-	p.mu.Unlock()
+// Expiry is when a LeaseSet ends that was published then: with its last tunnel, if it may live so
+// long.
+func Expiry(published time.Time, leases []i2p.Lease) time.Time {
+	end := slices.MaxFunc(leases, func(a, b i2p.Lease) int { return a.End.Compare(b.End) }).End
+	if latest := published.Add(i2p.MaxLeaseSetLife); end.After(latest) {
+		return latest
+	}
+	return end
 }

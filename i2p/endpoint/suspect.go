@@ -8,10 +8,11 @@ import (
 	"github.com/onelease/onelease/i2p/ratchet"
 )
 
-// Doubt reports that a router is unresponsive and may be lost, or with on false that it responds
+// Suspect reports that the router is unresponsive and may be lost, or with on false that it responds
 // again. Meanwhile messages take other routers, and remotes that have a transfer in progress through
-// this one get a LeaseSet without its tunnels. Neither the netDB nor any other remote sees a change.
-func (p *Publisher) Doubt(l *Link, on bool) error {
+// this one get the LeaseSet that sign returns, if any, which should omit its tunnels. Neither the netDB
+// nor any other remote sees a change.
+func (l *Link) Suspect(on bool, sign func() ([]byte, error)) error {
 	if l.doubted.Swap(on) == on || !on {
 		return nil
 	}
@@ -22,34 +23,23 @@ func (p *Publisher) Doubt(l *Link, on bool) error {
 	if others := e.others(l); len(peers) == 0 || len(others) == 0 || others[0].doubted.Load() {
 		return nil
 	}
-	detour, err := p.signDetour(now)
+	detour, err := detourClove(sign())
 	for _, peer := range peers {
 		peer.notify(notice{lost: now, moved: true, repeats: activeRepeats, detour: detour, suspect: l})
 	}
 	return err
 }
 
-// signDetour returns a LeaseSet without the suspected routers as a clove, or nil if there can be none.
-func (p *Publisher) signDetour(now time.Time) ([]ratchet.Clove, error) {
-	p.signing.Lock()
-	defer p.signing.Unlock()
-	p.mu.Lock()
-	draft, allowed := p.draftLocked(now, suspected), p.delayLocked(now, true) <= 0
-	p.mu.Unlock()
-	if !allowed || len(draft.Leases) == 0 {
-		return nil, nil
+// detourClove wraps a signed LeaseSet for a remote.
+func detourClove(signed []byte, err error) ([]ratchet.Clove, error) {
+	if len(signed) == 0 {
+		return nil, err
 	}
-	ls, signed, err := p.signDraft(draft)
+	ls, _, err := i2p.ParseLeaseSet2(signed)
 	if err != nil {
 		return nil, err
 	}
 	hash := ls.Destination.Hash()
 	store := slices.Concat(hash[:], []byte{i2p.StoreLeaseSet2, 0, 0, 0, 0}, signed) // no reply token
 	return []ratchet.Clove{{Type: ratchet.TypeDatabaseStore, Body: store}}, nil
-}
-
-// suspected reports whether a router, as named to Report, is unresponsive.
-func suspected(router any) bool {
-	l, ok := router.(*Link)
-	return ok && l.doubted.Load()
 }

@@ -1,7 +1,6 @@
-package endpoint
+package leaseplan
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"maps"
@@ -27,44 +26,35 @@ const (
 	crossCheckDelay = 10 * time.Second
 	// publishTimeout is how long one router may try before another one does.
 	publishTimeout = time.Minute
+	lookupTimeout  = time.Minute
 )
 
-// A publication says when the netDB gets LeaseSets: it would tell ours from other sites if it got
-// each at once.
+// A publication times the stores at floodfills. Storing each LeaseSet immediately would distinguish
+// the site from those on i2pd.
 type publication struct {
-	last, next []byte // published, and waiting for due
+	last, next *Signed // published, and waiting
 	sent, at   time.Time
-	due        <-chan time.Time
 }
 
-// begin reports whether a LeaseSet is published now. If it has to wait, due is set.
-func (p *publication) begin(signed []byte, urgent bool, now time.Time) bool {
-	if bytes.Equal(signed, p.last) {
-		return false
-	}
-	if !bytes.Equal(signed, p.next) {
-		wait := likeness.PublishIn(p.sent, now)
-		p.next, p.at, p.due = signed, now.Add(wait), time.After(wait)
+// begin returns how long ls must wait. If that is 0, it counts as published.
+func (p *publication) begin(ls *Signed, urgent bool, now time.Time) time.Duration {
+	if ls != p.next {
+		p.next, p.at = ls, now.Add(likeness.PublishIn(p.sent, now))
 	}
 	if !urgent && now.Before(p.at) {
-		return false
+		return p.at.Sub(now)
 	}
-	p.last, p.sent, p.due = signed, now, nil
-	return true
-}
-
-func (p *Publisher) startPublishing(ctx context.Context) (stop context.CancelFunc) {
-	ctx, stop = context.WithCancel(ctx)
-	go p.publish(ctx)
-	return stop
+	p.last, p.sent = ls, now
+	return 0
 }
 
 // publish has routers publish the current LeaseSet until one succeeds, and again when the netDB no
 // longer has it.
-func (p *Publisher) publish(ctx context.Context) {
+func (p *Plan) publish(ctx context.Context) {
 	failures := 0
 	for ctx.Err() == nil && !p.Retired() {
 		for _, router := range p.responsive() {
+			now := p.config.Now()
 			p.mu.Lock()
 			r, signed, leases, delay := p.routers[router], p.current, p.listed, verifyInterval
 			if r == nil {
@@ -72,7 +62,7 @@ func (p *Publisher) publish(ctx context.Context) {
 				continue
 			}
 			publish := r.publish
-			if len(p.routers) > 1 && !p.anyLiveLocked(p.confirmed, time.Now().Add(verifyInterval)) {
+			if len(p.routers) > 1 && !p.anyLiveLocked(p.confirmed, now.Add(verifyInterval)) {
 				delay = crossCheckDelay
 			}
 			p.mu.Unlock()
@@ -83,7 +73,10 @@ func (p *Publisher) publish(ctx context.Context) {
 				return
 			}
 			if err == nil {
-				p.confirm(leases)
+				p.mu.Lock()
+				p.netDB.Stored, p.netDB.StoredBy, p.netDB.StoredAt = signed, router, now
+				p.mu.Unlock()
+				p.confirm(leases, router)
 				if p.watch(ctx, signed, router, delay); ctx.Err() != nil || p.Retired() {
 					return
 				}
@@ -91,7 +84,7 @@ func (p *Publisher) publish(ctx context.Context) {
 				continue
 			}
 			p.mu.Lock()
-			p.status.Err = err
+			p.netDB.Err, p.netDB.By, p.netDB.At = err, router, now
 			p.mu.Unlock()
 			if failures++; failures == warnAfter {
 				p.config.Log.Warn("the LeaseSet is not published yet: trying again", "err", err)
@@ -105,53 +98,48 @@ func (p *Publisher) publish(ctx context.Context) {
 }
 
 // responsive returns the routers that are not suspected, in random order.
-func (p *Publisher) responsive() []any {
+func (p *Plan) responsive() []any {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	routers := slices.DeleteFunc(slices.Collect(maps.Keys(p.routers)), suspected)
+	routers := slices.DeleteFunc(slices.Collect(maps.Keys(p.routers)), p.config.Suspected)
 	rand.Shuffle(len(routers), func(i, j int) { routers[i], routers[j] = routers[j], routers[i] })
 	return routers
 }
 
 // watch returns when the netDB no longer has a LeaseSet that was published: floodfills come and go. It
 // asks another router than the one that published it, first after delay.
-func (p *Publisher) watch(ctx context.Context, signed []byte, router any, delay time.Duration) {
-	publisher, _ := router.(*Link)
-	ls, _, err := i2p.ParseLeaseSet2(signed)
-	for ; err == nil; delay = verifyInterval {
+func (p *Plan) watch(ctx context.Context, ls *Signed, router any, delay time.Duration) {
+	for ; ; delay = verifyInterval {
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(delay):
 		}
-		links := append(p.config.Endpoint.others(publisher), p.config.Endpoint.others(nil)...)
-		if len(links) == 0 {
-			continue
-		}
 		lookup, cancel := context.WithTimeout(ctx, lookupTimeout)
-		found, err := links[0].router.FindLeaseSet(lookup, ls.Destination.Hash())
+		found, by, err := p.config.Find(lookup, ls.Destination.Hash(), router)
 		cancel()
 		switch {
 		case ctx.Err() != nil:
 			return
 		case errors.Is(err, i2p.ErrNotFound):
-			p.confirm(nil)
+			p.confirm(nil, by)
 			return
 		case err == nil:
-			if p.confirm(found.Leases); found.Published.Before(ls.Published) {
+			if p.confirm(found.Leases, by); found.Published.Before(ls.Published) {
 				return
 			}
 		}
 	}
 }
 
-// confirm records the leases that the netDB has, nil if it has no LeaseSet.
-func (p *Publisher) confirm(leases []i2p.Lease) {
-	now := time.Now()
+// confirm records the leases that a router saw in the netDB, nil if it saw no LeaseSet.
+func (p *Plan) confirm(leases []i2p.Lease, by any) {
+	now := p.config.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.trackFindableLocked(now)
-	if p.confirmed = leases; leases != nil {
-		p.status.Found, p.status.Err = now, nil
+	p.confirmed, p.netDB.By, p.netDB.At = leases, by, now
+	if p.netDB.Misses++; leases != nil {
+		p.netDB.Found, p.netDB.Err, p.netDB.Misses = now, nil, 0
 	}
 }

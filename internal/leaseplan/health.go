@@ -1,0 +1,117 @@
+package leaseplan
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+)
+
+// publishGrace is how long the netDB may lack all current leases before Check fails. Leases that were
+// renewed together keep working for that long, while their successors are published.
+const publishGrace = 45 * time.Second
+
+var (
+	errNoLease     = errors.New("no router has an inbound tunnel")
+	errLeaseDates  = errors.New("the routers' leases are expired or too far in the future: check the clocks of this machine and the routers")
+	errUnsigned    = errors.New("no LeaseSet is signed yet")
+	errUnconfirmed = errors.New("the netDB has no LeaseSet with a live tunnel")
+)
+
+// Status is a snapshot of a Plan.
+type Status struct {
+	// Current is the newest LeaseSet, or nil.
+	Current *Signed
+	// Listed counts its leases by router. Leases and Routers are totals without suspected routers.
+	Listed          map[any]int
+	Leases, Routers int
+	Unpublished     bool
+	NetDB
+}
+
+// NetDB is what routers have reported about the netDB. Its times are by Config.Now.
+type NetDB struct {
+	// Publications counts the LeaseSets that were due to be published.
+	Publications uint64
+	// Stored is the last LeaseSet that a router has published, or nil.
+	Stored   *Signed
+	StoredBy any
+	StoredAt time.Time
+	// By is the router that last published or looked up the LeaseSet, or failed to, and At is when.
+	By any
+	At time.Time
+	// Found is when the netDB last had a LeaseSet. Misses counts the lookups since.
+	Found  time.Time
+	Misses int
+	// Err is why the last attempt to publish failed, or nil.
+	Err error
+}
+
+// Status returns a snapshot.
+func (p *Plan) Status() Status {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s := Status{Current: p.current, Listed: map[any]int{}, Leases: len(p.listed), Unpublished: p.config.Unpublished, NetDB: p.netDB}
+	for router, r := range p.routers {
+		for _, lease := range p.listed {
+			if slices.ContainsFunc(r.leases, lease.SameTunnel) {
+				s.Listed[router]++
+			}
+		}
+		if p.config.Suspected(router) {
+			s.Leases -= s.Listed[router]
+		} else if s.Listed[router] > 0 {
+			s.Routers++
+		}
+	}
+	return s
+}
+
+// Check returns why new visitors cannot reach the Destination, or nil. For one that is unpublished or
+// retired the netDB does not matter.
+func (p *Plan) Check() error {
+	now := p.config.Now()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.draftLocked(now, nil).Leases) == 0 {
+		for _, r := range p.routers {
+			if r.misdated {
+				return errLeaseDates
+			}
+		}
+		return errNoLease
+	}
+	p.trackFindableLocked(now)
+	switch {
+	case p.signErr != nil && !p.anyLiveLocked(p.listed, now):
+		return fmt.Errorf("cannot sign a LeaseSet: %w", p.signErr)
+	case p.current == nil:
+		return errUnsigned
+	case p.config.Unpublished || p.retired || time.Since(p.findable) <= publishGrace:
+		return nil
+	case p.netDB.Err != nil:
+		return fmt.Errorf("%w: %w", errUnconfirmed, p.netDB.Err)
+	}
+	return errUnconfirmed
+}
+
+// trackFindableLocked must be called before the routers' leases or the confirmed ones change.
+func (p *Plan) trackFindableLocked(now time.Time) {
+	if p.anyLiveLocked(p.confirmed, now) {
+		p.findable = time.Now()
+	}
+}
+
+// anyLiveLocked reports whether a router still has one of the leases.
+func (p *Plan) anyLiveLocked(leases []i2p.Lease, now time.Time) bool {
+	for _, r := range p.routers {
+		for _, lease := range r.leases {
+			if lease.End.After(now) && slices.ContainsFunc(leases, lease.SameTunnel) {
+				return true
+			}
+		}
+	}
+	return false
+}
