@@ -29,6 +29,8 @@ func Share(tunnels, router, routers int) int {
 const (
 	// tick is how often i2pd looks after tunnels.
 	tick = 15 * time.Second
+	// poolTick is how often the same loop checks whether a pool is due, which it is at every third.
+	poolTick = 5 * time.Second
 	// renewAge is how old a tunnel is when i2pd asks for its successor, at the next tick.
 	renewAge = 570 * time.Second
 	// AtOnce is how many missing tunnels are asked for at one time.
@@ -40,10 +42,12 @@ const (
 // Rhythm, and those of others have another.
 type Rhythm struct{ renew, replace time.Duration }
 
-// NewRhythm makes the Rhythm of a number, which a site draws at each start.
+// NewRhythm makes the Rhythm of a number, which a site draws at each start. As in i2pd, its two phases
+// are a multiple of poolTick apart.
 func NewRhythm(number uint64) Rhythm {
 	const steps = uint64(tick / time.Second)
-	return Rhythm{time.Duration(number%steps) * time.Second, time.Duration(number/steps%steps) * time.Second}
+	renew, replace := time.Duration(number%steps)*time.Second, time.Duration(number/steps%steps)*time.Second
+	return Rhythm{renew, replace.Truncate(poolTick) + renew%poolTick}
 }
 
 // next returns the first tick at a time or after it.
@@ -70,19 +74,22 @@ func (r Rhythm) Replaced(now time.Time) time.Time {
 func (r Rhythm) Ended(end time.Time) time.Time { return next(end.Add(time.Second), r.renew) }
 
 const (
-	publishPause  = 20 * time.Second
-	confirmed     = time.Second // about when a floodfill has answered
-	verifiedAfter = 6 * time.Second
+	publishPause = 20 * time.Second
+	// roundTrip is about how long a floodfill takes to reply through tunnels.
+	roundTrip = 1500 * time.Millisecond
+	// verified is when i2pd has looked up what it stored.
+	verified = roundTrip + 6*time.Second + roundTrip
 )
 
 // PublishIn returns how long a LeaseSet that has changed waits until it is published, after the
-// last one. Each later change counts anew.
+// last one. Each later change restarts the wait.
 func PublishIn(last, now time.Time) time.Duration {
 	switch since := now.Sub(last); {
 	case since < 0:
 		return 0 // the clock was set back
-	case since < confirmed:
-		return confirmed + verifiedAfter - since
+	case since < roundTrip:
+		// i2pd ignores a change while a store is pending. It notices at the lookup, and then pauses.
+		return verified + publishPause - since
 	case since < publishPause:
 		return publishPause
 	}
