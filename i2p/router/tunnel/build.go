@@ -12,6 +12,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
+	"github.com/onelease/onelease/internal/retry"
 	"github.com/onelease/onelease/internal/rtt"
 )
 
@@ -151,8 +152,8 @@ func (p *plan) check(body []byte) (failed int, err error) {
 	return -1, nil
 }
 
-// build asks hops for a tunnel, and returns it as a part of pool p. Its life counts from asked, which
-// is now or a little earlier.
+// build asks hops for a tunnel, and returns it as a part of pool p. Its life counts from asked. If
+// that is in the future, the request waits for it.
 func (t *Tunnels) build(ctx context.Context, p *Pool, hops []Hop, inbound bool, asked time.Time) (*path, error) {
 	if len(hops) == 0 || len(hops) >= maxRecords {
 		return nil, fmt.Errorf("tunnel of %d hops: %w", len(hops), i2p.ErrInvalid)
@@ -223,14 +224,14 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops []Hop, inbound boo
 	if err := t.cfg.Router.Connect(connecting, b.neighbour); err != nil {
 		return nil, neighbour, fmt.Errorf("%v: %w: %w", b.neighbour, ErrNeighbour, err)
 	}
-	if inbound && time.Since(begun) > time.Millisecond && p.pick(true, nil) != nil {
+	delay := time.Until(asked)
+	if inbound && delay < connectedLeast && time.Since(begun) > time.Millisecond && p.pick(true, nil) != nil {
 		// A hop that comes to know us just before it is asked to send to us could tell
 		// that the tunnel ends here.
-		select {
-		case <-time.After(between(connectedLeast, connectedMost)):
-		case <-ctx.Done():
-			return nil, -1, ctx.Err()
-		}
+		delay = between(connectedLeast, connectedMost)
+	}
+	if delay > 0 && !retry.Sleep(ctx, delay) {
+		return nil, -1, ctx.Err()
 	}
 	p.mu.Lock()
 	timeout := p.buildTimeoutLocked(p.sideOf(inbound))

@@ -7,6 +7,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/likeness"
+	"github.com/onelease/onelease/internal/retry"
 )
 
 // The tunnels in a Destination's LeaseSet are looked after at the times that package likeness has, so
@@ -90,22 +91,39 @@ func (p *Pool) asked(s *side) time.Time {
 	return now
 }
 
-// onTime is how late a busy machine may be for a tick of the rhythm.
-const onTime = 2 * time.Second
+// prepareAhead is how long before a tick its builds may connect to their neighbours, so that the requests
+// leave on time. A LeaseSet shows how long its newest tunnel took, and i2pd has its connections already.
+const prepareAhead = connectedMost + time.Second
 
-// missingNowLocked returns how many of the missing listed tunnels are asked for now: all of them, once at
-// each tick.
-func (p *Pool) missingNowLocked(missing int, now time.Time, due func(time.Time)) int {
-	if missing <= 0 {
-		return 0
+// scheduleLocked starts builds for the listed tunnels that will be missing at the next tick, once for
+// each tick. pending builds are in progress already.
+func (p *Pool) scheduleLocked(now time.Time, pending int, due func(time.Time)) {
+	s, tick := &p.listed, p.rhythm.Replacement(now)
+	if tick.Sub(s.asked).Abs() < time.Second { // monotonic readings of one tick differ slightly
+		tick = p.rhythm.Replacement(tick.Add(time.Second))
 	}
-	tick := p.rhythm.Replaced(now)
-	if now.Sub(tick) > onTime || tick.Equal(p.listed.asked) {
-		due(p.rhythm.Replacement(now.Add(time.Nanosecond)))
-		return 0
+	if start := tick.Add(-prepareAhead); now.Before(start) {
+		due(start)
+		return
 	}
-	p.listed.asked = tick
-	return missing
+	due(tick.Add(time.Second))
+	missing := s.quantity - pending
+	for _, path := range s.paths {
+		if path.fills(tick.Add(time.Second)) { // it may become vacant at this very tick
+			missing--
+		}
+	}
+	if !p.canBuildLocked(s) {
+		return
+	}
+	for range min(missing, likeness.AtOnce, 2*s.quantity-len(s.started)) {
+		s.asked, s.started = tick, append(s.started, now)
+		p.t.running.Go(func() {
+			// The neighbour must not see a fixed delay between our connection and the request.
+			retry.Sleep(p.ctx, time.Until(tick)-prepareAhead+between(0, connectedMost-connectedLeast))
+			p.attempt(s, now, tick, false)
+		})
+	}
 }
 
 // renewLocked asks for the successors of listed tunnels when it is time, once, unless there are too

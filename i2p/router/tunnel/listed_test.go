@@ -1,6 +1,7 @@
 package tunnel
 
 import (
+	"context"
 	"math/rand/v2"
 	"slices"
 	"sync/atomic"
@@ -20,7 +21,7 @@ func TestListedTunnels(t *testing.T) {
 		t.Skip("long test")
 	}
 	synctest.Test(t, func(t *testing.T) {
-		const renewal, replacement = 2, 5 // seconds after whole quarters of a minute
+		const renewal, replacement = 2, 7 // seconds after whole quarters of a minute
 		net := newNetwork(t, 60, nil)
 		var pools []*Pool
 		for i, n := range net.order[:2] {
@@ -204,6 +205,37 @@ func TestSetRhythm(t *testing.T) {
 		for _, lease := range p.Leases() {
 			if phase := lease.End.Unix() % 15; phase != 7 {
 				t.Errorf("a lease expires at phase %d, want 7", phase)
+			}
+		}
+	})
+}
+
+// A dialingRouter needs a new connection for every build.
+type dialingRouter struct{ Router }
+
+func (r dialingRouter) Connect(ctx context.Context, to i2p.Hash) error {
+	time.Sleep(600 * time.Millisecond)
+	return r.Router.Connect(ctx, to)
+}
+
+// The time that it takes to connect to a neighbour does not show in the age of a new lease.
+func TestRequestLeavesAtTick(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const rhythm = 1
+		net := newNetwork(t, 20, func(i int, cfg *Config) {
+			unlimited(i, cfg)
+			cfg.Router = dialingRouter{cfg.Router}
+		})
+		n := net.order[0]
+		n.tunnels.NewPool(PoolConfig{Exploratory: true, Inbound: 2, Outbound: 2})
+		p := n.tunnels.NewPool(PoolConfig{Listed: 2, Rhythm: rhythm})
+		time.Sleep(2 * time.Minute)
+		time.Sleep(time.Until(likeness.NewRhythm(rhythm).Replacement(time.Now())) + time.Second)
+		for leases := 3; leases < 10; leases++ {
+			p.List(leases)
+			waitFor(t, "new lease", time.Minute, func() bool { return len(p.Leases()) == leases })
+			if age := life - time.Until(p.Leases()[0].End); age < 0 || age > 500*time.Millisecond {
+				t.Errorf("a new lease is %v old, want only the time that its request took", age)
 			}
 		}
 	})

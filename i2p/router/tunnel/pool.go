@@ -278,12 +278,14 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 			p.renewLocked(now, living)
 			missing = min(missing, likeness.AtOnce)
 		}
+		if !hurry {
+			p.scheduleLocked(now, pending, due)
+			continue
+		}
 		if missing > 0 && !p.canBuildLocked(s) {
 			continue // a new exploratory tunnel wakes the pool
 		}
-		if !hurry {
-			missing = p.missingNowLocked(missing, now, due)
-		} else if due(s.retry); now.Before(s.retry) {
+		if due(s.retry); now.Before(s.retry) {
 			continue
 		}
 		first := p.cfg.Exploratory && s.length > 1 && p.pickLocked(!s.inbound, nil) == nil
@@ -293,7 +295,7 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 		for ; missing > 0 && len(s.started) < 2*s.quantity; missing-- {
 			s.started = append(s.started, now)
 			due(now.Add(wait))
-			p.t.running.Go(func() { p.attempt(s, now, first) })
+			p.t.running.Go(func() { p.attempt(s, now, time.Time{}, first) })
 		}
 	}
 	p.expireRetiredLocked(now)
@@ -315,9 +317,9 @@ func (p *Pool) expireRetiredLocked(now time.Time) {
 	})
 }
 
-// attempt builds one tunnel.
-func (p *Pool) attempt(s *side, started time.Time, first bool) {
-	path, err := p.buildOne(s, first)
+// attempt builds one tunnel. Its request leaves at tick, or immediately if that is zero.
+func (p *Pool) attempt(s *side, started, tick time.Time, first bool) {
+	path, err := p.buildOne(s, tick, first)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	defer p.wake()
@@ -341,17 +343,17 @@ func (p *Pool) attempt(s *side, started time.Time, first bool) {
 }
 
 // buildOne builds a tunnel. If there is no connection to the hop next to us, nobody was asked yet: it
-// tries others at once.
-func (p *Pool) buildOne(s *side, first bool) (path *path, err error) {
+// tries others immediately, unless it has missed its tick.
+func (p *Pool) buildOne(s *side, tick time.Time, first bool) (path *path, err error) {
 	for range 3 {
-		if path, err = p.buildAny(s, first); !errors.Is(err, ErrNeighbour) {
+		if path, err = p.buildAny(s, tick, first); !errors.Is(err, ErrNeighbour) || !tick.IsZero() && time.Now().After(tick) {
 			break
 		}
 	}
 	return path, err
 }
 
-func (p *Pool) buildAny(s *side, first bool) (*path, error) {
+func (p *Pool) buildAny(s *side, tick time.Time, first bool) (*path, error) {
 	hops := s.given
 	if len(hops) == 0 {
 		length := s.length
@@ -371,7 +373,7 @@ func (p *Pool) buildAny(s *side, first bool) (*path, error) {
 			s.chosen = slices.DeleteFunc(s.chosen, func(other []Hop) bool { return &other[0] == &hops[0] })
 		}()
 	}
-	path, err := p.t.build(p.ctx, p, hops, s.inbound, p.asked(s))
+	path, err := p.t.build(p.ctx, p, hops, s.inbound, cmp.Or(tick, p.asked(s)))
 	if errors.Is(err, ErrNeighbour) && len(s.given) == 0 {
 		// It saw no request. An outage would otherwise use up the quota of every neighbour.
 		p.t.neighbours.refund(s.neighbour(hops))
