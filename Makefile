@@ -41,7 +41,7 @@ test: ## The quick tests; needs only Go
 LONG := $(addprefix ./,test/cluster cmd/onelease test/node backend/plugin raftstate balancer/cluster internal/app/demo i2p/simnet \
 	test/samconform test/sambridge plugins/sambridge test/docs test/embedmodule backend)
 # Simulations are limited by the processor, so they run without the race detector.
-SIMULATIONS := ./test/simulated ./test/overload
+SIMULATIONS := ./test/simulated ./test/observer ./test/overload
 
 .PHONY: test-race tests
 test-race: ## Quick and long tests with the race detector; needs a C compiler, and root for some
@@ -149,12 +149,13 @@ bench-wan: routers ## Onelease beside i2pd in three networks with latency: about
 
 .PHONY: soak
 soak: routers soak-simulated ## The long form of the tests: minutes where CI takes seconds
-	ONELEASE_SOAK=1 ONELEASE_TEST=i2pd go test -race -count=1 -p 1 -timeout 180m -v ./i2p/simnet ./raftstate ./i2p/router/tunnel \
+	ONELEASE_SOAK=1 ONELEASE_TEST=i2pd go test -race -count=1 -p 1 -timeout 180m -skip '^Test(Soak)?Observer$$' -v ./i2p/simnet ./raftstate ./i2p/router/tunnel \
 		$$(go list ./test/... | grep -v /test/simulated)
 
 .PHONY: soak-simulated
-soak-simulated: ## Seven days of the simulated network
+soak-simulated: ## Seven days of the simulated network, and a day of the netDB observer
 	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 2h -v ./test/simulated
+	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 2h -v -run '^TestSoakObserver$$' ./test/observer
 
 .PHONY: fuzz
 fuzz: ## Every fuzz target for 20 s each, and property tests with new seeds

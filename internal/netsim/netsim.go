@@ -69,13 +69,8 @@ type Network struct {
 
 // New returns a network that runs until the test ends. It must be called in a synctest bubble.
 func New(t testing.TB, c Config) *Network {
-	c.Routers, c.Floodfills = cmp.Or(c.Routers, 30_000), cmp.Or(c.Floodfills, 2000)
-	n := &Network{
-		t: t, config: c, start: time.Now(), rand: rand.New(rand.NewPCG(c.Seed, 0)),
-		slots: make([]*peer, c.Crowd+c.Routers), peers: map[i2p.Hash]*peer{}, hops: map[*peer]*hop{},
-		leaseSets: map[i2p.Hash]map[*peer]leaseSet{}, transports: map[i2p.Hash]*transport{},
-	}
-	n.SetBuildSuccess(cmp.Or(c.BuildSuccess, 0.25))
+	n := newNetwork(c, time.Now())
+	n.t = t
 	n.indexFloodfillsLocked()
 	var running sync.WaitGroup
 	running.Go(func() {
@@ -85,6 +80,17 @@ func New(t testing.TB, c Config) *Network {
 		n.sweep()
 	})
 	t.Cleanup(running.Wait)
+	return n
+}
+
+func newNetwork(c Config, start time.Time) *Network {
+	c.Routers, c.Floodfills = cmp.Or(c.Routers, 30_000), cmp.Or(c.Floodfills, 2000)
+	n := &Network{
+		config: c, start: start, rand: rand.New(rand.NewPCG(c.Seed, 0)),
+		slots: make([]*peer, c.Crowd+c.Routers), peers: map[i2p.Hash]*peer{}, hops: map[*peer]*hop{},
+		leaseSets: map[i2p.Hash]map[*peer]leaseSet{}, transports: map[i2p.Hash]*transport{},
+	}
+	n.SetBuildSuccess(cmp.Or(c.BuildSuccess, 0.25))
 	return n
 }
 

@@ -152,8 +152,16 @@ func (p *peer) info(at time.Time) *i2p.RouterInfo {
 	return must(i2p.SignRouterInfo(info, p.keys))
 }
 
-func (p *peer) delayLocked() time.Duration {
-	return time.Duration(float64(p.delay) * (1 + p.n.rand.ExpFloat64()/4))
+func (p *peer) delayLocked() time.Duration { return p.drawDelay(p.n.rand) }
+
+func (p *peer) drawDelay(r *rand.Rand) time.Duration {
+	return time.Duration(float64(p.delay) * (1 + r.ExpFloat64()/4))
+}
+
+// drawDecision draws the response to a build request. Half of all failures are silent.
+func (p *peer) drawDecision(r *rand.Rand) (accept, reply bool) {
+	accept = r.Float64() < p.n.acceptance*p.quality
+	return accept, accept || r.IntN(2) != 0
 }
 
 // A hop is a peer's part in tunnels: the product's transit code, with Java's limits per neighbour.
@@ -201,11 +209,11 @@ func (p *peer) dispatch(m i2np.Message) *tunnel.Tunnels {
 	return nil
 }
 
-// decideLocked accepts, refuses or ignores a build request. Half of all failures are silent.
+// decideLocked accepts, refuses or ignores a build request.
 func (p *peer) decideLocked() *tunnel.Tunnels {
 	n := p.n
-	accept := n.rand.Float64() < n.acceptance*p.quality
-	if !accept && n.rand.IntN(2) == 0 {
+	accept, reply := p.drawDecision(n.rand)
+	if !reply {
 		return nil
 	}
 	if n.hops[p] == nil {

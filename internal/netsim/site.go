@@ -1,6 +1,7 @@
 package netsim
 
 import (
+	"crypto/sha256"
 	"log/slog"
 	"math/rand/v2"
 	"sync/atomic"
@@ -22,8 +23,11 @@ type Site struct {
 	// Pools has one pool for each router.
 	Pools []*router.Pool
 
-	n      *Network
-	probes atomic.Int32 // that have arrived
+	n        *Network
+	endpoint *endpoint.Endpoint
+	links    []*endpoint.Link // nil for a router that is detached
+	schedule uint64
+	probes   atomic.Int32 // that have arrived
 }
 
 // NewSite starts a site on the given routers. It runs until the test ends.
@@ -32,32 +36,65 @@ func (n *Network) NewSite(routers ...*router.Router) *Site {
 	s := &Site{n: n, Keys: must(i2p.GenerateKeys())}
 	e := endpoint.New(endpoint.Config{Sessions: must(ratchet.New(ratchet.Config{})), Log: log})
 	s.Publisher = endpoint.NewPublisher(endpoint.PublisherConfig{Keys: s.Keys, Endpoint: e, Log: log})
-	var schedule uint64
+	s.endpoint, s.Pools, s.links = e, make([]*router.Pool, len(routers)), make([]*endpoint.Link, len(routers))
 	if len(routers) > 1 {
-		schedule = rand.Uint64() | 1
+		s.schedule = rand.Uint64() | 1
 	}
 	for i, r := range routers {
-		var pool *router.Pool
-		var link *endpoint.Link
-		connected := make(chan struct{})
-		pool = r.NewPool(router.PoolConfig{
-			Listed: likeness.Share(likeness.Tunnels, i, len(routers)), Rhythm: schedule,
-			Receive: func(_ *tunnel.Inbound, m i2np.Message) {
-				if m.Type == i2np.TypeData {
-					s.probes.Add(1)
-				}
-			},
-			Changed: func(leases []i2p.Lease) {
-				<-connected
-				s.Publisher.Report(link, leases, pool.PublishLeaseSet)
-			},
-		})
-		link = e.Connect("", pool)
-		close(connected)
-		s.Pools = append(s.Pools, pool)
+		s.connect(i, r)
 	}
 	go s.Publisher.Run(n.t.Context())
 	return s
+}
+
+func (s *Site) connect(i int, r *router.Router) {
+	var pool *router.Pool
+	var link *endpoint.Link
+	connected := make(chan struct{})
+	pool = r.NewPool(router.PoolConfig{
+		Listed: likeness.Share(likeness.Tunnels, i, len(s.Pools)), Rhythm: s.schedule,
+		Key: sha256.Sum256(append(s.Keys.Destination.Bytes(), byte(i))),
+		Receive: func(_ *tunnel.Inbound, m i2np.Message) {
+			if m.Type == i2np.TypeData {
+				s.probes.Add(1)
+			}
+		},
+		Changed: func(leases []i2p.Lease) {
+			<-connected
+			s.Publisher.Report(link, leases, pool.PublishLeaseSet)
+		},
+	})
+	link = s.endpoint.Connect("", pool)
+	close(connected)
+	s.Pools[i], s.links[i] = pool, link
+}
+
+// Detach removes the site's i-th router, which has been closed. The others take over its share.
+func (s *Site) Detach(i int) {
+	if err := s.Publisher.Forget(s.links[i]); err != nil {
+		s.n.t.Error(err)
+	}
+	s.links[i].Close()
+	s.links[i] = nil
+	s.share()
+}
+
+// Attach puts r in the place of a router that was detached.
+func (s *Site) Attach(i int, r *router.Router) {
+	s.connect(i, r)
+	s.share()
+}
+
+func (s *Site) share() {
+	var attached []*router.Pool
+	for i, pool := range s.Pools {
+		if s.links[i] != nil {
+			attached = append(attached, pool)
+		}
+	}
+	for i, pool := range attached {
+		pool.List(likeness.Share(likeness.Tunnels, i, len(attached)))
+	}
 }
 
 // A Visit is what a new visitor on a stock router finds.

@@ -1,16 +1,16 @@
 package observer
 
 import (
+	"cmp"
+	"maps"
 	"math"
 	"slices"
 )
 
-// numbers are summed up.
+// numbers accumulates a mean and a standard deviation.
 type numbers struct{ n, sum, squares float64 }
 
-func (v *numbers) add(x int) { v.addFloat(float64(x)) }
-
-func (v *numbers) addFloat(x float64) {
+func (v *numbers) add(x float64) {
 	v.n++
 	v.sum += x
 	v.squares += x * x
@@ -22,129 +22,123 @@ func (v *numbers) deviation() float64 {
 	return math.Sqrt(max(0, v.squares/v.n-v.mean()*v.mean()))
 }
 
-// A verdict is how many of the sites an observer puts into the right one of two groups as large as
-// each other: by each feature, and by all together. Half of the sites are known to the observer,
-// the others are judged. By chance it is 0.5.
-type verdict struct {
-	by       [len(features)]float64
-	together float64
+// A group has the samples of each site of one kind.
+type group [][]sample
+
+func (g group) features() []string {
+	all := sample{}
+	for _, s := range slices.Concat(g...) {
+		maps.Copy(all, s)
+	}
+	return slices.Sorted(maps.Keys(all))
 }
 
-// best is the highest share, and by what.
-func (v verdict) best() (share float64, by string) {
-	share, by = v.together, "all together"
-	for i, one := range v.by {
-		if one > share {
-			share, by = one, features[i]
+func (g group) values(feature string) *numbers {
+	var v numbers
+	for _, s := range slices.Concat(g...) {
+		v.add(s[feature])
+	}
+	return &v
+}
+
+// split separates every folds-th site, starting at fold, from the rest.
+func (g group) split(fold, folds int) (judged, known []sample) {
+	for i, site := range g {
+		if i%folds == fold {
+			judged = append(judged, site...)
+		} else {
+			known = append(known, site...)
 		}
 	}
-	return share, by
+	return judged, known
 }
 
-func tellApart(a, b []site) verdict {
-	var v verdict
-	half := min(len(a), len(b)) / 2
-	judge := func(isA func(site) bool) float64 {
-		right := 0
-		for i := range half {
-			if isA(a[half+i]) {
-				right++
-			}
-			if !isA(b[half+i]) {
-				right++
-			}
+// A learner returns a rule that reports whether a sample is of kind b rather than a.
+type learner func(a, b []sample, features []string) func(sample) bool
+
+// accuracy returns how often a learner is right if both kinds are equally likely; 0.5 is chance. It
+// is cross-validated: no site is judged by a rule that was trained on it.
+func accuracy(a, b group, learn learner, features ...string) float64 {
+	right, folds := tally{}, min(len(b), 4)
+	for fold := range folds {
+		judgedA, knownA := a.split(fold, folds)
+		judgedB, knownB := b.split(fold, folds)
+		isB := learn(knownA, knownB, features)
+		for _, s := range judgedA {
+			right.share("a", !isB(s))
 		}
-		return float64(right) / float64(2*half)
+		for _, s := range judgedB {
+			right.share("b", isB(s))
+		}
 	}
-	for i := range features {
-		v.by[i] = judge(interval(a[:half], b[:half], i))
-	}
-	v.together = judge(discriminant(a[:half], b[:half]))
-	return v
+	return (right["a"].mean() + right["b"].mean()) / 2
 }
 
-// interval finds the values of a feature between which a site most likely is of group a.
-func interval(a, b []site, feature int) func(site) bool {
+// tellApart returns the accuracy of the better learner.
+func tellApart(a, b group) float64 {
+	features := a.features()
+	return max(accuracy(a, b, threshold, features...), accuracy(a, b, discriminant, features...))
+}
+
+// threshold finds the single feature, and the limit for it, that separate the kinds best. Among equally
+// good ones it takes that with the widest gap.
+func threshold(a, b []sample, features []string) func(sample) bool {
 	type value struct {
 		at     float64
 		weight int
 	}
-	var values []value
-	for i := range a {
-		values = append(values, value{a[i][feature], 1}, value{b[i][feature], -1})
-	}
-	slices.SortFunc(values, func(x, y value) int {
-		if x.at < y.at {
-			return -1
-		} else if x.at > y.at {
-			return 1
+	best, rule := 0., func(sample) bool { return false }
+	for _, feature := range features {
+		var values []value
+		for _, s := range a {
+			values = append(values, value{s[feature], len(b)})
 		}
-		return 0
-	})
-	from, best, sum := 0., 0, 0
-	low, high := math.Inf(1), math.Inf(-1)
-	for i := 0; i < len(values); {
-		if sum <= 0 {
-			sum, from = 0, values[i].at
+		for _, s := range b {
+			values = append(values, value{s[feature], -len(a)})
 		}
-		at := values[i].at
-		for ; i < len(values) && values[i].at == at; i++ {
-			sum += values[i].weight
-		}
-		if sum > best {
-			best, low, high = sum, from, at
+		slices.SortFunc(values, func(x, y value) int { return cmp.Compare(x.at, y.at) })
+		sum, span := 0, values[len(values)-1].at-values[0].at
+		for i, v := range values[:len(values)-1] {
+			sum += v.weight
+			gap, above := values[i+1].at-v.at, sum > 0
+			if score := math.Abs(float64(sum)) + gap/span; gap > 0 && score > best {
+				best, rule = score, func(s sample) bool { return s[feature] > v.at+gap/2 == above }
+			}
 		}
 	}
-	return func(s site) bool { return s[feature] >= low && s[feature] <= high }
+	return rule
 }
 
-// discriminant is Fisher's linear one, of the features and their squares.
-func discriminant(a, b []site) func(site) bool {
-	const size = 2 * len(features)
-	var all [len(features)]numbers
-	for _, group := range [][]site{a, b} {
-		for _, s := range group {
-			for i, x := range s {
-				all[i].addFloat(x)
-			}
+// discriminant is Fisher's linear discriminant.
+func discriminant(a, b []sample, features []string) func(sample) bool {
+	size := len(features)
+	scale, meanA, meanB := make([]float64, size), make([]float64, size), make([]float64, size)
+	// Solve covariance * weights = meanB - meanA. The ridge keeps that stable with few samples.
+	const ridge = 0.3
+	rows := make([][]float64, size)
+	for i, feature := range features {
+		if deviation := (group{a, b}).values(feature).deviation(); deviation > 1e-6 {
+			scale[i] = 1 / deviation
 		}
+		meanA[i], meanB[i] = group{a}.values(feature).mean(), group{b}.values(feature).mean()
+		rows[i] = make([]float64, size+1)
+		rows[i][i], rows[i][size] = ridge, (meanB[i]-meanA[i])*scale[i]
 	}
-	vector := func(s site) (v [size]float64) {
-		for i, x := range s {
-			if deviation := all[i].deviation(); deviation > 1e-9 {
-				x = (x - all[i].mean()) / deviation
-				v[i], v[len(s)+i] = x, min(x*x, 9)
+	v := make([]float64, size)
+	accumulate := func(samples []sample, mean []float64) {
+		for _, s := range samples {
+			for i, feature := range features {
+				v[i] = (s[feature] - mean[i]) * scale[i]
 			}
-		}
-		return v
-	}
-	mean := func(group []site) (m [size]float64) {
-		for _, s := range group {
-			for i, x := range vector(s) {
-				m[i] += x / float64(len(group))
-			}
-		}
-		return m
-	}
-	meanA, meanB := mean(a), mean(b)
-	// Solves covariance * weights = meanA - meanB, with a little added that keeps it solvable.
-	var rows [size][size + 1]float64
-	for i := range rows {
-		rows[i][i], rows[i][size] = 0.05, meanA[i]-meanB[i]
-	}
-	for _, group := range []struct {
-		sites []site
-		mean  [size]float64
-	}{{a, meanA}, {b, meanB}} {
-		for _, s := range group.sites {
-			v := vector(s)
 			for i := range v {
 				for j := range v {
-					rows[i][j] += (v[i] - group.mean[i]) * (v[j] - group.mean[j]) / float64(len(a)+len(b))
+					rows[i][j] += v[i] * v[j] / float64(len(a)+len(b))
 				}
 			}
 		}
 	}
+	accumulate(a, meanA)
+	accumulate(b, meanB)
 	for i := range rows {
 		for j := range rows {
 			if factor := rows[j][i] / rows[i][i]; j != i {
@@ -154,10 +148,10 @@ func discriminant(a, b []site) func(site) bool {
 			}
 		}
 	}
-	return func(s site) bool {
+	return func(s sample) bool {
 		sum := 0.
-		for i, x := range vector(s) {
-			sum += rows[i][size] / rows[i][i] * (x - (meanA[i]+meanB[i])/2)
+		for i, feature := range features {
+			sum += rows[i][size] / rows[i][i] * (s[feature] - (meanA[i]+meanB[i])/2) * scale[i]
 		}
 		return sum > 0
 	}

@@ -1,78 +1,168 @@
 package observer
 
-import "slices"
+import (
+	"bytes"
+	"math/bits"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
 
-// A site is what an observer computes of a day's LeaseSets.
-type site [len(features)]float64
+	"github.com/onelease/onelease/i2p"
+)
 
-// features are the names of what a site has. Flags, options and keys are not among them: they are
-// the same, see TestHeader.
-var features = [...]string{
-	"leases", "leases, deviation", "gateways in the day", "gateways of the leases",
-	"time between LeaseSets", "time between them, deviation", "within a minute of the last",
-	"first to last end", "time to the last end", "time to the first end", "newest first",
-	"gateway kept", "gateway back", "LeaseSets", "ends in step", "ties by tunnel ID",
+// A sample has what an observer computes from one site's LeaseSets of one period. The name of a
+// feature starts with the field that it is mainly about.
+type sample map[string]float64
+
+// Features that tests refer to.
+const (
+	leaseSetRate = "Published: LeaseSets per hour"
+	storeRate    = "Published: stores per hour"
+	onGrid       = "End: multiple of 5 s apart"
+)
+
+// samples cuts each history into periods.
+func (n *network) samples(sites []history, period time.Duration) (g group) {
+	for _, h := range sites {
+		var site []sample
+		for from := n.begin; from.Before(n.end); from = from.Add(period) {
+			site = append(site, n.look(slices.DeleteFunc(slices.Clone(h), func(ls *i2p.LeaseSet2) bool {
+				return ls.Published.Before(from) || !ls.Published.Before(from.Add(period)) || len(ls.Leases) == 0
+			}), period))
+		}
+		g = append(g, site)
+	}
+	return g
 }
 
-// look computes the features. An observer who has all LeaseSets can do all this.
-func look(day []leaseSet) site {
-	var leases, apart, spread, last, first numbers
-	var several, quick, sorted, fresh, kept, back, inStep, ties, rising float64
-	seen, known := map[int]bool{}, map[int]bool{} // gateways and tunnels
-	var before leaseSet
-	for i, ls := range day {
-		if len(ls.leases) == 0 {
-			continue
-		}
-		gateways := map[int]bool{}
-		inOrder := slices.IsSortedFunc(ls.leases, func(a, b lease) int { return b.end - a.end })
-		earliest, latest := ls.leases[0].end, 0
-		for _, l := range ls.leases {
-			gateways[l.gateway] = true
-			earliest, latest = min(earliest, l.end), max(latest, l.end)
-			if i > 0 && !known[l.tunnel] {
-				fresh++
-				if slices.ContainsFunc(before.leases, func(old lease) bool { return old.gateway == l.gateway }) {
-					kept++
-				} else if seen[l.gateway] {
-					back++
-				}
-			}
-			known[l.tunnel] = true
-		}
-		for gateway := range gateways {
-			seen[gateway] = true
-		}
-		for j, l := range ls.leases[1:] {
-			if previous := ls.leases[j]; previous.end == l.end {
-				if ties++; previous.tunnel < l.tunnel {
-					rising++
-				}
-			}
-			if (ls.leases[0].end-l.end)%tick == 0 {
-				inStep += 1 / float64(len(ls.leases)-1)
-			}
-		}
-		several += float64(len(gateways)) / float64(len(ls.leases))
-		if inOrder {
-			sorted++
-		}
-		leases.add(len(ls.leases))
-		spread.add(latest - earliest)
-		last.add(latest - ls.published)
-		first.add(earliest - ls.published)
-		if i > 0 {
-			apart.add(ls.published - before.published)
-			if ls.published-before.published < 60 {
-				quick++
-			}
-		}
-		before = ls
+// A tally collects the values whose means become features.
+type tally map[string]*numbers
+
+func (t tally) add(name string, x float64) {
+	if t[name] == nil {
+		t[name] = &numbers{}
 	}
-	return site{
-		leases.mean(), leases.deviation(), float64(len(seen)), several / leases.n,
-		apart.mean(), apart.deviation(), quick / leases.n,
-		spread.mean(), last.mean(), first.mean(), sorted / leases.n,
-		kept / fresh, back / fresh, leases.n, inStep / leases.n, (rising + 1) / (ties + 2),
+	t[name].add(x)
+}
+
+func (t tally) count(name string, n int)          { t.add(name, float64(n)) }
+func (t tally) time(name string, d time.Duration) { t.add(name, d.Seconds()) }
+
+func (t tally) share(name string, holds bool) {
+	if holds {
+		t.add(name, 1)
+	} else {
+		t.add(name, 0)
+	}
+}
+
+// look computes the features of h, which it modifies.
+func (n *network) look(h history, period time.Duration) sample {
+	s := sample{storeRate: float64(len(h)) / period.Hours()}
+	slices.SortStableFunc(h, func(a, b *i2p.LeaseSet2) int { return a.Published.Compare(b.Published) })
+	h = slices.CompactFunc(h, func(a, b *i2p.LeaseSet2) bool { return a.Published.Equal(b.Published) })
+	s[leaseSetRate] = float64(len(h)) / period.Hours()
+	t, gateways, tunnels := tally{}, map[i2p.Hash]bool{}, map[uint32]bool{}
+	for i, ls := range h {
+		t.header(ls, h[0])
+		t.leases(ls)
+		if i > 0 {
+			t.change(h[i-1], ls)
+		}
+		for _, l := range ls.Leases {
+			if i > 0 && !slices.ContainsFunc(h[i-1].Leases, l.SameTunnel) {
+				kept := slices.ContainsFunc(h[i-1].Leases, func(old i2p.Lease) bool { return old.Gateway == l.Gateway })
+				t.share("Gateway: kept", kept)
+				t.share("Gateway: returns", !kept && gateways[l.Gateway])
+				t.share("Gateway: floodfill", strings.Contains(n.byHash[l.Gateway].Caps, "f"))
+				t.share("Gateway: slow or congested", strings.ContainsAny(n.byHash[l.Gateway].Caps, "LDE"))
+				t.share("Tunnel: returns", tunnels[l.Tunnel])
+				t.count("Tunnel: bits set", bits.OnesCount32(l.Tunnel))
+				t.count("Tunnel: top bit", int(l.Tunnel>>31))
+			}
+			gateways[l.Gateway], tunnels[l.Tunnel] = true, true
+		}
+	}
+	for name, values := range t {
+		s[name] = values.mean()
+	}
+	for _, name := range []string{"Leases: number", "Published: interval", "Published: age of a new lease"} {
+		if values := t[name]; values != nil {
+			s[name+", deviation"] = values.deviation()
+		}
+	}
+	return s
+}
+
+func (t tally) header(ls, first *i2p.LeaseSet2) {
+	raw, key, last := ls.Destination.Bytes(), ls.Keys[0], ls.Keys[len(ls.Keys)-1]
+	t.count("Destination: signature type", int(ls.Destination.SigType()))
+	t.count("Destination: encryption type", int(ls.Destination.CryptoType()))
+	t.share("Destination: padding repeats", bytes.Equal(raw[:32], raw[32:64]))
+	t.count("Flags: value", int(ls.Flags))
+	t.share("Offline: present", ls.Offline != nil)
+	t.count("Options: number", len(ls.Options))
+	t.count("Keys: number", len(ls.Keys))
+	t.count("Keys: first type", int(key.Type))
+	t.count("Keys: last type", int(last.Type))
+	t.count("Keys: top bit", int(key.Key[31]|last.Key[31])>>7)
+	t.share("Keys: equal", bytes.Equal(key.Key, last.Key))
+	t.share("Keys: changed", !bytes.Equal(key.Key, first.Keys[0].Key))
+	t.count("Signature: size", len(ls.Signature))
+}
+
+func (t tally) leases(ls *i2p.LeaseSet2) {
+	newest, oldest := slices.MinFunc(ls.Leases, newestFirst).End, slices.MaxFunc(ls.Leases, newestFirst).End
+	t.time("Expires: after Published", ls.Expires.Sub(ls.Published))
+	t.time("Expires: after the last lease", ls.Expires.Sub(newest))
+	t.count("Leases: number", len(ls.Leases))
+	t.share("Leases: more than five", len(ls.Leases) > quantity)
+	t.share("Leases: fewer than three", len(ls.Leases) < 3)
+	t.share("Leases: newest first", slices.IsSortedFunc(ls.Leases, newestFirst))
+	t.time("End: first to last", newest.Sub(oldest))
+	t.time("End: first after Published", oldest.Sub(ls.Published))
+	for i, l := range ls.Leases[1:] {
+		previous := ls.Leases[i]
+		apart := previous.End.Unix() - l.End.Unix()
+		t.share(onGrid, apart%poolTick == 0)
+		t.share("End: multiple of 15 s apart", apart%tick == 0)
+		t.share("Gateway: listed twice", slices.ContainsFunc(ls.Leases[:i+1], func(other i2p.Lease) bool { return other.Gateway == l.Gateway }))
+		if t.share("End: tie", apart == 0); apart == 0 {
+			t.share("Tunnel: ties rise", previous.Tunnel < l.Tunnel)
+			t.share("Gateway: ties rise", bytes.Compare(previous.Gateway[:], l.Gateway[:]) < 0)
+		}
+	}
+}
+
+func (t tally) change(before, ls *i2p.LeaseSet2) {
+	interval := ls.Published.Sub(before.Published)
+	t.time("Published: interval", interval)
+	t.share("Published: within 5 s", interval < 5*time.Second)
+	t.share("Published: within 20 s", interval < publishPause*time.Second)
+	t.share("Published: within 60 s", interval < time.Minute)
+	newest := slices.MinFunc(ls.Leases, newestFirst)
+	added := slices.ContainsFunc(ls.Leases, func(l i2p.Lease) bool { return !slices.ContainsFunc(before.Leases, l.SameTunnel) })
+	age := leaseLife*time.Second - newest.End.Sub(ls.Published)
+	t.share("Leases: none is new", !added)
+	if added {
+		t.time("Published: age of a new lease", min(age, tick*time.Second))
+		t.share("Published: new lease is over 3 s old", age > 3*time.Second)
+	}
+	t.share("Published: removal between ticks", !added && age%(poolTick*time.Second) > time.Second)
+	t.share("Leases: one is removed early", slices.ContainsFunc(before.Leases, func(l i2p.Lease) bool {
+		return l.End.Sub(ls.Published) > (leaseLife-rebuiltFrom)*time.Second && !slices.ContainsFunc(ls.Leases, l.SameTunnel)
+	}))
+}
+
+// Every field of a LeaseSet and of its leases has a feature.
+func TestEveryField(t *testing.T) {
+	n := newNetwork(time.Hour)
+	names := n.samples(many(1, n.i2pdSite), time.Hour).features()
+	for _, field := range slices.Concat(reflect.VisibleFields(reflect.TypeFor[i2p.LeaseSet2]()), reflect.VisibleFields(reflect.TypeFor[i2p.Lease]())) {
+		if field.IsExported() && !slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, field.Name+":") }) {
+			t.Errorf("no feature for %s", field.Name)
+		}
 	}
 }

@@ -1,131 +1,169 @@
 package observer
 
 import (
-	"crypto/ecdh"
-	"fmt"
-	"math"
 	"math/rand/v2"
 	"slices"
+	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/internal/netsim"
 )
 
-// Times are in seconds since the simulation's begin: LeaseSets have no finer ones.
+var epoch = time.Date(2027, 1, 1, 22, 0, 0, 0, time.UTC)
+
 const (
-	hour = 3600
-	day  = 24 * hour
-	// Sites run for a while before the day that is observed: by then tunnels that were built
-	// together have drifted apart.
-	begin = 6 * hour
-	end   = begin + day
+	// warmup is how long a site runs before it is observed.
+	warmup = 30 * time.Minute
+	// downtime is how long a router takes to restart.
+	downtime = 30 * time.Second
 )
 
-// A network has the peers that tunnels go through. How they behave is made up, and the same for
-// all sites: how ready they are for tunnels, how long an answer takes, when they are away.
+// A history has the LeaseSets that a site stored at floodfills, including repeated ones.
+type history []*i2p.LeaseSet2
+
+// A network holds the conditions that all kinds of site face.
 type network struct {
-	peers []*peer
-	rng   *rand.Rand
+	config     netsim.Config
+	begin, end time.Time // of the observation
+	rng        *rand.Rand
+	// hops are the peers that stock routers use for a site's tunnels: fast, reachable, not congested.
+	hops, floodfills []*netsim.Peer
+	byHash           map[i2p.Hash]*netsim.Peer
 }
 
-type peer struct {
-	number  int
-	info    *i2p.RouterInfo
-	accepts float64 // the share of tunnels that it takes part in
-	// changes are when it leaves the network and when it returns, in turn.
-	changes []int
-}
-
-func newNetwork(t *testing.T, rng *rand.Rand, size int) *network {
-	n := &network{rng: rng}
-	for i := range size {
-		p := &peer{number: i, info: newRouter(t, rng, i), accepts: 1 - 0.15*rng.Float64()}
-		if rng.IntN(10) == 0 {
-			p.accepts = 0.6 * rng.Float64()
+// newNetwork returns a small network, which saves processor time. The models know all its peers.
+func newNetwork(observed time.Duration) *network {
+	n := &network{
+		config: netsim.Config{Seed: 1, Routers: 1500, Floodfills: 400},
+		begin:  epoch.Add(warmup), end: epoch.Add(warmup + observed),
+		rng: rand.New(rand.NewPCG(1, 2)), byHash: map[i2p.Hash]*netsim.Peer{},
+	}
+	for _, p := range netsim.Population(n.config, epoch, n.end) {
+		n.byHash[p.Hash] = p
+		if !strings.ContainsAny(p.Caps, "LUDEG") {
+			n.hops = append(n.hops, p)
 		}
-		for at := int(rng.ExpFloat64() * day / 2); at < end+day; {
-			back := at + 600 + int(rng.ExpFloat64()*2*hour)
-			p.changes = append(p.changes, at, back)
-			at = back + int(rng.ExpFloat64()*day/2)
+		if strings.Contains(p.Caps, "f") {
+			n.floodfills = append(n.floodfills, p)
 		}
-		n.peers = append(n.peers, p)
 	}
 	return n
 }
 
-func newRouter(t *testing.T, rng *rand.Rand, i int) *i2p.RouterInfo {
-	block := func() (b [32]byte) {
-		for i := range b {
-			b[i] = byte(rng.Uint32())
-		}
-		return b
-	}
-	secret := block()
-	key, err := ecdh.X25519().NewPrivateKey(secret[:])
-	if err != nil {
-		t.Fatal(err)
-	}
-	keys, err := i2p.NewRouterKeys(key, block(), block())
-	if err != nil {
-		t.Fatal(err)
-	}
-	info, err := i2p.SignRouterInfo(i2p.RouterInfo{
-		Published: time.Unix(0, 0), Options: i2p.Mapping{"caps": "XR", "router.version": "0.9.67"},
-		Addresses: []i2p.RouterAddress{{Style: "NTCP2", Options: i2p.Mapping{"host": fmt.Sprintf("%d.%d.0.1", 1+i/256, i%256), "port": "1"}}},
-	}, keys)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return info
+// within draws a duration below d.
+func (n *network) within(d time.Duration) time.Duration { return time.Duration(n.rng.Int64N(int64(d))) }
+
+// restartTime draws when a site restarts one router. Each does so once while it is observed.
+func (n *network) restartTime() time.Time {
+	return n.begin.Add(n.within(n.end.Sub(n.begin) - downtime))
 }
 
-func (p *peer) up(at int) bool {
-	i, found := slices.BinarySearch(p.changes, at)
-	if found {
-		i++
-	}
-	return i%2 == 0
-}
-
-// known reports whether routers know a peer: they forget one that is away for an hour.
-func (p *peer) known(at int) bool { return p.up(at) || p.up(max(at-hour, 0)) }
-
-// any returns a peer that routers know.
-func (n *network) any(at int) *peer {
+// pick draws one of the peers for which is holds at the given time.
+func (n *network) pick(peers []*netsim.Peer, is func(*netsim.Peer, time.Time) bool, at time.Time) *netsim.Peer {
 	for {
-		if p := n.peers[n.rng.IntN(len(n.peers))]; p.known(at) {
+		if p := peers[n.rng.IntN(len(peers))]; p.Known(at) && is(p, at) {
 			return p
 		}
 	}
 }
 
-// lost is when the first of the hops leaves.
-func lost(hops []*peer, after int) int {
-	first := 2 * end
-	for _, p := range hops {
-		i, _ := slices.BinarySearch(p.changes, after+1)
-		if i < len(p.changes) && i%2 == 0 {
-			first = min(first, p.changes[i])
-		}
-	}
-	return first
+// A trip is a model's message on its way.
+type trip struct {
+	net  *network
+	at   time.Time
+	lost bool
 }
 
-// ask asks hops for a tunnel, over a connection that loses some requests. took is 0 if there is no
-// answer.
-func (n *network) ask(hops []*peer, at int, losses float64) (built bool, took int) {
-	took = 1 + int(math.Exp(0.4+0.7*n.rng.NormFloat64()))
-	if n.rng.Float64() < losses || slices.ContainsFunc(hops, func(p *peer) bool { return !p.up(at) }) {
-		return false, 0
+func (t *trip) pass(connect bool, peers ...*netsim.Peer) {
+	for _, p := range peers {
+		delay, ok := p.Forward(t.net.rng, t.at, connect)
+		t.at, t.lost = t.at.Add(delay), t.lost || !ok
 	}
-	for _, p := range hops {
-		if n.rng.Float64() > p.accepts {
-			return false, took
-		}
-	}
-	return true, took
 }
 
-// losses draws how bad the connection of a site's router is.
-func (n *network) losses() float64 { return 0.4 * n.rng.Float64() }
+// request passes a build request through hops, and returns those that refuse.
+func (t *trip) request(hops []*netsim.Peer) (refusing []*netsim.Peer) {
+	t.pass(true, hops...)
+	for _, p := range hops {
+		accept, reply := p.Decide(t.net.rng)
+		if t.lost = t.lost || !reply; !accept {
+			refusing = append(refusing, p)
+		}
+	}
+	return refusing
+}
+
+// newHeader returns the constant part of a modelled site's LeaseSets.
+func (n *network) newHeader() i2p.LeaseSet2 {
+	keys, err := i2p.GenerateKeys()
+	if err != nil {
+		panic(err)
+	}
+	header := i2p.LeaseSet2{Destination: keys.Destination, Signature: make([]byte, 64)}
+	for _, kind := range []i2p.CryptoType{i2p.CryptoMLKEM768, i2p.CryptoX25519} {
+		key := make([]byte, 32)
+		for i := range key {
+			key[i] = byte(n.rng.Uint32())
+		}
+		key[31] &= 0x7f
+		header.Keys = append(header.Keys, i2p.EncryptionKey{Type: kind, Key: key})
+	}
+	return header
+}
+
+// newLeaseSet lists the unexpired leases, the newest first.
+func newLeaseSet(ls i2p.LeaseSet2, published time.Time, leases []i2p.Lease) *i2p.LeaseSet2 {
+	ls.Published = published.Truncate(time.Second)
+	ls.Leases = slices.DeleteFunc(leases, func(l i2p.Lease) bool { return !l.End.After(ls.Published) })
+	slices.SortStableFunc(ls.Leases, newestFirst)
+	if ls.Expires = ls.Published; len(ls.Leases) > 0 {
+		ls.Expires = ls.Leases[0].End
+	}
+	return &ls
+}
+
+func newestFirst(a, b i2p.Lease) int { return b.End.Compare(a.End) }
+
+// oneleaseSites runs sites on real routers. They share none, because they would compete for the
+// quotas of its neighbours and so change each other's timing.
+func (n *network) oneleaseSites(t *testing.T, sites, routers int) (all []history) {
+	stored := map[i2p.Destination]history{} // the network calls Stored under its lock
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(epoch))
+		config := n.config
+		config.Stored = func(ls *i2p.LeaseSet2) { stored[ls.Destination] = append(stored[ls.Destination], ls) }
+		sim := netsim.New(t, config)
+		var restarts sync.WaitGroup
+		for range sites {
+			machines, running := make([]*netsim.Machine, routers), make([]*router.Router, routers)
+			for i := range machines {
+				machines[i] = sim.NewMachine()
+				running[i] = machines[i].Start()
+			}
+			site, i, restart := sim.NewSite(running...), n.rng.IntN(routers), n.restartTime()
+			restarts.Go(func() {
+				time.Sleep(time.Until(restart))
+				if err := running[i].Close(); err != nil {
+					t.Error(err)
+				}
+				site.Detach(i)
+				time.Sleep(downtime)
+				site.Attach(i, machines[i].Start())
+			})
+		}
+		restarts.Wait()
+		time.Sleep(time.Until(n.end))
+	})
+	for _, h := range stored {
+		all = append(all, h)
+	}
+	if len(all) != sites {
+		t.Fatalf("%d of %d sites were published", len(all), sites)
+	}
+	return all
+}

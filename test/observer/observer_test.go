@@ -1,67 +1,116 @@
 package observer
 
 import (
+	"flag"
+	"fmt"
 	"math"
-	"math/rand/v2"
+	"os"
+	"regexp"
 	"testing"
+	"time"
 )
 
-// An observer knows many sites on one i2pd, and sites of another kind. By a day's LeaseSets of
-// each, how often does the observer put others into the right group? The figures are in
-// docs/own-routers.md and docs/security.md.
-func TestObserver(t *testing.T) {
+// stockSites is the number of i2pd sites that the observer compares others with.
+const stockSites = 100
+
+var soakSites = flag.Int("sites", 4, "Onelease sites of each kind in TestSoakObserver, 2 to 80")
+
+// The observer recognises what is known to differ, and nothing where nothing does. The models are
+// seeded, so the results are always the same.
+func TestControls(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	peers, sites, some := 1500, 300, 20
-	if raceEnabled {
-		peers, sites, some = 800, 50, 6
-	}
-	net := newNetwork(t, rand.New(rand.NewPCG(1, 2)), peers)
-	many := func(n int, one func() []leaseSet) (all []site) {
-		for range n {
-			all = append(all, look(one()))
-		}
-		return all
-	}
-	stock := many(sites, net.i2pdSite)
-	own := func(routers int) (all []site) {
-		for len(all) < sites {
-			for _, day := range net.ours(t, routers, 10) {
-				all = append(all, look(day))
-			}
-		}
-		return all
-	}
-	chance := 1.5 / math.Sqrt(float64(sites)) // how far from one half it may lead
+	n := newNetwork(2 * time.Hour)
+	stock := n.samples(many(stockSites, n.i2pdSite), time.Hour)
 	for _, test := range []struct {
-		name  string
-		sites []site
-		// at least and at most, the share that is told apart
+		name        string
+		sites       []history
 		least, most float64
 	}{
-		{"other sites on one i2pd", many(sites, net.i2pdSite), 0.5 - chance, 0.5 + chance}, // else the observer sees ghosts
-		{"sites on one Java I2P", many(some, net.javaSite), 0.99, 1},
-		{"sites above one router of Onelease", own(1), 0, 0.7 + chance},
-		{"sites above four routers of Onelease", own(4), 0, 0.7 + chance},
-		{"clusters on four i2pd", many(some, func() []leaseSet { return net.clusterSite(4) }), 0.99, 1},
+		{"other sites on i2pd", many(stockSites, n.i2pdSite), 0.45, 0.55},
+		{"sites on Java I2P", many(8, n.javaSite), 0.99, 1},
+		{"clusters on four i2pd", many(8, n.clusterSite), 0.99, 1},
 	} {
-		v := tellApart(stock, test.sites)
-		share, by := v.best()
-		t.Logf("%s are told apart from those on one i2pd in %.2f of all cases, by %s", test.name, share, by)
-		for i, name := range features {
-			var a, b numbers
-			for _, s := range stock {
-				a.addFloat(s[i])
-			}
-			for _, s := range test.sites {
-				b.addFloat(s[i])
-			}
-			t.Logf("    %-30s %.2f   %9.3f ± %-8.3f i2pd %9.3f ± %.3f", name, v.by[i], b.mean(), b.deviation(), a.mean(), a.deviation())
+		got := tellApart(stock, n.samples(test.sites, time.Hour))
+		if t.Logf("%s: %.2f", test.name, got); got < test.least || got > test.most {
+			t.Errorf("%s: accuracy %.2f, want %v to %v", test.name, got, test.least, test.most)
 		}
-		t.Logf("    all together %.2f", v.together)
-		if share < test.least || share > test.most {
-			t.Errorf("%s: %.2f, want %v to %v", test.name, share, test.least, test.most)
+	}
+}
+
+// Sites on Onelease routers publish what a site on i2pd does, and about as often. A router costs two
+// seconds of processor time per hour, so there are too few samples here to assert an accuracy.
+func TestObserver(t *testing.T) {
+	if testing.Short() {
+		t.Skip("simulates a network")
+	}
+	t.Run("routers=1", func(t *testing.T) { observe(t, 3, 1, 2*time.Hour) })
+	t.Run("routers=3", func(t *testing.T) { observe(t, 2, 3, 2*time.Hour) })
+}
+
+// TestSoakObserver measures the accuracies in docs/security.md.
+func TestSoakObserver(t *testing.T) {
+	if os.Getenv("ONELEASE_SOAK") != "1" {
+		t.Skip("takes a quarter of an hour: run make soak-simulated")
+	}
+	for _, routers := range []int{1, 3} {
+		t.Run(fmt.Sprintf("routers=%d", routers), func(t *testing.T) {
+			observe(t, *soakSites, routers, 24*time.Hour, time.Hour, 6*time.Hour, 24*time.Hour)
+		})
+	}
+}
+
+// observe compares Onelease sites with i2pd's for a duration, and logs the accuracy of an observer
+// who has the LeaseSets of each of the periods.
+func observe(t *testing.T, sites, routers int, duration time.Duration, periods ...time.Duration) {
+	n := newNetwork(duration)
+	stock, control, ours := many(stockSites, n.i2pdSite), many(sites, n.i2pdSite), n.oneleaseSites(t, sites, routers)
+	requireAlike(t, n.samples(stock, time.Hour), n.samples(ours, time.Hour))
+	for _, period := range periods {
+		a, b := n.samples(stock, period), n.samples(ours, period)
+		t.Logf("accuracy from %v: %.2f; for as many i2pd sites %.2f", period, tellApart(a, b), tellApart(a, n.samples(control, period)))
+		logFeatures(t, a, b)
+	}
+}
+
+// invariant matches the features that have one value for every site on i2pd.
+var invariant = regexp.MustCompile(`^(Destination|Flags|Offline|Options|Keys|Signature):|^Expires: after the last|^` + onGrid)
+
+// requireAlike compares the means of features. Real routers are not seeded, so each tolerance exceeds
+// the usual difference by at least five standard errors of TestObserver's smaller group.
+func requireAlike(t *testing.T, stock, ours group) {
+	tolerances := map[string]float64{
+		leaseSetRate: 7, storeRate: 12, "Leases: number": 0.9, "Expires: after Published": 30,
+		"Gateway: kept": 0.3, "Gateway: returns": 0.15, "Tunnel: bits set": 2, "Leases: newest first": 0.02,
+	}
+	for _, name := range stock.features() {
+		if invariant.MatchString(name) {
+			tolerances[name] = 0
+		}
+	}
+	for name, tolerance := range tolerances {
+		want, got := stock.values(name).mean(), ours.values(name).mean()
+		if math.Abs(got-want) > tolerance {
+			t.Errorf("%s: %.3f, want i2pd's %.3f ± %v", name, got, want, tolerance)
+		} else if tolerance > 0 {
+			t.Logf("%s: %.3f, i2pd %.3f", name, got, want)
+		}
+	}
+}
+
+func many(n int, one func() history) (all []history) {
+	for range n {
+		all = append(all, one())
+	}
+	return all
+}
+
+// logFeatures logs each feature that is not the same for all sites, with its accuracy.
+func logFeatures(t *testing.T, stock, ours group) {
+	for _, name := range stock.features() {
+		if a, b := stock.values(name), ours.values(name); a.mean() != b.mean() {
+			t.Logf("    %-42s %.2f %8.3f ± %-7.3f i2pd %8.3f ± %.3f", name, accuracy(stock, ours, threshold, name), b.mean(), b.deviation(), a.mean(), a.deviation())
 		}
 	}
 }

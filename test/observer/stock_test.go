@@ -1,36 +1,26 @@
 package observer
 
 import (
-	"slices"
-	"time"
-
 	"github.com/onelease/onelease/balancer"
+	"github.com/onelease/onelease/i2p"
 )
 
-// clusterSite is a site on several i2pd, whose balancer publishes one LeaseSet for all.
-func (n *network) clusterSite(routers int) []leaseSet {
-	policy := balancer.DefaultPolicy()
-	days := make([][]leaseSet, routers)
-	for i := range days {
-		days[i] = n.i2pdSite()
-	}
-	var seen []leaseSet
-	for now := begin + hour; now < end; now += int(policy.MergedRefresh / time.Second) {
-		ls := leaseSet{published: now}
-		for i, day := range days {
-			for len(day) > 1 && day[1].published <= now {
-				day = day[1:]
+// clusterSite models a site on four i2pd, whose balancer publishes one LeaseSet for all.
+func (n *network) clusterSite() (stored history) {
+	policy, header, routers := balancer.DefaultPolicy(), n.newHeader(), many(4, n.i2pdSite)
+	for now := n.begin; now.Before(n.end); now = now.Add(policy.MergedRefresh) {
+		var leases []i2p.Lease
+		for i, h := range routers {
+			for len(h) > 1 && !h[1].Published.After(now) {
+				h = h[1:]
 			}
-			days[i] = day
-			for _, l := range day[0].leases[:min(len(day[0].leases), policy.Tunnels)] {
-				l.end = min(l.end, now+int(policy.MergedLife/time.Second))
-				if l.end > now {
-					ls.leases = append(ls.leases, l)
-				}
+			routers[i] = h
+			for _, l := range h[0].Leases[:min(len(h[0].Leases), policy.Tunnels)] {
+				l.End = now.Add(min(l.End.Sub(now), policy.MergedLife))
+				leases = append(leases, l)
 			}
 		}
-		slices.SortFunc(ls.leases, func(a, b lease) int { return b.end - a.end })
-		seen = append(seen, ls)
+		stored = append(stored, newLeaseSet(header, now, leases))
 	}
-	return seen
+	return stored
 }

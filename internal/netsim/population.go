@@ -1,0 +1,51 @@
+package netsim
+
+import (
+	"math/rand/v2"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+)
+
+// A Peer describes a simulated router to models of other implementations, which exchange no
+// messages but must face the same conditions as real routers.
+type Peer struct {
+	Hash i2p.Hash
+	Caps string
+
+	peer  *peer
+	joins time.Time
+}
+
+// Population returns all peers that a Network created at start has until end.
+func Population(c Config, start, end time.Time) (all []*Peer) {
+	n := newNetwork(c, start)
+	for slot := range n.slots {
+		for generation, joins := uint64(0), start; joins.Before(end); generation++ {
+			p := n.newPeerLocked(slot, generation, joins)
+			all = append(all, &Peer{Hash: p.hash, Caps: p.caps, peer: p, joins: joins})
+			joins = p.leaves
+		}
+	}
+	return all
+}
+
+// Known reports whether floodfills name the peer at the given time.
+func (p *Peer) Known(at time.Time) bool {
+	return !at.Before(p.joins) && at.Sub(p.peer.lastSeen(at)) < listedFor
+}
+
+// Running reports whether the peer is running at the given time.
+func (p *Peer) Running(at time.Time) bool { return p.peer.lastSeen(at).Equal(at) }
+
+// Forward draws how long the peer takes to pass on a message, and whether it does. Builds and
+// netDB messages outside a tunnel need to connect.
+func (p *Peer) Forward(r *rand.Rand, at time.Time, connect bool) (delay time.Duration, ok bool) {
+	if delay = p.peer.drawDelay(r); connect {
+		delay *= connectFactor
+	}
+	return delay, p.Running(at) && r.Float64() >= lossRate
+}
+
+// Decide draws the peer's response to a build request.
+func (p *Peer) Decide(r *rand.Rand) (accept, reply bool) { return p.peer.drawDecision(r) }

@@ -1,6 +1,0 @@
-//go:build race
-
-package observer
-
-// raceEnabled: the race detector makes the simulation many times slower.
-const raceEnabled = true
