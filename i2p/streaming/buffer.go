@@ -175,6 +175,7 @@ type segment struct {
 	// For sent segments:
 	queuedAt, sentAt time.Duration
 	sends            int
+	flight           int // packets in flight to the peer, this one included
 	acked, lost      bool
 	missing          bool // a NACK of the current ack names it
 }

@@ -247,7 +247,7 @@ func (st *Stream) startLocked(p *Packet) {
 	reply.flags = FlagSync
 	st.pushLocked(reply)
 	if len(p.Payload) > 0 && st.validated {
-		st.congestion.nextSend = now + replyDelay
+		st.notBefore = now + replyDelay
 	}
 }
 

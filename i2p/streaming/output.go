@@ -11,6 +11,10 @@ import (
 // flight.
 const corkTime = 2 * time.Millisecond
 
+// maxSpan is how far the newest packet may be ahead of the oldest unacked one. Receivers keep that many
+// out of order (we: ReceiveBuffer; i2pd 2.58: 3 * 512 packets).
+const maxSpan = wideWindow
+
 // outputLocked sends what the window and the pace allow: lost segments first, then new ones.
 // Then it sets the timer.
 func (st *Stream) outputLocked(now time.Duration) {
@@ -18,39 +22,43 @@ func (st *Stream) outputLocked(now time.Duration) {
 		return
 	}
 	st.due.send = 0
+	waits := false
 	for !st.choked && st.una+uint32(st.sent) <= lastSequence+maxSpan {
 		g := st.nextSegmentLocked(now)
-		if g == nil {
+		if g == nil || st.inFlight >= st.windowLocked() {
 			break
 		}
-		if st.inFlight >= st.windowLocked() {
-			st.congestion.wasFull = true
+		if st.notBefore > now {
+			st.due.send = st.notBefore
 			break
 		}
-		if wait := st.congestion.pacingDelay(now); wait > 0 {
-			st.due.send = now + wait
+		if waits = g.flags == 0 && !st.flow.acquire(st, now); waits {
 			break
 		}
 		st.transmitLocked(g, now)
 	}
+	st.flow.update(st, waits, now)
 	if st.choked && st.due.retry == 0 && st.queue.len() > 0 {
 		st.setRetryLocked(now) // probes whether the peer still wants a pause
 	}
 	if reached(st.due.ack, now) {
-		st.sendAckLocked(now)
+		st.sendDueAckLocked(now)
 	}
 	st.rearmLocked(now)
 }
 
-// windowLocked returns how many packets may be in flight.
+// windowLocked returns how many packets the stream may have in flight, if the flow has room.
 func (st *Stream) windowLocked() int {
 	if st.state == dialling || !st.validated {
 		return 1 // the SYN, or the SYN reply
 	}
+	if st.timing.backoff > 0 { // the flow does not count them
+		return st.timeoutWindow
+	}
 	// A router that misses too many messages of a session in a row can't read any later one, for
 	// minutes: i2pd and Java I2P listen this far ahead, up to more than maxWindow.
 	const first, reserve = 24, 4
-	return min(int(st.congestion.window), first-reserve+int(st.una)/2)
+	return first - reserve + int(st.una)/2
 }
 
 // nextSegmentLocked returns the next segment to send, or nil.
@@ -58,7 +66,7 @@ func (st *Stream) nextSegmentLocked(now time.Duration) *segment {
 	if st.lost > 0 {
 		return st.firstLostLocked()
 	}
-	if st.sent == st.queue.len() || st.inFlight >= maxWindow || st.sent >= maxSpan {
+	if st.sent == st.queue.len() || st.sent >= maxSpan {
 		return nil
 	}
 	if st.sent > 0 && (st.state == dialling || !st.validated) {
@@ -140,7 +148,8 @@ func (st *Stream) transmitLocked(g *segment, now time.Duration) {
 	if g.flags&FlagClose != 0 {
 		st.canWrite.Broadcast() // for Settle
 	}
-	st.congestion.onSent(now)
+	st.burst = max(st.burst-1, 0)
+	st.flow.sent(st, g)
 	st.sendSegmentLocked(g)
 	if st.due.retry == 0 {
 		st.setRetryLocked(now)
@@ -156,7 +165,7 @@ func (st *Stream) sendSegmentLocked(g *segment) {
 	p := Packet{
 		SendID: st.remoteID, ReceiveID: st.id, Seq: g.seq,
 		AckThrough:  st.receiver.next - 1,
-		ResendDelay: st.congestion.resendDelay(),
+		ResendDelay: st.timing.resendDelay(),
 		Flags:       g.flags,
 		Payload:     g.payload(),
 	}
@@ -175,7 +184,7 @@ func (st *Stream) sendSegmentLocked(g *segment) {
 		st.stack.send(st.remote, st.localPort, st.remotePort, g.packet())
 	}
 	if len(st.receiver.outOfOrder) == 0 && !st.receiver.choking {
-		st.due.ack, st.unacked = 0, 0
+		st.due.ack, st.unacked, st.heldAck = 0, 0, 0
 	}
 }
 
@@ -193,51 +202,6 @@ func (st *Stream) addSYNOptionsLocked(p *Packet, g *segment) {
 	}
 }
 
-// sendAckLocked sends an ack with NACKs for all missing packets.
-func (st *Stream) sendAckLocked(now time.Duration) {
-	st.due.ack = 0
-	st.unacked, st.ackedAt = 0, now
-	if st.remoteID == 0 || st.receiver.next == 0 {
-		return
-	}
-	var scratch [4 * MaxNACKs]byte
-	p := Packet{SendID: st.remoteID, ReceiveID: st.id}
-	p.AckThrough, p.NACKs = st.receiver.ackThrough(scratch[:0], MaxNACKs)
-	if st.receiver.unread > st.stack.cfg.ReceiveBuffer*3/4 {
-		p.Flags, p.Delay = FlagDelay, ChokeDelay
-		st.receiver.choking = true
-	}
-	st.sendPacketLocked(&p)
-}
-
-// unchokeLocked ends the pause that we have asked the peer for.
-func (st *Stream) unchokeLocked() {
-	r := &st.receiver
-	if !r.choking || r.unread > st.stack.cfg.ReceiveBuffer/2 || st.state != open {
-		return
-	}
-	r.choking = false
-	p := Packet{SendID: st.remoteID, ReceiveID: st.id, Flags: FlagDelay, Delay: 1}
-	var scratch [4 * MaxNACKs]byte
-	p.AckThrough, p.NACKs = r.ackThrough(scratch[:0], MaxNACKs)
-	st.sendPacketLocked(&p)
-}
-
-// ackSoonLocked schedules an ack: at once if it is urgent or there are many packets to ack, but
-// not too often; otherwise after a tenth of a round trip, as i2pd does.
-func (st *Stream) ackSoonLocked(now time.Duration, urgent bool) {
-	const most = 16
-	delay := min(max(st.congestion.srtt/10, 2*time.Millisecond), 10*time.Millisecond)
-	st.unacked++
-	at := now + delay
-	if urgent || st.unacked >= most {
-		at = max(now, st.ackedAt+min(delay, 5*time.Millisecond))
-	}
-	if st.due.ack == 0 || at < st.due.ack {
-		st.due.ack = at
-	}
-}
-
 // processAckLocked handles the acks of a packet: all segments through AckThrough have arrived,
 // except those in the NACKs.
 func (st *Stream) processAckLocked(p *Packet, now time.Duration) {
@@ -247,7 +211,7 @@ func (st *Stream) processAckLocked(p *Packet, now time.Duration) {
 	if st.sent == 0 || p.AckThrough-st.una >= uint32(st.sent) {
 		return // nothing new, or packets that were never sent
 	}
-	arrived, gap := 0, false
+	arrived, gap, buffered := 0, false, st.buffered
 	var oldest, newest *segment // of the segments that arrived
 	for i := range int(p.AckThrough-st.una) + 1 {
 		g := st.queue.at(i)
@@ -267,7 +231,7 @@ func (st *Stream) processAckLocked(p *Packet, now time.Duration) {
 		}
 	}
 	if arrived > 0 {
-		st.measureLocked(oldest, newest, arrived, now)
+		st.measureLocked(oldest, newest, arrived, buffered-st.buffered, now)
 	}
 	if gap {
 		st.detectLostLocked(now)
@@ -293,8 +257,11 @@ func (st *Stream) markNACKedLocked(p *Packet, now time.Duration) {
 		}
 		g := st.queue.at(int(at))
 		g.missing = inAck
+		if now < st.flow.lossNotBefore(g) {
+			continue
+		}
 		st.noteLossLocked(now)
-		if c := &st.congestion; !g.acked && !g.lost && now-g.sentAt > 2*c.srtt+c.reorderWindow() {
+		if c := &st.timing; !g.acked && !g.lost && now-g.sentAt > 2*c.srtt+c.reorderWindow() {
 			st.markLostLocked(g)
 		}
 	}
@@ -307,32 +274,44 @@ func (st *Stream) ackSegmentLocked(g *segment, now time.Duration) {
 	if g.lost {
 		g.lost = false
 		st.lost--
-		st.congestion.undoCut()
+		st.undoLossLocked()
 	} else {
 		st.inFlight--
-		if g.sends > 1 && now-g.sentAt < st.congestion.baseRTT()/2 {
-			st.congestion.undoCut() // the ack is for the first transmission
+		if g.sends > 1 && now-g.sentAt < st.timing.shortest.least()/2 {
+			st.undoLossLocked() // the ack is for the first transmission
 		}
 	}
 }
 
+// undoLossLocked runs when a repeated packet had not been lost: packets overtake each other by more
+// than assumed.
+func (st *Stream) undoLossLocked() {
+	st.timing.reorder = min(st.timing.reorder+1, 4)
+	st.flow.undoLoss()
+}
+
 // measureLocked updates the congestion control after n segments have arrived. oldest and newest
 // are those that were sent first and last.
-func (st *Stream) measureLocked(oldest, newest *segment, n int, now time.Duration) {
-	rtt := now - newest.sentAt
+func (st *Stream) measureLocked(oldest, newest *segment, n, bytes int, now time.Duration) {
+	rtt := max(now-newest.sentAt, 10*time.Microsecond)
 	// The ack of a segment that was sent twice may be for either time.
 	if oldest.sends == 1 && newest.sends == 1 {
-		st.congestion.sample(now, now-oldest.sentAt, rtt)
-		st.congestion.unreliable = st.congestion.unreliable || oldest.flags&FlagSync != 0
+		st.timing.sample(now, now-oldest.sentAt, rtt)
+		st.timing.unreliable = st.timing.unreliable || oldest.flags&FlagSync != 0
 	} else {
-		st.congestion.keepBackoff()
+		st.timing.keepBackoff()
 	}
-	if newest.sends == 1 || rtt >= st.congestion.baseRTT()/2 {
+	if newest.sends == 1 || rtt >= st.timing.shortest.least()/2 {
 		if newest.sentAt >= st.newestSent {
 			st.newestSent, st.newestSeq, st.newestRTT = newest.sentAt, newest.seq, rtt
 		}
 	}
-	st.congestion.onAck(now, newest.sentAt, n)
+	st.timing.backoff = 0
+	d := delivery{sentAt: newest.sentAt, flight: newest.flight}
+	if newest.sends == 1 && newest.flags == 0 {
+		d.rtt = rtt
+	}
+	st.flow.acked(now, oldest.sentAt, d, n, bytes)
 }
 
 // popAckedLocked removes acked segments from the start of the queue. It keeps the last data for
@@ -359,25 +338,25 @@ func (st *Stream) popAckedLocked() {
 // that was sent later, as in RACK (RFC 8985). That time is for packets that overtake each
 // other, since they go through several tunnels.
 func (st *Stream) detectLostLocked(now time.Duration) {
-	wait := st.newestRTT + st.congestion.reorderWindow()
+	wait := st.newestRTT + st.timing.reorderWindow()
 	st.due.loss = 0
-	found := 0
+	found, last := 0, time.Duration(0)
 	for i := range st.sent {
 		g := st.queue.at(i)
 		if g.acked || g.lost || g.sentAt > st.newestSent || g.sentAt == st.newestSent && g.seq > st.newestSeq {
 			continue
 		}
-		if at := g.sentAt + wait; at > now {
+		if at := max(g.sentAt+wait, st.flow.lossNotBefore(g)); at > now {
 			if st.due.loss == 0 || at < st.due.loss {
 				st.due.loss = at
 			}
 			continue
 		}
 		st.markLostLocked(g)
-		found++
+		found, last = found+1, max(last, g.sentAt)
 	}
 	if found > 0 {
-		st.congestion.onLoss(found)
+		st.flow.noteLoss(now, last, found)
 	}
 }
 
@@ -388,14 +367,17 @@ func (st *Stream) markLostLocked(g *segment) {
 	st.lost++
 }
 
-// markAllLostLocked counts everything in flight as lost.
-func (st *Stream) markAllLostLocked() {
+// restartLocked counts everything in flight as lost, and the path as new.
+func (st *Stream) restartLocked(now time.Duration) {
 	for i := range st.sent {
 		if g := st.queue.at(i); !g.acked && !g.lost {
 			st.markLostLocked(g)
 		}
 	}
-	st.due.loss = 0
+	st.due.loss, st.burst, st.timeoutWindow, st.timing.unreliable = 0, 0, minWindow, true
+	if !st.choked && st.lost > 0 && st.queue.at(0).flags&FlagClose == 0 { // otherwise silence is normal
+		st.flow.silent(st, now)
+	}
 }
 
 const (
@@ -462,7 +444,7 @@ func (st *Stream) onTimer() {
 func (st *Stream) setRetryLocked(now time.Duration) {
 	st.due.retry = 0
 	if st.inFlight > 0 || st.choked && st.queue.len() > 0 {
-		st.due.retry = now + st.congestion.timeout()
+		st.due.retry = now + st.timing.timeout()
 	}
 }
 
@@ -491,7 +473,7 @@ func (st *Stream) setIdleLocked(now time.Duration) {
 // segments, whose ack may show which others are lost. From the second time on all segments
 // count as lost, and the path as new.
 func (st *Stream) retransmitLocked(now time.Duration) {
-	c := &st.congestion
+	c := &st.timing
 	c.backoff++
 	if st.state == open && !st.validated && c.backoff >= maxSyncs {
 		st.endLocked(ErrTimeout, now)
@@ -501,9 +483,9 @@ func (st *Stream) retransmitLocked(now time.Duration) {
 		st.noteLossLocked(now)
 	}
 	st.pathFailedLocked()
+	st.timeoutWindow = min(st.inFlight+minWindow, maxWindow)
 	if c.backoff > 1 {
-		st.markAllLostLocked()
-		c.restart(now)
+		st.restartLocked(now)
 	}
 	st.resendOldestLocked(now)
 	st.setRetryLocked(now)
@@ -595,17 +577,17 @@ func (st *Stream) nudge(since time.Duration) bool {
 	}
 	st.nudgeLocked(now)
 	st.nudges++
+	st.flow.update(st, st.waits, now)
 	st.rearmLocked(now)
 	return st.state == open
 }
 
 func (st *Stream) nudgeLocked(now time.Duration) {
-	c := &st.congestion
+	c := &st.timing
 	c.backoff = 0
 	if st.inFlight+st.lost > 0 {
 		if now-max(st.lastAck, st.queue.at(0).sentAt) > c.rto || st.nudges > 0 && now-st.nudgedAt >= c.srtt {
-			st.markAllLostLocked()
-			c.restart(now)
+			st.restartLocked(now)
 		}
 		st.resendOldestLocked(now)
 		st.setRetryLocked(now)

@@ -84,10 +84,10 @@ func TestNudgeOfAHealthyStream(t *testing.T) {
 		dialled, accepted := connect(t, a, b)
 		go io.Copy(writerOnly{accepted}, noise(1, 10<<20))
 		io.CopyN(io.Discard, dialled, 2<<20)
-		before := accepted.congestion.window
+		before := windowOf(accepted)
 		b.Nudge(a.remote.Hash, time.Now())
 		io.CopyN(io.Discard, dialled, 200<<10)
-		if after := accepted.congestion.window; after < before {
+		if after := windowOf(accepted); after < before {
 			t.Errorf("window %v, was %v", after, before)
 		}
 	})
@@ -127,4 +127,10 @@ func TestReplyHasALead(t *testing.T) {
 			}
 		})
 	})
+}
+
+func windowOf(st *Stream) float64 {
+	st.flow.mu.Lock()
+	defer st.flow.mu.Unlock()
+	return st.flow.window
 }

@@ -204,6 +204,7 @@ func (st *Stream) processLocked(p *Packet, now time.Duration) {
 		st.processDataLocked(p, now)
 	} else if p.Flags&FlagDelay != 0 && p.Delay == 0 {
 		st.due.ack = now
+		st.flow.setLimit(wideWindow) // i2pd 2.54 began to ask for the ack of an ack
 	}
 	st.checkEndLocked(now)
 	st.outputLocked(now)
@@ -219,9 +220,7 @@ func (st *Stream) processDelayLocked(delay uint16, now time.Duration) {
 		return
 	}
 	if delay == javaChoke {
-		// Java I2P accepts 128 at most, and drops many packets before that.
-		st.congestion.limit = 64
-		st.congestion.window = min(st.congestion.window, 64)
+		st.flow.setLimit(javaWindow)
 	}
 	st.choked = true
 	st.lastAck = now
@@ -236,6 +235,9 @@ func (st *Stream) processDataLocked(p *Packet, now time.Duration) {
 		st.canRead.Broadcast()
 		if st.receiver.closed {
 			st.extendGiveUpLocked(now)
+		}
+		if st.ackBulkLocked(p, now) {
+			return
 		}
 		st.ackSoonLocked(now, len(st.receiver.outOfOrder) > 0 || st.receiver.closed)
 		if p.Flags&FlagDelay != 0 && p.Delay == 0 {

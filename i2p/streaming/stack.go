@@ -126,7 +126,7 @@ type Limits struct {
 	// Backlog is how many streams may wait for Accept on a port: 128. Further ones are refused
 	// with a reset.
 	Backlog int
-	// Streams is the number of streams at a time: 4096. StreamsPerRemote is the number with one
+	// Streams is the number of streams at a time: 20,000. StreamsPerRemote is the number with one
 	// peer: 256.
 	Streams, StreamsPerRemote int
 	// PerMinute, PerHour and PerDay are how many streams a peer may begin: no limit.
@@ -182,7 +182,7 @@ func (c Config) withDefaults() (Config, error) {
 		return c, fmt.Errorf("%w: ConnectTimeout is %v and GiveUp %v, want more than 0", ErrConfig, c.ConnectTimeout, c.GiveUp)
 	}
 	defaultTo(&c.Limits.Backlog, 128)
-	defaultTo(&c.Limits.Streams, 4096)
+	defaultTo(&c.Limits.Streams, 20_000)
 	defaultTo(&c.Limits.StreamsPerRemote, 256)
 	return c, nil
 }
@@ -205,11 +205,12 @@ func withinLimit(n, limit int) bool { return limit < 0 || n < limit }
 
 // A Stack holds the streams of one Destination.
 //
-// Lock order: a Stream, then the Stack or a listener. The Stack's lock is for its tables only;
+// Lock order: a Stream, then the Stack, a flow or a listener. The Stack's lock is for its tables only;
 // nothing is signed, verified or sent with it.
 type Stack struct {
 	cfg      Config
-	paths    PathLink // nil if cfg.Link is none
+	paths    PathLink    // nil if cfg.Link is none
+	metered  MeteredLink // likewise
 	self     *Remote
 	epoch    time.Time
 	segments segmentPool
@@ -274,6 +275,7 @@ func New(cfg Config) (*Stack, error) {
 	}
 	s.scratch.New = func() any { b := make([]byte, 0, 4096); return &b }
 	s.paths, _ = cfg.Link.(PathLink)
+	s.metered, _ = cfg.Link.(MeteredLink)
 	s.limiter.init(cfg.Limits)
 	s.lossy.last.Size = maxPeers
 	return s, nil
@@ -295,7 +297,7 @@ func (s *Stack) Streams(remote i2p.Hash) int {
 func (s *Stack) RoundTrip(remote i2p.Hash) (longest time.Duration) {
 	for _, st := range s.streamsWith(remote) {
 		st.mu.Lock()
-		longest = max(longest, st.congestion.srtt)
+		longest = max(longest, st.timing.srtt)
 		st.mu.Unlock()
 	}
 	return longest
@@ -432,6 +434,11 @@ func (s *Stack) addLocked(st *Stream) bool {
 	if byID == nil {
 		byID = make(map[uint32]*Stream)
 		s.peers[st.remote.Hash] = byID
+		st.flow = &flow{stack: s, remote: st.remote, congestion: newCongestion()}
+	}
+	for _, sibling := range byID {
+		st.flow = sibling.flow
+		break
 	}
 	byID[st.id] = st
 	s.open++

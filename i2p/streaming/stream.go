@@ -54,18 +54,25 @@ type Stream struct {
 	readBy, writeBy   deadline
 
 	// Sending:
-	queue       ring[*segment] // oldest unacked segment first; the first `sent` ones have been sent
-	sent        int
-	una         uint32 // sequence number of the first in queue
-	buffered    int    // bytes in queue
-	inFlight    int    // sent, neither acked nor lost
-	lost        int    // lost, to be sent again
-	payload     int    // largest payload of a packet
-	closeQueued bool
-	closeAcked  bool
-	choked      bool     // the peer has asked us to pause
-	last        *segment // last acked data, which a keep-alive repeats
-	congestion  congestion
+	queue         ring[*segment] // oldest unacked segment first; the first `sent` ones have been sent
+	sent          int
+	una           uint32 // sequence number of the first in queue
+	buffered      int    // bytes in queue
+	inFlight      int    // sent, neither acked nor lost
+	lost          int    // lost, to be sent again
+	payload       int    // largest payload of a packet
+	closeQueued   bool
+	closeAcked    bool
+	choked        bool     // the peer has asked us to pause
+	last          *segment // last acked data, which a keep-alive repeats
+	timing        timing
+	notBefore     time.Duration // the SYN reply waits for data until then
+	burst         int           // packets that need not wait for a turn
+	timeoutWindow int           // replaces the window from a timeout until the next ack
+
+	flow    *flow // set when the Stack adds the stream
+	counted int   // in flow.inFlight
+	waits   bool  // in flow.waiting
 
 	// The acked segment that was sent last, and its round trip time.
 	newestSent, newestRTT time.Duration
@@ -79,6 +86,8 @@ type Stream struct {
 	lastHeard, lastData, lastAck time.Duration
 	unacked                      int           // packets since the last ack
 	ackedAt                      time.Duration // time of the last ack
+	heldAck                      uint32        // if not 0, the ack that is due goes only so far
+	holdsNextAck                 bool
 	nudgedAt                     time.Duration // first nudge since the peer was heard
 	nudges, probes               int
 	lateAnswers                  int // sent since the stream ended
@@ -113,9 +122,10 @@ func (s *Stack) newStream(o *datagram.Origin, remote *Remote, localPort, remoteP
 	now := s.now()
 	st := &Stream{
 		stack: s, remote: remote, localPort: localPort, remotePort: remotePort, origin: o,
-		payload:    min(defaultPayload, s.cfg.MaxPayload),
-		congestion: newCongestion(),
-		lastHeard:  now,
+		payload:   min(defaultPayload, s.cfg.MaxPayload),
+		timing:    timing{rto: initialRTO, reorder: 1},
+		burst:     initialWindow,
+		lastHeard: now,
 	}
 	st.canRead.L, st.canWrite.L = &st.mu, &st.mu
 	st.readBy.cond, st.writeBy.cond = &st.canRead, &st.canWrite
@@ -222,11 +232,14 @@ func (st *Stream) enqueueLocked(b []byte) int {
 		st.resetLocked(errExhausted)
 		return 0
 	}
+	if st.queue.len() == 0 {
+		st.burst = initialWindow
+	}
 	done := 0
 	if tail := st.openTail(); tail != nil {
 		done = tail.add(b, st.limitOf(tail))
 		if done > 0 && tail.flags&FlagSync != 0 {
-			st.congestion.nextSend = now // the SYN reply has waited for this data
+			st.notBefore = now // the SYN reply has waited for this data
 		}
 	}
 	for done < len(b) {
@@ -415,6 +428,7 @@ func (st *Stream) endLocked(err error, now time.Duration) {
 	}
 	pool.put(st.last)
 	st.last, st.sent, st.inFlight, st.lost, st.buffered = nil, 0, 0, 0, 0
+	st.flow.update(st, false, now)
 	st.receiver.clearOutOfOrder(pool)
 	st.early = nil
 	st.canRead.Broadcast()
@@ -507,6 +521,9 @@ func (st *Stream) failLocked() {
 	}
 	st.canRead.Broadcast()
 	st.canWrite.Broadcast()
+	if st.flow != nil {
+		st.flow.update(st, false, st.stack.now())
+	}
 	st.stack.linger(st, st.stack.now())
 	st.sendResetLocked(next)
 }

@@ -1,0 +1,94 @@
+package streaming
+
+import "time"
+
+// sendAckLocked sends an ack with NACKs for all missing packets.
+func (st *Stream) sendAckLocked(now time.Duration) {
+	st.due.ack = 0
+	st.unacked, st.heldAck, st.ackedAt = 0, 0, now
+	if st.remoteID == 0 || st.receiver.next == 0 {
+		return
+	}
+	var scratch [4 * MaxNACKs]byte
+	p := Packet{SendID: st.remoteID, ReceiveID: st.id}
+	p.AckThrough, p.NACKs = st.receiver.ackThrough(scratch[:0], MaxNACKs)
+	if st.receiver.unread > st.stack.cfg.ReceiveBuffer*3/4 {
+		p.Flags, p.Delay = FlagDelay, ChokeDelay
+		st.receiver.choking = true
+	}
+	st.sendPacketLocked(&p)
+}
+
+// unchokeLocked ends the pause that we have asked the peer for.
+func (st *Stream) unchokeLocked() {
+	r := &st.receiver
+	if !r.choking || r.unread > st.stack.cfg.ReceiveBuffer/2 || st.state != open {
+		return
+	}
+	r.choking = false
+	p := Packet{SendID: st.remoteID, ReceiveID: st.id, Flags: FlagDelay, Delay: 1}
+	var scratch [4 * MaxNACKs]byte
+	p.AckThrough, p.NACKs = r.ackThrough(scratch[:0], MaxNACKs)
+	st.sendPacketLocked(&p)
+}
+
+// ackSoonLocked schedules an ack: at once if it is urgent or there are many packets to ack, but
+// not too often; otherwise after a tenth of a round trip, as i2pd does.
+func (st *Stream) ackSoonLocked(now time.Duration, urgent bool) {
+	const most = 16
+	delay := min(max(st.timing.srtt/10, 2*time.Millisecond), 10*time.Millisecond)
+	st.unacked++
+	st.heldAck = 0
+	at := now + delay
+	if urgent || st.unacked >= most {
+		at = max(now, st.ackedAt+min(delay, 5*time.Millisecond))
+	}
+	if st.due.ack == 0 || at < st.due.ack {
+		st.due.ack = at
+	}
+}
+
+const (
+	// bulkAfter is how many packets of a stream are acked promptly.
+	bulkAfter = 8
+	// Bounds of the time between the acks of a long transfer. A shorter one is not worth having.
+	minAckInterval = 10 * time.Millisecond
+	maxAckInterval = 100 * time.Millisecond
+)
+
+// ackBulkLocked schedules the ack of a packet in the middle of a long transfer, and reports whether p
+// is one.
+//
+// i2pd's window stops growing once the round trip exceeds its minimum by three times the mean difference
+// of successive samples (libi2pd/Streaming.cpp, ProcessAck). With prompt acks that is a few
+// milliseconds, and any hop's noise counts as congestion. So every second ack is held for one interval,
+// which lets i2pd queue about as much as we would.
+func (st *Stream) ackBulkLocked(p *Packet, now time.Duration) bool {
+	interval := st.ackIntervalLocked()
+	if r := &st.receiver; interval < minAckInterval || p.Seq <= bulkAfter || p.Seq+1 != r.next || len(r.outOfOrder) > 0 ||
+		r.closed || r.unread > st.stack.cfg.ReceiveBuffer/2 {
+		return false
+	}
+	switch {
+	case st.due.ack != 0:
+	case st.holdsNextAck:
+		st.due.ack, st.heldAck = now+interval, p.Seq
+	default:
+		st.due.ack = now
+	}
+	return true
+}
+
+func (st *Stream) ackIntervalLocked() time.Duration {
+	return min(st.timing.shortest.least()/16, maxAckInterval)
+}
+
+// sendDueAckLocked sends the ack that was scheduled.
+func (st *Stream) sendDueAckLocked(now time.Duration) {
+	if st.holdsNextAck = st.heldAck == 0; st.holdsNextAck || st.heldAck+1 == st.receiver.next {
+		st.sendAckLocked(now)
+		return
+	}
+	st.sendPacketLocked(&Packet{SendID: st.remoteID, ReceiveID: st.id, AckThrough: st.heldAck})
+	st.due.ack, st.heldAck = now+st.ackIntervalLocked(), 0
+}

@@ -1,0 +1,262 @@
+package streaming
+
+import (
+	"slices"
+	"sync"
+	"time"
+)
+
+// A MeteredLink is a Link that shares limited bandwidth among peers, and chooses paths by their speed.
+// The same rules apply to its methods.
+type MeteredLink interface {
+	Link
+	// Admit returns 0 if a data packet may be sent now, and otherwise when to ask again. burst
+	// indicates the first packets of a response, which should not wait behind downloads.
+	Admit(to *Remote, burst bool) time.Duration
+	// Measured reports a round trip of a transfer. It returns whether the path has changed since the
+	// last report, and whether it did so by choice, so that packets on the old one will still arrive.
+	Measured(to *Remote, r Round) (changed, chosen bool)
+}
+
+// A Round is what the streams with a peer achieved in about one round trip.
+type Round struct {
+	RTT  time.Duration
+	Rate float64 // acked bytes per second
+	Loss float64 // fraction of packets
+	// Saturated means that the path limited the rate, and not the application or the window.
+	Saturated bool
+}
+
+const (
+	// maxBursts is how many streams may exceed the window with their first packets while the path has
+	// no queue. With the window itself that covers a browser's six connections.
+	maxBursts = 5
+	minRound  = 250 * time.Millisecond
+)
+
+// A flow is the traffic of all streams with one peer. They share a path, so they share a window and a
+// pace, and take turns. Its lock is taken after that of a Stream.
+type flow struct {
+	stack  *Stack
+	remote *Remote
+
+	mu sync.Mutex
+	congestion
+	inFlight int
+	lastAck  time.Duration
+	admitAt  time.Duration // the Link has no room before
+	waiting  []*Stream     // in the order of their turns
+	timer    *time.Timer
+	armed    time.Duration
+
+	roundStart               time.Duration
+	roundBytes, roundPackets int
+	openedAt                 time.Duration // when a stream last sent its SYN
+
+	// Packets sent before switchedAt are on a path that we left. They may be overtaken until overtakenUntil.
+	switchedAt, overtakenUntil time.Duration
+}
+
+// countLocked updates the stream's part of inFlight. A stream that gets no acks does not hold up the
+// others: its reader may have paused or gone.
+func (f *flow) countLocked(st *Stream) {
+	n := st.inFlight
+	if st.timing.backoff > 0 || st.choked {
+		n = 0
+	}
+	f.inFlight += n - st.counted
+	st.counted = n
+}
+
+// acquire reports whether st may send a data packet now. If not, st must wait for its turn: see update.
+func (f *flow) acquire(st *Stream, now time.Duration) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.countLocked(st)
+	extra := initialWindow
+	if f.queued == 0 && f.growth == startGrowth {
+		extra *= maxBursts
+	}
+	if st.burst > 0 && f.inFlight < int(f.window)+extra {
+		return f.admitLocked(true, now)
+	}
+	if len(f.waiting) > 0 && f.waiting[0] != st || f.inFlight >= int(f.window) || now < max(f.nextSend, f.admitAt) || !f.admitLocked(false, now) {
+		return false
+	}
+	f.removeLocked(st)
+	f.onSent(now)
+	return true
+}
+
+func (f *flow) admitLocked(burst bool, now time.Duration) bool {
+	if link := f.stack.metered; link != nil {
+		if wait := link.Admit(f.remote, burst); wait > 0 {
+			f.admitAt = now + wait
+			return false
+		}
+	}
+	return true
+}
+
+func (f *flow) removeLocked(st *Stream) {
+	if st.waits {
+		i := slices.Index(f.waiting, st)
+		f.waiting, st.waits = slices.Delete(f.waiting, i, i+1), false
+	}
+}
+
+// sent records a transmission of g.
+func (f *flow) sent(st *Stream, g *segment) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.countLocked(st)
+	if g.flight = f.inFlight; g.flags&FlagSync != 0 {
+		f.openedAt = g.sentAt
+	}
+}
+
+// update records the stream's packets in flight, and whether it waits for a turn.
+func (f *flow) update(st *Stream, waits bool, now time.Duration) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.countLocked(st)
+	if !waits {
+		f.removeLocked(st)
+	} else if !st.waits {
+		f.waiting, st.waits = append(f.waiting, st), true
+	}
+	f.rearmLocked(now)
+}
+
+// nextTurnLocked returns when the first waiting stream may send, 0 if that takes an ack.
+func (f *flow) nextTurnLocked(now time.Duration) time.Duration {
+	if len(f.waiting) == 0 || f.inFlight >= int(f.window) {
+		return 0
+	}
+	if f.nextSend > now {
+		return max(f.nextSend, now+f.paceGrain(), f.admitAt)
+	}
+	return max(now, f.admitAt)
+}
+
+func (f *flow) rearmLocked(now time.Duration) {
+	at := f.nextTurnLocked(now)
+	if at == 0 || f.armed != 0 && f.armed <= at {
+		return
+	}
+	if f.armed = at; f.timer == nil {
+		f.timer = time.AfterFunc(at-now, f.onTimer)
+	} else {
+		f.timer.Reset(at - now)
+	}
+}
+
+func (f *flow) onTimer() {
+	for st := f.nextStream(); st != nil; st = f.nextStream() {
+		st.takeTurn()
+	}
+}
+
+// nextStream returns the stream that may send now, or sets the timer and returns nil.
+func (f *flow) nextStream() *Stream {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	now := f.stack.now()
+	if reached(f.nextTurnLocked(now), now) {
+		return f.waiting[0]
+	}
+	f.armed = 0
+	f.rearmLocked(now)
+	return nil
+}
+
+func (st *Stream) takeTurn() {
+	st.mu.Lock()
+	defer st.unlock(nil)
+	st.outputLocked(st.stack.now())
+}
+
+// acked handles the arrival of packets, of which the first was sent at oldest and the last is d.
+func (f *flow) acked(now, oldest time.Duration, d delivery, packets, bytes int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if oldest < f.switchedAt {
+		f.overtakenUntil = max(f.overtakenUntil, now+f.srtt)
+	}
+	first := f.base == 0
+	f.lastAck = now
+	f.onAck(now, d, packets)
+	f.roundBytes += bytes
+	f.roundPackets += packets
+	if !first {
+		if d.sentAt < f.roundStart {
+			return
+		}
+		if now-f.roundStart < minRound {
+			f.lost = 0
+			return
+		}
+		f.reportLocked(now)
+	}
+	f.roundStart, f.roundBytes, f.roundPackets, f.lost = now, 0, 0, 0
+}
+
+// reportLocked passes a round to the Link. It does not while a stream opens, since i2pd drops one whose
+// first packets are overtaken, as they might be by another path.
+func (f *flow) reportLocked(now time.Duration) {
+	if f.stack.metered == nil || now-f.openedAt < f.srtt {
+		return
+	}
+	changed, chosen := f.stack.metered.Measured(f.remote, Round{
+		RTT:       f.srtt,
+		Rate:      float64(f.roundBytes) / (now - f.roundStart).Seconds(),
+		Loss:      float64(f.lost) / float64(f.lost+f.roundPackets),
+		Saturated: f.queued > 0 || f.cutAt > f.roundStart,
+	})
+	if chosen {
+		f.switchedAt, f.overtakenUntil, f.admitAt = now, now+2*f.srtt, 0
+		f.newPath(now)
+	} else if changed {
+		f.newPath(f.roundStart)
+	}
+}
+
+// lossNotBefore returns the earliest time at which later packets can show that g is lost.
+func (f *flow) lossNotBefore(g *segment) time.Duration {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if g.sentAt <= f.switchedAt {
+		return f.overtakenUntil
+	}
+	return 0
+}
+
+func (f *flow) noteLoss(now, sentAt time.Duration, n int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.onLoss(now, sentAt, n)
+}
+
+func (f *flow) undoLoss() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.undoCut()
+}
+
+// silent restarts the window because st gets no acks, unless other streams do.
+func (f *flow) silent(st *Stream, now time.Duration) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.lastAck <= st.lastAck || now-f.lastAck > f.srtt {
+		f.restart(now)
+	}
+}
+
+// setLimit sets the largest window by what the peer turned out to be. Java I2P stays Java I2P.
+func (f *flow) setLimit(limit float64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.limit != javaWindow {
+		f.limit, f.window = limit, min(f.window, limit)
+	}
+}

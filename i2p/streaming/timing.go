@@ -1,0 +1,81 @@
+package streaming
+
+import "time"
+
+const (
+	initialRTO = 3 * time.Second
+	// ackDelay is how much later than usual an ack may come: i2pd delays one by up to 200 ms if
+	// its own estimate of the round trip time is bad. i2pd 2.58 changes its path when it gets a
+	// packet twice, so the timeout must not be too short.
+	ackDelay = 250 * time.Millisecond
+	// maxRTO is low, since a path may be replaced at any time. It yields to two round trips.
+	maxRTO = 8 * time.Second
+)
+
+// timing has a stream's round trip time and the timeouts that follow from it. They are not shared with
+// other streams, since i2pd acks each one by its own tunnels and timer.
+type timing struct {
+	// unreliable means that srtt is from a SYN, which may have waited for a LeaseSet, or from
+	// another path: the next sample replaces it.
+	unreliable        bool
+	srtt, rttvar, rto time.Duration
+	shortest          windowedMin
+	backoff           int // timeouts since the last ack of new data
+	reorder           int // how late packets may be, in quarters of srtt
+}
+
+// sample adds the round trip times of the oldest and the newest packet of an ack. That of the
+// oldest includes the delay of the ack, and sets the timeouts (RFC 6298, section 2).
+func (t *timing) sample(now, oldest, newest time.Duration) {
+	if t.unreliable {
+		t.unreliable, t.srtt, t.shortest = false, 0, windowedMin{}
+	}
+	t.smooth(max(oldest, newest))
+	t.shortest.add(now, newest)
+}
+
+// smooth updates the average and the timeout.
+func (t *timing) smooth(rtt time.Duration) {
+	if t.srtt == 0 {
+		t.srtt, t.rttvar = rtt, rtt/2
+	} else {
+		diff := t.srtt - rtt
+		if diff < 0 {
+			diff = -diff
+		}
+		t.rttvar += (diff - t.rttvar) / 4
+		t.srtt += (rtt - t.srtt) / 8
+	}
+	t.rto = min(t.srtt+max(4*t.rttvar, ackDelay), t.maxTimeout())
+}
+
+// timeout returns the retransmission timeout with its backoff.
+func (t *timing) timeout() time.Duration { return min(t.rto<<min(t.backoff, 6), t.maxTimeout()) }
+
+// keepBackoff keeps the backed-off timeout until there is a sample (Karn's algorithm). Otherwise a round
+// trip that has grown beyond the timeout is never measured, and everything is sent twice. It keeps two
+// doublings at most, since a longer silence is a pause or an outage.
+func (t *timing) keepBackoff() {
+	kept := t.timeout()
+	if t.srtt > 0 {
+		kept = min(kept, 4*(t.srtt+max(4*t.rttvar, ackDelay)))
+	}
+	t.rto = kept
+}
+
+func (t *timing) maxTimeout() time.Duration { return max(maxRTO, 2*t.srtt) }
+
+// resendDelay returns the header field of that name, in seconds. No receiver uses it, but before the
+// first sample any other value than i2pd's would identify us.
+func (t *timing) resendDelay() uint8 {
+	if t.srtt == 0 {
+		return 9
+	}
+	return uint8(min(t.rto/time.Second, 255))
+}
+
+// reorderWindow returns how much later than its successors a packet may arrive before it counts
+// as lost.
+func (t *timing) reorderWindow() time.Duration {
+	return max(t.srtt*time.Duration(t.reorder)/4, 2*time.Millisecond)
+}
