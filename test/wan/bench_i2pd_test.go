@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -18,14 +19,16 @@ import (
 )
 
 var (
-	profilesFlag = flag.String("profiles", "", "networks to measure in: 1 (delay), 2 (and slow hops), 3 (and dead routers, churn)")
-	sitesFlag    = flag.String("sites", "near,far stock,stock-far", "sites beside i2pd, each KIND or KIND=PROGRAM; a space starts another run")
-	phasesFlag   = flag.String("phases", "pages,six,down1,down1,down1,up1,up1,up1,kill,hole", "phases in order; also back, down8, up8 and idle")
-	strangers    = flag.Int("strangers", 5, "visitors that begin with six parallel requests")
-	othersFlag   = flag.Bool("others", true, "add a Java I2P visitor and an Onelease visitor")
-	logsFlag     = flag.String("logs", "", "absolute path of a directory to keep logs, metrics and tables in")
-	programFlag  = flag.String("program", "", "onelease to measure; built from this checkout by default")
-	seedFlag     = flag.Uint64("seed", 1, "seed for the hops' delays and the order of churn")
+	profilesFlag  = flag.String("profiles", "", "networks to measure in: 1 (delay), 2 (and slow hops), 3 (and dead routers, churn)")
+	sitesFlag     = flag.String("sites", "near,far stock,stock-far", "sites beside i2pd, each KIND or KIND=PROGRAM; a space starts another run")
+	phasesFlag    = flag.String("phases", "pages,six,down1:5,down8:5,up1:5,kill,hole", "phases in order, each NAME or NAME:TIMES; also back, up8 and idle")
+	strangers     = flag.Int("strangers", 5, "visitors that begin with six parallel requests")
+	transfersFlag = flag.Int("transfers", 2, "visitors of each site that download or upload at a time; each is a sample")
+	hopRateFlag   = flag.Int("hop-rate", defaultHopRate/kB, "bandwidth of the hops that are not slow, in kB/s")
+	othersFlag    = flag.Bool("others", true, "add a Java I2P visitor and an Onelease visitor")
+	logsFlag      = flag.String("logs", "", "absolute path of a directory to keep logs, metrics and tables in")
+	programFlag   = flag.String("program", "", "onelease to measure; built from this checkout by default")
+	seedFlag      = flag.Uint64("seed", 1, "seed for the hops' delays and the order of churn")
 )
 
 const (
@@ -38,14 +41,17 @@ const (
 // BenchmarkWAN prints a table for each profile and group of sites. It runs only with -profiles.
 func BenchmarkWAN(b *testing.B) {
 	if *profilesFlag == "" {
-		b.Skip("takes an hour: run make bench-wan")
+		b.Skip("takes hours: run make bench-wan")
 	}
 	i2pd.Require(b)
-	names := strings.Split(*phasesFlag, ",")
-	for _, name := range names {
-		if phases[name] == nil {
-			b.Fatalf("unknown phase %q", name)
+	var names []string
+	for phase := range strings.SplitSeq(*phasesFlag, ",") {
+		name, count, _ := strings.Cut(phase, ":")
+		n, err := strconv.Atoi(cmp.Or(count, "1"))
+		if phases[name] == nil || err != nil || n < 1 {
+			b.Fatalf("unknown phase %q", phase)
 		}
+		names = append(names, slices.Repeat([]string{name}, n)...)
 	}
 	program := *programFlag
 	if program == "" {
@@ -64,7 +70,7 @@ func BenchmarkWAN(b *testing.B) {
 				if _, err := os.Stat(dir); err == nil {
 					b.Fatalf("%s exists: choose another directory for -logs", dir)
 				}
-				w := newWorld(b, worldConfig{dir: dir, program: program, profile: profile(p), hops: 24, seed: *seedFlag})
+				w := newWorld(b, worldConfig{dir: dir, program: program, profile: profile(p), hops: 24, hopRate: *hopRateFlag * kB, seed: *seedFlag})
 				newComparison(w, strings.Split("i2pd,"+group, ",")).run(names)
 			})
 		}

@@ -34,6 +34,13 @@ func pageOf(visitor string) string { return "30 kB to " + visitor }
 
 func speedOf(d direction, streams int) string { return fmt.Sprintf("%s x %d, kB/s", d, streams) }
 
+// stall is the pause from which a transfer does not count as steady.
+const stall = 5 * time.Second
+
+func steadyOf(d direction, streams int) string {
+	return fmt.Sprintf("%s x %d, streams without a pause of %v", d, streams, stall)
+}
+
 func pauseOf(f fault, d direction, unit string) string {
 	return fmt.Sprintf("router %s: %s pause, %s", f, d, unit)
 }
@@ -154,23 +161,32 @@ func (t *trial) six() {
 	})
 }
 
-// bulk measures one visitor's throughput over 20 s from the request, slow start included.
+// bulk measures the throughput of some visitors over a minute from the request, slow start included.
 func (t *trial) bulk(d direction, streams int) {
-	const (
-		duration = 20 * time.Second
-		size     = 30 << 20 // more than can arrive, and within the proxy's limit for bodies
-	)
-	v, kind := t.readers[rand.N(len(t.readers))], speedOf(d, streams)
-	t.page(v, unreported, kB)
-	ctx, cancel := context.WithTimeout(t.tb.Context(), duration)
-	defer cancel()
-	meters := make([]meter, streams)
-	times(streams, func(i int) { t.timed(ctx, v, unreported, d, source{size: size}, &meters[i]) })
-	total := 0
-	for i := range meters {
-		total += meters[i].received()
+	const duration = time.Minute
+	size := 1 << 30 // more than can arrive
+	if d == upload {
+		size = 30 << 20 // within the proxy's limit for bodies
 	}
-	t.add(kind, float64(total)/kB/duration.Seconds())
+	each(rand.Perm(len(t.readers))[:min(*transfersFlag, len(t.readers))], func(_, reader int) {
+		v := t.readers[reader]
+		t.page(v, unreported, kB)
+		ctx, cancel := context.WithTimeout(t.tb.Context(), duration)
+		defer cancel()
+		begin, meters := time.Now(), make([]meter, streams)
+		times(streams, func(i int) { t.timed(ctx, v, unreported, d, source{size: size}, &meters[i]) })
+		total := 0
+		for i := range meters {
+			total += meters[i].received()
+			pause, kind := meters[i].longestPause(begin), steadyOf(d, streams)
+			if pause >= stall || meters[i].received() == 0 {
+				kind = failed(kind)
+			}
+			t.add(kind, pause.Seconds())
+			t.events.Printf("%s: %s: longest pause %.1f s", t.site.name, v.name, pause.Seconds())
+		}
+		t.add(speedOf(d, streams), float64(total)/kB/duration.Seconds())
+	})
 }
 
 // failover takes the site's busiest router away during three slow downloads and two slow uploads. It

@@ -69,6 +69,13 @@ func pageRow(kind string) row {
 	}}
 }
 
+func countRow(kind string) row {
+	return row{kind, kind, func(s *samples) string {
+		ok, all := s.served(kind)
+		return fmt.Sprintf("%d/%d", ok, all)
+	}}
+}
+
 func medianRow(kind string) row {
 	return row{kind, kind, func(s *samples) string {
 		v := s.sorted(kind)
@@ -98,7 +105,7 @@ func rows() []row {
 		all = append(all, pageRow(kind))
 	}
 	for _, d := range []direction{download, upload} {
-		all = append(all, medianRow(speedOf(d, 1)), medianRow(speedOf(d, 8)))
+		all = append(all, medianRow(speedOf(d, 1)), countRow(steadyOf(d, 1)), medianRow(speedOf(d, 8)), countRow(steadyOf(d, 8)))
 	}
 	all = append(all, medianRow(roundTripLen))
 	for _, f := range faults {
@@ -107,10 +114,7 @@ func rows() []row {
 		}
 	}
 	return append(all,
-		row{survivors, survivors, func(s *samples) string {
-			ok, all := s.served(survivors)
-			return fmt.Sprintf("%d/%d", ok, all)
-		}},
+		countRow(survivors),
 		ratioRow("packets retransmitted, %", retransmits, packetsOut, 100),
 		ratioRow("tunnel builds that succeeded, %", builds+`{result="succeeded"}`, builds, 100),
 		ratioRow("lookups that found, %", lookups+`{result="found"}`, lookups, 100),

@@ -3,6 +3,7 @@
 package wan
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log"
@@ -23,6 +24,8 @@ import (
 const (
 	ms = time.Millisecond
 	kB = 1000
+
+	defaultHopRate = 1000 * kB
 
 	// startTimeout limits the start of a router or a site.
 	startTimeout = 4 * time.Minute
@@ -52,6 +55,7 @@ type worldConfig struct {
 	program string // onelease
 	profile profile
 	hops    int
+	hopRate int    // bytes per second; 0 is defaultHopRate
 	seed    uint64 // for the hops' delays and the order of churn
 }
 
@@ -140,7 +144,7 @@ func (w *world) startHops() {
 
 // describeHop returns the link and settings of hop i, which has the given rank by delay.
 func (w *world) describeHop(i, rank int) (netem.Link, i2pd.RouterConfig) {
-	link := netem.Link{Delay: 10*ms + 65*ms*time.Duration(rank)/time.Duration(w.hops-1), Rate: 1000 * kB}
+	link := netem.Link{Delay: 10*ms + 65*ms*time.Duration(rank)/time.Duration(w.hops-1), Rate: cmp.Or(w.hopRate, defaultHopRate)}
 	var cfg i2pd.RouterConfig
 	switch {
 	case i%4 == 0:
