@@ -66,7 +66,18 @@ type pathLink struct{ streamLink }
 func (l pathLink) PathFailed(to *streaming.Remote) { l.cfg.Endpoint.Reroute(to.Hash) }
 func (l pathLink) PeerDone(to *streaming.Remote)   { l.cfg.Endpoint.ExpectSilence(to.Hash) }
 
-var _ streaming.PathLink = pathLink{}
+func (l pathLink) Admit(to *streaming.Remote, burst bool) time.Duration {
+	return l.cfg.Endpoint.Admit(to.Hash, burst)
+}
+
+func (l pathLink) Measured(to *streaming.Remote, r streaming.Round) (changed, chosen bool) {
+	return l.cfg.Endpoint.Measured(to.Hash, endpoint.Round(r))
+}
+
+var (
+	_ streaming.PathLink    = pathLink{}
+	_ streaming.MeteredLink = pathLink{}
+)
 
 // senderOf returns whose session a packet came by. Stock routers do not report that.
 func senderOf(via any) streaming.Sender {

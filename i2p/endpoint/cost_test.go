@@ -55,7 +55,7 @@ func strangers(t *testing.T, perSecond int64) (c cost) {
 	return c
 }
 
-// At ten times the default limit of newcomers each costs the same, and MaxSessions bounds the memory.
+// At ten times the rate of newcomers each costs the same, and MaxSessions bounds the memory.
 func TestStrangersCostIsConstant(t *testing.T) {
 	if testing.Short() {
 		t.Skip("2,200 handshakes")

@@ -18,7 +18,6 @@ package endpoint
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -31,6 +30,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/ratchet"
+	"github.com/onelease/onelease/internal/capacity"
 )
 
 var (
@@ -38,6 +38,8 @@ var (
 	ErrNoRouter = errors.New("no router is connected")
 	// ErrUnknown says that the remote's LeaseSet is not known: Find it.
 	ErrUnknown = errors.New("the remote's LeaseSet is not known")
+	// ErrBusy means that messages are sent faster than the routers' bandwidth allows. It is temporary.
+	ErrBusy = errors.New("the routers' bandwidth is used up")
 )
 
 // KeyEpoch is the epoch of the sessions' key: see i2p.Keys.EpochKey. Those of stock routers count
@@ -74,6 +76,9 @@ type Config struct {
 	Sessions *ratchet.Sessions
 	// Log names remotes at debug level only; nil is slog.Default().
 	Log *slog.Logger
+	// NoPathSelection keeps a transfer on its path for as long as that works. By default slow ones try
+	// other tunnels, which favours fast hops, hostile or not: see docs/security.md.
+	NoPathSelection bool
 }
 
 // A Packet is what a remote sent.
@@ -100,10 +105,15 @@ type Endpoint struct {
 	// links are the routers. The slice is replaced, never changed.
 	links atomic.Pointer[[]*Link]
 
-	expires     atomic.Int64 // of our LeaseSet, in Unix seconds
-	lookups     lookups
-	idleNotices noticeQueue
-	drops       drops
+	expires    atomic.Int64 // of our LeaseSet, in Unix seconds
+	lookups    lookups
+	notices    noticeQueue
+	noticeCost atomic.Int64 // bytes of a router's bandwidth
+	drops      drops
+
+	selectPaths       bool
+	trials, trialsWon atomic.Uint64
+	handshakes        atomic.Int32 // goroutines of Dispatch
 
 	mu    sync.RWMutex // taken before that of a Peer
 	peers map[i2p.Hash]*Peer
@@ -117,7 +127,7 @@ func New(config Config) *Endpoint {
 	if config.Log == nil {
 		config.Log = slog.Default()
 	}
-	e := &Endpoint{log: config.Log, ready: make(chan struct{})}
+	e := &Endpoint{log: config.Log, selectPaths: !config.NoPathSelection, ready: make(chan struct{})}
 	e.links.Store(&[]*Link{})
 	e.lookups.byRemote = map[i2p.Hash]*lookup{}
 	e.Attach(nobody{})
@@ -199,6 +209,8 @@ func (e *Endpoint) SetLeaseSet(signed []byte) error {
 	}
 	e.expires.Store(ls.Expires.Unix())
 	e.listed.Store(&ls.Leases)
+	const noticeOverhead = 100
+	e.noticeCost.Store(int64(capacity.Cost(len(signed) + noticeOverhead)))
 	e.readyOnce.Do(func() { close(e.ready) })
 	if e.untold.Swap(false) {
 		e.notifyAll(func(r route) bool { return r.link.closed.Load() || r.link.leaving.Load() }, true) // they know tunnels of an earlier process, or of a lost router
@@ -238,10 +250,8 @@ type Link struct {
 	since    time.Time
 	endpoint *Endpoint
 	router   Router
-	inflater payload.Inflater
-	message  ratchet.Message
 	source   ratchet.Source
-	reading  sync.Mutex // for the three above
+	load     load
 
 	closed  atomic.Bool
 	leaving atomic.Bool
@@ -261,6 +271,8 @@ func (l *Link) Leave(on bool) {
 // Connect adds a router, with a name for Stats.
 func (e *Endpoint) Connect(name string, r Router) *Link {
 	l := &Link{name: name, since: time.Now(), endpoint: e, router: r}
+	l.load.router, _ = r.(LimitedRouter)
+	l.load.transfers = map[*Peer]time.Time{}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	links := append(slices.Clone(*e.links.Load()), l)
@@ -278,70 +290,14 @@ func (e *Endpoint) Ready(ctx context.Context) error {
 	}
 }
 
-// Receive takes a garlic message, less its length, that came out of an inbound tunnel
-// of the router. It decrypts it in place.
-func (l *Link) Receive(garlic []byte) { l.ReceiveFrom(0, garlic) }
-
-// ReceiveFrom is Receive with the tunnel number of the lease that the message came by. Junk through
-// one tunnel then does not shut out the others, and the failure of one disturbs only its users.
-func (l *Link) ReceiveFrom(tunnel uint32, garlic []byte) {
-	l.reading.Lock()
-	defer l.reading.Unlock()
-	e, m := l.endpoint, &l.message
-	l.traffic.received(len(garlic))
-	sessions := e.sessions.Load()
-	if sessions == nil {
-		e.drops.add(dropUnreadable)
-		return
-	}
-	if err := sessions.OpenFrom(&l.source, tunnel, garlic, m); err != nil {
-		e.drops.count(err)
-		e.log.Debug("garlic message dropped", "bytes", len(garlic), "err", err)
-		return
-	}
-	p := e.peerOf(m)
-	from, _ := p.Destination()
-	if p != nil {
-		p.heard(l, tunnel)
-	}
-	for _, c := range m.Cloves {
-		if c.Type != ratchet.TypeData || len(c.Body) < 4 {
-			continue
-		}
-		data := c.Body[4:]
-		if size := binary.BigEndian.Uint32(c.Body); uint64(size) <= uint64(len(data)) {
-			data = data[:size]
-		}
-		payload, err := l.inflater.Parse(data)
-		if err != nil {
-			e.drops.add(dropMalformed)
-			continue
-		}
-		(*e.user.Load()).Receive(Packet{Payload: payload, From: from, Peer: p})
-	}
-	if p != nil {
-		p.answerSoon()
-	}
-}
-
-// peerOf returns the sender of a message, nil if it wants no answer.
-func (e *Endpoint) peerOf(m *ratchet.Message) *Peer {
-	if m.Session == nil {
-		return nil
-	}
-	e.mu.RLock()
-	p := e.bySession[m.Session]
-	e.mu.RUnlock()
-	if p != nil && m.LeaseSet == nil {
-		return p
-	}
-	return e.register(m.Session)
-}
-
-// register returns the peer of a session, under the name in its LeaseSet.
-func (e *Endpoint) register(session *ratchet.Session) *Peer {
+// register returns the peer of a session, under the name in its LeaseSet. It returns nil if the
+// sessions have been replaced meanwhile.
+func (e *Endpoint) register(sessions *ratchet.Sessions, session *ratchet.Session) *Peer {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	if e.sessions.Load() != sessions {
+		return nil
+	}
 	p := e.bySession[session]
 	if p == nil {
 		p = &Peer{endpoint: e, session: session}
@@ -400,7 +356,9 @@ func (e *Endpoint) peer(remote i2p.Hash) *Peer {
 // Send seals a message and gives it to a router. It does not block. Whether the message
 // arrives is not known.
 func (e *Endpoint) Send(remote i2p.Hash, payload payload.Payload) error {
-	return e.drops.count(e.send(remote, frame(&payload)))
+	framed := frame(&payload)
+	defer buffers.Put(framed)
+	return e.drops.count(e.send(remote, *framed))
 }
 
 func (e *Endpoint) send(remote i2p.Hash, framed []byte) error {

@@ -42,16 +42,20 @@ func newHost(ctx context.Context, t testing.TB, unpublished bool, routers ...*ro
 
 // startHost starts a Destination that may have run before, without its sessions.
 func startHost(ctx context.Context, t testing.TB, keys *i2p.Keys, unpublished bool, routers ...*router.Router) *host {
+	return startHostWith(ctx, t, endpoint.Config{}, keys, unpublished, routers...)
+}
+
+func startHostWith(ctx context.Context, t testing.TB, config endpoint.Config, keys *i2p.Keys, unpublished bool, routers ...*router.Router) *host {
 	key, err := keys.EpochKey(endpoint.KeyEpoch)
 	if err != nil {
 		t.Fatal(err)
 	}
-	sessions, err := ratchet.New(ratchet.Config{Key: key})
+	config.Sessions, err = ratchet.New(ratchet.Config{Key: key})
 	if err != nil {
 		t.Fatal(err)
 	}
 	h := &host{keys: keys}
-	h.endpoint = endpoint.New(endpoint.Config{Sessions: sessions})
+	h.endpoint = endpoint.New(config)
 	h.publisher = endpoint.NewPublisher(endpoint.PublisherConfig{Keys: keys, Endpoint: h.endpoint, Unpublished: unpublished})
 	h.stack, err = streaming.New(streaming.Config{Origin: datagram.Origin{Destination: keys.Destination, Signer: keys}, Link: (*link)(h)})
 	if err != nil {
@@ -103,6 +107,14 @@ func (l *link) Heard(from *streaming.Remote, via any) {
 
 func (l *link) PathFailed(to *streaming.Remote) { l.endpoint.Reroute(to.Hash) }
 func (l *link) PeerDone(to *streaming.Remote)   { l.endpoint.ExpectSilence(to.Hash) }
+
+func (l *link) Admit(to *streaming.Remote, burst bool) time.Duration {
+	return l.endpoint.Admit(to.Hash, burst)
+}
+
+func (l *link) Measured(to *streaming.Remote, r streaming.Round) (changed, chosen bool) {
+	return l.endpoint.Measured(to.Hash, endpoint.Round(r))
+}
 
 func (l *link) Send(to *streaming.Remote, fromPort, toPort uint16, packet []byte) error {
 	return l.endpoint.Deliver(to.Hash, payload.Payload{FromPort: fromPort, ToPort: toPort, Protocol: 6, Data: packet})

@@ -43,7 +43,7 @@ func (s *sink) FindLeaseSet(context.Context, i2p.Hash) (*i2p.LeaseSet2, error) {
 func TestJunkDoesNotShutOutNewcomers(t *testing.T) {
 	for _, faultyRouter := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			site := sessiontest.New(t, ratchet.Config{}, nil)
+			site := sessiontest.New(t, ratchet.Config{MaxNewPerSecond: 100}, nil)
 			e := site.Endpoint()
 			bad := e.Connect("bad", &sink{})
 			good := bad

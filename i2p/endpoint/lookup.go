@@ -1,6 +1,7 @@
 package endpoint
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -63,14 +64,15 @@ func (e *Endpoint) Find(ctx context.Context, remote i2p.Hash) error {
 // lookup fails, or one has just failed, the message is dropped and counted.
 func (e *Endpoint) Deliver(remote i2p.Hash, payload payload.Payload) error {
 	framed := frame(&payload)
-	err := e.send(remote, framed)
+	defer buffers.Put(framed)
+	err := e.send(remote, *framed)
 	if !errors.Is(err, ErrUnknown) {
 		return e.drops.count(err)
 	}
 	e.lookups.mu.Lock()
 	defer e.lookups.mu.Unlock()
 	if l := e.startLookupLocked(remote, false); l != nil {
-		l.held.push(heldMessage{framed: framed}, &e.drops)
+		l.held.push(heldMessage{framed: bytes.Clone(*framed)}, &e.drops)
 	} else {
 		e.drops.add(dropNoLeaseSet)
 	}
@@ -204,7 +206,7 @@ func (e *Endpoint) learn(ls *i2p.LeaseSet2) error {
 	}
 	session, err := sessions.To(ls)
 	if err == nil {
-		e.register(session)
+		e.register(sessions, session)
 	}
 	return err
 }

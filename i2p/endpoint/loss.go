@@ -2,7 +2,6 @@ package endpoint
 
 import (
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
@@ -18,8 +17,6 @@ const (
 	activeRepeats     = 7
 	// An idle i2pd does not answer, so it gets all repeats. The remote's own tunnel may be dead too.
 	idleRepeats = 2
-	// idleNoticeInterval spreads the notices to idle remotes.
-	idleNoticeInterval = 5 * time.Millisecond
 	// earlyEnd is how long before its end a lease must be withdrawn to count as failed. A lease that
 	// is renewed is withdrawn later, and keeps working.
 	earlyEnd = 45 * time.Second
@@ -33,6 +30,10 @@ type notice struct {
 	// detour, if set, is sent instead of the Destination's LeaseSet while suspect is suspected.
 	detour  []ratchet.Clove
 	suspect *Link
+
+	priority   priority
+	id, copies int
+	sentAt     time.Time // of the last copy
 }
 
 // Close reports that the router is lost, or leaves. SetLeaseSet should already have a LeaseSet
@@ -83,88 +84,63 @@ func (e *Endpoint) notifyAll(affected func(route) bool, everyone bool) {
 		n := notice{lost: now, moved: p.uses(affected)}
 		switch {
 		case e.active(p):
-			n.repeats = activeRepeats
-			p.notify(n)
-		case p.idle(now) > i2p.MaxLeaseSetLife:
-		case n.moved || everyone:
-			n.repeats = idleRepeats
-			e.idleNotices.push(p, n)
+			n.repeats, n.priority = activeRepeats, n.choose(affectedActive, otherActive)
+		case p.idle(now) <= i2p.MaxLeaseSetLife && (n.moved || everyone):
+			n.repeats, n.priority = idleRepeats, n.choose(affectedIdle, otherIdle)
+		default:
+			continue
 		}
+		e.notices.push(p, n)
 	}
+	e.sendNotices()
 }
 
-// notify sends a notice and repeats it until the remote has reacted. It replaces an earlier one.
+func (n notice) choose(affected, other priority) priority {
+	if n.moved {
+		return affected
+	}
+	return other
+}
+
+// notify sends a notice and repeats it until the remote has reacted. It replaces an earlier one. If nothing
+// was received since the previous copy, it takes another path.
 func (p *Peer) notify(n notice) {
+	now, e := time.Now(), p.endpoint
 	p.mu.Lock()
-	p.notices++
-	id := p.notices
-	p.mu.Unlock()
-	p.sendNotice(n, id, 0, time.Time{})
-}
-
-// sendNotice sends one copy. If nothing was received since the previous one, it takes another path.
-func (p *Peer) sendNotice(n notice, id, copies int, previous time.Time) {
-	now := time.Now()
-	p.mu.Lock()
-	silent := p.heardAt.Before(previous)
-	done := p.session.Told()
-	if n.suspect != nil {
-		done = !silent || !n.suspect.doubted.Load()
-	}
-	if copies > 0 && (done || id != p.notices) {
+	if n.copies == 0 {
+		p.notices++
+		n.id = p.notices
+	} else if p.noticedLocked(n) {
 		p.mu.Unlock()
 		return
 	}
-	p.endpoint.drops.count(p.sealLocked(n.detour, ratchet.Options{LeaseSet: n.suspect == nil}, silent, now))
+	e.drops.count(p.sealLocked(n.detour, ratchet.Options{LeaseSet: n.suspect == nil}, p.heardAt.Before(n.sentAt), now))
 	p.mu.Unlock()
 	if n.moved {
-		(*p.endpoint.user.Load()).Moved(p.name(), n.lost)
+		(*e.user.Load()).Moved(p.name(), n.lost)
 	}
-	if copies < n.repeats {
-		wait := p.timeout(minNoticeInterval, 1.5) * time.Duration(copies+1)
-		time.AfterFunc(wait, func() { p.sendNotice(n, id, copies+1, now) })
-	}
-}
-
-// A noticeQueue paces notices. A remote is in it once, however many tunnels fail meanwhile.
-type noticeQueue struct {
-	mu           sync.Mutex
-	pending      map[*Peer]notice // nil while no timer runs
-	urgent, rest []*Peer
-}
-
-func (q *noticeQueue) push(p *Peer, n notice) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.pending == nil {
-		q.pending = map[*Peer]notice{}
-		time.AfterFunc(idleNoticeInterval, q.sendNext)
-	}
-	switch _, queued := q.pending[p]; {
-	case queued:
+	if n.copies == n.repeats {
 		return
-	case n.moved:
-		q.urgent = append(q.urgent, p)
-	default:
-		q.rest = append(q.rest, p)
 	}
-	q.pending[p] = n
+	n.copies, n.sentAt, n.priority = n.copies+1, now, n.choose(affectedAgain, otherAgain)
+	time.AfterFunc(p.timeout(minNoticeInterval, 1.5)*time.Duration(n.copies), func() {
+		p.mu.Lock()
+		done := p.noticedLocked(n)
+		p.mu.Unlock()
+		if !done {
+			e.notices.push(p, n)
+			e.sendNotices()
+		}
+	})
 }
 
-func (q *noticeQueue) sendNext() {
-	q.mu.Lock()
-	list := &q.urgent
-	if len(*list) == 0 {
-		list = &q.rest
+// noticedLocked reports whether a notice needs no further copy.
+func (p *Peer) noticedLocked(n notice) bool {
+	switch {
+	case n.id != p.notices:
+		return true
+	case n.suspect != nil:
+		return !p.heardAt.Before(n.sentAt) || !n.suspect.doubted.Load()
 	}
-	p := (*list)[0]
-	*list = (*list)[1:]
-	n := q.pending[p]
-	if delete(q.pending, p); len(q.pending) > 0 {
-		time.AfterFunc(idleNoticeInterval, q.sendNext)
-	} else {
-		q.pending, q.urgent, q.rest = nil, nil, nil
-	}
-	q.mu.Unlock()
-	p.notify(n)
+	return p.session.Told()
 }

@@ -19,33 +19,34 @@ const (
 	// exchangeGap is longer than the intervals of retransmissions and keep-alives. Data after a longer
 	// pause starts a new exchange: the last message of the previous one needed no answer.
 	exchangeGap = 16 * time.Second
-	// followAfter is how many messages in a row must arrive by another router before we send by it.
-	followAfter = 20
 	maxRoutes   = 8
 )
 
-// A path is how messages get to a remote.
-type path struct {
+// A course is the router and the two tunnels by which messages get to a remote.
+type course struct {
 	link *Link
 	// flow selects the router's outbound tunnel. It is random, so it reveals nothing of the remote.
 	flow  uint64
 	lease i2p.Lease
+}
+
+func (c course) same(d course) bool {
+	return c.link == d.link && c.flow == d.flow && c.lease.SameTunnel(d.lease)
+}
+
+// A path is the current course and its state.
+type path struct {
+	course
 
 	waitingSince time.Time // first unanswered data, zero if there is none
 	changedAt    time.Time
 	failed       bool // see Endpoint.Reroute
-	elsewhere    int  // messages in a row that arrived by another router
-}
 
-// heard records a message that arrived by l. Both directions use the same router, as they would with
-// a single one.
-func (p *path) heard(l *Link) {
-	p.waitingSince = time.Time{}
-	if l == p.link {
-		p.elsewhere = 0
-	} else if p.elsewhere++; p.link == nil || p.elsewhere > followAfter && rank(l) == 0 {
-		p.link, p.elsewhere = l, 0
-	}
+	turn         time.Time // reserved at the router turnBy, unless that is nil
+	turnBy       *Link
+	prepaid      int           // bytes of the next message that a turn has covered
+	waited       time.Duration // for turns, in this round
+	refusedUntil time.Time
 }
 
 // Reroute has the next message to a remote take another path, because the current one loses too much.
@@ -88,10 +89,10 @@ func (p *Peer) chooseLocked(now time.Time, reroute bool) error {
 		way.flow = rand.Uint64()
 	}
 	if lost := way.link == nil || way.link.closed.Load(); lost || reroute || rank(way.link) > 0 {
-		others := p.endpoint.others(way.link)
+		other := p.endpoint.draw(way.link, now)
 		switch {
-		case len(others) > 0 && (lost || rank(others[0]) < rank(way.link) || reroute && rank(others[0]) == rank(way.link)):
-			way.link, way.waitingSince, way.changedAt = others[0], now, now
+		case other != nil && (lost || rank(other) < rank(way.link) || reroute && rank(other) == rank(way.link)):
+			way.link, way.waitingSince, way.changedAt = other, now, now
 		case lost:
 			return ErrNoRouter
 		}
@@ -135,25 +136,28 @@ func (p *Peer) leasesEnd() (end time.Time) {
 }
 
 // passLocked gives an encrypted message to the path's router, or to another if that has no tunnel.
-func (p *Peer) passLocked(garlic []byte) error {
-	err := p.path.pass(p.path.link, garlic)
+func (p *Peer) passLocked(garlic []byte, now time.Time) error {
+	err := p.path.pass(p.path.link, garlic, now)
 	if err == nil {
 		return nil
 	}
 	for _, other := range p.endpoint.others(p.path.link) {
-		if p.path.pass(other, garlic) == nil {
+		if p.path.pass(other, garlic, now) == nil {
 			p.path.link = other
 			return nil
 		}
 	}
+	p.path.refusedUntil = now.Add(refusalDelay)
 	return routerError{err}
 }
 
-func (p *path) pass(l *Link, garlic []byte) error {
+func (p *path) pass(l *Link, garlic []byte, now time.Time) error {
 	err := l.router.Send(p.lease, p.flow, garlic)
 	if err == nil {
 		l.traffic.sent(len(garlic))
+		l.load.sent(now, len(garlic), p.prepaid)
 	}
+	p.prepaid = 0
 	return err
 }
 

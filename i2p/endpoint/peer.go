@@ -1,6 +1,7 @@
 package endpoint
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"sync"
@@ -25,11 +26,12 @@ type Peer struct {
 	endpoint *Endpoint
 	session  *ratchet.Session
 
-	mu       sync.Mutex // also keeps messages in order
-	remote   i2p.Hash
-	verified bool // remote's LeaseSet has the session's key
-	path     path
-	routes   []route
+	mu        sync.Mutex // also keeps messages in order
+	remote    i2p.Hash
+	verified  bool // remote's LeaseSet has the session's key
+	path      path
+	routes    []route
+	selection *selection // nil before the first transfer
 
 	heardAt, sentAt time.Time // sentAt counts data only
 	silentSince     time.Time // first data since heardAt, zero if there was none
@@ -42,7 +44,6 @@ type Peer struct {
 	held        holdQueue // until the handshake completes
 	retrying    bool      // flushLocked has a timer
 	answering   bool      // answerSoon has a timer
-	buffer      []byte
 }
 
 func (p *Peer) name() i2p.Hash {
@@ -106,16 +107,22 @@ func (p *Peer) heard(l *Link, tunnel uint32) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.heardAt, p.silentSince, p.handshakeAt, p.renew = now, time.Time{}, time.Time{}, false
-	p.path.heard(l)
+	if p.path.waitingSince = (time.Time{}); p.path.link == nil {
+		p.path.link = p.endpoint.firstRouter(l, now)
+	}
 	p.usedLocked(l, tunnel, now)
 	p.flushLocked(now)
 }
 
-// frame returns the body of an I2NP Data message.
-func frame(m *payload.Payload) []byte {
-	framed := payload.Append(make([]byte, 4, 4+m.FramedSize()), m.FromPort, m.ToPort, m.Protocol, m.Data)
-	binary.BigEndian.PutUint32(framed, uint32(len(framed)-4))
-	return framed
+// buffers has the memory of messages that are being framed or encrypted.
+var buffers = sync.Pool{New: func() any { return new([]byte) }}
+
+// frame returns the body of an I2NP Data message, which the caller puts back into buffers.
+func frame(m *payload.Payload) *[]byte {
+	b := buffers.Get().(*[]byte)
+	*b = payload.Append(append((*b)[:0], 0, 0, 0, 0), m.FromPort, m.ToPort, m.Protocol, m.Data)
+	binary.BigEndian.PutUint32(*b, uint32(len(*b)-4))
+	return b
 }
 
 // send sends a framed payload, or holds it until the handshake has completed.
@@ -128,7 +135,7 @@ func (p *Peer) send(framed []byte) error {
 			return err
 		}
 	}
-	p.held.push(heldMessage{framed, now}, &p.endpoint.drops)
+	p.held.push(heldMessage{bytes.Clone(framed), now}, &p.endpoint.drops)
 	p.flushLocked(now)
 	return nil
 }
@@ -176,15 +183,24 @@ func (p *Peer) sendDataLocked(framed []byte, now time.Time) error {
 
 // sealLocked encrypts a message and sends it, by another path than the last if reroute is set.
 func (p *Peer) sealLocked(cloves []ratchet.Clove, o ratchet.Options, reroute bool, now time.Time) error {
-	if err := p.chooseLocked(now, reroute); err != nil {
+	if err := p.chooseLocked(now, reroute && !p.fallBackLocked(now)); err != nil {
 		return err
 	}
-	garlic, err := p.session.Seal(p.buffer[:0], cloves, o)
+	if p.path.link.load.backlog(now) > maxBacklog { // before a message number is spent
+		other := p.endpoint.draw(p.path.link, now)
+		if other == nil || rank(other) > rank(p.path.link) || other.load.backlog(now) > maxBacklog {
+			return routerError{ErrBusy}
+		}
+		p.path.link = other
+	}
+	buffer := buffers.Get().(*[]byte)
+	defer buffers.Put(buffer)
+	garlic, err := p.session.Seal((*buffer)[:0], cloves, o)
 	if err != nil {
 		return err
 	}
-	p.buffer, p.oursExpires = garlic, p.endpoint.leaseSetExpires()
-	err = p.passLocked(garlic)
+	*buffer, p.oursExpires = garlic, p.endpoint.leaseSetExpires()
+	err = p.passLocked(garlic, now)
 	p.usedLocked(p.path.link, 0, now)
 	return err
 }

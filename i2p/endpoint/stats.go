@@ -87,6 +87,35 @@ type RouterStats struct {
 	MessagesIn, MessagesOut, BytesIn, BytesOut uint64
 	// Remotes are those that are answered by it.
 	Remotes int
+	// LoadIn and LoadOut are the fractions of its capacity that are in use, 0 if it reports none.
+	LoadIn, LoadOut float64
+}
+
+// Usage describes the Endpoint as a whole.
+type Usage struct {
+	// Sessions is the number of encrypted sessions, of at most MaxSessions.
+	Sessions, MaxSessions int
+	// PathTrials counts the transfers that were moved to try another path, and PathTrialsWon those that stayed.
+	PathTrials, PathTrialsWon uint64
+	// InboundLimited means that the routers with listed tunnels receive nearly all that they can, so that
+	// more routers help only with more leases.
+	InboundLimited bool
+}
+
+// Usage returns the current figures.
+func (e *Endpoint) Usage() Usage {
+	u := Usage{PathTrials: e.trials.Load(), PathTrialsWon: e.trialsWon.Load()}
+	if sessions := e.sessions.Load(); sessions != nil {
+		u.Sessions, u.MaxSessions = sessions.Len(), sessions.Cap()
+	}
+	// Weighted by itself, the load is what the average message meets.
+	var sum, squares float64
+	for _, l := range *e.links.Load() {
+		in, _ := l.load.used(time.Now())
+		sum, squares = sum+in, squares+in*in
+	}
+	u.InboundLimited = squares > fullLoad*sum
+	return u
 }
 
 // Stats returns the figures of the routers that are connected.
@@ -103,8 +132,9 @@ func (e *Endpoint) Stats() []RouterStats {
 	stats := make([]RouterStats, 0, len(links))
 	for _, l := range links {
 		t := &l.traffic
+		in, out := l.load.used(time.Now())
 		stats = append(stats, RouterStats{
-			Name: l.name, Since: l.since, Remotes: remotes[l],
+			Name: l.name, Since: l.since, Remotes: remotes[l], LoadIn: in, LoadOut: out,
 			MessagesIn: t.messagesIn.Load(), MessagesOut: t.messagesOut.Load(), BytesIn: t.bytesIn.Load(), BytesOut: t.bytesOut.Load(),
 		})
 	}

@@ -13,6 +13,12 @@ type limiter struct {
 	last time.Time
 }
 
+func (l *limiter) setRate(rate float64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.rate = rate
+}
+
 func (l *limiter) allow(now time.Time) bool { return l.take(now, 0) }
 
 // take allows an event if that leaves a debt of at most credit.
@@ -51,9 +57,9 @@ func (l *limiter) chargeWith(q quota) {
 // A quota is the part of a limiter's rate that is guaranteed to a tunnel. The zero value is none.
 type quota struct{ router, tunnel *limiter }
 
-// A Source holds the state that OpenFrom keeps for one router. The zero value is ready to use. It
-// must not be used by several goroutines at once.
+// A Source holds the state that OpenFrom keeps for one router. The zero value is ready to use.
 type Source struct {
+	mu      sync.Mutex
 	router  limiter
 	tunnels [32]struct {
 		id uint32
@@ -68,6 +74,8 @@ func (s *Source) share(tunnel uint32, rate float64) quota {
 	if s == nil {
 		return quota{}
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	i := 0
 	for i < len(s.tunnels) && s.tunnels[i].id != tunnel {
 		i++
@@ -76,6 +84,8 @@ func (s *Source) share(tunnel uint32, rate float64) quota {
 		i, s.next = s.next, (s.next+1)%len(s.tunnels)
 	}
 	t := &s.tunnels[i]
-	t.id, t.rate, s.router.rate = tunnel, rate/8, rate*2/5
+	t.id = tunnel
+	t.setRate(rate / 8)
+	s.router.setRate(rate * 2 / 5)
 	return quota{&s.router, &t.limiter}
 }

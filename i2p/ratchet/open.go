@@ -58,6 +58,15 @@ func (s *Sessions) OpenFrom(router *Source, tunnel uint32, garlic []byte, m *Mes
 	return s.openNewSession(share, garlic, m, now)
 }
 
+// Expects reports whether a message has the tag of a session. Otherwise Open takes a key exchange.
+func (s *Sessions) Expects(garlic []byte) bool {
+	if len(garlic) < tagSize {
+		return false
+	}
+	in, _ := s.index.find(tagOf(garlic))
+	return in != nil
+}
+
 func (x *Session) open(in *inbound, number int, garlic []byte, m *Message, now time.Time) error {
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -47,11 +47,11 @@ type Config struct {
 	// may be added; there is no ML-KEM-512.
 	Types []i2p.CryptoType
 	// MaxSessions bounds the sessions, and with them the memory: 3 to 30 KB for
-	// each, depending on how busy it is. 0 means 10,000.
+	// each, depending on how busy it is. 0 means 50,000.
 	MaxSessions int
 	// MaxNewPerSecond bounds the attempts to open a message as the first one of a
 	// new session, each of which takes some 0.2 ms of a processor, whether it is
-	// one or junk. There is one for each key that the message may be for. 0 means 100.
+	// one or junk. There is one for each key that the message may be for. 0 means 1,000.
 	MaxNewPerSecond int
 	// NewKeysAfter is after how many messages of ours a session asks for new keys. 0 means 4,096.
 	NewKeysAfter int
@@ -115,13 +115,13 @@ func New(config Config) (*Sessions, error) {
 		sessions:   map[[keySize]byte]*Session{},
 	}
 	if s.max == 0 {
-		s.max = 10_000
+		s.max = 50_000
 	}
 	s.newcomers.rate = float64(config.MaxNewPerSecond)
 	if s.newcomers.rate == 0 {
-		s.newcomers.rate = 100
+		s.newcomers.rate = 1000
 	}
-	s.costly.rate = 200
+	s.costly.rate = max(200, s.newcomers.rate/5)
 	if len(config.Types) == 0 {
 		config.Types = []i2p.CryptoType{i2p.CryptoMLKEM768, i2p.CryptoX25519}
 	}
@@ -261,6 +261,9 @@ func (s *Sessions) Len() int {
 	defer s.mu.Unlock()
 	return len(s.sessions)
 }
+
+// Cap returns the largest number of sessions: see Config.MaxSessions.
+func (s *Sessions) Cap() int { return s.max }
 
 // choose returns the key of a LeaseSet for the type that we prefer.
 func (s *Sessions) choose(ls *i2p.LeaseSet2) (static [keySize]byte, _ *suite) {

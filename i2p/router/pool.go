@@ -11,6 +11,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/netdb"
 	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/internal/capacity"
 )
 
 // PoolConfig says which tunnels a Pool keeps, and has the receivers of their messages.
@@ -110,7 +111,8 @@ func (p *Pool) Send(to i2p.Lease, key uint64, garlic []byte) error {
 	if out == nil {
 		return tunnel.ErrNoTunnel
 	}
-	return out.SendToTunnel(to.Gateway, to.Tunnel, i2np.New(i2np.TypeGarlic, i2np.GarlicBody(garlic)))
+	p.r.senders.Add(p, capacity.Cost(len(garlic)))
+	return out.SendGarlic(to, garlic)
 }
 
 // BuildThrough builds one more tunnel, through given routers in the order in which

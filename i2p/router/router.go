@@ -29,6 +29,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/ntcp2"
 	"github.com/onelease/onelease/i2p/router/peers"
 	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/internal/capacity"
 	"github.com/onelease/onelease/internal/routerenv"
 )
 
@@ -52,6 +53,7 @@ type Router struct {
 	neighbours  neighbours
 	health      health
 	counters    counters
+	senders     capacity.Divider[*Pool]
 	floodfill   *netdb.Floodfill // in private networks only, else nil
 
 	// db has the routers that we sought: seeds and results of exploration. Hops and floodfills are

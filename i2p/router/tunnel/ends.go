@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -94,6 +95,17 @@ func (out *Outbound) Ends() time.Time { return out.ends }
 // at once take less room than one after the other.
 func (out *Outbound) SendToTunnel(gateway i2p.Hash, tunnel uint32, ms ...i2np.Message) error {
 	return out.send(target{toTunnel, gateway, tunnel}, ms)
+}
+
+// garlicBodies has the memory for SendGarlic.
+var garlicBodies = sync.Pool{New: func() any { return new([]byte) }}
+
+// SendGarlic sends a garlic message, given without its length, to somebody's inbound tunnel.
+func (out *Outbound) SendGarlic(to i2p.Lease, garlic []byte) error {
+	body := garlicBodies.Get().(*[]byte)
+	defer garlicBodies.Put(body)
+	*body = append(binary.BigEndian.AppendUint32((*body)[:0], uint32(len(garlic))), garlic...)
+	return out.SendToTunnel(to.Gateway, to.Tunnel, i2np.New(i2np.TypeGarlic, *body))
 }
 
 // SendToRouter sends messages to a router.

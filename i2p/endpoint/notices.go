@@ -1,0 +1,107 @@
+package endpoint
+
+import (
+	"sync"
+	"time"
+)
+
+// A priority orders notices, the lowest first.
+type priority int
+
+const (
+	affectedActive priority = iota
+	affectedIdle
+	affectedAgain
+	otherActive // from here on notices leave half of the bandwidth to data
+	otherIdle
+	otherAgain
+	priorities
+)
+
+const (
+	noticeInterval = 5 * time.Millisecond
+	// noticeBurst is how much of the routers' time notices may take without a pause.
+	noticeBurst = 250 * time.Millisecond
+	// minNoticeTime limits notices where bandwidth does not.
+	minNoticeTime = 200 * time.Microsecond
+)
+
+// A noticeQueue paces notices to the routers' bandwidth. A remote has one notice in it, however many
+// tunnels fail meanwhile. No other lock is taken while mu is held.
+type noticeQueue struct {
+	mu        sync.Mutex
+	pending   map[*Peer]notice
+	order     [priorities][]*Peer // may have remotes whose notice was replaced
+	busyUntil time.Time
+	scheduled bool
+}
+
+func (q *noticeQueue) push(p *Peer, n notice) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.pending == nil {
+		q.pending = map[*Peer]notice{}
+	}
+	old, queued := q.pending[p]
+	if queued && n.copies > 0 && (old.copies == 0 || old.id > n.id) {
+		return // a repeat does not replace news
+	}
+	if queued {
+		n.moved, n.priority = n.moved || old.moved, min(n.priority, old.priority)
+	}
+	if !queued || n.priority < old.priority {
+		q.order[n.priority] = append(q.order[n.priority], p)
+	}
+	q.pending[p] = n
+}
+
+// pop returns the most urgent notice, which takes the routers the time each. If that must wait it returns
+// nil, and has resume called later.
+func (q *noticeQueue) pop(each time.Duration, resume func()) (*Peer, notice) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	now := time.Now()
+	for i := range priorities {
+		for len(q.order[i]) > 0 && q.busyUntil.Sub(now) < noticeBurst {
+			p := q.order[i][0]
+			q.order[i] = q.order[i][1:]
+			if n, ok := q.pending[p]; ok && n.priority == i {
+				if i >= otherActive || i == affectedActive { // streams retransmit too
+					each *= 2
+				}
+				delete(q.pending, p)
+				q.busyUntil = later(q.busyUntil, now).Add(each)
+				return p, n
+			}
+		}
+	}
+	if len(q.pending) == 0 {
+		q.pending, q.order = nil, [priorities][]*Peer{}
+	} else if !q.scheduled {
+		q.scheduled = true
+		time.AfterFunc(noticeInterval, func() {
+			q.mu.Lock()
+			q.scheduled = false
+			q.mu.Unlock()
+			resume()
+		})
+	}
+	return nil, notice{}
+}
+
+// sendNotices sends the queued notices that the routers have room for.
+func (e *Endpoint) sendNotices() {
+	now, rate := time.Now(), 0.0
+	for _, l := range *e.links.Load() {
+		rate += l.load.offer(now).capacity
+	}
+	seconds := float64(e.noticeCost.Load()) / max(rate, assumedCapacity/8)
+	each := max(time.Duration(seconds*float64(time.Second)), minNoticeTime)
+	for {
+		p, n := e.notices.pop(each, e.sendNotices)
+		if p == nil {
+			return
+		}
+		p.notify(n)
+	}
+}

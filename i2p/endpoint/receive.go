@@ -1,0 +1,101 @@
+package endpoint
+
+import (
+	"bytes"
+	"encoding/binary"
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease/i2p/payload"
+	"github.com/onelease/onelease/i2p/ratchet"
+)
+
+// maxHandshakes bounds the goroutines of Dispatch. Beyond it the router's connection waits.
+const maxHandshakes = 64
+
+// A reader has the memory for opening one message.
+type reader struct {
+	inflater payload.Inflater
+	message  ratchet.Message
+}
+
+var readers = sync.Pool{New: func() any { return new(reader) }}
+
+// Dispatch is ReceiveFrom, but opens the first message of a session in the background. That takes a
+// hundred times as long as others, so it should use all cores and not delay them.
+func (l *Link) Dispatch(tunnel uint32, garlic []byte) {
+	e := l.endpoint
+	if sessions := e.sessions.Load(); sessions != nil && !sessions.Expects(garlic) {
+		if e.handshakes.Add(1) <= maxHandshakes {
+			copied := bytes.Clone(garlic)
+			go func() {
+				defer e.handshakes.Add(-1)
+				l.ReceiveFrom(tunnel, copied)
+			}()
+			return
+		}
+		e.handshakes.Add(-1)
+	}
+	l.ReceiveFrom(tunnel, garlic)
+}
+
+// Receive takes a garlic message, less its length, that came out of an inbound tunnel
+// of the router. It decrypts it in place.
+func (l *Link) Receive(garlic []byte) { l.ReceiveFrom(0, garlic) }
+
+// ReceiveFrom is Receive with the tunnel number of the lease that the message came by. Junk through
+// one tunnel then does not shut out the others, and the failure of one disturbs only its users.
+func (l *Link) ReceiveFrom(tunnel uint32, garlic []byte) {
+	r := readers.Get().(*reader)
+	defer readers.Put(r)
+	e, m := l.endpoint, &r.message
+	l.load.received(time.Now(), len(garlic))
+	l.traffic.received(len(garlic))
+	sessions := e.sessions.Load()
+	if sessions == nil {
+		e.drops.add(dropUnreadable)
+		return
+	}
+	if err := sessions.OpenFrom(&l.source, tunnel, garlic, m); err != nil {
+		e.drops.count(err)
+		e.log.Debug("garlic message dropped", "bytes", len(garlic), "err", err)
+		return
+	}
+	p := e.peerOf(sessions, m)
+	from, _ := p.Destination()
+	if p != nil {
+		p.heard(l, tunnel)
+	}
+	for _, c := range m.Cloves {
+		if c.Type != ratchet.TypeData || len(c.Body) < 4 {
+			continue
+		}
+		data := c.Body[4:]
+		if size := binary.BigEndian.Uint32(c.Body); uint64(size) <= uint64(len(data)) {
+			data = data[:size]
+		}
+		payload, err := r.inflater.Parse(data)
+		if err != nil {
+			e.drops.add(dropMalformed)
+			continue
+		}
+		(*e.user.Load()).Receive(Packet{Payload: payload, From: from, Peer: p})
+	}
+	if p != nil {
+		p.answerSoon()
+	}
+}
+
+// peerOf returns the sender of a message, nil if it wants no answer.
+func (e *Endpoint) peerOf(sessions *ratchet.Sessions, m *ratchet.Message) *Peer {
+	if m.Session == nil {
+		return nil
+	}
+	e.mu.RLock()
+	p := e.bySession[m.Session]
+	e.mu.RUnlock()
+	if p != nil && m.LeaseSet == nil {
+		return p
+	}
+	return e.register(sessions, m.Session)
+}

@@ -1,0 +1,15 @@
+package router
+
+// Capacity returns the bytes per second that one Destination may send now, and that all together can
+// receive: the bandwidth limit less transit traffic and, for sending, less the other Destinations' part.
+func (r *Router) Capacity() (send, receive int) {
+	transit := min(r.tunnels.Stats().TransitLoad, 1) * float64(max(r.config.Share, 0)) / 100
+	receive = int(float64(r.config.Bandwidth) * max(1-transit, minOwnShare))
+	return r.senders.Share(receive), receive
+}
+
+// minOwnShare is the part of the bandwidth that transit traffic cannot take from Destinations.
+const minOwnShare = 0.2
+
+// Capacity is that of the Pool's Router.
+func (p *Pool) Capacity() (send, receive int) { return p.r.Capacity() }

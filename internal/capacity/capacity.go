@@ -1,0 +1,91 @@
+// Package capacity accounts for a router's bandwidth. The router divides it among its Destinations with
+// a Divider, and each Destination paces itself to its part, so that no queue builds up in the router.
+//
+//	divider.Add(destination, capacity.Cost(len(garlic))) // for each message
+//	allowed := divider.Share(limit - transit)            // bytes per second
+package capacity
+
+import (
+	"math"
+	"sync"
+	"time"
+)
+
+// Cost returns the bytes that a garlic message of that size takes between routers: whole tunnel
+// messages, with the transport's framing.
+func Cost(garlic int) int {
+	const headers, payload, onWire = 56, 996, 1060
+	return (garlic + headers + payload - 1) / payload * onWire
+}
+
+// A Meter measures a rate over about the last two seconds. The zero value is ready to use. It is not
+// safe for concurrent use.
+type Meter struct {
+	rate float64
+	at   time.Time
+}
+
+// MeterSeconds is the time constant of a Meter.
+const MeterSeconds = 2
+
+// Add counts n bytes.
+func (m *Meter) Add(now time.Time, n float64) { m.rate = m.Rate(now) + n/MeterSeconds }
+
+// Rate returns bytes per second.
+func (m *Meter) Rate(now time.Time) float64 {
+	if passed := now.Sub(m.at); passed >= 20*time.Millisecond {
+		m.rate, m.at = m.rate*math.Exp(-passed.Seconds()/MeterSeconds), now
+	}
+	return m.rate
+}
+
+// A Divider finds the max-min fair share of a rate: users that want less keep what they use, and the
+// others get equal parts of the rest. The zero value is ready to use.
+type Divider[User comparable] struct {
+	mu    sync.Mutex
+	since time.Time
+	used  map[User]int // bytes since then
+	// In the last interval:
+	users, heavy int
+	lightRate    float64 // of all that were not heavy
+}
+
+const divideInterval = time.Second
+
+// Add counts n bytes of a user.
+func (d *Divider[User]) Add(user User, n int) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.advanceLocked()
+	d.used[user] += n
+}
+
+// Share returns how many of total bytes per second any one user may take.
+func (d *Divider[User]) Share(total int) int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.advanceLocked(); d.users == 0 {
+		return total
+	}
+	return max((total-int(d.lightRate))/d.heavy, total/d.users, 1)
+}
+
+func (d *Divider[User]) advanceLocked() {
+	passed := time.Since(d.since)
+	if passed < divideInterval {
+		return
+	}
+	most := 0
+	for _, n := range d.used {
+		most = max(most, n)
+	}
+	d.users, d.heavy, d.lightRate = len(d.used), 0, 0
+	for _, n := range d.used {
+		if n >= most/4*3 {
+			d.heavy++
+		} else {
+			d.lightRate += float64(n) / passed.Seconds()
+		}
+	}
+	d.used, d.since = map[User]int{}, time.Now()
+}
