@@ -74,6 +74,9 @@ func (e *Endpoint) Drops() map[string]uint64 {
 	return counts
 }
 
+// Unsent counts a message that a router accepted, and then reported as dropped.
+func (e *Endpoint) Unsent() { e.drops.add(dropNoTunnel) }
+
 type traffic struct{ messagesIn, messagesOut, bytesIn, bytesOut atomic.Uint64 }
 
 func (t *traffic) received(n int) { t.messagesIn.Add(1); t.bytesIn.Add(uint64(n)) }

@@ -316,7 +316,14 @@ func (t *tunnelRouter) Choose(q tunnel.Request) ([]tunnel.Hop, error) {
 			return nil, tunnel.ErrClosed
 		}
 	}
-	chosen, err := r.peers.Choose(peers.Request{Length: q.Length, Key: q.Key, Exploratory: q.Exploratory, Listed: q.Listed, Used: q.Used, Tunnels: q.Tunnels, Busy: q.Busy})
+	given := slices.Clone(q.Given)
+	if q.Inbound {
+		slices.Reverse(given)
+	}
+	chosen, err := r.peers.Choose(peers.Request{
+		Length: q.Length, Key: q.Key, Exploratory: q.Exploratory, Listed: q.Listed, Used: q.Used, Tunnels: q.Tunnels, Busy: q.Busy,
+		Avoid: q.Avoid, Given: given,
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -157,7 +157,7 @@ func (a *Access) tls(side string) (*tls.Config, error) {
 		SessionTicketsDisabled: true,
 		VerifyConnection: func(s tls.ConnectionState) error {
 			if len(s.PeerCertificates) != 1 || !peer.Public().(ed25519.PublicKey).Equal(s.PeerCertificates[0].PublicKey) {
-				return errors.New("the other side has another access key: copy the router's access file anew")
+				return errors.New("the other side has another access key: copy the router's access file again")
 			}
 			return nil
 		},

@@ -10,8 +10,11 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/leaseplan"
+	"github.com/onelease/onelease/internal/pulse"
 )
 
 // Config says which tunnels a Destination wants, and has the receivers of their messages. The
@@ -30,6 +33,10 @@ type Config struct {
 	// is the same number at each of its routers: see tunnel.PoolConfig.
 	Listed int
 	Rhythm uint64
+	// Directed makes the router take its hops from Session.BuildNext. Siblings are the Destination's other
+	// routers, which are never hops.
+	Directed bool
+	Siblings []i2p.Hash
 	// Program tells programs apart that serve the Destination side by side, while one replaces the
 	// other: each has tunnels of its own.
 	Program uint64
@@ -42,15 +49,22 @@ type Config struct {
 	ReceiveFrom func(tunnel uint32, garlic []byte)
 	// Changed takes the leases of the listed tunnels whenever they have changed.
 	Changed func([]i2p.Lease)
+	// Status receives the result of each Packet with an ID, and with ID 0 the failures of the others.
+	// Success means that the packet has entered a tunnel.
+	Status func(id uint32, err error)
 }
+
+// Settings returns the fields that Session.Configure can change.
+func (c *Config) Settings() Settings { return Settings{c.Listed, c.Rhythm, c.Directed, c.Siblings} }
 
 // A Conn is a connection to a router, for any number of Destinations. It is closed with ErrSilent
 // when the router stops responding.
 type Conn struct {
-	wire  *wire
-	pulse pulse
-	done  chan struct{}
-	err   error // once done is closed
+	wire      *wire
+	pulse     pulse.Pulse
+	responded atomic.Bool
+	done      chan struct{}
+	err       error // once done is closed
 
 	mu       sync.Mutex
 	last     uint32
@@ -60,12 +74,32 @@ type Conn struct {
 // NewConn makes one of a connection, which it owns.
 func NewConn(conn net.Conn) *Conn {
 	c := &Conn{wire: newWire(conn), done: make(chan struct{}), sessions: map[uint32]*Session{}}
-	c.wire.timeout.Store(int64(minLossTimeout))
+	c.wire.timeout.Store(int64(pulse.MinLossTimeout))
 	go c.run()
 	go c.wire.beat(c.done)
-	go c.watch()
+	go c.pulse.Watch(c.done, c.ping, c.notify)
 	return c
 }
+
+func (c *Conn) ping(lossTimeout time.Duration) error {
+	c.wire.timeout.Store(int64(lossTimeout))
+	return c.wire.write(framePing, 0)
+}
+
+func (c *Conn) notify(suspected bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, s := range c.sessions {
+		select {
+		case <-s.doubts: // unread, and no longer true
+		default:
+		}
+		s.doubts <- suspected
+	}
+}
+
+// Responded reports whether the router has sent anything, which proves that it accepts this client.
+func (c *Conn) Responded() bool { return c.responded.Load() }
 
 // Done is closed when the connection has ended.
 func (c *Conn) Done() <-chan struct{} { return c.done }
@@ -86,9 +120,10 @@ func (c *Conn) run() {
 		if kind, number, body, c.err = c.wire.read(); c.err != nil {
 			break
 		}
-		c.pulse.heard.Store(true)
+		c.pulse.Received()
+		c.responded.Store(true)
 		if kind == framePing {
-			c.pulse.answered.Store(true)
+			c.pulse.Answered()
 			continue
 		}
 		c.mu.Lock()
@@ -119,7 +154,8 @@ type Session struct {
 	resumed bool
 	exact   bool
 	out     atomic.Int32 // outbound tunnels
-	doubts  chan bool    // has room for the newest
+	clock   atomic.Pointer[clockReading]
+	doubts  chan bool // has room for the newest
 	done    chan struct{}
 	err     error // once done is closed
 
@@ -176,7 +212,8 @@ func (s *Session) end(err error) {
 
 func (s *Session) open(ctx context.Context) error {
 	c := s.config
-	q := openRequest{Version: version, Key: c.Key[:], Inbound: c.Inbound, Outbound: c.Outbound, Length: c.Length, Listed: c.Listed, Rhythm: c.Rhythm, Program: c.Program, Fence: c.Fence}
+	q := openRequest{Version: version, Key: c.Key[:], Inbound: c.Inbound, Outbound: c.Outbound, Length: c.Length, Program: c.Program, Fence: c.Fence}
+	q.settingsRequest = c.Settings().request()
 	if t := c.Tunnels; t != (i2p.TunnelSpec{}) {
 		q.Tunnels, q.Inbound, q.Outbound, q.Length = t, t.Inbound.Quantity, t.Outbound.Quantity, max(t.Inbound.Length, t.Outbound.Length)
 	}
@@ -224,6 +261,12 @@ func (s *Session) take(kind byte, body []byte) {
 		}
 	case frameTunnels:
 		s.tunnels(body)
+	case frameStatus:
+		s.sendStatus(body)
+	case frameClock:
+		if len(body) == 8 {
+			s.clock.Store(&clockReading{time.UnixMilli(int64(binary.BigEndian.Uint64(body))), time.Now()})
+		}
 	case frameReply:
 		s.answer(body)
 	case frameOpened:
@@ -318,17 +361,21 @@ func (s *Session) Close() error {
 	return nil
 }
 
-// Send takes a garlic message to a remote's inbound tunnel: by the same outbound tunnel for
-// the same key while that lives. It does not block.
-func (s *Session) Send(to i2p.Lease, key uint64, garlic []byte) error {
-	if !s.CanSend() {
-		return ErrNoTunnel
+// Configure changes the session's settings. A router of the first release applies only Listed.
+func (s *Session) Configure(settings Settings) {
+	s.List(settings.Listed)
+	_ = s.conn.wire.writeJSON(frameSettings, s.number, settings.request())
+}
+
+// A clockReading is the router's time, and ours when it arrived.
+type clockReading struct{ theirs, ours time.Time }
+
+// Now returns the time by which the router dates its leases, or ours if it has not reported it.
+func (s *Session) Now() time.Time {
+	if c := s.clock.Load(); c != nil {
+		return c.theirs.Add(time.Since(c.ours))
 	}
-	var head [i2p.Lease2Size + 8]byte
-	to.AppendLease2(head[:0])
-	binary.BigEndian.PutUint64(head[i2p.Lease2Size:], key)
-	s.conn.pulse.sent.Store(true)
-	return s.conn.wire.write(frameSend, s.number, head[:], garlic)
+	return time.Now()
 }
 
 func (s *Session) ask(ctx context.Context, q request) (reply, error) {
@@ -353,6 +400,8 @@ func (s *Session) ask(ctx context.Context, q request) (reply, error) {
 			return r, ErrNotFound
 		case r.Unsupported:
 			return r, fmt.Errorf("%s: %w", strings.TrimSuffix(r.Error, ": "+i2p.ErrUnsupported.Error()), i2p.ErrUnsupported)
+		case r.Error == ErrNotNeeded.Error():
+			return r, ErrNotNeeded
 		case r.Error != "":
 			return r, errors.New(r.Error)
 		}
@@ -366,21 +415,13 @@ func (s *Session) ask(ctx context.Context, q request) (reply, error) {
 
 // FindLeaseSet asks the netDB through the Destination's tunnels.
 func (s *Session) FindLeaseSet(ctx context.Context, remote i2p.Hash) (*i2p.LeaseSet2, error) {
+	return leaseplan.Find(ctx, remote, s.FindSigned)
+}
+
+// FindSigned is FindLeaseSet, but returns the router's answer unparsed and unverified.
+func (s *Session) FindSigned(ctx context.Context, remote i2p.Hash) ([]byte, error) {
 	r, err := s.ask(ctx, request{Method: methodFind, Hash: remote[:]})
-	if err != nil {
-		return nil, fmt.Errorf("LeaseSet of %v: %w", remote, err)
-	}
-	ls, _, err := i2p.ParseLeaseSet2(r.LeaseSet)
-	if err == nil {
-		err = ls.Verify()
-	}
-	if err == nil && ls.OfflineExpired() {
-		err = fmt.Errorf("LeaseSet with an expired offline signature: %w", i2p.ErrInvalid)
-	}
-	if err == nil && ls.Destination.Hash() != remote {
-		err = fmt.Errorf("the router gave another Destination's LeaseSet: %w", i2p.ErrInvalid)
-	}
-	return ls, err
+	return r.LeaseSet, err
 }
 
 // PublishLeaseSet publishes a signed LeaseSet2, and returns nil once others find it.
@@ -405,6 +446,13 @@ func (s *Session) FastTier(ctx context.Context) ([]i2p.Hash, error) {
 // messages pass them, and returns nil once it works.
 func (s *Session) BuildTunnel(ctx context.Context, hops []i2p.Hash, inbound bool) error {
 	_, err := s.ask(ctx, request{Method: methodBuild, Hops: hashes(hops), Inbound: inbound})
+	return err
+}
+
+// BuildNext is BuildTunnel for a Directed session. The router waits until it needs a tunnel, and
+// refuses hops that break its rules. It returns ErrNotNeeded after 30 s without need.
+func (s *Session) BuildNext(ctx context.Context, hops []i2p.Hash, inbound bool) error {
+	_, err := s.ask(ctx, request{Method: methodNext, Hops: hashes(hops), Inbound: inbound})
 	return err
 }
 

@@ -27,7 +27,9 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/internal/coalesce"
+	"github.com/onelease/onelease/internal/pulse"
 )
 
 // version is that of the messages below. Both sides name theirs; the lower one counts.
@@ -42,6 +44,9 @@ const (
 	frameAsk  = 'A' // request in JSON; answered by frameReply with the same ID
 	frameList = 'L' // number of inbound tunnels for the LeaseSet 1; earlier versions ignore it
 	frameEnd  = 'E' // the session ends
+	// The first release ignores these.
+	frameSendVia  = 'V' // packet's ID 4, number of the outbound tunnel 4, and the body of frameSend
+	frameSettings = 'C' // settingsRequest in JSON
 
 	// From the router.
 	frameOpened  = 'o' // openReply in JSON
@@ -49,6 +54,8 @@ const (
 	frameReceive = 'R' // "Packet Received": number of the inbound tunnel 4, garlic
 	frameTunnels = 'T' // number of outbound tunnels 1, leases of 40 bytes
 	frameEnded   = 'e' // the session was ended: the error's text
+	frameStatus  = 's' // "Send Status": packet's ID 4, the error's text if it failed
+	frameClock   = 'c' // Unix milliseconds 8, before each frameTunnels
 
 	// Both, all the time, with session 0.
 	frameAlive = '.'
@@ -72,6 +79,8 @@ var (
 	ErrNotFound = i2p.ErrNotFound
 	// ErrNoTunnel says that the router has no tunnel to send by. It passes.
 	ErrNoTunnel = errors.New("the router has no tunnel")
+	// ErrNotNeeded is a result of Session.BuildNext.
+	ErrNotNeeded = tunnel.ErrNotNeeded
 	// ErrSilent means that nothing arrived for 5 to 10 s, depending on the round trip.
 	ErrSilent = errors.New("the other side of the link is silent")
 	// ErrTakenOver says that a client with a later fencing token uses the tunnels.
@@ -89,11 +98,28 @@ type openRequest struct {
 	Length            int
 	// Tunnels replaces the three above, which remain for routers of the first release.
 	Tunnels i2p.TunnelSpec `json:",omitzero"`
-	// Listed and Rhythm are as in Config.
-	Listed int    `json:",omitempty"`
-	Rhythm uint64 `json:",omitempty"`
+	settingsRequest
 	// Fence is Config.Fence.
 	Fence []byte `json:",omitempty"`
+}
+
+// Settings are the fields of Config that can change during a session.
+type Settings struct {
+	Listed   int
+	Rhythm   uint64
+	Directed bool
+	Siblings []i2p.Hash
+}
+
+type settingsRequest struct {
+	Listed   int      `json:",omitempty"`
+	Rhythm   uint64   `json:",omitempty"`
+	Directed bool     `json:",omitempty"`
+	Siblings [][]byte `json:",omitempty"`
+}
+
+func (s Settings) request() settingsRequest {
+	return settingsRequest{s.Listed, s.Rhythm, s.Directed, hashes(s.Siblings)}
 }
 
 type openReply struct {
@@ -119,11 +145,12 @@ type request struct {
 
 // Methods of a request.
 const (
-	methodFastTier = "fast-tier" // "Get Fast Tier": Peers
-	methodBuild    = "build"     // "Create Tunnel": Error, or none
-	methodPool     = "pool"      // "Get Tunnel Pool": In and Out
-	methodPublish  = "publish"   // "Publish LeaseSet"
-	methodFind     = "find"      // a LeaseSet by the Destination's hash
+	methodFastTier = "fast-tier"  // "Get Fast Tier": Peers
+	methodBuild    = "build"      // "Create Tunnel": Error, or none
+	methodNext     = "build-next" // the same, once the pool needs a tunnel
+	methodPool     = "pool"       // "Get Tunnel Pool": In and Out
+	methodPublish  = "publish"    // "Publish LeaseSet"
+	methodFind     = "find"       // a LeaseSet by the Destination's hash
 )
 
 type reply struct {
@@ -142,6 +169,8 @@ type Tunnel struct {
 	// Hops are hashes of routers, in the order in which messages pass them.
 	Hops [][]byte
 	Ends time.Time
+	// Number is its ID at the gateway if it is inbound, and at the first hop otherwise.
+	Number uint32 `json:",omitempty"`
 }
 
 // frameHead is the size of a frame without its body, less its length.
@@ -158,7 +187,7 @@ type wire struct {
 
 func newWire(conn net.Conn) *wire {
 	w := &wire{conn: conn, in: bufio.NewReaderSize(conn, 64<<10), out: coalesce.New(conn, queue)}
-	w.timeout.Store(int64(maxLossTimeout))
+	w.timeout.Store(int64(pulse.MaxLossTimeout))
 	return w
 }
 
@@ -248,4 +277,15 @@ func parseHash(b []byte) (i2p.Hash, error) {
 		return i2p.Hash{}, fmt.Errorf("hash of %d bytes: %w", len(b), i2p.ErrInvalid)
 	}
 	return i2p.Hash(b), nil
+}
+
+func parseHashes(list [][]byte) (all []i2p.Hash, err error) {
+	for _, b := range list {
+		hash, err := parseHash(b)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, hash)
+	}
+	return all, nil
 }

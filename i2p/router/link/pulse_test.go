@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/pulse"
 )
 
 // rig is a session with a router that is nothing but its end of the connection, in time that the
@@ -150,7 +151,7 @@ func TestRetransmissionIsNoFailure(t *testing.T) {
 			for _, losses := range []int{1, 2, 1, 2, 4} {
 				time.AfterFunc(20*time.Second, func() {
 					<-r.runs
-					r.sleep((1<<losses-1)*(roundTrip/2+minRetransmission) - checkInterval)
+					r.sleep((1<<losses-1)*(roundTrip/2+pulse.MinRetransmission) - pulse.CheckInterval)
 					r.runs <- struct{}{}
 				})
 				ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second)

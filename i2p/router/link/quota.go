@@ -11,7 +11,8 @@ import (
 
 // All clients of a router share its access file, so quotas apply to a session or a connection.
 const (
-	maxTunnels = i2p.MaxLeases // in each direction
+	maxTunnels  = i2p.MaxLeases // in each direction
+	maxSiblings = 256
 	// maxPoolTunnels is how many a session may have when it asks for one through given peers.
 	maxPoolTunnels = 4 * maxTunnels
 	// maxSessions bounds the Destinations of one connection, and maxPools those of the router.
@@ -36,10 +37,16 @@ func (q *openRequest) check() error {
 	if len(q.Key) != 32 {
 		return fmt.Errorf("session key of %d bytes, want 32: %w", len(q.Key), i2p.ErrInvalid)
 	}
-	if q.Listed < 0 || q.Listed > maxTunnels {
-		return fmt.Errorf("%d listed tunnels, want up to %d: %w", q.Listed, maxTunnels, i2p.ErrInvalid)
+	_, err := q.settings()
+	return cmp.Or(err, tunnel.CheckSpec(q.spec()))
+}
+
+func (q *settingsRequest) settings() (Settings, error) {
+	if q.Listed < 0 || q.Listed > maxTunnels || len(q.Siblings) > maxSiblings {
+		return Settings{}, fmt.Errorf("%d listed tunnels and %d siblings, want up to %d and %d: %w", q.Listed, len(q.Siblings), maxTunnels, maxSiblings, i2p.ErrInvalid)
 	}
-	return tunnel.CheckSpec(q.spec())
+	siblings, err := parseHashes(q.Siblings)
+	return Settings{q.Listed, q.Rhythm, q.Directed, siblings}, err
 }
 
 // spec returns the requested tunnels, with the defaults for a client of the first release.

@@ -38,18 +38,12 @@ func (s *Server) answer(ctx context.Context, d *served, q request) reply {
 	case methodFastTier:
 		r.Peers = hashes(s.Router.FastTier())
 	case methodPool:
-		in, out := d.pool.Tunnels()
-		for _, t := range in {
-			r.In = append(r.In, Tunnel{hashes(t.Hops()), t.Lease().End})
-		}
-		for _, t := range out {
-			r.Out = append(r.Out, Tunnel{hashes(t.Hops()), t.Ends()})
-		}
+		r.In, r.Out, err = d.Tunnels(ctx)
 	case methodPublish:
 		err = d.pool.PublishLeaseSet(ctx, q.LeaseSet)
 	case methodFind:
 		r.LeaseSet, err = s.findLeaseSet(ctx, d, q.Hash)
-	case methodBuild:
+	case methodBuild, methodNext:
 		err = s.build(ctx, d, q)
 	default:
 		err = fmt.Errorf("this version knows no method %.20q", q.Method)
@@ -87,6 +81,9 @@ func (s *Server) build(ctx context.Context, d *served, q request) error {
 			return fmt.Errorf("router %v is there twice: %w", hash, i2p.ErrInvalid)
 		}
 		hops = append(hops, hash)
+	}
+	if q.Method == methodNext {
+		return d.BuildNext(ctx, hops, q.Inbound)
 	}
 	return d.pool.BuildThrough(ctx, hops, q.Inbound)
 }

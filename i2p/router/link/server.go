@@ -17,8 +17,6 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/i2p/router/i2np"
-	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/internal/accept"
 )
 
@@ -61,10 +59,10 @@ type sessionName struct {
 
 // served is a Destination's part of the router, with or without a client.
 type served struct {
+	*Local
 	server *Server
 	name   sessionName
 	spec   i2p.TunnelSpec
-	pool   *router.Pool
 	builds atomic.Int32
 
 	mu     sync.Mutex
@@ -113,7 +111,7 @@ func (s *Server) close() {
 			d.away.Stop()
 		}
 		d.mu.Unlock()
-		d.pool.Close()
+		d.Close()
 	}
 }
 
@@ -172,6 +170,7 @@ func (s *Server) open(w *wire, number uint32, body []byte) *client {
 func (s *Server) find(q openRequest) (d *served, resumed bool, err error) {
 	name := sessionName{[32]byte(q.Key), q.Program}
 	spec := q.spec()
+	settings, _ := q.settings() // they were checked
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch old := s.pools[name]; {
@@ -182,8 +181,7 @@ func (s *Server) find(q openRequest) (d *served, resumed bool, err error) {
 		return nil, false, ErrTakenOver
 	case q.Length == 0 || old.spec == spec:
 		s.ended = slices.DeleteFunc(s.ended, func(d *served) bool { return d == old })
-		old.pool.List(q.Listed)
-		old.pool.SetRhythm(q.Rhythm)
+		old.Configure(settings)
 		return old, true, nil
 	default:
 		s.forgetLocked(old)
@@ -191,11 +189,10 @@ func (s *Server) find(q openRequest) (d *served, resumed bool, err error) {
 	d = &served{server: s, name: name, spec: spec, fence: q.Fence}
 	d.mu.Lock() // the pool's functions wait for d.pool
 	defer d.mu.Unlock()
-	d.pool = s.Router.NewPool(router.PoolConfig{
-		Key: name.key, Listed: q.Listed, Rhythm: q.Rhythm,
-		Receive: d.receive,
-		Changed: func([]i2p.Lease) { d.tell() },
-	}.WithSpec(spec))
+	d.Local = OpenLocal(s.Router, Config{
+		Key: name.key, Tunnels: spec, Listed: q.Listed, Rhythm: q.Rhythm, Directed: q.Directed, Siblings: settings.Siblings,
+		ReceiveFrom: d.receive, Changed: func([]i2p.Lease) { d.tell() },
+	})
 	s.pools[name] = d
 	return d, false, nil
 }
@@ -221,7 +218,7 @@ func (s *Server) forgetLocked(d *served) {
 	d.closed = true
 	d.setClientLocked(nil)
 	d.mu.Unlock()
-	d.pool.Close()
+	d.Close()
 }
 
 // admit locks out all clients with an earlier fencing token, and reports whether fence is not such a
@@ -291,15 +288,8 @@ func (d *served) leave(c *client) bool {
 	return true
 }
 
-func (d *served) receive(in *tunnel.Inbound, m i2np.Message) {
-	if m.Type != i2np.TypeGarlic {
-		return
-	}
-	garlic, err := i2np.Sealed(m.Body)
-	if err != nil {
-		return
-	}
-	head := binary.BigEndian.AppendUint32(nil, in.Lease().Tunnel)
+func (d *served) receive(tunnel uint32, garlic []byte) {
+	head := binary.BigEndian.AppendUint32(nil, tunnel)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch s := d.server; {
@@ -328,6 +318,7 @@ func (d *served) tell() {
 	for _, lease := range d.pool.Leases() {
 		b = lease.AppendLease2(b)
 	}
+	d.client.write(frameClock, binary.BigEndian.AppendUint64(nil, uint64(d.Now().UnixMilli())))
 	d.client.untold.Store(!d.client.write(frameTunnels, b))
 }
 
@@ -357,8 +348,12 @@ func (s *Server) talk(ctx context.Context, w *wire, clients map[uint32]*client) 
 			s.end(c)
 			delete(clients, number)
 		case !c.served.serves(c): // it may have sent more before it was told
-		case kind == frameSend:
-			c.served.send(body)
+		case kind == frameSend || kind == frameSendVia:
+			c.send(kind, body)
+		case kind == frameSettings:
+			if err := c.configure(body); err != nil {
+				return err
+			}
 		case kind == frameList && len(body) == 1:
 			c.served.pool.List(min(int(body[0]), maxTunnels))
 		case kind == frameAsk:
@@ -377,11 +372,14 @@ func (c *client) follow() {
 	}
 }
 
-func (d *served) send(b []byte) {
-	to, err := i2p.ParseLease2(b)
-	if err != nil || len(b) < i2p.Lease2Size+8 {
-		d.server.invalid.Add(1)
-	} else if d.pool.Send(to, binary.BigEndian.Uint64(b[i2p.Lease2Size:]), b[i2p.Lease2Size+8:]) != nil {
-		d.server.unsent.Add(1)
+func (c *client) configure(body []byte) error {
+	var q settingsRequest
+	if err := json.Unmarshal(body, &q); err != nil {
+		return err
 	}
+	settings, err := q.settings()
+	if err == nil {
+		c.served.Configure(settings)
+	}
+	return err
 }

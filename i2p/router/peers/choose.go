@@ -2,13 +2,13 @@ package peers
 
 import (
 	"bytes"
-	"crypto/sha256"
 	"fmt"
 	"net/netip"
 	"slices"
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/internal/traits"
+	"github.com/onelease/onelease/internal/quarter"
 )
 
 // A Request says what tunnel the peers are for.
@@ -27,6 +27,11 @@ type Request struct {
 	Listed bool
 	// Busy are peers that can't be the hop next to us now.
 	Busy map[i2p.Hash]bool
+	// Avoid are peers that must not be hops.
+	Avoid []i2p.Hash
+	// Given, if set, has the only candidate for each place. All rules apply, except that a listed
+	// gateway may serve any number of tunnels: a restricted set of them is small on purpose.
+	Given []i2p.Hash
 }
 
 // rules are the diversity rules in force for a choice.
@@ -90,7 +95,7 @@ func (c *chooser) extend(neighbour *peer) []*i2p.RouterInfo {
 	// Between the ends the key decides the order.
 	if len(hops) > 3 {
 		slices.SortFunc(hops[1:len(hops)-1], func(a, b *peer) int {
-			x, y := c.rank(a), c.rank(b)
+			x, y := quarter.Key(c.Key).Rank(a.hash), quarter.Key(c.Key).Rank(b.hash)
 			return bytes.Compare(x[:], y[:])
 		})
 	}
@@ -124,6 +129,10 @@ func (c *chooser) next(hops []*peer) *peer {
 // fits reports whether p may follow the given hops.
 func (c *chooser) fits(p *peer, hops []*peer) bool {
 	place := len(hops)
+	if slices.Contains(c.Avoid, p.hash) || place < len(c.Given) && p.hash != c.Given[place] {
+		return false
+	}
+	givenGateway := c.Listed && place == len(c.Given)-1
 	for i, other := range hops {
 		adjacent := i == place-1 || c.Length > 3 // middle hops are reordered
 		if other == p || adjacent && other.Transports&p.Transports == 0 || c.networks && related(p, other) {
@@ -137,7 +146,7 @@ func (c *chooser) fits(p *peer, hops []*peer) bool {
 		return false // the far end exchanges messages with arbitrary routers
 	case c.networks && place == 0 && c.known.Crowded(p.Addresses):
 		return false
-	case c.share && c.Used[p.hash] > 0 && 3*(c.Used[p.hash]+1) > c.Tunnels+1:
+	case c.share && !givenGateway && c.Used[p.hash] > 0 && 3*(c.Used[p.hash]+1) > c.Tunnels+1:
 		return false
 	case c.quarters && !c.Exploratory && !c.inQuarter(p, place):
 		return false
@@ -145,30 +154,13 @@ func (c *chooser) fits(p *peer, hops []*peer) bool {
 	return place > 0 || c.config.Reachable(p.info)
 }
 
-// rank is a peer's position under the pool's key.
-func (c *chooser) rank(p *peer) i2p.Hash {
-	var b [64]byte
-	copy(b[copy(b[:], c.Key[:]):], p.hash[:])
-	return sha256.Sum256(b[:])
-}
-
 // inQuarter reports whether a peer's quarter allows it a place. A listed gateway may be any peer
 // except the fast ones that can be our neighbour.
 func (c *chooser) inQuarter(p *peer, place int) bool {
-	quarter, length := c.rank(p)[0]&3, c.Length
-	switch {
-	case place == length-1 && c.Listed:
+	if place == c.Length-1 && c.Listed {
 		return !c.inQuarter(p, 0) || !slices.Contains(c.fast, p)
-	case length == 1:
-		return true
-	case length == 2:
-		return int(quarter/2) == place
-	case place == 0:
-		return quarter == 0
-	case place == length-1:
-		return quarter == 1
 	}
-	return quarter >= 2
+	return quarter.Key(c.Key).Allows(p.hash, place, c.Length)
 }
 
 // related reports whether two peers may have the same operator.

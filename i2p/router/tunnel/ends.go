@@ -91,6 +91,9 @@ func (out *Outbound) Hops() []i2p.Hash { return out.routers() }
 // Ends is when the hops forget the tunnel, at the earliest.
 func (out *Outbound) Ends() time.Time { return out.ends }
 
+// Number is the tunnel's ID at its first hop.
+func (out *Outbound) Number() uint32 { return out.number }
+
 // SendToTunnel sends messages to the gateway of somebody's inbound tunnel. Several
 // at once take less room than one after the other.
 func (out *Outbound) SendToTunnel(gateway i2p.Hash, tunnel uint32, ms ...i2np.Message) error {

@@ -153,7 +153,9 @@ func (p *Pool) renewLocked(now time.Time, living int) {
 func (p *Pool) renewOne(old *path) {
 	err := fmt.Errorf("its neighbour was asked for %d tunnels of late: %w", p.t.cfg.PerNeighbour, ErrNoTunnel)
 	var path *path
-	if p.t.neighbours.take(old.neighbour().Router, p.t.cfg.PerNeighbour) {
+	if !p.keepsHops(old) {
+		path, err = p.buildOne(&p.listed, time.Time{}, false)
+	} else if p.t.neighbours.take(old.neighbour().Router, p.t.cfg.PerNeighbour) {
 		path, err = p.t.build(p.ctx, p, old.hops, true, time.Now())
 	}
 	if err != nil {

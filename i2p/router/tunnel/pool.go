@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	crand "crypto/rand"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -15,6 +14,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/internal/likeness"
+	"github.com/onelease/onelease/internal/quarter"
 	"github.com/onelease/onelease/internal/rtt"
 )
 
@@ -65,6 +65,9 @@ type PoolConfig struct {
 	// InboundHops and OutboundHops, if not empty, are the hops of all tunnels, in
 	// the order in which messages pass them. Router.Choose is not asked then.
 	InboundHops, OutboundHops []Hop
+	// Directed and Avoid are as for Pool.Direct.
+	Directed bool
+	Avoid    []i2p.Hash
 	// Receive takes the messages that come by in, except for what was expected with
 	// Tunnels.Expect. It must not block, nor keep their bodies, but may change them.
 	Receive func(in *Inbound, m i2np.Message)
@@ -82,8 +85,9 @@ type Pool struct {
 	cfg     PoolConfig
 	ctx     context.Context // ends with Close
 	cancel  context.CancelFunc
-	kick    chan struct{} // something changed: look after the tunnels
-	suspect chan struct{} // test the tunnels now
+	kick    chan struct{}        // something changed: look after the tunnels
+	suspect chan struct{}        // test the tunnels now
+	offers  map[bool]chan *offer // true: inbound
 
 	choosing sync.Mutex // makes concurrent builds see each other's hops; taken before mu
 
@@ -99,6 +103,8 @@ type Pool struct {
 	// verdict may be wrong and remotes still have their leases.
 	retired           []*path
 	buildRTT, testRTT rtt.Estimator
+	directed          chan struct{} // nil unless the pool waits for offers; closed when it stops to
+	avoid             []i2p.Hash
 }
 
 // A side has the tunnels of one direction and purpose.
@@ -142,11 +148,10 @@ func (t *Tunnels) NewPool(cfg PoolConfig) *Pool {
 	} else if p.listed.quantity = inbound; cfg.Listed > 0 {
 		p.listLocked(cfg.Listed)
 	}
-	// The directions have orders of their own, or else the far ends of both would be
-	// the same few routers.
-	p.inbound.key = sha256.Sum256(append([]byte("inbound"), cfg.Key[:]...))
+	p.inbound.key, p.outbound.key = quarter.NewKey(cfg.Key, true), quarter.NewKey(cfg.Key, false)
 	p.listed.key = p.inbound.key
-	p.outbound.key = sha256.Sum256(append([]byte("outbound"), cfg.Key[:]...))
+	p.offers = map[bool]chan *offer{true: make(chan *offer), false: make(chan *offer)}
+	p.Direct(cfg.Directed, cfg.Avoid)
 	p.ctx, p.cancel = context.WithCancel(t.ctx)
 	t.mu.Lock()
 	t.pools[p] = true
@@ -353,7 +358,7 @@ func (p *Pool) buildOne(s *side, tick time.Time, first bool) (path *path, err er
 	return path, err
 }
 
-func (p *Pool) buildAny(s *side, tick time.Time, first bool) (*path, error) {
+func (p *Pool) buildAny(s *side, tick time.Time, first bool) (_ *path, err error) {
 	hops := s.given
 	if len(hops) == 0 {
 		length := s.length
@@ -363,11 +368,14 @@ func (p *Pool) buildAny(s *side, tick time.Time, first bool) (*path, error) {
 		if first {
 			length = 1
 		}
-		var err error
-		if hops, err = p.choose(s, length); err != nil {
+		var offered *offer
+		if hops, offered, err = p.takeHops(s, length); err != nil {
 			return nil, err
 		}
 		defer func() {
+			if offered != nil {
+				offered.result <- err
+			}
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			s.chosen = slices.DeleteFunc(s.chosen, func(other []Hop) bool { return &other[0] == &hops[0] })
@@ -390,7 +398,7 @@ func (s *side) neighbour(hops []Hop) i2p.Hash {
 }
 
 // choose asks the router for hops, and counts the one next to us.
-func (p *Pool) choose(s *side, length int) ([]Hop, error) {
+func (p *Pool) choose(s *side, length int, given []i2p.Hash) ([]Hop, error) {
 	p.choosing.Lock()
 	defer p.choosing.Unlock()
 	r := Request{
@@ -399,7 +407,7 @@ func (p *Pool) choose(s *side, length int) ([]Hop, error) {
 		Used: map[i2p.Hash]int{}, Busy: p.t.neighbours.atLimit(p.t.cfg.PerNeighbour),
 	}
 	p.mu.Lock()
-	r.Listed = p.placeLocked(s).listed
+	r.Listed, r.Given, r.Avoid = p.placeLocked(s).listed, given, p.avoid
 	tunnels := slices.Clone(s.chosen)
 	for _, path := range p.pathsLocked(s.inbound) {
 		tunnels = append(tunnels, path.hops)

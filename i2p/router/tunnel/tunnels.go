@@ -92,6 +92,10 @@ type Request struct {
 	// Busy are the routers that can't be the hop next to us now: they were too
 	// often of late, and would not answer.
 	Busy map[i2p.Hash]bool
+	// Avoid are routers that must not be hops.
+	Avoid []i2p.Hash
+	// Given, if set, are the only hops to choose, in the order in which messages pass them.
+	Given []i2p.Hash
 }
 
 // Config is what New needs. Router and Keys must be set.

@@ -1,0 +1,89 @@
+package link
+
+import (
+	"encoding/binary"
+	"errors"
+
+	"github.com/onelease/onelease/i2p"
+)
+
+// A Packet is an encrypted message for a remote's inbound tunnel.
+type Packet struct {
+	To i2p.Lease
+	// Flow keeps packets in order: those with the same value take the same outbound tunnel.
+	Flow uint64
+	// Outbound, if not 0, is the Tunnel.Number of the outbound tunnel to take instead.
+	Outbound uint32
+	// ID, if not 0, asks for a call of Config.Status.
+	ID     uint32
+	Garlic []byte
+}
+
+const (
+	sendHead    = i2p.Lease2Size + 8 // of frameSend
+	optionsHead = 4 + 4              // what frameSendVia has before that
+)
+
+var errOldRouter = errors.New("the router is of an earlier release: upgrade it")
+
+// Send is SendPacket without the optional fields.
+func (s *Session) Send(to i2p.Lease, key uint64, garlic []byte) error {
+	return s.SendPacket(Packet{To: to, Flow: key, Garlic: garlic})
+}
+
+// SendPacket queues a packet for the router. It does not block, and does not keep p.Garlic. After an
+// error no status follows.
+func (s *Session) SendPacket(p Packet) error {
+	if !s.CanSend() {
+		return ErrNoTunnel
+	}
+	if p.Outbound != 0 && !s.exact {
+		return errOldRouter
+	}
+	var head [optionsHead + sendHead]byte
+	binary.BigEndian.PutUint32(head[:], p.ID)
+	binary.BigEndian.PutUint32(head[4:], p.Outbound)
+	binary.BigEndian.AppendUint64(p.To.AppendLease2(head[:optionsHead]), p.Flow)
+	s.conn.pulse.Sent()
+	if s.exact && (p.ID != 0 || p.Outbound != 0) {
+		return s.conn.wire.write(frameSendVia, s.number, head[:], p.Garlic)
+	}
+	err := s.conn.wire.write(frameSend, s.number, head[optionsHead:], p.Garlic)
+	if err == nil && p.ID != 0 && s.config.Status != nil {
+		s.config.Status(p.ID, nil) // an earlier router reports nothing
+	}
+	return err
+}
+
+// sendStatus handles a frameStatus.
+func (s *Session) sendStatus(b []byte) {
+	if len(b) < 4 || s.config.Status == nil {
+		return
+	}
+	var err error
+	if len(b) > 4 {
+		err = errors.New(string(b[4:]))
+	}
+	s.config.Status(binary.BigEndian.Uint32(b), err)
+}
+
+// send handles a frameSend or frameSendVia.
+func (c *client) send(kind byte, b []byte) {
+	d := c.served
+	var p Packet
+	if kind == frameSendVia && len(b) >= optionsHead {
+		p.ID, p.Outbound, b = binary.BigEndian.Uint32(b), binary.BigEndian.Uint32(b[4:]), b[optionsHead:]
+	}
+	var err error
+	if p.To, err = i2p.ParseLease2(b); err != nil || len(b) < sendHead {
+		d.server.invalid.Add(1)
+		return
+	}
+	p.Flow, p.Garlic = binary.BigEndian.Uint64(b[i2p.Lease2Size:]), b[sendHead:]
+	if err := d.send(p); err != nil {
+		d.server.unsent.Add(1)
+		c.write(frameStatus, binary.BigEndian.AppendUint32(nil, p.ID), []byte(err.Error()))
+	} else if p.ID != 0 {
+		c.write(frameStatus, binary.BigEndian.AppendUint32(nil, p.ID))
+	}
+}
