@@ -85,7 +85,7 @@ func (p *Pool) asked(s *side) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
-	if p.placeLocked(s).listed {
+	if s.inbound && !p.cfg.Exploratory { // a spare is listed too if the LeaseSet needs one by then
 		return p.rhythm.Replaced(now)
 	}
 	return now

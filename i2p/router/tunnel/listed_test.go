@@ -240,3 +240,19 @@ func TestRequestLeavesAtTick(t *testing.T) {
 		}
 	})
 }
+
+// A tunnel that is requested as a spare may end up in the LeaseSet, so it expires in step too.
+func TestSpareInStep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := startPool(t, newNetwork(t, 20, unlimited), PoolConfig{Listed: 1, Rhythm: 7*15 + 7})
+		for range 4 {
+			time.Sleep(life / 2)
+			in, _ := p.Tunnels()
+			for _, tunnel := range in {
+				if phase := tunnel.Lease().End.Unix() % 15; phase != 7 {
+					t.Errorf("an inbound tunnel expires at phase %d, want 7", phase)
+				}
+			}
+		}
+	})
+}
