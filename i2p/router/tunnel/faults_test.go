@@ -93,7 +93,7 @@ func TestBadLine(t *testing.T) {
 // just stops to pass messages on, is found by the tests.
 func TestDeadHops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newNetwork(t, 40, nil)
+		net := newNetwork(t, 40, unlimited)
 		gone := make(chan []i2p.Lease, 100)
 		p := startPool(t, net, PoolConfig{Changed: func(leases []i2p.Lease) { gone <- leases }})
 		passes := func(r i2p.Hash) bool {
@@ -118,6 +118,8 @@ func TestDeadHops(t *testing.T) {
 		if took := time.Since(begun); took > 0 {
 			t.Errorf("Changed was called after %v, want at once", took)
 		}
+		// Hops are chosen at random here, so one that stayed dead could fail every replacement.
+		net.nodes[neighbour].down.Store(false)
 		waitFull(t, p, 30*time.Second)
 
 		in, out := p.Tunnels()
@@ -128,6 +130,7 @@ func TestDeadHops(t *testing.T) {
 			if took := time.Since(begun); took > 30*time.Second {
 				t.Errorf("a tunnel with a dead hop was used for %v", took)
 			}
+			net.nodes[far].mute.Store(false)
 			waitFull(t, p, time.Minute)
 		}
 	})

@@ -15,7 +15,7 @@ import (
 func TestThereAndBack(t *testing.T) {
 	for length := 1; length <= 3; length++ {
 		synctest.Test(t, func(t *testing.T) {
-			net := newNetwork(t, 24, nil)
+			net := newNetwork(t, 24, unlimited)
 			a, b := net.order[0], net.order[1]
 			var pa, pb *Pool
 			back := make(chan i2np.Message, 100)
