@@ -45,7 +45,7 @@
 // # Many Destinations
 //
 // A program with Destinations that come and go, such as one for each of its users, has
-// a [Hosting] in place of a Node: its Destinations share stock routers and nothing else.
+// a [Hosting] in place of a Node: its Destinations share routers and nothing else.
 //
 //	hosting, err := onelease.NewHosting(onelease.HostingConfig{Routers: routers})
 //	d, err := hosting.Open(ctx, onelease.Opening{}) // new keys, nobody can find it
@@ -55,7 +55,7 @@
 //
 // # Parts
 //
-// Above stock routers a Node is a balancer, a frontend for each router, and a backend with
+// On either kind of router a Node is a balancer, a frontend for each router, and a backend with
 // the service. They do not know that they share a process; split over processes and machines
 // they are packages balancer, frontend and backend, and [Config.Cluster] joins those. A
 // program that links this package links no raft, unless it makes several balancers itself

@@ -8,9 +8,13 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/fleet"
+	"github.com/onelease/onelease/internal/longlock"
 	"github.com/onelease/onelease/internal/quietlog"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/raftstate/statepb"
@@ -65,6 +69,11 @@ type Config struct {
 	// Predecessor, if set, has another program publish no more: its Retire. It is called before each
 	// LeaseSet that is published.
 	Predecessor func(ctx context.Context, published time.Time) (time.Time, error)
+	// OwnRouters means that this is the only balancer, and that its process runs the frontends of Onelease
+	// routers. ListAll then lists a lease of each, even if they are more than Policy.Leases.
+	OwnRouters, ListAll bool
+	// Revocations, if set, returns the nodes that frontends must refuse.
+	Revocations func() *controlpb.Revocations
 	// Authorize says whether the caller of the control service may act as the named frontend or
 	// backend. Nil allows everybody, for a service that only this process can reach.
 	Authorize func(ctx context.Context, role, name string) error
@@ -88,21 +97,23 @@ type Balancer struct {
 	idKey   []byte // of stream IDs
 	log     *slog.Logger
 	wakeups chan struct{}
+	own     atomic.Pointer[fleet.Fleet] // nil on stock routers; changed with mu held
 
 	// roles is held from reading a frontend's replicated roles until their change is committed
 	// and in force. It is locked before mu.
-	roles sync.Mutex
+	roles longlock.Mutex
 
 	// issuing is held while LeaseSets are signed and handed out. It is locked before mu.
-	issuing sync.Mutex
+	issuing longlock.Mutex
 
 	mu           sync.Mutex
 	leading      bool          // after takeOver, until stepDown
 	leadership   chan struct{} // closed and replaced when leading changes
 	storeErr     error         // see StoreError
 	clock        clock
-	policy       Policy         // in force
-	policyOf     *ledger.Policy // the replicated part of policy
+	routerClocks map[string]time.Duration // the offsets of Onelease routers
+	policy       Policy                   // in force
+	policyOf     *ledger.Policy           // the replicated part of policy
 	frontends    map[string]*frontend
 	merged       *signedLeaseSet // the last published one of this leadership
 	mergedAt     time.Time       // when the last one was published, maybe by an earlier leader; zero: never
@@ -154,7 +165,9 @@ func New(cfg Config) (*Balancer, error) {
 		clock:      newClock(cfg.Now()),
 		frontends:  map[string]*frontend{},
 	}
-	b.policy, err = b.policyFrom(nil)
+	if b.policy, err = b.policyFrom(nil); err == nil && cfg.OwnRouters {
+		b.startFleetLocked()
+	}
 	return b, err
 }
 
@@ -167,6 +180,9 @@ func (b *Balancer) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	defer b.stepDown()
+	if b.cfg.OwnRouters {
+		context.AfterFunc(ctx, b.own.Load().Close)
+	}
 	var failures quietlog.Repeats
 	select { // the first step sees by itself who leads, and must not be undone by older news
 	case <-b.cfg.Store.LeaderCh():
@@ -186,7 +202,7 @@ func (b *Balancer) Run(ctx context.Context) error {
 			b.log.Log(ctx, failures.Level(), "LeaseSets not signed, trying again", "error", err)
 			next = b.cfg.Now().Add(retryTime)
 		}
-		timer.Reset(time.Until(next))
+		timer.Reset(next.Sub(b.cfg.Now()))
 	}
 }
 
@@ -208,6 +224,10 @@ func (b *Balancer) step(ctx context.Context, now time.Time) (time.Time, error) {
 		if err := b.takeOver(ctx, now); err != nil {
 			return now, err
 		}
+	}
+	if own := b.own.Load(); own != nil {
+		delay := own.Step()
+		return b.cfg.Now().Add(delay), nil
 	}
 	b.dropSilent(ctx, now)
 	b.startLookup(now)
@@ -342,7 +362,9 @@ func (b *Balancer) takeOver(ctx context.Context, now time.Time) error {
 	defer b.mu.Unlock()
 	b.policy, b.policyOf = policy, state.Destination(b.hash).Policy
 	b.clock, b.generation = newClock(now), state.Generation
-	b.frontends = restoreFrontends(state, b.hash, now, b.policy)
+	if !b.cfg.OwnRouters {
+		b.frontends = restoreFrontends(state, b.hash, now, b.policy)
+	}
 	b.merged, b.mergedAt, b.netDB = nil, time.Time{}, netDB{}
 	if last := state.Destination(b.hash).Merged; last.Seq != 0 {
 		b.mergedAt = earlier(b.localLocked(time.Unix(int64(last.Published), 0), now), now)
@@ -377,6 +399,9 @@ func (b *Balancer) stepDown() {
 		}
 	}
 	b.frontends = map[string]*frontend{}
+	if !b.cfg.OwnRouters {
+		b.closeFleetLocked()
+	}
 	b.setLeadingLocked(false)
 	b.log.Info("this balancer does not lead any more")
 }

@@ -1,9 +1,9 @@
 package balancer
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"maps"
 	"strconv"
@@ -12,10 +12,12 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
+	"github.com/onelease/onelease/internal/fleet"
 	"github.com/onelease/onelease/internal/rtt"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -86,19 +88,34 @@ func (c controlServer) Attach(stream attachStream) error {
 			Redirect: &controlpb.Redirect{Leader: leader.Addr},
 		}})
 	}
+	if hello.GetOwn() {
+		return b.serveOwn(stream, hello)
+	}
 	f, s, err := b.attach(stream.Context(), hello)
 	if err != nil {
 		return err
 	}
 	defer b.detach(f, s)
-	return b.serve(stream, f, s)
+	return b.serve(stream, hello, s, func(m *controlpb.FrontendMessage) error { return b.handle(stream.Context(), f, s, m) })
 }
 
 // serve passes messages both ways until the stream ends.
-func (b *Balancer) serve(stream attachStream, f *frontend, s *controlStream) error {
+func (b *Balancer) serve(stream attachStream, hello *controlpb.Hello, s *controlStream, handle func(*controlpb.FrontendMessage) error) error {
+	revoked := &controlpb.Revocations{}
+	sendRevocations := func() error {
+		latest := b.revocations()
+		if proto.Equal(latest, revoked) {
+			return nil
+		}
+		revoked = latest
+		return stream.Send(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Revocations{Revocations: latest}})
+	}
+	if err := cmp.Or(stream.Send(<-s.out), sendRevocations()); err != nil { // Welcome comes first
+		return err
+	}
 	in, failed := receive(stream)
 	b.mu.Lock()
-	lostAfter := rtt.Silence(b.policy.LostAfter, f.roundTrip)
+	lostAfter := rtt.Silence(b.policy.LostAfter, time.Duration(hello.GetRoundTripMs())*time.Millisecond)
 	b.mu.Unlock()
 	silence := time.NewTimer(lostAfter)
 	defer silence.Stop()
@@ -107,12 +124,12 @@ func (b *Balancer) serve(stream attachStream, f *frontend, s *controlStream) err
 	for {
 		select {
 		case <-beat.C:
-			if err := stream.Send(heartbeat); err != nil {
+			if err := cmp.Or(stream.Send(heartbeat), sendRevocations()); err != nil {
 				return err
 			}
 		case m := <-in:
 			silence.Reset(lostAfter)
-			if err := b.handle(stream.Context(), f, s, m); err != nil {
+			if err := handle(m); err != nil {
 				return err
 			}
 		case m := <-s.out:
@@ -125,11 +142,18 @@ func (b *Balancer) serve(stream attachStream, f *frontend, s *controlStream) err
 			}
 			return err
 		case <-silence.C:
-			return status.Errorf(codes.DeadlineExceeded, "frontend %s was silent for %v", f.name, lostAfter)
+			return status.Errorf(codes.DeadlineExceeded, "frontend %s was silent for %v", hello.GetName(), lostAfter)
 		case <-s.done:
-			return status.Errorf(codes.Aborted, "frontend %s attached again, did not read, or this balancer does not lead any more", f.name)
+			return status.Errorf(codes.Aborted, "frontend %s attached again, did not read, or this balancer does not lead any more", hello.GetName())
 		}
 	}
+}
+
+func (b *Balancer) revocations() *controlpb.Revocations {
+	if b.cfg.Revocations == nil {
+		return &controlpb.Revocations{}
+	}
+	return b.cfg.Revocations()
 }
 
 // receive reads stream in a goroutine, which ends with the stream.
@@ -157,7 +181,7 @@ func receive(stream attachStream) (<-chan *controlpb.FrontendMessage, <-chan err
 func (b *Balancer) attach(ctx context.Context, hello *controlpb.Hello) (*frontend, *controlStream, error) {
 	b.roles.Lock()
 	defer b.roles.Unlock()
-	if err := b.checkRefuge(hello); err != nil {
+	if err := cmp.Or(b.checkRefuge(hello), b.claimForStock()); err != nil {
 		return nil, nil, err
 	}
 	drained := b.drained(hello.GetName()) && hello.GetMember()
@@ -174,6 +198,7 @@ func (b *Balancer) attach(ctx context.Context, hello *controlpb.Hello) (*fronten
 	if !b.leading {
 		return nil, nil, errSteppedDown
 	}
+	b.closeFleetLocked() // one may have started before the commit
 	f := b.frontends[hello.GetName()]
 	if f == nil {
 		f = &frontend{name: hello.GetName()}
@@ -224,7 +249,7 @@ func (b *Balancer) checkHello(ctx context.Context, hello *controlpb.Hello) error
 		return status.Error(codes.InvalidArgument, "the first message must be Hello")
 	case hello.GetVersion() != controlVersion:
 		return status.Errorf(codes.FailedPrecondition, "control protocol version %d, this balancer speaks %d", hello.GetVersion(), controlVersion)
-	case !hello.GetMember() && !hello.GetPublisher() && !hello.GetRefuge():
+	case !hello.GetMember() && !hello.GetPublisher() && !hello.GetRefuge() && !hello.GetOwn():
 		return status.Errorf(codes.InvalidArgument, "frontend %.80q is neither member nor publisher", hello.GetName())
 	case hello.GetRefuge() && (hello.GetMember() || hello.GetPublisher()):
 		return status.Errorf(codes.InvalidArgument, "frontend %.80q is a refuge and a member or publisher: a refuge has another key than those", hello.GetName())
@@ -283,7 +308,7 @@ func (b *Balancer) handle(ctx context.Context, f *frontend, s *controlStream, m 
 
 // handlePool commits a router's pool and takes it over.
 func (b *Balancer) handlePool(ctx context.Context, f *frontend, s *controlStream, report *controlpb.Pool) error {
-	leases, err := poolLeases(report)
+	leases, err := fleet.ParseLeases(report.GetLeases())
 	if err != nil {
 		return status.Errorf(codes.InvalidArgument, "frontend %s: %v", f.name, err)
 	}
@@ -301,31 +326,6 @@ func (b *Balancer) handlePool(ctx context.Context, f *frontend, s *controlStream
 	b.answerPublisherLocked(f, now)
 	b.wake()
 	return nil
-}
-
-// poolLeases reads and checks the leases of a report.
-func poolLeases(report *controlpb.Pool) ([]i2p.Lease, error) {
-	if len(report.GetLeases()) > ledger.MaxPoolLeases {
-		return nil, fmt.Errorf("pool of %d leases, at most %d", len(report.GetLeases()), ledger.MaxPoolLeases)
-	}
-	leases := make([]i2p.Lease, 0, len(report.GetLeases()))
-	for _, l := range report.GetLeases() {
-		end := time.UnixMilli(l.GetEndMs())
-		if len(l.GetGateway()) != i2p.HashSize || end.Unix() <= 0 || end.Unix() > 0xffffffff {
-			return nil, fmt.Errorf("lease with a gateway of %d bytes that ends at %d ms", len(l.GetGateway()), l.GetEndMs())
-		}
-		leases = append(leases, i2p.Lease{Gateway: i2p.Hash(l.GetGateway()), Tunnel: l.GetTunnelId(), End: end})
-	}
-	return leases, nil
-}
-
-// leaseMessages returns leases in the control protocol's form.
-func leaseMessages(leases []i2p.Lease) []*controlpb.Lease {
-	messages := make([]*controlpb.Lease, len(leases))
-	for i, l := range leases {
-		messages[i] = &controlpb.Lease{Gateway: l.Gateway[:], TunnelId: l.Tunnel, EndMs: l.End.UnixMilli()}
-	}
-	return messages
 }
 
 // answerPublisherLocked gives a publisher the published LeaseSet, if its router does not have it
@@ -426,74 +426,4 @@ func publisherOnly(options i2p.Mapping) {
 		}
 	}
 	options["inbound.quantity"], options["outbound.quantity"] = "2", "2"
-}
-
-// maxDelegationLife bounds Policy.DelegationLife, since a permission cannot be revoked before it
-// ends.
-const maxDelegationLife = 30 * 24 * time.Hour
-
-// Delegate permits a backend to sign as the Destination for a while, by an offline signature of
-// its transient key. If the policy allows it, a backend can get the Destination's own key. Each
-// permission is committed first, like a LeaseSet.
-func (c controlServer) Delegate(ctx context.Context, r *controlpb.DelegateRequest) (*controlpb.DelegateReply, error) {
-	b := c.balancer
-	if v := r.GetVersion(); v != controlVersion {
-		return nil, status.Errorf(codes.FailedPrecondition, "control protocol version %d, this balancer speaks %d", v, controlVersion)
-	}
-	if err := b.authorize(ctx, RoleBackend, r.GetName()); err != nil {
-		return nil, err
-	}
-	if leader, ok := b.awaitLeadership(ctx, ""); !ok {
-		return &controlpb.DelegateReply{Redirect: &controlpb.Redirect{Leader: leader.Addr}}, nil
-	}
-	if r.GetHandOver() {
-		return b.handOver(r.GetName())
-	}
-	return b.delegate(ctx, r)
-}
-
-func (b *Balancer) delegate(ctx context.Context, r *controlpb.DelegateRequest) (*controlpb.DelegateReply, error) {
-	if b.cfg.Keys.Offline != nil {
-		return nil, status.Error(codes.FailedPrecondition, "the balancers have only a transient key of the Destination, which cannot permit another: give them the Destination's own key")
-	}
-	if t := r.GetSigType(); t != uint32(i2p.SigEd25519) {
-		return nil, status.Errorf(codes.InvalidArgument, "transient key of type %d, want %v", t, i2p.SigEd25519)
-	}
-	key := i2p.SigningPublicKey{Type: i2p.SigEd25519, Key: r.GetTransientKey()}
-	b.mu.Lock()
-	expires := b.dateLocked(b.cfg.Now()).Add(b.policy.DelegationLife)
-	b.mu.Unlock()
-	command := ledger.Delegate(b.hash, ledger.Delegation{
-		Backend: r.GetName(), Key: key.Key, SigType: uint16(key.Type), Expires: uint32(expires.Unix()),
-	})
-	if _, err := b.apply(ctx, command); err != nil {
-		return nil, status.Errorf(delegateErrorCode(err), "permission for backend %.80q not recorded: %v", r.GetName(), err)
-	}
-	offline, err := i2p.SignOffline(b.cfg.Keys, key, expires)
-	if err != nil {
-		return nil, status.Errorf(codes.InvalidArgument, "transient key of backend %s: %v", r.GetName(), err)
-	}
-	b.log.Info("backend may sign", "backend", r.GetName(), "until", offline.Expires)
-	return &controlpb.DelegateReply{Destination: b.cfg.Keys.Destination.Bytes(), OfflineSignature: offline.AppendTo(nil)}, nil
-}
-
-// delegateErrorCode is errorCode, but a cluster that is being upgraded may accept the request
-// later.
-func delegateErrorCode(err error) codes.Code {
-	if errors.Is(err, ledger.ErrVersion) {
-		return codes.Unavailable
-	}
-	return errorCode(err)
-}
-
-func (b *Balancer) handOver(backend string) (*controlpb.DelegateReply, error) {
-	b.mu.Lock()
-	allowed := b.policy.HandOverKeys
-	b.mu.Unlock()
-	if !allowed {
-		return nil, status.Errorf(codes.PermissionDenied,
-			"backend %s asks for the Destination's own key, which the policy does not allow: let it use a transient key, or set hand_over_keys", backend)
-	}
-	b.log.Warn("the Destination's own key was handed to a backend", "backend", backend)
-	return &controlpb.DelegateReply{Destination: b.cfg.Keys.Destination.Bytes(), PrivateKeys: b.cfg.Keys.Bytes()}, nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/fleet"
 	"github.com/onelease/onelease/internal/rtt"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -224,7 +225,7 @@ var (
 	// not use it, and no other router could take over the visitors of a standby router.
 	ErrNotMember = errors.New("frontend is no member: it can be stopped as it is, a publisher if another publishes")
 	// ErrLastMember says that no other router could serve new visitors.
-	ErrLastMember = errors.New("no other member could take its place: add one, or just stop it")
+	ErrLastMember = fleet.ErrLastRouter
 )
 
 // drainTime bounds the commit of a drain.
@@ -236,10 +237,20 @@ const drainTime = 5 * time.Second
 // frontend closes the session until the drain is undone. Drains are replicated, so they outlive
 // leaders and restarts. Drain does nothing if the router is in that state already.
 //
+// On Onelease routers visitors move immediately, and the router keeps its tunnels.
+//
 // Only the leader can do this. The errors are those above and package ledger's.
 func (b *Balancer) Drain(name string, on bool) error {
 	b.roles.Lock()
 	defer b.roles.Unlock()
+	ctx, cancel := context.WithTimeout(context.Background(), drainTime)
+	defer cancel()
+	if own := b.own.Load(); own != nil {
+		if err := own.Drain(name, on, func() error { return b.commitOwnDrain(ctx, name, on) }); err != nil {
+			return fmt.Errorf("drain %.80q: %w", name, err)
+		}
+		return nil
+	}
 	roles, err := b.rolesAfter(name, on)
 	if err != nil {
 		return fmt.Errorf("drain %.80q: %w", name, err)
@@ -247,8 +258,6 @@ func (b *Balancer) Drain(name string, on bool) error {
 	if b.drained(name) == on {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), drainTime)
-	defer cancel()
 	if _, err := b.apply(ctx, ledger.PutFrontend(name, b.hash, roles)); err != nil {
 		return fmt.Errorf("drain %.80q: %w", name, err)
 	}

@@ -5,7 +5,6 @@ import (
 	"crypto/ecdh"
 	"crypto/sha256"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/onelease/onelease/balancer/controlpb"
@@ -22,6 +21,9 @@ type pendingLeaseSet struct {
 	epoch    uint64
 	types    []i2p.CryptoType // key types, all with the same key
 	late     bool             // it should have a fallback, since others had one before
+	// draft is set on Onelease routers, and has the keys and flags. Its leases keep their order, and it
+	// has neither a fallback nor private keys.
+	draft *i2p.LeaseSet2
 }
 
 func (d pendingLeaseSet) merged() bool { return d.frontend == "" }
@@ -112,7 +114,7 @@ func (o *batch) add(s *signedLeaseSet) (err error) {
 	}
 	ahead := time.Unix(int64(o.published), 0).Sub(o.now)
 	s.install.Seq = o.seq
-	if s.leaseSet, err = o.record(s.pendingLeaseSet, s.key); err != nil || ahead > most || o.retired {
+	if s.leaseSet, err = o.record(s.pendingLeaseSet, s.key); err != nil || ahead > most || o.retired || s.draft != nil {
 		return err
 	}
 	s.install.Reserve = &controlpb.Reserve{Seq: o.seq}
@@ -125,7 +127,12 @@ func (o *batch) add(s *signedLeaseSet) (err error) {
 // record makes one LeaseSet and its record.
 func (o *batch) record(d pendingLeaseSet, key *ecdh.PrivateKey) (*i2p.LeaseSet2, error) {
 	leaseSet := o.b.leaseSet(d, key, o.now, time.Unix(int64(o.published), 0))
-	leaseSet.Flags = o.flags
+	if leaseSet.Flags = o.flags; d.draft != nil {
+		leaseSet.Flags, leaseSet.Keys = d.draft.Flags, d.draft.Keys
+	}
+	if leaseSet.OfflineExpired() {
+		return nil, fmt.Errorf("the offline signature of the keys has expired: %w", i2p.ErrInvalid)
+	}
 	body, err := leaseSet.AppendBody(nil)
 	o.records = append(o.records, ledger.Record{
 		Seq: o.seq, Published: o.published, Expires: uint32(leaseSet.Expires.Unix()),
@@ -148,7 +155,7 @@ func (b *Balancer) flagsLocked() uint16 {
 func (b *Balancer) epochKeys(pending []pendingLeaseSet) (map[uint64]*ecdh.PrivateKey, error) {
 	keys := map[uint64]*ecdh.PrivateKey{}
 	for _, d := range pending {
-		if keys[d.epoch] != nil {
+		if keys[d.epoch] != nil || d.draft != nil {
 			continue
 		}
 		key, err := b.cfg.Keys.EpochKey(d.epoch)
@@ -163,7 +170,9 @@ func (b *Balancer) epochKeys(pending []pendingLeaseSet) (map[uint64]*ecdh.Privat
 // leaseSet returns the unsigned LeaseSet of d, by a clock that reads now.
 func (b *Balancer) leaseSet(d pendingLeaseSet, key *ecdh.PrivateKey, now, published time.Time) *i2p.LeaseSet2 {
 	leases := clip(d.leases, now.Add(d.life))
-	shuffle(leases)
+	if d.draft == nil {
+		shuffle(leases)
+	}
 	expires := published
 	for _, l := range leases {
 		expires = later(expires, l.End)
@@ -209,112 +218,11 @@ func (b *Balancer) sign(s *signedLeaseSet, term uint64) error {
 			return err
 		}
 	}
+	b.mu.Lock()
 	s.install.Term, s.install.Generation = term, b.generation
+	b.mu.Unlock()
 	for _, t := range s.types {
 		s.install.Keys = append(s.install.Keys, &controlpb.PrivateKey{Type: uint32(t), Key: s.key.Bytes()})
 	}
 	return nil
-}
-
-// clockTolerance is how much the frontends' clocks may differ from this one before LeaseSets are
-// dated by theirs. Machines with NTP differ less, and routers and visitors accept more.
-const clockTolerance = 5 * time.Second
-
-// A clock dates LeaseSets. It starts with the machine's time and then follows the monotonic
-// clock, so that a change of the machine's time has no effect. `published` must rise: a date far
-// ahead makes floodfills refuse all later ones until it is rewound. If the frontends'
-// clocks differ, the clock follows theirs. They are beside working routers, which is a proof,
-// since a router whose clock is off by a minute has no tunnels.
-type clock struct {
-	base time.Time     // with its monotonic reading
-	off  time.Duration // the correction by the frontends' clocks
-}
-
-func newClock(now time.Time) clock { return clock{base: now} }
-
-// steady returns the time at now without the correction.
-func (c clock) steady(now time.Time) time.Time { return c.base.Round(0).Add(now.Sub(c.base)) }
-
-// at returns the date of a LeaseSet that is signed at now.
-func (c clock) at(now time.Time) time.Time { return c.steady(now).Add(c.off) }
-
-// dateLocked returns the date of a LeaseSet that is signed at now.
-func (b *Balancer) dateLocked(now time.Time) time.Time { return b.clock.at(now) }
-
-// localLocked returns when the clock for LeaseSets will read date.
-func (b *Balancer) localLocked(date, now time.Time) time.Time {
-	return now.Add(date.Sub(b.dateLocked(now)))
-}
-
-// noteClockLocked notes a frontend's clock. It seems some milliseconds late, since the message took
-// time.
-func (b *Balancer) noteClockLocked(f *frontend, clockMs int64, now time.Time) {
-	if clockMs == 0 {
-		return
-	}
-	f.clockKnown, f.clockOffset = true, time.UnixMilli(clockMs).Sub(b.clock.steady(now))
-	off := b.medianOffsetLocked()
-	if off.Abs() < clockTolerance {
-		off = 0
-	}
-	if (off - b.clock.off).Abs() < clockTolerance {
-		return
-	}
-	b.log.Warn("the frontends' clocks differ from this machine's: LeaseSets are dated by theirs; check NTP",
-		"off", off.Round(time.Millisecond))
-	b.clock.off = off
-}
-
-// unconfirmedTolerance is how far the clock may be from the last LeaseSet of an earlier leader if
-// no frontend has confirmed it. A working service issues a LeaseSet every few seconds.
-const unconfirmedTolerance = 30 * time.Second
-
-// canDateLocked reports whether the clock is good enough to date LeaseSets.
-func (b *Balancer) canDateLocked(now time.Time, issued ledger.Destination) bool {
-	if b.countLocked(func(f *frontend) bool { return f.attached }) > 0 {
-		return true
-	}
-	return b.dateLocked(now).Sub(time.Unix(int64(issued.LastPublished), 0)).Abs() < unconfirmedTolerance
-}
-
-// rewind recovers from a committed date far in the future, once a frontend has confirmed the clock.
-func (b *Balancer) rewind(ctx context.Context, now time.Time) error {
-	b.mu.Lock()
-	date := b.leastDateLocked(now)
-	confirmed := b.countLocked(func(f *frontend) bool { return f.attached && f.clockKnown }) > 0
-	burst := time.Duration(2*len(b.frontends)) * time.Second // the first LeaseSets ignore MaxAhead
-	b.mu.Unlock()
-	issued := b.issued()
-	if !confirmed || !issued.NeedsRewind(date.Add(burst)) {
-		return nil
-	}
-	if _, err := b.apply(ctx, ledger.RewindDate(b.hash, issued.LastSeq, date)); err != nil {
-		return fmt.Errorf("rewind a LeaseSet date in the future: %w", err)
-	}
-	b.log.Warn("the last LeaseSet was dated in the future: continuing from the present; check NTP",
-		"date", time.Unix(int64(issued.LastPublished), 0))
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.renewAllLocked()
-	return nil
-}
-
-// medianOffsetLocked returns the median difference of the frontends' clocks. Of two in the middle
-// it returns the smaller difference.
-func (b *Balancer) medianOffsetLocked() time.Duration {
-	var offs []time.Duration
-	for _, f := range b.frontends {
-		if f.attached && f.clockKnown {
-			offs = append(offs, f.clockOffset)
-		}
-	}
-	if len(offs) == 0 {
-		return 0
-	}
-	slices.Sort(offs)
-	low, high := offs[(len(offs)-1)/2], offs[len(offs)/2]
-	if low.Abs() <= high.Abs() {
-		return low
-	}
-	return high
 }

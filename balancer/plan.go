@@ -140,7 +140,12 @@ func (b *Balancer) planOwnLocked(now time.Time, next *time.Time, issued ledger.D
 func (b *Balancer) planMergedLocked(now time.Time, next *time.Time, issued ledger.Destination) (pendingLeaseSet, bool) {
 	publishers := b.countLocked(func(f *frontend) bool { return f.publisher && f.attached && f.up })
 	pools, epoch := b.poolsLocked(now), b.mergedEpochLocked(now, issued)
-	leases := choose(pools, b.minLeaseEndLocked(now, issued), minLeaseLife, int(b.publishes))
+	turn := int(b.publishes)
+	if len(pools) <= b.policy.Leases {
+		turn = 0 // all routers fit, and other leases would only cause a publication
+	}
+	leases := choose(pools, b.minLeaseEndLocked(now, issued), minLeaseLife, turn)
+	leases = leases[:min(len(leases), b.maxLeasesLocked())]
 	if publishers == 0 || len(leases) == 0 || !b.successor.IsZero() {
 		return pendingLeaseSet{}, false
 	}
@@ -151,6 +156,8 @@ func (b *Balancer) planMergedLocked(now time.Time, next *time.Time, issued ledge
 	}
 	return d, true
 }
+
+func (b *Balancer) maxLeasesLocked() int { return cmp.Or(b.policy.Leases, i2p.MaxLeases) }
 
 // mergedDueLocked returns when d, the next published LeaseSet, is due.
 func (b *Balancer) mergedDueLocked(now time.Time, d pendingLeaseSet) time.Time {
@@ -200,7 +207,7 @@ func (b *Balancer) changedLocked(now time.Time, d pendingLeaseSet) bool {
 	if b.listsRemovedLocked(now, had) {
 		return true
 	}
-	if len(b.poolsLocked(now)) > i2p.MaxLeases {
+	if len(b.poolsLocked(now)) > b.maxLeasesLocked() {
 		return false // each LeaseSet lists other leases, so that only time makes it due
 	}
 	for _, l := range d.leases {

@@ -1,12 +1,16 @@
 package balancer
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
+
+// ErrSelectHops is the error for Policy.SelectHops on stock routers.
+var ErrSelectHops = errors.New("policy SelectHops needs Onelease routers: stock routers choose their own hops")
 
 // Rotation says when the loss of a serving router causes a key rotation.
 type Rotation string
@@ -30,6 +34,14 @@ type Policy struct {
 	Tunnels int
 	// Hops is the length of all tunnels. -1 means zero hops, without any anonymity, for tests.
 	Hops int
+	// Leases is how many leases the published LeaseSet lists, up to 16. If 0, it lists all tunnels of stock
+	// routers that fit, and five of Onelease routers.
+	Leases int
+	// SelectHops has the leader select the hops of each tunnel from its router's fast tier. Gateways, if
+	// not 0, restricts the inbound gateways to that many peers, but at least one for each router. Both
+	// need Onelease routers.
+	SelectHops bool
+	Gateways   int
 	// MergedLife is how long a lease in the published LeaseSet is valid at most, and so how long a
 	// visitor may keep using a router that is gone.
 	MergedLife time.Duration
@@ -72,7 +84,7 @@ type Policy struct {
 	DrainLimit time.Duration
 	// DelegationLife is how long a backend's permission to sign is valid.
 	DelegationLife time.Duration
-	// HandOverKeys lets backends get the Destination's own signing key, for visitors that cannot
+	// HandOverKeys gives backends the Destination's own signing key, for visitors that cannot
 	// verify offline signatures.
 	HandOverKeys bool
 }
@@ -127,6 +139,9 @@ func (b *Balancer) policyFrom(r *ledger.Policy) (Policy, error) {
 func (p Policy) with(r ledger.Policy) Policy {
 	replace(&p.Tunnels, int(r.Tunnels))
 	replace(&p.Hops, int(r.Hops))
+	replace(&p.Leases, int(r.Leases))
+	replace(&p.SelectHops, r.SelectHops)
+	replace(&p.Gateways, int(r.Gateways))
 	replace(&p.MergedLife, r.MergedLife)
 	replace(&p.MergedRefresh, r.MergedRefresh)
 	replace(&p.OwnLife, r.OwnLife)
@@ -187,6 +202,10 @@ func (p Policy) check() error {
 		return fmt.Errorf("policy Tunnels is %d, want 1 to %d", p.Tunnels, i2p.MaxLeases)
 	case p.Hops < -1 || p.Hops > 7:
 		return fmt.Errorf("policy Hops is %d, want 1 to 7, or -1 for none", p.Hops)
+	case p.Leases < 0 || p.Leases > i2p.MaxLeases:
+		return fmt.Errorf("policy Leases is %d, want 1 to %d, or 0 for the default", p.Leases, i2p.MaxLeases)
+	case p.Gateways < 0 || p.Gateways > 0 && !p.SelectHops:
+		return fmt.Errorf("policy Gateways is %d, want 0, or a positive number together with SelectHops", p.Gateways)
 	case p.MergedLife > i2p.MaxLeaseSetLife || p.OwnLife > i2p.MaxLeaseSetLife:
 		return fmt.Errorf("policy MergedLife and OwnLife are at most %v", i2p.MaxLeaseSetLife)
 	case p.MergedRefresh >= p.MergedLife || p.OwnRefresh >= min(p.OwnLife, p.RefugeOwnLife):

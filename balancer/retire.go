@@ -32,6 +32,9 @@ const behind = 30 * time.Second
 // to be dated published: Retire returns that, or a later date, which it then must have. It is
 // called again before each. Nothing makes the Balancer publish again but a restart.
 func (b *Balancer) Retire(published time.Time) time.Time {
+	if own := b.own.Load(); own != nil {
+		defer own.Retire()
+	}
 	b.issuing.Lock() // a LeaseSet that is on its way is older then
 	defer b.issuing.Unlock()
 	b.mu.Lock()

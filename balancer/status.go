@@ -8,6 +8,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/fleet"
 )
 
 // GetStatus implements controlpb.ControlServer.
@@ -17,22 +18,29 @@ func (c controlServer) GetStatus(context.Context, *controlpb.StatusRequest) (*co
 
 // Status returns a snapshot.
 func (b *Balancer) Status() *controlpb.Status {
-	issued := b.issued()
-	s := &controlpb.Status{
-		Term:        issued.LastTerm,
-		Destination: b.hash.Base32(),
-		Epoch:       issued.Epoch,
+	s, issued := &controlpb.Status{}, b.issued()
+	if own := b.own.Load(); own != nil {
+		s = own.Status()
 	}
+	s.Term, s.Destination, s.Epoch = issued.LastTerm, b.hash.Base32(), issued.Epoch
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := b.cfg.Now()
 	if b.refugeUntil.After(now) {
 		s.RefugeUntilMs = b.dateLocked(b.refugeUntil).UnixMilli()
 	}
-	if s.Leader, s.Publishes = b.leading, b.publishes; s.Leader {
+	if s.Leader = b.leading; s.Leader {
 		leader := b.cfg.Store.Leader()
 		s.LeaderName, s.LeaderAddress = leader.ID, leader.Addr
 	}
+	if s.OwnRouters {
+		for _, f := range s.Frontends {
+			offset, known := b.routerClocks[f.Name]
+			f.ClockOffMs, f.ClockKnown = offset.Milliseconds(), known
+		}
+		return s
+	}
+	s.Publishes = b.publishes
 	for _, name := range b.namesLocked() {
 		s.Frontends = append(s.Frontends, b.statusOfLocked(b.frontends[name]))
 	}
@@ -75,7 +83,7 @@ func (b *Balancer) statusOfLocked(f *frontend) *controlpb.FrontendStatus {
 		Publisher:    f.publisher,
 		Attached:     f.attached,
 		Up:           f.up,
-		Leases:       leaseMessages(f.leases),
+		Leases:       fleet.LeaseMessages(f.leases),
 		InstalledSeq: f.installedSeq,
 		Error:        f.failure,
 		Draining:     f.isDraining(),

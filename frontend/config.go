@@ -88,7 +88,7 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// RouterConfig says how to reach the router. With SAM set, all other fields must be empty.
+// RouterConfig says how to reach the router. With SAM or Own set, all other fields must be empty.
 type RouterConfig struct {
 	// Addr is the router's I2CP address, "host:port"; 127.0.0.1:7654 if empty.
 	Addr string
@@ -100,6 +100,8 @@ type RouterConfig struct {
 	User, Password string
 	// SAM, if set, uses a stock SAM port in place of I2CP: see the package's comment.
 	SAM *UpstreamConfig
+	// Own, if set, uses an Onelease router.
+	Own *OwnConfig
 }
 
 // UpstreamConfig has a stock SAM port and the keys to use there. Packets come from it over UDP,
@@ -157,6 +159,9 @@ func checkBasics(c *Config) error {
 
 func checkRouter(c *Config) error {
 	r := &c.Router
+	if r.Own != nil {
+		return checkOwn(c)
+	}
 	if r.SAM == nil {
 		return nil
 	}
@@ -191,7 +196,7 @@ func checkControl(c *Config) error {
 		}
 		return nil
 	}
-	if len(c.Control.Balancers) == 0 {
+	if len(c.Control.Balancers) == 0 && !c.hosted() {
 		return errors.New("Control.Balancers is empty: name at least one balancer")
 	}
 	for _, addr := range c.Control.Balancers {

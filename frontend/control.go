@@ -59,6 +59,9 @@ func newControlClient(f *Frontend) *controlClient {
 // helloMessage says which frontend this is.
 func (c *controlClient) helloMessage() *controlpb.Hello {
 	cfg := &c.frontend.cfg
+	if c.frontend.own != nil {
+		return &controlpb.Hello{Version: controlVersion, Name: cfg.Name, Own: true, Unreachable: c.unreachable}
+	}
 	return &controlpb.Hello{
 		Version: controlVersion, Name: cfg.Name, Member: cfg.Member && !cfg.Refuge, Publisher: cfg.Publisher, Refuge: cfg.Refuge,
 		DrainUntilMs: c.frontend.drain.limitMs(), ClockMs: time.Now().UnixMilli(), Unreachable: c.unreachable,
@@ -124,6 +127,12 @@ func (c *controlClient) attach(ctx context.Context, target string) (attached boo
 	c.log.Info("attached to the leading balancer", "balancer", target, "term", welcome.GetTerm())
 	c.setLeader(target)
 	defer c.setLeader("")
+	if own := c.frontend.own; own != nil {
+		own.SetLeader(func(m *controlpb.FromRouter) {
+			c.reply(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Router{Router: m}})
+		})
+		defer own.SetLeader(nil)
+	}
 	return true, "", s.serve(ctx)
 }
 
@@ -301,6 +310,12 @@ func (s *controlStream) receiveLoop() {
 			s.c.frontend.startLookup(kind.Look.GetId())
 		case *controlpb.BalancerMessage_Drain:
 			s.c.frontend.setDrain(kind.Drain)
+		case *controlpb.BalancerMessage_Router:
+			if own := s.c.frontend.own; own != nil {
+				own.Handle(kind.Router)
+			}
+		case *controlpb.BalancerMessage_Revocations:
+			s.c.frontend.revoked.set(kind.Revocations.GetNodes())
 		case *controlpb.BalancerMessage_Heartbeat:
 		default:
 			s.c.log.Debug("unknown message from the balancer", "kind", fmt.Sprintf("%T", m.GetKind()))
@@ -313,7 +328,7 @@ func (c *controlClient) setLeader(leader string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.attached, c.replies = leader, nil
-	c.pool, c.requestPending = true, c.request != nil
+	c.pool, c.requestPending = c.frontend.own == nil, c.request != nil
 }
 
 // attachedTo returns the leader's address, empty if there is none.
@@ -409,7 +424,7 @@ func installedReply(term, seq uint64, err error) *controlpb.FrontendMessage {
 // welcome handles the leader's Welcome: the Destination, and the key of its stream IDs.
 func (c *controlClient) welcome(dest i2p.Destination, idKey []byte) error {
 	f := c.frontend
-	if err := f.leases.setDestination(dest); err != nil {
+	if err := f.leases.setDestination(dest); err != nil || f.own != nil {
 		return err
 	}
 	if err := f.server.SetIDKey(idKey); err != nil {

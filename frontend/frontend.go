@@ -20,6 +20,7 @@ import (
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/internal/accept"
+	"github.com/onelease/onelease/internal/driver"
 	"github.com/onelease/onelease/internal/memconn"
 )
 
@@ -31,7 +32,9 @@ type Frontend struct {
 	server   *sam.Server
 	leases   *leaseSets
 	control  *controlClient
-	upstream *upstream // nil unless Config.Router.SAM is set
+	upstream *upstream      // nil unless Config.Router.SAM is set
+	own      *driver.Driver // nil unless Config.Router.Own is set
+	revoked  revocations
 	traffic  traffic
 	drain    *drain
 	// firstPackets is used only by the goroutine that reads from the router.
@@ -82,6 +85,9 @@ func New(cfg Config) (*Frontend, error) {
 	if f.upstream != nil {
 		f.upstream.enableBackendNames()
 	}
+	if cfg.Router.Own != nil {
+		f.own = driver.New(*cfg.Router.Own, f.acceptToken, cfg.Logger.With("router", cfg.Name))
+	}
 	f.control = newControlClient(f)
 	f.leases = newLeaseSets(f)
 	if err := f.leases.loadToken(cfg.Dir); err != nil {
@@ -104,19 +110,21 @@ func (f *Frontend) Run(ctx context.Context) error {
 	}
 	controlCtx, stopControl := context.WithCancel(context.WithoutCancel(ctx))
 	var control sync.WaitGroup
-	if f.upstream == nil {
+	if len(f.cfg.Control.Balancers) > 0 {
 		control.Go(func() { f.control.run(controlCtx) })
 	}
 	group, groupCtx := errgroup.WithContext(ctx)
 	for _, ln := range f.cfg.SAM {
 		group.Go(func() error { return f.serveSAM(groupCtx, ln) })
 	}
-	group.Go(func() error {
-		if f.upstream != nil {
-			return f.upstream.run(groupCtx)
-		}
-		return f.runRouter(groupCtx)
-	})
+	switch {
+	case f.own != nil:
+		f.own.Run(groupCtx)
+	case f.upstream != nil:
+		group.Go(func() error { return f.upstream.run(groupCtx) })
+	default:
+		group.Go(func() error { return f.runRouter(groupCtx) })
+	}
 	err := group.Wait()
 	f.mu.Lock()
 	f.stop()
@@ -164,6 +172,9 @@ func (f *Frontend) ServeSAM(conn net.Conn) error {
 
 // enter makes Run wait for serving.Done before it returns.
 func (f *Frontend) enter() error {
+	if f.own != nil {
+		return fmt.Errorf("frontend %s: %w", f.cfg.Name, errSealed)
+	}
 	if !f.cfg.Member {
 		return fmt.Errorf("frontend %s: %w", f.cfg.Name, ErrPublisherOnly)
 	}
@@ -178,8 +189,11 @@ func (f *Frontend) enter() error {
 
 // serveSAM serves one listener until ctx ends, and then closes it.
 func (f *Frontend) serveSAM(ctx context.Context, ln net.Listener) error {
+	if f.own != nil {
+		return f.serveSealed(ctx, tls.NewListener(f.Guard(ln, f.cfg.SAMTLS)))
+	}
 	if !isLocal(ln.Addr()) {
-		ln = tls.NewListener(ln, f.cfg.SAMTLS)
+		ln = tls.NewListener(f.Guard(ln, f.cfg.SAMTLS))
 	}
 	if !f.cfg.Member {
 		return refuseAll(ctx, ln)
@@ -231,6 +245,8 @@ const (
 	// ModeUpstreamSAM uses the router over a stock SAM port. The router publishes its own
 	// LeaseSet, and the last publisher wins.
 	ModeUpstreamSAM Mode = "upstream-sam-fallback"
+	// ModeOwnRouter uses an Onelease router.
+	ModeOwnRouter Mode = "own-router"
 )
 
 // Status is a snapshot of a Frontend.
@@ -275,6 +291,8 @@ type Status struct {
 	// FenceError says why a restarted frontend might accept an older LeaseSet.
 	FenceError string
 
+	// Owner is the backend that may use an Onelease router, if a leader has named one.
+	Owner string
 	// Backends counts the SAM sessions. Named lists those with a name: each packet goes to
 	// one of them.
 	Backends int
@@ -306,6 +324,9 @@ func (f *Frontend) Status() Status {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s.RouterError, s.Quirk, s.QuirkProbed, s.Hybrid = f.routerError, f.quirk, f.probed, f.hybrid
+	if f.own != nil {
+		f.describeOwn(&s)
+	}
 	return s
 }
 

@@ -57,6 +57,8 @@ type Config struct {
 	// datagrams of protocol 17, which have no place for them. An attacker who gets into
 	// this process then has the Destination for good.
 	HandOver bool
+	// AcceptKeys takes that key if the policy hands keys over, and a permission otherwise.
+	AcceptKeys bool
 	// Logger is slog.Default() if nil.
 	Logger *slog.Logger
 }
@@ -306,7 +308,7 @@ func (c *Client) ask(ctx context.Context, target string) (origin *datagram.Origi
 }
 
 func (c *Client) request(transient *i2p.Keys) *controlpb.DelegateRequest {
-	request := &controlpb.DelegateRequest{Version: controlVersion, Name: c.cfg.Name, HandOver: c.cfg.HandOver}
+	request := &controlpb.DelegateRequest{Version: controlVersion, Name: c.cfg.Name, HandOver: c.cfg.HandOver, AcceptsKeys: c.cfg.AcceptKeys}
 	if !c.cfg.HandOver {
 		key := transient.Destination.SigningKey()
 		request.SigType, request.TransientKey = uint32(key.Type), key.Key
@@ -365,7 +367,7 @@ func (c *Client) accept(reply *controlpb.DelegateReply, transient *i2p.Keys) (*d
 	if want := c.destination(); !want.IsZero() && want != dest {
 		return nil, fmt.Errorf("it is of %s, this backend is of %s: correct the balancers' addresses", dest.Base32(), want.Base32())
 	}
-	if c.cfg.HandOver {
+	if c.cfg.HandOver || c.cfg.AcceptKeys && len(reply.GetPrivateKeys()) > 0 {
 		return handedOver(reply.GetPrivateKeys(), dest)
 	}
 	offline, err := permission(reply.GetOfflineSignature(), dest, transient.Destination.SigningKey())

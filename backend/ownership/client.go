@@ -4,8 +4,8 @@
 //	client, err := ownership.New(ownership.Config{Name: name, Balancers: addrs, TLS: tls, Begin: begin, End: end})
 //	err = client.Run(ctx)
 //
-// The owner connects to the routers by Ownership.Fence, which locks the one before out there, and
-// has its LeaseSets signed by Client.Sign.
+// The owner shows Ownership.Fence to frontends and routers, which locks its predecessor out. It lets the
+// leader plan the LeaseSets (Client.Attach), or plans them itself and has them signed (Client.Sign).
 package ownership
 
 import (
@@ -15,20 +15,22 @@ import (
 	"crypto/hkdf"
 	"crypto/sha256"
 	"crypto/tls"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/status"
 
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/i2p/ratchet"
 	"github.com/onelease/onelease/internal/dialer"
+	"github.com/onelease/onelease/internal/fleet"
+	"github.com/onelease/onelease/internal/longlock"
 	"github.com/onelease/onelease/internal/rtt"
 )
 
@@ -39,7 +41,7 @@ var (
 	ErrRefused = errors.New("the leading balancer refuses")
 )
 
-// Config is what a Client is made of. Only Dial, Standby, Policy and Logger may be left out.
+// Config is what a Client is made of. Only Dial, Standby, Health and Logger may be left out.
 type Config struct {
 	// Name is the backend's, as in its certificate.
 	Name string
@@ -55,9 +57,8 @@ type Config struct {
 	// longer, or Run ends; never both at once.
 	Begin func(Ownership)
 	End   func()
-	// Policy receives the Tunnels and Hops of the cluster's policy, 0 where it sets none: before Begin,
-	// and whenever they change. It must not block.
-	Policy func(tunnels, hops int)
+	// Health is called twice a second, for the choice of the owner. A backend that sets it must use Attach.
+	Health func() *controlpb.Health
 	// Logger is slog.Default() if nil.
 	Logger *slog.Logger
 }
@@ -77,7 +78,7 @@ type Ownership struct {
 // Fence is the token by which the owner locks all earlier ones out: the later one has the greater
 // token by bytes.Compare.
 func (o Ownership) Fence() []byte {
-	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, o.Generation), o.Number)
+	return fleet.Fence(o.Generation, o.Number)
 }
 
 // Secret is what all owners have in common for one purpose.
@@ -99,6 +100,8 @@ type Status struct {
 	Err    error
 	// Copies is how many of the owner's sessions this backend has while it stands by.
 	Copies int
+	// Site is the last status that a leader has sent, or nil. It must not be modified.
+	Site *controlpb.Status
 }
 
 const (
@@ -133,12 +136,15 @@ type line struct {
 	done      <-chan struct{}
 	roundTrip time.Duration // measured while connecting
 
+	plans  bool // the leader plans LeaseSets; set before the Client has the line
+	orders atomic.Pointer[func(*controlpb.ToOwner)]
+
 	copies  bool          // others stand by; the Client's mu guards it
 	copied  uint64        // the ownership whose sessions go by the line; Copy alone has it
 	copyAll chan struct{} // another backend stands by
 	passed  chan struct{} // the last sessions have arrived
 
-	sending sync.Mutex
+	sending longlock.Mutex
 	mu      sync.Mutex
 	last    uint64
 	waiting map[uint64]chan *clusterpb.SignedLeaseSet
@@ -147,6 +153,9 @@ type line struct {
 // New makes a Client that does nothing before Run.
 func New(config Config) *Client {
 	config.Logger = cmp.Or(config.Logger, slog.Default())
+	if config.Health == nil {
+		config.Health = func() *controlpb.Health { return nil }
+	}
 	return &Client{config: config, log: config.Logger.With("part", "ownership"), changed: make(chan struct{})}
 }
 
@@ -155,11 +164,7 @@ func (c *Client) Status() Status {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := c.status
-	for key := range c.copies.values {
-		if ratchet.IsSession(key) {
-			s.Copies++
-		}
-	}
+	s.Copies = c.copies.sessions
 	return s
 }
 
@@ -226,7 +231,7 @@ func (c *Client) note(balancer string, err error) {
 	c.status.Err = err
 	c.mu.Unlock()
 	if news {
-		c.log.Info("no line to the leading balancer: trying again", "balancer", balancer, "reason", err)
+		c.log.Info("cannot reach the leader: trying again", "balancer", balancer, "reason", err)
 	}
 }
 
@@ -252,16 +257,17 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 	}
 	timeout := rtt.Silence(silentTime, l.roundTrip)
 	silence.Reset(timeout)
+	health := c.config.Health()
 	c.mu.Lock()
 	hello := &clusterpb.BackendHello{
 		Version: version, Generation: c.owned.Generation, Number: c.owned.Number, Standby: c.config.Standby, KeyPerType: true,
-		RoundTripMs: uint32(l.roundTrip.Milliseconds()),
+		RoundTripMs: uint32(l.roundTrip.Milliseconds()), Health: health,
 	}
 	c.mu.Unlock()
 	if err := l.send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Hello{Hello: hello}}); err != nil {
 		return "", false, plain(err)
 	}
-	go l.beat()
+	go l.beat(c.config.Health)
 	defer func() {
 		if connected {
 			c.update(func() { c.line, c.status.Leader = nil, "" })
@@ -280,8 +286,12 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 			return "", connected, err
 		}
 		if !connected && m.GetOwner() != nil {
-			connected = true
-			c.update(func() { c.line, c.status.Leader, c.status.Err = l, target, nil })
+			connected, l.plans = true, m.GetOwner().GetPlans()
+			c.update(func() {
+				if c.line, c.status.Leader, c.status.Err = l, target, nil; !l.plans {
+					c.status.Site = nil
+				}
+			})
 		}
 	}
 }
@@ -291,6 +301,14 @@ func (c *Client) handle(l *line, m *clusterpb.ToBackend) error {
 	switch kind := m.GetKind().(type) {
 	case *clusterpb.ToBackend_Owner:
 		return c.hear(kind.Owner)
+	case *clusterpb.ToBackend_Plan:
+		if handle := l.orders.Load(); handle != nil {
+			(*handle)(kind.Plan)
+		}
+	case *clusterpb.ToBackend_Alive:
+		c.mu.Lock()
+		c.status.Site = cmp.Or(kind.Alive.GetStatus(), c.status.Site)
+		c.mu.Unlock()
 	case *clusterpb.ToBackend_Signed:
 		l.answer(kind.Signed)
 	case *clusterpb.ToBackend_SendAll:
@@ -324,7 +342,7 @@ func (l *line) send(m *clusterpb.FromBackend) error {
 }
 
 // beat says that the backend lives, until the line ends.
-func (l *line) beat() {
+func (l *line) beat(health func() *controlpb.Health) {
 	ticker := time.NewTicker(aliveEvery)
 	defer ticker.Stop()
 	for {
@@ -332,7 +350,7 @@ func (l *line) beat() {
 		case <-l.done:
 			return
 		case <-ticker.C:
-			if l.send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Alive{Alive: &clusterpb.Alive{}}}) != nil {
+			if l.send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Alive{Alive: &clusterpb.Alive{Health: health()}}}) != nil {
 				return
 			}
 		}
@@ -350,9 +368,6 @@ func (c *Client) hear(m *clusterpb.Owner) error {
 		}
 	} else {
 		now = Ownership{}
-	}
-	if c.config.Policy != nil {
-		c.config.Policy(int(m.GetTunnels()), int(m.GetHops()))
 	}
 	c.update(func() { c.owned, c.status.Owner, c.status.Owns = now, m.GetBackend(), owns })
 	return nil
@@ -406,6 +421,40 @@ func (c *Client) Resign(ctx context.Context) {
 		return
 	}
 	c.await(ctx, func() bool { return !c.status.Owns })
+}
+
+// Attach waits for a leader, and connects the owner to its planner: handle gets the planner's messages,
+// and send takes the owner's, until attached is canceled. Call Attach again then. send is nil if the
+// leader is of the first release, which has only Sign.
+func (c *Client) Attach(ctx context.Context, handle func(*controlpb.ToOwner)) (attached context.Context, send func(*controlpb.FromOwner)) {
+	var l *line
+	if !c.await(ctx, func() bool { l = c.line; return l != nil }) {
+		return ctx, nil
+	}
+	attached, cancel := context.WithCancel(ctx)
+	go func() {
+		defer cancel()
+		select {
+		case <-l.done:
+		case <-attached.Done():
+		}
+	}()
+	if !l.plans {
+		return attached, nil
+	}
+	receive := func(m *controlpb.ToOwner) {
+		if m.GetDetached() {
+			cancel()
+		} else if attached.Err() == nil {
+			handle(m)
+		}
+	}
+	l.orders.Store(&receive)
+	return attached, func(m *controlpb.FromOwner) {
+		if attached.Err() == nil && l.send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Plan{Plan: m}}) != nil {
+			cancel()
+		}
+	}
 }
 
 // Sign has the leader sign a LeaseSet, of which the leases, the types of the keys and the flags count.

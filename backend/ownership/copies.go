@@ -35,18 +35,19 @@ type sealedValue struct {
 type copies struct {
 	generation uint64
 	values     map[uint64]sealedValue
+	sessions   int // among the values
 }
 
 // take adds what has changed.
 func (c *copies) take(m *clusterpb.Sessions) {
 	if c.values == nil || c.generation != m.GetGeneration() {
-		*c = copies{m.GetGeneration(), map[uint64]sealedValue{}}
+		*c = copies{generation: m.GetGeneration(), values: map[uint64]sealedValue{}}
 	}
 	for _, v := range m.GetValues() {
-		if len(v.GetValue()) == 0 {
-			delete(c.values, v.GetKey())
-		} else {
-			c.values[v.GetKey()] = sealedValue{v.GetValue(), true}
+		if c.remove(v.GetKey()); len(v.GetValue()) > 0 {
+			if c.values[v.GetKey()] = (sealedValue{v.GetValue(), true}); ratchet.IsSession(v.GetKey()) {
+				c.sessions++
+			}
 		}
 	}
 	if !m.GetWhole() {
@@ -54,11 +55,18 @@ func (c *copies) take(m *clusterpb.Sessions) {
 	}
 	for key, v := range c.values {
 		if !v.fresh { // it was deleted while no message of it came
-			delete(c.values, key)
+			c.remove(key)
 			continue
 		}
 		c.values[key] = sealedValue{value: v.value}
 	}
+}
+
+func (c *copies) remove(key uint64) {
+	if _, known := c.values[key]; known && ratchet.IsSession(key) {
+		c.sessions--
+	}
+	delete(c.values, key)
 }
 
 func (o Ownership) cipher() (cipher.AEAD, error) {

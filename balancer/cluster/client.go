@@ -20,6 +20,7 @@ import (
 	"github.com/onelease/onelease/internal/dialer"
 	"github.com/onelease/onelease/internal/nodedir"
 	"github.com/onelease/onelease/internal/pki"
+	"github.com/onelease/onelease/internal/renew"
 )
 
 // A Client sends requests to the balancers of a cluster, with the certificate in a node's
@@ -234,45 +235,16 @@ func (c *Client) confirmedLeader(ctx context.Context) (*Conn, error) {
 	return nil, fmt.Errorf("%w: %s is said to, and does not", ErrNoLeader, conn.addr)
 }
 
-const (
-	// renewEvery is how often a running node checks its certificate.
-	renewEvery = time.Hour
-	// renewTime bounds a renewal.
-	renewTime = 30 * time.Second
-)
-
 // KeepRenewed calls Upkeep every hour until ctx ends. It is not for balancers, which renew their
 // certificates themselves.
 func (c *Client) KeepRenewed(ctx context.Context, log *slog.Logger) {
-	keepRenewed(ctx, log, func() error { return c.Upkeep(ctx) })
+	renew.Hourly(ctx, log, func() error { return c.Upkeep(ctx) })
 }
 
 // Upkeep renews the certificate in the directory if at most a third of its life is left, and
 // updates the balancers' addresses there.
 func (c *Client) Upkeep(ctx context.Context) error {
-	err := renewOwn(c.dir, c.creds, func(csr []byte) ([]byte, error) { return c.sign(ctx, csr) })
-	return errors.Join(err, c.updateAddresses(ctx))
-}
-
-// updateAddresses writes the balancers' present addresses to the directory, for the next start.
-func (c *Client) updateAddresses(ctx context.Context) error {
-	reply, err := c.anyMembers(ctx)
-	if err != nil {
-		return err
-	}
-	info, err := nodedir.Read(c.dir)
-	if err != nil {
-		return err
-	}
-	var addrs []string
-	for _, m := range reply.GetMembers() {
-		addrs = append(addrs, m.GetAddress())
-	}
-	if len(addrs) == 0 || slices.Equal(addrs, info.Balancers) {
-		return nil
-	}
-	info.Balancers = addrs
-	return info.Write(c.dir)
+	return renew.Node{Dir: c.dir, Credentials: c.creds, Balancers: c.addrs, Dial: c.dial}.Upkeep(ctx)
 }
 
 // Credentials returns the credentials of the directory, which renewals replace.
@@ -281,41 +253,14 @@ func (c *Client) Credentials() *pki.Reloader { return c.creds }
 // Balancers returns the addresses of the balancers that the Client uses.
 func (c *Client) Balancers() []string { return c.addrs }
 
-// sign asks one balancer after the other for a certificate: any that is not locked can sign.
-func (c *Client) sign(ctx context.Context, csr []byte) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, renewTime)
-	defer cancel()
-	var errs []error
-	for _, addr := range c.addrs {
-		cert, err := c.signAt(ctx, addr, csr)
-		if err == nil {
-			return cert, nil
-		}
-		errs = append(errs, fmt.Errorf("balancer %s: %w", addr, err))
-	}
-	return nil, errors.Join(errs...)
-}
-
-func (c *Client) signAt(ctx context.Context, addr string, csr []byte) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTime)
-	defer cancel()
-	conn, err := c.To(addr)
-	if err != nil {
-		return nil, err
-	}
-	defer conn.Close()
-	reply, err := conn.Renew(ctx, &clusterpb.RenewRequest{Request: csr})
-	return reply.GetCertificates(), plainError(err)
-}
-
 // renew renews the balancer's certificate when a third of its life is left, while it is a member.
 func (n *Node) renew() {
-	keepRenewed(n.ctx, n.cfg.Logger, func() error {
+	renew.Hourly(n.ctx, n.cfg.Logger, func() error {
 		if !n.isMember(n.info.Name) {
 			n.cfg.Logger.Debug("certificate not checked: this balancer is not a member")
 			return nil
 		}
-		return renewOwn(n.cfg.Dir, n.creds, n.sign)
+		return renew.Certificate(n.cfg.Dir, n.creds, n.sign)
 	})
 }
 
@@ -327,40 +272,4 @@ func (n *Node) sign(csr []byte) ([]byte, error) {
 		return nil, plainError(err)
 	}
 	return ca.Sign(csr, n.info.Identity(), pki.DefaultLife)
-}
-
-func keepRenewed(ctx context.Context, log *slog.Logger, renew func() error) {
-	ticker := time.NewTicker(renewEvery)
-	defer ticker.Stop()
-	for {
-		if err := renew(); err != nil && ctx.Err() == nil {
-			log.Warn("certificate not renewed, trying again in an hour", "error", err)
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-		}
-	}
-}
-
-// renewOwn renews a node's certificate if a third of its life is left.
-func renewOwn(dir string, creds *pki.Reloader, sign func(csr []byte) ([]byte, error)) error {
-	c := creds.Credentials()
-	if time.Until(c.Expires()) > pki.DefaultLife/3 {
-		return nil
-	}
-	csr, err := pki.CSR(c.Key(), c.Identity().Role, c.Identity().Name)
-	if err != nil {
-		return err
-	}
-	cert, err := sign(csr)
-	if err != nil {
-		return err
-	}
-	next, err := pki.NewCredentials(c.Key(), cert, c.CAPEM())
-	if err != nil {
-		return err
-	}
-	return errors.Join(next.Replace(dir), creds.Reload())
 }

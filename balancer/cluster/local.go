@@ -37,6 +37,8 @@ type LocalConfig struct {
 	// LookEvery is as in Config.
 	LookEvery time.Duration
 	Logger    *slog.Logger
+	// Configure, if set, may change a balancer's Config at each start, such as its Dial or Now.
+	Configure func(name string, c *Config)
 }
 
 // A Local is a whole cluster in one process, connected through memory. It is for tests, and for
@@ -110,10 +112,14 @@ func isVoter(m *clusterpb.MembersReply, name string) bool {
 
 func (l *Local) start(dir, addr string) error {
 	ln := memconn.Listen(addr)
-	node, err := Start(Config{
+	config := Config{
 		Dir: dir, Listener: ln, Dial: l.Dial, Policy: l.cfg.Policy, Preset: l.cfg.Preset, LookEvery: l.cfg.LookEvery, Logger: l.cfg.Logger,
 		inProcess: true,
-	})
+	}
+	if l.cfg.Configure != nil {
+		l.cfg.Configure(filepath.Base(dir), &config)
+	}
+	node, err := Start(config)
 	if err != nil {
 		return err
 	}
@@ -131,16 +137,22 @@ func (l *Local) Restart(name string) error {
 
 func localAddr(name string) string { return name + ":7660" }
 
-// join lets a node join, in the usual way.
-func (l *Local) join(ctx context.Context, role pki.Role, name, addr string) error {
+// Operate waits for a leader, and connects to it as an operator.
+func (l *Local) Operate(ctx context.Context) (*Conn, error) {
 	operator, err := l.operator()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	leader, err := operator.Leader(ctx)
 	for errors.Is(err, ErrNoLeader) && retry.Sleep(ctx, checkInterval/20) { // an election goes on
 		leader, err = operator.Leader(ctx)
 	}
+	return leader, err
+}
+
+// join lets a node join, in the usual way.
+func (l *Local) join(ctx context.Context, role pki.Role, name, addr string) error {
+	leader, err := l.Operate(ctx)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -18,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/pki"
@@ -363,11 +365,20 @@ func (n *Node) removeBalancer(ctx context.Context, name string, force bool) erro
 
 // removeFrontend removes a frontend. With force, it may be one that has never attached.
 func (n *Node) removeFrontend(ctx context.Context, name string, force bool) error {
-	if _, known := n.store.State().Frontends[name]; !known && !force {
+	s := n.leaderStatus()
+	own := s.GetOwnRouters() && slices.ContainsFunc(s.GetFrontends(), func(f *controlpb.FrontendStatus) bool {
+		return f.GetName() == name && f.GetAddress() != ""
+	})
+	if _, known := n.store.State().Frontends[name]; !known && !own && !force {
 		return fmt.Errorf("remove frontend %.80q: %w; force it if it has a certificate", name, ledger.ErrUnknownFrontend)
 	}
 	if err := n.revoke(ctx, pki.Frontend, name); err != nil {
 		return err
+	}
+	if own {
+		if planner, err := n.fleet(); err == nil {
+			planner.Remove(name)
+		}
 	}
 	_, err := n.store.Apply(ctx, ledger.RemoveFrontend(name))
 	if errors.Is(err, ledger.ErrUnknownFrontend) {
@@ -465,6 +476,20 @@ func (n *Node) checkCertificate(cert *x509.Certificate) error {
 		return nil
 	}
 	return fmt.Errorf("%s %q %w", id.Role, id.Name, errRemoved)
+}
+
+// revocations returns the marks, for frontends.
+func (n *Node) revocations() *controlpb.Revocations {
+	all, invites := &controlpb.Revocations{}, n.store.State().Invites
+	for _, id := range slices.Sorted(maps.Keys(invites)) {
+		if mark := invites[id]; isMark(id) {
+			if id == markID(pki.Identity{Cluster: n.info.Cluster, Role: pki.Guest, Name: mark.Name}) {
+				mark.Role = string(pki.Guest)
+			}
+			all.Nodes = append(all.Nodes, &controlpb.Revocation{Role: mark.Role, Name: mark.Name, Before: markTime(mark).Unix()})
+		}
+	}
+	return all
 }
 
 // isMember reports whether the balancer is a member, as far as this balancer knows.

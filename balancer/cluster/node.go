@@ -20,6 +20,7 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/longlock"
 	"github.com/onelease/onelease/internal/nodedir"
 	"github.com/onelease/onelease/internal/pki"
 	"github.com/onelease/onelease/raftstate"
@@ -91,7 +92,7 @@ type Node struct {
 	idle    atomic.Value                      // string: why it cannot
 	restart chan struct{}                     // a new policy is to take effect
 
-	catchingUp sync.Mutex
+	catchingUp longlock.Mutex
 	caughtUp   <-chan struct{} // the result of store.LeaderChanged at the last catchUp
 
 	ctx     context.Context
@@ -443,7 +444,7 @@ func (n *Node) restartWork() {
 func (n *Node) lead(keys *i2p.Keys, changed <-chan struct{}) {
 	b, err := balancer.New(balancer.Config{
 		Keys: keys, Store: n.store, Policy: n.cfg.Policy, LookEvery: n.cfg.LookEvery,
-		Authorize: authorize, Now: n.cfg.Now, Logger: n.cfg.Logger,
+		Authorize: authorize, Revocations: n.revocations, Now: n.cfg.Now, Logger: n.cfg.Logger,
 	})
 	if err != nil {
 		n.idle.Store(err.Error())
@@ -540,27 +541,20 @@ func (l *isolation) exceeded(known, attached int, now time.Time) bool {
 }
 
 // frontendCounts returns how many frontends this balancer knows as the leader, and how many are
-// attached. The backends above routers of Onelease count as one, which is attached if any is.
+// attached. On Onelease routers none counts as attached unless a backend is too.
 func (n *Node) frontendCounts() (known, attached int) {
-	b := n.leader.Load()
-	if b == nil {
-		return 0, 0
-	}
-	status := b.Status()
-	if !status.GetLeader() {
-		return 0, 0
-	}
-	if n.ownership().backend != "" {
-		known++
-		if n.owners.count() > 0 {
-			attached++
-		}
-	}
+	status := n.leaderStatus()
 	for _, f := range status.GetFrontends() {
 		known++
 		if f.GetAttached() {
 			attached++
 		}
+	}
+	if status.GetOwnRouters() && n.ownership().backend != "" {
+		if n.owners.plansItself() {
+			attached++
+		}
+		return known + 1, min(attached, n.owners.count())
 	}
 	return known, attached
 }
@@ -612,12 +606,23 @@ func (n *Node) Status() Status {
 			s.Voters++
 		}
 	}
-	if b := n.leader.Load(); b != nil {
-		s.Able = true
-		if working := b.Status(); working.GetLeader() {
-			working.Owner = n.owners.owner()
-			s.Leads, s.Working = true, working
-		}
+	s.Able, s.Working = n.leader.Load() != nil, n.leaderStatus()
+	s.Leads = s.Working != nil
+	return s
+}
+
+// leaderStatus returns the status of the whole site, or nil if this balancer does not lead.
+func (n *Node) leaderStatus() *controlpb.Status {
+	b := n.leader.Load()
+	if b == nil {
+		return nil
+	}
+	s := b.Status()
+	if !s.GetLeader() {
+		return nil
+	}
+	if s.GetOwnRouters() {
+		n.owners.describe(s)
 	}
 	return s
 }

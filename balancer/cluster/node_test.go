@@ -419,7 +419,7 @@ func TestNoRotationWithAStandbyRouter(t *testing.T) {
 		rotation string
 		ok       bool
 	}{{refuge, "", true}, {refuge, "never", true}, {refuge, "at-once", false}, {member, "at-once", true}} {
-		if err := checkRefuges(c.state, ledger.Policy{Rotation: c.rotation}); (err == nil) != c.ok {
+		if err := checkFrontends(c.state, ledger.Policy{Rotation: c.rotation}); (err == nil) != c.ok {
 			t.Errorf("refuge %v, rotation %q: %v", c.state == refuge, c.rotation, err)
 		}
 	}

@@ -29,7 +29,7 @@ func (s *sessionsStream) Recv() (*clusterpb.FromBackend, error) {
 func TestSessionsAtOnce(t *testing.T) {
 	r := newRig(t)
 	r.form(1)
-	l := &line{out: make(chan *clusterpb.ToBackend, 1), done: make(chan struct{})}
+	l := &backendConn{out: make(chan *clusterpb.ToBackend, 1), done: make(chan struct{})}
 	l.passing.Lock()
 	time.AfterFunc(10*time.Millisecond, l.passing.Unlock)
 	if err := r.nodes[0].owners.receive(l, &sessionsStream{}); err != io.EOF {
@@ -59,7 +59,7 @@ func TestSignsAfterAFutureDate(t *testing.T) {
 	}
 	lease := i2p.Lease{Gateway: i2p.Hash{1}, Tunnel: 2, End: time.Now().Add(10 * time.Minute)}
 	request := &clusterpb.SignLeaseSet{Leases: lease.AppendLease2(nil), KeyTypes: []uint32{uint32(i2p.CryptoX25519)}}
-	signed, err := n.owners.sign(&line{holds: n.ownership()}, request)
+	signed, err := n.owners.sign(&backendConn{holds: n.ownership()}, request)
 	if err != nil {
 		t.Fatal(err)
 	}

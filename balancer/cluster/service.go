@@ -167,6 +167,7 @@ func policyMessage(p ledger.Policy) *clusterpb.Policy {
 		OwnLifeMs: p.OwnLife.Milliseconds(), OwnRefreshMs: p.OwnRefresh.Milliseconds(),
 		Rotation: p.Rotation, DrainLimitMs: p.DrainLimit.Milliseconds(),
 		HandOverKeys: p.HandOverKeys, DelegationLifeMs: p.DelegationLife.Milliseconds(),
+		Leases: p.Leases, SelectHops: p.SelectHops, Gateways: p.Gateways,
 	}
 }
 
@@ -177,7 +178,7 @@ func (s service) SetPolicy(ctx context.Context, r *clusterpb.SetPolicyRequest) (
 		return nil, err
 	}
 	policy := policyFromMessage(r.GetPolicy())
-	if err := errors.Join(n.cfg.Policy.CheckWith(policy), checkRefuges(n.store.State(), policy)); err != nil {
+	if err := errors.Join(n.cfg.Policy.CheckWith(policy), checkFrontends(n.store.State(), policy)); err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
 	if _, err := n.store.Apply(ctx, ledger.PutPolicy(n.dest.Hash(), policy)); err != nil {
@@ -189,14 +190,13 @@ func (s service) SetPolicy(ctx context.Context, r *clusterpb.SetPolicyRequest) (
 	return &clusterpb.SetPolicyReply{}, nil
 }
 
-// checkRefuges returns an error if the policy rotates keys and there is a standby router, which
-// has the next key already.
-func checkRefuges(state *ledger.State, p ledger.Policy) error {
-	if p.Rotation == "" || p.Rotation == string(balancer.RotateNever) {
-		return nil
-	}
+// checkFrontends returns an error if a stock frontend rules the policy out.
+func checkFrontends(state *ledger.State, p ledger.Policy) error {
 	for name, f := range state.Frontends {
-		if f.Roles.Refuge {
+		switch {
+		case p.SelectHops && f.Roles != (ledger.Roles{}):
+			return balancer.ErrSelectHops
+		case f.Roles.Refuge && p.Rotation != "" && p.Rotation != string(balancer.RotateNever):
 			return fmt.Errorf("policy Rotation is %q, and frontend %s is a refuge, which has the key that the others would get: remove it first", p.Rotation, name)
 		}
 	}
@@ -211,6 +211,7 @@ func policyFromMessage(p *clusterpb.Policy) ledger.Policy {
 		OwnLife: ms(p.GetOwnLifeMs()), OwnRefresh: ms(p.GetOwnRefreshMs()),
 		Rotation: p.GetRotation(), DrainLimit: ms(p.GetDrainLimitMs()),
 		HandOverKeys: p.GetHandOverKeys(), DelegationLife: ms(p.GetDelegationLifeMs()),
+		Leases: p.GetLeases(), SelectHops: p.GetSelectHops(), Gateways: p.GetGateways(),
 	}
 }
 
@@ -256,8 +257,8 @@ func (c controlServer) redirect() (*controlpb.Redirect, error) {
 
 // Attach implements controlpb.ControlServer.
 func (c controlServer) Attach(stream controlpb.Control_AttachServer) error {
-	if owner := c.node.owners.owner(); owner != "" {
-		return status.Errorf(codes.FailedPrecondition, "backend %s serves the Destination above routers of Onelease, and a LeaseSet lists one kind only: end such backends first", owner)
+	if c.node.owners.plansItself() {
+		return status.Error(codes.FailedPrecondition, "a backend of an earlier release serves the Destination on Onelease routers: upgrade or stop it first")
 	}
 	if b := c.node.leader.Load(); b != nil {
 		return b.Control().Attach(stream)
@@ -280,12 +281,11 @@ func (c controlServer) Delegate(ctx context.Context, r *controlpb.DelegateReques
 
 // GetStatus implements controlpb.ControlServer.
 func (c controlServer) GetStatus(ctx context.Context, r *controlpb.StatusRequest) (*controlpb.Status, error) {
+	if s := c.node.leaderStatus(); s != nil {
+		return s, nil
+	}
 	if b := c.node.leader.Load(); b != nil {
-		status, err := b.Control().GetStatus(ctx, r)
-		if err == nil {
-			status.Owner = c.node.owners.owner()
-		}
-		return status, err
+		return b.Control().GetStatus(ctx, r)
 	}
 	return &controlpb.Status{Destination: c.node.dest.Base32()}, nil
 }

@@ -27,6 +27,116 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type ConnState int32
+
+const (
+	ConnState_CONN_STATE_CONNECTING ConnState = 0 // the first attempt has no result yet
+	ConnState_CONN_STATE_UP         ConnState = 1
+	ConnState_CONN_STATE_DOWN       ConnState = 2
+)
+
+// Enum value maps for ConnState.
+var (
+	ConnState_name = map[int32]string{
+		0: "CONN_STATE_CONNECTING",
+		1: "CONN_STATE_UP",
+		2: "CONN_STATE_DOWN",
+	}
+	ConnState_value = map[string]int32{
+		"CONN_STATE_CONNECTING": 0,
+		"CONN_STATE_UP":         1,
+		"CONN_STATE_DOWN":       2,
+	}
+)
+
+func (x ConnState) Enum() *ConnState {
+	p := new(ConnState)
+	*p = x
+	return p
+}
+
+func (x ConnState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ConnState) Descriptor() protoreflect.EnumDescriptor {
+	return file_balancer_controlpb_control_proto_enumTypes[0].Descriptor()
+}
+
+func (ConnState) Type() protoreflect.EnumType {
+	return &file_balancer_controlpb_control_proto_enumTypes[0]
+}
+
+func (x ConnState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ConnState.Descriptor instead.
+func (ConnState) EnumDescriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{0}
+}
+
+type RouterRequest_Method int32
+
+const (
+	RouterRequest_METHOD_UNSPECIFIED       RouterRequest_Method = 0
+	RouterRequest_METHOD_GET_FAST_TIER     RouterRequest_Method = 1
+	RouterRequest_METHOD_CREATE_TUNNEL     RouterRequest_Method = 2 // with hops and inbound
+	RouterRequest_METHOD_GET_TUNNEL_POOL   RouterRequest_Method = 3
+	RouterRequest_METHOD_PUBLISH_LEASE_SET RouterRequest_Method = 4 // with install, which has no keys
+	RouterRequest_METHOD_FIND_LEASE_SET    RouterRequest_Method = 5 // with destination_hash
+	RouterRequest_METHOD_CANCEL            RouterRequest_Method = 6 // of the request with this ID
+)
+
+// Enum value maps for RouterRequest_Method.
+var (
+	RouterRequest_Method_name = map[int32]string{
+		0: "METHOD_UNSPECIFIED",
+		1: "METHOD_GET_FAST_TIER",
+		2: "METHOD_CREATE_TUNNEL",
+		3: "METHOD_GET_TUNNEL_POOL",
+		4: "METHOD_PUBLISH_LEASE_SET",
+		5: "METHOD_FIND_LEASE_SET",
+		6: "METHOD_CANCEL",
+	}
+	RouterRequest_Method_value = map[string]int32{
+		"METHOD_UNSPECIFIED":       0,
+		"METHOD_GET_FAST_TIER":     1,
+		"METHOD_CREATE_TUNNEL":     2,
+		"METHOD_GET_TUNNEL_POOL":   3,
+		"METHOD_PUBLISH_LEASE_SET": 4,
+		"METHOD_FIND_LEASE_SET":    5,
+		"METHOD_CANCEL":            6,
+	}
+)
+
+func (x RouterRequest_Method) Enum() *RouterRequest_Method {
+	p := new(RouterRequest_Method)
+	*p = x
+	return p
+}
+
+func (x RouterRequest_Method) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (RouterRequest_Method) Descriptor() protoreflect.EnumDescriptor {
+	return file_balancer_controlpb_control_proto_enumTypes[1].Descriptor()
+}
+
+func (RouterRequest_Method) Type() protoreflect.EnumType {
+	return &file_balancer_controlpb_control_proto_enumTypes[1]
+}
+
+func (x RouterRequest_Method) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use RouterRequest_Method.Descriptor instead.
+func (RouterRequest_Method) EnumDescriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{36, 0}
+}
+
 // FrontendMessage is what a frontend says. The first is a Hello.
 type FrontendMessage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -39,6 +149,7 @@ type FrontendMessage struct {
 	//	*FrontendMessage_Heartbeat
 	//	*FrontendMessage_ProbeReply
 	//	*FrontendMessage_LookReply
+	//	*FrontendMessage_Router
 	Kind          isFrontendMessage_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -144,6 +255,15 @@ func (x *FrontendMessage) GetLookReply() *LookReply {
 	return nil
 }
 
+func (x *FrontendMessage) GetRouter() *FromRouter {
+	if x != nil {
+		if x, ok := x.Kind.(*FrontendMessage_Router); ok {
+			return x.Router
+		}
+	}
+	return nil
+}
+
 type isFrontendMessage_Kind interface {
 	isFrontendMessage_Kind()
 }
@@ -176,6 +296,10 @@ type FrontendMessage_LookReply struct {
 	LookReply *LookReply `protobuf:"bytes,7,opt,name=look_reply,json=lookReply,proto3,oneof"`
 }
 
+type FrontendMessage_Router struct {
+	Router *FromRouter `protobuf:"bytes,8,opt,name=router,proto3,oneof"`
+}
+
 func (*FrontendMessage_Hello) isFrontendMessage_Kind() {}
 
 func (*FrontendMessage_SessionRequest) isFrontendMessage_Kind() {}
@@ -190,6 +314,8 @@ func (*FrontendMessage_ProbeReply) isFrontendMessage_Kind() {}
 
 func (*FrontendMessage_LookReply) isFrontendMessage_Kind() {}
 
+func (*FrontendMessage_Router) isFrontendMessage_Kind() {}
+
 // BalancerMessage is what the leader says.
 type BalancerMessage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -203,6 +329,8 @@ type BalancerMessage struct {
 	//	*BalancerMessage_Drain
 	//	*BalancerMessage_Heartbeat
 	//	*BalancerMessage_Look
+	//	*BalancerMessage_Router
+	//	*BalancerMessage_Revocations
 	Kind          isBalancerMessage_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -317,6 +445,24 @@ func (x *BalancerMessage) GetLook() *Look {
 	return nil
 }
 
+func (x *BalancerMessage) GetRouter() *ToRouter {
+	if x != nil {
+		if x, ok := x.Kind.(*BalancerMessage_Router); ok {
+			return x.Router
+		}
+	}
+	return nil
+}
+
+func (x *BalancerMessage) GetRevocations() *Revocations {
+	if x != nil {
+		if x, ok := x.Kind.(*BalancerMessage_Revocations); ok {
+			return x.Revocations
+		}
+	}
+	return nil
+}
+
 type isBalancerMessage_Kind interface {
 	isBalancerMessage_Kind()
 }
@@ -353,6 +499,14 @@ type BalancerMessage_Look struct {
 	Look *Look `protobuf:"bytes,8,opt,name=look,proto3,oneof"`
 }
 
+type BalancerMessage_Router struct {
+	Router *ToRouter `protobuf:"bytes,9,opt,name=router,proto3,oneof"`
+}
+
+type BalancerMessage_Revocations struct {
+	Revocations *Revocations `protobuf:"bytes,10,opt,name=revocations,proto3,oneof"`
+}
+
 func (*BalancerMessage_Welcome) isBalancerMessage_Kind() {}
 
 func (*BalancerMessage_Redirect) isBalancerMessage_Kind() {}
@@ -369,6 +523,10 @@ func (*BalancerMessage_Heartbeat) isBalancerMessage_Kind() {}
 
 func (*BalancerMessage_Look) isBalancerMessage_Kind() {}
 
+func (*BalancerMessage_Router) isBalancerMessage_Kind() {}
+
+func (*BalancerMessage_Revocations) isBalancerMessage_Kind() {}
+
 // Hello names the frontend and what its router is for.
 type Hello struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
@@ -384,7 +542,9 @@ type Hello struct {
 	Refuge      bool   `protobuf:"varint,8,opt,name=refuge,proto3" json:"refuge,omitempty"` // the router takes remotes in after a loss; not with member or publisher
 	// The round trip that the sender measured while it connected; 0 if unknown.
 	// Both sides extend their timeouts by it.
-	RoundTripMs   uint32 `protobuf:"varint,9,opt,name=round_trip_ms,json=roundTripMs,proto3" json:"round_trip_ms,omitempty"`
+	RoundTripMs uint32 `protobuf:"varint,9,opt,name=round_trip_ms,json=roundTripMs,proto3" json:"round_trip_ms,omitempty"`
+	// The router is an Onelease router. No role is set then, so that earlier leaders refuse it.
+	Own           bool `protobuf:"varint,10,opt,name=own,proto3" json:"own,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -480,6 +640,13 @@ func (x *Hello) GetRoundTripMs() uint32 {
 		return x.RoundTripMs
 	}
 	return 0
+}
+
+func (x *Hello) GetOwn() bool {
+	if x != nil {
+		return x.Own
+	}
+	return false
 }
 
 // Welcome names the Destination to host.
@@ -1208,7 +1375,9 @@ type DelegateRequest struct {
 	TransientKey []byte                 `protobuf:"bytes,4,opt,name=transient_key,json=transientKey,proto3" json:"transient_key,omitempty"` // its public half
 	// The backend cannot use a transient key and asks for the Destination's own.
 	// Refused with PERMISSION_DENIED unless the operator has allowed that.
-	HandOver      bool `protobuf:"varint,5,opt,name=hand_over,json=handOver,proto3" json:"hand_over,omitempty"`
+	HandOver bool `protobuf:"varint,5,opt,name=hand_over,json=handOver,proto3" json:"hand_over,omitempty"`
+	// The backend takes the Destination's own key instead, if the policy hands keys over.
+	AcceptsKeys   bool `protobuf:"varint,6,opt,name=accepts_keys,json=acceptsKeys,proto3" json:"accepts_keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1274,6 +1443,13 @@ func (x *DelegateRequest) GetTransientKey() []byte {
 func (x *DelegateRequest) GetHandOver() bool {
 	if x != nil {
 		return x.HandOver
+	}
+	return false
+}
+
+func (x *DelegateRequest) GetAcceptsKeys() bool {
+	if x != nil {
+		return x.AcceptsKeys
 	}
 	return false
 }
@@ -1626,7 +1802,11 @@ type Status struct {
 	LeaderAddress string       `protobuf:"bytes,12,opt,name=leader_address,json=leaderAddress,proto3" json:"leader_address,omitempty"`
 	// The backend that owns the Destination above routers of Onelease; empty: none does, or it is
 	// on stock routers.
-	Owner         string `protobuf:"bytes,13,opt,name=owner,proto3" json:"owner,omitempty"`
+	Owner         string           `protobuf:"bytes,13,opt,name=owner,proto3" json:"owner,omitempty"`
+	OwnRouters    bool             `protobuf:"varint,14,opt,name=own_routers,json=ownRouters,proto3" json:"own_routers,omitempty"` // the Destination is on Onelease routers
+	Unreachable   string           `protobuf:"bytes,15,opt,name=unreachable,proto3" json:"unreachable,omitempty"`                  // why new visitors cannot be served; empty if they can
+	Unpublished   bool             `protobuf:"varint,16,opt,name=unpublished,proto3" json:"unpublished,omitempty"`                 // its LeaseSet is kept out of the netDB on purpose
+	Backends      []*BackendStatus `protobuf:"bytes,17,rep,name=backends,proto3" json:"backends,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1752,6 +1932,164 @@ func (x *Status) GetOwner() string {
 	return ""
 }
 
+func (x *Status) GetOwnRouters() bool {
+	if x != nil {
+		return x.OwnRouters
+	}
+	return false
+}
+
+func (x *Status) GetUnreachable() string {
+	if x != nil {
+		return x.Unreachable
+	}
+	return ""
+}
+
+func (x *Status) GetUnpublished() bool {
+	if x != nil {
+		return x.Unpublished
+	}
+	return false
+}
+
+func (x *Status) GetBackends() []*BackendStatus {
+	if x != nil {
+		return x.Backends
+	}
+	return nil
+}
+
+// BackendStatus is one backend of a cluster.
+type BackendStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Attached      bool                   `protobuf:"varint,2,opt,name=attached,proto3" json:"attached,omitempty"`
+	Standby       bool                   `protobuf:"varint,3,opt,name=standby,proto3" json:"standby,omitempty"`
+	Health        *Health                `protobuf:"bytes,4,opt,name=health,proto3" json:"health,omitempty"` // unset: it is down, or of an earlier release
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackendStatus) Reset() {
+	*x = BackendStatus{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackendStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackendStatus) ProtoMessage() {}
+
+func (x *BackendStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BackendStatus.ProtoReflect.Descriptor instead.
+func (*BackendStatus) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *BackendStatus) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *BackendStatus) GetAttached() bool {
+	if x != nil {
+		return x.Attached
+	}
+	return false
+}
+
+func (x *BackendStatus) GetStandby() bool {
+	if x != nil {
+		return x.Standby
+	}
+	return false
+}
+
+func (x *BackendStatus) GetHealth() *Health {
+	if x != nil {
+		return x.Health
+	}
+	return nil
+}
+
+// Health is what a backend reports about itself.
+type Health struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	RoutersError  string                 `protobuf:"bytes,1,opt,name=routers_error,json=routersError,proto3" json:"routers_error,omitempty"` // why it reaches no router; empty if it reaches one
+	ServiceError  string                 `protobuf:"bytes,2,opt,name=service_error,json=serviceError,proto3" json:"service_error,omitempty"` // why its service is down; empty if it is up
+	Stopping      bool                   `protobuf:"varint,3,opt,name=stopping,proto3" json:"stopping,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Health) Reset() {
+	*x = Health{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Health) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Health) ProtoMessage() {}
+
+func (x *Health) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Health.ProtoReflect.Descriptor instead.
+func (*Health) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *Health) GetRoutersError() string {
+	if x != nil {
+		return x.RoutersError
+	}
+	return ""
+}
+
+func (x *Health) GetServiceError() string {
+	if x != nil {
+		return x.ServiceError
+	}
+	return ""
+}
+
+func (x *Health) GetStopping() bool {
+	if x != nil {
+		return x.Stopping
+	}
+	return false
+}
+
 // Publication says what became of the last merged LeaseSet.
 type Publication struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1765,7 +2103,7 @@ type Publication struct {
 
 func (x *Publication) Reset() {
 	*x = Publication{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[23]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1777,7 +2115,7 @@ func (x *Publication) String() string {
 func (*Publication) ProtoMessage() {}
 
 func (x *Publication) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[23]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1790,7 +2128,7 @@ func (x *Publication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Publication.ProtoReflect.Descriptor instead.
 func (*Publication) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{23}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Publication) GetAtMs() int64 {
@@ -1838,7 +2176,7 @@ type NetDB struct {
 
 func (x *NetDB) Reset() {
 	*x = NetDB{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[24]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1850,7 +2188,7 @@ func (x *NetDB) String() string {
 func (*NetDB) ProtoMessage() {}
 
 func (x *NetDB) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[24]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1863,7 +2201,7 @@ func (x *NetDB) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetDB.ProtoReflect.Descriptor instead.
 func (*NetDB) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{24}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *NetDB) GetAtMs() int64 {
@@ -1910,29 +2248,41 @@ func (x *NetDB) GetMisses() uint32 {
 
 // FrontendStatus is one frontend in a Status.
 type FrontendStatus struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Member        bool                   `protobuf:"varint,2,opt,name=member,proto3" json:"member,omitempty"`
-	Publisher     bool                   `protobuf:"varint,3,opt,name=publisher,proto3" json:"publisher,omitempty"`
-	Attached      bool                   `protobuf:"varint,4,opt,name=attached,proto3" json:"attached,omitempty"`
-	Up            bool                   `protobuf:"varint,5,opt,name=up,proto3" json:"up,omitempty"`
-	Leases        []*Lease               `protobuf:"bytes,6,rep,name=leases,proto3" json:"leases,omitempty"`
-	InstalledSeq  uint64                 `protobuf:"varint,7,opt,name=installed_seq,json=installedSeq,proto3" json:"installed_seq,omitempty"`
-	Error         string                 `protobuf:"bytes,8,opt,name=error,proto3" json:"error,omitempty"`
-	Draining      bool                   `protobuf:"varint,9,opt,name=draining,proto3" json:"draining,omitempty"`
-	DrainUntilMs  int64                  `protobuf:"varint,10,opt,name=drain_until_ms,json=drainUntilMs,proto3" json:"drain_until_ms,omitempty"` // 0: not draining
-	Refuge        bool                   `protobuf:"varint,11,opt,name=refuge,proto3" json:"refuge,omitempty"`
-	Listed        uint32                 `protobuf:"varint,12,opt,name=listed,proto3" json:"listed,omitempty"` // its leases in the merged LeaseSet
-	Own           *LeaseSetStatus        `protobuf:"bytes,13,opt,name=own,proto3" json:"own,omitempty"`        // its own LeaseSet, without lease_set; unset: none
-	ClockKnown    bool                   `protobuf:"varint,14,opt,name=clock_known,json=clockKnown,proto3" json:"clock_known,omitempty"`
-	ClockOffMs    int64                  `protobuf:"varint,15,opt,name=clock_off_ms,json=clockOffMs,proto3" json:"clock_off_ms,omitempty"` // its clock is that much ahead of the leader's, if known
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Name         string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Member       bool                   `protobuf:"varint,2,opt,name=member,proto3" json:"member,omitempty"`
+	Publisher    bool                   `protobuf:"varint,3,opt,name=publisher,proto3" json:"publisher,omitempty"`
+	Attached     bool                   `protobuf:"varint,4,opt,name=attached,proto3" json:"attached,omitempty"`
+	Up           bool                   `protobuf:"varint,5,opt,name=up,proto3" json:"up,omitempty"`
+	Leases       []*Lease               `protobuf:"bytes,6,rep,name=leases,proto3" json:"leases,omitempty"`
+	InstalledSeq uint64                 `protobuf:"varint,7,opt,name=installed_seq,json=installedSeq,proto3" json:"installed_seq,omitempty"`
+	Error        string                 `protobuf:"bytes,8,opt,name=error,proto3" json:"error,omitempty"`
+	Draining     bool                   `protobuf:"varint,9,opt,name=draining,proto3" json:"draining,omitempty"`
+	DrainUntilMs int64                  `protobuf:"varint,10,opt,name=drain_until_ms,json=drainUntilMs,proto3" json:"drain_until_ms,omitempty"` // 0: not draining
+	Refuge       bool                   `protobuf:"varint,11,opt,name=refuge,proto3" json:"refuge,omitempty"`
+	Listed       uint32                 `protobuf:"varint,12,opt,name=listed,proto3" json:"listed,omitempty"` // its leases in the merged LeaseSet
+	Own          *LeaseSetStatus        `protobuf:"bytes,13,opt,name=own,proto3" json:"own,omitempty"`        // its own LeaseSet, without lease_set; unset: none
+	ClockKnown   bool                   `protobuf:"varint,14,opt,name=clock_known,json=clockKnown,proto3" json:"clock_known,omitempty"`
+	ClockOffMs   int64                  `protobuf:"varint,15,opt,name=clock_off_ms,json=clockOffMs,proto3" json:"clock_off_ms,omitempty"` // its clock is that much ahead of the leader's, if known
+	// The rest is for Onelease routers.
+	Serving   bool        `protobuf:"varint,16,opt,name=serving,proto3" json:"serving,omitempty"`     // visitors can use it; it may briefly have no lease
+	Suspected bool        `protobuf:"varint,17,opt,name=suspected,proto3" json:"suspected,omitempty"` // it is connected but unresponsive
+	Address   string      `protobuf:"bytes,18,opt,name=address,proto3" json:"address,omitempty"`      // of its SAM port; empty if the owner runs it
+	Spec      *TunnelSpec `protobuf:"bytes,19,opt,name=spec,proto3" json:"spec,omitempty"`
+	// The size of its fast tier and its two pools, when the leader last asked.
+	FastPeers       uint32 `protobuf:"varint,20,opt,name=fast_peers,json=fastPeers,proto3" json:"fast_peers,omitempty"`
+	InboundTunnels  uint32 `protobuf:"varint,21,opt,name=inbound_tunnels,json=inboundTunnels,proto3" json:"inbound_tunnels,omitempty"`
+	OutboundTunnels uint32 `protobuf:"varint,22,opt,name=outbound_tunnels,json=outboundTunnels,proto3" json:"outbound_tunnels,omitempty"`
+	// Results of the builds whose hops this leader selected.
+	Built         uint64 `protobuf:"varint,23,opt,name=built,proto3" json:"built,omitempty"`
+	BuildsFailed  uint64 `protobuf:"varint,24,opt,name=builds_failed,json=buildsFailed,proto3" json:"builds_failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *FrontendStatus) Reset() {
 	*x = FrontendStatus{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[25]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1944,7 +2294,7 @@ func (x *FrontendStatus) String() string {
 func (*FrontendStatus) ProtoMessage() {}
 
 func (x *FrontendStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[25]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1957,7 +2307,7 @@ func (x *FrontendStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FrontendStatus.ProtoReflect.Descriptor instead.
 func (*FrontendStatus) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{25}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *FrontendStatus) GetName() string {
@@ -2065,6 +2415,69 @@ func (x *FrontendStatus) GetClockOffMs() int64 {
 	return 0
 }
 
+func (x *FrontendStatus) GetServing() bool {
+	if x != nil {
+		return x.Serving
+	}
+	return false
+}
+
+func (x *FrontendStatus) GetSuspected() bool {
+	if x != nil {
+		return x.Suspected
+	}
+	return false
+}
+
+func (x *FrontendStatus) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *FrontendStatus) GetSpec() *TunnelSpec {
+	if x != nil {
+		return x.Spec
+	}
+	return nil
+}
+
+func (x *FrontendStatus) GetFastPeers() uint32 {
+	if x != nil {
+		return x.FastPeers
+	}
+	return 0
+}
+
+func (x *FrontendStatus) GetInboundTunnels() uint32 {
+	if x != nil {
+		return x.InboundTunnels
+	}
+	return 0
+}
+
+func (x *FrontendStatus) GetOutboundTunnels() uint32 {
+	if x != nil {
+		return x.OutboundTunnels
+	}
+	return 0
+}
+
+func (x *FrontendStatus) GetBuilt() uint64 {
+	if x != nil {
+		return x.Built
+	}
+	return 0
+}
+
+func (x *FrontendStatus) GetBuildsFailed() uint64 {
+	if x != nil {
+		return x.BuildsFailed
+	}
+	return 0
+}
+
 // LeaseSetStatus is a LeaseSet in a Status: the last merged one, or a member's own.
 type LeaseSetStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2081,7 +2494,7 @@ type LeaseSetStatus struct {
 
 func (x *LeaseSetStatus) Reset() {
 	*x = LeaseSetStatus{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[26]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2093,7 +2506,7 @@ func (x *LeaseSetStatus) String() string {
 func (*LeaseSetStatus) ProtoMessage() {}
 
 func (x *LeaseSetStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[26]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2106,7 +2519,7 @@ func (x *LeaseSetStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseSetStatus.ProtoReflect.Descriptor instead.
 func (*LeaseSetStatus) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{26}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *LeaseSetStatus) GetTerm() uint64 {
@@ -2158,11 +2571,1373 @@ func (x *LeaseSetStatus) GetLeaseSet() []byte {
 	return nil
 }
 
+// Revocations lists all nodes that were removed from the cluster. It follows Welcome, and each change.
+type Revocations struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Nodes         []*Revocation          `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Revocations) Reset() {
+	*x = Revocations{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Revocations) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Revocations) ProtoMessage() {}
+
+func (x *Revocations) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Revocations.ProtoReflect.Descriptor instead.
+func (*Revocations) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *Revocations) GetNodes() []*Revocation {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+// Revocation invalidates a node's earlier certificates.
+type Revocation struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Role          string                 `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Before        int64                  `protobuf:"varint,3,opt,name=before,proto3" json:"before,omitempty"` // Unix time in seconds
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Revocation) Reset() {
+	*x = Revocation{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Revocation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Revocation) ProtoMessage() {}
+
+func (x *Revocation) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
+func (*Revocation) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *Revocation) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *Revocation) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Revocation) GetBefore() int64 {
+	if x != nil {
+		return x.Before
+	}
+	return 0
+}
+
+// FromRouter is a message of a frontend. It has a report or a reply.
+type FromRouter struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // only within FromOwner
+	Report        *RouterReport          `protobuf:"bytes,2,opt,name=report,proto3" json:"report,omitempty"`
+	Reply         *RouterReply           `protobuf:"bytes,3,opt,name=reply,proto3" json:"reply,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FromRouter) Reset() {
+	*x = FromRouter{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FromRouter) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FromRouter) ProtoMessage() {}
+
+func (x *FromRouter) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FromRouter.ProtoReflect.Descriptor instead.
+func (*FromRouter) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *FromRouter) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *FromRouter) GetReport() *RouterReport {
+	if x != nil {
+		return x.Report
+	}
+	return nil
+}
+
+func (x *FromRouter) GetReply() *RouterReply {
+	if x != nil {
+		return x.Reply
+	}
+	return nil
+}
+
+// ToRouter is a message to a frontend. It has orders or a request.
+type ToRouter struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Orders        *RouterOrders          `protobuf:"bytes,2,opt,name=orders,proto3" json:"orders,omitempty"`
+	Request       *RouterRequest         `protobuf:"bytes,3,opt,name=request,proto3" json:"request,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ToRouter) Reset() {
+	*x = ToRouter{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ToRouter) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ToRouter) ProtoMessage() {}
+
+func (x *ToRouter) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ToRouter.ProtoReflect.Descriptor instead.
+func (*ToRouter) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *ToRouter) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ToRouter) GetOrders() *RouterOrders {
+	if x != nil {
+		return x.Orders
+	}
+	return nil
+}
+
+func (x *ToRouter) GetRequest() *RouterRequest {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+// RouterOrders is proposal 140's "Create Session", and any later change to it.
+type RouterOrders struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Key     []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"` // secret: names the pool and orders its peers; it decrypts nothing
+	Program uint64                 `protobuf:"varint,2,opt,name=program,proto3" json:"program,omitempty"`
+	Tunnels uint32                 `protobuf:"varint,3,opt,name=tunnels,proto3" json:"tunnels,omitempty"` // as in the policy; 0 is the default
+	Hops    int32                  `protobuf:"varint,4,opt,name=hops,proto3" json:"hops,omitempty"`
+	// How long to wait before other tunnels replace the current ones, so that routers take turns.
+	RebuildDelayMs int64    `protobuf:"varint,5,opt,name=rebuild_delay_ms,json=rebuildDelayMs,proto3" json:"rebuild_delay_ms,omitempty"`
+	Share          uint32   `protobuf:"varint,6,opt,name=share,proto3" json:"share,omitempty"` // inbound tunnels for the LeaseSet
+	Rhythm         uint64   `protobuf:"varint,7,opt,name=rhythm,proto3" json:"rhythm,omitempty"`
+	Directed       bool     `protobuf:"varint,8,opt,name=directed,proto3" json:"directed,omitempty"` // the leader selects the hops
+	Siblings       [][]byte `protobuf:"bytes,9,rep,name=siblings,proto3" json:"siblings,omitempty"`
+	Draining       bool     `protobuf:"varint,10,opt,name=draining,proto3" json:"draining,omitempty"`
+	// The backend that may use the router, and its fencing token. An earlier token is ignored.
+	Owner         string          `protobuf:"bytes,11,opt,name=owner,proto3" json:"owner,omitempty"`
+	Fence         []byte          `protobuf:"bytes,12,opt,name=fence,proto3" json:"fence,omitempty"`
+	Generation    uint64          `protobuf:"varint,13,opt,name=generation,proto3" json:"generation,omitempty"`            // of lease_set
+	LeaseSet      *LeaseSetStatus `protobuf:"bytes,14,opt,name=lease_set,json=leaseSet,proto3" json:"lease_set,omitempty"` // the newest, without its bytes
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RouterOrders) Reset() {
+	*x = RouterOrders{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RouterOrders) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RouterOrders) ProtoMessage() {}
+
+func (x *RouterOrders) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RouterOrders.ProtoReflect.Descriptor instead.
+func (*RouterOrders) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *RouterOrders) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *RouterOrders) GetProgram() uint64 {
+	if x != nil {
+		return x.Program
+	}
+	return 0
+}
+
+func (x *RouterOrders) GetTunnels() uint32 {
+	if x != nil {
+		return x.Tunnels
+	}
+	return 0
+}
+
+func (x *RouterOrders) GetHops() int32 {
+	if x != nil {
+		return x.Hops
+	}
+	return 0
+}
+
+func (x *RouterOrders) GetRebuildDelayMs() int64 {
+	if x != nil {
+		return x.RebuildDelayMs
+	}
+	return 0
+}
+
+func (x *RouterOrders) GetShare() uint32 {
+	if x != nil {
+		return x.Share
+	}
+	return 0
+}
+
+func (x *RouterOrders) GetRhythm() uint64 {
+	if x != nil {
+		return x.Rhythm
+	}
+	return 0
+}
+
+func (x *RouterOrders) GetDirected() bool {
+	if x != nil {
+		return x.Directed
+	}
+	return false
+}
+
+func (x *RouterOrders) GetSiblings() [][]byte {
+	if x != nil {
+		return x.Siblings
+	}
+	return nil
+}
+
+func (x *RouterOrders) GetDraining() bool {
+	if x != nil {
+		return x.Draining
+	}
+	return false
+}
+
+func (x *RouterOrders) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *RouterOrders) GetFence() []byte {
+	if x != nil {
+		return x.Fence
+	}
+	return nil
+}
+
+func (x *RouterOrders) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *RouterOrders) GetLeaseSet() *LeaseSetStatus {
+	if x != nil {
+		return x.LeaseSet
+	}
+	return nil
+}
+
+// RouterReport is "Session Status". It is sent after each change, and every ten seconds.
+type RouterReport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	State         ConnState              `protobuf:"varint,1,opt,name=state,proto3,enum=onelease.control.v1.ConnState" json:"state,omitempty"`
+	Error         string                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	Hash          []byte                 `protobuf:"bytes,3,opt,name=hash,proto3" json:"hash,omitempty"`
+	Leases        []*Lease               `protobuf:"bytes,4,rep,name=leases,proto3" json:"leases,omitempty"`
+	Sends         bool                   `protobuf:"varint,5,opt,name=sends,proto3" json:"sends,omitempty"`                    // it has an outbound tunnel
+	ClockMs       int64                  `protobuf:"varint,6,opt,name=clock_ms,json=clockMs,proto3" json:"clock_ms,omitempty"` // the router's
+	Address       string                 `protobuf:"bytes,7,opt,name=address,proto3" json:"address,omitempty"`                 // as in FrontendStatus
+	Spec          *TunnelSpec            `protobuf:"bytes,8,opt,name=spec,proto3" json:"spec,omitempty"`
+	Share         uint32                 `protobuf:"varint,9,opt,name=share,proto3" json:"share,omitempty"` // as last ordered
+	Rhythm        uint64                 `protobuf:"varint,10,opt,name=rhythm,proto3" json:"rhythm,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RouterReport) Reset() {
+	*x = RouterReport{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RouterReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RouterReport) ProtoMessage() {}
+
+func (x *RouterReport) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RouterReport.ProtoReflect.Descriptor instead.
+func (*RouterReport) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *RouterReport) GetState() ConnState {
+	if x != nil {
+		return x.State
+	}
+	return ConnState_CONN_STATE_CONNECTING
+}
+
+func (x *RouterReport) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *RouterReport) GetHash() []byte {
+	if x != nil {
+		return x.Hash
+	}
+	return nil
+}
+
+func (x *RouterReport) GetLeases() []*Lease {
+	if x != nil {
+		return x.Leases
+	}
+	return nil
+}
+
+func (x *RouterReport) GetSends() bool {
+	if x != nil {
+		return x.Sends
+	}
+	return false
+}
+
+func (x *RouterReport) GetClockMs() int64 {
+	if x != nil {
+		return x.ClockMs
+	}
+	return 0
+}
+
+func (x *RouterReport) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *RouterReport) GetSpec() *TunnelSpec {
+	if x != nil {
+		return x.Spec
+	}
+	return nil
+}
+
+func (x *RouterReport) GetShare() uint32 {
+	if x != nil {
+		return x.Share
+	}
+	return 0
+}
+
+func (x *RouterReport) GetRhythm() uint64 {
+	if x != nil {
+		return x.Rhythm
+	}
+	return 0
+}
+
+type TunnelSpec struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inbound       *TunnelSpec_Side       `protobuf:"bytes,1,opt,name=inbound,proto3" json:"inbound,omitempty"`
+	Outbound      *TunnelSpec_Side       `protobuf:"bytes,2,opt,name=outbound,proto3" json:"outbound,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TunnelSpec) Reset() {
+	*x = TunnelSpec{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TunnelSpec) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TunnelSpec) ProtoMessage() {}
+
+func (x *TunnelSpec) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TunnelSpec.ProtoReflect.Descriptor instead.
+func (*TunnelSpec) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *TunnelSpec) GetInbound() *TunnelSpec_Side {
+	if x != nil {
+		return x.Inbound
+	}
+	return nil
+}
+
+func (x *TunnelSpec) GetOutbound() *TunnelSpec_Side {
+	if x != nil {
+		return x.Outbound
+	}
+	return nil
+}
+
+type RouterRequest struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Id              uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Method          RouterRequest_Method   `protobuf:"varint,2,opt,name=method,proto3,enum=onelease.control.v1.RouterRequest_Method" json:"method,omitempty"`
+	Hops            [][]byte               `protobuf:"bytes,3,rep,name=hops,proto3" json:"hops,omitempty"` // in the order in which messages pass them
+	Inbound         bool                   `protobuf:"varint,4,opt,name=inbound,proto3" json:"inbound,omitempty"`
+	Install         *Install               `protobuf:"bytes,5,opt,name=install,proto3" json:"install,omitempty"`
+	DestinationHash []byte                 `protobuf:"bytes,6,opt,name=destination_hash,json=destinationHash,proto3" json:"destination_hash,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *RouterRequest) Reset() {
+	*x = RouterRequest{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RouterRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RouterRequest) ProtoMessage() {}
+
+func (x *RouterRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RouterRequest.ProtoReflect.Descriptor instead.
+func (*RouterRequest) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *RouterRequest) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *RouterRequest) GetMethod() RouterRequest_Method {
+	if x != nil {
+		return x.Method
+	}
+	return RouterRequest_METHOD_UNSPECIFIED
+}
+
+func (x *RouterRequest) GetHops() [][]byte {
+	if x != nil {
+		return x.Hops
+	}
+	return nil
+}
+
+func (x *RouterRequest) GetInbound() bool {
+	if x != nil {
+		return x.Inbound
+	}
+	return false
+}
+
+func (x *RouterRequest) GetInstall() *Install {
+	if x != nil {
+		return x.Install
+	}
+	return nil
+}
+
+func (x *RouterRequest) GetDestinationHash() []byte {
+	if x != nil {
+		return x.DestinationHash
+	}
+	return nil
+}
+
+// RouterReply is "Peer List", "Tunnel Status" or "Tunnel List", or the result of a netDB request.
+type RouterReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Error         string                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	NotFound      bool                   `protobuf:"varint,3,opt,name=not_found,json=notFound,proto3" json:"not_found,omitempty"`    // the netDB has no such LeaseSet
+	NotNeeded     bool                   `protobuf:"varint,4,opt,name=not_needed,json=notNeeded,proto3" json:"not_needed,omitempty"` // the pool needed no tunnel
+	Peers         [][]byte               `protobuf:"bytes,5,rep,name=peers,proto3" json:"peers,omitempty"`
+	Inbound       []*RouterReply_Tunnel  `protobuf:"bytes,6,rep,name=inbound,proto3" json:"inbound,omitempty"`
+	Outbound      []*RouterReply_Tunnel  `protobuf:"bytes,7,rep,name=outbound,proto3" json:"outbound,omitempty"`
+	LeaseSet      []byte                 `protobuf:"bytes,8,opt,name=lease_set,json=leaseSet,proto3" json:"lease_set,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RouterReply) Reset() {
+	*x = RouterReply{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RouterReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RouterReply) ProtoMessage() {}
+
+func (x *RouterReply) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RouterReply.ProtoReflect.Descriptor instead.
+func (*RouterReply) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *RouterReply) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *RouterReply) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *RouterReply) GetNotFound() bool {
+	if x != nil {
+		return x.NotFound
+	}
+	return false
+}
+
+func (x *RouterReply) GetNotNeeded() bool {
+	if x != nil {
+		return x.NotNeeded
+	}
+	return false
+}
+
+func (x *RouterReply) GetPeers() [][]byte {
+	if x != nil {
+		return x.Peers
+	}
+	return nil
+}
+
+func (x *RouterReply) GetInbound() []*RouterReply_Tunnel {
+	if x != nil {
+		return x.Inbound
+	}
+	return nil
+}
+
+func (x *RouterReply) GetOutbound() []*RouterReply_Tunnel {
+	if x != nil {
+		return x.Outbound
+	}
+	return nil
+}
+
+func (x *RouterReply) GetLeaseSet() []byte {
+	if x != nil {
+		return x.LeaseSet
+	}
+	return nil
+}
+
+// FromOwner is a message of the backend that holds the encrypted sessions.
+type FromOwner struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Attach        bool                   `protobuf:"varint,1,opt,name=attach,proto3" json:"attach,omitempty"` // set in the first message, which has a report
+	Report        *OwnerReport           `protobuf:"bytes,2,opt,name=report,proto3" json:"report,omitempty"`
+	Router        *FromRouter            `protobuf:"bytes,3,opt,name=router,proto3" json:"router,omitempty"` // of a frontend that runs in the owner's process
+	Renew         *Renew                 `protobuf:"bytes,4,opt,name=renew,proto3" json:"renew,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FromOwner) Reset() {
+	*x = FromOwner{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FromOwner) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FromOwner) ProtoMessage() {}
+
+func (x *FromOwner) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FromOwner.ProtoReflect.Descriptor instead.
+func (*FromOwner) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *FromOwner) GetAttach() bool {
+	if x != nil {
+		return x.Attach
+	}
+	return false
+}
+
+func (x *FromOwner) GetReport() *OwnerReport {
+	if x != nil {
+		return x.Report
+	}
+	return nil
+}
+
+func (x *FromOwner) GetRouter() *FromRouter {
+	if x != nil {
+		return x.Router
+	}
+	return nil
+}
+
+func (x *FromOwner) GetRenew() *Renew {
+	if x != nil {
+		return x.Renew
+	}
+	return nil
+}
+
+// ToOwner is a message to that backend.
+type ToOwner struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Detached      bool                   `protobuf:"varint,1,opt,name=detached,proto3" json:"detached,omitempty"` // the owner must attach again
+	Orders        *OwnerOrders           `protobuf:"bytes,2,opt,name=orders,proto3" json:"orders,omitempty"`
+	Router        *ToRouter              `protobuf:"bytes,3,opt,name=router,proto3" json:"router,omitempty"`
+	Renewed       *Renewed               `protobuf:"bytes,4,opt,name=renewed,proto3" json:"renewed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ToOwner) Reset() {
+	*x = ToOwner{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ToOwner) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ToOwner) ProtoMessage() {}
+
+func (x *ToOwner) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ToOwner.ProtoReflect.Descriptor instead.
+func (*ToOwner) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *ToOwner) GetDetached() bool {
+	if x != nil {
+		return x.Detached
+	}
+	return false
+}
+
+func (x *ToOwner) GetOrders() *OwnerOrders {
+	if x != nil {
+		return x.Orders
+	}
+	return nil
+}
+
+func (x *ToOwner) GetRouter() *ToRouter {
+	if x != nil {
+		return x.Router
+	}
+	return nil
+}
+
+func (x *ToOwner) GetRenewed() *Renewed {
+	if x != nil {
+		return x.Renewed
+	}
+	return nil
+}
+
+type OwnerReport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Routes        []*OwnerReport_Route   `protobuf:"bytes,1,rep,name=routes,proto3" json:"routes,omitempty"`
+	KeyTypes      []uint32               `protobuf:"varint,2,rep,packed,name=key_types,json=keyTypes,proto3" json:"key_types,omitempty"`
+	Publish       bool                   `protobuf:"varint,3,opt,name=publish,proto3" json:"publish,omitempty"`
+	WasReachable  bool                   `protobuf:"varint,4,opt,name=was_reachable,json=wasReachable,proto3" json:"was_reachable,omitempty"` // according to the previous leader
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OwnerReport) Reset() {
+	*x = OwnerReport{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OwnerReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OwnerReport) ProtoMessage() {}
+
+func (x *OwnerReport) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OwnerReport.ProtoReflect.Descriptor instead.
+func (*OwnerReport) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *OwnerReport) GetRoutes() []*OwnerReport_Route {
+	if x != nil {
+		return x.Routes
+	}
+	return nil
+}
+
+func (x *OwnerReport) GetKeyTypes() []uint32 {
+	if x != nil {
+		return x.KeyTypes
+	}
+	return nil
+}
+
+func (x *OwnerReport) GetPublish() bool {
+	if x != nil {
+		return x.Publish
+	}
+	return false
+}
+
+func (x *OwnerReport) GetWasReachable() bool {
+	if x != nil {
+		return x.WasReachable
+	}
+	return false
+}
+
+type OwnerOrders struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Routes        []*OwnerOrders_Route   `protobuf:"bytes,1,rep,name=routes,proto3" json:"routes,omitempty"`
+	LeaseSet      []byte                 `protobuf:"bytes,2,opt,name=lease_set,json=leaseSet,proto3" json:"lease_set,omitempty"` // empty: this leader has signed none for this owner
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OwnerOrders) Reset() {
+	*x = OwnerOrders{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OwnerOrders) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OwnerOrders) ProtoMessage() {}
+
+func (x *OwnerOrders) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OwnerOrders.ProtoReflect.Descriptor instead.
+func (*OwnerOrders) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *OwnerOrders) GetRoutes() []*OwnerOrders_Route {
+	if x != nil {
+		return x.Routes
+	}
+	return nil
+}
+
+func (x *OwnerOrders) GetLeaseSet() []byte {
+	if x != nil {
+		return x.LeaseSet
+	}
+	return nil
+}
+
+// Renew asks for a LeaseSet that reflects the last report, without the usual delay.
+type Renew struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Detour        bool                   `protobuf:"varint,2,opt,name=detour,proto3" json:"detour,omitempty"` // it omits the suspected routers, and is for their visitors only
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Renew) Reset() {
+	*x = Renew{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Renew) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Renew) ProtoMessage() {}
+
+func (x *Renew) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Renew.ProtoReflect.Descriptor instead.
+func (*Renew) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *Renew) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Renew) GetDetour() bool {
+	if x != nil {
+		return x.Detour
+	}
+	return false
+}
+
+// Renewed answers Renew. Except for a detour, orders with the LeaseSet have preceded it.
+type Renewed struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Detour        []byte                 `protobuf:"bytes,2,opt,name=detour,proto3" json:"detour,omitempty"`
+	Error         string                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Renewed) Reset() {
+	*x = Renewed{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Renewed) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Renewed) ProtoMessage() {}
+
+func (x *Renewed) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Renewed.ProtoReflect.Descriptor instead.
+func (*Renewed) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *Renewed) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Renewed) GetDetour() []byte {
+	if x != nil {
+		return x.Detour
+	}
+	return nil
+}
+
+func (x *Renewed) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+type TunnelSpec_Side struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Length        int32                  `protobuf:"varint,1,opt,name=length,proto3" json:"length,omitempty"`
+	Variance      int32                  `protobuf:"varint,2,opt,name=variance,proto3" json:"variance,omitempty"`
+	Quantity      int32                  `protobuf:"varint,3,opt,name=quantity,proto3" json:"quantity,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TunnelSpec_Side) Reset() {
+	*x = TunnelSpec_Side{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TunnelSpec_Side) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TunnelSpec_Side) ProtoMessage() {}
+
+func (x *TunnelSpec_Side) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TunnelSpec_Side.ProtoReflect.Descriptor instead.
+func (*TunnelSpec_Side) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{35, 0}
+}
+
+func (x *TunnelSpec_Side) GetLength() int32 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+func (x *TunnelSpec_Side) GetVariance() int32 {
+	if x != nil {
+		return x.Variance
+	}
+	return 0
+}
+
+func (x *TunnelSpec_Side) GetQuantity() int32 {
+	if x != nil {
+		return x.Quantity
+	}
+	return 0
+}
+
+type RouterReply_Tunnel struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Hops          [][]byte               `protobuf:"bytes,1,rep,name=hops,proto3" json:"hops,omitempty"`
+	EndMs         int64                  `protobuf:"varint,2,opt,name=end_ms,json=endMs,proto3" json:"end_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RouterReply_Tunnel) Reset() {
+	*x = RouterReply_Tunnel{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RouterReply_Tunnel) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RouterReply_Tunnel) ProtoMessage() {}
+
+func (x *RouterReply_Tunnel) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RouterReply_Tunnel.ProtoReflect.Descriptor instead.
+func (*RouterReply_Tunnel) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{37, 0}
+}
+
+func (x *RouterReply_Tunnel) GetHops() [][]byte {
+	if x != nil {
+		return x.Hops
+	}
+	return nil
+}
+
+func (x *RouterReply_Tunnel) GetEndMs() int64 {
+	if x != nil {
+		return x.EndMs
+	}
+	return 0
+}
+
+// Route is the owner's connection to one frontend.
+type OwnerReport_Route struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"` // as in FrontendStatus
+	State         ConnState              `protobuf:"varint,3,opt,name=state,proto3,enum=onelease.control.v1.ConnState" json:"state,omitempty"`
+	Error         string                 `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	Suspected     bool                   `protobuf:"varint,5,opt,name=suspected,proto3" json:"suspected,omitempty"`
+	Drained       bool                   `protobuf:"varint,6,opt,name=drained,proto3" json:"drained,omitempty"` // for as long as this backend is the owner
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OwnerReport_Route) Reset() {
+	*x = OwnerReport_Route{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OwnerReport_Route) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OwnerReport_Route) ProtoMessage() {}
+
+func (x *OwnerReport_Route) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OwnerReport_Route.ProtoReflect.Descriptor instead.
+func (*OwnerReport_Route) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{40, 0}
+}
+
+func (x *OwnerReport_Route) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *OwnerReport_Route) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *OwnerReport_Route) GetState() ConnState {
+	if x != nil {
+		return x.State
+	}
+	return ConnState_CONN_STATE_CONNECTING
+}
+
+func (x *OwnerReport_Route) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *OwnerReport_Route) GetSuspected() bool {
+	if x != nil {
+		return x.Suspected
+	}
+	return false
+}
+
+func (x *OwnerReport_Route) GetDrained() bool {
+	if x != nil {
+		return x.Drained
+	}
+	return false
+}
+
+type OwnerOrders_Route struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	Leaving       bool                   `protobuf:"varint,3,opt,name=leaving,proto3" json:"leaving,omitempty"` // replies should take other routers
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OwnerOrders_Route) Reset() {
+	*x = OwnerOrders_Route{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OwnerOrders_Route) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OwnerOrders_Route) ProtoMessage() {}
+
+func (x *OwnerOrders_Route) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OwnerOrders_Route.ProtoReflect.Descriptor instead.
+func (*OwnerOrders_Route) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{41, 0}
+}
+
+func (x *OwnerOrders_Route) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *OwnerOrders_Route) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *OwnerOrders_Route) GetLeaving() bool {
+	if x != nil {
+		return x.Leaving
+	}
+	return false
+}
+
 var File_balancer_controlpb_control_proto protoreflect.FileDescriptor
 
 const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\n" +
-	" balancer/controlpb/control.proto\x12\x13onelease.control.v1\"\xd3\x03\n" +
+	" balancer/controlpb/control.proto\x12\x13onelease.control.v1\"\x8e\x04\n" +
 	"\x0fFrontendMessage\x122\n" +
 	"\x05hello\x18\x01 \x01(\v2\x1a.onelease.control.v1.HelloH\x00R\x05hello\x12N\n" +
 	"\x0fsession_request\x18\x02 \x01(\v2#.onelease.control.v1.SessionRequestH\x00R\x0esessionRequest\x12/\n" +
@@ -2172,8 +3947,9 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\vprobe_reply\x18\x06 \x01(\v2\x1f.onelease.control.v1.ProbeReplyH\x00R\n" +
 	"probeReply\x12?\n" +
 	"\n" +
-	"look_reply\x18\a \x01(\v2\x1e.onelease.control.v1.LookReplyH\x00R\tlookReplyB\x06\n" +
-	"\x04kind\"\xdd\x03\n" +
+	"look_reply\x18\a \x01(\v2\x1e.onelease.control.v1.LookReplyH\x00R\tlookReply\x129\n" +
+	"\x06router\x18\b \x01(\v2\x1f.onelease.control.v1.FromRouterH\x00R\x06routerB\x06\n" +
+	"\x04kind\"\xdc\x04\n" +
 	"\x0fBalancerMessage\x128\n" +
 	"\awelcome\x18\x01 \x01(\v2\x1c.onelease.control.v1.WelcomeH\x00R\awelcome\x12;\n" +
 	"\bredirect\x18\x02 \x01(\v2\x1d.onelease.control.v1.RedirectH\x00R\bredirect\x128\n" +
@@ -2182,8 +3958,11 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x05probe\x18\x05 \x01(\v2\x1a.onelease.control.v1.ProbeH\x00R\x05probe\x122\n" +
 	"\x05drain\x18\x06 \x01(\v2\x1a.onelease.control.v1.DrainH\x00R\x05drain\x12>\n" +
 	"\theartbeat\x18\a \x01(\v2\x1e.onelease.control.v1.HeartbeatH\x00R\theartbeat\x12/\n" +
-	"\x04look\x18\b \x01(\v2\x19.onelease.control.v1.LookH\x00R\x04lookB\x06\n" +
-	"\x04kind\"\x8a\x02\n" +
+	"\x04look\x18\b \x01(\v2\x19.onelease.control.v1.LookH\x00R\x04look\x127\n" +
+	"\x06router\x18\t \x01(\v2\x1d.onelease.control.v1.ToRouterH\x00R\x06router\x12D\n" +
+	"\vrevocations\x18\n" +
+	" \x01(\v2 .onelease.control.v1.RevocationsH\x00R\vrevocationsB\x06\n" +
+	"\x04kind\"\x9c\x02\n" +
 	"\x05Hello\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -2193,7 +3972,9 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\bclock_ms\x18\x06 \x01(\x03R\aclockMs\x12 \n" +
 	"\vunreachable\x18\a \x01(\tR\vunreachable\x12\x16\n" +
 	"\x06refuge\x18\b \x01(\bR\x06refuge\x12\"\n" +
-	"\rround_trip_ms\x18\t \x01(\rR\vroundTripMs\"\x83\x01\n" +
+	"\rround_trip_ms\x18\t \x01(\rR\vroundTripMs\x12\x10\n" +
+	"\x03own\x18\n" +
+	" \x01(\bR\x03own\"\x83\x01\n" +
 	"\aWelcome\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12 \n" +
 	"\vdestination\x18\x02 \x01(\fR\vdestination\x12\x1e\n" +
@@ -2242,13 +4023,14 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\"&\n" +
 	"\tHeartbeat\x12\x19\n" +
-	"\bclock_ms\x18\x01 \x01(\x03R\aclockMs\"\x9c\x01\n" +
+	"\bclock_ms\x18\x01 \x01(\x03R\aclockMs\"\xbf\x01\n" +
 	"\x0fDelegateRequest\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x19\n" +
 	"\bsig_type\x18\x03 \x01(\rR\asigType\x12#\n" +
 	"\rtransient_key\x18\x04 \x01(\fR\ftransientKey\x12\x1b\n" +
-	"\thand_over\x18\x05 \x01(\bR\bhandOver\"\xbc\x01\n" +
+	"\thand_over\x18\x05 \x01(\bR\bhandOver\x12!\n" +
+	"\faccepts_keys\x18\x06 \x01(\bR\vacceptsKeys\"\xbc\x01\n" +
 	"\rDelegateReply\x129\n" +
 	"\bredirect\x18\x01 \x01(\v2\x1d.onelease.control.v1.RedirectR\bredirect\x12 \n" +
 	"\vdestination\x18\x02 \x01(\fR\vdestination\x12+\n" +
@@ -2268,7 +4050,7 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05found\x18\x02 \x01(\bR\x05found\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\"\x0f\n" +
-	"\rStatusRequest\"\x87\x04\n" +
+	"\rStatusRequest\"\xac\x05\n" +
 	"\x06Status\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\bR\x06leader\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12 \n" +
@@ -2284,7 +4066,21 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\vleader_name\x18\v \x01(\tR\n" +
 	"leaderName\x12%\n" +
 	"\x0eleader_address\x18\f \x01(\tR\rleaderAddress\x12\x14\n" +
-	"\x05owner\x18\r \x01(\tR\x05owner\"x\n" +
+	"\x05owner\x18\r \x01(\tR\x05owner\x12\x1f\n" +
+	"\vown_routers\x18\x0e \x01(\bR\n" +
+	"ownRouters\x12 \n" +
+	"\vunreachable\x18\x0f \x01(\tR\vunreachable\x12 \n" +
+	"\vunpublished\x18\x10 \x01(\bR\vunpublished\x12>\n" +
+	"\bbackends\x18\x11 \x03(\v2\".onelease.control.v1.BackendStatusR\bbackends\"\x8e\x01\n" +
+	"\rBackendStatus\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
+	"\battached\x18\x02 \x01(\bR\battached\x12\x18\n" +
+	"\astandby\x18\x03 \x01(\bR\astandby\x123\n" +
+	"\x06health\x18\x04 \x01(\v2\x1b.onelease.control.v1.HealthR\x06health\"n\n" +
+	"\x06Health\x12#\n" +
+	"\rrouters_error\x18\x01 \x01(\tR\froutersError\x12#\n" +
+	"\rservice_error\x18\x02 \x01(\tR\fserviceError\x12\x1a\n" +
+	"\bstopping\x18\x03 \x01(\bR\bstopping\"x\n" +
 	"\vPublication\x12\x13\n" +
 	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12\x1e\n" +
 	"\n" +
@@ -2298,7 +4094,7 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x05found\x18\x03 \x01(\bR\x05found\x12\x14\n" +
 	"\x05error\x18\x04 \x01(\tR\x05error\x12\x19\n" +
 	"\bfound_ms\x18\x05 \x01(\x03R\afoundMs\x12\x16\n" +
-	"\x06misses\x18\x06 \x01(\rR\x06misses\"\xe1\x03\n" +
+	"\x06misses\x18\x06 \x01(\rR\x06misses\"\x96\x06\n" +
 	"\x0eFrontendStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\bR\x06member\x12\x1c\n" +
@@ -2317,7 +4113,17 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\vclock_known\x18\x0e \x01(\bR\n" +
 	"clockKnown\x12 \n" +
 	"\fclock_off_ms\x18\x0f \x01(\x03R\n" +
-	"clockOffMs\"\xbd\x01\n" +
+	"clockOffMs\x12\x18\n" +
+	"\aserving\x18\x10 \x01(\bR\aserving\x12\x1c\n" +
+	"\tsuspected\x18\x11 \x01(\bR\tsuspected\x12\x18\n" +
+	"\aaddress\x18\x12 \x01(\tR\aaddress\x123\n" +
+	"\x04spec\x18\x13 \x01(\v2\x1f.onelease.control.v1.TunnelSpecR\x04spec\x12\x1d\n" +
+	"\n" +
+	"fast_peers\x18\x14 \x01(\rR\tfastPeers\x12'\n" +
+	"\x0finbound_tunnels\x18\x15 \x01(\rR\x0einboundTunnels\x12)\n" +
+	"\x10outbound_tunnels\x18\x16 \x01(\rR\x0foutboundTunnels\x12\x14\n" +
+	"\x05built\x18\x17 \x01(\x04R\x05built\x12#\n" +
+	"\rbuilds_failed\x18\x18 \x01(\x04R\fbuildsFailed\"\xbd\x01\n" +
 	"\x0eLeaseSetStatus\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x1c\n" +
@@ -2325,7 +4131,129 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\aexpires\x18\x04 \x01(\x03R\aexpires\x12\x16\n" +
 	"\x06leases\x18\x05 \x01(\rR\x06leases\x12\x18\n" +
 	"\arouters\x18\x06 \x01(\rR\arouters\x12\x1b\n" +
-	"\tlease_set\x18\a \x01(\fR\bleaseSet2\x87\x02\n" +
+	"\tlease_set\x18\a \x01(\fR\bleaseSet\"D\n" +
+	"\vRevocations\x125\n" +
+	"\x05nodes\x18\x01 \x03(\v2\x1f.onelease.control.v1.RevocationR\x05nodes\"L\n" +
+	"\n" +
+	"Revocation\x12\x12\n" +
+	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
+	"\x06before\x18\x03 \x01(\x03R\x06before\"\x93\x01\n" +
+	"\n" +
+	"FromRouter\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x129\n" +
+	"\x06report\x18\x02 \x01(\v2!.onelease.control.v1.RouterReportR\x06report\x126\n" +
+	"\x05reply\x18\x03 \x01(\v2 .onelease.control.v1.RouterReplyR\x05reply\"\x97\x01\n" +
+	"\bToRouter\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x129\n" +
+	"\x06orders\x18\x02 \x01(\v2!.onelease.control.v1.RouterOrdersR\x06orders\x12<\n" +
+	"\arequest\x18\x03 \x01(\v2\".onelease.control.v1.RouterRequestR\arequest\"\xa2\x03\n" +
+	"\fRouterOrders\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12\x18\n" +
+	"\aprogram\x18\x02 \x01(\x04R\aprogram\x12\x18\n" +
+	"\atunnels\x18\x03 \x01(\rR\atunnels\x12\x12\n" +
+	"\x04hops\x18\x04 \x01(\x05R\x04hops\x12(\n" +
+	"\x10rebuild_delay_ms\x18\x05 \x01(\x03R\x0erebuildDelayMs\x12\x14\n" +
+	"\x05share\x18\x06 \x01(\rR\x05share\x12\x16\n" +
+	"\x06rhythm\x18\a \x01(\x04R\x06rhythm\x12\x1a\n" +
+	"\bdirected\x18\b \x01(\bR\bdirected\x12\x1a\n" +
+	"\bsiblings\x18\t \x03(\fR\bsiblings\x12\x1a\n" +
+	"\bdraining\x18\n" +
+	" \x01(\bR\bdraining\x12\x14\n" +
+	"\x05owner\x18\v \x01(\tR\x05owner\x12\x14\n" +
+	"\x05fence\x18\f \x01(\fR\x05fence\x12\x1e\n" +
+	"\n" +
+	"generation\x18\r \x01(\x04R\n" +
+	"generation\x12@\n" +
+	"\tlease_set\x18\x0e \x01(\v2#.onelease.control.v1.LeaseSetStatusR\bleaseSet\"\xd0\x02\n" +
+	"\fRouterReport\x124\n" +
+	"\x05state\x18\x01 \x01(\x0e2\x1e.onelease.control.v1.ConnStateR\x05state\x12\x14\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\x12\x12\n" +
+	"\x04hash\x18\x03 \x01(\fR\x04hash\x122\n" +
+	"\x06leases\x18\x04 \x03(\v2\x1a.onelease.control.v1.LeaseR\x06leases\x12\x14\n" +
+	"\x05sends\x18\x05 \x01(\bR\x05sends\x12\x19\n" +
+	"\bclock_ms\x18\x06 \x01(\x03R\aclockMs\x12\x18\n" +
+	"\aaddress\x18\a \x01(\tR\aaddress\x123\n" +
+	"\x04spec\x18\b \x01(\v2\x1f.onelease.control.v1.TunnelSpecR\x04spec\x12\x14\n" +
+	"\x05share\x18\t \x01(\rR\x05share\x12\x16\n" +
+	"\x06rhythm\x18\n" +
+	" \x01(\x04R\x06rhythm\"\xe6\x01\n" +
+	"\n" +
+	"TunnelSpec\x12>\n" +
+	"\ainbound\x18\x01 \x01(\v2$.onelease.control.v1.TunnelSpec.SideR\ainbound\x12@\n" +
+	"\boutbound\x18\x02 \x01(\v2$.onelease.control.v1.TunnelSpec.SideR\boutbound\x1aV\n" +
+	"\x04Side\x12\x16\n" +
+	"\x06length\x18\x01 \x01(\x05R\x06length\x12\x1a\n" +
+	"\bvariance\x18\x02 \x01(\x05R\bvariance\x12\x1a\n" +
+	"\bquantity\x18\x03 \x01(\x05R\bquantity\"\xb2\x03\n" +
+	"\rRouterRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12A\n" +
+	"\x06method\x18\x02 \x01(\x0e2).onelease.control.v1.RouterRequest.MethodR\x06method\x12\x12\n" +
+	"\x04hops\x18\x03 \x03(\fR\x04hops\x12\x18\n" +
+	"\ainbound\x18\x04 \x01(\bR\ainbound\x126\n" +
+	"\ainstall\x18\x05 \x01(\v2\x1c.onelease.control.v1.InstallR\ainstall\x12)\n" +
+	"\x10destination_hash\x18\x06 \x01(\fR\x0fdestinationHash\"\xbc\x01\n" +
+	"\x06Method\x12\x16\n" +
+	"\x12METHOD_UNSPECIFIED\x10\x00\x12\x18\n" +
+	"\x14METHOD_GET_FAST_TIER\x10\x01\x12\x18\n" +
+	"\x14METHOD_CREATE_TUNNEL\x10\x02\x12\x1a\n" +
+	"\x16METHOD_GET_TUNNEL_POOL\x10\x03\x12\x1c\n" +
+	"\x18METHOD_PUBLISH_LEASE_SET\x10\x04\x12\x19\n" +
+	"\x15METHOD_FIND_LEASE_SET\x10\x05\x12\x11\n" +
+	"\rMETHOD_CANCEL\x10\x06\"\xdf\x02\n" +
+	"\vRouterReply\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\x12\x1b\n" +
+	"\tnot_found\x18\x03 \x01(\bR\bnotFound\x12\x1d\n" +
+	"\n" +
+	"not_needed\x18\x04 \x01(\bR\tnotNeeded\x12\x14\n" +
+	"\x05peers\x18\x05 \x03(\fR\x05peers\x12A\n" +
+	"\ainbound\x18\x06 \x03(\v2'.onelease.control.v1.RouterReply.TunnelR\ainbound\x12C\n" +
+	"\boutbound\x18\a \x03(\v2'.onelease.control.v1.RouterReply.TunnelR\boutbound\x12\x1b\n" +
+	"\tlease_set\x18\b \x01(\fR\bleaseSet\x1a3\n" +
+	"\x06Tunnel\x12\x12\n" +
+	"\x04hops\x18\x01 \x03(\fR\x04hops\x12\x15\n" +
+	"\x06end_ms\x18\x02 \x01(\x03R\x05endMs\"\xc8\x01\n" +
+	"\tFromOwner\x12\x16\n" +
+	"\x06attach\x18\x01 \x01(\bR\x06attach\x128\n" +
+	"\x06report\x18\x02 \x01(\v2 .onelease.control.v1.OwnerReportR\x06report\x127\n" +
+	"\x06router\x18\x03 \x01(\v2\x1f.onelease.control.v1.FromRouterR\x06router\x120\n" +
+	"\x05renew\x18\x04 \x01(\v2\x1a.onelease.control.v1.RenewR\x05renew\"\xce\x01\n" +
+	"\aToOwner\x12\x1a\n" +
+	"\bdetached\x18\x01 \x01(\bR\bdetached\x128\n" +
+	"\x06orders\x18\x02 \x01(\v2 .onelease.control.v1.OwnerOrdersR\x06orders\x125\n" +
+	"\x06router\x18\x03 \x01(\v2\x1d.onelease.control.v1.ToRouterR\x06router\x126\n" +
+	"\arenewed\x18\x04 \x01(\v2\x1c.onelease.control.v1.RenewedR\arenewed\"\xe5\x02\n" +
+	"\vOwnerReport\x12>\n" +
+	"\x06routes\x18\x01 \x03(\v2&.onelease.control.v1.OwnerReport.RouteR\x06routes\x12\x1b\n" +
+	"\tkey_types\x18\x02 \x03(\rR\bkeyTypes\x12\x18\n" +
+	"\apublish\x18\x03 \x01(\bR\apublish\x12#\n" +
+	"\rwas_reachable\x18\x04 \x01(\bR\fwasReachable\x1a\xb9\x01\n" +
+	"\x05Route\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\x124\n" +
+	"\x05state\x18\x03 \x01(\x0e2\x1e.onelease.control.v1.ConnStateR\x05state\x12\x14\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\x12\x1c\n" +
+	"\tsuspected\x18\x05 \x01(\bR\tsuspected\x12\x18\n" +
+	"\adrained\x18\x06 \x01(\bR\adrained\"\xbb\x01\n" +
+	"\vOwnerOrders\x12>\n" +
+	"\x06routes\x18\x01 \x03(\v2&.onelease.control.v1.OwnerOrders.RouteR\x06routes\x12\x1b\n" +
+	"\tlease_set\x18\x02 \x01(\fR\bleaseSet\x1aO\n" +
+	"\x05Route\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
+	"\aleaving\x18\x03 \x01(\bR\aleaving\"/\n" +
+	"\x05Renew\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
+	"\x06detour\x18\x02 \x01(\bR\x06detour\"G\n" +
+	"\aRenewed\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
+	"\x06detour\x18\x02 \x01(\fR\x06detour\x12\x14\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error*N\n" +
+	"\tConnState\x12\x19\n" +
+	"\x15CONN_STATE_CONNECTING\x10\x00\x12\x11\n" +
+	"\rCONN_STATE_UP\x10\x01\x12\x13\n" +
+	"\x0fCONN_STATE_DOWN\x10\x022\x87\x02\n" +
 	"\aControl\x12X\n" +
 	"\x06Attach\x12$.onelease.control.v1.FrontendMessage\x1a$.onelease.control.v1.BalancerMessage(\x010\x01\x12T\n" +
 	"\bDelegate\x12$.onelease.control.v1.DelegateRequest\x1a\".onelease.control.v1.DelegateReply\x12L\n" +
@@ -2343,73 +4271,127 @@ func file_balancer_controlpb_control_proto_rawDescGZIP() []byte {
 	return file_balancer_controlpb_control_proto_rawDescData
 }
 
-var file_balancer_controlpb_control_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_balancer_controlpb_control_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_balancer_controlpb_control_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
 var file_balancer_controlpb_control_proto_goTypes = []any{
-	(*FrontendMessage)(nil), // 0: onelease.control.v1.FrontendMessage
-	(*BalancerMessage)(nil), // 1: onelease.control.v1.BalancerMessage
-	(*Hello)(nil),           // 2: onelease.control.v1.Hello
-	(*Welcome)(nil),         // 3: onelease.control.v1.Welcome
-	(*Redirect)(nil),        // 4: onelease.control.v1.Redirect
-	(*SessionRequest)(nil),  // 5: onelease.control.v1.SessionRequest
-	(*Drain)(nil),           // 6: onelease.control.v1.Drain
-	(*Session)(nil),         // 7: onelease.control.v1.Session
-	(*Pool)(nil),            // 8: onelease.control.v1.Pool
-	(*Lease)(nil),           // 9: onelease.control.v1.Lease
-	(*Install)(nil),         // 10: onelease.control.v1.Install
-	(*Reserve)(nil),         // 11: onelease.control.v1.Reserve
-	(*PrivateKey)(nil),      // 12: onelease.control.v1.PrivateKey
-	(*Installed)(nil),       // 13: onelease.control.v1.Installed
-	(*Heartbeat)(nil),       // 14: onelease.control.v1.Heartbeat
-	(*DelegateRequest)(nil), // 15: onelease.control.v1.DelegateRequest
-	(*DelegateReply)(nil),   // 16: onelease.control.v1.DelegateReply
-	(*Probe)(nil),           // 17: onelease.control.v1.Probe
-	(*ProbeReply)(nil),      // 18: onelease.control.v1.ProbeReply
-	(*Look)(nil),            // 19: onelease.control.v1.Look
-	(*LookReply)(nil),       // 20: onelease.control.v1.LookReply
-	(*StatusRequest)(nil),   // 21: onelease.control.v1.StatusRequest
-	(*Status)(nil),          // 22: onelease.control.v1.Status
-	(*Publication)(nil),     // 23: onelease.control.v1.Publication
-	(*NetDB)(nil),           // 24: onelease.control.v1.NetDB
-	(*FrontendStatus)(nil),  // 25: onelease.control.v1.FrontendStatus
-	(*LeaseSetStatus)(nil),  // 26: onelease.control.v1.LeaseSetStatus
+	(ConnState)(0),             // 0: onelease.control.v1.ConnState
+	(RouterRequest_Method)(0),  // 1: onelease.control.v1.RouterRequest.Method
+	(*FrontendMessage)(nil),    // 2: onelease.control.v1.FrontendMessage
+	(*BalancerMessage)(nil),    // 3: onelease.control.v1.BalancerMessage
+	(*Hello)(nil),              // 4: onelease.control.v1.Hello
+	(*Welcome)(nil),            // 5: onelease.control.v1.Welcome
+	(*Redirect)(nil),           // 6: onelease.control.v1.Redirect
+	(*SessionRequest)(nil),     // 7: onelease.control.v1.SessionRequest
+	(*Drain)(nil),              // 8: onelease.control.v1.Drain
+	(*Session)(nil),            // 9: onelease.control.v1.Session
+	(*Pool)(nil),               // 10: onelease.control.v1.Pool
+	(*Lease)(nil),              // 11: onelease.control.v1.Lease
+	(*Install)(nil),            // 12: onelease.control.v1.Install
+	(*Reserve)(nil),            // 13: onelease.control.v1.Reserve
+	(*PrivateKey)(nil),         // 14: onelease.control.v1.PrivateKey
+	(*Installed)(nil),          // 15: onelease.control.v1.Installed
+	(*Heartbeat)(nil),          // 16: onelease.control.v1.Heartbeat
+	(*DelegateRequest)(nil),    // 17: onelease.control.v1.DelegateRequest
+	(*DelegateReply)(nil),      // 18: onelease.control.v1.DelegateReply
+	(*Probe)(nil),              // 19: onelease.control.v1.Probe
+	(*ProbeReply)(nil),         // 20: onelease.control.v1.ProbeReply
+	(*Look)(nil),               // 21: onelease.control.v1.Look
+	(*LookReply)(nil),          // 22: onelease.control.v1.LookReply
+	(*StatusRequest)(nil),      // 23: onelease.control.v1.StatusRequest
+	(*Status)(nil),             // 24: onelease.control.v1.Status
+	(*BackendStatus)(nil),      // 25: onelease.control.v1.BackendStatus
+	(*Health)(nil),             // 26: onelease.control.v1.Health
+	(*Publication)(nil),        // 27: onelease.control.v1.Publication
+	(*NetDB)(nil),              // 28: onelease.control.v1.NetDB
+	(*FrontendStatus)(nil),     // 29: onelease.control.v1.FrontendStatus
+	(*LeaseSetStatus)(nil),     // 30: onelease.control.v1.LeaseSetStatus
+	(*Revocations)(nil),        // 31: onelease.control.v1.Revocations
+	(*Revocation)(nil),         // 32: onelease.control.v1.Revocation
+	(*FromRouter)(nil),         // 33: onelease.control.v1.FromRouter
+	(*ToRouter)(nil),           // 34: onelease.control.v1.ToRouter
+	(*RouterOrders)(nil),       // 35: onelease.control.v1.RouterOrders
+	(*RouterReport)(nil),       // 36: onelease.control.v1.RouterReport
+	(*TunnelSpec)(nil),         // 37: onelease.control.v1.TunnelSpec
+	(*RouterRequest)(nil),      // 38: onelease.control.v1.RouterRequest
+	(*RouterReply)(nil),        // 39: onelease.control.v1.RouterReply
+	(*FromOwner)(nil),          // 40: onelease.control.v1.FromOwner
+	(*ToOwner)(nil),            // 41: onelease.control.v1.ToOwner
+	(*OwnerReport)(nil),        // 42: onelease.control.v1.OwnerReport
+	(*OwnerOrders)(nil),        // 43: onelease.control.v1.OwnerOrders
+	(*Renew)(nil),              // 44: onelease.control.v1.Renew
+	(*Renewed)(nil),            // 45: onelease.control.v1.Renewed
+	(*TunnelSpec_Side)(nil),    // 46: onelease.control.v1.TunnelSpec.Side
+	(*RouterReply_Tunnel)(nil), // 47: onelease.control.v1.RouterReply.Tunnel
+	(*OwnerReport_Route)(nil),  // 48: onelease.control.v1.OwnerReport.Route
+	(*OwnerOrders_Route)(nil),  // 49: onelease.control.v1.OwnerOrders.Route
 }
 var file_balancer_controlpb_control_proto_depIdxs = []int32{
-	2,  // 0: onelease.control.v1.FrontendMessage.hello:type_name -> onelease.control.v1.Hello
-	5,  // 1: onelease.control.v1.FrontendMessage.session_request:type_name -> onelease.control.v1.SessionRequest
-	8,  // 2: onelease.control.v1.FrontendMessage.pool:type_name -> onelease.control.v1.Pool
-	13, // 3: onelease.control.v1.FrontendMessage.installed:type_name -> onelease.control.v1.Installed
-	14, // 4: onelease.control.v1.FrontendMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
-	18, // 5: onelease.control.v1.FrontendMessage.probe_reply:type_name -> onelease.control.v1.ProbeReply
-	20, // 6: onelease.control.v1.FrontendMessage.look_reply:type_name -> onelease.control.v1.LookReply
-	3,  // 7: onelease.control.v1.BalancerMessage.welcome:type_name -> onelease.control.v1.Welcome
-	4,  // 8: onelease.control.v1.BalancerMessage.redirect:type_name -> onelease.control.v1.Redirect
-	7,  // 9: onelease.control.v1.BalancerMessage.session:type_name -> onelease.control.v1.Session
-	10, // 10: onelease.control.v1.BalancerMessage.install:type_name -> onelease.control.v1.Install
-	17, // 11: onelease.control.v1.BalancerMessage.probe:type_name -> onelease.control.v1.Probe
-	6,  // 12: onelease.control.v1.BalancerMessage.drain:type_name -> onelease.control.v1.Drain
-	14, // 13: onelease.control.v1.BalancerMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
-	19, // 14: onelease.control.v1.BalancerMessage.look:type_name -> onelease.control.v1.Look
-	9,  // 15: onelease.control.v1.Pool.leases:type_name -> onelease.control.v1.Lease
-	12, // 16: onelease.control.v1.Install.keys:type_name -> onelease.control.v1.PrivateKey
-	11, // 17: onelease.control.v1.Install.reserve:type_name -> onelease.control.v1.Reserve
-	4,  // 18: onelease.control.v1.DelegateReply.redirect:type_name -> onelease.control.v1.Redirect
-	25, // 19: onelease.control.v1.Status.frontends:type_name -> onelease.control.v1.FrontendStatus
-	26, // 20: onelease.control.v1.Status.merged:type_name -> onelease.control.v1.LeaseSetStatus
-	23, // 21: onelease.control.v1.Status.publication:type_name -> onelease.control.v1.Publication
-	24, // 22: onelease.control.v1.Status.net_db:type_name -> onelease.control.v1.NetDB
-	9,  // 23: onelease.control.v1.FrontendStatus.leases:type_name -> onelease.control.v1.Lease
-	26, // 24: onelease.control.v1.FrontendStatus.own:type_name -> onelease.control.v1.LeaseSetStatus
-	0,  // 25: onelease.control.v1.Control.Attach:input_type -> onelease.control.v1.FrontendMessage
-	15, // 26: onelease.control.v1.Control.Delegate:input_type -> onelease.control.v1.DelegateRequest
-	21, // 27: onelease.control.v1.Control.GetStatus:input_type -> onelease.control.v1.StatusRequest
-	1,  // 28: onelease.control.v1.Control.Attach:output_type -> onelease.control.v1.BalancerMessage
-	16, // 29: onelease.control.v1.Control.Delegate:output_type -> onelease.control.v1.DelegateReply
-	22, // 30: onelease.control.v1.Control.GetStatus:output_type -> onelease.control.v1.Status
-	28, // [28:31] is the sub-list for method output_type
-	25, // [25:28] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	4,  // 0: onelease.control.v1.FrontendMessage.hello:type_name -> onelease.control.v1.Hello
+	7,  // 1: onelease.control.v1.FrontendMessage.session_request:type_name -> onelease.control.v1.SessionRequest
+	10, // 2: onelease.control.v1.FrontendMessage.pool:type_name -> onelease.control.v1.Pool
+	15, // 3: onelease.control.v1.FrontendMessage.installed:type_name -> onelease.control.v1.Installed
+	16, // 4: onelease.control.v1.FrontendMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
+	20, // 5: onelease.control.v1.FrontendMessage.probe_reply:type_name -> onelease.control.v1.ProbeReply
+	22, // 6: onelease.control.v1.FrontendMessage.look_reply:type_name -> onelease.control.v1.LookReply
+	33, // 7: onelease.control.v1.FrontendMessage.router:type_name -> onelease.control.v1.FromRouter
+	5,  // 8: onelease.control.v1.BalancerMessage.welcome:type_name -> onelease.control.v1.Welcome
+	6,  // 9: onelease.control.v1.BalancerMessage.redirect:type_name -> onelease.control.v1.Redirect
+	9,  // 10: onelease.control.v1.BalancerMessage.session:type_name -> onelease.control.v1.Session
+	12, // 11: onelease.control.v1.BalancerMessage.install:type_name -> onelease.control.v1.Install
+	19, // 12: onelease.control.v1.BalancerMessage.probe:type_name -> onelease.control.v1.Probe
+	8,  // 13: onelease.control.v1.BalancerMessage.drain:type_name -> onelease.control.v1.Drain
+	16, // 14: onelease.control.v1.BalancerMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
+	21, // 15: onelease.control.v1.BalancerMessage.look:type_name -> onelease.control.v1.Look
+	34, // 16: onelease.control.v1.BalancerMessage.router:type_name -> onelease.control.v1.ToRouter
+	31, // 17: onelease.control.v1.BalancerMessage.revocations:type_name -> onelease.control.v1.Revocations
+	11, // 18: onelease.control.v1.Pool.leases:type_name -> onelease.control.v1.Lease
+	14, // 19: onelease.control.v1.Install.keys:type_name -> onelease.control.v1.PrivateKey
+	13, // 20: onelease.control.v1.Install.reserve:type_name -> onelease.control.v1.Reserve
+	6,  // 21: onelease.control.v1.DelegateReply.redirect:type_name -> onelease.control.v1.Redirect
+	29, // 22: onelease.control.v1.Status.frontends:type_name -> onelease.control.v1.FrontendStatus
+	30, // 23: onelease.control.v1.Status.merged:type_name -> onelease.control.v1.LeaseSetStatus
+	27, // 24: onelease.control.v1.Status.publication:type_name -> onelease.control.v1.Publication
+	28, // 25: onelease.control.v1.Status.net_db:type_name -> onelease.control.v1.NetDB
+	25, // 26: onelease.control.v1.Status.backends:type_name -> onelease.control.v1.BackendStatus
+	26, // 27: onelease.control.v1.BackendStatus.health:type_name -> onelease.control.v1.Health
+	11, // 28: onelease.control.v1.FrontendStatus.leases:type_name -> onelease.control.v1.Lease
+	30, // 29: onelease.control.v1.FrontendStatus.own:type_name -> onelease.control.v1.LeaseSetStatus
+	37, // 30: onelease.control.v1.FrontendStatus.spec:type_name -> onelease.control.v1.TunnelSpec
+	32, // 31: onelease.control.v1.Revocations.nodes:type_name -> onelease.control.v1.Revocation
+	36, // 32: onelease.control.v1.FromRouter.report:type_name -> onelease.control.v1.RouterReport
+	39, // 33: onelease.control.v1.FromRouter.reply:type_name -> onelease.control.v1.RouterReply
+	35, // 34: onelease.control.v1.ToRouter.orders:type_name -> onelease.control.v1.RouterOrders
+	38, // 35: onelease.control.v1.ToRouter.request:type_name -> onelease.control.v1.RouterRequest
+	30, // 36: onelease.control.v1.RouterOrders.lease_set:type_name -> onelease.control.v1.LeaseSetStatus
+	0,  // 37: onelease.control.v1.RouterReport.state:type_name -> onelease.control.v1.ConnState
+	11, // 38: onelease.control.v1.RouterReport.leases:type_name -> onelease.control.v1.Lease
+	37, // 39: onelease.control.v1.RouterReport.spec:type_name -> onelease.control.v1.TunnelSpec
+	46, // 40: onelease.control.v1.TunnelSpec.inbound:type_name -> onelease.control.v1.TunnelSpec.Side
+	46, // 41: onelease.control.v1.TunnelSpec.outbound:type_name -> onelease.control.v1.TunnelSpec.Side
+	1,  // 42: onelease.control.v1.RouterRequest.method:type_name -> onelease.control.v1.RouterRequest.Method
+	12, // 43: onelease.control.v1.RouterRequest.install:type_name -> onelease.control.v1.Install
+	47, // 44: onelease.control.v1.RouterReply.inbound:type_name -> onelease.control.v1.RouterReply.Tunnel
+	47, // 45: onelease.control.v1.RouterReply.outbound:type_name -> onelease.control.v1.RouterReply.Tunnel
+	42, // 46: onelease.control.v1.FromOwner.report:type_name -> onelease.control.v1.OwnerReport
+	33, // 47: onelease.control.v1.FromOwner.router:type_name -> onelease.control.v1.FromRouter
+	44, // 48: onelease.control.v1.FromOwner.renew:type_name -> onelease.control.v1.Renew
+	43, // 49: onelease.control.v1.ToOwner.orders:type_name -> onelease.control.v1.OwnerOrders
+	34, // 50: onelease.control.v1.ToOwner.router:type_name -> onelease.control.v1.ToRouter
+	45, // 51: onelease.control.v1.ToOwner.renewed:type_name -> onelease.control.v1.Renewed
+	48, // 52: onelease.control.v1.OwnerReport.routes:type_name -> onelease.control.v1.OwnerReport.Route
+	49, // 53: onelease.control.v1.OwnerOrders.routes:type_name -> onelease.control.v1.OwnerOrders.Route
+	0,  // 54: onelease.control.v1.OwnerReport.Route.state:type_name -> onelease.control.v1.ConnState
+	2,  // 55: onelease.control.v1.Control.Attach:input_type -> onelease.control.v1.FrontendMessage
+	17, // 56: onelease.control.v1.Control.Delegate:input_type -> onelease.control.v1.DelegateRequest
+	23, // 57: onelease.control.v1.Control.GetStatus:input_type -> onelease.control.v1.StatusRequest
+	3,  // 58: onelease.control.v1.Control.Attach:output_type -> onelease.control.v1.BalancerMessage
+	18, // 59: onelease.control.v1.Control.Delegate:output_type -> onelease.control.v1.DelegateReply
+	24, // 60: onelease.control.v1.Control.GetStatus:output_type -> onelease.control.v1.Status
+	58, // [58:61] is the sub-list for method output_type
+	55, // [55:58] is the sub-list for method input_type
+	55, // [55:55] is the sub-list for extension type_name
+	55, // [55:55] is the sub-list for extension extendee
+	0,  // [0:55] is the sub-list for field type_name
 }
 
 func init() { file_balancer_controlpb_control_proto_init() }
@@ -2425,6 +4407,7 @@ func file_balancer_controlpb_control_proto_init() {
 		(*FrontendMessage_Heartbeat)(nil),
 		(*FrontendMessage_ProbeReply)(nil),
 		(*FrontendMessage_LookReply)(nil),
+		(*FrontendMessage_Router)(nil),
 	}
 	file_balancer_controlpb_control_proto_msgTypes[1].OneofWrappers = []any{
 		(*BalancerMessage_Welcome)(nil),
@@ -2435,19 +4418,22 @@ func file_balancer_controlpb_control_proto_init() {
 		(*BalancerMessage_Drain)(nil),
 		(*BalancerMessage_Heartbeat)(nil),
 		(*BalancerMessage_Look)(nil),
+		(*BalancerMessage_Router)(nil),
+		(*BalancerMessage_Revocations)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_balancer_controlpb_control_proto_rawDesc), len(file_balancer_controlpb_control_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   27,
+			NumEnums:      2,
+			NumMessages:   48,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_balancer_controlpb_control_proto_goTypes,
 		DependencyIndexes: file_balancer_controlpb_control_proto_depIdxs,
+		EnumInfos:         file_balancer_controlpb_control_proto_enumTypes,
 		MessageInfos:      file_balancer_controlpb_control_proto_msgTypes,
 	}.Build()
 	File_balancer_controlpb_control_proto = out.File

@@ -11,11 +11,13 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/internal/pki"
+	"github.com/onelease/onelease/raftstate/ledger"
 )
 
 // silentAfter is how long a balancer may be silent and count as up: with any
@@ -344,6 +346,7 @@ func drainCommand(off bool) *cobra.Command {
 // drain asks the leader to drain the router of a frontend, or with off to put it back.
 func (a *accessFlags) drain(cmd *cobra.Command, frontend string, off bool) error {
 	return a.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
+		defer noteStateVersion(ctx, cmd, leader)()
 		_, err := leader.Drain(ctx, &clusterpb.DrainRequest{Frontend: frontend, Off: off})
 		return err
 	})
@@ -400,7 +403,8 @@ func policySetCommand() *cobra.Command {
 		Short: "Change values of the policy",
 		Long: `Set changes the values that you name and leaves the others. 0, 0s or "" goes back to
 the program's default. The leader takes it up at once: the frontends attach anew,
-which costs no traffic.`,
+which costs no traffic. --leases, --select-hops and --gateways need state version 3, which
+rules out a downgrade of the balancers.`,
 		Example: `  onelease cluster policy set --dir b1 --own-life 90s --own-refresh 10s
   onelease cluster policy set --dir b1 --rotation never
   onelease cluster policy set --dir b1 --drain-limit 0s      # the default again`,
@@ -422,8 +426,14 @@ which costs no traffic.`,
 					set(&policy)
 				}
 			}
-			_, err = leader.SetPolicy(ctx, &clusterpb.SetPolicyRequest{Policy: policy.message()})
-			return err
+			defer noteStateVersion(ctx, cmd, leader)()
+			if _, err = leader.SetPolicy(ctx, &clusterpb.SetPolicyRequest{Policy: policy.message()}); err != nil {
+				return err
+			}
+			if reply, err = leader.GetPolicy(ctx, &clusterpb.GetPolicyRequest{}); err == nil && !proto.Equal(reply.GetPolicy(), policy.message()) {
+				return errors.New("the leader has not stored all values: upgrade all balancers, and set them again")
+			}
+			return nil
 		})
 		if err != nil {
 			return err
@@ -444,6 +454,16 @@ func anyChanged(cmd *cobra.Command, fields map[string]func(*policyView)) bool {
 	return false
 }
 
+// noteStateVersion returns a function that tells the operator if the state's version has risen since.
+func noteStateVersion(ctx context.Context, cmd *cobra.Command, leader *cluster.Conn) func() {
+	before, _ := leader.Members(ctx, &clusterpb.MembersRequest{})
+	return func() {
+		if after, _ := leader.Members(ctx, &clusterpb.MembersRequest{}); after.GetFormat() > max(before.GetFormat(), ledger.BaseVersion) {
+			fmt.Fprintf(cmd.ErrOrStderr(), "The cluster's state now has version %d. This rules out a downgrade of the balancers.\n", after.GetFormat())
+		}
+	}
+}
+
 // A policyView has the values of a policy; zero stands for the default.
 type policyView struct {
 	Tunnels        uint32         `json:"tunnels"`
@@ -456,6 +476,9 @@ type policyView struct {
 	DrainLimit     policyDuration `json:"drain_limit"`
 	HandOverKeys   bool           `json:"hand_over_keys"`
 	DelegationLife policyDuration `json:"delegation_life"`
+	Leases         uint32         `json:"leases"`
+	SelectHops     bool           `json:"select_hops"`
+	Gateways       uint32         `json:"gateways"`
 }
 
 // A policyDuration is a duration that is a text in JSON, such as 1m30s.
@@ -477,17 +500,23 @@ func (v *policyView) flags(cmd *cobra.Command) map[string]func(*policyView) {
 	duration := func(l *policyDuration, name, usage string) { f.DurationVar((*time.Duration)(l), name, 0, usage) }
 	f.Uint32Var(&v.Tunnels, "tunnels", 0, "inbound tunnels that each router builds: 1 to 16")
 	f.Int32Var(&v.Hops, "hops", 0, "hops of each tunnel: 1 to 7, or -1 for none, which hides nothing")
+	f.Uint32Var(&v.Leases, "leases", 0, "leases in the published LeaseSet: 1 to 16")
+	f.BoolVar(&v.SelectHops, "select-hops", false, "on Onelease routers, the leader selects the hops of each tunnel")
+	f.Uint32Var(&v.Gateways, "gateways", 0, "with --select-hops, restrict the inbound gateways to this many peers")
 	duration(&v.MergedLife, "merged-life", "how long a lease lives in the merged LeaseSet at most")
 	duration(&v.MergedRefresh, "merged-refresh", "how often the merged LeaseSet is published when nothing changes")
 	duration(&v.OwnLife, "own-life", "how long a lease lives in a member's own LeaseSet at most")
 	duration(&v.OwnRefresh, "own-refresh", "how often own LeaseSets are renewed when nothing changes")
 	f.StringVar(&v.Rotation, "rotation", "", "`when` a lost member begins a key epoch: never, after-hello or at-once")
 	duration(&v.DrainLimit, "drain-limit", "how long a drained router serves on")
-	f.BoolVar(&v.HandOverKeys, "hand-over-keys", false, "let backends have the Destination's own signing key")
+	f.BoolVar(&v.HandOverKeys, "hand-over-keys", false, "give backends the Destination's own signing key, at their next start or renewal")
 	duration(&v.DelegationLife, "delegation-life", "how long a backend's permission to sign is good")
 	return map[string]func(*policyView){
 		"tunnels":         func(p *policyView) { p.Tunnels = v.Tunnels },
 		"hops":            func(p *policyView) { p.Hops = v.Hops },
+		"leases":          func(p *policyView) { p.Leases = v.Leases },
+		"select-hops":     func(p *policyView) { p.SelectHops = v.SelectHops },
+		"gateways":        func(p *policyView) { p.Gateways = v.Gateways },
 		"merged-life":     func(p *policyView) { p.MergedLife = v.MergedLife },
 		"merged-refresh":  func(p *policyView) { p.MergedRefresh = v.MergedRefresh },
 		"own-life":        func(p *policyView) { p.OwnLife = v.OwnLife },
@@ -506,6 +535,7 @@ func policyOf(p *clusterpb.Policy) policyView {
 		OwnLife: policyDurationOf(p.GetOwnLifeMs()), OwnRefresh: policyDurationOf(p.GetOwnRefreshMs()),
 		Rotation: p.GetRotation(), DrainLimit: policyDurationOf(p.GetDrainLimitMs()),
 		HandOverKeys: p.GetHandOverKeys(), DelegationLife: policyDurationOf(p.GetDelegationLifeMs()),
+		Leases: p.GetLeases(), SelectHops: p.GetSelectHops(), Gateways: p.GetGateways(),
 	}
 }
 
@@ -516,6 +546,7 @@ func (v policyView) message() *clusterpb.Policy {
 		OwnLifeMs: v.OwnLife.ms(), OwnRefreshMs: v.OwnRefresh.ms(),
 		Rotation: v.Rotation, DrainLimitMs: v.DrainLimit.ms(),
 		HandOverKeys: v.HandOverKeys, DelegationLifeMs: v.DelegationLife.ms(),
+		Leases: v.Leases, SelectHops: v.SelectHops, Gateways: v.Gateways,
 	}
 }
 
@@ -527,6 +558,9 @@ func (v policyView) text(w io.Writer) {
 	times := func(name string, l policyDuration) { row(name, time.Duration(l), l == 0) }
 	row("tunnels", v.Tunnels, v.Tunnels == 0)
 	row("hops", v.Hops, v.Hops == 0)
+	row("leases", v.Leases, v.Leases == 0)
+	row("select-hops", v.SelectHops, !v.SelectHops)
+	row("gateways", v.Gateways, v.Gateways == 0)
 	times("merged-life", v.MergedLife)
 	times("merged-refresh", v.MergedRefresh)
 	times("own-life", v.OwnLife)

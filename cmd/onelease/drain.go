@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -13,6 +14,7 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/nodedir"
 )
 
@@ -24,7 +26,8 @@ func siteDrainCommand() *cobra.Command {
 		Long: `Drain takes a router out of service: newcomers go to the others, the remotes that it
 serves are moved or served to the end, and after ten minutes its session is closed. The
 drain outlives restarts; "onelease undrain" ends it. Above routers of Onelease the others
-answer the remotes at once.
+answer the remotes at once. In a cluster on Onelease routers a drain needs state version 3,
+which rules out a downgrade of the balancers.
 
 --dir is that of "onelease up", which runs on this machine; or of an operator or a balancer of a
 cluster, and NAME then the router's frontend. With --wait the command ends when the router can
@@ -133,7 +136,8 @@ type drainProgress struct {
 	draining bool
 	until    *time.Time // when the session will be closed
 	closed   bool
-	visitors int // that use the router, -1 if that is not known
+	unlisted bool // in the netDB, and its visitors were moved: only on Onelease routers
+	visitors int  // that use the router, -1 if that is not known
 }
 
 // done reports whether the router can be stopped, and why.
@@ -141,6 +145,8 @@ func (d drainProgress) done() (over bool, why string) {
 	switch {
 	case d.closed:
 		return true, "its session is closed"
+	case d.unlisted:
+		return true, "the published LeaseSet no longer lists it"
 	case d.visitors == 0:
 		return true, "nobody is on it"
 	}
@@ -220,8 +226,12 @@ func (a *accessFlags) clusterDrained(cmd *cobra.Command, name string) (d drainPr
 	err = a.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
 		reply, err := leader.Control.GetStatus(ctx, &controlpb.StatusRequest{})
 		d = drainProgress{visitors: -1}
+		published := slices.ContainsFunc(reply.GetFrontends(), func(f *controlpb.FrontendStatus) bool {
+			return f.GetInstalledSeq() > 0 && f.GetInstalledSeq() == reply.GetMerged().GetSeq()
+		})
 		for _, f := range statusOf(reply, time.Now()).Frontends {
 			if f.Name == name {
+				d.unlisted = f.OwnRouter && published && !slices.ContainsFunc(f.Tunnels, func(t watch.ListedTunnel) bool { return t.Listed })
 				d.draining, d.until, d.closed = f.Draining, f.DrainUntil, !f.RouterUp
 			}
 		}

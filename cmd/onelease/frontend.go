@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/internal/dialer"
 	"github.com/onelease/onelease/internal/dirlock"
+	"github.com/onelease/onelease/internal/hostport"
 	"github.com/onelease/onelease/internal/pki"
 	"github.com/onelease/onelease/internal/strict"
 	"github.com/onelease/onelease/internal/userfile"
@@ -38,14 +39,17 @@ func frontendCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "frontend --dir DIR",
 		Short: "Run the frontend beside a router",
-		Long: `Frontend connects one router with the rest, until SIGINT or SIGTERM: it holds the
-Destination's I2CP session there, passes packets to and from the backends that
-attach over SAM, reports the router's tunnels to the balancers, and installs the
-LeaseSets that their leader signs. --dir was made by "onelease cluster join" with a token for
-a frontend; it keeps there which LeaseSet was the newest, so that it refuses older
-ones after a restart.
+		Long: `Frontend connects one router to a cluster, until SIGINT or SIGTERM. It holds the
+Destination's session at the router, passes packets to and from backends over SAM,
+reports the router's tunnels to the leading balancer, and carries out its commands.
+--dir was made by "onelease cluster join" with a token for a frontend.
 
-The router runs on the same machine: the keys of LeaseSets cross I2CP in the clear.
+For an Onelease router, give its access file as --router, or "own" to run one in this
+process. Packets then stay encrypted, and the frontend has no key for them. Backends
+learn the --sam address from the cluster, and always connect with TLS. The next three
+paragraphs apply only to stock routers.
+
+A stock router runs on the same machine: the keys of LeaseSets cross I2CP in the clear.
 A router that serves is a --member, one that publishes the LeaseSet a --publisher;
 give every cluster a router of each kind at least. Without either it is a member.
 A --refuge is one router more: it serves nobody, until a member is lost. Then it
@@ -69,6 +73,7 @@ balancer can be reached it serves on with its last LeaseSet, for about ten minut
   onelease frontend --dir router-3 --router 127.0.0.1:7674 --publisher --dont-publish auto
   onelease frontend --dir router-1 --sam 10.0.0.5:7670 --router-user u --router-password-file /etc/onelease/i2cp
   onelease frontend --dir router-1 --member --sam 10.0.0.5:7670 --guests 10.0.0.5:7671 --guests-of sam-1
+  onelease frontend --dir router-1 --router /var/lib/onelease/router/router.access --sam 10.0.0.5:7670
   onelease frontend --config /etc/onelease/frontend.toml`,
 		Args: noArgs,
 		RunE: f.run,
@@ -93,6 +98,13 @@ func (f *frontendFlags) run(cmd *cobra.Command, _ []string) error {
 		return startError(cmd, err)
 	} else if err == nil { // a directory that is only read has no lock
 		defer lock.Close()
+	}
+	if _, own := file.ownRouter(); own {
+		router, err := file.openOwnRouter(&cfg)
+		if err != nil {
+			return startError(cmd, err)
+		}
+		defer router.Close()
 	}
 	endpoint, err := openAdmin(cmd, file.Address, cfg.Logger)
 	if err != nil {
@@ -170,7 +182,7 @@ func runFrontend(ctx context.Context, cfg frontend.Config, client *cluster.Clien
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	renewing.Go(func() { client.KeepRenewed(ctx, cfg.Logger) })
-	cfg.Logger.Info("frontend runs", "name", cfg.Name, "router", cfg.Router.Addr, "sam", addresses(cfg.SAM))
+	cfg.Logger.Info("frontend runs", "name", cfg.Name, "router", guests.Router, "sam", addresses(cfg.SAM))
 	defer cfg.Logger.Info("frontend ends")
 	group, both := errgroup.WithContext(ctx)
 	group.Go(func() error { return f.Run(both) })
@@ -190,7 +202,7 @@ func addresses(listeners []net.Listener) slog.Value {
 type frontendFile struct {
 	Dir                string   `toml:"dir" value:"directory" example:"/var/lib/onelease/router-1" shown:"yes" comment:"the frontend's directory, which onelease cluster join has made"`
 	Balancers          []string `toml:"balancers" flag:"balancer" value:"host:port" example:"10.0.0.1:7660,10.0.0.2:7660" comment:"host:port of a balancer, in place of those that dir names"`
-	Router             string   `toml:"router" value:"host:port" default:"127.0.0.1:7654" comment:"host:port of the router's I2CP, on this machine"`
+	Router             string   `toml:"router" value:"router" default:"127.0.0.1:7654" comment:"host:port of a stock router's I2CP, on this machine; or the access file of an Onelease router; or own, to run one in this process"`
 	RouterUser         string   `toml:"router-user" value:"user" example:"onelease" comment:"user for Java I2P with i2cp.auth"`
 	RouterPasswordFile string   `toml:"router-password-file" value:"file" example:"/etc/onelease/i2cp-password" comment:"file with its password, which only its owner may read"`
 	Member             bool     `toml:"member" default:"false" comment:"the router serves visitors, as it does too without any role"`
@@ -202,6 +214,12 @@ type frontendFile struct {
 	GuestsOf           []string `toml:"guests-of" value:"names" example:"sam-1" comment:"names of the guests and backends that may have Destinations here: all by default"`
 	GuestsMax          int      `toml:"guests-max" default:"1000" comment:"most Destinations of all guests"`
 	GuestsPerBackend   int      `toml:"guests-per-backend" example:"100" comment:"most Destinations of one guest: guests-max by default"`
+
+	Advertise           string   `toml:"advertise" value:"host:port" example:"10.0.0.5:7670" comment:"on an Onelease router: host:port at which backends reach sam, if that differs"`
+	AllowShorterTunnels bool     `toml:"allow-shorter-tunnels" default:"false" comment:"on an Onelease router: apply a cluster policy of fewer than 3 hops instead of warning"`
+	Addresses           []string `toml:"address" value:"ip:port" example:"203.0.113.7:23456" comment:"with router own: ip:port at which other routers connect to it, which is published"`
+	Bandwidth           int      `toml:"bandwidth" value:"KiB/s" example:"1024" comment:"with router own: limit in KiB/s for each direction, 256 by default"`
+	Network             string   `toml:"network" value:"file" example:"/etc/onelease/network.toml" comment:"with router own: file that describes a private network, for tests" empty:"the router joins the PUBLIC I2P network"`
 	admin.Address
 }
 
@@ -215,7 +233,7 @@ func (f *frontendFile) check() error {
 	if f.Dir == "" {
 		return strict.At(errNoDir, "dir")
 	}
-	return cmp.Or(f.checkRouter(), f.checkRoles(), f.checkGuests(), f.Address.Check(), strict.CheckAddresses(f))
+	return cmp.Or(f.checkKind(), f.checkRoles(), f.checkGuests(), f.Address.Check(), strict.CheckAddresses(f))
 }
 
 // checkRouter keeps secrets from crossing a network in the clear.
@@ -223,7 +241,9 @@ func (f *frontendFile) checkRouter() error {
 	_, _, err := net.SplitHostPort(f.Router)
 	switch {
 	case err != nil:
-		return strict.At(fmt.Errorf("--router %q: want host:port of the router's I2CP", f.Router), "router")
+		return strict.At(fmt.Errorf("--router %q: want host:port of the router's I2CP, an access file, or own", f.Router), "router")
+	case hostport.Check(f.Router) != nil:
+		return strict.At(fmt.Errorf("--router %q: %w", f.Router, hostport.Check(f.Router)), "router")
 	case !dialer.Loopback(f.Router):
 		return strict.At(fmt.Errorf("--router %s is not on this machine: LeaseSets' keys would cross the network in the clear; run the frontend beside its router", f.Router), "router")
 	case (f.RouterUser == "") != (f.RouterPasswordFile == ""):
@@ -285,19 +305,21 @@ func (g *guestServer) server(f *frontend.Frontend, cfg frontend.Config, creds *p
 	if g.Guests == "" {
 		return nil, func(context.Context) error { return nil }, nil
 	}
+	ln, err := net.Listen("tcp", g.Guests)
+	if err != nil {
+		return nil, nil, fmt.Errorf("listen for guests: %w", err)
+	}
+	ln, secure := f.Guard(ln, guestTLS(creds, guest.ALPN))
 	own := f.Status()
 	server, err = guest.NewServer(guest.ServerConfig{
 		Frontend: func() (frontend.Config, error) { return guestTemplate(f.Status(), cfg) },
 		Name:     cfg.Name, Member: own.Member && !own.Refuge, Publisher: own.Publisher, Refuge: own.Refuge,
-		TLS: guestTLS(creds, guest.ALPN), BackendName: backendName,
+		TLS: secure, BackendName: backendName,
 		Backends: g.GuestsOf, MaxGuests: g.GuestsMax, MaxPerBackend: g.GuestsPerBackend, Logger: cfg.Logger,
 	})
 	if err != nil {
+		ln.Close()
 		return nil, nil, err
-	}
-	ln, err := net.Listen("tcp", g.Guests)
-	if err != nil {
-		return nil, nil, fmt.Errorf("listen for guests: %w", err)
 	}
 	cfg.Logger.Info("guests are served", "guests", ln.Addr().String(), "of", g.GuestsOf)
 	return server, func(ctx context.Context) error {

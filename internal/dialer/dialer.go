@@ -45,14 +45,8 @@ func (d Dialer) Connect(addr string) (*grpc.ClientConn, error) {
 	if d.TLS != nil {
 		secure = credentials.NewTLS(d.TLS)
 	}
-	dial := d.Dial
-	if dial == nil {
-		dial = func(ctx context.Context, addr string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "tcp", addr)
-		}
-	}
 	conn, err := grpc.NewClient("passthrough:///"+addr,
-		grpc.WithTransportCredentials(secure), grpc.WithContextDialer(dial),
+		grpc.WithTransportCredentials(secure), grpc.WithContextDialer(orTCP(d.Dial)),
 		grpc.WithReadBufferSize(buffer), grpc.WithWriteBufferSize(buffer),
 		grpc.WithIdleTimeout(0), grpc.WithNoProxy())
 	if err != nil {
@@ -85,24 +79,33 @@ func Loopback(addr string) bool {
 // loopback, and by TLS where it may be on another machine. dial connects in place
 // of TCP if it is not nil.
 func ToFrontend(addr string, dial func(ctx context.Context, addr string) (net.Conn, error), secure *tls.Config) func(context.Context) (net.Conn, error) {
-	if dial == nil {
-		dial = func(ctx context.Context, addr string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "tcp", addr)
-		}
-	}
 	if Loopback(addr) {
-		return func(ctx context.Context) (net.Conn, error) { return dial(ctx, addr) }
+		return func(ctx context.Context) (net.Conn, error) { return orTCP(dial)(ctx, addr) }
 	}
-	return func(ctx context.Context) (net.Conn, error) {
-		raw, err := dial(ctx, addr)
-		if err != nil {
-			return nil, err
-		}
-		conn := tls.Client(raw, secure)
-		if err := conn.HandshakeContext(ctx); err != nil {
-			raw.Close()
-			return nil, err
-		}
-		return conn, nil
+	return func(ctx context.Context) (net.Conn, error) { return Secure(ctx, addr, dial, secure) }
+}
+
+// Secure connects to addr by TLS.
+func Secure(ctx context.Context, addr string, dial dialFunc, secure *tls.Config) (net.Conn, error) {
+	raw, err := orTCP(dial)(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	conn := tls.Client(raw, secure)
+	if err := conn.HandshakeContext(ctx); err != nil {
+		raw.Close()
+		return nil, err
+	}
+	return conn, nil
+}
+
+type dialFunc = func(ctx context.Context, addr string) (net.Conn, error)
+
+func orTCP(dial dialFunc) dialFunc {
+	if dial != nil {
+		return dial
+	}
+	return func(ctx context.Context, addr string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "tcp", addr)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/longlock"
 )
 
 // ErrTooSoon means that the rate limit delays a LeaseSet. Step signs it later.
@@ -65,7 +66,7 @@ type PublishFunc func(context.Context, *Signed) error
 // A Plan is safe for concurrent use, except that calls of Step must not overlap.
 type Plan struct {
 	config  Config
-	signing sync.Mutex // held while a LeaseSet is signed, and taken before mu
+	signing longlock.Mutex // held while a LeaseSet is signed, and taken before mu
 
 	// These belong to Step.
 	publication    publication

@@ -74,6 +74,9 @@ func (p *Pulse) check() (ping bool) {
 	} else if p.silence += CheckInterval; measured && p.silence >= p.suspectTimeout() {
 		p.suspected = true
 	}
+	if measured && p.pinged && p.sincePing >= maxSuspectTimeout+p.rtt.Timeout(0) {
+		p.suspected = true // it sends, but does not receive
+	}
 	return !p.pinged && (p.sent.Swap(false) || !measured || p.sincePing >= idlePingInterval)
 }
 

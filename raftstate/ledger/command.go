@@ -76,7 +76,7 @@ func SetGeneration(gen uint64) *statepb.Command {
 
 // PutPolicy returns the command that replaces the policy of a Destination.
 func PutPolicy(destination i2p.Hash, p Policy) *statepb.Command {
-	return &statepb.Command{Version: 2, Op: &statepb.Command_PutPolicy{
+	return &statepb.Command{Version: policyVersion(policyToPB(p)), Op: &statepb.Command_PutPolicy{
 		PutPolicy: &statepb.PutPolicy{DestinationHash: destination[:], Policy: policyToPB(p)},
 	}}
 }
@@ -121,12 +121,21 @@ func RemoveInvite(id string) *statepb.Command {
 	}}
 }
 
+// policyVersion returns the first version that has all fields that p sets.
+func policyVersion(p *statepb.Policy) uint32 {
+	if p.GetLeases() != 0 || p.GetSelectHops() || p.GetGateways() != 0 {
+		return 3
+	}
+	return 2
+}
+
 func policyToPB(p Policy) *statepb.Policy {
 	return &statepb.Policy{
 		Tunnels: p.Tunnels, Hops: p.Hops, Rotation: p.Rotation, HandOverKeys: p.HandOverKeys,
 		MergedLifeMs: millis(p.MergedLife), MergedRefreshMs: millis(p.MergedRefresh),
 		OwnLifeMs: millis(p.OwnLife), OwnRefreshMs: millis(p.OwnRefresh),
 		DrainLimitMs: millis(p.DrainLimit), DelegationLifeMs: millis(p.DelegationLife),
+		Leases: p.Leases, SelectHops: p.SelectHops, Gateways: p.Gateways,
 	}
 }
 
@@ -136,6 +145,7 @@ func policyFromPB(pb *statepb.Policy) Policy {
 		MergedLife: duration(pb.GetMergedLifeMs()), MergedRefresh: duration(pb.GetMergedRefreshMs()),
 		OwnLife: duration(pb.GetOwnLifeMs()), OwnRefresh: duration(pb.GetOwnRefreshMs()),
 		DrainLimit: duration(pb.GetDrainLimitMs()), DelegationLife: duration(pb.GetDelegationLifeMs()),
+		Leases: pb.GetLeases(), SelectHops: pb.GetSelectHops(), Gateways: pb.GetGateways(),
 	}
 }
 

@@ -1,7 +1,6 @@
 package ledger
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -20,27 +19,6 @@ const (
 
 // ErrAhead means that the next date would be more than MaxAhead in the future. The error is temporary.
 var ErrAhead = errors.New("the last LeaseSet is dated too far ahead of the clock")
-
-// A Store holds a State and commits commands. Packages raftstate and balancer/solo provide one each.
-type Store interface {
-	State() *State
-	Apply(context.Context, *statepb.Command) (Result, error)
-}
-
-// NextDate is Destination.Next with a bound: it returns ErrAhead instead of a date more than MaxAhead
-// after now. It first rewinds the last date if NeedsRewind says so.
-func NextDate(ctx context.Context, store Store, destination i2p.Hash, now time.Time) (seq uint64, published uint32, err error) {
-	if d := store.State().Destination(destination); d.NeedsRewind(now) {
-		if _, err := store.Apply(ctx, RewindDate(destination, d.LastSeq, now)); err != nil {
-			return 0, 0, fmt.Errorf("rewind a LeaseSet date in the future: %w", err)
-		}
-	}
-	seq, published = store.State().Destination(destination).Next(now)
-	if ahead := time.Unix(int64(published), 0).Sub(now); ahead > MaxAhead {
-		return 0, 0, fmt.Errorf("%w (%v)", ErrAhead, ahead.Round(time.Second))
-	}
-	return seq, published, nil
-}
 
 // NeedsRewind reports whether the last date is so far ahead that floodfills refuse it and all later
 // ones, as after a clock was set forward and back.

@@ -26,23 +26,18 @@ func storeWithDate(last uint32) *memoryStore {
 	return &memoryStore{state}
 }
 
-func TestNextDate(t *testing.T) {
+func TestRewind(t *testing.T) {
 	const now = 1_800_000_000
-	for _, c := range []struct {
-		last, want, version uint32
-		err                 error
-	}{
-		{now - 5, now, 1, nil},
-		{now + 29, now + 30, 1, nil},
-		{now + 30, 0, 1, ledger.ErrAhead},
-		{now + 120, 0, 1, ledger.ErrAhead},
-		{now + 121, now + 1, 3, nil},
-		{1<<32 - 1, now + 1, 3, nil},
-	} {
-		store := storeWithDate(c.last)
-		seq, published, err := ledger.NextDate(t.Context(), store, i2p.Hash{1}, time.Unix(now, 0))
-		if !errors.Is(err, c.err) || published != c.want || err == nil && seq != 8 || store.state.Version != c.version {
-			t.Errorf("seq %d, date %d, version %d, %v; want %+v", seq, published, store.state.Version, err, c)
+	for last, want := range map[uint32]bool{now - 5: false, now + 120: false, now + 121: true, 1<<32 - 1: true} {
+		store, date := storeWithDate(last), time.Unix(now, 0)
+		if got := store.State().Destination(i2p.Hash{1}).NeedsRewind(date); got != want {
+			t.Errorf("last date %d: NeedsRewind is %v", last, got)
+		} else if !want {
+			continue
+		}
+		_, err := store.Apply(t.Context(), ledger.RewindDate(i2p.Hash{1}, 7, date))
+		if seq, published := store.State().Destination(i2p.Hash{1}).Next(date); err != nil || seq != 8 || published != now+1 || store.state.Version != 3 {
+			t.Errorf("last date %d: seq %d, date %d, version %d, %v", last, seq, published, store.state.Version, err)
 		}
 	}
 }

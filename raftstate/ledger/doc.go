@@ -2,7 +2,7 @@
 // pools, and the last LeaseSets of each Destination. It is a small state machine: a State, and
 // commands that return a new one.
 //
-//	seq, published, err := ledger.NextDate(ctx, store, hash, time.Now())
+//	seq, published := store.State().Destination(hash).Next(time.Now())
 //	_, err = store.Apply(ctx, ledger.Issue(hash, ledger.Record{Seq: seq, Published: published, ...}))
 //	...       // err == nil: sign exactly that LeaseSet
 //

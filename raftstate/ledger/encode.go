@@ -156,7 +156,7 @@ func (s *State) restoreDestination(pb *statepb.Destination) error {
 		}
 		d.set(recordFromPB(r.GetRecord(), r.GetTerm()))
 	}
-	if err := d.restoreVersion2(pb); err != nil {
+	if err := d.restoreVersion2(s.Version, pb); err != nil {
 		return fmt.Errorf("Destination %v: %w", hash, err)
 	}
 	s.Destinations[hash] = d
@@ -188,9 +188,9 @@ func (s *State) restoreInvites(pb []*statepb.Invite) error {
 }
 
 // restoreVersion2 reads the fields of version 2 of a Destination.
-func (d *Destination) restoreVersion2(pb *statepb.Destination) error {
+func (d *Destination) restoreVersion2(version uint32, pb *statepb.Destination) error {
 	if pb.GetPolicy() != nil {
-		if err := validPolicy(pb.GetPolicy()); err != nil {
+		if err := validPolicy(version, pb.GetPolicy()); err != nil {
 			return err
 		}
 		p := policyFromPB(pb.GetPolicy())

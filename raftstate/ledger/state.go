@@ -141,6 +141,10 @@ type Policy struct {
 	HandOverKeys bool
 	// DelegationLife is how long backends' delegations are valid.
 	DelegationLife time.Duration
+	// Leases, SelectHops and Gateways are as in balancer.Policy. They need version 3.
+	Leases     uint32
+	SelectHops bool
+	Gateways   uint32
 }
 
 // A Delegation permits a backend's transient key to sign for a Destination.

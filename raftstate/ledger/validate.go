@@ -84,7 +84,7 @@ func validateVersion2(cmd *statepb.Command) error {
 	case *statepb.Command_SetGeneration:
 		return nil
 	case *statepb.Command_PutPolicy:
-		return cmp.Or(validHash("Destination", op.PutPolicy.GetDestinationHash()), validPolicy(op.PutPolicy.GetPolicy()))
+		return cmp.Or(validHash("Destination", op.PutPolicy.GetDestinationHash()), validPolicy(cmd.GetVersion(), op.PutPolicy.GetPolicy()))
 	case *statepb.Command_Delegate:
 		return cmp.Or(validHash("Destination", op.Delegate.GetDestinationHash()), validDelegation(op.Delegate.GetDelegation()))
 	case *statepb.Command_RemoveDelegation:
@@ -181,9 +181,13 @@ func validRecord(r *statepb.Record) error {
 	return nil
 }
 
-func validPolicy(p *statepb.Policy) error {
+func validPolicy(version uint32, p *statepb.Policy) error {
 	if p == nil {
 		return fmt.Errorf("no policy: %w", ErrInvalid)
+	}
+	if version < policyVersion(p) || p.GetLeases() > i2p.MaxLeases {
+		return fmt.Errorf("policy of version %d with %d leases: want version %d and up to %d: %w",
+			version, p.GetLeases(), policyVersion(p), i2p.MaxLeases, ErrInvalid)
 	}
 	if p.GetTunnels() > i2p.MaxLeases || p.GetHops() < -1 || p.GetHops() > maxHops {
 		return fmt.Errorf("policy of %d tunnels and %d hops: want up to %d, and -1 to %d: %w",

@@ -990,8 +990,14 @@ type Policy struct {
 	HandOverKeys bool `protobuf:"varint,9,opt,name=hand_over_keys,json=handOverKeys,proto3" json:"hand_over_keys,omitempty"`
 	// Of the delegations of backends' keys.
 	DelegationLifeMs uint64 `protobuf:"varint,10,opt,name=delegation_life_ms,json=delegationLifeMs,proto3" json:"delegation_life_ms,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// From version 3 on.
+	// Leases in the published LeaseSet, up to 16.
+	Leases uint32 `protobuf:"varint,11,opt,name=leases,proto3" json:"leases,omitempty"`
+	// The leader selects the hops, and if not 0 uses only so many gateways.
+	SelectHops    bool   `protobuf:"varint,12,opt,name=select_hops,json=selectHops,proto3" json:"select_hops,omitempty"`
+	Gateways      uint32 `protobuf:"varint,13,opt,name=gateways,proto3" json:"gateways,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Policy) Reset() {
@@ -1090,6 +1096,27 @@ func (x *Policy) GetHandOverKeys() bool {
 func (x *Policy) GetDelegationLifeMs() uint64 {
 	if x != nil {
 		return x.DelegationLifeMs
+	}
+	return 0
+}
+
+func (x *Policy) GetLeases() uint32 {
+	if x != nil {
+		return x.Leases
+	}
+	return 0
+}
+
+func (x *Policy) GetSelectHops() bool {
+	if x != nil {
+		return x.SelectHops
+	}
+	return false
+}
+
+func (x *Policy) GetGateways() uint32 {
+	if x != nil {
+		return x.Gateways
 	}
 	return 0
 }
@@ -2050,7 +2077,7 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\rSetGeneration\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
-	"generation\"\xe4\x02\n" +
+	"generation\"\xb9\x03\n" +
 	"\x06Policy\x12\x18\n" +
 	"\atunnels\x18\x01 \x01(\rR\atunnels\x12\x12\n" +
 	"\x04hops\x18\x02 \x01(\x11R\x04hops\x12$\n" +
@@ -2062,7 +2089,11 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\x0edrain_limit_ms\x18\b \x01(\x04R\fdrainLimitMs\x12$\n" +
 	"\x0ehand_over_keys\x18\t \x01(\bR\fhandOverKeys\x12,\n" +
 	"\x12delegation_life_ms\x18\n" +
-	" \x01(\x04R\x10delegationLifeMs\"i\n" +
+	" \x01(\x04R\x10delegationLifeMs\x12\x16\n" +
+	"\x06leases\x18\v \x01(\rR\x06leases\x12\x1f\n" +
+	"\vselect_hops\x18\f \x01(\bR\n" +
+	"selectHops\x12\x1a\n" +
+	"\bgateways\x18\r \x01(\rR\bgateways\"i\n" +
 	"\tPutPolicy\x12)\n" +
 	"\x10destination_hash\x18\x01 \x01(\fR\x0fdestinationHash\x121\n" +
 	"\x06policy\x18\x02 \x01(\v2\x19.onelease.state.v1.PolicyR\x06policy\"t\n" +

@@ -15,6 +15,7 @@
 package clusterpb
 
 import (
+	controlpb "github.com/onelease/onelease/balancer/controlpb"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -917,6 +918,9 @@ type Policy struct {
 	DrainLimitMs     int64                  `protobuf:"varint,8,opt,name=drain_limit_ms,json=drainLimitMs,proto3" json:"drain_limit_ms,omitempty"`
 	HandOverKeys     bool                   `protobuf:"varint,9,opt,name=hand_over_keys,json=handOverKeys,proto3" json:"hand_over_keys,omitempty"`
 	DelegationLifeMs int64                  `protobuf:"varint,10,opt,name=delegation_life_ms,json=delegationLifeMs,proto3" json:"delegation_life_ms,omitempty"`
+	Leases           uint32                 `protobuf:"varint,11,opt,name=leases,proto3" json:"leases,omitempty"`
+	SelectHops       bool                   `protobuf:"varint,12,opt,name=select_hops,json=selectHops,proto3" json:"select_hops,omitempty"`
+	Gateways         uint32                 `protobuf:"varint,13,opt,name=gateways,proto3" json:"gateways,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1017,6 +1021,27 @@ func (x *Policy) GetHandOverKeys() bool {
 func (x *Policy) GetDelegationLifeMs() int64 {
 	if x != nil {
 		return x.DelegationLifeMs
+	}
+	return 0
+}
+
+func (x *Policy) GetLeases() uint32 {
+	if x != nil {
+		return x.Leases
+	}
+	return 0
+}
+
+func (x *Policy) GetSelectHops() bool {
+	if x != nil {
+		return x.SelectHops
+	}
+	return false
+}
+
+func (x *Policy) GetGateways() uint32 {
+	if x != nil {
+		return x.Gateways
 	}
 	return 0
 }
@@ -1491,6 +1516,7 @@ type FromBackend struct {
 	//	*FromBackend_Sessions
 	//	*FromBackend_Alive
 	//	*FromBackend_Resign
+	//	*FromBackend_Plan
 	Kind          isFromBackend_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1578,6 +1604,15 @@ func (x *FromBackend) GetResign() *Resign {
 	return nil
 }
 
+func (x *FromBackend) GetPlan() *controlpb.FromOwner {
+	if x != nil {
+		if x, ok := x.Kind.(*FromBackend_Plan); ok {
+			return x.Plan
+		}
+	}
+	return nil
+}
+
 type isFromBackend_Kind interface {
 	isFromBackend_Kind()
 }
@@ -1602,6 +1637,10 @@ type FromBackend_Resign struct {
 	Resign *Resign `protobuf:"bytes,5,opt,name=resign,proto3,oneof"` // the owner ends: another backend is to take over
 }
 
+type FromBackend_Plan struct {
+	Plan *controlpb.FromOwner `protobuf:"bytes,6,opt,name=plan,proto3,oneof"`
+}
+
 func (*FromBackend_Hello) isFromBackend_Kind() {}
 
 func (*FromBackend_Sign) isFromBackend_Kind() {}
@@ -1611,6 +1650,8 @@ func (*FromBackend_Sessions) isFromBackend_Kind() {}
 func (*FromBackend_Alive) isFromBackend_Kind() {}
 
 func (*FromBackend_Resign) isFromBackend_Kind() {}
+
+func (*FromBackend_Plan) isFromBackend_Kind() {}
 
 // ToBackend is what the leader says.
 type ToBackend struct {
@@ -1624,6 +1665,7 @@ type ToBackend struct {
 	//	*ToBackend_Passed
 	//	*ToBackend_SendAll
 	//	*ToBackend_Alive
+	//	*ToBackend_Plan
 	Kind          isToBackend_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1729,6 +1771,15 @@ func (x *ToBackend) GetAlive() *Alive {
 	return nil
 }
 
+func (x *ToBackend) GetPlan() *controlpb.ToOwner {
+	if x != nil {
+		if x, ok := x.Kind.(*ToBackend_Plan); ok {
+			return x.Plan
+		}
+	}
+	return nil
+}
+
 type isToBackend_Kind interface {
 	isToBackend_Kind()
 }
@@ -1761,6 +1812,10 @@ type ToBackend_Alive struct {
 	Alive *Alive `protobuf:"bytes,7,opt,name=alive,proto3,oneof"` // twice a second
 }
 
+type ToBackend_Plan struct {
+	Plan *controlpb.ToOwner `protobuf:"bytes,8,opt,name=plan,proto3,oneof"`
+}
+
 func (*ToBackend_Elsewhere) isToBackend_Kind() {}
 
 func (*ToBackend_Owner) isToBackend_Kind() {}
@@ -1775,6 +1830,8 @@ func (*ToBackend_SendAll) isToBackend_Kind() {}
 
 func (*ToBackend_Alive) isToBackend_Kind() {}
 
+func (*ToBackend_Plan) isToBackend_Kind() {}
+
 type BackendHello struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Version uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"` // 1
@@ -1787,7 +1844,8 @@ type BackendHello struct {
 	KeyPerType bool `protobuf:"varint,5,opt,name=key_per_type,json=keyPerType,proto3" json:"key_per_type,omitempty"`
 	// The round trip that the sender measured while it connected; 0 if unknown.
 	// Both sides extend their timeouts by it.
-	RoundTripMs   uint32 `protobuf:"varint,6,opt,name=round_trip_ms,json=roundTripMs,proto3" json:"round_trip_ms,omitempty"`
+	RoundTripMs   uint32            `protobuf:"varint,6,opt,name=round_trip_ms,json=roundTripMs,proto3" json:"round_trip_ms,omitempty"`
+	Health        *controlpb.Health `protobuf:"bytes,7,opt,name=health,proto3" json:"health,omitempty"` // unset: the backend plans its LeaseSets itself
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1864,6 +1922,13 @@ func (x *BackendHello) GetRoundTripMs() uint32 {
 	return 0
 }
 
+func (x *BackendHello) GetHealth() *controlpb.Health {
+	if x != nil {
+		return x.Health
+	}
+	return nil
+}
+
 // Elsewhere says that another balancer leads. The address is empty while none does.
 type Elsewhere struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1915,13 +1980,11 @@ type Owner struct {
 	Backend string                 `protobuf:"bytes,1,opt,name=backend,proto3" json:"backend,omitempty"`
 	// Number counts the owners, in the generation of the cluster's state: a later one has locked
 	// all earlier ones out.
-	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
-	Number     uint64 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
-	Key        []byte `protobuf:"bytes,4,opt,name=key,proto3" json:"key,omitempty"`       // X25519, secret: of the sessions with visitors; those of other types are derived from it
-	Secret     []byte `protobuf:"bytes,5,opt,name=secret,proto3" json:"secret,omitempty"` // 32 bytes, from which all backends above the same routers derive their keys for those
-	// As in Policy; 0 if it does not set them. The owner gets this message again when they change.
-	Tunnels       uint32 `protobuf:"varint,6,opt,name=tunnels,proto3" json:"tunnels,omitempty"`
-	Hops          int32  `protobuf:"varint,7,opt,name=hops,proto3" json:"hops,omitempty"`
+	Generation    uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
+	Number        uint64 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
+	Key           []byte `protobuf:"bytes,4,opt,name=key,proto3" json:"key,omitempty"`       // X25519, secret: of the sessions with visitors; those of other types are derived from it
+	Secret        []byte `protobuf:"bytes,5,opt,name=secret,proto3" json:"secret,omitempty"` // 32 bytes, from which all backends above the same routers derive their keys for those
+	Plans         bool   `protobuf:"varint,6,opt,name=plans,proto3" json:"plans,omitempty"`  // the leader plans the LeaseSets; an earlier one only answers SignLeaseSet
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1991,18 +2054,11 @@ func (x *Owner) GetSecret() []byte {
 	return nil
 }
 
-func (x *Owner) GetTunnels() uint32 {
+func (x *Owner) GetPlans() bool {
 	if x != nil {
-		return x.Tunnels
+		return x.Plans
 	}
-	return 0
-}
-
-func (x *Owner) GetHops() int32 {
-	if x != nil {
-		return x.Hops
-	}
-	return 0
+	return false
 }
 
 // SignLeaseSet asks for a LeaseSet of all routers' tunnels.
@@ -2330,6 +2386,8 @@ func (*SendAll) Descriptor() ([]byte, []int) {
 
 type Alive struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Health        *controlpb.Health      `protobuf:"bytes,1,opt,name=health,proto3" json:"health,omitempty"` // from a backend
+	Status        *controlpb.Status      `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"` // from the leader
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2362,6 +2420,20 @@ func (x *Alive) ProtoReflect() protoreflect.Message {
 // Deprecated: Use Alive.ProtoReflect.Descriptor instead.
 func (*Alive) Descriptor() ([]byte, []int) {
 	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *Alive) GetHealth() *controlpb.Health {
+	if x != nil {
+		return x.Health
+	}
+	return nil
+}
+
+func (x *Alive) GetStatus() *controlpb.Status {
+	if x != nil {
+		return x.Status
+	}
+	return nil
 }
 
 type Resign struct {
@@ -2404,7 +2476,7 @@ var File_balancer_cluster_clusterpb_cluster_proto protoreflect.FileDescriptor
 
 const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\n" +
-	"(balancer/cluster/clusterpb/cluster.proto\x12\x13onelease.cluster.v1\"\x8c\x01\n" +
+	"(balancer/cluster/clusterpb/cluster.proto\x12\x13onelease.cluster.v1\x1a balancer/controlpb/control.proto\"\x8c\x01\n" +
 	"\vJoinRequest\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x16\n" +
 	"\x06invite\x18\x02 \x01(\tR\x06invite\x12\x16\n" +
@@ -2476,7 +2548,7 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x14KIND_REMOVE_OPERATOR\x10\a\x12\x15\n" +
 	"\x11KIND_REMOVE_GUEST\x10\b\"%\n" +
 	"\vChangeReply\x12\x16\n" +
-	"\x06leader\x18\x01 \x01(\tR\x06leader\"\xe4\x02\n" +
+	"\x06leader\x18\x01 \x01(\tR\x06leader\"\xb9\x03\n" +
 	"\x06Policy\x12\x18\n" +
 	"\atunnels\x18\x01 \x01(\rR\atunnels\x12\x12\n" +
 	"\x04hops\x18\x02 \x01(\x05R\x04hops\x12$\n" +
@@ -2488,7 +2560,11 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x0edrain_limit_ms\x18\b \x01(\x03R\fdrainLimitMs\x12$\n" +
 	"\x0ehand_over_keys\x18\t \x01(\bR\fhandOverKeys\x12,\n" +
 	"\x12delegation_life_ms\x18\n" +
-	" \x01(\x03R\x10delegationLifeMs\"\x12\n" +
+	" \x01(\x03R\x10delegationLifeMs\x12\x16\n" +
+	"\x06leases\x18\v \x01(\rR\x06leases\x12\x1f\n" +
+	"\vselect_hops\x18\f \x01(\bR\n" +
+	"selectHops\x12\x1a\n" +
+	"\bgateways\x18\r \x01(\rR\bgateways\"\x12\n" +
 	"\x10GetPolicyRequest\"E\n" +
 	"\x0eGetPolicyReply\x123\n" +
 	"\x06policy\x18\x01 \x01(\v2\x1b.onelease.cluster.v1.PolicyR\x06policy\"G\n" +
@@ -2510,14 +2586,15 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\fRestoreReply\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
-	"generation\"\xb1\x02\n" +
+	"generation\"\xe7\x02\n" +
 	"\vFromBackend\x129\n" +
 	"\x05hello\x18\x01 \x01(\v2!.onelease.cluster.v1.BackendHelloH\x00R\x05hello\x127\n" +
 	"\x04sign\x18\x02 \x01(\v2!.onelease.cluster.v1.SignLeaseSetH\x00R\x04sign\x12;\n" +
 	"\bsessions\x18\x03 \x01(\v2\x1d.onelease.cluster.v1.SessionsH\x00R\bsessions\x122\n" +
 	"\x05alive\x18\x04 \x01(\v2\x1a.onelease.cluster.v1.AliveH\x00R\x05alive\x125\n" +
-	"\x06resign\x18\x05 \x01(\v2\x1b.onelease.cluster.v1.ResignH\x00R\x06resignB\x06\n" +
-	"\x04kind\"\xb1\x03\n" +
+	"\x06resign\x18\x05 \x01(\v2\x1b.onelease.cluster.v1.ResignH\x00R\x06resign\x124\n" +
+	"\x04plan\x18\x06 \x01(\v2\x1e.onelease.control.v1.FromOwnerH\x00R\x04planB\x06\n" +
+	"\x04kind\"\xe5\x03\n" +
 	"\tToBackend\x12>\n" +
 	"\telsewhere\x18\x01 \x01(\v2\x1e.onelease.cluster.v1.ElsewhereH\x00R\telsewhere\x122\n" +
 	"\x05owner\x18\x02 \x01(\v2\x1a.onelease.cluster.v1.OwnerH\x00R\x05owner\x12=\n" +
@@ -2525,8 +2602,9 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\bsessions\x18\x04 \x01(\v2\x1d.onelease.cluster.v1.SessionsH\x00R\bsessions\x12=\n" +
 	"\x06passed\x18\x05 \x01(\v2#.onelease.cluster.v1.SessionsPassedH\x00R\x06passed\x129\n" +
 	"\bsend_all\x18\x06 \x01(\v2\x1c.onelease.cluster.v1.SendAllH\x00R\asendAll\x122\n" +
-	"\x05alive\x18\a \x01(\v2\x1a.onelease.cluster.v1.AliveH\x00R\x05aliveB\x06\n" +
-	"\x04kind\"\xc0\x01\n" +
+	"\x05alive\x18\a \x01(\v2\x1a.onelease.cluster.v1.AliveH\x00R\x05alive\x122\n" +
+	"\x04plan\x18\b \x01(\v2\x1c.onelease.control.v1.ToOwnerH\x00R\x04planB\x06\n" +
+	"\x04kind\"\xf5\x01\n" +
 	"\fBackendHello\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1e\n" +
 	"\n" +
@@ -2536,9 +2614,10 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\astandby\x18\x04 \x01(\bR\astandby\x12 \n" +
 	"\fkey_per_type\x18\x05 \x01(\bR\n" +
 	"keyPerType\x12\"\n" +
-	"\rround_trip_ms\x18\x06 \x01(\rR\vroundTripMs\"#\n" +
+	"\rround_trip_ms\x18\x06 \x01(\rR\vroundTripMs\x123\n" +
+	"\x06health\x18\a \x01(\v2\x1b.onelease.control.v1.HealthR\x06health\"#\n" +
 	"\tElsewhere\x12\x16\n" +
-	"\x06leader\x18\x01 \x01(\tR\x06leader\"\xb1\x01\n" +
+	"\x06leader\x18\x01 \x01(\tR\x06leader\"\x99\x01\n" +
 	"\x05Owner\x12\x18\n" +
 	"\abackend\x18\x01 \x01(\tR\abackend\x12\x1e\n" +
 	"\n" +
@@ -2546,9 +2625,8 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"generation\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x10\n" +
 	"\x03key\x18\x04 \x01(\fR\x03key\x12\x16\n" +
-	"\x06secret\x18\x05 \x01(\fR\x06secret\x12\x18\n" +
-	"\atunnels\x18\x06 \x01(\rR\atunnels\x12\x12\n" +
-	"\x04hops\x18\a \x01(\x05R\x04hops\"u\n" +
+	"\x06secret\x18\x05 \x01(\fR\x06secret\x12\x14\n" +
+	"\x05plans\x18\x06 \x01(\bR\x05plans\"u\n" +
 	"\fSignLeaseSet\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
 	"\x06leases\x18\x02 \x01(\fR\x06leases\x12\x1b\n" +
@@ -2569,8 +2647,10 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\"\x10\n" +
 	"\x0eSessionsPassed\"\t\n" +
-	"\aSendAll\"\a\n" +
-	"\x05Alive\"\b\n" +
+	"\aSendAll\"q\n" +
+	"\x05Alive\x123\n" +
+	"\x06health\x18\x01 \x01(\v2\x1b.onelease.control.v1.HealthR\x06health\x123\n" +
+	"\x06status\x18\x02 \x01(\v2\x1b.onelease.control.v1.StatusR\x06status\"\b\n" +
 	"\x06Resign2\x96\b\n" +
 	"\aCluster\x12H\n" +
 	"\x04Join\x12 .onelease.cluster.v1.JoinRequest\x1a\x1e.onelease.cluster.v1.JoinReply\x12K\n" +
@@ -2602,45 +2682,49 @@ func file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP() []byte {
 var file_balancer_cluster_clusterpb_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_balancer_cluster_clusterpb_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_balancer_cluster_clusterpb_cluster_proto_goTypes = []any{
-	(ChangeRequest_Kind)(0),  // 0: onelease.cluster.v1.ChangeRequest.Kind
-	(*JoinRequest)(nil),      // 1: onelease.cluster.v1.JoinRequest
-	(*JoinReply)(nil),        // 2: onelease.cluster.v1.JoinReply
-	(*RenewRequest)(nil),     // 3: onelease.cluster.v1.RenewRequest
-	(*RenewReply)(nil),       // 4: onelease.cluster.v1.RenewReply
-	(*EnterRequest)(nil),     // 5: onelease.cluster.v1.EnterRequest
-	(*EnterReply)(nil),       // 6: onelease.cluster.v1.EnterReply
-	(*InviteRequest)(nil),    // 7: onelease.cluster.v1.InviteRequest
-	(*InviteReply)(nil),      // 8: onelease.cluster.v1.InviteReply
-	(*MembersRequest)(nil),   // 9: onelease.cluster.v1.MembersRequest
-	(*MembersReply)(nil),     // 10: onelease.cluster.v1.MembersReply
-	(*Member)(nil),           // 11: onelease.cluster.v1.Member
-	(*ChangeRequest)(nil),    // 12: onelease.cluster.v1.ChangeRequest
-	(*ChangeReply)(nil),      // 13: onelease.cluster.v1.ChangeReply
-	(*Policy)(nil),           // 14: onelease.cluster.v1.Policy
-	(*GetPolicyRequest)(nil), // 15: onelease.cluster.v1.GetPolicyRequest
-	(*GetPolicyReply)(nil),   // 16: onelease.cluster.v1.GetPolicyReply
-	(*SetPolicyRequest)(nil), // 17: onelease.cluster.v1.SetPolicyRequest
-	(*SetPolicyReply)(nil),   // 18: onelease.cluster.v1.SetPolicyReply
-	(*DrainRequest)(nil),     // 19: onelease.cluster.v1.DrainRequest
-	(*DrainReply)(nil),       // 20: onelease.cluster.v1.DrainReply
-	(*UnlockRequest)(nil),    // 21: onelease.cluster.v1.UnlockRequest
-	(*UnlockReply)(nil),      // 22: onelease.cluster.v1.UnlockReply
-	(*BackupRequest)(nil),    // 23: onelease.cluster.v1.BackupRequest
-	(*Chunk)(nil),            // 24: onelease.cluster.v1.Chunk
-	(*RestoreReply)(nil),     // 25: onelease.cluster.v1.RestoreReply
-	(*FromBackend)(nil),      // 26: onelease.cluster.v1.FromBackend
-	(*ToBackend)(nil),        // 27: onelease.cluster.v1.ToBackend
-	(*BackendHello)(nil),     // 28: onelease.cluster.v1.BackendHello
-	(*Elsewhere)(nil),        // 29: onelease.cluster.v1.Elsewhere
-	(*Owner)(nil),            // 30: onelease.cluster.v1.Owner
-	(*SignLeaseSet)(nil),     // 31: onelease.cluster.v1.SignLeaseSet
-	(*SignedLeaseSet)(nil),   // 32: onelease.cluster.v1.SignedLeaseSet
-	(*Sessions)(nil),         // 33: onelease.cluster.v1.Sessions
-	(*SessionValue)(nil),     // 34: onelease.cluster.v1.SessionValue
-	(*SessionsPassed)(nil),   // 35: onelease.cluster.v1.SessionsPassed
-	(*SendAll)(nil),          // 36: onelease.cluster.v1.SendAll
-	(*Alive)(nil),            // 37: onelease.cluster.v1.Alive
-	(*Resign)(nil),           // 38: onelease.cluster.v1.Resign
+	(ChangeRequest_Kind)(0),     // 0: onelease.cluster.v1.ChangeRequest.Kind
+	(*JoinRequest)(nil),         // 1: onelease.cluster.v1.JoinRequest
+	(*JoinReply)(nil),           // 2: onelease.cluster.v1.JoinReply
+	(*RenewRequest)(nil),        // 3: onelease.cluster.v1.RenewRequest
+	(*RenewReply)(nil),          // 4: onelease.cluster.v1.RenewReply
+	(*EnterRequest)(nil),        // 5: onelease.cluster.v1.EnterRequest
+	(*EnterReply)(nil),          // 6: onelease.cluster.v1.EnterReply
+	(*InviteRequest)(nil),       // 7: onelease.cluster.v1.InviteRequest
+	(*InviteReply)(nil),         // 8: onelease.cluster.v1.InviteReply
+	(*MembersRequest)(nil),      // 9: onelease.cluster.v1.MembersRequest
+	(*MembersReply)(nil),        // 10: onelease.cluster.v1.MembersReply
+	(*Member)(nil),              // 11: onelease.cluster.v1.Member
+	(*ChangeRequest)(nil),       // 12: onelease.cluster.v1.ChangeRequest
+	(*ChangeReply)(nil),         // 13: onelease.cluster.v1.ChangeReply
+	(*Policy)(nil),              // 14: onelease.cluster.v1.Policy
+	(*GetPolicyRequest)(nil),    // 15: onelease.cluster.v1.GetPolicyRequest
+	(*GetPolicyReply)(nil),      // 16: onelease.cluster.v1.GetPolicyReply
+	(*SetPolicyRequest)(nil),    // 17: onelease.cluster.v1.SetPolicyRequest
+	(*SetPolicyReply)(nil),      // 18: onelease.cluster.v1.SetPolicyReply
+	(*DrainRequest)(nil),        // 19: onelease.cluster.v1.DrainRequest
+	(*DrainReply)(nil),          // 20: onelease.cluster.v1.DrainReply
+	(*UnlockRequest)(nil),       // 21: onelease.cluster.v1.UnlockRequest
+	(*UnlockReply)(nil),         // 22: onelease.cluster.v1.UnlockReply
+	(*BackupRequest)(nil),       // 23: onelease.cluster.v1.BackupRequest
+	(*Chunk)(nil),               // 24: onelease.cluster.v1.Chunk
+	(*RestoreReply)(nil),        // 25: onelease.cluster.v1.RestoreReply
+	(*FromBackend)(nil),         // 26: onelease.cluster.v1.FromBackend
+	(*ToBackend)(nil),           // 27: onelease.cluster.v1.ToBackend
+	(*BackendHello)(nil),        // 28: onelease.cluster.v1.BackendHello
+	(*Elsewhere)(nil),           // 29: onelease.cluster.v1.Elsewhere
+	(*Owner)(nil),               // 30: onelease.cluster.v1.Owner
+	(*SignLeaseSet)(nil),        // 31: onelease.cluster.v1.SignLeaseSet
+	(*SignedLeaseSet)(nil),      // 32: onelease.cluster.v1.SignedLeaseSet
+	(*Sessions)(nil),            // 33: onelease.cluster.v1.Sessions
+	(*SessionValue)(nil),        // 34: onelease.cluster.v1.SessionValue
+	(*SessionsPassed)(nil),      // 35: onelease.cluster.v1.SessionsPassed
+	(*SendAll)(nil),             // 36: onelease.cluster.v1.SendAll
+	(*Alive)(nil),               // 37: onelease.cluster.v1.Alive
+	(*Resign)(nil),              // 38: onelease.cluster.v1.Resign
+	(*controlpb.FromOwner)(nil), // 39: onelease.control.v1.FromOwner
+	(*controlpb.ToOwner)(nil),   // 40: onelease.control.v1.ToOwner
+	(*controlpb.Health)(nil),    // 41: onelease.control.v1.Health
+	(*controlpb.Status)(nil),    // 42: onelease.control.v1.Status
 }
 var file_balancer_cluster_clusterpb_cluster_proto_depIdxs = []int32{
 	11, // 0: onelease.cluster.v1.MembersReply.members:type_name -> onelease.cluster.v1.Member
@@ -2652,45 +2736,50 @@ var file_balancer_cluster_clusterpb_cluster_proto_depIdxs = []int32{
 	33, // 6: onelease.cluster.v1.FromBackend.sessions:type_name -> onelease.cluster.v1.Sessions
 	37, // 7: onelease.cluster.v1.FromBackend.alive:type_name -> onelease.cluster.v1.Alive
 	38, // 8: onelease.cluster.v1.FromBackend.resign:type_name -> onelease.cluster.v1.Resign
-	29, // 9: onelease.cluster.v1.ToBackend.elsewhere:type_name -> onelease.cluster.v1.Elsewhere
-	30, // 10: onelease.cluster.v1.ToBackend.owner:type_name -> onelease.cluster.v1.Owner
-	32, // 11: onelease.cluster.v1.ToBackend.signed:type_name -> onelease.cluster.v1.SignedLeaseSet
-	33, // 12: onelease.cluster.v1.ToBackend.sessions:type_name -> onelease.cluster.v1.Sessions
-	35, // 13: onelease.cluster.v1.ToBackend.passed:type_name -> onelease.cluster.v1.SessionsPassed
-	36, // 14: onelease.cluster.v1.ToBackend.send_all:type_name -> onelease.cluster.v1.SendAll
-	37, // 15: onelease.cluster.v1.ToBackend.alive:type_name -> onelease.cluster.v1.Alive
-	34, // 16: onelease.cluster.v1.Sessions.values:type_name -> onelease.cluster.v1.SessionValue
-	1,  // 17: onelease.cluster.v1.Cluster.Join:input_type -> onelease.cluster.v1.JoinRequest
-	3,  // 18: onelease.cluster.v1.Cluster.Renew:input_type -> onelease.cluster.v1.RenewRequest
-	5,  // 19: onelease.cluster.v1.Cluster.Enter:input_type -> onelease.cluster.v1.EnterRequest
-	7,  // 20: onelease.cluster.v1.Cluster.Invite:input_type -> onelease.cluster.v1.InviteRequest
-	9,  // 21: onelease.cluster.v1.Cluster.Members:input_type -> onelease.cluster.v1.MembersRequest
-	12, // 22: onelease.cluster.v1.Cluster.Change:input_type -> onelease.cluster.v1.ChangeRequest
-	15, // 23: onelease.cluster.v1.Cluster.GetPolicy:input_type -> onelease.cluster.v1.GetPolicyRequest
-	17, // 24: onelease.cluster.v1.Cluster.SetPolicy:input_type -> onelease.cluster.v1.SetPolicyRequest
-	19, // 25: onelease.cluster.v1.Cluster.Drain:input_type -> onelease.cluster.v1.DrainRequest
-	21, // 26: onelease.cluster.v1.Cluster.Unlock:input_type -> onelease.cluster.v1.UnlockRequest
-	23, // 27: onelease.cluster.v1.Cluster.Backup:input_type -> onelease.cluster.v1.BackupRequest
-	24, // 28: onelease.cluster.v1.Cluster.Restore:input_type -> onelease.cluster.v1.Chunk
-	26, // 29: onelease.cluster.v1.Cluster.Serve:input_type -> onelease.cluster.v1.FromBackend
-	2,  // 30: onelease.cluster.v1.Cluster.Join:output_type -> onelease.cluster.v1.JoinReply
-	4,  // 31: onelease.cluster.v1.Cluster.Renew:output_type -> onelease.cluster.v1.RenewReply
-	6,  // 32: onelease.cluster.v1.Cluster.Enter:output_type -> onelease.cluster.v1.EnterReply
-	8,  // 33: onelease.cluster.v1.Cluster.Invite:output_type -> onelease.cluster.v1.InviteReply
-	10, // 34: onelease.cluster.v1.Cluster.Members:output_type -> onelease.cluster.v1.MembersReply
-	13, // 35: onelease.cluster.v1.Cluster.Change:output_type -> onelease.cluster.v1.ChangeReply
-	16, // 36: onelease.cluster.v1.Cluster.GetPolicy:output_type -> onelease.cluster.v1.GetPolicyReply
-	18, // 37: onelease.cluster.v1.Cluster.SetPolicy:output_type -> onelease.cluster.v1.SetPolicyReply
-	20, // 38: onelease.cluster.v1.Cluster.Drain:output_type -> onelease.cluster.v1.DrainReply
-	22, // 39: onelease.cluster.v1.Cluster.Unlock:output_type -> onelease.cluster.v1.UnlockReply
-	24, // 40: onelease.cluster.v1.Cluster.Backup:output_type -> onelease.cluster.v1.Chunk
-	25, // 41: onelease.cluster.v1.Cluster.Restore:output_type -> onelease.cluster.v1.RestoreReply
-	27, // 42: onelease.cluster.v1.Cluster.Serve:output_type -> onelease.cluster.v1.ToBackend
-	30, // [30:43] is the sub-list for method output_type
-	17, // [17:30] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	39, // 9: onelease.cluster.v1.FromBackend.plan:type_name -> onelease.control.v1.FromOwner
+	29, // 10: onelease.cluster.v1.ToBackend.elsewhere:type_name -> onelease.cluster.v1.Elsewhere
+	30, // 11: onelease.cluster.v1.ToBackend.owner:type_name -> onelease.cluster.v1.Owner
+	32, // 12: onelease.cluster.v1.ToBackend.signed:type_name -> onelease.cluster.v1.SignedLeaseSet
+	33, // 13: onelease.cluster.v1.ToBackend.sessions:type_name -> onelease.cluster.v1.Sessions
+	35, // 14: onelease.cluster.v1.ToBackend.passed:type_name -> onelease.cluster.v1.SessionsPassed
+	36, // 15: onelease.cluster.v1.ToBackend.send_all:type_name -> onelease.cluster.v1.SendAll
+	37, // 16: onelease.cluster.v1.ToBackend.alive:type_name -> onelease.cluster.v1.Alive
+	40, // 17: onelease.cluster.v1.ToBackend.plan:type_name -> onelease.control.v1.ToOwner
+	41, // 18: onelease.cluster.v1.BackendHello.health:type_name -> onelease.control.v1.Health
+	34, // 19: onelease.cluster.v1.Sessions.values:type_name -> onelease.cluster.v1.SessionValue
+	41, // 20: onelease.cluster.v1.Alive.health:type_name -> onelease.control.v1.Health
+	42, // 21: onelease.cluster.v1.Alive.status:type_name -> onelease.control.v1.Status
+	1,  // 22: onelease.cluster.v1.Cluster.Join:input_type -> onelease.cluster.v1.JoinRequest
+	3,  // 23: onelease.cluster.v1.Cluster.Renew:input_type -> onelease.cluster.v1.RenewRequest
+	5,  // 24: onelease.cluster.v1.Cluster.Enter:input_type -> onelease.cluster.v1.EnterRequest
+	7,  // 25: onelease.cluster.v1.Cluster.Invite:input_type -> onelease.cluster.v1.InviteRequest
+	9,  // 26: onelease.cluster.v1.Cluster.Members:input_type -> onelease.cluster.v1.MembersRequest
+	12, // 27: onelease.cluster.v1.Cluster.Change:input_type -> onelease.cluster.v1.ChangeRequest
+	15, // 28: onelease.cluster.v1.Cluster.GetPolicy:input_type -> onelease.cluster.v1.GetPolicyRequest
+	17, // 29: onelease.cluster.v1.Cluster.SetPolicy:input_type -> onelease.cluster.v1.SetPolicyRequest
+	19, // 30: onelease.cluster.v1.Cluster.Drain:input_type -> onelease.cluster.v1.DrainRequest
+	21, // 31: onelease.cluster.v1.Cluster.Unlock:input_type -> onelease.cluster.v1.UnlockRequest
+	23, // 32: onelease.cluster.v1.Cluster.Backup:input_type -> onelease.cluster.v1.BackupRequest
+	24, // 33: onelease.cluster.v1.Cluster.Restore:input_type -> onelease.cluster.v1.Chunk
+	26, // 34: onelease.cluster.v1.Cluster.Serve:input_type -> onelease.cluster.v1.FromBackend
+	2,  // 35: onelease.cluster.v1.Cluster.Join:output_type -> onelease.cluster.v1.JoinReply
+	4,  // 36: onelease.cluster.v1.Cluster.Renew:output_type -> onelease.cluster.v1.RenewReply
+	6,  // 37: onelease.cluster.v1.Cluster.Enter:output_type -> onelease.cluster.v1.EnterReply
+	8,  // 38: onelease.cluster.v1.Cluster.Invite:output_type -> onelease.cluster.v1.InviteReply
+	10, // 39: onelease.cluster.v1.Cluster.Members:output_type -> onelease.cluster.v1.MembersReply
+	13, // 40: onelease.cluster.v1.Cluster.Change:output_type -> onelease.cluster.v1.ChangeReply
+	16, // 41: onelease.cluster.v1.Cluster.GetPolicy:output_type -> onelease.cluster.v1.GetPolicyReply
+	18, // 42: onelease.cluster.v1.Cluster.SetPolicy:output_type -> onelease.cluster.v1.SetPolicyReply
+	20, // 43: onelease.cluster.v1.Cluster.Drain:output_type -> onelease.cluster.v1.DrainReply
+	22, // 44: onelease.cluster.v1.Cluster.Unlock:output_type -> onelease.cluster.v1.UnlockReply
+	24, // 45: onelease.cluster.v1.Cluster.Backup:output_type -> onelease.cluster.v1.Chunk
+	25, // 46: onelease.cluster.v1.Cluster.Restore:output_type -> onelease.cluster.v1.RestoreReply
+	27, // 47: onelease.cluster.v1.Cluster.Serve:output_type -> onelease.cluster.v1.ToBackend
+	35, // [35:48] is the sub-list for method output_type
+	22, // [22:35] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_balancer_cluster_clusterpb_cluster_proto_init() }
@@ -2704,6 +2793,7 @@ func file_balancer_cluster_clusterpb_cluster_proto_init() {
 		(*FromBackend_Sessions)(nil),
 		(*FromBackend_Alive)(nil),
 		(*FromBackend_Resign)(nil),
+		(*FromBackend_Plan)(nil),
 	}
 	file_balancer_cluster_clusterpb_cluster_proto_msgTypes[26].OneofWrappers = []any{
 		(*ToBackend_Elsewhere)(nil),
@@ -2713,6 +2803,7 @@ func file_balancer_cluster_clusterpb_cluster_proto_init() {
 		(*ToBackend_Passed)(nil),
 		(*ToBackend_SendAll)(nil),
 		(*ToBackend_Alive)(nil),
+		(*ToBackend_Plan)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -14,6 +14,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/leaseplan"
+	"github.com/onelease/onelease/internal/longlock"
 	"github.com/onelease/onelease/internal/pulse"
 )
 
@@ -97,9 +98,6 @@ func (c *Conn) notify(suspected bool) {
 		s.doubts <- suspected
 	}
 }
-
-// Responded reports whether the router has sent anything, which proves that it accepts this client.
-func (c *Conn) Responded() bool { return c.responded.Load() }
 
 // Done is closed when the connection has ended.
 func (c *Conn) Done() <-chan struct{} { return c.done }
@@ -467,7 +465,7 @@ func (s *Session) Tunnels(ctx context.Context) (in, out []Tunnel, err error) {
 type Shared struct {
 	dial func(context.Context) (net.Conn, error)
 
-	mu   sync.Mutex
+	mu   longlock.Mutex
 	conn *Conn
 }
 
@@ -491,6 +489,24 @@ func (s *Shared) Connect(ctx context.Context) (*Conn, error) {
 	}
 	s.conn = NewConn(conn)
 	return s.conn, nil
+}
+
+// Probe returns nil once the router sends anything, which proves that it accepts this client.
+func (s *Shared) Probe(ctx context.Context) error {
+	c, err := s.Connect(ctx)
+	if err != nil {
+		return err
+	}
+	for c.responded.Store(false); !c.responded.Load(); {
+		select {
+		case <-time.After(pulse.CheckInterval):
+		case <-c.done:
+			return c.err
+		case <-ctx.Done():
+			return ErrSilent
+		}
+	}
+	return nil
 }
 
 // Close ends the connection, if there is one.

@@ -205,11 +205,11 @@ func (c *Config) check() error {
 		return strict.At(errName, "standby")
 	case c.Weight < 0 || c.Weight > maxWeight:
 		return strict.At(fmt.Errorf("--weight %d: want 1 to %d; see --standby", c.Weight, maxWeight), "weight")
-	case len(c.Frontends) == 0 && len(c.OwnRouters) == 0:
-		return strict.At(errors.New("no frontend to attach to: give --frontend NAME=HOST:PORT, the --sam of one, or --router NAME=FILE, the access file of a router of Onelease"), "frontend")
+	case len(c.Frontends) == 0 && len(c.OwnRouters) == 0 && c.Dir == "":
+		return strict.At(errors.New("no frontend to attach to: give --frontend NAME=HOST:PORT, the --sam of one"), "frontend")
 	}
 	way := c.checkFrontends
-	if len(c.OwnRouters) > 0 {
+	if len(c.OwnRouters) > 0 || len(c.Frontends) == 0 {
 		way = c.checkOwnRouters
 	}
 	return cmp.Or(way(), c.Address.Check(), CompleteServices(c.Services, c.Plugins != ""), strict.CheckAddresses(c))

@@ -16,36 +16,29 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/backend/delegate"
-	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/dialer"
 	"github.com/onelease/onelease/internal/nodedir"
 	"github.com/onelease/onelease/internal/pki"
+	"github.com/onelease/onelease/internal/site"
 	"github.com/onelease/onelease/internal/userfile"
 )
 
 // A Daemon is one backend with its services.
 type Daemon struct {
-	cfg      Config
-	log      *slog.Logger
-	identity *attachment
-	host     *backend.Host
-	set      *Set
-	// routers are those of Onelease that the backend is above, and node it is while it runs. Both
-	// are nil behind frontends.
-	routers []onelease.Router
-	node    *onelease.Node
-	since   time.Time
-	control *Control        // nil without Config.Control
-	admin   *admin.Endpoint // nil without Config.Admin
+	cfg       Config
+	log       *slog.Logger
+	spec      site.Spec
+	name, b32 string
+	site      atomic.Pointer[site.Site] // nil before Run
+	set       *Set
+	since     time.Time
+	control   *Control        // nil without Config.Control
+	admin     *admin.Endpoint // nil without Config.Admin
 	// draining is set when it was told to end.
 	draining atomic.Bool
 }
@@ -59,15 +52,7 @@ func New(c Config) (*Daemon, error) {
 		return nil, err
 	}
 	d := &Daemon{cfg: c, log: c.Logger, since: time.Now()}
-	if d.identity, err = attach(c); err != nil {
-		return nil, err
-	}
-	if len(c.OwnRouters) > 0 {
-		d.routers, err = c.openRouters()
-	} else {
-		d.host, err = backend.NewHost(d.identity.host)
-	}
-	if err != nil {
+	if err := d.describe(); err != nil {
 		return nil, err
 	}
 	if err := d.prepare(); err != nil {
@@ -91,7 +76,7 @@ func (d *Daemon) prepare() (err error) {
 }
 
 // Address is the Destination's b32 address.
-func (d *Daemon) Address() string { return d.identity.b32 }
+func (d *Daemon) Address() string { return d.b32 }
 
 // Run runs until ctx ends, or all services have done their work or one has failed. When
 // ctx ends the backend takes no new streams, and open ones may go on for the DrainLimit. When
@@ -99,25 +84,29 @@ func (d *Daemon) Address() string { return d.identity.b32 }
 // can be called once.
 func (d *Daemon) Run(ctx, cut context.Context) error {
 	defer d.set.Close()
-	serve := func(ctx context.Context) error { return backend.Run(ctx, d.host, d.set) }
-	if len(d.routers) > 0 {
-		ended, err := d.startNode()
-		if err != nil {
-			d.admin.Close()
-			d.control.Close()
-			return err
-		}
-		serve = func(ctx context.Context) error { return d.serveNode(ctx, ended) }
+	d.spec.Backends[0].Service = d.set
+	running, err := site.Start(d.spec)
+	if err != nil {
+		d.admin.Close()
+		d.control.Close()
+		return err
 	}
+	d.site.Store(running)
 	watcher := admin.Watch(d.Watch)
 	defer watcher.Close()
 	defer d.control.Serve(d.operators(watcher), d.log)()
 	defer d.admin.Show(watcher)()
-	defer d.identity.keepUp(d.cfg)()
 	d.log.Info("backend runs", "destination", d.Address(), "frontends", d.frontends(), "control", d.cfg.Control)
 	defer d.log.Info("backend ends")
 	shutdown := Shutdown{Limit: d.cfg.DrainLimit, Leave: d.leave, Set: d.set}
-	return shutdown.Run(ctx, cut, serve)
+	return shutdown.Run(ctx, cut, func(ctx context.Context) error {
+		select {
+		case <-ctx.Done():
+		case <-running.Served():
+		case <-running.Done():
+		}
+		return running.Stop(context.Cause(ctx))
+	})
 }
 
 // leaveTime is how long frontends have to confirm that they send no new visitors here.
@@ -127,17 +116,14 @@ const leaveTime = time.Second
 func (d *Daemon) leave() {
 	d.draining.Store(true)
 	d.log.Info("backend drains", "limit", d.cfg.DrainLimit.String(), "do", "interrupt it once more to end at once")
-	if d.node != nil {
-		d.node.HandOver()
-		return
-	}
-	if d.identity.host.Name == "" {
+	running := d.site.Load()
+	if running.Leave(); running.Host().Stats().Name == "" {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTime)
 	defer cancel()
 	// Drain waits for the streams as well, which are the services' to end: it may end early.
-	_ = d.host.Drain(ctx)
+	_ = running.Host().Drain(ctx)
 }
 
 func (d *Daemon) frontends() (names []string) {
@@ -150,47 +136,42 @@ func (d *Daemon) frontends() (names []string) {
 	return names
 }
 
-// An attachment has the name of the backend, its frontends, and the key or permission that it
-// signs with.
-type attachment struct {
-	host backend.Config
-	// b32 is the Destination's address.
-	b32 string
-	// client and delegate are nil without a cluster.
-	client   *cluster.Client
-	delegate *delegate.Client
-}
+// stopMargin is how much longer than its services a site may take to stop.
+const stopMargin = 20 * time.Second
 
-func attach(c Config) (*attachment, error) {
-	a := &attachment{host: backend.Config{Name: c.Name, Weight: c.Weight, Standby: c.Standby, Logger: c.Logger}}
-	var err error
-	if c.Dir != "" {
-		err = a.inCluster(c)
-	} else {
-		err = a.withKeys(c)
+// describe translates the configuration for the assembly, and reads the files that it names.
+func (d *Daemon) describe() error {
+	c := d.cfg
+	d.spec = site.Spec{AllowShorterTunnels: c.AllowShorterTunnels, Patience: time.Duration(c.DrainLimit) + stopMargin, Logger: d.log}
+	if d.spec.Backends = []site.Backend{{}}; len(c.Frontends) > 0 {
+		d.spec.Backends[0] = site.Backend{Name: c.Name, Weight: c.Weight, Standby: c.Standby}
 	}
-	return a, err
-}
-
-// withKeys signs with the Destination's own key.
-func (a *attachment) withKeys(c Config) error {
-	keys, err := i2p.ReadKeyFile(c.Keys)
-	if err != nil {
-		return err
-	}
-	if err := i2p.CheckKeyFile(c.Keys); err != nil {
-		return err
-	}
-	a.b32 = keys.Destination.Base32()
-	a.host.Destination, a.host.Signer, a.host.Offline = keys.Destination, keys, keys.Offline
 	for _, f := range c.Frontends {
-		a.host.Frontends = append(a.host.Frontends, backend.Frontend{Name: f.Name, Addr: f.Address})
+		d.spec.Frontends = append(d.spec.Frontends, backend.Frontend{Name: f.Name, Addr: f.Address})
+	}
+	if err := d.identify(); err != nil {
+		return err
+	}
+	for _, r := range c.OwnRouters {
+		router, err := r.Open()
+		if err != nil {
+			return err
+		}
+		d.spec.Routers = append(d.spec.Routers, router)
 	}
 	return nil
 }
 
-// inCluster signs with a transient key that the leader permits.
-func (a *attachment) inCluster(c Config) (err error) {
+// identify reads the Destination's keys, or the backend's directory.
+func (d *Daemon) identify() (err error) {
+	c := d.cfg
+	if c.Dir == "" {
+		if d.spec.Keys, err = i2p.ReadKeyFile(c.Keys); err != nil {
+			return err
+		}
+		d.name, d.b32 = c.Name, d.spec.Keys.Destination.Base32()
+		return i2p.CheckKeyFile(c.Keys)
+	}
 	info, err := nodedir.Read(c.Dir)
 	if err != nil {
 		return err
@@ -202,54 +183,16 @@ func (a *attachment) inCluster(c Config) (err error) {
 	if err != nil {
 		return fmt.Errorf("%s: %w", c.Dir, err)
 	}
-	a.b32, a.host.Destination, a.host.Name = dest.Base32(), dest, info.Name
-	if a.client, err = cluster.NewClient(c.Dir, c.Balancers...); err != nil {
-		return err
-	}
-	if len(c.OwnRouters) > 0 {
-		return nil // the Node gets its permission itself
-	}
-	creds := a.client.Credentials()
-	a.delegate, err = delegate.New(delegate.Config{
-		Name: info.Name, Balancers: a.client.Balancers(), TLS: pki.ClientTLS(creds, pki.Balancer, ""),
-		Destination: dest, Logger: c.Logger,
-	})
-	a.host.Credentials = a.delegate
-	for _, f := range c.Frontends {
-		dial := dialer.ToFrontend(f.Address, nil, pki.ClientTLS(creds, pki.Frontend, ""))
-		a.host.Frontends = append(a.host.Frontends, backend.Frontend{Name: f.Name, Addr: f.Address, Dial: dial})
-	}
+	d.name, d.b32, d.spec.Cluster = info.Name, dest.Base32(), &site.Cluster{Dir: c.Dir, Balancers: c.Balancers, Standby: c.Standby}
+	_, err = pki.NewReloader(c.Dir)
 	return err
 }
 
-// keepUp keeps the permission to sign and the certificate until the returned function
-// is called, which waits.
-func (a *attachment) keepUp(c Config) (stop func()) {
-	if a.client == nil {
-		return func() {}
+func (d *Daemon) reloadCertificate() error {
+	if running := d.site.Load(); running != nil {
+		return running.ReloadCertificate()
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	var all sync.WaitGroup
-	if a.delegate != nil {
-		all.Go(func() {
-			if err := a.delegate.Run(ctx); err != nil {
-				c.Logger.Error("permission to sign", "error", err)
-			}
-		})
-	}
-	all.Go(func() { a.client.KeepRenewed(ctx, c.Logger) })
-	return func() {
-		cancel()
-		all.Wait()
-	}
-}
-
-// reloadCertificate reads the certificate again, if there is one.
-func (a *attachment) reloadCertificate() error {
-	if a.client == nil {
-		return nil
-	}
-	return a.client.Credentials().Reload()
+	return nil
 }
 
 // ErrCut says that streams were cut since the process was to end at once, or had not

@@ -319,7 +319,7 @@ func (d *Daemon) Reload(ctx context.Context, next Config) error {
 	if err != nil {
 		return err
 	}
-	return d.set.Reload(ctx, next.Services, d.identity.reloadCertificate)
+	return d.set.Reload(ctx, next.Services, d.reloadCertificate)
 }
 
 // Reload reloads the services whose program or settings have changed; next has the

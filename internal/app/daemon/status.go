@@ -6,9 +6,11 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/backend/delegate"
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/site"
 )
 
 // A Status is the status of a backend, as JSON has it.
@@ -121,22 +123,13 @@ type Traffic struct {
 }
 
 // Status returns the present status. It has a meaning while Run runs.
-func (d *Daemon) Status() Status { return d.statusOf(d.stats()) }
+func (d *Daemon) Status() Status { return d.statusOf(d.site.Load().Status()) }
 
-func (d *Daemon) stats() backend.Stats {
-	stats := d.host.Stats()
-	if d.node != nil {
-		AddDisconnected(&stats, d.node.OwnRouters())
-	}
-	return stats
-}
-
-func (d *Daemon) statusOf(stats backend.Stats) Status {
-	s := StatusOf(stats, d.set, d.since)
-	s.Destination, s.Draining = d.Address(), d.draining.Load()
-	if d.node != nil {
-		own := d.node.OwnRouters()
-		s.Name, s.Standby, s.Owner, s.Copies = d.identity.host.Name, d.cfg.Standby, own.Owner, own.Copies
+func (d *Daemon) statusOf(parts site.Status) Status {
+	s := StatusOf(parts.Backend, d.set, d.since)
+	s.Destination, s.Draining, s.Name, s.Standby = d.Address(), d.draining.Load(), d.name, d.cfg.Standby
+	if own := parts.Own; own != nil {
+		s.Owner, s.Copies = own.Owner, own.Copies
 	}
 	return s
 }
@@ -210,20 +203,20 @@ func (u *unit) kind() string {
 }
 
 // Watch returns the backend's checks, metrics and status.
-func (d *Daemon) Watch() *admin.Snapshot {
-	stats := d.stats()
-	status := d.statusOf(stats)
+func (d *Daemon) Watch() *admin.Snapshot { return d.show(d.site.Load().Status()) }
+
+func (d *Daemon) show(parts site.Status) *admin.Snapshot {
+	stats, status := parts.Backend, d.statusOf(parts)
 	s := &admin.Snapshot{Role: admin.RoleBackend, Name: status.Name, Status: status}
 	s.Brief = fmt.Sprintf("%d streams, %d remotes", status.Streams, status.Remotes)
 	s.Need("drain", !status.Draining, "none", "it was told to end, and takes nothing new")
-	if d.node != nil {
-		own := d.node.OwnRouters()
+	if own := parts.Own; own != nil {
 		checkOwner(s, own)
 		MeasureOwn(s, own)
 	} else {
 		CheckFrontends(s, stats.Frontends)
 	}
-	d.checkSigning(s, stats, time.Now())
+	checkSigning(s, stats, parts.Delegation, time.Now())
 	d.set.Watch(s, status.Services)
 	Measure(s, stats, status.Draining)
 	return s
@@ -255,15 +248,12 @@ func CheckFrontends(s *admin.Snapshot, frontends []backend.FrontendStats) {
 	s.Advise("all-frontends", up == len(frontends), text, text+away)
 }
 
-func (d *Daemon) checkSigning(s *admin.Snapshot, stats backend.Stats, now time.Time) {
+func checkSigning(s *admin.Snapshot, stats backend.Stats, given *delegate.Status, now time.Time) {
 	until := stats.SignsUntil
 	switch {
-	case until.IsZero() && d.node != nil:
-		s.Need("signing", false, "", "no permission yet: it comes from the leading balancer")
-	case until.IsZero() && d.identity.delegate == nil:
+	case until.IsZero() && given == nil:
 		s.Need("signing", true, "by the Destination's own key", "")
 	case until.IsZero():
-		given := d.identity.delegate.Status()
 		s.Need("signing", given.HandedOver, "by the Destination's own key", "no permission yet: it comes from the leading balancer: "+given.Error)
 	default:
 		s.Need("signing", now.Before(until), "permitted for "+until.Sub(now).Round(time.Second).String(), "the permission is over: no balancer has renewed it")

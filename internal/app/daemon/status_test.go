@@ -11,6 +11,7 @@ import (
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/internal/admin"
 	"github.com/onelease/onelease/internal/admin/admintest"
+	"github.com/onelease/onelease/internal/site"
 )
 
 // links are one that is up and one that is not.
@@ -30,17 +31,17 @@ func TestWatchMetrics(t *testing.T) {
 
 // A daemon of its own, before and while it drains.
 func TestWatch(t *testing.T) {
-	d := &Daemon{identity: &attachment{}, set: &Set{units: []*unit{{Service: Service{Name: "echo", Builtin: "echo"}}}}}
-	var err error
-	if d.host, err = backend.NewHost(backend.Config{Frontends: []backend.Frontend{{Name: "router-1", Addr: "127.0.0.1:1"}}}); err != nil {
+	d := &Daemon{set: &Set{units: []*unit{{Service: Service{Name: "echo", Builtin: "echo"}}}}}
+	host, err := backend.NewHost(backend.Config{Frontends: []backend.Frontend{{Name: "router-1", Addr: "127.0.0.1:1"}}})
+	if err != nil {
 		t.Fatal(err)
 	}
-	code, text := admintest.Readiness(d.Watch())
+	code, text := admintest.Readiness(d.show(site.Status{Backend: host.Stats()}))
 	if code != 503 || !strings.Contains(text, "[-] frontends: 0 of 1 up; router-1 is connecting\n") || !strings.Contains(text, "[+] drain: none\n") || !strings.Contains(text, "[+] service echo: built in\n") {
 		t.Errorf("at the start: %d\n%s", code, text)
 	}
 	d.draining.Store(true)
-	if _, text := admintest.Readiness(d.Watch()); !strings.Contains(text, "[-] drain: it was told to end") {
+	if _, text := admintest.Readiness(d.show(site.Status{Backend: host.Stats()})); !strings.Contains(text, "[-] drain: it was told to end") {
 		t.Errorf("while it drains:\n%s", text)
 	}
 }
@@ -70,12 +71,12 @@ func TestWatchChecks(t *testing.T) {
 		{"built in, and its target is gone", func(s *admin.Snapshot) {
 			checkService(s, ServiceStatus{Name: "proxy", Kind: "builtin", Error: "start the target"})
 		}, 503, "[-] service proxy: start the target\n"},
-		{"own key", func(s *admin.Snapshot) { (&Daemon{identity: &attachment{}}).checkSigning(s, backend.Stats{}, soon) }, 200, "[+] signing: by the Destination's own key\n"},
+		{"own key", func(s *admin.Snapshot) { checkSigning(s, backend.Stats{}, nil, soon) }, 200, "[+] signing: by the Destination's own key\n"},
 		{"permitted", func(s *admin.Snapshot) {
-			(&Daemon{identity: &attachment{}}).checkSigning(s, backend.Stats{SignsUntil: soon.Add(time.Hour)}, soon)
+			checkSigning(s, backend.Stats{SignsUntil: soon.Add(time.Hour)}, nil, soon)
 		}, 200, "[+] signing: permitted for 1h0m0s\n"},
 		{"no more", func(s *admin.Snapshot) {
-			(&Daemon{identity: &attachment{}}).checkSigning(s, backend.Stats{SignsUntil: soon}, soon)
+			checkSigning(s, backend.Stats{SignsUntil: soon}, nil, soon)
 		}, 503, "[-] signing: the permission is over"},
 	} {
 		s := &admin.Snapshot{Role: admin.RoleBackend}

@@ -59,7 +59,7 @@ func (r *run) serveAdmin() (stop func()) {
 		return func() {}
 	}
 	r.show.print(r.cfg.Admin.Where())
-	return r.cfg.Admin.Serve(r.world.view(r.cfg).Snapshot)
+	return r.cfg.Admin.Serve(r.world.view().Snapshot)
 }
 
 // all waits until the routers are ready, lets the remotes ask, and sums up.

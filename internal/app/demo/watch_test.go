@@ -27,7 +27,7 @@ func TestWatched(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer w.close()
-		view := w.view(cfg)
+		view := w.view()
 		if code, text := admintest.Readiness(view.Snapshot()); code != 503 || !strings.Contains(text, "[-] leaseset: none signed") {
 			t.Errorf("at the start: %d\n%s", code, text)
 		}
@@ -61,7 +61,7 @@ func TestPlotted(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer r.world.close()
-		watcher := admin.Watch(r.world.view(cfg).Snapshot)
+		watcher := admin.Watch(r.world.view().Snapshot)
 		defer watcher.Close()
 		if err := r.all(t.Context()); err != nil {
 			t.Fatal(err)

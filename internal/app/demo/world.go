@@ -128,15 +128,8 @@ func (w *world) routers(cfg Config) []onelease.Router {
 }
 
 // view is the node as one of "onelease up" is shown.
-func (w *world) view(cfg Config) *upd.View {
-	v := &upd.View{Node: w.node, Name: "demo", Destination: w.dest.Base32(), Since: time.Now()}
-	for i := range cfg.Routers {
-		v.Routers = append(v.Routers, routerName(i))
-	}
-	if cfg.Policy != Merged {
-		v.Routers = append(v.Routers, publisherName)
-	}
-	return v
+func (w *world) view() *upd.View {
+	return &upd.View{Node: w.node, Name: "demo", Destination: w.dest.Base32(), Since: time.Now()}
 }
 
 func (w *world) addClients(cfg Config) {

@@ -1,7 +1,10 @@
 package routers
 
 import (
+	"context"
 	"fmt"
+	"net"
+	"os"
 	"strings"
 
 	"github.com/onelease/onelease"
@@ -29,10 +32,15 @@ func ParseOwn(text string) (r Own, ok bool) {
 	switch {
 	case where == Inside:
 		return Own{Name: name}, true
-	case strings.ContainsRune(where, '/') || strings.HasSuffix(where, ".access"):
+	case strings.ContainsRune(where, '/') || strings.HasSuffix(where, ".access") || isFile(where):
 		return Own{Name: name, Access: where}, true
 	}
 	return r, false
+}
+
+func isFile(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode().IsRegular() && !strings.Contains(path, ":")
 }
 
 // CheckOwn checks the names, and that all have access files. The errors are of the key
@@ -53,11 +61,19 @@ func CheckOwn(all []Own) error {
 	return nil
 }
 
-// Open returns r for onelease.Config.
+// Open returns r for onelease.Config. Each connection reads the access file again, so that its key
+// can be replaced without a restart.
 func (r *Own) Open() (onelease.Router, error) {
 	access, err := link.ReadAccess(r.Access)
 	if err != nil {
 		return onelease.Router{}, fmt.Errorf("router %s: %w", r.Name, err)
 	}
-	return onelease.Router{Name: r.Name, Own: &onelease.OwnRouter{Dial: access.Dial}}, nil
+	path := r.Access
+	dial := func(ctx context.Context) (net.Conn, error) {
+		if current, err := link.ReadAccess(path); err == nil {
+			return current.Dial(ctx)
+		}
+		return access.Dial(ctx)
+	}
+	return onelease.Router{Name: r.Name, Own: &onelease.OwnRouter{Dial: dial}}, nil
 }

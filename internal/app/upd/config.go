@@ -28,9 +28,12 @@ type Config struct {
 	Keys string `toml:"keys" value:"file" example:"/var/lib/onelease/site.dat" comment:"the Destination's private key file, which only its owner may read; keys are made in dir without one"`
 	// Replaces is the Dir of a Site that runs, with the same Destination on other routers.
 	Replaces string `toml:"replaces" value:"directory" example:"/var/lib/onelease/site-0" comment:"directory of the process that serves the site so far, on other routers: this one takes the site over as soon as it has tunnels, and no visitor notices"`
-	// Tunnels and Hops are those of balancer.Policy.
-	Tunnels int `toml:"tunnels" default:"3" comment:"inbound tunnels that each member builds, 1 to 16; with routers of Onelease, outbound tunnels of each"`
-	Hops    int `toml:"hops" default:"3" comment:"hops of each tunnel, 1 to 7, or -1 for none, which hides nothing"`
+	// These five are those of balancer.Policy.
+	Tunnels    int  `toml:"tunnels" default:"3" comment:"inbound tunnels that each member builds, 1 to 16; with routers of Onelease, outbound tunnels of each"`
+	Hops       int  `toml:"hops" default:"3" comment:"hops of each tunnel, 1 to 7, or -1 for none, which hides nothing"`
+	Leases     int  `toml:"leases" example:"12" comment:"leases in the published LeaseSet, 1 to 16; by default all tunnels of stock routers, or five of Onelease routers"`
+	SelectHops bool `toml:"select-hops" default:"false" comment:"on Onelease routers, the balancer selects the hops of each tunnel from its router's fast tier"`
+	Gateways   int  `toml:"gateways" example:"8" comment:"with select-hops, restrict the inbound gateways to this many peers"`
 	// Plugins is the directory of the catalog of plugins.
 	Plugins    string           `toml:"plugins" value:"directory" example:"/var/lib/onelease/plugins" comment:"directory of registered plugins: that of onelease plugin by default"`
 	DrainLimit backend.Duration `toml:"drain-limit" value:"duration" default:"5m" comment:"how long streams may go on when it is told to end"`
@@ -97,6 +100,12 @@ func (c *Config) check() error {
 		return strict.At(fmt.Errorf("--tunnels %d: want 1 to 16", c.Tunnels), "tunnels")
 	case c.Hops < -1 || c.Hops > 7 || c.Hops == 0:
 		return strict.At(fmt.Errorf("--hops %d: want 1 to 7, or -1 for none", c.Hops), "hops")
+	case c.Leases < 0 || c.Leases > 16:
+		return strict.At(fmt.Errorf("--leases %d: want 1 to 16", c.Leases), "leases")
+	case c.SelectHops && len(c.OwnRouters) == 0:
+		return strict.At(errors.New("--select-hops needs Onelease routers: stock routers choose their own hops"), "select-hops")
+	case c.Gateways < 0 || c.Gateways > 0 && !c.SelectHops:
+		return strict.At(fmt.Errorf("--gateways %d: want a positive number, together with --select-hops", c.Gateways), "gateways")
 	case c.DrainLimit <= 0:
 		return strict.At(fmt.Errorf("--drain-limit %v: want more than 0s", c.DrainLimit), "drain-limit")
 	case c.Replaces != "" && filepath.Clean(c.Replaces) == filepath.Clean(c.Dir):

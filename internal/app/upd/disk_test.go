@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/internal/admin/admintest"
 	"github.com/onelease/onelease/internal/logtest"
 	"github.com/onelease/onelease/test/embedded"
@@ -30,9 +31,6 @@ func TestDiskFailure(t *testing.T) {
 		}
 		defer node.Close()
 		view := View{Node: node}
-		for _, r := range network.Routers() {
-			view.Routers = append(view.Routers, r.Name)
-		}
 		time.Sleep(time.Minute)
 		if err := os.Rename(dir, dir+".away"); err != nil {
 			t.Fatal(err)
@@ -60,10 +58,8 @@ func TestUnreachableIsNotServed(t *testing.T) {
 	log := new(logtest.Buffer)
 	p := progress{site: &Site{log: slog.New(slog.NewTextHandler(log, nil))}, routers: map[string]routerProgress{}}
 	own := &onelease.OwnStatus{Routers: []onelease.OwnRouterStatus{{Name: "a", Up: true, Serving: true}}}
-	own.LeaseSet.Published, own.LeaseSet.Found, own.LeaseSet.Routers = time.Now(), time.Now(), 1
 	for _, own.Unreachable = range []error{os.ErrPermission, nil} {
-		l := new(state)
-		l.addOwnRouters(own, "")
+		l := &state{own: own, leader: &controlpb.Status{Merged: &controlpb.LeaseSetStatus{Routers: 1}}}
 		if p.log(l); strings.Contains(log.String(), "the site is served") != (own.Unreachable == nil) {
 			t.Errorf("unreachable: %v; log:\n%s", own.Unreachable, log)
 		}

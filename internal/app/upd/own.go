@@ -5,10 +5,8 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"time"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/internal/admin"
@@ -75,16 +73,30 @@ func (r *OwnRouter) addresses() (all []netip.AddrPort, err error) {
 	return all, nil
 }
 
-// ownRouters returns the OwnRouters for onelease.Config.
+// Check returns the first mistake of a router that is configured by itself.
+func (r *OwnRouter) Check() error {
+	c := Default()
+	c.OwnRouters = []OwnRouter{*r}
+	return c.checkOwnRouters()
+}
+
+// Open returns r for onelease.Config.
+func (r *OwnRouter) Open() (onelease.Router, error) {
+	if r.Access != "" {
+		return (&routers.Own{Name: r.Name, Access: r.Access}).Open()
+	}
+	config, err := r.config()
+	if err != nil {
+		err = fmt.Errorf("%w: router %s: %w", ErrConfig, r.Name, err)
+	}
+	return onelease.Router{Name: r.Name, Own: &onelease.OwnRouter{Config: config}}, err
+}
+
 func (c *Config) ownRouters() (all []onelease.Router, err error) {
 	for _, r := range c.OwnRouters {
-		made := onelease.Router{Name: r.Name, Own: &onelease.OwnRouter{}}
-		if r.Access != "" {
-			if made, err = (&routers.Own{Name: r.Name, Access: r.Access}).Open(); err != nil {
-				return nil, err
-			}
-		} else if made.Own.Config, err = r.config(); err != nil {
-			return nil, fmt.Errorf("%w: router %s: %w", ErrConfig, r.Name, err)
+		made, err := r.Open()
+		if err != nil {
+			return nil, err
 		}
 		made.Own.Length, made.Own.Tunnels = c.Hops, c.Tunnels
 		all = append(all, made)
@@ -113,52 +125,6 @@ func (c *Config) ownWarnings() (all []string) {
 	return all
 }
 
-// addOwnRouters describes routers of Onelease as frontends and a balancer would, so that status,
-// metrics and page are the same as above stock routers. Each router serves and publishes.
-func (l *state) addOwnRouters(s *onelease.OwnStatus, destination string) {
-	l.own = s
-	daemon.AddDisconnected(&l.stats, s)
-	set := s.LeaseSet
-	l.leader = &controlpb.Status{Leader: true, Destination: destination}
-	if !set.Published.IsZero() {
-		l.leader.Merged = &controlpb.LeaseSetStatus{
-			Seq: 1, Published: set.Published.Unix(), Expires: set.Expires.Unix(), Leases: uint32(set.Leases), Routers: uint32(set.Routers),
-		}
-	}
-	if !set.Found.IsZero() {
-		at := set.Found.UnixMilli()
-		l.leader.NetDb = &controlpb.NetDB{AtMs: at, FoundMs: at, Found: true, By: "a router"}
-		if set.Err != nil {
-			l.leader.NetDb.Error = set.Err.Error()
-		}
-	}
-	for _, r := range s.Routers {
-		f := frontend.Status{
-			Name: r.Name, Member: true, Publisher: true, Destination: destination, RouterUp: r.Up, Serving: r.Serving,
-			Draining: r.Draining, Balancer: "local", Pool: r.Leases, PacketsIn: r.Traffic.MessagesIn, PacketsOut: r.Traffic.MessagesOut,
-		}
-		if r.Err != nil {
-			f.RouterError = r.Err.Error()
-		}
-		seen := &controlpb.FrontendStatus{Name: r.Name, Member: true, Publisher: true, Attached: true, Up: r.Up, Draining: r.Draining, Error: f.RouterError}
-		if f.Serving && l.leader.Merged != nil {
-			f.Seq, f.Expires = 1, set.Expires
-			if !set.Found.IsZero() {
-				seen.InstalledSeq = 1
-			}
-		}
-		for _, lease := range r.Leases {
-			seen.Leases = append(seen.Leases, &controlpb.Lease{Gateway: lease.Gateway[:], TunnelId: lease.Tunnel, EndMs: lease.End.UnixMilli()})
-		}
-		if !r.Draining {
-			seen.Listed = uint32(min(len(r.Leases), set.Leases))
-		}
-		l.leader.Frontends = append(l.leader.Frontends, seen)
-		l.frontends = append(l.frontends, f)
-	}
-	l.leader.Publication = publicationOf(l.leader.Frontends, set.Published, set.Found)
-}
-
 // watchOwn adds the checks and metrics that a site has only on Onelease routers. The checks of an
 // embedded router are advisory, since another router may serve the site.
 func watchOwn(shown *admin.Snapshot, own *onelease.OwnStatus) {
@@ -174,22 +140,4 @@ func watchOwn(shown *admin.Snapshot, own *onelease.OwnStatus) {
 			shown.Advise(c.Name+" "+r.Name, c.OK, c.Text, c.Text)
 		}
 	}
-}
-
-// publicationOf has the LeaseSet given to all routers that are up: any of them publishes it.
-func publicationOf(routers []*controlpb.FrontendStatus, published, found time.Time) *controlpb.Publication {
-	if published.IsZero() {
-		return nil
-	}
-	p := &controlpb.Publication{AtMs: published.UnixMilli()}
-	for _, r := range routers {
-		if r.GetUp() {
-			p.Publishers = append(p.Publishers, r.GetName())
-		}
-	}
-	p.TakenBy = p.Publishers // the check "reachable" reports whether the netDB has it
-	if !found.IsZero() {
-		p.TakenMs = found.UnixMilli()
-	}
-	return p
 }

@@ -116,7 +116,7 @@ func (s *Site) open() (err error) {
 	}
 	s.node, err = onelease.Start(onelease.Config{
 		Keys: keys, Dir: s.cfg.Dir, Replaces: replaces, Routers: s.routers, Service: backend.ServiceFunc(s.serve), Logger: s.log,
-		Policy:   balancer.Policy{Tunnels: s.cfg.Tunnels, Hops: s.cfg.Hops},
+		Policy:   balancer.Policy{Tunnels: s.cfg.Tunnels, Hops: s.cfg.Hops, Leases: s.cfg.Leases, SelectHops: s.cfg.SelectHops, Gateways: s.cfg.Gateways},
 		Patience: time.Duration(s.cfg.DrainLimit) + patience,
 	})
 	if errors.Is(err, onelease.ErrKeysLost) {
@@ -127,9 +127,6 @@ func (s *Site) open() (err error) {
 	}
 	s.b32 = s.node.Host().Destination().Base32()
 	s.view = View{Node: s.node, Destination: s.b32, Since: s.since}
-	for _, r := range s.routers {
-		s.view.Routers = append(s.view.Routers, r.Name)
-	}
 	return nil
 }
 

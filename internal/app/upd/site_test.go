@@ -120,20 +120,6 @@ func TestNoLeader(t *testing.T) {
 	}
 }
 
-// A router of Onelease is shown as a frontend that is attached: the publisher is in the same process.
-func TestOwnRouterIsAttached(t *testing.T) {
-	l := &state{at: time.Now()}
-	l.addOwnRouters(&onelease.OwnStatus{Routers: []onelease.OwnRouterStatus{{Name: "own", Up: true}}}, "x.b32.i2p")
-	shown := (&View{}).show(l, &daemon.Set{})
-	if frontends := shown.Status.(Status).Balancer.Frontends; len(frontends) != 1 || !frontends[0].OwnRouter {
-		t.Errorf("status of the frontends: %+v", frontends)
-	}
-	lines := admintest.Lines(t, shown)
-	if want := `onelease_frontend_attached{frontend="own"} 1`; !slices.Contains(lines, want) {
-		t.Errorf("no line %q in\n%s", want, strings.Join(lines, "\n"))
-	}
-}
-
 // A router that is not there is named, and why. That there is no other is warned of.
 func TestNoRouter(t *testing.T) {
 	cfg, log := small(), &logtest.Buffer{}

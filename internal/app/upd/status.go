@@ -1,6 +1,7 @@
 package upd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -45,11 +46,8 @@ func (s *Site) Status() Status { return s.view.status(s.state(), s.set) }
 type View struct {
 	Node *onelease.Node
 	// Name may be empty.
-	Name string
-	// Destination is its b32 address, and Routers are the names of its routers, in the order
-	// to show them.
-	Destination string
-	Routers     []string
+	Name        string
+	Destination string    // b32
 	Since       time.Time // when it was started
 }
 
@@ -64,24 +62,14 @@ type state struct {
 	frontends []frontend.Status // in the order of the routers
 	stats     backend.Stats
 	draining  bool
-	diskErr   error               // on stock routers
+	diskErr   error
 	retired   *Retirement         // nil while it publishes
 	own       *onelease.OwnStatus // nil on stock routers
 }
 
 func (v *View) state() *state {
-	l := &state{at: time.Now(), leader: &controlpb.Status{}, stats: v.Node.Host().Stats()}
-	if own := v.Node.OwnRouters(); own != nil {
-		l.addOwnRouters(own, v.Destination)
-		return l
-	}
-	if b := v.Node.Balancer(); b != nil {
-		l.leader, l.diskErr = b.Status(), b.StoreError()
-	}
-	for _, name := range v.Routers {
-		l.frontends = append(l.frontends, v.Node.Frontend(name).Status())
-	}
-	return l
+	s := v.Node.Status()
+	return &state{at: time.Now(), leader: cmp.Or(s.Leader, &controlpb.Status{}), frontends: s.Frontends, stats: s.Backend, diskErr: s.StoreErr, own: s.Own}
 }
 
 func (v *View) status(l *state, set *daemon.Set) Status {
@@ -91,9 +79,6 @@ func (v *View) status(l *state, set *daemon.Set) Status {
 	}
 	if status.Balancer.LeaderAddress == "" { // there is no other balancer
 		status.Balancer.Leader = ""
-	}
-	for i := range status.Balancer.Frontends {
-		status.Balancer.Frontends[i].OwnRouter = l.own != nil
 	}
 	status.Backend.Destination, status.Backend.Draining = v.Destination, l.draining
 	for _, f := range l.frontends {
@@ -111,6 +96,8 @@ func (v *View) show(l *state, set *daemon.Set) *admin.Snapshot {
 		shown.Need("drain", !l.draining, "none", "it was told to end, and takes nothing new") // else "drain NAME" follows
 	}
 	shown.Brief = brief(l)
+	shown.Need("disk", l.diskErr == nil, "the last write succeeded",
+		fmt.Sprintf("no LeaseSet can be signed: %v; check free space and permissions of --dir", l.diskErr))
 	if l.own != nil {
 		watchOwn(shown, l.own)
 	} else {
@@ -147,8 +134,6 @@ func brief(l *state) string {
 
 // checkReachable adds whether new visitors can be served on stock routers, as far as I2CP tells.
 func checkReachable(shown *admin.Snapshot, l *state) {
-	shown.Need("disk", l.diskErr == nil, "the last write succeeded",
-		fmt.Sprintf("no LeaseSet can be signed: %v; check free space and permissions of --dir", l.diskErr))
 	serves := func(f frontend.Status) bool {
 		return f.Member && f.RouterUp && slices.ContainsFunc(f.Pool, func(lease i2p.Lease) bool { return lease.End.After(l.at) })
 	}
@@ -262,7 +247,7 @@ func (p *progress) log(l *state) {
 	if m == nil || l.diskErr != nil || l.own != nil && l.own.Unreachable != nil {
 		return
 	}
-	p.published = p.published || isPublished(l.leader)
+	p.published = p.published || l.own != nil || isPublished(l.leader)
 	if p.published && m.GetRouters() > p.served {
 		p.served = m.GetRouters()
 		p.site.log.Info("the site is served", "address", p.site.URL(), "routers", p.served, "of", members, "leases", m.GetLeases(), "after", after)

@@ -118,7 +118,9 @@ func ClusterStatusOf(s *controlpb.Status, now time.Time) ClusterStatus {
 	}
 	listed := listedIn(s.GetMerged())
 	for _, f := range s.GetFrontends() {
-		v.Frontends = append(v.Frontends, clusterFrontendOf(f, listed, now))
+		shown := clusterFrontendOf(f, listed, now)
+		shown.OwnRouter = s.GetOwnRouters()
+		v.Frontends = append(v.Frontends, shown)
 	}
 	return v
 }

@@ -1,4 +1,4 @@
-package onelease
+package site
 
 import (
 	"slices"
@@ -46,9 +46,9 @@ func TestChoose(t *testing.T) {
 	}
 }
 
-func sitesOf(routers string) (sites []*site) {
+func sitesOf(routers string) (sites []*sharedRouter) {
 	for _, r := range routers {
-		sites = append(sites, &site{Router: Router{Member: r != 'p', Publisher: r != 'm'}})
+		sites = append(sites, &sharedRouter{Router: Router{Member: r != 'p', Publisher: r != 'm'}})
 	}
 	return sites
 }

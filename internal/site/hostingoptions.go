@@ -1,4 +1,4 @@
-package onelease
+package site
 
 import (
 	"cmp"

@@ -1,11 +1,43 @@
-package onelease
+package site
 
 import (
+	"cmp"
 	"maps"
 	"sync"
 
 	"github.com/onelease/onelease/i2p/endpoint"
 )
+
+// Destinations is how many are open, those that open or close included.
+func (h *Hosting) Destinations() int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return len(h.hosted)
+}
+
+// A RouterStatus is what a Hosting knows of one of its routers.
+type RouterStatus struct {
+	Name string
+	// Up is whether it can be reached now.
+	Up bool
+	// Destinations is how many have a session there, or are to get one.
+	Destinations int
+}
+
+// Routers is a snapshot, in the order of HostingConfig, remote ones first.
+func (h *Hosting) Routers() []RouterStatus {
+	own := cmp.Or(h.OwnRouters(), &OwnStatus{})
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	var all []RouterStatus
+	for _, r := range own.Routers {
+		all = append(all, RouterStatus{Name: r.Name, Up: r.Up, Destinations: len(h.hosted)})
+	}
+	for _, s := range h.routers {
+		all = append(all, RouterStatus{Name: s.Name, Up: s.away() == 0, Destinations: s.load})
+	}
+	return all
+}
 
 // OwnRouters returns the status of the Hosting's Onelease routers, or nil on stock routers. Drops
 // covers all Destinations, closed ones too. The rest is as seen by the unpublished Destination
@@ -14,7 +46,7 @@ func (h *Hosting) OwnRouters() *OwnStatus {
 	if h.visitor == nil {
 		return nil
 	}
-	s := h.visitor.own.status()
+	s := h.visitor.site.OwnRouters()
 	s.Drops = h.drops.sum()
 	return s
 }

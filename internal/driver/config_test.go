@@ -1,11 +1,10 @@
-package onelease
+package driver
 
 import (
 	"errors"
 	"fmt"
 	"testing"
 
-	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/tunnel"
 )
@@ -28,15 +27,14 @@ func TestTunnelSpec(t *testing.T) {
 		{0, 0, i2p.Mapping{"outbound.length": "0"}, "refused", "refused"},
 	} {
 		for allow, want := range map[bool]string{false: test.unconfirmed, true: test.confirmed} {
-			own := &OwnRouter{Length: test.length}
-			c := Config{Routers: []Router{{Own: own}}, Policy: balancer.Policy{Hops: test.hops}, AllowShorterTunnels: allow, options: test.options}
-			spec, raised := c.tunnelSpec(own, c.Policy)
+			c := Config{Length: test.length, DefaultHops: test.hops, AllowShorterTunnels: allow, Options: test.options}
+			spec, raised := c.Spec(0, 0)
 			span := func(least, most int) string { return fmt.Sprint(least, "-", most) }
 			got := span(spec.Inbound.Lengths()) + " " + span(spec.Outbound.Lengths())
 			if raised {
 				got += " warns"
 			}
-			if errors.Is(c.checkTunnels(), tunnel.ErrZeroHops) {
+			if errors.Is(c.CheckTunnels(), tunnel.ErrZeroHops) {
 				got = "refused"
 			}
 			if got != want {

@@ -1,0 +1,136 @@
+package balancer
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+// clockTolerance is how much the frontends' clocks may differ from this one before LeaseSets are
+// dated by theirs. Machines with NTP differ less, and routers and visitors accept more.
+const clockTolerance = 5 * time.Second
+
+// A clock dates LeaseSets. It starts with the machine's time and then follows the monotonic
+// clock, so that a change of the machine's time has no effect. `published` must rise: a date far
+// ahead makes floodfills refuse all later ones until it is rewound. If the frontends'
+// clocks differ, the clock follows theirs. They are beside working routers, which is a proof,
+// since a router whose clock is off by a minute has no tunnels.
+type clock struct {
+	base time.Time     // with its monotonic reading
+	off  time.Duration // the correction by the frontends' clocks
+}
+
+func newClock(now time.Time) clock { return clock{base: now} }
+
+// steady returns the time at now without the correction.
+func (c clock) steady(now time.Time) time.Time { return c.base.Round(0).Add(now.Sub(c.base)) }
+
+// at returns the date of a LeaseSet that is signed at now.
+func (c clock) at(now time.Time) time.Time { return c.steady(now).Add(c.off) }
+
+// dateLocked returns the date of a LeaseSet that is signed at now.
+func (b *Balancer) dateLocked(now time.Time) time.Time { return b.clock.at(now) }
+
+// localLocked returns when the clock for LeaseSets will read date.
+func (b *Balancer) localLocked(date, now time.Time) time.Time {
+	return now.Add(date.Sub(b.dateLocked(now)))
+}
+
+// noteClockLocked notes a frontend's clock. It seems some milliseconds late, since the message took
+// time.
+func (b *Balancer) noteClockLocked(f *frontend, clockMs int64, now time.Time) {
+	if clockMs == 0 {
+		return
+	}
+	f.clockKnown, f.clockOffset = true, time.UnixMilli(clockMs).Sub(b.clock.steady(now))
+	b.correctClockLocked()
+}
+
+// noteRouterClock is noteClockLocked for an Onelease router, whose clock is forgotten with 0.
+func (b *Balancer) noteRouterClock(name string, clockMs int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if delete(b.routerClocks, name); clockMs != 0 && b.routerClocks != nil {
+		b.routerClocks[name] = time.UnixMilli(clockMs).Sub(b.clock.steady(b.cfg.Now()))
+		b.correctClockLocked()
+	}
+}
+
+// date returns the corrected time.
+func (b *Balancer) date() time.Time {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.dateLocked(b.cfg.Now())
+}
+
+func (b *Balancer) correctClockLocked() {
+	off := b.medianOffsetLocked()
+	if off.Abs() < clockTolerance {
+		off = 0
+	}
+	if (off - b.clock.off).Abs() < clockTolerance {
+		return
+	}
+	b.log.Warn("the frontends' clocks differ from this machine's: LeaseSets are dated by theirs; check NTP",
+		"off", off.Round(time.Millisecond))
+	b.clock.off = off
+}
+
+// unconfirmedTolerance is how far the clock may be from the last LeaseSet of an earlier leader if
+// no frontend has confirmed it. A working service issues a LeaseSet every few seconds.
+const unconfirmedTolerance = 30 * time.Second
+
+// canDateLocked reports whether the clock is good enough to date LeaseSets.
+func (b *Balancer) canDateLocked(now time.Time, issued ledger.Destination) bool {
+	if b.countLocked(func(f *frontend) bool { return f.attached }) > 0 {
+		return true
+	}
+	return b.dateLocked(now).Sub(time.Unix(int64(issued.LastPublished), 0)).Abs() < unconfirmedTolerance
+}
+
+// rewind recovers from a committed date far in the future, once a frontend has confirmed the clock.
+func (b *Balancer) rewind(ctx context.Context, now time.Time) error {
+	b.mu.Lock()
+	date := b.leastDateLocked(now)
+	// An Onelease router reports its clock with its leases.
+	confirmed := b.own.Load() != nil || b.countLocked(func(f *frontend) bool { return f.attached && f.clockKnown }) > 0
+	burst := time.Duration(2*len(b.frontends)) * time.Second // the first LeaseSets ignore MaxAhead
+	b.mu.Unlock()
+	issued := b.issued()
+	if !confirmed || !issued.NeedsRewind(date.Add(burst)) {
+		return nil
+	}
+	if _, err := b.apply(ctx, ledger.RewindDate(b.hash, issued.LastSeq, date)); err != nil {
+		return fmt.Errorf("rewind a LeaseSet date in the future: %w", err)
+	}
+	b.log.Warn("the last LeaseSet was dated in the future: continuing from the present; check NTP",
+		"date", time.Unix(int64(issued.LastPublished), 0))
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.renewAllLocked()
+	return nil
+}
+
+// medianOffsetLocked returns the median difference of the frontends' clocks. Of two in the middle
+// it returns the smaller difference.
+func (b *Balancer) medianOffsetLocked() time.Duration {
+	offs := slices.Collect(maps.Values(b.routerClocks))
+	for _, f := range b.frontends {
+		if f.attached && f.clockKnown {
+			offs = append(offs, f.clockOffset)
+		}
+	}
+	if len(offs) == 0 {
+		return 0
+	}
+	slices.Sort(offs)
+	low, high := offs[(len(offs)-1)/2], offs[len(offs)/2]
+	if low.Abs() <= high.Abs() {
+		return low
+	}
+	return high
+}

@@ -1,0 +1,84 @@
+package cluster
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/onelease/onelease/internal/rtt"
+)
+
+// The owner is replaced when it is lost, resigns or cannot serve. It is never replaced because another
+// backend has become better, so ownership does not flap.
+
+const (
+	// reconnectTimeout is how long the owner has to come back after its connection broke, and
+	// findTimeout how long it has to find a new leader. Both grow with the distance.
+	reconnectTimeout = 300 * time.Millisecond
+	findTimeout      = time.Second
+	// unfitTimeout is how long the owner must be unable to serve while another backend could. A fault
+	// that hits all backends takes less to show at all of them.
+	unfitTimeout = 4 * time.Second
+	// probation keeps a backend from displacing an owner after it looked healthy as a standby, and then
+	// never served as the owner.
+	probation = time.Minute
+)
+
+// fit reports whether a backend could serve. One of the first release reports no health.
+func (l *backendConn) fit() bool {
+	return l.health.GetRoutersError() == "" && l.health.GetServiceError() == ""
+}
+
+// electLocked returns the backend to appoint now, or else when to look again.
+func (o *owners) electLocked(last ownership, now time.Time) (*backendConn, time.Duration) {
+	current, next := o.conns[last.backend], o.successorLocked(now)
+	if current == nil {
+		if o.lost.IsZero() {
+			o.lost = now
+		}
+		// A new leader has no round trip of the owner. Raft's timing indicates how distant the machines are.
+		find := max(findTimeout, 2*o.node.cfg.Preset.Heartbeat)
+		if wait := max(o.lost.Add(rtt.Reconnect(reconnectTimeout, o.ownerRoundTrip)).Sub(now), o.leads.Add(find).Sub(now)); wait > 0 {
+			return nil, wait
+		}
+	}
+	if current == nil || current.holds != last || current.resigned { // or it is another process, without the sessions
+		return next, aliveInterval
+	}
+	o.lost, o.ownerRoundTrip = time.Time{}, current.roundTrip
+	if current.fit() && now.Sub(o.appointed) > unfitTimeout { // an earlier report may be the standby's
+		o.appointed = time.Time{}
+	}
+	switch {
+	case current.fit() || next == nil || !next.fit() || now.Before(next.probationUntil):
+		o.unfit = time.Time{}
+	case o.unfit.IsZero():
+		o.unfit = now
+	case now.Sub(o.unfit) >= unfitTimeout:
+		if !o.appointed.IsZero() {
+			current.probationUntil = now.Add(probation)
+		}
+		o.node.cfg.Logger.Warn("the owner cannot serve, and is replaced", "backend", current.name,
+			"reason", cmp.Or(current.health.GetRoutersError(), current.health.GetServiceError()))
+		return next, aliveInterval
+	}
+	return nil, aliveInterval
+}
+
+// successorLocked returns the best backend that is not stopping, or nil. Among equals that is the one
+// connected longest, since it has the most sessions.
+func (o *owners) successorLocked(now time.Time) (best *backendConn) {
+	rank := func(l *backendConn) (rank int) {
+		for _, worse := range []bool{l.health.GetRoutersError() != "", !l.fit(), now.Before(l.probationUntil), l.standby} {
+			if rank *= 2; worse {
+				rank++
+			}
+		}
+		return rank
+	}
+	for _, l := range o.conns {
+		if !l.resigned && !l.health.GetStopping() && (best == nil || cmp.Or(rank(l)-rank(best), l.since.Compare(best.since)) < 0) {
+			best = l
+		}
+	}
+	return best
+}

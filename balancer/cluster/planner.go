@@ -1,0 +1,185 @@
+package cluster
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/onelease/onelease/balancer"
+	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/endpoint"
+	"github.com/onelease/onelease/i2p/ratchet"
+	"github.com/onelease/onelease/internal/fleet"
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+// fleet returns the leader's planner for Onelease routers.
+func (n *Node) fleet() (*fleet.Fleet, error) {
+	if b := n.leader.Load(); b != nil {
+		return b.Fleet()
+	}
+	return nil, ledger.ErrNotLeader
+}
+
+// onStockRouters reports whether stock frontends have joined. Otherwise it starts the planner of a
+// cluster that has had an owner, so that its status shows the outage before anything attaches.
+func (o *owners) onStockRouters(last ownership) bool {
+	if last.backend == "" && o.count() == 0 {
+		return false
+	}
+	_, err := o.node.fleet()
+	return errors.Is(err, balancer.ErrMixedRouters)
+}
+
+// handlePlan passes a message of the owner to the planner.
+func (o *owners) handlePlan(l *backendConn, m *controlpb.FromOwner) {
+	o.mu.Lock()
+	if m.GetAttach() {
+		o.attachPlanLocked(l)
+	}
+	plan := l.plan
+	o.mu.Unlock()
+	if plan != nil {
+		plan.Handle(m)
+	}
+}
+
+var detached = &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Plan{Plan: &controlpb.ToOwner{Detached: true}}}
+
+func (o *owners) attachPlanLocked(l *backendConn) {
+	l.detachPlanLocked()
+	planner, err := o.node.fleet()
+	if err != nil || l.holds != o.node.ownership() || o.conns[l.name] != l {
+		o.sendLocked(l, detached)
+		return
+	}
+	plan := planner.AttachOwner(fleet.Identity{
+		Name: l.name, Fence: fleet.Fence(l.holds.generation, l.holds.number), Check: func() error { return nil },
+		Keys: func(types []i2p.CryptoType) ([]i2p.EncryptionKey, error) { return o.node.sessionKeys(types, true) },
+	}, func(m *controlpb.ToOwner) {
+		select {
+		case l.orders <- &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Plan{Plan: m}}:
+		case <-l.done:
+		}
+	})
+	l.plan = plan
+	go func() {
+		<-plan.Done() // a new policy replaces the planner
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		if l.plan == plan {
+			l.detachPlanLocked()
+			o.sendLocked(l, detached)
+		}
+	}()
+}
+
+func (l *backendConn) detachPlanLocked() {
+	if l.plan != nil {
+		l.plan.Detach()
+		l.plan = nil
+	}
+}
+
+// answer signs a LeaseSet for the owner, asynchronously.
+func (o *owners) answer(l *backendConn, r *clusterpb.SignLeaseSet) {
+	select {
+	case l.signing <- struct{}{}:
+	default:
+		o.reply(l, r, nil, errTooManyRequests)
+		return
+	}
+	go func() {
+		signed, err := o.sign(l, r)
+		// A date becomes free every second, and a new leader takes over sooner.
+		if errors.Is(err, ledger.ErrAhead) || errors.Is(err, ledger.ErrNotLeader) {
+			select {
+			case <-time.After(time.Second):
+				signed, err = o.sign(l, r)
+			case <-l.done:
+			}
+		}
+		<-l.signing
+		o.reply(l, r, signed, err)
+	}()
+}
+
+func (o *owners) reply(l *backendConn, r *clusterpb.SignLeaseSet, signed []byte, err error) {
+	reply := &clusterpb.SignedLeaseSet{Id: r.GetId(), LeaseSet: signed}
+	if err != nil {
+		reply.Error = err.Error()
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.sendLocked(l, &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Signed{Signed: reply}})
+}
+
+var (
+	errNotOwner        = errors.New("another backend owns the Destination")
+	errTooManyRequests = errors.New("too many LeaseSets are waiting to be signed")
+)
+
+// sign passes the request of a backend that plans by itself to the issuer.
+func (o *owners) sign(l *backendConn, r *clusterpb.SignLeaseSet) (_ []byte, err error) {
+	o.deciding.Lock()
+	defer o.deciding.Unlock()
+	n := o.node
+	o.mu.Lock()
+	owns := l.holds == n.ownership()
+	o.mu.Unlock()
+	b := n.leader.Load()
+	switch {
+	case !owns:
+		return nil, errNotOwner
+	case b == nil:
+		return nil, ledger.ErrNotLeader
+	}
+	draft := &i2p.LeaseSet2{}
+	if r.GetUnpublished() {
+		draft.Flags = i2p.FlagUnpublished
+	}
+	for b := range slices.Chunk(r.GetLeases(), i2p.Lease2Size) {
+		lease, err := i2p.ParseLease2(b)
+		if err != nil {
+			return nil, err
+		}
+		draft.Leases = append(draft.Leases, lease)
+	}
+	var types []i2p.CryptoType
+	for _, t := range r.GetKeyTypes() {
+		types = append(types, i2p.CryptoType(t))
+	}
+	if draft.Keys, err = n.sessionKeys(types, l.keyPerType); err != nil {
+		return nil, err
+	}
+	ls, err := b.Countersign(n.ctx, draft)
+	if err != nil {
+		return nil, err
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	l.signed = ls
+	return ls.Bytes, nil
+}
+
+// sessionKeys returns the public keys of the owners' sessions. The leader derives them itself, so that
+// no backend can have other keys listed.
+func (n *Node) sessionKeys(types []i2p.CryptoType, keyPerType bool) (all []i2p.EncryptionKey, err error) {
+	keys, ok := n.memory.Keys()
+	if !ok {
+		return nil, errLocked
+	}
+	key, err := keys.EpochKey(endpoint.KeyEpoch)
+	if err != nil {
+		return nil, err
+	}
+	if keyPerType {
+		return ratchet.EncryptionKeys(key, types)
+	}
+	for _, t := range types {
+		all = append(all, i2p.EncryptionKey{Type: t, Key: key.PublicKey().Bytes()})
+	}
+	return all, nil
+}

@@ -1,0 +1,153 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/onelease/onelease/balancer"
+	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+// Serve implements clusterpb.ClusterServer.
+func (s service) Serve(stream clusterpb.Cluster_ServeServer) error {
+	n := s.node
+	first, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	hello := first.GetHello()
+	if hello.GetVersion() != serveVersion {
+		return status.Errorf(codes.FailedPrecondition, "version %d of a backend's protocol, this balancer speaks %d", hello.GetVersion(), serveVersion)
+	}
+	if leader := n.awaitLeader(stream.Context()); !leader.Self {
+		return stream.Send(&clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Elsewhere{Elsewhere: &clusterpb.Elsewhere{Leader: leader.Addr}}})
+	}
+	if err := n.needLeader(stream.Context()); err != nil {
+		return err
+	}
+	if _, unlocked := n.memory.Keys(); !unlocked {
+		return status.Error(codes.Unavailable, errLocked.Error())
+	}
+	if _, err := n.fleet(); errors.Is(err, balancer.ErrMixedRouters) {
+		return status.Error(codes.FailedPrecondition, err.Error())
+	}
+	id, _, _ := caller(stream.Context())
+	l, err := n.owners.attach(id.Name, hello)
+	if err != nil {
+		return err
+	}
+	defer n.owners.detach(l)
+	return n.owners.serve(l, stream)
+}
+
+// awaitLeader waits a moment for a leader if there is none.
+func (n *Node) awaitLeader(ctx context.Context) ledger.Leader {
+	ctx, cancel := context.WithTimeout(ctx, findTimeout)
+	defer cancel()
+	for {
+		changed := n.store.LeaderChanged()
+		if leader := n.store.Leader(); leader.ID != "" || ctx.Err() != nil {
+			return leader
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// serve talks to a backend until its connection closes.
+func (o *owners) serve(l *backendConn, stream clusterpb.Cluster_ServeServer) error {
+	failed := make(chan error, 1)
+	go func() { failed <- o.receive(l, stream) }() // ends with the stream
+	ticker := time.NewTicker(aliveInterval)
+	defer ticker.Stop()
+	for {
+		var m *clusterpb.ToBackend
+		select {
+		case m = <-l.orders:
+		case m = <-l.copies:
+		case m = <-l.out:
+			select { // a new owner gets what there is first
+			case last := <-l.copies:
+				if err := stream.Send(last); err != nil {
+					return err
+				}
+			default:
+			}
+		case <-ticker.C:
+			m = &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Alive{Alive: &clusterpb.Alive{Status: o.node.leaderStatus()}}}
+		case err := <-failed:
+			if errors.Is(err, io.EOF) {
+				return nil
+			}
+			return err
+		case <-l.done:
+			return status.Errorf(codes.Aborted, "backend %s connected again, was silent, or this balancer does not lead any more", l.name)
+		}
+		if err := stream.Send(m); err != nil {
+			return err
+		}
+	}
+}
+
+func (o *owners) receive(l *backendConn, stream clusterpb.Cluster_ServeServer) error {
+	for {
+		m, err := stream.Recv()
+		if err != nil {
+			return err
+		}
+		o.mu.Lock()
+		l.heard, l.health = time.Now(), cmp.Or(m.GetAlive().GetHealth(), l.health)
+		o.mu.Unlock()
+		switch kind := m.GetKind().(type) {
+		case *clusterpb.FromBackend_Plan:
+			o.handlePlan(l, kind.Plan)
+		case *clusterpb.FromBackend_Sign:
+			o.answer(l, kind.Sign)
+		case *clusterpb.FromBackend_Sessions:
+			l.passing.Lock() // the owner has waited for SessionsPassed, which comes a moment before the end
+			go o.pass(l, kind.Sessions)
+		case *clusterpb.FromBackend_Resign:
+			o.mu.Lock()
+			l.resigned = true
+			o.mu.Unlock()
+			o.wakeUp()
+		}
+	}
+}
+
+// pass gives the owner's sessions to all that stand by. It waits for those that are slow, so that
+// the owner sends no faster than they take it.
+func (o *owners) pass(l *backendConn, m *clusterpb.Sessions) {
+	defer l.passing.Unlock()
+	last := o.node.ownership()
+	o.mu.Lock()
+	var others []*backendConn
+	for _, other := range o.conns {
+		if other != l && l.holds == last && m.GetNumber() == last.number && m.GetGeneration() == last.generation {
+			others = append(others, other)
+		}
+	}
+	o.mu.Unlock()
+	for _, other := range others {
+		select {
+		case other.copies <- &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Sessions{Sessions: m}}:
+		case <-other.done:
+		case <-l.done:
+			return
+		case <-time.After(other.silenceTimeout()):
+			o.detach(other)
+		}
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.sendLocked(l, &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Passed{Passed: &clusterpb.SessionsPassed{}}})
+}

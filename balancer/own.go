@@ -1,0 +1,187 @@
+package balancer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/fleet"
+	"github.com/onelease/onelease/internal/leaseplan"
+	"github.com/onelease/onelease/internal/rtt"
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+// A Balancer has two planners: plan.go for stock routers, and a fleet.Fleet for Onelease routers. Both
+// use the one issuer and its clock. In a cluster the first frontend or backend to attach decides which
+// one works. The Fleet calls back into the Balancer, so it is never called with mu held.
+
+// ErrMixedRouters means that the Destination is on the other kind of router.
+var ErrMixedRouters = errors.New("a LeaseSet lists one kind of router only")
+
+// commitTimeout bounds the commit of a LeaseSet that visitors may be waiting for.
+const commitTimeout = 2 * time.Second
+
+// Fleet returns the planner for Onelease routers, for the packages of this module. It fails with
+// ledger.ErrNotLeader and ErrMixedRouters.
+func (b *Balancer) Fleet() (*fleet.Fleet, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if own := b.own.Load(); own != nil {
+		return own, nil
+	}
+	if !b.leading {
+		return nil, ledger.ErrNotLeader
+	}
+	for name, f := range b.cfg.Store.State().Frontends {
+		if f.Destination == b.hash && f.Roles != (ledger.Roles{}) { // one without roles records a drain
+			return nil, fmt.Errorf("frontend %s is on a stock router, and %w: attach with --frontend, or stop such frontends and remove them with \"onelease cluster remove\"", name, ErrMixedRouters)
+		}
+	}
+	b.startFleetLocked()
+	return b.own.Load(), nil
+}
+
+func (b *Balancer) startFleetLocked() {
+	configured := b.cfg.Policy // the default number of tunnels differs from that of stock routers
+	if b.policyOf != nil {
+		configured = configured.with(*b.policyOf)
+	}
+	c := fleet.Config{
+		Sign: b.issueDraft, Now: b.date, Clock: b.noteRouterClock, Wake: b.wake, Drained: b.drained, Removed: b.removed,
+		Key:     func(router string) [32]byte { return fleet.PoolKey(b.cfg.Keys, router, !b.cfg.OwnRouters) },
+		Tunnels: configured.Tunnels, Hops: configured.Hops, Leases: b.policy.Leases, ListAll: b.policy.Leases == 0 || b.cfg.ListAll,
+		SelectHops: b.policy.SelectHops, Gateways: b.policy.Gateways, TakeoverTime: b.policy.TakeoverTime,
+		Survey: b.cfg.LookEvery > 0, Log: b.log,
+	}
+	if b.cfg.OwnRouters {
+		c.Program = b.issued().Epoch
+	}
+	b.routerClocks = map[string]time.Duration{}
+	b.own.Store(fleet.New(c))
+	b.wake()
+}
+
+func (b *Balancer) closeFleetLocked() {
+	if own := b.own.Swap(nil); own != nil {
+		own.Close()
+	}
+	b.routerClocks = nil
+}
+
+// claimForStock ends a Fleet that has no working router, so that a stock frontend can attach.
+func (b *Balancer) claimForStock() error {
+	if own := b.own.Load(); b.cfg.OwnRouters || own != nil && slices.ContainsFunc(own.Status().GetFrontends(), (*controlpb.FrontendStatus).GetAttached) {
+		return status.Errorf(codes.FailedPrecondition, "the Destination is on Onelease routers, and %v: stop their frontends and backends first", ErrMixedRouters)
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.policy.SelectHops {
+		return status.Error(codes.FailedPrecondition, ErrSelectHops.Error())
+	}
+	b.closeFleetLocked()
+	return nil
+}
+
+func (b *Balancer) removed(frontend string) bool {
+	return slices.ContainsFunc(b.revocations().GetNodes(), func(r *controlpb.Revocation) bool {
+		return r.GetRole() == RoleFrontend && r.GetName() == frontend
+	})
+}
+
+// serveOwn serves the frontend of an Onelease router. Nothing of it is replicated, so earlier balancers
+// can stay in the cluster.
+func (b *Balancer) serveOwn(stream attachStream, hello *controlpb.Hello) error {
+	own, err := b.Fleet()
+	if err != nil {
+		return status.Error(codes.FailedPrecondition, err.Error())
+	}
+	s, roundTrip := newControlStream(), time.Duration(hello.GetRoundTripMs())*time.Millisecond
+	b.mu.Lock()
+	grace := rtt.Reconnect(b.policy.ReattachTime, roundTrip)
+	s.send(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Welcome{Welcome: &controlpb.Welcome{
+		Term: b.issued().LastTerm, Destination: b.cfg.Keys.Destination.Bytes(), Generation: b.generation,
+	}}})
+	b.mu.Unlock()
+	router, err := own.AttachRouter(hello.GetName(), grace, func(m *controlpb.ToRouter) {
+		select {
+		case s.out <- &controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Router{Router: m}}:
+		case <-stream.Context().Done():
+		}
+	})
+	if err != nil {
+		return status.Error(codes.FailedPrecondition, err.Error())
+	}
+	defer router.Detach()
+	go func() {
+		<-router.Done()
+		s.close()
+	}()
+	b.log.Info("frontend attached", "frontend", hello.GetName())
+	defer b.log.Info("frontend detached", "frontend", hello.GetName())
+	return b.serve(stream, hello, s, func(m *controlpb.FrontendMessage) error {
+		if m.GetRouter() == nil {
+			return nil
+		}
+		return router.Handle(m.GetRouter())
+	})
+}
+
+// Countersign signs the leases, keys and flags that a backend of the first release has chosen itself. It
+// fails with ledger.ErrAhead while that backend asks too often.
+func (b *Balancer) Countersign(ctx context.Context, draft *i2p.LeaseSet2) (*leaseplan.Signed, error) {
+	if _, err := b.Fleet(); err != nil {
+		return nil, err
+	}
+	issued, now := b.issued(), b.date()
+	if _, next := issued.Next(now); time.Unix(int64(next), 0).Sub(now) > MaxAhead && !issued.NeedsRewind(now) {
+		return nil, ledger.ErrAhead
+	}
+	return b.issueDraft(ctx, draft)
+}
+
+// issueDraft issues the one LeaseSet of a Destination on Onelease routers.
+func (b *Balancer) issueDraft(ctx context.Context, draft *i2p.LeaseSet2) (*leaseplan.Signed, error) {
+	b.issuing.Lock()
+	defer b.issuing.Unlock()
+	now, pending := b.cfg.Now(), []pendingLeaseSet{{draft: draft, leases: draft.Leases, life: i2p.MaxLeaseSetLife}}
+	if err := b.rewind(ctx, now); err != nil {
+		return nil, err
+	}
+	if draft.Flags&i2p.FlagUnpublished == 0 && !b.Retired() {
+		b.retirePredecessor(ctx, pending, now)
+	}
+	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
+	defer cancel()
+	made, err := b.issue(ctx, pending, now)
+	if err != nil {
+		return nil, err
+	}
+	m := made[0].install
+	return &leaseplan.Signed{LeaseSet2: made[0].leaseSet, Bytes: m.LeaseSet, Generation: m.Generation, Term: m.Term, Seq: m.Seq}, nil
+}
+
+// commitOwnDrain records a drain as a frontend without roles. A balancer of the first release would take
+// that for a stock router and stop signing, so in a cluster it needs version 3.
+func (b *Balancer) commitOwnDrain(ctx context.Context, name string, on bool) error {
+	if b.drained(name) == on {
+		return nil
+	}
+	command := ledger.RemoveFrontend(name)
+	if on {
+		if command = ledger.PutFrontend(name, b.hash, ledger.Roles{}); !b.cfg.OwnRouters {
+			command.Version = 3
+		}
+	}
+	_, err := b.apply(ctx, command)
+	if err == nil {
+		b.log.Info("drain", "frontend", name, "on", on)
+	}
+	return err
+}

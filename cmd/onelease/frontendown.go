@@ -1,0 +1,75 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"path/filepath"
+
+	"github.com/onelease/onelease/frontend"
+	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/i2p/router/link"
+	"github.com/onelease/onelease/internal/app/routers"
+	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/strict"
+)
+
+// ownRouter returns the Onelease router that --router names, and whether it names one.
+func (f *frontendFile) ownRouter() (upd.OwnRouter, bool) {
+	r, own := upd.ParseOwnRouter(routers.Inside + "=" + f.Router)
+	r.Addresses, r.Bandwidth, r.Network = f.Addresses, f.Bandwidth, f.Network
+	return r, own
+}
+
+// checkKind refuses the settings that the kind of router does not have.
+func (f *frontendFile) checkKind() error {
+	r, own := f.ownRouter()
+	embedded := own && r.Access == ""
+	for _, setting := range []struct {
+		key          string
+		set, applies bool
+	}{
+		{"router-user", f.RouterUser != "", !own}, {"router-password-file", f.RouterPasswordFile != "", !own},
+		{"member", f.Member, !own}, {"publisher", f.Publisher, !own}, {"refuge", f.Refuge, !own}, {"guests", f.Guests != "", !own},
+		{"dont-publish", f.DontPublish != string(frontend.Normal), !own},
+		{"advertise", f.Advertise != "", own}, {"allow-shorter-tunnels", f.AllowShorterTunnels, own},
+		{"address", len(f.Addresses) > 0, embedded}, {"bandwidth", f.Bandwidth != 0, embedded}, {"network", f.Network != "", embedded},
+	} {
+		if setting.set && !setting.applies {
+			return strict.At(fmt.Errorf("--%s does not apply to --router %s: leave it out", setting.key, f.Router), setting.key)
+		}
+	}
+	if !own {
+		return f.checkRouter()
+	}
+	if len(f.SAM) == 0 {
+		return strict.At(errors.New("--sam is not set: give the host:port at which backends reach this frontend"), "sam")
+	}
+	address := cmp.Or(f.Advertise, f.SAM[0])
+	if host, _, err := net.SplitHostPort(address); err != nil || host == "" || net.ParseIP(host).IsUnspecified() {
+		return strict.At(fmt.Errorf("backends cannot connect to %q: give this machine's host:port with --sam or --advertise", address), "advertise")
+	}
+	return r.Check()
+}
+
+// openOwnRouter starts an embedded router, or prepares the connection to one.
+func (f *frontendFile) openOwnRouter(cfg *frontend.Config) (io.Closer, error) {
+	r, _ := f.ownRouter()
+	opened, err := r.Open()
+	if err != nil {
+		return nil, err
+	}
+	own := &frontend.OwnConfig{Address: cmp.Or(f.Advertise, cfg.SAM[0].Addr().String()), AllowShorterTunnels: f.AllowShorterTunnels}
+	cfg.Router, cfg.Hybrid = frontend.RouterConfig{Own: own}, nil
+	if opened.Own.Dial != nil {
+		own.Link = link.Share(opened.Own.Dial)
+		return own.Link, nil
+	}
+	config := opened.Own.Config
+	config.Dir, config.Log = filepath.Join(f.Dir, "router"), cfg.Logger
+	own.Embedded, err = router.Start(context.Background(), config)
+	return own.Embedded, err
+}

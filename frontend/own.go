@@ -1,0 +1,103 @@
+package frontend
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/accept"
+	"github.com/onelease/onelease/internal/connlimit"
+	"github.com/onelease/onelease/internal/driver"
+	"github.com/onelease/onelease/internal/sealed"
+)
+
+// OwnConfig describes an Onelease router. Its frontend passes packets on still encrypted, to the one
+// backend that the leader has made the owner, and never gets a key that decrypts them.
+//
+// Set Embedded to a running *router.Router, or Link to link.Share(access.Dial), and Address to the
+// host:port at which backends reach Config.SAM.
+type OwnConfig = driver.Config
+
+var errSealed = errors.New("its packets are encrypted, and only the owning backend can use them")
+
+// Driver returns the part that runs an Onelease router, or nil. It is for the packages of this module.
+func (f *Frontend) Driver() *driver.Driver { return f.own }
+
+// hosted reports whether the owner runs this frontend, and relays the leader's messages.
+func (c *Config) hosted() bool { return c.Router.Own != nil && len(c.Control.Balancers) == 0 }
+
+func checkOwn(c *Config) error {
+	r, own := &c.Router, c.Router.Own
+	switch {
+	case r.Addr != "" || r.Dial != nil || r.TLS != nil || r.User != "" || r.Password != "" || r.SAM != nil || c.Refuge:
+		return errors.New("Router.Own is set together with settings of a stock router: choose one")
+	case (own.Embedded == nil) == (own.Link == nil):
+		return errors.New("Router.Own needs either Embedded or Link")
+	case c.hosted() && (len(c.SAM) > 0 || own.Address != ""):
+		return errors.New("Control.Balancers is empty: name at least one balancer")
+	case !c.hosted() && (len(c.SAM) == 0 || own.Address == "" || c.SAMTLS == nil || c.BackendName == nil):
+		return errors.New("Router.Own needs its Address, SAM, SAMTLS and BackendName: the owner connects by TLS, also on the loopback")
+	}
+	c.Member, c.Publisher = true, true
+	return own.CheckTunnels()
+}
+
+// acceptToken refuses a LeaseSet that is older than the newest one seen.
+func (f *Frontend) acceptToken(generation, term, seq uint64) error {
+	token := fencingToken{generation, term, seq}
+	f.leases.mu.Lock()
+	defer f.leases.mu.Unlock()
+	if token == f.leases.highest || seq == 0 && f.cfg.hosted() { // a leader of the first release sends none
+		return nil
+	}
+	return f.leases.raiseTokenLocked(token)
+}
+
+const tlsTimeout = 10 * time.Second
+
+// serveSealed serves a TLS listener until ctx is canceled.
+func (f *Frontend) serveSealed(ctx context.Context, ln net.Listener) error {
+	strangers := new(connlimit.Limiter)
+	return accept.Each(ctx, accept.Patient(ln, f.log), "accept backends", func(ctx context.Context, conn net.Conn) {
+		defer conn.Close()
+		strangers.Add(conn)
+		handshake, cancel := context.WithTimeout(ctx, tlsTimeout)
+		err := conn.(*tls.Conn).HandshakeContext(handshake)
+		cancel()
+		strangers.Remove(conn)
+		var backend string
+		if err == nil {
+			backend, err = f.cfg.backendName(conn)
+		}
+		if err == nil {
+			err = sealed.Serve(ctx, conn, func(ctx context.Context, fence []byte, sink sealed.Sink) (func(), error) {
+				return f.own.Attach(ctx, backend, fence, sink)
+			})
+		}
+		f.log.Debug("a backend's connection was closed", "backend", backend, "err", err)
+	})
+}
+
+func (f *Frontend) describeOwn(s *Status) {
+	own := f.own.Status()
+	s.Mode, s.Quirk, s.Owner = ModeOwnRouter, "", own.Owner
+	s.RouterUp, s.Draining, s.Pool = own.Err == nil, own.Draining, append([]i2p.Lease(nil), own.Leases...)
+	s.PacketsIn, s.PacketsOut, s.Dropped = own.In, own.Out, own.Dropped
+	if own.Err != nil {
+		s.RouterError = fmt.Sprint(own.Err)
+	}
+	if own.Owned {
+		s.Backends = 1
+	}
+	if f.cfg.hosted() && own.Attached {
+		s.Balancer = "local"
+	}
+	if ls := own.LeaseSet; ls != nil {
+		s.Serving, s.Expires = s.RouterUp && own.Owned, time.Unix(ls.GetExpires(), 0)
+		s.Generation, s.Term, s.Seq = own.Generation, ls.GetTerm(), ls.GetSeq()
+	}
+}

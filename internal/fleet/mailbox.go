@@ -1,0 +1,47 @@
+package fleet
+
+import "sync"
+
+// A mailbox delivers messages in order, without blocking the sender, so that the Fleet can send with
+// its lock held to a receiver that calls back. It has a goroutine only while messages wait: a process
+// may have thousands of Fleets.
+type mailbox[M any] struct {
+	deliver func(M)
+
+	mu      sync.Mutex
+	queue   []M
+	running bool
+}
+
+// maxQueued is far more than a leader sends before it drops a silent receiver.
+const maxQueued = 1 << 14
+
+// post reports whether there was room for m.
+func (b *mailbox[M]) post(m M) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if len(b.queue) >= maxQueued {
+		return false
+	}
+	b.queue = append(b.queue, m)
+	if !b.running {
+		b.running = true
+		go b.drain()
+	}
+	return true
+}
+
+func (b *mailbox[M]) drain() {
+	for {
+		b.mu.Lock()
+		batch := b.queue
+		b.queue, b.running = nil, len(batch) > 0
+		b.mu.Unlock()
+		if len(batch) == 0 {
+			return
+		}
+		for _, m := range batch {
+			b.deliver(m)
+		}
+	}
+}

@@ -1,0 +1,126 @@
+// Package renew keeps the certificate and the balancers' addresses in a node's directory current. Unlike
+// balancer/cluster it does not link Raft, so programs that embed a backend can use it.
+package renew
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/status"
+
+	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/internal/dialer"
+	"github.com/onelease/onelease/internal/nodedir"
+	"github.com/onelease/onelease/internal/pki"
+)
+
+// requestTimeout bounds a request to one balancer, so that the others are asked too.
+const requestTimeout = 5 * time.Second
+
+// A Node is a member of a cluster other than a balancer.
+type Node struct {
+	Dir         string
+	Credentials *pki.Reloader
+	Balancers   []string
+	// Dial, if set, replaces TCP.
+	Dial func(ctx context.Context, addr string) (net.Conn, error)
+}
+
+// Upkeep renews the certificate if that is due, and stores the balancers' addresses for the next start.
+func (n Node) Upkeep(ctx context.Context) error {
+	err := Certificate(n.Dir, n.Credentials, func(csr []byte) (cert []byte, err error) {
+		err = n.ask(ctx, func(ctx context.Context, c clusterpb.ClusterClient) error {
+			reply, err := c.Renew(ctx, &clusterpb.RenewRequest{Request: csr})
+			cert = reply.GetCertificates()
+			return err
+		})
+		return cert, err
+	})
+	return errors.Join(err, n.updateAddresses(ctx))
+}
+
+func (n Node) updateAddresses(ctx context.Context) error {
+	var members *clusterpb.MembersReply
+	err := n.ask(ctx, func(ctx context.Context, c clusterpb.ClusterClient) error {
+		reply, err := c.Members(ctx, &clusterpb.MembersRequest{})
+		if members = cmp.Or(reply, members); err == nil && reply.GetLeaderAddress() == "" {
+			return dialer.ErrNoLeader // another balancer may know better
+		}
+		return err
+	})
+	if members == nil {
+		return err
+	}
+	var addrs []string
+	for _, m := range members.GetMembers() {
+		addrs = append(addrs, m.GetAddress())
+	}
+	info, err := nodedir.Read(n.Dir)
+	if err != nil || len(addrs) == 0 || slices.Equal(addrs, info.Balancers) {
+		return err
+	}
+	info.Balancers = addrs
+	return info.Write(n.Dir)
+}
+
+// ask sends a request to one balancer after the other, until it succeeds.
+func (n Node) ask(ctx context.Context, request func(context.Context, clusterpb.ClusterClient) error) error {
+	var errs []error
+	for _, addr := range n.Balancers {
+		conn, err := dialer.Dialer{Dial: n.Dial, TLS: pki.ClientTLS(n.Credentials, pki.Balancer, "")}.Connect(addr)
+		if err == nil {
+			ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+			err = request(ctx, clusterpb.NewClusterClient(conn))
+			cancel()
+			conn.Close()
+		}
+		if err == nil {
+			return nil
+		}
+		errs = append(errs, fmt.Errorf("balancer %s: %s", addr, status.Convert(err).Message()))
+	}
+	return errors.Join(errs...)
+}
+
+// Hourly calls renew now and every hour, until ctx is canceled.
+func Hourly(ctx context.Context, log *slog.Logger, renew func() error) {
+	ticker := time.NewTicker(time.Hour)
+	defer ticker.Stop()
+	for {
+		if err := renew(); err != nil && ctx.Err() == nil {
+			log.Warn("certificate not renewed, trying again in an hour", "error", err)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		}
+	}
+}
+
+// Certificate renews a node's certificate if a third of its life is left.
+func Certificate(dir string, creds *pki.Reloader, sign func(csr []byte) ([]byte, error)) error {
+	c := creds.Credentials()
+	if time.Until(c.Expires()) > pki.DefaultLife/3 {
+		return nil
+	}
+	csr, err := pki.CSR(c.Key(), c.Identity().Role, c.Identity().Name)
+	if err != nil {
+		return err
+	}
+	cert, err := sign(csr)
+	if err != nil {
+		return err
+	}
+	next, err := pki.NewCredentials(c.Key(), cert, c.CAPEM())
+	if err != nil {
+		return err
+	}
+	return errors.Join(next.Replace(dir), creds.Reload())
+}

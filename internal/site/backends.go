@@ -1,0 +1,210 @@
+package site
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/onelease/onelease/backend"
+)
+
+// errRemoteBackend says that a backend of a Cluster needs a certificate of its own.
+var errRemoteBackend = fmt.Errorf("%w: one more backend in the Node of a Cluster: invite it, and Start another Node with its directory", ErrConfig)
+
+// A worker is a backend that runs. kill closes its connections.
+type worker struct {
+	host   *backend.Host
+	ctx    context.Context
+	stop   context.CancelCauseFunc
+	served chan struct{} // closed when its service has ended
+
+	mu     sync.Mutex
+	killed bool
+	conns  map[string]net.Conn // the last to each frontend
+}
+
+// startBackends starts Spec.Backends.
+func (s *Site) startBackends() error {
+	config := &s.spec.Backend
+	config.Logger = cmp.Or(config.Logger, s.log)
+	if keys := s.spec.Keys; keys != nil {
+		if config.Destination = keys.Destination; config.Credentials == nil {
+			config.Signer, config.Offline = keys, keys.Offline
+		}
+	}
+	var returned atomic.Int32
+	for _, b := range s.spec.Backends {
+		err := s.startBackend(b, func() {
+			if int(returned.Add(1)) == len(s.spec.Backends) {
+				close(s.served)
+			}
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// startBackend runs a backend until it is killed or the Site stops, and then calls returned.
+func (s *Site) startBackend(b Backend, returned func()) error {
+	old := s.worker(b.Name)
+	if old != nil && old.isKilled() {
+		<-old.served
+	}
+	w := &worker{served: make(chan struct{}), conns: map[string]net.Conn{}}
+	w.ctx, w.stop = context.WithCancelCause(context.Background())
+	var err error
+	if w.host, err = backend.NewHost(w.config(s.spec.Backend, b)); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.workers[b.Name] != old || old != nil && !old.isKilled() {
+		return fmt.Errorf("%w: a backend of the name %q runs", ErrConfig, b.Name)
+	}
+	s.workers[b.Name] = w
+	if s.host == nil {
+		s.host = w.host
+	}
+	go func() {
+		defer close(w.served)
+		defer returned()
+		if b.Service == nil {
+			s.note("backend", w.host.Run(w.ctx))
+		} else {
+			s.note("backend", backend.Run(w.ctx, w.host, b.Service))
+		}
+	}()
+	return nil
+}
+
+// Host returns the host of the first backend.
+func (s *Site) Host() *backend.Host { return s.host }
+
+// config is that of b, whose connections w can cut.
+func (w *worker) config(common backend.Config, b Backend) backend.Config {
+	cfg := common
+	cfg.Name, cfg.Weight, cfg.Standby = b.Name, b.Weight, b.Standby
+	cfg.Frontends = nil
+	for _, f := range common.Frontends {
+		dial, name := f.Dial, cmp.Or(f.Name, f.Addr)
+		f.Dial = func(ctx context.Context) (net.Conn, error) { return w.dial(ctx, name, dial) }
+		cfg.Frontends = append(cfg.Frontends, f)
+	}
+	return cfg
+}
+
+// AddBackend starts one more backend, beside Config.Backends or one that was killed.
+// Not with a Cluster.
+func (s *Site) AddBackend(b Backend) error {
+	if s.member != nil {
+		return errRemoteBackend
+	}
+	if b.Name == "" || b.Service == nil {
+		return fmt.Errorf("%w: a Backend without a Name or a Service", ErrConfig)
+	}
+	return s.startBackend(b, func() {})
+}
+
+// Backend is the host of one of Config.Backends or AddBackend, to ask for its Stats
+// or to Drain it; nil if there is none of that name.
+func (s *Site) Backend(name string) *backend.Host {
+	if w := s.worker(name); w != nil {
+		return w.host
+	}
+	return nil
+}
+
+func (s *Site) worker(name string) *worker {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.workers[name]
+}
+
+// KillBackend ends one as kill -9 would: its connections are cut before it can say
+// anything. It does not wait for its service, and does nothing if there is none.
+func (s *Site) KillBackend(name string) {
+	if w := s.worker(name); w != nil {
+		w.kill()
+		w.stop(nil)
+	}
+}
+
+func (w *worker) dial(ctx context.Context, frontend string, dial func(context.Context) (net.Conn, error)) (net.Conn, error) {
+	conn, err := dial(ctx)
+	if err != nil {
+		return nil, err
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.killed {
+		conn.Close()
+		return nil, errKilled
+	}
+	w.conns[frontend] = conn
+	return conn, nil
+}
+
+var errKilled = errors.New("the backend was killed")
+
+func (w *worker) kill() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.killed = true
+	for _, conn := range w.conns {
+		conn.Close()
+	}
+}
+
+func (w *worker) isKilled() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.killed
+}
+
+// ErrPatience says that the service went on after it was told to end. Its streams are
+// cut; it is left running.
+var ErrPatience = errors.New("it still ran when Config.Patience was over")
+
+const (
+	// defaultPatience is Spec.Patience if that is 0.
+	defaultPatience = 45 * time.Second
+	// flushTimeout is reserved from it for what the services have written last.
+	flushTimeout = 15 * time.Second
+)
+
+// ending tells services how long they may take if Config.Patience was set to more than the
+// default, which applies when no limit is set.
+func (s *Site) ending() error {
+	if s.spec.Patience <= defaultPatience {
+		return nil
+	}
+	return &backend.Ending{Limit: s.spec.Patience - flushTimeout}
+}
+
+// stopBackends tells all services to end, and waits for as long as they may take.
+func (s *Site) stopBackends(cause error) {
+	s.mu.Lock()
+	workers := maps.Clone(s.workers)
+	s.mu.Unlock()
+	for _, w := range workers {
+		w.stop(cause)
+	}
+	timer := time.NewTimer(cmp.Or(s.spec.Patience, defaultPatience))
+	defer timer.Stop()
+	for _, w := range workers {
+		select {
+		case <-w.served:
+		case <-timer.C:
+			s.note("service", ErrPatience)
+			return
+		}
+	}
+}

@@ -1,0 +1,158 @@
+package site
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"sync"
+
+	"google.golang.org/grpc"
+
+	"github.com/onelease/onelease/balancer"
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/frontend"
+	"github.com/onelease/onelease/internal/dialer"
+	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/internal/nearrpc"
+	"github.com/onelease/onelease/internal/pki"
+)
+
+// startControl connects the Site to its balancers, or starts one.
+func (s *Site) startControl() (err error) {
+	spec := &s.spec
+	switch {
+	case spec.Cluster != nil:
+		return s.joinCluster()
+	case spec.Balancers == nil && len(spec.Frontends) == 0:
+		err = s.startBalancer()
+	}
+	if err == nil {
+		s.log.Info("the Destination is", "b32", spec.Keys.Destination.Base32())
+	}
+	return err
+}
+
+func (s *Site) startBalancer() error {
+	for _, step := range []func() error{s.openStore, s.takeKey} {
+		if err := step(); err != nil {
+			return err
+		}
+	}
+	spec := &s.spec
+	config := spec.Balancer
+	config.Keys, config.Store, config.Logger = spec.Keys, s.store, s.log
+	for _, r := range spec.Routers {
+		config.Expect += count(r.Member)
+	}
+	if spec.Replaces != nil {
+		config.Predecessor = spec.Replaces.Retire
+	}
+	if config.OwnRouters = spec.OwnRouters(); config.OwnRouters && spec.Dir != "" {
+		config.Policy.Leases = cmp.Or(config.Policy.Leases, defaultLeases(spec.Dir))
+		s.forgetLastDrains()
+	}
+	b, err := balancer.New(config)
+	if err == nil {
+		s.lead = startLead(b, s.note)
+	}
+	return err
+}
+
+// controlFor returns how the frontend of a stock router reaches the balancers.
+func (s *Site) controlFor(r Router) (frontend.ControlConfig, error) {
+	switch {
+	case s.lead != nil:
+		return s.lead.config(), nil
+	case s.spec.Balancers != nil:
+		ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
+		defer cancel()
+		return s.spec.Balancers.Control(ctx, r.Name)
+	}
+	m, err := s.openMember(r.Dir, pki.Frontend, r.Name)
+	if err != nil {
+		return frontend.ControlConfig{}, err
+	}
+	return frontend.ControlConfig{Balancers: m.Balancers, Dial: m.Dial, TLS: m.balancerTLS()}, nil
+}
+
+// Balancer returns the leader if it is in this process, or nil.
+func (s *Site) Balancer() *balancer.Balancer {
+	switch {
+	case s.lead != nil:
+		return s.lead.balancer
+	case s.spec.Balancers != nil:
+		return s.spec.Balancers.Balancer()
+	}
+	return nil
+}
+
+// A lead is a Balancer that runs in this process, and its control service: called
+// directly by frontends of the same process, and by gRPC over a connection in memory
+// for those of other processes. The server for those is made when the first comes.
+type lead struct {
+	balancer *balancer.Balancer
+	near     *nearrpc.Conn
+	note     func(part string, err error)
+	part
+
+	mu      sync.Mutex
+	control *memconn.Listener // nil before the first
+	server  *grpc.Server
+}
+
+// startLead runs b. note is told of parts that end by themselves.
+func startLead(b *balancer.Balancer, note func(part string, err error)) *lead {
+	l := &lead{balancer: b, note: note, near: nearrpc.New(&controlpb.Control_ServiceDesc, b.Control())}
+	l.init()
+	l.Go(func() { note("balancer", b.Run(l.ctx)) })
+	return l
+}
+
+// config is how frontends reach l: by Conn here, by Dial for one elsewhere.
+func (l *lead) config() frontend.ControlConfig {
+	return frontend.ControlConfig{Balancers: []string{"local"}, Conn: l.near, Dial: l.dial}
+}
+
+// dial connects to the control service.
+func (l *lead) dial(ctx context.Context, _ string) (net.Conn, error) {
+	control, err := l.listener()
+	if err != nil {
+		return nil, err
+	}
+	return control.Dial(ctx)
+}
+
+// take has the control service serve conn, and close it in the end.
+func (l *lead) take(ctx context.Context, conn net.Conn) error {
+	control, err := l.listener()
+	if err != nil {
+		return err
+	}
+	return control.Hand(ctx, conn)
+}
+
+func (l *lead) listener() (*memconn.Listener, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.ctx.Err() != nil {
+		return nil, net.ErrClosed
+	}
+	if l.control == nil {
+		l.control, l.server = memconn.Listen("balancer"), grpc.NewServer(dialer.ServerBuffers()...)
+		controlpb.RegisterControlServer(l.server, l.balancer.Control())
+		l.Go(func() { l.note("control service", l.server.Serve(l.control)) })
+	}
+	return l.control, nil
+}
+
+func (l *lead) end() {
+	l.near.Close()
+	l.mu.Lock()
+	l.stop() // no server is made any more
+	server := l.server
+	l.mu.Unlock()
+	if server != nil {
+		server.Stop()
+	}
+	l.part.end()
+}

@@ -1,0 +1,107 @@
+package site
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net"
+
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/frontend"
+	"github.com/onelease/onelease/internal/dialer"
+	"github.com/onelease/onelease/internal/pki"
+)
+
+// An outpost is a router's frontend for one Destination, in this process or as a guest of another.
+type outpost interface {
+	Run(ctx context.Context) error
+	DialSAM(ctx context.Context) (net.Conn, error)
+	Status() frontend.Status
+}
+
+type running struct {
+	outpost
+	part
+}
+
+// startStockRouters starts a frontend for each router, and lists all frontends for the backends.
+func (s *Site) startStockRouters() error {
+	var all []backend.Frontend
+	for _, r := range s.spec.Routers {
+		f, err := s.startFrontend(r)
+		if err != nil {
+			return err
+		}
+		if r.Member || r.Refuge {
+			all = append(all, backend.Frontend{Name: r.Name, Dial: f.DialSAM})
+		}
+	}
+	for _, f := range s.spec.Frontends {
+		if f.Dial = dialer.ToFrontend(f.Addr, nil, nil); s.member != nil {
+			f.Dial = dialer.ToFrontend(f.Addr, s.member.Dial, pki.ClientTLS(s.member.Credentials, pki.Frontend, ""))
+		}
+		all = append(all, f)
+	}
+	s.spec.Backend.Frontends = all
+	return nil
+}
+
+func (s *Site) startFrontend(r Router) (f outpost, err error) {
+	config := r.frontend()
+	config.Logger = s.log
+	switch config.Control, err = s.controlFor(r); {
+	case err != nil:
+	case s.spec.open != nil:
+		f, err = s.spec.open(config, s.lead)
+	default:
+		if config.Dir = r.Dir; !r.Embedded {
+			config.Hybrid = config.Router.HybridTest(s.log)
+		}
+		f, err = frontend.New(config)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("router %s: %w", r.Name, err)
+	}
+	s.runFrontend(r.Name, f)
+	return f, nil
+}
+
+func (s *Site) runFrontend(name string, f outpost) {
+	r := &running{outpost: f}
+	r.init()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.frontends[name] = r
+	r.Go(func() { s.note("frontend "+name, f.Run(r.ctx)) })
+}
+
+func (s *Site) running() map[string]*running {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return maps.Clone(s.frontends)
+}
+
+// Frontend returns the frontend of a router, or nil.
+func (s *Site) Frontend(name string) (f *frontend.Frontend) {
+	if r := s.running()[name]; r != nil {
+		f, _ = r.outpost.(*frontend.Frontend)
+	}
+	return f
+}
+
+// KillFrontend stops one frontend, and waits for it.
+func (s *Site) KillFrontend(name string) {
+	if r := s.running()[name]; r != nil {
+		r.end()
+	}
+}
+
+func (s *Site) stopFrontends() {
+	all := s.running()
+	for _, r := range all {
+		r.stop()
+	}
+	for _, r := range all {
+		r.Wait()
+	}
+}

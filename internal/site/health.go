@@ -1,0 +1,126 @@
+package site
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/i2p/router/link"
+	"github.com/onelease/onelease/internal/fleet"
+	"github.com/onelease/onelease/internal/owner"
+	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/sealed"
+)
+
+// A standby must know whether it could take over, so it keeps checking that it reaches a router.
+
+var (
+	errNotProbed = errors.New("no router has answered yet")
+	errNoRouters = errors.New("the leader knows no frontend whose router is up")
+)
+
+const (
+	probeInterval = time.Second
+	probeTimeout  = 2500 * time.Millisecond
+)
+
+// health is what the backend reports to the leader.
+func (c *candidate) health() *controlpb.Health {
+	h := &controlpb.Health{RoutersError: fleet.Text(c.routersErr()), Stopping: c.site.closing.Load()}
+	if healthy := c.site.spec.Healthy; healthy != nil {
+		h.ServiceError = fleet.Text(healthy())
+	}
+	return h
+}
+
+// routersErr returns why this backend reaches no router that the leader can list, or nil.
+func (c *candidate) routersErr() error {
+	own, _ := c.current()
+	if own == nil {
+		return *c.probed.Load()
+	}
+	frontends := c.frontends()
+	return routesErr(slices.DeleteFunc(own.Routes(), func(r owner.RouteStatus) bool { return c.routers[r.Name] == nil && frontends[r.Name] == "" }))
+}
+
+// routesErr returns nil if one of the routes works.
+func routesErr(routes []owner.RouteStatus) error {
+	if len(routes) == 0 {
+		return errNoRouters
+	}
+	if slices.ContainsFunc(routes, func(r owner.RouteStatus) bool { return r.Err == nil && !r.Suspected }) {
+		return nil
+	}
+	return fmt.Errorf("no router is connected: %s: %w", routes[0].Name, cmp.Or(routes[0].Err, link.ErrSilent))
+}
+
+// frontends returns the addresses of the remote frontends whose routers are up.
+func (c *candidate) frontends() map[string]string {
+	all := map[string]string{}
+	for _, f := range c.site.Leader().GetFrontends() {
+		if f.GetUp() && f.GetAddress() != "" {
+			all[f.GetName()] = f.GetAddress()
+		}
+	}
+	return all
+}
+
+func (c *candidate) keepProbing(ctx context.Context) {
+	for last := ""; ctx.Err() == nil; retry.Sleep(ctx, probeInterval) {
+		err := errNotProbed
+		if own, _ := c.current(); own == nil {
+			last, err = c.probeAny(ctx, last)
+		}
+		c.probed.Store(&err)
+	}
+}
+
+// probeAny returns a router that answers. The preferred one has a head start, so that a large site
+// normally gets one probe.
+func (c *candidate) probeAny(ctx context.Context, preferred string) (string, error) {
+	var probes sync.WaitGroup
+	defer probes.Wait()
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	targets := c.frontends()
+	for name := range c.routers {
+		targets[name] = ""
+	}
+	results := make(chan owner.RouteStatus, len(targets))
+	for name, address := range targets {
+		probes.Go(func() {
+			if preferred != "" && name != preferred {
+				retry.Sleep(ctx, probeTimeout/3)
+			}
+			results <- owner.RouteStatus{Name: name, Err: c.probe(ctx, name, address)}
+		})
+	}
+	var failed []owner.RouteStatus
+	for range targets {
+		r := <-results
+		if r.Err == nil {
+			return r.Name, nil
+		}
+		failed = append(failed, r)
+	}
+	return "", routesErr(failed)
+}
+
+func (c *candidate) probe(ctx context.Context, name, address string) error {
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case address == "":
+		return c.routers[name].Link.Probe(ctx)
+	}
+	conn, err := c.site.member.dialSealed(ctx, name, address)
+	if err != nil {
+		return err
+	}
+	return sealed.Probe(ctx, conn)
+}

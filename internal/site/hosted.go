@@ -1,0 +1,339 @@
+package site
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/balancer"
+	"github.com/onelease/onelease/balancer/solo"
+	"github.com/onelease/onelease/frontend"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/driver"
+	"github.com/onelease/onelease/internal/likeness"
+	"github.com/onelease/onelease/internal/quietlog"
+)
+
+// A Hosted is one Destination of a Hosting: a balancer, a frontend at each of its
+// routers, and a Host.
+type Hosted struct {
+	hosting     *Hosting
+	keys        *i2p.Keys
+	hash        i2p.Hash
+	owner       string
+	options     sessionOptions
+	unpublished bool // never published
+	brought     bool // the keys are of an earlier time, maybe
+
+	// Set by Hosting.claim.
+	published  uint32   // the first LeaseSet is to be later than this
+	members    []*place // some of which may publish
+	publishers []*place
+
+	site    *Site
+	refused chan error  // room for one of each member
+	expiry  *time.Timer // nil if its keys do not expire
+
+	mu     sync.Mutex // held while parts start or stop
+	public bool       // Publish was called
+	closed bool
+}
+
+// newHosted checks o and makes a Hosted that does nothing.
+func (h *Hosting) newHosted(o Opening) (_ *Hosted, err error) {
+	d := &Hosted{hosting: h, keys: o.Keys, owner: o.Owner, brought: o.Keys != nil && !o.Fresh, site: newSite()}
+	if d.options, err = parseOptions(o.Options); err != nil {
+		return nil, err
+	}
+	d.unpublished = d.options.unpublished
+	if d.keys == nil {
+		if d.keys, err = i2p.GenerateKeys(); err != nil {
+			return nil, err
+		}
+	}
+	if offline := d.keys.Offline; offline != nil && !time.Now().Before(offline.Expires) {
+		return nil, fmt.Errorf("%w: the permission of the transient key ended at %s: make a new one", ErrConfig, offline.Expires.UTC().Format(time.RFC3339))
+	}
+	if _, err := d.keys.Sign(nil); err != nil {
+		return nil, err
+	}
+	d.hash = d.keys.Destination.Hash()
+	return d, nil
+}
+
+// Host has the Destination's streams and datagrams.
+func (d *Hosted) Host() *backend.Host { return d.site.Host() }
+
+// LeaseSetOptions are those of its LeaseSets, which Opening.Options asked for.
+func (d *Hosted) LeaseSetOptions() i2p.Mapping { return maps.Clone(d.options.leaseSet) }
+
+// Keys are the Destination's.
+func (d *Hosted) Keys() *i2p.Keys { return d.keys }
+
+// Publish has the LeaseSet published from now on: somebody is to find the Destination.
+// It does not wait: it takes as long as a router needs for two tunnels. It does
+// nothing for one that publishes, is closed, or whose Options say that it never does.
+func (d *Hosted) Publish() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.publishLocked()
+}
+
+func (d *Hosted) publishLocked() {
+	if d.public || d.closed || d.unpublished {
+		return
+	}
+	d.public = true
+	d.site.Publish()
+	for _, p := range d.publishers {
+		if _, err := d.site.startFrontend(p.roles()); err != nil {
+			d.site.fail(err)
+		}
+	}
+}
+
+// Done is closed when the Destination is served no more: it was closed, or a part
+// of it has failed, and it is time to Close it.
+func (d *Hosted) Done() <-chan struct{} { return d.site.done }
+
+// Close ends the Destination's streams, takes it off the routers, and waits for
+// that: a second, if a router does not answer. The error is that of a part that had failed
+// before.
+func (d *Hosted) Close() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if s := d.site; !d.closed {
+		if d.closed = true; d.expiry != nil {
+			d.expiry.Stop()
+		}
+		_ = s.Close() // the error is Err
+		if s.store != nil {
+			d.published = s.store.State().Destination(d.hash).LastPublished
+		}
+		if s.sessions != nil {
+			d.hosting.drops.remove(s.sessions.endpoint)
+		}
+		d.hosting.forget(d, d.published)
+		s.fail(net.ErrClosed)
+	}
+	if err := d.site.Err(); !errors.Is(err, net.ErrClosed) {
+		return err
+	}
+	return nil
+}
+
+// start starts all parts, unless Hosting.Close was faster.
+func (d *Hosted) start(o Opening) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.closed {
+		return net.ErrClosed
+	}
+	d.refused = make(chan error, len(d.members))
+	spec, err := d.spec(o)
+	if err == nil {
+		err = d.site.start(spec)
+	}
+	if d.site.sessions != nil {
+		d.hosting.drops.add(d.site.sessions.endpoint)
+	}
+	if err != nil {
+		return err
+	}
+	if o.Publish {
+		d.publishLocked()
+	}
+	if offline := d.keys.Offline; offline != nil {
+		d.expiry = time.AfterFunc(time.Until(offline.Expires), func() { d.site.note("keys", errExpired) })
+	}
+	return nil
+}
+
+// errExpired ends a Destination that nothing can sign for any more.
+var errExpired = errors.New("the permission of the transient key has ended: open the Destination with a newer one")
+
+// spec gives the Destination a key epoch of its own: remotes that know the
+// Destination from before would else go on with sessions that its routers have not.
+//
+// The LeaseSets of one that only dials say that nobody publishes them. Keys that were brought
+// may be published elsewhere, or have been until just now.
+func (d *Hosted) spec(o Opening) (Spec, error) {
+	h, now, published := d.hosting, time.Now(), d.published
+	if d.brought {
+		published = max(published, publishedBefore(h.began, now))
+	}
+	spec := Spec{
+		Keys: d.keys, Unpublished: true, AllowShorterTunnels: h.cfg.AllowShorterTunnels, Logger: quietlog.New(h.cfg.Logger),
+		Backend: o.Backend, Backends: []Backend{{Name: o.Backend.Name, Weight: o.Backend.Weight, Standby: o.Backend.Standby}},
+		Balancer: balancer.Config{
+			Policy: h.cfg.Policy, LeaseSet: d.options.leaseSet, EncryptionTypes: d.options.encryption,
+			Unpublished: d.unpublished || !o.Publish && !d.brought,
+		},
+		store: solo.Memory(d.hash, published, uint64(now.UnixMilli())), links: h.links, open: d.openFrontend,
+	}
+	b := &spec.Balancer
+	spec.Backend.Neighbors, spec.Backend.Frontends = &h.neighbors, nil
+	if h.links == nil {
+		for _, p := range d.members {
+			spec.Routers = append(spec.Routers, p.roles())
+		}
+		b.Session = d.options.divide(&b.Policy, len(spec.Routers))
+		return spec, nil
+	}
+	// The first release listed a lease of each router. Keys from before, and clients that ask for fewer
+	// tunnels than there are routers, keep that.
+	quantity, _ := strconv.Atoi(d.options.session["inbound.quantity"]) // it was checked
+	b.ListAll, b.Policy.Leases = b.Policy.Leases == 0 && (d.brought || quantity > 0), cmp.Or(quantity, b.Policy.Leases, likeness.Tunnels)
+	spec.Routers, b.Session = h.cfg.Routers, d.options.divide(&b.Policy, len(h.cfg.Routers))
+	for _, r := range spec.Routers {
+		config := spec.Driver(r.Own)
+		if err := config.CheckTunnels(); err != nil {
+			return spec, fmt.Errorf("%w: %w", ErrOption, err)
+		}
+		if _, raised := config.Spec(0, 0); raised {
+			h.warnShorter.Do(func() { h.cfg.Logger.Warn(driver.ShorterTunnelsWarning) })
+		}
+	}
+	return spec, nil
+}
+
+// roles returns the router with the roles that it has for this Destination.
+func (p *place) roles() Router {
+	r := p.router.Router
+	r.Member, r.Publisher = p.member, p.publisher
+	return r
+}
+
+func (d *Hosted) openFrontend(cfg frontend.Config, lead *lead) (outpost, error) {
+	if cfg.Member {
+		var once sync.Once
+		cfg.Refused = func(err error) { once.Do(func() { d.refused <- err }) }
+	}
+	routers := d.hosting.routers
+	return routers[slices.IndexFunc(routers, func(r *sharedRouter) bool { return r.Name == cfg.Name })].open(cfg, lead)
+}
+
+// awaitReady waits for the first router, or until all have refused.
+func (d *Hosted) awaitReady(ctx context.Context) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() {
+		var refusals []error
+		for range d.site.spec.Routers {
+			select {
+			case err := <-d.refused:
+				refusals = append(refusals, err)
+			case <-d.Done():
+				cancel(net.ErrClosed)
+				return
+			case <-ctx.Done():
+				return
+			}
+		}
+		cancel(d.refusal(refusals))
+	}()
+	wait := d.Host().WaitReady
+	if d.site.sessions != nil {
+		wait = d.site.sessions.endpoint.Ready
+	}
+	err := wait(ctx)
+	if err == nil {
+		return nil
+	}
+	for _, f := range d.site.Status().Frontends {
+		if f.RouterError != "" {
+			err = fmt.Errorf("%w; router %s: %s", err, f.Name, f.RouterError)
+		}
+	}
+	return err
+}
+
+// refusal is the error when all have refused.
+func (d *Hosted) refusal(refusals []error) error {
+	err := fmt.Errorf("%w: %w", ErrRefused, errors.Join(refusals...))
+	if d.keys.Offline != nil {
+		err = fmt.Errorf("%w; its keys are offline-signed, which i2pd does not take by I2CP: use the Destination's own keys, or routers of Java I2P", err)
+	}
+	return err
+}
+
+// AwaitPublished waits, after Publish, until a router that publishes has the LeaseSet, or
+// fails with ctx or net.ErrClosed. The netDB has it a moment later. It returns at
+// once for a Destination that is never published.
+func (d *Hosted) AwaitPublished(ctx context.Context) error {
+	tick := time.NewTicker(publishedTick)
+	defer tick.Stop()
+	for !d.unpublished && !d.atPublisher() {
+		select {
+		case <-tick.C:
+		case <-d.Done():
+			return net.ErrClosed
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}
+
+// publishedTick is how often frontends are asked: they tell nobody by themselves.
+const publishedTick = 50 * time.Millisecond
+
+// atPublisher says whether a router that publishes has the LeaseSet.
+func (d *Hosted) atPublisher() bool {
+	if own := d.site.OwnRouters(); own != nil {
+		return !own.LeaseSet.Found.IsZero()
+	}
+	for _, f := range d.site.running() {
+		if s := f.Status(); s.Publisher && s.Serving {
+			return true
+		}
+	}
+	return false
+}
+
+// past is what `published` was at last of Destinations that were closed, in seconds
+// since 1970: of each for as long as anybody may hold its LeaseSet. It must rise, also
+// if a Destination is opened again (balancer/DESIGN.md, "Dates rise over all LeaseSets").
+type past map[i2p.Hash]uint32
+
+// pruneOver is at which numbers of them those that are over are looked for.
+const pruneOver = 1024
+
+func (p past) last(hash i2p.Hash) uint32 { return p[hash] }
+
+// note remembers one, and forgets those that have run out.
+func (p past) note(hash i2p.Hash, published uint32, now time.Time) {
+	if published > p[hash] {
+		p[hash] = published
+	}
+	if len(p)%pruneOver != 0 {
+		return
+	}
+	for hash, published := range p {
+		if time.Unix(int64(published), 0).Add(i2p.MaxLeaseSetLife).Before(now) {
+			delete(p, hash)
+		}
+	}
+}
+
+// lastRun is how far `published` may be ahead of the clock when a program ends: a LeaseSet
+// that can wait is at most balancer.MaxAhead ahead, and an urgent one some seconds more.
+const lastRun = balancer.MaxAhead + 10*time.Second
+
+// publishedBefore is what the first LeaseSet of keys that were brought must be later
+// than. This program may have run before with the same keys, and ended just before
+// this Hosting began, with `published` ahead of the clock.
+func publishedBefore(began, now time.Time) uint32 {
+	if until := began.Add(lastRun); now.Before(until) {
+		return uint32(until.Unix())
+	}
+	return 0
+}

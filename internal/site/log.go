@@ -1,0 +1,56 @@
+package site
+
+import (
+	"context"
+	"log/slog"
+	"math"
+	"sync/atomic"
+)
+
+// A logHandler is of all parts of a Node. While that closes, its parts lose one another: that
+// is as planned, and no warning.
+type logHandler struct {
+	slog.Handler
+	least   slog.Level
+	closing *atomic.Bool
+}
+
+// newLog is a logger that passes all on to log, or warnings and errors to slog.Default if log
+// is nil.
+func newLog(log *slog.Logger, closing *atomic.Bool) *slog.Logger {
+	if log == nil {
+		return slog.New(logHandler{slog.Default().Handler(), slog.LevelWarn, closing})
+	}
+	return slog.New(logHandler{log.Handler(), math.MinInt, closing})
+}
+
+func (h logHandler) level(l slog.Level) slog.Level {
+	if l < slog.LevelError && h.closing.Load() {
+		return min(l, slog.LevelInfo)
+	}
+	return l
+}
+
+// Enabled implements slog.Handler.
+func (h logHandler) Enabled(ctx context.Context, l slog.Level) bool {
+	l = h.level(l)
+	return l >= h.least && h.Handler.Enabled(ctx, l)
+}
+
+// Handle implements slog.Handler.
+func (h logHandler) Handle(ctx context.Context, r slog.Record) error {
+	r.Level = h.level(r.Level)
+	return h.Handler.Handle(ctx, r)
+}
+
+// WithAttrs implements slog.Handler.
+func (h logHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	h.Handler = h.Handler.WithAttrs(attrs)
+	return h
+}
+
+// WithGroup implements slog.Handler.
+func (h logHandler) WithGroup(name string) slog.Handler {
+	h.Handler = h.Handler.WithGroup(name)
+	return h
+}

@@ -1,0 +1,84 @@
+package site
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+
+	"github.com/onelease/onelease/backend/delegate"
+	"github.com/onelease/onelease/internal/dialer"
+	"github.com/onelease/onelease/internal/nodedir"
+	"github.com/onelease/onelease/internal/pki"
+	"github.com/onelease/onelease/internal/renew"
+)
+
+// A member is a node of a Cluster, from the directory that "onelease cluster join" made.
+type member struct {
+	renew.Node
+	info     nodedir.Info
+	delegate *delegate.Client // of a backend
+}
+
+// openMember reads the directory of a node in that role, of that name or any, and keeps its certificate
+// renewed.
+func (s *Site) openMember(dir string, role pki.Role, name string) (*member, error) {
+	info, err := nodedir.Read(dir)
+	if err != nil {
+		return nil, err
+	}
+	if info.Role != string(role) || name != "" && info.Name != name {
+		return nil, fmt.Errorf("%w: %s is the directory of %s %q, not of %s %q", ErrConfig, dir, info.Role, info.Name, role, name)
+	}
+	m := &member{info: info, Node: renew.Node{Dir: dir, Balancers: s.spec.Cluster.Balancers, Dial: s.spec.Cluster.Dial}}
+	if len(m.Balancers) == 0 {
+		m.Balancers = info.Balancers
+	}
+	if m.Credentials, err = pki.NewReloader(dir); err != nil {
+		return nil, err
+	}
+	ctx := s.upkeep.ctx
+	s.upkeep.Go(func() {
+		renew.Hourly(ctx, s.log, func() error { return errors.Join(m.Credentials.Reload(), m.Upkeep(ctx)) })
+	})
+	return m, nil
+}
+
+// joinCluster has the backend sign with a key that the leader delegates.
+func (s *Site) joinCluster() (err error) {
+	if s.member, err = s.openMember(s.spec.Cluster.Dir, pki.Backend, ""); err != nil {
+		return fmt.Errorf("backend: %w", err)
+	}
+	m, config := s.member, &s.spec.Backend
+	if config.Destination, err = m.info.ParseDestination(); err != nil {
+		return fmt.Errorf("%s: %w", m.Dir, err)
+	}
+	m.delegate, err = delegate.New(delegate.Config{
+		Name: m.info.Name, Balancers: m.Balancers, Dial: m.Dial, TLS: m.balancerTLS(), Destination: config.Destination, AcceptKeys: true, Logger: s.log,
+	})
+	if err != nil {
+		return err
+	}
+	if config.Credentials = m.delegate; !s.spec.OwnRouters() {
+		s.spec.Backends[0].Name = m.info.Name // frontends compare it with the certificate
+	}
+	s.upkeep.Go(func() { s.note("permission to sign", m.delegate.Run(s.upkeep.ctx)) })
+	return nil
+}
+
+func (m *member) balancerTLS() *tls.Config { return pki.ClientTLS(m.Credentials, pki.Balancer, "") }
+
+// dialSealed connects to a frontend that the leader has named. It uses TLS even on the loopback, because
+// the address comes from that frontend and not from the operator.
+func (m *member) dialSealed(ctx context.Context, name, address string) (net.Conn, error) {
+	return dialer.Secure(ctx, address, m.Dial, pki.ClientTLS(m.Credentials, pki.Frontend, name))
+}
+
+// ReloadCertificate reads the backend's certificate again, if it has one.
+func (s *Site) ReloadCertificate() error {
+	if s.member == nil {
+		return nil
+	}
+	return s.member.Credentials.Reload()
+}

@@ -1,0 +1,149 @@
+package site
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/onelease/onelease/backend/ownership"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/ratchet"
+	"github.com/onelease/onelease/internal/fleet"
+	"github.com/onelease/onelease/internal/leaseplan"
+	"github.com/onelease/onelease/internal/owner"
+	"github.com/onelease/onelease/internal/retry"
+)
+
+// A candidate is a backend of a cluster on Onelease routers. It owns the Destination while the leader
+// has appointed it, and stands by otherwise.
+type candidate struct {
+	*sessions
+	client  *ownership.Client
+	running part
+	owning  *part // of the current ownership; only the client's callbacks use it
+
+	fallback atomic.Pointer[fleet.Fleet] // see planLocally
+	probed   atomic.Pointer[error]       // see keepProbing
+}
+
+func newCandidate(o *sessions) *candidate {
+	c, m := &candidate{sessions: o}, o.site.member
+	c.running.init()
+	c.probed.Store(&errNotProbed)
+	c.client = ownership.New(ownership.Config{
+		Name: m.info.Name, Balancers: m.Balancers, Dial: m.Dial, TLS: m.balancerTLS(), Standby: o.site.spec.Cluster.Standby,
+		Begin: c.takeOver, End: c.giveUp, Health: c.health, Logger: o.site.log,
+	})
+	return c
+}
+
+func (c *candidate) start() {
+	ctx := c.running.ctx
+	c.running.Go(func() { c.keepProbing(ctx) })
+	c.running.Go(func() {
+		if c.site.Host().WaitReady(ctx) == nil { // without a delegation it would refuse streams
+			c.client.Run(ctx)
+		}
+	})
+}
+
+func (c *candidate) takeOver(o ownership.Ownership) {
+	owning, store := &part{}, ratchet.NewCopyStore(o.Sessions)
+	owning.init()
+	c.owning = owning
+	var own *owner.Owner
+	err := c.take(ratchet.Config{Key: o.Key, Store: store, Owner: o.Number})
+	if err == nil {
+		own, err = c.begin(owner.Config{Dial: c.site.member.dialSealed, Fence: o.Fence()})
+	}
+	if err != nil {
+		c.site.note("take the Destination over", err)
+		return
+	}
+	owning.Go(func() {
+		defer store.Close()
+		c.site.note("copies of sessions", c.client.Copy(owning.ctx, o, store))
+	})
+	owning.Go(func() { c.followLeaders(owning.ctx, o, own) })
+}
+
+func (c *candidate) giveUp() {
+	c.owning.end()
+	c.end()
+	c.endpoint.Take(nil)
+}
+
+// reattachDelay is the pause before the owner attaches again to a leader whose planner was not ready.
+const reattachDelay = 50 * time.Millisecond
+
+// followLeaders attaches the owner to each leader's planner.
+func (c *candidate) followLeaders(ctx context.Context, o ownership.Ownership, own *owner.Owner) {
+	for ; ctx.Err() == nil; retry.Sleep(ctx, reattachDelay) {
+		attached, send := c.client.Attach(ctx, own.Handle)
+		if send != nil {
+			own.SetLeader(send, c.status().Unreachable == nil)
+			<-attached.Done()
+		} else if attached.Err() == nil {
+			c.planLocally(attached, o, own)
+		}
+		own.SetLeader(nil, false)
+	}
+}
+
+// planLocally runs the planner in this process while the leader is of the first release, which only
+// signs.
+func (c *candidate) planLocally(ctx context.Context, o ownership.Ownership, own *owner.Owner) {
+	wake, never := make(chan struct{}, 1), func(string) bool { return false }
+	planner := fleet.New(fleet.Config{
+		ListAll: true, Log: c.site.log,
+		Now: time.Now, Clock: func(string, int64) {}, Drained: never, Removed: never,
+		Sign: func(_ context.Context, draft *i2p.LeaseSet2) (*leaseplan.Signed, error) {
+			signed, err := c.client.Sign(draft)
+			if err != nil {
+				return nil, err
+			}
+			return leaseplan.Parse(signed)
+		},
+		Key: func(router string) [32]byte {
+			key, _ := o.Secret(fleet.PoolPurpose + router) // it fails only for another length
+			return key
+		},
+		Wake: func() {
+			select {
+			case wake <- struct{}{}:
+			default:
+			}
+		},
+	})
+	defer planner.Close()
+	c.attach(own, planner, o.Fence())
+	c.fallback.Store(planner)
+	for ctx.Err() == nil {
+		select {
+		case <-time.After(planner.Step()):
+		case <-wake:
+		case <-ctx.Done():
+		}
+	}
+}
+
+const (
+	// idleTimeout is how long the owner waits for a moment without streams before it hands the
+	// Destination over, and resignTimeout how long that may then take.
+	idleTimeout   = 5 * time.Second
+	resignTimeout = time.Second
+	idlePoll      = 20 * time.Millisecond
+)
+
+// HandOver has another backend take over, if possible while no stream is open.
+func (s *Site) HandOver() {
+	if s.sessions == nil || s.sessions.cluster == nil || !s.sessions.cluster.client.Status().Owns {
+		return
+	}
+	for deadline := time.Now().Add(idleTimeout); !s.Host().Idle() && time.Now().Before(deadline); {
+		time.Sleep(idlePoll)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), resignTimeout)
+	defer cancel()
+	s.sessions.cluster.client.Resign(ctx)
+}

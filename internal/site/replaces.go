@@ -1,0 +1,67 @@
+package site
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+// A Destination moves to other routers, also from stock ones to those of Onelease and back, by a
+// second Node that Replaces the first. No visitor notices:
+//
+//	old Node:  publishing --------Retire--> serving its visitors --they are gone--> Close
+//	new Node:       building tunnels --/--> publishing
+//
+// The published LeaseSet is of one Node only. Its key is another than that of the old one, since
+// visitors find an encrypted session by the key, and the two know nothing of each other's.
+
+// A Predecessor is a program that publishes a Destination until another one Replaces it. A *Node
+// is one; its process may be another.
+type Predecessor interface {
+	// Publishes reports whether it publishes the Destination's LeaseSets. One that has ended
+	// does not.
+	Publishes(ctx context.Context) (bool, error)
+	// Retire has it publish none from now on. The successor's next LeaseSet is to be dated
+	// published: Retire returns that, or a later date, which it then must have. It is called
+	// again before each.
+	Retire(ctx context.Context, published time.Time) (time.Time, error)
+}
+
+// Publishes reports whether no other program has replaced the Site.
+func (s *Site) Publishes() bool { return s.lead == nil || !s.lead.balancer.Retired() }
+
+// Retire is Predecessor.Retire.
+func (s *Site) Retire(published time.Time) (time.Time, error) {
+	if s.lead == nil {
+		return time.Time{}, fmt.Errorf("%w: the balancers of this Node are elsewhere, and serve others too: they cannot retire", ErrConfig)
+	}
+	date := s.lead.balancer.Retire(published)
+	for _, f := range s.running() {
+		if status := f.Status(); status.Publisher && !status.Member {
+			f.stop() // its router would publish its last LeaseSet again
+		}
+	}
+	return date, nil
+}
+
+// takeKey begins a new key epoch if another program publishes the Destination now. Visitors may
+// still have sessions with an earlier Node by the last key, which this one does not know.
+func (s *Site) takeKey() error {
+	c, store := &s.spec, s.store
+	if c.Replaces == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
+	defer cancel()
+	publishes, err := c.Replaces.Publishes(ctx)
+	if err != nil || !publishes {
+		return err
+	}
+	hash := c.Keys.Destination.Hash()
+	// The time is the same in no other directory. A standby router has the next epoch.
+	epoch := max(uint64(time.Now().Unix()), store.State().Destination(hash).Epoch+2)
+	_, err = store.Apply(ctx, ledger.SetEpoch(hash, epoch, "taken over from another program"))
+	return err
+}

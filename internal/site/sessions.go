@@ -1,0 +1,218 @@
+package site
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"github.com/onelease/onelease/frontend"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/endpoint"
+	"github.com/onelease/onelease/i2p/ratchet"
+	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/i2p/router/link"
+	"github.com/onelease/onelease/internal/driver"
+	"github.com/onelease/onelease/internal/fleet"
+	"github.com/onelease/onelease/internal/owner"
+)
+
+// sessions is what a Site has only on Onelease routers: the Endpoint that decrypts, and the owner that
+// connects it to frontends. Without a Cluster the Site is the owner for good; ownership.go has the
+// other case.
+type sessions struct {
+	site     *Site
+	endpoint *endpoint.Endpoint
+	routers  map[string]*driver.Config // those whose frontends the owner runs
+	closers  []io.Closer
+	cluster  *candidate // nil without a Cluster
+
+	mu        sync.Mutex
+	owner     *owner.Owner // nil while another backend is the owner
+	published bool
+}
+
+var errStandsBy = errors.New("another backend owns the Destination")
+
+// openSessions makes the Endpoint for the backend, and starts the embedded routers.
+func (s *Site) openSessions() error {
+	o := &sessions{site: s, routers: map[string]*driver.Config{}, published: !s.spec.Unpublished}
+	o.endpoint = endpoint.New(endpoint.Config{Log: s.log})
+	s.sessions, s.spec.Backend.Endpoint = o, o.endpoint
+	if s.member != nil {
+		o.cluster = newCandidate(o)
+	} else if err := o.resume(); err != nil {
+		return err
+	}
+	for _, r := range s.spec.Routers {
+		if err := o.openRouter(r); err != nil {
+			return fmt.Errorf("router %s: %w", r.Name, err)
+		}
+	}
+	return nil
+}
+
+// resume gives the Endpoint the sessions in Spec.Dir, so that visitors do not notice a restart.
+func (o *sessions) resume() error {
+	spec := &o.site.spec
+	epoch := o.site.store.State().Destination(spec.Keys.Destination.Hash()).Epoch // see takeKey
+	key, err := spec.Keys.EpochKey(endpoint.KeyEpoch + epoch)
+	if err != nil {
+		return err
+	}
+	if spec.Dir == "" {
+		return o.take(ratchet.Config{Key: key})
+	}
+	store, err := ratchet.NewFileStore(filepath.Join(spec.Dir, "sessions"), fleet.Derive(spec.Keys, "onelease: stored sessions, version 1"))
+	if err != nil {
+		return err
+	}
+	o.closers = append(o.closers, store)
+	if err = o.take(ratchet.Config{Key: key, Store: store}); err == nil && store.Discarded() != nil {
+		o.site.log.Warn("stored sessions are not resumed: recent visitors must start new ones", "reason", store.Discarded())
+	}
+	return err
+}
+
+func (o *sessions) take(config ratchet.Config) error {
+	// ML-KEM-512 is not implemented. The default, ML-KEM-768, replaces it.
+	if types := o.site.spec.Balancer.EncryptionTypes; types != nil && !slices.Contains(types, i2p.CryptoMLKEM512) {
+		config.Types = append(slices.Clone(types), i2p.CryptoX25519)
+	}
+	sessions, err := ratchet.New(config)
+	if err == nil {
+		o.endpoint.Take(sessions)
+	}
+	return err
+}
+
+// Driver returns the tunnel settings of an Onelease router.
+func (s *Spec) Driver(r *OwnRouter) *driver.Config {
+	return &driver.Config{
+		Length: r.Length, Tunnels: r.Tunnels, Options: s.Balancer.Session, AllowShorterTunnels: s.AllowShorterTunnels,
+		DefaultHops: s.Balancer.Policy.Hops, DefaultTunnels: s.Balancer.Policy.Tunnels,
+	}
+}
+
+func (o *sessions) openRouter(r Router) (err error) {
+	spec := &o.site.spec
+	c := spec.Driver(r.Own)
+	o.routers[r.Name] = c
+	switch c.Link = spec.links[r.Name]; {
+	case c.Link != nil:
+	case r.Own.Dial != nil:
+		c.Link = link.Share(r.Own.Dial)
+		o.closers = append(o.closers, c.Link)
+	default:
+		config := r.Own.Config
+		config.Dir, config.Log = cmp.Or(config.Dir, filepath.Join(spec.Dir, "router-"+r.Name)), cmp.Or(config.Log, o.site.log)
+		if c.Embedded, err = router.Start(context.Background(), config); err == nil {
+			o.closers = append(o.closers, c.Embedded)
+		}
+	}
+	return err
+}
+
+// serveSessions makes the Site the owner, or a candidate for that.
+func (s *Site) serveSessions() error {
+	o := s.sessions
+	if o.cluster != nil {
+		o.cluster.start()
+		return nil
+	}
+	planner, err := s.lead.balancer.Fleet()
+	if err != nil {
+		return err
+	}
+	own, err := o.begin(owner.Config{})
+	if err == nil {
+		o.attach(own, planner, nil)
+	}
+	return err
+}
+
+// attach connects the owner to a planner in this process.
+func (o *sessions) attach(own *owner.Owner, planner *fleet.Fleet, fence []byte) {
+	keys := func([]i2p.CryptoType) ([]i2p.EncryptionKey, error) { return o.endpoint.Keys(), nil }
+	own.SetLeader(planner.AttachOwner(fleet.Identity{Fence: fence, Keys: keys, Check: o.endpoint.CheckStore}, own.Handle).Handle, false)
+}
+
+// begin starts the owner and its frontends.
+func (o *sessions) begin(config owner.Config) (*owner.Owner, error) {
+	frontends := map[string]*frontend.Frontend{}
+	config.Endpoint, config.Frontends, config.Log = o.endpoint, map[string]*driver.Driver{}, o.site.log
+	for name, router := range o.routers {
+		f, err := frontend.New(frontend.Config{Name: name, Router: frontend.RouterConfig{Own: router}, Logger: o.site.log})
+		if err != nil {
+			return nil, fmt.Errorf("router %s: %w", name, err)
+		}
+		frontends[name], config.Frontends[name] = f, f.Driver()
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	config.Publish = o.published
+	o.owner = owner.New(config)
+	for name, f := range frontends {
+		o.site.runFrontend(name, f)
+	}
+	return o.owner, nil
+}
+
+// end undoes begin.
+func (o *sessions) end() {
+	o.mu.Lock()
+	own := o.owner
+	o.owner = nil
+	o.mu.Unlock()
+	if own != nil {
+		own.Close()
+		o.site.stopFrontends()
+	}
+}
+
+func (o *sessions) current() (own *owner.Owner, published bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.owner, o.published
+}
+
+func (o *sessions) publish() {
+	o.mu.Lock()
+	own := o.owner
+	o.published = true
+	o.mu.Unlock()
+	if own != nil {
+		own.Publish()
+	}
+}
+
+// drain drains a router of a cluster for as long as this backend is the owner.
+func (o *sessions) drain(name string, on bool) error {
+	own, _ := o.current()
+	if own == nil {
+		return fmt.Errorf("%w: ask there", errStandsBy)
+	}
+	err := fleet.CheckDrain(o.site.Leader(), name, on)
+	if err == nil {
+		own.Drain(name, on)
+	}
+	return err
+}
+
+func (o *sessions) close() (err error) {
+	if o == nil {
+		return nil
+	}
+	if o.cluster != nil {
+		o.cluster.running.end()
+	}
+	o.end()
+	for _, c := range slices.Backward(o.closers) {
+		err = errors.Join(err, c.Close())
+	}
+	return err
+}

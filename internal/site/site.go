@@ -1,0 +1,223 @@
+// Package site is the one place that wires frontends, a balancer and backends into a running
+// Destination, on either kind of router. Package onelease, a Hosting and the daemons translate their
+// configuration into a Spec, and a Site's Status into what they show.
+//
+//	s, err := site.Start(site.Spec{Dir: dir, Routers: routers, Backends: backends, Logger: log})
+//	defer s.Close()
+package site
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/balancer"
+	"github.com/onelease/onelease/balancer/solo"
+	"github.com/onelease/onelease/frontend"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/link"
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+// Spec describes a Site. The caller has validated it. Fields without a comment are as in onelease.Config.
+type Spec struct {
+	Keys     *i2p.Keys
+	Dir      string
+	Replaces Predecessor
+	// The Site runs a balancer of its own, from the template Balancer, unless it has Balancers, a Cluster
+	// or Frontends.
+	Balancer  balancer.Config
+	Balancers Balancers
+	Cluster   *Cluster
+
+	Routers []Router
+	// Frontends are stock routers' frontends that run elsewhere, by Name and Addr. The leader names
+	// those of Onelease routers.
+	Frontends           []backend.Frontend
+	AllowShorterTunnels bool
+	// Unpublished keeps a LeaseSet on Onelease routers out of the netDB until Publish.
+	Unpublished bool
+
+	// Backends has at least one. One without a Service only runs its Host, made from the template Backend.
+	Backends []Backend
+	Backend  backend.Config
+	// Healthy, if set, returns why the service cannot serve visitors. It must not block.
+	Healthy  func() error
+	Patience time.Duration
+	Logger   *slog.Logger
+
+	// A Hosting sets these.
+	store *solo.Store
+	links map[string]*link.Shared
+	open  func(cfg frontend.Config, lead *lead) (outpost, error)
+}
+
+// OwnRouters reports whether the Site is on Onelease routers.
+func (s *Spec) OwnRouters() bool {
+	if len(s.Routers) > 0 {
+		return s.Routers[0].Own != nil
+	}
+	return s.Cluster != nil && len(s.Frontends) == 0
+}
+
+// A Site is a running Destination. Its methods are documented at onelease.Node.
+type Site struct {
+	spec    Spec
+	log     *slog.Logger
+	closing atomic.Bool
+	once    sync.Once
+
+	store    *solo.Store // nil unless the Site has a balancer of its own
+	lead     *lead       // likewise
+	member   *member     // nil without a Cluster
+	sessions *sessions   // nil on stock routers
+	upkeep   part        // certificates and delegations
+
+	served chan struct{} // closed when the services of Spec.Backends have returned
+	done   chan struct{} // closed when failed is set
+
+	mu        sync.Mutex
+	frontends map[string]*running
+	host      *backend.Host // the first
+	workers   map[string]*worker
+	failed    error
+}
+
+// A part is a group of goroutines that stop together.
+type part struct {
+	ctx  context.Context
+	stop context.CancelFunc
+	sync.WaitGroup
+}
+
+func (p *part) init() { p.ctx, p.stop = context.WithCancel(context.Background()) }
+
+// end stops the part and waits for it.
+func (p *part) end() {
+	p.stop()
+	p.Wait()
+}
+
+// startTimeout bounds the steps of a start that wait for another part.
+const startTimeout = 30 * time.Second
+
+// Start starts all parts. Routers and balancers may still be unreachable when it returns.
+func Start(spec Spec) (*Site, error) {
+	s := newSite()
+	if err := s.start(spec); err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+	return s, nil
+}
+
+func newSite() *Site {
+	s := &Site{frontends: map[string]*running{}, workers: map[string]*worker{}, served: make(chan struct{}), done: make(chan struct{})}
+	s.upkeep.init()
+	return s
+}
+
+func (s *Site) start(spec Spec) error {
+	s.spec, s.log = spec, newLog(spec.Logger, &s.closing)
+	s.spec.Backends = slices.Clone(spec.Backends)
+	steps := []func() error{s.startControl, s.startStockRouters, s.startBackends}
+	if spec.OwnRouters() {
+		steps = []func() error{s.startControl, s.openSessions, s.startBackends, s.serveSessions}
+	}
+	for _, step := range steps {
+		if err := step(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// note records the first error of a part that stopped by itself.
+func (s *Site) note(part string, err error) {
+	if err != nil && !errors.Is(err, context.Canceled) {
+		s.log.Error("part ended", "what", part, "error", err)
+		s.fail(fmt.Errorf("%s: %w", part, err))
+	}
+}
+
+func (s *Site) fail(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.failed == nil {
+		s.failed = err
+		close(s.done)
+	}
+}
+
+// Err returns the first error that stopped a part, or nil.
+func (s *Site) Err() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.failed
+}
+
+// Done is closed when a part has failed.
+func (s *Site) Done() <-chan struct{} { return s.done }
+
+// Served is closed when all services have returned.
+func (s *Site) Served() <-chan struct{} { return s.served }
+
+// Logger returns the logger of all parts.
+func (s *Site) Logger() *slog.Logger { return s.log }
+
+// Publish ends Spec.Unpublished.
+func (s *Site) Publish() {
+	if s.sessions != nil {
+		s.sessions.publish()
+	}
+}
+
+// Drain takes a router out of service, or puts it back.
+func (s *Site) Drain(name string, on bool) error {
+	if b := s.Balancer(); b != nil {
+		return b.Drain(name, on)
+	}
+	err := fmt.Errorf("%w: ask the cluster, with \"onelease cluster drain\"", ledger.ErrNotLeader)
+	if s.sessions != nil {
+		err = s.sessions.drain(name, on)
+	}
+	if err != nil {
+		return fmt.Errorf("drain %s: %w", name, err)
+	}
+	return nil
+}
+
+// Close is Stop with the time that Spec.Patience leaves to the services.
+func (s *Site) Close() error { return s.Stop(s.ending()) }
+
+// Stop stops all parts, and returns Err. cause is that of the services' contexts: nil or a
+// *backend.Ending. Backends stop first, so that their last packets have a way out, then the frontends,
+// then the balancer that these report to.
+func (s *Site) Stop(cause error) error {
+	s.once.Do(func() {
+		s.Leave()
+		s.stopBackends(cause)
+		s.note("routers", s.sessions.close())
+		s.stopFrontends()
+		s.upkeep.end()
+		if s.lead != nil {
+			s.lead.end()
+		}
+		if s.store != nil {
+			s.note("balancers", s.store.Close())
+		}
+	})
+	return s.Err()
+}
+
+// Leave begins a stop: the backend hands the Destination over, and never becomes its owner again.
+func (s *Site) Leave() {
+	if !s.closing.Swap(true) {
+		s.HandOver()
+	}
+}

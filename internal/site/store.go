@@ -1,0 +1,97 @@
+package site
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/onelease/onelease/balancer/solo"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/likeness"
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+// openStore opens the balancer's state, and reads or makes the keys while no other program has the
+// directory.
+func (s *Site) openStore() (err error) {
+	spec := &s.spec
+	if spec.Dir == "" {
+		if spec.Keys == nil {
+			if spec.Keys, err = i2p.GenerateKeys(); err != nil {
+				return err
+			}
+		}
+		if s.store = spec.store; s.store == nil {
+			s.store = solo.Memory(spec.Keys.Destination.Hash(), 0, 0)
+		}
+		return nil
+	}
+	if s.store, err = solo.Open(spec.Dir); err != nil {
+		return err
+	}
+	fresh := len(s.store.State().Destinations) == 0
+	if spec.Keys == nil {
+		spec.Keys, err = keptKeys(spec.Dir, fresh)
+	}
+	if err == nil && fresh && spec.OwnRouters() {
+		err = os.WriteFile(filepath.Join(spec.Dir, fiveLeasesFile), nil, 0o600)
+	}
+	return err
+}
+
+// fiveLeasesFile marks a site that lists five leases by default, however many routers it has. One that
+// the first release made lists a lease of each router, and a change would show in the netDB. The mark is
+// not in the balancer's state, so that the first release can still read that.
+const fiveLeasesFile = "five-leases"
+
+func defaultLeases(dir string) int {
+	if _, err := os.Stat(filepath.Join(dir, fiveLeasesFile)); err != nil {
+		return 0
+	}
+	return likeness.Tunnels
+}
+
+// forgetLastDrains puts the routers back if all that are still configured were drained.
+func (s *Site) forgetLastDrains() {
+	for _, r := range s.spec.Routers {
+		if f, known := s.store.State().Frontends[r.Name]; !known || f.Roles != (ledger.Roles{}) {
+			return
+		}
+	}
+	for _, r := range s.spec.Routers {
+		if _, err := s.store.Apply(context.Background(), ledger.RemoveFrontend(r.Name)); err != nil {
+			s.log.Warn("an old drain is not forgotten", "router", r.Name, "error", err)
+		}
+	}
+}
+
+// KeysFile is what a Node without Config.Keys keeps them in, in Config.Dir: a key file as
+// i2p.ReadKeyFile reads it.
+const KeysFile = "destination.dat"
+
+// ErrKeysLost says that Config.Dir has the state of a Destination and not its keys, and that
+// none were given. It is an ErrConfig.
+var ErrKeysLost = fmt.Errorf("%w: the state of a Destination is there, and not its keys", ErrConfig)
+
+// keptKeys are those in dir. They are made if there are none and dir is fresh. If it
+// has the state of a Destination, whose keys were given before, or are lost, a new
+// one would be another address, which nobody knows.
+func keptKeys(dir string, fresh bool) (*i2p.Keys, error) {
+	path := filepath.Join(dir, KeysFile)
+	keys, err := i2p.ReadKeyFile(path)
+	switch {
+	case err == nil:
+		return keys, i2p.CheckKeyFile(path)
+	case !errors.Is(err, fs.ErrNotExist):
+		return nil, err
+	case !fresh:
+		return nil, fmt.Errorf("%w: %s has no %s: set Keys, put the file back, or use another Dir for a new Destination", ErrKeysLost, dir, KeysFile)
+	}
+	if keys, err = i2p.GenerateKeys(); err != nil {
+		return nil, err
+	}
+	return keys, i2p.WriteKeyFile(path, keys, i2p.KeyBinary)
+}
