@@ -41,7 +41,7 @@ test: ## The quick tests; needs only Go
 LONG := $(addprefix ./,test/cluster cmd/onelease test/node backend/plugin raftstate balancer/cluster internal/app/demo i2p/simnet \
 	test/samconform test/sambridge plugins/sambridge test/docs test/embedmodule backend)
 # Simulations are limited by the processor, so they run without the race detector.
-SIMULATIONS := ./test/simulated ./test/observer ./test/overload
+SIMULATIONS := ./test/faults ./test/simulated ./test/observer ./test/overload
 
 .PHONY: test-race tests
 test-race: ## Quick and long tests with the race detector; needs a C compiler, and root for some
@@ -51,6 +51,10 @@ tests: test-race
 .PHONY: test-long
 test-long: ## Hours of a simulated network, and overload, on a virtual clock
 	$(PROGRAM) go test -vet=off -timeout 25m $(TESTFLAGS) $(SIMULATIONS)
+
+.PHONY: soak-faults
+soak-faults: ## 200 seeds of faults in a whole cluster, on a virtual clock
+	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 3h -v -run '^TestSoakFaults$$' ./test/faults
 
 .PHONY: lint
 lint: vet staticcheck ## Vet and staticcheck on both modules, and shellcheck, which must be installed

@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/i2p/router/privatenet"
+	"github.com/onelease/onelease/internal/clustertest"
 	"github.com/onelease/onelease/internal/memconn"
 )
 
@@ -138,7 +139,7 @@ func start(t *testing.T) (*onelease.Node, *router.Router, *onelease.Hosting) {
 	ctx, cancel := context.WithCancel(context.Background())
 	t.Cleanup(cancel)
 	log := slog.New(slog.DiscardHandler)
-	network, err := privatenet.Start(ctx, privatenet.Config{Dir: t.TempDir(), Routers: 12, Sockets: new(sockets)})
+	network, err := privatenet.Start(ctx, privatenet.Config{Dir: t.TempDir(), Routers: 12, Sockets: new(clustertest.Sockets)})
 	check(t, err)
 	t.Cleanup(func() { network.Close() })
 	config := network.Config("site", router.Config{Share: -1, Bandwidth: bandwidth})

@@ -1,4 +1,4 @@
-package overload
+package clustertest
 
 import (
 	"bytes"
@@ -16,16 +16,16 @@ import (
 // latency is the one-way delay between any two routers.
 const latency = 20 * time.Millisecond
 
-// sockets connects routers in memory, with latency and backpressure.
-type sockets struct{ listeners sync.Map }
+// Sockets connects routers in memory, with latency and backpressure.
+type Sockets struct{ listeners sync.Map }
 
-func (s *sockets) Listen(at netip.AddrPort) (net.Listener, error) {
+func (s *Sockets) Listen(at netip.AddrPort) (net.Listener, error) {
 	ln := memconn.Listen(at.String())
 	s.listeners.Store(at, ln)
 	return ln, nil
 }
 
-func (s *sockets) Dial(ctx context.Context, from netip.Addr, to netip.AddrPort) (net.Conn, error) {
+func (s *Sockets) Dial(ctx context.Context, from netip.Addr, to netip.AddrPort) (net.Conn, error) {
 	ln, ok := s.listeners.Load(to)
 	if !ok {
 		return nil, syscall.ECONNREFUSED
@@ -35,13 +35,18 @@ func (s *sockets) Dial(ctx context.Context, from netip.Addr, to netip.AddrPort) 
 	if err := ln.(*memconn.Listener).Hand(ctx, addressed{server, netip.AddrPortFrom(from, 1)}); err != nil {
 		return nil, err
 	}
-	go relay(near, far)
-	go relay(far, near)
+	go relay(near, far, latency, nil)
+	go relay(far, near, latency, nil)
 	return addressed{client, to}, nil
 }
 
-// relay copies with a delay, and closes both connections at the end.
-func relay(from, to net.Conn) {
+// relay copies with a delay, stalls while passes returns false, and closes both connections at the end.
+func relay(from, to net.Conn, latency time.Duration, passes func() bool) {
+	stall := func() {
+		for passes != nil && !passes() {
+			time.Sleep(retransmitInterval)
+		}
+	}
 	type segment struct {
 		due  time.Time
 		data []byte
@@ -50,8 +55,10 @@ func relay(from, to net.Conn) {
 	defer close(inFlight)
 	go func() {
 		defer to.Close()
+		defer stall()
 		for s := range inFlight {
 			time.Sleep(time.Until(s.due))
+			stall()
 			if _, err := to.Write(s.data); err != nil {
 				from.Close()
 			}
@@ -70,4 +77,4 @@ type addressed struct {
 
 func (c addressed) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(c.remote) }
 
-var _ ntcp2.Sockets = (*sockets)(nil)
+var _ ntcp2.Sockets = (*Sockets)(nil)

@@ -1,0 +1,65 @@
+package main
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/i2p"
+	ct "github.com/onelease/onelease/internal/clustertest"
+)
+
+// A cluster that is started by commands sends every message of proposal 140, on a router with an access
+// file and an embedded one.
+func TestProposal140(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs a network and a cluster")
+	}
+	t.Parallel()
+	network, file := ct.NewLoopbackNetwork(t)
+	r, s := network.NewRouter(), newSite(t)
+	set := try(t, "", append([]string{"cluster", "policy", "set", "--select-hops", "--leases", "4"}, s.access("b1")...)...)
+	if set.code != 0 || !strings.Contains(set.said, "rules out a downgrade") {
+		t.Fatalf("policy set: %+v", set)
+	}
+	s.join("frontend", "a")
+	s.join("frontend", "b")
+	s.join("backend", "web")
+	a := start(t, "frontend", "--dir", s.of("a"), "--sam", "127.0.0.1:0", "--router", r.AccessFile(t))
+	start(t, "backend", "--dir", s.of("web"), "--builtin", "site", "--set", `site.root="`+page(t, "hello")+`"`)
+	ct.Await(t, "the backend", func() bool { return try(t, "", "status", "--dir", s.of("web")).code == 0 })
+	visitor, dest := ct.Must(network.NewHosting().Open(t.Context(), onelease.Opening{})), ct.Must(i2p.ReadKeyFile(s.keys)).Destination
+	visit := func() {
+		t.Helper()
+		if got, err := ct.Get(visitor.Host(), dest, time.Minute); got != "hello" || err != nil {
+			t.Fatalf("got page %q, %v", got, err)
+		}
+	}
+	visit()
+	for _, message := range []string{
+		"Create Session", "Session Status", "Get Fast Tier", "Peer List", "Create Tunnel", "Tunnel Status",
+		"Get Tunnel Pool", "Tunnel List", "Publish LeaseSet", "Send Packet", "Send Status", "Packet Received",
+	} {
+		ct.Await(t, message, func() bool { return r.Seen(message) })
+	}
+
+	start(t, "frontend", "--dir", s.of("b"), "--sam", "127.0.0.1:0", "--router", "own", "--network", file)
+	ct.Await(t, "the drain", func() bool { return try(t, "", "drain", "a", "--dir", s.of("b1"), "--wait").code == 0 })
+	a.end()
+	s.cluster("remove", "a", "--role", "frontend")
+	visit()
+}
+
+func TestFrontendSettingsOfAnotherKind(t *testing.T) {
+	t.Parallel()
+	for flags, want := range map[string]string{
+		"--router a.access":                                 "--sam is not set",
+		"--router a.access --sam 0.0.0.0:7670":              "--advertise",
+		"--router a.access --sam 127.0.0.1:1 --refuge":      "--refuge does not apply",
+		"--router a.access --sam 127.0.0.1:1 --bandwidth 9": "--bandwidth does not apply",
+		"--advertise 10.0.0.1:7670":                         "--advertise does not apply",
+	} {
+		fails(t, 2, []string{want}, "", append([]string{"frontend", "--dir", t.TempDir()}, strings.Fields(flags)...)...)
+	}
+}

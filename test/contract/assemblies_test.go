@@ -1,0 +1,163 @@
+package contract
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/balancer"
+	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/samd"
+	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/watch"
+	ct "github.com/onelease/onelease/internal/clustertest"
+	"github.com/onelease/onelease/internal/pki"
+	"github.com/onelease/onelease/internal/strict"
+)
+
+// A deployment is a running site with the settings of the contract. A field is nil if its assembly has no
+// such setting or command.
+type deployment struct {
+	dest i2p.Destination
+	// routers returns whether each router is up, as an operator sees it.
+	routers func() map[string]bool
+	// listed returns how many leases of a router the status shows as listed.
+	listed  func(router string) uint32
+	drain   func(router string, on bool) error
+	resolve func(name string) error
+	node    backend.Node
+	// options are those that the LeaseSet must have, with one key.
+	options i2p.Mapping
+	// certificate is the directory of one that was due for renewal.
+	certificate string
+}
+
+func (d *deployment) watch(status func() watch.ClusterStatus) *deployment {
+	d.routers = func() map[string]bool {
+		up := map[string]bool{}
+		for _, f := range status().Frontends {
+			up[f.Name] = f.RouterUp
+		}
+		return up
+	}
+	d.listed = func(router string) (leases uint32) {
+		for _, f := range status().Frontends {
+			if f.Name == router {
+				leases = f.Listed
+			}
+		}
+		return leases
+	}
+	return d
+}
+
+func startNode(t *testing.T, config onelease.Config) (*onelease.Node, *deployment) {
+	config.Service, config.Logger, config.Patience = ct.Page(page), cmp.Or(config.Logger, ct.Quiet), time.Second
+	node := ct.Must(onelease.Start(config))
+	t.Cleanup(func() { node.Close() })
+	return node, &deployment{dest: node.Destination(), node: node, drain: node.Drain, resolve: func(name string) error {
+		_, err := node.Lookup(t.Context(), name)
+		return err
+	}}
+}
+
+func byStart(t *testing.T, k *kind) *deployment {
+	node, d := startNode(t, onelease.Config{Dir: t.TempDir(), Routers: k.routers, Policy: balancer.Policy{Hops: hops, Tunnels: tunnels, Leases: leases}})
+	return d.watch(func() watch.ClusterStatus { return watch.ClusterStatusOf(node.Status().Leader, time.Now()) })
+}
+
+// inBackground runs a daemon until the test ends.
+func inBackground(t *testing.T, run func(context.Context) error) {
+	var running sync.WaitGroup
+	running.Go(func() { _ = run(t.Context()) }) // streams may be cut, with the routers dead
+	t.Cleanup(running.Wait)
+}
+
+func byUp(t *testing.T, k *kind) *deployment {
+	root, c := t.TempDir(), upd.Default()
+	ct.Check(os.WriteFile(filepath.Join(root, "index.html"), []byte(page), 0o644))
+	c.Dir, c.Embedded, c.Hops, c.Tunnels, c.Leases, c.Logger = t.TempDir(), k.routers, hops, tunnels, leases, ct.Quiet
+	c.Services, c.DrainLimit = []daemon.Service{{Builtin: "site", Settings: strict.Table{"root": root}}}, backend.Duration(time.Second)
+	up := ct.Must(upd.Start(c))
+	inBackground(t, func(ctx context.Context) error { return up.Run(ctx, context.Background()) })
+	d := &deployment{dest: ct.Must(i2p.ReadKeyFile(c.KeptKeys())).Destination, drain: func(router string, on bool) error {
+		_, err := upd.Drain(t.Context(), up.Control(), router, !on)
+		return err
+	}}
+	return d.watch(func() watch.ClusterStatus { return ct.Must(upd.Ask(t.Context(), up.Control())).Balancer })
+}
+
+// byCluster has a leader whose clock is five minutes fast. Its frontends are nodes of their own, or run
+// in the backend's process.
+func byCluster(separate bool) func(*testing.T, *kind) *deployment {
+	return func(t *testing.T, k *kind) *deployment {
+		c := ct.New(t, 1, nil)
+		c.SetClock("b1", 5*time.Minute)
+		policy := &clusterpb.Policy{Hops: hops, Tunnels: tunnels, Leases: leases, HandOverKeys: true}
+		ct.Check(ct.Command(c, (*cluster.Conn).SetPolicy, &clusterpb.SetPolicyRequest{Policy: policy}))
+		dir := c.Dir(pki.Backend, "web")
+		c.ShortenCertificate(dir)
+		config := onelease.Config{Logger: c.Log, Cluster: &onelease.Cluster{Dir: dir, Dial: func(ctx context.Context, address string) (net.Conn, error) {
+			return c.LAN.Dial(ctx, "web", address)
+		}}}
+		for i, r := range k.routers {
+			if r.Dir = c.Dir(pki.Frontend, r.Name); !separate {
+				config.Routers = append(config.Routers, r)
+			} else if c.AddFrontend(r.Name, k.frontend(i)); r.Member {
+				config.Frontends = append(config.Frontends, r.Name+":7670")
+			}
+		}
+		_, d := startNode(t, config)
+		d.certificate, d.drain = dir, func(router string, on bool) error {
+			return ct.Command(c, (*cluster.Conn).Drain, &clusterpb.DrainRequest{Frontend: router, Off: !on})
+		}
+		return d.watch(func() watch.ClusterStatus { return watch.ClusterStatusOf(c.Status(), time.Now()) })
+	}
+}
+
+func bySAM(t *testing.T, k *kind) *deployment {
+	bridge := ct.Must(samd.New(samd.Config{Listen: []string{"127.0.0.1:0"}, UDP: samd.NoUDP, Embedded: k.routers, Logger: ct.Quiet}))
+	inBackground(t, bridge.Run)
+	d := &deployment{options: i2p.Mapping{"_smtp._tcp": "0 86400 25"}, routers: func() map[string]bool {
+		up := map[string]bool{}
+		for _, r := range bridge.Status().Routers {
+			up[r.Name] = r.Up
+		}
+		return up
+	}}
+	ct.Await(t, "the routers", func() bool { return d.routers()[k.routers[0].Name] && d.routers()[k.routers[1].Name] })
+	command := func(format string, args ...any) error {
+		conn := ct.Must(net.Dial("tcp", bridge.Addrs()[0]))
+		t.Cleanup(func() { conn.Close() })
+		fmt.Fprintf(conn, "HELLO VERSION\n"+format+"\n", args...)
+		replies := bufio.NewScanner(conn)
+		if !replies.Scan() || !replies.Scan() || !strings.Contains(replies.Text(), "RESULT=OK") {
+			return fmt.Errorf("reply %.200q", replies.Text())
+		}
+		return nil
+	}
+	keys := ct.Must(i2p.GenerateKeys())
+	ct.Check(command(`SESSION CREATE STYLE=STREAM ID=s DESTINATION=%s inbound.length=%d outbound.length=%[2]d outbound.quantity=%d `+
+		`i2cp.leaseSetEncType=4 i2cp.leaseSetOption.0="_smtp._tcp=0 86400 25"`, i2p.Base64.EncodeToString(keys.Bytes()), hops, 2*tunnels))
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, page) }))
+	t.Cleanup(web.Close)
+	ct.Check(command("STREAM FORWARD ID=s SILENT=true PORT=%d", web.Listener.Addr().(*net.TCPAddr).Port))
+	d.dest, d.resolve = keys.Destination, func(name string) error { return command("NAMING LOOKUP NAME=%s", name) }
+	return d
+}

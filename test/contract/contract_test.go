@@ -1,0 +1,137 @@
+// Package contract checks that settings, commands and status mean the same on both kinds of router,
+// however a site is assembled.
+package contract
+
+import (
+	"maps"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/i2p"
+	ct "github.com/onelease/onelease/internal/clustertest"
+	"github.com/onelease/onelease/internal/pki"
+)
+
+// The settings of every site. None is a default.
+const (
+	hops    = 4
+	tunnels = 4
+	leases  = 4
+	page    = "hello"
+)
+
+func TestContract(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for publications in real time")
+	}
+	var all sync.WaitGroup // t.Parallel would run only two at a time, and they mostly wait
+	defer all.Wait()
+	for kindName, newKind := range map[string]func(*testing.T) *kind{"stock": stockRouters, "own": oneleaseRouters(t)} {
+		for name, deploy := range map[string]func(*testing.T, *kind) *deployment{
+			"Start": byStart, "up": byUp, "cluster": byCluster(true), "backend": byCluster(false), "sam": bySAM,
+		} {
+			all.Go(func() {
+				t.Run(kindName+"/"+name, func(t *testing.T) {
+					k := newKind(t)
+					d := deploy(t, k)
+					for _, clause := range []func(*testing.T, *kind, *deployment){leaseSet, visit, lookup, keys, certificate, drain, status, tunnelSettings} {
+						clause(t, k, d)
+					}
+				})
+			})
+		}
+	}
+}
+
+// The netDB has the configured leases and options, dated by the routers' clocks.
+func leaseSet(t *testing.T, k *kind, d *deployment) {
+	var ls *i2p.LeaseSet2
+	ct.Await(t, "the LeaseSet", func() bool {
+		time.Sleep(time.Second)
+		ls = k.lookup(d.dest.Hash())
+		return ls != nil && (d.listed == nil || len(ls.Leases) == leases)
+	})
+	if ahead := time.Until(ls.Published); ahead > time.Minute {
+		t.Errorf("the LeaseSet is dated %v ahead", ahead)
+	}
+	if !maps.Equal(ls.Options, d.options) || d.options != nil && len(ls.Keys) != 1 {
+		t.Errorf("the LeaseSet has %d keys and the options %v, want %v", len(ls.Keys), ls.Options, d.options)
+	}
+}
+
+func visit(t *testing.T, k *kind, d *deployment) {
+	if got, err := ct.Get(k.visitor, d.dest, 2*time.Minute); got != page || err != nil {
+		t.Fatalf("got page %q, %v", got, err)
+	}
+}
+
+func lookup(t *testing.T, k *kind, d *deployment) {
+	if d.resolve == nil {
+		return
+	}
+	ct.Await(t, "the visitor's address", func() bool { return d.resolve(k.visitor.Destination().Base32()) == nil })
+	if d.resolve(i2p.Hash{1}.Base32()) == nil {
+		t.Error("an unused address was found")
+	}
+}
+
+// Datagrams of protocol 17 need the Destination's own key, which a cluster hands over by policy.
+func keys(t *testing.T, _ *kind, d *deployment) {
+	if d.node == nil {
+		return
+	}
+	if _, err := d.node.ListenPacket(backend.Datagram, 7); err != nil {
+		t.Error(err)
+	}
+}
+
+func certificate(t *testing.T, _ *kind, d *deployment) {
+	if d.certificate == "" {
+		return
+	}
+	ct.Await(t, "a renewed certificate", func() bool {
+		c, err := pki.Load(d.certificate)
+		return err == nil && time.Until(c.Expires()) > pki.DefaultLife/2
+	})
+}
+
+func drain(t *testing.T, k *kind, d *deployment) {
+	if d.drain == nil {
+		return
+	}
+	first, second := k.routers[0].Name, k.routers[1].Name
+	both := func() bool { return d.listed(first) > 0 && d.listed(second) > 0 }
+	ct.Await(t, "both routers", both)
+	if err := d.drain(first, true); err != nil {
+		t.Fatal(err)
+	}
+	if d.drain(second, true) == nil || d.drain("nobody", true) == nil {
+		t.Error("the last router or an unknown one was drained")
+	}
+	ct.Await(t, "the drain", func() bool { return d.listed(first) == 0 && d.listed(second) > 0 })
+	visit(t, k, d)
+	if err := d.drain(first, false); err != nil {
+		t.Fatal(err)
+	}
+	ct.Await(t, "the end of the drain", both)
+}
+
+// A dead router stays in the status, as down.
+func status(t *testing.T, k *kind, d *deployment) {
+	want := map[string]bool{}
+	for _, r := range k.routers {
+		want[r.Name] = true
+	}
+	ct.Await(t, "all routers", func() bool { return maps.Equal(d.routers(), want) })
+	k.kill(0)
+	want[k.routers[0].Name] = false
+	ct.Await(t, "the dead router", func() bool { return maps.Equal(d.routers(), want) })
+}
+
+func tunnelSettings(t *testing.T, k *kind, d *deployment) {
+	if in, out, quantity := k.tunnels(1, d.dest.Hash()); in != hops || out != hops || quantity != tunnels {
+		t.Errorf("%d inbound hops, and %d outbound tunnels of %d hops", in, quantity, out)
+	}
+}

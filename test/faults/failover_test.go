@@ -1,0 +1,120 @@
+package faults
+
+import (
+	"testing"
+	"time"
+
+	ct "github.com/onelease/onelease/internal/clustertest"
+)
+
+// onBothPaths runs a test with two routers, reached through frontends and by access file.
+func onBothPaths(t *testing.T, test func(t *testing.T, w *world, routers []string)) {
+	t.Run("frontends", func(t *testing.T) {
+		run(t, 3, 2, 2, func(t *testing.T, w *world) { test(t, w, []string{"f1", "f2"}) })
+	})
+	t.Run("access files", func(t *testing.T) {
+		run(t, 3, 0, 0, func(t *testing.T, w *world) {
+			w.routers["r1"], w.routers["r2"] = w.network.NewRouter(), w.network.NewRouter()
+			for _, name := range []string{"w1", "w2"} {
+				w.AddBackend(name, w.WithAccess(w.routers["r1"], w.routers["r2"]))
+				w.ready(name)
+			}
+			test(t, w, []string{"r1", "r2"})
+		})
+	})
+}
+
+func (w *world) awaitOwner(name string, limit time.Duration) {
+	w.t.Helper()
+	if took := ct.Await(w.t, name+" to own the Destination", func() bool { return w.Status().GetOwner() == name }); took > limit {
+		w.t.Errorf("%s took over after %v, want at most %v", name, took, limit)
+	} else {
+		w.t.Logf("%s took over after %v", name, took)
+	}
+}
+
+func (w *world) owners() uint64 { return w.Status().GetEpoch() }
+
+// A returning visitor keeps its session when the owner hangs, and when it is killed.
+func TestOwners(t *testing.T) {
+	onBothPaths(t, func(t *testing.T, w *world, _ []string) {
+		v := w.visitor()
+		w.expect(v, "w1", 10*time.Second)
+		time.Sleep(time.Second)
+		w.LAN.Hang("w1")
+		w.expect(v, "w2", 20*time.Second)
+		w.LAN.Heal()
+		ct.Await(t, "w1 to stand by", func() bool { return w.Backends["w1"].OwnRouters().Copies > 0 })
+		w.expect(v, "w2", 10*time.Second)
+		w.Kill("w2")
+		w.expect(v, "w1", 10*time.Second)
+	})
+}
+
+func TestOwnerWithoutRouters(t *testing.T) {
+	onBothPaths(t, func(t *testing.T, w *world, routers []string) {
+		v := w.visitor()
+		w.expect(v, "w1", 10*time.Second)
+		for _, r := range routers {
+			w.LAN.Block("w1", r)
+		}
+		w.awaitOwner("w2", 10*time.Second)
+		w.expect(v, "w2", 10*time.Second)
+		time.Sleep(10 * time.Second)
+		if w.Backends["w1"].OwnRouters().Unfit == nil {
+			t.Error("a standby without routers is ready")
+		}
+
+		// Neither its recovery nor an outage of all routers moves the ownership.
+		w.LAN.Heal()
+		w.ready("w1")
+		for _, r := range routers {
+			w.LAN.Hang(r)
+		}
+		time.Sleep(8 * time.Second)
+		if w.Status().GetUnreachable() == "" || len(w.Status().GetFrontends()) != 2 {
+			t.Errorf("without routers the status is %v", w.Status())
+		}
+		w.LAN.Heal()
+		time.Sleep(30 * time.Second)
+		if w.expect(v, "w2", 10*time.Second); w.owners() != 2 {
+			t.Errorf("%d owners so far, want 2", w.owners())
+		}
+	})
+}
+
+// A leader's loss changes neither the owner nor the listed routers, and a dead one stays listed as down.
+func TestLeaderLoss(t *testing.T) {
+	run(t, 3, 3, 2, func(t *testing.T, w *world) {
+		v := w.visitor()
+		w.Kill("f3")
+		w.awaitPublished("f1:3 f2:2")
+		w.Kill(w.Leader().Name())
+		for range 30 {
+			w.expect(v, "w1", 5*time.Second)
+			if err := w.Backends["w1"].OwnRouters().Unreachable; err != nil {
+				t.Errorf("the owner is not ready: %v", err)
+			}
+			if m := w.Status().GetMerged(); m != nil && m.GetRouters() != 2 {
+				t.Errorf("the new leader lists %d routers", m.GetRouters())
+			}
+		}
+		if f := w.Router("f3"); f == nil || f.GetUp() || w.owners() != 1 {
+			t.Errorf("%d owners so far, and the dead frontend is %v", w.owners(), f)
+		}
+	})
+}
+
+// A stopping backend is not appointed again, not even by another leader and for lack of others.
+func TestStoppingBackend(t *testing.T) {
+	run(t, 3, 1, 2, func(t *testing.T, w *world) {
+		w.Backends["w1"].Leave()
+		w.awaitOwner("w2", 2*time.Second)
+		w.Kill(w.Leader().Name())
+		w.Kill("w2")
+		time.Sleep(30 * time.Second)
+		if s := w.Status(); s.GetOwner() != "" || s.GetUnreachable() == "" || len(s.GetBackends()) != 2 {
+			t.Errorf("status %v", s)
+		}
+	})
+}

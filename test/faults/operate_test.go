@@ -1,0 +1,138 @@
+package faults
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/i2p"
+	ct "github.com/onelease/onelease/internal/clustertest"
+	"github.com/onelease/onelease/internal/pki"
+)
+
+// Routers are added, drained and removed while one visitor keeps getting pages from one backend.
+func TestRoutersAtRunTime(t *testing.T) {
+	run(t, 3, 1, 1, func(t *testing.T, w *world) {
+		v := w.visitor()
+		step := func(published string, version uint32) {
+			t.Helper()
+			w.expect(v, "w1", 10*time.Second)
+			w.awaitPublished(published)
+			if got := w.Leader().Store().State().Version; got != version {
+				t.Errorf("state version %d, want %d", got, version)
+			}
+		}
+		drain := func(name string, off bool) error {
+			return ct.Command(w.Cluster, (*cluster.Conn).Drain, &clusterpb.DrainRequest{Frontend: name, Off: off})
+		}
+		step("f1:5", 2)
+		if drain("f1", false) == nil {
+			t.Error("the only router was drained")
+		}
+		w.addFrontend("f2")
+		step("f1:3 f2:2", 2)
+		if got := w.routers["f1"].Siblings(); !slices.Equal(got, []i2p.Hash{w.routers["f2"].Hash()}) {
+			t.Errorf("the siblings of f1 are %v", got)
+		}
+
+		ct.Check(drain("f1", false))
+		step("f2:5", 3)
+		w.Kill(w.Leader().Name())
+		time.Sleep(20 * time.Second)
+		step("f2:5", 3)
+		ct.Check(drain("f1", true))
+		step("f1:3 f2:2", 3)
+
+		ct.Check(w.change(clusterpb.ChangeRequest_KIND_REMOVE_FRONTEND, "f2"))
+		step("f1:5", 3)
+		if s := w.Frontends["f2"].Status(); w.Router("f2") != nil || s.Backends != 0 || s.Balancer != "" {
+			t.Errorf("a removed frontend is still connected: %+v", s)
+		}
+	})
+}
+
+// A removed owner is cut off at the frontends even if nothing replaces it. The same name can join again,
+// which is how credentials are replaced.
+func TestRemovedBackend(t *testing.T) {
+	run(t, 1, 1, 2, func(t *testing.T, w *world) {
+		v := w.visitor()
+		w.expect(v, "w1", 10*time.Second)
+		ct.Check(w.change(clusterpb.ChangeRequest_KIND_REMOVE_BACKEND, "w1"))
+		time.Sleep(time.Second)
+		w.expect(v, "w2", 10*time.Second)
+		w.Kill("w1")
+		ct.Check(os.RemoveAll(w.Dir(pki.Backend, "w1")))
+		w.AddBackend("w1", nil)
+		w.ready("w1")
+		ct.Check(w.change(clusterpb.ChangeRequest_KIND_REMOVE_BACKEND, "w2"))
+		time.Sleep(time.Second)
+		w.expect(v, "w1", 10*time.Second)
+
+		ct.Check(w.change(clusterpb.ChangeRequest_KIND_REMOVE_BACKEND, "w1"))
+		time.Sleep(time.Second)
+		if page, err := ct.Get(v.Host(), w.Keys.Destination, 20*time.Second); err == nil || w.Status().GetUnreachable() == "" {
+			t.Errorf("with all backends removed: page %q, status %q", page, w.Status().GetUnreachable())
+		}
+	})
+}
+
+// Proposal 140's example: four routers with three leases each, built by the balancer through a
+// restricted set of gateways. Without a leader the routers renew their tunnels themselves.
+func TestBalancerSelectsHops(t *testing.T) {
+	run(t, 1, 0, 0, func(t *testing.T, w *world) {
+		w.setPolicy(&clusterpb.Policy{Leases: 12, SelectHops: true, Gateways: 4, Hops: 2})
+		for i := range 4 {
+			w.addFrontend(fmt.Sprint("f", i+1))
+		}
+		w.AddBackend("w1", nil)
+		time.Sleep(11 * time.Minute) // the first routers have had larger shares
+		w.awaitPublished("f1:3 f2:3 f3:3 f4:3")
+		w.expect(w.visitor(), "w1", 10*time.Second)
+		gateways := map[i2p.Hash]bool{}
+		for _, lease := range w.network.Lookup(w.Keys.Destination.Hash()).Leases {
+			gateways[lease.Gateway] = true
+		}
+		if len(gateways) > 4 {
+			t.Errorf("%d gateways, want at most 4", len(gateways))
+		}
+		for _, f := range w.Status().GetFrontends() {
+			if f.GetBuilt() < 8 || f.GetFastPeers() == 0 || f.GetInboundTunnels() < 3 || f.GetOutboundTunnels() == 0 {
+				t.Errorf("the leader's view: %v", f)
+			}
+		}
+
+		w.Kill("b1")
+		time.Sleep(11 * time.Minute)
+		for name, f := range w.Frontends {
+			if pool := f.Status().Pool; len(pool) == 0 || time.Until(pool[0].End) <= 0 {
+				t.Errorf("without a leader %s has the leases %v", name, pool)
+			}
+		}
+		if w.Backends["w1"].OwnRouters().Unreachable == nil {
+			t.Error("the backend is ready although its LeaseSet has expired")
+		}
+		w.Revive("b1")
+		w.ready("w1")
+		w.expect(w.visitor(), "w1", 10*time.Second)
+	})
+}
+
+// With more routers than leases the listed ones stay, and another takes the place of one that dies.
+func TestSpareRouters(t *testing.T) {
+	run(t, 1, 2, 1, func(t *testing.T, w *world) {
+		w.setPolicy(&clusterpb.Policy{Leases: 2})
+		w.awaitPublished("f1:1 f2:1")
+		w.addFrontend("f0")
+		time.Sleep(time.Minute)
+		w.awaitPublished("f1:1 f2:1")
+		w.routers["f1"].Kill()
+		time.Sleep(5 * time.Second)
+		if got := w.published(); got != "f0:1 f2:1" {
+			t.Errorf("the netDB lists %q", got)
+		}
+	})
+}

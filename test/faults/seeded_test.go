@@ -1,0 +1,147 @@
+package faults
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	ct "github.com/onelease/onelease/internal/clustertest"
+)
+
+var (
+	balancers = []string{"b1", "b2", "b3"}
+	frontends = []string{"f1", "f2", "f3"}
+	backends  = []string{"w1", "w2", "w3"}
+	machines  = slices.Concat(balancers, frontends, backends)
+)
+
+// recoveryLimit allows for two hand-overs of a leader that is cut off, and a publication.
+const recoveryLimit = 2 * time.Minute
+
+func TestFaults(t *testing.T) { runSeeds(t, 3) }
+
+func TestSoakFaults(t *testing.T) {
+	if os.Getenv("ONELEASE_SOAK") == "" {
+		t.Skip("set ONELEASE_SOAK, or run make soak-faults")
+	}
+	runSeeds(t, 200)
+}
+
+// runSeeds applies rounds of random faults. A seed fixes the faults and the distances, not the order in
+// which goroutines run.
+func runSeeds(t *testing.T, seeds uint64) {
+	for seed := range seeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			run(t, 3, 3, 3, func(t *testing.T, w *world) {
+				random, regular := rand.New(rand.NewPCG(seed, 0)), w.visitor()
+				for range 3 {
+					for range 1 + random.IntN(4) {
+						w.Log.Warn("FAULT " + w.strike(random))
+						_, _ = ct.Get(regular.Host(), w.Keys.Destination, time.Duration(random.IntN(4000))*time.Millisecond)
+					}
+					if w.judge(); random.IntN(2) == 0 {
+						w.repair()
+					}
+				}
+				w.repair()
+				w.judge()
+				w.awaitPublished("f1:2 f2:2 f3:1")
+			})
+		})
+	}
+}
+
+// strike applies one fault, and describes it.
+func (w *world) strike(random *rand.Rand) string {
+	a, b := machines[random.IntN(9)], machines[random.IntN(9)]
+	if s := w.Status(); random.IntN(3) == 0 {
+		a = cmp.Or([]string{s.GetLeaderName(), s.GetOwner()}[random.IntN(2)], a)
+	}
+	switch random.IntN(6) {
+	case 0, 1:
+		w.Kill(a)
+		return "kill " + a
+	case 2:
+		w.LAN.Hang(a)
+		return "hang " + a
+	case 3:
+		w.LAN.Block(a, b)
+		return "block " + a + " to " + b
+	case 4:
+		group := [][]string{balancers, frontends, backends}[random.IntN(3)]
+		for _, other := range group {
+			w.LAN.Block(other, a)
+		}
+		return fmt.Sprint("block ", group, " to ", a)
+	}
+	name, ahead := balancers[random.IntN(3)], time.Duration(random.IntN(1200)-600)*time.Second
+	if w.Leader() == nil || w.Node(name).Store().Leader().Self {
+		return "none"
+	}
+	w.SetClock(name, ahead)
+	_ = w.change(clusterpb.ChangeRequest_KIND_TRANSFER, name) // it may be dead
+	return fmt.Sprint("clock of ", name, " ", ahead)
+}
+
+func (w *world) repair() {
+	w.Log.Warn("REPAIR")
+	w.LAN.Heal()
+	for _, name := range machines {
+		w.Revive(name)
+	}
+}
+
+// viable reports whether a quorum, a frontend and a backend can all reach each other.
+func (w *world) viable() bool {
+	for i := range 27 {
+		group, connected := []string{balancers[i%3], balancers[(i+1)%3], frontends[i/3%3], backends[i/9]}, true
+		for _, a := range group {
+			for _, b := range group {
+				connected = connected && w.Runs(a) && w.LAN.Connected(a, b)
+			}
+		}
+		if connected {
+			return true
+		}
+	}
+	return false
+}
+
+// checkPasses is what "onelease status --check" makes of the leader's status.
+func (w *world) checkPasses() bool {
+	s := w.Status()
+	return s.GetOwnRouters() && s.GetUnreachable() == ""
+}
+
+// judge waits until a new visitor is served, if that is possible, and until the status agrees.
+func (w *world) judge() {
+	w.t.Helper()
+	defer w.checkRecords()
+	start := time.Now()
+	time.Sleep(15 * time.Second)
+	for falseReady := 0; ; time.Sleep(5 * time.Second) {
+		v, before := w.visitor(), w.checkPasses()
+		_, err := ct.Get(v.Host(), w.Keys.Destination, 15*time.Second)
+		v.Close()
+		passes := w.checkPasses()
+		if before && passes && err != nil {
+			falseReady++
+		}
+		switch {
+		case falseReady > 1:
+			w.t.Fatalf("the check passes, and two visitors were not served: %v", err)
+		case err == nil && passes && !strings.Contains(w.published(), "dead"):
+			return
+		case !w.viable() && !passes: // the last LeaseSet may still serve, but cannot be renewed
+			return
+		case time.Since(start) > recoveryLimit:
+			w.t.Fatalf("no recovery: visitor: %v; check passes: %v; published: %s", err, passes, w.published())
+		}
+	}
+}

@@ -1,0 +1,56 @@
+package faults
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/link"
+	ct "github.com/onelease/onelease/internal/clustertest"
+)
+
+func lengths(tunnels []link.Tunnel) (all []int) {
+	for _, tunnel := range tunnels {
+		all = append(all, len(tunnel.Hops))
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// A new policy replaces the tunnels of one router at a time, and SAM options apply to each direction.
+func TestTunnelSettings(t *testing.T) {
+	run(t, 1, 2, 1, func(t *testing.T, w *world) {
+		v := w.visitor()
+		w.awaitPublished("f1:3 f2:2")
+		w.expect(v, "w1", 10*time.Second)
+		w.setPolicy(&clusterpb.Policy{Hops: 4})
+		for range 10 {
+			w.expect(v, "w1", 10*time.Second)
+			time.Sleep(7 * time.Second)
+		}
+		for name, r := range w.routers {
+			if in, out := r.Seize(t, 5); !slices.Equal(lengths(append(in, out...)), []int{4}) {
+				t.Errorf("%s has tunnels of %v and %v hops", name, lengths(in), lengths(out))
+			}
+		}
+
+		r := w.network.NewRouter()
+		h := ct.Must(onelease.NewHosting(onelease.HostingConfig{Routers: []onelease.Router{{Name: "a", Own: &onelease.OwnRouter{Dial: r.Dial}}}, Logger: w.Log}))
+		defer h.Close()
+		synctest.Wait()
+		if _, err := h.Open(t.Context(), onelease.Opening{Options: i2p.Mapping{"inbound.length": "0"}}); !errors.Is(err, onelease.ErrOption) {
+			t.Errorf("zero hops: %v, want ErrOption", err)
+		}
+		ct.Must(h.Open(t.Context(), onelease.Opening{Options: i2p.Mapping{
+			"inbound.length": "1", "outbound.length": "2", "outbound.lengthVariance": "1", "outbound.quantity": "16",
+		}}))
+		if in, out := r.Seize(t, 16); !slices.Equal(lengths(in), []int{1}) || !slices.Equal(lengths(out), []int{2, 3}) {
+			t.Errorf("tunnels of %v and %v hops, want 1, and 2 or 3", lengths(in), lengths(out))
+		}
+	})
+}

@@ -1,0 +1,152 @@
+// Package faults tests whole clusters on Onelease routers, on a virtual clock.
+package faults
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"hash/crc32"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/balancer"
+	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/i2p"
+	ct "github.com/onelease/onelease/internal/clustertest"
+	"github.com/onelease/onelease/internal/leaseplan"
+)
+
+// A world is a cluster whose machines are 30 to 80 ms apart, with frontends f1, f2, ... and backends w1,
+// w2, ...
+type world struct {
+	*ct.Cluster
+	t        *testing.T
+	network  *ct.Network
+	routers  map[string]*ct.Router
+	visitors *onelease.Hosting
+}
+
+func run(t *testing.T, balancers, frontends, backends int, test func(*testing.T, *world)) {
+	if testing.Short() {
+		t.Skip("simulates a cluster for minutes")
+	}
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // until all timeouts have passed
+		w := &world{t: t, network: ct.NewNetwork(t), routers: map[string]*ct.Router{}}
+		w.visitors = w.network.NewHosting()
+		w.Cluster = ct.New(t, balancers, func(a, b string) time.Duration {
+			return time.Duration(30+crc32.ChecksumIEEE([]byte(min(a, b)+max(a, b)+t.Name()))%51) * time.Millisecond
+		})
+		for i := range frontends {
+			w.addFrontend(fmt.Sprint("f", i+1))
+		}
+		for i := range backends {
+			w.AddBackend(fmt.Sprint("w", i+1), nil)
+			w.ready(fmt.Sprint("w", i+1))
+		}
+		test(t, w)
+		w.checkRecords()
+	})
+}
+
+func (w *world) addFrontend(name string) {
+	w.routers[name] = w.network.NewRouter()
+	w.AddFrontend(name, ct.OnRouter(w.routers[name]))
+}
+
+func (w *world) ready(backend string) {
+	w.t.Helper()
+	ctx, cancel := context.WithTimeout(w.t.Context(), 2*time.Minute)
+	defer cancel()
+	if err := w.Backends[backend].Ready(ctx); err != nil {
+		w.t.Fatalf("%s: %v: %+v", backend, err, w.Backends[backend].OwnRouters())
+	}
+}
+
+func (w *world) visitor() *onelease.Hosted {
+	return ct.Must(w.visitors.Open(w.t.Context(), onelease.Opening{Options: i2p.Mapping{"inbound.quantity": "2"}}))
+}
+
+// expect fetches a page, which must come from that backend within the timeout.
+func (w *world) expect(v *onelease.Hosted, backend string, timeout time.Duration) {
+	w.t.Helper()
+	if page, err := ct.Get(v.Host(), w.Keys.Destination, timeout); page != backend || err != nil {
+		w.t.Fatalf("got page %q, %v; want %q within %v", page, err, backend, timeout)
+	}
+}
+
+func (w *world) setPolicy(p *clusterpb.Policy) {
+	ct.Check(ct.Command(w.Cluster, (*cluster.Conn).SetPolicy, &clusterpb.SetPolicyRequest{Policy: p}))
+}
+
+func (w *world) change(kind clusterpb.ChangeRequest_Kind, name string) error {
+	return ct.Command(w.Cluster, (*cluster.Conn).Change, &clusterpb.ChangeRequest{Kind: kind, Id: name})
+}
+
+// published describes the netDB's LeaseSet, as in "f1:3 f2:2". Leases of no running frontend count as "dead".
+func (w *world) published() string {
+	counts := map[string]int{}
+	if ls := w.network.Lookup(w.Keys.Destination.Hash()); ls != nil {
+		for _, lease := range ls.Leases {
+			of := "dead"
+			for name, f := range w.Frontends {
+				if slices.ContainsFunc(f.Status().Pool, lease.SameTunnel) {
+					of = name
+				}
+			}
+			counts[of]++
+		}
+	}
+	return strings.Trim(strings.TrimPrefix(fmt.Sprint(counts), "map"), "[]")
+}
+
+func (w *world) awaitPublished(want string) {
+	w.t.Helper()
+	for start := time.Now(); ; time.Sleep(3 * time.Second) {
+		if got := w.published(); got == want {
+			return
+		} else if time.Since(start) > 3*time.Minute {
+			w.t.Fatalf("the netDB lists %q, want %q", got, want)
+		}
+	}
+}
+
+// checkRecords checks the invariants that show at the routers.
+func (w *world) checkRecords() {
+	w.t.Helper()
+	byDate, byTag := map[int64][]byte{}, map[[8]byte][]byte{}
+	for name, r := range w.routers {
+		published, packets := r.Recorded()
+		var last time.Time
+		for _, signed := range published {
+			ls := ct.Must(leaseplan.Parse(signed))
+			switch other := byDate[ls.Published.Unix()]; {
+			case ls.Verify() != nil || len(ls.Leases) > i2p.MaxLeases:
+				w.t.Errorf("%s published an invalid LeaseSet", name)
+			case other != nil && !bytes.Equal(other, signed):
+				w.t.Errorf("two LeaseSets are dated %v", ls.Published)
+			case ls.Published.Before(last):
+				w.t.Errorf("%s published a LeaseSet of %v after one of %v", name, ls.Published, last)
+			case time.Until(ls.Published) > balancer.MaxAhead:
+				w.t.Errorf("a LeaseSet is dated %v ahead", time.Until(ls.Published))
+			}
+			byDate[ls.Published.Unix()], last = signed, ls.Published
+		}
+		for _, packet := range packets { // a tag stands for a key and a nonce
+			if other := byTag[[8]byte(packet)]; other != nil && !bytes.Equal(other, packet) {
+				w.t.Errorf("tag %x was used twice", packet[:8])
+			}
+			if byTag[[8]byte(packet)] = packet; bytes.Contains(packet, []byte("HTTP/1.1")) {
+				w.t.Errorf("%s got plaintext", name)
+			}
+		}
+	}
+	if len(byDate) == 0 {
+		w.t.Error("no LeaseSet was published")
+	}
+}
