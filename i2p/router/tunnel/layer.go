@@ -4,6 +4,8 @@ import (
 	"crypto/aes"
 	"crypto/cipher"
 	"encoding/binary"
+
+	"github.com/onelease/onelease/internal/aescbc"
 )
 
 // A tunnel message ("Tunnel Message Specification"), in bytes: the tunnel's number
@@ -39,9 +41,14 @@ func newLayer(k *hopKeys) layer {
 	return layer{newBlock(&k.iv), cipher.NewCBCEncrypter(newBlock(&k.layer), make([]byte, aes.BlockSize)).(blockMode)}
 }
 
-// undoLayer is the opposite, for the tunnel's creator.
-func undoLayer(k *hopKeys) layer {
-	return layer{newBlock(&k.iv), cipher.NewCBCDecrypter(newBlock(&k.layer), make([]byte, aes.BlockSize)).(blockMode)}
+// An inverseLayer is the opposite, for the tunnel's creator.
+type inverseLayer struct {
+	iv   cipher.Block
+	data aescbc.Decrypter
+}
+
+func undoLayer(k *hopKeys) inverseLayer {
+	return inverseLayer{newBlock(&k.iv), aescbc.NewDecrypter(&k.layer)}
 }
 
 // encrypt adds the layer of a newLayer to message b.
@@ -53,17 +60,16 @@ func (l *layer) encrypt(b []byte) {
 	l.iv.Encrypt(iv, iv)
 }
 
-// decrypt takes it off again, by an undoLayer.
-func (l *layer) decrypt(b []byte) {
+// decrypt takes it off again.
+func (l *inverseLayer) decrypt(b []byte) {
 	iv, data := b[ivAt:dataAt], b[dataAt:messageSize]
 	l.iv.Decrypt(iv, iv)
-	l.data.SetIV(iv)
-	l.data.CryptBlocks(data, data)
+	l.data.Decrypt((*[aes.BlockSize]byte)(iv), data)
 	l.iv.Decrypt(iv, iv)
 }
 
 // layers are those of all hops of a tunnel of ours.
-type layers []layer
+type layers []inverseLayer
 
 func undoLayers(keys []hopKeys) layers {
 	ls := make(layers, len(keys))
