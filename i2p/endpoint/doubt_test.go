@@ -22,6 +22,8 @@ type lanes struct {
 	delay     time.Duration // one way
 
 	lose func(from *lane, flow uint64) bool // may be nil
+	// queue, if set, returns how long a message waits before it takes its delay.
+	queue func(from *lane, flow uint64, size int) time.Duration
 
 	lookups, stores atomic.Int32
 }
@@ -107,7 +109,16 @@ func (r *lane) Send(to i2p.Lease, flow uint64, garlic []byte) error {
 		return nil
 	}
 	if end := r.net.byTunnel[to.Tunnel]; end != nil && !r.hung.Load() && time.Now().Before(to.End) {
-		end.messages <- message{to.Tunnel, bytes.Clone(garlic), time.Now().Add(r.net.delay)}
+		var wait time.Duration
+		if r.net.queue != nil {
+			wait = r.net.queue(r, flow, len(garlic))
+		}
+		m := message{to.Tunnel, bytes.Clone(garlic), time.Now().Add(wait + r.net.delay)}
+		if wait == 0 {
+			end.messages <- m
+		} else {
+			time.AfterFunc(wait, func() { end.messages <- m })
+		}
 	}
 	return nil
 }

@@ -50,12 +50,14 @@ type path struct {
 }
 
 // Reroute has the next message to a remote take another path, because the current one loses too much.
-// It does nothing within three round trips of the last change, whose effect is not known yet.
+// It does nothing within three round trips of the last change, whose effect is not known yet, unless that
+// was only a trial.
 func (e *Endpoint) Reroute(remote i2p.Hash) {
 	if p := e.peer(remote); p != nil {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.path.failed = time.Since(p.path.changedAt) > p.timeout(minPathTimeout, 3)
+		trial := p.selection != nil && p.selection.fallback != nil
+		p.path.failed = trial || time.Since(p.path.changedAt) > p.timeout(minPathTimeout, 3)
 	}
 }
 

@@ -101,6 +101,9 @@ func (p *Peer) selectLocked(now time.Time) bool {
 		p.endpoint.trialsWon.Add(1)
 	}
 	if s.fallback != nil {
+		if s.current.saturated > 0 && 2*s.current.rate < s.fallback.rate {
+			known, s.paidUntil = true, s.paidUntil.Add(trialInterval) // a costly trial counts twice
+		}
 		return (known || s.current.rounds >= maxTrialRounds) && (p.tryPathLocked(now) || p.fallBackLocked(now))
 	}
 	if !known || s.current.rate >= fastRate || !p.tryPathLocked(now) {
@@ -128,6 +131,7 @@ func (p *Peer) fallBackLocked(now time.Time) bool {
 	if s == nil || s.fallback == nil {
 		return false
 	}
+	s.paidUntil = s.paidUntil.Add(trialInterval)
 	way := &p.path
 	way.course, s.fallback = s.fallback.course, nil
 	way.waitingSince, way.changedAt, way.failed = now, now, false

@@ -30,6 +30,7 @@ const (
 	delayNoise = 30 * time.Millisecond
 	// drainInterval is how often a standing queue is drained to measure the path without it.
 	drainInterval = 15 * time.Second
+	maxDrain      = time.Second
 	// floorPeriod is how long the shortest round trip is remembered, or twice as long.
 	floorPeriod = 30 * time.Second
 )
@@ -87,6 +88,11 @@ func newCongestion() congestion {
 // alpha is the target for the queue. A constant would be seconds on a slow path and noise on a fast one.
 func (c *congestion) alpha() float64 { return 1.5 * math.Sqrt(c.window) }
 
+// queueOf returns how many of our packets were queued on the path along with d.
+func (c *congestion) queueOf(d delivery) float64 {
+	return float64(d.flight) * float64(max(d.rtt-c.base-delayNoise, 0)) / float64(max(d.rtt, 1))
+}
+
 // onAck handles the arrival of n packets, of which d was sent last.
 func (c *congestion) onAck(now time.Duration, d delivery, n int) {
 	if d.sentAt < c.since {
@@ -95,7 +101,7 @@ func (c *congestion) onAck(now time.Duration, d delivery, n int) {
 	if d.rtt > 0 {
 		c.sample(now, d)
 	}
-	if c.queued > 0 || d.sentAt < c.cutAt {
+	if c.queued > 0 || d.sentAt < c.cutAt || c.queueOf(d) > c.alpha() {
 		return
 	}
 	growth, flight := c.growth, float64(d.flight)
@@ -103,7 +109,7 @@ func (c *congestion) onAck(now time.Duration, d delivery, n int) {
 		growth = 1
 	}
 	grown := c.window + growth*float64(n)
-	if c.growth == startGrowth {
+	if c.growth == startGrowth && c.since == 0 {
 		grown = max(grown, flight) // the path has carried the bursts of several streams
 	}
 	c.window = min(max(c.window, min(grown, 2*flight)), c.limit) // an unused window does not grow
@@ -111,7 +117,7 @@ func (c *congestion) onAck(now time.Duration, d delivery, n int) {
 
 func (c *congestion) sample(now time.Duration, d delivery) {
 	if c.base == 0 {
-		c.base, c.srtt, c.periodStart, c.drainedAt = d.rtt, d.rtt, now, now
+		c.srtt, c.periodStart, c.drainedAt, c.draining = d.rtt, now, d.sentAt, true
 	}
 	c.srtt += (d.rtt - c.srtt) / 8
 	floor := c.floor.add(now, d.rtt)
@@ -132,8 +138,7 @@ func (c *congestion) sample(now time.Duration, d delivery) {
 
 func (c *congestion) endPeriod(now time.Duration, d delivery) {
 	c.delay = max(d.rtt-c.base-delayNoise, 0)
-	flight, alpha := float64(d.flight), c.alpha()
-	queue := flight * float64(c.delay) / float64(d.rtt)
+	flight, queue, alpha := float64(d.flight), c.queueOf(d), c.alpha()
 	if queue < alpha/2 {
 		c.queued = 0
 		return
@@ -145,8 +150,8 @@ func (c *congestion) endPeriod(now time.Duration, d delivery) {
 		c.window = min(max((c.window+flight-queue+alpha)/2, min(c.window, minDelayWindow)), c.limit)
 	}
 	waited := now - c.drainedAt
-	if c.queued > 1 && c.delay < time.Second && (waited > drainInterval || queue > 1.5*alpha && waited > 4*c.srtt) {
-		c.nextSend = now + (c.delay+delayNoise)*5/4
+	if c.queued > 1 && c.delay < maxDrain && (waited > drainInterval || queue > 1.5*alpha && waited > 4*c.srtt) {
+		c.nextSend = now + min((max(c.srtt, d.rtt)-c.floor.least())*5/4, maxDrain)
 		c.drainedAt, c.draining = c.nextSend, true
 	}
 }
@@ -168,15 +173,24 @@ func (c *congestion) undoCut() {
 	c.window, c.beforeCut = min(max(c.window, c.beforeCut), c.limit), 0
 }
 
-// newPath forgets all measurements, and keeps the rate.
+// newPath forgets the measurements. It keeps floor, since the paths may share a queue.
 func (c *congestion) newPath(now time.Duration) {
-	*c = congestion{window: c.window, limit: c.limit, threshold: c.threshold, growth: startGrowth, since: now, srtt: c.srtt}
+	*c = congestion{window: c.window, limit: c.limit, threshold: c.threshold, growth: startGrowth, since: now, srtt: c.srtt, floor: c.floor}
+}
+
+// leavePath is newPath for a path that works. Its queue drains first, so that few packets are overtaken.
+func (c *congestion) leavePath(now time.Duration) {
+	pause := min(c.delay, c.base)
+	c.window = max(c.window*float64(c.base)/float64(c.base+c.delay), min(c.window, initialWindow))
+	c.newPath(now)
+	c.nextSend = now + pause
 }
 
 // restart begins slow start from a small window, up to a little less than before. It is for a
 // path that was silent for more than one timeout.
 func (c *congestion) restart(now time.Duration) {
 	c.newPath(now)
+	c.floor = windowedMin{}
 	c.threshold, c.window, c.srtt = max(c.threshold, c.window*0.7, initialWindow), minWindow, 0
 }
 
@@ -189,7 +203,7 @@ func (c *congestion) paceGrain() time.Duration {
 // onSent sets the time of the next packet, so that a window takes a little less than a round trip.
 func (c *congestion) onSent(now time.Duration) {
 	gain := 1.25
-	if c.growth == startGrowth && c.window < 4*initialWindow {
+	if c.growth == startGrowth && c.since == 0 && c.window < 4*initialWindow {
 		gain = 2
 	}
 	interval := time.Duration(float64(c.srtt) / (c.window * gain))

@@ -215,7 +215,7 @@ func (f *flow) reportLocked(now time.Duration) {
 	})
 	if chosen {
 		f.switchedAt, f.overtakenUntil, f.admitAt = now, now+2*f.srtt, 0
-		f.newPath(now)
+		f.leavePath(now)
 	} else if changed {
 		f.newPath(f.roundStart)
 	}
@@ -241,6 +241,13 @@ func (f *flow) undoLoss() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.undoCut()
+}
+
+// unproven reports whether nothing has arrived yet by a path that we chose, although g was sent by it.
+func (f *flow) unproven(g *segment) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.switchedAt != 0 && f.since == f.switchedAt && f.base == 0 && g.sentAt >= f.since
 }
 
 // silent restarts the window because st gets no acks, unless other streams do.

@@ -484,7 +484,7 @@ func (st *Stream) retransmitLocked(now time.Duration) {
 	}
 	st.pathFailedLocked()
 	st.timeoutWindow = min(st.inFlight+minWindow, maxWindow)
-	if c.backoff > 1 {
+	if c.backoff > 1 || st.sent > 0 && st.flow.unproven(st.queue.at(0)) {
 		st.restartLocked(now)
 	}
 	st.resendOldestLocked(now)

@@ -16,7 +16,7 @@ import (
 	"github.com/onelease/onelease/i2p/ratchet"
 )
 
-// A Destination has keys, sessions, and a LeaseSet that is valid for ten minutes.
+// A Destination has keys, sessions, and a LeaseSet that is valid for ten minutes. Its gateway is Hash.
 type Destination struct {
 	Keys   *i2p.Keys
 	Hash   i2p.Hash
@@ -39,7 +39,7 @@ func New(t testing.TB, config ratchet.Config, options i2p.Mapping) *Destination 
 	end := now.Add(10 * time.Minute)
 	d.leaseSet = &i2p.LeaseSet2{
 		Destination: d.Keys.Destination, Published: now, Expires: end, Options: options, Keys: d.sessions.Keys(),
-		Leases: []i2p.Lease{{Gateway: i2p.Hash{1}, Tunnel: 7, End: end}},
+		Leases: []i2p.Lease{{Gateway: d.Hash, Tunnel: 7, End: end}},
 	}
 	d.Signed, err = d.leaseSet.Sign(d.Keys)
 	d.check(err)
@@ -69,6 +69,9 @@ func (d *Destination) Seal(to *Destination, clove ratchet.Clove) []byte {
 	d.check(err)
 	return garlic
 }
+
+// Open decrypts a garlic message, and discards its contents.
+func (d *Destination) Open(garlic []byte) { d.check(d.sessions.Open(garlic, new(ratchet.Message))) }
 
 // Message returns a garlic message with a payload.
 func (d *Destination) Message(to *Destination, p payload.Payload) []byte {

@@ -1,0 +1,261 @@
+package endpoint_test
+
+import (
+	"bytes"
+	"crypto/ecdh"
+	"crypto/ed25519"
+	"crypto/mlkem"
+	"crypto/rand"
+	"errors"
+	"os"
+	"runtime"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/datagram"
+	"github.com/onelease/onelease/i2p/endpoint"
+	"github.com/onelease/onelease/i2p/payload"
+	"github.com/onelease/onelease/i2p/ratchet"
+	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/capacity"
+	"github.com/onelease/onelease/internal/sessiontest"
+)
+
+const defaultBandwidth = 256 << 10
+
+// A crowdSite has its sessions on disk, and routers without a network behind them.
+type crowdSite struct {
+	host
+	*sessiontest.Destination
+
+	mu   sync.Mutex
+	sent func(to i2p.Hash, garlic []byte, leaves time.Time)
+}
+
+// A narrowRouter has the default bandwidth.
+type narrowRouter struct {
+	sink
+	site *crowdSite
+	busy time.Time
+}
+
+func (r *narrowRouter) Capacity() (send, receive int) { return defaultBandwidth, defaultBandwidth }
+
+func (r *narrowRouter) Send(to i2p.Lease, _ uint64, garlic []byte) error {
+	r.site.mu.Lock()
+	defer r.site.mu.Unlock()
+	r.busy = time.Now().Add(max(time.Until(r.busy), 0) + time.Duration(capacity.Cost(len(garlic)))*time.Second/defaultBandwidth)
+	r.site.sent(to.Gateway, garlic, r.busy)
+	return nil
+}
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func newCrowdSite(t testing.TB, config ratchet.Config, routers int) *crowdSite {
+	store := must(ratchet.NewFileStore(t.TempDir(), [32]byte{1}))
+	config.Store = store
+	s := &crowdSite{Destination: sessiontest.New(t, config, nil)}
+	s.endpoint = s.Endpoint()
+	var id uint32
+	s.stack = must(streaming.New(streaming.Config{
+		Origin: datagram.Origin{Destination: s.Keys.Destination, Signer: s.Keys}, Link: (*link)(&s.host),
+		NewID: func() uint32 { id++; return id }, Limits: streaming.Limits{Backlog: -1},
+	}))
+	must(s.stack.Listen(0))
+	s.endpoint.Attach(&s.host)
+	for range routers {
+		s.links = append(s.links, s.endpoint.Connect("", &narrowRouter{site: s}))
+	}
+	t.Cleanup(func() {
+		s.onSend(func(i2p.Hash, []byte, time.Time) {})
+		s.stack.Close()
+		store.Close()
+	})
+	return s
+}
+
+func (s *crowdSite) onSend(sent func(i2p.Hash, []byte, time.Time)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.sent = sent
+}
+
+// admit has 400 new visitors a second complete a handshake, by each router in turn. The first ones open a
+// stream. Then they are silent for five minutes, like an idle i2pd.
+func (s *crowdSite) admit(t *testing.T, visitors, streams int) (hashes []i2p.Hash) {
+	replies := make(chan []byte, 1)
+	for i := range visitors {
+		v, l, id := sessiontest.New(t, ratchet.Config{}, nil), s.links[i%len(s.links)], uint32(i+1)
+		s.onSend(func(to i2p.Hash, garlic []byte, _ time.Time) {
+			if to == v.Hash && len(replies) == 0 {
+				replies <- bytes.Clone(garlic)
+			}
+		})
+		origin := datagram.Origin{Destination: v.Keys.Destination, Signer: v.Keys}
+		var first, second payload.Payload
+		if i < streams {
+			syn := streaming.Packet{ReceiveID: id, Flags: streaming.FlagSync | streaming.FlagFrom | streaming.FlagNoAck, NACKs: s.Hash[:]}
+			first = payload.Payload{Protocol: 6, Data: must(syn.AppendSigned(nil, &origin))}
+			second = payload.Payload{Protocol: 6, Data: (&streaming.Packet{SendID: id, ReceiveID: id}).AppendTo(nil)}
+		}
+		l.Dispatch(1, v.Message(s.Destination, first))
+		if synctest.Wait(); i >= streams {
+			s.endpoint.Send(v.Hash, payload.Payload{})
+		}
+		if len(replies) == 0 {
+			t.Fatalf("visitor %d is refused: %v", i, s.endpoint.Drops())
+		}
+		v.Open(<-replies)
+		l.Dispatch(1, v.Message(s.Destination, second))
+		later := v.Message(s.Destination, second)
+		time.AfterFunc(5*time.Minute, func() { l.Dispatch(1, later) })
+		hashes = append(hashes, v.Hash)
+		time.Sleep(time.Second / 400)
+	}
+	time.Sleep(5 * time.Second)
+	return hashes
+}
+
+// crowdSize returns n with ONELEASE_SOAK, and otherwise few.
+func crowdSize(t *testing.T, few, n int) int {
+	if testing.Short() {
+		t.Skip("hundreds of handshakes")
+	}
+	if os.Getenv("ONELEASE_SOAK") == "" {
+		return few
+	}
+	return n
+}
+
+func liveHeap() int {
+	var m runtime.MemStats
+	runtime.GC()
+	runtime.GC()
+	runtime.ReadMemStats(&m)
+	return int(m.HeapAlloc)
+}
+
+// The default limits admit 50,000 sessions and 20,000 streams.
+func TestManyVisitors(t *testing.T) {
+	visitors := crowdSize(t, 500, 50_000)
+	synctest.Test(t, func(t *testing.T) {
+		s, streams := newCrowdSite(t, ratchet.Config{}, 8), visitors*2/5
+		before := liveHeap()
+		s.admit(t, visitors, streams)
+		time.Sleep(11 * time.Minute) // until the visitors have freed their side
+		each, sessions, open := (liveHeap()-before)/visitors, s.endpoint.Usage().Sessions, s.stack.Stats().Open
+		t.Logf("%d sessions and %d streams, %d bytes for each session", sessions, open, each)
+		if sessions != visitors || open != streams || each > 15_000 {
+			t.Errorf("want %d sessions of 15,000 bytes at most, and %d streams", visitors, streams)
+		}
+	})
+}
+
+// The visitors of a lost router are notified first, and notices do not overrun the other routers.
+func TestNoticesInACrowd(t *testing.T) {
+	const routers = 8
+	visitors := crowdSize(t, 800, 10_000)
+	synctest.Test(t, func(t *testing.T) {
+		s := newCrowdSite(t, ratchet.Config{}, routers)
+		hashes := s.admit(t, visitors, visitors/10)
+		lost, notified, queue := time.Now(), map[i2p.Hash]time.Duration{}, time.Duration(0)
+		order := map[i2p.Hash]int{}
+		s.onSend(func(to i2p.Hash, _ []byte, leaves time.Time) {
+			if queue = max(queue, time.Until(leaves)); notified[to] == 0 {
+				notified[to], order[to] = leaves.Sub(lost), len(order)
+			}
+		})
+		ls, _, _ := i2p.ParseLeaseSet2(s.Signed)
+		ls.Published = ls.Published.Add(time.Second)
+		if err := s.endpoint.SetLeaseSet(must(ls.Sign(s.Keys))); err != nil {
+			t.Fatal(err)
+		}
+		s.links[0].Close()
+		time.Sleep(time.Minute)
+		s.onSend(func(i2p.Hash, []byte, time.Time) {})
+		var affected, all time.Duration
+		last := 0
+		for i, hash := range hashes {
+			if all = max(all, notified[hash]); i%routers == 0 {
+				affected, last = max(affected, notified[hash]), max(last, order[hash])
+			}
+		}
+		t.Logf("its visitors after %v (the first %d), %d of %d after %v; longest queue %v", affected, last+1, len(notified), visitors, all, queue)
+		// Some others were answered by the lost router.
+		if affected > 3*time.Second || last > 2*visitors/routers || len(notified) != visitors || queue > 2*time.Second {
+			t.Fail()
+		}
+	})
+}
+
+// A sender that ignores the bandwidth gets an error, and no unbounded queue.
+func TestFullRouterPushesBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newCrowdSite(t, ratchet.Config{}, 1)
+		visitor, refused := s.admit(t, 1, 0)[0], uint64(0)
+		send := func() error { return s.endpoint.Send(visitor, payload.Payload{Data: make([]byte, 30_000)}) }
+		for range 100 {
+			if errors.Is(send(), endpoint.ErrBusy) {
+				refused++
+			}
+		}
+		if counted := s.endpoint.Drops()["no_tunnel"]; refused < 60 || refused > 75 || counted != refused || s.endpoint.Admit(visitor, true) == 0 {
+			t.Errorf("%d of 100 messages were refused and %d counted, or streams need not wait", refused, counted)
+		}
+		if time.Sleep(time.Second); send() != nil {
+			t.Error("the router is still full a second later")
+		}
+	})
+}
+
+// An answerer replies to each message, and reports that.
+type answerer struct {
+	*host
+	done *sync.WaitGroup
+}
+
+func (a answerer) Receive(p endpoint.Packet) {
+	a.endpoint.Send(p.From, payload.Payload{})
+	a.done.Done()
+}
+
+// BenchmarkHandshake answers new visitors with ML-KEM who all come by one router. Run it with -cpu 1,2.
+func BenchmarkHandshake(b *testing.B) {
+	s := newCrowdSite(b, ratchet.Config{MaxNewPerSecond: 1 << 30}, 0)
+	var done sync.WaitGroup
+	s.endpoint.Attach(answerer{&s.host, &done})
+	l, messages := s.endpoint.Connect("", &sink{}), make([][]byte, b.N)
+	for i := range messages {
+		messages[i] = sessiontest.New(b, ratchet.Config{}, nil).Message(s.Destination, payload.Payload{})
+	}
+	done.Add(b.N)
+	b.ResetTimer()
+	for _, m := range messages {
+		l.Dispatch(1, m)
+	}
+	done.Wait()
+}
+
+// BenchmarkHandshakeFloor is the public-key cryptography of that.
+func BenchmarkHandshakeFloor(b *testing.B) {
+	kem := must(mlkem.GenerateKey768()).EncapsulationKey().Bytes()
+	public, private, _ := ed25519.GenerateKey(nil)
+	signature := ed25519.Sign(private, kem)
+	for b.Loop() {
+		// Every second key has an Elligator2 representative.
+		x, y := must(ecdh.X25519().GenerateKey(rand.Reader)), must(ecdh.X25519().GenerateKey(rand.Reader))
+		for range 4 {
+			must(x.ECDH(y.PublicKey()))
+		}
+		must(mlkem.NewEncapsulationKey768(kem)).Encapsulate()
+		ed25519.Verify(public, kem, signature) // the LeaseSet
+	}
+}

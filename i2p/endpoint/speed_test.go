@@ -1,0 +1,114 @@
+package endpoint_test
+
+import (
+	"context"
+	"io"
+	"net"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/endpoint"
+	"github.com/onelease/onelease/internal/capacity"
+)
+
+func endless(conn net.Conn) {
+	for b, err := make([]byte, 64<<10), error(nil); err == nil; {
+		_, err = conn.Write(b)
+	}
+}
+
+// A download is what a visitor got in a minute, and what that took.
+type download struct {
+	rate         int // bytes per second
+	pause, queue time.Duration
+	repeated     float64 // fraction of packets
+	paths        int
+}
+
+// downloadBy runs streams to one visitor. The site's nth path has the bandwidth rate(n) and an unbounded
+// queue, like hops that are connected by TCP; with 0 it is dead.
+func downloadBy(t *testing.T, config endpoint.Config, streams int, rate func(n int) int) (d download) {
+	if testing.Short() {
+		t.Skip("a minute of downloads")
+	}
+	onLanes(t, func(ctx context.Context, t *testing.T, network *lanes) {
+		keys, err := i2p.GenerateKeys()
+		if err != nil {
+			t.Fatal(err)
+		}
+		network.delay = roundTrip / 2
+		w := &wan{lanes: network, ctx: ctx, t: t}
+		w.start(startHostWith(ctx, t, config, keys, false), 3, endless)
+		visitor, home := w.visitor()
+		rates, busy, start, stores := map[uint64]int{}, map[uint64]time.Time{}, time.Now(), w.stores.Load()
+		w.mu.Lock()
+		w.lose = func(from *lane, flow uint64) bool {
+			if _, known := rates[flow]; !known && from != home {
+				rates[flow] = rate(len(rates))
+			}
+			return from != home && rates[flow] == 0
+		}
+		w.queue = func(from *lane, flow uint64, size int) time.Duration {
+			if from == home {
+				return 0
+			}
+			wait := max(time.Until(busy[flow]), 0) + time.Duration(capacity.Cost(size))*time.Second/time.Duration(rates[flow])
+			if busy[flow] = time.Now().Add(wait); time.Since(start) > 40*time.Second {
+				d.queue = max(d.queue, wait)
+			}
+			return wait
+		}
+		w.mu.Unlock()
+		var all sync.WaitGroup
+		for range streams {
+			all.Go(func() {
+				conn := w.dial(visitor)
+				io.CopyN(io.Discard, conn, 1)
+				pause := longestPause(t, conn, time.Until(start.Add(time.Minute)))
+				w.mu.Lock()
+				defer w.mu.Unlock()
+				d.pause, d.paths = max(d.pause, pause), len(rates)
+			})
+		}
+		all.Wait()
+		sent := w.site.stack.Stats()
+		d.rate, d.repeated = int(visitor.stack.Stats().BytesIn/60), float64(sent.Retransmits)/float64(sent.PacketsOut)
+		if n := w.stores.Load() - stores; n > 1 { // the last router's lease may have been waiting
+			t.Errorf("the download caused %d publications", n)
+		}
+		w.site.stack.Close()
+	})
+	t.Logf("%d streams: %+v", streams, d)
+	return d
+}
+
+// Streams fill a slow path with a bounded queue, and the search for a better one is bounded and cheap.
+func TestAllPathsSlow(t *testing.T) {
+	for _, streams := range []int{1, 8} {
+		d := downloadBy(t, endpoint.Config{}, streams, func(int) int { return 100_000 })
+		if d.rate < 65_000 || d.pause >= 5*time.Second || d.repeated > 0.01 || d.queue > roundTrip*5/4 || d.paths > 5 {
+			t.Errorf("%d streams: %+v", streams, d)
+		}
+	}
+}
+
+func TestSlowPathIsLeft(t *testing.T) {
+	thirdIsFast := func(n int) int { return []int{48_000, 32_000, 1_000_000}[n%3] }
+	kept := downloadBy(t, endpoint.Config{NoPathSelection: true}, 1, thirdIsFast)
+	left := downloadBy(t, endpoint.Config{}, 1, thirdIsFast)
+	if kept.paths != 1 || left.paths != 3 || left.rate < 3*kept.rate || left.repeated > 0.01 {
+		t.Errorf("without selection %+v, with it %+v", kept, left)
+	}
+}
+
+// A transfer returns to its path if the others are slower or dead.
+func TestBestPathIsKept(t *testing.T) {
+	for _, others := range []int{32_000, 0} {
+		d := downloadBy(t, endpoint.Config{}, 1, func(n int) int { return []int{128_000, others}[min(n, 1)] })
+		if d.rate < 45_000 || d.pause > 5*time.Second || d.paths > 5 {
+			t.Errorf("other paths of %d B/s: %+v", others, d)
+		}
+	}
+}
