@@ -89,7 +89,7 @@ func (s *crowdSite) onSend(sent func(i2p.Hash, []byte, time.Time)) {
 }
 
 // admit has 400 new visitors a second complete a handshake, by each router in turn. The first ones open a
-// stream. Then they are silent for five minutes, like an idle i2pd.
+// stream. Then they are silent for eight minutes, like an idle i2pd.
 func (s *crowdSite) admit(t *testing.T, visitors, streams int) (hashes []i2p.Hash) {
 	replies := make(chan []byte, 1)
 	for i := range visitors {
@@ -116,7 +116,7 @@ func (s *crowdSite) admit(t *testing.T, visitors, streams int) (hashes []i2p.Has
 		v.Open(<-replies)
 		l.Dispatch(1, v.Message(s.Destination, second))
 		later := v.Message(s.Destination, second)
-		time.AfterFunc(5*time.Minute, func() { l.Dispatch(1, later) })
+		time.AfterFunc(8*time.Minute, func() { l.Dispatch(1, later) })
 		hashes = append(hashes, v.Hash)
 		time.Sleep(time.Second / 400)
 	}
@@ -150,7 +150,7 @@ func TestManyVisitors(t *testing.T) {
 		s, streams := newCrowdSite(t, ratchet.Config{}, 8), visitors*2/5
 		before := liveHeap()
 		s.admit(t, visitors, streams)
-		time.Sleep(11 * time.Minute) // until the visitors have freed their side
+		time.Sleep(14 * time.Minute) // until the visitors have freed their side
 		each, sessions, open := (liveHeap()-before)/visitors, s.endpoint.Usage().Sessions, s.stack.Stats().Open
 		t.Logf("%d sessions and %d streams, %d bytes for each session", sessions, open, each)
 		if sessions != visitors || open != streams || each > 15_000 {

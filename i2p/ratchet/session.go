@@ -2,6 +2,7 @@ package ratchet
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -397,7 +398,7 @@ func (x *Session) sealNewSession(b []byte, cloves []Clove, o Options, now time.T
 	x.initiators = append(x.initiators, in)
 	if len(x.initiators) > maxInitiators {
 		x.initiators[0].stop(&x.all.index)
-		x.initiators = x.initiators[1:]
+		x.initiators = slices.Delete(x.initiators, 0, 1)
 	}
 	return b, nil
 }

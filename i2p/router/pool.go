@@ -111,6 +111,11 @@ func (p *Pool) Send(to i2p.Lease, key uint64, garlic []byte) error {
 	if out == nil {
 		return tunnel.ErrNoTunnel
 	}
+	return p.SendBy(out, to, garlic)
+}
+
+// SendBy is Send through a given outbound tunnel of the Pool.
+func (p *Pool) SendBy(out *tunnel.Outbound, to i2p.Lease, garlic []byte) error {
 	p.r.senders.Add(p, capacity.Cost(len(garlic)))
 	return out.SendGarlic(to, garlic)
 }

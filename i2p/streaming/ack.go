@@ -52,8 +52,8 @@ const (
 	// bulkAfter is how many packets of a stream are acked promptly.
 	bulkAfter = 8
 	// Bounds of the time between the acks of a long transfer. A shorter one is not worth having.
-	minAckInterval = 10 * time.Millisecond
-	maxAckInterval = 100 * time.Millisecond
+	minAckInterval = 20 * time.Millisecond
+	maxAckInterval = 240 * time.Millisecond
 )
 
 // ackBulkLocked schedules the ack of a packet in the middle of a long transfer, and reports whether p
@@ -62,7 +62,9 @@ const (
 // i2pd's window stops growing once the round trip exceeds its minimum by three times the mean difference
 // of successive samples (libi2pd/Streaming.cpp, ProcessAck). With prompt acks that is a few
 // milliseconds, and any hop's noise counts as congestion. So every second ack is held for one interval,
-// which lets i2pd queue about as much as we would.
+// which lets i2pd queue about as much as we would. Each ack also restarts i2pd's pacing timer, so the
+// interval must exceed its first pace, a tenth of the round trip: otherwise it sends nothing while acks
+// arrive, and can stay at its first window.
 func (st *Stream) ackBulkLocked(p *Packet, now time.Duration) bool {
 	interval := st.ackIntervalLocked()
 	if r := &st.receiver; interval < minAckInterval || p.Seq <= bulkAfter || p.Seq+1 != r.next || len(r.outOfOrder) > 0 ||
@@ -80,7 +82,7 @@ func (st *Stream) ackBulkLocked(p *Packet, now time.Duration) bool {
 }
 
 func (st *Stream) ackIntervalLocked() time.Duration {
-	return min(st.timing.shortest.least()/16, maxAckInterval)
+	return min(st.timing.shortest.least()/7, maxAckInterval)
 }
 
 // sendDueAckLocked sends the ack that was scheduled.

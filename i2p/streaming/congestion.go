@@ -86,7 +86,8 @@ func newCongestion() congestion {
 }
 
 // alpha is the target for the queue. A constant would be seconds on a slow path and noise on a fast one.
-func (c *congestion) alpha() float64 { return 1.5 * math.Sqrt(c.window) }
+// The root makes competing windows converge.
+func (c *congestion) alpha() float64 { return math.Sqrt(c.window) + c.window/5 }
 
 // queueOf returns how many of our packets were queued on the path along with d.
 func (c *congestion) queueOf(d delivery) float64 {
@@ -139,7 +140,7 @@ func (c *congestion) sample(now time.Duration, d delivery) {
 func (c *congestion) endPeriod(now time.Duration, d delivery) {
 	c.delay = max(d.rtt-c.base-delayNoise, 0)
 	flight, queue, alpha := float64(d.flight), c.queueOf(d), c.alpha()
-	if queue < alpha/2 {
+	if queue < alpha*2/3 {
 		c.queued = 0
 		return
 	}

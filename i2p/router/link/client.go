@@ -64,6 +64,7 @@ type Conn struct {
 	wire      *wire
 	pulse     pulse.Pulse
 	responded atomic.Bool
+	capacity  atomic.Uint64 // the body of the last frameAlive
 	done      chan struct{}
 	err       error // once done is closed
 
@@ -77,7 +78,7 @@ func NewConn(conn net.Conn) *Conn {
 	c := &Conn{wire: newWire(conn), done: make(chan struct{}), sessions: map[uint32]*Session{}}
 	c.wire.timeout.Store(int64(pulse.MinLossTimeout))
 	go c.run()
-	go c.wire.beat(c.done)
+	go c.wire.beat(c.done, func() []byte { return nil })
 	go c.pulse.Watch(c.done, c.ping, c.notify)
 	return c
 }
@@ -120,6 +121,9 @@ func (c *Conn) run() {
 		}
 		c.pulse.Received()
 		c.responded.Store(true)
+		if kind == frameAlive && len(body) >= 8 {
+			c.capacity.Store(binary.BigEndian.Uint64(body))
+		}
 		if kind == framePing {
 			c.pulse.Answered()
 			continue
@@ -151,7 +155,8 @@ type Session struct {
 	router  i2p.Hash
 	resumed bool
 	exact   bool
-	out     atomic.Int32 // outbound tunnels
+	out     atomic.Int32  // outbound tunnels
+	refused atomic.Uint64 // the flow of the last frameRefused
 	clock   atomic.Pointer[clockReading]
 	doubts  chan bool // has room for the newest
 	done    chan struct{}
@@ -261,6 +266,10 @@ func (s *Session) take(kind byte, body []byte) {
 		s.tunnels(body)
 	case frameStatus:
 		s.sendStatus(body)
+	case frameRefused:
+		if len(body) == 8 {
+			s.refused.Store(binary.BigEndian.Uint64(body))
+		}
 	case frameClock:
 		if len(body) == 8 {
 			s.clock.Store(&clockReading{time.UnixMilli(int64(binary.BigEndian.Uint64(body))), time.Now()})

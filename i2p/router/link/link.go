@@ -56,8 +56,10 @@ const (
 	frameEnded   = 'e' // the session was ended: the error's text
 	frameStatus  = 's' // "Send Status": packet's ID 4, the error's text if it failed
 	frameClock   = 'c' // Unix milliseconds 8, before each frameTunnels
+	frameRefused = 'f' // key 8 of a packet that the router had no room for
 
-	// Both, all the time, with session 0.
+	// Both, all the time, with session 0. The router's has its capacity to send 4 and to receive 4, in
+	// bytes per second; that of the first release is empty.
 	frameAlive = '.'
 	// From the client with session 0, and back with the same body. Earlier versions of the router
 	// do not answer.
@@ -186,7 +188,8 @@ type wire struct {
 }
 
 func newWire(conn net.Conn) *wire {
-	w := &wire{conn: conn, in: bufio.NewReaderSize(conn, 64<<10), out: coalesce.New(conn, queue)}
+	w := &wire{conn: conn, out: coalesce.New(conn, queue)}
+	w.in = bufio.NewReaderSize(w, 64<<10)
 	w.timeout.Store(int64(pulse.MaxLossTimeout))
 	return w
 }
@@ -225,10 +228,15 @@ func (w *wire) writeJSON(kind byte, session uint32, value any) error {
 	return w.write(kind, session, b)
 }
 
+// Read fills w.in. The deadline is set here, once for many frames.
+func (w *wire) Read(b []byte) (int, error) {
+	w.conn.SetReadDeadline(time.Now().Add(time.Duration(w.timeout.Load())))
+	return w.conn.Read(b)
+}
+
 // read returns the next frame, whose body is valid until the next call. It fails when
 // nothing comes for too long.
 func (w *wire) read() (kind byte, session uint32, body []byte, err error) {
-	w.conn.SetReadDeadline(time.Now().Add(time.Duration(w.timeout.Load())))
 	var head [4]byte
 	if _, err := io.ReadFull(w.in, head[:]); err != nil {
 		if timeout := net.Error(nil); errors.As(err, &timeout) && timeout.Timeout() {
@@ -251,7 +259,7 @@ func (w *wire) read() (kind byte, session uint32, body []byte, err error) {
 }
 
 // beat keeps the link alive until done is closed.
-func (w *wire) beat(done <-chan struct{}) {
+func (w *wire) beat(done <-chan struct{}, body func() []byte) {
 	ticker := time.NewTicker(aliveEvery)
 	defer ticker.Stop()
 	for {
@@ -259,7 +267,7 @@ func (w *wire) beat(done <-chan struct{}) {
 		case <-done:
 			return
 		case <-ticker.C:
-			_ = w.write(frameAlive, 0) // a full queue has frames enough
+			_ = w.write(frameAlive, 0, body()) // a full queue has frames enough
 		}
 	}
 }

@@ -227,3 +227,21 @@ func TestLink(t *testing.T) {
 		}
 	}
 }
+
+// The client learns the router's capacity, and that a packet was refused.
+func TestPushBack(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	c := open(ctx, t, serveRouter(ctx, t), 1)
+	lease := c.lease(ctx, t)
+	for send, refused := 0, false; send == 0 || !refused; time.Sleep(20 * time.Millisecond) {
+		if ctx.Err() != nil {
+			t.Fatalf("capacity %d, refused: %v", send, refused)
+		}
+		send, _ = c.Capacity()
+		refused = errors.Is(c.Send(lease, 7, make([]byte, 70_000)), link.ErrRefused) // no tunnel takes that
+	}
+	if err := c.Send(lease, 8, []byte("another flow")); err != nil {
+		t.Error(err)
+	}
+}

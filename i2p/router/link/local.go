@@ -71,7 +71,7 @@ func (l *Local) send(p Packet) error {
 	_, all := l.pool.Tunnels()
 	for _, out := range all {
 		if out.Number() == p.Outbound {
-			return out.SendToTunnel(p.To.Gateway, p.To.Tunnel, i2np.New(i2np.TypeGarlic, i2np.GarlicBody(p.Garlic)))
+			return l.pool.SendBy(out, p.To, p.Garlic)
 		}
 	}
 	return ErrNoTunnel

@@ -40,6 +40,9 @@ func (s *Session) SendPacket(p Packet) error {
 	if p.Outbound != 0 && !s.exact {
 		return errOldRouter
 	}
+	if p.Flow != 0 && s.refused.CompareAndSwap(p.Flow, 0) {
+		return ErrRefused
+	}
 	var head [optionsHead + sendHead]byte
 	binary.BigEndian.PutUint32(head[:], p.ID)
 	binary.BigEndian.PutUint32(head[4:], p.Outbound)
@@ -82,6 +85,9 @@ func (c *client) send(kind byte, b []byte) {
 	p.Flow, p.Garlic = binary.BigEndian.Uint64(b[i2p.Lease2Size:]), b[sendHead:]
 	if err := d.send(p); err != nil {
 		d.server.unsent.Add(1)
+		if p.ID == 0 { // otherwise the status identifies the packet
+			c.write(frameRefused, binary.BigEndian.AppendUint64(nil, p.Flow))
+		}
 		c.write(frameStatus, binary.BigEndian.AppendUint32(nil, p.ID), []byte(err.Error()))
 	} else if p.ID != 0 {
 		c.write(frameStatus, binary.BigEndian.AppendUint32(nil, p.ID))

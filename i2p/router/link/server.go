@@ -121,7 +121,7 @@ func (s *Server) serve(ctx context.Context, conn net.Conn) {
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	done := make(chan struct{})
 	defer close(done)
-	go w.beat(done)
+	go w.beat(done, s.capacity)
 	clients := map[uint32]*client{}
 	err := s.talk(ctx, w, clients)
 	for _, c := range clients {

@@ -1,0 +1,27 @@
+package link
+
+import (
+	"encoding/binary"
+	"errors"
+	"math"
+)
+
+// ErrRefused means that the router had no room for the previous packet of a flow. The sender should slow
+// down or take another router.
+var ErrRefused = errors.New("the router has refused a packet of this flow")
+
+// Capacity is router.Router.Capacity. It returns zeros in the first moments of a connection, and for a
+// router of the first release.
+func (s *Session) Capacity() (send, receive int) {
+	both := s.conn.capacity.Load()
+	return int(both >> 32 & math.MaxInt32), int(both & math.MaxInt32)
+}
+
+// Capacity is Session.Capacity.
+func (l *Local) Capacity() (send, receive int) { return l.router.Capacity() }
+
+// capacity returns the body of the router's frameAlive.
+func (s *Server) capacity() []byte {
+	send, receive := s.Router.Capacity()
+	return binary.BigEndian.AppendUint64(nil, uint64(min(send, math.MaxInt32))<<32|uint64(min(receive, math.MaxInt32)))
+}

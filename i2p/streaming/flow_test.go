@@ -1,0 +1,90 @@
+package streaming
+
+import (
+	"io"
+	"testing"
+	"time"
+)
+
+// farBubble has a round trip of 1.4 s.
+func farBubble(t *testing.T, test func(t *testing.T, w *wire, a, b *end)) {
+	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+		w.set(func() { w.delay, w.rate, w.queue = 700*time.Millisecond, 2<<20, time.Minute })
+		test(t, w, a, b)
+	})
+}
+
+// startDownload has b send to a without end, and returns both ends.
+func startDownload(t *testing.T, a, b *end) (dialled, accepted *Stream) {
+	dialled, accepted = connect(t, a, b)
+	go io.Copy(writerOnly{accepted}, noise(1, 1<<30))
+	go io.Copy(io.Discard, dialled)
+	return dialled, accepted
+}
+
+func bytesDuring(e *end, d time.Duration) int {
+	before := e.Stats().BytesIn
+	time.Sleep(d)
+	return int(e.Stats().BytesIn - before)
+}
+
+// Acks are further apart than i2pd's first packets, and cause no retransmission.
+func TestAcksOfALongTransfer(t *testing.T) {
+	farBubble(t, func(t *testing.T, w *wire, a, b *end) {
+		startDownload(t, a, b)
+		time.Sleep(5 * time.Second)
+		before := a.packets()
+		time.Sleep(14 * time.Second)
+		if acks, again := a.packets()-before, b.Stats().Retransmits; acks < 30 || acks >= 100 || again > 0 {
+			t.Errorf("%d acks in ten round trips, %d retransmissions", acks, again)
+		}
+	})
+}
+
+// All streams together stay within what the peer's router can decrypt after a loss.
+func TestWindowIsShared(t *testing.T) {
+	for delays, want := range map[[2]uint16]int{{1, 1}: maxWindow, {1, 0}: wideWindow, {61000, 0}: javaWindow} {
+		farBubble(t, func(t *testing.T, w *wire, a, b *end) {
+			startDownload(t, a, b)
+			dialled, accepted := startDownload(t, a, b)
+			for _, delay := range delays {
+				ack := Packet{SendID: accepted.id, ReceiveID: dialled.id, Flags: FlagDelay | FlagNoAck, Delay: delay}
+				b.Receive(Inbound{Data: ack.AppendTo(nil)})
+			}
+			time.Sleep(16 * time.Second)
+			before := b.packets()
+			time.Sleep(4 * 1400 * time.Millisecond)
+			if got := (b.packets() - before) / 4; got > want || got < want*2/3 {
+				t.Errorf("after delays %v: %d packets in a round trip, want nearly %d", delays, got, want)
+			}
+		})
+	}
+}
+
+// i2pd acks nothing of a download that its client has aborted. That does not hold up the others.
+func TestSilentStreamLeavesTheWindow(t *testing.T) {
+	farBubble(t, func(t *testing.T, w *wire, a, b *end) {
+		w.set(func() { w.rate = 100_000 })
+		_, aborted := startDownload(t, a, b)
+		startDownload(t, a, b)
+		time.Sleep(20 * time.Second)
+		w.set(func() { w.drop = func(_ *end, p *Packet) bool { return p.ReceiveID == aborted.id } })
+		time.Sleep(5 * time.Second)
+		if rate := bytesDuring(a, 20*time.Second) / 20; rate < 75_000 {
+			t.Errorf("the other stream has %d of 100,000 bytes a second", rate)
+		}
+	})
+}
+
+// Routers replace tunnels without notice. A longer one is not taken for congestion for long.
+func TestLongerPath(t *testing.T) {
+	farBubble(t, func(t *testing.T, w *wire, a, b *end) {
+		w.set(func() { w.rate = 100_000 })
+		startDownload(t, a, b)
+		time.Sleep(20 * time.Second)
+		w.set(func() { w.delay = time.Second })
+		if rate := bytesDuring(a, 30*time.Second) / 30; rate < 70_000 {
+			t.Errorf("%d of 100,000 bytes a second", rate)
+		}
+	})
+}
