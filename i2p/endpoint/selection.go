@@ -19,9 +19,8 @@ const (
 	minGain = 1.25
 	// fastRate is the rate in bytes per second from which a path is kept whatever others may offer.
 	fastRate = 160_000
-	// A path's rate is known after saturatedRounds in a row. A trial ends then, or after maxTrialRounds.
-	saturatedRounds = 2
-	maxTrialRounds  = 6
+	// A trial ends when the path's rate is known, or after maxTrialRounds.
+	maxTrialRounds = 6
 	// A remote gets trialBurst trials, and then one for each trialInterval.
 	trialBurst    = 4
 	trialInterval = time.Minute
@@ -30,17 +29,17 @@ const (
 // A measurement describes one path to one remote. The remote can fake it, so it is used for nothing else.
 type measurement struct {
 	course
-	rate, lastRate    float64 // rate is the better of the last two rounds, less their loss
-	rounds, saturated int
+	rate, lastRate float64 // rate is the better of the last two rounds, less their loss
+	rounds         int
+	saturated      bool // in the last round
+	known          bool // also in the one before, or the rate has stopped growing
 }
 
 func (m *measurement) add(r Round) {
 	rate := r.Rate * (1 - r.Loss)
+	m.known = r.Saturated && (m.saturated || rate < minGain*m.lastRate)
 	m.rate, m.lastRate = max(rate, m.lastRate), rate
-	m.rounds++
-	if m.saturated++; !r.Saturated {
-		m.saturated = 0
-	}
+	m.rounds, m.saturated = m.rounds+1, r.Saturated
 }
 
 // A selection looks for a fast path to a remote, by moving its transfers:
@@ -82,7 +81,7 @@ func (e *Endpoint) Measured(remote i2p.Hash, r Round) (changed, chosen bool) {
 	case !s.current.same(way.course):
 		changed, s.fallback = true, nil
 	case limited && s.fallback == nil:
-		chosen = s.current.rounds >= saturatedRounds && p.rebalanceLocked(r, now)
+		chosen = s.current.rounds > 1 && p.rebalanceLocked(r, now)
 	case e.selectPaths:
 		chosen = p.selectLocked(now)
 	}
@@ -95,13 +94,13 @@ func (e *Endpoint) Measured(remote i2p.Hash, r Round) (changed, chosen bool) {
 // selectLocked starts or ends a trial, and reports whether that changed the path.
 func (p *Peer) selectLocked(now time.Time) bool {
 	s := p.selection
-	known := s.current.saturated >= saturatedRounds
+	known := s.current.known
 	if s.fallback != nil && s.current.rate > minGain*s.fallback.rate {
 		s.fallback = nil
 		p.endpoint.trialsWon.Add(1)
 	}
 	if s.fallback != nil {
-		if s.current.saturated > 0 && 2*s.current.rate < s.fallback.rate {
+		if s.current.saturated && 2*s.current.rate < s.fallback.rate {
 			known, s.paidUntil = true, s.paidUntil.Add(trialInterval) // a costly trial counts twice
 		}
 		return (known || s.current.rounds >= maxTrialRounds) && (p.tryPathLocked(now) || p.fallBackLocked(now))
@@ -131,7 +130,7 @@ func (p *Peer) fallBackLocked(now time.Time) bool {
 	if s == nil || s.fallback == nil {
 		return false
 	}
-	s.paidUntil = s.paidUntil.Add(trialInterval)
+	s.paidUntil = s.paidUntil.Add((trialBurst - 1) * trialInterval) // the search is over for a while
 	way := &p.path
 	way.course, s.fallback = s.fallback.course, nil
 	way.waitingSince, way.changedAt, way.failed = now, now, false

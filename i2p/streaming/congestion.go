@@ -43,7 +43,7 @@ const (
 // DESIGN.md has the reasons, and what is adapted to tunnels.
 type congestion struct {
 	window, limit float64
-	threshold     float64 // the window doubles up to here after a restart
+	threshold     float64 // the window doubles up to here on a new path
 	growth        float64 // added for each acked packet while there is no queue
 	beforeCut     float64
 
@@ -87,7 +87,7 @@ func newCongestion() congestion {
 
 // alpha is the target for the queue. A constant would be seconds on a slow path and noise on a fast one.
 // The root makes competing windows converge.
-func (c *congestion) alpha() float64 { return math.Sqrt(c.window) + c.window/5 }
+func (c *congestion) alpha() float64 { return math.Sqrt(c.window)*3/4 + c.window/6 }
 
 // queueOf returns how many of our packets were queued on the path along with d.
 func (c *congestion) queueOf(d delivery) float64 {
@@ -102,18 +102,19 @@ func (c *congestion) onAck(now time.Duration, d delivery, n int) {
 	if d.rtt > 0 {
 		c.sample(now, d)
 	}
-	if c.queued > 0 || d.sentAt < c.cutAt || c.queueOf(d) > c.alpha() {
+	if c.queued > 0 || d.sentAt < c.cutAt {
 		return
 	}
-	growth, flight := c.growth, float64(d.flight)
+	growth, carried := c.growth, float64(d.flight)-max(c.queueOf(d)-c.alpha()/2, 0)
 	if c.window < c.threshold {
 		growth = 1
 	}
 	grown := c.window + growth*float64(n)
 	if c.growth == startGrowth && c.since == 0 {
-		grown = max(grown, flight) // the path has carried the bursts of several streams
+		grown = max(grown, carried) // the path has carried the bursts of several streams
 	}
-	c.window = min(max(c.window, min(grown, 2*flight)), c.limit) // an unused window does not grow
+	// Growth starts from what the path has carried, not from an unused window or a queue.
+	c.window = min(max(c.window, min(grown, (1+max(growth, startGrowth))*carried+minWindow)), c.limit)
 }
 
 func (c *congestion) sample(now time.Duration, d delivery) {
@@ -184,7 +185,7 @@ func (c *congestion) leavePath(now time.Duration) {
 	pause := min(c.delay, c.base)
 	c.window = max(c.window*float64(c.base)/float64(c.base+c.delay), min(c.window, initialWindow))
 	c.newPath(now)
-	c.nextSend = now + pause
+	c.nextSend, c.threshold = now+pause, 4*initialWindow
 }
 
 // restart begins slow start from a small window, up to a little less than before. It is for a

@@ -85,7 +85,7 @@ func (c *client) send(kind byte, b []byte) {
 	p.Flow, p.Garlic = binary.BigEndian.Uint64(b[i2p.Lease2Size:]), b[sendHead:]
 	if err := d.send(p); err != nil {
 		d.server.unsent.Add(1)
-		if p.ID == 0 { // otherwise the status identifies the packet
+		if p.Outbound == 0 {
 			c.write(frameRefused, binary.BigEndian.AppendUint64(nil, p.Flow))
 		}
 		c.write(frameStatus, binary.BigEndian.AppendUint32(nil, p.ID), []byte(err.Error()))
