@@ -105,6 +105,9 @@ func (c *congestion) onAck(now time.Duration, d delivery, n int) {
 	if c.queued > 0 || d.sentAt < c.cutAt {
 		return
 	}
+	if c.fastest.rtt > 0 {
+		d.rtt = c.fastest.rtt // the acks of some streams take slower tunnels
+	}
 	growth, carried := c.growth, float64(d.flight)-max(c.queueOf(d)-c.alpha()/2, 0)
 	if c.window < c.threshold {
 		growth = 1

@@ -4,9 +4,11 @@ package overload
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -53,7 +55,7 @@ func TestOverload(t *testing.T) {
 }
 
 func overload(t *testing.T, upload bool) {
-	site, limited, hosting := start(t)
+	site, limited, hosting := start(t, 0, bandwidth)
 	ln, err := site.Listen(80)
 	check(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
@@ -90,7 +92,7 @@ func overload(t *testing.T, upload bool) {
 	for minute := range minutes {
 		time.Sleep(time.Minute)
 		rate, status := received.Swap(0)/60, site.OwnRouters()
-		t.Logf("minute %d: %d KiB/s, %d tunnels given up", minute+1, rate>>10, limited.Status().Builds.Died)
+		t.Logf("minute %d: %d KiB/s, %d tunnels given up", minute+1, rate>>10, limited[0].Status().Builds.Died)
 		streams := site.Host().Stats().Streams
 		t.Logf("%d of %d packets were repeats", streams.Duplicates+streams.Retransmits, max(streams.PacketsIn, streams.PacketsOut))
 		if rate < bandwidth/2 || status.Unreachable != nil {
@@ -133,8 +135,9 @@ func receive(conn net.Conn, unread <-chan struct{}, count *atomic.Int64) bool {
 	return true
 }
 
-// start returns a site, its limited router, and a Hosting for visitors on an unlimited one.
-func start(t *testing.T) (*onelease.Node, *router.Router, *onelease.Hosting) {
+// start returns a site, its routers of these bandwidths, and a Hosting for visitors on an unlimited one.
+// With 0 leases the site has the default.
+func start(t *testing.T, leases int, bandwidths ...int) (*onelease.Node, []*router.Router, *onelease.Hosting) {
 	t.Cleanup(func() { time.Sleep(time.Minute) }) // for connections to wind down
 	ctx, cancel := context.WithCancel(context.Background())
 	t.Cleanup(cancel)
@@ -142,25 +145,32 @@ func start(t *testing.T) (*onelease.Node, *router.Router, *onelease.Hosting) {
 	network, err := privatenet.Start(ctx, privatenet.Config{Dir: t.TempDir(), Routers: 12, Sockets: new(clustertest.Sockets)})
 	check(t, err)
 	t.Cleanup(func() { network.Close() })
-	config := network.Config("site", router.Config{Share: -1, Bandwidth: bandwidth})
-	info, err := router.Describe(config)
-	check(t, err)
-	home, err := network.Join(ctx, "visitors", router.Config{Share: -1, Siblings: []i2p.Hash{info.Hash()}})
-	check(t, err)
-	config.Siblings = []i2p.Hash{home.Hash()}
-	limited, err := network.Join(ctx, "site", config)
-	check(t, err)
-
-	serve := func(r *router.Router, hops int) []onelease.Router {
+	var configs []router.Config
+	var hashes []i2p.Hash
+	for i, limit := range append([]int{0}, bandwidths...) {
+		config := network.Config(fmt.Sprint("r", i), router.Config{Share: -1, Bandwidth: limit})
+		info, err := router.Describe(config)
+		check(t, err)
+		configs, hashes = append(configs, config), append(hashes, info.Hash())
+	}
+	var started []*router.Router
+	var routers []onelease.Router
+	for i, config := range configs {
+		config.Siblings = slices.Concat(hashes[:i], hashes[i+1:])
+		r, err := network.Join(ctx, fmt.Sprint("r", i), config)
+		check(t, err)
 		ln := memconn.Listen("router")
 		go link.Serve(ctx, ln, r, log)
-		return []onelease.Router{{Name: "a", Own: &onelease.OwnRouter{Length: hops, Dial: ln.Dial}}}
+		started = append(started, r)
+		routers = append(routers, onelease.Router{Name: fmt.Sprint("r", i), Own: &onelease.OwnRouter{Length: min(1+i, 2), Dial: ln.Dial}})
 	}
-	site, err := onelease.Start(onelease.Config{Dir: t.TempDir(), Logger: log, Routers: serve(limited, 2)})
+	config := onelease.Config{Dir: t.TempDir(), Logger: log, Routers: routers[1:]}
+//LEASES
+	site, err := onelease.Start(config)
 	check(t, err)
 	t.Cleanup(func() { site.Close() })
-	hosting, err := onelease.NewHosting(onelease.HostingConfig{Logger: log, Routers: serve(home, 1)})
+	hosting, err := onelease.NewHosting(onelease.HostingConfig{Logger: log, Routers: routers[:1]})
 	check(t, err)
 	t.Cleanup(func() { hosting.Close() })
-	return site, limited, hosting
+	return site, started[1:], hosting
 }

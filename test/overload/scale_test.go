@@ -1,0 +1,144 @@
+package overload
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease"
+)
+
+// A fileSite answers each line with as many bytes as it names.
+type fileSite struct {
+	*onelease.Node
+	t        *testing.T
+	hosting  *onelease.Hosting
+	received atomic.Int64 // by all downloads
+}
+
+func withFileSite(t *testing.T, leases int, bandwidths []int, test func(*testing.T, *fileSite)) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
+	synctest.Test(t, func(t *testing.T) {
+		s := &fileSite{t: t}
+		s.Node, _, s.hosting = start(t, leases, bandwidths...)
+		ln, err := s.Listen(80)
+		check(t, err)
+		go func() {
+			for conn, err := ln.Accept(); err == nil; conn, err = ln.Accept() {
+				go serveFiles(conn)
+			}
+		}()
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+		defer cancel()
+		check(t, s.Ready(ctx))
+		time.Sleep(time.Minute) // until the netDB has all leases
+		test(t, s)
+	})
+}
+
+func serveFiles(conn net.Conn) {
+	defer conn.Close()
+	block := make([]byte, blockSize)
+	for size, err := 0, error(nil); err == nil; {
+		for _, err = fmt.Fscanln(conn, &size); size > 0 && err == nil; size -= blockSize {
+			_, err = conn.Write(block[:min(size, blockSize)])
+		}
+	}
+}
+
+// connect returns a stream of a new visitor.
+func (s *fileSite) connect() net.Conn {
+	visitor, err := s.hosting.Open(s.t.Context(), onelease.Opening{})
+	check(s.t, err)
+	conn, err := visitor.Host().DialContext(s.t.Context(), "tcp", s.Host().Destination().Base32()+":80")
+	check(s.t, err)
+	s.t.Cleanup(func() { conn.(interface{ Reset() error }).Reset() })
+	return conn
+}
+
+func (s *fileSite) Write(b []byte) (int, error) {
+	s.received.Add(int64(len(b)))
+	return len(b), nil
+}
+
+// download starts endless downloads, and gives them time to settle.
+func (s *fileSite) download(visitors int) {
+	conns := make([]net.Conn, visitors)
+	for i := range conns {
+		conns[i] = s.connect()
+	}
+	for _, conn := range conns {
+		fmt.Fprintln(conn, 1<<30)
+		go io.Copy(s, conn)
+	}
+	time.Sleep(15 * time.Second)
+}
+
+// Downloads reach three quarters of the routers' summed bandwidth, and each router carries its part whether
+// it is listed or not. ONELEASE_SOAK adds the large sites.
+func TestEveryRouterSends(t *testing.T) {
+	type site struct {
+		name       string
+		leases     int
+		bandwidths []int
+	}
+	equal := func(n, bandwidth int) []int { return slices.Repeat([]int{bandwidth}, n) }
+	sites := []site{{"3", 0, equal(3, bandwidth)}, {"unequal", 0, []int{bandwidth, bandwidth / 2, bandwidth / 4}}, {"8", 0, equal(8, bandwidth/2)}}
+	if os.Getenv("ONELEASE_SOAK") != "" {
+		sites = append(sites, site{"20", 0, equal(20, bandwidth)}, site{"100", 16, equal(100, bandwidth)})
+	}
+	for _, c := range sites {
+		t.Run(c.name, func(t *testing.T) {
+			withFileSite(t, c.leases, c.bandwidths, func(t *testing.T, s *fileSite) {
+				const seconds = 10
+				s.download(2 * len(c.bandwidths))
+				s.received.Store(0)
+				before := s.OwnRouters()
+				time.Sleep(seconds * time.Second)
+				payload, after := int(s.received.Load())/seconds, s.OwnRouters()
+				total, least, inbound := 0, 100, 0.0
+				for i, r := range after.Routers {
+					total, inbound = total+c.bandwidths[i], max(inbound, r.Traffic.LoadIn)
+					least = min(least, int(r.Traffic.BytesOut-before.Routers[i].Traffic.BytesOut)/seconds*100/c.bandwidths[i])
+				}
+				t.Logf("%d KiB/s, %d %% of the limits; the least used router %d %%; highest inbound load %.2f", payload>>10, payload/(total/100), least, inbound)
+				if payload < total/4*3 || least < 25 {
+					t.Fail()
+				}
+			})
+		})
+	}
+}
+
+func TestPageBesideDownloads(t *testing.T) {
+	withFileSite(t, 0, []int{bandwidth}, func(t *testing.T, s *fileSite) {
+		conn := s.connect()
+		slowest := func() (longest time.Duration) {
+			for range 10 {
+				time.Sleep(time.Second)
+				start := time.Now()
+				fmt.Fprintln(conn, 5000)
+				_, err := io.CopyN(io.Discard, conn, 5000)
+				check(t, err)
+				longest = max(longest, time.Since(start))
+			}
+			return longest
+		}
+		idle := slowest()
+		s.download(20)
+		busy, load, again := slowest(), s.OwnRouters().Routers[0].Traffic.LoadOut, s.Host().Stats().Streams.Retransmits
+		t.Logf("slowest of ten pages: %v idle, %v at a load of %.2f; %d retransmissions", idle, busy, load, again)
+		if busy > 2*idle || load < 0.9 {
+			t.Fail()
+		}
+	})
+}
