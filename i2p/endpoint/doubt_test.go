@@ -23,7 +23,7 @@ type lanes struct {
 
 	lose func(from *lane, flow uint64) bool // may be nil
 	// queue, if set, returns how long a message waits before it takes its delay.
-	queue func(from *lane, flow uint64, size int) time.Duration
+	queue func(from, to *lane, flow uint64, size int) time.Duration
 
 	lookups, stores atomic.Int32
 }
@@ -32,6 +32,7 @@ type lanes struct {
 type lane struct {
 	net      *lanes
 	hung     atomic.Bool
+	limit    atomic.Int64 // the bandwidth that it reports
 	link     *endpoint.Link
 	lease    i2p.Lease
 	messages chan message
@@ -111,7 +112,7 @@ func (r *lane) Send(to i2p.Lease, flow uint64, garlic []byte) error {
 	if end := r.net.byTunnel[to.Tunnel]; end != nil && !r.hung.Load() && time.Now().Before(to.End) {
 		var wait time.Duration
 		if r.net.queue != nil {
-			wait = r.net.queue(r, flow, len(garlic))
+			wait = r.net.queue(r, end, flow, len(garlic))
 		}
 		m := message{to.Tunnel, bytes.Clone(garlic), time.Now().Add(wait + r.net.delay)}
 		if wait == 0 {
@@ -122,6 +123,8 @@ func (r *lane) Send(to i2p.Lease, flow uint64, garlic []byte) error {
 	}
 	return nil
 }
+
+func (r *lane) Capacity() (send, receive int) { return int(r.limit.Load()), int(r.limit.Load()) }
 
 func (r *lane) FindLeaseSet(_ context.Context, remote i2p.Hash) (*i2p.LeaseSet2, error) {
 	r.net.lookups.Add(1)

@@ -50,7 +50,7 @@ func downloadBy(t *testing.T, config endpoint.Config, streams int, rate func(n i
 			}
 			return from != home && rates[flow] == 0
 		}
-		w.queue = func(from *lane, flow uint64, size int) time.Duration {
+		w.queue = func(from, _ *lane, flow uint64, size int) time.Duration {
 			if from == home {
 				return 0
 			}

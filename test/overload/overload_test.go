@@ -55,7 +55,7 @@ func TestOverload(t *testing.T) {
 }
 
 func overload(t *testing.T, upload bool) {
-	site, limited, hosting := start(t, 0, bandwidth)
+	site, limited, hosting := start(t, bandwidth)
 	ln, err := site.Listen(80)
 	check(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
@@ -136,8 +136,7 @@ func receive(conn net.Conn, unread <-chan struct{}, count *atomic.Int64) bool {
 }
 
 // start returns a site, its routers of these bandwidths, and a Hosting for visitors on an unlimited one.
-// With 0 leases the site has the default.
-func start(t *testing.T, leases int, bandwidths ...int) (*onelease.Node, []*router.Router, *onelease.Hosting) {
+func start(t *testing.T, bandwidths ...int) (*onelease.Node, []*router.Router, *onelease.Hosting) {
 	t.Cleanup(func() { time.Sleep(time.Minute) }) // for connections to wind down
 	ctx, cancel := context.WithCancel(context.Background())
 	t.Cleanup(cancel)
@@ -164,9 +163,7 @@ func start(t *testing.T, leases int, bandwidths ...int) (*onelease.Node, []*rout
 		started = append(started, r)
 		routers = append(routers, onelease.Router{Name: fmt.Sprint("r", i), Own: &onelease.OwnRouter{Length: min(1+i, 2), Dial: ln.Dial}})
 	}
-	config := onelease.Config{Dir: t.TempDir(), Logger: log, Routers: routers[1:]}
-//LEASES
-	site, err := onelease.Start(config)
+	site, err := onelease.Start(onelease.Config{Dir: t.TempDir(), Logger: log, Routers: routers[1:]})
 	check(t, err)
 	t.Cleanup(func() { site.Close() })
 	hosting, err := onelease.NewHosting(onelease.HostingConfig{Logger: log, Routers: routers[:1]})

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -23,13 +22,13 @@ type fileSite struct {
 	received atomic.Int64 // by all downloads
 }
 
-func withFileSite(t *testing.T, leases int, bandwidths []int, test func(*testing.T, *fileSite)) {
+func withFileSite(t *testing.T, bandwidths []int, test func(*testing.T, *fileSite)) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
 	synctest.Test(t, func(t *testing.T) {
 		s := &fileSite{t: t}
-		s.Node, _, s.hosting = start(t, leases, bandwidths...)
+		s.Node, _, s.hosting = start(t, bandwidths...)
 		ln, err := s.Listen(80)
 		check(t, err)
 		go func() {
@@ -40,7 +39,7 @@ func withFileSite(t *testing.T, leases int, bandwidths []int, test func(*testing
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
 		check(t, s.Ready(ctx))
-		time.Sleep(time.Minute) // until the netDB has all leases
+		time.Sleep(20 * time.Second) // until all routers have tunnels
 		test(t, s)
 	})
 }
@@ -84,21 +83,16 @@ func (s *fileSite) download(visitors int) {
 }
 
 // Downloads reach three quarters of the routers' summed bandwidth, and each router carries its part whether
-// it is listed or not. ONELEASE_SOAK adds the large sites.
+// it is listed or not. TestManyRouters in package endpoint has larger sites.
 func TestEveryRouterSends(t *testing.T) {
 	type site struct {
 		name       string
-		leases     int
 		bandwidths []int
 	}
-	equal := func(n, bandwidth int) []int { return slices.Repeat([]int{bandwidth}, n) }
-	sites := []site{{"3", 0, equal(3, bandwidth)}, {"unequal", 0, []int{bandwidth, bandwidth / 2, bandwidth / 4}}, {"8", 0, equal(8, bandwidth/2)}}
-	if os.Getenv("ONELEASE_SOAK") != "" {
-		sites = append(sites, site{"20", 0, equal(20, bandwidth)}, site{"100", 16, equal(100, bandwidth)})
-	}
+	sites := []site{{"3", slices.Repeat([]int{bandwidth}, 3)}, {"8 unequal", slices.Repeat([]int{bandwidth / 2, bandwidth / 4}, 4)}}
 	for _, c := range sites {
 		t.Run(c.name, func(t *testing.T) {
-			withFileSite(t, c.leases, c.bandwidths, func(t *testing.T, s *fileSite) {
+			withFileSite(t, c.bandwidths, func(t *testing.T, s *fileSite) {
 				const seconds = 10
 				s.download(2 * len(c.bandwidths))
 				s.received.Store(0)

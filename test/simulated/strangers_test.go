@@ -1,10 +1,12 @@
 package simulated
 
 import (
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/internal/netsim"
 )
 
@@ -14,7 +16,7 @@ func TestCrowd(t *testing.T) {
 	simulate(t, netsim.Config{Seed: 4, Routers: 2000, Floodfills: 2000, Crowd: 2000}, func(t *testing.T, n *netsim.Network) {
 		r := n.NewMachine().Start()
 		site := n.NewSite(r)
-		var neighbours, anywhere, confirmed, served ratio
+		var neighbours, anywhere, confirmed, served, attracted ratio
 		seen := map[any]bool{}
 		count := func(tunnel any, hops []i2p.Hash, neighbour int) {
 			if seen[tunnel] {
@@ -45,8 +47,14 @@ func TestCrowd(t *testing.T) {
 			for _, out := range outbound {
 				count(out, out.Hops(), 0)
 			}
+			// At worst, path selection gives such a tunnel all of the router's traffic while it lives.
+			attracted.add(slices.ContainsFunc(outbound, func(out *tunnel.Outbound) bool { return n.InCrowd(out.Hops()[0]) }))
 		}
 		t.Logf("neighbour in %v of tunnels, any hop in %v; publication confirmed %v; stock visitors served %v", neighbours, anywhere, confirmed, served)
+		t.Logf("neighbour for at most %v of outbound traffic", attracted)
+		if attracted.all > 600 && attracted.percent() >= 5 { // in one hour a single tunnel is a sixth
+			t.Error("want a neighbour for under 5 % of traffic")
+		}
 		if neighbours.all < 50 || neighbours.percent() >= 5 || confirmed.percent() < 90 {
 			t.Error("want a neighbour in under 5 % of tunnels, and a confirmed publication 90 % of the time")
 		}

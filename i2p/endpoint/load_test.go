@@ -1,0 +1,114 @@
+package endpoint_test
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/internal/capacity"
+)
+
+// limitRouters adds routers without a lease until the site has that many, and gives each a bandwidth with
+// a queue in both directions.
+func (w *wan) limitRouters(routers, bandwidth int) {
+	for len(w.routers) < routers {
+		r := &lane{net: w.lanes}
+		r.link, w.routers = w.site.endpoint.Connect("", r), append(w.routers, r)
+	}
+	for _, r := range w.routers {
+		r.limit.Store(int64(bandwidth))
+	}
+	in, out := map[*lane]time.Time{}, map[*lane]time.Time{}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.queue = func(from, to *lane, _ uint64, size int) time.Duration {
+		r, busy := from, out
+		if to.limit.Load() > 0 {
+			r, busy = to, in
+		}
+		wait := max(time.Until(busy[r]), 0) + time.Duration(capacity.Cost(size))*time.Second/time.Duration(bandwidth)
+		busy[r] = time.Now().Add(wait)
+		return wait
+	}
+}
+
+// crowd has each of n new visitors use a stream until stop is called.
+func (w *wan) crowd(n int, use func(net.Conn)) (visitors []*host, stop func()) {
+	time.Sleep(time.Minute) // until the netDB has all leases
+	var running sync.WaitGroup
+	for range n {
+		v := newHost(w.ctx, w.t, true)
+		w.join(w.ctx, v)
+		visitors = append(visitors, v)
+		time.Sleep(20 * time.Millisecond)
+		running.Go(func() {
+			time.Sleep(time.Second)
+			use(w.dial(v))
+		})
+	}
+	return visitors, func() {
+		for _, v := range visitors {
+			v.stack.Close()
+		}
+		running.Wait()
+	}
+}
+
+func discard(conn net.Conn) { io.Copy(io.Discard, conn) }
+
+// Downloads reach three quarters of the summed bandwidth, although few routers have a lease.
+// ONELEASE_SOAK adds the large sites.
+func TestManyRouters(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
+	type site struct{ routers, leases, bandwidth int }
+	sites := []site{{6, 2, defaultBandwidth / 2}}
+	if os.Getenv("ONELEASE_SOAK") != "" {
+		sites = append(sites, site{3, 3, defaultBandwidth}, site{20, 5, defaultBandwidth}, site{100, 16, defaultBandwidth})
+	}
+	for _, c := range sites {
+		t.Run(fmt.Sprint(c.routers), func(t *testing.T) {
+			onWAN(t, c.leases, endless, func(t *testing.T, w *wan) {
+				w.limitRouters(c.routers, c.bandwidth)
+				visitors, stop := w.crowd(2*c.routers, discard)
+				defer stop()
+				receivedAfter := func(d time.Duration) (n uint64) {
+					time.Sleep(d)
+					for _, v := range visitors {
+						n += v.stack.Stats().BytesIn
+					}
+					return n
+				}
+				before := receivedAfter(30 * time.Second)
+				rate, inbound := int(receivedAfter(10*time.Second)-before)/10, 0.0
+				for _, s := range w.site.endpoint.Stats() {
+					inbound = max(inbound, s.LoadIn)
+				}
+				percent := rate / (c.routers * c.bandwidth / 100)
+				t.Logf("%d KiB/s, %d %% of the limits; highest inbound load %.2f", rate>>10, percent, inbound)
+				if percent < 75 || w.site.endpoint.Usage().InboundLimited {
+					t.Fail()
+				}
+			})
+		})
+	}
+}
+
+func TestInboundLimited(t *testing.T) {
+	onWAN(t, 1, discard, func(t *testing.T, w *wan) {
+		w.limitRouters(4, 64<<10)
+		_, stop := w.crowd(4, endless)
+		time.Sleep(20 * time.Second)
+		during := w.site.endpoint.Usage().InboundLimited
+		stop()
+		time.Sleep(20 * time.Second)
+		if after := w.site.endpoint.Usage().InboundLimited; !during || after {
+			t.Errorf("inbound tunnels are the bottleneck during uploads: %v, and afterwards: %v", during, after)
+		}
+	})
+}
