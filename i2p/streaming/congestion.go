@@ -71,6 +71,7 @@ type congestion struct {
 type delivery struct {
 	sentAt time.Duration
 	rtt    time.Duration // 0 if unknown
+	excess time.Duration // of rtt over the shortest one of its stream
 	flight int           // packets in flight to the peer when it was sent
 }
 
@@ -105,10 +106,8 @@ func (c *congestion) onAck(now time.Duration, d delivery, n int) {
 	if c.queued > 0 || d.sentAt < c.cutAt {
 		return
 	}
-	if c.fastest.rtt > 0 {
-		d.rtt = c.fastest.rtt // the acks of some streams take slower tunnels
-	}
-	growth, carried := c.growth, float64(d.flight)-max(c.queueOf(d)-c.alpha()/2, 0)
+	d.rtt = min(d.rtt, c.base+d.excess) // the acks of some streams take longer tunnels
+	growth, carried := c.growth, float64(d.flight)-c.queueOf(d)
 	if c.window < c.threshold {
 		growth = 1
 	}
@@ -167,7 +166,7 @@ func (c *congestion) onLoss(now, sentAt time.Duration, n int) {
 	if sentAt < max(c.cutAt, c.since) {
 		return
 	}
-	if c.lost += n; c.delay > c.base/2 || float64(c.lost) > 2+c.window*lossTolerated {
+	if c.lost += n; c.delay > c.base/8 || float64(c.lost) > 2+c.window*lossTolerated {
 		c.beforeCut, c.cutAt = c.window, now
 		c.window, c.threshold, c.growth = max(c.window*0.7, minWindow), 0, lossyGrowth
 	}
@@ -185,10 +184,12 @@ func (c *congestion) newPath(now time.Duration) {
 
 // leavePath is newPath for a path that works. Its queue drains first, so that few packets are overtaken.
 func (c *congestion) leavePath(now time.Duration) {
-	pause := min(c.delay, c.base)
-	c.window = max(c.window*float64(c.base)/float64(c.base+c.delay), min(c.window, initialWindow))
+	pause := min(c.srtt-c.floor.least(), maxDrain)
+	// Half the rate at first, or the hops' connections, which start slowly, would inflate base.
+	c.threshold = c.window * float64(c.floor.least()) / float64(c.srtt)
+	c.window = max(c.threshold/2, min(c.window, initialWindow))
 	c.newPath(now)
-	c.nextSend, c.threshold = now+pause, 4*initialWindow
+	c.nextSend = now + pause
 }
 
 // restart begins slow start from a small window, up to a little less than before. It is for a

@@ -31,7 +31,9 @@ const (
 	// maxBursts is how many streams may exceed the window with their first packets while the path has
 	// no queue. With the window itself that covers a browser's six connections.
 	maxBursts = 5
-	minRound  = 250 * time.Millisecond
+	// maxPromptRepeats is how many lost packets are repeated out of turn: the reader waits for them.
+	maxPromptRepeats = 12
+	minRound         = 250 * time.Millisecond
 )
 
 // A flow is the traffic of all streams with one peer. They share a path, so they share a window and a
@@ -53,8 +55,9 @@ type flow struct {
 	roundBytes, roundPackets int
 	openedAt                 time.Duration // when a stream last sent its SYN
 
-	// Packets sent before switchedAt are on a path that we left. They may be overtaken until overtakenUntil.
-	switchedAt, overtakenUntil time.Duration
+	// Packets sent before switchedAt are on a path that we left. They may be overtaken until overtakenUntil,
+	// unless that path has delivered a later one, which was sent at arrivedThrough.
+	switchedAt, arrivedThrough, overtakenUntil time.Duration
 }
 
 // countLocked updates the stream's part of inFlight. A stream that gets no acks does not hold up the
@@ -77,7 +80,7 @@ func (f *flow) acquire(st *Stream, now time.Duration) bool {
 	if f.queued == 0 && f.growth == startGrowth {
 		extra *= maxBursts
 	}
-	if st.burst > 0 && f.inFlight < int(f.window)+extra {
+	if st.burst > 0 && f.inFlight < int(f.window)+extra || st.lost > 0 && st.lost <= maxPromptRepeats {
 		return f.admitLocked(true, now)
 	}
 	if len(f.waiting) > 0 && f.waiting[0] != st || f.inFlight >= int(f.window) || now < max(f.nextSend, f.admitAt) || !f.admitLocked(false, now) {
@@ -181,7 +184,8 @@ func (f *flow) acked(now, oldest time.Duration, d delivery, packets, bytes int) 
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if oldest < f.switchedAt {
-		f.overtakenUntil = max(f.overtakenUntil, now+f.srtt)
+		f.overtakenUntil = max(f.overtakenUntil, now+f.srtt/4)
+		f.arrivedThrough = max(f.arrivedThrough, oldest)
 	}
 	first := f.base == 0
 	f.lastAck = now
@@ -214,7 +218,7 @@ func (f *flow) reportLocked(now time.Duration) {
 		Saturated: f.queued > 0 || f.cutAt > f.roundStart,
 	})
 	if chosen {
-		f.switchedAt, f.overtakenUntil, f.admitAt = now, now+2*f.srtt, 0
+		f.switchedAt, f.overtakenUntil, f.admitAt = now, now+f.srtt*5/4, 0
 		f.leavePath(now)
 	} else if changed {
 		f.newPath(f.roundStart)
@@ -225,7 +229,7 @@ func (f *flow) reportLocked(now time.Duration) {
 func (f *flow) lossNotBefore(g *segment) time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if g.sentAt <= f.switchedAt {
+	if g.sentAt >= f.arrivedThrough && g.sentAt <= f.switchedAt {
 		return f.overtakenUntil
 	}
 	return 0

@@ -309,7 +309,7 @@ func (st *Stream) measureLocked(oldest, newest *segment, n, bytes int, now time.
 	st.timing.backoff = 0
 	d := delivery{sentAt: newest.sentAt, flight: newest.flight}
 	if newest.sends == 1 && newest.flags == 0 {
-		d.rtt = rtt
+		d.rtt, d.excess = rtt, max(rtt-st.timing.shortest.least(), 0)
 	}
 	st.flow.acked(now, oldest.sentAt, d, n, bytes)
 }

@@ -197,4 +197,12 @@ func (d *Driver) FindSigned(ctx context.Context, remote i2p.Hash) ([]byte, error
 	return nil, link.ErrNoTunnel
 }
 
+// Capacity implements sealed.Router.
+func (d *Driver) Capacity() (send, receive int) {
+	if s := d.session.Load(); s != nil {
+		return (*s).Capacity()
+	}
+	return 0, 0
+}
+
 var _ sealed.Router = (*Driver)(nil)

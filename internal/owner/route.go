@@ -172,11 +172,13 @@ func (s sender) Send(to i2p.Lease, key uint64, garlic []byte) error {
 	return err
 }
 
+func (s sender) Capacity() (send, receive int) { return s.router.Capacity() }
+
 func (s sender) FindLeaseSet(ctx context.Context, remote i2p.Hash) (*i2p.LeaseSet2, error) {
 	return leaseplan.Find(ctx, remote, s.router.FindSigned)
 }
 
 var (
-	_ sealed.Sink     = (*route)(nil)
-	_ endpoint.Router = sender{}
+	_ sealed.Sink            = (*route)(nil)
+	_ endpoint.LimitedRouter = sender{}
 )

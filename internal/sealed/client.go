@@ -3,6 +3,7 @@ package sealed
 import (
 	"bytes"
 	"context"
+	"math"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -24,6 +25,7 @@ type client struct {
 	changed chan struct{} // one of the three below
 	// The frontend reports sends and routerHangs. hangs is about the frontend itself.
 	sends, routerHangs, hangs atomic.Bool
+	rateOut, rateIn           atomic.Uint64
 
 	mu      sync.Mutex
 	last    uint32
@@ -125,13 +127,25 @@ func (c *client) read() (err error) {
 		case sam.KindNamingReply:
 			err = c.readAnswer()
 		case sam.KindSessionStatus:
-			if err = c.result(); err == nil {
-				c.readHealth()
-			}
+			err = c.readStatus()
 		}
 	}
 	return err
 }
+
+// readStatus reads either the router's capacity or its health.
+func (c *client) readStatus() error {
+	err := c.result()
+	if _, given := c.command.Bytes("RATE_OUT"); given {
+		c.rateOut.Store(min(c.number("RATE_OUT", 64, &err), math.MaxInt32))
+		c.rateIn.Store(min(c.number("RATE_IN", 64, &err), math.MaxInt32))
+	} else if err == nil {
+		c.readHealth()
+	}
+	return err
+}
+
+func (c *client) Capacity() (send, receive int) { return int(c.rateOut.Load()), int(c.rateIn.Load()) }
 
 func (c *client) readPacket() (err error) {
 	tunnel := c.number("TUNNEL", 32, &err)

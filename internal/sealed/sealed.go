@@ -27,6 +27,7 @@ import (
 type Router interface {
 	SendPacket(link.Packet) error
 	FindSigned(ctx context.Context, remote i2p.Hash) ([]byte, error)
+	Capacity() (send, receive int)
 }
 
 // A Sink is the owner as a frontend sees it. Calls of Up, Health and Down do not overlap, and may block

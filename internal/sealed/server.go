@@ -24,10 +24,11 @@ const (
 
 type server struct {
 	*wire
-	router  Router // nil before SESSION CREATE
-	ctx     context.Context
-	cancel  context.CancelCauseFunc
-	lookups chan struct{} // a semaphore
+	router   Router // nil before SESSION CREATE
+	ctx      context.Context
+	cancel   context.CancelCauseFunc
+	lookups  chan struct{} // a semaphore
+	capacity [2]int        // as last reported
 }
 
 // Serve serves an authenticated backend until ctx is canceled or the connection fails. It closes conn.
@@ -65,6 +66,7 @@ func (s *server) serve(attach AttachFunc) error {
 		case sam.KindNamingLookup:
 			err = s.lookup()
 		case sam.KindPing:
+			s.reportCapacity()
 			_ = s.out.Append(func(b []byte) []byte { return sam.AppendText(b, sam.KindPong, s.command.Text) })
 		default:
 			err = fmt.Errorf("a sealed session has no %v", s.command.Kind)
@@ -153,6 +155,13 @@ func (s *server) Up(r Router) { s.router = r }
 func (s *server) Health(sends, suspected bool) {
 	if err := s.printf("SESSION STATUS RESULT=OK SENDS=%t SUSPECTED=%t\n", sends, suspected); err != nil {
 		s.cancel(err)
+	}
+}
+
+func (s *server) reportCapacity() {
+	send, receive := s.router.Capacity()
+	if now := [2]int{send, receive}; now != s.capacity && s.printf("SESSION STATUS RESULT=OK RATE_OUT=%d RATE_IN=%d\n", send, receive) == nil {
+		s.capacity = now
 	}
 }
 
