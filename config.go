@@ -49,6 +49,8 @@ type Config struct {
 	// AllowShorterTunnels confirms a policy, this one or the Cluster's, of fewer than 3 hops on Onelease
 	// routers. Earlier releases ignored it there, so without confirmation it only causes a warning.
 	AllowShorterTunnels bool
+	// Visitors limits streams, sessions and handshakes.
+	Visitors Visitors
 	// Service runs on the Destination until the Node is closed. Start needs none: the
 	// program can Listen and dial by itself.
 	Service backend.Service
@@ -66,13 +68,17 @@ type Config struct {
 	Logger *slog.Logger
 }
 
+// Visitors has the fields MaxStreams (20,000 if 0), and for Onelease routers MaxSessions (50,000),
+// MaxHandshakes per second (1,000) and NoPathSelection. See docs/performance.md.
+type Visitors = site.Visitors
+
 // spec translates c for the assembly.
 func (c *Config) spec() site.Spec {
 	spec := site.Spec{
 		Keys: c.Keys, Dir: c.Dir, Replaces: c.Replaces, Balancers: c.Balancers, Cluster: c.Cluster,
 		Balancer: balancer.Config{Policy: c.Policy, LookEvery: balancer.LookEvery},
 		Routers:  c.Routers, AllowShorterTunnels: c.AllowShorterTunnels, Unpublished: c.Service == nil && len(c.Backends) == 0,
-		Backends: c.Backends, Backend: backend.Config{Credentials: c.Credentials}, Patience: c.Patience, Logger: c.Logger,
+		Visitors: c.Visitors, Backends: c.Backends, Backend: backend.Config{Credentials: c.Credentials}, Patience: c.Patience, Logger: c.Logger,
 	}
 	for _, addr := range c.Frontends {
 		spec.Frontends = append(spec.Frontends, backend.Frontend{Addr: addr})
@@ -117,6 +123,10 @@ func (c Config) check() error {
 	}
 	if c.Replaces != nil && (c.Cluster != nil || c.Balancers != nil) {
 		return fmt.Errorf("%w: Replaces, and a Cluster or Balancers: these go on with their own state; leave Replaces out", ErrConfig)
+	}
+	spec := c.spec()
+	if err := c.Visitors.Validate(c.OwnRouter || spec.OwnRouters()); err != nil {
+		return fmt.Errorf("%w: Visitors: %w", ErrConfig, err)
 	}
 	members, publishers, err := site.CheckRouters(c.Routers, c.Policy)
 	for _, r := range c.Routers {

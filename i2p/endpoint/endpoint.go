@@ -114,6 +114,7 @@ type Endpoint struct {
 	selectPaths       bool
 	trials, trialsWon atomic.Uint64
 	handshakes        atomic.Int32 // goroutines of Dispatch
+	refusedAt         atomic.Int64 // Unix seconds
 
 	mu    sync.RWMutex // taken before that of a Peer
 	peers map[i2p.Hash]*Peer

@@ -57,7 +57,9 @@ func (l *Link) ReceiveFrom(tunnel uint32, garlic []byte) {
 		return
 	}
 	if err := sessions.OpenFrom(&l.source, tunnel, garlic, m); err != nil {
-		e.drops.count(err)
+		if reasonOf(e.drops.count(err)) == dropSessionLimit {
+			e.refusedAt.Store(time.Now().Unix())
+		}
 		e.log.Debug("garlic message dropped", "bytes", len(garlic), "err", err)
 		return
 	}

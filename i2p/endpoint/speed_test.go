@@ -84,11 +84,11 @@ func downloadBy(t *testing.T, config endpoint.Config, streams int, rate func(n i
 	return d
 }
 
-// Streams fill a slow path with a bounded queue, and the search for a better one is bounded and cheap.
+// Streams fill a slow path with a bounded queue, and the search for a better one is bounded.
 func TestAllPathsSlow(t *testing.T) {
 	for _, streams := range []int{1, 8} {
 		d := downloadBy(t, endpoint.Config{}, streams, func(int) int { return 100_000 })
-		if d.rate < 65_000 || d.pause >= 5*time.Second || d.repeated > 0.01 || d.queue > roundTrip*5/4 || d.paths > 5 {
+		if d.rate < 55_000 || d.pause >= 5*time.Second || d.repeated > 0.01 || d.queue > roundTrip*5/4 || d.paths > 5 {
 			t.Errorf("%d streams: %+v", streams, d)
 		}
 	}

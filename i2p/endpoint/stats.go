@@ -98,6 +98,8 @@ type RouterStats struct {
 type Usage struct {
 	// Sessions is the number of encrypted sessions, of at most MaxSessions.
 	Sessions, MaxSessions int
+	// Refusing means that a limit of the sessions has dropped a message within the last minute.
+	Refusing bool
 	// PathTrials counts the transfers that were moved to try another path, and PathTrialsWon those that stayed.
 	PathTrials, PathTrialsWon uint64
 	// InboundLimited means that the routers with listed tunnels receive nearly all that they can, so that
@@ -108,6 +110,7 @@ type Usage struct {
 // Usage returns the current figures.
 func (e *Endpoint) Usage() Usage {
 	u := Usage{PathTrials: e.trials.Load(), PathTrialsWon: e.trialsWon.Load()}
+	u.Refusing = time.Since(time.Unix(e.refusedAt.Load(), 0)) < time.Minute
 	if sessions := e.sessions.Load(); sessions != nil {
 		u.Sessions, u.MaxSessions = sessions.Len(), sessions.Cap()
 	}

@@ -470,7 +470,10 @@ func (s *Stack) admit(st *Stream) (admitted, isNew bool) {
 	switch {
 	case s.bySYN[st.syn] != nil:
 		return false, false
-	case s.closed.Load() || !withinLimit(s.open, l.Streams) || !withinLimit(len(s.peers[st.remote.Hash]), l.StreamsPerRemote):
+	case !withinLimit(s.open, l.Streams):
+		s.fullUntil = now + time.Minute
+		return false, true
+	case s.closed.Load() || !withinLimit(len(s.peers[st.remote.Hash]), l.StreamsPerRemote):
 		return false, true
 	case !s.limiter.allow(st.remote.Hash, now):
 		return false, true

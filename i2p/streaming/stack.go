@@ -236,6 +236,7 @@ type Stack struct {
 	listeners map[uint16]*listener
 	ended     ring[lingering]
 	limiter   streamLimiter
+	fullUntil time.Duration // see Stats.Full
 }
 
 // A synKey identifies a repeated SYN.
@@ -343,10 +344,10 @@ func (s *Stack) Close() error {
 func (s *Stack) Stats() Stats {
 	c := &s.counters
 	s.mu.RLock()
-	open := s.open
+	open, full := s.open, s.now() < s.fullUntil
 	s.mu.RUnlock()
 	return Stats{
-		Open:     open,
+		Open: open, Full: full,
 		Accepted: c.accepted.Load(), Dialled: c.dialled.Load(),
 		Refused: c.refused.Load(),
 		BytesIn: c.bytesIn.Load(), BytesOut: c.bytesOut.Load(),
@@ -358,7 +359,7 @@ func (s *Stack) Stats() Stats {
 	}
 }
 
-// Stats are counters over the life of a Stack, except Open.
+// Stats are counters over the life of a Stack, except Open and Full.
 type Stats struct {
 	Open                         int    // streams now
 	Accepted, Dialled            uint64 // streams that peers began, that we began
@@ -371,6 +372,8 @@ type Stats struct {
 	Choked                       uint64 // packets dropped because the application did not read
 	// Faults counts panics, which are bugs: each has ended one stream, or dropped a packet.
 	Faults uint64
+	// Full means that Limits.Streams has refused a stream within the last minute.
+	Full bool
 }
 
 // send passes a packet to the Link.

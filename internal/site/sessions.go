@@ -41,7 +41,7 @@ var errStandsBy = errors.New("another backend owns the Destination")
 // openSessions makes the Endpoint for the backend, and starts the embedded routers.
 func (s *Site) openSessions() error {
 	o := &sessions{site: s, routers: map[string]*driver.Config{}, published: !s.spec.Unpublished}
-	o.endpoint = endpoint.New(endpoint.Config{Log: s.log})
+	o.endpoint = endpoint.New(endpoint.Config{Log: s.log, NoPathSelection: s.spec.Visitors.NoPathSelection})
 	s.sessions, s.spec.Backend.Endpoint = o, o.endpoint
 	if s.member != nil {
 		o.cluster = newCandidate(o)
@@ -83,6 +83,7 @@ func (o *sessions) take(config ratchet.Config) error {
 	if types := o.site.spec.Balancer.EncryptionTypes; types != nil && !slices.Contains(types, i2p.CryptoMLKEM512) {
 		config.Types = append(slices.Clone(types), i2p.CryptoX25519)
 	}
+	config.MaxSessions, config.MaxNewPerSecond = o.site.spec.Visitors.MaxSessions, o.site.spec.Visitors.MaxHandshakes
 	sessions, err := ratchet.New(config)
 	if err == nil {
 		o.endpoint.Take(sessions)

@@ -47,6 +47,7 @@ type Spec struct {
 	// Backends has at least one. One without a Service only runs its Host, made from the template Backend.
 	Backends []Backend
 	Backend  backend.Config
+	Visitors Visitors
 	// Healthy, if set, returns why the service cannot serve visitors. It must not block.
 	Healthy  func() error
 	Patience time.Duration
@@ -124,6 +125,9 @@ func newSite() *Site {
 
 func (s *Site) start(spec Spec) error {
 	s.spec, s.log = spec, newLog(spec.Logger, &s.closing)
+	if n := spec.Visitors.MaxStreams; n > 0 {
+		s.spec.Backend.Streams.Limits.Streams = n
+	}
 	s.spec.Backends = slices.Clone(spec.Backends)
 	steps := []func() error{s.startControl, s.startStockRouters, s.startBackends}
 	if spec.OwnRouters() {

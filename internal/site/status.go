@@ -54,6 +54,8 @@ type OwnStatus struct {
 	Unfit error
 	// Drops counts dropped messages by reason: see endpoint.Endpoint.Drops.
 	Drops map[string]uint64
+	// Usage reports sessions, refusals and bottlenecks.
+	Usage endpoint.Usage
 }
 
 // An OwnRouterStatus is what a Node knows of one of its own routers.
@@ -142,7 +144,7 @@ func (s *Site) OwnRouters() *OwnStatus {
 }
 
 func (o *sessions) status() *OwnStatus {
-	leader, s := o.site.Leader(), &OwnStatus{Drops: o.endpoint.Drops()}
+	leader, s := o.site.Leader(), &OwnStatus{Drops: o.endpoint.Drops(), Usage: o.endpoint.Usage()}
 	own, published := o.current()
 	if c := o.cluster; c != nil {
 		known := c.client.Status()

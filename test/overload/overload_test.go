@@ -55,7 +55,7 @@ func TestOverload(t *testing.T) {
 }
 
 func overload(t *testing.T, upload bool) {
-	site, limited, hosting := start(t, bandwidth)
+	site, limited, hosting := start(t, onelease.Visitors{}, bandwidth)
 	ln, err := site.Listen(80)
 	check(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
@@ -136,7 +136,7 @@ func receive(conn net.Conn, unread <-chan struct{}, count *atomic.Int64) bool {
 }
 
 // start returns a site, its routers of these bandwidths, and a Hosting for visitors on an unlimited one.
-func start(t *testing.T, bandwidths ...int) (*onelease.Node, []*router.Router, *onelease.Hosting) {
+func start(t *testing.T, limits onelease.Visitors, bandwidths ...int) (*onelease.Node, []*router.Router, *onelease.Hosting) {
 	t.Cleanup(func() { time.Sleep(time.Minute) }) // for connections to wind down
 	ctx, cancel := context.WithCancel(context.Background())
 	t.Cleanup(cancel)
@@ -163,7 +163,7 @@ func start(t *testing.T, bandwidths ...int) (*onelease.Node, []*router.Router, *
 		started = append(started, r)
 		routers = append(routers, onelease.Router{Name: fmt.Sprint("r", i), Own: &onelease.OwnRouter{Length: min(1+i, 2), Dial: ln.Dial}})
 	}
-	site, err := onelease.Start(onelease.Config{Dir: t.TempDir(), Logger: log, Routers: routers[1:]})
+	site, err := onelease.Start(onelease.Config{Dir: t.TempDir(), Logger: log, Routers: routers[1:], Visitors: limits})
 	check(t, err)
 	t.Cleanup(func() { site.Close() })
 	hosting, err := onelease.NewHosting(onelease.HostingConfig{Logger: log, Routers: routers[:1]})

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/daemon"
 )
 
 // A fileSite answers each line with as many bytes as it names.
@@ -22,13 +24,13 @@ type fileSite struct {
 	received atomic.Int64 // by all downloads
 }
 
-func withFileSite(t *testing.T, bandwidths []int, test func(*testing.T, *fileSite)) {
+func withFileSite(t *testing.T, limits onelease.Visitors, bandwidths []int, test func(*testing.T, *fileSite)) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
 	synctest.Test(t, func(t *testing.T) {
 		s := &fileSite{t: t}
-		s.Node, _, s.hosting = start(t, bandwidths...)
+		s.Node, _, s.hosting = start(t, limits, bandwidths...)
 		ln, err := s.Listen(80)
 		check(t, err)
 		go func() {
@@ -56,12 +58,16 @@ func serveFiles(conn net.Conn) {
 
 // connect returns a stream of a new visitor.
 func (s *fileSite) connect() net.Conn {
-	visitor, err := s.hosting.Open(s.t.Context(), onelease.Opening{})
-	check(s.t, err)
-	conn, err := visitor.Host().DialContext(s.t.Context(), "tcp", s.Host().Destination().Base32()+":80")
+	conn, err := s.dial()
 	check(s.t, err)
 	s.t.Cleanup(func() { conn.(interface{ Reset() error }).Reset() })
 	return conn
+}
+
+func (s *fileSite) dial() (net.Conn, error) {
+	visitor, err := s.hosting.Open(s.t.Context(), onelease.Opening{})
+	check(s.t, err)
+	return visitor.Host().DialContext(s.t.Context(), "tcp", s.Host().Destination().Base32()+":80")
 }
 
 func (s *fileSite) Write(b []byte) (int, error) {
@@ -92,7 +98,7 @@ func TestEveryRouterSends(t *testing.T) {
 	sites := []site{{"3", slices.Repeat([]int{bandwidth}, 3)}, {"8 unequal", slices.Repeat([]int{bandwidth / 2, bandwidth / 4}, 4)}}
 	for _, c := range sites {
 		t.Run(c.name, func(t *testing.T) {
-			withFileSite(t, c.bandwidths, func(t *testing.T, s *fileSite) {
+			withFileSite(t, onelease.Visitors{}, c.bandwidths, func(t *testing.T, s *fileSite) {
 				const seconds = 10
 				s.download(2 * len(c.bandwidths))
 				s.received.Store(0)
@@ -114,7 +120,7 @@ func TestEveryRouterSends(t *testing.T) {
 }
 
 func TestPageBesideDownloads(t *testing.T) {
-	withFileSite(t, 0, []int{bandwidth}, func(t *testing.T, s *fileSite) {
+	withFileSite(t, onelease.Visitors{}, []int{bandwidth}, func(t *testing.T, s *fileSite) {
 		conn := s.connect()
 		slowest := func() (longest time.Duration) {
 			for range 10 {
@@ -135,4 +141,21 @@ func TestPageBesideDownloads(t *testing.T) {
 			t.Fail()
 		}
 	})
+}
+
+// The limits refuse a second visitor, and status reports that.
+func TestLimits(t *testing.T) {
+	for _, limits := range []onelease.Visitors{{MaxStreams: 1}, {MaxSessions: 1}} {
+		withFileSite(t, limits, []int{bandwidth}, func(t *testing.T, s *fileSite) {
+			s.connect()
+			time.Sleep(time.Second)
+			_, err := s.dial()
+			var shown admin.Snapshot
+			daemon.CheckReachable(&shown, s.OwnRouters())
+			sessions := slices.ContainsFunc(shown.Checks, func(c admin.Check) bool { return c.Name == "visitor-limit" })
+			if streams := s.Host().Stats().Streams.Full; err == nil || streams != (limits.MaxStreams > 0) || sessions == streams {
+				t.Errorf("%+v: error %v; status reports streams: %v, sessions: %v", limits, err, streams, sessions)
+			}
+		})
+	}
 }

@@ -2,6 +2,7 @@ package ownrouters
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"net"
 	"net/http"
@@ -19,6 +20,8 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/aescbc"
+	"github.com/onelease/onelease/internal/noise"
 	"github.com/onelease/onelease/test/i2pd"
 )
 
@@ -102,8 +105,35 @@ func BenchmarkDownload(b *testing.B) {
 				b.ReportMetric(costs[i][len(costs[i])/2], site.name+"-ms/MB")
 			}
 			b.ReportMetric(rates[1][len(rates[1])/2]/rates[0][len(rates[0])/2], "onelease/i2pd")
+			cost := costs[1][len(costs[1])/2]
+			b.ReportMetric(cost/costs[0][len(costs[0])/2], "CPU/i2pd")
+			b.ReportMetric(cost/(1000*cryptographicFloor().Seconds()), "CPU/floor")
 		})
 	}
+}
+
+// cryptographicFloor returns how long the ciphers and hashes take that send one MB through two hops.
+func cryptographicFloor() time.Duration {
+	const packet, garlic, tunnelMessage = 1812, 1930, 1008
+	var key [32]byte
+	layer, buffer, best := aescbc.NewDecrypter(&key), make([]byte, 2*garlic), time.Hour
+	for range 50 {
+		began := time.Now()
+		for range 1_000_000 / packet {
+			key, _ = noise.HKDF(key[:], key[:], "SessionTagKeyGen")
+			key, _ = noise.HKDF(key[:], nil, "SymmetricRatchet")
+			noise.Seal(buffer[:0], &key, 0, buffer[:garlic], nil)
+			sha256.Sum256(buffer[:garlic]) // I2NP's checksum
+			for range 2 {
+				sha256.Sum256(buffer[:tunnelMessage])
+				layer.Decrypt((*[16]byte)(key[:]), buffer[:tunnelMessage])
+				layer.Decrypt((*[16]byte)(key[:]), buffer[:tunnelMessage])
+				noise.Seal(buffer[:0], &key, 0, buffer[:tunnelMessage], nil) // the transport
+			}
+		}
+		best = min(best, time.Since(began))
+	}
+	return best
 }
 
 // serverTunnel returns new keys, and the path of a tunnels.conf with which i2pd serves them.

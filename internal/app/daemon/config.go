@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/plugin/catalog"
 	"github.com/onelease/onelease/frontend"
@@ -46,6 +47,7 @@ type Config struct {
 	Control string `toml:"control" value:"path" example:"/run/onelease/backend.sock" comment:"path of the socket for status and reloads: control.sock in dir by default"`
 	// Address says where it can be watched, besides at Control.
 	admin.Address
+	onelease.Visitors
 	Frontends []Frontend `toml:"frontend" shown:"yes" comment:"a frontend to attach to; there may be several of these tables"`
 	// AllowShorterTunnels is that of onelease.Config.
 	AllowShorterTunnels bool `toml:"allow-shorter-tunnels" default:"false" comment:"on Onelease routers, apply a cluster policy of fewer than 3 hops instead of warning"`
@@ -212,7 +214,7 @@ func (c *Config) check() error {
 	if len(c.OwnRouters) > 0 || len(c.Frontends) == 0 {
 		way = c.checkOwnRouters
 	}
-	return cmp.Or(way(), c.Address.Check(), CompleteServices(c.Services, c.Plugins != ""), strict.CheckAddresses(c))
+	return cmp.Or(way(), c.Address.Check(), c.Visitors.Validate(len(c.Frontends) == 0), CompleteServices(c.Services, c.Plugins != ""), strict.CheckAddresses(c))
 }
 
 func (c *Config) checkFrontends() error {

@@ -49,6 +49,12 @@ func checkOwner(s *admin.Snapshot, own *onelease.OwnStatus) {
 // routers that are connected but of no use.
 func CheckReachable(s *admin.Snapshot, own *onelease.OwnStatus) {
 	s.Need("reachable", own.Unreachable == nil, "new visitors can be served", fmt.Sprint(own.Unreachable))
+	if u := own.Usage; u.Refusing {
+		s.Advise("visitor-limit", false, "", fmt.Sprintf("new visitors were refused in the last minute, with %d of %d sessions in use: raise --max-handshakes or --max-sessions", u.Sessions, u.MaxSessions))
+	}
+	if own.Usage.InboundLimited {
+		s.Advise("inbound", false, "", "inbound tunnels are the bottleneck: raise the bandwidth of the routers with leases, or --leases if some have none")
+	}
 	for _, r := range own.Routers {
 		switch {
 		case !r.Up || r.Draining: // other checks report these
@@ -67,6 +73,11 @@ func MeasureOwn(s *admin.Snapshot, own *onelease.OwnStatus) {
 	for _, r := range own.Routers {
 		admin.Measure(s, "onelease_backend_router_suspicions_total", r.Suspicions, r.Name)
 		admin.Measure(s, "onelease_backend_router_losses_total", r.Losses, r.Name)
+		admin.Measure(s, "onelease_backend_router_load_ratio", r.Traffic.LoadIn, r.Name, "in")
+		admin.Measure(s, "onelease_backend_router_load_ratio", r.Traffic.LoadOut, r.Name, "out")
 	}
+	admin.Measure(s, "onelease_backend_sessions", own.Usage.Sessions)
+	admin.Measure(s, "onelease_backend_path_trials_total", own.Usage.PathTrials)
+	admin.Measure(s, "onelease_backend_path_trials_won_total", own.Usage.PathTrialsWon)
 	admin.MeasureBy(s, "onelease_backend_messages_dropped_total", own.Drops)
 }

@@ -315,6 +315,9 @@ func measureHost(s *admin.Snapshot, stats backend.Stats) {
 }
 
 func measureStreams(s *admin.Snapshot, streams streaming.Stats) {
+	if streams.Full {
+		s.Advise("stream-limit", false, "", "streams were refused in the last minute: raise --max-streams")
+	}
 	admin.MeasureAll(s, map[string]uint64{
 		"onelease_streams_open": uint64(streams.Open), "onelease_streams_accepted_total": streams.Accepted,
 		"onelease_streams_dialled_total": streams.Dialled, "onelease_streams_refused_total": streams.Refused,

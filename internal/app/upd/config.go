@@ -40,6 +40,7 @@ type Config struct {
 	Control    string           `toml:"control" value:"path" example:"/run/onelease/site-1.sock" comment:"path of the socket for status, drains and reloads: control.sock in dir by default"`
 	// Address says where it can be watched, besides at Control.
 	admin.Address
+	onelease.Visitors
 	Routers []Router `toml:"router" shown:"yes" comment:"a router, on this machine; there may be several of these tables"`
 	// Services run side by side, and open ports of their own each.
 	Services []daemon.Service `toml:"service" flag:"-" shown:"yes" comment:"a service to run, as --run, --plugin and --builtin have it: one of plugin, path and builtin is set; there may be several of these tables"`
@@ -85,7 +86,7 @@ func (c Config) complete() (Config, error) {
 	if c.Control == "" && c.Dir != "" {
 		c.Control = daemon.ControlPath(c.Dir)
 	}
-	err := cmp.Or(c.check(), c.checkRouters(), daemon.CompleteServices(c.Services, c.Plugins != ""), c.Address.Check(), strict.CheckAddresses(c))
+	err := cmp.Or(c.check(), c.checkRouters(), c.Visitors.Validate(len(c.OwnRouters) > 0), daemon.CompleteServices(c.Services, c.Plugins != ""), c.Address.Check(), strict.CheckAddresses(c))
 	if err != nil {
 		return c, userfile.Mark(err, ErrConfig)
 	}

@@ -117,6 +117,7 @@ func (s *Site) open() (err error) {
 	s.node, err = onelease.Start(onelease.Config{
 		Keys: keys, Dir: s.cfg.Dir, Replaces: replaces, Routers: s.routers, Service: backend.ServiceFunc(s.serve), Logger: s.log,
 		Policy:   balancer.Policy{Tunnels: s.cfg.Tunnels, Hops: s.cfg.Hops, Leases: s.cfg.Leases, SelectHops: s.cfg.SelectHops, Gateways: s.cfg.Gateways},
+		Visitors: s.cfg.Visitors,
 		Patience: time.Duration(s.cfg.DrainLimit) + patience,
 	})
 	if errors.Is(err, onelease.ErrKeysLost) {

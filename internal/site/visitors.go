@@ -1,0 +1,42 @@
+package site
+
+import (
+	"fmt"
+
+	"github.com/onelease/onelease/internal/strict"
+)
+
+// Visitors has the settings for serving many visitors. Zero is the default. All but MaxStreams need
+// Onelease routers.
+type Visitors struct {
+	// MaxStreams bounds the open streams of each backend: 20,000.
+	MaxStreams int `toml:"max-streams" example:"40000" comment:"most open streams; 20000 by default"`
+	// MaxSessions bounds the encrypted sessions: 50,000.
+	MaxSessions int `toml:"max-sessions" example:"100000" comment:"on Onelease routers, most visitors with an encrypted session; 50000 by default"`
+	// MaxHandshakes bounds the key exchanges per second, of which a new visitor takes one or two: 1,000.
+	MaxHandshakes int `toml:"max-handshakes" example:"4000" comment:"on Onelease routers, most key exchanges per second, of which a new visitor takes one or two; 1000 by default"`
+	// NoPathSelection is that of endpoint.Config.
+	NoPathSelection bool `toml:"no-path-selection" default:"false" comment:"on Onelease routers, do not move slow transfers to other tunnels, which favours fast hops"`
+}
+
+// Validate returns an error for the first setting that is invalid, or has no effect on this kind of router.
+func (v Visitors) Validate(ownRouters bool) error {
+	for _, s := range []struct {
+		key     string
+		value   int
+		ownOnly bool
+	}{
+		{"max-streams", v.MaxStreams, false},
+		{"max-sessions", v.MaxSessions, v.MaxSessions != 0},
+		{"max-handshakes", v.MaxHandshakes, v.MaxHandshakes != 0},
+		{"no-path-selection", 0, v.NoPathSelection},
+	} {
+		if s.value < 0 {
+			return strict.At(fmt.Errorf("%s is %d: want a positive number", s.key, s.value), s.key)
+		}
+		if s.ownOnly && !ownRouters {
+			return strict.At(fmt.Errorf("%s needs Onelease routers: stock routers manage sessions and paths themselves", s.key), s.key)
+		}
+	}
+	return nil
+}
