@@ -353,6 +353,7 @@ type FromPlugin struct {
 	//	*FromPlugin_Open
 	//	*FromPlugin_Close
 	//	*FromPlugin_Lookup
+	//	*FromPlugin_Health
 	Message       isFromPlugin_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -431,6 +432,15 @@ func (x *FromPlugin) GetLookup() *Lookup {
 	return nil
 }
 
+func (x *FromPlugin) GetHealth() *Health {
+	if x != nil {
+		if x, ok := x.Message.(*FromPlugin_Health); ok {
+			return x.Health
+		}
+	}
+	return nil
+}
+
 type isFromPlugin_Message interface {
 	isFromPlugin_Message()
 }
@@ -451,6 +461,10 @@ type FromPlugin_Lookup struct {
 	Lookup *Lookup `protobuf:"bytes,4,opt,name=lookup,proto3,oneof"`
 }
 
+type FromPlugin_Health struct {
+	Health *Health `protobuf:"bytes,5,opt,name=health,proto3,oneof"`
+}
+
 func (*FromPlugin_Ready) isFromPlugin_Message() {}
 
 func (*FromPlugin_Open) isFromPlugin_Message() {}
@@ -458,6 +472,8 @@ func (*FromPlugin_Open) isFromPlugin_Message() {}
 func (*FromPlugin_Close) isFromPlugin_Message() {}
 
 func (*FromPlugin_Lookup) isFromPlugin_Message() {}
+
+func (*FromPlugin_Health) isFromPlugin_Message() {}
 
 // Start is all that a service begins with.
 type Start struct {
@@ -473,7 +489,9 @@ type Start struct {
 	// name is what the operator calls this service.
 	Name string `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`
 	// debug says that the plugin's debug log is wanted.
-	Debug         bool `protobuf:"varint,6,opt,name=debug,proto3" json:"debug,omitempty"`
+	Debug bool `protobuf:"varint,6,opt,name=debug,proto3" json:"debug,omitempty"`
+	// failover means that other backends may take the visitors, so Health should be prompt.
+	Failover      bool `protobuf:"varint,7,opt,name=failover,proto3" json:"failover,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -550,6 +568,59 @@ func (x *Start) GetDebug() bool {
 	return false
 }
 
+func (x *Start) GetFailover() bool {
+	if x != nil {
+		return x.Failover
+	}
+	return false
+}
+
+// Health reports whether the service can serve visitors. It is optional.
+type Health struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// error is the reason why it cannot; empty if it can.
+	Error         string `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Health) Reset() {
+	*x = Health{}
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Health) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Health) ProtoMessage() {}
+
+func (x *Health) ProtoReflect() protoreflect.Message {
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Health.ProtoReflect.Descriptor instead.
+func (*Health) Descriptor() ([]byte, []int) {
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Health) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 // Ready says that the settings were understood. It comes before all else, or Run
 // ends with INVALID_ARGUMENT and what is wrong with the settings.
 type Ready struct {
@@ -560,7 +631,7 @@ type Ready struct {
 
 func (x *Ready) Reset() {
 	*x = Ready{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[5]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -572,7 +643,7 @@ func (x *Ready) String() string {
 func (*Ready) ProtoMessage() {}
 
 func (x *Ready) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[5]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -585,7 +656,7 @@ func (x *Ready) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ready.ProtoReflect.Descriptor instead.
 func (*Ready) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{5}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{6}
 }
 
 // Open opens a port. The host answers with Opened of the same id.
@@ -604,7 +675,7 @@ type Open struct {
 
 func (x *Open) Reset() {
 	*x = Open{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[6]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -616,7 +687,7 @@ func (x *Open) String() string {
 func (*Open) ProtoMessage() {}
 
 func (x *Open) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[6]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -629,7 +700,7 @@ func (x *Open) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Open.ProtoReflect.Descriptor instead.
 func (*Open) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{6}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Open) GetId() uint64 {
@@ -666,7 +737,7 @@ type Opened struct {
 
 func (x *Opened) Reset() {
 	*x = Opened{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[7]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -678,7 +749,7 @@ func (x *Opened) String() string {
 func (*Opened) ProtoMessage() {}
 
 func (x *Opened) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[7]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -691,7 +762,7 @@ func (x *Opened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opened.ProtoReflect.Descriptor instead.
 func (*Opened) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{7}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Opened) GetId() uint64 {
@@ -726,7 +797,7 @@ type Close struct {
 
 func (x *Close) Reset() {
 	*x = Close{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[8]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -738,7 +809,7 @@ func (x *Close) String() string {
 func (*Close) ProtoMessage() {}
 
 func (x *Close) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[8]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -751,7 +822,7 @@ func (x *Close) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Close.ProtoReflect.Descriptor instead.
 func (*Close) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{8}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Close) GetId() uint64 {
@@ -775,7 +846,7 @@ type Incoming struct {
 
 func (x *Incoming) Reset() {
 	*x = Incoming{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[9]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -787,7 +858,7 @@ func (x *Incoming) String() string {
 func (*Incoming) ProtoMessage() {}
 
 func (x *Incoming) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[9]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -800,7 +871,7 @@ func (x *Incoming) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Incoming.ProtoReflect.Descriptor instead.
 func (*Incoming) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{9}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Incoming) GetListener() uint64 {
@@ -830,7 +901,7 @@ type Lookup struct {
 
 func (x *Lookup) Reset() {
 	*x = Lookup{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[10]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -842,7 +913,7 @@ func (x *Lookup) String() string {
 func (*Lookup) ProtoMessage() {}
 
 func (x *Lookup) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[10]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -855,7 +926,7 @@ func (x *Lookup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lookup.ProtoReflect.Descriptor instead.
 func (*Lookup) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{10}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Lookup) GetId() uint64 {
@@ -885,7 +956,7 @@ type LookedUp struct {
 
 func (x *LookedUp) Reset() {
 	*x = LookedUp{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[11]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -897,7 +968,7 @@ func (x *LookedUp) String() string {
 func (*LookedUp) ProtoMessage() {}
 
 func (x *LookedUp) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[11]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -910,7 +981,7 @@ func (x *LookedUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookedUp.ProtoReflect.Descriptor instead.
 func (*LookedUp) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{11}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LookedUp) GetId() uint64 {
@@ -952,7 +1023,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[12]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -964,7 +1035,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[12]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -977,7 +1048,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{12}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Drain) GetLimitMs() int64 {
@@ -1003,14 +1074,15 @@ const file_backend_pluginpb_plugin_proto_rawDesc = "" +
 	"\bincoming\x18\x03 \x01(\v2\x1c.onelease.plugin.v1.IncomingH\x00R\bincoming\x12;\n" +
 	"\tlooked_up\x18\x04 \x01(\v2\x1c.onelease.plugin.v1.LookedUpH\x00R\blookedUp\x121\n" +
 	"\x05drain\x18\x05 \x01(\v2\x19.onelease.plugin.v1.DrainH\x00R\x05drainB\t\n" +
-	"\amessage\"\xe3\x01\n" +
+	"\amessage\"\x99\x02\n" +
 	"\n" +
 	"FromPlugin\x121\n" +
 	"\x05ready\x18\x01 \x01(\v2\x19.onelease.plugin.v1.ReadyH\x00R\x05ready\x12.\n" +
 	"\x04open\x18\x02 \x01(\v2\x18.onelease.plugin.v1.OpenH\x00R\x04open\x121\n" +
 	"\x05close\x18\x03 \x01(\v2\x19.onelease.plugin.v1.CloseH\x00R\x05close\x124\n" +
-	"\x06lookup\x18\x04 \x01(\v2\x1a.onelease.plugin.v1.LookupH\x00R\x06lookupB\t\n" +
-	"\amessage\"\xa6\x01\n" +
+	"\x06lookup\x18\x04 \x01(\v2\x1a.onelease.plugin.v1.LookupH\x00R\x06lookup\x124\n" +
+	"\x06health\x18\x05 \x01(\v2\x1a.onelease.plugin.v1.HealthH\x00R\x06healthB\t\n" +
+	"\amessage\"\xc2\x01\n" +
 	"\x05Start\x12 \n" +
 	"\vdestination\x18\x01 \x01(\fR\vdestination\x12\x1f\n" +
 	"\vdata_socket\x18\x02 \x01(\tR\n" +
@@ -1018,7 +1090,10 @@ const file_backend_pluginpb_plugin_proto_rawDesc = "" +
 	"\x05token\x18\x03 \x01(\fR\x05token\x12\x1a\n" +
 	"\bsettings\x18\x04 \x01(\tR\bsettings\x12\x12\n" +
 	"\x04name\x18\x05 \x01(\tR\x04name\x12\x14\n" +
-	"\x05debug\x18\x06 \x01(\bR\x05debug\"\a\n" +
+	"\x05debug\x18\x06 \x01(\bR\x05debug\x12\x1a\n" +
+	"\bfailover\x18\a \x01(\bR\bfailover\"\x1e\n" +
+	"\x06Health\x12\x14\n" +
+	"\x05error\x18\x01 \x01(\tR\x05error\"\a\n" +
 	"\x05Ready\">\n" +
 	"\x04Open\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
@@ -1074,7 +1149,7 @@ func file_backend_pluginpb_plugin_proto_rawDescGZIP() []byte {
 }
 
 var file_backend_pluginpb_plugin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_backend_pluginpb_plugin_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_backend_pluginpb_plugin_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_backend_pluginpb_plugin_proto_goTypes = []any{
 	(ErrorCode)(0),          // 0: onelease.plugin.v1.ErrorCode
 	(*DescribeRequest)(nil), // 1: onelease.plugin.v1.DescribeRequest
@@ -1082,36 +1157,38 @@ var file_backend_pluginpb_plugin_proto_goTypes = []any{
 	(*ToPlugin)(nil),        // 3: onelease.plugin.v1.ToPlugin
 	(*FromPlugin)(nil),      // 4: onelease.plugin.v1.FromPlugin
 	(*Start)(nil),           // 5: onelease.plugin.v1.Start
-	(*Ready)(nil),           // 6: onelease.plugin.v1.Ready
-	(*Open)(nil),            // 7: onelease.plugin.v1.Open
-	(*Opened)(nil),          // 8: onelease.plugin.v1.Opened
-	(*Close)(nil),           // 9: onelease.plugin.v1.Close
-	(*Incoming)(nil),        // 10: onelease.plugin.v1.Incoming
-	(*Lookup)(nil),          // 11: onelease.plugin.v1.Lookup
-	(*LookedUp)(nil),        // 12: onelease.plugin.v1.LookedUp
-	(*Drain)(nil),           // 13: onelease.plugin.v1.Drain
+	(*Health)(nil),          // 6: onelease.plugin.v1.Health
+	(*Ready)(nil),           // 7: onelease.plugin.v1.Ready
+	(*Open)(nil),            // 8: onelease.plugin.v1.Open
+	(*Opened)(nil),          // 9: onelease.plugin.v1.Opened
+	(*Close)(nil),           // 10: onelease.plugin.v1.Close
+	(*Incoming)(nil),        // 11: onelease.plugin.v1.Incoming
+	(*Lookup)(nil),          // 12: onelease.plugin.v1.Lookup
+	(*LookedUp)(nil),        // 13: onelease.plugin.v1.LookedUp
+	(*Drain)(nil),           // 14: onelease.plugin.v1.Drain
 }
 var file_backend_pluginpb_plugin_proto_depIdxs = []int32{
 	5,  // 0: onelease.plugin.v1.ToPlugin.start:type_name -> onelease.plugin.v1.Start
-	8,  // 1: onelease.plugin.v1.ToPlugin.opened:type_name -> onelease.plugin.v1.Opened
-	10, // 2: onelease.plugin.v1.ToPlugin.incoming:type_name -> onelease.plugin.v1.Incoming
-	12, // 3: onelease.plugin.v1.ToPlugin.looked_up:type_name -> onelease.plugin.v1.LookedUp
-	13, // 4: onelease.plugin.v1.ToPlugin.drain:type_name -> onelease.plugin.v1.Drain
-	6,  // 5: onelease.plugin.v1.FromPlugin.ready:type_name -> onelease.plugin.v1.Ready
-	7,  // 6: onelease.plugin.v1.FromPlugin.open:type_name -> onelease.plugin.v1.Open
-	9,  // 7: onelease.plugin.v1.FromPlugin.close:type_name -> onelease.plugin.v1.Close
-	11, // 8: onelease.plugin.v1.FromPlugin.lookup:type_name -> onelease.plugin.v1.Lookup
-	0,  // 9: onelease.plugin.v1.Opened.code:type_name -> onelease.plugin.v1.ErrorCode
-	0,  // 10: onelease.plugin.v1.LookedUp.code:type_name -> onelease.plugin.v1.ErrorCode
-	1,  // 11: onelease.plugin.v1.Plugin.Describe:input_type -> onelease.plugin.v1.DescribeRequest
-	3,  // 12: onelease.plugin.v1.Plugin.Run:input_type -> onelease.plugin.v1.ToPlugin
-	2,  // 13: onelease.plugin.v1.Plugin.Describe:output_type -> onelease.plugin.v1.Description
-	4,  // 14: onelease.plugin.v1.Plugin.Run:output_type -> onelease.plugin.v1.FromPlugin
-	13, // [13:15] is the sub-list for method output_type
-	11, // [11:13] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	9,  // 1: onelease.plugin.v1.ToPlugin.opened:type_name -> onelease.plugin.v1.Opened
+	11, // 2: onelease.plugin.v1.ToPlugin.incoming:type_name -> onelease.plugin.v1.Incoming
+	13, // 3: onelease.plugin.v1.ToPlugin.looked_up:type_name -> onelease.plugin.v1.LookedUp
+	14, // 4: onelease.plugin.v1.ToPlugin.drain:type_name -> onelease.plugin.v1.Drain
+	7,  // 5: onelease.plugin.v1.FromPlugin.ready:type_name -> onelease.plugin.v1.Ready
+	8,  // 6: onelease.plugin.v1.FromPlugin.open:type_name -> onelease.plugin.v1.Open
+	10, // 7: onelease.plugin.v1.FromPlugin.close:type_name -> onelease.plugin.v1.Close
+	12, // 8: onelease.plugin.v1.FromPlugin.lookup:type_name -> onelease.plugin.v1.Lookup
+	6,  // 9: onelease.plugin.v1.FromPlugin.health:type_name -> onelease.plugin.v1.Health
+	0,  // 10: onelease.plugin.v1.Opened.code:type_name -> onelease.plugin.v1.ErrorCode
+	0,  // 11: onelease.plugin.v1.LookedUp.code:type_name -> onelease.plugin.v1.ErrorCode
+	1,  // 12: onelease.plugin.v1.Plugin.Describe:input_type -> onelease.plugin.v1.DescribeRequest
+	3,  // 13: onelease.plugin.v1.Plugin.Run:input_type -> onelease.plugin.v1.ToPlugin
+	2,  // 14: onelease.plugin.v1.Plugin.Describe:output_type -> onelease.plugin.v1.Description
+	4,  // 15: onelease.plugin.v1.Plugin.Run:output_type -> onelease.plugin.v1.FromPlugin
+	14, // [14:16] is the sub-list for method output_type
+	12, // [12:14] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_backend_pluginpb_plugin_proto_init() }
@@ -1131,6 +1208,7 @@ func file_backend_pluginpb_plugin_proto_init() {
 		(*FromPlugin_Open)(nil),
 		(*FromPlugin_Close)(nil),
 		(*FromPlugin_Lookup)(nil),
+		(*FromPlugin_Health)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -1138,7 +1216,7 @@ func file_backend_pluginpb_plugin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_backend_pluginpb_plugin_proto_rawDesc), len(file_backend_pluginpb_plugin_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   13,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

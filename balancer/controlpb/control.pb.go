@@ -134,7 +134,7 @@ func (x RouterRequest_Method) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RouterRequest_Method.Descriptor instead.
 func (RouterRequest_Method) EnumDescriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{36, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{37, 0}
 }
 
 // FrontendMessage is what a frontend says. The first is a Hello.
@@ -1966,7 +1966,10 @@ type BackendStatus struct {
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Attached      bool                   `protobuf:"varint,2,opt,name=attached,proto3" json:"attached,omitempty"`
 	Standby       bool                   `protobuf:"varint,3,opt,name=standby,proto3" json:"standby,omitempty"`
-	Health        *Health                `protobuf:"bytes,4,opt,name=health,proto3" json:"health,omitempty"` // unset: it is down, or of an earlier release
+	Health        *Health                `protobuf:"bytes,4,opt,name=health,proto3" json:"health,omitempty"`    // unset: it is down, or of an earlier release
+	Weight        uint32                 `protobuf:"varint,5,opt,name=weight,proto3" json:"weight,omitempty"`   // as the owner knows it; 0: it drains, or is not attached to an owner that serves SAM
+	Serving       bool                   `protobuf:"varint,6,opt,name=serving,proto3" json:"serving,omitempty"` // new visitors go to it
+	Foreign       bool                   `protobuf:"varint,7,opt,name=foreign,proto3" json:"foreign,omitempty"` // it is attached only to the owner, and so has no health and cannot take over
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2029,12 +2032,35 @@ func (x *BackendStatus) GetHealth() *Health {
 	return nil
 }
 
+func (x *BackendStatus) GetWeight() uint32 {
+	if x != nil {
+		return x.Weight
+	}
+	return 0
+}
+
+func (x *BackendStatus) GetServing() bool {
+	if x != nil {
+		return x.Serving
+	}
+	return false
+}
+
+func (x *BackendStatus) GetForeign() bool {
+	if x != nil {
+		return x.Foreign
+	}
+	return false
+}
+
 // Health is what a backend reports about itself.
 type Health struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	RoutersError  string                 `protobuf:"bytes,1,opt,name=routers_error,json=routersError,proto3" json:"routers_error,omitempty"` // why it reaches no router; empty if it reaches one
 	ServiceError  string                 `protobuf:"bytes,2,opt,name=service_error,json=serviceError,proto3" json:"service_error,omitempty"` // why its service is down; empty if it is up
 	Stopping      bool                   `protobuf:"varint,3,opt,name=stopping,proto3" json:"stopping,omitempty"`
+	Sam           string                 `protobuf:"bytes,4,opt,name=sam,proto3" json:"sam,omitempty"`       // host:port at which it serves other backends as the owner; empty: it does not
+	Shares        []*Share               `protobuf:"bytes,5,rep,name=shares,proto3" json:"shares,omitempty"` // from such an owner: the attached backends, including itself
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2090,6 +2116,105 @@ func (x *Health) GetStopping() bool {
 	return false
 }
 
+func (x *Health) GetSam() string {
+	if x != nil {
+		return x.Sam
+	}
+	return ""
+}
+
+func (x *Health) GetShares() []*Share {
+	if x != nil {
+		return x.Shares
+	}
+	return nil
+}
+
+// Share is a backend as the owner sees it.
+type Share struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Weight        uint32                 `protobuf:"varint,2,opt,name=weight,proto3" json:"weight,omitempty"`
+	Standby       bool                   `protobuf:"varint,3,opt,name=standby,proto3" json:"standby,omitempty"`
+	Healthy       bool                   `protobuf:"varint,4,opt,name=healthy,proto3" json:"healthy,omitempty"` // it responds, and reports no failed service
+	Serving       bool                   `protobuf:"varint,5,opt,name=serving,proto3" json:"serving,omitempty"` // new visitors go to it
+	Partial       bool                   `protobuf:"varint,6,opt,name=partial,proto3" json:"partial,omitempty"` // it listens only to one port or protocol
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Share) Reset() {
+	*x = Share{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Share) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Share) ProtoMessage() {}
+
+func (x *Share) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Share.ProtoReflect.Descriptor instead.
+func (*Share) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *Share) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Share) GetWeight() uint32 {
+	if x != nil {
+		return x.Weight
+	}
+	return 0
+}
+
+func (x *Share) GetStandby() bool {
+	if x != nil {
+		return x.Standby
+	}
+	return false
+}
+
+func (x *Share) GetHealthy() bool {
+	if x != nil {
+		return x.Healthy
+	}
+	return false
+}
+
+func (x *Share) GetServing() bool {
+	if x != nil {
+		return x.Serving
+	}
+	return false
+}
+
+func (x *Share) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
+}
+
 // Publication says what became of the last merged LeaseSet.
 type Publication struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2103,7 +2228,7 @@ type Publication struct {
 
 func (x *Publication) Reset() {
 	*x = Publication{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[25]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2115,7 +2240,7 @@ func (x *Publication) String() string {
 func (*Publication) ProtoMessage() {}
 
 func (x *Publication) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[25]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2128,7 +2253,7 @@ func (x *Publication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Publication.ProtoReflect.Descriptor instead.
 func (*Publication) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{25}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Publication) GetAtMs() int64 {
@@ -2176,7 +2301,7 @@ type NetDB struct {
 
 func (x *NetDB) Reset() {
 	*x = NetDB{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[26]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2188,7 +2313,7 @@ func (x *NetDB) String() string {
 func (*NetDB) ProtoMessage() {}
 
 func (x *NetDB) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[26]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2201,7 +2326,7 @@ func (x *NetDB) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetDB.ProtoReflect.Descriptor instead.
 func (*NetDB) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{26}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *NetDB) GetAtMs() int64 {
@@ -2282,7 +2407,7 @@ type FrontendStatus struct {
 
 func (x *FrontendStatus) Reset() {
 	*x = FrontendStatus{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[27]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2294,7 +2419,7 @@ func (x *FrontendStatus) String() string {
 func (*FrontendStatus) ProtoMessage() {}
 
 func (x *FrontendStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[27]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2307,7 +2432,7 @@ func (x *FrontendStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FrontendStatus.ProtoReflect.Descriptor instead.
 func (*FrontendStatus) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{27}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *FrontendStatus) GetName() string {
@@ -2494,7 +2619,7 @@ type LeaseSetStatus struct {
 
 func (x *LeaseSetStatus) Reset() {
 	*x = LeaseSetStatus{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[28]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2506,7 +2631,7 @@ func (x *LeaseSetStatus) String() string {
 func (*LeaseSetStatus) ProtoMessage() {}
 
 func (x *LeaseSetStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[28]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2519,7 +2644,7 @@ func (x *LeaseSetStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseSetStatus.ProtoReflect.Descriptor instead.
 func (*LeaseSetStatus) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{28}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *LeaseSetStatus) GetTerm() uint64 {
@@ -2581,7 +2706,7 @@ type Revocations struct {
 
 func (x *Revocations) Reset() {
 	*x = Revocations{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[29]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2593,7 +2718,7 @@ func (x *Revocations) String() string {
 func (*Revocations) ProtoMessage() {}
 
 func (x *Revocations) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[29]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2606,7 +2731,7 @@ func (x *Revocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocations.ProtoReflect.Descriptor instead.
 func (*Revocations) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{29}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Revocations) GetNodes() []*Revocation {
@@ -2628,7 +2753,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[30]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2640,7 +2765,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[30]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2653,7 +2778,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{30}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Revocation) GetRole() string {
@@ -2689,7 +2814,7 @@ type FromRouter struct {
 
 func (x *FromRouter) Reset() {
 	*x = FromRouter{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[31]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2701,7 +2826,7 @@ func (x *FromRouter) String() string {
 func (*FromRouter) ProtoMessage() {}
 
 func (x *FromRouter) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[31]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2714,7 +2839,7 @@ func (x *FromRouter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FromRouter.ProtoReflect.Descriptor instead.
 func (*FromRouter) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{31}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *FromRouter) GetName() string {
@@ -2750,7 +2875,7 @@ type ToRouter struct {
 
 func (x *ToRouter) Reset() {
 	*x = ToRouter{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[32]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2762,7 +2887,7 @@ func (x *ToRouter) String() string {
 func (*ToRouter) ProtoMessage() {}
 
 func (x *ToRouter) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[32]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2775,7 +2900,7 @@ func (x *ToRouter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ToRouter.ProtoReflect.Descriptor instead.
 func (*ToRouter) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{32}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ToRouter) GetName() string {
@@ -2824,7 +2949,7 @@ type RouterOrders struct {
 
 func (x *RouterOrders) Reset() {
 	*x = RouterOrders{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[33]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2836,7 +2961,7 @@ func (x *RouterOrders) String() string {
 func (*RouterOrders) ProtoMessage() {}
 
 func (x *RouterOrders) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[33]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2849,7 +2974,7 @@ func (x *RouterOrders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterOrders.ProtoReflect.Descriptor instead.
 func (*RouterOrders) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{33}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RouterOrders) GetKey() []byte {
@@ -2969,7 +3094,7 @@ type RouterReport struct {
 
 func (x *RouterReport) Reset() {
 	*x = RouterReport{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[34]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2981,7 +3106,7 @@ func (x *RouterReport) String() string {
 func (*RouterReport) ProtoMessage() {}
 
 func (x *RouterReport) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[34]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2994,7 +3119,7 @@ func (x *RouterReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterReport.ProtoReflect.Descriptor instead.
 func (*RouterReport) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{34}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RouterReport) GetState() ConnState {
@@ -3077,7 +3202,7 @@ type TunnelSpec struct {
 
 func (x *TunnelSpec) Reset() {
 	*x = TunnelSpec{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[35]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3089,7 +3214,7 @@ func (x *TunnelSpec) String() string {
 func (*TunnelSpec) ProtoMessage() {}
 
 func (x *TunnelSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[35]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3102,7 +3227,7 @@ func (x *TunnelSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelSpec.ProtoReflect.Descriptor instead.
 func (*TunnelSpec) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{35}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *TunnelSpec) GetInbound() *TunnelSpec_Side {
@@ -3133,7 +3258,7 @@ type RouterRequest struct {
 
 func (x *RouterRequest) Reset() {
 	*x = RouterRequest{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[36]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3145,7 +3270,7 @@ func (x *RouterRequest) String() string {
 func (*RouterRequest) ProtoMessage() {}
 
 func (x *RouterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[36]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3158,7 +3283,7 @@ func (x *RouterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterRequest.ProtoReflect.Descriptor instead.
 func (*RouterRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{36}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RouterRequest) GetId() uint64 {
@@ -3220,7 +3345,7 @@ type RouterReply struct {
 
 func (x *RouterReply) Reset() {
 	*x = RouterReply{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3232,7 +3357,7 @@ func (x *RouterReply) String() string {
 func (*RouterReply) ProtoMessage() {}
 
 func (x *RouterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3245,7 +3370,7 @@ func (x *RouterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterReply.ProtoReflect.Descriptor instead.
 func (*RouterReply) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{37}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RouterReply) GetId() uint64 {
@@ -3317,7 +3442,7 @@ type FromOwner struct {
 
 func (x *FromOwner) Reset() {
 	*x = FromOwner{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3329,7 +3454,7 @@ func (x *FromOwner) String() string {
 func (*FromOwner) ProtoMessage() {}
 
 func (x *FromOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3342,7 +3467,7 @@ func (x *FromOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FromOwner.ProtoReflect.Descriptor instead.
 func (*FromOwner) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{38}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *FromOwner) GetAttach() bool {
@@ -3386,7 +3511,7 @@ type ToOwner struct {
 
 func (x *ToOwner) Reset() {
 	*x = ToOwner{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3398,7 +3523,7 @@ func (x *ToOwner) String() string {
 func (*ToOwner) ProtoMessage() {}
 
 func (x *ToOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3411,7 +3536,7 @@ func (x *ToOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ToOwner.ProtoReflect.Descriptor instead.
 func (*ToOwner) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{39}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ToOwner) GetDetached() bool {
@@ -3454,7 +3579,7 @@ type OwnerReport struct {
 
 func (x *OwnerReport) Reset() {
 	*x = OwnerReport{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3466,7 +3591,7 @@ func (x *OwnerReport) String() string {
 func (*OwnerReport) ProtoMessage() {}
 
 func (x *OwnerReport) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3479,7 +3604,7 @@ func (x *OwnerReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerReport.ProtoReflect.Descriptor instead.
 func (*OwnerReport) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{40}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *OwnerReport) GetRoutes() []*OwnerReport_Route {
@@ -3520,7 +3645,7 @@ type OwnerOrders struct {
 
 func (x *OwnerOrders) Reset() {
 	*x = OwnerOrders{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3532,7 +3657,7 @@ func (x *OwnerOrders) String() string {
 func (*OwnerOrders) ProtoMessage() {}
 
 func (x *OwnerOrders) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3545,7 +3670,7 @@ func (x *OwnerOrders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerOrders.ProtoReflect.Descriptor instead.
 func (*OwnerOrders) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{41}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *OwnerOrders) GetRoutes() []*OwnerOrders_Route {
@@ -3573,7 +3698,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3585,7 +3710,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3598,7 +3723,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{42}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Renew) GetId() uint64 {
@@ -3627,7 +3752,7 @@ type Renewed struct {
 
 func (x *Renewed) Reset() {
 	*x = Renewed{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3639,7 +3764,7 @@ func (x *Renewed) String() string {
 func (*Renewed) ProtoMessage() {}
 
 func (x *Renewed) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3652,7 +3777,7 @@ func (x *Renewed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewed.ProtoReflect.Descriptor instead.
 func (*Renewed) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{43}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Renewed) GetId() uint64 {
@@ -3687,7 +3812,7 @@ type TunnelSpec_Side struct {
 
 func (x *TunnelSpec_Side) Reset() {
 	*x = TunnelSpec_Side{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3699,7 +3824,7 @@ func (x *TunnelSpec_Side) String() string {
 func (*TunnelSpec_Side) ProtoMessage() {}
 
 func (x *TunnelSpec_Side) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3712,7 +3837,7 @@ func (x *TunnelSpec_Side) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelSpec_Side.ProtoReflect.Descriptor instead.
 func (*TunnelSpec_Side) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{35, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{36, 0}
 }
 
 func (x *TunnelSpec_Side) GetLength() int32 {
@@ -3746,7 +3871,7 @@ type RouterReply_Tunnel struct {
 
 func (x *RouterReply_Tunnel) Reset() {
 	*x = RouterReply_Tunnel{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3758,7 +3883,7 @@ func (x *RouterReply_Tunnel) String() string {
 func (*RouterReply_Tunnel) ProtoMessage() {}
 
 func (x *RouterReply_Tunnel) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3771,7 +3896,7 @@ func (x *RouterReply_Tunnel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterReply_Tunnel.ProtoReflect.Descriptor instead.
 func (*RouterReply_Tunnel) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{37, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{38, 0}
 }
 
 func (x *RouterReply_Tunnel) GetHops() [][]byte {
@@ -3803,7 +3928,7 @@ type OwnerReport_Route struct {
 
 func (x *OwnerReport_Route) Reset() {
 	*x = OwnerReport_Route{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3815,7 +3940,7 @@ func (x *OwnerReport_Route) String() string {
 func (*OwnerReport_Route) ProtoMessage() {}
 
 func (x *OwnerReport_Route) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3828,7 +3953,7 @@ func (x *OwnerReport_Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerReport_Route.ProtoReflect.Descriptor instead.
 func (*OwnerReport_Route) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{40, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{41, 0}
 }
 
 func (x *OwnerReport_Route) GetName() string {
@@ -3884,7 +4009,7 @@ type OwnerOrders_Route struct {
 
 func (x *OwnerOrders_Route) Reset() {
 	*x = OwnerOrders_Route{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3896,7 +4021,7 @@ func (x *OwnerOrders_Route) String() string {
 func (*OwnerOrders_Route) ProtoMessage() {}
 
 func (x *OwnerOrders_Route) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3909,7 +4034,7 @@ func (x *OwnerOrders_Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerOrders_Route.ProtoReflect.Descriptor instead.
 func (*OwnerOrders_Route) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{41, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{42, 0}
 }
 
 func (x *OwnerOrders_Route) GetName() string {
@@ -4071,16 +4196,28 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"ownRouters\x12 \n" +
 	"\vunreachable\x18\x0f \x01(\tR\vunreachable\x12 \n" +
 	"\vunpublished\x18\x10 \x01(\bR\vunpublished\x12>\n" +
-	"\bbackends\x18\x11 \x03(\v2\".onelease.control.v1.BackendStatusR\bbackends\"\x8e\x01\n" +
+	"\bbackends\x18\x11 \x03(\v2\".onelease.control.v1.BackendStatusR\bbackends\"\xda\x01\n" +
 	"\rBackendStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\battached\x18\x02 \x01(\bR\battached\x12\x18\n" +
 	"\astandby\x18\x03 \x01(\bR\astandby\x123\n" +
-	"\x06health\x18\x04 \x01(\v2\x1b.onelease.control.v1.HealthR\x06health\"n\n" +
+	"\x06health\x18\x04 \x01(\v2\x1b.onelease.control.v1.HealthR\x06health\x12\x16\n" +
+	"\x06weight\x18\x05 \x01(\rR\x06weight\x12\x18\n" +
+	"\aserving\x18\x06 \x01(\bR\aserving\x12\x18\n" +
+	"\aforeign\x18\a \x01(\bR\aforeign\"\xb4\x01\n" +
 	"\x06Health\x12#\n" +
 	"\rrouters_error\x18\x01 \x01(\tR\froutersError\x12#\n" +
 	"\rservice_error\x18\x02 \x01(\tR\fserviceError\x12\x1a\n" +
-	"\bstopping\x18\x03 \x01(\bR\bstopping\"x\n" +
+	"\bstopping\x18\x03 \x01(\bR\bstopping\x12\x10\n" +
+	"\x03sam\x18\x04 \x01(\tR\x03sam\x122\n" +
+	"\x06shares\x18\x05 \x03(\v2\x1a.onelease.control.v1.ShareR\x06shares\"\x9b\x01\n" +
+	"\x05Share\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06weight\x18\x02 \x01(\rR\x06weight\x12\x18\n" +
+	"\astandby\x18\x03 \x01(\bR\astandby\x12\x18\n" +
+	"\ahealthy\x18\x04 \x01(\bR\ahealthy\x12\x18\n" +
+	"\aserving\x18\x05 \x01(\bR\aserving\x12\x18\n" +
+	"\apartial\x18\x06 \x01(\bR\apartial\"x\n" +
 	"\vPublication\x12\x13\n" +
 	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12\x1e\n" +
 	"\n" +
@@ -4272,7 +4409,7 @@ func file_balancer_controlpb_control_proto_rawDescGZIP() []byte {
 }
 
 var file_balancer_controlpb_control_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_balancer_controlpb_control_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
+var file_balancer_controlpb_control_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
 var file_balancer_controlpb_control_proto_goTypes = []any{
 	(ConnState)(0),             // 0: onelease.control.v1.ConnState
 	(RouterRequest_Method)(0),  // 1: onelease.control.v1.RouterRequest.Method
@@ -4301,29 +4438,30 @@ var file_balancer_controlpb_control_proto_goTypes = []any{
 	(*Status)(nil),             // 24: onelease.control.v1.Status
 	(*BackendStatus)(nil),      // 25: onelease.control.v1.BackendStatus
 	(*Health)(nil),             // 26: onelease.control.v1.Health
-	(*Publication)(nil),        // 27: onelease.control.v1.Publication
-	(*NetDB)(nil),              // 28: onelease.control.v1.NetDB
-	(*FrontendStatus)(nil),     // 29: onelease.control.v1.FrontendStatus
-	(*LeaseSetStatus)(nil),     // 30: onelease.control.v1.LeaseSetStatus
-	(*Revocations)(nil),        // 31: onelease.control.v1.Revocations
-	(*Revocation)(nil),         // 32: onelease.control.v1.Revocation
-	(*FromRouter)(nil),         // 33: onelease.control.v1.FromRouter
-	(*ToRouter)(nil),           // 34: onelease.control.v1.ToRouter
-	(*RouterOrders)(nil),       // 35: onelease.control.v1.RouterOrders
-	(*RouterReport)(nil),       // 36: onelease.control.v1.RouterReport
-	(*TunnelSpec)(nil),         // 37: onelease.control.v1.TunnelSpec
-	(*RouterRequest)(nil),      // 38: onelease.control.v1.RouterRequest
-	(*RouterReply)(nil),        // 39: onelease.control.v1.RouterReply
-	(*FromOwner)(nil),          // 40: onelease.control.v1.FromOwner
-	(*ToOwner)(nil),            // 41: onelease.control.v1.ToOwner
-	(*OwnerReport)(nil),        // 42: onelease.control.v1.OwnerReport
-	(*OwnerOrders)(nil),        // 43: onelease.control.v1.OwnerOrders
-	(*Renew)(nil),              // 44: onelease.control.v1.Renew
-	(*Renewed)(nil),            // 45: onelease.control.v1.Renewed
-	(*TunnelSpec_Side)(nil),    // 46: onelease.control.v1.TunnelSpec.Side
-	(*RouterReply_Tunnel)(nil), // 47: onelease.control.v1.RouterReply.Tunnel
-	(*OwnerReport_Route)(nil),  // 48: onelease.control.v1.OwnerReport.Route
-	(*OwnerOrders_Route)(nil),  // 49: onelease.control.v1.OwnerOrders.Route
+	(*Share)(nil),              // 27: onelease.control.v1.Share
+	(*Publication)(nil),        // 28: onelease.control.v1.Publication
+	(*NetDB)(nil),              // 29: onelease.control.v1.NetDB
+	(*FrontendStatus)(nil),     // 30: onelease.control.v1.FrontendStatus
+	(*LeaseSetStatus)(nil),     // 31: onelease.control.v1.LeaseSetStatus
+	(*Revocations)(nil),        // 32: onelease.control.v1.Revocations
+	(*Revocation)(nil),         // 33: onelease.control.v1.Revocation
+	(*FromRouter)(nil),         // 34: onelease.control.v1.FromRouter
+	(*ToRouter)(nil),           // 35: onelease.control.v1.ToRouter
+	(*RouterOrders)(nil),       // 36: onelease.control.v1.RouterOrders
+	(*RouterReport)(nil),       // 37: onelease.control.v1.RouterReport
+	(*TunnelSpec)(nil),         // 38: onelease.control.v1.TunnelSpec
+	(*RouterRequest)(nil),      // 39: onelease.control.v1.RouterRequest
+	(*RouterReply)(nil),        // 40: onelease.control.v1.RouterReply
+	(*FromOwner)(nil),          // 41: onelease.control.v1.FromOwner
+	(*ToOwner)(nil),            // 42: onelease.control.v1.ToOwner
+	(*OwnerReport)(nil),        // 43: onelease.control.v1.OwnerReport
+	(*OwnerOrders)(nil),        // 44: onelease.control.v1.OwnerOrders
+	(*Renew)(nil),              // 45: onelease.control.v1.Renew
+	(*Renewed)(nil),            // 46: onelease.control.v1.Renewed
+	(*TunnelSpec_Side)(nil),    // 47: onelease.control.v1.TunnelSpec.Side
+	(*RouterReply_Tunnel)(nil), // 48: onelease.control.v1.RouterReply.Tunnel
+	(*OwnerReport_Route)(nil),  // 49: onelease.control.v1.OwnerReport.Route
+	(*OwnerOrders_Route)(nil),  // 50: onelease.control.v1.OwnerOrders.Route
 }
 var file_balancer_controlpb_control_proto_depIdxs = []int32{
 	4,  // 0: onelease.control.v1.FrontendMessage.hello:type_name -> onelease.control.v1.Hello
@@ -4333,7 +4471,7 @@ var file_balancer_controlpb_control_proto_depIdxs = []int32{
 	16, // 4: onelease.control.v1.FrontendMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
 	20, // 5: onelease.control.v1.FrontendMessage.probe_reply:type_name -> onelease.control.v1.ProbeReply
 	22, // 6: onelease.control.v1.FrontendMessage.look_reply:type_name -> onelease.control.v1.LookReply
-	33, // 7: onelease.control.v1.FrontendMessage.router:type_name -> onelease.control.v1.FromRouter
+	34, // 7: onelease.control.v1.FrontendMessage.router:type_name -> onelease.control.v1.FromRouter
 	5,  // 8: onelease.control.v1.BalancerMessage.welcome:type_name -> onelease.control.v1.Welcome
 	6,  // 9: onelease.control.v1.BalancerMessage.redirect:type_name -> onelease.control.v1.Redirect
 	9,  // 10: onelease.control.v1.BalancerMessage.session:type_name -> onelease.control.v1.Session
@@ -4342,56 +4480,57 @@ var file_balancer_controlpb_control_proto_depIdxs = []int32{
 	8,  // 13: onelease.control.v1.BalancerMessage.drain:type_name -> onelease.control.v1.Drain
 	16, // 14: onelease.control.v1.BalancerMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
 	21, // 15: onelease.control.v1.BalancerMessage.look:type_name -> onelease.control.v1.Look
-	34, // 16: onelease.control.v1.BalancerMessage.router:type_name -> onelease.control.v1.ToRouter
-	31, // 17: onelease.control.v1.BalancerMessage.revocations:type_name -> onelease.control.v1.Revocations
+	35, // 16: onelease.control.v1.BalancerMessage.router:type_name -> onelease.control.v1.ToRouter
+	32, // 17: onelease.control.v1.BalancerMessage.revocations:type_name -> onelease.control.v1.Revocations
 	11, // 18: onelease.control.v1.Pool.leases:type_name -> onelease.control.v1.Lease
 	14, // 19: onelease.control.v1.Install.keys:type_name -> onelease.control.v1.PrivateKey
 	13, // 20: onelease.control.v1.Install.reserve:type_name -> onelease.control.v1.Reserve
 	6,  // 21: onelease.control.v1.DelegateReply.redirect:type_name -> onelease.control.v1.Redirect
-	29, // 22: onelease.control.v1.Status.frontends:type_name -> onelease.control.v1.FrontendStatus
-	30, // 23: onelease.control.v1.Status.merged:type_name -> onelease.control.v1.LeaseSetStatus
-	27, // 24: onelease.control.v1.Status.publication:type_name -> onelease.control.v1.Publication
-	28, // 25: onelease.control.v1.Status.net_db:type_name -> onelease.control.v1.NetDB
+	30, // 22: onelease.control.v1.Status.frontends:type_name -> onelease.control.v1.FrontendStatus
+	31, // 23: onelease.control.v1.Status.merged:type_name -> onelease.control.v1.LeaseSetStatus
+	28, // 24: onelease.control.v1.Status.publication:type_name -> onelease.control.v1.Publication
+	29, // 25: onelease.control.v1.Status.net_db:type_name -> onelease.control.v1.NetDB
 	25, // 26: onelease.control.v1.Status.backends:type_name -> onelease.control.v1.BackendStatus
 	26, // 27: onelease.control.v1.BackendStatus.health:type_name -> onelease.control.v1.Health
-	11, // 28: onelease.control.v1.FrontendStatus.leases:type_name -> onelease.control.v1.Lease
-	30, // 29: onelease.control.v1.FrontendStatus.own:type_name -> onelease.control.v1.LeaseSetStatus
-	37, // 30: onelease.control.v1.FrontendStatus.spec:type_name -> onelease.control.v1.TunnelSpec
-	32, // 31: onelease.control.v1.Revocations.nodes:type_name -> onelease.control.v1.Revocation
-	36, // 32: onelease.control.v1.FromRouter.report:type_name -> onelease.control.v1.RouterReport
-	39, // 33: onelease.control.v1.FromRouter.reply:type_name -> onelease.control.v1.RouterReply
-	35, // 34: onelease.control.v1.ToRouter.orders:type_name -> onelease.control.v1.RouterOrders
-	38, // 35: onelease.control.v1.ToRouter.request:type_name -> onelease.control.v1.RouterRequest
-	30, // 36: onelease.control.v1.RouterOrders.lease_set:type_name -> onelease.control.v1.LeaseSetStatus
-	0,  // 37: onelease.control.v1.RouterReport.state:type_name -> onelease.control.v1.ConnState
-	11, // 38: onelease.control.v1.RouterReport.leases:type_name -> onelease.control.v1.Lease
-	37, // 39: onelease.control.v1.RouterReport.spec:type_name -> onelease.control.v1.TunnelSpec
-	46, // 40: onelease.control.v1.TunnelSpec.inbound:type_name -> onelease.control.v1.TunnelSpec.Side
-	46, // 41: onelease.control.v1.TunnelSpec.outbound:type_name -> onelease.control.v1.TunnelSpec.Side
-	1,  // 42: onelease.control.v1.RouterRequest.method:type_name -> onelease.control.v1.RouterRequest.Method
-	12, // 43: onelease.control.v1.RouterRequest.install:type_name -> onelease.control.v1.Install
-	47, // 44: onelease.control.v1.RouterReply.inbound:type_name -> onelease.control.v1.RouterReply.Tunnel
-	47, // 45: onelease.control.v1.RouterReply.outbound:type_name -> onelease.control.v1.RouterReply.Tunnel
-	42, // 46: onelease.control.v1.FromOwner.report:type_name -> onelease.control.v1.OwnerReport
-	33, // 47: onelease.control.v1.FromOwner.router:type_name -> onelease.control.v1.FromRouter
-	44, // 48: onelease.control.v1.FromOwner.renew:type_name -> onelease.control.v1.Renew
-	43, // 49: onelease.control.v1.ToOwner.orders:type_name -> onelease.control.v1.OwnerOrders
-	34, // 50: onelease.control.v1.ToOwner.router:type_name -> onelease.control.v1.ToRouter
-	45, // 51: onelease.control.v1.ToOwner.renewed:type_name -> onelease.control.v1.Renewed
-	48, // 52: onelease.control.v1.OwnerReport.routes:type_name -> onelease.control.v1.OwnerReport.Route
-	49, // 53: onelease.control.v1.OwnerOrders.routes:type_name -> onelease.control.v1.OwnerOrders.Route
-	0,  // 54: onelease.control.v1.OwnerReport.Route.state:type_name -> onelease.control.v1.ConnState
-	2,  // 55: onelease.control.v1.Control.Attach:input_type -> onelease.control.v1.FrontendMessage
-	17, // 56: onelease.control.v1.Control.Delegate:input_type -> onelease.control.v1.DelegateRequest
-	23, // 57: onelease.control.v1.Control.GetStatus:input_type -> onelease.control.v1.StatusRequest
-	3,  // 58: onelease.control.v1.Control.Attach:output_type -> onelease.control.v1.BalancerMessage
-	18, // 59: onelease.control.v1.Control.Delegate:output_type -> onelease.control.v1.DelegateReply
-	24, // 60: onelease.control.v1.Control.GetStatus:output_type -> onelease.control.v1.Status
-	58, // [58:61] is the sub-list for method output_type
-	55, // [55:58] is the sub-list for method input_type
-	55, // [55:55] is the sub-list for extension type_name
-	55, // [55:55] is the sub-list for extension extendee
-	0,  // [0:55] is the sub-list for field type_name
+	27, // 28: onelease.control.v1.Health.shares:type_name -> onelease.control.v1.Share
+	11, // 29: onelease.control.v1.FrontendStatus.leases:type_name -> onelease.control.v1.Lease
+	31, // 30: onelease.control.v1.FrontendStatus.own:type_name -> onelease.control.v1.LeaseSetStatus
+	38, // 31: onelease.control.v1.FrontendStatus.spec:type_name -> onelease.control.v1.TunnelSpec
+	33, // 32: onelease.control.v1.Revocations.nodes:type_name -> onelease.control.v1.Revocation
+	37, // 33: onelease.control.v1.FromRouter.report:type_name -> onelease.control.v1.RouterReport
+	40, // 34: onelease.control.v1.FromRouter.reply:type_name -> onelease.control.v1.RouterReply
+	36, // 35: onelease.control.v1.ToRouter.orders:type_name -> onelease.control.v1.RouterOrders
+	39, // 36: onelease.control.v1.ToRouter.request:type_name -> onelease.control.v1.RouterRequest
+	31, // 37: onelease.control.v1.RouterOrders.lease_set:type_name -> onelease.control.v1.LeaseSetStatus
+	0,  // 38: onelease.control.v1.RouterReport.state:type_name -> onelease.control.v1.ConnState
+	11, // 39: onelease.control.v1.RouterReport.leases:type_name -> onelease.control.v1.Lease
+	38, // 40: onelease.control.v1.RouterReport.spec:type_name -> onelease.control.v1.TunnelSpec
+	47, // 41: onelease.control.v1.TunnelSpec.inbound:type_name -> onelease.control.v1.TunnelSpec.Side
+	47, // 42: onelease.control.v1.TunnelSpec.outbound:type_name -> onelease.control.v1.TunnelSpec.Side
+	1,  // 43: onelease.control.v1.RouterRequest.method:type_name -> onelease.control.v1.RouterRequest.Method
+	12, // 44: onelease.control.v1.RouterRequest.install:type_name -> onelease.control.v1.Install
+	48, // 45: onelease.control.v1.RouterReply.inbound:type_name -> onelease.control.v1.RouterReply.Tunnel
+	48, // 46: onelease.control.v1.RouterReply.outbound:type_name -> onelease.control.v1.RouterReply.Tunnel
+	43, // 47: onelease.control.v1.FromOwner.report:type_name -> onelease.control.v1.OwnerReport
+	34, // 48: onelease.control.v1.FromOwner.router:type_name -> onelease.control.v1.FromRouter
+	45, // 49: onelease.control.v1.FromOwner.renew:type_name -> onelease.control.v1.Renew
+	44, // 50: onelease.control.v1.ToOwner.orders:type_name -> onelease.control.v1.OwnerOrders
+	35, // 51: onelease.control.v1.ToOwner.router:type_name -> onelease.control.v1.ToRouter
+	46, // 52: onelease.control.v1.ToOwner.renewed:type_name -> onelease.control.v1.Renewed
+	49, // 53: onelease.control.v1.OwnerReport.routes:type_name -> onelease.control.v1.OwnerReport.Route
+	50, // 54: onelease.control.v1.OwnerOrders.routes:type_name -> onelease.control.v1.OwnerOrders.Route
+	0,  // 55: onelease.control.v1.OwnerReport.Route.state:type_name -> onelease.control.v1.ConnState
+	2,  // 56: onelease.control.v1.Control.Attach:input_type -> onelease.control.v1.FrontendMessage
+	17, // 57: onelease.control.v1.Control.Delegate:input_type -> onelease.control.v1.DelegateRequest
+	23, // 58: onelease.control.v1.Control.GetStatus:input_type -> onelease.control.v1.StatusRequest
+	3,  // 59: onelease.control.v1.Control.Attach:output_type -> onelease.control.v1.BalancerMessage
+	18, // 60: onelease.control.v1.Control.Delegate:output_type -> onelease.control.v1.DelegateReply
+	24, // 61: onelease.control.v1.Control.GetStatus:output_type -> onelease.control.v1.Status
+	59, // [59:62] is the sub-list for method output_type
+	56, // [56:59] is the sub-list for method input_type
+	56, // [56:56] is the sub-list for extension type_name
+	56, // [56:56] is the sub-list for extension extendee
+	0,  // [0:56] is the sub-list for field type_name
 }
 
 func init() { file_balancer_controlpb_control_proto_init() }
@@ -4427,7 +4566,7 @@ func file_balancer_controlpb_control_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_balancer_controlpb_control_proto_rawDesc), len(file_balancer_controlpb_control_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   48,
+			NumMessages:   49,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

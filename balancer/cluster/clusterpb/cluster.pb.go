@@ -2386,8 +2386,9 @@ func (*SendAll) Descriptor() ([]byte, []int) {
 
 type Alive struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Health        *controlpb.Health      `protobuf:"bytes,1,opt,name=health,proto3" json:"health,omitempty"` // from a backend
-	Status        *controlpb.Status      `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"` // from the leader
+	Health        *controlpb.Health      `protobuf:"bytes,1,opt,name=health,proto3" json:"health,omitempty"`           // from a backend
+	Status        *controlpb.Status      `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"`           // from the leader
+	Revocations   *controlpb.Revocations `protobuf:"bytes,3,opt,name=revocations,proto3" json:"revocations,omitempty"` // from the leader
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2432,6 +2433,13 @@ func (x *Alive) GetHealth() *controlpb.Health {
 func (x *Alive) GetStatus() *controlpb.Status {
 	if x != nil {
 		return x.Status
+	}
+	return nil
+}
+
+func (x *Alive) GetRevocations() *controlpb.Revocations {
+	if x != nil {
+		return x.Revocations
 	}
 	return nil
 }
@@ -2647,10 +2655,11 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\"\x10\n" +
 	"\x0eSessionsPassed\"\t\n" +
-	"\aSendAll\"q\n" +
+	"\aSendAll\"\xb5\x01\n" +
 	"\x05Alive\x123\n" +
 	"\x06health\x18\x01 \x01(\v2\x1b.onelease.control.v1.HealthR\x06health\x123\n" +
-	"\x06status\x18\x02 \x01(\v2\x1b.onelease.control.v1.StatusR\x06status\"\b\n" +
+	"\x06status\x18\x02 \x01(\v2\x1b.onelease.control.v1.StatusR\x06status\x12B\n" +
+	"\vrevocations\x18\x03 \x01(\v2 .onelease.control.v1.RevocationsR\vrevocations\"\b\n" +
 	"\x06Resign2\x96\b\n" +
 	"\aCluster\x12H\n" +
 	"\x04Join\x12 .onelease.cluster.v1.JoinRequest\x1a\x1e.onelease.cluster.v1.JoinReply\x12K\n" +
@@ -2682,49 +2691,50 @@ func file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP() []byte {
 var file_balancer_cluster_clusterpb_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_balancer_cluster_clusterpb_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_balancer_cluster_clusterpb_cluster_proto_goTypes = []any{
-	(ChangeRequest_Kind)(0),     // 0: onelease.cluster.v1.ChangeRequest.Kind
-	(*JoinRequest)(nil),         // 1: onelease.cluster.v1.JoinRequest
-	(*JoinReply)(nil),           // 2: onelease.cluster.v1.JoinReply
-	(*RenewRequest)(nil),        // 3: onelease.cluster.v1.RenewRequest
-	(*RenewReply)(nil),          // 4: onelease.cluster.v1.RenewReply
-	(*EnterRequest)(nil),        // 5: onelease.cluster.v1.EnterRequest
-	(*EnterReply)(nil),          // 6: onelease.cluster.v1.EnterReply
-	(*InviteRequest)(nil),       // 7: onelease.cluster.v1.InviteRequest
-	(*InviteReply)(nil),         // 8: onelease.cluster.v1.InviteReply
-	(*MembersRequest)(nil),      // 9: onelease.cluster.v1.MembersRequest
-	(*MembersReply)(nil),        // 10: onelease.cluster.v1.MembersReply
-	(*Member)(nil),              // 11: onelease.cluster.v1.Member
-	(*ChangeRequest)(nil),       // 12: onelease.cluster.v1.ChangeRequest
-	(*ChangeReply)(nil),         // 13: onelease.cluster.v1.ChangeReply
-	(*Policy)(nil),              // 14: onelease.cluster.v1.Policy
-	(*GetPolicyRequest)(nil),    // 15: onelease.cluster.v1.GetPolicyRequest
-	(*GetPolicyReply)(nil),      // 16: onelease.cluster.v1.GetPolicyReply
-	(*SetPolicyRequest)(nil),    // 17: onelease.cluster.v1.SetPolicyRequest
-	(*SetPolicyReply)(nil),      // 18: onelease.cluster.v1.SetPolicyReply
-	(*DrainRequest)(nil),        // 19: onelease.cluster.v1.DrainRequest
-	(*DrainReply)(nil),          // 20: onelease.cluster.v1.DrainReply
-	(*UnlockRequest)(nil),       // 21: onelease.cluster.v1.UnlockRequest
-	(*UnlockReply)(nil),         // 22: onelease.cluster.v1.UnlockReply
-	(*BackupRequest)(nil),       // 23: onelease.cluster.v1.BackupRequest
-	(*Chunk)(nil),               // 24: onelease.cluster.v1.Chunk
-	(*RestoreReply)(nil),        // 25: onelease.cluster.v1.RestoreReply
-	(*FromBackend)(nil),         // 26: onelease.cluster.v1.FromBackend
-	(*ToBackend)(nil),           // 27: onelease.cluster.v1.ToBackend
-	(*BackendHello)(nil),        // 28: onelease.cluster.v1.BackendHello
-	(*Elsewhere)(nil),           // 29: onelease.cluster.v1.Elsewhere
-	(*Owner)(nil),               // 30: onelease.cluster.v1.Owner
-	(*SignLeaseSet)(nil),        // 31: onelease.cluster.v1.SignLeaseSet
-	(*SignedLeaseSet)(nil),      // 32: onelease.cluster.v1.SignedLeaseSet
-	(*Sessions)(nil),            // 33: onelease.cluster.v1.Sessions
-	(*SessionValue)(nil),        // 34: onelease.cluster.v1.SessionValue
-	(*SessionsPassed)(nil),      // 35: onelease.cluster.v1.SessionsPassed
-	(*SendAll)(nil),             // 36: onelease.cluster.v1.SendAll
-	(*Alive)(nil),               // 37: onelease.cluster.v1.Alive
-	(*Resign)(nil),              // 38: onelease.cluster.v1.Resign
-	(*controlpb.FromOwner)(nil), // 39: onelease.control.v1.FromOwner
-	(*controlpb.ToOwner)(nil),   // 40: onelease.control.v1.ToOwner
-	(*controlpb.Health)(nil),    // 41: onelease.control.v1.Health
-	(*controlpb.Status)(nil),    // 42: onelease.control.v1.Status
+	(ChangeRequest_Kind)(0),       // 0: onelease.cluster.v1.ChangeRequest.Kind
+	(*JoinRequest)(nil),           // 1: onelease.cluster.v1.JoinRequest
+	(*JoinReply)(nil),             // 2: onelease.cluster.v1.JoinReply
+	(*RenewRequest)(nil),          // 3: onelease.cluster.v1.RenewRequest
+	(*RenewReply)(nil),            // 4: onelease.cluster.v1.RenewReply
+	(*EnterRequest)(nil),          // 5: onelease.cluster.v1.EnterRequest
+	(*EnterReply)(nil),            // 6: onelease.cluster.v1.EnterReply
+	(*InviteRequest)(nil),         // 7: onelease.cluster.v1.InviteRequest
+	(*InviteReply)(nil),           // 8: onelease.cluster.v1.InviteReply
+	(*MembersRequest)(nil),        // 9: onelease.cluster.v1.MembersRequest
+	(*MembersReply)(nil),          // 10: onelease.cluster.v1.MembersReply
+	(*Member)(nil),                // 11: onelease.cluster.v1.Member
+	(*ChangeRequest)(nil),         // 12: onelease.cluster.v1.ChangeRequest
+	(*ChangeReply)(nil),           // 13: onelease.cluster.v1.ChangeReply
+	(*Policy)(nil),                // 14: onelease.cluster.v1.Policy
+	(*GetPolicyRequest)(nil),      // 15: onelease.cluster.v1.GetPolicyRequest
+	(*GetPolicyReply)(nil),        // 16: onelease.cluster.v1.GetPolicyReply
+	(*SetPolicyRequest)(nil),      // 17: onelease.cluster.v1.SetPolicyRequest
+	(*SetPolicyReply)(nil),        // 18: onelease.cluster.v1.SetPolicyReply
+	(*DrainRequest)(nil),          // 19: onelease.cluster.v1.DrainRequest
+	(*DrainReply)(nil),            // 20: onelease.cluster.v1.DrainReply
+	(*UnlockRequest)(nil),         // 21: onelease.cluster.v1.UnlockRequest
+	(*UnlockReply)(nil),           // 22: onelease.cluster.v1.UnlockReply
+	(*BackupRequest)(nil),         // 23: onelease.cluster.v1.BackupRequest
+	(*Chunk)(nil),                 // 24: onelease.cluster.v1.Chunk
+	(*RestoreReply)(nil),          // 25: onelease.cluster.v1.RestoreReply
+	(*FromBackend)(nil),           // 26: onelease.cluster.v1.FromBackend
+	(*ToBackend)(nil),             // 27: onelease.cluster.v1.ToBackend
+	(*BackendHello)(nil),          // 28: onelease.cluster.v1.BackendHello
+	(*Elsewhere)(nil),             // 29: onelease.cluster.v1.Elsewhere
+	(*Owner)(nil),                 // 30: onelease.cluster.v1.Owner
+	(*SignLeaseSet)(nil),          // 31: onelease.cluster.v1.SignLeaseSet
+	(*SignedLeaseSet)(nil),        // 32: onelease.cluster.v1.SignedLeaseSet
+	(*Sessions)(nil),              // 33: onelease.cluster.v1.Sessions
+	(*SessionValue)(nil),          // 34: onelease.cluster.v1.SessionValue
+	(*SessionsPassed)(nil),        // 35: onelease.cluster.v1.SessionsPassed
+	(*SendAll)(nil),               // 36: onelease.cluster.v1.SendAll
+	(*Alive)(nil),                 // 37: onelease.cluster.v1.Alive
+	(*Resign)(nil),                // 38: onelease.cluster.v1.Resign
+	(*controlpb.FromOwner)(nil),   // 39: onelease.control.v1.FromOwner
+	(*controlpb.ToOwner)(nil),     // 40: onelease.control.v1.ToOwner
+	(*controlpb.Health)(nil),      // 41: onelease.control.v1.Health
+	(*controlpb.Status)(nil),      // 42: onelease.control.v1.Status
+	(*controlpb.Revocations)(nil), // 43: onelease.control.v1.Revocations
 }
 var file_balancer_cluster_clusterpb_cluster_proto_depIdxs = []int32{
 	11, // 0: onelease.cluster.v1.MembersReply.members:type_name -> onelease.cluster.v1.Member
@@ -2749,37 +2759,38 @@ var file_balancer_cluster_clusterpb_cluster_proto_depIdxs = []int32{
 	34, // 19: onelease.cluster.v1.Sessions.values:type_name -> onelease.cluster.v1.SessionValue
 	41, // 20: onelease.cluster.v1.Alive.health:type_name -> onelease.control.v1.Health
 	42, // 21: onelease.cluster.v1.Alive.status:type_name -> onelease.control.v1.Status
-	1,  // 22: onelease.cluster.v1.Cluster.Join:input_type -> onelease.cluster.v1.JoinRequest
-	3,  // 23: onelease.cluster.v1.Cluster.Renew:input_type -> onelease.cluster.v1.RenewRequest
-	5,  // 24: onelease.cluster.v1.Cluster.Enter:input_type -> onelease.cluster.v1.EnterRequest
-	7,  // 25: onelease.cluster.v1.Cluster.Invite:input_type -> onelease.cluster.v1.InviteRequest
-	9,  // 26: onelease.cluster.v1.Cluster.Members:input_type -> onelease.cluster.v1.MembersRequest
-	12, // 27: onelease.cluster.v1.Cluster.Change:input_type -> onelease.cluster.v1.ChangeRequest
-	15, // 28: onelease.cluster.v1.Cluster.GetPolicy:input_type -> onelease.cluster.v1.GetPolicyRequest
-	17, // 29: onelease.cluster.v1.Cluster.SetPolicy:input_type -> onelease.cluster.v1.SetPolicyRequest
-	19, // 30: onelease.cluster.v1.Cluster.Drain:input_type -> onelease.cluster.v1.DrainRequest
-	21, // 31: onelease.cluster.v1.Cluster.Unlock:input_type -> onelease.cluster.v1.UnlockRequest
-	23, // 32: onelease.cluster.v1.Cluster.Backup:input_type -> onelease.cluster.v1.BackupRequest
-	24, // 33: onelease.cluster.v1.Cluster.Restore:input_type -> onelease.cluster.v1.Chunk
-	26, // 34: onelease.cluster.v1.Cluster.Serve:input_type -> onelease.cluster.v1.FromBackend
-	2,  // 35: onelease.cluster.v1.Cluster.Join:output_type -> onelease.cluster.v1.JoinReply
-	4,  // 36: onelease.cluster.v1.Cluster.Renew:output_type -> onelease.cluster.v1.RenewReply
-	6,  // 37: onelease.cluster.v1.Cluster.Enter:output_type -> onelease.cluster.v1.EnterReply
-	8,  // 38: onelease.cluster.v1.Cluster.Invite:output_type -> onelease.cluster.v1.InviteReply
-	10, // 39: onelease.cluster.v1.Cluster.Members:output_type -> onelease.cluster.v1.MembersReply
-	13, // 40: onelease.cluster.v1.Cluster.Change:output_type -> onelease.cluster.v1.ChangeReply
-	16, // 41: onelease.cluster.v1.Cluster.GetPolicy:output_type -> onelease.cluster.v1.GetPolicyReply
-	18, // 42: onelease.cluster.v1.Cluster.SetPolicy:output_type -> onelease.cluster.v1.SetPolicyReply
-	20, // 43: onelease.cluster.v1.Cluster.Drain:output_type -> onelease.cluster.v1.DrainReply
-	22, // 44: onelease.cluster.v1.Cluster.Unlock:output_type -> onelease.cluster.v1.UnlockReply
-	24, // 45: onelease.cluster.v1.Cluster.Backup:output_type -> onelease.cluster.v1.Chunk
-	25, // 46: onelease.cluster.v1.Cluster.Restore:output_type -> onelease.cluster.v1.RestoreReply
-	27, // 47: onelease.cluster.v1.Cluster.Serve:output_type -> onelease.cluster.v1.ToBackend
-	35, // [35:48] is the sub-list for method output_type
-	22, // [22:35] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	43, // 22: onelease.cluster.v1.Alive.revocations:type_name -> onelease.control.v1.Revocations
+	1,  // 23: onelease.cluster.v1.Cluster.Join:input_type -> onelease.cluster.v1.JoinRequest
+	3,  // 24: onelease.cluster.v1.Cluster.Renew:input_type -> onelease.cluster.v1.RenewRequest
+	5,  // 25: onelease.cluster.v1.Cluster.Enter:input_type -> onelease.cluster.v1.EnterRequest
+	7,  // 26: onelease.cluster.v1.Cluster.Invite:input_type -> onelease.cluster.v1.InviteRequest
+	9,  // 27: onelease.cluster.v1.Cluster.Members:input_type -> onelease.cluster.v1.MembersRequest
+	12, // 28: onelease.cluster.v1.Cluster.Change:input_type -> onelease.cluster.v1.ChangeRequest
+	15, // 29: onelease.cluster.v1.Cluster.GetPolicy:input_type -> onelease.cluster.v1.GetPolicyRequest
+	17, // 30: onelease.cluster.v1.Cluster.SetPolicy:input_type -> onelease.cluster.v1.SetPolicyRequest
+	19, // 31: onelease.cluster.v1.Cluster.Drain:input_type -> onelease.cluster.v1.DrainRequest
+	21, // 32: onelease.cluster.v1.Cluster.Unlock:input_type -> onelease.cluster.v1.UnlockRequest
+	23, // 33: onelease.cluster.v1.Cluster.Backup:input_type -> onelease.cluster.v1.BackupRequest
+	24, // 34: onelease.cluster.v1.Cluster.Restore:input_type -> onelease.cluster.v1.Chunk
+	26, // 35: onelease.cluster.v1.Cluster.Serve:input_type -> onelease.cluster.v1.FromBackend
+	2,  // 36: onelease.cluster.v1.Cluster.Join:output_type -> onelease.cluster.v1.JoinReply
+	4,  // 37: onelease.cluster.v1.Cluster.Renew:output_type -> onelease.cluster.v1.RenewReply
+	6,  // 38: onelease.cluster.v1.Cluster.Enter:output_type -> onelease.cluster.v1.EnterReply
+	8,  // 39: onelease.cluster.v1.Cluster.Invite:output_type -> onelease.cluster.v1.InviteReply
+	10, // 40: onelease.cluster.v1.Cluster.Members:output_type -> onelease.cluster.v1.MembersReply
+	13, // 41: onelease.cluster.v1.Cluster.Change:output_type -> onelease.cluster.v1.ChangeReply
+	16, // 42: onelease.cluster.v1.Cluster.GetPolicy:output_type -> onelease.cluster.v1.GetPolicyReply
+	18, // 43: onelease.cluster.v1.Cluster.SetPolicy:output_type -> onelease.cluster.v1.SetPolicyReply
+	20, // 44: onelease.cluster.v1.Cluster.Drain:output_type -> onelease.cluster.v1.DrainReply
+	22, // 45: onelease.cluster.v1.Cluster.Unlock:output_type -> onelease.cluster.v1.UnlockReply
+	24, // 46: onelease.cluster.v1.Cluster.Backup:output_type -> onelease.cluster.v1.Chunk
+	25, // 47: onelease.cluster.v1.Cluster.Restore:output_type -> onelease.cluster.v1.RestoreReply
+	27, // 48: onelease.cluster.v1.Cluster.Serve:output_type -> onelease.cluster.v1.ToBackend
+	36, // [36:49] is the sub-list for method output_type
+	23, // [23:36] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_balancer_cluster_clusterpb_cluster_proto_init() }
