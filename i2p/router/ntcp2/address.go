@@ -6,7 +6,6 @@ import (
 	"crypto/aes"
 	"crypto/ecdh"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -14,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/transport"
 )
 
 // Style is the transport's name in RouterInfos.
@@ -26,7 +26,7 @@ const (
 )
 
 // ErrNoAddress says that a RouterInfo has no address that we may connect to.
-var ErrNoAddress = errors.New("no NTCP2 address to connect to")
+var ErrNoAddress = transport.ErrNoAddress
 
 // Keys are what the transport is known by, besides the router's identity. They
 // stay the same for as long as the identity does.
@@ -145,36 +145,8 @@ func versions(ri *i2p.RouterInfo) (ipv4, ipv6 bool) {
 	return ipv4, ipv6
 }
 
-// reserved are the ranges that are nobody's on the Internet (IANA's special-purpose
-// registries), and Yggdrasil's.
-var reserved = func() (all []netip.Prefix) {
-	for _, s := range []string{
-		"0.0.0.0/8", "10.0.0.0/8", "100.64.0.0/10", "127.0.0.0/8", "169.254.0.0/16", "172.16.0.0/12", "192.0.0.0/24",
-		"192.0.2.0/24", "192.88.99.0/24", "192.168.0.0/16", "198.18.0.0/15", "198.51.100.0/24", "203.0.113.0/24", "224.0.0.0/3",
-		"::/8", "64:ff9b::/96", "64:ff9b:1::/48", "100::/64", "200::/7", "2001::/23", "2001:db8::/32", "2002::/16", "3fff::/20", "5f00::/16", "fc00::/7", "fe80::/10", "fec0::/10", "ff00::/8",
-	} {
-		all = append(all, netip.MustParsePrefix(s))
-	}
-	return all
-}()
-
 // IsPublic reports whether a can be the address of a router on the Internet.
-func IsPublic(a netip.Addr) bool {
-	a = a.Unmap()
-	return a.IsValid() && !slices.ContainsFunc(reserved, func(p netip.Prefix) bool { return p.Contains(a) })
-}
-
-// site is the part of an address that one host has for itself: all of an IPv4
-// address, and half of an IPv6 one, in which hosts change the other half.
-func site(a netip.Addr) netip.Prefix {
-	a = a.Unmap()
-	bits := a.BitLen()
-	if a.Is6() {
-		bits /= 2
-	}
-	p, _ := a.WithZone("").Prefix(bits)
-	return p
-}
+func IsPublic(a netip.Addr) bool { return transport.IsPublic(a) }
 
 // checkSource returns an error if a router that published ri does not connect from
 // there, or has another static key.
@@ -185,7 +157,7 @@ func checkSource(ri *i2p.RouterInfo, static []byte, from netip.Addr) error {
 			continue
 		}
 		known = true
-		if t.host.IsValid() && t.host.Addr().Is4() == from.Unmap().Is4() && site(t.host.Addr()) != site(from) {
+		if t.host.IsValid() && t.host.Addr().Is4() == from.Unmap().Is4() && transport.Site(t.host.Addr()) != transport.Site(from) {
 			return &endError{reason: reasonBanned, text: "the peer publishes another address than it connects from"}
 		}
 	}

@@ -187,7 +187,7 @@ func (t *Transport) newSession(conn net.Conn) *session {
 	s.reader.took = func(n int) error {
 		s.received.Add(uint64(n))
 		t.stats.bytesReceived.Add(uint64(n))
-		return t.in.wait(t.ctx.Done(), n)
+		return t.in.Wait(t.ctx.Done(), n)
 	}
 	return s
 }

@@ -6,44 +6,9 @@ import (
 	"net/netip"
 	"sync"
 	"time"
+
+	"github.com/onelease/onelease/i2p/router/transport"
 )
-
-// A limiter bounds the bandwidth of all sessions together. Without a rate it does not.
-type limiter struct {
-	rate int // bytes a second
-
-	mu   sync.Mutex
-	next time.Time // when the line is free
-}
-
-// burst is how much may pass at once after a pause, as time on the line.
-const burst = 100 * time.Millisecond
-
-// wait blocks until n bytes may pass; ErrClosed if stop is closed before.
-func (l *limiter) wait(stop <-chan struct{}, n int) error {
-	if l.rate <= 0 {
-		return nil
-	}
-	now := time.Now()
-	l.mu.Lock()
-	if earliest := now.Add(-burst); l.next.Before(earliest) {
-		l.next = earliest
-	}
-	l.next = l.next.Add(time.Duration(n) * time.Second / time.Duration(l.rate))
-	d := l.next.Sub(now)
-	l.mu.Unlock()
-	if d <= 0 {
-		return nil
-	}
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-stop:
-		return ErrClosed
-	}
-}
 
 // A crowd counts incoming connections, by site.
 type crowd struct {
@@ -67,7 +32,7 @@ const (
 // admit says whether a new connection is accepted. established must be called when
 // its handshake has ended, and crowd.leave when it has ended itself.
 func (t *Transport) admit(conn net.Conn, from netip.Addr) (established func(error), ok bool) {
-	c, at := &t.crowd, site(from)
+	c, at := &t.crowd, transport.Site(from)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !t.cfg.Private && (!IsPublic(from) || c.sites[at] >= t.cfg.MaxPerAddress || c.failures.count(at) >= maxFailures) {
@@ -114,8 +79,8 @@ func (c *crowd) leave(from netip.Addr) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.total--
-	if c.sites[site(from)]--; c.sites[site(from)] == 0 {
-		delete(c.sites, site(from))
+	if c.sites[transport.Site(from)]--; c.sites[transport.Site(from)] == 0 {
+		delete(c.sites, transport.Site(from))
 	}
 }
 

@@ -11,6 +11,7 @@
 package ntcp2
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,17 +26,18 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
+	"github.com/onelease/onelease/i2p/router/transport"
 	"github.com/onelease/onelease/internal/accept"
 )
 
 var (
 	// ErrClosed says that the Transport was closed.
-	ErrClosed = errors.New("the transport is closed")
+	ErrClosed = transport.ErrClosed
 	// ErrRefused says that the peer ended our last session with it at once. It is
 	// left alone for refusalTime then.
-	ErrRefused = errors.New("the peer does not want a session")
+	ErrRefused = transport.ErrRefused
 	// ErrNotConnected means that there is no session with the peer, nor an attempt at one.
-	ErrNotConnected = errors.New("not connected to the peer")
+	ErrNotConnected = transport.ErrNotConnected
 )
 
 // A Config says how a Transport works. Router, Keys and Info are needed. Functions
@@ -78,6 +80,8 @@ type Config struct {
 
 	// BytesIn and BytesOut bound the bandwidth, in bytes a second. 0 is no bound.
 	BytesIn, BytesOut int
+	// In and Out, if set, replace BytesIn and BytesOut with limits that other transports share.
+	In, Out *transport.Limiter
 	// MaxIncoming is the number of sessions up to which new ones are accepted; 0 is 2,000.
 	MaxIncoming int
 	// MaxHandshakes bounds the handshakes at a time, for each direction; 0 is 200.
@@ -148,7 +152,7 @@ type Transport struct {
 	cancel  context.CancelFunc
 	group   sync.WaitGroup
 	ports   []net.Listener
-	in, out limiter
+	in, out *transport.Limiter
 	crowd   crowd
 	replays replayFilter
 	dials   chan struct{} // as many as there are outgoing handshakes
@@ -187,8 +191,8 @@ func New(cfg Config) (*Transport, error) {
 	}
 	t := &Transport{
 		cfg:     cfg,
-		in:      limiter{rate: cfg.BytesIn},
-		out:     limiter{rate: cfg.BytesOut},
+		in:      cmp.Or(cfg.In, transport.NewLimiter(cfg.BytesIn)),
+		out:     cmp.Or(cfg.Out, transport.NewLimiter(cfg.BytesOut)),
 		dials:   make(chan struct{}, cfg.MaxHandshakes),
 		connect: connect,
 		peers:   map[i2p.Hash]*peer{},
@@ -488,16 +492,7 @@ func (t *Transport) Remote(peer i2p.Hash) (netip.Addr, bool) {
 }
 
 // A Peer is a router that there is a session with.
-type Peer struct {
-	Router   i2p.Hash
-	Address  netip.AddrPort
-	Incoming bool
-	Since    time.Time
-	// Received and Sent are in bytes.
-	Received, Sent uint64
-	// Queued is how many messages wait.
-	Queued int
-}
+type Peer = transport.Peer
 
 // Peers returns the current sessions.
 func (t *Transport) Peers() []Peer {
@@ -524,17 +519,7 @@ type counters struct {
 }
 
 // Stats count since New.
-type Stats struct {
-	BytesReceived, BytesSent       uint64
-	MessagesReceived, MessagesSent uint64
-	// Expired messages waited too long for a peer; Dropped ones waited for one that was lost.
-	Expired, Dropped uint64
-	// Accepted and Connected are sessions from and to others, FailedIn and
-	// FailedOut handshakes that led to none. Refused connections were too many.
-	Accepted, Connected, FailedIn, FailedOut, Refused uint64
-	// Rejected are sessions of ours that the peer closed right after the handshake.
-	Rejected uint64
-}
+type Stats = transport.Stats
 
 // Stats returns what happened so far.
 func (t *Transport) Stats() Stats {
@@ -547,3 +532,5 @@ func (t *Transport) Stats() Stats {
 		FailedIn: c.failedIn.Load(), FailedOut: c.failedOut.Load(), Refused: c.refused.Load(),
 	}
 }
+
+var _ transport.Transport = (*Transport)(nil)

@@ -2,22 +2,22 @@ package ntcp2
 
 import (
 	"encoding/binary"
-	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/i2p/router/i2np"
+	"github.com/onelease/onelease/i2p/router/transport"
 	"github.com/onelease/onelease/internal/noise"
 )
 
 // Errors of Send.
 var (
 	// ErrFull says that messages to a peer come faster than it takes them.
-	ErrFull = errors.New("the queue to the peer is full")
+	ErrFull = transport.ErrFull
 	// ErrTooLong says that a message has more than MaxBody bytes.
-	ErrTooLong = errors.New("the message does not fit into a frame")
+	ErrTooLong = transport.ErrTooLong
 )
 
 const (
@@ -30,7 +30,7 @@ const (
 	// frameEnd is what may follow the messages.
 	frameEnd = maxPaddingBlock + noise.TagSize
 	// MaxBody is the size of the largest message's body that i2pd takes.
-	MaxBody = 62708 - (messageHeader - headerSize)
+	MaxBody = transport.MaxBody
 )
 
 // A frame is memory for one frame. Those that wait in a queue have room for the

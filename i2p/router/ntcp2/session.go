@@ -211,7 +211,7 @@ func (s *session) sendInfo() error {
 // send seals a frame in place and writes it, or does neither if the reader has ended
 // meanwhile: then another frame may follow.
 func (s *session) send(b []byte) error {
-	if s.t.out.wait(s.stop, len(b)+noise.TagSize) != nil {
+	if s.t.out.Wait(s.stop, len(b)+noise.TagSize) != nil {
 		return errStopped
 	}
 	b = s.tx.seal(b)
