@@ -1,0 +1,122 @@
+package ssu2
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/onelease/onelease/internal/rtt"
+)
+
+const (
+	// Windows are in packets. i2pd acknowledges at most 511 packets back.
+	minWindow     = 4
+	initialWindow = 16
+	maxWindow     = 480
+
+	backoffFactor = 0.7
+	// A loss rate above heavyLoss, averaged over about lossMemory packets, is congestion even without
+	// delay: a policer or a shallow buffer.
+	heavyLoss  = 0.05
+	lossMemory = 128
+
+	// The base RTT is the minimum of the current and the previous baseInterval.
+	baseInterval = time.Minute
+
+	initialTimeout = time.Second
+	minTimeout     = 100 * time.Millisecond
+	maxTimeout     = 4 * time.Second
+)
+
+// congestion controls the sending rate on one path. It takes a loss for congestion if the RTT shows
+// a queue or losses are frequent, and for noise otherwise. DESIGN.md has the reasons.
+type congestion struct {
+	window, threshold float64
+	lossRate          float64
+	reduced           time.Time // packets sent until then do not change the window
+
+	rtt          rtt.Estimator
+	latest       time.Duration
+	base, recent windowedMin
+}
+
+// A windowedMin is the minimum of the samples in the current and the previous interval.
+type windowedMin struct {
+	current, previous time.Duration
+	since             time.Time
+}
+
+func (w *windowedMin) add(sample, interval time.Duration, now time.Time) {
+	if now.Sub(w.since) > interval {
+		*w = windowedMin{sample, cmp.Or(w.current, sample), now}
+	}
+	w.current = min(w.current, sample)
+}
+
+func (w *windowedMin) get() time.Duration { return min(w.current, w.previous) }
+
+func newCongestion() congestion { return congestion{window: initialWindow, threshold: maxWindow} }
+
+func (c *congestion) sample(d time.Duration, now time.Time) {
+	c.rtt.Add(d)
+	c.latest = d
+	c.base.add(d, baseInterval, now)
+	// ACKs do not state their delay. The minimum of a few samples removes it.
+	c.recent.add(d, c.rtt.Smoothed()/4, now)
+}
+
+func (c *congestion) queueing() bool {
+	base := c.base.get()
+	return c.recent.get() > base+max(base/8, 4*time.Millisecond)
+}
+
+// acked records the delivery of a packet, of which inFlight were outstanding.
+func (c *congestion) acked(sent time.Time, inFlight int) {
+	c.lossRate -= c.lossRate / lossMemory
+	switch {
+	case !sent.After(c.reduced), float64(2*inFlight) < c.window: // an unused window proves nothing
+	case c.queueing(), c.lossRate > heavyLoss/2 && c.window >= c.threshold:
+		c.window += 1 / c.window
+	case c.window < c.threshold:
+		c.window++
+	default:
+		c.window += max(1/c.window, 1.0/16)
+	}
+	c.window = min(c.window, maxWindow)
+}
+
+func (c *congestion) lost(sent, now time.Time) {
+	c.lossRate += (1 - c.lossRate) / lossMemory
+	if sent.After(c.reduced) && (c.queueing() || c.lossRate > heavyLoss) {
+		c.window = max(c.window*backoffFactor, minWindow)
+		c.threshold, c.reduced = c.window, now
+	}
+}
+
+// collapse returns to slow start after repeated timeouts.
+func (c *congestion) collapse(now time.Time) {
+	c.window, c.threshold, c.reduced = minWindow, max(c.window*backoffFactor, initialWindow), now
+}
+
+// interval returns the pacing time per packet.
+func (c *congestion) interval() time.Duration {
+	gain := 1.25
+	if c.window < c.threshold {
+		gain = 2
+	}
+	return time.Duration(float64(c.recent.get()) / (gain * c.window))
+}
+
+// ackDelay is how long the specification lets an ACK wait.
+func (c *congestion) ackDelay() time.Duration {
+	return min(max(c.rtt.Smoothed()/6, 10*time.Millisecond), 150*time.Millisecond)
+}
+
+// lossDelay is the age at which a packet is lost if a later one was acknowledged (RFC 8985).
+func (c *congestion) lossDelay() time.Duration {
+	return max(c.rtt.Smoothed(), c.latest)*5/4 + time.Millisecond
+}
+
+// timeout is how long to wait for any ACK, after a number of consecutive timeouts.
+func (c *congestion) timeout(timeouts int) time.Duration {
+	return min(max(c.rtt.Timeout(initialTimeout)+2*c.ackDelay(), minTimeout)<<min(timeouts, 6), maxTimeout)
+}

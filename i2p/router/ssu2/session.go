@@ -1,0 +1,286 @@
+package ssu2
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/lru"
+	"github.com/onelease/onelease/internal/noise"
+)
+
+const (
+	// The idle timeout and its jitter are those of i2pd.
+	idleTimeout = 165 * time.Second
+	idleJitter  = 25 * time.Second
+	// A peer that owes an answer is probed every probeInterval, and given up after deadTimeout.
+	probeInterval = 2 * time.Second
+	deadTimeout   = 10 * time.Second
+	// A closed session repeats its termination during closingTimeout if packets still arrive.
+	closingTimeout = 5 * time.Second
+	// maxRepeats bounds the answers to repeated handshake packets, and repeated terminations.
+	maxRepeats = 8
+)
+
+var (
+	errIdle    = errors.New("the session was idle")
+	errTimeout = errors.New("the peer does not answer")
+	errClock   = errors.New("the peer's clock is more than a minute off")
+)
+
+// A terminatedError is the reason that a peer gave for closing or refusing a session.
+type terminatedError byte
+
+func (e terminatedError) Error() string {
+	return fmt.Sprintf("the peer terminated the session with reason %d", byte(e))
+}
+
+// A peer is a connected router. Messages belong to it rather than to a session, so that none is lost
+// or delivered twice when a session is replaced.
+type peer struct {
+	// We send on current, the newest session. The previous one is only read. After a simultaneous
+	// open the two sides may disagree on which is newer, so closing it could close both.
+	current, previous *session
+
+	used       bool // for a message, or as an introducer
+	queue      queue
+	reassembly reassembly
+	delivered  lru.Cache[uint64, struct{}]
+	forwarded  []forwardedInfo
+	requests   quota // for blocks that cost a signature check
+}
+
+// A state is the phase of a session. Incoming sessions start as established.
+//
+//	confirming -> established -> closing -> forgotten
+//	     \________________________^
+type state int
+
+const (
+	confirming state = iota // Session Confirmed is not acknowledged yet
+	established
+	closing
+	forgotten
+)
+
+// A session is the data phase of a connection.
+type session struct {
+	t          *Transport
+	peer       *peer // set once established
+	info       *i2p.RouterInfo
+	addr       *address // from info
+	remote     netip.AddrPort
+	id, peerID uint64
+	tx, rx     direction
+	incoming   bool
+	introduced bool // we dialed it through an introducer
+	since      time.Time
+	idle       time.Duration
+
+	state     state
+	settled   chan error          // receives the outcome of confirming
+	confirmed [noise.TagSize]byte // recognizes a repeated Session Confirmed
+	reason    byte                // why we closed it
+	closed    time.Time
+	repeats   int
+
+	scheduled bool // it is in Transport.ready
+	timer     *time.Timer
+	timerDue  time.Time // zero if the timer is not running
+
+	sender
+	receiver
+	path pathProbe
+
+	observed  netip.AddrPort // our address as the peer sees it
+	tag       uint32         // relay tag: from us if incoming, else from the peer
+	keepUntil time.Time      // of the peer's term as our introducer
+	keepDue   time.Time      // of the next keep-alive
+
+	bytesReceived, bytesSent uint64
+}
+
+func (t *Transport) newSessionLocked(ri *i2p.RouterInfo, a *address, remote netip.AddrPort, id, peerID uint64, now time.Time) *session {
+	s := &session{
+		t: t, info: ri, addr: a, remote: remote, id: id, peerID: peerID, since: now, idle: idleTimeout + rand.N(idleJitter),
+		settled:  make(chan error, 1),
+		sender:   sender{congestion: newCongestion(), highestAcked: -1},
+		receiver: receiver{lastReceived: now},
+	}
+	t.sessions[id] = s
+	return s
+}
+
+// establish makes s the current session of its peer.
+func (s *session) establish() {
+	t, hash := s.t, s.info.Hash()
+	p := t.peers[hash]
+	if p == nil {
+		p = &peer{reassembly: reassembly{budget: &t.reassembly}}
+		p.delivered.Size, p.delivered.MaxAge = deliveredMemory, reassemblyTimeout
+		t.peers[hash] = p
+	} else {
+		if p.previous != nil {
+			p.previous.close(reasonReplaced, nil)
+		}
+		p.current.requeue()
+	}
+	p.current, p.previous = s, p.current
+	s.peer, s.state = p, established
+	s.settled <- nil
+	if a := t.attempts[hash]; a != nil {
+		a.connected()
+	}
+	s.schedule()
+}
+
+// close sends a termination and detaches the session from its peer.
+func (s *session) close(reason byte, cause error) {
+	if s.state >= closing {
+		return
+	}
+	t, p := s.t, s.peer
+	s.state, s.reason, s.closed, s.repeats = closing, reason, time.Now(), 0
+	if cause != terminatedError(reasonReceived) {
+		s.sendTermination()
+	}
+	if reason != reasonReceived {
+		// After only one, i2pd goes on sending messages into the session for up to half a minute.
+		s.sendTermination()
+	}
+	s.schedule()
+	t.contacted.Put(s.remote.Addr(), s.closed)
+	if t.helper.tags[s.tag] == s {
+		delete(t.helper.tags, s.tag)
+	}
+	if !s.keepUntil.IsZero() {
+		t.surveys[s.addr.family].wake.notify()
+	}
+	if p == nil {
+		s.settled <- cause
+		return
+	}
+	s.requeue()
+	switch {
+	case s == p.previous:
+		p.previous = nil
+	case p.previous != nil && (cause == terminatedError(reasonReplaced) || cause == terminatedError(reasonIdle) || cause == errIdle):
+		p.current, p.previous = p.previous, nil
+		p.current.schedule()
+	default:
+		if p.previous != nil {
+			p.previous.close(reasonNormal, nil)
+		}
+		for c := p.queue.pop(); c != nil; c = p.queue.pop() {
+			t.stats.Dropped += uint64(c.messages)
+			c.free()
+		}
+		p.reassembly.clear()
+		hash := s.info.Hash()
+		delete(t.peers, hash)
+		t.callLocked(func() { t.cfg.Closed(hash, cause) })
+	}
+}
+
+func (s *session) sendTermination() {
+	payload := appendTermination(s.history.appendAck(nil, maxPayload), s.packetsReceived, s.reason)
+	s.transmit(s.remote, 0, pad(payload, maxPayload))
+}
+
+// forget removes a closed session.
+func (s *session) forget() {
+	s.state = forgotten
+	delete(s.t.sessions, s.id)
+	if s.incoming {
+		s.t.listener.count(s.remote, -1)
+	}
+	if s.timer != nil {
+		s.timer.Stop()
+	}
+}
+
+// schedule has the session polled by the next flush.
+func (s *session) schedule() {
+	if !s.scheduled {
+		s.scheduled = true
+		s.t.ready = append(s.t.ready, s)
+		s.t.wakeLocked()
+	}
+}
+
+// due reports whether a deadline has passed. If not, the session is polled again by then. The zero
+// deadline never passes.
+func (s *session) due(deadline, now time.Time) bool {
+	switch {
+	case deadline.IsZero():
+	case !now.Before(deadline):
+		return true
+	case s.timer == nil:
+		s.timerDue = deadline
+		s.timer = time.AfterFunc(deadline.Sub(now), func() {
+			s.t.mu.Lock()
+			defer s.t.mu.Unlock()
+			s.timerDue = time.Time{}
+			s.schedule()
+		})
+	case s.timerDue.IsZero() || deadline.Before(s.timerDue): // an early poll is cheaper than moving the timer for each packet
+		s.timerDue = deadline
+		s.timer.Reset(deadline.Sub(now))
+	}
+	return false
+}
+
+// poll does whatever is due, and sets the timer for the rest.
+func (s *session) poll(now time.Time) {
+	s.scheduled = false
+	if s.state == closing && s.due(s.closed.Add(closingTimeout), now) {
+		s.forget()
+	}
+	if s.state != established {
+		return
+	}
+	s.detectLoss(now)
+	s.sendQueued(now)
+	if s.due(s.ackDue, now) {
+		s.transmit(s.remote, 0, pad(s.appendAck(s.t.scratch[:0], maxPayload), maxPayload))
+	}
+	s.due(s.peer.reassembly.expire(now), now)
+	s.checkLiveness(now)
+	s.payForSent(now)
+}
+
+// checkLiveness sends keep-alives and probes, and closes a session that is idle or dead.
+func (s *session) checkLiveness(now time.Time) {
+	for now.Before(s.keepUntil) && s.due(s.keepDue, now) {
+		s.keepDue = now.Add(keepAliveInterval + rand.N(keepAliveJitter))
+		s.transmit(s.remote, flagAckNow, pad(nil, maxPadding))
+		s.expectAnswer(now)
+	}
+	switch {
+	case s.nextNumber > maxPacketNumber:
+		s.close(reasonNormal, errors.New("the session has used up its packet numbers"))
+	case s.awaiting.IsZero():
+		if s.due(s.lastReceived.Add(s.idle), now) {
+			s.close(reasonIdle, errIdle)
+		}
+	// Counting probes rather than time keeps a stall of this process from closing all sessions.
+	case s.due(s.awaiting.Add(probeInterval), now):
+		if s.probes++; s.probes >= int(deadTimeout/probeInterval) {
+			s.close(reasonTimeout, errTimeout)
+			return
+		}
+		// Old versions of i2pd acknowledge only messages, but all routers answer a challenge.
+		s.transmit(s.remote, flagAckNow, pad(appendBlock(nil, blockPathChallenge, be.AppendUint64(nil, randomID())), maxPayload))
+		s.awaiting = now
+		s.due(now.Add(probeInterval), now)
+	}
+}
+
+func (s *session) expectAnswer(now time.Time) {
+	if s.awaiting.IsZero() {
+		s.awaiting, s.probes = now, 0
+	}
+}

@@ -1,0 +1,309 @@
+package ssu2
+
+import (
+	"cmp"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/internal/traits"
+	"github.com/onelease/onelease/internal/lru"
+)
+
+const (
+	// A survey dials panelSize routers in different networks, and up to maxPanel if too few answer.
+	// Our address is the one that a majority reports, and at least addressQuorum.
+	panelSize     = 5
+	maxPanel      = 15
+	addressQuorum = 3
+
+	// The first survey leaves the start to the router's tunnels. With a fixed address nothing waits for
+	// its result. surveyInterval is about i2pd's.
+	fixedSurveyDelay = 45 * time.Second
+	surveyDelay      = 2 * time.Second
+	surveyInterval   = 68 * time.Minute
+	surveyJitter     = 3 * time.Minute
+	// Surveys are at least minSurveyPause apart. After inconclusive ones the pause doubles, but stays
+	// short while our address is in question.
+	minSurveyPause  = 10 * time.Second
+	maxAddressPause = 40 * time.Second
+	maxSurveyPause  = 10 * time.Minute
+)
+
+// A State is the result of peer tests.
+type State int
+
+// The states.
+const (
+	Untested   State = iota // no test has been conclusive at the current address
+	Reachable               // packets from strangers arrive
+	Firewalled              // only answers arrive
+)
+
+func (s State) String() string { return [...]string{"untested", "reachable", "firewalled"}[s] }
+
+// Reachability is what a Transport has measured for one family.
+type Reachability struct {
+	State State
+	// External is the IP address that peers see, with the port of our socket. It is zero until enough
+	// of them agree.
+	External netip.AddrPort
+	// Symmetric means that a NAT shows each peer another port. Firewalled peers cannot dial us then.
+	Symmetric   bool
+	Introducers []Introducer
+}
+
+// A survey has the state of measuring one family.
+type survey struct {
+	Reachability
+	mapped    netip.AddrPort // External with the port that most peers see
+	stale     bool           // the address may have changed
+	unsettled bool           // the last vote had no majority
+	dissenter netip.Prefix   // the network of the last peer that saw us elsewhere
+	wake      signal
+}
+
+func (s *survey) invalidate() {
+	s.stale, s.dissenter = true, netip.Prefix{}
+	s.wake.notify()
+}
+
+// Reachability returns the current results for a family.
+func (t *Transport) Reachability(f Family) Reachability {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r := t.surveys[f].Reachability
+	r.Introducers = slices.Clone(r.Introducers)
+	return r
+}
+
+// endpoint returns our address for an introduction through bob, or zero.
+func (t *Transport) endpoint(f Family, bob party) netip.AddrPort {
+	if own := t.own(f); own != nil && own.host.IsValid() {
+		return own.host
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	// Bob's view is the most recent. He could spoil the introduction anyway, but once we know our IP
+	// address he cannot make us sign another.
+	known := t.surveys[f].mapped
+	if bob.observed.IsValid() && FamilyOf(bob.observed) == f && (!known.IsValid() || sameSite(known, bob.observed)) {
+		return bob.observed
+	}
+	return known
+}
+
+// observedLocked notes where a peer sees us. Anybody can become a peer, so this can only prompt a survey.
+func (t *Transport) observedLocked(peer, observed netip.AddrPort) {
+	if known := t.surveys[FamilyOf(peer)].External; known.IsValid() && observed.IsValid() && observed.Addr() != known.Addr() {
+		t.disagreeLocked(peer)
+	}
+}
+
+func (t *Transport) disagreeLocked(peer netip.AddrPort) {
+	if s, network := &t.surveys[FamilyOf(peer)], t.network(peer); s.dissenter.IsValid() && s.dissenter != network {
+		s.invalidate()
+	} else {
+		s.dissenter = network
+	}
+}
+
+// network returns the range within which peers do not count as independent.
+func (t *Transport) network(a netip.AddrPort) netip.Prefix {
+	if t.cfg.Private {
+		return netip.PrefixFrom(a.Addr(), a.Addr().BitLen())
+	}
+	return traits.Network(a.Addr())
+}
+
+// surveyLoop keeps the Reachability of a family current.
+func (t *Transport) surveyLoop(f Family) {
+	s := &t.surveys[f]
+	introducers := introducerSet{t: t, family: f}
+	next, pause := time.Now().Add(surveyDelay), minSurveyPause
+	if t.cfg.Fixed[f].IsValid() {
+		next = time.Now().Add(fixedSurveyDelay)
+	}
+	earliest := next
+	for {
+		select {
+		case <-t.ctx.Done():
+			return
+		case <-s.wake:
+		case <-time.After(min(time.Until(next), introducerInterval)):
+		}
+		t.mu.Lock()
+		if s.stale {
+			next, pause = earliest, minSurveyPause
+		}
+		t.mu.Unlock()
+		if !time.Now().Before(next) {
+			located, tested := t.survey(f)
+			wait := surveyInterval + rand.N(surveyJitter)
+			switch {
+			case tested:
+				pause = minSurveyPause
+			case located:
+				wait, pause = pause+rand.N(pause/4), min(2*pause, maxSurveyPause)
+			default:
+				wait, pause = min(pause, maxAddressPause), min(2*pause, maxAddressPause)
+			}
+			earliest, next = time.Now().Add(minSurveyPause), time.Now().Add(wait)
+		}
+		introducers.update()
+	}
+}
+
+// update changes the survey of a family, and calls Config.Changed if that had an effect.
+func (t *Transport) update(f Family, change func(*survey)) {
+	t.mu.Lock()
+	s := &t.surveys[f]
+	old := s.Reachability
+	change(s)
+	same := s.State == old.State && s.External == old.External && s.Symmetric == old.Symmetric && slices.Equal(s.Introducers, old.Introducers)
+	t.mu.Unlock()
+	if !same && t.ctx.Err() == nil {
+		t.cfg.Changed()
+	}
+}
+
+// A candidate is a router with an open port.
+type candidate struct {
+	info *i2p.RouterInfo
+	addr *address
+}
+
+// candidates returns one suitable router per network. The order is random by network, so that many
+// identities in one gain nothing.
+func (t *Transport) candidates(f Family, suits func(*address) bool) (all []candidate) {
+	if t.own(f) == nil {
+		return nil
+	}
+	routers, taken := t.cfg.Candidates(), map[netip.Prefix]bool{}
+	for _, i := range rand.Perm(len(routers)) {
+		if a := addressOf(routers[i], f); a != nil && suits(a) && t.usable(a.host) && !taken[t.network(a.host)] && routers[i].Hash() != t.hash {
+			all, taken[t.network(a.host)] = append(all, candidate{routers[i], a}), true
+		}
+	}
+	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	return all
+}
+
+// redial performs a handshake even if there is a session, and returns where the peer sees us.
+func (t *Transport) redial(c candidate) netip.AddrPort {
+	t.mu.Lock()
+	a, err := t.attemptLocked(c.info, []*address{c.addr})
+	t.mu.Unlock()
+	if err != nil {
+		return netip.AddrPort{}
+	}
+	<-a.done
+	return a.observed
+}
+
+// survey determines our address if necessary, and has it tested.
+func (t *Transport) survey(f Family) (located, tested bool) {
+	all := t.candidates(f, func(a *address) bool { return a.tests })
+	all = all[:min(len(all), maxPanel)]
+	defer t.dismiss(all, time.Now())
+	panel := all[:min(len(all), panelSize)]
+	t.mu.Lock()
+	s := &t.surveys[f]
+	// The operator's address needs no vote, and neither does one that the last survey agreed on. The
+	// handshakes for the tests show when it has changed.
+	located = t.cfg.Fixed[f].IsValid() || s.External.IsValid() && !s.stale && !s.unsettled
+	s.stale = false
+	t.mu.Unlock()
+	if !located {
+		if panel, located = t.locate(f, all); !located {
+			return false, false
+		}
+	}
+
+	own := cmp.Or(t.cfg.Fixed[f], t.Reachability(f).External)
+	var count [Firewalled + 1]int
+	for _, state := range each(panel, func(c candidate) State {
+		if bob, err := t.connect(t.ctx, c.info, []*address{c.addr}); err == nil && FamilyOf(bob.remote) == f {
+			return t.test(bob, own)
+		}
+		return Untested
+	}) {
+		count[state]++
+	}
+	// A tester can fake a firewall by sending nothing, but cannot fake getting through one.
+	state := Reachable
+	if count[Reachable] < 2 && count[Reachable] <= count[Firewalled] {
+		if state = Firewalled; count[Firewalled] < 2 {
+			return true, false
+		}
+	}
+	t.update(f, func(s *survey) { s.State = state })
+	return true, true
+}
+
+// dismiss closes the unused sessions that a survey has opened. If this router crashed, its peers
+// would prefer them to new NTCP2 sessions until they time out.
+func (t *Transport) dismiss(all []candidate, start time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, c := range all {
+		if p := t.peers[c.info.Hash()]; p != nil && !p.used && !p.current.incoming && !p.current.since.Before(start) {
+			p.current.close(reasonIdle, errIdle)
+		}
+	}
+}
+
+// locate asks routers for our address. It returns those that answered, and whether they agree.
+func (t *Transport) locate(f Family, all []candidate) (panel []candidate, agreed bool) {
+	var ips []netip.Addr
+	var endpoints []netip.AddrPort
+	for batch := range slices.Chunk(all, panelSize) {
+		for i, observed := range each(batch, t.redial) {
+			if t.usable(observed) && FamilyOf(observed) == f {
+				panel, ips, endpoints = append(panel, batch[i]), append(ips, observed.Addr()), append(endpoints, observed)
+			}
+		}
+		ip, agreed := majority(ips)
+		if !agreed {
+			continue
+		}
+		external := netip.AddrPortFrom(ip, t.sockets[f].local.Port())
+		mapped, stable := majority(endpoints)
+		t.update(f, func(s *survey) {
+			if s.External.IsValid() && s.External != external {
+				s.State = Untested
+				t.contacted = lru.Cache[netip.Addr, time.Time]{} // the pinholes were at the old address
+			}
+			s.External, s.mapped, s.Symmetric = external, cmp.Or(mapped, external), !stable
+			s.stale, s.unsettled, s.dissenter = false, false, netip.Prefix{}
+		})
+		return panel[:min(len(panel), panelSize)], true
+	}
+	t.update(f, func(s *survey) { s.State, s.unsettled = Untested, true })
+	return nil, false
+}
+
+// majority returns the value that has more than half of the votes, and at least addressQuorum.
+func majority[T comparable](votes []T) (winner T, ok bool) {
+	count := map[T]int{}
+	for _, v := range votes {
+		if count[v]++; count[v] >= max(addressQuorum, len(votes)/2+1) {
+			return v, true
+		}
+	}
+	return winner, false
+}
+
+// each calls f for all candidates concurrently.
+func each[R any](all []candidate, f func(candidate) R) []R {
+	results := make([]R, len(all))
+	var running sync.WaitGroup
+	for i, c := range all {
+		running.Go(func() { results[i] = f(c) })
+	}
+	running.Wait()
+	return results
+}
