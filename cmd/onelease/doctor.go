@@ -18,8 +18,10 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/admin"
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/doctor"
+	"github.com/onelease/onelease/internal/app/routerd"
 	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/internal/app/samd"
 	"github.com/onelease/onelease/internal/app/upd"
@@ -68,7 +70,7 @@ func doctorCommand() *cobra.Command {
 		RunE: f.run,
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&f.dir, "dir", "", "the `directory` of a node, or of onelease up")
+	flags.StringVar(&f.dir, "dir", "", "the `directory` of a node, of onelease up, or of onelease router")
 	flags.StringArrayVar(&f.balancers, "balancer", nil, "`host:port` of a balancer, in place of those that --dir names; repeatable")
 	flags.StringArrayVar(&f.keys, "keys", nil, "a Destination's private key `file`; repeatable")
 	flags.StringArrayVar(&f.routers, "router", nil, "`name=host:port,role`: a router's I2CP, and member, publisher or refuge, also inverted or auto; repeatable")
@@ -133,6 +135,9 @@ func (f *doctorFlags) config(cmd *cobra.Command) (cfg doctor.Config, err error) 
 	if err := f.addRouters(cmd, &cfg); err != nil {
 		return cfg, err
 	}
+	if cfg.Dir != "" && userfile.Exists(filepath.Join(cfg.Dir, routerd.AccessFile)) && userfile.Exists(filepath.Join(cfg.Dir, "router.keys")) {
+		cfg.Dir, cfg.RouterDir = "", cfg.Dir
+	}
 	if cfg.Dir != "" && isSite(cfg.Dir) {
 		cfg.Dir, cfg.Site = "", cfg.Dir
 	}
@@ -152,6 +157,9 @@ func (f *doctorFlags) config(cmd *cobra.Command) (cfg doctor.Config, err error) 
 		addSite(cmd.Context(), &cfg, cmp.Or(f.control, daemon.ControlPath(cfg.Site)))
 	default:
 		cfg.Site = "" // it has not been put up yet
+	}
+	if cfg.RouterDir != "" {
+		cfg.Status = checksAt(daemon.ControlPath(cfg.RouterDir))
 	}
 	return cfg, nil
 }
@@ -227,6 +235,8 @@ func addRole(cfg *doctor.Config, config any) {
 	case *upd.Config:
 		cfg.Site = c.Dir
 		cfg.Keys = appendSet(cfg.Keys, c.Keys)
+	case *routerd.Config:
+		cfg.RouterDir = c.Dir
 	}
 	cfg.Dir = cmp.Or(cfg.Dir, dir)
 	if len(cfg.Balancers) == 0 {
@@ -298,6 +308,7 @@ func addSite(ctx context.Context, cfg *doctor.Config, control string) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
+	cfg.Status = checksAt(control)
 	site, err := upd.Ask(ctx, control)
 	if hash, parsed := i2p.ParseBase32(site.Destination); err == nil && parsed == nil {
 		cfg.Destinations = append(cfg.Destinations, hash)
@@ -306,6 +317,15 @@ func addSite(ctx context.Context, cfg *doctor.Config, control string) {
 		err = doctor.ErrRetired
 	}
 	cfg.Cluster = func(context.Context) ([]watch.ClusterFrontend, error) { return frontendsOf(site), err }
+}
+
+// checksAt returns a function that asks the process at a control socket for its checks.
+func checksAt(control string) func(context.Context) ([]admin.Check, error) {
+	return func(ctx context.Context) ([]admin.Check, error) {
+		client := admin.Client{Addr: admin.Unix + control}
+		report, err := client.Report(ctx)
+		return report.Checks, err
+	}
 }
 
 // frontendsOf returns the frontends of a site. They know better than the balancer why a router is

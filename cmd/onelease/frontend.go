@@ -217,7 +217,8 @@ type frontendFile struct {
 
 	Advertise           string   `toml:"advertise" value:"host:port" example:"10.0.0.5:7670" comment:"on an Onelease router: host:port at which backends reach sam, if that differs"`
 	AllowShorterTunnels bool     `toml:"allow-shorter-tunnels" default:"false" comment:"on an Onelease router: apply a cluster policy of fewer than 3 hops instead of warning"`
-	Addresses           []string `toml:"address" value:"ip:port" example:"203.0.113.7:23456" comment:"with router own: ip:port at which other routers connect to it, which is published"`
+	Addresses           []string `toml:"address" value:"ip:port" example:"203.0.113.7:23456" comment:"with router own: ip:port at which other routers connect to it, which is published; or auto"`
+	SSU2                string   `toml:"ssu2" value:"mode" example:"outbound" comment:"with router own: mode of UDP, introducers, outbound or off, as for onelease router"`
 	Bandwidth           int      `toml:"bandwidth" value:"KiB/s" example:"1024" comment:"with router own: limit in KiB/s for each direction, 256 by default"`
 	Network             string   `toml:"network" value:"file" example:"/etc/onelease/network.toml" comment:"with router own: file that describes a private network, for tests" empty:"the router joins the PUBLIC I2P network"`
 	admin.Address

@@ -20,7 +20,7 @@ import (
 // ownRouter returns the Onelease router that --router names, and whether it names one.
 func (f *frontendFile) ownRouter() (upd.OwnRouter, bool) {
 	r, own := upd.ParseOwnRouter(routers.Inside + "=" + f.Router)
-	r.Addresses, r.Bandwidth, r.Network = f.Addresses, f.Bandwidth, f.Network
+	r.Addresses, r.SSU2, r.Bandwidth, r.Network = f.Addresses, f.SSU2, f.Bandwidth, f.Network
 	return r, own
 }
 
@@ -37,6 +37,7 @@ func (f *frontendFile) checkKind() error {
 		{"dont-publish", f.DontPublish != string(frontend.Normal), !own},
 		{"advertise", f.Advertise != "", own}, {"allow-shorter-tunnels", f.AllowShorterTunnels, own},
 		{"address", len(f.Addresses) > 0, embedded}, {"bandwidth", f.Bandwidth != 0, embedded}, {"network", f.Network != "", embedded},
+		{"ssu2", f.SSU2 != "", embedded},
 	} {
 		if setting.set && !setting.applies {
 			return strict.At(fmt.Errorf("--%s does not apply to --router %s: leave it out", setting.key, f.Router), setting.key)

@@ -18,8 +18,11 @@ is needed. Sites use it by the file router.access, which it writes into --dir:
 The router keeps a site's tunnels while that restarts, so that nobody sees the restart.
 It reads nothing of what visitors and sites say to each other: sizes and times at most.
 
-Give --address if others can connect to a port of this machine: the router then has more
-peers to choose from. It carries tunnels of others too, up to --share of --bandwidth: they
+Give --address if others can connect to a port of this machine, or --address auto to have it
+detected. That publishes its IP address. Without it a new router uses introducers, so any router
+that dials it learns the address; --ssu2 outbound prevents that. See docs/transports.md.
+
+It carries tunnels of others too, up to --share of --bandwidth: they
 are the cover for your own. Have one router on each machine, and name each other's hash,
 which "onelease status" shows, by --sibling: none is then ever part of another's tunnels.
 
@@ -102,4 +105,7 @@ func routerText(s routerd.Status, w io.Writer) {
 	fmt.Fprintf(w, "Tunnels      %d inbound, %d outbound of its own; %d carried for others, which use %.0f %% of their share\n",
 		s.Inbound, s.Outbound, s.Carried, 100*s.Load)
 	fmt.Fprintf(w, "Traffic      %d MB received, %d MB sent\n", s.BytesReceived/1e6, s.BytesSent/1e6)
+	if s.Exposure != "" { // a router of an earlier version does not say
+		fmt.Fprintf(w, "Exposure     %s; flags %s\n", s.Exposure, s.Flags)
+	}
 }

@@ -30,6 +30,15 @@ func TestRouterSettings(t *testing.T) {
 				t.Errorf("%s with %q: %s", role, line, out)
 			}
 		}
+		for settings, ok := range map[string]bool{
+			"address = ['auto']": true, "ssu2 = 'off'": true, "ssu2 = 'yes'": false,
+			"address = ['auto']\nssu2 = 'outbound'": false, "address = ['auto', '91.1.1.2:23456']": false,
+		} {
+			write(t, path, head+settings)
+			if v, err := checkFile(path, ""); err != nil || v.OK != ok {
+				t.Errorf("%s with %q: %+v, %v", role, settings, v, err)
+			}
+		}
 		for _, address := range []string{"0.0.0.0:23456", "[::]:23456", "192.168.1.5:23456", "127.0.0.1:23456"} {
 			write(t, path, head+"address = ['"+address+"']")
 			if v, err := checkFile(path, ""); err != nil || v.OK || !strings.Contains(v.Problems[0].Error, "cannot be published") {
@@ -85,7 +94,7 @@ func TestOwnRouterStatus(t *testing.T) {
 		write(t, filepath.Join(seeds, fmt.Sprintf("routerInfo-%d.dat", i)), string(ri.Bytes()))
 	}
 	write(t, at("network.toml"), fmt.Sprintf("id = %d\nrouters = [%q]", private.ID, seeds))
-	write(t, at("up.toml"), "[[own-router]]\nname = 'b'\nnetwork = 'network.toml'")
+	write(t, at("up.toml"), "[[own-router]]\nname = 'b'\nssu2 = 'outbound'\nnetwork = 'network.toml'")
 	run := func(role string, args ...string) *process {
 		return start(t, append([]string{role, "--admin", "unix:" + at(role+".sock")}, args...)...)
 	}
@@ -115,6 +124,17 @@ func TestOwnRouterStatus(t *testing.T) {
 	await("up", "/metrics", `\nonelease_ready 1`, `builds_total{result="succeeded",router="b"} [1-9]`,
 		`onelease_backend_router_suspicions_total{router="a"}`, `onelease_backend_messages_dropped_total{`)
 	await("sam", "/metrics", `\nonelease_ready 1`, `onelease_sam_messages_dropped_total{`)
+
+	await("router", "/status.json", `"exposure": ?"introducers"`, `"introducers": ?[1-3]`, `"ssu2_peers": ?[1-9]`)
+	await("up", "/readyz", `reachability b: outbound only`)
+	for _, args := range [][]string{{"status", "--dir", at("r")}, {"doctor", "--dir", at("r")}, {"doctor", "--dir", at("site")}} {
+		out := try(t, "", args...).out
+		for _, want := range []string{"reachability: ", " by SSU2", " out, of 256", "builds: "} {
+			if !strings.Contains(out, want) {
+				t.Errorf("%v does not show %q:\n%s", args, want, out)
+			}
+		}
+	}
 
 	network.Close()
 	await("router", "/readyz", `\[-\] tunnels: \d inbound`)

@@ -32,10 +32,18 @@ type Config struct {
 	// netDb folder.
 	Seeds []string
 
-	// Addresses are published, and listened at: others connect there. Without any the
-	// router only connects itself, as one behind a firewall does; it works, with
-	// fewer peers to choose from.
+	// Addresses are published and listened at, for TCP and UDP. Without any the router behaves as one
+	// behind a firewall does.
 	Addresses []netip.AddrPort
+
+	// AutoAddress publishes the IP address that peers see, while tests show that it is reachable, and
+	// follows its changes. Ports and IP versions are those of Listen. By default the port is random,
+	// and stays the same for Dir.
+	AutoAddress bool
+
+	// SSU2 says how the UDP transport is used. Together with Addresses and AutoAddress it decides who
+	// can learn the router's IP address: see Exposure.
+	SSU2 SSU2Mode
 
 	// Listen is where connections are taken if that is not at Addresses, as behind a
 	// NAT that forwards a port.
@@ -74,7 +82,7 @@ type Network struct {
 	// Started, if set, is closed once all routers listen. Tunnels are built from then on: a
 	// router that can't be reached is not tried again for minutes.
 	Started <-chan struct{}
-	// Sockets, if set, replaces TCP below the real transport.
+	// Sockets, if set, replaces TCP below the real transport. See also PacketSockets.
 	Sockets ntcp2.Sockets
 	// Simulated is for this module's tests. It replaces the router's sockets and clock, and applies
 	// the rules of the public network.
@@ -112,6 +120,9 @@ func (c *Config) complete() error {
 		if err := CheckAddress(a, !c.strict()); err != nil {
 			return fmt.Errorf("router: %w", err)
 		}
+	}
+	if err := c.checkExposure(); err != nil {
+		return fmt.Errorf("router: %w", err)
 	}
 	if c.Listen == nil {
 		c.Listen = c.Addresses

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -9,14 +10,19 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
+	"github.com/onelease/onelease/i2p/router/ssu2"
 )
 
-// addressOf returns the RouterInfo by which to connect to a router, or nil.
+// addressOf returns the RouterInfo by which to connect to a router, or nil if it must be looked up.
 func (r *Router) addressOf(router i2p.Hash) *i2p.RouterInfo {
-	if ri := r.db.Get(router); ri != nil {
-		return ri
+	ri := r.db.Get(router)
+	if ri == nil || !r.transport.Reachable(ri) {
+		ri = cmp.Or(r.contacts.Get(router), ri) // a firewalled router changes its introducers hourly
 	}
-	return r.contacts.Get(router)
+	if ri != nil && r.udp != nil && ssu2.Lapsed(ri) && !r.transport.Reachable(ri) {
+		return nil
+	}
+	return ri
 }
 
 // addContact keeps a RouterInfo that somebody else chose for us.

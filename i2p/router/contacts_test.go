@@ -43,9 +43,7 @@ func (m *recorder) Connect(_ context.Context, to *i2p.RouterInfo) error {
 	return nil
 }
 
-func (m *recorder) Send(to *i2p.RouterInfo, message i2np.Message) error {
-	return m.SendConnected(to.Hash(), message)
-}
+func (m *recorder) Reachable(*i2p.RouterInfo) bool { return true }
 
 func (m *recorder) SendConnected(_ i2p.Hash, message i2np.Message) error {
 	m.mu.Lock()
@@ -100,6 +98,7 @@ func TestReconnectIsUniform(t *testing.T) {
 func TestDirectNetDBMessages(t *testing.T) {
 	withRecorder(t, func(t *testing.T, r *Router, m *recorder) {
 		peer := newPeer(t)
+		m.remote = netip.MustParseAddr("127.1.0.1")
 		lookUp := func(key, replyTo i2p.Hash) {
 			r.handle(peer.Hash(), i2np.New(i2np.TypeDatabaseLookup, i2np.DatabaseLookup{Key: key, Kind: i2np.LookupRouterInfo, Gateway: replyTo}.Body()))
 		}

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onelease/onelease/i2p/router/ntcp2"
+	"github.com/onelease/onelease/i2p/router/transport"
 )
 
 // A Problem is a condition that the router cannot fix by itself. It disappears with its cause.
@@ -27,11 +27,12 @@ const (
 	ProblemSeeds   ProblemKind = "seeds"   // too few routers are known, and no source has more
 	ProblemOffline ProblemKind = "offline" // nothing arrives from any peer
 	ProblemDisk    ProblemKind = "disk"    // the caches cannot be saved; the router still works
+	ProblemUDP     ProblemKind = "udp"     // the UDP port cannot be opened; the router works without SSU2
 )
 
 // ProblemKinds returns all kinds in the order of Status.Problems: causes before their effects.
 func ProblemKinds() []ProblemKind {
-	return []ProblemKind{ProblemClock, ProblemAddress, ProblemSeeds, ProblemOffline, ProblemDisk}
+	return []ProblemKind{ProblemClock, ProblemAddress, ProblemSeeds, ProblemOffline, ProblemDisk, ProblemUDP}
 }
 
 type health struct {
@@ -96,14 +97,15 @@ const (
 // A monitor detects faults of the machine: outages, clock steps and address changes.
 type monitor struct {
 	*Router
-	tick, wall time.Time   // monotonic and wall time of the previous tick
-	silent     int         // ticks since a message arrived
-	heard      ntcp2.Stats // as of that message
-	missing    netip.Addr  // an address of Config.Listen that the machine does not have
+	meter
+	tick, wall time.Time       // monotonic and wall time of the previous tick
+	silent     int             // ticks since a message arrived
+	heard      transport.Stats // as of that message
+	missing    netip.Addr      // an address of Config.Listen that the machine does not have
 }
 
 func (r *Router) monitor() {
-	m := monitor{Router: r, tick: time.Now(), wall: r.machine.Now()}
+	m := monitor{Router: r, meter: newMeter(), tick: time.Now(), wall: r.machine.Now()}
 	for i := 1; r.wait(monitorInterval); i++ {
 		now, wall := time.Now(), r.machine.Now()
 		if step := wall.Sub(m.wall) - now.Sub(m.tick); step.Abs() >= clockStep {
@@ -114,6 +116,7 @@ func (r *Router) monitor() {
 		}
 		stats := r.transport.Stats()
 		m.checkTraffic(stats)
+		m.measure(stats, now)
 		address, clock := m.addressProblem(stats), r.clock.problem()
 		if address+clock != "" && r.hasTunnels() {
 			address, clock = "", "" // a few peers must not be able to declare a working router broken
@@ -135,13 +138,13 @@ func (m *monitor) clockStepped(step time.Duration) {
 	m.reseedNow.signal()
 }
 
-func (m *monitor) checkTraffic(stats ntcp2.Stats) {
+func (m *monitor) checkTraffic(stats transport.Stats) {
 	if stats.MessagesReceived == m.heard.MessagesReceived {
 		switch m.silent++; m.silent {
 		case probeTicks:
 			m.exploreNow.signal()
 		case offlineTicks:
-			m.report(ProblemOffline, "no I2P router answers: check the machine's network connection, and that its firewall allows outgoing TCP")
+			m.report(ProblemOffline, "no I2P router answers: check the machine's network connection, and that its firewall allows outgoing TCP and UDP")
 			m.disconnect()
 		}
 		return
@@ -166,11 +169,11 @@ func (m *monitor) disconnect() {
 }
 
 // endOutage withdraws the blame that peers received during a local outage.
-func (m *monitor) endOutage() {
-	m.health.mu.Lock()
-	m.health.recovered = time.Now()
-	m.health.mu.Unlock()
-	m.peers.Forgive()
+func (r *Router) endOutage() {
+	r.health.mu.Lock()
+	r.health.recovered = time.Now()
+	r.health.mu.Unlock()
+	r.peers.Forgive()
 }
 
 func (m *monitor) checkAddresses() {
@@ -184,14 +187,14 @@ func (m *monitor) checkAddresses() {
 			m.missing = a
 		}
 	}
-	if only := m.config.ipv6Only(local); len(local) > 0 && m.ipv6Only.Swap(only) != only {
+	if only := m.config.ipv6Only(local); len(local) > 0 && m.facts().ipv6Only != only {
 		m.log.Info("the machine's IP versions changed", "ipv6_only", only)
-		m.renewInfo()
+		m.updateInfo(func(f *facts) { f.ipv6Only = only })
 	}
 }
 
-func (m *monitor) addressProblem(stats ntcp2.Stats) string {
-	const fix = "correct the router's address setting and restart it, or remove the setting"
+func (m *monitor) addressProblem(stats transport.Stats) string {
+	const fix = "correct the router's address setting and restart it, or set it to auto, or remove the setting"
 	switch {
 	case m.missing.IsValid():
 		return fmt.Sprintf("this machine does not have the address %v: %s", m.missing, fix)

@@ -1,9 +1,15 @@
 package router
 
 import (
+	"cmp"
+	"maps"
+	"reflect"
 	"strconv"
+	"sync"
+	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/ssu2"
 )
 
 // version is that of the I2P specification which the router follows, as stock
@@ -16,8 +22,33 @@ var classes = []struct {
 	letter string
 }{{128, "L"}, {256, "O"}, {2048, "P"}}
 
+// ipv6MTU is published for IPv6 unless the interface is known. Every path has it.
+const ipv6MTU = 1280
+
+// facts are what a RouterInfo depends on besides the Config. Arrays are indexed by ssu2.Family.
+type facts struct {
+	ssu2      SSU2Mode // never ""
+	ipv6Only  bool
+	mtu       [2]int // like i2pd, we publish none for IPv4 unless bound to an interface
+	reach     [2]ssu2.Reachability
+	tcpSilent bool // no NTCP2 session has come in lately
+	load      float64
+}
+
+// ownInfo serializes changes of the RouterInfo.
+type ownInfo struct {
+	mu sync.Mutex
+	facts
+}
+
+func (r *Router) facts() facts {
+	r.own.mu.Lock()
+	defer r.own.mu.Unlock()
+	return r.own.facts
+}
+
 // capabilities are the letters of option "caps", in the order that i2pd has them.
-func (c *Config) capabilities() string {
+func (c *Config) capabilities(reachable bool, load float64) string {
 	caps := "X"
 	for _, class := range classes {
 		if c.Bandwidth>>10 <= class.below {
@@ -28,43 +59,111 @@ func (c *Config) capabilities() string {
 	if c.Network != nil && c.Network.Floodfill {
 		caps += "f"
 	}
-	if len(c.Addresses) > 0 {
+	if reachable {
 		caps += "R"
 	} else {
 		caps += "U"
 	}
-	if c.Share < 0 {
+	switch {
+	case c.Share < 0:
 		caps += "G"
+	case load > highLoad:
+		caps += "E"
+	case load > mediumLoad:
+		caps += "D"
 	}
 	return caps
 }
 
-// describe signs what a router publishes of itself now.
-func describe(c *Config, k *keys, ipv6Only bool) (*i2p.RouterInfo, error) {
-	info := i2p.RouterInfo{Published: c.machine().Now(), Options: i2p.Mapping{
-		"caps":           c.capabilities(),
+// families returns the IP versions that the router uses.
+func (c *Config) families(ipv6Only bool) [2]bool {
+	given := c.Addresses
+	if c.AutoAddress {
+		given = c.Listen
+	}
+	if first := byFamily(given); len(given) > 0 {
+		return [2]bool{first[ssu2.IPv4].IsValid(), first[ssu2.IPv6].IsValid()}
+	}
+	return [2]bool{!ipv6Only || !c.strict(), ipv6Only} // a private network may be on the IPv4 loopback
+}
+
+// describe returns the unsigned RouterInfo. This is the only place that publishes an IP address.
+func describe(c *Config, k *keys, f facts) i2p.RouterInfo {
+	var tcp, udp []i2p.RouterAddress
+	for _, a := range c.Addresses {
+		tcp = append(tcp, k.ntcp2.Address(a))
+	}
+	var hidden [2]bool
+	reachable, families := false, c.families(f.ipv6Only)
+	for i, used := range families {
+		if !used {
+			continue
+		}
+		family, reach, host, mtu := ssu2.Family(i), f.reach[i], byFamily(c.Addresses)[i], f.mtu[i]
+		if c.AutoAddress && reach.State == ssu2.Reachable {
+			host = reach.External
+			tcp = append(tcp, k.ntcp2.Address(host))
+		}
+		hidden[i] = !host.IsValid()
+		if family == ssu2.IPv4 || !families[ssu2.IPv4] { // as in i2pd, R and U are about IPv4 if it is used
+			reachable = host.IsValid() && (reach.State != ssu2.Firewalled || !f.tcpSilent)
+		}
+		if family == ssu2.IPv6 {
+			mtu = cmp.Or(mtu, ipv6MTU)
+		}
+		switch {
+		case f.ssu2 == SSU2Off:
+		case f.ssu2 == SSU2Outbound:
+			udp = append(udp, k.ssu2.HiddenAddress(family, mtu, nil))
+		case !host.IsValid() || reach.State == ssu2.Firewalled:
+			udp = append(udp, k.ssu2.HiddenAddress(family, mtu, reach.Introducers))
+		default:
+			udp = append(udp, k.ssu2.Address(host, mtu))
+		}
+	}
+	if hidden[ssu2.IPv4] || hidden[ssu2.IPv6] {
+		tcp = append(tcp, k.ntcp2.HiddenAddress(hidden[ssu2.IPv4], hidden[ssu2.IPv6]))
+	}
+	return i2p.RouterInfo{Published: c.machine().Now(), Addresses: append(tcp, udp...), Options: i2p.Mapping{
+		"caps":           c.capabilities(reachable, f.load),
 		"netId":          strconv.Itoa(c.networkID()),
 		"router.version": version,
 	}}
-	for _, a := range c.Addresses {
-		info.Addresses = append(info.Addresses, k.ntcp2.Address(a))
-	}
-	if len(info.Addresses) == 0 {
-		// A private network may be on the IPv4 loopback.
-		info.Addresses = append(info.Addresses, k.ntcp2.HiddenAddress(!ipv6Only || !c.strict(), ipv6Only))
-	}
-	return i2p.SignRouterInfo(info, k.router)
 }
 
-// renewInfo signs a new RouterInfo and has it published.
+// updateInfo changes the facts, and renews the RouterInfo if that changes its content.
+func (r *Router) updateInfo(change func(*facts)) {
+	r.own.mu.Lock()
+	defer r.own.mu.Unlock()
+	change(&r.own.facts)
+	if old, next := r.Info(), describe(&r.config, r.keys, r.own.facts); !reflect.DeepEqual(old.Addresses, next.Addresses) || !maps.Equal(old.Options, next.Options) {
+		r.signLocked(next)
+	}
+}
+
+// renewInfo gives the RouterInfo a new date.
 func (r *Router) renewInfo() {
-	info, err := describe(&r.config, r.keys, r.ipv6Only.Load())
+	r.own.mu.Lock()
+	defer r.own.mu.Unlock()
+	r.signLocked(describe(&r.config, r.keys, r.own.facts))
+}
+
+// signLocked makes next the current RouterInfo and has it published.
+func (r *Router) signLocked(next i2p.RouterInfo) {
+	// Peers ignore a RouterInfo that is not newer. A larger step back is a corrected clock.
+	if least := r.Info().Published.Add(time.Millisecond); next.Published.Before(least) && least.Sub(next.Published) < time.Second {
+		next.Published = least
+	}
+	info, err := i2p.SignRouterInfo(next, r.keys.router)
 	if err != nil {
 		r.log.Error("cannot sign the router's RouterInfo", "err", err)
 		return
 	}
 	r.info.Store(info)
 	r.publishNow.signal()
+	if r.udp != nil {
+		r.udp.Announce()
+	}
 }
 
 // Describe returns what the router of a Config would publish, and makes its keys if
@@ -78,5 +177,5 @@ func Describe(config Config) (*i2p.RouterInfo, error) {
 	if err != nil {
 		return nil, err
 	}
-	return describe(&config, k, false)
+	return i2p.SignRouterInfo(describe(&config, k, facts{ssu2: config.ssu2Mode(k.router.Identity.Hash())}), k.router)
 }

@@ -3,6 +3,7 @@ package router
 import (
 	"crypto/ecdh"
 	"crypto/rand"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,6 +13,8 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/ntcp2"
+	"github.com/onelease/onelease/i2p/router/ssu2"
+	"github.com/onelease/onelease/internal/noise"
 	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/internal/wholefile"
 )
@@ -21,6 +24,9 @@ import (
 type keys struct {
 	router *i2p.RouterKeys
 	ntcp2  ntcp2.Keys
+	ssu2   ssu2.Keys
+	// port is used unless the operator gives one.
+	port uint16
 	// pool is the secret that fixes the order of peers in the router's own tunnels.
 	pool [32]byte
 }
@@ -86,6 +92,9 @@ func createKeys(path string) (*keys, error) {
 	if err == nil {
 		err = wholefile.New(path, b, 0o600)
 	}
+	if err == nil {
+		err = allowIntroducers(filepath.Dir(path), k.router.Identity.Hash())
+	}
 	if err != nil {
 		return nil, fmt.Errorf("write the keys of the router: %w", err)
 	}
@@ -108,5 +117,14 @@ func (f keyFile) keys() (*keys, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &keys{router: identity, ntcp2: ntcp2.Keys{Static: static, IV: [16]byte(f.IV)}, pool: [32]byte(f.Pool)}, nil
+	k := &keys{router: identity, ntcp2: ntcp2.Keys{Static: static, IV: [16]byte(f.IV)}, pool: [32]byte(f.Pool)}
+
+	// The rest is derived, so that the file never changes and earlier versions still read it.
+	const firstPort, lastPort = 9111, 30777 // i2pd's range
+	port, _ := noise.HKDF(nil, f.NTCP2, "onelease port")
+	k.port = firstPort + uint16(binary.BigEndian.Uint32(port[:])%(lastPort-firstPort))
+	secret, intro := noise.HKDF(nil, f.NTCP2, "onelease SSU2 keys")
+	k.ssu2.Intro = intro
+	k.ssu2.Static, err = ecdh.X25519().NewPrivateKey(secret[:])
+	return k, err
 }

@@ -8,7 +8,7 @@
 //	ls, err := pool.FindLeaseSet(ctx, destination)
 //	err = pool.Outbound(0).SendToTunnel(lease.Gateway, lease.Tunnel, garlic)
 //
-// It speaks NTCP2 only, and is no floodfill. docs/own-routers.md says how that and
+// It speaks NTCP2 and SSU2, and is no floodfill. docs/own-routers.md says how that and
 // its youth affect anonymity.
 package router
 
@@ -26,8 +26,9 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/internal/traits"
 	"github.com/onelease/onelease/i2p/router/netdb"
-	"github.com/onelease/onelease/i2p/router/ntcp2"
 	"github.com/onelease/onelease/i2p/router/peers"
+	"github.com/onelease/onelease/i2p/router/ssu2"
+	"github.com/onelease/onelease/i2p/router/transport"
 	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/internal/capacity"
 	"github.com/onelease/onelease/internal/routerenv"
@@ -44,11 +45,13 @@ type Router struct {
 	log         *slog.Logger
 	machine     routerenv.Machine
 	peers       *peers.Table
-	transport   routerenv.Transport
+	transport   *transport.Mux
+	tcp         transport.Transport
+	udp         *ssu2.Transport // nil if SSU2 is off
 	tunnels     *tunnel.Tunnels
 	exploratory *Pool
 	info        atomic.Pointer[i2p.RouterInfo]
-	ipv6Only    atomic.Bool
+	own         ownInfo
 	clock       clock
 	neighbours  neighbours
 	health      health
@@ -67,6 +70,7 @@ type Router struct {
 
 	ctx     context.Context // ends with Close
 	cancel  context.CancelFunc
+	serving chan struct{} // closed once all fields are set
 	running sync.WaitGroup
 	finding finding
 	saving  sync.Mutex
@@ -95,10 +99,11 @@ func Start(ctx context.Context, config Config) (*Router, error) {
 	r := &Router{
 		config: config, keys: keys, hash: keys.router.Identity.Hash(), log: config.Log, machine: config.machine(),
 		health:     health{problems: map[ProblemKind]string{}, recovered: time.Now()},
-		publishNow: newTrigger(), exploreNow: newTrigger(), reseedNow: newTrigger(),
+		publishNow: newTrigger(), exploreNow: newTrigger(), reseedNow: newTrigger(), serving: make(chan struct{}),
 	}
 	r.peers = peers.New(peers.Config{
 		Routers: func() []*i2p.RouterInfo { return r.db.Routers() }, Reachable: r.reachable, Strict: config.strict(),
+		SSU2: config.ssu2Mode(r.hash) != SSU2Off,
 	})
 	r.peers.Exclude(config.Siblings...)
 	database := netdb.Config{Network: config.networkID(), Self: r.hash, Private: !config.strict(), Keep: r.peers.Proven, Now: r.machine.Now}
@@ -121,32 +126,7 @@ func Start(ctx context.Context, config Config) (*Router, error) {
 func (r *Router) open(ctx context.Context) error {
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	private := !r.config.strict()
-	local, err := r.machine.Addresses()
-	booting := err == nil && len(local) == 0 // the network is not up yet
-	r.ipv6Only.Store(r.config.ipv6Only(local))
-	info, err := describe(&r.config, r.keys, r.ipv6Only.Load())
-	if err != nil {
-		return err
-	}
-	r.info.Store(info)
-	r.transport, err = r.machine.NewTransport(ntcp2.Config{
-		Network:     byte(r.config.networkID()),
-		Private:     private,
-		Router:      r.Hash(),
-		Keys:        r.keys.ntcp2,
-		Info:        r.info.Load,
-		Listen:      r.config.Listen,
-		Sockets:     r.config.sockets(),
-		ListenEarly: booting,
-		Receive:     r.handle,
-		Learned:     r.addContact,
-		Closed:      r.closed,
-		Skew:        r.compareClock,
-		BytesIn:     r.config.Bandwidth,
-		BytesOut:    r.config.Bandwidth,
-		Logger:      r.log,
-	})
-	if err != nil {
+	if err := r.openTransports(); err != nil {
 		return err
 	}
 	perNeighbour := 0
@@ -155,7 +135,7 @@ func (r *Router) open(ctx context.Context) error {
 	}
 	r.tunnels = tunnel.New(tunnel.Config{
 		Router: (*tunnelRouter)(r), Keys: r.keys.router, PerNeighbour: perNeighbour, Logger: r.log,
-		Transit: tunnel.Transit{Off: r.config.Share < 0, Bandwidth: r.config.Bandwidth * max(r.config.Share, 1) / 100},
+		Transit: tunnel.Transit{Off: r.config.Share < 0, Tunnels: maxTransitTunnels, Bandwidth: r.config.Bandwidth * max(r.config.Share, 1) / 100},
 	})
 	r.client = netdb.NewClient(r.db, r.tunnels.Expect, r.log)
 	if private && r.config.Network.Floodfill {
@@ -173,11 +153,13 @@ func (r *Router) open(ctx context.Context) error {
 			}
 		},
 	})
+	exposure := r.config.exposure(r.own.ssu2)
+	close(r.serving)
 	r.transport.Serve()
 	if known, _ := r.db.Len(); r.config.Network == nil {
-		r.log.Info("joining the public I2P network", "known_routers", known)
+		r.log.Info("joining the public I2P network", "known_routers", known, "exposure", exposure)
 	} else {
-		r.log.Info("joining a private I2P network", "id", r.config.Network.ID, "known_routers", known)
+		r.log.Info("joining a private I2P network", "id", r.config.Network.ID, "known_routers", known, "exposure", exposure)
 	}
 	for _, task := range []func(){r.reseed, r.publish, r.explore, r.refresh, r.monitor, r.housekeeping} {
 		r.running.Go(task)
@@ -223,12 +205,13 @@ func (r *Router) hasTunnels() bool {
 }
 
 // reachable reports whether a router can be our neighbour. The diversity rules go by published
-// addresses, so a peer that is connected from another network cannot.
+// addresses, so a peer that is connected from another network cannot. Neither can one that we might
+// dial through introducers, which could lead anywhere.
 func (r *Router) reachable(ri *i2p.RouterInfo) bool {
 	if remote, connected := r.transport.Remote(ri.Hash()); connected {
 		return !r.config.strict() || slices.Contains(traits.Of(ri).Networks, traits.Network(remote))
 	}
-	return r.transport.Reachable(ri)
+	return r.transport.Reachable(ri) && !(r.config.strict() && r.udp != nil && r.udp.NeedsIntroducer(ri))
 }
 
 // handle takes a message for this router, from a peer or out of garlic. Its body is
@@ -282,7 +265,7 @@ func (t *tunnelRouter) Send(to i2p.Hash, m i2np.Message) error {
 	}
 	r.neighbours.note(to, m)
 	err := r.transport.SendConnected(to, m)
-	if err == ntcp2.ErrNotConnected {
+	if err == transport.ErrNotConnected {
 		ri := r.addressOf(to)
 		if ri == nil {
 			return r.finding.send(r, to, m)

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"errors"
 	"sync/atomic"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/netdb"
 	"github.com/onelease/onelease/i2p/router/ntcp2"
+	"github.com/onelease/onelease/i2p/router/ssu2"
 	"github.com/onelease/onelease/i2p/router/tunnel"
 )
 
@@ -21,6 +23,17 @@ type Status struct {
 	Known, Floodfills, Fast int
 	// Connected are peers that there is a session with.
 	Connected int
+	// NTCP2Peers and SSU2Peers count them by transport. A peer may use both.
+	NTCP2Peers, SSU2Peers int
+	// SSU2 is the mode in effect, and Flags the capabilities in the RouterInfo, such as "OR".
+	SSU2     SSU2Mode
+	Exposure Exposure
+	Flags    string
+	// Reachability has an entry for each IP version that is measured.
+	Reachability []Reachability
+	// RateIn and RateOut are the traffic of about the last ten seconds, and Bandwidth the limit of
+	// each, in bytes per second.
+	RateIn, RateOut, Bandwidth int
 	// Inbound and Outbound are the router's own tunnels, by which it asks the netDB. Without
 	// them no Destination gets any.
 	Inbound, Outbound int
@@ -41,7 +54,20 @@ type Status struct {
 	Builds                 BuildStats
 	NetDB                  netdb.Stats
 	Drops                  DropStats
+	UDP                    ssu2.Counters
 	Reseeds, ReseedsFailed uint64
+}
+
+// Reachability is what peers have measured of the router's UDP port. It has no IP address, since a
+// status is often shown to others.
+type Reachability struct {
+	Family ssu2.Family
+	State  ssu2.State
+	// Port is the one to open or forward. It is 0 until the external address is known.
+	Port uint16
+	// Symmetric means that a NAT shows each peer another port.
+	Symmetric   bool
+	Introducers int
 }
 
 // BuildStats counts the builds of the router's and its Destinations' tunnels by result.
@@ -65,6 +91,7 @@ type DropStats struct {
 }
 
 type counters struct {
+	rateIn, rateOut                                          atomic.Int64
 	succeeded, refused, timedOut, noConnection, failed, died atomic.Uint64
 	unreadable, unexpected, noRoute, sendFailed              atomic.Uint64
 	reseeds, reseedsFailed                                   atomic.Uint64
@@ -108,5 +135,21 @@ func (r *Router) Status() Status {
 	}
 	s.Known, s.Floodfills = r.db.Len()
 	s.ClockAhead, s.ClockPeers = r.clock.ahead()
+	r.transportStatus(&s)
 	return s
+}
+
+func (r *Router) transportStatus(s *Status) {
+	f := r.facts()
+	s.SSU2, s.Exposure, s.Flags = f.ssu2, r.config.exposure(f.ssu2), r.Info().Options["caps"]
+	s.RateIn, s.RateOut, s.Bandwidth = int(r.counters.rateIn.Load()), int(r.counters.rateOut.Load()), r.config.Bandwidth
+	if s.NTCP2Peers = len(r.tcp.Peers()); r.udp != nil {
+		s.SSU2Peers, s.UDP = len(r.udp.Peers()), r.udp.Counters()
+	}
+	for i, used := range r.config.families(f.ipv6Only) {
+		if reach := f.reach[i]; used && f.ssu2 == SSU2Introducers {
+			port := cmp.Or(byFamily(r.config.Addresses)[i], reach.External).Port()
+			s.Reachability = append(s.Reachability, Reachability{ssu2.Family(i), reach.State, port, reach.Symmetric, len(reach.Introducers)})
+		}
+	}
 }

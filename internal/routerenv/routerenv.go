@@ -3,14 +3,12 @@
 package routerenv
 
 import (
-	"context"
 	"net"
 	"net/netip"
 	"time"
 
-	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/ntcp2"
+	"github.com/onelease/onelease/i2p/router/transport"
 )
 
 // A Machine is what a router runs on.
@@ -22,19 +20,8 @@ type Machine interface {
 	Addresses() ([]netip.Addr, error)
 }
 
-// A Transport has the methods of ntcp2.Transport that a router uses.
-type Transport interface {
-	Serve()
-	Close() error
-	Reset()
-	Connect(context.Context, *i2p.RouterInfo) error
-	Send(*i2p.RouterInfo, i2np.Message) error
-	SendConnected(i2p.Hash, i2np.Message) error
-	Reachable(*i2p.RouterInfo) bool
-	Remote(i2p.Hash) (netip.Addr, bool)
-	Peers() []ntcp2.Peer
-	Stats() ntcp2.Stats
-}
+// A Transport is NTCP2 or its simulation.
+type Transport = transport.Transport
 
 // Host is the real machine.
 type Host struct{}

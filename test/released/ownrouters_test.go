@@ -3,7 +3,10 @@ package released_test
 import (
 	"context"
 	"encoding/json"
+	"log/slog"
+	"net"
 	"net/http"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"testing"
@@ -17,8 +20,10 @@ import (
 	"github.com/onelease/onelease/i2p/router/netdb"
 	"github.com/onelease/onelease/i2p/router/peers"
 	"github.com/onelease/onelease/i2p/router/privatenet"
+	"github.com/onelease/onelease/i2p/router/ssu2"
 	"github.com/onelease/onelease/internal/app/routerd"
 	"github.com/onelease/onelease/internal/linktest"
+	"github.com/onelease/onelease/internal/udpsim"
 )
 
 func check(t *testing.T, err error) {
@@ -60,6 +65,12 @@ func TestRouterDirectory(t *testing.T) {
 		check(t, err)
 		if hash := info.Hash(); i2p.Base64.EncodeToString(hash[:]) != was.Router {
 			t.Errorf("the router is %v, want %s", hash, was.Router)
+		}
+		upgraded, err := router.Start(t.Context(), router.Config{Dir: copyOf(t, "4a45c36/router"), Network: &router.Network{ID: 99, Sockets: unplugged{}}, Log: slog.New(slog.DiscardHandler)})
+		check(t, err)
+		defer upgraded.Close()
+		if s := upgraded.Status(); s.Hash != info.Hash() || s.SSU2 != router.SSU2Outbound {
+			t.Errorf("an upgrade must keep the identity and expose nothing: %+v", s)
 		}
 		db := netdb.New(netdb.Config{Network: network.ID, Self: info.Hash(), Private: true})
 		_, err = db.Load(filepath.Join(dir, "netdb"))
@@ -126,4 +137,17 @@ func TestClusterOnOwnRouters(t *testing.T) {
 	if _, after := local.Issued(); before == 0 || after <= before {
 		t.Errorf("the newest LeaseSet is number %d, and it was %d", after, before)
 	}
+}
+
+// unplugged is a machine whose sockets reach nobody.
+type unplugged struct{}
+
+func (unplugged) Listen(netip.AddrPort) (net.Listener, error) { return nil, net.ErrClosed }
+
+func (unplugged) Dial(context.Context, netip.Addr, netip.AddrPort) (net.Conn, error) {
+	return nil, net.ErrClosed
+}
+
+func (unplugged) ListenPacket(at netip.AddrPort) (ssu2.PacketConn, error) {
+	return udpsim.New(0, udpsim.Link{}).Listen(at, udpsim.Open), nil
 }

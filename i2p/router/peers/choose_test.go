@@ -40,11 +40,11 @@ func TestUnsuitableHops(t *testing.T) {
 	choose(t, newWorld(t, 10, i2p.Mapping{"caps": "LR"}), Request{Length: 3}) // unless all are slow
 }
 
-// An SSU2 address is a claim that no connection of ours would check.
+// With SSU2 off, an SSU2 address is a claim that no connection of ours would check.
 func TestUncheckedAddress(t *testing.T) {
 	ri := newRouter(t, "1.2.3.4", nil)
-	if ri.Addresses[0].Style = "SSU2"; eligible(ri) {
-		t.Error("a router without an NTCP2 address is eligible")
+	if ri.Addresses[0].Style = "SSU2"; eligible(ri, false) || !eligible(ri, true) {
+		t.Error("a router with only an SSU2 address must be eligible exactly if we use SSU2")
 	}
 }
 

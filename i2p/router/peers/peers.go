@@ -34,6 +34,8 @@ type Config struct {
 	Routers func() []*i2p.RouterInfo
 	// Reachable reports whether our transport can connect to a router.
 	Reachable func(*i2p.RouterInfo) bool
+	// SSU2 admits routers that publish only an SSU2 address.
+	SSU2 bool
 	// Strict makes Choose fail rather than relax a rule. The public network needs it; a network of
 	// a dozen routers cannot work with it.
 	Strict bool

@@ -150,7 +150,7 @@ func TestEligible(t *testing.T) {
 		{i2p.Mapping{"router.version": "0.9.100"}, true},
 		{i2p.Mapping{"router.version": "x"}, false},
 	} {
-		if got := eligible(newRouter(t, "1.2.3.4", row.options)); got != row.want {
+		if got := eligible(newRouter(t, "1.2.3.4", row.options), false); got != row.want {
 			t.Errorf("%v: %v", row.options, got)
 		}
 	}

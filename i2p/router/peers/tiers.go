@@ -42,8 +42,8 @@ type peer struct {
 const bandwidthClasses = "KLMNOPX"
 
 // newPeer returns nil if the router is not eligible.
-func newPeer(ri *i2p.RouterInfo) *peer {
-	if !eligible(ri) {
+func newPeer(ri *i2p.RouterInfo, ssu2 bool) *peer {
+	if !eligible(ri, ssu2) {
 		return nil
 	}
 	caps := ri.Options["caps"]
@@ -54,12 +54,13 @@ func newPeer(ri *i2p.RouterInfo) *peer {
 }
 
 // eligible reports whether a router can be a hop by what it publishes: an X25519 key, short build
-// records, no severe congestion, and an NTCP2 address, the only kind that we can check.
-func eligible(ri *i2p.RouterInfo) bool {
+// records, no severe congestion, and an address of a transport by which we can check it.
+func eligible(ri *i2p.RouterInfo, ssu2 bool) bool {
 	if _, ok := ri.Identity.EncryptionKey(); !ok || strings.ContainsAny(ri.Options["caps"], "KUHEG") {
 		return false
 	}
-	return traits.VersionAtLeast(ri, 0, 9, 57) && traits.Of(ri).Transports&traits.NTCP2 != 0
+	open := traits.Of(ri).Transports
+	return traits.VersionAtLeast(ri, 0, 9, 57) && (open&traits.NTCP2 != 0 || ssu2 && open != 0)
 }
 
 // tiers are the peers to choose from. Slices are replaced, never changed.
@@ -111,7 +112,7 @@ func (t *Table) rankLocked(now time.Time) []*ranked {
 	for _, ri := range routers {
 		p, ok := t.parsed[ri]
 		if !ok {
-			p = newPeer(ri)
+			p = newPeer(ri, t.config.SSU2)
 		}
 		if parsed[ri] = p; p != nil && !t.siblings[p.hash] {
 			profile := t.profiles[p.hash]

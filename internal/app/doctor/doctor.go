@@ -9,6 +9,7 @@ import (
 
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/admin"
 	"github.com/onelease/onelease/internal/app/watch"
 )
 
@@ -34,6 +35,10 @@ type Config struct {
 	// Cluster asks the leader of Dir's cluster, or the Site, for its frontends; nil if there
 	// is none.
 	Cluster func(ctx context.Context) ([]watch.ClusterFrontend, error)
+	// RouterDir is the directory of onelease router. Status asks that process, or else the Site, for
+	// its checks; nil if there is neither.
+	RouterDir string
+	Status    func(ctx context.Context) ([]admin.Check, error)
 	// Consoles are webconsoles of i2pd on this machine, host:port, which show what their
 	// router hosts by itself, and the leases that it holds as a floodfill.
 	Consoles []string
@@ -128,6 +133,7 @@ func Run(ctx context.Context, cfg Config) Report {
 	r.node()
 	r.roles()
 	r.routers()
+	r.ownRouters()
 	r.cluster()
 	r.ports()
 	return r.report()

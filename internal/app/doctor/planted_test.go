@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/simnet"
+	"github.com/onelease/onelease/internal/admin"
 	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/memconn"
 )
@@ -57,6 +58,8 @@ var planted = map[string]func(s *setup){
 	"session-none":         func(s *setup) { s.dials[addrA] = stub{silent: true}.dial },
 	"no-tunnels":           func(s *setup) { s.cfg.Quick = false; s.stub(stub{}, addrA) },
 	"option-inverted":      func(s *setup) { s.cfg.Quick = false; s.router("a2", addrA, stranger()) },
+	"own-router-down":      ownRouter(admin.Check{Name: "peers"}),
+	"own-router-degraded":  ownRouter(admin.Check{Name: "reachability", Advisory: true}),
 	"router-loopback":      func(s *setup) { s.router("c2", addrC, simnet.JavaI2P) },
 	"netdb-nothing":        func(s *setup) { s.cfg.Life = Running },
 	"duplicate":            func(s *setup) { s.cfg.Life = Stopped; s.hostedElsewhere() },
@@ -126,6 +129,7 @@ func TestNothingIsWrong(t *testing.T) {
 		s.cfg.Quick, s.cfg.Life, s.cfg.Secrets = false, Running, []string{s.write("users", "")}
 		s.hostedElsewhere() // by the setup itself: nobody can tell
 		s.at("192.0.2.1")
+		ownRouter(admin.Check{Name: "peers", OK: true})(s)
 		s.led(nil)
 		s.leases(1, 2, 9) // one may just have ended
 		s.cfg.Routers[1].DontPublish = "auto"
@@ -258,4 +262,13 @@ func console(s *setup) dialFunc {
 	go server.Serve(listener)
 	s.t.Cleanup(func() { server.Close() })
 	return listener.Dial
+}
+
+func ownRouter(check admin.Check) func(*setup) {
+	return func(s *setup) {
+		s.cfg.RouterDir = "router"
+		s.cfg.Status = func(context.Context) ([]admin.Check, error) {
+			return []admin.Check{{Name: "builds", OK: true}, check}, nil
+		}
+	}
 }

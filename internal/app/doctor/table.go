@@ -42,6 +42,7 @@ const (
 	checkDuplicate   = "duplicate"
 	checkCluster     = "cluster"
 	checkLeases      = "leases"
+	checkOwnRouter   = "own-router"
 	checkPorts       = "ports"
 )
 
@@ -176,6 +177,12 @@ var Table = []Check{
 			"Check again after a minute, since all may just have ended. Then find the other machine and stop it, or have it join the cluster (onelease cluster invite). If you do not know it, the key is stolen"},
 		{"leases-own", Fail, "All leases in the netDB are one member's, and others have tunnels: its router publishes its own LeaseSet in place of the merged one",
 			"Check the option of that router: onelease doctor --router there, see publish-option; set --dont-publish of its frontend"},
+	}},
+	{checkOwnRouter, "An Onelease router has peers, is as reachable as it is set up to be, has bandwidth left, and builds tunnels", 10 * time.Second, []Fault{
+		{"own-router-down", Fail, "The router does not run, or cannot serve a site",
+			"Start it, or fix the first problem that it names. A new router needs about a minute"},
+		{"own-router-degraded", Warn, "The router reports a problem, such as a closed port, no bandwidth left, or few successful builds",
+			"Follow the advice in its message. docs/transports.md explains ports and reachability"},
 	}},
 	{checkPorts, "No port is open wider than it must", 10 * time.Second, []Fault{
 		{"i2cp-open", Warn, "I2CP of the router answers on an address of the network too: everybody who can reach it may use the router, and keys cross the network in the clear",

@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/onelease/onelease/i2p"
@@ -33,8 +34,9 @@ const AccessFile = "router.access"
 type Config struct {
 	Dir string `toml:"dir" value:"directory" example:"/var/lib/onelease/router" shown:"yes" comment:"a directory of its own, which is made if it is not there: the router's keys, the routers that it knows, and router.access, by which programs use it"`
 	// Addresses and so on are those of router.Config.
-	Addresses []string `toml:"address" value:"ip:port" example:"203.0.113.7:23456" comment:"ip:port at which other routers connect to this one, published in the netDB; without one it only connects to others"`
+	Addresses []string `toml:"address" value:"ip:port" example:"203.0.113.7:23456" comment:"ip:port at which other routers connect to this one, over TCP and UDP, published in the netDB; auto publishes the detected address while it is reachable; without one it acts as a firewalled router"`
 	Listen    []string `toml:"listen" value:"ip:port" example:"10.0.0.5:23456" comment:"ip:port to listen on, if it is not address, as behind a NAT that forwards a port"`
+	SSU2      string   `toml:"ssu2" value:"mode" example:"outbound" comment:"mode of UDP: introducers (any router that dials this one learns its IP address), outbound or off; introducers by default, but outbound without an address if dir is from a version without SSU2"`
 	Bandwidth int      `toml:"bandwidth" value:"KiB/s" default:"256" comment:"limit in KiB/s for each direction"`
 	Share     int      `toml:"share" value:"percent" default:"80" comment:"percent of bandwidth that tunnels of others may take, 1 to 100: they are the cover for your own; -1 refuses them, which others see"`
 	Seeds     []string `toml:"seed" value:"path" example:"/var/lib/onelease/i2pseeds.su3" comment:"path of a reseed file (.su3) or of a stock router's netDb folder, with the first routers, in place of the public servers"`
@@ -60,9 +62,9 @@ func (c Config) Check() error {
 // complete checks c, and makes the Config of the router.
 func (c Config) complete() (Config, router.Config, error) {
 	c.Logger = cmp.Or(c.Logger, slog.Default())
-	r := router.Config{Dir: c.Dir, Bandwidth: c.Bandwidth << 10, Share: c.Share, Seeds: c.Seeds, Log: c.Logger}
-	err := cmp.Or(c.check(), c.Address.Check(), strict.CheckAddresses(c))
-	if err == nil {
+	r := router.Config{Dir: c.Dir, Bandwidth: c.Bandwidth << 10, Share: c.Share, Seeds: c.Seeds, SSU2: router.SSU2Mode(c.SSU2), AutoAddress: IsAuto(c.Addresses), Log: c.Logger}
+	err := cmp.Or(c.check(), c.Address.Check(), strict.CheckAddresses(c), strict.At(r.SSU2.Check(r.AutoAddress), "ssu2"))
+	if err == nil && !r.AutoAddress {
 		r.Addresses, err = addresses(c.Addresses, "address")
 	}
 	for i, a := range r.Addresses {
@@ -92,11 +94,16 @@ func (c *Config) check() error {
 		return strict.At(fmt.Errorf("--bandwidth %d: want KiB a second, 1 or more", c.Bandwidth), "bandwidth")
 	case c.Share != -1 && (c.Share < 1 || c.Share > 100):
 		return strict.At(fmt.Errorf("--share %d: want 1 to 100 percent, or -1 to carry nothing for others", c.Share), "share")
+	case len(c.Addresses) > 1 && slices.Contains(c.Addresses, "auto"):
+		return strict.At(errors.New("--address auto cannot be combined with other addresses"), "address")
 	case len(c.Listen) > 0 && len(c.Addresses) == 0:
 		return strict.At(errors.New("--listen without --address: other routers would not know where to connect to; give the address that they reach"), "listen")
 	}
 	return nil
 }
+
+// IsAuto reports whether the key "address" asks for router.Config.AutoAddress.
+func IsAuto(addresses []string) bool { return len(addresses) == 1 && addresses[0] == "auto" }
 
 // addresses reads those of a key.
 func addresses(all []string, key string) (parsed []netip.AddrPort, err error) {

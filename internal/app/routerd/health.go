@@ -16,7 +16,9 @@ const clockSlack = 20 * time.Second
 func Health(r router.Status) *admin.Snapshot {
 	s := &admin.Snapshot{Role: admin.RoleRouter}
 	check(s, r)
+	checkTransports(s, r)
 	measure(s, r)
+	measureTransports(s, r)
 	return s
 }
 
@@ -24,13 +26,13 @@ func Health(r router.Status) *admin.Snapshot {
 func check(s *admin.Snapshot, r router.Status) {
 	tunnels := r.Inbound > 0 && r.Outbound > 0
 	for _, p := range r.Problems {
-		if p.Kind == router.ProblemDisk || p.Kind == router.ProblemSeeds && tunnels {
+		if p.Kind == router.ProblemDisk || p.Kind == router.ProblemUDP || p.Kind == router.ProblemSeeds && tunnels {
 			s.Advise(string(p.Kind), false, "", p.Text)
 		} else {
 			s.Need(string(p.Kind), false, "", p.Text)
 		}
 	}
-	s.Need("peers", r.Connected > 0, fmt.Sprintf("%d connected, %d known", r.Connected, r.Known),
+	s.Need("peers", r.Connected > 0, fmt.Sprintf("%d connected, %d known; %d by NTCP2, %d by SSU2", r.Connected, r.Known, r.NTCP2Peers, r.SSU2Peers),
 		fmt.Sprintf("none is connected, %d are known", r.Known))
 	missing := "none yet: a new router takes a minute to find peers that build some"
 	if b := r.Builds; b.Succeeded > 0 || len(r.Problems) > 0 {

@@ -30,15 +30,43 @@ type Status struct {
 	BytesSent     uint64  `json:"bytes_sent"`
 	// ClockAhead is how many seconds the clocks of peers are ahead of this machine's.
 	ClockAhead float64 `json:"clock_ahead"`
+
+	Exposure     router.Exposure `json:"exposure"` // of its IP address
+	SSU2         router.SSU2Mode `json:"ssu2"`
+	Flags        string          `json:"flags"`        // of its RouterInfo
+	Reachability []Reachability  `json:"reachability"` // empty unless SSU2 accepts sessions
+	NTCP2Peers   int             `json:"ntcp2_peers"`
+	SSU2Peers    int             `json:"ssu2_peers"`
+	// RateIn, RateOut and their limit Bandwidth are in bytes per second.
+	RateIn          int    `json:"rate_in"`
+	RateOut         int    `json:"rate_out"`
+	Bandwidth       int    `json:"bandwidth"`
+	Builds          uint64 `json:"builds"` // of tunnels, since the start
+	BuildsSucceeded uint64 `json:"builds_succeeded"`
+}
+
+// Reachability is router.Reachability, as JSON has it.
+type Reachability struct {
+	Family      string `json:"family"`
+	State       string `json:"state"` // untested, reachable or firewalled
+	Port        uint16 `json:"port"`
+	Symmetric   bool   `json:"symmetric"`
+	Introducers int    `json:"introducers"`
 }
 
 func (p *Process) status(s router.Status) Status {
 	published := s.Published.UTC()
+	reachability := []Reachability{}
+	for _, r := range s.Reachability {
+		reachability = append(reachability, Reachability{r.Family.String(), r.State.String(), r.Port, r.Symmetric, r.Introducers})
+	}
 	return Status{
 		Router: i2p.Base64.EncodeToString(s.Hash[:]), Network: s.Network, Since: p.since.UTC(), Published: &published,
 		Known: s.Known, Floodfills: s.Floodfills, Fast: s.Fast, Connected: s.Connected, Clients: p.clients.count(),
 		Inbound: s.Inbound, Outbound: s.Outbound, Carried: s.Tunnels.Transit, Load: s.Tunnels.TransitLoad,
 		BytesReceived: s.Transport.BytesReceived, BytesSent: s.Transport.BytesSent, ClockAhead: s.ClockAhead.Seconds(),
+		Exposure: s.Exposure, SSU2: s.SSU2, Flags: s.Flags, Reachability: reachability, NTCP2Peers: s.NTCP2Peers, SSU2Peers: s.SSU2Peers,
+		RateIn: s.RateIn, RateOut: s.RateOut, Bandwidth: s.Bandwidth, Builds: totalBuilds(s.Builds), BuildsSucceeded: s.Builds.Succeeded,
 	}
 }
 

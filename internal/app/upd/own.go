@@ -21,7 +21,8 @@ import (
 type OwnRouter struct {
 	Name      string   `toml:"name" example:"a" shown:"yes" comment:"its name"`
 	Access    string   `toml:"access" value:"file" example:"/var/lib/onelease/router/router.access" comment:"file that onelease router has written, here or on another machine; without one the router runs within this process"`
-	Addresses []string `toml:"address" value:"ip:port" example:"203.0.113.7:23456" comment:"of a router within this process: ip:port at which other routers connect to it, which is published"`
+	Addresses []string `toml:"address" value:"ip:port" example:"203.0.113.7:23456" comment:"of a router within this process: ip:port at which other routers connect to it, which is published; or auto"`
+	SSU2      string   `toml:"ssu2" value:"mode" example:"outbound" comment:"of a router within this process: mode of UDP, introducers, outbound or off, as for onelease router"`
 	Bandwidth int      `toml:"bandwidth" value:"KiB/s" default:"256" comment:"of a router within this process: limit in KiB/s for each direction"`
 	Network   string   `toml:"network" value:"file" example:"/etc/onelease/network.toml" comment:"of a router within this process: file that describes a private network, for tests" empty:"the router joins the PUBLIC I2P network"`
 }
@@ -46,7 +47,7 @@ func (c *Config) checkOwnRouters() error {
 			return strict.At(fmt.Errorf(`router %q: want a name of 1 to 64 of a-z, 0-9, ".", "_" and "-"`, r.Name), "own-router", i, "name")
 		case names[r.Name]:
 			return strict.At(fmt.Errorf("two routers are called %q: give one of them another name", r.Name), "own-router", i, "name")
-		case r.Access != "" && (len(r.Addresses) > 0 || r.Bandwidth != 0 || r.Network != ""):
+		case r.Access != "" && (len(r.Addresses) > 0 || r.Bandwidth != 0 || r.Network != "" || r.SSU2 != ""):
 			return strict.At(fmt.Errorf("router %q: access, and settings of a router within this process: onelease router has settings of its own", r.Name), "own-router", i, "access")
 		case r.Bandwidth < 0:
 			return strict.At(fmt.Errorf("router %q: bandwidth %d: want KiB a second", r.Name, r.Bandwidth), "own-router", i, "bandwidth")
@@ -54,16 +55,22 @@ func (c *Config) checkOwnRouters() error {
 		if _, err := r.addresses(); err != nil {
 			return strict.At(err, "own-router", i, "address")
 		}
+		if err := router.SSU2Mode(r.SSU2).Check(routerd.IsAuto(r.Addresses)); err != nil {
+			return strict.At(fmt.Errorf("router %q: %w", r.Name, err), "own-router", i, "ssu2")
+		}
 		names[r.Name] = true
 	}
 	return nil
 }
 
 func (r *OwnRouter) addresses() (all []netip.AddrPort, err error) {
+	if routerd.IsAuto(r.Addresses) {
+		return nil, nil
+	}
 	for _, text := range r.Addresses {
 		a, err := netip.ParseAddrPort(text)
 		if err != nil || a.Port() == 0 {
-			return nil, fmt.Errorf("router %q: address %q: want an IP address and a port, such as 203.0.113.7:23456", r.Name, text)
+			return nil, fmt.Errorf("router %q: address %q: want an IP address and a port, such as 203.0.113.7:23456, or auto alone", r.Name, text)
 		}
 		if router.CheckAddress(a, r.Network != "") != nil {
 			return nil, fmt.Errorf("router %q: address %v cannot be published: give a public IP address of this machine, or none; behind a NAT use onelease router with --listen", r.Name, a)
@@ -105,7 +112,7 @@ func (c *Config) ownRouters() (all []onelease.Router, err error) {
 }
 
 func (r *OwnRouter) config() (c router.Config, err error) {
-	c.Bandwidth = r.Bandwidth << 10
+	c.Bandwidth, c.SSU2, c.AutoAddress = r.Bandwidth<<10, router.SSU2Mode(r.SSU2), routerd.IsAuto(r.Addresses)
 	c.Addresses, err = r.addresses()
 	if err == nil && r.Network != "" {
 		c.Network, err = routerd.ReadNetwork(r.Network)

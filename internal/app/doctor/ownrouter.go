@@ -1,0 +1,47 @@
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/onelease/onelease/internal/admin"
+)
+
+// embeddedChecks are the checks of an embedded router that are shown among those of its site. There
+// they are followed by the router's name.
+var embeddedChecks = []string{"udp", "address", "peers", "reachability", "bandwidth", "builds"}
+
+// ownRouters reports what running Onelease routers have measured themselves.
+func (r *run) ownRouters() {
+	if r.cfg.Status == nil {
+		return
+	}
+	dir := r.cfg.RouterDir
+	r.start(checkOwnRouter, dir, func(ctx context.Context) (results []Result) {
+		checks, err := r.cfg.Status(ctx)
+		if err != nil && dir != "" { // of a site, the check cluster reports this
+			if r.cfg.Life == Running {
+				return bad("own-router-down", dir, err.Error())
+			}
+			return unknown(checkOwnRouter, dir, "it does not run: "+err.Error())
+		}
+		for _, c := range checks {
+			if name, router, _ := strings.Cut(c.Name, " "); dir != "" || router != "" && slices.Contains(embeddedChecks, name) {
+				results = append(results, judgeOwnRouter(c, cmp.Or(dir, router), name+": "+c.Text)...)
+			}
+		}
+		return results
+	})
+}
+
+func judgeOwnRouter(c admin.Check, on, found string) []Result {
+	switch {
+	case c.OK:
+		return good(checkOwnRouter, on, found)
+	case c.Advisory:
+		return bad("own-router-degraded", on, found)
+	}
+	return bad("own-router-down", on, found)
+}
