@@ -147,6 +147,10 @@ bench: ## Merge and sign, packets per second against a bare loop, raft commits, 
 bench-i2pd: routers ## Packets per second and round trips through real i2pd routers
 	ONELEASE_TEST=i2pd go test -run "^$$$$" -bench . -timeout 30m ./test/...
 
+.PHONY: bench-ssu2
+bench-ssu2: routers ## Throughput and CPU time of SSU2 beside i2pd's: about three minutes; needs nftables
+	ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -v -run '^$$' -bench '^BenchmarkSSU2$$' -benchtime 1x ./test/transports
+
 .PHONY: bench-wan
 bench-wan: routers ## Onelease beside i2pd in three networks with latency: about an hour; flags in ARGS, see docs/performance.md
 	ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -v -timeout 0 -run '^$$' -bench '^BenchmarkWAN$$' -benchtime 1x ./test/wan -args -profiles 1,2,3 $(ARGS)

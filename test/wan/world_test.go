@@ -9,6 +9,7 @@ import (
 	"log"
 	"math/rand/v2"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -37,8 +38,13 @@ type profile int
 const (
 	withDelay    profile = 1 + iota // 20 to 150 ms between two hops, one way
 	withSlowHops                    // every fourth hop is slow, some of them lossy
-	withChurn                       // half of the netDB is dead; hops refuse tunnels, lack a transport, and fail
+	withChurn                       // half of the netDB is dead; hops refuse tunnels, lack a transport, are firewalled, and fail
 )
+
+// firewall admits only answers. i2pd detects it by peer tests, and publishes introducers.
+const firewall = `add table ip firewall
+add chain ip firewall in { type filter hook input priority 0; }
+add rule ip firewall in iifname wan ct state new drop`
 
 // edgeLink connects the routers of sites and visitors.
 var edgeLink = netem.Link{Delay: 20 * ms, Rate: 10_000 * kB}
@@ -108,6 +114,9 @@ func (w *world) startHops() {
 		link, cfg := w.describeHop(i%w.hops, ranks[i%w.hops])
 		nodes[i], routers[i] = w.newI2pd(fmt.Sprint("hop", i), w.newHost(link), cfg)
 		nodes[i].host.SetBlackHole(i >= w.hops)
+		if w.profile >= withChurn && i < w.hops && i%8 == 7 {
+			w.check(nodes[i].host.Do(exec.Command("nft", firewall).Run))
+		}
 		if cfg.Floodfill && i < w.hops {
 			w.floodfills = append(w.floodfills, routers[i])
 		}

@@ -1,0 +1,160 @@
+//go:build linux
+
+package transports
+
+import (
+	"context"
+	"net/netip"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/i2p/router/i2np"
+	"github.com/onelease/onelease/i2p/router/ssu2"
+	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/test/i2pd"
+	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/wan/netem"
+)
+
+const (
+	benchRounds = 5
+	roundTime   = 4 * time.Second
+	// A message fills one tunnel message. benchWindow of them exceed the congestion window of both
+	// implementations, and overflow no queue.
+	benchMessage = 940
+	benchWindow  = 500
+
+	refuseNTCP2 = `nft 'add table ip bench; add chain ip bench out { type filter hook output priority 0; }; add rule ip bench out tcp dport 20000-20999 reject with tcp reset'`
+)
+
+// A machine runs one hop.
+type machine struct {
+	ip netip.Addr
+	do func(func() error) error // calls a function in its network namespace
+}
+
+// BenchmarkSSU2 loads a tunnel through two "onelease router" processes and one through two of the
+// newest i2pd, in alternating rounds. All links are SSU2, and the one between the two hops has the
+// delay and the loss. It reports medians; CPU time is that of both hops, tunnel cryptography included.
+func BenchmarkSSU2(b *testing.B) {
+	i2pd.Require(b)
+	program := programs.Build(b, "cmd/onelease")
+	b.Cleanup(func() { namespace(0).shell(b, "nft delete table ip bench") })
+	namespace(0).shell(b, refuseNTCP2)
+	b.Run("loopback", func(b *testing.B) {
+		compareSpeed(b, program, i2pd.NewAddr(b), func() [2]machine {
+			here := func(f func() error) error { return f() }
+			return [2]machine{{i2pd.NewAddr(b), here}, {i2pd.NewAddr(b), here}}
+		})
+	})
+	b.Run("100ms-1%", func(b *testing.B) {
+		network, fast := must(netem.New()), netem.Link{Rate: 1e9}
+		b.Cleanup(network.Close)
+		compareSpeed(b, program, must(network.AddSelf(fast)).Addr, func() [2]machine {
+			x, y := must(network.Add(fast)), must(network.Add(fast))
+			network.Connect(x, y, netem.Link{Delay: 50 * time.Millisecond, Loss: 0.01, Rate: fast.Rate})
+			for _, host := range []*netem.Host{x, y} {
+				check(b, host.Do(namespace(0).command("sh", "-c", refuseNTCP2).Run))
+			}
+			return [2]machine{{x.Addr, x.Do}, {y.Addr, y.Do}}
+		})
+	})
+}
+
+// A contender is a tunnel through two routers of one kind.
+type contender struct {
+	name         string
+	infos        []*i2p.RouterInfo
+	pids         []int
+	pool         *router.Pool
+	rates, costs []float64
+}
+
+func (c *contender) cpu() time.Duration {
+	return i2pd.ProcessorTime(c.pids[0]) + i2pd.ProcessorTime(c.pids[1])
+}
+
+func compareSpeed(b *testing.B, program string, here netip.Addr, newPair func() [2]machine) {
+	arrived := make(chan struct{}, 10*benchWindow)
+	sink := startBarePeer(b, netip.AddrPortFrom(here, 20900), ssu2.Config{Receive: func(_ i2p.Hash, m i2np.Message) {
+		if m.Type == i2np.TypeData {
+			arrived <- struct{}{}
+		}
+	}})
+	sourceConfig, sourceInfo := routerConfig(b, netip.AddrPortFrom(here, 20901))
+	known := []*i2p.RouterInfo{sink.info, sourceInfo}
+	ours, stock := &contender{name: "ours"}, &contender{name: "i2pd"}
+	var starts []func() error
+	for _, m := range newPair() {
+		c, info := routerConfig(b, netip.AddrPortFrom(m.ip, 20000))
+		ours.infos = append(ours.infos, info)
+		starts = append(starts, func() error {
+			return m.do(func() error {
+				ours.pids = append(ours.pids, namespace(0).run(b, program, "router", "--dir", c.Dir, "--network", seed(b, b.TempDir(), known),
+					"--address", c.Addresses[0].String(), "--bandwidth", "1000000", "--share", "100").Pid())
+				return nil
+			})
+		})
+	}
+	for _, m := range newPair() {
+		r := i2pd.NewRouter(b, i2pd.RouterConfig{Version: i2pd.Newest, Dir: b.TempDir(), Addr: m.ip, Args: []string{"--ntcp2.enabled=false", "--loglevel=error"}})
+		check(b, m.do(func() error {
+			stock.infos = append(stock.infos, must(i2p.ParseRouterInfo(must(r.MakeIdentity(b.Context())))))
+			return nil
+		}))
+		starts = append(starts, func() error {
+			seed(b, r.Dir(), known)
+			defer func() { stock.pids = append(stock.pids, r.Pid()) }()
+			return m.do(r.Start)
+		})
+	}
+	known = slices.Concat(known, ours.infos, stock.infos)
+	for _, start := range starts {
+		check(b, start())
+	}
+	source := startRouter(b, sourceConfig, known)
+	both := []*contender{ours, stock}
+	for _, c := range both {
+		c.pool = source.NewPool(router.PoolConfig{Inbound: 1, Outbound: 1, OutboundHops: hops(c.infos...), InboundHops: hops(c.infos[1])})
+	}
+
+	for range benchRounds {
+		for _, c := range both {
+			ctx, cancel := context.WithTimeout(b.Context(), startTimeout)
+			check(b, c.pool.Ready(ctx))
+			cancel()
+			before, start := c.cpu(), time.Now()
+			megabytes := float64(load(c.pool.Outbound(0), sink.info.Hash(), arrived)) * benchMessage / 1e6
+			c.rates = append(c.rates, megabytes/time.Since(start).Seconds())
+			c.costs = append(c.costs, (c.cpu()-before).Seconds()*1000/megabytes)
+			for time.Sleep(time.Second); len(arrived) > 0; {
+				<-arrived
+			}
+		}
+	}
+	for _, c := range both {
+		b.Logf("%s: %.1f MB/s, %.1f ms of CPU per MB", c.name, c.rates, c.costs)
+		b.ReportMetric(slices.Sorted(slices.Values(c.rates))[benchRounds/2], c.name+"-MB/s")
+		b.ReportMetric(slices.Sorted(slices.Values(c.costs))[benchRounds/2], c.name+"-cpu-ms/MB")
+	}
+	b.Logf("load average: %s", must(os.ReadFile("/proc/loadavg")))
+}
+
+// load keeps benchWindow messages in a tunnel for a round, and returns how many arrived.
+func load(out *tunnel.Outbound, to i2p.Hash, arrived <-chan struct{}) (count int) {
+	body, end := make([]byte, benchMessage), time.After(roundTime)
+	for sent := 0; ; count++ {
+		for sent-count < benchWindow && out.SendToRouter(to, i2np.New(i2np.TypeData, body)) == nil {
+			sent++
+		}
+		select {
+		case <-arrived:
+		case <-end:
+			return count
+		}
+	}
+}
