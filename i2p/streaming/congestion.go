@@ -203,7 +203,7 @@ func (c *congestion) restart(now time.Duration) {
 // paceGrain returns the shortest pause between packets. Those that become due in it are sent together,
 // which saves wake-ups and system calls all along the path.
 func (c *congestion) paceGrain() time.Duration {
-	return min(max(c.srtt/48, time.Millisecond), delayNoise)
+	return min(max(c.srtt/6, time.Millisecond), delayNoise)
 }
 
 // onSent sets the time of the next packet, so that a window takes a little less than a round trip.

@@ -29,8 +29,8 @@ type Round struct {
 
 const (
 	// maxBursts is how many streams may exceed the window with their first packets while the path has
-	// no queue. With the window itself that covers a browser's six connections.
-	maxBursts = 5
+	// no queue. More overrun slow hops.
+	maxBursts = 4
 	// maxPromptRepeats is how many lost packets are repeated out of turn: the reader waits for them.
 	maxPromptRepeats = 12
 	minRound         = 250 * time.Millisecond
@@ -113,8 +113,9 @@ func (f *flow) sent(st *Stream, g *segment) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.countLocked(st)
-	if g.flight = f.inFlight; g.flags&FlagSync != 0 {
+	if g.flight = f.inFlight; g.flags&FlagSync != 0 && g.sends == 1 {
 		f.openedAt = g.sentAt
+		st.crowded = f.inFlight > initialWindow && (f.base == 0 || f.queued > 0)
 	}
 }
 
@@ -254,13 +255,17 @@ func (f *flow) unproven(g *segment) bool {
 	return f.switchedAt != 0 && f.since == f.switchedAt && f.base == 0 && g.sentAt >= f.since
 }
 
-// silent restarts the window because st gets no acks, unless other streams do.
-func (f *flow) silent(st *Stream, now time.Duration) {
+// othersProgress reports whether other streams get acks while st gets none. The path works then.
+func (f *flow) othersProgress(st *Stream, now time.Duration) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.lastAck <= st.lastAck || now-f.lastAck > f.srtt {
-		f.restart(now)
-	}
+	return f.lastAck > st.lastAck && now-f.lastAck <= f.srtt
+}
+
+func (f *flow) noteSilence(now time.Duration) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.restart(now)
 }
 
 // setLimit sets the largest window by what the peer turned out to be. Java I2P stays Java I2P.

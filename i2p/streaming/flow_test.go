@@ -88,3 +88,27 @@ func TestLongerPath(t *testing.T) {
 		}
 	})
 }
+
+// i2pd drops a stream whose data arrives without the SYN reply, and a busy path is likely to lose that.
+func TestReplyOnABusyPathGoesAlone(t *testing.T) {
+	farBubble(t, func(t *testing.T, w *wire, a, b *end) {
+		ln, err := b.Listen(80)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var packets [3]int
+		for i := range packets {
+			time.AfterFunc(time.Duration(i)*400*time.Millisecond, func() { a.Dial(t.Context(), b.remote, 0, 80) })
+		}
+		for i := range packets {
+			before := b.packets()
+			conn, _ := ln.Accept()
+			conn.Write(make([]byte, 100_000))
+			time.Sleep(300 * time.Millisecond)
+			packets[i] = b.packets() - before
+		}
+		if want := [3]int{initialWindow, 1, 1}; packets != want {
+			t.Errorf("three streams began with %v packets, want %v", packets, want)
+		}
+	})
+}

@@ -69,7 +69,7 @@ func (st *Stream) nextSegmentLocked(now time.Duration) *segment {
 	if st.sent == st.queue.len() || st.sent >= maxSpan {
 		return nil
 	}
-	if st.sent > 0 && (st.state == dialling || !st.validated) {
+	if st.sent > 0 && (st.state == dialling || !st.validated || st.crowded && st.una == 0) {
 		return nil
 	}
 	if ready := st.afterReplyLocked(); ready > now {
@@ -375,8 +375,8 @@ func (st *Stream) restartLocked(now time.Duration) {
 		}
 	}
 	st.due.loss, st.burst, st.timeoutWindow, st.timing.unreliable = 0, 0, minWindow, true
-	if !st.choked && st.lost > 0 && st.queue.at(0).flags&FlagClose == 0 { // otherwise silence is normal
-		st.flow.silent(st, now)
+	if !st.choked && st.lost > 0 && st.queue.at(0).flags&FlagClose == 0 && !st.flow.othersProgress(st, now) {
+		st.flow.noteSilence(now)
 	}
 }
 
@@ -493,6 +493,9 @@ func (st *Stream) retransmitLocked(now time.Duration) {
 
 // pathFailedLocked asks for another path, unless the peer has a reason not to ack.
 func (st *Stream) pathFailedLocked() {
+	if st.timing.backoff > 0 && st.flow.othersProgress(st, st.stack.now()) {
+		return
+	}
 	if paths := st.stack.paths; paths != nil && !st.receiver.closed && !st.choked {
 		paths.PathFailed(st.remote)
 	}

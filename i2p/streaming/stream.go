@@ -49,6 +49,7 @@ type Stream struct {
 	validated         bool // the peer has proved that it wants the stream: nobody replays its SYN
 	gotReply          bool // the peer knows our ID
 	lossyPath         bool // an earlier stream with the peer saw a loss
+	crowded           bool // the SYN reply may well be lost, so data waits for its ack: see replyLead
 	sawLoss           bool
 	appClosed         bool // Close was called
 	readBy, writeBy   deadline
