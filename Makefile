@@ -152,7 +152,7 @@ bench-ssu2: routers ## Throughput and CPU time of SSU2 beside i2pd's: about thre
 	ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -v -run '^$$' -bench '^BenchmarkSSU2$$' -benchtime 1x ./test/transports
 
 .PHONY: bench-wan
-bench-wan: routers ## Onelease beside i2pd in three networks with latency: about an hour; flags in ARGS, see docs/performance.md
+bench-wan: routers ## Onelease beside i2pd in three networks with latency: over two hours; flags in ARGS, see docs/performance.md
 	ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -v -timeout 0 -run '^$$' -bench '^BenchmarkWAN$$' -benchtime 1x ./test/wan -args -profiles 1,2,3 $(ARGS)
 
 .PHONY: soak

@@ -180,6 +180,9 @@ func (d *Driver) SendPacket(p link.Packet) error {
 	err := link.ErrNoTunnel
 	if s := d.session.Load(); s != nil {
 		err = (*s).SendPacket(p)
+		if errors.Is(err, link.ErrRefused) && d.local == nil { // a remote owner cannot take this packet back
+			err = (*s).SendPacket(p)
+		}
 	}
 	if err == nil {
 		d.out.Add(1)
