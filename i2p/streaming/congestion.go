@@ -108,6 +108,9 @@ func (c *congestion) onAck(now time.Duration, d delivery, n int) {
 	}
 	d.rtt = min(d.rtt, c.base+d.excess) // the acks of some streams take longer tunnels
 	growth, carried := c.growth, float64(d.flight)-c.queueOf(d)
+	if c.window > 4*initialWindow { // hops delay a fast transfer a little while their own windows grow
+		carried = min(carried+c.alpha()/2, float64(d.flight))
+	}
 	if c.window < c.threshold {
 		growth = 1
 	}

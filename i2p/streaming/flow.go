@@ -31,6 +31,8 @@ const (
 	// maxBursts is how many streams may exceed the window with their first packets while the path has
 	// no queue. More overrun slow hops.
 	maxBursts = 4
+	// maxPage is the length in packets beyond which a response is a download, and gets no burst.
+	maxPage = 3 * initialWindow
 	// maxPromptRepeats is how many lost packets are repeated out of turn: the reader waits for them.
 	maxPromptRepeats = 12
 	minRound         = 250 * time.Millisecond
@@ -80,7 +82,8 @@ func (f *flow) acquire(st *Stream, now time.Duration) bool {
 	if f.queued == 0 && f.growth == startGrowth {
 		extra *= maxBursts
 	}
-	if st.burst > 0 && f.inFlight < int(f.window)+extra || st.lost > 0 && st.lost <= maxPromptRepeats {
+	page := st.burst > 0 && st.queue.len() <= maxPage
+	if page && f.inFlight < int(f.window)+extra || st.lost > 0 && st.lost <= maxPromptRepeats {
 		return f.admitLocked(true, now)
 	}
 	if len(f.waiting) > 0 && f.waiting[0] != st || f.inFlight >= int(f.window) || now < max(f.nextSend, f.admitAt) || !f.admitLocked(false, now) {
@@ -248,11 +251,15 @@ func (f *flow) undoLoss() {
 	f.undoCut()
 }
 
-// unproven reports whether nothing has arrived yet by a path that we chose, although g was sent by it.
-func (f *flow) unproven(g *segment) bool {
+// trialEnd returns when to give up a path that we chose, if g was sent by it and nothing has arrived yet.
+// Otherwise it returns 0. The stream's own timeout is inflated by the queue of the path before.
+func (f *flow) trialEnd(g *segment) time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.switchedAt != 0 && f.since == f.switchedAt && f.base == 0 && g.sentAt >= f.since
+	if f.switchedAt == 0 || f.since != f.switchedAt || f.base != 0 || g.sentAt < f.since {
+		return 0
+	}
+	return g.sentAt + max(2*f.floor.least(), time.Second)
 }
 
 // othersProgress reports whether other streams get acks while st gets none. The path works then.

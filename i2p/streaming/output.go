@@ -446,6 +446,11 @@ func (st *Stream) setRetryLocked(now time.Duration) {
 	if st.inFlight > 0 || st.choked && st.queue.len() > 0 {
 		st.due.retry = now + st.timing.timeout()
 	}
+	if st.inFlight > 0 && st.timing.backoff == 0 {
+		if end := st.flow.trialEnd(st.queue.at(0)); end > now {
+			st.due.retry = min(st.due.retry, end)
+		}
+	}
 }
 
 // extendGiveUpLocked restarts the time that the peer has for an ack.
@@ -484,7 +489,7 @@ func (st *Stream) retransmitLocked(now time.Duration) {
 	}
 	st.pathFailedLocked()
 	st.timeoutWindow = min(st.inFlight+minWindow, maxWindow)
-	if c.backoff > 1 || st.sent > 0 && st.flow.unproven(st.queue.at(0)) {
+	if c.backoff > 1 || st.sent > 0 && st.flow.trialEnd(st.queue.at(0)) != 0 {
 		st.restartLocked(now)
 	}
 	st.resendOldestLocked(now)
