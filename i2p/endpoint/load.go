@@ -117,16 +117,17 @@ func (l *load) reserve(p *Peer, now time.Time) time.Time {
 
 // An offer is what a router has for remotes, in bytes per second.
 type offer struct {
-	capacity float64
-	each     float64 // for the transfers that it has, if they take equal parts
-	another  float64 // for one more
+	transfers int
+	capacity  float64
+	each      float64 // for the transfers that it has, if they take equal parts
+	another   float64 // for one more
 }
 
 func (l *load) offer(now time.Time) offer {
 	l.lock(now)
 	defer l.mu.Unlock()
 	all, n := l.capacityLocked(), float64(len(l.transfers))
-	return offer{all, all / max(n, 1), max(all-l.out.Rate(now)-l.expected.Rate(now), all/(n+1))}
+	return offer{len(l.transfers), all, all / max(n, 1), max(all-l.out.Rate(now)-l.expected.Rate(now), all/(n+1))}
 }
 
 // moveTo counts a transfer for another router immediately, so that others do not all follow it there.
@@ -211,14 +212,17 @@ func (e *Endpoint) firstRouter(l *Link, now time.Time) *Link {
 	return other
 }
 
-// rebalanceLocked moves a transfer that its router limits to one that offers clearly more.
+// rebalanceLocked moves a transfer that its router limits to one that offers clearly more, or is unused.
 func (p *Peer) rebalanceLocked(r Round, now time.Time) bool {
 	from := p.path.link
 	var best *Link
-	most := minGain * max(from.load.offer(now).each, r.Rate)
+	here := from.load.offer(now)
+	rate := max(here.each, r.Rate)
+	most := rate
 	for _, l := range p.endpoint.others(from) {
-		if free := l.load.offer(now).another; free > most && rank(l) == 0 {
-			best, most = l, free
+		o := l.load.offer(now)
+		if o.another > most && rank(l) == 0 && (o.another > minGain*rate || o.transfers == 0 && here.transfers > 1) {
+			best, most = l, o.another
 		}
 	}
 	if best == nil {

@@ -30,7 +30,7 @@ func (w *wan) limitRouters(routers, bandwidth int) {
 		if to.limit.Load() > 0 {
 			r, busy = to, in
 		}
-		wait := max(time.Until(busy[r]), 0) + time.Duration(capacity.Cost(size))*time.Second/time.Duration(bandwidth)
+		wait := max(time.Until(busy[r]), 0) + time.Duration(capacity.Cost(size))*time.Second/time.Duration(r.limit.Load())
 		busy[r] = time.Now().Add(wait)
 		return wait
 	}
@@ -60,22 +60,25 @@ func (w *wan) crowd(n int, use func(net.Conn)) (visitors []*host, stop func()) {
 
 func discard(conn net.Conn) { io.Copy(io.Discard, conn) }
 
-// Downloads reach three quarters of the summed bandwidth, although few routers have a lease.
+// Downloads reach three quarters of the summed bandwidth, although few routers have a lease and some are slow.
 // ONELEASE_SOAK adds the large sites.
 func TestManyRouters(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	type site struct{ routers, leases, bandwidth int }
-	sites := []site{{6, 2, defaultBandwidth / 2}}
+	type site struct{ routers, leases, bandwidth, slow int } // slow routers have a quarter of it
+	sites := []site{{6, 3, defaultBandwidth / 2, 2}}
 	if os.Getenv("ONELEASE_SOAK") != "" {
-		sites = append(sites, site{3, 3, defaultBandwidth}, site{20, 5, defaultBandwidth}, site{100, 16, defaultBandwidth})
+		sites = append(sites, site{3, 3, defaultBandwidth, 0}, site{20, 5, defaultBandwidth, 0}, site{100, 16, defaultBandwidth, 0})
 	}
 	for _, c := range sites {
 		t.Run(fmt.Sprint(c.routers), func(t *testing.T) {
 			onWAN(t, c.leases, endless, func(t *testing.T, w *wan) {
 				w.limitRouters(c.routers, c.bandwidth)
-				visitors, stop := w.crowd(2*c.routers, discard)
+				for _, r := range w.routers[c.routers-c.slow:] {
+					r.limit.Store(int64(c.bandwidth / 4))
+				}
+				visitors, stop := w.crowd(2*c.routers+4*c.slow, discard)
 				defer stop()
 				receivedAfter := func(d time.Duration) (n uint64) {
 					time.Sleep(d)
@@ -89,7 +92,7 @@ func TestManyRouters(t *testing.T) {
 				for _, s := range w.site.endpoint.Stats() {
 					inbound = max(inbound, s.LoadIn)
 				}
-				percent := rate / (c.routers * c.bandwidth / 100)
+				percent := rate / ((4*c.routers - 3*c.slow) * c.bandwidth / 400)
 				t.Logf("%d KiB/s, %d %% of the limits; highest inbound load %.2f", rate>>10, percent, inbound)
 				if percent < 75 || w.site.endpoint.Usage().InboundLimited {
 					t.Fail()
