@@ -1,6 +1,7 @@
 package onelease
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -104,8 +105,8 @@ func (c Config) checkOwnRouter(r Router) error {
 	switch err := spec.Driver(r.Own).CheckTunnels(); {
 	case err != nil:
 		return fmt.Errorf("%w: router %s: %w", ErrConfig, r.Name, err)
-	case c.Balancers != nil || len(c.Frontends) > 0 || len(c.Backends) > 0:
-		return fmt.Errorf("%w: Onelease routers, and Balancers, Frontends or Backends: these need stock routers", ErrConfig)
+	case c.Balancers != nil || len(c.Frontends) > 0:
+		return fmt.Errorf("%w: Onelease routers, and Balancers or Frontends: these need stock routers", ErrConfig)
 	case c.Cluster != nil && r.Own.Dial == nil:
 		return fmt.Errorf("%w: Router %q is within this process, where no other backend of the Cluster can use it: run \"onelease frontend --router own\", and leave Routers out", ErrConfig, r.Name)
 	}
@@ -181,9 +182,29 @@ func (c Config) checkCluster() error {
 	if c.Cluster.Dir == "" {
 		return errClusterDir
 	}
+	if err := c.checkSharing(); err != nil {
+		return err
+	}
 	for _, r := range c.Routers {
 		if r.Dir == "" && r.Own == nil {
 			return fmt.Errorf("%w: Router %q has no Dir: with a Cluster each frontend needs its own, which \"onelease cluster join\" makes", ErrConfig, r.Name)
+		}
+	}
+	return nil
+}
+
+func (c Config) checkSharing() error {
+	switch spec, cluster := c.spec(), c.Cluster; {
+	case cluster.SAM == "" && (cluster.Advertise != "" || cluster.Listen != nil):
+		return fmt.Errorf("%w: Cluster.Advertise or Listen without Cluster.SAM: set that too", ErrConfig)
+	case cluster.SAM == "" && cluster.Weight != 0 && spec.OwnRouters():
+		return fmt.Errorf("%w: Cluster.Weight without Cluster.SAM: on Onelease routers only the owner serves then", ErrConfig)
+	case cluster.SAM == "":
+	case !spec.OwnRouters():
+		return fmt.Errorf("%w: Cluster.SAM on stock routers, where backends attach to the frontends: leave it out", ErrConfig)
+	default:
+		if err := site.CheckAdvertised(cmp.Or(cluster.Advertise, cluster.SAM)); err != nil {
+			return fmt.Errorf("%w: Cluster.SAM or Advertise: %w", ErrConfig, err)
 		}
 	}
 	return nil

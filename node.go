@@ -66,6 +66,12 @@ func (n *Node) Lookup(ctx context.Context, name string) (i2p.Destination, error)
 	return n.Host().Lookup(ctx, name)
 }
 
+// ReportHealth reports why the program cannot serve, or with nil that it can: see backend.ReportHealth.
+func (n *Node) ReportHealth(err error) { n.Host().ReportHealth(err) }
+
+// HasFailover is for backend.HasFailover.
+func (n *Node) HasFailover() bool { return n.Host().HasFailover() }
+
 // Logger is Config.Logger, or what stands for it.
 func (n *Node) Logger() *slog.Logger { return n.site.Logger() }
 
@@ -111,8 +117,9 @@ func (n *Node) KillFrontend(name string) { n.site.KillFrontend(name) }
 func (n *Node) Close() error { return n.site.Close() }
 
 // HandOver has another backend of the Cluster own the Destination from now on, above routers of
-// Onelease: in a moment without streams, or after 5 s. Those that are open end. It does nothing for
-// other Nodes, and while none can take over. Close does it too.
+// Onelease. With Cluster.SAM open streams continue. Otherwise they are cut, after waiting up to 5 s for a
+// moment without any. It does nothing for other Nodes, and while none can take over.
+// Close does it too.
 func (n *Node) HandOver() { n.site.HandOver() }
 
 // Status returns a snapshot of all parts.

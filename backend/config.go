@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/dispatch"
 	"github.com/onelease/onelease/internal/pluginwire"
 )
 
@@ -60,6 +61,11 @@ type Config struct {
 	// routers of our own. It needs Destination and Signer. The program that makes it
 	// connects the routers and signs the LeaseSets, as package onelease does.
 	Endpoint *endpoint.Endpoint
+	// Owner, with Endpoint and Name, connects one of several backends to the one that has the sessions.
+	// Package onelease sets it.
+	Owner *dispatch.Port
+	// Failover means that another backend can take the visitors although this one has no Name.
+	Failover bool
 	// Name tells the backends of a Destination apart, if there are several: 1 to 64
 	// of a-z, 0-9, ".", "_" and "-", different for each. Frontends then give each packet
 	// to one of them, and a remote keeps to one. All must serve the same ports.
@@ -143,8 +149,10 @@ func (c Config) withDefaults() (Config, error) {
 
 func (c Config) check() error {
 	switch {
-	case c.Endpoint != nil && (len(c.Frontends) > 0 || c.Name != "" || c.Destination.IsZero()):
+	case c.Endpoint != nil && (len(c.Frontends) > 0 || c.Name != "" && c.Owner == nil || c.Destination.IsZero()):
 		return errors.New("field Endpoint is set: it goes with a Destination, and without Frontends and Name")
+	case c.Owner != nil && (c.Endpoint == nil || c.Name == ""):
+		return errors.New("field Owner is set: it needs Endpoint and Name")
 	case len(c.Frontends) == 0 && c.Endpoint == nil:
 		return errors.New("field Frontends is empty: name one SAM address at least")
 	case c.Neighbors != nil && (c.Destination.IsZero() || c.Name != ""):

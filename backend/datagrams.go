@@ -194,7 +194,7 @@ func (h *Host) receiveDatagram(via any, p sam.Packet) {
 	if err == errAnswered {
 		return
 	}
-	if err == nil && from != nil && !senderOf(via).MayBe(from.Hash) {
+	if err == nil && from != nil && !senderOf(via, &p).MayBe(from.Hash) {
 		err = errForeignSession
 	}
 	if err != nil {

@@ -33,9 +33,10 @@ type frontends struct {
 	pingEvery time.Duration // between two pings by one frontend
 	sooner    chan struct{} // has an element when a task became due before all others
 
-	mu     sync.Mutex
-	someUp chan struct{} // closed, and replaced, when a frontend comes up
-	weight int           // told to frontends: see Config.Weight
+	mu        sync.Mutex
+	someUp    chan struct{} // closed, and replaced, when a frontend comes up
+	weight    int           // told to frontends: see Config.Weight
+	unhealthy bool          // likewise: see ReportHealth
 	// peers are known by signatures, unverified ones by what unsigned datagrams claim
 	// or the netDB says. They are kept apart, so that nobody can evict a peer or lead it
 	// astray by sending in its name.
@@ -218,7 +219,7 @@ func (c *frontendConn) serve(ctx context.Context) error {
 	if err := c.frontends.host.adopt(client.Destination()); err != nil {
 		return err
 	}
-	if err := c.frontends.host.adoptKey(client); err != nil {
+	if err := c.frontends.host.adoptKey(client.IDKey()); err != nil {
 		return err
 	}
 	c.connected(client)
@@ -281,7 +282,7 @@ func (c *frontendConn) connected(client *sam.PacketClient) {
 	if name := client.Frontend(); name != "" {
 		c.seed = seedOf(name)
 	}
-	if client.Weight() != f.weight { // it changed meanwhile
+	if !f.confirmedLocked(client) {
 		f.tellWeightLocked(client)
 	}
 	c.connects.Add(1)

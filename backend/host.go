@@ -38,15 +38,16 @@ type Host struct {
 	running bool
 	weight  int  // see SetWeight
 	listens bool // a port was opened
+	health  health
 
 	ports    portTable
 	loopback loopback
 	tunnels  udpTunnels
 }
 
-// A transport takes packets between a Host and its peers. There are two, and neither knows
-// of the other: frontends, whose routers hold the encrypted sessions with peers, and
-// ownRouters, above which the sessions are in this process.
+// A transport takes packets between a Host and its peers. There are three: frontends, whose routers
+// hold the encrypted sessions with peers; ownRouters, where this Host has the sessions to itself; and
+// viaOwner, where it shares them with other backends.
 type transport interface {
 	// run keeps the transport up. When serving has ended it begins nothing new; the
 	// Host's last packets go out until sending ends.
@@ -74,9 +75,9 @@ type transport interface {
 	// reach prepares the first packet to a peer.
 	reach(ctx context.Context, to *streaming.Remote) error
 
-	// setWeight sets the Host's share of new streams, and hasWeight reports whether that is
+	// setShare sets the Host's share of new streams, and hasWeight reports whether that is
 	// in force: see Config.Weight.
-	setWeight(weight int)
+	setShare(weight int, healthy bool)
 	hasWeight(weight int) bool
 	// stats adds the figures of routers and peers.
 	stats(*Stats)
@@ -101,9 +102,12 @@ func NewHost(cfg Config) (*Host, error) {
 			return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 		}
 	}
-	if cfg.Endpoint != nil {
+	switch {
+	case cfg.Owner != nil:
+		h.transport = newViaOwner(h)
+	case cfg.Endpoint != nil:
 		h.transport = newOwnRouters(h, cfg.Endpoint)
-	} else {
+	default:
 		h.transport = newFrontends(h)
 	}
 	return h, nil

@@ -2,8 +2,6 @@ package backend
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
@@ -12,6 +10,7 @@ import (
 	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/dispatch"
 )
 
 // ownRouters is the transport through routers of our own. The encrypted sessions are in the
@@ -51,12 +50,15 @@ func (r ownRouters) waitUp(ctx context.Context) error { return r.endpoint.Ready(
 
 // Receive takes a packet that came in.
 func (r ownRouters) Receive(p endpoint.Packet) {
+	r.receive(p.Peer, sam.Packet{FromPort: p.FromPort, ToPort: p.ToPort, Protocol: p.Protocol, Data: p.Data})
+}
+
+func (r ownRouters) receive(via any, p sam.Packet) {
 	defer r.host.contain("one packet is dropped")
-	packet := sam.Packet{FromPort: p.FromPort, ToPort: p.ToPort, Protocol: p.Protocol, Data: p.Data}
 	if p.Protocol == ProtocolStreaming {
-		r.host.receiveStream(p.Peer, packet)
+		r.host.receiveStream(via, p)
 	} else {
-		r.host.receiveDatagram(p.Peer, packet)
+		r.host.receiveDatagram(via, p)
 	}
 }
 
@@ -80,13 +82,15 @@ var (
 )
 
 // senderOf returns whose session a packet came by. Stock routers do not report that.
-func senderOf(via any) streaming.Sender {
-	peer, own := via.(*endpoint.Peer)
-	if !own {
-		return streaming.Sender{}
+func senderOf(via any, p *sam.Packet) streaming.Sender {
+	switch via := via.(type) {
+	case *endpoint.Peer:
+		hash, known := via.Destination()
+		return streaming.Sender{Hash: hash, Anonymous: !known}
+	case remoteSession:
+		return streaming.Sender{Hash: p.Sender, Anonymous: p.Sender == i2p.Hash{}}
 	}
-	hash, known := peer.Destination()
-	return streaming.Sender{Hash: hash, Anonymous: !known}
+	return streaming.Sender{}
 }
 
 // Active reports whether there are streams with a peer.
@@ -126,7 +130,7 @@ func (r ownRouters) reach(ctx context.Context, to *streaming.Remote) error {
 	if err := r.waitUp(ctx); err != nil {
 		return err
 	}
-	return notFound(r.endpoint.Find(ctx, to.Hash))
+	return dispatch.Find(ctx, r.endpoint, to.Hash)
 }
 
 // sender returns the Destination of a peer whose LeaseSet is known. For a datagram that came
@@ -143,32 +147,12 @@ func (r ownRouters) sender(hash i2p.Hash, verified bool) *datagram.Sender {
 
 func (r ownRouters) remember(*datagram.Sender) {}
 
-// lookup finds Destinations by their b32 address: routers of ours have no address book.
 func (r ownRouters) lookup(ctx context.Context, name string, _ bool) (i2p.Destination, i2p.Mapping, error) {
-	hash, err := i2p.ParseBase32(i2p.HostName(name))
-	if err != nil {
-		return i2p.Destination{}, nil, fmt.Errorf("look up %.60q: routers of Onelease know no host names, give the b32 address: %w", name, sam.ResultKeyNotFound)
-	}
-	if err := r.endpoint.Find(ctx, hash); err != nil {
-		return i2p.Destination{}, nil, fmt.Errorf("look up %.60q: %w", name, notFound(err))
-	}
-	ls := r.endpoint.LeaseSet(hash)
-	if ls == nil {
-		return i2p.Destination{}, nil, fmt.Errorf("look up %.60q: %w", name, sam.ResultKeyNotFound)
-	}
-	return ls.Destination, ls.Options, nil
+	return dispatch.Lookup(ctx, r.endpoint, name)
 }
 
-// notFound turns an error of the Endpoint into the one that callers of the Host know.
-func notFound(err error) error {
-	if errors.Is(err, i2p.ErrNotFound) {
-		return fmt.Errorf("%w: %w", sam.ResultKeyNotFound, err)
-	}
-	return err
-}
-
-// setWeight does nothing: a Host above routers of our own has no Name.
-func (r ownRouters) setWeight(int) {}
+// setShare does nothing: the Host has no Name.
+func (r ownRouters) setShare(int, bool) {}
 
 func (r ownRouters) hasWeight(int) bool { return true }
 

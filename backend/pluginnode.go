@@ -1,6 +1,7 @@
 package backend
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"net"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -23,11 +25,12 @@ import (
 // A pluginNode is the Node of a service in a plugin: it asks the Host's process for
 // everything.
 type pluginNode struct {
-	self   *i2p.Addr // its Port is 0
-	socket string
-	token  pluginwire.Token
-	log    *slog.Logger
-	send   func(*pluginpb.FromPlugin) error // may be called by many goroutines
+	self     *i2p.Addr // its Port is 0
+	socket   string
+	token    pluginwire.Token
+	log      *slog.Logger
+	send     func(*pluginpb.FromPlugin) error // may be called by many goroutines
+	failover bool
 
 	ctx     context.Context // ends with net.ErrClosed when all ends
 	end     context.CancelCauseFunc
@@ -54,7 +57,7 @@ func newPluginNode(start *pluginpb.Start, log *slog.Logger, send func(*pluginpb.
 	return &pluginNode{
 		ctx: ctx, end: end,
 		self: i2p.NewAddr(dest, 0), socket: start.GetDataSocket(), token: pluginwire.Token(start.GetToken()),
-		log: log, send: send,
+		log: log, send: send, failover: start.GetFailover(),
 		opening:   make(map[uint64]chan *pluginpb.Opened),
 		lookups:   make(map[uint64]chan *pluginpb.LookedUp),
 		listeners: make(map[uint64]*pluginListener),
@@ -67,6 +70,18 @@ func (n *pluginNode) Destination() i2p.Destination { return n.self.Destination }
 
 // Logger implements Node.
 func (n *pluginNode) Logger() *slog.Logger { return n.log }
+
+// HasFailover implements the function of that name.
+func (n *pluginNode) HasFailover() bool { return n.failover }
+
+// ReportHealth implements the function of that name.
+func (n *pluginNode) ReportHealth(err error) {
+	m := &pluginpb.Health{}
+	if err != nil {
+		m.Error = cmp.Or(strings.ToValidUTF8(err.Error(), "?"), "unhealthy")
+	}
+	_ = n.send(&pluginpb.FromPlugin{Message: &pluginpb.FromPlugin_Health{Health: m}}) // fails only without a host
+}
 
 // local returns the Destination's address with a port.
 func (n *pluginNode) local(port uint16) *i2p.Addr {

@@ -202,18 +202,6 @@ func TimeToEnd(ctx context.Context) time.Duration {
 
 var _ error = (*Ending)(nil)
 
-// ReportHealth reports the health of a Service: nil is healthy, and an error says why it
-// cannot work and what to do about that. "onelease up" and "onelease backend" show the
-// error of a built-in service in their status, and are not ready meanwhile. Elsewhere
-// ReportHealth does nothing and returns false. It may be called by many goroutines.
-func ReportHealth(node Node, err error) (heard bool) {
-	listens, ok := node.(interface{ ReportHealth(error) })
-	if ok {
-		listens.ReportHealth(err)
-	}
-	return ok
-}
-
 // Settings is a Service whose exported fields are its settings. For a plugin they are
 // decoded from the TOML that its operator writes, so they have struct tags:
 //

@@ -46,8 +46,7 @@ var errOtherKey = errors.New("the frontend has another key of stream IDs than th
 
 // adoptKey takes the key of stream IDs from the first frontend that has one, and checks
 // that the others have the same. A frontend without one gives every backend all packets.
-func (h *Host) adoptKey(client *sam.PacketClient) error {
-	key := client.IDKey()
+func (h *Host) adoptKey(key []byte) error {
 	if h.cfg.Name == "" || len(key) == 0 {
 		return nil
 	}
@@ -82,7 +81,13 @@ func (h *Host) portOpened() {
 	defer h.mu.Unlock()
 	if !h.listens {
 		h.listens = true
-		h.transport.setWeight(h.weight)
+		h.updateShareLocked()
+	}
+}
+
+func (h *Host) updateShareLocked() {
+	if h.listens {
+		h.transport.setShare(h.weight, h.health.err == nil)
 	}
 }
 
@@ -99,9 +104,7 @@ func (h *Host) SetWeight(weight int) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.weight = weight
-	if h.listens {
-		h.transport.setWeight(weight)
-	}
+	h.updateShareLocked()
 	return nil
 }
 
@@ -137,11 +140,11 @@ func (h *Host) Drain(ctx context.Context) error {
 	}
 }
 
-// setWeight tells all frontends the weight.
-func (f *frontends) setWeight(weight int) {
+// setShare notifies all frontends.
+func (f *frontends) setShare(weight int, healthy bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.weight = weight
+	f.weight, f.unhealthy = weight, !healthy
 	for _, c := range f.conns {
 		if client := c.client.Load(); client != nil {
 			f.tellWeightLocked(client)
@@ -155,7 +158,7 @@ func (f *frontends) repeatWeight() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, c := range f.conns {
-		if client := c.client.Load(); client != nil && client.Weight() != f.weight {
+		if client := c.client.Load(); client != nil && !f.confirmedLocked(client) {
 			f.tellWeightLocked(client)
 		}
 	}
@@ -173,9 +176,13 @@ func (f *frontends) hasWeight(weight int) bool {
 	return true
 }
 
+func (f *frontends) confirmedLocked(client *sam.PacketClient) bool {
+	return client.Weight() == f.weight && client.Healthy() != f.unhealthy
+}
+
 func (f *frontends) tellWeightLocked(client *sam.PacketClient) {
 	if tellsApart(client) {
-		client.SetWeight(f.weight)
+		client.SetShare(f.weight, !f.unhealthy)
 	}
 }
 

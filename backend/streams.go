@@ -27,7 +27,9 @@ func (h *Host) newStack(s *self) error {
 	cfg := h.cfg.Streams
 	cfg.Origin, cfg.Current = datagram.Origin{Destination: s.Destination}, s.origin
 	cfg.Link, cfg.NewID, cfg.Logger = streamLink{h}, h.newID, h.log
-	if h.cfg.Endpoint != nil {
+	if h.cfg.Owner != nil {
+		cfg.Link, cfg.Save = ownerLink{pathLink{streamLink{h}}}, h.cfg.Owner.SaveStream
+	} else if h.cfg.Endpoint != nil {
 		cfg.Link, cfg.Save = pathLink{streamLink{h}}, h.cfg.Endpoint.SaveStream
 	}
 	stack, err := streaming.New(cfg)
@@ -88,6 +90,16 @@ func (h *Host) Idle() bool {
 	return stack == nil || stack.Unfinished() == 0
 }
 
+// ResetStreams resets all unfinished streams, and returns their number. Ports stay open.
+func (h *Host) ResetStreams() int {
+	stack := h.stack()
+	if stack == nil {
+		return 0
+	}
+	defer stack.ResetAll()
+	return stack.Unfinished()
+}
+
 // settle waits until closed streams have delivered their data.
 func (h *Host) settle(timeout time.Duration) {
 	if stack := h.stack(); stack != nil {
@@ -101,7 +113,7 @@ func (h *Host) settle(timeout time.Duration) {
 // one. via is what the transport received it by; nil if it was sent in this process.
 func (h *Host) receiveStream(via any, p sam.Packet) bool {
 	stack := h.stack()
-	if stack == nil || !stack.Receive(streaming.Inbound{Data: p.Data, FromPort: p.FromPort, ToPort: p.ToPort, Via: via, Sender: senderOf(via)}) {
+	if stack == nil || !stack.Receive(streaming.Inbound{Data: p.Data, FromPort: p.FromPort, ToPort: p.ToPort, Via: via, Sender: senderOf(via, &p)}) {
 		h.unclaimed.Add(1)
 		return false
 	}

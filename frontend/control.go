@@ -315,7 +315,7 @@ func (s *controlStream) receiveLoop() {
 				own.Handle(kind.Router)
 			}
 		case *controlpb.BalancerMessage_Revocations:
-			s.c.frontend.revoked.set(kind.Revocations.GetNodes())
+			s.c.frontend.revoked.Set(kind.Revocations.GetNodes())
 		case *controlpb.BalancerMessage_Heartbeat:
 		default:
 			s.c.log.Debug("unknown message from the balancer", "kind", fmt.Sprintf("%T", m.GetKind()))

@@ -22,6 +22,7 @@ import (
 	"github.com/onelease/onelease/internal/accept"
 	"github.com/onelease/onelease/internal/driver"
 	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/internal/revoke"
 )
 
 // A Frontend serves one router. Its methods may be called by many goroutines, before,
@@ -34,7 +35,7 @@ type Frontend struct {
 	control  *controlClient
 	upstream *upstream      // nil unless Config.Router.SAM is set
 	own      *driver.Driver // nil unless Config.Router.Own is set
-	revoked  revocations
+	revoked  revoke.List
 	traffic  traffic
 	drain    *drain
 	// firstPackets is used only by the goroutine that reads from the router.

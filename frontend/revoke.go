@@ -2,113 +2,11 @@ package frontend
 
 import (
 	"crypto/tls"
-	"crypto/x509"
-	"fmt"
 	"net"
-	"sync"
-
-	"github.com/onelease/onelease/balancer/controlpb"
-	"github.com/onelease/onelease/internal/pki"
 )
 
 // Guard returns a listener and a TLS configuration, to be used together, that refuse and disconnect the
 // nodes which an operator has removed from the cluster. Config.SAM is guarded already.
 func (f *Frontend) Guard(ln net.Listener, config *tls.Config) (net.Listener, *tls.Config) {
-	guarded := config.Clone()
-	guarded.GetConfigForClient = func(hello *tls.ClientHelloInfo) (c *tls.Config, err error) {
-		if config.GetConfigForClient != nil {
-			if c, err = config.GetConfigForClient(hello); err != nil {
-				return nil, err
-			}
-		}
-		if c == nil {
-			c = config
-		}
-		c = c.Clone()
-		verify := c.VerifyConnection
-		c.VerifyConnection = func(state tls.ConnectionState) error {
-			if verify != nil {
-				if err := verify(state); err != nil {
-					return err
-				}
-			}
-			return f.revoked.admit(hello.Conn, state.PeerCertificates)
-		}
-		return c, nil
-	}
-	return guardedListener{ln, &f.revoked}, guarded
-}
-
-// revocations tracks the authenticated connections. The list is not stored: a restarted frontend
-// serves nobody before a leader has sent it.
-type revocations struct {
-	mu    sync.Mutex
-	nodes []*controlpb.Revocation
-	conns map[*guardedConn]*x509.Certificate
-}
-
-func (r *revocations) set(nodes []*controlpb.Revocation) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.nodes = nodes
-	for conn, cert := range r.conns {
-		if r.checkLocked(cert) != nil {
-			conn.Conn.Close()
-		}
-	}
-}
-
-func (r *revocations) admit(conn net.Conn, chain []*x509.Certificate) error {
-	if len(chain) == 0 {
-		return nil
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if guarded, ok := conn.(*guardedConn); ok && !guarded.closed {
-		if r.conns == nil {
-			r.conns = map[*guardedConn]*x509.Certificate{}
-		}
-		r.conns[guarded] = chain[0]
-	}
-	return r.checkLocked(chain[0])
-}
-
-func (r *revocations) checkLocked(cert *x509.Certificate) error {
-	id, err := pki.IdentityOf(cert)
-	if err != nil {
-		return nil // the program has a certificate authority of its own
-	}
-	for _, node := range r.nodes {
-		if node.GetRole() == string(id.Role) && node.GetName() == id.Name && pki.IssuedAt(cert).Unix() < node.GetBefore() {
-			return fmt.Errorf("%s %q was removed from the cluster", id.Role, id.Name)
-		}
-	}
-	return nil
-}
-
-type guardedListener struct {
-	net.Listener
-	revoked *revocations
-}
-
-func (l guardedListener) Accept() (net.Conn, error) {
-	conn, err := l.Listener.Accept()
-	if err != nil {
-		return nil, err
-	}
-	return &guardedConn{Conn: conn, revoked: l.revoked}, nil
-}
-
-type guardedConn struct {
-	net.Conn
-	revoked *revocations
-	closed  bool // guarded by revoked.mu
-}
-
-func (c *guardedConn) Close() error {
-	c.revoked.mu.Lock()
-	c.closed = true
-	delete(c.revoked.conns, c)
-	c.revoked.mu.Unlock()
-	return c.Conn.Close()
+	return f.revoked.Guard(ln, config)
 }

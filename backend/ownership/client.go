@@ -41,7 +41,7 @@ var (
 	ErrRefused = errors.New("the leading balancer refuses")
 )
 
-// Config is what a Client is made of. Only Dial, Standby, Health and Logger may be left out.
+// Config is what a Client is made of. Only Dial, Standby, Health, Revoked and Logger may be left out.
 type Config struct {
 	// Name is the backend's, as in its certificate.
 	Name string
@@ -59,6 +59,8 @@ type Config struct {
 	End   func()
 	// Health is called twice a second, for the choice of the owner. A backend that sets it must use Attach.
 	Health func() *controlpb.Health
+	// Revoked receives the nodes that were removed from the cluster, twice a second. It must not block.
+	Revoked func(*controlpb.Revocations)
 	// Logger is slog.Default() if nil.
 	Logger *slog.Logger
 }
@@ -309,6 +311,9 @@ func (c *Client) handle(l *line, m *clusterpb.ToBackend) error {
 		c.mu.Lock()
 		c.status.Site = cmp.Or(kind.Alive.GetStatus(), c.status.Site)
 		c.mu.Unlock()
+		if revoked := kind.Alive.GetRevocations(); revoked != nil && c.config.Revoked != nil {
+			c.config.Revoked(revoked)
+		}
 	case *clusterpb.ToBackend_Signed:
 		l.answer(kind.Signed)
 	case *clusterpb.ToBackend_SendAll:

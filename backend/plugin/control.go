@@ -2,6 +2,7 @@ package plugin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -43,6 +44,8 @@ func (i *instance) receive() error {
 			i.s.ports.closeOf(i, m.Close.GetId())
 		case *pluginpb.FromPlugin_Lookup:
 			i.lookUp(m.Lookup)
+		case *pluginpb.FromPlugin_Health:
+			i.reported.Store(m.Health)
 		default: // of a later version of the protocol
 			i.log.Debug("message of the plugin that is not known", "message", fmt.Sprintf("%T", m))
 		}
@@ -118,12 +121,18 @@ func (i *instance) drain(limit time.Duration) {
 func (i *instance) watchHealth(ctx context.Context) {
 	health := grpc_health_v1.NewHealthClient(i.conn)
 	for {
+		interval := i.s.timing.health
+		if i.unhealthy.Load() == 0 {
+			interval /= 4 // so that visitors soon go elsewhere
+		}
 		select {
-		case <-time.After(i.s.timing.health):
+		case <-time.After(interval):
 		case <-ctx.Done():
 			return
 		}
+		i.asked.CompareAndSwap(nil, new(time.Now()))
 		if i.checkHealth(ctx, health) || ctx.Err() != nil {
+			i.asked.Store(nil)
 			i.unhealthy.Store(0)
 		} else if i.unhealthy.Add(1) >= healthFailures {
 			i.kill(errHung)
@@ -137,4 +146,24 @@ func (i *instance) checkHealth(ctx context.Context, health grpc_health_v1.Health
 	defer cancel()
 	answer, err := health.Check(ctx, &grpc_health_v1.HealthCheckRequest{Service: "plugin"})
 	return err == nil && answer.GetStatus() == grpc_health_v1.HealthCheckResponse_SERVING
+}
+
+// problem returns InstanceStats.Problem.
+func (i *instance) problem() string {
+	if asked := i.asked.Load(); asked != nil && time.Since(*asked) > i.s.timing.health*3/4 {
+		return "it does not answer a health check"
+	}
+	return shorten(i.reported.Load().GetError(), 500)
+}
+
+// Health returns why the plugin cannot serve new visitors, or nil.
+func (s *Supervisor) Health() error {
+	for _, i := range s.Stats().Instances {
+		if i.State == Running && i.Problem != "" {
+			return errors.New(i.Problem)
+		} else if i.State == Running {
+			return nil
+		}
+	}
+	return errors.New("no process of it runs")
 }

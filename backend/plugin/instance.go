@@ -37,6 +37,8 @@ type instance struct {
 	data        *dataSocket
 	traffic     traffic
 	unhealthy   atomic.Int32
+	asked       atomic.Pointer[time.Time] // of the oldest unanswered health check
+	reported    atomic.Pointer[pluginpb.Health]
 	misused     atomic.Int64 // when a misuse was logged, in Unix seconds
 
 	// ctx ends when it is to be killed, or has ended; its cause says why.

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/pluginpb"
 )
 
@@ -197,7 +198,7 @@ func (i *instance) startMessage() *pluginpb.ToPlugin {
 		Token:       i.token[:],
 		Settings:    i.spec.settings,
 		Name:        i.s.cfg.Name,
-		Debug:       i.log.Enabled(context.Background(), slog.LevelDebug),
+		Failover:    backend.HasFailover(i.s.node), Debug: i.log.Enabled(context.Background(), slog.LevelDebug),
 	}}}
 }
 

@@ -56,6 +56,8 @@ type InstanceStats struct {
 	Traffic
 	// Unhealthy is how many health checks failed in a row.
 	Unhealthy int
+	// Problem is why it cannot serve: it hangs, or has called backend.ReportHealth. Empty if it can.
+	Problem string
 }
 
 // Traffic is what went through.
@@ -110,7 +112,7 @@ func (t Traffic) plus(o Traffic) Traffic {
 func (i *instance) stats(t Traffic) InstanceStats {
 	return InstanceStats{
 		PID: i.pid(), State: i.getState(), Version: i.version(), SHA256: i.spec.sum, Since: i.since,
-		Traffic: t, Unhealthy: int(i.unhealthy.Load()),
+		Traffic: t, Unhealthy: int(i.unhealthy.Load()), Problem: i.problem(),
 	}
 }
 

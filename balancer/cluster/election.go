@@ -2,8 +2,10 @@ package cluster
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
+	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/internal/rtt"
 )
 
@@ -25,7 +27,16 @@ const (
 
 // fit reports whether a backend could serve. One of the first release reports no health.
 func (l *backendConn) fit() bool {
-	return l.health.GetRoutersError() == "" && l.health.GetServiceError() == ""
+	return l.health.GetRoutersError() == "" && l.serviceError() == ""
+}
+
+// serviceError returns why no healthy service gets the visitors of this backend as the owner, or "".
+// Its own may be down while attached backends serve.
+func (l *backendConn) serviceError() string {
+	if slices.ContainsFunc(l.health.GetShares(), func(s *controlpb.Share) bool { return s.GetServing() && s.GetHealthy() && !s.GetPartial() }) {
+		return ""
+	}
+	return l.health.GetServiceError()
 }
 
 // electLocked returns the backend to appoint now, or else when to look again.
@@ -68,7 +79,7 @@ func (o *owners) electLocked(last ownership, now time.Time) (*backendConn, time.
 // connected longest, since it has the most sessions.
 func (o *owners) successorLocked(now time.Time) (best *backendConn) {
 	rank := func(l *backendConn) (rank int) {
-		for _, worse := range []bool{l.health.GetRoutersError() != "", !l.fit(), now.Before(l.probationUntil), l.standby} {
+		for _, worse := range []bool{l.health.GetRoutersError() != "", !l.fit(), now.Before(l.probationUntil), l.standby, l.health.GetSam() == ""} {
 			if rank *= 2; worse {
 				rank++
 			}

@@ -317,7 +317,7 @@ func (o *owners) describe(s *controlpb.Status) {
 		return
 	}
 	s.Owner = l.name
-	if problem := l.health.GetServiceError(); problem != "" && s.Unreachable == "" {
+	if problem := l.describeShares(s); problem != "" && s.Unreachable == "" {
 		s.Unreachable = fmt.Sprintf("backend %s: %s", l.name, problem)
 	}
 	if l.health == nil { // it reports neither routers nor publications
@@ -329,6 +329,28 @@ func (o *owners) describe(s *controlpb.Status) {
 			s.Unreachable = fmt.Sprintf("backend %s has no current LeaseSet", l.name)
 		}
 	}
+}
+
+// describeShares adds the owner's view of which backends get new visitors. It returns why no healthy one
+// does, or "".
+func (l *backendConn) describeShares(s *controlpb.Status) (problem string) {
+	shares := l.health.GetShares()
+	if len(shares) == 0 {
+		shares = []*controlpb.Share{{Name: l.name, Healthy: true, Serving: true}}
+	}
+	served := s.GetUnpublished() // a client needs no open port
+	for _, share := range shares {
+		i, known := slices.BinarySearchFunc(s.Backends, share.GetName(), func(b *controlpb.BackendStatus, name string) int { return strings.Compare(b.GetName(), name) })
+		if !known {
+			s.Backends = slices.Insert(s.Backends, i, &controlpb.BackendStatus{Name: share.GetName(), Attached: true, Standby: share.GetStandby(), Foreign: true})
+		}
+		s.Backends[i].Weight, s.Backends[i].Serving = share.GetWeight(), share.GetServing()
+		served = served || share.GetServing() && share.GetHealthy() && !share.GetPartial()
+	}
+	if problem = l.serviceError(); problem == "" && !served {
+		return "neither it nor an attached backend takes new visitors"
+	}
+	return problem
 }
 
 // plansItself reports whether a connected backend is of the first release, whose routers the planner

@@ -83,7 +83,7 @@ func (o *owners) serve(l *backendConn, stream clusterpb.Cluster_ServeServer) err
 			default:
 			}
 		case <-ticker.C:
-			m = &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Alive{Alive: &clusterpb.Alive{Status: o.node.leaderStatus()}}}
+			m = &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Alive{Alive: &clusterpb.Alive{Status: o.node.leaderStatus(), Revocations: o.node.revocations()}}}
 		case err := <-failed:
 			if errors.Is(err, io.EOF) {
 				return nil

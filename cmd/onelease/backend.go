@@ -34,10 +34,12 @@ has the Destination's own --keys instead, and frontends on the same machine.
 
 Several backends may serve side by side: each new visitor goes to one of them, in
 proportion to their --weight, and keeps to it. A --standby takes over when no other is left.
+A backend whose service or proxy target is down gets no new visitors while another is healthy.
 
-Above routers of Onelease there are no frontends: each --router names one by its access
-file, the same ones for all backends. One backend then serves all visitors, and another
-takes over when it is lost: see docs/own-routers.md.
+On Onelease routers leave --frontend out: the leader names the frontends, or each --router
+names a router by its access file. One backend, the owner, decrypts, and another takes over
+when it is lost. All backends with --sam serve side by side. Without it only the owner
+serves, and a hand-over cuts its streams after 5 s. See docs/backends.md.
 
 Services are plugins that "onelease plugin add" has registered (--run), programs that
 are plugins (--plugin), or built in (--builtin: ` + strings.Join(daemon.Builtins(), ", ") + `), which have no process
@@ -64,10 +66,11 @@ its certificate again, and replaces plugins whose program or settings have chang
 without a gap: "onelease plugin reload" does so too, and says whether that worked.
 
 Exit codes: 0 it was told to end, and all streams had ended; 1 it failed, or
-streams were cut; 2 wrong use.`,
+streams were cut by the limit or a second signal; 2 wrong use.`,
 		Example: `  onelease backend --dir /var/lib/onelease/backend-1 --frontend router-1=10.0.0.5:7670 --frontend router-2=10.0.0.6:7670 --run site
   onelease backend --dir backend-1 --frontend router-1=127.0.0.1:7670 --plugin ./site --set 'site.root="/srv/www"'
   onelease backend --dir backend-1 --router a=a.access --router b=b.access --run site
+  onelease backend --dir backend-1 --sam 10.0.0.8:7671 --weight 3 --run site
   onelease backend --keys site.dat --frontend router-1=127.0.0.1:7670 --builtin echo
   onelease backend --config /etc/onelease/backend.toml`,
 		Args: noArgs,
@@ -379,11 +382,13 @@ func (v backendView) text(w io.Writer) {
 
 // part returns the backend's share of the visitors in words.
 func (v backendView) part() string {
-	switch v.Owner {
-	case "":
+	switch {
+	case v.Owner == "":
 		return fmt.Sprintf("weight %d", v.Weight)
-	case v.Name:
-		return "which owns the Destination"
+	case v.Owner == v.Name:
+		return "which owns the Destination" + either(v.Weight > 0, fmt.Sprintf(", weight %d", v.Weight), "")
+	case v.Weight > 0:
+		return fmt.Sprintf("weight %d: %s owns the Destination; sessions copied: %d", v.Weight, v.Owner, v.Copies)
 	}
 	return fmt.Sprintf("which stands by: %s owns the Destination; sessions copied: %d", v.Owner, v.Copies)
 }

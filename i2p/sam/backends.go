@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -32,10 +33,14 @@ func (r *sessionTable) all() []*session {
 // it by their stream IDs, and new streams and datagrams go to a backend by their sender: see
 // package affinity.
 type backend struct {
-	name    string
-	tag     uint16
-	standby bool
-	weight  atomic.Int32
+	name      string
+	tag       uint16
+	standby   bool
+	weight    atomic.Int32
+	unhealthy atomic.Bool
+	// dedicated is set at a PeerHost for a session with a LISTEN_PORT. Its port is not shared with those that
+	// listen to all, as the owner always does.
+	dedicated bool
 	// lastRead is when the backend last sent something, as time since the Server started. It is
 	// quiet if that was long ago.
 	lastRead atomic.Int64
@@ -53,17 +58,32 @@ type BackendInfo struct {
 	// Quiet says that the backend was silent for 2 s or more. It gets nothing new then, unless
 	// all are quiet.
 	Quiet bool
+	// Unhealthy means that the backend reports a failed service.
+	Unhealthy bool
+	// Outranked means that a standby, quiet or unhealthy backend gets nothing new, because a better one
+	// takes it.
+	Outranked bool
 	// Begun counts the streams that began at this backend, more exactly the SYNs.
 	Begun uint64
 }
 
-func (n *backend) info() *BackendInfo {
+func (n *backend) setShare(weight int, healthy bool) {
+	n.unhealthy.Store(!healthy)
+	n.weight.Store(int32(weight))
+}
+
+func (ss *session) backendInfo(all []*session) *BackendInfo {
+	n := ss.backend
 	if n == nil {
 		return nil
 	}
 	return &BackendInfo{
 		Name: n.name, Weight: int(n.weight.Load()), Standby: n.standby,
-		Quiet: n.quiet.Load(), Begun: n.syns.Load(),
+		Quiet: n.quiet.Load(), Unhealthy: n.unhealthy.Load(), Begun: n.syns.Load(),
+		Outranked: slices.ContainsFunc(all, func(other *session) bool {
+			return other.backend != nil && other.backend.weight.Load() > 0 && other.backend.priority() < n.priority() &&
+				other.matches(&Packet{Protocol: ss.listenProtocol, ToPort: ss.listenPort})
+		}),
 	}
 }
 
@@ -275,7 +295,9 @@ func (r *sessionTable) choose(p *Packet, c *affinity.Affinity) *session {
 	var best *session
 	var highest float64
 	var key uint64
-	if len(r.backends) > 1 {
+	if p.Sender != (i2p.Hash{}) { // also of a raw datagram
+		key = affinity.SenderKey(p.Sender)
+	} else if len(r.backends) > 1 {
 		key = c.Key()
 	}
 	for _, ss := range r.backends {
@@ -291,21 +313,24 @@ func (r *sessionTable) choose(p *Packet, c *affinity.Affinity) *session {
 	return best
 }
 
-// priority is lower for backends that are chosen before others. Quiet ones are better than
-// none: they may answer again.
-func (n *backend) priority() int {
-	switch {
-	case n.quiet.Load():
-		return 2
-	case n.standby:
-		return 1
+// priority is lower for backends that are chosen before others. Quiet and unhealthy ones are better
+// than none: they may answer.
+func (n *backend) priority() (priority int) {
+	quiet := n.quiet.Load()
+	for _, worse := range [...]bool{quiet, !n.dedicated, n.unhealthy.Load(), n.standby && !quiet} {
+		if priority *= 2; worse {
+			priority++
+		}
 	}
-	return 0
+	return priority
 }
 
 // silenceLimit is how long a named backend may send nothing, not even PING, before new streams
 // go to others.
 const silenceLimit = 2 * time.Second
+
+// peerSilenceLimit is when a session with SEND_PEERS is closed, so that its PeerHost resets its streams.
+const peerSilenceLimit = 15 * time.Second
 
 // watchSilence notices a silent backend: a stopped process or a lost machine closes no
 // connection.
@@ -321,6 +346,10 @@ func (ss *session) watchSilence(ctx context.Context) {
 		left := silenceLimit - time.Since(ss.conn.s.started) + time.Duration(ss.backend.lastRead.Load())
 		if left <= 0 && !ss.backend.quiet.Swap(true) {
 			ss.conn.s.log.Warn("backend is silent, new streams go to others", "backend", ss.backend.name)
+		}
+		if ss.wantsPeers && silenceLimit-left >= peerSilenceLimit {
+			ss.conn.end("the backend was silent for too long: send PING every second")
+			return
 		}
 		timer.Reset(max(left, silenceLimit/8))
 	}
@@ -350,7 +379,7 @@ func hexKey(key []byte) string { return hex.EncodeToString(key) }
 // onSessionWeight changes the session's share of new streams, and confirms it: all packets
 // after the reply were assigned by the new weight.
 func (c *conn) onSessionWeight() error {
-	weight, err := c.Command.Number("VALUE", 0, affinity.MaxWeight)
+	weight, healthy, err := parseShare(&c.Command)
 	switch {
 	case c.session == nil || c.session.backend == nil:
 		err = Refusef(ResultI2PError, "SESSION WEIGHT is for sessions with a BACKEND")
@@ -361,10 +390,10 @@ func (c *conn) onSessionWeight() error {
 		c.reply(KindSessionWeight, err)
 		return nil
 	}
-	c.session.backend.weight.Store(int32(weight))
+	c.session.backend.setShare(weight, healthy)
 	c.w.Append(func(b []byte) []byte {
 		b = AppendOption(AppendCommand(b, KindSessionWeight), "RESULT", string(ResultOK))
-		return append(AppendNumber(b, "VALUE", weight), '\n')
+		return appendShare(b, weight, healthy)
 	})
 	return nil
 }
@@ -377,7 +406,7 @@ func (c *conn) onSessionHeard() error {
 		return nil
 	}
 	for _, other := range c.s.live.Load().backends {
-		if other != c.session {
+		if other != c.session && other.local == nil {
 			other.conn.w.Append(func(b []byte) []byte { return appendHeard(b, remote) })
 		}
 	}
@@ -404,6 +433,17 @@ func appendBegan(b []byte, remote i2p.Hash, id uint32) []byte {
 	return append(AppendOption(b, "DESTINATION", remote.Base32()), '\n')
 }
 
-func appendWeight(b []byte, weight int) []byte {
-	return append(AppendNumber(AppendCommand(b, KindSessionWeight), "VALUE", weight), '\n')
+// appendShare ends a SESSION WEIGHT line.
+func appendShare(b []byte, weight int, healthy bool) []byte {
+	if b = AppendNumber(b, "VALUE", weight); !healthy {
+		b = AppendOption(b, "HEALTHY", "false")
+	}
+	return append(b, '\n')
+}
+
+func parseShare(cmd *Command) (weight int, healthy bool, err error) {
+	if weight, err = cmd.Number("VALUE", 0, affinity.MaxWeight); err == nil {
+		healthy, err = cmd.Bool("HEALTHY", true)
+	}
+	return weight, healthy, err
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/affinity"
 	"github.com/onelease/onelease/internal/coalesce"
+	"github.com/onelease/onelease/internal/lru"
 	"github.com/onelease/onelease/internal/rtt"
 )
 
@@ -68,6 +69,8 @@ type ClientConfig struct {
 	// OnHeard, if set, is called when another backend has heard a peer by this server for the
 	// first time.
 	OnHeard func(remote i2p.Hash)
+	// OnPeer, if set, takes the events of a PeerHost, and has packets name their Sender.
+	OnPeer func(PeerEvent)
 	// OnPacket is called for each received packet; Data is valid during the call.
 	OnPacket func(Packet)
 	// OnStatus is called with the status of a packet that had an ID: nil if the router handed
@@ -113,21 +116,23 @@ func (c ClientConfig) withDefaults() ClientConfig {
 // A PacketClient is a backend's session on one server. It does not reconnect: after Done
 // closes, dial again, here or elsewhere. Its methods may be called by many goroutines.
 type PacketClient struct {
-	cfg    ClientConfig
-	nc     net.Conn
-	r      *Reader
-	w      *coalesce.Writer
-	names  NameCache
-	dest   i2p.Destination
-	refuge bool
+	cfg     ClientConfig
+	nc      net.Conn
+	r       *Reader
+	w       *coalesce.Writer
+	names   NameCache
+	senders lru.Cache[string, i2p.Hash] // by b32; only readLoop uses it
+	dest    i2p.Destination
+	refuge  bool
 	// frontend, idKey and weight are set for a session with a Backend.
-	frontend string
-	idKey    []byte
-	weight   atomic.Int32
-	ctx      context.Context // ends with the reason in Err
-	cancel   context.CancelCauseFunc
-	read     chan struct{} // closed when readLoop has ended
-	closed   chan struct{} // closed when all is over
+	frontend  string
+	idKey     []byte
+	weight    atomic.Int32
+	unhealthy atomic.Bool
+	ctx       context.Context // ends with the reason in Err
+	cancel    context.CancelCauseFunc
+	read      chan struct{} // closed when readLoop has ended
+	closed    chan struct{} // closed when all is over
 
 	start    time.Time
 	lastRead atomic.Int64 // time since start of the last read
@@ -188,9 +193,16 @@ func (c *PacketClient) Frontend() string { return c.frontend }
 func (c *PacketClient) IDKey() []byte { return c.idKey }
 
 // SetWeight changes ClientConfig.Weight. Weight changes once the server has confirmed it.
-func (c *PacketClient) SetWeight(weight int) error {
-	return c.w.Append(func(b []byte) []byte { return appendWeight(b, weight) })
+func (c *PacketClient) SetWeight(weight int) error { return c.SetShare(weight, true) }
+
+// SetShare is SetWeight with the health of the backend's services. An unhealthy backend gets new streams
+// only while no healthy one does. Servers of the first release ignore the health.
+func (c *PacketClient) SetShare(weight int, healthy bool) error {
+	return c.w.Append(func(b []byte) []byte { return appendShare(AppendCommand(b, KindSessionWeight), weight, healthy) })
 }
+
+// Healthy returns the last health that the server has confirmed.
+func (c *PacketClient) Healthy() bool { return !c.unhealthy.Load() }
 
 // Weight returns the last weight that the server has confirmed: packets that OnPacket gets
 // later were assigned by it, or belong to older streams.
@@ -264,6 +276,9 @@ func (c *PacketClient) appendCreate(b []byte) []byte {
 	}
 	if c.cfg.OnLeaseSet != nil {
 		b = AppendOption(b, "SEND_LEASESETS", "true")
+	}
+	if c.cfg.OnPeer != nil {
+		b = AppendOption(b, "SEND_PEERS", "true")
 	}
 	b = appendBackendOptions(b, &c.cfg)
 	return append(b, '\n')
@@ -368,6 +383,8 @@ func (c *PacketClient) handle(cmd *Command) error {
 		return c.onWeight(cmd)
 	case KindSessionHeard:
 		return c.onHeard(cmd)
+	case KindSessionPeer:
+		return c.onPeer(cmd)
 	case KindSessionDrain:
 		if c.cfg.OnDrain != nil { // a server may send it unasked
 			return c.onSessionDrain(cmd)
@@ -391,6 +408,11 @@ func (c *PacketClient) onRawReceived(cmd *Command) error {
 	p := Packet{Protocol: ProtocolRaw}
 	if err := cmd.Ports(&p); err != nil {
 		return err
+	}
+	if c.cfg.OnPeer != nil {
+		if err := c.readSender(cmd, &p); err != nil {
+			return err
+		}
 	}
 	if p.Data, err = c.r.Payload(size); err != nil {
 		return err
@@ -438,11 +460,12 @@ func (c *PacketClient) onSessionLeaseSet(cmd *Command) error {
 
 // onWeight reads the server's confirmation.
 func (c *PacketClient) onWeight(cmd *Command) error {
-	weight, err := cmd.Number("VALUE", 0, affinity.MaxWeight)
+	weight, healthy, err := parseShare(cmd)
 	if err == nil {
 		err = replyError(cmd)
 	}
 	if err == nil {
+		c.unhealthy.Store(!healthy)
 		c.weight.Store(int32(weight))
 	}
 	return err

@@ -47,6 +47,7 @@ const (
 	KindStop
 	KindExit
 	KindHelp
+	KindSessionPeer
 	kindCount
 )
 
@@ -462,6 +463,8 @@ var datagramRows = map[Kind]Row{
 		Meaning: "A received raw datagram, whose bytes follow",
 		Options: concat([]Option{sizeOption}, receivedPorts, []Option{
 			{Key: "PROTOCOL", Value: protoNumber, Since: "3.2", By: ByBoth, Meaning: "as it was sent"},
+			{Key: "SENDER", Value: "b32", Since: SinceUs, By: ByFrontend, Meaning: "with `SEND_PEERS`: whose encrypted session it came by"},
+			{Key: "ANONYMOUS", Value: "1-4294967295", Since: SinceUs, By: ByFrontend, Meaning: "instead of `SENDER`: a number for a session without a Destination"},
 		}),
 	},
 	KindRawStatus: {
@@ -522,6 +525,7 @@ var attachOptions = []Option{
 	{Key: "SEND_STATUS", Value: yesOrNo, Since: SinceUs, By: ByFrontend, Meaning: "the session may ask for the status of messages"},
 	{Key: "SEND_DRAIN", Value: yesOrNo, Since: SinceUs, By: ByFrontend, Meaning: "the session gets `SESSION DRAIN`"},
 	{Key: "SEND_LEASESETS", Value: yesOrNo, Since: SinceUs, By: ByFrontend, Meaning: "the session gets `SESSION LEASESET`"},
+	{Key: "SEND_PEERS", Value: yesOrNo, Since: SinceUs, By: ByFrontend, Meaning: "at an owner: packets name their sender, and the session has `SESSION PEER`"},
 	{Key: "BACKEND", Value: "name", Since: SinceUs, By: ByFrontend, Meaning: "the name of the backend, one of several"},
 	{Key: "WEIGHT", Value: "0-65535", Since: SinceUs, By: ByFrontend, Meaning: "its share of new streams; default 1"},
 	{Key: "STANDBY", Value: yesOrNo, Since: SinceUs, By: ByFrontend, Meaning: "it gets new streams only while no other backend does"},
@@ -547,12 +551,24 @@ var extensionRows = map[Kind]Row{
 		Options: []Option{
 			{Key: "RESULT", Value: "result", Meaning: "in the answer"},
 			{Key: "VALUE", Value: "0-65535", Required: true, Meaning: "the share"},
+			{Key: "HEALTHY", Value: yesOrNo, Meaning: "if false, the backend gets new streams only while no healthy one does; default true"},
 			messageOption,
 		},
 	},
 	KindSessionHeard: {
 		Verb: "SESSION", Action: "HEARD", From: FromClient | FromServer, By: ByFrontend, Since: SinceUs,
 		Meaning: "This frontend has heard a peer: its backends tell each other", Options: []Option{heardOption},
+	},
+	KindSessionPeer: {
+		Verb: "SESSION", Action: "PEER", From: FromClient | FromServer, By: ByFrontend, Since: SinceUs,
+		Meaning: "An event between a backend's streams and the owner's encrypted sessions",
+		Options: []Option{
+			{Key: "EVENT", Value: "MOVED|REROUTE|DONE|IDENTIFY|STREAM", Required: true, Meaning: "its type"},
+			{Key: "DESTINATION", Value: "b32", Meaning: "the peer"},
+			{Key: "ID", Value: "1-4294967295", Meaning: "of a stream, or of an anonymous session"},
+			{Key: "AGE", Value: "milliseconds", Meaning: "since the path failed"},
+			{Key: "RECORD", Value: "base64", Meaning: "of an open stream"},
+		},
 	},
 	KindSessionBegan: {
 		Verb: "SESSION", Action: "BEGAN", From: FromClient, By: ByFrontend, Since: SinceUs,

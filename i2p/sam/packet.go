@@ -31,6 +31,13 @@ type Packet struct {
 	// Data is the payload, 1 to MaxPayload bytes. It belongs to the caller of the function that
 	// gets the Packet, and is valid during the call.
 	Data []byte
+
+	// Sender is the Destination whose encrypted session an incoming packet came by. Only a PeerHost knows
+	// it. If no Destination has claimed the session, Anonymous is its number for PeerIdentified.
+	Sender    i2p.Hash
+	Anonymous uint32
+	// Via passes unchanged from Server.Deliver to a Local.
+	Via any
 }
 
 // appendRawSend appends RAW SEND with a packet's data.

@@ -369,7 +369,7 @@ func (u *udpSocket) receive(b []byte) error {
 		return err
 	}
 	ss := u.s.find(id)
-	if ss == nil {
+	if ss == nil || ss.local != nil {
 		return errNoSession
 	}
 	return ss.sendDatagram(&u.cmd, to, data)

@@ -328,6 +328,7 @@ var handlers = [kindCount]func(*conn) error{
 	KindSessionWeight: (*conn).onSessionWeight,
 	KindSessionHeard:  (*conn).onSessionHeard,
 	KindSessionBegan:  (*conn).onSessionBegan,
+	KindSessionPeer:   (*conn).onSessionPeer,
 	KindRawSend:       (*conn).onRawSend,
 	KindNamingLookup:  (*conn).onNamingLookup,
 	KindDestGenerate:  (*conn).onDestGenerate,

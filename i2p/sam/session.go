@@ -107,6 +107,8 @@ const maxID = 128
 type session struct {
 	id   string
 	conn *conn
+	// local is set instead of conn for a Local.
+	local func(Packet)
 	// defaults has the ports and the protocol of packets that set none.
 	defaults Packet
 	// listenProtocol and listenPort choose the packets to deliver; 0 is all.
@@ -119,6 +121,8 @@ type session struct {
 	wantsDrain, drainSent bool
 	// wantsLeaseSets asks for SESSION LEASESET; see SetPublished.
 	wantsLeaseSets bool
+	// wantsPeers is SEND_PEERS; see PeerHost.
+	wantsPeers bool
 	// forward, if valid, is the UDP address to which packets go, after a line with the ports if
 	// header is set.
 	forward netip.AddrPort
@@ -138,9 +142,14 @@ func (ss *session) matches(p *Packet) bool {
 // deliver queues a packet for the backend, or drops and counts it.
 func (ss *session) deliver(p Packet) bool {
 	var err error
-	if ss.forward.IsValid() {
+	switch {
+	case ss.local != nil:
+		ss.local(p)
+	case ss.forward.IsValid():
 		err = ss.conn.s.forward(ss, p)
-	} else {
+	case ss.wantsPeers:
+		err = ss.conn.w.Append(func(b []byte) []byte { return appendReceivedFrom(b, p) })
+	default:
 		ports := ss.conn.Minor >= 2
 		err = ss.conn.w.Append(func(b []byte) []byte { return AppendRawReceived(b, p, ports) })
 	}
@@ -174,9 +183,19 @@ func newSession(c *conn, cmd *Command) (*session, error) {
 	if ss.wantsLeaseSets, err = cmd.Bool("SEND_LEASESETS", false); err != nil {
 		return nil, err
 	}
+	if ss.wantsPeers, err = cmd.Bool("SEND_PEERS", false); err != nil {
+		return nil, err
+	}
+	_, atOwner := c.s.cfg.Host.(PeerHost)
+	if ss.wantsPeers && !atOwner {
+		return nil, Refusef(ResultI2PError, "SEND_PEERS: a stock router does not name senders")
+	}
 	ss.header = cmd.Flag("HEADER", false)
 	if ss.backend, err = c.newBackend(cmd); err != nil {
 		return nil, err
+	}
+	if ss.backend != nil {
+		ss.backend.dedicated = atOwner && ss.listenPort != 0
 	}
 	ss.forward, err = c.forwardAddr(cmd)
 	return ss, err
@@ -316,7 +335,9 @@ func (s *Server) find(id []byte) *session {
 // become false. It does not wait.
 func (s *Server) CloseSessions(reason string) {
 	for _, ss := range s.live.Load().all() {
-		ss.conn.end(reason)
+		if ss.local == nil {
+			ss.conn.end(reason)
+		}
 	}
 }
 
@@ -371,7 +392,7 @@ func (s *Server) Sessions() []SessionInfo {
 		infos[i] = SessionInfo{
 			ID: ss.id, ListenProtocol: ss.listenProtocol, ListenPort: ss.listenPort,
 			Delivered: ss.delivered.Load(), Dropped: ss.dropped.Load(),
-			Sent: ss.sent.Load(), Refused: ss.refused.Load(), Backend: ss.backend.info(),
+			Sent: ss.sent.Load(), Refused: ss.refused.Load(), Backend: ss.backendInfo(live),
 		}
 	}
 	return infos

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/dispatch"
 )
 
 // errRemoteBackend says that a backend of a Cluster needs a certificate of its own.
@@ -20,6 +21,7 @@ var errRemoteBackend = fmt.Errorf("%w: one more backend in the Node of a Cluster
 // A worker is a backend that runs. kill closes its connections.
 type worker struct {
 	host   *backend.Host
+	port   *dispatch.Port // see sessions.newPort
 	ctx    context.Context
 	stop   context.CancelCauseFunc
 	served chan struct{} // closed when its service has ended
@@ -58,7 +60,7 @@ func (s *Site) startBackend(b Backend, returned func()) error {
 	if old != nil && old.isKilled() {
 		<-old.served
 	}
-	w := &worker{served: make(chan struct{}), conns: map[string]net.Conn{}}
+	w := &worker{port: s.sessions.newPort(b), served: make(chan struct{}), conns: map[string]net.Conn{}}
 	w.ctx, w.stop = context.WithCancelCause(context.Background())
 	var err error
 	if w.host, err = backend.NewHost(w.config(s.spec.Backend, b)); err != nil {
@@ -68,6 +70,15 @@ func (s *Site) startBackend(b Backend, returned func()) error {
 	defer s.mu.Unlock()
 	if s.workers[b.Name] != old || old != nil && !old.isKilled() {
 		return fmt.Errorf("%w: a backend of the name %q runs", ErrConfig, b.Name)
+	}
+	if w.port != nil && s.member == nil {
+		hub := s.sessions.hub.Load()
+		if hub == nil {
+			return fmt.Errorf("%w: on Onelease routers AddBackend requires a running Node with Config.Backends", ErrConfig)
+		}
+		if err := hub.Attach(w.port); err != nil {
+			return fmt.Errorf("%w: %w", ErrConfig, err)
+		}
 	}
 	s.workers[b.Name] = w
 	if s.host == nil {
@@ -92,7 +103,7 @@ func (s *Site) Host() *backend.Host { return s.host }
 func (w *worker) config(common backend.Config, b Backend) backend.Config {
 	cfg := common
 	cfg.Name, cfg.Weight, cfg.Standby = b.Name, b.Weight, b.Standby
-	cfg.Frontends = nil
+	cfg.Frontends, cfg.Owner = nil, w.port
 	for _, f := range common.Frontends {
 		dial, name := f.Dial, cmp.Or(f.Name, f.Addr)
 		f.Dial = func(ctx context.Context) (net.Conn, error) { return w.dial(ctx, name, dial) }
@@ -157,7 +168,9 @@ var errKilled = errors.New("the backend was killed")
 func (w *worker) kill() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.killed = true
+	if w.killed = true; w.port != nil {
+		w.port.Detach()
+	}
 	for _, conn := range w.conns {
 		conn.Close()
 	}

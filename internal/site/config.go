@@ -72,10 +72,21 @@ type Cluster struct {
 	Dir string
 	// Balancers are their addresses; those that the directories name if empty.
 	Balancers []string
-	// Standby says that this backend, above routers of Onelease, is to own the Destination only
-	// while no other can.
+	// Standby means that this backend gets new visitors, and on Onelease routers owns the Destination,
+	// only while no other can.
 	Standby bool
-	// Dial connects to them, and to Config.Frontends, in place of TCP.
+	// Weight is this backend's share of new visitors, 1 to 65535; 0 means 1. On Onelease routers it
+	// requires SAM.
+	Weight int
+	// SAM, on Onelease routers, has this backend serve together with all others that set it. It is the
+	// host:port at which they attach, by mutual TLS, while this one owns the Destination. If it is empty no
+	// port is opened, and the backend serves only as the owner.
+	SAM string
+	// Advertise is the host:port at which the others reach SAM, if that differs.
+	Advertise string
+	// Listen, if set, opens SAM instead of TCP.
+	Listen func(addr string) (net.Listener, error)
+	// Dial connects to balancers, frontends and the owner instead of TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 

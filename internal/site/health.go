@@ -31,9 +31,9 @@ const (
 
 // health is what the backend reports to the leader.
 func (c *candidate) health() *controlpb.Health {
-	h := &controlpb.Health{RoutersError: fleet.Text(c.routersErr()), Stopping: c.site.closing.Load()}
-	if healthy := c.site.spec.Healthy; healthy != nil {
-		h.ServiceError = fleet.Text(healthy())
+	h := &controlpb.Health{RoutersError: fleet.Text(c.routersErr()), ServiceError: fleet.Text(c.site.Host().Health()), Stopping: c.site.closing.Load()}
+	if c.sharing != nil {
+		h.Sam, h.Shares = c.sharing.address, c.shares()
 	}
 	return h
 }

@@ -1,6 +1,7 @@
 package site
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -60,8 +61,9 @@ func (s *Site) joinCluster() (err error) {
 	if err != nil {
 		return err
 	}
-	if config.Credentials = m.delegate; !s.spec.OwnRouters() {
-		s.spec.Backends[0].Name = m.info.Name // frontends compare it with the certificate
+	if config.Credentials, config.Failover = m.delegate, true; !s.spec.OwnRouters() || s.spec.Cluster.SAM != "" {
+		b := &s.spec.Backends[0] // frontends and the owner compare its name with the certificate
+		b.Name, b.Weight, b.Standby = m.info.Name, cmp.Or(b.Weight, s.spec.Cluster.Weight), b.Standby || s.spec.Cluster.Standby
 	}
 	s.upkeep.Go(func() { s.note("permission to sign", m.delegate.Run(s.upkeep.ctx)) })
 	return nil

@@ -8,6 +8,7 @@ import (
 	"github.com/onelease/onelease/backend/ownership"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/ratchet"
+	"github.com/onelease/onelease/internal/dispatch"
 	"github.com/onelease/onelease/internal/fleet"
 	"github.com/onelease/onelease/internal/leaseplan"
 	"github.com/onelease/onelease/internal/owner"
@@ -19,27 +20,49 @@ import (
 type candidate struct {
 	*sessions
 	client  *ownership.Client
+	sharing *sharing // nil without Cluster.SAM
 	running part
-	owning  *part // of the current ownership; only the client's callbacks use it
+	left    chan struct{} // closed by leave
+	owning  *part         // of the current ownership; only the client's callbacks use it
 
 	fallback atomic.Pointer[fleet.Fleet] // see planLocally
 	probed   atomic.Pointer[error]       // see keepProbing
 }
 
-func newCandidate(o *sessions) *candidate {
-	c, m := &candidate{sessions: o}, o.site.member
+func newCandidate(o *sessions) (_ *candidate, err error) {
+	c, m := &candidate{sessions: o, left: make(chan struct{})}, o.site.member
 	c.running.init()
 	c.probed.Store(&errNotProbed)
-	c.client = ownership.New(ownership.Config{
+	config := ownership.Config{
 		Name: m.info.Name, Balancers: m.Balancers, Dial: m.Dial, TLS: m.balancerTLS(), Standby: o.site.spec.Cluster.Standby,
 		Begin: c.takeOver, End: c.giveUp, Health: c.health, Logger: o.site.log,
-	})
-	return c
+	}
+	if cluster := o.site.spec.Cluster; cluster.SAM != "" {
+		if c.sharing, err = listenForBackends(cluster); err != nil {
+			return nil, err
+		}
+		c.sharing.port, config.Revoked = dispatch.NewPort(&o.drops), c.sharing.setRevocations
+		o.closers = append(o.closers, c.sharing)
+	}
+	c.client = ownership.New(config)
+	return c, nil
 }
 
 func (c *candidate) start() {
 	ctx := c.running.ctx
 	c.running.Go(func() { c.keepProbing(ctx) })
+	c.running.Go(func() {
+		select {
+		case <-c.left:
+			c.running.Go(func() { c.keepResigning(ctx) })
+			c.dropDeadStreams(ctx)
+		case <-ctx.Done():
+		}
+	})
+	if c.sharing != nil {
+		c.running.Go(func() { c.site.note("SAM listener", c.serveBackends(ctx)) })
+		c.running.Go(func() { c.followOwners(ctx) })
+	}
 	c.running.Go(func() {
 		if c.site.Host().WaitReady(ctx) == nil { // without a delegation it would refuse streams
 			c.client.Run(ctx)
@@ -53,6 +76,9 @@ func (c *candidate) takeOver(o ownership.Ownership) {
 	c.owning = owning
 	var own *owner.Owner
 	err := c.take(ratchet.Config{Key: o.Key, Store: store, Owner: o.Number})
+	if err == nil && c.sharing != nil {
+		err = c.beginSharing(o)
+	}
 	if err == nil {
 		own, err = c.begin(owner.Config{Dial: c.site.member.dialSealed, Fence: o.Fence()})
 	}
@@ -135,15 +161,51 @@ const (
 	idlePoll      = 20 * time.Millisecond
 )
 
-// HandOver has another backend take over, if possible while no stream is open.
+// leave sends new visitors and the ownership elsewhere.
+func (c *candidate) leave() {
+	if host := c.site.Host(); c.sharing != nil {
+		_ = host.SetWeight(0) // it has a name
+		for deadline := time.Now().Add(resignTimeout); c.sharing.port.Weight() != 0 && time.Now().Before(deadline); {
+			time.Sleep(idlePoll)
+		}
+	}
+	c.site.HandOver()
+	close(c.left)
+}
+
+// keepResigning repeats the resignation of a stopping owner, which a new leader does not know of.
+func (c *candidate) keepResigning(ctx context.Context) {
+	for retry.Sleep(ctx, resignTimeout) {
+		c.resign(ctx)
+	}
+}
+
+func (c *candidate) resign(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, resignTimeout)
+	defer cancel()
+	c.client.Resign(ctx)
+}
+
+// dropDeadStreams keeps a stopping backend from waiting for streams that another owner has reset.
+func (c *candidate) dropDeadStreams(ctx context.Context) {
+	for connected := time.Now(); retry.Sleep(ctx, ownerPoll); {
+		if own, _ := c.current(); own != nil || c.sharing != nil && c.sharing.port.Attached() {
+			connected = time.Now()
+		} else if c.sharing == nil || time.Since(connected) > 3*orphanTimeout {
+			if n := c.site.Host().ResetStreams(); n > 0 {
+				c.site.log.Warn("streams were cut: they outlive a hand-over only between backends with --sam", "streams", n)
+			}
+		}
+	}
+}
+
+// HandOver has another backend take over. If that cuts streams, it first waits for a moment without any.
 func (s *Site) HandOver() {
 	if s.sessions == nil || s.sessions.cluster == nil || !s.sessions.cluster.client.Status().Owns {
 		return
 	}
-	for deadline := time.Now().Add(idleTimeout); !s.Host().Idle() && time.Now().Before(deadline); {
+	for deadline := time.Now().Add(idleTimeout); !s.Host().Idle() && !s.sessions.cluster.streamsSurvive() && time.Now().Before(deadline); {
 		time.Sleep(idlePoll)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), resignTimeout)
-	defer cancel()
-	s.sessions.cluster.client.Resign(ctx)
+	s.sessions.cluster.resign(context.Background())
 }

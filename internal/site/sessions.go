@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
@@ -16,6 +17,7 @@ import (
 	"github.com/onelease/onelease/i2p/ratchet"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/link"
+	"github.com/onelease/onelease/internal/dispatch"
 	"github.com/onelease/onelease/internal/driver"
 	"github.com/onelease/onelease/internal/fleet"
 	"github.com/onelease/onelease/internal/owner"
@@ -29,7 +31,9 @@ type sessions struct {
 	endpoint *endpoint.Endpoint
 	routers  map[string]*driver.Config // those whose frontends the owner runs
 	closers  []io.Closer
-	cluster  *candidate // nil without a Cluster
+	cluster  *candidate                   // nil without a Cluster
+	hub      atomic.Pointer[dispatch.Hub] // nil unless this is the owner, and backends have names
+	drops    dispatch.Drops
 
 	mu        sync.Mutex
 	owner     *owner.Owner // nil while another backend is the owner
@@ -43,9 +47,13 @@ func (s *Site) openSessions() error {
 	o := &sessions{site: s, routers: map[string]*driver.Config{}, published: !s.spec.Unpublished}
 	o.endpoint = endpoint.New(endpoint.Config{Log: s.log, NoPathSelection: s.spec.Visitors.NoPathSelection})
 	s.sessions, s.spec.Backend.Endpoint = o, o.endpoint
+	var err error
 	if s.member != nil {
-		o.cluster = newCandidate(o)
-	} else if err := o.resume(); err != nil {
+		o.cluster, err = newCandidate(o)
+	} else if err = o.resume(); err == nil && s.spec.Backends[0].Name != "" {
+		err = o.shareLocally()
+	}
+	if err != nil {
 		return err
 	}
 	for _, r := range s.spec.Routers {
@@ -54,6 +62,35 @@ func (s *Site) openSessions() error {
 		}
 	}
 	return nil
+}
+
+// shareLocally starts the Hub for several backends in this process.
+func (o *sessions) shareLocally() error {
+	keys := o.site.spec.Keys
+	key, err := keys.StreamIDKey()
+	if err != nil {
+		return err
+	}
+	hub, err := o.startHub(dispatch.Config{Destination: keys.Destination, IDKey: key})
+	o.hub.Store(hub)
+	return err
+}
+
+func (o *sessions) startHub(config dispatch.Config) (*dispatch.Hub, error) {
+	config.Endpoint, config.Drops, config.Log = o.endpoint, &o.drops, o.site.log
+	return dispatch.NewHub(config)
+}
+
+// newPort returns the backend.Config.Owner of a backend, which is nil unless it is one of several on
+// Onelease routers.
+func (o *sessions) newPort(b Backend) *dispatch.Port {
+	switch {
+	case o == nil || b.Name == "":
+		return nil
+	case o.cluster != nil:
+		return o.cluster.sharing.port
+	}
+	return dispatch.NewPort(&o.drops)
 }
 
 // resume gives the Endpoint the sessions in Spec.Dir, so that visitors do not notice a restart.
@@ -165,6 +202,9 @@ func (o *sessions) begin(config owner.Config) (*owner.Owner, error) {
 
 // end undoes begin.
 func (o *sessions) end() {
+	if hub := o.hub.Swap(nil); hub != nil {
+		hub.Close()
+	}
 	o.mu.Lock()
 	own := o.owner
 	o.owner = nil

@@ -48,8 +48,6 @@ type Spec struct {
 	Backends []Backend
 	Backend  backend.Config
 	Visitors Visitors
-	// Healthy, if set, returns why the service cannot serve visitors. It must not block.
-	Healthy  func() error
 	Patience time.Duration
 	Logger   *slog.Logger
 
@@ -221,7 +219,7 @@ func (s *Site) Stop(cause error) error {
 
 // Leave begins a stop: the backend hands the Destination over, and never becomes its owner again.
 func (s *Site) Leave() {
-	if !s.closing.Swap(true) {
-		s.HandOver()
+	if !s.closing.Swap(true) && s.sessions != nil && s.sessions.cluster != nil && s.host != nil {
+		s.sessions.cluster.leave()
 	}
 }

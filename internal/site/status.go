@@ -52,6 +52,10 @@ type OwnStatus struct {
 	Unreachable error
 	// Unfit is why a Node that stands by could not take over, or nil.
 	Unfit error
+	// Shares means that the Node has Cluster.SAM, and so serves visitors also while it StandsBy. Detached
+	// is why it is not attached to the owner, or nil.
+	Shares   bool
+	Detached error
 	// Drops counts dropped messages by reason: see endpoint.Endpoint.Drops.
 	Drops map[string]uint64
 	// Usage reports sessions, refusals and bottlenecks.
@@ -145,12 +149,14 @@ func (s *Site) OwnRouters() *OwnStatus {
 
 func (o *sessions) status() *OwnStatus {
 	leader, s := o.site.Leader(), &OwnStatus{Drops: o.endpoint.Drops(), Usage: o.endpoint.Usage()}
+	o.drops.AddTo(s.Drops)
 	own, published := o.current()
 	if c := o.cluster; c != nil {
 		known := c.client.Status()
 		if s.Owner, s.Copies, s.StandsBy = known.Owner, known.Copies, own == nil; s.StandsBy {
-			s.Unfit = cmp.Or(known.Err, c.routersErr())
+			s.Unfit = cmp.Or(known.Err, c.routersErr(), o.site.host.Health())
 		}
+		s.Shares, s.Detached = c.sharing != nil, c.detached()
 	}
 	if own == nil {
 		for _, r := range o.site.spec.Routers {
@@ -243,7 +249,7 @@ func (s *Site) ready() bool {
 	case own == nil:
 		return s.Leader().GetNetDb().GetFoundMs() > 0
 	case own.StandsBy:
-		return own.Owner != "" && own.Owner != s.member.info.Name && own.Unfit == nil
+		return own.Owner != "" && own.Owner != s.member.info.Name && own.Unfit == nil && !s.sessions.cluster.attaching()
 	default:
 		return own.Unreachable == nil && !own.LeaseSet.Published.IsZero()
 	}

@@ -33,6 +33,7 @@ type Service struct {
 	RejectInproxy   bool             `toml:"reject-inproxy" comment:"refuse requests through a proxy from the web"`
 	MaxBody         backend.Size     `toml:"max-body" comment:"limit of a request's body, such as an upload"`
 	ResponseTimeout backend.Duration `toml:"response-timeout" comment:"how long an HTTP target may take to begin its response"`
+	CheckInterval   backend.Duration `toml:"check-interval" comment:"how often it checks that the target accepts connections; 0s is 2s on one of several backends, else 1m for HTTP and 10m for tcp"`
 }
 
 // SetDefaults implements backend.Settings.
@@ -64,6 +65,9 @@ func (s *Service) check() error {
 		return fmt.Errorf("setting spoof-host: %q is no host name: write it as example.i2p or localhost:8080", s.SpoofHost)
 	case s.MaxBody < 0:
 		return errors.New("setting max-body is negative: leave it out to get the default")
+	}
+	if err := s.CheckInterval.Check(); err != nil {
+		return fmt.Errorf("setting check-interval: %w", err)
 	}
 	if err := s.ResponseTimeout.Check(); err != nil {
 		return fmt.Errorf("setting response-timeout: %w", err)

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -95,6 +96,8 @@ const (
 	lookAtHTTP   = time.Minute
 	lookAtTCP    = 10 * time.Minute
 	lookWhenGone = 5 * time.Second
+	// failoverInterval is the interval and the timeout where another backend can take the visitors.
+	failoverInterval = 2 * time.Second
 )
 
 // watch reports whether the target takes connections, at once and while it runs, until
@@ -103,19 +106,24 @@ func (p *proxy) watch(ctx context.Context, node backend.Node) {
 	if !backend.ReportHealth(node, nil) {
 		return // nobody wants to know
 	}
+	interval, timeout := lookAtHTTP, dialTimeout
+	if backend.HasFailover(node) {
+		interval, timeout = failoverInterval, failoverInterval
+	} else if !p.target.http {
+		interval = lookAtTCP
+	}
 	for {
-		wait := lookAtHTTP
-		if !p.target.http {
-			wait = lookAtTCP
-		}
-		conn, err := p.target.dial(ctx)
+		wait := cmp.Or(time.Duration(p.CheckInterval), interval)
+		limited, cancel := context.WithTimeout(ctx, timeout)
+		conn, err := p.target.dial(limited)
+		cancel()
 		switch {
 		case ctx.Err() != nil:
 			return
 		case err != nil:
 			p.health.fails(err)
 			err = fmt.Errorf("the target %s takes no connections, visitors are told that the site is not running: start it, or set target to where it is: %w", p.Target, err)
-			wait = lookWhenGone
+			wait = min(wait, lookWhenGone)
 		default:
 			conn.Close()
 			p.health.works()

@@ -12,6 +12,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,6 +26,7 @@ import (
 	"github.com/onelease/onelease/internal/nodedir"
 	"github.com/onelease/onelease/internal/pki"
 	"github.com/onelease/onelease/internal/site"
+	"github.com/onelease/onelease/internal/strict"
 	"github.com/onelease/onelease/internal/userfile"
 )
 
@@ -162,6 +164,21 @@ func (d *Daemon) describe() error {
 	return nil
 }
 
+func (c *Config) checkSAM() error {
+	switch {
+	case c.SAM == "" && c.Advertise != "":
+		return strict.At(errors.New("--advertise without --sam: give the address to listen on too"), "advertise")
+	case c.SAM == "":
+		return nil
+	case len(c.Frontends) > 0:
+		return strict.At(errors.New("--sam with --frontend: on stock routers all backends attach to the frontends; leave it out"), "sam")
+	}
+	if err := site.CheckAdvertised(cmp.Or(c.Advertise, c.SAM)); err != nil {
+		return strict.At(fmt.Errorf("%w: give this machine's host:port with --sam or --advertise", err), "sam")
+	}
+	return nil
+}
+
 // identify reads the Destination's keys, or the backend's directory.
 func (d *Daemon) identify() (err error) {
 	c := d.cfg
@@ -183,7 +200,7 @@ func (d *Daemon) identify() (err error) {
 	if err != nil {
 		return fmt.Errorf("%s: %w", c.Dir, err)
 	}
-	d.name, d.b32, d.spec.Cluster = info.Name, dest.Base32(), &site.Cluster{Dir: c.Dir, Balancers: c.Balancers, Standby: c.Standby}
+	d.name, d.b32, d.spec.Cluster = info.Name, dest.Base32(), &site.Cluster{Dir: c.Dir, Balancers: c.Balancers, Standby: c.Standby, Weight: c.Weight, SAM: c.SAM, Advertise: c.Advertise}
 	_, err = pki.NewReloader(c.Dir)
 	return err
 }

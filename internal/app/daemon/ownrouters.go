@@ -16,8 +16,8 @@ func (c *Config) checkOwnRouters() error {
 		return strict.At(errors.New("frontends, which are of stock routers, and routers of Onelease: a LeaseSet lists one kind only; choose one"), "own-router")
 	case c.Dir == "":
 		return strict.At(errors.New("--router with --keys: a backend above routers of Onelease is one of a cluster, and has a --dir that onelease cluster join has made; without a cluster use onelease up"), "own-router")
-	case c.Weight != 0:
-		return strict.At(errors.New("--weight with --router: of the backends above routers of Onelease one serves all visitors; --standby has others go first"), "weight")
+	case c.Weight != 0 && c.SAM == "":
+		return strict.At(errors.New("--weight without --sam: on Onelease routers one backend then serves all visitors; give each backend a --sam"), "weight")
 	}
 	return routers.CheckOwn(c.OwnRouters)
 }

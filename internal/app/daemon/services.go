@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/backend"
@@ -75,6 +76,9 @@ func (set *Set) Serve(ctx context.Context, node backend.Node) error {
 	for _, u := range set.units {
 		all = append(all, backend.ServiceFunc(func(ctx context.Context, node backend.Node) error { return set.serve(ctx, node, u) }))
 	}
+	watching, stop := context.WithCancel(ctx)
+	defer stop()
+	go set.reportHealth(watching, node)
 	return backend.Services(all...).Serve(ctx, node)
 }
 
@@ -86,6 +90,7 @@ func (set *Set) serve(ctx context.Context, node backend.Node, u *unit) error {
 	err := u.serve.Serve(ctx, node)
 	set.log.Info("service has ended", "service", u.Name)
 	if err == nil {
+		u.finished.Store(true)
 		return nil
 	}
 	err = fmt.Errorf("%s: %w", u.Name, err)
@@ -96,19 +101,6 @@ func (set *Set) serve(ctx context.Context, node backend.Node, u *unit) error {
 		set.late = errors.Join(set.late, err)
 	}
 	return err
-}
-
-// A healthNode is the Node of a built-in service, and takes its reports of health.
-type healthNode struct {
-	backend.Node
-	unit *unit
-}
-
-// ReportHealth is for backend.ReportHealth.
-func (n healthNode) ReportHealth(err error) {
-	n.unit.mu.Lock()
-	defer n.unit.mu.Unlock()
-	n.unit.trouble = err
 }
 
 // Late returns the errors of services that could not end as they should when a backend.Ending
@@ -149,10 +141,11 @@ var errBuiltin = errors.New("it is built in: restart the process to change it")
 
 // A unit is one service of the daemon.
 type unit struct {
-	Service                  // mu guards its Settings and SettingsFile
-	catalog *catalog.Catalog // nil if it is not from one
-	serve   backend.Service
-	plugin  *plugin.Supervisor // nil if it is built in
+	Service                   // mu guards its Settings and SettingsFile
+	catalog  *catalog.Catalog // nil if it is not from one
+	serve    backend.Service
+	plugin   *plugin.Supervisor // nil if it is built in
+	finished atomic.Bool        // it has done its work
 
 	mu sync.Mutex
 	// ran is the fingerprint of the running program and settings.

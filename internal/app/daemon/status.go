@@ -87,7 +87,7 @@ type ServiceStatus struct {
 	Waiting    int     `json:"waiting"`
 	Unaccepted uint64  `json:"unaccepted"`
 	Traffic    Traffic `json:"traffic"` // of all processes
-	// Error is the problem that a built-in service reports, empty if it is well.
+	// Error is the problem that the service reports, empty if it is well.
 	Error string `json:"error"`
 }
 
@@ -181,6 +181,9 @@ func (u *unit) status() ServiceStatus {
 	}
 	for _, i := range stats.Instances {
 		s.Instances = append(s.Instances, statusOfInstance(i))
+		if i.State == plugin.Running {
+			s.Error = i.Problem
+		}
 	}
 	return s
 }
@@ -277,6 +280,8 @@ func checkService(s *admin.Snapshot, service ServiceStatus) {
 	well := running > 0
 	if service.Kind == "builtin" {
 		well, good, bad = service.Error == "", "built in", service.Error
+	} else if service.Error != "" {
+		well, bad = false, service.Error
 	}
 	s.Need("service "+service.Name, well, good, bad)
 }

@@ -48,6 +48,8 @@ type Backend struct {
 	Standby bool   `json:"standby"`
 	Quiet   bool   `json:"quiet"` // it is silent, and gets nothing new unless all are
 	Begun   uint64 `json:"begun"` // streams that were given to it
+	// Unhealthy means that it reports a failed service.
+	Unhealthy bool `json:"unhealthy"`
 }
 
 // A Tunnel is one of the router's inbound tunnels.
@@ -84,7 +86,7 @@ func frontendStatus(s frontend.Status, guests *guest.Status) FrontendStatus {
 		v.Tunnels = append(v.Tunnels, Tunnel{Gateway: l.Gateway.String(), Tunnel: l.Tunnel, Ends: l.End.UTC()})
 	}
 	for _, b := range s.Named {
-		v.Named = append(v.Named, Backend(b))
+		v.Named = append(v.Named, Backend{Name: b.Name, Weight: b.Weight, Standby: b.Standby, Quiet: b.Quiet, Unhealthy: b.Unhealthy, Begun: b.Begun})
 	}
 	if guests != nil {
 		v.Guests = &guests.Guests

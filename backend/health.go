@@ -1,0 +1,83 @@
+package backend
+
+import "time"
+
+// ReportHealth reports the health of a Service: nil is healthy, and an error explains why it cannot serve
+// and what to do about that. New visitors then go to a healthy backend, if there is one; open streams
+// continue. "onelease up" and "onelease backend" show the error, and are not ready meanwhile.
+//
+// The last report to a Node counts, so Services that share one should repeat an error every few
+// seconds. ReportHealth returns false if node takes no reports. It is safe for concurrent use.
+func ReportHealth(node Node, err error) (heard bool) {
+	listens, ok := node.(interface{ ReportHealth(error) })
+	if ok {
+		listens.ReportHealth(err)
+	}
+	return ok
+}
+
+// HasFailover reports whether other backends may take node's visitors. A Service should then check its
+// health every few seconds.
+func HasFailover(node Node) bool {
+	n, ok := node.(interface{ HasFailover() bool })
+	return ok && n.HasFailover()
+}
+
+// A service that fails within relapseWindow of a recovery must then stay healthy for recoveryDelay
+// before it counts as healthy. Otherwise one that keeps crashing would move visitors back and forth.
+const (
+	relapseWindow = time.Minute
+	recoveryDelay = 15 * time.Second
+)
+
+// health is guarded by Host.mu.
+type health struct {
+	err       error
+	relapsed  bool
+	recovered time.Time
+	recovery  *time.Timer // nil unless one is being awaited
+}
+
+// HasFailover implements the function of that name.
+func (h *Host) HasFailover() bool { return h.cfg.Name != "" || h.cfg.Failover }
+
+// Health returns why visitors should go to other backends, or nil.
+func (h *Host) Health() error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.health.err
+}
+
+// ReportHealth implements the function of that name.
+func (h *Host) ReportHealth(err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	switch s := &h.health; {
+	case err != nil && s.err == nil:
+		s.err, s.relapsed = err, time.Since(s.recovered) < relapseWindow
+		h.updateShareLocked()
+	case err != nil:
+		if s.recovery != nil {
+			s.recovery.Stop()
+		}
+		s.err, s.recovery = err, nil
+	case s.err == nil || s.recovery != nil:
+	case !s.relapsed:
+		h.recoverLocked()
+	default:
+		var timer *time.Timer
+		timer = time.AfterFunc(recoveryDelay, func() {
+			h.mu.Lock()
+			defer h.mu.Unlock()
+			if s.recovery == timer {
+				h.recoverLocked()
+			}
+		})
+		s.recovery = timer
+	}
+}
+
+func (h *Host) recoverLocked() {
+	h.health = health{recovered: time.Now()}
+	h.updateShareLocked()
+}

@@ -1,0 +1,138 @@
+package backend
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/datagram"
+	"github.com/onelease/onelease/i2p/sam"
+	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/dispatch"
+	"github.com/onelease/onelease/internal/lru"
+)
+
+// viaOwner is the transport of one of several backends on Onelease routers. The Destination's owner is
+// this process or another, and may change while streams are open. The local Endpoint knows no peers while
+// it is another.
+type viaOwner struct {
+	ownRouters
+	port *dispatch.Port
+
+	mu    sync.Mutex
+	found lru.Cache[i2p.Hash, *datagram.Sender] // saves a lookup for each reply to a Datagram3
+}
+
+// A remoteSession is the via of a packet from a remote owner: its sam.Packet.Anonymous.
+type remoteSession uint32
+
+func newViaOwner(h *Host) *viaOwner {
+	o := &viaOwner{ownRouters: ownRouters{h, h.cfg.Endpoint}, port: h.cfg.Owner}
+	o.port.Bind(h.cfg.Name, h.cfg.Standby, o)
+	h.isUp()
+	return o
+}
+
+func (o *viaOwner) run(_, sending context.Context) {
+	<-sending.Done()
+	o.port.SetShare(0, true)
+	o.port.Detach()
+}
+
+func (o *viaOwner) waitUp(ctx context.Context) error { return o.port.Wait(ctx) }
+
+// Receive implements dispatch.User.
+func (o *viaOwner) Receive(p sam.Packet) {
+	if p.Via == nil {
+		p.Via = remoteSession(p.Anonymous)
+	}
+	o.receive(p.Via, p)
+}
+
+// Moved implements dispatch.User.
+func (o *viaOwner) Moved(peer i2p.Hash, lost time.Time) {
+	if stack := o.host.stack(); stack != nil {
+		stack.Nudge(peer, lost)
+	}
+}
+
+// EndOrphans implements dispatch.User.
+func (o *viaOwner) EndOrphans(records map[uint32][]byte) {
+	if stack := o.host.stack(); stack != nil {
+		stack.EndOrphans(records)
+	}
+}
+
+// SetIDKey implements dispatch.User.
+func (o *viaOwner) SetIDKey(key []byte) error { return o.host.adoptKey(key) }
+
+func (o *viaOwner) heardStream(from *streaming.Remote, via any) {
+	if session, remote := via.(remoteSession); !remote {
+		o.ownRouters.heardStream(from, via)
+	} else if session != 0 {
+		o.port.Notify(sam.PeerEvent{Type: sam.PeerIdentified, Peer: from.Hash, ID: uint32(session)})
+	}
+}
+
+func (o *viaOwner) sendStream(to *streaming.Remote, fromPort, toPort uint16, packet []byte) error {
+	return o.port.Send(sam.Packet{Peer: to.Destination, FromPort: fromPort, ToPort: toPort, Protocol: ProtocolStreaming, Data: packet}, to.Hash)
+}
+
+func (o *viaOwner) sendDatagram(p sam.Packet, to i2p.Hash) error { return o.port.Send(p, to) }
+
+func (o *viaOwner) reach(ctx context.Context, to *streaming.Remote) error {
+	if err := o.waitUp(ctx); err != nil {
+		return err
+	}
+	if _, _, err := o.port.Lookup(ctx, to.Hash.Base32()); errors.Is(err, sam.ResultKeyNotFound) || errors.Is(err, i2p.ErrUnsupported) {
+		return err
+	}
+	return nil // the SYN is repeated, also to the next owner
+}
+
+func (o *viaOwner) lookup(ctx context.Context, name string, _ bool) (i2p.Destination, i2p.Mapping, error) {
+	return o.port.Lookup(ctx, name)
+}
+
+func (o *viaOwner) sender(hash i2p.Hash, verified bool) *datagram.Sender {
+	if s := o.ownRouters.sender(hash, verified); s != nil || verified {
+		return s
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	s, _ := o.found.Get(hash)
+	return s
+}
+
+func (o *viaOwner) remember(s *datagram.Sender) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.found.Put(s.Hash, s)
+}
+
+func (o *viaOwner) setShare(weight int, healthy bool) { o.port.SetShare(weight, healthy) }
+
+func (o *viaOwner) hasWeight(weight int) bool { return o.port.Weight() == weight }
+
+func (o *viaOwner) stats(s *Stats) {
+	o.ownRouters.stats(s)
+	s.Weight = o.port.Weight()
+}
+
+// An ownerLink is the pathLink of a viaOwner.
+type ownerLink struct{ pathLink }
+
+func (l ownerLink) PathFailed(to *streaming.Remote) {
+	l.cfg.Owner.Notify(sam.PeerEvent{Type: sam.PeerReroute, Peer: to.Hash})
+}
+
+func (l ownerLink) PeerDone(to *streaming.Remote) {
+	l.cfg.Owner.Notify(sam.PeerEvent{Type: sam.PeerDone, Peer: to.Hash})
+}
+
+var (
+	_ transport     = (*viaOwner)(nil)
+	_ dispatch.User = (*viaOwner)(nil)
+)

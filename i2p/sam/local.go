@@ -1,0 +1,40 @@
+package sam
+
+import (
+	"crypto/rand"
+	"errors"
+
+	"github.com/onelease/onelease/internal/affinity"
+)
+
+// A Local is a named backend in the Server's process. It has no connection: Deliver calls it directly,
+// and it sends through the Host by itself.
+type Local struct {
+	server  *Server
+	session *session
+}
+
+// AttachLocal adds a backend with weight 0. receive must not block, nor keep the packet's data.
+func (s *Server) AttachLocal(name string, standby bool, receive func(Packet)) (*Local, error) {
+	if s.ids.Load() == nil {
+		return nil, errors.New("attach a local backend: call SetIDKey first")
+	}
+	ss := &session{id: rand.Text(), local: receive, backend: &backend{name: name, tag: affinity.Tag(name), standby: standby}}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.reserveNameLocked(ss); err != nil {
+		return nil, err
+	}
+	s.sessions[ss.id] = ss
+	s.refreshLiveLocked()
+	return &Local{s, ss}, nil
+}
+
+// ID returns the backend's SessionInfo.ID.
+func (l *Local) ID() string { return l.session.id }
+
+// SetShare is as PacketClient.SetShare, and takes effect immediately.
+func (l *Local) SetShare(weight int, healthy bool) { l.session.backend.setShare(weight, healthy) }
+
+// Close detaches the backend.
+func (l *Local) Close() { l.server.remove(l.session) }

@@ -1,0 +1,141 @@
+package sam
+
+import (
+	"encoding/base32"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/lru"
+)
+
+// A PeerHost is a Host that holds the encrypted sessions itself. It names the sender of each packet,
+// and exchanges PeerEvents with the sessions that have SEND_PEERS=true.
+type PeerHost interface {
+	// PeerEvent takes an event from a named backend's session. It must not block.
+	PeerEvent(session, backend string, e PeerEvent)
+}
+
+// A PeerEvent is a SESSION PEER line. Receivers ignore types that they do not know.
+type PeerEvent struct {
+	Type   PeerEventType
+	Peer   i2p.Hash
+	ID     uint32
+	Age    time.Duration
+	Record []byte
+}
+
+// A PeerEventType is the EVENT of a SESSION PEER line.
+type PeerEventType string
+
+// The server sends PeerMoved, and backends send the others.
+const (
+	PeerMoved      PeerEventType = "MOVED"    // the path to Peer failed Age ago: retransmit now
+	PeerReroute    PeerEventType = "REROUTE"  // the path to Peer loses too much
+	PeerDone       PeerEventType = "DONE"     // Peer need not answer the last packet
+	PeerIdentified PeerEventType = "IDENTIFY" // Peer has signed a packet of the anonymous session ID
+	PeerStream     PeerEventType = "STREAM"   // stream ID is open, or closed if there is no Record
+)
+
+// maxRecord bounds PeerEvent.Record, in bytes.
+const maxRecord = 2048
+
+var b32 = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
+
+func (e *PeerEvent) appendTo(b []byte) []byte {
+	b = AppendOption(AppendCommand(b, KindSessionPeer), "EVENT", string(e.Type))
+	if e.Peer != (i2p.Hash{}) {
+		b = AppendOption(b, "DESTINATION", e.Peer.Base32())
+	}
+	if e.ID != 0 {
+		b = AppendNumber(b, "ID", int(e.ID))
+	}
+	if e.Age > 0 {
+		b = AppendNumber(b, "AGE", int(min(e.Age.Milliseconds(), math.MaxInt32)))
+	}
+	if len(e.Record) > 0 {
+		b = i2p.Base64.AppendEncode(append(b, " RECORD="...), e.Record)
+	}
+	return append(b, '\n')
+}
+
+func parsePeerEvent(cmd *Command) (e PeerEvent, err error) {
+	id, err := cmd.Number("ID", 0, math.MaxUint32)
+	if err != nil {
+		return e, err
+	}
+	age, err := cmd.Number("AGE", 0, math.MaxInt32)
+	if err != nil {
+		return e, err
+	}
+	e = PeerEvent{Type: PeerEventType(cmd.Value("EVENT")), ID: uint32(id), Age: time.Duration(age) * time.Millisecond}
+	if e.Record, err = i2p.Base64.DecodeString(cmd.Value("RECORD")); err != nil || len(e.Record) > maxRecord {
+		return e, Refusef(ResultI2PError, "RECORD must be up to %d bytes in I2P base64", maxRecord)
+	}
+	if cmd.Has("DESTINATION") {
+		e.Peer, err = i2p.ParseBase32(cmd.Value("DESTINATION"))
+	}
+	return e, err
+}
+
+func (c *conn) onSessionPeer() error {
+	ss := c.session
+	if ss == nil || ss.backend == nil || !ss.wantsPeers {
+		return Refusef(ResultI2PError, "SESSION PEER is for sessions with a BACKEND and SEND_PEERS=true")
+	}
+	e, err := parsePeerEvent(&c.Command)
+	if err == nil {
+		c.s.cfg.Host.(PeerHost).PeerEvent(ss.id, ss.backend.name, e)
+	}
+	return err
+}
+
+// Notify sends an event to the named backends with SEND_PEERS. It does not block.
+func (s *Server) Notify(e PeerEvent) {
+	for _, ss := range s.live.Load().backends {
+		if ss.wantsPeers {
+			ss.conn.w.Append(e.appendTo)
+		}
+	}
+}
+
+// Notify sends an event to the server. It requires ClientConfig.OnPeer.
+func (c *PacketClient) Notify(e PeerEvent) error { return c.w.Append(e.appendTo) }
+
+func (c *PacketClient) onPeer(cmd *Command) error {
+	e, err := parsePeerEvent(cmd)
+	if err == nil && c.cfg.OnPeer != nil {
+		c.cfg.OnPeer(e)
+	}
+	return err
+}
+
+// appendReceivedFrom appends RAW RECEIVED with the packet's sender.
+func appendReceivedFrom(b []byte, p Packet) []byte {
+	b = appendPorts(AppendNumber(AppendCommand(b, KindRawReceived), "SIZE", len(p.Data)), p)
+	if p.Sender != (i2p.Hash{}) {
+		b = append(b32.AppendEncode(append(b, " SENDER="...), p.Sender[:]), ".b32.i2p"...)
+	} else {
+		b = AppendNumber(b, "ANONYMOUS", int(p.Anonymous))
+	}
+	return append(append(b, '\n'), p.Data...)
+}
+
+// readSender reads what appendReceivedFrom has added.
+func (c *PacketClient) readSender(cmd *Command, p *Packet) (err error) {
+	name, known := cmd.find("SENDER")
+	if !known {
+		session, err := cmd.Number("ANONYMOUS", 0, math.MaxUint32)
+		p.Anonymous = uint32(session)
+		return err
+	}
+	if p.Sender, known = lru.GetBytes(&c.senders, name); known {
+		return nil
+	}
+	if p.Sender, err = i2p.ParseBase32(string(name)); err != nil {
+		return fmt.Errorf("SENDER of a packet: %w: %w", ErrSyntax, err)
+	}
+	c.senders.Put(string(name), p.Sender)
+	return nil
+}

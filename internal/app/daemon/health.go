@@ -1,0 +1,54 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/retry"
+)
+
+const healthInterval = 200 * time.Millisecond
+
+// reportHealth keeps reporting the first failed service, since all of a visitor's streams go to one
+// backend.
+func (set *Set) reportHealth(ctx context.Context, node backend.Node) {
+	for retry.Sleep(ctx, healthInterval) {
+		backend.ReportHealth(node, set.health())
+	}
+}
+
+func (set *Set) health() error {
+	for _, u := range set.units {
+		if err := u.health(); err != nil && !u.finished.Load() {
+			return fmt.Errorf("service %s: %w", u.Name, err)
+		}
+	}
+	return nil
+}
+
+func (u *unit) health() error {
+	if u.plugin != nil {
+		return u.plugin.Health()
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.trouble
+}
+
+// A healthNode is the Node of a built-in service, and takes its reports of health.
+type healthNode struct {
+	backend.Node
+	unit *unit
+}
+
+// ReportHealth is for backend.ReportHealth.
+func (n healthNode) ReportHealth(err error) {
+	n.unit.mu.Lock()
+	defer n.unit.mu.Unlock()
+	n.unit.trouble = err
+}
+
+// HasFailover is for backend.HasFailover.
+func (n healthNode) HasFailover() bool { return backend.HasFailover(n.Node) }

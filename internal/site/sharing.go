@@ -1,0 +1,215 @@
+package site
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/onelease/onelease/backend/ownership"
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/i2p/sam"
+	"github.com/onelease/onelease/internal/accept"
+	"github.com/onelease/onelease/internal/dialer"
+	"github.com/onelease/onelease/internal/dispatch"
+	"github.com/onelease/onelease/internal/hostport"
+	"github.com/onelease/onelease/internal/pki"
+	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/revoke"
+)
+
+// sharing is what a candidate has with Cluster.SAM. As the owner it serves the other backends, and
+// otherwise it attaches to the owner.
+type sharing struct {
+	listener net.Listener
+	address  string // as announced
+	port     *dispatch.Port
+	revoked  revoke.List
+	informed atomic.Bool           // a leader has sent revoked
+	failure  atomic.Pointer[error] // of the last connection to an owner
+}
+
+const (
+	// orphanTimeout is how long backends have to attach to a new owner, or to attach again, before it
+	// resets their streams. Visitors of a dead backend wait that long.
+	orphanTimeout    = 5 * time.Second
+	handshakeTimeout = 10 * time.Second
+	// ownerPoll is how often a backend checks who the owner is, and maxRedialDelay bounds the pause
+	// between its attempts to attach.
+	ownerPoll      = 50 * time.Millisecond
+	maxRedialDelay = time.Second
+)
+
+// CheckAdvertised returns an error unless other machines could connect to the address.
+func CheckAdvertised(address string) error {
+	host, _, err := net.SplitHostPort(address)
+	if err == nil && (host == "" || net.ParseIP(host).IsUnspecified()) {
+		return fmt.Errorf("other backends cannot connect to %q", address)
+	}
+	return cmp.Or(hostport.Check(address), err)
+}
+
+func listenForBackends(c *Cluster) (s *sharing, err error) {
+	s = &sharing{address: cmp.Or(c.Advertise, c.SAM)}
+	s.failure.Store(&dispatch.ErrDetached)
+	if c.Listen != nil {
+		s.listener, err = c.Listen(c.SAM)
+	} else {
+		s.listener, err = net.Listen("tcp", c.SAM)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("listen for other backends: %w", err)
+	}
+	if host, port, _ := net.SplitHostPort(s.address); port == "0" {
+		_, port, _ = net.SplitHostPort(s.listener.Addr().String())
+		s.address = net.JoinHostPort(host, port)
+	}
+	return s, nil
+}
+
+// Close is for a Site that failed to start. Otherwise serveBackends has closed the listener.
+func (s *sharing) Close() error {
+	s.listener.Close()
+	return nil
+}
+
+func (s *sharing) setRevocations(r *controlpb.Revocations) {
+	s.revoked.Set(r.GetNodes())
+	s.informed.Store(true)
+}
+
+// beginSharing starts the Hub of a new owner.
+func (c *candidate) beginSharing(o ownership.Ownership) error {
+	key, err := o.Secret("stream IDs")
+	if err != nil {
+		return err
+	}
+	hub, err := c.startHub(dispatch.Config{Destination: c.site.Host().Destination(), IDKey: key[:], BackendName: backendName, OrphanTimeout: orphanTimeout})
+	if err != nil {
+		return err
+	}
+	defer c.hub.Store(hub) // afterwards, so that no other backend can take the name
+	return hub.Attach(c.sharing.port)
+}
+
+func backendName(conn net.Conn) (string, error) {
+	id, err := pki.IdentityOf(conn.(*tls.Conn).ConnectionState().PeerCertificates[0])
+	return id.Name, err
+}
+
+// serveBackends requires TLS even on the loopback, since the packets are decrypted.
+func (c *candidate) serveBackends(ctx context.Context) error {
+	ln, config := c.sharing.revoked.Guard(c.sharing.listener, pki.DemandTLS(c.site.member.Credentials, []pki.Role{pki.Backend}))
+	return accept.Each(ctx, accept.Patient(ln, c.site.log), "accept backends", func(ctx context.Context, raw net.Conn) {
+		defer raw.Close()
+		defer context.AfterFunc(ctx, func() { raw.Close() })()
+		conn := tls.Server(raw, config)
+		conn.SetDeadline(time.Now().Add(handshakeTimeout))
+		if err := conn.Handshake(); err != nil {
+			c.site.log.Debug("a backend's connection was refused", "error", err)
+		} else if hub := c.hub.Load(); hub != nil && c.sharing.informed.Load() {
+			conn.SetDeadline(time.Time{})
+			hub.ServeConn(conn)
+		} else if _, err := sam.NewReader(conn).Line(); err == nil {
+			conn.Write(sam.AppendReply(nil, sam.KindHelloReply, errors.New("this backend is not the owner: try the others")))
+		}
+	})
+}
+
+// followOwners keeps the backend attached to each other owner.
+func (c *candidate) followOwners(ctx context.Context) {
+	var connections sync.WaitGroup
+	defer connections.Wait()
+	for ctx.Err() == nil {
+		name := c.client.Status().Owner
+		current, cancel := context.WithCancel(ctx)
+		if name != "" && name != c.site.member.info.Name {
+			connections.Go(func() { c.stayAttached(current, name) })
+		}
+		for c.client.Status().Owner == name && retry.Sleep(ctx, ownerPoll) {
+		}
+		cancel()
+	}
+}
+
+func (c *candidate) stayAttached(ctx context.Context, owner string) {
+	m, address := c.site.member, ""
+	for delay := ownerPoll; ctx.Err() == nil; retry.Sleep(ctx, delay) {
+		began, err := time.Now(), errors.New("the leader knows no SAM address of it")
+		// A new leader may not know the owner yet.
+		if address = cmp.Or(c.addressOf(owner), address); address != "" {
+			err = c.sharing.port.Connect(ctx, func(ctx context.Context) (net.Conn, error) {
+				return dialer.Secure(ctx, address, m.Dial, pki.ClientTLS(m.Credentials, pki.Backend, owner))
+			})
+		}
+		if ctx.Err() != nil {
+			return
+		}
+		err = fmt.Errorf("attach to the owner, backend %s: %w", owner, err)
+		c.sharing.failure.Store(&err)
+		switch {
+		case time.Since(began) > maxRedialDelay:
+			c.site.log.Warn("lost the owner: trying again", "error", err)
+			delay = ownerPoll
+		case delay < maxRedialDelay:
+			if delay = min(2*delay, maxRedialDelay); delay == maxRedialDelay {
+				c.site.log.Warn("this backend gets no visitors: trying again", "error", err)
+			}
+		}
+	}
+}
+
+// addressOf returns where a backend serves the others, or "".
+func (c *candidate) addressOf(name string) string {
+	for _, b := range c.site.Leader().GetBackends() {
+		if b.GetName() == name {
+			return b.GetHealth().GetSam()
+		}
+	}
+	return ""
+}
+
+// detached returns OwnStatus.Detached.
+func (c *candidate) detached() error {
+	if c.sharing == nil || c.sharing.port.Attached() {
+		return nil
+	}
+	return *c.sharing.failure.Load()
+}
+
+// attaching reports whether the backend should be attached to the owner, and is not.
+func (c *candidate) attaching() bool {
+	return c.detached() != nil && (c.site.Leader() == nil || c.addressOf(c.client.Status().Owner) != "")
+}
+
+// streamsSurvive reports whether the next owner will let this backend finish its streams.
+func (c *candidate) streamsSurvive() bool {
+	for _, b := range c.site.Leader().GetBackends() {
+		if h := b.GetHealth(); b.GetName() != c.site.member.info.Name && h.GetSam() != "" && !h.GetStopping() {
+			return c.sharing != nil
+		}
+	}
+	return false
+}
+
+// shares describes the backends that are attached to this one.
+func (c *candidate) shares() (all []*controlpb.Share) {
+	hub := c.hub.Load()
+	if hub == nil {
+		return nil
+	}
+	for _, s := range hub.Sessions() {
+		if b := s.Backend; b != nil {
+			all = append(all, &controlpb.Share{
+				Name: b.Name, Weight: uint32(b.Weight), Standby: b.Standby, Healthy: !b.Unhealthy && !b.Quiet,
+				Serving: b.Weight > 0 && !b.Outranked, Partial: s.ListenProtocol != 0 || s.ListenPort != 0,
+			})
+		}
+	}
+	return all
+}

@@ -1,0 +1,334 @@
+package faults
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/affinity"
+	ct "github.com/onelease/onelease/internal/clustertest"
+	"github.com/onelease/onelease/internal/site"
+)
+
+const echoPort = 7
+
+// pageAndEcho serves its name as a page, and echoes streams until their visitors close them.
+func pageAndEcho(name string) backend.Service {
+	return backend.Services(ct.Page(name), backend.Listener(echoPort, func(_ context.Context, ln net.Listener) error {
+		var open sync.WaitGroup
+		defer open.Wait()
+		for {
+			conn, err := ln.Accept()
+			if err != nil {
+				return err
+			}
+			open.Go(func() {
+				defer conn.Close()
+				io.Copy(conn, conn)
+			})
+		}
+	}))
+}
+
+// addSharing starts a backend with a SAM address.
+func (w *world) addSharing(name string, weight int, standby bool) {
+	w.AddBackend(name, func(spec *site.Spec) {
+		c := spec.Cluster
+		c.SAM, c.Weight, c.Standby = name+":7670", weight, standby
+		c.Listen = func(string) (net.Listener, error) { return w.LAN.Listen(name), nil }
+		spec.Backends[0].Service = pageAndEcho(name)
+	})
+	w.ready(name)
+}
+
+// visitorOf returns a visitor that goes to the first of these backends while all have the same weight, to the
+// second without the first, and so on.
+func (w *world) visitorOf(names ...string) *onelease.Hosted {
+search:
+	for {
+		keys := ct.Must(i2p.GenerateKeys())
+		key := affinity.SenderKey(keys.Destination.Hash())
+		for i, next := range names[1:] {
+			if affinity.Score(key, affinity.Tag(names[i]), 1) <= affinity.Score(key, affinity.Tag(next), 1) {
+				continue search
+			}
+		}
+		return ct.Must(w.visitors.Open(w.t.Context(), onelease.Opening{Keys: keys, Options: i2p.Mapping{"inbound.quantity": "2"}}))
+	}
+}
+
+// awaitServing waits until the leader lists exactly these backends as serving.
+func (w *world) awaitServing(want string, limit time.Duration) {
+	w.t.Helper()
+	took := ct.Await(w.t, want+" to serve", func() bool {
+		var names []string
+		for _, b := range w.Status().GetBackends() {
+			if b.GetServing() {
+				names = append(names, b.GetName())
+			}
+		}
+		return strings.Join(names, " ") == want
+	})
+	if took > limit {
+		w.t.Errorf("%q serve after %v, want at most %v", want, took, limit)
+	}
+}
+
+func (w *world) openEcho(v *onelease.Hosted) net.Conn {
+	w.t.Helper()
+	conn := ct.Must(v.Host().DialPorts(w.t.Context(), w.Keys.Destination.Base32(), 0, echoPort))
+	w.t.Cleanup(func() { backend.Reset(conn) })
+	w.echo(conn, 10*time.Second)
+	time.Sleep(time.Second) // until its record is copied
+	return conn
+}
+
+func (w *world) echo(conn net.Conn, limit time.Duration) {
+	w.t.Helper()
+	start, want := time.Now(), strings.Repeat(time.Now().String(), 100)
+	conn.SetDeadline(start.Add(limit))
+	io.WriteString(conn, want)
+	got := make([]byte, len(want))
+	if _, err := io.ReadFull(conn, got); err != nil || string(got) != want {
+		w.t.Fatalf("no echo within %v: %v", limit, err)
+	}
+	w.t.Logf("echo after %v", time.Since(start))
+}
+
+func (w *world) expectReset(conn net.Conn, limit time.Duration) {
+	w.t.Helper()
+	conn.SetDeadline(time.Now().Add(limit))
+	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, streaming.ErrReset) {
+		w.t.Errorf("the stream of a lost backend: %v, want a reset within %v", err, limit)
+	}
+}
+
+func runSharing(t *testing.T, test func(*testing.T, *world)) {
+	run(t, 1, 2, 0, func(t *testing.T, w *world) {
+		for _, name := range []string{"w1", "w2", "w3"} {
+			w.addSharing(name, 1, false)
+		}
+		w.awaitServing("w1 w2 w3", 2*time.Second)
+		test(t, w)
+	})
+}
+
+// Only the streams of a lost backend break, whether it is the owner or not, and their visitors get a reset.
+func TestStreamsOutliveOwner(t *testing.T) {
+	for name, lose := range map[string]func(*world, string){"killed": (*world).Kill, "hung": func(w *world, name string) { w.LAN.Hang(name) }} {
+		t.Run(name, func(t *testing.T) {
+			runSharing(t, func(t *testing.T, w *world) {
+				v := w.visitorOf("w1", "w3", "w2")
+				one, two, three := w.openEcho(v), w.openEcho(w.visitorOf("w2", "w1", "w3")), w.openEcho(w.visitorOf("w3", "w1", "w2"))
+				lose(w, "w1")
+				w.echo(three, 20*time.Second)
+				w.echo(two, 10*time.Second)
+				w.expectReset(one, 10*time.Second)
+				w.expect(v, "w3", 10*time.Second)
+				time.Sleep(10 * time.Second)
+				w.echo(three, 5*time.Second)
+
+				lose(w, "w3")
+				w.awaitServing("w2", 5*time.Second)
+				w.expect(v, "w2", 10*time.Second)
+				w.expectReset(three, 25*time.Second)
+				w.echo(two, 5*time.Second)
+			})
+		})
+	}
+}
+
+func TestStoppingOwnerFinishesStreams(t *testing.T) {
+	runSharing(t, func(t *testing.T, w *world) {
+		v := w.visitorOf("w1", "w3", "w2")
+		conn, owner, stopped := w.openEcho(v), w.Backends["w1"], make(chan error, 1)
+		go func() { stopped <- owner.Close() }()
+		w.awaitOwner("w2", time.Second)
+		w.echo(conn, 10*time.Second)
+		w.awaitServing("w2 w3", 3*time.Second)
+		w.expect(v, "w3", 10*time.Second)
+		time.Sleep(20 * time.Second)
+		w.echo(conn, 5*time.Second)
+		conn.Close()
+		if start, err := time.Now(), <-stopped; err != nil || time.Since(start) > 3*time.Second {
+			t.Errorf("it stopped %v after its last stream: %v", time.Since(start), err)
+		}
+	})
+}
+
+// Without a SAM address the hand-over cuts the streams, so there is nothing to wait for.
+func TestStoppingOwnerDoesNotLinger(t *testing.T) {
+	run(t, 1, 1, 0, func(t *testing.T, w *world) {
+		for _, name := range []string{"w1", "w2"} {
+			w.AddBackend(name, func(spec *site.Spec) { spec.Backends[0].Service, spec.Patience = pageAndEcho(name), 5*time.Minute })
+			w.ready(name)
+		}
+		conn := w.openEcho(w.visitor())
+		if start, err := time.Now(), w.Backends["w1"].Close(); err != nil || time.Since(start) > 8*time.Second {
+			t.Errorf("it stopped after %v: %v", time.Since(start), err)
+		}
+		w.expectReset(conn, 10*time.Second)
+	})
+}
+
+func TestRemovedBackendIsCutOff(t *testing.T) {
+	runSharing(t, func(t *testing.T, w *world) {
+		v := w.visitorOf("w3", "w2", "w1")
+		w.expect(v, "w3", 10*time.Second)
+		ct.Check(w.change(clusterpb.ChangeRequest_KIND_REMOVE_BACKEND, "w3"))
+		w.awaitServing("w1 w2", 2*time.Second)
+		time.Sleep(10 * time.Second)
+		if w.expect(v, "w2", 10*time.Second); w.Backends["w3"].OwnRouters().Detached == nil {
+			t.Error("the removed backend is attached")
+		}
+	})
+}
+
+var errServiceDown = errors.New("the database is down")
+
+// Visitors go to healthy backends, then to standbys. The ownership stays, and the status is true.
+func TestSharesFollowHealth(t *testing.T) {
+	run(t, 1, 1, 0, func(t *testing.T, w *world) {
+		w.addSharing("w1", 1, false)
+		w.addSharing("w2", 1, false)
+		w.addSharing("w3", 1, true)
+		v := w.visitorOf("w3", "w1", "w2")
+		for _, step := range []struct {
+			backend       string
+			health        error
+			serving, page string
+			reachable     bool
+		}{
+			{"w1", nil, "w1 w2", "w1", true},
+			{"w1", errServiceDown, "w2", "w2", true},
+			{"w2", errServiceDown, "w3", "w3", true},
+			{"w3", errServiceDown, "w1 w2", "w1", false},
+			{"w2", nil, "w2", "w2", true},
+		} {
+			w.Backends[step.backend].Host().ReportHealth(step.health)
+			w.awaitServing(step.serving, 2*time.Second)
+			w.expect(v, step.page, 10*time.Second)
+			time.Sleep(6 * time.Second)
+			if s := w.Status(); (s.GetUnreachable() == "") != step.reachable || w.owners() != 1 {
+				t.Errorf("%+v: %d owners so far, unreachable: %q", step, w.owners(), s.GetUnreachable())
+			}
+		}
+	})
+}
+
+// Without SAM addresses the ownership follows the health of the services.
+func TestOwnerWithoutService(t *testing.T) {
+	run(t, 1, 1, 2, func(t *testing.T, w *world) {
+		v, one, two := w.visitor(), w.Backends["w1"], w.Backends["w2"]
+		one.Host().ReportHealth(errServiceDown)
+		w.awaitOwner("w2", 6*time.Second)
+		if w.expect(v, "w2", 20*time.Second); one.OwnRouters().Unfit == nil {
+			t.Error("a standby without its service is ready")
+		}
+		two.Host().ReportHealth(errServiceDown)
+		time.Sleep(20 * time.Second)
+		if s := w.Status(); w.owners() != 2 || !strings.Contains(s.GetUnreachable(), errServiceDown.Error()) {
+			t.Errorf("%d owners so far, unreachable: %q", w.owners(), s.GetUnreachable())
+		}
+	})
+}
+
+// Each visitor of ten backends gets the one that the weights select. TestWeights in package backend
+// checks the proportions with many more.
+func TestTenBackends(t *testing.T) {
+	run(t, 1, 1, 0, func(t *testing.T, w *world) {
+		weights, listed := map[string]int{}, map[string]int{}
+		for i := range 10 {
+			weights[fmt.Sprint("w", i)] = i + 1
+			w.addSharing(fmt.Sprint("w", i), i+1, false)
+		}
+		w.awaitServing("w0 w1 w2 w3 w4 w5 w6 w7 w8 w9", 2*time.Second)
+		for _, b := range w.Status().GetBackends() {
+			listed[b.GetName()] = int(b.GetWeight())
+		}
+		if !maps.Equal(listed, weights) {
+			t.Errorf("the leader lists the weights %v", listed)
+		}
+		for len(listed) > 0 {
+			keys, best := ct.Must(i2p.GenerateKeys()), "w0"
+			key := affinity.SenderKey(keys.Destination.Hash())
+			for name, weight := range weights {
+				if affinity.Score(key, affinity.Tag(name), weight) > affinity.Score(key, affinity.Tag(best), weights[best]) {
+					best = name
+				}
+			}
+			if listed[best] != 0 {
+				delete(listed, best)
+				w.expect(ct.Must(w.visitors.Open(t.Context(), onelease.Opening{Keys: keys, Options: i2p.Mapping{"inbound.quantity": "2"}})), best, 20*time.Second)
+			}
+		}
+	})
+}
+
+// A download from a remote backend takes turns with one from the owner, at a router that limits both.
+func TestBackendsShareBandwidth(t *testing.T) {
+	run(t, 1, 0, 0, func(t *testing.T, w *world) {
+		w.addFrontend("f1")
+		for _, name := range []string{"w1", "w2"} {
+			w.addSharing(name, 1, false)
+			ln := ct.Must(w.Backends[name].Host().Listen(9))
+			go func() {
+				for conn, err := ln.Accept(); err == nil; {
+					_, err = conn.Write(make([]byte, 1<<16))
+				}
+			}()
+		}
+		w.awaitServing("w1 w2", 2*time.Second)
+		var got [2]int64
+		var downloads sync.WaitGroup
+		for i, v := range []*onelease.Hosted{w.visitorOf("w1", "w2"), w.visitorOf("w2", "w1")} {
+			downloads.Go(func() {
+				conn := ct.Must(v.Host().DialPorts(t.Context(), w.Keys.Destination.Base32(), 0, 9))
+				defer conn.Reset()
+				conn.SetDeadline(time.Now().Add(20 * time.Second))
+				got[i], _ = io.Copy(io.Discard, conn)
+			})
+		}
+		downloads.Wait()
+		t.Logf("bytes from the owner and the other backend: %v; drops %v", got, w.Backends["w1"].OwnRouters().Drops)
+		if least := min(got[0], got[1]); least < 500_000 || max(got[0], got[1]) > 2*least {
+			t.Error("the shares are too small, or unequal")
+		}
+	})
+}
+
+func TestBackendsInOneProcess(t *testing.T) {
+	run(t, 1, 0, 0, func(t *testing.T, w *world) {
+		w.routers["r"] = w.network.NewRouter()
+		named := func(name string) onelease.Backend { return onelease.Backend{Name: name, Service: pageAndEcho(name)} }
+		node := ct.Must(onelease.Start(onelease.Config{
+			Keys: w.Keys, Dir: t.TempDir(), Logger: w.Log, Backends: []onelease.Backend{named("a"), named("b")},
+			Routers: []onelease.Router{{Name: "r", Own: &onelease.OwnRouter{Dial: w.routers["r"].Dial}}},
+		}))
+		t.Cleanup(func() { node.Close() })
+		ct.Check(node.Ready(t.Context()))
+		v := w.visitorOf("c", "a", "b")
+		a, b := w.openEcho(v), w.openEcho(w.visitorOf("b", "a"))
+		node.KillBackend("a")
+		w.expect(v, "b", 10*time.Second)
+		w.expectReset(a, 5*time.Second)
+		w.echo(b, 5*time.Second)
+		ct.Check(errors.Join(node.AddBackend(named("a")), node.AddBackend(named("c"))))
+		time.Sleep(time.Second)
+		w.expect(v, "c", 10*time.Second)
+		ct.Check(node.Backend("c").Drain(t.Context()))
+		w.expect(v, "a", 10*time.Second)
+	})
+}
