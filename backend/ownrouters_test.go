@@ -161,6 +161,11 @@ func TestOpenStreamsAfterRestart(t *testing.T) {
 
 // A signed packet counts only if it comes by its signer's session.
 func TestSenderIsAuthentic(t *testing.T) {
+	t.Run("alone", func(t *testing.T) { testSender(t, false) })
+	t.Run("through SAM", func(t *testing.T) { testSender(t, true) })
+}
+
+func testSender(t *testing.T, remote bool) {
 	synctest.Test(t, func(t *testing.T) {
 		site, alice, other := sessiontest.New(t, ratchet.Config{}, nil), sessiontest.New(t, ratchet.Config{}, nil), sessiontest.New(t, ratchet.Config{}, nil)
 		e := site.Endpoint()
@@ -168,6 +173,9 @@ func TestSenderIsAuthentic(t *testing.T) {
 		host, err := NewHost(Config{Endpoint: e, Destination: site.Keys.Destination, Signer: site.Keys})
 		if err != nil {
 			t.Fatal(err)
+		}
+		if remote {
+			host = newTestOwner(t, e, site.Keys).remote("web", 1)
 		}
 		go host.Run(t.Context())
 		_, listenErr := host.Listen(0)
@@ -177,6 +185,7 @@ func TestSenderIsAuthentic(t *testing.T) {
 		if err := errors.Join(listenErr, portErr, err); err != nil {
 			t.Fatal(err)
 		}
+		synctest.Wait()
 		for _, sender := range []*sessiontest.Destination{other, alice} {
 			link.Receive(sender.Message(site, payload.Payload{Protocol: ProtocolStreaming, Data: syn}))
 			link.Receive(sender.Message(site, payload.Payload{Protocol: 20, Data: append(alice.Hash[:], 0, 3, 'x')}))

@@ -31,6 +31,9 @@ func TestMain(m *testing.M) {
 	if kind == "served" {
 		backend.Serve(backend.ServiceFunc(served), backend.ServeVersion(f.version))
 	}
+	if kind == "sick" {
+		backend.Serve(backend.ServiceFunc(sick))
+	}
 	if early := earlyFakes[kind]; early != nil {
 		early()
 		os.Exit(0)

@@ -69,9 +69,18 @@ type Router struct {
 }
 
 // NewRouter adds a router that carries no tunnels for others.
-func (n *Network) NewRouter() *Router {
+func (n *Network) NewRouter() *Router { return n.startRouter(n.config()) }
+
+// NewLimitedRouter is NewRouter with a bandwidth in bytes per second.
+func (n *Network) NewLimitedRouter(bandwidth int) *Router {
+	config := n.config()
+	config.Bandwidth = bandwidth
+	return n.startRouter(config)
+}
+
+func (n *Network) startRouter(config router.Config) *Router {
 	ctx, cancel := context.WithCancel(context.Background())
-	r := &Router{Router: Must(router.Start(context.Background(), n.config())), ln: memconn.Listen("router")}
+	r := &Router{Router: Must(router.Start(context.Background(), config)), ln: memconn.Listen("router")}
 	r.seen, r.replies = map[string]bool{}, map[uint32]string{}
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = link.Serve(ctx, r.ln, r.Router, Quiet) })

@@ -137,6 +137,36 @@ func TestTargetIsWatched(t *testing.T) {
 	})
 }
 
+type oneOfSeveral struct{ reporter }
+
+func (oneOfSeveral) HasFailover() bool { return true }
+
+// Without any visitor, a lost target is reported after one interval.
+func TestCheckInterval(t *testing.T) {
+	for setting, want := range map[time.Duration]time.Duration{0: 2 * time.Second, time.Hour: time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			r, path := reporter{reports: make(chan error, 100)}, filepath.Join(t.TempDir(), "s")
+			ln, err := net.Listen("unix", path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			p := &proxy{
+				Service: Service{CheckInterval: backend.Duration(setting)}, target: target{network: "unix", address: path},
+				health: health{log: slog.New(slog.DiscardHandler)},
+			}
+			go p.watch(t.Context(), oneOfSeveral{r})
+			synctest.Wait()
+			ln.Close()
+			start := time.Now()
+			for <-r.reports == nil {
+			}
+			if took := time.Since(start); took != want {
+				t.Errorf("check-interval %v: reported after %v, want %v", setting, took, want)
+			}
+		})
+	}
+}
+
 func latest(reports <-chan error) (err error) {
 	for {
 		select {

@@ -26,7 +26,7 @@ const echoPort = 7
 
 // pageAndEcho serves its name as a page, and echoes streams until their visitors close them.
 func pageAndEcho(name string) backend.Service {
-	return backend.Services(ct.Page(name), backend.Listener(echoPort, func(_ context.Context, ln net.Listener) error {
+	return backend.Services(ct.Page(name), backend.Listener(echoPort, func(ctx context.Context, ln net.Listener) error {
 		var open sync.WaitGroup
 		defer open.Wait()
 		for {
@@ -36,6 +36,7 @@ func pageAndEcho(name string) backend.Service {
 			}
 			open.Go(func() {
 				defer conn.Close()
+				defer context.AfterFunc(ctx, func() { conn.SetDeadline(time.Now().Add(backend.TimeToEnd(ctx))) })()
 				io.Copy(conn, conn)
 			})
 		}
@@ -159,7 +160,7 @@ func TestStoppingOwnerFinishesStreams(t *testing.T) {
 		w.echo(conn, 10*time.Second)
 		w.awaitServing("w2 w3", 3*time.Second)
 		w.expect(v, "w3", 10*time.Second)
-		time.Sleep(20 * time.Second)
+		time.Sleep(10 * time.Second)
 		w.echo(conn, 5*time.Second)
 		conn.Close()
 		if start, err := time.Now(), <-stopped; err != nil || time.Since(start) > 3*time.Second {
@@ -280,7 +281,8 @@ func TestTenBackends(t *testing.T) {
 // A download from a remote backend takes turns with one from the owner, at a router that limits both.
 func TestBackendsShareBandwidth(t *testing.T) {
 	run(t, 1, 0, 0, func(t *testing.T, w *world) {
-		w.addFrontend("f1")
+		w.routers["f1"] = w.network.NewLimitedRouter(128 << 10)
+		w.AddFrontend("f1", ct.OnRouter(w.routers["f1"]))
 		for _, name := range []string{"w1", "w2"} {
 			w.addSharing(name, 1, false)
 			ln := ct.Must(w.Backends[name].Host().Listen(9))

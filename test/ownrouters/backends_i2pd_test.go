@@ -1,10 +1,16 @@
 package ownrouters
 
 import (
+	"bytes"
 	"context"
+	"crypto/sha256"
+	"errors"
+	"io"
 	"log/slog"
 	"net"
+	"net/http"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -19,7 +25,8 @@ import (
 )
 
 // Of two backends above the routers the one that serves is killed. Visitors behind i2pd and Java I2P
-// keep their sessions, which are two seconds old, and get the next page from the other one.
+// keep their sessions, which are two seconds old, and get the next page from the other one. Then backends
+// with SAM addresses replace these, and transfers outlive their owner.
 func TestBackends(t *testing.T) {
 	const port = "4444"
 	w := newWorld(t, i2pd.Config{Version: i2pd.Newest, Routers: 8, Floodfills: 5, Args: map[int][]string{6: httpProxy(port)}})
@@ -27,7 +34,7 @@ func TestBackends(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 6*time.Minute)
 	defer cancel()
 	dir := t.TempDir()
 	balancers, err := cluster.StartLocal(ctx, cluster.LocalConfig{Dir: dir, Balancers: 1, Keys: keys, Logger: slog.New(slog.DiscardHandler)})
@@ -36,8 +43,8 @@ func TestBackends(t *testing.T) {
 	}
 	t.Cleanup(func() { balancers.Close() })
 	var power cables
-	w.backend(ctx, balancers, dir, "web-1", &power)
-	second := w.backend(ctx, balancers, dir, "web-2", &cables{})
+	w.backend(ctx, balancers, dir, "web-1", &power, "", handler)
+	second := w.backend(ctx, balancers, dir, "web-2", &cables{}, "", handler)
 
 	java := javai2p.Start(t, w.net, javai2p.Config{})
 	visitors := []visitor{
@@ -85,17 +92,95 @@ func TestBackends(t *testing.T) {
 	if own := second.OwnRouters(); own.StandsBy {
 		t.Errorf("the second backend stands by: %+v", own)
 	}
+
+	var ownerPower cables
+	killed := make(chan struct{})
+	mux := http.NewServeMux()
+	mux.Handle("/", handler)
+	mux.HandleFunc("/gated", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.Copy(w, gated(killed)) })
+	owner := w.backend(ctx, balancers, dir, "web-3", &ownerPower, "127.0.0.1:0", mux)
+	successor := w.backend(ctx, balancers, dir, "web-4", &cables{}, "127.0.0.1:0", mux)
+	w.backend(ctx, balancers, dir, "web-5", &cables{}, "127.0.0.1:0", mux)
+	if err := errors.Join(owner.Host().SetWeight(0), successor.Host().SetWeight(0), second.Close()); err != nil {
+		t.Fatal(err)
+	}
+	transferAcross(ctx, t, visitors, killed, func() {
+		if owner.OwnRouters().StandsBy {
+			t.Errorf("the owner is %s", owner.OwnRouters().Owner)
+		}
+		ownerPower.cut()
+	})
+}
+
+const gatedSize = 2_000_000
+
+// gated yields content(gatedSize) slowly, and its last quarter only after open is closed.
+func gated(open <-chan struct{}) io.Reader {
+	b := content(gatedSize)
+	return slowReader{io.MultiReader(bytes.NewReader(b[:gatedSize*3/4]), gate(open), bytes.NewReader(b[gatedSize*3/4:]))}
+}
+
+type gate <-chan struct{}
+
+func (g gate) Read([]byte) (int, error) {
+	<-g
+	return 0, io.EOF
+}
+
+// transferAcross calls kill during a download and an upload of each visitor, which must complete.
+func transferAcross(ctx context.Context, t *testing.T, visitors []visitor, killed chan struct{}, kill func()) {
+	for _, v := range visitors {
+		if _, err := v.page(ctx); err != nil {
+			t.Fatalf("%s: %v", v.name, err)
+		}
+	}
+	var all sync.WaitGroup
+	var flowing []*pauses
+	for _, v := range visitors {
+		down, up := newPauses(gatedSize/2), newPauses(gatedSize/2)
+		flowing = append(flowing, down, up)
+		all.Go(func() {
+			if got, err := v.do(ctx, http.MethodGet, "gated", nil, down); err != nil || !bytes.Equal(got, content(gatedSize)) {
+				t.Errorf("%s: the download broke after %d bytes: %v", v.name, len(got), err)
+			}
+			t.Logf("%s: the download paused for %v", v.name, down.longest)
+		})
+		all.Go(func() {
+			got, err := v.do(ctx, http.MethodPost, "", io.TeeReader(gated(killed), up), nil)
+			want := sha256.Sum256(content(gatedSize))
+			pause, same := bytes.CutPrefix(got, want[:])
+			if err != nil || !same {
+				t.Errorf("%s: the upload broke: %v", v.name, err)
+			}
+			t.Logf("%s: the upload paused for %s", v.name, pause)
+		})
+	}
+	for _, p := range flowing {
+		select {
+		case <-p.begun:
+		case <-ctx.Done():
+		}
+	}
+	kill()
+	close(killed)
+	all.Wait()
 }
 
 // backend starts a backend above the routers, whose connections can be cut.
-func (w *world) backend(ctx context.Context, balancers *cluster.Local, dir, name string, power *cables) *onelease.Node {
+func (w *world) backend(ctx context.Context, balancers *cluster.Local, dir, name string, power *cables, sam string, h http.Handler) *onelease.Node {
 	w.t.Helper()
 	if _, err := balancers.Join(ctx, pki.Backend, name); err != nil {
 		w.t.Fatal(err)
 	}
-	cfg := onelease.Config{Service: service(handler), Logger: slog.New(slog.DiscardHandler), Cluster: &onelease.Cluster{
+	cfg := onelease.Config{Service: service(h), Logger: slog.New(slog.DiscardHandler), Cluster: &onelease.Cluster{
 		Dir: filepath.Join(dir, "backend-"+name), Balancers: balancers.Addresses(),
-		Dial: func(ctx context.Context, addr string) (net.Conn, error) { return power.plug(balancers.Dial(ctx, addr)) },
+		SAM: sam,
+		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
+			if slices.Contains(balancers.Addresses(), addr) {
+				return power.plug(balancers.Dial(ctx, addr))
+			}
+			return power.plug(new(net.Dialer).DialContext(ctx, "tcp", addr))
+		},
 	}}
 	for i, r := range w.routers {
 		access, err := link.ReadAccess(filepath.Join(r.dir, "router.access"))

@@ -1,0 +1,38 @@
+package plugin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/backend"
+)
+
+func sick(ctx context.Context, node backend.Node) error {
+	backend.ReportHealth(node, errors.New("no database"))
+	<-ctx.Done()
+	return nil
+}
+
+func TestHealth(t *testing.T) {
+	t.Parallel()
+	await := func(r *rig, want string) {
+		t.Helper()
+		until(t, "the health is "+want, func() bool { return strings.Contains(fmt.Sprint(r.sup.Health()), want) })
+	}
+	await(start(t, Config{Path: program(t, "sick")}), "no database")
+
+	r := start(t, Config{Path: program(t, "good")}, func(s *Supervisor) {
+		s.timing.health, s.timing.backoff.first, s.timing.backoff.most = time.Second, time.Hour, time.Hour
+	})
+	pid := r.untilRunning()
+	await(r, "<nil>")
+	syscall.Kill(pid, syscall.SIGSTOP)
+	await(r, "does not answer")
+	syscall.Kill(pid, syscall.SIGKILL)
+	await(r, "no process")
+}

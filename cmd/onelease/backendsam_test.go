@@ -1,0 +1,175 @@
+package main
+
+import (
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os/exec"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/daemon"
+	ct "github.com/onelease/onelease/internal/clustertest"
+	"github.com/onelease/onelease/internal/logtest"
+	"github.com/onelease/onelease/internal/switches"
+)
+
+// A sharedSite is a cluster on an Onelease router, with a visitor.
+type sharedSite struct {
+	*site
+	access  string
+	dest    i2p.Destination
+	visitor *backend.Host
+}
+
+func newSharedSite(t *testing.T) *sharedSite {
+	if testing.Short() {
+		t.Skip("long test")
+	}
+	t.Parallel()
+	network := ct.NewNetwork(t)
+	s := &sharedSite{site: newSite(t), access: network.NewRouter().AccessFile(t)}
+	s.dest, s.visitor = ct.Must(i2p.ReadKeyFile(s.keys)).Destination, ct.Must(network.NewHosting().Open(t.Context(), onelease.Opening{})).Host()
+	return s
+}
+
+// backend starts one, and waits until it is ready and has its weight.
+func (s *sharedSite) backend(name string, args ...string) *process {
+	s.join("backend", name)
+	b := start(s.t, append([]string{"backend", "--dir", s.of(name), "--router", "a=" + s.access}, args...)...)
+	s.t.Cleanup(func() {
+		if s.t.Failed() {
+			s.t.Logf("%s logged\n%s", name, b.log())
+		}
+	})
+	until(s.t, name+" is ready", func() bool { return try(s.t, "", "status", "--dir", s.of(name)).code == 0 && s.status(name).Weight > 0 })
+	return b
+}
+
+func (s *sharedSite) status(name string) daemon.Status {
+	return decode[daemon.Status](s.t, do(s.t, "backend", "status", "--dir", s.of(name), "--json"))
+}
+
+func (s *sharedSite) awaitPage(want string) {
+	s.t.Helper()
+	until(s.t, "the page is "+want, func() bool { got, _ := ct.Get(s.visitor, s.dest, 10*time.Second); return got == want })
+}
+
+// One download outlives an upgrade of its plugin, the owner's death, and then the stop of its own backend.
+func TestBackendsServeTogether(t *testing.T) {
+	s := newSharedSite(t)
+	standby := func(name string) *process {
+		return s.backend(name, "--sam", "127.0.0.1:0", "--standby", "--builtin", "site", "--set", `site.root="`+page(t, name)+`"`)
+	}
+	upgrade := func(version string) {
+		write(t, s.of("site.toml"), `root = "`+page(t, version)+`"`)
+		do(t, "plugin", "add", sitePlugin(t, version), "--settings", s.of("site.toml"), "--plugins", s.of("plugins"))
+	}
+	one := standby("one")
+	upgrade("1.0")
+	two := s.backend("two", "--sam", "127.0.0.1:0", "--weight", "3", "--plugins", s.of("plugins"), "--run", "site")
+	standby("three")
+	if text := do(t, "backend", "status", "--dir", s.of("two")); !strings.Contains(text, "backend two, weight 3: one owns") {
+		t.Errorf("status: %s", text)
+	}
+	s.awaitPage("1.0")
+	const size = 2 << 20 // more than the visitor buffers
+	client := http.Client{Transport: &http.Transport{DialContext: s.visitor.DialContext, DisableKeepAlives: true}, Timeout: 4 * time.Minute}
+	request := ct.Must(http.NewRequest(http.MethodGet, "http://"+s.dest.Base32()+"/large.bin", nil))
+	request.Header.Set("Range", "bytes=0-2097151")
+	download := ct.Must(client.Do(request)).Body
+	defer download.Close()
+
+	upgrade("2.0")
+	do(t, "plugin", "reload", "site", "--dir", s.of("two"))
+	s.awaitPage("2.0")
+	one.kill()
+	s.awaitPage("2.0")
+	until(t, "three has the session", func() bool { status := s.status("three"); return status.Owner == "two" && status.Copies > 0 })
+	two.cmd.Process.Signal(syscall.SIGTERM)
+	s.awaitPage("three")
+	until(t, "two has handed over", func() bool { return s.status("two").Owner == "three" })
+	if n, err := io.Copy(io.Discard, download); n != size || err != nil {
+		t.Errorf("downloaded %d bytes, %v", n, err)
+	}
+	if got := code(t, two.cmd.Wait()); got != 0 {
+		t.Errorf("exit code %d", got)
+	}
+}
+
+// The example finds the owner among the backends, and then its successor.
+func TestPythonBackend(t *testing.T) {
+	const python = "/usr/bin/python3"
+	if _, err := exec.LookPath(python); err != nil && !switches.On(switches.Tools) {
+		t.Skip("python3 is not installed")
+	}
+	s, first, second := newSharedSite(t), freeAddr(t), freeAddr(t)
+	one := s.backend("one", "--sam", first, "--builtin", "site", "--set", `site.root="`+page(t, "one")+`"`)
+	s.backend("two", "--sam", second, "--builtin", "site", "--set", `site.root="`+page(t, "two")+`"`)
+	s.join("backend", "shout")
+	var log logtest.Buffer
+	shout := exec.CommandContext(t.Context(), python, "../../examples/backend-python/shout.py", "--dir", s.of("shout"), "--name", "shout", second, first)
+	shout.Stderr = &log
+	ct.Check(shout.Start())
+	t.Cleanup(func() {
+		shout.Wait()
+		t.Log(log.String())
+	})
+	conn := ct.Must(s.visitor.ListenPacket(backend.Raw, 5000))
+	ask := func(word string) {
+		until(t, "the answer to "+word, func() bool {
+			conn.WriteTo([]byte(word), i2p.NewAddr(s.dest, 7))
+			conn.SetReadDeadline(time.Now().Add(time.Second))
+			answer := make([]byte, 100)
+			n, _, _ := conn.ReadFrom(answer)
+			return string(answer[:n]) == strings.ToUpper(word)
+		})
+	}
+	ask("hello")
+	until(t, "two has the session", func() bool { return s.status("two").Copies > 0 })
+	one.kill()
+	ask("again")
+	s.awaitPage("two")
+}
+
+// On stock routers a proxy notices without any visitor that its target is down, and the standby serves.
+func TestProxyTargetFailsOver(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
+	t.Parallel()
+	d, targets := newDeployment(t), map[string]*httptest.Server{}
+	for name, flag := range map[string]string{"main": "--weight=1", "spare": "--standby"} {
+		targets[name] = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, name) }))
+		targets[name].Listener.Close()
+		targets[name].Listener = ct.Must(net.Listen("unix", d.of(name+".sock")))
+		targets[name].Start()
+		defer targets[name].Close()
+		d.join("backend", name)
+		d.backend("--dir", d.of(name), flag, "--builtin", "proxy", "--set", `proxy.target="unix:`+d.of(name+".sock")+`"`)
+	}
+	for _, name := range []string{"main", "spare"} {
+		until(t, name+" serves", func() bool { got, _ := d.get("/"); return got == name })
+		targets[name].Close()
+		until(t, name+" notices", func() bool { return d.status(d.of(name)).Services[0].Error != "" })
+	}
+}
+
+func TestSharingBadInput(t *testing.T) {
+	t.Parallel()
+	for args, want := range map[string]string{
+		"--weight 2":                 "--weight without --sam",
+		"--advertise 127.0.0.1:7671": "--advertise without --sam",
+		"--sam 0.0.0.0:7671":         "--advertise",
+		"--sam 7671":                 "host:port",
+		"--sam 127.0.0.1:7671 --frontend a=127.0.0.1:7670": "--sam with --frontend",
+	} {
+		fails(t, exitUsage, []string{want}, "", append([]string{"backend", "--dir", t.TempDir(), "--builtin", "echo"}, strings.Fields(args)...)...)
+	}
+}
