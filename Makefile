@@ -57,7 +57,7 @@ soak-faults: ## 200 seeds of faults in a whole cluster, on a virtual clock
 	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 3h -v -run '^TestSoakFaults$$' ./test/faults
 
 .PHONY: lint
-lint: vet staticcheck ## Vet and staticcheck on both modules, and shellcheck, which must be installed
+lint: vet staticcheck ## Vet and staticcheck on both modules, then shellcheck, ruff and mypy, which must be installed
 	.ci/lint
 
 .PHONY: vet

@@ -203,8 +203,8 @@ func (h host) Send(p sam.Packet) error {
 	if onSend != nil {
 		onSend(p)
 	}
-	if p.ID != 0 {
-		time.AfterFunc(slow, func() { h.f.server.Status(p.ID, status) })
+	if id := p.ID; id != 0 { // capturing p would move it to the heap
+		time.AfterFunc(slow, func() { h.f.server.Status(id, status) })
 	}
 	return nil
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/app/daemon"
 	ct "github.com/onelease/onelease/internal/clustertest"
 	"github.com/onelease/onelease/internal/logtest"
-	"github.com/onelease/onelease/internal/switches"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A sharedSite is a cluster on an Onelease router, with a visitor.

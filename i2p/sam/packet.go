@@ -26,6 +26,8 @@ type Packet struct {
 	// ID, if not 0, asks for the status of an outgoing packet. A Host gets the Server's own
 	// IDs, for Server.Status.
 	ID uint32
+	// Anonymous is set instead of Sender if no Destination has claimed the session: see PeerIdentified.
+	Anonymous uint32
 	// Options are hints for the router that sends the packet.
 	Options SendOptions
 	// Data is the payload, 1 to MaxPayload bytes. It belongs to the caller of the function that
@@ -33,9 +35,8 @@ type Packet struct {
 	Data []byte
 
 	// Sender is the Destination whose encrypted session an incoming packet came by. Only a PeerHost knows
-	// it. If no Destination has claimed the session, Anonymous is its number for PeerIdentified.
-	Sender    i2p.Hash
-	Anonymous uint32
+	// it.
+	Sender i2p.Hash
 	// Via passes unchanged from Server.Deliver to a Local.
 	Via any
 }
