@@ -27,10 +27,11 @@ import (
 
 // A simnetFlags has the flags of the command.
 type simnetFlags struct {
-	i2cp  []string
-	proxy []string
-	slow  bool
-	seed  uint64
+	i2cp    []string
+	proxy   []string
+	network string
+	slow    bool
+	seed    uint64
 }
 
 func simnetCommand() *cobra.Command {
@@ -51,7 +52,10 @@ are small sites there.
 machine does that is stuck, and "start" brings it back.
 
 Routers behave as i2pd 2.45.1 does, but for the first tunnels of each Destination, which
-are there at once; with --slow they take as long as others. Nothing is kept when it ends.`,
+are there at once; with --slow they take as long as others. Nothing is kept when it ends.
+
+With --network FILE in place of --i2cp it runs a private network of Onelease routers, and
+creates FILE while it runs. Your routers join it with --network FILE.`,
 		Example: `  onelease simnet --i2cp 127.0.0.1:7654 --i2cp 127.0.0.1:7664 --i2cp 127.0.0.1:7674 --http-proxy 127.0.0.1:4444
   curl -x http://127.0.0.1:4444 http://....b32.i2p/
   onelease simnet kill 127.0.0.1:7654`,
@@ -60,12 +64,16 @@ are there at once; with --slow they take as long as others. Nothing is kept when
 			if err := f.check(cmd); err != nil {
 				return err
 			}
+			if f.network != "" {
+				return f.runOwn(cmd)
+			}
 			return f.run(cmd)
 		},
 	}
 	flags := cmd.Flags()
 	flags.StringArrayVar(&f.i2cp, "i2cp", nil, "`host:port` of a router's I2CP; repeatable, one router each")
 	flags.StringArrayVar(&f.proxy, "http-proxy", nil, "`host:port` of a proxy into the network; repeatable, one client each")
+	flags.StringVar(&f.network, "network", "", "run Onelease routers, and create this `file` for those that join")
 	flags.BoolVar(&f.slow, "slow", false, "have first tunnels take as long as real ones")
 	flags.Uint64Var(&f.seed, "seed", 1, "seed of the network's chance")
 	for _, f := range networkCommands {
@@ -75,7 +83,12 @@ are there at once; with --slow they take as long as others. Nothing is kept when
 }
 
 func (f *simnetFlags) check(cmd *cobra.Command) error {
-	if len(f.i2cp) == 0 {
+	for _, flag := range []string{"i2cp", "slow", "seed"} {
+		if err := atMostOne(cmd, "network", flag); err != nil {
+			return err
+		}
+	}
+	if len(f.i2cp) == 0 && f.network == "" {
 		return wrongUse(cmd, errors.New("--i2cp is not set: give host:port for each router"))
 	}
 	for _, addr := range slices.Concat(f.proxy, f.i2cp) {
@@ -100,15 +113,23 @@ func (f *simnetFlags) run(cmd *cobra.Command) error {
 		group.Go(func() error { return unlessEnded(ctx, serveEmbedded(ctx, router, ln)) })
 	}
 	for _, addr := range f.proxy {
-		ln, err := listen(ctx, addr)
-		if err != nil {
+		if err := serveProxy(ctx, group, addr, network.Remote().DialContext); err != nil {
 			return err
 		}
-		server := &http.Server{Handler: simproxy.New(network.Remote().DialContext), ReadHeaderTimeout: time.Minute}
-		group.Go(func() error { return unlessEnded(ctx, server.Serve(ln)) })
 	}
 	fmt.Fprintf(cmd.OutOrStdout(), "An embedded network with %s of your own runs.\n", counted(uint32(len(f.i2cp)), "router"))
 	return group.Wait()
+}
+
+// serveProxy serves an HTTP proxy until ctx is canceled.
+func serveProxy(ctx context.Context, group *errgroup.Group, addr string, dial func(context.Context, string, string) (net.Conn, error)) error {
+	ln, err := listen(ctx, addr)
+	if err != nil {
+		return err
+	}
+	server := &http.Server{Handler: simproxy.New(dial), ReadHeaderTimeout: time.Minute}
+	group.Go(func() error { return unlessEnded(ctx, server.Serve(ln)) })
+	return nil
 }
 
 // listen listens until ctx ends.

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -38,12 +37,8 @@ func NewNetwork(t testing.TB) *Network { return newNetwork(t, new(Sockets)) }
 
 // NewLoopbackNetwork is NewNetwork with real sockets. Other processes join it by the returned file.
 func NewLoopbackNetwork(t testing.TB) (n *Network, file string) {
-	n, seeds, file := newNetwork(t, nil), t.TempDir(), filepath.Join(t.TempDir(), "network.toml")
-	private := n.config().Network
-	for i, info := range private.Infos {
-		Check(os.WriteFile(filepath.Join(seeds, fmt.Sprintf("routerInfo-%d.dat", i)), info.Bytes(), 0o600))
-	}
-	Check(os.WriteFile(file, fmt.Appendf(nil, "id = %d\nrouters = [%q]\n", private.ID, seeds), 0o600))
+	n, file = newNetwork(t, nil), filepath.Join(t.TempDir(), "network.toml")
+	Check(n.WriteFile(file))
 	return n, file
 }
 

@@ -14,6 +14,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"runtime"
 	"sync"
@@ -21,6 +22,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/ntcp2"
+	"github.com/onelease/onelease/internal/wholefile"
 )
 
 // Config says how large a network is. Only Dir is needed.
@@ -144,6 +146,20 @@ func (n *Network) Join(ctx context.Context, name string, config router.Config) (
 
 // Config completes the Config of a router that others start: as Join does.
 func (n *Network) Config(name string, c router.Config) router.Config { return n.complete(c, name) }
+
+// WriteFile writes the file by which other processes join, with "--network". It is valid while the
+// network runs. An existing file is an error.
+func (n *Network) WriteFile(path string) error {
+	seeds, err := filepath.Abs(filepath.Join(n.config.Dir, "seeds"))
+	err = errors.Join(err, os.MkdirAll(seeds, 0o700))
+	for i, info := range n.infos {
+		err = errors.Join(err, os.WriteFile(filepath.Join(seeds, fmt.Sprintf("routerInfo-%d.dat", i)), info.Bytes(), 0o600))
+	}
+	if err != nil {
+		return err
+	}
+	return wholefile.New(path, fmt.Appendf(nil, "id = %d\nrouters = [%q]\n", n.config.ID, seeds), 0o600)
+}
 
 // Close stops all routers.
 func (n *Network) Close() error {

@@ -1,0 +1,51 @@
+package main
+
+import (
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/i2p/router/privatenet"
+	"github.com/onelease/onelease/internal/userfile"
+)
+
+// runOwn serves a private network of Onelease routers until the command is told to stop.
+func (f *simnetFlags) runOwn(cmd *cobra.Command) error {
+	dir, err := os.MkdirTemp("", "onelease-simnet-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	group, ctx := errgroup.WithContext(cmd.Context())
+	network, err := privatenet.Start(ctx, privatenet.Config{Dir: dir, Routers: 14})
+	if err != nil {
+		return err
+	}
+	defer network.Close()
+	if err := network.WriteFile(f.network); err != nil {
+		return fmt.Errorf("--network: %w", err)
+	}
+	defer os.Remove(f.network)
+	for i, addr := range f.proxy {
+		name := fmt.Sprint("visitor-", i)
+		visitor, err := onelease.Start(onelease.Config{Dir: filepath.Join(dir, name+"-state"), Logger: slog.New(slog.DiscardHandler), Routers: []onelease.Router{
+			{Name: name, Own: &onelease.OwnRouter{Config: network.Config(name, router.Config{})}},
+		}})
+		if err != nil {
+			return err
+		}
+		defer visitor.Close()
+		if err := serveProxy(ctx, group, addr, visitor.DialContext); err != nil {
+			return err
+		}
+	}
+	fmt.Fprintf(cmd.OutOrStdout(), "A private network runs. Onelease routers join it with --network %s\n", userfile.Quote(f.network))
+	<-ctx.Done()
+	return group.Wait()
+}
