@@ -1,7 +1,11 @@
 package onelease_test
 
 import (
+	"go/build"
+	"os"
 	"os/exec"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -34,5 +38,36 @@ func TestImports(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// The root package only translates settings for package site.
+func TestFacade(t *testing.T) {
+	root, err := build.ImportDir(".", 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(root.GoFiles) > 6 || slices.Contains(root.Imports, "github.com/onelease/onelease/i2p/ratchet") {
+		t.Errorf("it has the files %v, and imports %v", root.GoFiles, root.Imports)
+	}
+}
+
+// The program commits LeaseSets in one place.
+func TestOneIssuer(t *testing.T) {
+	const files = `{{if and .Module .Module.Main}}{{range .GoFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}{{end}}`
+	out, err := exec.Command("go", "list", "-deps", "-f", files, "./cmd/onelease").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var found []string
+	issues := regexp.MustCompile(`(?m)^\t[^/\n]*ledger\.Issue\(`)
+	for file := range strings.Lines(string(out)) {
+		text, _ := os.ReadFile(strings.TrimSpace(file))
+		for range issues.FindAll(text, -1) {
+			found = append(found, file)
+		}
+	}
+	if len(found) != 1 {
+		t.Errorf("LeaseSets are issued in %q", found)
 	}
 }

@@ -1,0 +1,116 @@
+package faults
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease"
+)
+
+import ct "github.com/onelease/onelease/internal/clustertest"
+
+// An alone is a site without a cluster, with routers a, b, ... on other machines.
+type alone struct {
+	*onelease.Node
+	t       *testing.T
+	dir     string
+	lan     *ct.LAN
+	routers map[string]*ct.Router
+}
+
+func runAlone(t *testing.T, routers int, test func(*testing.T, *alone)) {
+	if testing.Short() {
+		t.Skip("simulates a network for minutes")
+	}
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // until all timeouts have passed
+		network, a := ct.NewNetwork(t), &alone{t: t, dir: t.TempDir(), lan: &ct.LAN{}, routers: map[string]*ct.Router{}}
+		for i := range routers {
+			name := string(rune('a' + i))
+			a.routers[name] = network.NewRouter()
+			a.lan.Serve(name, a.routers[name].Dial)
+		}
+		defer a.restart()
+		test(t, a)
+	})
+}
+
+// restart stops the site, and starts it on those routers, if any.
+func (a *alone) restart(routers ...string) {
+	if a.Node != nil {
+		a.Close()
+	}
+	config := onelease.Config{Dir: a.dir, Service: ct.Page("hello"), Logger: ct.Quiet}
+	for _, name := range routers {
+		dial := func(ctx context.Context) (net.Conn, error) { return a.lan.Dial(ctx, "site", name+":7670") }
+		config.Routers = append(config.Routers, onelease.Router{Name: name, Own: &onelease.OwnRouter{Dial: dial}})
+	}
+	if len(routers) > 0 {
+		a.Node = ct.Must(onelease.Start(config))
+	}
+}
+
+func (a *alone) awaitListed(want string) {
+	a.t.Helper()
+	ct.Await(a.t, "the leases "+want, func() bool {
+		var got []string
+		for _, f := range a.Status().Leader.GetFrontends() {
+			got = append(got, fmt.Sprint(f.GetName(), ":", f.GetListed()))
+		}
+		return strings.Join(got, " ") == want
+	})
+}
+
+func TestDrainIsKept(t *testing.T) {
+	runAlone(t, 2, func(t *testing.T, a *alone) {
+		a.restart("a", "b")
+		a.awaitListed("a:3 b:2")
+		ct.Check(a.Drain("a", true))
+		a.restart("a", "b")
+		a.awaitListed("a:0 b:5")
+		a.lan.Hang("b")
+		a.restart("a", "b")
+		a.awaitListed("a:5 b:0") // the only one left
+		a.lan.Heal()
+		a.restart("a") // which ends the drain
+		a.restart("a", "b")
+		a.awaitListed("a:3 b:2")
+	})
+}
+
+// A hung router is one loss, however often it is dialed, and is used soon after it is back.
+func TestHungRouter(t *testing.T) {
+	runAlone(t, 2, func(t *testing.T, a *alone) {
+		a.restart("a", "b")
+		a.awaitListed("a:3 b:2")
+		a.lan.Hang("b")
+		time.Sleep(2 * time.Minute)
+		a.awaitListed("a:5 b:0")
+		a.lan.Heal()
+		took := ct.Await(t, "the router", func() bool { return a.OwnRouters().Routers[1].Up })
+		if losses := a.OwnRouters().Routers[1].Losses; losses != 1 || took > 15*time.Second {
+			t.Errorf("%d losses, and back after %v", losses, took)
+		}
+	})
+}
+
+// A new site lists five leases. One of the first release keeps a lease for each router.
+func TestDefaultLeases(t *testing.T) {
+	runAlone(t, 6, func(t *testing.T, a *alone) {
+		for _, want := range []int{5, 6} {
+			a.restart("a", "b", "c", "d", "e", "f")
+			time.Sleep(time.Minute)
+			if got := a.OwnRouters().LeaseSet; got.Leases != want || got.Routers != want {
+				t.Errorf("got %+v, want %d leases and routers", got, want)
+			}
+			os.Remove(filepath.Join(a.dir, "five-leases"))
+		}
+	})
+}
