@@ -287,6 +287,7 @@ func (b *Balancer) handle(ctx context.Context, f *frontend, s *controlStream, m 
 	case *controlpb.FrontendMessage_Heartbeat:
 		b.mu.Lock()
 		defer b.mu.Unlock()
+		f.backends = kind.Heartbeat.GetBackends()
 		b.noteClockLocked(f, kind.Heartbeat.GetClockMs(), b.cfg.Now())
 		return nil
 	case *controlpb.FrontendMessage_SessionRequest:

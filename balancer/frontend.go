@@ -29,7 +29,8 @@ type frontend struct {
 	attached bool
 	goneAt   time.Time // when the stream ended, if not attached
 	stream   *controlStream
-	reported bool // it has reported its pool since it attached
+	reported bool                        // it has reported its pool since it attached
+	backends *controlpb.AttachedBackends // nil if it has not reported them
 
 	clockKnown  bool
 	clockOffset time.Duration // the difference from our clock; see clock

@@ -1,6 +1,7 @@
 package balancer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,6 +34,9 @@ func (b *Balancer) Status() *controlpb.Status {
 		leader := b.cfg.Store.Leader()
 		s.LeaderName, s.LeaderAddress = leader.ID, leader.Addr
 	}
+	if b.storeErr != nil {
+		s.Unreachable = fmt.Sprintf("the leader cannot commit a LeaseSet: %v; check free space and permissions of its directory", b.storeErr)
+	}
 	if s.OwnRouters {
 		for _, f := range s.Frontends {
 			offset, known := b.routerClocks[f.Name]
@@ -48,7 +52,8 @@ func (b *Balancer) Status() *controlpb.Status {
 		s.Merged = b.merged.status(b.poolsLocked(now))
 		s.Publication = b.publicationLocked()
 	}
-	s.NetDb = b.netDBStatusLocked()
+	s.NetDb, s.Backends = b.netDBStatusLocked(), b.backendsLocked(issued)
+	s.Unreachable = cmp.Or(s.Unreachable, b.unreachableLocked(issued, now))
 	return s
 }
 

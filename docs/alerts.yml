@@ -27,6 +27,22 @@ groups:
           summary: "{{ $labels.instance }}: check {{ $labels.check }} fails"
           description: "onelease status --admin ADDR says what it is."
 
+      - alert: OneleaseUnreachable
+        expr: onelease_balancer_reachable == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: New visitors cannot be served
+          description: "The check reachable of onelease status has the reason."
+
+      - alert: OneleaseBackendDown
+        expr: onelease_balancer_backend_up == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "backend {{ $labels.backend }} is down or unhealthy"
+          description: Start it, or remove it with onelease cluster remove.
+
       - alert: OneleaseNoLeader
         expr: sum(onelease_balancer_leads) == 0
         for: 30s
@@ -44,7 +60,8 @@ groups:
           description: "Unlock it with onelease cluster unlock."
 
       - alert: OneleaseLeaseSetExpires
-        expr: max(onelease_balancer_leaseset_expires_timestamp_seconds) - time() < 60
+        # Onelease routers replace tunnels as late as i2pd does, so their limit is 15 s.
+        expr: onelease_balancer_leaseset_expires_timestamp_seconds - time() < 60 - 45 * onelease_balancer_own_routers
         labels: {severity: critical}
         annotations:
           summary: The merged LeaseSet expires within a minute
@@ -66,7 +83,7 @@ groups:
           description: The merged LeaseSet has leases of fewer than two. Leave this rule out where there is only one member.
 
       - alert: OneleaseRouterDown
-        expr: onelease_balancer_frontend_attached == 0 or onelease_balancer_frontend_router_up == 0
+        expr: onelease_balancer_frontend_usable == 0
         for: 2m
         labels: {severity: warning}
         annotations:

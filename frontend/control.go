@@ -267,7 +267,7 @@ func (s *controlStream) sendLoop(ctx context.Context) {
 		case <-s.c.wake:
 		case <-beat.C:
 			s.send(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Heartbeat{
-				Heartbeat: &controlpb.Heartbeat{ClockMs: time.Now().UnixMilli()},
+				Heartbeat: &controlpb.Heartbeat{ClockMs: time.Now().UnixMilli(), Backends: s.c.frontend.attachedBackends()},
 			}})
 		}
 	}

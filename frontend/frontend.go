@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/sam"
@@ -294,6 +295,8 @@ type Status struct {
 
 	// Owner is the backend that may use an Onelease router, if a leader has named one.
 	Owner string
+	// Outbound means that an Onelease router has outbound tunnels. A spare one has no leases.
+	Outbound bool
 	// Backends counts the SAM sessions. Named lists those with a name: each packet goes to
 	// one of them.
 	Backends int
@@ -340,6 +343,24 @@ func (f *Frontend) describeBackends(s *Status) {
 	}
 	lost := f.server.Stats()
 	s.Orphaned, s.Unserved = lost.Orphaned, lost.Unserved
+}
+
+// attachedBackends describes the SAM sessions to the leader.
+func (f *Frontend) attachedBackends() *controlpb.AttachedBackends {
+	var s Status
+	f.describeBackends(&s)
+	m := &controlpb.AttachedBackends{Unnamed: uint32(s.Backends - len(s.Named))}
+	for _, b := range s.Named {
+		health := &controlpb.Health{}
+		switch {
+		case b.Quiet:
+			health.ServiceError = "it does not answer the frontends"
+		case b.Weight == 0:
+			health.ServiceError = "it takes no new visitors: see its own status"
+		}
+		m.Named = append(m.Named, &controlpb.BackendStatus{Name: b.Name, Attached: true, Standby: b.Standby, Weight: uint32(b.Weight), Serving: health.ServiceError == "" && !b.Standby, Health: health})
+	}
+	return m
 }
 
 // maxSeen is how many warnings are remembered.

@@ -84,7 +84,7 @@ func (f *Frontend) serveSealed(ctx context.Context, ln net.Listener) error {
 
 func (f *Frontend) describeOwn(s *Status) {
 	own := f.own.Status()
-	s.Mode, s.Quirk, s.Owner = ModeOwnRouter, "", own.Owner
+	s.Mode, s.Quirk, s.Owner, s.Outbound = ModeOwnRouter, "", own.Owner, own.Sends
 	s.RouterUp, s.Draining, s.Pool = own.Err == nil, own.Draining, append([]i2p.Lease(nil), own.Leases...)
 	s.PacketsIn, s.PacketsOut, s.Dropped = own.In, own.Out, own.Dropped
 	if own.Err != nil {

@@ -134,7 +134,7 @@ func (x RouterRequest_Method) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RouterRequest_Method.Descriptor instead.
 func (RouterRequest_Method) EnumDescriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{37, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{38, 0}
 }
 
 // FrontendMessage is what a frontend says. The first is a Hello.
@@ -1322,8 +1322,10 @@ func (x *Installed) GetError() string {
 // Heartbeat says twice a second that a frontend lives, or that the leader does
 // and leads.
 type Heartbeat struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	ClockMs       int64                  `protobuf:"varint,1,opt,name=clock_ms,json=clockMs,proto3" json:"clock_ms,omitempty"` // as in Hello; 0 from a leader
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	ClockMs int64                  `protobuf:"varint,1,opt,name=clock_ms,json=clockMs,proto3" json:"clock_ms,omitempty"` // as in Hello; 0 from a leader
+	// The backends of a stock router's frontend. Unset by earlier releases.
+	Backends      *AttachedBackends `protobuf:"bytes,2,opt,name=backends,proto3" json:"backends,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1365,6 +1367,66 @@ func (x *Heartbeat) GetClockMs() int64 {
 	return 0
 }
 
+func (x *Heartbeat) GetBackends() *AttachedBackends {
+	if x != nil {
+		return x.Backends
+	}
+	return nil
+}
+
+// AttachedBackends are the SAM sessions at a frontend.
+type AttachedBackends struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Unnamed       uint32                 `protobuf:"varint,1,opt,name=unnamed,proto3" json:"unnamed,omitempty"`
+	Named         []*BackendStatus       `protobuf:"bytes,2,rep,name=named,proto3" json:"named,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AttachedBackends) Reset() {
+	*x = AttachedBackends{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AttachedBackends) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AttachedBackends) ProtoMessage() {}
+
+func (x *AttachedBackends) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AttachedBackends.ProtoReflect.Descriptor instead.
+func (*AttachedBackends) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *AttachedBackends) GetUnnamed() uint32 {
+	if x != nil {
+		return x.Unnamed
+	}
+	return 0
+}
+
+func (x *AttachedBackends) GetNamed() []*BackendStatus {
+	if x != nil {
+		return x.Named
+	}
+	return nil
+}
+
 // DelegateRequest asks for a permission for a transient key that the backend
 // has made and that never leaves it.
 type DelegateRequest struct {
@@ -1384,7 +1446,7 @@ type DelegateRequest struct {
 
 func (x *DelegateRequest) Reset() {
 	*x = DelegateRequest{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[15]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1396,7 +1458,7 @@ func (x *DelegateRequest) String() string {
 func (*DelegateRequest) ProtoMessage() {}
 
 func (x *DelegateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[15]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1409,7 +1471,7 @@ func (x *DelegateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DelegateRequest.ProtoReflect.Descriptor instead.
 func (*DelegateRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{15}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *DelegateRequest) GetVersion() uint32 {
@@ -1468,7 +1530,7 @@ type DelegateReply struct {
 
 func (x *DelegateReply) Reset() {
 	*x = DelegateReply{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[16]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1480,7 +1542,7 @@ func (x *DelegateReply) String() string {
 func (*DelegateReply) ProtoMessage() {}
 
 func (x *DelegateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[16]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1493,7 +1555,7 @@ func (x *DelegateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DelegateReply.ProtoReflect.Descriptor instead.
 func (*DelegateReply) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{16}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DelegateReply) GetRedirect() *Redirect {
@@ -1534,7 +1596,7 @@ type Probe struct {
 
 func (x *Probe) Reset() {
 	*x = Probe{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[17]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1546,7 +1608,7 @@ func (x *Probe) String() string {
 func (*Probe) ProtoMessage() {}
 
 func (x *Probe) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[17]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1559,7 +1621,7 @@ func (x *Probe) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Probe.ProtoReflect.Descriptor instead.
 func (*Probe) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{17}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Probe) GetId() uint64 {
@@ -1584,7 +1646,7 @@ type ProbeReply struct {
 
 func (x *ProbeReply) Reset() {
 	*x = ProbeReply{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[18]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1596,7 +1658,7 @@ func (x *ProbeReply) String() string {
 func (*ProbeReply) ProtoMessage() {}
 
 func (x *ProbeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[18]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1609,7 +1671,7 @@ func (x *ProbeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeReply.ProtoReflect.Descriptor instead.
 func (*ProbeReply) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{18}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ProbeReply) GetId() uint64 {
@@ -1651,7 +1713,7 @@ type Look struct {
 
 func (x *Look) Reset() {
 	*x = Look{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[19]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1663,7 +1725,7 @@ func (x *Look) String() string {
 func (*Look) ProtoMessage() {}
 
 func (x *Look) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[19]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1676,7 +1738,7 @@ func (x *Look) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Look.ProtoReflect.Descriptor instead.
 func (*Look) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{19}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Look) GetId() uint64 {
@@ -1698,7 +1760,7 @@ type LookReply struct {
 
 func (x *LookReply) Reset() {
 	*x = LookReply{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[20]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1710,7 +1772,7 @@ func (x *LookReply) String() string {
 func (*LookReply) ProtoMessage() {}
 
 func (x *LookReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[20]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1723,7 +1785,7 @@ func (x *LookReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookReply.ProtoReflect.Descriptor instead.
 func (*LookReply) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{20}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *LookReply) GetId() uint64 {
@@ -1755,7 +1817,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[21]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1767,7 +1829,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[21]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1780,7 +1842,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{21}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{22}
 }
 
 // Status is what the leader knows.
@@ -1813,7 +1875,7 @@ type Status struct {
 
 func (x *Status) Reset() {
 	*x = Status{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[22]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1825,7 +1887,7 @@ func (x *Status) String() string {
 func (*Status) ProtoMessage() {}
 
 func (x *Status) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[22]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1838,7 +1900,7 @@ func (x *Status) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Status.ProtoReflect.Descriptor instead.
 func (*Status) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{22}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Status) GetLeader() bool {
@@ -1976,7 +2038,7 @@ type BackendStatus struct {
 
 func (x *BackendStatus) Reset() {
 	*x = BackendStatus{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[23]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1988,7 +2050,7 @@ func (x *BackendStatus) String() string {
 func (*BackendStatus) ProtoMessage() {}
 
 func (x *BackendStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[23]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2001,7 +2063,7 @@ func (x *BackendStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackendStatus.ProtoReflect.Descriptor instead.
 func (*BackendStatus) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{23}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *BackendStatus) GetName() string {
@@ -2067,7 +2129,7 @@ type Health struct {
 
 func (x *Health) Reset() {
 	*x = Health{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[24]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2079,7 +2141,7 @@ func (x *Health) String() string {
 func (*Health) ProtoMessage() {}
 
 func (x *Health) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[24]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2092,7 +2154,7 @@ func (x *Health) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Health.ProtoReflect.Descriptor instead.
 func (*Health) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{24}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Health) GetRoutersError() string {
@@ -2145,7 +2207,7 @@ type Share struct {
 
 func (x *Share) Reset() {
 	*x = Share{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[25]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2157,7 +2219,7 @@ func (x *Share) String() string {
 func (*Share) ProtoMessage() {}
 
 func (x *Share) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[25]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2170,7 +2232,7 @@ func (x *Share) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Share.ProtoReflect.Descriptor instead.
 func (*Share) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{25}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Share) GetName() string {
@@ -2228,7 +2290,7 @@ type Publication struct {
 
 func (x *Publication) Reset() {
 	*x = Publication{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[26]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2240,7 +2302,7 @@ func (x *Publication) String() string {
 func (*Publication) ProtoMessage() {}
 
 func (x *Publication) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[26]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2253,7 +2315,7 @@ func (x *Publication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Publication.ProtoReflect.Descriptor instead.
 func (*Publication) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{26}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Publication) GetAtMs() int64 {
@@ -2301,7 +2363,7 @@ type NetDB struct {
 
 func (x *NetDB) Reset() {
 	*x = NetDB{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[27]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2313,7 +2375,7 @@ func (x *NetDB) String() string {
 func (*NetDB) ProtoMessage() {}
 
 func (x *NetDB) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[27]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2326,7 +2388,7 @@ func (x *NetDB) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetDB.ProtoReflect.Descriptor instead.
 func (*NetDB) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{27}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *NetDB) GetAtMs() int64 {
@@ -2407,7 +2469,7 @@ type FrontendStatus struct {
 
 func (x *FrontendStatus) Reset() {
 	*x = FrontendStatus{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[28]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2419,7 +2481,7 @@ func (x *FrontendStatus) String() string {
 func (*FrontendStatus) ProtoMessage() {}
 
 func (x *FrontendStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[28]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2432,7 +2494,7 @@ func (x *FrontendStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FrontendStatus.ProtoReflect.Descriptor instead.
 func (*FrontendStatus) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{28}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *FrontendStatus) GetName() string {
@@ -2619,7 +2681,7 @@ type LeaseSetStatus struct {
 
 func (x *LeaseSetStatus) Reset() {
 	*x = LeaseSetStatus{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[29]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2631,7 +2693,7 @@ func (x *LeaseSetStatus) String() string {
 func (*LeaseSetStatus) ProtoMessage() {}
 
 func (x *LeaseSetStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[29]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2644,7 +2706,7 @@ func (x *LeaseSetStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseSetStatus.ProtoReflect.Descriptor instead.
 func (*LeaseSetStatus) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{29}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *LeaseSetStatus) GetTerm() uint64 {
@@ -2706,7 +2768,7 @@ type Revocations struct {
 
 func (x *Revocations) Reset() {
 	*x = Revocations{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[30]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2718,7 +2780,7 @@ func (x *Revocations) String() string {
 func (*Revocations) ProtoMessage() {}
 
 func (x *Revocations) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[30]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2731,7 +2793,7 @@ func (x *Revocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocations.ProtoReflect.Descriptor instead.
 func (*Revocations) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{30}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Revocations) GetNodes() []*Revocation {
@@ -2753,7 +2815,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[31]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2765,7 +2827,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[31]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2778,7 +2840,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{31}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Revocation) GetRole() string {
@@ -2814,7 +2876,7 @@ type FromRouter struct {
 
 func (x *FromRouter) Reset() {
 	*x = FromRouter{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[32]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2826,7 +2888,7 @@ func (x *FromRouter) String() string {
 func (*FromRouter) ProtoMessage() {}
 
 func (x *FromRouter) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[32]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2839,7 +2901,7 @@ func (x *FromRouter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FromRouter.ProtoReflect.Descriptor instead.
 func (*FromRouter) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{32}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *FromRouter) GetName() string {
@@ -2875,7 +2937,7 @@ type ToRouter struct {
 
 func (x *ToRouter) Reset() {
 	*x = ToRouter{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[33]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2887,7 +2949,7 @@ func (x *ToRouter) String() string {
 func (*ToRouter) ProtoMessage() {}
 
 func (x *ToRouter) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[33]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2900,7 +2962,7 @@ func (x *ToRouter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ToRouter.ProtoReflect.Descriptor instead.
 func (*ToRouter) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{33}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ToRouter) GetName() string {
@@ -2949,7 +3011,7 @@ type RouterOrders struct {
 
 func (x *RouterOrders) Reset() {
 	*x = RouterOrders{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[34]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2961,7 +3023,7 @@ func (x *RouterOrders) String() string {
 func (*RouterOrders) ProtoMessage() {}
 
 func (x *RouterOrders) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[34]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2974,7 +3036,7 @@ func (x *RouterOrders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterOrders.ProtoReflect.Descriptor instead.
 func (*RouterOrders) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{34}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RouterOrders) GetKey() []byte {
@@ -3094,7 +3156,7 @@ type RouterReport struct {
 
 func (x *RouterReport) Reset() {
 	*x = RouterReport{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[35]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3106,7 +3168,7 @@ func (x *RouterReport) String() string {
 func (*RouterReport) ProtoMessage() {}
 
 func (x *RouterReport) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[35]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3119,7 +3181,7 @@ func (x *RouterReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterReport.ProtoReflect.Descriptor instead.
 func (*RouterReport) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{35}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RouterReport) GetState() ConnState {
@@ -3202,7 +3264,7 @@ type TunnelSpec struct {
 
 func (x *TunnelSpec) Reset() {
 	*x = TunnelSpec{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[36]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3214,7 +3276,7 @@ func (x *TunnelSpec) String() string {
 func (*TunnelSpec) ProtoMessage() {}
 
 func (x *TunnelSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[36]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3227,7 +3289,7 @@ func (x *TunnelSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelSpec.ProtoReflect.Descriptor instead.
 func (*TunnelSpec) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{36}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *TunnelSpec) GetInbound() *TunnelSpec_Side {
@@ -3258,7 +3320,7 @@ type RouterRequest struct {
 
 func (x *RouterRequest) Reset() {
 	*x = RouterRequest{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3270,7 +3332,7 @@ func (x *RouterRequest) String() string {
 func (*RouterRequest) ProtoMessage() {}
 
 func (x *RouterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3283,7 +3345,7 @@ func (x *RouterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterRequest.ProtoReflect.Descriptor instead.
 func (*RouterRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{37}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RouterRequest) GetId() uint64 {
@@ -3345,7 +3407,7 @@ type RouterReply struct {
 
 func (x *RouterReply) Reset() {
 	*x = RouterReply{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3357,7 +3419,7 @@ func (x *RouterReply) String() string {
 func (*RouterReply) ProtoMessage() {}
 
 func (x *RouterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3370,7 +3432,7 @@ func (x *RouterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterReply.ProtoReflect.Descriptor instead.
 func (*RouterReply) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{38}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RouterReply) GetId() uint64 {
@@ -3442,7 +3504,7 @@ type FromOwner struct {
 
 func (x *FromOwner) Reset() {
 	*x = FromOwner{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3454,7 +3516,7 @@ func (x *FromOwner) String() string {
 func (*FromOwner) ProtoMessage() {}
 
 func (x *FromOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3467,7 +3529,7 @@ func (x *FromOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FromOwner.ProtoReflect.Descriptor instead.
 func (*FromOwner) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{39}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *FromOwner) GetAttach() bool {
@@ -3511,7 +3573,7 @@ type ToOwner struct {
 
 func (x *ToOwner) Reset() {
 	*x = ToOwner{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3523,7 +3585,7 @@ func (x *ToOwner) String() string {
 func (*ToOwner) ProtoMessage() {}
 
 func (x *ToOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3536,7 +3598,7 @@ func (x *ToOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ToOwner.ProtoReflect.Descriptor instead.
 func (*ToOwner) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{40}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ToOwner) GetDetached() bool {
@@ -3579,7 +3641,7 @@ type OwnerReport struct {
 
 func (x *OwnerReport) Reset() {
 	*x = OwnerReport{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3591,7 +3653,7 @@ func (x *OwnerReport) String() string {
 func (*OwnerReport) ProtoMessage() {}
 
 func (x *OwnerReport) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3604,7 +3666,7 @@ func (x *OwnerReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerReport.ProtoReflect.Descriptor instead.
 func (*OwnerReport) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{41}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *OwnerReport) GetRoutes() []*OwnerReport_Route {
@@ -3645,7 +3707,7 @@ type OwnerOrders struct {
 
 func (x *OwnerOrders) Reset() {
 	*x = OwnerOrders{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3657,7 +3719,7 @@ func (x *OwnerOrders) String() string {
 func (*OwnerOrders) ProtoMessage() {}
 
 func (x *OwnerOrders) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3670,7 +3732,7 @@ func (x *OwnerOrders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerOrders.ProtoReflect.Descriptor instead.
 func (*OwnerOrders) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{42}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *OwnerOrders) GetRoutes() []*OwnerOrders_Route {
@@ -3698,7 +3760,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3710,7 +3772,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3723,7 +3785,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{43}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Renew) GetId() uint64 {
@@ -3752,7 +3814,7 @@ type Renewed struct {
 
 func (x *Renewed) Reset() {
 	*x = Renewed{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3764,7 +3826,7 @@ func (x *Renewed) String() string {
 func (*Renewed) ProtoMessage() {}
 
 func (x *Renewed) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3777,7 +3839,7 @@ func (x *Renewed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewed.ProtoReflect.Descriptor instead.
 func (*Renewed) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{44}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Renewed) GetId() uint64 {
@@ -3812,7 +3874,7 @@ type TunnelSpec_Side struct {
 
 func (x *TunnelSpec_Side) Reset() {
 	*x = TunnelSpec_Side{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3824,7 +3886,7 @@ func (x *TunnelSpec_Side) String() string {
 func (*TunnelSpec_Side) ProtoMessage() {}
 
 func (x *TunnelSpec_Side) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3837,7 +3899,7 @@ func (x *TunnelSpec_Side) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelSpec_Side.ProtoReflect.Descriptor instead.
 func (*TunnelSpec_Side) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{36, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{37, 0}
 }
 
 func (x *TunnelSpec_Side) GetLength() int32 {
@@ -3871,7 +3933,7 @@ type RouterReply_Tunnel struct {
 
 func (x *RouterReply_Tunnel) Reset() {
 	*x = RouterReply_Tunnel{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3883,7 +3945,7 @@ func (x *RouterReply_Tunnel) String() string {
 func (*RouterReply_Tunnel) ProtoMessage() {}
 
 func (x *RouterReply_Tunnel) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3896,7 +3958,7 @@ func (x *RouterReply_Tunnel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterReply_Tunnel.ProtoReflect.Descriptor instead.
 func (*RouterReply_Tunnel) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{38, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{39, 0}
 }
 
 func (x *RouterReply_Tunnel) GetHops() [][]byte {
@@ -3928,7 +3990,7 @@ type OwnerReport_Route struct {
 
 func (x *OwnerReport_Route) Reset() {
 	*x = OwnerReport_Route{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3940,7 +4002,7 @@ func (x *OwnerReport_Route) String() string {
 func (*OwnerReport_Route) ProtoMessage() {}
 
 func (x *OwnerReport_Route) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3953,7 +4015,7 @@ func (x *OwnerReport_Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerReport_Route.ProtoReflect.Descriptor instead.
 func (*OwnerReport_Route) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{41, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{42, 0}
 }
 
 func (x *OwnerReport_Route) GetName() string {
@@ -4009,7 +4071,7 @@ type OwnerOrders_Route struct {
 
 func (x *OwnerOrders_Route) Reset() {
 	*x = OwnerOrders_Route{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[48]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4021,7 +4083,7 @@ func (x *OwnerOrders_Route) String() string {
 func (*OwnerOrders_Route) ProtoMessage() {}
 
 func (x *OwnerOrders_Route) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[48]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4034,7 +4096,7 @@ func (x *OwnerOrders_Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerOrders_Route.ProtoReflect.Descriptor instead.
 func (*OwnerOrders_Route) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{42, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{43, 0}
 }
 
 func (x *OwnerOrders_Route) GetName() string {
@@ -4146,9 +4208,13 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\tInstalled\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"&\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"i\n" +
 	"\tHeartbeat\x12\x19\n" +
-	"\bclock_ms\x18\x01 \x01(\x03R\aclockMs\"\xbf\x01\n" +
+	"\bclock_ms\x18\x01 \x01(\x03R\aclockMs\x12A\n" +
+	"\bbackends\x18\x02 \x01(\v2%.onelease.control.v1.AttachedBackendsR\bbackends\"f\n" +
+	"\x10AttachedBackends\x12\x18\n" +
+	"\aunnamed\x18\x01 \x01(\rR\aunnamed\x128\n" +
+	"\x05named\x18\x02 \x03(\v2\".onelease.control.v1.BackendStatusR\x05named\"\xbf\x01\n" +
 	"\x0fDelegateRequest\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x19\n" +
@@ -4409,7 +4475,7 @@ func file_balancer_controlpb_control_proto_rawDescGZIP() []byte {
 }
 
 var file_balancer_controlpb_control_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_balancer_controlpb_control_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
+var file_balancer_controlpb_control_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
 var file_balancer_controlpb_control_proto_goTypes = []any{
 	(ConnState)(0),             // 0: onelease.control.v1.ConnState
 	(RouterRequest_Method)(0),  // 1: onelease.control.v1.RouterRequest.Method
@@ -4428,40 +4494,41 @@ var file_balancer_controlpb_control_proto_goTypes = []any{
 	(*PrivateKey)(nil),         // 14: onelease.control.v1.PrivateKey
 	(*Installed)(nil),          // 15: onelease.control.v1.Installed
 	(*Heartbeat)(nil),          // 16: onelease.control.v1.Heartbeat
-	(*DelegateRequest)(nil),    // 17: onelease.control.v1.DelegateRequest
-	(*DelegateReply)(nil),      // 18: onelease.control.v1.DelegateReply
-	(*Probe)(nil),              // 19: onelease.control.v1.Probe
-	(*ProbeReply)(nil),         // 20: onelease.control.v1.ProbeReply
-	(*Look)(nil),               // 21: onelease.control.v1.Look
-	(*LookReply)(nil),          // 22: onelease.control.v1.LookReply
-	(*StatusRequest)(nil),      // 23: onelease.control.v1.StatusRequest
-	(*Status)(nil),             // 24: onelease.control.v1.Status
-	(*BackendStatus)(nil),      // 25: onelease.control.v1.BackendStatus
-	(*Health)(nil),             // 26: onelease.control.v1.Health
-	(*Share)(nil),              // 27: onelease.control.v1.Share
-	(*Publication)(nil),        // 28: onelease.control.v1.Publication
-	(*NetDB)(nil),              // 29: onelease.control.v1.NetDB
-	(*FrontendStatus)(nil),     // 30: onelease.control.v1.FrontendStatus
-	(*LeaseSetStatus)(nil),     // 31: onelease.control.v1.LeaseSetStatus
-	(*Revocations)(nil),        // 32: onelease.control.v1.Revocations
-	(*Revocation)(nil),         // 33: onelease.control.v1.Revocation
-	(*FromRouter)(nil),         // 34: onelease.control.v1.FromRouter
-	(*ToRouter)(nil),           // 35: onelease.control.v1.ToRouter
-	(*RouterOrders)(nil),       // 36: onelease.control.v1.RouterOrders
-	(*RouterReport)(nil),       // 37: onelease.control.v1.RouterReport
-	(*TunnelSpec)(nil),         // 38: onelease.control.v1.TunnelSpec
-	(*RouterRequest)(nil),      // 39: onelease.control.v1.RouterRequest
-	(*RouterReply)(nil),        // 40: onelease.control.v1.RouterReply
-	(*FromOwner)(nil),          // 41: onelease.control.v1.FromOwner
-	(*ToOwner)(nil),            // 42: onelease.control.v1.ToOwner
-	(*OwnerReport)(nil),        // 43: onelease.control.v1.OwnerReport
-	(*OwnerOrders)(nil),        // 44: onelease.control.v1.OwnerOrders
-	(*Renew)(nil),              // 45: onelease.control.v1.Renew
-	(*Renewed)(nil),            // 46: onelease.control.v1.Renewed
-	(*TunnelSpec_Side)(nil),    // 47: onelease.control.v1.TunnelSpec.Side
-	(*RouterReply_Tunnel)(nil), // 48: onelease.control.v1.RouterReply.Tunnel
-	(*OwnerReport_Route)(nil),  // 49: onelease.control.v1.OwnerReport.Route
-	(*OwnerOrders_Route)(nil),  // 50: onelease.control.v1.OwnerOrders.Route
+	(*AttachedBackends)(nil),   // 17: onelease.control.v1.AttachedBackends
+	(*DelegateRequest)(nil),    // 18: onelease.control.v1.DelegateRequest
+	(*DelegateReply)(nil),      // 19: onelease.control.v1.DelegateReply
+	(*Probe)(nil),              // 20: onelease.control.v1.Probe
+	(*ProbeReply)(nil),         // 21: onelease.control.v1.ProbeReply
+	(*Look)(nil),               // 22: onelease.control.v1.Look
+	(*LookReply)(nil),          // 23: onelease.control.v1.LookReply
+	(*StatusRequest)(nil),      // 24: onelease.control.v1.StatusRequest
+	(*Status)(nil),             // 25: onelease.control.v1.Status
+	(*BackendStatus)(nil),      // 26: onelease.control.v1.BackendStatus
+	(*Health)(nil),             // 27: onelease.control.v1.Health
+	(*Share)(nil),              // 28: onelease.control.v1.Share
+	(*Publication)(nil),        // 29: onelease.control.v1.Publication
+	(*NetDB)(nil),              // 30: onelease.control.v1.NetDB
+	(*FrontendStatus)(nil),     // 31: onelease.control.v1.FrontendStatus
+	(*LeaseSetStatus)(nil),     // 32: onelease.control.v1.LeaseSetStatus
+	(*Revocations)(nil),        // 33: onelease.control.v1.Revocations
+	(*Revocation)(nil),         // 34: onelease.control.v1.Revocation
+	(*FromRouter)(nil),         // 35: onelease.control.v1.FromRouter
+	(*ToRouter)(nil),           // 36: onelease.control.v1.ToRouter
+	(*RouterOrders)(nil),       // 37: onelease.control.v1.RouterOrders
+	(*RouterReport)(nil),       // 38: onelease.control.v1.RouterReport
+	(*TunnelSpec)(nil),         // 39: onelease.control.v1.TunnelSpec
+	(*RouterRequest)(nil),      // 40: onelease.control.v1.RouterRequest
+	(*RouterReply)(nil),        // 41: onelease.control.v1.RouterReply
+	(*FromOwner)(nil),          // 42: onelease.control.v1.FromOwner
+	(*ToOwner)(nil),            // 43: onelease.control.v1.ToOwner
+	(*OwnerReport)(nil),        // 44: onelease.control.v1.OwnerReport
+	(*OwnerOrders)(nil),        // 45: onelease.control.v1.OwnerOrders
+	(*Renew)(nil),              // 46: onelease.control.v1.Renew
+	(*Renewed)(nil),            // 47: onelease.control.v1.Renewed
+	(*TunnelSpec_Side)(nil),    // 48: onelease.control.v1.TunnelSpec.Side
+	(*RouterReply_Tunnel)(nil), // 49: onelease.control.v1.RouterReply.Tunnel
+	(*OwnerReport_Route)(nil),  // 50: onelease.control.v1.OwnerReport.Route
+	(*OwnerOrders_Route)(nil),  // 51: onelease.control.v1.OwnerOrders.Route
 }
 var file_balancer_controlpb_control_proto_depIdxs = []int32{
 	4,  // 0: onelease.control.v1.FrontendMessage.hello:type_name -> onelease.control.v1.Hello
@@ -4469,68 +4536,70 @@ var file_balancer_controlpb_control_proto_depIdxs = []int32{
 	10, // 2: onelease.control.v1.FrontendMessage.pool:type_name -> onelease.control.v1.Pool
 	15, // 3: onelease.control.v1.FrontendMessage.installed:type_name -> onelease.control.v1.Installed
 	16, // 4: onelease.control.v1.FrontendMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
-	20, // 5: onelease.control.v1.FrontendMessage.probe_reply:type_name -> onelease.control.v1.ProbeReply
-	22, // 6: onelease.control.v1.FrontendMessage.look_reply:type_name -> onelease.control.v1.LookReply
-	34, // 7: onelease.control.v1.FrontendMessage.router:type_name -> onelease.control.v1.FromRouter
+	21, // 5: onelease.control.v1.FrontendMessage.probe_reply:type_name -> onelease.control.v1.ProbeReply
+	23, // 6: onelease.control.v1.FrontendMessage.look_reply:type_name -> onelease.control.v1.LookReply
+	35, // 7: onelease.control.v1.FrontendMessage.router:type_name -> onelease.control.v1.FromRouter
 	5,  // 8: onelease.control.v1.BalancerMessage.welcome:type_name -> onelease.control.v1.Welcome
 	6,  // 9: onelease.control.v1.BalancerMessage.redirect:type_name -> onelease.control.v1.Redirect
 	9,  // 10: onelease.control.v1.BalancerMessage.session:type_name -> onelease.control.v1.Session
 	12, // 11: onelease.control.v1.BalancerMessage.install:type_name -> onelease.control.v1.Install
-	19, // 12: onelease.control.v1.BalancerMessage.probe:type_name -> onelease.control.v1.Probe
+	20, // 12: onelease.control.v1.BalancerMessage.probe:type_name -> onelease.control.v1.Probe
 	8,  // 13: onelease.control.v1.BalancerMessage.drain:type_name -> onelease.control.v1.Drain
 	16, // 14: onelease.control.v1.BalancerMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
-	21, // 15: onelease.control.v1.BalancerMessage.look:type_name -> onelease.control.v1.Look
-	35, // 16: onelease.control.v1.BalancerMessage.router:type_name -> onelease.control.v1.ToRouter
-	32, // 17: onelease.control.v1.BalancerMessage.revocations:type_name -> onelease.control.v1.Revocations
+	22, // 15: onelease.control.v1.BalancerMessage.look:type_name -> onelease.control.v1.Look
+	36, // 16: onelease.control.v1.BalancerMessage.router:type_name -> onelease.control.v1.ToRouter
+	33, // 17: onelease.control.v1.BalancerMessage.revocations:type_name -> onelease.control.v1.Revocations
 	11, // 18: onelease.control.v1.Pool.leases:type_name -> onelease.control.v1.Lease
 	14, // 19: onelease.control.v1.Install.keys:type_name -> onelease.control.v1.PrivateKey
 	13, // 20: onelease.control.v1.Install.reserve:type_name -> onelease.control.v1.Reserve
-	6,  // 21: onelease.control.v1.DelegateReply.redirect:type_name -> onelease.control.v1.Redirect
-	30, // 22: onelease.control.v1.Status.frontends:type_name -> onelease.control.v1.FrontendStatus
-	31, // 23: onelease.control.v1.Status.merged:type_name -> onelease.control.v1.LeaseSetStatus
-	28, // 24: onelease.control.v1.Status.publication:type_name -> onelease.control.v1.Publication
-	29, // 25: onelease.control.v1.Status.net_db:type_name -> onelease.control.v1.NetDB
-	25, // 26: onelease.control.v1.Status.backends:type_name -> onelease.control.v1.BackendStatus
-	26, // 27: onelease.control.v1.BackendStatus.health:type_name -> onelease.control.v1.Health
-	27, // 28: onelease.control.v1.Health.shares:type_name -> onelease.control.v1.Share
-	11, // 29: onelease.control.v1.FrontendStatus.leases:type_name -> onelease.control.v1.Lease
-	31, // 30: onelease.control.v1.FrontendStatus.own:type_name -> onelease.control.v1.LeaseSetStatus
-	38, // 31: onelease.control.v1.FrontendStatus.spec:type_name -> onelease.control.v1.TunnelSpec
-	33, // 32: onelease.control.v1.Revocations.nodes:type_name -> onelease.control.v1.Revocation
-	37, // 33: onelease.control.v1.FromRouter.report:type_name -> onelease.control.v1.RouterReport
-	40, // 34: onelease.control.v1.FromRouter.reply:type_name -> onelease.control.v1.RouterReply
-	36, // 35: onelease.control.v1.ToRouter.orders:type_name -> onelease.control.v1.RouterOrders
-	39, // 36: onelease.control.v1.ToRouter.request:type_name -> onelease.control.v1.RouterRequest
-	31, // 37: onelease.control.v1.RouterOrders.lease_set:type_name -> onelease.control.v1.LeaseSetStatus
-	0,  // 38: onelease.control.v1.RouterReport.state:type_name -> onelease.control.v1.ConnState
-	11, // 39: onelease.control.v1.RouterReport.leases:type_name -> onelease.control.v1.Lease
-	38, // 40: onelease.control.v1.RouterReport.spec:type_name -> onelease.control.v1.TunnelSpec
-	47, // 41: onelease.control.v1.TunnelSpec.inbound:type_name -> onelease.control.v1.TunnelSpec.Side
-	47, // 42: onelease.control.v1.TunnelSpec.outbound:type_name -> onelease.control.v1.TunnelSpec.Side
-	1,  // 43: onelease.control.v1.RouterRequest.method:type_name -> onelease.control.v1.RouterRequest.Method
-	12, // 44: onelease.control.v1.RouterRequest.install:type_name -> onelease.control.v1.Install
-	48, // 45: onelease.control.v1.RouterReply.inbound:type_name -> onelease.control.v1.RouterReply.Tunnel
-	48, // 46: onelease.control.v1.RouterReply.outbound:type_name -> onelease.control.v1.RouterReply.Tunnel
-	43, // 47: onelease.control.v1.FromOwner.report:type_name -> onelease.control.v1.OwnerReport
-	34, // 48: onelease.control.v1.FromOwner.router:type_name -> onelease.control.v1.FromRouter
-	45, // 49: onelease.control.v1.FromOwner.renew:type_name -> onelease.control.v1.Renew
-	44, // 50: onelease.control.v1.ToOwner.orders:type_name -> onelease.control.v1.OwnerOrders
-	35, // 51: onelease.control.v1.ToOwner.router:type_name -> onelease.control.v1.ToRouter
-	46, // 52: onelease.control.v1.ToOwner.renewed:type_name -> onelease.control.v1.Renewed
-	49, // 53: onelease.control.v1.OwnerReport.routes:type_name -> onelease.control.v1.OwnerReport.Route
-	50, // 54: onelease.control.v1.OwnerOrders.routes:type_name -> onelease.control.v1.OwnerOrders.Route
-	0,  // 55: onelease.control.v1.OwnerReport.Route.state:type_name -> onelease.control.v1.ConnState
-	2,  // 56: onelease.control.v1.Control.Attach:input_type -> onelease.control.v1.FrontendMessage
-	17, // 57: onelease.control.v1.Control.Delegate:input_type -> onelease.control.v1.DelegateRequest
-	23, // 58: onelease.control.v1.Control.GetStatus:input_type -> onelease.control.v1.StatusRequest
-	3,  // 59: onelease.control.v1.Control.Attach:output_type -> onelease.control.v1.BalancerMessage
-	18, // 60: onelease.control.v1.Control.Delegate:output_type -> onelease.control.v1.DelegateReply
-	24, // 61: onelease.control.v1.Control.GetStatus:output_type -> onelease.control.v1.Status
-	59, // [59:62] is the sub-list for method output_type
-	56, // [56:59] is the sub-list for method input_type
-	56, // [56:56] is the sub-list for extension type_name
-	56, // [56:56] is the sub-list for extension extendee
-	0,  // [0:56] is the sub-list for field type_name
+	17, // 21: onelease.control.v1.Heartbeat.backends:type_name -> onelease.control.v1.AttachedBackends
+	26, // 22: onelease.control.v1.AttachedBackends.named:type_name -> onelease.control.v1.BackendStatus
+	6,  // 23: onelease.control.v1.DelegateReply.redirect:type_name -> onelease.control.v1.Redirect
+	31, // 24: onelease.control.v1.Status.frontends:type_name -> onelease.control.v1.FrontendStatus
+	32, // 25: onelease.control.v1.Status.merged:type_name -> onelease.control.v1.LeaseSetStatus
+	29, // 26: onelease.control.v1.Status.publication:type_name -> onelease.control.v1.Publication
+	30, // 27: onelease.control.v1.Status.net_db:type_name -> onelease.control.v1.NetDB
+	26, // 28: onelease.control.v1.Status.backends:type_name -> onelease.control.v1.BackendStatus
+	27, // 29: onelease.control.v1.BackendStatus.health:type_name -> onelease.control.v1.Health
+	28, // 30: onelease.control.v1.Health.shares:type_name -> onelease.control.v1.Share
+	11, // 31: onelease.control.v1.FrontendStatus.leases:type_name -> onelease.control.v1.Lease
+	32, // 32: onelease.control.v1.FrontendStatus.own:type_name -> onelease.control.v1.LeaseSetStatus
+	39, // 33: onelease.control.v1.FrontendStatus.spec:type_name -> onelease.control.v1.TunnelSpec
+	34, // 34: onelease.control.v1.Revocations.nodes:type_name -> onelease.control.v1.Revocation
+	38, // 35: onelease.control.v1.FromRouter.report:type_name -> onelease.control.v1.RouterReport
+	41, // 36: onelease.control.v1.FromRouter.reply:type_name -> onelease.control.v1.RouterReply
+	37, // 37: onelease.control.v1.ToRouter.orders:type_name -> onelease.control.v1.RouterOrders
+	40, // 38: onelease.control.v1.ToRouter.request:type_name -> onelease.control.v1.RouterRequest
+	32, // 39: onelease.control.v1.RouterOrders.lease_set:type_name -> onelease.control.v1.LeaseSetStatus
+	0,  // 40: onelease.control.v1.RouterReport.state:type_name -> onelease.control.v1.ConnState
+	11, // 41: onelease.control.v1.RouterReport.leases:type_name -> onelease.control.v1.Lease
+	39, // 42: onelease.control.v1.RouterReport.spec:type_name -> onelease.control.v1.TunnelSpec
+	48, // 43: onelease.control.v1.TunnelSpec.inbound:type_name -> onelease.control.v1.TunnelSpec.Side
+	48, // 44: onelease.control.v1.TunnelSpec.outbound:type_name -> onelease.control.v1.TunnelSpec.Side
+	1,  // 45: onelease.control.v1.RouterRequest.method:type_name -> onelease.control.v1.RouterRequest.Method
+	12, // 46: onelease.control.v1.RouterRequest.install:type_name -> onelease.control.v1.Install
+	49, // 47: onelease.control.v1.RouterReply.inbound:type_name -> onelease.control.v1.RouterReply.Tunnel
+	49, // 48: onelease.control.v1.RouterReply.outbound:type_name -> onelease.control.v1.RouterReply.Tunnel
+	44, // 49: onelease.control.v1.FromOwner.report:type_name -> onelease.control.v1.OwnerReport
+	35, // 50: onelease.control.v1.FromOwner.router:type_name -> onelease.control.v1.FromRouter
+	46, // 51: onelease.control.v1.FromOwner.renew:type_name -> onelease.control.v1.Renew
+	45, // 52: onelease.control.v1.ToOwner.orders:type_name -> onelease.control.v1.OwnerOrders
+	36, // 53: onelease.control.v1.ToOwner.router:type_name -> onelease.control.v1.ToRouter
+	47, // 54: onelease.control.v1.ToOwner.renewed:type_name -> onelease.control.v1.Renewed
+	50, // 55: onelease.control.v1.OwnerReport.routes:type_name -> onelease.control.v1.OwnerReport.Route
+	51, // 56: onelease.control.v1.OwnerOrders.routes:type_name -> onelease.control.v1.OwnerOrders.Route
+	0,  // 57: onelease.control.v1.OwnerReport.Route.state:type_name -> onelease.control.v1.ConnState
+	2,  // 58: onelease.control.v1.Control.Attach:input_type -> onelease.control.v1.FrontendMessage
+	18, // 59: onelease.control.v1.Control.Delegate:input_type -> onelease.control.v1.DelegateRequest
+	24, // 60: onelease.control.v1.Control.GetStatus:input_type -> onelease.control.v1.StatusRequest
+	3,  // 61: onelease.control.v1.Control.Attach:output_type -> onelease.control.v1.BalancerMessage
+	19, // 62: onelease.control.v1.Control.Delegate:output_type -> onelease.control.v1.DelegateReply
+	25, // 63: onelease.control.v1.Control.GetStatus:output_type -> onelease.control.v1.Status
+	61, // [61:64] is the sub-list for method output_type
+	58, // [58:61] is the sub-list for method input_type
+	58, // [58:58] is the sub-list for extension type_name
+	58, // [58:58] is the sub-list for extension extendee
+	0,  // [0:58] is the sub-list for field type_name
 }
 
 func init() { file_balancer_controlpb_control_proto_init() }
@@ -4566,7 +4635,7 @@ func file_balancer_controlpb_control_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_balancer_controlpb_control_proto_rawDesc), len(file_balancer_controlpb_control_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   49,
+			NumMessages:   50,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -169,7 +169,7 @@ func TestBackendBadInput(t *testing.T) {
 		"--dir W F --plugin /bin/nowhere":                     {"/bin/nowhere"},
 		"--dir W F --plugin KEYS":                             {"cannot be executed", "chmod"},
 		"--dir W F":                                           {"no service", "--builtin"},
-		"--dir W --builtin echo":                              {"no frontend", "--frontend"},
+		"--keys KEYS --builtin echo":                          {"no frontend", "--frontend"},
 		"--dir W --frontend a --builtin echo":                 {`--frontend "a"`, "NAME=HOST:PORT"},
 		"--dir W --frontend a=b --builtin echo":               {`"b"`, "host:port"},
 		"--dir W F --builtin echo --weight 0":                 {"--weight 0", "1 to 65535"},

@@ -249,9 +249,10 @@ Its keys:    %s
 
 Next, run it:
   onelease balancer --dir %[5]s%[6]s
-and invite others, balancers and frontends:
+and invite more balancers, a frontend for each router, and backends:
   onelease cluster invite --dir %[5]s --role balancer --name NAME
   onelease cluster invite --dir %[5]s --role frontend --name NAME
+  onelease cluster invite --dir %[5]s --role backend --name NAME
 `, cfg.ID, cfg.Dir, cfg.Keys.Destination.Base32(), stored, userfile.Quote(cfg.Dir), secret.again())
 }
 
@@ -452,9 +453,10 @@ func printJoin(cmd *cobra.Command, cfg cluster.JoinConfig) {
 	case pki.Balancer:
 		next = "onelease balancer --dir " + dir
 	case pki.Frontend:
-		next = "onelease frontend --dir " + dir + " --router 127.0.0.1:7654"
+		next = "onelease frontend --dir " + dir + " --router 127.0.0.1:7654" +
+			"\nor, on an Onelease router:\n  onelease frontend --dir " + dir + " --router ACCESS-FILE --sam HOST:PORT"
 	case pki.Backend:
-		next = "onelease backend --dir " + dir + " --frontend NAME=HOST:PORT --run PLUGIN"
+		next = "onelease backend --dir " + dir + " --frontend NAME=HOST:PORT --run PLUGIN\nOn Onelease routers, leave out --frontend."
 	case pki.Guest:
 		next = "onelease sam --dir " + dir + " --frontend NAME=HOST:PORT"
 	case pki.Operator:

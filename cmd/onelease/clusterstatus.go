@@ -96,9 +96,12 @@ func (v statusView) writeSummary(w io.Writer) {
 	}
 	for _, c := range v.Checks {
 		if c.Name == "owner" {
-			fmt.Fprintf(w, "Owner        %s: ask it by onelease backend status\n", c.Text)
-			return
+			fmt.Fprintf(w, "Owner        %s\n", c.Text)
 		}
+	}
+	defer v.writeBackends(w)
+	if v.Owner != "" && len(v.Frontends) == 0 && v.Unreachable == "" { // an owner of an earlier release
+		return
 	}
 	fmt.Fprintf(w, "LeaseSet     %s\n", leaseSetText(v.LeaseSet))
 	fmt.Fprintf(w, "Term         %d, key epoch %d, published %d times by this leader\n", v.Term, v.Epoch, v.Publishes)
@@ -112,7 +115,7 @@ func (v statusView) writeSummary(w io.Writer) {
 	}
 	fmt.Fprintln(w)
 	if len(v.Frontends) == 0 {
-		fmt.Fprintln(w, "No frontends yet: invite one with onelease cluster invite --role frontend --name NAME")
+		fmt.Fprintln(w, "No frontends yet: invite one with onelease cluster invite --role frontend --name NAME, and a backend with --role backend")
 		return
 	}
 	v.writeTables(w)
@@ -123,10 +126,26 @@ func (v statusView) writeSummary(w io.Writer) {
 	}
 }
 
+func (v statusView) writeBackends(w io.Writer) {
+	rows := [][]string{{"BACKEND", "STATE", "WEIGHT", ""}}
+	for _, b := range v.Backends {
+		rows = append(rows, []string{b.Name, b.State, either(b.Weight == 0, "-", fmt.Sprint(b.Weight)), either(b.Owner, "owner", "")})
+	}
+	if len(rows) > 1 {
+		fmt.Fprintln(w)
+		table(w, rows)
+	}
+}
+
 // writeTables writes the tables of frontends and of their tunnels.
 func (v statusView) writeTables(w io.Writer) {
 	rows := [][]string{{"FRONTEND", "ROLES", "STATE", "TUNNELS", "LISTED", "SEQ", "OWN", "CLOCK"}}
 	for _, f := range v.Frontends {
+		if p := f.Pools; p != nil { // all are of one kind
+			rows[0] = []string{"FRONTEND", "STATE", "LISTED", "INBOUND", "OUTBOUND", "FAST PEERS", "CLOCK"}
+			rows = append(rows, []string{f.Name, stateText(f), fmt.Sprint(f.Listed), fmt.Sprint(max(int(p.Inbound), f.Leases)), fmt.Sprint(p.Outbound), fmt.Sprint(p.FastPeers), clockText(f)})
+			continue
+		}
 		rows = append(rows, []string{
 			f.Name, rolesText(f), stateText(f), strconv.Itoa(f.Leases), strconv.FormatUint(uint64(f.Listed), 10),
 			strconv.FormatUint(f.InstalledSeq, 10), ageText(f.Own), clockText(f),
@@ -199,6 +218,8 @@ func stateText(f watch.ClusterFrontend) string {
 		return "away"
 	case !f.RouterUp:
 		return "router down"
+	case f.OwnRouter && f.Error != "":
+		return "unusable"
 	case f.Draining && f.DrainUntil != nil:
 		return "drains for " + span(time.Until(*f.DrainUntil))
 	}

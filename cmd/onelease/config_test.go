@@ -69,7 +69,6 @@ var broken = []struct {
 	{"backend", "keys = \"k\"\n" + goodBackend, 2, "dir", "either --dir"},
 	{"backend", "name = \"x\"\n" + goodBackend, 1, "name", "certificate"},
 	{"backend", "weight = 70000\n" + goodBackend, 1, "weight", "1 to 65535"},
-	{"backend", "dir = \"d\"\n" + goodService, 0, "frontend", "give --frontend"},
 	{"backend", "dir = \"d\"\n" + goodFrontend, 0, "service", "[[service]]"},
 	{"backend", goodBackend + goodService, 7, "service.name", "another name"},
 	{"backend", goodBackend + "plugin = \"x\"\n", 5, "service", "one of plugin, path and builtin"},

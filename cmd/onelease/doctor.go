@@ -73,7 +73,7 @@ func doctorCommand() *cobra.Command {
 	flags.StringVar(&f.dir, "dir", "", "the `directory` of a node, of onelease up, or of onelease router")
 	flags.StringArrayVar(&f.balancers, "balancer", nil, "`host:port` of a balancer, in place of those that --dir names; repeatable")
 	flags.StringArrayVar(&f.keys, "keys", nil, "a Destination's private key `file`; repeatable")
-	flags.StringArrayVar(&f.routers, "router", nil, "`name=host:port,role`: a router's I2CP, and member, publisher or refuge, also inverted or auto; repeatable")
+	flags.StringArrayVar(&f.routers, "router", nil, "`name=host:port,role`: a router's I2CP, and member, publisher or refuge, also inverted or auto; or NAME=FILE, an access file; repeatable")
 	flags.StringArrayVar(&f.consoles, "console", nil, "`host:port` of an i2pd's webconsole on this machine; repeatable")
 	flags.StringVar(&f.file, "config", "", "TOML `file` of the role with which its name begins, as frontend.toml; else of onelease sam")
 	flags.BoolVar(&f.running, "running", false, "the setup runs: the netDB should know its Destination")
@@ -150,7 +150,7 @@ func (f *doctorFlags) config(cmd *cobra.Command) (cfg doctor.Config, err error) 
 	}
 	switch {
 	case cfg.Dir != "":
-		cfg.Cluster = func(ctx context.Context) ([]watch.ClusterFrontend, error) {
+		cfg.Cluster = func(ctx context.Context) (watch.ClusterStatus, error) {
 			return askLeader(ctx, cfg.Dir, cfg.Balancers)
 		}
 	case cfg.Site != "" && userfile.Exists(cfg.Site):
@@ -177,15 +177,27 @@ func (f *doctorFlags) addRouters(cmd *cobra.Command, cfg *doctor.Config) error {
 			bridge = *of
 		case *upd.Config:
 			bridge.Routers, f.control = of.Written(), of.Control
+			for _, r := range of.OwnRouters {
+				cfg.Access = appendSet(cfg.Access, r.Access)
+			}
+		case *daemon.Config:
+			bridge.OwnRouters = of.OwnRouters
 		}
 		addRole(cfg, config)
 	}
 	for _, text := range f.routers {
+		if own, ok := routers.ParseOwn(text); ok && own.Access != "" {
+			bridge.OwnRouters = append(bridge.OwnRouters, own)
+			continue
+		}
 		r, err := routers.Parse(text)
 		if err != nil {
 			return wrongUse(cmd, err)
 		}
 		bridge.Routers = append(bridge.Routers, r)
+	}
+	for _, r := range bridge.OwnRouters {
+		cfg.Access = append(cfg.Access, r.Access)
 	}
 	written, err := bridge.Written()
 	if err != nil {
@@ -224,6 +236,10 @@ func addRole(cfg *doctor.Config, config any) {
 		}
 	case *frontendFile:
 		dir, balancers = c.Dir, c.Balancers
+		if r, own := c.ownRouter(); own {
+			cfg.Access = appendSet(cfg.Access, r.Access)
+			break
+		}
 		cfg.Routers = append(cfg.Routers, c.checked())
 		cfg.Secrets = appendSet(cfg.Secrets, c.RouterPasswordFile)
 	case *balancerFile:
@@ -272,25 +288,25 @@ func checkedRouter(r routers.Router) doctor.Router {
 	}
 }
 
-// askLeader asks the leader of a node's cluster for its frontends. All nodes but guests may ask.
-func askLeader(ctx context.Context, dir string, balancers []string) ([]watch.ClusterFrontend, error) {
+// askLeader asks the leader of a node's cluster for its status. All nodes but guests may ask.
+func askLeader(ctx context.Context, dir string, balancers []string) (none watch.ClusterStatus, err error) {
 	client, err := cluster.NewClient(dir, balancers...)
 	if err != nil {
-		return nil, err
+		return none, err
 	}
 	leader, err := client.AwaitLeader(ctx)
 	if err != nil {
-		return nil, err
+		return none, err
 	}
 	defer leader.Close()
 	if client.Credentials().Credentials().Identity().Role == pki.Guest {
-		return nil, doctor.ErrNotTold
+		return none, doctor.ErrNotTold
 	}
 	status, err := leader.Control.GetStatus(ctx, &controlpb.StatusRequest{})
 	if err != nil {
-		return nil, cluster.Plain(err)
+		return none, cluster.Plain(err)
 	}
-	return watch.ClusterStatusOf(status, time.Now()).Frontends, nil
+	return watch.ClusterStatusOf(status, time.Now()), nil
 }
 
 // isSite reports whether a directory belongs to onelease up: it is not a cluster node's, and has
@@ -316,7 +332,8 @@ func addSite(ctx context.Context, cfg *doctor.Config, control string) {
 	if err == nil && site.Retired != nil {
 		err = doctor.ErrRetired
 	}
-	cfg.Cluster = func(context.Context) ([]watch.ClusterFrontend, error) { return frontendsOf(site), err }
+	site.Balancer.Frontends = frontendsOf(site)
+	cfg.Cluster = func(context.Context) (watch.ClusterStatus, error) { return site.Balancer, err }
 }
 
 // checksAt returns a function that asks the process at a control socket for its checks.

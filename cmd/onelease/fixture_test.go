@@ -113,7 +113,12 @@ func (d *process) names(none ...*embedded.Remote) {
 
 func start(t *testing.T, args ...string) *process {
 	t.Helper()
-	d := &process{t: t, cmd: program(t, args...)}
+	return startCommand(t, program(t, args...))
+}
+
+func startCommand(t *testing.T, cmd *exec.Cmd) *process {
+	t.Helper()
+	d := &process{t: t, cmd: cmd}
 	d.cmd.Stderr = d
 	if err := d.cmd.Start(); err != nil {
 		t.Fatal(err)

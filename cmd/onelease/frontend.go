@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/frontend/guest"
 	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/routerd"
 	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/internal/dialer"
 	"github.com/onelease/onelease/internal/dirlock"
@@ -174,7 +175,13 @@ func runFrontend(ctx context.Context, cfg frontend.Config, client *cluster.Clien
 	if err != nil {
 		return err
 	}
-	source := func() *admin.Snapshot { return watchFrontend(f, host) }
+	source := func() *admin.Snapshot {
+		shown := watchFrontend(f, host)
+		if own := cfg.Router.Own; own != nil {
+			routerd.AddEmbedded(shown, cfg.Name, own.Embedded)
+		}
+		return shown
+	}
 	defer endpoint.Serve(source)()
 	defer serveManager(ctx, source, "certificates", reload, cfg.Logger)()
 	var renewing sync.WaitGroup

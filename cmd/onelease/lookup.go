@@ -28,7 +28,10 @@ import (
 const lookupLong = `Lookup asks routers for a Destination: a b32 address, a host name of their address books, or
 the Destination itself in base64. It needs no Destination of yours, and makes no session.
 
-Each --router is one, by its I2CP port on this machine. It says whether it finds the
+A --router that is an Onelease router, given by its access file, shows the whole LeaseSet. It
+builds tunnels for the lookup, and knows no host names.
+
+A stock --router is given by its I2CP port on this machine. It says whether it finds the
 Destination: i2pd does while it has, or gets from the netDB, a LeaseSet that has not run
 out; Java I2P also knows Destinations from elsewhere, and says so where there is no LeaseSet.
 Java I2P tells the options of the LeaseSet as well, i2pd does not.
@@ -64,7 +67,7 @@ Exit codes: 0 found; 1 not found; 2 wrong use.`,
 		RunE: func(cmd *cobra.Command, args []string) error { return f.run(cmd, args[0]) },
 	}
 	flags := cmd.Flags()
-	flags.StringArrayVar(&f.routers, "router", nil, "`host:port` of a router's I2CP, "+i2cp.DefaultAddr+" if not set; repeatable")
+	flags.StringArrayVar(&f.routers, "router", nil, "a `router`: host:port of its I2CP, "+i2cp.DefaultAddr+" if not set, or an Onelease router's access file; repeatable")
 	flags.StringArrayVar(&f.consoles, "console", nil, "`host:port` of an i2pd's webconsole; repeatable")
 	f.access.add(cmd)
 	f.json.add(cmd)
@@ -104,6 +107,9 @@ func (f *lookupFlags) run(cmd *cobra.Command, name string) error {
 func (f *lookupFlags) check(cmd *cobra.Command) error {
 	for flag, addrs := range map[string][]string{"router": f.routers, "console": f.consoles} {
 		for _, addr := range addrs {
+			if flag == "router" && isAccessFile(addr) {
+				continue
+			}
 			if _, _, err := net.SplitHostPort(addr); err != nil {
 				return wrongUse(cmd, fmt.Errorf("--%s %q: want host:port", flag, addr))
 			}
@@ -169,12 +175,17 @@ func (v *lookupView) askRouters(ctx context.Context, addrs []string) {
 // askRouter looks the name up by one router.
 func askRouter(ctx context.Context, addr, name string) (r routerFound, dest i2p.Destination) {
 	began := time.Now()
-	err := i2cp.Visit(ctx, i2cp.Config{Addr: addr}, func(ctx context.Context, c *i2cp.Client) error {
-		return retryLookup(ctx, func() (err error) {
-			dest, r.Options, err = c.LookupOptions(ctx, name)
-			return err
+	var err error
+	if isAccessFile(addr) {
+		dest, err = r.askOwn(ctx, addr, name)
+	} else {
+		err = i2cp.Visit(ctx, i2cp.Config{Addr: addr}, func(ctx context.Context, c *i2cp.Client) error {
+			return retryLookup(ctx, func() (err error) {
+				dest, r.Options, err = c.LookupOptions(ctx, name)
+				return err
+			})
 		})
-	})
+	}
 	r.Router, r.TookMS = addr, time.Since(began).Milliseconds()
 	if !dest.IsZero() {
 		r.Address = dest.Base32()
@@ -290,12 +301,19 @@ func (v *lookupView) matchTunnels(ours *ourTunnels) {
 		return
 	}
 	v.Cluster = &clusterFound{Destination: ours.address, Ours: strings.EqualFold(ours.address, v.Address)}
+	var found []*storedView
+	for _, r := range v.Routers {
+		found = append(found, r.LeaseSet)
+	}
 	for _, f := range v.Floodfills {
-		if f.LeaseSet == nil {
+		found = append(found, f.LeaseSet)
+	}
+	for _, ls := range found {
+		if ls == nil {
 			continue
 		}
-		for i := range f.LeaseSet.Leases {
-			l := &f.LeaseSet.Leases[i]
+		for i := range ls.Leases {
+			l := &ls.Leases[i]
 			l.Frontend = ours.of[l.tunnel]
 			if l.Frontend == "" {
 				v.Cluster.Strange++
@@ -325,12 +343,13 @@ type lookupView struct {
 
 // A routerFound is the answer of a router.
 type routerFound struct {
-	Router  string      `json:"router"`
-	Result  string      `json:"result"`  // found, no_leaseset, not_found or failed
-	Address string      `json:"address"` // b32: address books may differ
-	Options i2p.Mapping `json:"options"` // of the LeaseSet; null: the router does not tell
-	TookMS  int64       `json:"took_ms"`
-	Error   string      `json:"error"`
+	Router   string      `json:"router"`
+	Result   string      `json:"result"`             // found, no_leaseset, not_found or failed
+	Address  string      `json:"address"`            // b32: address books may differ
+	Options  i2p.Mapping `json:"options"`            // of the LeaseSet; null: the router does not tell
+	LeaseSet *storedView `json:"leaseset,omitempty"` // from an Onelease router
+	TookMS   int64       `json:"took_ms"`
+	Error    string      `json:"error"`
 }
 
 // A floodfillFound is the answer of a webconsole.
@@ -408,6 +427,10 @@ func (v lookupView) text(w io.Writer) {
 	for _, r := range v.Routers {
 		if r.Error != "" {
 			fmt.Fprintf(w, "%s: %s\n", r.Router, r.Error)
+		}
+		if r.LeaseSet != nil {
+			fmt.Fprintf(w, "\nRouter %s: %s\n", r.Router, floodfillFound{LeaseSet: r.LeaseSet}.describe(time.Now()))
+			r.LeaseSet.leases(w, v.Cluster != nil, time.Now())
 		}
 	}
 	for _, f := range v.Floodfills {

@@ -247,7 +247,7 @@ func (v addedView) text(w io.Writer) {
 		where = " --plugins " + userfile.Quote(v.plugins)
 	}
 	fmt.Fprintf(w, "\nNext, run it:\n  onelease up --dir site-1 --router own%s --run %s\n"+
-		"That brings a router; --router a=127.0.0.1:7654 in place of own has it on your i2pd or Java I2P.\n", where, v.Name)
+		"That embeds an Onelease router, which has had no independent review. --router a=127.0.0.1:7654 uses your i2pd or Java I2P.\n", where, v.Name)
 	if v.Settings == "" && v.Example != "" {
 		fmt.Fprintf(w, "--set %s.KEY=VALUE gives it a setting.\n", v.Name)
 	}

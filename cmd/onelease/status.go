@@ -119,7 +119,7 @@ func (f *statusFlags) show(cmd *cobra.Command) error {
 	defer cancel()
 	report, err := f.client.Report(ctx)
 	if errors.Is(err, admin.ErrNotRunning) && f.access.dir != "" {
-		return fmt.Errorf("no node answers in %s: start it, or give the --dir that it has", f.access.dir)
+		return fmt.Errorf("no node answers in %s: start it, or give the --dir that it has; a Go program does not answer there, but onelease cluster status --dir lists a cluster's backends", f.access.dir)
 	}
 	if err != nil {
 		return misuse(cmd, err, admin.ErrConfig)

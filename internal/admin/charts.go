@@ -41,6 +41,10 @@ var Charts = []Chart{
 		{metric: "onelease_frontend_router_up", name: "that hold a session", sum: true}, {metric: "onelease_balancer_frontend_router_up", name: "as frontends report", sum: true},
 		{metric: "onelease_backend_frontend_up", name: "as links to frontends", sum: true}, {metric: "onelease_sam_router_up", name: "of the bridge", sum: true},
 	}},
+	{"reachable", "Site reachable", "1 is yes, 0 is no", Level, []curve{{metric: "onelease_balancer_reachable"}}},
+	{"backends", "Backends up", "1 is yes, 0 is no", Level, []curve{{metric: "onelease_balancer_backend_up"}}},
+	{"owner", "Owner", "1 is yes, 0 is no", Level, []curve{{metric: "onelease_balancer_backend_owner"}}},
+	{"usable", "Routers usable", "1 is yes, 0 is no", Level, []curve{{metric: "onelease_balancer_frontend_usable"}}},
 	{"leases", "Leases per router", "leases", Level, []curve{{metric: "onelease_balancer_frontend_leases"}}},
 	{"tunnels", "Inbound tunnels", "tunnels", Level, []curve{{metric: "onelease_frontend_tunnels"}}},
 	{"leaseset", "The merged LeaseSet", "leases, routers", Level, []curve{

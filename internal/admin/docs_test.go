@@ -58,8 +58,8 @@ func docsTables() string {
 		}
 		if g.Role == RoleUp {
 			fmt.Fprintf(&b, "\n### %s\n\nThose of each of its frontends, with one label more, `frontend`, and without those of guests; of the balancer those "+
-				"that only a leader has; and all of the backend. A router of Onelease counts as a frontend; numbers and terms of LeaseSets, "+
-				"and `onelease_balancer_publishes_total`, say nothing there. An embedded router has the metrics of `onelease router`, "+
+				"that only a leader has; and all of the backend. "+
+				"An embedded router, also that of a frontend, has the metrics of `onelease router`, "+
 				"except those of clients, with the label `router`.\n", title)
 			continue
 		}

@@ -78,10 +78,15 @@ var balancerMetrics = []Metric{
 	gauge("onelease_balancer_issued_seq", "Sequence number of the last LeaseSet that was issued, of any kind, as this balancer knows."),
 	gauge("onelease_balancer_issued_term", "Term of that LeaseSet."),
 	gauge("onelease_balancer_key_epoch", "Number of the X25519 key of the LeaseSets."),
+	gauge("onelease_balancer_backend_up", "1 while the backend serves or could (the leader only).", "backend"),
+	gauge("onelease_balancer_backend_owner", "1 for the backend with the sessions, on Onelease routers (the leader only).", "backend"),
 }
 
 // leaderMetrics are those of the balancer that leads.
 var leaderMetrics = []Metric{
+	gauge("onelease_balancer_reachable", "1 while new visitors can be served (the leader only)."),
+	gauge("onelease_balancer_own_routers", "1 on Onelease routers, 0 on stock routers (the leader only)."),
+	gauge("onelease_balancer_frontend_usable", "1 while the frontend and its router are up. An Onelease router must also have tunnels and answer the owner (the leader only).", "frontend"),
 	counter("onelease_balancer_publishes_total", "Merged LeaseSets that were sent to publishers by this leader (the leader only)."),
 	gauge("onelease_balancer_leaseset_leases", "Leases of the merged LeaseSet (the leader only)."),
 	gauge("onelease_balancer_leaseset_routers", "Routers that those leases are of (the leader only)."),

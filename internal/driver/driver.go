@@ -81,6 +81,7 @@ type Status struct {
 	Err    error
 	Leases []i2p.Lease
 	Spec   i2p.TunnelSpec
+	Sends  bool // there is an outbound tunnel
 	// Attached means that the Driver has a leader. The next five fields are as a leader last ordered.
 	Attached   bool
 	Draining   bool
@@ -103,10 +104,12 @@ func New(c Config, accept func(generation, term, seq uint64) error, log *slog.Lo
 
 // Status returns a snapshot.
 func (d *Driver) Status() Status {
+	session := d.session.Load()
+	sends := session != nil && (*session).CanSend()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	s := d.status
-	s.Attached, s.Owned = d.leader != nil, d.active.Load() != nil
+	s.Attached, s.Owned, s.Sends = d.leader != nil, d.active.Load() != nil, sends
 	s.In, s.Out, s.Dropped = d.in.Load(), d.out.Load(), d.dropped.Load()
 	return s
 }

@@ -56,6 +56,8 @@ type OwnStatus struct {
 	// is why it is not attached to the owner, or nil.
 	Shares   bool
 	Detached error
+	// LeaderErr is why the leader of the Cluster cannot be reached, or nil. Owner may be outdated then.
+	LeaderErr error
 	// Drops counts dropped messages by reason: see endpoint.Endpoint.Drops.
 	Drops map[string]uint64
 	// Usage reports sessions, refusals and bottlenecks.
@@ -153,6 +155,7 @@ func (o *sessions) status() *OwnStatus {
 	own, published := o.current()
 	if c := o.cluster; c != nil {
 		known := c.client.Status()
+		s.LeaderErr = known.Err
 		if s.Owner, s.Copies, s.StandsBy = known.Owner, known.Copies, own == nil; s.StandsBy {
 			s.Unfit = cmp.Or(known.Err, c.routersErr(), o.site.host.Health())
 		}

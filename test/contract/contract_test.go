@@ -48,6 +48,11 @@ func TestContract(t *testing.T) {
 // The netDB has the configured leases and options, dated by the routers' clocks.
 func leaseSet(t *testing.T, k *kind, d *deployment) {
 	var ls *i2p.LeaseSet2
+	defer func() {
+		if t.Failed() && ls != nil {
+			t.Logf("the netDB has %d leases", len(ls.Leases))
+		}
+	}()
 	ct.Await(t, "the LeaseSet", func() bool {
 		time.Sleep(time.Second)
 		ls = k.lookup(d.dest.Hash())

@@ -10,6 +10,7 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/watch"
 	ct "github.com/onelease/onelease/internal/clustertest"
 	"github.com/onelease/onelease/internal/pki"
 )
@@ -129,6 +130,11 @@ func TestSpareRouters(t *testing.T) {
 		w.addFrontend("f0")
 		time.Sleep(time.Minute)
 		w.awaitPublished("f1:1 f2:1")
+		for _, c := range watch.LeaderChecks(w.Status(), time.Now()) {
+			if !c.OK {
+				t.Errorf("with a spare router: %v", c)
+			}
+		}
 		w.routers["f1"].Kill()
 		time.Sleep(5 * time.Second)
 		if got := w.published(); got != "f0:1 f2:1" {

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/watch"
 	ct "github.com/onelease/onelease/internal/clustertest"
 )
 
@@ -113,10 +115,11 @@ func (w *world) viable() bool {
 	return false
 }
 
-// checkPasses is what "onelease status --check" makes of the leader's status.
+// checkPasses returns the check of "onelease status --check" that is about visitors. The others fail
+// as soon as a spare part is down.
 func (w *world) checkPasses() bool {
 	s := w.Status()
-	return s.GetOwnRouters() && s.GetUnreachable() == ""
+	return s.GetLeader() && slices.ContainsFunc(watch.LeaderChecks(s, time.Now()), func(c admin.Check) bool { return c.Name == "reachable" && c.OK })
 }
 
 // judge waits until a new visitor is served, if that is possible, and until the status agrees.

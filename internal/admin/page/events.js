@@ -30,7 +30,7 @@ export function watch(report, routers) {
 function ends({ role, status }) {
   const services = (role === "up" ? status.backend : status).services ?? [];
   return services.filter((s) => s.last_exit).map((s) => (
-    { at: new Date(s.last_exit.at).getTime(), what: "exit", who: s.name, text: `${s.name} ended: ${s.last_exit.reason}`, kind: "bad" }));
+    { at: new Date(s.last_exit.at).getTime(), what: "exit", who: s.name, text: `${s.name} ended: ${s.last_exit.reason}`, kind: s.last_exit.reason === "exit status 0" ? "" : "bad" }));
 }
 
 // changes calls event with each point at which a line becomes 0, or more than 0 again.
@@ -62,7 +62,8 @@ const counts = {
 function told(past, name) {
   const all = [];
   const add = (at, what, text, kind = "", who = "") => all.push({ at, what, who, text, kind });
-  const named = past.charts.some((chart) => ["tunnels", "leases"].includes(chart.name));
+  // The chart that tells which router is down. An Onelease router may be well without a lease.
+  const named = ["usable", "tunnels"].find((name) => past.charts.some((chart) => chart.name === name));
   for (const chart of past.charts) {
     for (const line of chart.lines) {
       const time = (i) => new Date(past.at).getTime() - (line.points.length - 1 - i) * past.step_seconds * 1000;
@@ -72,7 +73,13 @@ function told(past, name) {
           if (line.points.length < past.points) add(time(-1), "start", "Onelease was started");
           changes(line, time, (is, at) => is ? add(at, "ready", "Ready again", "good") : all.push(unready(at)));
           break;
-        case "tunnels": case "leases":
+        case "reachable":
+          if (past.role === "balancer") changes(line, time, (is, at) => is ? add(at, "reachable", "The site is reachable again", "good") : add(at, "unreachable", "The site went down", "bad"));
+          break;
+        case "owner":
+          line.points.forEach((v, i) => v > 0 && line.points[i - 1] === 0 && add(time(i), "owner", `${who} became the owner`, "", who));
+          break;
+        case named: case "backends":
           changes(line, time, (is, at) => all.push(is ? back(who, at) : down(who, at)));
           break;
         case "routers":

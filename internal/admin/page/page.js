@@ -3,7 +3,7 @@
 import { drawCharts, latest } from "./charts.js";
 import { ago, byId, clock, counted, left, make, setClock, show, span } from "./dom.js";
 import { eventsOf, watch } from "./events.js";
-import { addressOf, figuresOf, routersOf, titleOf, unexplained, verdictOf } from "./report.js";
+import { addressOf, clusterOf, figuresOf, routersOf, titleOf, unexplained, verdictOf } from "./report.js";
 
 const every = 1000; // ms between questions
 const patience = 7000; // ms that an answer may take: a node that is stuck says so after 5 s
@@ -31,7 +31,7 @@ function traffic() {
   return ["in", "out"].map((name) => latest(lines.find((line) => line.name === name)));
 }
 
-const states = (r) => r.away ? ["away", "bad"] : !r.up ? ["down", "bad"] : r.draining ? ["draining", "warn"] : r.tunnels?.length === 0 ? ["no tunnels", "warn"] : ["up", "good"];
+const states = (r) => r.away ? ["away", "bad"] : !r.up ? ["down", "bad"] : r.draining ? ["draining", "warn"] : r.tunnels?.length === 0 && !r.spare ? ["no tunnels", "warn"] : ["up", "good"];
 
 // tunnelsOf is how many tunnels a router has, and on demand which.
 function tunnelsOf({ name, tunnels, own, clock: off }) {
@@ -56,8 +56,16 @@ const columns = [
   ["Tunnels", tunnelsOf, (r) => r.tunnels],
 ];
 
-function table(routers) {
-  const shown = columns.filter(([, , has]) => !has || routers.some(has));
+const backendColumns = [
+  ["Backend", (b) => make("div", {}, make("b", {}, b.name), make("span", { class: "soft" }, b.owner ? "owner" : ""))],
+  ["State", ({ state, error }) => {
+    const kind = { up: "good", standby: "good", stopping: "warn" }[state] ?? "bad";
+    return make("div", {}, make("span", { class: `mark-${kind} ${kind}` }, state), make("span", { class: "soft" }, error));
+  }],
+];
+
+function table(routers, all = columns) {
+  const shown = all.filter(([, , has]) => !has || routers.some(has));
   const row = (r) => make("tr", { "data-key": r.name }, ...shown.map(([title, cell]) => make("td", { "data-label": title }, cell(r))));
   return make("table", {},
     make("thead", {}, make("tr", {}, ...shown.map(([title]) => make("th", { scope: "col" }, title)))), make("tbody", {}, ...routers.map(row)));
@@ -65,8 +73,11 @@ function table(routers) {
 
 function drawRouters(report, routers) {
   byId("routers").hidden = report.role === "router";
-  const leader = report.status.leader;
-  show(byId("router-table"), routers.length ? table(routers) : make("p", { class: "soft" }, leader ? `${leader} leads, and knows the routers.` : "Nobody leads, so that nobody knows the routers."));
+  const { leader, owner } = report.status, cluster = clusterOf(report), backends = cluster?.backends ?? [];
+  const none = cluster ? "No router has joined." : leader ? `${leader} leads, and knows the routers.` : owner ? `${owner} owns the Destination, and knows the routers.` : "Nobody leads, so that nobody knows the routers.";
+  show(byId("router-table"), routers.length ? table(routers) : make("p", { class: "soft" }, none));
+  byId("backends").hidden = !backends.length;
+  show(byId("backend-table"), ...(backends.length ? [table(backends, backendColumns)] : []));
 }
 
 function drawEvents(events) {
@@ -138,7 +149,7 @@ function askToken() {
   token = "";
   byId("ask").hidden = false;
   byId("report").hidden = true;
-  for (const id of ["title", "age", "figures", "charts", "more-charts", "router-table", "events", "wrong", "check-list", "value-list"]) show(byId(id));
+  for (const id of ["title", "age", "figures", "charts", "more-charts", "router-table", "backend-table", "events", "wrong", "check-list", "value-list"]) show(byId(id));
   show(byId("address"), "Onelease");
   verdict({ text: "Locked", kind: "warn" });
 }
@@ -169,7 +180,9 @@ async function look() {
   draw(report);
   answered = clock(report.at);
   show(byId("age"), `as of ${answered}`);
+  const first = !past.hour;
   await lookBack();
+  if (first && past.hour && byId("ask").hidden) draw(report); // with its events
 }
 
 async function go() {

@@ -31,39 +31,44 @@ function rate(name, value, time) {
   return at > since ? (value - before) * 1000 / (at - since) : null;
 }
 
-const rolesOf = (r) => r.roles ?? ["member", "publisher", "refuge"].filter((role) => r[role]);
+const rolesOf = (r) => r.own_router ? ["Onelease router"] : r.roles ?? ["member", "publisher", "refuge"].filter((role) => r[role]);
 const namedIn = (list, name) => list?.find((one) => one.name === name) ?? {};
+
+// clusterOf is the leader's status, if the node has it.
+export const clusterOf = ({ role, status }) => role === "up" ? status.balancer : status.cluster;
 
 // routersOf has one row for each router, made of all that the parts of the node say about it.
 export function routersOf({ role, status, name, checks, at }) {
-  const leader = role === "up" ? status.balancer : status.cluster;
+  const leader = clusterOf({ role, status });
   const links = role === "up" ? status.backend.frontends : role === "backend" ? status.frontends : [];
-  const all = { up: status.frontends, backend: links, frontend: [status], balancer: leader?.frontends, sam: status.routers }[role] ?? [];
+  const all = { up: status.frontends, backend: leader?.frontends ?? links, frontend: [status], balancer: leader?.frontends, sam: status.routers }[role] ?? [];
   return all.map((r) => {
     const balancers = namedIn(leader?.frontends, r.name), link = namedIn(links, r.name);
-    const up = r.router_up ?? r.up ?? r.state === "up";
+    const unusable = balancers.own_router && balancers.error;
+    const up = !unusable && (r.router_up ?? r.up ?? r.state === "up");
     const check = checks.find((c) => c.name === `router ${r.name}` || role === "frontend" && c.name === "router");
     const packets = [r.packets_in ?? link.packets_in, r.packets_out ?? link.packets_out];
     const tunnels = r.tunnels?.map((t) => ({ ...t, listed: balancers.tunnels?.some((b) => b.gateway === t.gateway && b.tunnel === t.tunnel && b.listed) }));
     return {
       name: r.name || name, roles: rolesOf(r), up: up && r.attached !== false, away: r.attached === false, draining: r.draining,
       since: up ? null : check?.since ?? (role === "backend" ? r.since : null),
-      error: up ? "" : r.router_error || r.error || "",
+      error: up ? "" : r.router_error || r.error || unusable || "",
       tunnels: tunnels?.filter((t) => left(t.ends) > 0),
       visitors: link.remotes,
       destinations: r.destinations >= 0 ? r.destinations : undefined,
       packets: packets[0] === undefined ? undefined : packets.map((n, i) => rate(`${r.name} ${i}`, n, at)),
-      clock: balancers.clock_off_ms, own: balancers.own,
+      spare: r.own_router, clock: balancers.clock_off_ms, own: balancers.own,
     };
   });
 }
 
 // These checks say in other words that a router is down.
-const ofRouters = (c) => /^(router|router .*|frontends|all-frontends)$/.test(c.name);
+const ofRouters = (c) => /^(router|router .*|frontends|all-frontends|all-routers)$/.test(c.name);
 
 // phrases say in a few words that a check fails, where its own text needs the check's name before it.
 const phrases = {
   balancer: "no balancer can be reached", clock: "this machine's clock is wrong", drain: "it was taken out of service", leader: "nobody leads the balancers",
+  reachable: "visitors cannot be served", owner: "no backend is confirmed as the owner", takeover: "it could not take over",
   leaseset: "there is no valid LeaseSet", members: "no router that serves is up", peers: "it has no peers", publishers: "no router that publishes is up",
   seeds: "it has no peers that work as floodfills", tunnels: "there are no tunnels",
 };
@@ -73,7 +78,7 @@ function problemOf({ name, text, advisory }) {
   const [, head, rest] = text.match(/^(.*?)(?:[;:] (.*))?$/s);
   const drained = name.match(/^drain (.*)/)?.[1];
   const short = drained ? `${drained} is being drained` : phrases[name];
-  return { name, text: short ?? `${name}: ${head}`, why: rest ?? (short ? text : ""), needed: !advisory };
+  return { name, text: short ?? `${name}: ${head}`, why: name === "reachable" ? text : rest ?? (short ? text : ""), needed: !advisory };
 }
 
 // unexplained are the checks that fail, but for those that a router which is down explains.
@@ -100,7 +105,10 @@ function problemsOf(report, routers) {
 // check that it is about the name, and why it fails.
 export function verdictOf(report, routers) {
   const [first, ...others] = problemsOf(report, routers);
-  if (!first) return { text: "All is well", kind: "good" };
+  const { role, status, checks } = report, outage = checks.find((c) => c.name === "reachable" && !c.ok);
+  if (role === "balancer" && outage) return { text: "The site is down", kind: "bad", since: outage.since, why: outage.text, check: outage.name };
+  if (!first && role === "balancer" && !status.cluster) return { text: "This balancer is well", kind: "good", why: `The state of the site is on the page of ${status.leader}, which leads.` };
+  if (!first) return { text: "All is well", kind: "good", why: checks.find((c) => c.name === "owner")?.text };
   const [, works, fails] = roles[report.role] ?? roles.router;
   const more = others.length ? `; ${others.length} more below` : "";
   const text = `${report.ready ? `${works}, but` : `${fails}:`} ${first.text}${more}`;

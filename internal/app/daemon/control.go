@@ -173,7 +173,10 @@ func read(response *http.Response, into any) error {
 	}
 	var p problem
 	if err := decoder.Decode(&p); err != nil || p.Error == "" {
-		return fmt.Errorf("the backend answers %s", response.Status)
+		if response.StatusCode == http.StatusNotFound {
+			return errors.New("the process there does not have this command: it has another role, or is of an earlier release")
+		}
+		return fmt.Errorf("the process answers %s", response.Status)
 	}
 	return errors.New(p.Error)
 }

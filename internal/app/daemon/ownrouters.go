@@ -26,11 +26,18 @@ func (c *Config) checkOwnRouters() error {
 // another one, or can serve new visitors.
 func checkOwner(s *admin.Snapshot, own *onelease.OwnStatus) {
 	if own.StandsBy {
-		s.Need("owner", own.Owner != "", "backend "+own.Owner+" owns the Destination, this one stands by", "no leading balancer has said yet which backend owns the Destination")
+		part := "stands by"
+		if own.Shares {
+			s.Advise("share", own.Detached == nil, "attached to the owner", fmt.Sprint("this backend gets no visitors: ", own.Detached))
+			if own.Detached == nil {
+				part = "is attached to it"
+			}
+		}
+		s.Need("owner", own.Owner != "", "backend "+own.Owner+" owns the Destination, this one "+part, "no leading balancer has said yet which backend owns the Destination")
 		s.Need("takeover", own.Unfit == nil, "this backend could take over", fmt.Sprint("this backend could not take over: ", own.Unfit))
 		return
 	}
-	s.Need("owner", true, "this backend owns the Destination", "")
+	s.Advise("owner", own.LeaderErr == nil, "this backend owns the Destination", fmt.Sprint("no leader confirms that this backend is still the owner: ", own.LeaderErr))
 	CheckReachable(s, own)
 	up, away := 0, ""
 	for _, r := range own.Routers {

@@ -10,6 +10,7 @@ import (
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/site"
 )
 
@@ -42,6 +43,8 @@ type Status struct {
 	// signs, or there is none.
 	SignsUntil *time.Time      `json:"signs_until"`
 	Services   []ServiceStatus `json:"services"`
+	// Cluster is the leader's status as last received, on Onelease routers.
+	Cluster *watch.ClusterStatus `json:"cluster,omitempty"`
 }
 
 // Stalls are those of backend.StallStats: of remotes that had streams when their frontend was
@@ -130,6 +133,9 @@ func (d *Daemon) statusOf(parts site.Status) Status {
 	s.Destination, s.Draining, s.Name, s.Standby = d.Address(), d.draining.Load(), d.name, d.cfg.Standby
 	if own := parts.Own; own != nil {
 		s.Owner, s.Copies = own.Owner, own.Copies
+		if parts.Leader != nil && own.LeaderErr == nil {
+			s.Cluster = new(watch.ClusterStatusOf(parts.Leader, time.Now()))
+		}
 	}
 	return s
 }
@@ -215,6 +221,9 @@ func (d *Daemon) show(parts site.Status) *admin.Snapshot {
 	s.Need("drain", !status.Draining, "none", "it was told to end, and takes nothing new")
 	if own := parts.Own; own != nil {
 		checkOwner(s, own)
+		if c := status.Cluster; c != nil && own.StandsBy {
+			s.Need("reachable", c.Unreachable == "", "new visitors can be served", c.Unreachable)
+		}
 		MeasureOwn(s, own)
 	} else {
 		CheckFrontends(s, stats.Frontends)

@@ -40,12 +40,12 @@ func (r *run) cluster() {
 		on := cmp.Or(r.cfg.Dir, r.cfg.Site)
 		r.start(checkCluster, on, func(ctx context.Context) []Result {
 			defer close(asked)
-			all, err := r.cfg.Cluster(ctx)
+			status, err := r.cfg.Cluster(ctx)
 			if err != nil {
 				return r.nobodyLeads(on, err)
 			}
-			frontends = all
-			return judgeCluster(on, all)
+			frontends = status.Frontends
+			return judgeSite(on, status)
 		})
 	}
 	for hash := range r.destinations() {
@@ -81,12 +81,28 @@ func (r *run) nobodyLeads(on string, err error) []Result {
 	return unknown(checkCluster, on, "no leader could be asked, which is right if nothing runs: "+err.Error())
 }
 
+// judgeSite checks the leader's status.
+func judgeSite(on string, s watch.ClusterStatus) (results []Result) {
+	if s.Unreachable != "" {
+		results = bad("unreachable", on, s.Unreachable)
+	}
+	for _, b := range s.Backends {
+		if !b.Works() {
+			results = append(results, bad("backend-down", b.Name, "it is "+b.State)...)
+		}
+	}
+	if s.Owner != "" && len(s.Frontends) == 0 {
+		return append(results, unknown(checkCluster, on, "backend "+s.Owner+" reports no routers to the leader: see its own status")...)
+	}
+	return append(results, judgeCluster(on, s.Frontends)...)
+}
+
 // judgeCluster checks the frontends that the leader knows, and their roles.
 func judgeCluster(on string, all []watch.ClusterFrontend) (results []Result) {
 	var routers []Router
 	for _, f := range all {
 		routers = append(routers, Router{Name: f.Name, Addr: f.Name, Member: f.Member, Publisher: f.Publisher, Refuge: f.Refuge, Own: f.OwnRouter})
-		if !f.Attached || !f.RouterUp {
+		if !f.Attached || !f.RouterUp || f.OwnRouter && f.Error != "" {
 			why := f.Error
 			if why == "" {
 				why = "it is not connected to the leader"

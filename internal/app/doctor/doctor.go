@@ -30,11 +30,13 @@ type Config struct {
 	// are no fault.
 	Routers []Router
 	Others  bool
+	// Access has the access files of Onelease routers.
+	Access []string
 	// Listeners are ports that the setup opens.
 	Listeners []Listener
-	// Cluster asks the leader of Dir's cluster, or the Site, for its frontends; nil if there
+	// Cluster asks the leader of Dir's cluster, or the Site, for its status; nil if there
 	// is none.
-	Cluster func(ctx context.Context) ([]watch.ClusterFrontend, error)
+	Cluster func(ctx context.Context) (watch.ClusterStatus, error)
 	// RouterDir is the directory of onelease router. Status asks that process, or else the Site, for
 	// its checks; nil if there is neither.
 	RouterDir string
@@ -130,6 +132,7 @@ func Run(ctx context.Context, cfg Config) Report {
 	cfg.Routers = append([]Router(nil), cfg.Routers...)
 	r := &run{cfg: cfg.withDefaults(), ctx: ctx, log: slog.New(slog.DiscardHandler)}
 	r.files()
+	r.access()
 	r.node()
 	r.roles()
 	r.routers()

@@ -6,12 +6,14 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
+	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/admin"
 	"github.com/onelease/onelease/internal/app/watch"
@@ -68,6 +70,9 @@ var planted = map[string]func(s *setup){
 		s.led(errors.New("no site"))
 		s.cfg.Life, s.cfg.Site, s.cfg.Routers = Running, s.t.TempDir(), nil
 	},
+	"backend-down":   func(s *setup) { s.led(nil); s.status.Backends = []watch.ClusterBackend{{Name: "web", State: "down"}} },
+	"unreachable":    func(s *setup) { s.led(nil); s.status.Unreachable = "no backend" },
+	"access-fails":   func(s *setup) { s.cfg.Access = []string{"missing.access"} },
 	"frontend-away":  func(s *setup) { s.led(nil); s.frontends[1].RouterUp = false },
 	"duplicate-here": func(s *setup) { s.leases(); s.cfg.Hosted = hosting(true) },
 	"leases-strange": func(s *setup) { s.led(nil); s.leases(9, 8) },
@@ -124,7 +129,18 @@ func TestGuestIsNotTold(t *testing.T) {
 
 // Where nothing is wrong nothing is found, and all is checked that can be.
 func TestNothingIsWrong(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "router.access")
+	access, err := link.KeepAccess(file, link.Unix+file+".sock")
+	if err != nil {
+		t.Fatal(err)
+	}
+	ln, err := access.Listen()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
 	report := inSetup(t, func(s *setup) {
+		s.cfg.Access = []string{file}
 		joined("b1:7660")(s).balancer("b1:7660")
 		s.cfg.Quick, s.cfg.Life, s.cfg.Secrets = false, Running, []string{s.write("users", "")}
 		s.hostedElsewhere() // by the setup itself: nobody can tell
@@ -158,7 +174,10 @@ func (s *setup) led(err error) {
 		{Name: "b", Member: true, Attached: true, RouterUp: true, Tunnels: tunnel(2)},
 		{Name: "c", Publisher: true, Attached: true, RouterUp: true, Tunnels: tunnel(3)},
 	}
-	s.cfg.Cluster = func(context.Context) ([]watch.ClusterFrontend, error) { return s.frontends, err }
+	s.cfg.Cluster = func(context.Context) (watch.ClusterStatus, error) {
+		s.status.Frontends = s.frontends
+		return s.status, err
+	}
 }
 
 func tunnel(id uint32) []watch.ListedTunnel {

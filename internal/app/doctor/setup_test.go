@@ -34,6 +34,7 @@ type setup struct {
 	keys    *i2p.Keys
 	dials   map[string]dialFunc
 	// frontends are those that a leader knows, see led.
+	status    watch.ClusterStatus
 	frontends []watch.ClusterFrontend
 }
 

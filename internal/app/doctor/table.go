@@ -31,6 +31,7 @@ const (
 	checkFiles       = "files"
 	checkDisk        = "disk"
 	checkBalancers   = "balancers"
+	checkAccess      = "access"
 	checkRoles       = "roles"
 	checkRouter      = "router"
 	checkClock       = "clock"
@@ -98,13 +99,21 @@ var Table = []Check{
 		{"balancer-stranger", Fail, "The program that answers is not a balancer of this cluster",
 			"Check the address. If its certificate is said to be too old or too new, set the clocks of both machines by NTP"},
 	}},
-	{checkCluster, "The cluster has a leader, or onelease up answers, and all frontends are there", 15 * time.Second, []Fault{
+	{checkCluster, "The cluster has a leader, or onelease up answers, all frontends and backends are up, and visitors can be served", 15 * time.Second, []Fault{
 		{"no-leader", Fail, "The setup runs, and no balancer leads",
 			"Start a majority of the balancers that have a vote; see onelease cluster members, and onelease cluster recover --help if they are lost"},
 		{"site-away", Fail, "The setup runs, and onelease up does not answer",
 			"Start it with this --dir, or see its log: onelease up says at the start what it lacks"},
 		{"frontend-away", Warn, "A frontend is not connected to the leader, or its router has no session",
-			"Start it (onelease frontend --dir DIR; onelease up has one for each router), and check the router beside it: onelease doctor --router there"},
+			"Check its router with onelease doctor --router. In a cluster, also check that the frontend runs"},
+		{"backend-down", Warn, "A backend is down, or its service or routers fail",
+			"Start it, or see onelease status --dir there. Remove one that is gone for good with onelease cluster remove"},
+		{"unreachable", Fail, "New visitors cannot be served",
+			"Fix the reason that the leader gives. After a start, wait a minute"},
+	}},
+	{checkAccess, "An Onelease router accepts its access file", 10 * time.Second, []Fault{
+		{"access-fails", Fail, "The access file cannot be read, or its router does not answer or has another key",
+			"Start onelease router, and copy its router.access again"},
 	}},
 	{checkRoles, "There are members and publishers, and each router is one", fileLimit, []Fault{
 		{"no-publisher", Fail, "No router is a publisher: nobody could find the Destination",

@@ -62,6 +62,9 @@ func (p *Process) open(c *Config, config router.Config) (err error) {
 	if p.access, err = link.KeepAccess(p.file, address); err != nil {
 		return err
 	}
+	if host, _, err := net.SplitHostPort(address); err == nil && (host == "" || net.ParseIP(host).IsUnspecified()) {
+		p.log.Warn("other machines cannot connect to the address in the access file: give --clients this machine's address, or edit it in each copy", "address", address)
+	}
 	ln, err := p.access.Listen()
 	if err != nil {
 		return fmt.Errorf("listen for programs that use the router: %w; give another --clients", err)

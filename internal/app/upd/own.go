@@ -132,19 +132,11 @@ func (c *Config) ownWarnings() (all []string) {
 	return all
 }
 
-// watchOwn adds the checks and metrics that a site has only on Onelease routers. The checks of an
-// embedded router are advisory, since another router may serve the site.
+// watchOwn adds the checks and metrics that a site has only on Onelease routers.
 func watchOwn(shown *admin.Snapshot, own *onelease.OwnStatus) {
 	daemon.CheckReachable(shown, own)
 	daemon.MeasureOwn(shown, own)
 	for _, r := range own.Routers {
-		if r.Embedded == nil {
-			continue
-		}
-		health := routerd.Health(r.Embedded.Status())
-		shown.Join(health, r.Name)
-		for _, c := range health.Checks {
-			shown.Advise(c.Name+" "+r.Name, c.OK, c.Text, c.Text)
-		}
+		routerd.AddEmbedded(shown, r.Name, r.Embedded)
 	}
 }

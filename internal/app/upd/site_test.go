@@ -205,19 +205,8 @@ func TestWatchChecks(t *testing.T) {
 }
 
 func TestReachableOnStockRouters(t *testing.T) {
-	now := time.Now()
-	for want, c := range map[string]struct {
-		end    time.Time
-		misses uint32
-	}{
-		"[+] reachable": {now.Add(time.Minute), 1},
-		"[-] reachable: no member has an inbound tunnel": {now, 0},
-		"[-] reachable: the last 9 lookups":              {now.Add(time.Minute), 9},
-	} {
-		shown := (&View{}).show(&state{
-			at: now, leader: &controlpb.Status{NetDb: &controlpb.NetDB{Misses: c.misses}},
-			frontends: []frontend.Status{{Member: true, RouterUp: true, Pool: []i2p.Lease{{End: c.end}}}},
-		}, &daemon.Set{})
+	for reason, want := range map[string]string{"": "[+] reachable", "no tunnels": "[-] reachable: no tunnels"} {
+		shown := (&View{}).show(&state{leader: &controlpb.Status{Leader: true, Unreachable: reason}}, &daemon.Set{})
 		if _, text := admintest.Readiness(shown); !strings.Contains(text, want) {
 			t.Errorf("want %q in\n%s", want, text)
 		}

@@ -10,10 +10,8 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/frontend"
-	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/admin"
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/watch"
@@ -101,7 +99,7 @@ func (v *View) show(l *state, set *daemon.Set) *admin.Snapshot {
 	if l.own != nil {
 		watchOwn(shown, l.own)
 	} else {
-		checkReachable(shown, l)
+		shown.Need("reachable", l.leader.GetLeader() && l.leader.GetUnreachable() == "", "a member has inbound tunnels", cmp.Or(l.leader.GetUnreachable(), "the balancer does not run"))
 	}
 	checkLeader(shown, l.leader, l.at)
 	checkRoles(shown, l.frontends)
@@ -132,27 +130,12 @@ func brief(l *state) string {
 	return fmt.Sprintf("%d of %d routers%s", up, len(l.frontends), watch.Brief(l.leader.GetMerged(), l.at))
 }
 
-// checkReachable adds whether new visitors can be served on stock routers, as far as I2CP tells.
-func checkReachable(shown *admin.Snapshot, l *state) {
-	serves := func(f frontend.Status) bool {
-		return f.Member && f.RouterUp && slices.ContainsFunc(f.Pool, func(lease i2p.Lease) bool { return lease.End.After(l.at) })
-	}
-	reason := ""
-	switch misses := l.leader.GetNetDb().GetMisses(); {
-	case !slices.ContainsFunc(l.frontends, serves):
-		reason = "no member has an inbound tunnel"
-	case misses >= balancer.MissesUntilGone:
-		reason = fmt.Sprintf("the last %d lookups did not find the site in the netDB", misses)
-	}
-	shown.Need("reachable", reason == "", "a member has inbound tunnels", reason)
-}
-
 // checkLeader makes the LeaseSet necessary for a site to be ready; the balancer's other checks
 // are advisory. checkRoles has those of the frontends.
 func checkLeader(shown *admin.Snapshot, s *controlpb.Status, now time.Time) {
 	for _, c := range watch.LeaderChecks(s, now) {
 		switch c.Name {
-		case "frontends":
+		case "frontends", "reachable":
 			continue
 		case "leaseset":
 			c.Advisory = false

@@ -41,6 +41,7 @@ func Balancer(s cluster.Status, destination string, now time.Time) *admin.Snapsh
 		status.Cluster = &known
 		shown.Checks = append(shown.Checks, LeaderChecks(s.Working, now)...)
 		MeasureLeader(shown, s.Working)
+		measureBackends(shown, s.Working)
 	}
 	shown.Status = status
 	return shown
@@ -78,6 +79,8 @@ func measureBalancer(shown *admin.Snapshot, s cluster.Status) {
 // MeasureLeader adds the metrics of a balancer that leads.
 func MeasureLeader(shown *admin.Snapshot, s *controlpb.Status) {
 	admin.Measure(shown, "onelease_balancer_publishes_total", s.GetPublishes())
+	admin.MeasureIf(shown, "onelease_balancer_reachable", s.GetUnreachable() == "")
+	admin.MeasureIf(shown, "onelease_balancer_own_routers", s.GetOwnRouters())
 	if ms := s.GetRefugeUntilMs(); ms != 0 {
 		admin.MeasureTime(shown, "onelease_balancer_refuge_until_timestamp_seconds", time.UnixMilli(ms))
 	}
@@ -95,6 +98,7 @@ func MeasureLeader(shown *admin.Snapshot, s *controlpb.Status) {
 	}
 	for _, f := range s.GetFrontends() {
 		measureFrontendOf(shown, f)
+		admin.MeasureIf(shown, "onelease_balancer_frontend_usable", f.GetAttached() && f.GetUp() && uselessBecause(s, f) == "", f.GetName())
 	}
 }
 
@@ -136,20 +140,24 @@ const (
 // none is about the leader itself.
 func LeaderChecks(s *controlpb.Status, now time.Time) []admin.Check {
 	var shown admin.Snapshot
-	if owner := s.GetOwner(); owner != "" { // it has what is checked below
-		shown.Advise("owner", true, "backend "+owner+" owns the Destination above routers of Onelease", "")
+	shown.Advise("reachable", s.GetUnreachable() == "", "new visitors can be served", s.GetUnreachable())
+	if checkBackends(&shown, s); earlierOwner(s) {
 		return shown.Checks
 	}
 	checkLeaseSet(&shown, s, now)
 	checkPublication(&shown, s, now)
 	checkNetDB(&shown, s, now)
-	checkFrontends(&shown, s.GetFrontends())
+	checkFrontends(&shown, s)
 	checkClocks(&shown, s.GetFrontends())
 	return shown.Checks
 }
 
 func checkLeaseSet(shown *admin.Snapshot, s *controlpb.Status, now time.Time) {
 	m := s.GetMerged()
+	if m == nil && s.GetOwnRouters() {
+		shown.Advise("leaseset", s.GetUnreachable() == "", "that of the previous leader", "none signed by this leader yet")
+		return
+	}
 	if m == nil {
 		shown.Advise("leaseset", false, "", "none signed by this leader yet: "+unsigned(s.GetFrontends()))
 		return
@@ -219,18 +227,36 @@ func checkNetDB(shown *admin.Snapshot, s *controlpb.Status, now time.Time) {
 	}
 }
 
-func checkFrontends(shown *admin.Snapshot, frontends []*controlpb.FrontendStatus) {
+func checkFrontends(shown *admin.Snapshot, s *controlpb.Status) {
 	var bad []string
+	frontends := s.GetFrontends()
 	for _, f := range frontends {
 		switch {
 		case !f.GetAttached():
 			bad = append(bad, f.GetName()+" is away")
 		case !f.GetUp():
 			bad = append(bad, f.GetName()+" has no router")
+		case uselessBecause(s, f) != "":
+			bad = append(bad, f.GetName()+": "+uselessBecause(s, f))
 		}
 	}
 	text := fmt.Sprintf("%d of %d are attached and have their router", len(frontends)-len(bad), len(frontends))
 	shown.Advise("frontends", len(bad) == 0 && len(frontends) > 0, text, strings.Join(append([]string{text}, bad...), "; "))
+}
+
+// uselessBecause returns why visitors cannot use an Onelease router that is up, or "".
+func uselessBecause(s *controlpb.Status, f *controlpb.FrontendStatus) string {
+	switch {
+	case !s.GetOwnRouters() || !f.GetUp():
+		return ""
+	case f.GetError() != "":
+		return f.GetError()
+	case f.GetSuspected():
+		return "it does not answer the owner"
+	case !f.GetServing() && !f.GetDraining() && len(f.GetLeases()) == 0:
+		return "it has no tunnels"
+	}
+	return ""
 }
 
 func checkClocks(shown *admin.Snapshot, frontends []*controlpb.FrontendStatus) {

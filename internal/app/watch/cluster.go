@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/onelease/onelease/balancer/controlpb"
@@ -24,6 +25,9 @@ type ClusterStatus struct {
 	// place of the members; null: none was lost just now.
 	RefugeUntil *time.Time        `json:"refuge_until"`
 	Frontends   []ClusterFrontend `json:"frontends"`
+	Backends    []ClusterBackend  `json:"backends"`    // those with names
+	Owner       string            `json:"owner"`       // the backend with the sessions on Onelease routers; empty: none
+	Unreachable string            `json:"unreachable"` // why new visitors cannot be served; empty if they can
 	// Checks are without their times, which the leader's own /readyz has.
 	Checks []CheckResult `json:"checks"`
 }
@@ -84,6 +88,17 @@ type ClusterFrontend struct {
 	DrainUntil   *time.Time     `json:"drain_until"`  // null: no drain, or no end
 	ClockOffMS   *int64         `json:"clock_off_ms"` // its clock is that much ahead of the leader's; null: not known
 	Error        string         `json:"error"`
+	Pools        *Pools         `json:"pools,omitempty"` // of an Onelease router
+}
+
+// Pools are the sizes of a router's fast tier and tunnel pools, and the results of the builds whose
+// hops this leader selected.
+type Pools struct {
+	FastPeers    uint32 `json:"fast_peers"`
+	Inbound      uint32 `json:"inbound"`
+	Outbound     uint32 `json:"outbound"`
+	Built        uint64 `json:"built"`
+	BuildsFailed uint64 `json:"builds_failed"`
 }
 
 // A ListedTunnel is a Tunnel, with whether visitors are told of it.
@@ -100,6 +115,7 @@ func ClusterStatusOf(s *controlpb.Status, now time.Time) ClusterStatus {
 		Destination: s.GetDestination(), InOffice: s.GetLeader(), Leader: s.GetLeaderName(), LeaderAddress: s.GetLeaderAddress(),
 		Term: s.GetTerm(), Epoch: s.GetEpoch(), Publishes: s.GetPublishes(), LeaseSet: leaseSetOf(s.GetMerged(), now),
 		RefugeUntil: timeOfMS(s.GetRefugeUntilMs()), Frontends: []ClusterFrontend{},
+		Backends: backendsOf(s), Owner: s.GetOwner(), Unreachable: s.GetUnreachable(),
 	}
 	for _, c := range LeaderChecks(s, now) {
 		v.Checks = append(v.Checks, CheckResult{c.Name, c.OK, c.Text})
@@ -119,7 +135,10 @@ func ClusterStatusOf(s *controlpb.Status, now time.Time) ClusterStatus {
 	listed := listedIn(s.GetMerged())
 	for _, f := range s.GetFrontends() {
 		shown := clusterFrontendOf(f, listed, now)
-		shown.OwnRouter = s.GetOwnRouters()
+		if shown.OwnRouter = s.GetOwnRouters(); shown.OwnRouter {
+			shown.Error = cmp.Or(shown.Error, uselessBecause(s, f))
+			shown.Pools = &Pools{f.GetFastPeers(), f.GetInboundTunnels(), f.GetOutboundTunnels(), f.GetBuilt(), f.GetBuildsFailed()}
+		}
 		v.Frontends = append(v.Frontends, shown)
 	}
 	return v

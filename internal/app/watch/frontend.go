@@ -36,9 +36,11 @@ type FrontendStatus struct {
 	PacketsIn   uint64     `json:"packets_in"`
 	PacketsOut  uint64     `json:"packets_out"`
 	Dropped     uint64     `json:"dropped"`
-	Orphaned    uint64     `json:"orphaned"` // dropped, of a stream whose backend is not attached
-	Unserved    uint64     `json:"unserved"` // dropped, would have begun a stream while no backend took any
-	Guests      *int       `json:"guests"`   // null: none are taken
+	Orphaned    uint64     `json:"orphaned"`             // dropped, of a stream whose backend is not attached
+	Unserved    uint64     `json:"unserved"`             // dropped, would have begun a stream while no backend took any
+	Guests      *int       `json:"guests"`               // null: none are taken
+	OwnRouter   bool       `json:"own_router,omitempty"` // it is an Onelease router
+	Owner       string     `json:"owner,omitempty"`      // the backend that may use it
 }
 
 // A Backend is one of several that share the Destination.
@@ -82,6 +84,7 @@ func frontendStatus(s frontend.Status, guests *guest.Status) FrontendStatus {
 		DontPublish: string(s.Quirk), Balancer: s.Balancer, Term: s.Term, Seq: s.Seq, Expires: admin.TimeOrNull(s.Expires), OnReserve: s.OnReserve,
 		Tunnels: []Tunnel{}, Backends: s.Backends, Named: []Backend{}, Orphaned: s.Orphaned, Unserved: s.Unserved, PacketsIn: s.PacketsIn, PacketsOut: s.PacketsOut, Dropped: s.Dropped,
 	}
+	v.OwnRouter, v.Owner = s.Mode == frontend.ModeOwnRouter, s.Owner
 	for _, l := range s.Pool {
 		v.Tunnels = append(v.Tunnels, Tunnel{Gateway: l.Gateway.String(), Tunnel: l.Tunnel, Ends: l.End.UTC()})
 	}
@@ -106,10 +109,14 @@ func OutOfService(end time.Time) string {
 // balancers it goes on for minutes, so that check is advisory.
 func checkFrontend(shown *admin.Snapshot, s frontend.Status, now time.Time) {
 	shown.Need("router", s.RouterUp, "session held", "no session: "+orElse(s.RouterError, "still connecting"))
+	own := s.Mode == frontend.ModeOwnRouter
+	if own {
+		shown.Need("owner", s.Backends > 0, "backend "+s.Owner+" is attached", "no backend is attached: see the leader's status")
+	}
 	switch {
 	case !s.Serving && s.Seq == 0:
 		shown.Need("leaseset", false, "", "none yet: it comes from the balancers, once the router has tunnels")
-	case !s.Serving:
+	case !s.Serving && !own:
 		shown.Need("leaseset", false, "", "the router has none in this session yet")
 	default:
 		valid := now.Before(s.Expires)
@@ -118,7 +125,7 @@ func checkFrontend(shown *admin.Snapshot, s frontend.Status, now time.Time) {
 			fmt.Sprintf("the last one, seq %d, has expired: no balancer has sent another", s.Seq))
 	}
 	shown.Need("drain", !s.Draining, "none", OutOfService(s.DrainUntil))
-	shown.Advise("tunnels", len(s.Pool) > 0, fmt.Sprintf("%d inbound", len(s.Pool)), "the router has no inbound tunnels: it was started just now, or finds no peers")
+	shown.Advise("tunnels", len(s.Pool) > 0 || s.Outbound, fmt.Sprintf("%d inbound", len(s.Pool)), "the router has no inbound tunnels: it was started just now, or finds no peers")
 	shown.Advise("balancer", s.Balancer != "", "attached to "+s.Balancer, "none can be reached: it serves on with what it has, for about ten minutes")
 	shown.Advise("reserve", !s.OnReserve, "not in use", "the router goes on with the fallback LeaseSet until that expires: no balancer has sent a LeaseSet for long")
 	shown.Advise("fence", s.FenceError == "", "kept", "a restart could forget which LeaseSets are older: "+s.FenceError)

@@ -93,6 +93,7 @@ func working() *controlpb.Status {
 	s.Publishes, s.RefugeUntilMs, s.Merged.Published = 2, 1, now.Unix()-5
 	s.Frontends[0].Leases = []*controlpb.Lease{{EndMs: now.UnixMilli()}}
 	s.Frontends[1].Up = false
+	s.Backends = []*controlpb.BackendStatus{{Name: "web", Attached: true}}
 	return s
 }
 

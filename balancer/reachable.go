@@ -1,0 +1,66 @@
+package balancer
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+// On stock routers the leader knows of backends and tunnels only from its frontends.
+
+// unreachableLocked returns why new visitors cannot be served, as far as I2CP tells, or "".
+func (b *Balancer) unreachableLocked(issued ledger.Destination, now time.Time) string {
+	date := b.dateLocked(now)
+	receives := func(f *frontend) bool {
+		return f.isMember() && f.attached && f.up && slices.ContainsFunc(f.leases, func(l i2p.Lease) bool { return l.End.After(date) })
+	}
+	serves := func(f *frontend) bool {
+		return receives(f) && (f.backends == nil || f.backends.GetUnnamed() > 0 || slices.ContainsFunc(f.backends.GetNamed(), healthy))
+	}
+	switch {
+	case len(b.frontends) == 0:
+		return "no router has joined"
+	case b.countLocked(receives) == 0:
+		return "no member has an inbound tunnel"
+	case b.countLocked(serves) == 0:
+		return "no working backend is attached to a member"
+	case !b.successor.IsZero(): // another process publishes
+	case int64(issued.Merged.Expires) <= date.Unix():
+		return "no valid LeaseSet is published"
+	case b.netDB.misses >= MissesUntilGone:
+		return fmt.Sprintf("the last %d lookups did not find the site in the netDB", b.netDB.misses)
+	}
+	return ""
+}
+
+func healthy(backend *controlpb.BackendStatus) bool {
+	return backend.GetHealth().GetServiceError() == ""
+}
+
+// backendsLocked returns the named backends. One with a delegation that no frontend has is down.
+func (b *Balancer) backendsLocked(issued ledger.Destination) []*controlpb.BackendStatus {
+	all, complete := map[string]*controlpb.BackendStatus{}, true
+	for _, f := range b.frontends {
+		if !f.attached || !f.isMember() {
+			continue
+		}
+		complete = complete && f.backends != nil && f.backends.GetUnnamed() == 0
+		for _, backend := range f.backends.GetNamed() {
+			if all[backend.GetName()] == nil || healthy(backend) {
+				all[backend.GetName()] = backend
+			}
+		}
+	}
+	for name := range issued.Delegations {
+		if complete && all[name] == nil {
+			all[name] = &controlpb.BackendStatus{Name: name}
+		}
+	}
+	return slices.SortedFunc(maps.Values(all), func(a, b *controlpb.BackendStatus) int { return cmp.Compare(a.GetName(), b.GetName()) })
+}

@@ -1,0 +1,30 @@
+package balancer
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+func TestUnreachable(t *testing.T) {
+	now := time.Now()
+	for want, edit := range map[string]func(*Balancer, *frontend, *ledger.Destination){
+		"":                                func(b *Balancer, _ *frontend, _ *ledger.Destination) { b.netDB.misses = 1 },
+		"no member has an inbound tunnel": func(_ *Balancer, f *frontend, _ *ledger.Destination) { f.leases[0].End = now },
+		"no working backend":              func(_ *Balancer, f *frontend, _ *ledger.Destination) { f.backends = &controlpb.AttachedBackends{} },
+		"no valid LeaseSet":               func(_ *Balancer, _ *frontend, d *ledger.Destination) { d.Merged.Expires -= 60 },
+		"the last 9 lookups":              func(b *Balancer, _ *frontend, _ *ledger.Destination) { b.netDB.misses = 9 },
+	} {
+		f := &frontend{member: true, attached: true, up: true, leases: []i2p.Lease{{End: now.Add(time.Minute)}}}
+		b, issued := &Balancer{frontends: map[string]*frontend{"a": f}}, ledger.Destination{}
+		issued.Merged.Expires = uint32(now.Unix() + 60)
+		edit(b, f, &issued)
+		if got := b.unreachableLocked(issued, now); !strings.HasPrefix(got, want) || (got == "") != (want == "") {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

@@ -1,0 +1,102 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/i2p/simnet"
+	"github.com/onelease/onelease/test/embedded"
+)
+
+import ct "github.com/onelease/onelease/internal/clustertest"
+
+// awaitCommand repeats a command until it has the exit code and prints all the words.
+func awaitCommand(t *testing.T, code int, words []string, args ...string) {
+	t.Helper()
+	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(500 * time.Millisecond) {
+		r := try(t, "", args...)
+		if r.code == code && !slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(r.out, w) }) {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("%s: exit code %d, want %d with %q:\n%s%s", args, r.code, code, words, r.out, r.said)
+		}
+	}
+}
+
+// Status, doctor, lookup and metrics tell a healthy cluster from a degraded and a dead one.
+func TestMonitoringOnOwnRouters(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs a network and a cluster")
+	}
+	t.Parallel()
+	network, _ := ct.NewLoopbackNetwork(t)
+	s, address := newSite(t), freeAddr(t)
+	s.kill("b1")
+	s.running["b1"] = start(t, "balancer", "--dir", s.of("b1"), "--identity-file", s.identity, "--admin", address)
+	s.running["b1"].says("this balancer leads")
+	all, access := map[string]*ct.Router{}, map[string]string{}
+	for _, name := range []string{"a", "b"} {
+		all[name] = network.NewRouter()
+		access[name] = all[name].AccessFile(t)
+		s.join("frontend", name)
+		start(t, "frontend", "--dir", s.of(name), "--sam", "127.0.0.1:0", "--router", access[name])
+	}
+	status, doctor := []string{"status", "--check", "--dir", s.of("b1")}, []string{"doctor", "--running", "--dir", s.of("b1")}
+	wantMetrics := func(lines ...string) {
+		t.Helper()
+		ct.Await(t, fmt.Sprint(lines), func() bool {
+			response := ct.Must(http.Get("http://" + address + "/metrics"))
+			defer response.Body.Close()
+			text := string(ct.Must(io.ReadAll(response.Body)))
+			return !slices.ContainsFunc(lines, func(line string) bool { return !strings.Contains(text, "\nonelease_balancer_"+line+"\n") })
+		})
+	}
+	awaitCommand(t, 1, []string{"[!] reachable: no backend"}, status...)
+	backends := map[string]*process{}
+	for _, name := range []string{"one", "two"} {
+		s.join("backend", name)
+		backends[name] = start(t, "backend", "--dir", s.of(name), "--builtin", "echo")
+		awaitCommand(t, 0, nil, "status", "--check", "--dir", s.of(name))
+	}
+	awaitCommand(t, 0, []string{"owns the Destination", "of 2 routers", "standby", "yes"}, status...)
+	awaitCommand(t, 0, []string{"accepts the connection"}, append(doctor, "--router", "a="+access["a"])...)
+	awaitCommand(t, 0, []string{"this is its Destination", " a\n", " b\n"}, "lookup", s.members().Destination, "--router", access["a"], "--dir", s.of("b1"))
+	wantMetrics("reachable 1", `backend_up{backend="two"} 1`, `frontend_usable{frontend="a"} 1`, "leaseset_routers 2")
+
+	all["a"].Kill()
+	backends["one"].kill()
+	awaitCommand(t, 1, []string{"backend two owns", "one is down", "a has no router"}, status...)
+	awaitCommand(t, 0, []string{"warn  cluster one", "warn  cluster a"}, doctor...)
+	wantMetrics("reachable 1", `backend_up{backend="one"} 0`, `backend_owner{backend="two"} 1`, `frontend_usable{frontend="a"} 0`, "leaseset_routers 1")
+
+	all["b"].Kill()
+	awaitCommand(t, 1, []string{"[!] reachable: no router is connected"}, status...)
+	awaitCommand(t, 1, []string{"no router is connected"}, doctor...)
+	awaitCommand(t, 1, []string{"NOT READY"}, "status", "--dir", s.of("two"))
+	wantMetrics("reachable 0")
+}
+
+// The leader learns of the backends on stock routers from the frontends.
+func TestMonitoringOnStockRouters(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for a publication in real time")
+	}
+	t.Parallel()
+	w := &pageWorld{site: newSite(t), network: embedded.Start(embedded.Config{Profile: simnet.I2PD245}), pages: map[string]watchedPage{}}
+	t.Cleanup(w.network.Close)
+	links, _ := w.beside("member-2", nil, nil)
+	w.beside("publisher", nil, nil)
+	status := []string{"status", "--check", "--dir", w.of("b1")}
+	awaitCommand(t, 1, []string{"[!] reachable: no working backend"}, status...)
+	w.join("backend", "web")
+	web := start(t, append([]string{"backend", "--dir", w.of("web"), "--builtin", "echo"}, links...)...)
+	awaitCommand(t, 0, []string{"web"}, status...)
+	web.kill()
+	awaitCommand(t, 1, []string{"[!] reachable: no working backend", "web is down"}, status...)
+}

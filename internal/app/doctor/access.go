@@ -1,0 +1,25 @@
+package doctor
+
+import (
+	"context"
+
+	"github.com/onelease/onelease/i2p/router/link"
+)
+
+// access connects to Onelease routers. It opens no session, so no tunnels are built.
+func (r *run) access() {
+	for _, file := range r.cfg.Access {
+		r.start(checkAccess, file, func(ctx context.Context) []Result {
+			access, err := link.ReadAccess(file)
+			if err != nil {
+				return bad("access-fails", file, err.Error())
+			}
+			conn, err := access.Dial(ctx)
+			if err != nil {
+				return bad("access-fails", file, err.Error())
+			}
+			conn.Close()
+			return good(checkAccess, file, "the router at "+access.Address+" accepts the connection")
+		})
+	}
+}

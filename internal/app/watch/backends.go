@@ -1,0 +1,78 @@
+package watch
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/internal/admin"
+)
+
+// A ClusterBackend is a backend as the leader knows it.
+type ClusterBackend struct {
+	Name   string `json:"name"`
+	Owner  bool   `json:"owner"`
+	Weight uint32 `json:"weight"` // its share of new visitors; 0 if it does not share them
+	State  string `json:"state"`  // up, standby, stopping, unhealthy or down
+	Error  string `json:"error"`  // why it is unhealthy or down
+}
+
+// Works reports whether the backend serves or could.
+func (b ClusterBackend) Works() bool { return b.State == "up" || b.State == "standby" }
+
+func backendsOf(s *controlpb.Status) []ClusterBackend {
+	all := []ClusterBackend{}
+	for _, b := range s.GetBackends() {
+		health := b.GetHealth()
+		v := ClusterBackend{Name: b.GetName(), Owner: b.GetName() == s.GetOwner(), Weight: b.GetWeight(), State: "up", Error: cmp.Or(health.GetRoutersError(), health.GetServiceError())}
+		switch {
+		case !b.GetAttached():
+			v.State, v.Error = "down", "start it, or remove it with onelease cluster remove"
+		case health.GetStopping():
+			v.State, v.Error = "stopping", ""
+		case v.Error != "":
+			v.State = "unhealthy"
+		case !b.GetServing() && !v.Owner:
+			v.State = "standby"
+		}
+		all = append(all, v)
+	}
+	return all
+}
+
+// earlierOwner reports whether the owner is of a release that tells the leader nothing of its routers.
+func earlierOwner(s *controlpb.Status) bool {
+	return s.GetOwner() != "" && (!s.GetOwnRouters() || slices.ContainsFunc(s.GetBackends(), func(b *controlpb.BackendStatus) bool {
+		return b.GetName() == s.GetOwner() && b.GetHealth() == nil
+	}))
+}
+
+func checkBackends(shown *admin.Snapshot, s *controlpb.Status) {
+	all, owns := backendsOf(s), "backend "+s.GetOwner()+" owns the Destination"
+	switch {
+	case earlierOwner(s):
+		shown.Advise("owner", true, owns+"; until all nodes are upgraded, only its own status shows the routers", "")
+	case s.GetOwnRouters() && len(all) > 0:
+		shown.Advise("owner", s.GetOwner() != "", owns, "no backend owns the Destination")
+	}
+	if len(all) == 0 {
+		return
+	}
+	var bad []string
+	for _, b := range all {
+		if !b.Works() {
+			bad = append(bad, strings.TrimSuffix(b.Name+" is "+b.State+": "+b.Error, ": "))
+		}
+	}
+	text := fmt.Sprintf("%d of %d up", len(all)-len(bad), len(all))
+	shown.Advise("backends", len(bad) == 0, text, text+"; "+strings.Join(bad, "; "))
+}
+
+func measureBackends(shown *admin.Snapshot, s *controlpb.Status) {
+	for _, b := range backendsOf(s) {
+		admin.MeasureIf(shown, "onelease_balancer_backend_up", b.Works(), b.Name)
+		admin.MeasureIf(shown, "onelease_balancer_backend_owner", b.Owner, b.Name)
+	}
+}
