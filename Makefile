@@ -56,6 +56,10 @@ test-long: ## Hours of a simulated network, and overload, on a virtual clock
 soak-faults: ## 200 seeds of faults in a whole cluster, on a virtual clock
 	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 3h -v -run '^TestSoakFaults$$' ./test/faults
 
+.PHONY: soak-upgrade
+soak-upgrade: ## Running clusters of release 4a45c36, upgraded node by node under traffic; needs the git history
+	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 20m -parallel 3 -v -run '^TestSoakUpgrade$$' ./cmd/onelease
+
 .PHONY: lint
 lint: vet staticcheck ## Vet and staticcheck on both modules, then shellcheck, ruff and mypy, which must be installed
 	.ci/lint

@@ -1,0 +1,201 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/test/programs"
+)
+
+import ct "github.com/onelease/onelease/internal/clustertest"
+
+// buildRelease builds the program of a commit. It needs the repository's history.
+func buildRelease(t *testing.T, commit string) string {
+	dir := t.TempDir()
+	build := exec.Command("sh", "-ec", `git -C ../.. archive "$0" | tar -x -C "$1"; go -C "$1" build -ldflags=-w ./cmd/onelease`, commit, dir)
+	build.Env = append(os.Environ(), programs.Env...)
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("build %s: %v\n%s", commit, err, out)
+	}
+	return filepath.Join(dir, "onelease")
+}
+
+// A rollout is a cluster of processes that a release has made and runs.
+type rollout struct {
+	t                        *testing.T
+	old, dir, proxy, address string
+	running                  map[string]*process
+	fetched                  atomic.Int64
+}
+
+func (r *rollout) of(name string) string { return filepath.Join(r.dir, name) }
+
+// command runs the old program, until it succeeds.
+func (r *rollout) command(stdin string, args ...string) (out string) {
+	ct.Await(r.t, fmt.Sprint(args), func() bool {
+		cmd := exec.Command(r.old, args...)
+		cmd.Stdin = strings.NewReader(stdin)
+		text, err := cmd.Output()
+		out = strings.TrimSpace(string(text))
+		return err == nil
+	})
+	return out
+}
+
+func (r *rollout) join(role, name string, more ...string) {
+	token := r.command("", "cluster", "invite", "--dir", r.of("b1"), "--role", role, "--name", name)
+	r.command(token, append([]string{"cluster", "join", "--dir", r.of(name)}, more...)...)
+}
+
+func (r *rollout) start(role, name string, more ...string) {
+	r.running[name] = startCommand(r.t, exec.Command(r.old, append([]string{role, "--dir", r.of(name), "--admin", "unix:" + r.of(name+".sock")}, more...)...))
+}
+
+func (r *rollout) awaitReady(name string) {
+	awaitCommand(r.t, 0, nil, "status", "--admin", "unix:"+r.of(name+".sock"))
+}
+
+// upgrade restarts a node with this version and the same arguments, and waits for ten more pages.
+func (r *rollout) upgrade(name string) {
+	r.t.Log(time.Now().Format(time.TimeOnly), "upgrade", name)
+	r.running[name].end()
+	r.running[name] = start(r.t, r.running[name].cmd.Args[1:]...)
+	if strings.HasPrefix(name, "member") {
+		awaitCommand(r.t, 0, nil, "undrain", name, "--dir", r.of("b1"))
+	}
+	r.awaitReady(name)
+	enough := r.fetched.Load() + 10
+	ct.Await(r.t, "pages", func() bool { return r.fetched.Load() >= enough })
+}
+
+// visit fetches pages until stop is called. None may fail after the first.
+func (r *rollout) visit() (stop func()) {
+	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{Proxy: http.ProxyURL(&url.URL{Scheme: "http", Host: r.proxy})}}
+	get := func() error {
+		response, err := client.Get("http://" + r.address + "/")
+		if err != nil {
+			return err
+		}
+		defer response.Body.Close()
+		if text, err := io.ReadAll(response.Body); string(text) != "hello" {
+			return fmt.Errorf("got page %q, %v", text, err)
+		}
+		return nil
+	}
+	ct.Await(r.t, "the first page", func() bool {
+		err := get()
+		if err != nil {
+			r.t.Log("first page:", err)
+			time.Sleep(5 * time.Second)
+		}
+		return err == nil
+	})
+	var stopped atomic.Bool
+	var visiting sync.WaitGroup
+	visiting.Go(func() {
+		var slowest time.Duration
+		for ; !stopped.Load(); time.Sleep(300 * time.Millisecond) {
+			began := time.Now()
+			if err := get(); err != nil {
+				r.t.Errorf("%s: %v", began.Format(time.TimeOnly), err)
+			}
+			slowest = max(slowest, time.Since(began))
+			r.fetched.Add(1)
+		}
+		r.t.Logf("%d pages, the slowest in %v", r.fetched.Load(), slowest)
+	})
+	return func() { stopped.Store(true); visiting.Wait() }
+}
+
+// startRouters starts the network, and returns the flags by which a backend uses the routers.
+func (r *rollout) startRouters(own bool) (flags []string) {
+	simnet := []string{"simnet", "--http-proxy", r.proxy}
+	if own {
+		start(r.t, append(simnet, "--network", r.of("network.toml"))...)
+		ct.Await(r.t, "the network", func() bool { return userfile.Exists(r.of("network.toml")) })
+		for _, name := range []string{"r1", "r2"} {
+			r.start("router", name, "--network", r.of("network.toml"))
+			r.awaitReady(name)
+			flags = append(flags, "--router", name+"="+r.of(name+"/router.access"))
+		}
+		return flags
+	}
+	for _, name := range []string{"member-1", "member-2", "publisher"} {
+		i2cp, sam := freeAddr(r.t), freeAddr(r.t)
+		role, _, member := strings.Cut(name, "-")
+		r.join("frontend", name)
+		r.start("frontend", name, "--router", i2cp, "--"+role, "--sam", sam)
+		if simnet = append(simnet, "--i2cp", i2cp); member {
+			flags = append(flags, "--frontend", name+"="+sam)
+		}
+	}
+	start(r.t, simnet...)
+	return flags
+}
+
+// A running cluster of release 4a45c36 is upgraded node by node, and loses no page.
+func TestSoakUpgrade(t *testing.T) {
+	if os.Getenv("ONELEASE_SOAK") == "" {
+		t.Skip("builds a release, and waits for drains: make soak-upgrade")
+	}
+	old := buildRelease(t, "4a45c36")
+	for kind, order := range map[string]string{
+		"stock": "b1 b2 b3 publisher member-1 member-2 w1 w2", "own": "b1 b2 b3 r1 r2 w1 w2", "reverse": "w1 w2 r1 r2 b1 b2 b3",
+	} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			r := &rollout{t: t, old: old, dir: t.TempDir(), proxy: freeAddr(t), running: map[string]*process{}}
+			defer func() {
+				for name, p := range r.running {
+					if t.Failed() {
+						t.Logf("log of %s:\n%s", name, p.log())
+					}
+				}
+			}()
+			r.address = r.command("", "key", "generate", r.of("site.dat"))
+			identity := identityFile(t)
+			r.command("", "cluster", "init", "--dir", r.of("b1"), "--name", "b1", "--address", freeAddr(t), "--keys", r.of("site.dat"), "--identity-file", identity)
+			for _, name := range []string{"b1", "b2", "b3"} {
+				if name != "b1" {
+					r.join("balancer", name, "--address", freeAddr(t))
+				}
+				r.start("balancer", name, "--identity-file", identity)
+				r.awaitReady(name)
+			}
+			ct.Await(t, "three voters", func() bool {
+				return strings.Count(r.command("", "cluster", "members", "--dir", r.of("b1"), "--json"), `"voter": true`) == 3
+			})
+			flags := append(r.startRouters(kind != "stock"), "--drain-limit", "5s", "--builtin", "site", "--set", fmt.Sprintf("site.root=%q", page(t, "hello")))
+			for _, name := range []string{"w1", "w2"} {
+				r.join("backend", name)
+				r.start("backend", name, flags...)
+				r.awaitReady(name)
+			}
+			defer r.visit()()
+			for name := range strings.FieldsSeq(order) {
+				if strings.HasPrefix(name, "member") {
+					r.command("", "drain", name, "--dir", r.of("b1"))
+					time.Sleep(160 * time.Second) // a visitor can be moved once its session is two minutes old
+				}
+				r.upgrade(name)
+			}
+			awaitCommand(t, 0, []string{"of 2 routers", "w1", "w2"}, "status", "--check", "--dir", r.of("b1"))
+
+			// No new feature was used, so the release can still read the state.
+			r.running["b3"].end()
+			r.start("balancer", "b3", "--identity-file", identity)
+			r.awaitReady("b3")
+		})
+	}
+}
