@@ -8,6 +8,10 @@
 # It forms the cluster, fetches the site, kills the balancer that leads and a backend
 # with -9, and fetches again. All that it starts has ended when it ends, and nothing is left.
 #
+# On Onelease routers, in a private network. It then kills a frontend with its router, too:
+#
+#	ROUTERS=own examples/ha-cluster/run.sh
+#
 # On routers of your own (I2CP on this machine, and an HTTP proxy of another router):
 #
 #	ROUTERS="127.0.0.1:7654 127.0.0.1:7664 127.0.0.1:7674" PROXY=127.0.0.1:4444 examples/ha-cluster/run.sh
@@ -112,7 +116,13 @@ mkdir "$dir/www"
 echo '<h1>still here</h1>' >"$dir/www/index.html"
 (umask 077 && head -c 18 /dev/urandom | base64 >"$dir/passphrase")
 
-if [ -n "${ROUTERS:-}" ]; then
+own=
+if [ "${ROUTERS:-}" = own ]; then
+	say "a private network of Onelease routers"
+	own=1 proxy=127.0.0.1:$((port + 13))
+	start simnet simnet --network "$dir/network.toml" --http-proxy "$proxy"
+	await "the private network" has "network runs" cat "$dir/simnet.log"
+elif [ -n "${ROUTERS:-}" ]; then
 	read -r -a routers <<<"$ROUTERS"
 	proxy=${PROXY:?say which HTTP proxy to fetch through}
 else
@@ -139,24 +149,36 @@ done
 await "a leader" has 'leader: b' members
 members
 
-say "three frontends, one beside each router: two serve, one publishes"
+say "three frontends, one beside each router"
 for n in 1 2 3; do
 	join router-$n frontend
 done
-sam=("127.0.0.1:$((port + 14))" "127.0.0.1:$((port + 15))")
-quirk=${DONT_PUBLISH:-normal} # auto or inverted for i2pd 2.58
-start router-1 frontend --dir "$dir/router-1" --router "${routers[0]}" --member --dont-publish "$quirk" --sam "${sam[0]}"
-start router-2 frontend --dir "$dir/router-2" --router "${routers[1]}" --member --dont-publish "$quirk" --sam "${sam[1]}"
-start router-3 frontend --dir "$dir/router-3" --router "${routers[2]}" --publisher --dont-publish "$quirk"
+if [ -n "$own" ]; then # each embeds its router, and the leader tells the backends where they are
+	for n in 1 2 3; do
+		start router-$n frontend --dir "$dir/router-$n" --router own --network "$dir/network.toml" --sam "127.0.0.1:$((port + 9 + n))"
+	done
+	serving=3
+else # two serve, one publishes
+	sam=("127.0.0.1:$((port + 14))" "127.0.0.1:$((port + 15))")
+	quirk=${DONT_PUBLISH:-normal} # auto or inverted for i2pd 2.58
+	start router-1 frontend --dir "$dir/router-1" --router "${routers[0]}" --member --dont-publish "$quirk" --sam "${sam[0]}"
+	start router-2 frontend --dir "$dir/router-2" --router "${routers[1]}" --member --dont-publish "$quirk" --sam "${sam[1]}"
+	start router-3 frontend --dir "$dir/router-3" --router "${routers[2]}" --publisher --dont-publish "$quirk"
+	serving=2
+fi
 
-say "two backends, each attached to both frontends that serve"
+say "two backends, each attached to the frontends that serve"
 for n in 1 2; do
 	join backend-$n backend
-	start backend-$n backend --dir "$dir/backend-$n" --drain-limit 5s --frontend router-1="${sam[0]}" --frontend router-2="${sam[1]}" \
-		--builtin site --set "site.root=\"$dir/www\""
-	await "backend-$n" has '"state": "up"' "$onelease" backend status --dir "$dir/backend-$n" --json
+	if [ -n "$own" ]; then # with --sam both serve; without, one stands by
+		attach=(--sam "127.0.0.1:$((port + 13 + n))")
+	else
+		attach=(--frontend router-1="${sam[0]}" --frontend router-2="${sam[1]}")
+	fi
+	start backend-$n backend --dir "$dir/backend-$n" --drain-limit 5s "${attach[@]}" --builtin site --set "site.root=\"$dir/www\""
+	await "backend-$n" "$onelease" status --dir "$dir/backend-$n"
 done
-await "a LeaseSet of both routers" has 'of 2 routers' "$onelease" cluster status --dir "$dir/b1" "${ask[@]}"
+await "a LeaseSet of all routers" has "of $serving routers" "$onelease" cluster status --dir "$dir/b1" "${ask[@]}"
 "$onelease" cluster status --dir "$dir/b1" "${ask[@]}"
 
 say "a visitor"
@@ -177,6 +199,12 @@ has '"packets_out": [1-9]' "$onelease" backend status --dir "$dir/backend-2" --j
 say "kill -9 of the backend that answered, $victim"
 crash $victim
 page
+
+if [ -n "$own" ]; then
+	say "kill -9 of a frontend with its router"
+	crash router-1
+	page
+fi
 
 say "all of it once more: one balancer of three, one backend of two are gone"
 members

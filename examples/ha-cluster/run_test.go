@@ -35,9 +35,14 @@ func TestRun(t *testing.T) {
 		}
 	}
 	onelease := programs.Build(t, "cmd/onelease")
+	t.Run("stock", func(t *testing.T) { run(t, onelease, "") })
+	t.Run("own", func(t *testing.T) { run(t, onelease, "own") })
+}
+
+func run(t *testing.T, onelease, routers string) {
 	tmp := t.TempDir()
 	script := exec.Command("bash", "run.sh")
-	script.Env = append(os.Environ(), "ONELEASE="+onelease, "TMPDIR="+tmp, "PORT="+strconv.Itoa(freePorts(t)))
+	script.Env = append(os.Environ(), "ONELEASE="+onelease, "ROUTERS="+routers, "TMPDIR="+tmp, "PORT="+strconv.Itoa(freePorts(t)))
 	script.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	var out bytes.Buffer
 	script.Stdout, script.Stderr = &out, &out

@@ -76,13 +76,15 @@ var plans = map[string]Plan{
 	},
 	"docs/cluster.md": {
 		Given: []string{simnet, makeKey},
+		Web: "127.0.0.1:8080",
 		Notes: []Note{
+			{Of: "onelease cluster invite --dir /var/lib/onelease/b1 --role frontend --name router-1", Stop: []string{"onelease backend", "onelease frontend", "onelease simnet --network"}},
 			{Of: "balancer b1 ===", Not: drawing},
 			{Of: "go test", Not: "a test"},
 			{Of: "ONELEASE_SOAK=1 go test", Not: "a test"},
 			{Of: "onelease cluster init", Typed: []string{passphrase, passphrase}},
 			{Of: "onelease balancer", Each: true, Typed: []string{passphrase}},
-			{Of: "onelease backend", Before: []string{
+			{Of: "onelease backend --dir /var/lib/onelease/web", Before: []string{
 				"onelease cluster invite --dir /var/lib/onelease/b1 --role backend --name plugins > plugins.token",
 				"onelease cluster join --dir /var/lib/onelease/web --token-file plugins.token",
 				buildSite, siteSettings("site.toml"), "onelease plugin add ./site --settings site.toml",
@@ -123,7 +125,6 @@ var plans = map[string]Plan{
 	"docs/own-routers.md": {Notes: []Note{
 		{Of: "onelease up", Each: true, Not: joinsPublic},
 		{Of: "onelease router", Each: true, Not: joinsPublic},
-		{Of: "onelease backend", Not: "cmd/onelease runs such backends on a private network"},
 	}},
 	"docs/performance.md": {Notes: []Note{
 		{Of: "make ", Each: true, Not: "it takes an hour; TestWAN runs the same network"},

@@ -21,7 +21,7 @@ type Packet struct {
 
 const (
 	sendHead    = i2p.Lease2Size + 8 // of frameSend
-	optionsHead = 4 + 4              // what frameSendVia has before that
+	optionsHead = 4 + 4              // the fields that frameSendVia has before that
 )
 
 var errOldRouter = errors.New("the router is of an earlier release: upgrade it")
