@@ -355,6 +355,8 @@ func (f *Frontend) attachedBackends() *controlpb.AttachedBackends {
 		switch {
 		case b.Quiet:
 			health.ServiceError = "it does not answer the frontends"
+		case b.Unhealthy:
+			health.ServiceError = "its service is down"
 		case b.Weight == 0:
 			health.ServiceError = "it takes no new visitors: see its own status"
 		}

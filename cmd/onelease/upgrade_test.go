@@ -125,7 +125,7 @@ func (r *rollout) startRouters(own bool) (flags []string) {
 		start(r.t, append(simnet, "--network", r.of("network.toml"))...)
 		ct.Await(r.t, "the network", func() bool { return userfile.Exists(r.of("network.toml")) })
 		for _, name := range []string{"r1", "r2"} {
-			r.start("router", name, "--network", r.of("network.toml"))
+			r.start("router", name, "--network", r.of("network.toml"), "--address", freeAddr(r.t), "--share", "-1")
 			r.awaitReady(name)
 			flags = append(flags, "--router", name+"="+r.of(name+"/router.access"))
 		}
@@ -135,10 +135,11 @@ func (r *rollout) startRouters(own bool) (flags []string) {
 		i2cp, sam := freeAddr(r.t), freeAddr(r.t)
 		role, _, member := strings.Cut(name, "-")
 		r.join("frontend", name)
-		r.start("frontend", name, "--router", i2cp, "--"+role, "--sam", sam)
+		args := []string{"--router", i2cp, "--" + role}
 		if simnet = append(simnet, "--i2cp", i2cp); member {
-			flags = append(flags, "--frontend", name+"="+sam)
+			args, flags = append(args, "--sam", sam), append(flags, "--frontend", name+"="+sam)
 		}
+		r.start("frontend", name, args...)
 	}
 	start(r.t, simnet...)
 	return flags

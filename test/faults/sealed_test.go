@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/internal/fleet"
@@ -72,7 +73,7 @@ func TestPacketFields(t *testing.T) {
 		defer conn.Close()
 		var sink atomic.Value
 		session := ct.Must(conn.Open(t.Context(), link.Config{
-			Key: [32]byte{1}, Changed: func([]i2p.Lease) {},
+			Key: [32]byte{1}, Tunnels: balancer.Policy{}.TunnelSpec(), Changed: func([]i2p.Lease) {},
 			ReceiveFrom: func(tunnel uint32, garlic []byte) { sink.Load().(sealed.Sink).Receive(tunnel, garlic) },
 			Status:      func(id uint32, err error) { sink.Load().(sealed.Sink).Status(id, err) },
 		}))
