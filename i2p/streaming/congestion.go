@@ -11,7 +11,7 @@ const (
 	initialWindow = 20
 	// minWindow is the smallest window after loss, and minDelayWindow the smallest because of delay.
 	minWindow      = 2
-	minDelayWindow = 6
+	minDelayWindow = 16
 	// maxWindow is the largest number of unacked packets. An ack has 255 NACKs at most; if more
 	// packets are missing, i2pd 2.45.1 acks one that it does not have (libi2pd/Streaming.cpp,
 	// SendQuickAck).
@@ -28,6 +28,8 @@ const (
 	lossTolerated = 0.08
 	// delayNoise is the delay that timers and schedulers add without any queue.
 	delayNoise = 30 * time.Millisecond
+	// busyNoise is what a busy machine adds. On a short path that must not count as many round trips of queue.
+	busyNoise = 250 * time.Millisecond
 	// drainInterval is how often a standing queue is drained to measure the path without it.
 	drainInterval = 15 * time.Second
 	maxDrain      = time.Second
@@ -90,9 +92,14 @@ func newCongestion() congestion {
 // The root makes competing windows converge.
 func (c *congestion) alpha() float64 { return math.Sqrt(c.window)*3/4 + c.window/6 }
 
+// delayOf returns how long d was queued.
+func (c *congestion) delayOf(d delivery) time.Duration {
+	return max(d.rtt-c.base-max(delayNoise, busyNoise-c.base/4), 0)
+}
+
 // queueOf returns how many of our packets were queued on the path along with d.
 func (c *congestion) queueOf(d delivery) float64 {
-	return float64(d.flight) * float64(max(d.rtt-c.base-delayNoise, 0)) / float64(max(d.rtt, 1))
+	return float64(d.flight) * float64(c.delayOf(d)) / float64(max(d.rtt, 1))
 }
 
 // onAck handles the arrival of n packets, of which d was sent last.
@@ -144,7 +151,7 @@ func (c *congestion) sample(now time.Duration, d delivery) {
 }
 
 func (c *congestion) endPeriod(now time.Duration, d delivery) {
-	c.delay = max(d.rtt-c.base-delayNoise, 0)
+	c.delay = c.delayOf(d)
 	flight, queue, alpha := float64(d.flight), c.queueOf(d), c.alpha()
 	if queue < alpha*2/3 {
 		c.queued = 0

@@ -112,3 +112,16 @@ func TestReplyOnABusyPathGoesAlone(t *testing.T) {
 		}
 	})
 }
+
+// Routers on a busy machine add many times the round trip of a short path.
+func TestBusyMachine(t *testing.T) {
+	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+		w.set(func() { w.delay, w.rate, w.queue = 5*time.Millisecond, 500_000, time.Minute })
+		startDownload(t, a, b)
+		time.Sleep(time.Second)
+		w.set(func() { w.delay = 125 * time.Millisecond })
+		if rate := bytesDuring(a, 10*time.Second) / 10; rate < 350_000 {
+			t.Errorf("%d of 500,000 bytes a second", rate)
+		}
+	})
+}
