@@ -19,7 +19,7 @@ type streamTable struct {
 	mu     sync.RWMutex
 	byID   map[uint32]*stream
 	byPeer map[i2p.Hash]int
-	heirs  map[uint32]User // who resets each orphan
+	heirs  map[uint32]User // the backend that resets each orphan
 }
 
 type stream struct {
