@@ -85,14 +85,14 @@ func compareSpeed(b *testing.B, program string, here netip.Addr, newPair func() 
 			arrived <- struct{}{}
 		}
 	}})
-	sourceConfig, sourceInfo := routerConfig(b, netip.AddrPortFrom(here, 20901))
-	known := []*i2p.RouterInfo{sink.info, sourceInfo}
+	sourceConfig, _ := routerConfig(b, netip.AddrPortFrom(here, 20901))
+	known := []*i2p.RouterInfo{sink.info}
 	ours, stock := &contender{name: "ours"}, &contender{name: "i2pd"}
-	var starts []func() error
+	var starts []func(known []*i2p.RouterInfo) error
 	for _, m := range newPair() {
 		c, info := routerConfig(b, netip.AddrPortFrom(m.ip, 20000))
 		ours.infos = append(ours.infos, info)
-		starts = append(starts, func() error {
+		starts = append(starts, func(known []*i2p.RouterInfo) error {
 			return m.do(func() error {
 				ours.pids = append(ours.pids, namespace(0).run(b, program, "router", "--dir", c.Dir, "--network", seed(b, b.TempDir(), known),
 					"--address", c.Addresses[0].String(), "--bandwidth", "1000000", "--share", "100").Pid())
@@ -106,20 +106,22 @@ func compareSpeed(b *testing.B, program string, here netip.Addr, newPair func() 
 			stock.infos = append(stock.infos, must(i2p.ParseRouterInfo(must(r.MakeIdentity(b.Context())))))
 			return nil
 		}))
-		starts = append(starts, func() error {
+		starts = append(starts, func(known []*i2p.RouterInfo) error {
 			seed(b, r.Dir(), known)
 			defer func() { stock.pids = append(stock.pids, r.Pid()) }()
 			return m.do(r.Start)
 		})
 	}
-	known = slices.Concat(known, ours.infos, stock.infos)
-	for _, start := range starts {
-		check(b, start())
+	// Routers avoid a peer for minutes after a failed dial, so each knows only those that already run.
+	for i, info := range slices.Concat(ours.infos, stock.infos) {
+		check(b, starts[i](known))
+		eventually(b, startTimeout, "a hop listens", func() error { return sink.Connect(b.Context(), info) })
+		known = append(known, info)
 	}
 	source := startRouter(b, sourceConfig, known)
 	both := []*contender{ours, stock}
 	for _, c := range both {
-		c.pool = source.NewPool(router.PoolConfig{Inbound: 1, Outbound: 1, OutboundHops: hops(c.infos...), InboundHops: hops(c.infos[1])})
+		c.pool = source.NewPool(router.PoolConfig{Inbound: 1, Outbound: 1, OutboundHops: hops(c.infos[1], c.infos[0]), InboundHops: hops(c.infos[0])})
 	}
 
 	for range benchRounds {
