@@ -34,9 +34,10 @@ type congestion struct {
 	lossRate          float64
 	reduced           time.Time // packets sent until then do not change the window
 
-	rtt          rtt.Estimator
-	latest       time.Duration
-	base, recent windowedMin
+	rtt    rtt.Estimator
+	latest time.Duration
+	// Minimum RTTs over a minute, a round trip, and a quarter of one.
+	base, standing, recent windowedMin
 }
 
 // A windowedMin is the minimum of the samples in the current and the previous interval.
@@ -60,13 +61,18 @@ func (c *congestion) sample(d time.Duration, now time.Time) {
 	c.rtt.Add(d)
 	c.latest = d
 	c.base.add(d, baseInterval, now)
+	c.standing.add(d, c.rtt.Smoothed(), now)
 	// ACKs do not state their delay. The minimum of a few samples removes it.
 	c.recent.add(d, c.rtt.Smoothed()/4, now)
 }
 
-func (c *congestion) queueing() bool {
+// queueing reports whether the RTT has been raised for a whole round trip, which jitter rarely does.
+func (c *congestion) queueing() bool { return c.raised(c.standing.get(), 4) }
+
+// raised reports whether an RTT exceeds the base by more than a fraction of it.
+func (c *congestion) raised(d, divisor time.Duration) bool {
 	base := c.base.get()
-	return c.recent.get() > base+max(base/8, 4*time.Millisecond)
+	return d > base+max(base/divisor, 4*time.Millisecond)
 }
 
 // acked records the delivery of a packet, of which inFlight were outstanding.
@@ -76,7 +82,7 @@ func (c *congestion) acked(sent time.Time, inFlight int) {
 	case !sent.After(c.reduced), float64(2*inFlight) < c.window: // an unused window proves nothing
 	case c.queueing(), c.lossRate > heavyLoss/2 && c.window >= c.threshold:
 		c.window += 1 / c.window
-	case c.window < c.threshold:
+	case c.window < c.threshold && !c.raised(c.recent.get(), 8): // doubling cannot wait for a round trip
 		c.window++
 	default:
 		c.window += max(1/c.window, 1.0/16)
