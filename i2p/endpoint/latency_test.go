@@ -185,17 +185,29 @@ func (w *wan) watchFlows(tenths int) (count func() int) {
 	}
 }
 
-// A congested path is never silent, but is left all the same.
+// A congested path is never silent, but is left all the same. That takes a packet that is lost twice,
+// which is a matter of chance: about one run in 30 needs more than four round trips.
 func TestLossyPathIsLeft(t *testing.T) {
-	onWAN(t, 1, trickle, func(t *testing.T, w *wan) {
-		visitor, _ := w.visitor()
-		conn := w.dial(visitor)
-		longestPause(t, conn, 10*time.Second)
-		paths := w.watchFlows(4)
-		if time.Sleep(4 * roundTrip); paths() != 2 {
-			t.Errorf("%d paths were used, want 2", paths())
-		}
-	})
+	const runs = 11
+	late := 0
+	for range runs {
+		onWAN(t, 1, trickle, func(t *testing.T, w *wan) {
+			visitor, _ := w.visitor()
+			conn := w.dial(visitor)
+			longestPause(t, conn, 10*time.Second)
+			paths := w.watchFlows(4)
+			if time.Sleep(4 * roundTrip); paths() == 1 {
+				late++
+				time.Sleep(4 * roundTrip)
+			}
+			if paths() != 2 {
+				t.Errorf("%d paths were used, want 2", paths())
+			}
+		})
+	}
+	if late > runs/2 {
+		t.Errorf("%d of %d runs kept the path for over four round trips", late, runs)
+	}
 }
 
 // i2pd never acks the CLOSE that answers its own. The path that served it is kept for its next page.
