@@ -38,7 +38,7 @@ type Config struct {
 	Name      string   `toml:"name" example:"backend-1" comment:"the backend's name, if several have keys; with dir it is in the certificate"`
 	Weight    int      `toml:"weight" default:"1" comment:"share of new visitors, in proportion to the other backends', 1 to 65535"`
 	Standby   bool     `toml:"standby" default:"false" comment:"take new visitors only while no other backend does"`
-	SAM       string   `toml:"sam" value:"host:port" example:"10.0.0.8:7671" comment:"on Onelease routers: serve together with the other backends that have it, which attach here by mutual TLS while this one is the owner"`
+	SAM       string   `toml:"sam" value:"host:port" example:"10.0.0.8:7671" comment:"on Onelease routers: host:port at which other backends attach by mutual TLS while this one is the owner; all that have it serve together"`
 	Advertise string   `toml:"advertise" value:"host:port" example:"10.0.0.8:7671" comment:"host:port at which other backends reach sam, if that differs"`
 	// Plugins is the directory of the catalog of plugins.
 	Plugins string `toml:"plugins" value:"directory" example:"/var/lib/onelease/plugins" comment:"directory of registered plugins: that of onelease plugin by default"`
