@@ -126,7 +126,15 @@ type Traffic struct {
 }
 
 // Status returns the present status. It has a meaning while Run runs.
-func (d *Daemon) Status() Status { return d.statusOf(d.site.Load().Status()) }
+func (d *Daemon) Status() Status { return d.statusOf(d.parts()) }
+
+// parts is empty until Run has started the site. A service manager asks before that.
+func (d *Daemon) parts() site.Status {
+	if running := d.site.Load(); running != nil {
+		return running.Status()
+	}
+	return site.Status{}
+}
 
 func (d *Daemon) statusOf(parts site.Status) Status {
 	s := StatusOf(parts.Backend, d.set, d.since)
@@ -212,7 +220,7 @@ func (u *unit) kind() string {
 }
 
 // Watch returns the backend's checks, metrics and status.
-func (d *Daemon) Watch() *admin.Snapshot { return d.show(d.site.Load().Status()) }
+func (d *Daemon) Watch() *admin.Snapshot { return d.show(d.parts()) }
 
 func (d *Daemon) show(parts site.Status) *admin.Snapshot {
 	stats, status := parts.Backend, d.statusOf(parts)

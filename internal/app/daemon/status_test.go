@@ -86,3 +86,9 @@ func TestWatchChecks(t *testing.T) {
 		}
 	}
 }
+
+func TestWatchBeforeRun(t *testing.T) {
+	if shown := (&Daemon{set: &Set{}}).Watch(); shown.Ready() {
+		t.Errorf("got %s", shown.Line())
+	}
+}
