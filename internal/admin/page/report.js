@@ -167,10 +167,12 @@ export function figuresOf({ role, status, at }, routers, traffic) {
     case "router": return [
       { label: "Peers", value: short(status.connected), note: `${short(status.ntcp2_peers)} NTCP2, ${short(status.ssu2_peers)} SSU2; of ${short(status.known)} known`, kind: status.connected ? "" : "bad" },
       { label: "Reachability", value: status.reachability[0]?.state ?? "untested", note: `exposure: ${status.exposure}` },
-      { label: "Bandwidth", value: percent(Math.max(status.rate_in, status.rate_out), status.bandwidth), note: `of ${bytes(status.bandwidth)}/s` },
       { label: "Build success", value: percent(status.builds_succeeded, status.builds), note: `of ${counted(status.builds, "build")}` },
       { label: "Clients", value: short(status.clients), note: `${counted(status.carried, "tunnel")} for others` },
-      inAndOut("Traffic", [rate("received", status.bytes_received, at), rate("sent", status.bytes_sent, at)], bytes),
+      {
+        ...inAndOut("Traffic", [rate("received", status.bytes_received, at), rate("sent", status.bytes_sent, at)], bytes),
+        note: `${percent(Math.max(status.rate_in, status.rate_out), status.bandwidth)} of ${bytes(status.bandwidth)}/s`,
+      },
     ];
   }
   return [];
