@@ -56,6 +56,7 @@ type operator struct {
 	dir         string
 	site, taken *i2p.Keys
 	frontends   map[string]*service
+	sam         map[string]string // addresses of the members
 }
 
 func newOperator(t *testing.T) *operator {

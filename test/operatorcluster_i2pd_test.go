@@ -24,7 +24,10 @@ func (o *operator) startCluster() {
 		token := o.must("", "cluster", "invite", "--dir", o.path("b1"), "--role", "frontend", "--name", name)
 		o.must(token, "cluster", "join", "--dir", o.path(name))
 	}
+	o.sam = map[string]string{"a": freeAddr(o.t), "b": freeAddr(o.t)}
 	o.startFrontends(o.right(), "a", "b")
+	o.must(o.must("", "cluster", "invite", "--dir", o.path("b1"), "--role", "backend", "--name", "web"), "cluster", "join", "--dir", o.path("web"))
+	o.start("backend", "--dir", o.path("web"), "--frontend", "a="+o.sam["a"], "--frontend", "b="+o.sam["b"], "--builtin", "echo")
 }
 
 // ageIdentity seals keys in no time, unlike a passphrase.
@@ -35,7 +38,7 @@ func (o *operator) startFrontends(quirk string, names ...string) {
 	o.t.Helper()
 	for _, name := range names {
 		number := map[string]int{"a": operatorMember, "b": operatorOther, "c": operatorPublish}[name]
-		role := map[bool]string{true: "--publisher", false: "--member"}[name == "c"]
+		role := map[bool]string{true: "--publisher", false: "--sam=" + o.sam[name]}[name == "c"]
 		o.frontends[name] = o.start("frontend", "--dir", o.path(name), "--router", o.net.Router(number).I2CPAddr(), role, "--dont-publish", quirk)
 	}
 }
@@ -187,6 +190,6 @@ func (o *operator) checkMemberAway() {
 		d = o.running(o.router("a", operatorMember, "member"))
 		return d.has("frontend-away", "a")
 	})
-	d.want("frontend-away", "a", "check the router beside it")
+	d.want("frontend-away", "a", "Check its router")
 	d.want("router-refused", "a", "Start the router")
 }

@@ -176,8 +176,9 @@ var plans = map[string]Plan{
 	}},
 	"docs/troubleshooting.md": {
 		Given: concat(cluster, join("frontend", "router-1", "/var/lib/onelease/router-1"), join("frontend", "router-2", "given/router-2"),
-			join("frontend", "router-3", "given/router-3"), []string{
-				"onelease frontend --dir /var/lib/onelease/router-1 --member",
+			join("frontend", "router-3", "given/router-3"), join("backend", "web", "given/web"), []string{
+				"onelease frontend --dir /var/lib/onelease/router-1 --member --sam 127.0.0.1:7670",
+				"onelease backend --dir given/web --frontend router-1=127.0.0.1:7670 --builtin echo",
 				"onelease frontend --dir given/router-2 --member --router 127.0.0.1:7664",
 				"onelease frontend --dir given/router-3 --publisher --router 127.0.0.1:7674",
 				makeKey,
