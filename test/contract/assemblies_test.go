@@ -147,7 +147,8 @@ func bySAM(t *testing.T, k *kind) *deployment {
 		t.Cleanup(func() { conn.Close() })
 		fmt.Fprintf(conn, "HELLO VERSION\n"+format+"\n", args...)
 		replies := bufio.NewScanner(conn)
-		if !replies.Scan() || !replies.Scan() || !strings.Contains(replies.Text(), "RESULT=OK") {
+		replies.Scan() // HELLO REPLY
+		if !replies.Scan() || !strings.Contains(replies.Text(), "RESULT=OK") {
 			return fmt.Errorf("reply %.200q", replies.Text())
 		}
 		return nil
