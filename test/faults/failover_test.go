@@ -55,11 +55,15 @@ func TestOwnerWithoutRouters(t *testing.T) {
 	onBothPaths(t, func(t *testing.T, w *world, routers []string) {
 		v := w.visitor()
 		w.expect(v, "w1", 10*time.Second)
+		time.Sleep(3 * time.Second) // until its stream has closed
+		cutOff := w.visitor()
+		w.expect(cutOff, "w1", 10*time.Second)
 		for _, r := range routers {
 			w.LAN.Block("w1", r)
 		}
 		w.awaitOwner("w2", 10*time.Second)
 		w.expect(v, "w2", 10*time.Second)
+		w.expect(cutOff, "w2", 30*time.Second) // it has missed replies, and may need a new session: see docs/limits.md
 		time.Sleep(10 * time.Second)
 		if w.Backends["w1"].OwnRouters().Unfit == nil {
 			t.Error("a standby without routers is ready")
