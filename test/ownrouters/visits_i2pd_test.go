@@ -83,7 +83,7 @@ func rounds(long int) int {
 func (w *world) visit(node *onelease.Node, v visitor) {
 	w.t.Helper()
 	rounds := rounds(10)
-	ctx, cancel := context.WithTimeout(w.t.Context(), time.Duration(rounds)*4*time.Minute)
+	ctx, cancel := context.WithTimeout(w.t.Context(), time.Duration(rounds)*6*time.Minute) // 20 MB to Java I2P can take 100 s
 	defer cancel()
 	first, err := v.page(ctx)
 	if err != nil {
