@@ -40,6 +40,7 @@ type controlClient struct {
 	frontend *Frontend
 	log      *slog.Logger
 	wake     chan struct{} // a message is to be sent
+	backends chan struct{} // they have changed
 
 	unreachable string // the last balancer that could not be reached; only for run
 
@@ -53,7 +54,7 @@ type controlClient struct {
 }
 
 func newControlClient(f *Frontend) *controlClient {
-	return &controlClient{frontend: f, log: newLogger(&f.cfg), wake: make(chan struct{}, 1), answer: make(chan []byte, 1)}
+	return &controlClient{frontend: f, log: newLogger(&f.cfg), wake: make(chan struct{}, 1), backends: make(chan struct{}, 1), answer: make(chan []byte, 1)}
 }
 
 // helloMessage says which frontend this is.
@@ -266,11 +267,17 @@ func (s *controlStream) sendLoop(ctx context.Context) {
 			return
 		case <-s.c.wake:
 		case <-beat.C:
-			s.send(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Heartbeat{
-				Heartbeat: &controlpb.Heartbeat{ClockMs: time.Now().UnixMilli(), Backends: s.c.frontend.attachedBackends()},
-			}})
+			s.sendHeartbeat()
+		case <-s.c.backends:
+			s.sendHeartbeat()
 		}
 	}
+}
+
+func (s *controlStream) sendHeartbeat() {
+	s.send(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Heartbeat{
+		Heartbeat: &controlpb.Heartbeat{ClockMs: time.Now().UnixMilli(), Backends: s.c.frontend.attachedBackends()},
+	}})
 }
 
 func (s *controlStream) send(messages ...*controlpb.FrontendMessage) error {
@@ -354,6 +361,14 @@ func (c *controlClient) reply(m *controlpb.FrontendMessage) {
 	}
 	c.mu.Unlock()
 	c.kick()
+}
+
+// backendsChanged has the leader told now, so that its status does not lag behind a backend's.
+func (c *controlClient) backendsChanged() {
+	select {
+	case c.backends <- struct{}{}:
+	default:
+	}
 }
 
 func (c *controlClient) kick() {

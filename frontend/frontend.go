@@ -83,6 +83,7 @@ func New(cfg Config) (*Frontend, error) {
 	}
 	f.server = sam.NewServer(sam.ServerConfig{
 		Host: host, Logger: f.log, Refuge: cfg.Refuge, Name: cfg.Name, BackendName: cfg.backendName,
+		Changed: func() { f.control.backendsChanged() },
 	})
 	if f.upstream != nil {
 		f.upstream.enableBackendNames()

@@ -66,6 +66,7 @@ func TestBackend(t *testing.T) {
 	}
 	d.wantLookup()
 	d.wantReady(worker)
+	awaitCommand(t, 0, nil, "status", "--check", "--dir", d.of("b1")) // the plugin counts as healthy again
 	d.wantDoctor("b1", "worker")
 	fails(t, exitFailed, []string{`no service "sity"`}, "", "plugin", "reload", "sity", "--dir", worker)
 	fails(t, exitFailed, []string{"another process runs"}, "", append(append([]string{"backend"}, d.frontends...), "--dir", worker, "--builtin", "echo")...)

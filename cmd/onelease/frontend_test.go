@@ -36,7 +36,7 @@ func TestFrontendServes(t *testing.T) {
 	if text := s.cluster("status"); !strings.Contains(text, " of 1 router, ") || !strings.Contains(text, "member, publisher") || !strings.Contains(text, "up") {
 		t.Errorf("status:\n%s", text)
 	}
-	s.cluster("status", "--check")
+	awaitCommand(t, 1, []string{"no working backend"}, "cluster", "status", "--check", "--dir", s.of("b1"))
 	attach(t, sam)
 	for _, of := range []struct{ at, ready, check, more string }{
 		{admin, "frontend router-1 is ready\n", "[+] router: session held\n", "GATEWAY"},

@@ -391,6 +391,7 @@ func (c *conn) onSessionWeight() error {
 		return nil
 	}
 	c.session.backend.setShare(weight, healthy)
+	c.s.cfg.Changed()
 	c.w.Append(func(b []byte) []byte {
 		b = AppendOption(AppendCommand(b, KindSessionWeight), "RESULT", string(ResultOK))
 		return appendShare(b, weight, healthy)

@@ -56,11 +56,17 @@ type ServerConfig struct {
 	// Refuge says that this is a standby router, for peers that reach no other. Sessions with
 	// SEND_DRAIN are told, since nothing new should go by it.
 	Refuge bool
+	// Changed, if set, is called after a session has opened or closed, or has set its weight or health. It
+	// must neither block nor call the Server.
+	Changed func()
 }
 
 func (c ServerConfig) withDefaults() ServerConfig {
 	if c.Logger == nil {
 		c.Logger = slog.Default()
+	}
+	if c.Changed == nil {
+		c.Changed = func() {}
 	}
 	c.QueueLimit = defaultTo(c.QueueLimit, 4<<20)
 	c.WriteTimeout = defaultTo(c.WriteTimeout, 10*time.Second)

@@ -312,6 +312,7 @@ func (s *Server) remove(ss *session) {
 
 // refreshLiveLocked gives Deliver the sessions as they are now.
 func (s *Server) refreshLiveLocked() {
+	defer s.cfg.Changed()
 	live := new(sessionTable)
 	for _, ss := range s.sessions {
 		if ss.backend == nil {
