@@ -83,7 +83,11 @@ func (r *run) nobodyLeads(on string, err error) []Result {
 
 // judgeSite checks the leader's status.
 func judgeSite(on string, s watch.ClusterStatus) (results []Result) {
-	if s.Unreachable != "" {
+	// Visitors may find a first LeaseSet some seconds before a lookup has confirmed it.
+	confirming := s.Publication == nil && s.LeaseSet != nil && s.LeaseSet.Routers > 0 && s.LeaseSet.AgeMS < 30_000
+	if confirming && strings.HasPrefix(s.Unreachable, "the netDB") {
+		results = unknown(checkCluster, on, "the first LeaseSet is being published: check again in half a minute")
+	} else if s.Unreachable != "" {
 		results = bad("unreachable", on, s.Unreachable)
 	}
 	for _, b := range s.Backends {

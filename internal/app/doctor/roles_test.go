@@ -33,3 +33,12 @@ func TestMemberStartedLater(t *testing.T) {
 		}
 	}
 }
+
+func TestFirstPublicationIsNoFault(t *testing.T) {
+	for age, want := range map[int64]State{2000: Unknown, 60_000: Fail} {
+		s := watch.ClusterStatus{Unreachable: "the netDB has no LeaseSet with a live tunnel", LeaseSet: &watch.LeaseSet{Routers: 1, AgeMS: age}}
+		if got := judgeSite("b1", s)[0]; got.State != want {
+			t.Errorf("after %d ms: %+v", age, got)
+		}
+	}
+}
