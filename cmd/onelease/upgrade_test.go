@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -69,8 +70,10 @@ func (r *rollout) awaitReady(name string) {
 // upgrade restarts a node with this version and the same arguments, and waits for ten more pages.
 func (r *rollout) upgrade(name string) {
 	r.t.Log(time.Now().Format(time.TimeOnly), "upgrade", name)
-	r.running[name].end()
-	r.running[name] = start(r.t, r.running[name].cmd.Args[1:]...)
+	old := r.running[name].cmd
+	old.Process.Signal(syscall.SIGTERM)
+	_ = old.Wait() // the release's owner exits with 1 if a hand-over has cut an idle stream
+	r.running[name] = start(r.t, old.Args[1:]...)
 	if strings.HasPrefix(name, "member") {
 		awaitCommand(r.t, 0, nil, "undrain", name, "--dir", r.of("b1"))
 	}
