@@ -18,7 +18,7 @@ import (
 const (
 	hops    = 4
 	tunnels = 4
-	leases  = 4
+	leases  = 2 // a stock router may report only its first tunnel for minutes
 	page    = "hello"
 )
 
