@@ -188,11 +188,31 @@ func (s *Stack) receiveSync(p *Packet, in *Inbound) bool {
 		return true
 	}
 	if l == nil {
+		s.logClosedPort(in.ToPort)
 		s.refuse(remote, p, in)
 		return false
 	}
 	s.acceptSYN(l, remote, p, in)
 	return true
+}
+
+// closedPortInterval is the least time between two warnings about closed ports.
+const closedPortInterval = 10 * time.Minute
+
+// logClosedPort warns of a stream to a port without a listener: client tunnels that name no port
+// dial port 0. A Stack without any listener is a client, or is starting or stopping.
+func (s *Stack) logClosedPort(port uint16) {
+	now := s.now()
+	s.mu.Lock()
+	due := len(s.listeners) > 0 && now >= s.nextPortWarning
+	if due {
+		s.nextPortWarning = now + closedPortInterval
+	}
+	s.mu.Unlock()
+	if due {
+		s.cfg.Logger.Warn("refused a stream to a port without a service", "port", port,
+			"do", "to serve all other ports, set a service's port to 0, or default-port in a proxy")
+	}
 }
 
 // acceptSYN makes the stream of a SYN, or refuses it. While no signer is available it does
@@ -475,7 +495,7 @@ func (s *Stack) admit(st *Stream) (admitted, isNew bool) {
 		return false, true
 	case s.closed.Load() || !withinLimit(len(s.peers[st.remote.Hash]), l.StreamsPerRemote):
 		return false, true
-	case !s.limiter.allow(st.remote.Hash, now):
+	case !s.limiter.Allow(st.remote.Hash, now):
 		return false, true
 	}
 	if !s.addLocked(st) {
@@ -503,90 +523,5 @@ func (st *Stream) endIfClosed() {
 	defer st.unlock(nil)
 	if st.receiver.closed && st.deliveredLocked() {
 		st.endLocked(nil, st.stack.now())
-	}
-}
-
-// maxPeers is how many peers are counted. Further ones replace the peer whose last stream began
-// longest ago.
-const maxPeers = 8192
-
-// A streamLimiter counts how many streams peers begin. The Stack's lock guards it.
-type streamLimiter struct {
-	each, all [3]int // limits for a minute, an hour and a day; 0 is none
-	total     streamCounts
-	peers     map[i2p.Hash]*streamCounts
-	order     ring[lastSeen]
-}
-
-// A lastSeen is an entry for a stream of a peer; only the newest of each peer counts.
-type lastSeen struct {
-	remote i2p.Hash
-	serial uint64
-}
-
-// streamCounts are the streams of the current minute, hour and day.
-type streamCounts struct {
-	period [3]time.Duration
-	count  [3]int
-	serial uint64
-}
-
-var periods = [3]time.Duration{time.Minute, time.Hour, 24 * time.Hour}
-
-func (r *streamLimiter) init(l Limits) {
-	r.each = [3]int{l.PerMinute, l.PerHour, l.PerDay}
-	r.all = [3]int{l.TotalPerMinute, l.TotalPerHour, l.TotalPerDay}
-	r.peers = make(map[i2p.Hash]*streamCounts)
-}
-
-// allow counts a stream, unless there have been too many.
-func (r *streamLimiter) allow(remote i2p.Hash, now time.Duration) bool {
-	if !r.total.within(r.all, now) {
-		return false
-	}
-	if r.each != [3]int{} {
-		of := r.countsOf(remote)
-		if !of.within(r.each, now) {
-			return false
-		}
-		of.add()
-	}
-	r.total.add()
-	return true
-}
-
-// countsOf returns the counts of a peer, which becomes the newest.
-func (r *streamLimiter) countsOf(remote i2p.Hash) *streamCounts {
-	of := r.peers[remote]
-	if of == nil {
-		of = new(streamCounts)
-		r.peers[remote] = of
-	}
-	of.serial++
-	r.order.push(lastSeen{remote, of.serial})
-	for len(r.peers) > maxPeers || r.order.len() > 4*maxPeers {
-		oldest := r.order.pop()
-		if was := r.peers[oldest.remote]; was != nil && was.serial == oldest.serial {
-			delete(r.peers, oldest.remote)
-		}
-	}
-	return of
-}
-
-// within reports whether the counts are below limits. They restart with each period.
-func (r *streamCounts) within(limits [3]int, now time.Duration) bool {
-	ok := true
-	for i, length := range periods {
-		if period := now / length; period != r.period[i] {
-			r.period[i], r.count[i] = period, 0
-		}
-		ok = ok && (limits[i] <= 0 || r.count[i] < limits[i])
-	}
-	return ok
-}
-
-func (r *streamCounts) add() {
-	for i := range r.count {
-		r.count[i]++
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
+	"github.com/onelease/onelease/internal/admission"
 	"github.com/onelease/onelease/internal/fault"
 )
 
@@ -145,6 +146,8 @@ const (
 	// each byte. Java I2P has the same limit.
 	minPayload = 512
 	maxPayload = 32 << 10
+	// maxLossyPeers bounds the peers whose paths are remembered as lossy.
+	maxLossyPeers = 8192
 )
 
 // withDefaults returns the Config with its defaults, or ErrConfig.
@@ -235,8 +238,10 @@ type Stack struct {
 	peers     map[i2p.Hash]map[uint32]*Stream
 	listeners map[uint16]*listener
 	ended     ring[lingering]
-	limiter   streamLimiter
+	limiter   admission.Limiter
 	fullUntil time.Duration // see Stats.Full
+
+	nextPortWarning time.Duration // see logClosedPort
 }
 
 // A synKey identifies a repeated SYN.
@@ -277,8 +282,10 @@ func New(cfg Config) (*Stack, error) {
 	s.scratch.New = func() any { b := make([]byte, 0, 4096); return &b }
 	s.paths, _ = cfg.Link.(PathLink)
 	s.metered, _ = cfg.Link.(MeteredLink)
-	s.limiter.init(cfg.Limits)
-	s.lossy.last.Size = maxPeers
+	l := cfg.Limits
+	s.limiter.Each = admission.Rates{l.PerMinute, l.PerHour, l.PerDay}
+	s.limiter.Total = admission.Rates{l.TotalPerMinute, l.TotalPerHour, l.TotalPerDay}
+	s.lossy.last.Size = maxLossyPeers
 	return s, nil
 }
 

@@ -26,9 +26,9 @@ import (
 
 // Service echoes what comes to one port. Its zero value is ready.
 type Service struct {
-	Port       uint16         `toml:"port" comment:"I2P port; 0 gets what comes to any port that is not open by itself"`
-	Kinds      []backend.Kind `toml:"kinds" comment:"kinds of datagram that are answered"`
-	MaxStreams int            `toml:"max-streams" comment:"streams at a time, more are reset; -1 is none, and leaves the port to others"`
+	Port       uint16         `toml:"port" comment:"I2P port; 0 is every port without a service of its own"`
+	Kinds      []backend.Kind `toml:"kinds" comment:"kinds of datagram to answer"`
+	MaxStreams int            `toml:"max-streams" comment:"concurrent streams; -1 leaves the stream port to other services"`
 }
 
 // SetDefaults implements backend.Settings.

@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httputil"
+	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -33,8 +34,9 @@ func (p *proxy) handler() *handler {
 	h := &handler{proxy: p}
 	// A fresh Transport: the default one would ask a proxy of the environment.
 	h.transport = &http.Transport{
-		DialContext:            func(ctx context.Context, _, _ string) (net.Conn, error) { return p.target.dial(ctx) },
+		DialContext:            h.dialPool,
 		DisableCompression:     true, // the browser's Accept-Encoding is passed on as it is
+		MaxIdleConns:           256,
 		MaxIdleConnsPerHost:    32,
 		IdleConnTimeout:        time.Minute,
 		ResponseHeaderTimeout:  time.Duration(p.ResponseTimeout),
@@ -49,6 +51,21 @@ func (p *proxy) handler() *handler {
 		ErrorLog:       slog.NewLogLogger(p.health.log.Handler(), slog.LevelDebug),
 	}
 	return h
+}
+
+// pool is the URL host of a visitor's requests. The transport pools connections by host, so a visitor
+// with its own source address never gets another's connection.
+func (h *handler) pool(visitor *i2p.Addr) string {
+	if source := h.source(visitor); source.IsValid() {
+		return source.String()
+	}
+	return "target"
+}
+
+// dialPool opens a connection for a host that pool has returned.
+func (h *handler) dialPool(ctx context.Context, _, pool string) (net.Conn, error) {
+	source, _ := netip.ParseAddrPort(pool) // zero for "target"
+	return h.dial(ctx, source.Addr())
 }
 
 func (h *handler) close() { h.transport.CloseIdleConnections() }
@@ -102,11 +119,12 @@ func (b *body) Read(p []byte) (int, error) {
 // rewrite makes of a request what the target gets. ReverseProxy has taken out by now
 // what the visitor's Connection header names, so that cannot take out what is added.
 func (h *handler) rewrite(r *httputil.ProxyRequest) {
-	r.Out.URL.Scheme, r.Out.URL.Host = "http", "target" // dial knows where that is
-	r.Out.URL.RawQuery = r.In.URL.RawQuery              // ReverseProxy drops what it cannot parse
-	r.Out.Host = cmp.Or(h.SpoofHost, r.In.Host)
+	visitor := backend.RemoteOf(r.In.Context())
+	r.Out.URL.Scheme, r.Out.URL.Host = "http", h.pool(visitor) // dial adds TLS
+	r.Out.URL.RawQuery = r.In.URL.RawQuery                     // ReverseProxy drops what it cannot parse
+	r.Out.Host = cmp.Or(h.SpoofHost, r.In.Host, "target")
 	stripRequest(r.Out.Header)
-	introduce(r.Out.Header, backend.RemoteOf(r.In.Context()))
+	introduce(r.Out.Header, visitor)
 }
 
 // modify makes of the target's response what the visitor gets.

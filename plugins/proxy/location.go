@@ -94,7 +94,7 @@ func (p *proxy) names(authority, host string) bool {
 	case name == "":
 		return false
 	case name == visited:
-		return port != "" && port == targetPort
+		return port != "" && port == targetPort || port == "" && p.target.tls // it links to https://
 	case name == spoofed:
 		return !strings.HasSuffix(name, ".i2p") // that one is good for visitors
 	case loopback(name):

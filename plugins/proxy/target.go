@@ -3,30 +3,43 @@ package proxy
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
+	"net/netip"
 	"net/url"
 	"path/filepath"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 
-	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/userfile"
 )
 
-// dialTimeout is how long a target, which is near, may take to take a connection.
+// dialTimeout bounds a connection to the target, including its TLS handshake.
 const dialTimeout = 10 * time.Second
 
-// A target is where a Service passes on to.
+// A target is the server that a Service forwards to.
 type target struct {
 	http             bool
 	network, address string // as for net.Dial
+	tls              bool
 }
 
-var errTarget = errors.New("want http://HOST:PORT, unix:/PATH or tcp://HOST:PORT, such as http://127.0.0.1:8080")
+var schemes = map[string]struct {
+	target
+	defaultPort string
+}{
+	"http":  {target{http: true, network: "tcp"}, "80"},
+	"https": {target{http: true, network: "tcp", tls: true}, "443"},
+	"tcp":   {target{network: "tcp"}, ""},
+	"tls":   {target{network: "tcp", tls: true}, ""},
+	"udp":   {target{network: "udp"}, ""},
+}
+
+var errTarget = errors.New("want http://HOST:PORT, the same with https, tcp, tls or udp, or unix:/PATH; such as http://127.0.0.1:8080")
 
 func parseTarget(text string) (target, error) {
 	if text == "" {
@@ -43,97 +56,69 @@ func parseTarget(text string) (target, error) {
 	switch {
 	case err != nil || u.Hostname() == "":
 		return target{}, fmt.Errorf("%q cannot be read: %w", text, errTarget)
-	case u.Scheme != "http" && u.Scheme != "tcp":
+	case schemes[u.Scheme].network == "":
 		return target{}, fmt.Errorf("%q: %w", u.Scheme, errTarget)
 	case u.User != nil || u.RawQuery != "" || u.Fragment != "" || u.Path != "" && u.Path != "/":
 		return target{}, fmt.Errorf("%q has more than a host and a port: %w", u.Redacted(), errTarget)
 	}
-	port := u.Port()
-	if port == "" && u.Scheme == "http" {
-		port = "80"
-	}
+	scheme := schemes[u.Scheme]
+	port := cmp.Or(u.Port(), scheme.defaultPort)
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
 		return target{}, fmt.Errorf("%q has no port from 1 to 65535: %w", text, errTarget)
 	}
-	return target{http: u.Scheme == "http", network: "tcp", address: net.JoinHostPort(u.Hostname(), port)}, nil
+	scheme.address = net.JoinHostPort(u.Hostname(), port)
+	return scheme.target, nil
 }
 
-func (t target) dial(ctx context.Context) (net.Conn, error) {
-	dialer := net.Dialer{Timeout: dialTimeout}
-	return dialer.DialContext(ctx, t.network, t.address)
+// prepareTLS sets p.tls, if the target speaks TLS.
+func (p *proxy) prepareTLS() error {
+	switch {
+	case !p.target.tls && (p.TLSCA != "" || p.TLSServerName != "" || p.TLSInsecure):
+		return fmt.Errorf("settings tls-ca, tls-server-name and tls-insecure need a target with https:// or tls://, not %q", p.Target)
+	case !p.target.tls:
+		return nil
+	case p.TLSInsecure && p.TLSCA != "":
+		return errors.New("setting tls-ca has no effect with tls-insecure: remove one of them")
+	}
+	host, _ := splitHost(p.target.address)
+	p.tls = &tls.Config{ServerName: cmp.Or(p.TLSServerName, host), InsecureSkipVerify: p.TLSInsecure}
+	if p.TLSCA == "" {
+		return nil
+	}
+	text, err := userfile.Read(p.TLSCA, 1<<20, "certificate file")
+	if err != nil {
+		return fmt.Errorf("setting tls-ca: %w", err)
+	}
+	p.tls.RootCAs = x509.NewCertPool()
+	if !p.tls.RootCAs.AppendCertsFromPEM(userfile.PEM(text)) {
+		return fmt.Errorf("setting tls-ca: %s has no certificate in PEM format", p.TLSCA)
+	}
+	return nil
 }
 
-// health says in the log when the target fails and when it works again, but not for
-// each visitor.
-type health struct {
-	log      *slog.Logger
-	failed   atomic.Bool
-	failures chan struct{} // has one since the target was looked at, if it failed then
-}
-
-func (h *health) fails(err error) {
-	level := slog.LevelError
-	if h.failed.Swap(true) {
-		level = slog.LevelDebug
-	} else {
-		select {
-		case h.failures <- struct{}{}:
-		default:
-		}
+// dial connects to the target from the address source, or from any if that is zero.
+func (p *proxy) dial(ctx context.Context, source netip.Addr) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	var dialer net.Dialer
+	network, local := p.target.network, netip.AddrPortFrom(source, 0)
+	switch {
+	case source.IsValid() && network == "udp":
+		dialer.LocalAddr = net.UDPAddrFromAddrPort(local)
+	case source.IsValid():
+		dialer.LocalAddr = net.TCPAddrFromAddrPort(local)
 	}
-	h.log.Log(context.Background(), level, "the target does not answer: start it, or set target to where it is", "error", err)
-}
-
-func (h *health) works() {
-	if h.failed.Load() && h.failed.Swap(false) {
-		h.log.Info("the target answers again")
+	if p.UniqueLocal {
+		network += "4" // "localhost" may also be ::1
 	}
-}
-
-// How often it is looked whether the target is there: some services log each connection
-// on which nothing is said, as SSH does.
-const (
-	lookAtHTTP   = time.Minute
-	lookAtTCP    = 10 * time.Minute
-	lookWhenGone = 5 * time.Second
-	// failoverInterval is the interval and the timeout where another backend can take the visitors.
-	failoverInterval = 2 * time.Second
-)
-
-// watch reports whether the target takes connections, at once and while it runs, until
-// ctx ends: else only visitors would know, by what they get in its place.
-func (p *proxy) watch(ctx context.Context, node backend.Node) {
-	if !backend.ReportHealth(node, nil) {
-		return // nobody wants to know
+	conn, err := dialer.DialContext(ctx, network, p.target.address)
+	if err != nil || p.tls == nil {
+		return conn, err
 	}
-	interval, timeout := lookAtHTTP, dialTimeout
-	if backend.HasFailover(node) {
-		interval, timeout = failoverInterval, failoverInterval
-	} else if !p.target.http {
-		interval = lookAtTCP
+	encrypted := tls.Client(conn, p.tls)
+	if err := encrypted.HandshakeContext(ctx); err != nil {
+		conn.Close()
+		return nil, &net.OpError{Op: "dial", Net: "tls", Addr: conn.RemoteAddr(), Err: err}
 	}
-	for {
-		wait := cmp.Or(time.Duration(p.CheckInterval), interval)
-		limited, cancel := context.WithTimeout(ctx, timeout)
-		conn, err := p.target.dial(limited)
-		cancel()
-		switch {
-		case ctx.Err() != nil:
-			return
-		case err != nil:
-			p.health.fails(err)
-			err = fmt.Errorf("the target %s takes no connections, visitors are told that the site is not running: start it, or set target to where it is: %w", p.Target, err)
-			wait = min(wait, lookWhenGone)
-		default:
-			conn.Close()
-			p.health.works()
-		}
-		backend.ReportHealth(node, err)
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(wait):
-		case <-p.health.failures:
-		}
-	}
+	return encrypted, nil
 }

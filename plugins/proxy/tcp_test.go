@@ -7,6 +7,10 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
+
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/i2p"
 )
 
 // tcpTarget serves each connection with handle.
@@ -161,7 +165,21 @@ func TestBadInput(t *testing.T) {
 		{Service{}, "setting target: it is empty: want http://HOST:PORT"},
 		{Service{Target: "127.0.0.1:8080"}, "setting target"},
 		{Service{Target: "localhost"}, "setting target"},
-		{Service{Target: "https://127.0.0.1"}, `setting target: "https": want http://`},
+		{Service{Target: "ftp://127.0.0.1"}, `setting target: "ftp": want http://`},
+		{Service{Target: "tls://127.0.0.1"}, "no port from 1"},
+		{Service{Target: "http://127.0.0.1", TLSInsecure: true}, "need a target with https://"},
+		{Service{Target: "https://127.0.0.1", TLSInsecure: true, TLSCA: "proxy.go"}, "no effect with tls-insecure"},
+		{Service{Target: "https://127.0.0.1", TLSCA: "proxy.go"}, "no certificate in PEM"},
+		{Service{Target: "https://127.0.0.1", TLSCA: "missing.pem"}, "setting tls-ca"},
+		{Service{Target: "http://127.0.0.1", Allow: []string{"example.i2p"}}, "setting allow"},
+		{Service{Target: "http://127.0.0.1", Block: []string{"x"}}, "setting block"},
+		{Service{Target: "http://127.0.0.1", StreamsPerDay: -1}, "negative"},
+		{Service{Target: "udp://127.0.0.1:53", Allow: []string{i2p.Hash{}.Base32()}}, "not authenticated"},
+		{Service{Target: "udp://127.0.0.1:53", StreamsPerHour: 1}, "not authenticated"},
+		{Service{Target: "udp://127.0.0.1:53", CheckInterval: backend.Duration(time.Second)}, "cannot be checked"},
+		{Service{Target: "http://192.0.2.1", UniqueLocal: true}, "setting unique-local"},
+		{Service{Target: "http://[::1]", UniqueLocal: true}, "setting unique-local"},
+		{Service{Target: "unix:/run/app.sock", UniqueLocal: true}, "setting unique-local"},
 		{Service{Target: "http://127.0.0.1:8080/app"}, "more than a host and a port"},
 		{Service{Target: "http://127.0.0.1:8080?x=y"}, "more than a host and a port"},
 		{Service{Target: "http://me:secret@127.0.0.1"}, "more than a host and a port"},
@@ -182,11 +200,12 @@ func TestBadInput(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]target{
-		"http://127.0.0.1":     {true, "tcp", "127.0.0.1:80"},
-		"http://[::1]:8080/":   {true, "tcp", "[::1]:8080"},
-		"unix:/run/app.sock":   {true, "unix", "/run/app.sock"},
-		"unix:///run/app.sock": {true, "unix", "/run/app.sock"},
-		"tcp://localhost:22":   {false, "tcp", "localhost:22"},
+		"http://127.0.0.1":     {true, "tcp", "127.0.0.1:80", false},
+		"http://[::1]:8080/":   {true, "tcp", "[::1]:8080", false},
+		"unix:/run/app.sock":   {true, "unix", "/run/app.sock", false},
+		"unix:///run/app.sock": {true, "unix", "/run/app.sock", false},
+		"https://localhost":    {true, "tcp", "localhost:443", true},
+		"tcp://localhost:22":   {false, "tcp", "localhost:22", false},
 	} {
 		if got, err := parseTarget(text); err != nil || got != want {
 			t.Errorf("%s: %+v, %v", text, got, err)

@@ -2,8 +2,10 @@ package proxy
 
 import (
 	"context"
+	"crypto/tls"
 	"io"
 	"net"
+	"net/netip"
 	"sync"
 	"time"
 
@@ -31,15 +33,15 @@ func (p *proxy) tunnel(ctx context.Context, ln net.Listener) error {
 		}
 		group.Go(func() {
 			defer leave()
-			p.connect(streams, conn)
+			p.connect(streams, conn, p.source(remote))
 		})
 	}
 }
 
 // connect joins a stream to a connection to the target, until both directions have
 // ended, one of them fails, or ctx ends.
-func (p *proxy) connect(ctx context.Context, remote net.Conn) {
-	local, err := p.target.dial(ctx)
+func (p *proxy) connect(ctx context.Context, remote net.Conn, source netip.Addr) {
+	local, err := p.dial(ctx, source)
 	if err != nil {
 		p.health.fails(err)
 		backend.Reset(remote)
@@ -48,10 +50,14 @@ func (p *proxy) connect(ctx context.Context, remote net.Conn) {
 	p.health.works()
 	abort := func() {
 		backend.Reset(remote)
-		if tcp, ok := local.(*net.TCPConn); ok {
+		socket := local
+		if encrypted, ok := local.(*tls.Conn); ok {
+			socket = encrypted.NetConn() // closing the TLS connection would signal a clean end
+		}
+		if tcp, ok := socket.(*net.TCPConn); ok {
 			_ = tcp.SetLinger(0) // a reset, so that the target does not take what it has for all
 		}
-		local.Close()
+		socket.Close()
 	}
 	defer context.AfterFunc(ctx, abort)()
 	ended := make(chan error, 2)

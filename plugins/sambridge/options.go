@@ -1,7 +1,6 @@
 package sambridge
 
 import (
-	"fmt"
 	"strconv"
 	"strings"
 	"time"
@@ -10,6 +9,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/admission"
 )
 
 // An optionRow is an I2CP or streaming option that the bridge handles itself.
@@ -97,33 +97,15 @@ func optionOf(name string) *optionRow {
 // An accessList restricts which peers may begin streams.
 type accessList struct {
 	allow, block bool
-	hashes       map[i2p.Hash]bool
+	hashes       admission.List
 	err          error // of a malformed list, which must not let all peers in
 }
 
 // read reads hashes of Destinations, in base64 or as b32 addresses, separated by commas or
 // spaces.
-func (a *accessList) read(value string) error {
-	a.hashes = map[i2p.Hash]bool{}
-	for name := range strings.FieldsFuncSeq(value, func(r rune) bool { return r == ',' || r == ' ' }) {
-		hash, err := readHash(name)
-		if err != nil {
-			return err
-		}
-		a.hashes[hash] = true
-	}
-	return nil
-}
-
-func readHash(name string) (i2p.Hash, error) {
-	if strings.HasSuffix(name, ".i2p") {
-		return i2p.ParseBase32(name)
-	}
-	raw, err := i2p.Base64.DecodeString(name)
-	if err != nil || len(raw) != i2p.HashSize {
-		return i2p.Hash{}, fmt.Errorf("%.20q: want hashes in base64 or b32 addresses", name)
-	}
-	return i2p.Hash(raw), nil
+func (a *accessList) read(value string) (err error) {
+	a.hashes, err = admission.ParseList(strings.FieldsFunc(value, func(r rune) bool { return r == ',' || r == ' ' }))
+	return err
 }
 
 // filter returns a function for streaming.Limits.Allow. If both options are on, the list has

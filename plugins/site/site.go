@@ -31,16 +31,16 @@ import (
 
 // Service serves one directory. Root must be set.
 type Service struct {
-	Root      string           `toml:"root" comment:"directory with the files; must be set"`
-	Port      uint16           `toml:"port" comment:"I2P port; 0 gets what comes to any port that is not open by itself, such as 80"`
-	Index     []string         `toml:"index" comment:"files that stand for their directory, the first that is there"`
-	List      bool             `toml:"list" comment:"list directories that have no index"`
-	Hidden    bool             `toml:"hidden" comment:"serve files whose names begin with a dot too"`
-	NotFound  string           `toml:"not-found" comment:"page in root for addresses that are not found, if it is there"`
-	MaxAge    backend.Duration `toml:"max-age" comment:"how long browsers use a file without asking again; asking takes seconds over I2P"`
-	CSP       string           `toml:"content-security-policy" comment:"sources that pages may load from, for browsers to enforce; none sends no policy"`
-	NoGzip    bool             `toml:"no-gzip" comment:"do not compress text; files with .br or .gz beside them are used all the same"`
-	MinToGzip backend.Size     `toml:"min-to-gzip" comment:"text that is shorter is not compressed"`
+	Root      string           `toml:"root" comment:"directory to serve; required"`
+	Port      uint16           `toml:"port" comment:"I2P port; 0 is every port without a service of its own"`
+	Index     []string         `toml:"index" comment:"files to serve for a directory, in order"`
+	List      bool             `toml:"list" comment:"list directories without an index"`
+	Hidden    bool             `toml:"hidden" comment:"also serve files whose names begin with a dot"`
+	NotFound  string           `toml:"not-found" comment:"page in root for 404 responses, if it exists"`
+	MaxAge    backend.Duration `toml:"max-age" comment:"how long browsers may cache a file"`
+	CSP       string           `toml:"content-security-policy" comment:"sources that pages may load from; none sends no policy"`
+	NoGzip    bool             `toml:"no-gzip" comment:"do not compress text; .br and .gz files are still used"`
+	MinToGzip backend.Size     `toml:"min-to-gzip" comment:"smallest text to compress"`
 }
 
 // defaultCSP keeps pages from loading anything from elsewhere, which would show

@@ -1,0 +1,44 @@
+package admission
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+)
+
+func TestParseList(t *testing.T) {
+	h := i2p.Hash{1, 2, 3}
+	for _, name := range []string{h.Base32(), " " + h.Base32(), strings.TrimSuffix(h.Base32(), ".b32.i2p"), i2p.Base64.EncodeToString(h[:])} {
+		if list, err := ParseList([]string{name}); err != nil || !list[h] || len(list) != 1 {
+			t.Errorf("%q: %v, %v", name, list, err)
+		}
+	}
+	for _, name := range []string{"", "example.i2p", "AAAA", h.Base32()[1:]} {
+		if _, err := ParseList([]string{h.Base32(), name}); err == nil {
+			t.Errorf("%q was accepted", name)
+		}
+	}
+}
+
+// A crowd of identities costs bounded memory, and does not reset the count of a visitor that keeps trying.
+func TestLimiterInACrowd(t *testing.T) {
+	l := Limiter{Each: Rates{1}}
+	busy := i2p.Hash{31: 1}
+	l.Allow(busy, 0)
+	for i := range 5 * maxVisitors {
+		if !l.Allow(i2p.Hash{byte(i), byte(i >> 8), byte(i >> 16)}, 0) {
+			t.Fatalf("new visitor %d was refused", i)
+		}
+		if i%1000 == 0 && l.Allow(busy, 0) {
+			t.Fatalf("the count was reset after %d visitors", i)
+		}
+	}
+	if n := l.visitors.Len(); n > 2*maxVisitors {
+		t.Errorf("%d visitors are kept", n)
+	}
+	if !l.Allow(busy, time.Minute) {
+		t.Error("refused in the next minute")
+	}
+}

@@ -1,0 +1,86 @@
+package proxy
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"sync/atomic"
+	"time"
+
+	"github.com/onelease/onelease/backend"
+)
+
+// health logs when the target fails and when it recovers, rather than once for each visitor.
+type health struct {
+	log      *slog.Logger
+	failed   atomic.Bool
+	failures chan struct{} // has one since the target was looked at, if it failed then
+}
+
+func (h *health) fails(err error) {
+	level := slog.LevelError
+	if h.failed.Swap(true) {
+		level = slog.LevelDebug
+	} else {
+		select {
+		case h.failures <- struct{}{}:
+		default:
+		}
+	}
+	h.log.Log(context.Background(), level, "the target does not answer: start it, or set target to where it is", "error", err)
+}
+
+func (h *health) works() {
+	if h.failed.Load() && h.failed.Swap(false) {
+		h.log.Info("the target answers again")
+	}
+}
+
+// Health checks are rare, because some servers, such as SSH, log every silent connection.
+const (
+	lookAtHTTP   = time.Minute
+	lookAtTCP    = 10 * time.Minute
+	lookWhenGone = 5 * time.Second
+	// failoverInterval is the interval and the timeout where another backend can take the visitors.
+	failoverInterval = 2 * time.Second
+)
+
+// watch reports whether the target takes connections, at once and while it runs, until
+// ctx ends: else only visitors would know, by what they get in its place.
+func (p *proxy) watch(ctx context.Context, node backend.Node) {
+	if !backend.ReportHealth(node, nil) {
+		return // nobody wants to know
+	}
+	interval, timeout := lookAtHTTP, dialTimeout
+	if backend.HasFailover(node) {
+		interval, timeout = failoverInterval, failoverInterval
+	} else if !p.target.http {
+		interval = lookAtTCP
+	}
+	for {
+		wait := cmp.Or(time.Duration(p.CheckInterval), interval)
+		limited, cancel := context.WithTimeout(ctx, timeout)
+		conn, err := p.dial(limited, netip.Addr{})
+		cancel()
+		switch {
+		case ctx.Err() != nil:
+			return
+		case err != nil:
+			p.health.fails(err)
+			err = fmt.Errorf("the target %s takes no connections, visitors are told that the site is not running: start it, or set target to where it is: %w", p.Target, err)
+			wait = min(wait, lookWhenGone)
+		default:
+			conn.Close()
+			p.health.works()
+		}
+		backend.ReportHealth(node, err)
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(wait):
+		case <-p.health.failures:
+		}
+	}
+}
