@@ -129,6 +129,9 @@ type Config struct {
 	// place of ours, as i2pd up to 2.58 does. That gives up the protection of
 	// Datagram2: such datagrams can be replayed by any of their receivers.
 	SenderTarget bool
+	// Resolve, if set, resolves host names before the routers are asked. Package onelease sets it from its
+	// Config.Names.
+	Resolve func(ctx context.Context, name string) (dest i2p.Destination, found bool)
 }
 
 // withDefaults checks c and returns it with defaults filled in.

@@ -153,7 +153,7 @@ const minBase64 = 516
 //
 // The network is "i2p", "tcp" or nothing. The address is "name:port", or "name"
 // for port 0; the name is a b32 address (as in Addr.String), a Destination in
-// base64, or a host name that the frontends' routers know. The connection is a
+// base64, or a host name that Config.Resolve or a stock router knows. The connection is a
 // *streaming.Stream.
 //
 // While no frontend is connected, it waits for one. It takes until ctx ends at
@@ -288,18 +288,31 @@ func (h *Host) lookupWaiting(ctx context.Context, name string) (i2p.Destination,
 	}
 }
 
-// Lookup resolves a b32 address or a host name through the frontends, one after
+// Lookup resolves a b32 address or a host name by Config.Resolve, and then through the frontends, one after
 // the other until one knows it: a router may fail to find what another has, and
 // host names are in each router's own address book. It fails with ErrNoFrontend,
 // or with the error of the last frontend, as sam.PacketClient.Lookup does.
 func (h *Host) Lookup(ctx context.Context, name string) (i2p.Destination, error) {
+	if dest, ok := h.resolveName(ctx, name); ok {
+		return dest, nil
+	}
 	dest, _, err := h.transport.lookup(ctx, name, false)
 	return dest, err
+}
+
+func (h *Host) resolveName(ctx context.Context, name string) (i2p.Destination, bool) {
+	if h.cfg.Resolve == nil {
+		return i2p.Destination{}, false
+	}
+	return h.cfg.Resolve(ctx, name)
 }
 
 // LookupOptions is Lookup, and returns the options of the LeaseSet as well. They are
 // nil, which is not the same as none, if the router does not tell them: i2pd does not.
 // The error may also be sam.ResultLeaseSetNotFound.
 func (h *Host) LookupOptions(ctx context.Context, name string) (i2p.Destination, i2p.Mapping, error) {
+	if dest, ok := h.resolveName(ctx, name); ok {
+		name = dest.Base32()
+	}
 	return h.transport.lookup(ctx, name, true)
 }

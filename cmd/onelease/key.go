@@ -37,7 +37,7 @@ file, of transient keys. The output is never private, but for that of "onelease 
   onelease key import /var/lib/i2pd/site.dat site.dat
   onelease key show site.dat`,
 	}
-	return group(cmd, keyGenerateCommand(), keyImportCommand(), keyExportCommand(), keyShowCommand(), keyOfflineCommand(), keyRotateCommand())
+	return group(cmd, keyGenerateCommand(), keyImportCommand(), keyExportCommand(), keyShowCommand(), keyOfflineCommand(), keyRotateCommand(), keyRegisterCommand())
 }
 
 // formats are the values of --format.

@@ -40,6 +40,9 @@ Clients connect to --listen, and send datagrams to --udp. On any address but the
 they need TLS, and a name and a password of --users, a file that "onelease sam user add"
 makes, and SAM's own AUTH ADD and AUTH REMOVE change while the bridge runs.
 
+Host names are resolved from --hosts files, then from --subscription feeds, and then by
+stock routers. Onelease routers have no address book of their own.
+
 --config has all of that in a file, and flags come on top:
 
   listen = ["127.0.0.1:7656"]

@@ -181,6 +181,9 @@ func (d *Hosted) spec(o Opening) (Spec, error) {
 	}
 	b := &spec.Balancer
 	spec.Backend.Neighbors, spec.Backend.Frontends = &h.neighbors, nil
+	if h.names != nil && spec.Backend.Resolve == nil {
+		spec.Backend.Resolve = h.names.Lookup
+	}
 	if h.links == nil {
 		for _, p := range d.members {
 			spec.Routers = append(spec.Routers, p.roles())

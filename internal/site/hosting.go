@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/link"
+	"github.com/onelease/onelease/internal/addressbook"
 )
 
 // Errors of a Hosting that callers can tell apart, besides ErrConfig and
@@ -63,6 +64,8 @@ type HostingConfig struct {
 	Max, MaxPerOwner int
 	// Logger is as in Config. Destinations appear at debug level only.
 	Logger *slog.Logger
+	// Names are the sources of host names, as in Config.
+	Names Names
 }
 
 // A Hosting has many Destinations that come and go on the same routers. Their
@@ -83,6 +86,7 @@ type Hosting struct {
 	owners  map[string]int       // of hosted
 	past    past
 
+	names     *addressbook.Book
 	neighbors backend.Neighbors
 	visitor   *Hosted                 // looks up others on Onelease routers, else nil
 	drops     dropTotals              // on Onelease routers
@@ -127,6 +131,10 @@ func NewHosting(cfg HostingConfig) (*Hosting, error) {
 	h.ctx, h.stop = context.WithCancel(context.Background())
 	if err := h.connect(); err != nil {
 		return nil, err
+	}
+	var err error
+	if h.names, err = openNames(cfg.Names, func() HostingConfig { return cfg }); err != nil {
+		return nil, errors.Join(err, h.Close())
 	}
 	if len(cfg.Routers) > 0 && cfg.Routers[0].Own != nil {
 		if err := h.openVisitor(); err != nil {
@@ -237,6 +245,7 @@ func (h *Hosting) Close() error {
 		group.Go(func() { d.Close() })
 	}
 	group.Wait()
+	h.names.Close()
 	if h.visitor != nil {
 		h.visitor.Close()
 	}

@@ -20,7 +20,7 @@ const nextLookup = 3 * time.Second
 // after 12 s.
 const lookupTime = 20 * time.Second
 
-// Lookup resolves a b32 address, or a host name by the routers' address books, for
+// Lookup resolves a b32 address, or a host name by Names and the routers' address books, for
 // callers without a Destination. The routers are asked one after the other, in any order,
 // until one knows: at once when one says no, after three seconds when it says
 // nothing. The error is i2cp.ErrNotFound if one says so and none knows, else those
@@ -63,11 +63,16 @@ func (q question) ask(ctx context.Context, c *i2cp.Client) (a answer) {
 
 // lookup asks the routers.
 func (h *Hosting) lookup(ctx context.Context, q question) answer {
+	ctx, cancel := context.WithTimeout(ctx, lookupTime)
+	defer cancel()
+	if dest, ok := h.names.Lookup(ctx, q.name); ok && !q.options {
+		return answer{dest: dest}
+	} else if ok {
+		q.name = dest.Base32()
+	}
 	if h.visitor != nil {
 		return h.lookupOwn(ctx, q)
 	}
-	ctx, cancel := context.WithTimeout(ctx, lookupTime)
-	defer cancel()
 	defer context.AfterFunc(h.ctx, cancel)()
 	answers, order := make(chan answer, len(h.routers)), rand.Perm(len(h.routers))
 	next := time.NewTimer(0)
@@ -139,8 +144,6 @@ func (h *Hosting) openVisitor() (err error) {
 
 // lookupOwn asks the netDB through the visitor's tunnels.
 func (h *Hosting) lookupOwn(ctx context.Context, q question) (a answer) {
-	ctx, cancel := context.WithTimeout(ctx, lookupTime)
-	defer cancel()
 	if a.err = h.visitor.awaitReady(ctx); a.err != nil {
 		return a
 	}

@@ -118,6 +118,8 @@ func (b *Bridge) lookup(ctx context.Context, s *session, name string, options bo
 	return found, err
 }
 
+const unknownHostName = "no address book has that host name; the bridge takes more names by --hosts and --subscription"
+
 var errNoLeaseSet = sam.Refusef(sam.ResultLeaseSetNotFound, "the netDB has no LeaseSet for it")
 
 // lookupError returns the reply to a failed lookup, of a hash or a host name.
@@ -132,7 +134,7 @@ func lookupError(err error, byHash bool) error {
 	case byHash:
 		return sam.Refusef(result, "the netDB has no LeaseSet for it: it is not running, or publishes none")
 	}
-	return sam.Refusef(sam.ResultKeyNotFound, "no router knows that host name")
+	return sam.Refusef(sam.ResultKeyNotFound, unknownHostName)
 }
 
 // lookupResult returns the Result of a lookup's error.

@@ -168,7 +168,7 @@ func dialError(err error, form destinationForm) error {
 	case form == inBase32:
 		return sam.Refusef(sam.ResultPeerNotFound, "the netDB has no LeaseSet for that address: the peer is not running, or publishes none")
 	}
-	return sam.Refusef(sam.ResultInvalidKey, "no router knows that host name")
+	return sam.Refusef(sam.ResultInvalidKey, unknownHostName)
 }
 
 // proxy copies between the connection and a stream until both have ended. The connection cannot

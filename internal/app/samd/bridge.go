@@ -67,7 +67,7 @@ func (b *Bridge) prepare() error {
 	}
 	b.hosting, err = onelease.NewHosting(onelease.HostingConfig{
 		Routers: hosts, Frontends: frontends, Near: !b.cfg.Apart, AllowShorterTunnels: b.cfg.AllowShorterTunnels,
-		Max: b.cfg.MaxSessions, MaxPerOwner: b.cfg.MaxSessionsPerUser, Logger: b.cfg.Logger,
+		Max: b.cfg.MaxSessions, MaxPerOwner: b.cfg.MaxSessionsPerUser, Logger: b.cfg.Logger, Names: b.cfg.Names,
 	})
 	if err != nil {
 		return userfile.Mark(err, ErrConfig)

@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/frontend"
+	"github.com/onelease/onelease/internal/addressbook"
 	"github.com/onelease/onelease/internal/admin"
 	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/internal/dialer"
@@ -69,6 +70,8 @@ type Config struct {
 	Balancers []string `toml:"balancers" flag:"balancer" value:"host:port" example:"10.0.0.1:7660,10.0.0.2:7660" comment:"host:port of a balancer, in place of those that dir names"`
 	// Address says where it can be watched.
 	admin.Address
+	// Names are the sources of host names.
+	addressbook.Names
 	// Routers are those that host the Destinations of sessions.
 	Routers []routers.Router `toml:"router" shown:"yes" comment:"a router that hosts sessions, on this machine; there may be several of these tables"`
 	// Frontends are those of a cluster that take guests, in place of Routers or with them.
@@ -101,7 +104,7 @@ func (c Config) complete() (Config, error) {
 	c.UDP = cmp.Or(c.UDP, DefaultUDP)
 	c.MaxSessions = cmp.Or(c.MaxSessions, defaultSessions)
 	c.MaxConnections, c.MaxStreams = cmp.Or(c.MaxConnections, defaultConnections), cmp.Or(c.MaxStreams, defaultStreams)
-	err := cmp.Or(c.checkRouters(), c.checkListen(), c.checkLimits(), c.Address.Check(), strict.CheckAddresses(c))
+	err := cmp.Or(c.checkRouters(), c.checkListen(), c.checkLimits(), c.Address.Check(), c.Names.Validate(), strict.CheckAddresses(c))
 	if err != nil {
 		return c, userfile.Mark(err, ErrConfig)
 	}
