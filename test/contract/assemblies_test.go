@@ -41,7 +41,9 @@ type deployment struct {
 	listed  func(router string) uint32
 	drain   func(router string, on bool) error
 	resolve func(name string) error
-	node    backend.Node
+	// subscribes means that resolve knows the kind's names.
+	subscribes bool
+	node       backend.Node
 	// options are those that the LeaseSet must have, with one key.
 	options i2p.Mapping
 	// certificate is the directory of one that was due for renewal.
@@ -132,9 +134,9 @@ func byCluster(separate bool) func(*testing.T, *kind) *deployment {
 }
 
 func bySAM(t *testing.T, k *kind) *deployment {
-	bridge := ct.Must(samd.New(samd.Config{Listen: []string{"127.0.0.1:0"}, UDP: samd.NoUDP, Embedded: k.routers, Logger: ct.Quiet}))
+	bridge := ct.Must(samd.New(samd.Config{Listen: []string{"127.0.0.1:0"}, UDP: samd.NoUDP, Embedded: k.routers, Names: k.names, Logger: ct.Quiet}))
 	inBackground(t, bridge.Run)
-	d := &deployment{options: i2p.Mapping{"_smtp._tcp": "0 86400 25"}, routers: func() map[string]bool {
+	d := &deployment{subscribes: true, options: i2p.Mapping{"_smtp._tcp": "0 86400 25"}, routers: func() map[string]bool {
 		up := map[string]bool{}
 		for _, r := range bridge.Status().Routers {
 			up[r.Name] = r.Up

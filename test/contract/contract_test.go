@@ -35,8 +35,9 @@ func TestContract(t *testing.T) {
 			all.Go(func() {
 				t.Run(kindName+"/"+name, func(t *testing.T) {
 					k := newKind(t)
+					k.serveFeed(t)
 					d := deploy(t, k)
-					for _, clause := range []func(*testing.T, *kind, *deployment){leaseSet, visit, lookup, keys, certificate, drain, status, tunnelSettings} {
+					for _, clause := range []func(*testing.T, *kind, *deployment){leaseSet, visit, lookup, hostNames, keys, certificate, drain, status, tunnelSettings} {
 						clause(t, k, d)
 					}
 				})
@@ -79,6 +80,20 @@ func lookup(t *testing.T, k *kind, d *deployment) {
 	ct.Await(t, "the visitor's address", func() bool { return d.resolve(k.visitor.Destination().Base32()) == nil })
 	if d.resolve(i2p.Hash{1}.Base32()) == nil {
 		t.Error("an unused address was found")
+	}
+}
+
+// A subscription is fetched over I2P, and not by the site's Destination.
+func hostNames(t *testing.T, k *kind, d *deployment) {
+	if !d.subscribes {
+		return
+	}
+	ct.Await(t, "the subscribed name", func() bool { return d.resolve("listed.i2p") == nil })
+	if d.resolve("unlisted.i2p") == nil {
+		t.Error("an unlisted name was found")
+	}
+	if <-k.fetchers == d.dest.Hash() {
+		t.Error("the site has fetched the subscription itself")
 	}
 }
 

@@ -1,7 +1,9 @@
 package contract
 
 import (
+	"context"
 	"fmt"
+	"net/http"
 	"testing"
 
 	"github.com/onelease/onelease"
@@ -10,6 +12,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/simnet"
 	ct "github.com/onelease/onelease/internal/clustertest"
+	"github.com/onelease/onelease/internal/site"
 	"github.com/onelease/onelease/test/embedded"
 )
 
@@ -26,6 +29,21 @@ type kind struct {
 	lookup func(i2p.Hash) *i2p.LeaseSet2
 	// visitor is another, published Destination.
 	visitor backend.Node
+	// names subscribes to the feed that the visitor serves, and fetchers has the Destinations that fetched it.
+	names    site.Names
+	fetchers chan i2p.Hash
+}
+
+// serveFeed has the visitor serve a hosts.txt that lists it as listed.i2p.
+func (k *kind) serveFeed(t *testing.T) {
+	dest := k.visitor.Destination()
+	k.names, k.fetchers = site.Names{Subscriptions: []string{"http://" + dest.Base32() + "/hosts.txt"}}, make(chan i2p.Hash, 100)
+	feed := backend.HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		k.fetchers <- backend.RemoteOf(r.Context()).Hash
+		fmt.Fprintf(w, "listed.i2p=%s\n", dest.Base64())
+	}))
+	inBackground(t, func(ctx context.Context) error { return feed.Serve(ctx, k.visitor) })
+	ct.Await(t, "the feed's LeaseSet", func() bool { return k.lookup(dest.Hash()) != nil })
 }
 
 func stockRouters(t *testing.T) *kind {
