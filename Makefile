@@ -64,6 +64,11 @@ soak-upgrade: ## Running clusters of release 4a45c36, upgraded node by node unde
 lint: vet staticcheck ## Vet and staticcheck on both modules, then shellcheck, ruff and mypy, which must be installed
 	.ci/lint
 
+.PHONY: cross
+cross: ## Compile the command for macOS, FreeBSD and Windows; only Linux is tested
+	for system in darwin/arm64 freebsd/amd64 windows/amd64; do \
+		GOOS=$${system%/*} GOARCH=$${system#*/} $(PROGRAM) go build -gcflags='all=-N -l' -o /dev/null ./cmd/onelease || exit 1; done
+
 .PHONY: vet
 vet:
 	GOGC=400 $(PROGRAM) go vet ./...

@@ -5,8 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
-	"syscall"
 	"time"
 
 	"github.com/onelease/onelease/backend/plugin"
@@ -75,7 +75,12 @@ func (r *run) killPlugin() error {
 	}
 	e := r.begin(killPlugin, fmt.Sprintf("process %d", pid))
 	r.world.tally.Kill(e.at)
-	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
+	process, err := os.FindProcess(pid)
+	if err == nil {
+		defer process.Release()
+		err = process.Kill()
+	}
+	if err != nil {
 		return fmt.Errorf("kill plugin: %w", err)
 	}
 	r.print(e.at, "killed the plugin with -9, "+e.report.Target)
