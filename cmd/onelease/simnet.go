@@ -25,11 +25,15 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
+// maxLatency is twice that of a slow path on the public network.
+const maxLatency = 3 * time.Second
+
 // A simnetFlags has the flags of the command.
 type simnetFlags struct {
 	i2cp    []string
 	proxy   []string
 	network string
+	latency time.Duration
 	slow    bool
 	seed    uint64
 }
@@ -37,26 +41,24 @@ type simnetFlags struct {
 func simnetCommand() *cobra.Command {
 	var f simnetFlags
 	cmd := &cobra.Command{
-		Use:   "simnet --i2cp HOST:PORT",
-		Short: "Serve an embedded I2P network, to try a deployment without routers",
-		Long: `Simnet runs an I2P network in its process, until SIGINT or SIGTERM, with a router for each
---i2cp, whose I2CP frontends connect to as they do to a router of your own. Balancers,
-frontends and backends then are those that you would deploy, and only the network is
-not real. Nothing leaves this machine: all it listens to is on the loopback.
+		Use:   "simnet --network FILE | --i2cp HOST:PORT",
+		Short: "Run a private I2P network, to try Onelease safely",
+		Long: `Simnet runs a private I2P network until SIGINT or SIGTERM. It listens on loopback only,
+needs no root, and keeps nothing. Your sites and clusters run on it as they would be deployed.
 
---http-proxy is a proxy into that network, as routers have one into theirs: curl -x, or a
-browser. Behind each is a client on a router of its own. zzz.i2p, i2p-projekt.i2p and idk.i2p
-are small sites there.
+With --network FILE it runs 14 Onelease routers, and creates FILE while it runs. Your
+Onelease routers join them with --network FILE.
 
-"onelease simnet kill", from another terminal, kills one of the routers, "hang" stops it as a
-machine does that is stuck, and "start" brings it back.
+With --i2cp it simulates a stock router, i2pd 2.45.1, on each such address. A Destination's
+first tunnels are built within a second, unless you give --slow. From another terminal,
+"onelease simnet kill", "hang" and "start" control these routers. The network has small
+sites at zzz.i2p, i2p-projekt.i2p and idk.i2p.
 
-Routers behave as i2pd 2.45.1 does, but for the first tunnels of each Destination, which
-are there at once; with --slow they take as long as others. Nothing is kept when it ends.
-
-With --network FILE in place of --i2cp it runs a private network of Onelease routers, and
-creates FILE while it runs. Your routers join it with --network FILE.`,
-		Example: `  onelease simnet --i2cp 127.0.0.1:7654 --i2cp 127.0.0.1:7664 --i2cp 127.0.0.1:7674 --http-proxy 127.0.0.1:4444
+--http-proxy is a visitor's proxy into either network, for a browser or curl -x.
+--latency is about how long a packet takes from a visitor to a site. On the public
+network that is 500ms to 1.5s.`,
+		Example: `  onelease simnet --network network.toml --http-proxy 127.0.0.1:4444 --latency 500ms
+  onelease simnet --i2cp 127.0.0.1:7654 --i2cp 127.0.0.1:7664 --i2cp 127.0.0.1:7674 --http-proxy 127.0.0.1:4444
   curl -x http://127.0.0.1:4444 http://....b32.i2p/
   onelease simnet kill 127.0.0.1:7654`,
 		Args: noArgs,
@@ -74,8 +76,9 @@ creates FILE while it runs. Your routers join it with --network FILE.`,
 	flags.StringArrayVar(&f.i2cp, "i2cp", nil, "`host:port` of a router's I2CP; repeatable, one router each")
 	flags.StringArrayVar(&f.proxy, "http-proxy", nil, "`host:port` of a proxy into the network; repeatable, one client each")
 	flags.StringVar(&f.network, "network", "", "run Onelease routers, and create this `file` for those that join")
-	flags.BoolVar(&f.slow, "slow", false, "have first tunnels take as long as real ones")
-	flags.Uint64Var(&f.seed, "seed", 1, "seed of the network's chance")
+	flags.DurationVar(&f.latency, "latency", 0, "one-way `delay` from a visitor to a site; none with --network and 50ms with --i2cp by default")
+	flags.BoolVar(&f.slow, "slow", false, "build first tunnels as slowly as real routers")
+	flags.Uint64Var(&f.seed, "seed", 1, "random seed of the simulated routers")
 	for _, f := range networkCommands {
 		cmd.AddCommand(newNetworkCommand(f))
 	}
@@ -89,7 +92,10 @@ func (f *simnetFlags) check(cmd *cobra.Command) error {
 		}
 	}
 	if len(f.i2cp) == 0 && f.network == "" {
-		return wrongUse(cmd, errors.New("--i2cp is not set: give host:port for each router"))
+		return wrongUse(cmd, errors.New("--i2cp is not set: give host:port for each simulated stock router, or --network FILE for Onelease routers"))
+	}
+	if f.latency < 0 || f.latency > maxLatency {
+		return wrongUse(cmd, fmt.Errorf("--latency %v: want 0s to %v", f.latency, maxLatency))
 	}
 	for _, addr := range slices.Concat(f.proxy, f.i2cp) {
 		if !dialer.Loopback(addr) {
@@ -101,7 +107,9 @@ func (f *simnetFlags) check(cmd *cobra.Command) error {
 
 // run serves until the command is told to end.
 func (f *simnetFlags) run(cmd *cobra.Command) error {
-	network := embedded.Start(embedded.Config{Members: len(f.i2cp), Profile: simnet.I2PD245, Slow: f.slow, Seed: f.seed, Names: demo.Names})
+	network := embedded.Start(embedded.Config{
+		Members: len(f.i2cp), Profile: simnet.I2PD245, Link: simnet.Link{Latency: f.latency}, Slow: f.slow, Seed: f.seed, Names: demo.Names,
+	})
 	defer network.Close()
 	group, ctx := errgroup.WithContext(cmd.Context())
 	for i, addr := range f.i2cp {
@@ -159,22 +167,21 @@ type networkCommand struct {
 
 var networkCommands = []networkCommand{
 	{
-		"kill", "Kill a router of the embedded network",
-		`Kill ends a router of "onelease simnet", which runs in another terminal, as kill -9 does:
-nobody is told. Name it by its --i2cp. "onelease simnet start" brings it back.`,
+		"kill", "Kill a simulated stock router",
+		`Kill stops a router of a running "onelease simnet" as kill -9 does. Name it by its --i2cp
+address. "onelease simnet start" restarts it.`,
 		"Router %s is killed.", (*simnet.Router).Kill,
 	},
 	{
-		"hang", "Have a router of the embedded network hang",
-		`Hang stops a router of "onelease simnet", which runs in another terminal, as a machine does
-that is stuck: its connections stay open, and nothing comes from it. Name it by its --i2cp.
-"onelease simnet start" has it go on.`,
+		"hang", "Freeze a simulated stock router",
+		`Hang freezes a router of a running "onelease simnet": its connections stay open, but it
+sends nothing. Name it by its --i2cp address. "onelease simnet start" resumes it.`,
 		"Router %s hangs.", (*simnet.Router).Freeze,
 	},
 	{
-		"start", "Bring a killed or hanging router of the embedded network back",
-		`Start brings a router of "onelease simnet" back that was killed or hangs, as the same router.
-Name it by its --i2cp. Its tunnels take as long as those of a real one.`,
+		"start", "Restart a killed or frozen simulated router",
+		`Start restarts a killed or frozen router of "onelease simnet" with the same identity. Name
+it by its --i2cp address. It builds tunnels as slowly as a real one.`,
 		"Router %s runs.", func(r *simnet.Router) { r.Thaw(); r.Restart() },
 	},
 }

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -15,6 +17,9 @@ import (
 	"github.com/onelease/onelease/internal/userfile"
 )
 
+// linksPerPath is the number of connections that a packet crosses in two tunnels of three hops.
+const linksPerPath = 7
+
 // runOwn serves a private network of Onelease routers until the command is told to stop.
 func (f *simnetFlags) runOwn(cmd *cobra.Command) error {
 	dir, err := os.MkdirTemp("", "onelease-simnet-")
@@ -23,12 +28,14 @@ func (f *simnetFlags) runOwn(cmd *cobra.Command) error {
 	}
 	defer os.RemoveAll(dir)
 	group, ctx := errgroup.WithContext(cmd.Context())
-	network, err := privatenet.Start(ctx, privatenet.Config{Dir: dir, Routers: 14})
+	network, err := privatenet.Start(ctx, privatenet.Config{Dir: dir, Routers: 14, Latency: f.latency / linksPerPath})
 	if err != nil {
 		return err
 	}
 	defer network.Close()
-	if err := network.WriteFile(f.network); err != nil {
+	if err := network.WriteFile(f.network); errors.Is(err, fs.ErrExist) {
+		return fmt.Errorf("--network: %s exists: give another name, or delete it if a killed simnet left it behind", f.network)
+	} else if err != nil {
 		return fmt.Errorf("--network: %w", err)
 	}
 	defer os.Remove(f.network)

@@ -18,6 +18,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"sync"
+	"time"
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
@@ -37,6 +38,9 @@ type Config struct {
 	Log *slog.Logger
 	// Sockets, if set, replaces TCP on loopback.
 	Sockets ntcp2.Sockets
+	// Latency delays everything that a router of the network sends. The routers then use NTCP2 only.
+	// It cannot be combined with Sockets.
+	Latency time.Duration
 }
 
 // A Network is a running network.
@@ -60,6 +64,12 @@ func Start(ctx context.Context, config Config) (*Network, error) {
 	}
 	if config.Log == nil {
 		config.Log = slog.New(slog.DiscardHandler)
+	}
+	if config.Latency < 0 || config.Latency > 0 && config.Sockets != nil {
+		return nil, errors.New("privatenet: Latency is negative, or set together with Sockets")
+	}
+	if config.Latency > 0 {
+		config.Sockets = slowSockets{config.Latency}
 	}
 	// Networks of several tests run side by side.
 	n := &Network{config: config, port: uint16(20_000 + rand.IntN(10_000)), first: rand.IntN(200)}

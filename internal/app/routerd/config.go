@@ -77,7 +77,7 @@ func (c Config) complete() (Config, router.Config, error) {
 		r.Siblings, err = hashes(c.Siblings)
 	}
 	if err == nil && c.Network != "" {
-		r.Network, err = ReadNetwork(c.Network)
+		r.Network, err = router.ReadNetwork(c.Network)
 		err = strict.At(err, "network")
 	}
 	if err != nil {

@@ -1,0 +1,76 @@
+package router
+
+import (
+	"crypto/rsa"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"github.com/onelease/onelease/i2p/router/reseed"
+	"github.com/onelease/onelease/internal/strict"
+	"github.com/onelease/onelease/internal/userfile"
+)
+
+// networkFile describes a private network.
+type networkFile struct {
+	// ID is the netId of its routers.
+	ID int `toml:"id"`
+	// Routers are files and folders with the first RouterInfos.
+	Routers []string `toml:"routers" value:"path"`
+	// Reseed are URLs of folders with i2pseeds.su3, each ending with "/", and Signers the
+	// certificates of those who may sign that file, by the name in them.
+	Reseed  []string `toml:"reseed"`
+	Signers []string `toml:"signers" value:"file"`
+	// Floodfill has this router keep the netDB for the others.
+	Floodfill bool `toml:"floodfill"`
+}
+
+// ReadNetwork reads the TOML file that describes a private network, such as the one that "onelease simnet
+// --network" creates.
+func ReadNetwork(path string) (*Network, error) {
+	var f networkFile
+	if _, err := strict.ReadFile(path, &f); err != nil {
+		return nil, fmt.Errorf("network: %s: %w", path, err)
+	}
+	if f.ID < 3 || f.ID > 254 {
+		return nil, fmt.Errorf("%s: id is %d: a private network has one from 3 to 254", path, f.ID)
+	}
+	n := &Network{ID: f.ID, Routers: f.Routers, Floodfill: f.Floodfill}
+	if len(f.Reseed) == 0 {
+		return n, nil
+	}
+	n.Reseed = &reseed.Config{Network: f.ID, Servers: f.Reseed, Signers: reseed.Signers{}}
+	for _, certificate := range f.Signers {
+		name, key, err := readSigner(certificate)
+		if err != nil {
+			return nil, fmt.Errorf("%s: signer %s: %w", path, filepath.Base(certificate), err)
+		}
+		n.Reseed.Signers[name] = key
+	}
+	return n, nil
+}
+
+const maxCertificate = 64 << 10
+
+// readSigner reads a certificate as stock routers ship them.
+func readSigner(path string) (name string, key *rsa.PublicKey, err error) {
+	text, err := userfile.Read(path, maxCertificate, "certificate")
+	if err != nil {
+		return "", nil, err
+	}
+	block, _ := pem.Decode(userfile.PEM(text))
+	if block == nil {
+		return "", nil, errors.New("want a certificate in PEM")
+	}
+	cert, err := x509.ParseCertificate(block.Bytes)
+	if err != nil {
+		return "", nil, err
+	}
+	key, ok := cert.PublicKey.(*rsa.PublicKey)
+	if !ok {
+		return "", nil, errors.New("want a certificate with an RSA key")
+	}
+	return cert.Subject.CommonName, key, nil
+}
