@@ -290,7 +290,7 @@ func TestSubscribedNamesAreBounded(t *testing.T) {
 	}
 }
 
-// Whatever parses is written to the cache as a line that parses to the same.
+// Every entry survives a round trip through the cache file.
 func FuzzParseHosts(f *testing.F) {
 	add, change := javaLines(f)
 	f.Add(add + "\r\n" + change)
