@@ -1,13 +1,9 @@
 package main
 
 import (
-	"bytes"
-	"flag"
 	"fmt"
-	"os"
 	"path/filepath"
 	"reflect"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -301,121 +297,4 @@ func TestChangedKeys(t *testing.T) {
 			t.Errorf("%+v: %s, want %q", test.is, got, test.want)
 		}
 	}
-}
-
-var updateConfigDocs = flag.Bool("update-config", false, "write the generated tables of docs/configuration.md")
-
-// configDocs has the generated tables between other text.
-const configDocs = "../../docs/configuration.md"
-
-// A configBlock is the table of a role.
-var configBlock = regexp.MustCompile(`(?s)(<!-- generated: ([a-z]+); see make generate -->\n).*?(<!-- end -->)`)
-
-// TestConfigDocs: the reference says what the tables of keys say; -update-config makes it so.
-func TestConfigDocs(t *testing.T) {
-	old, err := os.ReadFile(configDocs)
-	if err != nil {
-		t.Fatal(err)
-	}
-	tables := docsTables(t)
-	left := append([]string{sharedKeys}, roleNames()...)
-	made := configBlock.ReplaceAllFunc(old, func(b []byte) []byte {
-		parts := configBlock.FindSubmatch(b)
-		if len(left) == 0 || left[0] != string(parts[2]) {
-			t.Fatalf("a block %q, where that of one of %v should be", parts[2], left)
-		}
-		left = left[1:]
-		return fmt.Appendf(nil, "%s\n%s\n%s", parts[1], tables[string(parts[2])], parts[3])
-	})
-	switch {
-	case len(left) > 0:
-		t.Errorf("no block for %v", left)
-	case bytes.Equal(old, made):
-	case !*updateConfigDocs:
-		t.Error("docs/configuration.md is out of date: run make generate")
-	default:
-		err = os.WriteFile(configDocs, made, 0o644)
-	}
-	if err != nil {
-		t.Error(err)
-	}
-}
-
-// sharedKeys names the block with the keys that several roles have.
-const sharedKeys = "shared"
-
-// docsTables are the tables of the roles, and one of the keys that are the same in several.
-func docsTables(t *testing.T) map[string]string {
-	t.Helper()
-	rows, roles := map[string][]docsRow{}, map[docsRow]int{}
-	for _, name := range roleNames() {
-		r, err := roleCalled(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		rows[name] = docsRows(strict.Keys(r.empty()))
-		for _, row := range rows[name] {
-			roles[row]++
-		}
-	}
-	tables, shared := map[string]string{}, docsHead
-	for _, name := range roleNames() {
-		own, others := docsHead, []string(nil)
-		for _, row := range rows[name] {
-			switch {
-			case roles[row] == 1:
-				own += row.text
-				continue
-			case !strings.Contains(shared, row.text):
-				shared += row.text
-			}
-			others = append(others, row.name)
-		}
-		tables[name] = own + "\nAnd of the [shared keys](#shared-keys): " + strings.Join(others, ", ") + ".\n"
-	}
-	tables[sharedKeys] = shared
-	return tables
-}
-
-const docsHead = "| key | flag | value | default | meaning |\n|---|---|---|---|---|\n"
-
-// A docsRow is a key as a line of a table.
-type docsRow struct{ name, text string }
-
-// docsRows are the keys, and those of tables in them.
-func docsRows(keys []strict.Key) (rows []docsRow) {
-	for _, k := range keys {
-		name := "`" + k.Name + "`"
-		if k.Table != nil {
-			name = "`[[" + k.Name + "]]`"
-		}
-		rows = append(rows, docsRow{name, docsKey(name, docsFlag(&k), &k)})
-		for _, inner := range k.Table {
-			name := "`" + k.Name + "." + inner.Name + "`"
-			rows = append(rows, docsRow{name, docsKey(name, "", &inner)})
-		}
-	}
-	return rows
-}
-
-func docsFlag(k *strict.Key) string {
-	if k.Flag == "-" {
-		return ""
-	}
-	return "`--" + k.Flag + "`"
-}
-
-func docsKey(name, flag string, k *strict.Key) string {
-	value, comment := k.Kind(), k.Comment
-	if k.Value != "" {
-		value += ": " + k.Value
-	}
-	if k.Reload {
-		comment += "; read again on SIGHUP"
-	}
-	preset := ""
-	if k.Default != "" {
-		preset = "`" + k.Default + "`"
-	}
-	return fmt.Sprintf("| %s | %s | %s | %s | %s |\n", name, flag, value, preset, comment)
 }

@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -58,7 +57,7 @@ func TestReleasedNames(t *testing.T) {
 		addFields(now, "json "+name+" ", reflect.TypeOf(v))
 	}
 	addRoutes(now)
-	addMetrics(t, now)
+	addMetrics(now)
 
 	path := filepath.Join(released, "commands.txt")
 	if *recordReleased {
@@ -133,17 +132,19 @@ func addRoutes(all map[string]bool) {
 	}
 }
 
-// metricRow is a line of docs/metrics.md, which is made of the metrics that there are.
-var metricRow = regexp.MustCompile("(?m)^\\| `(onelease_[a-z0-9_]+)` \\| (\\w+) \\| ([^|]*) \\|")
-
-func addMetrics(t *testing.T, all map[string]bool) {
-	t.Helper()
-	text, err := os.ReadFile("../../docs/metrics.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, row := range metricRow.FindAllStringSubmatch(string(text), -1) {
-		all[fmt.Sprintf("metric %s: %s by %q", row[1], row[2], strings.TrimSpace(row[3]))] = true
+// addMetrics adds each metric with its type and labels, as the role that defines it exports it.
+func addMetrics(all map[string]bool) {
+	for _, g := range admin.Groups {
+		if g.Role == admin.RoleUp {
+			continue // made of the others
+		}
+		for _, m := range g.Metrics {
+			kind := "gauge"
+			if m.Counter {
+				kind = "counter"
+			}
+			all[fmt.Sprintf("metric %s: %s by %q", m.Name, kind, strings.Join(m.Labels, ", "))] = true
+		}
 	}
 }
 

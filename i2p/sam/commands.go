@@ -216,8 +216,8 @@ func assemble(groups ...map[Kind]Row) (all [kindCount]Row) {
 }
 
 var (
-	resultOption  = Option{Key: "RESULT", Value: "result", Required: true, By: ByBoth, Meaning: "`OK`, or the kind of error: see the results below"}
-	messageOption = Option{Key: "MESSAGE", Value: "text", By: ByBoth, Meaning: "the error and its remedy, for people"}
+	resultOption  = Option{Key: "RESULT", Value: "result", Required: true, By: ByBoth, Meaning: "`OK`, or the kind of error"}
+	messageOption = Option{Key: "MESSAGE", Value: "text", By: ByBoth, Meaning: "a human-readable error"}
 	userOption    = Option{Key: "USER", Value: "name", Required: true, Meaning: "the user"}
 )
 
@@ -225,17 +225,17 @@ var (
 var connectionRows = map[Kind]Row{
 	KindHello: {
 		Verb: "HELLO", Action: "VERSION", From: FromClient, By: ByBoth, Since: "3.0", Reply: KindHelloReply,
-		Meaning: "The first line of every connection",
+		Meaning: "Starts every connection",
 		Options: []Option{
-			{Key: "MIN", Value: "3.x", By: ByBoth, Meaning: "the oldest version that the client knows; needed in 3.0"},
-			{Key: "MAX", Value: "3.x", By: ByBoth, Meaning: "the newest; needed in 3.0"},
-			{Key: "USER", Value: "name", Since: "3.2", By: ByBridge, Meaning: "needed where users must give a password"},
-			{Key: "PASSWORD", Value: "text", Since: "3.2", By: ByBridge, Meaning: "the user's"},
+			{Key: "MIN", Value: "3.x", By: ByBoth, Meaning: "the client's oldest version; required in 3.0"},
+			{Key: "MAX", Value: "3.x", By: ByBoth, Meaning: "the client's newest version; required in 3.0"},
+			{Key: "USER", Value: "name", Since: "3.2", By: ByBridge, Meaning: "required if authentication is enabled"},
+			{Key: "PASSWORD", Value: "text", Since: "3.2", By: ByBridge, Meaning: "the user's password"},
 		},
 	},
 	KindHelloReply: {
 		Verb: "HELLO", Action: "REPLY", From: FromServer, By: ByBoth, Since: "3.0",
-		Meaning: "The newest version that both know, which holds from now on; `NOVERSION` if there is none",
+		Meaning: "The newest common version",
 		Options: []Option{
 			resultOption,
 			{Key: "VERSION", Value: "3.x", By: ByBoth, Meaning: "with `OK`"},
@@ -244,32 +244,32 @@ var connectionRows = map[Kind]Row{
 	},
 	KindPing: {
 		Verb: "PING", Form: FormText, From: FromClient | FromServer, By: ByBoth, Since: "3.2", Reply: KindPong,
-		Meaning: "Asks for a `PONG`; any text may follow",
+		Meaning: "Requests a `PONG`; text may follow",
 	},
 	KindPong: {
 		Verb: "PONG", Form: FormText, From: FromClient | FromServer, By: ByBoth, Since: "3.2",
-		Meaning: "Answers `PING`, with its text",
+		Meaning: "Echoes a `PING`",
 	},
-	KindQuit: {Verb: "QUIT", Form: FormBare, From: FromClient, By: ByBoth, Since: "3.2", Meaning: "Ends the connection, and the session that was made on it"},
-	KindStop: {Verb: "STOP", Form: FormBare, From: FromClient, By: ByBoth, Since: "3.2", Meaning: "As `QUIT`"},
-	KindExit: {Verb: "EXIT", Form: FormBare, From: FromClient, By: ByBoth, Since: "3.2", Meaning: "As `QUIT`"},
+	KindQuit: {Verb: "QUIT", Form: FormBare, From: FromClient, By: ByBoth, Since: "3.2", Meaning: "Closes the connection and its session"},
+	KindStop: {Verb: "STOP", Form: FormBare, From: FromClient, By: ByBoth, Since: "3.2", Meaning: "Same as `QUIT`"},
+	KindExit: {Verb: "EXIT", Form: FormBare, From: FromClient, By: ByBoth, Since: "3.2", Meaning: "Same as `QUIT`"},
 	KindHelp: {
 		Verb: "HELP", Form: FormBare, From: FromClient, By: ByBoth, Since: "3.2",
-		Meaning: "Lists the commands; `HELP STREAM` describes `STREAM` and its options",
+		Meaning: "Lists commands, or describes a verb",
 	},
 
 	KindAuthEnable: {
 		Verb: "AUTH", Action: "ENABLE", From: FromClient, By: ByBridge, Since: "3.2", Reply: KindAuthStatus,
-		Meaning: "From the next connection on, `HELLO` needs a user and a password",
+		Meaning: "Requires passwords on new connections",
 	},
 	KindAuthDisable: {
 		Verb: "AUTH", Action: "DISABLE", From: FromClient, By: ByBridge, Since: "3.2", Reply: KindAuthStatus,
-		Meaning: "`HELLO` needs no password from now on",
+		Meaning: "Stops requiring passwords",
 	},
 	KindAuthAdd: {
 		Verb: "AUTH", Action: "ADD", From: FromClient, By: ByBridge, Since: "3.2", Reply: KindAuthStatus,
 		Meaning: "Adds a user",
-		Options: []Option{userOption, {Key: "PASSWORD", Value: "text", Required: true, Meaning: "the user's"}},
+		Options: []Option{userOption, {Key: "PASSWORD", Value: "text", Required: true, Meaning: "the user's password"}},
 	},
 	KindAuthRemove: {
 		Verb: "AUTH", Action: "REMOVE", From: FromClient, By: ByBridge, Since: "3.2", Reply: KindAuthStatus,
@@ -277,12 +277,12 @@ var connectionRows = map[Kind]Row{
 	},
 	KindAuthList: {
 		Verb: "AUTH", Action: "LIST", From: FromClient, By: ByBridge, Since: SinceUs, Reply: KindAuthStatus,
-		Meaning: "Names the users",
+		Meaning: "Lists users",
 	},
 	KindAuthStatus: {
 		Verb: "AUTH", Action: "STATUS", From: FromServer, By: ByBridge, Since: "3.2",
 		Meaning: "Answers `AUTH`",
-		Options: []Option{resultOption, {Key: "USERS", Value: "names", Since: SinceUs, Meaning: "after `AUTH LIST`, with spaces between"}, messageOption},
+		Options: []Option{resultOption, {Key: "USERS", Value: "names", Since: SinceUs, Meaning: "after `AUTH LIST`, separated by spaces"}, messageOption},
 	},
 }
 
@@ -295,16 +295,16 @@ const (
 	yesOrNo     = "true|false"
 )
 
-var idOption = Option{Key: "ID", Value: "name", Required: true, By: ByBoth, Meaning: "the session's name, without spaces; no two sessions of a server have the same"}
+var idOption = Option{Key: "ID", Value: "name", Required: true, By: ByBoth, Meaning: "the session's unique name, without spaces"}
 
 // portOptions are those of a session and of its subsessions.
 var portOptions = []Option{
-	{Key: "PORT", Value: portNumber, For: messages, By: ByBoth, Meaning: "forwards messages to this UDP port, which a subsession must have; by default they come on this connection"},
-	{Key: "HOST", Value: "address", For: messages, By: ByBoth, Meaning: "of that port; default is the client's"},
+	{Key: "PORT", Value: portNumber, For: messages, By: ByBoth, Meaning: "UDP port to forward messages to, required for a subsession; by default they arrive on this connection"},
+	{Key: "HOST", Value: "address", For: messages, By: ByBoth, Meaning: "host of `PORT`; default is the client's"},
 	{Key: "FROM_PORT", Value: portNumber, Since: "3.2", For: notPrimary, By: ByBoth, Meaning: "I2CP port of the sender; default 0"},
 	{Key: "TO_PORT", Value: portNumber, Since: "3.2", For: notPrimary, By: ByBoth, Meaning: "I2CP port of the receiver; default 0"},
 	{Key: "PROTOCOL", Value: protoNumber, Since: "3.2", For: "RAW", By: ByBoth, Meaning: "I2CP protocol of sent messages; default 18"},
-	{Key: "HEADER", Value: yesOrNo, Since: "3.2", For: "RAW", By: ByBoth, Meaning: "begins forwarded messages with a line of `FROM_PORT`, `TO_PORT` and `PROTOCOL`"},
+	{Key: "HEADER", Value: yesOrNo, Since: "3.2", For: "RAW", By: ByBoth, Meaning: "prefixes forwarded messages with a line of `FROM_PORT`, `TO_PORT` and `PROTOCOL`"},
 	{Key: "sam.udp.host", Value: "address", For: messages, By: ByBridge, Meaning: "Java's UDP socket for the session; ignored, since all sessions share one"},
 	{Key: "sam.udp.port", Value: portNumber, For: messages, By: ByBridge, Meaning: "as `sam.udp.host`"},
 }
@@ -319,18 +319,18 @@ var listenOptions = []Option{
 var sessionRows = map[Kind]Row{
 	KindSessionCreate: {
 		Verb: "SESSION", Action: "CREATE", From: FromClient, By: ByBoth, Since: "3.0", Reply: KindSessionStatus,
-		Meaning: "Makes a session, which lives as long as the connection. Options that are not listed go to the I2CP session and the streams, such as `inbound.quantity` and `i2cp.leaseSetEncType`",
+		Meaning: "Creates a session that lasts as long as the connection. Other options configure I2CP and streaming",
 		Options: concat([]Option{
-			{Key: "STYLE", Value: anyStyle + "|PRIMARY", Required: true, By: ByBoth, Meaning: "the kind of session. `DATAGRAM2` and `DATAGRAM3` are of 2025; `PRIMARY` (3.3, once `MASTER`) is for subsessions. A frontend has `RAW` only"},
+			{Key: "STYLE", Value: anyStyle + "|PRIMARY", Required: true, By: ByBoth, Meaning: "the kind of session. `DATAGRAM2` and `DATAGRAM3` date from 2025; `PRIMARY` (3.3, formerly `MASTER`) holds subsessions. A frontend supports only `RAW`"},
 			idOption,
-			{Key: "DESTINATION", Value: "TRANSIENT|private keys", Required: true, By: ByBoth, Meaning: "new keys, or the base64 of some, which may be signed offline"},
-			{Key: "SIGNATURE_TYPE", Value: "name or number", Since: "3.1", By: ByBridge, Meaning: "with `TRANSIENT`; default Ed25519 (7), where the specification has DSA_SHA1"},
-			{Key: "CRYPTO_TYPE", Value: "number", By: ByBridge, Meaning: "i2pd's, for an encryption key that nobody uses; ignored, as on Java. Use `i2cp.leaseSetEncType`"},
+			{Key: "DESTINATION", Value: "TRANSIENT|private keys", Required: true, By: ByBoth, Meaning: "generates keys, or takes them in base64, optionally offline-signed"},
+			{Key: "SIGNATURE_TYPE", Value: "name or number", Since: "3.1", By: ByBridge, Meaning: "with `TRANSIENT`; default Ed25519 (7), not DSA_SHA1 as in the specification"},
+			{Key: "CRYPTO_TYPE", Value: "number", By: ByBridge, Meaning: "an i2pd option for an unused key; ignored, as by Java I2P. Use `i2cp.leaseSetEncType`"},
 		}, portOptions, frontendOnly(listenOptions), attachOptions),
 	},
 	KindSessionAdd: {
 		Verb: "SESSION", Action: "ADD", From: FromClient, By: ByBridge, Since: "3.3", Reply: KindSessionStatus,
-		Meaning: "Adds a subsession to the `PRIMARY` session of this connection. It has the same Destination, and receives messages and streams for its port and protocol",
+		Meaning: "Adds a subsession for a port and protocol to a `PRIMARY` session",
 		Options: concat([]Option{
 			{Key: "STYLE", Value: anyStyle, Required: true, Meaning: "the kind of subsession"},
 			idOption,
@@ -338,16 +338,16 @@ var sessionRows = map[Kind]Row{
 	},
 	KindSessionRemove: {
 		Verb: "SESSION", Action: "REMOVE", From: FromClient, By: ByBridge, Since: "3.3", Reply: KindSessionStatus,
-		Meaning: "Ends a subsession", Options: []Option{idOption},
+		Meaning: "Removes a subsession", Options: []Option{idOption},
 	},
 	KindSessionStatus: {
 		Verb: "SESSION", Action: "STATUS", From: FromServer, By: ByBoth, Since: "3.0",
-		Meaning: "Answers `SESSION`. Without a command before it, it says why the session or the connection ends",
+		Meaning: "Answers `SESSION`, or explains a close",
 		Options: []Option{
 			resultOption,
 			{Key: "DESTINATION", Value: "private keys", By: ByBoth, Meaning: "after `SESSION CREATE`"},
 			{Key: "ID", Value: "name", Since: "3.3", By: ByBridge, Meaning: "after `SESSION ADD` and `REMOVE`"},
-			{Key: "REFUGE", Value: yesOrNo, Since: SinceUs, By: ByFrontend, Meaning: "the router is a standby: nothing new should go by it"},
+			{Key: "REFUGE", Value: yesOrNo, Since: SinceUs, By: ByFrontend, Meaning: "the router is a standby: send nothing new through it"},
 			{Key: "FRONTEND", Value: "name", Since: SinceUs, By: ByFrontend, Meaning: "the frontend's name, for a backend with a name"},
 			{Key: "ID_KEY", Value: "hex", Since: SinceUs, By: ByFrontend, Meaning: "the key of stream IDs, for a backend with a name"},
 			messageOption,
@@ -370,7 +370,7 @@ func frontendOnly(options []Option) (out []Option) {
 	return out
 }
 
-var silentOption = Option{Key: "SILENT", Value: yesOrNo, Meaning: "no `STREAM STATUS` and no line with the peer's Destination: the connection is the stream at once, or closed; default false"}
+var silentOption = Option{Key: "SILENT", Value: yesOrNo, Meaning: "omits `STREAM STATUS` and the line with the peer's Destination; default false"}
 
 var streamPorts = []Option{
 	{Key: "FROM_PORT", Value: portNumber, Since: "3.2", Meaning: "default is the session's"},
@@ -381,7 +381,7 @@ var streamPorts = []Option{
 var streamRows = map[Kind]Row{
 	KindStreamConnect: {
 		Verb: "STREAM", Action: "CONNECT", From: FromClient, By: ByBridge, Since: "3.0", Reply: KindStreamStatus,
-		Meaning: "Opens a stream to a peer; after `OK` this connection is the stream",
+		Meaning: "Turns this connection into an outgoing stream",
 		Options: concat([]Option{
 			idOption,
 			{Key: "DESTINATION", Value: "base64, b32, b33 or host name", Required: true, Meaning: "the peer"},
@@ -390,23 +390,23 @@ var streamRows = map[Kind]Row{
 	},
 	KindStreamAccept: {
 		Verb: "STREAM", Action: "ACCEPT", From: FromClient, By: ByBridge, Since: "3.0", Reply: KindStreamStatus,
-		Meaning: "Waits for a stream. It begins with a line with the peer's Destination (since 3.2 also `FROM_PORT` and `TO_PORT`), and this connection is then the stream. Several connections may wait, but not during a `FORWARD`",
+		Meaning: "Waits for a stream, which starts with a line naming the peer and ports. Several may wait, but not during `FORWARD`",
 		Options: []Option{idOption, silentOption},
 	},
 	KindStreamForward: {
 		Verb: "STREAM", Action: "FORWARD", From: FromClient, By: ByBridge, Since: "3.0", Reply: KindStreamStatus,
-		Meaning: "Connects each incoming stream to a TCP server, as long as this connection is open; the stream begins with the line of `ACCEPT`. Always answered",
+		Meaning: "Forwards streams, with the same first line, to a TCP server while this connection is open. Always answered",
 		Options: []Option{
 			idOption,
-			{Key: "PORT", Value: "1-65535", Required: true, Meaning: "the server's"},
-			{Key: "HOST", Value: "address", Meaning: "the server's; default is the client's"},
+			{Key: "PORT", Value: "1-65535", Required: true, Meaning: "the server's port"},
+			{Key: "HOST", Value: "address", Meaning: "the server's host; default is the client's"},
 			silentOption,
 			{Key: "SSL", Value: yesOrNo, Since: "3.2", Meaning: "TLS to the server; default false"},
 		},
 	},
 	KindStreamStatus: {
 		Verb: "STREAM", Action: "STATUS", From: FromServer, By: ByBridge, Since: "3.0",
-		Meaning: "Answers `STREAM`. After an error the connection ends",
+		Meaning: "Answers `STREAM`; an error closes the connection",
 		Options: []Option{resultOption, messageOption},
 	},
 }
@@ -420,7 +420,7 @@ var sendOptions = []Option{
 	{Key: "SEND_TAGS", Value: "number", Since: "3.3", By: ByBoth, Meaning: "session tags to send. This option and the next three go to the router; i2pd ignores them"},
 	{Key: "TAG_THRESHOLD", Value: "number", Since: "3.3", By: ByBoth, Meaning: "as `SEND_TAGS`"},
 	{Key: "EXPIRES", Value: "seconds", Since: "3.3", By: ByBoth, Meaning: "how long routers may try to deliver the message"},
-	{Key: "SEND_LEASESET", Value: yesOrNo, Since: "3.3", By: ByBoth, Meaning: "sends the LeaseSet along; default true"},
+	{Key: "SEND_LEASESET", Value: yesOrNo, Since: "3.3", By: ByBoth, Meaning: "bundles the LeaseSet; default true"},
 }
 
 var (
@@ -436,12 +436,12 @@ var (
 var datagramRows = map[Kind]Row{
 	KindDatagramSend: {
 		Verb: "DATAGRAM", Action: "SEND", From: FromClient, By: ByBridge, Since: "3.0", Reply: KindDatagramStatus,
-		Meaning: "Sends the following bytes by this connection's session of `STYLE=DATAGRAM`, `DATAGRAM2` or `DATAGRAM3`. Only errors are answered",
+		Meaning: "Sends the following bytes. Only errors are answered",
 		Options: concat([]Option{remoteOption, sizeOption}, sendOptions),
 	},
 	KindDatagramReceived: {
 		Verb: "DATAGRAM", Action: "RECEIVED", From: FromServer, By: ByBridge, Since: "3.0",
-		Meaning: "A received datagram, whose bytes follow",
+		Meaning: "A datagram follows. A `DATAGRAM3` sender is an unverified hash",
 		Options: concat([]Option{
 			{Key: "DESTINATION", Value: "base64", Required: true, Meaning: "the sender; with `DATAGRAM3` an unverified hash of 44 characters"},
 			sizeOption,
@@ -453,23 +453,23 @@ var datagramRows = map[Kind]Row{
 	},
 	KindRawSend: {
 		Verb: "RAW", Action: "SEND", From: FromClient, By: ByBoth, Since: "3.1", Reply: KindRawStatus,
-		Meaning: "Sends the following bytes by this connection's session of `STYLE=RAW`. Only errors are answered",
+		Meaning: "Sends the following bytes raw. Only errors are answered",
 		Options: concat([]Option{remoteOption, sizeOption, protocolOption}, sendOptions, []Option{
 			{Key: "ID", Value: "1-4294967295", Since: SinceUs, By: ByFrontend, Meaning: "asks for a `RAW STATUS`"},
 		}),
 	},
 	KindRawReceived: {
 		Verb: "RAW", Action: "RECEIVED", From: FromServer, By: ByBoth, Since: "3.0",
-		Meaning: "A received raw datagram, whose bytes follow",
+		Meaning: "A raw datagram follows",
 		Options: concat([]Option{sizeOption}, receivedPorts, []Option{
 			{Key: "PROTOCOL", Value: protoNumber, Since: "3.2", By: ByBoth, Meaning: "as it was sent"},
-			{Key: "SENDER", Value: "b32", Since: SinceUs, By: ByFrontend, Meaning: "with `SEND_PEERS`: whose encrypted session it came by"},
+			{Key: "SENDER", Value: "b32", Since: SinceUs, By: ByFrontend, Meaning: "with `SEND_PEERS`: the Destination of its encrypted session"},
 			{Key: "ANONYMOUS", Value: "1-4294967295", Since: SinceUs, By: ByFrontend, Meaning: "instead of `SENDER`: a number for a session without a Destination"},
 		}),
 	},
 	KindRawStatus: {
 		Verb: "RAW", Action: "STATUS", From: FromServer, By: ByBoth, Since: SincePractice,
-		Meaning: "A raw datagram was not sent; on a frontend, the status of one with an `ID`",
+		Meaning: "The result of a `RAW SEND`",
 		Options: []Option{
 			{Key: "ID", Value: "1-4294967295", Since: SinceUs, By: ByFrontend, Meaning: "of the `RAW SEND`"},
 			resultOption, messageOption,
@@ -483,8 +483,8 @@ var utilityRows = map[Kind]Row{
 		Verb: "NAMING", Action: "LOOKUP", From: FromClient, By: ByBoth, Since: "3.0", Reply: KindNamingReply,
 		Meaning: "Looks up a Destination",
 		Options: []Option{
-			{Key: "NAME", Value: "ME, host name, b32, b33 or base64", Required: true, By: ByBoth, Meaning: "`ME` is the session's own"},
-			{Key: "OPTIONS", Value: yesOrNo, Since: SinceAPI, By: ByBoth, Meaning: "looks up the options of its LeaseSet too (proposal 167); default false"},
+			{Key: "NAME", Value: "ME, host name, b32, b33 or base64", Required: true, By: ByBoth, Meaning: "`ME` is this session"},
+			{Key: "OPTIONS", Value: yesOrNo, Since: SinceAPI, By: ByBoth, Meaning: "also returns the LeaseSet's options (proposal 167); default false"},
 		},
 	},
 	KindNamingReply: {
@@ -501,15 +501,15 @@ var utilityRows = map[Kind]Row{
 	},
 	KindDestGenerate: {
 		Verb: "DEST", Action: "GENERATE", From: FromClient, By: ByBoth, Since: "3.0", Reply: KindDestReply,
-		Meaning: "Makes keys, for the client to keep and give to `SESSION CREATE`",
+		Meaning: "Generates keys for `SESSION CREATE`",
 		Options: []Option{
-			{Key: "SIGNATURE_TYPE", Value: "name or number", Since: "3.1", By: ByBoth, Meaning: "default Ed25519 (7), where the specification has DSA_SHA1"},
-			{Key: "CRYPTO_TYPE", Value: "number", By: ByBridge, Meaning: "i2pd's; ignored, as on Java"},
+			{Key: "SIGNATURE_TYPE", Value: "name or number", Since: "3.1", By: ByBoth, Meaning: "default Ed25519 (7), not DSA_SHA1 as in the specification"},
+			{Key: "CRYPTO_TYPE", Value: "number", By: ByBridge, Meaning: "an i2pd option; ignored, as by Java I2P"},
 		},
 	},
 	KindDestReply: {
 		Verb: "DEST", Action: "REPLY", From: FromServer, By: ByBoth, Since: "3.0",
-		Meaning: "Answers `DEST GENERATE`; `RESULT` and `MESSAGE` only if there are no keys",
+		Meaning: "The keys, or an error",
 		Options: []Option{
 			{Key: "PUB", Value: "base64", By: ByBoth, Meaning: "the Destination"},
 			{Key: "PRIV", Value: "base64", By: ByBoth, Meaning: "the private keys, the Destination at their start"},
@@ -519,8 +519,7 @@ var utilityRows = map[Kind]Row{
 	},
 }
 
-// attachOptions are for backends at a frontend, in SESSION CREATE; see docs/sam-extension.md,
-// "What is added".
+// attachOptions are for backends at a frontend, in SESSION CREATE; see docs/sam-extension.md.
 var attachOptions = []Option{
 	{Key: "SEND_STATUS", Value: yesOrNo, Since: SinceUs, By: ByFrontend, Meaning: "the session may ask for the status of messages"},
 	{Key: "SEND_DRAIN", Value: yesOrNo, Since: SinceUs, By: ByFrontend, Meaning: "the session gets `SESSION DRAIN`"},
@@ -557,7 +556,7 @@ var extensionRows = map[Kind]Row{
 	},
 	KindSessionHeard: {
 		Verb: "SESSION", Action: "HEARD", From: FromClient | FromServer, By: ByFrontend, Since: SinceUs,
-		Meaning: "This frontend has heard a peer: its backends tell each other", Options: []Option{heardOption},
+		Meaning: "A peer arrived through this frontend; relayed to the other backends", Options: []Option{heardOption},
 	},
 	KindSessionPeer: {
 		Verb: "SESSION", Action: "PEER", From: FromClient | FromServer, By: ByFrontend, Since: SinceUs,
@@ -572,7 +571,7 @@ var extensionRows = map[Kind]Row{
 	},
 	KindSessionBegan: {
 		Verb: "SESSION", Action: "BEGAN", From: FromClient, By: ByFrontend, Since: SinceUs,
-		Meaning: "The backend has a stream whose SYN came by another frontend",
+		Meaning: "The backend has a stream whose SYN arrived through another frontend",
 		Options: []Option{{Key: "ID", Value: "0-4294967295", Required: true, Meaning: "the stream ID of the peer's SYN"}, heardOption},
 	},
 }

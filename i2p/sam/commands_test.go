@@ -136,116 +136,95 @@ func eachRow(from Side, by Service, do func(k Kind, r *Row)) {
 	}
 }
 
-// docsLines returns a table of lines, with the options of those that a server sends.
+// docsLines returns a table of the lines that a side sends, with the names of their options.
 func docsLines(from Side, by Service) string {
 	var b strings.Builder
-	b.WriteString("| Line | Since | Meaning |\n|---|---|---|\n")
+	b.WriteString("| line | options | meaning |\n|---|---|---|\n")
 	eachRow(from, by, func(k Kind, r *Row) {
-		line := k.String()
-		if r.Form == FormText {
-			line += " [text]"
+		if from == FromServer && r.From&FromClient != 0 {
+			return // listed with the commands
+		}
+		var keys []string
+		for _, o := range r.Options {
+			switch {
+			case !r.Serves(by, &o):
+			case o.Required:
+				keys = append(keys, "**"+o.Key+"**")
+			default:
+				keys = append(keys, o.Key)
+			}
 		}
 		meaning := r.Meaning
-		if from == FromServer && len(r.Options) > 0 {
-			meaning += ". Options: " + docsKeys(r, by)
+		if r.Since != "3.0" {
+			meaning += " (" + r.Since + ")"
 		}
-		fmt.Fprintf(&b, "| `%s` | %s | %s |\n", line, r.Since, cell(meaning))
+		fmt.Fprintf(&b, "| `%v` | %s | %s |\n", k, strings.Join(keys, ", "), cell(meaning))
 	})
 	return b.String()
 }
 
-// docsKeys names the options of a line that are not explained at length.
-func docsKeys(r *Row, by Service) string {
-	var keys []string
-	for _, o := range r.Options {
-		if !r.Serves(by, &o) {
-			continue
-		}
-		key := "`" + o.Key + "`"
-		if o.Key != "RESULT" && o.Key != "MESSAGE" {
-			key += " (" + o.Meaning + ")"
-		}
-		keys = append(keys, key)
-	}
-	return strings.Join(keys, ", ")
-}
-
-// docsOptions returns a table for each line with options. An option that an earlier line has
-// too, with the same meaning, is only named.
+// docsOptions returns a table of each line's options, without those that an earlier line has too.
 func docsOptions(from Side, by Service) string {
 	var parts []string
-	told := map[Option]Kind{}
+	listed := map[Option]bool{}
 	eachRow(from, by, func(k Kind, r *Row) {
-		var served []Option
-		as := map[Kind][]string{}
+		var options []Option
 		for _, o := range r.Options {
-			if !r.Serves(by, &o) {
-				continue
-			}
-			if at, is := told[o]; is {
-				as[at] = append(as[at], "`"+o.Key+"`")
-				continue
-			}
-			told[o] = k
-			served = append(served, o)
-		}
-		if len(served)+len(as) == 0 {
-			return
-		}
-		part := fmt.Sprintf("### %v\n", k)
-		for at := KindUnknown; at < kindCount; at++ {
-			if as[at] != nil {
-				part += fmt.Sprintf("\nAs for `%v`: %s.\n", at, strings.Join(as[at], ", "))
+			if r.Serves(by, &o) && !listed[o] {
+				listed[o] = true
+				options = append(options, o)
 			}
 		}
-		if len(served) > 0 {
-			part += "\n" + docsTable(by, served)
+		if len(options) > 0 {
+			parts = append(parts, fmt.Sprintf("### %v\n\n%s", k, docsTable(options)))
 		}
-		parts = append(parts, part)
 	})
 	return strings.Join(parts, "\n")
 }
 
-func docsTable(by Service, options []Option) string {
+func docsTable(options []Option) string {
 	var b strings.Builder
-	b.WriteString("| Option | Values | Since | Meaning |\n|---|---|---|---|\n")
+	b.WriteString("| option | values | meaning |\n|---|---|---|\n")
 	for _, o := range options {
 		meaning := o.Meaning
 		if o.For != "" {
 			meaning += " (" + o.For + ")"
 		}
-		if o.Required {
-			meaning += ". Required"
+		if o.Since != "" {
+			meaning += "; since " + o.Since
 		}
-		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", o.Key, cell(o.Value), o.Since, cell(meaning))
+		fmt.Fprintf(&b, "| `%s` | %s | %s |\n", o.Key, cell(o.Value), cell(meaning))
 	}
 	return b.String()
 }
 
 func docsResults() string {
 	var b strings.Builder
-	b.WriteString("| Result | Meaning |\n|---|---|\n")
+	b.WriteString("| result | meaning |\n|---|---|\n")
 	for _, r := range Results {
 		fmt.Fprintf(&b, "| `%s` | %s |\n", r.Result, cell(r.Meaning))
 	}
 	return b.String()
 }
 
-// docsOnFrontend describes the commands of SAM that a frontend serves, without its extensions.
+// docsOnFrontend lists the standard commands that a frontend accepts, without its extensions.
 func docsOnFrontend() string {
 	var b strings.Builder
-	b.WriteString("| Line | Said by | Options |\n|---|---|---|\n")
-	eachRow(FromClient|FromServer, ByFrontend, func(k Kind, r *Row) {
-		if r.Since == SinceUs || r.Since == SincePractice {
+	eachRow(FromClient, ByFrontend, func(k Kind, r *Row) {
+		if r.Since == SinceUs {
 			return
 		}
 		var keys []string
 		for _, o := range r.Options {
 			if r.Serves(ByFrontend, &o) && o.Since != SinceUs {
-				keys = append(keys, "`"+o.Key+"`")
+				keys = append(keys, o.Key)
 			}
 		}
-		fmt.Fprintf(&b, "| `%v` | %s | %s |\n", k, r.From, strings.Join(keys, ", "))
+		fmt.Fprintf(&b, "- `%v`", k)
+		if len(keys) > 0 {
+			fmt.Fprintf(&b, ": %s", strings.Join(keys, ", "))
+		}
+		b.WriteString("\n")
 	})
 	return b.String()
 }

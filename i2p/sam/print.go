@@ -132,19 +132,19 @@ type ResultRow struct {
 
 // Results describes all results, for the documentation and for programs that read replies.
 var Results = []ResultRow{
-	{ResultOK, "done"},
+	{ResultOK, "success"},
 	{ResultAlreadyAccepting, "the session has a `STREAM FORWARD`"},
-	{ResultCantReachPeer, "the peer has a LeaseSet, but does not answer or has refused the stream"},
+	{ResultCantReachPeer, "the peer is silent or refuses the stream"},
 	{ResultDuplicatedDest, "another session has this Destination"},
 	{ResultDuplicatedID, "another session has this ID"},
-	{ResultI2PError, "any other error; see the message"},
-	{ResultInvalidID, "no session has this ID, or the ID is malformed"},
-	{ResultInvalidKey, "the Destination or the private keys are malformed"},
-	{ResultKeyNotFound, "the name is unknown"},
-	{ResultLeaseSetNotFound, "there is no LeaseSet for `OPTIONS=true`"},
-	{ResultNoVersion, "no version of SAM that both know"},
-	{ResultPeerNotFound, "the peer's LeaseSet was not found"},
-	{ResultTimeout, "no answer in time"},
+	{ResultI2PError, "see `MESSAGE`"},
+	{ResultInvalidID, "unknown or malformed ID"},
+	{ResultInvalidKey, "malformed Destination or keys"},
+	{ResultKeyNotFound, "unknown name"},
+	{ResultLeaseSetNotFound, "no LeaseSet for `OPTIONS=true`"},
+	{ResultNoVersion, "no common version"},
+	{ResultPeerNotFound, "the peer has no LeaseSet"},
+	{ResultTimeout, "timed out"},
 }
 
 // Error returns the result as SAM spells it.

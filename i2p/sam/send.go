@@ -322,9 +322,16 @@ type datagram struct {
 	b  []byte
 }
 
-// StartUDP serves datagrams on conn until the Server ends, and closes it then. They are not
-// encrypted, so conn must be bound to the loopback. A Server has one such socket at most. If
+// StartUDP serves datagrams on conn, and closes it when the Server closes. Datagrams are not
+// encrypted, so conn must be bound to loopback. A Server has at most one such socket. If
 // StartUDP fails, conn stays open.
+//
+// A datagram is "3.x ID DESTINATION [options]", a newline and the payload. Received packets are
+// forwarded to the session's PORT.
+//
+// With UDP, NewRawSession of github.com/eyedeekay/sam3 v0.33.8 works. It compares the reply's
+// Destination with its keys, so pass it i2pkeys.NewKeys(address, publicBase64) of the hosted one.
+// It also appends "PORT=" to the last option without a space, so end the options with "".
 func (s *Server) StartUDP(conn *net.UDPConn) error {
 	if addr, ok := conn.LocalAddr().(*net.UDPAddr); !ok || !addr.IP.IsLoopback() {
 		return fmt.Errorf("serve SAM over UDP on %v: not a loopback address, bind 127.0.0.1 or ::1", conn.LocalAddr())

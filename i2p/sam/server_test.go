@@ -177,7 +177,7 @@ var dialogues = map[string]string{
 	"a reply":         "HELLO> HELLO REPLY RESULT=OK\n< SESSION STATUS RESULT=I2P_ERROR*\n.",
 	"ping":            "HELLO> PING  a=b \"c\n< PONG  a=b \"c\n> PING\n< PONG\n> PONG 1\n> ping x\n< PONG x",
 	"empty lines":     "HELLO> \n>   \n> PING\n< PONG",
-	"help":            "HELLO> HELP dest\n< DEST GENERATE [SIGNATURE_TYPE=<name or number>]\n<     Makes keys*\n<     SIGNATURE_TYPE: *\n< HELP STATUS RESULT=OK",
+	"help":            "HELLO> HELP dest\n< DEST GENERATE [SIGNATURE_TYPE=<name or number>]\n<     Generates keys*\n<     SIGNATURE_TYPE: *\n< HELP STATUS RESULT=OK",
 	"quit":            "HELLO> QUIT\n.", "stop": "HELLO> stop\n.", "exit": "HELLO> EXIT\n.",
 
 	"transient":        "HELLO> SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT i2cp.leaseSetEncType=4,0\n< SESSION STATUS RESULT=OK DESTINATION={NOKEYS}",

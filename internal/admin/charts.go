@@ -1,17 +1,17 @@
 package admin
 
-// A Kind says how a metric is plotted.
+// A Kind determines how a metric is plotted.
 type Kind string
 
 // The kinds of charts.
 const (
-	// Level is a gauge: its average.
+	// Level plots the average of a gauge.
 	Level Kind = "level"
-	// Rate is a counter: by how much it rose in a second.
+	// Rate plots a counter's increase per second.
 	Rate Kind = "rate"
-	// Count is a counter: by how much it rose in the time of a point.
+	// Count plots a counter's increase per point.
 	Count Kind = "count"
-	// Changes is a gauge: how often its value changed, other than from 0.
+	// Changes plots how often a gauge changed, except from 0.
 	Changes Kind = "changes"
 )
 
@@ -38,8 +38,8 @@ type curve struct {
 var Charts = []Chart{
 	{"ready", "Ready", "1 is yes, 0 is no", Level, []curve{{metric: "onelease_ready"}}},
 	{"routers", "Routers up", "routers", Level, []curve{
-		{metric: "onelease_frontend_router_up", name: "that hold a session", sum: true}, {metric: "onelease_balancer_frontend_router_up", name: "as frontends report", sum: true},
-		{metric: "onelease_backend_frontend_up", name: "as links to frontends", sum: true}, {metric: "onelease_sam_router_up", name: "of the bridge", sum: true},
+		{metric: "onelease_frontend_router_up", name: "with a session", sum: true}, {metric: "onelease_balancer_frontend_router_up", name: "reported by frontends", sum: true},
+		{metric: "onelease_backend_frontend_up", name: "connected frontends", sum: true}, {metric: "onelease_sam_router_up", name: "of the bridge", sum: true},
 	}},
 	{"reachable", "Site reachable", "1 is yes, 0 is no", Level, []curve{{metric: "onelease_balancer_reachable"}}},
 	{"backends", "Backends up", "1 is yes, 0 is no", Level, []curve{{metric: "onelease_balancer_backend_up"}}},
@@ -47,45 +47,45 @@ var Charts = []Chart{
 	{"usable", "Routers usable", "1 is yes, 0 is no", Level, []curve{{metric: "onelease_balancer_frontend_usable"}}},
 	{"leases", "Leases per router", "leases", Level, []curve{{metric: "onelease_balancer_frontend_leases"}}},
 	{"tunnels", "Inbound tunnels", "tunnels", Level, []curve{{metric: "onelease_frontend_tunnels"}}},
-	{"leaseset", "The merged LeaseSet", "leases, routers", Level, []curve{
+	{"leaseset", "Published LeaseSet", "leases, routers", Level, []curve{
 		{metric: "onelease_balancer_leaseset_leases", name: "leases"}, {metric: "onelease_balancer_leaseset_routers", name: "routers"},
 	}},
-	{"publishes", "Publishes", "merged LeaseSets", Count, []curve{{metric: "onelease_balancer_publishes_total"}}},
+	{"publishes", "Publishes", "LeaseSets", Count, []curve{{metric: "onelease_balancer_publishes_total"}}},
 	{"netdb", "Found in the netDB", "1 is yes, 0 is no", Level, []curve{{metric: "onelease_balancer_netdb_found"}}},
-	{"failovers", "Failovers", "LeaseSets of another leader", Changes, []curve{
+	{"failovers", "Failovers", "leader changes", Changes, []curve{
 		{metric: "onelease_balancer_issued_term", name: "issued"}, {metric: "onelease_frontend_leaseset_term", name: "installed"},
 	}},
-	{"throughput", "Throughput of streams", "bytes a second", Rate, []curve{
+	{"throughput", "Stream throughput", "bytes per second", Rate, []curve{
 		{metric: "onelease_streams_bytes_in_total", name: "in"}, {metric: "onelease_streams_bytes_out_total", name: "out"},
 	}},
-	{"packets", "Packets", "packets a second", Rate, []curve{
+	{"packets", "Packets", "packets per second", Rate, []curve{
 		{metric: "onelease_frontend_packets_in_total", name: "in"}, {metric: "onelease_frontend_packets_out_total", name: "out"}, {metric: "onelease_frontend_dropped_total", name: "dropped"},
 	}},
-	{"frontend-packets", "Packets per frontend", "packets a second", Rate, []curve{
+	{"frontend-packets", "Packets per frontend", "packets per second", Rate, []curve{
 		{metric: "onelease_backend_frontend_packets_in_total", name: "in"}, {metric: "onelease_backend_frontend_packets_out_total", name: "out"},
 	}},
-	{"datagrams", "Datagrams of clients", "datagrams a second", Rate, []curve{
+	{"datagrams", "Client datagrams", "datagrams per second", Rate, []curve{
 		{metric: "onelease_sam_datagrams_sent_total", name: "sent"}, {metric: "onelease_sam_datagrams_delivered_total", name: "delivered"},
 	}},
 	{"streams", "Open streams", "streams", Level, []curve{{metric: "onelease_streams_open"}, {metric: "onelease_sam_streams", name: "of clients"}}},
-	{"new-streams", "Streams begun", "streams", Count, []curve{
-		{metric: "onelease_streams_accepted_total", name: "by remotes"}, {metric: "onelease_streams_dialled_total", name: "by services"},
-		{metric: "onelease_sam_streams_accepted_total", name: "by remotes, to clients"}, {metric: "onelease_sam_streams_connected_total", name: "by clients"},
+	{"new-streams", "New streams", "streams", Count, []curve{
+		{metric: "onelease_streams_accepted_total", name: "by visitors"}, {metric: "onelease_streams_dialled_total", name: "by services"},
+		{metric: "onelease_sam_streams_accepted_total", name: "by visitors, to clients"}, {metric: "onelease_sam_streams_connected_total", name: "by clients"},
 	}},
-	{"remotes", "Remotes per frontend", "remotes", Level, []curve{{metric: "onelease_backend_frontend_remotes"}}},
+	{"remotes", "Visitors per frontend", "visitors", Level, []curve{{metric: "onelease_backend_frontend_remotes"}}},
 	{"destinations", "Destinations per router", "Destinations", Level, []curve{{metric: "onelease_sam_router_destinations"}}},
-	{"moves", "Remotes that lost their frontend, or moved", "remotes", Count, []curve{
-		{metric: "onelease_backend_remotes_lost_total", name: "lost it"}, {metric: "onelease_backend_remotes_moved_total", name: "moved"},
+	{"moves", "Visitors that lost or changed their frontend", "visitors", Count, []curve{
+		{metric: "onelease_backend_remotes_lost_total", name: "lost"}, {metric: "onelease_backend_remotes_moved_total", name: "moved"},
 	}},
-	{"stalls", "Stalls", "remotes", Count, []curve{
-		{metric: "onelease_backend_remotes_stalled_total", name: "not heard in time"}, {metric: "onelease_backend_stalls_resumed_total", name: "whose streams went on"},
-		{metric: "onelease_backend_stalls_broken_total", name: "with a stream broken"}, {metric: "onelease_backend_stalls_unreachable_total", name: "not heard again"},
+	{"stalls", "Stalls", "visitors", Count, []curve{
+		{metric: "onelease_backend_remotes_stalled_total", name: "late"}, {metric: "onelease_backend_stalls_resumed_total", name: "resumed"},
+		{metric: "onelease_backend_stalls_broken_total", name: "broken"}, {metric: "onelease_backend_stalls_unreachable_total", name: "unreachable"},
 	}},
-	{"router-traffic", "Traffic of the router", "bytes a second", Rate, []curve{
+	{"router-traffic", "Router traffic", "bytes per second", Rate, []curve{
 		{metric: "onelease_router_received_bytes_total", name: "in"}, {metric: "onelease_router_sent_bytes_total", name: "out"},
 	}},
-	{"router-peers", "Peers of the router", "routers", Level, []curve{{metric: "onelease_router_connected"}}},
-	{"router-carried", "Tunnels that the router carries for others", "tunnels", Level, []curve{{metric: "onelease_router_carried_tunnels"}}},
+	{"router-peers", "Router peers", "routers", Level, []curve{{metric: "onelease_router_connected"}}},
+	{"router-carried", "Transit tunnels", "tunnels", Level, []curve{{metric: "onelease_router_carried_tunnels"}}},
 }
 
 // A place is the position of a metric in Charts.

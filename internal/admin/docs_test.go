@@ -2,6 +2,7 @@ package admin
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -15,28 +16,21 @@ var update = flag.Bool("update", false, "write the generated tables of docs/metr
 
 const page = "../../docs/metrics.md"
 
-// These are what is generated of the page, which is otherwise written by hand.
-var (
-	block      = regexp.MustCompile(`(?s)(<!-- generated: metrics; see make generate -->\n).*?(<!-- end -->)`)
-	chartBlock = regexp.MustCompile(`(?s)(<!-- generated: charts; see make generate -->\n).*?(<!-- end -->)`)
-)
+// block is the generated part of the page.
+var block = regexp.MustCompile(`(?s)(<!-- generated: metrics; see make generate -->\n).*?(<!-- end -->)`)
 
-// The page has the table; -update makes it so.
+// TestDocs compares the page with Groups; -update rewrites it.
 func TestDocs(t *testing.T) {
 	old, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !block.Match(old) || !chartBlock.Match(old) {
-		t.Fatalf("%s has no place for the table", page)
+	if !block.Match(old) {
+		t.Fatalf("%s has no block for the tables", page)
 	}
 	made := block.ReplaceAllFunc(old, func(b []byte) []byte {
 		parts := block.FindSubmatch(b)
 		return fmt.Appendf(nil, "%s%s\n%s", parts[1], docsTables(), parts[2])
-	})
-	made = chartBlock.ReplaceAllFunc(made, func(b []byte) []byte {
-		parts := chartBlock.FindSubmatch(b)
-		return fmt.Appendf(nil, "%s%s\n%s", parts[1], docsCharts(), parts[2])
 	})
 	switch {
 	case bytes.Equal(old, made):
@@ -49,51 +43,34 @@ func TestDocs(t *testing.T) {
 	}
 }
 
+// docsTables lists each role's metrics. Those of RoleUp that other roles have too are left out.
 func docsTables() string {
 	var b strings.Builder
+	elsewhere := map[string]bool{}
 	for _, g := range Groups {
-		title := "Of every role"
-		if g.Role != "" {
-			title = "Of `onelease " + g.Role + "`"
-		}
-		if g.Role == RoleUp {
-			fmt.Fprintf(&b, "\n### %s\n\nThose of each of its frontends, with one label more, `frontend`, and without those of guests; of the balancer those "+
-				"that only a leader has; and all of the backend. "+
-				"An embedded router, also that of a frontend, has the metrics of `onelease router`, "+
-				"except those of clients, with the label `router`.\n", title)
-			continue
-		}
-		fmt.Fprintf(&b, "\n### %s\n\n| Metric | Kind | Labels | Meaning |\n|---|---|---|---|\n", title)
 		for _, m := range g.Metrics {
-			kind := "gauge"
-			if m.Counter {
-				kind = "counter"
-			}
-			fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", m.Name, kind, strings.Join(m.Labels, ", "), m.Help)
+			elsewhere[m.Name] = elsewhere[m.Name] || g.Role != RoleUp
 		}
 	}
-	return b.String()
-}
-
-// pointsOfKind says what a point is.
-var pointsOfKind = map[Kind]string{Level: "average", Rate: "a second", Count: "how many", Changes: "how many"}
-
-func docsCharts() string {
-	var b strings.Builder
-	b.WriteString("\n| Chart | Unit | Lines | Points |\n|---|---|---|---|\n")
-	for _, c := range Charts {
-		var lines []string
-		for _, curve := range c.curves {
-			line := "`" + curve.metric + "`"
-			if curve.name != "" {
-				line = curve.name + ": " + line
+	for _, g := range Groups {
+		title := cmp.Or(g.Role, "All roles")
+		for _, m := range g.Metrics {
+			if g.Role == RoleUp && elsewhere[m.Name] {
+				continue
 			}
-			if curve.sum {
-				line += " in all"
+			if m.Name == leaderMetrics[0].Name {
+				title = "Leading balancer"
 			}
-			lines = append(lines, line)
+			if title != "" {
+				fmt.Fprintf(&b, "\n### %s\n\n| metric | meaning |\n|---|---|\n", title)
+				title = ""
+			}
+			name := m.Name
+			if len(m.Labels) > 0 {
+				name += "{" + strings.Join(m.Labels, ",") + "}"
+			}
+			fmt.Fprintf(&b, "| `%s` | %s |\n", name, m.Help)
 		}
-		fmt.Fprintf(&b, "| %s (`%s`) | %s | %s | %s |\n", c.Title, c.Name, c.Unit, strings.Join(lines, "; "), pointsOfKind[c.Kind])
 	}
 	return b.String()
 }

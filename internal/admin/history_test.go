@@ -94,11 +94,11 @@ func TestHistory(t *testing.T) {
 			{"leases", "r1", []float64{3, 3, 3, 3, 3}},
 			{"leases", "r2", []float64{-1, -1, 2, 2, -1}},
 			{"failovers", "issued", []float64{0, 0, 1, 0, 0}},
-			{"routers", "as frontends report", []float64{2, 1.4, 1, 1, 1}},
+			{"routers", "reported by frontends", []float64{2, 1.4, 1, 1, 1}},
 			{"packets", "in", []float64{40, 40, 40, 40, 40}},
 			{"publishes", "", []float64{-1, 1, 0, 0, 4}},
 			{"ready", "", []float64{1, 1, 1, 1, 1}},
-			{"stalls", "not heard in time", nil},
+			{"stalls", "late", nil},
 		} {
 			if got := h.line(want.chart, want.name); !slices.Equal(got, want.points) {
 				t.Errorf("%s of %s: %v, want %v", want.name, want.chart, got, want.points)

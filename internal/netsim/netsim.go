@@ -1,6 +1,6 @@
 // Package netsim simulates an I2P network of the public one's size for real routers, on the
 // virtual clock of testing/synctest. Everything above a router's transport is the product's code,
-// with real messages and cryptography. docs/netdb.md describes the model and its limits.
+// with real messages and cryptography. DESIGN.md describes the model and its limits.
 //
 //	synctest.Test(t, func(t *testing.T) {
 //		n := netsim.New(t, netsim.Config{Seed: 1})

@@ -18,7 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/tunnel"
 )
 
-// The population. docs/netdb.md says which figures are published and which are assumed.
+// The population. DESIGN.md says which figures are published and which are assumed.
 const (
 	firewalledShare = 0.45 // of all routers; no floodfill is firewalled
 	dualStackShare  = 0.3  // of reachable routers

@@ -1,5 +1,5 @@
 // Package sealed carries still-encrypted packets between the frontend of an Onelease router and the
-// backend that owns the Destination, as a SAM RAW session with SEALED=true. docs/sam-extension.md
+// backend that owns the Destination, as a SAM RAW session with SEALED=true. DESIGN.md
 // describes its lines.
 //
 // The frontend calls Serve for each connection, and the owner calls Run. Within one process the

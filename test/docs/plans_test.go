@@ -69,6 +69,7 @@ var plans = map[string]Plan{
 		Given: []string{makeKey},
 		Web:   "127.0.0.1:8080",
 		Notes: []Note{
+			{Of: "+--> router a", Not: drawing},
 			{Of: "make demo", Slow: "it compiles first"},
 			{Of: "onelease up", Before: []string{simnet}},
 			{Of: "make ", Each: true, Not: "this is run by one of them"},
@@ -76,7 +77,7 @@ var plans = map[string]Plan{
 	},
 	"docs/cluster.md": {
 		Given: []string{simnet, makeKey},
-		Web: "127.0.0.1:8080",
+		Web:   "127.0.0.1:8080",
 		Notes: []Note{
 			{Of: "onelease cluster invite --dir /var/lib/onelease/b1 --role frontend --name router-1", Stop: []string{"onelease backend", "onelease frontend", "onelease simnet --network"}},
 			{Of: "balancer b1 ===", Not: drawing},
@@ -102,7 +103,7 @@ var plans = map[string]Plan{
 		{Of: "visitors", Not: drawing},
 		{Of: "go run ./cmd/onelease demo", Each: true, Slow: "a minute each"},
 	}},
-	"docs/configuration.md": {Given: []string{simnet}, Notes: []Note{{Of: "sam.toml: line 3", Not: "a message, of a mistake that the page does not have one make"}}},
+	"docs/configuration.md": {Given: []string{simnet}},
 	"docs/keys.md": {
 		Given: []string{simnet},
 		Notes: []Note{{Of: "onelease lookup zzz.i2p --console", Not: "an embedded network's routers have no webconsole; TestOperator has i2pd's"}},
@@ -117,9 +118,6 @@ var plans = map[string]Plan{
 				"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout admin.key -out admin.pem -days 1 -subj /CN=admin -addext subjectAltName=IP:10.0.0.5",
 				"onelease frontend --dir router-1 --admin 10.0.0.5:7680 --admin-tls-cert admin.pem --admin-tls-key admin.key --admin-token-file token",
 			}},
-			{Of: "scrape_configs:", Not: "it is in a file of Prometheus's"},
-			{Of: "[+] router", Not: "a frontend in trouble, which the page does not have one make"},
-			{Of: `curl "http://127.0.0.1:7680/history`, Stop: []string{"onelease frontend"}, Before: []string{"onelease frontend --dir router-1 --admin 127.0.0.1:7680"}},
 		},
 	},
 	"docs/own-routers.md": {Notes: []Note{
@@ -133,7 +131,6 @@ var plans = map[string]Plan{
 		{Of: "make ", Each: true, Not: "packaging/test.sh is one of them"},
 		{Of: "onelease config example", Each: true, Not: "packaging/testunits.sh runs the units"},
 		{Of: "sudo", Each: true, Not: "packaging/testunits.sh runs the units"},
-		{Of: "Status: ", Each: true, Not: "output of systemctl; packaging/testunits.sh wants it"},
 		{Of: "ready()", Not: "packaging/testupgrade.sh runs it"},
 		{Of: "for ", Each: true, Not: "packaging/testupgrade.sh runs it"},
 		{Of: "podman", Each: true, Not: "packaging/testimage.sh runs the image"},
@@ -160,8 +157,7 @@ var plans = map[string]Plan{
 			{Of: "Destination ", Except: "netDB"},
 		},
 	},
-	"docs/sam-conformance.md": {Notes: []Note{{Of: "ONELEASE_TEST=i2pd go test", Not: "a test"}}},
-	"docs/sam-extension.md":   {Notes: []Note{{Of: "left, right", Not: "an algorithm"}}},
+	"docs/sam-extension.md": {Notes: []Note{{Of: "left, right", Not: "an algorithm"}}},
 	"docs/sam.md": {Notes: []Note{
 		{Of: "onelease sam --router", Stop: []string{"onelease demo"}, Before: []string{simnet}},
 		{Of: "onelease sam user add", Typed: []string{"horse", "horse"}},

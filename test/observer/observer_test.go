@@ -49,7 +49,7 @@ func TestObserver(t *testing.T) {
 	t.Run("routers=3", func(t *testing.T) { observe(t, 2, 3, 2*time.Hour) })
 }
 
-// TestSoakObserver measures the accuracies in docs/security.md.
+// TestSoakObserver measures the accuracies in docs/performance.md.
 func TestSoakObserver(t *testing.T) {
 	if os.Getenv("ONELEASE_SOAK") != "1" {
 		t.Skip("takes a quarter of an hour: run make soak-simulated")

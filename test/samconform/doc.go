@@ -8,7 +8,7 @@
 //	go test ./test/samconform                             # ours, on the embedded network
 //	go test ./test/samconform -rows 'ACCEPT|FORWARD' -v   # some rows only
 //	ONELEASE_TEST=i2pd go test ./test/samconform -v    # both, side by side
-//	ONELEASE_TEST=i2pd go test ./test/samconform -update  # and write docs/sam-conformance.md
+//	ONELEASE_TEST=i2pd go test ./test/samconform -update  # and write RESULTS.md
 //
 // The specification is geti2p.net's SAMv3 page, accurate for router API 0.9.66.
 // Where it is silent a row asks for what Java I2P does, and says so.

@@ -9,7 +9,7 @@ import (
 )
 
 // page is where the result is published, by section of the specification.
-const page = "../../docs/sam-conformance.md"
+const page = "RESULTS.md"
 
 // A column is how a bridge did.
 type column struct {
@@ -51,8 +51,8 @@ func verdict(r result) string {
 // introduction explains the table; the name is that of the other bridge.
 const introduction = `# SAM conformance
 
-Package test/samconform asks a bridge all that the specification of SAM 3.0 to 3.3 says of its answers, in short dialogues. The
-tests hold ours to every one; %s is asked the same. Their answers are printed by
+This package checks a bridge's replies against the SAM 3.0 to 3.3 specification, in short dialogues. Onelease must pass
+every check; %s runs the same ones for comparison. To print the replies of both:
 
     ONELEASE_TEST=i2pd go test ./test/samconform -v
 

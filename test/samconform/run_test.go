@@ -15,7 +15,7 @@ import (
 )
 
 var (
-	update   = flag.Bool("update", false, "write docs/sam-conformance.md anew; needs real routers")
+	update   = flag.Bool("update", false, "rewrite RESULTS.md; needs real routers")
 	onlyRows = flag.String("rows", "", "run only the rows whose section or words match this regular expression")
 )
 

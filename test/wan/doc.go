@@ -2,5 +2,19 @@
 // latency, slow hops and churn. It has tests only.
 //
 // TestWAN is the short functional run of "make test-i2pd". BenchmarkWAN, "make bench-wan", prints
-// Onelease beside a server tunnel of i2pd; docs/performance.md describes the method and the flags.
+// Onelease beside a server tunnel of i2pd; docs/performance.md describes the method.
+// Both need root, ip and /dev/net/tun. Each router runs in a network namespace, and package netem
+// forwards packets between them; nothing leaves the machine.
+//
+// Flags go into ARGS:
+//
+//	-profiles      networks to measure in: 1, 2, 3
+//	-sites         sites beside i2pd, separated by commas; a space starts another run.
+//	               far=/path/to/onelease measures another build
+//	-phases        pages, six, kill, hole, back, down1, down8, up1, up8, idle; down1:5 runs one five times
+//	-transfers     visitors of each site that download or upload concurrently; default 2
+//	-hop-rate      bandwidth of the hops in kB/s
+//	-strangers     visitors that take part in six without a session
+//	-others=false  leaves out the visitors on Java I2P and Onelease
+//	-logs          a directory for logs, metrics and a line per request
 package wan

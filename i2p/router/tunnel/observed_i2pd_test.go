@@ -26,7 +26,7 @@ import (
 )
 
 // Neighbours and floodfills see of a router of ours what they see of the newest i2pd, over
-// a restart too. The differences that are left are in docs/own-routers.md.
+// a restart too. The differences that are left are in docs/security.md.
 func TestSeenByOthers(t *testing.T) {
 	binary := i2pd.BinaryOf(t, i2pd.Newest)
 	ours, stock := surround(t), surround(t)

@@ -37,7 +37,7 @@ const unit = (chart) => chart.unit.startsWith("bytes") ? bytes : short;
 
 // figure is what a line shows: the last value, or how many there were in all.
 function figure(chart, line) {
-  if (counts(chart)) return `${short(known(line).reduce((a, v) => a + v, 0))} in all`;
+  if (counts(chart)) return `${short(known(line).reduce((a, v) => a + v, 0))} total`;
   return chart.kind === "rate" ? unit(chart)(latest(line) ?? 0) + "/s" : short(Math.round(latest(line) ?? 0));
 }
 

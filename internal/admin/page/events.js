@@ -30,7 +30,7 @@ export function watch(report, routers) {
 function ends({ role, status }) {
   const services = (role === "up" ? status.backend : status).services ?? [];
   return services.filter((s) => s.last_exit).map((s) => (
-    { at: new Date(s.last_exit.at).getTime(), what: "exit", who: s.name, text: `${s.name} ended: ${s.last_exit.reason}`, kind: s.last_exit.reason === "exit status 0" ? "" : "bad" }));
+    { at: new Date(s.last_exit.at).getTime(), what: "exit", who: s.name, text: `${s.name} exited: ${s.last_exit.reason}`, kind: s.last_exit.reason === "exit status 0" ? "" : "bad" }));
 }
 
 // changes calls event with each point at which a line becomes 0, or more than 0 again.
@@ -54,8 +54,8 @@ function falls(line, time, event) {
 }
 
 const counts = {
-  "whose streams went on": (n) => ["moved", `${counted(n, "visitor")} moved to another router`, "good"],
-  "with a stream broken": (n) => ["broken", `${counted(n, "visitor")} lost a stream`, "bad"],
+  resumed: (n) => ["moved", `${counted(n, "visitor")} moved to another router`, "good"],
+  broken: (n) => ["broken", `${counted(n, "visitor")} lost a stream`, "bad"],
 };
 
 // told are the events that a history has.
@@ -70,7 +70,7 @@ function told(past, name) {
       const who = line.name || name;
       switch (chart.name) {
         case "ready":
-          if (line.points.length < past.points) add(time(-1), "start", "Onelease was started");
+          if (line.points.length < past.points) add(time(-1), "start", "Onelease started");
           changes(line, time, (is, at) => is ? add(at, "ready", "Ready again", "good") : all.push(unready(at)));
           break;
         case "reachable":
@@ -83,13 +83,13 @@ function told(past, name) {
           changes(line, time, (is, at) => all.push(is ? back(who, at) : down(who, at)));
           break;
         case "routers":
-          if (!named) falls(line, time, (now, was, at) => add(at, now < was ? "down" : "back", `${counted(now, "router")} up, after ${was}`, now < was ? "bad" : "good"));
+          if (!named) falls(line, time, (now, was, at) => add(at, now < was ? "down" : "back", `${counted(now, "router")} up, previously ${was}`, now < was ? "bad" : "good"));
           break;
         case "netdb":
-          changes(line, time, (is, at) => add(at, is ? "found" : "unfound", is ? "Found in the netDB again" : "Not found in the netDB any more", is ? "good" : "bad"));
+          changes(line, time, (is, at) => add(at, is ? "found" : "unfound", is ? "Found in the netDB again" : "No longer found in the netDB", is ? "good" : "bad"));
           break;
         case "failovers":
-          line.points.forEach((n, i) => n > 0 && add(time(i), "leader", "Another balancer leads"));
+          line.points.forEach((n, i) => n > 0 && add(time(i), "leader", "The leader changed"));
           break;
         case "stalls":
           line.points.forEach((n, i) => n > 0 && counts[line.name] && add(time(i), ...counts[line.name](Math.round(n))));

@@ -6,7 +6,7 @@ import { eventsOf, watch } from "./events.js";
 import { addressOf, clusterOf, figuresOf, routersOf, titleOf, unexplained, verdictOf } from "./report.js";
 
 const every = 1000; // ms between questions
-const patience = 7000; // ms that an answer may take: a node that is stuck says so after 5 s
+const timeout = 7000; // ms that an answer may take: a node that is stuck says so after 5 s
 const again = { hour: 5000, day: 60_000 }; // ms between questions for a history
 const recent = 6; // events that are shown without asking
 
@@ -31,13 +31,13 @@ function traffic() {
   return ["in", "out"].map((name) => latest(lines.find((line) => line.name === name)));
 }
 
-const states = (r) => r.away ? ["away", "bad"] : !r.up ? ["down", "bad"] : r.draining ? ["draining", "warn"] : r.tunnels?.length === 0 && !r.spare ? ["no tunnels", "warn"] : ["up", "good"];
+const states = (r) => r.away ? ["disconnected", "bad"] : !r.up ? ["down", "bad"] : r.draining ? ["draining", "warn"] : r.tunnels?.length === 0 && !r.spare ? ["no tunnels", "warn"] : ["up", "good"];
 
 // tunnelsOf is how many tunnels a router has, and on demand which.
 function tunnelsOf({ name, tunnels, own, clock: off }) {
   if (!tunnels?.length) return "0";
-  const items = tunnels.map((t) => make("li", {}, make("code", {}, t.gateway), ` ends in ${span(left(t.ends))}${t.listed ? ", in the LeaseSet" : ""}`));
-  if (own) items.push(make("li", {}, `own LeaseSet ${own.seq} of term ${own.term}`));
+  const items = tunnels.map((t) => make("li", {}, make("code", {}, t.gateway), ` expires in ${span(left(t.ends))}${t.listed ? ", in the LeaseSet" : ""}`));
+  if (own) items.push(make("li", {}, `per-router LeaseSet ${own.seq} of term ${own.term}`));
   if (Math.abs(off) >= 100) items.push(make("li", {}, `clock ${(Math.abs(off) / 1000).toFixed(1)} s ${off > 0 ? "ahead" : "behind"}`));
   return make("details", {}, make("summary", { "aria-label": `${counted(tunnels.length, "tunnel")} of ${name}` }, String(tunnels.length)), make("ul", {}, ...items));
 }
@@ -74,7 +74,7 @@ function table(routers, all = columns) {
 function drawRouters(report, routers) {
   byId("routers").hidden = report.role === "router";
   const { leader, owner } = report.status, cluster = clusterOf(report), backends = cluster?.backends ?? [];
-  const none = cluster ? "No router has joined." : leader ? `${leader} leads, and knows the routers.` : owner ? `${owner} owns the Destination, and knows the routers.` : "Nobody leads, so that nobody knows the routers.";
+  const none = cluster ? "No router has joined." : leader ? `Routers are listed on the leader, ${leader}.` : owner ? `Routers are listed on the owner, ${owner}.` : "Routers are unknown without a leader.";
   show(byId("router-table"), routers.length ? table(routers) : make("p", { class: "soft" }, none));
   byId("backends").hidden = !backends.length;
   show(byId("backend-table"), ...(backends.length ? [table(backends, backendColumns)] : []));
@@ -88,7 +88,7 @@ function drawEvents(events) {
 }
 
 const check = (c) => {
-  const [kind, word] = c.ok ? ["good", "well"] : c.advisory ? ["warn", "wrong"] : ["bad", "not ready"];
+  const [kind, word] = c.ok ? ["good", "ok"] : c.advisory ? ["warn", "warning"] : ["bad", "not ready"];
   return make("li", {}, make("span", { class: `mark-${kind}` }, make("b", {}, c.name), ` ${word}: ${c.text}`), ...(c.since ? [make("span", { class: "soft" }, ` since ${clock(c.since)}`)] : []));
 };
 
@@ -114,7 +114,7 @@ function drawDetails(report, routers, told) {
   const wrong = report.checks.filter((c) => !c.ok), well = report.checks.filter((c) => c.ok);
   const more = unexplained(report, routers).filter((c) => c.name !== told);
   show(byId("wrong"), make("ul", {}, ...more.map(check)));
-  show(byId("checks").firstChild, `Checks: ${well.length} well${wrong.length ? `, ${wrong.length} not` : ""}`);
+  show(byId("checks").firstChild, `Checks: ${well.length} passing${wrong.length ? `, ${wrong.length} failing` : ""}`);
   show(byId("check-list"), ...[...wrong, ...well].map(check));
   if (byId("values").open) show(byId("value-list"), values(report.status));
 }
@@ -157,9 +157,9 @@ function askToken() {
 // ask returns what the node answers, null if it wants its token.
 async function ask(path) {
   const headers = token ? { Authorization: "Bearer " + token } : {};
-  const answer = await fetch(path, { headers, cache: "no-store", signal: AbortSignal.timeout(patience) });
+  const answer = await fetch(path, { headers, cache: "no-store", signal: AbortSignal.timeout(timeout) });
   if (answer.status === 401) return askToken(), null;
-  if (!answer.ok) throw new Error(`it answers ${answer.status}: ${await answer.text()}`);
+  if (!answer.ok) throw new Error(`HTTP ${answer.status}: ${await answer.text()}`);
   return answer.json();
 }
 
@@ -189,8 +189,8 @@ async function go() {
   try {
     if (byId("ask").hidden || token) await look();
   } catch (err) {
-    verdict({ text: `No answer from the node: ${err.message}`, kind: "bad" });
-    show(byId("age"), answered ? `as it was at ${answered}` : "");
+    verdict({ text: `No response from the node: ${err.message}`, kind: "bad" });
+    show(byId("age"), answered ? `last updated ${answered}` : "");
   }
   setTimeout(go, every);
 }

@@ -67,10 +67,10 @@ const ofRouters = (c) => /^(router|router .*|frontends|all-frontends|all-routers
 
 // phrases say in a few words that a check fails, where its own text needs the check's name before it.
 const phrases = {
-  balancer: "no balancer can be reached", clock: "this machine's clock is wrong", drain: "it was taken out of service", leader: "nobody leads the balancers",
+  balancer: "no balancer is reachable", clock: "this machine's clock is wrong", drain: "it is drained", leader: "there is no leader",
   reachable: "visitors cannot be served", owner: "no backend is confirmed as the owner", takeover: "it could not take over",
-  leaseset: "there is no valid LeaseSet", members: "no router that serves is up", peers: "it has no peers", publishers: "no router that publishes is up",
-  seeds: "it has no peers that work as floodfills", tunnels: "there are no tunnels",
+  leaseset: "there is no valid LeaseSet", members: "no serving router is up", peers: "it has no peers", publishers: "no publisher is up",
+  seeds: "it knows no working floodfills", tunnels: "there are no tunnels",
 };
 
 // problemOf is a check that fails in a few words, and why it does or what to do.
@@ -107,7 +107,7 @@ export function verdictOf(report, routers) {
   const [first, ...others] = problemsOf(report, routers);
   const { role, status, checks } = report, outage = checks.find((c) => c.name === "reachable" && !c.ok);
   if (role === "balancer" && outage) return { text: "The site is down", kind: "bad", since: outage.since, why: outage.text, check: outage.name };
-  if (!first && role === "balancer" && !status.cluster) return { text: "This balancer is well", kind: "good", why: `The state of the site is on the page of ${status.leader}, which leads.` };
+  if (!first && role === "balancer" && !status.cluster) return { text: "This balancer is healthy", kind: "good", why: `The site's state is shown on the leader, ${status.leader}.` };
   if (!first) return { text: "All is well", kind: "good", why: checks.find((c) => c.name === "owner")?.text };
   const [, works, fails] = roles[report.role] ?? roles.router;
   const more = others.length ? `; ${others.length} more below` : "";
@@ -118,7 +118,7 @@ export function verdictOf(report, routers) {
 
 // inAndOut is a figure for two rates, in units of which there are so many a second.
 function inAndOut(label, [received, sent], unit) {
-  if (received === null || received === undefined) return { label, value: "–", note: "being measured" };
+  if (received === null || received === undefined) return { label, value: "–", note: "measuring" };
   return { label, value: `${unit(received + sent)}/s`, note: `in ${unit(received)}, out ${unit(sent)}` };
 }
 
@@ -134,16 +134,16 @@ const visitorsFigure = (backend) => ({
 });
 
 function leaderFigure(status) {
-  const note = status.leader === status.name ? "this balancer" : status.leader ? "knows the routers" : "no majority";
-  return { label: "Leader", value: status.leader || "nobody", note: `${note}, ${counted(status.voters, "voter")}`, kind: status.leader ? "" : "bad" };
+  const note = status.leader === status.name ? "this balancer" : status.leader ? "another balancer" : "no majority";
+  return { label: "Leader", value: status.leader || "none", note: `${note}, ${counted(status.voters, "voter")}`, kind: status.leader ? "" : "bad" };
 }
 
 // elsewhere is a figure that only the leader has.
-const elsewhere = (label, { leader }) => ({ label, value: "–", note: leader ? `${leader} knows` : "not known without a leader" });
+const elsewhere = (label, { leader }) => ({ label, value: "–", note: leader ? `see ${leader}` : "unknown without a leader" });
 
 function leaseSetFigure({ leaseset: set }) {
   if (!set) return { label: "LeaseSet", value: "–", note: "none signed yet" };
-  return { label: "LeaseSet", value: counted(set.leases, "lease"), note: `${span(ago(set.published))} old, ends in ${span(Math.max(0, left(set.expires)))}` };
+  return { label: "LeaseSet", value: counted(set.leases, "lease"), note: `${span(ago(set.published))} old, expires in ${span(Math.max(0, left(set.expires)))}` };
 }
 
 // figuresOf are the three figures that tell most about a role. traffic has how many bytes of streams

@@ -42,10 +42,14 @@ func TestDocs(t *testing.T) {
 
 func docsTable() string {
 	var b strings.Builder
-	b.WriteString("| Check | Fault | | Meaning | Remedy |\n|---|---|---|---|---|\n")
+	b.WriteString("| fault | meaning | fix |\n|---|---|---|\n")
 	for _, c := range Table {
 		for _, f := range c.Faults {
-			fmt.Fprintf(&b, "| %s | `%s` | %s | %s | %s |\n", c.Name, f.ID, f.State, cell(f.Means), cell(f.Cure))
+			id := "`" + f.ID + "`"
+			if f.State == Warn {
+				id += " (warning)"
+			}
+			fmt.Fprintf(&b, "| %s | %s | %s |\n", id, cell(f.Means), cell(f.Cure))
 		}
 	}
 	return b.String()

@@ -5,9 +5,9 @@ import "time"
 // A Check is a kind of check, with all faults that it may find.
 type Check struct {
 	Name string
-	// Means says what is in order if the check finds no fault.
+	// Means describes what holds if the check passes.
 	Means string
-	// Limit is how long it may take, for one thing.
+	// Limit is the timeout for checking one file, router or node.
 	Limit time.Duration
 	// Faults are the faults that it may find.
 	Faults []Fault
@@ -19,7 +19,7 @@ type Fault struct {
 	ID string
 	// State is Fail or Warn.
 	State State
-	// Means says what is wrong, Cure what to do.
+	// Means describes the problem, and Cure its fix.
 	Means, Cure string
 }
 
@@ -55,151 +55,151 @@ const (
 // Table has all checks, in the order of reports: the files, the routers, and what the network
 // knows.
 var Table = []Check{
-	{checkNode, "The directory is that of a node", fileLimit, []Fault{
+	{checkNode, "The directory belongs to a node", fileLimit, []Fault{
 		{"node-unreadable", Fail, "node.json is missing or damaged",
-			"Name a directory that onelease cluster init or onelease cluster join has made. If it was one, restore it from a backup, or join anew with another directory"},
+			"Use a directory created by onelease cluster init or join. Restore a damaged one, or join again"},
 	}},
-	{checkCertificate, "Certificates are good, and for a while", fileLimit, []Fault{
-		{"certificate-unusable", Fail, "A certificate cannot be read, is not that of its key, or not that of the node",
-			"Restore node.crt, node.key and ca.crt from one backup, or join anew. A server's own certificate is PEM"},
-		{"certificate-expired", Fail, "A certificate has run out",
-			"A node's: join anew, with a new token (onelease cluster invite) and another directory. A server's own: have its issuer renew it"},
-		{"certificate-early", Fail, "A certificate is good from a later time on",
-			"Set this machine's clock by NTP, and that of the balancer or CA that issued it"},
-		{"certificate-expiring", Warn, "A certificate runs out within 30 days",
-			"A node's is renewed by itself while it runs: run it, and see the check balancers. A server's own: have its issuer renew it"},
+	{checkCertificate, "Certificates are valid and not about to expire", fileLimit, []Fault{
+		{"certificate-unusable", Fail, "A certificate is unreadable, or mismatches its key or node",
+			"Restore node.crt, node.key and ca.crt from one backup, or join again. Server certificates must be PEM"},
+		{"certificate-expired", Fail, "A certificate has expired",
+			"Join again with a new token and directory, or renew the server certificate"},
+		{"certificate-early", Fail, "A certificate is not yet valid",
+			"Run NTP here and on the issuer"},
+		{"certificate-expiring", Warn, "A certificate expires within 30 days",
+			"Run the node, which renews it through the balancers, or renew the server certificate"},
 	}},
 	{checkKeys, "The Destination's key file can be used", fileLimit, []Fault{
-		{"keys-unreadable", Fail, "The key file cannot be read",
-			"Check the path, and that the user who runs Onelease owns it: chown USER FILE; chmod 600 FILE"},
-		{"keys-malformed", Fail, "The key file is not one, or cut off",
-			"Want a private key file of i2pd (.dat) or Java I2P (eepPriv.dat), or SAM's base64. Restore it from a backup: nothing else brings a key back"},
-		{"keys-expired", Fail, "The offline signature of its transient key has run out",
-			"Make another transient key where the Destination's own is kept: onelease key offline OWN NEW --for TIME"},
-		{"keys-expiring", Warn, "The offline signature runs out within 30 days",
-			"Make another transient key where the Destination's own is kept: onelease key offline OWN NEW --for TIME"},
+		{"keys-unreadable", Fail, "The key file is unreadable",
+			"Check the path and ownership: chown USER FILE; chmod 600 FILE"},
+		{"keys-malformed", Fail, "The key file is invalid or truncated",
+			"Use an i2pd, Java I2P or SAM private key file, or restore it from a backup"},
+		{"keys-expired", Fail, "The offline signature has expired",
+			"Sign a new transient key: onelease key offline MASTER NEW --for TIME"},
+		{"keys-expiring", Warn, "The offline signature expires within 30 days",
+			"Sign a new transient key: onelease key offline MASTER NEW --for TIME"},
 	}},
 	{checkFiles, "Secrets can be read by their owner only", fileLimit, []Fault{
-		{"file-open", Fail, "Others may read or write a file with a secret",
-			"chmod 600 FILE. If others use this machine, take the secret for known to them: anybody with a key file can run the Destination"},
-		{"ca-open", Warn, "A balancer's CA key is not sealed: an earlier version has left it open, and a copy of the directory is the cluster",
-			"Start the balancer with the passphrase or identity of the Destination's keys, or unlock it: it seals ca.key and removes it. Once ca.key.sealed is there and backed up, delete copies of the unsealed ca.key"},
+		{"file-open", Fail, "Other users can access a secret file",
+			"chmod 600 FILE. On a shared machine, treat the secret as leaked"},
+		{"ca-open", Warn, "An earlier release left the CA key unencrypted",
+			"Start and unlock the balancer, which encrypts it. Back up ca.key.sealed, then delete copies of ca.key"},
 	}},
-	{checkDisk, "There is room to write", fileLimit, []Fault{
-		{"disk-full", Fail, "Less than 16 MiB are free, or no inode",
-			"Make room, or move the directory. A balancer that cannot write leaves the lead to others, and a frontend cannot keep which LeaseSet was the newest"},
-		{"disk-low", Warn, "Less than 256 MiB are free",
-			"Make room before it is full: logs and core dumps grow most"},
+	{checkDisk, "The disk has free space", fileLimit, []Fault{
+		{"disk-full", Fail, "Under 16 MiB or no inodes are free",
+			"Make room or move the directory: the node cannot store its state"},
+		{"disk-low", Warn, "Under 256 MiB are free",
+			"Make room; check logs and core dumps"},
 	}},
-	{checkBalancers, "Balancers answer, with the cluster's certificates", 10 * time.Second, []Fault{
-		{"balancers-away", Fail, "No balancer of the cluster answers",
-			"Start one (onelease balancer --dir DIR), and see that its port can be reached from here: address, firewall. If they have moved, name another by --balancer"},
-		{"balancer-away", Warn, "A balancer does not answer; another one does",
-			"Start it. With three balancers the loss of one more stops all signing"},
-		{"balancer-stranger", Fail, "The program that answers is not a balancer of this cluster",
-			"Check the address. If its certificate is said to be too old or too new, set the clocks of both machines by NTP"},
+	{checkBalancers, "Balancers respond with the cluster's certificates", 10 * time.Second, []Fault{
+		{"balancers-away", Fail, "No balancer responds",
+			"Start one, and check its address and firewall. If they have moved, use --balancer"},
+		{"balancer-away", Warn, "One balancer does not respond",
+			"Start it. Signing stops without a majority"},
+		{"balancer-stranger", Fail, "The peer is not one of this cluster's balancers",
+			"Check the address, and the clocks of both machines"},
 	}},
 	{checkCluster, "The cluster has a leader, or onelease up answers, all frontends and backends are up, and visitors can be served", 15 * time.Second, []Fault{
-		{"no-leader", Fail, "The setup runs, and no balancer leads",
-			"Start a majority of the balancers that have a vote; see onelease cluster members, and onelease cluster recover --help if they are lost"},
-		{"site-away", Fail, "The setup runs, and onelease up does not answer",
-			"Start it with this --dir, or see its log: onelease up says at the start what it lacks"},
-		{"frontend-away", Warn, "A frontend is not connected to the leader, or its router has no session",
-			"Check its router with onelease doctor --router. In a cluster, also check that the frontend runs"},
-		{"backend-down", Warn, "A backend is down, or its service or routers fail",
-			"Start it, or see onelease status --dir there. Remove one that is gone for good with onelease cluster remove"},
+		{"no-leader", Fail, "There is no leader",
+			"Start a majority of the voters. If they are lost, see onelease cluster recover --help"},
+		{"site-away", Fail, "onelease up does not respond",
+			"Start it with this --dir, or read its log"},
+		{"frontend-away", Warn, "A frontend is disconnected or has no router session",
+			"Check its router with onelease doctor --router, and that the frontend runs"},
+		{"backend-down", Warn, "A backend, its service or its routers are down",
+			"Start it and check onelease status there, or run onelease cluster remove"},
 		{"unreachable", Fail, "New visitors cannot be served",
-			"Fix the reason that the leader gives. After a start, wait a minute"},
+			"Fix the reported reason. After a start, wait a minute"},
 	}},
 	{checkAccess, "An Onelease router accepts its access file", 10 * time.Second, []Fault{
-		{"access-fails", Fail, "The access file cannot be read, or its router does not answer or has another key",
+		{"access-fails", Fail, "The access file is unreadable or outdated, or its router is down",
 			"Start onelease router, and copy its router.access again"},
 	}},
-	{checkRoles, "There are members and publishers, and each router is one", fileLimit, []Fault{
-		{"no-publisher", Fail, "No router is a publisher: nobody could find the Destination",
-			"Give one the role publisher, best a small router that is nothing else"},
-		{"no-member", Fail, "No router is a member: nothing would serve",
+	{checkRoles, "There are members and publishers, and no router is listed twice", fileLimit, []Fault{
+		{"no-publisher", Fail, "No router is a publisher",
+			"Give one the role publisher, preferably a small, dedicated router"},
+		{"no-member", Fail, "No router is a member",
 			"Give two routers the role member"},
-		{"single-member", Warn, "Only one router is a member: when it is lost nothing serves",
+		{"single-member", Warn, "Only one router is a member",
 			"Give a second router the role member"},
-		{"both-roles", Warn, "A router is both member and publisher: it loses remotes to the others now and then",
-			"Have a small second router publish; i2pd with notransit=true takes 15 MB"},
-		{"router-twice", Fail, "Two entries are the same router: it refuses a second session of one Destination",
-			"Name each router once, with all its roles; or correct the port of one"},
+		{"both-roles", Warn, "A member that also publishes occasionally loses visitors",
+			"Publish through a separate router, such as i2pd with notransit=true"},
+		{"router-twice", Fail, "Two entries are the same router",
+			"Name each router once with all its roles, or correct the port"},
 	}},
-	{checkRouter, "The router answers as an I2CP server does", 15 * time.Second, []Fault{
+	{checkRouter, "The router speaks I2CP", 15 * time.Second, []Fault{
 		{"router-refused", Fail, "Nothing listens at the address",
-			"Start the router, enable I2CP in it (i2pd: [i2cp] enabled = true), and check the port: 7654 unless it was changed"},
-		{"router-unreachable", Fail, "The address cannot be connected to",
+			"Start the router, enable I2CP (i2pd: [i2cp] enabled = true), and check the port"},
+		{"router-unreachable", Fail, "The address is unreachable",
 			"Check host and port; the router must be on this machine"},
-		{"router-silent", Fail, "It takes the connection and says nothing",
-			"The router hangs, or is just starting: see its log, restart it"},
-		{"router-sam", Fail, "The address is that of a SAM bridge",
-			"Give the router's I2CP port, not its SAM port: 7654 where SAM has 7656 (i2pd: [i2cp] enabled = true)"},
-		{"router-http", Fail, "The address is that of an HTTP server: a router's console or proxy",
-			"Give the router's I2CP port: 7654 unless it was changed"},
-		{"router-stranger", Fail, "The program that answers there does not speak I2CP",
-			"Give the router's I2CP port: 7654 unless it was changed. I2CP over TLS is not spoken: it must be off for the loopback"},
-		{"router-password", Fail, "The router wants another user or password",
-			"Give user and password-file in the configuration as they are in the router (Java I2P: i2cp.auth)"},
+		{"router-silent", Fail, "The router accepts connections but does not respond",
+			"The router hangs or is starting: read its log, or restart it"},
+		{"router-sam", Fail, "The address is a SAM bridge",
+			"Give the router's I2CP port, not its SAM port: usually 7654"},
+		{"router-http", Fail, "The address is an HTTP server",
+			"Give the router's I2CP port: usually 7654"},
+		{"router-stranger", Fail, "The peer does not speak I2CP",
+			"Give the router's I2CP port, usually 7654, and disable I2CP over TLS"},
+		{"router-password", Fail, "The router rejects the user or password",
+			"Set user and password-file to match the router (Java I2P: i2cp.auth)"},
 	}},
-	{checkClock, "The router's clock is this machine's", 20 * time.Second, []Fault{
-		{"clock-router", Fail, "The router's clock is off by more than 30 s: its tunnels and our LeaseSets will not do for the other",
-			"Set the clocks of the router's machine and of this one by NTP, then restart the router"},
-		{"clock-here", Fail, "All routers agree, and this machine's clock is off by more than 30 s",
-			"Set this machine's clock by NTP"},
-		{"clock-drift", Warn, "The router's clock is off by more than 5 s",
-			"See that NTP runs on both machines, before it is 30 s"},
+	{checkClock, "The router's clock matches this machine's", 20 * time.Second, []Fault{
+		{"clock-router", Fail, "The router's clock is over 30 s off",
+			"Run NTP, then restart the router"},
+		{"clock-here", Fail, "This machine's clock is over 30 s off",
+			"Run NTP on this machine"},
+		{"clock-drift", Warn, "The router's clock is over 5 s off",
+			"Check that NTP runs on both machines"},
 	}},
-	{checkSession, "The router takes one more session", 15 * time.Second, []Fault{
-		{"session-refused", Fail, "The router has no room for another session",
-			"Raise its limit, or end other clients of it; a router that shuts down refuses as well"},
-		{"session-invalid", Fail, "The router takes a right session for wrong",
-			"Check the clock first, then whether the router is too old: it must know Ed25519 and LeaseSet2"},
-		{"session-none", Fail, "The router makes no session and says nothing of it",
-			"See the router's log; restart it"},
+	{checkSession, "The router accepts another session", 15 * time.Second, []Fault{
+		{"session-refused", Fail, "The router is full or shutting down",
+			"Raise its session limit, or stop other clients"},
+		{"session-invalid", Fail, "The router rejects a valid session",
+			"Check the clock, and that the router supports Ed25519 and LeaseSet2"},
+		{"session-none", Fail, "The router ignores the session request",
+			"Read its log and restart it"},
 	}},
 	{checkTunnels, "The router builds tunnels", probeLimit, []Fault{
-		{"no-tunnels", Fail, "The router has built no tunnels for a client",
-			"A router that has just begun needs some minutes. Else see in its console how many routers it knows and whether it is firewalled; open its port"},
+		{"no-tunnels", Fail, "The router builds no client tunnels",
+			"Give a new router some minutes. Otherwise check peers and firewall status in its console"},
 	}},
 	{checkOption, "It is known how the router reads i2cp.dontPublishLeaseSet", probeLimit, []Fault{
-		{"option-inverted", Fail, "It reads the option the other way round: a member's own leases are in the netDB in place of all routers', and a publisher publishes nothing",
-			"It is neither i2pd nor Java I2P, whose versions tell. Set what was found for it: --router NAME=ADDR,ROLE,inverted or normal; --dont-publish of a frontend; or auto"},
+		{"option-inverted", Fail, "The router inverts i2cp.dontPublishLeaseSet",
+			"Set the reported value or auto: --router NAME=ADDR,ROLE,inverted, or a frontend's --dont-publish"},
 	}},
 	{checkLoopback, "The clients of a router that only publishes reach the Destination", 15 * time.Second, []Fault{
-		{"router-loopback", Warn, "A client of this router, its HTTP proxy too, cannot reach the Destination: Java I2P hands what it sends to the session that publishes, which serves nobody",
-			"Set i2cp.disableLoopback=true in its router.config and restart it; make it a member; or have an i2pd router publish"},
+		{"router-loopback", Warn, "Clients of a publish-only Java I2P cannot reach the site",
+			"Set i2cp.disableLoopback=true in router.config and restart it, make it a member, or publish through i2pd"},
 	}},
 	{checkNetDB, "The netDB has a LeaseSet of the Destination, while it runs", time.Minute, []Fault{
-		{"netdb-nothing", Fail, "The setup runs, and a router finds nothing of it in the netDB",
-			"Wait for a minute after the start. Then see that a publisher has its session (onelease cluster status), and the check publish-option"},
+		{"netdb-nothing", Fail, "The running site is not in the netDB",
+			"Wait a minute after starting. Then see that a publisher has its session, and that publish-option passes"},
 	}},
 	{checkDuplicate, "No other machine hosts the Destination", time.Minute, []Fault{
-		{"duplicate", Fail, "Nothing of this setup runs, and the netDB has a LeaseSet: another machine has the key, and no cluster with us. The last to publish would win, in turn",
-			"If something of it ran within the last ten minutes, wait and check again. Else find the other machine and stop it, or have it join the cluster (onelease cluster invite). If you do not know it, the key is stolen"},
-		{"duplicate-here", Fail, "A tunnel of a router here, or a program that speaks SAM to it, has the Destination beside us: the last to publish wins, in turn",
-			"Take it out of that i2pd's tunnels.conf and restart i2pd, or end the program. Nobody but Onelease may have the key"},
+		{"duplicate", Fail, "Another machine publishes this Destination",
+			"Wait ten minutes after stopping the site. Then find the other machine and stop it; if you know of none, the key is stolen"},
+		{"duplicate-here", Fail, "A local tunnel or SAM program also hosts this Destination",
+			"Remove it from tunnels.conf and restart i2pd, or stop the program"},
 	}},
 	{checkLeases, "The leases in the netDB are those of the cluster's members", 30 * time.Second, []Fault{
-		{"leases-strange", Fail, "No lease in the netDB is one of our frontends': another machine has the key, and publishes",
-			"Check again after a minute, since all may just have ended. Then find the other machine and stop it, or have it join the cluster (onelease cluster invite). If you do not know it, the key is stolen"},
-		{"leases-own", Fail, "All leases in the netDB are one member's, and others have tunnels: its router publishes its own LeaseSet in place of the merged one",
-			"Check the option of that router: onelease doctor --router there, see publish-option; set --dont-publish of its frontend"},
+		{"leases-strange", Fail, "No published lease belongs to this site's routers",
+			"Check again in a minute. Then stop the other machine; if you know of none, the key is stolen"},
+		{"leases-own", Fail, "A member publishes its per-router LeaseSet",
+			"Run onelease doctor --router there, and set --dont-publish as publish-option reports"},
 	}},
 	{checkOwnRouter, "An Onelease router has peers, is as reachable as it is set up to be, has bandwidth left, and builds tunnels", 10 * time.Second, []Fault{
-		{"own-router-down", Fail, "The router does not run, or cannot serve a site",
-			"Start it, or fix the first problem that it names. A new router needs about a minute"},
-		{"own-router-degraded", Warn, "The router reports a problem, such as a closed port, no bandwidth left, or few successful builds",
-			"Follow the advice in its message. docs/transports.md explains ports and reachability"},
+		{"own-router-down", Fail, "The Onelease router is down or cannot serve",
+			"Start it, or fix the first problem it reports. A new router needs about a minute"},
+		{"own-router-degraded", Warn, "The Onelease router reports a problem",
+			"Follow its advice; see docs/transports.md for ports and reachability"},
 	}},
-	{checkPorts, "No port is open wider than it must", 10 * time.Second, []Fault{
-		{"i2cp-open", Warn, "I2CP of the router answers on an address of the network too: everybody who can reach it may use the router, and keys cross the network in the clear",
-			"Bind it to 127.0.0.1 (i2pd: [i2cp] address = 127.0.0.1; Java I2P: i2cp.tcp.bindAllInterfaces=false)"},
-		{"i2cp-remote", Fail, "The router is on another machine: keys would cross the network in the clear",
-			"Run a frontend beside it (onelease frontend), or a router here"},
-		{"listener-plain", Warn, "A SAM port is open to other machines, without TLS: passwords and keys cross the network in the clear",
-			"Give --tls-cert and --tls-key, or listen on 127.0.0.1"},
+	{checkPorts, "No port is exposed unnecessarily", 10 * time.Second, []Fault{
+		{"i2cp-open", Warn, "I2CP is exposed to the network",
+			"Bind it to 127.0.0.1 (i2pd: [i2cp] address; Java I2P: i2cp.tcp.bindAllInterfaces=false)"},
+		{"i2cp-remote", Fail, "The router is remote, so keys would travel unencrypted",
+			"Run onelease frontend beside it, or a router here"},
+		{"listener-plain", Warn, "A SAM port is exposed without TLS",
+			"Set --tls-cert and --tls-key, or listen on 127.0.0.1"},
 	}},
 }
 
