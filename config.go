@@ -5,11 +5,13 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"strconv"
 	"time"
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/internal/site"
 )
 
@@ -47,6 +49,10 @@ type Config struct {
 	Replaces Predecessor
 	// Policy has the balancer's times and sizes; its zero value is a default.
 	Policy balancer.Policy
+	// Tunnels, if set, has the length, variance and quantity for each direction. It overrides Policy.Hops,
+	// Policy.Tunnels and the fields of OwnRouter, except that a Quantity of 0 is left to them. Quantities
+	// are per router, but Onelease routers share the inbound tunnels. Not with Balancers or a Cluster.
+	Tunnels *i2p.TunnelSpec
 	// AllowShorterTunnels confirms a policy, this one or the Cluster's, of fewer than 3 hops on Onelease
 	// routers. Earlier releases ignored it there, so without confirmation it only causes a warning.
 	AllowShorterTunnels bool
@@ -81,6 +87,9 @@ func (c *Config) spec() site.Spec {
 		Routers:  c.Routers, AllowShorterTunnels: c.AllowShorterTunnels, Unpublished: c.Service == nil && len(c.Backends) == 0,
 		Visitors: c.Visitors, Backends: c.Backends, Backend: backend.Config{Credentials: c.Credentials}, Patience: c.Patience, Logger: c.Logger,
 	}
+	if c.Tunnels != nil {
+		c.applyTunnels(&spec)
+	}
 	for _, addr := range c.Frontends {
 		spec.Frontends = append(spec.Frontends, backend.Frontend{Addr: addr})
 	}
@@ -91,6 +100,44 @@ func (c *Config) spec() site.Spec {
 		spec.Backends[0].Service = backend.ServiceFunc(untilClosed)
 	}
 	return spec
+}
+
+func (c *Config) applyTunnels(spec *site.Spec) {
+	options, policy, inbound := c.Tunnels.Options(), &spec.Balancer.Policy, c.Tunnels.Inbound.Quantity
+	if spec.OwnRouters() {
+		policy.Leases, inbound = cmp.Or(inbound, policy.Leases), 0
+	} else if inbound != 0 {
+		options["outbound.quantity"] = strconv.Itoa(cmp.Or(c.Tunnels.Outbound.Quantity, policy.TunnelSpec().Outbound.Quantity))
+		policy.Tunnels = inbound // the balancer waits for that many
+	}
+	if inbound == 0 {
+		delete(options, "inbound.quantity")
+	}
+	if options["outbound.quantity"] == "0" {
+		delete(options, "outbound.quantity")
+	}
+	spec.Balancer.Session, spec.AllowShorterTunnels = options, true
+}
+
+func (c *Config) checkTunnels(ownRouters bool) error {
+	if c.Tunnels == nil {
+		return nil
+	}
+	if c.Cluster != nil || c.Balancers != nil {
+		return fmt.Errorf("%w: Tunnels with a Cluster or Balancers: their policy decides", ErrConfig)
+	}
+	spec, check := *c.Tunnels, i2p.TunnelSpec.Check
+	if leases, inbound := c.Policy.Leases, spec.Inbound.Quantity; ownRouters && leases != 0 && inbound != 0 && leases != inbound {
+		return fmt.Errorf("%w: Tunnels.Inbound.Quantity differs from Policy.Leases: on Onelease routers they are the same", ErrConfig)
+	}
+	if ownRouters {
+		check = tunnel.CheckSpec
+	}
+	spec.Inbound.Quantity, spec.Outbound.Quantity = cmp.Or(spec.Inbound.Quantity, 1), cmp.Or(spec.Outbound.Quantity, 1)
+	if err := check(spec); err != nil {
+		return fmt.Errorf("%w: Tunnels: %w", ErrConfig, err)
+	}
+	return nil
 }
 
 // untilClosed is the Service of a Node whose program listens and dials by itself.
@@ -128,6 +175,9 @@ func (c Config) check() error {
 	spec := c.spec()
 	if err := c.Visitors.Validate(c.OwnRouter || spec.OwnRouters()); err != nil {
 		return fmt.Errorf("%w: Visitors: %w", ErrConfig, err)
+	}
+	if err := c.checkTunnels(spec.OwnRouters()); err != nil {
+		return err
 	}
 	members, publishers, err := site.CheckRouters(c.Routers, c.Policy)
 	for _, r := range c.Routers {

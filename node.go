@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/onelease/onelease/backend"
@@ -17,7 +19,11 @@ import (
 // A Node is a Destination of this program: others reach what it listens for, and it reaches
 // theirs. All its parts are in this process. It has all methods of a backend.Node, which a
 // Service gets.
-type Node struct{ site *site.Site }
+type Node struct {
+	site   *site.Site
+	config Config
+	mu     sync.Mutex // serializes ChangeRouters and AddBackend
+}
 
 // Start starts all parts. It returns when they run; routers may still be out
 // of reach, and are tried until they answer: Ready waits for that. The Node runs until
@@ -33,7 +39,7 @@ func Start(cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Node{s}, nil
+	return &Node{site: s, config: cfg}, nil
 }
 
 // Destination is the Node's own. Its Base32 is the address that others use.
@@ -106,6 +112,34 @@ func (n *Node) Frontend(name string) *frontend.Frontend { return n.site.Frontend
 // by this one is served for as long as it runs.
 func (n *Node) Drain(name string, on bool) error { return n.site.Drain(name, on) }
 
+// ChangeRouters adds routers and removes others by name while the Node runs. A router that is both
+// removed and added is replaced. The visitors of a removed router move to the others as after a loss, so
+// Drain it first.
+//
+// The result must be valid as Config.Routers, and of the same kind as before. Otherwise the error is
+// ErrConfig and nothing changes, as it is with Balancers or a Cluster.
+func (n *Node) ChangeRouters(add []Router, remove ...string) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	next := n.config
+	next.Routers = slices.Clone(n.site.Routers())
+	for _, name := range remove {
+		i := slices.IndexFunc(next.Routers, func(r Router) bool { return r.Name == name })
+		if i < 0 {
+			return fmt.Errorf("%w: no Router is named %q", ErrConfig, name)
+		}
+		next.Routers = slices.Delete(next.Routers, i, i+1)
+	}
+	next.Routers = append(next.Routers, add...)
+	if err := next.check(); err != nil {
+		return err
+	}
+	if was, is := n.config.spec(), next.spec(); was.OwnRouters() != is.OwnRouters() {
+		return fmt.Errorf("%w: the other kind of router needs a new Node: see Config.Replaces", ErrConfig)
+	}
+	return n.site.SetRouters(add, remove)
+}
+
 // KillFrontend ends one frontend for good and waits until it has ended: its
 // router loses the session, and its remotes go to the others.
 func (n *Node) KillFrontend(name string) { n.site.KillFrontend(name) }
@@ -130,7 +164,11 @@ func (n *Node) OwnRouters() *OwnStatus { return n.site.OwnRouters() }
 
 // AddBackend starts another backend beside Config.Backends, or replaces a killed one. It fails with a
 // Cluster, where each backend is a Node of its own.
-func (n *Node) AddBackend(b Backend) error { return n.site.AddBackend(b) }
+func (n *Node) AddBackend(b Backend) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.site.AddBackend(b)
+}
 
 // Backend returns the host of a backend, for its Stats or to Drain it; nil if there is none of that name.
 func (n *Node) Backend(name string) *backend.Host { return n.site.Backend(name) }

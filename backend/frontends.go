@@ -29,14 +29,17 @@ import (
 // tasks.go sees to all that is due at some time.
 type frontends struct {
 	host      *Host
-	conns     []*frontendConn
 	pingEvery time.Duration // between two pings by one frontend
 	sooner    chan struct{} // has an element when a task became due before all others
 
+	running sync.WaitGroup
+
 	mu        sync.Mutex
-	someUp    chan struct{} // closed, and replaced, when a frontend comes up
-	weight    int           // told to frontends: see Config.Weight
-	unhealthy bool          // likewise: see ReportHealth
+	conns     []*frontendConn // see current
+	sending   context.Context // nil unless the transport runs
+	someUp    chan struct{}   // closed, and replaced, when a frontend comes up
+	weight    int             // told to frontends: see Config.Weight
+	unhealthy bool            // likewise: see ReportHealth
 	// peers are known by signatures, unverified ones by what unsigned datagrams claim
 	// or the netDB says. They are kept apart, so that nobody can evict a peer or lead it
 	// astray by sending in its name.
@@ -71,21 +74,27 @@ func newFrontends(h *Host) *frontends {
 }
 
 func (f *frontends) run(serving, sending context.Context) {
-	var group sync.WaitGroup
-	defer group.Wait()
+	f.mu.Lock()
+	f.sending = sending
 	for _, c := range f.conns {
-		group.Go(func() { c.run(sending) })
+		f.startLocked(c)
 	}
-	group.Go(func() { f.runTasks(serving) })
+	f.mu.Unlock()
+	f.runTasks(serving)
+	<-sending.Done()
+	f.mu.Lock()
+	f.sending = nil
+	f.mu.Unlock()
+	f.running.Wait()
 }
 
 // waitUp waits until a frontend is up.
 func (f *frontends) waitUp(ctx context.Context) error {
 	for {
 		f.mu.Lock()
-		someUp := f.someUp
+		someUp, conns := f.someUp, f.conns
 		f.mu.Unlock()
-		for _, c := range f.conns {
+		for _, c := range conns {
 			if c.up() {
 				return nil
 			}
@@ -114,14 +123,14 @@ func (f *frontends) stats(s *Stats) {
 			continue
 		}
 		s.Stranded++
-		if m.to != nil {
+		if m.to != nil && m.to.index >= 0 {
 			s.Frontends[m.to.index].Stranded++
 		}
 	}
 	for _, t := range []*peerTable{f.peers, f.unverified} {
 		s.Remotes += len(t.byHash)
 		for _, p := range t.byHash {
-			if p.conn != nil {
+			if p.conn != nil && p.conn.index >= 0 {
 				s.Frontends[p.conn.index].Remotes++
 			}
 		}
@@ -143,7 +152,6 @@ const pingMost = 500 * time.Millisecond
 // A frontendConn is the connection to one frontend, made again whenever it is lost.
 type frontendConn struct {
 	frontends *frontends
-	index     int
 	config    Frontend
 	// client is nil unless the frontend is up.
 	client atomic.Pointer[sam.PacketClient]
@@ -152,6 +160,8 @@ type frontendConn struct {
 
 	// The fields below are guarded by frontends.mu.
 
+	index   int                // in frontends.conns; -1 once it is removed
+	stop    context.CancelFunc // nil until it runs
 	state   LinkState
 	since   time.Time
 	reason  error // why it was last lost or refused
@@ -390,7 +400,7 @@ const lookupPatience = 16 * time.Second
 // lookup asks one frontend after the other until one knows the name.
 func (f *frontends) lookup(ctx context.Context, name string, withOptions bool) (dest i2p.Destination, options i2p.Mapping, err error) {
 	err = ErrNoFrontend
-	for _, c := range f.conns {
+	for _, c := range f.current() {
 		client := c.client.Load()
 		if client == nil {
 			continue

@@ -168,7 +168,7 @@ func (f *frontends) repeatWeight() {
 // the newest one to those that have not.
 func (f *frontends) hasWeight(weight int) bool {
 	f.repeatWeight()
-	for _, c := range f.conns {
+	for _, c := range f.current() {
 		if client := c.client.Load(); client != nil && tellsApart(client) && client.Weight() != weight {
 			return false
 		}
@@ -200,7 +200,7 @@ func (f *frontends) tellBegan(c *frontendConn, p sam.Packet) {
 		return
 	}
 	from := claim.Hash()
-	for _, other := range f.conns {
+	for _, other := range f.current() {
 		if client := other.client.Load(); other != c && client != nil && tellsApart(client) {
 			client.Began(from, claim.ID)
 		}

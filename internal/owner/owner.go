@@ -98,15 +98,8 @@ func (o *Owner) SetLeader(send func(*controlpb.FromOwner), wasReachable bool) {
 		send(&controlpb.FromOwner{Attach: true, Report: report})
 	}
 	o.sending.Unlock()
-	for name, d := range o.config.Frontends {
-		if send == nil {
-			d.SetLeader(nil)
-			continue
-		}
-		d.SetLeader(func(m *controlpb.FromRouter) {
-			m.Name = name
-			send(&controlpb.FromOwner{Router: m})
-		})
+	for name, d := range o.frontends() {
+		setLeader(name, d, send)
 	}
 }
 
@@ -160,7 +153,7 @@ func (o *Owner) Routes() (all []RouteStatus) {
 
 // Handle processes a message of the leader.
 func (o *Owner) Handle(m *controlpb.ToOwner) {
-	if d := o.config.Frontends[m.GetRouter().GetName()]; d != nil {
+	if d := o.frontends()[m.GetRouter().GetName()]; d != nil {
 		d.Handle(m.GetRouter())
 	}
 	if m.GetOrders() != nil {

@@ -59,6 +59,9 @@ type OwnRouter struct {
 	// Config is of a router in this process, if Dial is nil. Without Dir it is in that of
 	// the Node.
 	Config router.Config
+	// Running, instead of Dial and Config, is a router in this process that several Nodes can share.
+	// The caller starts it, and closes it after them.
+	Running *router.Router
 	// Length is how many hops its tunnels have. If 0, the policy decides: 3 by default.
 	Length int
 	// Tunnels are how many outbound tunnels the Destination has there. If 0, the policy decides, or

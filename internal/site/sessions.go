@@ -142,6 +142,8 @@ func (o *sessions) openRouter(r Router) (err error) {
 	o.routers[r.Name] = c
 	switch c.Link = spec.links[r.Name]; {
 	case c.Link != nil:
+	case r.Own.Running != nil:
+		c.Embedded = r.Own.Running
 	case r.Own.Dial != nil:
 		c.Link = link.Share(r.Own.Dial)
 		o.closers = append(o.closers, c.Link)

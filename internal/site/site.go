@@ -81,7 +81,11 @@ type Site struct {
 	served chan struct{} // closed when the services of Spec.Backends have returned
 	done   chan struct{} // closed when failed is set
 
+	changing sync.Mutex // held by SetRouters; taken before mu
+	stopped  bool       // guarded by changing
+
 	mu        sync.Mutex
+	routers   []Router // replaced, never modified
 	frontends map[string]*running
 	host      *backend.Host // the first
 	workers   map[string]*worker
@@ -127,6 +131,7 @@ func (s *Site) start(spec Spec) error {
 		s.spec.Backend.Streams.Limits.Streams = n
 	}
 	s.spec.Backends = slices.Clone(spec.Backends)
+	s.setRouters(slices.Clone(spec.Routers))
 	steps := []func() error{s.startControl, s.startStockRouters, s.startBackends}
 	if spec.OwnRouters() {
 		steps = []func() error{s.startControl, s.openSessions, s.startBackends, s.serveSessions}
@@ -204,6 +209,9 @@ func (s *Site) Stop(cause error) error {
 	s.once.Do(func() {
 		s.Leave()
 		s.stopBackends(cause)
+		s.changing.Lock()
+		s.stopped = true
+		s.changing.Unlock()
 		s.note("routers", s.sessions.close())
 		s.stopFrontends()
 		s.upkeep.end()

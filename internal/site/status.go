@@ -103,7 +103,7 @@ func (s *Site) Status() Status {
 		return status
 	}
 	running := s.running()
-	for _, r := range s.spec.Routers {
+	for _, r := range s.Routers() {
 		if f := running[r.Name]; f != nil {
 			status.Frontends = append(status.Frontends, f.Status())
 			status.Frontends[len(status.Frontends)-1].Destination = status.Backend.Destination.Base32()
@@ -162,7 +162,7 @@ func (o *sessions) status() *OwnStatus {
 		s.Shares, s.Detached = c.sharing != nil, c.detached()
 	}
 	if own == nil {
-		for _, r := range o.site.spec.Routers {
+		for _, r := range o.site.Routers() {
 			s.Routers = append(s.Routers, OwnRouterStatus{Name: r.Name, Err: errStandsBy})
 		}
 		return s
@@ -214,13 +214,16 @@ func (o *sessions) routerStatus(routes []owner.RouteStatus, leader *controlpb.St
 				r.Traffic = stats
 			}
 		}
+		o.mu.Lock()
 		if config := o.routers[r.Name]; config != nil {
 			r.Embedded = config.Embedded
 		}
+		o.mu.Unlock()
 		all = append(all, r)
 	}
+	configured := o.site.Routers()
 	place := func(r OwnRouterStatus) uint { // last if it is not configured
-		return uint(slices.IndexFunc(o.site.spec.Routers, func(c Router) bool { return c.Name == r.Name }))
+		return uint(slices.IndexFunc(configured, func(c Router) bool { return c.Name == r.Name }))
 	}
 	slices.SortStableFunc(all, func(a, b OwnRouterStatus) int { return cmp.Compare(place(a), place(b)) })
 	return all

@@ -1,0 +1,32 @@
+package balancer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+// Forget removes a router whose frontend has stopped for good, with its drain. Its tunnels leave the
+// published LeaseSet as after a loss. Only the leader can do this.
+func (b *Balancer) Forget(name string) error {
+	b.roles.Lock()
+	defer b.roles.Unlock()
+	b.mu.Lock()
+	if f := b.frontends[name]; f != nil {
+		if f.up {
+			b.lostLocked(f, b.cfg.Now())
+		}
+		b.netDB.frontendLeft(f, b.cfg.Now())
+		delete(b.frontends, name)
+	}
+	b.mu.Unlock()
+	defer b.wake()
+	ctx, cancel := context.WithTimeout(context.Background(), drainTime)
+	defer cancel()
+	if _, err := b.apply(ctx, ledger.RemoveFrontend(name)); err != nil && !errors.Is(err, ledger.ErrUnknownFrontend) {
+		return fmt.Errorf("remove router %.80q: %w", name, err)
+	}
+	return nil
+}
