@@ -117,8 +117,8 @@ func TestHistoryEnds(t *testing.T) {
 	for second := 0; second <= 26*3600; second += 3 {
 		now = h.began.Add(time.Duration(second) * time.Second)
 		h.add(now, []sample{
-			{"onelease_frontend_tunnels", float64(second / 3600), nil}, {"onelease_frontend_packets_in_total", float64(7 * second), nil},
-			{"onelease_balancer_publishes_total", float64(second / 60), nil},
+			{"onelease_frontend_tunnels", float64(second / 3600), nil, ""}, {"onelease_frontend_packets_in_total", float64(7 * second), nil, ""},
+			{"onelease_balancer_publishes_total", float64(second / 60), nil, ""},
 		})
 	}
 	for _, c := range []struct {
@@ -142,7 +142,7 @@ func TestHistoryGap(t *testing.T) {
 	began := time.Now()
 	h := newHistory(began)
 	see := func(second int, count float64) {
-		h.add(began.Add(time.Duration(second)*time.Second), []sample{{"onelease_frontend_packets_in_total", count, nil}})
+		h.add(began.Add(time.Duration(second)*time.Second), []sample{{"onelease_frontend_packets_in_total", count, nil, ""}})
 	}
 	for second := range 8 {
 		see(second, float64(10*second))
@@ -169,7 +169,7 @@ func TestHistoryAgain(t *testing.T) {
 	for second := range 21 {
 		var samples []sample
 		if leads(second) {
-			samples = append(samples, sample{"onelease_balancer_publishes_total", float64(50 + second), nil})
+			samples = append(samples, sample{"onelease_balancer_publishes_total", float64(50 + second), nil, ""})
 		}
 		h.add(began.Add(time.Duration(second)*time.Second), samples)
 	}
@@ -186,7 +186,7 @@ func TestHistoryPlaces(t *testing.T) {
 	see := func(second int, names ...string) {
 		var samples []sample
 		for _, name := range names {
-			samples = append(samples, sample{"onelease_balancer_frontend_leases", 1, []string{name}})
+			samples = append(samples, sample{"onelease_balancer_frontend_leases", 1, []string{name}, ""})
 		}
 		h.add(began.Add(time.Duration(second)*time.Second), samples)
 	}

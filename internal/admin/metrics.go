@@ -25,6 +25,7 @@ type sample struct {
 	metric string
 	value  float64
 	labels []string
+	site   string // see JoinSite
 }
 
 // A Number is the value of a metric.
@@ -34,7 +35,7 @@ type Number interface {
 
 // Measure adds the value of a metric, with those of its labels.
 func Measure[N Number](s *Snapshot, metric string, value N, labels ...string) {
-	s.samples = append(s.samples, sample{metric, float64(value), labels})
+	s.samples = append(s.samples, sample{metric: metric, value: float64(value), labels: labels})
 }
 
 // MeasureAll adds several values, by the names of their metrics, with the same labels.
@@ -117,8 +118,8 @@ type family struct {
 }
 
 type described struct {
-	desc *prometheus.Desc
-	kind prometheus.ValueType
+	desc, ofSite *prometheus.Desc
+	kind         prometheus.ValueType
 }
 
 func describeAll() map[family]described {
@@ -129,7 +130,9 @@ func describeAll() map[family]described {
 			if m.Counter {
 				kind = prometheus.CounterValue
 			}
-			all[family{m.Name, len(m.Labels)}] = described{prometheus.NewDesc(m.Name, m.Help, m.Labels, nil), kind}
+			all[family{m.Name, len(m.Labels)}] = described{
+				prometheus.NewDesc(m.Name, m.Help, m.Labels, nil), prometheus.NewDesc(m.Name, m.Help, append([]string{siteLabel}, m.Labels...), nil), kind,
+			}
 		}
 	}
 	return all
@@ -140,6 +143,9 @@ func (m sample) collected() prometheus.Metric {
 	d, ok := descriptions[family{m.metric, len(m.labels)}]
 	if !ok {
 		return prometheus.NewInvalidMetric(prometheus.NewInvalidDesc(errUnknown(m.metric)), errUnknown(m.metric))
+	}
+	if m.site != "" {
+		d.desc, m.labels = d.ofSite, append([]string{m.site}, m.labels...)
 	}
 	metric, err := prometheus.NewConstMetric(d.desc, d.kind, m.value, m.labels...)
 	if err != nil {

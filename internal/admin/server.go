@@ -149,7 +149,7 @@ func (o *Watcher) serveHistory(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	o.mu.Lock()
-	h, ok := o.history.past(s, r.FormValue("span"), time.Now())
+	h, ok := o.historyLocked(r.FormValue("site")).past(s, r.FormValue("span"), time.Now())
 	o.mu.Unlock()
 	if !ok {
 		plain(w, http.StatusBadRequest, "no such span: want /history.json?span=hour or ?span=day\n")

@@ -42,7 +42,8 @@ type Watcher struct {
 	mu      sync.Mutex
 	now     *pendingSnapshot // under way; nil if none is
 	faults  faultTimes
-	history *history // nil: none is kept
+	sites   map[string]*history // see JoinSite
+	history *history            // nil: none is kept
 }
 
 // A pendingSnapshot is a Snapshot that is being taken.
@@ -145,7 +146,7 @@ func (o *Watcher) noteLocked(s *Snapshot, now time.Time) *Snapshot {
 	seen.at, seen.Checks = now.UTC().Truncate(time.Millisecond), slices.Clone(s.Checks)
 	o.faults.note(&seen)
 	if o.history != nil {
-		o.history.add(now, append(seen.common(), seen.samples...))
+		o.recordLocked(now, append(seen.common(), seen.samples...))
 	}
 	return &seen
 }

@@ -11,6 +11,7 @@ const again = { hour: 5000, day: 60_000 }; // ms between questions for a history
 const recent = 6; // events that are shown without asking
 
 let token = ""; // kept in memory only
+let site; // the one that is shown, if the process has several
 let answered = null; // when the last answer came
 const past = { hour: null, day: null }; // histories
 const asked = { hour: 0, day: 0 }; // when they were asked for
@@ -80,6 +81,28 @@ function drawRouters(report, routers) {
   show(byId("backend-table"), ...(backends.length ? [table(backends, backendColumns)] : []));
 }
 
+const siteColumns = [
+  ["Site", (s) => s.name === site.name ? make("b", {}, s.name) : make("a", { href: `?site=${s.name}` }, s.name)],
+  ["State", (s) => make("span", { class: s.ready ? "mark-good good" : "mark-bad bad" }, s.ready ? "serving" : "not serving")],
+  ["Visitors", (s) => String(s.backend.remotes)],
+  ["Address", (s) => make("code", {}, s.destination)],
+];
+
+// chooseSite lists the sites of a process that has several, and narrows the report to one: that in the
+// page's address, or else one that is not ready, or else the first.
+function chooseSite(report) {
+  const sites = report.role === "up" && report.status.sites || [];
+  const wanted = new URLSearchParams(location.search).get("site") ?? site?.name;
+  site = sites.find((s) => s.name === wanted) ?? sites.find((s) => !s.ready) ?? sites[0];
+  byId("sites").hidden = !site;
+  show(byId("site-table"), ...(site ? [table(sites, siteColumns)] : []));
+  if (!site) return report;
+  const prefix = site.main ? "" : site.name + "/";
+  const checks = report.checks.filter((c) => prefix ? c.name.startsWith(prefix) : !c.name.includes("/")).map((c) => ({ ...c, name: c.name.slice(prefix.length) }));
+  const since = checks.filter((c) => !c.ok && !c.advisory).map((c) => c.since).sort()[0] ?? null;
+  return { ...report, name: site.name, ready: site.ready, not_ready_since: since, checks, status: site };
+}
+
 function drawEvents(events) {
   const list = (some) => make("ol", {}, ...some.map((e) => make("li", {}, make("time", {}, clock(e.at)), make("span", { class: `mark-${e.kind}` }, e.text))));
   const older = events.slice(recent);
@@ -126,7 +149,8 @@ function verdict({ text, kind, since, why }) {
   show(byId("why"), why ?? "");
 }
 
-function draw(report) {
+function draw(whole) {
+  const report = chooseSite(whole);
   setClock(report.at);
   const routers = routersOf(report), state = verdictOf(report, routers), title = titleOf(report), address = addressOf(report);
   watch(report, routers);
@@ -149,7 +173,7 @@ function askToken() {
   token = "";
   byId("ask").hidden = false;
   byId("report").hidden = true;
-  for (const id of ["title", "age", "figures", "charts", "more-charts", "router-table", "backend-table", "events", "wrong", "check-list", "value-list"]) show(byId(id));
+  for (const id of ["title", "age", "figures", "charts", "more-charts", "site-table", "router-table", "backend-table", "events", "wrong", "check-list", "value-list"]) show(byId(id));
   show(byId("address"), "Onelease");
   verdict({ text: "Locked", kind: "warn" });
 }
@@ -167,7 +191,7 @@ async function ask(path) {
 async function lookBack() {
   for (const span of ["hour", "day"]) {
     if (Date.now() - asked[span] < again[span]) continue;
-    const answer = await ask("history.json?span=" + span);
+    const answer = await ask(`history.json?span=${span}${site && !site.main ? "&site=" + site.name : ""}`);
     if (!answer) return;
     [past[span], asked[span]] = [answer, Date.now()];
     if (span === chosen()) drawCharts(answer);

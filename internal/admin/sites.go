@@ -1,0 +1,80 @@
+package admin
+
+import (
+	"strings"
+	"time"
+)
+
+// siteLabel is the label that JoinSite adds to metrics.
+const siteLabel = "site"
+
+// JoinSite adds the checks and metrics of one of a node's Destinations. Its checks are named "NAME/check",
+// its metrics get the label "site", and it has its own onelease_ready and history. An empty name adds them
+// unchanged.
+func (s *Snapshot) JoinSite(name string, part *Snapshot) {
+	samples := part.samples
+	if name != "" {
+		var ready Snapshot
+		MeasureIf(&ready, "onelease_ready", part.Ready())
+		samples = append(ready.samples, samples...)
+	}
+	for _, m := range samples {
+		m.site = name
+		s.samples = append(s.samples, m)
+	}
+	for _, c := range part.Checks {
+		if name != "" {
+			c.Name = name + "/" + c.Name
+		}
+		s.Checks = append(s.Checks, c)
+	}
+}
+
+// OfSite returns r with only the checks that JoinSite added under that name, and their verdict.
+func (r Report) OfSite(name string) Report {
+	all := r.Checks
+	r.Checks, r.Ready, r.NotReadySince = nil, true, nil
+	for _, c := range all {
+		site, check, named := strings.Cut(c.Name, "/")
+		if !named {
+			site, check = "", c.Name
+		}
+		if site != name {
+			continue
+		}
+		c.Name = check
+		if r.Checks = append(r.Checks, c); c.OK || c.Advisory {
+			continue
+		}
+		if r.Ready = false; r.NotReadySince == nil || c.Since != nil && c.Since.Before(*r.NotReadySince) {
+			r.NotReadySince = c.Since
+		}
+	}
+	return r
+}
+
+// recordLocked adds samples to the history of their site, and drops the histories of sites that are gone.
+func (o *Watcher) recordLocked(now time.Time, samples []sample) {
+	bySite := map[string][]sample{}
+	for _, m := range samples {
+		bySite[m.site] = append(bySite[m.site], m)
+	}
+	o.history.add(now, bySite[""])
+	delete(bySite, "")
+	before := o.sites
+	o.sites = map[string]*history{}
+	for name, samples := range bySite {
+		if o.sites[name] = before[name]; before[name] == nil {
+			o.sites[name] = newHistory(now)
+		}
+		o.sites[name].add(now, samples)
+	}
+}
+
+// historyLocked returns the history of a site, or else the node's.
+func (o *Watcher) historyLocked(site string) *history {
+	if h := o.sites[site]; h != nil {
+		return h
+	}
+	return o.history
+}
