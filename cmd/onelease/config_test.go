@@ -15,6 +15,7 @@ const (
 	goodRouter   = "[[router]]\nname = \"a\"\naddress = \"127.0.0.1:7654\"\n"
 	goodFrontend = "[[frontend]]\nname = \"a\"\naddress = \"127.0.0.1:7670\"\n"
 	goodService  = "[[service]]\nbuiltin = \"echo\"\n"
+	goodSite     = "[[site]]\nname = \"s\"\n[[site.service]]\nbuiltin = \"echo\"\n"
 	goodBackend  = "dir = \"d\"\n" + goodFrontend + goodService
 )
 
@@ -100,6 +101,13 @@ var broken = []struct {
 	{"up", "dir = \"d\"\n" + goodRouter + goodRouter + goodService, 6, "router.name", "another name"},
 	{"up", "dir = \"d\"\n" + goodRouter + "roles = [\"refuge\", \"member\"]\n" + goodService, 5, "router.roles", "a router of its own"},
 	{"up", "dir = \"d\"\n" + goodRouter + goodService + "settings = { prot = 7 }\n", 7, "service.settings.prot", `did you mean "port"?`},
+	{"up", "dir = \"d\"\n" + goodRouter + goodSite + goodSite, 10, "site.name", "another name"},
+	{"up", "dir = \"d\"\n" + goodRouter + "[[site]]\nname = \"..\"\n", 6, "site.name", "a dot"},
+	{"up", "dir = \"d\"\n" + goodRouter + "[[site]]\nname = \"s\"\n", 5, "site", "[[site.service]]"},
+	{"up", "dir = \"d\"\nkeys = \"k\"\n" + goodRouter + goodSite, 2, "keys", "into a [[site]]"},
+	{"up", "dir = \"d\"\n" + goodRouter + goodSite + "settings = { prot = 7 }\n", 9, "site.service.settings.prot", `did you mean "port"?`},
+	{"up", "dir = \"d\"\n" + goodRouter + strings.Replace(goodSite, "[[site.", "outbound-length = 8\n[[site.", 1), 7, "site.outbound-length", "1 to 7"},
+	{"up", "dir = \"d\"\n" + goodRouter + strings.Replace(goodSite, "[[site.", "max-sessions = 8\n[[site.", 1), 7, "site.max-sessions", "Onelease routers"},
 	{"up", "dir = \"d\"\nkey = \"site.dat\"\n" + goodRouter + goodService, 2, "key", `did you mean "keys"?`},
 	{"balancer", "dir = \"d\"\npassphrase = \"hunter2\"\n", 2, "passphrase", `"passphrase-file"`},
 }
@@ -240,7 +248,7 @@ func TestDefaultsOfFiles(t *testing.T) {
 		is := of()
 		for _, k := range strict.Keys(is) {
 			if k.Default == "" {
-				if !fieldOf(reflect.ValueOf(is).Elem(), k.Name).IsZero() {
+				if !strict.Field(reflect.ValueOf(is).Elem(), k.Name).IsZero() {
 					t.Errorf("%T: %s has a default that no tag says", is, k.Name)
 				}
 				continue

@@ -251,6 +251,9 @@ func addRole(cfg *doctor.Config, config any) {
 	case *upd.Config:
 		cfg.Site = c.Dir
 		cfg.Keys = appendSet(cfg.Keys, c.Keys)
+		for _, s := range c.Sites {
+			cfg.Keys = appendSet(cfg.Keys, s.Keys)
+		}
 	case *routerd.Config:
 		cfg.RouterDir = c.Dir
 	}
@@ -328,6 +331,11 @@ func addSite(ctx context.Context, cfg *doctor.Config, control string) {
 	site, err := upd.Ask(ctx, control)
 	if hash, parsed := i2p.ParseBase32(site.Destination); err == nil && parsed == nil {
 		cfg.Destinations = append(cfg.Destinations, hash)
+	}
+	for _, other := range site.Sites[min(1, len(site.Sites)):] {
+		if hash, err := i2p.ParseBase32(other.Destination); err == nil {
+			cfg.Destinations = append(cfg.Destinations, hash)
+		}
 	}
 	if err == nil && site.Retired != nil {
 		err = doctor.ErrRetired

@@ -203,18 +203,28 @@ func awaitDrained(cmd *cobra.Command, name string, look func(context.Context) (d
 	}
 }
 
-// siteDrained returns the progress of a drain of onelease up.
+// siteDrained returns the progress of a drain of onelease up, for all of its sites together.
 func siteDrained(ctx context.Context, socket, name string) (drainProgress, error) {
-	s, err := upd.Ask(ctx, socket)
-	d := drainProgress{visitors: -1}
-	for _, f := range s.Frontends {
-		if f.Name == name {
-			d.draining, d.until, d.closed = f.Draining, f.DrainUntil, !f.RouterUp
-		}
+	status, err := upd.Ask(ctx, socket)
+	sites := status.Sites
+	if len(sites) == 0 {
+		sites = []upd.SiteStatus{{Parts: status.Parts}}
 	}
-	for _, f := range s.Backend.Frontends {
-		if f.Name == name {
-			d.visitors = f.Remotes
+	d, open := drainProgress{visitors: -1}, false
+	for _, s := range sites {
+		for _, f := range s.Frontends {
+			if f.Name != name {
+				continue
+			}
+			d.draining, d.closed, open = d.draining || f.Draining, !open && !f.RouterUp, open || f.RouterUp
+			if f.DrainUntil != nil && (d.until == nil || f.DrainUntil.After(*d.until)) {
+				d.until = f.DrainUntil
+			}
+		}
+		for _, f := range s.Backend.Frontends {
+			if f.Name == name {
+				d.visitors = max(d.visitors, 0) + f.Remotes
+			}
 		}
 	}
 	return d, err

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"log/slog"
 	"net"
 	"net/http"
 	"path/filepath"
@@ -29,6 +30,25 @@ func TestDrainedOver(t *testing.T) {
 		if over != (c.why != "") || why != c.why || c.says != "" && c.String() != c.says {
 			t.Errorf("%+v: %v, %q; says %q, want %q and %q", c.drainProgress, over, why, c.String(), c.why, c.says)
 		}
+	}
+}
+
+// A router can be stopped only when no site has a visitor on it.
+func TestDrainedOfSites(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "c")
+	control, err := daemon.OpenControl(socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var status upd.Status
+	for visitors, up := range []bool{false, true, true, false} {
+		var s upd.SiteStatus
+		s.Frontends, s.Backend.Frontends = []watch.FrontendStatus{{Name: "a", RouterUp: up, Draining: true}}, []daemon.FrontendStatus{{Name: "a", Remotes: visitors}}
+		status.Sites = append(status.Sites, s)
+	}
+	defer control.Serve(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { daemon.Answer(w, status, nil) }), slog.Default())()
+	if d, err := siteDrained(t.Context(), socket, "a"); err != nil || d != (drainProgress{draining: true, visitors: 6}) {
+		t.Errorf("%#v, %v", d, err)
 	}
 }
 

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -201,37 +200,14 @@ func (c *configFile) locate(cmd *cobra.Command, err error) error {
 	return inFile(c.path, c.doc.Locate(err))
 }
 
-// errRestart refuses a reload of a file with changes that only a start reads.
-var errRestart = errors.New("nothing was changed: restart the process to apply it")
-
 // changed returns an error that names the keys that are not as they were, and that only a
 // start reads. was and is are pointers to structs of the file.
 func (c *configFile) changed(was, is any) error {
-	keys := changedKeys(c.keys, reflect.ValueOf(was).Elem(), reflect.ValueOf(is).Elem())
+	keys := strict.Changed(c.keys, reflect.ValueOf(was).Elem(), reflect.ValueOf(is).Elem())
 	if len(keys) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%s: %s: %w", c.path, strings.Join(keys, ", "), errRestart)
-}
-
-// changedKeys lists the keys that differ and that a reload does not read. If there are more or
-// fewer tables of a kind, it lists the kind.
-func changedKeys(keys []strict.Key, was, is reflect.Value) (names []string) {
-	for _, key := range keys {
-		a, b := fieldOf(was, key.Name), fieldOf(is, key.Name)
-		switch {
-		case key.Reload || reflect.DeepEqual(a.Interface(), b.Interface()):
-		case key.Table == nil || a.Len() != b.Len():
-			names = append(names, key.Name)
-		default:
-			for i := range a.Len() {
-				for _, name := range changedKeys(key.Table, a.Index(i), b.Index(i)) {
-					names = append(names, key.Name+"."+name)
-				}
-			}
-		}
-	}
-	return names
+	return fmt.Errorf("%s: %s: %w", c.path, strings.Join(keys, ", "), upd.ErrRestart)
 }
 
 // A keyFlags has a flag for each key of a role's file that is no table: the same name, the
@@ -247,19 +223,9 @@ func (k *keyFlags) add(cmd *cobra.Command, with any) {
 	k.keys, k.with = strict.Keys(with), reflect.ValueOf(with).Elem()
 	for _, key := range k.keys {
 		if key.Flag != "-" && key.Table == nil {
-			addKeyFlag(cmd, &key, fieldOf(k.with, key.Name))
+			addKeyFlag(cmd, &key, strict.Field(k.with, key.Name))
 		}
 	}
-}
-
-// fieldOf is the field of a struct that has the key.
-func fieldOf(v reflect.Value, key string) reflect.Value {
-	for _, field := range reflect.VisibleFields(v.Type()) {
-		if name, _, _ := strings.Cut(field.Tag.Get("toml"), ","); name == key {
-			return v.FieldByIndex(field.Index)
-		}
-	}
-	panic("no key " + key)
 }
 
 func addKeyFlag(cmd *cobra.Command, key *strict.Key, field reflect.Value) {
@@ -303,8 +269,8 @@ func (k *keyFlags) applyTo(cmd *cobra.Command, config any) {
 	v := reflect.ValueOf(config).Elem()
 	for _, key := range k.keys {
 		if key.Flag != "-" && key.Table == nil && cmd.Flags().Changed(key.Flag) {
-			fieldOf(v, key.Name).Set(fieldOf(k.with, key.Name))
-			if key.Empty != "" && fieldOf(v, key.Name).IsZero() {
+			strict.Field(v, key.Name).Set(strict.Field(k.with, key.Name))
+			if key.Empty != "" && strict.Field(v, key.Name).IsZero() {
 				fmt.Fprintf(cmd.ErrOrStderr(), "onelease: warning: --%s is empty, so %s\n", key.Flag, key.Empty)
 			}
 		}

@@ -29,6 +29,7 @@ var errNotReady = errors.New("it is not ready")
 type statusFlags struct {
 	client admin.Client
 	access accessFlags // its dir is any node's, not only one of a cluster
+	site   string
 	check  bool
 	watch  watchFlags
 	json   jsonFlag
@@ -70,6 +71,7 @@ with --check there is a problem; 2 wrong use.`,
 	flags.StringVar(&f.client.Addr, "admin", "", "`host:port` or unix:PATH, as the node has it, in place of --dir")
 	flags.StringVar(&f.client.TokenFile, "token-file", "", "`file` with the token that the node wants, which only its owner may read")
 	flags.StringVar(&f.client.CAFile, "ca", "", "PEM `file` with the CA of the node's certificate, or that itself; it is then asked over TLS on the loopback too")
+	flags.StringVar(&f.site, "site", "", "`name` of one site of onelease up: show and check only that")
 	flags.BoolVar(&f.check, "check", false, "fail if there is any problem")
 	f.watch.add(cmd)
 	f.json.add(cmd)
@@ -90,6 +92,9 @@ func (f *statusFlags) run(cmd *cobra.Command, args []string) error {
 			return err
 		}
 		if err == nil && node.Role != string(pki.Backend) {
+			if f.site != "" {
+				return wrongUse(cmd, errSiteFlag)
+			}
 			leader := clusterStatus{access: f.access, watch: f.watch, json: f.json, check: f.check}
 			return leader.run(cmd, args)
 		}
@@ -124,6 +129,11 @@ func (f *statusFlags) show(cmd *cobra.Command) error {
 	if err != nil {
 		return misuse(cmd, err, admin.ErrConfig)
 	}
+	if f.site != "" {
+		if report, err = reportOfSite(report, f.site); err != nil {
+			return wrongUse(cmd, err)
+		}
+	}
 	if err := f.json.show(cmd, nodeView(report)); err != nil {
 		return err
 	}
@@ -137,6 +147,39 @@ func (f *statusFlags) show(cmd *cobra.Command) error {
 	return nil
 }
 
+var errSiteFlag = errors.New("--site is for onelease up")
+
+// sitesOf returns the sites in the report of an "onelease up" with [[site]] tables, and otherwise nil.
+func sitesOf(report admin.Report) []upd.SiteStatus {
+	var status upd.Status
+	if raw, _ := report.Status.(json.RawMessage); report.Role != admin.RoleUp || json.Unmarshal(raw, &status) != nil {
+		return nil
+	}
+	return status.Sites
+}
+
+// reportOfSite narrows the report of "onelease up" to one site.
+func reportOfSite(report admin.Report, name string) (_ admin.Report, err error) {
+	sites, names := sitesOf(report), []string{}
+	switch {
+	case report.Role != admin.RoleUp:
+		return report, errSiteFlag
+	case len(sites) == 0 && name == upd.MainSite:
+		return report, nil
+	case len(sites) == 0:
+		names = append(names, upd.MainSite)
+	}
+	for _, s := range sites {
+		if names = append(names, s.Name); s.Name == name {
+			report = report.OfSite(either(s.Main, "", name))
+			raw, err := json.Marshal(s.Parts)
+			report.Name, report.Status = name, json.RawMessage(raw)
+			return report, err
+		}
+	}
+	return report, fmt.Errorf("--site %q: the sites are %s", name, strings.Join(names, ", "))
+}
+
 // A nodeView is the status of a node.
 type nodeView admin.Report
 
@@ -146,8 +189,11 @@ func (v nodeView) text(w io.Writer) {
 		how += " " + admin.Since(*v.NotReadySince, v.At)
 	}
 	fmt.Fprintf(w, "%s is %s\n", strings.TrimSpace(v.Role+" "+v.Name), how)
+	several := len(sitesOf(admin.Report(v))) > 0
 	for _, c := range v.Checks {
-		fmt.Fprintln(w, c.Line(v.At))
+		if !several || !c.OK {
+			fmt.Fprintln(w, c.Line(v.At))
+		}
 	}
 	fmt.Fprintln(w)
 	if err := v.writeDetails(w); err != nil {
@@ -230,6 +276,15 @@ func samText(s samd.Status, w io.Writer) {
 }
 
 func upText(s upd.Status, w io.Writer) {
+	if len(s.Sites) > 0 {
+		rows := [][]string{{"SITE", "STATE", "STREAMS", "VISITORS", "ADDRESS"}}
+		for _, site := range s.Sites {
+			rows = append(rows, []string{site.Name, either(site.Ready, "ready", "NOT READY"), strconv.Itoa(site.Backend.Streams), strconv.Itoa(site.Backend.Remotes), site.Destination})
+		}
+		table(w, rows)
+		fmt.Fprintln(w, "\nAdd --site NAME for the checks, routers and services of one site.")
+		return
+	}
 	statusView(s.Balancer).writeSummary(w)
 	fmt.Fprintln(w)
 	backendView(s.Backend).text(w)

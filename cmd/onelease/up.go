@@ -15,66 +15,60 @@ import (
 	"github.com/onelease/onelease/internal/app/upd"
 )
 
-var upLong = `Up puts a site on several routers of this machine, until SIGINT or SIGTERM: the balancer,
-a frontend for each router and the backend with the services run in this one process. It
-needs no cluster, no certificates and no passphrase. When one router dies the others go
-on; when this process or this machine does, the site is away. Where that must not be, make a
-cluster: "onelease cluster --help".
+var upLong = `Up serves one or more sites on routers of this machine, in one process, until SIGINT or
+SIGTERM. It needs no cluster, certificates or passphrase. The sites survive the loss of a
+router, but not of this process or machine; for that, see "onelease cluster --help".
 
-Each --router is one of yours, by its I2CP port. Its roles follow after commas: a member
-serves, a publisher puts the LeaseSet into the netDB, a refuge takes in the remotes that no
-other can serve after a loss. Without a role it is a member; the only router is both.
-Give a site two members and one publisher at least.
+Routers. --router NAME=HOST:PORT is an i2pd or Java I2P, by its I2CP port. Roles follow after
+commas: a member serves visitors (the default), a publisher publishes the LeaseSet, and a
+refuge takes over visitors that no member can serve after a loss. A single router is member
+and publisher. For failover use at least two members and a publisher.
 
-"--router own" needs no other software: it runs an I2P router of Onelease in this process.
-"--router a=FILE" uses one that runs by itself, here or elsewhere, by its access file: see
-"onelease router --help". With several of them, each on a machine of its own, a visitor waits
-for a second at most when one is lost. They are young, and not reviewed by anybody outside.
+"--router own" runs an Onelease router in this process, and needs no other software.
+"--router NAME=FILE" uses the access file of "onelease router", which may run on another
+machine. Onelease routers are new and have had no outside review.
 
---replaces moves a site to other routers, also from stock ones to those of Onelease and back,
-and no visitor notices: it names the --dir of the process that serves the site now, which
-goes on for the visitors that it has, and ends when they are gone.
+Keys. --keys is the Destination's private key file, mode 0600, in any format that "onelease
+key import" reads. Without it the first start generates keys in --dir: keep a copy.
 
---keys is the Destination's private key file, in any format that "onelease key import" reads,
-mode 0600. Without one keys are made in --dir at the first start: keep a copy of them. --dir
-is for one process at a time; it keeps which LeaseSet was the newest.
+Services. --proxy forwards to your server, --site serves a directory, and --echo returns all
+data. --run, --plugin, --builtin (` + strings.Join(daemon.Builtins(), ", ") + `), --settings and --set are as in "onelease
+backend". Each service needs a port of its own.
 
-The services: --proxy passes on to a web server of yours, or to any TCP with tcp://HOST:PORT;
---site is a directory of files; --echo sends all data back. --run, --plugin and --builtin
-(` + strings.Join(daemon.Builtins(), ", ") + `), with --settings and --set, are as "onelease backend" has them. Several
-may be given, which open ports of their own each.
-
-The log says how the start gets on, and when the site is served. Then, with the same --dir,
-"onelease status", "onelease drain", "onelease undrain" and "onelease plugin reload" ask this
-process. --admin has it watched besides.
-
---config has all of that in a file, and flags come on top:
+Configuration. --config reads a file, which flags override. Each [[site]] is another
+Destination on the same routers, with its state in DIR/sites/NAME:
 
   dir = "/var/lib/onelease/site-1"
-  keys = "/var/lib/onelease/site.dat"
   [[router]]
   name = "a"
   address = "127.0.0.1:7654"
-  roles = ["member"]
-  [[service]]
+  [[site]]
+  name = "blog"
+  keys = "blog.dat"
+  [[site.service]]
   builtin = "proxy"
   settings = { target = "http://127.0.0.1:8080" }
 
-"onelease config example up" prints one with all keys. On SIGHUP it is read again, and
-plugins that have changed, they or their settings, are replaced without a gap; all else
-needs a new start, and the log says so.
+"onelease config example up" prints all keys, and "onelease config import" converts the server
+tunnels of i2pd or Java I2P. SIGHUP adds and removes sites, routers and services, and applies
+changed service settings and plugins. Other changes need a restart: the log names them, and
+nothing changes.
 
-On the first SIGINT or SIGTERM the site takes no new streams, and open ones may go on for
---drain-limit. On the second it ends at once.
+"onelease status", "drain", "undrain" and "plugin reload" reach this process by the same --dir.
+--replaces takes the sites over from the process with that --dir, to move them to other
+routers of either kind. The old process serves its remaining visitors, and then exits.
 
-Exit codes: 0 it was told to end, and all streams had ended; 1 it failed, or
-streams were cut; 2 wrong use.`
+After the first SIGINT or SIGTERM no new streams are accepted, and open ones may continue for
+--drain-limit. A second signal exits immediately.
+
+Exit codes: 0 stopped, and all streams had finished; 1 failed, or streams were cut; 2 invalid
+usage.`
 
 func upCommand() *cobra.Command {
 	f := upFlags{with: upd.Default()}
 	cmd := &cobra.Command{
 		Use:   "up --dir DIR --router NAME=HOST:PORT,ROLE --proxy URL",
-		Short: "Put a site on several routers of this machine, in one process",
+		Short: "Serve sites on routers of this machine, in one process",
 		Long:  upLong,
 		Example: `  onelease up --keys site.dat --dir site-1 --router a=127.0.0.1:7654,member --router b=127.0.0.1:7664,member --router c=127.0.0.1:7674,publisher --proxy http://127.0.0.1:8080
   onelease up --dir site-1 --router a=127.0.0.1:7654 --site ./public
@@ -94,6 +88,7 @@ type upFlags struct {
 	file        configFile
 	with        upd.Config
 	routers     []string
+	network     string
 	proxy, site string
 	echo        bool
 	services    serviceFlags
@@ -105,6 +100,7 @@ func (f *upFlags) add(cmd *cobra.Command) {
 	f.file.add(cmd, &f.with)
 	flags := cmd.Flags()
 	flags.StringArrayVar(&f.routers, "router", nil, "`name=host:port,role`: a router's I2CP, and member, publisher or refuge, also normal, inverted or auto; own runs a router of Onelease here, and name=file uses one by its access file; repeatable")
+	flags.StringVar(&f.network, "network", "", "`file` that describes a private network for --router own, as onelease simnet writes it")
 	flags.StringVar(&f.proxy, "proxy", "", "`URL` to pass on to: http://HOST:PORT, or tcp://HOST:PORT")
 	flags.StringVar(&f.site, "site", "", "`directory` of files to serve")
 	flags.BoolVar(&f.echo, "echo", false, "send all data back")
@@ -118,18 +114,18 @@ func (f *upFlags) run(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
-	site, err := upd.Start(cfg)
+	process, err := upd.Start(cfg)
 	if err != nil {
 		return startError(cmd, err)
 	}
-	if err := f.json.show(cmd, upViewOf(site, &cfg)); err != nil {
-		return errors.Join(err, site.Close())
+	if err := f.json.show(cmd, upViewOf(process, &cfg)); err != nil {
+		return errors.Join(err, process.Close())
 	}
 	cut, stop := onSecondSignal()
 	defer stop()
-	reload := reloading(cmd, &f.file, &cfg, f.config, func(next upd.Config) error { return site.Reload(context.WithoutCancel(cmd.Context()), next) })
-	defer serveManagerDraining(cmd.Context(), site.Watch, "changed plugins", reload, cfg.Logger, cfg.DrainLimit)()
-	return misuse(cmd, site.Run(cmd.Context(), cut), byPeople...)
+	reload := reloading(cmd, &f.file, &cfg, f.config, func(next upd.Config) error { return process.Reload(context.WithoutCancel(cmd.Context()), next) })
+	defer serveManagerDraining(cmd.Context(), process.Watch, "settings and changed plugins", reload, cfg.Logger, cfg.DrainLimit)()
+	return misuse(cmd, process.Run(cmd.Context(), cut), byPeople...)
 }
 
 // config is the file with the flags on top, checked.
@@ -152,7 +148,7 @@ func (f *upFlags) config(cmd *cobra.Command) (cfg upd.Config, err error) {
 		}
 		cfg.Routers = append(cfg.Routers, upd.Router(r))
 	}
-	if err := f.addServices(&cfg); err != nil {
+	if err := cmp.Or(f.setNetwork(cmd, &cfg), f.addServices(&cfg)); err != nil {
 		return cfg, wrongUse(cmd, err)
 	}
 	if err := cfg.Check(); err != nil {
@@ -163,6 +159,23 @@ func (f *upFlags) config(cmd *cobra.Command) (cfg upd.Config, err error) {
 	}
 	cfg.Logger, err = f.log.logger(cmd)
 	return cfg, err
+}
+
+// setNetwork applies --network to the embedded routers.
+func (f *upFlags) setNetwork(cmd *cobra.Command, cfg *upd.Config) error {
+	if !cmd.Flags().Changed("network") {
+		return nil
+	}
+	if f.network == "" {
+		return errors.New("--network is empty: name the file, or leave the flag out to join the public I2P network")
+	}
+	err := errors.New("--network needs --router own: other routers are configured where they run")
+	for i, r := range cfg.OwnRouters {
+		if r.Access == "" {
+			cfg.OwnRouters[i].Network, err = f.network, nil
+		}
+	}
+	return err
 }
 
 // addServices adds the services that flags name.
@@ -183,15 +196,22 @@ func (f *upFlags) namesServices() bool {
 	return f.proxy != "" || f.site != "" || f.echo || f.services.any()
 }
 
-// An upView describes the site.
+// An upView describes what was started. With several sites its first fields describe the first.
 type upView struct {
+	upSiteView
+	Control string         `json:"control"`
+	Routers []upRouterView `json:"routers"`
+	// Sites is set if there is a [[site]].
+	Sites []upSiteView `json:"sites,omitempty"`
+}
+
+type upSiteView struct {
+	Name        string `json:"name,omitempty"`
 	Destination string `json:"destination"` // b32
 	URL         string `json:"url"`
-	// MadeKeys is where keys were made, empty if there were some.
-	MadeKeys string         `json:"made_keys,omitempty"`
-	Control  string         `json:"control"`
-	Routers  []upRouterView `json:"routers"`
-	Services []string       `json:"services"`
+	// MadeKeys is the file of newly generated keys.
+	MadeKeys string   `json:"made_keys,omitempty"`
+	Services []string `json:"services"`
 }
 
 type upRouterView struct {
@@ -200,29 +220,49 @@ type upRouterView struct {
 	Roles   []string `json:"roles"`
 }
 
-func upViewOf(site *upd.Site, cfg *upd.Config) upView {
-	v := upView{Destination: site.Address(), URL: site.URL(), MadeKeys: site.MadeKeys(), Control: site.Control(), Routers: []upRouterView{}, Services: []string{}}
+func upViewOf(process *upd.Process, cfg *upd.Config) upView {
+	v := upView{Control: process.Control(), Routers: []upRouterView{}}
+	for i, site := range process.Sites() {
+		s := upSiteView{Destination: site.Address(), URL: site.URL(), MadeKeys: site.MadeKeys()}
+		for _, service := range site.Services() {
+			s.Services = append(s.Services, service.Name)
+		}
+		if i == 0 {
+			v.upSiteView = s
+		}
+		if s.Name = site.Name(); process.HasSiteTables() {
+			v.Sites = append(v.Sites, s)
+		}
+	}
 	for _, r := range cfg.Routers {
 		v.Routers = append(v.Routers, upRouterView{r.Name, r.Address, r.Roles})
 	}
 	for _, r := range cfg.OwnRouters {
 		v.Routers = append(v.Routers, upRouterView{r.Name, cmp.Or(r.Access, "within this process"), []string{"own"}})
 	}
-	for _, s := range cfg.Services {
-		v.Services = append(v.Services, s.Called())
-	}
 	return v
 }
 
 func (v upView) text(w io.Writer) {
+	if len(v.Sites) == 0 {
+		v.upSiteView.text(w)
+	}
+	for _, s := range v.Sites {
+		fmt.Fprintf(w, "Site         %s\n", s.Name)
+		s.text(w)
+		fmt.Fprintln(w)
+	}
+	for i, r := range v.Routers {
+		fmt.Fprintf(w, "%-13s%s, %s: %s\n", either(i == 0, "Routers", ""), r.Name, r.Address, strings.Join(r.Roles, ", "))
+	}
+}
+
+func (v upSiteView) text(w io.Writer) {
 	fmt.Fprintf(w, "Destination  %s\n", v.URL)
 	if v.MadeKeys != "" {
 		fmt.Fprintf(w, "Keys         made now, in %s: keep a copy\n", v.MadeKeys)
 	}
 	fmt.Fprintf(w, "Services     %s\n", strings.Join(v.Services, ", "))
-	for i, r := range v.Routers {
-		fmt.Fprintf(w, "%-13s%s, %s: %s\n", either(i == 0, "Routers", ""), r.Name, r.Address, strings.Join(r.Roles, ", "))
-	}
 }
 
 var _ view = upView{}

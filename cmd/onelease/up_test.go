@@ -66,7 +66,9 @@ func (w *upWorld) up(args ...string) (*process, upView) {
 			p.kill()
 		}
 	})
-	p.names(w.visitor)
+	if w.visitor != nil {
+		p.names(w.visitor)
+	}
 	var v upView
 	if err := json.NewDecoder(out).Decode(&v); err != nil {
 		w.t.Fatalf("%v: %s", err, p.log())
@@ -256,13 +258,21 @@ func TestUpProxy(t *testing.T) {
 	}
 	reload(text(two, "tunels = 2\n"), `unknown key \"tunels\": did you mean \"tunnels\"?`)
 	reload(text(two, "tunnels = 2\n"), "tunnels: nothing was changed")
-	reload(strings.Replace(text(two, ""), "http://127", "http://128", 1), "it is built in")
+	reload(strings.Replace(text(two, ""), "{ target", "{ port = 81, target", 1), "port is in use")
+	w.wantPage(v.Destination, "behind")
 	w.wantPage(v.Destination+":81", "one")
 	reload(text(two, ""), "changed plugins read again")
 	w.wantPage(v.Destination+":81", "two")
 	if got := do(t, "plugin", "reload", "files", "--dir", w.dir); !strings.Contains(got, "files") {
 		t.Errorf("plugin reload: %s", got)
 	}
+	reload(text(two, "")+"[[service]]\nname = \"bad\"\npath = \""+program+"\"\nsettings = { port = 82, rot = 1 }\n", "service bad: ")
+	reload(text(one, "")+"[[service]]\nname = \"more\"\npath = \""+program+"\"\nsettings = { port = 82, root = \""+two+"\" }\n", "service=more")
+	until(t, "the added plugin has its port", func() bool {
+		got, _ := w.get(v.Destination+":82", "/")
+		return got == "two"
+	})
+	w.wantPage(v.Destination+":81", "one")
 	p.end()
 }
 

@@ -66,6 +66,36 @@ func keys(t reflect.Type) (all []Key) {
 	return all
 }
 
+// Field returns the field of a struct that has the key.
+func Field(v reflect.Value, key string) reflect.Value {
+	for _, field := range reflect.VisibleFields(v.Type()) {
+		if nameOf(field) == key {
+			return v.FieldByIndex(field.Index)
+		}
+	}
+	panic("no key " + key)
+}
+
+// Changed lists the keys that differ between two structs and that a reload does not apply. If the number of
+// tables of a kind differs, it lists the kind.
+func Changed(keys []Key, was, is reflect.Value) (names []string) {
+	for _, key := range keys {
+		a, b := Field(was, key.Name), Field(is, key.Name)
+		switch {
+		case key.Reload || reflect.DeepEqual(a.Interface(), b.Interface()):
+		case key.Table == nil || a.Len() != b.Len():
+			names = append(names, key.Name)
+		default:
+			for i := range a.Len() {
+				for _, name := range Changed(key.Table, a.Index(i), b.Index(i)) {
+					names = append(names, key.Name+"."+name)
+				}
+			}
+		}
+	}
+	return names
+}
+
 // written is the text of a tag as a value in TOML.
 func written(t reflect.Type, text string) string {
 	_, isText := reflect.New(t).Interface().(encoding.TextUnmarshaler)
@@ -118,27 +148,27 @@ const width = 96
 
 // Example is a document of all keys, each with its comment. Optional keys are commented out, with
 // their default or an example.
-func Example(all []Key) string {
+func Example(all []Key) string { return example(all, "", "\n") }
+
+// example has the keys of the table with that prefix, and gap before each.
+func example(all []Key, prefix, gap string) string {
 	var b strings.Builder
 	for _, k := range all {
 		if k.Table == nil {
-			b.WriteString("\n" + exampleLine(&k))
+			b.WriteString(gap + exampleLine(&k))
 		}
 	}
 	for _, k := range all {
 		if k.Table != nil {
-			b.WriteString("\n" + exampleTable(&k))
+			b.WriteString(gap + exampleTable(&k, prefix+k.Name))
 		}
 	}
 	return b.String()
 }
 
 // exampleTable has a # before each line if the table may be left out.
-func exampleTable(k *Key) string {
-	text := comment(k.Comment) + "[[" + k.Name + "]]\n"
-	for i := range k.Table {
-		text += exampleLine(&k.Table[i])
-	}
+func exampleTable(k *Key, name string) string {
+	text := comment(k.Comment) + "[[" + name + "]]\n" + example(k.Table, name+".", "")
 	if k.Shown {
 		return text
 	}

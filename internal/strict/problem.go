@@ -81,6 +81,17 @@ func At(err error, path ...any) error {
 	return at
 }
 
+// Under is At for an error that may already have a key, which is then in the table at path.
+func Under(err error, path ...any) error {
+	var inner *keyError
+	if errors.As(err, &inner) {
+		for _, step := range inner.path {
+			path = append(path, step)
+		}
+	}
+	return At(err, path...)
+}
+
 // TopKey is the first name of the path that At has given err, "" if there is none.
 func TopKey(err error) string {
 	var at *keyError

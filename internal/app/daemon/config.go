@@ -56,7 +56,7 @@ type Config struct {
 	// OwnRouters are routers of Onelease, in place of Frontends.
 	OwnRouters []routers.Own `toml:"own-router" flag:"-" comment:"a router of Onelease itself, a process of onelease router, in place of frontends; there may be several of these tables, the same for all backends"`
 	// Services run side by side, and open ports of their own each.
-	Services []Service `toml:"service" flag:"-" shown:"yes" comment:"a service to run, as --run, --plugin and --builtin have it: one of plugin, path and builtin is set; there may be several of these tables"`
+	Services []Service `toml:"service" flag:"-" shown:"yes" reload:"yes" comment:"a service to run, as --run, --plugin and --builtin have it: one of plugin, path and builtin is set; there may be several of these tables"`
 
 	// Logger is slog.Default() if nil.
 	Logger *slog.Logger `toml:"-"`
@@ -96,14 +96,14 @@ func (c Config) Check() error {
 }
 
 // CheckSettings returns an error, which is ErrConfig, of the first built-in service that cannot
-// use its settings.
+// use its settings, or wants the port of another.
 func CheckSettings(all []Service) error {
 	for i, s := range all {
 		if err := s.checkSettings(); err != nil {
 			return settingsError(err, i, &s)
 		}
 	}
-	return nil
+	return checkServicePorts(all)
 }
 
 // CompleteServices fills in the names of services, and returns an error of the first that is not

@@ -118,7 +118,7 @@ func (set *Set) ServeReload(w http.ResponseWriter, r *http.Request) {
 }
 
 func (set *Set) reload(ctx context.Context, name string) (ServiceStatus, error) {
-	for _, u := range set.units {
+	for _, u := range set.current() {
 		if u.Name == name {
 			err := u.reload(ctx)
 			return u.status(), err

@@ -20,7 +20,7 @@ func (set *Set) reportHealth(ctx context.Context, node backend.Node) {
 }
 
 func (set *Set) health() error {
-	for _, u := range set.units {
+	for _, u := range set.current() {
 		if err := u.health(); err != nil && !u.finished.Load() {
 			return fmt.Errorf("service %s: %w", u.Name, err)
 		}

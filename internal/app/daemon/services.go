@@ -1,12 +1,14 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,45 +21,73 @@ import (
 	"github.com/onelease/onelease/internal/userfile"
 )
 
-// A Set has the services of a process, plugins and built-in ones, which run side by side. It is
-// a backend.Service.
+// A Set runs the services of a Destination, plugins and built-in ones, concurrently. It is a
+// backend.Service. servicesreload.go changes them while they run.
 type Set struct {
-	log   *slog.Logger
-	units []*unit
-	temp  string // of sockets of plugins, empty if there are none
+	log    *slog.Logger
+	config Config // Plugins and DrainLimit
+	ports  portTable
 
-	mu   sync.Mutex
-	late error // of services that could not end as they should
+	// changing is held while services are started, replaced or removed. It is taken before mu.
+	changing sync.Mutex
+	group    *group // nil before Serve
+	ended    bool   // Serve has returned, or is about to
+
+	mu    sync.Mutex
+	units []*unit // replaced, never modified
+	temp  string  // directory for the sockets of plugins; empty if there are none
+	late  error   // errors of services that did not stop cleanly
 }
 
-// NewSet makes c's Services ready to run, with its Plugins, DrainLimit and Logger; it
-// starts nothing. Close it. Errors are ErrConfig, and those of packages plugin and catalog.
+// A group is one call of Serve.
+type group struct {
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+	node    backend.Node
+	running atomic.Int32  // includes services that were replaced and still drain
+	exited  chan struct{} // has an element after a service has returned
+	err     error         // the first failure; guarded by Set.mu
+}
+
+// NewSet prepares c's Services with its Plugins, DrainLimit and Logger, and starts nothing. The caller
+// must Close it. Errors are ErrConfig, and those of packages plugin and catalog.
 func NewSet(c Config) (*Set, error) {
-	set := &Set{log: c.Logger}
+	set := &Set{log: c.Logger, config: c}
 	for _, s := range c.Services {
-		if err := set.add(c, s); err != nil {
+		u, err := set.newUnit(s)
+		if err != nil {
 			set.Close()
 			return nil, err
 		}
+		set.units = append(set.units, u)
 	}
 	return set, nil
 }
 
-func (set *Set) add(c Config, s Service) (err error) {
+func (set *Set) newUnit(s Service) (u *unit, err error) {
+	set.mu.Lock()
 	if s.Builtin == "" && set.temp == "" {
-		if set.temp, err = makeTemp(); err != nil {
-			return err
-		}
+		set.temp, err = makeTemp()
 	}
-	u, err := newUnit(c, s, set.temp)
-	set.units = append(set.units, u)
-	return err
+	temp := set.temp
+	set.mu.Unlock()
+	if err != nil {
+		return nil, err
+	}
+	return newUnit(set.config, s, temp)
+}
+
+// current returns the configured services.
+func (set *Set) current() []*unit {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	return set.units
 }
 
 // maxTemp is the longest path of a directory for sockets, in bytes: their own names are long.
 const maxTemp = 45
 
-// makeTemp makes a directory that only we may enter.
+// makeTemp creates a private directory.
 func makeTemp() (string, error) {
 	dir, err := os.MkdirTemp("", "onelease-backend-")
 	if err != nil || len(dir) <= maxTemp {
@@ -67,44 +97,92 @@ func makeTemp() (string, error) {
 	return os.MkdirTemp("/tmp", "onelease-backend-")
 }
 
-// Close removes the files of the Set. Its services have ended, or the process is about to.
-func (set *Set) Close() { os.RemoveAll(set.temp) }
-
-// Serve implements backend.Service: it runs all services.
-func (set *Set) Serve(ctx context.Context, node backend.Node) error {
-	var all []backend.Service
-	for _, u := range set.units {
-		all = append(all, backend.ServiceFunc(func(ctx context.Context, node backend.Node) error { return set.serve(ctx, node, u) }))
-	}
-	watching, stop := context.WithCancel(ctx)
-	defer stop()
-	go set.reportHealth(watching, node)
-	return backend.Services(all...).Serve(ctx, node)
+// Close removes the files of the Set. Its services have returned, or the process is about to exit.
+func (set *Set) Close() {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	os.RemoveAll(set.temp)
 }
 
-func (set *Set) serve(ctx context.Context, node backend.Node, u *unit) error {
-	set.log.Info("service begins", "service", u.Name)
+// Serve implements backend.Service. It returns when all services have. The failure of one stops the
+// others, since a Destination with half of its services would look healthy.
+func (set *Set) Serve(ctx context.Context, node backend.Node) error {
+	g := &group{node: node, exited: make(chan struct{}, 1)}
+	g.ctx, g.cancel = context.WithCancelCause(ctx)
+	defer g.cancel(nil)
+	set.changing.Lock()
+	set.group = g
+	for _, u := range set.current() {
+		set.start(u)
+	}
+	set.changing.Unlock()
+	go set.reportHealth(g.ctx, node)
+	for !set.finish() {
+		<-g.exited
+	}
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	return g.err
+}
+
+// finish reports whether no service runs, and then prevents new ones.
+func (set *Set) finish() bool {
+	set.changing.Lock()
+	defer set.changing.Unlock()
+	set.ended = set.group.running.Load() == 0
+	return set.ended
+}
+
+// start runs a service. The caller holds set.changing.
+func (set *Set) start(u *unit) {
+	g := set.group
+	ctx, stop := context.WithCancelCause(g.ctx)
+	u.stop, u.done = stop, make(chan struct{})
+	node := g.node
 	if u.plugin == nil {
-		node = healthNode{node, u}
+		node = builtinNode{healthNode{node, u}, &set.ports}
 	}
-	err := u.serve.Serve(ctx, node)
-	set.log.Info("service has ended", "service", u.Name)
-	if err == nil {
+	g.running.Add(1)
+	go func() {
+		defer stop(nil)
+		set.log.Info("service begins", "service", u.Name)
+		u.err = u.serve.Serve(ctx, node)
+		set.ports.release(u)
+		set.log.Info("service has ended", "service", u.Name)
+		set.noteExit(g, u)
+		close(u.done)
+		g.running.Add(-1)
+		select {
+		case g.exited <- struct{}{}:
+		default:
+		}
+	}()
+}
+
+func (set *Set) noteExit(g *group, u *unit) {
+	if u.err == nil {
 		u.finished.Store(true)
-		return nil
+		return
 	}
-	err = fmt.Errorf("%s: %w", u.Name, err)
-	var told *backend.Ending
-	if errors.As(context.Cause(ctx), &told) {
-		set.mu.Lock()
-		defer set.mu.Unlock()
+	err := fmt.Errorf("%s: %w", u.Name, u.err)
+	if errors.Is(err, backend.ErrPortInUse) {
+		err = fmt.Errorf("%w: give each service a port of its own", err)
+	}
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	if !slices.Contains(set.units, u) { // it was replaced, or its reload is not committed
+		set.log.Warn("service did not stop cleanly", "error", err)
+		return
+	}
+	if errors.As(context.Cause(g.ctx), new(*backend.Ending)) {
 		set.late = errors.Join(set.late, err)
 	}
-	return err
+	g.err = cmp.Or(g.err, err)
+	g.cancel(err)
 }
 
-// Late returns the errors of services that could not end as they should when a backend.Ending
-// told them to, as an ErrCut; nil if all did.
+// Late returns an ErrCut with the errors of services that did not stop cleanly after a backend.Ending,
+// or nil.
 func (set *Set) Late() error {
 	set.mu.Lock()
 	defer set.mu.Unlock()
@@ -114,9 +192,9 @@ func (set *Set) Late() error {
 	return fmt.Errorf("%w: %w", ErrCut, set.late)
 }
 
-// Status has the status of each service.
+// Status returns the status of each service.
 func (set *Set) Status() (all []ServiceStatus) {
-	for _, u := range set.units {
+	for _, u := range set.current() {
 		all = append(all, u.status())
 	}
 	return all
@@ -127,7 +205,7 @@ func (set *Set) Watch(s *admin.Snapshot, services []ServiceStatus) {
 	for _, service := range services {
 		checkService(s, service)
 	}
-	for _, u := range set.units {
+	for _, u := range set.current() {
 		if u.plugin != nil {
 			MeasureService(s, u.Name, u.plugin.Stats())
 		}
@@ -136,21 +214,28 @@ func (set *Set) Watch(s *admin.Snapshot, services []ServiceStatus) {
 
 var _ backend.Service = (*Set)(nil)
 
-// errBuiltin says why a service cannot be reloaded.
-var errBuiltin = errors.New("it is built in: restart the process to change it")
+// errBuiltin is why "onelease plugin reload" refuses a service.
+var errBuiltin = errors.New("it is built in: SIGHUP applies changed settings without a restart")
 
-// A unit is one service of the daemon.
+// A unit is one service of a Set.
 type unit struct {
 	Service                   // mu guards its Settings and SettingsFile
 	catalog  *catalog.Catalog // nil if it is not from one
 	serve    backend.Service
 	plugin   *plugin.Supervisor // nil if it is built in
-	finished atomic.Bool        // it has done its work
+	finished atomic.Bool        // it returned without an error
+	replaces bool               // a reload added it
+	released bool               // it gets no ports any more; guarded by portTable.mu
+
+	// Set.start sets these. err is the result once done is closed.
+	stop context.CancelCauseFunc
+	done chan struct{}
+	err  error
 
 	mu sync.Mutex
 	// ran is the fingerprint of the running program and settings.
 	ran string
-	// trouble is the problem that a built-in service reports, nil if it is well.
+	// trouble is the problem that a built-in service reports, or nil.
 	trouble error
 }
 
@@ -176,7 +261,7 @@ func newUnit(c Config, s Service, temp string) (*unit, error) {
 		return nil, missing(err)
 	}
 	u.serve = u.plugin
-	u.ran, err = u.print(&s)
+	u.ran, err = u.fingerprint(&s)
 	return u, err
 }
 
@@ -200,6 +285,7 @@ func (u *unit) buildIn() error {
 	if err != nil {
 		return err
 	}
+	u.ran = settings
 	if u.serve, err = newBuiltin(u.Builtin, settings); err != nil {
 		return fmt.Errorf("service %s: %w", u.Name, err)
 	}
@@ -234,9 +320,12 @@ func (s *Service) readFile() (string, error) {
 	return string(text), err
 }
 
-// print returns a fingerprint of the program and settings that a reload would start. If it differs
+// fingerprint identifies the program and settings that a reload would start. If it differs
 // from ran, the service has changed.
-func (u *unit) print(s *Service) (string, error) {
+func (u *unit) fingerprint(s *Service) (string, error) {
+	if u.plugin == nil {
+		return s.edit("")
+	}
 	if u.catalog == nil {
 		sum, err := catalog.Sum(u.Path)
 		if err != nil {
@@ -263,7 +352,7 @@ func (u *unit) reload(ctx context.Context) error {
 		return fmt.Errorf("service %s: %w", u.Name, errBuiltin)
 	}
 	s := u.now()
-	next, err := u.print(&s)
+	next, err := u.fingerprint(&s)
 	if err != nil {
 		return err
 	}
@@ -278,13 +367,7 @@ func (u *unit) reload(ctx context.Context) error {
 
 // changed reports whether there is something new to run, with the settings of s.
 func (u *unit) changed(s *Service) (bool, error) {
-	if u.plugin == nil {
-		was := u.now()
-		before, _ := was.edit("")
-		after, err := s.edit("")
-		return before != after, err
-	}
-	now, err := u.print(s)
+	now, err := u.fingerprint(s)
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return now != u.ran, err
@@ -295,83 +378,4 @@ func (u *unit) set(s *Service) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.Settings, u.SettingsFile = s.Settings, s.SettingsFile
-}
-
-// A change is a reload of one service, with its new settings.
-type change struct {
-	*unit
-	was, is Service
-}
-
-// Reload reads the certificate again, and reloads the services whose program or settings
-// have changed; next has the settings. Either all of that is done or nothing: an error
-// leaves everything as it was, but for a program that was replaced before another
-// service's was refused.
-func (d *Daemon) Reload(ctx context.Context, next Config) error {
-	next, err := next.complete()
-	if err != nil {
-		return err
-	}
-	return d.set.Reload(ctx, next.Services, d.reloadCertificate)
-}
-
-// Reload reloads the services whose program or settings have changed; next has the
-// settings, and is complete. Either all of that is done or nothing, as by Daemon.Reload:
-// nothing if also fails, which is called once all new settings are known to be good.
-func (set *Set) Reload(ctx context.Context, next []Service, also func() error) error {
-	changes, err := set.changes(next)
-	if err == nil {
-		err = also()
-	}
-	if err != nil {
-		return err
-	}
-	for i, c := range changes {
-		if err := c.apply(ctx); err != nil {
-			return errors.Join(err, undo(ctx, changes[:i]))
-		}
-	}
-	return nil
-}
-
-// changes lists the services to reload, or returns why that is not possible.
-func (set *Set) changes(next []Service) (all []change, err error) {
-	if len(next) != len(set.units) {
-		return nil, fmt.Errorf("%d services in place of %d: restart the process", len(next), len(set.units))
-	}
-	for i, u := range set.units {
-		c := change{u, u.now(), next[i]}
-		changed, err := u.changed(&c.is)
-		switch {
-		case err != nil:
-			return nil, settingsError(err, i, &c.is)
-		case changed && u.plugin == nil:
-			return nil, strict.At(fmt.Errorf("service %s: %w", u.Name, errBuiltin), "service", i, "settings")
-		case changed:
-			all = append(all, c)
-		}
-	}
-	return all, nil
-}
-
-// apply reloads the service with its new settings, or leaves it as it was.
-func (c *change) apply(ctx context.Context) error {
-	c.set(&c.is)
-	err := c.reload(ctx)
-	if err != nil {
-		c.set(&c.was)
-	}
-	return err
-}
-
-// undo gives services their settings back, the last first.
-func undo(ctx context.Context, changes []change) error {
-	var errs []error
-	for i := len(changes) - 1; i >= 0; i-- {
-		c := change{changes[i].unit, changes[i].is, changes[i].was}
-		if err := c.apply(ctx); err != nil {
-			errs = append(errs, fmt.Errorf("go back to the old settings: %w", err))
-		}
-	}
-	return errors.Join(errs...)
 }

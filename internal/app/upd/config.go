@@ -18,66 +18,75 @@ import (
 	"github.com/onelease/onelease/internal/userfile"
 )
 
-// ErrConfig says that a Config cannot work; the message names the key or flag.
+// ErrConfig means that a Config is invalid. The message names the key or flag.
 var ErrConfig = errors.New("up")
 
-// Config has the settings of a site, as its file does. The tags describe the keys, and the
-// reference in docs/ is made of them: see strict.Key.
+// Config has the settings of the process, as its file does. The tags describe the keys: see strict.Key.
+//
+// Keys and Services describe the main site, whose state is in Dir itself. It may be absent if there are
+// Sites.
 type Config struct {
-	Dir  string `toml:"dir" value:"directory" example:"/var/lib/onelease/site-1" shown:"yes" comment:"a directory of its own, which is made if it is not there: the balancer's state, and the keys if there are no others"`
-	Keys string `toml:"keys" value:"file" example:"/var/lib/onelease/site.dat" comment:"the Destination's private key file, which only its owner may read; keys are made in dir without one"`
-	// Replaces is the Dir of a Site that runs, with the same Destination on other routers.
-	Replaces string `toml:"replaces" value:"directory" example:"/var/lib/onelease/site-0" comment:"directory of the process that serves the site so far, on other routers: this one takes the site over as soon as it has tunnels, and no visitor notices"`
-	// These five are those of balancer.Policy.
-	Tunnels    int  `toml:"tunnels" default:"3" comment:"inbound tunnels that each member builds, 1 to 16; with routers of Onelease, outbound tunnels of each"`
-	Hops       int  `toml:"hops" default:"3" comment:"hops of each tunnel, 1 to 7, or -1 for none, which hides nothing"`
-	Leases     int  `toml:"leases" example:"12" comment:"leases in the published LeaseSet, 1 to 16; by default all tunnels of stock routers, or five of Onelease routers"`
-	SelectHops bool `toml:"select-hops" default:"false" comment:"on Onelease routers, the balancer selects the hops of each tunnel from its router's fast tier"`
-	Gateways   int  `toml:"gateways" example:"8" comment:"with select-hops, restrict the inbound gateways to this many peers"`
-	// Plugins is the directory of the catalog of plugins.
-	Plugins    string           `toml:"plugins" value:"directory" example:"/var/lib/onelease/plugins" comment:"directory of registered plugins: that of onelease plugin by default"`
-	DrainLimit backend.Duration `toml:"drain-limit" value:"duration" default:"5m" comment:"how long streams may go on when it is told to end"`
-	Control    string           `toml:"control" value:"path" example:"/run/onelease/site-1.sock" comment:"path of the socket for status, drains and reloads: control.sock in dir by default"`
-	// Address says where it can be watched, besides at Control.
+	Dir      string `toml:"dir" value:"directory" example:"/var/lib/onelease/site-1" shown:"yes" comment:"directory for state and generated keys; created if missing"`
+	Keys     string `toml:"keys" value:"file" example:"/var/lib/onelease/site.dat" comment:"private key file, mode 0600; by default generated in dir"`
+	Replaces string `toml:"replaces" value:"directory" example:"/var/lib/onelease/site-0" comment:"directory of a running process whose sites this one takes over"`
+	TunnelSettings
+	Plugins    string           `toml:"plugins" value:"directory" example:"/var/lib/onelease/plugins" comment:"directory of registered plugins; by default that of onelease plugin"`
+	DrainLimit backend.Duration `toml:"drain-limit" value:"duration" default:"5m" comment:"how long open streams may continue when a service stops"`
+	Control    string           `toml:"control" value:"path" example:"/run/onelease/site-1.sock" comment:"path of the control socket; by default control.sock in dir"`
 	admin.Address
 	onelease.Visitors
-	Routers []Router `toml:"router" shown:"yes" comment:"a router, on this machine; there may be several of these tables"`
-	// Services run side by side, and open ports of their own each.
-	Services []daemon.Service `toml:"service" flag:"-" shown:"yes" comment:"a service to run, as --run, --plugin and --builtin have it: one of plugin, path and builtin is set; there may be several of these tables"`
+	Routers    []Router         `toml:"router" shown:"yes" reload:"yes" comment:"a stock router on this machine"`
+	Services   []daemon.Service `toml:"service" flag:"-" shown:"yes" reload:"yes" comment:"a service; set one of plugin, path and builtin"`
+	OwnRouters []OwnRouter      `toml:"own-router" flag:"-" reload:"yes" comment:"an Onelease router, instead of stock routers"`
+	Sites      []SiteConfig     `toml:"site" flag:"-" reload:"yes" comment:"another Destination on the same routers; it inherits unset limits and tunnel settings"`
 
-	// OwnRouters are routers of Onelease, in place of Routers.
-	OwnRouters []OwnRouter `toml:"own-router" flag:"-" comment:"a router of Onelease itself, in place of stock ones; there may be several of these tables"`
-
-	// Embedded are routers inside the program, in place of Routers.
+	// Embedded are routers inside the program, instead of Routers.
 	Embedded []onelease.Router `toml:"-"`
 	// Logger is slog.Default() if nil.
 	Logger *slog.Logger `toml:"-"`
 }
 
-// A Router is a routers.Router that is tested unless it is said how it reads the option not
-// to publish: a wrong guess would have each member publish its own LeaseSet over the merged one.
+// A SiteConfig describes one Destination. Its state is in the directory sites/NAME of Config.Dir.
+type SiteConfig struct {
+	Name string `toml:"name" example:"blog" shown:"yes" comment:"name of the site, and of its directory in dir/sites"`
+	Keys string `toml:"keys" value:"file" example:"/var/lib/onelease/site.dat" comment:"private key file, mode 0600; by default generated in dir"`
+	TunnelSettings
+	onelease.Visitors
+	Services []daemon.Service `toml:"service" shown:"yes" reload:"yes" comment:"a service; set one of plugin, path and builtin"`
+}
+
+// MainSite is how commands and the status refer to the site that has no [[site]] table.
+const MainSite = "main"
+
+// A Router is a routers.Router whose reading of i2cp.dontPublishLeaseSet is tested by default: after a
+// wrong guess each member would publish its own LeaseSet over the merged one.
 type Router struct {
-	Name         string   `toml:"name" example:"a" shown:"yes" comment:"its name"`
-	Address      string   `toml:"address" value:"host:port" example:"127.0.0.1:7654" shown:"yes" comment:"host:port of its I2CP, on this machine"`
-	Roles        []string `toml:"roles" example:"member" comment:"its roles: member, publisher or both, or refuge; a member by default, and the only router is both"`
-	DontPublish  string   `toml:"dont-publish" default:"auto" comment:"how it reads i2cp.dontPublishLeaseSet, if it is neither i2pd nor Java I2P, whose versions tell: normal, inverted or auto, which has it tested"`
+	Name         string   `toml:"name" example:"a" shown:"yes" comment:"name of the router"`
+	Address      string   `toml:"address" value:"host:port" example:"127.0.0.1:7654" shown:"yes" comment:"host:port of its I2CP listener, on this machine"`
+	Roles        []string `toml:"roles" example:"member" comment:"member (the default), publisher, both, or refuge; a single router is both"`
+	DontPublish  string   `toml:"dont-publish" default:"auto" comment:"how an unknown router reads i2cp.dontPublishLeaseSet: normal, inverted or auto"`
 	User         string   `toml:"user" example:"onelease" comment:"user for Java I2P with i2cp.auth"`
-	PasswordFile string   `toml:"password-file" value:"file" example:"/etc/onelease/i2cp-password" comment:"file with its password, which only its owner may read"`
+	PasswordFile string   `toml:"password-file" value:"file" example:"/etc/onelease/i2cp-password" comment:"file with that user's password, mode 0600"`
 }
 
-// Default is a Config with all defaults.
+// Default returns a Config with all defaults.
 func Default() Config {
-	return Config{Tunnels: 3, Hops: 3, DrainLimit: backend.Duration(5 * time.Minute)}
+	return Config{TunnelSettings: TunnelSettings{Tunnels: 3, Hops: 3}, DrainLimit: backend.Duration(5 * time.Minute)}
 }
 
-// Check returns the first mistake that can be found without the network, the keys and starting
-// a plugin. It is ErrConfig.
+// Check returns an ErrConfig for the first mistake that can be found without the network, the keys or
+// starting a plugin.
 func (c Config) Check() error {
 	c, err := c.complete()
-	if err == nil {
-		err = daemon.CheckSettings(c.Services)
+	if err != nil {
+		return err
 	}
-	return err
+	for i, s := range c.Sites {
+		if err := daemon.CheckSettings(s.Services); err != nil {
+			return inSite(err, i, s.Name)
+		}
+	}
+	return daemon.CheckSettings(c.Services)
 }
 
 // complete checks c and fills in defaults.
@@ -86,7 +95,8 @@ func (c Config) complete() (Config, error) {
 	if c.Control == "" && c.Dir != "" {
 		c.Control = daemon.ControlPath(c.Dir)
 	}
-	err := cmp.Or(c.check(), c.checkRouters(), c.Visitors.Validate(len(c.OwnRouters) > 0), daemon.CompleteServices(c.Services, c.Plugins != ""), c.Address.Check(), strict.CheckAddresses(c))
+	own := len(c.OwnRouters) > 0
+	err := cmp.Or(c.check(), c.TunnelSettings.check(own), c.checkRouters(), c.Visitors.Validate(own), c.checkSites(), c.Address.Check(), strict.CheckAddresses(c))
 	if err != nil {
 		return c, userfile.Mark(err, ErrConfig)
 	}
@@ -96,25 +106,74 @@ func (c Config) complete() (Config, error) {
 func (c *Config) check() error {
 	switch {
 	case c.Dir == "":
-		return strict.At(errors.New("--dir is not set: name a directory, such as site-1, which is made if it is not there: it keeps the site's keys"), "dir")
-	case c.Tunnels < 1 || c.Tunnels > 16:
-		return strict.At(fmt.Errorf("--tunnels %d: want 1 to 16", c.Tunnels), "tunnels")
-	case c.Hops < -1 || c.Hops > 7 || c.Hops == 0:
-		return strict.At(fmt.Errorf("--hops %d: want 1 to 7, or -1 for none", c.Hops), "hops")
-	case c.Leases < 0 || c.Leases > 16:
-		return strict.At(fmt.Errorf("--leases %d: want 1 to 16", c.Leases), "leases")
-	case c.SelectHops && len(c.OwnRouters) == 0:
-		return strict.At(errors.New("--select-hops needs Onelease routers: stock routers choose their own hops"), "select-hops")
-	case c.Gateways < 0 || c.Gateways > 0 && !c.SelectHops:
-		return strict.At(fmt.Errorf("--gateways %d: want a positive number, together with --select-hops", c.Gateways), "gateways")
+		return strict.At(errors.New("--dir is not set: name a directory for the keys and state, such as site-1, which is made if it does not exist"), "dir")
 	case c.DrainLimit <= 0:
 		return strict.At(fmt.Errorf("--drain-limit %v: want more than 0s", c.DrainLimit), "drain-limit")
 	case c.Replaces != "" && filepath.Clean(c.Replaces) == filepath.Clean(c.Dir):
 		return strict.At(fmt.Errorf("--replaces %s: that is --dir as well: the new process needs a directory of its own", c.Replaces), "replaces")
-	case len(c.Services) == 0:
-		return strict.At(errors.New("nothing to serve: give --proxy URL, --site DIR, --run, --plugin or --builtin, or [[service]] in --config"), "service")
+	case len(c.Services) == 0 && len(c.Sites) == 0:
+		return strict.At(errors.New("nothing to serve: give --proxy URL, --site DIR, --run, --plugin or --builtin, or [[service]] or [[site]] in --config"), "service")
+	case len(c.Services) == 0 && c.Keys != "":
+		return strict.At(errors.New("--keys without a service: add a [[service]], or move keys into a [[site]]"), "keys")
 	}
 	return nil
+}
+
+func (c *Config) checkSites() error {
+	if len(c.Services) > 0 {
+		if err := daemon.CompleteServices(c.Services, c.Plugins != ""); err != nil {
+			return err
+		}
+	}
+	names, own := map[string]bool{MainSite: len(c.Services) > 0}, len(c.OwnRouters) > 0
+	for i, s := range c.Sites {
+		tunnels := s.inherit(c.TunnelSettings)
+		switch {
+		case !frontend.ValidName(s.Name) || s.Name[0] == '.':
+			return strict.At(fmt.Errorf("site %q: %w, that does not begin with a dot", s.Name, routers.ErrName), "site", i, "name")
+		case names[s.Name]:
+			return strict.At(fmt.Errorf("two sites are called %q: give one of them another name", s.Name), "site", i, "name")
+		case len(s.Services) == 0:
+			return strict.At(fmt.Errorf("site %s has no service: add a [[site.service]]", s.Name), "site", i)
+		}
+		names[s.Name] = true
+		if err := tunnels.check(own, "site", i); err != nil {
+			return fmt.Errorf("site %s: %w", s.Name, err)
+		}
+		if err := cmp.Or(s.Validate(own), daemon.CompleteServices(s.Services, c.Plugins != "")); err != nil {
+			return inSite(err, i, s.Name)
+		}
+	}
+	return nil
+}
+
+// inSite makes an error of a key one of that key in the i-th [[site]].
+func inSite(err error, i int, name string) error {
+	return strict.Under(fmt.Errorf("site %s: %w", name, err), "site", i)
+}
+
+// sites returns the complete settings of all sites. The main site is first, and has no Name.
+func (c *Config) sites() (all []SiteConfig) {
+	if len(c.Services) > 0 {
+		all = append(all, SiteConfig{Keys: c.Keys, TunnelSettings: c.TunnelSettings, Visitors: c.Visitors, Services: c.Services})
+	}
+	for _, s := range c.Sites {
+		s.TunnelSettings = s.inherit(c.TunnelSettings)
+		s.Visitors = onelease.Visitors{
+			MaxStreams: cmp.Or(s.MaxStreams, c.MaxStreams), MaxSessions: cmp.Or(s.MaxSessions, c.MaxSessions),
+			MaxHandshakes: cmp.Or(s.MaxHandshakes, c.MaxHandshakes), NoPathSelection: s.NoPathSelection || c.NoPathSelection,
+		}
+		all = append(all, s)
+	}
+	return all
+}
+
+// SiteDir returns the directory of a site in that of its process. The main site has no name.
+func SiteDir(dir, name string) string {
+	if name == "" {
+		return dir
+	}
+	return filepath.Join(dir, "sites", name)
 }
 
 func (c *Config) checkRouters() error {
@@ -179,18 +238,5 @@ func (c *Config) Written() (all []routers.Router) {
 	return all
 }
 
-// routers are those to be on.
-func (c *Config) routers() ([]onelease.Router, error) {
-	if len(c.OwnRouters) > 0 {
-		return c.ownRouters()
-	}
-	all := c.Embedded
-	for _, r := range c.Written() {
-		router, err := r.Open()
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, router)
-	}
-	return all, nil
-}
+// KeptKeys returns the file for the generated keys of the main site.
+func (c *Config) KeptKeys() string { return filepath.Join(c.Dir, onelease.KeysFile) }

@@ -1,6 +1,7 @@
 package upd
 
 import (
+	"errors"
 	"reflect"
 	"strings"
 	"testing"
@@ -66,7 +67,7 @@ func TestRouters(t *testing.T) {
 		t.Errorf("%+v, %v", c.Routers, err)
 	}
 	c.Routers[0].DontPublish = "inverted"
-	if r, err := c.routers(); err != nil || r[0].DontPublish != "inverted" || !r[0].Member || !r[0].Publisher {
+	if r, err := c.configuredRouters(); err != nil || r[0].DontPublish != "inverted" || !r[0].Member || !r[0].Publisher {
 		t.Errorf("%+v, %v", r, err)
 	}
 	for _, k := range strict.Keys(Config{}) {
@@ -74,6 +75,42 @@ func TestRouters(t *testing.T) {
 			if inner.Name == "dont-publish" && inner.Default != `"auto"` {
 				t.Errorf("the tag says %s", inner.Default)
 			}
+		}
+	}
+}
+
+func TestInherit(t *testing.T) {
+	top := TunnelSettings{Tunnels: 3, Hops: 3, InboundLength: 2, InboundVariance: 1, OutboundQuantity: 6, Leases: 8}
+	for site, want := range map[TunnelSettings]TunnelSettings{
+		{}:                   top,
+		{Hops: 4}:            {Tunnels: 3, Hops: 4, OutboundQuantity: 6, Leases: 8},
+		{InboundLength: 1}:   {Tunnels: 3, Hops: 3, InboundLength: 1, OutboundQuantity: 6, Leases: 8},
+		{Tunnels: 2}:         {Tunnels: 2, Hops: 3, InboundLength: 2, InboundVariance: 1, Leases: 8},
+		{InboundQuantity: 2}: {Tunnels: 3, Hops: 3, InboundLength: 2, InboundVariance: 1, InboundQuantity: 2, OutboundQuantity: 6},
+	} {
+		if got := site.inherit(top); got != want {
+			t.Errorf("%+v inherits %+v, want %+v", site, got, want)
+		}
+	}
+}
+
+// Changes of routers that cannot be applied are refused before anything is started.
+func TestRouterChanges(t *testing.T) {
+	routers := func(c Config) []sharedRouter {
+		all, err := c.configuredRouters()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return all
+	}
+	set := routerSet{all: routers(Config{OwnRouters: []OwnRouter{{Name: "a"}, {Name: "b"}}})}
+	c, err := set.plan(routers(Config{OwnRouters: []OwnRouter{{Name: "b"}, {Name: "c"}}}))
+	if err != nil || len(c.add) != 1 || c.add[0].Name != "c" || len(c.remove) != 1 || c.remove[0].Name != "a" || c.next[0].Own != set.all[1].Own {
+		t.Errorf("%+v, %v", c, err)
+	}
+	for _, next := range []Config{small(), {OwnRouters: []OwnRouter{{Name: "a", Bandwidth: 1}}}} {
+		if _, err := set.plan(routers(next)); !errors.Is(err, ErrRestart) {
+			t.Errorf("%+v: %v", next, err)
 		}
 	}
 }

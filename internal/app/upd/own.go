@@ -9,8 +9,6 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/routerd"
 	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/internal/strict"
@@ -36,9 +34,6 @@ func ParseOwnRouter(text string) (OwnRouter, bool) {
 func (c *Config) checkOwnRouters() error {
 	if len(c.Routers) > 0 {
 		return strict.At(errors.New("stock routers and routers of Onelease: a LeaseSet lists one kind only; choose one"), "own-router")
-	}
-	if c.Hops < 1 {
-		return strict.At(fmt.Errorf("--hops %d: routers of Onelease build tunnels of 1 to 7", c.Hops), "hops")
 	}
 	names := map[string]bool{}
 	for i, r := range c.OwnRouters {
@@ -99,23 +94,11 @@ func (r *OwnRouter) Open() (onelease.Router, error) {
 	return onelease.Router{Name: r.Name, Own: &onelease.OwnRouter{Config: config}}, err
 }
 
-func (c *Config) ownRouters() (all []onelease.Router, err error) {
-	for _, r := range c.OwnRouters {
-		made, err := r.Open()
-		if err != nil {
-			return nil, err
-		}
-		made.Own.Length, made.Own.Tunnels = c.Hops, c.Tunnels
-		all = append(all, made)
-	}
-	return all, nil
-}
-
 func (r *OwnRouter) config() (c router.Config, err error) {
 	c.Bandwidth, c.SSU2, c.AutoAddress = r.Bandwidth<<10, router.SSU2Mode(r.SSU2), routerd.IsAuto(r.Addresses)
 	c.Addresses, err = r.addresses()
 	if err == nil && r.Network != "" {
-		c.Network, err = routerd.ReadNetwork(r.Network)
+		c.Network, err = router.ReadNetwork(r.Network)
 	}
 	return c, err
 }
@@ -130,13 +113,4 @@ func (c *Config) ownWarnings() (all []string) {
 		all = append(all, "there is one router: when it is lost the site is away; have another on another machine")
 	}
 	return all
-}
-
-// watchOwn adds the checks and metrics that a site has only on Onelease routers.
-func watchOwn(shown *admin.Snapshot, own *onelease.OwnStatus) {
-	daemon.CheckReachable(shown, own)
-	daemon.MeasureOwn(shown, own)
-	for _, r := range own.Routers {
-		routerd.AddEmbedded(shown, r.Name, r.Embedded)
-	}
 }

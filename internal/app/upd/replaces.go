@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -35,7 +36,9 @@ const retireTime = 2 * time.Second
 
 // A replaced site is the one that this process takes over. Its own process may have ended.
 type replaced struct {
-	dir         string
+	dir         string // of its state
+	control     string // the socket of its process
+	query       string // selects it there
 	destination i2p.Hash
 	log         *slog.Logger
 
@@ -45,15 +48,15 @@ type replaced struct {
 	ended   bool
 }
 
-// replaced finds the site that Replaces names, which has to have this Destination.
-func (c *Config) replaced(destination i2p.Hash) (*replaced, error) {
-	r := &replaced{dir: c.Replaces, destination: destination, log: c.Logger}
+// replaced finds the site of the same name in another process's directory. It must have this Destination.
+func (s *Site) replaced(dir string, destination i2p.Hash) (*replaced, error) {
+	r := &replaced{dir: SiteDir(dir, s.name), control: daemon.ControlPath(dir), query: "?site=" + s.Name(), destination: destination, log: s.log}
 	if _, err := os.Stat(r.dir); err != nil {
 		return nil, userfile.Mistake(fmt.Errorf("--replaces: %w: name the directory of the site that runs, or leave it out if that is gone", err))
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), retireTime)
 	defer cancel()
-	site, err := Ask(ctx, daemon.ControlPath(r.dir))
+	site, err := r.ask(ctx)
 	switch {
 	case errors.Is(err, daemon.ErrNotRunning):
 		return r, r.readState()
@@ -65,6 +68,19 @@ func (c *Config) replaced(destination i2p.Hash) (*replaced, error) {
 	return r, nil
 }
 
+func (r *replaced) ask(ctx context.Context) (s Status, err error) {
+	err = daemon.Command(ctx, r.control, http.MethodGet, "/site"+r.query, &s)
+	return s, notRunningIfRemoved(err)
+}
+
+// notRunningIfRemoved treats a site that its process no longer has like one whose process has exited.
+func notRunningIfRemoved(err error) error {
+	if err != nil && strings.HasPrefix(err.Error(), errNoSite.Error()) {
+		return fmt.Errorf("%w: %w", daemon.ErrNotRunning, err)
+	}
+	return err
+}
+
 func (r *replaced) otherKeys() error {
 	return userfile.Mistake(fmt.Errorf("--replaces %s: that is another site than the one that the keys here are of, %s: give its keys by --keys", r.dir, r.destination.Base32()))
 }
@@ -74,7 +90,7 @@ func (r *replaced) otherKeys() error {
 func (r *replaced) readState() error {
 	store, err := solo.Open(r.dir)
 	if errors.Is(err, ledger.ErrLocked) {
-		return fmt.Errorf("--replaces %s: a program has it open, and does not answer at %s: end it, or let it have its control socket there", r.dir, daemon.ControlPath(r.dir))
+		return fmt.Errorf("--replaces %s: a program has it open, and does not answer at %s: end it, or let it have its control socket there", r.dir, r.control)
 	}
 	if err != nil {
 		return fmt.Errorf("--replaces %s: %w", r.dir, err)
@@ -91,7 +107,7 @@ func (r *replaced) readState() error {
 
 // Publishes implements onelease.Predecessor.
 func (r *replaced) Publishes(ctx context.Context) (bool, error) {
-	site, err := Ask(ctx, daemon.ControlPath(r.dir))
+	site, err := r.ask(ctx)
 	if errors.Is(err, daemon.ErrNotRunning) {
 		return false, nil
 	}
@@ -105,8 +121,8 @@ func (r *replaced) Retire(ctx context.Context, published time.Time) (time.Time, 
 	ctx, cancel := context.WithTimeout(ctx, retireTime)
 	defer cancel()
 	var answer retireAnswer
-	err := daemon.Command(ctx, daemon.ControlPath(r.dir), http.MethodPost, "/retire/"+strconv.FormatInt(published.Unix(), 10), &answer)
-	switch {
+	err := daemon.Command(ctx, r.control, http.MethodPost, "/retire/"+strconv.FormatInt(published.Unix(), 10)+r.query, &answer)
+	switch err = notRunningIfRemoved(err); {
 	case errors.Is(err, daemon.ErrNotRunning):
 		if !r.ended {
 			if err := r.readState(); err != nil {
@@ -131,32 +147,44 @@ type retireAnswer struct {
 	Published int64 `json:"published"` // seconds since 1970
 }
 
-// predecessor finds the site that Replaces names. keys are those of --keys, or nil. Then they have to
-// be in Dir, or are copied from the other directory, which will be removed some day.
-func (c *Config) predecessor(keys *i2p.Keys) (*replaced, error) {
-	if keys != nil {
-		return c.replaced(keys.Destination.Hash())
+// findPredecessor looks for the site in the directory of Config.Replaces. A [[site]] that is not there is
+// new.
+func (s *Site) findPredecessor(dir string) error {
+	if dir == "" || s.name != "" && userfile.Exists(dir) && !userfile.Exists(SiteDir(dir, s.name)) {
+		return nil
 	}
-	keys, err := i2p.ReadKeyFile(c.KeptKeys())
+	r, err := s.predecessor(dir)
+	if err == nil {
+		s.replaces, s.made, s.b32 = r, false, r.destination.Base32()
+	}
+	return err
+}
+
+// predecessor also copies generated keys from the other directory, which will be removed some day.
+func (s *Site) predecessor(dir string) (*replaced, error) {
+	if s.keys != nil {
+		return s.replaced(dir, s.keys.Destination.Hash())
+	}
+	keys, err := i2p.ReadKeyFile(s.keptKeys())
 	if !errors.Is(err, fs.ErrNotExist) {
 		if err != nil {
 			return nil, err
 		}
-		return c.replaced(keys.Destination.Hash())
+		return s.replaced(dir, keys.Destination.Hash())
 	}
-	keys, err = i2p.ReadKeyFile(filepath.Join(c.Replaces, onelease.KeysFile))
+	keys, err = i2p.ReadKeyFile(filepath.Join(SiteDir(dir, s.name), onelease.KeysFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, userfile.Mistake(fmt.Errorf("--replaces %s: no keys are there: give those of the site by --keys", c.Replaces))
+		return nil, userfile.Mistake(fmt.Errorf("--replaces %s: no keys are there: give those of the site by --keys", dir))
 	}
 	if err != nil {
 		return nil, err
 	}
-	r, err := c.replaced(keys.Destination.Hash())
+	r, err := s.replaced(dir, keys.Destination.Hash())
 	if err == nil {
-		err = c.makeDir()
+		err = makeDir(s.dir)
 	}
 	if err == nil {
-		err = i2p.WriteKeyFile(c.KeptKeys(), keys, i2p.KeyBinary)
+		err = i2p.WriteKeyFile(s.keptKeys(), keys, i2p.KeyBinary)
 	}
 	return r, err
 }

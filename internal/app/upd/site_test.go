@@ -29,7 +29,7 @@ import (
 // time that the Node gives: it is told before they are said to have ended.
 func TestServicesEndAfterNodeIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &Site{set: &daemon.Set{}, log: slog.New(slog.DiscardHandler), begin: make(chan context.Context, 1), ended: make(chan struct{})}
+		s := &Site{set: &daemon.Set{}, log: slog.New(slog.DiscardHandler), begin: make(chan context.Context, 1), served: make(chan struct{})}
 		serving, end := context.WithCancel(t.Context())
 		node, tell := context.WithCancel(t.Context())
 		defer tell()
@@ -57,7 +57,7 @@ func TestServicesEndAfterNodeIsTold(t *testing.T) {
 }
 
 // startSite has an echo on an embedded network, and runs until the test ends.
-func startSite(t *testing.T) *Site {
+func startSite(t *testing.T) *Process {
 	t.Helper()
 	network := embedded.Start(embedded.Config{})
 	cfg := Default()
@@ -140,7 +140,7 @@ func TestNoRouter(t *testing.T) {
 }
 
 // await polls, since routers and the parts that talk to them go by the real clock.
-func await(t *testing.T, s *Site, what string, ok func() bool) {
+func await(t *testing.T, s *Process, what string, ok func() bool) {
 	t.Helper()
 	deadline := time.After(time.Minute)
 	tick := time.NewTicker(10 * time.Millisecond)

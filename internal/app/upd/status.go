@@ -3,6 +3,7 @@ package upd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -14,11 +15,18 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/internal/admin"
 	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/routerd"
 	"github.com/onelease/onelease/internal/app/watch"
 )
 
-// A Status has the status of each part of a site, as if it ran by itself.
+// A Status is the status of a Process: that of its first site, and a list of all if there is a [[site]].
 type Status struct {
+	Parts
+	Sites []SiteStatus `json:"sites,omitempty"`
+}
+
+// Parts has the status of each part of a site, as if it ran by itself.
+type Parts struct {
 	Destination string                 `json:"destination"` // b32
 	Balancer    watch.ClusterStatus    `json:"balancer"`
 	Frontends   []watch.FrontendStatus `json:"frontends"` // one for each router
@@ -27,17 +35,25 @@ type Status struct {
 	Retired *Retirement `json:"retired,omitempty"`
 }
 
+// A SiteStatus is the status of one of several sites.
+type SiteStatus struct {
+	Name string `json:"name"`
+	// Main is set for the site without a [[site]] table. The checks and metrics of the others carry their name.
+	Main  bool `json:"main,omitempty"`
+	Ready bool `json:"ready"`
+	Parts
+}
+
 func (s *Site) state() *state {
 	l := s.view.state()
-	l.draining, l.retired = s.leaves.Load(), s.retirement.status()
+	l.draining, l.retired = s.draining.Load(), s.retirement.status()
 	if l.retired != nil { // the routers that only publish have ended
 		l.frontends = slices.DeleteFunc(l.frontends, func(f frontend.Status) bool { return f.Publisher && !f.Member })
 	}
 	return l
 }
 
-// Status returns the present status. It has a meaning while Run runs.
-func (s *Site) Status() Status { return s.view.status(s.state(), s.set) }
+func (s *Site) status() Parts { return s.view.status(s.state(), s.set) }
 
 // A View makes checks, metrics and status of a Node that has all parts in this process, for a
 // Site and for programs with a Node of their own.
@@ -51,7 +67,16 @@ type View struct {
 
 // Snapshot returns the present state of the Node. Of several backends it has the first, and it has
 // no services.
-func (v *View) Snapshot() *admin.Snapshot { return v.show(v.state(), &daemon.Set{}) }
+func (v *View) Snapshot() *admin.Snapshot {
+	state := v.state()
+	shown := v.show(state, &daemon.Set{})
+	if state.own != nil {
+		for _, r := range state.own.Routers {
+			routerd.AddEmbedded(shown, r.Name, r.Embedded)
+		}
+	}
+	return shown
+}
 
 // A state has the status of all parts at one time.
 type state struct {
@@ -70,8 +95,8 @@ func (v *View) state() *state {
 	return &state{at: time.Now(), leader: cmp.Or(s.Leader, &controlpb.Status{}), frontends: s.Frontends, stats: s.Backend, diskErr: s.StoreErr, own: s.Own}
 }
 
-func (v *View) status(l *state, set *daemon.Set) Status {
-	status := Status{
+func (v *View) status(l *state, set *daemon.Set) Parts {
+	status := Parts{
 		Destination: v.Destination, Balancer: watch.ClusterStatusOf(l.leader, l.at),
 		Backend: daemon.StatusOf(l.stats, set, v.Since), Retired: l.retired,
 	}
@@ -89,7 +114,7 @@ func (v *View) status(l *state, set *daemon.Set) Status {
 // served.
 func (v *View) show(l *state, set *daemon.Set) *admin.Snapshot {
 	status := v.status(l, set)
-	shown := &admin.Snapshot{Role: admin.RoleUp, Name: v.Name, Status: status}
+	shown := &admin.Snapshot{Role: admin.RoleUp, Name: v.Name, Status: Status{Parts: status}}
 	if aRouter := func(f frontend.Status) bool { return f.Draining }; l.draining || !slices.ContainsFunc(l.frontends, aRouter) {
 		shown.Need("drain", !l.draining, "none", "it was told to end, and takes nothing new") // else "drain NAME" follows
 	}
@@ -97,7 +122,8 @@ func (v *View) show(l *state, set *daemon.Set) *admin.Snapshot {
 	shown.Need("disk", l.diskErr == nil, "the last write succeeded",
 		fmt.Sprintf("no LeaseSet can be signed: %v; check free space and permissions of --dir", l.diskErr))
 	if l.own != nil {
-		watchOwn(shown, l.own)
+		daemon.CheckReachable(shown, l.own)
+		daemon.MeasureOwn(shown, l.own)
 	} else {
 		shown.Need("reachable", l.leader.GetLeader() && l.leader.GetUnreachable() == "", "a member has inbound tunnels", cmp.Or(l.leader.GetUnreachable(), "the balancer does not run"))
 	}
@@ -116,8 +142,43 @@ func (v *View) show(l *state, set *daemon.Set) *admin.Snapshot {
 	return shown
 }
 
-// Watch returns the site's checks, metrics and status.
-func (s *Site) Watch() *admin.Snapshot { return s.view.show(s.state(), s.set) }
+func (s *Site) watch() *admin.Snapshot {
+	shown := s.view.show(s.state(), s.set)
+	if s.stopped() {
+		shown.Checks = nil
+		shown.Need("running", false, "", fmt.Sprintf("the site has stopped: %v; SIGHUP starts it again", cmp.Or(s.err, errFinished)))
+		shown.Checks[0].Advisory = s.retirement.status() != nil
+	}
+	return shown
+}
+
+var errFinished = errors.New("its services have finished, or another process serves it")
+
+// Watch returns the checks, metrics and status of all sites. The process is ready while all of them are.
+func (p *Process) Watch() *admin.Snapshot {
+	sites, removed := p.Sites(), p.removedSites()
+	shown := &admin.Snapshot{Role: admin.RoleUp}
+	var status Status
+	for i, s := range sites {
+		part := s.watch()
+		if i == 0 {
+			status, shown.Brief = part.Status.(Status), part.Brief
+		}
+		if p.HasSiteTables() {
+			status.Sites = append(status.Sites, SiteStatus{Name: s.Name(), Main: s.name == "", Ready: part.Ready(), Parts: part.Status.(Status).Parts})
+			shown.Brief = fmt.Sprintf("%d sites", len(sites))
+		}
+		shown.JoinSite(s.name, part)
+	}
+	for _, s := range removed {
+		shown.Advise(s.Name()+"/removed", false, "", "the site was removed, and its open streams are draining")
+	}
+	for _, r := range p.routers.embedded() {
+		routerd.AddEmbedded(shown, r.Name, r.Own.Running)
+	}
+	shown.Status = status
+	return shown
+}
 
 // brief describes a site in a few words.
 func brief(l *state) string {

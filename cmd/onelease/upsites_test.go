@@ -1,0 +1,289 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/clustertest"
+	"github.com/onelease/onelease/internal/ownsocket"
+)
+
+// A sitesWorld is an "onelease up" with a file, on either kind of router.
+type sitesWorld struct {
+	*upWorld
+	process *process
+	file    string
+	dial    func(ctx context.Context, network, address string) (net.Conn, error)
+	// tables has the first routers, and extra one more, named d.
+	tables, extra string
+	// tunnels returns what the newest site has asked of router d.
+	tunnels func(site string) i2p.TunnelSpec
+}
+
+func sitesOnStockRouters(t *testing.T) *sitesWorld {
+	w := &sitesWorld{upWorld: newUpWorld(t)}
+	w.dial = w.visitor.DialContext
+	table := func(name, flag string) string {
+		address, role, _ := strings.Cut(flag[2:], ",")
+		return fmt.Sprintf("[[router]]\nname = %q\naddress = %q\nroles = [%q]\n", name, address, role)
+	}
+	w.tables, w.extra = table("a", w.routers[1])+table("c", w.routers[5]), table("d", w.routers[3])
+	w.tunnels = func(site string) i2p.TunnelSpec {
+		hash, _ := i2p.ParseBase32(site)
+		options, _ := w.network.Router("member-2").Session(hash)
+		return i2p.TunnelSpec{}.With(options)
+	}
+	return w
+}
+
+// sitesOnOneleaseRouters has one embedded router, and one in another process as the extra.
+func sitesOnOneleaseRouters(t *testing.T) *sitesWorld {
+	network, file := clustertest.NewLoopbackNetwork(t)
+	visitor, err := network.NewHosting().Open(t.Context(), onelease.Opening{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	extra := network.NewRouter()
+	return &sitesWorld{
+		upWorld: &upWorld{t: t, dir: filepath.Join(t.TempDir(), "up")}, dial: visitor.Host().DialContext,
+		tables:  fmt.Sprintf("[[own-router]]\nname = \"a\"\nnetwork = %q\n", file),
+		extra:   fmt.Sprintf("[[own-router]]\nname = \"d\"\naccess = %q\n", extra.AccessFile(t)),
+		tunnels: func(string) i2p.TunnelSpec { return extra.Spec() },
+	}
+}
+
+// reload replaces the file, and returns the log's verdict.
+func (w *sitesWorld) reload(text string) string {
+	w.t.Helper()
+	const verdict = "read again"
+	before := strings.Count(w.process.log(), verdict)
+	write(w.t, w.file, text)
+	w.process.cmd.Process.Signal(syscall.SIGHUP)
+	until(w.t, "the reload is logged", func() bool { return strings.Count(w.process.log(), verdict) > before })
+	log := w.process.log()
+	at := strings.LastIndex(log, verdict)
+	line, _, _ := strings.Cut(log[strings.LastIndex(log[:at], "\n")+1:], "\n")
+	return line
+}
+
+func (w *sitesWorld) mustReload(text string) {
+	w.t.Helper()
+	if line := w.reload(text); strings.Contains(line, "not read again") {
+		w.t.Fatal(line)
+	}
+}
+
+func (w *sitesWorld) site(name string) (s upd.SiteStatus) {
+	for _, s := range w.status().Sites {
+		if s.Name == name {
+			return s
+		}
+	}
+	return s
+}
+
+func (w *sitesWorld) awaitPage(site, port, want string) {
+	w.t.Helper()
+	until(w.t, site+" is ready", func() bool { return w.site(site).Ready })
+	client := http.Client{Timeout: 20 * time.Second, Transport: &http.Transport{DialContext: w.dial, DisableKeepAlives: true}}
+	until(w.t, site+" serves "+want, func() bool {
+		response, err := client.Get("http://" + w.site(site).Destination + port)
+		if err != nil {
+			return false
+		}
+		defer response.Body.Close()
+		body, _ := io.ReadAll(response.Body)
+		if got := strings.TrimSpace(string(body)); got != want {
+			w.t.Fatalf("%s serves %q, want %q", site, got, want)
+		}
+		return true
+	})
+}
+
+func (w *sitesWorld) metrics() string {
+	w.t.Helper()
+	client := http.Client{Transport: ownsocket.Transport(daemon.ControlPath(w.dir))}
+	response, err := client.Get("http://up/metrics")
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	defer response.Body.Close()
+	text, _ := io.ReadAll(response.Body)
+	return string(text)
+}
+
+func TestUpSites(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
+	t.Parallel()
+	t.Run("stock", func(t *testing.T) { testUpSites(t, sitesOnStockRouters(t)) })
+	t.Run("Onelease", func(t *testing.T) { testUpSites(t, sitesOnOneleaseRouters(t)) })
+}
+
+// testUpSites changes everything else by SIGHUP while one stream of the main site stays open.
+func testUpSites(t *testing.T, w *sitesWorld) {
+	files := func(table, text, more string) string {
+		return fmt.Sprintf("[[%s]]\nbuiltin = \"site\"\nsettings = { root = %q%s }\n", table, page(t, text), more)
+	}
+	const main = "drain-limit = \"1s\"\nhops = 2\n[[service]]\nbuiltin = \"echo\"\nsettings = { port = 7 }\n"
+	blog := "[[site]]\nname = \"blog\"\n" + files("site.service", "blog", "")
+	w.file = filepath.Join(t.TempDir(), "up.toml")
+	write(t, w.file, main+w.tables+blog)
+	var v upView
+	w.process, v = w.up("--config", w.file)
+	if len(v.Sites) != 2 || v.Sites[0].MadeKeys != filepath.Join(w.dir, "destination.dat") || v.Sites[1].MadeKeys != filepath.Join(w.dir, "sites/blog/destination.dat") {
+		t.Fatalf("it prints %+v", v)
+	}
+	w.awaitPage("blog", "", "blog")
+	var stream net.Conn
+	until(t, "the main site accepts a stream", func() bool {
+		var err error
+		stream, err = w.dial(t.Context(), "i2p", v.Destination+":7")
+		return err == nil
+	})
+	defer stream.Close()
+	echoes := func(after string) {
+		t.Helper()
+		stream.SetDeadline(time.Now().Add(time.Minute))
+		io.WriteString(stream, after)
+		if _, err := io.ReadFull(stream, make([]byte, len(after))); err != nil {
+			t.Fatalf("the open stream after %s: %v\n%s", after, err, w.process.log())
+		}
+	}
+	echoes("the start")
+
+	// Each invalid file also has a valid change, which must not be applied.
+	edited := main + w.tables + w.extra + "[[site]]\nname = \"blog\"\n" + files("site.service", "edited", "")
+	for text, want := range map[string]string{
+		edited + blog: "two sites are called",
+		edited + "[[site]]\nname = \"x\"\nkeys = \"missing.dat\"\n" + files("site.service", "x", ""):             "missing.dat",
+		edited + fmt.Sprintf("[[site]]\nname = \"x\"\nkeys = %q\n", v.MadeKeys) + files("site.service", "x", ""): "sites main and x have the same keys",
+		edited + "[[site.service]]\nname = \"again\"\n" + strings.TrimPrefix(files("", "x", ""), "[[]]\n"):       "both use port",
+		strings.Replace(edited, "name = \"blog\"\n", "name = \"blog\"\nhops = 1\n", 1):                           "site blog: hops: nothing was changed",
+		edited + "[[site]]\nname = \"x\"\ninbound-length = 9\n" + files("site.service", "x", ""):                 "inbound-length = 9",
+	} {
+		if line := w.reload(text); !strings.Contains(line, "not read again") || !strings.Contains(line, want) {
+			t.Errorf("want a refusal with %q: %s", want, line)
+		}
+	}
+	if s := w.status(); len(s.Sites) != 2 || len(s.Backend.Frontends) != 1 {
+		t.Errorf("after invalid files: %+v", s)
+	}
+	w.awaitPage("blog", "", "blog")
+
+	// A router and a service are added, and a built-in service gets new settings.
+	w.mustReload(edited + files("service", "second", ", port = 81"))
+	w.awaitPage("blog", "", "edited")
+	w.awaitPage("main", ":81", "second")
+	until(t, "both sites have tunnels on the new router", func() bool {
+		n := 0
+		for _, s := range w.status().Sites {
+			for _, f := range s.Frontends {
+				if f.Name == "d" && len(f.Tunnels) > 0 {
+					n++
+				}
+			}
+		}
+		return n == 2
+	})
+	echoes("a new router")
+
+	// A drain is for all sites, including one that is added later.
+	do(t, "drain", "d", "--dir", w.dir)
+	shop := "[[site]]\nname = \"shop\"\ninbound-length = 3\noutbound-length = 1\noutbound-variance = 1\noutbound-quantity = 4\n" + files("site.service", "shop", "")
+	w.mustReload(edited + shop)
+	w.awaitPage("shop", "", "shop")
+	w.process.says("site added")
+	until(t, "the new site has drained the router", func() bool {
+		return strings.Contains(try(t, "", "status", "--dir", w.dir).out, "[!] shop/drain d")
+	})
+	r := try(t, "", "status", "--dir", w.dir, "--check")
+	if r.code != exitFailed || !strings.Contains(r.out, "[!] blog/drain d") || !strings.Contains(r.out, "[!] drain d") || !strings.Contains(r.out, w.site("shop").Destination) {
+		t.Errorf("status --check during a drain: %+v", r)
+	}
+	do(t, "undrain", "d", "--dir", w.dir)
+	until(t, "the new site has its own tunnel settings", func() bool {
+		spec := w.tunnels(w.site("shop").Destination)
+		return spec.Inbound.Length == 3 && spec.Outbound == i2p.TunnelSide{Length: 1, Variance: 1, Quantity: 4}
+	})
+	if text := do(t, "status", "--dir", w.dir, "--site", "shop"); !strings.HasPrefix(text, "up shop is ready\n") || !strings.Contains(text, "[+] service site") || strings.Contains(text, "echo") {
+		t.Errorf("status --site:\n%s", text)
+	}
+	fails(t, exitUsage, []string{"the sites are main, blog, shop"}, "", "status", "--dir", w.dir, "--site", "x")
+	fails(t, exitFailed, []string{"SITE/SERVICE"}, "", "plugin", "reload", "site", "--dir", w.dir)
+	fails(t, exitFailed, []string{"built in"}, "", "plugin", "reload", "shop/site", "--dir", w.dir)
+	metrics := w.metrics()
+	for _, want := range []string{"\nonelease_ready{site=\"shop\"} 1\n", "\nonelease_streams_open 1\n", "\nonelease_streams_accepted_total{site=\"blog\"} ", `onelease_frontend_router_up{frontend="d",site="blog"} 1`} {
+		if !strings.Contains(metrics, want) {
+			t.Errorf("no %q in\n%s", want, metrics)
+		}
+	}
+	echoes("a new site")
+
+	// A site and a router are removed.
+	w.mustReload(main + w.tables + shop)
+	until(t, "only the remaining sites and routers are shown", func() bool {
+		text := try(t, "", "status", "--dir", w.dir, "--json").out
+		return json.Valid([]byte(text)) && !strings.Contains(text, "blog") && !strings.Contains(text, `"name": "d"`)
+	})
+	w.awaitPage("shop", "", "shop")
+	echoes("the removals")
+	if _, err := os.Stat(v.Sites[1].MadeKeys); err != nil {
+		t.Errorf("the keys of a removed site: %v", err)
+	}
+	stream.Close()
+	w.process.cmd.Process.Signal(syscall.SIGTERM)
+	w.process.cmd.Wait()
+	if log := w.process.log(); strings.Contains(log, "panic") || strings.Contains(log, "the site has stopped") {
+		t.Error(log)
+	}
+}
+
+// A site whose service fails stops alone, is reported, and is started again by SIGHUP.
+func TestUpSiteFails(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
+	t.Parallel()
+	w := sitesOnStockRouters(t)
+	text := func(key string) string {
+		return w.tables + fmt.Sprintf("[[site]]\nname = \"good\"\n[[site.service]]\nbuiltin = \"site\"\nsettings = { root = %q }\n", page(t, "good")) +
+			fmt.Sprintf("[[site]]\nname = \"bad\"\n[[site.service]]\npath = %q\nsettings = { %s = %q }\n", sitePlugin(t, "1.0"), key, page(t, "fixed"))
+	}
+	w.file = filepath.Join(t.TempDir(), "up.toml")
+	write(t, w.file, text("rot"))
+	w.process, _ = w.up("--config", w.file)
+	w.process.says("the site has stopped")
+	w.awaitPage("good", "", "good")
+	if r := try(t, "", "status", "--dir", w.dir); r.code != exitFailed || !strings.Contains(r.out, "[-] bad/running: the site has stopped") {
+		t.Errorf("status: %+v", r)
+	}
+	do(t, "status", "--dir", w.dir, "--site", "good")
+	w.mustReload(text("root"))
+	until(t, "the site runs again", func() bool { return w.site("bad").Ready })
+	if got := do(t, "plugin", "reload", "bad/"+w.site("bad").Backend.Services[0].Name, "--dir", w.dir); got == "" {
+		t.Error("plugin reload prints nothing")
+	}
+	w.process.end()
+}
+
+func TestUpNetworkFlag(t *testing.T) {
+	up := []string{"up", "--dir", filepath.Join(t.TempDir(), "d"), "--echo", "--router", "a=127.0.0.1:1", "--network"}
+	fails(t, exitUsage, []string{"--network needs --router own"}, "", append(up, "network.toml")...)
+	fails(t, exitUsage, []string{"--network is empty"}, "", append(up, "")...)
+}

@@ -1,0 +1,214 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/backend/plugin"
+	"github.com/onelease/onelease/internal/retry"
+)
+
+// Reload reads the certificate again, and applies next's services as Set.Reload does.
+func (d *Daemon) Reload(ctx context.Context, next Config) error {
+	next, err := next.complete()
+	if err != nil {
+		return err
+	}
+	return d.set.Reload(ctx, next.Services, d.reloadCertificate)
+}
+
+// Reload adds, removes and replaces services so that they match next, which is complete. Services are
+// identified by name, and unchanged ones are not disturbed. also is called once the new settings are known
+// to be valid. After an error all is as it was, except that a plugin whose program changed keeps the new one.
+func (set *Set) Reload(ctx context.Context, next []Service, also func() error) error {
+	c, err := set.Plan(next)
+	if err != nil {
+		return err
+	}
+	if err = also(); err == nil {
+		err = c.Prepare(ctx)
+	}
+	if err != nil {
+		return errors.Join(err, c.Abort(ctx))
+	}
+	c.Commit()
+	return nil
+}
+
+// A Change is a Reload in steps, so that several Sets can change together or not at all:
+//
+//	Set.Plan --> Prepare --> Commit
+//	    \___________\______> Abort
+//
+// The Set accepts no other Change until Commit or Abort.
+type Change struct {
+	set     *Set
+	next    []*unit
+	added   []*unit // includes built-in services with new settings
+	reloads []pluginChange
+	applied int // how many of reloads
+}
+
+// A pluginChange gives a running plugin a new program or new settings.
+type pluginChange struct {
+	unit     *unit
+	from, to Service
+}
+
+var errStopping = errors.New("the services are stopping")
+
+// Plan compares next, which is complete, with the running services. It changes nothing.
+func (set *Set) Plan(next []Service) (*Change, error) {
+	set.changing.Lock()
+	c := &Change{set: set}
+	for i, s := range next {
+		if err := c.plan(s); err != nil {
+			set.changing.Unlock()
+			return nil, settingsError(err, i, &s)
+		}
+	}
+	if err := checkPorts(c.next); err != nil {
+		set.changing.Unlock()
+		return nil, err
+	}
+	return c, nil
+}
+
+func (c *Change) plan(s Service) error {
+	for _, u := range c.set.current() {
+		if u.Name != s.Name || u.Plugin != s.Plugin || u.Path != s.Path || u.Builtin != s.Builtin {
+			continue
+		}
+		changed, err := u.changed(&s)
+		if err != nil {
+			return err
+		}
+		if changed && u.plugin == nil {
+			break
+		}
+		if changed {
+			c.reloads = append(c.reloads, pluginChange{u, u.now(), s})
+		}
+		c.next = append(c.next, u)
+		return nil
+	}
+	u, err := c.set.newUnit(s)
+	if err == nil {
+		u.replaces = true
+		c.next, c.added = append(c.next, u), append(c.added, u)
+	}
+	return err
+}
+
+// Prepare takes the steps that can fail: it opens ports, and starts and reloads plugins. After an error the
+// caller must Abort.
+func (c *Change) Prepare(ctx context.Context) error {
+	g := c.set.group
+	if g == nil {
+		return nil
+	}
+	if c.set.ended || g.ctx.Err() != nil {
+		return errStopping
+	}
+	for _, u := range c.added {
+		if err := c.set.ports.reserve(g.node, u); err != nil {
+			return fmt.Errorf("service %s: %w; if a plugin has the port, remove that first and reload again", u.Name, err)
+		}
+	}
+	for _, r := range c.reloads {
+		if err := r.apply(ctx); err != nil {
+			return err
+		}
+		c.applied++
+	}
+	for _, u := range c.added {
+		if u.plugin == nil {
+			continue
+		}
+		c.set.start(u)
+		if err := u.awaitStart(ctx); err != nil {
+			return fmt.Errorf("service %s: %w", u.Name, err)
+		}
+	}
+	return nil
+}
+
+// startPoll is how often a new plugin is checked until it runs.
+const startPoll = 20 * time.Millisecond
+
+// awaitStart waits until a plugin runs, or has failed to start. Its supervisor has the timeout.
+func (u *unit) awaitStart(ctx context.Context) error {
+	running := func(i plugin.InstanceStats) bool { return i.State == plugin.Running }
+	for retry.Sleep(ctx, startPoll) {
+		select {
+		case <-u.done:
+			return u.err
+		default:
+		}
+		if stats := u.plugin.Stats(); stats.Restarts > 0 || slices.ContainsFunc(stats.Instances, running) {
+			return nil
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// apply reloads the plugin, or leaves it as it was.
+func (r pluginChange) apply(ctx context.Context) error {
+	r.unit.set(&r.to)
+	err := r.unit.reload(ctx)
+	if err != nil {
+		r.unit.set(&r.from)
+	}
+	return err
+}
+
+// Abort undoes Prepare.
+func (c *Change) Abort(ctx context.Context) error {
+	defer c.set.changing.Unlock()
+	for _, u := range c.added {
+		c.set.retire(u)
+	}
+	var errs []error
+	for _, r := range slices.Backward(c.reloads[:c.applied]) {
+		if err := (pluginChange{r.unit, r.to, r.from}).apply(ctx); err != nil {
+			errs = append(errs, fmt.Errorf("restore the old settings: %w", err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// Commit completes a prepared Change. The open streams of removed and replaced services have the drain
+// limit to finish.
+func (c *Change) Commit() {
+	set := c.set
+	defer set.changing.Unlock()
+	set.mu.Lock()
+	old := set.units
+	set.units = c.next
+	set.mu.Unlock()
+	for _, r := range c.reloads[c.applied:] { // Serve has not begun
+		r.unit.set(&r.to)
+	}
+	for _, u := range old {
+		if !slices.Contains(c.next, u) {
+			set.retire(u)
+		}
+	}
+	for _, u := range c.added {
+		if u.plugin == nil && set.group != nil {
+			set.start(u)
+		}
+	}
+}
+
+// retire takes a service's ports away, and has it drain.
+func (set *Set) retire(u *unit) {
+	set.ports.release(u)
+	if u.stop != nil {
+		u.stop(&backend.Ending{Limit: time.Duration(set.config.DrainLimit)})
+	}
+}

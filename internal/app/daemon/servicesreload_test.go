@@ -1,0 +1,85 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"net/http"
+	"path/filepath"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/internal/strict"
+	"github.com/onelease/onelease/test/embedded"
+)
+
+// While a built-in service is replaced again and again, no request fails or falls through to port 0.
+func TestReloadKeepsPorts(t *testing.T) {
+	files := func(name string, port int64, text string) Service {
+		root := t.TempDir()
+		write(t, filepath.Join(root, "index.html"), text, 0o644)
+		return Service{Name: name, Builtin: "site", Settings: strict.Table{"root": root, "port": port}}
+	}
+	other, versions := files("other", 0, "other"), []Service{files("web", 80, "1"), files("web", 80, "2")}
+	synctest.Test(t, func(t *testing.T) {
+		network := embedded.Start(embedded.Config{Members: 1})
+		defer network.Close()
+		log := slog.New(slog.DiscardHandler)
+		set, err := NewSet(Config{Services: []Service{other, versions[0]}, DrainLimit: defaultDrain, Logger: log})
+		if err != nil {
+			t.Fatal(err)
+		}
+		node, err := onelease.Start(onelease.Config{Routers: network.Routers(), Service: set, Logger: log})
+		if err != nil {
+			t.Fatal(err)
+		}
+		client := http.Client{Transport: &http.Transport{DialContext: network.Remote().DialContext, DisableKeepAlives: true}}
+		get := func() string {
+			response, err := client.Get("http://" + node.Destination().Base32())
+			if err != nil {
+				return err.Error()
+			}
+			defer response.Body.Close()
+			body, _ := io.ReadAll(response.Body)
+			return string(body)
+		}
+		reload := func(also error, next ...Service) error {
+			return set.Reload(t.Context(), next, func() error { return also })
+		}
+		time.Sleep(time.Minute)
+		ctx, stop := context.WithCancel(t.Context())
+		var reloads sync.WaitGroup
+		reloads.Go(func() {
+			for i := 0; ctx.Err() == nil; i++ {
+				echo := Service{Name: "echo", Builtin: "echo", Settings: strict.Table{"port": int64(7), "max-streams": int64(i + 1)}}
+				if err := reload(nil, other, versions[i%2], echo); err != nil {
+					t.Error(err)
+				}
+				time.Sleep(50 * time.Millisecond)
+			}
+		})
+		for range 20 {
+			if got := get(); got != "1" && got != "2" {
+				t.Errorf("during reloads: %s", got)
+			}
+		}
+		stop()
+		reloads.Wait()
+		if err := reload(nil, other, versions[1]); err != nil || get() != "2" {
+			t.Errorf("the last settings are not served: %v", err)
+		}
+		if err := reload(io.EOF, versions[0]); !errors.Is(err, io.EOF) || get() != "2" || len(set.Status()) != 2 {
+			t.Errorf("a reload that fails has changed something: %v", err)
+		}
+		if err := reload(nil, other); err != nil || get() != "other" {
+			t.Errorf("a removed service keeps its port: %v", err)
+		}
+		if err := node.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -1,0 +1,168 @@
+package upd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/daemon"
+)
+
+// handler serves the control socket: a backend's requests, drains, and the takeover of replaces.go. The
+// query parameter "site" selects a site; without it a request is for the first.
+func (p *Process) handler(watcher *admin.Watcher) http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /status", p.forSite(func(s *Site, w http.ResponseWriter, _ *http.Request) { daemon.Answer(w, s.status().Backend, nil) }))
+	mux.HandleFunc("GET /site", p.forSite(func(s *Site, w http.ResponseWriter, r *http.Request) {
+		if r.FormValue("site") == "" {
+			daemon.Answer(w, p.Watch().Status, nil)
+		} else {
+			daemon.Answer(w, s.status(), nil)
+		}
+	}))
+	mux.HandleFunc("POST /retire/{seconds}", p.forSite((*Site).retire))
+	mux.HandleFunc("POST /reload/{name}", p.reloadService)
+	mux.HandleFunc("POST /drain/{name}", p.serveDrain(true))
+	mux.HandleFunc("POST /undrain/{name}", p.serveDrain(false))
+	mux.Handle("/", watcher.Handler())
+	return mux
+}
+
+// errNoSite is matched by its text in the answer of another process.
+var errNoSite = errors.New("no such site")
+
+func (p *Process) site(name string) (*Site, error) {
+	var names []string
+	for _, s := range p.Sites() {
+		if name == "" || s.Name() == name {
+			return s, nil
+		}
+		names = append(names, s.Name())
+	}
+	return nil, fmt.Errorf("%w, %q: the sites are %s", errNoSite, name, strings.Join(names, ", "))
+}
+
+func (p *Process) forSite(serve func(*Site, http.ResponseWriter, *http.Request)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if s, err := p.site(r.FormValue("site")); err != nil {
+			daemon.Answer(w, nil, err)
+		} else {
+			serve(s, w, r)
+		}
+	}
+}
+
+// reloadService reloads SITE/SERVICE, or SERVICE if only one site has it.
+func (p *Process) reloadService(w http.ResponseWriter, r *http.Request) {
+	name, service, qualified := strings.Cut(r.PathValue("name"), "/")
+	var err error
+	if !qualified {
+		service = name
+		name, err = p.siteWith(service)
+	}
+	s, unknown := p.site(name)
+	if err = cmp.Or(err, unknown); err != nil {
+		daemon.Answer(w, nil, err)
+		return
+	}
+	r.SetPathValue("name", service)
+	s.set.ServeReload(w, r)
+}
+
+// siteWith returns the name of the only site with that service, or "" if none has it.
+func (p *Process) siteWith(service string) (name string, err error) {
+	for _, s := range p.Sites() {
+		for _, has := range s.Services() {
+			if has.Name == service && name != "" {
+				return "", fmt.Errorf("several sites have a service %s: write SITE/SERVICE, such as %s/%s", service, name, service)
+			} else if has.Name == service {
+				name = s.Name()
+			}
+		}
+	}
+	return name, nil
+}
+
+func (p *Process) serveDrain(on bool) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		err := p.drain(r.PathValue("name"), on)
+		daemon.Answer(w, p.Watch().Status, err)
+	}
+}
+
+// drain drains a router for all sites or for none, or puts it back for all that can.
+func (p *Process) drain(router string, on bool) (err error) {
+	p.changing.Lock()
+	defer p.changing.Unlock()
+	var changed []*Site
+	for _, s := range p.Sites() {
+		if s.stopped() {
+			continue
+		}
+		was := s.drained()[router]
+		failed := s.wrap(s.node.Drain(router, on))
+		if failed != nil && on {
+			for _, s := range changed {
+				failed = errors.Join(failed, s.wrap(s.node.Drain(router, false)))
+			}
+			return failed
+		}
+		if err = cmp.Or(err, failed); !was {
+			changed = append(changed, s)
+		}
+	}
+	for _, s := range p.Sites() {
+		delete(s.drains, router)
+	}
+	return err
+}
+
+// drained returns the routers that the site has drained.
+func (s *Site) drained() map[string]bool {
+	all := map[string]bool{}
+	if b := s.node.Balancer(); b != nil {
+		for _, f := range b.Status().GetFrontends() {
+			if f.GetDraining() {
+				all[f.GetName()] = true
+			}
+		}
+	}
+	return all
+}
+
+func (p *Process) drainedRouters() map[string]bool {
+	all := map[string]bool{}
+	for _, s := range p.Sites() {
+		maps.Copy(all, s.drained())
+		maps.Copy(all, s.drains)
+	}
+	return all
+}
+
+// inheritDrains applies s.drains. A new site can drain a router only once another has its tunnels.
+func (s *Site) inheritDrains() {
+	maps.DeleteFunc(s.drains, func(router string, _ bool) bool { return s.node.Drain(router, true) == nil })
+}
+
+// Drain has the process with that control socket take a router out of service for all sites, or with off
+// put it back. It returns the status after that.
+func Drain(ctx context.Context, control, router string, off bool) (s Status, err error) {
+	path := "/drain/"
+	if off {
+		path = "/undrain/"
+	}
+	err = daemon.Command(ctx, control, http.MethodPost, path+url.PathEscape(router), &s)
+	return s, err
+}
+
+// Ask returns the status of the process with that control socket.
+func Ask(ctx context.Context, control string) (s Status, err error) {
+	err = daemon.Command(ctx, control, http.MethodGet, "/site", &s)
+	return s, err
+}

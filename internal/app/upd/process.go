@@ -1,0 +1,238 @@
+// Package upd implements "onelease up": one or more Destinations on shared routers, in one process that a
+// file or flags configure. Each is a Node of package onelease, with its own balancer, state and services.
+//
+//	cfg := upd.Default()
+//	cfg.Dir = "/var/lib/onelease/site-1"
+//	cfg.Routers = []upd.Router{{Name: "a", Address: "127.0.0.1:7654"}}
+//	cfg.Services = []daemon.Service{{Builtin: "echo"}}
+//	p, err := upd.Start(cfg)
+//	err = p.Run(ctx, cut)
+package upd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/nodedir"
+	"github.com/onelease/onelease/internal/userfile"
+)
+
+// A Process runs the sites of a Config.
+type Process struct {
+	cfg     Config // as it was at the start
+	log     *slog.Logger
+	control *daemon.Control
+	admin   *admin.Endpoint // nil without Config.Admin
+	routers routerSet
+
+	ctx, cut context.Context // those of Run, once running is closed
+	running  chan struct{}
+	wake     chan struct{} // has an element after a site has stopped
+
+	// changing serializes reloads, drains and the end of Run. It is taken before mu.
+	changing sync.Mutex
+	finished bool
+
+	mu      sync.Mutex
+	sites   []*Site // in the order of the Config; replaced, never modified
+	removed []*Site // by a reload; they may still drain
+}
+
+// Start checks everything, and starts all parts but the services, which wait for Run. Unreachable routers
+// are retried. Errors are ErrConfig, those of packages onelease, daemon, admin and i2p, and
+// ledger.ErrLocked if a directory is in use.
+func Start(c Config) (*Process, error) {
+	c, err := c.complete()
+	if err != nil {
+		return nil, err
+	}
+	p := &Process{cfg: c, log: c.Logger, running: make(chan struct{}), wake: make(chan struct{}, 1)}
+	if err := p.open(); err != nil {
+		return nil, errors.Join(err, p.Close())
+	}
+	for _, text := range c.warnings() {
+		p.log.Warn(text)
+	}
+	return p, nil
+}
+
+// open creates the directory as late as possible, so that a mistyped flag leaves none behind.
+func (p *Process) open() error {
+	c := &p.cfg
+	if err := c.checkDir(); err != nil {
+		return err
+	}
+	for _, cfg := range c.sites() {
+		s, err := newSite(c, cfg)
+		if err != nil {
+			return err
+		}
+		p.sites = append(p.sites, s)
+	}
+	if err := checkDistinct(p.sites); err != nil {
+		return err
+	}
+	routers, err := c.configuredRouters()
+	if err != nil {
+		return err
+	}
+	if p.admin, err = admin.Open(c.Address.Config(p.log)); err != nil {
+		return err
+	}
+	if err = makeDir(c.Dir); err != nil {
+		return err
+	}
+	if p.control, err = daemon.OpenControl(c.Control); err != nil {
+		return err
+	}
+	p.routers.set(routers)
+	if err := (&routerChange{add: routers}).start(); err != nil {
+		return err
+	}
+	for _, s := range p.sites {
+		if err := s.start(routersOf(routers)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkDistinct refuses two sites with one Destination, which would overwrite each other's LeaseSet.
+func checkDistinct(sites []*Site) error {
+	seen := map[string]*Site{}
+	for _, s := range sites {
+		if other := seen[s.b32]; other != nil && s.b32 != "" {
+			err := fmt.Errorf("sites %s and %s have the same keys: a Destination is one site, which may have several services", other.Name(), s.Name())
+			return userfile.Mark(err, ErrConfig)
+		}
+		seen[s.b32] = s
+	}
+	return nil
+}
+
+// checkDir refuses the directory of a cluster's node.
+func (c *Config) checkDir() error {
+	info, err := nodedir.Read(c.Dir)
+	if errors.Is(err, nodedir.ErrInvalid) {
+		return userfile.Mark(err, ErrConfig)
+	}
+	if err == nil {
+		return userfile.Mark(fmt.Errorf("--dir %s is that of %s %s of a cluster: give another, which may be new", c.Dir, info.Role, info.Name), ErrConfig)
+	}
+	return nil
+}
+
+func makeDir(dir string) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return fmt.Errorf("make the directory of --dir: %w", err)
+	}
+	return nil
+}
+
+// Close stops what Start has started. It is an alternative to Run.
+func (p *Process) Close() (err error) {
+	p.control.Close()
+	p.admin.Close()
+	for _, s := range p.Sites() {
+		err = errors.Join(err, s.close())
+	}
+	return errors.Join(err, closeRouters(p.routers.current()))
+}
+
+// Control returns the path of the control socket.
+func (p *Process) Control() string { return p.cfg.Control }
+
+// Sites returns the configured sites, the main site first. There is at least one.
+func (p *Process) Sites() []*Site {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.sites
+}
+
+// HasSiteTables reports whether there is any site but the main one.
+func (p *Process) HasSiteTables() bool {
+	sites := p.Sites()
+	return sites[len(sites)-1].name != ""
+}
+
+// removedSites returns the removed sites that still drain.
+func (p *Process) removedSites() []*Site {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.removed = slices.DeleteFunc(p.removed, (*Site).stopped)
+	return slices.Clone(p.removed)
+}
+
+// drainRetryInterval is how often a new site tries to drain the routers that the others have drained.
+const drainRetryInterval = time.Second
+
+// Run serves until all sites have stopped, and returns their errors. A site that fails or finishes does
+// not stop the others. When ctx is canceled the sites accept no new streams, and open ones have the
+// DrainLimit. When cut is canceled Run returns daemon.ErrCut immediately, and the process must exit. Run can
+// be called once.
+func (p *Process) Run(ctx, cut context.Context) (err error) {
+	watcher := admin.Watch(p.Watch)
+	defer watcher.Close()
+	defer p.control.Serve(p.handler(watcher), p.log)()
+	defer p.admin.Show(watcher)()
+	defer context.AfterFunc(ctx, func() {
+		p.log.Info("up drains", "limit", p.cfg.DrainLimit.String(), "do", "interrupt it again to exit immediately")
+	})()
+	p.ctx, p.cut = ctx, cut
+	for _, s := range p.Sites() {
+		p.launch(s)
+	}
+	close(p.running)
+	for !p.step() {
+		select {
+		case <-p.wake:
+		case <-time.After(drainRetryInterval):
+		case <-cut.Done():
+			return daemon.ErrCut
+		}
+	}
+	for _, s := range p.Sites() {
+		err = errors.Join(err, s.err)
+	}
+	return errors.Join(err, closeRouters(p.routers.current()))
+}
+
+// step applies inherited drains, and reports whether all sites have stopped.
+func (p *Process) step() bool {
+	if !p.changing.TryLock() { // a slow reload must not delay the reaction to cut
+		return false
+	}
+	defer p.changing.Unlock()
+	p.finished = len(p.removedSites()) == 0
+	for _, s := range p.Sites() {
+		if !s.stopped() {
+			p.finished = false
+			s.inheritDrains()
+		}
+	}
+	return p.finished
+}
+
+func (p *Process) launch(s *Site) {
+	ctx, stop := context.WithCancel(p.ctx)
+	s.stop = stop
+	go func() {
+		defer stop()
+		if s.err = s.run(ctx, p.cut); s.err != nil && p.ctx.Err() == nil && (p.HasSiteTables() || ctx.Err() != nil) {
+			s.log.Error("the site has stopped", "error", s.err)
+		}
+		close(s.done)
+		select {
+		case p.wake <- struct{}{}:
+		default:
+		}
+	}()
+}

@@ -1,0 +1,186 @@
+package upd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/strict"
+)
+
+// ErrRestart refuses a reload with a change that only a start can apply.
+var ErrRestart = errors.New("nothing was changed: restart the process to apply it")
+
+var errStopping = errors.New("the process is stopping")
+
+// A reload has everything that can fail prepared before anything that runs is changed.
+type reload struct {
+	routers *routerChange
+	next    []*Site
+	added   []*Site
+	kept    []keptSite
+}
+
+type keptSite struct {
+	*Site
+	services []daemon.Service
+	change   *daemon.Change
+}
+
+// Reload adds and removes sites, routers and services so that they match next, and applies the settings of
+// services. Sites that have stopped are started again. What has not changed is not disturbed, and a next
+// that is invalid changes nothing. Other fields of Config must be as they were.
+func (p *Process) Reload(ctx context.Context, next Config) error {
+	next, err := next.complete()
+	if err != nil {
+		return err
+	}
+	select {
+	case <-p.running:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	p.changing.Lock()
+	defer p.changing.Unlock()
+	if p.finished || p.ctx.Err() != nil {
+		return errStopping
+	}
+	r := new(reload)
+	if err = p.plan(r, &next); err == nil {
+		err = r.prepare(ctx)
+	}
+	if err != nil {
+		return errors.Join(err, r.abort(ctx))
+	}
+	return p.commit(r)
+}
+
+func (p *Process) plan(r *reload, next *Config) error {
+	routers, err := next.configuredRouters()
+	if err != nil {
+		return err
+	}
+	if r.routers, err = p.routers.plan(routers); err != nil {
+		return err
+	}
+	current := p.Sites()
+	for _, cfg := range next.sites() {
+		i := slices.IndexFunc(current, func(s *Site) bool { return s.name == cfg.Name && (!s.stopped() || s.retirement.status() != nil) })
+		if i >= 0 {
+			err = r.keep(current[i], cfg)
+		} else {
+			err = r.add(next, cfg)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	for _, old := range slices.Concat(current, p.removedSites()) {
+		for _, s := range r.added {
+			if !old.stopped() && !slices.Contains(r.next, old) && (old.name == s.name || old.b32 == s.b32) {
+				return fmt.Errorf("site %s has the keys or the name of site %s, which has not stopped yet: remove that, and add this one when its streams have drained", s.Name(), old.Name())
+			}
+		}
+	}
+	return checkDistinct(r.next)
+}
+
+func (r *reload) add(next *Config, cfg SiteConfig) error {
+	s, err := newSite(next, cfg)
+	if err == nil {
+		r.next, r.added = append(r.next, s), append(r.added, s)
+	}
+	return err
+}
+
+func (r *reload) keep(s *Site, cfg SiteConfig) error {
+	if keys := fixedKeys(s.cfg, cfg); len(keys) > 0 {
+		return s.wrap(fmt.Errorf("%s: %w, or remove the site and add it again", strings.Join(keys, ", "), ErrRestart))
+	}
+	if r.next = append(r.next, s); s.stopped() {
+		return nil
+	}
+	change, err := s.set.Plan(cfg.Services)
+	if err == nil {
+		r.kept = append(r.kept, keptSite{s, cfg.Services, change})
+	}
+	return s.wrap(err)
+}
+
+// fixedKeys returns the keys that differ, but cannot change while a site runs.
+func fixedKeys(was, is SiteConfig) []string {
+	return strict.Changed(strict.Keys(was), reflect.ValueOf(was), reflect.ValueOf(is))
+}
+
+func (r *reload) prepare(ctx context.Context) error {
+	if err := r.routers.start(); err != nil {
+		return err
+	}
+	for _, s := range r.kept {
+		if err := s.change.Prepare(ctx); err != nil {
+			return s.wrap(err)
+		}
+	}
+	for _, s := range r.added { // last, because they create directories and keys
+		if err := s.start(routersOf(r.routers.next)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *reload) abort(ctx context.Context) (err error) {
+	for _, s := range r.kept {
+		err = errors.Join(err, s.wrap(s.change.Abort(ctx)))
+	}
+	for _, s := range r.added {
+		err = errors.Join(err, s.close())
+	}
+	if r.routers != nil {
+		err = errors.Join(err, closeRouters(r.routers.add))
+	}
+	return err
+}
+
+func (p *Process) commit(r *reload) (err error) {
+	old, drained := p.Sites(), p.drainedRouters()
+	for _, s := range r.kept {
+		s.change.Commit()
+		s.mu.Lock()
+		s.cfg.Services = s.services
+		s.mu.Unlock()
+	}
+	for _, s := range slices.Concat(old, p.removedSites()) { // those that drain need routers too
+		if failed := r.routers.apply(s); !errors.Is(failed, net.ErrClosed) {
+			err = errors.Join(err, failed)
+		}
+	}
+	for _, router := range r.routers.remove {
+		delete(drained, router.Name)
+	}
+	p.routers.set(r.routers.next)
+	p.mu.Lock()
+	p.sites = r.next
+	for _, s := range old {
+		if !slices.Contains(r.next, s) && !s.stopped() {
+			s.log.Info("site removed", "address", s.b32, "drain-limit", s.drainLimit.String())
+			s.stop()
+			p.removed = append(p.removed, s)
+		}
+	}
+	p.mu.Unlock()
+	for _, s := range r.added {
+		if s.log.Info("site added", "address", s.URL()); s.made {
+			s.log.Warn("keys were generated: keep a copy", "file", s.keptKeys())
+		}
+		s.drains = maps.Clone(drained)
+		p.launch(s)
+	}
+	return errors.Join(err, closeRouters(r.routers.remove))
+}
