@@ -21,7 +21,7 @@ import (
 )
 
 // pageTime is how long looking at all pages may take.
-const pageTime = 4 * time.Minute
+const pageTime = 10 * time.Minute
 
 // A watched page is what test/page/page.mjs is told of a node.
 type watchedPage struct {

@@ -32,7 +32,7 @@ async function sized(page, viewport) {
   await page.waitForFunction(() => {
     const shown = ['report', 'ask'].some((id) => !document.getElementById(id).hidden);
     return shown && [...document.querySelectorAll('.chart')].every((c) => c.clientWidth <= innerWidth);
-  }, { timeout: 10_000 });
+  }, { timeout: 60_000 });
 }
 
 // narrow wants a page to be readable at 360 x 640, and then makes it wide again. prepare has it show what

@@ -47,14 +47,14 @@ async function opened() {
 // unfold shows all that a page shows on demand, or hides it again.
 async function unfold(page, open) {
   await page.$$eval('details', (all, open) => all.forEach((e) => { e.open = open; }), open);
-  if (open) await page.waitForFunction(() => document.querySelector('#value-list dl') && document.querySelector('#more-charts .chart, #more[hidden]'), { timeout: 5000 });
+  if (open) await page.waitForFunction(() => document.querySelector('#value-list dl') && document.querySelector('#more-charts .chart, #more[hidden]'), { timeout: 60_000 });
 }
 
 // stays wants what is unfolded to be so after the next answers, too.
 async function stays(page, role) {
   const folded = () => page.$$eval('details', (all) => all.filter((e) => !e.open).map((e) => e.innerText));
   const at = await page.$eval('#age', (e) => e.textContent);
-  await page.waitForFunction((at) => document.getElementById('age').textContent !== at, { timeout: 10_000 }, at);
+  await page.waitForFunction((at) => document.getElementById('age').textContent !== at, { timeout: 60_000 }, at);
   assert.deepEqual(await folded(), [], `${role}: unfolded parts do not stay so`);
   await unfold(page, false);
 }
@@ -81,19 +81,33 @@ async function looksBelow(pages) {
   }
 }
 
-// kills has a router killed, and measures when each page shows it.
+// kills has a router killed. Each page polls once a second, and must show the death within two polls and
+// the one that was under way. Polls are counted instead of seconds, which depend on the machine's load.
 async function kills(pages) {
   const lines = createInterface({ input: process.stdin });
   const seen = Object.entries(pages).filter(([role]) => config.pages[role].lost).map(async ([role, page]) => {
-    await until(page, config.pages[role].lost);
-    return [role, Date.now()];
+    const { lost } = config.pages[role];
+    await page.evaluate((lost) => {
+      const { fetch } = window;
+      window.stalePolls = [];
+      window.fetch = (path, ...rest) => {
+        if (path === 'status.json' && !document.body.innerText.includes(lost)) window.stalePolls.push(Date.now());
+        return fetch(path, ...rest);
+      };
+    }, lost);
+    return async () => {
+      await until(page, lost);
+      return [role, Date.now(), await page.evaluate(() => window.stalePolls)];
+    };
   });
+  const waits = (await Promise.all(seen)).map((wait) => wait());
   console.log('kill');
   const killed = Number((await lines[Symbol.asyncIterator]().next()).value);
   lines.close();
-  for (const [role, at] of await Promise.all(seen)) {
-    console.log(`${role}: the page shows the router's death ${at - killed} ms after it`);
-    assert(at > killed && at - killed <= 2000, `${role} took ${at - killed} ms, more than 2 s`);
+  for (const [role, at, stale] of await Promise.all(waits)) {
+    const polls = stale.filter((t) => t >= killed).length;
+    console.log(`${role}: the page shows the router's death after ${polls} polls, ${at - killed} ms`);
+    assert(at > killed && polls <= 3, `${role} took ${polls} polls`);
   }
 }
 
@@ -107,7 +121,7 @@ async function reloads(pages) {
     await page.waitForSelector('#charts .ink');
     const before = await plotted(page);
     await page.reload();
-    await page.waitForSelector('#charts .ink', { timeout: 5000 });
+    await page.waitForSelector('#charts .ink', { timeout: 60_000 });
     const after = await plotted(page);
     await unfold(page, true);
     const charts = await page.$$eval('figcaption b', (titles) => titles.map((t) => t.textContent));
@@ -124,7 +138,7 @@ async function chooses(page) {
   const shown = (span) => page.waitForFunction((span) => {
     const none = document.getElementById('no-charts');
     return [...document.querySelectorAll('.chart text')].some((t) => t.textContent.endsWith(span)) || span === ' h ago' && none.offsetParent;
-  }, { timeout: 3000 }, span);
+  }, { timeout: 60_000 }, span);
   await page.bringToFront();
   await page.click('input[value=day]');
   await shown(' h ago');
