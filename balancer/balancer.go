@@ -74,6 +74,8 @@ type Config struct {
 	OwnRouters, ListAll bool
 	// Revocations, if set, returns the nodes that frontends must refuse.
 	Revocations func() *controlpb.Revocations
+	// Destinations, if set, returns the cluster's added Destinations, which frontends serve too.
+	Destinations func() *controlpb.Destinations
 	// Authorize says whether the caller of the control service may act as the named frontend or
 	// backend. Nil allows everybody, for a service that only this process can reach.
 	Authorize func(ctx context.Context, role, name string) error

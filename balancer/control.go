@@ -110,7 +110,19 @@ func (b *Balancer) serve(stream attachStream, hello *controlpb.Hello, s *control
 		revoked = latest
 		return stream.Send(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Revocations{Revocations: latest}})
 	}
-	if err := cmp.Or(stream.Send(<-s.out), sendRevocations()); err != nil { // Welcome comes first
+	announced := &controlpb.Destinations{}
+	sendDestinations := func(always bool) error {
+		if b.cfg.Destinations == nil {
+			return nil
+		}
+		latest := b.cfg.Destinations()
+		if !always && proto.Equal(latest, announced) {
+			return nil
+		}
+		announced = latest
+		return stream.Send(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Destinations{Destinations: latest}})
+	}
+	if err := cmp.Or(stream.Send(<-s.out), sendRevocations(), sendDestinations(true)); err != nil { // Welcome comes first
 		return err
 	}
 	in, failed := receive(stream)
@@ -124,7 +136,7 @@ func (b *Balancer) serve(stream attachStream, hello *controlpb.Hello, s *control
 	for {
 		select {
 		case <-beat.C:
-			if err := cmp.Or(stream.Send(heartbeat), sendRevocations()); err != nil {
+			if err := cmp.Or(stream.Send(heartbeat), sendRevocations(), sendDestinations(false)); err != nil {
 				return err
 			}
 		case m := <-in:

@@ -80,12 +80,19 @@ type Config struct {
 	// BackendName, if set, returns the name that a backend's certificate requires, under
 	// SAMTLS. An error refuses the backend.
 	BackendName func(*x509.Certificate) (string, error)
+	// AllDestinations makes the Frontend also serve the Destinations that were added to its cluster,
+	// on the same router and SAM listeners. A backend's certificate selects its Destination, so
+	// backends without TLS reach only the first. Status describes the first, and Added the others.
+	AllDestinations bool
 	// Refused, if set, is called when the router refuses the session for a reason that the
 	// operator has to resolve: the keys, the password, another program that uses the
 	// Destination. The frontend still tries again after about half a minute.
 	Refused func(error)
 	// Logger is slog.Default() if nil. Visitors appear at debug level only.
 	Logger *slog.Logger
+
+	// added is the hash of the added Destination to serve, or zero for the cluster's first.
+	added i2p.Hash
 }
 
 // RouterConfig says how to reach the router. With SAM or Own set, all other fields must be empty.
@@ -215,6 +222,9 @@ func checkListeners(c *Config) error {
 		if c.SAMTLS == nil && !isLocal(ln.Addr()) {
 			return fmt.Errorf("SAM listener on %v: not on the loopback: bind 127.0.0.1, or set SAMTLS", ln.Addr())
 		}
+	}
+	if c.AllDestinations && len(c.SAM) > 0 && c.SAMTLS == nil {
+		return errors.New("AllDestinations needs SAMTLS, because a backend's certificate selects its Destination")
 	}
 	if c.SAMTLS != nil && c.SAMTLS.ClientAuth != tls.RequireAndVerifyClientCert {
 		return errors.New("SAMTLS does not demand client certificates: set ClientAuth to RequireAndVerifyClientCert")

@@ -213,6 +213,9 @@ func (s *controlStream) handshake(ctx context.Context) (*controlpb.Welcome, erro
 	s.roundTrip = dialerFor(&s.c.frontend.cfg.Control).RoundTrip(time.Since(begin))
 	timeout.Reset(rtt.Silence(handshakeTimeout, s.roundTrip))
 	hello := s.c.helloMessage()
+	if cfg := &s.c.frontend.cfg; cfg.isAdded() {
+		hello.DestinationHash = cfg.added[:]
+	}
 	hello.RoundTripMs = uint32(s.roundTrip.Milliseconds())
 	err = s.stream.Send(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Hello{Hello: hello}})
 	if err != nil && !errors.Is(err, io.EOF) { // after EOF, Recv returns the reason
@@ -323,6 +326,8 @@ func (s *controlStream) receiveLoop() {
 			}
 		case *controlpb.BalancerMessage_Revocations:
 			s.c.frontend.revoked.Set(kind.Revocations.GetNodes())
+		case *controlpb.BalancerMessage_Destinations:
+			s.c.frontend.added.announce(kind.Destinations)
 		case *controlpb.BalancerMessage_Heartbeat:
 		default:
 			s.c.log.Debug("unknown message from the balancer", "kind", fmt.Sprintf("%T", m.GetKind()))
@@ -439,6 +444,9 @@ func installedReply(term, seq uint64, err error) *controlpb.FrontendMessage {
 // welcome handles the leader's Welcome: the Destination, and the key of its stream IDs.
 func (c *controlClient) welcome(dest i2p.Destination, idKey []byte) error {
 	f := c.frontend
+	if f.cfg.isAdded() && dest.Hash() != f.cfg.added {
+		return fmt.Errorf("%w: the balancer serves only %s", errOtherDestination, dest.Base32())
+	}
 	if err := f.leases.setDestination(dest); err != nil || f.own != nil {
 		return err
 	}

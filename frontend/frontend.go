@@ -1,12 +1,9 @@
 package frontend
 
 import (
-	"bufio"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"strings"
@@ -20,7 +17,6 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/sam"
-	"github.com/onelease/onelease/internal/accept"
 	"github.com/onelease/onelease/internal/driver"
 	"github.com/onelease/onelease/internal/memconn"
 	"github.com/onelease/onelease/internal/revoke"
@@ -37,6 +33,7 @@ type Frontend struct {
 	upstream *upstream      // nil unless Config.Router.SAM is set
 	own      *driver.Driver // nil unless Config.Router.Own is set
 	revoked  revoke.List
+	added    addedFrontends
 	traffic  traffic
 	drain    *drain
 	// firstPackets is used only by the goroutine that reads from the router.
@@ -74,7 +71,7 @@ func New(cfg Config) (*Frontend, error) {
 		return nil, err
 	}
 	f := &Frontend{cfg: cfg, quirk: cfg.DontPublish, drain: newDrain(), firstPackets: newFirstPackets()}
-	f.log = newLogger(&cfg)
+	f.log, f.added.changed = newLogger(&cfg), make(chan struct{}, 1)
 	f.running, f.stop = context.WithCancel(context.Background())
 	var host sam.Host = i2cpHost{f}
 	if cfg.Router.SAM != nil {
@@ -119,6 +116,9 @@ func (f *Frontend) Run(ctx context.Context) error {
 	group, groupCtx := errgroup.WithContext(ctx)
 	for _, ln := range f.cfg.SAM {
 		group.Go(func() error { return f.serveSAM(groupCtx, ln) })
+	}
+	if f.cfg.AllDestinations {
+		group.Go(func() error { f.runAdded(groupCtx); return nil })
 	}
 	switch {
 	case f.own != nil:
@@ -188,54 +188,6 @@ func (f *Frontend) enter() error {
 	}
 	f.serving.Add(1)
 	return nil
-}
-
-// serveSAM serves one listener until ctx ends, and then closes it.
-func (f *Frontend) serveSAM(ctx context.Context, ln net.Listener) error {
-	if f.own != nil {
-		return f.serveSealed(ctx, tls.NewListener(f.Guard(ln, f.cfg.SAMTLS)))
-	}
-	if !isLocal(ln.Addr()) {
-		ln = tls.NewListener(f.Guard(ln, f.cfg.SAMTLS))
-	}
-	if !f.cfg.Member {
-		return refuseAll(ctx, ln)
-	}
-	if err := f.server.Serve(ctx, ln); err != nil {
-		return fmt.Errorf("frontend %s: %w", f.cfg.Name, err)
-	}
-	return nil
-}
-
-// backendName returns the name that the backend's certificate requires. It is empty if the
-// backend may choose any: a connection without TLS comes from this machine.
-func (c *Config) backendName(nc net.Conn) (string, error) {
-	secured, ok := nc.(*tls.Conn)
-	if !ok || c.BackendName == nil {
-		return "", nil
-	}
-	return c.BackendName(secured.ConnectionState().PeerCertificates[0]) // SAMTLS demands one
-}
-
-// refusalTime is how long a refused backend may take to send HELLO.
-const refusalTime = 5 * time.Second
-
-// refuseAll tells every backend why it cannot attach.
-func refuseAll(ctx context.Context, ln net.Listener) error {
-	return accept.Each(ctx, ln, "accept SAM clients", refuse)
-}
-
-// refuse answers the backend's HELLO with an error. It reads HELLO first: a connection
-// closed with unread data is reset, and the error would be lost.
-func refuse(ctx context.Context, nc net.Conn) {
-	defer nc.Close()
-	defer context.AfterFunc(ctx, func() { nc.Close() })()
-	nc.SetDeadline(time.Now().Add(refusalTime))
-	line := bufio.NewReader(io.LimitReader(nc, 1024))
-	if _, err := line.ReadString('\n'); err != nil {
-		return
-	}
-	nc.Write(sam.AppendReply(nil, sam.KindHelloReply, ErrPublisherOnly))
 }
 
 // A Mode says how a frontend uses its router.

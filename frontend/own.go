@@ -2,15 +2,12 @@ package frontend
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/accept"
-	"github.com/onelease/onelease/internal/connlimit"
 	"github.com/onelease/onelease/internal/driver"
 	"github.com/onelease/onelease/internal/sealed"
 )
@@ -39,7 +36,7 @@ func checkOwn(c *Config) error {
 		return errors.New("Router.Own needs either Embedded or Link")
 	case c.hosted() && (len(c.SAM) > 0 || own.Address != ""):
 		return errors.New("Control.Balancers is empty: name at least one balancer")
-	case !c.hosted() && (len(c.SAM) == 0 || own.Address == "" || c.SAMTLS == nil || c.BackendName == nil):
+	case !c.hosted() && (len(c.SAM) == 0 && !c.isAdded() || own.Address == "" || c.SAMTLS == nil || c.BackendName == nil):
 		return errors.New("Router.Own needs its Address, SAM, SAMTLS and BackendName: the owner connects by TLS, also on the loopback")
 	}
 	c.Member, c.Publisher = true, true
@@ -57,29 +54,15 @@ func (f *Frontend) acceptToken(generation, term, seq uint64) error {
 	return f.leases.raiseTokenLocked(token)
 }
 
-const tlsTimeout = 10 * time.Second
-
-// serveSealed serves a TLS listener until ctx is canceled.
-func (f *Frontend) serveSealed(ctx context.Context, ln net.Listener) error {
-	strangers := new(connlimit.Limiter)
-	return accept.Each(ctx, accept.Patient(ln, f.log), "accept backends", func(ctx context.Context, conn net.Conn) {
-		defer conn.Close()
-		strangers.Add(conn)
-		handshake, cancel := context.WithTimeout(ctx, tlsTimeout)
-		err := conn.(*tls.Conn).HandshakeContext(handshake)
-		cancel()
-		strangers.Remove(conn)
-		var backend string
-		if err == nil {
-			backend, err = f.cfg.backendName(conn)
-		}
-		if err == nil {
-			err = sealed.Serve(ctx, conn, func(ctx context.Context, fence []byte, sink sealed.Sink) (func(), error) {
-				return f.own.Attach(ctx, backend, fence, sink)
-			})
-		}
-		f.log.Debug("a backend's connection was closed", "backend", backend, "err", err)
-	})
+// serveSealed serves a backend whose TLS handshake is complete.
+func (f *Frontend) serveSealed(ctx context.Context, conn net.Conn) {
+	backend, err := f.cfg.backendName(conn)
+	if err == nil {
+		err = sealed.Serve(ctx, conn, func(ctx context.Context, fence []byte, sink sealed.Sink) (func(), error) {
+			return f.own.Attach(ctx, backend, fence, sink)
+		})
+	}
+	f.log.Debug("a backend's connection was closed", "backend", backend, "err", err)
 }
 
 func (f *Frontend) describeOwn(s *Status) {

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/raftstate/statepb"
@@ -25,7 +26,7 @@ const (
 	backupMagic   = "onelease backup\n"
 	backupVersion = 1
 	backupHead    = len(backupMagic) + 1
-	maxBackupSize = ledger.MaxSnapshotSize + 4096
+	maxBackupSize = ledger.MaxSnapshotSize + 4<<20
 )
 
 // BackupInfo describes a backup.
@@ -44,6 +45,8 @@ type BackupInfo struct {
 type Backup struct {
 	BackupInfo
 	State *ledger.State
+	// SealedKeys holds the encrypted keys of added Destinations. A Store neither sets nor reads it.
+	SealedKeys map[i2p.Hash][]byte
 }
 
 // Backup writes the state to w while the node runs. A leader's backup has all that was committed
@@ -62,7 +65,7 @@ func (s *Store) Backup(ctx context.Context, w io.Writer) (BackupInfo, error) {
 	defer s.inFlight.Done()
 	b, err := s.takeBackup()
 	if err == nil {
-		err = b.write(w)
+		err = b.Write(w)
 	}
 	if err != nil {
 		return BackupInfo{}, fmt.Errorf("back up: %w", err)
@@ -108,10 +111,17 @@ func (s *Store) newestSnapshot() (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return s.files.snapshots.Open(metas[0].ID)
 }
 
-func (b *Backup) write(w io.Writer) error {
+// Write writes b in the format that ReadBackup reads.
+func (b *Backup) Write(w io.Writer) error {
+	var keys []*statepb.SealedKeys
+	for _, hash := range b.State.Added() {
+		if sealed := b.SealedKeys[hash]; sealed != nil {
+			keys = append(keys, &statepb.SealedKeys{DestinationHash: hash[:], Sealed: sealed})
+		}
+	}
 	body, err := proto.MarshalOptions{Deterministic: true}.Marshal(&statepb.Backup{
 		Cluster: b.Cluster, Node: b.Node, Index: b.Index, Term: b.Term,
-		CreatedMs: uint64(b.Created.UnixMilli()), State: b.State.ToPB(),
+		CreatedMs: uint64(b.Created.UnixMilli()), State: b.State.ToPB(), Keys: keys,
 	})
 	if err != nil {
 		return err
@@ -167,7 +177,17 @@ func decodeBackup(body []byte) (*Backup, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ledger.ErrCorrupt, err)
 	}
-	return &Backup{State: state, BackupInfo: BackupInfo{
+	var keys map[i2p.Hash][]byte
+	for _, k := range pb.GetKeys() {
+		if len(k.GetDestinationHash()) != i2p.HashSize {
+			return nil, fmt.Errorf("%w: keys without a Destination", ledger.ErrCorrupt)
+		}
+		if keys == nil {
+			keys = map[i2p.Hash][]byte{}
+		}
+		keys[i2p.Hash(k.GetDestinationHash())] = k.GetSealed()
+	}
+	return &Backup{State: state, SealedKeys: keys, BackupInfo: BackupInfo{
 		Cluster: pb.GetCluster(), Node: pb.GetNode(), Index: pb.GetIndex(), Term: pb.GetTerm(),
 		Generation: state.Generation, Created: time.UnixMilli(int64(pb.GetCreatedMs())),
 	}}, nil

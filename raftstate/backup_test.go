@@ -24,7 +24,7 @@ func fixtureBackup(t testing.TB) []byte {
 	}
 	b := Backup{State: s, BackupInfo: BackupInfo{Cluster: "one", Node: "node-1", Index: 30, Term: 4, Created: ledgertest.InviteTime}}
 	var file bytes.Buffer
-	if err := b.write(&file); err != nil {
+	if err := b.Write(&file); err != nil {
 		t.Fatal(err)
 	}
 	return file.Bytes()
@@ -71,7 +71,7 @@ func TestBackupOfAnotherVersionIsRefused(t *testing.T) {
 	}
 	var newer bytes.Buffer
 	b := Backup{State: &ledger.State{Version: ledger.Version + 1}, BackupInfo: BackupInfo{Node: "node-1"}}
-	if err := b.write(&newer); err != nil {
+	if err := b.Write(&newer); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := ReadBackup(&newer); !errors.Is(err, ledger.ErrVersion) {
@@ -94,7 +94,7 @@ func FuzzBackup(f *testing.F) {
 			return
 		}
 		var again bytes.Buffer
-		if err := b.write(&again); err != nil {
+		if err := b.Write(&again); err != nil {
 			t.Fatal(err)
 		}
 		if c, err := ReadBackup(&again); err != nil || c.BackupInfo != b.BackupInfo {

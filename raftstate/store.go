@@ -70,6 +70,9 @@ func (s *Store) Leader() ledger.Leader {
 	return ledger.Leader{ID: string(id), Addr: string(addr), Self: string(id) == s.id}
 }
 
+// Term returns the newest term that this node has seen.
+func (s *Store) Term() uint64 { return s.raft.CurrentTerm() }
+
 // LeaderCh returns a channel that tells when this node begins (true) and ceases (false) to lead.
 // There is one channel, for one reader, and it holds only the latest change: after two values of
 // true, another node may have led in between. It is never closed.
@@ -323,7 +326,7 @@ func (s *Store) nodeInfo(id string) nodeInfo {
 func (s *Store) withWriteVersion(cmd *statepb.Command) (*statepb.Command, error) {
 	version, holder := s.writeVersion()
 	if cmd.GetVersion() <= version {
-		return &statepb.Command{Version: max(cmd.GetVersion(), s.WriteVersion()), Op: cmd.GetOp()}, nil
+		return &statepb.Command{Version: max(cmd.GetVersion(), s.WriteVersion()), Op: cmd.GetOp(), Scope: cmd.GetScope()}, nil
 	}
 	if err := s.Err(); err != nil {
 		return nil, err

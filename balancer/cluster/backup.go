@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/nodedir"
 	"github.com/onelease/onelease/internal/pki"
 	"github.com/onelease/onelease/raftstate"
@@ -25,8 +26,8 @@ import (
 const (
 	// chunkSize is the most data of a Chunk, in bytes.
 	chunkSize = 64 << 10
-	// maxBackup is more than a backup can have: a state at all its limits has under 2 MB.
-	maxBackup = 16 << 20
+	// maxBackup is more than a backup can have, in bytes.
+	maxBackup = ledger.MaxSnapshotSize + 4<<20
 )
 
 // Backup implements clusterpb.ClusterServer.
@@ -35,11 +36,62 @@ func (s service) Backup(_ *clusterpb.BackupRequest, stream grpc.ServerStreamingS
 	if err := n.needLeader(stream.Context()); err != nil {
 		return err
 	}
-	info, err := n.store.Backup(stream.Context(), chunkWriter{stream.Send})
+	backup, err := n.backup(stream.Context())
+	if err == nil {
+		err = backup.Write(chunkWriter{stream.Send})
+	}
 	if err != nil {
 		return grpcError(err)
 	}
-	n.cfg.Logger.Info("backed up", "index", info.Index, "term", info.Term)
+	n.cfg.Logger.Info("backed up", "index", backup.Index, "term", backup.Term)
+	return nil
+}
+
+// backup returns the replicated state with the sealed keys of all added Destinations.
+func (n *Node) backup(ctx context.Context) (*raftstate.Backup, error) {
+	n.changing.Lock()
+	defer n.changing.Unlock()
+	var file bytes.Buffer
+	if _, err := n.store.Backup(ctx, &file); err != nil {
+		return nil, err
+	}
+	backup, err := raftstate.ReadBackup(&file)
+	if err != nil {
+		return nil, err
+	}
+	backup.SealedKeys = map[i2p.Hash][]byte{}
+	for _, hash := range backup.State.Added() {
+		if backup.SealedKeys[hash], err = n.keyDir.read(hash); err != nil {
+			return nil, status.Errorf(codes.Unavailable, "Destination %s: %s", backup.State.Destination(hash).Name, n.lacksKeys())
+		}
+	}
+	return backup, nil
+}
+
+// restore stores the backup's keys and replaces the state. It refuses to drop a Destination, since
+// that would take a site down and delete its keys.
+func (n *Node) restore(ctx context.Context, backup *raftstate.Backup) error {
+	n.changing.Lock()
+	defer n.changing.Unlock()
+	if state := n.store.State(); backup.Cluster == n.info.Cluster { // otherwise Restore refuses it
+		for _, hash := range state.Added() {
+			if backup.State.Destination(hash).Name == "" {
+				return status.Errorf(codes.FailedPrecondition, "Destination %s was added after the backup: remove it first, and add it again afterwards", state.Destination(hash).Name)
+			}
+		}
+		for hash, sealed := range backup.SealedKeys {
+			if err := n.storeKeys(hash, sealed); err != nil {
+				return fmt.Errorf("restore keys: %w", err)
+			}
+		}
+	}
+	if err := n.store.Restore(ctx, backup, time.Now()); err != nil {
+		return err
+	}
+	for _, d := range n.destinations() {
+		d.restartWork()
+	}
+	n.reconcileLocked()
 	return nil
 }
 
@@ -54,13 +106,12 @@ func (s service) Restore(stream grpc.ClientStreamingServer[clusterpb.Chunk, clus
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
 	marks := n.marks()
-	if err := n.store.Restore(stream.Context(), backup, time.Now()); err != nil {
+	if err := n.restore(stream.Context(), backup); err != nil {
 		return grpcError(err)
 	}
 	if err := n.markAgain(stream.Context(), marks); err != nil {
 		return status.Errorf(codes.Unavailable, "the backup was restored, but nodes that were removed are let in again: remove them once more: %v", err)
 	}
-	n.restartWork()
 	generation := n.store.State().Generation
 	n.cfg.Logger.Warn("a backup was restored", "made", backup.Created, "by", backup.Node, "generation", generation)
 	return stream.SendAndClose(&clusterpb.RestoreReply{Generation: generation})
@@ -214,6 +265,11 @@ func RestoreDir(dir string, backup *raftstate.Backup) error {
 	}
 	if backup.Cluster != info.Cluster {
 		return fmt.Errorf("the backup is of cluster %s, and %s of cluster %s: %w", backup.Cluster, dir, info.Cluster, ErrInvalid)
+	}
+	for hash, sealed := range backup.SealedKeys {
+		if err := keyDirOf(dir).write(hash, sealed); err != nil {
+			return fmt.Errorf("restore keys: %w", err)
+		}
 	}
 	return raftstate.RestoreDir(filepath.Join(dir, stateName), info.Name, info.Address, backup)
 }

@@ -45,6 +45,7 @@
 //	node.crt node.key
 //	commands.sock    for commands with this directory while the balancer runs
 //	destination.age  the Destination's keys, sealed; missing if they are only in memory
+//	destinations/    the keys of added Destinations, sealed by the first Destination's
 //	raft/            the replicated state
 //
 // Frontends, backends, guests and operators have node.json, ca.crt, node.crt and

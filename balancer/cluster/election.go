@@ -68,7 +68,7 @@ func (o *owners) electLocked(last ownership, now time.Time) (*backendConn, time.
 		if !o.appointed.IsZero() {
 			current.probationUntil = now.Add(probation)
 		}
-		o.node.cfg.Logger.Warn("the owner cannot serve, and is replaced", "backend", current.name,
+		o.dest.log.Warn("the owner cannot serve, and is replaced", "backend", current.name,
 			"reason", cmp.Or(current.health.GetRoutersError(), current.health.GetServiceError()))
 		return next, aliveInterval
 	}

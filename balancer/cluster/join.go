@@ -96,15 +96,21 @@ func (c *InitConfig) check(id pki.Identity) error {
 	if err := checkAddress(c.Address); err != nil {
 		return err
 	}
-	switch {
-	case c.Keys == nil:
-		return fmt.Errorf("no keys of a Destination: %w", ErrInvalid)
-	case c.Keys.Offline != nil:
-		return fmt.Errorf("%w: %w", errTransient, ErrInvalid)
-	case c.Keys.SigType() != i2p.SigEd25519:
-		return fmt.Errorf("keys of type %v: only Ed25519 Destinations can be served: %w", c.Keys.SigType(), ErrInvalid)
-	case c.Expect < 0 || c.Expect > 9:
+	if c.Expect < 0 || c.Expect > 9 {
 		return fmt.Errorf("%d balancers expected: want 1 to 9, an odd number: %w", c.Expect, ErrInvalid)
+	}
+	return checkKeys(c.Keys)
+}
+
+// checkKeys returns an error if a cluster cannot serve a Destination with these keys.
+func checkKeys(keys *i2p.Keys) error {
+	switch {
+	case keys == nil:
+		return fmt.Errorf("no keys of a Destination: %w", ErrInvalid)
+	case keys.Offline != nil:
+		return fmt.Errorf("%w: %w", errTransient, ErrInvalid)
+	case keys.SigType() != i2p.SigEd25519:
+		return fmt.Errorf("keys of type %v: only Ed25519 Destinations can be served: %w", keys.SigType(), ErrInvalid)
 	}
 	return nil
 }
@@ -281,7 +287,7 @@ func (c *JoinConfig) write(creds *pki.Credentials, reply *clusterpb.JoinReply) e
 	id := creds.Identity()
 	return nodedir.Info{
 		Cluster: id.Cluster, Role: string(id.Role), Name: id.Name, Destination: dest.Base64(),
-		Address: c.Address, Balancers: c.Token.Balancers, Voter: reply.GetVoter(),
+		Address: c.Address, Balancers: c.Token.Balancers, Voter: reply.GetVoter(), DestinationName: reply.GetDestinationName(),
 	}.Write(c.Dir)
 }
 

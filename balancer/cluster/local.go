@@ -89,7 +89,7 @@ func (l *Local) addNew(ctx context.Context, name string) (err error) {
 		if name == "b1" {
 			err = Init(InitConfig{Dir: dir, ID: name, Address: addr, Keys: l.cfg.Keys})
 		} else {
-			err = l.join(ctx, pki.Balancer, name, addr)
+			err = l.join(ctx, &clusterpb.InviteRequest{Role: string(pki.Balancer), Name: name}, dir, addr)
 		}
 		if err == nil {
 			err = l.start(dir, addr)
@@ -151,13 +151,13 @@ func (l *Local) Operate(ctx context.Context) (*Conn, error) {
 }
 
 // join lets a node join, in the usual way.
-func (l *Local) join(ctx context.Context, role pki.Role, name, addr string) error {
+func (l *Local) join(ctx context.Context, request *clusterpb.InviteRequest, dir, addr string) error {
 	leader, err := l.Operate(ctx)
 	if err != nil {
 		return err
 	}
 	defer leader.Close()
-	reply, err := leader.Invite(ctx, &clusterpb.InviteRequest{Role: string(role), Name: name})
+	reply, err := leader.Invite(ctx, request)
 	if err != nil {
 		return plainError(err)
 	}
@@ -165,7 +165,7 @@ func (l *Local) join(ctx context.Context, role pki.Role, name, addr string) erro
 	if err != nil {
 		return err
 	}
-	return Join(ctx, JoinConfig{Dir: l.dirOf(role, name), Address: addr, Token: token, Dial: l.Dial})
+	return Join(ctx, JoinConfig{Dir: dir, Address: addr, Token: token, Dial: l.Dial})
 }
 
 func (l *Local) dirOf(role pki.Role, name string) string {
@@ -216,11 +216,23 @@ func (l *Local) await(ctx context.Context, ok func(*clusterpb.MembersReply) bool
 func (l *Local) Join(ctx context.Context, role pki.Role, name string) (*pki.Reloader, error) {
 	dir := l.dirOf(role, name)
 	if _, err := nodedir.Read(dir); err != nil {
-		if err := l.join(ctx, role, name, ""); err != nil {
+		if err := l.join(ctx, &clusterpb.InviteRequest{Role: string(role), Name: name}, dir, ""); err != nil {
 			return nil, err
 		}
 	}
 	return pki.NewReloader(dir)
+}
+
+// JoinBackend returns the directory of a backend of the named Destination, for onelease.Cluster.Dir.
+// The first call creates it.
+func (l *Local) JoinBackend(ctx context.Context, destination, name string) (dir string, err error) {
+	if dir = l.dirOf(pki.Backend, name); destination != FirstDestination {
+		dir += "@" + destination
+	}
+	if _, missing := nodedir.Read(dir); missing != nil {
+		err = l.join(ctx, &clusterpb.InviteRequest{Role: string(pki.Backend), Name: name, Destination: destination}, dir, "")
+	}
+	return dir, err
 }
 
 // Dial connects to a balancer.

@@ -25,6 +25,7 @@ import (
 	"github.com/onelease/onelease/internal/pki"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/raftstate/statepb"
 )
 
 // Every balancer is a CA. The CA's key is sealed by the Destination's keys, so that a copy of the
@@ -152,6 +153,16 @@ func (s service) Invite(ctx context.Context, r *clusterpb.InviteRequest) (*clust
 		return nil, status.Errorf(codes.InvalidArgument, "an invitation for %v: want 1s to %v", life, maxInviteLife)
 	}
 	id := pki.Identity{Cluster: n.info.Cluster, Role: pki.Role(r.GetRole()), Name: r.GetName()}
+	if r.GetDestination() != "" {
+		d, err := n.lookup(r.GetDestination())
+		if err != nil {
+			return nil, err
+		}
+		if id.Role != pki.Backend {
+			return nil, status.Errorf(codes.InvalidArgument, "only a backend belongs to one Destination, not a %.80s", id.Role)
+		}
+		id = d.backendIdentity(id.Name)
+	}
 	if err := n.checkFree(id); err != nil {
 		return nil, err
 	}
@@ -166,7 +177,7 @@ func (s service) Invite(ctx context.Context, r *clusterpb.InviteRequest) (*clust
 	}
 	_, err = n.store.Apply(ctx, ledger.PutInvite(ledger.Invite{
 		ID: token.Invite, SecretDigest: token.Digest(), Role: ledgerRole(id.Role), Name: r.GetName(),
-		Voter: !r.GetNonVoter(), Expires: uint32(token.Expires.Unix()),
+		Voter: !r.GetNonVoter(), Expires: uint32(token.Expires.Unix()), Destination: scopeHash(id),
 	}, now))
 	if err != nil {
 		return nil, grpcError(err)
@@ -216,6 +227,17 @@ func (s service) Join(ctx context.Context, r *clusterpb.JoinRequest) (*clusterpb
 		return nil, status.Errorf(codes.InvalidArgument, "certificate request: %v", err)
 	}
 	reply := &clusterpb.JoinReply{Certificates: cert, Cluster: n.info.Cluster, Destination: n.dest.Bytes(), Voter: invite.Voter}
+	if id.Destination != "" {
+		d, err := n.lookup(id.Destination)
+		if err != nil {
+			return nil, err
+		}
+		keys, ok := d.memory.Keys()
+		if !ok {
+			return nil, status.Error(codes.Unavailable, errLocked.Error())
+		}
+		reply.Destination, reply.DestinationName = keys.Destination.Bytes(), d.name
+	}
 	if id.Role == pki.Balancer {
 		if err := n.addSecrets(reply); err != nil {
 			return nil, err
@@ -241,7 +263,7 @@ func (n *Node) checkInvite(ca *pki.CA, r *clusterpb.JoinRequest) (invite ledger.
 		roles = append(roles, pki.Guest)
 	}
 	at := slices.IndexFunc(roles, func(role pki.Role) bool {
-		id = pki.Identity{Cluster: n.info.Cluster, Role: role, Name: invite.Name}
+		id = pki.Identity{Cluster: n.info.Cluster, Role: role, Name: invite.Name, Destination: scopeOf(invite)}
 		return redeems(ca, r, id, invite)
 	})
 	if at < 0 {
@@ -261,6 +283,19 @@ func redeems(ca *pki.CA, r *clusterpb.JoinRequest, id pki.Identity, invite ledge
 		return ca.Redeems(r.GetSecret(), invite.ID, id, expires)
 	}
 	return ca.RedeemsProof(r.GetSecret(), r.GetRequest(), invite.ID, id, expires)
+}
+
+// scopeHash converts pki.Identity.Destination to ledger.Invite.Destination, and scopeOf back.
+func scopeHash(id pki.Identity) i2p.Hash {
+	hash, _ := i2p.ParseBase32(id.Destination) // zero if there is none
+	return hash
+}
+
+func scopeOf(invite ledger.Invite) string {
+	if invite.Destination == (i2p.Hash{}) {
+		return ""
+	}
+	return invite.Destination.Base32()
 }
 
 // ledgerRole returns the role's name in the replicated state. Its format is older than guests,
@@ -327,11 +362,14 @@ func (s service) Enter(ctx context.Context, r *clusterpb.EnterRequest) (*cluster
 }
 
 // errUnknownBackend says that the cluster has given no permission to such a backend.
-var errUnknownBackend = fmt.Errorf("no backend of that name has asked for a permission: force it if it has a certificate: %w", ledger.ErrInvalid)
+var errUnknownBackend = fmt.Errorf("no backend of that name has requested a delegation for this Destination: check --destination, or force it if it has a certificate: %w", ledger.ErrInvalid)
 
 // revoke makes the node's present certificates invalid and closes its connections.
 func (n *Node) revoke(ctx context.Context, role pki.Role, name string) error {
-	id := pki.Identity{Cluster: n.info.Cluster, Role: role, Name: name}
+	return n.revokeIdentity(ctx, pki.Identity{Cluster: n.info.Cluster, Role: role, Name: name})
+}
+
+func (n *Node) revokeIdentity(ctx context.Context, id pki.Identity) error {
 	if err := id.Validate(); err != nil {
 		return fmt.Errorf("%w: %w", err, ledger.ErrInvalid)
 	}
@@ -363,40 +401,52 @@ func (n *Node) removeBalancer(ctx context.Context, name string, force bool) erro
 	return remove(ctx, name) // closeRefusedConns ends its connections, since one may be the caller's
 }
 
-// removeFrontend removes a frontend. With force, it may be one that has never attached.
+// removeFrontend removes a frontend from all Destinations. With force, it may be one that has never
+// attached.
 func (n *Node) removeFrontend(ctx context.Context, name string, force bool) error {
-	s := n.leaderStatus()
-	own := s.GetOwnRouters() && slices.ContainsFunc(s.GetFrontends(), func(f *controlpb.FrontendStatus) bool {
-		return f.GetName() == name && f.GetAddress() != ""
-	})
-	if _, known := n.store.State().Frontends[name]; !known && !own && !force {
+	var planned []*destination // on Onelease routers, whose frontends are not in the state
+	for _, d := range n.destinations() {
+		if s := d.leaderStatus(); s.GetOwnRouters() && slices.ContainsFunc(s.GetFrontends(), func(f *controlpb.FrontendStatus) bool {
+			return f.GetName() == name && f.GetAddress() != ""
+		}) {
+			planned = append(planned, d)
+		}
+	}
+	var commands []*statepb.Command
+	state := n.store.State()
+	for _, hash := range state.Added() {
+		if _, known := state.Destination(hash).Frontends[name]; known {
+			commands = append(commands, ledger.InScope(hash, ledger.RemoveFrontend(name)))
+		}
+	}
+	if _, known := state.Frontends[name]; !known && len(planned)+len(commands) == 0 && !force {
 		return fmt.Errorf("remove frontend %.80q: %w; force it if it has a certificate", name, ledger.ErrUnknownFrontend)
 	}
 	if err := n.revoke(ctx, pki.Frontend, name); err != nil {
 		return err
 	}
-	if own {
-		if planner, err := n.fleet(); err == nil {
+	for _, d := range planned {
+		if planner, err := d.fleet(); err == nil {
 			planner.Remove(name)
 		}
 	}
-	_, err := n.store.Apply(ctx, ledger.RemoveFrontend(name))
-	if errors.Is(err, ledger.ErrUnknownFrontend) {
-		return nil
+	for _, command := range append(commands, ledger.RemoveFrontend(name)) {
+		if _, err := n.store.Apply(ctx, command); err != nil && !errors.Is(err, ledger.ErrUnknownFrontend) {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
-// removeBackend removes a backend. Its permission to sign cannot be revoked, and stays valid
-// until it ends.
-func (n *Node) removeBackend(ctx context.Context, name string, force bool) error {
-	if _, known := n.store.State().Destination(n.dest.Hash()).Delegations[name]; !known && !force {
+// removeBackend removes a backend. Its delegation cannot be revoked, and stays valid until it expires.
+func (d *destination) removeBackend(ctx context.Context, name string, force bool) error {
+	if _, known := d.issued().Delegations[name]; !known && !force {
 		return errUnknownBackend
 	}
-	if err := n.revoke(ctx, pki.Backend, name); err != nil {
+	if err := d.node.revokeIdentity(ctx, d.backendIdentity(name)); err != nil {
 		return err
 	}
-	_, err := n.store.Apply(ctx, ledger.RemoveDelegation(n.dest.Hash(), name))
+	_, err := d.store.Apply(ctx, ledger.RemoveDelegation(d.hash, name))
 	return err
 }
 
@@ -436,7 +486,7 @@ func (n *Node) mark(ctx context.Context, id pki.Identity) error {
 	// Certificates are dated in whole seconds, so the mark has the next one.
 	until := now.Truncate(time.Second).Add(time.Second + pki.DefaultLife)
 	_, err = n.store.Apply(ctx, ledger.PutInvite(ledger.Invite{
-		ID: markID(id), Role: ledgerRole(id.Role), Name: id.Name, Expires: uint32(until.Unix()),
+		ID: markID(id), Role: ledgerRole(id.Role), Name: id.Name, Expires: uint32(until.Unix()), Destination: scopeHash(id),
 	}, now))
 	return err
 }
@@ -478,11 +528,12 @@ func (n *Node) checkCertificate(cert *x509.Certificate) error {
 	return fmt.Errorf("%s %q %w", id.Role, id.Name, errRemoved)
 }
 
-// revocations returns the marks, for frontends.
-func (n *Node) revocations() *controlpb.Revocations {
+// revocations returns the marks. If only is not nil, it omits the backends of other Destinations.
+func (n *Node) revocations(only *destination) *controlpb.Revocations {
 	all, invites := &controlpb.Revocations{}, n.store.State().Invites
 	for _, id := range slices.Sorted(maps.Keys(invites)) {
-		if mark := invites[id]; isMark(id) {
+		if mark := invites[id]; isMark(id) && (only == nil || mark.Role != ledger.RoleBackend || scopeOf(mark) == only.scope()) {
+			mark.Name = pki.Identity{Name: mark.Name, Destination: scopeOf(mark)}.FullName()
 			if id == markID(pki.Identity{Cluster: n.info.Cluster, Role: pki.Guest, Name: mark.Name}) {
 				mark.Role = string(pki.Guest)
 			}

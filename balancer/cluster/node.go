@@ -85,12 +85,16 @@ type Node struct {
 	store  *raftstate.Store
 	memory *keystore.Memory
 	server *grpc.Server
-	owners *owners
+	first  *destination
+	keyDir keyDir
 
-	opened  chan struct{}                     // closed when store is set
-	leader  atomic.Pointer[balancer.Balancer] // nil while the node cannot lead
-	idle    atomic.Value                      // string: why it cannot
-	restart chan struct{}                     // a new policy is to take effect
+	// changing is held while Destinations are added, removed, started or stopped.
+	changing longlock.Mutex
+	added    atomic.Pointer[map[i2p.Hash]*destination] // those that run; the map is immutable
+	syncNow  chan struct{}                             // wakes followDestinations
+
+	opened chan struct{} // closed when store is set
+	idle   atomic.Value  // string: why the node cannot lead
 
 	catchingUp longlock.Mutex
 	caughtUp   <-chan struct{} // the result of store.LeaderChanged at the last catchUp
@@ -115,16 +119,17 @@ func Start(cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	n := &Node{cfg: cfg.withDefaults(info), info: info, opened: make(chan struct{}), restart: make(chan struct{}, 1)}
+	n := &Node{cfg: cfg.withDefaults(info), info: info, opened: make(chan struct{}), syncNow: make(chan struct{}, 1), keyDir: keyDirOf(cfg.Dir)}
 	n.ctx, n.stop = context.WithCancel(context.Background())
 	n.idle.Store("starting")
-	n.owners = newOwners(n)
+	n.added.Store(&map[i2p.Hash]*destination{})
 	for _, step := range []func() error{n.load, n.unlock, n.listen, n.open} {
 		if err := step(); err != nil {
 			n.abandon()
 			return nil, err
 		}
 	}
+	n.first = n.newDestination(FirstDestination, n.dest.Hash(), n.store, n.memory)
 	n.serve()
 	if !n.cfg.inProcess {
 		n.serveSocket()
@@ -134,7 +139,8 @@ func Start(cfg Config) (*Node, error) {
 	n.running.Go(n.renew)
 	n.running.Go(n.watchIsolation)
 	n.running.Go(n.closeRefusedConns)
-	n.running.Go(n.owners.run)
+	n.running.Go(n.first.owners.run)
+	n.running.Go(n.followDestinations)
 	return n, nil
 }
 
@@ -312,7 +318,7 @@ func (n *Node) Store() *raftstate.Store { return n.store }
 
 // Balancer returns the balancer.Balancer of this node, nil while the node has no keys and so
 // cannot lead.
-func (n *Node) Balancer() *balancer.Balancer { return n.leader.Load() }
+func (n *Node) Balancer() *balancer.Balancer { return n.first.balancer.Load() }
 
 // Unlock takes the Destination's keys, holds them in memory, and opens the CA's key with them.
 // The errors are ErrInvalid for transient keys, and those of keystore.Memory and pki.LoadSealed.
@@ -348,7 +354,10 @@ func (n *Node) work() {
 			n.idle.Store(fmt.Sprintf("waiting for %d balancers with a vote, there are %d", n.info.Expect, n.voters()))
 			n.wait(changed)
 		default:
-			n.lead(keys, changed)
+			if err := n.first.lead(keys, changed); err != nil {
+				n.idle.Store(err.Error())
+				n.wait(changed)
+			}
 		}
 	}
 }
@@ -361,7 +370,7 @@ func (n *Node) isForming() bool {
 // activity says what the balancer does, or why it does nothing.
 func (n *Node) activity() string {
 	switch {
-	case n.leader.Load() == nil:
+	case n.Balancer() == nil:
 		return n.idle.Load().(string)
 	case n.store.Leader().Self:
 		return "leads"
@@ -429,43 +438,6 @@ func (n *Node) voters() (count int) {
 		}
 	}
 	return count
-}
-
-// restartWork makes a new policy take effect at once. The balancer.Balancer would notice it by
-// itself, but only when something is due, which may take an hour.
-func (n *Node) restartWork() {
-	select {
-	case n.restart <- struct{}{}:
-	default:
-	}
-}
-
-// lead runs the balancer until the keys or the policy change, or the Node ends.
-func (n *Node) lead(keys *i2p.Keys, changed <-chan struct{}) {
-	b, err := balancer.New(balancer.Config{
-		Keys: keys, Store: n.store, Policy: n.cfg.Policy, LookEvery: n.cfg.LookEvery,
-		Authorize: authorize, Revocations: n.revocations, Now: n.cfg.Now, Logger: n.cfg.Logger,
-	})
-	if err != nil {
-		n.idle.Store(err.Error())
-		n.cfg.Logger.Error("this balancer cannot lead", "error", err)
-		n.wait(changed)
-		return
-	}
-	ctx, cancel := context.WithCancel(n.ctx)
-	defer cancel()
-	n.running.Go(func() {
-		select {
-		case <-changed:
-			cancel()
-		case <-n.restart:
-			cancel()
-		case <-ctx.Done():
-		}
-	})
-	n.leader.Store(b)
-	defer n.leader.Store(nil)
-	_ = b.Run(ctx) // ends with ctx only
 }
 
 // becomeMember asks the leader to make a new balancer a member, until it is one. It does nothing
@@ -543,18 +515,26 @@ func (l *isolation) exceeded(known, attached int, now time.Time) bool {
 // frontendCounts returns how many frontends this balancer knows as the leader, and how many are
 // attached. On Onelease routers none counts as attached unless a backend is too.
 func (n *Node) frontendCounts() (known, attached int) {
-	status := n.leaderStatus()
+	for _, d := range n.destinations() {
+		k, a := d.frontendCounts()
+		known, attached = known+k, attached+a
+	}
+	return known, attached
+}
+
+func (d *destination) frontendCounts() (known, attached int) {
+	status := d.leaderStatus()
 	for _, f := range status.GetFrontends() {
 		known++
 		if f.GetAttached() {
 			attached++
 		}
 	}
-	if status.GetOwnRouters() && n.ownership().backend != "" {
-		if n.owners.plansItself() {
+	if status.GetOwnRouters() && d.ownership().backend != "" {
+		if d.owners.plansItself() {
 			attached++
 		}
-		return known + 1, min(attached, n.owners.count())
+		return known + 1, min(attached, d.owners.count())
 	}
 	return known, attached
 }
@@ -590,6 +570,18 @@ type Status struct {
 	Issued ledger.Destination
 	// Working is the leader's status; nil if this balancer does not lead.
 	Working *controlpb.Status
+	// Added describes the added Destinations, sorted by name. Issued and Working are the first's.
+	Added []DestinationStatus
+}
+
+// A DestinationStatus describes an added Destination.
+type DestinationStatus struct {
+	// Address is the b32 address.
+	Name, Address string
+	// HasKeys means that this balancer could sign for the Destination.
+	HasKeys bool
+	// Working is the leader's status; nil if this balancer does not lead.
+	Working *controlpb.Status
 }
 
 // Status returns a snapshot.
@@ -606,26 +598,18 @@ func (n *Node) Status() Status {
 			s.Voters++
 		}
 	}
-	s.Able, s.Working = n.leader.Load() != nil, n.leaderStatus()
+	s.Able, s.Working = n.Balancer() != nil, n.first.leaderStatus()
 	s.Leads = s.Working != nil
-	return s
-}
-
-// leaderStatus returns the status of the whole site, or nil if this balancer does not lead.
-func (n *Node) leaderStatus() *controlpb.Status {
-	b := n.leader.Load()
-	if b == nil {
-		return nil
-	}
-	s := b.Status()
-	if !s.GetLeader() {
-		return nil
-	}
-	if s.GetOwnRouters() {
-		n.owners.describe(s)
+	running := *n.added.Load()
+	for _, hash := range state.Added() {
+		added := DestinationStatus{Name: state.Destination(hash).Name, Address: hash.Base32(), HasKeys: running[hash] != nil}
+		if s.Leads {
+			added.Working = n.statusOf(hash)
+		}
+		s.Added = append(s.Added, added)
 	}
 	return s
 }
 
-// Destination returns the b32 address of the cluster's Destination.
+// Destination returns the b32 address of the cluster's first Destination.
 func (n *Node) Destination() string { return n.dest.Base32() }

@@ -53,19 +53,20 @@ type ownership struct {
 }
 
 // ownership returns the last one; its backend is empty if there was none yet.
-func (n *Node) ownership() ownership {
-	state := n.store.State()
-	d := state.Destination(n.dest.Hash())
-	name, ok := strings.CutPrefix(d.EpochReason, ownedBy)
+func (d *destination) ownership() ownership {
+	state := d.node.store.State()
+	issued := state.Destination(d.hash)
+	name, ok := strings.CutPrefix(issued.EpochReason, ownedBy)
 	if !ok {
 		name = ""
 	}
-	return ownership{name, state.Generation, d.Epoch}
+	return ownership{name, state.Generation, issued.Epoch}
 }
 
 // owners has the connections of the backends while this balancer leads.
 type owners struct {
 	node *Node
+	dest *destination
 	wake chan struct{}
 
 	// deciding is held while an owner is chosen, and while a LeaseSet is signed for one: none is
@@ -113,11 +114,11 @@ type backendConn struct {
 
 func (l *backendConn) silenceTimeout() time.Duration { return rtt.Silence(silenceTimeout, l.roundTrip) }
 
-func newOwners(n *Node) *owners {
-	return &owners{node: n, wake: make(chan struct{}, 1), conns: map[string]*backendConn{}}
+func newOwners(d *destination) *owners {
+	return &owners{node: d.node, dest: d, wake: make(chan struct{}, 1), conns: map[string]*backendConn{}}
 }
 
-// run looks after the ownership until the Node ends.
+// run looks after the ownership until the Destination stops.
 func (o *owners) run() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -125,7 +126,8 @@ func (o *owners) run() {
 		changed := o.node.store.LeaderChanged()
 		timer.Reset(o.step(time.Now()))
 		select {
-		case <-o.node.ctx.Done():
+		case <-o.dest.ctx.Done():
+			o.reset()
 			return
 		case <-changed:
 		case <-o.wake:
@@ -143,7 +145,7 @@ func (o *owners) wakeUp() {
 
 // step replaces the owner if it is lost, and returns when to look again.
 func (o *owners) step(now time.Time) time.Duration {
-	last := o.node.ownership()
+	last := o.dest.ownership()
 	if !o.node.store.Leader().Self || o.onStockRouters(last) {
 		o.reset()
 		return checkInterval
@@ -154,7 +156,7 @@ func (o *owners) step(now time.Time) time.Duration {
 	}
 	for _, l := range o.conns {
 		if now.Sub(l.heard) > l.silenceTimeout() {
-			o.node.cfg.Logger.Warn("a backend is silent", "backend", l.name)
+			o.dest.log.Warn("a backend is silent", "backend", l.name)
 			o.dropLocked(l)
 		}
 	}
@@ -167,7 +169,7 @@ func (o *owners) step(now time.Time) time.Duration {
 		return retryPause
 	}
 	if err := o.appoint(next, last); err != nil {
-		o.node.cfg.Logger.Warn("no backend owns the Destination: trying again", "error", err)
+		o.dest.log.Warn("no backend owns the Destination: trying again", "error", err)
 		return retryPause
 	}
 	return aliveInterval
@@ -178,16 +180,16 @@ func (o *owners) appoint(l *backendConn, last ownership) error {
 	o.deciding.Lock()
 	defer o.deciding.Unlock()
 	n := o.node
-	ctx, cancel := context.WithTimeout(n.ctx, requestTime)
+	ctx, cancel := context.WithTimeout(o.dest.ctx, requestTime)
 	defer cancel()
 	if err := n.catchUp(ctx); err != nil {
 		return err
 	}
-	if _, err := n.store.Apply(ctx, ledger.SetEpoch(n.dest.Hash(), last.number+1, ownedBy+l.name)); err != nil {
+	if _, err := o.dest.store.Apply(ctx, ledger.SetEpoch(o.dest.hash, last.number+1, ownedBy+l.name)); err != nil {
 		return fmt.Errorf("appoint backend %s: %w", l.name, err)
 	}
 	now := ownership{l.name, last.generation, last.number + 1}
-	n.cfg.Logger.Info("a backend owns the Destination", "backend", l.name, "number", now.number)
+	o.dest.log.Info("a backend owns the Destination", "backend", l.name, "number", now.number)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	l.holds, o.lost, o.ownerRoundTrip = now, time.Time{}, l.roundTrip
@@ -203,8 +205,8 @@ func (o *owners) appoint(l *backendConn, last ownership) error {
 func (o *owners) tellLocked(l *backendConn, now ownership) {
 	m := &clusterpb.Owner{Backend: now.backend, Generation: now.generation, Number: now.number, Plans: true}
 	if l.holds == now {
-		if err := o.node.addOwnerKeys(m); err != nil {
-			o.node.cfg.Logger.Error("the owner can't get its keys", "error", err)
+		if err := o.dest.addOwnerKeys(m); err != nil {
+			o.dest.log.Error("the owner can't get its keys", "error", err)
 			o.dropLocked(l)
 			return
 		}
@@ -227,8 +229,8 @@ func (o *owners) sendLocked(l *backendConn, m *clusterpb.ToBackend) {
 var errLocked = errors.New("this balancer is locked: it has no keys")
 
 // addOwnerKeys adds what the owner alone gets.
-func (n *Node) addOwnerKeys(m *clusterpb.Owner) error {
-	keys, ok := n.memory.Keys()
+func (d *destination) addOwnerKeys(m *clusterpb.Owner) error {
+	keys, ok := d.memory.Keys()
 	if !ok {
 		return errLocked
 	}
@@ -261,7 +263,7 @@ func (o *owners) dropLocked(l *backendConn) {
 
 // attach adds the connection of a backend, which replaces an earlier one.
 func (o *owners) attach(name string, hello *clusterpb.BackendHello) (*backendConn, error) {
-	last, now := o.node.ownership(), time.Now()
+	last, now := o.dest.ownership(), time.Now()
 	l := &backendConn{name: name, since: now, heard: now, standby: hello.GetStandby(), keyPerType: hello.GetKeyPerType(), done: make(chan struct{}),
 		out: make(chan *clusterpb.ToBackend, maxWaiting), copies: make(chan *clusterpb.ToBackend, 1),
 		orders: make(chan *clusterpb.ToBackend), health: hello.GetHealth(),
@@ -272,7 +274,7 @@ func (o *owners) attach(name string, hello *clusterpb.BackendHello) (*backendCon
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if !o.node.store.Leader().Self {
+	if !o.node.store.Leader().Self || o.dest.ctx.Err() != nil {
 		return nil, status.Error(codes.Unavailable, "this balancer does not lead any more")
 	}
 	if old := o.conns[name]; old != nil {
@@ -300,7 +302,7 @@ func (o *owners) count() int {
 
 // describe adds the backends to the leader's status. Those with a delegation are known even when down.
 func (o *owners) describe(s *controlpb.Status) {
-	last, names := o.node.ownership(), slices.Collect(maps.Keys(o.node.store.State().Destination(o.node.dest.Hash()).Delegations))
+	last, names := o.dest.ownership(), slices.Collect(maps.Keys(o.dest.issued().Delegations))
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	names = slices.AppendSeq(names, maps.Keys(o.conns))
@@ -325,7 +327,7 @@ func (o *owners) describe(s *controlpb.Status) {
 		if l.signed != nil {
 			s.Merged = fleet.Describe(l.signed)
 		}
-		if expires := o.node.store.State().Destination(o.node.dest.Hash()).Merged.Expires; int64(expires) < time.Now().Unix() {
+		if expires := o.dest.issued().Merged.Expires; int64(expires) < time.Now().Unix() {
 			s.Unreachable = fmt.Sprintf("backend %s has no current LeaseSet", l.name)
 		}
 	}
@@ -358,6 +360,6 @@ func (l *backendConn) describeShares(s *controlpb.Status) (problem string) {
 func (o *owners) plansItself() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	l := o.conns[o.node.ownership().backend]
+	l := o.conns[o.dest.ownership().backend]
 	return l != nil && l.health == nil
 }

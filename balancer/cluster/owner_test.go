@@ -32,7 +32,7 @@ func TestSessionsAtOnce(t *testing.T) {
 	l := &backendConn{out: make(chan *clusterpb.ToBackend, 1), done: make(chan struct{})}
 	l.passing.Lock()
 	time.AfterFunc(10*time.Millisecond, l.passing.Unlock)
-	if err := r.nodes[0].owners.receive(l, &sessionsStream{}); err != io.EOF {
+	if err := r.nodes[0].first.owners.receive(l, &sessionsStream{}); err != io.EOF {
 		t.Fatal(err)
 	}
 	select {
@@ -59,7 +59,7 @@ func TestSignsAfterAFutureDate(t *testing.T) {
 	}
 	lease := i2p.Lease{Gateway: i2p.Hash{1}, Tunnel: 2, End: time.Now().Add(10 * time.Minute)}
 	request := &clusterpb.SignLeaseSet{Leases: lease.AppendLease2(nil), KeyTypes: []uint32{uint32(i2p.CryptoX25519)}}
-	signed, err := n.owners.sign(&backendConn{holds: n.ownership()}, request)
+	signed, err := n.first.owners.sign(&backendConn{holds: n.first.ownership()}, request)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,8 +16,8 @@ import (
 )
 
 // fleet returns the leader's planner for Onelease routers.
-func (n *Node) fleet() (*fleet.Fleet, error) {
-	if b := n.leader.Load(); b != nil {
+func (d *destination) fleet() (*fleet.Fleet, error) {
+	if b := d.balancer.Load(); b != nil {
 		return b.Fleet()
 	}
 	return nil, ledger.ErrNotLeader
@@ -29,7 +29,7 @@ func (o *owners) onStockRouters(last ownership) bool {
 	if last.backend == "" && o.count() == 0 {
 		return false
 	}
-	_, err := o.node.fleet()
+	_, err := o.dest.fleet()
 	return errors.Is(err, balancer.ErrMixedRouters)
 }
 
@@ -50,14 +50,14 @@ var detached = &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Plan{Plan: &contr
 
 func (o *owners) attachPlanLocked(l *backendConn) {
 	l.detachPlanLocked()
-	planner, err := o.node.fleet()
-	if err != nil || l.holds != o.node.ownership() || o.conns[l.name] != l {
+	planner, err := o.dest.fleet()
+	if err != nil || l.holds != o.dest.ownership() || o.conns[l.name] != l {
 		o.sendLocked(l, detached)
 		return
 	}
 	plan := planner.AttachOwner(fleet.Identity{
 		Name: l.name, Fence: fleet.Fence(l.holds.generation, l.holds.number), Check: func() error { return nil },
-		Keys: func(types []i2p.CryptoType) ([]i2p.EncryptionKey, error) { return o.node.sessionKeys(types, true) },
+		Keys: func(types []i2p.CryptoType) ([]i2p.EncryptionKey, error) { return o.dest.sessionKeys(types, true) },
 	}, func(m *controlpb.ToOwner) {
 		select {
 		case l.orders <- &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Plan{Plan: m}}:
@@ -125,11 +125,11 @@ var (
 func (o *owners) sign(l *backendConn, r *clusterpb.SignLeaseSet) (_ []byte, err error) {
 	o.deciding.Lock()
 	defer o.deciding.Unlock()
-	n := o.node
+	d := o.dest
 	o.mu.Lock()
-	owns := l.holds == n.ownership()
+	owns := l.holds == d.ownership()
 	o.mu.Unlock()
-	b := n.leader.Load()
+	b := d.balancer.Load()
 	switch {
 	case !owns:
 		return nil, errNotOwner
@@ -151,10 +151,10 @@ func (o *owners) sign(l *backendConn, r *clusterpb.SignLeaseSet) (_ []byte, err 
 	for _, t := range r.GetKeyTypes() {
 		types = append(types, i2p.CryptoType(t))
 	}
-	if draft.Keys, err = n.sessionKeys(types, l.keyPerType); err != nil {
+	if draft.Keys, err = d.sessionKeys(types, l.keyPerType); err != nil {
 		return nil, err
 	}
-	ls, err := b.Countersign(n.ctx, draft)
+	ls, err := b.Countersign(d.ctx, draft)
 	if err != nil {
 		return nil, err
 	}
@@ -166,8 +166,8 @@ func (o *owners) sign(l *backendConn, r *clusterpb.SignLeaseSet) (_ []byte, err 
 
 // sessionKeys returns the public keys of the owners' sessions. The leader derives them itself, so that
 // no backend can have other keys listed.
-func (n *Node) sessionKeys(types []i2p.CryptoType, keyPerType bool) (all []i2p.EncryptionKey, err error) {
-	keys, ok := n.memory.Keys()
+func (d *destination) sessionKeys(types []i2p.CryptoType, keyPerType bool) (all []i2p.EncryptionKey, err error) {
+	keys, ok := d.memory.Keys()
 	if !ok {
 		return nil, errLocked
 	}

@@ -321,14 +321,16 @@ var (
 // commands (Client.Commander), and only the balancer itself renews it. It may unlock, which needs
 // the Destination's keys anyway.
 var permissions = map[string][]pki.Role{
-	clusterpb.Cluster_Renew_FullMethodName:     {pki.Frontend, pki.Backend, pki.Guest, pki.Operator},
-	clusterpb.Cluster_Members_FullMethodName:   everyone,
-	clusterpb.Cluster_Enter_FullMethodName:     {pki.Balancer},
-	clusterpb.Cluster_Serve_FullMethodName:     {pki.Backend},
-	clusterpb.Cluster_Unlock_FullMethodName:    {pki.Operator, pki.Balancer},
-	controlpb.Control_Attach_FullMethodName:    {pki.Frontend},
-	controlpb.Control_Delegate_FullMethodName:  {pki.Backend},
-	controlpb.Control_GetStatus_FullMethodName: parts,
+	clusterpb.Cluster_Renew_FullMethodName:            {pki.Frontend, pki.Backend, pki.Guest, pki.Operator},
+	clusterpb.Cluster_Members_FullMethodName:          everyone,
+	clusterpb.Cluster_Enter_FullMethodName:            {pki.Balancer},
+	clusterpb.Cluster_Serve_FullMethodName:            {pki.Backend},
+	clusterpb.Cluster_Unlock_FullMethodName:           {pki.Operator, pki.Balancer},
+	clusterpb.Cluster_FetchKeys_FullMethodName:        {pki.Balancer},
+	clusterpb.Cluster_ListDestinations_FullMethodName: parts,
+	controlpb.Control_Attach_FullMethodName:           {pki.Frontend},
+	controlpb.Control_Delegate_FullMethodName:         {pki.Backend},
+	controlpb.Control_GetStatus_FullMethodName:        parts,
 }
 
 // beforeMembership lists the methods that a balancer may call before it is a member.

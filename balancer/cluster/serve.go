@@ -35,16 +35,20 @@ func (s service) Serve(stream clusterpb.Cluster_ServeServer) error {
 	if _, unlocked := n.memory.Keys(); !unlocked {
 		return status.Error(codes.Unavailable, errLocked.Error())
 	}
-	if _, err := n.fleet(); errors.Is(err, balancer.ErrMixedRouters) {
-		return status.Error(codes.FailedPrecondition, err.Error())
-	}
-	id, _, _ := caller(stream.Context())
-	l, err := n.owners.attach(id.Name, hello)
+	d, err := n.lookupCaller(stream.Context())
 	if err != nil {
 		return err
 	}
-	defer n.owners.detach(l)
-	return n.owners.serve(l, stream)
+	if _, err := d.fleet(); errors.Is(err, balancer.ErrMixedRouters) {
+		return status.Error(codes.FailedPrecondition, err.Error())
+	}
+	id, _, _ := caller(stream.Context())
+	l, err := d.owners.attach(id.Name, hello)
+	if err != nil {
+		return err
+	}
+	defer d.owners.detach(l)
+	return d.owners.serve(l, stream)
 }
 
 // awaitLeader waits a moment for a leader if there is none.
@@ -83,7 +87,7 @@ func (o *owners) serve(l *backendConn, stream clusterpb.Cluster_ServeServer) err
 			default:
 			}
 		case <-ticker.C:
-			m = &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Alive{Alive: &clusterpb.Alive{Status: o.node.leaderStatus(), Revocations: o.node.revocations()}}}
+			m = &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Alive{Alive: &clusterpb.Alive{Status: o.dest.leaderStatus(), Revocations: o.dest.revocations()}}}
 		case err := <-failed:
 			if errors.Is(err, io.EOF) {
 				return nil
@@ -128,7 +132,7 @@ func (o *owners) receive(l *backendConn, stream clusterpb.Cluster_ServeServer) e
 // the owner sends no faster than they take it.
 func (o *owners) pass(l *backendConn, m *clusterpb.Sessions) {
 	defer l.passing.Unlock()
-	last := o.node.ownership()
+	last := o.dest.ownership()
 	o.mu.Lock()
 	var others []*backendConn
 	for _, other := range o.conns {

@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/pki"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
@@ -64,6 +65,8 @@ func grpcError(err error) error {
 	switch {
 	case err == nil:
 		return nil
+	case status.Code(err) != codes.Unknown:
+		return err
 	case errors.Is(err, ledger.ErrNotLeader), errors.Is(err, raftstate.ErrUnreachable), errors.Is(err, ledger.ErrVersion),
 		errors.Is(err, raftstate.ErrQuorum):
 		code = codes.FailedPrecondition
@@ -72,14 +75,14 @@ func grpcError(err error) error {
 		code = codes.Unavailable
 	case errors.Is(err, ledger.ErrInvalid), errors.Is(err, raftstate.ErrNotMember):
 		code = codes.InvalidArgument
-	case errors.Is(err, raftstate.ErrUnknownMember), errors.Is(err, ledger.ErrUnknownFrontend):
+	case errors.Is(err, raftstate.ErrUnknownMember), errors.Is(err, ledger.ErrUnknownFrontend), errors.Is(err, ledger.ErrUnknownDestination):
 		code = codes.NotFound
 	}
 	return status.Error(code, err.Error())
 }
 
 // Members implements clusterpb.ClusterServer.
-func (s service) Members(context.Context, *clusterpb.MembersRequest) (*clusterpb.MembersReply, error) {
+func (s service) Members(ctx context.Context, _ *clusterpb.MembersRequest) (*clusterpb.MembersReply, error) {
 	n := s.node
 	members, err := n.store.Members()
 	if err != nil {
@@ -91,6 +94,9 @@ func (s service) Members(context.Context, *clusterpb.MembersRequest) (*clusterpb
 		Cluster: n.info.Cluster, Self: n.info.Name, Leader: leader.ID, LeaderAddress: leader.Addr,
 		Generation: n.store.State().Generation, Format: n.store.WriteVersion(), Destination: n.dest.Base32(),
 		ClockMs: time.Now().UnixMilli(), Unlocked: unlocked, Office: n.activity(),
+	}
+	if id, _, _ := caller(ctx); id.Destination != "" {
+		reply.Destination = id.Destination
 	}
 	for _, m := range members {
 		reply.Members = append(reply.Members, memberMessage(m, leader.ID))
@@ -138,7 +144,11 @@ func (n *Node) change(ctx context.Context, r *clusterpb.ChangeRequest) error {
 	case clusterpb.ChangeRequest_KIND_REMOVE_FRONTEND:
 		return n.removeFrontend(ctx, r.GetId(), r.GetForce())
 	case clusterpb.ChangeRequest_KIND_REMOVE_BACKEND:
-		return n.removeBackend(ctx, r.GetId(), r.GetForce())
+		d, err := n.lookup(r.GetDestination())
+		if err != nil {
+			return err
+		}
+		return d.removeBackend(ctx, r.GetId(), r.GetForce())
 	case clusterpb.ChangeRequest_KIND_REMOVE_OPERATOR:
 		return n.revoke(ctx, pki.Operator, r.GetId())
 	case clusterpb.ChangeRequest_KIND_REMOVE_GUEST:
@@ -148,13 +158,13 @@ func (n *Node) change(ctx context.Context, r *clusterpb.ChangeRequest) error {
 }
 
 // GetPolicy implements clusterpb.ClusterServer.
-func (s service) GetPolicy(ctx context.Context, _ *clusterpb.GetPolicyRequest) (*clusterpb.GetPolicyReply, error) {
-	n := s.node
-	if err := n.needLeader(ctx); err != nil {
+func (s service) GetPolicy(ctx context.Context, r *clusterpb.GetPolicyRequest) (*clusterpb.GetPolicyReply, error) {
+	d, err := s.node.lookupAsLeader(ctx, r.GetDestination())
+	if err != nil {
 		return nil, err
 	}
 	reply := &clusterpb.GetPolicyReply{Policy: &clusterpb.Policy{}}
-	if p := n.store.State().Destination(n.dest.Hash()).Policy; p != nil {
+	if p := d.issued().Policy; p != nil {
 		reply.Policy = policyMessage(*p)
 	}
 	return reply, nil
@@ -174,19 +184,20 @@ func policyMessage(p ledger.Policy) *clusterpb.Policy {
 // SetPolicy implements clusterpb.ClusterServer.
 func (s service) SetPolicy(ctx context.Context, r *clusterpb.SetPolicyRequest) (*clusterpb.SetPolicyReply, error) {
 	n := s.node
-	if err := n.needLeader(ctx); err != nil {
+	d, err := n.lookupAsLeader(ctx, r.GetDestination())
+	if err != nil {
 		return nil, err
 	}
 	policy := policyFromMessage(r.GetPolicy())
-	if err := errors.Join(n.cfg.Policy.CheckWith(policy), checkFrontends(n.store.State(), policy)); err != nil {
+	if err := errors.Join(n.cfg.Policy.CheckWith(policy), checkFrontends(d.store.State(), policy)); err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	if _, err := n.store.Apply(ctx, ledger.PutPolicy(n.dest.Hash(), policy)); err != nil {
+	if _, err := d.store.Apply(ctx, ledger.PutPolicy(d.hash, policy)); err != nil {
 		return nil, grpcError(err)
 	}
 	by, _, _ := caller(ctx)
-	n.cfg.Logger.Info("policy set", "by", by.Name, "hand_over_keys", policy.HandOverKeys)
-	n.restartWork()
+	d.log.Info("policy set", "by", by.Name, "hand_over_keys", policy.HandOverKeys)
+	d.restartWork()
 	return &clusterpb.SetPolicyReply{}, nil
 }
 
@@ -220,11 +231,10 @@ func (s service) Drain(ctx context.Context, r *clusterpb.DrainRequest) (*cluster
 	if err := s.node.needLeader(ctx); err != nil {
 		return nil, err
 	}
-	b := s.node.leader.Load()
-	if b == nil {
+	if s.node.Balancer() == nil {
 		return nil, status.Errorf(codes.Unavailable, "balancer %s: %s", s.node.info.Name, s.node.activity())
 	}
-	err := b.Drain(r.GetFrontend(), !r.GetOff())
+	err := s.node.drain(r.GetFrontend(), !r.GetOff())
 	if errors.Is(err, balancer.ErrNotMember) || errors.Is(err, balancer.ErrLastMember) {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
@@ -255,39 +265,84 @@ func (c controlServer) redirect() (*controlpb.Redirect, error) {
 	return &controlpb.Redirect{Leader: leader.Addr}, nil
 }
 
-// Attach implements controlpb.ControlServer.
-func (c controlServer) Attach(stream controlpb.Control_AttachServer) error {
-	if c.node.owners.plansItself() {
-		return status.Error(codes.FailedPrecondition, "a backend of an earlier release serves the Destination on Onelease routers: upgrade or stop it first")
+// control returns the control service of a Destination. If this balancer cannot serve it, control
+// returns a redirect to the leader or an error instead.
+func (c controlServer) control(name string) (*destination, controlpb.ControlServer, *controlpb.Redirect, error) {
+	d, err := c.node.lookup(name)
+	if err != nil && c.node.store.Leader().Self {
+		return nil, nil, nil, err
 	}
-	if b := c.node.leader.Load(); b != nil {
-		return b.Control().Attach(stream)
+	if err == nil {
+		if b := d.balancer.Load(); b != nil {
+			return d, b.Control(), nil, nil
+		}
 	}
 	redirect, err := c.redirect()
+	return nil, nil, redirect, err
+}
+
+// Attach implements controlpb.ControlServer.
+func (c controlServer) Attach(stream controlpb.Control_AttachServer) error {
+	first, err := stream.Recv()
 	if err != nil {
 		return err
 	}
-	return stream.Send(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Redirect{Redirect: redirect}})
+	name := ""
+	switch hash := first.GetHello().GetDestinationHash(); len(hash) {
+	case 0:
+	case i2p.HashSize:
+		name = i2p.Hash(hash).Base32()
+	default:
+		return status.Errorf(codes.InvalidArgument, "Destination hash of %d bytes, want %d", len(hash), i2p.HashSize)
+	}
+	d, control, redirect, err := c.control(name)
+	switch {
+	case err != nil:
+		return err
+	case control == nil:
+		return stream.Send(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Redirect{Redirect: redirect}})
+	case d.owners.plansItself():
+		return status.Error(codes.FailedPrecondition, "a backend of an earlier release serves the Destination on Onelease routers: upgrade or stop it first")
+	}
+	return control.Attach(&peekedStream{stream, first})
 }
 
-// Delegate implements controlpb.ControlServer.
+// A peekedStream returns a message that was already received before it continues with the stream.
+type peekedStream struct {
+	controlpb.Control_AttachServer
+	first *controlpb.FrontendMessage
+}
+
+func (s *peekedStream) Recv() (*controlpb.FrontendMessage, error) {
+	if m := s.first; m != nil {
+		s.first = nil
+		return m, nil
+	}
+	return s.Control_AttachServer.Recv()
+}
+
+// Delegate implements controlpb.ControlServer. The caller's certificate selects the Destination.
 func (c controlServer) Delegate(ctx context.Context, r *controlpb.DelegateRequest) (*controlpb.DelegateReply, error) {
-	if b := c.node.leader.Load(); b != nil {
-		return b.Control().Delegate(ctx, r)
+	id, _, _ := caller(ctx)
+	_, control, redirect, err := c.control(id.Destination)
+	if control == nil {
+		return &controlpb.DelegateReply{Redirect: redirect}, err
 	}
-	redirect, err := c.redirect()
-	return &controlpb.DelegateReply{Redirect: redirect}, err
+	return control.Delegate(ctx, r)
 }
 
-// GetStatus implements controlpb.ControlServer.
+// GetStatus implements controlpb.ControlServer. A backend gets the status of its own Destination,
+// whichever it asks for.
 func (c controlServer) GetStatus(ctx context.Context, r *controlpb.StatusRequest) (*controlpb.Status, error) {
-	if s := c.node.leaderStatus(); s != nil {
-		return s, nil
+	name := r.GetDestination()
+	if id, _, _ := caller(ctx); id.Role == pki.Backend {
+		name = id.Destination
 	}
-	if b := c.node.leader.Load(); b != nil {
-		return b.Control().GetStatus(ctx, r)
+	hash, err := c.node.resolve(name)
+	if err != nil {
+		return nil, err
 	}
-	return &controlpb.Status{Destination: c.node.dest.Base32()}, nil
+	return c.node.statusOf(hash), nil
 }
 
 var (

@@ -134,7 +134,7 @@ func (x RouterRequest_Method) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RouterRequest_Method.Descriptor instead.
 func (RouterRequest_Method) EnumDescriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{38, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{39, 0}
 }
 
 // FrontendMessage is what a frontend says. The first is a Hello.
@@ -331,6 +331,7 @@ type BalancerMessage struct {
 	//	*BalancerMessage_Look
 	//	*BalancerMessage_Router
 	//	*BalancerMessage_Revocations
+	//	*BalancerMessage_Destinations
 	Kind          isBalancerMessage_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -463,6 +464,15 @@ func (x *BalancerMessage) GetRevocations() *Revocations {
 	return nil
 }
 
+func (x *BalancerMessage) GetDestinations() *Destinations {
+	if x != nil {
+		if x, ok := x.Kind.(*BalancerMessage_Destinations); ok {
+			return x.Destinations
+		}
+	}
+	return nil
+}
+
 type isBalancerMessage_Kind interface {
 	isBalancerMessage_Kind()
 }
@@ -507,6 +517,10 @@ type BalancerMessage_Revocations struct {
 	Revocations *Revocations `protobuf:"bytes,10,opt,name=revocations,proto3,oneof"`
 }
 
+type BalancerMessage_Destinations struct {
+	Destinations *Destinations `protobuf:"bytes,11,opt,name=destinations,proto3,oneof"`
+}
+
 func (*BalancerMessage_Welcome) isBalancerMessage_Kind() {}
 
 func (*BalancerMessage_Redirect) isBalancerMessage_Kind() {}
@@ -527,6 +541,54 @@ func (*BalancerMessage_Router) isBalancerMessage_Kind() {}
 
 func (*BalancerMessage_Revocations) isBalancerMessage_Kind() {}
 
+func (*BalancerMessage_Destinations) isBalancerMessage_Kind() {}
+
+// Destinations lists the added Destinations of a cluster. It is sent on the first Destination's
+// stream after Welcome and after each change. A frontend opens another stream for each.
+type Destinations struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Added         []*Destinations_Entry  `protobuf:"bytes,1,rep,name=added,proto3" json:"added,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Destinations) Reset() {
+	*x = Destinations{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Destinations) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Destinations) ProtoMessage() {}
+
+func (x *Destinations) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Destinations.ProtoReflect.Descriptor instead.
+func (*Destinations) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Destinations) GetAdded() []*Destinations_Entry {
+	if x != nil {
+		return x.Added
+	}
+	return nil
+}
+
 // Hello names the frontend and what its router is for.
 type Hello struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
@@ -544,14 +606,15 @@ type Hello struct {
 	// Both sides extend their timeouts by it.
 	RoundTripMs uint32 `protobuf:"varint,9,opt,name=round_trip_ms,json=roundTripMs,proto3" json:"round_trip_ms,omitempty"`
 	// The router is an Onelease router. No role is set then, so that earlier leaders refuse it.
-	Own           bool `protobuf:"varint,10,opt,name=own,proto3" json:"own,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Own             bool   `protobuf:"varint,10,opt,name=own,proto3" json:"own,omitempty"`
+	DestinationHash []byte `protobuf:"bytes,11,opt,name=destination_hash,json=destinationHash,proto3" json:"destination_hash,omitempty"` // of an added Destination; empty for the cluster's first
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Hello) Reset() {
 	*x = Hello{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[2]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -563,7 +626,7 @@ func (x *Hello) String() string {
 func (*Hello) ProtoMessage() {}
 
 func (x *Hello) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[2]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -576,7 +639,7 @@ func (x *Hello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hello.ProtoReflect.Descriptor instead.
 func (*Hello) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{2}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Hello) GetVersion() uint32 {
@@ -649,6 +712,13 @@ func (x *Hello) GetOwn() bool {
 	return false
 }
 
+func (x *Hello) GetDestinationHash() []byte {
+	if x != nil {
+		return x.DestinationHash
+	}
+	return nil
+}
+
 // Welcome names the Destination to host.
 type Welcome struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -664,7 +734,7 @@ type Welcome struct {
 
 func (x *Welcome) Reset() {
 	*x = Welcome{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[3]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -676,7 +746,7 @@ func (x *Welcome) String() string {
 func (*Welcome) ProtoMessage() {}
 
 func (x *Welcome) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[3]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -689,7 +759,7 @@ func (x *Welcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Welcome.ProtoReflect.Descriptor instead.
 func (*Welcome) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{3}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Welcome) GetTerm() uint64 {
@@ -730,7 +800,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[4]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -742,7 +812,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[4]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -755,7 +825,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{4}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Redirect) GetLeader() string {
@@ -777,7 +847,7 @@ type SessionRequest struct {
 
 func (x *SessionRequest) Reset() {
 	*x = SessionRequest{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[5]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -789,7 +859,7 @@ func (x *SessionRequest) String() string {
 func (*SessionRequest) ProtoMessage() {}
 
 func (x *SessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[5]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -802,7 +872,7 @@ func (x *SessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionRequest.ProtoReflect.Descriptor instead.
 func (*SessionRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{5}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *SessionRequest) GetDontPublishInverted() bool {
@@ -825,7 +895,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[6]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -837,7 +907,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[6]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -850,7 +920,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{6}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Drain) GetDraining() bool {
@@ -878,7 +948,7 @@ type Session struct {
 
 func (x *Session) Reset() {
 	*x = Session{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[7]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -890,7 +960,7 @@ func (x *Session) String() string {
 func (*Session) ProtoMessage() {}
 
 func (x *Session) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[7]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -903,7 +973,7 @@ func (x *Session) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Session.ProtoReflect.Descriptor instead.
 func (*Session) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{7}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Session) GetConfig() []byte {
@@ -929,7 +999,7 @@ type Pool struct {
 
 func (x *Pool) Reset() {
 	*x = Pool{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[8]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -941,7 +1011,7 @@ func (x *Pool) String() string {
 func (*Pool) ProtoMessage() {}
 
 func (x *Pool) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[8]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -954,7 +1024,7 @@ func (x *Pool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pool.ProtoReflect.Descriptor instead.
 func (*Pool) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{8}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Pool) GetUp() bool {
@@ -1004,7 +1074,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[9]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1016,7 +1086,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[9]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1029,7 +1099,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{9}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Lease) GetGateway() []byte {
@@ -1074,7 +1144,7 @@ type Install struct {
 
 func (x *Install) Reset() {
 	*x = Install{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[10]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1086,7 +1156,7 @@ func (x *Install) String() string {
 func (*Install) ProtoMessage() {}
 
 func (x *Install) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[10]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1099,7 +1169,7 @@ func (x *Install) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Install.ProtoReflect.Descriptor instead.
 func (*Install) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{10}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Install) GetTerm() uint64 {
@@ -1163,7 +1233,7 @@ type Reserve struct {
 
 func (x *Reserve) Reset() {
 	*x = Reserve{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[11]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1175,7 +1245,7 @@ func (x *Reserve) String() string {
 func (*Reserve) ProtoMessage() {}
 
 func (x *Reserve) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[11]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1188,7 +1258,7 @@ func (x *Reserve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reserve.ProtoReflect.Descriptor instead.
 func (*Reserve) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{11}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Reserve) GetSeq() uint64 {
@@ -1216,7 +1286,7 @@ type PrivateKey struct {
 
 func (x *PrivateKey) Reset() {
 	*x = PrivateKey{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[12]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1228,7 +1298,7 @@ func (x *PrivateKey) String() string {
 func (*PrivateKey) ProtoMessage() {}
 
 func (x *PrivateKey) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[12]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1241,7 +1311,7 @@ func (x *PrivateKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrivateKey.ProtoReflect.Descriptor instead.
 func (*PrivateKey) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{12}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PrivateKey) GetType() uint32 {
@@ -1270,7 +1340,7 @@ type Installed struct {
 
 func (x *Installed) Reset() {
 	*x = Installed{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[13]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1282,7 +1352,7 @@ func (x *Installed) String() string {
 func (*Installed) ProtoMessage() {}
 
 func (x *Installed) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[13]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1295,7 +1365,7 @@ func (x *Installed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Installed.ProtoReflect.Descriptor instead.
 func (*Installed) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{13}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Installed) GetTerm() uint64 {
@@ -1332,7 +1402,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[14]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1344,7 +1414,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[14]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1357,7 +1427,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{14}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Heartbeat) GetClockMs() int64 {
@@ -1385,7 +1455,7 @@ type AttachedBackends struct {
 
 func (x *AttachedBackends) Reset() {
 	*x = AttachedBackends{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[15]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1397,7 +1467,7 @@ func (x *AttachedBackends) String() string {
 func (*AttachedBackends) ProtoMessage() {}
 
 func (x *AttachedBackends) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[15]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1410,7 +1480,7 @@ func (x *AttachedBackends) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachedBackends.ProtoReflect.Descriptor instead.
 func (*AttachedBackends) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{15}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *AttachedBackends) GetUnnamed() uint32 {
@@ -1446,7 +1516,7 @@ type DelegateRequest struct {
 
 func (x *DelegateRequest) Reset() {
 	*x = DelegateRequest{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[16]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1458,7 +1528,7 @@ func (x *DelegateRequest) String() string {
 func (*DelegateRequest) ProtoMessage() {}
 
 func (x *DelegateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[16]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1471,7 +1541,7 @@ func (x *DelegateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DelegateRequest.ProtoReflect.Descriptor instead.
 func (*DelegateRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{16}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DelegateRequest) GetVersion() uint32 {
@@ -1530,7 +1600,7 @@ type DelegateReply struct {
 
 func (x *DelegateReply) Reset() {
 	*x = DelegateReply{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[17]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1542,7 +1612,7 @@ func (x *DelegateReply) String() string {
 func (*DelegateReply) ProtoMessage() {}
 
 func (x *DelegateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[17]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1555,7 +1625,7 @@ func (x *DelegateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DelegateReply.ProtoReflect.Descriptor instead.
 func (*DelegateReply) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{17}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DelegateReply) GetRedirect() *Redirect {
@@ -1596,7 +1666,7 @@ type Probe struct {
 
 func (x *Probe) Reset() {
 	*x = Probe{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[18]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1608,7 +1678,7 @@ func (x *Probe) String() string {
 func (*Probe) ProtoMessage() {}
 
 func (x *Probe) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[18]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1621,7 +1691,7 @@ func (x *Probe) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Probe.ProtoReflect.Descriptor instead.
 func (*Probe) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{18}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Probe) GetId() uint64 {
@@ -1646,7 +1716,7 @@ type ProbeReply struct {
 
 func (x *ProbeReply) Reset() {
 	*x = ProbeReply{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[19]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1658,7 +1728,7 @@ func (x *ProbeReply) String() string {
 func (*ProbeReply) ProtoMessage() {}
 
 func (x *ProbeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[19]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1671,7 +1741,7 @@ func (x *ProbeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeReply.ProtoReflect.Descriptor instead.
 func (*ProbeReply) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{19}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ProbeReply) GetId() uint64 {
@@ -1713,7 +1783,7 @@ type Look struct {
 
 func (x *Look) Reset() {
 	*x = Look{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[20]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1725,7 +1795,7 @@ func (x *Look) String() string {
 func (*Look) ProtoMessage() {}
 
 func (x *Look) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[20]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1738,7 +1808,7 @@ func (x *Look) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Look.ProtoReflect.Descriptor instead.
 func (*Look) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{20}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Look) GetId() uint64 {
@@ -1760,7 +1830,7 @@ type LookReply struct {
 
 func (x *LookReply) Reset() {
 	*x = LookReply{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[21]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1772,7 +1842,7 @@ func (x *LookReply) String() string {
 func (*LookReply) ProtoMessage() {}
 
 func (x *LookReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[21]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1785,7 +1855,7 @@ func (x *LookReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookReply.ProtoReflect.Descriptor instead.
 func (*LookReply) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{21}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *LookReply) GetId() uint64 {
@@ -1811,13 +1881,14 @@ func (x *LookReply) GetError() string {
 
 type StatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Destination   string                 `protobuf:"bytes,1,opt,name=destination,proto3" json:"destination,omitempty"` // name or b32 address in a cluster; empty for the first, or a backend's own
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[22]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1829,7 +1900,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[22]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1842,7 +1913,14 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{22}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *StatusRequest) GetDestination() string {
+	if x != nil {
+		return x.Destination
+	}
+	return ""
 }
 
 // Status is what the leader knows.
@@ -1875,7 +1953,7 @@ type Status struct {
 
 func (x *Status) Reset() {
 	*x = Status{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[23]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1887,7 +1965,7 @@ func (x *Status) String() string {
 func (*Status) ProtoMessage() {}
 
 func (x *Status) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[23]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1900,7 +1978,7 @@ func (x *Status) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Status.ProtoReflect.Descriptor instead.
 func (*Status) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{23}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Status) GetLeader() bool {
@@ -2038,7 +2116,7 @@ type BackendStatus struct {
 
 func (x *BackendStatus) Reset() {
 	*x = BackendStatus{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[24]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2050,7 +2128,7 @@ func (x *BackendStatus) String() string {
 func (*BackendStatus) ProtoMessage() {}
 
 func (x *BackendStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[24]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2063,7 +2141,7 @@ func (x *BackendStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackendStatus.ProtoReflect.Descriptor instead.
 func (*BackendStatus) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{24}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *BackendStatus) GetName() string {
@@ -2129,7 +2207,7 @@ type Health struct {
 
 func (x *Health) Reset() {
 	*x = Health{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[25]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2141,7 +2219,7 @@ func (x *Health) String() string {
 func (*Health) ProtoMessage() {}
 
 func (x *Health) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[25]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2154,7 +2232,7 @@ func (x *Health) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Health.ProtoReflect.Descriptor instead.
 func (*Health) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{25}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Health) GetRoutersError() string {
@@ -2207,7 +2285,7 @@ type Share struct {
 
 func (x *Share) Reset() {
 	*x = Share{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[26]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2219,7 +2297,7 @@ func (x *Share) String() string {
 func (*Share) ProtoMessage() {}
 
 func (x *Share) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[26]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2232,7 +2310,7 @@ func (x *Share) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Share.ProtoReflect.Descriptor instead.
 func (*Share) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{26}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Share) GetName() string {
@@ -2290,7 +2368,7 @@ type Publication struct {
 
 func (x *Publication) Reset() {
 	*x = Publication{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[27]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2302,7 +2380,7 @@ func (x *Publication) String() string {
 func (*Publication) ProtoMessage() {}
 
 func (x *Publication) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[27]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2315,7 +2393,7 @@ func (x *Publication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Publication.ProtoReflect.Descriptor instead.
 func (*Publication) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{27}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Publication) GetAtMs() int64 {
@@ -2363,7 +2441,7 @@ type NetDB struct {
 
 func (x *NetDB) Reset() {
 	*x = NetDB{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[28]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2375,7 +2453,7 @@ func (x *NetDB) String() string {
 func (*NetDB) ProtoMessage() {}
 
 func (x *NetDB) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[28]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2388,7 +2466,7 @@ func (x *NetDB) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetDB.ProtoReflect.Descriptor instead.
 func (*NetDB) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{28}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *NetDB) GetAtMs() int64 {
@@ -2469,7 +2547,7 @@ type FrontendStatus struct {
 
 func (x *FrontendStatus) Reset() {
 	*x = FrontendStatus{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[29]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2481,7 +2559,7 @@ func (x *FrontendStatus) String() string {
 func (*FrontendStatus) ProtoMessage() {}
 
 func (x *FrontendStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[29]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2494,7 +2572,7 @@ func (x *FrontendStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FrontendStatus.ProtoReflect.Descriptor instead.
 func (*FrontendStatus) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{29}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *FrontendStatus) GetName() string {
@@ -2681,7 +2759,7 @@ type LeaseSetStatus struct {
 
 func (x *LeaseSetStatus) Reset() {
 	*x = LeaseSetStatus{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[30]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2693,7 +2771,7 @@ func (x *LeaseSetStatus) String() string {
 func (*LeaseSetStatus) ProtoMessage() {}
 
 func (x *LeaseSetStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[30]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2706,7 +2784,7 @@ func (x *LeaseSetStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseSetStatus.ProtoReflect.Descriptor instead.
 func (*LeaseSetStatus) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{30}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *LeaseSetStatus) GetTerm() uint64 {
@@ -2768,7 +2846,7 @@ type Revocations struct {
 
 func (x *Revocations) Reset() {
 	*x = Revocations{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[31]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2780,7 +2858,7 @@ func (x *Revocations) String() string {
 func (*Revocations) ProtoMessage() {}
 
 func (x *Revocations) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[31]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2793,7 +2871,7 @@ func (x *Revocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocations.ProtoReflect.Descriptor instead.
 func (*Revocations) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{31}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Revocations) GetNodes() []*Revocation {
@@ -2807,7 +2885,7 @@ func (x *Revocations) GetNodes() []*Revocation {
 type Revocation struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Role          string                 `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"`
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`      // NAME/B32 for a backend of an added Destination
 	Before        int64                  `protobuf:"varint,3,opt,name=before,proto3" json:"before,omitempty"` // Unix time in seconds
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2815,7 +2893,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[32]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2827,7 +2905,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[32]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2840,7 +2918,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{32}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Revocation) GetRole() string {
@@ -2876,7 +2954,7 @@ type FromRouter struct {
 
 func (x *FromRouter) Reset() {
 	*x = FromRouter{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[33]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2888,7 +2966,7 @@ func (x *FromRouter) String() string {
 func (*FromRouter) ProtoMessage() {}
 
 func (x *FromRouter) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[33]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2901,7 +2979,7 @@ func (x *FromRouter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FromRouter.ProtoReflect.Descriptor instead.
 func (*FromRouter) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{33}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *FromRouter) GetName() string {
@@ -2937,7 +3015,7 @@ type ToRouter struct {
 
 func (x *ToRouter) Reset() {
 	*x = ToRouter{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[34]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2949,7 +3027,7 @@ func (x *ToRouter) String() string {
 func (*ToRouter) ProtoMessage() {}
 
 func (x *ToRouter) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[34]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2962,7 +3040,7 @@ func (x *ToRouter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ToRouter.ProtoReflect.Descriptor instead.
 func (*ToRouter) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{34}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ToRouter) GetName() string {
@@ -3011,7 +3089,7 @@ type RouterOrders struct {
 
 func (x *RouterOrders) Reset() {
 	*x = RouterOrders{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[35]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3023,7 +3101,7 @@ func (x *RouterOrders) String() string {
 func (*RouterOrders) ProtoMessage() {}
 
 func (x *RouterOrders) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[35]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3036,7 +3114,7 @@ func (x *RouterOrders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterOrders.ProtoReflect.Descriptor instead.
 func (*RouterOrders) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{35}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RouterOrders) GetKey() []byte {
@@ -3156,7 +3234,7 @@ type RouterReport struct {
 
 func (x *RouterReport) Reset() {
 	*x = RouterReport{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[36]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3168,7 +3246,7 @@ func (x *RouterReport) String() string {
 func (*RouterReport) ProtoMessage() {}
 
 func (x *RouterReport) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[36]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3181,7 +3259,7 @@ func (x *RouterReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterReport.ProtoReflect.Descriptor instead.
 func (*RouterReport) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{36}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RouterReport) GetState() ConnState {
@@ -3264,7 +3342,7 @@ type TunnelSpec struct {
 
 func (x *TunnelSpec) Reset() {
 	*x = TunnelSpec{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3276,7 +3354,7 @@ func (x *TunnelSpec) String() string {
 func (*TunnelSpec) ProtoMessage() {}
 
 func (x *TunnelSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3289,7 +3367,7 @@ func (x *TunnelSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelSpec.ProtoReflect.Descriptor instead.
 func (*TunnelSpec) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{37}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *TunnelSpec) GetInbound() *TunnelSpec_Side {
@@ -3320,7 +3398,7 @@ type RouterRequest struct {
 
 func (x *RouterRequest) Reset() {
 	*x = RouterRequest{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3332,7 +3410,7 @@ func (x *RouterRequest) String() string {
 func (*RouterRequest) ProtoMessage() {}
 
 func (x *RouterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3345,7 +3423,7 @@ func (x *RouterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterRequest.ProtoReflect.Descriptor instead.
 func (*RouterRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{38}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RouterRequest) GetId() uint64 {
@@ -3407,7 +3485,7 @@ type RouterReply struct {
 
 func (x *RouterReply) Reset() {
 	*x = RouterReply{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3419,7 +3497,7 @@ func (x *RouterReply) String() string {
 func (*RouterReply) ProtoMessage() {}
 
 func (x *RouterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3432,7 +3510,7 @@ func (x *RouterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterReply.ProtoReflect.Descriptor instead.
 func (*RouterReply) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{39}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RouterReply) GetId() uint64 {
@@ -3504,7 +3582,7 @@ type FromOwner struct {
 
 func (x *FromOwner) Reset() {
 	*x = FromOwner{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3516,7 +3594,7 @@ func (x *FromOwner) String() string {
 func (*FromOwner) ProtoMessage() {}
 
 func (x *FromOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3529,7 +3607,7 @@ func (x *FromOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FromOwner.ProtoReflect.Descriptor instead.
 func (*FromOwner) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{40}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *FromOwner) GetAttach() bool {
@@ -3573,7 +3651,7 @@ type ToOwner struct {
 
 func (x *ToOwner) Reset() {
 	*x = ToOwner{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3585,7 +3663,7 @@ func (x *ToOwner) String() string {
 func (*ToOwner) ProtoMessage() {}
 
 func (x *ToOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3598,7 +3676,7 @@ func (x *ToOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ToOwner.ProtoReflect.Descriptor instead.
 func (*ToOwner) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{41}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ToOwner) GetDetached() bool {
@@ -3641,7 +3719,7 @@ type OwnerReport struct {
 
 func (x *OwnerReport) Reset() {
 	*x = OwnerReport{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3653,7 +3731,7 @@ func (x *OwnerReport) String() string {
 func (*OwnerReport) ProtoMessage() {}
 
 func (x *OwnerReport) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3666,7 +3744,7 @@ func (x *OwnerReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerReport.ProtoReflect.Descriptor instead.
 func (*OwnerReport) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{42}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *OwnerReport) GetRoutes() []*OwnerReport_Route {
@@ -3707,7 +3785,7 @@ type OwnerOrders struct {
 
 func (x *OwnerOrders) Reset() {
 	*x = OwnerOrders{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3719,7 +3797,7 @@ func (x *OwnerOrders) String() string {
 func (*OwnerOrders) ProtoMessage() {}
 
 func (x *OwnerOrders) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3732,7 +3810,7 @@ func (x *OwnerOrders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerOrders.ProtoReflect.Descriptor instead.
 func (*OwnerOrders) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{43}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *OwnerOrders) GetRoutes() []*OwnerOrders_Route {
@@ -3760,7 +3838,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3772,7 +3850,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3785,7 +3863,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{44}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Renew) GetId() uint64 {
@@ -3814,7 +3892,7 @@ type Renewed struct {
 
 func (x *Renewed) Reset() {
 	*x = Renewed{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3826,7 +3904,7 @@ func (x *Renewed) String() string {
 func (*Renewed) ProtoMessage() {}
 
 func (x *Renewed) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3839,7 +3917,7 @@ func (x *Renewed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewed.ProtoReflect.Descriptor instead.
 func (*Renewed) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{45}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Renewed) GetId() uint64 {
@@ -3863,6 +3941,58 @@ func (x *Renewed) GetError() string {
 	return ""
 }
 
+type Destinations_Entry struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Hash          []byte                 `protobuf:"bytes,2,opt,name=hash,proto3" json:"hash,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Destinations_Entry) Reset() {
+	*x = Destinations_Entry{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Destinations_Entry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Destinations_Entry) ProtoMessage() {}
+
+func (x *Destinations_Entry) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Destinations_Entry.ProtoReflect.Descriptor instead.
+func (*Destinations_Entry) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{2, 0}
+}
+
+func (x *Destinations_Entry) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Destinations_Entry) GetHash() []byte {
+	if x != nil {
+		return x.Hash
+	}
+	return nil
+}
+
 type TunnelSpec_Side struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Length        int32                  `protobuf:"varint,1,opt,name=length,proto3" json:"length,omitempty"`
@@ -3874,7 +4004,7 @@ type TunnelSpec_Side struct {
 
 func (x *TunnelSpec_Side) Reset() {
 	*x = TunnelSpec_Side{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3886,7 +4016,7 @@ func (x *TunnelSpec_Side) String() string {
 func (*TunnelSpec_Side) ProtoMessage() {}
 
 func (x *TunnelSpec_Side) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3899,7 +4029,7 @@ func (x *TunnelSpec_Side) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelSpec_Side.ProtoReflect.Descriptor instead.
 func (*TunnelSpec_Side) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{37, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{38, 0}
 }
 
 func (x *TunnelSpec_Side) GetLength() int32 {
@@ -3933,7 +4063,7 @@ type RouterReply_Tunnel struct {
 
 func (x *RouterReply_Tunnel) Reset() {
 	*x = RouterReply_Tunnel{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3945,7 +4075,7 @@ func (x *RouterReply_Tunnel) String() string {
 func (*RouterReply_Tunnel) ProtoMessage() {}
 
 func (x *RouterReply_Tunnel) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3958,7 +4088,7 @@ func (x *RouterReply_Tunnel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterReply_Tunnel.ProtoReflect.Descriptor instead.
 func (*RouterReply_Tunnel) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{39, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{40, 0}
 }
 
 func (x *RouterReply_Tunnel) GetHops() [][]byte {
@@ -3990,7 +4120,7 @@ type OwnerReport_Route struct {
 
 func (x *OwnerReport_Route) Reset() {
 	*x = OwnerReport_Route{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[48]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4002,7 +4132,7 @@ func (x *OwnerReport_Route) String() string {
 func (*OwnerReport_Route) ProtoMessage() {}
 
 func (x *OwnerReport_Route) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[48]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4015,7 +4145,7 @@ func (x *OwnerReport_Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerReport_Route.ProtoReflect.Descriptor instead.
 func (*OwnerReport_Route) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{42, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{43, 0}
 }
 
 func (x *OwnerReport_Route) GetName() string {
@@ -4071,7 +4201,7 @@ type OwnerOrders_Route struct {
 
 func (x *OwnerOrders_Route) Reset() {
 	*x = OwnerOrders_Route{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[49]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4083,7 +4213,7 @@ func (x *OwnerOrders_Route) String() string {
 func (*OwnerOrders_Route) ProtoMessage() {}
 
 func (x *OwnerOrders_Route) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[49]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4096,7 +4226,7 @@ func (x *OwnerOrders_Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerOrders_Route.ProtoReflect.Descriptor instead.
 func (*OwnerOrders_Route) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{43, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{44, 0}
 }
 
 func (x *OwnerOrders_Route) GetName() string {
@@ -4136,7 +4266,7 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\n" +
 	"look_reply\x18\a \x01(\v2\x1e.onelease.control.v1.LookReplyH\x00R\tlookReply\x129\n" +
 	"\x06router\x18\b \x01(\v2\x1f.onelease.control.v1.FromRouterH\x00R\x06routerB\x06\n" +
-	"\x04kind\"\xdc\x04\n" +
+	"\x04kind\"\xa5\x05\n" +
 	"\x0fBalancerMessage\x128\n" +
 	"\awelcome\x18\x01 \x01(\v2\x1c.onelease.control.v1.WelcomeH\x00R\awelcome\x12;\n" +
 	"\bredirect\x18\x02 \x01(\v2\x1d.onelease.control.v1.RedirectH\x00R\bredirect\x128\n" +
@@ -4148,8 +4278,14 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x04look\x18\b \x01(\v2\x19.onelease.control.v1.LookH\x00R\x04look\x127\n" +
 	"\x06router\x18\t \x01(\v2\x1d.onelease.control.v1.ToRouterH\x00R\x06router\x12D\n" +
 	"\vrevocations\x18\n" +
-	" \x01(\v2 .onelease.control.v1.RevocationsH\x00R\vrevocationsB\x06\n" +
-	"\x04kind\"\x9c\x02\n" +
+	" \x01(\v2 .onelease.control.v1.RevocationsH\x00R\vrevocations\x12G\n" +
+	"\fdestinations\x18\v \x01(\v2!.onelease.control.v1.DestinationsH\x00R\fdestinationsB\x06\n" +
+	"\x04kind\"~\n" +
+	"\fDestinations\x12=\n" +
+	"\x05added\x18\x01 \x03(\v2'.onelease.control.v1.Destinations.EntryR\x05added\x1a/\n" +
+	"\x05Entry\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04hash\x18\x02 \x01(\fR\x04hash\"\xc7\x02\n" +
 	"\x05Hello\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -4161,7 +4297,8 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x06refuge\x18\b \x01(\bR\x06refuge\x12\"\n" +
 	"\rround_trip_ms\x18\t \x01(\rR\vroundTripMs\x12\x10\n" +
 	"\x03own\x18\n" +
-	" \x01(\bR\x03own\"\x83\x01\n" +
+	" \x01(\bR\x03own\x12)\n" +
+	"\x10destination_hash\x18\v \x01(\fR\x0fdestinationHash\"\x83\x01\n" +
 	"\aWelcome\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12 \n" +
 	"\vdestination\x18\x02 \x01(\fR\vdestination\x12\x1e\n" +
@@ -4240,8 +4377,9 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\tLookReply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05found\x18\x02 \x01(\bR\x05found\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"\x0f\n" +
-	"\rStatusRequest\"\xac\x05\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"1\n" +
+	"\rStatusRequest\x12 \n" +
+	"\vdestination\x18\x01 \x01(\tR\vdestination\"\xac\x05\n" +
 	"\x06Status\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\bR\x06leader\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12 \n" +
@@ -4475,131 +4613,135 @@ func file_balancer_controlpb_control_proto_rawDescGZIP() []byte {
 }
 
 var file_balancer_controlpb_control_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_balancer_controlpb_control_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
+var file_balancer_controlpb_control_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
 var file_balancer_controlpb_control_proto_goTypes = []any{
 	(ConnState)(0),             // 0: onelease.control.v1.ConnState
 	(RouterRequest_Method)(0),  // 1: onelease.control.v1.RouterRequest.Method
 	(*FrontendMessage)(nil),    // 2: onelease.control.v1.FrontendMessage
 	(*BalancerMessage)(nil),    // 3: onelease.control.v1.BalancerMessage
-	(*Hello)(nil),              // 4: onelease.control.v1.Hello
-	(*Welcome)(nil),            // 5: onelease.control.v1.Welcome
-	(*Redirect)(nil),           // 6: onelease.control.v1.Redirect
-	(*SessionRequest)(nil),     // 7: onelease.control.v1.SessionRequest
-	(*Drain)(nil),              // 8: onelease.control.v1.Drain
-	(*Session)(nil),            // 9: onelease.control.v1.Session
-	(*Pool)(nil),               // 10: onelease.control.v1.Pool
-	(*Lease)(nil),              // 11: onelease.control.v1.Lease
-	(*Install)(nil),            // 12: onelease.control.v1.Install
-	(*Reserve)(nil),            // 13: onelease.control.v1.Reserve
-	(*PrivateKey)(nil),         // 14: onelease.control.v1.PrivateKey
-	(*Installed)(nil),          // 15: onelease.control.v1.Installed
-	(*Heartbeat)(nil),          // 16: onelease.control.v1.Heartbeat
-	(*AttachedBackends)(nil),   // 17: onelease.control.v1.AttachedBackends
-	(*DelegateRequest)(nil),    // 18: onelease.control.v1.DelegateRequest
-	(*DelegateReply)(nil),      // 19: onelease.control.v1.DelegateReply
-	(*Probe)(nil),              // 20: onelease.control.v1.Probe
-	(*ProbeReply)(nil),         // 21: onelease.control.v1.ProbeReply
-	(*Look)(nil),               // 22: onelease.control.v1.Look
-	(*LookReply)(nil),          // 23: onelease.control.v1.LookReply
-	(*StatusRequest)(nil),      // 24: onelease.control.v1.StatusRequest
-	(*Status)(nil),             // 25: onelease.control.v1.Status
-	(*BackendStatus)(nil),      // 26: onelease.control.v1.BackendStatus
-	(*Health)(nil),             // 27: onelease.control.v1.Health
-	(*Share)(nil),              // 28: onelease.control.v1.Share
-	(*Publication)(nil),        // 29: onelease.control.v1.Publication
-	(*NetDB)(nil),              // 30: onelease.control.v1.NetDB
-	(*FrontendStatus)(nil),     // 31: onelease.control.v1.FrontendStatus
-	(*LeaseSetStatus)(nil),     // 32: onelease.control.v1.LeaseSetStatus
-	(*Revocations)(nil),        // 33: onelease.control.v1.Revocations
-	(*Revocation)(nil),         // 34: onelease.control.v1.Revocation
-	(*FromRouter)(nil),         // 35: onelease.control.v1.FromRouter
-	(*ToRouter)(nil),           // 36: onelease.control.v1.ToRouter
-	(*RouterOrders)(nil),       // 37: onelease.control.v1.RouterOrders
-	(*RouterReport)(nil),       // 38: onelease.control.v1.RouterReport
-	(*TunnelSpec)(nil),         // 39: onelease.control.v1.TunnelSpec
-	(*RouterRequest)(nil),      // 40: onelease.control.v1.RouterRequest
-	(*RouterReply)(nil),        // 41: onelease.control.v1.RouterReply
-	(*FromOwner)(nil),          // 42: onelease.control.v1.FromOwner
-	(*ToOwner)(nil),            // 43: onelease.control.v1.ToOwner
-	(*OwnerReport)(nil),        // 44: onelease.control.v1.OwnerReport
-	(*OwnerOrders)(nil),        // 45: onelease.control.v1.OwnerOrders
-	(*Renew)(nil),              // 46: onelease.control.v1.Renew
-	(*Renewed)(nil),            // 47: onelease.control.v1.Renewed
-	(*TunnelSpec_Side)(nil),    // 48: onelease.control.v1.TunnelSpec.Side
-	(*RouterReply_Tunnel)(nil), // 49: onelease.control.v1.RouterReply.Tunnel
-	(*OwnerReport_Route)(nil),  // 50: onelease.control.v1.OwnerReport.Route
-	(*OwnerOrders_Route)(nil),  // 51: onelease.control.v1.OwnerOrders.Route
+	(*Destinations)(nil),       // 4: onelease.control.v1.Destinations
+	(*Hello)(nil),              // 5: onelease.control.v1.Hello
+	(*Welcome)(nil),            // 6: onelease.control.v1.Welcome
+	(*Redirect)(nil),           // 7: onelease.control.v1.Redirect
+	(*SessionRequest)(nil),     // 8: onelease.control.v1.SessionRequest
+	(*Drain)(nil),              // 9: onelease.control.v1.Drain
+	(*Session)(nil),            // 10: onelease.control.v1.Session
+	(*Pool)(nil),               // 11: onelease.control.v1.Pool
+	(*Lease)(nil),              // 12: onelease.control.v1.Lease
+	(*Install)(nil),            // 13: onelease.control.v1.Install
+	(*Reserve)(nil),            // 14: onelease.control.v1.Reserve
+	(*PrivateKey)(nil),         // 15: onelease.control.v1.PrivateKey
+	(*Installed)(nil),          // 16: onelease.control.v1.Installed
+	(*Heartbeat)(nil),          // 17: onelease.control.v1.Heartbeat
+	(*AttachedBackends)(nil),   // 18: onelease.control.v1.AttachedBackends
+	(*DelegateRequest)(nil),    // 19: onelease.control.v1.DelegateRequest
+	(*DelegateReply)(nil),      // 20: onelease.control.v1.DelegateReply
+	(*Probe)(nil),              // 21: onelease.control.v1.Probe
+	(*ProbeReply)(nil),         // 22: onelease.control.v1.ProbeReply
+	(*Look)(nil),               // 23: onelease.control.v1.Look
+	(*LookReply)(nil),          // 24: onelease.control.v1.LookReply
+	(*StatusRequest)(nil),      // 25: onelease.control.v1.StatusRequest
+	(*Status)(nil),             // 26: onelease.control.v1.Status
+	(*BackendStatus)(nil),      // 27: onelease.control.v1.BackendStatus
+	(*Health)(nil),             // 28: onelease.control.v1.Health
+	(*Share)(nil),              // 29: onelease.control.v1.Share
+	(*Publication)(nil),        // 30: onelease.control.v1.Publication
+	(*NetDB)(nil),              // 31: onelease.control.v1.NetDB
+	(*FrontendStatus)(nil),     // 32: onelease.control.v1.FrontendStatus
+	(*LeaseSetStatus)(nil),     // 33: onelease.control.v1.LeaseSetStatus
+	(*Revocations)(nil),        // 34: onelease.control.v1.Revocations
+	(*Revocation)(nil),         // 35: onelease.control.v1.Revocation
+	(*FromRouter)(nil),         // 36: onelease.control.v1.FromRouter
+	(*ToRouter)(nil),           // 37: onelease.control.v1.ToRouter
+	(*RouterOrders)(nil),       // 38: onelease.control.v1.RouterOrders
+	(*RouterReport)(nil),       // 39: onelease.control.v1.RouterReport
+	(*TunnelSpec)(nil),         // 40: onelease.control.v1.TunnelSpec
+	(*RouterRequest)(nil),      // 41: onelease.control.v1.RouterRequest
+	(*RouterReply)(nil),        // 42: onelease.control.v1.RouterReply
+	(*FromOwner)(nil),          // 43: onelease.control.v1.FromOwner
+	(*ToOwner)(nil),            // 44: onelease.control.v1.ToOwner
+	(*OwnerReport)(nil),        // 45: onelease.control.v1.OwnerReport
+	(*OwnerOrders)(nil),        // 46: onelease.control.v1.OwnerOrders
+	(*Renew)(nil),              // 47: onelease.control.v1.Renew
+	(*Renewed)(nil),            // 48: onelease.control.v1.Renewed
+	(*Destinations_Entry)(nil), // 49: onelease.control.v1.Destinations.Entry
+	(*TunnelSpec_Side)(nil),    // 50: onelease.control.v1.TunnelSpec.Side
+	(*RouterReply_Tunnel)(nil), // 51: onelease.control.v1.RouterReply.Tunnel
+	(*OwnerReport_Route)(nil),  // 52: onelease.control.v1.OwnerReport.Route
+	(*OwnerOrders_Route)(nil),  // 53: onelease.control.v1.OwnerOrders.Route
 }
 var file_balancer_controlpb_control_proto_depIdxs = []int32{
-	4,  // 0: onelease.control.v1.FrontendMessage.hello:type_name -> onelease.control.v1.Hello
-	7,  // 1: onelease.control.v1.FrontendMessage.session_request:type_name -> onelease.control.v1.SessionRequest
-	10, // 2: onelease.control.v1.FrontendMessage.pool:type_name -> onelease.control.v1.Pool
-	15, // 3: onelease.control.v1.FrontendMessage.installed:type_name -> onelease.control.v1.Installed
-	16, // 4: onelease.control.v1.FrontendMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
-	21, // 5: onelease.control.v1.FrontendMessage.probe_reply:type_name -> onelease.control.v1.ProbeReply
-	23, // 6: onelease.control.v1.FrontendMessage.look_reply:type_name -> onelease.control.v1.LookReply
-	35, // 7: onelease.control.v1.FrontendMessage.router:type_name -> onelease.control.v1.FromRouter
-	5,  // 8: onelease.control.v1.BalancerMessage.welcome:type_name -> onelease.control.v1.Welcome
-	6,  // 9: onelease.control.v1.BalancerMessage.redirect:type_name -> onelease.control.v1.Redirect
-	9,  // 10: onelease.control.v1.BalancerMessage.session:type_name -> onelease.control.v1.Session
-	12, // 11: onelease.control.v1.BalancerMessage.install:type_name -> onelease.control.v1.Install
-	20, // 12: onelease.control.v1.BalancerMessage.probe:type_name -> onelease.control.v1.Probe
-	8,  // 13: onelease.control.v1.BalancerMessage.drain:type_name -> onelease.control.v1.Drain
-	16, // 14: onelease.control.v1.BalancerMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
-	22, // 15: onelease.control.v1.BalancerMessage.look:type_name -> onelease.control.v1.Look
-	36, // 16: onelease.control.v1.BalancerMessage.router:type_name -> onelease.control.v1.ToRouter
-	33, // 17: onelease.control.v1.BalancerMessage.revocations:type_name -> onelease.control.v1.Revocations
-	11, // 18: onelease.control.v1.Pool.leases:type_name -> onelease.control.v1.Lease
-	14, // 19: onelease.control.v1.Install.keys:type_name -> onelease.control.v1.PrivateKey
-	13, // 20: onelease.control.v1.Install.reserve:type_name -> onelease.control.v1.Reserve
-	17, // 21: onelease.control.v1.Heartbeat.backends:type_name -> onelease.control.v1.AttachedBackends
-	26, // 22: onelease.control.v1.AttachedBackends.named:type_name -> onelease.control.v1.BackendStatus
-	6,  // 23: onelease.control.v1.DelegateReply.redirect:type_name -> onelease.control.v1.Redirect
-	31, // 24: onelease.control.v1.Status.frontends:type_name -> onelease.control.v1.FrontendStatus
-	32, // 25: onelease.control.v1.Status.merged:type_name -> onelease.control.v1.LeaseSetStatus
-	29, // 26: onelease.control.v1.Status.publication:type_name -> onelease.control.v1.Publication
-	30, // 27: onelease.control.v1.Status.net_db:type_name -> onelease.control.v1.NetDB
-	26, // 28: onelease.control.v1.Status.backends:type_name -> onelease.control.v1.BackendStatus
-	27, // 29: onelease.control.v1.BackendStatus.health:type_name -> onelease.control.v1.Health
-	28, // 30: onelease.control.v1.Health.shares:type_name -> onelease.control.v1.Share
-	11, // 31: onelease.control.v1.FrontendStatus.leases:type_name -> onelease.control.v1.Lease
-	32, // 32: onelease.control.v1.FrontendStatus.own:type_name -> onelease.control.v1.LeaseSetStatus
-	39, // 33: onelease.control.v1.FrontendStatus.spec:type_name -> onelease.control.v1.TunnelSpec
-	34, // 34: onelease.control.v1.Revocations.nodes:type_name -> onelease.control.v1.Revocation
-	38, // 35: onelease.control.v1.FromRouter.report:type_name -> onelease.control.v1.RouterReport
-	41, // 36: onelease.control.v1.FromRouter.reply:type_name -> onelease.control.v1.RouterReply
-	37, // 37: onelease.control.v1.ToRouter.orders:type_name -> onelease.control.v1.RouterOrders
-	40, // 38: onelease.control.v1.ToRouter.request:type_name -> onelease.control.v1.RouterRequest
-	32, // 39: onelease.control.v1.RouterOrders.lease_set:type_name -> onelease.control.v1.LeaseSetStatus
-	0,  // 40: onelease.control.v1.RouterReport.state:type_name -> onelease.control.v1.ConnState
-	11, // 41: onelease.control.v1.RouterReport.leases:type_name -> onelease.control.v1.Lease
-	39, // 42: onelease.control.v1.RouterReport.spec:type_name -> onelease.control.v1.TunnelSpec
-	48, // 43: onelease.control.v1.TunnelSpec.inbound:type_name -> onelease.control.v1.TunnelSpec.Side
-	48, // 44: onelease.control.v1.TunnelSpec.outbound:type_name -> onelease.control.v1.TunnelSpec.Side
-	1,  // 45: onelease.control.v1.RouterRequest.method:type_name -> onelease.control.v1.RouterRequest.Method
-	12, // 46: onelease.control.v1.RouterRequest.install:type_name -> onelease.control.v1.Install
-	49, // 47: onelease.control.v1.RouterReply.inbound:type_name -> onelease.control.v1.RouterReply.Tunnel
-	49, // 48: onelease.control.v1.RouterReply.outbound:type_name -> onelease.control.v1.RouterReply.Tunnel
-	44, // 49: onelease.control.v1.FromOwner.report:type_name -> onelease.control.v1.OwnerReport
-	35, // 50: onelease.control.v1.FromOwner.router:type_name -> onelease.control.v1.FromRouter
-	46, // 51: onelease.control.v1.FromOwner.renew:type_name -> onelease.control.v1.Renew
-	45, // 52: onelease.control.v1.ToOwner.orders:type_name -> onelease.control.v1.OwnerOrders
-	36, // 53: onelease.control.v1.ToOwner.router:type_name -> onelease.control.v1.ToRouter
-	47, // 54: onelease.control.v1.ToOwner.renewed:type_name -> onelease.control.v1.Renewed
-	50, // 55: onelease.control.v1.OwnerReport.routes:type_name -> onelease.control.v1.OwnerReport.Route
-	51, // 56: onelease.control.v1.OwnerOrders.routes:type_name -> onelease.control.v1.OwnerOrders.Route
-	0,  // 57: onelease.control.v1.OwnerReport.Route.state:type_name -> onelease.control.v1.ConnState
-	2,  // 58: onelease.control.v1.Control.Attach:input_type -> onelease.control.v1.FrontendMessage
-	18, // 59: onelease.control.v1.Control.Delegate:input_type -> onelease.control.v1.DelegateRequest
-	24, // 60: onelease.control.v1.Control.GetStatus:input_type -> onelease.control.v1.StatusRequest
-	3,  // 61: onelease.control.v1.Control.Attach:output_type -> onelease.control.v1.BalancerMessage
-	19, // 62: onelease.control.v1.Control.Delegate:output_type -> onelease.control.v1.DelegateReply
-	25, // 63: onelease.control.v1.Control.GetStatus:output_type -> onelease.control.v1.Status
-	61, // [61:64] is the sub-list for method output_type
-	58, // [58:61] is the sub-list for method input_type
-	58, // [58:58] is the sub-list for extension type_name
-	58, // [58:58] is the sub-list for extension extendee
-	0,  // [0:58] is the sub-list for field type_name
+	5,  // 0: onelease.control.v1.FrontendMessage.hello:type_name -> onelease.control.v1.Hello
+	8,  // 1: onelease.control.v1.FrontendMessage.session_request:type_name -> onelease.control.v1.SessionRequest
+	11, // 2: onelease.control.v1.FrontendMessage.pool:type_name -> onelease.control.v1.Pool
+	16, // 3: onelease.control.v1.FrontendMessage.installed:type_name -> onelease.control.v1.Installed
+	17, // 4: onelease.control.v1.FrontendMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
+	22, // 5: onelease.control.v1.FrontendMessage.probe_reply:type_name -> onelease.control.v1.ProbeReply
+	24, // 6: onelease.control.v1.FrontendMessage.look_reply:type_name -> onelease.control.v1.LookReply
+	36, // 7: onelease.control.v1.FrontendMessage.router:type_name -> onelease.control.v1.FromRouter
+	6,  // 8: onelease.control.v1.BalancerMessage.welcome:type_name -> onelease.control.v1.Welcome
+	7,  // 9: onelease.control.v1.BalancerMessage.redirect:type_name -> onelease.control.v1.Redirect
+	10, // 10: onelease.control.v1.BalancerMessage.session:type_name -> onelease.control.v1.Session
+	13, // 11: onelease.control.v1.BalancerMessage.install:type_name -> onelease.control.v1.Install
+	21, // 12: onelease.control.v1.BalancerMessage.probe:type_name -> onelease.control.v1.Probe
+	9,  // 13: onelease.control.v1.BalancerMessage.drain:type_name -> onelease.control.v1.Drain
+	17, // 14: onelease.control.v1.BalancerMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
+	23, // 15: onelease.control.v1.BalancerMessage.look:type_name -> onelease.control.v1.Look
+	37, // 16: onelease.control.v1.BalancerMessage.router:type_name -> onelease.control.v1.ToRouter
+	34, // 17: onelease.control.v1.BalancerMessage.revocations:type_name -> onelease.control.v1.Revocations
+	4,  // 18: onelease.control.v1.BalancerMessage.destinations:type_name -> onelease.control.v1.Destinations
+	49, // 19: onelease.control.v1.Destinations.added:type_name -> onelease.control.v1.Destinations.Entry
+	12, // 20: onelease.control.v1.Pool.leases:type_name -> onelease.control.v1.Lease
+	15, // 21: onelease.control.v1.Install.keys:type_name -> onelease.control.v1.PrivateKey
+	14, // 22: onelease.control.v1.Install.reserve:type_name -> onelease.control.v1.Reserve
+	18, // 23: onelease.control.v1.Heartbeat.backends:type_name -> onelease.control.v1.AttachedBackends
+	27, // 24: onelease.control.v1.AttachedBackends.named:type_name -> onelease.control.v1.BackendStatus
+	7,  // 25: onelease.control.v1.DelegateReply.redirect:type_name -> onelease.control.v1.Redirect
+	32, // 26: onelease.control.v1.Status.frontends:type_name -> onelease.control.v1.FrontendStatus
+	33, // 27: onelease.control.v1.Status.merged:type_name -> onelease.control.v1.LeaseSetStatus
+	30, // 28: onelease.control.v1.Status.publication:type_name -> onelease.control.v1.Publication
+	31, // 29: onelease.control.v1.Status.net_db:type_name -> onelease.control.v1.NetDB
+	27, // 30: onelease.control.v1.Status.backends:type_name -> onelease.control.v1.BackendStatus
+	28, // 31: onelease.control.v1.BackendStatus.health:type_name -> onelease.control.v1.Health
+	29, // 32: onelease.control.v1.Health.shares:type_name -> onelease.control.v1.Share
+	12, // 33: onelease.control.v1.FrontendStatus.leases:type_name -> onelease.control.v1.Lease
+	33, // 34: onelease.control.v1.FrontendStatus.own:type_name -> onelease.control.v1.LeaseSetStatus
+	40, // 35: onelease.control.v1.FrontendStatus.spec:type_name -> onelease.control.v1.TunnelSpec
+	35, // 36: onelease.control.v1.Revocations.nodes:type_name -> onelease.control.v1.Revocation
+	39, // 37: onelease.control.v1.FromRouter.report:type_name -> onelease.control.v1.RouterReport
+	42, // 38: onelease.control.v1.FromRouter.reply:type_name -> onelease.control.v1.RouterReply
+	38, // 39: onelease.control.v1.ToRouter.orders:type_name -> onelease.control.v1.RouterOrders
+	41, // 40: onelease.control.v1.ToRouter.request:type_name -> onelease.control.v1.RouterRequest
+	33, // 41: onelease.control.v1.RouterOrders.lease_set:type_name -> onelease.control.v1.LeaseSetStatus
+	0,  // 42: onelease.control.v1.RouterReport.state:type_name -> onelease.control.v1.ConnState
+	12, // 43: onelease.control.v1.RouterReport.leases:type_name -> onelease.control.v1.Lease
+	40, // 44: onelease.control.v1.RouterReport.spec:type_name -> onelease.control.v1.TunnelSpec
+	50, // 45: onelease.control.v1.TunnelSpec.inbound:type_name -> onelease.control.v1.TunnelSpec.Side
+	50, // 46: onelease.control.v1.TunnelSpec.outbound:type_name -> onelease.control.v1.TunnelSpec.Side
+	1,  // 47: onelease.control.v1.RouterRequest.method:type_name -> onelease.control.v1.RouterRequest.Method
+	13, // 48: onelease.control.v1.RouterRequest.install:type_name -> onelease.control.v1.Install
+	51, // 49: onelease.control.v1.RouterReply.inbound:type_name -> onelease.control.v1.RouterReply.Tunnel
+	51, // 50: onelease.control.v1.RouterReply.outbound:type_name -> onelease.control.v1.RouterReply.Tunnel
+	45, // 51: onelease.control.v1.FromOwner.report:type_name -> onelease.control.v1.OwnerReport
+	36, // 52: onelease.control.v1.FromOwner.router:type_name -> onelease.control.v1.FromRouter
+	47, // 53: onelease.control.v1.FromOwner.renew:type_name -> onelease.control.v1.Renew
+	46, // 54: onelease.control.v1.ToOwner.orders:type_name -> onelease.control.v1.OwnerOrders
+	37, // 55: onelease.control.v1.ToOwner.router:type_name -> onelease.control.v1.ToRouter
+	48, // 56: onelease.control.v1.ToOwner.renewed:type_name -> onelease.control.v1.Renewed
+	52, // 57: onelease.control.v1.OwnerReport.routes:type_name -> onelease.control.v1.OwnerReport.Route
+	53, // 58: onelease.control.v1.OwnerOrders.routes:type_name -> onelease.control.v1.OwnerOrders.Route
+	0,  // 59: onelease.control.v1.OwnerReport.Route.state:type_name -> onelease.control.v1.ConnState
+	2,  // 60: onelease.control.v1.Control.Attach:input_type -> onelease.control.v1.FrontendMessage
+	19, // 61: onelease.control.v1.Control.Delegate:input_type -> onelease.control.v1.DelegateRequest
+	25, // 62: onelease.control.v1.Control.GetStatus:input_type -> onelease.control.v1.StatusRequest
+	3,  // 63: onelease.control.v1.Control.Attach:output_type -> onelease.control.v1.BalancerMessage
+	20, // 64: onelease.control.v1.Control.Delegate:output_type -> onelease.control.v1.DelegateReply
+	26, // 65: onelease.control.v1.Control.GetStatus:output_type -> onelease.control.v1.Status
+	63, // [63:66] is the sub-list for method output_type
+	60, // [60:63] is the sub-list for method input_type
+	60, // [60:60] is the sub-list for extension type_name
+	60, // [60:60] is the sub-list for extension extendee
+	0,  // [0:60] is the sub-list for field type_name
 }
 
 func init() { file_balancer_controlpb_control_proto_init() }
@@ -4628,6 +4770,7 @@ func file_balancer_controlpb_control_proto_init() {
 		(*BalancerMessage_Look)(nil),
 		(*BalancerMessage_Router)(nil),
 		(*BalancerMessage_Revocations)(nil),
+		(*BalancerMessage_Destinations)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -4635,7 +4778,7 @@ func file_balancer_controlpb_control_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_balancer_controlpb_control_proto_rawDesc), len(file_balancer_controlpb_control_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   50,
+			NumMessages:   52,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

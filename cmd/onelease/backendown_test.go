@@ -57,9 +57,10 @@ func TestBackendsAboveOwnRouters(t *testing.T) {
 	two := worker("two")
 	says("two", "backend two, which stands by: one owns the Destination")
 	ready("two")
-	if text := s.cluster("status"); !strings.Contains(text, "backend one owns the Destination") || strings.Contains(text, "[!]") {
-		t.Errorf("cluster status: %s", text)
-	}
+	until(t, "the leader reports no problem", func() bool { // it learns of health with the next heartbeat
+		text := s.cluster("status")
+		return strings.Contains(text, "backend one owns the Destination") && !strings.Contains(text, "[!]")
+	})
 
 	config := network.Config("visitor", router.Config{})
 	visitor, err := onelease.Start(onelease.Config{

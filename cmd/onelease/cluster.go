@@ -51,7 +51,7 @@ Exit codes: 0 done; 1 failed; 2 wrong use.`,
 		membersCommand(), statusCommand(),
 		removeCommand(), promoteCommand(), demoteCommand(), transferCommand(),
 		removeRoleCommand(pki.Frontend), removeRoleCommand(pki.Backend), removeRoleCommand(pki.Guest), removeRoleCommand(pki.Operator), drainCommand(false), drainCommand(true),
-		unlockCommand(), policyCommand(),
+		unlockCommand(), policyCommand(), destinationCommand(),
 		backupCommand(), restoreCommand(), recoverCommand(),
 	)
 }
@@ -61,6 +61,8 @@ type accessFlags struct {
 	dir       string
 	balancers []string
 	timeout   time.Duration
+
+	destination string // see addDestination
 }
 
 func (a *accessFlags) add(cmd *cobra.Command) {
@@ -121,6 +123,9 @@ func (a *accessFlags) withLeader(cmd *cobra.Command, as func(context.Context, *c
 		return a.hint(err)
 	}
 	defer leader.Close()
+	if err := a.checkDestination(ctx, leader); err != nil {
+		return cluster.Plain(err)
+	}
 	if err := do(ctx, leader); err != nil {
 		return cluster.Plain(err)
 	}
@@ -287,7 +292,10 @@ these commands.`,
 			if err := checkInvite(cmd, &request); err != nil {
 				return err
 			}
-			request.LifeMs = life.Milliseconds()
+			if access.destination != "" && request.GetRole() != string(pki.Backend) {
+				return wrongUse(cmd, fmt.Errorf("--destination with --role %s: only a backend belongs to one Destination", request.GetRole()))
+			}
+			request.LifeMs, request.Destination = life.Milliseconds(), access.destination
 			invite.Role, invite.Name = request.GetRole(), request.GetName()
 			err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
 				reply, err := leader.Invite(ctx, &request)
@@ -307,6 +315,7 @@ these commands.`,
 	flags.DurationVar(&life, "for", time.Hour, "how long the token is good")
 	flags.BoolVar(&request.NonVoter, "non-voter", false, "a balancer that follows without a vote")
 	access.add(cmd)
+	access.addDestination(cmd, "that a backend may serve (default: the first)")
 	asJSON.add(cmd)
 	return cmd
 }

@@ -216,6 +216,9 @@ out of their --guests-of as well. Tokens that an operator has made stay good unt
 					return err
 				}
 			}
+			if access.destination != "" && role != string(pki.Backend) {
+				return wrongUse(cmd, errors.New("--destination requires --role backend"))
+			}
 			of, name := pki.Role(role), args[0]
 			err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) (err error) {
 				if of == "" {
@@ -223,7 +226,7 @@ out of their --guests-of as well. Tokens that an operator has made stay good unt
 						return err
 					}
 				}
-				_, err = leader.Change(ctx, &clusterpb.ChangeRequest{Kind: removals[of].kind, Id: name, Force: force})
+				_, err = leader.Change(ctx, &clusterpb.ChangeRequest{Kind: removals[of].kind, Id: name, Force: force, Destination: access.destination})
 				return err
 			})
 			if err != nil {
@@ -236,6 +239,7 @@ out of their --guests-of as well. Tokens that an operator has made stay good unt
 	cmd.Flags().StringVar(&role, "role", "", "its role, if it is neither balancer nor frontend: backend, guest or operator")
 	cmd.Flags().BoolVar(&force, "force", false, "even if no majority is left that is up, or the cluster has never heard of it")
 	access.add(cmd)
+	access.addDestination(cmd, "of the backend (default: the first)")
 	return cmd
 }
 
@@ -378,7 +382,7 @@ func policyShowCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var policy policyView
 			err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
-				reply, err := leader.GetPolicy(ctx, &clusterpb.GetPolicyRequest{})
+				reply, err := leader.GetPolicy(ctx, &clusterpb.GetPolicyRequest{Destination: access.destination})
 				policy = policyOf(reply.GetPolicy())
 				return err
 			})
@@ -389,6 +393,7 @@ func policyShowCommand() *cobra.Command {
 		},
 	}
 	access.add(cmd)
+	access.addDestination(cmd, "whose policy to show (default: the first)")
 	asJSON.add(cmd)
 	return cmd
 }
@@ -416,7 +421,7 @@ rules out a downgrade of the balancers.`,
 			return wrongUse(cmd, errors.New("nothing to set: give a flag"))
 		}
 		err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
-			reply, err := leader.GetPolicy(ctx, &clusterpb.GetPolicyRequest{})
+			reply, err := leader.GetPolicy(ctx, &clusterpb.GetPolicyRequest{Destination: access.destination})
 			if err != nil {
 				return err
 			}
@@ -427,10 +432,10 @@ rules out a downgrade of the balancers.`,
 				}
 			}
 			defer noteStateVersion(ctx, cmd, leader)()
-			if _, err = leader.SetPolicy(ctx, &clusterpb.SetPolicyRequest{Policy: policy.message()}); err != nil {
+			if _, err = leader.SetPolicy(ctx, &clusterpb.SetPolicyRequest{Policy: policy.message(), Destination: access.destination}); err != nil {
 				return err
 			}
-			if reply, err = leader.GetPolicy(ctx, &clusterpb.GetPolicyRequest{}); err == nil && !proto.Equal(reply.GetPolicy(), policy.message()) {
+			if reply, err = leader.GetPolicy(ctx, &clusterpb.GetPolicyRequest{Destination: access.destination}); err == nil && !proto.Equal(reply.GetPolicy(), policy.message()) {
 				return errors.New("the leader has not stored all values: upgrade all balancers, and set them again")
 			}
 			return nil
@@ -442,6 +447,7 @@ rules out a downgrade of the balancers.`,
 		return err
 	}
 	access.add(cmd)
+	access.addDestination(cmd, "whose policy to change (default: the first)")
 	return cmd
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"strconv"
 	"time"
 
@@ -39,6 +40,7 @@ func statusCommand() *cobra.Command {
 		RunE:    f.run,
 	}
 	f.access.add(cmd)
+	f.access.addDestination(cmd, "to show in detail and check (default: all)")
 	f.watch.add(cmd)
 	cmd.Flags().BoolVar(&f.check, "check", false, "fail if something is wrong")
 	f.json.add(cmd)
@@ -66,11 +68,48 @@ func (f *clusterStatus) run(cmd *cobra.Command, _ []string) error {
 
 func (f *clusterStatus) ask(cmd *cobra.Command) (status statusView, err error) {
 	err = f.access.queryLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
-		reply, err := leader.Control.GetStatus(ctx, &controlpb.StatusRequest{})
+		if f.access.destination == "" {
+			all, err := watch.AskCluster(ctx, leader)
+			status = statusView(all)
+			return err
+		}
+		reply, err := leader.Control.GetStatus(ctx, &controlpb.StatusRequest{Destination: f.access.destination})
 		status = statusOf(reply, time.Now())
 		return err
 	})
 	return status, err
+}
+
+// clusterDrained returns the progress of a drain over all Destinations that use the router. The
+// leader does not count visitors.
+func (a *accessFlags) clusterDrained(cmd *cobra.Command, name string) (d drainProgress, err error) {
+	err = a.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
+		all, err := watch.AskCluster(ctx, leader)
+		d = drainProgress{visitors: -1}
+		known := false
+		for _, s := range slices.Concat([]watch.AddedDestination{{ClusterStatus: all}}, all.Destinations) {
+			one, uses := drainProgressIn(s.ClusterStatus, name)
+			if done, _ := d.done(); uses && (!known || d.draining && (done || !one.draining)) {
+				d, known = one, true // the one that is furthest behind
+			}
+		}
+		return err
+	})
+	return d, err
+}
+
+// drainProgressIn returns the progress of a drain for one Destination, if that uses the router.
+func drainProgressIn(s watch.ClusterStatus, name string) (d drainProgress, uses bool) {
+	published := s.LeaseSet != nil && slices.ContainsFunc(s.Frontends, func(f watch.ClusterFrontend) bool {
+		return f.InstalledSeq > 0 && f.InstalledSeq == s.LeaseSet.Seq
+	})
+	for _, f := range s.Frontends {
+		if f.Name == name {
+			listed := slices.ContainsFunc(f.Tunnels, func(t watch.ListedTunnel) bool { return t.Listed })
+			return drainProgress{visitors: -1, unlisted: f.OwnRouter && published && !listed, draining: f.Draining, until: f.DrainUntil, closed: !f.RouterUp}, true
+		}
+	}
+	return d, false
 }
 
 // healthy reports whether all checks are passed.
@@ -98,6 +137,12 @@ func (v statusView) writeSummary(w io.Writer) {
 		if c.Name == "owner" {
 			fmt.Fprintf(w, "Owner        %s\n", c.Text)
 		}
+	}
+	if len(v.Destinations) > 0 {
+		defer func() {
+			fmt.Fprintln(w)
+			destinationsOf(v).text(w)
+		}()
 	}
 	defer v.writeBackends(w)
 	if v.Owner != "" && len(v.Frontends) == 0 && v.Unreachable == "" { // an owner of an earlier release

@@ -5,16 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/upd"
-	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/nodedir"
 )
 
@@ -227,25 +223,5 @@ func siteDrained(ctx context.Context, socket, name string) (drainProgress, error
 			}
 		}
 	}
-	return d, err
-}
-
-// clusterDrained returns the progress of a drain in a cluster, by the leader's status, which does
-// not count visitors.
-func (a *accessFlags) clusterDrained(cmd *cobra.Command, name string) (d drainProgress, err error) {
-	err = a.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
-		reply, err := leader.Control.GetStatus(ctx, &controlpb.StatusRequest{})
-		d = drainProgress{visitors: -1}
-		published := slices.ContainsFunc(reply.GetFrontends(), func(f *controlpb.FrontendStatus) bool {
-			return f.GetInstalledSeq() > 0 && f.GetInstalledSeq() == reply.GetMerged().GetSeq()
-		})
-		for _, f := range statusOf(reply, time.Now()).Frontends {
-			if f.Name == name {
-				d.unlisted = f.OwnRouter && published && !slices.ContainsFunc(f.Tunnels, func(t watch.ListedTunnel) bool { return t.Listed })
-				d.draining, d.until, d.closed = f.Draining, f.DrainUntil, !f.RouterUp
-			}
-		}
-		return err
-	})
 	return d, err
 }

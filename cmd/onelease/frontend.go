@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -10,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
@@ -20,6 +22,7 @@ import (
 	"github.com/onelease/onelease/internal/admin"
 	"github.com/onelease/onelease/internal/app/routerd"
 	"github.com/onelease/onelease/internal/app/routers"
+	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/dialer"
 	"github.com/onelease/onelease/internal/dirlock"
 	"github.com/onelease/onelease/internal/hostport"
@@ -138,7 +141,7 @@ func (f *frontendFlags) configure(cmd *cobra.Command, file *frontendFile) (cfg f
 	cfg.Hybrid = cfg.Router.HybridTest(cfg.Logger)
 	cfg.Control = frontend.ControlConfig{Balancers: client.Balancers(), TLS: pki.ClientTLS(creds, pki.Balancer, "")}
 	cfg.SAM, err = listenSAM(file.SAM)
-	cfg.SAMTLS, cfg.BackendName = backendTLS(creds), backendName
+	cfg.SAMTLS, cfg.BackendName, cfg.AllDestinations = backendTLS(creds), backendName, true
 	return cfg, client, err
 }
 
@@ -177,6 +180,7 @@ func runFrontend(ctx context.Context, cfg frontend.Config, client *cluster.Clien
 	}
 	source := func() *admin.Snapshot {
 		shown := watchFrontend(f, host)
+		watch.AddFrontendDestinations(shown, f.Status(), f.Added(), time.Now())
 		if own := cfg.Router.Own; own != nil {
 			routerd.AddEmbedded(shown, cfg.Name, own.Embedded)
 		}
@@ -322,7 +326,7 @@ func (g *guestServer) server(f *frontend.Frontend, cfg frontend.Config, creds *p
 	server, err = guest.NewServer(guest.ServerConfig{
 		Frontend: func() (frontend.Config, error) { return guestTemplate(f.Status(), cfg) },
 		Name:     cfg.Name, Member: own.Member && !own.Refuge, Publisher: own.Publisher, Refuge: own.Refuge,
-		TLS: secure, BackendName: backendName,
+		TLS: secure, BackendName: guestName,
 		Backends: g.GuestsOf, MaxGuests: g.GuestsMax, MaxPerBackend: g.GuestsPerBackend, Logger: cfg.Logger,
 	})
 	if err != nil {
@@ -334,6 +338,15 @@ func (g *guestServer) server(f *frontend.Frontend, cfg frontend.Config, creds *p
 		defer server.Close()
 		return server.Serve(ctx, ln)
 	}, nil
+}
+
+// guestName refuses the backends of added Destinations, whose names need not be unique in the cluster.
+func guestName(cert *x509.Certificate) (string, error) {
+	id, err := pki.IdentityOf(cert)
+	if err == nil && id.Destination != "" {
+		err = errors.New("the backend of an added Destination cannot be a guest: join with --role guest")
+	}
+	return id.Name, err
 }
 
 // guestTemplate returns the configuration for the frontends of guests. They take over the kind of

@@ -66,6 +66,7 @@ with --check there is a problem; 2 wrong use.`,
 		RunE: f.run,
 	}
 	f.access.add(cmd)
+	f.access.addDestination(cmd, "to show in detail and check, in a cluster (default: all)")
 	flags := cmd.Flags()
 	flags.Lookup("dir").Usage = "`directory` of the running site (onelease up), backend, router or cluster node"
 	flags.StringVar(&f.client.Addr, "admin", "", "`host:port` or unix:PATH, as the node has it, in place of --dir")
@@ -99,6 +100,9 @@ func (f *statusFlags) run(cmd *cobra.Command, args []string) error {
 			return leader.run(cmd, args)
 		}
 		f.client.Addr = admin.Unix + daemon.ControlPath(dir)
+	}
+	if f.access.destination != "" {
+		return wrongUse(cmd, errors.New("--destination requires the --dir of a balancer, frontend or operator"))
 	}
 	if f.check && f.watch.on {
 		return errCheckOnce(cmd)

@@ -21,8 +21,8 @@ type Group struct {
 // Groups has all metrics, in the order of docs/metrics.md.
 var Groups = []Group{
 	{"", commonMetrics},
-	{RoleFrontend, slices.Concat(frontendMetrics, guestMetrics)},
-	{RoleBalancer, slices.Concat(balancerMetrics, leaderMetrics)},
+	{RoleFrontend, slices.Concat(frontendMetrics, guestMetrics, frontendDestinationMetrics)},
+	{RoleBalancer, slices.Concat(balancerMetrics, leaderMetrics, balancerDestinationMetrics)},
 	{RoleBackend, backendMetrics},
 	{RoleSAM, samMetrics},
 	{RoleUp, upMetrics()},

@@ -193,7 +193,7 @@ func (c *Cluster) AddFrontend(name string, configure func(*frontend.Config)) {
 		ctx, cancel := context.WithCancel(context.Background())
 		var running sync.WaitGroup
 		config := frontend.Config{
-			Name: name, Dir: dir, Logger: c.Log.With("node", name),
+			Name: name, Dir: dir, AllDestinations: true, Logger: c.Log.With("node", name),
 			SAM: []net.Listener{external{c.LAN.Listen(name)}}, SAMTLS: pki.DemandTLS(creds, []pki.Role{pki.Backend}),
 			BackendName: func(cert *x509.Certificate) (string, error) {
 				id, err := pki.IdentityOf(cert)
@@ -223,7 +223,20 @@ func (external) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1)
 
 // AddBackend starts a backend whose page is its name. configure may be nil.
 func (c *Cluster) AddBackend(name string, configure func(*site.Spec)) {
-	dir := c.Dir(pki.Backend, name)
+	c.AddBackendOf(cluster.FirstDestination, name, configure)
+}
+
+// AddDestination adds a Destination with new keys.
+func (c *Cluster) AddDestination(name string) *i2p.Keys {
+	keys, conn := Must(i2p.GenerateKeys()), Must(c.Operate(c.t.Context()))
+	defer conn.Close()
+	Must(conn.Add(c.t.Context(), name, keys))
+	return keys
+}
+
+// AddBackendOf is AddBackend for any Destination.
+func (c *Cluster) AddBackendOf(destination, name string, configure func(*site.Spec)) {
+	dir := Must(c.JoinBackend(context.Background(), destination, name))
 	c.start[name] = func() {
 		var running *site.Site
 		dial := c.boot(name, func() { c.stopping.Go(func() { running.Close() }) })

@@ -21,6 +21,9 @@ import (
 // FileName is the name of the file in a node's directory.
 const FileName = "node.json"
 
+// FirstDestination is the name of the Destination that a cluster was created with.
+const FirstDestination = "default"
+
 // format is the version of the file's format. Files without one are of format 1 too.
 const format = 1
 
@@ -36,6 +39,8 @@ type Info struct {
 	Name    string `json:"name"`
 	// Destination is in I2P base64.
 	Destination string `json:"destination"`
+	// DestinationName is set for a backend of an added Destination.
+	DestinationName string `json:"destination_name,omitempty"`
 	// Address is where the others reach a balancer, host:port.
 	Address string `json:"address,omitempty"`
 	// Balancers are those that were known when the node joined.

@@ -22,7 +22,7 @@ import (
 func TestIssuedCertificate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ca, key, now := newTestCA(t), newTestKey(t), time.Now()
-		id := Identity{ca.Cluster(), Frontend, "f1"}
+		id := Identity{Cluster: ca.Cluster(), Role: Frontend, Name: "f1"}
 		issued, err := ca.Issue(id, key.Public(), 0, now)
 		if err != nil {
 			t.Fatal(err)
@@ -46,7 +46,7 @@ func TestIssuedCertificate(t *testing.T) {
 
 func TestIssueRefuses(t *testing.T) {
 	ca, key, now := newTestCA(t), newTestKey(t), time.Now()
-	id := Identity{ca.Cluster(), Frontend, "f1"}
+	id := Identity{Cluster: ca.Cluster(), Role: Frontend, Name: "f1"}
 	rsaKey, _ := rsa.GenerateKey(rand.Reader, 2048)
 	p384, _ := ecdsa.GenerateKey(elliptic.P384(), rand.Reader)
 	ed, _, _ := ed25519.GenerateKey(rand.Reader)
@@ -57,9 +57,9 @@ func TestIssueRefuses(t *testing.T) {
 		now    time.Time
 		want   error
 	}{
-		"other cluster":  {Identity{NewCluster(), Frontend, "f1"}, key.Public(), 0, now, ErrCluster},
-		"no role":        {Identity{ca.Cluster(), "", "f1"}, key.Public(), 0, now, ErrInvalid},
-		"no name":        {Identity{ca.Cluster(), Frontend, ""}, key.Public(), 0, now, ErrInvalid},
+		"other cluster":  {Identity{Cluster: NewCluster(), Role: Frontend, Name: "f1"}, key.Public(), 0, now, ErrCluster},
+		"no role":        {Identity{Cluster: ca.Cluster(), Role: "", Name: "f1"}, key.Public(), 0, now, ErrInvalid},
+		"no name":        {Identity{Cluster: ca.Cluster(), Role: Frontend, Name: ""}, key.Public(), 0, now, ErrInvalid},
 		"negative life":  {id, key.Public(), -1, now, ErrInvalid},
 		"RSA":            {id, rsaKey.Public(), 0, now, ErrInvalid},
 		"P-384":          {id, p384.Public(), 0, now, ErrInvalid},
@@ -83,14 +83,14 @@ func TestCertificateEndsWithItsCA(t *testing.T) {
 
 func TestSignIgnoresWhatTheCSRSays(t *testing.T) {
 	ca, key := newTestCA(t), newTestKey(t)
-	wish := Identity{ca.Cluster(), Balancer, "boss"}
+	wish := Identity{Cluster: ca.Cluster(), Role: Balancer, Name: "boss"}
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{
 		URIs: []*url.URL{wish.url()}, DNSNames: []string{"example.org"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 	}, key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	id := Identity{ca.Cluster(), Frontend, "f1"}
+	id := Identity{Cluster: ca.Cluster(), Role: Frontend, Name: "f1"}
 	issued, err := ca.Sign(pem.EncodeToMemory(&pem.Block{Type: pemCSR, Bytes: der}), id, time.Hour)
 	if err != nil {
 		t.Fatal(err)
@@ -113,7 +113,7 @@ func TestSignRefusesATamperedCSR(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	id := Identity{ca.Cluster(), Frontend, "f1"}
+	id := Identity{Cluster: ca.Cluster(), Role: Frontend, Name: "f1"}
 	if _, err := ca.Sign(csr, id, 0); err != nil {
 		t.Fatal(err)
 	}

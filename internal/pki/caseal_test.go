@@ -45,7 +45,7 @@ func TestSealedCAIssues(t *testing.T) {
 		t.Fatalf("%v with key %v became %v: %v", ca, ca.Pin(), again, err)
 	}
 	key := newTestKey(t)
-	cert, err := again.Issue(Identity{ca.Cluster(), Balancer, "b2"}, key.Public(), 0, time.Now())
+	cert, err := again.Issue(Identity{Cluster: ca.Cluster(), Role: Balancer, Name: "b2"}, key.Public(), 0, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -162,7 +162,7 @@ func TestReplaceKeepsNodeAndKey(t *testing.T) {
 	c := node(t, ca, Frontend, "f1")
 	_, dir := saved(t, c)
 	for name, other := range map[string]*Credentials{
-		"another name":    nodeWith(t, ca, c.key(), Identity{ca.Cluster(), Frontend, "f2"}, time.Now()),
+		"another name":    nodeWith(t, ca, c.key(), Identity{Cluster: ca.Cluster(), Role: Frontend, Name: "f2"}, time.Now()),
 		"another key":     node(t, ca, Frontend, "f1"),
 		"another cluster": node(t, newTestCA(t), Frontend, "f1"),
 	} {

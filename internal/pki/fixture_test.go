@@ -40,7 +40,7 @@ func node(t testing.TB, ca *CA, role Role, name string) *Credentials {
 
 func nodeFrom(t testing.TB, ca *CA, role Role, name string, now time.Time) *Credentials {
 	t.Helper()
-	return nodeWith(t, ca, newTestKey(t), Identity{ca.Cluster(), role, name}, now)
+	return nodeWith(t, ca, newTestKey(t), Identity{Cluster: ca.Cluster(), Role: role, Name: name}, now)
 }
 
 func nodeWith(t testing.TB, ca *CA, key *ecdsa.PrivateKey, id Identity, now time.Time) *Credentials {

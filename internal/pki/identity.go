@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -37,13 +38,25 @@ const (
 )
 
 // An Identity names the owner of a certificate. In a certificate it is the only
-// URI: onelease://<cluster>/<role>/<name>.
+// URI: onelease://<cluster>/<role>/<name>, followed by /<destination> if that is set. Earlier
+// releases reject the longer form, so they cannot mistake such a backend for one of theirs.
 type Identity struct {
 	// Cluster is the cluster's ID: 32 hex digits, lower case.
 	Cluster string
 	Role    Role
 	// Name is 1 to 64 characters of a-z 0-9 . - _
 	Name string
+	// Destination is the b32 address of the added Destination that a backend may serve. It is
+	// empty for the backends of the cluster's first Destination, and for all other roles.
+	Destination string
+}
+
+// FullName is Name, followed by a slash and Destination if that is set.
+func (id Identity) FullName() string {
+	if id.Destination == "" {
+		return id.Name
+	}
+	return id.Name + "/" + id.Destination
 }
 
 // NewCluster returns a random ID for a new cluster.
@@ -58,10 +71,13 @@ func NewCluster() string {
 func ParseIdentity(uri string) (Identity, error) {
 	rest, ok := strings.CutPrefix(uri, scheme+"://")
 	parts := strings.Split(rest, "/")
-	if !ok || len(parts) != 3 {
+	if !ok || len(parts) != 3 && (len(parts) != 4 || parts[3] == "") {
 		return Identity{}, fmt.Errorf("identity %.120q: want %s://CLUSTER/ROLE/NAME: %w", uri, scheme, ErrInvalid)
 	}
 	id := Identity{Cluster: parts[0], Role: Role(parts[1]), Name: parts[2]}
+	if len(parts) == 4 {
+		id.Destination = parts[3]
+	}
 	if err := id.Validate(); err != nil {
 		return Identity{}, err
 	}
@@ -70,7 +86,7 @@ func ParseIdentity(uri string) (Identity, error) {
 
 // String is the identity's URI.
 func (id Identity) String() string {
-	return scheme + "://" + id.Cluster + "/" + string(id.Role) + "/" + id.Name
+	return scheme + "://" + id.Cluster + "/" + string(id.Role) + "/" + id.FullName()
 }
 
 // Validate returns ErrInvalid, saying which part is wrong.
@@ -81,8 +97,13 @@ func (id Identity) Validate() error {
 	if !id.Role.Valid() {
 		return fmt.Errorf("role %.80q: want balancer, frontend, backend, guest or operator: %w", id.Role, ErrInvalid)
 	}
+	if id.Destination != "" && (id.Role != Backend || !b32Pattern.MatchString(id.Destination)) {
+		return fmt.Errorf("%s of Destination %.80q: want a backend and a b32 address: %w", id.Role, id.Destination, ErrInvalid)
+	}
 	return validName("name", id.Name)
 }
+
+var b32Pattern = regexp.MustCompile(`^[a-z2-7]{52}\.b32\.i2p$`)
 
 func validCluster(id string) error {
 	if len(id) != 2*clusterSize || strings.Trim(id, "0123456789abcdef") != "" {
@@ -113,5 +134,5 @@ func IdentityOf(cert *x509.Certificate) (Identity, error) {
 }
 
 func (id Identity) url() *url.URL {
-	return &url.URL{Scheme: scheme, Host: id.Cluster, Path: "/" + string(id.Role) + "/" + id.Name}
+	return &url.URL{Scheme: scheme, Host: id.Cluster, Path: "/" + string(id.Role) + "/" + id.FullName()}
 }

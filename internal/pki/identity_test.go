@@ -13,7 +13,7 @@ const testCluster = "00112233445566778899aabbccddeeff"
 func TestIdentityRoundTrip(t *testing.T) {
 	for _, role := range []Role{Balancer, Frontend, Backend, Guest, Operator} {
 		for _, name := range []string{"a", "fra-1.example_x", strings.Repeat("z", MaxNameLength)} {
-			id := Identity{NewCluster(), role, name}
+			id := Identity{Cluster: NewCluster(), Role: role, Name: name}
 			if again, err := ParseIdentity(id.String()); err != nil || again != id {
 				t.Errorf("%v: %v, %v", id, again, err)
 			}
@@ -46,7 +46,7 @@ func TestParseIdentityRefuses(t *testing.T) {
 }
 
 func TestIdentityOfNeedsExactlyOneURI(t *testing.T) {
-	id := Identity{testCluster, Backend, "web"}
+	id := Identity{Cluster: testCluster, Role: Backend, Name: "web"}
 	uri := id.url()
 	if got, err := IdentityOf(&x509.Certificate{URIs: []*url.URL{uri}}); err != nil || got != id {
 		t.Fatalf("%v, %v", got, err)

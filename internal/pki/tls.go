@@ -71,7 +71,7 @@ func JoinTLS(t *Token, alpn ...string) *tls.Config {
 
 func (r *Reloader) want(roles []Role, name string) want {
 	c := r.Credentials()
-	return want{roots: c.pool, cluster: c.identity.Cluster, roles: roles, name: name}
+	return want{roots: c.pool, cluster: c.identity.Cluster, roles: roles, name: name, self: c.identity}
 }
 
 func serverConfig(r *Reloader, alpn []string, verify func([]*x509.Certificate) error) *tls.Config {

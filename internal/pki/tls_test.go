@@ -86,7 +86,7 @@ func TestServerRefusesClient(t *testing.T) {
 // A certificate from the right CA is still refused if it says the wrong things.
 func TestRefusedThoughSignedByTheCA(t *testing.T) {
 	ca, key := newTestCA(t), newTestKey(t)
-	id := Identity{ca.Cluster(), Frontend, "f1"}
+	id := Identity{Cluster: ca.Cluster(), Role: Frontend, Name: "f1"}
 	me := Static(node(t, ca, Balancer, "b1"))
 	for name, c := range map[string]struct {
 		change func(*x509.Certificate)
@@ -119,7 +119,7 @@ func TestRefusedThoughSignedByTheCA(t *testing.T) {
 func TestNodeCannotIssue(t *testing.T) {
 	ca := newTestCA(t)
 	f, key := node(t, ca, Frontend, "f1"), newTestKey(t)
-	template := leafTemplate(Identity{ca.Cluster(), Balancer, "b9"}, time.Now())
+	template := leafTemplate(Identity{Cluster: ca.Cluster(), Role: Balancer, Name: "b9"}, time.Now())
 	template.NotAfter = time.Now().Add(time.Hour)
 	der, err := x509.CreateCertificate(rand.Reader, template, f.leaf, key.Public(), f.key())
 	if err != nil {

@@ -14,7 +14,7 @@ var testAddresses = []string{"10.0.0.1:7650", "[2001:db8::1]:7650", "b3.example.
 
 func newTestToken(t testing.TB, ca *CA) *Token {
 	t.Helper()
-	token, err := ca.NewToken(Identity{ca.Cluster(), Frontend, "f1"}, testAddresses, time.Now().Add(time.Hour))
+	token, err := ca.NewToken(Identity{Cluster: ca.Cluster(), Role: Frontend, Name: "f1"}, testAddresses, time.Now().Add(time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -108,16 +108,16 @@ func TestParseTokenRefuses(t *testing.T) {
 
 func TestNewTokenRefuses(t *testing.T) {
 	ca := newTestCA(t)
-	id := Identity{ca.Cluster(), Backend, "web"}
+	id := Identity{Cluster: ca.Cluster(), Role: Backend, Name: "web"}
 	soon := time.Now().Add(time.Hour)
 	for name, c := range map[string]struct {
 		id        Identity
 		balancers []string
 		expires   time.Time
 	}{
-		"no cluster":     {Identity{"", Backend, "web"}, testAddresses, soon},
-		"no role":        {Identity{id.Cluster, "", "web"}, testAddresses, soon},
-		"no name":        {Identity{id.Cluster, Backend, ""}, testAddresses, soon},
+		"no cluster":     {Identity{Cluster: "", Role: Backend, Name: "web"}, testAddresses, soon},
+		"no role":        {Identity{Cluster: id.Cluster, Role: "", Name: "web"}, testAddresses, soon},
+		"no name":        {Identity{Cluster: id.Cluster, Role: Backend, Name: ""}, testAddresses, soon},
 		"no balancers":   {id, nil, soon},
 		"too many":       {id, make([]string, maxAddresses+1), soon},
 		"no port":        {id, []string{"example.org"}, soon},

@@ -19,6 +19,7 @@ type want struct {
 	cluster string
 	roles   []Role // nil: any
 	name    string // "": any
+	self    Identity
 }
 
 // verify checks the certificate that a peer has presented. The claims are
@@ -58,6 +59,9 @@ func (w want) verifyChain(leaf *x509.Certificate) error {
 func (w want) verifyIdentity(id Identity) error {
 	if w.roles != nil && !slices.Contains(w.roles, id.Role) {
 		return fmt.Errorf("peer %v: %w, want %v; check the address", id, ErrRole, w.roles)
+	}
+	if id.Role == Backend && w.self.Role == Backend && id.Destination != w.self.Destination {
+		return fmt.Errorf("peer %v: %w, it serves another Destination; check the address", id, ErrName)
 	}
 	if w.name != "" && id.Name != w.name {
 		return fmt.Errorf("peer %v: %w, want %q; check the address", id, ErrName, w.name)

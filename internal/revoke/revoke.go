@@ -81,7 +81,7 @@ func (r *List) checkLocked(cert *x509.Certificate) error {
 		return nil // the program has a certificate authority of its own
 	}
 	for _, node := range r.nodes {
-		if node.GetRole() == string(id.Role) && node.GetName() == id.Name && pki.IssuedAt(cert).Unix() < node.GetBefore() {
+		if node.GetRole() == string(id.Role) && node.GetName() == id.FullName() && pki.IssuedAt(cert).Unix() < node.GetBefore() {
 			return fmt.Errorf("%s %q was removed from the cluster", id.Role, id.Name)
 		}
 	}
@@ -98,8 +98,11 @@ func (l guardedListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &guardedConn{Conn: conn, revoked: l.revoked}, nil
+	return l.revoked.Track(conn), nil
 }
+
+// Track wraps a single connection, as the listener of Guard does.
+func (r *List) Track(conn net.Conn) net.Conn { return &guardedConn{Conn: conn, revoked: r} }
 
 type guardedConn struct {
 	net.Conn

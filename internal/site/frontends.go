@@ -9,7 +9,6 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/internal/dialer"
-	"github.com/onelease/onelease/internal/pki"
 )
 
 // An outpost is a router's frontend for one Destination, in this process or as a guest of another.
@@ -38,7 +37,7 @@ func (s *Site) startStockRouters() error {
 	}
 	for _, f := range s.spec.Frontends {
 		if f.Dial = dialer.ToFrontend(f.Addr, nil, nil); s.member != nil {
-			f.Dial = dialer.ToFrontend(f.Addr, s.member.Dial, pki.ClientTLS(s.member.Credentials, pki.Frontend, ""))
+			f.Dial = s.member.dialFrontend(f.Addr)
 		}
 		all = append(all, f)
 	}

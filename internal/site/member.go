@@ -71,6 +71,16 @@ func (s *Site) joinCluster() (err error) {
 
 func (m *member) balancerTLS() *tls.Config { return pki.ClientTLS(m.Credentials, pki.Balancer, "") }
 
+// dialFrontend returns the dial function for the frontend of a stock router. The backend of an added
+// Destination uses TLS even on the loopback, because its certificate selects the Destination.
+func (m *member) dialFrontend(address string) func(context.Context) (net.Conn, error) {
+	secure := pki.ClientTLS(m.Credentials, pki.Frontend, "")
+	if m.Credentials.Credentials().Identity().Destination == "" {
+		return dialer.ToFrontend(address, m.Dial, secure)
+	}
+	return func(ctx context.Context) (net.Conn, error) { return dialer.Secure(ctx, address, m.Dial, secure) }
+}
+
 // dialSealed connects to a frontend that the leader has named. It uses TLS even on the loopback, because
 // the address comes from that frontend and not from the operator.
 func (m *member) dialSealed(ctx context.Context, name, address string) (net.Conn, error) {

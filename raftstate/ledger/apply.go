@@ -16,6 +16,14 @@ func (s *State) Apply(term uint64, cmd *statepb.Command) (*State, Result, error)
 	if err := Validate(cmd); err != nil {
 		return s, Result{}, err
 	}
+	if len(cmd.GetScope()) > 0 {
+		return s.applyScoped(term, cmd)
+	}
+	return s.apply(term, cmd)
+}
+
+// apply applies a valid command, ignoring its scope.
+func (s *State) apply(term uint64, cmd *statepb.Command) (*State, Result, error) {
 	next := s.clone(cmd.GetVersion())
 	result := Result{Term: term}
 	var err error
@@ -34,6 +42,10 @@ func (s *State) Apply(term uint64, cmd *statepb.Command) (*State, Result, error)
 		result.Seq, result.Published = d.LastSeq, d.LastPublished
 	case *statepb.Command_RewindDate:
 		err = next.rewindDate(op.RewindDate)
+	case *statepb.Command_AddDestination:
+		err = next.addDestination(op.AddDestination)
+	case *statepb.Command_RemoveDestination:
+		err = next.removeDestination(i2p.Hash(op.RemoveDestination.GetDestinationHash()))
 	default:
 		err = next.applyVersion2(cmd)
 	}
@@ -213,9 +225,9 @@ func (s *State) putPolicy(cmd *statepb.PutPolicy) error {
 func (s *State) delegate(cmd *statepb.Delegate) error {
 	hash, delegation := i2p.Hash(cmd.GetDestinationHash()), delegationFromPB(cmd.GetDelegation())
 	d := s.Destinations[hash]
-	if _, known := d.Delegations[delegation.Backend]; !known && s.delegations() >= MaxDelegations {
+	if _, known := d.Delegations[delegation.Backend]; !known && s.delegations() >= s.maxDelegations() {
 		return fmt.Errorf("delegation for backend %q: there are %d already, the most there can be: %w",
-			delegation.Backend, MaxDelegations, ErrInvalid)
+			delegation.Backend, s.maxDelegations(), ErrInvalid)
 	}
 	d.Delegations = maps.Clone(d.Delegations)
 	if d.Delegations == nil {

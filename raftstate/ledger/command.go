@@ -100,7 +100,11 @@ func RemoveDelegation(destination i2p.Hash, backend string) *statepb.Command {
 // PutInvite returns the command that adds an invite, and removes expired ones. It fails with
 // ErrInvalid if another invite has the ID.
 func PutInvite(i Invite, now time.Time) *statepb.Command {
-	return &statepb.Command{Version: max(2, inviteRoles[i.Role]), Op: &statepb.Command_PutInvite{
+	version := max(2, inviteRoles[i.Role])
+	if i.Destination != (i2p.Hash{}) {
+		version = destinationsVersion
+	}
+	return &statepb.Command{Version: version, Op: &statepb.Command_PutInvite{
 		PutInvite: &statepb.PutInvite{Invite: inviteToPB(i), NowUnix: unix32(now)},
 	}}
 }
@@ -168,17 +172,23 @@ func delegationFromPB(pb *statepb.Delegation) Delegation {
 }
 
 func inviteToPB(i Invite) *statepb.Invite {
-	return &statepb.Invite{
+	pb := &statepb.Invite{
 		Id: i.ID, SecretDigest: i.SecretDigest[:], Role: i.Role, Name: i.Name,
 		Voter: i.Voter, ExpiresUnix: i.Expires,
 	}
+	if i.Destination != (i2p.Hash{}) {
+		pb.DestinationHash = i.Destination[:]
+	}
+	return pb
 }
 
 func inviteFromPB(pb *statepb.Invite) Invite {
-	return Invite{
+	i := Invite{
 		ID: pb.GetId(), SecretDigest: [32]byte(pb.GetSecretDigest()), Role: pb.GetRole(), Name: pb.GetName(),
 		Voter: pb.GetVoter(), Expires: pb.GetExpiresUnix(),
 	}
+	copy(i.Destination[:], pb.GetDestinationHash())
+	return i
 }
 
 // DecodeCommand parses the data of a log entry. Its errors are ErrInvalid.

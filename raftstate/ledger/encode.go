@@ -14,7 +14,7 @@ import (
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 
-// MaxSnapshotSize, in bytes, is far more than a State within its limits needs.
+// MaxSnapshotSize, in bytes, is more than a State within its limits needs.
 const MaxSnapshotSize = 16 << 20
 
 // Encode returns s as a statepb.Snapshot, with the same bytes on every node.
@@ -48,7 +48,10 @@ func frontendToPB(f Frontend) *statepb.Frontend {
 func destinationToPB(hash i2p.Hash, d Destination) *statepb.Destination {
 	pb := &statepb.Destination{
 		Hash: hash[:], LastSeq: d.LastSeq, LastPublishedUnix: d.LastPublished, LastTerm: d.LastTerm,
-		Epoch: d.Epoch, EpochReason: d.EpochReason,
+		Epoch: d.Epoch, EpochReason: d.EpochReason, Name: d.Name,
+	}
+	for _, name := range slices.Sorted(maps.Keys(d.Frontends)) {
+		pb.Frontends = append(pb.Frontends, frontendToPB(d.Frontends[name]))
 	}
 	if d.Merged.Seq != 0 {
 		pb.Records = append(pb.Records, issuedToPB(d.Merged))
@@ -147,11 +150,15 @@ func (s *State) restoreDestination(pb *statepb.Destination) error {
 		LastSeq: pb.GetLastSeq(), LastPublished: pb.GetLastPublishedUnix(), LastTerm: pb.GetLastTerm(),
 		Epoch: pb.GetEpoch(), EpochReason: pb.GetEpochReason(),
 	}
+	scope, err := s.restoreAdded(&d, pb)
+	if err != nil {
+		return fmt.Errorf("Destination %v: %w", hash, err)
+	}
 	for _, r := range pb.GetRecords() {
 		if err := validRecord(r.GetRecord()); err != nil {
 			return fmt.Errorf("Destination %v: %w", hash, err)
 		}
-		if name := r.GetRecord().GetFrontend(); s.checkOwner(hash, name) != nil {
+		if name := r.GetRecord().GetFrontend(); scope.checkOwner(hash, name) != nil {
 			return fmt.Errorf("Destination %v: own LeaseSet of frontend %q, which it does not have: %w", hash, name, ErrInvalid)
 		}
 		d.set(recordFromPB(r.GetRecord(), r.GetTerm()))
@@ -174,9 +181,9 @@ func hasVersion2(pb *statepb.Snapshot) bool {
 }
 
 func (s *State) restoreInvites(pb []*statepb.Invite) error {
-	if len(pb) > MaxInvites || s.delegations() > MaxDelegations {
+	if len(pb) > MaxInvites || s.delegations() > s.maxDelegations() {
 		return fmt.Errorf("%d invites and %d delegations, at most %d and %d fit: %w",
-			len(pb), s.delegations(), MaxInvites, MaxDelegations, ErrInvalid)
+			len(pb), s.delegations(), MaxInvites, s.maxDelegations(), ErrInvalid)
 	}
 	for _, invite := range pb {
 		if err := validInvite(s.Version, invite); err != nil {

@@ -5,7 +5,7 @@ package ledger
 //
 // A command is made with the lowest version that has its operation. raftstate.Store.Apply writes
 // it with the version of WriteVersion.
-const Version = 3
+const Version = 4
 
 // BaseVersion is the version that a cluster moves to as soon as all members read it. It moves beyond
 // only for a command that needs it, so that an upgrade can be undone until then.

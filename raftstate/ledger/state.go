@@ -20,7 +20,7 @@ type State struct {
 	// Generation is when the state was made or last restored, in milliseconds since 1970; 0 in
 	// version 1. It counts more than the term in deciding what is newer.
 	Generation uint64
-	// Frontends has them by name.
+	// Frontends holds the frontends of the first Destination by name. See Scoped for the others.
 	Frontends map[string]Frontend
 	// Destinations has them by hash, also those without frontends: their numbers are never
 	// forgotten.
@@ -88,6 +88,11 @@ type Destination struct {
 	Policy *Policy
 	// Delegations has the last one of each backend, by its name.
 	Delegations map[string]Delegation
+	// Name is set between AddDestination and RemoveDestination. It is empty for the first
+	// Destination.
+	Name string
+	// Frontends holds the frontends of an added Destination by name.
+	Frontends map[string]Frontend
 }
 
 // New returns the State before the first command.
@@ -172,6 +177,8 @@ type Invite struct {
 	Voter bool
 	// Expires is the last second, since 1970, in which it is valid.
 	Expires uint32
+	// Destination is the added Destination of a backend, and zero otherwise. It needs version 4.
+	Destination i2p.Hash
 }
 
 // Roles of an Invite.
@@ -216,6 +223,8 @@ var (
 	ErrStale = errors.New("stale")
 	// ErrUnknownFrontend says that there is no such frontend, or that it was removed.
 	ErrUnknownFrontend = errors.New("unknown frontend")
+	// ErrUnknownDestination means that the Destination was not added, or has been removed.
+	ErrUnknownDestination = errors.New("unknown Destination")
 	// ErrUnknownInvite says that there is no such invite, or that it was used or removed.
 	ErrUnknownInvite = errors.New("unknown invite")
 	// ErrInviteExpired says that the invite was not used in time.

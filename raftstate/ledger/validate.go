@@ -13,7 +13,7 @@ import (
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 
-// Limits of the state. A snapshot at all limits has under 2 MB.
+// Limits of the state. A snapshot at all limits fits MaxSnapshotSize.
 const (
 	// MaxNameLength is the longest name of a frontend or a node, in characters.
 	MaxNameLength = 64
@@ -32,7 +32,7 @@ const (
 
 // Limits of version 2.
 const (
-	// MaxDelegations is the most of all Destinations together.
+	// MaxDelegations is the most of all Destinations together, before version 4.
 	MaxDelegations = 256
 	// MaxInvites is the most that have neither expired nor been used.
 	MaxInvites = 1024
@@ -53,6 +53,9 @@ func Validate(cmd *statepb.Command) error {
 	if v := cmd.GetVersion(); v < 1 || v > Version {
 		return fmt.Errorf("command of version %d, this program knows 1 to %d: %w", v, Version, ErrVersion)
 	}
+	if err := validScope(cmd); err != nil {
+		return err
+	}
 	switch op := cmd.GetOp().(type) {
 	case *statepb.Command_PutFrontend:
 		return cmp.Or(ValidName("frontend", op.PutFrontend.GetName()),
@@ -71,6 +74,10 @@ func Validate(cmd *statepb.Command) error {
 			validRecords(op.Issue.GetRecords()))
 	case *statepb.Command_RewindDate:
 		return validRewind(cmd.GetVersion(), op.RewindDate)
+	case *statepb.Command_AddDestination:
+		return cmp.Or(validAdded(cmd.GetVersion(), op.AddDestination.GetDestinationHash()), ValidName("Destination", op.AddDestination.GetName()))
+	case *statepb.Command_RemoveDestination:
+		return validAdded(cmd.GetVersion(), op.RemoveDestination.GetDestinationHash())
 	}
 	if cmd.GetVersion() < 2 {
 		return fmt.Errorf("command without an operation that version 1 has: %w", ErrInvalid)
@@ -236,6 +243,11 @@ func validInvite(version uint32, i *statepb.Invite) error {
 	}
 	if i.GetExpiresUnix() == 0 {
 		return fmt.Errorf("invite that expires at no time: %w", ErrInvalid)
+	}
+	if hash := i.GetDestinationHash(); len(hash) > 0 {
+		if err := validAdded(version, hash); err != nil {
+			return err
+		}
 	}
 	if i.GetName() != "" {
 		if err := ValidName("invited node", i.GetName()); err != nil {

@@ -84,7 +84,7 @@ func (Kind) EnumDescriptor() ([]byte, []int) {
 // Command is one entry of the raft log.
 type Command struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1 to 3. A node that meets another one stops, since to skip what the others
+	// 1 to 4. A node that meets another one stops, since to skip what the others
 	// apply would make its state another than theirs.
 	Version uint32 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
 	// Types that are valid to be assigned to Op:
@@ -102,7 +102,12 @@ type Command struct {
 	//	*Command_UseInvite
 	//	*Command_RemoveInvite
 	//	*Command_RewindDate
-	Op            isCommand_Op `protobuf_oneof:"op"`
+	//	*Command_AddDestination
+	//	*Command_RemoveDestination
+	Op isCommand_Op `protobuf_oneof:"op"`
+	// From version 4 on: the hash of the added Destination that op applies to.
+	// Empty for the cluster's first Destination.
+	Scope         []byte `protobuf:"bytes,17,opt,name=scope,proto3" json:"scope,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -268,6 +273,31 @@ func (x *Command) GetRewindDate() *RewindDate {
 	return nil
 }
 
+func (x *Command) GetAddDestination() *AddDestination {
+	if x != nil {
+		if x, ok := x.Op.(*Command_AddDestination); ok {
+			return x.AddDestination
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRemoveDestination() *RemoveDestination {
+	if x != nil {
+		if x, ok := x.Op.(*Command_RemoveDestination); ok {
+			return x.RemoveDestination
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetScope() []byte {
+	if x != nil {
+		return x.Scope
+	}
+	return nil
+}
+
 type isCommand_Op interface {
 	isCommand_Op()
 }
@@ -326,6 +356,15 @@ type Command_RewindDate struct {
 	RewindDate *RewindDate `protobuf:"bytes,14,opt,name=rewind_date,json=rewindDate,proto3,oneof"`
 }
 
+type Command_AddDestination struct {
+	// From version 4 on.
+	AddDestination *AddDestination `protobuf:"bytes,15,opt,name=add_destination,json=addDestination,proto3,oneof"`
+}
+
+type Command_RemoveDestination struct {
+	RemoveDestination *RemoveDestination `protobuf:"bytes,16,opt,name=remove_destination,json=removeDestination,proto3,oneof"`
+}
+
 func (*Command_PutFrontend) isCommand_Op() {}
 
 func (*Command_RemoveFrontend) isCommand_Op() {}
@@ -352,6 +391,109 @@ func (*Command_RemoveInvite) isCommand_Op() {}
 
 func (*Command_RewindDate) isCommand_Op() {}
 
+func (*Command_AddDestination) isCommand_Op() {}
+
+func (*Command_RemoveDestination) isCommand_Op() {}
+
+// AddDestination makes the cluster serve another Destination.
+type AddDestination struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	DestinationHash []byte                 `protobuf:"bytes,1,opt,name=destination_hash,json=destinationHash,proto3" json:"destination_hash,omitempty"`
+	// 1 to 64 characters of a-z 0-9 . - _
+	Name          string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AddDestination) Reset() {
+	*x = AddDestination{}
+	mi := &file_raftstate_statepb_state_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddDestination) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddDestination) ProtoMessage() {}
+
+func (x *AddDestination) ProtoReflect() protoreflect.Message {
+	mi := &file_raftstate_statepb_state_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AddDestination.ProtoReflect.Descriptor instead.
+func (*AddDestination) Descriptor() ([]byte, []int) {
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *AddDestination) GetDestinationHash() []byte {
+	if x != nil {
+		return x.DestinationHash
+	}
+	return nil
+}
+
+func (x *AddDestination) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+// RemoveDestination undoes AddDestination. Only the counters remain.
+type RemoveDestination struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	DestinationHash []byte                 `protobuf:"bytes,1,opt,name=destination_hash,json=destinationHash,proto3" json:"destination_hash,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *RemoveDestination) Reset() {
+	*x = RemoveDestination{}
+	mi := &file_raftstate_statepb_state_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveDestination) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveDestination) ProtoMessage() {}
+
+func (x *RemoveDestination) ProtoReflect() protoreflect.Message {
+	mi := &file_raftstate_statepb_state_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveDestination.ProtoReflect.Descriptor instead.
+func (*RemoveDestination) Descriptor() ([]byte, []int) {
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *RemoveDestination) GetDestinationHash() []byte {
+	if x != nil {
+		return x.DestinationHash
+	}
+	return nil
+}
+
 // RewindDate sets back a Destination's last date, which is too far in the
 // future for floodfills, and forgets its records.
 type RewindDate struct {
@@ -367,7 +509,7 @@ type RewindDate struct {
 
 func (x *RewindDate) Reset() {
 	*x = RewindDate{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[1]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -379,7 +521,7 @@ func (x *RewindDate) String() string {
 func (*RewindDate) ProtoMessage() {}
 
 func (x *RewindDate) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[1]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -392,7 +534,7 @@ func (x *RewindDate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RewindDate.ProtoReflect.Descriptor instead.
 func (*RewindDate) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{1}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *RewindDate) GetDestinationHash() []byte {
@@ -432,7 +574,7 @@ type Roles struct {
 
 func (x *Roles) Reset() {
 	*x = Roles{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[2]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -444,7 +586,7 @@ func (x *Roles) String() string {
 func (*Roles) ProtoMessage() {}
 
 func (x *Roles) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[2]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -457,7 +599,7 @@ func (x *Roles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Roles.ProtoReflect.Descriptor instead.
 func (*Roles) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{2}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Roles) GetMember() bool {
@@ -496,7 +638,7 @@ type PutFrontend struct {
 
 func (x *PutFrontend) Reset() {
 	*x = PutFrontend{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[3]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -508,7 +650,7 @@ func (x *PutFrontend) String() string {
 func (*PutFrontend) ProtoMessage() {}
 
 func (x *PutFrontend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[3]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -521,7 +663,7 @@ func (x *PutFrontend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutFrontend.ProtoReflect.Descriptor instead.
 func (*PutFrontend) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{3}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PutFrontend) GetName() string {
@@ -555,7 +697,7 @@ type RemoveFrontend struct {
 
 func (x *RemoveFrontend) Reset() {
 	*x = RemoveFrontend{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[4]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -567,7 +709,7 @@ func (x *RemoveFrontend) String() string {
 func (*RemoveFrontend) ProtoMessage() {}
 
 func (x *RemoveFrontend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[4]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -580,7 +722,7 @@ func (x *RemoveFrontend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveFrontend.ProtoReflect.Descriptor instead.
 func (*RemoveFrontend) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{4}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RemoveFrontend) GetName() string {
@@ -604,7 +746,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[5]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -616,7 +758,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[5]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -629,7 +771,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{5}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Lease) GetGateway() []byte {
@@ -668,7 +810,7 @@ type ReportPool struct {
 
 func (x *ReportPool) Reset() {
 	*x = ReportPool{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[6]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -680,7 +822,7 @@ func (x *ReportPool) String() string {
 func (*ReportPool) ProtoMessage() {}
 
 func (x *ReportPool) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[6]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -693,7 +835,7 @@ func (x *ReportPool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportPool.ProtoReflect.Descriptor instead.
 func (*ReportPool) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{6}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ReportPool) GetFrontend() string {
@@ -730,7 +872,7 @@ type SetEpoch struct {
 
 func (x *SetEpoch) Reset() {
 	*x = SetEpoch{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[7]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -742,7 +884,7 @@ func (x *SetEpoch) String() string {
 func (*SetEpoch) ProtoMessage() {}
 
 func (x *SetEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[7]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -755,7 +897,7 @@ func (x *SetEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEpoch.ProtoReflect.Descriptor instead.
 func (*SetEpoch) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{7}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SetEpoch) GetDestinationHash() []byte {
@@ -799,7 +941,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[8]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -811,7 +953,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[8]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -824,7 +966,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{8}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Record) GetSeq() uint64 {
@@ -881,7 +1023,7 @@ type Issue struct {
 
 func (x *Issue) Reset() {
 	*x = Issue{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[9]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -893,7 +1035,7 @@ func (x *Issue) String() string {
 func (*Issue) ProtoMessage() {}
 
 func (x *Issue) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[9]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -906,7 +1048,7 @@ func (x *Issue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issue.ProtoReflect.Descriptor instead.
 func (*Issue) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{9}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Issue) GetDestinationHash() []byte {
@@ -935,7 +1077,7 @@ type SetGeneration struct {
 
 func (x *SetGeneration) Reset() {
 	*x = SetGeneration{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[10]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -947,7 +1089,7 @@ func (x *SetGeneration) String() string {
 func (*SetGeneration) ProtoMessage() {}
 
 func (x *SetGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[10]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -960,7 +1102,7 @@ func (x *SetGeneration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetGeneration.ProtoReflect.Descriptor instead.
 func (*SetGeneration) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{10}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SetGeneration) GetGeneration() uint64 {
@@ -1002,7 +1144,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1014,7 +1156,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1027,7 +1169,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{11}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Policy) GetTunnels() uint32 {
@@ -1132,7 +1274,7 @@ type PutPolicy struct {
 
 func (x *PutPolicy) Reset() {
 	*x = PutPolicy{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1144,7 +1286,7 @@ func (x *PutPolicy) String() string {
 func (*PutPolicy) ProtoMessage() {}
 
 func (x *PutPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1157,7 +1299,7 @@ func (x *PutPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutPolicy.ProtoReflect.Descriptor instead.
 func (*PutPolicy) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{12}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PutPolicy) GetDestinationHash() []byte {
@@ -1186,7 +1328,7 @@ type Delegate struct {
 
 func (x *Delegate) Reset() {
 	*x = Delegate{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1198,7 +1340,7 @@ func (x *Delegate) String() string {
 func (*Delegate) ProtoMessage() {}
 
 func (x *Delegate) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1211,7 +1353,7 @@ func (x *Delegate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delegate.ProtoReflect.Descriptor instead.
 func (*Delegate) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{13}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Delegate) GetDestinationHash() []byte {
@@ -1244,7 +1386,7 @@ type Delegation struct {
 
 func (x *Delegation) Reset() {
 	*x = Delegation{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1256,7 +1398,7 @@ func (x *Delegation) String() string {
 func (*Delegation) ProtoMessage() {}
 
 func (x *Delegation) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1269,7 +1411,7 @@ func (x *Delegation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delegation.ProtoReflect.Descriptor instead.
 func (*Delegation) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{14}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Delegation) GetBackend() string {
@@ -1311,7 +1453,7 @@ type RemoveDelegation struct {
 
 func (x *RemoveDelegation) Reset() {
 	*x = RemoveDelegation{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1323,7 +1465,7 @@ func (x *RemoveDelegation) String() string {
 func (*RemoveDelegation) ProtoMessage() {}
 
 func (x *RemoveDelegation) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1336,7 +1478,7 @@ func (x *RemoveDelegation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDelegation.ProtoReflect.Descriptor instead.
 func (*RemoveDelegation) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{15}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RemoveDelegation) GetDestinationHash() []byte {
@@ -1367,14 +1509,16 @@ type Invite struct {
 	// Whether a balancer gets a vote.
 	Voter bool `protobuf:"varint,5,opt,name=voter,proto3" json:"voter,omitempty"`
 	// Seconds since 1970, not 0. It is good until the end of that second.
-	ExpiresUnix   uint32 `protobuf:"varint,6,opt,name=expires_unix,json=expiresUnix,proto3" json:"expires_unix,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ExpiresUnix uint32 `protobuf:"varint,6,opt,name=expires_unix,json=expiresUnix,proto3" json:"expires_unix,omitempty"`
+	// From version 4 on: the added Destination of a backend.
+	DestinationHash []byte `protobuf:"bytes,7,opt,name=destination_hash,json=destinationHash,proto3" json:"destination_hash,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Invite) Reset() {
 	*x = Invite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1386,7 +1530,7 @@ func (x *Invite) String() string {
 func (*Invite) ProtoMessage() {}
 
 func (x *Invite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1399,7 +1543,7 @@ func (x *Invite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invite.ProtoReflect.Descriptor instead.
 func (*Invite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{16}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Invite) GetId() string {
@@ -1444,6 +1588,13 @@ func (x *Invite) GetExpiresUnix() uint32 {
 	return 0
 }
 
+func (x *Invite) GetDestinationHash() []byte {
+	if x != nil {
+		return x.DestinationHash
+	}
+	return nil
+}
+
 // PutInvite adds an invite, and drops those that expired before now.
 type PutInvite struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -1456,7 +1607,7 @@ type PutInvite struct {
 
 func (x *PutInvite) Reset() {
 	*x = PutInvite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1468,7 +1619,7 @@ func (x *PutInvite) String() string {
 func (*PutInvite) ProtoMessage() {}
 
 func (x *PutInvite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1481,7 +1632,7 @@ func (x *PutInvite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutInvite.ProtoReflect.Descriptor instead.
 func (*PutInvite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{17}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PutInvite) GetInvite() *Invite {
@@ -1509,7 +1660,7 @@ type UseInvite struct {
 
 func (x *UseInvite) Reset() {
 	*x = UseInvite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1521,7 +1672,7 @@ func (x *UseInvite) String() string {
 func (*UseInvite) ProtoMessage() {}
 
 func (x *UseInvite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1534,7 +1685,7 @@ func (x *UseInvite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseInvite.ProtoReflect.Descriptor instead.
 func (*UseInvite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{18}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *UseInvite) GetId() string {
@@ -1561,7 +1712,7 @@ type RemoveInvite struct {
 
 func (x *RemoveInvite) Reset() {
 	*x = RemoveInvite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1573,7 +1724,7 @@ func (x *RemoveInvite) String() string {
 func (*RemoveInvite) ProtoMessage() {}
 
 func (x *RemoveInvite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1586,7 +1737,7 @@ func (x *RemoveInvite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveInvite.ProtoReflect.Descriptor instead.
 func (*RemoveInvite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{19}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RemoveInvite) GetId() string {
@@ -1600,7 +1751,7 @@ func (x *RemoveInvite) GetId() string {
 // have equal bytes.
 type Snapshot struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1 or 2: the highest of the commands that have been applied.
+	// The highest of the commands that have been applied.
 	Version uint32 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
 	// Sorted by name.
 	Frontends []*Frontend `protobuf:"bytes,2,rep,name=frontends,proto3" json:"frontends,omitempty"`
@@ -1616,7 +1767,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1628,7 +1779,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1641,7 +1792,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{20}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Snapshot) GetVersion() uint32 {
@@ -1692,7 +1843,7 @@ type Frontend struct {
 
 func (x *Frontend) Reset() {
 	*x = Frontend{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1704,7 +1855,7 @@ func (x *Frontend) String() string {
 func (*Frontend) ProtoMessage() {}
 
 func (x *Frontend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1717,7 +1868,7 @@ func (x *Frontend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Frontend.ProtoReflect.Descriptor instead.
 func (*Frontend) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{21}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Frontend) GetName() string {
@@ -1770,14 +1921,18 @@ type Destination struct {
 	// From version 2 on. No policy: none was put.
 	Policy *Policy `protobuf:"bytes,8,opt,name=policy,proto3" json:"policy,omitempty"`
 	// Sorted by backend.
-	Delegations   []*Delegation `protobuf:"bytes,9,rep,name=delegations,proto3" json:"delegations,omitempty"`
+	Delegations []*Delegation `protobuf:"bytes,9,rep,name=delegations,proto3" json:"delegations,omitempty"`
+	// From version 4 on, for an added Destination.
+	Name string `protobuf:"bytes,10,opt,name=name,proto3" json:"name,omitempty"`
+	// Sorted by name.
+	Frontends     []*Frontend `protobuf:"bytes,11,rep,name=frontends,proto3" json:"frontends,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Destination) Reset() {
 	*x = Destination{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1789,7 +1944,7 @@ func (x *Destination) String() string {
 func (*Destination) ProtoMessage() {}
 
 func (x *Destination) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1802,7 +1957,7 @@ func (x *Destination) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Destination.ProtoReflect.Descriptor instead.
 func (*Destination) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{22}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Destination) GetHash() []byte {
@@ -1868,6 +2023,20 @@ func (x *Destination) GetDelegations() []*Delegation {
 	return nil
 }
 
+func (x *Destination) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Destination) GetFrontends() []*Frontend {
+	if x != nil {
+		return x.Frontends
+	}
+	return nil
+}
+
 type IssuedRecord struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Record *Record                `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"`
@@ -1879,7 +2048,7 @@ type IssuedRecord struct {
 
 func (x *IssuedRecord) Reset() {
 	*x = IssuedRecord{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1891,7 +2060,7 @@ func (x *IssuedRecord) String() string {
 func (*IssuedRecord) ProtoMessage() {}
 
 func (x *IssuedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1904,7 +2073,7 @@ func (x *IssuedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuedRecord.ProtoReflect.Descriptor instead.
 func (*IssuedRecord) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{23}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *IssuedRecord) GetRecord() *Record {
@@ -1931,15 +2100,17 @@ type Backup struct {
 	Index uint64 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
 	Term  uint64 `protobuf:"varint,4,opt,name=term,proto3" json:"term,omitempty"`
 	// Milliseconds since 1970.
-	CreatedMs     uint64    `protobuf:"varint,5,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
-	State         *Snapshot `protobuf:"bytes,6,opt,name=state,proto3" json:"state,omitempty"`
+	CreatedMs uint64    `protobuf:"varint,5,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
+	State     *Snapshot `protobuf:"bytes,6,opt,name=state,proto3" json:"state,omitempty"`
+	// The keys of the added Destinations, sorted by hash.
+	Keys          []*SealedKeys `protobuf:"bytes,7,rep,name=keys,proto3" json:"keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1951,7 +2122,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1964,7 +2135,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{24}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Backup) GetCluster() string {
@@ -2009,11 +2180,72 @@ func (x *Backup) GetState() *Snapshot {
 	return nil
 }
 
+func (x *Backup) GetKeys() []*SealedKeys {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+// SealedKeys is a Destination's encrypted key file. It is never part of a log
+// entry or a snapshot.
+type SealedKeys struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	DestinationHash []byte                 `protobuf:"bytes,1,opt,name=destination_hash,json=destinationHash,proto3" json:"destination_hash,omitempty"`
+	Sealed          []byte                 `protobuf:"bytes,2,opt,name=sealed,proto3" json:"sealed,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *SealedKeys) Reset() {
+	*x = SealedKeys{}
+	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SealedKeys) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SealedKeys) ProtoMessage() {}
+
+func (x *SealedKeys) ProtoReflect() protoreflect.Message {
+	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SealedKeys.ProtoReflect.Descriptor instead.
+func (*SealedKeys) Descriptor() ([]byte, []int) {
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *SealedKeys) GetDestinationHash() []byte {
+	if x != nil {
+		return x.DestinationHash
+	}
+	return nil
+}
+
+func (x *SealedKeys) GetSealed() []byte {
+	if x != nil {
+		return x.Sealed
+	}
+	return nil
+}
+
 var File_raftstate_statepb_state_proto protoreflect.FileDescriptor
 
 const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\n" +
-	"\x1draftstate/statepb/state.proto\x12\x11onelease.state.v1\"\x8d\a\n" +
+	"\x1draftstate/statepb/state.proto\x12\x11onelease.state.v1\"\xc8\b\n" +
 	"\aCommand\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12C\n" +
 	"\fput_frontend\x18\x02 \x01(\v2\x1e.onelease.state.v1.PutFrontendH\x00R\vputFrontend\x12L\n" +
@@ -2034,8 +2266,16 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"use_invite\x18\f \x01(\v2\x1c.onelease.state.v1.UseInviteH\x00R\tuseInvite\x12F\n" +
 	"\rremove_invite\x18\r \x01(\v2\x1f.onelease.state.v1.RemoveInviteH\x00R\fremoveInvite\x12@\n" +
 	"\vrewind_date\x18\x0e \x01(\v2\x1d.onelease.state.v1.RewindDateH\x00R\n" +
-	"rewindDateB\x04\n" +
-	"\x02op\"y\n" +
+	"rewindDate\x12L\n" +
+	"\x0fadd_destination\x18\x0f \x01(\v2!.onelease.state.v1.AddDestinationH\x00R\x0eaddDestination\x12U\n" +
+	"\x12remove_destination\x18\x10 \x01(\v2$.onelease.state.v1.RemoveDestinationH\x00R\x11removeDestination\x12\x14\n" +
+	"\x05scope\x18\x11 \x01(\fR\x05scopeB\x04\n" +
+	"\x02op\"O\n" +
+	"\x0eAddDestination\x12)\n" +
+	"\x10destination_hash\x18\x01 \x01(\fR\x0fdestinationHash\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\">\n" +
+	"\x11RemoveDestination\x12)\n" +
+	"\x10destination_hash\x18\x01 \x01(\fR\x0fdestinationHash\"y\n" +
 	"\n" +
 	"RewindDate\x12)\n" +
 	"\x10destination_hash\x18\x01 \x01(\fR\x0fdestinationHash\x12\x19\n" +
@@ -2110,14 +2350,15 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\fexpires_unix\x18\x04 \x01(\rR\vexpiresUnix\"W\n" +
 	"\x10RemoveDelegation\x12)\n" +
 	"\x10destination_hash\x18\x01 \x01(\fR\x0fdestinationHash\x12\x18\n" +
-	"\abackend\x18\x02 \x01(\tR\abackend\"\x9e\x01\n" +
+	"\abackend\x18\x02 \x01(\tR\abackend\"\xc9\x01\n" +
 	"\x06Invite\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12#\n" +
 	"\rsecret_digest\x18\x02 \x01(\fR\fsecretDigest\x12\x12\n" +
 	"\x04role\x18\x03 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x14\n" +
 	"\x05voter\x18\x05 \x01(\bR\x05voter\x12!\n" +
-	"\fexpires_unix\x18\x06 \x01(\rR\vexpiresUnix\"Y\n" +
+	"\fexpires_unix\x18\x06 \x01(\rR\vexpiresUnix\x12)\n" +
+	"\x10destination_hash\x18\a \x01(\fR\x0fdestinationHash\"Y\n" +
 	"\tPutInvite\x121\n" +
 	"\x06invite\x18\x01 \x01(\v2\x19.onelease.state.v1.InviteR\x06invite\x12\x19\n" +
 	"\bnow_unix\x18\x02 \x01(\rR\anowUnix\"6\n" +
@@ -2139,7 +2380,7 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\x10destination_hash\x18\x02 \x01(\fR\x0fdestinationHash\x12.\n" +
 	"\x05roles\x18\x03 \x01(\v2\x18.onelease.state.v1.RolesR\x05roles\x12\x0e\n" +
 	"\x02up\x18\x04 \x01(\bR\x02up\x120\n" +
-	"\x06leases\x18\x05 \x03(\v2\x18.onelease.state.v1.LeaseR\x06leases\"\xf1\x02\n" +
+	"\x06leases\x18\x05 \x03(\v2\x18.onelease.state.v1.LeaseR\x06leases\"\xc0\x03\n" +
 	"\vDestination\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x19\n" +
 	"\blast_seq\x18\x02 \x01(\x04R\alastSeq\x12.\n" +
@@ -2149,10 +2390,13 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\fepoch_reason\x18\x06 \x01(\tR\vepochReason\x129\n" +
 	"\arecords\x18\a \x03(\v2\x1f.onelease.state.v1.IssuedRecordR\arecords\x121\n" +
 	"\x06policy\x18\b \x01(\v2\x19.onelease.state.v1.PolicyR\x06policy\x12?\n" +
-	"\vdelegations\x18\t \x03(\v2\x1d.onelease.state.v1.DelegationR\vdelegations\"U\n" +
+	"\vdelegations\x18\t \x03(\v2\x1d.onelease.state.v1.DelegationR\vdelegations\x12\x12\n" +
+	"\x04name\x18\n" +
+	" \x01(\tR\x04name\x129\n" +
+	"\tfrontends\x18\v \x03(\v2\x1b.onelease.state.v1.FrontendR\tfrontends\"U\n" +
 	"\fIssuedRecord\x121\n" +
 	"\x06record\x18\x01 \x01(\v2\x19.onelease.state.v1.RecordR\x06record\x12\x12\n" +
-	"\x04term\x18\x02 \x01(\x04R\x04term\"\xb2\x01\n" +
+	"\x04term\x18\x02 \x01(\x04R\x04term\"\xe5\x01\n" +
 	"\x06Backup\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
@@ -2160,7 +2404,12 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\x04term\x18\x04 \x01(\x04R\x04term\x12\x1d\n" +
 	"\n" +
 	"created_ms\x18\x05 \x01(\x04R\tcreatedMs\x121\n" +
-	"\x05state\x18\x06 \x01(\v2\x1b.onelease.state.v1.SnapshotR\x05state*;\n" +
+	"\x05state\x18\x06 \x01(\v2\x1b.onelease.state.v1.SnapshotR\x05state\x121\n" +
+	"\x04keys\x18\a \x03(\v2\x1d.onelease.state.v1.SealedKeysR\x04keys\"O\n" +
+	"\n" +
+	"SealedKeys\x12)\n" +
+	"\x10destination_hash\x18\x01 \x01(\fR\x0fdestinationHash\x12\x16\n" +
+	"\x06sealed\x18\x02 \x01(\fR\x06sealed*;\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vKIND_MERGED\x10\x01\x12\f\n" +
@@ -2179,71 +2428,78 @@ func file_raftstate_statepb_state_proto_rawDescGZIP() []byte {
 }
 
 var file_raftstate_statepb_state_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftstate_statepb_state_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_raftstate_statepb_state_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_raftstate_statepb_state_proto_goTypes = []any{
-	(Kind)(0),                // 0: onelease.state.v1.Kind
-	(*Command)(nil),          // 1: onelease.state.v1.Command
-	(*RewindDate)(nil),       // 2: onelease.state.v1.RewindDate
-	(*Roles)(nil),            // 3: onelease.state.v1.Roles
-	(*PutFrontend)(nil),      // 4: onelease.state.v1.PutFrontend
-	(*RemoveFrontend)(nil),   // 5: onelease.state.v1.RemoveFrontend
-	(*Lease)(nil),            // 6: onelease.state.v1.Lease
-	(*ReportPool)(nil),       // 7: onelease.state.v1.ReportPool
-	(*SetEpoch)(nil),         // 8: onelease.state.v1.SetEpoch
-	(*Record)(nil),           // 9: onelease.state.v1.Record
-	(*Issue)(nil),            // 10: onelease.state.v1.Issue
-	(*SetGeneration)(nil),    // 11: onelease.state.v1.SetGeneration
-	(*Policy)(nil),           // 12: onelease.state.v1.Policy
-	(*PutPolicy)(nil),        // 13: onelease.state.v1.PutPolicy
-	(*Delegate)(nil),         // 14: onelease.state.v1.Delegate
-	(*Delegation)(nil),       // 15: onelease.state.v1.Delegation
-	(*RemoveDelegation)(nil), // 16: onelease.state.v1.RemoveDelegation
-	(*Invite)(nil),           // 17: onelease.state.v1.Invite
-	(*PutInvite)(nil),        // 18: onelease.state.v1.PutInvite
-	(*UseInvite)(nil),        // 19: onelease.state.v1.UseInvite
-	(*RemoveInvite)(nil),     // 20: onelease.state.v1.RemoveInvite
-	(*Snapshot)(nil),         // 21: onelease.state.v1.Snapshot
-	(*Frontend)(nil),         // 22: onelease.state.v1.Frontend
-	(*Destination)(nil),      // 23: onelease.state.v1.Destination
-	(*IssuedRecord)(nil),     // 24: onelease.state.v1.IssuedRecord
-	(*Backup)(nil),           // 25: onelease.state.v1.Backup
+	(Kind)(0),                 // 0: onelease.state.v1.Kind
+	(*Command)(nil),           // 1: onelease.state.v1.Command
+	(*AddDestination)(nil),    // 2: onelease.state.v1.AddDestination
+	(*RemoveDestination)(nil), // 3: onelease.state.v1.RemoveDestination
+	(*RewindDate)(nil),        // 4: onelease.state.v1.RewindDate
+	(*Roles)(nil),             // 5: onelease.state.v1.Roles
+	(*PutFrontend)(nil),       // 6: onelease.state.v1.PutFrontend
+	(*RemoveFrontend)(nil),    // 7: onelease.state.v1.RemoveFrontend
+	(*Lease)(nil),             // 8: onelease.state.v1.Lease
+	(*ReportPool)(nil),        // 9: onelease.state.v1.ReportPool
+	(*SetEpoch)(nil),          // 10: onelease.state.v1.SetEpoch
+	(*Record)(nil),            // 11: onelease.state.v1.Record
+	(*Issue)(nil),             // 12: onelease.state.v1.Issue
+	(*SetGeneration)(nil),     // 13: onelease.state.v1.SetGeneration
+	(*Policy)(nil),            // 14: onelease.state.v1.Policy
+	(*PutPolicy)(nil),         // 15: onelease.state.v1.PutPolicy
+	(*Delegate)(nil),          // 16: onelease.state.v1.Delegate
+	(*Delegation)(nil),        // 17: onelease.state.v1.Delegation
+	(*RemoveDelegation)(nil),  // 18: onelease.state.v1.RemoveDelegation
+	(*Invite)(nil),            // 19: onelease.state.v1.Invite
+	(*PutInvite)(nil),         // 20: onelease.state.v1.PutInvite
+	(*UseInvite)(nil),         // 21: onelease.state.v1.UseInvite
+	(*RemoveInvite)(nil),      // 22: onelease.state.v1.RemoveInvite
+	(*Snapshot)(nil),          // 23: onelease.state.v1.Snapshot
+	(*Frontend)(nil),          // 24: onelease.state.v1.Frontend
+	(*Destination)(nil),       // 25: onelease.state.v1.Destination
+	(*IssuedRecord)(nil),      // 26: onelease.state.v1.IssuedRecord
+	(*Backup)(nil),            // 27: onelease.state.v1.Backup
+	(*SealedKeys)(nil),        // 28: onelease.state.v1.SealedKeys
 }
 var file_raftstate_statepb_state_proto_depIdxs = []int32{
-	4,  // 0: onelease.state.v1.Command.put_frontend:type_name -> onelease.state.v1.PutFrontend
-	5,  // 1: onelease.state.v1.Command.remove_frontend:type_name -> onelease.state.v1.RemoveFrontend
-	7,  // 2: onelease.state.v1.Command.report_pool:type_name -> onelease.state.v1.ReportPool
-	8,  // 3: onelease.state.v1.Command.set_epoch:type_name -> onelease.state.v1.SetEpoch
-	10, // 4: onelease.state.v1.Command.issue:type_name -> onelease.state.v1.Issue
-	11, // 5: onelease.state.v1.Command.set_generation:type_name -> onelease.state.v1.SetGeneration
-	13, // 6: onelease.state.v1.Command.put_policy:type_name -> onelease.state.v1.PutPolicy
-	14, // 7: onelease.state.v1.Command.delegate:type_name -> onelease.state.v1.Delegate
-	16, // 8: onelease.state.v1.Command.remove_delegation:type_name -> onelease.state.v1.RemoveDelegation
-	18, // 9: onelease.state.v1.Command.put_invite:type_name -> onelease.state.v1.PutInvite
-	19, // 10: onelease.state.v1.Command.use_invite:type_name -> onelease.state.v1.UseInvite
-	20, // 11: onelease.state.v1.Command.remove_invite:type_name -> onelease.state.v1.RemoveInvite
-	2,  // 12: onelease.state.v1.Command.rewind_date:type_name -> onelease.state.v1.RewindDate
-	3,  // 13: onelease.state.v1.PutFrontend.roles:type_name -> onelease.state.v1.Roles
-	6,  // 14: onelease.state.v1.ReportPool.leases:type_name -> onelease.state.v1.Lease
-	0,  // 15: onelease.state.v1.Record.kind:type_name -> onelease.state.v1.Kind
-	9,  // 16: onelease.state.v1.Issue.records:type_name -> onelease.state.v1.Record
-	12, // 17: onelease.state.v1.PutPolicy.policy:type_name -> onelease.state.v1.Policy
-	15, // 18: onelease.state.v1.Delegate.delegation:type_name -> onelease.state.v1.Delegation
-	17, // 19: onelease.state.v1.PutInvite.invite:type_name -> onelease.state.v1.Invite
-	22, // 20: onelease.state.v1.Snapshot.frontends:type_name -> onelease.state.v1.Frontend
-	23, // 21: onelease.state.v1.Snapshot.destinations:type_name -> onelease.state.v1.Destination
-	17, // 22: onelease.state.v1.Snapshot.invites:type_name -> onelease.state.v1.Invite
-	3,  // 23: onelease.state.v1.Frontend.roles:type_name -> onelease.state.v1.Roles
-	6,  // 24: onelease.state.v1.Frontend.leases:type_name -> onelease.state.v1.Lease
-	24, // 25: onelease.state.v1.Destination.records:type_name -> onelease.state.v1.IssuedRecord
-	12, // 26: onelease.state.v1.Destination.policy:type_name -> onelease.state.v1.Policy
-	15, // 27: onelease.state.v1.Destination.delegations:type_name -> onelease.state.v1.Delegation
-	9,  // 28: onelease.state.v1.IssuedRecord.record:type_name -> onelease.state.v1.Record
-	21, // 29: onelease.state.v1.Backup.state:type_name -> onelease.state.v1.Snapshot
-	30, // [30:30] is the sub-list for method output_type
-	30, // [30:30] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	6,  // 0: onelease.state.v1.Command.put_frontend:type_name -> onelease.state.v1.PutFrontend
+	7,  // 1: onelease.state.v1.Command.remove_frontend:type_name -> onelease.state.v1.RemoveFrontend
+	9,  // 2: onelease.state.v1.Command.report_pool:type_name -> onelease.state.v1.ReportPool
+	10, // 3: onelease.state.v1.Command.set_epoch:type_name -> onelease.state.v1.SetEpoch
+	12, // 4: onelease.state.v1.Command.issue:type_name -> onelease.state.v1.Issue
+	13, // 5: onelease.state.v1.Command.set_generation:type_name -> onelease.state.v1.SetGeneration
+	15, // 6: onelease.state.v1.Command.put_policy:type_name -> onelease.state.v1.PutPolicy
+	16, // 7: onelease.state.v1.Command.delegate:type_name -> onelease.state.v1.Delegate
+	18, // 8: onelease.state.v1.Command.remove_delegation:type_name -> onelease.state.v1.RemoveDelegation
+	20, // 9: onelease.state.v1.Command.put_invite:type_name -> onelease.state.v1.PutInvite
+	21, // 10: onelease.state.v1.Command.use_invite:type_name -> onelease.state.v1.UseInvite
+	22, // 11: onelease.state.v1.Command.remove_invite:type_name -> onelease.state.v1.RemoveInvite
+	4,  // 12: onelease.state.v1.Command.rewind_date:type_name -> onelease.state.v1.RewindDate
+	2,  // 13: onelease.state.v1.Command.add_destination:type_name -> onelease.state.v1.AddDestination
+	3,  // 14: onelease.state.v1.Command.remove_destination:type_name -> onelease.state.v1.RemoveDestination
+	5,  // 15: onelease.state.v1.PutFrontend.roles:type_name -> onelease.state.v1.Roles
+	8,  // 16: onelease.state.v1.ReportPool.leases:type_name -> onelease.state.v1.Lease
+	0,  // 17: onelease.state.v1.Record.kind:type_name -> onelease.state.v1.Kind
+	11, // 18: onelease.state.v1.Issue.records:type_name -> onelease.state.v1.Record
+	14, // 19: onelease.state.v1.PutPolicy.policy:type_name -> onelease.state.v1.Policy
+	17, // 20: onelease.state.v1.Delegate.delegation:type_name -> onelease.state.v1.Delegation
+	19, // 21: onelease.state.v1.PutInvite.invite:type_name -> onelease.state.v1.Invite
+	24, // 22: onelease.state.v1.Snapshot.frontends:type_name -> onelease.state.v1.Frontend
+	25, // 23: onelease.state.v1.Snapshot.destinations:type_name -> onelease.state.v1.Destination
+	19, // 24: onelease.state.v1.Snapshot.invites:type_name -> onelease.state.v1.Invite
+	5,  // 25: onelease.state.v1.Frontend.roles:type_name -> onelease.state.v1.Roles
+	8,  // 26: onelease.state.v1.Frontend.leases:type_name -> onelease.state.v1.Lease
+	26, // 27: onelease.state.v1.Destination.records:type_name -> onelease.state.v1.IssuedRecord
+	14, // 28: onelease.state.v1.Destination.policy:type_name -> onelease.state.v1.Policy
+	17, // 29: onelease.state.v1.Destination.delegations:type_name -> onelease.state.v1.Delegation
+	24, // 30: onelease.state.v1.Destination.frontends:type_name -> onelease.state.v1.Frontend
+	11, // 31: onelease.state.v1.IssuedRecord.record:type_name -> onelease.state.v1.Record
+	23, // 32: onelease.state.v1.Backup.state:type_name -> onelease.state.v1.Snapshot
+	28, // 33: onelease.state.v1.Backup.keys:type_name -> onelease.state.v1.SealedKeys
+	34, // [34:34] is the sub-list for method output_type
+	34, // [34:34] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_raftstate_statepb_state_proto_init() }
@@ -2265,6 +2521,8 @@ func file_raftstate_statepb_state_proto_init() {
 		(*Command_UseInvite)(nil),
 		(*Command_RemoveInvite)(nil),
 		(*Command_RewindDate)(nil),
+		(*Command_AddDestination)(nil),
+		(*Command_RemoveDestination)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2272,7 +2530,7 @@ func file_raftstate_statepb_state_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftstate_statepb_state_proto_rawDesc), len(file_raftstate_statepb_state_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   25,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

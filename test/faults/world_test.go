@@ -119,13 +119,18 @@ func (w *world) awaitPublished(want string) {
 // checkRecords checks the invariants that show at the routers.
 func (w *world) checkRecords() {
 	w.t.Helper()
-	byDate, byTag := map[int64][]byte{}, map[[8]byte][]byte{}
+	type issue struct {
+		destination i2p.Hash
+		date        int64
+	}
+	byDate, byTag := map[issue][]byte{}, map[[8]byte][]byte{}
 	for name, r := range w.routers {
 		published, packets := r.Recorded()
-		var last time.Time
+		latest := map[i2p.Hash]time.Time{}
 		for _, signed := range published {
 			ls := ct.Must(leaseplan.Parse(signed))
-			switch other := byDate[ls.Published.Unix()]; {
+			key := issue{ls.Destination.Hash(), ls.Published.Unix()}
+			switch other, last := byDate[key], latest[key.destination]; {
 			case ls.Verify() != nil || len(ls.Leases) > i2p.MaxLeases:
 				w.t.Errorf("%s published an invalid LeaseSet", name)
 			case other != nil && !bytes.Equal(other, signed):
@@ -135,7 +140,7 @@ func (w *world) checkRecords() {
 			case time.Until(ls.Published) > balancer.MaxAhead:
 				w.t.Errorf("a LeaseSet is dated %v ahead", time.Until(ls.Published))
 			}
-			byDate[ls.Published.Unix()], last = signed, ls.Published
+			byDate[key], latest[key.destination] = signed, ls.Published
 		}
 		for _, packet := range packets { // a tag stands for a key and a nonce
 			if other := byTag[[8]byte(packet)]; other != nil && !bytes.Equal(other, packet) {

@@ -94,7 +94,411 @@ func (x ChangeRequest_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeRequest_Kind.Descriptor instead.
 func (ChangeRequest_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{11, 0}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{20, 0}
+}
+
+type AddDestinationRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`                                  // 1-64 of [a-z0-9._-]
+	PrivateKeys   []byte                 `protobuf:"bytes,2,opt,name=private_keys,json=privateKeys,proto3" json:"private_keys,omitempty"` // a private key file: secret
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AddDestinationRequest) Reset() {
+	*x = AddDestinationRequest{}
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddDestinationRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddDestinationRequest) ProtoMessage() {}
+
+func (x *AddDestinationRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AddDestinationRequest.ProtoReflect.Descriptor instead.
+func (*AddDestinationRequest) Descriptor() ([]byte, []int) {
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *AddDestinationRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *AddDestinationRequest) GetPrivateKeys() []byte {
+	if x != nil {
+		return x.PrivateKeys
+	}
+	return nil
+}
+
+type AddDestinationReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Pending       []string               `protobuf:"bytes,1,rep,name=pending,proto3" json:"pending,omitempty"` // balancers that have not fetched the keys yet
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AddDestinationReply) Reset() {
+	*x = AddDestinationReply{}
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddDestinationReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddDestinationReply) ProtoMessage() {}
+
+func (x *AddDestinationReply) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AddDestinationReply.ProtoReflect.Descriptor instead.
+func (*AddDestinationReply) Descriptor() ([]byte, []int) {
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *AddDestinationReply) GetPending() []string {
+	if x != nil {
+		return x.Pending
+	}
+	return nil
+}
+
+type RemoveDestinationRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Destination   string                 `protobuf:"bytes,1,opt,name=destination,proto3" json:"destination,omitempty"` // name or b32 address
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveDestinationRequest) Reset() {
+	*x = RemoveDestinationRequest{}
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveDestinationRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveDestinationRequest) ProtoMessage() {}
+
+func (x *RemoveDestinationRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveDestinationRequest.ProtoReflect.Descriptor instead.
+func (*RemoveDestinationRequest) Descriptor() ([]byte, []int) {
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *RemoveDestinationRequest) GetDestination() string {
+	if x != nil {
+		return x.Destination
+	}
+	return ""
+}
+
+type RemoveDestinationReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveDestinationReply) Reset() {
+	*x = RemoveDestinationReply{}
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveDestinationReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveDestinationReply) ProtoMessage() {}
+
+func (x *RemoveDestinationReply) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveDestinationReply.ProtoReflect.Descriptor instead.
+func (*RemoveDestinationReply) Descriptor() ([]byte, []int) {
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{3}
+}
+
+type ListDestinationsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListDestinationsRequest) Reset() {
+	*x = ListDestinationsRequest{}
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListDestinationsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListDestinationsRequest) ProtoMessage() {}
+
+func (x *ListDestinationsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListDestinationsRequest.ProtoReflect.Descriptor instead.
+func (*ListDestinationsRequest) Descriptor() ([]byte, []int) {
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{4}
+}
+
+type ListDestinationsReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Destinations  []*Destination         `protobuf:"bytes,1,rep,name=destinations,proto3" json:"destinations,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListDestinationsReply) Reset() {
+	*x = ListDestinationsReply{}
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListDestinationsReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListDestinationsReply) ProtoMessage() {}
+
+func (x *ListDestinationsReply) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListDestinationsReply.ProtoReflect.Descriptor instead.
+func (*ListDestinationsReply) Descriptor() ([]byte, []int) {
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ListDestinationsReply) GetDestinations() []*Destination {
+	if x != nil {
+		return x.Destinations
+	}
+	return nil
+}
+
+type Destination struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"` // b32
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Destination) Reset() {
+	*x = Destination{}
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Destination) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Destination) ProtoMessage() {}
+
+func (x *Destination) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Destination.ProtoReflect.Descriptor instead.
+func (*Destination) Descriptor() ([]byte, []int) {
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Destination) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Destination) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+type FetchKeysRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Hashes        [][]byte               `protobuf:"bytes,1,rep,name=hashes,proto3" json:"hashes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FetchKeysRequest) Reset() {
+	*x = FetchKeysRequest{}
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FetchKeysRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FetchKeysRequest) ProtoMessage() {}
+
+func (x *FetchKeysRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FetchKeysRequest.ProtoReflect.Descriptor instead.
+func (*FetchKeysRequest) Descriptor() ([]byte, []int) {
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *FetchKeysRequest) GetHashes() [][]byte {
+	if x != nil {
+		return x.Hashes
+	}
+	return nil
+}
+
+type FetchKeysReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Sealed        [][]byte               `protobuf:"bytes,1,rep,name=sealed,proto3" json:"sealed,omitempty"` // one for each hash; empty if this balancer lacks it
+	Unused        [][]byte               `protobuf:"bytes,2,rep,name=unused,proto3" json:"unused,omitempty"` // from the leader only: the hashes that the cluster does not serve
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FetchKeysReply) Reset() {
+	*x = FetchKeysReply{}
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FetchKeysReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FetchKeysReply) ProtoMessage() {}
+
+func (x *FetchKeysReply) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FetchKeysReply.ProtoReflect.Descriptor instead.
+func (*FetchKeysReply) Descriptor() ([]byte, []int) {
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *FetchKeysReply) GetSealed() [][]byte {
+	if x != nil {
+		return x.Sealed
+	}
+	return nil
+}
+
+func (x *FetchKeysReply) GetUnused() [][]byte {
+	if x != nil {
+		return x.Unused
+	}
+	return nil
 }
 
 type JoinRequest struct {
@@ -110,7 +514,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[0]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -122,7 +526,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[0]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -135,7 +539,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{0}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *JoinRequest) GetVersion() uint32 {
@@ -179,16 +583,17 @@ type JoinReply struct {
 	Cluster      string                 `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`           // its ID
 	Destination  []byte                 `protobuf:"bytes,3,opt,name=destination,proto3" json:"destination,omitempty"`
 	// For a balancer only; both are sealed.
-	Authority     []byte `protobuf:"bytes,4,opt,name=authority,proto3" json:"authority,omitempty"`                     // the CA with its key, sealed by the Destination's
-	SealedKeys    []byte `protobuf:"bytes,5,opt,name=sealed_keys,json=sealedKeys,proto3" json:"sealed_keys,omitempty"` // the Destination's keys, as they lie on the leader's disk; empty: it holds them in memory
-	Voter         bool   `protobuf:"varint,6,opt,name=voter,proto3" json:"voter,omitempty"`                            // what the invitation says
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Authority       []byte `protobuf:"bytes,4,opt,name=authority,proto3" json:"authority,omitempty"`                                    // the CA with its key, sealed by the Destination's
+	SealedKeys      []byte `protobuf:"bytes,5,opt,name=sealed_keys,json=sealedKeys,proto3" json:"sealed_keys,omitempty"`                // the Destination's keys, as they lie on the leader's disk; empty: it holds them in memory
+	Voter           bool   `protobuf:"varint,6,opt,name=voter,proto3" json:"voter,omitempty"`                                           // what the invitation says
+	DestinationName string `protobuf:"bytes,7,opt,name=destination_name,json=destinationName,proto3" json:"destination_name,omitempty"` // for a backend of an added Destination
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *JoinReply) Reset() {
 	*x = JoinReply{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[1]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -200,7 +605,7 @@ func (x *JoinReply) String() string {
 func (*JoinReply) ProtoMessage() {}
 
 func (x *JoinReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[1]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -213,7 +618,7 @@ func (x *JoinReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinReply.ProtoReflect.Descriptor instead.
 func (*JoinReply) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{1}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *JoinReply) GetCertificates() []byte {
@@ -258,6 +663,13 @@ func (x *JoinReply) GetVoter() bool {
 	return false
 }
 
+func (x *JoinReply) GetDestinationName() string {
+	if x != nil {
+		return x.DestinationName
+	}
+	return ""
+}
+
 type RenewRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Request       []byte                 `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"` // as in JoinRequest
@@ -267,7 +679,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[2]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -279,7 +691,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[2]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -292,7 +704,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{2}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RenewRequest) GetRequest() []byte {
@@ -311,7 +723,7 @@ type RenewReply struct {
 
 func (x *RenewReply) Reset() {
 	*x = RenewReply{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[3]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -323,7 +735,7 @@ func (x *RenewReply) String() string {
 func (*RenewReply) ProtoMessage() {}
 
 func (x *RenewReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[3]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -336,7 +748,7 @@ func (x *RenewReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewReply.ProtoReflect.Descriptor instead.
 func (*RenewReply) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{3}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RenewReply) GetCertificates() []byte {
@@ -356,7 +768,7 @@ type EnterRequest struct {
 
 func (x *EnterRequest) Reset() {
 	*x = EnterRequest{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[4]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -368,7 +780,7 @@ func (x *EnterRequest) String() string {
 func (*EnterRequest) ProtoMessage() {}
 
 func (x *EnterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[4]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -381,7 +793,7 @@ func (x *EnterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnterRequest.ProtoReflect.Descriptor instead.
 func (*EnterRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{4}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *EnterRequest) GetAddress() string {
@@ -406,7 +818,7 @@ type EnterReply struct {
 
 func (x *EnterReply) Reset() {
 	*x = EnterReply{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[5]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -418,7 +830,7 @@ func (x *EnterReply) String() string {
 func (*EnterReply) ProtoMessage() {}
 
 func (x *EnterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[5]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -431,7 +843,7 @@ func (x *EnterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnterReply.ProtoReflect.Descriptor instead.
 func (*EnterReply) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{5}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 type InviteRequest struct {
@@ -440,13 +852,14 @@ type InviteRequest struct {
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`                          // whom it is for: 1-64 of [a-z0-9._-]
 	NonVoter      bool                   `protobuf:"varint,3,opt,name=non_voter,json=nonVoter,proto3" json:"non_voter,omitempty"` // a balancer that follows without a vote
 	LifeMs        int64                  `protobuf:"varint,4,opt,name=life_ms,json=lifeMs,proto3" json:"life_ms,omitempty"`       // 0: an hour
+	Destination   string                 `protobuf:"bytes,5,opt,name=destination,proto3" json:"destination,omitempty"`            // of a backend: name or b32 address; empty for the first
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *InviteRequest) Reset() {
 	*x = InviteRequest{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[6]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -458,7 +871,7 @@ func (x *InviteRequest) String() string {
 func (*InviteRequest) ProtoMessage() {}
 
 func (x *InviteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[6]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -471,7 +884,7 @@ func (x *InviteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InviteRequest.ProtoReflect.Descriptor instead.
 func (*InviteRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{6}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *InviteRequest) GetRole() string {
@@ -502,6 +915,13 @@ func (x *InviteRequest) GetLifeMs() int64 {
 	return 0
 }
 
+func (x *InviteRequest) GetDestination() string {
+	if x != nil {
+		return x.Destination
+	}
+	return ""
+}
+
 type InviteReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Token         string                 `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"` // secret
@@ -512,7 +932,7 @@ type InviteReply struct {
 
 func (x *InviteReply) Reset() {
 	*x = InviteReply{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[7]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -524,7 +944,7 @@ func (x *InviteReply) String() string {
 func (*InviteReply) ProtoMessage() {}
 
 func (x *InviteReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[7]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -537,7 +957,7 @@ func (x *InviteReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InviteReply.ProtoReflect.Descriptor instead.
 func (*InviteReply) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{7}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *InviteReply) GetToken() string {
@@ -562,7 +982,7 @@ type MembersRequest struct {
 
 func (x *MembersRequest) Reset() {
 	*x = MembersRequest{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[8]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -574,7 +994,7 @@ func (x *MembersRequest) String() string {
 func (*MembersRequest) ProtoMessage() {}
 
 func (x *MembersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[8]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -587,7 +1007,7 @@ func (x *MembersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembersRequest.ProtoReflect.Descriptor instead.
 func (*MembersRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{8}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 type MembersReply struct {
@@ -609,7 +1029,7 @@ type MembersReply struct {
 
 func (x *MembersReply) Reset() {
 	*x = MembersReply{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[9]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -621,7 +1041,7 @@ func (x *MembersReply) String() string {
 func (*MembersReply) ProtoMessage() {}
 
 func (x *MembersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[9]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -634,7 +1054,7 @@ func (x *MembersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembersReply.ProtoReflect.Descriptor instead.
 func (*MembersReply) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{9}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *MembersReply) GetCluster() string {
@@ -729,7 +1149,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[10]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -741,7 +1161,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[10]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -754,7 +1174,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{10}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Member) GetId() string {
@@ -805,14 +1225,15 @@ type ChangeRequest struct {
 	Id    string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
 	// Remove a balancer though the cluster may stand still then, or another node
 	// that nobody has heard of.
-	Force         bool `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`
+	Force         bool   `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`
+	Destination   string `protobuf:"bytes,4,opt,name=destination,proto3" json:"destination,omitempty"` // of a backend: name or b32 address; empty for the first
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ChangeRequest) Reset() {
 	*x = ChangeRequest{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[11]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -824,7 +1245,7 @@ func (x *ChangeRequest) String() string {
 func (*ChangeRequest) ProtoMessage() {}
 
 func (x *ChangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[11]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -837,7 +1258,7 @@ func (x *ChangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{11}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ChangeRequest) GetKind() ChangeRequest_Kind {
@@ -861,6 +1282,13 @@ func (x *ChangeRequest) GetForce() bool {
 	return false
 }
 
+func (x *ChangeRequest) GetDestination() string {
+	if x != nil {
+		return x.Destination
+	}
+	return ""
+}
+
 type ChangeReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Leader        string                 `protobuf:"bytes,1,opt,name=leader,proto3" json:"leader,omitempty"` // after KIND_TRANSFER: its ID
@@ -870,7 +1298,7 @@ type ChangeReply struct {
 
 func (x *ChangeReply) Reset() {
 	*x = ChangeReply{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[12]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -882,7 +1310,7 @@ func (x *ChangeReply) String() string {
 func (*ChangeReply) ProtoMessage() {}
 
 func (x *ChangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[12]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -895,7 +1323,7 @@ func (x *ChangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeReply.ProtoReflect.Descriptor instead.
 func (*ChangeReply) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{12}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ChangeReply) GetLeader() string {
@@ -927,7 +1355,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[13]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -939,7 +1367,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[13]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -952,7 +1380,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{13}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Policy) GetTunnels() uint32 {
@@ -1048,13 +1476,14 @@ func (x *Policy) GetGateways() uint32 {
 
 type GetPolicyRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Destination   string                 `protobuf:"bytes,1,opt,name=destination,proto3" json:"destination,omitempty"` // name or b32 address; empty for the first
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetPolicyRequest) Reset() {
 	*x = GetPolicyRequest{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[14]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1066,7 +1495,7 @@ func (x *GetPolicyRequest) String() string {
 func (*GetPolicyRequest) ProtoMessage() {}
 
 func (x *GetPolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[14]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1079,7 +1508,14 @@ func (x *GetPolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPolicyRequest.ProtoReflect.Descriptor instead.
 func (*GetPolicyRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{14}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *GetPolicyRequest) GetDestination() string {
+	if x != nil {
+		return x.Destination
+	}
+	return ""
 }
 
 type GetPolicyReply struct {
@@ -1091,7 +1527,7 @@ type GetPolicyReply struct {
 
 func (x *GetPolicyReply) Reset() {
 	*x = GetPolicyReply{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[15]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1103,7 +1539,7 @@ func (x *GetPolicyReply) String() string {
 func (*GetPolicyReply) ProtoMessage() {}
 
 func (x *GetPolicyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[15]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1116,7 +1552,7 @@ func (x *GetPolicyReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPolicyReply.ProtoReflect.Descriptor instead.
 func (*GetPolicyReply) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{15}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *GetPolicyReply) GetPolicy() *Policy {
@@ -1129,13 +1565,14 @@ func (x *GetPolicyReply) GetPolicy() *Policy {
 type SetPolicyRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Policy        *Policy                `protobuf:"bytes,1,opt,name=policy,proto3" json:"policy,omitempty"`
+	Destination   string                 `protobuf:"bytes,2,opt,name=destination,proto3" json:"destination,omitempty"` // name or b32 address; empty for the first
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SetPolicyRequest) Reset() {
 	*x = SetPolicyRequest{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[16]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1147,7 +1584,7 @@ func (x *SetPolicyRequest) String() string {
 func (*SetPolicyRequest) ProtoMessage() {}
 
 func (x *SetPolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[16]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1160,7 +1597,7 @@ func (x *SetPolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPolicyRequest.ProtoReflect.Descriptor instead.
 func (*SetPolicyRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{16}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SetPolicyRequest) GetPolicy() *Policy {
@@ -1168,6 +1605,13 @@ func (x *SetPolicyRequest) GetPolicy() *Policy {
 		return x.Policy
 	}
 	return nil
+}
+
+func (x *SetPolicyRequest) GetDestination() string {
+	if x != nil {
+		return x.Destination
+	}
+	return ""
 }
 
 type SetPolicyReply struct {
@@ -1178,7 +1622,7 @@ type SetPolicyReply struct {
 
 func (x *SetPolicyReply) Reset() {
 	*x = SetPolicyReply{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[17]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1190,7 +1634,7 @@ func (x *SetPolicyReply) String() string {
 func (*SetPolicyReply) ProtoMessage() {}
 
 func (x *SetPolicyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[17]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1203,7 +1647,7 @@ func (x *SetPolicyReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPolicyReply.ProtoReflect.Descriptor instead.
 func (*SetPolicyReply) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{17}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 type DrainRequest struct {
@@ -1216,7 +1660,7 @@ type DrainRequest struct {
 
 func (x *DrainRequest) Reset() {
 	*x = DrainRequest{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[18]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1228,7 +1672,7 @@ func (x *DrainRequest) String() string {
 func (*DrainRequest) ProtoMessage() {}
 
 func (x *DrainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[18]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1241,7 +1685,7 @@ func (x *DrainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainRequest.ProtoReflect.Descriptor instead.
 func (*DrainRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{18}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *DrainRequest) GetFrontend() string {
@@ -1266,7 +1710,7 @@ type DrainReply struct {
 
 func (x *DrainReply) Reset() {
 	*x = DrainReply{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[19]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1278,7 +1722,7 @@ func (x *DrainReply) String() string {
 func (*DrainReply) ProtoMessage() {}
 
 func (x *DrainReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[19]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1291,7 +1735,7 @@ func (x *DrainReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainReply.ProtoReflect.Descriptor instead.
 func (*DrainReply) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{19}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 type UnlockRequest struct {
@@ -1303,7 +1747,7 @@ type UnlockRequest struct {
 
 func (x *UnlockRequest) Reset() {
 	*x = UnlockRequest{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[20]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1315,7 +1759,7 @@ func (x *UnlockRequest) String() string {
 func (*UnlockRequest) ProtoMessage() {}
 
 func (x *UnlockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[20]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1328,7 +1772,7 @@ func (x *UnlockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlockRequest.ProtoReflect.Descriptor instead.
 func (*UnlockRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{20}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *UnlockRequest) GetPrivateKeys() []byte {
@@ -1347,7 +1791,7 @@ type UnlockReply struct {
 
 func (x *UnlockReply) Reset() {
 	*x = UnlockReply{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[21]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1359,7 +1803,7 @@ func (x *UnlockReply) String() string {
 func (*UnlockReply) ProtoMessage() {}
 
 func (x *UnlockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[21]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1372,7 +1816,7 @@ func (x *UnlockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlockReply.ProtoReflect.Descriptor instead.
 func (*UnlockReply) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{21}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *UnlockReply) GetDestination() string {
@@ -1390,7 +1834,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[22]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1402,7 +1846,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[22]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1415,7 +1859,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{22}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{31}
 }
 
 type Chunk struct {
@@ -1427,7 +1871,7 @@ type Chunk struct {
 
 func (x *Chunk) Reset() {
 	*x = Chunk{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[23]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1439,7 +1883,7 @@ func (x *Chunk) String() string {
 func (*Chunk) ProtoMessage() {}
 
 func (x *Chunk) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[23]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1452,7 +1896,7 @@ func (x *Chunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chunk.ProtoReflect.Descriptor instead.
 func (*Chunk) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{23}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Chunk) GetData() []byte {
@@ -1471,7 +1915,7 @@ type RestoreReply struct {
 
 func (x *RestoreReply) Reset() {
 	*x = RestoreReply{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[24]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1483,7 +1927,7 @@ func (x *RestoreReply) String() string {
 func (*RestoreReply) ProtoMessage() {}
 
 func (x *RestoreReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[24]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1496,7 +1940,7 @@ func (x *RestoreReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreReply.ProtoReflect.Descriptor instead.
 func (*RestoreReply) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{24}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RestoreReply) GetGeneration() uint64 {
@@ -1524,7 +1968,7 @@ type FromBackend struct {
 
 func (x *FromBackend) Reset() {
 	*x = FromBackend{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[25]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1536,7 +1980,7 @@ func (x *FromBackend) String() string {
 func (*FromBackend) ProtoMessage() {}
 
 func (x *FromBackend) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[25]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1549,7 +1993,7 @@ func (x *FromBackend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FromBackend.ProtoReflect.Descriptor instead.
 func (*FromBackend) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{25}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *FromBackend) GetKind() isFromBackend_Kind {
@@ -1673,7 +2117,7 @@ type ToBackend struct {
 
 func (x *ToBackend) Reset() {
 	*x = ToBackend{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[26]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1685,7 +2129,7 @@ func (x *ToBackend) String() string {
 func (*ToBackend) ProtoMessage() {}
 
 func (x *ToBackend) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[26]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1698,7 +2142,7 @@ func (x *ToBackend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ToBackend.ProtoReflect.Descriptor instead.
 func (*ToBackend) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{26}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ToBackend) GetKind() isToBackend_Kind {
@@ -1852,7 +2296,7 @@ type BackendHello struct {
 
 func (x *BackendHello) Reset() {
 	*x = BackendHello{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[27]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1864,7 +2308,7 @@ func (x *BackendHello) String() string {
 func (*BackendHello) ProtoMessage() {}
 
 func (x *BackendHello) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[27]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1877,7 +2321,7 @@ func (x *BackendHello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackendHello.ProtoReflect.Descriptor instead.
 func (*BackendHello) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{27}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *BackendHello) GetVersion() uint32 {
@@ -1939,7 +2383,7 @@ type Elsewhere struct {
 
 func (x *Elsewhere) Reset() {
 	*x = Elsewhere{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[28]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1951,7 +2395,7 @@ func (x *Elsewhere) String() string {
 func (*Elsewhere) ProtoMessage() {}
 
 func (x *Elsewhere) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[28]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1964,7 +2408,7 @@ func (x *Elsewhere) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Elsewhere.ProtoReflect.Descriptor instead.
 func (*Elsewhere) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{28}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Elsewhere) GetLeader() string {
@@ -1991,7 +2435,7 @@ type Owner struct {
 
 func (x *Owner) Reset() {
 	*x = Owner{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[29]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2003,7 +2447,7 @@ func (x *Owner) String() string {
 func (*Owner) ProtoMessage() {}
 
 func (x *Owner) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[29]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2016,7 +2460,7 @@ func (x *Owner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Owner.ProtoReflect.Descriptor instead.
 func (*Owner) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{29}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Owner) GetBackend() string {
@@ -2074,7 +2518,7 @@ type SignLeaseSet struct {
 
 func (x *SignLeaseSet) Reset() {
 	*x = SignLeaseSet{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[30]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2086,7 +2530,7 @@ func (x *SignLeaseSet) String() string {
 func (*SignLeaseSet) ProtoMessage() {}
 
 func (x *SignLeaseSet) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[30]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2099,7 +2543,7 @@ func (x *SignLeaseSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignLeaseSet.ProtoReflect.Descriptor instead.
 func (*SignLeaseSet) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{30}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *SignLeaseSet) GetId() uint64 {
@@ -2141,7 +2585,7 @@ type SignedLeaseSet struct {
 
 func (x *SignedLeaseSet) Reset() {
 	*x = SignedLeaseSet{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[31]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2153,7 +2597,7 @@ func (x *SignedLeaseSet) String() string {
 func (*SignedLeaseSet) ProtoMessage() {}
 
 func (x *SignedLeaseSet) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[31]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2166,7 +2610,7 @@ func (x *SignedLeaseSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedLeaseSet.ProtoReflect.Descriptor instead.
 func (*SignedLeaseSet) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{31}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SignedLeaseSet) GetId() uint64 {
@@ -2204,7 +2648,7 @@ type Sessions struct {
 
 func (x *Sessions) Reset() {
 	*x = Sessions{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[32]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2216,7 +2660,7 @@ func (x *Sessions) String() string {
 func (*Sessions) ProtoMessage() {}
 
 func (x *Sessions) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[32]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2229,7 +2673,7 @@ func (x *Sessions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sessions.ProtoReflect.Descriptor instead.
 func (*Sessions) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{32}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Sessions) GetGeneration() uint64 {
@@ -2270,7 +2714,7 @@ type SessionValue struct {
 
 func (x *SessionValue) Reset() {
 	*x = SessionValue{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[33]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2282,7 +2726,7 @@ func (x *SessionValue) String() string {
 func (*SessionValue) ProtoMessage() {}
 
 func (x *SessionValue) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[33]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2295,7 +2739,7 @@ func (x *SessionValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionValue.ProtoReflect.Descriptor instead.
 func (*SessionValue) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{33}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SessionValue) GetKey() uint64 {
@@ -2320,7 +2764,7 @@ type SessionsPassed struct {
 
 func (x *SessionsPassed) Reset() {
 	*x = SessionsPassed{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[34]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2332,7 +2776,7 @@ func (x *SessionsPassed) String() string {
 func (*SessionsPassed) ProtoMessage() {}
 
 func (x *SessionsPassed) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[34]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2345,7 +2789,7 @@ func (x *SessionsPassed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionsPassed.ProtoReflect.Descriptor instead.
 func (*SessionsPassed) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{34}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 type SendAll struct {
@@ -2356,7 +2800,7 @@ type SendAll struct {
 
 func (x *SendAll) Reset() {
 	*x = SendAll{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[35]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2368,7 +2812,7 @@ func (x *SendAll) String() string {
 func (*SendAll) ProtoMessage() {}
 
 func (x *SendAll) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[35]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2381,7 +2825,7 @@ func (x *SendAll) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendAll.ProtoReflect.Descriptor instead.
 func (*SendAll) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{35}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 type Alive struct {
@@ -2395,7 +2839,7 @@ type Alive struct {
 
 func (x *Alive) Reset() {
 	*x = Alive{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[36]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2407,7 +2851,7 @@ func (x *Alive) String() string {
 func (*Alive) ProtoMessage() {}
 
 func (x *Alive) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[36]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2420,7 +2864,7 @@ func (x *Alive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alive.ProtoReflect.Descriptor instead.
 func (*Alive) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{36}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Alive) GetHealth() *controlpb.Health {
@@ -2452,7 +2896,7 @@ type Resign struct {
 
 func (x *Resign) Reset() {
 	*x = Resign{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[37]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2464,7 +2908,7 @@ func (x *Resign) String() string {
 func (*Resign) ProtoMessage() {}
 
 func (x *Resign) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[37]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2477,20 +2921,39 @@ func (x *Resign) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resign.ProtoReflect.Descriptor instead.
 func (*Resign) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{37}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 var File_balancer_cluster_clusterpb_cluster_proto protoreflect.FileDescriptor
 
 const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\n" +
-	"(balancer/cluster/clusterpb/cluster.proto\x12\x13onelease.cluster.v1\x1a balancer/controlpb/control.proto\"\x8c\x01\n" +
+	"(balancer/cluster/clusterpb/cluster.proto\x12\x13onelease.cluster.v1\x1a balancer/controlpb/control.proto\"N\n" +
+	"\x15AddDestinationRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12!\n" +
+	"\fprivate_keys\x18\x02 \x01(\fR\vprivateKeys\"/\n" +
+	"\x13AddDestinationReply\x12\x18\n" +
+	"\apending\x18\x01 \x03(\tR\apending\"<\n" +
+	"\x18RemoveDestinationRequest\x12 \n" +
+	"\vdestination\x18\x01 \x01(\tR\vdestination\"\x18\n" +
+	"\x16RemoveDestinationReply\"\x19\n" +
+	"\x17ListDestinationsRequest\"]\n" +
+	"\x15ListDestinationsReply\x12D\n" +
+	"\fdestinations\x18\x01 \x03(\v2 .onelease.cluster.v1.DestinationR\fdestinations\";\n" +
+	"\vDestination\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\"*\n" +
+	"\x10FetchKeysRequest\x12\x16\n" +
+	"\x06hashes\x18\x01 \x03(\fR\x06hashes\"@\n" +
+	"\x0eFetchKeysReply\x12\x16\n" +
+	"\x06sealed\x18\x01 \x03(\fR\x06sealed\x12\x16\n" +
+	"\x06unused\x18\x02 \x03(\fR\x06unused\"\x8c\x01\n" +
 	"\vJoinRequest\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x16\n" +
 	"\x06invite\x18\x02 \x01(\tR\x06invite\x12\x16\n" +
 	"\x06secret\x18\x03 \x01(\fR\x06secret\x12\x18\n" +
 	"\arequest\x18\x04 \x01(\fR\arequest\x12\x19\n" +
-	"\bclock_ms\x18\x05 \x01(\x03R\aclockMs\"\xc0\x01\n" +
+	"\bclock_ms\x18\x05 \x01(\x03R\aclockMs\"\xeb\x01\n" +
 	"\tJoinReply\x12\"\n" +
 	"\fcertificates\x18\x01 \x01(\fR\fcertificates\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12 \n" +
@@ -2498,7 +2961,8 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\tauthority\x18\x04 \x01(\fR\tauthority\x12\x1f\n" +
 	"\vsealed_keys\x18\x05 \x01(\fR\n" +
 	"sealedKeys\x12\x14\n" +
-	"\x05voter\x18\x06 \x01(\bR\x05voter\"(\n" +
+	"\x05voter\x18\x06 \x01(\bR\x05voter\x12)\n" +
+	"\x10destination_name\x18\a \x01(\tR\x0fdestinationName\"(\n" +
 	"\fRenewRequest\x12\x18\n" +
 	"\arequest\x18\x01 \x01(\fR\arequest\"0\n" +
 	"\n" +
@@ -2508,12 +2972,13 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05voter\x18\x02 \x01(\bR\x05voter\"\f\n" +
 	"\n" +
-	"EnterReply\"m\n" +
+	"EnterReply\"\x8f\x01\n" +
 	"\rInviteRequest\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1b\n" +
 	"\tnon_voter\x18\x03 \x01(\bR\bnonVoter\x12\x17\n" +
-	"\alife_ms\x18\x04 \x01(\x03R\x06lifeMs\"B\n" +
+	"\alife_ms\x18\x04 \x01(\x03R\x06lifeMs\x12 \n" +
+	"\vdestination\x18\x05 \x01(\tR\vdestination\"B\n" +
 	"\vInviteReply\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x1d\n" +
 	"\n" +
@@ -2540,11 +3005,12 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x05voter\x18\x03 \x01(\bR\x05voter\x12\x16\n" +
 	"\x06leader\x18\x04 \x01(\bR\x06leader\x12\x1b\n" +
 	"\tsilent_ms\x18\x05 \x01(\x03R\bsilentMs\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\rR\aversion\"\xbc\x02\n" +
+	"\aversion\x18\x06 \x01(\rR\aversion\"\xde\x02\n" +
 	"\rChangeRequest\x12;\n" +
 	"\x04kind\x18\x01 \x01(\x0e2'.onelease.cluster.v1.ChangeRequest.KindR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x14\n" +
-	"\x05force\x18\x03 \x01(\bR\x05force\"\xc7\x01\n" +
+	"\x05force\x18\x03 \x01(\bR\x05force\x12 \n" +
+	"\vdestination\x18\x04 \x01(\tR\vdestination\"\xc7\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vKIND_REMOVE\x10\x01\x12\x10\n" +
@@ -2572,12 +3038,14 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x06leases\x18\v \x01(\rR\x06leases\x12\x1f\n" +
 	"\vselect_hops\x18\f \x01(\bR\n" +
 	"selectHops\x12\x1a\n" +
-	"\bgateways\x18\r \x01(\rR\bgateways\"\x12\n" +
-	"\x10GetPolicyRequest\"E\n" +
+	"\bgateways\x18\r \x01(\rR\bgateways\"4\n" +
+	"\x10GetPolicyRequest\x12 \n" +
+	"\vdestination\x18\x01 \x01(\tR\vdestination\"E\n" +
 	"\x0eGetPolicyReply\x123\n" +
-	"\x06policy\x18\x01 \x01(\v2\x1b.onelease.cluster.v1.PolicyR\x06policy\"G\n" +
+	"\x06policy\x18\x01 \x01(\v2\x1b.onelease.cluster.v1.PolicyR\x06policy\"i\n" +
 	"\x10SetPolicyRequest\x123\n" +
-	"\x06policy\x18\x01 \x01(\v2\x1b.onelease.cluster.v1.PolicyR\x06policy\"\x10\n" +
+	"\x06policy\x18\x01 \x01(\v2\x1b.onelease.cluster.v1.PolicyR\x06policy\x12 \n" +
+	"\vdestination\x18\x02 \x01(\tR\vdestination\"\x10\n" +
 	"\x0eSetPolicyReply\"<\n" +
 	"\fDrainRequest\x12\x1a\n" +
 	"\bfrontend\x18\x01 \x01(\tR\bfrontend\x12\x10\n" +
@@ -2660,7 +3128,7 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x06health\x18\x01 \x01(\v2\x1b.onelease.control.v1.HealthR\x06health\x123\n" +
 	"\x06status\x18\x02 \x01(\v2\x1b.onelease.control.v1.StatusR\x06status\x12B\n" +
 	"\vrevocations\x18\x03 \x01(\v2 .onelease.control.v1.RevocationsR\vrevocations\"\b\n" +
-	"\x06Resign2\x96\b\n" +
+	"\x06Resign2\xb6\v\n" +
 	"\aCluster\x12H\n" +
 	"\x04Join\x12 .onelease.cluster.v1.JoinRequest\x1a\x1e.onelease.cluster.v1.JoinReply\x12K\n" +
 	"\x05Renew\x12!.onelease.cluster.v1.RenewRequest\x1a\x1f.onelease.cluster.v1.RenewReply\x12K\n" +
@@ -2674,7 +3142,11 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x06Unlock\x12\".onelease.cluster.v1.UnlockRequest\x1a .onelease.cluster.v1.UnlockReply\x12J\n" +
 	"\x06Backup\x12\".onelease.cluster.v1.BackupRequest\x1a\x1a.onelease.cluster.v1.Chunk0\x01\x12J\n" +
 	"\aRestore\x12\x1a.onelease.cluster.v1.Chunk\x1a!.onelease.cluster.v1.RestoreReply(\x01\x12M\n" +
-	"\x05Serve\x12 .onelease.cluster.v1.FromBackend\x1a\x1e.onelease.cluster.v1.ToBackend(\x010\x01B9Z7github.com/onelease/onelease/balancer/cluster/clusterpbb\x06proto3"
+	"\x05Serve\x12 .onelease.cluster.v1.FromBackend\x1a\x1e.onelease.cluster.v1.ToBackend(\x010\x01\x12f\n" +
+	"\x0eAddDestination\x12*.onelease.cluster.v1.AddDestinationRequest\x1a(.onelease.cluster.v1.AddDestinationReply\x12o\n" +
+	"\x11RemoveDestination\x12-.onelease.cluster.v1.RemoveDestinationRequest\x1a+.onelease.cluster.v1.RemoveDestinationReply\x12l\n" +
+	"\x10ListDestinations\x12,.onelease.cluster.v1.ListDestinationsRequest\x1a*.onelease.cluster.v1.ListDestinationsReply\x12W\n" +
+	"\tFetchKeys\x12%.onelease.cluster.v1.FetchKeysRequest\x1a#.onelease.cluster.v1.FetchKeysReplyB9Z7github.com/onelease/onelease/balancer/cluster/clusterpbb\x06proto3"
 
 var (
 	file_balancer_cluster_clusterpb_cluster_proto_rawDescOnce sync.Once
@@ -2689,108 +3161,126 @@ func file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_balancer_cluster_clusterpb_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_balancer_cluster_clusterpb_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
+var file_balancer_cluster_clusterpb_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
 var file_balancer_cluster_clusterpb_cluster_proto_goTypes = []any{
-	(ChangeRequest_Kind)(0),       // 0: onelease.cluster.v1.ChangeRequest.Kind
-	(*JoinRequest)(nil),           // 1: onelease.cluster.v1.JoinRequest
-	(*JoinReply)(nil),             // 2: onelease.cluster.v1.JoinReply
-	(*RenewRequest)(nil),          // 3: onelease.cluster.v1.RenewRequest
-	(*RenewReply)(nil),            // 4: onelease.cluster.v1.RenewReply
-	(*EnterRequest)(nil),          // 5: onelease.cluster.v1.EnterRequest
-	(*EnterReply)(nil),            // 6: onelease.cluster.v1.EnterReply
-	(*InviteRequest)(nil),         // 7: onelease.cluster.v1.InviteRequest
-	(*InviteReply)(nil),           // 8: onelease.cluster.v1.InviteReply
-	(*MembersRequest)(nil),        // 9: onelease.cluster.v1.MembersRequest
-	(*MembersReply)(nil),          // 10: onelease.cluster.v1.MembersReply
-	(*Member)(nil),                // 11: onelease.cluster.v1.Member
-	(*ChangeRequest)(nil),         // 12: onelease.cluster.v1.ChangeRequest
-	(*ChangeReply)(nil),           // 13: onelease.cluster.v1.ChangeReply
-	(*Policy)(nil),                // 14: onelease.cluster.v1.Policy
-	(*GetPolicyRequest)(nil),      // 15: onelease.cluster.v1.GetPolicyRequest
-	(*GetPolicyReply)(nil),        // 16: onelease.cluster.v1.GetPolicyReply
-	(*SetPolicyRequest)(nil),      // 17: onelease.cluster.v1.SetPolicyRequest
-	(*SetPolicyReply)(nil),        // 18: onelease.cluster.v1.SetPolicyReply
-	(*DrainRequest)(nil),          // 19: onelease.cluster.v1.DrainRequest
-	(*DrainReply)(nil),            // 20: onelease.cluster.v1.DrainReply
-	(*UnlockRequest)(nil),         // 21: onelease.cluster.v1.UnlockRequest
-	(*UnlockReply)(nil),           // 22: onelease.cluster.v1.UnlockReply
-	(*BackupRequest)(nil),         // 23: onelease.cluster.v1.BackupRequest
-	(*Chunk)(nil),                 // 24: onelease.cluster.v1.Chunk
-	(*RestoreReply)(nil),          // 25: onelease.cluster.v1.RestoreReply
-	(*FromBackend)(nil),           // 26: onelease.cluster.v1.FromBackend
-	(*ToBackend)(nil),             // 27: onelease.cluster.v1.ToBackend
-	(*BackendHello)(nil),          // 28: onelease.cluster.v1.BackendHello
-	(*Elsewhere)(nil),             // 29: onelease.cluster.v1.Elsewhere
-	(*Owner)(nil),                 // 30: onelease.cluster.v1.Owner
-	(*SignLeaseSet)(nil),          // 31: onelease.cluster.v1.SignLeaseSet
-	(*SignedLeaseSet)(nil),        // 32: onelease.cluster.v1.SignedLeaseSet
-	(*Sessions)(nil),              // 33: onelease.cluster.v1.Sessions
-	(*SessionValue)(nil),          // 34: onelease.cluster.v1.SessionValue
-	(*SessionsPassed)(nil),        // 35: onelease.cluster.v1.SessionsPassed
-	(*SendAll)(nil),               // 36: onelease.cluster.v1.SendAll
-	(*Alive)(nil),                 // 37: onelease.cluster.v1.Alive
-	(*Resign)(nil),                // 38: onelease.cluster.v1.Resign
-	(*controlpb.FromOwner)(nil),   // 39: onelease.control.v1.FromOwner
-	(*controlpb.ToOwner)(nil),     // 40: onelease.control.v1.ToOwner
-	(*controlpb.Health)(nil),      // 41: onelease.control.v1.Health
-	(*controlpb.Status)(nil),      // 42: onelease.control.v1.Status
-	(*controlpb.Revocations)(nil), // 43: onelease.control.v1.Revocations
+	(ChangeRequest_Kind)(0),          // 0: onelease.cluster.v1.ChangeRequest.Kind
+	(*AddDestinationRequest)(nil),    // 1: onelease.cluster.v1.AddDestinationRequest
+	(*AddDestinationReply)(nil),      // 2: onelease.cluster.v1.AddDestinationReply
+	(*RemoveDestinationRequest)(nil), // 3: onelease.cluster.v1.RemoveDestinationRequest
+	(*RemoveDestinationReply)(nil),   // 4: onelease.cluster.v1.RemoveDestinationReply
+	(*ListDestinationsRequest)(nil),  // 5: onelease.cluster.v1.ListDestinationsRequest
+	(*ListDestinationsReply)(nil),    // 6: onelease.cluster.v1.ListDestinationsReply
+	(*Destination)(nil),              // 7: onelease.cluster.v1.Destination
+	(*FetchKeysRequest)(nil),         // 8: onelease.cluster.v1.FetchKeysRequest
+	(*FetchKeysReply)(nil),           // 9: onelease.cluster.v1.FetchKeysReply
+	(*JoinRequest)(nil),              // 10: onelease.cluster.v1.JoinRequest
+	(*JoinReply)(nil),                // 11: onelease.cluster.v1.JoinReply
+	(*RenewRequest)(nil),             // 12: onelease.cluster.v1.RenewRequest
+	(*RenewReply)(nil),               // 13: onelease.cluster.v1.RenewReply
+	(*EnterRequest)(nil),             // 14: onelease.cluster.v1.EnterRequest
+	(*EnterReply)(nil),               // 15: onelease.cluster.v1.EnterReply
+	(*InviteRequest)(nil),            // 16: onelease.cluster.v1.InviteRequest
+	(*InviteReply)(nil),              // 17: onelease.cluster.v1.InviteReply
+	(*MembersRequest)(nil),           // 18: onelease.cluster.v1.MembersRequest
+	(*MembersReply)(nil),             // 19: onelease.cluster.v1.MembersReply
+	(*Member)(nil),                   // 20: onelease.cluster.v1.Member
+	(*ChangeRequest)(nil),            // 21: onelease.cluster.v1.ChangeRequest
+	(*ChangeReply)(nil),              // 22: onelease.cluster.v1.ChangeReply
+	(*Policy)(nil),                   // 23: onelease.cluster.v1.Policy
+	(*GetPolicyRequest)(nil),         // 24: onelease.cluster.v1.GetPolicyRequest
+	(*GetPolicyReply)(nil),           // 25: onelease.cluster.v1.GetPolicyReply
+	(*SetPolicyRequest)(nil),         // 26: onelease.cluster.v1.SetPolicyRequest
+	(*SetPolicyReply)(nil),           // 27: onelease.cluster.v1.SetPolicyReply
+	(*DrainRequest)(nil),             // 28: onelease.cluster.v1.DrainRequest
+	(*DrainReply)(nil),               // 29: onelease.cluster.v1.DrainReply
+	(*UnlockRequest)(nil),            // 30: onelease.cluster.v1.UnlockRequest
+	(*UnlockReply)(nil),              // 31: onelease.cluster.v1.UnlockReply
+	(*BackupRequest)(nil),            // 32: onelease.cluster.v1.BackupRequest
+	(*Chunk)(nil),                    // 33: onelease.cluster.v1.Chunk
+	(*RestoreReply)(nil),             // 34: onelease.cluster.v1.RestoreReply
+	(*FromBackend)(nil),              // 35: onelease.cluster.v1.FromBackend
+	(*ToBackend)(nil),                // 36: onelease.cluster.v1.ToBackend
+	(*BackendHello)(nil),             // 37: onelease.cluster.v1.BackendHello
+	(*Elsewhere)(nil),                // 38: onelease.cluster.v1.Elsewhere
+	(*Owner)(nil),                    // 39: onelease.cluster.v1.Owner
+	(*SignLeaseSet)(nil),             // 40: onelease.cluster.v1.SignLeaseSet
+	(*SignedLeaseSet)(nil),           // 41: onelease.cluster.v1.SignedLeaseSet
+	(*Sessions)(nil),                 // 42: onelease.cluster.v1.Sessions
+	(*SessionValue)(nil),             // 43: onelease.cluster.v1.SessionValue
+	(*SessionsPassed)(nil),           // 44: onelease.cluster.v1.SessionsPassed
+	(*SendAll)(nil),                  // 45: onelease.cluster.v1.SendAll
+	(*Alive)(nil),                    // 46: onelease.cluster.v1.Alive
+	(*Resign)(nil),                   // 47: onelease.cluster.v1.Resign
+	(*controlpb.FromOwner)(nil),      // 48: onelease.control.v1.FromOwner
+	(*controlpb.ToOwner)(nil),        // 49: onelease.control.v1.ToOwner
+	(*controlpb.Health)(nil),         // 50: onelease.control.v1.Health
+	(*controlpb.Status)(nil),         // 51: onelease.control.v1.Status
+	(*controlpb.Revocations)(nil),    // 52: onelease.control.v1.Revocations
 }
 var file_balancer_cluster_clusterpb_cluster_proto_depIdxs = []int32{
-	11, // 0: onelease.cluster.v1.MembersReply.members:type_name -> onelease.cluster.v1.Member
-	0,  // 1: onelease.cluster.v1.ChangeRequest.kind:type_name -> onelease.cluster.v1.ChangeRequest.Kind
-	14, // 2: onelease.cluster.v1.GetPolicyReply.policy:type_name -> onelease.cluster.v1.Policy
-	14, // 3: onelease.cluster.v1.SetPolicyRequest.policy:type_name -> onelease.cluster.v1.Policy
-	28, // 4: onelease.cluster.v1.FromBackend.hello:type_name -> onelease.cluster.v1.BackendHello
-	31, // 5: onelease.cluster.v1.FromBackend.sign:type_name -> onelease.cluster.v1.SignLeaseSet
-	33, // 6: onelease.cluster.v1.FromBackend.sessions:type_name -> onelease.cluster.v1.Sessions
-	37, // 7: onelease.cluster.v1.FromBackend.alive:type_name -> onelease.cluster.v1.Alive
-	38, // 8: onelease.cluster.v1.FromBackend.resign:type_name -> onelease.cluster.v1.Resign
-	39, // 9: onelease.cluster.v1.FromBackend.plan:type_name -> onelease.control.v1.FromOwner
-	29, // 10: onelease.cluster.v1.ToBackend.elsewhere:type_name -> onelease.cluster.v1.Elsewhere
-	30, // 11: onelease.cluster.v1.ToBackend.owner:type_name -> onelease.cluster.v1.Owner
-	32, // 12: onelease.cluster.v1.ToBackend.signed:type_name -> onelease.cluster.v1.SignedLeaseSet
-	33, // 13: onelease.cluster.v1.ToBackend.sessions:type_name -> onelease.cluster.v1.Sessions
-	35, // 14: onelease.cluster.v1.ToBackend.passed:type_name -> onelease.cluster.v1.SessionsPassed
-	36, // 15: onelease.cluster.v1.ToBackend.send_all:type_name -> onelease.cluster.v1.SendAll
-	37, // 16: onelease.cluster.v1.ToBackend.alive:type_name -> onelease.cluster.v1.Alive
-	40, // 17: onelease.cluster.v1.ToBackend.plan:type_name -> onelease.control.v1.ToOwner
-	41, // 18: onelease.cluster.v1.BackendHello.health:type_name -> onelease.control.v1.Health
-	34, // 19: onelease.cluster.v1.Sessions.values:type_name -> onelease.cluster.v1.SessionValue
-	41, // 20: onelease.cluster.v1.Alive.health:type_name -> onelease.control.v1.Health
-	42, // 21: onelease.cluster.v1.Alive.status:type_name -> onelease.control.v1.Status
-	43, // 22: onelease.cluster.v1.Alive.revocations:type_name -> onelease.control.v1.Revocations
-	1,  // 23: onelease.cluster.v1.Cluster.Join:input_type -> onelease.cluster.v1.JoinRequest
-	3,  // 24: onelease.cluster.v1.Cluster.Renew:input_type -> onelease.cluster.v1.RenewRequest
-	5,  // 25: onelease.cluster.v1.Cluster.Enter:input_type -> onelease.cluster.v1.EnterRequest
-	7,  // 26: onelease.cluster.v1.Cluster.Invite:input_type -> onelease.cluster.v1.InviteRequest
-	9,  // 27: onelease.cluster.v1.Cluster.Members:input_type -> onelease.cluster.v1.MembersRequest
-	12, // 28: onelease.cluster.v1.Cluster.Change:input_type -> onelease.cluster.v1.ChangeRequest
-	15, // 29: onelease.cluster.v1.Cluster.GetPolicy:input_type -> onelease.cluster.v1.GetPolicyRequest
-	17, // 30: onelease.cluster.v1.Cluster.SetPolicy:input_type -> onelease.cluster.v1.SetPolicyRequest
-	19, // 31: onelease.cluster.v1.Cluster.Drain:input_type -> onelease.cluster.v1.DrainRequest
-	21, // 32: onelease.cluster.v1.Cluster.Unlock:input_type -> onelease.cluster.v1.UnlockRequest
-	23, // 33: onelease.cluster.v1.Cluster.Backup:input_type -> onelease.cluster.v1.BackupRequest
-	24, // 34: onelease.cluster.v1.Cluster.Restore:input_type -> onelease.cluster.v1.Chunk
-	26, // 35: onelease.cluster.v1.Cluster.Serve:input_type -> onelease.cluster.v1.FromBackend
-	2,  // 36: onelease.cluster.v1.Cluster.Join:output_type -> onelease.cluster.v1.JoinReply
-	4,  // 37: onelease.cluster.v1.Cluster.Renew:output_type -> onelease.cluster.v1.RenewReply
-	6,  // 38: onelease.cluster.v1.Cluster.Enter:output_type -> onelease.cluster.v1.EnterReply
-	8,  // 39: onelease.cluster.v1.Cluster.Invite:output_type -> onelease.cluster.v1.InviteReply
-	10, // 40: onelease.cluster.v1.Cluster.Members:output_type -> onelease.cluster.v1.MembersReply
-	13, // 41: onelease.cluster.v1.Cluster.Change:output_type -> onelease.cluster.v1.ChangeReply
-	16, // 42: onelease.cluster.v1.Cluster.GetPolicy:output_type -> onelease.cluster.v1.GetPolicyReply
-	18, // 43: onelease.cluster.v1.Cluster.SetPolicy:output_type -> onelease.cluster.v1.SetPolicyReply
-	20, // 44: onelease.cluster.v1.Cluster.Drain:output_type -> onelease.cluster.v1.DrainReply
-	22, // 45: onelease.cluster.v1.Cluster.Unlock:output_type -> onelease.cluster.v1.UnlockReply
-	24, // 46: onelease.cluster.v1.Cluster.Backup:output_type -> onelease.cluster.v1.Chunk
-	25, // 47: onelease.cluster.v1.Cluster.Restore:output_type -> onelease.cluster.v1.RestoreReply
-	27, // 48: onelease.cluster.v1.Cluster.Serve:output_type -> onelease.cluster.v1.ToBackend
-	36, // [36:49] is the sub-list for method output_type
-	23, // [23:36] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	7,  // 0: onelease.cluster.v1.ListDestinationsReply.destinations:type_name -> onelease.cluster.v1.Destination
+	20, // 1: onelease.cluster.v1.MembersReply.members:type_name -> onelease.cluster.v1.Member
+	0,  // 2: onelease.cluster.v1.ChangeRequest.kind:type_name -> onelease.cluster.v1.ChangeRequest.Kind
+	23, // 3: onelease.cluster.v1.GetPolicyReply.policy:type_name -> onelease.cluster.v1.Policy
+	23, // 4: onelease.cluster.v1.SetPolicyRequest.policy:type_name -> onelease.cluster.v1.Policy
+	37, // 5: onelease.cluster.v1.FromBackend.hello:type_name -> onelease.cluster.v1.BackendHello
+	40, // 6: onelease.cluster.v1.FromBackend.sign:type_name -> onelease.cluster.v1.SignLeaseSet
+	42, // 7: onelease.cluster.v1.FromBackend.sessions:type_name -> onelease.cluster.v1.Sessions
+	46, // 8: onelease.cluster.v1.FromBackend.alive:type_name -> onelease.cluster.v1.Alive
+	47, // 9: onelease.cluster.v1.FromBackend.resign:type_name -> onelease.cluster.v1.Resign
+	48, // 10: onelease.cluster.v1.FromBackend.plan:type_name -> onelease.control.v1.FromOwner
+	38, // 11: onelease.cluster.v1.ToBackend.elsewhere:type_name -> onelease.cluster.v1.Elsewhere
+	39, // 12: onelease.cluster.v1.ToBackend.owner:type_name -> onelease.cluster.v1.Owner
+	41, // 13: onelease.cluster.v1.ToBackend.signed:type_name -> onelease.cluster.v1.SignedLeaseSet
+	42, // 14: onelease.cluster.v1.ToBackend.sessions:type_name -> onelease.cluster.v1.Sessions
+	44, // 15: onelease.cluster.v1.ToBackend.passed:type_name -> onelease.cluster.v1.SessionsPassed
+	45, // 16: onelease.cluster.v1.ToBackend.send_all:type_name -> onelease.cluster.v1.SendAll
+	46, // 17: onelease.cluster.v1.ToBackend.alive:type_name -> onelease.cluster.v1.Alive
+	49, // 18: onelease.cluster.v1.ToBackend.plan:type_name -> onelease.control.v1.ToOwner
+	50, // 19: onelease.cluster.v1.BackendHello.health:type_name -> onelease.control.v1.Health
+	43, // 20: onelease.cluster.v1.Sessions.values:type_name -> onelease.cluster.v1.SessionValue
+	50, // 21: onelease.cluster.v1.Alive.health:type_name -> onelease.control.v1.Health
+	51, // 22: onelease.cluster.v1.Alive.status:type_name -> onelease.control.v1.Status
+	52, // 23: onelease.cluster.v1.Alive.revocations:type_name -> onelease.control.v1.Revocations
+	10, // 24: onelease.cluster.v1.Cluster.Join:input_type -> onelease.cluster.v1.JoinRequest
+	12, // 25: onelease.cluster.v1.Cluster.Renew:input_type -> onelease.cluster.v1.RenewRequest
+	14, // 26: onelease.cluster.v1.Cluster.Enter:input_type -> onelease.cluster.v1.EnterRequest
+	16, // 27: onelease.cluster.v1.Cluster.Invite:input_type -> onelease.cluster.v1.InviteRequest
+	18, // 28: onelease.cluster.v1.Cluster.Members:input_type -> onelease.cluster.v1.MembersRequest
+	21, // 29: onelease.cluster.v1.Cluster.Change:input_type -> onelease.cluster.v1.ChangeRequest
+	24, // 30: onelease.cluster.v1.Cluster.GetPolicy:input_type -> onelease.cluster.v1.GetPolicyRequest
+	26, // 31: onelease.cluster.v1.Cluster.SetPolicy:input_type -> onelease.cluster.v1.SetPolicyRequest
+	28, // 32: onelease.cluster.v1.Cluster.Drain:input_type -> onelease.cluster.v1.DrainRequest
+	30, // 33: onelease.cluster.v1.Cluster.Unlock:input_type -> onelease.cluster.v1.UnlockRequest
+	32, // 34: onelease.cluster.v1.Cluster.Backup:input_type -> onelease.cluster.v1.BackupRequest
+	33, // 35: onelease.cluster.v1.Cluster.Restore:input_type -> onelease.cluster.v1.Chunk
+	35, // 36: onelease.cluster.v1.Cluster.Serve:input_type -> onelease.cluster.v1.FromBackend
+	1,  // 37: onelease.cluster.v1.Cluster.AddDestination:input_type -> onelease.cluster.v1.AddDestinationRequest
+	3,  // 38: onelease.cluster.v1.Cluster.RemoveDestination:input_type -> onelease.cluster.v1.RemoveDestinationRequest
+	5,  // 39: onelease.cluster.v1.Cluster.ListDestinations:input_type -> onelease.cluster.v1.ListDestinationsRequest
+	8,  // 40: onelease.cluster.v1.Cluster.FetchKeys:input_type -> onelease.cluster.v1.FetchKeysRequest
+	11, // 41: onelease.cluster.v1.Cluster.Join:output_type -> onelease.cluster.v1.JoinReply
+	13, // 42: onelease.cluster.v1.Cluster.Renew:output_type -> onelease.cluster.v1.RenewReply
+	15, // 43: onelease.cluster.v1.Cluster.Enter:output_type -> onelease.cluster.v1.EnterReply
+	17, // 44: onelease.cluster.v1.Cluster.Invite:output_type -> onelease.cluster.v1.InviteReply
+	19, // 45: onelease.cluster.v1.Cluster.Members:output_type -> onelease.cluster.v1.MembersReply
+	22, // 46: onelease.cluster.v1.Cluster.Change:output_type -> onelease.cluster.v1.ChangeReply
+	25, // 47: onelease.cluster.v1.Cluster.GetPolicy:output_type -> onelease.cluster.v1.GetPolicyReply
+	27, // 48: onelease.cluster.v1.Cluster.SetPolicy:output_type -> onelease.cluster.v1.SetPolicyReply
+	29, // 49: onelease.cluster.v1.Cluster.Drain:output_type -> onelease.cluster.v1.DrainReply
+	31, // 50: onelease.cluster.v1.Cluster.Unlock:output_type -> onelease.cluster.v1.UnlockReply
+	33, // 51: onelease.cluster.v1.Cluster.Backup:output_type -> onelease.cluster.v1.Chunk
+	34, // 52: onelease.cluster.v1.Cluster.Restore:output_type -> onelease.cluster.v1.RestoreReply
+	36, // 53: onelease.cluster.v1.Cluster.Serve:output_type -> onelease.cluster.v1.ToBackend
+	2,  // 54: onelease.cluster.v1.Cluster.AddDestination:output_type -> onelease.cluster.v1.AddDestinationReply
+	4,  // 55: onelease.cluster.v1.Cluster.RemoveDestination:output_type -> onelease.cluster.v1.RemoveDestinationReply
+	6,  // 56: onelease.cluster.v1.Cluster.ListDestinations:output_type -> onelease.cluster.v1.ListDestinationsReply
+	9,  // 57: onelease.cluster.v1.Cluster.FetchKeys:output_type -> onelease.cluster.v1.FetchKeysReply
+	41, // [41:58] is the sub-list for method output_type
+	24, // [24:41] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_balancer_cluster_clusterpb_cluster_proto_init() }
@@ -2798,7 +3288,7 @@ func file_balancer_cluster_clusterpb_cluster_proto_init() {
 	if File_balancer_cluster_clusterpb_cluster_proto != nil {
 		return
 	}
-	file_balancer_cluster_clusterpb_cluster_proto_msgTypes[25].OneofWrappers = []any{
+	file_balancer_cluster_clusterpb_cluster_proto_msgTypes[34].OneofWrappers = []any{
 		(*FromBackend_Hello)(nil),
 		(*FromBackend_Sign)(nil),
 		(*FromBackend_Sessions)(nil),
@@ -2806,7 +3296,7 @@ func file_balancer_cluster_clusterpb_cluster_proto_init() {
 		(*FromBackend_Resign)(nil),
 		(*FromBackend_Plan)(nil),
 	}
-	file_balancer_cluster_clusterpb_cluster_proto_msgTypes[26].OneofWrappers = []any{
+	file_balancer_cluster_clusterpb_cluster_proto_msgTypes[35].OneofWrappers = []any{
 		(*ToBackend_Elsewhere)(nil),
 		(*ToBackend_Owner)(nil),
 		(*ToBackend_Signed)(nil),
@@ -2822,7 +3312,7 @@ func file_balancer_cluster_clusterpb_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_balancer_cluster_clusterpb_cluster_proto_rawDesc), len(file_balancer_cluster_clusterpb_cluster_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   38,
+			NumMessages:   47,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

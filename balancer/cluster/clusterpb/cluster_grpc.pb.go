@@ -27,19 +27,23 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Cluster_Join_FullMethodName      = "/onelease.cluster.v1.Cluster/Join"
-	Cluster_Renew_FullMethodName     = "/onelease.cluster.v1.Cluster/Renew"
-	Cluster_Enter_FullMethodName     = "/onelease.cluster.v1.Cluster/Enter"
-	Cluster_Invite_FullMethodName    = "/onelease.cluster.v1.Cluster/Invite"
-	Cluster_Members_FullMethodName   = "/onelease.cluster.v1.Cluster/Members"
-	Cluster_Change_FullMethodName    = "/onelease.cluster.v1.Cluster/Change"
-	Cluster_GetPolicy_FullMethodName = "/onelease.cluster.v1.Cluster/GetPolicy"
-	Cluster_SetPolicy_FullMethodName = "/onelease.cluster.v1.Cluster/SetPolicy"
-	Cluster_Drain_FullMethodName     = "/onelease.cluster.v1.Cluster/Drain"
-	Cluster_Unlock_FullMethodName    = "/onelease.cluster.v1.Cluster/Unlock"
-	Cluster_Backup_FullMethodName    = "/onelease.cluster.v1.Cluster/Backup"
-	Cluster_Restore_FullMethodName   = "/onelease.cluster.v1.Cluster/Restore"
-	Cluster_Serve_FullMethodName     = "/onelease.cluster.v1.Cluster/Serve"
+	Cluster_Join_FullMethodName              = "/onelease.cluster.v1.Cluster/Join"
+	Cluster_Renew_FullMethodName             = "/onelease.cluster.v1.Cluster/Renew"
+	Cluster_Enter_FullMethodName             = "/onelease.cluster.v1.Cluster/Enter"
+	Cluster_Invite_FullMethodName            = "/onelease.cluster.v1.Cluster/Invite"
+	Cluster_Members_FullMethodName           = "/onelease.cluster.v1.Cluster/Members"
+	Cluster_Change_FullMethodName            = "/onelease.cluster.v1.Cluster/Change"
+	Cluster_GetPolicy_FullMethodName         = "/onelease.cluster.v1.Cluster/GetPolicy"
+	Cluster_SetPolicy_FullMethodName         = "/onelease.cluster.v1.Cluster/SetPolicy"
+	Cluster_Drain_FullMethodName             = "/onelease.cluster.v1.Cluster/Drain"
+	Cluster_Unlock_FullMethodName            = "/onelease.cluster.v1.Cluster/Unlock"
+	Cluster_Backup_FullMethodName            = "/onelease.cluster.v1.Cluster/Backup"
+	Cluster_Restore_FullMethodName           = "/onelease.cluster.v1.Cluster/Restore"
+	Cluster_Serve_FullMethodName             = "/onelease.cluster.v1.Cluster/Serve"
+	Cluster_AddDestination_FullMethodName    = "/onelease.cluster.v1.Cluster/AddDestination"
+	Cluster_RemoveDestination_FullMethodName = "/onelease.cluster.v1.Cluster/RemoveDestination"
+	Cluster_ListDestinations_FullMethodName  = "/onelease.cluster.v1.Cluster/ListDestinations"
+	Cluster_FetchKeys_FullMethodName         = "/onelease.cluster.v1.Cluster/FetchKeys"
 )
 
 // ClusterClient is the client API for Cluster service.
@@ -80,6 +84,14 @@ type ClusterClient interface {
 	// backends owns the Destination, the others stand by. Another balancer names the leader and
 	// ends the stream.
 	Serve(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[FromBackend, ToBackend], error)
+	// AddDestination makes the cluster serve another Destination. Repeating it is harmless.
+	AddDestination(ctx context.Context, in *AddDestinationRequest, opts ...grpc.CallOption) (*AddDestinationReply, error)
+	// RemoveDestination stops serving an added Destination and deletes its keys.
+	RemoveDestination(ctx context.Context, in *RemoveDestinationRequest, opts ...grpc.CallOption) (*RemoveDestinationReply, error)
+	// ListDestinations lists the Destinations, starting with the first. A backend sees only its own.
+	ListDestinations(ctx context.Context, in *ListDestinationsRequest, opts ...grpc.CallOption) (*ListDestinationsReply, error)
+	// FetchKeys returns the sealed keys of added Destinations to another balancer.
+	FetchKeys(ctx context.Context, in *FetchKeysRequest, opts ...grpc.CallOption) (*FetchKeysReply, error)
 }
 
 type clusterClient struct {
@@ -235,6 +247,46 @@ func (c *clusterClient) Serve(ctx context.Context, opts ...grpc.CallOption) (grp
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Cluster_ServeClient = grpc.BidiStreamingClient[FromBackend, ToBackend]
 
+func (c *clusterClient) AddDestination(ctx context.Context, in *AddDestinationRequest, opts ...grpc.CallOption) (*AddDestinationReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AddDestinationReply)
+	err := c.cc.Invoke(ctx, Cluster_AddDestination_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) RemoveDestination(ctx context.Context, in *RemoveDestinationRequest, opts ...grpc.CallOption) (*RemoveDestinationReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RemoveDestinationReply)
+	err := c.cc.Invoke(ctx, Cluster_RemoveDestination_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) ListDestinations(ctx context.Context, in *ListDestinationsRequest, opts ...grpc.CallOption) (*ListDestinationsReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListDestinationsReply)
+	err := c.cc.Invoke(ctx, Cluster_ListDestinations_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) FetchKeys(ctx context.Context, in *FetchKeysRequest, opts ...grpc.CallOption) (*FetchKeysReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FetchKeysReply)
+	err := c.cc.Invoke(ctx, Cluster_FetchKeys_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ClusterServer is the server API for Cluster service.
 // All implementations must embed UnimplementedClusterServer
 // for forward compatibility.
@@ -273,6 +325,14 @@ type ClusterServer interface {
 	// backends owns the Destination, the others stand by. Another balancer names the leader and
 	// ends the stream.
 	Serve(grpc.BidiStreamingServer[FromBackend, ToBackend]) error
+	// AddDestination makes the cluster serve another Destination. Repeating it is harmless.
+	AddDestination(context.Context, *AddDestinationRequest) (*AddDestinationReply, error)
+	// RemoveDestination stops serving an added Destination and deletes its keys.
+	RemoveDestination(context.Context, *RemoveDestinationRequest) (*RemoveDestinationReply, error)
+	// ListDestinations lists the Destinations, starting with the first. A backend sees only its own.
+	ListDestinations(context.Context, *ListDestinationsRequest) (*ListDestinationsReply, error)
+	// FetchKeys returns the sealed keys of added Destinations to another balancer.
+	FetchKeys(context.Context, *FetchKeysRequest) (*FetchKeysReply, error)
 	mustEmbedUnimplementedClusterServer()
 }
 
@@ -321,6 +381,18 @@ func (UnimplementedClusterServer) Restore(grpc.ClientStreamingServer[Chunk, Rest
 }
 func (UnimplementedClusterServer) Serve(grpc.BidiStreamingServer[FromBackend, ToBackend]) error {
 	return status.Error(codes.Unimplemented, "method Serve not implemented")
+}
+func (UnimplementedClusterServer) AddDestination(context.Context, *AddDestinationRequest) (*AddDestinationReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method AddDestination not implemented")
+}
+func (UnimplementedClusterServer) RemoveDestination(context.Context, *RemoveDestinationRequest) (*RemoveDestinationReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method RemoveDestination not implemented")
+}
+func (UnimplementedClusterServer) ListDestinations(context.Context, *ListDestinationsRequest) (*ListDestinationsReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListDestinations not implemented")
+}
+func (UnimplementedClusterServer) FetchKeys(context.Context, *FetchKeysRequest) (*FetchKeysReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method FetchKeys not implemented")
 }
 func (UnimplementedClusterServer) mustEmbedUnimplementedClusterServer() {}
 func (UnimplementedClusterServer) testEmbeddedByValue()                 {}
@@ -548,6 +620,78 @@ func _Cluster_Serve_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Cluster_ServeServer = grpc.BidiStreamingServer[FromBackend, ToBackend]
 
+func _Cluster_AddDestination_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AddDestinationRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).AddDestination(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_AddDestination_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).AddDestination(ctx, req.(*AddDestinationRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Cluster_RemoveDestination_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RemoveDestinationRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).RemoveDestination(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_RemoveDestination_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).RemoveDestination(ctx, req.(*RemoveDestinationRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Cluster_ListDestinations_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListDestinationsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).ListDestinations(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_ListDestinations_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).ListDestinations(ctx, req.(*ListDestinationsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Cluster_FetchKeys_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FetchKeysRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).FetchKeys(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_FetchKeys_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).FetchKeys(ctx, req.(*FetchKeysRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Cluster_ServiceDesc is the grpc.ServiceDesc for Cluster service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -594,6 +738,22 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Unlock",
 			Handler:    _Cluster_Unlock_Handler,
+		},
+		{
+			MethodName: "AddDestination",
+			Handler:    _Cluster_AddDestination_Handler,
+		},
+		{
+			MethodName: "RemoveDestination",
+			Handler:    _Cluster_RemoveDestination_Handler,
+		},
+		{
+			MethodName: "ListDestinations",
+			Handler:    _Cluster_ListDestinations_Handler,
+		},
+		{
+			MethodName: "FetchKeys",
+			Handler:    _Cluster_FetchKeys_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -32,14 +32,15 @@ var ErrConfig = errors.New("backend")
 // Config has the settings of a backend, as its file does. Either Dir or Keys is set. The tags
 // describe the keys, and the reference in docs/ is made of them: see strict.Key.
 type Config struct {
-	Dir       string   `toml:"dir" value:"directory" example:"/var/lib/onelease/backend-1" shown:"yes" comment:"the backend's directory, which onelease cluster join has made"`
-	Balancers []string `toml:"balancers" flag:"balancer" value:"host:port" example:"10.0.0.1:7660,10.0.0.2:7660" comment:"host:port of a balancer, in place of those that dir names"`
-	Keys      string   `toml:"keys" value:"file" example:"site.dat" comment:"the Destination's private key file, in place of dir, for a setup without a cluster"`
-	Name      string   `toml:"name" example:"backend-1" comment:"the backend's name, if several have keys; with dir it is in the certificate"`
-	Weight    int      `toml:"weight" default:"1" comment:"share of new visitors, in proportion to the other backends', 1 to 65535"`
-	Standby   bool     `toml:"standby" default:"false" comment:"take new visitors only while no other backend does"`
-	SAM       string   `toml:"sam" value:"host:port" example:"10.0.0.8:7671" comment:"on Onelease routers: host:port at which other backends attach by mutual TLS while this one is the owner; all that have it serve together"`
-	Advertise string   `toml:"advertise" value:"host:port" example:"10.0.0.8:7671" comment:"host:port at which other backends reach sam, if that differs"`
+	Dir         string   `toml:"dir" value:"directory" example:"/var/lib/onelease/backend-1" shown:"yes" comment:"the backend's directory, which onelease cluster join has made"`
+	Balancers   []string `toml:"balancers" flag:"balancer" value:"host:port" example:"10.0.0.1:7660,10.0.0.2:7660" comment:"host:port of a balancer, in place of those that dir names"`
+	Destination string   `toml:"destination" value:"name" example:"shop" comment:"name or b32 address of the Destination; refuse to start if dir was invited for another"`
+	Keys        string   `toml:"keys" value:"file" example:"site.dat" comment:"the Destination's private key file, in place of dir, for a setup without a cluster"`
+	Name        string   `toml:"name" example:"backend-1" comment:"the backend's name, if several have keys; with dir it is in the certificate"`
+	Weight      int      `toml:"weight" default:"1" comment:"share of new visitors, in proportion to the other backends', 1 to 65535"`
+	Standby     bool     `toml:"standby" default:"false" comment:"take new visitors only while no other backend does"`
+	SAM         string   `toml:"sam" value:"host:port" example:"10.0.0.8:7671" comment:"on Onelease routers: host:port at which other backends attach by mutual TLS while this one is the owner; all that have it serve together"`
+	Advertise   string   `toml:"advertise" value:"host:port" example:"10.0.0.8:7671" comment:"host:port at which other backends reach sam, if that differs"`
 	// Plugins is the directory of the catalog of plugins.
 	Plugins string `toml:"plugins" value:"directory" example:"/var/lib/onelease/plugins" comment:"directory of registered plugins: that of onelease plugin by default"`
 	// DrainLimit is how long streams may go on when it is told to end: 5 min.
@@ -199,6 +200,8 @@ func (c *Config) check() error {
 	switch {
 	case (c.Dir == "") == (c.Keys == ""):
 		return strict.At(errors.New("give either --dir, which onelease cluster join has made, or --keys"), "dir")
+	case c.Destination != "" && c.Dir == "":
+		return strict.At(errors.New("--destination with --keys: the key file is the Destination"), "destination")
 	case c.Name != "" && c.Dir != "":
 		return strict.At(errors.New("--name with --dir: the name is that of the certificate in --dir"), "name")
 	case c.Name != "" && !frontend.ValidName(c.Name):

@@ -200,6 +200,10 @@ func (d *Daemon) identify() (err error) {
 	if err != nil {
 		return fmt.Errorf("%s: %w", c.Dir, err)
 	}
+	invited := cmp.Or(info.DestinationName, nodedir.FirstDestination)
+	if hash, _ := i2p.ParseBase32(c.Destination); c.Destination != "" && c.Destination != invited && hash != dest.Hash() {
+		return userfile.Mistake(fmt.Errorf("%s was invited for Destination %s: create a directory with onelease cluster invite --role backend --destination %s", c.Dir, invited, c.Destination))
+	}
 	d.name, d.b32, d.spec.Cluster = info.Name, dest.Base32(), &site.Cluster{Dir: c.Dir, Balancers: c.Balancers, Standby: c.Standby, Weight: c.Weight, SAM: c.SAM, Advertise: c.Advertise}
 	_, err = pki.NewReloader(c.Dir)
 	return err

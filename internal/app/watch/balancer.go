@@ -40,9 +40,10 @@ func Balancer(s cluster.Status, destination string, now time.Time) *admin.Snapsh
 		known := ClusterStatusOf(s.Working, now)
 		status.Cluster = &known
 		shown.Checks = append(shown.Checks, LeaderChecks(s.Working, now)...)
-		MeasureLeader(shown, s.Working)
+		measureLeader(shown, s.Working, s.Added)
 		measureBackends(shown, s.Working)
 	}
+	addDestinations(shown, status.Cluster, s, now)
 	shown.Status = status
 	return shown
 }
@@ -77,9 +78,13 @@ func measureBalancer(shown *admin.Snapshot, s cluster.Status) {
 }
 
 // MeasureLeader adds the metrics of a balancer that leads.
-func MeasureLeader(shown *admin.Snapshot, s *controlpb.Status) {
+func MeasureLeader(shown *admin.Snapshot, s *controlpb.Status) { measureLeader(shown, s, nil) }
+
+func measureLeader(shown *admin.Snapshot, s *controlpb.Status, added []cluster.DestinationStatus) {
+	// Alerts that predate added Destinations must fire for those too.
+	unreachable := slices.ContainsFunc(added, func(d cluster.DestinationStatus) bool { return d.Working.GetUnreachable() != "" })
 	admin.Measure(shown, "onelease_balancer_publishes_total", s.GetPublishes())
-	admin.MeasureIf(shown, "onelease_balancer_reachable", s.GetUnreachable() == "")
+	admin.MeasureIf(shown, "onelease_balancer_reachable", s.GetUnreachable() == "" && !unreachable)
 	admin.MeasureIf(shown, "onelease_balancer_own_routers", s.GetOwnRouters())
 	if ms := s.GetRefugeUntilMs(); ms != 0 {
 		admin.MeasureTime(shown, "onelease_balancer_refuge_until_timestamp_seconds", time.UnixMilli(ms))

@@ -30,6 +30,8 @@ type ClusterStatus struct {
 	Unreachable string            `json:"unreachable"` // why new visitors cannot be served; empty if they can
 	// Checks are without their times, which the leader's own /readyz has.
 	Checks []CheckResult `json:"checks"`
+	// Destinations are the added ones. All other fields but Checks describe the first.
+	Destinations []AddedDestination `json:"destinations,omitempty"`
 }
 
 // A CheckResult is one of LeaderChecks.

@@ -41,6 +41,8 @@ type FrontendStatus struct {
 	Guests      *int       `json:"guests"`               // null: none are taken
 	OwnRouter   bool       `json:"own_router,omitempty"` // it is an Onelease router
 	Owner       string     `json:"owner,omitempty"`      // the backend that may use it
+	// Destinations are the added ones. All other fields describe the first.
+	Destinations []AddedFrontend `json:"destinations,omitempty"`
 }
 
 // A Backend is one of several that share the Destination.

@@ -1,0 +1,177 @@
+package cluster
+
+import (
+	"bytes"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/pki"
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func (r *rig) addDestination(name string) (keys *i2p.Keys, pending []string) {
+	r.t.Helper()
+	keys = must(i2p.GenerateKeys())
+	r.until("the Destination is added", func() bool {
+		var err error
+		pending, err = r.leader().Add(r.t.Context(), name, keys)
+		return err == nil
+	})
+	return keys, pending
+}
+
+func (r *rig) joinBackend(destination, name string) string {
+	r.t.Helper()
+	reply := must(r.leader().Invite(r.t.Context(), &clusterpb.InviteRequest{Role: "backend", Name: name, Destination: destination}))
+	dir := r.t.TempDir()
+	if err := Join(r.t.Context(), JoinConfig{Dir: dir, Token: must(pki.ParseToken(reply.GetToken()))}); err != nil {
+		r.t.Fatal(err)
+	}
+	return dir
+}
+
+// Two backends with the same name get the delegation, ownership and status of their own Destination
+// only, and are removed separately.
+func TestBackendsAreConfinedToTheirDestination(t *testing.T) {
+	r := newRig(t)
+	r.form(1)
+	shop, _ := r.addDestination("shop")
+	ctx, conns := t.Context(), map[string]*Conn{}
+	request := &controlpb.DelegateRequest{Version: 1, Name: "web", SigType: uint32(i2p.SigEd25519), TransientKey: r.keys.Destination.SigningKey().Key}
+	for _, c := range []struct {
+		name, other string
+		keys        *i2p.Keys
+	}{{FirstDestination, "shop", r.keys}, {"shop", FirstDestination, shop}} {
+		conn, address := r.leaderFor(r.joinBackend(c.name, "web")), c.keys.Destination.Base32()
+		conns[c.name] = conn
+		var delegation *controlpb.DelegateReply
+		r.until("a delegation", func() bool {
+			delegation, _ = conn.Control.Delegate(ctx, request)
+			return delegation.GetDestination() != nil
+		})
+		if !bytes.Equal(delegation.GetDestination(), c.keys.Destination.Bytes()) {
+			t.Errorf("%s: delegation for another Destination", c.name)
+		}
+		if got := must(conn.Control.GetStatus(ctx, &controlpb.StatusRequest{Destination: c.other})).GetDestination(); got != address {
+			t.Errorf("%s: status of %s, want %s", c.name, got, address)
+		}
+		if all := must(conn.Destinations(ctx)); len(all) != 1 || all[0].GetAddress() != address {
+			t.Errorf("%s: sees %v", c.name, all)
+		}
+		_, err := conn.FetchKeys(ctx, &clusterpb.FetchKeysRequest{})
+		wantCode(t, "FetchKeys", err, codes.PermissionDenied)
+
+		stream := must(conn.Serve(ctx))
+		stream.Send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Hello{Hello: &clusterpb.BackendHello{Version: serveVersion}}})
+		var owner *clusterpb.Owner
+		for owner.GetKey() == nil {
+			stream.Send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Alive{Alive: &clusterpb.Alive{}}})
+			owner = must(stream.Recv()).GetOwner()
+		}
+		want := &clusterpb.Owner{}
+		if err := must(r.nodes[0].lookup(address)).addOwnerKeys(want); err != nil || !bytes.Equal(owner.GetKey(), want.GetKey()) {
+			t.Errorf("%s: the owner has another Destination's key (%v)", c.name, err)
+		}
+	}
+
+	must(r.leader().Change(ctx, &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_REMOVE_BACKEND, Id: "web", Destination: "shop"}))
+	if _, err := conns["shop"].Control.Delegate(ctx, request); err == nil {
+		t.Error("the removed backend got a delegation")
+	}
+	if _, err := conns[FirstDestination].Control.Delegate(ctx, request); err != nil {
+		t.Errorf("its namesake: %v", err)
+	}
+	if got := r.nodes[0].first.revocations().GetNodes(); len(got) != 0 {
+		t.Errorf("the first Destination's backends learn of %v", got)
+	}
+
+	// A backend of a removed Destination does not fall back to the first.
+	other := r.leaderFor(r.joinBackend("shop", "other"))
+	must(r.leader().RemoveDestination(ctx, &clusterpb.RemoveDestinationRequest{Destination: "shop"}))
+	request.Name = "other"
+	_, err := other.Control.Delegate(ctx, request)
+	wantCode(t, "Delegate after the removal", err, codes.NotFound)
+}
+
+// A balancer that was down fetches the keys, also over a damaged file, and can then lead.
+func TestBalancerFetchesKeys(t *testing.T) {
+	r := newRig(t)
+	r.form(3)
+	r.follow(r.nodes[2])
+	r.addDestination("early") // every balancer must have confirmed version 4
+	address := r.nodes[2].Address()
+	r.nodes[2].Kill()
+	keys, pending := r.addDestination("shop")
+	if !slices.Contains(pending, "b3") {
+		t.Errorf("pending balancers %v, want b3", pending)
+	}
+	hash := keys.Destination.Hash()
+	if err := keyDirOf(r.nodeDir(2)).write(hash, []byte("damaged")); err != nil {
+		t.Fatal(err)
+	}
+	n := must(Start(Config{Dir: r.nodeDir(2), Listen: address, Secret: r.secret, Preset: r.preset, Logger: r.logger}))
+	r.nodes[2] = n
+	t.Cleanup(n.Kill)
+	r.until("b3 leads for the Destination", func() bool {
+		if r.awaitLeader() != n {
+			r.leader().Change(t.Context(), &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_TRANSFER, Id: "b3"})
+		}
+		return n.statusOf(hash).GetLeader()
+	})
+
+	filepath.WalkDir(r.dir, func(path string, _ fs.DirEntry, _ error) error {
+		if content, _ := os.ReadFile(path); bytes.Contains(content, keys.Signing) {
+			t.Errorf("%s contains the signing key", path)
+		}
+		return nil
+	})
+}
+
+func TestAddDestinationNeedsVersion4(t *testing.T) {
+	r := newRig(t)
+	r.form(1)
+	ln := listen(t)
+	r.redeem("balancer", "b2", JoinConfig{Dir: r.nodeDir(1), Address: ln.Addr().String()})
+	old := must(Start(Config{Dir: r.nodeDir(1), Listener: ln, Secret: r.secret, Preset: r.preset, MaxVersion: 3, Logger: r.logger}))
+	t.Cleanup(old.Kill)
+	r.nodes = append(r.nodes, old)
+	r.until("b2 is a member", func() bool { return old.isMember("b2") })
+	n := r.awaitLeader()
+	_, err := r.leader().AddDestination(t.Context(), &clusterpb.AddDestinationRequest{Name: "shop", PrivateKeys: must(i2p.GenerateKeys()).Bytes()})
+	wantCode(t, "AddDestination", err, codes.FailedPrecondition, `"b2"`, "version 4")
+	r.until("the keys are deleted", func() bool { return len(n.keyDir.list()) == 0 })
+	if got := n.store.State().Version; got != ledger.BaseVersion {
+		t.Errorf("state version %d, want %d", got, ledger.BaseVersion)
+	}
+}
+
+func FuzzOpenKeys(f *testing.F) {
+	first, keys := must(i2p.GenerateKeys()), must(i2p.GenerateKeys())
+	hash, sealed := keys.Destination.Hash(), must(sealKeys(first, keys))
+	if _, err := openKeys(first, i2p.Hash{1}, sealed); err == nil {
+		f.Error("the file opens for another Destination")
+	}
+	f.Add(sealed)
+	f.Add(sealed[:20])
+	f.Add([]byte{})
+	f.Fuzz(func(t *testing.T, file []byte) {
+		if _, err := openKeys(first, hash, file); (err == nil) != bytes.Equal(file, sealed) {
+			t.Errorf("error %v", err)
+		}
+	})
+}

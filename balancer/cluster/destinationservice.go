@@ -1,0 +1,221 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/pki"
+	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+// CheckDestination returns an error if a cluster cannot serve a Destination under that name. The
+// error is ErrInvalid.
+func CheckDestination(name string, keys *i2p.Keys) error {
+	switch {
+	case ledger.ValidName("Destination", name) != nil || strings.HasSuffix(name, ".b32.i2p"):
+		return fmt.Errorf("name %.80q: want 1 to 64 characters of a-z 0-9 . - _, and no b32 address: %w", name, ErrInvalid)
+	case name == FirstDestination:
+		return fmt.Errorf("name %q is reserved for the cluster's first Destination: %w", name, ErrInvalid)
+	}
+	return checkKeys(keys)
+}
+
+// AddDestination implements clusterpb.ClusterServer.
+func (s service) AddDestination(ctx context.Context, r *clusterpb.AddDestinationRequest) (*clusterpb.AddDestinationReply, error) {
+	n := s.node
+	defer clear(r.GetPrivateKeys())
+	if err := n.needLeader(ctx); err != nil {
+		return nil, err
+	}
+	keys, err := i2p.ParseKeys(r.GetPrivateKeys())
+	if err == nil {
+		err = CheckDestination(r.GetName(), keys)
+	}
+	if err != nil {
+		return nil, status.Error(codes.InvalidArgument, err.Error())
+	}
+	if err := n.addDestination(ctx, r.GetName(), keys); err != nil {
+		return nil, err
+	}
+	hash := keys.Destination.Hash()
+	n.cfg.Logger.Info("Destination added", "name", r.GetName(), "address", hash.Base32())
+	return &clusterpb.AddDestinationReply{Pending: n.awaitCopies(ctx, hash)}, nil
+}
+
+// addDestination stores the keys before it commits, so that the cluster never lists a Destination
+// whose keys no balancer has. If the commit fails, deleteKeys removes the file.
+func (n *Node) addDestination(ctx context.Context, name string, keys *i2p.Keys) error {
+	hash := keys.Destination.Hash()
+	first, unlocked := n.memory.Keys()
+	switch {
+	case !unlocked:
+		return status.Error(codes.FailedPrecondition, errLocked.Error())
+	case hash == n.first.hash:
+		return status.Errorf(codes.InvalidArgument, "the cluster already serves %s as %q", hash.Base32(), FirstDestination)
+	}
+	n.changing.Lock()
+	defer n.changing.Unlock()
+	sealed, err := sealKeys(first, keys)
+	if err == nil {
+		err = n.keyDir.write(hash, sealed)
+	}
+	if err != nil {
+		return status.Errorf(codes.Internal, "store the keys: %v", err)
+	}
+	if n.store.State().Destination(hash).Name != name {
+		if _, err := n.store.Apply(ctx, ledger.AddDestination(hash, name)); err != nil {
+			return grpcError(err)
+		}
+	}
+	n.reconcileLocked()
+	return nil
+}
+
+const (
+	// copyTimeout is how long AddDestination waits for the other balancers to fetch the keys.
+	copyTimeout = 3 * time.Second
+	copyPoll    = 25 * time.Millisecond
+)
+
+// awaitCopies waits until the other balancers have a Destination's keys, and returns those that do
+// not.
+func (n *Node) awaitCopies(ctx context.Context, hash i2p.Hash) []string {
+	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
+	defer cancel()
+	members, _ := n.store.Members()
+	pending := make([]string, len(members))
+	var group sync.WaitGroup
+	for i, m := range members {
+		group.Go(func() {
+			if !m.Self && !n.awaitCopy(ctx, m.Addr, hash) {
+				pending[i] = m.ID
+			}
+		})
+	}
+	group.Wait()
+	return slices.DeleteFunc(pending, func(id string) bool { return id == "" })
+}
+
+func (n *Node) awaitCopy(ctx context.Context, addr string, hash i2p.Hash) bool {
+	conn, err := n.client().To(addr)
+	if err != nil {
+		return false
+	}
+	defer conn.Close()
+	for {
+		reply, err := conn.FetchKeys(ctx, &clusterpb.FetchKeysRequest{Hashes: [][]byte{hash[:]}})
+		if sealed := reply.GetSealed(); len(sealed) == 1 && len(sealed[0]) > 0 {
+			return true
+		}
+		if err != nil || !retry.Sleep(ctx, copyPoll) {
+			return false
+		}
+	}
+}
+
+// RemoveDestination implements clusterpb.ClusterServer.
+func (s service) RemoveDestination(ctx context.Context, r *clusterpb.RemoveDestinationRequest) (*clusterpb.RemoveDestinationReply, error) {
+	n := s.node
+	if err := n.needLeader(ctx); err != nil {
+		return nil, err
+	}
+	hash, err := n.resolve(r.GetDestination())
+	if err != nil {
+		return nil, err
+	}
+	if hash == n.first.hash {
+		return nil, status.Error(codes.InvalidArgument, "the cluster's first Destination cannot be removed, because its keys seal all others: stop its backends instead")
+	}
+	n.changing.Lock()
+	defer n.changing.Unlock()
+	if _, err := n.store.Apply(ctx, ledger.RemoveDestination(hash)); err != nil {
+		return nil, grpcError(err)
+	}
+	n.reconcileLocked()
+	n.wakeSync()
+	n.cfg.Logger.Info("Destination removed", "address", hash.Base32())
+	return &clusterpb.RemoveDestinationReply{}, nil
+}
+
+// ListDestinations implements clusterpb.ClusterServer.
+func (s service) ListDestinations(ctx context.Context, _ *clusterpb.ListDestinationsRequest) (*clusterpb.ListDestinationsReply, error) {
+	n := s.node
+	if err := n.needLeader(ctx); err != nil {
+		return nil, err
+	}
+	state := n.store.State()
+	all := []*clusterpb.Destination{{Name: FirstDestination, Address: n.Destination()}}
+	for _, hash := range state.Added() {
+		all = append(all, &clusterpb.Destination{Name: state.Destination(hash).Name, Address: hash.Base32()})
+	}
+	if id, _, _ := caller(ctx); id.Role == pki.Backend {
+		own, err := n.resolve(id.Destination)
+		if err != nil {
+			return nil, err
+		}
+		all = slices.DeleteFunc(all, func(d *clusterpb.Destination) bool { return d.GetAddress() != own.Base32() })
+	}
+	return &clusterpb.ListDestinationsReply{Destinations: all}, nil
+}
+
+// FetchKeys implements clusterpb.ClusterServer.
+func (s service) FetchKeys(ctx context.Context, r *clusterpb.FetchKeysRequest) (*clusterpb.FetchKeysReply, error) {
+	n := s.node
+	if len(r.GetHashes()) > maxFetch || slices.ContainsFunc(r.GetHashes(), func(b []byte) bool { return len(b) != i2p.HashSize }) {
+		return nil, status.Errorf(codes.InvalidArgument, "want up to %d hashes of %d bytes", maxFetch, i2p.HashSize)
+	}
+	reply := &clusterpb.FetchKeysReply{}
+	var hashes []i2p.Hash
+	for _, b := range r.GetHashes() {
+		sealed, err := n.keyDir.read(i2p.Hash(b))
+		if err != nil && !n.store.Leader().Self {
+			n.wakeSync() // the leader asks right after it has added a Destination
+		}
+		hashes, reply.Sealed = append(hashes, i2p.Hash(b)), append(reply.Sealed, sealed)
+	}
+	if n.store.Leader().Self {
+		n.changing.Lock()
+		defer n.changing.Unlock()
+		unused, _ := n.unusedLocked(ctx, hashes) // none after an error: the caller asks again
+		for _, hash := range unused {
+			reply.Unused = append(reply.Unused, hash[:])
+		}
+	}
+	return reply, nil
+}
+
+// Add makes the cluster serve another Destination. It returns the balancers that have not fetched
+// the keys yet. The first added Destination rules out a downgrade of the balancers.
+func (c *Conn) Add(ctx context.Context, name string, keys *i2p.Keys) (pending []string, err error) {
+	content := keys.Bytes()
+	defer clear(content)
+	reply, err := c.AddDestination(ctx, &clusterpb.AddDestinationRequest{Name: name, PrivateKeys: content})
+	if status.Code(err) == codes.Unimplemented {
+		return nil, fmt.Errorf("%w: the leader supports only one Destination: upgrade all balancers", ErrRefused)
+	}
+	return reply.GetPending(), plainError(err)
+}
+
+// Destinations returns the Destinations that the caller may see, starting with the cluster's first.
+// It also works with a leader of a release that serves only one.
+func (c *Conn) Destinations(ctx context.Context) ([]*clusterpb.Destination, error) {
+	reply, err := c.ListDestinations(ctx, &clusterpb.ListDestinationsRequest{})
+	if status.Code(err) != codes.Unimplemented {
+		return reply.GetDestinations(), err
+	}
+	members, err := c.Members(ctx, &clusterpb.MembersRequest{})
+	if err != nil {
+		return nil, err
+	}
+	return []*clusterpb.Destination{{Name: FirstDestination, Address: members.GetDestination()}}, nil
+}

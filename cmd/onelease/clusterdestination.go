@@ -1,0 +1,236 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/userfile"
+)
+
+func destinationCommand() *cobra.Command {
+	return group(&cobra.Command{
+		Use:   "destination",
+		Short: "Add, list and remove the Destinations of a cluster",
+		Long: `A cluster can serve several Destinations. Every frontend serves all of them, and each
+has its own backends and policy. The one from "onelease cluster init" is named "default".
+
+Destinations that share routers fail together. An observer can use this to link them.`,
+		Example: `  onelease cluster destination add shop --keys shop.dat --dir b1
+  onelease cluster invite --dir b1 --role backend --name web --destination shop
+  onelease cluster destination list --dir b1`,
+	}, destinationAddCommand(), destinationListCommand(), destinationRemoveCommand())
+}
+
+// addDestination adds --destination. purpose completes its usage text.
+func (a *accessFlags) addDestination(cmd *cobra.Command, purpose string) {
+	cmd.Flags().StringVar(&a.destination, "destination", "", "`name` or b32 address of the Destination "+purpose)
+}
+
+// checkDestination verifies --destination before it is used, since the leader of an earlier release
+// would ignore it and act on the first Destination.
+func (a *accessFlags) checkDestination(ctx context.Context, leader *cluster.Conn) error {
+	if a.destination == "" {
+		return nil
+	}
+	all, err := leader.Destinations(ctx)
+	if err != nil {
+		return err
+	}
+	hash, notAddress := i2p.ParseBase32(a.destination)
+	var names []string
+	for _, d := range all {
+		if d.GetName() == a.destination || notAddress == nil && d.GetAddress() == hash.Base32() {
+			return nil
+		}
+		names = append(names, d.GetName())
+	}
+	return fmt.Errorf("no Destination %q: the cluster serves %s", a.destination, strings.Join(names, ", "))
+}
+
+func destinationAddCommand() *cobra.Command {
+	var (
+		access           accessFlags
+		keyFile, newFile string
+	)
+	cmd := &cobra.Command{
+		Use:   "add NAME --dir DIR (--keys FILE | --new-keys FILE)",
+		Short: "Serve another Destination",
+		Long: `Add makes the running cluster serve another Destination. The others are not interrupted.
+
+--keys takes an existing private key file, so the site keeps its address: stop the router
+or "onelease up" that serves it first. --new-keys generates an address and writes its key
+file. Keep the key file offline. Balancers store the keys encrypted, and fetch them from
+each other.
+
+The first added Destination raises the cluster's state to version 4. All balancers must
+support that version, and it rules out a downgrade of the balancers. Frontends of earlier
+releases serve only the first Destination.`,
+		Example: `  onelease cluster destination add shop --keys shop.dat --dir b1
+  onelease cluster destination add blog --new-keys blog.dat --dir b1`,
+		Args: oneArg("name"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if (keyFile == "") == (newFile == "") {
+				return wrongUse(cmd, errors.New("give either --keys with an existing key file, or --new-keys with a file to create"))
+			}
+			keys, err := i2p.GenerateKeys()
+			if keyFile != "" {
+				keys, err = readKeys(keyFile)
+			}
+			if err != nil {
+				return err
+			}
+			if err := cluster.CheckDestination(args[0], keys); err != nil {
+				return misuse(cmd, err, cluster.ErrInvalid)
+			}
+			return access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
+				return addDestination(ctx, cmd, leader, access.dir, args[0], keys, newFile)
+			})
+		},
+	}
+	cmd.Flags().StringVar(&keyFile, "keys", "", "the Destination's private key `file`")
+	cmd.Flags().StringVar(&newFile, "new-keys", "", "generate keys and write them to this new `file`")
+	access.add(cmd)
+	return cmd
+}
+
+// addDestination writes generated keys to newFile first, so that the operator has a copy whatever
+// happens to the request.
+func addDestination(ctx context.Context, cmd *cobra.Command, leader *cluster.Conn, dir, name string, keys *i2p.Keys, newFile string) error {
+	address := keys.Destination.Base32()
+	all, err := leader.Destinations(ctx)
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(all, func(d *clusterpb.Destination) bool { return d.GetName() == name && d.GetAddress() != address }) {
+		return fmt.Errorf("the cluster already has a Destination named %q: choose another name", name)
+	}
+	if newFile != "" {
+		if err := i2p.WriteKeyFile(newFile, keys, i2p.KeyBinary); err != nil {
+			return err
+		}
+	}
+	defer noteStateVersion(ctx, cmd, leader)()
+	pending, err := leader.Add(ctx, name, keys)
+	if err != nil && newFile != "" {
+		return fmt.Errorf("%w; to retry, use --keys %s", err, userfile.Quote(newFile))
+	} else if err != nil {
+		return err
+	}
+	if len(pending) > 0 {
+		fmt.Fprintf(cmd.ErrOrStderr(), "These balancers do not have the keys yet, and will fetch them when they can: %s\n", strings.Join(pending, ", "))
+	}
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), "Added Destination %s: %s\nNext, invite a backend for it:\n  onelease cluster invite --dir %s --role backend --name NAME --destination %[1]s\n",
+		name, address, userfile.Quote(dir))
+	return err
+}
+
+func destinationRemoveCommand() *cobra.Command {
+	var access accessFlags
+	cmd := &cobra.Command{
+		Use:   "remove NAME --dir DIR",
+		Short: "Stop serving a Destination and delete its keys from the balancers",
+		Long: `Remove closes an added Destination's streams and deletes its keys from the balancers.
+The other Destinations are not interrupted. Stop its backends yourself.
+
+Its key file or a backup brings the Destination back, and its backends' certificates are
+then valid again. The cluster's first Destination cannot be removed.`,
+		Example: `  onelease cluster destination remove shop --dir b1`,
+		Args:    oneArg("name"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			access.destination = args[0]
+			err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
+				_, err := leader.RemoveDestination(ctx, &clusterpb.RemoveDestinationRequest{Destination: args[0]})
+				return err
+			})
+			if err == nil {
+				_, err = fmt.Fprintf(cmd.OutOrStdout(), "Removed Destination %s.\n", args[0])
+			}
+			return err
+		},
+	}
+	access.add(cmd)
+	return cmd
+}
+
+func destinationListCommand() *cobra.Command {
+	var (
+		access accessFlags
+		asJSON jsonFlag
+	)
+	cmd := &cobra.Command{
+		Use:     "list --dir DIR",
+		Short:   "List the Destinations with their addresses and state",
+		Long:    `List prints each Destination of the cluster. "onelease status --destination NAME" has the details.`,
+		Example: `  onelease cluster destination list --dir b1`,
+		Args:    noArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			var list destinationsView
+			err := access.queryLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
+				visible, err := leader.Destinations(ctx)
+				if err != nil {
+					return err
+				}
+				all, err := watch.AskCluster(ctx, leader)
+				if list = destinationsOf(statusView(all)); len(visible) > 0 {
+					list[0].Name = visible[0].GetName() // a backend sees only its own
+				}
+				return err
+			})
+			if err != nil {
+				return err
+			}
+			return asJSON.show(cmd, list)
+		},
+	}
+	access.add(cmd)
+	asJSON.add(cmd)
+	return cmd
+}
+
+// A destinationsView summarizes the Destinations of a cluster.
+type destinationsView []destinationView
+
+type destinationView struct {
+	Name        string `json:"name"`
+	Address     string `json:"address"` // b32
+	Leases      uint32 `json:"leases"`
+	Backends    int    `json:"backends"`    // that serve or stand by
+	Unreachable string `json:"unreachable"` // why new visitors cannot be served; empty if they can
+}
+
+func destinationsOf(v statusView) (all destinationsView) {
+	first := watch.AddedDestination{Name: cluster.FirstDestination, ClusterStatus: watch.ClusterStatus(v)}
+	for _, d := range slices.Concat([]watch.AddedDestination{first}, v.Destinations) {
+		row := destinationView{Name: d.Name, Address: d.Destination, Unreachable: d.Unreachable}
+		if d.LeaseSet != nil {
+			row.Leases = d.LeaseSet.Leases
+		}
+		for _, b := range d.Backends {
+			if b.Works() {
+				row.Backends++
+			}
+		}
+		all = append(all, row)
+	}
+	return all
+}
+
+func (v destinationsView) text(w io.Writer) {
+	rows := [][]string{{"DESTINATION", "ADDRESS", "LEASES", "BACKENDS", "STATE"}}
+	for _, d := range v {
+		rows = append(rows, []string{d.Name, d.Address, fmt.Sprint(d.Leases), fmt.Sprint(d.Backends), either(d.Unreachable == "", "reachable", "unreachable")})
+	}
+	table(w, rows)
+}
+
+var _ view = destinationsView{}

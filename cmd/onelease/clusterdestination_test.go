@@ -1,0 +1,174 @@
+package main
+
+import (
+	"context"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/i2p"
+	ct "github.com/onelease/onelease/internal/clustertest"
+)
+
+func TestDestinationsOnStockRouters(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs a network and a cluster")
+	}
+	t.Parallel()
+	d := newDeployment(t)
+	testDestinations(t, d.site, d.visitor.DialContext, d.frontends)
+}
+
+func TestDestinationsOnOneleaseRouters(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs a network and a cluster")
+	}
+	t.Parallel()
+	network, s := ct.NewNetwork(t), newSite(t)
+	s.join("frontend", "a")
+	start(t, "frontend", "--dir", s.of("a"), "--sam", "127.0.0.1:0", "--router", network.NewRouter().AccessFile(t))
+	testDestinations(t, s, ct.Must(network.NewHosting().Open(t.Context(), onelease.Opening{})).Host().DialContext, nil)
+}
+
+// testDestinations adds a Destination, replaces the leader, and removes the Destination again. A
+// download from the first Destination stays open throughout.
+func testDestinations(t *testing.T, s *site, dial func(context.Context, string, string) (net.Conn, error), frontends []string) {
+	client := http.Client{Timeout: 4 * time.Minute, Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
+	awaitPage := func(address, want string) {
+		t.Helper()
+		ct.Await(t, "the page of "+want, func() bool {
+			quick := client
+			quick.Timeout = 10 * time.Second
+			response, err := quick.Get("http://" + address)
+			if err != nil {
+				return false
+			}
+			defer response.Body.Close()
+			body, err := io.ReadAll(response.Body)
+			if err == nil && string(body) != want {
+				t.Fatalf("got page %q, want %q", body, want)
+			}
+			return err == nil
+		})
+	}
+	command := func(args ...string) run { return try(t, "", append(args, s.access("operator")...)...) }
+	serve := func(destination string) { // all backends have the same name
+		token := do(t, append([]string{"cluster", "invite", "--role", "backend", "--name", "web", "--destination", destination}, s.access("operator")...)...)
+		if r := try(t, token, "cluster", "join", "--dir", s.of(destination)); r.code != 0 {
+			t.Fatalf("join: %+v", r)
+		}
+		start(t, append([]string{"backend", "--dir", s.of(destination), "--destination", destination, "--builtin", "site", "--set", `site.root="` + page(t, destination) + `"`}, frontends...)...)
+	}
+	s.add("b2")
+	s.add("b3")
+	s.join("operator", "operator")
+	first, shopKeys := s.members().Destination, keyFile(t)
+	shop := ct.Must(i2p.ReadKeyFile(shopKeys)).Destination.Base32()
+	serve("default")
+	awaitPage(first, "default")
+	const size = 2 << 20 // more than the visitor buffers
+	request := ct.Must(http.NewRequest(http.MethodGet, "http://"+first+"/large.bin", nil))
+	request.Header.Set("Range", "bytes=0-2097151")
+	download := ct.Must(client.Do(request)).Body
+	defer download.Close()
+
+	if r := command("cluster", "destination", "add", "shop", "--keys", shopKeys); r.code != 0 || !strings.Contains(r.out, shop) || !strings.Contains(r.said, "rules out a downgrade") {
+		t.Fatalf("add: %+v", r)
+	}
+	if r := command("status", "--check"); r.code != exitFailed || !strings.Contains(r.out, "[!] destination shop: reachable: ") {
+		t.Errorf("status without a backend: %+v", r)
+	}
+	serve("shop")
+	awaitPage(shop, "shop")
+	ct.Await(t, "both Destinations", func() bool { return command("status", "--check").code == 0 })
+
+	before := decode[statusView](t, command("status", "--destination", "shop", "--json").out)
+	s.kill(before.Leader)
+	ct.Await(t, "an election", func() bool { return command("status").code == 0 })
+	s.start(before.Leader) // the frontends joined before the other balancers, and know only this one
+	ct.Await(t, "the next leader", func() bool {
+		r := command("status", "--destination", shop, "--json", "--check")
+		return r.code == 0 && decode[statusView](t, r.out).Term > before.Term
+	})
+	awaitPage(shop, "shop")
+	awaitPage(first, "default")
+
+	do(t, append([]string{"cluster", "destination", "remove", "shop"}, s.access("operator")...)...)
+	ct.Await(t, "the backend to notice", func() bool { return try(t, "", "status", "--dir", s.of("shop")).code != 0 })
+	for name := range s.running {
+		ct.Await(t, name+" to delete the keys", func() bool { return len(ct.Must(os.ReadDir(filepath.Join(s.of(name), "destinations")))) == 0 })
+	}
+	if n, err := io.Copy(io.Discard, download); n != size || err != nil {
+		t.Errorf("downloaded %d bytes, %v; want %d", n, err, size)
+	}
+}
+
+func TestDestinationCommands(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	blogKeys := s.of("blog.dat")
+	refused := func(code int, want string, args ...string) {
+		t.Helper()
+		fails(t, code, []string{want}, "", append(append([]string{"cluster"}, args...), s.access("b1")...)...)
+	}
+	names := func() (all []string) {
+		for _, d := range decode[destinationsView](t, s.cluster("destination", "list", "--json")) {
+			all = append(all, d.Name+"="+d.Address)
+		}
+		return all
+	}
+	refused(exitUsage, "either --keys", "destination", "add", "blog")
+	refused(exitUsage, "reserved", "destination", "add", "default", "--new-keys", blogKeys)
+	refused(exitUsage, "a-z 0-9", "destination", "add", "My Blog", "--new-keys", blogKeys)
+	refused(exitFailed, "already serves", "destination", "add", "again", "--keys", s.keys)
+	refused(exitFailed, "cannot be removed", "destination", "remove", "default")
+	refused(exitFailed, "the cluster serves default", "policy", "set", "--hops", "2", "--destination", "blog")
+	refused(exitUsage, "only a backend", "invite", "--role", "frontend", "--name", "f", "--destination", "default")
+	if format := s.members().Format; format != 2 {
+		t.Errorf("format %d before a Destination was added, want 2", format)
+	}
+	s.cluster("backup", s.of("before"))
+
+	s.cluster("destination", "add", "blog", "--new-keys", blogKeys)
+	s.cluster("destination", "add", "blog", "--keys", blogKeys)
+	refused(exitFailed, "already has a Destination named", "destination", "add", "blog", "--new-keys", s.of("other.dat"))
+	refused(exitFailed, "already serves", "destination", "add", "diary", "--keys", blogKeys)
+	refused(exitFailed, "added after the backup", "restore", s.of("before"))
+	s.cluster("policy", "set", "--hops", "2", "--destination", "blog")
+	token := s.cluster("invite", "--role", "backend", "--name", "web", "--destination", "blog")
+	try(t, token, "cluster", "join", "--dir", s.of("web"))
+	fails(t, exitUsage, []string{"was invited for Destination blog"}, "", "backend", "--dir", s.of("web"), "--destination", "default", "--builtin", "echo")
+	s.cluster("backup", s.of("after"))
+
+	want := "default=" + s.members().Destination + " blog=" + ct.Must(i2p.ReadKeyFile(blogKeys)).Destination.Base32()
+	check := func(when string) {
+		t.Helper()
+		if got := strings.Join(names(), " "); got != want {
+			t.Errorf("%s: got %s, want %s", when, got, want)
+		}
+		until(t, "the balancer has the keys", func() bool { return try(t, "", "status", "--admin", s.admin("b1")).code == 0 })
+		for destination, hops := range map[string]float64{"default": 0, "blog": 2} {
+			if got := decode[map[string]any](t, s.cluster("policy", "show", "--json", "--destination", destination))["hops"]; got != hops {
+				t.Errorf("%s: %s has %v hops, want %v", when, destination, got, hops)
+			}
+		}
+	}
+	check("after add")
+	s.cluster("destination", "remove", "blog")
+	until(t, "the keys are deleted", func() bool { return len(ct.Must(os.ReadDir(filepath.Join(s.of("b1"), "destinations")))) == 0 })
+	s.cluster("restore", s.of("after"))
+	check("after restore")
+
+	s.kill("b1")
+	ct.Check(os.RemoveAll(filepath.Join(s.of("b1"), "raft")))
+	ct.Check(os.RemoveAll(filepath.Join(s.of("b1"), "destinations")))
+	do(t, "cluster", "restore", s.of("after"), "--dir", s.of("b1"), "--offline")
+	s.start("b1")
+	check("after an offline restore")
+}

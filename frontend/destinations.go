@@ -1,0 +1,193 @@
+package frontend
+
+import (
+	"context"
+	"maps"
+	"net"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/retry"
+)
+
+// With Config.AllDestinations a Frontend runs another Frontend for each Destination that the leader
+// announces. Each has its own router session, control stream and fencing token. They share the
+// listeners, the list of revoked certificates, and the results of router tests.
+
+// addedFrontends holds the Frontends of a cluster's added Destinations.
+type addedFrontends struct {
+	changed chan struct{} // wakes runAdded
+
+	mu      sync.Mutex
+	wanted  map[i2p.Hash]string // the names that the leader announced last
+	running map[i2p.Hash]*addedFrontend
+}
+
+type addedFrontend struct {
+	name     string
+	frontend *Frontend // nil if it could not start
+	err      error     // the reason
+	stop     func()    // waits for Run
+}
+
+func (c *Config) isAdded() bool { return c.added != i2p.Hash{} }
+
+func (a *addedFrontends) announce(m *controlpb.Destinations) {
+	wanted := map[i2p.Hash]string{}
+	for _, d := range m.GetAdded() {
+		if len(d.GetHash()) == i2p.HashSize && ValidName(d.GetName()) {
+			wanted[i2p.Hash(d.GetHash())] = d.GetName()
+		}
+	}
+	a.mu.Lock()
+	a.wanted = wanted
+	a.mu.Unlock()
+	select {
+	case a.changed <- struct{}{}:
+	default:
+	}
+}
+
+// runAdded starts and stops the Frontends of added Destinations until ctx is canceled.
+func (f *Frontend) runAdded(ctx context.Context) {
+	var retryAfter <-chan time.Time
+	for ctx.Err() == nil {
+		select {
+		case <-ctx.Done():
+		case <-f.added.changed:
+		case <-retryAfter:
+		}
+		f.added.mu.Lock()
+		wanted, running := f.added.wanted, maps.Clone(f.added.running)
+		f.added.mu.Unlock()
+		if running == nil {
+			running = map[i2p.Hash]*addedFrontend{}
+		}
+		for hash, a := range running {
+			if wanted[hash] != a.name || a.err != nil || ctx.Err() != nil {
+				a.stop()
+				delete(running, hash)
+			}
+		}
+		for hash, name := range wanted {
+			if running[hash] == nil && ctx.Err() == nil {
+				if running[hash] = f.startAdded(ctx, hash, name); running[hash].err != nil {
+					retryAfter = time.After(maxRetry)
+				}
+			}
+		}
+		f.added.mu.Lock()
+		f.added.running = running
+		f.added.mu.Unlock()
+	}
+	for _, a := range f.added.running { // only this goroutine writes it
+		a.stop()
+	}
+}
+
+func (f *Frontend) startAdded(ctx context.Context, hash i2p.Hash, name string) *addedFrontend {
+	cfg := f.cfg
+	cfg.added, cfg.AllDestinations, cfg.SAM, cfg.Logger = hash, false, nil, cfg.Logger.With("destination", name)
+	if cfg.Dir != "" {
+		cfg.Dir = filepath.Join(cfg.Dir, "destinations", hash.Base32())
+	}
+	if cfg.Quirk == nil {
+		cfg.Quirk = f.awaitQuirk
+	}
+	if cfg.Hybrid != nil {
+		cfg.Hybrid = f.awaitHybrid
+	}
+	added, err := New(cfg)
+	if err != nil {
+		f.log.Warn("cannot serve a Destination, retrying", "destination", name, "err", err)
+		return &addedFrontend{name: name, err: err, stop: func() {}}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() { _ = added.Run(ctx) }) // only listeners make it fail
+	return &addedFrontend{name: name, frontend: added, stop: func() {
+		cancel()
+		running.Wait()
+	}}
+}
+
+const (
+	// testPoll is how often an added Destination checks the first one's router tests.
+	testPoll = 250 * time.Millisecond
+	// hybridTimeout is longer than the test of ReadsHybrid takes.
+	hybridTimeout = 5 * time.Minute
+)
+
+// awaitQuirk waits until f has determined its router's Quirk.
+func (f *Frontend) awaitQuirk(ctx context.Context) Quirk {
+	for {
+		if s := f.Status(); s.Quirk != Auto && s.RouterUp {
+			return s.Quirk
+		}
+		if !retry.Sleep(ctx, testPoll) {
+			return Auto
+		}
+	}
+}
+
+// awaitHybrid waits until f has found that its router reads the hybrid encryption types.
+func (f *Frontend) awaitHybrid(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, hybridTimeout)
+	defer cancel()
+	for {
+		if s := f.Status(); s.Hybrid && s.RouterUp {
+			return true
+		}
+		if !retry.Sleep(ctx, testPoll) {
+			return false
+		}
+	}
+}
+
+// frontendFor returns the Frontend of the Destination in a backend's certificate, or nil.
+func (f *Frontend) frontendFor(conn net.Conn) *Frontend {
+	b32 := destinationOf(conn)
+	if b32 == "" {
+		return f
+	}
+	hash, err := i2p.ParseBase32(b32)
+	f.added.mu.Lock()
+	defer f.added.mu.Unlock()
+	if a := f.added.running[hash]; a != nil && err == nil {
+		return a.frontend
+	}
+	return nil
+}
+
+// An AddedStatus is the Status of a frontend for one added Destination.
+type AddedStatus struct {
+	// DestinationName is the Destination's name in the cluster.
+	DestinationName string
+	Status
+}
+
+// Added returns the status of each added Destination, sorted by name. It is empty without
+// Config.AllDestinations.
+func (f *Frontend) Added() []AddedStatus {
+	f.added.mu.Lock()
+	running := f.added.running
+	f.added.mu.Unlock()
+	var all []AddedStatus
+	for hash, a := range running {
+		s := AddedStatus{DestinationName: a.name}
+		if a.err != nil {
+			s.Name, s.RouterError = f.cfg.Name, a.err.Error()
+		} else {
+			s.Status = a.frontend.Status()
+		}
+		s.Destination = hash.Base32()
+		all = append(all, s)
+	}
+	slices.SortFunc(all, func(a, b AddedStatus) int { return strings.Compare(a.DestinationName, b.DestinationName) })
+	return all
+}

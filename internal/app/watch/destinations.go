@@ -1,0 +1,135 @@
+package watch
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/frontend"
+	"github.com/onelease/onelease/internal/admin"
+)
+
+// A cluster's status describes its first Destination, as it did before there could be several. Each
+// added Destination contributes one check, "destination NAME", and its own status.
+
+// An AddedDestination is the leader's status of an added Destination.
+type AddedDestination struct {
+	Name string `json:"name"`
+	ClusterStatus
+}
+
+// AskCluster asks the leader for the status of all Destinations that the caller may see.
+func AskCluster(ctx context.Context, leader *cluster.Conn) (all ClusterStatus, err error) {
+	destinations, err := leader.Destinations(ctx)
+	if err != nil {
+		return all, err
+	}
+	for i, d := range destinations {
+		s, err := leader.Control.GetStatus(ctx, &controlpb.StatusRequest{Destination: d.GetAddress()})
+		switch {
+		case i > 0 && status.Code(err) == codes.NotFound: // removed just now
+		case err != nil:
+			return all, err
+		case i == 0:
+			all = ClusterStatusOf(s, time.Now())
+		default:
+			all.add(d.GetName(), s, time.Now())
+		}
+	}
+	return all, nil
+}
+
+// add appends an added Destination, and returns its check.
+func (v *ClusterStatus) add(name string, s *controlpb.Status, now time.Time) admin.Check {
+	check := summarize(name, LeaderChecks(s, now), "new visitors can be served")
+	v.Destinations = append(v.Destinations, AddedDestination{name, ClusterStatusOf(s, now)})
+	v.Checks = append(v.Checks, CheckResult{check.Name, check.OK, check.Text})
+	return check
+}
+
+// summarize combines the checks of an added Destination. The result is advisory unless a required
+// check has failed.
+func summarize(name string, checks []admin.Check, good string) admin.Check {
+	summary := admin.Check{Name: "destination " + name, OK: true, Advisory: true, Text: good}
+	var problems []string
+	for _, c := range checks {
+		if !c.OK {
+			problems = append(problems, c.Name+": "+c.Text)
+			summary.Advisory = summary.Advisory && c.Advisory
+		}
+	}
+	if len(problems) > 0 {
+		summary.OK, summary.Text = false, strings.Join(problems, "; ")
+	}
+	return summary
+}
+
+// addDestinations adds the checks and metrics of a balancer's Destinations. known is nil unless it
+// leads.
+func addDestinations(shown *admin.Snapshot, known *ClusterStatus, s cluster.Status, now time.Time) {
+	first := cluster.DestinationStatus{Name: cluster.FirstDestination, HasKeys: s.Able, Working: s.Working}
+	var missing []string
+	for i, d := range slices.Concat([]cluster.DestinationStatus{first}, s.Added) {
+		admin.MeasureIf(shown, "onelease_balancer_destination_keys", d.HasKeys, d.Name)
+		if i > 0 && !d.HasKeys {
+			missing = append(missing, d.Name)
+		}
+		if known == nil {
+			continue
+		}
+		if measureDestination(shown, d.Name, d.Working, now); i > 0 {
+			shown.Checks = append(shown.Checks, known.add(d.Name, d.Working, now))
+		}
+	}
+	if len(s.Added) > 0 {
+		shown.Need("destination-keys", len(missing) == 0, fmt.Sprintf("held for all %d added Destinations", len(s.Added)),
+			"missing for "+strings.Join(missing, ", ")+": unlock this balancer, or start one that has them")
+	}
+}
+
+func measureDestination(shown *admin.Snapshot, name string, s *controlpb.Status, now time.Time) {
+	problems := slices.DeleteFunc(LeaderChecks(s, now), func(c admin.Check) bool { return c.OK })
+	working := slices.DeleteFunc(backendsOf(s), func(b ClusterBackend) bool { return !b.Works() })
+	admin.MeasureIf(shown, "onelease_balancer_destination_reachable", s.GetUnreachable() == "", name)
+	admin.Measure(shown, "onelease_balancer_destination_problems", len(problems), name)
+	admin.Measure(shown, "onelease_balancer_destination_backends", len(working), name)
+	admin.Measure(shown, "onelease_balancer_destination_leases", s.GetMerged().GetLeases(), name)
+	if m := s.GetMerged(); m != nil {
+		admin.MeasureTime(shown, "onelease_balancer_destination_expires_timestamp_seconds", time.Unix(m.GetExpires(), 0), name)
+	}
+}
+
+// An AddedFrontend is a frontend's status for an added Destination.
+type AddedFrontend struct {
+	DestinationName string `json:"destination_name"`
+	FrontendStatus
+}
+
+// AddFrontendDestinations adds the checks, metrics and status of each Destination to the result of
+// Frontend.
+func AddFrontendDestinations(shown *admin.Snapshot, first frontend.Status, added []frontend.AddedStatus, now time.Time) {
+	status := shown.Status.(FrontendStatus)
+	for i, d := range slices.Concat([]frontend.AddedStatus{{DestinationName: cluster.FirstDestination, Status: first}}, added) {
+		var own admin.Snapshot
+		checkFrontend(&own, d.Status, now)
+		name := d.DestinationName
+		admin.MeasureIf(shown, "onelease_frontend_destination_ready", own.Ready(), name)
+		admin.Measure(shown, "onelease_frontend_destination_tunnels", len(d.Pool), name)
+		admin.Measure(shown, "onelease_frontend_destination_backends", d.Backends, name)
+		for kind, packets := range map[string]uint64{"in": d.PacketsIn, "out": d.PacketsOut, "dropped": d.Dropped} {
+			admin.Measure(shown, "onelease_frontend_destination_packets_total", packets, name, kind)
+		}
+		if i > 0 {
+			shown.Checks = append(shown.Checks, summarize(name, own.Checks, own.Brief))
+			status.Destinations = append(status.Destinations, AddedFrontend{name, StatusOf(d.Status)})
+		}
+	}
+	shown.Status = status
+}

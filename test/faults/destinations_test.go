@@ -1,0 +1,164 @@
+package faults
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"net"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/frontend"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/simnet"
+	ct "github.com/onelease/onelease/internal/clustertest"
+	"github.com/onelease/onelease/internal/pki"
+	"github.com/onelease/onelease/internal/site"
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+// statuses returns the leader's status of each Destination, or nil without a leader.
+func statuses(c *ct.Cluster) []*controlpb.Status {
+	leader := c.Leader()
+	if leader == nil {
+		return nil
+	}
+	s := leader.Status()
+	all := []*controlpb.Status{s.Working}
+	for _, d := range s.Added {
+		all = append(all, d.Working)
+	}
+	return all
+}
+
+// A drain applies to every Destination, including one that is added later. The owner of one
+// Destination refuses the backends of another.
+func TestDestinationsShareRouters(t *testing.T) {
+	run(t, 1, 2, 1, func(t *testing.T, w *world) {
+		shop := w.AddDestination("shop")
+		w.AddBackendOf("shop", "s1", func(spec *site.Spec) {
+			spec.Cluster.SAM, spec.Cluster.Listen = "s1:7671", func(string) (net.Listener, error) { return w.LAN.Listen("s1"), nil }
+		})
+		w.ready("s1")
+		stranger := ct.Must(pki.NewReloader(w.Dir(pki.Backend, "w1")))
+		if greets(w, stranger, "s1") {
+			t.Error("the owner accepted a backend of another Destination")
+		}
+		if !greets(w, ct.Must(pki.NewReloader(ct.Must(w.JoinBackend(t.Context(), "shop", "s2")))), "s1") {
+			t.Error("the owner refused a backend of its own Destination")
+		}
+
+		ct.Await(t, "the drain", func() bool {
+			return ct.Command(w.Cluster, (*cluster.Conn).Drain, &clusterpb.DrainRequest{Frontend: "f1"}) == nil
+		})
+		w.AddDestination("blog")
+		draining := func() (n int) {
+			for _, s := range statuses(w.Cluster) {
+				if slices.ContainsFunc(s.GetFrontends(), (*controlpb.FrontendStatus).GetDraining) {
+					n++
+				}
+			}
+			return n
+		}
+		ct.Await(t, "three drains", func() bool { return draining() == 3 })
+		if page, err := ct.Get(w.visitor().Host(), shop.Destination, time.Minute); page != "s1" || err != nil {
+			t.Errorf("got page %q, %v", page, err)
+		}
+		ct.Check(ct.Command(w.Cluster, (*cluster.Conn).Drain, &clusterpb.DrainRequest{Frontend: "f1", Off: true}))
+		if n := draining(); n != 0 {
+			t.Errorf("%d Destinations still drain", n)
+		}
+	})
+}
+
+// greets reports whether a backend's SAM port answers HELLO.
+func greets(w *world, creds *pki.Reloader, machine string) bool {
+	config := pki.ClientTLS(creds, pki.Backend, "")
+	config.VerifyConnection = nil // only the server's check is under test
+	conn := tls.Client(ct.Must(w.LAN.Dial(w.t.Context(), "client", machine+":7671")), config)
+	defer conn.Close()
+	fmt.Fprintln(conn, "HELLO VERSION MIN=3.3 MAX=3.3")
+	line, _ := bufio.NewReader(conn).ReadString('\n')
+	return strings.Contains(line, "RESULT=OK")
+}
+
+// BenchmarkDestinations measures a cluster with 100 Destinations in real time: three balancers, three
+// frontends, a backend for each Destination and the network, all in this process.
+//
+//	go test ./test/faults -run '^$' -bench Destinations -benchtime 1x -timeout 30m
+func BenchmarkDestinations(b *testing.B) {
+	b.Run("stock", func(b *testing.B) {
+		network := simnet.New(simnet.Config{Seed: 1, Logger: ct.Quiet})
+		b.Cleanup(network.Close)
+		measureDestinations(b, func(config *frontend.Config) {
+			config.Router.Dial = network.NewRouter(simnet.RouterConfig{Name: config.Name, Profile: simnet.I2PD245}).DialI2CP
+			config.Publisher = config.Name == "f3"
+		}, func(spec *site.Spec) {
+			spec.Frontends = []backend.Frontend{{Name: "f1", Addr: "f1:7670"}, {Name: "f2", Addr: "f2:7670"}}
+		})
+	})
+	b.Run("onelease", func(b *testing.B) {
+		network := ct.NewNetwork(b)
+		measureDestinations(b, func(config *frontend.Config) { ct.OnRouter(network.NewRouter())(config) }, nil)
+	})
+}
+
+func measureDestinations(b *testing.B, configureFrontend func(*frontend.Config), configureBackend func(*site.Spec)) {
+	const count = 100
+	c := ct.New(b, 3, nil)
+	for _, name := range []string{"f1", "f2", "f3"} {
+		c.AddFrontend(name, configureFrontend)
+	}
+	c.AddBackend("w0", configureBackend)
+	awaitAll := func(n int, what string, ok func(*controlpb.Status) bool) {
+		ct.Await(b, what, func() bool {
+			all := statuses(c)
+			return len(all) == n && !slices.ContainsFunc(all, func(s *controlpb.Status) bool { return !ok(s) })
+		})
+	}
+	reachable := func(s *controlpb.Status) bool { return s.GetLeader() && s.GetUnreachable() == "" }
+	published := func(s *controlpb.Status) bool { return reachable(s) && len(s.GetPublication().GetTakenBy()) > 0 }
+	memory := func() float64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return float64(m.HeapAlloc+m.StackInuse) / (1 << 20)
+	}
+	index := func() uint64 {
+		return ct.Must(c.Leader().Store().Apply(context.Background(), ledger.RemoveDelegation(i2p.Hash{}, "nobody"))).Index
+	}
+	awaitAll(1, "the first Destination", published)
+	base, start := memory(), time.Now()
+
+	for i := 1; i < count; i++ {
+		c.AddDestination(fmt.Sprint("site-", i))
+		c.AddBackendOf(fmt.Sprint("site-", i), fmt.Sprint("w", i), configureBackend)
+	}
+	b.ReportMetric(time.Since(start).Seconds(), "s-to-add")
+	awaitAll(count, "all Destinations", published)
+	b.ReportMetric(time.Since(start).Seconds(), "s-to-publish")
+
+	time.Sleep(30 * time.Second)
+	first, start := index(), time.Now()
+	time.Sleep(time.Minute)
+	b.ReportMetric(float64(index()-first)/time.Since(start).Seconds(), "commits/s")
+	b.ReportMetric((memory()-base)/(count-1), "MiB/Destination")
+
+	start = time.Now()
+	c.Kill(c.Leader().Name())
+	ct.Await(b, "an election", func() bool { return c.Leader() != nil })
+	b.ReportMetric(time.Since(start).Seconds(), "s-to-elect")
+	awaitAll(count, "the failover", func(s *controlpb.Status) bool {
+		return reachable(s) && len(s.GetFrontends()) == 3 && !slices.ContainsFunc(s.GetFrontends(), func(f *controlpb.FrontendStatus) bool { return !f.GetAttached() })
+	})
+	b.ReportMetric(time.Since(start).Seconds(), "s-to-fail-over")
+	b.ReportMetric(0, "ns/op")
+}
