@@ -209,8 +209,7 @@ type destinationView struct {
 }
 
 func destinationsOf(v statusView) (all destinationsView) {
-	first := watch.AddedDestination{Name: cluster.FirstDestination, ClusterStatus: watch.ClusterStatus(v)}
-	for _, d := range slices.Concat([]watch.AddedDestination{first}, v.Destinations) {
+	for _, d := range watch.ClusterStatus(v).All() {
 		row := destinationView{Name: d.Name, Address: d.Destination, Unreachable: d.Unreachable}
 		if d.LeaseSet != nil {
 			row.Leases = d.LeaseSet.Leases

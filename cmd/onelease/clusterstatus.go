@@ -87,8 +87,8 @@ func (a *accessFlags) clusterDrained(cmd *cobra.Command, name string) (d drainPr
 		all, err := watch.AskCluster(ctx, leader)
 		d = drainProgress{visitors: -1}
 		known := false
-		for _, s := range slices.Concat([]watch.AddedDestination{{ClusterStatus: all}}, all.Destinations) {
-			one, uses := drainProgressIn(s.ClusterStatus, name)
+		for _, s := range all.All() {
+			one, uses := drainProgressIn(s, name)
 			if done, _ := d.done(); uses && (!known || d.draining && (done || !one.draining)) {
 				d, known = one, true // the one that is furthest behind
 			}
@@ -99,7 +99,7 @@ func (a *accessFlags) clusterDrained(cmd *cobra.Command, name string) (d drainPr
 }
 
 // drainProgressIn returns the progress of a drain for one Destination, if that uses the router.
-func drainProgressIn(s watch.ClusterStatus, name string) (d drainProgress, uses bool) {
+func drainProgressIn(s watch.DestinationSummary, name string) (d drainProgress, uses bool) {
 	published := s.LeaseSet != nil && slices.ContainsFunc(s.Frontends, func(f watch.ClusterFrontend) bool {
 		return f.InstalledSeq > 0 && f.InstalledSeq == s.LeaseSet.Seq
 	})

@@ -31,7 +31,7 @@ type ClusterStatus struct {
 	// Checks are without their times, which the leader's own /readyz has.
 	Checks []CheckResult `json:"checks"`
 	// Destinations are the added ones. All other fields but Checks describe the first.
-	Destinations []AddedDestination `json:"destinations,omitempty"`
+	Destinations []DestinationSummary `json:"destinations,omitempty"`
 }
 
 // A CheckResult is one of LeaderChecks.

@@ -17,12 +17,25 @@ import (
 )
 
 // A cluster's status describes its first Destination, as it did before there could be several. Each
-// added Destination contributes one check, "destination NAME", and its own status.
+// added Destination contributes one check, "destination NAME", and a summary.
 
-// An AddedDestination is the leader's status of an added Destination.
-type AddedDestination struct {
-	Name string `json:"name"`
-	ClusterStatus
+// A DestinationSummary has the main fields of one Destination's ClusterStatus.
+type DestinationSummary struct {
+	Name        string            `json:"name"`
+	Destination string            `json:"destination"` // b32
+	LeaseSet    *LeaseSet         `json:"leaseset"`
+	Frontends   []ClusterFrontend `json:"frontends"`
+	Backends    []ClusterBackend  `json:"backends"`
+	Unreachable string            `json:"unreachable"`
+}
+
+func (v ClusterStatus) summary(name string) DestinationSummary {
+	return DestinationSummary{name, v.Destination, v.LeaseSet, v.Frontends, v.Backends, v.Unreachable}
+}
+
+// All returns a summary of each Destination, starting with the first.
+func (v ClusterStatus) All() []DestinationSummary {
+	return append([]DestinationSummary{v.summary(cluster.FirstDestination)}, v.Destinations...)
 }
 
 // AskCluster asks the leader for the status of all Destinations that the caller may see.
@@ -49,7 +62,7 @@ func AskCluster(ctx context.Context, leader *cluster.Conn) (all ClusterStatus, e
 // add appends an added Destination, and returns its check.
 func (v *ClusterStatus) add(name string, s *controlpb.Status, now time.Time) admin.Check {
 	check := summarize(name, LeaderChecks(s, now), "new visitors can be served")
-	v.Destinations = append(v.Destinations, AddedDestination{name, ClusterStatusOf(s, now)})
+	v.Destinations = append(v.Destinations, ClusterStatusOf(s, now).summary(name))
 	v.Checks = append(v.Checks, CheckResult{check.Name, check.OK, check.Text})
 	return check
 }
@@ -108,8 +121,11 @@ func measureDestination(shown *admin.Snapshot, name string, s *controlpb.Status,
 
 // An AddedFrontend is a frontend's status for an added Destination.
 type AddedFrontend struct {
-	DestinationName string `json:"destination_name"`
-	FrontendStatus
+	Name        string `json:"name"`
+	Destination string `json:"destination"` // b32
+	Ready       bool   `json:"ready"`
+	Tunnels     int    `json:"tunnels"`
+	Backends    int    `json:"backends"`
 }
 
 // AddFrontendDestinations adds the checks, metrics and status of each Destination to the result of
@@ -128,7 +144,7 @@ func AddFrontendDestinations(shown *admin.Snapshot, first frontend.Status, added
 		}
 		if i > 0 {
 			shown.Checks = append(shown.Checks, summarize(name, own.Checks, own.Brief))
-			status.Destinations = append(status.Destinations, AddedFrontend{name, StatusOf(d.Status)})
+			status.Destinations = append(status.Destinations, AddedFrontend{name, d.Destination, own.Ready(), len(d.Pool), d.Backends})
 		}
 	}
 	shown.Status = status
