@@ -15,14 +15,14 @@ import (
 func configCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "config",
-		Short: "Check files of settings, and print examples of them",
+		Short: "Check, import and print configuration files",
 		Long: `Config is about the files that --config of the roles names: ` + strings.Join(roleNames(), ", ") + `.
 Their keys are the names of the commands' flags, which come on top. docs/configuration.md
 lists them.`,
 		Example: `  onelease config example sam > sam.toml
   onelease config check sam.toml`,
 	}
-	return group(cmd, configCheckCommand(), configExampleCommand())
+	return group(cmd, configCheckCommand(), configExampleCommand(), configImportCommand())
 }
 
 func configExampleCommand() *cobra.Command {

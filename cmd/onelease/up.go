@@ -137,17 +137,11 @@ func (f *upFlags) config(cmd *cobra.Command) (cfg upd.Config, err error) {
 	if cfg.Plugins == "" {
 		cfg.Plugins = defaultPlugins()
 	}
-	for _, text := range f.routers {
-		if own, ok := upd.ParseOwnRouter(text); ok {
-			cfg.OwnRouters = append(cfg.OwnRouters, own)
-			continue
-		}
-		r, err := routers.Parse(text)
-		if err != nil {
-			return cfg, wrongUse(cmd, err)
-		}
-		cfg.Routers = append(cfg.Routers, upd.Router(r))
+	stock, own, err := parseUpRouters(f.routers)
+	if err != nil {
+		return cfg, wrongUse(cmd, err)
 	}
+	cfg.Routers, cfg.OwnRouters = append(cfg.Routers, stock...), append(cfg.OwnRouters, own...)
 	if err := cmp.Or(f.setNetwork(cmd, &cfg), f.addServices(&cfg)); err != nil {
 		return cfg, wrongUse(cmd, err)
 	}
@@ -159,6 +153,22 @@ func (f *upFlags) config(cmd *cobra.Command) (cfg upd.Config, err error) {
 	}
 	cfg.Logger, err = f.log.logger(cmd)
 	return cfg, err
+}
+
+// parseUpRouters reads the values of --router.
+func parseUpRouters(values []string) (stock []upd.Router, own []upd.OwnRouter, err error) {
+	for _, text := range values {
+		if r, ok := upd.ParseOwnRouter(text); ok {
+			own = append(own, r)
+			continue
+		}
+		r, err := routers.Parse(text)
+		if err != nil {
+			return nil, nil, err
+		}
+		stock = append(stock, upd.Router(r))
+	}
+	return stock, own, nil
 }
 
 // setNetwork applies --network to the embedded routers.

@@ -34,7 +34,7 @@ type keptSite struct {
 }
 
 // Reload adds and removes sites, routers and services so that they match next, and applies the settings of
-// services. Sites that have stopped are started again. What has not changed is not disturbed, and a next
+// services. Sites that have stopped are started again. Unchanged parts are not disturbed, and a next
 // that is invalid changes nothing. Other fields of Config must be as they were.
 func (p *Process) Reload(ctx context.Context, next Config) error {
 	next, err := next.complete()

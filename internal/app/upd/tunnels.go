@@ -27,7 +27,7 @@ type TunnelSettings struct {
 	Gateways   int  `toml:"gateways" example:"8" comment:"with select-hops, restrict inbound gateways to this many peers"`
 }
 
-// inherit completes a site's settings. What the site says always wins: its hops override an inherited
+// inherit completes a site's settings. The site's values win: its hops override an inherited
 // length, and a length of its own is not varied by an inherited variance.
 func (t TunnelSettings) inherit(from TunnelSettings) TunnelSettings {
 	if t.Hops == 0 && t.InboundLength == 0 {

@@ -1,0 +1,105 @@
+package tunnelconf
+
+import (
+	"cmp"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/onelease/onelease/internal/app/upd"
+)
+
+// i2pd's defaults, from libi2pd/Destination.h. Both routers build three hops without variance.
+const (
+	i2pdQuantity   = 5
+	i2pdMaxStreams = 2048
+	defaultI2CP    = "127.0.0.1:7654"
+)
+
+var (
+	i2pdSchemes = map[string]string{"http": "http", "server": "tcp", "irc": "tcp", "udpserver": "udp"}
+	i2pdClients = []string{"client", "udpclient", "socks", "websocks", "httpproxy"}
+)
+
+const plainIRC = "Onelease forwards IRC as plain TCP, so the server does not learn a host name for each visitor"
+
+// convertI2pd follows ClientContext::ReadTunnels.
+func (t tunnel) convertI2pd() {
+	if !t.require("type") {
+		return
+	}
+	kind := t.take("type")
+	s := &service{name: t.name, scheme: i2pdSchemes[kind.value]}
+	switch {
+	case slices.Contains(i2pdClients, kind.value):
+		t.skipI2pdClient(kind.value)
+		return
+	case s.scheme == "":
+		t.failf(kind, "i2pd has no tunnel type %.20q", kind.value)
+		return
+	case !t.require("host", "port", "keys"):
+		return
+	case kind.value == "irc":
+		t.cannotKeep(kind, "irc", plainIRC)
+	}
+	host, port := t.text("host"), t.number("port", 1, 1, 65535)
+	s.address, s.port = net.JoinHostPort(host, strconv.Itoa(port)), t.number("inport", port, 0, 65535)
+	t.i2pdSource(s, host)
+	if s.scheme == "http" && t.text("hostoverride") != "" {
+		s.set("spoof-host", t.text("hostoverride"))
+	}
+	if s.scheme != "udp" {
+		t.i2pdStreams(s)
+	}
+	keys := t.take("keys")
+	if strings.HasPrefix(keys.value, "transient") || keys.value == "shareddest" {
+		t.notef("has no key file: it gets a new address, which then stays the same")
+		keys = nil
+	}
+	site := t.site(keys, i2pdQuantity, i2pdMaxStreams)
+	if t.checkProtections(); site != nil {
+		t.add(site, s)
+	}
+	t.noteUnused()
+	t.router = upd.Router{Name: "i2pd", Address: defaultI2CP}
+}
+
+// skipI2pdClient remembers a client tunnel with keys, whose options also apply to later servers with them.
+func (t tunnel) skipI2pdClient(kind string) {
+	t.notef("not imported: %s is a client tunnel", kind)
+	if name := t.find("keys"); name != nil {
+		if file, err := t.findKeys(t.section, name); err == nil {
+			hash := file.keys.Destination.Hash()
+			t.clients[hash] = cmp.Or(t.clients[hash], t.section)
+		}
+	}
+}
+
+// i2pdSource carries over the address from which the target is reached.
+func (t tunnel) i2pdSource(s *service, host string) {
+	unique, source := t.flag("enableuniquelocal", host != "::1"), t.take("address")
+	switch {
+	case source == nil:
+	case source.value == "127.0.0.1" || source.value == "::1": // the default source for a loopback target
+		unique = unique && s.scheme == "udp"
+	default:
+		t.cannotKeep(source, source.key, "Onelease cannot connect from a fixed address, by which the target may recognize visitors")
+	}
+	if unique {
+		t.uniqueLocal(s, t.find("enableuniquelocal"))
+	}
+}
+
+func (t tunnel) i2pdStreams(s *service) {
+	if t.flag("ssl", false) {
+		s.scheme = withTLS[s.scheme]
+		s.set("tls-insecure", true) // i2pd does not verify the target
+	}
+	if list := cmp.Or(t.take("accesslist"), t.take("whitelist")); list != nil {
+		s.settings = append(s.settings, t.allow(list))
+	}
+	s.settings = append(s.settings, t.rateLimits()...)
+}
+
+var withTLS = map[string]string{"http": "https", "tcp": "tls"}

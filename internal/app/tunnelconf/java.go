@@ -1,0 +1,173 @@
+package tunnelconf
+
+import (
+	"cmp"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/dialer"
+)
+
+// Java I2P's defaults, from TunnelPoolSettings.java and TunnelController.java.
+const (
+	javaQuantity   = 2
+	javaMaxStreams = 30
+)
+
+var (
+	javaSchemes = map[string]string{"httpserver": "http", "httpbidirserver": "http", "server": "tcp", "ircserver": "tcp"}
+	javaClients = []string{"client", "httpclient", "ircclient", "connectclient", "sockstunnel", "socksirctunnel", "streamrclient"}
+)
+
+// convertJava follows TunnelController and I2PTunnelServer.
+func (t tunnel) convertJava() {
+	if !t.require("type") {
+		return
+	}
+	kind := t.take("type")
+	switch {
+	case slices.Contains(javaClients, kind.value):
+		t.notef("not imported: %s is a client tunnel", kind.value)
+		return
+	case kind.value == "streamrserver":
+		t.notef("not imported: Onelease has no Streamr service")
+		return
+	case javaSchemes[kind.value] == "":
+		t.failf(kind, "Java I2P has no tunnel type %.20q", kind.value)
+		return
+	case !t.flag("startOnLoad", true):
+		t.notef("not imported: startOnLoad is false")
+		return
+	case !t.require("targetHost", "targetPort", "privKeyFile"):
+		return
+	case kind.value == "ircserver":
+		t.cannotKeep(kind, "irc", plainIRC)
+	case kind.value == "httpbidirserver":
+		t.notef("its client proxy is not imported")
+	}
+	limits, maxStreams := t.javaLimits(kind.value)
+	site := t.site(t.take("privKeyFile"), javaQuantity, maxStreams)
+	services := t.javaServices(javaSchemes[kind.value], append(t.javaLists(), limits...))
+	if len(services) > 1 && len(limits) > 0 {
+		t.notef("each of its ports now has the rate limits for itself")
+	}
+	if t.take("altPrivKeyFile") != nil {
+		t.notef("the second address, of altPrivKeyFile, is not imported: add a [[site]] with that file")
+	}
+	t.javaRouter()
+	t.checkProtections()
+	for _, s := range services {
+		if site != nil {
+			t.add(site, s)
+		}
+	}
+	t.noteUnused()
+}
+
+// javaLimits returns the rate limits, and the default for concurrent streams. A server that sets no limit
+// has Java I2P's.
+func (t tunnel) javaLimits(kind string) (limits []setting, maxStreams int) {
+	isSet := func(key string) bool { o := t.find(key); return o != nil && o.value != "0" }
+	limits = t.rateLimits()
+	if t.flag("i2p.streaming.limitsManuallySet", false) {
+		return limits, 0
+	}
+	if kind == "httpserver" && !isSet("maxPosts") && !isSet("maxTotalPosts") {
+		t.notef("Java I2P's default limits on POST requests are not carried over: Onelease has none")
+	}
+	const concurrent = "i2p.streaming.maxConcurrentStreams"
+	if isSet(concurrent) || slices.ContainsFunc(rates, func(r rate) bool { return isSet(r.option) }) {
+		return limits, 0
+	}
+	if o := t.find(concurrent); o != nil {
+		o.value, o.raw = "", "" // the default replaces its 0
+	}
+	for _, r := range rates {
+		if r.java > 0 {
+			limits = append(limits, setting{r.setting, r.java})
+		}
+	}
+	return limits, javaMaxStreams
+}
+
+// javaLists returns the allow or block list. One list serves as either, and is ignored unless enabled.
+func (t tunnel) javaLists() []setting {
+	allow, block := t.flag("i2cp.enableAccessList", false), t.flag("i2cp.enableBlackList", false)
+	if !allow && !block {
+		return nil
+	}
+	list := cmp.Or(t.take("i2cp.accessList"), &option{key: "i2cp.accessList", line: t.line})
+	switch {
+	case allow && block:
+		t.failf(list, "it is enabled as both an allow list and a block list: choose one")
+		return nil
+	case allow:
+		return []setting{t.allow(list)}
+	}
+	return []setting{{"block", t.visitors(list)}}
+}
+
+// javaServices returns the service for all ports, and one for each port with a target or host of its own.
+func (t tunnel) javaServices(scheme string, common []setting) (all []*service) {
+	ports := []int{0}
+	for _, o := range t.options {
+		if key, suffix, _ := strings.Cut(o.key, "."); key == "targetForPort" || key == "spoofedHost" && scheme == "http" {
+			if port, err := strconv.ParseUint(suffix, 10, 16); err == nil && !slices.Contains(ports, int(port)) {
+				ports = append(ports, int(port))
+			}
+		}
+	}
+	address := net.JoinHostPort(strings.Trim(t.text("targetHost"), "[]"), strconv.Itoa(t.number("targetPort", 1, 1, 65535)))
+	useTLS, unique := t.flag("useSSL", false), t.flag("enableUniqueLocal", false)
+	rejectInproxy := scheme == "http" && t.flag("rejectInproxy", false)
+	for _, port := range ports {
+		suffix := "." + strconv.Itoa(port)
+		s := &service{name: t.name, scheme: scheme, address: cmp.Or(t.text("targetForPort"+suffix), address), port: port}
+		if port != 0 {
+			s.name += "-" + suffix[1:]
+		}
+		if port == 443 && t.find("targetForPort.443") == nil {
+			continue // Java I2P refuses that port
+		}
+		if port == 443 { // the visitor's TLS is passed through
+			s.scheme = "tcp"
+		}
+		if s.scheme == "http" {
+			if host := cmp.Or(t.text("spoofedHost"+suffix), t.text("spoofedHost")); host != "" {
+				s.set("spoof-host", host)
+			}
+			if rejectInproxy {
+				s.set("reject-inproxy", true)
+			}
+		}
+		if useTLS && port != 443 && port != 22 {
+			s.scheme = withTLS[s.scheme]
+		}
+		if unique {
+			t.uniqueLocal(s, t.find("enableUniqueLocal"))
+		}
+		s.settings = append(s.settings, common...)
+		all = append(all, s)
+	}
+	if useTLS {
+		t.notef("the target's certificate is verified by the system's roots: set tls-ca if it is self-signed")
+	}
+	return all
+}
+
+// javaRouter takes the first tunnel's I2CP address, if that is on this machine.
+func (t tunnel) javaRouter() {
+	host, port := t.find("i2cpHost"), t.find("i2cpPort")
+	address := defaultI2CP
+	if host != nil && port != nil && dialer.Loopback(net.JoinHostPort(host.value, port.value)) {
+		address = net.JoinHostPort(host.value, port.value)
+		host.used = t.router.Address == "" || t.router.Address == address
+		port.used = host.used
+	}
+	if t.router.Address == "" {
+		t.router = upd.Router{Name: "java", Address: address}
+	}
+}

@@ -1,0 +1,166 @@
+package tunnelconf
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"unicode"
+
+	"github.com/onelease/onelease/internal/userfile"
+)
+
+// A section is one tunnel of either format.
+type section struct {
+	file    string
+	line    int
+	name    string
+	java    bool
+	options []*option // in the order of the file
+}
+
+// An option is one line of a section. Java's are without the prefixes "tunnel.N." and "option.".
+type option struct {
+	key, value string
+	line       int
+	raw        string // the value with a trailing comment, which i2pd does not strip
+	used       bool   // it was carried over or reported
+}
+
+func (s *section) find(key string) *option {
+	for _, o := range s.options {
+		if o.key == key {
+			return o
+		}
+	}
+	return nil
+}
+
+// Limits keep the quadratic searches of a hostile file short.
+const (
+	maxSections = 1024
+	maxOptions  = 1024
+)
+
+var (
+	header          = regexp.MustCompile(`^\[\s*([^\]]*?)\s*\]\s*([#;].*)?$`)
+	trailingComment = regexp.MustCompile(`(^|\s)[#;].*$`)
+	javaPrefix      = regexp.MustCompile(`^tunnel\.\d+\.`)
+)
+
+// parse reads a tunnels.conf, an i2ptunnel.config, or a file of i2ptunnel.config.d, which has one tunnel
+// without prefixes. Errors never quote a line, which may have a secret.
+func parse(file string, content []byte) ([]*section, error) {
+	p := parser{file: file, byPrefix: map[string]*section{}}
+	// The routers accept any encoding in comments and descriptions.
+	text, err := userfile.TextOf([]byte(strings.ToValidUTF8(string(userfile.Text(content)), "\ufffd")))
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", file, err)
+	}
+	lines := strings.Split(strings.Map(normalize, string(text)), "\n")
+	p.java = !strings.HasSuffix(file, ".conf")
+	for _, line := range lines {
+		if line = strings.TrimSpace(line); strings.HasPrefix(line, "[") || javaPrefix.MatchString(line) {
+			p.java = line[0] != '['
+			break
+		}
+	}
+	for i, line := range lines {
+		if err := p.parseLine(strings.TrimSpace(line), i+1); err != nil {
+			return nil, fmt.Errorf("%s:%d: %w", file, i+1, err)
+		}
+	}
+	for _, s := range p.sections {
+		if name := s.find("name"); s.java && name != nil && name.value != "" {
+			s.name, name.used = name.value, true
+		}
+	}
+	return p.sections, nil
+}
+
+// normalize replaces the special spaces of pasted text, and drops invisible characters.
+func normalize(r rune) rune {
+	switch {
+	case r == '\n':
+		return r
+	case unicode.IsSpace(r):
+		return ' '
+	case unicode.Is(unicode.Cf, r):
+		return -1
+	case unicode.IsControl(r):
+		return '\ufffd'
+	}
+	return r
+}
+
+type parser struct {
+	file     string
+	java     bool
+	sections []*section
+	byPrefix map[string]*section // by name in i2pd's format
+}
+
+func (p *parser) parseLine(line string, number int) error {
+	if line == "" || line[0] == '#' || line[0] == ';' {
+		return nil
+	}
+	if m := header.FindStringSubmatch(line); m != nil && !p.java {
+		if first := p.byPrefix[m[1]]; first != nil {
+			return fmt.Errorf("line %d already has a section of this name", first.line)
+		}
+		return p.begin(m[1], m[1], number)
+	}
+	if p.java {
+		line, _, _ = strings.Cut(line, "#")
+	}
+	key, raw, ok := strings.Cut(line, "=")
+	o := &option{key: strings.TrimSpace(key), raw: strings.TrimSpace(raw), line: number}
+	if !ok || o.key == "" || strings.ContainsAny(o.key, " [\"'") {
+		return errors.New("want a section, key = value, or a comment; is this a tunnels.conf or an i2ptunnel.config?")
+	}
+	if p.java {
+		return p.addJava(o)
+	}
+	if len(p.sections) == 0 {
+		return errors.New("an option before the first [section]; is this a tunnels.conf?")
+	}
+	s := p.sections[len(p.sections)-1]
+	if first := s.find(o.key); first != nil {
+		return fmt.Errorf("line %d already sets %s", first.line, o.key)
+	}
+	o.value = strings.TrimSpace(trailingComment.ReplaceAllString(raw, ""))
+	return s.add(o)
+}
+
+func (p *parser) addJava(o *option) error {
+	prefix := javaPrefix.FindString(o.key)
+	if p.byPrefix[prefix] == nil {
+		if err := p.begin(prefix, strings.TrimSuffix(prefix, "."), o.line); err != nil {
+			return err
+		}
+	}
+	s := p.byPrefix[prefix]
+	o.key, o.value = strings.TrimPrefix(o.key[len(prefix):], "option."), o.raw
+	if first := s.find(o.key); first != nil {
+		*first = *o // the last one wins in Java I2P
+		return nil
+	}
+	return s.add(o)
+}
+
+func (p *parser) begin(prefix, name string, line int) error {
+	if len(p.sections) == maxSections {
+		return fmt.Errorf("more than %d tunnels", maxSections)
+	}
+	p.byPrefix[prefix] = &section{file: p.file, line: line, name: name, java: p.java}
+	p.sections = append(p.sections, p.byPrefix[prefix])
+	return nil
+}
+
+func (s *section) add(o *option) error {
+	if len(s.options) == maxOptions {
+		return fmt.Errorf("more than %d options in a tunnel", maxOptions)
+	}
+	s.options = append(s.options, o)
+	return nil
+}

@@ -1,0 +1,162 @@
+package tunnelconf
+
+import (
+	"net"
+	"net/netip"
+	"runtime"
+	"slices"
+	"strings"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/admission"
+	"github.com/onelease/onelease/internal/userfile"
+)
+
+// A protection is an option without which a site is more exposed.
+type protection struct {
+	off  []string // values that turn it off, besides the empty one
+	what string
+}
+
+const (
+	encrypted = "Onelease cannot publish an encrypted LeaseSet, so anybody who knows the address could reach the site"
+	misplaced = "the source router ignores it as it is written here, but it is meant as a protection"
+)
+
+var (
+	isFalse = []string{"false", "0"}
+	isZero  = []string{"0"}
+)
+
+// protections are by key in lower case. Those that a format carries over are used before they get here.
+var protections = map[string]protection{
+	"i2cp.encryptleaseset":  {isFalse, encrypted},
+	"i2cp.leasesettype":     {[]string{"1", "3"}, encrypted},
+	"i2cp.leasesetauthtype": {isZero, encrypted},
+	"i2cp.leasesetsecret":   {nil, encrypted},
+	"i2cp.leasesetclient":   {nil, encrypted}, // a prefix
+
+	"i2cp.dontpublishleaseset": {isFalse, "onelease up always publishes the LeaseSet"},
+	"explicitpeers":            {nil, "Onelease cannot restrict tunnels to given peers"},
+	"inbound.explicitpeers":    {nil, "Onelease cannot restrict tunnels to given peers"},
+	"outbound.explicitpeers":   {nil, "Onelease cannot restrict tunnels to given peers"},
+	"trustedrouters":           {nil, "Onelease cannot restrict tunnels to given peers"},
+	"webircpassword":           {nil, "Onelease does not send WEBIRC"},
+	"filterdefinition":         {nil, "Onelease has no access filter files; it has allow, block and rate limits"},
+	"maxposts":                 {isZero, "Onelease does not limit POST requests; the web server can"},
+	"maxtotalposts":            {isZero, "Onelease does not limit POST requests; the web server can"},
+	"rejectreferer":            {isFalse, "Onelease does not reject requests by Referer; the web server can"},
+	"rejectuseragents":         {isFalse, "Onelease does not reject requests by User-Agent; the web server can"},
+
+	"accesslist": {nil, misplaced}, "whitelist": {nil, misplaced}, "blacklist": {nil, misplaced},
+	"i2cp.enableaccesslist": {isFalse, misplaced}, "i2cp.enableblacklist": {isFalse, misplaced},
+	"rejectinproxy": {isFalse, misplaced}, "enableuniquelocal": {isFalse, misplaced},
+	"ssl": {isFalse, misplaced}, "usessl": {isFalse, misplaced},
+}
+
+// checkProtections refuses the protections that were not carried over.
+func (t tunnel) checkProtections() {
+	for _, o := range t.options {
+		key := strings.TrimPrefix(strings.ToLower(o.key), "option.")
+		if strings.HasPrefix(key, "i2cp.leasesetclient.") {
+			key = "i2cp.leasesetclient"
+		}
+		p, known := protections[key]
+		switch {
+		case o.used || !known:
+		case o.value == "" || slices.Contains(p.off, strings.ToLower(o.value)):
+			o.used = true
+		case p.what == encrypted:
+			o.used = true
+			t.failf(o, "%s; leave the tunnel where it is, with --skip %s", p.what, userfile.Quote(t.name))
+		default:
+			t.cannotKeep(o, o.key, p.what)
+		}
+	}
+}
+
+// cannotKeep fails unless the operator has given up a protection, by that name.
+func (t tunnel) cannotKeep(o *option, name, why string) {
+	if o.used = true; slices.Contains(t.Drop, name) {
+		t.notef("%s was dropped: %s", name, why)
+	} else {
+		t.failf(o, "%s; accept that with --drop %s, or leave the tunnel out with --skip %s", why, name, userfile.Quote(t.name))
+	}
+}
+
+// visitors returns the b32 addresses of a list.
+func (t tunnel) visitors(o *option) (all []string) {
+	for i, entry := range strings.FieldsFunc(o.value, func(r rune) bool { return r == ',' || r == ';' || r == ' ' }) {
+		if hash, ok := parseVisitor(entry); ok {
+			all = append(all, hash.Base32())
+		} else {
+			t.failf(o, "entry %d, %.20q, is no b32 address, hash or Destination", i+1, entry)
+		}
+	}
+	return all
+}
+
+func parseVisitor(entry string) (i2p.Hash, bool) {
+	for _, text := range []string{entry, entry + ".b32.i2p", strings.TrimSuffix(entry, ".i2p")} {
+		list, _ := admission.ParseList([]string{text})
+		for hash := range list {
+			return hash, true
+		}
+	}
+	dest, err := i2p.ParseDestinationBase64(entry)
+	if err != nil {
+		return i2p.Hash{}, false
+	}
+	return dest.Hash(), true
+}
+
+// allow returns the setting for an allow list. An empty one admits nobody there, but everybody here.
+func (t tunnel) allow(o *option) setting {
+	errs := len(t.errs)
+	list := t.visitors(o)
+	if len(list) == 0 && len(t.errs) == errs {
+		t.failf(o, "the allow list admits nobody: add visitors, or leave the tunnel out with --skip %s", userfile.Quote(t.name))
+	}
+	return setting{"allow", list}
+}
+
+// A rate is a limit of new streams, with the default of Java I2P's servers (TunnelController.java).
+type rate struct {
+	option, setting string
+	java            int
+}
+
+var rates = []rate{
+	{"i2p.streaming.maxConnsPerMinute", "streams-per-minute", 30},
+	{"i2p.streaming.maxConnsPerHour", "streams-per-hour", 80},
+	{"i2p.streaming.maxConnsPerDay", "streams-per-day", 200},
+	{"i2p.streaming.maxTotalConnsPerMinute", "total-streams-per-minute", 50},
+	{"i2p.streaming.maxTotalConnsPerHour", "total-streams-per-hour", 0},
+	{"i2p.streaming.maxTotalConnsPerDay", "total-streams-per-day", 0},
+}
+
+func (t tunnel) rateLimits() (all []setting) {
+	for _, r := range rates {
+		if n := t.number(r.option, 0, -1, noLimit); n > 0 {
+			all = append(all, setting{r.setting, n})
+		}
+	}
+	return all
+}
+
+// uniqueLocal gives each visitor a loopback address where the source router does: for a loopback target, and
+// only on Linux.
+func (t tunnel) uniqueLocal(s *service, o *option) {
+	host, _, _ := net.SplitHostPort(s.address)
+	ip, err := netip.ParseAddr(host)
+	switch {
+	case runtime.GOOS != "linux":
+		t.notef("visitors reach the target from 127.0.0.1: unique-local needs Linux")
+	case host == "localhost" || ip.Is4() && ip.IsLoopback():
+		s.set("unique-local", true)
+	case err != nil:
+		t.notef("if %s is a loopback address, all visitors now come from 127.0.0.1: write the address instead, and set unique-local", host)
+	case ip.IsLoopback() && o != nil:
+		t.cannotKeep(o, o.key, "unique-local needs an IPv4 loopback target")
+	}
+}

@@ -1,0 +1,200 @@
+// Package tunnelconf converts the server tunnels of i2pd (tunnels.conf, tunnels.d) and Java I2P
+// (i2ptunnel.config, i2ptunnel.config.d) into a configuration of "onelease up".
+//
+//	result, err := tunnelconf.Import(tunnelconf.Options{Dir: "state"}, "/etc/i2pd/tunnels.conf")
+//
+// Every section and option is carried over, named in a note, or an error. It is an error if a site would be
+// less protected without it. No message has the value of an option that may be a secret.
+package tunnelconf
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/userfile"
+)
+
+// Options control an import.
+type Options struct {
+	// Dir is the state directory of the new configuration.
+	Dir string
+	// Routers and OwnRouters are those of the new configuration. By default it uses the source router.
+	Routers    []upd.Router
+	OwnRouters []upd.OwnRouter
+	// DataDir is the source router's directory, to which the names of key files are relative. By default they
+	// are looked for beside the file.
+	DataDir string
+	// CopyKeys, if set, is a directory that gets private copies of the key files.
+	CopyKeys string
+	// Skip names sections to leave out, and Drop protections to give up.
+	Skip, Drop []string
+}
+
+// A Result is a valid configuration.
+type Result struct {
+	// TOML has the Notes as comments.
+	TOML string
+	// Notes name what was not carried over, and what the operator must do.
+	Notes []string
+}
+
+// maxFile is the size limit of a file, in bytes.
+const maxFile = 4 << 20
+
+// Import reads files and directories, in the order in which their router does. It writes nothing but
+// Options.CopyKeys, and that only on success. The error lists all problems of files that could be parsed.
+func Import(o Options, paths ...string) (*Result, error) {
+	c := &converter{Options: o, findKeys: o.findKeys}
+	var sections []*section
+	for _, path := range paths {
+		files, err := c.filesOf(path, paths)
+		if err != nil {
+			return nil, err
+		}
+		for _, file := range files {
+			content, err := userfile.Read(file, maxFile, "file of tunnels")
+			if err != nil {
+				return nil, err
+			}
+			more, err := parse(file, content)
+			if err != nil {
+				return nil, err
+			}
+			sections = append(sections, more...)
+		}
+	}
+	result, err := c.convert(sections)
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range c.sites {
+		if err := s.copyKeys(); err != nil {
+			return nil, err
+		}
+	}
+	return result, nil
+}
+
+// filesOf returns path, or the files of a directory that its router reads. It notes related files that are
+// not among all.
+func (c *converter) filesOf(path string, all []string) (files []string, err error) {
+	info, err := os.Stat(path)
+	if err != nil {
+		return nil, err
+	}
+	if !info.IsDir() {
+		siblings := []string{path + ".d", strings.TrimSuffix(path, ".conf") + ".d"}
+		for _, dir := range slices.Compact(siblings) {
+			entries, _ := os.ReadDir(dir)
+			named := slices.ContainsFunc(all, func(p string) bool { return sameFile(p, dir) })
+			if !named && slices.ContainsFunc(entries, isTunnelFile) {
+				c.notes = append(c.notes, fmt.Sprintf("%s has more tunnels and was not read: name it too", dir))
+			}
+		}
+		return []string{path}, nil
+	}
+	entries, err := os.ReadDir(path)
+	for _, entry := range entries {
+		if file := filepath.Join(path, entry.Name()); isTunnelFile(entry) {
+			files = append(files, file)
+		} else {
+			c.notes = append(c.notes, fmt.Sprintf("%s was not read: it is no *.conf or *.config file", file))
+		}
+	}
+	return files, err
+}
+
+func isTunnelFile(entry fs.DirEntry) bool {
+	ext := filepath.Ext(entry.Name())
+	return !entry.IsDir() && (ext == ".conf" || ext == ".config")
+}
+
+func sameFile(a, b string) bool {
+	x, errX := os.Stat(a)
+	y, errY := os.Stat(b)
+	return errX == nil && errY == nil && os.SameFile(x, y)
+}
+
+// A keyFile has a Destination's keys.
+type keyFile struct {
+	path    string // absolute
+	keys    *i2p.Keys
+	private bool // only its owner can read it
+}
+
+// packagedData is where the packages of i2pd, with their files in /etc/i2pd, keep keys.
+const packagedData = "/var/lib/i2pd"
+
+// findKeys reads the key file that a section names. Another Destination must never take its place, so a
+// name that leads to two is an error.
+func (o Options) findKeys(s *section, name *option) (found keyFile, err error) {
+	paths := o.keyPaths(s, name)
+	for _, path := range paths {
+		keys, err := i2p.ReadKeyFile(path)
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+		case errors.Is(err, fs.ErrPermission):
+			return found, fmt.Errorf("%w: run the import as the router's user or as root", err)
+		case err != nil:
+			return found, err
+		case found.keys == nil:
+			found = keyFile{path, keys, i2p.CheckKeyFile(path) == nil}
+		case found.keys.Destination.Hash() != keys.Destination.Hash():
+			return found, fmt.Errorf("%s and %s are different Destinations: name the router's directory with --data-dir", found.path, path)
+		}
+	}
+	if found.keys == nil {
+		return found, fmt.Errorf("no key file at %s: name the router's directory with --data-dir", strings.Join(paths, " or "))
+	}
+	return found, nil
+}
+
+func (o Options) keyPaths(s *section, name *option) (paths []string) {
+	dir, _ := filepath.Abs(cmp.Or(o.DataDir, filepath.Dir(s.file))) // an error shows as a missing file
+	dirs := []string{dir}
+	if o.DataDir == "" && strings.HasSuffix(dir, ".d") {
+		dirs = []string{filepath.Dir(dir)}
+	}
+	if o.DataDir == "" && !s.java && (dirs[0] == "/etc/i2pd" || dirs[0] == "/usr/local/etc/i2pd") {
+		dirs = []string{packagedData, dirs[0]}
+	}
+	for _, file := range []string{name.raw, name.value, strings.ReplaceAll(name.value, `\`, "/")} {
+		var candidates []string
+		for _, dir := range dirs {
+			if !s.java || !filepath.IsAbs(file) { // i2pd appends even an absolute path to its directory
+				candidates = append(candidates, filepath.Join(dir, file))
+			}
+		}
+		if filepath.IsAbs(file) {
+			candidates = append(candidates, file)
+		}
+		for _, path := range candidates {
+			if !slices.Contains(paths, path) {
+				paths = append(paths, path)
+			}
+		}
+	}
+	return paths
+}
+
+// copyKeys writes the copy of Options.CopyKeys, unless an earlier import has.
+func (s *site) copyKeys() error {
+	if s.keysPath == s.source.path {
+		return nil
+	}
+	if old, err := i2p.ReadKeyFile(s.keysPath); err == nil && old.Destination.Hash() == s.source.keys.Destination.Hash() {
+		return nil
+	}
+	if err := os.MkdirAll(filepath.Dir(s.keysPath), 0o700); err != nil {
+		return err
+	}
+	return i2p.WriteKeyFile(s.keysPath, s.source.keys, i2p.KeyBinary)
+}

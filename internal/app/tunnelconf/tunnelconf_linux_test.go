@@ -1,0 +1,251 @@
+package tunnelconf
+
+import (
+	"encoding/binary"
+	"flag"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"unicode/utf16"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/upd"
+)
+
+var update = flag.Bool("update", false, "write testdata/*.toml")
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func read(t testing.TB, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	check(t, err)
+	return string(text)
+}
+
+// A dataDir is a router's directory with the key files blog.dat and shop.dat.
+type dataDir struct {
+	*testing.T
+	path  string
+	names *strings.Replacer // hides what differs between runs
+}
+
+func newDataDir(t *testing.T) dataDir {
+	d := dataDir{T: t, path: t.TempDir()}
+	names := []string{d.path, "DIR"}
+	for _, name := range []string{"blog", "shop"} {
+		keys, err := i2p.GenerateKeys()
+		check(t, err)
+		check(t, i2p.WriteKeyFile(filepath.Join(d.path, name+".dat"), keys, i2p.KeyBinary))
+		names = append(names, keys.Destination.Base32(), name+".b32.i2p")
+	}
+	d.names = strings.NewReplacer(names...)
+	return d
+}
+
+func (d dataDir) write(name, text string) string {
+	path := filepath.Join(d.path, name)
+	check(d, os.MkdirAll(filepath.Dir(path), 0o700))
+	check(d, os.WriteFile(path, []byte(text), 0o600))
+	return path
+}
+
+// run returns the configuration, or else the error.
+func (d dataDir) run(o Options, paths ...string) (text string, ok bool) {
+	o.Dir = "state"
+	result, err := Import(o, paths...)
+	if err != nil {
+		return d.names.Replace(err.Error()), false
+	}
+	return d.names.Replace(result.TOML), true
+}
+
+// Each sample gives its known result, however an editor has saved it.
+func TestSamples(t *testing.T) {
+	inUTF16 := func(text string) string {
+		b, _ := binary.Append(nil, binary.LittleEndian, utf16.Encode([]rune("\ufeff"+text)))
+		return string(b)
+	}
+	for _, name := range []string{"tunnels.conf", "i2ptunnel.config"} {
+		d, sample, golden := newDataDir(t), read(t, "testdata/"+name), "testdata/"+name+".toml"
+		if *update {
+			got, _ := d.run(Options{}, d.write(name, sample))
+			check(t, os.WriteFile(golden, []byte(got), 0o644))
+		}
+		for how, text := range map[string]string{
+			"plain": sample, "BOM": "\ufeff" + sample, "UTF-16": inUTF16(strings.ReplaceAll(sample, "\n", "\r\n")),
+			"CR": strings.ReplaceAll(sample, "\n", "\r"), "Latin-1": "# caf\xe9 " + sample, "no last newline": strings.TrimSpace(sample),
+			"indented": strings.ReplaceAll(sample, "\n", " \n\t"), "pasted": strings.ReplaceAll(sample, " ", "\u00a0\u200b"),
+		} {
+			path := d.write(name, text)
+			if got, _ := d.run(Options{}, path); got != read(t, golden) || read(t, path) != text {
+				t.Errorf("%s, %s:\n%s", name, how, got)
+			}
+		}
+	}
+}
+
+const (
+	i2pdSite = "[web]\ntype = http\nhost = 127.0.0.1\nport = 80\nkeys = blog.dat\n"
+	javaSite = "name=web\ntype=httpserver\ntargetHost=127.0.0.1\ntargetPort=80\nprivKeyFile=blog.dat\n"
+	secret   = "hunter2"
+)
+
+// No protection is lost silently, and no encrypted LeaseSet at all.
+func TestProtections(t *testing.T) {
+	d := newDataDir(t)
+	for text, drop := range map[string]string{
+		i2pdSite + "i2cp.leaseSetType = 5":                                 "",
+		i2pdSite + "i2cp.leasesettype=5 ; encrypted":                       "",
+		i2pdSite + "i2cp.leaseSetAuthType = 2":                             "",
+		i2pdSite + "i2cp.leaseSetClient.psk.1 = a:" + secret:               "",
+		"[c]\ntype=socks\nkeys=blog.dat\ni2cp.leaseSetType=5\n" + i2pdSite: "",
+		i2pdSite + "accesslist = ,":                                        "",
+		i2pdSite + "accesslist = friend.i2p":                               "",
+		javaSite + "option.i2cp.encryptLeaseSet=TRUE":                      "",
+		javaSite + "option.i2cp.leaseSetSecret=" + secret:                  "",
+		javaSite + "option.i2cp.enableAccessList=true":                     "",
+		javaSite + "option.i2cp.enableAccessList=yes":                      "",
+
+		i2pdSite + "address = 127.0.0.2":                                         "address",
+		i2pdSite + "explicitPeers = x":                                           "explicitPeers",
+		i2pdSite + "accessList = x":                                              "accessList",
+		i2pdSite + "webircpassword = " + secret:                                  "webircpassword",
+		strings.Replace(i2pdSite, "http", "irc", 1):                              "irc",
+		strings.Replace(i2pdSite, "http", "udpserver", 1) + "accesslist = x":     "accesslist",
+		strings.Replace(i2pdSite, "127.0.0.1", "::1", 1) + "enableuniquelocal=1": "enableuniquelocal",
+		javaSite + "option.maxPosts=3":                                           "maxPosts",
+		javaSite + "option.rejectUserAgents=true":                                "rejectUserAgents",
+		javaSite + "filterDefinition=filter.txt":                                 "filterDefinition",
+		javaSite + "option.i2cp.dontPublishLeaseSet=true":                        "i2cp.dontPublishLeaseSet",
+	} {
+		path := d.write("tunnels", text)
+		got, ok := d.run(Options{}, path)
+		if ok || strings.Contains(got, secret) || !strings.Contains(got, "DIR/tunnels:") || drop != "" && !strings.Contains(got, "--drop "+drop+",") {
+			t.Errorf("%q: %s", text, got)
+		}
+		options := Options{Drop: []string{drop, "i2cp.leaseSetType", "i2cp.encryptLeaseSet"}}
+		if got, ok := d.run(options, path); ok != (drop != "") || strings.Contains(got, secret) || ok && !strings.Contains(got, drop+" was dropped") {
+			t.Errorf("%q with --drop: %s", text, got)
+		}
+	}
+	path := d.write("tunnels.conf", i2pdSite+"i2cp.leaseSetType = 5\n"+strings.NewReplacer("web", "shop", "blog", "shop").Replace(i2pdSite))
+	if got, ok := d.run(Options{Skip: []string{"web"}}, path); !ok || strings.Contains(got, "blog") || !strings.Contains(got, "[web] not imported") {
+		t.Errorf("with --skip: %s", got)
+	}
+}
+
+func TestMessages(t *testing.T) {
+	d := newDataDir(t)
+	d.write("empty.dat", "")
+	second := strings.Replace(i2pdSite, "web", "again", 1)
+	for _, c := range []struct {
+		text, want string
+		ok         bool
+	}{
+		{"", "found no server tunnel", false},
+		{"[c]\ntype = socks\n", "[c] not imported: socks is a client tunnel", false},
+		{"log = file\n[http]\nenabled = true\n", "tunnels:1: an option before the first [section]", false},
+		{"<html>\n", "is this a tunnels.conf", false},
+		{i2pdSite + i2pdSite, "tunnels:6: line 1 already has a section", false},
+		{i2pdSite + "port = 81", "line 4 already sets port", false},
+		{i2pdSite + "inbound.length = 8", "want a number from 0 to 7", false},
+		{i2pdSite + "ssl = yes", "want true or false", false},
+		{i2pdSite + "hostoverride = a b", "spoof-host", false},
+		{strings.Replace(i2pdSite, "http", "htp", 1), `no tunnel type "htp"`, false},
+		{strings.Replace(i2pdSite, "host", "Host", 1), "has no host", false},
+		{strings.Replace(i2pdSite, "blog", "gone", 1), "no key file at DIR/gone.dat", false},
+		{strings.Replace(i2pdSite, "blog", "empty", 1), "key file DIR/empty.dat", false},
+		{strings.Replace(i2pdSite, "blog.dat", "transient", 1), "it gets a new address", true},
+		{i2pdSite + "inport = 81 # not 80", "port = 81", true},
+		{i2pdSite + "inport = 81 # not 80", "i2pd has no such comments", true},
+		{i2pdSite + second, "[again] not imported: web has the same keys and port", true},
+		{i2pdSite + "frobnicate = " + secret, "options not carried over: frobnicate\n", true},
+		{javaSite + "option.altPrivKeyFile=shop.dat", "the second address", true},
+		{javaSite + "option.useSSL=true", `target = "https://127.0.0.1:80"`, true},
+	} {
+		if got, ok := d.run(Options{}, d.write("tunnels", c.text)); ok != c.ok || !strings.Contains(got, c.want) {
+			t.Errorf("%q: want %q in\n%s", c.text, c.want, got)
+		}
+	}
+	if got, _ := d.run(Options{}, d.write("tunnels", i2pdSite+second+"inport = 0\n")); strings.Contains(got, "default-port") {
+		t.Errorf("two services have port 0:\n%s", got)
+	}
+	if got, ok := d.run(Options{OwnRouters: []upd.OwnRouter{{Name: "own"}}}, d.write("tunnels", i2pdSite+"inbound.length = 0")); ok {
+		t.Errorf("zero hops on an Onelease router:\n%s", got)
+	}
+}
+
+func TestDirectories(t *testing.T) {
+	d := newDataDir(t)
+	file := d.write("tunnels.conf", i2pdSite)
+	dir := filepath.Dir(d.write("tunnels.d/shop.conf", strings.Replace(i2pdSite, "blog", "shop", 1)))
+	d.write("tunnels.d/old.conf.bak", "not read")
+	if got, _ := d.run(Options{}, file); !strings.Contains(got, "DIR/tunnels.d has more tunnels") {
+		t.Error(got)
+	}
+	got, _ := d.run(Options{}, file, dir)
+	if strings.Contains(got, "has more tunnels") || !strings.Contains(got, "old.conf.bak was not read") || !strings.Contains(got, "name = \"web-2\"\nkeys = \"DIR/shop.dat\"") {
+		t.Error(got)
+	}
+	java := filepath.Dir(d.write("i2ptunnel.config.d/03-web-i2ptunnel.config", javaSite))
+	if got, _ := d.run(Options{}, java); !strings.Contains(got, "name = \"web\"\nkeys = \"DIR/blog.dat\"") {
+		t.Error(got)
+	}
+
+	// The keys are elsewhere, and others can read them, as i2pd writes them.
+	elsewhere, source := d.write("etc/tunnels.conf", i2pdSite), filepath.Join(d.path, "blog.dat")
+	check(t, os.Chmod(source, 0o644))
+	if got, _ := d.run(Options{DataDir: d.path}, elsewhere); !strings.Contains(got, "chmod 600 DIR/blog.dat") {
+		t.Error(got)
+	}
+	options := Options{DataDir: d.path, CopyKeys: filepath.Join(d.path, "keys")}
+	for range 2 {
+		if got, _ := d.run(options, elsewhere); strings.Contains(got, "chmod") || !strings.Contains(got, `keys = "DIR/keys/web.dat"`) {
+			t.Error(got)
+		}
+	}
+	copied := filepath.Join(options.CopyKeys, "web.dat")
+	if got, ok := d.run(options, d.write("etc/tunnels.conf", strings.Replace(i2pdSite, "blog", "shop", 1))); ok {
+		t.Errorf("the copy of another Destination was accepted:\n%s", got)
+	}
+	if info, _ := os.Stat(source); read(t, copied) != read(t, source) || i2p.CheckKeyFile(copied) != nil || info.Mode().Perm() != 0o644 {
+		t.Error("the copy differs or is not private, or the source was changed")
+	}
+}
+
+// Every result is a valid configuration, which render checks, and has no encrypted LeaseSet.
+func FuzzConvert(f *testing.F) {
+	for _, text := range []string{read(f, "testdata/tunnels.conf"), read(f, "testdata/i2ptunnel.config"), i2pdSite + "i2cp.leaseSetType = 5", javaSite} {
+		f.Add([]byte(text))
+	}
+	keys, err := i2p.GenerateKeys()
+	check(f, err)
+	comment := regexp.MustCompile(`(?m)^# Note: `)
+	f.Fuzz(func(t *testing.T, content []byte) {
+		sections, err := parse("file", content)
+		if err != nil {
+			return
+		}
+		c := converter{Options: Options{Dir: "state"}, findKeys: func(*section, *option) (keyFile, error) { return keyFile{"/keys", keys, true}, nil }}
+		result, err := c.convert(sections)
+		if err != nil {
+			return
+		}
+		if n := len(comment.FindAllString(result.TOML, -1)); n != len(result.Notes) {
+			t.Errorf("%d comments for %d notes", n, len(result.Notes))
+		}
+		for _, s := range c.sites {
+			if o := s.first.find("i2cp.leaseSetType"); o != nil && o.value == "5" {
+				t.Errorf("an encrypted LeaseSet was imported:\n%s", result.TOML)
+			}
+		}
+	})
+}
