@@ -44,6 +44,9 @@ type Config struct {
 	// OwnRouter, in place of Routers, has the Node run an I2P router of Onelease itself:
 	// nothing else needs to be installed. It is young: see docs/security.md.
 	OwnRouter bool
+	// Network, with OwnRouter, is the file of a private network to join, such as the one that
+	// "onelease simnet --network" creates. If it is empty, the router joins the public I2P network.
+	Network string
 	// Replaces, if set, is another program that serves the Destination now, on other routers. It
 	// has to retire once this Node has tunnels. Not with Balancers or a Cluster.
 	Replaces Predecessor
@@ -58,6 +61,8 @@ type Config struct {
 	AllowShorterTunnels bool
 	// Visitors limits streams, sessions and handshakes.
 	Visitors Visitors
+	// Names resolves host names for DialContext and Lookup, before stock routers are asked.
+	Names Names
 	// Service runs on the Destination until the Node is closed. Start needs none: the
 	// program can Listen and dial by itself.
 	Service backend.Service
@@ -79,13 +84,18 @@ type Config struct {
 // MaxHandshakes per second (1,000) and NoPathSelection. See docs/performance.md.
 type Visitors = site.Visitors
 
+// Names has the fields Hosts, a list of hosts.txt files, and Subscriptions, a list of URLs of feeds that a
+// transient Destination fetches over I2P. HostsCache is the file that keeps subscribed names, by default
+// in Config.Dir. See docs/keys.md.
+type Names = site.Names
+
 // spec translates c for the assembly.
 func (c *Config) spec() site.Spec {
 	spec := site.Spec{
 		Keys: c.Keys, Dir: c.Dir, Replaces: c.Replaces, Balancers: c.Balancers, Cluster: c.Cluster,
 		Balancer: balancer.Config{Policy: c.Policy, LookEvery: balancer.LookEvery},
 		Routers:  c.Routers, AllowShorterTunnels: c.AllowShorterTunnels, Unpublished: c.Service == nil && len(c.Backends) == 0,
-		Visitors: c.Visitors, Backends: c.Backends, Backend: backend.Config{Credentials: c.Credentials}, Patience: c.Patience, Logger: c.Logger,
+		Visitors: c.Visitors, Names: c.Names, Backends: c.Backends, Backend: backend.Config{Credentials: c.Credentials}, Patience: c.Patience, Logger: c.Logger,
 	}
 	if c.Tunnels != nil {
 		c.applyTunnels(&spec)
@@ -168,6 +178,9 @@ var (
 func (c Config) check() error {
 	if c.OwnRouter && len(c.Routers) > 0 {
 		return fmt.Errorf("%w: OwnRouter, and Routers: choose one", ErrConfig)
+	}
+	if c.Network != "" {
+		return fmt.Errorf("%w: Network without OwnRouter: for Routers, set Own.Config.Network", ErrConfig)
 	}
 	if c.Replaces != nil && (c.Cluster != nil || c.Balancers != nil) {
 		return fmt.Errorf("%w: Replaces, and a Cluster or Balancers: these go on with their own state; leave Replaces out", ErrConfig)

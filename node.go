@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/internal/site"
 )
 
@@ -30,7 +31,14 @@ type Node struct {
 // Close.
 func Start(cfg Config) (*Node, error) {
 	if cfg.OwnRouter && len(cfg.Routers) == 0 {
-		cfg.OwnRouter, cfg.Routers = false, []Router{{Name: "own", Own: &OwnRouter{}}}
+		own := new(OwnRouter)
+		if cfg.Network != "" {
+			var err error
+			if own.Config.Network, err = router.ReadNetwork(cfg.Network); err != nil {
+				return nil, fmt.Errorf("%w: %w", ErrConfig, err)
+			}
+		}
+		cfg.OwnRouter, cfg.Network, cfg.Routers = false, "", []Router{{Name: "own", Own: own}}
 	}
 	if err := cfg.check(); err != nil {
 		return nil, err
@@ -54,7 +62,7 @@ func (n *Node) Listen(port uint16) (net.Listener, error) {
 
 // DialContext connects to another Destination, and fits http.Transport.DialContext. The
 // address is "name:port"; the name is a b32 address, a Destination in base64, or a host name
-// that stock routers know: those of Onelease have no address book. It waits for the Node's
+// that Config.Names or a stock router knows. It waits for the Node's
 // own tunnels: no need to call Ready before.
 // See backend.Host.DialContext for its errors.
 func (n *Node) DialContext(ctx context.Context, network, address string) (net.Conn, error) {

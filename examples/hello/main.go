@@ -1,5 +1,5 @@
-// Command hello serves the files of the directory public on I2P. It brings its own router:
-// nothing else has to run.
+// Command hello serves the files of the directory public on I2P. It embeds a router, which joins
+// the private network of "onelease simnet --network network.toml". Without Network it joins the public one.
 package main
 
 import (
@@ -13,7 +13,7 @@ import (
 )
 
 func main() {
-	node, err := onelease.Start(onelease.Config{Dir: "site", OwnRouter: true}) // Dir keeps the keys
+	node, err := onelease.Start(onelease.Config{Dir: "site", OwnRouter: true, Network: "network.toml"})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -1,4 +1,5 @@
-// Command visit prints a page of an I2P site, whose address is its argument:
+// Command visit prints a page of an I2P site, whose address is its argument. Like hello, it runs on
+// the private network of network.toml:
 //
 //	go run ./examples/visit http://....b32.i2p/
 package main
@@ -13,7 +14,7 @@ import (
 )
 
 func main() {
-	node, err := onelease.Start(onelease.Config{Dir: "visitor", OwnRouter: true})
+	node, err := onelease.Start(onelease.Config{Dir: "visitor", OwnRouter: true, Network: "network.toml"})
 	if err != nil {
 		log.Fatal(err)
 	}

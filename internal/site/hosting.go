@@ -37,8 +37,8 @@ var (
 // A HostingConfig says where Destinations that come and go are hosted.
 type HostingConfig struct {
 	// Routers are those to use, as in Config: at least one member and one publisher,
-	// or one that is both. None is a Refuge. Their Dir is not used. Or all are processes of
-	// "onelease router": each has Own.Dial.
+	// or one that is both. None is a Refuge. Their Dir is not used. Or all are Onelease
+	// routers, each with Own.Dial or Own.Running.
 	Routers []Router
 	// Frontends are those of a cluster that run elsewhere, beside their routers, and take
 	// guests: to use in place of Routers, or with them.
@@ -133,7 +133,7 @@ func NewHosting(cfg HostingConfig) (*Hosting, error) {
 		return nil, err
 	}
 	var err error
-	if h.names, err = openNames(cfg.Names, func() HostingConfig { return cfg }); err != nil {
+	if h.names, err = openNames(cfg.Names, cfg.Logger, func() HostingConfig { return cfg }); err != nil {
 		return nil, errors.Join(err, h.Close())
 	}
 	if len(cfg.Routers) > 0 && cfg.Routers[0].Own != nil {
@@ -161,8 +161,8 @@ func (c HostingConfig) check() error {
 		return err
 	case slices.ContainsFunc(c.Routers, func(r Router) bool { return r.Refuge }):
 		return fmt.Errorf("%w: a Router is a Refuge: a Hosting has no use for one", ErrConfig)
-	case slices.ContainsFunc(c.Routers, func(r Router) bool { return r.Own != nil && r.Own.Dial == nil }):
-		return fmt.Errorf("%w: a Router has no Own.Dial: a Hosting uses routers that are processes of their own", ErrConfig)
+	case slices.ContainsFunc(c.Routers, func(r Router) bool { return r.Own != nil && r.Own.Dial == nil && r.Own.Running == nil }):
+		return fmt.Errorf("%w: a Router has no Own.Dial or Own.Running: a Hosting does not start routers", ErrConfig)
 	case members == 0:
 		return fmt.Errorf("%w: no Router is a Member: nothing would serve", ErrConfig)
 	case publishers == 0:

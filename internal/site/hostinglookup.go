@@ -133,7 +133,9 @@ func (s *sharedRouter) lookup(ctx context.Context, q question) (a answer) {
 func (h *Hosting) openVisitor() (err error) {
 	h.links = map[string]*link.Shared{}
 	for _, r := range h.cfg.Routers {
-		h.links[r.Name] = link.Share(r.Own.Dial)
+		if r.Own.Dial != nil {
+			h.links[r.Name] = link.Share(r.Own.Dial)
+		}
 	}
 	o := Opening{Options: i2p.Mapping{"i2cp.dontPublishLeaseSet": "true", "inbound.quantity": "1"}}
 	if h.visitor, err = h.newHosted(o); err != nil {

@@ -3,8 +3,12 @@ package site
 import (
 	"context"
 	"fmt"
+	"log/slog"
+	"path/filepath"
 
+	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/internal/addressbook"
 	"github.com/onelease/onelease/internal/quietlog"
 )
@@ -13,13 +17,57 @@ import (
 type Names = addressbook.Names
 
 // openNames opens an address book. on returns the routers and policy for fetching a subscription.
-func openNames(names Names, on func() HostingConfig) (*addressbook.Book, error) {
+func openNames(names Names, log *slog.Logger, on func() HostingConfig) (*addressbook.Book, error) {
 	connect := func(ctx context.Context) (addressbook.Dialer, func(), error) { return openTransient(ctx, on()) }
-	book, err := addressbook.Open(names, connect, on().Logger)
+	book, err := addressbook.Open(names, connect, log)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
 	return book, nil
+}
+
+// subscribedFile is the default Names.HostsCache in Spec.Dir.
+const subscribedFile = "subscribed-hosts.txt"
+
+// openNames gives the backends the address book of Spec.Names.
+func (s *Site) openNames() (err error) {
+	names := s.spec.Names
+	if len(names.Subscriptions) > 0 && len(s.spec.Routers) == 0 {
+		return fmt.Errorf("%w: subscriptions need routers of this process, for a transient Destination: use hosts files", ErrConfig)
+	}
+	if len(names.Subscriptions) > 0 && names.HostsCache == "" && s.spec.Dir != "" {
+		names.HostsCache = filepath.Join(s.spec.Dir, subscribedFile)
+	}
+	if s.names, err = openNames(names, s.log, s.transientConfig); s.names != nil {
+		s.spec.Backend.Resolve = s.names.Lookup
+	}
+	return err
+}
+
+// transientConfig offers the routers that now serve the Site to a transient Destination.
+func (s *Site) transientConfig() HostingConfig {
+	cfg := HostingConfig{Policy: balancer.Policy{Hops: s.spec.Balancer.Policy.Hops}, AllowShorterTunnels: s.spec.AllowShorterTunnels, Logger: s.log}
+	for _, r := range s.Routers() {
+		if r.Own != nil && r.Own.Dial == nil {
+			own := *r.Own
+			own.Running, r.Own = s.sessions.embedded(r.Name), &own
+		}
+		if r.Member || r.Own != nil {
+			r.Publisher = true // a Hosting needs one, although nothing is published
+			cfg.Routers = append(cfg.Routers, r)
+		}
+	}
+	return cfg
+}
+
+// embedded returns the named router if it runs in this process, or else nil.
+func (o *sessions) embedded(name string) *router.Router {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if c := o.routers[name]; c != nil {
+		return c.Embedded
+	}
+	return nil
 }
 
 // openTransient opens a new, unpublished Destination. It has a Hosting to itself, so that it counts

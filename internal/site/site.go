@@ -22,6 +22,7 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/link"
+	"github.com/onelease/onelease/internal/addressbook"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -48,6 +49,7 @@ type Spec struct {
 	Backends []Backend
 	Backend  backend.Config
 	Visitors Visitors
+	Names    Names
 	Patience time.Duration
 	Logger   *slog.Logger
 
@@ -72,11 +74,12 @@ type Site struct {
 	closing atomic.Bool
 	once    sync.Once
 
-	store    *solo.Store // nil unless the Site has a balancer of its own
-	lead     *lead       // likewise
-	member   *member     // nil without a Cluster
-	sessions *sessions   // nil on stock routers
-	upkeep   part        // certificates and delegations
+	store    *solo.Store       // nil unless the Site has a balancer of its own
+	lead     *lead             // likewise
+	member   *member           // nil without a Cluster
+	sessions *sessions         // nil on stock routers
+	names    *addressbook.Book // nil without Spec.Names
+	upkeep   part              // certificates and delegations
 
 	served chan struct{} // closed when the services of Spec.Backends have returned
 	done   chan struct{} // closed when failed is set
@@ -132,9 +135,9 @@ func (s *Site) start(spec Spec) error {
 	}
 	s.spec.Backends = slices.Clone(spec.Backends)
 	s.setRouters(slices.Clone(spec.Routers))
-	steps := []func() error{s.startControl, s.startStockRouters, s.startBackends}
+	steps := []func() error{s.startControl, s.startStockRouters, s.openNames, s.startBackends}
 	if spec.OwnRouters() {
-		steps = []func() error{s.startControl, s.openSessions, s.startBackends, s.serveSessions}
+		steps = []func() error{s.startControl, s.openSessions, s.openNames, s.startBackends, s.serveSessions}
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {
@@ -209,6 +212,7 @@ func (s *Site) Stop(cause error) error {
 	s.once.Do(func() {
 		s.Leave()
 		s.stopBackends(cause)
+		s.names.Close()
 		s.changing.Lock()
 		s.stopped = true
 		s.changing.Unlock()

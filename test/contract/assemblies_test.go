@@ -73,14 +73,14 @@ func startNode(t *testing.T, config onelease.Config) (*onelease.Node, *deploymen
 	config.Service, config.Logger, config.Patience = ct.Page(page), cmp.Or(config.Logger, ct.Quiet), time.Second
 	node := ct.Must(onelease.Start(config))
 	t.Cleanup(func() { node.Close() })
-	return node, &deployment{dest: node.Destination(), node: node, drain: node.Drain, resolve: func(name string) error {
+	return node, &deployment{dest: node.Destination(), subscribes: !config.Names.Empty(), node: node, drain: node.Drain, resolve: func(name string) error {
 		_, err := node.Lookup(t.Context(), name)
 		return err
 	}}
 }
 
 func byStart(t *testing.T, k *kind) *deployment {
-	node, d := startNode(t, onelease.Config{Dir: t.TempDir(), Routers: k.routers, Policy: balancer.Policy{Hops: hops, Tunnels: tunnels, Leases: leases}})
+	node, d := startNode(t, onelease.Config{Dir: t.TempDir(), Routers: k.routers, Names: k.names, Policy: balancer.Policy{Hops: hops, Tunnels: tunnels, Leases: leases}})
 	return d.watch(func() watch.ClusterStatus { return watch.ClusterStatusOf(node.Status().Leader, time.Now()) })
 }
 
@@ -120,7 +120,7 @@ func byCluster(separate bool) func(*testing.T, *kind) *deployment {
 		}}}
 		for i, r := range k.routers {
 			if r.Dir = c.Dir(pki.Frontend, r.Name); !separate {
-				config.Routers = append(config.Routers, r)
+				config.Routers, config.Names = append(config.Routers, r), k.names
 			} else if c.AddFrontend(r.Name, k.frontend(i)); r.Member {
 				config.Frontends = append(config.Frontends, r.Name+":7670")
 			}

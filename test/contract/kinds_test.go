@@ -12,7 +12,6 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/simnet"
 	ct "github.com/onelease/onelease/internal/clustertest"
-	"github.com/onelease/onelease/internal/site"
 	"github.com/onelease/onelease/test/embedded"
 )
 
@@ -30,14 +29,14 @@ type kind struct {
 	// visitor is another, published Destination.
 	visitor backend.Node
 	// names subscribes to the feed that the visitor serves, and fetchers has the Destinations that fetched it.
-	names    site.Names
+	names    onelease.Names
 	fetchers chan i2p.Hash
 }
 
 // serveFeed has the visitor serve a hosts.txt that lists it as listed.i2p.
 func (k *kind) serveFeed(t *testing.T) {
 	dest := k.visitor.Destination()
-	k.names, k.fetchers = site.Names{Subscriptions: []string{"http://" + dest.Base32() + "/hosts.txt"}}, make(chan i2p.Hash, 100)
+	k.names, k.fetchers = onelease.Names{Subscriptions: []string{"http://" + dest.Base32() + "/hosts.txt"}}, make(chan i2p.Hash, 100)
 	feed := backend.HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		k.fetchers <- backend.RemoteOf(r.Context()).Hash
 		fmt.Fprintf(w, "listed.i2p=%s\n", dest.Base64())

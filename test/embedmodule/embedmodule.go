@@ -3,7 +3,6 @@
 //
 //	m := embedmodule.New(t)
 //	m.Get()
-//	m.Join("hello")
 //	m.Run("go", "build", "-o", "bin/", "./hello")
 //	m.Know(infos...)                 // the routers of a private network
 //	address := m.Start("bin/hello")  // the first line that it writes
@@ -147,33 +146,10 @@ func (m *Module) Run(name string, args ...string) string {
 	return string(out)
 }
 
-// Join has the program of an example use a private network, and changes nothing else. Know says
-// which routers that has.
-func (m *Module) Join(example string) {
-	m.t.Helper()
-	const own = "OwnRouter: true"
-	program := m.Read(example + "/main.go")
-	if strings.Count(program, own) != 1 {
-		m.t.Fatalf("examples/%s has not one %q", example, own)
-	}
-	m.Write(example+"/main.go", []byte(strings.Replace(program, own, "Routers: private()", 1)))
-	m.Write(example+"/private.go", []byte(`package main
-
-import (
-	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/i2p/router"
-)
-
-func private() []onelease.Router {
-	config := router.Config{Network: &router.Network{ID: 99, Routers: []string{"netdb"}}}
-	return []onelease.Router{{Name: "own", Own: &onelease.OwnRouter{Config: config}}}
-}
-`))
-}
-
-// Know puts the RouterInfos of a private network where the programs find them.
+// Know writes the network file that the examples read, for a private network with these RouterInfos.
 func (m *Module) Know(infos ...[]byte) {
 	m.t.Helper()
+	m.Write("network.toml", []byte("id = 99\nrouters = [\"netdb\"]\n"))
 	for i, info := range infos {
 		m.Write(fmt.Sprintf("netdb/routerInfo-%d.dat", i), info)
 	}

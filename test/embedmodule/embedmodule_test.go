@@ -65,8 +65,6 @@ func TestModule(t *testing.T) {
 	m.Run("go", "build", "./...")
 	m.checkDependencies()
 
-	m.Join("hello")
-	m.Join("visit")
 	m.Run("go", "build", "-o", "bin/", "./hello", "./visit")
 	m.Write("public/index.html", []byte("<p>hello"))
 	network := m.startNetwork()

@@ -18,7 +18,6 @@ func TestFirstProgram(t *testing.T) {
 	const port = "4444"
 	m := embedmodule.New(t)
 	m.Require()
-	m.Join("hello")
 	m.Run("go", "build", "-o", "bin/", "./hello")
 	m.Write("public/index.html", []byte("hello"))
 	network := i2pd.Start(t, i2pd.Config{Routers: 8, Floodfills: 5, Args: map[int][]string{7: httpProxy(port)}})

@@ -35,6 +35,7 @@ type Config struct {
 	Control    string           `toml:"control" value:"path" example:"/run/onelease/site-1.sock" comment:"path of the control socket; by default control.sock in dir"`
 	admin.Address
 	onelease.Visitors
+	onelease.Names
 	Routers    []Router         `toml:"router" shown:"yes" reload:"yes" comment:"a stock router on this machine"`
 	Services   []daemon.Service `toml:"service" flag:"-" shown:"yes" reload:"yes" comment:"a service; set one of plugin, path and builtin"`
 	OwnRouters []OwnRouter      `toml:"own-router" flag:"-" reload:"yes" comment:"an Onelease router, instead of stock routers"`
@@ -52,6 +53,7 @@ type SiteConfig struct {
 	Keys string `toml:"keys" value:"file" example:"/var/lib/onelease/site.dat" comment:"private key file, mode 0600; by default generated in dir"`
 	TunnelSettings
 	onelease.Visitors
+	onelease.Names
 	Services []daemon.Service `toml:"service" shown:"yes" reload:"yes" comment:"a service; set one of plugin, path and builtin"`
 }
 
@@ -96,7 +98,7 @@ func (c Config) complete() (Config, error) {
 		c.Control = daemon.ControlPath(c.Dir)
 	}
 	own := len(c.OwnRouters) > 0
-	err := cmp.Or(c.check(), c.TunnelSettings.check(own), c.checkRouters(), c.Visitors.Validate(own), c.checkSites(), c.Address.Check(), strict.CheckAddresses(c))
+	err := cmp.Or(c.check(), c.TunnelSettings.check(own), c.checkRouters(), c.Visitors.Validate(own), c.Names.Validate(), c.checkSites(), c.Address.Check(), strict.CheckAddresses(c))
 	if err != nil {
 		return c, userfile.Mark(err, ErrConfig)
 	}
@@ -115,6 +117,8 @@ func (c *Config) check() error {
 		return strict.At(errors.New("nothing to serve: give --proxy URL, --site DIR, --run, --plugin or --builtin, or [[service]] or [[site]] in --config"), "service")
 	case len(c.Services) == 0 && c.Keys != "":
 		return strict.At(errors.New("--keys without a service: add a [[service]], or move keys into a [[site]]"), "keys")
+	case len(c.Services) == 0 && !c.Names.Empty():
+		return errors.New("hosts or subscriptions without a service: sites do not inherit them; move them into a [[site]]")
 	}
 	return nil
 }
@@ -140,7 +144,7 @@ func (c *Config) checkSites() error {
 		if err := tunnels.check(own, "site", i); err != nil {
 			return fmt.Errorf("site %s: %w", s.Name, err)
 		}
-		if err := cmp.Or(s.Validate(own), daemon.CompleteServices(s.Services, c.Plugins != "")); err != nil {
+		if err := cmp.Or(s.Visitors.Validate(own), s.Names.Validate(), daemon.CompleteServices(s.Services, c.Plugins != "")); err != nil {
 			return inSite(err, i, s.Name)
 		}
 	}
@@ -155,7 +159,7 @@ func inSite(err error, i int, name string) error {
 // sites returns the complete settings of all sites. The main site is first, and has no Name.
 func (c *Config) sites() (all []SiteConfig) {
 	if len(c.Services) > 0 {
-		all = append(all, SiteConfig{Keys: c.Keys, TunnelSettings: c.TunnelSettings, Visitors: c.Visitors, Services: c.Services})
+		all = append(all, SiteConfig{Keys: c.Keys, TunnelSettings: c.TunnelSettings, Visitors: c.Visitors, Names: c.Names, Services: c.Services})
 	}
 	for _, s := range c.Sites {
 		s.TunnelSettings = s.inherit(c.TunnelSettings)

@@ -121,7 +121,8 @@ func (s *Site) readKeys() (err error) {
 func (s *Site) start(routers []onelease.Router) (err error) {
 	s.node, err = onelease.Start(onelease.Config{
 		Keys: s.keys, Dir: s.dir, Replaces: s.replaces, Routers: s.cfg.adapt(routers), Service: backend.ServiceFunc(s.serve), Logger: s.log,
-		Policy: s.cfg.policy(), Tunnels: s.cfg.spec(), Visitors: s.cfg.Visitors, Patience: time.Duration(s.drainLimit) + stopTimeout,
+		Policy: s.cfg.policy(), Tunnels: s.cfg.spec(), Visitors: s.cfg.Visitors, Names: s.cfg.Names,
+		Patience: time.Duration(s.drainLimit) + stopTimeout,
 	})
 	if errors.Is(err, onelease.ErrKeysLost) {
 		err = userfile.Mistake(fmt.Errorf("%s has the state of a Destination, and not its keys: name their file with --keys or keys, or use another directory for a new Destination", s.dir))
