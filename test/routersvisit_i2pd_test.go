@@ -106,9 +106,9 @@ func (m *matrix) note(done string) {
 	m.t.Logf("%s after %.0f s, load average %.1f", done, time.Since(m.began).Seconds(), load)
 }
 
-var update = flag.Bool("update", false, "TestSoakRouters writes its table into docs/streams.md")
+var update = flag.Bool("update", false, "TestSoakRouters writes its table into docs/performance.md")
 
-const streamsPage = "../docs/streams.md"
+const performancePage = "../docs/performance.md"
 
 var routersBlock = regexp.MustCompile(`(?s)(<!-- generated: routers; see make test-routers -->\n).*?(<!-- end -->)`)
 
@@ -130,12 +130,12 @@ func (m *matrix) report() {
 	if !*update {
 		return
 	}
-	page, err := os.ReadFile(streamsPage)
+	page, err := os.ReadFile(performancePage)
 	if err == nil && len(routersBlock.FindAll(page, -1)) != 1 {
-		err = fmt.Errorf("%s: want one block for the table", streamsPage)
+		err = fmt.Errorf("%s: want one block for the table", performancePage)
 	}
 	if err == nil {
-		err = os.WriteFile(streamsPage, routersBlock.ReplaceAll(page, []byte("${1}"+table+"${2}")), 0o644)
+		err = os.WriteFile(performancePage, routersBlock.ReplaceAll(page, []byte("${1}"+table+"${2}")), 0o644)
 	}
 	if err != nil {
 		m.t.Error(err)
