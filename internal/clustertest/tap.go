@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"net"
+	"slices"
 	"sync"
 
 	"github.com/onelease/onelease/i2p"
@@ -14,7 +15,7 @@ import (
 // records are what has passed between a Router and its clients.
 type records struct {
 	mu        sync.Mutex
-	opened    session
+	clients   []*tap // those with a session, the one that has opened one last at the end
 	published [][]byte
 	packets   [][]byte
 	seen      map[string]bool
@@ -42,32 +43,48 @@ type tap struct {
 	net.Conn
 	records       *records
 	read, written []byte
+	opened        session // guarded by records.mu
+}
+
+// Close forgets the client's session, unless it is the only one.
+func (c *tap) Close() error {
+	r := c.records
+	r.mu.Lock()
+	if len(r.clients) > 1 {
+		r.forgetLocked(c)
+	}
+	r.mu.Unlock()
+	return c.Conn.Close()
+}
+
+func (r *records) forgetLocked(c *tap) {
+	r.clients = slices.DeleteFunc(r.clients, func(other *tap) bool { return other == c })
 }
 
 func (c *tap) Write(b []byte) (int, error) {
-	c.written = c.records.parse(append(c.written, b...))
+	c.written = c.records.parse(c, append(c.written, b...))
 	return c.Conn.Write(b)
 }
 
 func (c *tap) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	c.read = c.records.parse(append(c.read, b[:n]...))
+	c.read = c.records.parse(c, append(c.read, b[:n]...))
 	return n, err
 }
 
 // parse records the complete frames of b, and returns the rest.
-func (r *records) parse(b []byte) []byte {
+func (r *records) parse(c *tap, b []byte) []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for len(b) > 4 && len(b) >= 4+int(binary.BigEndian.Uint32(b)) {
 		end := 4 + binary.BigEndian.Uint32(b)
-		r.recordLocked(b[4], b[9:end])
+		r.recordLocked(c, b[4], b[9:end])
 		b = b[end:]
 	}
 	return b
 }
 
-func (r *records) recordLocked(kind byte, body []byte) {
+func (r *records) recordLocked(c *tap, kind byte, body []byte) {
 	var call struct {
 		ID            uint32
 		Method, Error string
@@ -75,13 +92,14 @@ func (r *records) recordLocked(kind byte, body []byte) {
 	}
 	switch r.seen[frames[kind]] = true; kind {
 	case 'O':
-		r.opened = session{}
-		Check(json.Unmarshal(body, &r.opened))
+		r.forgetLocked(c)
+		r.clients, c.opened = append(r.clients, c), session{}
+		Check(json.Unmarshal(body, &c.opened))
 	case 'C':
-		r.opened.Siblings = nil
-		Check(json.Unmarshal(body, &r.opened))
+		c.opened.Siblings = nil
+		Check(json.Unmarshal(body, &c.opened))
 	case 'V':
-		r.recordLocked('S', body[8:])
+		r.recordLocked(c, 'S', body[8:])
 	case 'S':
 		r.packets = append(r.packets, bytes.Clone(body[i2p.Lease2Size+8:]))
 	case 'A':
@@ -113,7 +131,10 @@ func (r *records) Recorded() (published, packets [][]byte) {
 func (r *records) session() session {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.opened
+	if len(r.clients) == 0 {
+		return session{}
+	}
+	return r.clients[len(r.clients)-1].opened
 }
 
 // Siblings returns those of the last session.
