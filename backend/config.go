@@ -153,13 +153,13 @@ func (c Config) withDefaults() (Config, error) {
 func (c Config) check() error {
 	switch {
 	case c.Endpoint != nil && (len(c.Frontends) > 0 || c.Name != "" && c.Owner == nil || c.Destination.IsZero()):
-		return errors.New("field Endpoint is set: it goes with a Destination, and without Frontends and Name")
+		return errors.New("field Endpoint requires Destination, and excludes Frontends and Name")
 	case c.Owner != nil && (c.Endpoint == nil || c.Name == ""):
-		return errors.New("field Owner is set: it needs Endpoint and Name")
+		return errors.New("field Owner requires Endpoint and Name")
 	case len(c.Frontends) == 0 && c.Endpoint == nil:
 		return errors.New("field Frontends is empty: name one SAM address at least")
 	case c.Neighbors != nil && (c.Destination.IsZero() || c.Name != ""):
-		return errors.New("field Neighbors is set, and no Destination or a Name: the others could not tell whose packets are whose")
+		return errors.New("field Neighbors requires Destination, and excludes Name")
 	case c.MaxRemotes < 0 || c.RemoteIdle < 0 || c.StrandWindow < 0 || c.HelloRate < 0 || c.HangTimeout < 0 || c.ReceiveBuffer < 0:
 		return errors.New("a limit is negative: leave it 0 for its default")
 	case c.Streams.Link != nil || c.Streams.Origin.Signer != nil || c.Streams.Current != nil || c.Streams.Logger != nil || c.Streams.NewID != nil || c.Streams.Save != nil:
@@ -178,7 +178,7 @@ func (c Config) check() error {
 			return fmt.Errorf("field Frontends[%d] has neither Addr nor Dial: set one", i)
 		}
 		if names[f.name()] {
-			return fmt.Errorf("field Frontends[%d]: %q is there twice: give each a Name of its own", i, f.name())
+			return fmt.Errorf("field Frontends[%d]: %q is there twice: give each a unique Name", i, f.name())
 		}
 		names[f.name()] = true
 	}
@@ -212,7 +212,7 @@ func (f *fixed) Origin() *datagram.Origin { return (*datagram.Origin)(f) }
 func (f *fixed) Changed() <-chan struct{} { return nil }
 
 // errNoPermission says that Credentials have no key yet.
-var errNoPermission = fmt.Errorf("%w: no permission from the balancers yet", ErrNoSigner)
+var errNoPermission = fmt.Errorf("%w: no delegation from the balancers yet", ErrNoSigner)
 
 // origin returns the key for a new signature. The error is ErrNoSigner, and is counted.
 func (s *self) origin() (*datagram.Origin, error) {
@@ -236,7 +236,7 @@ func (s *self) newest() (*datagram.Origin, error) {
 		return nil, fmt.Errorf("%w: %w", ErrNoSigner, err)
 	}
 	if o.Expired(time.Now()) {
-		return nil, fmt.Errorf("%w: the permission ends at %s and there is no newer one: %w",
+		return nil, fmt.Errorf("%w: the delegation expires at %s and there is no newer one: %w",
 			ErrNoSigner, o.Offline.Expires.UTC().Format(time.RFC3339), datagram.ErrExpired)
 	}
 	return o, nil
@@ -265,7 +265,7 @@ func (s *self) check(o *datagram.Origin) error {
 // that no remote ever answers.
 func checkOrigin(dest i2p.Destination, o *datagram.Origin) error {
 	if o.Destination != dest {
-		return fmt.Errorf("%w: the signing key is of %s, this backend is of %s; correct the balancers' addresses or the frontends'",
+		return fmt.Errorf("%w: the signing key is for %s, but this backend serves %s; correct the balancers' or frontends' addresses",
 			ErrMismatch, o.Destination.Base32(), dest.Base32())
 	}
 	if o.Signer == nil {

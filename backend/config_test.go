@@ -42,14 +42,14 @@ func TestHostWaitsForItsFirstPermission(t *testing.T) {
 		brief, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		err := r.host.WaitReady(brief)
-		wantNoSigner(t, err, "no permission from the balancers yet")
+		wantNoSigner(t, err, "no delegation from the balancers yet")
 		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("WaitReady: %v", err)
 		}
 		_, err = r.host.DialContext(t.Context(), "", remote.Destination.Base64())
-		wantNoSigner(t, err, "no permission from the balancers yet")
+		wantNoSigner(t, err, "no delegation from the balancers yet")
 		_, err = r.listen(Datagram2, 7).WriteTo([]byte("x"), i2p.NewAddr(remote.Destination, 1))
-		wantNoSigner(t, err, "no permission from the balancers yet")
+		wantNoSigner(t, err, "no delegation from the balancers yet")
 		if s := r.host.Stats(); s.Unsigned != 2 || !s.SignsUntil.IsZero() {
 			t.Errorf("unsigned %d, want 2; until %v", s.Unsigned, s.SignsUntil)
 		}

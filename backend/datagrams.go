@@ -49,8 +49,8 @@ type Match struct {
 }
 
 var (
-	errStreaming = errors.New("protocol 6 is that of streams: use Listen and DialContext")
-	errTaken     = errors.New("protocols 6, 17, 19 and 20 are those of streams and of datagrams with a sender: choose another for raw ones")
+	errStreaming = errors.New("protocol 6 is reserved for streams: use Listen and DialContext")
+	errTaken     = errors.New("protocols 6, 17, 19 and 20 are reserved for streams and repliable datagrams: choose another for raw ones")
 	errNowhere   = errors.New("the address has no Destination: look it up first")
 )
 
@@ -215,7 +215,7 @@ func nameOfVia(via any) string {
 	return "none"
 }
 
-var errForeignSession = errors.New("datagram came by the session of another Destination than its sender")
+var errForeignSession = errors.New("datagram arrived through the session of a Destination other than its sender")
 
 // errAnswered says that a packet was for the Host itself.
 var errAnswered = errors.New("answered")
@@ -375,9 +375,9 @@ func checkRaw(protocol uint8, size int) error {
 	case protocol == ProtocolStreaming, other && Kind(protocol) != Raw:
 		return errTaken
 	case size == 0:
-		return errors.New("a raw datagram has 1 byte at least: SAM carries no empty packets")
+		return errors.New("a raw datagram must have at least 1 byte: SAM carries no empty packets")
 	case size > datagram.MaxSize:
-		return fmt.Errorf("raw datagram of %d bytes, at most %d fit; send less at once: %w", size, datagram.MaxSize, ErrTooLarge)
+		return fmt.Errorf("raw datagram of %d bytes, at most %d fit; send a smaller one: %w", size, datagram.MaxSize, ErrTooLarge)
 	}
 	return nil
 }

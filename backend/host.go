@@ -122,7 +122,7 @@ func (h *Host) Run(ctx context.Context) error {
 	h.running = true
 	h.mu.Unlock()
 	if again {
-		return errors.New("backend: Run was called before: make a new Host")
+		return errors.New("backend: Run was already called: create a new Host")
 	}
 	defer h.cfg.Neighbors.join(h)()
 	sending, stopSending := context.WithCancel(context.WithoutCancel(ctx))
@@ -172,7 +172,7 @@ func (h *Host) waitPermission(ctx context.Context) error {
 		case <-h.stop:
 			return net.ErrClosed
 		case <-ctx.Done():
-			return fmt.Errorf("wait for a permission: %w; %w", err, context.Cause(ctx))
+			return fmt.Errorf("wait for a delegation: %w; %w", err, context.Cause(ctx))
 		}
 	}
 }

@@ -34,7 +34,7 @@ func TestConfigIsChecked(t *testing.T) {
 		{"without a Signer", Config{Frontends: front, Offline: &i2p.OfflineSignature{}}},
 		{"choose one way to sign", Config{Frontends: front, Signer: keys, Credentials: backendtest.NewCredentials(t, keys)}},
 		{"a Current", Config{Frontends: front, Streams: streaming.Config{Current: func() (*datagram.Origin, error) { return nil, nil }}}},
-		{"permission ends at", Config{Frontends: front, Destination: keys.Destination, Signer: expired.Signer, Offline: expired.Offline}},
+		{"delegation expires at", Config{Frontends: front, Destination: keys.Destination, Signer: expired.Signer, Offline: expired.Offline}},
 		{"signer is not of", Config{Frontends: front, Destination: keys.Destination, Signer: other}},
 	} {
 		if _, err := NewHost(c.cfg); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), c.want) {

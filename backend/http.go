@@ -84,7 +84,7 @@ func (s *httpService) Serve(ctx context.Context, node Node) error {
 	if err := server.Shutdown(patience); err != nil {
 		cancel()
 		server.Close()
-		return fmt.Errorf("HTTP on port %d: some requests did not end within %v and were cut off: %w", s.port, limit, err)
+		return fmt.Errorf("HTTP on port %d: some requests did not finish within %v and were cut off: %w", s.port, limit, err)
 	}
 	return nil
 }

@@ -129,7 +129,7 @@ func (s *pluginProgram) introduce(args []string, stdout, stderr io.Writer) int {
 	}
 	help := len(args) == 1 && (args[0] == "--help" || args[0] == "-help" || args[0] == "-h")
 	if len(args) > 0 && !help {
-		fmt.Fprintf(stderr, "%s: unknown argument %q: it is a plugin, its settings are in a file; see --help\n", s.name, args[0])
+		fmt.Fprintf(stderr, "%s: unknown argument %q: a plugin takes its settings from a file; see --help\n", s.name, args[0])
 		return 2
 	}
 	example, err := s.settingsExample()
@@ -142,7 +142,7 @@ func (s *pluginProgram) introduce(args []string, stdout, stderr io.Writer) int {
 		fmt.Fprintln(stdout, "\nIt has no settings.")
 		return 0
 	}
-	fmt.Fprintf(stdout, "\nIts settings go into a file, with --settings FILE. All of them, with their defaults:\n\n%s", indent(example))
+	fmt.Fprintf(stdout, "\nIts settings go into a file, passed with --settings FILE. The defaults are:\n\n%s", indent(example))
 	return 0
 }
 
@@ -245,7 +245,7 @@ var _ plugin.GRPCPlugin = grpcPlugin{}
 // streams when it has ended by itself.
 const endPatience = 5 * time.Second
 
-var errNoHost = errors.New("the program that started this plugin has gone")
+var errNoHost = errors.New("the program that started this plugin has exited")
 
 // A pluginServer answers the calls of the host.
 type pluginServer struct {
@@ -267,7 +267,7 @@ func (p *pluginServer) Describe(context.Context, *pluginpb.DescribeRequest) (*pl
 // Run implements the call.
 func (p *pluginServer) Run(stream pluginpb.Plugin_RunServer) error {
 	if p.began.Swap(true) {
-		return status.Error(codes.FailedPrecondition, "Run was called before: a process runs its service once")
+		return status.Error(codes.FailedPrecondition, "Run was already called: a process runs its service once")
 	}
 	defer close(p.ended)
 	p.err = p.run(stream)
@@ -335,7 +335,7 @@ func (r *pluginRun) serve(service Service) error {
 	return runError(err, context.Cause(ctx))
 }
 
-var errLate = errors.New("the service did not end in time")
+var errLate = errors.New("the service did not stop in time")
 
 // runError returns the error of Run.
 func runError(err, cause error) error {
@@ -406,7 +406,7 @@ func (s *pluginProgram) settingsExample() (string, error) {
 	}
 	text, err := toml.Marshal(shown.Interface())
 	if err != nil {
-		return "", fmt.Errorf("settings cannot be shown as TOML, give fields that are none the tag `toml:\"-\"`: %w", err)
+		return "", fmt.Errorf("settings cannot be shown as TOML; tag other fields `toml:\"-\"`: %w", err)
 	}
 	return string(text), nil
 }

@@ -81,7 +81,7 @@ func TestPluginSettings(t *testing.T) {
 		"[":                         "line 1",
 		"greeting = 'bad'":          `settings of probe: setting greeting: "bad" is rude`,
 		"node = 1":                  `unknown key "node"`,
-		"max-age = 'a while'":       "is no duration",
+		"max-age = 'a while'":       "is not a duration",
 		"port = 80\n[port]\nx = 1 ": "line 2",
 	} {
 		if err := newPluginProgram(&probe{}, []ServeOption{ServeName("probe")}).configure(settings); err == nil || !strings.Contains(err.Error(), says) {

@@ -528,7 +528,7 @@ func (c *pluginPackets) checkSize(size int) error {
 		most -= datagram.Overhead3
 	}
 	if size > most {
-		return fmt.Errorf("payload of %d bytes, at most %d fit into a %v; send less at once: %w", size, most, c.kind, ErrTooLarge)
+		return fmt.Errorf("payload of %d bytes, at most %d fit into a %v; send a smaller one: %w", size, most, c.kind, ErrTooLarge)
 	}
 	return nil
 }

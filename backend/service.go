@@ -247,7 +247,7 @@ func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil
 func (d *Duration) UnmarshalText(text []byte) error {
 	parsed, err := time.ParseDuration(string(text))
 	if err != nil || parsed < 0 {
-		return fmt.Errorf("%.40q is no duration: want a number with a unit, such as 30s, 5m or 1h30m", text)
+		return fmt.Errorf("%.40q is not a duration: want a number with a unit, such as 30s, 5m or 1h30m", text)
 	}
 	*d = Duration(parsed)
 	return nil
@@ -257,7 +257,7 @@ func (d *Duration) UnmarshalText(text []byte) error {
 // which a decoder of TOML takes for nanoseconds.
 func (d Duration) Check() error {
 	if d < 0 || d > 0 && d < Duration(time.Millisecond) {
-		return fmt.Errorf("%v cannot be meant: want a text with a unit, such as \"30s\"", d)
+		return fmt.Errorf("invalid duration %v: want a string with a unit, such as \"30s\"", d)
 	}
 	return nil
 }
@@ -303,7 +303,7 @@ func (s *Size) UnmarshalText(text []byte) error {
 				*s = size
 				return nil
 			}
-			return fmt.Errorf("%.40q is more than a size can be: %w", text, errSize)
+			return fmt.Errorf("%.40q is too large a size: %w", text, errSize)
 		}
 	}
 	return fmt.Errorf("%.40q is no size: %w", text, errSize)

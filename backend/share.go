@@ -42,7 +42,7 @@ func (c *Config) checkName() error {
 }
 
 // errOtherKey says that a frontend would give our packets to other backends.
-var errOtherKey = errors.New("the frontend has another key of stream IDs than the others: restart it")
+var errOtherKey = errors.New("the frontend's stream ID key differs from the others': restart it")
 
 // adoptKey takes the key of stream IDs from the first frontend that has one, and checks
 // that the others have the same. A frontend without one gives every backend all packets.

@@ -8,15 +8,15 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} cannot be asked"
-          description: Its process, its machine or the way there is gone.
+          summary: "{{ $labels.instance }} cannot be scraped"
+          description: The process, its machine or the network is down.
 
       - alert: OneleaseNotReady
         expr: onelease_ready == 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not do its work"
+          summary: "{{ $labels.instance }} is not ready"
           description: "onelease status --admin ADDR says why."
 
       - alert: OneleaseCheckFails
@@ -25,7 +25,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: check {{ $labels.check }} fails"
-          description: "onelease status --admin ADDR says what it is."
+          description: "onelease status --admin ADDR has the details."
 
       - alert: OneleaseUnreachable
         expr: onelease_balancer_reachable == 0
@@ -33,7 +33,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: New visitors cannot be served
-          description: "The check reachable of onelease status has the reason."
+          description: "The reachable check in onelease status has the reason."
 
       - alert: OneleaseBackendDown
         expr: onelease_balancer_backend_up == 0
@@ -48,8 +48,8 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: No balancer leads
-          description: Traffic goes on for about five minutes and ends after ten, since new tunnels cannot be listed.
+          summary: There is no leader
+          description: Traffic is unaffected for about five minutes and stops after ten, since new tunnels cannot be listed.
 
       - alert: OneleaseBalancerLocked
         expr: onelease_balancer_able == 0
@@ -64,66 +64,66 @@ groups:
         expr: onelease_balancer_leaseset_expires_timestamp_seconds - time() < 60 - 45 * onelease_balancer_own_routers
         labels: {severity: critical}
         annotations:
-          summary: The merged LeaseSet expires within a minute
-          description: It should have been made anew long ago. No router reports tunnels, or the leader cannot sign.
+          summary: The published LeaseSet expires within a minute
+          description: Its renewal is overdue. No router reports tunnels, or the leader cannot sign.
 
       - alert: OneleaseNotInNetDB
         expr: onelease_balancer_netdb_misses >= 3
         labels: {severity: critical}
         annotations:
           summary: The netDB does not have the Destination
-          description: "Three frontends in a row did not find it: newcomers cannot come. See that a publisher has its router, and run onelease doctor --running."
+          description: "Three lookups in a row failed, so new visitors cannot connect. Check the publishers, and run onelease doctor --running."
 
       - alert: OneleaseFewRouters
         expr: onelease_balancer_leaseset_routers < 2
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The Destination hangs on one router
-          description: The merged LeaseSet has leases of fewer than two. Leave this rule out where there is only one member.
+          summary: The Destination depends on one router
+          description: The published LeaseSet lists fewer than two routers. Remove this rule if you run only one.
 
       - alert: OneleaseRouterDown
         expr: onelease_balancer_frontend_usable == 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "frontend {{ $labels.frontend }} is away, or its router is"
-          description: Its remotes are with the others meanwhile.
+          summary: "frontend {{ $labels.frontend }} or its router is down"
+          description: The other routers serve its visitors.
 
       - alert: OneleaseOnReserve
         expr: onelease_frontend_on_reserve == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} lives on its reserve"
-          description: No balancer has sent a LeaseSet for long; when the reserve expires the router has none.
+          summary: "{{ $labels.instance }} is using its fallback LeaseSet"
+          description: No balancer has sent a LeaseSet recently. The router stops serving when the fallback expires.
 
       - alert: OneleaseSigningEnds
         expr: onelease_backend_signs_until_timestamp_seconds - time() < 600
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} may sign for ten more minutes only"
-          description: It gets its permission from the leading balancer, which it cannot reach.
+          summary: "{{ $labels.instance }} can sign for only ten more minutes"
+          description: It cannot reach the leader to renew its delegation.
 
       - alert: OneleasePluginRestarts
         expr: increase(onelease_service_restarts_total[15m]) > 3
         labels: {severity: warning}
         annotations:
-          summary: "plugin {{ $labels.service }} is started again and again"
-          description: "onelease backend status says how it ended."
+          summary: "plugin {{ $labels.service }} keeps restarting"
+          description: "onelease status shows why it exited."
 
       - alert: OneleaseStreamsLost
         expr: increase(onelease_backend_stalls_unreachable_total[15m]) + increase(onelease_backend_stalls_broken_total[15m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} lost streams with a router"
-          description: Their remotes were not heard again. docs/streams.md says which remotes that happens to.
+          description: Their visitors did not respond after the failover. See docs/streams.md.
 
       - alert: OneleaseSAMPasswords
         expr: increase(onelease_sam_wrong_passwords_total[5m]) > 20
         labels: {severity: warning}
         annotations:
-          summary: Somebody guesses passwords of the SAM bridge
-          description: Or a client has an old one, and tries on.
+          summary: Many failed logins on the SAM bridge
+          description: Somebody is guessing passwords, or a client keeps retrying an old one.
 
       - alert: OneleaseBuildsFail
         expr: >-

@@ -89,10 +89,10 @@ Recommends: systemd
 Suggests: i2pd
 Homepage: https://github.com/onelease/onelease
 Description: one I2P Destination, many routers, one LeaseSet
- Onelease hosts one Destination on several stock I2P routers at once. A balancer
- merges the inbound tunnels of all into one LeaseSet, so that the netDB sees
- what one router would show; when a router dies, its remotes go on with the
- others.
+ Onelease serves an I2P site through several routers at once, so that it stays
+ up when one fails. It merges their inbound tunnels into one LeaseSet, and works
+ with i2pd, Java I2P or its built-in router. It has never run on the public
+ network, and the built-in router does not yet hide an operator.
 CONTROL
 (cd "$stage" && find usr -type f -print0 | sort -z | xargs -0 md5sum) >"$stage/DEBIAN/md5sums"
 for script in packaging/debian/*; do put 755 "$script" "DEBIAN/$(basename "$script")"; done

@@ -111,7 +111,7 @@ func TestAPluginThatIgnoresDrainIsKilled(t *testing.T) {
 	if took := time.Since(began); took < 300*time.Millisecond || took > 3*time.Second {
 		t.Errorf("it took %v", took)
 	}
-	r.untilLogged("time to drain was over")
+	r.untilLogged("did not stop within its drain limit")
 }
 
 func TestAStoppedPluginIsKilled(t *testing.T) {
@@ -222,7 +222,7 @@ func TestStreamsAreLimited(t *testing.T) {
 	if b, err := io.ReadAll(r.node.await(t, echoPort)); err == nil {
 		t.Errorf("the fifth reads %q, want an error", b)
 	}
-	r.untilLogged("as many streams as it may")
+	r.untilLogged("at its stream limit")
 	for _, c := range open {
 		c.Close()
 	}

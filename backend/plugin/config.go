@@ -75,7 +75,7 @@ func (c Config) check() error {
 	case (c.Path == "") == (c.Catalog == nil):
 		return fmt.Errorf("%w: plugin %s: set either Path or Catalog", ErrConfig, c.Name)
 	case c.Catalog != nil && (c.SHA256 != "" || c.Settings != "" || c.SettingsFile != "" || c.NoTLS || c.Limits != Limits{}):
-		return fmt.Errorf("%w: plugin %s: SHA256, Settings, NoTLS and Limits are the Catalog's to say", ErrConfig, c.Name)
+		return fmt.Errorf("%w: plugin %s: SHA256, Settings, NoTLS and Limits come from the Catalog: leave them unset", ErrConfig, c.Name)
 	case c.Settings != "" && c.SettingsFile != "":
 		return fmt.Errorf("%w: plugin %s: set either Settings or SettingsFile", ErrConfig, c.Name)
 	case c.StartLimit < 0 || c.DrainLimit < 0:

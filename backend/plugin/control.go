@@ -165,5 +165,5 @@ func (s *Supervisor) Health() error {
 			return nil
 		}
 	}
-	return errors.New("no process of it runs")
+	return errors.New("it has no running process")
 }

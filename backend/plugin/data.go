@@ -54,7 +54,7 @@ func (d *dataSocket) accept() {
 			return
 		}
 		if err != nil { // it may pass
-			d.i.log.Warn("connection of the plugin not taken", "error", err)
+			d.i.log.Warn("plugin connection refused", "error", err)
 			if !retry.Sleep(d.i.ctx, 100*time.Millisecond) {
 				return
 			}
@@ -74,7 +74,7 @@ func (d *dataSocket) accept() {
 func (d *dataSocket) overLimit() {
 	if now := time.Now(); now.Sub(d.toldAt) > 10*time.Second {
 		d.toldAt = now
-		d.i.log.Warn("the plugin has as many streams as it may: further ones are refused", "limit", cap(d.slots))
+		d.i.log.Warn("the plugin is at its stream limit: refusing further streams", "limit", cap(d.slots))
 	}
 }
 
@@ -128,7 +128,7 @@ func (i *instance) tellMisuse(err error) {
 	}
 	now, told := time.Now().Unix(), i.misused.Load()
 	if now-told >= 10 && i.misused.CompareAndSwap(told, now) {
-		i.log.Warn("the plugin does not keep to its protocol: a connection of it is closed", "error", err)
+		i.log.Warn("the plugin violated its protocol: closing the connection", "error", err)
 	}
 }
 

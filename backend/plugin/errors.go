@@ -15,20 +15,20 @@ var (
 	ErrChecksum = catalog.ErrChecksum
 	// ErrNotPlugin says that the program cannot be executed, or ended or said
 	// something else than a plugin's first line.
-	ErrNotPlugin = errors.New("not a plugin of Onelease")
+	ErrNotPlugin = errors.New("not an Onelease plugin")
 	// ErrVersion says that the program speaks another version of the protocol.
-	ErrVersion = errors.New("another version of the plugin protocol")
+	ErrVersion = errors.New("incompatible version of the plugin protocol")
 	// ErrSettings says that the plugin did not take its settings.
-	ErrSettings = errors.New("settings not taken")
+	ErrSettings = errors.New("settings rejected")
 	// ErrStartLimit says that the plugin was not ready in time.
 	ErrStartLimit = errors.New("not ready in time")
 	// ErrNotServing says that there is nothing to reload: Serve does not run.
 	ErrNotServing = errors.New("the plugin is not being served")
 
 	errHung      = errors.New("it answered no health check: it hangs or was stopped")
-	errDrained   = errors.New("it had not ended when its time to drain was over")
+	errDrained   = errors.New("it did not stop within its drain limit")
 	errStopped   = errors.New("no longer wanted")
 	errDeaf      = errors.New("it does not read its control stream")
-	errViolation = errors.New("it does not keep to the protocol")
+	errViolation = errors.New("it violated the protocol")
 	errDied      = errors.New("its process ended")
 )

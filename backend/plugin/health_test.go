@@ -34,5 +34,5 @@ func TestHealth(t *testing.T) {
 	syscall.Kill(pid, syscall.SIGSTOP)
 	await(r, "does not answer")
 	syscall.Kill(pid, syscall.SIGKILL)
-	await(r, "no process")
+	await(r, "no running process")
 }

@@ -93,7 +93,7 @@ func (i *instance) explainEarlyEnd(cause, err error) error {
 	known := errors.Is(err, ErrNotPlugin) || errors.Is(err, ErrVersion) || errors.Is(err, ErrSettings) || errors.Is(err, errViolation)
 	switch {
 	case errors.Is(cause, ErrStartLimit):
-		return fmt.Errorf("%s was not ready within %v: it hangs in its start, or StartLimit is too short: %w", i.spec.path, i.s.cfg.StartLimit, ErrStartLimit)
+		return fmt.Errorf("%s was not ready within %v: it hangs at startup, or StartLimit is too short: %w", i.spec.path, i.s.cfg.StartLimit, ErrStartLimit)
 	case !errors.Is(cause, errDied):
 		return cause
 	case known:
@@ -144,7 +144,7 @@ func (i *instance) explainStart(err error) error {
 	case errors.Is(err, ErrChecksum), i.pid() == 0:
 		return err
 	case hasPrefix(err, "incompatible"):
-		return fmt.Errorf("%s: %s: build it with a version of Onelease that fits this one: %w", path, shorten(err.Error(), 200), ErrVersion)
+		return fmt.Errorf("%s: %s: build it with a compatible version of Onelease: %w", path, shorten(err.Error(), 200), ErrVersion)
 	}
 	return fmt.Errorf("%s: %s: it must print a plugin's first line, as backend.Serve does: %w", path, shorten(err.Error(), 300), ErrNotPlugin)
 }

@@ -97,7 +97,7 @@ func (p *packetPort) run(s *Supervisor) {
 			return
 		}
 		if err != nil {
-			s.log.Error("port takes no more datagrams: reload the plugin", "error", err)
+			s.log.Error("port no longer accepts datagrams: reload the plugin", "error", err)
 			return
 		}
 		sink := p.await()
@@ -197,7 +197,7 @@ func (s *packetSink) sendLater(to net.PacketConn, payload []byte, addr *i2p.Addr
 	}()
 }
 
-var errBusy = errors.New("too many lookups at once")
+var errBusy = errors.New("too many concurrent lookups")
 
 // sent counts a datagram, and tells the plugin of one that was lost.
 func (s *packetSink) sent(err error) {

@@ -110,7 +110,7 @@ func (t *portTable) find(i *instance, key portKey) (*port, error) {
 		}
 	}
 	if own >= maxPorts {
-		return nil, fmt.Errorf("%d ports are open, and no more may be", own)
+		return nil, fmt.Errorf("%d ports are open, which is the limit", own)
 	}
 	return t.ports[key], nil
 }

@@ -110,7 +110,7 @@ func (p *process) endOutputs() {
 	}
 	p.readers.Wait()
 	if !time.Now().Before(by) {
-		p.logs.log.Warn("something that the plugin started has left its process group and outlives it")
+		p.logs.log.Warn("a child of the plugin has left its process group and outlives it")
 	}
 	closeAll(p.out[:])
 	p.logs.tellSuppressed(p.logs.limit.rest())

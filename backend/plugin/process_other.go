@@ -8,7 +8,7 @@ import (
 )
 
 // Elsewhere than on Linux nothing ends a plugin with its host, so none is started.
-func isolate(*exec.Cmd) error { return errors.New("plugins run on Linux only, so far") }
+func isolate(*exec.Cmd) error { return errors.New("plugins run only on Linux") }
 
 func limit(int, Limits) error { return nil }
 

@@ -51,7 +51,7 @@ func (s *Supervisor) replace(ctx context.Context, old *instance, current **spec)
 		err = s.awaitPorts(ctx, i, old)
 	}
 	if err != nil {
-		s.log.Error("plugin not replaced: the old one goes on", "error", err)
+		s.log.Error("plugin not replaced: the old process keeps serving", "error", err)
 		next.release()
 		return old, fmt.Errorf("reload: the old one goes on: %w", err)
 	}
@@ -77,7 +77,7 @@ func (s *Supervisor) awaitPorts(ctx context.Context, i, old *instance) error {
 		case <-old.done:
 			return nil
 		case <-late.C:
-			s.log.Warn("the new plugin has not opened all ports of the old one; it takes over all the same")
+			s.log.Warn("the new plugin has not opened all of the old one's ports, but takes over anyway")
 			return nil
 		case <-i.closing:
 			<-i.done

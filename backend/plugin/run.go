@@ -45,7 +45,7 @@ func (s *Supervisor) run(ctx context.Context) error {
 		asked = nil
 		switch {
 		case errors.Is(err, errServiceDone):
-			s.log.Info("the plugin's service has done its work")
+			s.log.Info("the plugin's service has finished")
 			return nil
 		case ctx.Err() != nil:
 			return nil

@@ -174,6 +174,6 @@ func (s *Supervisor) Stats() Stats {
 }
 
 // errServiceDone is for the loop only: the service has done its work.
-var errServiceDone = errors.New("the service has done its work")
+var errServiceDone = errors.New("the service has finished")
 
 var _ backend.Service = (*Supervisor)(nil)

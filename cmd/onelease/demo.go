@@ -15,62 +15,35 @@ import (
 	"github.com/onelease/onelease/internal/app/samd"
 )
 
-const demoLong = `Demo shows what Onelease is for, within 20 seconds: a site is on three routers, a
-visitor on a fourth downloads from it, and the router that serves the download is
-killed. The download goes on. All routers are Onelease's own, in a private I2P network
-inside this process: real packets and real encryption, on loopback addresses. The visitor
-publishes no LeaseSet, as browsers do not.
+const demoLong = `Demo serves a site on three Onelease routers, in a private network inside this process,
+and kills the router that carries a download. The download continues. Packets and
+encryption are real, and stay on loopback. Like a browser, the visitor publishes no LeaseSet.
 
-With any flag but --json the site is on stock routers instead, or rather on an embedded
-network that behaves as i2pd 2.45.1 was seen to: four routers with three tunnels each,
-and one that publishes: twelve leases in one LeaseSet. Remotes on routers of their own
-send requests and get answers, and each of them downloads over a stream meanwhile. Then
-a router and a frontend are killed, and you see the effect. Requests that were under way
-then, or sent before their remote was served again, count as cut; all others that are not
-answered count as lost. Streams go on with another router, or count as broken. It begins
-with about half a minute of waiting, since the routers build their tunnels as slowly as
-real ones do.
+With any flag but --json the demo simulates stock routers (i2pd 2.45.1) instead: four
+serving routers with three tunnels each, and a publisher. Building their tunnels takes about
+half a minute. Visitors then send requests and download, while a router and a frontend are
+killed. A request that a kill interrupts, or that is sent before its visitor is served again,
+counts as cut; any other unanswered request counts as lost. A stream that does not continue
+on another router counts as broken.
 
-Stock routers do not let another router take over a session that is younger than
-two minutes. Real sites' sessions are mostly older, and so the demo makes those
-of its remotes --age older before the first kill. With --age 0s they are as young
-as they are: stranded remotes wait until their session is two minutes old, and the demo
-waits as well.
+  --age                       Stock routers cannot move a session that is under two minutes
+                              old, so the demo ages the sessions before the first kill. With
+                              0s, stranded visitors wait those two minutes.
+  --kill drain                Drains a router, and stops it once it has no visitors, after
+                              about two minutes. Nothing is cut.
+  --unpublished               Visitors publish no LeaseSets, like i2pd's client tunnels. A
+                              kill then makes them unreachable, but a drain does not.
+  --balancers 3 --kill leader Another balancer takes over, and no visitor notices.
+  --backends 2 --kill backend The busiest backend's streams fail; new ones go to the other.
+  --plugin PATH --kill plugin Visitors fetch "/" from the plugin. A kill cuts the requests in
+                              progress; new ones wait for the next process.
+  --policy merged             Routers hand out only the merged LeaseSet. Visitors stray to
+                              routers that cannot decrypt their requests.
+  --sam HOST:PORT             Runs a SAM bridge with some small sites instead, until SIGINT or
+                              SIGTERM. --kill-every kills and restarts a router periodically.
+  --admin HOST:PORT           Serves the status page, as "onelease up" does.
 
-With --balancers 3 there is a cluster of balancers, and --kill leader kills the
-one that leads: another signs the next LeaseSet after about half a second, and
-no request and no stream notices.
-
-With --kill drain a router is taken out of service as before maintenance, and is
-stopped when nobody is left at it, which takes the backend two minutes: nothing
-is cut. With --unpublished the remotes
-publish no LeaseSets, as clients of i2pd's tunnels do not: nobody but the router
-that served them can reach them, so a kill ends their streams ("unreachable"),
-and a drain does not.
-
-With --backends 2 there are two, and --kill backend kills the one with most streams: those end
-with it, and all new ones go to the other.
-
-With --plugin the service is a plugin: a program in a process of its own. The remotes fetch
-"/" from it by HTTP, each time by a new stream, and do not download. --kill plugin kills
-its process with -9: requests that it was answering are cut, streams that come before
-the next process is ready wait for it.
-
-With --policy merged the members hold the merged LeaseSet, as a naive merge would: remotes
-stray to routers that cannot read them, and requests are lost. That is why sticky is the
-default.
-
-With --sam it is a SAM bridge on such a network instead ("onelease sam" is the same on
-routers of your own), until SIGINT or SIGTERM: point any program that speaks SAM at it, and
-try it. Some host names lead to small sites. --kill-every kills a router now
-and then, and starts it again.
-
-With --admin it can be watched meanwhile in a browser, or by "onelease status", as a site of
-"onelease up" can; the frontends of all routers, the balancer that leads and the first
-backend are those of this process.
-
-Exit codes: 0 nothing was lost that should have been answered, and no stream broke
-that had a way on; 1 something was or did, or the demo failed; 2 wrong use.`
+Exit codes: 0 nothing was lost or broken; 1 something was, or the demo failed; 2 wrong use.`
 
 const demoExample = `  onelease demo
   onelease demo --for 30s
@@ -91,7 +64,7 @@ func demoCommand() *cobra.Command {
 	cfg, sam, at := demo.Config{}, demoSAM{}, admin.Address{}
 	cmd := &cobra.Command{
 		Use:     "demo",
-		Short:   "Show the job on a network in this process: nothing is installed, nothing leaves it",
+		Short:   "Demonstrate failover in a private network inside this process",
 		Long:    demoLong,
 		Example: demoExample,
 		Args:    noArgs,
@@ -117,7 +90,7 @@ func demoCommand() *cobra.Command {
 		},
 	}
 	addDemoFlags(cmd, &cfg)
-	cmd.Flags().StringVar(&at.Admin, "admin", "", "`host:port` on the loopback or unix:PATH to watch it at")
+	cmd.Flags().StringVar(&at.Admin, "admin", "", "`host:port` on loopback, or unix:PATH, for the status page")
 	sam.add(cmd)
 	return cmd
 }
@@ -131,19 +104,19 @@ func wantsStockRouters(cmd *cobra.Command) (wants bool) {
 
 func addDemoFlags(cmd *cobra.Command, cfg *demo.Config) {
 	flags := cmd.Flags()
-	flags.IntVar(&cfg.Routers, "routers", 4, "member routers")
-	flags.IntVar(&cfg.Balancers, "balancers", 1, "balancers, of which one leads")
-	flags.IntVar(&cfg.Backends, "backends", 1, "backends that serve side by side")
-	flags.StringVar(&cfg.Plugin, "plugin", "", "`path` of a plugin to serve, in place of the demo's own service")
+	flags.IntVar(&cfg.Routers, "routers", 4, "number of serving routers")
+	flags.IntVar(&cfg.Balancers, "balancers", 1, "number of balancers")
+	flags.IntVar(&cfg.Backends, "backends", 1, "number of backends")
+	flags.StringVar(&cfg.Plugin, "plugin", "", "`path` of a plugin to serve instead of the demo's service")
 	flags.StringVar(&cfg.Settings, "settings", "", "TOML `file` with the plugin's settings")
-	flags.IntVar(&cfg.PluginPort, "plugin-port", 0, "I2P port to fetch from the plugin at (default 80)")
-	flags.IntVar(&cfg.Tunnels, "tunnels", 3, "inbound tunnels of each")
-	flags.DurationVar(&cfg.For, "for", 30*time.Second, "how long the remotes send and download")
+	flags.IntVar(&cfg.PluginPort, "plugin-port", 0, "the plugin's I2P port (default 80)")
+	flags.IntVar(&cfg.Tunnels, "tunnels", 3, "inbound tunnels per router")
+	flags.DurationVar(&cfg.For, "for", 30*time.Second, "how long visitors send and download")
 	flags.StringArrayVar(&cfg.Kill, "kill", []string{"router", "frontend"}, "`part` to kill in turn: router, frontend, drain, leader, plugin, backend or none; repeatable")
-	flags.DurationVar(&cfg.Age, "age", 3*time.Minute, "how much older remotes' sessions are made before the first kill")
-	flags.BoolVar(&cfg.Unpublished, "unpublished", false, "have the remotes publish no LeaseSets")
-	flags.Uint64Var(&cfg.Seed, "seed", 1, "seed of the embedded network's chance")
-	flags.StringVar(&cfg.Policy, "policy", demo.Sticky, "which LeaseSets the members hold: sticky or merged")
+	flags.DurationVar(&cfg.Age, "age", 3*time.Minute, "age added to visitors' sessions before the first kill")
+	flags.BoolVar(&cfg.Unpublished, "unpublished", false, "visitors publish no LeaseSets")
+	flags.Uint64Var(&cfg.Seed, "seed", 1, "random seed of the simulated network")
+	flags.StringVar(&cfg.Policy, "policy", demo.Sticky, "which LeaseSets the serving routers hand out: sticky or merged")
 	flags.BoolVar(&cfg.JSON, "json", false, "print one JSON object at the end instead of a table")
 }
 
@@ -155,9 +128,9 @@ type demoSAM struct {
 
 func (d *demoSAM) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVar(&d.listen, "sam", "", "`host:port` to serve SAM clients at, until it is told to end")
+	flags.StringVar(&d.listen, "sam", "", "`host:port` for SAM clients; runs until interrupted")
 	flags.StringVar(&d.udp, "sam-udp", "", "`host:port` for their datagrams (default the port below --sam's), or none")
-	flags.DurationVar(&d.killEvery, "kill-every", 0, "how often a router is killed under --sam, each in its turn (default never)")
+	flags.DurationVar(&d.killEvery, "kill-every", 0, "with --sam, interval at which the routers are killed in turn (default never)")
 }
 
 // withoutSAM are the demo's flags that have no meaning with --sam.

@@ -33,32 +33,28 @@ import (
 	"github.com/onelease/onelease/internal/userfile"
 )
 
-const doctorLong = `Doctor checks a setup, before it runs and while it does, and names a cure for each problem
-that it finds. It checks files and their modes, certificates, room on the disk, the roles of routers,
-whether each router speaks I2CP, its clock, whether it takes a session, builds tunnels and
-reads the option not to publish as is set for it, the Destination's LeaseSet in the netDB,
-and ports that are open wider than they must.
+const doctorLong = `Doctor checks a setup, before or while it runs, and suggests a fix for each fault. It checks
+files and their modes, certificates, disk space, router roles, each router's I2CP, clock,
+sessions, tunnels and publishing option, the LeaseSet in the netDB, and exposed ports.
 
-Describe the setup by --dir, the directory of a node or of onelease up; --keys, a key
-file; each --router as for "onelease sam"; or --config, the file of a role. With --dir it
-asks the cluster's leader, or onelease up, too. A --console is the webconsole of an i2pd:
-it tells whether a tunnel of that router has the Destination beside us, and with --dir
-also which routers the leases in the netDB belong to, if the router is a floodfill and holds
-them. With --running or --stopped it judges the netDB's answer: while nothing of the setup
-runs, the netDB should have no LeaseSet, or another machine has the key.
+Describe the setup with --dir, --keys, --router or --config. With --dir doctor also queries
+the cluster's leader or onelease up. With --running the netDB should have the site's LeaseSet.
+With --stopped it should not; if it does, another machine has the key.
 
-It changes nothing. Routers see throwaway Destinations: one for a moment, and two for up
-to two minutes, which --quick leaves out. Facts that a stock router does not tell its clients
-are not guessed: the line begins with a "?" and says why. docs/troubleshooting.md has all
-checks and cures.
+--console is an i2pd web console. It reveals whether that router hosts the Destination too,
+and, if it is a floodfill that holds the LeaseSet, whose leases are published.
 
-Exit codes: 0 nothing failed, though there may be warnings; 1 a check failed; 2 wrong use.`
+Doctor changes nothing. It opens throwaway Destinations on the routers for up to two minutes;
+--quick skips the slow checks. A check that cannot be made starts with "?" and gives the
+reason. docs/troubleshooting.md lists all faults.
+
+Exit codes: 0 no check failed, though some may warn; 1 a check failed; 2 wrong use.`
 
 func doctorCommand() *cobra.Command {
 	var f doctorFlags
 	cmd := &cobra.Command{
 		Use:   "doctor [--dir DIR] [--keys FILE] [--router NAME=HOST:PORT,ROLE]",
-		Short: "Check a setup, and name cures",
+		Short: "Check a setup, and suggest fixes",
 		Long:  doctorLong,
 		Example: `  onelease doctor --keys site.dat --router a=127.0.0.1:7654,member --router b=127.0.0.1:7664,member --router c=127.0.0.1:7674,publisher
   onelease doctor --dir /var/lib/onelease/router-1 --router router-1=127.0.0.1:7654,member --running
@@ -71,14 +67,14 @@ func doctorCommand() *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&f.dir, "dir", "", "the `directory` of a node, of onelease up, or of onelease router")
-	flags.StringArrayVar(&f.balancers, "balancer", nil, "`host:port` of a balancer, in place of those that --dir names; repeatable")
+	flags.StringArrayVar(&f.balancers, "balancer", nil, "`host:port` of a balancer, instead of those in --dir; repeatable")
 	flags.StringArrayVar(&f.keys, "keys", nil, "a Destination's private key `file`; repeatable")
 	flags.StringArrayVar(&f.routers, "router", nil, "`name=host:port,role`: a router's I2CP, and member, publisher or refuge, also inverted or auto; or NAME=FILE, an access file; repeatable")
 	flags.StringArrayVar(&f.consoles, "console", nil, "`host:port` of an i2pd's webconsole on this machine; repeatable")
-	flags.StringVar(&f.file, "config", "", "TOML `file` of the role with which its name begins, as frontend.toml; else of onelease sam")
-	flags.BoolVar(&f.running, "running", false, "the setup runs: the netDB should know its Destination")
-	flags.BoolVar(&f.stopped, "stopped", false, "nothing of the setup has run for ten minutes, on any machine: the netDB should not know its Destination")
-	flags.BoolVar(&f.quick, "quick", false, "leave out the checks that take up to two minutes: tunnels and the option to publish")
+	flags.StringVar(&f.file, "config", "", "TOML `file` whose name starts with its role, such as frontend.toml; otherwise one for onelease sam")
+	flags.BoolVar(&f.running, "running", false, "the site is running, so the netDB should have its LeaseSet")
+	flags.BoolVar(&f.stopped, "stopped", false, "the site has been stopped everywhere for ten minutes, so the netDB should have no LeaseSet")
+	flags.BoolVar(&f.quick, "quick", false, "skip the checks that take up to two minutes: tunnels and publish-option")
 	f.json.add(cmd)
 	return cmd
 }
@@ -102,7 +98,7 @@ func (f *doctorFlags) run(cmd *cobra.Command, _ []string) error {
 	}
 	report := doctor.Run(cmd.Context(), cfg)
 	if err := cmd.Context().Err(); err != nil {
-		return errors.New("interrupted before all was checked")
+		return errors.New("interrupted before all checks had finished")
 	}
 	if err := f.json.show(cmd, doctorView{report}); err != nil {
 		return err

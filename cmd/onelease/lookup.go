@@ -25,25 +25,21 @@ import (
 	"github.com/onelease/onelease/internal/webconsole"
 )
 
-const lookupLong = `Lookup asks routers for a Destination: a b32 address, a host name of their address books, or
-the Destination itself in base64. It needs no Destination of yours, and makes no session.
+const lookupLong = `Lookup asks routers for a Destination, given as a b32 address, a host name from their address
+books, or base64. It needs no keys and opens no session.
 
-A --router that is an Onelease router, given by its access file, shows the whole LeaseSet. It
-builds tunnels for the lookup, and knows no host names.
+An Onelease router, given by its access file, builds tunnels for the lookup and shows the
+whole LeaseSet. It resolves no host names.
 
-A stock --router is given by its I2CP port on this machine. It says whether it finds the
-Destination: i2pd does while it has, or gets from the netDB, a LeaseSet that has not run
-out; Java I2P also knows Destinations from elsewhere, and says so where there is no LeaseSet.
-Java I2P tells the options of the LeaseSet as well, i2pd does not.
+A stock router, given by its local I2CP port, reports only whether it finds the Destination.
+i2pd does while an unexpired LeaseSet exists. Java I2P also knows Destinations without a
+LeaseSet, says so, and reports the LeaseSet's options.
 
-The leases, with their gateways and ages, no router tells over I2CP. i2pd's webconsole does,
-for LeaseSets that the router holds as a floodfill: --console is one, by its port on this
-machine. A floodfill holds only the few LeaseSets that are near it in the netDB; if none of
-those that you can ask has this one, the leases cannot be seen.
+To see leases on stock routers, pass i2pd's web console as --console. It shows only the few
+LeaseSets that the router stores as a floodfill.
 
-With --dir, the directory of an operator or a balancer, the leader of a cluster tells which
-router each lease belongs to. Leases that belong to none ended a moment ago, or another
-machine publishes for the same keys.`
+With --dir of an operator or balancer, each lease is matched to its router in the cluster.
+An unmatched lease has just expired, or another machine publishes with the same keys.`
 
 // A lookupFlags has the flags of the command.
 type lookupFlags struct {
@@ -114,7 +110,7 @@ func (f *lookupFlags) check(cmd *cobra.Command) error {
 				return wrongUse(cmd, fmt.Errorf("--%s %q: want host:port", flag, addr))
 			}
 			if !dialer.Loopback(addr) {
-				return wrongUse(cmd, fmt.Errorf("--%s %s is not on this machine: the lookup would cross the network in the clear; run this there, or forward its port, as by ssh -L", flag, addr))
+				return wrongUse(cmd, fmt.Errorf("--%s %s is not on this machine, so the lookup would cross the network unencrypted: run this there, or forward the port with ssh -L", flag, addr))
 			}
 		}
 	}
@@ -151,7 +147,7 @@ func (v *lookupView) parse(cmd *cobra.Command) error {
 		v.Name = hash.Base32()
 		v.Address = v.Name
 	case !strings.HasSuffix(i2p.HostName(v.Name), ".i2p"):
-		return wrongUse(cmd, fmt.Errorf("%.80q is no host name of I2P: want one that ends in .i2p, a b32 address, or a Destination in base64", v.Name))
+		return wrongUse(cmd, fmt.Errorf("%.80q is not an I2P host name: want a name that ends in .i2p, a b32 address, or a Destination in base64", v.Name))
 	}
 	return nil
 }
@@ -405,9 +401,9 @@ func (v *lookupView) outcome(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return errInterrupted
 	}
-	hint := "it is not published, or not any more"
+	hint := "it is not published, or has expired"
 	if !answered {
-		hint = "name routers by --router that run and have I2CP on, as in [i2cp] of i2pd.conf"
+		hint = "pass a running --router with I2CP enabled ([i2cp] in i2pd.conf)"
 	}
 	return fmt.Errorf("%s was not found: %s", v.Name, hint)
 }
@@ -471,9 +467,9 @@ func (f floodfillFound) describe(now time.Time) string {
 		ls := f.LeaseSet
 		return fmt.Sprintf("%s of %s, %s%s", ls.Type, counted(uint32(len(ls.Leases)), "lease"), ends(ls.Expires, now), either(ls.Valid, "", ", and its signature is BAD"))
 	case !f.Floodfill:
-		return "no floodfill, so it holds no LeaseSets of others: ask one that is"
+		return "not a floodfill, so it stores no LeaseSets of others"
 	}
-	return "it holds none: this one is for other floodfills, or is not published"
+	return "it holds none: the LeaseSet is on other floodfills, or not published"
 }
 
 func (ls *storedView) leases(w io.Writer, compared bool, now time.Time) {
@@ -488,7 +484,7 @@ func (ls *storedView) leases(w io.Writer, compared bool, now time.Time) {
 // ends returns in words how long something is still valid.
 func ends(at, now time.Time) string {
 	if left := at.Sub(now); left > 0 {
-		return "ends in " + span(left)
+		return "expires in " + span(left)
 	}
 	return "ended " + span(now.Sub(at)) + " ago"
 }
@@ -498,7 +494,7 @@ func (c *clusterFound) describe() string {
 	case !c.Ours:
 		return "of another Destination, " + c.Destination
 	case c.Strange > 0:
-		return fmt.Sprintf("this is its Destination, and %s in the netDB of none of its frontends: just ended, or another machine publishes for the same keys", counted(uint32(c.Strange), "lease"))
+		return fmt.Sprintf("this is its Destination, and %s in the netDB of none of its frontends: just expired, or another machine publishes with the same keys", counted(uint32(c.Strange), "lease"))
 	}
 	return "this is its Destination"
 }

@@ -118,7 +118,7 @@ func TestLookupInConsole(t *testing.T) {
 		args = append(args, "--console", addr)
 	}
 	r := inside(t.Context(), "", args...)
-	for _, want := range []string{"LeaseSet2 of 1 lease, ended", "oM2ZmraKspSInp~gozS51j7zpV22N0fZQ0DmmKtwCTQ=", "421657795", "it holds none", "no floodfill", "strictheaders"} {
+	for _, want := range []string{"LeaseSet2 of 1 lease, ended", "oM2ZmraKspSInp~gozS51j7zpV22N0fZQ0DmmKtwCTQ=", "421657795", "it holds none", "not a floodfill", "strictheaders"} {
 		if r.code != 0 || !strings.Contains(r.out, want) {
 			t.Errorf("%q is not in %+v", want, r)
 		}
@@ -222,8 +222,8 @@ func TestLookupBadInput(t *testing.T) {
 		"AAAA" + strings.Repeat("!", 400):    {"not I2P base64"},
 		strings.Repeat("a", 56) + ".b32.i2p": {"encrypted LeaseSet"},
 		"zzz.i2p --router 7654":              {`--router "7654"`, "host:port"},
-		"zzz.i2p --router 192.0.2.1:7654":    {"--router 192.0.2.1:7654", "in the clear", "ssh -L"},
-		"zzz.i2p --console router:7070":      {"--console router:7070", "in the clear"},
+		"zzz.i2p --router 192.0.2.1:7654":    {"--router 192.0.2.1:7654", "unencrypted", "ssh -L"},
+		"zzz.i2p --console router:7070":      {"--console router:7070", "unencrypted"},
 		"zzz.i2p --timeout 0s":               {"--timeout 0s", "more than 0s"},
 		"zzz.i2p zzz.i2p":                    {"one Destination is wanted"},
 	} {

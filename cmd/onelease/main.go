@@ -43,25 +43,25 @@ func main() {
 }
 
 // rootHelp is all that "onelease" and "onelease --help" print: a screen of 24 lines.
-const rootHelp = `Onelease serves one I2P Destination by several routers at once: when one dies,
-the others go on. Begin with the demo, then put a site up.
+const rootHelp = `Onelease serves an I2P site through several routers at once, so that it stays up
+when one fails. Start with the demo.
 
-  onelease demo               see it work, within 20 seconds
-  onelease up                 put a site on your routers, or on its own
-  onelease status             how the site is, or any other part
+  onelease demo               watch a download survive its router
+  onelease up                 serve sites, on your routers or an embedded one
+  onelease status             show the state of a site or any other part
   onelease drain, undrain     take a router out of service, and put it back
-  onelease doctor             find what is wrong, and the cure
-  onelease key, lookup        keys of Destinations; find one in the netDB
-  onelease plugin             services that are programs of their own
-  onelease sam                a SAM bridge on several routers
-  onelease router             an I2P router of Onelease itself
-  onelease simnet             an I2P network on this machine, to try all this
-  onelease cluster            several machines, which run these:
+  onelease doctor             find faults and suggest fixes
+  onelease key, lookup        manage keys; look up a Destination
+  onelease plugin             manage services that run as separate programs
+  onelease sam                run a multihomed SAM bridge
+  onelease router             run an Onelease router
+  onelease simnet             run a private I2P network for experiments
+  onelease cluster            manage several machines, which run these:
   onelease balancer, frontend, backend
   onelease config, completion, version
 
-"onelease COMMAND --help" has its flags, with examples.
-Exit codes: 0 done; 1 failed; 2 wrong use.
+"onelease COMMAND --help" shows its flags and examples.
+Exit codes: 0 success; 1 failure; 2 wrong use.
 `
 
 // older are commands that newer ones have replaced. Scripts use them, and --help does not list

@@ -116,7 +116,7 @@ func TestUsage(t *testing.T) {
 		{"cluster members --dir x --balancer 127.0.0.1:76540", []string{`--balancer "127.0.0.1:76540"`, "1 to 65535"}},
 		{"cluster members --dir x --balancer 127.0.0.256:7654", []string{"no IP address"}},
 		{"backend --keys x --builtin echo --frontend a=127.0.0.1:http:", []string{"--frontend", "want host:port"}},
-		{"demo --kill plugin", []string{"--kill plugin", "give --plugin PATH"}},
+		{"demo --kill plugin", []string{"--kill plugin", "requires --plugin PATH"}},
 		{"demo --kill backend", []string{"--kill backend", "give --backends 2"}},
 		{"demo --settings x", []string{"--settings", "--plugin"}},
 		{"backend", []string{"--dir", "--keys", "onelease backend --help"}},

@@ -25,17 +25,17 @@ import (
 func pluginCommand() *cobra.Command {
 	return group(&cobra.Command{
 		Use:   "plugin",
-		Short: "Register the plugins that backends run, and replace them while they run",
-		Long: `A plugin is a program with a service in it: backend.Serve of Go, or anything that
-speaks docs/plugin-protocol.md. The catalog is a directory with copies of the plugins
-that you have registered, the checksum of each, and how it is to be run.
-"onelease backend --run NAME" runs them, and refuses one that was changed since.
+		Short: "Register plugins, and upgrade them under traffic",
+		Long: `A plugin is a service in a separate program, built with backend.Serve in Go, or in any
+language from docs/plugin-protocol.md. The catalog is a directory with a copy, checksum and
+options for each registered plugin. "onelease up" and "onelease backend" run one with
+--run NAME, and refuse it if it has been modified.
 
-The catalog is --plugins: if that is not given, ` + systemPlugins + ` for root,
-and onelease/plugins in $XDG_DATA_HOME, or ~/.local/share, for others. Only you or root may
-be able to write to it.
+The catalog is --plugins. The default is ` + systemPlugins + ` for root,
+and otherwise onelease/plugins in $XDG_DATA_HOME or ~/.local/share. Only you or root may
+have write access to it.
 
-Exit codes: 0 done; 1 failed; 2 wrong use.`,
+Exit codes: 0 success; 1 failure; 2 wrong use.`,
 		Example: `  onelease plugin add ./site --settings /etc/onelease/site.toml
   onelease plugin list
   onelease plugin verify
@@ -49,7 +49,7 @@ Exit codes: 0 done; 1 failed; 2 wrong use.`,
 // systemPlugins is root's catalog.
 const systemPlugins = "/var/lib/onelease/plugins"
 
-const pluginsUsage = "`directory` of the catalog of plugins: for root " + systemPlugins + ", else onelease/plugins in $XDG_DATA_HOME"
+const pluginsUsage = "`directory` of the plugin catalog: for root " + systemPlugins + ", else onelease/plugins in $XDG_DATA_HOME"
 
 // defaultPlugins returns the path of the user's catalog, "" for a user without a home directory.
 func defaultPlugins() string {
@@ -101,7 +101,7 @@ func (c *catalogFlag) create(cmd *cobra.Command) (*catalog.Catalog, error) {
 	}
 	if byDefault {
 		if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
-			return nil, fmt.Errorf("make the catalog of plugins: %w", err)
+			return nil, fmt.Errorf("create the plugin catalog: %w", err)
 		}
 	}
 	return catalog.Create(dir)
@@ -116,20 +116,17 @@ func pluginAddCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "add PATH",
 		Short: "Register a plugin, or a new version of one",
-		Long: `Add starts the program at PATH and asks for its description; then it puts a copy of it into the
-catalog, with its checksum, and prints its settings. From then on backends run
-it by its name, which is --name or the plugin's own.
+		Long: `Add runs the program at PATH to read its description, copies it into the catalog with its
+checksum, and prints its settings. Backends then run it by name: --name, or the plugin's.
 
-If there is a plugin of that name the new program and flags take its place. Running ones go
-on with the old one until "onelease plugin reload", and so do its restarts.
+An existing plugin of that name is replaced, flags included. Running backends keep the old
+version, also across its restarts, until "onelease plugin reload".
 
---settings is a TOML file. It stays where it is, and is read at the plugin's start and at
-each reload: only you or root may be able to write to it. --sha256 insists on a checksum
-that the plugin's author has published, before anything of it is run.
+--settings is a TOML file, which stays in place and is read at each start and reload. Only
+you or root may have write access to it. --sha256 verifies the program before it is run.
 
-The limits are the kernel's (setrlimit), for each process; 0 is none, but for --streams.
---no-tls is for plugins that cannot speak TLS to their host; nobody else can reach them
-either way.`,
+Limits apply per process (setrlimit); 0 means unlimited, except for --streams. --no-tls is for
+plugins without TLS support; other users cannot reach a plugin either way.`,
 		Example: `  onelease plugin add ./site --settings /etc/onelease/site.toml
   onelease plugin add ./proxy-1.3 --name proxy --sha256 "$(cut -d' ' -f1 proxy-1.3.sha256)"
   onelease plugin add ./site --memory-mib 256 --streams 1000 --json`,
@@ -155,14 +152,14 @@ either way.`,
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&entry.Name, "name", "", "name to run it by; its own name if not given")
+	flags.StringVar(&entry.Name, "name", "", "name to run it by; default is the plugin's")
 	flags.StringVar(&entry.Settings, "settings", "", "TOML `file` with its settings")
-	flags.StringVar(&entry.SHA256, "sha256", "", "the checksum that the program must have, in `hex`")
-	flags.BoolVar(&entry.NoTLS, "no-tls", false, "no mutual TLS between the plugin and its host")
-	flags.IntVar(&entry.Limits.MemoryMiB, "memory-mib", 0, "memory that it may allocate, in MiB")
-	flags.IntVar(&entry.Limits.OpenFiles, "open-files", 0, "files and connections that it may have open")
-	flags.IntVar(&entry.Limits.Processes, "processes", 0, "processes and threads of its user")
-	flags.IntVar(&entry.Limits.Streams, "streams", 0, "streams that it may have open at once; 0 is 4,096")
+	flags.StringVar(&entry.SHA256, "sha256", "", "required SHA-256 of the program, in `hex`")
+	flags.BoolVar(&entry.NoTLS, "no-tls", false, "disable mutual TLS between the plugin and its host")
+	flags.IntVar(&entry.Limits.MemoryMiB, "memory-mib", 0, "memory limit in MiB")
+	flags.IntVar(&entry.Limits.OpenFiles, "open-files", 0, "limit on open files and connections")
+	flags.IntVar(&entry.Limits.Processes, "processes", 0, "limit on its user's processes and threads")
+	flags.IntVar(&entry.Limits.Streams, "streams", 0, "limit on open streams; 0 means 4,096")
 	where.add(cmd)
 	asJSON.add(cmd)
 	return cmd
@@ -239,7 +236,7 @@ func (v addedView) text(w io.Writer) {
 	fmt.Fprintf(w, "%s plugin %s, version %s, SHA-256 %s.\n", either(v.Replaced, "Replaced", "Registered"), v.Name, cmp.Or(v.Version, "unknown"), v.SHA256)
 	showExample(w, v.Example)
 	if v.Replaced {
-		fmt.Fprintf(w, "\nA backend that runs it goes on with the old one until:\n  onelease plugin reload %s --dir DIR\n", v.Name)
+		fmt.Fprintf(w, "\nRunning backends keep the old version until:\n  onelease plugin reload %s --dir DIR\n", v.Name)
 		return
 	}
 	where := ""
@@ -258,7 +255,7 @@ func showExample(w io.Writer, example string) {
 		fmt.Fprintln(w, "It has no settings.")
 		return
 	}
-	fmt.Fprintf(w, "Its settings, as they are without a --settings file:\n\n%s", indent(example))
+	fmt.Fprintf(w, "Its default settings:\n\n%s", indent(example))
 }
 
 var _ view = addedView{}
@@ -270,10 +267,9 @@ func pluginListCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "list",
-		Short: "List the plugins of the catalog",
-		Long: `List shows the plugins of the catalog. "onelease status" shows those that run, and
-their versions: a plugin that was replaced runs in its old version
-until it is reloaded.`,
+		Short: "List the registered plugins",
+		Long: `List shows the plugins in the catalog. "onelease status" shows the running versions, which
+are older until a replaced plugin is reloaded.`,
 		Example: `  onelease plugin list
   onelease plugin list --plugins ./plugins --json`,
 		Args: noArgs,
@@ -351,9 +347,9 @@ func pluginInfoCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "info NAME",
-		Short: "Show a plugin, and all its settings with their defaults",
-		Long: `Info shows the entry of a plugin in the catalog. It also starts the plugin's program to ask for
-its settings: a commented TOML document, with which to begin a --settings file.`,
+		Short: "Show a plugin and its default settings",
+		Long: `Info shows a plugin's catalog entry. It also runs the plugin to print its settings, as
+commented TOML that you can use as a --settings file.`,
 		Example: `  onelease plugin info site
   onelease plugin info site --json | jq -r .settings_example > /etc/onelease/site.toml`,
 		Args: oneArg("plugin's name"),
@@ -392,7 +388,7 @@ func (v infoView) text(w io.Writer) {
 		{"sha-256", v.SHA256},
 		{"program", v.Path},
 		{"added", v.Added.Format("2006-01-02 15:04:05 MST")},
-		{"settings", cmp.Or(v.Settings, "none: all are as below")},
+		{"settings", cmp.Or(v.Settings, "none: the defaults below")},
 		{"TLS", either(v.NoTLS, "no", "yes")},
 		{"memory", number(v.Limits.MemoryMiB, "no limit") + either(v.Limits.MemoryMiB == 0, "", " MiB")},
 		{"open files", number(v.Limits.OpenFiles, "no limit")},
@@ -424,12 +420,11 @@ func pluginVerifyCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "verify [NAME ...]",
-		Short: "Check that plugins are unchanged, and could be started",
-		Long: `Verify checks plugins, or all of the catalog: the program has the checksum that was
-registered, its settings can be read, and nobody else may write to either. It runs
-nothing.
+		Short: "Check that plugins are unmodified and can be started",
+		Long: `Verify checks the named plugins, or all: the program has its registered checksum, its
+settings are readable, and other users cannot write to either. It runs nothing.
 
-Exit codes: 0 all are right; 1 at least one is not, or it failed; 2 wrong use.`,
+Exit codes: 0 all pass; 1 at least one fails; 2 wrong use.`,
 		Example: `  onelease plugin verify
   onelease plugin verify site proxy --json`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -498,10 +493,9 @@ func pluginRemoveCommand() *cobra.Command {
 	var where catalogFlag
 	cmd := &cobra.Command{
 		Use:   "remove NAME",
-		Short: "Take a plugin out of the catalog",
-		Long: `Remove takes a plugin out of the catalog and deletes its copy of the program. A running one goes
-on, restarts included, and its copy is deleted when it has ended. The file with its
-settings stays.`,
+		Short: "Remove a plugin from the catalog",
+		Long: `Remove deletes a plugin from the catalog, but not its settings file. A running plugin
+continues, restarts included, and its copy of the program is deleted when it stops.`,
 		Example: `  onelease plugin remove site`,
 		Args:    oneArg("plugin's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -527,16 +521,16 @@ func pluginReloadCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "reload NAME --dir DIR",
-		Short: "Have a running backend put the newest version in place, without a gap",
-		Long: `Reload has the backend that runs with --dir start the plugin anew, as the catalog, its
-program and its settings are now. The new process starts beside the old one. Once
-it is ready it gets new streams, while the old one finishes its own. If it does not
-become ready, the old one goes on as before, and the command says why.
+		Short: "Replace a running plugin without interrupting service",
+		Long: `Reload makes the process that runs with --dir restart a plugin, with its current program and
+settings. The new process starts beside the old one, and gets new streams once it is ready,
+while the old one finishes its streams. If the new one fails, the old one keeps serving, and
+the command reports why.
 
-NAME is that of the service, as "onelease status" shows it. SIGHUP to the
-backend does the same for all plugins that have changed, and tells the log.
+NAME is the service's name in "onelease status". SIGHUP does the same for all changed
+plugins, and reports to the log.
 
-Exit codes: 0 the new one took over; 1 it did not, or it failed; 2 wrong use.`,
+Exit codes: 0 the new process took over; 1 it did not; 2 wrong use.`,
 		Example: `  onelease plugin add ./site-1.3 --name site && onelease plugin reload site --dir /var/lib/onelease/backend-1`,
 		Args:    oneArg("service's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -565,7 +559,7 @@ func (v reloadedView) text(w io.Writer) {
 	now := v.Instances[0]
 	fmt.Fprintf(w, "Reloaded %s: version %s, process %d, has taken over.\n", v.Name, cmp.Or(now.Version, "unknown"), now.PID)
 	for _, old := range v.Instances[1:] {
-		fmt.Fprintf(w, "Process %d finishes %s and ends.\n", old.PID, counted(uint32(old.Traffic.StreamsOpen), "stream"))
+		fmt.Fprintf(w, "Process %d finishes %s and exits.\n", old.PID, counted(uint32(old.Traffic.StreamsOpen), "stream"))
 	}
 }
 

@@ -97,7 +97,7 @@ func TestPluginBadInput(t *testing.T) {
 	}{
 		{"add", exitUsage, []string{"no program given"}},
 		{"add NOWHERE", exitFailed, []string{"no such file"}},
-		{"add SCRIPT", exitFailed, []string{"not a plugin", "first line"}},
+		{"add SCRIPT", exitFailed, []string{"not an Onelease plugin", "first line"}},
 		{"add OPEN", exitFailed, []string{"written to by others", "chmod go-w"}},
 		{"add GOOD --name X!", exitUsage, []string{"plugin name", "a-z"}},
 		{"add GOOD --sha256 abc", exitUsage, []string{"--sha256", "64 hexadecimal"}},

@@ -10,35 +10,35 @@ import (
 	"github.com/onelease/onelease/internal/app/routerd"
 )
 
-const routerLong = `Router runs an I2P router of Onelease, until SIGINT or SIGTERM: no i2pd and no Java I2P
-is needed. Sites use it by the file router.access, which it writes into --dir:
+const routerLong = `Router runs an Onelease router until SIGINT or SIGTERM; it needs neither i2pd nor Java I2P.
+Sites connect with the file router.access, which it writes into --dir:
 
   onelease up --router a=/var/lib/onelease/router/router.access ...
 
-The router keeps a site's tunnels while that restarts, so that nobody sees the restart.
-It reads nothing of what visitors and sites say to each other: sizes and times at most.
+The router keeps a site's tunnels while the site restarts. It cannot decrypt the site's
+traffic, and sees only sizes and timing.
 
-Give --address if others can connect to a port of this machine, or --address auto to have it
-detected. That publishes its IP address. Without it a new router uses introducers, so any router
-that dials it learns the address; --ssu2 outbound prevents that. See docs/transports.md.
+Set --address if other routers can connect to this machine, or --address auto to detect it.
+Both publish the IP address. Otherwise a new router uses introducers, so any router that
+dials it learns the address; --ssu2 outbound prevents that. See docs/transports.md.
 
-It carries tunnels of others too, up to --share of --bandwidth: they
-are the cover for your own. Have one router on each machine, and name each other's hash,
-which "onelease status" shows, by --sibling: none is then ever part of another's tunnels.
+It also carries transit tunnels, up to --share of --bandwidth, as cover for your traffic.
+Run one router per machine. --sibling HASH keeps another of your routers out of this one's
+tunnels; "onelease status" shows the hash.
 
-For sites on other machines give --clients HOST:PORT, and copy router.access there, by a way
-that keeps it secret: anybody with a copy can use the router.
+For sites on other machines, set --clients HOST:PORT and copy router.access there securely:
+anybody with a copy can use the router.
 
-The router is young, and nobody outside the project has reviewed it: see
-docs/own-routers.md before you trust your anonymity to it.
+This router has never run on the public network, has had no independent review, and does
+not yet hide an operator. See docs/security.md.
 
-Exit codes: 0 it was told to end; 1 it failed; 2 wrong use.`
+Exit codes: 0 stopped by a signal; 1 failure; 2 wrong use.`
 
 func routerCommand() *cobra.Command {
 	f := routerFlags{with: routerd.Default()}
 	cmd := &cobra.Command{
 		Use:   "router --dir DIR",
-		Short: "Run an I2P router of Onelease itself, for sites here and elsewhere",
+		Short: "Run an Onelease router for local and remote sites",
 		Long:  routerLong,
 		Example: `  onelease router --dir /var/lib/onelease/router
   onelease router --dir /var/lib/onelease/router --address 203.0.113.7:23456 --bandwidth 2048
@@ -99,10 +99,10 @@ func routerText(s routerd.Status, w io.Writer) {
 	default:
 		fmt.Fprintf(w, "Network      private, ID %d\n", s.Network)
 	}
-	fmt.Fprintf(w, "Runs for     %s\n", span(time.Since(s.Since)))
+	fmt.Fprintf(w, "Uptime       %s\n", span(time.Since(s.Since)))
 	fmt.Fprintf(w, "Clients      %d\n", s.Clients)
 	fmt.Fprintf(w, "Peers        %d connected, %d known, %d fast\n", s.Connected, s.Known, s.Fast)
-	fmt.Fprintf(w, "Tunnels      %d inbound, %d outbound of its own; %d carried for others, which use %.0f %% of their share\n",
+	fmt.Fprintf(w, "Tunnels      %d inbound, %d outbound; %d in transit, which use %.0f %% of their share\n",
 		s.Inbound, s.Outbound, s.Carried, 100*s.Load)
 	fmt.Fprintf(w, "Traffic      %d MB received, %d MB sent\n", s.BytesReceived/1e6, s.BytesSent/1e6)
 	if s.Exposure != "" { // a router of an earlier version does not say

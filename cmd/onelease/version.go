@@ -20,9 +20,8 @@ func versionCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "version",
 		Short: "Print the version of this program",
-		Long: `Version prints the program's version, its commit, its version of Go and its system: put all
-of it into a bug report. Only packages and released modules have a version; elsewhere it
-is "devel".`,
+		Long: `Version prints the version, commit, Go version and platform; include them in bug reports.
+The version is "devel" except in packages and released modules.`,
 		Example: `  onelease version
   onelease version --json`,
 		Args: noArgs,

@@ -67,7 +67,7 @@ func (c *clock) medianLocked() time.Duration {
 // compareClock has the operator told when our clock is wrong.
 func (r *Router) compareClock(peer i2p.Hash, ahead time.Duration) {
 	if wrong := r.clock.heard(peer, ahead); wrong != 0 {
-		r.log.Warn("this machine's clock is wrong: set it, and run NTP; from a minute on other routers refuse this one", "behind", wrong.Round(time.Second))
+		r.log.Warn("this machine's clock is wrong: run NTP; other routers reject this one once it is a minute off", "behind", wrong.Round(time.Second))
 	}
 }
 

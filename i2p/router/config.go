@@ -111,7 +111,7 @@ func (c *Config) complete() error {
 		c.Share = defaultShare
 	}
 	if c.Bandwidth < 0 || c.Share > 100 {
-		return fmt.Errorf("router: Bandwidth %d and Share %d: want bytes a second, and up to 100 percent", c.Bandwidth, c.Share)
+		return fmt.Errorf("router: Bandwidth %d and Share %d: want bytes per second, and up to 100 percent", c.Bandwidth, c.Share)
 	}
 	for _, a := range c.Addresses {
 		if !a.IsValid() || a.Port() == 0 {

@@ -84,7 +84,7 @@ const (
 	maxMessages = 20
 )
 
-var errTooManyLookups = errors.New("too many unknown routers are looked up already")
+var errTooManyLookups = errors.New("too many lookups of unknown routers in progress")
 
 func (f *finding) send(r *Router, to i2p.Hash, m i2np.Message) error {
 	f.mu.Lock()

@@ -103,7 +103,7 @@ func createKeys(path string) (*keys, error) {
 
 func (f keyFile) keys() (*keys, error) {
 	if len(f.Signing) != 32 || len(f.Padding) != 32 || len(f.IV) != 16 || len(f.Pool) != 32 {
-		return nil, fmt.Errorf("a key has a wrong length: %w", i2p.ErrInvalid)
+		return nil, fmt.Errorf("a key has the wrong length: %w", i2p.ErrInvalid)
 	}
 	encryption, err := ecdh.X25519().NewPrivateKey(f.Encryption)
 	if err != nil {

@@ -62,7 +62,7 @@ func readSigner(path string) (name string, key *rsa.PublicKey, err error) {
 	}
 	block, _ := pem.Decode(userfile.PEM(text))
 	if block == nil {
-		return "", nil, errors.New("want a certificate in PEM")
+		return "", nil, errors.New("want a PEM certificate")
 	}
 	cert, err := x509.ParseCertificate(block.Bytes)
 	if err != nil {

@@ -69,7 +69,7 @@ func (r *Router) loadInfos(path string) error {
 		return err
 	}
 	if err := netdb.CheckFile(path); err != nil {
-		r.log.Warn("a file with the first routers cannot be read, and is passed over", "err", err)
+		r.log.Warn("skipping an unreadable seed file", "err", err)
 	}
 	return nil
 }

@@ -34,7 +34,7 @@ type Client struct {
 const maxReport = 16 << 20
 
 // ErrNotRunning says that no node can be watched at the address.
-var ErrNotRunning = errors.New("no node answers there: does it run, with this --admin?")
+var ErrNotRunning = errors.New("no node answers there: is it running with this --admin?")
 
 // Report returns the Report of a node; its Status is a json.RawMessage.
 func (c *Client) Report(ctx context.Context) (Report, error) {
@@ -65,12 +65,12 @@ func (c *Client) Report(ctx context.Context) (Report, error) {
 	case err != nil:
 		return report, fmt.Errorf("ask the node: %w", err)
 	case response.StatusCode == http.StatusUnauthorized:
-		return report, errors.New("the node wants a token, and has another one than this, if any: give --token-file")
+		return report, errors.New("the node requires a token, and none or the wrong one was given: check --token-file")
 	case response.StatusCode != http.StatusOK:
 		return report, fmt.Errorf("the node answers %s: %s", response.Status, firstLine(body))
 	}
 	if err := json.Unmarshal(body, &report); err != nil || report.Role == "" {
-		return report, errors.New("the address is no admin address of Onelease's")
+		return report, errors.New("the address is not an Onelease admin address")
 	}
 	report.Status = raw
 	return report, nil
@@ -99,7 +99,7 @@ func (c *Client) transport() (*http.Transport, string, error) {
 		}
 		t.TLSClientConfig.RootCAs = x509.NewCertPool()
 		if !t.TLSClientConfig.RootCAs.AppendCertsFromPEM(userfile.PEM(text)) {
-			return nil, "", fmt.Errorf("CA: %s has no certificate in PEM", c.CAFile)
+			return nil, "", fmt.Errorf("CA: %s has no PEM certificate", c.CAFile)
 		}
 	}
 	return t, "https://" + c.Addr + "/status.json", nil

@@ -53,13 +53,13 @@ func (c *Config) check() error {
 	case unix && path == "":
 		return errors.New("--admin unix: has no path; want unix:PATH, such as unix:/run/onelease/admin.sock")
 	case unix && (c.TLSCert != "" || c.TLSKey != "" || c.TokenFile != ""):
-		return errors.New("--admin unix: takes neither certificate nor token: only our user may connect there; leave them out")
+		return errors.New("--admin unix: takes neither certificate nor token, since only this user can connect: leave them out")
 	case !unix && err != nil:
 		return fmt.Errorf("--admin %q: want host:port, such as 127.0.0.1:7680, or unix:PATH", c.Listen)
 	case (c.TLSCert == "") != (c.TLSKey == ""):
 		return errors.New("--admin-tls-cert and --admin-tls-key: give both, or none")
 	case !local && (c.TLSCert == "" || c.TokenFile == ""):
-		return fmt.Errorf("--admin %s is not on this machine alone, and others could watch; give --admin-tls-cert, --admin-tls-key and --admin-token-file, or listen on 127.0.0.1", c.Listen)
+		return fmt.Errorf("--admin %s is not on this machine alone: give --admin-tls-cert, --admin-tls-key and --admin-token-file, or listen on 127.0.0.1", c.Listen)
 	}
 	return nil
 }

@@ -53,7 +53,7 @@ func (e *Endpoint) Show(w *Watcher) (stop func()) {
 	go func() {
 		defer close(done)
 		if err := server.Serve(e.ln); !errors.Is(err, http.ErrServerClosed) {
-			e.log.Error("nobody can watch any more", "admin", e.Addr(), "error", err)
+			e.log.Error("the admin server stopped", "admin", e.Addr(), "error", err)
 		}
 	}()
 	e.log.Info("it can be watched", "admin", e.Addr())
@@ -72,9 +72,9 @@ func (e *Endpoint) guard(next http.Handler) http.Handler {
 		switch {
 		case len(e.token) > 0 && !isPage(r) && !e.authorized(r):
 			w.Header().Set("WWW-Authenticate", `Bearer realm="onelease"`)
-			http.Error(w, "the token is wanted, as in: Authorization: Bearer TOKEN", http.StatusUnauthorized)
+			http.Error(w, "a token is required: Authorization: Bearer TOKEN", http.StatusUnauthorized)
 		case len(e.token) == 0 && e.path == "" && !localHost(r.Host):
-			http.Error(w, "ask for it by an address of the loopback", http.StatusForbidden)
+			http.Error(w, "the Host header must be a loopback address", http.StatusForbidden)
 		default:
 			next.ServeHTTP(w, r)
 		}

@@ -235,8 +235,8 @@ func TestToken(t *testing.T) {
 		says   string
 	}{
 		"with both":   {Client{Addr: addr, TokenFile: token, CAFile: cert}, ""},
-		"no token":    {Client{Addr: addr, CAFile: cert}, "wants a token"},
-		"wrong token": {Client{Addr: addr, TokenFile: wrong, CAFile: cert}, "wants a token"},
+		"no token":    {Client{Addr: addr, CAFile: cert}, "requires a token"},
+		"wrong token": {Client{Addr: addr, TokenFile: wrong, CAFile: cert}, "requires a token"},
 		"in clear":    {Client{Addr: addr, TokenFile: token}, "400 Bad Request"},
 	} {
 		report, err := c.client.Report(context.Background())
@@ -268,7 +268,7 @@ func TestClient(t *testing.T) {
 			t.Errorf("%s: %v", addr, err)
 		}
 	}
-	if _, err := (&Client{Addr: other.Listener.Addr().String()}).Report(context.Background()); err == nil || !strings.Contains(err.Error(), "no admin address") {
+	if _, err := (&Client{Addr: other.Listener.Addr().String()}).Report(context.Background()); err == nil || !strings.Contains(err.Error(), "not an Onelease admin address") {
 		t.Errorf("another server: %v", err)
 	}
 }

@@ -26,9 +26,9 @@ const (
 const snapshotTime = 5 * time.Second
 
 // errStuck is the error if a Snapshot does not end, which is so while a lock is stuck.
-var errStuck = fmt.Errorf("the node has not said how it is for %v: it is stuck or badly overloaded; /debug/pprof/goroutine?debug=2 says where", snapshotTime)
+var errStuck = fmt.Errorf("the node has not reported its state for %v: it is stuck or overloaded; see /debug/pprof/goroutine?debug=2", snapshotTime)
 
-var errNoSnapshot = errors.New("the node could not say how it is: see its log")
+var errNoSnapshot = errors.New("the node could not report its state: see its log")
 
 // A Watcher takes Snapshots of a node, one at a time: all requests that come meanwhile get the
 // same one. It takes them without requests too, since it keeps the time since which a check fails,

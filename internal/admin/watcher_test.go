@@ -94,7 +94,7 @@ func TestCloseStuck(t *testing.T) {
 		w.Close()
 		close(stuck)
 		synctest.Wait()
-		if code, text := get(watched(t, func() *Snapshot { return nil }).Handler(), "/livez"); code != 503 || !strings.Contains(text, "could not say") {
+		if code, text := get(watched(t, func() *Snapshot { return nil }).Handler(), "/livez"); code != 503 || !strings.Contains(text, "could not report") {
 			t.Errorf("of a node that says nothing: %d %s", code, text)
 		}
 	})

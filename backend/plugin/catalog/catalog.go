@@ -37,7 +37,7 @@ func Open(dir string) (*Catalog, error) {
 // directory must be there.
 func Create(dir string) (*Catalog, error) {
 	if err := os.Mkdir(dir, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
-		return nil, fmt.Errorf("make the catalog of plugins: %w", err)
+		return nil, fmt.Errorf("create the plugin catalog: %w", err)
 	}
 	return Open(dir)
 }
@@ -50,9 +50,9 @@ func (c *Catalog) Dir() string { return c.dir }
 func (c *Catalog) List() ([]Entry, error) {
 	switch err := checkDir(c.dir); {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, fmt.Errorf("catalog of plugins: %w: onelease plugin add makes it, or name another by --plugins", err)
+		return nil, fmt.Errorf("plugin catalog: %w: onelease plugin add creates it, or choose another with --plugins", err)
 	case err != nil:
-		return nil, fmt.Errorf("catalog of plugins: %w", err)
+		return nil, fmt.Errorf("plugin catalog: %w", err)
 	}
 	l, err := c.read()
 	slices.SortFunc(l.Plugins, func(a, b Entry) int { return cmp.Compare(a.Name, b.Name) })
@@ -193,7 +193,7 @@ func (c *Catalog) change(do func(*listing) error) error {
 // locked runs do while no other process does.
 func (c *Catalog) locked(do func() error) error {
 	if err := checkDir(c.dir); err != nil {
-		return fmt.Errorf("catalog of plugins: %w", err)
+		return fmt.Errorf("plugin catalog: %w", err)
 	}
 	d, err := os.Open(c.dir)
 	if err != nil {

@@ -55,7 +55,7 @@ func (c *Catalog) check(l listing) error {
 			return fmt.Errorf("%s: %w", c.file(fileName), err)
 		}
 		if seen[e.Name] {
-			return fmt.Errorf("%s: %w: plugin %s is there twice: remove one", c.file(fileName), ErrInvalid, e.Name)
+			return fmt.Errorf("%s: %w: plugin %s is listed twice: remove one", c.file(fileName), ErrInvalid, e.Name)
 		}
 		seen[e.Name] = true
 	}

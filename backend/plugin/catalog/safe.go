@@ -57,7 +57,7 @@ func onlyOurs(path string, info fs.FileInfo) error {
 		return fmt.Errorf("%s can be written to by others (mode %04o): check that nobody has changed it, then run: chmod go-w %s: %w", path, info.Mode().Perm(), userfile.Quote(path), ErrUnsafe)
 	}
 	if uid, ok := owner(info); ok && uid != 0 && uid != os.Geteuid() {
-		return fmt.Errorf("%s belongs to user %d: it must be user %d's, who runs this, or root's: %w", path, uid, os.Geteuid(), ErrUnsafe)
+		return fmt.Errorf("%s belongs to user %d: it must belong to the current user (%d) or root: %w", path, uid, os.Geteuid(), ErrUnsafe)
 	}
 	return nil
 }

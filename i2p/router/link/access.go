@@ -35,7 +35,7 @@ type Access struct {
 }
 
 // ErrAccess says that a file gives no access to a router.
-var ErrAccess = errors.New("no access file of a router")
+var ErrAccess = errors.New("not a router's access file")
 
 // Unix begins the address of a socket.
 const Unix = "unix:"

@@ -130,7 +130,7 @@ func (s *Server) serve(ctx context.Context, conn net.Conn) {
 	if ctx.Err() == nil && len(clients) == 0 {
 		s.log().Debug("a connection without sessions was closed", "err", err)
 	} else if ctx.Err() == nil {
-		s.log().Info("a client of the router has gone: its tunnels are kept for a while", "destinations", len(clients), "err", err)
+		s.log().Info("a client disconnected: keeping its tunnels for a while", "destinations", len(clients), "err", err)
 	}
 }
 
@@ -139,7 +139,7 @@ func (s *Server) open(w *wire, number uint32, body []byte) *client {
 	var q openRequest
 	reply := openReply{Version: version}
 	refuse := func(err error) *client {
-		s.log().Warn("a client of the router was refused", "err", err)
+		s.log().Warn("refused a client", "err", err)
 		reply.Error = err.Error()
 		_ = w.writeJSON(frameOpened, number, reply)
 		return nil

@@ -73,7 +73,7 @@ func CheckFile(path string) error {
 		return err
 	}
 	if _, err := i2p.ParseRouterInfo(b); err != nil {
-		return fmt.Errorf("%s is no router.info: %w", path, userfile.ExplainBinary(err, b))
+		return fmt.Errorf("%s is not a router.info: %w", path, userfile.ExplainBinary(err, b))
 	}
 	return nil
 }

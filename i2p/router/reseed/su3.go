@@ -25,7 +25,7 @@ var (
 	// ErrFormat says that a file is no su3 file with RouterInfos.
 	ErrFormat = errors.New("not a reseed file")
 	// ErrSignature says that nobody signed the file whom we trust.
-	ErrSignature = errors.New("the reseed file is not signed by somebody trusted")
+	ErrSignature = errors.New("the reseed file is not signed by a trusted key")
 	// ErrOld says that a file is out of date: its sender may want us to know few and
 	// certain routers.
 	ErrOld = errors.New("the reseed file is out of date")

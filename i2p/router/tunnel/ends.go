@@ -120,7 +120,7 @@ func (out *Outbound) send(to target, ms []i2np.Message) error {
 	out.mu.Lock()
 	defer out.mu.Unlock()
 	if time.Now().After(out.ends) {
-		return fmt.Errorf("send by a tunnel that has ended: %w", ErrNoTunnel)
+		return fmt.Errorf("send through a closed tunnel: %w", ErrNoTunnel)
 	}
 	out.urgent = len(ms) == 1 && ms[0].Urgent
 	var err error

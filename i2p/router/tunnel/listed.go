@@ -151,7 +151,7 @@ func (p *Pool) renewLocked(now time.Time, living int) {
 // renewOne builds the successor of a listed tunnel through the same routers, so that the LeaseSet
 // keeps its gateway.
 func (p *Pool) renewOne(old *path) {
-	err := fmt.Errorf("its neighbour was asked for %d tunnels of late: %w", p.t.cfg.PerNeighbour, ErrNoTunnel)
+	err := fmt.Errorf("its neighbour was recently asked for %d tunnels: %w", p.t.cfg.PerNeighbour, ErrNoTunnel)
 	var path *path
 	if !p.keepsHops(old) {
 		path, err = p.buildOne(&p.listed, time.Time{}, false)

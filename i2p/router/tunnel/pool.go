@@ -434,7 +434,7 @@ func (p *Pool) choose(s *side, length int, given []i2p.Hash) ([]Hop, error) {
 			return hops, nil
 		}
 	}
-	return nil, fmt.Errorf("every neighbour was asked for %d tunnels of late: %w", p.t.cfg.PerNeighbour, ErrNoTunnel)
+	return nil, fmt.Errorf("every neighbour was recently asked for %d tunnels: %w", p.t.cfg.PerNeighbour, ErrNoTunnel)
 }
 
 // Build asks the given hops, in the order in which messages will pass them, for

@@ -39,7 +39,7 @@ var (
 	// ErrNoReply: one of the hops, nobody knows which, is dead, slow or full.
 	ErrNoReply = errors.New("no reply to a tunnel build")
 	// ErrNeighbour: the hop next to us can't be reached, or went away.
-	ErrNeighbour = errors.New("no connection to the hop next to us")
+	ErrNeighbour = errors.New("no connection to the first hop")
 	// ErrDied: messages no longer pass a tunnel.
 	ErrDied = errors.New("a tunnel died")
 	// ErrSlow: an outbound tunnel takes much longer than the others of its pool.

@@ -98,15 +98,15 @@ func (c Config) checkService() error {
 	case c.Backends < 1 || c.Backends > 9:
 		return fmt.Errorf("--backends %d: want 1 to 9", c.Backends)
 	case c.Plugin == "" && c.Settings != "":
-		return fmt.Errorf("--settings are a plugin's: give --plugin as well")
+		return fmt.Errorf("--settings requires --plugin")
 	case c.Plugin == "" && c.PluginPort != 0:
-		return fmt.Errorf("--plugin-port is where a plugin is asked: give --plugin as well")
+		return fmt.Errorf("--plugin-port requires --plugin")
 	case c.PluginPort < 0 || c.PluginPort > 65535:
 		return fmt.Errorf("--plugin-port %d: want 1 to 65535", c.PluginPort)
 	case c.Plugin == "" && c.count(killPlugin) > 0:
-		return fmt.Errorf("--kill plugin: there is none: give --plugin PATH")
+		return fmt.Errorf("--kill plugin requires --plugin PATH")
 	case c.count(killBackend) >= c.Backends:
-		return fmt.Errorf("--kill backend: %d of %d backends would go, and nobody could answer: give --backends %d",
+		return fmt.Errorf("--kill backend: killing %d of %d backends would leave none: give --backends %d",
 			c.count(killBackend), c.Backends, c.count(killBackend)+1)
 	}
 	return nil
@@ -121,13 +121,13 @@ func (c Config) checkKills() error {
 	}
 	leaders := c.count(killLeader)
 	if kills := c.count(killRouter) + c.count(killFrontend) + c.count(killDrain); kills >= c.Routers {
-		return fmt.Errorf("--kill: %d of %d routers would go, and nobody could answer: give more --routers", kills, c.Routers)
+		return fmt.Errorf("--kill: killing %d of %d routers would leave none: give more --routers", kills, c.Routers)
 	}
 	if c.Balancers < 1 || c.Balancers > 9 {
 		return fmt.Errorf("--balancers %d: want 1 to 9", c.Balancers)
 	}
 	if leaders > 0 && 2*(c.Balancers-leaders) <= c.Balancers {
-		return fmt.Errorf("--kill leader: %d of %d balancers would go, and the others could not elect: give --balancers %d", leaders, c.Balancers, 2*leaders+1)
+		return fmt.Errorf("--kill leader: killing %d of %d balancers would leave no majority: give --balancers %d", leaders, c.Balancers, 2*leaders+1)
 	}
 	return nil
 }

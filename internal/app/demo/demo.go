@@ -64,7 +64,7 @@ func (r *run) serveAdmin() (stop func()) {
 
 // all waits until the routers are ready, lets the remotes ask, and sums up.
 func (r *run) all(ctx context.Context) error {
-	r.show.print("building tunnels: real routers take about a quarter of a minute, and so do these")
+	r.show.print("building tunnels: this takes about 15 seconds, as on real routers")
 	if err := r.world.waitReady(ctx, r.cfg, r.show.progress); err != nil {
 		return err
 	}

@@ -184,19 +184,19 @@ func TestInterrupted(t *testing.T) {
 // TestCheck: each setting that cannot work is named.
 func TestCheck(t *testing.T) {
 	for want, change := range map[string]func(*Config){
-		"--routers 0":        func(c *Config) { c.Routers = 0 },
-		"--tunnels 17":       func(c *Config) { c.Tunnels = 17 },
-		"--for 1ms":          func(c *Config) { c.For = time.Millisecond },
-		"--age -1s":          func(c *Config) { c.Age = -time.Second },
-		`--policy "both"`:    func(c *Config) { c.Policy = "both" },
-		`--kill "everybody"`: func(c *Config) { c.Kill = []string{"everybody"} },
-		"more --routers":     func(c *Config) { c.Routers = 2; c.Kill = []string{killRouter, killRouter} },
-		"--backends 0":       func(c *Config) { c.Backends = 0 },
-		"give --backends 3":  func(c *Config) { c.Backends = 2; c.Kill = []string{killBackend, killBackend} },
-		"--kill plugin":      func(c *Config) { c.Kill = []string{killPlugin} },
-		"--settings are":     func(c *Config) { c.Settings = "x" },
-		"--plugin-port is":   func(c *Config) { c.PluginPort = 80 },
-		"--plugin-port -1":   func(c *Config) { c.Plugin, c.PluginPort = "x", -1 },
+		"--routers 0":            func(c *Config) { c.Routers = 0 },
+		"--tunnels 17":           func(c *Config) { c.Tunnels = 17 },
+		"--for 1ms":              func(c *Config) { c.For = time.Millisecond },
+		"--age -1s":              func(c *Config) { c.Age = -time.Second },
+		`--policy "both"`:        func(c *Config) { c.Policy = "both" },
+		`--kill "everybody"`:     func(c *Config) { c.Kill = []string{"everybody"} },
+		"more --routers":         func(c *Config) { c.Routers = 2; c.Kill = []string{killRouter, killRouter} },
+		"--backends 0":           func(c *Config) { c.Backends = 0 },
+		"give --backends 3":      func(c *Config) { c.Backends = 2; c.Kill = []string{killBackend, killBackend} },
+		"--kill plugin":          func(c *Config) { c.Kill = []string{killPlugin} },
+		"--settings requires":    func(c *Config) { c.Settings = "x" },
+		"--plugin-port requires": func(c *Config) { c.PluginPort = 80 },
+		"--plugin-port -1":       func(c *Config) { c.Plugin, c.PluginPort = "x", -1 },
 	} {
 		cfg := config(time.Minute, Sticky)
 		if err := cfg.Check(); err != nil {

@@ -80,7 +80,7 @@ func (d *download) read(conn net.Conn) error {
 		d.note(got[:n], want[:n])
 		left -= int64(n)
 		if err != nil && left > 0 {
-			return fmt.Errorf("%d bytes before the end: %w", left, err)
+			return fmt.Errorf("%d bytes missing: %w", left, err)
 		}
 	}
 	return expectEnd(conn)
@@ -91,7 +91,7 @@ func expectEnd(conn net.Conn) error {
 	n, err := conn.Read(make([]byte, 1))
 	switch {
 	case n > 0:
-		return errors.New("more came than was asked for")
+		return errors.New("received more than was requested")
 	case !errors.Is(err, io.EOF):
 		return fmt.Errorf("at its end: %w", err)
 	}

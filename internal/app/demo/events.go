@@ -72,7 +72,7 @@ func takesLeases(kind string) bool {
 func (r *run) killLeader() error {
 	leader := r.world.local.Leader()
 	if leader == nil {
-		return errors.New("no balancer leads that could be killed: this machine is too busy for elections of a quarter of a second")
+		return errors.New("there is no leader to kill: this machine is too busy for 250 ms elections")
 	}
 	term, _ := r.world.local.Issued()
 	e := r.begin(killLeader, leader.Name())
@@ -187,7 +187,7 @@ func (r *run) checkEvents(now time.Time) {
 		if e.report.Kind == killDrain && e.report.EmptiedMS == nil && r.remotesByMember()[e.report.Target] == 0 {
 			e.report.EmptiedMS = milliseconds(now.Sub(e.at))
 			r.world.network.Router(e.report.Target).Kill()
-			r.print(now, "nobody is left at "+e.report.Target+": stopped it")
+			r.print(now, "no visitor is left on "+e.report.Target+": stopped it")
 		}
 	}
 }
@@ -195,7 +195,7 @@ func (r *run) checkEvents(now time.Time) {
 func (r *run) checkRecovered(e *event, now time.Time) {
 	if took, ok := r.world.tally.Recovery(e.at); ok {
 		e.report.RecoveredMS = milliseconds(took)
-		r.print(now, "every remote is answered again")
+		r.print(now, "every visitor is served again")
 	}
 }
 

@@ -79,7 +79,7 @@ func RunOwn(ctx context.Context, cfg OwnConfig) error {
 	if cfg.JSON {
 		proved, err = cfg.Progress, d.report.writeJSON(cfg.Out)
 	}
-	fmt.Fprintf(proved, "\nA download lost its router and went on after %s, with every byte right.\n", d.pause())
+	fmt.Fprintf(proved, "\nA download lost its router, resumed after %s, and arrived intact.\n", d.pause())
 	return err
 }
 
@@ -100,11 +100,11 @@ type ownDemo struct {
 }
 
 func (d *ownDemo) run(ctx context.Context) (err error) {
-	d.printf("A private I2P network starts in this process.")
+	d.printf("Starting a private I2P network in this process.")
 	if d.network, err = privatenet.Start(ctx, privatenet.Config{Dir: d.dir}); err != nil {
 		return err
 	}
-	d.printf("%d routers run, with real packets and real encryption.", len(d.network.Routers()))
+	d.printf("%d routers are running, with real packets and real encryption.", len(d.network.Routers()))
 	if err := d.startSite(ctx); err != nil {
 		return err
 	}
@@ -175,7 +175,7 @@ func (d *ownDemo) awaitSite(ctx context.Context) error {
 	}
 	d.report.Destination = d.site.Host().Destination().Base32()
 	d.report.LeaseSet.Leases, d.report.LeaseSet.Routers = len(d.found.Leases), len(siteRouters)
-	d.printf("A site is up on %d more routers. One LeaseSet has %d tunnels of theirs:\n%9s%s",
+	d.printf("A site is up on %d more routers. One LeaseSet lists %d of their tunnels:\n%9s%s",
 		len(siteRouters), len(d.found.Leases), "", d.report.Destination)
 	return nil
 }
@@ -211,7 +211,7 @@ type loss struct {
 // download has the visitor download, and kills the router that serves it in the middle. The
 // error is ErrBroken if it did not come to its end.
 func (d *ownDemo) download(ctx context.Context) error {
-	d.printf("A visitor begins to download %d MB. Like a browser it publishes nothing.", filmSize>>20)
+	d.printf("A visitor starts a %d MB download. Like a browser, it publishes no LeaseSet.", filmSize>>20)
 	stream := &d.report.Streams
 	response, err := d.visitor.get(ctx, d.report.Destination, filmPath)
 	if err != nil {
@@ -249,15 +249,15 @@ func (d *ownDemo) download(ctx context.Context) error {
 		return fmt.Errorf("the download ended after %d bytes of %d: %w: %w", stream.Bytes, filmSize, ErrBroken, err)
 	}
 	if [sha256.Size]byte(hash.Sum(nil)) != sha256.Sum256(film()) {
-		return fmt.Errorf("wrong bytes came: %w", ErrBroken)
+		return fmt.Errorf("received corrupt data: %w", ErrBroken)
 	}
 	stream.Survived, stream.HashOK = 1, true
 	d.report.Events[0].RecoveredMS = milliseconds(pause)
-	d.printf("All %d MB came, with the right SHA-256. %s went on after %s.", filmSize>>20, d.serving().Name, d.pause())
+	d.printf("All %d MB arrived, with the right SHA-256. %s resumed after %s.", filmSize>>20, d.serving().Name, d.pause())
 	if netDB.Wait(); notGone != nil {
 		return notGone
 	}
-	d.printf("The netDB lists the tunnels of the %d routers that are left.", len(siteRouters)-1)
+	d.printf("The netDB lists the tunnels of the %d remaining routers.", len(siteRouters)-1)
 	return nil
 }
 
@@ -272,7 +272,7 @@ func (d *ownDemo) killServing() *loss {
 	r := d.serving()
 	lost := &loss{time.Now(), r.Leases}
 	d.machines[slices.Index(siteRouters, r.Name)].kill()
-	d.printf("%s, which serves the download, is killed in the middle of it.", r.Name)
+	d.printf("%s, which serves the download, is killed halfway through.", r.Name)
 	d.report.Events = []EventReport{{Kind: killRouter, Target: r.Name, AtMS: lost.at.Sub(d.began).Milliseconds()}}
 	return lost
 }

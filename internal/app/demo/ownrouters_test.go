@@ -30,7 +30,7 @@ func TestOwnRouters(t *testing.T) {
 			t.Errorf("longer than 80 columns: %s", line)
 		}
 	}
-	if !regexp.MustCompile(`went on after [0-9.]+ m?s, with every byte right\.\n$`).MatchString(story.String()) {
+	if !regexp.MustCompile(`resumed after [0-9.]+ m?s, and arrived intact\.\n$`).MatchString(story.String()) {
 		t.Errorf("its last line is another: %s", &story)
 	}
 

@@ -47,7 +47,7 @@ func (p *probes) answered(begun time.Time, code int) {
 }
 
 // errForeign says that the plugin serves no web site.
-var errForeign = errors.New("the plugin answers, and not by HTTP: the demo's visitors load web pages, which an echo, for one, does not have; " +
+var errForeign = errors.New("the plugin does not speak HTTP, and the demo's visitors load web pages; " +
 	"\"onelease up --plugin PATH\" runs any plugin")
 
 // failed notes why a request was not answered, if that is the plugin's kind. Package http has no
@@ -154,7 +154,7 @@ func (p *prober) try(ctx context.Context) (code int, err error) {
 func (p *prober) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	stack := p.remote.Stack()
 	if stack == nil {
-		return nil, fmt.Errorf("remote %d has no streams", p.number)
+		return nil, fmt.Errorf("visitor %d has no streams", p.number)
 	}
 	conn, err := stack.Dial(ctx, streaming.NewRemote(p.target), 0, p.port)
 	if err != nil {

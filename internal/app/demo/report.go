@@ -78,7 +78,7 @@ func milliseconds(d time.Duration) *int64 {
 // verdict is the error that the demo ends with.
 func (r *Report) verdict() error {
 	if r.Plugin != nil && r.Requests.Answered == 0 {
-		return fmt.Errorf("the plugin has answered nobody: the demo's visitors load web pages, at I2P port %d unless --plugin-port says another: %w", downloadPort, ErrLost)
+		return fmt.Errorf("the plugin served no visitor: the demo loads web pages from I2P port %d, see --plugin-port: %w", downloadPort, ErrLost)
 	}
 	if r.Requests.Lost > 0 {
 		return fmt.Errorf("%d of %d: %w", r.Requests.Lost, r.Requests.Sent, ErrLost)
@@ -87,7 +87,7 @@ func (r *Report) verdict() error {
 		return fmt.Errorf("%d of %d: %w", s.Broken, s.Opened, ErrBroken)
 	}
 	if !r.Streams.HashOK {
-		return fmt.Errorf("wrong bytes came: %w", ErrBroken)
+		return fmt.Errorf("received corrupt data: %w", ErrBroken)
 	}
 	for _, e := range r.Events {
 		if e.Kind == killLeader && e.RecoveredMS == nil {
@@ -134,7 +134,7 @@ func (s StreamsReport) writeText(w io.Writer) {
 	if s.BackendLost > 0 {
 		lost = fmt.Sprintf(", %d ended with their backend", s.BackendLost)
 	}
-	fmt.Fprintf(w, "  streams    %d opened, %d outlived their router, %d broken, %d without a way on%s; %.1f MB, %s\n",
+	fmt.Fprintf(w, "  streams    %d opened, %d outlived their router, %d broken, %d unreachable%s; %.1f MB, %s\n",
 		s.Opened, s.Survived, s.Broken, s.Unreachable, lost, float64(s.Bytes)/1e6, right)
 }
 
@@ -143,13 +143,13 @@ func (p PluginReport) writeText(w io.Writer) {
 	for _, code := range slices.Sorted(maps.Keys(p.Responses)) {
 		responses = append(responses, fmt.Sprintf("%d with status %s", p.Responses[code], code))
 	}
-	fmt.Fprintf(w, "  plugin     %s %s, started again %d times; responses: %s\n",
+	fmt.Fprintf(w, "  plugin     %s %s, restarted %d times; responses: %s\n",
 		p.Name, p.Version, p.Restarts, cmp.Or(strings.Join(responses, ", "), "none"))
 }
 
 func (e EventReport) writeText(w io.Writer) {
 	gone, recovered := span(e.LeasesGoneMS), span(e.RecoveredMS)
-	what, came := e.Target+" killed", "all remotes answered again after "+recovered
+	what, came := e.Target+" killed", "all visitors served again after "+recovered
 	switch e.Kind {
 	case killDrain:
 		what, came = e.Target, fmt.Sprintf("its leases left the netDB after %s, it served nobody after %s", gone, span(e.EmptiedMS))

@@ -44,11 +44,11 @@ func (c SAMConfig) Check() error {
 	case c.Routers < 1 || c.Routers > 100:
 		return fmt.Errorf("--routers %d: want 1 to 100", c.Routers)
 	case !dialer.Loopback(c.Listen):
-		return fmt.Errorf("--sam %s is not on the loopback: this network is for this machine only; use 127.0.0.1:7656", c.Listen)
+		return fmt.Errorf("--sam %s is not a loopback address, and the demo is local only: use 127.0.0.1:7656", c.Listen)
 	case c.KillEvery != 0 && c.KillEvery < leastKill:
 		return fmt.Errorf("--kill-every %v: want %v or more", c.KillEvery, leastKill)
 	case c.KillEvery != 0 && c.Routers < 2:
-		return fmt.Errorf("--kill-every with one router: nobody would serve meanwhile; give --routers 2")
+		return fmt.Errorf("--kill-every with one router would leave none: give --routers 2")
 	}
 	return nil
 }

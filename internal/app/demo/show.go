@@ -136,7 +136,7 @@ func (r *run) lines(now time.Time) []string {
 	status := r.world.balancers()
 	traffic := map[string]string{}
 	for name, f := range r.world.frontends() {
-		traffic[name] = fmt.Sprintf("%8d in %8d out %5d remotes", f.In, f.Out, f.Remotes)
+		traffic[name] = fmt.Sprintf("%8d in %8d out %5d visitors", f.In, f.Out, f.Remotes)
 	}
 	lines := []string{fmt.Sprintf("  %-12s %-10s %-7s %s", "router", "role", "leases", "packets")}
 	for _, f := range status.GetFrontends() {

@@ -171,7 +171,7 @@ func (w *world) published() (*i2p.LeaseSet2, []byte) {
 }
 
 // errNotReady says that the routers did not get ready in time.
-var errNotReady = errors.New("the LeaseSet with all tunnels did not get into the netDB in two minutes")
+var errNotReady = errors.New("the complete LeaseSet did not reach the netDB within two minutes")
 
 // readyTime is how long the routers have to get ready.
 const readyTime = 2 * time.Minute

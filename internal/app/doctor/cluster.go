@@ -24,11 +24,11 @@ type Tunnel struct {
 
 // ErrNotTold is the error of Config.Cluster if a balancer leads, and does not tell this node its
 // status.
-var ErrNotTold = errors.New("a guest is not told how the cluster is: ask with an operator's directory")
+var ErrNotTold = errors.New("a guest cannot read the cluster's status: use an operator's directory")
 
 // ErrRetired is the error of Config.Cluster for a site that another process has taken over. It
 // serves its last visitors, and the leases in the netDB are the other process's.
-var ErrRetired = errors.New("another process publishes this site now, and this one serves its last visitors: check the other by its --dir")
+var ErrRetired = errors.New("another process now publishes this site, and this one serves its last visitors: check the other's --dir")
 
 // cluster asks the leader, and looks for the Destination's leases in floodfills.
 func (r *run) cluster() {
@@ -78,7 +78,7 @@ func (r *run) nobodyLeads(on string, err error) []Result {
 	case r.cfg.Life == Running:
 		return bad("no-leader", on, err.Error())
 	}
-	return unknown(checkCluster, on, "no leader could be asked, which is right if nothing runs: "+err.Error())
+	return unknown(checkCluster, on, "no leader responds, as expected while the cluster is stopped: "+err.Error())
 }
 
 // judgeSite checks the leader's status.
@@ -96,7 +96,7 @@ func judgeSite(on string, s watch.ClusterStatus) (results []Result) {
 		}
 	}
 	if s.Owner != "" && len(s.Frontends) == 0 {
-		return append(results, unknown(checkCluster, on, "backend "+s.Owner+" reports no routers to the leader: see its own status")...)
+		return append(results, unknown(checkCluster, on, "backend "+s.Owner+" reports no routers to the leader: see its status")...)
 	}
 	return append(results, judgeCluster(on, s.Frontends)...)
 }
@@ -115,7 +115,7 @@ func judgeCluster(on string, all []watch.ClusterFrontend) (results []Result) {
 		}
 	}
 	if len(results) == 0 {
-		results = good(checkCluster, on, fmt.Sprintf("the leader has answered; frontends: %d, all with a session", len(all)))
+		results = good(checkCluster, on, fmt.Sprintf("the leader responds; frontends: %d, all with a session", len(all)))
 	}
 	return append(results, judgeRoles(routers, false)...)
 }
@@ -139,7 +139,7 @@ func judgeLeases(on string, leases []Tunnel, frontends []watch.ClusterFrontend, 
 		}
 	}
 	if len(of) == 0 {
-		return unknown(checkLeases, on, fmt.Sprintf("leases: %d; only the running setup can tell whether they are its own: give --dir", len(leases)))
+		return unknown(checkLeases, on, fmt.Sprintf("leases: %d; pass --dir to compare them with the running site's", len(leases)))
 	}
 	strange, owners := 0, map[string]bool{}
 	for _, t := range leases {
@@ -151,10 +151,10 @@ func judgeLeases(on string, leases []Tunnel, frontends []watch.ClusterFrontend, 
 	}
 	maps.DeleteFunc(members, func(_ string, is bool) bool { return !is })
 	names := strings.Join(slices.Sorted(maps.Keys(owners)), ", ")
-	found := fmt.Sprintf("leases: %d, of %s; of no frontend: %d", len(leases), names, strange)
+	found := fmt.Sprintf("leases: %d, of %s; unknown: %d", len(leases), names, strange)
 	switch {
 	case len(leases) > 0 && strange == len(leases):
-		return bad("leases-strange", on, fmt.Sprintf("none of %d leases is a frontend's", len(leases)))
+		return bad("leases-strange", on, fmt.Sprintf("none of the %d leases belongs to a frontend", len(leases)))
 	case len(owners) == 1 && len(members) > 1:
 		return bad("leases-own", on, found)
 	}
@@ -170,9 +170,9 @@ func stored(ctx context.Context, console string, hash i2p.Hash) (leases []Tunnel
 	ls, ok := page.LeaseSets[hash]
 	switch {
 	case !page.Floodfill:
-		return nil, fmt.Errorf("cannot be seen here: the router is no floodfill")
+		return nil, fmt.Errorf("not visible here: the router is not a floodfill")
 	case !ok:
-		return nil, fmt.Errorf("cannot be seen here: this floodfill does not hold the LeaseSet, which few do")
+		return nil, fmt.Errorf("not visible here: this floodfill is not among the few that hold the LeaseSet")
 	}
 	for _, l := range ls.Leases {
 		leases = append(leases, Tunnel{i2p.Hash(l.Gateway).String(), l.TunnelID})
@@ -184,9 +184,9 @@ func stored(ctx context.Context, console string, hash i2p.Hash) (leases []Tunnel
 // not.
 func judgeHosted(on, address string, there bool) []Result {
 	if there {
-		return bad("duplicate-here", on, "one of its own tunnels, or a SAM program, has "+address)
+		return bad("duplicate-here", on, "one of its tunnels, or a SAM program, hosts "+address)
 	}
-	return good(checkDuplicate, on, "none of its own tunnels has "+address+", nor a SAM program")
+	return good(checkDuplicate, on, "none of its tunnels hosts "+address+", nor a SAM program")
 }
 
 // hosted asks the webconsole of an i2pd on this machine.

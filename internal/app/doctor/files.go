@@ -97,7 +97,7 @@ func secretFile(path string) []Result {
 		return unknown(checkFiles, path, err.Error())
 	}
 	if runtime.GOOS == "windows" {
-		return unknown(checkFiles, path, "the mode says nothing on this system")
+		return unknown(checkFiles, path, "file modes do not apply on this system")
 	}
 	mode := info.Mode().Perm()
 	if userfile.CheckPrivate(path, info) != nil {
@@ -114,7 +114,7 @@ func serverCertificate(path string) []Result {
 	}
 	block, _ := pem.Decode(userfile.PEM(text))
 	if block == nil || block.Type != "CERTIFICATE" {
-		return bad("certificate-unusable", path, "it does not begin with a certificate in PEM")
+		return bad("certificate-unusable", path, "it does not start with a PEM certificate")
 	}
 	cert, err := x509.ParseCertificate(block.Bytes)
 	if err != nil {
@@ -128,13 +128,13 @@ func validity(on string, from, until time.Time) []Result {
 	now := time.Now()
 	switch {
 	case now.After(until):
-		return bad("certificate-expired", on, "it ran out on "+date(until))
+		return bad("certificate-expired", on, "it expired on "+date(until))
 	case now.Before(from):
-		return bad("certificate-early", on, "it is good from "+date(from)+" on, and here it is "+date(now))
+		return bad("certificate-early", on, "it is valid from "+date(from)+", and the local time is "+date(now))
 	case until.Sub(now) < soon:
-		return bad("certificate-expiring", on, "it runs out on "+date(until))
+		return bad("certificate-expiring", on, "it expires on "+date(until))
 	}
-	return good(checkCertificate, on, "good until "+date(until))
+	return good(checkCertificate, on, "valid until "+date(until))
 }
 
 func (r *run) disk(dir string) []Result {

@@ -33,9 +33,9 @@ func (r *run) netDB(m *checkedRouter, hash i2p.Hash) func(context.Context) []Res
 		found, looks, err := m.find(ctx, hash, r.cfg.Life.looks())
 		switch {
 		case found && r.cfg.Life != Stopped && m.sharesStore(ctx):
-			return unknown(checkNetDB, m.Name, "it finds "+hash.Base32()+", but Java I2P up to 2.3 finds what its own clients have as well, published or not: look by another router")
+			return unknown(checkNetDB, m.Name, "it finds "+hash.Base32()+", but Java I2P up to 2.3 also finds its clients' unpublished LeaseSets: check through another router")
 		case errors.Is(err, context.DeadlineExceeded):
-			return unknown(checkNetDB, m.Name, fmt.Sprintf("the router has not ended a lookup within %v", limit(checkNetDB)))
+			return unknown(checkNetDB, m.Name, fmt.Sprintf("the router did not finish a lookup within %v", limit(checkNetDB)))
 		case err != nil:
 			return unknown(checkNetDB, m.Name, err.Error())
 		}
@@ -52,7 +52,7 @@ func (r *run) probesNetDB() bool { return r.cfg.Life == Stopped && !r.cfg.Quick 
 func (m *checkedRouter) elsewhere(ctx context.Context, hash i2p.Hash, tested map[i2p.Hash]bool) []Result {
 	there, looked := tested[hash]
 	if looked && !there {
-		return good(checkDuplicate, m.Name, "the netDB has nothing of "+hash.Base32()+", where it has what this router has just put there")
+		return good(checkDuplicate, m.Name, "the netDB has nothing of "+hash.Base32()+", although it has this router's test LeaseSet")
 	}
 	looks := 0
 	if !looked {
@@ -68,16 +68,16 @@ func judgeNetDB(on, address string, found bool, looks int, life Life) []Result {
 	case life == Stopped && found:
 		return bad("duplicate", on, has)
 	case life == Stopped:
-		return unknown(checkDuplicate, on, hasNot+", which it says without tunnels of its own as well: check without --quick, when it has run for some minutes")
+		return unknown(checkDuplicate, on, hasNot+", as it would without tunnels: let it run for some minutes, and check without --quick")
 	case life == Running && !found:
 		return bad("netdb-nothing", on, hasNot)
 	case life == Running:
-		return append(good(checkNetDB, on, has+". Which leases, no stock router tells its clients"),
-			unknown(checkDuplicate, on, "cannot be checked while it runs: stop it on all machines, wait for ten minutes, and check with --stopped. onelease lookup may see the leases")...)
+		return append(good(checkNetDB, on, has+". Stock routers do not report its leases"),
+			unknown(checkDuplicate, on, "cannot be checked while the site runs: stop it everywhere, wait ten minutes, and use --stopped. onelease lookup may show the leases")...)
 	case found:
-		return unknown(checkDuplicate, on, has+". If nothing of this setup runs, another machine hosts it: check with --stopped, or --running")
+		return unknown(checkDuplicate, on, has+". If this site is stopped, another machine hosts it: use --stopped or --running")
 	}
-	return unknown(checkNetDB, on, hasNot+". That is right if nothing of this setup runs: check with --stopped, or --running")
+	return unknown(checkNetDB, on, hasNot+". That is expected if this site is stopped: use --stopped or --running")
 }
 
 // find looks the Destination up, without a session, up to most times. looks is the number of

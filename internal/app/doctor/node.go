@@ -72,7 +72,7 @@ func nodeCertificate(dir string, info nodedir.Info, creds *pki.Credentials, err 
 	case err != nil:
 		return bad("certificate-unusable", dir, err.Error())
 	case creds.Identity() != info.Identity():
-		return bad("certificate-unusable", dir, fmt.Sprintf("it is that of %v, and node.json says %v", creds, info.Identity()))
+		return bad("certificate-unusable", dir, fmt.Sprintf("it belongs to %v, but node.json says %v", creds, info.Identity()))
 	case errors.Is(creds.Check(time.Now()), pki.ErrNotYetValid):
 		return bad("certificate-early", dir, creds.Check(time.Now()).Error())
 	}
@@ -110,7 +110,7 @@ func judgeBalancers(addrs []string, said []error) (results []Result) {
 	for i, addr := range addrs {
 		switch err := said[i]; {
 		case err == nil:
-			results = append(results, good(checkBalancers, addr, "it answers, and is of this cluster")...)
+			results = append(results, good(checkBalancers, addr, "it responds, and belongs to this cluster")...)
 		case errors.Is(err, errStranger):
 			results = append(results, bad("balancer-stranger", addr, err.Error())...)
 		default:
@@ -121,7 +121,7 @@ func judgeBalancers(addrs []string, said []error) (results []Result) {
 }
 
 // errStranger says that a connection was made, and TLS was not.
-var errStranger = errors.New("no TLS with a balancer of this cluster")
+var errStranger = errors.New("TLS handshake with a balancer of this cluster failed")
 
 // checkBalancer connects to a balancer, makes sure that it is one, and hangs up.
 func (r *run) checkBalancer(ctx context.Context, addr string, secure *tls.Config) error {
@@ -132,7 +132,7 @@ func (r *run) checkBalancer(ctx context.Context, addr string, secure *tls.Config
 	defer conn.Close()
 	err = tls.Client(conn, secure).HandshakeContext(ctx)
 	if ctx.Err() != nil {
-		return fmt.Errorf("it takes the connection and says nothing for %v", askBalancer)
+		return fmt.Errorf("it accepts the connection but does not respond for %v", askBalancer)
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", errStranger, err)

@@ -25,7 +25,7 @@ func judgeListener(l Listener) []Result {
 	case dialer.Loopback(l.Addr):
 		return good(checkPorts, l.Addr, "only this machine can connect")
 	case l.TLS:
-		return good(checkPorts, l.Addr, "others must speak TLS")
+		return good(checkPorts, l.Addr, "other machines must use TLS")
 	}
 	return bad("listener-plain", l.Addr, "others can connect without TLS")
 }
@@ -44,7 +44,7 @@ func (r *run) openWide(ctx context.Context, router Router) []Result {
 		return unknown(checkPorts, router.Name, "this machine's addresses: "+err.Error())
 	}
 	if len(hosts) == 0 {
-		return good(checkPorts, router.Name, "this machine has no address but the loopback")
+		return good(checkPorts, router.Name, "this machine has only loopback addresses")
 	}
 	if open := r.withI2CP(ctx, hosts, port); len(open) > 0 {
 		return bad("i2cp-open", router.Name, fmt.Sprintf("I2CP answers at %v", open))

@@ -81,7 +81,7 @@ func (r *run) within(check, on string, do func(ctx context.Context) []Result) []
 	case found := <-results:
 		return found
 	case <-time.After(lateBy):
-		return unknown(check, on, fmt.Sprintf("it did not end within %v", limit(check)))
+		return unknown(check, on, fmt.Sprintf("it did not finish within %v", limit(check)))
 	}
 }
 

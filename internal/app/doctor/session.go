@@ -19,7 +19,7 @@ func (m *checkedRouter) session(ctx context.Context) []Result {
 	found := fmt.Sprint(err)
 	switch {
 	case err == nil:
-		return good(checkSession, m.Name, "it made one, for a throwaway Destination")
+		return good(checkSession, m.Name, "created one for a throwaway Destination")
 	case errors.Is(err, i2cp.ErrRefused):
 		return bad("session-refused", m.Name, found)
 	case errors.Is(err, i2cp.ErrInvalidSession):
@@ -127,7 +127,7 @@ func (m *checkedRouter) loopback(ctx context.Context) []Result {
 	select {
 	case status := <-from.statuses:
 		if status == i2cp.StatusLocalSuccess {
-			return bad("router-loopback", m.Name, "it has handed a message from one client to another without a tunnel")
+			return bad("router-loopback", m.Name, "it delivered a message between two clients without a tunnel")
 		}
 	case <-time.After(loopbackTime):
 	}
@@ -143,7 +143,7 @@ const loopbackTime = 3 * time.Second
 func (r *run) probe(m *checkedRouter) func(context.Context) []Result {
 	return func(ctx context.Context) []Result {
 		if r.cfg.Quick {
-			return append(unknown(checkTunnels, m.Name, "not checked, as was asked"), m.option(ctx, frontend.Auto, errQuick)...)
+			return append(unknown(checkTunnels, m.Name, "not checked, because of --quick"), m.option(ctx, frontend.Auto, errQuick)...)
 		}
 		var hashes []i2p.Hash
 		if r.probesNetDB() {
@@ -190,13 +190,13 @@ func (m *checkedRouter) byVersion(ctx context.Context) (quirk frontend.Quirk, to
 	return frontend.Normal, told
 }
 
-var errQuick = errors.New("not checked, as was asked")
+var errQuick = errors.New("not checked, because of --quick")
 
 // option returns the result about the option: by the router's version, or else by the quirk and
 // error of the self-test.
 func (m *checkedRouter) option(ctx context.Context, quirk frontend.Quirk, err error) []Result {
 	if version, told := m.byVersion(ctx); told {
-		return good(checkOption, m.Name, fmt.Sprintf("%s, as its version tells", version))
+		return good(checkOption, m.Name, fmt.Sprintf("%s, according to its version", version))
 	}
 	switch {
 	case errors.Is(err, errQuick):
@@ -210,9 +210,9 @@ func (m *checkedRouter) option(ctx context.Context, quirk frontend.Quirk, err er
 	}
 	switch m.DontPublish {
 	case frontend.Auto:
-		return good(checkOption, m.Name, fmt.Sprintf("%s, which auto finds out", quirk))
+		return good(checkOption, m.Name, fmt.Sprintf("%s, as detected by auto", quirk))
 	case quirk:
-		return good(checkOption, m.Name, string(quirk)+", as is set")
+		return good(checkOption, m.Name, string(quirk)+", as configured")
 	}
-	return bad("option-inverted", m.Name, fmt.Sprintf("it is %s, and %s is set", quirk, m.DontPublish))
+	return bad("option-inverted", m.Name, fmt.Sprintf("it is %s, but %s is configured", quirk, m.DontPublish))
 }
