@@ -18,116 +18,108 @@ import (
 	"github.com/onelease/onelease/internal/pluginwire"
 )
 
-// Errors that callers of this package can tell apart. A service in a plugin gets
-// the same ones: package pluginwire takes them across.
+// Errors that callers can test for. A service in a plugin gets the same ones, through package
+// pluginwire.
 var (
-	// ErrConfig says that a Config cannot work; the message names the field.
+	// ErrConfig means that a Config is invalid; the message names the field.
 	ErrConfig = pluginwire.ErrConfig
-	// ErrNoFrontend says that no frontend is connected, or that the remote's was
-	// lost just now and no other is ready for it yet. It is worth trying again.
+	// ErrNoFrontend means that no frontend is connected, or that the remote's frontend was just
+	// lost and no other is ready for it. The error is temporary.
 	ErrNoFrontend = pluginwire.ErrNoFrontend
-	// ErrNoSigner says that there is no key to sign with: Config has neither Signer nor
-	// Credentials, or the Credentials have no permission that is valid now. The latter
-	// passes; it is datagram.ErrExpired too if there was one.
+	// ErrNoSigner means that there is no signing key: Config has neither Signer nor Credentials, or
+	// the Credentials have no valid delegation. The latter is temporary, and also matches
+	// datagram.ErrExpired if a delegation has expired.
 	ErrNoSigner = pluginwire.ErrNoSigner
 	errUnset    = fmt.Errorf("set Config.Signer or Config.Credentials: %w", ErrNoSigner)
-	// ErrPortInUse says that a port of that kind is open already, for streams or
-	// datagrams.
+	// ErrPortInUse means that the port is already open, for streams or that kind of datagram.
 	ErrPortInUse = streaming.ErrPortInUse
-	// ErrTooLarge says that a datagram's payload does not fit; the message
-	// says how much does.
+	// ErrTooLarge means that a datagram's payload does not fit; the message gives the limit.
 	ErrTooLarge = datagram.ErrTooLarge
-	// ErrMismatch says that a frontend serves another Destination.
+	// ErrMismatch means that a frontend serves another Destination.
 	ErrMismatch = errors.New("another Destination")
 )
 
-// A Frontend says how to connect to a frontend.
+// A Frontend describes how to connect to a frontend.
 type Frontend struct {
-	// Name stands in the log and in Stats; Addr if it is empty.
+	// Name appears in logs and Stats. It defaults to Addr.
 	Name string
 	// Addr is the host and port of its SAM listener.
 	Addr string
-	// Dial connects to it in place of plain TCP to Addr: with TLS, or within
-	// the process.
+	// Dial, if set, replaces plain TCP to Addr, for example with TLS or an in-process connection.
 	Dial func(ctx context.Context) (net.Conn, error)
 }
 
-// Config is what a Host is made of. Frontends must be set; for the others the
-// zero value is a working default.
+// Config configures a Host. Frontends or Endpoint must be set; other fields have working defaults.
 type Config struct {
 	// Frontends all serve the same Destination.
 	Frontends []Frontend
-	// Endpoint, in place of Frontends, has the encrypted sessions of the Destination above
-	// routers of our own. It needs Destination and Signer. The program that makes it
-	// connects the routers and signs the LeaseSets, as package onelease does.
+	// Endpoint replaces Frontends on Onelease routers, and holds the Destination's encrypted
+	// sessions. It requires Destination and Signer. Its creator connects the routers and signs the
+	// LeaseSets, as package onelease does.
 	Endpoint *endpoint.Endpoint
-	// Owner, with Endpoint and Name, connects one of several backends to the one that has the sessions.
-	// Package onelease sets it.
+	// Owner connects one of several backends to the one that holds the sessions. It requires
+	// Endpoint and Name. Package onelease sets it.
 	Owner *dispatch.Port
 	// Failover means that another backend can take the visitors although this one has no Name.
 	Failover bool
-	// Name tells the backends of a Destination apart, if there are several: 1 to 64
-	// of a-z, 0-9, ".", "_" and "-", different for each. Frontends then give each packet
-	// to one of them, and a remote keeps to one. All must serve the same ports.
-	// Behind frontends of a cluster it is the name in the certificate. Without one
-	// the Host gets all packets, as if it were alone.
+	// Name identifies one of several backends of a Destination: 1 to 64 of a-z, 0-9, ".", "_" and
+	// "-", unique among them. Frontends then give each packet to one backend, and a remote stays
+	// with one. All backends must serve the same ports. In a cluster it is the name in the
+	// certificate. Without a Name the Host gets all packets.
 	Name string
-	// Weight is this backend's share of new streams and datagrams, 1 to 65535, in
-	// proportion to the others' that are no Standby; 0 means 1. It counts from the first
-	// Listen or ListenPacket on. See SetWeight and Drain.
+	// Weight is this backend's share of new streams and datagrams, relative to the other backends
+	// that are not on standby: 1 to 65535, with 0 meaning 1. It applies from the first Listen or
+	// ListenPacket. See SetWeight and Drain.
 	Weight int
-	// Standby says that new streams come only while no other backend takes any.
+	// Standby makes the backend get new streams only while no other backend accepts any.
 	Standby bool
 	// Destination is the one that the frontends must serve. If it is zero, the
 	// first frontend to answer decides.
 	Destination i2p.Destination
-	// Signer signs what the Destination sends. Without one, and without
-	// Credentials, only Raw and Datagram3 can be opened, there are no streams,
-	// and remotes of a lost frontend are not moved to another.
+	// Signer signs what the Destination sends. Without Signer or Credentials there are no streams,
+	// only Raw and Datagram3 ports can be opened, and remotes are not moved when their frontend is
+	// lost.
 	Signer i2p.Signer
-	// Offline is the Destination's permission if Signer's key is a transient
-	// one. Datagram cannot be opened then, since it has no place for it. When it
-	// has expired nothing new is signed: Credentials get a newer one in time.
+	// Offline is the Destination's delegation, if Signer's key is transient. Datagram ports cannot
+	// be opened then, since that format has no room for it. Once it has expired nothing new is
+	// signed; use Credentials to renew it.
 	Offline *i2p.OfflineSignature
-	// Credentials, in place of Signer and Offline, sign with keys that change. The
-	// newest key is used for all that is new; a stream keeps the one that it began
-	// with. Until there is a first key, Listen works, and whatever needs a signature
-	// fails with ErrNoSigner.
+	// Credentials replace Signer and Offline with keys that change. New traffic uses the newest
+	// key, and a stream keeps the key that it started with. Until the first key arrives Listen
+	// works, but anything that needs a signature fails with ErrNoSigner.
 	Credentials Credentials
-	// Neighbors, if set, are the other Hosts of this process, with which this one
-	// exchanges packets directly. It needs Destination, and no Name.
+	// Neighbors, if set, are the other Hosts of this process, with which this one exchanges packets
+	// directly. It requires Destination, and excludes Name.
 	Neighbors *Neighbors
-	// Logger is slog.Default() if nil. Remotes appear at debug level only.
+	// Logger defaults to slog.Default(). Remotes are logged only at debug level.
 	Logger *slog.Logger
 
-	// Streams are the limits and timeouts of streams, each with a default. Its
-	// Origin, Current, Link, NewID and Logger are the Host's: leave them unset.
+	// Streams holds the limits and timeouts of streams, each with a default. Leave its Origin,
+	// Current, Link, NewID, Save and Logger unset: the Host sets them.
 	Streams streaming.Config
 
-	// MaxRemotes is how many remotes are remembered: 65,536. The one that was
-	// heard least recently goes first. Each takes about 1.5 KiB.
+	// MaxRemotes limits the remembered remotes, at about 1.5 KiB each. The least recently active
+	// one is evicted first. The default is 65,536.
 	MaxRemotes int
-	// RemoteIdle is how long a remote is remembered that is not heard: 10 min,
-	// the life of a lease.
+	// RemoteIdle is how long a silent remote is remembered. The default is 10 min, the lifetime of
+	// a lease.
 	RemoteIdle time.Duration
-	// StrandWindow is how recently a remote of a lost frontend must have been
-	// heard to be pinged through another: 5 min. Those that were silent for longer
-	// begin a new session by themselves.
+	// StrandWindow is how recently a remote of a lost frontend must have been active to be pinged
+	// through another. Remotes that were silent for longer start a new session by themselves. The
+	// default is 5 min.
 	StrandWindow time.Duration
-	// HelloRate is how many pings to remotes of lost frontends ("hellos") go out per
-	// second and frontend: 50. For each, the router looks a LeaseSet up and encrypts
-	// the first message of a session, which takes it about a millisecond.
+	// HelloRate limits session pings ("hellos") per second and frontend. Each costs the router a
+	// LeaseSet lookup and about a millisecond of encryption. The default is 50.
 	HelloRate int
-	// HangTimeout is how long a frontend may leave pings without an answer until it
-	// counts as lost: 2 s.
-	// Eight measured round trips are added for TCP's retransmissions.
+	// HangTimeout is how long a frontend may leave pings unanswered before it counts as lost. Eight
+	// measured round trips are added for TCP retransmissions. The default is 2 s.
 	HangTimeout time.Duration
-	// ReceiveBuffer is how many bytes wait in each PacketConn: 1 MiB. Datagrams that
-	// come while it is full are dropped and counted.
+	// ReceiveBuffer is the size in bytes of each PacketConn's queue. Datagrams that arrive while it
+	// is full are dropped and counted. The default is 1 MiB.
 	ReceiveBuffer int
-	// SenderTarget also takes a Datagram2 that is signed over its sender's hash in
-	// place of ours, as i2pd up to 2.58 does. That gives up the protection of
-	// Datagram2: such datagrams can be replayed by any of their receivers.
+	// SenderTarget also accepts a Datagram2 that is signed over its sender's hash instead of ours,
+	// as i2pd up to 2.58 does. This gives up Datagram2's protection: any receiver of such a
+	// datagram can replay it.
 	SenderTarget bool
 	// Resolve, if set, resolves host names before the routers are asked. Package onelease sets it from its
 	// Config.Names.
@@ -190,16 +182,15 @@ func (c *Config) signs() bool { return c.Signer != nil || c.Credentials != nil }
 
 func (f Frontend) name() string { return cmp.Or(f.Name, f.Addr) }
 
-// Credentials sign for the Destination with keys that change. Those of package
-// delegate are transient keys, which the balancers permit for a day at a time. The
-// methods are called by many goroutines.
+// Credentials sign for the Destination with keys that change, such as the transient keys of package
+// delegate, which the balancers authorize for a day at a time. The methods must be safe for
+// concurrent use.
 type Credentials interface {
-	// Origin returns the newest key, or nil while there is none. It is called for
-	// each signature, also with locks held, and must not block. It returns the same
-	// pointer until there is another key, and the Origin behind it must not change:
-	// each pointer is checked once.
+	// Origin returns the newest key, or nil if there is none. It is called for each signature,
+	// possibly with locks held, and must not block. It must return the same pointer until the key
+	// changes, and must not modify the Origin, since each pointer is checked only once.
 	Origin() *datagram.Origin
-	// Changed is closed when Origin returns another than it did before the call.
+	// Changed returns a channel that is closed when Origin's result changes.
 	Changed() <-chan struct{}
 }
 
@@ -208,13 +199,13 @@ type fixed datagram.Origin
 
 func (f *fixed) Origin() *datagram.Origin { return (*datagram.Origin)(f) }
 
-// Changed is nil, which is never closed.
+// Changed returns nil, which blocks forever.
 func (f *fixed) Changed() <-chan struct{} { return nil }
 
-// errNoPermission says that Credentials have no key yet.
+// errNoPermission means that Credentials have no key yet.
 var errNoPermission = fmt.Errorf("%w: no delegation from the balancers yet", ErrNoSigner)
 
-// origin returns the key for a new signature. The error is ErrNoSigner, and is counted.
+// origin returns the key for a new signature. Failures are ErrNoSigner, and are counted.
 func (s *self) origin() (*datagram.Origin, error) {
 	o, err := s.newest()
 	if err != nil {
@@ -223,7 +214,7 @@ func (s *self) origin() (*datagram.Origin, error) {
 	return o, err
 }
 
-// newest is origin without the count.
+// newest is like origin, but does not count failures.
 func (s *self) newest() (*datagram.Origin, error) {
 	if s.credentials == nil {
 		return nil, errUnset
@@ -248,7 +239,7 @@ type originCheck struct {
 	err    error
 }
 
-// check checks each new Origin once, though it is called for each packet that is signed.
+// check verifies an Origin. It is called for each signed packet, so the result is cached.
 func (s *self) check(o *datagram.Origin) error {
 	if checked := s.checked.Load(); checked != nil && checked.origin == o {
 		return checked.err
@@ -261,7 +252,7 @@ func (s *self) check(o *datagram.Origin) error {
 	return err
 }
 
-// checkOrigin has o sign a text as dest. With a wrong key, the only other symptom would be
+// checkOrigin verifies that o can sign as dest. Otherwise the only symptom of a wrong key would be
 // that no remote ever answers.
 func checkOrigin(dest i2p.Destination, o *datagram.Origin) error {
 	if o.Destination != dest {
@@ -289,7 +280,7 @@ func checkOrigin(dest i2p.Destination, o *datagram.Origin) error {
 	return nil
 }
 
-// until returns when the permission of the newest key ends; zero if it needs none.
+// until returns when the newest key's delegation expires, or zero if it needs none.
 func (s *self) until() time.Time {
 	if s.credentials == nil {
 		return time.Time{}
@@ -302,7 +293,7 @@ func (s *self) until() time.Time {
 
 var _ Credentials = (*fixed)(nil)
 
-// self is the Destination of a Host, with its keys and its streams.
+// self holds a Host's Destination, keys and streams.
 type self struct {
 	Destination i2p.Destination
 	hash        i2p.Hash

@@ -14,37 +14,34 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 )
 
-// A Message is one datagram of a PacketConn, received or to be sent, with all
-// that I2CP says of it. See Tap and SendMessage.
+// A Message is a received or outgoing datagram with all its I2CP fields. See Tap and SendMessage.
 type Message struct {
 	Kind Kind
-	// Protocol is the I2CP protocol number of a Raw message, 0 to 255. Those of
-	// the other kinds and of streams are taken: 6, 17, 19 and 20 cannot be sent.
-	// For other kinds it need not be set. It is always set on messages that came in.
+	// Protocol is the I2CP protocol number of a Raw message: 0 to 255, except the reserved 6, 17,
+	// 19 and 20. It is ignored when sending other kinds, and always set on received messages.
 	Protocol uint8
 	// FromPort and ToPort are I2CP ports; 0 is unspecified.
 	FromPort, ToPort uint16
-	// Peer is the sender of a message that came in, with FromPort as its port. It is
-	// shared and must not be changed. It is nil for Raw messages, which do not name
-	// their sender, and has only a Hash for a Datagram3 of an unknown sender. In a message
-	// to send it is the receiver, with a Destination; its port means nothing.
+	// Peer is the sender of a received message, with FromPort as its port. It is shared and must
+	// not be modified. It is nil for Raw messages, which do not name their sender, and has only a
+	// Hash for a Datagram3 from an unknown sender. In an outgoing message it is the recipient,
+	// which must have a Destination; its port is ignored.
 	Peer *Addr
-	// Data is the payload. It belongs to the caller, and is valid during the call.
+	// Data is the payload. It belongs to the caller, and is valid only during the call.
 	Data []byte
 }
 
-// SendOptions are hints for the router; the zero value leaves all to it.
+// SendOptions are hints for the router. The zero value gives none.
 type SendOptions = sam.SendOptions
 
-// A Match says which messages a Tap gets.
+// A Match selects the messages that a Tap gets.
 type Match struct {
 	Kind Kind
-	// Protocol is for Raw: the number to listen to, or 0 for all but streams that no
-	// other Tap is open for. With 17, 19 or 20 the payload is the whole packet, with the
-	// sender and the signature still in it and not checked.
+	// Protocol is the protocol number for Raw, or 0 for everything but streams that no other Tap
+	// matches. With 17, 19 or 20 the payload is the whole unverified packet, including sender and
+	// signature.
 	Protocol uint8
-	// Port is the port that messages come to, or 0 for those that no other Tap is open
-	// for.
+	// Port is the local port, or 0 for all ports that no other Tap matches.
 	Port uint16
 }
 
@@ -54,7 +51,7 @@ var (
 	errNowhere   = errors.New("the address has no Destination: look it up first")
 )
 
-// number is the I2CP protocol that m is for.
+// number returns the I2CP protocol that m matches.
 func (m *Match) number() uint8 {
 	if m.Kind == Raw {
 		return m.Protocol
@@ -62,16 +59,14 @@ func (m *Match) number() uint8 {
 	return uint8(m.Kind)
 }
 
-// Tap has deliver called with each message that matches, until stop is called or
-// the Host ends. ListenPacket is made of it; Tap itself is for services that need the
-// ports of each message, or other protocols. A message goes to one Tap: the one of its
-// protocol and port, else of its protocol and port 0, else of protocol 0 and its port,
-// else of both 0.
+// Tap calls deliver with each matching message, until stop is called or the Host stops. Use it
+// instead of ListenPacket if you need each message's ports, or other protocols. A message goes to
+// the first Tap that matches, in this order: protocol and port, protocol and port 0, protocol 0 and
+// port, both 0.
 //
-// deliver is called from the goroutines that read the connections to the frontends, maybe
-// from several at once, and holds them up: it must not block. It must not keep the Data.
-// A call that has begun may end after stop returns. The errors are those of
-// ListenPacket; ErrPortInUse is for the same protocol and port.
+// deliver runs on the goroutines that read from the frontends, possibly concurrently, so it must
+// not block. It must not retain Data. A call in progress may finish after stop returns. The errors
+// are those of ListenPacket; ErrPortInUse means that the same protocol and port are open.
 func (h *Host) Tap(match Match, deliver func(Message)) (stop func(), err error) {
 	t := &tap{match: match, deliver: deliver}
 	if err := h.openTap(t); err != nil {
@@ -98,7 +93,7 @@ func (h *Host) openTap(t *tap) error {
 type tap struct {
 	match   Match
 	deliver func(Message)
-	end     func() // called when the Host ends, if it is set
+	end     func() // called when the Host stops; may be nil
 }
 
 // A portKey is a protocol and a port; 0 stands for all of them.
@@ -131,8 +126,8 @@ func (t *portTable) open(p *tap) error {
 	return nil
 }
 
-// find returns the tap for messages of a protocol to a port, or nil. The exact one comes
-// before one for all ports, and that before one for all protocols.
+// find returns the tap for a protocol and port, or nil. An exact match precedes one for all ports,
+// which precedes one for all protocols.
 func (t *portTable) find(protocol uint8, port uint16) *tap {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -159,12 +154,12 @@ func (t *portTable) has(protocol uint8) bool {
 func (t *portTable) close(p *tap) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.taps[p.key()] == p { // not another one that was opened since
+	if t.taps[p.key()] == p { // it may have been reopened
 		delete(t.taps, p.key())
 	}
 }
 
-// closeAll closes all ports and lets none open any more.
+// closeAll closes all ports and refuses new ones.
 func (t *portTable) closeAll() {
 	t.mu.Lock()
 	t.closed = true
@@ -178,8 +173,8 @@ func (t *portTable) closeAll() {
 	}
 }
 
-// receiveDatagram hands a datagram to the Tap that it is for. via is what the transport
-// received it by; nil if it was sent in this process.
+// receiveDatagram hands a datagram to its Tap. via identifies the path that it arrived on, and is
+// nil if it was sent in this process.
 func (h *Host) receiveDatagram(via any, p sam.Packet) {
 	t := h.ports.find(p.Protocol, p.ToPort)
 	if t == nil && h.unclaimedTunnel(via, &p) {
@@ -207,7 +202,7 @@ func (h *Host) receiveDatagram(via any, p sam.Packet) {
 	})
 }
 
-// nameOfVia returns the name of a frontend that a packet came in by, for the log.
+// nameOfVia returns the name of the frontend that a packet arrived on, for the log.
 func nameOfVia(via any) string {
 	if c, ok := via.(interface{ name() string }); ok {
 		return c.name()
@@ -217,11 +212,11 @@ func nameOfVia(via any) string {
 
 var errForeignSession = errors.New("datagram arrived through the session of a Destination other than its sender")
 
-// errAnswered says that a packet was for the Host itself.
+// errAnswered means that the Host has handled the packet itself.
 var errAnswered = errors.New("answered")
 
-// decode returns the payload of a packet and its sender, which is nil for a raw one. The
-// payload is a view into p.Data. The transport is told where the packet came in.
+// decode returns a packet's payload, which aliases p.Data, and its sender, which is nil for a raw
+// packet. It reports the packet's path to the transport.
 func (h *Host) decode(via any, p sam.Packet, kind Kind) ([]byte, *Addr, error) {
 	switch kind {
 	case Datagram:
@@ -284,8 +279,7 @@ func (h *Host) verify2(d *datagram.Datagram2, sender *datagram.Sender) error {
 	return err
 }
 
-// parseSender reads the sender of a datagram. The hash over all of it finds one that is
-// remembered, and saves decoding it again.
+// parseSender decodes a datagram's sender, unless it is cached under its hash.
 func (h *Host) parseSender(from []byte) (*datagram.Sender, error) {
 	if s := h.transport.sender(sha256.Sum256(from), true); s != nil {
 		return s, nil
@@ -297,8 +291,8 @@ func (h *Host) parseSender(from []byte) (*datagram.Sender, error) {
 	return s, nil
 }
 
-// heard tells the transport that a datagram came in, and returns the address of its sender.
-// sender is nil if the datagram only claims to be from that hash.
+// heard reports a received datagram to the transport, and returns its sender's address. sender is
+// nil if the datagram is unauthenticated.
 func (h *Host) heard(via any, from i2p.Hash, sender *datagram.Sender, port uint16) *Addr {
 	if via == nil {
 		return newAddr(from, sender, port)
@@ -306,7 +300,7 @@ func (h *Host) heard(via any, from i2p.Hash, sender *datagram.Sender, port uint1
 	return h.transport.heardDatagram(via, from, sender, port)
 }
 
-// newAddr makes an address; sender may be nil.
+// newAddr returns an address; sender may be nil.
 func newAddr(hash i2p.Hash, sender *datagram.Sender, port uint16) *Addr {
 	addr := &Addr{Hash: hash, Port: port}
 	if sender != nil {
@@ -315,10 +309,9 @@ func newAddr(hash i2p.Hash, sender *datagram.Sender, port uint16) *Addr {
 	return addr
 }
 
-// SendMessage sends m, whose Peer has a Destination. Like a PacketConn's WriteTo it
-// does not wait for the network: an error that is ErrNoFrontend or sam.ErrFull says
-// that m was not sent; it may be tried again. ErrTooLarge and ErrNoSigner are as
-// there. No port has to be open for it.
+// SendMessage sends m, whose Peer must have a Destination. No port has to be open. Like a
+// PacketConn's WriteTo, it does not wait for the network. ErrNoFrontend and sam.ErrFull mean that m
+// was not sent and may be retried. ErrTooLarge and ErrNoSigner are as for WriteTo.
 func (h *Host) SendMessage(m Message, o SendOptions) error {
 	if m.Peer == nil || m.Peer.Destination.IsZero() {
 		return errNowhere
@@ -332,7 +325,7 @@ func (h *Host) SendMessage(m Message, o SendOptions) error {
 	return h.send(m.Kind, p, m.Data, hashOf(m.Peer))
 }
 
-// hashOf returns the hash of an address, made from the Destination if it has none yet.
+// hashOf returns an address's hash, computing it if necessary.
 func hashOf(a *Addr) i2p.Hash {
 	if a.Hash == (i2p.Hash{}) {
 		return a.Destination.Hash()
@@ -340,11 +333,11 @@ func hashOf(a *Addr) i2p.Hash {
 	return a.Hash
 }
 
-// encodePool has buffers in which datagrams are put together. A send has one
-// for the time of the call; the transport copies out of it.
+// encodePool holds buffers for encoding datagrams. A send owns one during the call, and the
+// transport copies from it.
 var encodePool = sync.Pool{New: func() any { b := make([]byte, 0, datagram.MaxSize); return &b }}
 
-// send encodes and sends a payload. p has all but the Data.
+// send encodes and sends a payload. p is complete except for Data.
 func (h *Host) send(kind Kind, p sam.Packet, payload []byte, to i2p.Hash) error {
 	if kind == Raw {
 		if err := checkRaw(p.Protocol, len(payload)); err != nil {
@@ -367,8 +360,8 @@ func (h *Host) send(kind Kind, p sam.Packet, payload []byte, to i2p.Hash) error 
 	return h.sendDatagram(p, to)
 }
 
-// checkRaw refuses raw datagrams that the receiver would take for something else, or that
-// SAM does not carry.
+// checkRaw refuses raw datagrams that the receiver would mistake for something else, or that SAM
+// does not carry.
 func checkRaw(protocol uint8, size int) error {
 	_, other := Kind(protocol).index()
 	switch {
@@ -410,7 +403,7 @@ func (h *Host) sendDatagram(p sam.Packet, to i2p.Hash) error {
 	return h.transport.sendDatagram(p, to)
 }
 
-// complete returns to with its Destination, looked up if need be.
+// complete returns to with its Destination, looking it up if necessary.
 func (h *Host) complete(ctx context.Context, to *Addr) (*Addr, error) {
 	if !to.Destination.IsZero() {
 		return to, nil

@@ -2,12 +2,14 @@ package backend
 
 import "time"
 
-// ReportHealth reports the health of a Service: nil is healthy, and an error explains why it cannot serve
-// and what to do about that. New visitors then go to a healthy backend, if there is one; open streams
-// continue. "onelease up" and "onelease backend" show the error, and are not ready meanwhile.
+// ReportHealth reports the health of a Service: nil is healthy, and an error explains why it cannot
+// serve and what to do about that. New visitors then go to a healthy backend, if there is one; open
+// streams continue. "onelease up" and "onelease backend" show the error, and are not ready
+// meanwhile.
 //
 // The last report to a Node counts, so Services that share one should repeat an error every few
-// seconds. ReportHealth returns false if node takes no reports. It is safe for concurrent use.
+// seconds. ReportHealth returns false if node does not support reports. It is safe for concurrent
+// use.
 func ReportHealth(node Node, err error) (heard bool) {
 	listens, ok := node.(interface{ ReportHealth(error) })
 	if ok {
@@ -35,7 +37,7 @@ type health struct {
 	err       error
 	relapsed  bool
 	recovered time.Time
-	recovery  *time.Timer // nil unless one is being awaited
+	recovery  *time.Timer // nil unless a recovery is pending
 }
 
 // HasFailover implements the function of that name.

@@ -18,18 +18,17 @@ import (
 	"github.com/onelease/onelease/internal/fault"
 )
 
-// A Host is one Destination as a service sees it: its streams and PacketConns, and the
-// transport that takes their packets to routers. Its methods may be called by many
-// goroutines.
+// A Host is a Destination as a service sees it: its streams and PacketConns, and the transport that
+// carries their packets to routers. It is safe for concurrent use.
 type Host struct {
 	cfg       Config
 	log       *slog.Logger
 	transport transport
 	self      atomic.Pointer[self]         // nil until the Destination is known
-	ids       atomic.Pointer[affinity.IDs] // nil until a frontend tells named backends apart
+	ids       atomic.Pointer[affinity.IDs] // nil until a frontend sends the stream ID key
 	ready     chan struct{}                // closed when the transport is up for the first time
 	readyOnce sync.Once
-	stop      chan struct{} // closed when Run ends
+	stop      chan struct{} // closed when Run returns
 
 	unclaimed, invalid, overflow atomic.Uint64
 	faults                       fault.Log
@@ -45,45 +44,45 @@ type Host struct {
 	tunnels  udpTunnels
 }
 
-// A transport takes packets between a Host and its peers. There are three: frontends, whose routers
-// hold the encrypted sessions with peers; ownRouters, where this Host has the sessions to itself; and
-// viaOwner, where it shares them with other backends.
+// A transport carries packets between a Host and its peers. There are three: frontends, whose stock
+// routers hold the encrypted sessions; ownRouters, where this Host holds them; and viaOwner, where
+// it shares them with other backends.
 type transport interface {
-	// run keeps the transport up. When serving has ended it begins nothing new; the
-	// Host's last packets go out until sending ends.
+	// run keeps the transport up. After serving is canceled it starts nothing new, but sends the
+	// Host's last packets until sending is canceled.
 	run(serving, sending context.Context)
 	// waitUp waits until packets can be sent.
 	waitUp(ctx context.Context) error
 
-	// sendStream and sendDatagram send to a peer that was heard, or reached.
+	// sendStream and sendDatagram send to a peer that has sent to us, or that reach has prepared.
 	sendStream(to *streaming.Remote, fromPort, toPort uint16, packet []byte) error
 	sendDatagram(p sam.Packet, to i2p.Hash) error
-	// heardStream, heardDatagram and heardRaw are called for each packet that came in,
-	// with the via that the transport gave to Host.receiveStream or receiveDatagram. The
-	// sender is nil if a datagram only claims to be from that hash.
+	// heardStream, heardDatagram and heardRaw are called for each received packet, with the via
+	// that the transport passed to Host.receiveStream or receiveDatagram. The sender is nil for an
+	// unauthenticated datagram.
 	heardStream(from *streaming.Remote, via any)
 	heardDatagram(via any, from i2p.Hash, sender *datagram.Sender, port uint16) *Addr
 	heardRaw(via any)
 
-	// sender returns the Destination that is remembered for a hash, or nil. With verified
-	// set it is one that has signed. remember adds one that was looked up.
+	// sender returns the cached Destination for a hash, or nil. With verified set, it returns only
+	// one that has signed a packet. remember caches one that was looked up.
 	sender(hash i2p.Hash, verified bool) *datagram.Sender
 	remember(*datagram.Sender)
-	// lookup resolves a b32 address or a host name, with the options of the LeaseSet if
-	// they are wanted and can be had.
+	// lookup resolves a b32 address or host name, with the LeaseSet's options if they are requested
+	// and available.
 	lookup(ctx context.Context, name string, options bool) (i2p.Destination, i2p.Mapping, error)
 	// reach prepares the first packet to a peer.
 	reach(ctx context.Context, to *streaming.Remote) error
 
-	// setShare sets the Host's share of new streams, and hasWeight reports whether that is
-	// in force: see Config.Weight.
+	// setShare sets the Host's share of new streams, and hasWeight reports whether that is in
+	// effect: see Config.Weight.
 	setShare(weight int, healthy bool)
 	hasWeight(weight int) bool
-	// stats adds the figures of routers and peers.
+	// stats adds the statistics of routers and peers.
 	stats(*Stats)
 }
 
-// NewHost returns a Host that does nothing until Run. An error is ErrConfig.
+// NewHost returns a Host that is idle until Run is called. Errors match ErrConfig.
 func NewHost(cfg Config) (*Host, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
@@ -113,9 +112,9 @@ func NewHost(cfg Config) (*Host, error) {
 	return h, nil
 }
 
-// Run connects to the frontends and stays connected until ctx ends, which is no
-// error. All PacketConns are closed then, and all streams reset: before the
-// connections, which carry the resets. It can be called once.
+// Run connects to the frontends and stays connected until ctx is canceled, which is not an error.
+// It then closes all PacketConns and resets all streams, before closing the connections that carry
+// the resets. Run may be called only once.
 func (h *Host) Run(ctx context.Context) error {
 	h.mu.Lock()
 	again := h.running
@@ -140,11 +139,11 @@ func (h *Host) Run(ctx context.Context) error {
 	return nil
 }
 
-// isUp is called by the transport whenever it comes up.
+// markUp is called by the transport whenever it comes up.
 func (h *Host) isUp() { h.readyOnce.Do(func() { close(h.ready) }) }
 
-// WaitReady waits until a first frontend is up and, with Config.Credentials,
-// these have a permission to sign, or fails with ctx or the Host.
+// WaitReady waits until a frontend is up and Config.Credentials, if set, have a delegation. It
+// fails if ctx is canceled or the Host stops.
 func (h *Host) WaitReady(ctx context.Context) error {
 	select {
 	case <-h.ready:
@@ -156,7 +155,7 @@ func (h *Host) WaitReady(ctx context.Context) error {
 	}
 }
 
-// waitPermission waits until Credentials can sign. The Destination is known.
+// waitPermission waits until Credentials can sign. The Destination must be known.
 func (h *Host) waitPermission(ctx context.Context) error {
 	if h.cfg.Credentials == nil {
 		return nil
@@ -177,19 +176,19 @@ func (h *Host) waitPermission(ctx context.Context) error {
 	}
 }
 
-// contain is deferred wherever a peer can cause something in a Host: by its packets, by
-// what frontends report of it, and by timers that run out for it. A panic there is a bug;
-// it costs what is being done for that peer, and neither the process nor the other peers
-// (streaming.Stats.Faults has the panics within streams). So the locks below are released
-// by a defer, but for those that guard a plain assignment.
+// contain recovers from a panic. It is deferred wherever a peer can trigger work in a Host: by its
+// packets, by frontends' reports about it, and by its timers. A panic there is a bug, but it should
+// cost only that one action, not the process or other peers. (streaming.Stats.Faults counts panics
+// within streams.) Locks on these paths must therefore be released by defer, unless they guard a
+// plain assignment.
 func (h *Host) contain(cost string) {
 	if v := recover(); v != nil {
 		h.faults.Note(h.log, v, cost)
 	}
 }
 
-// Destination is the one that all frontends serve; zero until it is known,
-// which it is after WaitReady.
+// Destination returns the Destination that the frontends serve. It may be zero before WaitReady has
+// returned.
 func (h *Host) Destination() i2p.Destination {
 	if s := h.self.Load(); s != nil {
 		return s.Destination
@@ -197,10 +196,10 @@ func (h *Host) Destination() i2p.Destination {
 	return i2p.Destination{}
 }
 
-// Logger is Config.Logger.
+// Logger returns Config.Logger.
 func (h *Host) Logger() *slog.Logger { return h.cfg.Logger }
 
-// Stats is a snapshot.
+// Stats returns a snapshot of the Host's state and counters.
 func (h *Host) Stats() Stats {
 	s := Stats{
 		Destination: h.Destination(),
@@ -227,20 +226,20 @@ func (h *Host) Stats() Stats {
 type LinkState uint8
 
 const (
-	// LinkConnecting is dialling or in the handshake.
+	// LinkConnecting means that the link is dialing or in its handshake.
 	LinkConnecting LinkState = iota
-	// LinkUp carries packets.
+	// LinkUp means that the link carries packets.
 	LinkUp
-	// LinkWaiting was lost, or could not be connected, and is tried again soon.
+	// LinkWaiting means that the link was lost or failed to connect, and will be retried soon.
 	LinkWaiting
-	// LinkRefused is to a frontend that cannot be used, mostly because it serves
-	// another Destination. It is tried again from time to time.
+	// LinkRefused means that the frontend is unusable, usually because it serves another
+	// Destination. It is retried occasionally.
 	LinkRefused
 )
 
 var linkStates = [...]string{"connecting", "up", "waiting", "refused"}
 
-// String is the name of s.
+// String returns the name of s.
 func (s LinkState) String() string {
 	if int(s) < len(linkStates) {
 		return linkStates[s]
@@ -248,44 +247,40 @@ func (s LinkState) String() string {
 	return fmt.Sprintf("link state %d", uint8(s))
 }
 
-// MarshalText is String, for status pages.
+// MarshalText returns the name of s.
 func (s LinkState) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// Stats is a snapshot of a Host. All counts are since NewHost, but for
-// Remotes and Stranded, which are as of now.
+// Stats is a snapshot of a Host. Remotes and Stranded are current values; other counts are totals
+// since NewHost.
 type Stats struct {
 	// Destination is zero until it is known.
 	Destination i2p.Destination
-	// Name and Standby are Config's. Weight is what frontends are told: 0 while
-	// nothing new is wanted. Without a Name it means nothing.
+	// Name and Standby are those of Config. Weight is the weight announced to frontends, 0 while
+	// the Host accepts nothing new. It is meaningless without a Name.
 	Name      string
 	Weight    int
 	Standby   bool
 	Frontends []FrontendStats
 	// Remotes is the number of remotes that are remembered.
 	Remotes int
-	// Stranded is the number of remotes that lost their frontend and were not heard
-	// since.
+	// Stranded is the number of remotes that have been silent since they lost their frontend.
 	Stranded int
-	// Lost counts the remotes that lost their frontend; Moved those that came in by
-	// another frontend than before, after a loss or not; Stalled those that were not
-	// heard in time after a loss.
+	// Lost counts remotes that lost their frontend, Moved those that changed frontend for any
+	// reason, and Stalled those that did not respond in time after a loss.
 	Lost, Moved, Stalled uint64
-	// Streams are the streams' own figures; zero if there can be none.
+	// Streams holds the stream statistics; zero if the Host cannot sign.
 	Streams streaming.Stats
-	// Stalls are of streams whose remote's frontend was lost.
+	// Stalls describes how streams fared when their remote's frontend was lost.
 	Stalls StallStats
-	// SignsUntil is when the permission of the newest signing key ends, which may
-	// be over; zero if there is none or the Destination's own key signs.
+	// SignsUntil is when the newest signing key's delegation expires or expired. It is zero if
+	// there is none, or if the master key signs.
 	SignsUntil time.Time
-	// Unsigned counts missing signatures, since there was no permission or only an
-	// expired one: streams that were not begun or accepted, datagrams and pings that
-	// were not sent, and streams that ended for that reason.
+	// Unsigned counts failures for lack of a valid delegation: streams that were not opened, not
+	// accepted or aborted, and datagrams and pings that were not sent.
 	Unsigned uint64
-	// Unclaimed counts packets without a PacketConn or stream, Invalid those that are
-	// malformed or have a wrong signature. Overflow counts those that came when their
-	// PacketConn's buffer was full, and datagrams to a remote whose frontend had to be
-	// found first, if they found no room to wait or no frontend then.
+	// Unclaimed counts packets without a PacketConn or stream, and Invalid those that are malformed
+	// or badly signed. Overflow counts those that met a full PacketConn buffer, and outgoing
+	// datagrams that were dropped while waiting for their remote's frontend to be found.
 	Unclaimed, Invalid, Overflow uint64
 	// Faults counts panics outside of streams, which are bugs: each cost a packet, or one
 	// action for one remote. Streams.Faults has the others.
@@ -296,24 +291,23 @@ type Stats struct {
 type FrontendStats struct {
 	Name  string
 	State LinkState
-	// Since is when the link came into its State.
+	// Since is when the link entered its State.
 	Since time.Time
 	// Error is why the link was last lost or refused; empty if it never was.
 	Error string
-	// In and Out count packets, Dropped those that were to go out and that the
-	// link did not take.
+	// In and Out count packets, and Dropped the outgoing ones that the link refused.
 	In, Out, Dropped uint64
-	// Hellos counts the pings to remotes of lost frontends that went out here.
+	// Hellos counts the session pings sent through this frontend.
 	Hellos uint64
 	// Connects counts how often the link came up.
 	Connects uint64
-	// Draining says that the frontend's router is to be stopped: its remotes are moved
-	// to other frontends, and served until they are there.
+	// Draining means that the frontend's router is about to stop. Its remotes are moved to other
+	// frontends, and served here until then.
 	Draining bool
-	// TellsApart says that the frontend gives each packet to one of the backends that
-	// have names; one of an earlier version gives them all packets.
+	// TellsApart means that the frontend gives each packet to one named backend. A frontend of an
+	// earlier release gives every packet to all of them.
 	TellsApart bool
-	// Remotes is the number of remotes that are answered here, and Stranded of those
-	// that came from a lost frontend and were not heard here yet.
+	// Remotes is the number of remotes that are answered here. Stranded counts those that were
+	// moved here from a lost frontend and have not responded yet.
 	Remotes, Stranded int
 }

@@ -18,33 +18,32 @@ import (
 )
 
 const (
-	// headerTimeout is how long the header of a request may take. A stream's
-	// first packets may be lost and sent again after 9 s and more.
+	// headerTimeout limits the time for a request's header. A stream's first packets may be
+	// retransmitted after 9 s or more.
 	headerTimeout = time.Minute
-	// keepAlive is how long a connection may be idle between two requests. Java
-	// I2P's HTTP proxy keeps one for 120 s (I2PTunnelHTTPClient.java,
-	// BROWSER_KEEPALIVE_TIMEOUT) and should be the first to close it, so its server
-	// too waits for 10 s more.
+	// keepAlive is how long a connection may be idle between requests. Java I2P's HTTP proxy keeps
+	// one for 120 s (I2PTunnelHTTPClient.java, BROWSER_KEEPALIVE_TIMEOUT) and should close it
+	// first, so we wait 10 s longer, as its server does.
 	keepAlive = 130 * time.Second
-	// maxHeader is the size of a request's header in bytes at most, as in Java I2P
-	// (I2PTunnelHTTPServer.java, MAX_TOTAL_HEADER_SIZE).
+	// maxHeader limits a request's header, in bytes, as in Java I2P (I2PTunnelHTTPServer.java,
+	// MAX_TOTAL_HEADER_SIZE).
 	maxHeader = 32 << 10
 )
 
-// HTTP returns a Service that answers HTTP requests to a port with h. Browsers connect to
-// port 80; 0 stands for all ports that are not open by themselves.
+// HTTP returns a Service that serves HTTP on a port with h. Browsers connect to port 80; port 0
+// matches every port that has no listener.
 //
-// A request's RemoteAddr is the remote's "b32:port", and RemoteOf has its whole
-// address. Connections are kept alive. A connection ends if a header or a body takes too
-// long. Responses have no limit, since they may be downloads: h can set one. An answer
-// goes out at once, even if h has not read the body.
+// A request's RemoteAddr is the remote's "b32:port", and RemoteOf returns its full address.
+// Connections are kept alive, and closed if a header or body stalls. Responses have no timeout,
+// since they may be downloads; h can set one. A response is sent immediately, even if h has not
+// read the body.
 //
-// There is no Date in responses, unless h sets one: I2P hides where a host is, and
-// a clock that is off shows which services are on the same one.
+// Responses have no Date header unless h sets one, because a clock's offset reveals which services
+// share a host.
 //
-// When ctx ends, no new connections are accepted, idle ones are closed, and
-// requests in flight have TimeToEnd, 30 s mostly. Hijacked connections get their context
-// cancelled then, and h must close them.
+// When ctx is canceled, the service stops accepting connections and closes idle ones. Requests in
+// flight get TimeToEnd, usually 30 s. The contexts of hijacked connections are then canceled, and h
+// must close them.
 func HTTP(port uint16, h http.Handler) Service { return &httpService{port, h} }
 
 type httpService struct {
@@ -76,7 +75,7 @@ func (s *httpService) Serve(ctx context.Context, node Node) error {
 	case <-ctx.Done():
 	}
 	ln.Close()
-	<-ended // server knows all connections that were accepted
+	<-ended // now server tracks all accepted connections
 	server.first.wait()
 	limit := TimeToEnd(ctx)
 	patience, stop := context.WithTimeout(requests, limit)
@@ -99,7 +98,7 @@ func (s *httpService) server(requests context.Context, log *slog.Logger) *httpSe
 		BaseContext:       func(net.Listener) context.Context { return requests },
 		ConnContext:       server.first.await,
 		ConnState:         server.first.note,
-		// Its lines name remotes.
+		// Its messages name remotes.
 		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 	}
 	return server
@@ -148,8 +147,8 @@ func withRemote(ctx context.Context, conn net.Conn) context.Context {
 	return context.WithValue(ctx, remoteKey{}, remote)
 }
 
-// RemoteOf returns the sender of the request that has that context, or nil if the context
-// is not of a request to HTTP.
+// RemoteOf returns the sender of the request that ctx belongs to, or nil if ctx is not from a
+// request served by HTTP.
 func RemoteOf(ctx context.Context) *i2p.Addr {
 	remote, _ := ctx.Value(remoteKey{}).(*i2p.Addr)
 	return remote
@@ -161,19 +160,16 @@ var (
 )
 
 const (
-	// bodyPause is how long a request's body may stand still: long enough for a stream
-	// whose router is lost.
+	// bodyPause is how long a request's body may stall: long enough for a router failover.
 	bodyPause = 3 * time.Minute
-	// smallBody is the size up to which a body is read to its end even if the handler does
-	// not, so that the connection can take another request. It comes along with the header.
+	// smallBody is the size up to which an unread body is drained, so that the connection can be
+	// reused. Such a body arrives with the header.
 	smallBody = 4 << 10
-	// refusedPause is how long a client that was told that the connection ends may go on
-	// sending.
+	// refusedPause is how long a client may keep sending after "Connection: close".
 	refusedPause = 5 * time.Second
 )
 
-// A patientBody is a request's body without a limit for its whole time, but with one for
-// each pause.
+// A patientBody is a request body with a timeout for each pause, but none for the whole.
 type patientBody struct {
 	io.ReadCloser
 	control *http.ResponseController
@@ -185,7 +181,7 @@ func (b *patientBody) wait(pause time.Duration) { _ = b.control.SetReadDeadline(
 
 func (b *patientBody) Read(p []byte) (int, error) {
 	b.begun.Store(true)
-	if !b.ended.Load() { // afterwards net/http waits for the connection's end
+	if !b.ended.Load() { // afterwards net/http waits for the connection to close
 		b.wait(bodyPause)
 	}
 	n, err := b.ReadCloser.Read(p)
@@ -195,15 +191,15 @@ func (b *patientBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// An earlyAnswer answers a request whose body may not have come yet. net/http reads up to
-// 256 KB of the body before it sends an answer, and a client that has asked whether to send
-// the body would wait for as long. It does not do so if the connection is to end. So the
-// answer closes the connection if the rest of the body is not worth waiting for.
+// An earlyAnswer responds to a request whose body may not have arrived. net/http reads up to 256 KB
+// of the body before it responds, unless the connection is closing, and a client that sent "Expect:
+// 100-continue" would wait as long. So the response closes the connection if the rest of the body
+// is not worth waiting for.
 type earlyAnswer struct {
 	http.ResponseWriter
 	body    *patientBody
-	size    int64 // of the body; negative if it is not known
-	expects bool  // the client asks whether to send it
+	size    int64 // of the body; negative if unknown
+	expects bool  // the client sent "Expect: 100-continue"
 	began   bool
 }
 
@@ -232,7 +228,7 @@ func (w *earlyAnswer) begin(status int) {
 
 // WriteHeader implements http.ResponseWriter.
 func (w *earlyAnswer) WriteHeader(status int) {
-	if status == http.StatusContinue { // a proxy's target says it too: net/http does once the body is read
+	if status == http.StatusContinue { // from a proxy's target; net/http sends it when the body is read
 		return
 	}
 	w.begin(status)
@@ -269,17 +265,17 @@ var (
 	_ http.Hijacker = (*earlyAnswer)(nil)
 )
 
-// firstPatience is how long the first request on a connection may take that was accepted
-// just before the end.
+// firstPatience limits the wait for the first request on a connection that was accepted just before
+// shutdown.
 const firstPatience = 5 * time.Second
 
-// firstRequests are the connections of an http.Server whose first request has not come
-// to the handler yet. Shutdown would drop them without an answer, even after the request
-// was read: net/http checks for the end once more then. So the Service waits for them first.
+// firstRequests tracks the connections of an http.Server whose first request has not reached the
+// handler. Shutdown would drop them without a response, even after reading the request, because
+// net/http checks for shutdown again at that point. So the Service waits for them first.
 type firstRequests struct {
 	mu      sync.Mutex
 	awaited map[net.Conn]struct{}
-	none    chan struct{} // made by wait, and closed when none is awaited any more
+	none    chan struct{} // created by wait, and closed when awaited is empty
 }
 
 type connKey struct{}
@@ -319,8 +315,8 @@ func (f *firstRequests) forget(conn net.Conn) {
 	}
 }
 
-// wait waits until no connection is awaited, or firstPatience has passed. The server must
-// not accept new ones any more.
+// wait waits until no connection is awaited, or firstPatience has passed. The server must have
+// stopped accepting.
 func (f *firstRequests) wait() {
 	f.mu.Lock()
 	if len(f.awaited) == 0 {

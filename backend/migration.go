@@ -9,44 +9,43 @@ import (
 )
 
 const (
-	// firstPingAfter is when the first ping goes out after a loss: when the new
-	// frontend's router has had time to get a LeaseSet that is newer than the lost
-	// router's. The peer takes no older one, and i2pd 2.58 drops all pings after the
-	// first until that is answered.
+	// firstPingAfter is the delay from a loss to the first ping. It lets the new router get a
+	// LeaseSet that is newer than the lost router's. The peer accepts no older one, and i2pd 2.58
+	// drops all pings after the first until that is answered.
 	firstPingAfter = 100 * time.Millisecond
-	// migrationLimit is how long a peer whose frontend is lost is pinged. A router takes a
-	// new session for an old one only when that is 120 s old (i2pd, Java).
+	// migrationLimit is how long a peer of a lost frontend is pinged. i2pd and Java I2P replace a
+	// session only once it is 120 s old.
 	migrationLimit = 150 * time.Second
-	// streamsLimit is the same for a peer with streams: for as long as these wait for an
-	// ack (streaming.Config.GiveUp).
+	// streamsLimit replaces migrationLimit for a peer with streams, which wait this long for an ack
+	// (streaming.Config.GiveUp).
 	streamsLimit = 5 * time.Minute
-	// pingWaitMost is the longest wait between two pings to a peer.
+	// pingWaitMost is the longest interval between two pings to a peer.
 	pingWaitMost = 8 * time.Second
-	// drainPingSpread is added to pingWaitMost at random while a frontend drains: its
-	// peers are in no hurry, and there may be many.
+	// drainPingSpread is the random jitter added to pingWaitMost during a drain, when there may be
+	// many peers and no hurry.
 	drainPingSpread = 7 * time.Second
-	// leaseSetPatience is how long a ping waits until its router has a newer LeaseSet than
-	// the peer may hold: they are renewed every 10 s. If another router has one, the ping
-	// goes there after leaseSetHere.
+	// leaseSetPatience is how long a ping waits for its router to get a LeaseSet that is newer than
+	// the peer's; they are renewed every 10 s. If another router already has one, the ping switches
+	// to it after leaseSetHere.
 	leaseSetPatience = 12 * time.Second
 	leaseSetHere     = time.Second
-	// pingStatusWait is how long the router may take to say that a ping went out. A lookup
-	// of the peer's LeaseSet takes i2pd 12 s at most.
+	// pingStatusWait is how long the router may take to report a ping as sent. i2pd needs up to 12
+	// s to look up the peer's LeaseSet.
 	pingStatusWait = 15 * time.Second
-	// resumeCheck is when the streams of a peer that left a draining frontend are looked
-	// after. They need no nudge to go on, so those that do go on are left alone.
+	// resumeCheck is the delay before checking the streams of a peer that left a draining frontend.
+	// They usually continue without a nudge.
 	resumeCheck = time.Second
 )
 
-// pingWaits are the waits after the first pings: a loss in the tunnels is made good soon,
-// while a peer that cannot migrate yet costs little.
+// pingWaits are the intervals after the first pings. They recover quickly from packet loss, while a
+// peer that cannot migrate yet costs little.
 var pingWaits = [...]time.Duration{
 	100 * time.Millisecond, 400 * time.Millisecond, 500 * time.Millisecond,
 	time.Second, 2 * time.Second, 4 * time.Second,
 }
 
-// pingWait is the wait after a number of pings. It is at least a round trip: no answer can come sooner,
-// and each repetition retransmits data.
+// pingWait returns the interval after a number of pings. It is at least a round trip, since no
+// reply can arrive sooner and each repetition retransmits data.
 func pingWait(pings int, roundTrip time.Duration) time.Duration {
 	if pings <= len(pingWaits) {
 		return min(max(pingWaits[pings-1], roundTrip), pingWaitMost)
@@ -54,56 +53,52 @@ func pingWait(pings int, roundTrip time.Duration) time.Duration {
 	return pingWaitMost
 }
 
-// A migration moves one peer to another frontend, because its own is lost or drains. It
-// has two phases:
+// A migration moves one peer to another frontend, because its frontend is lost or draining. It has
+// two phases:
 //
-//	pinging --a packet comes in by another frontend--> resuming --all streams are heard--> over
+//	pinging --a packet arrives via another frontend--> resuming --all streams respond--> done
 //
-// In the first the peer is pinged until it is heard or the time is up. The first ping
-// goes alone. A router that does not know the peer's LeaseSet has each message wait for
-// that, and then begins a session with each; i2pd 2.58 sends what comes later by the last
-// of those, while the peer has answered the first, and nothing gets through until the
-// last one's path expires, 120 s later (libi2pd_client/I2CP.cpp, SendMsgTo,
-// AddRoutingSession). So nothing else is sent before the router says that the ping went
-// out. After that, each ping to a peer whose frontend is lost is followed by a nudge to
-// its streams, for peers that answer no pings.
+// In the first phase the peer is pinged until it responds or times out. The first ping goes alone.
+// A router without the peer's LeaseSet queues messages during the lookup, and then starts a session
+// for each. i2pd 2.58 continues with the last of those while the peer has answered the first, so
+// nothing gets through until that path expires, 120 s later (libi2pd_client/I2CP.cpp, SendMsgTo,
+// AddRoutingSession). So nothing else is sent until the router reports the ping as sent. After
+// that, each ping to a peer whose frontend is lost is followed by a nudge to its streams, for peers
+// that answer no pings.
 //
-// A peer that is heard may still have streams that are not: each keeps its session until
-// it notices that this is dead. So in the second phase those that are silent are nudged,
-// at once and again.
+// A peer that responds may still have silent streams, since each keeps its session until it notices
+// that the session is dead. The second phase nudges them, immediately and then repeatedly.
 //
 // While no frontend is up, a migration waits for one. frontends.mu guards all of it.
 type migration struct {
 	peer *peer
-	// from is the frontend that the peer was heard by before. If drains is set, it is not
-	// lost and serves the peer until that is heard elsewhere.
+	// from is the peer's previous frontend. If drains is set, it is not lost, and serves the peer
+	// until the peer arrives elsewhere.
 	from   *frontendConn
 	drains bool
-	// to is the frontend whose router sends the pings; nil as long as there is none.
+	// to is the frontend whose router sends the pings, or nil if there is none.
 	to    *frontendConn
 	token pingToken
 
-	awaitsStatus bool // the router has not said yet what became of the last ping
-	pinged       bool // a ping went out by to
-	everPinged   bool // a ping went out since the loss, by any frontend
-	arrived      bool // it is in its second phase
-	// lostAt is when the peer's streams began to stall; since is from when on a stream
-	// counts as heard, which a second loss moves.
+	awaitsStatus bool // the router has not reported on the last ping
+	pinged       bool // a ping was sent through to
+	everPinged   bool // a ping was sent since the loss, through any frontend
+	arrived      bool // in the second phase
+	// lostAt is when the peer's streams began to stall. A stream counts as resumed if it has
+	// received a packet after since, which a second loss advances.
 	lostAt, since time.Time
-	streams       int // there were at the loss
-	// silent is how many streams were not heard since then; -1 if they were not counted
-	// yet.
+	streams       int // at the time of the loss
+	// silent counts the streams that have not resumed; -1 before the first count.
 	silent      int
-	streamHeard bool // a packet of a stream came, which may be a new one
-	resumed     bool // a stream that was silent is not any more
+	streamHeard bool // a stream packet arrived, possibly of a new stream
+	resumed     bool // a silent stream has resumed
 
-	// newest is the date of the newest LeaseSet of ours that the peer may hold: it takes
-	// none that is not newer. leaseSetBy is until when a ping waits that would bring no
-	// newer one; zero: none waits.
+	// newest is the date of our newest LeaseSet that the peer may hold; it accepts only newer ones.
+	// leaseSetBy is how long a ping waits for a newer one, or zero if none is waiting.
 	newest     uint32
 	leaseSetBy time.Time
 
-	// notBefore is until when the peer's session is surely too young to be replaced.
+	// notBefore is the time before which the peer's session is certainly too young to be replaced.
 	notBefore time.Time
 
 	task  task
@@ -114,8 +109,8 @@ type migration struct {
 // blocksStreams reports whether nothing but a ping may go to the peer.
 func (m *migration) blocksStreams() bool { return !m.drains && !m.arrived && !m.pinged }
 
-// blocksDatagrams is blocksStreams for datagrams. While a session is too young for a ping
-// they may pass: they arrive, and nothing would send them again.
+// blocksDatagrams is like blocksStreams for datagrams. They may pass while the session is too young
+// for a ping, since they do arrive and nothing would retransmit them.
 func (m *migration) blocksDatagrams() bool {
 	return m.blocksStreams() && (m.awaitsStatus || time.Since(m.since) < firstPingAfter)
 }
@@ -130,7 +125,7 @@ func (f *frontends) migrationLocked(hash i2p.Hash) *migration {
 	return nil
 }
 
-// migrationOfLocked returns the migration of a peer, a new one if it has none.
+// migrationOfLocked returns a peer's migration, creating it if necessary.
 func (f *frontends) migrationOfLocked(p *peer) *migration {
 	if p.migration == nil {
 		m := &migration{peer: p, from: p.conn, task: task{reason: toMigrate, peer: p}}
@@ -155,8 +150,8 @@ type connectedPeer struct {
 	measured time.Duration
 }
 
-// peersOf returns the peers of c. It asks the Stack for their streams, so it must be
-// called without the lock; the peers may have another frontend when it returns.
+// peersOf returns the peers of c. It asks the Stack for their streams, so it must be called without
+// the lock; the peers may have changed frontend when it returns.
 func (f *frontends) peersOf(c *frontendConn) (all []connectedPeer) {
 	f.mu.Lock()
 	for _, t := range [...]*peerTable{f.peers, f.unverified} {
@@ -175,15 +170,15 @@ func (f *frontends) peersOf(c *frontendConn) (all []connectedPeer) {
 	return all
 }
 
-// isWorthMovingLocked reports whether a peer is to migrate. One without a stream that was
-// silent for long will begin a new session by itself.
+// isWorthMovingLocked reports whether a peer should migrate. One that has no streams and has long
+// been silent will start a new session by itself.
 func (f *frontends) isWorthMovingLocked(p connectedPeer, now time.Time) bool {
 	lately := !p.heard.Before(now.Add(-f.host.cfg.StrandWindow))
 	return p.sender != nil && f.host.cfg.signs() && (lately || p.streams > 0 || p.migration != nil)
 }
 
-// migrateFromLost has the peers of c, which is lost, migrate. Those that are not worth it
-// just get another frontend.
+// migrateFromLost migrates the peers of c, which is lost. Those that are not worth it are just
+// assigned another frontend.
 func (f *frontends) migrateFromLost(c *frontendConn) {
 	peers := f.peersOf(c)
 	for _, p := range peers {
@@ -195,7 +190,7 @@ func (f *frontends) migrateFromLost(c *frontendConn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, p := range peers {
-		if p.conn == c { // still
+		if p.conn == c { // it has not moved meanwhile
 			p.roundTrip = p.measured
 			f.migrateLostLocked(p, now)
 		}
@@ -216,7 +211,7 @@ func (f *frontends) migrateLostLocked(p connectedPeer, now time.Time) {
 	}
 }
 
-// startLostLocked begins the migration of a peer whose frontend is lost, or begins it again.
+// startLostLocked starts or restarts the migration of a peer whose frontend is lost.
 func (f *frontends) startLostLocked(p connectedPeer, now time.Time) {
 	m := f.migrationOfLocked(p.peer)
 	if m.to == nil || m.arrived || m.awaitsStatus || m.pinged {
@@ -240,8 +235,8 @@ func (f *frontends) startLostLocked(p connectedPeer, now time.Time) {
 	f.scheduleLocked(&m.task, later(m.notBefore, now.Add(firstPingAfter)))
 }
 
-// replaceTargetLocked finds another frontend for peers that were to leave a draining one
-// for c.
+// replaceTargetLocked finds another frontend for peers that were migrating from a draining one to
+// c.
 func (f *frontends) replaceTargetLocked(c *frontendConn, now time.Time) {
 	for _, m := range f.migrations {
 		if m.drains && !m.arrived && m.to == c {
@@ -250,7 +245,7 @@ func (f *frontends) replaceTargetLocked(c *frontendConn, now time.Time) {
 	}
 }
 
-// offerLocked gives c, which is up now, to migrations that had no frontend to go to.
+// offerLocked assigns c, which has come up, to migrations without a target.
 func (f *frontends) offerLocked(c *frontendConn) {
 	now := time.Now()
 	for _, m := range f.migrations {
@@ -265,46 +260,39 @@ func (f *frontends) offerLocked(c *frontendConn) {
 	}
 }
 
-// A frontend drains before its router is taken away. Its peers migrate to others by
-// pings, while it serves them on: a peer is answered by it until it is heard by another,
-// and for as long as the drain lasts if it cannot migrate, as when it publishes no
-// LeaseSet.
+// A frontend drains before its router is stopped. Pings migrate its peers to other frontends.
+// It keeps serving each peer until that arrives elsewhere, or for the whole drain if the peer
+// cannot migrate, for example because it publishes no LeaseSet.
 //
-// Effects of a ping by another router on a peer whose session with the draining one lives,
-// in i2pd 2.45.1 and 2.58 (libi2pd/Garlic.cpp, AddECIESx25519Session, which a New Session
-// message with our static key gets to):
+// In i2pd 2.45.1 and 2.58, the effect of another router's ping depends on the age of the peer's
+// session with the draining router (libi2pd/Garlic.cpp, AddECIESx25519Session):
 //
-//   - The session is not over 120 s old (CanBeRestarted): the new one is not put
-//     into the table of sessions. The pong is sent by the session that is there,
-//     which lives on, so it comes in by the draining frontend and says nothing. But
-//     the LeaseSet that came along is taken (Destination.cpp,
-//     HandleDatabaseStoreMessage): the peer then sends what is for the draining
-//     router to the other, where nobody can read it, until it gets a newer
-//     LeaseSet again. So there is no ping before the session must be old enough.
-//   - It is older: it is terminated and the new one takes its place, with the
-//     LeaseSet that came along if that is newer. Streams see that theirs is
-//     terminated before their next packet and go by the new one (Streaming.cpp,
-//     SendPackets); so does the pong. Messages of the draining router are
-//     understood only until the tags of the terminated session are cleaned
-//     up, within about a minute: nothing may be sent by it from then on.
+//   - Up to 120 s (CanBeRestarted), the new session is discarded. The pong uses the old one, so
+//     it arrives through the draining frontend and proves nothing. But the bundled LeaseSet is
+//     accepted (Destination.cpp, HandleDatabaseStoreMessage), so the peer sends to a router that
+//     cannot decrypt its messages, until it gets a newer LeaseSet. We therefore do not ping
+//     before the session is certainly old enough.
+//   - Beyond that, the new session replaces the old one, along with the bundled LeaseSet if that
+//     is newer. Streams and the pong switch before their next packet (Streaming.cpp,
+//     SendPackets). The draining router's messages stay readable only until the old session's
+//     tags are purged, within about a minute, so nothing more may be sent through it.
 
 const (
-	// sessionAge is how long a peer must have been heard by a frontend to migrate to
-	// another: the 120 s, and some for the clocks' whole seconds.
+	// sessionAge is how long a peer must have used a frontend before it can migrate: 120 s, plus a
+	// margin for clocks that count whole seconds.
 	sessionAge = 123 * time.Second
-	// drainPingAfter is when the first ping goes out after a drain began: when all others'
-	// routers have newer LeaseSets than the draining one, which the peer would keep to
-	// otherwise, by a session that this one does not know. The leader makes them at once;
-	// should it be lost just then, the next one does. There is no hurry: the draining
-	// router serves on.
+	// drainPingAfter is the delay from the start of a drain to the first ping. By then all other
+	// routers have newer LeaseSets than the draining one; otherwise the peer would keep sending
+	// there, with a session that it does not know. The leader, or its successor, issues them
+	// immediately. There is no hurry, since the draining router keeps serving.
 	drainPingAfter = 10 * time.Second
-	// stragglerTime is how long packets of a peer that has migrated may still come in by
-	// the draining frontend without taking the peer back there.
+	// stragglerTime is how long a migrated peer's packets may still arrive through the draining
+	// frontend without moving the peer back.
 	stragglerTime = 5 * time.Second
 )
 
-// setDraining has a frontend drain, or ends that. It is called on the goroutine that reads
-// the connection.
+// setDraining starts or cancels a frontend's drain. It runs on the goroutine that reads the
+// connection.
 func (c *frontendConn) setDraining(draining bool) {
 	f := c.frontends
 	defer f.host.contain("peers stay with a frontend that drains")
@@ -319,7 +307,7 @@ func (c *frontendConn) setDraining(draining bool) {
 	}
 }
 
-// migrateFromDraining has the peers of c, which drains, migrate.
+// migrateFromDraining migrates the peers of c, which is draining.
 func (f *frontends) migrateFromDraining(c *frontendConn) {
 	peers := f.peersOf(c)
 	now := time.Now()
@@ -329,7 +317,7 @@ func (f *frontends) migrateFromDraining(c *frontendConn) {
 		p.roundTrip = p.measured
 		switch {
 		case p.conn != c || (p.migration != nil && p.migration.drains):
-		case p.migration != nil && !p.migration.arrived: // it was to come here and did not yet
+		case p.migration != nil && !p.migration.arrived: // it was migrating to c
 			f.retargetLocked(p.migration, f.chooseLocked(p.hash, nil), now)
 		case f.isWorthMovingLocked(p, now):
 			f.migrateDrainingLocked(p.peer, now)
@@ -338,10 +326,10 @@ func (f *frontends) migrateFromDraining(c *frontendConn) {
 	f.replaceTargetLocked(c, now)
 }
 
-// migrateDrainingLocked has p leave its frontend, which drains. Its first ping is due when its
-// session is old enough, or later if no frontend can send it by then.
+// migrateDrainingLocked moves p off its draining frontend. The first ping is due once its session
+// is old enough and a frontend can send it.
 func (f *frontends) migrateDrainingLocked(p *peer, now time.Time) {
-	if p.migration != nil { // its streams came here just now; they will come along
+	if p.migration != nil { // it has only just arrived here; its streams will follow
 		f.endMigrationLocked(p.migration)
 	}
 	due := now.Add(sessionAge)
@@ -354,11 +342,10 @@ func (f *frontends) migrateDrainingLocked(p *peer, now time.Time) {
 	f.scheduleLocked(&m.task, due)
 }
 
-// forever is a time that a drain will not last.
+// forever is longer than any drain.
 const forever = 365 * 24 * time.Hour
 
-// chooseUndrainedLocked returns the frontend that is to take p from one that drains; nil
-// if there is none.
+// chooseUndrainedLocked returns the frontend to move p to from a draining one, or nil.
 func (f *frontends) chooseUndrainedLocked(p *peer) *frontendConn {
 	if c := f.chooseLocked(p.hash, nil); c != nil && c.reluctance() == 0 {
 		return c
@@ -366,7 +353,7 @@ func (f *frontends) chooseUndrainedLocked(p *peer) *frontendConn {
 	return nil
 }
 
-// stayWith ends the migration of the peers that are still with c, which drains no more.
+// stayWith cancels the migrations of peers that are still on c, which has stopped draining.
 func (f *frontends) stayWith(c *frontendConn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -375,7 +362,7 @@ func (f *frontends) stayWith(c *frontendConn) {
 			f.endMigrationLocked(m)
 		}
 	}
-	f.offerLocked(c) // to the peers of others that drain
+	f.offerLocked(c) // to the peers of other draining frontends
 }
 
 func later(a, b time.Time) time.Time {
@@ -385,11 +372,11 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// advanceLocked takes p's migration on, now that p was heard by c.
+// advanceLocked advances p's migration after a packet from p has arrived through c.
 func (f *frontends) advanceLocked(p *peer, c *frontendConn, now time.Time) {
 	m := p.migration
 	switch {
-	case m.drains && c.draining && !m.arrived: // still served by the one that it is to leave
+	case m.drains && c.draining && !m.arrived: // still on the draining frontend
 		m.from = c
 	case m.drains && c.draining: // it went back
 		f.endMigrationLocked(m)
@@ -407,7 +394,7 @@ func (f *frontends) advanceLocked(p *peer, c *frontendConn, now time.Time) {
 	}
 }
 
-// arriveLocked begins the second phase: the peer was heard by c.
+// arriveLocked starts the second phase: the peer has arrived through c.
 func (f *frontends) arriveLocked(m *migration, c *frontendConn, now time.Time) {
 	m.arrived, m.from, m.to = true, c, c
 	m.pings = 0
@@ -440,20 +427,19 @@ func (m *migration) decide(now time.Time) decision {
 	return sendPing
 }
 
-// A peer takes the LeaseSet that a ping brings only if that is newer than the one that it
-// holds: the lost router's last, or what a ping by another frontend has brought. If not,
-// it takes the session of the one and sends to the leases of the other, whose router
-// cannot read that, and nothing passes until it can migrate again: after 120 s. So a ping
-// waits until its router has a newer LeaseSet, or goes by another that has one.
+// A peer accepts a ping's LeaseSet only if it is newer than the one that it holds, which is the
+// lost router's last or one from an earlier ping. Otherwise the peer combines one router's session
+// with another's leases, and nothing passes until it can migrate again, 120 s later. So a ping
+// waits until its router has a newer LeaseSet, or uses another router that has one.
 
-// setPublished notes the date of the LeaseSet that the frontend's router has.
+// setPublished records the date of the LeaseSet that the frontend's router has.
 func (c *frontendConn) setPublished(published uint32) {
 	c.frontends.mu.Lock()
 	defer c.frontends.mu.Unlock()
 	c.published = published
 }
 
-// mayHold notes that the peer may hold the LeaseSet of c's router.
+// mayHold records that the peer may hold the LeaseSet of c's router.
 func (m *migration) mayHold(c *frontendConn) {
 	if c != nil {
 		m.newest = max(m.newest, c.published)
@@ -471,8 +457,8 @@ func (m *migration) lacksLeaseSet(now time.Time) bool {
 	return !m.drains && !m.pinged && !m.to.hasNewer(m) && (m.leaseSetBy.IsZero() || now.Before(m.leaseSetBy))
 }
 
-// awaitLeaseSetLocked schedules a ping that lacks a newer LeaseSet, by another frontend if
-// that has one.
+// awaitLeaseSetLocked schedules a ping that is waiting for a newer LeaseSet, through another
+// frontend if that has one.
 func (f *frontends) awaitLeaseSetLocked(m *migration, now time.Time) {
 	if m.leaseSetBy.IsZero() {
 		m.leaseSetBy = now.Add(leaseSetPatience)
@@ -486,10 +472,9 @@ func (f *frontends) awaitLeaseSetLocked(m *migration, now time.Time) {
 	f.scheduleLocked(&m.task, now.Add(firstPingAfter))
 }
 
-// nextTargetLocked returns the frontend to try after m's, which was of no use: that of the
-// next lower rank, and after the lowest the highest again, of those that new peers may
-// come to and that fit. Each gets its turn, since i2pd 2.58 sends nothing for two minutes
-// after a ping that was not answered. It is nil if there is no other.
+// nextTargetLocked returns the frontend to try after m's has failed, or nil. It cycles by
+// descending rank through those that accept new peers and satisfy fits. Each gets a turn, since
+// i2pd 2.58 sends nothing for two minutes after an unanswered ping.
 func (f *frontends) nextTargetLocked(m *migration, fits func(*frontendConn) bool) *frontendConn {
 	var next *frontendConn
 	hash := m.peer.hash
@@ -498,7 +483,7 @@ func (f *frontends) nextTargetLocked(m *migration, fits func(*frontendConn) bool
 		if !c.up() || c == m.to || c.reluctance() > 0 || !fits(c) {
 			continue
 		}
-		// Those below own come first. The differences wrap round for the others.
+		// Lower ranks come first; the difference wraps around for higher ones.
 		if next == nil || own-c.rank(hash) < own-next.rank(hash) {
 			next = c
 		}
@@ -508,7 +493,7 @@ func (f *frontends) nextTargetLocked(m *migration, fits func(*frontendConn) bool
 
 func anyFrontend(*frontendConn) bool { return true }
 
-// retargetLocked has the pings go out by c from now on. The first of them goes alone again.
+// retargetLocked sends further pings through c. The first again goes alone.
 func (f *frontends) retargetLocked(m *migration, c *frontendConn, now time.Time) {
 	due := later(m.task.due, now)
 	if m.awaitsStatus {
@@ -524,7 +509,7 @@ func (f *frontends) retargetLocked(m *migration, c *frontendConn, now time.Time)
 	f.scheduleLocked(&m.task, due)
 }
 
-// scheduleNextLocked schedules the next ping or nudge after one, or the end.
+// scheduleNextLocked schedules the next ping or nudge, or the timeout.
 func (f *frontends) scheduleNextLocked(m *migration, now time.Time) {
 	m.pings++
 	m.task.reserved = false
@@ -539,7 +524,7 @@ func (f *frontends) scheduleNextLocked(m *migration, now time.Time) {
 	f.scheduleLocked(&m.task, due)
 }
 
-// nudge has the peer's streams that were not heard since then send something, and ends the
+// nudge makes the peer's streams that have been silent since then send something. It finishes the
 // migration if there are none.
 func (f *frontends) nudge(m *migration, since time.Time) {
 	silent := 0
@@ -549,7 +534,7 @@ func (f *frontends) nudge(m *migration, since time.Time) {
 	now := time.Now()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if m.peer.migration != m || !since.Equal(m.since) { // it is over, or began again
+	if m.peer.migration != m || !since.Equal(m.since) { // it has finished or restarted
 		return
 	}
 	f.countSilentLocked(m, silent, now)
@@ -561,7 +546,7 @@ func (f *frontends) nudge(m *migration, since time.Time) {
 	}
 }
 
-// countSilentLocked notes how many of the peer's streams were not heard yet.
+// countSilentLocked records how many of the peer's streams are still silent.
 func (f *frontends) countSilentLocked(m *migration, silent int, now time.Time) {
 	if (silent < m.silent || m.silent < 0 && m.streamHeard) && !m.resumed {
 		m.resumed = true
@@ -572,7 +557,7 @@ func (f *frontends) countSilentLocked(m *migration, silent int, now time.Time) {
 	m.silent = silent
 }
 
-// pingStatus is told what became of the ping with that ID: nil if the router has sent it.
+// pingStatus handles the router's status for a ping; err is nil if it was sent.
 func (c *frontendConn) pingStatus(id uint32, err error) {
 	f := c.frontends
 	defer f.host.contain("the status of a ping is ignored")
@@ -588,9 +573,9 @@ func (c *frontendConn) pingStatus(id uint32, err error) {
 	f.pingSentLocked(m, err == nil, time.Now())
 }
 
-// pingSentLocked takes what became of a ping. A peer whose frontend is lost is pinged
-// through another if the router failed, as when it does not find the LeaseSet, or when the
-// pings had time enough: i2pd 2.58 sends just one, which may get lost.
+// pingSentLocked records a ping's outcome. A peer of a lost frontend is pinged through another
+// router if this one failed, for example in the lookup, or has had enough time: i2pd 2.58 sends
+// only one ping, which may be lost.
 func (f *frontends) pingSentLocked(m *migration, ok bool, now time.Time) {
 	m.awaitsStatus, m.pinged, m.everPinged = false, m.pinged || ok, m.everPinged || ok
 	f.scheduleNextLocked(m, now)
@@ -602,7 +587,7 @@ func (f *frontends) pingSentLocked(m *migration, ok bool, now time.Time) {
 	}
 }
 
-// giveUpLocked ends a migration that was of no use.
+// giveUpLocked abandons a migration that has timed out.
 func (f *frontends) giveUpLocked(m *migration) {
 	switch {
 	case !m.arrived:
@@ -616,22 +601,21 @@ func (f *frontends) giveUpLocked(m *migration) {
 	f.endMigrationLocked(m)
 }
 
-// StallStats say how long streams stood still when the frontend of their remote was lost.
-// Each remote that had streams then counts once for each loss.
+// StallStats describe how long streams stalled when their remote's frontend was lost. A remote with
+// streams counts once per loss.
 type StallStats struct {
-	// Resumed counts the remotes whose streams went on: one of them at least,
-	// since a remote's streams share a session.
+	// Resumed counts remotes with at least one resumed stream. A remote's streams share a session.
 	Resumed uint64
-	// P50 and Max are from the loss to the first packet of a stream, of the
-	// last 100 of those.
+	// P50 and Max measure from the loss to a stream's first packet, over the last 100 resumed
+	// remotes.
 	P50, Max time.Duration
-	// Unreachable counts remotes that were not heard again in time (5 min): on
-	// stock routers those that publish no LeaseSet, or are gone themselves.
-	// Broken counts those that were heard again, and a stream of theirs was not.
+	// Unreachable counts remotes that did not respond within 5 min; on stock routers, those that
+	// publish no LeaseSet or have left. Broken counts those that responded, but had a stream that
+	// did not.
 	Unreachable, Broken uint64
 }
 
-// stalls are StallStats with the times that they are made of.
+// stalls holds StallStats and their samples.
 type stalls struct {
 	StallStats
 	last [100]time.Duration // a ring

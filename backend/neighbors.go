@@ -12,12 +12,12 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 )
 
-// Neighbors are Hosts of one process, with a Destination each, that know of each other.
-// They hand over what they send each other without a router, as routers do for
-// Destinations of their own: that costs nothing, and no loss of a router can stop it. And
-// they begin sessions with one remote in turn. The zero value has none.
+// Neighbors connects the Hosts of one process, each with a different Destination. They exchange
+// packets without a router, as Destinations on one stock router do, which is free and unaffected by
+// router failures. They also take turns starting sessions with the same remote. The zero value is
+// empty and ready to use.
 type Neighbors struct {
-	// Apart has them reach each other through the network all the same.
+	// Apart makes them reach each other through the network anyway.
 	Apart bool
 
 	mu    sync.RWMutex
@@ -27,16 +27,15 @@ type Neighbors struct {
 	turns   map[i2p.Hash]time.Time // when the next session with a peer may begin
 }
 
-// sessionGap is between two sessions that neighbors begin with one peer: newer i2pd
-// takes in one new session per 200 ms and Destination, and drops what comes sooner.
-// Then a dial fails, and a ping is of no use for two minutes. Each session's first message
-// takes its own time through tunnels: with gaps of 250 ms two of eight still met.
+// sessionGap separates two sessions that neighbors start with one peer. Recent i2pd accepts one new
+// session per 200 ms and Destination, and drops the rest; a dial then fails, and pings are useless
+// for two minutes. Tunnel delays vary, so with gaps of 250 ms two of eight still collided.
 const sessionGap = 500 * time.Millisecond
 
-// maxTurns is how many turns are remembered before those that are over are forgotten.
+// maxTurns is the number of turns at which expired ones are purged.
 const maxTurns = 1024
 
-// join has the others find h, until leave is called.
+// join makes h reachable by its neighbors, until leave is called.
 func (n *Neighbors) join(h *Host) (leave func()) {
 	if n == nil || n.Apart {
 		return func() {}
@@ -66,8 +65,8 @@ func (n *Neighbors) find(hash i2p.Hash) *Host {
 	return n.hosts[hash]
 }
 
-// reserveTurn returns when a session with a peer may begin, at the time given or after it,
-// and reserves that moment.
+// reserveTurn reserves and returns the first time, not before at, when a session with a peer may
+// start.
 func (n *Neighbors) reserveTurn(peer i2p.Hash, at time.Time) time.Time {
 	if n == nil {
 		return at
@@ -109,11 +108,10 @@ func (h *Host) localHost(to i2p.Hash) *Host {
 // maxLooped bounds the bytes that wait in a loopback.
 const maxLooped = 4 << 20
 
-// A loopback takes packets that a Host of this process sends to the Destination. The sender
-// is a neighbor, or the Host itself: some programs have several sessions on one
-// Destination, or test whether they can reach themselves. No router could carry the latter:
-// all of them serve the Destination, and the one that is asked would begin a session with
-// itself or one of the others.
+// A loopback queues packets that a Host of this process sends to the Destination. The sender is a
+// neighbor or the Host itself: some programs have several sessions on one Destination, or test
+// whether they can reach themselves. No router could carry the latter, since each serves the
+// Destination and would start a session with itself or a sibling.
 type loopback struct {
 	mu      sync.Mutex
 	waiting []sam.Packet
@@ -121,8 +119,8 @@ type loopback struct {
 	running bool
 }
 
-// loopIn has p come in soon, on another goroutine: the sender may hold locks that the
-// receiver needs. A packet that finds no room is dropped, as on a connection.
+// loopIn delivers p on another goroutine, since the sender may hold locks that the receiver needs.
+// It drops p if the queue is full.
 func (h *Host) loopIn(p sam.Packet) error {
 	p.Data = bytes.Clone(p.Data)
 	l := &h.loopback
@@ -141,7 +139,7 @@ func (h *Host) loopIn(p sam.Packet) error {
 	return nil
 }
 
-// receiveLooped takes in all packets that wait, and ends.
+// receiveLooped delivers queued packets until there are none.
 func (h *Host) receiveLooped() {
 	for {
 		p, ok := h.loopback.next()

@@ -14,9 +14,9 @@ import (
 	"github.com/onelease/onelease/internal/lru"
 )
 
-// viaOwner is the transport of one of several backends on Onelease routers. The Destination's owner is
-// this process or another, and may change while streams are open. The local Endpoint knows no peers while
-// it is another.
+// viaOwner is the transport of one of several backends on Onelease routers. The Destination's owner
+// is this process or another, and may change while streams are open. While it is another, the local
+// Endpoint knows no peers.
 type viaOwner struct {
 	ownRouters
 	port *dispatch.Port
@@ -89,7 +89,7 @@ func (o *viaOwner) reach(ctx context.Context, to *streaming.Remote) error {
 	if _, _, err := o.port.Lookup(ctx, to.Hash.Base32()); errors.Is(err, sam.ResultKeyNotFound) || errors.Is(err, i2p.ErrUnsupported) {
 		return err
 	}
-	return nil // the SYN is repeated, also to the next owner
+	return nil // the SYN is retransmitted, also to the next owner
 }
 
 func (o *viaOwner) lookup(ctx context.Context, name string, _ bool) (i2p.Destination, i2p.Mapping, error) {

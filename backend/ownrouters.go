@@ -13,8 +13,8 @@ import (
 	"github.com/onelease/onelease/internal/dispatch"
 )
 
-// ownRouters is the transport through routers of our own. The encrypted sessions are in the
-// Endpoint, in this process. So any router will do for any peer, and the Endpoint chooses.
+// ownRouters is the transport for Onelease routers. The Endpoint in this process holds the
+// encrypted sessions, so it can choose any router for any peer.
 type ownRouters struct {
 	host     *Host
 	endpoint *endpoint.Endpoint
@@ -36,8 +36,8 @@ func (r ownRouters) run(serving, sending context.Context) {
 	<-sending.Done()
 }
 
-// endOrphans ends the streams that were open when an earlier process was killed, or when another
-// backend was lost: visitors would wait for minutes.
+// endOrphans resets the streams of a killed predecessor or a lost backend. Their visitors would
+// otherwise wait for minutes.
 func (r ownRouters) endOrphans() {
 	if stack := r.host.stack(); stack != nil {
 		if left := r.endpoint.SavedStreams(); len(left) > 0 {
@@ -48,7 +48,7 @@ func (r ownRouters) endOrphans() {
 
 func (r ownRouters) waitUp(ctx context.Context) error { return r.endpoint.Ready(ctx) }
 
-// Receive takes a packet that came in.
+// Receive handles a received packet.
 func (r ownRouters) Receive(p endpoint.Packet) {
 	r.receive(p.Peer, sam.Packet{FromPort: p.FromPort, ToPort: p.ToPort, Protocol: p.Protocol, Data: p.Data})
 }
@@ -81,7 +81,8 @@ var (
 	_ streaming.MeteredLink = pathLink{}
 )
 
-// senderOf returns whose session a packet came by. Stock routers do not report that.
+// senderOf returns the owner of the session that a packet arrived through. Stock routers do not
+// report it.
 func senderOf(via any, p *sam.Packet) streaming.Sender {
 	switch via := via.(type) {
 	case *endpoint.Peer:
@@ -99,8 +100,7 @@ func (r ownRouters) Active(peer i2p.Hash) bool {
 	return stack != nil && stack.Streams(peer) > 0
 }
 
-// Moved has the streams with a peer go on after a router was lost, or ends them after another
-// process was.
+// Moved resumes a peer's streams after a router loss, or resets them if their process was lost.
 func (r ownRouters) Moved(peer i2p.Hash, lost time.Time) {
 	r.endOrphans()
 	if stack := r.host.stack(); stack != nil {
@@ -133,8 +133,8 @@ func (r ownRouters) reach(ctx context.Context, to *streaming.Remote) error {
 	return dispatch.Find(ctx, r.endpoint, to.Hash)
 }
 
-// sender returns the Destination of a peer whose LeaseSet is known. For a datagram that came
-// in it is of no use: that has the Destination in it.
+// sender returns the Destination of a peer whose LeaseSet is known. Received signed datagrams do
+// not need it, since they contain their Destination.
 func (r ownRouters) sender(hash i2p.Hash, verified bool) *datagram.Sender {
 	if verified {
 		return nil

@@ -26,7 +26,7 @@ type packetConn struct {
 	closeOnce   sync.Once
 	closed      chan struct{}
 	read, write *deadline
-	arrived     chan struct{} // has an element when the queue may have one
+	arrived     chan struct{} // signaled when the queue may be non-empty
 
 	mu    sync.Mutex
 	queue queue
@@ -88,8 +88,8 @@ func (c *packetConn) rawAddr(port uint16) *Addr {
 // ReadFrom returns the oldest datagram received, or waits for one.
 func (c *packetConn) ReadFrom(p []byte) (int, net.Addr, error) {
 	for {
-		// Checked first: with a deadline in the past, or a closed connection, there
-		// is an error even if a datagram waits.
+		// As in package net, a past deadline or a closed connection fails the read even if a
+		// datagram is queued.
 		passed := c.read.wait()
 		if err := c.ended(passed); err != nil {
 			return 0, nil, c.fail("read", nil, err)
@@ -155,7 +155,7 @@ func (c *packetConn) message(p []byte, to *Addr) Message {
 	return Message{Kind: m.Kind, Protocol: m.Protocol, FromPort: m.Port, ToPort: to.Port, Peer: to, Data: p}
 }
 
-// lookUp completes an address, until the write deadline or the connection's end.
+// lookUp completes an address. It is canceled by the write deadline or by Close.
 func (c *packetConn) lookUp(to *Addr, passed <-chan struct{}) (*Addr, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
@@ -178,7 +178,7 @@ func (c *packetConn) lookUp(to *Addr, passed <-chan struct{}) (*Addr, error) {
 	return full, err
 }
 
-// Close frees the port and ends all calls. A second one is net.ErrClosed.
+// Close frees the port and unblocks all calls. A second Close returns net.ErrClosed.
 func (c *packetConn) Close() error {
 	err := c.fail("close", nil, net.ErrClosed)
 	c.closeOnce.Do(func() {
@@ -191,7 +191,7 @@ func (c *packetConn) Close() error {
 	return err
 }
 
-// LocalAddr is an *Addr; its Destination is zero until that is known.
+// LocalAddr returns an *Addr, whose Destination is zero until it is known.
 func (c *packetConn) LocalAddr() net.Addr {
 	s := c.host.self.Load()
 	if s == nil {
@@ -230,30 +230,27 @@ var _ net.PacketConn = (*packetConn)(nil)
 type Kind uint8
 
 const (
-	// Datagram carries its sender's Destination and a signature of the
-	// payload. Nothing in it stops a replay: any receiver can send it again, also
-	// to another Destination, so a service must be able to handle duplicates.
+	// Datagram carries its sender's Destination and a signature of the payload. Any receiver can
+	// replay it, also to another Destination, so a service must tolerate duplicates.
 	Datagram Kind = 17
-	// Raw carries nothing but the payload: a reader learns no Destination.
+	// Raw carries only the payload, and does not identify its sender.
 	Raw Kind = 18
-	// Datagram2 is signed for one receiver, so it cannot be replayed to
-	// another, and may be signed by a transient key. Not all remotes accept
-	// transient keys: i2pd 2.45.1 knows no Datagram2; 2.58 does not skip the
-	// offline signature if it knows our LeaseSet, and hands it to the application
-	// before the payload (libi2pd/Datagram.cpp, HandleDatagram2).
+	// Datagram2 is signed for one receiver, so it cannot be replayed to another, and may be signed
+	// by a transient key. Not all remotes accept transient keys: i2pd 2.45.1 lacks Datagram2, and
+	// 2.58 prepends the offline signature to the payload if it knows our LeaseSet
+	// (libi2pd/Datagram.cpp, HandleDatagram2).
 	Datagram2 Kind = 19
-	// Datagram3 names its sender by hash and is not signed: anybody can claim
-	// to be anybody.
+	// Datagram3 names its sender by hash, but is unsigned, so the sender can be forged.
 	Datagram3 Kind = 20
 
-	// UDP is for ListenPacket only, and no I2CP protocol. It stands for all kinds that i2pd's
-	// UDP tunnels send: a Datagram or, since 2.59, a Datagram3, and Raw ones right after it.
-	// An answer is of the kind that the remote has sent last. The sender is not proven: a
-	// service that must be sure of it uses Datagram or Datagram2.
+	// UDP is not an I2CP protocol, and is only valid in ListenPacket. It matches everything that
+	// i2pd's UDP tunnels send: a Datagram or, since 2.59, a Datagram3, followed by Raw ones. A
+	// reply has the kind that the remote sent last. The sender is not authenticated; use Datagram
+	// or Datagram2 for that.
 	UDP Kind = 255
 )
 
-// String is the name of k.
+// String returns the name of k.
 func (k Kind) String() string {
 	switch k {
 	case Raw:
@@ -270,7 +267,7 @@ func (k Kind) String() string {
 	return fmt.Sprintf("kind %d", uint8(k))
 }
 
-// MarshalText is k's name.
+// MarshalText returns the name of k.
 func (k Kind) MarshalText() ([]byte, error) {
 	if _, ok := k.index(); !ok && k != UDP {
 		return nil, errKind
@@ -291,7 +288,7 @@ func (k *Kind) UnmarshalText(text []byte) error {
 
 var errKind = errors.New("unknown kind of datagram: want raw, datagram, datagram2, datagram3 or udp")
 
-// index returns k's place in tables by kind, and whether k is one of the four.
+// index returns k's index in tables by kind, and whether k is one of the four.
 func (k Kind) index() (int, bool) { return int(k - Datagram), k >= Datagram && k <= Datagram3 }
 
 // An Addr is the sender or receiver of a datagram, or an end of a stream. For the sender
@@ -299,26 +296,25 @@ func (k Kind) index() (int, bool) { return int(k - Datagram), k >= Datagram && k
 // port. Writing to an Addr that has only a Hash looks the Destination up.
 type Addr = i2p.Addr
 
-// ListenPacket opens a port for datagrams of one kind, or of all with UDP. Port 0 gets
-// the datagrams to ports that are not open by themselves. It works before Run, and until
-// the Host ends.
+// ListenPacket opens a port for datagrams of one kind, or of all with UDP. Port 0 matches every
+// port that is not opened explicitly. It works before Run, and until the Host stops.
 //
 // The connection is a net.PacketConn, with these particulars:
 //
-//   - Addresses are *Addr; WriteTo takes no others. Those that ReadFrom
+//   - Addresses are *Addr; WriteTo accepts no others. Those that ReadFrom
 //     returns are shared and must not be changed.
-//   - ReadFrom cuts off a payload that does not fit into its buffer, as UDP does.
+//   - ReadFrom truncates a payload that does not fit into its buffer, as UDP does.
 //   - WriteTo does not wait for the network. An error that is ErrNoFrontend or
-//     sam.ErrFull says that the datagram was not sent; it may be tried again.
+//     sam.ErrFull means that the datagram was not sent and may be retried.
 //     It does wait for a lookup if the address has no Destination.
-//   - A payload of up to about 31 KiB fits, else the error is ErrTooLarge:
-//     datagram.MaxSize less what the kind adds. About 10 KB arrive reliably.
-//   - When it is closed, or the Host ends, calls return net.ErrClosed, and
+//   - A payload of up to about 31 KiB fits, otherwise the error is ErrTooLarge:
+//     datagram.MaxSize less the kind's overhead. About 10 KB arrive reliably.
+//   - When it is closed, or the Host stops, calls return net.ErrClosed, and
 //     datagrams that were not read are lost.
 //
-// It fails with ErrPortInUse, or if nothing could ever be sent: with ErrNoSigner,
-// or ErrConfig for a Datagram from a transient key. While Credentials have no
-// permission, WriteTo of signed kinds fails with ErrNoSigner.
+// It fails with ErrPortInUse, or if nothing could ever be sent: with ErrNoSigner, or ErrConfig for
+// a Datagram from a transient key. While Credentials have no delegation, WriteTo of signed kinds
+// fails with ErrNoSigner.
 func (h *Host) ListenPacket(kind Kind, port uint16) (net.PacketConn, error) {
 	if kind == UDP {
 		c, err := h.listenUDP(port)
@@ -347,8 +343,7 @@ func (h *Host) checkKind(kind Kind) error {
 	return nil
 }
 
-// errTransient says that a Datagram, which has no place for an offline signature,
-// cannot be sent.
+// errTransient means that a Datagram cannot be sent, since it has no room for an offline signature.
 var errTransient = fmt.Errorf("%w: a transient key cannot sign this kind, use Datagram2", ErrConfig)
 
 // transient reports whether the signing key is a transient one, as far as is known.
@@ -360,8 +355,8 @@ func (h *Host) transient() bool {
 	return o != nil && o.Offline != nil
 }
 
-// A queue holds payloads and their addresses in order. It is a ring of bytes, so that
-// its memory is bounded, and it allocates nothing once it has been full. It has no lock.
+// A queue holds payloads and their addresses in order. It is a ring of bytes, so its memory is
+// bounded, and it stops allocating once it has been full. It is not safe for concurrent use.
 type queue struct {
 	data       []byte
 	start, len int // of the bytes in use, which may wrap around
@@ -382,7 +377,7 @@ const entryCost = 64
 
 func newQueue(limit int) queue { return queue{data: make([]byte, limit)} }
 
-// push appends a copy of payload; false says that there is no room.
+// push appends a copy of payload, and reports whether there was room.
 func (q *queue) push(payload []byte, from *Addr) bool {
 	if q.len+len(payload)+(q.count+1)*entryCost > len(q.data) {
 		return false
@@ -408,7 +403,7 @@ func (q *queue) grow() {
 	q.entries, q.first = entries, 0
 }
 
-// pop copies the oldest payload to p, as far as it fits, and drops it.
+// pop removes the oldest payload, and copies as much as fits into p.
 func (q *queue) pop(p []byte) (n int, from *Addr, ok bool) {
 	if q.count == 0 {
 		return 0, nil, false
@@ -435,7 +430,7 @@ type deadline struct {
 
 func newDeadline() *deadline { return &deadline{passed: make(chan struct{})} }
 
-// set moves the deadline; the zero time is none.
+// set moves the deadline; the zero time clears it.
 func (d *deadline) set(t time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -458,8 +453,7 @@ func (d *deadline) set(t time.Time) {
 	close(passed)
 }
 
-// wait returns a channel that is closed when the deadline passes, unless it
-// is moved before.
+// wait returns a channel that is closed when the deadline passes, unless it is moved first.
 func (d *deadline) wait() <-chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -11,57 +11,56 @@ import (
 	"github.com/onelease/onelease/i2p/streaming"
 )
 
-// A peer is a Destination that packets came from, or are to go to. All but hash is
-// guarded by frontends.mu.
+// A peer is a Destination that we exchange packets with. All fields but hash are guarded by
+// frontends.mu.
 type peer struct {
 	hash i2p.Hash
 	// sender has the peer's Destination. It is nil while only the hash is known; once
 	// set it does not change.
 	sender *datagram.Sender
 	heard  time.Time
-	// conn is the frontend that the peer's packets last came in by, or that it
-	// migrates to; nil if there is none.
+	// conn is the frontend that the peer's packets last arrived through, or that it is migrating
+	// to. It may be nil.
 	conn *frontendConn
-	// joined is when the first packet came in by conn; zero if none did. The peer's
-	// session with the router there is as old, or older.
+	// joined is when the first packet arrived through conn, or zero. The peer's session with that
+	// router is at least as old.
 	joined time.Time
-	// arrived is joined, or when the peer returned after a long silence; followed is when its last
-	// packet came in by conn.
+	// arrived is joined, or when the peer returned after a long silence. followed is when its last
+	// packet arrived through conn.
 	arrived, followed time.Time
-	// youngUntil is until when that session is surely too young for another router to
-	// take its place. It is zero if the session may be older than joined: when the
-	// frontend was not up for long by then, the peer may have had it before. That is
-	// ruled out if the peer came from another frontend, or was pinged since the loss.
+	// youngUntil is the time before which that session is certainly too young for another router to
+	// replace. It is zero if the session may predate joined, because the frontend had only recently
+	// come up. That is ruled out if the peer came from another frontend, or was pinged since the
+	// loss.
 	youngUntil time.Time
 	migration  *migration // nil unless the peer has to change frontends
 	// roundTrip is that of its streams when its frontend was last lost or drained; 0 if unknown.
 	roundTrip time.Duration
-	// leftUntil is until when packets do not count that still come in by the draining
-	// frontend that the peer has left.
+	// leftUntil is the time until which packets through the draining frontend that the peer has
+	// left are ignored for routing.
 	leftUntil time.Time
 
-	// addr is the address of the peer's last datagram, kept so that the next one from
-	// the same port needs no other.
+	// addr caches the address of the peer's last datagram, for the next one from the same port.
 	addr *Addr
 	// sentAt is when a datagram was last sent to the peer, ackedAt when an ack was due.
 	sentAt, ackedAt time.Time
 	ack             task
-	// search is the last one. It was at searchedAt, through searchedBy.
+	// search is the latest search, started at searchedAt through searchedBy.
 	search     *search
 	searchedAt time.Time
 	searchedBy *frontendConn
 	// keepAlive is due when the session is keepAliveAge old, counted from keepAliveSince.
 	keepAlive      task
 	keepAliveSince time.Time
-	// leaseSetAt is when a LeaseSet last went to the peer though its sender wanted
-	// none sent, and leaseSetBy the frontend: see needsLeaseSetLocked.
+	// leaseSetAt is when a LeaseSet was last sent to the peer despite NoLeaseSet, and leaseSetBy
+	// through which frontend. See needsLeaseSetLocked.
 	leaseSetAt time.Time
 	leaseSetBy *frontendConn
 
-	older, newer *peer // neighbours in the order of heard
+	older, newer *peer // list links, ordered by heard
 }
 
-// A peerTable holds a bounded number of peers in the order in which they were heard.
+// A peerTable holds a bounded number of peers, ordered by their last activity.
 type peerTable struct {
 	limit  int
 	byHash map[i2p.Hash]*peer
@@ -74,7 +73,7 @@ func newPeerTable(limit int) *peerTable {
 	return t
 }
 
-// touch returns the peer with that hash as the one that was heard last. A new one may
+// touch returns the peer with that hash, and marks it as the most recently active. Adding one may
 // evict the oldest, for which removed is called.
 func (t *peerTable) touch(hash i2p.Hash, now time.Time, removed func(*peer)) *peer {
 	p := t.byHash[hash]
@@ -95,7 +94,7 @@ func (t *peerTable) touch(hash i2p.Hash, now time.Time, removed func(*peer)) *pe
 	return p
 }
 
-// unheardSince returns the peers that were not heard since then.
+// unheardSince returns the peers that have been silent since then.
 func (t *peerTable) unheardSince(since time.Time) []*peer {
 	var all []*peer
 	for p := t.ends.newer; p != &t.ends && p.heard.Before(since); p = p.newer {
@@ -104,7 +103,7 @@ func (t *peerTable) unheardSince(since time.Time) []*peer {
 	return all
 }
 
-// each calls do for all peers, the one heard last first.
+// each calls do for all peers, the most recently active first.
 func (t *peerTable) each(do func(*peer)) {
 	for p := t.ends.older; p != &t.ends; p = p.older {
 		do(p)
@@ -119,8 +118,8 @@ func (t *peerTable) remove(p *peer, removed func(*peer)) {
 
 func (p *peer) unlink() { p.older.newer, p.newer.older = p.newer, p.older }
 
-// heardStream notes through which frontend a packet of a stream came. The first one
-// after a loss has the peer's other streams looked after at once.
+// heardStream records the frontend that a stream packet arrived through. The first one after a loss
+// triggers an immediate check of the peer's other streams.
 func (f *frontends) heardStream(from *streaming.Remote, via any) {
 	now := time.Now()
 	f.mu.Lock()
@@ -132,8 +131,8 @@ func (f *frontends) heardStream(from *streaming.Remote, via any) {
 	}
 }
 
-// heardDatagram notes through which frontend a datagram came, and returns the address of
-// its sender.
+// heardDatagram records the frontend that a datagram arrived through, and returns its sender's
+// address.
 func (f *frontends) heardDatagram(via any, from i2p.Hash, sender *datagram.Sender, port uint16) *Addr {
 	now := time.Now()
 	c := via.(*frontendConn)
@@ -149,15 +148,15 @@ func (f *frontends) heardDatagram(via any, from i2p.Hash, sender *datagram.Sende
 	return p.addr
 }
 
-// heardRaw notes through which frontend a raw datagram came: see search.
+// heardRaw records the frontend that a raw datagram arrived through; see search.
 func (f *frontends) heardRaw(via any) {
 	f.mu.Lock()
 	f.searches.rawBy, f.searches.rawAt = via.(*frontendConn), time.Now()
 	f.mu.Unlock()
 }
 
-// heardLocked notes that a packet of a peer came in by c. The sender is nil if the packet
-// only claims to be from that hash.
+// heardLocked records that a peer's packet arrived through c. The sender is nil if the packet is
+// unauthenticated.
 func (f *frontends) heardLocked(c *frontendConn, from i2p.Hash, sender *datagram.Sender, now time.Time) *peer {
 	if sender == nil {
 		p := f.unverified.touch(from, now, f.removedLocked)
@@ -172,9 +171,8 @@ func (f *frontends) heardLocked(c *frontendConn, from i2p.Hash, sender *datagram
 	return p
 }
 
-// followLocked makes c the frontend of a peer whose packet came in by it, unless the peer
-// has just left c or stays where it is, or c was lost while the packet was on its way
-// through here.
+// followLocked makes c the frontend of a peer whose packet arrived through it, unless the peer has
+// just left c or is settling elsewhere, or c has been lost meanwhile.
 func (f *frontends) followLocked(p *peer, c *frontendConn, now time.Time) {
 	if !c.up() || (c.draining && now.Before(p.leftUntil)) || p.staysLocked(c, now) {
 		return
@@ -204,26 +202,26 @@ func (f *frontends) followLocked(p *peer, c *frontendConn, now time.Time) {
 	}
 }
 
-// settleTime is how long a peer that came to a frontend is answered through it, even if
-// packets come in by others. A peer that begins several streams at once begins a session
-// for each, maybe with several routers. It replaces those that are not answered by the
-// one that is (i2pd Streaming.cpp, SendPackets: IsReadyToSend); a second one that is
-// answered is kept by its stream for good, and no ping can replace it.
+// settleTime is how long a peer is answered through its new frontend, even if packets arrive
+// through others. A peer that opens several streams together starts a session for each, possibly
+// with different routers. It replaces the unanswered sessions with the answered one (i2pd
+// Streaming.cpp, SendPackets: IsReadyToSend). If a second one were answered, its stream would keep
+// it forever, and no ping could replace it.
 const settleTime = 10 * time.Second
 
 // returnSilence is the silence after which a peer settles again, even with the same frontend: i2pd
-// begins new sessions after 90 s without a message.
+// starts new sessions after 90 s without a message.
 const returnSilence = time.Minute
 
-// staysLocked reports whether p keeps its frontend though a packet came in by c.
+// staysLocked reports whether p keeps its frontend although a packet arrived through c.
 func (p *peer) staysLocked(c *frontendConn, now time.Time) bool {
 	migrates := p.migration != nil && !p.migration.arrived
 	return !migrates && p.conn != nil && p.conn != c && p.conn.up() && !p.conn.draining &&
 		!p.joined.IsZero() && now.Sub(p.arrived) < settleTime
 }
 
-// removedLocked ends what is under way for a peer that left its table. A search goes on: it
-// has datagrams to send.
+// removedLocked cancels the pending work for a peer that has left its table. A search continues,
+// since it has datagrams to send.
 func (f *frontends) removedLocked(p *peer) {
 	if p.migration != nil {
 		f.endMigrationLocked(p.migration)
@@ -232,8 +230,8 @@ func (f *frontends) removedLocked(p *peer) {
 	f.unscheduleLocked(&p.keepAlive)
 }
 
-// sender returns the Destination that is remembered for a hash, or nil. With verified set
-// it is one that has signed.
+// sender returns the cached Destination for a hash, or nil. With verified set, it returns only one
+// that has signed a packet.
 func (f *frontends) sender(hash i2p.Hash, verified bool) *datagram.Sender {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -246,7 +244,7 @@ func (f *frontends) sender(hash i2p.Hash, verified bool) *datagram.Sender {
 	return nil
 }
 
-// remember notes a Destination that was looked up.
+// remember caches a Destination that was looked up.
 func (f *frontends) remember(sender *datagram.Sender) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -256,11 +254,11 @@ func (f *frontends) remember(sender *datagram.Sender) {
 	}
 }
 
-// errMigrating says that a packet of a stream is not sent, since it would come before the
-// first ping of a migration.
+// errMigrating means that a stream packet was not sent, because it would precede a migration's
+// first ping.
 var errMigrating = errors.New("the peer changes frontends and gets a ping first")
 
-// sendStream sends through the frontend that the peer was heard by last.
+// sendStream sends through the peer's current frontend.
 func (f *frontends) sendStream(to *streaming.Remote, fromPort, toPort uint16, packet []byte) error {
 	c, blocked := f.streamRoute(to.Hash)
 	if blocked {
@@ -278,7 +276,7 @@ func (f *frontends) streamRoute(to i2p.Hash) (c *frontendConn, blocked bool) {
 	return f.routeLocked(to), m != nil && m.blocksStreams()
 }
 
-// sendDatagram sends p at once, unless its receiver has to be searched first.
+// sendDatagram sends p immediately, unless its recipient needs a search first.
 func (f *frontends) sendDatagram(p sam.Packet, to i2p.Hash) error {
 	if kind := Kind(p.Protocol); kind != Datagram && kind != Datagram2 && f.searchFirst(&p, to) {
 		return nil
@@ -291,8 +289,8 @@ func (f *frontends) sendDatagramNow(p sam.Packet, to i2p.Hash) error {
 	return c.send(p)
 }
 
-// datagramRoute returns the frontend for p, nil if there is none now. It has p bring a
-// LeaseSet along if the receiver needs one.
+// datagramRoute returns the frontend for p, or nil. It makes p bundle a LeaseSet if the recipient
+// needs one.
 func (f *frontends) datagramRoute(p *sam.Packet, to i2p.Hash) *frontendConn {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -309,15 +307,14 @@ func (f *frontends) datagramRoute(p *sam.Packet, to i2p.Hash) *frontendConn {
 	return c
 }
 
-// leaseSetEvery is how often a LeaseSet goes to a peer that is in touch, though the
-// sender of the datagram wanted none sent. Own LeaseSets live for 60 to 100 s.
+// leaseSetEvery is how often an active peer gets a LeaseSet despite NoLeaseSet. Per-router
+// LeaseSets last 60 to 100 s.
 const leaseSetEvery = 20 * time.Second
 
-// needsLeaseSetLocked reports whether a message to a peer brings our LeaseSet though its
-// sender wants none sent. A peer that was never heard needs none, and may be one that
-// must not know us. One that was heard keeps to its router by that router's own LeaseSet,
-// which lives for a minute or so: without the next one it would take another router's
-// lease, and what it sends would be lost.
+// needsLeaseSetLocked reports whether a message must bundle our LeaseSet despite NoLeaseSet. A peer
+// that has never sent anything needs none, and perhaps must not learn ours. Any other stays on its
+// router only through the per-router LeaseSet, which lasts about a minute. Without the next one it
+// would use another router's lease, and its messages would be lost.
 func (f *frontends) needsLeaseSetLocked(hash i2p.Hash, c *frontendConn) bool {
 	for _, t := range [...]*peerTable{f.peers, f.unverified} {
 		p := t.byHash[hash]
@@ -334,10 +331,9 @@ func (f *frontends) needsLeaseSetLocked(hash i2p.Hash, c *frontendConn) bool {
 	return false
 }
 
-// routeLocked returns the frontend for packets to a peer: the one that its own last came
-// in by, once it has settled (see settleTime). Only the router there can read what the
-// peer sends to the session that they share, and an answer from another router would
-// break that.
+// routeLocked returns the frontend for packets to a peer: the one that its packets last arrived
+// through, once it has settled (see settleTime). Only that router can decrypt their shared session,
+// and a reply through another would break it.
 func (f *frontends) routeLocked(hash i2p.Hash) *frontendConn {
 	for _, t := range [...]*peerTable{f.peers, f.unverified} {
 		if p := t.byHash[hash]; p != nil && p.conn != nil {
@@ -347,12 +343,11 @@ func (f *frontends) routeLocked(hash i2p.Hash) *frontendConn {
 	return f.chooseLocked(hash, nil)
 }
 
-// chooseLocked returns the frontend for a peer that was not heard: of those that are up,
-// but for one to leave out, the one of highest rank (rendezvous hashing). One that drains
-// is taken only if all do, and one with a standby router only if there is no other. That
-// spreads peers evenly, and moves no more of them than it must when a frontend comes or
-// goes. And it sends all packets to one peer through one router until the peer answers;
-// round robin would begin a session in each router, and tear the peer between them.
+// chooseLocked returns the frontend for a peer without one: by rendezvous hashing over those that
+// are up, except not. A draining frontend is chosen only if all are draining, and a standby router
+// only as a last resort. This spreads peers evenly, and moves as few as possible when frontends
+// change. It also keeps a peer on one router until it answers; round robin would start a session in
+// each router.
 func (f *frontends) chooseLocked(hash i2p.Hash, not *frontendConn) *frontendConn {
 	var best *frontendConn
 	var highest uint64
@@ -368,8 +363,7 @@ func (f *frontends) chooseLocked(hash i2p.Hash, not *frontendConn) *frontendConn
 	return best
 }
 
-// reluctance is lower for frontends that are to be chosen before others, and 0 for those
-// that new peers may always come to.
+// reluctance is lower for preferred frontends, and 0 for those that always accept new peers.
 func (c *frontendConn) reluctance() int {
 	switch {
 	case c.standby:
@@ -389,13 +383,13 @@ func (c *frontendConn) rank(hash i2p.Hash) uint64 {
 	return x ^ x>>31
 }
 
-// forgetEvery is how often idle peers are removed. One that is overdue does no harm.
+// forgetEvery returns the interval at which idle peers are removed. Lateness is harmless.
 func (f *frontends) forgetEvery() time.Duration {
 	return max(f.host.cfg.RemoteIdle/10, time.Millisecond)
 }
 
-// forgetIdle removes the peers of t that were not heard for Config.RemoteIdle. One with a
-// stream, even an idle one, counts as heard. The Stack is asked without the lock.
+// forgetIdle removes the peers of t that have been silent for Config.RemoteIdle, except those with
+// a stream, even an idle one. It calls the Stack without the lock.
 func (f *frontends) forgetIdle(t *peerTable, now time.Time) {
 	defer f.host.contain("peers that were not heard for long are remembered")
 	since := now.Add(-f.host.cfg.RemoteIdle)
@@ -408,12 +402,12 @@ func (f *frontends) forgetIdle(t *peerTable, now time.Time) {
 	}
 }
 
-// forgetOne removes p, or keeps it as if it was heard now.
+// forgetOne removes p, or marks it as active if keep is set.
 func (f *frontends) forgetOne(t *peerTable, p *peer, since, now time.Time, keep bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch {
-	case t.byHash[p.hash] != p || !p.heard.Before(since): // gone, or heard meanwhile
+	case t.byHash[p.hash] != p || !p.heard.Before(since): // removed or active meanwhile
 	case keep:
 		t.touch(p.hash, now, f.removedLocked)
 	default:

@@ -15,25 +15,20 @@ import (
 	"github.com/onelease/onelease/internal/rtt"
 )
 
-// HelloProtocol is the I2CP protocol of the ping ("hello") to a peer whose frontend was
-// lost, which is a ping of the streaming protocol: streaming's.
+// HelloProtocol is the I2CP protocol of the session ping ("hello") to a peer whose frontend was
+// lost. The ping is a streaming ping.
 //
-// All that such a ping must do is reach the peer's router as the first message of a new
-// session, since that brings the LeaseSet of the new frontend's router along, and the
-// session to send to. It must not disturb the application. An empty message of an
-// experimental protocol number (224) would do the first, but i2pd writes a line at level
-// error into the peer's log for each ("Unexpected protocol", libi2pd/Destination.cpp,
-// HandleDataMessage), and an empty datagram is a line at level warning ("decompression
-// failed"), while SAM cannot carry an empty packet at all. A streaming ping is quiet,
-// whatever the application does: every Destination of i2pd has a streaming part that
-// answers pings by default (i2p.streaming.answerPings), as has every Java I2P client that
-// uses streams; a Java client without drops it with a line at level warning, below its
-// default (I2PSessionDemultiplexer).
+// It only has to reach the peer's router as the first message of a new session, bundled with the
+// new router's LeaseSet, without disturbing the application. For a message of an experimental
+// protocol (224), i2pd logs an error at the peer ("Unexpected protocol", libi2pd/Destination.cpp,
+// HandleDataMessage). For an empty datagram it logs a warning ("decompression failed"), and SAM
+// cannot carry an empty packet at all. A streaming ping is quiet: every i2pd Destination answers it
+// by default (i2p.streaming.answerPings), as does every Java I2P client that uses streams. Other
+// Java clients drop it with a warning that is hidden by default (I2PSessionDemultiplexer).
 //
-// And the pong is worth more than silence. It completes the handshake of the new session
-// at once, even if the application has nothing to say; up to then the new frontend's i2pd
-// drops whatever the backend sends to that peer. It also proves that the peer has
-// migrated, and ends the pings.
+// The pong is useful too. It completes the new session's handshake even if the application has
+// nothing to send; until then the new i2pd drops whatever the backend sends to that peer. It also
+// proves that the peer has migrated, and stops the pings.
 const HelloProtocol = ProtocolStreaming
 
 // A pingToken is random, and known only to us and to the receiver of the ping. Its first
@@ -43,7 +38,7 @@ type pingToken [4 + 16]byte
 func (t *pingToken) id() uint32      { return binary.BigEndian.Uint32(t[:4]) }
 func (t *pingToken) setID(id uint32) { binary.BigEndian.PutUint32(t[:4], id) }
 
-// newPingToken makes one whose ID is not 0.
+// newPingToken returns a token with a nonzero ID.
 func newPingToken(newID func() uint32) (t pingToken) {
 	for t.id() == 0 {
 		rand.Read(t[:])
@@ -52,9 +47,9 @@ func newPingToken(newID func() uint32) (t pingToken) {
 	return t
 }
 
-// ping sends a ping. The token is for those whose pong matters; the others have no payload,
-// so that none can be taken for one of them. Only a migration wants to know what became of
-// its ping: frontendConn.pingStatus is told.
+// ping sends a ping. Only pings whose pong matters carry the token; the others have no payload, so
+// they cannot be confused. Only a migration's ping requests a status, which goes to
+// frontendConn.pingStatus.
 func (f *frontends) ping(client *sam.PacketClient, to i2p.Destination, why reason, token pingToken) error {
 	if client == nil {
 		return ErrNoFrontend // lost just now
@@ -83,7 +78,7 @@ func (f *frontends) ping(client *sam.PacketClient, to i2p.Destination, why reaso
 	return nil
 }
 
-// parsePong returns the token of the ping that b answers, if it can be one.
+// parsePong returns the token that b echoes, if b can be a pong.
 func parsePong(b []byte) (token pingToken, ok bool) {
 	id, payload, ok := streaming.ParsePong(b)
 	if !ok || len(payload) != len(token)-4 {
@@ -94,8 +89,7 @@ func parsePong(b []byte) (token pingToken, ok bool) {
 	return token, true
 }
 
-// pong takes the answer to a ping that came in by c: only the peer that the ping went to
-// can know its token.
+// pong handles a pong that arrived through c. Only the pinged peer can know its token.
 func (f *frontends) pong(c *frontendConn, token pingToken) {
 	if f.found(c, token) {
 		return
@@ -105,7 +99,7 @@ func (f *frontends) pong(c *frontendConn, token pingToken) {
 	defer f.mu.Unlock()
 	m := f.migrations[token.id()]
 	if m == nil || m.token != token {
-		return // a late one, to a ping that was answered before
+		return // late; the ping was already answered
 	}
 	t := f.peers
 	if t.byHash[m.peer.hash] != m.peer {
@@ -115,17 +109,16 @@ func (f *frontends) pong(c *frontendConn, token pingToken) {
 	f.followAndTellLocked(m.peer, c, now)
 }
 
-// A search finds the frontend for a peer that raw datagrams are to go to, and that was
-// never heard. Raw datagrams that come in do not say who sent them. So it is not known
-// which frontend such a peer has come in by, if it has: by another one it could not be
-// answered (see routeLocked), and if it has not, i2pd 2.58 sends only the first message
-// before something comes back. The peer's pong comes by the right frontend, completes the
-// session and proves who it is. From then on it is a peer like others, which keeps its
-// frontend and migrates if that is lost.
+// A search finds the frontend for a peer that has never sent us a signed packet, before raw
+// datagrams are sent to it. Received raw datagrams do not name their sender, so the peer's
+// frontend, if it has one, is unknown. It cannot be answered through another (see routeLocked), and
+// if it has no session, i2pd 2.58 sends only the first message until a reply arrives. The peer's
+// pong arrives through the right frontend, completes the session and proves its identity. From then
+// on it is an ordinary peer.
 //
-// Datagrams that are sent meanwhile wait, until the pong is overdue. Then they go out as
-// they would have, and datagrams that are sent searchAgain later try the next frontend: a
-// peer without streams, as some clients on Java I2P, answers no pings.
+// Datagrams wait until the pong arrives or is overdue, and are then sent anyway, since a peer
+// without streams, like some Java I2P clients, answers no pings. Datagrams sent searchAgain later
+// try the next frontend.
 type search struct {
 	peer    *peer
 	dest    i2p.Destination
@@ -137,28 +130,27 @@ type search struct {
 }
 
 const (
-	// searchPatience is the shortest wait for a pong, and the wait before any was timed.
+	// searchPatience is the minimum wait for a pong, and the wait before any has been timed.
 	searchPatience = 1500 * time.Millisecond
-	// searchAgain is when a peer that did not answer is searched again.
+	// searchAgain is the delay before searching again for a peer that did not answer.
 	searchAgain = 20 * time.Second
-	// rawRecent is how long a raw datagram that came in counts as the likely question to
-	// one that goes out.
+	// rawRecent is how long a received raw datagram counts as the likely request for an outgoing
+	// one.
 	rawRecent = 5 * time.Second
-	// maxSearches is how many peers are searched at a time, and the others limit the
-	// datagrams that wait for one.
+	// maxSearches limits concurrent searches. The other two limit the datagrams that wait for each.
 	maxSearches      = 64
 	maxSearchPackets = 32
 	maxSearchBytes   = 32 << 10
 )
 
-// searches are those under way.
+// searches holds the searches in progress.
 type searches struct {
 	byHash map[i2p.Hash]*search // while datagrams wait
 	byID   map[uint32]*search   // by the ID in the token, while a pong counts
-	// rawBy is the frontend that a raw datagram last came in by, at rawAt.
+	// rawBy is the frontend that a raw datagram last arrived through, at rawAt.
 	rawBy *frontendConn
 	rawAt time.Time
-	// pongs has the times until pongs came, late ones included. They include the router's lookup.
+	// pongs estimates the time until a pong, including late pongs and the router's lookup.
 	pongs rtt.Estimator
 }
 
@@ -167,13 +159,13 @@ func (s *searches) timeout() time.Duration {
 	return min(max(s.pongs.Timeout(0), searchPatience), searchAgain/2)
 }
 
-// searchFirst takes p if it has to wait until its receiver is found.
+// searchFirst queues p if it has to wait until its recipient is found.
 func (f *frontends) searchFirst(p *sam.Packet, to i2p.Hash) (taken bool) {
 	if p.Options.NoLeaseSet || !f.host.cfg.signs() {
 		return false // the peer must not get our LeaseSet, or there is no key to sign a ping
 	}
 	s, began := f.searchFor(p, to)
-	if began { // if this fails, the datagrams go out when the time is over
+	if began { // on failure, the datagrams are sent at the timeout
 		_ = f.ping(s.by.client.Load(), s.dest, toFind, s.token)
 	}
 	return s != nil
@@ -202,7 +194,7 @@ func (f *frontends) searchFor(p *sam.Packet, to i2p.Hash) (s *search, began bool
 }
 
 // needsSearchLocked returns the peer to search, and sets its searchedBy. It returns nil if the
-// peer's frontend is known, or it was searched not long ago, or no frontend is up.
+// peer's frontend is known, if it was searched recently, or if no frontend is up.
 func (f *frontends) needsSearchLocked(to i2p.Hash) *peer {
 	now := time.Now()
 	for _, t := range [...]*peerTable{f.peers, f.unverified} {
@@ -234,7 +226,7 @@ func (f *frontends) needsSearchLocked(to i2p.Hash) *peer {
 }
 
 func (f *frontends) newSearchLocked(p *peer, dest i2p.Destination) *search {
-	if p.search != nil { // its time is over too
+	if p.search != nil { // it has timed out too
 		f.forgetSearchLocked(p.search)
 	}
 	s := &search{peer: p, dest: dest, by: p.searchedBy, token: newPingToken(f.host.newID), task: task{reason: toFind, peer: p}}
@@ -269,7 +261,7 @@ func (f *frontends) foundBy(c *frontendConn, token pingToken) (*search, []sam.Pa
 	return s, waiting
 }
 
-// endSearchLocked has datagrams wait for s no longer, and returns those that have waited.
+// endSearchLocked stops queueing datagrams for s, and returns the queued ones.
 func (f *frontends) endSearchLocked(s *search) []sam.Packet {
 	if f.searches.byHash[s.peer.hash] == s {
 		delete(f.searches.byHash, s.peer.hash)
@@ -279,7 +271,7 @@ func (f *frontends) endSearchLocked(s *search) []sam.Packet {
 	return waiting
 }
 
-// forgetSearchLocked has a pong to s mean nothing any more.
+// forgetSearchLocked makes further pongs to s be ignored.
 func (f *frontends) forgetSearchLocked(s *search) {
 	f.unscheduleLocked(&s.task)
 	s.peer.search = nil
@@ -288,7 +280,7 @@ func (f *frontends) forgetSearchLocked(s *search) {
 	}
 }
 
-// sendWaiting sends datagrams that have waited, by the peer's frontend if that is known now.
+// sendWaiting sends queued datagrams, through the peer's frontend if that is now known.
 func (f *frontends) sendWaiting(waiting []sam.Packet, to i2p.Hash) {
 	for _, p := range waiting {
 		if err := f.sendDatagramNow(p, to); err != nil {
@@ -298,22 +290,20 @@ func (f *frontends) sendWaiting(waiting []sam.Packet, to i2p.Hash) {
 	}
 }
 
-// ackAfter is how long the service may take for an answer of its own.
+// ackAfter is how long the service has to reply before we send an ack.
 const ackAfter = 50 * time.Millisecond
 
-// ackEvery is how often a peer whose datagrams come in is sent something, if the service
-// sends it nothing: own LeaseSets live for 60 to 100 s.
+// ackEvery is how often a peer that sends datagrams gets a packet from us if the service sends
+// none. Per-router LeaseSets last 60 to 100 s.
 const ackEvery = 20 * time.Second
 
-// ackLocked has p, whose datagram came in just now, hear from us: by an ack, if the service
-// does not answer. An ack is a ping. i2pd drops all that a client sends behind the first
-// message of a session until something comes back (ECIESX25519AEADRatchetSession.cpp,
-// WrapSingleMessage), and its own datagram destinations therefore answer each datagram
-// with an empty message (Datagram.cpp, Ack). Over I2CP there are no empty messages. The
-// ping also brings the LeaseSet of the router that the peer is with, by which it stays
-// there.
+// ackLocked schedules an ack, which is a ping, for a datagram from p in case the service does not
+// reply. i2pd drops everything after a session's first message until a reply arrives
+// (ECIESX25519AEADRatchetSession.cpp, WrapSingleMessage), so its datagram destinations answer each
+// datagram with an empty message (Datagram.cpp, Ack). I2CP has no empty messages. The ping also
+// delivers the per-router LeaseSet that keeps the peer on its router.
 //
-// Only peers that have signed get acks: else anybody could have us ping others.
+// Only authenticated peers get acks; otherwise anybody could make us ping others.
 func (f *frontends) ackLocked(p *peer, now time.Time) {
 	if p.sender == nil || !f.host.cfg.signs() || now.Sub(p.sentAt) < ackEvery || now.Sub(p.ackedAt) < ackEvery {
 		return
@@ -322,31 +312,29 @@ func (f *frontends) ackLocked(p *peer, now time.Time) {
 	f.scheduleLocked(&p.ack, now.Add(ackAfter))
 }
 
-// A visitor loads a page, reads it, and loads the next. Its router keeps the session with
-// the router that answered, and begins another only if it heard nothing for 90 s *and* the
-// session is over 120 s old (i2pd ECIESX25519AEADRatchetSession.h, IsInactive,
-// CanBeRestarted). If that router's own LeaseSet, which is as new as what the visitor heard
-// last, has run out by then, the visitor gets all routers' leases from the netDB, sends to
-// one that cannot read the session, and waits for half a minute.
+// A visitor loads a page, reads it, and loads the next. Its router keeps the session with our
+// router until it has been silent for 90 s *and* is over 120 s old (i2pd
+// ECIESX25519AEADRatchetSession.h, IsInactive, CanBeRestarted). If the per-router LeaseSet has
+// expired by then, the visitor gets all routers' leases from the netDB, sends to one that cannot
+// decrypt the session, and waits for half a minute.
 //
-// LeaseSets outlive the 90 s, but not the 120 s of a visitor that was silent from the first
-// seconds on. One ping closes that gap. It goes to visitors that have fallen silent when
-// the session is keepAliveAge old: it brings the router's newest LeaseSet, and counts as
-// heard. Where there is a standby router LeaseSets do not outlive the 90 s, and the pings
-// go on for keepAliveFor.
+// LeaseSets outlast the 90 s, but not the 120 s of a visitor that fell silent in its first seconds.
+// One ping closes that gap. It goes to silent visitors when their session is keepAliveAge old,
+// delivers the newest LeaseSet, and resets the silence. With a standby router LeaseSets do not
+// outlast the 90 s, so pings continue for keepAliveFor.
 
 const (
-	// keepAliveAge is how old a session must be for its 90 s of silence to end after its
-	// 120 s, and some for a slow first answer.
+	// keepAliveAge is the session age from which 90 s of silence end after the session's 120 s,
+	// plus a margin for a slow first reply.
 	keepAliveAge = 45 * time.Second
-	// keepAliveHeard is how old it must have been when the peer was last heard for no ping
-	// to be needed: own LeaseSets are renewed every 10 s.
+	// keepAliveHeard is the session age from which a packet from the peer makes the ping
+	// unnecessary. Per-router LeaseSets are renewed every 10 s.
 	keepAliveHeard = 40 * time.Second
 	// keepAliveFor is how long a silent peer is pinged where one ping is not enough.
 	keepAliveFor = 5 * time.Minute
 )
 
-// keepAliveLocked has p, which is with its frontend from now on, looked at later.
+// keepAliveLocked schedules a keep-alive check for p, which has just joined its frontend.
 func (f *frontends) keepAliveLocked(p *peer, now time.Time) {
 	if f.peers.byHash[p.hash] != p || !f.host.cfg.signs() {
 		return
@@ -355,7 +343,7 @@ func (f *frontends) keepAliveLocked(p *peer, now time.Time) {
 	f.scheduleLocked(&p.keepAlive, now.Add(keepAliveAge))
 }
 
-// keepAliveAgainLocked has p looked at once more, if one ping is not enough.
+// keepAliveAgainLocked schedules another check for p, if one ping is not enough.
 func (f *frontends) keepAliveAgainLocked(p *peer, now time.Time) {
 	f.unscheduleLocked(&p.keepAlive)
 	if f.hasStandbyLocked() && now.Sub(p.heard) < keepAliveFor {
@@ -368,14 +356,14 @@ func (f *frontends) hasStandbyLocked() bool {
 	return slices.ContainsFunc(f.conns, func(c *frontendConn) bool { return c.standby })
 }
 
-// A pingLimiter hands out moments in time that are not closer than a rate, but for a
-// short burst after a pause. The zero value begins with a burst.
+// A pingLimiter assigns send times at a limited rate, allowing a short burst after a pause. The
+// zero value starts with a burst.
 type pingLimiter struct{ next time.Time }
 
-// pingBurst is how many pings may go out at once after a pause.
+// pingBurst is how many pings may be sent together after a pause.
 const pingBurst = 10
 
-// reserve returns the next free moment, now or later, and takes it.
+// reserve takes and returns the next free send time, now or later.
 func (l *pingLimiter) reserve(now time.Time, every time.Duration) time.Time {
 	if earliest := now.Add(-(pingBurst - 1) * every); l.next.Before(earliest) {
 		l.next = earliest

@@ -27,29 +27,29 @@ import (
 	"github.com/onelease/onelease/internal/strict"
 )
 
-// Serve runs a plugin, a program of its own with a service in it. Its main does nothing else:
+// Serve runs a service as a plugin, a separate program that Onelease starts. Its main does nothing
+// else:
 //
 //	func main() { backend.Serve(&site.Service{}) }
 //
 // Started by Onelease, the program runs service with a Node that reaches Onelease's Host
-// (docs/plugin-protocol.md), until Onelease drains the plugin or exits; then the program
-// exits too. Started by hand, it prints what it is and how to register it; --version
-// prints its name and version. Serve does not return: the exit code is 0, or 1 if the
-// service failed, or 2 for unknown arguments.
+// (docs/plugin-protocol.md), until Onelease drains the plugin or exits; then the program exits too.
+// Started by hand, it prints what it is and how to register it; --version prints its name and
+// version. Serve does not return: the exit code is 0, or 1 if the service failed, or 2 for unknown
+// arguments.
 //
-// If service is a pointer to a struct, its exported fields are its settings (see
-// Settings) and are set from the TOML of the plugin's operator before service.Serve is
-// called. An unknown key is an error, and so is any key if service is not such a pointer.
+// If service is a pointer to a struct, its exported fields are its settings (see Settings) and are
+// set from the operator's TOML before service.Serve is called. An unknown key is an error, and so
+// is any key if service is not such a pointer.
 //
-// The Node works like a Host, with two differences. Connections are not of type
-// *streaming.Stream, but have the same methods of net.Conn, and CloseWrite and Reset. And
-// WriteTo of a port for datagrams returns no error if the Host could not send one (that is
-// counted, and logged at debug level). When the limit of a drain has passed, or Onelease
-// has exited, open connections are reset and the program exits, whether service.Serve has
-// returned or not.
+// The Node works like a Host, with two differences. Connections are not of type *streaming.Stream,
+// but have the same methods of net.Conn, and CloseWrite and Reset. WriteTo returns no error if the
+// Host fails to send a datagram; that is counted, and logged at debug level. When the drain limit
+// has passed, or Onelease has exited, open connections are reset and the program exits, whether
+// service.Serve has returned or not.
 //
-// Lines that service writes to os.Stdout and os.Stderr are logged too. A panic ends the
-// program, and Onelease logs its stack and starts the plugin again.
+// Lines that service writes to os.Stdout and os.Stderr are logged too. After a panic, Onelease logs
+// the stack and restarts the plugin.
 func Serve(service Service, options ...ServeOption) {
 	s := newPluginProgram(service, options)
 	if os.Getenv(pluginwire.CookieKey) == pluginwire.Cookie {
@@ -58,14 +58,14 @@ func Serve(service Service, options ...ServeOption) {
 	os.Exit(s.introduce(os.Args[1:], os.Stdout, os.Stderr))
 }
 
-// A ServeOption describes the plugin, in place of what Serve finds out by itself.
+// A ServeOption overrides part of the plugin's description.
 type ServeOption func(*pluginProgram)
 
-// ServeName sets the plugin's name, in place of that of its main package.
+// ServeName sets the plugin's name. The default is the name of its main package.
 func ServeName(name string) ServeOption { return func(s *pluginProgram) { s.name = name } }
 
-// ServeVersion sets the plugin's version, of any form, in place of the one that the Go tool
-// has put into the program: the module's version, or the commit that it was built from.
+// ServeVersion sets the plugin's version, in any format. The default is the module version or
+// commit from the build information.
 func ServeVersion(version string) ServeOption { return func(s *pluginProgram) { s.version = version } }
 
 // A pluginProgram is the program of a plugin.
@@ -121,7 +121,7 @@ func versionOf(info *debug.BuildInfo) string {
 	return version
 }
 
-// introduce answers a person that has started the program by hand, and returns the exit code.
+// introduce handles a start from the command line, and returns the exit code.
 func (s *pluginProgram) introduce(args []string, stdout, stderr io.Writer) int {
 	if len(args) == 1 && (args[0] == "--version" || args[0] == "-version") {
 		fmt.Fprintln(stdout, s.name, s.version)
@@ -156,8 +156,8 @@ func indent(text string) string {
 	return "    " + strings.ReplaceAll(strings.TrimSuffix(text, "\n"), "\n", "\n    ") + "\n"
 }
 
-// runPlugin serves the protocol until the service or the host has ended, and returns
-// the exit code.
+// runPlugin serves the protocol until the service or the host has stopped, and returns the exit
+// code.
 func (s *pluginProgram) runPlugin() int {
 	level := new(slog.LevelVar)
 	log := newPluginLog(os.Stderr, level) // now, since go-plugin is about to replace os.Stderr
@@ -199,19 +199,19 @@ func (p *pluginServer) exitCode(listened bool) int {
 	return 0
 }
 
-// resultPatience is how long the host may take to read the result of Run.
+// resultPatience is how long the host may take to read Run's result.
 const resultPatience = time.Second
 
 // stopAfter stops the server after Run.
 func (p *pluginServer) stopAfter(server *grpc.Server) {
 	<-p.ended
-	// GracefulStop waits for all calls, and go-plugin has one that does not end.
+	// GracefulStop waits for all calls, and go-plugin has one that never returns.
 	defer time.AfterFunc(resultPatience, server.Stop).Stop()
 	server.GracefulStop()
 }
 
-// watchParent ends the program if the one that started it ends before it calls Run. After
-// that, the end of the call has the same effect.
+// watchParent exits the program if its parent exits before calling Run. After that, the canceled
+// call has the same effect.
 func (p *pluginServer) watchParent(parent int) {
 	for os.Getppid() == parent {
 		time.Sleep(time.Second)
@@ -222,7 +222,7 @@ func (p *pluginServer) watchParent(parent int) {
 	}
 }
 
-// grpcPlugin is a pluginServer as go-plugin wants it.
+// grpcPlugin adapts a pluginServer to go-plugin.
 type grpcPlugin struct {
 	plugin.NetRPCUnsupportedPlugin
 	server *pluginServer
@@ -241,8 +241,8 @@ func (grpcPlugin) GRPCClient(context.Context, *plugin.GRPCBroker, *grpc.ClientCo
 
 var _ plugin.GRPCPlugin = grpcPlugin{}
 
-// endPatience is how long a service may take to end when the host has gone, and its
-// streams when it has ended by itself.
+// endPatience is how long a service may take to stop after the host has exited, and how long its
+// streams may take after it has returned by itself.
 const endPatience = 5 * time.Second
 
 var errNoHost = errors.New("the program that started this plugin has exited")
@@ -255,7 +255,7 @@ type pluginServer struct {
 	log     *slog.Logger
 	level   *slog.LevelVar
 	began   atomic.Bool   // Run was called
-	ended   chan struct{} // closed when Run has ended
+	ended   chan struct{} // closed when Run has returned
 	err     error         // of Run, set before that
 }
 
@@ -299,15 +299,15 @@ func (p *pluginServer) run(stream pluginpb.Plugin_RunServer) error {
 	return r.serve(p.service)
 }
 
-// A pluginRun is a call of Run, once the message Start has come.
+// A pluginRun is a call of Run, after the Start message.
 type pluginRun struct {
 	node   *pluginNode
 	stream pluginpb.Plugin_RunServer
-	cancel context.CancelCauseFunc // ends the service's context
+	cancel context.CancelCauseFunc // cancels the service's context
 
 	sending sync.Mutex
 	limit   sync.Once
-	late    chan struct{} // closed when the limit for the end has passed
+	late    chan struct{} // closed when the shutdown deadline has passed
 }
 
 func (r *pluginRun) send(m *pluginpb.FromPlugin) error {
@@ -316,7 +316,7 @@ func (r *pluginRun) send(m *pluginpb.FromPlugin) error {
 	return r.stream.Send(m)
 }
 
-// serve runs the service to its end, and then its streams to theirs.
+// serve runs the service until it returns, and then waits for its streams.
 func (r *pluginRun) serve(service Service) error {
 	var ctx context.Context
 	ctx, r.cancel = context.WithCancelCause(context.Background())
@@ -343,12 +343,12 @@ func runError(err, cause error) error {
 	case err == errLate:
 		return status.Error(codes.DeadlineExceeded, err.Error())
 	case cause != nil || err == nil:
-		return nil // Serve was told to end, or had done its work
+		return nil // Serve was canceled, or finished its work
 	}
 	return status.Error(codes.Unknown, "service: "+err.Error())
 }
 
-// receive handles the messages of the host, until that has gone.
+// receive handles the host's messages until it disconnects.
 func (r *pluginRun) receive() {
 	for {
 		m, err := r.stream.Recv()
@@ -367,13 +367,14 @@ func (r *pluginRun) receive() {
 	}
 }
 
-// endService tells the service to end, the first time, and has it end within a limit.
+// endService cancels the service, and sets the shutdown deadline. Only the first call has an
+// effect.
 func (r *pluginRun) endService(why error, limit time.Duration) {
 	r.endWithin(limit)
 	r.cancel(why)
 }
 
-// endWithin sets the limit for everything to end, unless there is one already.
+// endWithin sets the shutdown deadline, unless it is already set.
 func (r *pluginRun) endWithin(limit time.Duration) {
 	r.limit.Do(func() { time.AfterFunc(limit, func() { close(r.late) }) })
 }
@@ -425,7 +426,7 @@ func (s *pluginProgram) configure(document string) error {
 	}
 	if c, ok := settings.(interface{ Check() error }); ok {
 		if err := c.Check(); err != nil {
-			// Services begin their errors with their names.
+			// Services prefix their errors with their names.
 			return fmt.Errorf("settings of %s: %s", s.name, strings.TrimPrefix(err.Error(), s.name+": "))
 		}
 	}

@@ -22,17 +22,16 @@ import (
 	"github.com/onelease/onelease/internal/pluginwire"
 )
 
-// A pluginNode is the Node of a service in a plugin: it asks the Host's process for
-// everything.
+// A pluginNode is the Node of a service in a plugin. It forwards everything to the Host's process.
 type pluginNode struct {
 	self     *i2p.Addr // its Port is 0
 	socket   string
 	token    pluginwire.Token
 	log      *slog.Logger
-	send     func(*pluginpb.FromPlugin) error // may be called by many goroutines
+	send     func(*pluginpb.FromPlugin) error // safe for concurrent use
 	failover bool
 
-	ctx     context.Context // ends with net.ErrClosed when all ends
+	ctx     context.Context // canceled with net.ErrClosed at shutdown
 	end     context.CancelCauseFunc
 	streams streamSet
 	found   destinations
@@ -90,7 +89,7 @@ func (n *pluginNode) local(port uint16) *i2p.Addr {
 	return &a
 }
 
-// handle takes a message of the host. Start and Drain do not come here.
+// handle handles a message from the host, other than Start and Drain.
 func (n *pluginNode) handle(m *pluginpb.ToPlugin) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -106,16 +105,16 @@ func (n *pluginNode) handle(m *pluginpb.ToPlugin) {
 	}
 }
 
-// answer hands an answer to the call that waits for it, if one still does.
+// answer delivers a reply to the call that waits for it, if any.
 func answer[T any](waiting map[uint64]chan T, id uint64, a T) {
 	if c, ok := waiting[id]; ok {
 		delete(waiting, id)
-		c <- a // it has room for one
+		c <- a // buffered
 	}
 }
 
-// ask sends a question and waits for its answer. question makes it, with the ID that it
-// gets, and is called with the lock held.
+// ask sends a request and waits for its reply. question builds the request for an ID, and is called
+// with the lock held.
 func ask[T any](ctx context.Context, n *pluginNode, waiting map[uint64]chan T, question func(id uint64) *pluginpb.FromPlugin) (answer T, err error) {
 	c := make(chan T, 1)
 	n.mu.Lock()
@@ -204,7 +203,7 @@ func isHostError(err error) bool {
 	return ok
 }
 
-// close closes all ports, and ends all calls that wait for the host. Streams go on.
+// close closes all ports, and unblocks all calls that wait for the host. Streams stay open.
 func (n *pluginNode) close() {
 	n.end(net.ErrClosed)
 	n.mu.Lock()
@@ -220,8 +219,8 @@ func (n *pluginNode) close() {
 
 var _ Node = (*pluginNode)(nil)
 
-// A pluginListener is a port for streams. Until they are accepted they wait at the host,
-// and the listener has their IDs.
+// A pluginListener is a port for streams. They wait at the host until they are accepted; the
+// listener holds their IDs.
 type pluginListener struct {
 	node *pluginNode
 	id   uint64
@@ -251,8 +250,8 @@ func (n *pluginNode) Listen(port uint16) (net.Listener, error) {
 	return nil, fmt.Errorf("listen for streams on port %d: %w", port, err)
 }
 
-// open opens a port. register is called with the lock held, before a stream or datagram can
-// come to the port.
+// open opens a port. register is called with the lock held, before a stream or datagram can arrive
+// on the port.
 func (n *pluginNode) open(protocol uint8, port uint16, register func(id uint64)) error {
 	a, err := ask(n.ctx, n, n.opening, func(id uint64) *pluginpb.FromPlugin {
 		register(id)
@@ -277,7 +276,7 @@ func (n *pluginNode) forget(id uint64) {
 // closePort tells the host that a port is closed.
 func (n *pluginNode) closePort(id uint64) {
 	n.forget(id)
-	// If this fails, the host has gone and so have its ports.
+	// If this fails, the host has exited and its ports are closed.
 	_ = n.send(&pluginpb.FromPlugin{Message: &pluginpb.FromPlugin_Close{Close: &pluginpb.Close{Id: id}}})
 }
 
@@ -310,8 +309,8 @@ func (l *pluginListener) Accept() (net.Conn, error) {
 	}
 }
 
-// isGone reports whether the host had no such stream any more, or has gone itself, which
-// closes the listener.
+// isGone reports whether the host no longer has the stream, or has exited, which closes the
+// listener.
 func isGone(err error) bool { return isHostError(err) || errors.Is(err, pluginwire.ErrBroken) }
 
 func (l *pluginListener) next() (uint64, error) {
@@ -342,18 +341,18 @@ func (l *pluginListener) Close() error {
 	return nil
 }
 
-// Addr is an *i2p.Addr.
+// Addr returns an *i2p.Addr.
 func (l *pluginListener) Addr() net.Addr { return l.addr }
 
 var _ net.Listener = (*pluginListener)(nil)
 
-// A streamSet has the open streams of a plugin, to wait for their end or reset them. Its zero
-// value is empty.
+// A streamSet tracks a plugin's open streams, to wait for them or reset them. The zero value is
+// empty.
 type streamSet struct {
 	mu    sync.Mutex
 	ended bool
 	open  map[*pluginwire.Conn]struct{}
-	none  chan struct{} // closed when none is open, once the set has ended
+	none  chan struct{} // closed when none is open, after end was called
 }
 
 func (s *streamSet) add(c *pluginwire.Conn) error {
@@ -410,7 +409,7 @@ func (s *streamSet) finish(late <-chan struct{}) {
 	}
 }
 
-// reset resets all that are open now.
+// reset resets all open streams.
 func (s *streamSet) reset() {
 	s.mu.Lock()
 	open := slices.Collect(maps.Keys(s.open))
@@ -429,7 +428,7 @@ type pluginPackets struct {
 	write *deadline
 }
 
-// openPatience bounds how long the host may take to connect a port that it has opened.
+// openPatience limits how long the host may take to connect a port that it has opened.
 const openPatience = 30 * time.Second
 
 // ListenPacket implements Node.
@@ -490,8 +489,8 @@ func (c *pluginPackets) WriteTo(p []byte, addr net.Addr) (int, error) {
 	return c.PacketConn.WriteTo(p, addr)
 }
 
-// complete checks a datagram as far as that is possible without the host, and returns its
-// address with a Destination, looked up if need be.
+// complete validates a datagram as far as possible without the host, and returns its address with a
+// Destination, looking that up if necessary.
 func (c *pluginPackets) complete(p []byte, to *Addr) (*Addr, error) {
 	switch err := c.checkSize(len(p)); {
 	case err != nil:
@@ -512,8 +511,8 @@ func (c *pluginPackets) complete(p []byte, to *Addr) (*Addr, error) {
 	return &Addr{Destination: dest, Hash: to.Hash, Port: to.Port}, nil
 }
 
-// checkSize refuses datagrams that are too large for the host to send. It does not know
-// whether the key is a transient one, whose permission takes room in the datagram too.
+// checkSize refuses datagrams that are too large for the host to send. It cannot account for a
+// transient key's delegation, which takes room in the datagram too.
 func (c *pluginPackets) checkSize(size int) error {
 	dest := c.node.self.Destination
 	most := datagram.MaxSize
@@ -570,7 +569,7 @@ func (c *pluginPackets) SetWriteDeadline(t time.Time) error {
 	return err
 }
 
-// Close frees the port and ends all calls. A second one is net.ErrClosed.
+// Close frees the port and unblocks all calls. A second Close returns net.ErrClosed.
 func (c *pluginPackets) Close() error {
 	if err := c.PacketConn.Close(); err != nil {
 		return err

@@ -15,47 +15,45 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A Service is an application: the part that is added to the framework.
+// A Service is an application that runs on a Node.
 type Service interface {
-	// Serve works until ctx ends, and then returns; its error is ignored then. If it
-	// returns earlier the Host ends too, without an error if it returned nil. Ports
-	// and connections that it opened through node are closed after it.
+	// Serve runs until ctx is canceled; its error is then ignored. If it returns earlier, the Host
+	// stops too, with its error. Ports and connections that it opened through node are closed after
+	// it returns.
 	Serve(ctx context.Context, node Node) error
 }
 
-// A Node gives a Service one Destination to listen, dial and send with. *Host is one; a
-// plugin gets another that reaches the Host of another process.
+// A Node gives a Service one Destination to listen, dial and send with. *Host implements it. A
+// plugin gets a proxy for the Host of another process.
 type Node interface {
-	// Destination is the Destination that all frontends serve.
+	// Destination returns the Destination that all frontends serve.
 	Destination() i2p.Destination
 	// Listen opens a port for streams; see Host.Listen.
 	Listen(port uint16) (net.Listener, error)
-	// DialContext begins a stream to "name:port"; see Host.DialContext.
+	// DialContext opens a stream to "name:port"; see Host.DialContext.
 	DialContext(ctx context.Context, network, address string) (net.Conn, error)
 	// ListenPacket opens a port for datagrams of one kind; see Host.ListenPacket.
 	ListenPacket(kind Kind, port uint16) (net.PacketConn, error)
 	// Lookup resolves a b32 address or a host name; see Host.Lookup.
 	Lookup(ctx context.Context, name string) (i2p.Destination, error)
-	// Logger is for the service's own log.
+	// Logger returns the logger for the service.
 	Logger() *slog.Logger
 }
 
-// A ServiceFunc is a function that is a Service.
+// A ServiceFunc adapts a function to the Service interface.
 type ServiceFunc func(ctx context.Context, node Node) error
 
 // Serve calls f.
 func (f ServiceFunc) Serve(ctx context.Context, node Node) error { return f(ctx, node) }
 
-// flushTime is how long streams that a service has closed may take to end, if its Ending
-// leaves no more time. A response of some 100 KB may wait in a stream's buffer when its
-// handler is done.
+// flushTime is how long closed streams may take to deliver their data, unless an Ending allows
+// more. Some 100 KB of a response may still be buffered when its handler returns.
 const flushTime = 5 * time.Second
 
-// Run runs host and, once it knows its Destination, service, until ctx ends
-// or either of them returns. It returns nil if ctx ended or the service was
-// done, else the first error. Both have ended when it returns, the service
-// first: its connections work until its Serve returns. Data that it has written to
-// streams before it closed them has until the end of an Ending to arrive, or 5 s.
+// Run runs host and, once it knows its Destination, service, until ctx is canceled or either
+// returns. It returns nil if ctx was canceled or the service finished, and otherwise the first
+// error. The service stops first, so its connections work until its Serve returns. Streams that it
+// has closed may then deliver their data for 5 s, or until the limit of an Ending.
 func Run(ctx context.Context, host *Host, service Service) error {
 	hostCtx, stopHost := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopHost()
@@ -75,13 +73,13 @@ func Run(ctx context.Context, host *Host, service Service) error {
 	stopHost()
 	hostErr := <-hostDone
 	if ended {
-		err = nil // Serve was told to end
+		err = nil // Serve was canceled
 	}
 	return errors.Join(err, hostErr)
 }
 
-// flushLimit returns how long streams may take to end after their service, whose ctx ended
-// at the time that told has.
+// flushLimit returns how long streams may take to finish after their service. told delivers the
+// time at which ctx was canceled.
 func flushLimit(ctx context.Context, told <-chan time.Time) time.Duration {
 	var e *Ending
 	if !errors.As(context.Cause(ctx), &e) {
@@ -105,9 +103,8 @@ var (
 	_ Node    = (*Host)(nil)
 )
 
-// Listener returns a Service that opens a port for streams and has serve accept them.
-// The listener is closed when ctx ends, or serve has returned. It is no error if serve
-// returns because Accept fails then.
+// Listener returns a Service that opens a port for streams and passes the listener to serve. The
+// listener is closed when ctx is canceled or serve returns. The resulting Accept error is ignored.
 func Listener(port uint16, serve func(ctx context.Context, ln net.Listener) error) Service {
 	return ServiceFunc(func(ctx context.Context, node Node) error {
 		ln, err := node.Listen(port)
@@ -120,9 +117,9 @@ func Listener(port uint16, serve func(ctx context.Context, ln net.Listener) erro
 	})
 }
 
-// Packets returns a Service that opens a port for datagrams of one kind and has serve
-// read and answer them. The connection is closed when ctx ends, or serve has
-// returned. It is no error if serve returns because ReadFrom fails then.
+// Packets returns a Service that opens a port for datagrams of one kind and passes the connection
+// to serve. The connection is closed when ctx is canceled or serve returns. The resulting ReadFrom
+// error is ignored.
 func Packets(kind Kind, port uint16, serve func(ctx context.Context, conn net.PacketConn) error) Service {
 	return ServiceFunc(func(ctx context.Context, node Node) error {
 		conn, err := node.ListenPacket(kind, port)
@@ -135,7 +132,7 @@ func Packets(kind Kind, port uint16, serve func(ctx context.Context, conn net.Pa
 	})
 }
 
-// unlessEnded drops the error of using a connection that was closed because ctx has ended.
+// unlessEnded drops the error of using a connection that was closed because ctx was canceled.
 func unlessEnded(ctx context.Context, err error) error {
 	if ctx.Err() != nil && errors.Is(err, net.ErrClosed) {
 		return nil
@@ -143,8 +140,8 @@ func unlessEnded(ctx context.Context, err error) error {
 	return err
 }
 
-// Reset ends a stream at once, and its remote reads an error in place of io.EOF. A
-// connection that cannot be reset is closed.
+// Reset aborts a stream, so that the remote reads an error instead of io.EOF. A connection that
+// cannot be reset is closed.
 func Reset(conn net.Conn) {
 	if r, ok := conn.(interface{ Reset() error }); ok {
 		_ = r.Reset()
@@ -152,12 +149,11 @@ func Reset(conn net.Conn) {
 	_ = conn.Close()
 }
 
-// Services returns a Service made of several that share a Destination. Each must open
-// ports of its own.
+// Services combines several Services on one Destination. They must open different ports.
 //
-// It ends when all have ended; with none at all it ends at once. An error of one ends
-// all, and is returned: a Destination with half of its services would look as if it
-// worked, and nobody would restart it.
+// It returns when all have returned, so immediately if there are none. The first error stops all of
+// them and is returned, because a Destination with half of its services would look healthy, and
+// nobody would restart it.
 func Services(services ...Service) Service {
 	return ServiceFunc(func(ctx context.Context, node Node) error {
 		group, ctx := errgroup.WithContext(ctx)
@@ -177,21 +173,21 @@ func Services(services ...Service) Service {
 	})
 }
 
-// An Ending is the cause (context.Cause) with which the ctx of a Service ends if there is a
-// limit for that: the drain limit of a plugin, or of "onelease backend".
+// An Ending is the cause (context.Cause) of a Service's canceled context when shutdown has a time
+// limit: the drain limit of a plugin, or of "onelease backend".
 type Ending struct {
-	// Limit is the time from the end of ctx until open connections are cut.
+	// Limit is the time from the cancellation until open connections are cut.
 	Limit time.Duration
 }
 
-// Error is for the log.
+// Error describes the limit.
 func (e *Ending) Error() string { return fmt.Sprintf("told to end within %v", e.Limit) }
 
 // defaultEnding is the limit without an Ending.
 const defaultEnding = 30 * time.Second
 
-// TimeToEnd returns how long a Service may take to finish open connections once its ctx, or
-// one made from it, has ended: the Limit of its Ending, or 30 s.
+// TimeToEnd returns how long a Service may take to finish open connections once its context, or a
+// derived one, is canceled: the Limit of its Ending, or 30 s.
 func TimeToEnd(ctx context.Context) time.Duration {
 	var e *Ending
 	if errors.As(context.Cause(ctx), &e) {
@@ -202,33 +198,31 @@ func TimeToEnd(ctx context.Context) time.Duration {
 
 var _ error = (*Ending)(nil)
 
-// Settings is a Service whose exported fields are its settings. For a plugin they are
-// decoded from the TOML that its operator writes, so they have struct tags:
+// Settings is a Service whose exported fields are its settings. For a plugin they are decoded from
+// the TOML that its operator writes, so they have struct tags:
 //
 //	type Service struct {
 //		Port   uint16           `toml:"port" comment:"I2P port; 0 is all"`
 //		MaxAge backend.Duration `toml:"max-age" comment:"how long browsers keep a file"`
 //	}
 //
-// A field at its zero value has its default, which Serve fills in by SetDefaults,
-// on a copy. So a program sets only the fields that it needs, and the example with all
-// settings that an operator sees is SetDefaults of a zero Service. Some fields have no
-// default, since any would publish files or ports that nobody meant to publish. They are
-// empty in the example, and their comments say that they must be set.
+// A zero field means its default, which Serve fills in by calling SetDefaults on a copy. The
+// example that an operator sees is SetDefaults of a zero Service. Fields that could publish files
+// or ports by accident have no default. They are empty in the example, and their comments say that
+// they must be set.
 type Settings interface {
 	Service
-	// SetDefaults gives the fields that are zero their defaults.
+	// SetDefaults sets zero fields to their defaults.
 	SetDefaults()
-	// Check returns an error that names a setting that cannot work, and says what
-	// to do. Serve begins with it; a program can call it earlier, before there is a
-	// network. It looks at files, but opens no port.
+	// Check returns an error that names an invalid setting and its fix. Serve calls it first; a
+	// program can call it earlier, without a network. It may inspect files, but opens no port.
 	Check() error
 }
 
 // A Duration is a time.Duration that is written "1h30m" in settings.
 type Duration time.Duration
 
-// String is d with units, without those at its end that are zero: "5m", not "5m0s".
+// String formats d without trailing zero units: "5m", not "5m0s".
 func (d Duration) String() string {
 	s := time.Duration(d).String()
 	if strings.HasSuffix(s, "m0s") {
@@ -253,8 +247,8 @@ func (d *Duration) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Check returns an error for a negative Duration, and for one that was written as a number,
-// which a decoder of TOML takes for nanoseconds.
+// Check returns an error for a negative Duration, and for one that was written as a number, which a
+// TOML decoder reads as nanoseconds.
 func (d Duration) Check() error {
 	if d < 0 || d > 0 && d < Duration(time.Millisecond) {
 		return fmt.Errorf("invalid duration %v: want a string with a unit, such as \"30s\"", d)
@@ -265,7 +259,7 @@ func (d Duration) Check() error {
 // A Size is a number of bytes that is written "64KiB" or "10MB" in settings.
 type Size int64
 
-// sizeUnits are the units, the largest first. Their case does not matter when they are read.
+// sizeUnits are the units, largest first. Parsing ignores their case.
 var sizeUnits = []struct {
 	name  string
 	bytes Size
@@ -289,7 +283,7 @@ func (s Size) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
 var errSize = errors.New("want a whole number of bytes with or without a unit, such as 512, 64KiB or 10MB")
 
-// UnmarshalText reads a whole number with a unit, or of bytes.
+// UnmarshalText parses a whole number of bytes, with an optional unit.
 func (s *Size) UnmarshalText(text []byte) error {
 	digits := strings.TrimRight(string(text), "bBkKmMgGtTiI ")
 	unit := strings.TrimSpace(string(text)[len(digits):])

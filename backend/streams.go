@@ -19,7 +19,7 @@ import (
 // ProtocolStreaming is the I2CP protocol number of streams and of their pings.
 const ProtocolStreaming = 6
 
-// newStack makes the streams of s, or none if there is no key to sign with.
+// newStack creates the streaming stack of s, unless there is no signing key.
 func (h *Host) newStack(s *self) error {
 	if s.credentials == nil {
 		return nil
@@ -40,9 +40,9 @@ func (h *Host) newStack(s *self) error {
 	return nil
 }
 
-// stack returns the streams. It is nil as long as the Destination is not known, and for
-// good without a key to sign with. Its methods must not be called with a lock of the Host
-// or of its transport held: the Stack calls streamLink with its own locks held.
+// stack returns the streaming stack. It is nil until the Destination is known, and always without a
+// signing key. Its methods must not be called with a lock of the Host or its transport held,
+// because the Stack calls streamLink with its locks held.
 func (h *Host) stack() *streaming.Stack {
 	if s := h.self.Load(); s != nil {
 		return s.stack
@@ -50,7 +50,7 @@ func (h *Host) stack() *streaming.Stack {
 	return nil
 }
 
-// needStack returns the streams, or why there are none.
+// needStack returns the streaming stack, or the reason why there is none.
 func (h *Host) needStack() (*streaming.Stack, error) {
 	switch stack := h.stack(); {
 	case stack != nil:
@@ -61,17 +61,14 @@ func (h *Host) needStack() (*streaming.Stack, error) {
 	return nil, fmt.Errorf("the Destination is not known yet, call WaitReady or set Config.Destination: %w", ErrNoFrontend)
 }
 
-// Listen opens a port for the streams of remotes. Port 0 gets what comes to
-// ports that are not open by themselves. The connections that it accepts are
-// *streaming.Stream, whatever frontend their packets come in by, and survive
-// the loss of that.
+// Listen opens a port for streams. Port 0 matches every port that is not opened explicitly.
+// Accepted connections are *streaming.Stream, and survive the loss of their frontend.
 //
-// It works once the Destination is known: at once with Config.Destination, else
-// after WaitReady; in Service.Serve it is. Until then it fails with
-// ErrNoFrontend, later with streaming.ErrPortInUse, and with ErrNoSigner if
-// Config has neither Signer nor Credentials. While Credentials have no permission
-// it works all the same, and streams begin when there is one. When the Host ends,
-// the listener is closed and the streams are reset.
+// The Destination must be known, which it is with Config.Destination, after WaitReady, and in
+// Service.Serve; otherwise Listen fails with ErrNoFrontend. It also fails with
+// streaming.ErrPortInUse, and with ErrNoSigner if Config has neither Signer nor Credentials. While
+// Credentials have no delegation it succeeds, and streams are accepted once there is one. When the
+// Host stops, the listener is closed and the streams are reset.
 func (h *Host) Listen(port uint16) (net.Listener, error) {
 	stack, err := h.needStack()
 	if err != nil {
@@ -109,8 +106,8 @@ func (h *Host) settle(timeout time.Duration) {
 	}
 }
 
-// receiveStream hands a packet to the stream that it is for, and reports whether there is
-// one. via is what the transport received it by; nil if it was sent in this process.
+// receiveStream hands a packet to its stream, and reports whether there is one. via identifies the
+// path that it arrived on, and is nil if it was sent in this process.
 func (h *Host) receiveStream(via any, p sam.Packet) bool {
 	stack := h.stack()
 	if stack == nil || !stack.Receive(streaming.Inbound{Data: p.Data, FromPort: p.FromPort, ToPort: p.ToPort, Via: via, Sender: senderOf(via, &p)}) {
@@ -123,7 +120,7 @@ func (h *Host) receiveStream(via any, p sam.Packet) bool {
 // streamLink joins the Stack to the transport.
 type streamLink struct{ *Host }
 
-// Heard notes the way by which a packet of a stream has come. The Stack has checked the sender.
+// Heard records the path of a stream packet whose sender the Stack has verified.
 func (l streamLink) Heard(from *streaming.Remote, via any) {
 	if via != nil { // not from this process
 		l.transport.heardStream(from, via)
@@ -143,24 +140,22 @@ var _ streaming.Link = streamLink{}
 // dialTimeout bounds a DialContext whose context has no deadline.
 const dialTimeout = 60 * time.Second
 
-// minBase64 is the least number of characters of a Destination in base64.
+// minBase64 is the minimum length of a Destination in base64.
 const minBase64 = 516
 
-// DialContext begins a stream. It fits http.Transport.DialContext:
+// DialContext opens a stream. It fits http.Transport.DialContext:
 //
 //	client := http.Client{Transport: &http.Transport{DialContext: host.DialContext}}
 //	client.Get("http://example.i2p/")
 //
-// The network is "i2p", "tcp" or nothing. The address is "name:port", or "name"
-// for port 0; the name is a b32 address (as in Addr.String), a Destination in
-// base64, or a host name that Config.Resolve or a stock router knows. The connection is a
-// *streaming.Stream.
+// The network is "i2p", "tcp" or empty. The address is "name:port", or "name" for port 0; the name
+// is a b32 address (as in Addr.String), a Destination in base64, or a host name that Config.Resolve
+// or a stock router knows. The connection is a *streaming.Stream.
 //
-// While no frontend is connected, it waits for one. It takes until ctx ends at
-// most, or 60 s (Config.Streams.ConnectTimeout) if ctx has no deadline. Its
-// error wraps streaming.ErrRefused, streaming.ErrTimeout, the result of a
-// lookup that failed (sam.ResultKeyNotFound), ErrNoSigner, net.ErrClosed or
-// the error of ctx.
+// While no frontend is connected, it waits for one. If ctx has no deadline, it times out after 60 s
+// (Config.Streams.ConnectTimeout). Its error wraps streaming.ErrRefused, streaming.ErrTimeout, the
+// result of a failed lookup (sam.ResultKeyNotFound), ErrNoSigner, net.ErrClosed or the error of
+// ctx.
 func (h *Host) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	conn, err := h.dialAddress(ctx, network, address)
 	if err != nil {
@@ -182,7 +177,7 @@ func (h *Host) dialAddress(ctx context.Context, network, address string) (*strea
 	return h.DialPorts(ctx, name, 0, port)
 }
 
-// splitAddress reads "name:port" and "name".
+// splitAddress parses "name:port" and "name".
 func splitAddress(address string) (name string, port uint16, err error) {
 	at := strings.LastIndexByte(address, ':')
 	if at < 0 {
@@ -195,8 +190,8 @@ func splitAddress(address string) (name string, port uint16, err error) {
 	return address[:at], uint16(n), nil
 }
 
-// DialPorts is DialContext with the port that the remote sees the stream come from. The
-// name is without a port. Its errors are bare, and do not name the remote.
+// DialPorts is like DialContext, with an explicit source port and a name without a port. Its errors
+// do not name the remote.
 func (h *Host) DialPorts(ctx context.Context, name string, from, to uint16) (*streaming.Stream, error) {
 	if err := h.canSign(); err != nil {
 		return nil, err
@@ -218,8 +213,8 @@ func (h *Host) DialPorts(ctx context.Context, name string, from, to uint16) (*st
 	return h.stack().Dial(ctx, remote, from, to)
 }
 
-// canSign returns why a Dial is sure to fail. As long as the Destination is not known, a
-// key is taken for a good one.
+// canSign returns an error if a Dial is certain to fail for lack of a key. While the Destination is
+// unknown, any key is assumed to be valid.
 func (h *Host) canSign() error {
 	if s := h.self.Load(); s != nil {
 		_, err := s.origin()
@@ -274,8 +269,8 @@ func (h *Host) resolveHash(ctx context.Context, hash i2p.Hash, lookup lookupFunc
 
 type lookupFunc func(ctx context.Context, name string) (i2p.Destination, error)
 
-// lookupWaiting is Lookup once a frontend is up. If that is lost during the lookup, it
-// waits for another.
+// lookupWaiting is like Lookup, but waits for a frontend, and retries if that is lost during the
+// lookup.
 func (h *Host) lookupWaiting(ctx context.Context, name string) (i2p.Destination, error) {
 	for {
 		if err := h.transport.waitUp(ctx); err != nil {
@@ -288,10 +283,9 @@ func (h *Host) lookupWaiting(ctx context.Context, name string) (i2p.Destination,
 	}
 }
 
-// Lookup resolves a b32 address or a host name by Config.Resolve, and then through the frontends, one after
-// the other until one knows it: a router may fail to find what another has, and
-// host names are in each router's own address book. It fails with ErrNoFrontend,
-// or with the error of the last frontend, as sam.PacketClient.Lookup does.
+// Lookup resolves a b32 address or host name with Config.Resolve, and then through each frontend in
+// turn, since routers have different address books and may fail where another succeeds. It fails
+// with ErrNoFrontend, or with the last frontend's error from sam.PacketClient.Lookup.
 func (h *Host) Lookup(ctx context.Context, name string) (i2p.Destination, error) {
 	if dest, ok := h.resolveName(ctx, name); ok {
 		return dest, nil
@@ -307,9 +301,9 @@ func (h *Host) resolveName(ctx context.Context, name string) (i2p.Destination, b
 	return h.cfg.Resolve(ctx, name)
 }
 
-// LookupOptions is Lookup, and returns the options of the LeaseSet as well. They are
-// nil, which is not the same as none, if the router does not tell them: i2pd does not.
-// The error may also be sam.ResultLeaseSetNotFound.
+// LookupOptions is like Lookup, and also returns the LeaseSet's options. They are nil, as opposed
+// to empty, if the router does not report them, as i2pd does not. The error may also be
+// sam.ResultLeaseSetNotFound.
 func (h *Host) LookupOptions(ctx context.Context, name string) (i2p.Destination, i2p.Mapping, error) {
 	if dest, ok := h.resolveName(ctx, name); ok {
 		name = dest.Base32()

@@ -6,25 +6,22 @@ import (
 	"time"
 )
 
-// Everything that is due for a peer at some time is a task in one queue, and one goroutine
-// works that off: next takes the task that is due, decideLocked says what to do about it, and
-// doLocked does so.
+// All timed work for peers is a task in one queue, run by one goroutine: next takes the task that
+// is due, decideLocked decides what to do, and doLocked does it.
 
-// A reason is why a task is due, and why a peer is pinged. A peer has one task at most for
-// each.
+// A reason is why a task is due, and why a peer is pinged. A peer has at most one task for each.
 type reason uint8
 
 const (
-	// toMigrate: the peer changes frontends, since its own is lost or drains. See migration.
+	// toMigrate: the peer's frontend is lost or draining. See migration.
 	toMigrate reason = iota
-	// toFind: it is not known which frontend the peer is reached by. See search.
+	// toFind: the peer's frontend is unknown. See search.
 	toFind
-	// toAck: the service may have left a datagram of the peer without an answer. See
-	// ackLocked.
+	// toAck: the service may not have answered the peer's datagram. See ackLocked.
 	toAck
 	// toKeepAlive: the peer may have fallen silent. See keepAliveLocked.
 	toKeepAlive
-	// toForget is no reason for a ping: peers that were not heard for long are removed.
+	// toForget sends no ping: it removes idle peers.
 	toForget
 )
 
@@ -37,9 +34,9 @@ type task struct {
 	reason reason
 	peer   *peer // nil for toForget
 	due    time.Time
-	// reserved says that due is a moment that was reserved for the task's ping.
+	// reserved means that due is a send time reserved for the task's ping.
 	reserved bool
-	place    int // in the queue, from 1 on; 0 while it is not in it
+	place    int // 1-based index in the queue; 0 if not queued
 }
 
 // A taskQueue is a heap by due.
@@ -69,7 +66,7 @@ func (q *taskQueue) Pop() any {
 
 var _ heap.Interface = (*taskQueue)(nil)
 
-// scheduleLocked has t be due at a time, in place of any other.
+// scheduleLocked schedules or reschedules t.
 func (f *frontends) scheduleLocked(t *task, due time.Time) {
 	t.due = due
 	if t.place > 0 {
@@ -91,7 +88,7 @@ func (f *frontends) unscheduleLocked(t *task) {
 	}
 }
 
-// runTasks does what is due until ctx ends.
+// runTasks runs due tasks until ctx is canceled.
 func (f *frontends) runTasks(ctx context.Context) {
 	f.mu.Lock()
 	f.scheduleLocked(&f.forget, time.Now().Add(f.forgetEvery()))
@@ -118,8 +115,8 @@ func (f *frontends) doContained(do func()) {
 	do()
 }
 
-// next does what is due under the lock, up to a task that has something to do without it.
-// That is returned, or how long there is nothing to do.
+// next runs due tasks under the lock, until one has work to do without it. It returns that work, or
+// the time until the next task.
 func (f *frontends) next(now time.Time) (do func(), wait time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -133,11 +130,11 @@ func (f *frontends) next(now time.Time) (do func(), wait time.Duration) {
 			return do, 0
 		}
 	}
-	return nil, time.Hour // or until a task comes
+	return nil, time.Hour // or until a task is scheduled
 }
 
-// containTaskLocked is Host.contain for the task that is due: it ends, so that it does not
-// hold up those behind it.
+// containTaskLocked is Host.contain for the due task. It drops the task, so that it does not block
+// the others.
 func (f *frontends) containTaskLocked() {
 	v := recover()
 	if v == nil {
@@ -160,17 +157,17 @@ type decision uint8
 const (
 	endTask        decision = iota // there is nothing left to do
 	checkAgain                     // the peer is not silent yet, but may be later
-	reserveMoment                  // a ping is due, and has to fit in among the others
-	sendPing                       // its moment has come
-	pingAndNudge                   // the same, and the peer's streams are nudged behind the ping
-	nudgeStreams                   // the peer is there, and some of its streams may not be
-	assumePingSent                 // the router has not said in time whether it sent a ping
+	reserveMoment                  // a ping is due, and needs a send time
+	sendPing                       // its send time has come
+	pingAndNudge                   // the same, followed by a nudge to the peer's streams
+	nudgeStreams                   // the peer has arrived, but some streams may be silent
+	assumePingSent                 // the router has not reported on a ping in time
 	awaitFrontend                  // no frontend is up that could send a ping
-	awaitLeaseSet                  // the peer would not take the router's LeaseSet yet
-	giveUp                         // the time of a migration is over
+	awaitLeaseSet                  // the peer would not accept the router's LeaseSet yet
+	giveUp                         // the migration has timed out
 	sendWaiting                    // datagrams have waited long enough for a search
 	forgetSearch                   // a pong would come too late now
-	forgetIdle                     // peers are removed that were not heard for long
+	forgetIdle                     // idle peers are removed
 )
 
 func (f *frontends) decideLocked(t *task, now time.Time) decision {
@@ -202,13 +199,13 @@ func (f *frontends) decideLocked(t *task, now time.Time) decision {
 	return forgetIdle
 }
 
-// isSettledLocked reports whether p can be pinged by the frontend that it was heard by.
+// isSettledLocked reports whether p can be pinged through its current frontend.
 func (f *frontends) isSettledLocked(p *peer) bool {
 	return f.peers.byHash[p.hash] == p && p.sender != nil && p.conn != nil && !p.joined.IsZero() && p.migration == nil
 }
 
-// doLocked does what was decided about a task that is due. After that the task is due later,
-// or not in the queue any more. It returns what there is to do without the lock.
+// doLocked carries out the decision about a due task, and reschedules or removes the task. It
+// returns any work to do without the lock.
 func (f *frontends) doLocked(t *task, now time.Time) (do func()) {
 	p := t.peer
 	switch f.decideLocked(t, now) {
@@ -253,8 +250,8 @@ func (f *frontends) doLocked(t *task, now time.Time) (do func()) {
 	return nil
 }
 
-// reserveLocked returns when a task's ping may go out, now or later. So a crowd of peers does
-// not get all its pings at once, and second pings queue behind all first ones.
+// reserveLocked returns when a task's ping may be sent. This spreads out pings to many peers, and
+// queues second pings behind all first ones.
 func (f *frontends) reserveLocked(t *task, now time.Time) time.Time {
 	if t.reason == toKeepAlive {
 		return f.keepAlives.reserve(now, f.pingEvery)
@@ -269,7 +266,7 @@ func (f *frontends) pingLocked(t *task, now time.Time) func() {
 	p, to := t.peer, t.peer.sender // which does not change once it is set
 	if t.reason == toMigrate {
 		m, c, client := p.migration, p.migration.to, p.migration.to.client.Load()
-		// The task is due again when pingStatus is called, or too much time has passed.
+		// The task is due again when pingStatus is called, or times out.
 		m.awaitsStatus = true
 		f.scheduleLocked(t, now.Add(pingStatusWait))
 		return func() {

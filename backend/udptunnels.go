@@ -15,9 +15,9 @@ import (
 	"github.com/onelease/onelease/internal/lru"
 )
 
-// i2pd's UDP tunnels number their Datagram3s by options, and ask for acks that say which
-// number has come last (libi2pd_client/UDPTunnel.cpp). Without one they stop sending, and ask
-// again every 8 s by a packet that has no number, no ports and nothing else in it.
+// i2pd's UDP tunnels number their Datagram3s in options, and request acks with the last number
+// received (libi2pd_client/UDPTunnel.cpp). Without an ack they stop sending, and ask again every 8
+// s with an empty packet that has no number or ports.
 const (
 	optionSeqn  = "seqn"
 	optionFlags = "flags"
@@ -26,8 +26,8 @@ const (
 	flagAckRequested = 2
 )
 
-// maxTunnelAcks is how many acks may wait for the Destination of a tunnel: a Datagram3 has
-// only its hash, and anybody can claim one.
+// maxTunnelAcks limits the acks that wait for a lookup. A Datagram3 has only its sender's hash,
+// which anybody can forge.
 const maxTunnelAcks = 32
 
 // udpTunnels are the tunnels that have sent something.
@@ -42,8 +42,8 @@ func newUDPTunnels() udpTunnels {
 	return udpTunnels{waiting: make(chan struct{}, maxTunnelAcks)}
 }
 
-// ackTunnel handles the options of a datagram that came. It reports whether there is nothing
-// else in it, so that no service is to get it.
+// ackTunnel handles a received datagram's options. It reports whether the datagram is otherwise
+// empty, so that no service should get it.
 func (h *Host) ackTunnel(p *sam.Packet, from *Addr, options, payload []byte) (done bool) {
 	if options == nil {
 		return false
@@ -59,7 +59,7 @@ func (h *Host) ackTunnel(p *sam.Packet, from *Addr, options, payload []byte) (do
 	return len(payload) == 0
 }
 
-// lastNumber notes a tunnel's number if there is one, and returns its last.
+// lastNumber records seqn if it is valid, and returns the tunnel's last number.
 func (t *udpTunnels) lastNumber(tunnel i2p.Hash, seqn string) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -71,8 +71,8 @@ func (t *udpTunnels) lastNumber(tunnel i2p.Hash, seqn string) string {
 	return cmp.Or(last, "0")
 }
 
-// unclaimedTunnel takes a packet that no port is open for, if a tunnel asks for an ack by it
-// and there is a port for tunnels.
+// unclaimedTunnel handles a tunnel's ack request to a port that is not open, provided that some
+// port accepts tunnels.
 func (h *Host) unclaimedTunnel(via any, p *sam.Packet) bool {
 	if Kind(p.Protocol) != Datagram3 || p.ToPort != 0 || !h.ports.has(p.Protocol) {
 		return false
@@ -112,16 +112,17 @@ func (h *Host) sendAck(to *Addr, fromPort, toPort uint16, seqn string) {
 	}()
 }
 
-// A udpPort is a port for UDP: it takes datagrams of all kinds, and sends each peer the kind
-// that came from it.
+// A udpPort is a port of kind UDP. It accepts all kinds of datagram, and replies to each peer with
+// the kind that it sent.
 type udpPort struct {
 	*packetConn
 	taps []*tap
-	// signed is the kind for peers that were not heard.
+	// signed is the kind for unknown peers.
 	signed Kind
 
 	mu sync.Mutex
-	// peers are those that sent last from each port: the raw datagrams that follow are theirs.
+	// peers holds the last sender from each port, to which the following raw datagrams are
+	// attributed.
 	peers map[uint16]udpPeer
 }
 
@@ -132,7 +133,8 @@ type udpPeer struct {
 }
 
 const (
-	// maxUDPPeers bounds them. Those that were silent for udpPeerLife are removed first.
+	// maxUDPPeers bounds udpPort.peers. Those that have been silent for udpPeerLife are removed
+	// first.
 	maxUDPPeers = 4096
 	udpPeerLife = 2 * time.Minute
 )
@@ -157,7 +159,7 @@ func (h *Host) listenUDP(port uint16) (*udpPort, error) {
 	return u, nil
 }
 
-// take queues a datagram, unless it is a raw one from a port that no peer is known at.
+// take queues a datagram, unless it is raw and from a port without a known peer.
 func (u *udpPort) take(m Message) {
 	from := u.peerOf(m)
 	if from == nil {
