@@ -10,53 +10,49 @@ import (
 	"github.com/onelease/onelease/backend/plugin/catalog"
 )
 
-// Limits are what one process of a plugin may take up.
+// Limits are the resource limits of one plugin process.
 type Limits = catalog.Limits
 
-// A Config says what runs. Either Path or Catalog is set.
+// A Config describes the plugin to run. Either Path or Catalog must be set.
 type Config struct {
-	// Name is what the operator calls the service, in the log, to the plugin, and
-	// in the Catalog: up to 64 of a-z, 0-9, dot, dash and underscore.
+	// Name is the service's name in the log, to the plugin and in the Catalog: up to 64 of a-z,
+	// 0-9, dot, dash and underscore.
 	Name string
 
-	// Catalog has the plugin under Entry, which is Name if it is empty, with its checksum,
-	// settings and limits.
+	// Catalog holds the plugin, with its checksum, settings and limits, under Entry. Entry defaults
+	// to Name.
 	Catalog *catalog.Catalog
 	Entry   string
 
-	// Path is the program, which only we or root may be able to write to.
+	// Path is the program. Only the current user or root may have write access to it.
 	Path string
-	// SHA256 is what it must hash to, in hexadecimal. If it is empty, what the program
-	// hashes to when it is first started or at a Reload is logged, and restarts
-	// insist on that.
+	// SHA256 is the program's required checksum, in hexadecimal. If it is empty, the checksum at
+	// the first start or latest Reload is logged, and required for restarts.
 	SHA256 string
 	// Settings is the text of the plugin's settings, a TOML document.
 	Settings string
-	// SettingsFile is read in place of Settings, at the first start and at each
-	// Reload.
+	// SettingsFile is read instead of Settings, at the first start and at each Reload.
 	SettingsFile string
-	// Edit, if set, gets the settings of the Catalog, the file or this Config each time that
-	// they are looked at, and returns those that the plugin is given.
+	// Edit, if set, transforms the settings each time they are read from the Catalog, the file or
+	// this Config.
 	Edit func(settings string) (string, error)
-	// NoTLS leaves mutual TLS out of the control connection, for a plugin
-	// in a language where that is hard. Its socket is in a directory that
-	// nobody else may enter either way.
+	// NoTLS disables mutual TLS on the control connection, for languages where that is hard. The
+	// socket is in a private directory either way.
 	NoTLS bool
 	// Limits are set before the service runs.
 	Limits Limits
 
-	// StartLimit is how long a plugin may take from its start until it is
-	// ready: 10 s.
+	// StartLimit is how long a plugin may take to become ready. The default is 10 s.
 	StartLimit time.Duration
-	// DrainLimit is how long one that is to end may take to finish its streams: 30 s.
+	// DrainLimit is how long a stopping plugin may take to finish its streams. The default is 30 s.
 	DrainLimit time.Duration
-	// MustStart has Serve fail if the plugin cannot be started the first time. Else
-	// that is logged and tried again, as it is later.
+	// MustStart makes Serve fail if the first start fails. Otherwise that is logged and retried,
+	// like later failures.
 	MustStart bool
-	// TempDir is where the sockets' directory is made: os.TempDir, or /tmp
-	// if that is too long a path for a socket.
+	// TempDir is the parent of the socket directory. The default is os.TempDir, or /tmp if that is
+	// too long for a socket path.
 	TempDir string
-	// Logger gets the plugin's log and the supervisor's: the Node's if it is nil.
+	// Logger receives the plugin's and the supervisor's log. It defaults to the Node's.
 	Logger *slog.Logger
 }
 
@@ -66,7 +62,7 @@ const (
 	defaultStreams    = 4096
 )
 
-// check says what is wrong with c, naming the field.
+// check validates c. Errors name the field.
 func (c Config) check() error {
 	if err := catalog.CheckName(c.Name); err != nil {
 		return fmt.Errorf("%w: Name: %w", ErrConfig, err)
@@ -95,7 +91,7 @@ func (c *Config) setDefaults() {
 	c.DrainLimit = cmp.Or(c.DrainLimit, defaultDrainLimit)
 }
 
-// logger is Logger, or that of the node, with the service's name.
+// logger returns Logger, or else the node's, with the service's name.
 func (c *Config) logger(node *slog.Logger) *slog.Logger {
 	return cmp.Or(c.Logger, node).With("service", c.Name)
 }

@@ -17,17 +17,16 @@ import (
 )
 
 const (
-	// maxLookups is how many lookups of an instance are under way at once. It waits
-	// for more.
+	// maxLookups limits an instance's concurrent lookups. Further ones wait.
 	maxLookups = 64
-	// lookupLimit bounds each.
+	// lookupLimit is the timeout of each lookup.
 	lookupLimit = 30 * time.Second
 	// healthFailures is how many health checks in a row may fail.
 	healthFailures = 3
 )
 
-// receive does what the plugin asks for, until its control stream ends. It returns nil if the
-// plugin ended it well.
+// receive handles the plugin's requests until its control stream closes. It returns nil if the
+// plugin closed it cleanly.
 func (i *instance) receive() error {
 	for {
 		m, err := i.control.Recv()
@@ -52,7 +51,7 @@ func (i *instance) receive() error {
 	}
 }
 
-// explain says in words how a control stream ended.
+// explain describes why a control stream closed.
 func (i *instance) explain(err error) error {
 	s := status.Convert(err)
 	switch s.Code() {
@@ -87,7 +86,8 @@ func failure(err error) (string, pluginpb.ErrorCode) {
 	return e.Text, pluginpb.ErrorCode(e.Code)
 }
 
-// lookUp waits if too many are under way, and with it all that the plugin asks for.
+// lookUp starts a lookup. If too many are running it blocks, which holds up all of the plugin's
+// requests.
 func (i *instance) lookUp(m *pluginpb.Lookup) {
 	select {
 	case i.lookups <- struct{}{}:
@@ -105,7 +105,7 @@ func (i *instance) lookUp(m *pluginpb.Lookup) {
 	}()
 }
 
-// drain tells the plugin to end, and kills it if it does not within a limit.
+// drain asks the plugin to stop, and kills it if it has not within limit.
 func (i *instance) drain(limit time.Duration) {
 	i.setState(Draining)
 	i.s.ports.reassign()
@@ -117,7 +117,7 @@ func (i *instance) drain(limit time.Duration) {
 	}()
 }
 
-// watchHealth kills the plugin if it answers no more, until ctx ends.
+// watchHealth kills the plugin if it stops responding. It runs until ctx is canceled.
 func (i *instance) watchHealth(ctx context.Context) {
 	health := grpc_health_v1.NewHealthClient(i.conn)
 	for {

@@ -14,15 +14,14 @@ import (
 	"github.com/onelease/onelease/internal/retry"
 )
 
-// A dataSocket takes the connections of one instance: a stream or a port for datagrams
-// each.
+// A dataSocket accepts an instance's connections, one for each stream or datagram port.
 type dataSocket struct {
 	i     *instance
 	path  string
 	ln    net.Listener
 	slots chan struct{} // one for each connection
 
-	toldAt time.Time // when too many connections were logged; of accept
+	toldAt time.Time // when the limit was last logged; owned by accept
 
 	mu     sync.Mutex
 	closed bool
@@ -45,15 +44,15 @@ func (i *instance) listenData() (*dataSocket, error) {
 	}, nil
 }
 
-// accept takes connections until the socket is closed. Those over the limit are closed:
-// a plugin that opens too many must not use up the host's.
+// accept accepts connections until the socket is closed. It closes those over the limit, so that a
+// plugin cannot exhaust the host's files.
 func (d *dataSocket) accept() {
 	for {
 		conn, err := d.ln.Accept()
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
-		if err != nil { // it may pass
+		if err != nil { // it may be temporary
 			d.i.log.Warn("plugin connection refused", "error", err)
 			if !retry.Sleep(d.i.ctx, 100*time.Millisecond) {
 				return
@@ -70,7 +69,7 @@ func (d *dataSocket) accept() {
 	}
 }
 
-// overLimit says that there are too many connections, but not all the time.
+// overLimit logs that there are too many connections, at a limited rate.
 func (d *dataSocket) overLimit() {
 	if now := time.Now(); now.Sub(d.toldAt) > 10*time.Second {
 		d.toldAt = now
@@ -120,8 +119,8 @@ func (d *dataSocket) serve(raw net.Conn) {
 	}
 }
 
-// tellMisuse logs err if the plugin did not keep to the protocol, once in ten seconds at most.
-// Its author would otherwise see only that a connection ends.
+// tellMisuse logs err if it is a protocol violation, at most every ten seconds. The plugin's author
+// would otherwise see only a closed connection.
 func (i *instance) tellMisuse(err error) {
 	if !errors.Is(err, pluginwire.ErrProtocol) {
 		return
@@ -132,8 +131,8 @@ func (i *instance) tellMisuse(err error) {
 	}
 }
 
-// close takes no more connections, and ends those that have not ended within a limit: a
-// plugin's last bytes may still be on their way.
+// close stops accepting, and closes the remaining connections after limit. A plugin's last bytes
+// may still be in transit.
 func (d *dataSocket) close(limit time.Duration) {
 	if d.ln == nil {
 		return

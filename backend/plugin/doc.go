@@ -1,6 +1,6 @@
-// Package plugin runs a service that is a program of its own: it starts the program by
-// hashicorp/go-plugin, hands it the streams and datagrams of the Destination, watches
-// it, starts it again when it dies, and puts a new one in its place with nothing lost.
+// Package plugin runs a service in a separate process. It starts the program with
+// hashicorp/go-plugin, passes it the Destination's streams and datagrams, monitors it, restarts it
+// when it dies, and replaces it without losing a request.
 //
 // A Supervisor is a backend.Service, so it runs where any service does:
 //
@@ -12,8 +12,8 @@
 //	c, err := catalog.Open("/var/lib/onelease/plugins")
 //	s, err := plugin.New(plugin.Config{Name: "site", Catalog: c})
 //
-// A plugin that misbehaves is its own loss: it is ended with all of its process
-// group and started again, and what it had open is reset. Neither it nor its log holds
-// up the host or a service beside it. docs/plugins.md has what is done when;
-// docs/plugin-protocol.md has what crosses. The other end is backend.Serve.
+// A plugin that misbehaves harms only itself: its process group is killed, its streams are reset,
+// and it is restarted. Neither it nor its log can block the host or another service. See
+// docs/plugins.md for the reaction to each fault, and docs/plugin-protocol.md for the protocol. The
+// plugin's side is backend.Serve.
 package plugin

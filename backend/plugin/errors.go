@@ -6,23 +6,23 @@ import (
 	"github.com/onelease/onelease/backend/plugin/catalog"
 )
 
-// Reasons why a plugin does not run. The message of the wrapping error names the program and
-// the cure.
+// Reasons why a plugin does not run. The message of the wrapping error names the program and the
+// fix.
 var (
-	// ErrConfig says that a Config cannot work; the message names the field.
+	// ErrConfig means that a Config is invalid; the message names the field.
 	ErrConfig = errors.New("plugin configuration")
-	// ErrChecksum says that the program is not the one that it was to be.
+	// ErrChecksum means that the program does not have the expected checksum.
 	ErrChecksum = catalog.ErrChecksum
-	// ErrNotPlugin says that the program cannot be executed, or ended or said
-	// something else than a plugin's first line.
+	// ErrNotPlugin means that the program cannot be executed, or did not print a plugin's handshake
+	// line.
 	ErrNotPlugin = errors.New("not an Onelease plugin")
-	// ErrVersion says that the program speaks another version of the protocol.
+	// ErrVersion means that the program speaks another version of the protocol.
 	ErrVersion = errors.New("incompatible version of the plugin protocol")
-	// ErrSettings says that the plugin did not take its settings.
+	// ErrSettings means that the plugin rejected its settings.
 	ErrSettings = errors.New("settings rejected")
-	// ErrStartLimit says that the plugin was not ready in time.
+	// ErrStartLimit means that the plugin was not ready in time.
 	ErrStartLimit = errors.New("not ready in time")
-	// ErrNotServing says that there is nothing to reload: Serve does not run.
+	// ErrNotServing means that there is nothing to reload, because Serve is not running.
 	ErrNotServing = errors.New("the plugin is not being served")
 
 	errHung      = errors.New("it answered no health check: it hangs or was stopped")

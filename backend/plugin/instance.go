@@ -18,7 +18,7 @@ import (
 	"github.com/onelease/onelease/internal/pluginwire"
 )
 
-// An instance is one process of the plugin, from its start to its end.
+// An instance is one process of the plugin.
 type instance struct {
 	s     *Supervisor
 	spec  *spec
@@ -41,21 +41,21 @@ type instance struct {
 	reported    atomic.Pointer[pluginpb.Health]
 	misused     atomic.Int64 // when a misuse was logged, in Unix seconds
 
-	// ctx ends when it is to be killed, or has ended; its cause says why.
+	// ctx is canceled when the process is to be killed or has exited; its cause gives the reason.
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
-	closing chan struct{} // closed when its control stream has ended
+	closing chan struct{} // closed when its control stream has closed
 	opened  chan struct{} // signalled when it has opened a port
-	done    chan struct{} // closed when the process has ended, and err is why
-	gone    chan struct{} // closed when its streams have too
-	err     error         // nil if its service has done its work
+	done    chan struct{} // closed when the process has exited and err is set
+	gone    chan struct{} // closed when its streams have finished too
+	err     error         // nil if its service finished normally
 
 	mu      sync.Mutex
 	process *process // nil before it has started
 	state   State
 }
 
-// newInstance prepares an instance of spec, which it uses until it has ended.
+// newInstance prepares an instance of spec, which it uses until it has exited.
 func (s *Supervisor) newInstance(spec *spec) (*instance, error) {
 	dir, err := makeSocketDir(s.cfg.TempDir)
 	if err != nil {
@@ -75,7 +75,7 @@ func (s *Supervisor) newInstance(spec *spec) (*instance, error) {
 	return i, nil
 }
 
-// kill ends the process at once.
+// kill kills the process immediately.
 func (i *instance) kill(cause error) { i.cancel(cause) }
 
 func (i *instance) killProcess() {
@@ -113,14 +113,14 @@ func (i *instance) getState() State {
 	return i.state
 }
 
-// send sends a message to the plugin, at some time. It never waits.
+// send queues a message for the plugin. It never blocks.
 func (i *instance) send(m *pluginpb.ToPlugin) {
 	if !i.out.put(m) {
 		i.kill(errDeaf)
 	}
 }
 
-// run serves a plugin that is ready until it ends.
+// run serves a ready plugin until it exits.
 func (i *instance) run() {
 	healthy, stop := context.WithCancel(i.ctx)
 	go i.data.accept()
@@ -132,8 +132,7 @@ func (i *instance) run() {
 	i.end(err)
 }
 
-// end ends the process, once there is no reason any more for it to live; err is how
-// its control stream ended.
+// end stops the process after its control stream has closed with err.
 func (i *instance) end(err error) {
 	cause := context.Cause(i.ctx)
 	i.stopProcess()
@@ -148,8 +147,8 @@ func (i *instance) end(err error) {
 	go i.cleanUp()
 }
 
-// stopProcess asks the process to end and kills it if it does not. A process that was
-// killed is only cleaned up after.
+// stopProcess asks the process to exit, and kills it if it does not. For a process that is already
+// dead it only cleans up.
 func (i *instance) stopProcess() {
 	late := time.AfterFunc(stopLimit, i.killProcess)
 	defer late.Stop()
@@ -166,8 +165,8 @@ func (i *instance) stopProcess() {
 // stopLimit is how long go-plugin's Shutdown may take.
 const stopLimit = 3 * time.Second
 
-// cleanUp lets streams that the plugin has written to their end be sent, and then removes
-// what the process had.
+// cleanUp lets streams that the plugin has finished deliver their data, and then releases the
+// process's resources.
 func (i *instance) cleanUp() {
 	if i.data != nil {
 		i.data.close(i.s.timing.linger)
@@ -207,7 +206,7 @@ func (i *instance) pid() int {
 
 func (i *instance) version() string { return shorten(i.description.Load().GetVersion(), 64) }
 
-// status is how the process ended, or "not started".
+// status describes how the process exited, or is "not started".
 func (i *instance) status() string {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -217,7 +216,7 @@ func (i *instance) status() string {
 	return i.process.status()
 }
 
-// exit is its end for Stats, once it has ended.
+// exit returns the Exit for Stats. The process must have exited.
 func (i *instance) exit() Exit {
 	reason := i.status()
 	if i.err != nil {

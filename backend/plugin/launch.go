@@ -26,8 +26,7 @@ const (
 	socketNameMax = 40
 )
 
-// makeSocketDir makes a directory that only we may enter, with a path that leaves
-// room for the names of sockets.
+// makeSocketDir creates a private directory whose path leaves room for socket names.
 func makeSocketDir(in string) (string, error) {
 	dir, err := os.MkdirTemp(in, "onelease-")
 	if err != nil {
@@ -60,7 +59,7 @@ func (s *Supervisor) launch(ctx context.Context, spec *spec) (*instance, error) 
 	return i, nil
 }
 
-// startWithin starts the process and does what then is to be done, within the StartLimit.
+// startWithin starts the process and calls then, all within the StartLimit.
 func (i *instance) startWithin(ctx context.Context, then func() error) error {
 	late := time.AfterFunc(i.s.cfg.StartLimit, func() { i.kill(ErrStartLimit) })
 	defer late.Stop()
@@ -81,7 +80,7 @@ func (i *instance) startWithin(ctx context.Context, then func() error) error {
 	return err
 }
 
-// awaitDeath waits a moment for the process to end.
+// awaitDeath waits a moment for the process to exit.
 func (i *instance) awaitDeath() {
 	select {
 	case <-i.ctx.Done():
@@ -102,7 +101,7 @@ func (i *instance) explainEarlyEnd(cause, err error) error {
 	return fmt.Errorf("%s ended before it was ready: %s; its last lines: %q", i.spec.path, i.status(), i.logs.last())
 }
 
-// discard ends an instance that did not become ready, or was not to.
+// discard stops an instance that did not become ready, or was only started to describe itself.
 func (i *instance) discard(err error) {
 	i.kill(errStopped)
 	i.stopProcess()
@@ -131,7 +130,7 @@ func (i *instance) start() error {
 	return nil
 }
 
-// explainStart says what go-plugin's errors mean; those of its handshake are texts only.
+// explainStart translates go-plugin's errors. Its handshake errors are plain strings.
 func (i *instance) explainStart(err error) error {
 	path := i.spec.path
 	switch {
@@ -154,7 +153,7 @@ func hasPrefix(err error, prefix string) bool {
 	return len(text) >= len(prefix) && text[:len(prefix)] == prefix
 }
 
-// describe asks what the plugin is.
+// describe requests the plugin's description.
 func (i *instance) describe() error {
 	d, err := pluginpb.NewPluginClient(i.conn).Describe(i.ctx, &pluginpb.DescribeRequest{})
 	if err != nil {
@@ -164,7 +163,7 @@ func (i *instance) describe() error {
 	return nil
 }
 
-// begin asks what the plugin is, and starts its service.
+// begin requests the plugin's description, and starts its service.
 func (i *instance) begin() (err error) {
 	if err := i.describe(); err != nil {
 		return err
@@ -202,8 +201,8 @@ func (i *instance) startMessage() *pluginpb.ToPlugin {
 	}}}
 }
 
-// Describe starts the plugin of a Config, asks what it is, and ends it. Its errors are
-// those of a start.
+// Describe starts a Config's plugin, requests its description, and stops it. It fails as a start
+// does.
 func Describe(ctx context.Context, c Config) (*pluginpb.Description, error) {
 	s, err := New(c)
 	if err != nil {

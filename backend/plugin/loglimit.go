@@ -5,29 +5,29 @@ import (
 	"time"
 )
 
-// How much of a plugin's log is passed on.
+// Limits on a plugin's log.
 const (
-	logRate  = 200  // lines a second
-	logBurst = 1000 // lines at once
-	// maxLine is what is kept of a line, in bytes.
+	logRate  = 200  // lines per second
+	logBurst = 1000 // lines in a burst
+	// maxLine is the length in bytes at which a line is truncated.
 	maxLine = 4 << 10
-	// floodRate is how many bytes a second are read of a log that is over its limit: a
-	// plugin that writes more waits, so that reading it away takes no time of others.
+	// floodRate is how many bytes per second are read from a log that is over its limit. A plugin
+	// that writes more blocks, so that discarding its output costs little CPU.
 	floodRate = 8 << 20
 )
 
-// A logLimit lets so many lines through: a token bucket.
+// A logLimit is a token bucket for log lines.
 type logLimit struct {
 	mu         sync.Mutex
 	tokens     float64
 	filled     time.Time
-	suppressed uint64    // since they were last told
-	told       time.Time // when that was
+	suppressed uint64    // since the last report
+	told       time.Time // time of the last report
 	total      uint64
 }
 
-// allow reports whether a line may pass. tell is how many were suppressed, once a
-// second if any were.
+// allow reports whether a line may pass. At most once a second, tell is the number of suppressed
+// lines to report.
 func (l *logLimit) allow(now time.Time) (ok bool, tell uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -49,7 +49,7 @@ func (l *logLimit) allow(now time.Time) (ok bool, tell uint64) {
 	return ok, tell
 }
 
-// rest is what was suppressed and not told yet.
+// rest returns the number of suppressed lines that have not been reported.
 func (l *logLimit) rest() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -25,9 +25,8 @@ type logLine struct {
 	attrs []slog.Attr
 }
 
-// parseLine reads a line as hclog writes it in JSON, or takes it as plain text, which
-// is Info: many languages write all to standard error. A line that was cut is no
-// JSON any more.
+// parseLine parses a line of hclog's JSON, or else treats it as plain text at level Info, since
+// many languages write everything to standard error. A truncated line counts as plain text.
 func parseLine(line []byte, cut int) logLine {
 	if cut == 0 && len(line) > 0 && line[0] == '{' {
 		if l, ok := parseJSON(line); ok {
@@ -57,8 +56,8 @@ func parseJSON(line []byte) (logLine, bool) {
 	return logLine{hlog.Level(level), text, attrsOf(fields)}, true
 }
 
-// attrsOf are the fields that are not hclog's own, in the order of their names: a line
-// has lost theirs.
+// attrsOf returns the fields other than hclog's, sorted by name, since decoding has lost their
+// order.
 func attrsOf(fields map[string]any) []slog.Attr {
 	var attrs []slog.Attr
 	for key, value := range fields {
@@ -87,8 +86,7 @@ func plain(value any) any {
 	return string(b)
 }
 
-// plainLevel is the level of a line without one. The last words of a program in Go that
-// panics are errors.
+// plainLevel returns the level of a plain line. A Go panic is an error.
 func plainLevel(text string) slog.Level {
 	for prefix, level := range map[string]slog.Level{
 		"[TRACE]": slog.LevelDebug, "[DEBUG]": slog.LevelDebug, "[WARN]": slog.LevelWarn, "[ERROR]": slog.LevelError,
@@ -101,7 +99,7 @@ func plainLevel(text string) slog.Level {
 	return slog.LevelInfo
 }
 
-// shorten is text of at most n bytes, for errors.
+// shorten truncates text to n bytes, for errors.
 func shorten(text string, n int) string {
 	text = strings.TrimSpace(strings.ToValidUTF8(text, "?"))
 	if len(text) <= n {
@@ -113,7 +111,7 @@ func shorten(text string, n int) string {
 	return text[:n] + "..."
 }
 
-// throttle is how long a reader of so many bytes is to pause, if they are of a flood.
+// throttle returns how long to pause after reading that many bytes of a flood.
 func throttle(bytes int) time.Duration {
 	return time.Duration(bytes) * time.Second / floodRate
 }

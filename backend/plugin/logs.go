@@ -15,22 +15,22 @@ import (
 const (
 	// tailLines is how many last lines of a process are kept for its Exit.
 	tailLines = 10
-	// tailLine is what is kept of each, in bytes.
+	// tailLine is the length in bytes at which each is truncated.
 	tailLine = 400
 )
 
-// logs takes the log of one process: standard output and error.
+// logs collects one process's standard output and error.
 type logs struct {
 	log   *slog.Logger
-	limit *logLimit // of the service: it outlives restarts
+	limit *logLimit // shared by the service's processes
 
 	mu    sync.Mutex
 	tail  []string // newest last
 	panic string   // the first line of what Go prints when it dies
 }
 
-// readFrom passes on lines until r ends. It keeps no more than a line in memory, and
-// slows down a writer who floods.
+// readFrom logs lines until r is exhausted. It buffers at most one line, and slows down a flooding
+// writer.
 func (l *logs) readFrom(r io.Reader) {
 	in := bufio.NewReaderSize(r, 64<<10)
 	flood := 0
@@ -50,8 +50,8 @@ func (l *logs) readFrom(r io.Reader) {
 	}
 }
 
-// readLine reads a line of any length, of which it returns the beginning, and how many
-// bytes it left out. The line is good until the next.
+// readLine reads a line of any length, and returns its beginning and the number of bytes cut off.
+// The line is valid until the next call.
 func readLine(in *bufio.Reader) (line []byte, cut int, err error) {
 	line, err = in.ReadSlice('\n')
 	if errors.Is(err, bufio.ErrBufferFull) {
@@ -70,7 +70,7 @@ func readLine(in *bufio.Reader) (line []byte, cut int, err error) {
 	return line, 0, err
 }
 
-// line passes a line on, or reports false if it is over the limit.
+// line logs a line, or reports false if it is over the limit.
 func (l *logs) line(line []byte, cut int) bool {
 	ok, suppressed := l.limit.allow(time.Now())
 	l.tellSuppressed(suppressed)
@@ -105,7 +105,7 @@ func (l *logs) keep(line logLine) {
 	l.tail = append(l.tail, text)
 }
 
-// last are the last lines, with how a panic began if that is not among them.
+// last returns the last lines, with the first line of a panic if that is not among them.
 func (l *logs) last() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -115,8 +115,8 @@ func (l *logs) last() []string {
 	return append([]string{l.panic}, l.tail...)
 }
 
-// A lineWriter takes pieces of a log that come by go-plugin: the output of a program in
-// Go to os.Stdout and os.Stderr.
+// A lineWriter receives the log fragments that go-plugin forwards: a Go program's os.Stdout and
+// os.Stderr.
 type lineWriter struct {
 	logs *logs
 	part []byte

@@ -6,11 +6,11 @@ import (
 	"github.com/onelease/onelease/backend/pluginpb"
 )
 
-// maxOutbox is how many messages may wait to be sent to a plugin. For a plugin that
-// reads far fewer wait: at most 128 streams of each of its 64 ports.
+// maxOutbox limits the messages queued for a plugin. One that reads has far fewer: at most 128
+// streams on each of 64 ports.
 const maxOutbox = 16 << 10
 
-// An outbox has what is to be sent to a plugin, so that nobody waits for it.
+// An outbox queues messages for a plugin, so that senders never block.
 type outbox struct {
 	mu    sync.Mutex
 	queue []*pluginpb.ToPlugin
@@ -19,7 +19,7 @@ type outbox struct {
 
 func newOutbox() *outbox { return &outbox{wake: make(chan struct{}, 1)} }
 
-// put reports false if the plugin does not read.
+// put queues m. It reports false if the plugin is not reading.
 func (o *outbox) put(m *pluginpb.ToPlugin) bool {
 	o.mu.Lock()
 	if len(o.queue) >= maxOutbox {
@@ -35,7 +35,7 @@ func (o *outbox) put(m *pluginpb.ToPlugin) bool {
 	return true
 }
 
-// send sends what is put until done is closed or sending fails.
+// send sends queued messages until done is closed or sending fails.
 func (o *outbox) send(to pluginpb.Plugin_RunClient, done <-chan struct{}) {
 	for {
 		o.mu.Lock()

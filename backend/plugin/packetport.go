@@ -15,11 +15,11 @@ import (
 	"github.com/onelease/onelease/internal/pluginwire"
 )
 
-// maxPending is how many datagrams of a port may wait for the lookup of their receiver.
+// maxPending is how many datagrams of a port may wait for the lookup of their recipient.
 const maxPending = 16
 
-// A packetPort is the part of a port that datagrams come and go by. While no instance
-// reads them, they wait in the Node's queue, which drops what does not fit.
+// A packetPort is the datagram part of a port. While no instance reads datagrams, they wait in the
+// Node's queue, which drops the excess.
 type packetPort struct {
 	conn net.PacketConn
 	sink atomic.Pointer[packetSink]
@@ -53,7 +53,7 @@ func (p *packetPort) close() {
 	}
 }
 
-// assign has datagrams go to another instance.
+// assign directs datagrams to another instance.
 func (p *packetPort) assign(owner *binding) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -112,7 +112,7 @@ func (p *packetPort) run(s *Supervisor) {
 	}
 }
 
-// await is where datagrams go to; nil if the port was closed.
+// await returns the sink for datagrams, waiting for one, or nil if the port was closed.
 func (p *packetPort) await() *packetSink {
 	for {
 		if sink := p.sink.Load(); sink != nil {
@@ -128,7 +128,7 @@ func (p *packetPort) await() *packetSink {
 	}
 }
 
-// servePackets serves an instance's connection for a port until that ends.
+// servePackets serves an instance's connection for a port until it closes.
 func (i *instance) servePackets(raw net.Conn, id uint64) {
 	b := i.s.ports.packetsOf(i, id)
 	if b == nil {
@@ -148,7 +148,7 @@ func (i *instance) servePackets(raw net.Conn, id uint64) {
 	i.tellMisuse(sink.sendAll(p.conn))
 }
 
-// packetsOf is the instance's binding of that id, if it is for datagrams.
+// packetsOf returns the instance's datagram binding with that id, or nil.
 func (t *portTable) packetsOf(i *instance, id uint64) *binding {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -162,8 +162,7 @@ func (t *portTable) packetsOf(i *instance, id uint64) *binding {
 	return nil
 }
 
-// sendAll sends what the plugin writes until it closes the connection, and returns why that
-// ended.
+// sendAll sends what the plugin writes until it closes the connection, and returns the reason.
 func (s *packetSink) sendAll(to net.PacketConn) error {
 	buffer := make([]byte, datagram.MaxSize+1)
 	for {
@@ -180,8 +179,8 @@ func (s *packetSink) sendAll(to net.PacketConn) error {
 	}
 }
 
-// sendLater sends to one whose Destination is looked up first, so that the others do not
-// wait for that.
+// sendLater sends in the background to a recipient that needs a lookup, so that other datagrams do
+// not wait.
 func (s *packetSink) sendLater(to net.PacketConn, payload []byte, addr *i2p.Addr) {
 	select {
 	case s.pending <- struct{}{}:
@@ -199,7 +198,7 @@ func (s *packetSink) sendLater(to net.PacketConn, payload []byte, addr *i2p.Addr
 
 var errBusy = errors.New("too many concurrent lookups")
 
-// sent counts a datagram, and tells the plugin of one that was lost.
+// sent counts a datagram, and notifies the plugin if it was lost.
 func (s *packetSink) sent(err error) {
 	if err == nil {
 		s.traffic.packetsOut.Add(1)

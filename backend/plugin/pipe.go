@@ -11,7 +11,7 @@ import (
 	"github.com/onelease/onelease/internal/pluginwire"
 )
 
-// acceptStream hands over a stream that the plugin was told of.
+// acceptStream hands over a stream that was announced to the plugin.
 func (i *instance) acceptStream(conn *pluginwire.Conn, id uint64) {
 	stream, err := i.s.ports.claim(i, id)
 	if err != nil {
@@ -21,7 +21,7 @@ func (i *instance) acceptStream(conn *pluginwire.Conn, id uint64) {
 	i.join(conn, stream)
 }
 
-// dial begins a stream for the plugin.
+// dial opens a stream for the plugin.
 func (i *instance) dial(conn *pluginwire.Conn) {
 	address, limit, err := conn.ReadDial()
 	if err != nil {
@@ -41,7 +41,7 @@ func (i *instance) dial(conn *pluginwire.Conn) {
 	i.join(conn, stream)
 }
 
-// join moves bytes both ways until a stream has ended at both ends.
+// join copies both ways until both ends have closed the stream.
 func (i *instance) join(conn *pluginwire.Conn, stream net.Conn) {
 	t := &i.traffic
 	t.streams.Add(1)
@@ -63,7 +63,7 @@ func (i *instance) join(conn *pluginwire.Conn, stream net.Conn) {
 	}
 }
 
-// addrOf is an address as it crosses; nil if it is none of I2P.
+// addrOf returns a as an I2P address, or nil.
 func addrOf(a net.Addr) *i2p.Addr {
 	addr, _ := a.(*i2p.Addr)
 	return addr
@@ -75,7 +75,7 @@ type pipe struct {
 	conn   *pluginwire.Conn
 	stream net.Conn
 	broken atomic.Bool
-	over   atomic.Bool // the plugin has closed its end, and wants nothing more
+	over   atomic.Bool // the plugin has closed its end, and wants no more data
 }
 
 func (p *pipe) toPlugin(count *atomic.Uint64) {
@@ -86,7 +86,7 @@ func (p *pipe) toPlugin(count *atomic.Uint64) {
 	case readErr != nil:
 		p.conn.Abort(readErr)
 		p.broke()
-	case !errors.Is(writeErr, net.ErrClosed): // else it was closed, which fromPlugin sees
+	case !errors.Is(writeErr, net.ErrClosed): // otherwise it was closed, which fromPlugin sees
 		reset(p.stream)
 		p.broke()
 	}
@@ -107,8 +107,8 @@ func (p *pipe) fromPlugin(count *atomic.Uint64) {
 	}
 }
 
-// endOfPlugin is for when the plugin has said END. If it then also closes the connection, it
-// wants nothing that still comes.
+// endOfPlugin handles the plugin's END. If the plugin then closes the connection too, further data
+// is unwanted.
 func (p *pipe) endOfPlugin() {
 	closeWrite(p.stream)
 	if err := p.conn.AwaitClose(); err != nil {
@@ -121,7 +121,7 @@ func (p *pipe) endOfPlugin() {
 	p.stream.Close()
 }
 
-// broke notes that a stream broke, which it no longer can once it is over.
+// broke records that a stream broke, unless it had already finished.
 func (p *pipe) broke() {
 	if !p.over.Load() {
 		p.broken.Store(true)
@@ -149,7 +149,7 @@ func move(to io.Writer, from io.Reader, count *atomic.Uint64) (readErr, writeErr
 	}
 }
 
-// reset ends a stream at once, so that its remote does not take it for a whole one.
+// reset aborts a stream, so that its remote does not mistake it for complete.
 func reset(stream net.Conn) {
 	if r, ok := stream.(interface{ Reset() error }); ok {
 		r.Reset()

@@ -2,14 +2,14 @@ package plugin
 
 import "slices"
 
-// closeOf closes a port for an instance, and for all if nobody else has it open.
+// closeOf closes a port for an instance, and on the Node if no other instance has it open.
 func (t *portTable) closeOf(i *instance, id uint64) {
 	t.opens.Lock()
 	defer t.opens.Unlock()
 	t.unbind(i, id).close()
 }
 
-// unbind returns the port if it is to be closed then.
+// unbind removes a binding, and returns its port if that must now be closed.
 func (t *portTable) unbind(i *instance, id uint64) *port {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -29,7 +29,7 @@ func (t *portTable) unbind(i *instance, id uint64) *port {
 	return nil
 }
 
-// leave takes an instance's ports from it. They stay open for the next.
+// leave removes an instance's bindings. The ports stay open for the next instance.
 func (t *portTable) leave(i *instance) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -49,7 +49,7 @@ func (t *portTable) reap() {
 	}
 }
 
-// closeAll closes all ports, and lets none open any more.
+// closeAll closes all ports and refuses new ones.
 func (t *portTable) closeAll() {
 	t.mu.Lock()
 	t.closed = true
@@ -59,7 +59,7 @@ func (t *portTable) closeAll() {
 	}
 }
 
-// drop forgets ports and returns them to be closed.
+// drop removes ports, and returns them for the caller to close.
 func (t *portTable) drop(which func(*port) bool) (dropped []*port) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -72,7 +72,7 @@ func (t *portTable) drop(which func(*port) bool) (dropped []*port) {
 	return dropped
 }
 
-// dropLocked forgets a port, and resets what waits there. It is closed without the lock.
+// dropLocked removes a port and resets its waiting streams. The caller closes it without the lock.
 func (t *portTable) dropLocked(p *port) {
 	delete(t.ports, p.portKey)
 	for _, w := range t.waitingAtLocked(p) {

@@ -15,18 +15,18 @@ import (
 // maxPorts is how many ports an instance may have open.
 const maxPorts = 64
 
-// A portTable has the ports of the Node that are open for the plugin. A port stays open
-// while no instance runs: streams and datagrams wait for the next one. It has one lock for
-// all, which is held for no I/O.
+// A portTable holds the Node's ports that are open for the plugin. A port stays open while no
+// instance runs, and streams and datagrams wait for the next one. A single lock guards the table,
+// and is never held during I/O.
 type portTable struct {
 	s     *Supervisor
-	opens sync.Mutex // held by an open from its beginning to its end
+	opens sync.Mutex // held throughout open
 
 	mu         sync.Mutex
 	closed     bool
 	ports      map[portKey]*port
-	waiting    map[uint64]*incoming // by the number that the plugin accepts it by
-	last       uint64               // of those numbers
+	waiting    map[uint64]*incoming // by the ID that the plugin accepts it with
+	last       uint64               // the last such ID
 	unaccepted uint64
 }
 
@@ -82,13 +82,13 @@ func (t *portTable) open(i *instance, id uint64, key portKey) error {
 	t.ports[key] = p
 	p.bindings = append(p.bindings, &binding{p, i, id})
 	t.assignLocked(p)
-	if opens { // not before the table has it: the first stream may be there already
+	if opens { // only after the table has it, since a stream may already be waiting
 		t.s.work.Go(func() { t.serve(p) })
 	}
 	return nil
 }
 
-// serve takes what comes by a port until that is closed.
+// serve receives from a port until it is closed.
 func (t *portTable) serve(p *port) {
 	if p.streams != nil {
 		t.acceptFrom(p)
@@ -97,7 +97,7 @@ func (t *portTable) serve(p *port) {
 	p.packets.run(t.s)
 }
 
-// find is the port if it is open.
+// find returns the port if it is open.
 func (t *portTable) find(i *instance, key portKey) (*port, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -134,7 +134,7 @@ func (t *portTable) listen(key portKey) (*port, error) {
 	return p, nil
 }
 
-// assignLocked gives a port to the newest instance that runs and has it open.
+// assignLocked gives a port to the newest instance that is running and has it open.
 func (t *portTable) assignLocked(p *port) {
 	var owner *binding
 	for _, b := range p.bindings {
@@ -160,7 +160,7 @@ func (t *portTable) reassign() {
 	}
 }
 
-// has says whether an instance has all ports open that another has.
+// has reports whether next has opened all of old's ports.
 func (t *portTable) has(next, old *instance) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -177,7 +177,7 @@ func (t *portTable) has(next, old *instance) bool {
 	return true
 }
 
-// waitingAtLocked are the streams that wait at a port, oldest first.
+// waitingAtLocked returns the streams that wait at a port, oldest first.
 func (t *portTable) waitingAtLocked(p *port) []*incoming {
 	var all []*incoming
 	for _, w := range t.waiting {

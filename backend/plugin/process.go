@@ -15,8 +15,8 @@ import (
 // maxHandshake bounds the first line of a plugin, in bytes.
 const maxHandshake = 16 << 10
 
-// leftoverWait is how long the outputs of a process that ended are still read. They end
-// with it, unless a process that it started has left its group and holds them.
+// leftoverWait is how long a process's output is still read after it has exited. The pipes close
+// with it, unless a child has left its group and holds them.
 const leftoverWait = 500 * time.Millisecond
 
 // A process is a running program in a process group of its own.
@@ -25,18 +25,18 @@ type process struct {
 	logs *logs
 	// hello has the first line of its output, which go-plugin reads; the rest is log.
 	hello   firstLine
-	out, in [2]*os.File // standard output and error: where we read, where it writes
+	out, in [2]*os.File // standard output and error: our ends, and its ends
 	readers sync.WaitGroup
 
-	exited chan struct{} // closed when it has ended, its group was killed and its outputs are read
-	err    error         // then: how it ended
+	exited chan struct{} // closed when it has exited, its group is killed and its output is read
+	err    error         // its exit error, valid after exited
 
 	mu     sync.Mutex
-	reaped bool // its number may be another process's
+	reaped bool // its PID may have been reused
 }
 
-// startProcess runs cmd. Nothing that it starts outlives it, but for what leaves its
-// process group; and it does not outlive us. Limits are set before it is told what to do.
+// startProcess runs cmd. Its children do not outlive it, unless they leave its process group, and
+// it does not outlive us. Limits are set before its service starts.
 func startProcess(cmd *exec.Cmd, limits Limits, logs *logs) (*process, error) {
 	p := &process{cmd: cmd, logs: logs, exited: make(chan struct{}), hello: firstLine{came: make(chan struct{})}}
 	if err := isolate(cmd); err != nil {
@@ -73,9 +73,8 @@ func closeAll(files []*os.File) {
 	}
 }
 
-// live starts the program and waits for its end, on a thread that stays: the kernel
-// ends the program when the thread that began it ends, not the process (prctl(2),
-// PR_SET_PDEATHSIG).
+// live starts the program and waits for it to exit, on a locked thread: the kernel kills the
+// program when the thread that started it exits, not the process (prctl(2), PR_SET_PDEATHSIG).
 func (p *process) live(limits Limits, started chan<- error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -102,7 +101,7 @@ func (p *process) live(limits Limits, started chan<- error) {
 	close(p.exited)
 }
 
-// endOutputs reads what is left of the outputs.
+// endOutputs reads the remaining output.
 func (p *process) endOutputs() {
 	by := time.Now().Add(leftoverWait)
 	for _, f := range p.out {
@@ -116,7 +115,7 @@ func (p *process) endOutputs() {
 	p.logs.tellSuppressed(p.logs.limit.rest())
 }
 
-// readOutput hands the first line on and takes the others for a log.
+// readOutput forwards the first line to go-plugin, and logs the others.
 func (p *process) readOutput() {
 	in := bufio.NewReaderSize(p.out[0], maxHandshake)
 	line, err := in.ReadSlice('\n')
@@ -129,8 +128,8 @@ func (p *process) readOutput() {
 	}
 }
 
-// A firstLine is a Reader of a line that comes later. It outlives the process: a
-// program that says something and ends is to be quoted.
+// A firstLine is a Reader for a line that arrives later. It outlives the process, so that errors
+// can quote a program that printed something and exited.
 type firstLine struct {
 	came chan struct{}
 	line bytes.Reader
@@ -148,7 +147,7 @@ func (l *firstLine) Read(p []byte) (int, error) {
 
 func (l *firstLine) Close() error { return nil }
 
-// kill ends the process and its group. It may be called at any time.
+// kill kills the process and its group. It may be called at any time.
 func (p *process) kill() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -159,7 +158,7 @@ func (p *process) kill() {
 
 func (p *process) pid() int { return p.cmd.Process.Pid }
 
-// status is how it ended, in words, once it has.
+// status describes how the process exited.
 func (p *process) status() string {
 	if p.err == nil {
 		return "exit status 0"

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// isolate gives cmd a process group of its own, and has it end with us.
+// isolate puts cmd in a new process group, and makes it die with us.
 func isolate(cmd *exec.Cmd) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	return nil
@@ -30,7 +30,7 @@ func limit(pid int, l Limits) error {
 		}
 		err := unix.Prlimit(pid, r.resource, &unix.Rlimit{Cur: r.value, Max: r.value}, nil)
 		if errors.Is(err, unix.ESRCH) {
-			return nil // it has ended already, which others tell
+			return nil // it has already exited, which is reported elsewhere
 		}
 		if err != nil {
 			return err
@@ -39,7 +39,7 @@ func limit(pid int, l Limits) error {
 	return nil
 }
 
-// awaitExit waits for the end of a child, and leaves its number taken.
+// awaitExit waits for a child to exit without reaping it, so that its PID stays reserved.
 func awaitExit(pid int) {
 	for {
 		err := unix.Waitid(unix.P_PID, pid, nil, unix.WEXITED|unix.WNOWAIT, nil)

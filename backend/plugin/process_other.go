@@ -7,7 +7,7 @@ import (
 	"os/exec"
 )
 
-// Elsewhere than on Linux nothing ends a plugin with its host, so none is started.
+// Outside Linux nothing kills a plugin with its host, so none is started.
 func isolate(*exec.Cmd) error { return errors.New("plugins run only on Linux") }
 
 func limit(int, Limits) error { return nil }

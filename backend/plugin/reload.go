@@ -9,18 +9,17 @@ import (
 
 type reload struct {
 	ctx    context.Context
-	answer chan error // has room for it
+	answer chan error // buffered
 }
 
-// Reload looks anew at what the Config names, and has a new instance of that take the
-// place of the one that runs, also if nothing has changed. The new one starts
-// beside the old; once it is ready and has opened the ports that the old has, or some
-// seconds have passed, it gets new streams and those that the old has not accepted, and the
-// old one drains. If it does not become ready, the old one goes on as if nothing were
-// and the error says why. While none runs, Reload starts one at once.
+// Reload rereads what the Config names, and replaces the running instance even if nothing has
+// changed. The new instance starts beside the old one. Once it is ready and has opened the same
+// ports, or after some seconds, it gets new and unaccepted streams, and the old one drains. If it
+// does not become ready, the old one keeps serving and the error gives the reason. If no instance
+// is running, Reload starts one immediately.
 //
-// It returns when the new instance is in place; the old may still drain. ErrNotServing is
-// for a Supervisor without Serve.
+// Reload returns once the new instance serves; the old one may still be draining. It fails with
+// ErrNotServing unless Serve is running.
 func (s *Supervisor) Reload(ctx context.Context) error {
 	s.mu.Lock()
 	serving, closing := s.serving, s.closing
@@ -39,7 +38,7 @@ func (s *Supervisor) Reload(ctx context.Context) error {
 	return <-r.answer
 }
 
-// replace puts a new instance into the place of old, and returns it; or old, and why.
+// replace returns a new instance that has replaced old, or old and an error.
 func (s *Supervisor) replace(ctx context.Context, old *instance, current **spec) (*instance, error) {
 	next, err := s.cfg.resolve()
 	if err != nil {
@@ -66,8 +65,8 @@ func (s *Supervisor) replace(ctx context.Context, old *instance, current **spec)
 	return i, nil
 }
 
-// awaitPorts waits until a new instance has opened what the old one has, or has had
-// time to. It fails if the new one ends.
+// awaitPorts waits until a new instance has opened the old one's ports, or portGrace has passed. It
+// fails if the new one exits.
 func (s *Supervisor) awaitPorts(ctx context.Context, i, old *instance) error {
 	late := time.NewTimer(s.timing.portGrace)
 	defer late.Stop()

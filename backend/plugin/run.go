@@ -8,16 +8,16 @@ import (
 	"time"
 )
 
-// A backoff says how long to wait for the next start.
+// A backoff computes the delay before the next start.
 type backoff struct {
 	first, most time.Duration // bounds of the wait
-	stable      time.Duration // an instance that ran for so long has not failed to start
+	stable      time.Duration // an instance that ran this long resets the backoff
 
 	failures int
 }
 
-// next is the wait after something ran for so long: none after the first failure, then
-// twice as long each time, and up to a quarter less.
+// next returns the delay after an instance ran for that long: none after the first failure, then
+// doubling each time, less up to a quarter of jitter.
 func (b *backoff) next(ran time.Duration) time.Duration {
 	if ran >= b.stable {
 		b.failures = 0
@@ -33,7 +33,7 @@ func (b *backoff) next(ran time.Duration) time.Duration {
 	return wait - time.Duration(rand.Int64N(int64(wait)/4+1))
 }
 
-// run starts instances, one after the other, until ctx ends or the service is done.
+// run starts one instance after another, until ctx is canceled or the service finishes.
 func (s *Supervisor) run(ctx context.Context) error {
 	var spec *spec // nil until there is something to run
 	defer func() { spec.release() }()
@@ -64,8 +64,8 @@ func (s *Supervisor) run(ctx context.Context) error {
 // errStart marks errors of a start.
 var errStart = errors.New("the plugin was not started")
 
-// once runs one instance and its successors. spec is looked up anew if there is none or
-// asked wants it; that gets the answer.
+// once runs one instance and its replacements. It resolves the spec again if there is none or a
+// reload was requested, and answers that request.
 func (s *Supervisor) once(ctx context.Context, current **spec, asked *reload) error {
 	i, err := s.startOnce(ctx, current, asked != nil)
 	if asked != nil {
@@ -102,7 +102,7 @@ func (s *Supervisor) noteFailure(err error) {
 	}
 }
 
-// supervise waits for the end of an instance, and of those that take its place.
+// supervise waits until an instance and its replacements have exited.
 func (s *Supervisor) supervise(ctx context.Context, i *instance, current **spec) error {
 	for {
 		select {
@@ -124,7 +124,7 @@ func (s *Supervisor) supervise(ctx context.Context, i *instance, current **spec)
 	}
 }
 
-// wait waits to start again. A Reload starts at once; its answer is that start's.
+// wait waits before a restart. A Reload cuts it short, and is answered by that start.
 func (s *Supervisor) wait(ctx context.Context, pause time.Duration) (*reload, error) {
 	s.mu.Lock()
 	s.nextStart = time.Now().Add(pause)

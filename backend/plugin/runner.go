@@ -25,15 +25,15 @@ import (
 // maxControl bounds a message of the control stream, in bytes.
 const maxControl = 4 << 20
 
-// handshake is what docs/plugin-protocol.md says under "Start".
+// handshake is described in docs/plugin-protocol.md under "Start".
 var handshake = goplugin.HandshakeConfig{
 	ProtocolVersion:  pluginwire.ProtocolVersion,
 	MagicCookieKey:   pluginwire.CookieKey,
 	MagicCookieValue: pluginwire.Cookie,
 }
 
-// newClient is go-plugin's part in an instance: the certificates, the first line, and the
-// gRPC connection. Processes are ours (see runner).
+// newClient creates an instance's go-plugin client, which handles certificates, the handshake line
+// and the gRPC connection. We manage the process; see processRunner.
 func (i *instance) newClient() *goplugin.Client {
 	return goplugin.NewClient(&goplugin.ClientConfig{
 		HandshakeConfig:  handshake,
@@ -41,7 +41,7 @@ func (i *instance) newClient() *goplugin.Client {
 		AllowedProtocols: []goplugin.Protocol{goplugin.ProtocolGRPC},
 		AutoMTLS:         !i.spec.noTLS,
 		SkipHostEnv:      true,
-		StartTimeout:     i.s.cfg.StartLimit + time.Second, // ours comes first
+		StartTimeout:     i.s.cfg.StartLimit + time.Second, // our timeout fires first
 		UnixSocketConfig: &goplugin.UnixSocketConfig{TempDir: i.dir},
 		SyncStdout:       &lineWriter{logs: i.logs},
 		SyncStderr:       &lineWriter{logs: i.logs},
@@ -61,7 +61,7 @@ func (i *instance) newClient() *goplugin.Client {
 	})
 }
 
-// check makes sure that the program is safe to run and the one that was looked at.
+// check verifies that the program is safe to run, and unchanged since the spec was resolved.
 func (s *spec) check() error {
 	if err := catalog.CheckProgram(s.path); err != nil {
 		return err
@@ -78,7 +78,7 @@ func (s *spec) check() error {
 	return err
 }
 
-// connOnly has go-plugin hand out its connection.
+// connOnly makes go-plugin return its bare connection.
 type connOnly struct {
 	goplugin.NetRPCUnsupportedPlugin
 }
@@ -89,8 +89,7 @@ func (connOnly) GRPCClient(_ context.Context, _ *goplugin.GRPCBroker, conn *grpc
 	return conn, nil
 }
 
-// A processRunner has go-plugin use a process of ours, whose output it sees only the
-// first line of.
+// A processRunner lets go-plugin use our process, and shows it only the first line of output.
 type processRunner struct {
 	instance *instance
 	cmd      *exec.Cmd
@@ -128,8 +127,7 @@ func (r *processRunner) Stdout() io.ReadCloser           { return &r.process.hel
 func (r *processRunner) Stderr() io.ReadCloser           { return io.NopCloser(strings.NewReader("")) }
 func (r *processRunner) Diagnose(context.Context) string { return "" }
 
-// PluginToHost takes no address but a unix socket: a plugin must not make the host
-// connect to somewhere else.
+// PluginToHost accepts only a Unix socket, so that a plugin cannot make the host connect elsewhere.
 func (r *processRunner) PluginToHost(network, address string) (string, string, error) {
 	if network != "unix" {
 		return "", "", fmt.Errorf("its address is %.20q %.100q, want a unix socket: %w", network, address, errViolation)
@@ -141,7 +139,7 @@ func (r *processRunner) HostToPlugin(network, address string) (string, string, e
 	return network, address, nil
 }
 
-// debugOnly passes all on as debug: go-plugin's warnings we say in our own words.
+// debugOnly logs everything at debug level. We report go-plugin's warnings ourselves.
 type debugOnly struct{ slog.Handler }
 
 func (h debugOnly) Enabled(ctx context.Context, _ slog.Level) bool {

@@ -14,8 +14,7 @@ import (
 // maxSettings bounds the settings, in bytes.
 const maxSettings = 1 << 20
 
-// A spec is what a Config said when it was looked at last: the program and how it is run.
-// Restarts go by the same one, until a Reload.
+// A spec is a resolved Config: the program and how to run it. Restarts reuse it until a Reload.
 type spec struct {
 	path, sum, settings string
 	noTLS               bool
@@ -25,7 +24,7 @@ type spec struct {
 	held  *catalog.Held // nil if it is not from a catalog
 }
 
-// resolve looks up what is to run now. The caller is a user of what it gets.
+// resolve determines what to run now. The caller must release the result.
 func (c Config) resolve() (*spec, error) {
 	s, err := c.find()
 	if err != nil {
@@ -95,7 +94,7 @@ func (c Config) settings() (string, error) {
 	return string(text), nil
 }
 
-// use and release count who may need the program.
+// use and release count the users of the program.
 func (s *spec) use() *spec { s.users.Add(1); return s }
 
 func (s *spec) release() {

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// A State is where an instance is:
+// A State is the phase of an instance:
 //
-//	starting --ready--> running --another took its place, or the end--> draining --> (gone)
+//	starting --ready--> running --replaced or stopped--> draining --> (gone)
 //	    |      \--ready, during a Reload--> candidate --took over--> running
 //	    \--> (gone)
 type State string
@@ -20,37 +20,36 @@ const (
 	Draining  State = "draining"
 )
 
-// Stats is a moment of a Supervisor, for a status page.
+// Stats is a snapshot of a Supervisor.
 type Stats struct {
 	// Name is Config.Name.
 	Name string
-	// Instances are the processes that live, newest first: more than one during a
-	// Reload. None means that the next start is awaited.
+	// Instances are the running processes, newest first. There are several during a Reload, and
+	// none while a restart is pending.
 	Instances []InstanceStats
-	// Restarts counts starts but for the first and those of Reload.
+	// Restarts counts starts other than the first and those of Reload.
 	Restarts uint64
-	// Reloads counts those that succeeded.
+	// Reloads counts successful reloads.
 	Reloads uint64
-	// Ports is how many ports are open, and Waiting how many streams came that no
-	// plugin has accepted yet.
+	// Ports counts open ports, and Waiting the streams that no process has accepted yet.
 	Ports, Waiting int
 	// Unaccepted counts streams that were reset since no plugin accepted them in time.
 	Unaccepted uint64
-	// NextStart is when the plugin is started again, if none runs. Else it is zero.
+	// NextStart is when the plugin will be restarted, or zero while it runs.
 	NextStart time.Time
-	// LastExit is how the last process ended or failed to start.
+	// LastExit describes how the last process exited or failed to start.
 	LastExit Exit
-	// Traffic is of all instances since New.
+	// Traffic is the total of all instances since New.
 	Traffic
-	// LogSuppressed counts lines of its log that were not passed on.
+	// LogSuppressed counts log lines dropped by the rate limit.
 	LogSuppressed uint64
 }
 
-// InstanceStats is a moment of one process.
+// InstanceStats is a snapshot of one process.
 type InstanceStats struct {
 	PID     int
 	State   State
-	Version string // the plugin's own; unverified
+	Version string // as reported by the plugin
 	SHA256  string // of its program
 	Since   time.Time
 	Traffic
@@ -60,30 +59,30 @@ type InstanceStats struct {
 	Problem string
 }
 
-// Traffic is what went through.
+// Traffic counts streams, bytes and datagrams.
 type Traffic struct {
-	// StreamsOpen are open now; Streams have been in all, both directions.
+	// StreamsOpen counts open streams, and Streams all so far, in both directions.
 	StreamsOpen int
 	Streams     uint64
-	// Broken counts streams that ended by a reset, of either side.
+	// Broken counts streams that either side reset.
 	Broken uint64
-	// BytesIn are of streams to the plugin, BytesOut from it.
+	// BytesIn counts stream bytes to the plugin, and BytesOut those from it.
 	BytesIn, BytesOut uint64
-	// PacketsIn are datagrams to the plugin, PacketsOut from it; DroppedIn were not
-	// read in time by the plugin, DroppedOut could not be sent.
+	// PacketsIn counts datagrams to the plugin, and PacketsOut those from it. DroppedIn counts
+	// those that it did not read in time, and DroppedOut those that could not be sent.
 	PacketsIn, PacketsOut, DroppedIn, DroppedOut uint64
 }
 
-// An Exit is the end of a process.
+// An Exit describes how a process exited.
 type Exit struct {
 	At time.Time
-	// Reason says why in words, with the exit status.
+	// Reason explains it, with the exit status.
 	Reason string
-	// Lines are the last ones of its log.
+	// Lines are its last log lines.
 	Lines []string
 }
 
-// traffic counts; an instance has one.
+// traffic holds an instance's counters.
 type traffic struct {
 	streamsOpen                                  atomic.Int64
 	streams, broken                              atomic.Uint64

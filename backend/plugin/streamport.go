@@ -14,11 +14,11 @@ import (
 // in the Node's own queue.
 const maxIncoming = 128
 
-// A streamPort is the part of a port that streams come by. Its owner is the table's.
+// A streamPort is the stream part of a port. The table's lock guards its owner.
 type streamPort struct {
 	ln     net.Listener
 	slots  chan struct{} // one for each that waits
-	owner  *binding      // nil while no instance runs that has it open
+	owner  *binding      // nil while no running instance has it open
 	closed chan struct{}
 	once   sync.Once
 }
@@ -43,7 +43,7 @@ func (p *streamPort) close() {
 	})
 }
 
-// acceptFrom takes the streams that come by a port until that is closed.
+// acceptFrom accepts a port's streams until it is closed.
 func (t *portTable) acceptFrom(p *port) {
 	for {
 		select {
@@ -63,7 +63,7 @@ func (t *portTable) acceptFrom(p *port) {
 	}
 }
 
-// arrived tells the port's owner of a stream, or the next one who comes.
+// arrived announces a stream to the port's current or next owner.
 func (t *portTable) arrived(p *port, stream net.Conn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -79,7 +79,7 @@ func (t *portTable) arrived(p *port, stream net.Conn) {
 	t.announceLocked(w)
 }
 
-// announceLocked tells the owner of the port, unless it was told. Telling does not wait.
+// announceLocked announces a stream to the port's owner, unless it has already. It does not block.
 func (t *portTable) announceLocked(w *incoming) {
 	owner := w.port.streams.owner
 	if owner == nil || w.told == owner.i {
@@ -97,7 +97,7 @@ func (t *portTable) announceAllLocked(p *port) {
 	}
 }
 
-// claim takes a stream for an instance that was told of it last.
+// claim hands a stream to the instance that it was last announced to.
 func (t *portTable) claim(i *instance, id uint64) (net.Conn, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -13,18 +13,18 @@ import (
 	"github.com/onelease/onelease/internal/channel"
 )
 
-// timing is what tests shorten.
+// timing holds the durations that tests shorten.
 type timing struct {
 	health    time.Duration // between checks, and how long each may take
 	accept    time.Duration // how long a stream waits for a plugin
-	preface   time.Duration // how long a connection may take to say what it is for
+	preface   time.Duration // how long a connection may take to send its preface
 	portGrace time.Duration // how long a new instance may take to open the ports of the old
-	linger    time.Duration // how long what a plugin that ended has sent may take to go out
+	linger    time.Duration // how long an exited plugin's data may take to be delivered
 	backoff   backoff
 }
 
 var defaultTiming = timing{
-	health:    4 * time.Second, // a hang is ended after 16 s at most
+	health:    4 * time.Second, // a hung plugin is killed within 16 s
 	accept:    30 * time.Second,
 	preface:   5 * time.Second,
 	portGrace: 10 * time.Second,
@@ -32,7 +32,7 @@ var defaultTiming = timing{
 	backoff:   backoff{first: 250 * time.Millisecond, most: time.Minute, stable: time.Minute},
 }
 
-// A Supervisor runs a plugin. Its methods may be called by many goroutines.
+// A Supervisor runs a plugin. It is safe for concurrent use.
 type Supervisor struct {
 	cfg     Config
 	timing  timing
@@ -44,22 +44,22 @@ type Supervisor struct {
 	ports    *portTable
 	logLimit logLimit
 	work     sync.WaitGroup  // goroutines of ports
-	closing  context.Context // ends when nothing is waited for any more
+	closing  context.Context // canceled when shutdown stops waiting
 	closeNow context.CancelFunc
 
 	mu        sync.Mutex
 	serving   bool
-	instances []*instance // that live, or whose streams do; oldest first
-	past      Traffic     // of those that were forgotten
+	instances []*instance // running, or with open streams; oldest first
+	past      Traffic     // of removed instances
 	restarts  uint64
 	reloaded  uint64
 	nextStart time.Time
 	lastExit  Exit
 }
 
-// New makes a Supervisor of a Config, which it checks: the program or the catalog's entry
-// must be there and safe to run. It starts nothing. Errors are ErrConfig, ErrChecksum,
-// catalog.ErrNotFound and catalog.ErrUnsafe.
+// New validates a Config and returns its Supervisor. The program or catalog entry must exist and be
+// safe to run. New starts nothing. Errors match ErrConfig, ErrChecksum, catalog.ErrNotFound or
+// catalog.ErrUnsafe.
 func New(c Config) (*Supervisor, error) {
 	if err := c.check(); err != nil {
 		return nil, err
@@ -73,10 +73,9 @@ func New(c Config) (*Supervisor, error) {
 	return &Supervisor{cfg: c, timing: defaultTiming, reloads: make(chan reload)}, nil
 }
 
-// Serve runs the plugin until ctx ends; then it drains it and returns nil. It returns nil
-// before if the plugin's service has done its work. A plugin that fails is
-// started again, at once the first time and then after ever longer, up to a minute; with
-// Config.MustStart its first failure to start is an error of Serve.
+// Serve runs the plugin until ctx is canceled, then drains it and returns nil. It also returns nil
+// if the plugin's service finishes. A failed plugin is restarted, first immediately and then with a
+// backoff of up to a minute. With Config.MustStart, a failure of the first start is returned.
 //
 // Only one Serve may run at a time.
 func (s *Supervisor) Serve(ctx context.Context, node backend.Node) error {
@@ -100,9 +99,8 @@ func (s *Supervisor) begin(node backend.Node) error {
 	return nil
 }
 
-// finish waits for what is left of instances. The ports are closed first, so that
-// nothing new comes; the last data of instances has gone out by then, or is cut by
-// the drain limit.
+// finish waits for the remaining instances. It closes the ports first, so that nothing new arrives.
+// The instances' last data has been delivered by then, or is cut at the drain limit.
 func (s *Supervisor) finish() {
 	s.ports.closeAll()
 	late := time.AfterFunc(s.cfg.DrainLimit, s.closeNow)
@@ -120,7 +118,7 @@ func (s *Supervisor) finish() {
 	s.serving = false
 }
 
-// activate has an instance get the ports that it opens.
+// activate gives an instance the ports that it opens.
 func (s *Supervisor) activate(i *instance) {
 	i.setState(Running)
 	s.ports.reassign()
@@ -138,7 +136,7 @@ func (s *Supervisor) remember(i *instance) {
 	s.instances = append(s.instances, i)
 }
 
-// ended notes how an instance ended.
+// ended records how an instance exited.
 func (s *Supervisor) ended(i *instance) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -152,7 +150,7 @@ func (s *Supervisor) forget(i *instance) {
 	s.past = s.past.plus(i.traffic.snapshot())
 }
 
-// Stats may be called at any time.
+// Stats returns a snapshot. It may be called at any time.
 func (s *Supervisor) Stats() Stats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -173,7 +171,7 @@ func (s *Supervisor) Stats() Stats {
 	return stats
 }
 
-// errServiceDone is for the loop only: the service has done its work.
+// errServiceDone tells the run loop that the service has finished.
 var errServiceDone = errors.New("the service has finished")
 
 var _ backend.Service = (*Supervisor)(nil)

@@ -13,16 +13,14 @@ import (
 	"github.com/onelease/onelease/backend/plugin"
 )
 
-// patience is how long a plugin may take for what takes it moments.
+// patience is a generous timeout for each step.
 const patience = 30 * time.Second
 
-// Conform runs a plugin's program through what Onelease asks of it, in subtests: that
-// it says what it is, refuses settings that it does not know, opens its ports, is
-// there again after it was killed, hands over to a new process, and ends when it is
-// told to. The Config is as for plugin.New; its settings must be such that it runs.
-// Test the service's own work with Start, whose service may be plugin.New's.
-// It works outside of testing/synctest only, since a process has a clock of
-// its own.
+// Conform checks in subtests that a plugin program meets Onelease's requirements: it describes
+// itself, rejects unknown settings, opens its ports, serves again after a kill, hands over to a new
+// process, and stops on request. The Config is as for plugin.New, with working settings. To test
+// the service itself use Start, which also accepts the result of plugin.New. Conform does not work
+// inside testing/synctest, since a process has its own clock.
 func Conform(t *testing.T, cfg plugin.Config) {
 	cfg.MustStart = true
 	t.Run("says what it is", func(t *testing.T) { describes(t, cfg) })
@@ -62,7 +60,7 @@ func refuses(t *testing.T, cfg plugin.Config) {
 	}
 }
 
-// lives goes through the life of a plugin's processes.
+// lives tests the lifecycle of a plugin's processes.
 func lives(t *testing.T, cfg plugin.Config) {
 	s := supervise(t, cfg)
 	w := Start(t, s, Options{})
@@ -96,7 +94,7 @@ func supervise(t *testing.T, cfg plugin.Config) *plugin.Supervisor {
 	return s
 }
 
-// running reports whether a process serves that is not the one of before.
+// running reports whether a process other than before is serving.
 func running(st plugin.Stats, before int) bool {
 	return len(st.Instances) > 0 && st.Instances[0].State == plugin.Running && st.Instances[0].PID != before
 }

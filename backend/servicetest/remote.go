@@ -8,21 +8,19 @@ import (
 	"github.com/onelease/onelease/backend/backendtest"
 )
 
-// A Remote is somebody else. It is a Host of another Destination, with the whole of
-// that: DialContext to World.Address, ListenPacket for datagrams from and to the
-// service, Listen for streams that the service begins.
+// A Remote is a visitor: a complete Host of another Destination. It can dial World.Address,
+// exchange datagrams with the service, and accept the service's streams.
 type Remote struct {
 	*backend.Host
-	// At is the remote's place on the network: which frontend it sends by.
+	// At is the remote's attachment to the network, which determines its frontend.
 	At *backendtest.HostRemote
 }
 
-// Remote adds one that publishes its LeaseSet. The first one's session is with the
-// first frontend's router, the second one's with the second's, and so on in turn.
+// Remote adds a remote that publishes its LeaseSet. Remotes are assigned to the frontends in turn.
 func (w *World) Remote() *Remote { return w.remote(false) }
 
-// Unpublished adds one that publishes none, as browsers behind a proxy: it cannot be
-// dialled, nor moved to another frontend when its own is killed.
+// Unpublished adds a remote without a published LeaseSet, like a browser behind a proxy. It cannot
+// be dialed, or moved when its frontend is killed.
 func (w *World) Unpublished() *Remote { return w.remote(true) }
 
 func (w *World) remote(unpublished bool) *Remote {
@@ -43,8 +41,8 @@ func (w *World) remote(unpublished bool) *Remote {
 	return &Remote{host, at}
 }
 
-// Client is an HTTP client whose connections r dials. Each request has a connection
-// of its own, so that none is open when the test ends.
+// Client returns an HTTP client that dials through r. It uses a connection per request, so that
+// none is open when the test ends.
 func (r *Remote) Client() *http.Client {
 	return &http.Client{Transport: &http.Transport{DialContext: r.DialContext, DisableKeepAlives: true}}
 }

@@ -1,5 +1,5 @@
-// Package servicetest is for authors of services: it runs one on a network in
-// memory, with loss if wanted, and has remotes to ask it.
+// Package servicetest tests services. It runs one on an in-memory network, optionally with packet
+// loss, and provides remotes that connect to it.
 //
 //	func TestSite(t *testing.T) {
 //		synctest.Test(t, func(t *testing.T) {
@@ -9,20 +9,17 @@
 //		})
 //	}
 //
-// A test of any service begins so: Address finds the ports that the service has
-// opened. Frontends can be killed meanwhile (World.Frontends), which a service
-// should not notice. When the test ends the service is told to end, and an error of
-// it fails the test.
+// Frontends can be killed meanwhile (World.Frontends), which a service should not notice. When the
+// test ends the service is canceled, and its error fails the test.
 //
-// It works inside testing/synctest, where minutes take no time, and outside. The
-// service runs on a real backend.Host, as does each remote; between them are
-// backendtest.Frontends in place of routers, which follow the rules of stock routers
-// in short (backendtest.Net). For whole routers, with tunnels and a netDB, see
-// package test/embedded.
+// It works inside testing/synctest, where minutes take no time, and outside. The service runs on a
+// real backend.Host, as does each remote; between them are backendtest.Frontends instead of
+// routers, which follow simplified rules of stock routers (backendtest.Net). For whole routers,
+// with tunnels and a netDB, see package test/embedded.
 //
-// Conform runs the program of a plugin through what Onelease asks of every one.
+// Conform checks a plugin program against the protocol.
 //
-// It is a package of its own, since the tests of package backend use backendtest.
+// This is a separate package, since the tests of package backend use backendtest.
 package servicetest
 
 import (
@@ -38,19 +35,19 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// Options are what the network is like; the zero value loses nothing.
+// Options describe the network. The zero value has no loss.
 type Options struct {
-	// Frontends is how many there are, 2 if 0: routers that serve the Destination.
+	// Frontends is the number of routers that serve the Destination; 0 means 2.
 	Frontends int
-	// Loss is the probability that a packet is lost, 0 to 1; of I2P some percent are.
+	// Loss is the probability that a packet is lost, 0 to 1. I2P loses a few percent.
 	Loss float64
-	// Seed of the losses. With the same, and one stream at a time, the same are lost.
+	// Seed seeds the losses. They are reproducible with one stream at a time.
 	Seed uint64
-	// Logger is for the service and its Host; nowhere if nil.
+	// Logger is for the service and its Host; nil discards the log.
 	Logger *slog.Logger
 }
 
-// A World is a service that runs, and the network that it runs on.
+// A World is a running service and its network.
 type World struct {
 	t         testing.TB
 	options   Options
@@ -60,12 +57,12 @@ type World struct {
 	host      *backend.Host
 
 	stop     context.CancelFunc
-	done     chan struct{} // closed when the service has ended
-	err      error         // of it
+	done     chan struct{} // closed when the service has returned
+	err      error         // the service's result
 	remotes  context.Context
 	hosts    sync.WaitGroup
 	endHosts context.CancelFunc
-	made     int // remotes
+	made     int // number of remotes
 }
 
 // Start runs service until the test ends.
@@ -93,7 +90,7 @@ func Start(t testing.TB, service backend.Service, options Options) *World {
 	return w
 }
 
-// run is one goroutine for the service. The order in which all ends is that of Net.
+// run runs the service on a goroutine. Net determines the shutdown order.
 func (w *World) run(service backend.Service) {
 	var ctx context.Context
 	ctx, w.stop = context.WithCancel(context.Background())
@@ -115,29 +112,28 @@ func (w *World) run(service backend.Service) {
 	})
 }
 
-// Stop tells the service to end, as when its program is told to, waits until it has,
-// and returns the error that it ended with before, if it did. Remotes can still read
-// what it has sent.
+// Stop cancels the service and waits for it. It returns the service's error if that had already
+// failed. Remotes can still read what it has sent.
 func (w *World) Stop() error {
 	w.stop()
 	<-w.done
 	return w.err
 }
 
-// Done is closed when the service has ended.
+// Done returns a channel that is closed when the service has returned.
 func (w *World) Done() <-chan struct{} { return w.done }
 
-// Destination is the service's.
+// Destination returns the service's Destination.
 func (w *World) Destination() i2p.Destination { return w.keys.Destination }
 
-// Address is that of a port of the service, "b32:port".
+// Address returns the address of one of the service's ports, as "b32:port".
 func (w *World) Address(port uint16) string { return i2p.NewAddr(w.keys.Destination, port).String() }
 
-// Frontends are those of the service, to Kill or Freeze, and bring Up again.
+// Frontends returns the service's frontends, which a test can Kill, Freeze and bring Up again.
 func (w *World) Frontends() []*backendtest.Frontend { return w.frontends }
 
-// Lost is how many packets were lost.
+// Lost returns the number of lost packets.
 func (w *World) Lost() int { return w.net.Lost() }
 
-// Host is the service's, to ask for its Stats.
+// Host returns the service's Host.
 func (w *World) Host() *backend.Host { return w.host }

@@ -1,14 +1,13 @@
-// Package endpoint is one end of I2P's end-to-end encryption: a Destination above any
-// number of routers. It seals what the Destination sends, opens what comes, chooses the
-// router and the remote's tunnel for each message, and tells remotes at once when a
-// router is lost. Routers see neither keys nor contents, and any of them will do for any
-// remote.
+// Package endpoint is one end of I2P's end-to-end encryption: a Destination above any number of
+// routers. It encrypts outgoing and decrypts incoming messages, chooses the router and the remote's
+// tunnel for each, and notifies remotes immediately when a router is lost. Routers see neither keys
+// nor contents, so any router can carry any remote.
 //
 //	e := endpoint.New(endpoint.Config{Sessions: sessions})
-//	e.Attach(user)                  // takes what remotes send
+//	e.Attach(user)                  // receives what remotes send
 //	link := e.Connect(router)       // again for each router
 //	err = e.SetLeaseSet(signed)     // whenever it has changed
-//	link.Receive(garlic)            // what comes out of the router's inbound tunnels
+//	link.Receive(garlic)            // a message from the router's inbound tunnels
 //	err = e.Find(ctx, remote)
 //	err = e.Send(remote, payload.Payload{Protocol: 6, Data: packet})
 //	link.Close()                    // the router is lost
@@ -34,58 +33,58 @@ import (
 )
 
 var (
-	// ErrNoRouter says that no router is connected. It passes.
+	// ErrNoRouter means that no router is connected. It is temporary.
 	ErrNoRouter = errors.New("no router is connected")
-	// ErrUnknown says that the remote's LeaseSet is not known: Find it.
+	// ErrUnknown means that the remote's LeaseSet is not known; call Find.
 	ErrUnknown = errors.New("the remote's LeaseSet is not known")
 	// ErrBusy means that messages are sent faster than the routers' bandwidth allows. It is temporary.
 	ErrBusy = errors.New("the routers' bandwidth is used up")
 )
 
-// KeyEpoch is the epoch of the sessions' key: see i2p.Keys.EpochKey. Those of stock routers count
-// from 0. It is another key, since nobody may take LeaseSets of the one kind for the other.
+// KeyEpoch is the epoch of the sessions' key; see i2p.Keys.EpochKey. Stock routers use epochs from
+// 0. The keys differ so that remotes never mix up LeaseSets of the two kinds of router.
 const KeyEpoch = 1 << 63
 
-// A Router takes sealed messages to remotes. Its methods are called by many goroutines;
-// Send must not block, nor keep the garlic.
+// A Router carries encrypted messages to remotes. Its methods must be safe for concurrent use. Send
+// must neither block nor retain the garlic.
 type Router interface {
-	// Send takes a garlic message to a remote's inbound tunnel, by the same outbound
-	// tunnel for the same key while that lives, so that messages keep their order. An
-	// error says that it has none: another router is tried.
+	// Send sends a garlic message to a remote's inbound tunnel. Messages with the same key use the
+	// same outbound tunnel while it lasts, to keep their order. An error means that the router has
+	// no tunnel, and another router is tried.
 	Send(to i2p.Lease, key uint64, garlic []byte) error
-	// FindLeaseSet asks the netDB; i2p.ErrNotFound if there is none.
+	// FindLeaseSet queries the netDB. It returns i2p.ErrNotFound if there is no LeaseSet.
 	FindLeaseSet(ctx context.Context, remote i2p.Hash) (*i2p.LeaseSet2, error)
 }
 
-// A User is the one that an Endpoint works for: the streams and datagrams above it. Its
-// methods are called by many goroutines, and must not block.
+// A User is the layer above an Endpoint: its streams and datagrams. Its methods must be safe for
+// concurrent use, and must not block.
 type User interface {
-	// Receive takes what a remote sent. It must not keep the packet's data.
+	// Receive handles a packet from a remote. It must not retain the packet's data.
 	Receive(Packet)
-	// Active reports whether something is going on with a remote, such as a stream. These
-	// hear first, and more often, of a lost router.
+	// Active reports whether a remote is in use, for example by a stream. Active remotes are
+	// notified of a lost router first, and more often.
 	Active(remote i2p.Hash) bool
 	// Moved reports that the path to a remote failed at lost, or is about to expire. Streams
 	// that have received nothing since should send a packet that the remote answers.
 	Moved(remote i2p.Hash, lost time.Time)
 }
 
-// Config is what an Endpoint is made of.
+// Config configures an Endpoint.
 type Config struct {
-	// Sessions are the encrypted ones. Without them nothing is sent or received until Take.
+	// Sessions holds the encrypted sessions. If it is nil, nothing is sent or received until Take.
 	Sessions *ratchet.Sessions
-	// Log names remotes at debug level only; nil is slog.Default().
+	// Log defaults to slog.Default(). Remotes are named only at debug level.
 	Log *slog.Logger
 	// NoPathSelection keeps a transfer on its path for as long as that works. By default slow ones try
 	// other tunnels, which favours fast hops, hostile or not: see docs/security.md.
 	NoPathSelection bool
 }
 
-// A Packet is what a remote sent.
+// A Packet is a message from a remote.
 type Packet struct {
 	payload.Payload
-	// From is zero if the remote did not say who it is. Otherwise it has the private
-	// key of that Destination's LeaseSet.
+	// From is zero if the remote did not identify itself. Otherwise the remote has the private key
+	// of that Destination's LeaseSet.
 	From i2p.Hash
 	// Peer is for Endpoint.Identify.
 	Peer *Peer
@@ -94,15 +93,15 @@ type Packet struct {
 // An Endpoint is safe for concurrent use.
 type Endpoint struct {
 	user     atomic.Pointer[User]
-	sessions atomic.Pointer[ratchet.Sessions] // nil while others have them
+	sessions atomic.Pointer[ratchet.Sessions] // nil while another process has them
 	log      *slog.Logger
 
 	ready     chan struct{} // closed with the first LeaseSet
 	readyOnce sync.Once
 	listed    atomic.Pointer[[]i2p.Lease] // in our LeaseSet
-	untold    atomic.Bool                 // remotes hear of the next LeaseSet at once
+	untold    atomic.Bool                 // announce the next LeaseSet immediately
 
-	// links are the routers. The slice is replaced, never changed.
+	// links are the routers. The slice is replaced, never modified.
 	links atomic.Pointer[[]*Link]
 
 	expires    atomic.Int64 // of our LeaseSet, in Unix seconds
@@ -118,12 +117,12 @@ type Endpoint struct {
 
 	mu    sync.RWMutex // taken before that of a Peer
 	peers map[i2p.Hash]*Peer
-	// bySession are the same peers and those that did not say who they are.
+	// bySession has the same peers, and the anonymous ones.
 	bySession  map[*ratchet.Session]*Peer
 	maintained bool // upkeep has a timer
 }
 
-// New makes an Endpoint without routers.
+// New returns an Endpoint without routers.
 func New(config Config) *Endpoint {
 	if config.Log == nil {
 		config.Log = slog.Default()
@@ -136,8 +135,8 @@ func New(config Config) *Endpoint {
 	return e
 }
 
-// Take replaces the sessions: by those of an earlier process, or by nil when another one takes
-// them over. Before, all Links must be closed.
+// Take replaces the sessions with those of an earlier process, or with nil when another process
+// takes them over. All Links must be closed first.
 func (e *Endpoint) Take(sessions *ratchet.Sessions) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -147,7 +146,7 @@ func (e *Endpoint) Take(sessions *ratchet.Sessions) {
 	if sessions == nil {
 		return
 	}
-	for _, session := range sessions.All() { // those that an earlier process had
+	for _, session := range sessions.All() { // inherited from an earlier process
 		if ls := session.LeaseSet(); ls != nil {
 			p := &Peer{endpoint: e, session: session, remote: ls.Destination.Hash(), verified: true, heardAt: time.Now()}
 			e.addLocked(p)
@@ -158,7 +157,7 @@ func (e *Endpoint) Take(sessions *ratchet.Sessions) {
 	}
 }
 
-// SaveStream keeps a record of an open stream beside the sessions, nil deletes it: see
+// SaveStream stores a record of an open stream beside the sessions; a nil record deletes it. See
 // streaming.Config.
 func (e *Endpoint) SaveStream(id uint32, record []byte) {
 	if sessions := e.sessions.Load(); sessions != nil {
@@ -176,7 +175,7 @@ func (e *Endpoint) SavedStreams() map[uint32][]byte {
 	return nil
 }
 
-// Keys are the encryption keys that LeaseSets must have.
+// Keys returns the encryption keys that LeaseSets must list.
 func (e *Endpoint) Keys() []i2p.EncryptionKey {
 	if sessions := e.sessions.Load(); sessions != nil {
 		return sessions.Keys()
@@ -187,15 +186,15 @@ func (e *Endpoint) Keys() []i2p.EncryptionKey {
 // Attach sets the user. Earlier packets are lost.
 func (e *Endpoint) Attach(u User) { e.user.Store(&u) }
 
-// nobody is the user before there is one.
+// nobody is the user before Attach.
 type nobody struct{}
 
 func (nobody) Receive(Packet)            {}
 func (nobody) Active(i2p.Hash) bool      { return false }
 func (nobody) Moved(i2p.Hash, time.Time) {}
 
-// SetLeaseSet gives the Destination's newest LeaseSet, as LeaseSet2.Sign returned it.
-// Remotes get it with the next message to them.
+// SetLeaseSet sets the Destination's newest LeaseSet, as returned by LeaseSet2.Sign. It is bundled
+// with the next message to each remote.
 func (e *Endpoint) SetLeaseSet(signed []byte) error {
 	sessions := e.sessions.Load()
 	if sessions == nil {
@@ -214,12 +213,13 @@ func (e *Endpoint) SetLeaseSet(signed []byte) error {
 	e.noticeCost.Store(int64(capacity.Cost(len(signed) + noticeOverhead)))
 	e.readyOnce.Do(func() { close(e.ready) })
 	if e.untold.Swap(false) {
-		e.notifyAll(func(r route) bool { return r.link.closed.Load() || r.link.leaving.Load() }, true) // they know tunnels of an earlier process, or of a lost router
+		e.notifyAll(func(r route) bool { return r.link.closed.Load() || r.link.leaving.Load() }, true) // they hold tunnels of an earlier process, or of a lost router
 	}
 	return nil
 }
 
-// ReplaceLeaseSet is SetLeaseSet, and also notifies the remotes of tunnels that were withdrawn early.
+// ReplaceLeaseSet is like SetLeaseSet, and also notifies the remotes of tunnels that were withdrawn
+// early.
 func (e *Endpoint) ReplaceLeaseSet(signed []byte) error {
 	before, announced := e.listed.Load(), e.untold.Load()
 	err := e.SetLeaseSet(signed)
@@ -229,7 +229,7 @@ func (e *Endpoint) ReplaceLeaseSet(signed []byte) error {
 	return err
 }
 
-// AnnounceNext has the next LeaseSet sent to all remotes immediately. It is for a router's loss that
+// AnnounceNext makes the next LeaseSet go to all remotes immediately. Use it for a router loss that
 // the current LeaseSet does not reflect yet.
 func (e *Endpoint) AnnounceNext() { e.untold.Store(true) }
 
@@ -260,9 +260,9 @@ type Link struct {
 	traffic traffic
 }
 
-// Leave has remotes answered by other routers from now on, before this one is stopped on
-// purpose, or with on false by this one again too. Its messages are still taken. Before,
-// SetLeaseSet should have got a LeaseSet without its tunnels.
+// Leave moves remotes to other routers, before this one is stopped on purpose; with on false it
+// cancels that. Messages from the router are still accepted. SetLeaseSet should already have a
+// LeaseSet without its tunnels.
 func (l *Link) Leave(on bool) {
 	if l.leaving.Swap(on) != on && on {
 		l.endpoint.notifyAll(l.carries, true)
@@ -281,7 +281,7 @@ func (e *Endpoint) Connect(name string, r Router) *Link {
 	return l
 }
 
-// Ready returns once there is a LeaseSet, which needs a router with tunnels.
+// Ready waits until there is a LeaseSet, which requires a router with tunnels.
 func (e *Endpoint) Ready(ctx context.Context) error {
 	select {
 	case <-e.ready:
@@ -310,8 +310,8 @@ func (e *Endpoint) register(sessions *ratchet.Sessions, session *ratchet.Session
 	return p
 }
 
-// nameLocked notes whose peer p is. A remote that begins anew with another key has a new
-// session; the newest counts.
+// nameLocked records which Destination p belongs to. A remote that restarts with another key has a
+// new session, and the newest one counts.
 func (e *Endpoint) nameLocked(p *Peer, remote i2p.Hash, verified bool) {
 	p.mu.Lock()
 	before := p.remote
@@ -327,8 +327,8 @@ func (e *Endpoint) nameLocked(p *Peer, remote i2p.Hash, verified bool) {
 	e.peers[remote] = p
 }
 
-// Identify notes that a peer proved by a signature to be a Destination, though its
-// messages did not say so. An answer then takes the Destination's LeaseSet from the netDB.
+// Identify records that an anonymous peer has proved by a signature to be a Destination. Replying
+// then requires the Destination's LeaseSet from the netDB.
 func (e *Endpoint) Identify(p *Peer, remote i2p.Hash) {
 	if p == nil || p.name() != (i2p.Hash{}) {
 		return // already known, by a LeaseSet's key
@@ -354,8 +354,8 @@ func (e *Endpoint) peer(remote i2p.Hash) *Peer {
 	return e.peers[remote]
 }
 
-// Send seals a message and gives it to a router. It does not block. Whether the message
-// arrives is not known.
+// Send encrypts a message and passes it to a router. It does not block, and does not confirm
+// delivery.
 func (e *Endpoint) Send(remote i2p.Hash, payload payload.Payload) error {
 	framed := frame(&payload)
 	defer buffers.Put(framed)
@@ -370,7 +370,7 @@ func (e *Endpoint) send(remote i2p.Hash, framed []byte) error {
 	return p.send(framed)
 }
 
-// others are the routers but for one, in random order, those that leave or are doubted last.
+// others returns all routers but one in random order, with leaving and suspected ones last.
 func (e *Endpoint) others(except *Link) []*Link {
 	links := slices.DeleteFunc(slices.Clone(*e.links.Load()), func(l *Link) bool { return l == except })
 	rand.Shuffle(len(links), func(i, j int) { links[i], links[j] = links[j], links[i] })
@@ -378,7 +378,7 @@ func (e *Endpoint) others(except *Link) []*Link {
 	return links
 }
 
-// rank is 0 for a router that is as good as any, and more for one that others are better than.
+// rank returns 0 for a preferred router, and more for less preferred ones.
 func rank(l *Link) int {
 	switch {
 	case l.doubted.Load():

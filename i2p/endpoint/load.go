@@ -20,7 +20,8 @@ type LimitedRouter interface {
 }
 
 const (
-	// usable is the part of a router's capacity that is planned with. It also builds and tests tunnels.
+	// usable is the fraction of a router's capacity that is scheduled. The rest is for building and
+	// testing tunnels.
 	usable = 0.96
 	// assumedCapacity weights a router that reports none. It is the default limit.
 	assumedCapacity  = 256 << 10
@@ -39,12 +40,12 @@ const (
 	fullLoad = 0.8
 )
 
-// turnCost is that of a full packet of a stream.
+// turnCost is the cost of a full stream packet.
 var turnCost = capacity.Cost(1930)
 
 // A load is the use of one router. No other lock of the Endpoint is taken while mu is held.
 type load struct {
-	router LimitedRouter // nil if it is none
+	router LimitedRouter // nil if the router reports no capacity
 
 	mu            sync.Mutex
 	send, receive float64 // capacity in bytes per second, 0 if unknown
@@ -119,7 +120,7 @@ func (l *load) reserve(p *Peer, now time.Time) time.Time {
 type offer struct {
 	transfers int
 	capacity  float64
-	each      float64 // for the transfers that it has, if they take equal parts
+	each      float64 // for each current transfer, at equal shares
 	another   float64 // for one more
 }
 
@@ -182,8 +183,8 @@ func (e *Endpoint) Admit(remote i2p.Hash, burst bool) time.Duration {
 	return 0
 }
 
-// draw returns one of the best-ranked routers but for except, at random by free capacity. It returns nil
-// if there is none.
+// draw returns one of the best-ranked routers other than except, at random by free capacity. It
+// returns nil if there is none.
 func (e *Endpoint) draw(except *Link, now time.Time) (chosen *Link) {
 	best, sum := 0, 0.0
 	for _, l := range *e.links.Load() {
@@ -202,8 +203,8 @@ func (e *Endpoint) draw(except *Link, now time.Time) (chosen *Link) {
 	return chosen
 }
 
-// firstRouter returns the router for a remote whose message came by l. It prefers l while that has room:
-// a remote that depends on one router is affected by fewer failures.
+// firstRouter returns the router for a remote whose message arrived through l. It prefers l while
+// that has room: a remote that depends on one router is affected by fewer failures.
 func (e *Endpoint) firstRouter(l *Link, now time.Time) *Link {
 	other := e.draw(nil, now)
 	if _, used := l.load.used(now); other == nil || used < 0.5 && 2*l.load.offer(now).another > other.load.offer(now).another {

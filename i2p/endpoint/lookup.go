@@ -43,8 +43,8 @@ type lookup struct {
 	held     holdQueue
 }
 
-// Find makes a remote known, so that Send works. It asks the netDB unless a lease of the remote is
-// known already. Concurrent calls share one lookup.
+// Find makes a remote known, so that Send works. It queries the netDB unless a lease of the remote
+// is known already. Concurrent calls share one lookup.
 func (e *Endpoint) Find(ctx context.Context, remote i2p.Hash) error {
 	if p := e.peer(remote); p != nil && time.Until(p.leasesEnd()) > leaseMargin {
 		return nil
@@ -60,8 +60,8 @@ func (e *Endpoint) Find(ctx context.Context, remote i2p.Hash) error {
 	}
 }
 
-// Deliver is Send, but holds a message for an unknown remote until a lookup has found it. If the
-// lookup fails, or one has just failed, the message is dropped and counted.
+// Deliver is like Send, but holds a message for an unknown remote until a lookup has found it. If
+// the lookup fails, or one has just failed, the message is dropped and counted.
 func (e *Endpoint) Deliver(remote i2p.Hash, payload payload.Payload) error {
 	framed := frame(&payload)
 	defer buffers.Put(framed)

@@ -17,8 +17,8 @@ const (
 	activeRepeats     = 7
 	// An idle i2pd does not answer, so it gets all repeats. The remote's own tunnel may be dead too.
 	idleRepeats = 2
-	// earlyEnd is how long before its end a lease must be withdrawn to count as failed. A lease that
-	// is renewed is withdrawn later, and keeps working.
+	// earlyEnd is how long before its expiry a lease must be withdrawn to count as failed. A
+	// renewed lease is withdrawn later, and keeps working.
 	earlyEnd = 45 * time.Second
 )
 
@@ -36,18 +36,18 @@ type notice struct {
 	sentAt     time.Time // of the last copy
 }
 
-// Close reports that the router is lost, or leaves. SetLeaseSet should already have a LeaseSet
-// without its tunnels, which remotes are now sent.
+// Close reports that the router is lost or leaving. SetLeaseSet should already have a LeaseSet
+// without its tunnels, which is now sent to remotes.
 func (l *Link) Close() {
 	if l.remove() {
 		l.endpoint.notifyAll(l.carries, true)
 	}
 }
 
-// Cancel removes a router that could not be reached: no remote knows tunnels of it.
+// Cancel removes a router that never became reachable, so that no remote knows its tunnels.
 func (l *Link) Cancel() { l.remove() }
 
-// remove reports whether the router was there.
+// remove removes the router, and reports whether it was connected.
 func (l *Link) remove() bool {
 	e := l.endpoint
 	if l.closed.Swap(true) {
@@ -62,7 +62,7 @@ func (l *Link) remove() bool {
 
 func (l *Link) carries(r route) bool { return r.link == l }
 
-// leasesChanged notifies remotes if a lease has ended early.
+// leasesChanged notifies remotes if a lease was withdrawn early.
 func (e *Endpoint) leasesChanged(before, after []i2p.Lease) {
 	var failed []uint32
 	for _, lease := range before {

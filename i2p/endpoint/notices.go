@@ -55,8 +55,8 @@ func (q *noticeQueue) push(p *Peer, n notice) {
 	q.pending[p] = n
 }
 
-// pop returns the most urgent notice, which takes the routers the time each. If that must wait it returns
-// nil, and has resume called later.
+// pop returns the most urgent notice, and charges each to the routers. If the notice must wait, pop
+// returns nil and arranges for resume to be called.
 func (q *noticeQueue) pop(each time.Duration, resume func()) (*Peer, notice) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	// leaseMargin is how long before its end a remote's lease is avoided.
+	// leaseMargin is how long before it expires a remote's lease is avoided.
 	leaseMargin = 10 * time.Second
-	// leaseGrace is how long after its end a lease is still tried if there is no other. Hops keep a
-	// tunnel for another minute.
+	// leaseGrace is how long after its expiry a lease is still tried if there is no other. Hops
+	// keep a tunnel for another minute.
 	leaseGrace = 45 * time.Second
 	// A path is replaced after two round trips without an answer, but not before minPathTimeout.
 	minPathTimeout = 2 * time.Second
@@ -22,7 +22,7 @@ const (
 	maxRoutes   = 8
 )
 
-// A course is the router and the two tunnels by which messages get to a remote.
+// A course is the router and the two tunnels through which messages reach a remote.
 type course struct {
 	link *Link
 	// flow selects the router's outbound tunnel. It is random, so it reveals nothing of the remote.
@@ -49,9 +49,9 @@ type path struct {
 	refusedUntil time.Time
 }
 
-// Reroute has the next message to a remote take another path, because the current one loses too much.
-// It does nothing within three round trips of the last change, whose effect is not known yet, unless that
-// was only a trial.
+// Reroute makes the next message to a remote take another path, because the current one loses too
+// much. It does nothing within three round trips of the last change, whose effect is not known yet,
+// unless that was only a trial.
 func (e *Endpoint) Reroute(remote i2p.Hash) {
 	if p := e.peer(remote); p != nil {
 		p.mu.Lock()
@@ -112,7 +112,8 @@ func (p *Peer) chooseLocked(now time.Time, reroute bool) error {
 	return ErrUnknown
 }
 
-// chooseLease returns a lease that ends after until: current, or with change any other if there is one.
+// chooseLease returns a lease that expires after until: current, or with change any other if there
+// is one.
 func chooseLease(leases []i2p.Lease, current i2p.Lease, until time.Time, change bool) (chosen i2p.Lease, ok bool) {
 	if i := slices.IndexFunc(leases, current.SameTunnel); i >= 0 && leases[i].End.After(until) {
 		if chosen, ok = leases[i], true; !change {
@@ -127,7 +128,7 @@ func chooseLease(leases []i2p.Lease, current i2p.Lease, until time.Time, change 
 	return chosen, ok
 }
 
-// leasesEnd returns when the remote's last known lease ends, zero if there is none.
+// leasesEnd returns when the remote's last known lease expires, zero if there is none.
 func (p *Peer) leasesEnd() (end time.Time) {
 	if ls := p.session.LeaseSet(); ls != nil {
 		for _, lease := range ls.Leases {

@@ -16,7 +16,7 @@ const (
 	// answerDelay is how long an acknowledgement or key that the remote waits for may wait for a
 	// message to carry it.
 	answerDelay = 100 * time.Millisecond
-	// minHandshakeTimeout is the least time between two handshakes of ours: i2pd drops those that
+	// minHandshakeTimeout is the minimum interval between our handshakes: i2pd drops those that
 	// follow another within 200 ms.
 	minHandshakeTimeout = 1500 * time.Millisecond
 )
@@ -114,7 +114,7 @@ func (p *Peer) heard(l *Link, tunnel uint32) {
 	p.flushLocked(now)
 }
 
-// buffers has the memory of messages that are being framed or encrypted.
+// buffers pools the buffers for framing and encrypting messages.
 var buffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // frame returns the body of an I2NP Data message, which the caller puts back into buffers.
@@ -181,7 +181,7 @@ func (p *Peer) sendDataLocked(framed []byte, now time.Time) error {
 	return err
 }
 
-// sealLocked encrypts a message and sends it, by another path than the last if reroute is set.
+// sealLocked encrypts a message and sends it, on a different path if reroute is set.
 func (p *Peer) sealLocked(cloves []ratchet.Clove, o ratchet.Options, reroute bool, now time.Time) error {
 	if err := p.chooseLocked(now, reroute && !p.fallBackLocked(now)); err != nil {
 		return err

@@ -26,43 +26,43 @@ type Publisher struct {
 	least   time.Time  // the earliest next date, after Retire
 }
 
-// PublisherStatus tells how the newest LeaseSet is.
+// PublisherStatus describes the newest LeaseSet.
 type PublisherStatus struct {
-	// Published and Expires are as the LeaseSet says; zero before the first.
+	// Published and Expires are the LeaseSet's dates; zero before the first.
 	Published, Expires time.Time
-	// Leases are those listed, of so many Routers, without routers that are suspected.
+	// Leases and Routers count the listed leases and their routers, excluding suspected routers.
 	Leases, Routers int
-	// Unpublished says that the netDB does not get it.
+	// Unpublished means that the LeaseSet is kept out of the netDB.
 	Unpublished bool
-	// Found is when a router had it from others last, and so knew that it can be found; zero
-	// before. Err is why the last attempt to publish it failed, nil if it did not.
+	// Found is when a router last found the LeaseSet in the netDB; zero before that. Err is the
+	// error of the last attempt to publish it, or nil.
 	Found time.Time
 	Err   error
 }
 
-// PublisherConfig is what a Publisher works with: Endpoint, and Keys or Sign.
+// PublisherConfig configures a Publisher. Endpoint, and either Keys or Sign, are required.
 type PublisherConfig struct {
 	Keys     *i2p.Keys
 	Endpoint *Endpoint
-	// Sign, in place of Keys and Commit, has another process sign, such as the leader of a
-	// cluster's balancers. Of the LeaseSet the leases, the types of the keys and the flags count.
-	// It must return within a second or two, since a lost router's tunnels are taken out by it.
+	// Sign replaces Keys and Commit, and lets another process sign, such as a cluster's leader.
+	// Only the LeaseSet's leases, key types and flags matter. It must return within a second or
+	// two, since removing a lost router's tunnels depends on it.
 	Sign func(*i2p.LeaseSet2) (signed []byte, err error)
-	// Commit, if set, is called before a LeaseSet is signed, and makes sure that its
-	// Published is later than that of any before, also over restarts: it may change
-	// Published and Expires, and stores them. After an error nothing is signed.
+	// Commit, if set, is called before a LeaseSet is signed. It must ensure that Published is later
+	// than in any earlier LeaseSet, also across restarts, so it may change Published and Expires,
+	// and must store them. After an error nothing is signed.
 	Commit func(*i2p.LeaseSet2) error
-	// Unpublished keeps the LeaseSet out of the netDB: remotes that we speak to get it
-	// all the same, others can't find the Destination.
+	// Unpublished keeps the LeaseSet out of the netDB. Remotes that we contact still get it, but
+	// others cannot find the Destination.
 	Unpublished bool
-	// Leases is how many leases the routers are to have together, and so the most that is listed of
-	// any one. 0 means 5.
+	// Leases is the total number of leases that the routers should have, and thus the most that are
+	// listed for any one. 0 means 5.
 	Leases int
 	Log    *slog.Logger
 }
 
-// A PublishFunc publishes a signed LeaseSet2 by one router, and returns nil once others
-// find it.
+// A PublishFunc publishes a signed LeaseSet2 through one router, and returns nil once others find
+// it.
 type PublishFunc func(ctx context.Context, signed []byte) error
 
 // NewPublisher returns a Publisher that works while Run runs.
@@ -96,7 +96,7 @@ func (p *Publisher) Run(ctx context.Context) {
 	}
 }
 
-// Publish starts publishing, if the Publisher began Unpublished.
+// Publish starts publishing, if the Publisher was created Unpublished.
 func (p *Publisher) Publish() { p.plan.Publish() }
 
 // Report sets the live inbound tunnels of a router, which is named by any comparable value.
@@ -135,9 +135,10 @@ func (p *Publisher) Status() PublisherStatus {
 // retired the netDB does not matter.
 func (p *Publisher) Check() error { return cmp.Or(p.config.Endpoint.CheckStore(), p.plan.Check()) }
 
-// Retire leaves publishing to another program, whose next LeaseSet is to be dated published. It
-// returns that date, or a later one that the LeaseSet must have instead. Call it again before each, so
-// that ours stay newer: a remote with an open stream then keeps using our tunnels after a lookup.
+// Retire leaves publishing to another process, whose next LeaseSet is to be dated published. It
+// returns that date, or a later one that the LeaseSet must have instead. Call it again before each,
+// so that ours stay newer: a remote with an open stream then keeps using our tunnels after a
+// lookup.
 func (p *Publisher) Retire(published time.Time) time.Time {
 	defer p.plan.Retire()
 	p.mu.Lock()
@@ -151,7 +152,7 @@ func (p *Publisher) Retire(published time.Time) time.Time {
 func (p *Publisher) Retired() bool { return p.plan.Retired() }
 
 func (p *Publisher) install(ls *leaseplan.Signed, urgent bool) error {
-	if urgent { // the caller of Forget notifies remotes
+	if urgent { // Forget's caller notifies remotes
 		return p.config.Endpoint.SetLeaseSet(ls.Bytes)
 	}
 	return p.config.Endpoint.ReplaceLeaseSet(ls.Bytes)
@@ -203,8 +204,8 @@ func (p *Publisher) signByKeys(ls *i2p.LeaseSet2) ([]byte, error) {
 	return ls.Sign(p.config.Keys)
 }
 
-// Expiry is when a LeaseSet ends that was published then: with its last tunnel, if it may live so
-// long.
+// Expiry returns when a LeaseSet with that date expires: with its last tunnel, within the maximum
+// lifetime.
 func Expiry(published time.Time, leases []i2p.Lease) time.Time {
 	end := slices.MaxFunc(leases, func(a, b i2p.Lease) int { return a.End.Compare(b.End) }).End
 	if latest := published.Add(i2p.MaxLeaseSetLife); end.After(latest) {

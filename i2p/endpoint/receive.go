@@ -13,7 +13,7 @@ import (
 // maxHandshakes bounds the goroutines of Dispatch. Beyond it the router's connection waits.
 const maxHandshakes = 64
 
-// A reader has the memory for opening one message.
+// A reader holds the buffers for decrypting one message.
 type reader struct {
 	inflater payload.Inflater
 	message  ratchet.Message
@@ -21,8 +21,8 @@ type reader struct {
 
 var readers = sync.Pool{New: func() any { return new(reader) }}
 
-// Dispatch is ReceiveFrom, but opens the first message of a session in the background. That takes a
-// hundred times as long as others, so it should use all cores and not delay them.
+// Dispatch is like ReceiveFrom, but decrypts the first message of a session in the background. That
+// takes a hundred times as long as others, so it should use all cores and not delay them.
 func (l *Link) Dispatch(tunnel uint32, garlic []byte) {
 	e := l.endpoint
 	if sessions := e.sessions.Load(); sessions != nil && !sessions.Expects(garlic) {
@@ -39,12 +39,13 @@ func (l *Link) Dispatch(tunnel uint32, garlic []byte) {
 	l.ReceiveFrom(tunnel, garlic)
 }
 
-// Receive takes a garlic message, less its length, that came out of an inbound tunnel
-// of the router. It decrypts it in place.
+// Receive handles a garlic message, without its length prefix, from one of the router's inbound
+// tunnels. It decrypts in place.
 func (l *Link) Receive(garlic []byte) { l.ReceiveFrom(0, garlic) }
 
-// ReceiveFrom is Receive with the tunnel number of the lease that the message came by. Junk through
-// one tunnel then does not shut out the others, and the failure of one disturbs only its users.
+// ReceiveFrom is like Receive, with the tunnel ID of the lease that the message arrived through.
+// Junk through one tunnel then does not shut out the others, and the failure of one disturbs only
+// its users.
 func (l *Link) ReceiveFrom(tunnel uint32, garlic []byte) {
 	r := readers.Get().(*reader)
 	defer readers.Put(r)

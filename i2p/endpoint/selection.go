@@ -53,7 +53,7 @@ type selection struct {
 	reported  time.Time
 }
 
-// Measured takes a round of the streams with a remote, and may move them to a router with more free
+// Measured records a round of a remote's streams, and may move them to a router with more free
 // capacity or to a path that may be faster. See streaming.MeteredLink.
 func (e *Endpoint) Measured(remote i2p.Hash, r Round) (changed, chosen bool) {
 	p := e.peer(remote)

@@ -82,13 +82,13 @@ type traffic struct{ messagesIn, messagesOut, bytesIn, bytesOut atomic.Uint64 }
 func (t *traffic) received(n int) { t.messagesIn.Add(1); t.bytesIn.Add(uint64(n)) }
 func (t *traffic) sent(n int)     { t.messagesOut.Add(1); t.bytesOut.Add(uint64(n)) }
 
-// RouterStats are the figures of one router, as the Endpoint sees it.
+// RouterStats are one router's statistics, as the Endpoint sees them.
 type RouterStats struct {
 	Name  string
 	Since time.Time
-	// MessagesIn and so on count what came and went by the router.
+	// These count the traffic through the router.
 	MessagesIn, MessagesOut, BytesIn, BytesOut uint64
-	// Remotes are those that are answered by it.
+	// Remotes counts the remotes that are answered through it.
 	Remotes int
 	// LoadIn and LoadOut are the fractions of its capacity that are in use, 0 if it reports none.
 	LoadIn, LoadOut float64
@@ -107,7 +107,7 @@ type Usage struct {
 	InboundLimited bool
 }
 
-// Usage returns the current figures.
+// Usage returns the current usage.
 func (e *Endpoint) Usage() Usage {
 	u := Usage{PathTrials: e.trials.Load(), PathTrialsWon: e.trialsWon.Load()}
 	u.Refusing = time.Since(time.Unix(e.refusedAt.Load(), 0)) < time.Minute
@@ -124,7 +124,7 @@ func (e *Endpoint) Usage() Usage {
 	return u
 }
 
-// Stats returns the figures of the routers that are connected.
+// Stats returns the statistics of the connected routers.
 func (e *Endpoint) Stats() []RouterStats {
 	remotes := map[*Link]int{}
 	e.mu.RLock()

@@ -10,7 +10,7 @@ const (
 	upkeepInterval = 10 * time.Second
 	// keepAliveInterval is well below the eight minutes after which stock routers drop a session.
 	keepAliveInterval = 4 * time.Minute
-	// renewalWindow is how long before its end stock routers start to replace a tunnel.
+	// renewalWindow is how long before its expiry stock routers start to replace a tunnel.
 	renewalWindow = 30 * time.Second
 )
 

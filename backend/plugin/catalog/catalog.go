@@ -15,12 +15,12 @@ import (
 	"github.com/onelease/onelease/internal/wholefile"
 )
 
-// A Catalog is a directory of plugins. Its methods may be called by many goroutines
-// and processes: each reads the files anew, and changes happen one after the other.
+// A Catalog is a directory of plugins. It is safe for concurrent use, also by several processes:
+// each call rereads the files, and changes are serialized.
 type Catalog struct{ dir string }
 
-// Open opens a catalog that is there. It fails with fs.ErrNotExist or ErrUnsafe, and what
-// Catalog.List fails with.
+// Open opens an existing catalog. It fails with fs.ErrNotExist, ErrUnsafe, or an error of
+// Catalog.List.
 func Open(dir string) (*Catalog, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
@@ -33,8 +33,7 @@ func Open(dir string) (*Catalog, error) {
 	return c, nil
 }
 
-// Create opens a catalog and makes its directory if that is not there. The parent
-// directory must be there.
+// Create opens a catalog, creating its directory if necessary. The parent directory must exist.
 func Create(dir string) (*Catalog, error) {
 	if err := os.Mkdir(dir, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
 		return nil, fmt.Errorf("create the plugin catalog: %w", err)
@@ -42,11 +41,11 @@ func Create(dir string) (*Catalog, error) {
 	return Open(dir)
 }
 
-// Dir is the directory's absolute path.
+// Dir returns the directory's absolute path.
 func (c *Catalog) Dir() string { return c.dir }
 
-// List returns the plugins by name. It fails with ErrUnsafe, or ErrInvalid if the file
-// was damaged.
+// List returns the plugins sorted by name. It fails with ErrUnsafe, or ErrInvalid if the file was
+// damaged.
 func (c *Catalog) List() ([]Entry, error) {
 	switch err := checkDir(c.dir); {
 	case errors.Is(err, fs.ErrNotExist):
@@ -73,11 +72,11 @@ func (c *Catalog) Info(name string) (Entry, error) {
 	return Entry{}, fmt.Errorf("plugin %.80q: %w in %s: see onelease plugin list, or add it", name, ErrNotFound, c.dir)
 }
 
-// Path is where the program of a plugin is.
+// Path returns the path of a plugin's program.
 func (c *Catalog) Path(e Entry) string { return c.file(e.File) }
 
-// Verify says whether a plugin can be started: its program is the one that was registered,
-// and its settings can be read.
+// Verify checks that a plugin can be started: its program has the registered checksum, and its
+// settings are readable.
 func (c *Catalog) Verify(name string) error {
 	e, err := c.Info(name)
 	if err != nil {
@@ -117,9 +116,8 @@ func (c *Catalog) Settings(e Entry) (string, error) {
 	return string(text), nil
 }
 
-// Add registers the program at path, which it copies, in place of a plugin of that
-// name if there is one. Something that runs the old one goes on to run it until its
-// Reload. It returns the entry with what it filled in.
+// Add copies and registers the program at path, replacing any plugin of that name. Supervisors keep
+// running the old one until their Reload. Add returns the completed entry.
 func (c *Catalog) Add(e Entry, path string) (Entry, error) {
 	if err := CheckProgram(path); err != nil {
 		return e, fmt.Errorf("add plugin %.80s: %w", e.Name, err)
@@ -148,7 +146,7 @@ func (c *Catalog) Add(e Entry, path string) (Entry, error) {
 	})
 }
 
-// install puts a program into the directory, unless it is there.
+// install copies a program into the directory, unless it is already there.
 func (c *Catalog) install(e Entry, program []byte) error {
 	if c.verify(e) == nil {
 		return nil
@@ -156,8 +154,8 @@ func (c *Catalog) install(e Entry, program []byte) error {
 	return wholefile.Replace(c.Path(e), program, 0o555)
 }
 
-// Remove forgets a plugin, or fails with ErrNotFound. Its program is deleted once nothing
-// runs it, its settings are left.
+// Remove unregisters a plugin, or fails with ErrNotFound. Its program is deleted once nothing runs
+// it; its settings are kept.
 func (c *Catalog) Remove(name string) error {
 	if _, err := c.Info(name); err != nil {
 		return err
@@ -172,7 +170,7 @@ func without(entries []Entry, name string) []Entry {
 	return slices.DeleteFunc(entries, func(e Entry) bool { return e.Name == name })
 }
 
-// change has nobody else change the catalog meanwhile, and sweeps up after it.
+// change modifies the catalog under its lock, and then deletes unused programs.
 func (c *Catalog) change(do func(*listing) error) error {
 	return c.locked(func() error {
 		l, err := c.read()
@@ -190,7 +188,7 @@ func (c *Catalog) change(do func(*listing) error) error {
 	})
 }
 
-// locked runs do while no other process does.
+// locked runs do under the catalog's lock.
 func (c *Catalog) locked(do func() error) error {
 	if err := checkDir(c.dir); err != nil {
 		return fmt.Errorf("plugin catalog: %w", err)

@@ -23,13 +23,13 @@ const (
 	maxSettings = 1 << 20
 )
 
-// A listing is what catalog.toml has.
+// A listing is the content of catalog.toml.
 type listing struct {
 	Format  int     `toml:"format"` // 1
 	Plugins []Entry `toml:"plugin"`
 }
 
-// read reads the catalog; one that is not there is empty.
+// read reads the catalog; a missing file is empty.
 func (c *Catalog) read() (listing, error) {
 	var l listing
 	b, err := readFile(c.file(fileName), maxCatalog)
@@ -71,7 +71,7 @@ func (c *Catalog) write(l listing) error {
 	return wholefile.Replace(c.file(fileName), append([]byte(head), b...), 0o644)
 }
 
-// file is the path of a name in the directory.
+// file returns the path of a name in the directory.
 func (c *Catalog) file(name string) string {
 	if filepath.IsAbs(name) {
 		return name
@@ -79,7 +79,7 @@ func (c *Catalog) file(name string) string {
 	return filepath.Join(c.dir, name)
 }
 
-// readFile reads a file that only we may have written.
+// readFile reads a file that other users cannot have written.
 func readFile(path string, limit int64) ([]byte, error) {
 	if err := checkFile(path); err != nil {
 		return nil, err

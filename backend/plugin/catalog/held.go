@@ -14,8 +14,7 @@ import (
 // maxProgram bounds the size of a program, in bytes.
 const maxProgram = 1 << 30
 
-// A Held is a plugin whose program stays where it is until Release, also when it is
-// replaced or removed.
+// A Held is a plugin whose program is kept until Release, even if it is replaced or removed.
 type Held struct {
 	Entry
 	catalog *Catalog
@@ -23,8 +22,8 @@ type Held struct {
 	release sync.Once
 }
 
-// Acquire holds the program of a plugin for as long as something is to run it, restarts
-// included. It does not check the program's sum: that is done at each start.
+// Acquire holds a plugin's program for as long as it may be run, restarts included. It does not
+// verify the checksum; each start does.
 func (c *Catalog) Acquire(name string) (*Held, error) {
 	for {
 		e, err := c.Info(name)
@@ -52,10 +51,10 @@ func (c *Catalog) stillThere(f *os.File) bool {
 	return err1 == nil && err2 == nil && os.SameFile(open, now)
 }
 
-// Path is where the program is.
+// Path returns the path of the program.
 func (h *Held) Path() string { return h.file.Name() }
 
-// Settings returns the text of the settings as it is now.
+// Settings returns the current text of the settings.
 func (h *Held) Settings() (string, error) { return h.catalog.Settings(h.Entry) }
 
 // Release ends the hold, and deletes the program if it was replaced and nobody else
@@ -99,7 +98,7 @@ func (c *Catalog) removeUnheld(name string) {
 	}
 }
 
-// Sum is the SHA-256 of a file in hexadecimal.
+// Sum returns the SHA-256 of a file in hexadecimal.
 func Sum(path string) (string, error) {
 	f, err := os.Open(path)
 	if err != nil {

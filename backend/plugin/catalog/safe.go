@@ -8,9 +8,8 @@ import (
 	"github.com/onelease/onelease/internal/userfile"
 )
 
-// CheckProgram says what makes path a file that should not be run: it is not a
-// regular file that can be executed, or others may write to it. Links are followed, but
-// for the users that may write to the file that they lead to.
+// CheckProgram returns an error unless path is a regular, executable file that other users cannot
+// write to. It follows symbolic links, and checks their target.
 func CheckProgram(path string) error {
 	info, err := os.Stat(path)
 	switch {
@@ -24,8 +23,7 @@ func CheckProgram(path string) error {
 	return onlyOurs(path, info)
 }
 
-// checkDir is for the directory itself, which must be no link: that could be
-// turned to another one.
+// checkDir checks the directory itself. It must not be a symbolic link, which could be redirected.
 func checkDir(dir string) error {
 	info, err := os.Lstat(dir)
 	switch {
@@ -39,7 +37,7 @@ func checkDir(dir string) error {
 	return onlyOurs(dir, info)
 }
 
-// checkFile is for what lies in the directory.
+// checkFile checks a file in the directory.
 func checkFile(path string) error {
 	info, err := os.Lstat(path)
 	switch {
@@ -51,7 +49,7 @@ func checkFile(path string) error {
 	return onlyOurs(path, info)
 }
 
-// onlyOurs says if others than us and root may write to a file.
+// onlyOurs returns an error if users other than us and root may write to a file.
 func onlyOurs(path string, info fs.FileInfo) error {
 	if info.Mode().Perm()&0o022 != 0 {
 		return fmt.Errorf("%s can be written to by others (mode %04o): check that nobody has changed it, then run: chmod go-w %s: %w", path, info.Mode().Perm(), userfile.Quote(path), ErrUnsafe)

@@ -7,11 +7,11 @@ import (
 	"os"
 )
 
-// owner is not known here.
+// owner is unknown on this platform.
 func owner(fs.FileInfo) (uid int, ok bool) { return 0, false }
 
-// lock does nothing here: one program at a time must change a catalog.
+// lock does nothing on this platform, so only one program at a time may change a catalog.
 func lock(*os.File, bool) error { return nil }
 
-// tryLock never succeeds here, so that no program is removed that may run.
+// tryLock never succeeds on this platform, so that no program that may be running is deleted.
 func tryLock(*os.File) bool { return false }

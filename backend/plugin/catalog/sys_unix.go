@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// owner is the user that a file belongs to, where that is known.
+// owner returns a file's owner, if that is known.
 func owner(info fs.FileInfo) (uid int, ok bool) {
 	stat, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {
@@ -20,8 +20,7 @@ func owner(info fs.FileInfo) (uid int, ok bool) {
 	return int(stat.Uid), true
 }
 
-// lock waits for a lock on f that ends when f is closed. Others may have it too if it
-// is shared.
+// lock waits for a shared or exclusive lock on f, which is released when f is closed.
 func lock(f *os.File, shared bool) error {
 	how := unix.LOCK_EX
 	if shared {
@@ -30,7 +29,7 @@ func lock(f *os.File, shared bool) error {
 	return flock(f, how)
 }
 
-// tryLock is an exclusive lock if nobody else has any.
+// tryLock takes an exclusive lock without waiting, and reports whether it succeeded.
 func tryLock(f *os.File) bool { return flock(f, unix.LOCK_EX|unix.LOCK_NB) == nil }
 
 func flock(f *os.File, how int) error {
