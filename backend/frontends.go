@@ -17,20 +17,19 @@ import (
 	"github.com/onelease/onelease/internal/retry"
 )
 
-// frontends is the transport through frontends, whose routers hold the encrypted
-// sessions with peers. So it matters through which frontend a peer is answered: only
-// the router that its session is with can read what it sends next.
+// frontends is the transport through frontends, whose routers hold the encrypted sessions with
+// peers. A peer must be answered through the right frontend, since only the router that has its
+// session can decrypt what it sends next.
 //
 //	packet in:   frontendConn.receive -> Host.receiveStream, receiveDatagram -> heardStream, heardDatagram
 //	packet out:  sendStream, sendDatagram -> routeLocked -> frontendConn.send
 //
-// peers.go has the table of peers and the choice among frontends, migration.go moves
-// peers whose frontend is lost or drains, pings.go has the pings that this takes, and
-// tasks.go sees to all that is due at some time.
+// peers.go tracks peers and chooses frontends, migration.go moves peers off lost or draining
+// frontends, pings.go sends the pings for that, and tasks.go runs all timed work.
 type frontends struct {
 	host      *Host
-	pingEvery time.Duration // between two pings by one frontend
-	sooner    chan struct{} // has an element when a task became due before all others
+	pingEvery time.Duration // between two pings through one frontend
+	sooner    chan struct{} // signaled when a task moves to the head of the queue
 
 	running sync.WaitGroup
 
@@ -38,11 +37,10 @@ type frontends struct {
 	conns     []*frontendConn // see current
 	sending   context.Context // nil unless the transport runs
 	someUp    chan struct{}   // closed, and replaced, when a frontend comes up
-	weight    int             // told to frontends: see Config.Weight
+	weight    int             // announced to frontends; see Config.Weight
 	unhealthy bool            // likewise: see ReportHealth
-	// peers are known by signatures, unverified ones by what unsigned datagrams claim
-	// or the netDB says. They are kept apart, so that nobody can evict a peer or lead it
-	// astray by sending in its name.
+	// peers are known by their signatures, and unverified ones only from unsigned datagrams or the
+	// netDB. They are kept apart, so that nobody can evict or redirect a peer by forging its name.
 	peers, unverified    *peerTable
 	migrations           map[uint32]*migration // by the ID in the token
 	searches             searches
@@ -137,19 +135,19 @@ func (f *frontends) stats(s *Stats) {
 	}
 }
 
-// Waits between attempts to connect. The first is short, since most frontends that go
-// away come back at once (a restart); a refusal takes a person to mend.
+// Delays between connection attempts. The first is short, since most disconnects are restarts. A
+// refusal needs an operator to fix it.
 const (
 	retryFirst   = 100 * time.Millisecond
 	retryMost    = 5 * time.Second
 	retryRefused = 30 * time.Second
 )
 
-// pingMost is the longest time between two PINGs on a connection: a frontend takes a
-// named backend for lost after 2 s of silence.
+// pingMost is the longest interval between PINGs on a connection. A frontend declares a named
+// backend lost after 2 s of silence.
 const pingMost = 500 * time.Millisecond
 
-// A frontendConn is the connection to one frontend, made again whenever it is lost.
+// A frontendConn is the connection to one frontend, reestablished whenever it is lost.
 type frontendConn struct {
 	frontends *frontends
 	config    Frontend
@@ -167,13 +165,12 @@ type frontendConn struct {
 	reason  error // why it was last lost or refused
 	limiter pingLimiter
 	seed    uint64 // for rank
-	// draining is set while the frontend says that its router is to go.
+	// draining is set while the frontend reports that its router is being drained.
 	draining bool
-	// standby is set if the router is a standby router ("refuge"). It serves the peers
-	// that come to it, but it has another key, so no ping through it can save a stream.
+	// standby is set if the router is a standby router ("refuge"). It serves the peers that arrive
+	// there, but has another key, so no ping through it can save a stream.
 	standby bool
-	// published is the date of the LeaseSet that the router has and sends along with
-	// pings; 0 if it is not known.
+	// published is the date of the LeaseSet that the router bundles with pings, or 0 if unknown.
 	published uint32
 }
 
@@ -181,9 +178,8 @@ func newFrontendConn(f *frontends, index int, config Frontend) *frontendConn {
 	return &frontendConn{frontends: f, index: index, config: config, seed: seedOf(config.name()), since: time.Now()}
 }
 
-// seedOf makes the seed from the frontend's name: the one that it tells, or before that
-// the one in Config. So all backends of a Destination choose alike, and so does this one
-// after a restart.
+// seedOf derives the seed from the frontend's name: the one that it reports, or until then the one
+// in Config. So all backends of a Destination choose alike, also after a restart.
 func seedOf(name string) uint64 {
 	seed := fnv.New64a()
 	seed.Write([]byte(name))
@@ -194,7 +190,7 @@ func (c *frontendConn) name() string { return c.config.name() }
 
 func (c *frontendConn) up() bool { return c.client.Load() != nil }
 
-// run connects, again and again, until ctx ends.
+// run keeps reconnecting until ctx is canceled.
 func (c *frontendConn) run(ctx context.Context) {
 	for wait := retryFirst; ctx.Err() == nil; wait = min(2*wait, retryMost) {
 		connects, began := c.connects.Load(), time.Now()
@@ -213,7 +209,7 @@ func (c *frontendConn) run(ctx context.Context) {
 	}
 }
 
-// refused reports whether it is of no use to try again soon.
+// refused reports whether an early retry is pointless.
 func refused(err error) bool {
 	return errors.Is(err, ErrMismatch) || errors.Is(err, errOtherKey) || errors.Is(err, sam.ResultInvalidKey) || errors.Is(err, i2p.ErrSignature)
 }
@@ -235,7 +231,7 @@ func (c *frontendConn) serve(ctx context.Context) error {
 	c.connected(client)
 	select {
 	case <-ctx.Done():
-		c.client.Store(nil) // its peers stay: this backend is at its end
+		c.client.Store(nil) // its peers stay: this backend is stopping
 		return ctx.Err()
 	case <-client.Done():
 		c.disconnected()
@@ -271,7 +267,7 @@ func (c *frontendConn) dial(ctx context.Context) (*sam.PacketClient, error) {
 func (c *frontendConn) connecting() {
 	c.frontends.mu.Lock()
 	defer c.frontends.mu.Unlock()
-	c.draining, c.published = false, 0 // the last session may have set them when it was over
+	c.draining, c.published = false, 0 // the previous session may have set them while closing
 	c.setStateLocked(LinkConnecting)
 }
 
@@ -281,7 +277,7 @@ func (c *frontendConn) setStateLocked(state LinkState) {
 	}
 }
 
-// connected takes the frontend into service.
+// connected puts the frontend into service.
 func (c *frontendConn) connected(client *sam.PacketClient) {
 	f := c.frontends
 	f.host.log.Info("frontend is up", "frontend", c.name())
@@ -303,7 +299,7 @@ func (c *frontendConn) connected(client *sam.PacketClient) {
 	f.someUp = make(chan struct{})
 }
 
-// disconnected takes the frontend out of service, and has its peers migrate.
+// disconnected takes the frontend out of service, and migrates its peers.
 func (c *frontendConn) disconnected() {
 	f := c.frontends
 	defer f.host.contain("peers of a lost frontend are not moved to others")
@@ -314,7 +310,7 @@ func (c *frontendConn) disconnected() {
 	f.migrateFromLost(c)
 }
 
-// failed notes why the frontend is not up, and logs a reason that is new.
+// failed records why the frontend is down, and logs the reason if it has changed.
 func (c *frontendConn) failed(err error) {
 	f, state := c.frontends, LinkWaiting
 	if refused(err) {
@@ -330,9 +326,8 @@ func (c *frontendConn) failed(err error) {
 	}
 }
 
-// receive takes a packet that came in through the frontend, on the goroutine that reads
-// the connection. Signatures are checked there, so that each connection has a processor
-// core of its own for them. It keeps nothing of p.Data.
+// receive handles a packet from the frontend, on the goroutine that reads the connection.
+// Signatures are verified there, so connections verify in parallel. It does not retain p.Data.
 func (c *frontendConn) receive(p sam.Packet) {
 	f := c.frontends
 	defer f.host.contain("one packet is dropped")
@@ -354,7 +349,7 @@ func (c *frontendConn) receive(p sam.Packet) {
 	}
 }
 
-// send sends p through the frontend. c may be nil: there is none then.
+// send sends p through the frontend. A nil c means that there is none.
 func (c *frontendConn) send(p sam.Packet) error {
 	if c == nil {
 		return ErrNoFrontend
@@ -393,11 +388,11 @@ func (c *frontendConn) statsLocked() FrontendStats {
 	return s
 }
 
-// lookupPatience is how long one frontend may take for a lookup before the next is
-// asked: a frontend answers within 15 s, whatever its router does.
+// lookupPatience is how long one frontend may take for a lookup before the next is tried. A
+// frontend answers within 15 s, whatever its router does.
 const lookupPatience = 16 * time.Second
 
-// lookup asks one frontend after the other until one knows the name.
+// lookup asks each frontend in turn until one knows the name.
 func (f *frontends) lookup(ctx context.Context, name string, withOptions bool) (dest i2p.Destination, options i2p.Mapping, err error) {
 	err = ErrNoFrontend
 	for _, c := range f.current() {
@@ -426,10 +421,10 @@ func lookUpOnce(ctx context.Context, client *sam.PacketClient, name string, with
 	return dest, nil, err
 }
 
-// reach has the router that will carry a stream look up the LeaseSet of a peer that was
-// not heard yet. So a peer without one is known at once; and i2pd 2.58 would not get
-// through if the SYN was sent again during the lookup (see migration). Then it waits
-// until the peer can take another session, if neighbors begin some too.
+// reach makes the router that will carry a stream look up an unknown peer's LeaseSet. A peer
+// without one then fails immediately, and the SYN is not retransmitted during the lookup, which
+// would block i2pd 2.58 (see migration). It then waits for its turn among neighbors that also start
+// sessions with the peer.
 func (f *frontends) reach(ctx context.Context, to *streaming.Remote) error {
 	if err := f.waitUp(ctx); err != nil {
 		return err
@@ -444,8 +439,8 @@ func (f *frontends) reach(ctx context.Context, to *streaming.Remote) error {
 	return f.host.cfg.Neighbors.awaitTurn(ctx, to.Hash)
 }
 
-// clientForNew is that of the frontend for a peer that was not heard yet. It is nil if
-// the peer was, or no frontend is up.
+// clientForNew returns the frontend client for an unknown peer. It returns nil if the peer is
+// known, or no frontend is up.
 func (f *frontends) clientForNew(to i2p.Hash) *sam.PacketClient {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -14,18 +14,17 @@ import (
 	"github.com/onelease/onelease/internal/affinity"
 )
 
-// A Host with a Name shares its Destination with other backends behind the same frontends.
-// These give each packet to one backend. A packet of a stream goes to the backend that
-// chose the stream's ID, which has the backend's name in it. A first packet or a datagram goes by its
-// sender, so that a peer keeps to one backend as long as that takes new streams.
+// A Host with a Name shares its Destination with other backends behind the same frontends, which
+// give each packet to one backend. A stream's packet goes to the backend that chose the stream ID,
+// which encodes its name. A SYN or datagram is assigned by its sender, so a peer stays with one
+// backend while that accepts new streams.
 //
-// A peer may have streams with several backends all the same, some from before a backend
-// came or went, but only one session, with one router. So all backends must answer it
-// through the same frontend: they choose alike (frontendConn.rank), and tell each other,
-// through the frontend in question, when a peer is heard by another one than before
-// (SESSION HEARD).
+// A peer may still have streams with several backends, for example from before one joined or left,
+// but it has only one session, with one router. So all backends must answer it through the same
+// frontend. They choose alike (frontendConn.rank), and notify each other through a peer's new
+// frontend when it changes (SESSION HEARD).
 
-// maxWeight is the greatest Config.Weight.
+// maxWeight is the largest Config.Weight.
 const maxWeight = affinity.MaxWeight
 
 // checkName checks Name, and the fields that need one.
@@ -41,7 +40,7 @@ func (c *Config) checkName() error {
 	return nil
 }
 
-// errOtherKey says that a frontend would give our packets to other backends.
+// errOtherKey means that a frontend would give our packets to other backends.
 var errOtherKey = errors.New("the frontend's stream ID key differs from the others': restart it")
 
 // adoptKey takes the key of stream IDs from the first frontend that has one, and checks
@@ -74,7 +73,7 @@ func (h *Host) newID() uint32 {
 	return binary.BigEndian.Uint32(random[:])
 }
 
-// portOpened notes that a port is open. Before that the Host takes no new streams, and its
+// portOpened records that a port is open. Until then the Host accepts no new streams, and its
 // weight is 0.
 func (h *Host) portOpened() {
 	h.mu.Lock()
@@ -91,9 +90,8 @@ func (h *Host) updateShareLocked() {
 	}
 }
 
-// SetWeight changes Config.Weight while the Host runs: new streams, and datagrams,
-// come in proportion to it. With 0 none come, and those that are there go on. It is
-// an error for a Host without a Name.
+// SetWeight changes Config.Weight while the Host runs. With 0 no new streams or datagrams arrive,
+// and open streams continue. It fails for a Host without a Name.
 func (h *Host) SetWeight(weight int) error {
 	switch {
 	case h.cfg.Name == "":
@@ -109,15 +107,15 @@ func (h *Host) SetWeight(weight int) error {
 }
 
 const (
-	// drainCheck is how often Drain looks whether it is done.
+	// drainCheck is Drain's polling interval.
 	drainCheck = 100 * time.Millisecond
 	// finalAckTimeout is how long it waits for the acks of CLOSEs, which i2pd may never send.
 	finalAckTimeout = 600 * time.Millisecond
 )
 
-// Drain has new streams and datagrams go to other backends, and returns when all
-// frontends know and no stream is left, or with the error of ctx. SetWeight undoes
-// it. Streams that the Host has dialled count too.
+// Drain sends new streams and datagrams to other backends. It returns once all frontends have
+// confirmed that and no stream is left, including those that the Host has dialed, or with the error
+// of ctx. SetWeight undoes it.
 func (h *Host) Drain(ctx context.Context) error {
 	if err := h.SetWeight(0); err != nil {
 		return err
@@ -152,7 +150,7 @@ func (f *frontends) setShare(weight int, healthy bool) {
 	}
 }
 
-// repeatWeight tells the weight to frontends that have not confirmed it: a connection may
+// repeatWeight resends the weight to frontends that have not confirmed it, since a connection may
 // have been full when it changed.
 func (f *frontends) repeatWeight() {
 	f.mu.Lock()
@@ -189,8 +187,8 @@ func (f *frontends) tellWeightLocked(client *sam.PacketClient) {
 // tellsApart reports whether a frontend gives each packet to one of the backends.
 func tellsApart(client *sam.PacketClient) bool { return len(client.IDKey()) > 0 }
 
-// tellBegan tells the other frontends of a SYN that came in by c and was taken, so
-// that it is ours too if it comes again by one of them.
+// tellBegan notifies the other frontends of a SYN that was accepted through c, so that a
+// retransmission through one of them reaches us too.
 func (f *frontends) tellBegan(c *frontendConn, p sam.Packet) {
 	if f.host.cfg.Name == "" {
 		return
@@ -207,8 +205,8 @@ func (f *frontends) tellBegan(c *frontendConn, p sam.Packet) {
 	}
 }
 
-// followAndTellLocked is followLocked for a peer that this backend has heard itself: the
-// others are told if it has another frontend now.
+// followAndTellLocked is like followLocked for a packet that this backend has received itself. It
+// notifies the other backends if the peer has changed frontend.
 func (f *frontends) followAndTellLocked(p *peer, c *frontendConn, now time.Time) {
 	joined := p.joined
 	f.followLocked(p, c, now)
@@ -219,7 +217,7 @@ func (f *frontends) followAndTellLocked(p *peer, c *frontendConn, now time.Time)
 	client.Heard(p.hash)
 }
 
-// heardByOther is called when another backend has heard a peer by the frontend.
+// heardByOther is called when another backend has received from a peer through this frontend.
 func (c *frontendConn) heardByOther(hash i2p.Hash) {
 	f := c.frontends
 	defer f.host.contain("it is ignored that another backend heard a peer")
@@ -232,9 +230,8 @@ func (c *frontendConn) heardByOther(hash i2p.Hash) {
 	}
 }
 
-// followOtherLocked has p settle where it settles for the other backends. If two backends
-// first hear a peer by two frontends at once, and so tell each other, both take the one of
-// higher rank.
+// followOtherLocked makes p settle on the same frontend as for the other backends. If two backends
+// first see a peer on different frontends simultaneously, both choose the one of higher rank.
 func (f *frontends) followOtherLocked(p *peer, c *frontendConn, now time.Time) {
 	if p.staysLocked(c, now) {
 		if c.rank(p.hash) < p.conn.rank(p.hash) {

@@ -9,8 +9,7 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 )
 
-// Credentials are backend.Credentials in the hands of a test. They have no
-// permission at first.
+// Credentials are backend.Credentials that a test controls. They start without a delegation.
 type Credentials struct {
 	t    testing.TB
 	keys *i2p.Keys
@@ -20,12 +19,12 @@ type Credentials struct {
 	changed chan struct{}
 }
 
-// NewCredentials returns some of the Destination that has keys.
+// NewCredentials returns Credentials for the Destination of keys.
 func NewCredentials(t testing.TB, keys *i2p.Keys) *Credentials {
 	return &Credentials{t: t, keys: keys, changed: make(chan struct{})}
 }
 
-// Permit makes a new transient key that may sign for that long, and has it used.
+// Permit generates a transient key that may sign for that long, and makes it current.
 func (c *Credentials) Permit(life time.Duration) *datagram.Origin {
 	c.t.Helper()
 	transient, err := i2p.GenerateKeys()
@@ -41,7 +40,7 @@ func (c *Credentials) Permit(life time.Duration) *datagram.Origin {
 	return o
 }
 
-// Set has o used from now on.
+// Set makes o the current key.
 func (c *Credentials) Set(o *datagram.Origin) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

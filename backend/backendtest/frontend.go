@@ -1,5 +1,4 @@
-// Package backendtest has what tests of backends and services need: frontends
-// and remotes in memory, with no router behind them.
+// Package backendtest provides in-memory frontends and remotes for tests of backends and services.
 //
 //	keys, _ := i2p.GenerateKeys()
 //	f := backendtest.NewFrontend(keys.Destination)
@@ -10,8 +9,8 @@
 //	f.Deliver(packet)      // as if the router had handed it in
 //	sent := f.Sent()       // what went to the router
 //
-// A Frontend is a sam.Server in memory, so backends meet the real protocol; it
-// works inside testing/synctest. For whole routers see package simnet.
+// A Frontend is a sam.Server in memory, so backends meet the real protocol; it works inside
+// testing/synctest. For whole routers see package simnet.
 package backendtest
 
 import (
@@ -44,16 +43,16 @@ type Frontend struct {
 	names  map[string]i2p.Destination
 }
 
-// NewFrontend returns one that is up. It must be closed.
+// NewFrontend returns a running Frontend. It must be closed.
 func NewFrontend(dest i2p.Destination) *Frontend { return newFrontend(dest, sam.ServerConfig{}) }
 
-// NewRefuge is NewFrontend for a router that is a refuge.
+// NewRefuge is like NewFrontend, for a standby router.
 func NewRefuge(dest i2p.Destination) *Frontend {
 	return newFrontend(dest, sam.ServerConfig{Refuge: true})
 }
 
-// NewShared is NewFrontend for several backends that have names: it has one too,
-// and the key of stream IDs, 32 bytes.
+// NewShared is like NewFrontend, for several named backends. It has a name and the 32-byte key of
+// stream IDs.
 func NewShared(dest i2p.Destination, name string, idKey []byte) *Frontend {
 	f := newFrontend(dest, sam.ServerConfig{Name: name})
 	if err := f.server.SetIDKey(idKey); err != nil {
@@ -98,44 +97,44 @@ func (f *Frontend) Sent() []sam.Packet {
 	return sent
 }
 
-// OnSend has each packet from a backend given to handle in place of Sent. It
-// must not block; p.Data is valid during the call.
+// OnSend passes each packet from a backend to handle instead of Sent. handle must not block; p.Data
+// is valid only during the call.
 func (f *Frontend) OnSend(handle func(p sam.Packet)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.onSend = handle
 }
 
-// Status has the status of packets come after a time, as when a LeaseSet has
-// to be looked up. Without it they are sent at once.
+// Status delays the status of packets, as a LeaseSet lookup would. By default they are reported
+// immediately.
 func (f *Frontend) Status(after time.Duration, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.slow, f.status = after, err
 }
 
-// Name has lookups of name find dest.
+// Name makes lookups of name return dest.
 func (f *Frontend) Name(name string, dest i2p.Destination) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.names[name] = dest
 }
 
-// OnLookup has handle told each name that is looked up.
+// OnLookup calls handle with each name that is looked up.
 func (f *Frontend) OnLookup(handle func(name string)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.onName = handle
 }
 
-// SetDraining tells the attached backends whether the router is to go.
+// SetDraining notifies the attached backends whether the router is draining.
 func (f *Frontend) SetDraining(draining bool) { f.server.SetDraining(draining) }
 
-// SetPublished tells the attached backends of what date the router's LeaseSet is.
+// SetPublished notifies the attached backends of the date of the router's LeaseSet.
 func (f *Frontend) SetPublished(published uint32) { f.server.SetPublished(published) }
 
-// SessionDown ends the sessions as when the router is lost: the backends are
-// told, and none can attach until Up.
+// SessionDown closes the sessions as if the router were lost. The backends are notified, and none
+// can attach until Up.
 func (f *Frontend) SessionDown() {
 	f.mu.Lock()
 	f.down = true
@@ -143,7 +142,7 @@ func (f *Frontend) SessionDown() {
 	f.server.CloseSessions("the router is down")
 }
 
-// Kill resets all connections and takes no more until Up.
+// Kill resets all connections and accepts no more until Up.
 func (f *Frontend) Kill() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -154,7 +153,7 @@ func (f *Frontend) Kill() {
 	f.pipes = nil
 }
 
-// Up undoes SessionDown and Kill, and lets frozen connections go on.
+// Up undoes SessionDown and Kill, and resumes frozen connections.
 func (f *Frontend) Up() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -165,8 +164,8 @@ func (f *Frontend) Up() {
 	f.server.HostUp()
 }
 
-// Freeze stops all connections without closing them, as a stopped process
-// does, and takes no more until Up.
+// Freeze stops all connections without closing them, as a stopped process does, and accepts no more
+// until Up.
 func (f *Frontend) Freeze() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -176,7 +175,7 @@ func (f *Frontend) Freeze() {
 	}
 }
 
-// Close ends the Frontend and waits for its goroutines.
+// Close stops the Frontend and waits for its goroutines.
 func (f *Frontend) Close() {
 	f.Kill()
 	f.server.Close()

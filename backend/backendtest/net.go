@@ -19,10 +19,9 @@ const (
 	SessionAge = 120 * time.Second
 )
 
-// A Net is a network of frontends and remotes, with the rules of stock routers in
-// short: a remote sends by the frontend that its session is with, and goes over to
-// another one only when that sends it something while the session is old enough.
-// For the whole of these rules see package simnet.
+// A Net is a network of frontends and remotes, with simplified rules of stock routers: a remote
+// sends through the frontend that has its session, and switches to another only if that sends it
+// something once the session is old enough. Package simnet has the full rules.
 type Net struct {
 	t         testing.TB
 	frontends []*Frontend
@@ -45,8 +44,7 @@ func NewNet(t testing.TB, frontends []*Frontend) *Net {
 	return n
 }
 
-// Lose has packets be lost from now on, each with that probability from 0 to 1,
-// drawn from a seed.
+// Lose drops packets from now on, each with that probability (0 to 1), drawn from a seed.
 func (n *Net) Lose(probability float64, seed uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -63,7 +61,7 @@ func (n *Net) loses() bool {
 	return lost
 }
 
-// Lost is how many packets were lost.
+// Lost returns the number of lost packets.
 func (n *Net) Lost() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -81,7 +79,7 @@ func (n *Net) send(frontend int, p sam.Packet) {
 	}
 }
 
-// Close ends all remotes.
+// Close stops all remotes.
 func (n *Net) Close() {
 	n.mu.Lock()
 	remotes := n.remotes

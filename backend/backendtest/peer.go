@@ -82,21 +82,21 @@ func (r *peer) send(p sam.Packet) {
 	}
 }
 
-// Use has r send by another frontend, in a new session.
+// Use makes r send through another frontend, in a new session.
 func (r *peer) Use(frontend int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.frontend, r.since = frontend, time.Now()
 }
 
-// Frontend is the one that r sends by.
+// Frontend returns the frontend that r sends through.
 func (r *peer) Frontend() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.frontend
 }
 
-// Sent is how many packets r sent by a frontend.
+// Sent returns how many packets r has sent through a frontend.
 func (r *peer) Sent(frontend int) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()

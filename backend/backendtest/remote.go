@@ -9,7 +9,7 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 )
 
-// A Remote is somebody who sends datagrams to a Destination.
+// A Remote sends datagrams to a Destination.
 type Remote struct {
 	*i2p.Keys
 	t  testing.TB
@@ -18,7 +18,7 @@ type Remote struct {
 	Port uint16
 }
 
-// NewRemote returns one with new keys.
+// NewRemote returns a Remote with new keys.
 func NewRemote(t testing.TB, to i2p.Destination) *Remote {
 	t.Helper()
 	keys, err := i2p.GenerateKeys()
@@ -28,14 +28,14 @@ func NewRemote(t testing.TB, to i2p.Destination) *Remote {
 	return &Remote{Keys: keys, t: t, to: to, Port: 1000}
 }
 
-// Datagram is a packet of protocol 17 to a port.
+// Datagram returns a packet of protocol 17 to a port.
 func (r *Remote) Datagram(port uint16, payload string) sam.Packet {
 	r.t.Helper()
 	b, err := datagram.AppendDatagram1(nil, r.Destination, r, []byte(payload))
 	return r.packet(datagram.Protocol1, port, b, err)
 }
 
-// Datagram2 is a packet of protocol 19 to a port.
+// Datagram2 returns a packet of protocol 19 to a port.
 func (r *Remote) Datagram2(port uint16, payload string) sam.Packet {
 	r.t.Helper()
 	origin := datagram.Origin{Destination: r.Destination, Signer: r}
@@ -43,7 +43,7 @@ func (r *Remote) Datagram2(port uint16, payload string) sam.Packet {
 	return r.packet(datagram.Protocol2, port, b, err)
 }
 
-// Datagram3 is a packet of protocol 20 to a port.
+// Datagram3 returns a packet of protocol 20 to a port.
 func (r *Remote) Datagram3(port uint16, payload string) sam.Packet {
 	r.t.Helper()
 	b, err := datagram.AppendDatagram3(nil, r.Destination.Hash(), nil, []byte(payload))
@@ -58,8 +58,8 @@ func (r *Remote) packet(protocol uint8, port uint16, data []byte, err error) sam
 	return sam.Packet{FromPort: r.Port, ToPort: port, Protocol: protocol, Data: data}
 }
 
-// Open returns the payload of a packet that was sent to r, and fails the test
-// unless the sender signed it and r is whom it went to.
+// Open returns the payload of a packet that was sent to r, and fails the test unless the sender
+// signed it and addressed it to r.
 func (r *Remote) Open(p sam.Packet) string {
 	r.t.Helper()
 	if p.Peer != r.Destination {

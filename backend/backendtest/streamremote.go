@@ -53,12 +53,11 @@ func (r *StreamRemote) Heard(*streaming.Remote, any) {}
 // the other end: that has streams and all kinds of datagrams.
 type HostRemote struct {
 	*peer
-	// Own is the Frontend. It knows the Destination that the Net's serve.
+	// Own is the remote's Frontend. It can look up the Destination that the Net's frontends serve.
 	Own *Frontend
 }
 
-// NewHostRemote is NewRemote for a HostRemote. The Host is to end before the Net is
-// closed.
+// NewHostRemote is like NewRemote, for a HostRemote. The Host must stop before the Net is closed.
 func (n *Net) NewHostRemote(frontend int, unpublished bool) *HostRemote {
 	n.t.Helper()
 	r := &HostRemote{peer: n.newPeer(frontend, unpublished)}
