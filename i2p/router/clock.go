@@ -9,7 +9,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A clock compares ours with those of peers, which handshakes tell.
+// A clock compares our time with the times that peers send in handshakes.
 type clock struct {
 	mu     sync.Mutex
 	peers  map[i2p.Hash]time.Duration // how far each is ahead
@@ -19,16 +19,15 @@ type clock struct {
 
 const (
 	clockPeers = 64
-	// clockWrong is what several peers must agree on before the operator is told: from 60 s on
-	// routers refuse each other.
+	// clockWrong is the offset that several peers must agree on before the operator is warned.
+	// Routers reject each other from 60 s.
 	clockWrong     = 20 * time.Second
 	clockRejected  = time.Minute
 	clockAgreement = 3
 	clockWarnEvery = time.Hour
 )
 
-// heard takes what a handshake told. It returns how wrong our clock is, if the operator must
-// be told now, else 0.
+// heard records a peer's time. It returns our clock's error if a warning is due, and otherwise 0.
 func (c *clock) heard(peer i2p.Hash, ahead time.Duration) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -51,7 +50,7 @@ func (c *clock) ahead() (median time.Duration, peers int) {
 	return c.median, len(c.peers)
 }
 
-// medianLocked returns the median, which a few peers that lie don't move far.
+// medianLocked returns the median, which a few lying peers cannot move far.
 func (c *clock) medianLocked() time.Duration {
 	if len(c.peers) == 0 {
 		return 0
@@ -64,7 +63,7 @@ func (c *clock) medianLocked() time.Duration {
 	return all[(len(all)-1)/2]
 }
 
-// compareClock has the operator told when our clock is wrong.
+// compareClock warns the operator if our clock is wrong.
 func (r *Router) compareClock(peer i2p.Hash, ahead time.Duration) {
 	if wrong := r.clock.heard(peer, ahead); wrong != 0 {
 		r.log.Warn("this machine's clock is wrong: run NTP; other routers reject this one once it is a minute off", "behind", wrong.Round(time.Second))

@@ -14,26 +14,24 @@ import (
 	"github.com/onelease/onelease/internal/routerenv"
 )
 
-// publicNetwork is the ID of the I2P network that everybody means.
+// publicNetwork is the ID of the public I2P network.
 const publicNetwork = 2
 
-// Config says how a router takes part in the network. Only Dir is needed.
+// Config configures a router. Only Dir is required.
 type Config struct {
-	// Dir keeps the router's keys, the routers that it knows and how they served it.
-	// It is made if it is not there. Never run two routers with copies of one Dir:
-	// peers end the sessions of both.
+	// Dir stores the router's keys, known routers and peer profiles. It is created if necessary.
+	// Never run two routers on copies of one Dir: peers disconnect both.
 	Dir string
 
 	// Network is nil for the public network. Tests must name a private one.
 	Network *Network
 
-	// Seeds are files and folders with the first RouterInfos, in place of the public
-	// servers that a new router asks over HTTPS: a reseed file (su3), a stock router's
-	// netDb folder.
+	// Seeds are reseed files (su3) or stock routers' netDb folders with the first RouterInfos. They
+	// replace the public reseed servers, which a new router otherwise queries over HTTPS.
 	Seeds []string
 
-	// Addresses are published and listened at, for TCP and UDP. Without any the router behaves as one
-	// behind a firewall does.
+	// Addresses are published and listened on, for TCP and UDP. Without any, the router behaves as
+	// a firewalled one.
 	Addresses []netip.AddrPort
 
 	// AutoAddress publishes the IP address that peers see, while tests show that it is reachable, and
@@ -41,46 +39,45 @@ type Config struct {
 	// and stays the same for Dir.
 	AutoAddress bool
 
-	// SSU2 says how the UDP transport is used. Together with Addresses and AutoAddress it decides who
-	// can learn the router's IP address: see Exposure.
+	// SSU2 selects how the UDP transport is used. Together with Addresses and AutoAddress it
+	// decides who can learn the router's IP address: see Exposure.
 	SSU2 SSU2Mode
 
-	// Listen is where connections are taken if that is not at Addresses, as behind a
-	// NAT that forwards a port.
+	// Listen are the local addresses if they differ from Addresses, as behind a NAT that forwards a
+	// port.
 	Listen []netip.AddrPort
 
-	// Bandwidth is a limit in bytes a second for each direction. 0 is 256 KiB/s.
+	// Bandwidth is the limit for each direction, in bytes per second. 0 means 256 KiB/s.
 	Bandwidth int
 
-	// Share is the part of Bandwidth, in percent, that tunnels of others may take:
-	// they are the cover for our own. 0 is 80; negative refuses them all, which others
-	// can see.
+	// Share is the percentage of Bandwidth that transit tunnels may use; they are cover for our
+	// traffic. 0 means 80. A negative value refuses all, which other routers can see.
 	Share int
 
 	// Siblings are the other routers of the same operator. None is ever a hop or a
 	// gateway for another.
 	Siblings []i2p.Hash
 
-	// Log is slog.Default() if nil. It names peers at debug level only.
+	// Log defaults to slog.Default(). Peers are named only at debug level.
 	Log *slog.Logger
 }
 
 // A Network is an I2P network other than the public one, for tests.
 type Network struct {
-	// ID is what its routers have as netId, and not 2.
+	// ID is its routers' netId, which must not be 2.
 	ID int
-	// Routers are files and folders with RouterInfos to begin with: a stock router's
-	// router.info or netDb, or this router's own netdb file.
+	// Routers are files and folders with the first RouterInfos: a stock router's router.info or
+	// netDb, or an Onelease router's netdb file.
 	Routers []string
-	// Reseed has servers and signers of the network, which a router asks that knows few
+	// Reseed has the network's reseed servers and signers, which a router uses while it knows few
 	// others.
 	Reseed *reseed.Config
-	// Infos are RouterInfos to begin with, besides those of Routers.
+	// Infos are initial RouterInfos in addition to those of Routers.
 	Infos []*i2p.RouterInfo
-	// Floodfill has the router keep the netDB for the others.
+	// Floodfill makes the router store the netDB for the others.
 	Floodfill bool
-	// Started, if set, is closed once all routers listen. Tunnels are built from then on: a
-	// router that can't be reached is not tried again for minutes.
+	// Started, if set, must be closed once all routers listen. No tunnels are built before that,
+	// since an unreachable router is avoided for minutes.
 	Started <-chan struct{}
 	// Sockets, if set, replaces TCP below the real transport. See also PacketSockets.
 	Sockets ntcp2.Sockets

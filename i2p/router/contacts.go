@@ -13,7 +13,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/ssu2"
 )
 
-// addressOf returns the RouterInfo by which to connect to a router, or nil if it must be looked up.
+// addressOf returns the RouterInfo for connecting to a router, or nil if it must be looked up.
 func (r *Router) addressOf(router i2p.Hash) *i2p.RouterInfo {
 	ri := r.db.Get(router)
 	if ri == nil || !r.transport.Reachable(ri) {
@@ -30,7 +30,7 @@ func (r *Router) addContact(ri *i2p.RouterInfo) {
 	_ = r.contacts.Add(ri) // the database counts those it rejects
 }
 
-// findContact is addressOf, with a lookup if the router is unknown.
+// findContact is like addressOf, with a lookup if the router is unknown.
 func (r *Router) findContact(ctx context.Context, router i2p.Hash) (*i2p.RouterInfo, error) {
 	if ri := r.addressOf(router); ri != nil {
 		return ri, nil
@@ -71,14 +71,14 @@ func (r *Router) handleContact(from i2p.Hash, m i2np.Message) bool {
 	return false
 }
 
-// finding looks up routers that a tunnel's message is for and that we don't know, as
-// those after us in a tunnel that we carry for others.
+// finding looks up unknown routers that tunnel messages are addressed to, such as the next hop of a
+// transit tunnel.
 type finding struct {
 	mu      sync.Mutex
 	waiting map[i2p.Hash][]i2np.Message
 }
 
-// Bounds on what waits for a router to be found.
+// Limits on the messages that wait for a lookup.
 const (
 	maxFinding  = 100
 	maxMessages = 20

@@ -11,7 +11,7 @@ import (
 	"github.com/onelease/onelease/internal/wholefile"
 )
 
-// An SSU2Mode says how a router uses the UDP transport.
+// An SSU2Mode selects how a router uses the UDP transport.
 type SSU2Mode string
 
 // The modes. The default, "", is SSU2Introducers, except for a router without an address whose
@@ -25,7 +25,7 @@ const (
 	SSU2Off SSU2Mode = "off"
 )
 
-// Check returns an error if the mode is unknown, or does not go with Config.AutoAddress.
+// Check returns an error if the mode is unknown, or is incompatible with Config.AutoAddress.
 func (m SSU2Mode) Check(autoAddress bool) error {
 	switch m {
 	case "", SSU2Introducers:
@@ -39,7 +39,7 @@ func (m SSU2Mode) Check(autoAddress bool) error {
 	return fmt.Errorf("ssu2 %q: want introducers, outbound or off", m)
 }
 
-// An Exposure says who can learn a router's IP address from its hash.
+// An Exposure describes who can learn a router's IP address from its hash.
 type Exposure string
 
 // The exposures, in increasing order.

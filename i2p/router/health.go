@@ -159,7 +159,7 @@ func (m *monitor) checkTraffic(stats transport.Stats) {
 	m.silent, m.heard = 0, stats
 }
 
-// disconnect drops all sessions and own tunnels, so that pools stop reporting their leases.
+// disconnect drops all sessions and our tunnels, so that pools stop reporting their leases.
 func (m *monitor) disconnect() {
 	neighbours := m.neighbours.take()
 	m.transport.Reset()

@@ -12,11 +12,11 @@ import (
 	"github.com/onelease/onelease/i2p/router/ssu2"
 )
 
-// version is that of the I2P specification which the router follows, as stock
-// routers of the same time say it.
+// version is the I2P API version that the router implements, as published by contemporary stock
+// routers.
 const version = "0.9.68"
 
-// classes are the letters for bandwidth as i2pd publishes them: up to so many KiB/s.
+// classes are i2pd's bandwidth class letters, with their upper limits in KiB/s.
 var classes = []struct {
 	below  int
 	letter string
@@ -31,7 +31,7 @@ type facts struct {
 	ipv6Only  bool
 	mtu       [2]int // like i2pd, we publish none for IPv4 unless bound to an interface
 	reach     [2]ssu2.Reachability
-	tcpSilent bool // no NTCP2 session has come in lately
+	tcpSilent bool // no recent incoming NTCP2 session
 	load      float64
 }
 
@@ -47,7 +47,7 @@ func (r *Router) facts() facts {
 	return r.own.facts
 }
 
-// capabilities are the letters of option "caps", in the order that i2pd has them.
+// capabilities returns the letters of the "caps" option, in i2pd's order.
 func (c *Config) capabilities(reachable bool, load float64) string {
 	caps := "X"
 	for _, class := range classes {
@@ -148,7 +148,7 @@ func (r *Router) renewInfo() {
 	r.signLocked(describe(&r.config, r.keys, r.own.facts))
 }
 
-// signLocked makes next the current RouterInfo and has it published.
+// signLocked makes next the current RouterInfo and triggers its publication.
 func (r *Router) signLocked(next i2p.RouterInfo) {
 	// Peers ignore a RouterInfo that is not newer. A larger step back is a corrected clock.
 	if least := r.Info().Published.Add(time.Millisecond); next.Published.Before(least) && least.Sub(next.Published) < time.Second {
@@ -166,9 +166,8 @@ func (r *Router) signLocked(next i2p.RouterInfo) {
 	}
 }
 
-// Describe returns what the router of a Config would publish, and makes its keys if
-// there are none: the routers of a new private network must know one another before
-// they start.
+// Describe returns the RouterInfo that a Config's router would publish, generating its keys if
+// necessary. The routers of a new private network must know each other before they start.
 func Describe(config Config) (*i2p.RouterInfo, error) {
 	if err := config.complete(); err != nil {
 		return nil, err

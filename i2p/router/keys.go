@@ -19,8 +19,8 @@ import (
 	"github.com/onelease/onelease/internal/wholefile"
 )
 
-// keys are a router's secrets. They stay the same over restarts, as the port does:
-// a router that changes them begins as a stranger.
+// keys are a router's secrets. Like the port they persist across restarts, since a router with new
+// keys has no reputation.
 type keys struct {
 	router *i2p.RouterKeys
 	ntcp2  ntcp2.Keys
@@ -31,12 +31,12 @@ type keys struct {
 	pool [32]byte
 }
 
-// keyFile is the form in which they are kept.
+// keyFile is the stored form of keys.
 type keyFile struct {
 	Version    int
 	Encryption []byte // X25519
 	Signing    []byte // the seed of an Ed25519 key
-	Padding    []byte // fills the identity up: public, but part of it
+	Padding    []byte // pads the identity; public, but part of it
 	NTCP2      []byte // X25519
 	IV         []byte
 	Pool       []byte
@@ -44,7 +44,7 @@ type keyFile struct {
 
 const keyFileVersion = 1
 
-// openDir makes the router's directory if need be, and reads its keys.
+// openDir creates the router's directory if necessary, and reads its keys.
 func openDir(dir string) (*keys, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("router: %w", err)
@@ -52,7 +52,7 @@ func openDir(dir string) (*keys, error) {
 	return loadKeys(filepath.Join(dir, keysName))
 }
 
-// loadKeys reads the keys in a file, and makes them if there is none.
+// loadKeys reads the keys from a file, or generates them if it does not exist.
 func loadKeys(path string) (*keys, error) {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {

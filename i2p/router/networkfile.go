@@ -19,11 +19,11 @@ type networkFile struct {
 	ID int `toml:"id"`
 	// Routers are files and folders with the first RouterInfos.
 	Routers []string `toml:"routers" value:"path"`
-	// Reseed are URLs of folders with i2pseeds.su3, each ending with "/", and Signers the
-	// certificates of those who may sign that file, by the name in them.
+	// Reseed are the URLs of folders with i2pseeds.su3, each ending in "/". Signers are the
+	// certificates that may sign that file, matched by the name in them.
 	Reseed  []string `toml:"reseed"`
 	Signers []string `toml:"signers" value:"file"`
-	// Floodfill has this router keep the netDB for the others.
+	// Floodfill makes this router store the netDB for the others.
 	Floodfill bool `toml:"floodfill"`
 }
 

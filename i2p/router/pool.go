@@ -14,7 +14,7 @@ import (
 	"github.com/onelease/onelease/internal/capacity"
 )
 
-// PoolConfig says which tunnels a Pool keeps, and has the receivers of their messages.
+// PoolConfig describes a Pool's tunnels, and the handlers of their messages.
 type PoolConfig = tunnel.PoolConfig
 
 // A Pool is a Destination's part of a router: tunnels that it shares with nobody, and
@@ -22,13 +22,12 @@ type PoolConfig = tunnel.PoolConfig
 type Pool struct {
 	*tunnel.Pool
 	r *Router
-	// client is for this Destination alone, since answers count only if they come by
-	// its tunnels: a floodfill could find out that two Destinations are on one router,
-	// by an answer to the one that it sends to the other.
+	// client belongs to this Destination, and accepts replies only through its tunnels. Otherwise a
+	// floodfill could link two Destinations of one router, by sending one's reply to the other.
 	client *netdb.Client
 }
 
-// NewPool begins to build the tunnels of a Destination.
+// NewPool starts building a Destination's tunnels.
 func (r *Router) NewPool(config PoolConfig) *Pool {
 	p := &Pool{r: r}
 	p.client = netdb.NewClient(r.db.Fork(), func(key i2np.ReplyKey, receive func([]i2np.Clove)) func() {
@@ -44,10 +43,10 @@ func (r *Router) NewPool(config PoolConfig) *Pool {
 	return p
 }
 
-// routes is among how many outbound tunnels, at most, those for the netDB are chosen.
+// routes is the maximum number of outbound tunnels that netDB messages are spread over.
 const routes = 16
 
-// route is an outbound and an inbound tunnel of the pool, others each time.
+// route returns an outbound and an inbound tunnel of the pool, varying between calls.
 func (p *Pool) route() (netdb.Route, error) {
 	out, in := p.Outbound(rand.Uint64N(routes)), p.Inbound()
 	if out == nil || in == nil {
@@ -69,24 +68,24 @@ func (p *Pool) routeSoon(ctx context.Context) func() (netdb.Route, error) {
 	}
 }
 
-// FindLeaseSet looks up a Destination. netdb.ErrNotFound says that it has none now.
+// FindLeaseSet looks up a Destination. netdb.ErrNotFound means that it has no LeaseSet now.
 func (p *Pool) FindLeaseSet(ctx context.Context, destination i2p.Hash) (*i2p.LeaseSet2, error) {
 	return p.client.FindLeaseSet(ctx, destination, p.routeSoon(ctx))
 }
 
-// FindSigned is FindLeaseSet, and returns the signed bytes.
+// FindSigned is like FindLeaseSet, but returns the signed bytes.
 func (p *Pool) FindSigned(ctx context.Context, destination i2p.Hash) ([]byte, error) {
 	_, signed, err := p.client.FindSigned(ctx, destination, p.routeSoon(ctx))
 	return signed, err
 }
 
-// PublishLeaseSet publishes a signed LeaseSet2, the bytes after its type, and returns
-// nil once floodfills have passed it on, so that others find it.
+// PublishLeaseSet publishes a signed LeaseSet2, without its type byte. It returns nil once the
+// LeaseSet has been flooded, so that others can find it.
 func (p *Pool) PublishLeaseSet(ctx context.Context, signed []byte) error {
 	return p.client.PublishLeaseSet(ctx, signed, p.route)
 }
 
-// Ready returns once there is a tunnel in each direction.
+// Ready waits until there is a tunnel in each direction.
 func (p *Pool) Ready(ctx context.Context) error {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
@@ -104,8 +103,8 @@ func (p *Pool) Ready(ctx context.Context) error {
 	}
 }
 
-// Send takes a garlic message, less its length, to a remote's inbound tunnel: by the same
-// outbound tunnel for the same key while that lives, so that messages keep their order.
+// Send sends a garlic message, without its length prefix, to a remote's inbound tunnel. Messages
+// with the same key use the same outbound tunnel while it lasts, to keep their order.
 func (p *Pool) Send(to i2p.Lease, key uint64, garlic []byte) error {
 	out := p.Outbound(key, to.Gateway)
 	if out == nil {
@@ -114,7 +113,7 @@ func (p *Pool) Send(to i2p.Lease, key uint64, garlic []byte) error {
 	return p.SendBy(out, to, garlic)
 }
 
-// SendBy is Send through a given outbound tunnel of the Pool.
+// SendBy is like Send, through a given outbound tunnel of the Pool.
 func (p *Pool) SendBy(out *tunnel.Outbound, to i2p.Lease, garlic []byte) error {
 	p.r.senders.Add(p, capacity.Cost(len(garlic)))
 	return out.SendGarlic(to, garlic)

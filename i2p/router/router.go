@@ -1,15 +1,14 @@
-// Package router is an I2P router that a program embeds: it takes part in the
-// network, keeps tunnels, finds and publishes LeaseSets, and carries tunnels for
-// others. End-to-end encryption and streams are above it, so that several routers can
-// serve one Destination: see package i2p/ratchet.
+// Package router is an I2P router for embedding in a program. It maintains tunnels, finds and
+// publishes LeaseSets, and carries transit tunnels. End-to-end encryption and streams are above it,
+// so that several routers can serve one Destination: see package i2p/ratchet.
 //
 //	r, err := router.Start(ctx, router.Config{Dir: "router"})
 //	pool := r.NewPool(router.PoolConfig{Key: secret, Receive: receive, Changed: publish})
 //	ls, err := pool.FindLeaseSet(ctx, destination)
 //	err = pool.Outbound(0).SendToTunnel(lease.Gateway, lease.Tunnel, garlic)
 //
-// It speaks NTCP2 and SSU2, and is no floodfill. docs/own-routers.md says how that and
-// its youth affect anonymity.
+// It speaks NTCP2 and SSU2, and is not a floodfill. It has never run on the public network and does
+// not yet hide an operator; see docs/security.md.
 package router
 
 import (
@@ -34,14 +33,14 @@ import (
 	"github.com/onelease/onelease/internal/routerenv"
 )
 
-// ErrUnknownRouter says that a router is not in the netDB, as far as could be found.
+// ErrUnknownRouter means that a router was not found in the netDB.
 var ErrUnknownRouter = errors.New("unknown router")
 
 // A Router takes part in an I2P network until Close.
 type Router struct {
 	config      Config
 	keys        *keys
-	hash        i2p.Hash // of its identity; each message needs it
+	hash        i2p.Hash // cached, since each message needs it
 	log         *slog.Logger
 	machine     routerenv.Machine
 	peers       *peers.Table
@@ -68,7 +67,7 @@ type Router struct {
 
 	publishNow, exploreNow, reseedNow trigger
 
-	ctx     context.Context // ends with Close
+	ctx     context.Context // canceled by Close
 	cancel  context.CancelFunc
 	serving chan struct{} // closed once all fields are set
 	running sync.WaitGroup
@@ -86,8 +85,8 @@ const (
 	profilesName = "peers.json"
 )
 
-// Start starts a router. It has its first tunnels some seconds later: see
-// Pool.Ready. When ctx ends it closes itself.
+// Start starts a router. Its first tunnels take some seconds; see Pool.Ready. The router closes
+// when ctx is canceled.
 func Start(ctx context.Context, config Config) (*Router, error) {
 	if err := config.complete(); err != nil {
 		return nil, err
@@ -122,7 +121,7 @@ func Start(ctx context.Context, config Config) (*Router, error) {
 	return r, nil
 }
 
-// open starts transport and tunnels, and what runs beside them.
+// open starts the transports, the tunnels and the background tasks.
 func (r *Router) open(ctx context.Context) error {
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	private := !r.config.strict()
@@ -168,12 +167,11 @@ func (r *Router) open(ctx context.Context) error {
 	return nil
 }
 
-// The router's own tunnels are as those of i2pd: one hop less than for Destinations.
+// As on i2pd, exploratory tunnels have one hop less than those of Destinations.
 const exploratoryLength, exploratoryQuantity = 2, 3
 
-// Close ends the router's tunnels and connections, and saves what it knows. Its
-// tunnels end for others without notice: a planned stop should first have the
-// Destinations on it served elsewhere.
+// Close closes the router's tunnels and connections, and saves its caches. Remotes are not
+// notified, so move its Destinations to other routers before a planned stop.
 func (r *Router) Close() error {
 	r.closing.Do(func() {
 		r.cancel()
@@ -185,13 +183,13 @@ func (r *Router) Close() error {
 	return r.closeErr
 }
 
-// Hash is the router's name in the network.
+// Hash returns the router's identity hash.
 func (r *Router) Hash() i2p.Hash { return r.hash }
 
-// Info is what the router publishes of itself now.
+// Info returns the router's current RouterInfo.
 func (r *Router) Info() *i2p.RouterInfo { return r.info.Load() }
 
-// TunnelStats are figures of what the router carries for others.
+// TunnelStats returns the statistics of transit tunnels.
 func (r *Router) TunnelStats() tunnel.Stats { return r.tunnels.Stats() }
 
 // FastTier returns the peers that the router would build tunnels through now:
@@ -214,8 +212,8 @@ func (r *Router) reachable(ri *i2p.RouterInfo) bool {
 	return r.transport.Reachable(ri) && !(r.config.strict() && r.udp != nil && r.udp.NeedsIntroducer(ri))
 }
 
-// handle takes a message for this router, from a peer or out of garlic. Its body is
-// valid only during the call.
+// handle handles a message for this router, from a peer or from garlic. Its body is valid only
+// during the call.
 func (r *Router) handle(from i2p.Hash, m i2np.Message) {
 	r.neighbours.note(from, m)
 	if r.tunnels.Handle(from, m) || r.client.Handle(m) || r.handleContact(from, m) || r.floodfill != nil && r.floodfill.Handle(m) {
@@ -250,7 +248,7 @@ func (r *Router) sendTo(to i2p.Hash, number uint32, m i2np.Message) {
 	}
 }
 
-// tunnelRouter is the router as its tunnels use it.
+// tunnelRouter adapts a Router to package tunnel.
 type tunnelRouter Router
 
 var _ tunnel.Router = (*tunnelRouter)(nil)

@@ -95,7 +95,7 @@ func (c *Config) reseedServers() *reseed.Config {
 // reseed fetches RouterInfos whenever the known ones do not suffice.
 func (r *Router) reseed() {
 	var (
-		next                    time.Time // of an attempt, at the earliest
+		next                    time.Time // earliest next attempt
 		retryDelay, repeatDelay time.Duration
 		failure                 error // of the last attempt
 		working                 = time.Now()

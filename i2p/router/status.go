@@ -13,15 +13,15 @@ import (
 	"github.com/onelease/onelease/i2p/router/tunnel"
 )
 
-// A Status has a Router's figures for its operator. It names no other router.
+// A Status is a snapshot of a Router for its operator. It names no other router.
 type Status struct {
 	Hash i2p.Hash
-	// Published is when the router last said in the netDB what it is.
+	// Published is the date of the router's latest RouterInfo.
 	Published time.Time
-	// Known are routers in the own part of the netDB, Floodfills those of them that keep it
-	// for others, Fast those that tunnels are built through now.
+	// Known counts the routers in the local netDB, Floodfills the floodfills among them, and Fast
+	// those in the fast tier.
 	Known, Floodfills, Fast int
-	// Connected are peers that there is a session with.
+	// Connected counts the peers with a session.
 	Connected int
 	// NTCP2Peers and SSU2Peers count them by transport. A peer may use both.
 	NTCP2Peers, SSU2Peers int
@@ -34,15 +34,15 @@ type Status struct {
 	// RateIn and RateOut are the traffic of about the last ten seconds, and Bandwidth the limit of
 	// each, in bytes per second.
 	RateIn, RateOut, Bandwidth int
-	// Inbound and Outbound are the router's own tunnels, by which it asks the netDB. Without
-	// them no Destination gets any.
+	// Inbound and Outbound count the exploratory tunnels, which carry netDB queries. Without them
+	// no Destination gets tunnels.
 	Inbound, Outbound int
-	// Tunnels tell of those that are carried for others.
+	// Tunnels describes the transit tunnels.
 	Tunnels tunnel.Stats
-	// Transport counts what went between the router and its peers.
+	// Transport counts the traffic with peers.
 	Transport ntcp2.Stats
-	// ClockAhead is how far the clocks of peers are ahead of ours, in the middle of those of
-	// ClockPeers peers. Routers a minute apart don't talk to each other.
+	// ClockAhead is the median of how far the clocks of ClockPeers peers are ahead of ours. Routers
+	// that are a minute apart reject each other.
 	ClockAhead time.Duration
 	ClockPeers int
 	// Network is the ID of the I2P network, 2 for the public one.
@@ -72,7 +72,7 @@ type Reachability struct {
 
 // BuildStats counts the builds of the router's and its Destinations' tunnels by result.
 type BuildStats struct {
-	// NoConnection means that the hop next to us was unreachable; Failed is any other error.
+	// NoConnection means that the first hop was unreachable; Failed is any other error.
 	Succeeded, Refused, TimedOut, NoConnection, Failed uint64
 	// Died counts tunnels that were built, and later failed their tests or became too slow.
 	Died uint64
@@ -115,7 +115,7 @@ func (c *counters) built(err error) {
 	}
 }
 
-// Status returns the figures of now.
+// Status returns a snapshot of the router.
 func (r *Router) Status() Status {
 	in, out := r.exploratory.Tunnels()
 	c := &r.counters

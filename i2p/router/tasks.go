@@ -59,7 +59,7 @@ func (t trigger) wait(ctx context.Context, d time.Duration) bool {
 	return false
 }
 
-// direct is the route of our own RouterInfo: everybody may know where it is from.
+// direct is the route for our RouterInfo, whose origin is no secret.
 func (r *Router) direct() (netdb.Route, error) {
 	return netdb.Route{Gateway: r.Hash(), Send: r.transport.Send, Reachable: r.transport.Reachable}, nil
 }

@@ -12,18 +12,18 @@ import (
 	"github.com/onelease/onelease/internal/noise"
 )
 
-// A Delivery is the kind of receiver that a clove goes to.
+// A Delivery is the kind of recipient that a clove goes to.
 type Delivery byte
 
-// Ways of delivery.
+// The delivery types.
 const (
-	ToReceiver    Delivery = 0 // the one that opens the garlic
+	ToReceiver    Delivery = 0 // the one that decrypts the garlic
 	ToDestination Delivery = 1
 	ToRouter      Delivery = 2
 	ToTunnel      Delivery = 3
 )
 
-// A Clove is a message within garlic, with where it is to go.
+// A Clove is a message inside garlic, with its delivery instructions.
 type Clove struct {
 	Delivery Delivery
 	To       i2p.Hash // not for ToReceiver
@@ -39,17 +39,17 @@ const (
 	blockHeaderSize = 3
 )
 
-// Sizes of payloads whose garlic just fits into one message of a tunnel: sealed for a
-// router and sent to one, or tagged and for the end of the tunnel.
+// Payload sizes whose garlic just fits into one tunnel message: encrypted for a router and
+// delivered to one, or tagged and for the tunnel's endpoint.
 const (
 	fullForRouter = 900
 	fullTagged    = 956
 	mostPadding   = 15
 )
 
-// appendPadding appends up to 15 bytes of padding by i2pd's rule, or else every floodfill
-// could tell our Destinations from its users': none where the payload is full already, and
-// never so much that the garlic needs one more message of the tunnel.
+// appendPadding appends up to 15 bytes of padding by i2pd's rule, or floodfills could tell our
+// Destinations from i2pd's. It adds none to a full payload, and never so much that the garlic needs
+// another tunnel message.
 func appendPadding(b []byte, full int) []byte {
 	room := full - len(b) - blockHeaderSize
 	if room >= -blockHeaderSize && room <= 0 {
@@ -104,7 +104,7 @@ func parseClove(b []byte) (c Clove, err error) {
 	return c, err
 }
 
-// parseCloves reads the cloves of a payload and passes over all other blocks.
+// parseCloves reads the cloves of a payload and skips all other blocks.
 func parseCloves(b []byte) (cloves []Clove, err error) {
 	for len(b) > 0 {
 		if len(b) < blockHeaderSize {
@@ -126,12 +126,12 @@ func parseCloves(b []byte) (cloves []Clove, err error) {
 	return cloves, nil
 }
 
-// GarlicBody is the body of a garlic message: sealed after its size.
+// GarlicBody returns the body of a garlic message: sealed, prefixed with its size.
 func GarlicBody(sealed []byte) []byte {
 	return append(binary.BigEndian.AppendUint32(make([]byte, 0, 4+len(sealed)), uint32(len(sealed))), sealed...)
 }
 
-// Sealed is what GarlicBody was made of; a part of body.
+// Sealed is the inverse of GarlicBody. The result aliases body.
 func Sealed(body []byte) ([]byte, error) {
 	if len(body) < 4 {
 		return nil, fmt.Errorf("garlic of %d bytes: %w", len(body), i2p.ErrTruncated)
@@ -143,8 +143,7 @@ func Sealed(body []byte) ([]byte, error) {
 	return body[:size], nil
 }
 
-// SealForRouter wraps cloves so that only the router with the X25519 key can
-// read them; nothing tells who sealed them.
+// SealForRouter encrypts cloves anonymously for the router with that X25519 key.
 func SealForRouter(key [32]byte, cloves ...Clove) (Message, error) {
 	payload := append([]byte{blockDateTime, 0, 4}, 0, 0, 0, 0)
 	binary.BigEndian.PutUint32(payload[blockHeaderSize:], uint32(time.Now().Unix()))
@@ -158,8 +157,7 @@ func SealForRouter(key [32]byte, cloves ...Clove) (Message, error) {
 	return New(TypeGarlic, GarlicBody(sealed)), nil
 }
 
-// OpenForRouter reads the cloves of a garlic message's body that SealForRouter
-// made for private's public key.
+// OpenForRouter decrypts a garlic body that SealForRouter made for private's public key.
 func OpenForRouter(private *ecdh.PrivateKey, body []byte) ([]Clove, error) {
 	sealed, err := Sealed(body)
 	if err != nil {
@@ -172,8 +170,8 @@ func OpenForRouter(private *ecdh.PrivateKey, body []byte) ([]Clove, error) {
 	return parseCloves(payload)
 }
 
-// SealTagged wraps cloves for the router or Destination that gave out the key: an
-// answer to a lookup, the reply to a tunnel build. A ReplyKey seals one message only.
+// SealTagged encrypts cloves for the router or Destination that issued the key, as in a reply to a
+// lookup or tunnel build. A ReplyKey must be used for only one message.
 func SealTagged(key ReplyKey, cloves ...Clove) Message {
 	var payload []byte
 	for _, c := range cloves {
@@ -183,8 +181,8 @@ func SealTagged(key ReplyKey, cloves ...Clove) Message {
 	return New(TypeGarlic, GarlicBody(sealed))
 }
 
-// TagOf is the tag of a garlic message's body that SealTagged may have made: the
-// receiver has the key of the tags that it gave out.
+// TagOf returns the tag of a garlic body that SealTagged may have made. The recipient keeps the
+// keys of the tags that it has issued.
 func TagOf(body []byte) (tag [8]byte, ok bool) {
 	sealed, err := Sealed(body)
 	if err != nil || len(sealed) < len(tag)+noise.TagSize {
@@ -193,7 +191,7 @@ func TagOf(body []byte) (tag [8]byte, ok bool) {
 	return [8]byte(sealed), true
 }
 
-// OpenTagged reads the cloves of a body that SealTagged made.
+// OpenTagged decrypts the cloves of a body that SealTagged made.
 func OpenTagged(key ReplyKey, body []byte) ([]Clove, error) {
 	sealed, err := Sealed(body)
 	if err != nil {
@@ -209,8 +207,8 @@ func OpenTagged(key ReplyKey, body []byte) ([]Clove, error) {
 	return parseCloves(payload)
 }
 
-// SealN seals plain for an X25519 key by the one-way handshake N: an ephemeral
-// key, then the text. The state goes on to make keys of the exchange.
+// SealN encrypts plain for an X25519 key with the one-way Noise handshake N: an ephemeral key, then
+// the ciphertext. The returned state derives further keys of the exchange.
 func SealN(key [32]byte, plain []byte) ([]byte, noise.State, error) {
 	ephemeral, err := ecdh.X25519().GenerateKey(rand.Reader)
 	if err != nil {
@@ -227,7 +225,7 @@ func SealN(key [32]byte, plain []byte) ([]byte, noise.State, error) {
 	return s.Seal(append(sealed, public...), plain), s, nil
 }
 
-// OpenN opens what SealN sealed for private's public key.
+// OpenN decrypts what SealN encrypted for private's public key.
 func OpenN(private *ecdh.PrivateKey, sealed []byte) ([]byte, noise.State, error) {
 	s := noise.New(noise.N)
 	if len(sealed) < 32+noise.TagSize {

@@ -1,5 +1,5 @@
-// Package i2np has the messages that I2P routers send each other, as bytes in and
-// a value out. It does no I/O. The formats are those of the "I2NP" specification.
+// Package i2np encodes and decodes the messages that I2P routers send each other. It does no I/O.
+// The formats are those of the "I2NP" specification.
 //
 //	m := i2np.New(i2np.TypeDeliveryStatus, i2np.DeliveryStatus{ID: token, At: now}.Body())
 //	frame = m.AppendShort(frame) // between neighbours
@@ -37,8 +37,8 @@ const (
 	shortHeaderSize          = 9
 )
 
-// Lifetime is that of all messages, our own and those that we pass on. It is i2pd's, since
-// every neighbour can read it.
+// Lifetime is the lifetime of all messages, ours and forwarded ones. It equals i2pd's, since every
+// neighbour can read it.
 const Lifetime = 8 * time.Second
 
 // A Message is one I2NP message. Its ID is never 0.
@@ -51,12 +51,12 @@ type Message struct {
 	Urgent bool
 }
 
-// New makes a message with a random ID that expires after Lifetime.
+// New returns a message with a random ID that expires after Lifetime.
 func New(t Type, body []byte) Message {
 	return Message{Type: t, ID: RandomID(), Expires: time.Now().Add(Lifetime), Body: body}
 }
 
-// RandomID is a number for a message, a token or a tunnel: random, and not 0.
+// RandomID returns a random, nonzero ID for a message, token or tunnel.
 func RandomID() uint32 {
 	var b [4]byte
 	for {
@@ -67,7 +67,7 @@ func RandomID() uint32 {
 	}
 }
 
-// Size is the number of bytes that AppendTo appends.
+// Size returns the number of bytes that AppendTo appends.
 func (m Message) Size() int { return headerSize + len(m.Body) }
 
 // AppendTo appends m with the standard header, which it has within tunnels.
@@ -84,7 +84,7 @@ func (m Message) AppendHeader(b []byte) []byte {
 	return append(b, sum[0])
 }
 
-// Parse reads the message with the standard header that b is. Its Body is a part of b.
+// Parse parses b as a message with the standard header. Its Body aliases b.
 func Parse(b []byte) (Message, error) {
 	if len(b) < headerSize {
 		return Message{}, fmt.Errorf("I2NP message of %d bytes: %w", len(b), i2p.ErrTruncated)
@@ -109,7 +109,7 @@ func (m Message) AppendShort(b []byte) []byte {
 	return append(b, m.Body...)
 }
 
-// ParseShort reads the message with the short header that b is. Its Body is a part of b.
+// ParseShort parses b as a message with the short header. Its Body aliases b.
 func ParseShort(b []byte) (Message, error) {
 	if len(b) < shortHeaderSize {
 		return Message{}, fmt.Errorf("I2NP message of %d bytes: %w", len(b), i2p.ErrTruncated)

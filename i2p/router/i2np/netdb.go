@@ -16,14 +16,13 @@ import (
 type DatabaseStore struct {
 	Key  i2p.Hash
 	Type i2p.StoreType
-	// Token, if not 0, asks for a DeliveryStatus with this ID, to the tunnel
-	// Tunnel of the router Gateway, or to that router itself if Tunnel is 0. Only
-	// stores with a token are passed on to other floodfills.
+	// Token, if not 0, asks for a DeliveryStatus with this ID, to the tunnel Tunnel of the router
+	// Gateway, or to that router itself if Tunnel is 0. Only stores with a token are flooded to
+	// other floodfills.
 	Token   uint32
 	Tunnel  uint32
 	Gateway i2p.Hash
-	// Data is the entry: of a RouterInfo what StoredRouterInfo returns, of a
-	// LeaseSet its bytes.
+	// Data is the entry: the result of StoredRouterInfo, or a LeaseSet's bytes.
 	Data []byte
 }
 
@@ -38,7 +37,7 @@ func (s DatabaseStore) Body() []byte {
 	return append(b, s.Data...)
 }
 
-// ParseDatabaseStore reads a message's body. Data is a part of it.
+// ParseDatabaseStore parses a message's body. Data aliases it.
 func ParseDatabaseStore(b []byte) (DatabaseStore, error) {
 	const fixed, reply = i2p.HashSize + 5, 4 + i2p.HashSize
 	if len(b) < fixed {
@@ -58,15 +57,15 @@ func ParseDatabaseStore(b []byte) (DatabaseStore, error) {
 	return s, nil
 }
 
-// StoredRouterInfo is ri as a DatabaseStore has it: as a gzip file, after its size.
-// Like i2pd it does not compress what fits into one message of a tunnel anyway.
+// StoredRouterInfo encodes ri for a DatabaseStore: gzipped, and prefixed with its size. Like i2pd,
+// it does not compress one that fits into a tunnel message anyway.
 func StoredRouterInfo(ri *i2p.RouterInfo) []byte {
 	const fits = 901
 	raw := ri.Bytes()
 	b := bytes.NewBuffer(make([]byte, 2, 2+gzipFrame+len(raw)))
 	if len(raw) <= fits {
 		b.WriteString("\x1f\x8b\x08\x00\x00\x00\x00\x00\x02\xff") // no name, no time
-		b.WriteByte(1)                                            // the only block, stored as it is
+		b.WriteByte(1)                                            // the only block, uncompressed
 		le := binary.LittleEndian
 		b.Write(le.AppendUint16(le.AppendUint16(b.AvailableBuffer(), uint16(len(raw))), ^uint16(len(raw))))
 		b.Write(raw)
@@ -81,11 +80,11 @@ func StoredRouterInfo(ri *i2p.RouterInfo) []byte {
 	return data
 }
 
-// gzipFrame is what a gzip file has besides its text, if that is stored as it is.
+// gzipFrame is the overhead of an uncompressed gzip file.
 const gzipFrame = 23
 
-// RouterInfo reads the RouterInfo of s and checks that it is the key's, but not
-// its signature.
+// RouterInfo parses the RouterInfo of s, and checks that it matches the key. It does not verify the
+// signature.
 func (s DatabaseStore) RouterInfo() (*i2p.RouterInfo, error) {
 	if s.Type != i2p.StoreRouterInfo {
 		return nil, fmt.Errorf("%v, want a RouterInfo: %w", s.Type, i2p.ErrInvalid)
@@ -111,7 +110,7 @@ func (s DatabaseStore) RouterInfo() (*i2p.RouterInfo, error) {
 // A LookupKind is what a DatabaseLookup asks for.
 type LookupKind byte
 
-// Kinds of lookups, as the flags have them.
+// Kinds of lookups, as encoded in the flags.
 const (
 	LookupAny         LookupKind = 0 << 2
 	LookupLeaseSet    LookupKind = 1 << 2
@@ -121,7 +120,7 @@ const (
 
 const (
 	lookupByTunnel = 1 << 0
-	lookupSealed   = 1 << 4 // the reply is sealed by ChaCha20-Poly1305 under ReplyKey
+	lookupSealed   = 1 << 4 // the reply is encrypted with ChaCha20-Poly1305 under ReplyKey
 	maxExcluded    = 512
 )
 
@@ -129,17 +128,16 @@ const (
 type DatabaseLookup struct {
 	Key  i2p.Hash
 	Kind LookupKind
-	// Gateway and Tunnel say where the answer goes; with Tunnel 0 to the router itself.
+	// Gateway and Tunnel address the reply; Tunnel 0 means the router itself.
 	Gateway i2p.Hash
 	Tunnel  uint32
 	// Excluded are routers that are not wanted in a SearchReply.
 	Excluded []i2p.Hash
-	// ReplyKey and ReplyTag seal the answer, see OpenTagged; without them (nil) it
-	// comes in clear.
+	// Reply encrypts the reply; see OpenTagged. If it is nil, the reply is unencrypted.
 	Reply *ReplyKey
 }
 
-// A ReplyKey seals one garlic message that somebody is to send back.
+// A ReplyKey encrypts a single garlic reply.
 type ReplyKey struct {
 	Key [32]byte
 	Tag [8]byte
@@ -206,15 +204,14 @@ func ParseDatabaseLookup(b []byte) (l DatabaseLookup, err error) {
 	return l, nil
 }
 
-// A SearchReply says that From does not have the entry of Key, and which
-// routers may.
+// A SearchReply reports that From does not have the entry for Key, and names routers that may.
 type SearchReply struct {
 	Key   i2p.Hash
 	Peers []i2p.Hash
 	From  i2p.Hash
 }
 
-// Body encodes r; of more than 255 peers it has the first.
+// Body encodes r, with at most the first 255 peers.
 func (r SearchReply) Body() []byte {
 	peers := r.Peers[:min(len(r.Peers), 255)]
 	b := append(r.Key[:len(r.Key):len(r.Key)], byte(len(peers)))

@@ -24,23 +24,23 @@ import (
 	"github.com/onelease/onelease/internal/wholefile"
 )
 
-// An Access is what a program needs to use a router that is another process: where that
-// listens, and a key that both have. It is kept in a file, which the router makes and the
-// operator copies to other machines: any holder of the file can use the router.
+// An Access lets a program use a router in another process. It holds the router's address and a
+// shared key. The router writes it to a file, which the operator copies to other machines; anybody
+// with the file can use the router.
 type Access struct {
-	// Address is "unix:" and the path of a socket, which only the router's user may open, or
-	// host:port: connections there are TLS, and both sides prove that they have the key.
+	// Address is "unix:" and the path of a socket that only the router's user may open, or
+	// host:port for TLS, where both sides prove that they have the key.
 	Address string
 	key     [32]byte
 }
 
-// ErrAccess says that a file gives no access to a router.
+// ErrAccess means that a file is not a valid access file.
 var ErrAccess = errors.New("not a router's access file")
 
-// Unix begins the address of a socket.
+// Unix is the prefix of a socket address.
 const Unix = "unix:"
 
-// accessFile is an Access in its file.
+// accessFile is the stored form of an Access.
 type accessFile struct {
 	Version int    `json:"version"`
 	Address string `json:"address"`
@@ -49,7 +49,7 @@ type accessFile struct {
 
 const maxAccessFile = 4 << 10
 
-// ReadAccess reads the file of an Access.
+// ReadAccess reads an access file.
 func ReadAccess(path string) (*Access, error) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -75,8 +75,8 @@ func ReadAccess(path string) (*Access, error) {
 	return &Access{Address: f.Address, key: [32]byte(f.Key)}, nil
 }
 
-// KeepAccess writes the file of an Access at that address. The key is that of the file that is
-// there, or a new one.
+// KeepAccess writes an access file for that address. It keeps the key of an existing file, or
+// generates one.
 func KeepAccess(path, address string) (*Access, error) {
 	a, err := ReadAccess(path)
 	switch {
@@ -123,8 +123,8 @@ func (a *Access) Dial(ctx context.Context) (net.Conn, error) {
 	return (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", a.Address)
 }
 
-// The two ends have a key pair each, which follows from that of the Access: so neither can be
-// made to take its own words for the other's.
+// Each end derives a different key pair from the Access's key, so that its messages cannot be
+// reflected back to it.
 const (
 	serverSide = "onelease: router, version 1"
 	clientSide = "onelease: client of a router, version 1"
@@ -152,7 +152,7 @@ func (a *Access) tls(side string) (*tls.Config, error) {
 		MinVersion:   tls.VersionTLS13,
 		Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: own}},
 		ClientAuth:   tls.RequireAnyClientCert,
-		// There is no name and no authority to check: the peer has the key, or it has not.
+		// There is no name or authority to verify, only the peer's key.
 		InsecureSkipVerify:     true,
 		SessionTicketsDisabled: true,
 		VerifyConnection: func(s tls.ConnectionState) error {

@@ -18,37 +18,38 @@ import (
 	"github.com/onelease/onelease/internal/pulse"
 )
 
-// Config says which tunnels a Destination wants, and has the receivers of their messages. The
-// functions are called by the goroutine that reads the connection, and must neither block nor
-// ask the router.
+// Config describes a Destination's tunnels, and the handlers of their messages. The handlers run on
+// the goroutine that reads the connection, and must neither block nor query the router.
 type Config struct {
-	// Key is a secret of the Destination, another one for each router: it fixes the order
-	// of peers, and finds the tunnels again after a restart.
+	// Key is a secret of the Destination, different for each router. It fixes the order of peers,
+	// and identifies the tunnels after a restart.
 	Key [32]byte
 	// Inbound and Outbound are numbers of tunnels, Length their hops; 0 is the router's
 	// default.
 	Inbound, Outbound, Length int
 	// Tunnels, if not zero, replaces these three. A router that has kept other tunnels builds new ones.
 	Tunnels i2p.TunnelSpec
-	// Listed is how many of the inbound tunnels are for the Destination's LeaseSet, all if 0. Rhythm
-	// is the same number at each of its routers: see tunnel.PoolConfig.
+	// Listed is how many of the inbound tunnels are for the Destination's LeaseSet, all if 0.
+	// Rhythm is the schedule seed, which must be the same at all its routers; see
+	// tunnel.PoolConfig.
 	Listed int
 	Rhythm uint64
 	// Directed makes the router take its hops from Session.BuildNext. Siblings are the Destination's other
 	// routers, which are never hops.
 	Directed bool
 	Siblings []i2p.Hash
-	// Program tells programs apart that serve the Destination side by side, while one replaces the
-	// other: each has tunnels of its own.
+	// Program distinguishes processes that serve the Destination concurrently, while one replaces
+	// the other. Each has separate tunnels.
 	Program uint64
-	// Fence is a fencing token, if several clients may use the tunnels, one after the other:
-	// a client with an earlier one, by bytes.Compare, is refused by ErrTakenOver.
+	// Fence is a fencing token, for clients that use the tunnels in succession. A client with a
+	// lower one, by bytes.Compare, is refused with ErrTakenOver.
 	Fence []byte
-	// Receive takes a garlic message, less its length, and may change it, but not keep it.
+	// Receive handles a garlic message, without its length prefix. It may modify the message, but
+	// must not retain it.
 	Receive func(garlic []byte)
 	// ReceiveFrom, if set, is called instead, with the tunnel number of the lease.
 	ReceiveFrom func(tunnel uint32, garlic []byte)
-	// Changed takes the leases of the listed tunnels whenever they have changed.
+	// Changed receives the leases of the listed tunnels whenever they change.
 	Changed func([]i2p.Lease)
 	// Status receives the result of each Packet with an ID, and with ID 0 the failures of the others.
 	// Success means that the packet has entered a tunnel.
@@ -66,14 +67,14 @@ type Conn struct {
 	responded atomic.Bool
 	capacity  atomic.Uint64 // the body of the last frameAlive
 	done      chan struct{}
-	err       error // once done is closed
+	err       error // valid once done is closed
 
 	mu       sync.Mutex
 	last     uint32
-	sessions map[uint32]*Session // nil once it has ended
+	sessions map[uint32]*Session // nil after close
 }
 
-// NewConn makes one of a connection, which it owns.
+// NewConn returns a Conn that owns conn.
 func NewConn(conn net.Conn) *Conn {
 	c := &Conn{wire: newWire(conn), done: make(chan struct{}), sessions: map[uint32]*Session{}}
 	c.wire.timeout.Store(int64(pulse.MinLossTimeout))
@@ -100,11 +101,11 @@ func (c *Conn) notify(suspected bool) {
 	}
 }
 
-// Done is closed when the connection has ended.
+// Done returns a channel that is closed when the connection has closed.
 func (c *Conn) Done() <-chan struct{} { return c.done }
 
-// Close ends the connection and its sessions, after all that was sent. The router keeps the
-// tunnels for a while.
+// Close flushes and closes the connection and its sessions. The router keeps the tunnels for a
+// while.
 func (c *Conn) Close() error {
 	c.wire.close()
 	<-c.done
@@ -158,9 +159,9 @@ type Session struct {
 	out     atomic.Int32  // outbound tunnels
 	refused atomic.Uint64 // the flow of the last frameRefused
 	clock   atomic.Pointer[clockReading]
-	doubts  chan bool // has room for the newest
+	doubts  chan bool // holds the newest value
 	done    chan struct{}
-	err     error // once done is closed
+	err     error // valid once done is closed
 
 	mu      sync.Mutex
 	last    uint32
@@ -195,7 +196,7 @@ func (c *Conn) add(s *Session) error {
 	return nil
 }
 
-// forget ends a session on this side.
+// forget closes a session on this side.
 func (c *Conn) forget(s *Session, err error) {
 	c.mu.Lock()
 	known := c.sessions[s.number] == s
@@ -251,7 +252,7 @@ func (s *Session) begin(r openReply) (err error) {
 	return err
 }
 
-// take handles a frame of the router.
+// take handles a frame from the router.
 func (s *Session) take(kind byte, body []byte) {
 	switch kind {
 	case frameReceive:
@@ -290,7 +291,7 @@ func (s *Session) take(kind byte, body []byte) {
 		if err.Error() == ErrTakenOver.Error() {
 			err = ErrTakenOver
 		}
-		_ = s.conn.wire.write(frameEnd, s.number) // a lost router knows
+		_ = s.conn.wire.write(frameEnd, s.number) // an error means that the router is lost anyway
 		s.conn.forget(s, err)
 	}
 }
@@ -319,12 +320,12 @@ func (s *Session) answer(b []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if waiting := s.waiting[r.ID]; waiting != nil {
-		waiting <- r // it has room for one
+		waiting <- r // buffered
 		delete(s.waiting, r.ID)
 	}
 }
 
-// Router is the router's hash.
+// Router returns the router's hash.
 func (s *Session) Router() i2p.Hash { return s.router }
 
 // CanSend reports whether the router has an outbound tunnel for the session.
@@ -337,15 +338,15 @@ func (s *Session) Exact() bool { return s.exact }
 // Resumed reports whether the router had kept the tunnels of an earlier session.
 func (s *Session) Resumed() bool { return s.resumed }
 
-// Doubts tells when the router does not answer for much longer than usual, by true, and by false
-// when it answers again. Until then messages should go by other routers. Done follows if it stays
-// silent.
+// Doubts returns a channel that receives true when the router has been silent for much longer than
+// usual, and false when it responds again. Meanwhile messages should use other routers. Done is
+// closed if it stays silent.
 func (s *Session) Doubts() <-chan bool { return s.doubts }
 
-// Done is closed when the router is lost; Err then says why.
+// Done returns a channel that is closed when the router is lost. Err then returns the reason.
 func (s *Session) Done() <-chan struct{} { return s.done }
 
-// Err is nil until Done is closed.
+// Err returns nil until Done is closed.
 func (s *Session) Err() error {
 	select {
 	case <-s.done:
@@ -357,12 +358,12 @@ func (s *Session) Err() error {
 
 // List changes how many tunnels are for the Destination's LeaseSet.
 func (s *Session) List(tunnels int) {
-	_ = s.conn.wire.write(frameList, s.number, []byte{byte(tunnels)}) // a lost router is told anew
+	_ = s.conn.wire.write(frameList, s.number, []byte{byte(tunnels)}) // a new session repeats it
 }
 
-// Close ends the session, after all that was sent. The router keeps the tunnels for a while.
+// Close flushes and closes the session. The router keeps the tunnels for a while.
 func (s *Session) Close() error {
-	_ = s.conn.wire.write(frameEnd, s.number) // a lost router knows
+	_ = s.conn.wire.write(frameEnd, s.number) // an error means that the router is lost anyway
 	s.conn.forget(s, net.ErrClosed)
 	<-s.done
 	return nil
@@ -425,7 +426,7 @@ func (s *Session) FindLeaseSet(ctx context.Context, remote i2p.Hash) (*i2p.Lease
 	return leaseplan.Find(ctx, remote, s.FindSigned)
 }
 
-// FindSigned is FindLeaseSet, but returns the router's answer unparsed and unverified.
+// FindSigned is like FindLeaseSet, but returns the router's answer unparsed and unverified.
 func (s *Session) FindSigned(ctx context.Context, remote i2p.Hash) ([]byte, error) {
 	r, err := s.ask(ctx, request{Method: methodFind, Hash: remote[:]})
 	return r.LeaseSet, err
@@ -449,15 +450,15 @@ func (s *Session) FastTier(ctx context.Context) ([]i2p.Hash, error) {
 	return peers, err
 }
 
-// BuildTunnel has the router build a tunnel through given peers, in the order in which
-// messages pass them, and returns nil once it works.
+// BuildTunnel makes the router build a tunnel through given peers, in the order in which messages
+// pass them, and returns nil once it works.
 func (s *Session) BuildTunnel(ctx context.Context, hops []i2p.Hash, inbound bool) error {
 	_, err := s.ask(ctx, request{Method: methodBuild, Hops: hashes(hops), Inbound: inbound})
 	return err
 }
 
-// BuildNext is BuildTunnel for a Directed session. The router waits until it needs a tunnel, and
-// refuses hops that break its rules. It returns ErrNotNeeded after 30 s without need.
+// BuildNext is like BuildTunnel, for a Directed session. The router waits until it needs a tunnel,
+// and refuses hops that break its rules. It returns ErrNotNeeded after 30 s without need.
 func (s *Session) BuildNext(ctx context.Context, hops []i2p.Hash, inbound bool) error {
 	_, err := s.ask(ctx, request{Method: methodNext, Hops: hashes(hops), Inbound: inbound})
 	return err
@@ -469,8 +470,7 @@ func (s *Session) Tunnels(ctx context.Context) (in, out []Tunnel, err error) {
 	return r.In, r.Out, err
 }
 
-// A Shared is a connection to a router that is made when a Destination needs it, and again after
-// a loss.
+// A Shared is a connection to a router that is established on demand, and again after a loss.
 type Shared struct {
 	dial func(context.Context) (net.Conn, error)
 
@@ -478,10 +478,10 @@ type Shared struct {
 	conn *Conn
 }
 
-// Share makes one that connects by dial.
+// Share returns a Shared that connects with dial.
 func Share(dial func(context.Context) (net.Conn, error)) *Shared { return &Shared{dial: dial} }
 
-// Connect returns the connection, a new one if there is none.
+// Connect returns the connection, establishing it if necessary.
 func (s *Shared) Connect(ctx context.Context) (*Conn, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -518,7 +518,7 @@ func (s *Shared) Probe(ctx context.Context) error {
 	return nil
 }
 
-// Close ends the connection, if there is one.
+// Close closes the connection, if there is one.
 func (s *Shared) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

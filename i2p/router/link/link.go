@@ -1,6 +1,6 @@
-// Package link lets Destinations use a router of ours that is another process, maybe on
-// another machine: the messages between client and router of I2P proposal 140. All
-// Destinations of a process may share one connection.
+// Package link lets Destinations use an Onelease router in another process, possibly on another
+// machine. It carries the messages between client and router of I2P proposal 140. All Destinations
+// of a process may share one connection.
 //
 //	go link.Serve(ctx, listener, router, nil)
 //	...
@@ -8,11 +8,11 @@
 //	session, err := conn.Open(ctx, link.Config{Key: secret, Receive: receive, Changed: changed})
 //	err = session.Send(lease, key, garlic)
 //
-// The router never sees more than sealed messages. It keeps a Destination's tunnels for a
-// while when its client goes, so that a restart of the client is not seen in the network.
+// The router sees only encrypted messages. It keeps a Destination's tunnels for a while after its
+// client disconnects, so that the network does not see the client restart.
 //
-// The connection must be private and authenticated: a unix socket that only its user may
-// open, or mutual TLS. Its client can send by the router's tunnels.
+// The connection must be private and authenticated: a unix socket that only its user may open, or
+// mutual TLS. Any client can send through the router's tunnels.
 package link
 
 import (
@@ -32,18 +32,18 @@ import (
 	"github.com/onelease/onelease/internal/pulse"
 )
 
-// version is that of the messages below. Both sides name theirs; the lower one counts.
+// version is the protocol version. Both sides send theirs, and the lower one applies.
 const version = 1
 
-// Each frame is its length in 4 bytes, which counts all after them, its kind, the session's number
-// in 4 bytes, and a body. The client chooses the number.
+// A frame is its length in 4 bytes, which counts the rest, then its kind, the session number in 4
+// bytes, and a body. The client chooses the session number.
 const (
 	// From the client.
 	frameOpen = 'O' // "Create Session": openRequest in JSON; answered by frameOpened
 	frameSend = 'S' // "Send Packet": lease 40, key 8, garlic
 	frameAsk  = 'A' // request in JSON; answered by frameReply with the same ID
 	frameList = 'L' // number of inbound tunnels for the LeaseSet 1; earlier versions ignore it
-	frameEnd  = 'E' // the session ends
+	frameEnd  = 'E' // closes the session
 	// The first release ignores these.
 	frameSendVia  = 'V' // packet's ID 4, number of the outbound tunnel 4, and the body of frameSend
 	frameSettings = 'C' // settingsRequest in JSON
@@ -53,13 +53,13 @@ const (
 	frameReply   = 'a' // reply in JSON
 	frameReceive = 'R' // "Packet Received": number of the inbound tunnel 4, garlic
 	frameTunnels = 'T' // number of outbound tunnels 1, leases of 40 bytes
-	frameEnded   = 'e' // the session was ended: the error's text
+	frameEnded   = 'e' // the session was closed: the error's text
 	frameStatus  = 's' // "Send Status": packet's ID 4, the error's text if it failed
 	frameClock   = 'c' // Unix milliseconds 8, before each frameTunnels
 	frameRefused = 'f' // key 8 of a packet that the router had no room for
 
-	// Both, all the time, with session 0. The router's has its capacity to send 4 and to receive 4, in
-	// bytes per second; that of the first release is empty.
+	// Sent periodically by both sides, with session 0. The router's has its capacity to send 4 and
+	// to receive 4, in bytes per second; that of the first release is empty.
 	frameAlive = '.'
 	// From the client with session 0, and back with the same body. Earlier versions of the router
 	// do not answer.
@@ -68,32 +68,32 @@ const (
 
 const (
 	maxFrame = 1 << 17
-	// queue bounds what waits to be written, in bytes.
+	// queue limits the unwritten data, in bytes.
 	queue = 4 << 20
 	// aliveEvery is how often each side sends something. The first release closes a connection after
 	// one silent second.
 	aliveEvery = 250 * time.Millisecond
 )
 
-// Errors that a router reports. They cross the link by their texts.
+// Errors that a router reports. They cross the link as text, so their texts must not change.
 var (
-	// ErrNotFound says that the netDB has no such entry.
+	// ErrNotFound means that the netDB has no such entry.
 	ErrNotFound = i2p.ErrNotFound
-	// ErrNoTunnel says that the router has no tunnel to send by. It passes.
+	// ErrNoTunnel means that the router has no outbound tunnel. It is temporary.
 	ErrNoTunnel = errors.New("the router has no tunnel")
 	// ErrNotNeeded is a result of Session.BuildNext.
 	ErrNotNeeded = tunnel.ErrNotNeeded
 	// ErrSilent means that nothing arrived for 5 to 10 s, depending on the round trip.
 	ErrSilent = errors.New("the other side of the link is silent")
-	// ErrTakenOver says that a client with a later fencing token uses the tunnels.
+	// ErrTakenOver means that a client with a later fencing token uses the tunnels.
 	ErrTakenOver = errors.New("another client has taken over the Destination's tunnels")
 )
 
 // openRequest asks for tunnels of a Destination.
 type openRequest struct {
 	Version int
-	// Key fixes the order of peers, and with Program names the session: a client with the same
-	// ones gets the tunnels that are there.
+	// Key fixes the order of peers, and with Program names the session: a client with the same ones
+	// gets the existing tunnels.
 	Key               []byte
 	Program           uint64 `json:",omitempty"`
 	Inbound, Outbound int
@@ -127,14 +127,14 @@ func (s Settings) request() settingsRequest {
 type openReply struct {
 	Version int
 	Router  []byte
-	// Resumed says that the tunnels are those of an earlier connection.
+	// Resumed means that the tunnels are those of an earlier connection.
 	Resumed bool
 	// Exact means that the router has applied openRequest.Tunnels.
 	Exact bool   `json:",omitempty"`
 	Error string `json:",omitempty"`
 }
 
-// request is one question to the router. The methods are proposal 140's.
+// request is one request to the router. The methods are those of proposal 140.
 type request struct {
 	ID     uint32
 	Method string
@@ -166,7 +166,7 @@ type reply struct {
 	In, Out     []Tunnel `json:",omitempty"`
 }
 
-// A Tunnel is one of a Destination's at a router.
+// A Tunnel describes one of a Destination's tunnels at a router.
 type Tunnel struct {
 	// Hops are hashes of routers, in the order in which messages pass them.
 	Hops [][]byte
@@ -175,10 +175,10 @@ type Tunnel struct {
 	Number uint32 `json:",omitempty"`
 }
 
-// frameHead is the size of a frame without its body, less its length.
+// frameHead is the size of a frame's kind and session number.
 const frameHead = 1 + 4
 
-// wire reads and writes frames. Writing may be done by many goroutines.
+// wire reads and writes frames. Writing is safe for concurrent use.
 type wire struct {
 	conn    net.Conn
 	in      *bufio.Reader
@@ -194,7 +194,7 @@ func newWire(conn net.Conn) *wire {
 	return w
 }
 
-// close ends the connection; waiting frames get a second to be written.
+// close closes the connection; queued frames get a second to be written.
 func (w *wire) close() {
 	w.conn.SetWriteDeadline(time.Now().Add(time.Second))
 	w.out.Close()
@@ -234,8 +234,8 @@ func (w *wire) Read(b []byte) (int, error) {
 	return w.conn.Read(b)
 }
 
-// read returns the next frame, whose body is valid until the next call. It fails when
-// nothing comes for too long.
+// read returns the next frame, whose body is valid until the next call. It fails after the read
+// timeout.
 func (w *wire) read() (kind byte, session uint32, body []byte, err error) {
 	var head [4]byte
 	if _, err := io.ReadFull(w.in, head[:]); err != nil {
@@ -267,7 +267,7 @@ func (w *wire) beat(done <-chan struct{}, body func() []byte) {
 		case <-done:
 			return
 		case <-ticker.C:
-			_ = w.write(frameAlive, 0, body()) // a full queue has frames enough
+			_ = w.write(frameAlive, 0, body()) // a full queue keeps the link alive anyway
 		}
 	}
 }

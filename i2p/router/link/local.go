@@ -55,7 +55,7 @@ func (l *Local) CanSend() bool {
 	return len(out) > 0
 }
 
-// SendPacket is Session.SendPacket.
+// SendPacket is like Session.SendPacket.
 func (l *Local) SendPacket(p Packet) error {
 	err := l.send(p)
 	if err == nil && p.ID != 0 && l.status != nil {
@@ -116,7 +116,7 @@ func (l *Local) Done() <-chan struct{} { return l.ctx.Done() }
 // Err is nil until Close.
 func (l *Local) Err() error { return context.Cause(l.ctx) }
 
-// Close gives up the tunnels.
+// Close destroys the tunnels.
 func (l *Local) Close() error {
 	l.cancel(net.ErrClosed)
 	l.pool.Close()

@@ -26,7 +26,7 @@ const (
 
 var errOldRouter = errors.New("the router is of an earlier release: upgrade it")
 
-// Send is SendPacket without the optional fields.
+// Send is like SendPacket without the optional fields.
 func (s *Session) Send(to i2p.Lease, key uint64, garlic []byte) error {
 	return s.SendPacket(Packet{To: to, Flow: key, Garlic: garlic})
 }

@@ -21,8 +21,7 @@ import (
 )
 
 const (
-	// kept is how long a Destination's tunnels outlive its client: a lease's life would be
-	// of no use to anybody else.
+	// kept is how long a Destination's tunnels outlive its client: one lease lifetime.
 	kept           = 10 * time.Minute
 	requestTimeout = time.Minute
 )
@@ -30,7 +29,7 @@ const (
 // A Server lets other processes use a router. Its fields must not change after the first call.
 type Server struct {
 	Router *router.Router
-	// Log is slog.Default() if nil.
+	// Log defaults to slog.Default().
 	Log *slog.Logger
 
 	held                          atomic.Int64 // bytes, for all absent clients
@@ -38,7 +37,7 @@ type Server struct {
 
 	mu    sync.Mutex // taken before that of a served
 	pools map[sessionName]*served
-	ended []*served // by their clients, oldest first
+	ended []*served // closed by their clients, oldest first
 }
 
 // Drops returns the number of dropped messages by reason: "client_slow" and "client_absent" for
@@ -66,8 +65,8 @@ type served struct {
 	builds atomic.Int32
 
 	mu     sync.Mutex
-	client *client // nil while it is away
-	fence  []byte  // the latest of its clients'
+	client *client // nil while disconnected
+	fence  []byte  // the highest of its clients'
 	held   [][]byte
 	size   int
 	away   *time.Timer
@@ -80,8 +79,8 @@ type client struct {
 	number   uint32
 	fence    []byte
 	served   *served
-	asked    chan struct{} // holds one for each question that is open
-	outbound int           // tunnels that it was told of
+	asked    chan struct{} // holds one element per open request
+	outbound int           // outbound tunnels last reported
 	untold   atomic.Bool   // the last report did not fit into the queue
 }
 
@@ -90,12 +89,12 @@ func (c *client) write(kind byte, parts ...[]byte) bool {
 	return c.wire.write(kind, c.number, parts...) == nil
 }
 
-// Serve takes the connections of Destinations until ctx ends. A nil log is slog.Default().
+// Serve accepts clients until ctx is canceled. A nil log means slog.Default().
 func Serve(ctx context.Context, ln net.Listener, r *router.Router, log *slog.Logger) error {
 	return (&Server{Router: r, Log: log}).Serve(ctx, ln)
 }
 
-// Serve accepts connections until ctx ends, and then closes all tunnels. It is called once.
+// Serve accepts connections until ctx is canceled, and then closes all tunnels. It is called once.
 func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	s.pools = map[sessionName]*served{}
 	defer s.close()
@@ -134,7 +133,7 @@ func (s *Server) serve(ctx context.Context, conn net.Conn) {
 	}
 }
 
-// open begins a session of a Destination, and returns nil if it was refused.
+// open starts a session of a Destination, and returns nil if it was refused.
 func (s *Server) open(w *wire, number uint32, body []byte) *client {
 	var q openRequest
 	reply := openReply{Version: version}
@@ -233,7 +232,7 @@ func (d *served) admit(fence []byte) bool {
 	return true
 }
 
-// join gives d a client, unless a later one was faster; an earlier one is cut off.
+// join attaches a client to d, unless a later one already has. An earlier client is disconnected.
 func (d *served) join(c *client) bool {
 	d.mu.Lock()
 	if d.closed || !bytes.Equal(c.fence, d.fence) {
@@ -247,7 +246,8 @@ func (d *served) join(c *client) bool {
 	return true
 }
 
-// setClientLocked cuts the current client off, and passes the held messages to c, which may be nil.
+// setClientLocked disconnects the current client, and passes the held messages to c, which may be
+// nil.
 func (d *served) setClientLocked(c *client) {
 	if d.away != nil {
 		d.away.Stop()
@@ -306,7 +306,7 @@ func (d *served) receive(tunnel uint32, garlic []byte) {
 	}
 }
 
-// tell gives the client the state of its tunnels.
+// tell reports the state of its tunnels to the client.
 func (d *served) tell() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -322,7 +322,7 @@ func (d *served) tell() {
 	d.client.untold.Store(!d.client.write(frameTunnels, b))
 }
 
-// talk serves the clients on a connection until it ends.
+// talk serves the clients on a connection until it closes.
 func (s *Server) talk(ctx context.Context, w *wire, clients map[uint32]*client) error {
 	for {
 		kind, number, body, err := w.read()
@@ -336,18 +336,18 @@ func (s *Server) talk(ctx context.Context, w *wire, clients map[uint32]*client) 
 				c.follow()
 			}
 		case kind == framePing:
-			_ = w.write(framePing, 0, body) // a client that is too slow doubts us
+			_ = w.write(framePing, 0, body) // a client that is too slow suspects us
 		case kind == frameOpen && len(clients) >= maxSessions:
 			_ = w.writeJSON(frameOpened, number, openReply{Version: version, Error: errTooManySessions.Error()})
 		case kind == frameOpen && c == nil:
 			if c := s.open(w, number, body); c != nil {
 				clients[number] = c
 			}
-		case c == nil: // it has ended, or was refused
+		case c == nil: // it is closed, or was refused
 		case kind == frameEnd:
 			s.end(c)
 			delete(clients, number)
-		case !c.served.serves(c): // it may have sent more before it was told
+		case !c.served.serves(c): // it may have sent more before it was notified
 		case kind == frameSend || kind == frameSendVia:
 			c.send(kind, body)
 		case kind == frameSettings:
@@ -364,7 +364,7 @@ func (s *Server) talk(ctx context.Context, w *wire, clients map[uint32]*client) 
 	}
 }
 
-// follow tells of outbound tunnels: the router's Changed is for inbound ones only.
+// follow reports changes of outbound tunnels, since the router's Changed covers only inbound ones.
 func (c *client) follow() {
 	if _, out := c.served.pool.Tunnels(); len(out) != c.outbound || c.untold.Load() {
 		c.outbound = len(out)

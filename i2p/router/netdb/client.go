@@ -38,10 +38,10 @@ var (
 	ErrNoFloodfill = errors.New("no floodfill is known")
 )
 
-// A Route takes one message to a router, and names where the reply is awaited.
+// A Route sends one message to a router, and names the path for the reply.
 type Route struct {
 	Send func(to *i2p.RouterInfo, m i2np.Message) error
-	// Gateway and Tunnel are of an inbound tunnel, or the own router and 0.
+	// Gateway and Tunnel identify an inbound tunnel, or this router and 0.
 	Gateway i2p.Hash
 	Tunnel  uint32
 	// Reachable, if set, reports whether Send can deliver to a floodfill.
@@ -84,9 +84,9 @@ func NewClient(db *Database, expect func(i2np.ReplyKey, func([]i2np.Clove)) (can
 	return &Client{db: db, expect: expect, log: log, waiting: map[uint32]*query{}, asked: map[i2p.Hash][]*query{}}
 }
 
-// Handle takes a message that came without garlic, and reports whether it was a reply to this
-// client. Acknowledgements of stores always come that way, and so do replies of a Java floodfill
-// that is itself the gateway of the reply tunnel. Handle does not keep the message's body.
+// Handle handles a message that arrived without garlic, and reports whether it was a reply to this
+// client. Acknowledgements of stores always arrive that way, and so do replies of a Java floodfill
+// that is itself the gateway of the reply tunnel. Handle does not retain the message's body.
 func (c *Client) Handle(m i2np.Message) bool {
 	switch m.Type {
 	case i2np.TypeDeliveryStatus:

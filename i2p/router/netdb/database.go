@@ -59,7 +59,7 @@ var (
 type Config struct {
 	// Network is the ID of the I2P network, 2 for the public one.
 	Network int
-	// Self is the own router, which is not kept.
+	// Self is this router, which is not stored.
 	Self i2p.Hash
 	// Private lifts the limits per address range and the requirements on floodfills, which a test
 	// network on one machine cannot meet.
@@ -133,8 +133,8 @@ func (db *Database) Add(ri *i2p.RouterInfo) error {
 	return db.insert(db.newEntry(ri))
 }
 
-// Seed is Add for a RouterInfo from a file or a reseed server. It may be up to 180 days old, or
-// dated in the future, since the clock may not be set yet.
+// Seed is like Add, for a RouterInfo from a file or a reseed server. It may be up to 180 days old,
+// or dated in the future, since the clock may not be set yet.
 func (db *Database) Seed(ri *i2p.RouterInfo) error {
 	if err := db.check(ri, true); err != nil {
 		return err
@@ -251,8 +251,8 @@ func (db *Database) Len() (routers, floodfills int) {
 	return len(db.routers), len(db.floodfills)
 }
 
-// Usable is Len without routers older than 27 hours, and without floodfills that are ineligible or
-// have stopped answering.
+// Usable is like Len, without routers older than 27 hours, and without floodfills that are
+// ineligible or have stopped answering.
 func (db *Database) Usable() (routers, floodfills int) {
 	oldest := db.config.Now().Add(-maxAge)
 	db.mu.RLock()

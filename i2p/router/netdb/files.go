@@ -15,11 +15,11 @@ import (
 	"github.com/onelease/onelease/internal/wholefile"
 )
 
-// fileHeader begins what Save writes: RouterInfos follow, each after its size in
+// fileHeader starts the file that Save writes. RouterInfos follow, each prefixed with its size in
 // two bytes.
 const fileHeader = "onelease netdb 1\n"
 
-// Save writes all RouterInfos to a file, whole or not at all.
+// Save writes all RouterInfos to a file, atomically.
 func (db *Database) Save(path string) error {
 	b := []byte(fileHeader)
 	for _, ri := range db.Routers() {
@@ -32,10 +32,9 @@ func (db *Database) Save(path string) error {
 	return nil
 }
 
-// Load takes the RouterInfos of path: a file of Save, a router.info, or a folder
-// with such files or a stock router's netDb in it, at any depth. It returns how many
-// were new and good. Files that are no RouterInfo are passed over; a path that is not
-// there is an error.
+// Load adds the RouterInfos at path: a file from Save, a router.info, or a folder that contains
+// such files or a stock router's netDb, at any depth. It returns how many were new and valid. Other
+// files are skipped; a missing path is an error.
 func (db *Database) Load(path string) (int, error) {
 	taken := 0
 	err := filepath.WalkDir(path, func(name string, entry fs.DirEntry, err error) error {

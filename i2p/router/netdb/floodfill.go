@@ -9,11 +9,11 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 )
 
-// A Floodfill keeps the netDB for the other routers of a private network. It has none
-// of what a floodfill of the public one needs against those who lie and flood.
+// A Floodfill stores the netDB for the other routers of a private network. It has none of the
+// defenses that a public floodfill needs.
 type Floodfill struct {
 	db *Database
-	// send takes a message to a router, or to the gateway of a tunnel if that is not 0.
+	// send sends a message to a router, or to the gateway of a tunnel if that is not 0.
 	send func(to i2p.Hash, tunnel uint32, m i2np.Message)
 
 	mu        sync.Mutex
@@ -26,15 +26,15 @@ type stored struct {
 	expires   time.Time
 }
 
-// copies is to how many other floodfills a new entry is passed on.
+// copies is the number of other floodfills that a new entry is flooded to.
 const copies = 3
 
-// NewFloodfill makes a floodfill that keeps RouterInfos in db.
+// NewFloodfill returns a floodfill that stores RouterInfos in db.
 func NewFloodfill(db *Database, send func(to i2p.Hash, tunnel uint32, m i2np.Message)) *Floodfill {
 	return &Floodfill{db: db, send: send, leaseSets: map[i2p.Hash]stored{}}
 }
 
-// Handle takes a store or a lookup, and returns false for all other messages.
+// Handle handles a store or a lookup, and returns false for all other messages.
 func (f *Floodfill) Handle(m i2np.Message) bool {
 	switch m.Type {
 	case i2np.TypeDatabaseStore:
@@ -112,8 +112,7 @@ func (f *Floodfill) find(l i2np.DatabaseLookup) (i2np.DatabaseStore, bool) {
 	return i2np.DatabaseStore{Key: l.Key, Type: i2p.StoreLeaseSet2, Data: s.data}, true
 }
 
-// name returns routers that may know more: closer floodfills, or for an exploration
-// routers that are none.
+// name returns routers that may know more: closer floodfills, or non-floodfills for an exploration.
 func (f *Floodfill) name(l i2np.DatabaseLookup) []i2p.Hash {
 	except := map[i2p.Hash]bool{l.Gateway: true}
 	for _, hash := range l.Excluded {

@@ -26,7 +26,7 @@ func (c *Client) FindLeaseSet(ctx context.Context, destination i2p.Hash, route f
 	return ls, err
 }
 
-// FindSigned is FindLeaseSet, and returns the signed bytes too.
+// FindSigned is like FindLeaseSet, and returns the signed bytes too.
 func (c *Client) FindSigned(ctx context.Context, destination i2p.Hash, route func() (Route, error)) (ls *i2p.LeaseSet2, signed []byte, err error) {
 	l := c.newLookup(destination, i2np.LookupLeaseSet, route)
 	l.accept = func(s i2np.DatabaseStore) (err error) {
@@ -103,7 +103,7 @@ func (c *Client) Explore(ctx context.Context, route func() (Route, error)) (int,
 	return c.sample(ctx, i2np.LookupExploration, route)
 }
 
-// DiscoverFloodfills is Explore for floodfills. It looks up a router that does not exist.
+// DiscoverFloodfills is like Explore, for floodfills. It looks up a router that does not exist.
 func (c *Client) DiscoverFloodfills(ctx context.Context, route func() (Route, error)) (int, error) {
 	return c.sample(ctx, i2np.LookupRouterInfo, route)
 }

@@ -25,19 +25,19 @@ const (
 	costHidden    = 14
 )
 
-// ErrNoAddress says that a RouterInfo has no address that we may connect to.
+// ErrNoAddress means that a RouterInfo has no address that we may connect to.
 var ErrNoAddress = transport.ErrNoAddress
 
-// Keys are what the transport is known by, besides the router's identity. They
-// stay the same for as long as the identity does.
+// Keys identify the transport, beside the router's identity. They must stay the same as long as the
+// identity does.
 type Keys struct {
 	Static *ecdh.PrivateKey
-	// IV is published with the address. It hides the first key of a handshake
-	// from observers who don't know the RouterInfo.
+	// IV is published with the address. It hides the first key of a handshake from observers who do
+	// not have the RouterInfo.
 	IV [aes.BlockSize]byte
 }
 
-// GenerateKeys makes new keys.
+// GenerateKeys generates new keys.
 func GenerateKeys() (Keys, error) {
 	static, err := ecdh.X25519().GenerateKey(rand.Reader)
 	if err != nil {
@@ -54,7 +54,7 @@ func (k Keys) String() string { return "ntcp2.Keys" }
 // GoString keeps it out of %#v.
 func (k Keys) GoString() string { return k.String() }
 
-// Address is what the RouterInfo lists for a port that is open to others.
+// Address returns the RouterInfo entry for an open port.
 func (k Keys) Address(host netip.AddrPort) i2p.RouterAddress {
 	return i2p.RouterAddress{Cost: costPublished, Style: Style, Options: i2p.Mapping{
 		"host": host.Addr().Unmap().String(),
@@ -65,8 +65,8 @@ func (k Keys) Address(host netip.AddrPort) i2p.RouterAddress {
 	}}
 }
 
-// HiddenAddress is what the RouterInfo lists of a router without an open port. It
-// says by which versions of IP the router connects to others.
+// HiddenAddress returns the RouterInfo entry of a router without an open port. It states the IP
+// versions that the router dials with.
 func (k Keys) HiddenAddress(ipv4, ipv6 bool) i2p.RouterAddress {
 	caps := ""
 	if ipv4 {
@@ -103,8 +103,8 @@ func targets(ri *i2p.RouterInfo) (all []target) {
 	return all
 }
 
-// parseTarget reads an address. "NTCP" with "v" is from the time when routers had
-// the first version of the protocol too.
+// parseTarget parses an address. Style "NTCP" with option "v" dates from when routers also ran the
+// first version of the protocol.
 func parseTarget(a i2p.RouterAddress) (target, bool) {
 	versions := strings.Split(a.Options["v"], ",")
 	if a.Style != Style && a.Style != "NTCP" || !slices.Contains(versions, "2") {
@@ -128,8 +128,8 @@ func parseTarget(a i2p.RouterAddress) (target, bool) {
 	return t, true
 }
 
-// versions tells by which versions of IP the router of ri connects to others. Stock
-// routers end a session that comes by another one.
+// versions returns the IP versions that ri's router dials with. Stock routers close a session that
+// arrives over another.
 func versions(ri *i2p.RouterInfo) (ipv4, ipv6 bool) {
 	for _, a := range ri.Addresses {
 		if a.Style != Style {
@@ -148,8 +148,7 @@ func versions(ri *i2p.RouterInfo) (ipv4, ipv6 bool) {
 // IsPublic reports whether a can be the address of a router on the Internet.
 func IsPublic(a netip.Addr) bool { return transport.IsPublic(a) }
 
-// checkSource returns an error if a router that published ri does not connect from
-// there, or has another static key.
+// checkSource returns an error if ri does not match the connection's source address or static key.
 func checkSource(ri *i2p.RouterInfo, static []byte, from netip.Addr) error {
 	known := false
 	for _, t := range targets(ri) {

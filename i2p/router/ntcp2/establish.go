@@ -39,8 +39,8 @@ func (t *Transport) reachable(ri *i2p.RouterInfo) (to []target) {
 	return to
 }
 
-// source returns our address for a connection to that one. It is zero if the system
-// chooses.
+// source returns our local address for a connection to that address, or zero to let the system
+// choose.
 func (t *Transport) source(to netip.Addr) netip.Addr {
 	for _, a := range t.cfg.Source {
 		if a.Unmap().Is4() == to.Is4() {
@@ -50,7 +50,7 @@ func (t *Transport) source(to netip.Addr) netip.Addr {
 	return netip.Addr{}
 }
 
-// dial makes a session with a peer, by the first of its addresses that works.
+// dial opens a session with a peer, at the first of its addresses that works.
 func (t *Transport) dial(to *i2p.RouterInfo) (*session, error) {
 	select {
 	case t.dials <- struct{}{}:
@@ -74,9 +74,8 @@ func (t *Transport) dial(to *i2p.RouterInfo) (*session, error) {
 	return nil, err
 }
 
-// dialPatiently tries again when the peer has closed the connection without a word.
-// i2pd does so while another router has a handshake with it from the same address,
-// as several of one operator may.
+// dialPatiently retries when the peer closes the connection silently. i2pd does that while it has
+// another handshake from the same address, as happens with several routers of one operator.
 func (t *Transport) dialPatiently(to *i2p.RouterInfo, a target) (s *session, err error) {
 	for try := range time.Duration(maxTries) {
 		began := time.Now()
@@ -121,7 +120,7 @@ func connect(ctx context.Context, from netip.Addr, to netip.AddrPort) (net.Conn,
 	return d.DialContext(ctx, "tcp", to.String())
 }
 
-// initiate is the handshake of the side that connects.
+// initiate runs the dialer's side of the handshake.
 func (t *Transport) initiate(conn net.Conn, to *i2p.RouterInfo, a target) (*session, error) {
 	defer context.AfterFunc(t.ctx, func() { conn.Close() })()
 	conn.SetDeadline(time.Now().Add(handshakeTimeout))
@@ -161,8 +160,8 @@ func (t *Transport) initiate(conn net.Conn, to *i2p.RouterInfo, a target) (*sess
 	}
 	h.readPadding(padding)
 
-	// Go on even if the peer has connected to us meanwhile: Java I2P takes no
-	// connection for some minutes from an address that gives one up.
+	// Continue even if the peer has connected to us meanwhile: Java I2P refuses an address for some
+	// minutes after it abandons a handshake.
 	if b, err = h.confirm(t.cfg.Keys.Static, payload); err != nil {
 		return nil, err
 	}
@@ -192,8 +191,8 @@ func (t *Transport) newSession(conn net.Conn) *session {
 	return s
 }
 
-// listen opens a port. Go's defaults would tell it from those of other routers:
-// keep-alive packets, and multipath TCP.
+// listen opens a port, without Go's default keep-alives and multipath TCP, which would distinguish
+// it from other routers.
 func listen(at netip.AddrPort, early bool) (net.Listener, error) {
 	cfg := net.ListenConfig{KeepAlive: -1}
 	cfg.SetMultipathTCP(false)
@@ -207,7 +206,7 @@ func listen(at netip.AddrPort, early bool) (net.Listener, error) {
 	return cfg.Listen(context.Background(), network, at.String())
 }
 
-// accept serves a connection from somebody.
+// accept serves an incoming connection.
 func (t *Transport) accept(ctx context.Context, conn net.Conn) {
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
@@ -245,11 +244,11 @@ func (t *Transport) accept(ctx context.Context, conn net.Conn) {
 	s.run()
 }
 
-// respond is the handshake of the side that is connected to.
+// respond runs the listener's side of the handshake.
 //
-// Until message 1 has proved that the other side knows our RouterInfo, nothing is
-// sent, and the connection ends at a random moment: a scanner sees a port that
-// swallows bytes, and can't tell a bad message from a slow one.
+// Until message 1 proves that the peer has our RouterInfo, nothing is sent, and the connection
+// closes at a random time. A scanner sees a port that swallows bytes, and cannot tell a bad message
+// from a slow one.
 func (t *Transport) respond(conn net.Conn, from netip.Addr) (*session, *i2p.RouterInfo, error) {
 	patience := between(handshakeTimeout, 4*handshakeTimeout)
 	began := time.Now()
@@ -328,7 +327,7 @@ func (t *Transport) checkRequest(o options, ephemeral [keySize]byte) error {
 	return nil
 }
 
-// readInfo returns the RouterInfo in message 3, after the checks that others do.
+// readInfo returns the RouterInfo in message 3, after the same checks as stock routers make.
 func (t *Transport) readInfo(payload, static []byte, from netip.Addr) (*i2p.RouterInfo, error) {
 	kind, data, _, err := nextBlock(payload)
 	if err != nil || kind != blockRouterInfo || len(data) < 2 || len(data) > 1+i2p.MaxRouterInfo {
@@ -350,7 +349,7 @@ func (t *Transport) readInfo(payload, static []byte, from netip.Addr) (*i2p.Rout
 	return ri, checkSource(ri, static, from)
 }
 
-// readOn reads some more bytes, for some more time, and drops them.
+// readOn discards up to that many bytes, for up to d.
 func readOn(conn net.Conn, bytes int, d time.Duration) {
 	conn.SetReadDeadline(time.Now().Add(d))
 	io.CopyN(io.Discard, conn, int64(bytes))

@@ -14,8 +14,8 @@ import (
 	"github.com/onelease/onelease/internal/noise"
 )
 
-// After the handshake both sides send frames: a length of 2 bytes, masked, and
-// sealed blocks of "type 1, length 2, data". Padding is the last block.
+// After the handshake both sides send frames: a length of 2 bytes, masked, and encrypted blocks of
+// "type 1, length 2, data". Padding is the last block.
 const (
 	blockDateTime    = 0
 	blockOptions     = 1
@@ -30,7 +30,7 @@ const (
 	maxFrame = 0xffff
 )
 
-// A direction seals or opens the frames of one direction.
+// A direction encrypts or decrypts the frames of one direction.
 type direction struct {
 	aead   cipher.AEAD
 	nonce  [chacha20poly1305.NonceSize]byte
@@ -59,20 +59,20 @@ func (d *direction) nextNonce() []byte {
 	return d.nonce[:]
 }
 
-// seal makes a frame of the blocks after b's first two bytes, in place if b has
-// room for the tag.
+// seal encrypts into a frame the blocks after b's first two bytes, in place if b has room for the
+// tag.
 func (d *direction) seal(b []byte) []byte {
 	b = d.aead.Seal(b[:lengthSize], d.nextNonce(), b[lengthSize:], nil)
 	binary.BigEndian.PutUint16(b, d.maskLength(uint16(len(b)-lengthSize)))
 	return b
 }
 
-// open returns the blocks of a frame, in place.
+// open decrypts a frame in place, and returns its blocks.
 func (d *direction) open(sealed []byte) ([]byte, error) {
 	return d.aead.Open(sealed[:0], d.nextNonce(), sealed, nil)
 }
 
-// sipHash is SipHash-2-4 of the 8 bytes that m is in little-endian.
+// sipHash returns the SipHash-2-4 of m's 8 little-endian bytes.
 func sipHash(key [2]uint64, m uint64) uint64 {
 	v0, v1 := key[0]^0x736f6d6570736575, key[1]^0x646f72616e646f6d
 	v2, v3 := key[0]^0x6c7967656e657261, key[1]^0x7465646279746573
@@ -102,7 +102,7 @@ func sipHash(key [2]uint64, m uint64) uint64 {
 	return v0 ^ v1 ^ v2 ^ v3
 }
 
-// errBlock says that a block ends beyond its frame.
+// errBlock means that a block ends beyond its frame.
 var errBlock = errors.New("a block is longer than its frame")
 
 // nextBlock splits the first block off.
@@ -129,7 +129,7 @@ func appendRouterInfo(b []byte, ri *i2p.RouterInfo) []byte {
 	return append(append(appendHeader(b, blockRouterInfo, 1+len(raw)), 0), raw...)
 }
 
-// appendTermination appends the reason, and how many frames of the peer were valid.
+// appendTermination appends the reason, and the number of valid frames received.
 func appendTermination(b []byte, reason reason, frames uint64) []byte {
 	b = appendHeader(b, blockTermination, 9)
 	return append(binary.BigEndian.AppendUint64(b, frames), byte(reason))

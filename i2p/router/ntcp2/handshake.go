@@ -18,22 +18,22 @@ import (
 const (
 	keySize     = 32
 	optionsSize = 16
-	// helloSize is the size of messages 1 and 2 without their padding: the
-	// ephemeral key, and the sealed options.
+	// helloSize is the size of messages 1 and 2 without their padding: the ephemeral key, and the
+	// encrypted options.
 	helloSize = keySize + optionsSize + noise.TagSize
 	// maxHelloPadding keeps them within 287 bytes, beyond which i2pd closes.
 	maxHelloPadding = 287 - helloSize
 	// maxPeerPadding is the most that the specification allows a peer, from version 0.9.69.
 	maxPeerPadding = 880
-	// staticSize is the size of the first part of message 3, the sealed static key.
+	// staticSize is the size of the first part of message 3, the encrypted static key.
 	staticSize = keySize + noise.TagSize
-	// maxPayload bounds the second part, which has a RouterInfo. Java I2P takes as much.
+	// maxPayload bounds the second part, which has a RouterInfo. Java I2P accepts as much.
 	maxPayload = 6000
 
 	protocolVersion = 2
 )
 
-// errHandshake says that the peer's message is not what the protocol has there.
+// errHandshake means that the peer's message violates the protocol.
 var errHandshake = errors.New("invalid handshake")
 
 // A handshake is the state of one side. It does no I/O: bytes in, bytes out.
@@ -43,9 +43,8 @@ var errHandshake = errors.New("invalid handshake")
 //	readHello  <-  2: Y, options, padding  <-  sendHello
 //	confirm    ->  3: static key, payload  ->  readConfirm
 //
-// Both then have the same keys. The pattern is Noise XK. X and Y are encrypted
-// with AES-CBC besides, under the responder's hash, so that they look random; the
-// CBC state goes on from X to Y.
+// Both then have the same keys. The pattern is Noise XK. X and Y are also encrypted with AES-CBC,
+// under the responder's hash, so that they look random; the CBC state carries over from X to Y.
 type handshake struct {
 	noise     noise.State
 	block     cipher.Block
@@ -54,8 +53,8 @@ type handshake struct {
 	remote    [keySize]byte // the peer's ephemeral key
 }
 
-// newHandshake begins with what the responder has published: its hash, its static
-// key and the IV. ephemeral is this side's key for this one handshake.
+// newHandshake starts from the responder's published hash, static key and IV. ephemeral is this
+// side's key for this handshake.
 func newHandshake(responder i2p.Hash, static []byte, iv [aes.BlockSize]byte, ephemeral *ecdh.PrivateKey) *handshake {
 	h := &handshake{noise: noise.New(noise.XK), iv: iv, ephemeral: ephemeral}
 	h.block, _ = aes.NewCipher(responder[:]) // fails for other key sizes only
@@ -63,18 +62,17 @@ func newHandshake(responder i2p.Hash, static []byte, iv [aes.BlockSize]byte, eph
 	return h
 }
 
-// newEphemeral makes the key of one handshake.
+// newEphemeral generates the key of one handshake.
 func newEphemeral() (*ecdh.PrivateKey, error) { return ecdh.X25519().GenerateKey(rand.Reader) }
 
-// randomPadding is the padding of message 1 or 2, as long as i2pd's.
+// randomPadding returns the padding of message 1 or 2, with i2pd's lengths.
 func randomPadding() []byte {
 	b := make([]byte, mathrand.IntN(maxHelloPadding))
 	rand.Read(b)
 	return b
 }
 
-// options are the sealed part of messages 1 and 2. Message 2 has only the padding
-// and the clock.
+// options are the encrypted part of messages 1 and 2. Message 2 has only the padding and the clock.
 type options struct {
 	network byte
 	version byte
@@ -92,8 +90,8 @@ func (o options) encode() []byte {
 	return b
 }
 
-// sendHello returns message 1 or 2. remote is the peer's key that ours is to meet:
-// its static one for message 1, its ephemeral one for message 2.
+// sendHello returns message 1 or 2. remote is the peer's key for the key exchange: its static one
+// for message 1, its ephemeral one for message 2.
 func (h *handshake) sendHello(remote []byte, o options, padding []byte) ([]byte, error) {
 	b := make([]byte, 0, helloSize+len(padding))
 	b = append(b, h.ephemeral.PublicKey().Bytes()...)
@@ -109,9 +107,8 @@ func (h *handshake) sendHello(remote []byte, o options, padding []byte) ([]byte,
 	return append(b, padding...), nil
 }
 
-// readHello reads message 1 or 2 without its padding, which must be read next.
-// private is our key that the peer's is to meet: the static one for message 1, the
-// ephemeral one for message 2.
+// readHello reads message 1 or 2 without its padding, which must be read next. private is our key
+// for the key exchange: the static one for message 1, the ephemeral one for message 2.
 func (h *handshake) readHello(b []byte, private *ecdh.PrivateKey) (options, error) {
 	iv := h.iv
 	h.iv = [aes.BlockSize]byte(b[keySize-aes.BlockSize:])
@@ -137,7 +134,7 @@ func (h *handshake) readHello(b []byte, private *ecdh.PrivateKey) (options, erro
 	return o, nil
 }
 
-// readPadding takes the padding of message 1 or 2.
+// readPadding hashes the padding of message 1 or 2.
 func (h *handshake) readPadding(b []byte) {
 	if len(b) > 0 {
 		h.noise.MixHash(b)

@@ -15,22 +15,21 @@ type crowd struct {
 	mu         sync.Mutex
 	sites      map[netip.Prefix]int
 	total      int
-	handshakes map[net.Conn]time.Time // and when they began
+	handshakes map[net.Conn]time.Time // with their start times
 	failures   recent[netip.Prefix]
 }
 
 const (
-	// maxFailures is how many handshakes may fail from one site in failureTime
-	// before we take no more from there.
+	// maxFailures is how many handshakes may fail from one site in failureTime before we refuse it.
 	maxFailures = 50
 	failureTime = 5 * time.Minute
 	maxSites    = 1 << 16
-	// A handshake that takes longer gives its place to a new one, if all are taken.
+	// A slower handshake gives up its slot to a new one if all slots are taken.
 	usualHandshake = 2 * time.Second
 )
 
-// admit says whether a new connection is accepted. established must be called when
-// its handshake has ended, and crowd.leave when it has ended itself.
+// admit decides whether to accept a new connection. The caller must call established when the
+// handshake is over, and crowd.leave when the connection has closed.
 func (t *Transport) admit(conn net.Conn, from netip.Addr) (established func(error), ok bool) {
 	c, at := &t.crowd, transport.Site(from)
 	c.mu.Lock()
@@ -57,8 +56,7 @@ func (t *Transport) admit(conn net.Conn, from netip.Addr) (established func(erro
 	}, true
 }
 
-// endSlowestLocked makes place for a handshake, so that silent connections can't keep
-// others out.
+// endSlowestLocked frees a handshake slot, so that silent connections cannot keep others out.
 func (c *crowd) endSlowestLocked() bool {
 	var slowest net.Conn
 	began := time.Now().Add(-usualHandshake)
@@ -84,16 +82,15 @@ func (c *crowd) leave(from netip.Addr) {
 	}
 }
 
-// recent counts things for some time, in two halves so that none has a time of its own.
+// recent counts keys for a limited time, in two generations, so that no key needs a timestamp.
 type recent[K comparable] struct {
 	young, old map[K]uint8
-	since      time.Time // when young was begun
+	since      time.Time // when young was started
 }
 
 func (r *recent[K]) count(k K) int { return int(r.young[k]) + int(r.old[k]) }
 
-// add counts k, and remembers it for d at least, unless more than limit others
-// come meanwhile.
+// add counts k, and remembers it for at least d, unless more than limit others arrive meanwhile.
 func (r *recent[K]) add(k K, d time.Duration, limit int) {
 	if now := time.Now(); r.young == nil || now.Sub(r.since) > d || len(r.young) >= limit {
 		r.old, r.young, r.since = r.young, map[K]uint8{}, now
@@ -109,8 +106,7 @@ const (
 	maxReplays = 1 << 17
 )
 
-// A replayFilter remembers the first keys of handshakes. They are random: 8 bytes
-// tell them apart.
+// A replayFilter remembers the first keys of handshakes. They are random, so 8 bytes identify them.
 type replayFilter struct {
 	mu   sync.Mutex
 	keys recent[uint64]

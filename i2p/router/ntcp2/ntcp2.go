@@ -1,13 +1,13 @@
-// Package ntcp2 is the transport between I2P routers over TCP: authenticated,
-// encrypted sessions that look like random bytes, as the specification "NTCP2" has
-// them. It carries I2NP messages and RouterInfos, and knows nothing of tunnels.
+// Package ntcp2 is the transport between I2P routers over TCP: authenticated, encrypted sessions
+// that look like random bytes, as in the specification "NTCP2". It carries I2NP messages and
+// RouterInfos, and knows nothing of tunnels.
 //
 //	t, err := ntcp2.New(ntcp2.Config{Router: keys.Identity.Hash(), Keys: transportKeys, Info: info, Listen: ports, Receive: receive})
 //	t.Serve()
-//	err = t.Send(peer, i2np.New(i2np.TypeDatabaseStore, body)) // connects first, if need be
+//	err = t.Send(peer, i2np.New(i2np.TypeDatabaseStore, body)) // connects first, if necessary
 //
-// Padding, times and answers to probes are those of i2pd, so that an observer or a
-// peer can't tell our routers from others.
+// Padding, timing and responses to probes imitate i2pd. docs/security.md lists the differences that
+// remain.
 package ntcp2
 
 import (
@@ -31,19 +31,19 @@ import (
 )
 
 var (
-	// ErrClosed says that the Transport was closed.
+	// ErrClosed means that the Transport was closed.
 	ErrClosed = transport.ErrClosed
-	// ErrRefused says that the peer ended our last session with it at once. It is
-	// left alone for refusalTime then.
+	// ErrRefused means that the peer closed our last session immediately. It is not dialed again
+	// for refusalTime.
 	ErrRefused = transport.ErrRefused
 	// ErrNotConnected means that there is no session with the peer, nor an attempt at one.
 	ErrNotConnected = transport.ErrNotConnected
 )
 
-// A Config says how a Transport works. Router, Keys and Info are needed. Functions
-// are called by the goroutines of connections: they must not block, nor call Close.
+// A Config configures a Transport. Router, Keys and Info are required. Its functions run on the
+// connections' goroutines, and must neither block nor call Close.
 type Config struct {
-	// Network is the ID of the network; 0 is the real one's, 2.
+	// Network is the ID of the network; 0 means the public one, 2.
 	Network byte
 	// Private allows addresses that are not public, and any number of connections
 	// from one address.
@@ -51,52 +51,50 @@ type Config struct {
 	// Router is the hash of our identity.
 	Router i2p.Hash
 	Keys   Keys
-	// Info returns our current RouterInfo. We connect by the versions of IP that its
-	// addresses have.
+	// Info returns our current RouterInfo. We dial with the IP versions of its addresses.
 	Info func() *i2p.RouterInfo
-	// Listen has the addresses to accept connections at. Without any the router
-	// only connects to others.
+	// Listen has the addresses to accept connections on. Without any, the router only dials.
 	Listen []netip.AddrPort
 	// ListenEarly allows addresses in Listen that the machine does not have yet. It only has an
 	// effect on Linux.
 	ListenEarly bool
-	// Source has the addresses to connect from, at most one of each version of IP.
-	// Peers end a session that comes from another address than the published one.
-	// If empty, those in Listen are taken, or else the system chooses.
+	// Source has the addresses to dial from, at most one per IP version. Peers close a session that
+	// comes from an address other than the published one. The default is Listen, or else the
+	// system's choice.
 	Source []netip.Addr
 	// Sockets, if set, replaces TCP.
 	Sockets Sockets
 
-	// Receive takes a message. Its Body is valid only during the call, and may be
-	// changed.
+	// Receive is called for each message. The Body is valid only during the call, and may be
+	// modified.
 	Receive func(from i2p.Hash, m i2np.Message)
-	// Learned takes a new RouterInfo that a peer sent of itself, verified.
+	// Learned is called with a new, verified RouterInfo that a peer sent of itself.
 	Learned func(*i2p.RouterInfo)
-	// Closed tells that the last session with a peer has ended, or that messages
-	// waited for one that could not be made. They are dropped.
+	// Closed is called when the last session with a peer has closed, or a dial has failed and its
+	// waiting messages were dropped.
 	Closed func(peer i2p.Hash, err error)
-	// Skew tells how far a peer's clock is ahead of ours, to about a second.
+	// Skew reports how far a peer's clock is ahead of ours, to about a second.
 	Skew func(peer i2p.Hash, ahead time.Duration)
 
-	// BytesIn and BytesOut bound the bandwidth, in bytes a second. 0 is no bound.
+	// BytesIn and BytesOut limit the bandwidth, in bytes per second. 0 means unlimited.
 	BytesIn, BytesOut int
 	// In and Out, if set, replace BytesIn and BytesOut with limits that other transports share.
 	In, Out *transport.Limiter
-	// MaxIncoming is the number of sessions up to which new ones are accepted; 0 is 2,000.
+	// MaxIncoming is the number of sessions up to which new ones are accepted; 0 means 2,000.
 	MaxIncoming int
-	// MaxHandshakes bounds the handshakes at a time, for each direction; 0 is 200.
+	// MaxHandshakes limits concurrent handshakes in each direction; 0 means 200.
 	MaxHandshakes int
-	// MaxPerAddress bounds the connections from one IPv4 address or IPv6 /64; 0 is 16.
+	// MaxPerAddress bounds the connections from one IPv4 address or IPv6 /64; 0 means 16.
 	MaxPerAddress int
-	// MaxMessages and MaxBytes bound what waits for a peer; 0 is 249 and 300,000.
-	// i2pd drops messages or ends the session beyond that.
+	// MaxMessages and MaxBytes limit a peer's queue; 0 means 249 and 300,000. Beyond that i2pd
+	// drops messages or closes the session.
 	MaxMessages, MaxBytes int
-	// Logger takes what goes wrong; nil is slog.Default(). Peers appear at debug level only.
+	// Logger defaults to slog.Default(). Peers appear at debug level only.
 	Logger *slog.Logger
 }
 
-// Sockets makes connections in place of TCP, as for tests on a virtual clock. The RemoteAddr of a
-// connection must be a *net.TCPAddr.
+// Sockets replaces TCP, for example in tests on a virtual clock. The RemoteAddr of a connection
+// must be a *net.TCPAddr.
 type Sockets interface {
 	Listen(at netip.AddrPort) (net.Listener, error)
 	// Dial connects from an address, which may be zero.
@@ -148,43 +146,43 @@ func (c *Config) complete() error {
 // A Transport has the sessions with all peers.
 type Transport struct {
 	cfg     Config
-	ctx     context.Context // ends with Close
+	ctx     context.Context // canceled by Close
 	cancel  context.CancelFunc
 	group   sync.WaitGroup
 	ports   []net.Listener
 	in, out *transport.Limiter
 	crowd   crowd
 	replays replayFilter
-	dials   chan struct{} // as many as there are outgoing handshakes
+	dials   chan struct{} // one element per outgoing handshake
 	stats   counters
 	connect func(ctx context.Context, from netip.Addr, to netip.AddrPort) (net.Conn, error)
 
 	mu      sync.RWMutex
 	peers   map[i2p.Hash]*peer
-	refused map[i2p.Hash]time.Time // when a peer that did not want us may be asked again
+	refused map[i2p.Hash]time.Time // when a peer that refused us may be dialed again
 }
 
-// A peer is a router that we have a session with, or are connecting to. The
-// Transport's mutex guards it, but for the queue.
+// A peer is a router that we have a session with, or are connecting to. The Transport's mutex
+// guards it, except for the queue.
 type peer struct {
 	hash  i2p.Hash
 	queue queue
 	info  *i2p.RouterInfo // where to connect to
-	// sessions has more than one entry only after both sides connected at once, or
-	// when the peer has connected again. The last is the current one, on which we
-	// send; the others are read until the peer ends them.
+	// sessions has more than one entry only after both sides connected simultaneously, or when the
+	// peer has connected again. The last is the current one, on which we send; the others are read
+	// until the peer closes them.
 	sessions []*session
-	attempt  *attempt // at connecting; nil if there is none
+	attempt  *attempt // the dial in progress, or nil
 }
 
-// An attempt is a connection that is being made.
+// An attempt is a dial in progress.
 type attempt struct {
 	done chan struct{}
 	err  error // valid once done is closed
 }
 
-// New makes a Transport that can connect, and opens its ports; others are served
-// from Serve on. Close ends it.
+// New returns a Transport that can dial, and opens its ports. It accepts connections once Serve is
+// called. The caller must call Close.
 func New(cfg Config) (*Transport, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
@@ -214,8 +212,8 @@ func New(cfg Config) (*Transport, error) {
 	return t, nil
 }
 
-// Serve begins to accept connections, and returns. Until then they wait in the
-// kernel, so that what Config's functions need can be made after New.
+// Serve starts accepting connections, and returns. Until then they wait in the kernel, so the state
+// that Config's functions need can be set up after New.
 func (t *Transport) Serve() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -240,7 +238,7 @@ func (t *Transport) Ports() (all []netip.AddrPort) {
 	return all
 }
 
-// Close ends all sessions and waits until nothing calls Config's functions any more.
+// Close closes all sessions and waits for running callbacks.
 func (t *Transport) Close() error {
 	t.mu.Lock()
 	t.cancel()
@@ -271,7 +269,8 @@ func (t *Transport) Send(to *i2p.RouterInfo, m i2np.Message) error {
 	return p.send(m)
 }
 
-// SendConnected is Send for a peer that is connected or being connected to, and needs no RouterInfo.
+// SendConnected is like Send, for a peer that is connected or being connected to, and needs no
+// RouterInfo.
 func (t *Transport) SendConnected(to i2p.Hash, m i2np.Message) error {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -303,8 +302,7 @@ func (p *peer) send(m i2np.Message) error {
 	return err
 }
 
-// Connect returns nil as soon as there is a session with the peer. The attempt goes
-// on when ctx ends.
+// Connect returns nil as soon as there is a session with the peer. The attempt outlives ctx.
 func (t *Transport) Connect(ctx context.Context, to *i2p.RouterInfo) error {
 	t.mu.Lock()
 	_, a, err := t.connectLocked(to)
@@ -381,8 +379,8 @@ func (t *Transport) attemptLocked(p *peer) {
 
 // joinLocked adds a session, which becomes the current one.
 //
-// When both sides have connected at once, stock routers keep the session that came
-// in to them, and end the one that they made. So ours is the one to send on.
+// When both sides have connected simultaneously, stock routers keep their incoming session and
+// close their outgoing one. So ours is the one to send on.
 func (t *Transport) joinLocked(p *peer, s *session) {
 	s.peer = p
 	at := len(p.sessions)
@@ -399,14 +397,13 @@ func (t *Transport) joinLocked(p *peer, s *session) {
 	p.choose()
 }
 
-// atOnce is how long after ours a session of the peer may come that it began before it
-// knew of ours.
+// atOnce is how long after ours a peer's session counts as a simultaneous open.
 const atOnce = 3 * time.Second
 
 // maxSessions is how many sessions there may be with one peer.
 const maxSessions = 3
 
-// choose has the last session send.
+// choose makes the newest session the sending one.
 func (p *peer) choose() {
 	for i, s := range p.sessions {
 		s.current.Store(i == len(p.sessions)-1)
@@ -414,7 +411,7 @@ func (p *peer) choose() {
 	}
 }
 
-// leave removes a session that has ended.
+// leave removes a session that has closed.
 func (t *Transport) leave(s *session, err error) {
 	p := s.peer
 	t.mu.Lock()
@@ -428,7 +425,7 @@ func (t *Transport) leave(s *session, err error) {
 	}
 	gone := len(p.sessions) == 0 && p.attempt == nil
 	if gone && !refused && t.ctx.Err() == nil && p.info != nil && p.queue.len() > 0 {
-		// These messages came just when the peer ended an idle session.
+		// These messages were queued just as the peer closed an idle session.
 		t.attemptLocked(p)
 		gone = false
 	}
@@ -491,7 +488,7 @@ func (t *Transport) Remote(peer i2p.Hash) (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// A Peer is a router that there is a session with.
+// A Peer is a router with an open session.
 type Peer = transport.Peer
 
 // Peers returns the current sessions.
@@ -521,7 +518,7 @@ type counters struct {
 // Stats count since New.
 type Stats = transport.Stats
 
-// Stats returns what happened so far.
+// Stats returns the counts since New.
 func (t *Transport) Stats() Stats {
 	c := &t.stats
 	return Stats{

@@ -14,9 +14,9 @@ import (
 
 // Errors of Send.
 var (
-	// ErrFull says that messages to a peer come faster than it takes them.
+	// ErrFull means that a peer's queue is full.
 	ErrFull = transport.ErrFull
-	// ErrTooLong says that a message has more than MaxBody bytes.
+	// ErrTooLong means that a message has more than MaxBody bytes.
 	ErrTooLong = transport.ErrTooLong
 )
 
@@ -24,17 +24,17 @@ const (
 	// messageHeader is what precedes a message's body: the block's header, type 1,
 	// ID 4, expiration 4.
 	messageHeader = headerSize + 9
-	// fullFrame is the size from which on a frame is not added to. i2pd has the
-	// same; 16 messages of tunnel data make one.
+	// fullFrame is the size at which a frame counts as full, as in i2pd. It holds 16 tunnel
+	// messages.
 	fullFrame = 16386
 	// frameEnd is what may follow the messages.
 	frameEnd = maxPaddingBlock + noise.TagSize
-	// MaxBody is the size of the largest message's body that i2pd takes.
+	// MaxBody is the size of the largest message body that i2pd accepts.
 	MaxBody = transport.MaxBody
 )
 
-// A frame is memory for one frame. Those that wait in a queue have room for the
-// length, and then blocks of messages in clear.
+// A frame is a buffer for one frame. In a queue it has room for the length, followed by unencrypted
+// message blocks.
 type frame struct {
 	b        []byte
 	messages int
@@ -106,7 +106,7 @@ func (f *frame) dropExpired(now uint32) (dropped int) {
 // A queue has the messages that wait to be sent to one peer, in frames.
 type queue struct {
 	maxMessages, maxBytes int
-	expired               *atomic.Uint64 // counts messages that were dropped for it
+	expired               *atomic.Uint64 // counts expired messages
 
 	mu       sync.Mutex
 	frames   []*frame

@@ -17,7 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/noise"
 )
 
-// A reason is why a session ends, as a termination block has it.
+// A reason is a termination block's reason for closing a session.
 type reason byte
 
 // The reasons that we give.
@@ -34,7 +34,7 @@ const (
 	terminationDelay        = 50 * time.Millisecond
 )
 
-// An endError ends a session, and is told to the peer.
+// An endError closes a session, and is sent to the peer.
 type endError struct {
 	reason reason
 	text   string
@@ -48,9 +48,8 @@ var (
 	errClock error = &endError{reasonClock, "the peer's clock is more than a minute off"}
 )
 
-// A TerminatedError says that the peer ended the session, and why. The
-// specification of NTCP2 lists the reasons; 17 says that the peer wants nothing to
-// do with us.
+// A TerminatedError means that the peer closed the session. The NTCP2 specification lists the
+// reasons; 17 means that the peer has banned us.
 type TerminatedError struct{ Reason byte }
 
 func (e *TerminatedError) Error() string {
@@ -59,19 +58,19 @@ func (e *TerminatedError) Error() string {
 
 const (
 	maxSkew = time.Minute
-	// writeTimeout ends a session whose peer has stopped reading.
+	// writeTimeout closes a session whose peer has stopped reading.
 	writeTimeout = 30 * time.Second
 )
 
-// between returns a random time, so that we don't tick like a clock.
+// between returns a random duration, so that our timing shows no fixed period.
 func between(least, most time.Duration) time.Duration {
 	return least + rand.N(most-least)
 }
 
 // A session is an established connection with a peer.
 //
-// One goroutine reads it, another writes. The writer takes what waits in the peer's
-// queue for as long as the session is the peer's current one.
+// One goroutine reads it, another writes. The writer drains the peer's queue for as long as the
+// session is the peer's current one.
 type session struct {
 	t        *Transport
 	peer     *peer
@@ -80,15 +79,15 @@ type session struct {
 	incoming bool
 	since    time.Time
 	reader   frameReader
-	tx       direction // the writer's until it has ended
+	tx       direction // owned by the writer until it returns
 	info     []byte    // the RouterInfo that the peer sent last
 	heard    bool      // the peer has sent a message
 
 	current atomic.Bool
-	wake    chan struct{} // tells the writer that something waits, or that it is current
-	stop    chan struct{} // closed when the reader has ended
-	active  atomic.Int64  // when the last whole frame came or went, in nanoseconds since since
-	frames  atomic.Uint64 // how many valid ones came
+	wake    chan struct{} // wakes the writer: the queue has data, or the session became current
+	stop    chan struct{} // closed when the reader has returned
+	active  atomic.Int64  // when the last whole frame was sent or received, in nanoseconds after since
+	frames  atomic.Uint64 // valid frames received
 
 	received, sent atomic.Uint64 // bytes
 }
@@ -102,13 +101,13 @@ func (s *session) notify() {
 	}
 }
 
-// run serves the session until it ends.
+// run serves the session until it closes.
 func (s *session) run() {
-	defer context.AfterFunc(s.t.ctx, func() { s.conn.SetReadDeadline(time.Now()) })() // ends read
+	defer context.AfterFunc(s.t.ctx, func() { s.conn.SetReadDeadline(time.Now()) })() // unblocks read
 	written := make(chan error, 1)
 	go func() {
 		err := s.write()
-		s.conn.SetReadDeadline(time.Now()) // ends read
+		s.conn.SetReadDeadline(time.Now()) // unblocks read
 		written <- err
 	}()
 	err := s.read()
@@ -119,38 +118,38 @@ func (s *session) run() {
 	}
 	s.t.leave(s, err)
 	if err == errFrame {
-		// A probe learns nothing from when the connection ends.
+		// A probe must learn nothing from when the connection closes.
 		defer context.AfterFunc(s.t.ctx, func() { s.conn.Close() })()
 		readOn(s.conn, 18+rand.IntN(1024), between(time.Second, 10*time.Second))
 	}
 	if end, ok := err.(*endError); ok {
 		s.terminate(end.reason)
 	} else if s.t.ctx.Err() != nil && !s.incoming && s.sent.Load() == 0 {
-		// Java I2P takes no connection for some minutes from an address whose last one
-		// just ended without having sent anything.
+		// Java I2P refuses an address for some minutes if its last connection closed without
+		// sending anything.
 		s.terminate(reasonNone)
 	}
 	s.conn.Close()
 }
 
-// refused reports whether the peer has ended our session as soon as it knew us.
+// refused reports whether the peer closed our session as soon as it had identified us.
 func (s *session) refused(err error) bool {
 	_, ours := err.(*endError)
 	return !s.incoming && !ours && !errors.Is(err, net.ErrClosed) && !s.heard && time.Since(s.since) < 5*time.Second
 }
 
-// errStopped says that the writer has ended because the reader has.
+// errStopped means that the writer has stopped because the reader has.
 var errStopped = errors.New("the reader has ended")
 
-// write sends what waits for the peer, until an error.
+// write sends the peer's queued messages, until an error occurs.
 func (s *session) write() error {
 	idle := between(115*time.Second, 150*time.Second)
 	timer := time.NewTimer(idle)
 	defer timer.Stop()
 	info := time.Now().Add(infoInterval())
 	if s.incoming {
-		// The peer may have connected by an old RouterInfo. i2pd sends its own so, and
-		// later ones by sendInfo.
+		// The peer may have dialed us with an old RouterInfo. i2pd sends its first one this way,
+		// and later ones as sendInfo does.
 		m := i2np.New(i2np.TypeDatabaseStore, storeBody(s.t.cfg.Info()))
 		f := newFrame(messageHeader + len(m.Body))
 		defer f.free()
@@ -193,12 +192,12 @@ func (s *session) write() error {
 	}
 }
 
-// storeBody is the body of a DatabaseStore that wants no answer.
+// storeBody returns the body of a DatabaseStore without a reply token.
 func storeBody(ri *i2p.RouterInfo) []byte {
 	return i2np.DatabaseStore{Key: ri.Hash(), Type: i2p.StoreRouterInfo, Data: i2np.StoredRouterInfo(ri)}.Body()
 }
 
-// infoInterval is how long after the last one a session gets our RouterInfo again.
+// infoInterval returns the time until a session gets our RouterInfo again.
 func infoInterval() time.Duration { return between(25*time.Minute, 50*time.Minute) }
 
 func (s *session) sendInfo() error {
@@ -208,8 +207,8 @@ func (s *session) sendInfo() error {
 	return s.send(f.b)
 }
 
-// send seals a frame in place and writes it, or does neither if the reader has ended
-// meanwhile: then another frame may follow.
+// send encrypts a frame in place and writes it. If the reader has stopped meanwhile it does
+// neither, so another frame may follow.
 func (s *session) send(b []byte) error {
 	if s.t.out.Wait(s.stop, len(b)+noise.TagSize) != nil {
 		return errStopped
@@ -225,7 +224,7 @@ func (s *session) send(b []byte) error {
 	return nil
 }
 
-// terminate tells the peer why the session ends, once the writer has ended.
+// terminate sends the peer the reason for closing, once the writer has stopped.
 func (s *session) terminate(r reason) {
 	b := make([]byte, lengthSize, 64)
 	b = appendPadding(appendTermination(b, r, s.frames.Load()))
@@ -237,7 +236,7 @@ func (s *session) terminate(r reason) {
 	}
 }
 
-// read handles the peer's frames until the session ends.
+// read handles the peer's frames until the session closes.
 func (s *session) read() error {
 	defer s.reader.free()
 	for {
@@ -250,7 +249,7 @@ func (s *session) read() error {
 		for len(blocks) > 0 {
 			kind, data, rest, err := nextBlock(blocks)
 			if err != nil {
-				break // others ignore the rest of the frame too
+				break // stock routers ignore the rest of the frame too
 			}
 			if err := s.handle(kind, data); err != nil {
 				return err
@@ -291,7 +290,7 @@ func (s *session) handle(kind byte, data []byte) error {
 	return nil // padding, options, and what later versions may have
 }
 
-// learn takes a RouterInfo that the peer sent of itself.
+// learn handles a RouterInfo that the peer sent of itself.
 func (s *session) learn(raw []byte) {
 	if bytes.Equal(raw, s.info) || len(raw) > i2p.MaxRouterInfo {
 		return
@@ -308,8 +307,7 @@ func (s *session) learn(raw []byte) {
 // tunnel data fits.
 const idleBuffer = 1200
 
-// A frameReader reads as much as there is, and takes a large buffer only while it
-// needs one.
+// A frameReader reads all available data, and holds a large buffer only while it needs one.
 type frameReader struct {
 	conn   net.Conn
 	rx     direction

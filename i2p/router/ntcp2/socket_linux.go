@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxUnsent bounds the data that waits in the kernel, where it can't expire. It is not the
-// size of the send buffer: data on the way does not count.
+// maxUnsent bounds the data that waits in the kernel, where it cannot expire. It is not the size of
+// the send buffer: data in flight does not count.
 const maxUnsent = 64 << 10
 
 // freeBind lets a socket bind to an address that the machine does not have yet.
@@ -29,10 +29,9 @@ func boundUnsent(conn net.Conn) {
 	}
 }
 
-// quickAck returns a function to call before each read. It makes the kernel
-// acknowledge at once what it has received. i2pd leaves Nagle's algorithm on: a
-// small frame waits in its kernel until the one before is acknowledged, which ours
-// would put off for 40 ms. Linux forgets the option.
+// quickAck returns a function to call before each read. It makes the kernel acknowledge
+// immediately. i2pd leaves Nagle's algorithm on: a small frame waits in its kernel until the one
+// before is acknowledged, which ours would delay by 40 ms. Linux forgets the option.
 func quickAck(conn net.Conn) func() {
 	tcp, ok := conn.(*net.TCPConn)
 	if !ok {

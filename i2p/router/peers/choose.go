@@ -11,21 +11,21 @@ import (
 	"github.com/onelease/onelease/internal/quarter"
 )
 
-// A Request says what tunnel the peers are for.
+// A Request describes the tunnel that peers are chosen for.
 type Request struct {
 	Length int
 	// Key is the pool's secret: it fixes the quarters and the order.
 	Key [32]byte
-	// Exploratory tunnels are the router's own; they go through any reliable peer,
-	// and so find out which are fast.
+	// Exploratory tunnels belong to the router itself. They use any reliable peer, and so discover
+	// the fast ones.
 	Exploratory bool
-	// Used is in how many of Tunnels living tunnels each peer takes part.
+	// Used counts the live tunnels that each peer is part of, out of Tunnels.
 	Used    map[i2p.Hash]int
 	Tunnels int
 	// Listed means that the far end will be in a LeaseSet. It is drawn from all usable peers then, not
 	// from the fast ones: as on i2pd a gateway seldom comes back.
 	Listed bool
-	// Busy are peers that can't be the hop next to us now.
+	// Busy are peers that cannot be the first hop now.
 	Busy map[i2p.Hash]bool
 	// Avoid are peers that must not be hops.
 	Avoid []i2p.Hash
@@ -34,7 +34,7 @@ type Request struct {
 	Given []i2p.Hash
 }
 
-// rules are the diversity rules in force for a choice.
+// rules are the diversity rules in effect for a choice.
 type rules struct{ share, quarters, networks bool }
 
 // relaxations lists the order in which the rules are dropped, unless Config.Strict is set.
@@ -43,7 +43,7 @@ var relaxations = []rules{{share: true, quarters: true, networks: true}, {quarte
 // attempts is how often a choice starts over when its first hops leave no candidate for a later one.
 const attempts = 3
 
-// Choose returns the peers of a tunnel, the one next to us first.
+// Choose returns the peers of a tunnel, starting with our neighbour.
 func (t *Table) Choose(r Request) ([]*i2p.RouterInfo, error) {
 	if r.Length < 1 {
 		return nil, fmt.Errorf("tunnel of %d hops", r.Length)

@@ -1,18 +1,17 @@
-// Package peers knows how well other routers served us, and chooses those that our
-// tunnels go through. The rules are those of Java I2P, since the choice of peers is
-// what anonymity rests on:
+// Package peers profiles other routers, and chooses the hops of our tunnels. Anonymity depends on
+// that choice, so it follows the rules of Java I2P:
 //
 //   - Only what we measured ourselves makes a peer fast or reliable.
-//   - Few routers ever stand next to us. The fast peers fall into four quarters by a
-//     secret key of the pool; the hop next to us is always of one quarter, the far end
-//     of another, and the middle of the other two.
+//   - Few routers are ever our neighbour. The fast peers fall into four quarters by a
+//     secret key of the pool; our neighbour is always from one quarter, the far end
+//     from another, and the middle from the other two.
 //   - The peers of a pool always come in the same order, so that nobody moves along a
 //     tunnel over time and sees both of its ends.
 //   - No two hops of a tunnel are of one network (IPv4 /16, IPv6 /32) or family, and
 //     no peer takes part in more than a third of our tunnels.
 //
-// In addition, each network has a limited number of places in the tiers, however many
-// identities it runs.
+// In addition, each network has a limited number of places in the tiers, however many identities it
+// runs.
 package peers
 
 import (
@@ -25,12 +24,12 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// ErrTooFew says that too few routers are known for a tunnel.
+// ErrTooFew means that too few routers are known for a tunnel.
 var ErrTooFew = errors.New("too few routers are known that can take part in a tunnel")
 
-// Config says where the routers come from.
+// Config configures a Table.
 type Config struct {
-	// Routers returns all that are known.
+	// Routers returns all known routers.
 	Routers func() []*i2p.RouterInfo
 	// Reachable reports whether our transport can connect to a router.
 	Reachable func(*i2p.RouterInfo) bool
@@ -41,11 +40,12 @@ type Config struct {
 	Strict bool
 	// Now is the clock, time.Now if nil.
 	Now func() time.Time
-	// IntN draws a number below n, rand.IntN if nil. Tests that must repeat have their own.
+	// IntN returns a random number below n; the default is rand.IntN. Tests set it to be
+	// reproducible.
 	IntN func(n int) int
 }
 
-// A Table has a profile of each peer that we had to do with.
+// A Table holds a profile of each peer that we have dealt with.
 type Table struct {
 	config Config
 	now    func() time.Time
@@ -59,7 +59,7 @@ type Table struct {
 	swept       time.Time                 // when old profiles were last removed
 }
 
-// New makes an empty table.
+// New returns an empty table.
 func New(c Config) *Table {
 	if c.Now == nil {
 		c.Now = time.Now
@@ -183,7 +183,7 @@ func (t *Table) answeredLocked(router i2p.Hash, update func(*profile)) {
 	}
 }
 
-// blameLocked is profileLocked for a change that Forgive can undo.
+// blameLocked is like profileLocked, for a change that Forgive can undo.
 func (t *Table) blameLocked(router i2p.Hash) *profile {
 	p := t.profileLocked(router)
 	if _, ok := t.provisional[router]; !ok {

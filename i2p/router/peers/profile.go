@@ -13,8 +13,7 @@ import (
 	"github.com/onelease/onelease/internal/wholefile"
 )
 
-// How long failures count against a peer. Those with a value of i2pd's have it
-// here too; the others are ours.
+// How long failures count against a peer. The values are i2pd's where it has one.
 const (
 	unreachableFor = 8 * time.Minute
 	declinedFor    = 330 * time.Second
@@ -29,10 +28,10 @@ const (
 // A profile has our own measurements of a peer: its own claims do not count, since a
 // liar would claim the best.
 type profile struct {
-	// Accepted and Refused are decaying counts of tunnel builds; a build without
-	// an answer is a little of a refusal by each of its hops.
+	// Accepted and Refused are decaying counts of tunnel builds; a build without an answer counts
+	// as a partial refusal by each of its hops.
 	Accepted, Refused float64
-	// Latency is the mean time of a build by way of the peer, a hop.
+	// Latency is the mean build time per hop of tunnels through the peer.
 	Latency     time.Duration
 	Declined    time.Time `json:",omitzero"`
 	Silent      time.Time `json:",omitzero"`
@@ -93,7 +92,7 @@ func (p *profile) cost(now time.Time) float64 {
 	return p.Latency.Seconds() / (capacity * capacity * capacity)
 }
 
-// saved is the form of the file.
+// saved is the format of the file.
 type saved struct {
 	Version  int
 	Profiles map[string]*profile
@@ -124,7 +123,7 @@ func (t *Table) Save(path string) error {
 	return nil
 }
 
-// Load reads what Save wrote; a file that is not there is an empty one.
+// Load reads what Save wrote. A missing file counts as empty.
 func (t *Table) Load(path string) error {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {

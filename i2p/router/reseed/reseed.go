@@ -1,4 +1,4 @@
-// Package reseed gets the first RouterInfos, by which a new router finds the network:
+// Package reseed fetches the first RouterInfos, through which a new router finds the network:
 // signed files (su3) from servers that volunteers run, or from a path.
 //
 //	infos, err := reseed.Fetch(ctx, reseed.Config{})
@@ -29,8 +29,8 @@ import (
 	"github.com/onelease/onelease/internal/userfile"
 )
 
-// publicServers are those of both stock routers whose signers Debian's i2pd knows,
-// and whose certificates the system can check.
+// publicServers are the reseed servers of both stock routers whose signers Debian's i2pd knows, and
+// whose certificates the system can verify.
 var publicServers = []string{
 	"https://coconut.incognet.io/",
 	"https://i2p.novg.net/",
@@ -47,9 +47,10 @@ var publicServers = []string{
 const (
 	publicNetwork = 2
 	fileName      = "i2pseeds.su3"
-	// userAgent is what all routers say.
+	// userAgent is the one that all routers send.
 	userAgent = "Wget/1.11.4"
-	// enoughInfos from enoughServers: one server alone could choose whom we know.
+	// A reseed needs enoughInfos from enoughServers, since a single server could choose all our
+	// peers.
 	enoughInfos   = 100
 	enoughServers = 2
 	serverTimeout = time.Minute
@@ -57,24 +58,23 @@ const (
 	maxInfoAge = 270 * time.Hour
 )
 
-// ErrPrivate says that the public servers are not asked for a private network, nor
-// by tests.
+// ErrPrivate means that the public servers were requested for a private network, or by a test.
 var ErrPrivate = errors.New("reseed: the public servers are only for routers of the public network: name other Servers")
 
 // ErrUnreachable means that no server responded at all, as when the machine is offline.
 var ErrUnreachable = errors.New("no server is reachable")
 
-// Config says where RouterInfos come from. The zero value is for the public network.
+// Config describes where RouterInfos come from. The zero value is for the public network.
 type Config struct {
-	// Network is the network's ID; 0 is the public one's.
+	// Network is the network's ID; 0 means the public one.
 	Network int
-	// Servers are URLs of folders, each ending with "/"; nil are the public servers.
+	// Servers are URLs of folders, each ending in "/". Nil means the public servers.
 	Servers []string
-	// Signers may sign; nil are DefaultSigners.
+	// Signers are the trusted signers. Nil means DefaultSigners.
 	Signers Signers
-	// Client does the requests; nil is one that checks certificates as browsers do.
+	// Client makes the requests. The default verifies certificates as browsers do.
 	Client *http.Client
-	// Logger takes what is wrong with single servers; nil is slog.Default().
+	// Logger receives the failures of single servers. It defaults to slog.Default().
 	Logger *slog.Logger
 }
 

@@ -20,14 +20,14 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// Errors of files.
+// Errors in reseed files.
 var (
-	// ErrFormat says that a file is no su3 file with RouterInfos.
+	// ErrFormat means that a file is not a su3 file with RouterInfos.
 	ErrFormat = errors.New("not a reseed file")
-	// ErrSignature says that nobody signed the file whom we trust.
+	// ErrSignature means that the file has no trusted signature.
 	ErrSignature = errors.New("the reseed file is not signed by a trusted key")
-	// ErrOld says that a file is out of date: its sender may want us to know few and
-	// certain routers.
+	// ErrOld means that a file is out of date. Its sender may be trying to limit us to a few chosen
+	// routers.
 	ErrOld = errors.New("the reseed file is out of date")
 )
 
@@ -40,20 +40,20 @@ const (
 	fileTypeZip   = 0
 	contentReseed = 3
 
-	// maxFile is what Java I2P takes too.
+	// maxFile is Java I2P's limit too.
 	maxFile = 1 << 20
 	maxAge  = 30 * 24 * time.Hour
 	// maxInfos bounds what is unpacked; servers send about a hundred.
 	maxInfos = 1000
 )
 
-// Signers are the public keys of those who may sign, by their names.
+// Signers maps the names of trusted signers to their public keys.
 type Signers map[string]*rsa.PublicKey
 
 //go:embed signers.txt
 var signersFile string
 
-// DefaultSigners are those whom stock routers trust.
+// DefaultSigners returns the signers that stock routers trust.
 func DefaultSigners() Signers {
 	all := Signers{}
 	for line := range strings.Lines(signersFile) {
@@ -70,9 +70,8 @@ func DefaultSigners() Signers {
 	return all
 }
 
-// Parse returns the RouterInfos of a su3 file for the network of that ID. It checks
-// the signature of the file first, and then that of each RouterInfo: those that are
-// not good are passed over.
+// Parse returns the RouterInfos of a su3 file for the network of that ID. It verifies the file's
+// signature, and then skips each RouterInfo whose signature is invalid.
 func Parse(file []byte, signers Signers, network int) ([]*i2p.RouterInfo, error) {
 	content, err := open(file, signers)
 	if err != nil {

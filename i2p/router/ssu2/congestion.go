@@ -27,8 +27,8 @@ const (
 	maxTimeout     = 4 * time.Second
 )
 
-// congestion controls the sending rate on one path. It takes a loss for congestion if the RTT shows
-// a queue or losses are frequent, and for noise otherwise. DESIGN.md has the reasons.
+// congestion controls the sending rate on one path. It treats a loss as congestion if the RTT shows
+// a queue or losses are frequent, and as noise otherwise. DESIGN.md has the reasons.
 type congestion struct {
 	window, threshold float64
 	lossRate          float64

@@ -51,8 +51,8 @@ type dial struct {
 	packets    chan []byte
 }
 
-// routes returns the addresses by which we can dial a router: its open ports, or else the
-// addresses with introducers.
+// routes returns the addresses at which we can dial a router: its open ports, or else the addresses
+// with introducers.
 func (t *Transport) routes(ri *i2p.RouterInfo) []*address {
 	var direct, introduced []*address
 	for _, f := range []Family{IPv4, IPv6} {
@@ -194,7 +194,7 @@ func (d *dial) run(ctx context.Context, a *attempt) error {
 	return d.confirm(ctx, hs, created, introduced)
 }
 
-// register has the peer's packets passed to d until the result is called, and takes a saved token.
+// register routes the peer's packets to d until the result is called, and takes a saved token.
 func (d *dial) register() (unregister func()) {
 	t := d.t
 	t.mu.Lock()

@@ -70,7 +70,7 @@ func (t *Transport) wakeLocked() {
 	}
 }
 
-// callLocked has f called once the lock is released.
+// callLocked arranges for f to be called once the lock is released.
 func (t *Transport) callLocked(f func()) {
 	t.callbacks = append(t.callbacks, f)
 	t.wakeLocked()

@@ -148,7 +148,7 @@ func (s *session) close(reason byte, cause error) {
 		s.sendTermination()
 	}
 	if reason != reasonReceived {
-		// After only one, i2pd goes on sending messages into the session for up to half a minute.
+		// After only one, i2pd keeps sending messages into the session for up to half a minute.
 		s.sendTermination()
 	}
 	s.schedule()
@@ -202,7 +202,7 @@ func (s *session) forget() {
 	}
 }
 
-// schedule has the session polled by the next flush.
+// schedule makes the next flush poll the session.
 func (s *session) schedule() {
 	if !s.scheduled {
 		s.scheduled = true

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// reserved are the ranges that are nobody's on the Internet (IANA's special-purpose
-// registries), and Yggdrasil's.
+// reserved are the ranges that are not routed on the Internet (IANA's special-purpose registries),
+// and Yggdrasil's.
 var reserved = func() (all []netip.Prefix) {
 	for _, s := range []string{
 		"0.0.0.0/8", "10.0.0.0/8", "100.64.0.0/10", "127.0.0.0/8", "169.254.0.0/16", "172.16.0.0/12", "192.0.0.0/24",
@@ -24,8 +24,8 @@ func IsPublic(a netip.Addr) bool {
 	return a.IsValid() && !slices.ContainsFunc(reserved, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// Site is the part of an address that one host has for itself: all of an IPv4
-// address, and half of an IPv6 one, in which hosts change the other half.
+// Site returns the prefix that belongs to one host: a whole IPv4 address, or the first half of an
+// IPv6 one, since hosts vary the second half.
 func Site(a netip.Addr) netip.Prefix {
 	a = a.Unmap()
 	bits := a.BitLen()

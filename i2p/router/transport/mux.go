@@ -68,7 +68,7 @@ func (x *Mux) Send(to *i2p.RouterInfo, m i2np.Message) error {
 	return d.push(m)
 }
 
-// SendConnected is Send for a peer that is connected or being dialed.
+// SendConnected is like Send, for a peer that is connected or being dialed.
 func (x *Mux) SendConnected(to i2p.Hash, m i2np.Message) error {
 	x.mu.RLock()
 	dialing := x.dials[to] != nil

@@ -49,7 +49,7 @@ type Transport interface {
 	Stats() Stats
 }
 
-// A Peer is a router that there is a session with.
+// A Peer is a router with an open session.
 type Peer struct {
 	Router   i2p.Hash
 	Address  netip.AddrPort
@@ -67,10 +67,10 @@ type Stats struct {
 	MessagesReceived, MessagesSent uint64
 	// Expired messages waited too long for a peer; Dropped ones waited for one that was lost.
 	Expired, Dropped uint64
-	// Accepted and Connected are sessions from and to others, FailedIn and
-	// FailedOut handshakes that led to none. Refused connections were too many.
+	// Accepted and Connected count incoming and outgoing sessions, and FailedIn and FailedOut
+	// failed handshakes. Refused counts connections over the limit.
 	Accepted, Connected, FailedIn, FailedOut, Refused uint64
-	// Rejected are sessions of ours that the peer closed right after the handshake.
+	// Rejected counts outgoing sessions that the peer closed right after the handshake.
 	Rejected uint64
 }
 

@@ -12,16 +12,16 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 )
 
-// assembleTime is how long the fragments of a message are kept for the rest. They are sent back to
-// back on one path, so the round-trip time does not matter.
+// assembleTime is how long the fragments of a message wait for the rest. They are sent back to back
+// on one path, so the round-trip time does not matter.
 const assembleTime = 10 * time.Second
 
-// An assembler puts messages together at the end of a tunnel. Fragments may come
-// in any order and more than once. It is not for concurrent use.
+// An assembler reassembles messages at the end of a tunnel. Fragments may arrive in any order and
+// more than once. It is not safe for concurrent use.
 type assembler struct {
 	deliver func(target, i2np.Message)
-	// limit is how many fragments are kept for unfinished messages, of about a
-	// kilobyte each; shared, if not nil, how many more of all assemblers together.
+	// limit is how many fragments, of about a kilobyte each, are kept for unfinished messages.
+	// shared, if not nil, is the remaining budget of all assemblers together.
 	limit  int
 	shared *atomic.Int64
 	// incomplete, if not nil, counts the messages that are abandoned.
@@ -29,7 +29,7 @@ type assembler struct {
 
 	kept     int
 	partials map[uint32]*partial // by message ID
-	expired  time.Time           // when expire ran last
+	expired  time.Time           // when expire last ran
 }
 
 type partial struct {
@@ -39,12 +39,12 @@ type partial struct {
 		*kept
 		size int
 	}
-	came int // of fragments
-	size int // how many there are, 0 before the last one came
-	high int // the highest number that came
+	came int // fragments received
+	size int // total fragments; 0 until the last has arrived
+	high int // the highest number received
 }
 
-// Memory for fragments that are kept, and for a message while it is delivered.
+// Buffers for stored fragments, and for a message during delivery.
 type (
 	kept  [payloadMax]byte
 	whole [maxFragments * payloadMax]byte
@@ -55,8 +55,8 @@ var (
 	wholePool = sync.Pool{New: func() any { return new(whole) }}
 )
 
-// read takes the decrypted tunnel message b and delivers what is complete. The
-// messages' bodies are valid only while they are delivered.
+// read handles the decrypted tunnel message b, and delivers complete messages. Their bodies are
+// valid only during delivery.
 func (a *assembler) read(b []byte) error {
 	const paddingAt = dataAt + checksumSize
 	padding := bytes.IndexByte(b[paddingAt:messageSize], 0)
@@ -105,8 +105,7 @@ type fragment struct {
 
 var errShortFragment = fmt.Errorf("tunnel message: fragment: %w", i2p.ErrTruncated)
 
-// parseFragment reads the instructions and the fragment at the start of b, and
-// returns how many bytes they are.
+// parseFragment reads the instructions and the fragment at the start of b, and returns their size.
 func parseFragment(b []byte) (f fragment, size int, err error) {
 	flag, n := b[0], 1
 	if flag&flagFollowing != 0 {
@@ -154,7 +153,7 @@ func parseFragment(b []byte) (f fragment, size int, err error) {
 	return f, n + data, nil
 }
 
-// put keeps a fragment, or delivers the message if no other is missing.
+// put stores a fragment, or delivers the message if that completes it.
 func (a *assembler) put(f fragment) error {
 	p := a.partials[f.id]
 	if p == nil {
@@ -174,7 +173,7 @@ func (a *assembler) put(f fragment) error {
 	}
 	here := &p.fragments[f.number]
 	if here.kept != nil {
-		return nil // repeated
+		return nil // duplicate
 	}
 	if f.number == 0 {
 		p.to = f.to
@@ -225,8 +224,8 @@ func (a *assembler) drop(id uint32, p *partial) {
 	delete(a.partials, id)
 }
 
-// makeRoom drops unfinished messages at random while there are too many, but if
-// possible not the newest: in a flood it is chance which messages survive, but some do.
+// makeRoom drops random unfinished messages while there are too many, sparing the newest if
+// possible. In a flood, chance decides which messages survive, but some do.
 func (a *assembler) makeRoom(newest uint32) {
 	tooMany := func() bool { return a.kept > a.limit || a.shared != nil && a.shared.Load() < 0 }
 	for id, p := range a.partials {
@@ -242,7 +241,7 @@ func (a *assembler) makeRoom(newest uint32) {
 	}
 }
 
-// expire forgets the messages whose rest does not come.
+// expire drops messages whose remaining fragments have not arrived in time.
 func (a *assembler) expire(now time.Time) {
 	a.expired = now
 	for id, p := range a.partials {
@@ -252,7 +251,7 @@ func (a *assembler) expire(now time.Time) {
 	}
 }
 
-// close forgets all unfinished messages.
+// close drops all unfinished messages.
 func (a *assembler) close() {
 	for id, p := range a.partials {
 		a.abandon(id, p)

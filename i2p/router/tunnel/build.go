@@ -23,7 +23,7 @@ const (
 	connectedMost  = 2500 * time.Millisecond
 )
 
-// A RefusedError says that a hop does not take part in a tunnel.
+// A RefusedError means that a hop refused a tunnel.
 type RefusedError struct {
 	Router i2p.Hash
 	Code   byte // always 30, from stock routers
@@ -34,11 +34,11 @@ func (e *RefusedError) Error() string {
 	return fmt.Sprintf("%v refuses a tunnel, code %d", e.Router, e.Code)
 }
 
-// A building waits for the answers to the build of a tunnel.
+// A building waits for the replies to a tunnel build.
 type building struct {
 	inbound   bool
 	neighbour i2p.Hash
-	pool      *Pool // the reply for an outbound tunnel comes by one of its; nil for none
+	pool      *Pool // whose tunnels carry an outbound tunnel's reply; may be nil
 	answers   chan []byte
 	failed    chan error
 }
@@ -46,7 +46,7 @@ type building struct {
 func (b *building) answer(body []byte) {
 	select {
 	case b.answers <- bytes.Clone(body):
-	default: // there is one already
+	default: // there is already one
 	}
 }
 
@@ -57,21 +57,21 @@ func (b *building) fail(err error) {
 	}
 }
 
-// A plan is a tunnel before its hops have answered.
+// A plan is a tunnel before its hops have replied.
 type plan struct {
 	hops    []Hop
 	inbound bool
 	keys    []hopKeys
 	places  []int    // of the hops' records
 	first   uint32   // the tunnel's number at the first hop
-	reply   uint32   // ID of the message with the answers
-	records records  // as they go to the first hop
+	reply   uint32   // ID of the reply message
+	records records  // as sent to the first hop
 	own     []byte   // our record of an inbound tunnel, as it must come back
 	end     i2p.Hash // where the last hop sends to: us, or the gateway for the reply
 	number  uint32   // the tunnel's number there
 }
 
-// planTunnel seals the requests for a tunnel through hops.
+// planTunnel encrypts the requests for a tunnel through hops.
 func planTunnel(self i2p.Hash, hops []Hop, inbound bool, end i2p.Hash, number uint32) (*plan, error) {
 	last, known := len(hops)-1, len(hops)
 	if inbound {
@@ -110,7 +110,7 @@ func planTunnel(self i2p.Hash, hops []Hop, inbound bool, end i2p.Hash, number ui
 		}
 		p.own = bytes.Clone(p.records.at(p.places[last+1]))
 	}
-	// Each hop masks the records of those after it; undone here, they find theirs.
+	// Each hop masks the records of later hops. Undo that in advance, so that they find theirs.
 	for i := range hops {
 		for _, later := range p.places[i+1:] {
 			p.records.mask(&p.keys[i].reply, later)
@@ -119,7 +119,7 @@ func planTunnel(self i2p.Hash, hops []Hop, inbound bool, end i2p.Hash, number ui
 	return p, nil
 }
 
-// check reads the hops' answers; failed is the one that refused, or -1.
+// check reads the hops' replies; failed is the index of the one that refused, or -1.
 func (p *plan) check(body []byte) (failed int, err error) {
 	answers, err := parseRecords(body)
 	if err != nil {
@@ -152,8 +152,8 @@ func (p *plan) check(body []byte) (failed int, err error) {
 	return -1, nil
 }
 
-// build asks hops for a tunnel, and returns it as a part of pool p. Its life counts from asked. If
-// that is in the future, the request waits for it.
+// build asks hops for a tunnel, and returns it as a part of pool p. Its lifetime counts from asked.
+// If that is in the future, the request waits for it.
 func (t *Tunnels) build(ctx context.Context, p *Pool, hops []Hop, inbound bool, asked time.Time) (*path, error) {
 	if len(hops) == 0 || len(hops) >= maxRecords {
 		return nil, fmt.Errorf("tunnel of %d hops: %w", len(hops), i2p.ErrInvalid)
@@ -171,9 +171,9 @@ func (t *Tunnels) build(ctx context.Context, p *Pool, hops []Hop, inbound bool, 
 }
 
 func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops []Hop, inbound bool, asked time.Time) (_ *path, failed int, err error) {
-	// The request for an inbound tunnel goes by an outbound one, so that the gateway
-	// doesn't see us; the reply for an outbound tunnel comes by an inbound one. Only
-	// the router's first tunnels of all, of one hop, do without.
+	// The request for an inbound tunnel goes through an outbound one, so that the gateway does not
+	// see us. The reply for an outbound tunnel comes through an inbound one. Only the router's
+	// one-hop startup tunnels do without.
 	other, err := p.companion(inbound, hops)
 	if err != nil {
 		return nil, -1, err
@@ -226,8 +226,8 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops []Hop, inbound boo
 	}
 	delay := time.Until(asked)
 	if inbound && delay < connectedLeast && time.Since(begun) > time.Millisecond && p.pick(true, nil) != nil {
-		// A hop that comes to know us just before it is asked to send to us could tell
-		// that the tunnel ends here.
+		// A hop that first hears from us just before it is asked to send to us could tell that the
+		// tunnel ends here.
 		delay = between(connectedLeast, connectedMost)
 	}
 	if delay > 0 && !retry.Sleep(ctx, delay) {
@@ -240,7 +240,7 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops []Hop, inbound boo
 	m := i2np.New(i2np.TypeShortBuild, plan.records)
 	first := hops[0]
 	if inbound && other != nil {
-		if other.end().Router != first.Router { // else there is nobody to hide it from
+		if other.end().Router != first.Router { // otherwise there is nobody to hide it from
 			if m, err = i2np.SealForRouter(first.Key, i2np.Clove{Message: m}); err != nil {
 				return nil, 0, err
 			}
@@ -248,7 +248,7 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops []Hop, inbound boo
 		m.Urgent = true
 		err = other.out.SendToRouter(first.Router, m)
 	} else {
-		m.Urgent = true // like the requests that we pass on
+		m.Urgent = true // like the requests that we forward
 		err = t.cfg.Router.Send(first.Router, m)
 	}
 	if err != nil {
@@ -274,7 +274,7 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops []Hop, inbound boo
 	return path, -1, nil
 }
 
-// directReply receives the reply for an outbound tunnel from its endpoint itself.
+// directReply receives the reply for an outbound tunnel directly from its endpoint.
 type directReply struct{ t *Tunnels }
 
 func (r directReply) data(i2p.Hash, []byte) { r.t.drops.unknownTunnel.Add(1) }
@@ -284,7 +284,7 @@ func (r directReply) gateway(m i2np.Message) {
 	}
 }
 
-// A path is a tunnel of ours, in either direction.
+// A path is one of our tunnels, in either direction.
 type path struct {
 	pool        *Pool
 	hops        []Hop // in the order in which messages pass them
@@ -296,8 +296,8 @@ type path struct {
 
 	// The pool's mutex guards the rest.
 	renew time.Time // when its successor is built
-	first bool      // one of the router's first, which only helps to build others
-	given bool      // built by Pool.Build, in nobody's place
+	first bool      // a startup tunnel, used only to build others
+	given bool      // built by Pool.Build; fills no slot
 	dead  bool
 
 	rtt     rtt.Estimator // of the tests through it
@@ -306,17 +306,17 @@ type path struct {
 	slow    bool          // an outbound tunnel that is only used if there is no other
 	excused int           // consecutive failed rounds that congestion may explain
 
-	listed   bool      // for a LeaseSet; the rest is for such ones
-	vacant   time.Time // when it no longer fills its place, without a successor
-	renewed  bool      // its successor was asked for
-	surplus  bool      // there were too many: it has none
-	replaced bool      // and is there
+	listed   bool      // for a LeaseSet; the following fields apply only then
+	vacant   time.Time // when it stops filling its slot, without a successor
+	renewed  bool      // its successor was requested
+	surplus  bool      // there were too many, so it gets no successor
+	replaced bool      // its successor exists
 }
 
-// isListed reports whether the LeaseSet has it, if it is not dead.
+// isListed reports whether the tunnel belongs in the LeaseSet, provided that it is alive.
 func (p *path) isListed(now time.Time) bool { return p.listed && !p.replaced && now.Before(p.ends) }
 
-// fills reports whether it takes one of the places of its side.
+// fills reports whether the tunnel occupies one of its side's slots.
 func (p *path) fills(now time.Time) bool {
 	switch {
 	case p.first || p.given:
@@ -327,7 +327,7 @@ func (p *path) fills(now time.Time) bool {
 	return now.Before(p.renew)
 }
 
-// gone is when it no longer takes messages.
+// gone returns when the tunnel stops accepting messages.
 func (p *path) gone() time.Time {
 	if p.listed {
 		return p.ends.Add(linger)
@@ -335,7 +335,7 @@ func (p *path) gone() time.Time {
 	return p.ends
 }
 
-// neighbour is the hop next to us, end the one farthest from us.
+// neighbour returns the hop next to us, and end the farthest one.
 func (p *path) neighbour() Hop {
 	if p.in != nil {
 		return p.hops[len(p.hops)-1]

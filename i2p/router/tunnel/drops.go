@@ -5,7 +5,7 @@ import "sync/atomic"
 // Drops counts discarded messages by reason, for own and transit tunnels together. Errors of
 // Router.Send are not included: the router counts those.
 type Drops struct {
-	// UnknownTunnel messages named no tunnel that takes them from their sender.
+	// UnknownTunnel messages named no tunnel that accepts them from their sender.
 	UnknownTunnel uint64
 	// Invalid messages were malformed, failed a checksum or broke a rule of the protocol.
 	Invalid uint64

@@ -29,14 +29,13 @@ func newInbound(t *Tunnels, p *path, lease i2p.Lease, ls layers) *Inbound {
 	return in
 }
 
-// ownFragments is how many fragments of unfinished messages a tunnel of ours keeps,
-// some 2 MB.
+// ownFragments is how many fragments of unfinished messages one of our tunnels keeps, about 2 MB.
 const ownFragments = 2048
 
-// Lease is what a LeaseSet says of the tunnel.
+// Lease returns the tunnel's entry for a LeaseSet.
 func (in *Inbound) Lease() i2p.Lease { return in.lease }
 
-// Hops are the routers that messages pass, the gateway first.
+// Hops returns the routers that messages pass, the gateway first.
 func (in *Inbound) Hops() []i2p.Hash { return in.routers() }
 
 func (in *Inbound) data(from i2p.Hash, b []byte) {
@@ -85,25 +84,25 @@ func newOutbound(t *Tunnels, p *path, number uint32, ls layers) *Outbound {
 	return out
 }
 
-// Hops are the routers that messages pass, the endpoint last.
+// Hops returns the routers that messages pass, the endpoint last.
 func (out *Outbound) Hops() []i2p.Hash { return out.routers() }
 
-// Ends is when the hops forget the tunnel, at the earliest.
+// Ends returns the earliest time at which the hops may forget the tunnel.
 func (out *Outbound) Ends() time.Time { return out.ends }
 
-// Number is the tunnel's ID at its first hop.
+// Number returns the tunnel's ID at its first hop.
 func (out *Outbound) Number() uint32 { return out.number }
 
-// SendToTunnel sends messages to the gateway of somebody's inbound tunnel. Several
-// at once take less room than one after the other.
+// SendToTunnel sends messages to the gateway of a remote inbound tunnel. Messages that are sent
+// together are packed more tightly.
 func (out *Outbound) SendToTunnel(gateway i2p.Hash, tunnel uint32, ms ...i2np.Message) error {
 	return out.send(target{toTunnel, gateway, tunnel}, ms)
 }
 
-// garlicBodies has the memory for SendGarlic.
+// garlicBodies pools the buffers of SendGarlic.
 var garlicBodies = sync.Pool{New: func() any { return new([]byte) }}
 
-// SendGarlic sends a garlic message, given without its length, to somebody's inbound tunnel.
+// SendGarlic sends a garlic message, given without its length, to a remote inbound tunnel.
 func (out *Outbound) SendGarlic(to i2p.Lease, garlic []byte) error {
 	body := garlicBodies.Get().(*[]byte)
 	defer garlicBodies.Put(body)

@@ -19,13 +19,13 @@ const (
 	payloadMax   = messageSize - dataAt - checksumSize - 1
 )
 
-// A layer is the encryption of one hop. It is not for concurrent use.
+// A layer is the encryption of one hop. It is not safe for concurrent use.
 type layer struct {
 	iv   cipher.Block
 	data blockMode
 }
 
-// blockMode is CBC as crypto/aes has it, which takes a new IV without a new key schedule.
+// blockMode is the CBC mode of crypto/aes, which accepts a new IV without a new key schedule.
 type blockMode interface {
 	cipher.BlockMode
 	SetIV([]byte)
@@ -36,12 +36,12 @@ func newBlock(key *[32]byte) cipher.Block {
 	return b
 }
 
-// newLayer is what the hop itself does to a message.
+// newLayer returns the transformation that the hop applies to a message.
 func newLayer(k *hopKeys) layer {
 	return layer{newBlock(&k.iv), cipher.NewCBCEncrypter(newBlock(&k.layer), make([]byte, aes.BlockSize)).(blockMode)}
 }
 
-// An inverseLayer is the opposite, for the tunnel's creator.
+// An inverseLayer undoes a layer, for the tunnel's creator.
 type inverseLayer struct {
 	iv   cipher.Block
 	data aescbc.Decrypter
@@ -60,7 +60,7 @@ func (l *layer) encrypt(b []byte) {
 	l.iv.Encrypt(iv, iv)
 }
 
-// decrypt takes it off again.
+// decrypt removes that layer.
 func (l *inverseLayer) decrypt(b []byte) {
 	iv, data := b[ivAt:dataAt], b[dataAt:messageSize]
 	l.iv.Decrypt(iv, iv)
@@ -68,7 +68,7 @@ func (l *inverseLayer) decrypt(b []byte) {
 	l.iv.Decrypt(iv, iv)
 }
 
-// layers are those of all hops of a tunnel of ours.
+// layers holds the layers of all hops of one of our tunnels.
 type layers []inverseLayer
 
 func undoLayers(keys []hopKeys) layers {
@@ -79,7 +79,7 @@ func undoLayers(keys []hopKeys) layers {
 	return ls
 }
 
-// undo takes off what the hops add, the last one's first.
+// undo removes the hops' layers, starting with the last hop's.
 func (ls layers) undo(b []byte) {
 	for i := len(ls) - 1; i >= 0; i-- {
 		ls[i].decrypt(b)

@@ -10,14 +10,14 @@ import (
 	"github.com/onelease/onelease/internal/retry"
 )
 
-// The tunnels in a Destination's LeaseSet are looked after at the times that package likeness has, so
-// that the netDB shows of the site what it shows of one on i2pd. Other tunnels are replaced earlier, and
-// at once when they are lost.
+// The tunnels in a Destination's LeaseSet are maintained on the schedule of package likeness, so
+// that the site looks in the netDB like one on i2pd. Other tunnels are replaced earlier, and
+// immediately when they are lost.
 
-// soonEnded is how long before its end a tunnel is no longer counted on.
+// soonEnded is how long before its expiry a tunnel is no longer relied on.
 const soonEnded = 10 * time.Second
 
-// List sets PoolConfig.Listed. Tunnels that are too many stay listed until they end.
+// List sets PoolConfig.Listed. Surplus tunnels stay listed until they expire.
 func (p *Pool) List(tunnels int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -38,8 +38,8 @@ func (p *Pool) SetRhythm(rhythm uint64) {
 	p.wake()
 }
 
-// listLocked has another inbound tunnel beside a single one: the router needs one for answers, also while
-// the one in the LeaseSet is replaced.
+// listLocked sets the number of listed tunnels. A single one gets a spare, since the router needs
+// an inbound tunnel for replies while the listed one is replaced.
 func (p *Pool) listLocked(tunnels int) {
 	p.listed.quantity, p.inbound.quantity = tunnels, 0
 	if tunnels == 1 {
@@ -47,9 +47,9 @@ func (p *Pool) listLocked(tunnels int) {
 	}
 }
 
-// hurryLocked reports whether the LeaseSet has none of the pool's tunnels that lives on: then others are
-// asked for at once, not when i2pd would. If one is all that it should have, it has others of other
-// routers, and all that hurry would show in the netDB.
+// hurryLocked reports whether none of the pool's listed tunnels will last. Replacements are then
+// built immediately, not on i2pd's schedule. That does not apply if the pool has only one slot:
+// other routers supply the remaining leases, and the haste would show in the netDB.
 func (p *Pool) hurryLocked(now time.Time) bool {
 	if p.listed.quantity == 1 && p.listed.begun && !p.alone {
 		return false
@@ -58,8 +58,8 @@ func (p *Pool) hurryLocked(now time.Time) bool {
 	return !slices.ContainsFunc(p.listed.paths, func(path *path) bool { return !path.dead && path.isListed(now) })
 }
 
-// placeLocked returns the side that gets a tunnel which one of them has built. If the LeaseSet needs one,
-// it gets the next; one too many for it is a tunnel like the others.
+// placeLocked returns the side that gets a tunnel built for s. The listed side gets the next tunnel
+// if it needs one, and its surplus becomes an ordinary tunnel.
 func (p *Pool) placeLocked(s *side) *side {
 	if s == &p.outbound || p.cfg.Exploratory {
 		return s
@@ -79,8 +79,8 @@ func (p *Pool) placeLocked(s *side) *side {
 	return s
 }
 
-// asked is from when on the life of a tunnel counts that is built now. For a LeaseSet that is a time at
-// which i2pd would have asked for it.
+// asked returns the start of the lifetime of a tunnel that is built now. For a listed tunnel that
+// is a time at which i2pd would have requested it.
 func (p *Pool) asked(s *side) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -126,8 +126,7 @@ func (p *Pool) scheduleLocked(now time.Time, pending int, due func(time.Time)) {
 	}
 }
 
-// renewLocked asks for the successors of listed tunnels when it is time, once, unless there are too
-// many.
+// renewLocked requests each listed tunnel's successor once it is due, unless there is a surplus.
 func (p *Pool) renewLocked(now time.Time, living int) {
 	for _, path := range p.listed.paths {
 		if path.surplus && path.fills(now) {
@@ -169,7 +168,7 @@ func (p *Pool) renewOne(old *path) {
 	p.addLocked(p.placeLocked(&p.listed), path)
 }
 
-// Leases are those of the listed tunnels, the one that lives longest first.
+// Leases returns the leases of the listed tunnels, the longest-lived first.
 func (p *Pool) Leases() []i2p.Lease {
 	p.mu.Lock()
 	defer p.mu.Unlock()

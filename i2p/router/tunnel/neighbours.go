@@ -7,15 +7,14 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// Java routers count the tunnels that one peer is next to them in, and leave
-// requests unanswered beyond four in 220 seconds. Our own tunnels count there, and
-// those that we carry for others.
+// Java routers count the tunnels in which a peer is their neighbour, and ignore requests beyond
+// four in 220 seconds. Both our tunnels and transit tunnels count.
 const (
 	defaultPerNeighbour = 4
 	neighbourTime       = 225 * time.Second
 )
 
-// A peerCounter counts what was asked of peers, or by them, within a time.
+// A peerCounter counts requests to or from each peer within a time window.
 type peerCounter struct {
 	window time.Duration
 
@@ -24,7 +23,7 @@ type peerCounter struct {
 	swept time.Time
 }
 
-// atLimit are the peers for which take would return false.
+// atLimit returns the peers for which take would return false.
 func (c *peerCounter) atLimit(limit int) map[i2p.Hash]bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -37,7 +36,7 @@ func (c *peerCounter) atLimit(limit int) map[i2p.Hash]bool {
 	return full
 }
 
-// take counts one more; false if that would be more than limit.
+// take counts one more request, or returns false if that would exceed limit.
 func (c *peerCounter) take(peer i2p.Hash, limit int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -26,7 +26,7 @@ const (
 
 type offer struct {
 	routers []i2p.Hash
-	result  chan error // has room for one
+	result  chan error // buffered
 }
 
 // Direct sets whether the pool waits for offers, and which routers it never uses as hops. Tunnels
@@ -44,8 +44,8 @@ func (p *Pool) Direct(directed bool, avoid []i2p.Hash) {
 	}
 }
 
-// Offer has a directed pool build its next tunnel of one direction through the given routers, in the
-// order in which messages pass them. It returns the result of the build, or ErrNotNeeded.
+// Offer makes a directed pool build its next tunnel of one direction through the given routers, in
+// the order in which messages pass them. It returns the result of the build, or ErrNotNeeded.
 func (p *Pool) Offer(ctx context.Context, routers []i2p.Hash, inbound bool) error {
 	if least := p.sideOf(inbound).length; len(routers) < least || len(routers) > least+p.cfg.variance(inbound) {
 		return fmt.Errorf("tunnel of %d hops in a pool of length %d: %w", len(routers), least, i2p.ErrInvalid)

@@ -11,8 +11,8 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 )
 
-// MaxMessage is the size in bytes, with its header of 16, of the largest I2NP
-// message that stock routers put together from a tunnel.
+// MaxMessage is the size in bytes, including its 16-byte header, of the largest I2NP message that
+// stock routers reassemble from a tunnel.
 const MaxMessage = 62_708
 
 // Flags of the delivery instructions before each fragment.
@@ -34,8 +34,7 @@ type target struct {
 	tunnel   uint32
 }
 
-// A delivery says which kind of target there is. Garlic cloves have other numbers
-// for the same.
+// A delivery is the kind of a target. Garlic cloves number the same kinds differently.
 type delivery byte
 
 const (
@@ -44,14 +43,14 @@ const (
 	toRouter delivery = 2
 )
 
-// A packer makes tunnel messages out of I2NP messages: several in one if they
-// are there together, and fragments of a long one, without another's between
-// them, since i2pd then loses the first. It is not for concurrent use.
+// A packer packs I2NP messages into tunnel messages. Messages that are added together share one,
+// and a long message is fragmented. Fragments are never interleaved, since i2pd would lose the
+// first message. It is not safe for concurrent use.
 type packer struct {
-	// emit takes each message when it is full, with everything but its tunnel
-	// number. The next one has the same memory.
+	// emit receives each finished message, complete except for its tunnel number. The buffer is
+	// reused.
 	emit    func(b []byte) error
-	padding *rand.ChaCha8 // one a tunnel, so that nothing links two of them
+	padding *rand.ChaCha8 // one per tunnel, so that nothing links two of them
 	message [messageSize]byte
 	used    int // bytes of payload, which begins at payloadAt until the message is full
 }
@@ -64,7 +63,7 @@ func newPacker(emit func([]byte) error) *packer {
 	return &packer{emit: emit, padding: rand.NewChaCha8(seed)}
 }
 
-// add packs m; flush must follow the last of the messages that are there.
+// add packs m. Call flush after the last available message.
 func (p *packer) add(to target, m i2np.Message) error {
 	size := m.Size()
 	if size > MaxMessage {
@@ -156,7 +155,7 @@ func (p *packer) pad(b []byte) {
 	}
 }
 
-// checksum is that of message b, whose payload begins at start, and of its IV.
+// checksum returns the checksum of message b's payload, which begins at start, and its IV.
 func checksum(b []byte, start int) [checksumSize]byte {
 	var text [payloadMax + dataAt - ivAt]byte
 	n := copy(text[:], b[start:messageSize])

@@ -22,45 +22,45 @@ const (
 	defaultLength   = 3
 	defaultQuantity = 5
 
-	// A tunnel that no LeaseSet lists is replaced at a random time between these before its
-	// end, so that neither the tunnels of a pool nor those of two pools change together.
+	// A tunnel that no LeaseSet lists is replaced at a random time between these before it expires,
+	// so that neither the tunnels of a pool nor those of two pools change together.
 	renewEarliest = 4*time.Minute + 30*time.Second
 	renewLatest   = 2 * time.Minute
-	// Nothing new is sent by a tunnel that ends within lastUse.
+	// No new traffic uses a tunnel that expires within lastUse.
 	lastUse = 20 * time.Second
-	// linger is how long a listed tunnel still takes messages after its end, from remotes whose
-	// clocks are late. Its hops keep it for a minute.
+	// linger is how long a listed tunnel still accepts messages after it has expired, from remotes
+	// whose clocks are behind. Its hops keep it for a minute.
 	linger = 45 * time.Second
 
-	// After a failure, the next builds wait for a random time about retryLeast,
-	// doubled with each more in a row up to retryMost.
+	// After a failure, the next builds wait for about retryLeast, with jitter. The delay doubles
+	// with each consecutive failure, up to retryMost.
 	retryLeast = 200 * time.Millisecond
 	retryMost  = 5 * time.Second
 
 	maxLeases = 16 // in a LeaseSet
 )
 
-// PoolConfig says which tunnels a pool keeps.
+// PoolConfig describes a pool's tunnels.
 type PoolConfig struct {
-	// Exploratory marks the router's own pool: it sends netDB lookups, and helps
-	// other pools to their first tunnels. There is one, and it comes first.
+	// Exploratory marks the router's pool, which sends netDB lookups and helps other pools build
+	// their first tunnels. There is only one, and it must be created first.
 	Exploratory bool
-	// InboundLength and OutboundLength are the hops of a tunnel; 0 is 3. A tunnel
-	// has up to Variance more, at random.
+	// InboundLength and OutboundLength are the hops of a tunnel; 0 means 3. A tunnel has up to
+	// Variance more, at random.
 	InboundLength, OutboundLength int
 	Variance                      int
-	// Inbound and Outbound are the numbers of tunnels; 0 is 5.
+	// Inbound and Outbound are the numbers of tunnels; 0 means 5.
 	Inbound, Outbound int
-	// Listed, if not 0, is how many inbound tunnels the Destination's LeaseSet has of this pool, in
-	// place of Inbound. Pool.List changes it.
+	// Listed, if not 0, replaces Inbound with the number of this pool's tunnels in the
+	// Destination's LeaseSet. Pool.List changes it.
 	Listed int
-	// Rhythm is a number that the pools of one Destination on several routers share, and no
-	// others have: their listed tunnels are looked after at the same times, as if they were one
-	// router's. It is 0 if there is one pool only.
+	// Rhythm is the schedule seed. The pools of one Destination on several routers share it, and no
+	// others, so that their listed tunnels are maintained at the same times, as if on one router.
+	// It is 0 if there is only one pool.
 	Rhythm uint64
-	// Key is the secret that the order of peers depends on. It must be a pool's own,
-	// and last as long as its Destination: an order that changes shows us to more
-	// routers. If it is zero, the pool has a random one.
+	// Key is the secret that determines the order of peers. It must be unique to the pool and last
+	// as long as its Destination, since a changing order exposes us to more routers. Zero means a
+	// random key.
 	Key [32]byte
 	// InboundHops and OutboundHops, if not empty, are the hops of all tunnels, in
 	// the order in which messages pass them. Router.Choose is not asked then.
@@ -68,11 +68,11 @@ type PoolConfig struct {
 	// Directed and Avoid are as for Pool.Direct.
 	Directed bool
 	Avoid    []i2p.Hash
-	// Receive takes the messages that come by in, except for what was expected with
-	// Tunnels.Expect. It must not block, nor keep their bodies, but may change them.
+	// Receive handles the messages that arrive through in, except those registered with
+	// Tunnels.Expect. It must not block or retain their bodies, but may modify them.
 	Receive func(in *Inbound, m i2np.Message)
-	// Changed takes the listed tunnels' leases when there is a new one, or one is gone
-	// before its end. There is one call at a time.
+	// Changed receives the listed tunnels' leases when one is added or lost early. Calls are
+	// serialized.
 	Changed func([]i2p.Lease)
 
 	inboundVariance, outboundVariance int // see WithSpec
@@ -83,9 +83,9 @@ type PoolConfig struct {
 type Pool struct {
 	t       *Tunnels
 	cfg     PoolConfig
-	ctx     context.Context // ends with Close
+	ctx     context.Context // canceled by Close
 	cancel  context.CancelFunc
-	kick    chan struct{}        // something changed: look after the tunnels
+	kick    chan struct{}        // something changed: run maintenance
 	suspect chan struct{}        // test the tunnels now
 	offers  map[bool]chan *offer // true: inbound
 
@@ -98,12 +98,12 @@ type Pool struct {
 	inbound  side // others
 	outbound side
 	changed  bool             // since the last call of Changed
-	byKey    map[uint64]*path // the outbound tunnels that Outbound gave out
+	byKey    map[uint64]*path // the outbound tunnels that Outbound has returned
 	// retired are inbound tunnels that were given up. They receive until they expire, since the
 	// verdict may be wrong and remotes still have their leases.
 	retired           []*path
 	buildRTT, testRTT rtt.Estimator
-	directed          chan struct{} // nil unless the pool waits for offers; closed when it stops to
+	directed          chan struct{} // nil unless the pool waits for offers; closed when it stops waiting
 	avoid             []i2p.Hash
 }
 
@@ -118,13 +118,13 @@ type side struct {
 	paths    []*path
 	chosen   [][]Hop     // of the builds in progress
 	started  []time.Time // the builds that have no result yet
-	failures int         // in a row
-	retry    time.Time   // no build begins before
-	asked    time.Time   // the last tick of the rhythm at which there were new ones
-	begun    bool        // there was a listed one already
+	failures int         // consecutive
+	retry    time.Time   // no build starts before this
+	asked    time.Time   // the last tick at which builds started
+	begun    bool        // it has had a listed tunnel
 }
 
-// NewPool begins to build a pool's tunnels.
+// NewPool starts building a pool's tunnels.
 func (t *Tunnels) NewPool(cfg PoolConfig) *Pool {
 	if cfg.Key == [32]byte{} {
 		crand.Read(cfg.Key[:])
@@ -164,7 +164,7 @@ func (t *Tunnels) NewPool(cfg PoolConfig) *Pool {
 	return p
 }
 
-// Close gives up the pool's tunnels.
+// Close destroys the pool's tunnels.
 func (p *Pool) Close() {
 	p.cancel()
 	p.t.mu.Lock()
@@ -186,7 +186,7 @@ func (p *Pool) Close() {
 
 func (p *Pool) sides() [3]*side { return [3]*side{&p.listed, &p.inbound, &p.outbound} }
 
-// sideOf is where a tunnel is added that was built by given routers.
+// sideOf returns the side for a tunnel that was built through given routers.
 func (p *Pool) sideOf(inbound bool) *side {
 	switch {
 	case !inbound:
@@ -197,7 +197,7 @@ func (p *Pool) sideOf(inbound bool) *side {
 	return &p.listed
 }
 
-// pathsLocked are all tunnels of one direction.
+// pathsLocked returns all tunnels of one direction.
 func (p *Pool) pathsLocked(inbound bool) []*path {
 	if inbound {
 		return slices.Concat(p.listed.paths, p.inbound.paths)
@@ -212,7 +212,7 @@ func (p *Pool) wake() {
 	}
 }
 
-// run looks after the tunnels whenever something has changed or is due.
+// run maintains the tunnels whenever something has changed or is due.
 func (p *Pool) run() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -234,8 +234,7 @@ func (p *Pool) run() {
 	}
 }
 
-// maintain removes tunnels that have ended, begins to build those that are
-// missing, and returns when there is more to do.
+// maintain removes expired tunnels, starts building missing ones, and returns when it is next due.
 func (p *Pool) maintain(now time.Time) (next time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -268,7 +267,7 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 			hurry, living = true, 0
 		}
 		missing, wait := s.quantity-living, p.hedgeDelayLocked()
-		if living >= s.quantity || !hurry { // the old ones live yet, or others do
+		if living >= s.quantity || !hurry { // the old tunnels, or others, are still alive
 			wait = p.buildTimeoutLocked(s)
 		}
 		pending := 0 // builds that are not overdue
@@ -294,7 +293,7 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 			continue
 		}
 		first := p.cfg.Exploratory && s.length > 1 && p.pickLocked(!s.inbound, nil) == nil
-		if first { // with one tunnel the others can be built
+		if first { // one tunnel is enough to build the others
 			missing = min(missing, 1-pending)
 		}
 		for ; missing > 0 && len(s.started) < 2*s.quantity; missing-- {
@@ -330,7 +329,7 @@ func (p *Pool) attempt(s *side, started, tick time.Time, first bool) {
 	defer p.wake()
 	s.started = slices.Delete(s.started, slices.Index(s.started, started), slices.Index(s.started, started)+1)
 	if err != nil {
-		if !started.Before(s.retry) { // not one more of those that failed together
+		if !started.Before(s.retry) { // builds that failed together count once
 			wait := min(retryLeast<<min(s.failures, 10), retryMost)
 			s.retry = time.Now().Add(between(wait/2, wait*3/2))
 			if s.failures++; s.failures%manyFailures == 0 {
@@ -347,8 +346,8 @@ func (p *Pool) attempt(s *side, started, tick time.Time, first bool) {
 	p.addLocked(p.placeLocked(s), path)
 }
 
-// buildOne builds a tunnel. If there is no connection to the hop next to us, nobody was asked yet: it
-// tries others immediately, unless it has missed its tick.
+// buildOne builds a tunnel. If the neighbour is unreachable, no request has been sent yet, so it
+// tries other hops immediately, unless it has missed its tick.
 func (p *Pool) buildOne(s *side, tick time.Time, first bool) (path *path, err error) {
 	for range 3 {
 		if path, err = p.buildAny(s, tick, first); !errors.Is(err, ErrNeighbour) || !tick.IsZero() && time.Now().After(tick) {
@@ -419,7 +418,7 @@ func (p *Pool) choose(s *side, length int, given []i2p.Hash) ([]Hop, error) {
 		}
 	}
 	p.mu.Unlock()
-	for range 3 { // builds at the same time may take the last place at a neighbour
+	for range 3 { // concurrent builds may take a neighbour's last slot
 		hops, err := p.t.cfg.Router.Choose(r)
 		if err != nil {
 			return nil, err
@@ -437,9 +436,9 @@ func (p *Pool) choose(s *side, length int, given []i2p.Hash) ([]Hop, error) {
 	return nil, fmt.Errorf("every neighbour was recently asked for %d tunnels: %w", p.t.cfg.PerNeighbour, ErrNoTunnel)
 }
 
-// Build asks the given hops, in the order in which messages will pass them, for
-// one more tunnel of the pool. It returns an *Inbound or *Outbound, or how it
-// failed: a *RefusedError, ErrNoReply, ErrNeighbour. The tunnel is not renewed.
+// Build asks the given hops, in the order in which messages will pass them, for one more tunnel of
+// the pool. It returns an *Inbound or *Outbound, or fails with a *RefusedError, ErrNoReply or
+// ErrNeighbour. The tunnel is not renewed.
 func (p *Pool) Build(ctx context.Context, hops []Hop, inbound bool) (in *Inbound, out *Outbound, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -477,7 +476,7 @@ func (p *Pool) addLocked(s *side, path *path) {
 	p.changed = p.changed || s.listed
 }
 
-// removeLocked takes a tunnel out of use; the caller takes it off its side.
+// removeLocked takes a tunnel out of use; the caller removes it from its side.
 func (p *Pool) removeLocked(path *path) {
 	if path.in != nil {
 		p.retired = append(p.retired, path)
@@ -491,8 +490,8 @@ func (p *Pool) removeLocked(path *path) {
 	}
 }
 
-// usableLocked are the tunnels of one direction that may be used for a while. The
-// router's first ones are among them only if there are no others.
+// usableLocked returns the tunnels of one direction that will last for a while. It includes startup
+// tunnels only if there are no others.
 func (p *Pool) usableLocked(inbound bool, fits func(*path) bool) []*path {
 	var usable, first []*path
 	soon := time.Now().Add(lastUse)
@@ -525,7 +524,7 @@ func (p *Pool) pick(inbound bool, fits func(*path) bool) *path {
 	return p.pickLocked(inbound, fits)
 }
 
-// manyFailures in a row may come from the pool's own tunnels that builds need.
+// manyFailures consecutive failures may be caused by the pool's tunnels that carry the builds.
 const manyFailures = 4
 
 // mayUse reports whether the build of a tunnel of the given length may pass through other. The
@@ -546,12 +545,12 @@ func (p *Pool) canBuildLocked(s *side) bool {
 	return exploratory != nil && exploratory.pick(!s.inbound, usable) != nil
 }
 
-// companion is the tunnel of the other direction that a build needs: the pool's
-// own, which links no two pools, or else the router's. It is nil, without an
-// error, if the router is to do without.
+// companion returns the tunnel of the other direction that a build needs: one of this pool's, which
+// links no two pools, or else an exploratory one. It returns nil without an error if the build must
+// do without.
 func (p *Pool) companion(inbound bool, hops []Hop) (*path, error) {
 	usable := func(path *path) bool { return p.mayUse(path, len(hops)) }
-	fits := func(path *path) bool { // i2pd 2.45 often keeps a reply that is for a tunnel of its own
+	fits := func(path *path) bool { // i2pd 2.45 often holds back a reply that is for a tunnel on itself
 		return usable(path) && (inbound || path.end().Router != hops[len(hops)-1].Router)
 	}
 	p.mu.Lock()
@@ -578,7 +577,7 @@ func (p *Pool) companion(inbound bool, hops []Hop) (*path, error) {
 	return nil, fmt.Errorf("to build another with: %w", ErrNoTunnel)
 }
 
-// lost takes away the tunnels that begin or end at a neighbour that is gone.
+// lost removes the tunnels whose neighbour is gone.
 func (p *Pool) lost(peer i2p.Hash) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -595,7 +594,7 @@ func (p *Pool) lost(peer i2p.Hash) {
 	p.wake()
 }
 
-// Inbound is an inbound tunnel at random, for an answer; nil if there is none.
+// Inbound returns a random inbound tunnel for a reply, or nil if there is none.
 func (p *Pool) Inbound() *Inbound {
 	if path := p.pick(true, nil); path != nil {
 		return path.in
@@ -603,11 +602,10 @@ func (p *Pool) Inbound() *Inbound {
 	return nil
 }
 
-// Outbound is the outbound tunnel for a key, such as the start of a remote's hash:
-// the same one while it lives, so that messages keep their order. It is nil if
-// there is none. If others are to be had, it does not end at one of the routers in
-// avoid, which should have the gateway that messages are for: i2pd often keeps the
-// end of what it sends to a tunnel of its own until more comes.
+// Outbound returns the outbound tunnel for a key, such as the start of a remote's hash, or nil if
+// there is none. A key keeps its tunnel while that lasts, so that messages keep their order. If
+// possible the tunnel does not end at a router in avoid, which should contain the target gateway:
+// i2pd often holds back the end of a message for a tunnel on itself until more data arrives.
 func (p *Pool) Outbound(key uint64, avoid ...i2p.Hash) *Outbound {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -638,7 +636,7 @@ func (p *Pool) pickOutboundLocked(fits func(*path) bool) *path {
 	return nil
 }
 
-// Tunnels are all tunnels of the pool that are in use.
+// Tunnels returns the pool's tunnels that are in use.
 func (p *Pool) Tunnels() (in []*Inbound, out []*Outbound) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -21,28 +21,28 @@ const (
 	requestSize = recordSize - hashPrefix - 32 - noise.TagSize
 	answerSize  = recordSize - noise.TagSize
 
-	// A build message has four records, or eight for more than four hops: their
-	// number tells nothing of the length of a common tunnel.
+	// A build message has four records, or eight for more than four hops: their number reveals
+	// nothing about the length of a common tunnel.
 	fewRecords  = 4
 	maxRecords  = 8
 	flagGateway = 0x80
 	flagEnd     = 0x40
 
-	// life is how long a tunnel lasts from its request; the hops keep it a minute longer.
+	// life is a tunnel's lifetime, from its request. The hops keep it a minute longer.
 	life = 10 * time.Minute
 )
 
-// Answers of a hop.
+// A hop's reply codes.
 const (
 	accepted = 0
 	refused  = 30 // for any reason
 )
 
-// A request is the clear text of one record: the part of a tunnel that one hop gets.
+// A request is the plaintext of one record: the part of a tunnel that one hop gets.
 type request struct {
 	receive    uint32   // the tunnel's number at this hop
 	next       uint32   // and at the next one
-	nextRouter i2p.Hash // for an endpoint, the gateway that takes the reply
+	nextRouter i2p.Hash // for an endpoint, the gateway that receives the reply
 	gateway    bool     // of an inbound tunnel
 	endpoint   bool     // of an outbound tunnel
 	at         time.Time
@@ -61,7 +61,7 @@ func (r request) encode() []byte {
 	if r.endpoint {
 		flags |= flagEnd
 	}
-	b = append(b, flags, 0, 0, 0) // layers by AES
+	b = append(b, flags, 0, 0, 0) // AES layers
 	b = binary.BigEndian.AppendUint32(b, uint32(r.at.Unix()/60))
 	b = binary.BigEndian.AppendUint32(b, uint32(life/time.Second))
 	b = binary.BigEndian.AppendUint32(b, r.messageID)
@@ -92,13 +92,13 @@ func parseRequest(b []byte) (request, error) {
 
 // hopKeys are what the creator of a tunnel and one of its hops share.
 type hopKeys struct {
-	reply     [32]byte // seals the hop's answer
+	reply     [32]byte // encrypts the hop's reply
 	hash      [32]byte // its associated data
 	layer, iv [32]byte
 	garlic    i2np.ReplyKey // an endpoint's, for the reply as a whole
 }
 
-// deriveKeys makes the keys from the handshake that sealed the request.
+// deriveKeys derives the keys from the handshake that encrypted the request.
 func deriveKeys(s noise.State, endpoint bool) (k hopKeys) {
 	k.hash = s.Hash
 	chain := s.Chain
@@ -133,7 +133,7 @@ func parseRecords(body []byte) (records, error) {
 func (r records) len() int        { return int(r[0]) }
 func (r records) at(i int) []byte { return r[1+i*recordSize:][:recordSize] }
 
-// mask adds or removes what the hop with the reply key does to the records of others.
+// mask applies or removes the mask that the hop with that reply key puts on other hops' records.
 func (r records) mask(key *[32]byte, i int) {
 	nonce := noise.Nonce(uint64(i))
 	c, _ := chacha20.NewUnauthenticatedCipher(key[:], nonce[:]) // fails for other sizes only
@@ -142,7 +142,7 @@ func (r records) mask(key *[32]byte, i int) {
 	c.XORKeyStream(record, record)
 }
 
-// seal puts the request for a hop into record i.
+// seal encrypts a hop's request into record i.
 func (r records) seal(i int, hop Hop, q request) (hopKeys, error) {
 	sealed, state, err := i2np.SealN(hop.Key, q.encode())
 	if err != nil {
@@ -153,8 +153,8 @@ func (r records) seal(i int, hop Hop, q request) (hopKeys, error) {
 	return deriveKeys(state, q.endpoint), nil
 }
 
-// pretend makes record i look like one for the router itself. The last hop of an
-// inbound tunnel finds it after its own, and can't tell that the tunnel ends there.
+// pretend makes record i look like one for the router itself. The last hop of an inbound tunnel
+// finds it after its own, and cannot tell that the tunnel ends there.
 func (r records) pretend(i int, self i2p.Hash) error {
 	key, err := ecdh.X25519().GenerateKey(rand.Reader)
 	if err != nil {
@@ -165,7 +165,7 @@ func (r records) pretend(i int, self i2p.Hash) error {
 	return nil
 }
 
-// find returns the place of the record for a router, -1 if there is none.
+// find returns the index of a router's record, or -1.
 func (r records) find(router i2p.Hash) int {
 	for i := range r.len() {
 		if [hashPrefix]byte(r.at(i)) == [hashPrefix]byte(router[:]) {
@@ -175,7 +175,7 @@ func (r records) find(router i2p.Hash) int {
 	return -1
 }
 
-// open reads the request in record i.
+// open decrypts the request in record i.
 func (r records) open(i int, private *ecdh.PrivateKey) (request, hopKeys, error) {
 	plain, state, err := i2np.OpenN(private, r.at(i)[hashPrefix:])
 	if err != nil {
@@ -185,7 +185,7 @@ func (r records) open(i int, private *ecdh.PrivateKey) (request, hopKeys, error)
 	return q, deriveKeys(state, q.endpoint), err
 }
 
-// answer puts a hop's answer into its record i, and masks all others.
+// answer puts a hop's reply into its record i, and masks all others.
 func (r records) answer(i int, k *hopKeys, code byte) {
 	var plain [answerSize]byte
 	rand.Read(plain[2 : answerSize-1]) // after an empty list of options
@@ -198,7 +198,7 @@ func (r records) answer(i int, k *hopKeys, code byte) {
 	}
 }
 
-// readAnswer opens the answer in record i. It leaves the records as they are.
+// readAnswer decrypts the reply in record i, without modifying the records.
 func (r records) readAnswer(i int, k *hopKeys) (code byte, err error) {
 	plain, err := noise.Open(nil, &k.reply, uint64(i), r.at(i), k.hash[:])
 	if err != nil {

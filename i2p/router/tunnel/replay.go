@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// A replayFilter remembers the values of the last window, or as many as its memory
-// takes. Of new values it calls less than one in a million seen. It is a row of Bloom
-// filters, each with twice the size of the one before while there is need, whose
-// hash is secret so that nobody can choose values that fill it.
+// A replayFilter remembers the values of the last window, or as many as fit into its memory. Its
+// false positive rate is below one in a million. It is a sequence of Bloom filters, each twice the
+// size of the previous one while the load requires. The hash is secret, so that nobody can choose
+// values that fill it.
 type replayFilter struct {
 	window   time.Duration
 	capacity int // in values, of 8 bytes each
@@ -18,7 +18,7 @@ type replayFilter struct {
 	mu          sync.Mutex
 	seed        maphash.Seed
 	generations []generation // the current one last
-	total       int          // values that there is memory for
+	total       int          // current capacity, in values
 }
 
 const (
@@ -38,7 +38,7 @@ type block [8]uint64
 
 func (g *generation) size() int { return len(g.blocks) * valuesPerBlock }
 
-// seen adds a value, and tells whether it was there.
+// seen adds a value, and reports whether it was already present.
 func (f *replayFilter) seen(value []byte) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -65,7 +65,7 @@ func (f *replayFilter) seen(value []byte) bool {
 	return false
 }
 
-// turn begins a new generation, and forgets those that are too old or too many.
+// turn starts a new generation, and drops those that are too old or exceed the capacity.
 func (f *replayFilter) turn(now time.Time) {
 	size := leastGeneration
 	if n := len(f.generations); n > 0 {
@@ -81,10 +81,10 @@ func (f *replayFilter) turn(now time.Time) {
 	f.generations = append(f.generations, generation{blocks: make([]block, size/valuesPerBlock), begun: now})
 }
 
-// places are those of the bits for h: its block, and eight of 9 bits each.
+// places returns the bit positions for h: its block, and eight offsets of 9 bits.
 func (g *generation) places(h uint64) (*block, [bitsPerValue]uint64) {
 	var p [bitsPerValue]uint64
-	x := h // mixed (splitmix64), it gives seven of them, and h itself one
+	x := h // mixed with splitmix64 it gives seven offsets, and h itself one
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb
 	x ^= x >> 31
@@ -105,7 +105,7 @@ func (g *generation) has(h uint64) bool {
 	return true
 }
 
-// add sets the bits of h, and tells whether all of them were.
+// add sets the bits of h, and reports whether all were already set.
 func (g *generation) add(h uint64) bool {
 	seen := g.has(h)
 	block, places := g.places(h)

@@ -13,16 +13,15 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 )
 
-// Transit limits the tunnels that are carried for others. Its zero value is for a
-// server.
+// Transit limits the tunnels that are carried for other routers. The zero value suits a server.
 type Transit struct {
-	// Off refuses all tunnels: then everything that the router sends is its own,
-	// and an observer of its line knows it.
+	// Off refuses all transit tunnels. Everything that the router sends is then its own traffic,
+	// and an observer of its link knows that.
 	Off bool
-	// Tunnels is how many there may be at a time; 0 is 2,500.
+	// Tunnels limits concurrent transit tunnels; 0 means 2,500.
 	Tunnels int
-	// Bandwidth is what they may take, in bytes a second; 0 is 1 MB. From 70 % on,
-	// more and more requests are refused.
+	// Bandwidth limits their traffic, in bytes per second; 0 means 1 MB. Above 70 %, an increasing
+	// share of requests is refused.
 	Bandwidth int
 }
 
@@ -49,9 +48,9 @@ const (
 	ownShare = 2
 )
 
-// transits are the tunnels that we are a hop of. Their messages are passed on at
-// once, as far as their bandwidth allows. Builds take more time: they wait in a short
-// queue, and are dropped when it is full, so that a flood of them does not delay ours.
+// transits holds the tunnels that we are a hop of. Their messages are forwarded immediately, within
+// their bandwidth. Builds are expensive, so they wait in a short queue and are dropped when it is
+// full; a flood of them cannot delay our builds.
 type transits struct {
 	t       *Tunnels
 	cfg     Transit
@@ -62,7 +61,7 @@ type transits struct {
 
 	requests, accepted peerCounter
 	records            replayFilter
-	fragments          atomic.Int64 // that endpoints may keep yet
+	fragments          atomic.Int64 // remaining budget of all endpoints
 }
 
 type buildMessage struct {
@@ -86,7 +85,7 @@ func (x *transits) start(t *Tunnels, cfg Transit) {
 	t.running.Go(x.answer)
 }
 
-// request takes a build request that is no reply to one of ours.
+// request handles a build request that is not a reply to one of ours.
 func (x *transits) request(from i2p.Hash, m i2np.Message) {
 	m.Body = bytes.Clone(m.Body)
 	select {
@@ -96,9 +95,8 @@ func (x *transits) request(from i2p.Hash, m i2np.Message) {
 	}
 }
 
-// answer takes the requests one by one. Since each costs an exchange of keys, it
-// rests after them, and takes a fifth of one processor at most. Where others had the
-// processor meanwhile, one seems to take long: that does not count.
+// answer handles the requests one by one. Each costs a key exchange, so it pauses afterwards, to
+// use at most a fifth of one core. Time during which it was descheduled does not count.
 func (x *transits) answer() {
 	for {
 		select {
@@ -125,7 +123,7 @@ func (x *transits) build(from i2p.Hash, m i2np.Message) {
 		t.drops.invalid.Add(1)
 		return
 	}
-	known := from != i2p.Hash{} && from != t.self // else it came by a tunnel
+	known := from != i2p.Hash{} && from != t.self // otherwise it came through a tunnel
 	count := int(x.count.Load())
 	if known && !x.requests.take(from, max(requestsLeast, min(requestsMost, count*requestsPercent/100), t.cfg.PerNeighbour)) {
 		t.drops.buildLimit.Add(1)
@@ -164,7 +162,7 @@ func (x *transits) build(from i2p.Hash, m i2np.Message) {
 	_ = t.cfg.Router.Send(q.nextRouter, reply) // the creator will miss it
 }
 
-// accepts decides on a request that is in order.
+// accepts decides whether to accept a valid request.
 func (x *transits) accepts(from i2p.Hash, q request, count int) bool {
 	if x.cfg.Off || count >= x.cfg.Tunnels {
 		return false
@@ -180,7 +178,7 @@ func (x *transits) accepts(from i2p.Hash, q request, count int) bool {
 	return q.endpoint || x.accepted.take(q.nextRouter, limit) && x.t.neighbours.take(q.nextRouter, ours)
 }
 
-// join makes us a hop of a tunnel until its end.
+// join makes us a hop of a tunnel until it expires.
 func (x *transits) join(from i2p.Hash, q request, keys *hopKeys) bool {
 	hop := &transit{x: x, from: from, next: q.nextRouter, number: q.next, layer: newLayer(keys)}
 	if q.gateway {
@@ -205,8 +203,8 @@ func (x *transits) join(from i2p.Hash, q request, keys *hopKeys) bool {
 	return true
 }
 
-// flush sends the tunnel messages of gateways that are not full. Messages that come
-// before its turn share one.
+// flush sends gateways' partly filled tunnel messages. Messages that arrive before it runs share
+// one.
 func (x *transits) flush() {
 	for {
 		select {
@@ -239,10 +237,10 @@ func (x *transits) expired(m i2np.Message) bool {
 	return expired
 }
 
-// A transit is our hop of somebody's tunnel.
+// A transit is our hop of another router's tunnel.
 type transit struct {
 	x      *transits
-	from   i2p.Hash // the hop before, zero for a gateway
+	from   i2p.Hash // the previous hop; zero for a gateway
 	next   i2p.Hash
 	number uint32 // at next
 
@@ -254,8 +252,7 @@ type transit struct {
 	decoy  time.Time  // when the next message is urgent
 }
 
-// data passes on a tunnel message, with our layer added. At an endpoint that is the
-// last one.
+// data adds our layer to a tunnel message and forwards it. At an endpoint that is the last layer.
 func (hop *transit) data(from i2p.Hash, b []byte) {
 	t := hop.x.t
 	if hop.packer != nil {
@@ -312,7 +309,7 @@ func (hop *transit) forward(b []byte) error {
 	return hop.x.t.cfg.Router.Send(hop.next, m)
 }
 
-// deliver sends on what comes out of a tunnel at its endpoint.
+// deliver forwards a message that leaves a tunnel at its endpoint.
 func (hop *transit) deliver(to target, m i2np.Message) {
 	if hop.x.expired(m) {
 		return
@@ -328,8 +325,8 @@ func (hop *transit) deliver(to target, m i2np.Message) {
 	}
 }
 
-// ivAndBlock is what the replay filter keeps of a tunnel message: its IV XOR the
-// first block, which no sender can change without ruining the rest.
+// ivAndBlock returns what the replay filter stores for a tunnel message: its IV XOR the first
+// block, which no sender can change without corrupting the rest.
 func ivAndBlock(b []byte) (v [dataAt - ivAt]byte) {
 	for i := range v {
 		v[i] = b[ivAt+i] ^ b[dataAt+i]
@@ -337,17 +334,17 @@ func ivAndBlock(b []byte) (v [dataAt - ivAt]byte) {
 	return v
 }
 
-// A meter measures what transit tunnels take, and stops them at their share.
+// A meter measures transit traffic, and limits it to its share.
 type meter struct {
 	mu      sync.Mutex
 	at      time.Time
-	average float64 // bytes a second, of about the last loadTime
-	burst   float64 // bytes that may still be taken at once
+	average float64 // bytes per second, over about the last loadTime
+	burst   float64 // remaining burst, in bytes
 }
 
 const loadTime = 15 * time.Second
 
-// take counts size bytes; false if that is more than rate allows, in bytes a second.
+// take counts size bytes, or returns false if that exceeds rate, in bytes per second.
 func (m *meter) take(size, rate int) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -360,7 +357,7 @@ func (m *meter) take(size, rate int) bool {
 	return true
 }
 
-// now is the share of rate that is in use.
+// now returns the fraction of rate that is in use.
 func (m *meter) now(rate int) float64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()

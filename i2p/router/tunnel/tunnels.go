@@ -1,7 +1,6 @@
-// Package tunnel builds and carries I2P's tunnels: those that our Destinations and
-// the router itself send and receive by, and parts of other routers' tunnels. It
-// has no sockets: a Router, which it is given, sends its messages to other routers
-// and hands it theirs.
+// Package tunnel builds and carries I2P's tunnels: those of our Destinations and of the router
+// itself, and our hops of other routers' tunnels. It has no sockets; the caller's Router sends and
+// receives its messages.
 //
 //	tunnels := tunnel.New(tunnel.Config{Router: r, Keys: keys})
 //	exploratory := tunnels.NewPool(tunnel.PoolConfig{Exploratory: true})
@@ -12,8 +11,8 @@
 //	}
 //	err := pool.Outbound(remote).SendToTunnel(lease.Gateway, lease.Tunnel, garlic)
 //
-// The formats are those of the specifications "Tunnel Message" and "Tunnel Creation
-// ECIES", with short build records only, which routers know since 0.9.51.
+// The formats are those of the specifications "Tunnel Message" and "Tunnel Creation ECIES", with
+// short build records only, which routers support since 0.9.51.
 package tunnel
 
 import (
@@ -34,17 +33,17 @@ import (
 
 // Errors of this package.
 var (
-	// ErrNoTunnel: there is no tunnel to send by or to build another one with.
+	// ErrNoTunnel means that there is no tunnel to send through, or to build another with.
 	ErrNoTunnel = errors.New("no tunnel")
-	// ErrNoReply: one of the hops, nobody knows which, is dead, slow or full.
+	// ErrNoReply means that an unknown hop is dead, slow or full.
 	ErrNoReply = errors.New("no reply to a tunnel build")
-	// ErrNeighbour: the hop next to us can't be reached, or went away.
+	// ErrNeighbour means that the hop next to us is unreachable or has disconnected.
 	ErrNeighbour = errors.New("no connection to the first hop")
-	// ErrDied: messages no longer pass a tunnel.
+	// ErrDied means that messages no longer pass through a tunnel.
 	ErrDied = errors.New("a tunnel died")
-	// ErrSlow: an outbound tunnel takes much longer than the others of its pool.
+	// ErrSlow means that an outbound tunnel is much slower than the others of its pool.
 	ErrSlow = errors.New("a tunnel is congested")
-	// ErrClosed: the pool or all tunnels were closed.
+	// ErrClosed means that the pool or all tunnels were closed.
 	ErrClosed = errors.New("tunnels closed")
 )
 
@@ -54,43 +53,40 @@ type Hop struct {
 	Key    [32]byte // its X25519 key
 }
 
-// A Router is what tunnels need of the router around them. Its methods are called
-// from many goroutines at once.
+// A Router is what tunnels need from the surrounding router. Its methods must be safe for
+// concurrent use.
 type Router interface {
-	// Hash is the router's own.
+	// Hash returns the router's hash.
 	Hash() i2p.Hash
-	// Send queues m for a router, connects if need be, and never blocks. It does
-	// not keep m's body. A message to the router's own hash came for it out of
-	// somebody's tunnel, and is handled like a message of a neighbour.
+	// Send queues m for a router, connecting if necessary. It never blocks, and does not retain m's
+	// body. A message to the router's own hash has come out of a transit tunnel, and is handled
+	// like one from a neighbour.
 	Send(to i2p.Hash, m i2np.Message) error
-	// Connect returns when there is a connection.
+	// Connect waits until there is a connection.
 	Connect(ctx context.Context, to i2p.Hash) error
-	// Choose returns the peers for a tunnel, in the order in which messages pass
-	// them: the last hop of an inbound tunnel, the first of an outbound one is
-	// next to us.
+	// Choose returns the peers for a tunnel, in the order in which messages pass them: our
+	// neighbour is the last hop of an inbound tunnel, and the first of an outbound one.
 	Choose(Request) ([]Hop, error)
-	// Built reports how the build of a tunnel went and how long it took, for the
-	// peers' profiles: hop failed is to blame, or nobody in particular if it is -1.
-	// A tunnel that dies before its end is reported once more, with ErrDied. So is a
-	// congested one, with ErrSlow and its round-trip time.
+	// Built reports a build's result and duration, for the peers' profiles. failed is the index of
+	// the hop to blame, or -1. A tunnel that dies early is reported again with ErrDied, and a
+	// congested one with ErrSlow and its round-trip time.
 	Built(hops []Hop, took time.Duration, failed int, err error)
 }
 
-// A Request says which peers a new tunnel needs.
+// A Request describes the peers that a new tunnel needs.
 type Request struct {
 	Inbound     bool
 	Exploratory bool
-	// Listed says that a LeaseSet will have the tunnel's gateway.
+	// Listed means that a LeaseSet will list the tunnel's gateway.
 	Listed bool
 	Length int
-	// Key is the secret that the order of a pool's peers depends on.
+	// Key is the secret that determines the order of a pool's peers.
 	Key [32]byte
-	// Used counts for each router in how many of the pool's Tunnels in this
-	// direction it is a hop.
+	// Used counts the pool's Tunnels in this direction that each router is a hop of.
 	Used    map[i2p.Hash]int
 	Tunnels int
-	// Busy are the routers that can't be the hop next to us now: they were too
-	// often of late, and would not answer.
+	// Busy are routers that cannot be our neighbour now, because they recently were too often and
+	// would not reply.
 	Busy map[i2p.Hash]bool
 	// Avoid are routers that must not be hops.
 	Avoid []i2p.Hash
@@ -98,16 +94,15 @@ type Request struct {
 	Given []i2p.Hash
 }
 
-// Config is what New needs. Router and Keys must be set.
+// Config configures New. Router and Keys are required.
 type Config struct {
 	Router Router
 	Keys   *i2p.RouterKeys
-	// PerNeighbour is how many tunnels may begin or end at one neighbour in 220
-	// seconds; 0 is 4, beyond which Java routers don't answer. Networks of a few
-	// routers need more.
+	// PerNeighbour is how many tunnels may begin or end at one neighbour in 220 seconds; 0 means 4,
+	// beyond which Java routers do not reply. Networks of a few routers need more.
 	PerNeighbour int
 	Transit      Transit
-	// Logger takes what goes wrong; nil is slog.Default().
+	// Logger defaults to slog.Default().
 	Logger *slog.Logger
 }
 
@@ -116,11 +111,11 @@ type Tunnels struct {
 	cfg        Config
 	log        *slog.Logger
 	self       i2p.Hash
-	neighbours peerCounter // the tunnels that the routers next to us were asked for
+	neighbours peerCounter // tunnels requested from each neighbour
 	transits   transits
 	repeated   replayFilter // of tunnel messages: see admit
 	drops      dropCounters
-	ctx        context.Context // ends with Close
+	ctx        context.Context // canceled by Close
 	close      context.CancelFunc
 	running    sync.WaitGroup
 
@@ -132,23 +127,23 @@ type Tunnels struct {
 	exploratory *Pool
 }
 
-// A receiver is our part of a tunnel that messages come in by.
+// A receiver is our part of a tunnel that receives messages.
 type receiver interface {
-	// data takes a tunnel message, gateway an I2NP message for the tunnel.
+	// data handles a tunnel message, and gateway an I2NP message for the tunnel.
 	data(from i2p.Hash, b []byte)
 	gateway(m i2np.Message)
 }
 
-// An expectation is of garlic by the tunnels of a pool, or by none if that is nil.
-// By others it does not count: a sender could find out that two Destinations are on
-// one router, by an answer to the one that it sends to the other.
+// An expectation awaits garlic through one pool's tunnels, or directly if the pool is nil. Other
+// paths do not count: a sender could otherwise link two Destinations of one router, by sending
+// one's reply to the other.
 type expectation struct {
 	pool    *Pool
 	key     i2np.ReplyKey
 	receive func([]i2np.Clove)
 }
 
-// New returns the tunnels of a router; Close must follow.
+// New returns a router's tunnels. The caller must call Close.
 func New(cfg Config) *Tunnels {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
@@ -172,31 +167,29 @@ func New(cfg Config) *Tunnels {
 	return t
 }
 
-// Stats are figures for an operator.
+// Stats are statistics for an operator.
 type Stats struct {
-	// Transit is how many tunnels are carried for others, and TransitLoad the share
-	// of their bandwidth that they use, 1 for all of it.
+	// Transit counts transit tunnels, and TransitLoad is the used fraction of their bandwidth.
 	Transit     int
 	TransitLoad float64
 	// Drops counts since New.
 	Drops Drops
 }
 
-// Stats returns the figures of now.
+// Stats returns a snapshot.
 func (t *Tunnels) Stats() Stats {
 	return Stats{Transit: int(t.transits.count.Load()), TransitLoad: t.transits.load.now(t.transits.cfg.Bandwidth), Drops: t.drops.load()}
 }
 
-// Close ends all pools, and waits for what they do.
+// Close closes all pools, and waits for their goroutines.
 func (t *Tunnels) Close() {
 	t.close()
 	t.running.Wait()
 }
 
-// Handle takes a message of a neighbour if it is for tunnels: their data, builds,
-// and garlic that somebody expects. It returns false for all others. It changes the
-// message's body, but does not keep it. from is the zero hash for a message out of
-// garlic.
+// Handle handles a neighbour's message if it concerns tunnels: tunnel data, builds, and expected
+// garlic. It returns false for all others. It modifies the message's body, but does not retain it.
+// from is the zero hash for a message from garlic.
 func (t *Tunnels) Handle(from i2p.Hash, m i2np.Message) bool {
 	switch m.Type {
 	case i2np.TypeTunnelData:
@@ -226,7 +219,7 @@ func (t *Tunnels) Handle(from i2p.Hash, m i2np.Message) bool {
 			t.transits.request(from, m)
 		}
 		return true
-	case i2np.TypeShortBuildReply: // comes by tunnels
+	case i2np.TypeShortBuildReply: // arrives only through tunnels
 		t.drops.invalid.Add(1)
 		return true
 	case i2np.TypeGarlic:
@@ -235,7 +228,7 @@ func (t *Tunnels) Handle(from i2p.Hash, m i2np.Message) bool {
 	return false
 }
 
-// admit checks the sender of a tunnel message, and that it is no replay. Own and transit tunnels
+// admit checks the sender of a tunnel message, and that it is not a replay. Own and transit tunnels
 // share the filter: with two, a neighbour could tell them apart by repeating a message of one
 // tunnel in another.
 func (t *Tunnels) admit(from, previous i2p.Hash, b []byte) bool {
@@ -250,9 +243,8 @@ func (t *Tunnels) admit(from, previous i2p.Hash, b []byte) bool {
 	return true
 }
 
-// fromTunnel takes what is for tunnels out of what comes by those of a pool: garlic
-// that is expected, and the reply to a build, which stock routers sometimes send in
-// clear.
+// fromTunnel handles the tunnel-related messages that arrive through a pool's tunnels: expected
+// garlic, and build replies, which stock routers sometimes send unencrypted.
 func (t *Tunnels) fromTunnel(p *Pool, m i2np.Message) bool {
 	switch m.Type {
 	case i2np.TypeGarlic:
@@ -276,8 +268,7 @@ func (t *Tunnels) building(reply uint32) *building {
 
 const gatewayHeader = 4 + 2 // of a TunnelGateway: the tunnel, the message's size
 
-// GatewayMessage wraps m for the gateway of an inbound tunnel, to which it is sent by
-// the transport.
+// GatewayMessage wraps m for the gateway of an inbound tunnel, to be sent there directly.
 func GatewayMessage(tunnel uint32, m i2np.Message) i2np.Message {
 	b := make([]byte, 0, gatewayHeader+m.Size())
 	b = binary.BigEndian.AppendUint32(b, tunnel)
@@ -315,7 +306,7 @@ func (t *Tunnels) receiver(number uint32) receiver {
 	return t.receivers[number]
 }
 
-// add gives r a tunnel number; false if it has another receiver.
+// add registers r under a tunnel number, or returns false if that is taken.
 func (t *Tunnels) add(number uint32, r receiver) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -332,15 +323,14 @@ func (t *Tunnels) remove(number uint32) {
 	delete(t.receivers, number)
 }
 
-// Expect has receive called with what comes sealed by key from a router itself. A key
-// is good for one message; cancel forgets one that did not come.
+// Expect calls receive with garlic under key that arrives directly from a router. A key is valid
+// for one message; cancel forgets an unused one.
 func (t *Tunnels) Expect(key i2np.ReplyKey, receive func([]i2np.Clove)) (cancel func()) {
 	return t.expect(nil, key, receive)
 }
 
-// Expect has receive called with what comes sealed by key through one of the pool's
-// tunnels: the answer to a netDB lookup, for one. Through those of other pools it is
-// not taken.
+// Expect calls receive with garlic under key that arrives through one of the pool's tunnels, such
+// as a netDB reply. It is not accepted through other pools.
 func (p *Pool) Expect(key i2np.ReplyKey, receive func([]i2np.Clove)) (cancel func()) {
 	return p.t.expect(p, key, receive)
 }
@@ -356,7 +346,7 @@ func (t *Tunnels) expect(p *Pool, key i2np.ReplyKey, receive func([]i2np.Clove))
 	}
 }
 
-// tagged opens garlic that somebody expects, and returns false for all other.
+// tagged decrypts expected garlic, and returns false for any other.
 func (t *Tunnels) tagged(p *Pool, m i2np.Message) bool {
 	tag, ok := i2np.TagOf(m.Body)
 	if !ok {
@@ -372,7 +362,7 @@ func (t *Tunnels) tagged(p *Pool, m i2np.Message) bool {
 	if err != nil {
 		t.log.Debug("tunnels: expected garlic", "err", err)
 		t.drops.invalid.Add(1)
-		return true // the right one may still come
+		return true // the right one may still arrive
 	}
 	t.mu.Lock()
 	_, ok = t.expected[tag]
@@ -401,8 +391,8 @@ func (p *Pool) neighbour(router i2p.Hash) bool {
 	return false
 }
 
-// Lost says that a neighbour can't be reached any more. The tunnels that begin or
-// end there are replaced at once, others by way of it are tested.
+// Lost reports that a neighbour has become unreachable. Tunnels that begin or end there are
+// replaced immediately, and others that pass through it are tested.
 func (t *Tunnels) Lost(peer i2p.Hash) {
 	t.mu.RLock()
 	for _, b := range t.builds {
@@ -416,8 +406,7 @@ func (t *Tunnels) Lost(peer i2p.Hash) {
 	}
 }
 
-// newNumber is a random number for a tunnel or a message. Like IDs of messages,
-// it is no secret.
+// newNumber returns a random ID for a tunnel or message. It need not be secret.
 func newNumber() uint32 {
 	for {
 		if n := rand.Uint32(); n != 0 {
@@ -426,5 +415,5 @@ func newNumber() uint32 {
 	}
 }
 
-// between is a random time from a to b.
+// between returns a random duration from a to b.
 func between(a, b time.Duration) time.Duration { return a + rand.N(b-a) }

@@ -28,7 +28,7 @@ const (
 	slowMargin = time.Second
 )
 
-// Doubt has the pool's tunnels tested at once: a remote did not answer, for one.
+// Doubt makes the pool test its tunnels immediately, for example because a remote did not answer.
 func (p *Pool) Doubt() {
 	select {
 	case p.suspect <- struct{}{}:
@@ -36,7 +36,7 @@ func (p *Pool) Doubt() {
 	}
 }
 
-// watch finds the tunnels that died without a word at a hop that is not next to us.
+// watch detects tunnels that have died silently at a hop other than our neighbour.
 func (p *Pool) watch() {
 	timer := time.NewTimer(between(testEarliest, testLatest))
 	defer timer.Stop()
@@ -52,9 +52,9 @@ func (p *Pool) watch() {
 	}
 }
 
-// test runs one round: it sends a message to ourselves through each tunnel, out by one and back by
-// another. A tunnel that fails is tested once more, with one that passed if there is any, and
-// given up if it fails again. Any valid message on an inbound tunnel counts as a pass.
+// test runs one round: it sends a message to ourselves through each tunnel, out through one and
+// back through another. A tunnel that fails is tested once more, with one that passed if there is
+// any, and given up if it fails again. Any valid message on an inbound tunnel counts as a pass.
 func (p *Pool) test() {
 	p.mu.Lock()
 	ins, outs := p.usableLocked(true, testable), p.usableLocked(false, testable)
@@ -151,8 +151,8 @@ func bestFirstLocked(partners []*path) []*path {
 // A pair is an inbound and an outbound tunnel that are tested together.
 type pair struct{ in, out *path }
 
-// match finds a partner for each tunnel that is not in done, and adds both to it.
-// One router is never the far end of both: i2pd would often keep the message.
+// match finds a partner for each tunnel that is not in done, and adds both to it. One router is
+// never the far end of both: i2pd would often hold the message back.
 func match(tunnels, partners []*path, done map[*path]bool) (pairs []pair) {
 	for i, one := range tunnels {
 		for j := range partners {
@@ -170,7 +170,7 @@ func match(tunnels, partners []*path, done map[*path]bool) (pairs []pair) {
 	return pairs
 }
 
-// testable leaves out tunnels that end while they are tested: no hop is to blame for that.
+// testable excludes tunnels that would expire during a test; no hop is to blame for that.
 func testable(path *path) bool { return !path.first && time.Until(path.ends) > lastUse }
 
 // roundTrips tests pairs concurrently, and returns when each has passed or timed out.
@@ -183,7 +183,7 @@ func (p *Pool) roundTrips(pairs []pair) {
 }
 
 // roundTrip sends a message out and in again. It is garlic under a one-time key, so that the
-// tunnels' far ends can't tell it from other messages. It still counts if it returns after the
+// tunnels' far ends cannot tell it from other messages. It still counts if it returns after the
 // timeout, which could otherwise never grow.
 func (p *Pool) roundTrip(pair pair) {
 	var key i2np.ReplyKey
