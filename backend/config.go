@@ -202,8 +202,8 @@ func (f *fixed) Origin() *datagram.Origin { return (*datagram.Origin)(f) }
 // Changed returns nil, which blocks forever.
 func (f *fixed) Changed() <-chan struct{} { return nil }
 
-// errNoPermission means that Credentials have no key yet.
-var errNoPermission = fmt.Errorf("%w: no delegation from the balancers yet", ErrNoSigner)
+// errNoDelegation means that Credentials have no key yet.
+var errNoDelegation = fmt.Errorf("%w: no delegation from the balancers yet", ErrNoSigner)
 
 // origin returns the key for a new signature. Failures are ErrNoSigner, and are counted.
 func (s *self) origin() (*datagram.Origin, error) {
@@ -221,7 +221,7 @@ func (s *self) newest() (*datagram.Origin, error) {
 	}
 	o := s.credentials.Origin()
 	if o == nil {
-		return nil, errNoPermission
+		return nil, errNoDelegation
 	}
 	if err := s.check(o); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNoSigner, err)

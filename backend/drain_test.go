@@ -115,7 +115,7 @@ func TestDrainingFrontendsGetNoNewPeers(t *testing.T) {
 			for range 30 {
 				write(t, conn, i2p.NewAddr(newKeys(t).Destination, 9), "x")
 			}
-			time.Sleep(searchPatience) // the bubble's clock
+			time.Sleep(minSearchTimeout) // the bubble's clock
 			sent := r.sentBy()
 			if n := total(sent); n != 30 {
 				t.Errorf("%d packets of 30 went out", n)
@@ -175,7 +175,7 @@ func TestDrainPingsLater(t *testing.T) {
 		chat(t, near, far, 3*time.Minute)
 		for range 3 {
 			r.frontends[0].SetDraining(true)
-			chat(t, near, far, drainPingAfter-2*time.Second)
+			chat(t, near, far, drainPingDelay-2*time.Second)
 			r.frontends[0].SetDraining(false)
 			chat(t, near, far, time.Second)
 		}
@@ -195,7 +195,7 @@ func TestStragglersDoNotMoveAPeerBack(t *testing.T) {
 		near, far := r.open(remote, 80)
 		time.Sleep(3 * time.Minute)
 		r.frontends[0].SetDraining(true)
-		time.Sleep(drainPingAfter + 3*backendtest.Latency)
+		time.Sleep(drainPingDelay + 3*backendtest.Latency)
 		served := func() int {
 			for i, f := range r.host.Stats().Frontends {
 				if f.Remotes > 0 {

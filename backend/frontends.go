@@ -27,9 +27,9 @@ import (
 // peers.go tracks peers and chooses frontends, migration.go moves peers off lost or draining
 // frontends, pings.go sends the pings for that, and tasks.go runs all timed work.
 type frontends struct {
-	host      *Host
-	pingEvery time.Duration // between two pings through one frontend
-	sooner    chan struct{} // signaled when a task moves to the head of the queue
+	host         *Host
+	pingInterval time.Duration // between two pings through one frontend
+	sooner       chan struct{} // signaled when a task moves to the head of the queue
 
 	running sync.WaitGroup
 
@@ -55,15 +55,15 @@ var _ transport = (*frontends)(nil)
 
 func newFrontends(h *Host) *frontends {
 	f := &frontends{
-		host:       h,
-		pingEvery:  time.Second / time.Duration(h.cfg.HelloRate),
-		sooner:     make(chan struct{}, 1),
-		someUp:     make(chan struct{}),
-		peers:      newPeerTable(h.cfg.MaxRemotes),
-		unverified: newPeerTable(h.cfg.MaxRemotes),
-		migrations: map[uint32]*migration{},
-		searches:   searches{byHash: map[i2p.Hash]*search{}, byID: map[uint32]*search{}},
-		forget:     task{reason: toForget},
+		host:         h,
+		pingInterval: time.Second / time.Duration(h.cfg.HelloRate),
+		sooner:       make(chan struct{}, 1),
+		someUp:       make(chan struct{}),
+		peers:        newPeerTable(h.cfg.MaxRemotes),
+		unverified:   newPeerTable(h.cfg.MaxRemotes),
+		migrations:   map[uint32]*migration{},
+		searches:     searches{byHash: map[i2p.Hash]*search{}, byID: map[uint32]*search{}},
+		forget:       task{reason: toForget},
 	}
 	for i, config := range h.cfg.Frontends {
 		f.conns = append(f.conns, newFrontendConn(f, i, config))
@@ -138,14 +138,14 @@ func (f *frontends) stats(s *Stats) {
 // Delays between connection attempts. The first is short, since most disconnects are restarts. A
 // refusal needs an operator to fix it.
 const (
-	retryFirst   = 100 * time.Millisecond
-	retryMost    = 5 * time.Second
-	retryRefused = 30 * time.Second
+	retryFirst    = 100 * time.Millisecond
+	maxRetryDelay = 5 * time.Second
+	retryRefused  = 30 * time.Second
 )
 
-// pingMost is the longest interval between PINGs on a connection. A frontend declares a named
+// maxLinkPingInterval is the longest interval between PINGs on a connection. A frontend declares a named
 // backend lost after 2 s of silence.
-const pingMost = 500 * time.Millisecond
+const maxLinkPingInterval = 500 * time.Millisecond
 
 // A frontendConn is the connection to one frontend, reestablished whenever it is lost.
 type frontendConn struct {
@@ -192,13 +192,13 @@ func (c *frontendConn) up() bool { return c.client.Load() != nil }
 
 // run keeps reconnecting until ctx is canceled.
 func (c *frontendConn) run(ctx context.Context) {
-	for wait := retryFirst; ctx.Err() == nil; wait = min(2*wait, retryMost) {
+	for wait := retryFirst; ctx.Err() == nil; wait = min(2*wait, maxRetryDelay) {
 		connects, began := c.connects.Load(), time.Now()
 		err := c.serve(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		if c.connects.Load() != connects || time.Since(began) > retryMost {
+		if c.connects.Load() != connects || time.Since(began) > maxRetryDelay {
 			wait = retryFirst // it was up, or the frontend was waiting for its router
 		}
 		if refused(err) {
@@ -259,7 +259,7 @@ func (c *frontendConn) dial(ctx context.Context) (*sam.PacketClient, error) {
 		Weight:       weight,
 		Standby:      cfg.Standby,
 		OnHeard:      c.heardByOther,
-		PingInterval: min(cfg.HangTimeout/4, pingMost),
+		PingInterval: min(cfg.HangTimeout/4, maxLinkPingInterval),
 		PingTimeout:  cfg.HangTimeout,
 	})
 }
@@ -289,12 +289,12 @@ func (c *frontendConn) connected(client *sam.PacketClient) {
 		c.seed = seedOf(name)
 	}
 	if !f.confirmedLocked(client) {
-		f.tellWeightLocked(client)
+		f.announceWeightLocked(client)
 	}
 	c.connects.Add(1)
 	c.setStateLocked(LinkUp)
 	f.offerLocked(c)
-	f.host.isUp()
+	f.host.markUp()
 	close(f.someUp)
 	f.someUp = make(chan struct{})
 }
@@ -345,7 +345,7 @@ func (c *frontendConn) receive(p sam.Packet) {
 		return
 	}
 	if f.host.receiveStream(c, p) {
-		f.tellBegan(c, p)
+		f.announceBegan(c, p)
 	}
 }
 
@@ -388,9 +388,9 @@ func (c *frontendConn) statsLocked() FrontendStats {
 	return s
 }
 
-// lookupPatience is how long one frontend may take for a lookup before the next is tried. A
+// frontendLookupTimeout is how long one frontend may take for a lookup before the next is tried. A
 // frontend answers within 15 s, whatever its router does.
-const lookupPatience = 16 * time.Second
+const frontendLookupTimeout = 16 * time.Second
 
 // lookup asks each frontend in turn until one knows the name.
 func (f *frontends) lookup(ctx context.Context, name string, withOptions bool) (dest i2p.Destination, options i2p.Mapping, err error) {
@@ -412,7 +412,7 @@ func (f *frontends) lookup(ctx context.Context, name string, withOptions bool) (
 }
 
 func lookUpOnce(ctx context.Context, client *sam.PacketClient, name string, withOptions bool) (dest i2p.Destination, options i2p.Mapping, err error) {
-	ctx, cancel := context.WithTimeout(ctx, lookupPatience)
+	ctx, cancel := context.WithTimeout(ctx, frontendLookupTimeout)
 	defer cancel()
 	if withOptions {
 		return client.LookupOptions(ctx, i2p.HostName(name))

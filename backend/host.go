@@ -140,14 +140,14 @@ func (h *Host) Run(ctx context.Context) error {
 }
 
 // markUp is called by the transport whenever it comes up.
-func (h *Host) isUp() { h.readyOnce.Do(func() { close(h.ready) }) }
+func (h *Host) markUp() { h.readyOnce.Do(func() { close(h.ready) }) }
 
 // WaitReady waits until a frontend is up and Config.Credentials, if set, have a delegation. It
 // fails if ctx is canceled or the Host stops.
 func (h *Host) WaitReady(ctx context.Context) error {
 	select {
 	case <-h.ready:
-		return h.waitPermission(ctx)
+		return h.waitDelegation(ctx)
 	case <-h.stop:
 		return net.ErrClosed
 	case <-ctx.Done():
@@ -155,8 +155,8 @@ func (h *Host) WaitReady(ctx context.Context) error {
 	}
 }
 
-// waitPermission waits until Credentials can sign. The Destination must be known.
-func (h *Host) waitPermission(ctx context.Context) error {
+// waitDelegation waits until Credentials can sign. The Destination must be known.
+func (h *Host) waitDelegation(ctx context.Context) error {
 	if h.cfg.Credentials == nil {
 		return nil
 	}

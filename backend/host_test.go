@@ -59,7 +59,7 @@ func TestAFrontendOfAnotherDestinationIsRefused(t *testing.T) {
 		for range 20 {
 			write(t, conn, i2p.NewAddr(newKeys(t).Destination, 1), "x")
 		}
-		time.Sleep(searchPatience) // the bubble's clock
+		time.Sleep(minSearchTimeout) // the bubble's clock
 		if sent := r.sentBy(); len(sent[0]) != 20 {
 			t.Errorf("%d of 20 went to the right frontend", len(sent[0]))
 		}
@@ -115,7 +115,7 @@ func TestFrontendsComeBack(t *testing.T) {
 				t.Errorf("%s: %+v", loss.name, s)
 			}
 			r.frontends[0].Up()
-			time.Sleep(retryMost * 3 / 2)
+			time.Sleep(maxRetryDelay * 3 / 2)
 			if s := r.host.Stats().Frontends[0]; s.State != LinkUp || s.Connects != connects+1 {
 				t.Errorf("%s, up again: %+v", loss.name, s)
 			}
@@ -143,7 +143,7 @@ func TestRetries(t *testing.T) {
 			t.Errorf("%d attempts in 10 minutes", n)
 		}
 		r.frontends[0].Up()
-		time.Sleep(retryMost * 3 / 2)
+		time.Sleep(maxRetryDelay * 3 / 2)
 		// Once it was up, the first attempt is soon again.
 		r.frontends[0].SessionDown()
 		synctest.Wait()

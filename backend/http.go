@@ -78,9 +78,9 @@ func (s *httpService) Serve(ctx context.Context, node Node) error {
 	<-ended // now server tracks all accepted connections
 	server.first.wait()
 	limit := TimeToEnd(ctx)
-	patience, stop := context.WithTimeout(requests, limit)
+	shutdownCtx, stop := context.WithTimeout(requests, limit)
 	defer stop()
-	if err := server.Shutdown(patience); err != nil {
+	if err := server.Shutdown(shutdownCtx); err != nil {
 		cancel()
 		server.Close()
 		return fmt.Errorf("HTTP on port %d: some requests did not finish within %v and were cut off: %w", s.port, limit, err)
@@ -160,29 +160,29 @@ var (
 )
 
 const (
-	// bodyPause is how long a request's body may stall: long enough for a router failover.
-	bodyPause = 3 * time.Minute
+	// bodyStallTimeout is how long a request's body may stall: long enough for a router failover.
+	bodyStallTimeout = 3 * time.Minute
 	// smallBody is the size up to which an unread body is drained, so that the connection can be
 	// reused. Such a body arrives with the header.
 	smallBody = 4 << 10
-	// refusedPause is how long a client may keep sending after "Connection: close".
-	refusedPause = 5 * time.Second
+	// refusedBodyTimeout is how long a client may keep sending after "Connection: close".
+	refusedBodyTimeout = 5 * time.Second
 )
 
-// A patientBody is a request body with a timeout for each pause, but none for the whole.
-type patientBody struct {
+// A stallBody is a request body with a timeout for each pause, but none for the whole.
+type stallBody struct {
 	io.ReadCloser
 	control *http.ResponseController
 	begun   atomic.Bool
 	ended   atomic.Bool
 }
 
-func (b *patientBody) wait(pause time.Duration) { _ = b.control.SetReadDeadline(time.Now().Add(pause)) }
+func (b *stallBody) wait(pause time.Duration) { _ = b.control.SetReadDeadline(time.Now().Add(pause)) }
 
-func (b *patientBody) Read(p []byte) (int, error) {
+func (b *stallBody) Read(p []byte) (int, error) {
 	b.begun.Store(true)
 	if !b.ended.Load() { // afterwards net/http waits for the connection to close
-		b.wait(bodyPause)
+		b.wait(bodyStallTimeout)
 	}
 	n, err := b.ReadCloser.Read(p)
 	if err != nil {
@@ -197,16 +197,16 @@ func (b *patientBody) Read(p []byte) (int, error) {
 // is not worth waiting for.
 type earlyAnswer struct {
 	http.ResponseWriter
-	body    *patientBody
+	body    *stallBody
 	size    int64 // of the body; negative if unknown
 	expects bool  // the client sent "Expect: 100-continue"
 	began   bool
 }
 
-// answerEarly gives r a patientBody, and returns its ResponseWriter.
+// answerEarly gives r a stallBody, and returns its ResponseWriter.
 func answerEarly(w http.ResponseWriter, r *http.Request) *earlyAnswer {
-	body := &patientBody{ReadCloser: r.Body, control: http.NewResponseController(w)}
-	body.wait(bodyPause) // net/http reads what the handler does not
+	body := &stallBody{ReadCloser: r.Body, control: http.NewResponseController(w)}
+	body.wait(bodyStallTimeout) // net/http reads what the handler does not
 	r.Body = body
 	return &earlyAnswer{
 		ResponseWriter: w, body: body, size: r.ContentLength, expects: strings.EqualFold(r.Header.Get("Expect"), "100-continue"),
@@ -222,7 +222,7 @@ func (w *earlyAnswer) begin(status int) {
 	refused := status >= 400 && w.size < 0
 	if !w.body.ended.Load() && (unasked || refused || w.size > smallBody) {
 		w.Header().Set("Connection", "close")
-		w.body.wait(refusedPause)
+		w.body.wait(refusedBodyTimeout)
 	}
 }
 
@@ -260,14 +260,14 @@ func (w *earlyAnswer) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 func (w *earlyAnswer) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 var (
-	_ io.Reader     = (*patientBody)(nil)
+	_ io.Reader     = (*stallBody)(nil)
 	_ http.Flusher  = (*earlyAnswer)(nil)
 	_ http.Hijacker = (*earlyAnswer)(nil)
 )
 
-// firstPatience limits the wait for the first request on a connection that was accepted just before
+// firstRequestTimeout limits the wait for the first request on a connection that was accepted just before
 // shutdown.
-const firstPatience = 5 * time.Second
+const firstRequestTimeout = 5 * time.Second
 
 // firstRequests tracks the connections of an http.Server whose first request has not reached the
 // handler. Shutdown would drop them without a response, even after reading the request, because
@@ -315,7 +315,7 @@ func (f *firstRequests) forget(conn net.Conn) {
 	}
 }
 
-// wait waits until no connection is awaited, or firstPatience has passed. The server must have
+// wait waits until no connection is awaited, or firstRequestTimeout has passed. The server must have
 // stopped accepting.
 func (f *firstRequests) wait() {
 	f.mu.Lock()
@@ -328,6 +328,6 @@ func (f *firstRequests) wait() {
 	f.mu.Unlock()
 	select {
 	case <-none:
-	case <-time.After(firstPatience):
+	case <-time.After(firstRequestTimeout):
 	}
 }

@@ -178,8 +178,8 @@ func TestHTTPEndsSlowRequests(t *testing.T) {
 	}{
 		"header": {"GET / HTTP/1.1\r\nHost:", headerTimeout},
 		"idle":   {"GET / HTTP/1.1\r\nHost: x\r\n\r\n", keepAlive},
-		"body":   {"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nhalf", bodyPause},
-		"unread": {"POST /unread HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nhalf", bodyPause},
+		"body":   {"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nhalf", bodyStallTimeout},
+		"unread": {"POST /unread HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nhalf", bodyStallTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -217,13 +217,13 @@ func TestHTTPTakesLongBodies(t *testing.T) {
 		stop := r.serve(HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 			body, err := io.ReadAll(req.Body)
 			req.Body.Read(make([]byte, 1)) // as some do, to be sure
-			time.Sleep(2 * bodyPause)
+			time.Sleep(2 * bodyStallTimeout)
 			fmt.Fprint(w, string(body), err, req.Context().Err())
 		})))
 		conn := r.dial(r.net.NewRemote(0, false), 80)
 		io.WriteString(conn, "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\n")
 		for _, b := range "hello" {
-			time.Sleep(bodyPause - time.Second)
+			time.Sleep(bodyStallTimeout - time.Second)
 			io.WriteString(conn, string(b))
 		}
 		answer, err := http.ReadResponse(bufio.NewReader(conn), nil)

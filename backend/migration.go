@@ -9,32 +9,32 @@ import (
 )
 
 const (
-	// firstPingAfter is the delay from a loss to the first ping. It lets the new router get a
+	// firstPingDelay is the delay from a loss to the first ping. It lets the new router get a
 	// LeaseSet that is newer than the lost router's. The peer accepts no older one, and i2pd 2.58
 	// drops all pings after the first until that is answered.
-	firstPingAfter = 100 * time.Millisecond
-	// migrationLimit is how long a peer of a lost frontend is pinged. i2pd and Java I2P replace a
+	firstPingDelay = 100 * time.Millisecond
+	// migrationTimeout is how long a peer of a lost frontend is pinged. i2pd and Java I2P replace a
 	// session only once it is 120 s old.
-	migrationLimit = 150 * time.Second
-	// streamsLimit replaces migrationLimit for a peer with streams, which wait this long for an ack
+	migrationTimeout = 150 * time.Second
+	// streamMigrationTimeout replaces migrationTimeout for a peer with streams, which wait this long for an ack
 	// (streaming.Config.GiveUp).
-	streamsLimit = 5 * time.Minute
-	// pingWaitMost is the longest interval between two pings to a peer.
-	pingWaitMost = 8 * time.Second
-	// drainPingSpread is the random jitter added to pingWaitMost during a drain, when there may be
+	streamMigrationTimeout = 5 * time.Minute
+	// maxPingWait is the longest interval between two pings to a peer.
+	maxPingWait = 8 * time.Second
+	// drainPingJitter is the random jitter added to maxPingWait during a drain, when there may be
 	// many peers and no hurry.
-	drainPingSpread = 7 * time.Second
-	// leaseSetPatience is how long a ping waits for its router to get a LeaseSet that is newer than
+	drainPingJitter = 7 * time.Second
+	// leaseSetTimeout is how long a ping waits for its router to get a LeaseSet that is newer than
 	// the peer's; they are renewed every 10 s. If another router already has one, the ping switches
-	// to it after leaseSetHere.
-	leaseSetPatience = 12 * time.Second
-	leaseSetHere     = time.Second
-	// pingStatusWait is how long the router may take to report a ping as sent. i2pd needs up to 12
+	// to it after leaseSetSwitchDelay.
+	leaseSetTimeout     = 12 * time.Second
+	leaseSetSwitchDelay = time.Second
+	// pingStatusTimeout is how long the router may take to report a ping as sent. i2pd needs up to 12
 	// s to look up the peer's LeaseSet.
-	pingStatusWait = 15 * time.Second
-	// resumeCheck is the delay before checking the streams of a peer that left a draining frontend.
+	pingStatusTimeout = 15 * time.Second
+	// resumeCheckDelay is the delay before checking the streams of a peer that left a draining frontend.
 	// They usually continue without a nudge.
-	resumeCheck = time.Second
+	resumeCheckDelay = time.Second
 )
 
 // pingWaits are the intervals after the first pings. They recover quickly from packet loss, while a
@@ -48,9 +48,9 @@ var pingWaits = [...]time.Duration{
 // reply can arrive sooner and each repetition retransmits data.
 func pingWait(pings int, roundTrip time.Duration) time.Duration {
 	if pings <= len(pingWaits) {
-		return min(max(pingWaits[pings-1], roundTrip), pingWaitMost)
+		return min(max(pingWaits[pings-1], roundTrip), maxPingWait)
 	}
-	return pingWaitMost
+	return maxPingWait
 }
 
 // A migration moves one peer to another frontend, because its frontend is lost or draining. It has
@@ -112,7 +112,7 @@ func (m *migration) blocksStreams() bool { return !m.drains && !m.arrived && !m.
 // blocksDatagrams is like blocksStreams for datagrams. They may pass while the session is too young
 // for a ping, since they do arrive and nothing would retransmit them.
 func (m *migration) blocksDatagrams() bool {
-	return m.blocksStreams() && (m.awaitsStatus || time.Since(m.since) < firstPingAfter)
+	return m.blocksStreams() && (m.awaitsStatus || time.Since(m.since) < firstPingDelay)
 }
 
 // migrationLocked returns the migration of a peer, or nil.
@@ -173,8 +173,8 @@ func (f *frontends) peersOf(c *frontendConn) (all []connectedPeer) {
 // isWorthMovingLocked reports whether a peer should migrate. One that has no streams and has long
 // been silent will start a new session by itself.
 func (f *frontends) isWorthMovingLocked(p connectedPeer, now time.Time) bool {
-	lately := !p.heard.Before(now.Add(-f.host.cfg.StrandWindow))
-	return p.sender != nil && f.host.cfg.signs() && (lately || p.streams > 0 || p.migration != nil)
+	recent := !p.heard.Before(now.Add(-f.host.cfg.StrandWindow))
+	return p.sender != nil && f.host.cfg.signs() && (recent || p.streams > 0 || p.migration != nil)
 }
 
 // migrateFromLost migrates the peers of c, which is lost. Those that are not worth it are just
@@ -226,13 +226,13 @@ func (f *frontends) startLostLocked(p connectedPeer, now time.Time) {
 	}
 	m.drains, m.awaitsStatus, m.pinged = false, false, false
 	m.arrived, m.streamHeard = false, false
-	m.since, m.until = now, now.Add(migrationLimit)
+	m.since, m.until = now, now.Add(migrationTimeout)
 	if p.streams > 0 {
-		m.until = now.Add(streamsLimit)
+		m.until = now.Add(streamMigrationTimeout)
 	}
 	m.streams, m.pings, m.task.reserved = p.streams, 0, false
 	m.leaseSetBy = time.Time{}
-	f.scheduleLocked(&m.task, later(m.notBefore, now.Add(firstPingAfter)))
+	f.scheduleLocked(&m.task, later(m.notBefore, now.Add(firstPingDelay)))
 }
 
 // replaceTargetLocked finds another frontend for peers that were migrating from a draining one to
@@ -281,11 +281,11 @@ const (
 	// sessionAge is how long a peer must have used a frontend before it can migrate: 120 s, plus a
 	// margin for clocks that count whole seconds.
 	sessionAge = 123 * time.Second
-	// drainPingAfter is the delay from the start of a drain to the first ping. By then all other
+	// drainPingDelay is the delay from the start of a drain to the first ping. By then all other
 	// routers have newer LeaseSets than the draining one; otherwise the peer would keep sending
 	// there, with a session that it does not know. The leader, or its successor, issues them
 	// immediately. There is no hurry, since the draining router keeps serving.
-	drainPingAfter = 10 * time.Second
+	drainPingDelay = 10 * time.Second
 	// stragglerTime is how long a migrated peer's packets may still arrive through the draining
 	// frontend without moving the peer back.
 	stragglerTime = 5 * time.Second
@@ -334,7 +334,7 @@ func (f *frontends) migrateDrainingLocked(p *peer, now time.Time) {
 	}
 	due := now.Add(sessionAge)
 	if !p.joined.IsZero() {
-		due = later(p.joined.Add(sessionAge), now.Add(drainPingAfter))
+		due = later(p.joined.Add(sessionAge), now.Add(drainPingDelay))
 	}
 	m := f.migrationOfLocked(p)
 	m.drains, m.to, m.silent = true, f.chooseUndrainedLocked(p), -1
@@ -400,8 +400,8 @@ func (f *frontends) arriveLocked(m *migration, c *frontendConn, now time.Time) {
 	m.pings = 0
 	due := now
 	if m.drains {
-		m.since, m.until = now, now.Add(migrationLimit)
-		due = now.Add(max(resumeCheck, 2*m.peer.roundTrip))
+		m.since, m.until = now, now.Add(migrationTimeout)
+		due = now.Add(max(resumeCheckDelay, 2*m.peer.roundTrip))
 	}
 	f.scheduleLocked(&m.task, due)
 }
@@ -461,15 +461,15 @@ func (m *migration) lacksLeaseSet(now time.Time) bool {
 // frontend if that has one.
 func (f *frontends) awaitLeaseSetLocked(m *migration, now time.Time) {
 	if m.leaseSetBy.IsZero() {
-		m.leaseSetBy = now.Add(leaseSetPatience)
+		m.leaseSetBy = now.Add(leaseSetTimeout)
 	}
-	if !now.Before(m.leaseSetBy.Add(leaseSetHere - leaseSetPatience)) {
+	if !now.Before(m.leaseSetBy.Add(leaseSetSwitchDelay - leaseSetTimeout)) {
 		if other := f.nextTargetLocked(m, func(c *frontendConn) bool { return c.hasNewer(m) }); other != nil {
 			f.retargetLocked(m, other, now)
 			return
 		}
 	}
-	f.scheduleLocked(&m.task, now.Add(firstPingAfter))
+	f.scheduleLocked(&m.task, now.Add(firstPingDelay))
 }
 
 // nextTargetLocked returns the frontend to try after m's has failed, or nil. It cycles by
@@ -515,7 +515,7 @@ func (f *frontends) scheduleNextLocked(m *migration, now time.Time) {
 	m.task.reserved = false
 	wait := pingWait(m.pings, m.peer.roundTrip)
 	if m.drains && !m.arrived {
-		wait = pingWaitMost + rand.N(drainPingSpread)
+		wait = maxPingWait + rand.N(drainPingJitter)
 	}
 	due := now.Add(wait)
 	if due.After(m.until) {

@@ -53,7 +53,7 @@ func TestPeersOfALostFrontendArePinged(t *testing.T) {
 				r.hear(1, other)
 				_, from := read(t, conn)
 				loss.lose(r.frontends[0])
-				time.Sleep(loss.notice + firstPingAfter)
+				time.Sleep(loss.notice + firstPingDelay)
 				pings := slices.Concat(r.pingsBy()...)
 				if len(pings) == 0 {
 					t.Fatalf("no ping: %+v", r.host.Stats())
@@ -96,7 +96,7 @@ func TestPingSchedule(t *testing.T) {
 		for i := range want {
 			want[i] *= time.Millisecond
 		}
-		for last := want[len(want)-1] + pingWaitMost; last < migrationLimit; last += pingWaitMost {
+		for last := want[len(want)-1] + maxPingWait; last < migrationTimeout; last += maxPingWait {
 			want = append(want, last)
 		}
 		if !slices.Equal(at, want) {
@@ -132,7 +132,7 @@ func TestPingsEndWhenThePeerIsHeard(t *testing.T) {
 				if early := r.pingsBy(); total(early) != 0 {
 					t.Errorf("%s pings before the other routers had time for a newer LeaseSet", counts(early))
 				}
-				time.Sleep(firstPingAfter)
+				time.Sleep(firstPingDelay)
 				pings := slices.Concat(r.pingsBy()...)
 				if len(pings) != 1 {
 					t.Fatalf("%d pings at first, want 1", len(pings))
@@ -164,7 +164,7 @@ func TestForeignPongsAreIgnored(t *testing.T) {
 		r.listen(Datagram, 7)
 		r.hear(0, r.remote())
 		r.frontends[0].Kill()
-		time.Sleep(firstPingAfter)
+		time.Sleep(firstPingDelay)
 		pong := pongTo(slices.Concat(r.pingsBy()...)[0])
 		pong.Data[len(pong.Data)-1]++
 		r.frontends[1].Deliver(pong)
@@ -186,7 +186,7 @@ func TestManyMigrationsArePaced(t *testing.T) {
 			r.hear(0, r.remote())
 		}
 		r.frontends[0].Kill()
-		time.Sleep(firstPingAfter)
+		time.Sleep(firstPingDelay)
 		pinged := map[string]bool{}
 		for second := range 5 {
 			for f, pings := range r.pingsBy() {
@@ -232,7 +232,7 @@ func TestMigrationsWaitForAFrontend(t *testing.T) {
 			t.Fatalf("%d pings without a frontend", n)
 		}
 		r.frontends[1].Up()
-		time.Sleep(retryMost * 3 / 2)
+		time.Sleep(maxRetryDelay * 3 / 2)
 		if pings := r.pingsBy(); len(pings[1]) == 0 || pings[1][0].Peer != remote.Destination {
 			t.Errorf("pings by %s: %+v", counts(pings), r.host.Stats())
 		}
@@ -270,7 +270,7 @@ func TestAPingThatCrossesThePeersPacketIsTheLast(t *testing.T) {
 		r.hear(0, remote)
 		r.frontends[0].Kill()
 		synctest.Wait()
-		time.Sleep(firstPingAfter + 50*time.Millisecond) // the second is due in 50 ms more
+		time.Sleep(firstPingDelay + 50*time.Millisecond) // the second is due in 50 ms more
 		ping, _ := frontendsOf(r.host).next(time.Now().Add(time.Second))
 		if ping == nil {
 			t.Fatal("no ping is due")
@@ -303,13 +303,13 @@ func TestStreamsSurviveTheLossOfTheirFrontend(t *testing.T) {
 						t.Errorf("%d bytes of %d came, or others", len(got), len(want))
 					}
 					// The nudge brings the answer, not the remote's own timer.
-					if most := loss.notice + firstPingAfter + 900*time.Millisecond; gap > most {
+					if most := loss.notice + firstPingDelay + 900*time.Millisecond; gap > most {
 						t.Errorf("stood still for %v, want %v at most", gap, most)
 					}
 					synctest.Wait()
 					time.Sleep(time.Second)
 					s := r.host.Stats()
-					if s.Stalls.Resumed != 1 || s.Stalls.Max > firstPingAfter+500*time.Millisecond || s.Stranded != 0 || s.Streams.Open != 1 {
+					if s.Stalls.Resumed != 1 || s.Stalls.Max > firstPingDelay+500*time.Millisecond || s.Stranded != 0 || s.Streams.Open != 1 {
 						t.Errorf("%+v", s)
 					}
 				})
@@ -367,7 +367,7 @@ func TestUnreachablePeersAreCounted(t *testing.T) {
 		r.frontends[1].Status(3*time.Second, sam.ResultCantReachPeer)
 		r.frontends[0].Kill()
 		near.Write([]byte("hello?"))
-		time.Sleep(streamsLimit + time.Second)
+		time.Sleep(streamMigrationTimeout + time.Second)
 		if s := r.host.Stats(); s.Stalls != (StallStats{Unreachable: 1}) || s.Stalled != 1 {
 			t.Errorf("%+v", s)
 		}
@@ -388,7 +388,7 @@ func TestStreamsSurviveTwoLosses(t *testing.T) {
 		time.Sleep(backendtest.SessionAge + time.Second)
 		time.AfterFunc(time.Second, func() {
 			r.frontends[0].Kill()
-			time.Sleep(firstPingAfter / 2)
+			time.Sleep(firstPingDelay / 2)
 			for i, f := range r.host.Stats().Frontends {
 				if f.Stranded > 0 {
 					r.frontends[i].Kill() // before its ping
@@ -429,7 +429,7 @@ func TestNothingIsSentBeforeThePing(t *testing.T) {
 		time.Sleep(time.Second)
 		lostAt = time.Now()
 		r.frontends[0].Kill()
-		for _, want := range []sent{{firstPingAfter, true}, {firstPingAfter + pingWaits[0], true}, {firstPingAfter + pingWaits[0], false}} {
+		for _, want := range []sent{{firstPingDelay, true}, {firstPingDelay + pingWaits[0], true}, {firstPingDelay + pingWaits[0], false}} {
 			if got := <-first; got != want {
 				t.Errorf("sent %+v, want %+v", got, want)
 			}
@@ -458,7 +458,7 @@ func TestNothingIsSentWhileThePingWaits(t *testing.T) {
 		if f := r.host.Stats().Frontends[1]; f.Out != before.Out || f.Hellos != 0 {
 			t.Errorf("%+v", f)
 		}
-		time.Sleep(firstPingAfter + pingWaits[0])
+		time.Sleep(firstPingDelay + pingWaits[0])
 		write(t, conn, i2p.NewAddr(to, 1), "x")
 		if f := r.host.Stats().Frontends[1]; f.Hellos != 1 || f.Out == before.Out {
 			t.Errorf("after the lookup: %+v", f)
@@ -572,9 +572,9 @@ func TestAPingWaitsForANewerLeaseSet(t *testing.T) {
 		at      time.Duration
 	}{
 		"it comes":                   {0, 450 * time.Millisecond, 0, 450 * time.Millisecond},
-		"another has one":            {1, 0, 1, firstPingAfter + leaseSetHere},
+		"another has one":            {1, 0, 1, firstPingDelay + leaseSetSwitchDelay},
 		"another has got one":        {1, 3 * time.Second, 1, 3 * time.Second},
-		"no balancer has signed one": {-1, 0, 0, firstPingAfter + leaseSetPatience},
+		"no balancer has signed one": {-1, 0, 0, firstPingDelay + leaseSetTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -600,7 +600,7 @@ func TestAPingWaitsForANewerLeaseSet(t *testing.T) {
 					t.Fatal("no ping")
 				}
 				first := (*pings)[0]
-				if first.frontend != order[test.by] || first.at < test.at || first.at > test.at+2*firstPingAfter {
+				if first.frontend != order[test.by] || first.at < test.at || first.at > test.at+2*firstPingDelay {
 					t.Errorf("the first ping by %d after %v, want %d after %v", first.frontend, first.at, order[test.by], test.at)
 				}
 			})
@@ -632,7 +632,7 @@ func TestEachPingBringsANewerLeaseSet(t *testing.T) {
 		if at < 0 {
 			t.Fatalf("no ping by the second: %v", *pings)
 		}
-		if when := (*pings)[at].at; when < renewed || when > renewed+pingWaitMost {
+		if when := (*pings)[at].at; when < renewed || when > renewed+maxPingWait {
 			t.Errorf("a ping went out after %v, the router's LeaseSet was newer after %v", when, renewed)
 		}
 	})
@@ -649,7 +649,7 @@ func TestAllFrontendsPingInTurn(t *testing.T) {
 		r.hear(0, remote)
 		pings := r.pings()
 		r.frontends[0].Kill()
-		time.Sleep(migrationLimit)
+		time.Sleep(migrationTimeout)
 		synctest.Wait()
 		var order []int
 		for _, s := range (*pings)[len(pingWaits)-1:] {
@@ -691,7 +691,7 @@ func TestASessionWithAFrontendThatCameBackIsYoung(t *testing.T) {
 		time.Sleep(time.Minute)
 		pings := r.pings()
 		r.frontends[0].Kill()
-		time.Sleep(migrationLimit)
+		time.Sleep(migrationTimeout)
 		synctest.Wait()
 		// The pong was a minute ago.
 		if want := sessionAge - time.Minute; len(*pings) == 0 || (*pings)[0].at < want-time.Second || (*pings)[0].at > want+time.Second {
@@ -709,11 +709,11 @@ func TestPingsLastAsLongAsStreams(t *testing.T) {
 		pings := r.pings()
 		r.frontends[0].Kill()
 		near.Write([]byte("word"))
-		time.Sleep(streamsLimit + time.Minute)
+		time.Sleep(streamMigrationTimeout + time.Minute)
 		synctest.Wait()
 		last := (*pings)[len(*pings)-1].at
-		if last < streamsLimit-pingWaitMost || last > streamsLimit {
-			t.Errorf("the last ping after %v, want about %v", last, streamsLimit)
+		if last < streamMigrationTimeout-maxPingWait || last > streamMigrationTimeout {
+			t.Errorf("the last ping after %v, want about %v", last, streamMigrationTimeout)
 		}
 		if s := r.host.Stats(); s.Stalls.Unreachable != 1 || s.Stranded != 0 {
 			t.Errorf("%+v", s)
@@ -732,7 +732,7 @@ func TestStreamsWaitAnewAfterEachLoss(t *testing.T) {
 		time.Sleep(4 * time.Minute)
 		r.frontends[1].Kill()
 		r.frontends[1].Up()
-		time.Sleep(streamsLimit - time.Second)
+		time.Sleep(streamMigrationTimeout - time.Second)
 		if s := r.host.Stats(); s.Streams.Timeouts != 0 || s.Stranded != 1 {
 			t.Errorf("the second time: %+v", s)
 		}

@@ -31,7 +31,7 @@ type remoteSession uint32
 func newViaOwner(h *Host) *viaOwner {
 	o := &viaOwner{ownRouters: ownRouters{h, h.cfg.Endpoint}, port: h.cfg.Owner}
 	o.port.Bind(h.cfg.Name, h.cfg.Standby, o)
-	h.isUp()
+	h.markUp()
 	return o
 }
 

@@ -25,7 +25,7 @@ var _ transport = ownRouters{}
 func newOwnRouters(h *Host, e *endpoint.Endpoint) ownRouters {
 	r := ownRouters{h, e}
 	e.Attach(r)
-	h.isUp()
+	h.markUp()
 	return r
 }
 

@@ -167,7 +167,7 @@ func (f *frontends) heardLocked(c *frontendConn, from i2p.Hash, sender *datagram
 	if p.sender == nil {
 		p.sender = sender
 	}
-	f.followAndTellLocked(p, c, now)
+	f.followAndAnnounceLocked(p, c, now)
 	return p
 }
 
@@ -307,9 +307,9 @@ func (f *frontends) datagramRoute(p *sam.Packet, to i2p.Hash) *frontendConn {
 	return c
 }
 
-// leaseSetEvery is how often an active peer gets a LeaseSet despite NoLeaseSet. Per-router
+// leaseSetInterval is how often an active peer gets a LeaseSet despite NoLeaseSet. Per-router
 // LeaseSets last 60 to 100 s.
-const leaseSetEvery = 20 * time.Second
+const leaseSetInterval = 20 * time.Second
 
 // needsLeaseSetLocked reports whether a message must bundle our LeaseSet despite NoLeaseSet. A peer
 // that has never sent anything needs none, and perhaps must not learn ours. Any other stays on its
@@ -322,7 +322,7 @@ func (f *frontends) needsLeaseSetLocked(hash i2p.Hash, c *frontendConn) bool {
 			continue
 		}
 		now := time.Now()
-		if p.migration == nil && p.leaseSetBy == c && now.Sub(p.leaseSetAt) < leaseSetEvery {
+		if p.migration == nil && p.leaseSetBy == c && now.Sub(p.leaseSetAt) < leaseSetInterval {
 			return false
 		}
 		p.leaseSetAt, p.leaseSetBy = now, c
@@ -383,8 +383,8 @@ func (c *frontendConn) rank(hash i2p.Hash) uint64 {
 	return x ^ x>>31
 }
 
-// forgetEvery returns the interval at which idle peers are removed. Lateness is harmless.
-func (f *frontends) forgetEvery() time.Duration {
+// forgetInterval returns the interval at which idle peers are removed. Lateness is harmless.
+func (f *frontends) forgetInterval() time.Duration {
 	return max(f.host.cfg.RemoteIdle/10, time.Millisecond)
 }
 

@@ -107,7 +107,7 @@ func TestUnknownPeersAreSpreadAndKeepTheirFrontend(t *testing.T) {
 			to := i2p.NewAddr(newKeys(t).Destination, 9)
 			write(t, conn, to, "one")
 			write(t, conn, to, "two")
-			time.Sleep(searchPatience) // the bubble's clock
+			time.Sleep(minSearchTimeout) // the bubble's clock
 			for f, sent := range r.sentBy() {
 				if n := len(sent); n == 1 {
 					t.Fatal("two packets to one unknown remote took two frontends")
@@ -217,7 +217,7 @@ func TestStandbyRouterServesOnlyPeersThatCome(t *testing.T) {
 			r.hear(0, r.remote())
 		}
 		r.frontends[0].Kill()
-		time.Sleep(migrationLimit)
+		time.Sleep(migrationTimeout)
 		if pings := r.pingsBy(); len(pings[2]) != 0 || len(pings[1]) < 5 {
 			t.Errorf("pings by %s", counts(pings))
 		}
@@ -255,7 +255,7 @@ func TestPeersOfALostStandbyRouterMigrate(t *testing.T) {
 		r.listen(Datagram, 7)
 		r.hear(1, r.remote())
 		r.frontends[1].Kill()
-		time.Sleep(2 * firstPingAfter)
+		time.Sleep(2 * firstPingDelay)
 		if pings := r.pingsBy(); len(pings[0]) == 0 {
 			t.Error("no ping")
 		}

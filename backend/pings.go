@@ -106,7 +106,7 @@ func (f *frontends) pong(c *frontendConn, token pingToken) {
 		t = f.unverified
 	}
 	t.touch(m.peer.hash, now, f.removedLocked)
-	f.followAndTellLocked(m.peer, c, now)
+	f.followAndAnnounceLocked(m.peer, c, now)
 }
 
 // A search finds the frontend for a peer that has never sent us a signed packet, before raw
@@ -117,7 +117,7 @@ func (f *frontends) pong(c *frontendConn, token pingToken) {
 // on it is an ordinary peer.
 //
 // Datagrams wait until the pong arrives or is overdue, and are then sent anyway, since a peer
-// without streams, like some Java I2P clients, answers no pings. Datagrams sent searchAgain later
+// without streams, like some Java I2P clients, answers no pings. Datagrams sent searchRetryDelay later
 // try the next frontend.
 type search struct {
 	peer    *peer
@@ -130,10 +130,10 @@ type search struct {
 }
 
 const (
-	// searchPatience is the minimum wait for a pong, and the wait before any has been timed.
-	searchPatience = 1500 * time.Millisecond
-	// searchAgain is the delay before searching again for a peer that did not answer.
-	searchAgain = 20 * time.Second
+	// minSearchTimeout is the minimum wait for a pong, and the wait before any has been timed.
+	minSearchTimeout = 1500 * time.Millisecond
+	// searchRetryDelay is the delay before searching again for a peer that did not answer.
+	searchRetryDelay = 20 * time.Second
 	// rawRecent is how long a received raw datagram counts as the likely request for an outgoing
 	// one.
 	rawRecent = 5 * time.Second
@@ -156,7 +156,7 @@ type searches struct {
 
 // timeout returns how long datagrams wait for a pong.
 func (s *searches) timeout() time.Duration {
-	return min(max(s.pongs.Timeout(0), searchPatience), searchAgain/2)
+	return min(max(s.pongs.Timeout(0), minSearchTimeout), searchRetryDelay/2)
 }
 
 // searchFirst queues p if it has to wait until its recipient is found.
@@ -203,7 +203,7 @@ func (f *frontends) needsSearchLocked(to i2p.Hash) *peer {
 		}
 	}
 	p := f.unverified.byHash[to]
-	if len(f.searches.byHash) >= maxSearches || p != nil && now.Sub(p.searchedAt) < searchAgain {
+	if len(f.searches.byHash) >= maxSearches || p != nil && now.Sub(p.searchedAt) < searchRetryDelay {
 		return nil
 	}
 	if p == nil {
@@ -290,12 +290,12 @@ func (f *frontends) sendWaiting(waiting []sam.Packet, to i2p.Hash) {
 	}
 }
 
-// ackAfter is how long the service has to reply before we send an ack.
-const ackAfter = 50 * time.Millisecond
+// ackDelay is how long the service has to reply before we send an ack.
+const ackDelay = 50 * time.Millisecond
 
-// ackEvery is how often a peer that sends datagrams gets a packet from us if the service sends
+// ackInterval is how often a peer that sends datagrams gets a packet from us if the service sends
 // none. Per-router LeaseSets last 60 to 100 s.
-const ackEvery = 20 * time.Second
+const ackInterval = 20 * time.Second
 
 // ackLocked schedules an ack, which is a ping, for a datagram from p in case the service does not
 // reply. i2pd drops everything after a session's first message until a reply arrives
@@ -305,11 +305,11 @@ const ackEvery = 20 * time.Second
 //
 // Only authenticated peers get acks; otherwise anybody could make us ping others.
 func (f *frontends) ackLocked(p *peer, now time.Time) {
-	if p.sender == nil || !f.host.cfg.signs() || now.Sub(p.sentAt) < ackEvery || now.Sub(p.ackedAt) < ackEvery {
+	if p.sender == nil || !f.host.cfg.signs() || now.Sub(p.sentAt) < ackInterval || now.Sub(p.ackedAt) < ackInterval {
 		return
 	}
 	p.ackedAt = now
-	f.scheduleLocked(&p.ack, now.Add(ackAfter))
+	f.scheduleLocked(&p.ack, now.Add(ackDelay))
 }
 
 // A visitor loads a page, reads it, and loads the next. Its router keeps the session with our
@@ -321,7 +321,7 @@ func (f *frontends) ackLocked(p *peer, now time.Time) {
 // LeaseSets outlast the 90 s, but not the 120 s of a visitor that fell silent in its first seconds.
 // One ping closes that gap. It goes to silent visitors when their session is keepAliveAge old,
 // delivers the newest LeaseSet, and resets the silence. With a standby router LeaseSets do not
-// outlast the 90 s, so pings continue for keepAliveFor.
+// outlast the 90 s, so pings continue for keepAliveDuration.
 
 const (
 	// keepAliveAge is the session age from which 90 s of silence end after the session's 120 s,
@@ -330,8 +330,8 @@ const (
 	// keepAliveHeard is the session age from which a packet from the peer makes the ping
 	// unnecessary. Per-router LeaseSets are renewed every 10 s.
 	keepAliveHeard = 40 * time.Second
-	// keepAliveFor is how long a silent peer is pinged where one ping is not enough.
-	keepAliveFor = 5 * time.Minute
+	// keepAliveDuration is how long a silent peer is pinged where one ping is not enough.
+	keepAliveDuration = 5 * time.Minute
 )
 
 // keepAliveLocked schedules a keep-alive check for p, which has just joined its frontend.
@@ -346,7 +346,7 @@ func (f *frontends) keepAliveLocked(p *peer, now time.Time) {
 // keepAliveAgainLocked schedules another check for p, if one ping is not enough.
 func (f *frontends) keepAliveAgainLocked(p *peer, now time.Time) {
 	f.unscheduleLocked(&p.keepAlive)
-	if f.hasStandbyLocked() && now.Sub(p.heard) < keepAliveFor {
+	if f.hasStandbyLocked() && now.Sub(p.heard) < keepAliveDuration {
 		f.keepAliveLocked(p, now)
 	}
 }

@@ -162,7 +162,7 @@ func TestSearchFindsTheFrontend(t *testing.T) {
 			if unsent.Data != nil {
 				t.Error("searched again")
 			}
-			time.Sleep(searchAgain)
+			time.Sleep(searchRetryDelay)
 			r.send(m, SendOptions{})
 			frontendsOf(r.host).mu.Lock()
 			known := frontendsOf(r.host).peers.byHash[hash]
@@ -193,7 +193,7 @@ func TestSearchWithoutAnAnswer(t *testing.T) {
 		if n := total(r.sentBy()); first < 0 || n != 0 || r.host.Stats().Overflow != 3 {
 			t.Errorf("searched by %d, %d sent, %d lost", first, n, r.host.Stats().Overflow)
 		}
-		time.Sleep(searchPatience)
+		time.Sleep(minSearchTimeout)
 		if n := total(r.sentBy()); n != maxSearchPackets {
 			t.Errorf("%d sent after a moment", n)
 		}
@@ -201,7 +201,7 @@ func TestSearchWithoutAnAnswer(t *testing.T) {
 		if n := total(r.sentBy()); n != 1 {
 			t.Errorf("%d sent at once", n)
 		}
-		time.Sleep(searchAgain)
+		time.Sleep(searchRetryDelay)
 		r.send(m, SendOptions{})
 		if second, _ := r.searchedBy(); second != 1-first {
 			t.Errorf("searched by %d, and then by %d", first, second)
@@ -292,7 +292,7 @@ func TestDatagramsAreAcked(t *testing.T) {
 		r.listen(Datagram, 7)
 		for i, want := range []int{1, 0, 0, 1} {
 			r.hear(1, remote)
-			time.Sleep(ackAfter) // the bubble's clock
+			time.Sleep(ackDelay) // the bubble's clock
 			if got := r.acks(); got != want {
 				t.Errorf("%d acks after %d s, want %d", got, 7*i, want)
 			}
@@ -346,7 +346,7 @@ func TestSilentVisitorsGetOnePing(t *testing.T) {
 		silent, talker := r.remote(), r.remote()
 		r.hear(1, silent)
 		r.hear(2, talker)
-		time.Sleep(ackAfter)
+		time.Sleep(ackDelay)
 		if got := r.acks(); got != 2 {
 			t.Errorf("%d acks, want one for each", got)
 		}
@@ -380,11 +380,11 @@ func TestSilentVisitorsArePingedOnWithAStandbyRouter(t *testing.T) {
 		defer r.stop()
 		r.listen(Datagram, 7)
 		r.hear(0, r.remote())
-		time.Sleep(ackAfter)
+		time.Sleep(ackDelay)
 		r.acks() // that of the datagram
 		time.Sleep(20 * time.Minute)
-		if pings := total(r.collect(isPlainPing)); pings != int(keepAliveFor/keepAliveAge)+1 {
-			t.Errorf("%d pings, want one each %v for %v", pings, keepAliveAge, keepAliveFor)
+		if pings := total(r.collect(isPlainPing)); pings != int(keepAliveDuration/keepAliveAge)+1 {
+			t.Errorf("%d pings, want one each %v for %v", pings, keepAliveAge, keepAliveDuration)
 		}
 	})
 }

@@ -189,7 +189,7 @@ func (h *fakeHost) drain(limit time.Duration) {
 // exit waits for the process and returns its exit code.
 func (h *fakeHost) exit() int {
 	h.t.Helper()
-	for by := time.Now().Add(patience); !h.client.Exited(); time.Sleep(5 * time.Millisecond) {
+	for by := time.Now().Add(testTimeout); !h.client.Exited(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(by) {
 			h.t.Fatalf("the process did not exit; log: %s", h.log)
 		}
@@ -197,15 +197,15 @@ func (h *fakeHost) exit() int {
 	return h.cmd.ProcessState.ExitCode()
 }
 
-// patience is how long a test waits for events that should come at once.
-const patience = time.Minute
+// testTimeout is how long a test waits for events that should happen immediately.
+const testTimeout = time.Minute
 
 func within[T any](t *testing.T, what string, c <-chan T) T {
 	t.Helper()
 	select {
 	case v := <-c:
 		return v
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Fatalf("waited in vain until %s", what)
 		panic("unreachable")
 	}
@@ -344,7 +344,7 @@ func (p *probe) obey(c net.Conn, end chan<- error) {
 	case "addrs":
 		fmt.Fprint(c, c.LocalAddr(), " ", c.RemoteAddr(), " ", p.node.Destination().Base32())
 	case "dial":
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		to, err := p.node.DialContext(ctx, "tcp", arg)
 		if err != nil {

@@ -199,14 +199,14 @@ func (p *pluginServer) exitCode(listened bool) int {
 	return 0
 }
 
-// resultPatience is how long the host may take to read Run's result.
-const resultPatience = time.Second
+// resultTimeout is how long the host may take to read Run's result.
+const resultTimeout = time.Second
 
 // stopAfter stops the server after Run.
 func (p *pluginServer) stopAfter(server *grpc.Server) {
 	<-p.ended
 	// GracefulStop waits for all calls, and go-plugin has one that never returns.
-	defer time.AfterFunc(resultPatience, server.Stop).Stop()
+	defer time.AfterFunc(resultTimeout, server.Stop).Stop()
 	server.GracefulStop()
 }
 
@@ -241,9 +241,9 @@ func (grpcPlugin) GRPCClient(context.Context, *plugin.GRPCBroker, *grpc.ClientCo
 
 var _ plugin.GRPCPlugin = grpcPlugin{}
 
-// endPatience is how long a service may take to stop after the host has exited, and how long its
+// stopTimeout is how long a service may take to stop after the host has exited, and how long its
 // streams may take after it has returned by itself.
-const endPatience = 5 * time.Second
+const stopTimeout = 5 * time.Second
 
 var errNoHost = errors.New("the program that started this plugin has exited")
 
@@ -326,7 +326,7 @@ func (r *pluginRun) serve(service Service) error {
 	var err error
 	select {
 	case err = <-done:
-		r.endWithin(endPatience)
+		r.endWithin(stopTimeout)
 	case <-r.late:
 		err = errLate
 	}
@@ -354,7 +354,7 @@ func (r *pluginRun) receive() {
 		m, err := r.stream.Recv()
 		if err != nil {
 			r.node.log.Debug("nothing more comes from Onelease", "error", err)
-			r.endService(errNoHost, endPatience)
+			r.endService(errNoHost, stopTimeout)
 			r.node.streams.reset()
 			return
 		}

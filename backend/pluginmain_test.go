@@ -146,7 +146,7 @@ func TestPluginStreams(t *testing.T) {
 
 func (h *fakeHost) awaitLog(text string) {
 	h.t.Helper()
-	for by := time.Now().Add(patience); !strings.Contains(h.log.String(), text); time.Sleep(5 * time.Millisecond) {
+	for by := time.Now().Add(testTimeout); !strings.Contains(h.log.String(), text); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(by) {
 			h.t.Fatalf("no %q in the log: %s", text, h.log)
 		}
@@ -160,7 +160,7 @@ func TestPluginDials(t *testing.T) {
 	io.WriteString(c, "dial example.i2p:25\nhello there")
 	c.CloseWrite()
 	d := within(t, "it dials", h.dials)
-	if d.address != "example.i2p:25" || d.limit <= 0 || d.limit > patience {
+	if d.address != "example.i2p:25" || d.limit <= 0 || d.limit > testTimeout {
 		t.Errorf("%q, %v", d.address, d.limit)
 	}
 	d.unwatch()
@@ -238,12 +238,12 @@ func TestPluginDrains(t *testing.T) {
 	h, port := probing(t, "")
 	c := h.stream(port)
 	io.WriteString(c, "echo\nhello")
-	c.SetReadDeadline(time.Now().Add(patience))
+	c.SetReadDeadline(time.Now().Add(testTimeout))
 	buffer := make([]byte, 5)
 	if _, err := io.ReadFull(c, buffer); err != nil {
 		t.Fatal(err)
 	}
-	h.drain(patience)
+	h.drain(testTimeout)
 	if id := within(t, "the port is closed", h.closed); id != port.Id {
 		t.Errorf("port %d was closed", id)
 	}

@@ -428,8 +428,8 @@ type pluginPackets struct {
 	write *deadline
 }
 
-// openPatience limits how long the host may take to connect a port that it has opened.
-const openPatience = 30 * time.Second
+// openTimeout limits how long the host may take to connect a port that it has opened.
+const openTimeout = 30 * time.Second
 
 // ListenPacket implements Node.
 func (n *pluginNode) ListenPacket(kind Kind, port uint16) (net.PacketConn, error) {
@@ -452,7 +452,7 @@ func (n *pluginNode) listenPacket(kind Kind, port uint16) (*pluginPackets, error
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), openPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), openTimeout)
 	defer cancel()
 	c.PacketConn, err = pluginwire.OpenPackets(ctx, n.socket, n.token, c.id, n.local(port))
 	if err == nil {

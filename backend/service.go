@@ -59,8 +59,8 @@ func Run(ctx context.Context, host *Host, service Service) error {
 	defer stopHost()
 	serveCtx, stopService := context.WithCancelCause(ctx)
 	defer stopService(nil)
-	told := make(chan time.Time, 1)
-	defer context.AfterFunc(ctx, func() { told <- time.Now() })()
+	canceledAt := make(chan time.Time, 1)
+	defer context.AfterFunc(ctx, func() { canceledAt <- time.Now() })()
 	hostDone := make(chan error, 1)
 	go func() {
 		err := host.Run(hostCtx)
@@ -69,7 +69,7 @@ func Run(ctx context.Context, host *Host, service Service) error {
 	}()
 	err := serve(serveCtx, host, service)
 	ended := serveCtx.Err() != nil
-	host.settle(flushLimit(ctx, told))
+	host.settle(flushLimit(ctx, canceledAt))
 	stopHost()
 	hostErr := <-hostDone
 	if ended {
@@ -78,14 +78,14 @@ func Run(ctx context.Context, host *Host, service Service) error {
 	return errors.Join(err, hostErr)
 }
 
-// flushLimit returns how long streams may take to finish after their service. told delivers the
+// flushLimit returns how long streams may take to finish after their service. canceledAt delivers the
 // time at which ctx was canceled.
-func flushLimit(ctx context.Context, told <-chan time.Time) time.Duration {
+func flushLimit(ctx context.Context, canceledAt <-chan time.Time) time.Duration {
 	var e *Ending
 	if !errors.As(context.Cause(ctx), &e) {
 		return flushTime
 	}
-	return max(flushTime, e.Limit-time.Since(<-told))
+	return max(flushTime, e.Limit-time.Since(<-canceledAt))
 }
 
 func serve(ctx context.Context, host *Host, service Service) error {

@@ -107,8 +107,8 @@ func (h *Host) SetWeight(weight int) error {
 }
 
 const (
-	// drainCheck is Drain's polling interval.
-	drainCheck = 100 * time.Millisecond
+	// drainPollInterval is Drain's polling interval.
+	drainPollInterval = 100 * time.Millisecond
 	// finalAckTimeout is how long it waits for the acks of CLOSEs, which i2pd may never send.
 	finalAckTimeout = 600 * time.Millisecond
 )
@@ -120,7 +120,7 @@ func (h *Host) Drain(ctx context.Context) error {
 	if err := h.SetWeight(0); err != nil {
 		return err
 	}
-	ticker := time.NewTicker(drainCheck)
+	ticker := time.NewTicker(drainPollInterval)
 	defer ticker.Stop()
 	for busy := time.Now(); ; {
 		select {
@@ -145,7 +145,7 @@ func (f *frontends) setShare(weight int, healthy bool) {
 	f.weight, f.unhealthy = weight, !healthy
 	for _, c := range f.conns {
 		if client := c.client.Load(); client != nil {
-			f.tellWeightLocked(client)
+			f.announceWeightLocked(client)
 		}
 	}
 }
@@ -157,7 +157,7 @@ func (f *frontends) repeatWeight() {
 	defer f.mu.Unlock()
 	for _, c := range f.conns {
 		if client := c.client.Load(); client != nil && !f.confirmedLocked(client) {
-			f.tellWeightLocked(client)
+			f.announceWeightLocked(client)
 		}
 	}
 }
@@ -178,7 +178,7 @@ func (f *frontends) confirmedLocked(client *sam.PacketClient) bool {
 	return client.Weight() == f.weight && client.Healthy() != f.unhealthy
 }
 
-func (f *frontends) tellWeightLocked(client *sam.PacketClient) {
+func (f *frontends) announceWeightLocked(client *sam.PacketClient) {
 	if tellsApart(client) {
 		client.SetShare(f.weight, !f.unhealthy)
 	}
@@ -187,9 +187,9 @@ func (f *frontends) tellWeightLocked(client *sam.PacketClient) {
 // tellsApart reports whether a frontend gives each packet to one of the backends.
 func tellsApart(client *sam.PacketClient) bool { return len(client.IDKey()) > 0 }
 
-// tellBegan notifies the other frontends of a SYN that was accepted through c, so that a
+// announceBegan notifies the other frontends of a SYN that was accepted through c, so that a
 // retransmission through one of them reaches us too.
-func (f *frontends) tellBegan(c *frontendConn, p sam.Packet) {
+func (f *frontends) announceBegan(c *frontendConn, p sam.Packet) {
 	if f.host.cfg.Name == "" {
 		return
 	}
@@ -205,9 +205,9 @@ func (f *frontends) tellBegan(c *frontendConn, p sam.Packet) {
 	}
 }
 
-// followAndTellLocked is like followLocked for a packet that this backend has received itself. It
+// followAndAnnounceLocked is like followLocked for a packet that this backend has received itself. It
 // notifies the other backends if the peer has changed frontend.
-func (f *frontends) followAndTellLocked(p *peer, c *frontendConn, now time.Time) {
+func (f *frontends) followAndAnnounceLocked(p *peer, c *frontendConn, now time.Time) {
 	joined := p.joined
 	f.followLocked(p, c, now)
 	client := c.client.Load()

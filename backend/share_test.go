@@ -146,7 +146,7 @@ func TestBackendsSharePings(t *testing.T) {
 		}
 		p.sentBy(isPing)
 		p.frontends[0].Kill()
-		time.Sleep(firstPingAfter + 10*time.Millisecond)
+		time.Sleep(firstPingDelay + 10*time.Millisecond)
 		pings := p.sentBy(isPing)
 		if pings[1]+pings[2] != len(remotes) {
 			t.Errorf("pings to %d peers: %v", len(remotes), pings)

@@ -91,7 +91,7 @@ func (f *frontends) unscheduleLocked(t *task) {
 // runTasks runs due tasks until ctx is canceled.
 func (f *frontends) runTasks(ctx context.Context) {
 	f.mu.Lock()
-	f.scheduleLocked(&f.forget, time.Now().Add(f.forgetEvery()))
+	f.scheduleLocked(&f.forget, time.Now().Add(f.forgetInterval()))
 	f.mu.Unlock()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -235,12 +235,12 @@ func (f *frontends) doLocked(t *task, now time.Time) (do func()) {
 		f.giveUpLocked(p.migration)
 	case sendWaiting:
 		waiting := f.endSearchLocked(p.search)
-		f.scheduleLocked(t, p.searchedAt.Add(searchAgain))
+		f.scheduleLocked(t, p.searchedAt.Add(searchRetryDelay))
 		return func() { f.sendWaiting(waiting, p.hash) }
 	case forgetSearch:
 		f.forgetSearchLocked(p.search)
 	case forgetIdle:
-		f.scheduleLocked(t, now.Add(f.forgetEvery()))
+		f.scheduleLocked(t, now.Add(f.forgetInterval()))
 		return func() {
 			f.forgetIdle(f.peers, now)
 			f.forgetIdle(f.unverified, now)
@@ -254,11 +254,11 @@ func (f *frontends) doLocked(t *task, now time.Time) (do func()) {
 // queues second pings behind all first ones.
 func (f *frontends) reserveLocked(t *task, now time.Time) time.Time {
 	if t.reason == toKeepAlive {
-		return f.keepAlives.reserve(now, f.pingEvery)
+		return f.keepAlives.reserve(now, f.pingInterval)
 	}
 	m := t.peer.migration
 	m.leaseSetBy = time.Time{}
-	return f.host.cfg.Neighbors.reserveTurn(t.peer.hash, m.to.limiter.reserve(now, f.pingEvery))
+	return f.host.cfg.Neighbors.reserveTurn(t.peer.hash, m.to.limiter.reserve(now, f.pingInterval))
 }
 
 // pingLocked returns a function that sends a task's ping.
@@ -268,7 +268,7 @@ func (f *frontends) pingLocked(t *task, now time.Time) func() {
 		m, c, client := p.migration, p.migration.to, p.migration.to.client.Load()
 		// The task is due again when pingStatus is called, or times out.
 		m.awaitsStatus = true
-		f.scheduleLocked(t, now.Add(pingStatusWait))
+		f.scheduleLocked(t, now.Add(pingStatusTimeout))
 		return func() {
 			if err := f.ping(client, to.Destination, toMigrate, m.token); err != nil {
 				c.pingStatus(m.token.id(), err)

@@ -133,10 +133,10 @@ type udpPeer struct {
 }
 
 const (
-	// maxUDPPeers bounds udpPort.peers. Those that have been silent for udpPeerLife are removed
+	// maxUDPPeers bounds udpPort.peers. Those that have been silent for udpPeerTimeout are removed
 	// first.
-	maxUDPPeers = 4096
-	udpPeerLife = 2 * time.Minute
+	maxUDPPeers    = 4096
+	udpPeerTimeout = 2 * time.Minute
 )
 
 // listenUDP is ListenPacket for UDP.
@@ -191,7 +191,7 @@ func (u *udpPort) peerOf(m Message) *Addr {
 // removeLocked makes room for a peer.
 func (u *udpPort) removeLocked(now time.Time) {
 	for port, peer := range u.peers {
-		if now.Sub(peer.heard) > udpPeerLife {
+		if now.Sub(peer.heard) > udpPeerTimeout {
 			delete(u.peers, port)
 		}
 	}

@@ -19,8 +19,8 @@ import (
 const (
 	// maxLookups limits an instance's concurrent lookups. Further ones wait.
 	maxLookups = 64
-	// lookupLimit is the timeout of each lookup.
-	lookupLimit = 30 * time.Second
+	// lookupTimeout is the timeout of each lookup.
+	lookupTimeout = 30 * time.Second
 	// healthFailures is how many health checks in a row may fail.
 	healthFailures = 3
 )
@@ -96,7 +96,7 @@ func (i *instance) lookUp(m *pluginpb.Lookup) {
 	}
 	go func() {
 		defer func() { <-i.lookups }()
-		ctx, cancel := context.WithTimeout(i.ctx, lookupLimit)
+		ctx, cancel := context.WithTimeout(i.ctx, lookupTimeout)
 		defer cancel()
 		dest, err := i.s.node.Lookup(ctx, m.GetName())
 		answer := &pluginpb.LookedUp{Id: m.GetId(), Destination: dest.Bytes()}

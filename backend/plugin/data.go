@@ -21,7 +21,7 @@ type dataSocket struct {
 	ln    net.Listener
 	slots chan struct{} // one for each connection
 
-	toldAt time.Time // when the limit was last logged; owned by accept
+	loggedAt time.Time // when the limit was last logged; owned by accept
 
 	mu     sync.Mutex
 	closed bool
@@ -71,8 +71,8 @@ func (d *dataSocket) accept() {
 
 // overLimit logs that there are too many connections, at a limited rate.
 func (d *dataSocket) overLimit() {
-	if now := time.Now(); now.Sub(d.toldAt) > 10*time.Second {
-		d.toldAt = now
+	if now := time.Now(); now.Sub(d.loggedAt) > 10*time.Second {
+		d.loggedAt = now
 		d.i.log.Warn("the plugin is at its stream limit: refusing further streams", "limit", cap(d.slots))
 	}
 }
@@ -105,7 +105,7 @@ func (d *dataSocket) serve(raw net.Conn) {
 	}
 	if err != nil {
 		d.i.log.Debug("connection of the plugin without a preface", "error", err)
-		d.i.tellMisuse(err)
+		d.i.logMisuse(err)
 		return
 	}
 	raw.SetDeadline(time.Time{})
@@ -119,14 +119,14 @@ func (d *dataSocket) serve(raw net.Conn) {
 	}
 }
 
-// tellMisuse logs err if it is a protocol violation, at most every ten seconds. The plugin's author
+// logMisuse logs err if it is a protocol violation, at most every ten seconds. The plugin's author
 // would otherwise see only a closed connection.
-func (i *instance) tellMisuse(err error) {
+func (i *instance) logMisuse(err error) {
 	if !errors.Is(err, pluginwire.ErrProtocol) {
 		return
 	}
-	now, told := time.Now().Unix(), i.misused.Load()
-	if now-told >= 10 && i.misused.CompareAndSwap(told, now) {
+	now, loggedAt := time.Now().Unix(), i.misused.Load()
+	if now-loggedAt >= 10 && i.misused.CompareAndSwap(loggedAt, now) {
 		i.log.Warn("the plugin violated its protocol: closing the connection", "error", err)
 	}
 }

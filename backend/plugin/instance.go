@@ -150,7 +150,7 @@ func (i *instance) end(err error) {
 // stopProcess asks the process to exit, and kills it if it does not. For a process that is already
 // dead it only cleans up.
 func (i *instance) stopProcess() {
-	late := time.AfterFunc(stopLimit, i.killProcess)
+	late := time.AfterFunc(stopTimeout, i.killProcess)
 	defer late.Stop()
 	i.client.Kill()
 	i.mu.Lock()
@@ -162,8 +162,8 @@ func (i *instance) stopProcess() {
 	}
 }
 
-// stopLimit is how long go-plugin's Shutdown may take.
-const stopLimit = 3 * time.Second
+// stopTimeout is how long go-plugin's Shutdown may take.
+const stopTimeout = 3 * time.Second
 
 // cleanUp lets streams that the plugin has finished deliver their data, and then releases the
 // process's resources.

@@ -22,7 +22,7 @@ type logLimit struct {
 	tokens     float64
 	filled     time.Time
 	suppressed uint64    // since the last report
-	told       time.Time // time of the last report
+	reportedAt time.Time // time of the last report
 	total      uint64
 }
 
@@ -43,8 +43,8 @@ func (l *logLimit) allow(now time.Time) (ok bool, tell uint64) {
 		l.suppressed++
 		l.total++
 	}
-	if l.suppressed > 0 && now.Sub(l.told) >= time.Second {
-		tell, l.suppressed, l.told = l.suppressed, 0, now
+	if l.suppressed > 0 && now.Sub(l.reportedAt) >= time.Second {
+		tell, l.suppressed, l.reportedAt = l.suppressed, 0, now
 	}
 	return ok, tell
 }

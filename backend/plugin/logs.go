@@ -73,7 +73,7 @@ func readLine(in *bufio.Reader) (line []byte, cut int, err error) {
 // line logs a line, or reports false if it is over the limit.
 func (l *logs) line(line []byte, cut int) bool {
 	ok, suppressed := l.limit.allow(time.Now())
-	l.tellSuppressed(suppressed)
+	l.logSuppressed(suppressed)
 	if !ok {
 		return false
 	}
@@ -83,7 +83,7 @@ func (l *logs) line(line []byte, cut int) bool {
 	return true
 }
 
-func (l *logs) tellSuppressed(n uint64) {
+func (l *logs) logSuppressed(n uint64) {
 	if n > 0 {
 		l.log.Warn("the plugin logs too much", "lines_left_out", n, "limit_per_second", logRate)
 	}

@@ -145,7 +145,7 @@ func (i *instance) servePackets(raw net.Conn, id uint64) {
 		return
 	}
 	defer p.detach(b)
-	i.tellMisuse(sink.sendAll(p.conn))
+	i.logMisuse(sink.sendAll(p.conn))
 }
 
 // packetsOf returns the instance's datagram binding with that id, or nil.

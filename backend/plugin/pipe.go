@@ -26,7 +26,7 @@ func (i *instance) dial(conn *pluginwire.Conn) {
 	address, limit, err := conn.ReadDial()
 	if err != nil {
 		i.log.Debug("the plugin's dial cannot be read", "error", err)
-		i.tellMisuse(err)
+		i.logMisuse(err)
 		return
 	}
 	ctx, cancel := withLimit(i.ctx, limit)
@@ -99,7 +99,7 @@ func (p *pipe) fromPlugin(count *atomic.Uint64) {
 		p.conn.Abort(writeErr)
 		p.broke()
 	case readErr != io.EOF:
-		p.i.tellMisuse(readErr)
+		p.i.logMisuse(readErr)
 		reset(p.stream)
 		p.broke()
 	default:
@@ -112,7 +112,7 @@ func (p *pipe) fromPlugin(count *atomic.Uint64) {
 func (p *pipe) endOfPlugin() {
 	closeWrite(p.stream)
 	if err := p.conn.AwaitClose(); err != nil {
-		p.i.tellMisuse(err)
+		p.i.logMisuse(err)
 		reset(p.stream)
 		p.broke()
 		return

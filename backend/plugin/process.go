@@ -112,7 +112,7 @@ func (p *process) endOutputs() {
 		p.logs.log.Warn("a child of the plugin has left its process group and outlives it")
 	}
 	closeAll(p.out[:])
-	p.logs.tellSuppressed(p.logs.limit.rest())
+	p.logs.logSuppressed(p.logs.limit.rest())
 }
 
 // readOutput forwards the first line to go-plugin, and logs the others.

@@ -82,8 +82,8 @@ func (s *Supervisor) once(ctx context.Context, current **spec, asked *reload) er
 	return s.supervise(ctx, i, current)
 }
 
-func (s *Supervisor) startOnce(ctx context.Context, current **spec, anew bool) (*instance, error) {
-	if *current == nil || anew {
+func (s *Supervisor) startOnce(ctx context.Context, current **spec, reresolve bool) (*instance, error) {
+	if *current == nil || reresolve {
 		next, err := s.cfg.resolve()
 		if err != nil {
 			return nil, err

@@ -25,11 +25,11 @@ type streamPort struct {
 
 // An incoming is a stream that no instance has accepted yet.
 type incoming struct {
-	id     uint64
-	port   *port
-	stream net.Conn
-	told   *instance // the last one that it was announced to
-	late   *time.Timer
+	id        uint64
+	port      *port
+	stream    net.Conn
+	announced *instance // the last one that it was announced to
+	late      *time.Timer
 }
 
 func newStreamPort(ln net.Listener) *streamPort {
@@ -82,10 +82,10 @@ func (t *portTable) arrived(p *port, stream net.Conn) {
 // announceLocked announces a stream to the port's owner, unless it has already. It does not block.
 func (t *portTable) announceLocked(w *incoming) {
 	owner := w.port.streams.owner
-	if owner == nil || w.told == owner.i {
+	if owner == nil || w.announced == owner.i {
 		return
 	}
-	w.told = owner.i
+	w.announced = owner.i
 	owner.i.send(&pluginpb.ToPlugin{Message: &pluginpb.ToPlugin_Incoming{
 		Incoming: &pluginpb.Incoming{Listener: owner.id, Stream: w.id},
 	}})
@@ -102,7 +102,7 @@ func (t *portTable) claim(i *instance, id uint64) (net.Conn, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	w := t.waiting[id]
-	if w == nil || w.told != i {
+	if w == nil || w.announced != i {
 		return nil, fmt.Errorf("%w: %w", errNoSuchStream, net.ErrClosed)
 	}
 	t.takeLocked(w)

@@ -13,8 +13,8 @@ import (
 	"github.com/onelease/onelease/backend/plugin"
 )
 
-// patience is a generous timeout for each step.
-const patience = 30 * time.Second
+// stepTimeout is a generous timeout for each step.
+const stepTimeout = 30 * time.Second
 
 // Conform checks in subtests that a plugin program meets Onelease's requirements: it describes
 // itself, rejects unknown settings, opens its ports, serves again after a kill, hands over to a new
@@ -52,7 +52,7 @@ func refuses(t *testing.T, cfg plugin.Config) {
 	}), Options{})
 	select {
 	case <-w.Done():
-	case <-time.After(patience):
+	case <-time.After(stepTimeout):
 		t.Fatal("it runs all the same")
 	}
 	if !errors.Is(ended, plugin.ErrSettings) {
@@ -80,7 +80,7 @@ func lives(t *testing.T, cfg plugin.Config) {
 	if err := w.Stop(); err != nil {
 		t.Errorf("told to end: %v", err)
 	}
-	if took := time.Since(began); took > patience {
+	if took := time.Since(began); took > stepTimeout {
 		t.Errorf("it took %v to end, with nothing open", took)
 	}
 }
@@ -101,7 +101,7 @@ func running(st plugin.Stats, before int) bool {
 
 func until(t *testing.T, s *plugin.Supervisor, what string, ok func(plugin.Stats) bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !ok(s.Stats()); time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(stepTimeout); !ok(s.Stats()); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("it was waited for that it %s: %+v", what, s.Stats())
 		}

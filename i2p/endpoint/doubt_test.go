@@ -136,13 +136,13 @@ func (r *lane) FindLeaseSet(_ context.Context, remote i2p.Hash) (*i2p.LeaseSet2,
 	return nil, i2p.ErrNotFound
 }
 
-// A download goes on soon after its router is doubted, which is not given up: once it answers again
+// A download goes on soon after its router is suspected, which is not given up: once it answers again
 // it is in the LeaseSet as before.
 func TestDoubt(t *testing.T) {
 	onLanes(t, func(ctx context.Context, t *testing.T, network *lanes) {
 		const (
 			every = 10 * time.Millisecond  // comes some data
-			hangs = 200 * time.Millisecond // until it is doubted
+			hangs = 200 * time.Millisecond // until it is suspected
 		)
 		site, visitor := newHost(ctx, t, false), newHost(ctx, t, true)
 		routers := []*lane{network.join(ctx, site), network.join(ctx, site), network.join(ctx, site)}
@@ -195,7 +195,7 @@ func TestDoubt(t *testing.T) {
 			t.Errorf("the download paused for %v", pause)
 		}
 		if n := site.publisher.Status().Leases; n != 2 {
-			t.Errorf("%d tunnels are listed while one router of three is doubted", n)
+			t.Errorf("%d tunnels are listed while one router of three is suspected", n)
 		}
 		lost.hung.Store(false)
 		if err := site.publisher.Doubt(lost.link, false); err != nil {

@@ -96,10 +96,10 @@ type Endpoint struct {
 	sessions atomic.Pointer[ratchet.Sessions] // nil while another process has them
 	log      *slog.Logger
 
-	ready     chan struct{} // closed with the first LeaseSet
-	readyOnce sync.Once
-	listed    atomic.Pointer[[]i2p.Lease] // in our LeaseSet
-	untold    atomic.Bool                 // announce the next LeaseSet immediately
+	ready        chan struct{} // closed with the first LeaseSet
+	readyOnce    sync.Once
+	listed       atomic.Pointer[[]i2p.Lease] // in our LeaseSet
+	announceNext atomic.Bool                 // announce the next LeaseSet immediately
 
 	// links are the routers. The slice is replaced, never modified.
 	links atomic.Pointer[[]*Link]
@@ -142,7 +142,7 @@ func (e *Endpoint) Take(sessions *ratchet.Sessions) {
 	defer e.mu.Unlock()
 	e.peers, e.bySession = map[i2p.Hash]*Peer{}, map[*ratchet.Session]*Peer{}
 	e.sessions.Store(sessions)
-	e.untold.Store(true)
+	e.announceNext.Store(true)
 	if sessions == nil {
 		return
 	}
@@ -212,7 +212,7 @@ func (e *Endpoint) SetLeaseSet(signed []byte) error {
 	const noticeOverhead = 100
 	e.noticeCost.Store(int64(capacity.Cost(len(signed) + noticeOverhead)))
 	e.readyOnce.Do(func() { close(e.ready) })
-	if e.untold.Swap(false) {
+	if e.announceNext.Swap(false) {
 		e.notifyAll(func(r route) bool { return r.link.closed.Load() || r.link.leaving.Load() }, true) // they hold tunnels of an earlier process, or of a lost router
 	}
 	return nil
@@ -221,7 +221,7 @@ func (e *Endpoint) SetLeaseSet(signed []byte) error {
 // ReplaceLeaseSet is like SetLeaseSet, and also notifies the remotes of tunnels that were withdrawn
 // early.
 func (e *Endpoint) ReplaceLeaseSet(signed []byte) error {
-	before, announced := e.listed.Load(), e.untold.Load()
+	before, announced := e.listed.Load(), e.announceNext.Load()
 	err := e.SetLeaseSet(signed)
 	if err == nil && before != nil && !announced {
 		e.leasesChanged(*before, *e.listed.Load())
@@ -231,7 +231,7 @@ func (e *Endpoint) ReplaceLeaseSet(signed []byte) error {
 
 // AnnounceNext makes the next LeaseSet go to all remotes immediately. Use it for a router loss that
 // the current LeaseSet does not reflect yet.
-func (e *Endpoint) AnnounceNext() { e.untold.Store(true) }
+func (e *Endpoint) AnnounceNext() { e.announceNext.Store(true) }
 
 // CheckStore returns an error while the session store cannot be written, which stops all traffic.
 func (e *Endpoint) CheckStore() error {
@@ -254,10 +254,10 @@ type Link struct {
 	source   ratchet.Source
 	load     load
 
-	closed  atomic.Bool
-	leaving atomic.Bool
-	doubted atomic.Bool // see Suspect
-	traffic traffic
+	closed    atomic.Bool
+	leaving   atomic.Bool
+	suspected atomic.Bool // see Suspect
+	traffic   traffic
 }
 
 // Leave moves remotes to other routers, before this one is stopped on purpose; with on false it
@@ -381,7 +381,7 @@ func (e *Endpoint) others(except *Link) []*Link {
 // rank returns 0 for a preferred router, and more for less preferred ones.
 func rank(l *Link) int {
 	switch {
-	case l.doubted.Load():
+	case l.suspected.Load():
 		return 2
 	case l.leaving.Load():
 		return 1

@@ -140,7 +140,7 @@ func (p *Peer) noticedLocked(n notice) bool {
 	case n.id != p.notices:
 		return true
 	case n.suspect != nil:
-		return !p.heardAt.Before(n.sentAt) || !n.suspect.doubted.Load()
+		return !p.heardAt.Before(n.sentAt) || !n.suspect.suspected.Load()
 	}
 	return p.session.Told()
 }

@@ -73,7 +73,7 @@ func NewPublisher(c PublisherConfig) *Publisher {
 		Leases: c.Leases, Unpublished: c.Unpublished, Log: cmp.Or(c.Log, slog.Default()),
 		Suspected: func(router any) bool {
 			l, ok := router.(*Link)
-			return ok && l.doubted.Load()
+			return ok && l.suspected.Load()
 		},
 		Wake: func() {
 			select {

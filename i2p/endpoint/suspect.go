@@ -13,14 +13,14 @@ import (
 // this one get the LeaseSet that sign returns, if any, which should omit its tunnels. Neither the netDB
 // nor any other remote sees a change.
 func (l *Link) Suspect(on bool, sign func() ([]byte, error)) error {
-	if l.doubted.Swap(on) == on || !on {
+	if l.suspected.Swap(on) == on || !on {
 		return nil
 	}
 	now, e := time.Now(), l.endpoint
 	peers := slices.DeleteFunc(e.allPeers(), func(peer *Peer) bool {
 		return peer.idle(now) > peer.timeout(3*time.Second, 3) || !peer.uses(l.carries) || !e.active(peer)
 	})
-	if others := e.others(l); len(peers) == 0 || len(others) == 0 || others[0].doubted.Load() {
+	if others := e.others(l); len(peers) == 0 || len(others) == 0 || others[0].suspected.Load() {
 		return nil
 	}
 	detour, err := detourClove(sign())

@@ -21,10 +21,10 @@ const (
 	clockPeers = 64
 	// clockWrong is the offset that several peers must agree on before the operator is warned.
 	// Routers reject each other from 60 s.
-	clockWrong     = 20 * time.Second
-	clockRejected  = time.Minute
-	clockAgreement = 3
-	clockWarnEvery = time.Hour
+	clockWrong        = 20 * time.Second
+	clockRejected     = time.Minute
+	clockAgreement    = 3
+	clockWarnInterval = time.Hour
 )
 
 // heard records a peer's time. It returns our clock's error if a warning is due, and otherwise 0.
@@ -37,7 +37,7 @@ func (c *clock) heard(peer i2p.Hash, ahead time.Duration) time.Duration {
 	evict(c.peers, clockPeers)
 	c.peers[peer] = ahead
 	c.median = c.medianLocked()
-	if len(c.peers) < clockAgreement || c.median.Abs() < clockWrong || time.Since(c.warned) < clockWarnEvery {
+	if len(c.peers) < clockAgreement || c.median.Abs() < clockWrong || time.Since(c.warned) < clockWarnInterval {
 		return 0
 	}
 	c.warned = time.Now()

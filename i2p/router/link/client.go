@@ -94,10 +94,10 @@ func (c *Conn) notify(suspected bool) {
 	defer c.mu.Unlock()
 	for _, s := range c.sessions {
 		select {
-		case <-s.doubts: // unread, and no longer true
+		case <-s.suspicions: // unread, and no longer true
 		default:
 		}
-		s.doubts <- suspected
+		s.suspicions <- suspected
 	}
 }
 
@@ -149,19 +149,19 @@ func (c *Conn) run() {
 
 // A Session is a Destination's use of one router.
 type Session struct {
-	config  Config
-	conn    *Conn
-	number  uint32
-	opened  chan openReply
-	router  i2p.Hash
-	resumed bool
-	exact   bool
-	out     atomic.Int32  // outbound tunnels
-	refused atomic.Uint64 // the flow of the last frameRefused
-	clock   atomic.Pointer[clockReading]
-	doubts  chan bool // holds the newest value
-	done    chan struct{}
-	err     error // valid once done is closed
+	config     Config
+	conn       *Conn
+	number     uint32
+	opened     chan openReply
+	router     i2p.Hash
+	resumed    bool
+	exact      bool
+	out        atomic.Int32  // outbound tunnels
+	refused    atomic.Uint64 // the flow of the last frameRefused
+	clock      atomic.Pointer[clockReading]
+	suspicions chan bool // holds the newest value
+	done       chan struct{}
+	err        error // valid once done is closed
 
 	mu      sync.Mutex
 	last    uint32
@@ -170,7 +170,7 @@ type Session struct {
 
 // Open asks the router for tunnels.
 func (c *Conn) Open(ctx context.Context, config Config) (*Session, error) {
-	s := &Session{config: config, conn: c, opened: make(chan openReply, 1), doubts: make(chan bool, 1), done: make(chan struct{}), waiting: map[uint32]chan reply{}}
+	s := &Session{config: config, conn: c, opened: make(chan openReply, 1), suspicions: make(chan bool, 1), done: make(chan struct{}), waiting: map[uint32]chan reply{}}
 	if err := c.add(s); err != nil {
 		return nil, err
 	}
@@ -341,7 +341,7 @@ func (s *Session) Resumed() bool { return s.resumed }
 // Doubts returns a channel that receives true when the router has been silent for much longer than
 // usual, and false when it responds again. Meanwhile messages should use other routers. Done is
 // closed if it stays silent.
-func (s *Session) Doubts() <-chan bool { return s.doubts }
+func (s *Session) Doubts() <-chan bool { return s.suspicions }
 
 // Done returns a channel that is closed when the router is lost. Err then returns the reason.
 func (s *Session) Done() <-chan struct{} { return s.done }

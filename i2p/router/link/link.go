@@ -70,9 +70,9 @@ const (
 	maxFrame = 1 << 17
 	// queue limits the unwritten data, in bytes.
 	queue = 4 << 20
-	// aliveEvery is how often each side sends something. The first release closes a connection after
+	// aliveInterval is how often each side sends something. The first release closes a connection after
 	// one silent second.
-	aliveEvery = 250 * time.Millisecond
+	aliveInterval = 250 * time.Millisecond
 )
 
 // Errors that a router reports. They cross the link as text, so their texts must not change.
@@ -260,7 +260,7 @@ func (w *wire) read() (kind byte, session uint32, body []byte, err error) {
 
 // beat keeps the link alive until done is closed.
 func (w *wire) beat(done <-chan struct{}, body func() []byte) {
-	ticker := time.NewTicker(aliveEvery)
+	ticker := time.NewTicker(aliveInterval)
 	defer ticker.Stop()
 	for {
 		select {

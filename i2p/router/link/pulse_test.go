@@ -63,7 +63,7 @@ func (r *rig) serve() {
 }
 
 func (r *rig) beat() {
-	for r.sleep(aliveEvery) {
+	for r.sleep(aliveInterval) {
 		<-r.runs
 		_ = r.wire.write(frameAlive, 0)
 		r.runs <- struct{}{}

@@ -69,19 +69,19 @@ type served struct {
 	fence  []byte  // the highest of its clients'
 	held   [][]byte
 	size   int
-	away   *time.Timer
+	expiry *time.Timer
 	closed bool
 }
 
 // A client is a session of a Destination on one connection.
 type client struct {
-	wire     *wire
-	number   uint32
-	fence    []byte
-	served   *served
-	asked    chan struct{} // holds one element per open request
-	outbound int           // outbound tunnels last reported
-	untold   atomic.Bool   // the last report did not fit into the queue
+	wire          *wire
+	number        uint32
+	fence         []byte
+	served        *served
+	asked         chan struct{} // holds one element per open request
+	outbound      int           // outbound tunnels last reported
+	reportPending atomic.Bool   // the last report did not fit into the queue
 }
 
 // write reports whether the frame was queued.
@@ -106,8 +106,8 @@ func (s *Server) close() {
 	defer s.mu.Unlock()
 	for _, d := range s.pools {
 		d.mu.Lock()
-		if d.away != nil {
-			d.away.Stop()
+		if d.expiry != nil {
+			d.expiry.Stop()
 		}
 		d.mu.Unlock()
 		d.Close()
@@ -249,8 +249,8 @@ func (d *served) join(c *client) bool {
 // setClientLocked disconnects the current client, and passes the held messages to c, which may be
 // nil.
 func (d *served) setClientLocked(c *client) {
-	if d.away != nil {
-		d.away.Stop()
+	if d.expiry != nil {
+		d.expiry.Stop()
 	}
 	if d.client != nil {
 		d.client.write(frameEnded, []byte(ErrTakenOver.Error()))
@@ -280,7 +280,7 @@ func (d *served) leave(c *client) bool {
 		return false
 	}
 	d.client = nil
-	d.away = time.AfterFunc(kept, func() {
+	d.expiry = time.AfterFunc(kept, func() {
 		d.server.mu.Lock()
 		defer d.server.mu.Unlock()
 		d.server.forgetLocked(d)
@@ -319,7 +319,7 @@ func (d *served) tell() {
 		b = lease.AppendLease2(b)
 	}
 	d.client.write(frameClock, binary.BigEndian.AppendUint64(nil, uint64(d.Now().UnixMilli())))
-	d.client.untold.Store(!d.client.write(frameTunnels, b))
+	d.client.reportPending.Store(!d.client.write(frameTunnels, b))
 }
 
 // talk serves the clients on a connection until it closes.
@@ -366,7 +366,7 @@ func (s *Server) talk(ctx context.Context, w *wire, clients map[uint32]*client) 
 
 // follow reports changes of outbound tunnels, since the router's Changed covers only inbound ones.
 func (c *client) follow() {
-	if _, out := c.served.pool.Tunnels(); len(out) != c.outbound || c.untold.Load() {
+	if _, out := c.served.pool.Tunnels(); len(out) != c.outbound || c.reportPending.Load() {
 		c.outbound = len(out)
 		c.served.tell()
 	}

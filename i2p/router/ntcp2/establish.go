@@ -61,7 +61,7 @@ func (t *Transport) dial(to *i2p.RouterInfo) (*session, error) {
 	err := ErrNoAddress
 	for _, a := range t.reachable(to) {
 		var s *session
-		if s, err = t.dialPatiently(to, a); err == nil {
+		if s, err = t.dialWithRetry(to, a); err == nil {
 			t.stats.connected.Add(1)
 			return s, nil
 		}
@@ -74,9 +74,9 @@ func (t *Transport) dial(to *i2p.RouterInfo) (*session, error) {
 	return nil, err
 }
 
-// dialPatiently retries when the peer closes the connection silently. i2pd does that while it has
+// dialWithRetry retries when the peer closes the connection silently. i2pd does that while it has
 // another handshake from the same address, as happens with several routers of one operator.
-func (t *Transport) dialPatiently(to *i2p.RouterInfo, a target) (s *session, err error) {
+func (t *Transport) dialWithRetry(to *i2p.RouterInfo, a target) (s *session, err error) {
 	for try := range time.Duration(maxTries) {
 		began := time.Now()
 		s, err = t.dialAddress(to, a)
@@ -250,9 +250,9 @@ func (t *Transport) accept(ctx context.Context, conn net.Conn) {
 // closes at a random time. A scanner sees a port that swallows bytes, and cannot tell a bad message
 // from a slow one.
 func (t *Transport) respond(conn net.Conn, from netip.Addr) (*session, *i2p.RouterInfo, error) {
-	patience := between(handshakeTimeout, 4*handshakeTimeout)
+	timeout := between(handshakeTimeout, 4*handshakeTimeout)
 	began := time.Now()
-	conn.SetDeadline(began.Add(patience))
+	conn.SetDeadline(began.Add(timeout))
 	b := make([]byte, helloSize+maxPeerPadding)
 	if _, err := io.ReadFull(conn, b[:helloSize]); err != nil {
 		return nil, nil, err
@@ -267,7 +267,7 @@ func (t *Transport) respond(conn net.Conn, from netip.Addr) (*session, *i2p.Rout
 		err = t.checkRequest(request, h.remote)
 	}
 	if err != nil {
-		readOn(conn, rand.IntN(maxHelloPadding+helloSize), patience-time.Since(began))
+		readOn(conn, rand.IntN(maxHelloPadding+helloSize), timeout-time.Since(began))
 		return nil, nil, fmt.Errorf("message 1: %w", err)
 	}
 	conn.SetDeadline(time.Now().Add(handshakeTimeout))

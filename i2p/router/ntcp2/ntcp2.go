@@ -386,7 +386,7 @@ func (t *Transport) joinLocked(p *peer, s *session) {
 	at := len(p.sessions)
 	if s.incoming {
 		delete(t.refused, p.hash)
-		if at > 0 && !p.sessions[at-1].incoming && time.Since(p.sessions[at-1].since) < atOnce {
+		if at > 0 && !p.sessions[at-1].incoming && time.Since(p.sessions[at-1].since) < simultaneousWindow {
 			at--
 		}
 	}
@@ -397,8 +397,8 @@ func (t *Transport) joinLocked(p *peer, s *session) {
 	p.choose()
 }
 
-// atOnce is how long after ours a peer's session counts as a simultaneous open.
-const atOnce = 3 * time.Second
+// simultaneousWindow is how long after ours a peer's session counts as a simultaneous open.
+const simultaneousWindow = 3 * time.Second
 
 // maxSessions is how many sessions there may be with one peer.
 const maxSessions = 3

@@ -12,9 +12,9 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 )
 
-// assembleTime is how long the fragments of a message wait for the rest. They are sent back to back
+// assembleTimeout is how long the fragments of a message wait for the rest. They are sent back to back
 // on one path, so the round-trip time does not matter.
-const assembleTime = 10 * time.Second
+const assembleTimeout = 10 * time.Second
 
 // An assembler reassembles messages at the end of a tunnel. Fragments may arrive in any order and
 // more than once. It is not safe for concurrent use.
@@ -158,7 +158,7 @@ func (a *assembler) put(f fragment) error {
 	p := a.partials[f.id]
 	if p == nil {
 		now := time.Now()
-		if now.Sub(a.expired) > assembleTime {
+		if now.Sub(a.expired) > assembleTimeout {
 			a.expire(now)
 		}
 		if a.partials == nil {
@@ -245,7 +245,7 @@ func (a *assembler) makeRoom(newest uint32) {
 func (a *assembler) expire(now time.Time) {
 	a.expired = now
 	for id, p := range a.partials {
-		if now.Sub(p.since) > assembleTime {
+		if now.Sub(p.since) > assembleTimeout {
 			a.abandon(id, p)
 		}
 	}

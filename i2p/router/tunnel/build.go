@@ -19,8 +19,8 @@ import (
 const (
 	// A request for an inbound tunnel follows a new connection to its last hop after
 	// a random time between these, unless the pool has no inbound tunnel yet.
-	connectedLeast = 300 * time.Millisecond
-	connectedMost  = 2500 * time.Millisecond
+	minConnectedDelay = 300 * time.Millisecond
+	maxConnectedDelay = 2500 * time.Millisecond
 )
 
 // A RefusedError means that a hop refused a tunnel.
@@ -225,10 +225,10 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops []Hop, inbound boo
 		return nil, neighbour, fmt.Errorf("%v: %w: %w", b.neighbour, ErrNeighbour, err)
 	}
 	delay := time.Until(asked)
-	if inbound && delay < connectedLeast && time.Since(begun) > time.Millisecond && p.pick(true, nil) != nil {
+	if inbound && delay < minConnectedDelay && time.Since(begun) > time.Millisecond && p.pick(true, nil) != nil {
 		// A hop that first hears from us just before it is asked to send to us could tell that the
 		// tunnel ends here.
-		delay = between(connectedLeast, connectedMost)
+		delay = between(minConnectedDelay, maxConnectedDelay)
 	}
 	if delay > 0 && !retry.Sleep(ctx, delay) {
 		return nil, -1, ctx.Err()
@@ -362,7 +362,7 @@ func (p *path) passes(router i2p.Hash) bool {
 	return slices.ContainsFunc(p.hops, func(h Hop) bool { return h.Router == router })
 }
 
-// open makes the tunnel that the hops of a plan have accepted.
+// open creates the tunnel that the hops of a plan have accepted.
 func (t *Tunnels) open(p *Pool, plan *plan, asked time.Time) (*path, error) {
 	path := &path{pool: p, hops: plan.hops, asked: asked, ends: asked.Add(life)}
 	layers := undoLayers(plan.keys)

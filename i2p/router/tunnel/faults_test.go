@@ -244,7 +244,7 @@ func TestBuildFlood(t *testing.T) {
 		if in, out := p.Tunnels(); len(in) < defaultQuantity || len(out) < defaultQuantity {
 			t.Errorf("%d and %d tunnels of our own are left", len(in), len(out))
 		}
-		time.Sleep(transitLife)
+		time.Sleep(transitLifetime)
 		synctest.Wait()
 		if n := victim.tunnels.transits.count.Load(); n > 2 {
 			t.Errorf("%d tunnels of others after their end", n)

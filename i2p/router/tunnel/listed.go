@@ -14,8 +14,8 @@ import (
 // that the site looks in the netDB like one on i2pd. Other tunnels are replaced earlier, and
 // immediately when they are lost.
 
-// soonEnded is how long before its expiry a tunnel is no longer relied on.
-const soonEnded = 10 * time.Second
+// expiryMargin is how long before its expiry a tunnel is no longer relied on.
+const expiryMargin = 10 * time.Second
 
 // List sets PoolConfig.Listed. Surplus tunnels stay listed until they expire.
 func (p *Pool) List(tunnels int) {
@@ -54,7 +54,7 @@ func (p *Pool) hurryLocked(now time.Time) bool {
 	if p.listed.quantity == 1 && p.listed.begun && !p.alone {
 		return false
 	}
-	now = now.Add(soonEnded)
+	now = now.Add(expiryMargin)
 	return !slices.ContainsFunc(p.listed.paths, func(path *path) bool { return !path.dead && path.isListed(now) })
 }
 
@@ -64,7 +64,7 @@ func (p *Pool) placeLocked(s *side) *side {
 	if s == &p.outbound || p.cfg.Exploratory {
 		return s
 	}
-	living, soon := 0, time.Now().Add(soonEnded)
+	living, soon := 0, time.Now().Add(expiryMargin)
 	for _, path := range p.listed.paths {
 		if !path.dead && !path.given && !path.surplus && path.isListed(soon) {
 			living++
@@ -93,7 +93,7 @@ func (p *Pool) asked(s *side) time.Time {
 
 // prepareAhead is how long before a tick its builds may connect to their neighbours, so that the requests
 // leave on time. A LeaseSet shows how long its newest tunnel took, and i2pd has its connections already.
-const prepareAhead = connectedMost + time.Second
+const prepareAhead = maxConnectedDelay + time.Second
 
 // scheduleLocked starts builds for the listed tunnels that will be missing at the next tick, once for
 // each tick. pending builds are in progress already.
@@ -120,7 +120,7 @@ func (p *Pool) scheduleLocked(now time.Time, pending int, due func(time.Time)) {
 		s.asked, s.started = tick, append(s.started, now)
 		p.t.running.Go(func() {
 			// The neighbour must not see a fixed delay between our connection and the request.
-			retry.Sleep(p.ctx, time.Until(tick)-prepareAhead+between(0, connectedMost-connectedLeast))
+			retry.Sleep(p.ctx, time.Until(tick)-prepareAhead+between(0, maxConnectedDelay-minConnectedDelay))
 			p.attempt(s, now, tick, false)
 		})
 	}

@@ -32,10 +32,10 @@ const (
 	// whose clocks are behind. Its hops keep it for a minute.
 	linger = 45 * time.Second
 
-	// After a failure, the next builds wait for about retryLeast, with jitter. The delay doubles
-	// with each consecutive failure, up to retryMost.
-	retryLeast = 200 * time.Millisecond
-	retryMost  = 5 * time.Second
+	// After a failure, the next builds wait for about minRetryDelay, with jitter. The delay doubles
+	// with each consecutive failure, up to maxRetryDelay.
+	minRetryDelay = 200 * time.Millisecond
+	maxRetryDelay = 5 * time.Second
 
 	maxLeases = 16 // in a LeaseSet
 )
@@ -257,7 +257,7 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 			due(path.gone())
 			due(path.renew)
 			due(path.vacant)
-			due(path.ends.Add(-soonEnded))
+			due(path.ends.Add(-expiryMargin))
 			if path.fills(now) {
 				living++
 			}
@@ -330,7 +330,7 @@ func (p *Pool) attempt(s *side, started, tick time.Time, first bool) {
 	s.started = slices.Delete(s.started, slices.Index(s.started, started), slices.Index(s.started, started)+1)
 	if err != nil {
 		if !started.Before(s.retry) { // builds that failed together count once
-			wait := min(retryLeast<<min(s.failures, 10), retryMost)
+			wait := min(minRetryDelay<<min(s.failures, 10), maxRetryDelay)
 			s.retry = time.Now().Add(between(wait/2, wait*3/2))
 			if s.failures++; s.failures%manyFailures == 0 {
 				p.Doubt() // the tunnels that builds need may be dead

@@ -29,21 +29,21 @@ const (
 	defaultTransit   = 2500
 	defaultBandwidth = 1_000_000
 
-	transitLife   = life + time.Minute
-	buildQueue    = 128
-	longestBuild  = 2 * time.Millisecond // on a slow machine
-	gatewayQueue  = 128
-	endFragments  = 256     // of unfinished messages, for each endpoint
-	allFragments  = 32_768  // and for all
-	replayMemory  = 1 << 20 // values of 8 bytes in each filter
-	oldestRequest = 8 * time.Minute
-	newestRequest = 5 * time.Minute
-	skew          = time.Minute // of clocks, for the expiration of messages
+	transitLifetime = life + time.Minute
+	buildQueue      = 128
+	longestBuild    = 2 * time.Millisecond // on a slow machine
+	gatewayQueue    = 128
+	endFragments    = 256     // of unfinished messages, for each endpoint
+	allFragments    = 32_768  // and for all
+	replayMemory    = 1 << 20 // values of 8 bytes in each filter
+	oldestRequest   = 8 * time.Minute
+	newestRequest   = 5 * time.Minute
+	skew            = time.Minute // of clocks, for the expiration of messages
 
 	// Java's limits for one neighbour: requests in 110 seconds, tunnels in 220.
-	requestsLeast, requestsMost, requestsPercent = 7, 27, 2
-	tunnelsLeast, tunnelsMost, tunnelsPercent    = defaultPerNeighbour, 22, 1
-	requestsTime                                 = 110 * time.Second
+	minRequests, maxRequests, requestsPercent = 7, 27, 2
+	minTunnels, maxTunnels, tunnelsPercent    = defaultPerNeighbour, 22, 1
+	requestsTime                              = 110 * time.Second
 	// ownShare of the tunnels with one neighbour are left for our own.
 	ownShare = 2
 )
@@ -125,7 +125,7 @@ func (x *transits) build(from i2p.Hash, m i2np.Message) {
 	}
 	known := from != i2p.Hash{} && from != t.self // otherwise it came through a tunnel
 	count := int(x.count.Load())
-	if known && !x.requests.take(from, max(requestsLeast, min(requestsMost, count*requestsPercent/100), t.cfg.PerNeighbour)) {
+	if known && !x.requests.take(from, max(minRequests, min(maxRequests, count*requestsPercent/100), t.cfg.PerNeighbour)) {
 		t.drops.buildLimit.Add(1)
 		return
 	}
@@ -170,7 +170,7 @@ func (x *transits) accepts(from i2p.Hash, q request, count int) bool {
 	if load := x.load.now(x.cfg.Bandwidth); load > 0.7 && rand.Float64() < (load-0.7)/0.3 {
 		return false
 	}
-	limit := max(tunnelsLeast, min(tunnelsMost, count*tunnelsPercent/100), x.t.cfg.PerNeighbour)
+	limit := max(minTunnels, min(maxTunnels, count*tunnelsPercent/100), x.t.cfg.PerNeighbour)
 	ours := x.t.cfg.PerNeighbour - ownShare
 	if !q.gateway && (!x.accepted.take(from, limit) || !x.t.neighbours.take(from, ours)) {
 		return false
@@ -191,7 +191,7 @@ func (x *transits) join(from i2p.Hash, q request, keys *hopKeys) bool {
 		return false
 	}
 	x.count.Add(1)
-	time.AfterFunc(transitLife, func() {
+	time.AfterFunc(transitLifetime, func() {
 		x.t.remove(q.receive)
 		x.count.Add(-1)
 		hop.mu.Lock()
