@@ -51,19 +51,19 @@ type backend struct {
 // A BackendInfo describes a backend that has a name.
 type BackendInfo struct {
 	Name string
-	// Weight is the backend's share of new streams: 0 while it takes none. A Standby backend
-	// gets them only while no other takes any.
+	// Weight is the backend's share of new streams, 0 while it accepts none. A Standby backend gets
+	// them only while no other accepts any.
 	Weight  int
 	Standby bool
-	// Quiet says that the backend was silent for 2 s or more. It gets nothing new then, unless
-	// all are quiet.
+	// Quiet means that the backend was silent for 2 s or more. It gets nothing new then, unless all
+	// are quiet.
 	Quiet bool
 	// Unhealthy means that the backend reports a failed service.
 	Unhealthy bool
 	// Outranked means that a standby, quiet or unhealthy backend gets nothing new, because a better one
 	// takes it.
 	Outranked bool
-	// Begun counts the streams that began at this backend, more exactly the SYNs.
+	// Begun counts the SYNs that were assigned to this backend.
 	Begun uint64
 }
 
@@ -87,9 +87,9 @@ func (ss *session) backendInfo(all []*session) *BackendInfo {
 	}
 }
 
-// SetIDKey sets the key by which stream IDs carry the tags of backends; all frontends of a
-// Destination need the same. Without a key, or with an empty one, sessions have no names,
-// whatever they ask for. The first key stays.
+// SetIDKey sets the key that encodes backends' tags in stream IDs; all frontends of a Destination
+// need the same. Without a key, or with an empty one, sessions have no names, whatever they ask
+// for. Only the first key takes effect.
 func (s *Server) SetIDKey(key []byte) error {
 	if len(key) == 0 {
 		return nil

@@ -23,13 +23,13 @@ import (
 )
 
 var (
-	// ErrFull says that a packet was not taken because the server is too slow.
+	// ErrFull means that a packet was refused because the server is too slow.
 	ErrFull = coalesce.ErrFull
-	// ErrClosed says that the connection has ended.
+	// ErrClosed means that the connection is closed.
 	ErrClosed = coalesce.ErrClosed
-	// ErrHung says that the server was silent for ClientConfig.PingTimeout.
+	// ErrHung means that the server was silent for ClientConfig.PingTimeout.
 	ErrHung = errors.New("server does not answer")
-	// ErrSize says that a packet is empty or over MaxPayload.
+	// ErrSize means that a packet is empty or over MaxPayload.
 	ErrSize = fmt.Errorf("packet size is not 1 to %d bytes", MaxPayload)
 )
 
@@ -38,21 +38,21 @@ var (
 type ClientConfig struct {
 	// Addr is the server's TCP address. It is not needed with Dial.
 	Addr string
-	// Dial opens the connection, by TLS or in memory; nil is TCP to Addr.
+	// Dial opens the connection, for example with TLS or in memory. The default is TCP to Addr.
 	Dial func(ctx context.Context) (net.Conn, error)
-	// ID names the session on the server; empty is a random name.
+	// ID names the session on the server; the default is a random name.
 	ID string
 	// Destination is the DESTINATION of SESSION CREATE; empty is TRANSIENT, the Destination
 	// that the server hosts.
 	Destination string
-	// ListenProtocol and ListenPort choose the packets to receive; 0 is all.
+	// ListenProtocol and ListenPort choose the packets to receive; 0 means all.
 	ListenProtocol uint8
 	ListenPort     uint16
 	// SendStatus asks the server to report on packets that have an ID. It is an extension,
 	// which a stock SAM bridge ignores.
 	SendStatus bool
-	// OnDrain, if set, is called when the router behind the server is being drained, and when
-	// that is undone: it still serves, but new streams belong elsewhere. It is an extension; a
+	// OnDrain, if set, is called when the router behind the server is being drained, and when the
+	// drain is canceled: it still serves, but new streams belong elsewhere. It is an extension; a
 	// stock SAM bridge never calls it.
 	OnDrain func(draining bool)
 	// OnLeaseSet, if set, is called with the date (`published`, in seconds since 1970) of the
@@ -66,19 +66,19 @@ type ClientConfig struct {
 	// only while no other does.
 	Weight  int
 	Standby bool
-	// OnHeard, if set, is called when another backend has heard a peer by this server for the
-	// first time.
+	// OnHeard, if set, is called when another backend first receives from a peer through this
+	// server.
 	OnHeard func(remote i2p.Hash)
-	// OnPeer, if set, takes the events of a PeerHost, and has packets name their Sender.
+	// OnPeer, if set, receives the events of a PeerHost, and makes packets name their Sender.
 	OnPeer func(PeerEvent)
 	// OnPacket is called for each received packet; Data is valid during the call.
 	OnPacket func(Packet)
-	// OnStatus is called with the status of a packet that had an ID: nil if the router handed
-	// it on, or an error that wraps a Result.
+	// OnStatus is called with the status of a packet that had an ID: nil if the router sent it, or
+	// an error that wraps a Result.
 	OnStatus func(id uint32, err error)
 	// PingInterval is the time between PINGs. Default 1 s.
 	PingInterval time.Duration
-	// PingTimeout is how long the server may be silent before the session ends with ErrHung.
+	// PingTimeout is how long the server may be silent before the session fails with ErrHung.
 	// Default 2 s. Eight round trips, measured by HELLO, are added for TCP's retransmissions.
 	PingTimeout time.Duration
 	// HandshakeTimeout limits HELLO and SESSION CREATE together. Default 10 s.
@@ -113,8 +113,8 @@ func (c ClientConfig) withDefaults() ClientConfig {
 	return c
 }
 
-// A PacketClient is a backend's session on one server. It does not reconnect: after Done
-// closes, dial again, here or elsewhere. Its methods may be called by many goroutines.
+// A PacketClient is a backend's session on one server. It does not reconnect: after Done closes,
+// dial again, here or elsewhere. It is safe for concurrent use.
 type PacketClient struct {
 	cfg     ClientConfig
 	nc      net.Conn
@@ -170,11 +170,11 @@ func Dial(ctx context.Context, cfg ClientConfig) (*PacketClient, error) {
 // Destination returns the Destination that the server hosts.
 func (c *PacketClient) Destination() i2p.Destination { return c.dest }
 
-// Refuge reports whether the router behind the server is a standby router, by which nothing new
-// should go. It is known only with ClientConfig.OnDrain.
+// Refuge reports whether the router behind the server is a standby router, through which nothing
+// new should be sent. It is known only with ClientConfig.OnDrain.
 func (c *PacketClient) Refuge() bool { return c.refuge }
 
-// Send queues a packet and returns at once; it does not keep p.Data. The error is ErrFull,
+// Send queues a packet and returns immediately; it does not retain p.Data. The error is ErrFull,
 // ErrClosed or ErrSize.
 func (c *PacketClient) Send(p Packet) error {
 	if len(p.Data) == 0 || len(p.Data) > MaxPayload {
@@ -184,9 +184,9 @@ func (c *PacketClient) Send(p Packet) error {
 	return c.w.Append(func(b []byte) []byte { return appendRawSend(b, name, p) })
 }
 
-// Frontend returns the server's name for itself, and IDKey the key of stream IDs by which it
-// tells backends apart. Both are empty without ClientConfig.Backend, or if the server gives
-// each backend all packets.
+// Frontend returns the server's name for itself, and IDKey the key of stream IDs with which it
+// identifies backends. Both are empty without ClientConfig.Backend, or if the server gives each
+// backend all packets.
 func (c *PacketClient) Frontend() string { return c.frontend }
 
 // IDKey is described at Frontend.
@@ -195,8 +195,8 @@ func (c *PacketClient) IDKey() []byte { return c.idKey }
 // SetWeight changes ClientConfig.Weight. Weight changes once the server has confirmed it.
 func (c *PacketClient) SetWeight(weight int) error { return c.SetShare(weight, true) }
 
-// SetShare is SetWeight with the health of the backend's services. An unhealthy backend gets new streams
-// only while no healthy one does. Servers of the first release ignore the health.
+// SetShare is like SetWeight, with the health of the backend's services. An unhealthy backend gets
+// new streams only while no healthy one does. Servers of the first release ignore the health.
 func (c *PacketClient) SetShare(weight int, healthy bool) error {
 	return c.w.Append(func(b []byte) []byte { return appendShare(AppendCommand(b, KindSessionWeight), weight, healthy) })
 }
@@ -208,26 +208,26 @@ func (c *PacketClient) Healthy() bool { return !c.unhealthy.Load() }
 // later were assigned by it, or belong to older streams.
 func (c *PacketClient) Weight() int { return int(c.weight.Load()) }
 
-// Heard has the server tell its other backends that it has heard a peer.
+// Heard makes the server notify its other backends that this one has received from a peer.
 func (c *PacketClient) Heard(remote i2p.Hash) error {
 	return c.w.Append(func(b []byte) []byte { return appendHeard(b, remote) })
 }
 
-// Began tells the server that this backend has the stream of a peer's SYN with that ID, which
-// came by another server: a repeated SYN then comes here.
+// Began notifies the server that this backend has the stream of a peer's SYN with that ID, which
+// arrived through another server. A retransmitted SYN is then delivered here.
 func (c *PacketClient) Began(remote i2p.Hash, id uint32) error {
 	return c.w.Append(func(b []byte) []byte { return appendBegan(b, remote, id) })
 }
 
-// Done is closed when the session has ended. Err says why.
+// Done returns a channel that is closed when the session has closed. Err then returns the reason.
 func (c *PacketClient) Done() <-chan struct{} { return c.ctx.Done() }
 
-// Err returns why the session ended: ErrClosed after Close, ErrHung, the server's Result, or an
+// Err returns why the session closed: ErrClosed after Close, ErrHung, the server's Result, or an
 // error of the connection. Until then it is nil.
 func (c *PacketClient) Err() error { return context.Cause(c.ctx) }
 
-// Close sends the queued packets, waits for a second at most until the server has read them,
-// ends the session and waits until no function of the ClientConfig runs any more.
+// Close sends the queued packets, waits up to a second for the server to read them, closes the
+// session, and waits for running callbacks.
 func (c *PacketClient) Close() error {
 	c.cancel(ErrClosed)
 	<-c.closed
@@ -503,8 +503,8 @@ func (c *PacketClient) Lookup(ctx context.Context, name string) (i2p.Destination
 	return a.dest, a.err
 }
 
-// LookupOptions is Lookup, and returns the options of the LeaseSet as well, nil if the router
-// or the server does not tell them. An error may also be ResultLeaseSetNotFound.
+// LookupOptions is like Lookup, and also returns the LeaseSet's options, or nil if the router or
+// server does not report them. An error may also be ResultLeaseSetNotFound.
 func (c *PacketClient) LookupOptions(ctx context.Context, name string) (i2p.Destination, i2p.Mapping, error) {
 	a := c.lookUp(ctx, lookupKey{name, true})
 	return a.dest, a.options, a.err

@@ -122,7 +122,7 @@ type Row struct {
 	// Verb and Action are its first words; Action is empty if there is none.
 	Verb, Action string
 	Form         Form
-	// From says which side sends it, and By which of our servers handles it.
+	// From is the side that sends it, and By the servers of ours that handle it.
 	From Side
 	By   Service
 	// Since is the version of SAM that introduced it, or one of the constants below.
@@ -149,7 +149,7 @@ type Option struct {
 	Required bool
 }
 
-// A Form says what follows the verb of a line.
+// A Form describes what follows the verb of a line.
 type Form uint8
 
 const (

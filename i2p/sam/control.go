@@ -23,7 +23,7 @@ type Control struct {
 }
 
 // A ControlHandler is a server's part in a control connection. An error of any of its methods
-// ends the connection.
+// closes the connection.
 type ControlHandler interface {
 	// Next is called before each line is read. It may set the deadline for that.
 	Next() error
@@ -33,10 +33,10 @@ type ControlHandler interface {
 	TimedOut() error
 }
 
-// ErrQuit ends the connection of a client that asked for its end.
+// ErrQuit closes the connection of a client that has sent QUIT.
 var ErrQuit = errors.New("client quit")
 
-// Serve reads lines and has them handled, until an error ends that.
+// Serve reads and dispatches lines until an error occurs.
 func (c *Control) Serve(h ControlHandler) error {
 	for {
 		if err := h.Next(); err != nil {
@@ -54,7 +54,7 @@ func (c *Control) Serve(h ControlHandler) error {
 	}
 }
 
-// HandleLine parses a line and has it handled. Empty ones are passed over.
+// HandleLine parses and dispatches a line. Empty lines are skipped.
 func (c *Control) HandleLine(line []byte, h ControlHandler) error {
 	if err := c.Command.Parse(line); err == ErrEmpty {
 		return nil
@@ -84,8 +84,8 @@ func (c *Control) HelpTopic() string {
 	return ""
 }
 
-// LastReply returns the kind of the reply that tells a client why its connection ends. It
-// returns false if the client ended it: nobody reads a reply then.
+// LastReply returns the kind of reply that explains to a client why its connection is closing. It
+// returns false if the client closed it, since nobody would read the reply.
 func (c *Control) LastReply(reason error) (Kind, bool) {
 	var broken net.Error
 	switch {
@@ -105,9 +105,9 @@ const (
 	lingerBytes = 16 << 20
 )
 
-// Linger ends the server's side of the connection and reads the client's until it closes, for
-// a second at most. To close a connection with unread input would reset it, and the client
-// might lose the reply that says why.
+// Linger half-closes the connection, and reads the client's side until that closes, for at most a
+// second. Closing with unread input would reset the connection, and the client might lose the final
+// reply.
 func (c *Control) Linger() {
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		half.CloseWrite()

@@ -14,7 +14,7 @@ type Local struct {
 	session *session
 }
 
-// AttachLocal adds a backend with weight 0. receive must not block, nor keep the packet's data.
+// AttachLocal adds a backend with weight 0. receive must not block, or retain the packet's data.
 func (s *Server) AttachLocal(name string, standby bool, receive func(Packet)) (*Local, error) {
 	if s.ids.Load() == nil {
 		return nil, errors.New("attach a local backend: call SetIDKey first")
@@ -33,7 +33,7 @@ func (s *Server) AttachLocal(name string, standby bool, receive func(Packet)) (*
 // ID returns the backend's SessionInfo.ID.
 func (l *Local) ID() string { return l.session.id }
 
-// SetShare is as PacketClient.SetShare, and takes effect immediately.
+// SetShare is like PacketClient.SetShare, and takes effect immediately.
 func (l *Local) SetShare(weight int, healthy bool) { l.session.backend.setShare(weight, healthy) }
 
 // Close detaches the backend.

@@ -43,9 +43,9 @@ func (c *conn) onNamingLookup() error {
 
 var errManyLookups = Refusef(ResultI2PError, "%d lookups are under way; wait for one", maxLookups)
 
-// An OptionsHost is a Host that also looks up the options of a LeaseSet. They are nil if the
-// router does not tell them. An error may also be ResultLeaseSetNotFound, with the Destination
-// if that is known.
+// An OptionsHost is a Host that also looks up the options of a LeaseSet. They are nil if the router
+// does not report them. An error may also be ResultLeaseSetNotFound, with the Destination if that
+// is known.
 type OptionsHost interface {
 	LookupOptions(ctx context.Context, name string) (i2p.Destination, i2p.Mapping, error)
 }
@@ -141,7 +141,7 @@ type Named struct {
 	// Options are those of the LeaseSet. Only those that fit into a line are printed ("Name
 	// Lookup Options").
 	Options i2p.Mapping
-	// Asked has the reply say OPTIONS=true: an extension, between frontends and backends.
+	// Asked makes the reply include OPTIONS=true: an extension, between frontends and backends.
 	Asked bool
 }
 
@@ -219,8 +219,8 @@ func (c *destCache) put(name string, d i2p.Destination) {
 	c.names.Put(name, d)
 }
 
-// A NameCache has the base64 of the Destinations that were used last, about 4,000 at most. Its
-// zero value is empty, and many goroutines may use it.
+// A NameCache caches the base64 of up to about 4,000 recently used Destinations. The zero value is
+// empty. It is safe for concurrent use.
 type NameCache struct {
 	mu    sync.Mutex
 	names lru.Cache[i2p.Destination, string]

@@ -16,8 +16,8 @@ const (
 
 // A Packet is one I2CP message between the hosted Destination and a peer.
 type Packet struct {
-	// Peer is the receiver of an outgoing packet. An incoming one has none: SAM's raw packets
-	// do not name their sender.
+	// Peer is the recipient of an outgoing packet. An incoming one has none: SAM's raw packets do
+	// not name their sender.
 	Peer i2p.Destination
 	// FromPort and ToPort are I2CP ports; 0 is unspecified.
 	FromPort, ToPort uint16
@@ -34,8 +34,8 @@ type Packet struct {
 	// gets the Packet, and is valid during the call.
 	Data []byte
 
-	// Sender is the Destination whose encrypted session an incoming packet came by. Only a PeerHost knows
-	// it.
+	// Sender is the Destination whose encrypted session an incoming packet arrived through. Only a
+	// PeerHost knows it.
 	Sender i2p.Hash
 	// Via passes unchanged from Server.Deliver to a Local.
 	Via any
@@ -132,13 +132,13 @@ const (
 // SendOptions are hints for the router that sends a packet (SAM 3.3, "Sending Repliable or Raw
 // Datagrams"). The zero value leaves everything to the router. i2pd ignores them.
 type SendOptions struct {
-	// Tags is the number of session tags to send along. The router sends more when TagThreshold
-	// or fewer are left. Both are for ElGamal; 0 is the router's default.
+	// Tags is the number of session tags to bundle. The router sends more when TagThreshold or
+	// fewer are left. Both are for ElGamal; 0 is the router's default.
 	Tags, TagThreshold uint16
 	// Expires is the time after which the packet is useless, in whole seconds; 0 is the
 	// router's default.
 	Expires time.Duration
-	// NoLeaseSet asks the router not to send our LeaseSet along.
+	// NoLeaseSet asks the router not to bundle our LeaseSet.
 	NoLeaseSet bool
 }
 

@@ -28,13 +28,13 @@ const (
 	maxEmptyReads = 100
 )
 
-// ErrLineTooLong says that a line has more than MaxLine bytes.
+// ErrLineTooLong means that a line has more than MaxLine bytes.
 var ErrLineTooLong = errors.New("line too long")
 
-// A Reader reads the lines and payloads of a control connection. Its buffer is small at first
-// and grows with the data that has come, never with an announced size: to MaxLine for a line,
-// and to 72 KiB on a connection with payloads. It then stays, so that many packets are read at
-// a time and nothing is allocated.
+// A Reader reads the lines and payloads of a control connection. Its buffer is small at first and
+// grows with the data received, never with an announced size: to MaxLine for a line, and to 72 KiB
+// on a connection with payloads. It then stays, so that many packets are read at a time and nothing
+// is allocated.
 type Reader struct {
 	src io.Reader
 	// buf[from:to] was read from src and not yet returned.
@@ -47,9 +47,9 @@ type Reader struct {
 // NewReader returns a Reader on r.
 func NewReader(r io.Reader) *Reader { return &Reader{src: r} }
 
-// Line returns the next line without its newline, valid until the next call, and the caller's
-// to change. It fails with ErrLineTooLong as soon as there are MaxLine bytes without a newline.
-// After a temporary error, such as a deadline, it may be called again: nothing is lost.
+// Line returns the next line without its newline, valid until the next call, which the caller may
+// modify. It fails with ErrLineTooLong as soon as there are MaxLine bytes without a newline. After
+// a temporary error, such as a deadline, it may be called again: nothing is lost.
 func (r *Reader) Line() ([]byte, error) {
 	for seen := 0; ; {
 		b := r.buf[r.from:min(r.to, r.from+MaxLine)]
@@ -178,7 +178,7 @@ func (c *Command) Value(key string) string {
 	return string(v)
 }
 
-// Bytes returns the option's value in the parsed line, which is not to be kept, and whether it
+// Bytes returns the option's value in the parsed line, which must not be retained, and whether it
 // was given.
 func (c *Command) Bytes(key string) ([]byte, bool) { return c.find(key) }
 
@@ -272,9 +272,9 @@ func decimal(b []byte, limit int) (int, bool) {
 const MaxOptions = 128
 
 var (
-	// ErrSyntax says that a line or one of its options is malformed.
+	// ErrSyntax means that a line or one of its options is malformed.
 	ErrSyntax = errors.New("bad SAM line")
-	// ErrEmpty says that a line is empty. Some programs send one after a payload, and servers
+	// ErrEmpty means that a line is empty. Some programs send one after a payload, and servers
 	// ignore it, as the Java router does.
 	ErrEmpty = fmt.Errorf("empty line: %w", ErrSyntax)
 )

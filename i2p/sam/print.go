@@ -62,9 +62,9 @@ func AppendResult(b []byte, err error) []byte {
 	return AppendMessage(AppendOption(b, "RESULT", string(ResultOf(err))), err)
 }
 
-// AppendMessage appends the option MESSAGE, unless err is nil. Its value has "'" and "/" in
-// place of quotes and backslashes: libtorrent up to 2.0.12 knows no escapes, and crashes on
-// one. Long texts are cut.
+// AppendMessage appends the option MESSAGE, unless err is nil. Its value has "'" and "/" instead of
+// quotes and backslashes: libtorrent up to 2.0.12 knows no escapes, and crashes on one. Long texts
+// are truncated.
 func AppendMessage(b []byte, err error) []byte {
 	if err == nil {
 		return b
@@ -230,9 +230,8 @@ func AppendHello(b []byte, minor int) []byte {
 	return append(AppendOption(b, "VERSION", fmt.Sprintf("%d.%d", major, minor)), '\n')
 }
 
-// MakeKeys makes keys of a SIGNATURE_TYPE, a name or a number. Empty is Ed25519, where the
-// specification has DSA_SHA1, which is weak. See i2p.GenerateKeysOf for the types that take
-// long.
+// MakeKeys generates keys of a SIGNATURE_TYPE, a name or a number. Empty is Ed25519, where the
+// specification has DSA_SHA1, which is weak. See i2p.GenerateKeysOf for the types that take long.
 func MakeKeys(signatureType string) (*i2p.Keys, error) {
 	if signatureType == "" {
 		return i2p.GenerateKeys()

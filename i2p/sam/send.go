@@ -196,8 +196,8 @@ func (s *Server) trackPacket(c *conn, theirs uint32) uint32 {
 	return id
 }
 
-// Status reports on the packet that the Host got with id: nil if the router handed it on, or an
-// error that may wrap a Result. Unknown ids are ignored.
+// Status reports on the packet that the Host got with id: nil if the router sent it, or an error
+// that may wrap a Result. Unknown ids are ignored.
 func (s *Server) Status(id uint32, err error) {
 	if o, ok := s.pending.take(id); ok {
 		o.c.replyStatus(o.clientID, err)

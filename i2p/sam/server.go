@@ -18,34 +18,34 @@ import (
 
 // A Host connects a Server with a router: it holds one I2CP session.
 type Host interface {
-	// Destination returns the hosted Destination; false says that the router is down, so that
-	// no session may begin. The Host then calls Server.HostUp when the router is back.
+	// Destination returns the hosted Destination; false means that the router is down, so that no
+	// session may begin. The Host then calls Server.HostUp when the router is back.
 	Destination() (i2p.Destination, bool)
-	// Send hands a packet to the router. It must not block, nor keep p.Data. An error says that
-	// the packet was not taken; it may wrap a Result. If p.ID is not 0 and Send succeeds, the
-	// Host reports the packet's status to Server.Status.
+	// Send hands a packet to the router. It must not block, or retain p.Data. An error means that
+	// the packet was refused; it may wrap a Result. If p.ID is not 0 and Send succeeds, the Host
+	// reports the packet's status to Server.Status.
 	Send(p Packet) error
-	// Lookup resolves a b32 address or a host name. An error may wrap a Result:
-	// ResultKeyNotFound if there is no such name. Lookup must return when ctx ends, or the
-	// connection cannot end either.
+	// Lookup resolves a b32 address or a host name. An error may wrap a Result: ResultKeyNotFound
+	// if there is no such name. Lookup must return when ctx is canceled, or the connection cannot
+	// close.
 	Lookup(ctx context.Context, name string) (i2p.Destination, error)
 }
 
 // A ServerConfig configures a Server. Only Host must be set.
 type ServerConfig struct {
 	Host Host
-	// Logger gets warnings and errors; nil is slog.Default().
+	// Logger gets warnings and errors. It defaults to slog.Default().
 	Logger *slog.Logger
 	// QueueLimit is how many bytes may wait for one backend; further packets are dropped and
 	// counted. Default 4 MiB: about a second of a fast router.
 	QueueLimit int
-	// WriteTimeout ends the connection of a backend that reads nothing for so long. Default 10
+	// WriteTimeout closes the connection of a backend that reads nothing for this long. Default 10
 	// s.
 	WriteTimeout time.Duration
 	// HelloTimeout is how long a client may take for HELLO, and again for the next command.
 	// Default 1 min.
 	HelloTimeout time.Duration
-	// MaxConns is the largest number of connections at a time. Default 256.
+	// MaxConns limits concurrent connections. Default 256.
 	MaxConns int
 	// Name is the frontend's name. Named backends rank frontends by it, so that all choose
 	// alike. If it is empty each backend uses its own name for the frontend.
@@ -53,8 +53,8 @@ type ServerConfig struct {
 	// BackendName, if set, returns the name that the backend at the other end of a connection
 	// must use if it uses one; empty allows any.
 	BackendName func(net.Conn) (string, error)
-	// Refuge says that this is a standby router, for peers that reach no other. Sessions with
-	// SEND_DRAIN are told, since nothing new should go by it.
+	// Refuge marks a standby router, for peers that reach no other. Sessions with SEND_DRAIN are
+	// notified, since nothing new should be sent through it.
 	Refuge bool
 	// Changed, if set, is called after a session has opened or closed, or has set its weight or health. It
 	// must neither block nor call the Server.
@@ -82,8 +82,7 @@ func defaultTo[T int | time.Duration](v, fallback T) T {
 	return v
 }
 
-// A Server lets backends attach to the Destination of its Host. Its methods may be called by
-// many goroutines.
+// A Server lets backends attach to the Destination of its Host. It is safe for concurrent use.
 type Server struct {
 	cfg    ServerConfig
 	log    *slog.Logger
@@ -110,7 +109,7 @@ type Server struct {
 	serving  sync.WaitGroup      // no Add once ctx has ended
 }
 
-// NewServer returns a Server without a connection yet.
+// NewServer returns a Server without connections.
 func NewServer(cfg ServerConfig) *Server {
 	cfg = cfg.withDefaults()
 	s := &Server{
@@ -127,8 +126,8 @@ func NewServer(cfg ServerConfig) *Server {
 	return s
 }
 
-// Serve serves the connections of ln until ctx or the Server ends, and then closes ln and them.
-// It returns nil then.
+// Serve serves the connections of ln until ctx is canceled or the Server is closed. It then closes
+// ln and the connections, and returns nil.
 func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -136,7 +135,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	return accept.Each(ctx, accept.Patient(ln, s.log), "accept SAM clients", s.serve)
 }
 
-// ServeConn serves one connection until it or the Server ends, and closes it.
+// ServeConn serves one connection until it or the Server is closed, and then closes it.
 func (s *Server) ServeConn(nc net.Conn) { s.serve(s.ctx, nc) }
 
 func (s *Server) serve(ctx context.Context, nc net.Conn) {
@@ -173,7 +172,7 @@ func (s *Server) removeConn(c *conn) {
 	}
 }
 
-// Close ends all sessions and connections, and waits for them.
+// Close closes all sessions and connections, and waits for them.
 func (s *Server) Close() error {
 	s.mu.Lock()
 	s.cancel()

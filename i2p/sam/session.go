@@ -27,8 +27,8 @@ type pendingCreates struct {
 	conns map[*conn]struct{}
 }
 
-// HostUp says that Host.Destination may have become true: waiting sessions begin. It does not
-// block, and a Host may call it with its own locks held.
+// HostUp reports that Host.Destination may have become true, so that waiting sessions start. It
+// does not block, and a Host may call it with its own locks held.
 func (s *Server) HostUp() {
 	s.creates.mu.Lock()
 	defer s.creates.mu.Unlock()
@@ -331,9 +331,9 @@ func (s *Server) find(id []byte) *session {
 	return s.sessions[string(id)]
 }
 
-// CloseSessions ends every session and tells its client why, so that a backend moves to another
-// frontend at once. A frontend calls it when its router is lost, after Host.Destination has
-// become false. It does not wait.
+// CloseSessions closes every session with a reason, so that backends move to another frontend
+// immediately. A frontend calls it when its router is lost, after Host.Destination has become
+// false. It does not wait.
 func (s *Server) CloseSessions(reason string) {
 	for _, ss := range s.live.Load().all() {
 		if ss.local == nil {
@@ -376,9 +376,8 @@ type SessionInfo struct {
 	// ListenProtocol and ListenPort are its filter; 0 is all.
 	ListenProtocol uint8
 	ListenPort     uint16
-	// Delivered and Dropped count packets to the backend, those that were queued and those for
-	// which the queue was full. Sent and Refused count packets from the backend, those that the
-	// Host has taken and the others.
+	// Delivered and Dropped count packets to the backend that were queued, and that met a full
+	// queue. Sent and Refused count packets from the backend that the Host accepted, and refused.
 	Delivered, Dropped, Sent, Refused uint64
 	// Backend is set if the backend has a name.
 	Backend *BackendInfo
@@ -421,9 +420,9 @@ func (s *Server) Stats() Stats {
 	}
 }
 
-// SetDraining tells the sessions with SEND_DRAIN whether the router is being drained: nothing
-// is cut, but new streams belong elsewhere. Later sessions are told at their start, and a
-// session whose queue is full at its next PING.
+// SetDraining notifies the sessions with SEND_DRAIN whether the router is being drained: nothing is
+// cut, but new streams belong elsewhere. Later sessions are notified when they start, and a session
+// with a full queue at its next PING.
 func (s *Server) SetDraining(draining bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -458,9 +457,9 @@ func appendDrain(b []byte, draining bool) []byte {
 	return append(AppendOption(AppendCommand(b, KindSessionDrain), "ACTIVE", active), '\n')
 }
 
-// SetPublished tells the sessions with SEND_LEASESETS the date of the LeaseSet that the router
-// has been given, in seconds since 1970. Later sessions are told at their start. It does not
-// block and takes no lock of the Server: a Host may call it with its own locks held.
+// SetPublished sends the sessions with SEND_LEASESETS the date of the LeaseSet that the router has
+// been given, in seconds since 1970. Later sessions get it when they start. It does not block and
+// takes no lock of the Server: a Host may call it with its own locks held.
 func (s *Server) SetPublished(published uint32) {
 	if s.published.Swap(published) == published {
 		return
