@@ -191,7 +191,7 @@ func TestAPluginThatBreaksTheProtocol(t *testing.T) {
 func TestTheLogTellsWhatBreaksTheProtocol(t *testing.T) {
 	for kind, want := range map[string]string{"breaks": "preface does not begin", "misspeaks": "datagram: not the plugin protocol"} {
 		r := start(t, Config{Path: program(t, kind)}, fast)
-		r.untilLogged("level=WARN msg=\"the plugin does not keep to its protocol")
+		r.untilLogged("level=WARN msg=\"the plugin violated its protocol")
 		r.untilLogged(want)
 		r.stop()
 	}

@@ -19,11 +19,11 @@ type networkFile struct {
 	ID int `toml:"id"`
 	// Routers are files and folders with the first RouterInfos.
 	Routers []string `toml:"routers" value:"path"`
-	// Reseed are the URLs of folders with i2pseeds.su3, each ending in "/". Signers are the
-	// certificates that may sign that file, matched by the name in them.
+	// Reseed are URLs of folders with i2pseeds.su3, each ending with "/", and Signers the
+	// certificates of those who may sign that file, by the name in them.
 	Reseed  []string `toml:"reseed"`
 	Signers []string `toml:"signers" value:"file"`
-	// Floodfill makes this router store the netDB for the others.
+	// Floodfill has this router keep the netDB for the others.
 	Floodfill bool `toml:"floodfill"`
 }
 
@@ -62,7 +62,7 @@ func readSigner(path string) (name string, key *rsa.PublicKey, err error) {
 	}
 	block, _ := pem.Decode(userfile.PEM(text))
 	if block == nil {
-		return "", nil, errors.New("want a PEM certificate")
+		return "", nil, errors.New("want a certificate in PEM")
 	}
 	cert, err := x509.ParseCertificate(block.Bytes)
 	if err != nil {

@@ -185,10 +185,10 @@ func (e *Endpoint) Close() {
 // An Address has the keys of a role's file, and its flags, that say where it can be watched. The
 // struct of a role's file embeds them.
 type Address struct {
-	Admin          string `toml:"admin" value:"host:port" example:"127.0.0.1:7680" comment:"host:port or unix:PATH to watch it at: metrics, readiness, status, profiles; nowhere by default"`
-	AdminTLSCert   string `toml:"admin-tls-cert" value:"file" example:"/etc/onelease/admin.pem" comment:"PEM file with the certificate for admin, which must have one off the loopback"`
-	AdminTLSKey    string `toml:"admin-tls-key" value:"file" example:"/etc/onelease/admin.key" comment:"PEM file with its key, which only its owner may read"`
-	AdminTokenFile string `toml:"admin-token-file" value:"file" example:"/etc/onelease/admin.token" comment:"file with the token that admin asks for, which only its owner may read; there must be one off the loopback"`
+	Admin          string `toml:"admin" value:"host:port" example:"127.0.0.1:7680" comment:"host:port or unix:PATH for status page, metrics and profiles; off by default"`
+	AdminTLSCert   string `toml:"admin-tls-cert" value:"file" example:"/etc/onelease/admin.pem" comment:"PEM file with the certificate for admin; required off loopback"`
+	AdminTLSKey    string `toml:"admin-tls-key" value:"file" example:"/etc/onelease/admin.key" comment:"PEM file with that certificate's key, mode 0600"`
+	AdminTokenFile string `toml:"admin-token-file" value:"file" example:"/etc/onelease/admin.token" comment:"file with the token for admin, mode 0600; required off loopback"`
 }
 
 // Config returns the Config for Open.

@@ -61,7 +61,7 @@ func running(s *plugin.Supervisor) int {
 }
 
 // errNoPlugin says that there is nothing to kill.
-var errNoPlugin = errors.New("the plugin has no process to kill")
+var errNoPlugin = errors.New("no process of the plugin runs that could be killed")
 
 // killPlugin is kill -9 of a plugin's process. Streams that come until the next one is
 // ready wait for it.

@@ -25,7 +25,7 @@ func TestACheckHangs(t *testing.T) {
 		}
 		hung := false
 		for _, r := range report.Results {
-			hung = hung || r.Check == checkDisk && r.State == Unknown && strings.Contains(r.Found, "did not end within 5s")
+			hung = hung || r.Check == checkDisk && r.State == Unknown && strings.Contains(r.Found, "did not finish within 5s")
 		}
 		if !hung || report.Failed != 1 {
 			t.Errorf("got %+v", report)

@@ -32,17 +32,17 @@ const AccessFile = "router.access"
 // Config is what a router is made of, as its file has it. The tags describe the keys, and
 // the reference is made of them: see strict.Key.
 type Config struct {
-	Dir string `toml:"dir" value:"directory" example:"/var/lib/onelease/router" shown:"yes" comment:"a directory of its own, which is made if it is not there: the router's keys, the routers that it knows, and router.access, by which programs use it"`
+	Dir string `toml:"dir" value:"directory" example:"/var/lib/onelease/router" shown:"yes" comment:"directory for the router's keys, netDB and router.access; created if missing"`
 	// Addresses and so on are those of router.Config.
-	Addresses []string `toml:"address" value:"ip:port" example:"203.0.113.7:23456" comment:"ip:port at which other routers connect to this one, over TCP and UDP, published in the netDB; auto publishes the detected address while it is reachable; without one it acts as a firewalled router"`
-	Listen    []string `toml:"listen" value:"ip:port" example:"10.0.0.5:23456" comment:"ip:port to listen on, if it is not address, as behind a NAT that forwards a port"`
-	SSU2      string   `toml:"ssu2" value:"mode" example:"outbound" comment:"mode of UDP: introducers (any router that dials this one learns its IP address), outbound or off; introducers by default, but outbound without an address if dir is from a version without SSU2"`
+	Addresses []string `toml:"address" value:"ip:port" example:"203.0.113.7:23456" comment:"public ip:port for TCP and UDP, published in the netDB, or auto to detect it; by default the router acts as firewalled"`
+	Listen    []string `toml:"listen" value:"ip:port" example:"10.0.0.5:23456" comment:"ip:port to listen on, if it differs from address, as behind a NAT"`
+	SSU2      string   `toml:"ssu2" value:"mode" example:"outbound" comment:"mode of UDP: introducers (any router that dials this one learns its IP address), outbound or off; the default is introducers, or outbound for a firewalled dir that predates SSU2"`
 	Bandwidth int      `toml:"bandwidth" value:"KiB/s" default:"256" comment:"limit in KiB/s for each direction"`
-	Share     int      `toml:"share" value:"percent" default:"80" comment:"percent of bandwidth that tunnels of others may take, 1 to 100: they are the cover for your own; -1 refuses them, which others see"`
-	Seeds     []string `toml:"seed" value:"path" example:"/var/lib/onelease/i2pseeds.su3" comment:"path of a reseed file (.su3) or of a stock router's netDb folder, with the first routers, in place of the public servers"`
-	Siblings  []string `toml:"sibling" value:"hash" example:"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=" comment:"hash of another router of yours, as its status shows it: none is ever part of another's tunnels"`
-	Clients   string   `toml:"clients" value:"host:port" example:"10.0.0.5:7670" comment:"host:port, or unix:PATH, where programs that have the access file use the router; router.sock in dir by default"`
-	Network   string   `toml:"network" value:"file" example:"/etc/onelease/network.toml" comment:"file that describes a private network, for tests; the public one by default" empty:"the router joins the PUBLIC I2P network"`
+	Share     int      `toml:"share" value:"percent" default:"80" comment:"percent of bandwidth for transit tunnels, your cover traffic: 1 to 100; -1 visibly refuses them"`
+	Seeds     []string `toml:"seed" value:"path" example:"/var/lib/onelease/i2pseeds.su3" comment:"path of a reseed file (.su3) or a stock router's netDb folder, instead of the public reseed servers"`
+	Siblings  []string `toml:"sibling" value:"hash" example:"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=" comment:"hash of another of your routers, from its status; never used as a hop"`
+	Clients   string   `toml:"clients" value:"host:port" example:"10.0.0.5:7670" comment:"host:port or unix:PATH for holders of the access file; by default router.sock in dir"`
+	Network   string   `toml:"network" value:"file" example:"/etc/onelease/network.toml" comment:"file of a private network, from onelease simnet; by default the public network" empty:"the router joins the PUBLIC I2P network"`
 	// Address says where it can be watched, besides at control.sock in Dir.
 	admin.Address
 
