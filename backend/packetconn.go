@@ -286,7 +286,7 @@ func (k *Kind) UnmarshalText(text []byte) error {
 	return fmt.Errorf("%.20q: %w", text, errKind)
 }
 
-var errKind = errors.New("unknown kind of datagram: want raw, datagram, datagram2, datagram3 or udp")
+var errKind = errors.New("no such kind of datagram: want raw, datagram, datagram2, datagram3 or udp")
 
 // index returns k's index in tables by kind, and whether k is one of the four.
 func (k Kind) index() (int, bool) { return int(k - Datagram), k >= Datagram && k <= Datagram3 }

@@ -24,11 +24,11 @@ type Tunnel struct {
 
 // ErrNotTold is the error of Config.Cluster if a balancer leads, and does not tell this node its
 // status.
-var ErrNotTold = errors.New("a guest cannot read the cluster's status: use an operator's directory")
+var ErrNotTold = errors.New("a guest is not told how the cluster is: use an operator's directory")
 
 // ErrRetired is the error of Config.Cluster for a site that another process has taken over. It
 // serves its last visitors, and the leases in the netDB are the other process's.
-var ErrRetired = errors.New("another process now publishes this site, and this one serves its last visitors: check the other's --dir")
+var ErrRetired = errors.New("another process publishes this site now, and this one serves its last visitors: check the other's --dir")
 
 // cluster asks the leader, and looks for the Destination's leases in floodfills.
 func (r *run) cluster() {
