@@ -49,7 +49,7 @@ outbound.length = 1
 i2cp.leaseSetEncType = 4
 `
 
-// TestTenMinutes is docs/quickstart.md, as the Debian package has it, with the package's program,
+// TestTenMinutes is docs/migration.md, as the Debian package has it, with the package's program,
 // on stock i2pd: a site that one router serves becomes one on two routers, its visitor
 // fetches it through the HTTP proxy of another, and the member that serves them is killed with
 // -9. Doctor and status are asked before and after.
@@ -108,7 +108,7 @@ func prepareTen(t *testing.T) *tenMinutes {
 	if err := group.Wait(); err != nil {
 		t.Fatal(err)
 	}
-	text, err := os.ReadFile(filepath.Join(root, "usr/share/doc/onelease/docs/quickstart.md"))
+	text, err := os.ReadFile(filepath.Join(root, "usr/share/doc/onelease/docs/migration.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -144,9 +144,9 @@ func unpack(dir string) error {
 func (p *tenMinutes) before() {
 	p.t.Helper()
 	p.runner = &docs.Runner{
-		Dir: p.dir, Env: []string{p.path}, Log: p.t.Logf, Limit: 3 * time.Minute,
+		Dir: p.dir, Env: []string{p.path}, Log: p.t.Logf, Limit: 3 * time.Minute, Keys: "keys/site.dat",
 		Rewrite: func(command string) string {
-			return strings.ReplaceAll(command, "/var/lib/i2pd/", p.net.Router(tenMembers[0]).Dir()+"/")
+			return strings.ReplaceAll(command, "/etc/i2pd/tunnels.conf", p.conf+" --data-dir "+p.net.Router(tenMembers[0]).Dir())
 		},
 	}
 	p.t.Cleanup(p.runner.Close)
@@ -163,9 +163,10 @@ func (p *tenMinutes) before() {
 	}
 }
 
-// retire is step 1: the old tunnel is taken out, and its router restarted.
+// retire imports the old tunnel, takes it out, and restarts its router.
 func (p *tenMinutes) retire() {
 	p.t.Helper()
+	p.run(p.page[:p.step("onelease doctor")], docs.Plan{Notes: []docs.Note{{Of: "[i2cp]", Not: "the routers are there"}}})
 	if err := os.WriteFile(p.conf, nil, 0o600); err != nil {
 		p.t.Fatal(err)
 	}
@@ -178,15 +179,8 @@ func (p *tenMinutes) retire() {
 func (p *tenMinutes) follow() {
 	p.t.Helper()
 	doctor, curl, drain := p.step("onelease doctor"), p.step("curl"), p.step("onelease drain")
-	p.run(p.page[:doctor], docs.Plan{Notes: []docs.Note{
-		{Of: "onelease simnet", Not: "the routers are there"},
-		{Of: "[i2cp]", Not: "the routers are there"},
-	}})
 	p.stopped(p.page[doctor].Command)
-	p.run(p.page[doctor+1:curl], docs.Plan{Notes: []docs.Note{
-		{Of: "ok    tunnels", Not: "see stopped"},
-		{Of: "level=INFO", Not: "a log"},
-	}})
+	p.run(p.page[doctor+1:curl], docs.Plan{})
 	p.until(3*time.Minute, "the new LeaseSet at the floodfills", p.replaced)
 	p.run(p.page[curl:drain], docs.Plan{Notes: []docs.Note{{Of: "curl", Prints: docs.WebPage, Again: true}}})
 }

@@ -286,7 +286,7 @@ func upText(s upd.Status, w io.Writer) {
 			rows = append(rows, []string{site.Name, either(site.Ready, "ready", "NOT READY"), strconv.Itoa(site.Backend.Streams), strconv.Itoa(site.Backend.Remotes), site.Destination})
 		}
 		table(w, rows)
-		fmt.Fprintln(w, "\nAdd --site NAME for the checks, routers and services of one site.")
+		fmt.Fprintf(w, "\nProcess %d. Add --site NAME for the checks, routers and services of one site.\n", s.Backend.PID)
 		return
 	}
 	statusView(s.Balancer).writeSummary(w)

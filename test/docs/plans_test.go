@@ -145,16 +145,26 @@ var plans = map[string]Plan{
 			buildSite, "cp site site-1.3", siteSettings("/etc/onelease/site.toml"),
 		}),
 	},
-	"docs/quickstart.md": {
-		Given: []string{"mkdir -p /var/lib/i2pd", "onelease key generate /var/lib/i2pd/site.dat"},
-		Web:   "127.0.0.1:8080",
+	"docs/migration.md": {
+		Given: []string{
+			simnet + " --http-proxy 127.0.0.1:4444", makeKey, "mkdir -p /etc/i2pd /var/lib/i2pd", "cp site.dat /var/lib/i2pd",
+			`printf '[site]\ntype = http\nhost = 127.0.0.1\nport = 8080\nkeys = site.dat\n' > /etc/i2pd/tunnels.conf`,
+		},
+		Web: "127.0.0.1:8080",
 		Notes: []Note{
 			{Of: "[i2cp]", Not: "of an i2pd; TestTenMinutes has it"},
-			{Of: "level=INFO", Not: "a log; TestUp has it"},
-			{Of: "curl -x", Each: true, Prints: WebPage},
-			// In place of two minutes: a visitor that has forgotten.
-			{Of: "(umask 077; head", Stop: []string{"onelease up", "onelease simnet"}, Before: []string{simnet + " --http-proxy 127.0.0.1:4444"}},
-			{Of: "Destination ", Except: "netDB"},
+			{Of: "curl -x", Prints: WebPage, Again: true},
+		},
+	},
+	"docs/quickstart.md": {
+		Web: "127.0.0.1:8080",
+		Notes: []Note{
+			{Of: "onelease router", Before: []string{"until test -e network.toml; do sleep 0.1; done"}},
+			{Of: "curl -x", Prints: WebPage, Again: true},
+			{Of: "curl --fail", Stop: []string{"onelease router --dir router-a"}, Prints: WebPage, Again: true},
+			{Of: "onelease drain", Again: true}, // until the router is back
+			{Of: "onelease status"}, {Of: "onelease status"},
+			{Of: "onelease status", Before: []string{`kill -HUP $(onelease status --dir state | sed -n 's/.*, process \([0-9]*\).*/\1/p')`}},
 		},
 	},
 	"docs/sam-extension.md": {Notes: []Note{{Of: "left, right", Not: "an algorithm"}}},

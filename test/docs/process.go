@@ -17,7 +17,7 @@ import (
 )
 
 // goesOn are commands that run until they are ended.
-var goesOn = regexp.MustCompile(`^onelease (up|simnet|balancer|frontend|backend|sam) --|^onelease demo --sam|^onelease status [^#]*--watch|^go run \./examples/`)
+var goesOn = regexp.MustCompile(`^onelease (up|simnet|router|balancer|frontend|backend|sam) --|^onelease demo --sam|^onelease status [^#]*--watch|^go run \./examples/`)
 
 // A process is a command that goes on.
 type process struct {
@@ -164,7 +164,7 @@ func (r *Runner) Close() {
 var (
 	adminFlag = regexp.MustCompile(`--admin (\S+)`)
 	listens   = regexp.MustCompile(`--(?:i2cp|http-proxy|sam) (\S+)`)
-	role      = regexp.MustCompile(`^onelease (up|balancer|frontend|backend|sam)\b`)
+	role      = regexp.MustCompile(`^onelease (up|router|balancer|frontend|backend|sam)\b`)
 )
 
 // readiness is the command with an admin address, if it is one that may have it, and how to
