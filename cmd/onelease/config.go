@@ -16,9 +16,8 @@ func configCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "config",
 		Short: "Check, import and print configuration files",
-		Long: `Config is about the files that --config of the roles names: ` + strings.Join(roleNames(), ", ") + `.
-Their keys are the names of the commands' flags, which come on top. docs/configuration.md
-lists them.`,
+		Long: `Config works with the --config files of these roles: ` + strings.Join(roleNames(), ", ") + `.
+Keys are named like the commands' flags, which override them. docs/configuration.md lists them.`,
 		Example: `  onelease config example sam > sam.toml
   onelease config check sam.toml`,
 	}
@@ -45,12 +44,12 @@ are in it. Optional ones are commented out, with their default or an example.`,
 	}
 }
 
-// example is a file with all keys.
+// example returns a file with all keys.
 func (r *role) example() string {
 	return fmt.Sprintf(`# Settings of onelease %s: %s.
 #   onelease %s --config FILE
 #   onelease config check --role %s FILE
-# Keys are the names of flags, which come on top. Lines that are commented out may be left out.
+# Keys are named like flags, which override them. Keys that are commented out are optional.
 # Paths are relative to this file, durations have units: "30s", "5m", "1h30m".
 `, r.name, r.short, r.name, r.name) + strict.Example(strict.Keys(r.empty()))
 }
@@ -60,15 +59,13 @@ func configCheckCommand() *cobra.Command {
 	var out jsonFlag
 	cmd := &cobra.Command{
 		Use:   "check FILE...",
-		Short: "Find mistakes in files of settings",
-		Long: `Check reads files as their roles would, and says of each whether it could be used. Each
-mistake is named with its line, its key and the cure. It starts nothing, and connects to
-nothing.
+		Short: "Validate configuration files",
+		Long: `Check validates files as their roles would, and reports each error with its line, its key
+and a fix. It starts nothing, and connects to nothing.
 
-A file whose name begins with its role, as sam.toml or backend-2.toml, is checked for that
-one, any other for --role.
+The role is the beginning of the file's name, as in sam.toml or backend-2.toml, or --role.
 
-Exit codes: 0 all of them are good; 2 one is not, or it was wrong use.`,
+Exit codes: 0 all files are valid; 2 a file is invalid, or wrong use.`,
 		Example: `  onelease config check /etc/onelease/sam.toml /etc/onelease/backend.toml
   onelease config check --role sam bridge.toml --json`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -78,7 +75,7 @@ Exit codes: 0 all of them are good; 2 one is not, or it was wrong use.`,
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&asked, "role", "", "`role` of the files, if their names do not say it")
+	cmd.Flags().StringVar(&asked, "role", "", "`role` of the files, if their names do not begin with it")
 	out.add(cmd)
 	cmd.RunE = func(cmd *cobra.Command, files []string) error {
 		view := configView{}
@@ -128,7 +125,7 @@ func (v configView) text(w io.Writer) {
 	}
 }
 
-// verdict is an error if a file is not good.
+// verdict returns an error if a file is invalid.
 func (v configView) verdict() error {
 	bad := 0
 	for _, f := range v {
@@ -142,7 +139,7 @@ func (v configView) verdict() error {
 	return usageError{fmt.Errorf("%s of %d cannot be used as it is", counted(uint32(bad), "file"), len(v))}
 }
 
-// checkFile finds the mistakes in a file. An error is about the role.
+// checkFile validates a file. It returns an error only if the role is unknown.
 func checkFile(path, asked string) (fileView, error) {
 	r, err := roleOf(path)
 	if asked != "" {
@@ -164,7 +161,7 @@ func checkFile(path, asked string) (fileView, error) {
 	return fileView{path, r.name, len(found) == 0, found, warnings}, nil
 }
 
-// problemsOf returns the mistakes that an error has.
+// problemsOf lists the problems in an error.
 func problemsOf(err error) []problemView {
 	views := []problemView{}
 	var all strict.Problems

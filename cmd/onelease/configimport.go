@@ -30,7 +30,7 @@ Key files are looked for beside FILE, and in /var/lib/i2pd for a FILE in /etc/i2
 configuration refers to them where they are, unless --copy-keys is given. Without --router it
 uses the source router, by I2CP.
 
-Exit codes: 0 imported; 2 not imported, or invalid usage.`,
+Exit codes: 0 imported; 2 not imported, or wrong use.`,
 		Example: `  onelease config import /etc/i2pd/tunnels.conf /etc/i2pd/tunnels.d --copy-keys keys > up.toml
   onelease config import ~/.i2p/i2ptunnel.config.d --router own --drop maxPosts > up.toml`,
 		Args: func(cmd *cobra.Command, args []string) error {

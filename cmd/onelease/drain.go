@@ -18,17 +18,16 @@ func siteDrainCommand() *cobra.Command {
 	f := siteDrain{done: "Router %s drains."}
 	cmd := &cobra.Command{
 		Use:   "drain NAME --dir DIR",
-		Short: "Take a router out of service before maintenance, and cut nobody",
-		Long: `Drain takes a router out of service: newcomers go to the others, the remotes that it
-serves are moved or served to the end, and after ten minutes its session is closed. The
-drain outlives restarts; "onelease undrain" ends it. Above routers of Onelease the others
-answer the remotes at once. In a cluster on Onelease routers a drain needs state version 3,
-which rules out a downgrade of the balancers.
+		Short: "Take a router out of service before maintenance",
+		Long: `Drain takes a router out of service for all sites. New visitors use the other routers. On a
+stock router the present visitors are moved or served until they leave, and after ten minutes
+its session is closed. On Onelease routers they move immediately. A drain survives restarts,
+until "onelease undrain". In a cluster on Onelease routers it needs state version 3, which
+rules out a downgrade of the balancers.
 
---dir is that of "onelease up", which runs on this machine; or of an operator or a balancer of a
-cluster, and NAME then the router's frontend. With --wait the command ends when the router can
-be stopped: when nobody is on it any more, as far as that is known, or its session was closed.
-"onelease status" with the same --dir shows as well how far it is.
+--dir is that of "onelease up" on this machine, or of a cluster's operator or balancer; in a
+cluster NAME is the router's frontend. --wait returns when the router can be stopped: it has no
+known visitors, or its session is closed. "onelease status" shows the progress too.
 
 Exit codes: 0 done; 1 failed; 2 wrong use.`,
 		Example: `  onelease drain a --dir /var/lib/onelease/site-1
@@ -44,7 +43,7 @@ func siteUndrainCommand() *cobra.Command {
 	return f.complete(&cobra.Command{
 		Use:   "undrain NAME --dir DIR",
 		Short: "Put a drained router back into service",
-		Long: `Undrain ends a drain: the router's tunnels are in the LeaseSet again. --dir is as for
+		Long: `Undrain returns a router to service: the LeaseSet lists its tunnels again. --dir is as for
 "onelease drain".
 
 Exit codes: 0 done; 1 failed; 2 wrong use.`,
@@ -52,7 +51,7 @@ Exit codes: 0 done; 1 failed; 2 wrong use.`,
 	})
 }
 
-// A siteDrain is a drain, or with off the end of one.
+// A siteDrain is the drain command, or with off the undrain command.
 type siteDrain struct {
 	access  accessFlags
 	control string // the socket of onelease up, if it is not in --dir
@@ -77,7 +76,7 @@ func (f *siteDrain) run(cmd *cobra.Command, name string) error {
 		return err
 	}
 	drain := f.drainSite
-	look := func(ctx context.Context) (drainProgress, error) {
+	poll := func(ctx context.Context) (drainProgress, error) {
 		ctx, cancel := context.WithTimeout(ctx, f.access.timeout)
 		defer cancel()
 		return siteDrained(ctx, f.socket(), name)
@@ -88,7 +87,7 @@ func (f *siteDrain) run(cmd *cobra.Command, name string) error {
 	}
 	if f.control == "" && (err == nil || len(f.access.balancers) > 0) {
 		drain = func(cmd *cobra.Command, name string) error { return f.access.drain(cmd, name, f.off) }
-		look = func(context.Context) (drainProgress, error) { return f.access.clusterDrained(cmd, name) }
+		poll = func(context.Context) (drainProgress, error) { return f.access.clusterDrained(cmd, name) }
 	}
 	if err := drain(cmd, name); err != nil {
 		return err
@@ -96,7 +95,7 @@ func (f *siteDrain) run(cmd *cobra.Command, name string) error {
 	if _, err := fmt.Fprintf(cmd.OutOrStdout(), f.done+"\n", name); err != nil || !f.wait {
 		return err
 	}
-	return awaitDrained(cmd, name, look)
+	return awaitDrained(cmd, name, poll)
 }
 
 func (f *siteDrain) check(cmd *cobra.Command) error {
@@ -127,7 +126,7 @@ func (f *siteDrain) drainSite(cmd *cobra.Command, name string) error {
 	return err
 }
 
-// A drainProgress says how far a drain has got.
+// drainProgress is the state of a drain.
 type drainProgress struct {
 	draining bool
 	until    *time.Time // when the session will be closed
@@ -163,38 +162,37 @@ func (d drainProgress) String() string {
 var errUndrained = errors.New("the drain was undone meanwhile")
 
 const (
-	// waitTime is the time between two requests for the progress of a drain, tellTime that between
-	// two lines about it.
-	waitTime = time.Second
-	tellTime = 30 * time.Second
-	// hearTime is how long it may take until the router's frontend has heard of the drain.
-	hearTime = 10 * time.Second
+	// drainPollInterval separates requests for progress, and drainReportInterval the lines about it.
+	drainPollInterval   = time.Second
+	drainReportInterval = 30 * time.Second
+	// propagationTimeout is how long the frontend may take to learn of the drain.
+	propagationTimeout = 10 * time.Second
 )
 
 // awaitDrained waits until a router can be stopped, and prints the progress meanwhile.
-func awaitDrained(cmd *cobra.Command, name string, look func(context.Context) (drainProgress, error)) error {
-	var told time.Time
-	heard, began := false, time.Now()
+func awaitDrained(cmd *cobra.Command, name string, poll func(context.Context) (drainProgress, error)) error {
+	var reported time.Time
+	seen, began := false, time.Now()
 	for {
-		d, err := look(cmd.Context())
-		heard = heard || d.draining
+		d, err := poll(cmd.Context())
+		seen = seen || d.draining
 		switch over, why := d.done(); {
 		case err != nil:
 			return err
-		case !heard && time.Since(began) < hearTime:
+		case !seen && time.Since(began) < propagationTimeout:
 		case !d.draining:
 			return fmt.Errorf("router %s: %w", name, errUndrained)
 		case over:
 			_, err := fmt.Fprintf(cmd.OutOrStdout(), "Router %s can be stopped: %s.\n", name, why)
 			return err
-		case time.Since(told) >= tellTime:
-			told = time.Now()
+		case time.Since(reported) >= drainReportInterval:
+			reported = time.Now()
 			fmt.Fprintf(cmd.ErrOrStderr(), "%s drains: %v\n", name, d)
 		}
 		select {
-		case <-time.After(waitTime):
+		case <-time.After(drainPollInterval):
 		case <-cmd.Context().Done():
-			return errors.New("interrupted: the drain goes on")
+			return errors.New("interrupted: the drain continues")
 		}
 	}
 }

@@ -38,7 +38,7 @@ func need(cmd *cobra.Command, flag, what string) error {
 	return nil
 }
 
-// noDir is the cure for a missing --dir.
+// noDir is the advice for a missing --dir.
 const noDir = `name the node's directory, which "onelease cluster init" or "onelease cluster join" has made`
 
 // errNoDir is needDir's error for a key of a file.
@@ -56,7 +56,7 @@ func needThere(cmd *cobra.Command, dir string) error {
 	return nil
 }
 
-// oneOf refuses a flag's value that is not among those that it can have.
+// oneOf refuses a flag's value that is not in all.
 func oneOf(cmd *cobra.Command, flag, value string, all ...string) error {
 	if slices.Contains(all, value) {
 		return nil
@@ -83,7 +83,7 @@ func atMostOne(cmd *cobra.Command, flags ...string) error {
 type logFlag struct{ level string }
 
 func (l *logFlag) add(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&l.level, "log-level", "info", "`level` of the log on stderr: debug, info, warn or error; remotes appear at debug only")
+	cmd.Flags().StringVar(&l.level, "log-level", "info", "`level` of the log on stderr: debug, info, warn or error; only debug names visitors")
 }
 
 // logger writes text to stderr.
@@ -95,14 +95,14 @@ func (l *logFlag) logger(cmd *cobra.Command) (*slog.Logger, error) {
 	return slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level})), nil
 }
 
-// byPeople are errors of services and routers that only a person can mend: exit code 2 keeps a
-// service manager from starting the process again.
+// byPeople are errors of services and routers that an operator must fix. Exit code 2 keeps a service
+// manager from restarting the process.
 var byPeople = []error{
 	daemon.ErrConfig, admin.ErrConfig, onelease.ErrConfig, plugin.ErrSettings, plugin.ErrVersion,
 	catalog.ErrNotFound, catalog.ErrUnsafe, catalog.ErrChecksum, catalog.ErrInvalid,
 }
 
-// misuse makes an error of one of the kinds a usageError.
+// misuse returns a usageError if err is one of kinds.
 func misuse(cmd *cobra.Command, err error, kinds ...error) error {
 	for _, kind := range kinds {
 		if errors.Is(err, kind) {
@@ -120,9 +120,8 @@ var badFiles = []error{
 	cluster.ErrInvalid, pki.ErrInvalid, pki.ErrNoIdentity, pki.ErrCluster, pki.ErrUntrusted,
 }
 
-// startError completes an error of a role's start. Exit code 2 says that only a person can mend
-// it, and keeps a service manager from trying on. Errors that may pass, such as an address in use,
-// give 1.
+// startError classifies an error of a role's start. Exit code 2 means that an operator must fix it,
+// and stops a service manager's restarts. Temporary errors, such as an address in use, give 1.
 func startError(cmd *cobra.Command, err error) error {
 	if errors.As(err, new(usageError)) {
 		return err
@@ -135,7 +134,7 @@ func startError(cmd *cobra.Command, err error) error {
 	return misuse(cmd, err, append(byPeople, samd.ErrConfig, upd.ErrConfig, routerd.ErrConfig)...)
 }
 
-// checkAddresses refuses flags with an address that nobody can connect to or listen on.
+// checkAddresses refuses flags with an invalid host:port.
 func checkAddresses(cmd *cobra.Command) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		value, _ := pflag.UnquoteUsage(f)
@@ -212,11 +211,11 @@ func expandFlag(cmd *cobra.Command, f *pflag.Flag, text string) (string, error) 
 }
 
 // secretHelp is in the help of the commands that have a secretFlags.
-const secretHelp = `A passphrase or an age identity seals the keys. It comes from a file that only its
-owner may read, from an open descriptor, or is typed at a prompt: never from the
-command line or the environment, which others can read.`
+const secretHelp = `The keys are encrypted with a passphrase or an age identity. It is read from a file with
+mode 0600, from an open descriptor, or at a prompt; never from the command line or the
+environment, which other users can read.`
 
-// A secretFlags names the source of the secret that seals the Destination's keys.
+// secretFlags name the source of the secret that encrypts the Destination's keys.
 type secretFlags struct {
 	passphraseFile string
 	passphraseFD   int
@@ -225,9 +224,9 @@ type secretFlags struct {
 
 func (s *secretFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVar(&s.passphraseFile, "passphrase-file", "", "`file` with the passphrase that seals the keys")
+	flags.StringVar(&s.passphraseFile, "passphrase-file", "", "`file` with the passphrase that encrypts the keys")
 	flags.IntVar(&s.passphraseFD, "passphrase-fd", -1, "open `descriptor` to read the passphrase from")
-	flags.StringVar(&s.identityFile, "identity-file", "", "`file` with an age identity, as age-keygen writes it, in place of a passphrase")
+	flags.StringVar(&s.identityFile, "identity-file", "", "`file` with an age identity, as age-keygen writes it, instead of a passphrase")
 }
 
 // read returns nil if no flag is set.
@@ -261,7 +260,7 @@ func (s *secretFlags) again() string {
 // atTerminal reports whether stdin is a terminal, where a question can be answered.
 func atTerminal() bool { return term.IsTerminal(int(os.Stdin.Fd())) }
 
-// askPassphrase asks for the passphrase of a file that there is.
+// askPassphrase prompts for the passphrase of an existing file.
 func askPassphrase(cmd *cobra.Command) (*keystore.Secret, error) {
 	text, err := prompt(cmd, "Passphrase of the Destination's keys: ")
 	if err != nil {
@@ -271,7 +270,7 @@ func askPassphrase(cmd *cobra.Command) (*keystore.Secret, error) {
 	return keystore.Passphrase(text)
 }
 
-// askNewPassphrase asks for one twice.
+// askNewPassphrase prompts for a new passphrase twice.
 func askNewPassphrase(cmd *cobra.Command) (*keystore.Secret, error) {
 	text, err := prompt(cmd, "New passphrase for the Destination's keys: ")
 	if err != nil {
@@ -291,8 +290,8 @@ func askNewPassphrase(cmd *cobra.Command) (*keystore.Secret, error) {
 
 var errInterrupted = errors.New("interrupted")
 
-// prompt asks at the terminal, without echo. Ctrl-C ends it: the read goes on, but the process
-// ends.
+// prompt reads from the terminal without echo. After Ctrl-C the read continues until the process
+// exits.
 func prompt(cmd *cobra.Command, question string) ([]byte, error) {
 	fd := int(os.Stdin.Fd())
 	before, err := term.GetState(fd)

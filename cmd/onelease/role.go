@@ -29,12 +29,12 @@ import (
 	"github.com/onelease/onelease/internal/strict"
 )
 
-// A role is a command whose process runs on, and which can be configured by a file.
+// A role is a long-running command with a configuration file.
 type role struct {
 	name  string
 	short string
-	// empty returns a pointer to the struct of the file, with defaults; check finds mistakes in
-	// it that the types of single keys do not show.
+	// empty returns a pointer to the file's struct with its defaults. check validates it beyond the
+	// types of its keys.
 	empty func() any
 	check func(config any) error
 }
@@ -42,17 +42,17 @@ type role struct {
 // roles has all roles, in the order of the reference.
 var roles = []role{
 	{
-		"balancer", "one of the cluster that chooses, signs and publishes",
+		"balancer", "a cluster member that plans and signs LeaseSets",
 		func() any { return newBalancerFile() },
 		func(c any) error { return c.(*balancerFile).check() },
 	},
 	{
-		"frontend", "beside a router",
+		"frontend", "connects one router to a cluster",
 		func() any { return newFrontendFile() },
 		func(c any) error { return c.(*frontendFile).check() },
 	},
 	{
-		"backend", "services on the Destination",
+		"backend", "runs the services of a Destination",
 		func() any { return new(daemon.Config) },
 		func(c any) error {
 			cfg := *c.(*daemon.Config)
@@ -68,7 +68,7 @@ var roles = []role{
 		func(c any) error { return c.(*samd.Config).Check() },
 	},
 	{
-		"up", "all parts of a site on the routers of one machine",
+		"up", "sites on the routers of one machine",
 		func() any { c := upd.Default(); return &c },
 		func(c any) error {
 			cfg := *c.(*upd.Config)
@@ -79,7 +79,7 @@ var roles = []role{
 		},
 	},
 	{
-		"router", "an I2P router of Onelease itself",
+		"router", "an Onelease router",
 		func() any { c := routerd.Default(); return &c },
 		func(c any) error { return c.(*routerd.Config).Check() },
 	},
@@ -111,7 +111,7 @@ func roleOf(path string) (*role, error) {
 	return nil, fmt.Errorf("%s: the name does not begin with a role: give --role %s", path, strings.Join(roleNames(), ", "))
 }
 
-// A configFile is --config of a role's command, and the flags that come on top of it.
+// A configFile is a role's --config, and the flags that override it.
 type configFile struct {
 	keyFlags
 	path string
@@ -120,7 +120,7 @@ type configFile struct {
 
 // add takes a pointer to the struct of the file, as keyFlags.add.
 func (c *configFile) add(cmd *cobra.Command, with any) {
-	cmd.Flags().StringVar(&c.path, "config", "", "TOML `file` with the same settings as the flags, which come on top; see onelease config example "+cmd.Name())
+	cmd.Flags().StringVar(&c.path, "config", "", "TOML `file` with the same settings as the flags, which override it; see onelease config example "+cmd.Name())
 	c.keyFlags.add(cmd, with)
 }
 
@@ -155,8 +155,7 @@ func (c *configFile) readChecked(cmd *cobra.Command, into checkedFile) error {
 	return nil
 }
 
-// reload reads the file again, into is, and calls certificates if no key has changed that only a
-// start reads.
+// reload reads the file into is, and calls certificates unless a changed key needs a restart.
 func (c *configFile) reload(cmd *cobra.Command, was, is checkedFile, certificates func() error) error {
 	if err := c.readChecked(cmd, is); err != nil {
 		return err
@@ -167,9 +166,8 @@ func (c *configFile) reload(cmd *cobra.Command, was, is checkedFile, certificate
 	return certificates()
 }
 
-// reloading returns the reload of a process with the configuration was, which read has made of
-// the file and flags: it reads them again, and passes the result to take if no key has changed
-// that only a start reads.
+// reloading returns the reload function of a process that started with the configuration was. It reads
+// the file and flags again, and passes the result to take unless a changed key needs a restart.
 func reloading[C any](cmd *cobra.Command, file *configFile, was *C, read func(*cobra.Command) (C, error), take func(C) error) func() error {
 	return func() error {
 		next, err := read(cmd)
@@ -200,8 +198,8 @@ func (c *configFile) locate(cmd *cobra.Command, err error) error {
 	return inFile(c.path, c.doc.Locate(err))
 }
 
-// changed returns an error that names the keys that are not as they were, and that only a
-// start reads. was and is are pointers to structs of the file.
+// changed returns an error that names the changed keys that need a restart. was and is point to the
+// file's structs.
 func (c *configFile) changed(was, is any) error {
 	keys := strict.Changed(c.keys, reflect.ValueOf(was).Elem(), reflect.ValueOf(is).Elem())
 	if len(keys) == 0 {
@@ -210,8 +208,8 @@ func (c *configFile) changed(was, is any) error {
 	return fmt.Errorf("%s: %s: %w", c.path, strings.Join(keys, ", "), upd.ErrRestart)
 }
 
-// A keyFlags has a flag for each key of a role's file that is no table: the same name, the
-// same words, the same default.
+// keyFlags has a flag for each key of a role's file that is not a table, with the same name,
+// description and default.
 type keyFlags struct {
 	keys []strict.Key
 	with reflect.Value // of a struct with the values of the flags
@@ -255,7 +253,7 @@ func addKeyFlag(cmd *cobra.Command, key *strict.Key, field reflect.Value) {
 	}
 }
 
-// addListFlag takes names with commas, and anything else one by one.
+// addListFlag adds a repeatable flag. Lists of names may also be separated by commas.
 func addListFlag(cmd *cobra.Command, key *strict.Key, into *[]string, usage string) {
 	if key.Value == "names" {
 		cmd.Flags().StringSliceVar(into, key.Flag, nil, usage+", with commas; repeatable")
@@ -277,7 +275,7 @@ func (k *keyFlags) applyTo(cmd *cobra.Command, config any) {
 	}
 }
 
-// flagOf is the name of the flag for a key.
+// flagOf returns the name of a key's flag.
 func (k *keyFlags) flagOf(name string) string {
 	for _, key := range k.keys {
 		if key.Name == name {
@@ -287,17 +285,16 @@ func (k *keyFlags) flagOf(name string) string {
 	return name
 }
 
-// serveManager serves the service manager of a running node, until stop is called: it calls reload
-// on each SIGHUP, and reports the status of the node, and its end when ctx ends, if the manager
-// wants reports. The log names the things that reload reads by what.
+// serveManager runs until stop is called. It calls reload on each SIGHUP, and reports the status and
+// the shutdown to the service manager, if there is one. what describes the reload in the log.
 func serveManager(ctx context.Context, source admin.Source, what string, reload func() error, log *slog.Logger) (stop func()) {
 	return serveManagerDraining(ctx, source, what, reload, log, 0)
 }
 
-// drainSlack is how much longer than a drain the end may take.
+// drainSlack is how much longer than the drain limit a shutdown may take.
 const drainSlack = time.Minute
 
-// serveManagerDraining is serveManager for a role that may drain for up to limit when ctx ends.
+// serveManagerDraining is serveManager for a role that may drain for up to limit when ctx is canceled.
 func serveManagerDraining(ctx context.Context, source admin.Source, what string, reload func() error, log *slog.Logger, limit backend.Duration) (stop func()) {
 	manager, err := notify.FromEnv(log)
 	if err != nil {
@@ -309,19 +306,18 @@ func serveManagerDraining(ctx context.Context, source admin.Source, what string,
 	}
 	stopReloads := reloadOnHangup(what, func() error { return manager.Reload(reload) }, log)
 	unwatch := manager.Watch(admin.Lines(source))
-	told := make(chan struct{})
-	alive := context.AfterFunc(ctx, func() { manager.Ending(last); close(told) })
+	notified := make(chan struct{})
+	alive := context.AfterFunc(ctx, func() { manager.Ending(last); close(notified) })
 	return func() {
 		if !alive() {
-			<-told // else the process could end before the manager is told
+			<-notified // or the process could exit before the manager is notified
 		}
 		unwatch()
 		stopReloads()
 	}
 }
 
-// earlyHangups takes a SIGHUP that comes between the time when a role's file is read and that of
-// reloadOnHangup: it would end the process.
+// earlyHangups catches a SIGHUP that arrives before reloadOnHangup, and would kill the process.
 var earlyHangups = make(chan os.Signal, 1)
 
 // reloadOnHangup calls reload on each SIGHUP, until stop is called.

@@ -25,7 +25,7 @@ import (
 // errNotReady makes the command fail after it has shown why.
 var errNotReady = errors.New("it is not ready")
 
-// statusFlags name the node to ask, and how often.
+// statusFlags select the node to ask.
 type statusFlags struct {
 	client admin.Client
 	access accessFlags // its dir is any node's, not only one of a cluster
@@ -39,23 +39,22 @@ func nodeStatusCommand() *cobra.Command {
 	var f statusFlags
 	cmd := &cobra.Command{
 		Use:   "status --dir DIR",
-		Short: "Show the status of a site, a cluster, or any part that runs",
-		Long: `Status shows whether a site or a part of one is ready, with a line for each check ("[+]" is
-well, "[-]" is why it is not ready, "[!]" is a problem that leaves it ready; problems have
-their time), and the details of its role.
+		Short: "Show the status of a site, a cluster, or one of their parts",
+		Long: `Status shows whether a site or one of its parts is ready, with a line for each check: "[+]"
+passed, "[-]" is a reason why it is not ready, and "[!]" is any other problem. The details of
+its role follow.
 
-Give the --dir that it runs with: "onelease up", a backend and a router answer there. With the
---dir of a balancer, a frontend or an operator the cluster's leader is asked for all that it
-knows: the LeaseSet and the netDB, each frontend with its tunnels, and problems last. SEQ is that
-of the last LeaseSet that the frontend's router was given, OWN the age of its own LeaseSet,
-CLOCK how far its clock is ahead of the leader's.
+With the --dir of "onelease up", a backend or a router, that process answers. With the --dir of
+a balancer, frontend or operator, the cluster's leader answers: it reports the LeaseSet, the
+netDB, each frontend's tunnels, and then any problems. In its table, SEQ is the number of the
+last LeaseSet that a router received, OWN is the age of its per-router LeaseSet, and CLOCK is
+how far its clock is ahead of the leader's.
 
-Or give the --admin address of a node, of any role. Off the loopback it is asked over TLS, and
-wants its token: give --token-file, and --ca if its certificate is not of a CA that this system
-knows.
+--admin asks a node of any role at its admin address. Except on loopback this uses TLS and
+needs --token-file, and --ca if the system does not trust the node's certificate.
 
-Exit codes: 0 the node is ready, or the leader has answered; 1 it is not, or does not answer, or
-with --check there is a problem; 2 wrong use.`,
+Exit codes: 0 the node is ready, or the leader answered; 1 it is not ready, does not answer, or
+with --check has any problem; 2 wrong use.`,
 		Example: `  onelease status --dir /var/lib/onelease/site-1
   onelease status --dir /var/lib/onelease/b1 --watch
   onelease status --dir /var/lib/onelease/backend-1 --json
@@ -69,9 +68,9 @@ with --check there is a problem; 2 wrong use.`,
 	f.access.addDestination(cmd, "to show in detail and check, in a cluster (default: all)")
 	flags := cmd.Flags()
 	flags.Lookup("dir").Usage = "`directory` of the running site (onelease up), backend, router or cluster node"
-	flags.StringVar(&f.client.Addr, "admin", "", "`host:port` or unix:PATH, as the node has it, in place of --dir")
-	flags.StringVar(&f.client.TokenFile, "token-file", "", "`file` with the token that the node wants, which only its owner may read")
-	flags.StringVar(&f.client.CAFile, "ca", "", "PEM `file` with the CA of the node's certificate, or that itself; it is then asked over TLS on the loopback too")
+	flags.StringVar(&f.client.Addr, "admin", "", "the node's admin address, `host:port` or unix:PATH, instead of --dir")
+	flags.StringVar(&f.client.TokenFile, "token-file", "", "`file` with the node's token, mode 0600")
+	flags.StringVar(&f.client.CAFile, "ca", "", "PEM `file` with the node's certificate or its CA; enables TLS on loopback too")
 	flags.StringVar(&f.site, "site", "", "`name` of one site of onelease up: show and check only that")
 	flags.BoolVar(&f.check, "check", false, "fail if there is any problem")
 	f.watch.add(cmd)
@@ -118,7 +117,7 @@ func errCheckOnce(cmd *cobra.Command) error {
 	return wrongUse(cmd, errors.New("--check is for one look: give it without --watch"))
 }
 
-// askTime is for one answer.
+// askTime is the timeout of one request.
 const askTime = 10 * time.Second
 
 // show shows one answer of a node. The error is errNotReady if it is not ready, and with --check
@@ -201,7 +200,7 @@ func (v nodeView) text(w io.Writer) {
 	}
 	fmt.Fprintln(w)
 	if err := v.writeDetails(w); err != nil {
-		fmt.Fprintf(w, "its status is of another version than this program: %v\n", err)
+		fmt.Fprintf(w, "its status is from another version of onelease: %v\n", err)
 	}
 }
 
@@ -235,11 +234,11 @@ func showAs[V any](raw json.RawMessage, w io.Writer, text func(V, io.Writer)) er
 }
 
 func frontendText(s watch.FrontendStatus, w io.Writer) {
-	fmt.Fprintf(w, "Destination  %s\n", either(s.Destination == "", "not told yet", s.Destination))
+	fmt.Fprintf(w, "Destination  %s\n", either(s.Destination == "", "not known yet", s.Destination))
 	fmt.Fprintf(w, "Backends     %d\n", s.Backends)
 	fmt.Fprintf(w, "Packets      %d in, %d out, %d dropped\n\n", s.PacketsIn, s.PacketsOut, s.Dropped)
 	backendsText(s.Named, w)
-	rows := [][]string{{"GATEWAY", "ENDS IN"}}
+	rows := [][]string{{"GATEWAY", "EXPIRES IN"}}
 	for _, t := range s.Tunnels {
 		rows = append(rows, []string{t.Gateway, span(max(0, time.Until(t.Ends)))})
 	}
@@ -264,7 +263,7 @@ func balancerText(s watch.BalancerStatus, w io.Writer) {
 	fmt.Fprintf(w, "Office       %s\n", s.Office)
 	fmt.Fprintf(w, "Issued       seq %d of term %d\n", s.IssuedSeq, s.IssuedTerm)
 	if s.Cluster == nil {
-		fmt.Fprintf(w, "The leader, %s, knows the rest: ask it, or give the --dir of this one.\n", either(s.Leader == "", "of which there is none", s.Leader))
+		fmt.Fprintf(w, "The leader, %s, has the cluster's status: ask it, or give this balancer's --dir.\n", either(s.Leader == "", "none at present", s.Leader))
 		return
 	}
 	statusView(*s.Cluster).writeSummary(w)
@@ -274,7 +273,7 @@ func samText(s samd.Status, w io.Writer) {
 	fmt.Fprintf(w, "%s, %s, %s\n\n", counted(uint32(s.Destinations), "Destination"), counted(uint32(s.Connections), "connection"), counted(uint32(s.Streams), "stream"))
 	rows := [][]string{{"ROUTER", "ROLES", "STATE", "DESTINATIONS"}}
 	for _, r := range s.Routers {
-		rows = append(rows, []string{r.Name, strings.Join(r.Roles, ", "), either(r.Up, "up", "away"), strconv.Itoa(r.Destinations)})
+		rows = append(rows, []string{r.Name, strings.Join(r.Roles, ", "), either(r.Up, "up", "down"), strconv.Itoa(r.Destinations)})
 	}
 	table(w, rows)
 }
@@ -296,7 +295,7 @@ func upText(s upd.Status, w io.Writer) {
 
 var _ view = nodeView{}
 
-// watchFlags say whether and how often to ask again.
+// watchFlags control whether and how often a command repeats.
 type watchFlags struct {
 	on    bool
 	every time.Duration
@@ -304,12 +303,11 @@ type watchFlags struct {
 
 func (f *watchFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.BoolVar(&f.on, "watch", false, "ask again and again, until SIGINT")
-	flags.DurationVar(&f.every, "every", 2*time.Second, "how often with --watch")
+	flags.BoolVar(&f.on, "watch", false, "repeat until SIGINT")
+	flags.DurationVar(&f.every, "every", 2*time.Second, "interval of --watch")
 }
 
-// run calls show once, or with --watch again and again, also if the node does not answer for a
-// while.
+// run calls show once, or repeatedly with --watch, even while the node does not answer.
 func (f *watchFlags) run(cmd *cobra.Command, json jsonFlag, show func() error) error {
 	switch {
 	case f.every <= 0:

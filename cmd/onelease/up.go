@@ -61,8 +61,7 @@ routers of either kind. The old process serves its remaining visitors, and then 
 After the first SIGINT or SIGTERM no new streams are accepted, and open ones may continue for
 --drain-limit. A second signal exits immediately.
 
-Exit codes: 0 stopped, and all streams had finished; 1 failed, or streams were cut; 2 invalid
-usage.`
+Exit codes: 0 stopped, and all streams had finished; 1 failed, or streams were cut; 2 wrong use.`
 
 func upCommand() *cobra.Command {
 	f := upFlags{with: upd.Default()}
@@ -83,7 +82,7 @@ func upCommand() *cobra.Command {
 	return cmd
 }
 
-// An upFlags has the flags of the command.
+// upFlags has the flags of the command.
 type upFlags struct {
 	file        configFile
 	with        upd.Config
@@ -99,11 +98,11 @@ type upFlags struct {
 func (f *upFlags) add(cmd *cobra.Command) {
 	f.file.add(cmd, &f.with)
 	flags := cmd.Flags()
-	flags.StringArrayVar(&f.routers, "router", nil, "`name=host:port,role`: a router's I2CP, and member, publisher or refuge, also normal, inverted or auto; own runs a router of Onelease here, and name=file uses one by its access file; repeatable")
+	flags.StringArrayVar(&f.routers, "router", nil, "`name=host:port,role` of a stock router, name=file of an Onelease router, or own to embed one; repeatable")
 	flags.StringVar(&f.network, "network", "", "`file` that describes a private network for --router own, as onelease simnet writes it")
-	flags.StringVar(&f.proxy, "proxy", "", "`URL` to pass on to: http://HOST:PORT, or tcp://HOST:PORT")
+	flags.StringVar(&f.proxy, "proxy", "", "`URL` of the server to forward to: http, https, tcp, tls or udp://HOST:PORT")
 	flags.StringVar(&f.site, "site", "", "`directory` of files to serve")
-	flags.BoolVar(&f.echo, "echo", false, "send all data back")
+	flags.BoolVar(&f.echo, "echo", false, "return all data to its sender")
 	f.services.add(cmd)
 	f.log.add(cmd)
 	f.json.add(cmd)
@@ -128,7 +127,7 @@ func (f *upFlags) run(cmd *cobra.Command, _ []string) error {
 	return misuse(cmd, process.Run(cmd.Context(), cut), byPeople...)
 }
 
-// config is the file with the flags on top, checked.
+// config returns the validated configuration: the file, overridden by flags.
 func (f *upFlags) config(cmd *cobra.Command) (cfg upd.Config, err error) {
 	cfg = upd.Default()
 	if err = f.file.read(cmd, &cfg); err != nil {
@@ -270,7 +269,7 @@ func (v upView) text(w io.Writer) {
 func (v upSiteView) text(w io.Writer) {
 	fmt.Fprintf(w, "Destination  %s\n", v.URL)
 	if v.MadeKeys != "" {
-		fmt.Fprintf(w, "Keys         made now, in %s: keep a copy\n", v.MadeKeys)
+		fmt.Fprintf(w, "Keys         generated in %s: keep a copy\n", v.MadeKeys)
 	}
 	fmt.Fprintf(w, "Services     %s\n", strings.Join(v.Services, ", "))
 }

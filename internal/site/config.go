@@ -15,65 +15,62 @@ import (
 
 // A Router is one router to use.
 type Router struct {
-	// Name tells the routers apart: 1 to 64 of a-z, 0-9, ".", "_" and "-".
+	// Name is unique among the routers: 1 to 64 of a-z, 0-9, ".", "_" and "-".
 	Name string
 	// Addr is its I2CP address, "host:port".
 	Addr string
-	// Dial, if set, connects in place of TCP to Addr.
+	// Dial, if set, replaces the TCP connection to Addr.
 	Dial func(ctx context.Context) (net.Conn, error)
-	// TLS, if set, is used above the connection. Without it the private keys
-	// of LeaseSets cross it in the clear: it has to stay within the machine.
+	// TLS, if set, encrypts the connection. Without it the LeaseSets' private keys are sent in the
+	// clear, so the router must be on this machine.
 	TLS *tls.Config
 	// User and Password are for Java I2P with i2cp.auth.
 	User, Password string
-	// Member says that the router serves, Publisher that it publishes the
-	// LeaseSet. A router that is both does not keep its own remotes as well.
+	// Member means that the router serves visitors, and Publisher that it publishes the LeaseSet. A
+	// router that is both occasionally loses visitors to other members.
 	Member, Publisher bool
-	// Refuge says that the router takes in, after a loss, the visitors that no
-	// other could serve before minutes. In normal times it serves nobody: a
-	// small router will do. It is neither Member nor Publisher.
+	// Refuge makes it a standby router. After a loss it takes the visitors that no member could serve
+	// for minutes. It normally serves nobody, so it can be small. It excludes Member and Publisher.
 	Refuge bool
 	// DontPublish is how the router reads i2cp.dontPublishLeaseSet:
 	// frontend.Normal if empty, frontend.Auto to find out.
 	DontPublish frontend.Quirk
-	// Own, in place of all fields but Name, makes it a router of Onelease itself, or a link
-	// to one. All Routers are of one kind.
+	// Own makes it an Onelease router, and replaces all fields but Name. All Routers must be of one
+	// kind.
 	Own *OwnRouter
-	// Dir keeps the place of the newest LeaseSet over restarts: see
-	// frontend.Config. With a Cluster it is required: "onelease cluster join"
-	// made it, for a frontend of this Name.
+	// Dir stores the fencing token across restarts: see frontend.Config. With a Cluster it is
+	// required, and is the directory that "onelease cluster join" made for a frontend of this Name.
 	Dir string
-	// Embedded says that the router is no real one and ends with the program:
-	// package test/embedded sets it. If all Routers are, nothing needs to be
-	// remembered, and Config.Dir can be left out.
+	// Embedded means that the router is simulated and exits with the program. Package test/embedded
+	// sets it. If all Routers are, Config.Dir is optional.
 	Embedded bool
 }
 
-// An OwnRouter is an I2P router of Onelease itself. The Destination's encrypted sessions are
-// above all such routers, in the Node: when one is lost visitors go on by the others within
-// a few round trips, also those that publish nothing, as browsers do.
+// An OwnRouter is an Onelease router. The Node, not the router, holds the Destination's encrypted
+// sessions. So when one router is lost, visitors continue on the others within a few round trips, even
+// those that publish no LeaseSet, such as browsers.
 type OwnRouter struct {
-	// Dial connects to a router that is another process, "onelease router", maybe on
-	// another machine. The connection must be private: see package i2p/router/link.
+	// Dial connects to "onelease router", which may run on another machine. The connection must be
+	// private: see package i2p/router/link.
 	Dial func(ctx context.Context) (net.Conn, error)
-	// Config is of a router in this process, if Dial is nil. Without Dir it is in that of
-	// the Node.
+	// Config describes an embedded router, if Dial is nil. Its Dir defaults to a subdirectory of the
+	// Node's.
 	Config router.Config
 	// Running, instead of Dial and Config, is a router in this process that several Nodes can share.
 	// The caller starts it, and closes it after them.
 	Running *router.Router
-	// Length is how many hops its tunnels have. If 0, the policy decides: 3 by default.
+	// Length is the number of hops of its tunnels. If 0, the policy decides: 3 by default.
 	Length int
-	// Tunnels are how many outbound tunnels the Destination has there. If 0, the policy decides, or
-	// else they are 5. Of inbound ones it has a share of the LeaseSet's 5.
+	// Tunnels is the Destination's number of outbound tunnels there. If 0, the policy decides: 5 by
+	// default. Its inbound tunnels are a share of the LeaseSet's.
 	Tunnels int
 }
 
-// A Cluster is balancers that run elsewhere.
+// A Cluster is a group of balancers that run elsewhere.
 type Cluster struct {
 	// Dir is the backend's directory: "onelease cluster join" made it.
 	Dir string
-	// Balancers are their addresses; those that the directories name if empty.
+	// Balancers are their addresses. If empty, those in the directories are used.
 	Balancers []string
 	// Standby means that this backend gets new visitors, and on Onelease routers owns the Destination,
 	// only while no other can.
@@ -93,19 +90,18 @@ type Cluster struct {
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// Balancers are several in this process, which outlive the Node. That they are
-// not the Node's own keeps raft and its database out of the programs that have
-// one, or a Cluster.
+// Balancers are several balancers in this process, which outlive the Node. The interface keeps Raft
+// and its database out of programs that do not use them.
 type Balancers interface {
-	// Control is how the frontend of a router reaches them.
+	// Control returns how a router's frontend reaches them.
 	Control(ctx context.Context, router string) (frontend.ControlConfig, error)
-	// Balancer is the one that leads and works, nil while none does.
+	// Balancer returns the working leader, or nil.
 	Balancer() *balancer.Balancer
 }
 
-// A Backend is one of several that serve the Destination side by side: each new
-// visitor goes to one of them, and if that is lost only its own streams are. In one
-// process that shows what happens, and protects from nothing.
+// A Backend is one of several that serve the Destination concurrently. Each new visitor goes to one of
+// them, and the loss of one affects only its own streams. Within one process this only demonstrates
+// failover.
 type Backend struct {
 	// Name, Weight and Standby are those of backend.Config.
 	Name    string
@@ -115,10 +111,10 @@ type Backend struct {
 	Service backend.Service
 }
 
-// ErrConfig says that a Config cannot work; the message names the field.
+// ErrConfig means that a Config is invalid. The message names the field.
 var ErrConfig = errors.New("onelease configuration")
 
-// frontend is what r says of its frontend.
+// frontend returns the settings of r's frontend.
 func (r *Router) frontend() frontend.Config {
 	return frontend.Config{
 		Name:        r.Name,

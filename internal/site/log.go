@@ -7,16 +7,16 @@ import (
 	"sync/atomic"
 )
 
-// A logHandler is of all parts of a Node. While that closes, its parts lose one another: that
-// is as planned, and no warning.
+// A logHandler serves all parts of a Node. While the Node closes its parts lose each other, which is
+// expected, so warnings become information.
 type logHandler struct {
 	slog.Handler
 	least   slog.Level
 	closing *atomic.Bool
 }
 
-// newLog is a logger that passes all on to log, or warnings and errors to slog.Default if log
-// is nil.
+// newLog returns a logger that forwards everything to log. If log is nil it forwards warnings and
+// errors to slog.Default.
 func newLog(log *slog.Logger, closing *atomic.Bool) *slog.Logger {
 	if log == nil {
 		return slog.New(logHandler{slog.Default().Handler(), slog.LevelWarn, closing})

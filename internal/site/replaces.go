@@ -8,24 +8,23 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// A Destination moves to other routers, also from stock ones to those of Onelease and back, by a
-// second Node that Replaces the first. No visitor notices:
+// A Destination moves to other routers, of either kind, by a second Node that Replaces the first:
 //
 //	old Node:  publishing --------Retire--> serving its visitors --they are gone--> Close
 //	new Node:       building tunnels --/--> publishing
 //
-// The published LeaseSet is of one Node only. Its key is another than that of the old one, since
-// visitors find an encrypted session by the key, and the two know nothing of each other's.
+// The published LeaseSet lists one Node's tunnels only. The new one has another encryption key, because
+// visitors select a session by that key, and the Nodes do not share their sessions.
 
-// A Predecessor is a program that publishes a Destination until another one Replaces it. A *Node
-// is one; its process may be another.
+// A Predecessor is a program that publishes a Destination until another Replaces it. It may be another
+// process. A *Node is one.
 type Predecessor interface {
-	// Publishes reports whether it publishes the Destination's LeaseSets. One that has ended
-	// does not.
+	// Publishes reports whether it publishes the Destination's LeaseSets. One that has exited does
+	// not.
 	Publishes(ctx context.Context) (bool, error)
-	// Retire has it publish none from now on. The successor's next LeaseSet is to be dated
-	// published: Retire returns that, or a later date, which it then must have. It is called
-	// again before each.
+	// Retire stops it from publishing. published is the date of the successor's next LeaseSet. Retire
+	// returns that date or a later one, which the LeaseSet must then have. It is called before each
+	// LeaseSet.
 	Retire(ctx context.Context, published time.Time) (time.Time, error)
 }
 

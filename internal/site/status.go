@@ -64,21 +64,21 @@ type OwnStatus struct {
 	Usage endpoint.Usage
 }
 
-// An OwnRouterStatus is what a Node knows of one of its own routers.
+// OwnRouterStatus is the status of one Onelease router.
 type OwnRouterStatus struct {
 	Name string
-	// Up means that the router takes messages. It has tunnels some seconds later: Leases are
-	// its inbound ones.
+	// Up means that the router accepts messages. Leases are its inbound tunnels, which follow seconds
+	// later.
 	Up     bool
 	Leases []i2p.Lease
-	// Serving means that visitors can come by it. It may have no lease for a moment, while others have:
-	// one that was lost is replaced as slowly as on i2pd.
+	// Serving means that visitors can arrive by it. It may briefly have no lease, because a lost one
+	// is replaced as slowly as on i2pd.
 	Serving bool
 	// Err is why it is not Up.
 	Err error
 	// Draining means that it was taken out of service, by Node.Drain.
 	Draining bool
-	// Traffic counts what came and went by the router.
+	// Traffic counts the router's messages in both directions.
 	Traffic endpoint.RouterStats
 	// Suspected is set while the router is Up but unresponsive. Suspicions counts how often that began,
 	// and Losses how often its connection failed.

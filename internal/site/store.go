@@ -68,17 +68,16 @@ func (s *Site) forgetLastDrains() {
 	}
 }
 
-// KeysFile is what a Node without Config.Keys keeps them in, in Config.Dir: a key file as
-// i2p.ReadKeyFile reads it.
+// KeysFile is the file in Config.Dir with the keys of a Node without Config.Keys. i2p.ReadKeyFile
+// reads it.
 const KeysFile = "destination.dat"
 
-// ErrKeysLost says that Config.Dir has the state of a Destination and not its keys, and that
-// none were given. It is an ErrConfig.
+// ErrKeysLost is an ErrConfig: Config.Dir has the state of a Destination but not its keys, and none
+// were given.
 var ErrKeysLost = fmt.Errorf("%w: the state of a Destination is there, and not its keys", ErrConfig)
 
-// keptKeys are those in dir. They are made if there are none and dir is fresh. If it
-// has the state of a Destination, whose keys were given before, or are lost, a new
-// one would be another address, which nobody knows.
+// keptKeys returns the keys in dir, and generates them if dir is fresh. If dir has the state of a
+// Destination, new keys would silently change the address, so that is an error.
 func keptKeys(dir string, fresh bool) (*i2p.Keys, error) {
 	path := filepath.Join(dir, KeysFile)
 	keys, err := i2p.ReadKeyFile(path)

@@ -10,13 +10,13 @@ import (
 // Onelease routers.
 type Visitors struct {
 	// MaxStreams bounds the open streams of each backend: 20,000.
-	MaxStreams int `toml:"max-streams" example:"40000" comment:"most open streams; 20000 by default"`
+	MaxStreams int `toml:"max-streams" example:"40000" comment:"limit of open streams; 20000 by default"`
 	// MaxSessions bounds the encrypted sessions: 50,000.
-	MaxSessions int `toml:"max-sessions" example:"100000" comment:"on Onelease routers, most visitors with an encrypted session; 50000 by default"`
+	MaxSessions int `toml:"max-sessions" example:"100000" comment:"on Onelease routers, limit of encrypted sessions; 50000 by default"`
 	// MaxHandshakes bounds the key exchanges per second, of which a new visitor takes one or two: 1,000.
-	MaxHandshakes int `toml:"max-handshakes" example:"4000" comment:"on Onelease routers, most key exchanges per second, of which a new visitor takes one or two; 1000 by default"`
+	MaxHandshakes int `toml:"max-handshakes" example:"4000" comment:"on Onelease routers, limit of key exchanges per second; 1000 by default"`
 	// NoPathSelection is that of endpoint.Config.
-	NoPathSelection bool `toml:"no-path-selection" default:"false" comment:"on Onelease routers, do not move slow transfers to other tunnels, which favours fast hops"`
+	NoPathSelection bool `toml:"no-path-selection" default:"false" comment:"on Onelease routers, never move slow transfers to faster tunnels"`
 }
 
 // Validate returns an error for the first setting that is invalid, or has no effect on this kind of router.

@@ -239,7 +239,7 @@ type unit struct {
 	trouble error
 }
 
-// newUnit makes a service ready to run. temp is a directory for sockets.
+// newUnit prepares a service. temp is a directory for sockets.
 func newUnit(c Config, s Service, temp string) (*unit, error) {
 	u := &unit{Service: s}
 	if s.Builtin != "" {
@@ -265,7 +265,7 @@ func newUnit(c Config, s Service, temp string) (*unit, error) {
 	return u, err
 }
 
-// missing makes the error of a missing file an ErrConfig.
+// missing marks the error of a missing file as ErrConfig.
 func missing(err error) error {
 	if errors.Is(err, fs.ErrNotExist) && !errors.Is(err, ErrConfig) {
 		return userfile.Mark(err, ErrConfig)
@@ -273,7 +273,7 @@ func missing(err error) error {
 	return err
 }
 
-// now returns the service with its present settings.
+// now returns the service with its current settings.
 func (u *unit) now() Service {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -292,8 +292,8 @@ func (u *unit) buildIn() error {
 	return nil
 }
 
-// edit returns the settings for the service: those of its file, or else the given ones, with its
-// single settings on top.
+// edit returns the service's settings: those of its file, or else the given ones, overridden by its
+// Settings.
 func (s *Service) edit(settings string) (string, error) {
 	if s.SettingsFile != "" {
 		text, err := s.readFile()
@@ -346,7 +346,7 @@ func (u *unit) fingerprint(s *Service) (string, error) {
 	return fmt.Sprint(entry.SHA256, entry.NoTLS, entry.Limits, settings), err
 }
 
-// reload replaces the running process by one of the present program and settings.
+// reload replaces a plugin's process, using the current program and settings.
 func (u *unit) reload(ctx context.Context) error {
 	if u.plugin == nil {
 		return fmt.Errorf("service %s: %w", u.Name, errBuiltin)
@@ -365,7 +365,7 @@ func (u *unit) reload(ctx context.Context) error {
 	return nil
 }
 
-// changed reports whether there is something new to run, with the settings of s.
+// changed reports whether a reload with the settings of s would start anything new.
 func (u *unit) changed(s *Service) (bool, error) {
 	now, err := u.fingerprint(s)
 	u.mu.Lock()

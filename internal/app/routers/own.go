@@ -13,17 +13,18 @@ import (
 	"github.com/onelease/onelease/internal/strict"
 )
 
-// An Own is a process of "onelease router". The tags describe the keys: see strict.Key.
+// An Own is an Onelease router in another process, "onelease router". The tags describe the keys: see
+// strict.Key.
 type Own struct {
-	Name   string `toml:"name" example:"a" shown:"yes" comment:"its name"`
-	Access string `toml:"access" value:"file" example:"/var/lib/onelease/router/router.access" shown:"yes" comment:"file that onelease router has written, here or on another machine"`
+	Name   string `toml:"name" example:"a" shown:"yes" comment:"name of the router"`
+	Access string `toml:"access" value:"file" example:"/var/lib/onelease/router/router.access" shown:"yes" comment:"access file that onelease router has written"`
 }
 
-// Inside is a flag's value for a router of Onelease within the process, and its name.
+// Inside is a flag's value for an embedded Onelease router, and that router's name.
 const Inside = "own"
 
-// ParseOwn reads a flag's "NAME=FILE", with the path of an access file, or "own" or "NAME=own",
-// which leave Access empty. ok says that the text is one of these, and no stock router's.
+// ParseOwn parses "NAME=FILE" with the path of an access file, or "own" or "NAME=own", which leave
+// Access empty. ok is false for any other text, such as a stock router.
 func ParseOwn(text string) (r Own, ok bool) {
 	if text == Inside {
 		return Own{Name: Inside}, true

@@ -27,16 +27,16 @@ const (
 // A Router has the settings of one of the operator's routers. The tags describe the keys: see
 // strict.Key.
 type Router struct {
-	Name    string `toml:"name" example:"a" shown:"yes" comment:"its name"`
-	Address string `toml:"address" value:"host:port" example:"127.0.0.1:7654" shown:"yes" comment:"host:port of its I2CP, on this machine"`
+	Name    string `toml:"name" example:"a" shown:"yes" comment:"name of the router"`
+	Address string `toml:"address" value:"host:port" example:"127.0.0.1:7654" shown:"yes" comment:"host:port of its I2CP listener, on this machine"`
 	// Roles are Member, Publisher or both, or Refuge. A router without is a Member,
 	// and the only one is both.
-	Roles []string `toml:"roles" example:"member" comment:"its roles: member, publisher or both, or refuge; a member by default, and the only router is both"`
+	Roles []string `toml:"roles" example:"member" comment:"member (the default), publisher, both, or refuge; a single router is both"`
 	// DontPublish is how it reads i2cp.dontPublishLeaseSet.
-	DontPublish string `toml:"dont-publish" default:"normal" comment:"how it reads i2cp.dontPublishLeaseSet, if it is neither i2pd nor Java I2P, whose versions tell: normal, inverted or auto, which has it tested"`
+	DontPublish string `toml:"dont-publish" default:"normal" comment:"how an unknown router reads i2cp.dontPublishLeaseSet: normal, inverted or auto"`
 	// User and PasswordFile are for Java I2P with i2cp.auth.
 	User         string `toml:"user" example:"onelease" comment:"user for Java I2P with i2cp.auth"`
-	PasswordFile string `toml:"password-file" value:"file" example:"/etc/onelease/i2cp-password" comment:"file with its password, which only its owner may read"`
+	PasswordFile string `toml:"password-file" value:"file" example:"/etc/onelease/i2cp-password" comment:"file with that user's password, mode 0600"`
 }
 
 // Parse reads the value of a flag: "NAME=HOST:PORT", and after commas roles and how
@@ -62,9 +62,8 @@ func Parse(text string) (Router, error) {
 	return r, nil
 }
 
-// Complete fills in roles, and checks each router by itself. others says that the setup has more
-// routers than all, so that a single one of them need not have all roles. Errors are of a key: see
-// strict.At.
+// Complete fills in the roles and validates each router. others means that there are more routers than
+// all, so a single one need not have every role. Errors name a key: see strict.At.
 func Complete(all []Router, others bool) error {
 	if len(all) == 1 && !others && len(all[0].Roles) == 0 {
 		all[0].Roles = []string{Member, Publisher}
@@ -77,7 +76,7 @@ func Complete(all []Router, others bool) error {
 	return nil
 }
 
-// CheckNear returns an error of the first router that is not on this machine: I2CP is not
+// CheckNear returns an error for the first router that is not on this machine, because I2CP is not
 // encrypted.
 func CheckNear(all []Router) error {
 	for i, r := range all {
@@ -88,7 +87,7 @@ func CheckNear(all []Router) error {
 	return nil
 }
 
-// Count is how many have each role.
+// Count returns the number of routers with each role.
 func Count(all []Router) map[string]int {
 	count := map[string]int{}
 	for _, r := range all {
@@ -99,8 +98,8 @@ func Count(all []Router) map[string]int {
 	return count
 }
 
-// CheckRoles returns an error if no router has a role that it takes to serve what, such as "the
-// site".
+// CheckRoles returns an error if there is no member or no publisher. what is the subject of its
+// message, such as "the site".
 func CheckRoles(count map[string]int, what string) error {
 	switch {
 	case count[Member] == 0:
@@ -111,12 +110,12 @@ func CheckRoles(count map[string]int, what string) error {
 	return nil
 }
 
-// ErrName says how routers and nodes may be called: see frontend.ValidName.
+// ErrName describes the valid names of routers and nodes: see frontend.ValidName.
 var ErrName = errors.New(`want a name of 1 to 64 of a-z, 0-9, ".", "_" and "-"`)
 
 var errBoth = errors.New("user and password-file: give both, or none")
 
-// check also says which key is wrong.
+// check also returns the key that is invalid.
 func (r *Router) check() (key string, err error) {
 	if len(r.Roles) == 0 {
 		r.Roles = []string{Member}
@@ -148,7 +147,7 @@ func (r *Router) check() (key string, err error) {
 // Has reports whether it has the role.
 func (r *Router) Has(role string) bool { return slices.Contains(r.Roles, role) }
 
-// Open returns r for onelease.Config, with the password that its file has.
+// Open returns r for onelease.Config, and reads its password file.
 func (r *Router) Open() (onelease.Router, error) {
 	made := onelease.Router{
 		Name: r.Name, Addr: r.Address, Member: r.Has(Member), Publisher: r.Has(Publisher), Refuge: r.Has(Refuge),

@@ -188,7 +188,7 @@ func (c *Config) checkRouters() error {
 		return c.checkOwnRouters()
 	}
 	if len(c.Routers) == 0 {
-		return strict.At(errors.New("no router to be on: give --router NAME=HOST:PORT, the I2CP port of an i2pd or Java I2P; or --router own, which runs a router of Onelease here and needs nothing installed, but is young: see docs/own-routers.md; in --config these are [[router]] and [[own-router]]"), "router")
+		return strict.At(errors.New("no router: give --router NAME=HOST:PORT for the I2CP port of i2pd or Java I2P, or --router own to embed an Onelease router (see docs/own-routers.md); in --config these are [[router]] and [[own-router]]"), "router")
 	}
 	all := c.Written()
 	if err := cmp.Or(routers.Complete(all, false), routers.CheckNear(all)); err != nil {
@@ -208,7 +208,7 @@ func (c *Config) checkRouters() error {
 	return routers.CheckRoles(routers.Count(all), "the site")
 }
 
-// warnings are about setups that work, and less well than they could.
+// warnings describe setups that work, but not as well as they could.
 func (c *Config) warnings() (all []string) {
 	if len(c.OwnRouters) > 0 {
 		return c.ownWarnings()
@@ -220,20 +220,20 @@ func (c *Config) warnings() (all []string) {
 			members++
 		}
 		if member && publisher {
-			all = append(all, fmt.Sprintf("router %s is member and publisher: it loses visitors to other members now and then; have a small router more publish", r.Name))
+			all = append(all, fmt.Sprintf("router %s is member and publisher: it occasionally loses visitors to other members; add a small router that only publishes", r.Name))
 		}
 		refuge, apart = refuge || r.Has(routers.Refuge), apart || publisher && !member
 	}
 	if len(c.Routers) > 0 && members < 2 {
-		all = append(all, "one router is a member: when it is lost the site is away; add another")
+		all = append(all, "one router is a member: if it fails the site is down; add another")
 	}
 	if refuge && !apart {
-		all = append(all, "a refuge does nothing without a publisher that is no member: add one")
+		all = append(all, "a refuge does nothing without a publisher that is not a member: add one")
 	}
 	return all
 }
 
-// Written are the routers as they are written, with the default of DontPublish.
+// Written returns the configured stock routers, with the default of DontPublish.
 func (c *Config) Written() (all []routers.Router) {
 	for _, r := range c.Routers {
 		r.DontPublish = cmp.Or(r.DontPublish, string(frontend.Auto))

@@ -14,15 +14,14 @@ import (
 	"github.com/onelease/onelease/internal/strict"
 )
 
-// An OwnRouter is a router of Onelease: a process of "onelease router", by its access file, or
-// without one a router within this process.
+// An OwnRouter is an Onelease router: "onelease router" by its access file, or else an embedded one.
 type OwnRouter struct {
-	Name      string   `toml:"name" example:"a" shown:"yes" comment:"its name"`
-	Access    string   `toml:"access" value:"file" example:"/var/lib/onelease/router/router.access" comment:"file that onelease router has written, here or on another machine; without one the router runs within this process"`
-	Addresses []string `toml:"address" value:"ip:port" example:"203.0.113.7:23456" comment:"of a router within this process: ip:port at which other routers connect to it, which is published; or auto"`
-	SSU2      string   `toml:"ssu2" value:"mode" example:"outbound" comment:"of a router within this process: mode of UDP, introducers, outbound or off, as for onelease router"`
-	Bandwidth int      `toml:"bandwidth" value:"KiB/s" default:"256" comment:"of a router within this process: limit in KiB/s for each direction"`
-	Network   string   `toml:"network" value:"file" example:"/etc/onelease/network.toml" comment:"of a router within this process: file that describes a private network, for tests" empty:"the router joins the PUBLIC I2P network"`
+	Name      string   `toml:"name" example:"a" shown:"yes" comment:"name of the router"`
+	Access    string   `toml:"access" value:"file" example:"/var/lib/onelease/router/router.access" comment:"access file of onelease router; without one the router is embedded"`
+	Addresses []string `toml:"address" value:"ip:port" example:"203.0.113.7:23456" comment:"embedded router: ip:port to publish, or auto"`
+	SSU2      string   `toml:"ssu2" value:"mode" example:"outbound" comment:"embedded router: UDP mode, as for onelease router"`
+	Bandwidth int      `toml:"bandwidth" value:"KiB/s" default:"256" comment:"embedded router: limit in KiB/s for each direction"`
+	Network   string   `toml:"network" value:"file" example:"/etc/onelease/network.toml" comment:"embedded router: file that describes a private network" empty:"the router joins the PUBLIC I2P network"`
 }
 
 // ParseOwnRouter is routers.ParseOwn.
@@ -33,7 +32,7 @@ func ParseOwnRouter(text string) (OwnRouter, bool) {
 
 func (c *Config) checkOwnRouters() error {
 	if len(c.Routers) > 0 {
-		return strict.At(errors.New("stock routers and routers of Onelease: a LeaseSet lists one kind only; choose one"), "own-router")
+		return strict.At(errors.New("stock routers and Onelease routers: a LeaseSet lists one kind only; choose one"), "own-router")
 	}
 	names := map[string]bool{}
 	for i, r := range c.OwnRouters {
@@ -43,9 +42,9 @@ func (c *Config) checkOwnRouters() error {
 		case names[r.Name]:
 			return strict.At(fmt.Errorf("two routers are called %q: give one of them another name", r.Name), "own-router", i, "name")
 		case r.Access != "" && (len(r.Addresses) > 0 || r.Bandwidth != 0 || r.Network != "" || r.SSU2 != ""):
-			return strict.At(fmt.Errorf("router %q: access, and settings of a router within this process: onelease router has settings of its own", r.Name), "own-router", i, "access")
+			return strict.At(fmt.Errorf("router %q: access excludes the settings of an embedded router: set them for onelease router", r.Name), "own-router", i, "access")
 		case r.Bandwidth < 0:
-			return strict.At(fmt.Errorf("router %q: bandwidth %d: want KiB a second", r.Name, r.Bandwidth), "own-router", i, "bandwidth")
+			return strict.At(fmt.Errorf("router %q: bandwidth %d: want KiB/s", r.Name, r.Bandwidth), "own-router", i, "bandwidth")
 		}
 		if _, err := r.addresses(); err != nil {
 			return strict.At(err, "own-router", i, "address")
@@ -75,7 +74,7 @@ func (r *OwnRouter) addresses() (all []netip.AddrPort, err error) {
 	return all, nil
 }
 
-// Check returns the first mistake of a router that is configured by itself.
+// Check validates a single router.
 func (r *OwnRouter) Check() error {
 	c := Default()
 	c.OwnRouters = []OwnRouter{*r}
@@ -103,14 +102,14 @@ func (r *OwnRouter) config() (c router.Config, err error) {
 	return c, err
 }
 
-// ownWarnings are about setups that work, and less well than they could.
+// ownWarnings is warnings for Onelease routers.
 func (c *Config) ownWarnings() (all []string) {
 	inside := slices.ContainsFunc(c.OwnRouters, func(r OwnRouter) bool { return r.Access == "" })
 	if inside {
-		all = append(all, "the router is within this process, and its tunnels end with it: \"onelease router\" runs one that outlives restarts")
+		all = append(all, "the router is embedded, so a restart loses its tunnels: \"onelease router\" runs one that keeps them")
 	}
 	if len(c.OwnRouters) == 1 {
-		all = append(all, "there is one router: when it is lost the site is away; have another on another machine")
+		all = append(all, "there is one router: if it fails the site is down; add one on another machine")
 	}
 	return all
 }

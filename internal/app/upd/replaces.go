@@ -24,17 +24,17 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// A site moves to other routers by a second process, whose Config Replaces the directory of the
-// first. The two talk at the first one's control socket:
+// A site moves to other routers by a second process, whose Config.Replaces is the directory of the first.
+// The second uses the first one's control socket:
 //
-//	GET /site              says which Destination it has, and whether it publishes
-//	POST /retire/SECONDS   has it publish no more. The date is that of the new process's next LeaseSet;
-//	                       the answer has that, or a later one
+//	GET /site              reports the Destination, and whether the first still publishes it
+//	POST /retire/SECONDS   stops the first from publishing. The date is that of the second's next
+//	                       LeaseSet; the answer has that date or a later one
 
-// retireTime is for the answer of the replaced site.
-const retireTime = 2 * time.Second
+// retireTimeout bounds a request to the replaced site.
+const retireTimeout = 2 * time.Second
 
-// A replaced site is the one that this process takes over. Its own process may have ended.
+// replaced is the site that this process takes over. Its process may have exited.
 type replaced struct {
 	dir         string // of its state
 	control     string // the socket of its process
@@ -54,7 +54,7 @@ func (s *Site) replaced(dir string, destination i2p.Hash) (*replaced, error) {
 	if _, err := os.Stat(r.dir); err != nil {
 		return nil, userfile.Mistake(fmt.Errorf("--replaces: %w: name the directory of the site that runs, or leave it out if that is gone", err))
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), retireTime)
+	ctx, cancel := context.WithTimeout(context.Background(), retireTimeout)
 	defer cancel()
 	site, err := r.ask(ctx)
 	switch {
@@ -82,15 +82,15 @@ func notRunningIfRemoved(err error) error {
 }
 
 func (r *replaced) otherKeys() error {
-	return userfile.Mistake(fmt.Errorf("--replaces %s: that is another site than the one that the keys here are of, %s: give its keys by --keys", r.dir, r.destination.Base32()))
+	return userfile.Mistake(fmt.Errorf("--replaces %s: that is another site than %s, whose keys are here: give its keys with --keys", r.dir, r.destination.Base32()))
 }
 
-// readState reads the date of the last LeaseSet of a site that does not run. While we have its
-// directory open it does not start.
+// readState reads the date of the last LeaseSet of a site that is not running. It cannot start while
+// its directory is open here.
 func (r *replaced) readState() error {
 	store, err := solo.Open(r.dir)
 	if errors.Is(err, ledger.ErrLocked) {
-		return fmt.Errorf("--replaces %s: a program has it open, and does not answer at %s: end it, or let it have its control socket there", r.dir, r.control)
+		return fmt.Errorf("--replaces %s: a program has it open, and does not answer at %s: stop it, or move its control socket there", r.dir, r.control)
 	}
 	if err != nil {
 		return fmt.Errorf("--replaces %s: %w", r.dir, err)
@@ -118,7 +118,7 @@ func (r *replaced) Publishes(ctx context.Context) (bool, error) {
 func (r *replaced) Retire(ctx context.Context, published time.Time) (time.Time, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, retireTime)
+	ctx, cancel := context.WithTimeout(ctx, retireTimeout)
 	defer cancel()
 	var answer retireAnswer
 	err := daemon.Command(ctx, r.control, http.MethodPost, "/retire/"+strconv.FormatInt(published.Unix(), 10)+r.query, &answer)
@@ -191,23 +191,23 @@ func (s *Site) predecessor(dir string) (*replaced, error) {
 
 // A Retirement is the state of a site whose LeaseSet another process publishes.
 type Retirement struct {
-	// Since is when that began, Heard when a visitor was heard last, and Ends when the process ends
-	// unless another is heard.
+	// Since is when that began, Heard when the last packet of a visitor arrived, and Ends when the
+	// site stops unless another arrives.
 	Since time.Time `json:"since"`
 	Heard time.Time `json:"heard"`
 	Ends  time.Time `json:"ends"`
 }
 
-// quietTime is how long nobody is heard before a retired site ends: a LeaseSet lives for ten
-// minutes, and so does a session that is idle.
-const quietTime = 11 * time.Minute
+// idleTimeout is how long a retired site waits for visitors. A LeaseSet and an idle session both live
+// for ten minutes.
+const idleTimeout = 11 * time.Minute
 
 // A retirement begins with the first request to retire.
 type retirement struct {
 	mu           sync.Mutex
 	since, heard time.Time
-	messages     uint64        // that had come by then
-	over         chan struct{} // closed when nobody was heard for quietTime
+	messages     uint64        // the count at that time
+	over         chan struct{} // closed after no traffic for idleTimeout
 }
 
 // status is nil while the site publishes.
@@ -217,7 +217,7 @@ func (r *retirement) status() *Retirement {
 	if r.since.IsZero() {
 		return nil
 	}
-	return &Retirement{r.since, r.heard, r.heard.Add(quietTime)}
+	return &Retirement{r.since, r.heard, r.heard.Add(idleTimeout)}
 }
 
 // begin notes that another process publishes, and reports whether that is new.
@@ -231,15 +231,15 @@ func (r *retirement) begin(now time.Time) bool {
 	return true
 }
 
-// note takes the number of messages that have come from visitors, and reports whether the last one
-// has been quiet for long enough.
+// note takes the count of visitors' messages, and reports whether the site has been idle for long
+// enough.
 func (r *retirement) note(messages uint64, now time.Time) (over bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if messages != r.messages {
 		r.messages, r.heard = messages, now
 	}
-	return !r.since.IsZero() && now.Sub(r.heard) >= quietTime
+	return !r.since.IsZero() && now.Sub(r.heard) >= idleTimeout
 }
 
 // retire serves POST /retire/SECONDS.
@@ -251,17 +251,17 @@ func (s *Site) retire(w http.ResponseWriter, r *http.Request) {
 	}
 	published, err := s.node.Retire(r.Context(), time.Unix(int64(seconds), 0))
 	if err == nil && s.retirement.begin(time.Now()) {
-		s.log.Info("another process publishes the site from now on: this one serves the visitors that it has, and ends when nobody was heard for "+quietTime.String(), "address", s.b32)
+		s.log.Info("another process publishes the site from now on: this one serves the visitors that it has, and ends when nobody was heard for "+idleTimeout.String(), "address", s.b32)
 	}
 	daemon.Answer(w, retireAnswer{published.Unix()}, err)
 }
 
-// heardEvery is the time between two checks whether a visitor was heard.
-const heardEvery = 5 * time.Second
+// idleCheckInterval is how often a site checks for traffic.
+const idleCheckInterval = 5 * time.Second
 
-// watchVisitors closes over once a retired site has no visitors left, or returns when ctx ends.
+// watchVisitors closes over once a retired site has no visitors left, or returns when ctx is canceled.
 func (s *Site) watchVisitors(ctx context.Context) {
-	ticker := time.NewTicker(heardEvery)
+	ticker := time.NewTicker(idleCheckInterval)
 	defer ticker.Stop()
 	for {
 		select {
@@ -291,7 +291,7 @@ func (r *Retirement) show(shown *admin.Snapshot, now time.Time) {
 	shown.Checks = slices.DeleteFunc(shown.Checks, func(c admin.Check) bool { return slices.Contains(publishing, c.Name) })
 	quiet := now.Sub(r.Heard).Round(time.Second)
 	shown.Advise("retired", true, fmt.Sprintf("another process publishes the site since %s; the last visitor was heard %v ago; it ends by itself after %v, and can be stopped before if nobody needs it",
-		r.Since.UTC().Format(time.RFC3339), quiet, quietTime), "")
+		r.Since.UTC().Format(time.RFC3339), quiet, idleTimeout), "")
 }
 
 var _ onelease.Predecessor = (*replaced)(nil)

@@ -28,7 +28,7 @@ func TestRetirement(t *testing.T) {
 			t.Errorf("after %v: over %v", step.after, over)
 		}
 	}
-	if s := r.status(); !s.Since.Equal(began) || s.Ends.Sub(s.Heard) != quietTime {
+	if s := r.status(); !s.Since.Equal(began) || s.Ends.Sub(s.Heard) != idleTimeout {
 		t.Errorf("status %+v", s)
 	}
 }

@@ -55,8 +55,8 @@ func (s *Site) state() *state {
 
 func (s *Site) status() Parts { return s.view.status(s.state(), s.set) }
 
-// A View makes checks, metrics and status of a Node that has all parts in this process, for a
-// Site and for programs with a Node of their own.
+// A View produces the checks, metrics and status of a Node that has all parts in this process. Sites
+// use it, and so do programs with a Node of their own.
 type View struct {
 	Node *onelease.Node
 	// Name may be empty.
@@ -65,8 +65,7 @@ type View struct {
 	Since       time.Time // when it was started
 }
 
-// Snapshot returns the present state of the Node. Of several backends it has the first, and it has
-// no services.
+// Snapshot returns the Node's current state, with its first backend and without services.
 func (v *View) Snapshot() *admin.Snapshot {
 	state := v.state()
 	shown := v.show(state, &daemon.Set{})
@@ -110,13 +109,13 @@ func (v *View) status(l *state, set *daemon.Set) Parts {
 	return status
 }
 
-// show has the metrics of all parts, and whether a visitor would find the Destination and be
-// served.
+// show returns the metrics of all parts, and checks whether a visitor would find the Destination and
+// be served.
 func (v *View) show(l *state, set *daemon.Set) *admin.Snapshot {
 	status := v.status(l, set)
 	shown := &admin.Snapshot{Role: admin.RoleUp, Name: v.Name, Status: Status{Parts: status}}
 	if aRouter := func(f frontend.Status) bool { return f.Draining }; l.draining || !slices.ContainsFunc(l.frontends, aRouter) {
-		shown.Need("drain", !l.draining, "none", "it was told to end, and takes nothing new") // else "drain NAME" follows
+		shown.Need("drain", !l.draining, "none", "it is stopping, and accepts no new streams") // else "drain NAME" follows
 	}
 	shown.Brief = brief(l)
 	shown.Need("disk", l.diskErr == nil, "the last write succeeded",
@@ -205,8 +204,7 @@ func checkLeader(shown *admin.Snapshot, s *controlpb.Status, now time.Time) {
 	}
 }
 
-// checkRoles adds the checks of the routers: the site is ready while one of each kind is up. Each
-// router that is down has a line of its own, too.
+// checkRoles adds the routers' checks. The site is ready while a member and a publisher are up.
 func checkRoles(shown *admin.Snapshot, frontends []frontend.Status) {
 	members, publishers := 0, 0
 	for _, f := range frontends {
@@ -222,7 +220,7 @@ func checkRoles(shown *admin.Snapshot, frontends []frontend.Status) {
 		}
 	}
 	shown.Need("members", members > 0, fmt.Sprintf("%d up", members), "none is up: nobody is served")
-	shown.Need("publishers", publishers > 0, fmt.Sprintf("%d up", publishers), "none is up: the LeaseSet in the netDB ends within minutes, and nobody finds the site")
+	shown.Need("publishers", publishers > 0, fmt.Sprintf("%d up", publishers), "none is up: the LeaseSet expires within minutes, and visitors cannot find the site")
 }
 
 func orConnecting(text string) string {
@@ -232,12 +230,12 @@ func orConnecting(text string) string {
 	return text
 }
 
-// How often the start's progress is checked: glanceTime for the first
-// startTime, and patientTime when the site waits for a router that may be away for days.
+// The progress of a start is checked every fastPoll during fastPollPeriod, and then every slowPoll,
+// since a router may be unreachable for days.
 const (
-	glanceTime  = 200 * time.Millisecond
-	startTime   = 2 * time.Minute
-	patientTime = 5 * time.Second
+	fastPoll       = 200 * time.Millisecond
+	fastPollPeriod = 2 * time.Minute
+	slowPoll       = 5 * time.Second
 )
 
 // A progress remembers which steps of the start are in the log.
@@ -251,21 +249,21 @@ type progress struct {
 
 type routerProgress struct{ up, tunnels bool }
 
-// logProgress logs how the start gets on, until all members serve or ctx ends. The returned
-// function ends it, and waits.
+// logProgress logs the steps of the start, until all members serve or ctx is canceled. The returned
+// function stops it and waits.
 func (s *Site) logProgress(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var done sync.WaitGroup
 	done.Go(func() {
 		p := &progress{site: s, routers: map[string]routerProgress{}}
-		ticker := time.NewTicker(glanceTime)
+		ticker := time.NewTicker(fastPoll)
 		defer ticker.Stop()
 		for !p.everywhere {
 			select {
 			case <-ticker.C:
 				p.log(s.state())
-				if time.Since(s.since) > startTime {
-					ticker.Reset(patientTime)
+				if time.Since(s.since) > fastPollPeriod {
+					ticker.Reset(slowPoll)
 				}
 			case <-ctx.Done():
 				return
