@@ -192,7 +192,7 @@ func (v nodeView) text(w io.Writer) {
 		how += " " + admin.Since(*v.NotReadySince, v.At)
 	}
 	fmt.Fprintf(w, "%s is %s\n", strings.TrimSpace(v.Role+" "+v.Name), how)
-	several := len(sitesOf(admin.Report(v))) > 0
+	several := len(sitesOf(admin.Report(v))) > 1
 	for _, c := range v.Checks {
 		if !several || !c.OK {
 			fmt.Fprintln(w, c.Line(v.At))
@@ -279,7 +279,7 @@ func samText(s samd.Status, w io.Writer) {
 }
 
 func upText(s upd.Status, w io.Writer) {
-	if len(s.Sites) > 0 {
+	if len(s.Sites) > 1 {
 		rows := [][]string{{"SITE", "STATE", "STREAMS", "VISITORS", "ADDRESS"}}
 		for _, site := range s.Sites {
 			rows = append(rows, []string{site.Name, either(site.Ready, "ready", "NOT READY"), strconv.Itoa(site.Backend.Streams), strconv.Itoa(site.Backend.Remotes), site.Destination})
