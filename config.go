@@ -15,42 +15,38 @@ import (
 	"github.com/onelease/onelease/internal/site"
 )
 
-// Config is what a Node is made of.
+// Config describes a Node.
 type Config struct {
-	// Keys are the Destination's. If nil, those in Dir are used, which are made at
-	// the first start: the Destination is the same at the next. Not with a
-	// Cluster, which has them.
+	// Keys are the Destination's keys. If nil, those in Dir are used, which the first start generates.
+	// Not with a Cluster, which has the keys.
 	Keys *i2p.Keys
-	// Dir keeps the state of the balancer, and the keys if they are not given, for
-	// one program at a time. It is made if it is not there. Not with Balancers or a
-	// Cluster, which have it. If empty, all Routers must be Embedded: then nothing is
-	// kept, and the Destination, without Keys, is new at each start.
+	// Dir stores the balancer's state, and generated keys. It is created if necessary, and only one
+	// program can use it at a time. Not with Balancers or a Cluster. It may be empty if all Routers
+	// are Embedded; nothing is stored then.
 	Dir string
-	// Balancers, if set, are several that the program runs in this process in
-	// place of the Node's one: a *cluster.Local. They show what happens when their
-	// leader is lost, and protect from nothing. Their Keys are those of the Node;
-	// they have the Policy.
+	// Balancers, if set, replace the Node's balancer by several in this process: a *cluster.Local.
+	// They demonstrate the loss of a leader, and add no availability. They must have the Node's Keys,
+	// and they have the Policy.
 	Balancers Balancers
 	// Cluster, if set, has balancers that run elsewhere. Without Routers and Frontends the Node is a
 	// backend on Onelease routers, whose frontends the leader names.
 	Cluster *Cluster
-	// Frontends are those of a Cluster that run elsewhere, by the host:port at
-	// which backends attach: with these, and without Routers, the Node is a
-	// backend only. On the loopback it attaches in the clear, elsewhere by TLS.
+	// Frontends are the SAM addresses, host:port, of a Cluster's frontends on stock routers. With
+	// them, instead of Routers, the Node is only a backend. It uses TLS, except on loopback.
 	Frontends []string
-	// Routers are at least one member and one publisher, or one that is both. In
-	// a Cluster the publisher may be elsewhere.
+	// Routers must include a member and a publisher, which may be the same router. In a Cluster the
+	// publisher may be elsewhere.
 	Routers []Router
-	// OwnRouter, in place of Routers, has the Node run an I2P router of Onelease itself:
-	// nothing else needs to be installed. It is young: see docs/security.md.
+	// OwnRouter, instead of Routers, embeds an Onelease router, so that no other software is needed.
+	// That router is new: see docs/security.md.
 	OwnRouter bool
 	// Network, with OwnRouter, is the file of a private network to join, such as the one that
 	// "onelease simnet --network" creates. If it is empty, the router joins the public I2P network.
 	Network string
-	// Replaces, if set, is another program that serves the Destination now, on other routers. It
-	// has to retire once this Node has tunnels. Not with Balancers or a Cluster.
+	// Replaces, if set, is another program that now serves the Destination on other routers. It
+	// retires once this Node has tunnels. Not with Balancers or a Cluster.
 	Replaces Predecessor
-	// Policy has the balancer's times and sizes; its zero value is a default.
+	// Policy has the balancer's timeouts and sizes. Its zero value means the defaults.
 	Policy balancer.Policy
 	// Tunnels, if set, has the length, variance and quantity for each direction. It overrides Policy.Hops,
 	// Policy.Tunnels and the fields of OwnRouter, except that a Quantity of 0 is left to them. Quantities
@@ -63,20 +59,20 @@ type Config struct {
 	Visitors Visitors
 	// Names resolves host names for DialContext and Lookup, before stock routers are asked.
 	Names Names
-	// Service runs on the Destination until the Node is closed. Start needs none: the
-	// program can Listen and dial by itself.
+	// Service runs on the Destination until the Node is closed. It is optional with Start, since the
+	// program can listen and dial by itself.
 	Service backend.Service
-	// Backends, in place of Service, are several that serve it side by side. Not
-	// with a Cluster: there each is a Node of its own.
+	// Backends, instead of Service, serve the Destination concurrently. Not with a Cluster, where each
+	// backend is a Node.
 	Backends []Backend
-	// Patience is how long the Service has to end when it is told to, 45 s if 0:
-	// backend.HTTP takes up to 30 s, and what was written then up to 5 s to arrive. Of more
-	// than 45 s both may take all but 15 s: see backend.TimeToEnd.
+	// Patience is the timeout for the Service to stop, 45 s if 0: backend.HTTP takes up to 30 s, and
+	// its last data up to 5 s to arrive. Above 45 s, both may take all but 15 s: see
+	// backend.TimeToEnd.
 	Patience time.Duration
-	// Credentials, if set, sign what the service sends in place of Keys: see
-	// backend.Config. LeaseSets are signed by Keys all the same.
+	// Credentials, if set, sign the service's packets instead of Keys: see backend.Config. Keys still
+	// sign the LeaseSets.
 	Credentials backend.Credentials
-	// Logger gets all that the parts say. If nil, slog.Default gets warnings and errors.
+	// Logger receives the log of all parts. If nil, warnings and errors go to slog.Default.
 	Logger *slog.Logger
 }
 
@@ -165,7 +161,7 @@ func (c Config) checkOwnRouter(r Router) error {
 	case c.Balancers != nil || len(c.Frontends) > 0:
 		return fmt.Errorf("%w: Onelease routers, and Balancers or Frontends: these need stock routers", ErrConfig)
 	case c.Cluster != nil && r.Own.Dial == nil:
-		return fmt.Errorf("%w: Router %q is within this process, where no other backend of the Cluster can use it: run \"onelease frontend --router own\", and leave Routers out", ErrConfig, r.Name)
+		return fmt.Errorf("%w: Router %q is embedded, so no other backend of the Cluster can use it: run \"onelease frontend --router own\", and leave Routers out", ErrConfig, r.Name)
 	}
 	return nil
 }
@@ -183,7 +179,7 @@ func (c Config) check() error {
 		return fmt.Errorf("%w: Network without OwnRouter: for Routers, set Own.Config.Network", ErrConfig)
 	}
 	if c.Replaces != nil && (c.Cluster != nil || c.Balancers != nil) {
-		return fmt.Errorf("%w: Replaces, and a Cluster or Balancers: these go on with their own state; leave Replaces out", ErrConfig)
+		return fmt.Errorf("%w: Replaces, and a Cluster or Balancers: these keep their own state; leave Replaces out", ErrConfig)
 	}
 	spec := c.spec()
 	if err := c.Visitors.Validate(c.OwnRouter || spec.OwnRouters()); err != nil {
@@ -273,7 +269,7 @@ func (c Config) checkSharing() error {
 	return nil
 }
 
-// embedded is whether no router is a real one.
+// embedded reports whether all routers are simulated.
 func (c Config) embedded() bool {
 	for _, r := range c.Routers {
 		if !r.Embedded || r.Own != nil {

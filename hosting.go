@@ -5,8 +5,8 @@ import (
 )
 
 type (
-	// A Hosting runs many Destinations that come and go on the same routers. Open adds one, and Lookup
-	// resolves names. It stores nothing, and is safe for concurrent use.
+	// A Hosting runs many short-lived Destinations on the same routers. Open adds one, and Lookup
+	// resolves names. It stores no keys, and is safe for concurrent use.
 	Hosting = site.Hosting
 	// HostingConfig has a Hosting's routers, policy and quotas.
 	HostingConfig = site.HostingConfig

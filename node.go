@@ -17,18 +17,16 @@ import (
 	"github.com/onelease/onelease/internal/site"
 )
 
-// A Node is a Destination of this program: others reach what it listens for, and it reaches
-// theirs. All its parts are in this process. It has all methods of a backend.Node, which a
-// Service gets.
+// A Node is a running Destination, with all its parts in this process. It implements backend.Node, the
+// interface that a Service uses.
 type Node struct {
 	site   *site.Site
 	config Config
 	mu     sync.Mutex // serializes ChangeRouters and AddBackend
 }
 
-// Start starts all parts. It returns when they run; routers may still be out
-// of reach, and are tried until they answer: Ready waits for that. The Node runs until
-// Close.
+// Start starts all parts and returns. Routers may still be unreachable, and are retried; Ready waits
+// for them. The Node runs until Close.
 func Start(cfg Config) (*Node, error) {
 	if cfg.OwnRouter && len(cfg.Routers) == 0 {
 		own := new(OwnRouter)
@@ -50,21 +48,20 @@ func Start(cfg Config) (*Node, error) {
 	return &Node{site: s, config: cfg}, nil
 }
 
-// Destination is the Node's own. Its Base32 is the address that others use.
+// Destination returns the Node's Destination. Its Base32 is the address for visitors.
 func (n *Node) Destination() i2p.Destination { return n.Host().Destination() }
 
-// Listen opens a port for the connections of others. Browsers connect to port 80; port 0 gets
-// what comes to ports that are not open. With a Cluster it works once Ready has returned.
+// Listen opens a port for streams. Browsers connect to port 80. Port 0 receives the streams for all
+// ports that are not open. With a Cluster, Listen works once Ready has returned.
 func (n *Node) Listen(port uint16) (net.Listener, error) {
 	n.site.Publish()
 	return n.Host().Listen(port)
 }
 
-// DialContext connects to another Destination, and fits http.Transport.DialContext. The
-// address is "name:port"; the name is a b32 address, a Destination in base64, or a host name
-// that Config.Names or a stock router knows. It waits for the Node's
-// own tunnels: no need to call Ready before.
-// See backend.Host.DialContext for its errors.
+// DialContext connects to another Destination, and fits http.Transport.DialContext. The address is
+// "name:port". The name is a b32 address, a Destination in base64, or a host name from Config.Names or
+// from a stock router's address book. It waits for the Node's tunnels, so Ready is not needed. See
+// backend.Host.DialContext for its errors.
 func (n *Node) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	return n.Host().DialContext(ctx, network, address)
 }
@@ -86,38 +83,36 @@ func (n *Node) ReportHealth(err error) { n.Host().ReportHealth(err) }
 // HasFailover is for backend.HasFailover.
 func (n *Node) HasFailover() bool { return n.Host().HasFailover() }
 
-// Logger is Config.Logger, or what stands for it.
+// Logger returns Config.Logger, or its default.
 func (n *Node) Logger() *slog.Logger { return n.site.Logger() }
 
-// Ready waits until others can find the Destination: tunnels are built first, its LeaseSet is
-// published, and a router has found it. Listeners work before, too. With a Cluster, whose
-// balancers know all that, Ready waits for a frontend only; above routers of Onelease a Node
-// without a Service that does not listen is not published, and Ready waits for tunnels, or until it
-// stands by for another backend.
+// Ready waits until visitors can find the Destination: its tunnels are built, its LeaseSet is
+// published, and a router has looked that up. Listeners can be opened earlier. With a Cluster on stock
+// routers, Ready waits only for a frontend. On Onelease routers, a Node without a Service or a
+// listener is not published, and Ready waits for its tunnels; a backend of a Cluster is also ready
+// once it stands by.
 //
-// Its error is that of ctx or of a part that failed, or net.ErrClosed after Close.
+// The error is that of ctx or of a failed part, or net.ErrClosed after Close.
 func (n *Node) Ready(ctx context.Context) error { return n.site.Ready(ctx) }
 
-// Done is closed when a part, such as the service, ended with an error. The
-// others go on: it is time to Close the Node, which returns that error.
+// Done is closed when a part, such as the service, has failed. The other parts continue until Close,
+// which returns the error.
 func (n *Node) Done() <-chan struct{} { return n.site.Done() }
 
-// Balancer is the one that leads. It is nil while none in this process does: for
-// a moment with several, always with those of Config.Cluster.
+// Balancer returns the leading balancer, or nil if that is not in this process: during an election
+// among Config.Balancers, and always with Config.Cluster.
 func (n *Node) Balancer() *balancer.Balancer { return n.site.Balancer() }
 
-// Host is the backend's host, to ask for its Stats; the first of Config.Backends.
+// Host returns the backend's host, for its Stats. Of Config.Backends it is the first.
 func (n *Node) Host() *backend.Host { return n.site.Host() }
 
-// Frontend is the frontend of a router, nil if there is none of that name.
+// Frontend returns a router's frontend, or nil if there is no router of that name.
 func (n *Node) Frontend(name string) *frontend.Frontend { return n.site.Frontend(name) }
 
-// Drain takes a router out of service before maintenance, or puts it back:
-// newcomers go to the others from now on, and what it serves goes on until
-// Policy.DrainLimit has passed. The router must be a member and not the last
-// one; the error says if it is not, or which ones there are. Of routers of Onelease
-// visitors notice nothing: they are answered by the others at once, and what still comes
-// by this one is served for as long as it runs.
+// Drain takes a router out of service before maintenance, or puts it back. New visitors use the other
+// routers. A stock router serves its present visitors until Policy.DrainLimit has passed. On Onelease
+// routers replies move to the others immediately, and packets that still arrive by this one are
+// served. The router must be a member, and not the last one.
 func (n *Node) Drain(name string, on bool) error { return n.site.Drain(name, on) }
 
 // ChangeRouters adds routers and removes others by name while the Node runs. A router that is both
@@ -148,20 +143,18 @@ func (n *Node) ChangeRouters(add []Router, remove ...string) error {
 	return n.site.SetRouters(add, remove)
 }
 
-// KillFrontend ends one frontend for good and waits until it has ended: its
-// router loses the session, and its remotes go to the others.
+// KillFrontend stops a frontend permanently, and waits for it. Its router loses the session, and its
+// visitors move to the other routers.
 func (n *Node) KillFrontend(name string) { n.site.KillFrontend(name) }
 
-// Close ends all parts and returns the first error that ended one of them
-// before. The backend goes first, so that what it still sends has a way out: the
-// service's context ends, and it has Config.Patience to finish what is open. Then
-// go the frontends, then the balancer that they report to.
+// Close stops all parts, and returns the first error that stopped one before. The backend stops first,
+// so that its last packets can still leave: the service's context is canceled, and it has
+// Config.Patience to finish. The frontends follow, and then the balancer.
 func (n *Node) Close() error { return n.site.Close() }
 
-// HandOver has another backend of the Cluster own the Destination from now on, above routers of
-// Onelease. With Cluster.SAM open streams continue. Otherwise they are cut, after waiting up to 5 s for a
-// moment without any. It does nothing for other Nodes, and while none can take over.
-// Close does it too.
+// HandOver makes another backend of the Cluster the owner, on Onelease routers. With Cluster.SAM open
+// streams continue. Otherwise they are cut, after up to 5 s of waiting for a moment without any. It
+// does nothing for other Nodes, or if no backend can take over. Close also hands over.
 func (n *Node) HandOver() { n.site.HandOver() }
 
 // Status returns a snapshot of all parts.
@@ -193,12 +186,11 @@ func (n *Node) Retire(_ context.Context, published time.Time) (time.Time, error)
 	return n.site.Retire(published)
 }
 
-// Run runs all parts of a Destination with its Service until ctx ends, or the
-// service does. Config says which of its fields can be left out.
+// Run serves a Destination with Config.Service until ctx is canceled or the service returns.
 //
-// When ctx ends, so does that of the service, which has Config.Patience to finish
-// what is open; nil is returned then. Else it is the first error that ended a part.
-// The errors before anything runs are ErrConfig, and those of the file system.
+// When ctx is canceled, so is the service's context. The service then has Config.Patience to finish,
+// and Run returns nil. Otherwise Run returns the first error that stopped a part. Errors at the start
+// are ErrConfig and those of the file system.
 func Run(ctx context.Context, cfg Config) error {
 	if cfg.Service == nil && len(cfg.Backends) == 0 {
 		return fmt.Errorf("%w: Service is not set: make one by backend.HTTP or backend.Listener, or Start a Node and Listen", ErrConfig)

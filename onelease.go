@@ -1,25 +1,23 @@
-// Package onelease puts a Go program on I2P: it listens at an address of its own, a
-// Destination, and connects to others. This is a whole site:
+// Package onelease puts a Go program on I2P. The program gets an address, a Destination, at which it
+// listens and from which it dials. This is a complete site:
 //
 //	node, err := onelease.Start(onelease.Config{Dir: "site", OwnRouter: true})
 //	fmt.Println("http://" + node.Destination().Base32())
 //	err = backend.HTTP(80, handler).Serve(ctx, node)
 //
-// Dir keeps the keys, so that the address is the same at the next start. OwnRouter has the
-// program bring its I2P router: nothing else has to run. [Node.Ready] waits until others can
-// find the site. [Node.Listen] returns a net.Listener for other protocols; with http.Serve on it,
-// the Date header would reveal the machine's clock.
+// Dir stores the keys, so the address stays the same across restarts. OwnRouter embeds an I2P router,
+// which joins the public network unless Config.Network names a private one. [Node.Ready] waits until
+// visitors can find the site. [Node.Listen] returns a net.Listener for other protocols.
 //
-// A client dials in place of listening, by the same Node or one of its own:
+// A client dials, from the same Node or another:
 //
 //	client := http.Client{Transport: &http.Transport{DialContext: node.DialContext}}
 //	page, err := client.Get("http://....b32.i2p/")
 //
 // # Routers
 //
-// The package's purpose is a Destination on several routers at once: one can die, and
-// visitors go on by the others. They may be stock ones, i2pd or Java I2P, by the addresses
-// of their I2CP. Members serve, publishers publish:
+// A Destination can use several routers, so that it survives the loss of one. They may be stock routers,
+// i2pd or Java I2P, reached by I2CP. Members serve visitors, and publishers publish the LeaseSet:
 //
 //	node, err := onelease.Start(onelease.Config{Dir: "site", Routers: []onelease.Router{
 //		{Name: "a", Addr: "127.0.0.1:7654", Member: true},
@@ -27,37 +25,36 @@
 //		{Name: "c", Addr: "127.0.0.1:7674", Publisher: true},
 //	}})
 //
-// Or they are of Onelease, in this process or others: see [OwnRouter]. These are young, and
-// docs/own-routers.md says what that means for anonymity. For tests and to try things there
-// are routers that need no network, in package test/embedded.
+// Or they are Onelease routers, in this process or in others: see [OwnRouter]. These are new, and
+// docs/security.md explains what that means for anonymity. [Node.ChangeRouters] adds and removes routers
+// at run time. Package test/embedded has simulated routers for tests.
 //
 // # Services
 //
-// http.Serve does for a first page. It tells the time in each answer, which may show what
-// else is on the machine, and its requests are cut when the Node closes. A site that stays is
-// better a Service, made by [backend.HTTP], which does neither; [Run] runs it until ctx ends:
+// http.Serve works on a listener, but its Date header reveals the machine's clock, and its requests are cut
+// when the Node closes. A Service made by [backend.HTTP] has neither problem. [Run] serves it until ctx is
+// canceled:
 //
 //	err := onelease.Run(ctx, onelease.Config{Dir: "site", OwnRouter: true, Service: backend.HTTP(80, handler)})
 //
-// Package backend has more of them, for streams, datagrams and several at once, and
+// Package backend has more services, for streams, for datagrams, and to combine several. Package
 // backend/servicetest tests them without a router.
 //
 // # Many Destinations
 //
-// A program with Destinations that come and go, such as one for each of its users, has
-// a [Hosting] in place of a Node: its Destinations share routers and nothing else.
+// A program that opens and closes Destinations, such as one for each user, uses a [Hosting] instead of a
+// Node. Its Destinations share only the routers.
 //
 //	hosting, err := onelease.NewHosting(onelease.HostingConfig{Routers: routers})
-//	d, err := hosting.Open(ctx, onelease.Opening{}) // new keys, nobody can find it
+//	d, err := hosting.Open(ctx, onelease.Opening{}) // new keys, not published
 //	conn, err := d.Host().DialContext(ctx, "i2p", "....b32.i2p:80")
 //	...
 //	d.Close()
 //
 // # Parts
 //
-// On either kind of router a Node is a balancer, a frontend for each router, and a backend with
-// the service. They do not know that they share a process; split over processes and machines
-// they are packages balancer, frontend and backend, and [Config.Cluster] joins those. A
-// program that links this package links no raft, unless it makes several balancers itself
-// ([Config.Balancers]).
+// On either kind of router a Node consists of a balancer, a frontend for each router, and a backend that
+// runs the service. Packages balancer, frontend and backend run these parts in separate processes or
+// machines, and [Config.Cluster] joins such a cluster. A program that imports this package does not link
+// Raft, unless it runs several balancers itself ([Config.Balancers]).
 package onelease

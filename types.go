@@ -6,11 +6,12 @@ import (
 
 // The parts of a Config, and a Node's status. Their definitions document each field.
 type (
-	// A Router is one router to use: a stock router by the Addr of its I2CP port, as Member, Publisher
-	// or Refuge, or an Onelease router if Own is set. Each has a unique Name.
+	// A Router is a stock router, with the Addr of its I2CP port and its role as Member, Publisher or
+	// Refuge, or an Onelease router if Own is set. Each has a unique Name.
 	Router = site.Router
-	// An OwnRouter is an Onelease router: one in this process, by its Config, or "onelease router", by
-	// the Dial method of what link.ReadAccess returns. Length and Tunnels override the policy.
+	// An OwnRouter is an Onelease router: an embedded one by its Config, one that several Nodes share
+	// by Running, or "onelease router" by the Dial method of what link.ReadAccess returns. Length and
+	// Tunnels override the policy.
 	OwnRouter = site.OwnRouter
 	// A Cluster is a group of balancers that run elsewhere. Its Dir is the backend's directory, which
 	// "onelease cluster join" made.
