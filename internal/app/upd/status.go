@@ -157,9 +157,18 @@ var errFinished = errors.New("its services have finished, or another process ser
 func (p *Process) Watch() *admin.Snapshot {
 	sites, removed := p.Sites(), p.removedSites()
 	shown := &admin.Snapshot{Role: admin.RoleUp}
+	routers := new(admin.Snapshot)
+	for _, r := range p.routers.embedded() {
+		routerd.AddEmbedded(routers, r.Name, r.Own.Running)
+	}
 	var status Status
 	for i, s := range sites {
 		part := s.watch()
+		for _, c := range routers.Checks {
+			if !c.OK && s.name != "" { // so that the view of one site shows the problem
+				part.Checks = append(part.Checks, c)
+			}
+		}
 		if i == 0 {
 			status, shown.Brief = part.Status.(Status), part.Brief
 		}
@@ -172,9 +181,7 @@ func (p *Process) Watch() *admin.Snapshot {
 	for _, s := range removed {
 		shown.Advise(s.Name()+"/removed", false, "", "the site was removed, and its open streams are draining")
 	}
-	for _, r := range p.routers.embedded() {
-		routerd.AddEmbedded(shown, r.Name, r.Own.Running)
-	}
+	shown.JoinSite("", routers)
 	shown.Status = status
 	return shown
 }
