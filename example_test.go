@@ -1,7 +1,6 @@
 package onelease_test
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"log"
@@ -30,9 +29,6 @@ func Example() {
 		log.Fatal(err)
 	}
 	defer node.Close()
-	if err := node.Ready(context.Background()); err != nil {
-		log.Fatal(err)
-	}
 
 	visitor := network.Remote().Client()
 	defer visitor.CloseIdleConnections()
