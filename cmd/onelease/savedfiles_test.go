@@ -24,7 +24,6 @@ import (
 	"github.com/onelease/onelease/i2p/router/netdb"
 	"github.com/onelease/onelease/i2p/router/reseed"
 	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/app/routerd"
 	"github.com/onelease/onelease/internal/nodedir"
 	"github.com/onelease/onelease/internal/pki"
 	"github.com/onelease/onelease/internal/userfile"
@@ -169,7 +168,7 @@ func textFiles(t *testing.T) map[string]textFile {
 	signer := file("signer.crt", signerCertificate(t))
 	network := file("network.toml", "id = 7\nreseed = [\"https://192.0.2.1/\"]\nsigners = [\"signer.crt\"]\n")
 	readNetwork := func() (any, error) {
-		n, err := routerd.ReadNetwork(network)
+		n, err := router.ReadNetwork(network)
 		if err != nil {
 			return nil, err
 		}

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -18,6 +19,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/clustertest"
 	"github.com/onelease/onelease/internal/ownsocket"
 )
@@ -243,6 +245,15 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 	})
 	w.awaitPage("shop", "", "shop")
 	echoes("the removals")
+	if w.network == nil { // Onelease routers: the stream even survives the exchange of its embedded router
+		w.mustReload(main + strings.Replace(w.tables, `"a"`, `"e"`, 1) + w.tables + shop)
+		until(t, "the new router has tunnels", func() bool {
+			return slices.ContainsFunc(w.status().Frontends, func(f watch.FrontendStatus) bool { return f.Name == "e" && len(f.Tunnels) > 0 })
+		})
+		until(t, "the old router drains", func() bool { return try(t, "", "drain", "a", "--dir", w.dir).code == 0 })
+		w.mustReload(main + strings.Replace(w.tables, `"a"`, `"e"`, 1) + shop)
+		echoes("the exchange of routers")
+	}
 	if _, err := os.Stat(v.Sites[1].MadeKeys); err != nil {
 		t.Errorf("the keys of a removed site: %v", err)
 	}
@@ -280,6 +291,32 @@ func TestUpSiteFails(t *testing.T) {
 		t.Error("plugin reload prints nothing")
 	}
 	w.process.end()
+}
+
+// --replaces takes over each site of the same name, and starts the others as new ones.
+func TestUpSitesReplace(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
+	t.Parallel()
+	w := sitesOnStockRouters(t)
+	site := func(name string) string {
+		return fmt.Sprintf("[[site]]\nname = %q\n[[site.service]]\nbuiltin = \"echo\"\n", name)
+	}
+	w.file = filepath.Join(t.TempDir(), "up.toml")
+	write(t, w.file, w.tables+site("stays")+site("moves"))
+	_, old := w.up("--config", w.file)
+	before := *w.upWorld
+	w.dir = filepath.Join(t.TempDir(), "next")
+	write(t, w.file, strings.Replace(w.extra, `"member"`, `"member", "publisher"`, 1)+site("moves")+site("new"))
+	next, v := w.up("--config", w.file, "--replaces", before.dir)
+	if v.Sites[0].Destination != old.Sites[1].Destination || v.Sites[0].MadeKeys != "" || v.Sites[1].MadeKeys == "" {
+		t.Errorf("%+v replaces %+v", v.Sites, old.Sites)
+	}
+	next.says("the replaced site publishes no more")
+	if s := before.status().Sites; s[0].Retired != nil || s[1].Retired == nil {
+		t.Errorf("retired: %v and %v", s[0].Retired, s[1].Retired)
+	}
 }
 
 func TestUpNetworkFlag(t *testing.T) {
