@@ -286,7 +286,7 @@ func (k *keyFlags) flagOf(name string) string {
 }
 
 // serveManager runs until stop is called. It calls reload on each SIGHUP, and reports the status and
-// the shutdown to the service manager, if there is one. what describes the reload in the log.
+// the shutdown to the service manager, if there is one. The log calls the reloaded things what.
 func serveManager(ctx context.Context, source admin.Source, what string, reload func() error, log *slog.Logger) (stop func()) {
 	return serveManagerDraining(ctx, source, what, reload, log, 0)
 }

@@ -98,8 +98,8 @@ func Count(all []Router) map[string]int {
 	return count
 }
 
-// CheckRoles returns an error if there is no member or no publisher. what is the subject of its
-// message, such as "the site".
+// CheckRoles returns an error if there is no member or no publisher. Its message is about what, such
+// as "the site".
 func CheckRoles(count map[string]int, what string) error {
 	switch {
 	case count[Member] == 0:
