@@ -81,8 +81,6 @@ var plans = map[string]Plan{
 		Notes: []Note{
 			{Of: "onelease cluster invite --dir /var/lib/onelease/b1 --role frontend --name router-1", Stop: []string{"onelease backend", "onelease frontend", "onelease simnet --network"}},
 			{Of: "balancer b1 ===", Not: drawing},
-			{Of: "go test", Not: "a test"},
-			{Of: "ONELEASE_SOAK=1 go test", Not: "a test"},
 			{Of: "onelease cluster init", Typed: []string{passphrase, passphrase}},
 			{Of: "onelease balancer", Each: true, Typed: []string{passphrase}},
 			{Of: "onelease backend --dir /var/lib/onelease/web", Before: []string{
@@ -91,6 +89,7 @@ var plans = map[string]Plan{
 				buildSite, siteSettings("site.toml"), "onelease plugin add ./site --settings site.toml",
 			}},
 			{Of: "go run ./examples/site", Before: []string{"mkdir public"}},
+			{Of: "onelease cluster destination add shop", Before: []string{"mkdir site-1", "onelease key generate site-1/destination.dat"}},
 			{Of: "onelease frontend --dir /var/lib/onelease/router-1 --member", Stop: []string{"onelease frontend"}},
 			{Of: "onelease sam --dir sam-1", Before: []string{
 				"onelease cluster invite --dir /var/lib/onelease/b1 --role frontend --name router-3 > router-3.token",
