@@ -26,27 +26,27 @@ func backendCommand() *cobra.Command {
 	var f backendFlags
 	cmd := &cobra.Command{
 		Use:   "backend --dir DIR --frontend NAME=HOST:PORT --run PLUGIN",
-		Short: "Run services on the Destination: plugins and built-in ones",
-		Long: `Backend attaches to the frontends, and runs the services of the Destination until
-SIGINT or SIGTERM. --dir was made by "onelease cluster join" with a token for a
-backend; its certificate gets it the permission to sign. A setup without a cluster
-has the Destination's own --keys instead, and frontends on the same machine.
+		Short: "Run a backend, which hosts a Destination's services",
+		Long: `Backend attaches to the frontends and runs the services of one Destination, until SIGINT
+or SIGTERM. --dir comes from "onelease cluster join" with a backend's token, which also
+determines the Destination. Without a cluster, give the Destination's --keys instead, and
+run the frontends on the same machine.
 
-Several backends may serve side by side: each new visitor goes to one of them, in
-proportion to their --weight, and keeps to it. A --standby takes over when no other is left.
-A backend whose service or proxy target is down gets no new visitors while another is healthy.
+Several backends can serve together. Each new visitor is assigned to one by --weight, and
+stays there. A --standby takes over when no other is left. A backend whose service or
+proxy target is down gets no new visitors while another is healthy.
 
-On Onelease routers leave --frontend out: the leader names the frontends, or each --router
-names a router by its access file. One backend, the owner, decrypts, and another takes over
-when it is lost. All backends with --sam serve side by side. Without it only the owner
-serves, and a hand-over cuts its streams after 5 s. See docs/backends.md.
+On Onelease routers, omit --frontend: the leader names the frontends, or each --router
+names an access file. One backend, the owner, decrypts, and another takes over if it
+fails. All backends with --sam serve together. Without it only the owner serves, and a
+handover resets its streams after 5 s. See docs/backends.md.
 
-Services are plugins that "onelease plugin add" has registered (--run), programs that
-are plugins (--plugin), or built in (--builtin: ` + strings.Join(daemon.Builtins(), ", ") + `), which have no process
-of their own. Each opens ports of its own. A plugin that dies is started again. --set
-changes single settings, and is merged over the plugin's own or those of --settings.
+A service is a plugin registered with "onelease plugin add" (--run), a plugin program
+(--plugin), or built in (--builtin: ` + strings.Join(daemon.Builtins(), ", ") + `). Each opens its own ports. A
+plugin that exits is restarted. --set overrides single settings of the plugin or of
+--settings.
 
---config has all of that in a file, and flags come on top:
+--config names a file with the same settings, which flags override:
 
   dir = "/var/lib/onelease/backend-1"
   plugins = "/var/lib/onelease/plugins"
@@ -60,13 +60,13 @@ changes single settings, and is merged over the plugin's own or those of --setti
 
 "onelease config example backend" prints one with all keys.
 
-On the first SIGINT or SIGTERM the backend drains: it takes no new streams, and open ones
-may go on for --drain-limit. On the second it ends at once. On SIGHUP it reads the file and
-its certificate again, and replaces plugins whose program or settings have changed,
-without a gap: "onelease plugin reload" does so too, and says whether that worked.
+The first SIGINT or SIGTERM drains the backend: it accepts no new streams, and open ones
+may continue for --drain-limit. The second stops it immediately. SIGHUP reloads the file
+and the certificate, and applies changes to services without interruption. "onelease
+plugin reload" reloads one plugin and reports the result.
 
-Exit codes: 0 it was told to end, and all streams had ended; 1 it failed, or
-streams were cut by the limit or a second signal; 2 wrong use.`,
+Exit codes: 0 stopped by a signal after all streams had closed; 1 failure, or streams were
+cut by the limit or a second signal; 2 invalid usage.`,
 		Example: `  onelease backend --dir /var/lib/onelease/backend-1 --frontend router-1=10.0.0.5:7670 --frontend router-2=10.0.0.6:7670 --run site
   onelease backend --dir backend-1 --frontend router-1=127.0.0.1:7670 --plugin ./site --set 'site.root="/srv/www"'
   onelease backend --dir backend-1 --router a=a.access --router b=b.access --run site
@@ -133,7 +133,7 @@ type backendFlags struct {
 func (f *backendFlags) add(cmd *cobra.Command) {
 	f.file.add(cmd, &f.with)
 	cmd.Flags().StringArrayVar(&f.frontends, "frontend", nil, "`name=host:port` of a frontend's --sam; repeatable")
-	cmd.Flags().StringArrayVar(&f.routers, "router", nil, "`name=file`: the access file of a router of Onelease, in place of frontends; repeatable")
+	cmd.Flags().StringArrayVar(&f.routers, "router", nil, "`name=file`: the access file of an Onelease router, instead of frontends; repeatable")
 	f.services.add(cmd)
 	f.log.add(cmd)
 }
@@ -180,7 +180,7 @@ func (f *backendFlags) addFrontends(cfg *daemon.Config) error {
 	for _, text := range f.routers {
 		r, ok := routers.ParseOwn(text)
 		if !ok {
-			return fmt.Errorf("--router %q: want NAME=FILE, with the access file of a router of Onelease; stock routers have frontends beside them: --frontend", text)
+			return fmt.Errorf("--router %q: want NAME=FILE, with the access file of an Onelease router; for stock routers use --frontend", text)
 		}
 		cfg.OwnRouters = append(cfg.OwnRouters, r)
 	}
@@ -195,8 +195,8 @@ func (f *serviceFlags) add(cmd *cobra.Command) {
 	flags.StringSliceVar(&f.run, "run", nil, "`names` of registered plugins to run, with commas; repeatable")
 	flags.StringArrayVar(&f.programs, "plugin", nil, "`path` of a plugin to run, or name=path; repeatable")
 	flags.StringSliceVar(&f.builtin, "builtin", nil, "`names` of built-in services to run; repeatable")
-	flags.StringArrayVar(&f.settings, "settings", nil, "`name=file`: a service's settings, in place of its own; repeatable")
-	flags.StringArrayVar(&f.set, "set", nil, "`name.key=value`: one setting of a service, a value as in TOML; repeatable")
+	flags.StringArrayVar(&f.settings, "settings", nil, "`name=file`: a file that replaces a service's settings; repeatable")
+	flags.StringArrayVar(&f.set, "set", nil, "`name.key=value`: one setting of a service, with a TOML value; repeatable")
 }
 
 // any reports whether a flag says something of services.
@@ -314,12 +314,10 @@ func backendStatusCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "status --dir DIR",
-		Short: "Show the status of a running backend: its frontends and its services",
-		Long: `Status asks the backend that runs with --dir on this machine, by a socket that only its
-user may connect to: which frontends it is attached to, and for each service which
-processes run, how often one was started again and why, and its traffic. Of the
-remotes it says how many each frontend has, how many came over from another, and how
-long their streams stood still when a frontend was lost.
+		Short: "Show a running backend's frontends and services",
+		Long: `Status queries the backend that runs with --dir on this machine, through a socket that
+only its user can open. It shows the frontends with their visitors, how long streams
+stalled after a frontend was lost, and each service's processes, restarts and traffic.
 
 "onelease status --dir DIR" also lists problems, and fails if there are any.`,
 		Example: `  onelease backend status --dir /var/lib/onelease/backend-1
@@ -352,10 +350,10 @@ func (v backendView) text(w io.Writer) {
 	if v.Name != "" {
 		fmt.Fprintf(w, "backend %s, %s%s\n", v.Name, v.part(), either(v.Standby, ", on standby", ""))
 	}
-	fmt.Fprintf(w, "%d streams open, %d remotes known, %d moved to another frontend so far\n", v.Streams, v.Remotes, v.Moved)
+	fmt.Fprintf(w, "%d streams open, %d visitors known, %d moved to another frontend so far\n", v.Streams, v.Remotes, v.Moved)
 	v.lossText(w)
 	fmt.Fprintln(w)
-	rows := [][]string{{"FRONTEND", "STATE", "FOR", "REMOTES", "STRANDED", "IN", "OUT", "DROPPED", ""}}
+	rows := [][]string{{"FRONTEND", "STATE", "FOR", "VISITORS", "STRANDED", "IN", "OUT", "DROPPED", ""}}
 	for _, f := range v.Frontends {
 		note := f.Error
 		if f.State == "up" {
@@ -375,7 +373,7 @@ func (v backendView) text(w io.Writer) {
 	table(w, rows)
 	for _, s := range v.Services {
 		if last := s.LastExit; last != nil && s.Restarts > 0 {
-			fmt.Fprintf(w, "\n%s ended last %s ago: %s\n", s.Name, span(time.Since(last.At)), last.Reason)
+			fmt.Fprintf(w, "\n%s last exited %s ago: %s\n", s.Name, span(time.Since(last.At)), last.Reason)
 		}
 	}
 }
@@ -398,11 +396,11 @@ func (v backendView) lossText(w io.Writer) {
 	if v.Lost == 0 {
 		return
 	}
-	fmt.Fprintf(w, "%d lost their frontend so far, %d of them still wait to be heard by another\n", v.Lost, v.Stranded)
+	fmt.Fprintf(w, "%d lost their frontend so far, %d of them have not reached another yet\n", v.Lost, v.Stranded)
 	s := v.Stalls
-	fmt.Fprintf(w, "remotes with streams: %d went on, %d were not heard again, %d lost a stream", s.Resumed, s.Unreachable, s.Broken)
+	fmt.Fprintf(w, "visitors with streams: %d resumed, %d did not return, %d lost a stream", s.Resumed, s.Unreachable, s.Broken)
 	if s.Resumed > 0 {
-		fmt.Fprintf(w, "; they stood still for %.1f s (median), %.1f s at most", float64(s.MedianMS)/1000, float64(s.MaxMS)/1000)
+		fmt.Fprintf(w, "; they stalled for %.1f s (median), %.1f s (maximum)", float64(s.MedianMS)/1000, float64(s.MaxMS)/1000)
 	}
 	fmt.Fprintln(w)
 }
@@ -423,7 +421,7 @@ func serviceRows(s daemon.ServiceStatus) (rows [][]string) {
 	}
 	state := "not started"
 	if s.NextStart != nil {
-		state = "starts again in " + span(max(0, time.Until(*s.NextStart)))
+		state = "restarts in " + span(max(0, time.Until(*s.NextStart)))
 	}
 	return [][]string{append([]string{s.Name, s.Kind, state, "-", "-", "-", "-"}, counts...)}
 }

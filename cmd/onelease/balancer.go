@@ -19,26 +19,24 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-const balancerLong = `Balancer runs the balancer in a directory that "onelease cluster init" or "onelease
-cluster join" has made, until SIGINT or SIGTERM: then it hands the lead over and
-ends. A balancer that has joined becomes a member of the cluster at its first
-start, and gets its vote when it has caught up.
+const balancerLong = `Balancer runs the balancer in a directory from "onelease cluster init" or "onelease
+cluster join". On SIGINT or SIGTERM it transfers the leadership and exits. A new
+balancer becomes a member at its first start, and votes once it has caught up.
 
-Balancers, frontends and operators reach it by one port, over TLS with the
-cluster's own certificates. It renews its certificate by itself; SIGHUP has it
-read a changed one. --config names a file with the same settings as the flags, which come on top:
-"onelease config example balancer" prints one with all keys.
+All other nodes connect to one port, with mutual TLS. The certificate is renewed
+automatically, and SIGHUP reloads it. --config names a file with the same settings,
+which flags override: see "onelease config example balancer".
 
 ` + secretHelp + `
-Without one of those flags the balancer asks at the terminal. If there is none to
-ask at, or no keys are stored, it runs locked: it votes, hands the lead to one that
-has the keys, makes no tokens and certificates, and waits for "onelease cluster unlock".
+Without these flags the balancer prompts at the terminal. Without a terminal or stored
+keys it runs locked until "onelease cluster unlock": it votes, but passes the leadership
+to an unlocked balancer, and issues no tokens or certificates.
 
-Commands with its directory (onelease cluster) go through commands.sock there, which is
-for its user and root.
+Cluster commands with this directory use its commands.sock, which only the balancer's
+user and root can open.
 
-Exit codes: 0 it was told to end; 1 it failed, as when the cluster's state has
-become one of a newer version; 2 wrong use.`
+Exit codes: 0 stopped by a signal; 1 failure, such as a state of a newer version;
+2 invalid usage.`
 
 const balancerExample = `  onelease balancer --dir /var/lib/onelease/b1
   onelease balancer --dir /var/lib/onelease/b1 --passphrase-file /etc/onelease/passphrase
@@ -50,7 +48,7 @@ func balancerCommand() *cobra.Command {
 	f := balancerFlags{with: newBalancerFile()}
 	cmd := &cobra.Command{
 		Use:     "balancer --dir DIR",
-		Short:   "Run a balancer: one of the cluster that chooses, signs and publishes",
+		Short:   "Run a balancer, which plans and signs the LeaseSets of a cluster",
 		Long:    balancerLong,
 		Example: balancerExample,
 		Args:    noArgs,
@@ -153,19 +151,19 @@ func runBalancer(ctx context.Context, node *cluster.Node, log *slog.Logger) erro
 	case <-node.Failed():
 		err := node.Err()
 		node.Kill()
-		return fmt.Errorf("balancer %s cannot go on: %w: install the program of the version that the others run, and start it again with the same directory", node.Name(), err)
+		return fmt.Errorf("balancer %s cannot continue: %w: install the version that the others run, and restart it with the same directory", node.Name(), err)
 	}
 }
 
 // A balancerFile has the settings of a balancer, from its file and flags. The flags for secrets
 // are a secretFlags, which other commands have too.
 type balancerFile struct {
-	Dir            string `toml:"dir" value:"directory" example:"/var/lib/onelease/b1" shown:"yes" comment:"the balancer's directory, which onelease cluster init or join has made"`
-	Listen         string `toml:"listen" value:"host:port" example:"0.0.0.0:7660" comment:"host:port to listen on, if not the address that the others know"`
-	Preset         string `toml:"preset" default:"lan" comment:"timing between balancers, the same on all: lan within a site, wan between sites"`
-	MaxFormat      uint32 `toml:"max-format" value:"format" example:"1" comment:"hold the cluster to an older format of its state, to be able to go back to an older program"`
-	PassphraseFile string `toml:"passphrase-file" flag:"-" value:"file" example:"/etc/onelease/passphrase" comment:"file with the passphrase that seals the keys, which only its owner may read"`
-	IdentityFile   string `toml:"identity-file" flag:"-" value:"file" example:"/etc/onelease/identity" comment:"file with an age identity, as age-keygen writes it, in place of a passphrase"`
+	Dir            string `toml:"dir" value:"directory" example:"/var/lib/onelease/b1" shown:"yes" comment:"the balancer's directory, from onelease cluster init or join"`
+	Listen         string `toml:"listen" value:"host:port" example:"0.0.0.0:7660" comment:"host:port to listen on, if not the advertised address"`
+	Preset         string `toml:"preset" default:"lan" comment:"Raft timing, the same on all balancers: lan or wan"`
+	MaxFormat      uint32 `toml:"max-format" value:"format" example:"1" comment:"newest state format to allow, so that a downgrade stays possible"`
+	PassphraseFile string `toml:"passphrase-file" flag:"-" value:"file" example:"/etc/onelease/passphrase" comment:"file with the passphrase of the keys; mode 0600"`
+	IdentityFile   string `toml:"identity-file" flag:"-" value:"file" example:"/etc/onelease/identity" comment:"file with an age identity, instead of a passphrase"`
 	admin.Address
 }
 
@@ -180,7 +178,7 @@ func (f *balancerFile) check() error {
 	case f.Preset != "lan" && f.Preset != "wan":
 		return strict.At(fmt.Errorf("--preset %q: want lan or wan", f.Preset), "preset")
 	case f.MaxFormat > ledger.Version:
-		return strict.At(fmt.Errorf("--max-format %d: this program knows formats up to %d; leave it out to have the newest", f.MaxFormat, ledger.Version), "max-format")
+		return strict.At(fmt.Errorf("--max-format %d: this program knows formats up to %d; omit it for the newest", f.MaxFormat, ledger.Version), "max-format")
 	case f.PassphraseFile != "" && f.IdentityFile != "":
 		return strict.At(errors.New("passphrase-file and identity-file: give one of them"), "identity-file")
 	}

@@ -23,24 +23,21 @@ import (
 func clusterCommand() *cobra.Command {
 	return group(&cobra.Command{
 		Use:   "cluster",
-		Short: "Make, grow, watch and repair a cluster of balancers",
-		Long: `One to nine balancers hold the same state; one of them leads, and alone signs
-LeaseSets. When it is gone the others choose another, as long as a majority of
-those with a vote is up: three balancers bear the loss of one, five of two.
+		Short: "Create and operate a cluster of balancers",
+		Long: `A cluster has one to nine balancers with a replicated state. Only the leader signs
+LeaseSets. A majority of the voters elects it, so three balancers tolerate one failure
+and five tolerate two.
 
-Init makes a cluster of one. All other nodes join it by an invitation, a token that is
-good once and for a while: balancers, frontends, backends, guests, and operators, who may
-give the commands below. Each gets a certificate of the cluster's own CA for its
-connections.
+Init creates a cluster of one. Every other node (balancer, frontend, backend, guest or
+operator) joins with a single-use token, and gets a certificate from the cluster's CA.
 
-"onelease status", "onelease drain" and "onelease undrain" are for clusters too.
+"onelease status", "onelease drain" and "onelease undrain" also work with a cluster.
 
-The commands take the certificate in --dir, which is an operator's. With a balancer's
-directory they ask the balancer that runs there for one, as its user or as root: a copy
-of the directory gives no commands. They find the leader by themselves, and wait for
-one while another is elected.
+The commands use the operator's certificate in --dir. With a balancer's directory they
+request one from the balancer that runs there, which requires its user or root: a copy
+of the directory is not enough. They find the leader, and wait during an election.
 
-Exit codes: 0 done; 1 failed; 2 wrong use.`,
+Exit codes: 0 success; 1 failure; 2 invalid usage.`,
 		Example: `  onelease cluster init --dir b1 --name b1 --address 10.0.0.1:7660 --keys site.dat
   onelease balancer --dir b1
   onelease cluster invite --dir b1 --role balancer --name b2 > b2.token
@@ -68,8 +65,8 @@ type accessFlags struct {
 func (a *accessFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&a.dir, "dir", "", "`directory` of an operator or a balancer, whose certificate is used")
-	flags.StringArrayVar(&a.balancers, "balancer", nil, "`host:port` of a balancer to ask, in place of those that --dir names; repeatable")
-	flags.DurationVar(&a.timeout, "timeout", 30*time.Second, "how long to try")
+	flags.StringArrayVar(&a.balancers, "balancer", nil, "`host:port` of a balancer to use instead of those in --dir; repeatable")
+	flags.DurationVar(&a.timeout, "timeout", 30*time.Second, "time limit for the command")
 }
 
 func (a *accessFlags) check(cmd *cobra.Command) error {
@@ -144,7 +141,7 @@ func upkeep(ctx context.Context, client *cluster.Client) {
 // hint adds to err another thing to try.
 func (a *accessFlags) hint(err error) error {
 	if errors.Is(err, cluster.ErrNoLeader) {
-		return fmt.Errorf("%w; start more of them, or see onelease cluster recover --help if they are lost", err)
+		return fmt.Errorf("%w; start more balancers, or see onelease cluster recover --help if they are lost", err)
 	}
 	return fmt.Errorf("%w; start one of them, or name another by --balancer", err)
 }
@@ -158,22 +155,20 @@ func initCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "init --dir DIR --name NAME --address HOST:PORT --keys FILE",
-		Short: "Make a new cluster and the directory of its first balancer",
-		Long: `Init makes the cluster's CA, and in --dir the first balancer of a cluster that
-serves one Destination: the one in --keys, a private key file of i2pd (.dat), of
-Java I2P (eepPriv.dat), or SAM's base64. Nobody but its owner may read that file.
-Keep it, or a copy, somewhere safe and offline: a thief of that file is the Destination.
+		Short: "Create a cluster and its first balancer",
+		Long: `Init creates the cluster's CA, and its first balancer in --dir. --keys is the private
+key file of the first Destination, from i2pd (.dat), Java I2P (eepPriv.dat) or SAM
+(base64). Only its owner may read it. Keep a copy offline: anyone with this file can
+impersonate the site.
 
-The keys are sealed in the directory, and further balancers get the sealed file
-when they join; all are opened by the same passphrase or identity. The CA's key is
-sealed by the Destination's, so a copy of the directory alone cannot let nodes in.
+The keys are stored encrypted, and copied to balancers that join. All balancers use the
+same passphrase or identity. The Destination's key encrypts the CA's key, so a copy of
+the directory cannot issue certificates.
 ` + secretHelp + `
-With --no-stored-keys they are written nowhere, and each balancer is given them by
-"onelease cluster unlock" after each start.
+With --no-stored-keys, run "onelease cluster unlock" after each start of a balancer.
 
---address is where the other balancers, the frontends and the operators reach this
-one. With --expect 3 nobody leads, and so nothing is signed, before three
-balancers have a vote.`,
+--address is where the other nodes reach this balancer. With --expect 3, nothing is
+signed until three balancers have a vote.`,
 		Example: `  onelease cluster init --dir /var/lib/onelease/b1 --name b1 --address 10.0.0.1:7660 --keys site.dat
   onelease cluster init --dir b1 --name b1 --address b1.example.org:7660 --keys site.dat --identity-file age.key
   onelease cluster init --dir b1 --name b1 --address 10.0.0.1:7660 --keys site.dat --no-stored-keys`,
@@ -201,10 +196,10 @@ balancers have a vote.`,
 	flags := cmd.Flags()
 	flags.StringVar(&cfg.Dir, "dir", "", "new `directory` for the balancer")
 	flags.StringVar(&cfg.ID, "name", "", "the balancer's `name`: 1 to 64 of a-z 0-9 . - _")
-	flags.StringVar(&cfg.Address, "address", "", "`host:port` at which the others reach it")
+	flags.StringVar(&cfg.Address, "address", "", "`host:port` at which other nodes reach it")
 	flags.StringVar(&keys, "keys", "", "the Destination's private key `file`")
 	flags.BoolVar(&unstored, "no-stored-keys", false, "do not store the keys: unlock each balancer after each start")
-	flags.IntVar(&cfg.Expect, "expect", 1, "how many balancers must have a vote before any leads")
+	flags.IntVar(&cfg.Expect, "expect", 1, "number of voters to wait for before the first LeaseSet")
 	secret.add(cmd)
 	return cmd
 }
@@ -213,7 +208,7 @@ func needInit(cmd *cobra.Command) error {
 	return cmp.Or(
 		need(cmd, "dir", "name a new directory for the balancer"),
 		need(cmd, "name", "give the balancer a name, such as b1"),
-		need(cmd, "address", "say host:port at which the others reach it"),
+		need(cmd, "address", "give the host:port at which other nodes reach it"),
 		need(cmd, "keys", "name the Destination's private key file"),
 	)
 }
@@ -234,17 +229,17 @@ func newSecret(cmd *cobra.Command, flags secretFlags, unstored bool) (*keystore.
 	case err != nil:
 		return nil, err
 	case secret != nil && unstored:
-		return nil, wrongUse(cmd, errors.New("--no-stored-keys and a secret to seal them with: give one of them"))
+		return nil, wrongUse(cmd, errors.New("--no-stored-keys conflicts with a passphrase or identity: give one of them"))
 	case secret != nil || unstored:
 		return secret, nil
 	case !atTerminal():
-		return nil, wrongUse(cmd, errors.New("nothing to seal the keys with, and no terminal to ask at: give --passphrase-file, --passphrase-fd, --identity-file or --no-stored-keys"))
+		return nil, wrongUse(cmd, errors.New("no passphrase for the keys, and no terminal to prompt at: give --passphrase-file, --passphrase-fd, --identity-file or --no-stored-keys"))
 	}
 	return askNewPassphrase(cmd)
 }
 
 func printInit(cmd *cobra.Command, cfg cluster.InitConfig, secret secretFlags) {
-	stored := "sealed in it"
+	stored := "encrypted in that directory"
 	if cfg.Secret == nil {
 		stored = "not stored: unlock the balancer after each start with onelease cluster unlock"
 	}
@@ -252,7 +247,7 @@ func printInit(cmd *cobra.Command, cfg cluster.InitConfig, secret secretFlags) {
 Destination: %s
 Its keys:    %s
 
-Next, run it:
+Next, start it:
   onelease balancer --dir %[5]s%[6]s
 and invite more balancers, a frontend for each router, and backends:
   onelease cluster invite --dir %[5]s --role balancer --name NAME
@@ -271,18 +266,17 @@ func inviteCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "invite --dir DIR --role ROLE --name NAME",
-		Short: "Make a token with which a balancer, frontend, backend, guest or operator joins",
-		Long: `Invite makes a token with which one node joins the cluster, in the role and with the
-name that you give here. It is good once, and for --for. Until then it is a
-password: send it over a way that you trust.
+		Short: "Create a token with which a node joins",
+		Long: `Invite creates a token with which one node joins under the given role and name. The token
+works once, and expires after --for. Treat it as a password. Only the token is written to
+stdout, so that it can be piped.
 
-The token alone goes to stdout, so that it can be piped; all else goes to stderr.
-
-Roles: a balancer gets the cluster's CA and the Destination's keys, both sealed; a
-frontend stands beside a router; a backend runs the service, and may sign for the
-Destination; a guest, such as "onelease sam", has Destinations of its own on routers
-whose frontends take guests (--guests), and may do nothing else; an operator may give
-these commands.`,
+Roles:
+  balancer  replicates the state, and gets the encrypted CA and Destination keys
+  frontend  connects one router
+  backend   runs services, and may sign for one Destination (--destination)
+  guest     opens its own Destinations on frontends with --guests, as "onelease sam" does
+  operator  may run the cluster commands`,
 		Example: `  onelease cluster invite --dir b1 --role balancer --name b2 > b2.token
   onelease cluster invite --dir b1 --role frontend --name router-1 --for 24h > router-1.token
   onelease cluster invite --dir b1 --role guest --name sam-1 > sam-1.token
@@ -312,7 +306,7 @@ these commands.`,
 	flags := cmd.Flags()
 	flags.StringVar(&request.Role, "role", "", "role of the node: balancer, frontend, backend, guest or operator")
 	flags.StringVar(&request.Name, "name", "", "name of the node: 1 to 64 of a-z 0-9 . - _")
-	flags.DurationVar(&life, "for", time.Hour, "how long the token is good")
+	flags.DurationVar(&life, "for", time.Hour, "how long the token is valid")
 	flags.BoolVar(&request.NonVoter, "non-voter", false, "a balancer that follows without a vote")
 	access.add(cmd)
 	access.addDestination(cmd, "that a backend may serve (default: the first)")
@@ -351,7 +345,7 @@ func (i invitation) explain(cmd *cobra.Command) {
 	if i.Role == string(pki.Balancer) {
 		address = " --address HOST:PORT"
 	}
-	fmt.Fprintf(cmd.ErrOrStderr(), `A token for %s %s, good once, until %s. It is a password. Where it is to join:
+	fmt.Fprintf(cmd.ErrOrStderr(), `This single-use token for %s %s expires at %s. Keep it secret. On the new node, run:
   onelease cluster join --dir NEWDIR%s --token-file FILE
 `, i.Role, i.Name, i.Expires.Format("2006-01-02 15:04 MST"), address)
 }
@@ -369,17 +363,15 @@ func joinCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "join --dir NEWDIR [--token-file FILE]",
-		Short: "Join a cluster with a token, and make the node's directory",
-		Long: `Join trades a token, made by "onelease cluster invite", for a certificate, and makes
-the directory of the node that the token is for. It knows the cluster by the
-fingerprint of its CA in the token, and refuses another.
+		Short: "Join a cluster with a token and create the node's directory",
+		Long: `Join exchanges a token from "onelease cluster invite" for a certificate, and creates the
+node's directory. It verifies the cluster by the CA fingerprint in the token.
 
-The token is read from --token-file, or from stdin. It is no argument, since every
-user of a machine can read the command lines of all its processes, and shells keep
-them: another user could join first, and be the node.
+The token is read from --token-file or stdin. It is not an argument, because other users
+can read command lines and could join first.
 
-A balancer needs --address, where the others reach it. It becomes a member of the
-cluster when it is first run.`,
+A balancer needs --address, where the other nodes reach it. It becomes a member when it
+first starts.`,
 		Example: `  onelease cluster join --dir /var/lib/onelease/b2 --address 10.0.0.2:7660 --token-file b2.token
   ssh b1 onelease cluster invite --dir b1 --role frontend --name router-1 | onelease cluster join --dir router-1`,
 		Args: noArgs,
@@ -405,8 +397,8 @@ cluster when it is first run.`,
 	flags := cmd.Flags()
 	flags.StringVar(&cfg.Dir, "dir", "", "new `directory` for the node")
 	flags.StringVar(&tokenFile, "token-file", "", "`file` with the token; stdin if not given")
-	flags.StringVar(&cfg.Address, "address", "", "for a balancer: `host:port` at which the others reach it")
-	flags.DurationVar(&timeout, "timeout", 30*time.Second, "how long to try")
+	flags.StringVar(&cfg.Address, "address", "", "for a balancer: `host:port` at which other nodes reach it")
+	flags.DurationVar(&timeout, "timeout", 30*time.Second, "time limit for the command")
 	return cmd
 }
 
@@ -419,7 +411,7 @@ func readToken(cmd *cobra.Command, path string) (*pki.Token, error) {
 	switch {
 	case strings.TrimSpace(text) != "":
 	case path != "":
-		return nil, fmt.Errorf("token: %s is empty: have \"onelease cluster invite\" write one into it", path)
+		return nil, fmt.Errorf("token: %s is empty: create a token with \"onelease cluster invite\"", path)
 	default:
 		return nil, errors.New("token: there is none on stdin: pipe it in, or give --token-file")
 	}
@@ -447,7 +439,7 @@ func checkJoin(cmd *cobra.Command, cfg cluster.JoinConfig) error {
 	role := cfg.Token.Node.Role
 	switch {
 	case role == pki.Balancer && cfg.Address == "":
-		return need(cmd, "address", "the token is for a balancer: say host:port at which the others reach it")
+		return need(cmd, "address", "the token is for a balancer: give the host:port at which other nodes reach it")
 	case role != pki.Balancer && cfg.Address != "":
 		return wrongUse(cmd, fmt.Errorf("--address %s: the token is for a %s, and only balancers are connected to", cfg.Address, role))
 	}
@@ -481,15 +473,14 @@ func unlockCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "unlock --dir DIR --keys FILE",
-		Short: "Give a locked balancer the Destination's keys, to be held in memory",
-		Long: `Unlock gives the Destination's private keys to a balancer, which holds them in memory
-until it ends, and writes them nowhere; after the next start it is locked again. They
-open the key of the cluster's CA too, so that it can let nodes in.
+		Short: "Send the keys to a locked balancer",
+		Long: `Unlock sends the first Destination's private keys to a balancer, which keeps them in
+memory until it exits. They also open the CA's key and the keys of added Destinations.
 
-With a balancer's own directory it unlocks the balancer that runs there, as its user or
-as root, and the keys stay on the machine. Others are named by --balancer, each of
-which is unlocked for itself, over TLS: the keys go only to a program with a balancer's
-certificate. So a thief of a balancer's directory who also takes its address gets them.`,
+With a balancer's directory, the command unlocks the balancer that runs there through a
+local socket, which requires its user or root. With --balancer it sends the keys over TLS
+to a balancer's certificate. An attacker who has both a balancer's directory and its
+address would receive them.`,
 		Example: `  onelease cluster unlock --dir b1 --keys site.dat
   onelease cluster unlock --dir .onelease --keys site.dat --balancer 10.0.0.1:7660 --balancer 10.0.0.2:7660`,
 		Args: noArgs,
@@ -539,7 +530,7 @@ func unlock(cmd *cobra.Command, access *accessFlags, targets []string, keys *i2p
 		if err := cluster.UnlockHere(cmd.Context(), access.dir, keys); err != nil {
 			return fmt.Errorf("unlock: %w", err)
 		}
-		_, err := fmt.Fprintf(out, "The balancer of %s holds the keys, until it ends.\n", access.dir)
+		_, err := fmt.Fprintf(out, "The balancer of %s holds the keys until it exits.\n", access.dir)
 		return err
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), access.timeout)
@@ -548,7 +539,7 @@ func unlock(cmd *cobra.Command, access *accessFlags, targets []string, keys *i2p
 		if err := unlockOne(ctx, client, addr, keys); err != nil {
 			return fmt.Errorf("balancer %s: %w", addr, err)
 		}
-		fmt.Fprintf(out, "Balancer %s holds the keys, until it ends.\n", addr)
+		fmt.Fprintf(out, "Balancer %s holds the keys until it exits.\n", addr)
 	}
 	return nil
 }

@@ -22,11 +22,11 @@ func backupCommand() *cobra.Command {
 	var access accessFlags
 	cmd := &cobra.Command{
 		Use:   "backup FILE --dir DIR",
-		Short: "Write the replicated state to a file, while the cluster runs",
-		Long: `Backup writes the state that the balancers agree on, as the leader has it, to a new file
-and checks it: the frontends and their drains, the policy, and the last signatures. There
-are no keys in it. For those, keep the Destination's key file, and ca.crt and ca.key.sealed
-of one balancer's directory, which the Destination's keys open.`,
+		Short: "Write the state of a running cluster to a file",
+		Long: `Backup writes the leader's replicated state to a new file and verifies it. The file has
+the frontends, drains, policies, LeaseSet counters, and the encrypted keys of added
+Destinations. Also keep the first Destination's key file, and ca.crt and ca.key.sealed
+from a balancer's directory: they are not in the backup.`,
 		Example: `  onelease cluster backup onelease-$(date +%F).backup --dir b1`,
 		Args:    oneArg("file"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -40,7 +40,7 @@ of one balancer's directory, which the Destination's keys open.`,
 			if err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "Backed up the state of cluster %s as balancer %s has it: entry %d, term %d.\n",
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "Backed up the state of cluster %s from balancer %s: entry %d, term %d.\n",
 				info.Cluster, info.Node, info.Index, info.Term)
 			return err
 		},
@@ -76,15 +76,14 @@ func restoreCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "restore FILE --dir DIR",
-		Short: "Replace the replicated state by a backup",
-		Long: `Restore replaces the state of the running cluster, on all balancers, by that of a backup
-of this cluster. The members stay. LeaseSets that were signed since the backup stay known, so
-that remotes and frontends accept the next ones; unused tokens are gone.
+		Short: "Replace the replicated state with a backup",
+		Long: `Restore replaces the state of a running cluster with one of its backups. The balancers
+stay members, and LeaseSet counters never go back. Unused tokens become invalid. A backup
+that lacks a current Destination is refused.
 
-When all balancers' state is lost, put node.json, node.crt, node.key, ca.crt,
-ca.key.sealed and destination.age of one of them back, without raft/, and use --offline with that
-directory while no balancer runs: started, it is a cluster of one. Invite the
-others anew.`,
+If the state is lost on all balancers, stop them. Put back node.json, node.crt, node.key,
+ca.crt, ca.key.sealed and destination.age of one, without raft/, and use --offline with
+that directory. It then starts as a cluster of one. Invite the others again.`,
 		Example: `  onelease cluster restore onelease-2030-01-31.backup --dir b1
   onelease cluster restore onelease-2030-01-31.backup --dir b1 --offline`,
 		Args: oneArg("file"),
@@ -102,7 +101,7 @@ others anew.`,
 			return restore(cmd, &access, args[0], backup)
 		},
 	}
-	cmd.Flags().BoolVar(&offline, "offline", false, "write it to the directory of a balancer that is down and has no state")
+	cmd.Flags().BoolVar(&offline, "offline", false, "restore into the directory of a stopped balancer that has no state")
 	access.add(cmd)
 	return cmd
 }
@@ -120,7 +119,7 @@ func readBackup(path string) (*raftstate.Backup, error) {
 	return backup, nil
 }
 
-const restored = "Restored the backup that balancer %s has made at %s.\n"
+const restored = "Restored the backup that balancer %s made at %s.\n"
 
 func restore(cmd *cobra.Command, access *accessFlags, path string, backup *raftstate.Backup) error {
 	file, err := os.ReadFile(path)
@@ -154,19 +153,18 @@ func recoverCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "recover --dir DIR --member ID=HOST:PORT...",
-		Short: "Give a cluster that has lost its majority for good other members",
-		Long: `Recover is for a cluster whose majority will not come back: the balancers that are left
-cannot choose a leader, nor remove the lost ones. It gives the balancer in --dir, which must
-be stopped, the members that you name, itself among them.
+		Short: "Replace the members of a cluster that has lost its majority",
+		Long: `Recover is for a cluster that has permanently lost its majority, and so can neither elect
+a leader nor remove members. It replaces the member list of the stopped balancer in --dir.
+The list must include that balancer.
 
-Make sure that the lost ones stay lost: two clusters that sign for one Destination
-would fight. Stop all balancers that are left; recover one, the one that has heard
-most, to itself alone; start it; and invite the others anew. Or recover each of
-those that are left, with the same members. A member's address may be another than it
-was: the balancer listens there from then on.
+Make sure that the lost balancers never return: two clusters would sign for the same
+Destination. Stop all survivors, recover the most up-to-date one as the only member, start
+it, and invite the others again. Alternatively, recover each survivor with the same list.
+A member may get a new address, and then listens there.
 
-As long as one balancer could come back, wait for it instead: nothing is lost, and
-the last LeaseSet serves for a while.`,
+If a lost balancer could still return, wait for it instead. The last LeaseSet stays valid
+for some minutes.`,
 		Example: `  onelease cluster recover --dir b2 --member b2=10.0.0.2:7660
   onelease cluster recover --dir b2 --member b2=10.0.0.2:7660 --member b4=10.0.0.4:7660,non-voter`,
 		Args: noArgs,
@@ -204,7 +202,7 @@ func printRecovered(w io.Writer, dir string, before nodedir.Info, members []raft
 	_, err := fmt.Fprintf(w, "Recovered: the members are now %s. Next:\n  onelease balancer --dir %s\n", strings.Join(names, ", "), userfile.Quote(dir))
 	for _, m := range members {
 		if m.ID == before.Name && m.Addr != before.Address {
-			_, err = fmt.Fprintf(w, "%s was at %s. Nodes and operators that know no other balancer find it there once they are started, or give a command, with:\n  --balancer %s\n",
+			_, err = fmt.Fprintf(w, "%s was at %s. If a node or operator knows no other balancer, run it once with:\n  --balancer %s\n",
 				m.ID, before.Address, m.Addr)
 		}
 	}

@@ -31,15 +31,14 @@ func membersCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "members --dir DIR",
-		Short: "List the balancers: their votes, the leader, and silent ones",
-		Long: `Members lists the balancers of the cluster as the leader knows them, or as any
-balancer does if none leads: then silent ones cannot be told from others.
+		Short: "List the balancers with their votes and state",
+		Long: `Members lists the balancers as the leader sees them. Without a leader another balancer
+answers, which cannot tell whether the others are reachable.
 
-A balancer that is silent keeps its vote until you remove it. If it is gone for
-good, remove it: it counts to the majority that must be up.
+An unreachable balancer keeps its vote and counts toward the majority until you remove it.
 
-FORMAT is the newest format of the replicated state that a balancer's program
-reads. The cluster writes the newest that all of them read.`,
+FORMAT is the newest state version that a balancer supports. The last line has the
+version that the cluster writes.`,
 		Example: `  onelease cluster members --dir b1
   onelease cluster members --dir .onelease --balancer 10.0.0.2:7660 --json`,
 		Args: noArgs,
@@ -136,7 +135,7 @@ func (v membersView) text(w io.Writer) {
 	table(w, rows)
 	fmt.Fprintf(w, "\nDestination %s, cluster %s, format %d; leader: %s\n", v.Destination, v.Cluster, v.Format, cmp.Or(v.Leader, "none"))
 	if v.Leader == "" || !v.Asked.Unlocked {
-		fmt.Fprintf(w, "Balancer %s, which was asked: %s\n", v.Asked.ID, v.Asked.Office)
+		fmt.Fprintf(w, "Balancer %s, which answered: %s\n", v.Asked.ID, v.Asked.Office)
 	}
 }
 
@@ -178,8 +177,8 @@ type removal struct {
 var removals = map[pki.Role]removal{
 	pki.Balancer: {clusterpb.ChangeRequest_KIND_REMOVE, "Removed balancer %s. Its directory still holds the sealed keys: destroy it only once you have checked that another balancer or a backup has them."},
 	pki.Frontend: {clusterpb.ChangeRequest_KIND_REMOVE_FRONTEND, "Removed frontend %s."},
-	pki.Backend:  {clusterpb.ChangeRequest_KIND_REMOVE_BACKEND, "Removed backend %s. A permission to sign that it holds is good until it ends."},
-	pki.Guest:    {clusterpb.ChangeRequest_KIND_REMOVE_GUEST, "Removed guest %s. Take it out of --guests-of of the frontends, which do not know."},
+	pki.Backend:  {clusterpb.ChangeRequest_KIND_REMOVE_BACKEND, "Removed backend %s. Its delegation stays valid until it expires."},
+	pki.Guest:    {clusterpb.ChangeRequest_KIND_REMOVE_GUEST, "Removed guest %s. Take it out of the frontends' --guests-of too."},
 	pki.Operator: {clusterpb.ChangeRequest_KIND_REMOVE_OPERATOR, "Removed operator %s."},
 }
 
@@ -192,20 +191,18 @@ func removeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "remove NAME --dir DIR",
 		Short: "Remove a balancer, frontend, backend, guest or operator from the cluster",
-		Long: `Remove takes a node out of the cluster for good: its certificate is refused from now on,
-and its connections are closed. To have it back, invite it anew. It finds balancers and
-frontends by their names; for others, which the cluster has no list of, give --role.
+		Long: `Remove revokes a node's certificate and closes its connections. The node can join again
+with a new token. Balancers and frontends are found by name; other nodes need --role.
 
-A balancer that is gone no longer counts to the majority. The leader can be removed too;
-another leads then. The removed one still has the CA's key and the Destination's, sealed, in
-its directory: delete that, and do not start it again. If those that are left could not decide
-anything, since too many of them are silent, it is refused; with --force the cluster stands
-still until enough of them come back.
+A removed balancer no longer counts toward the majority, and may be the leader. Its
+directory still has the encrypted keys: delete it, and do not start it again. The removal
+is refused if too few of the remaining balancers are reachable. With --force the cluster
+then stalls until enough of them return.
 
-The cluster does not forget silent frontends by itself, since their drains must outlive
-them. The permission to sign that a backend may hold is good until it ends, a day at most by
-default: nobody can take that back. Frontends do not know that a guest was removed: take it
-out of their --guests-of as well. Tokens that an operator has made stay good until they expire.`,
+Unreachable frontends are never removed automatically, because their drains must persist.
+A backend's delegation cannot be revoked, and lasts up to a day by default. Take a removed
+guest out of the frontends' --guests-of too. An operator's tokens stay valid until they
+expire.`,
 		Example: `  onelease cluster remove b3 --dir b1
   onelease cluster remove router-3 --dir b1
   onelease cluster remove alice --role operator --dir b1`,
@@ -237,7 +234,7 @@ out of their --guests-of as well. Tokens that an operator has made stay good unt
 		},
 	}
 	cmd.Flags().StringVar(&role, "role", "", "its role, if it is neither balancer nor frontend: backend, guest or operator")
-	cmd.Flags().BoolVar(&force, "force", false, "even if no majority is left that is up, or the cluster has never heard of it")
+	cmd.Flags().BoolVar(&force, "force", false, "even if no reachable majority remains, or the node has never connected")
 	access.add(cmd)
 	access.addDestination(cmd, "of the backend (default: the first)")
 	return cmd
@@ -261,15 +258,15 @@ func findRole(ctx context.Context, leader *cluster.Conn, name string) (pki.Role,
 	if slices.ContainsFunc(status.GetFrontends(), func(f *controlpb.FrontendStatus) bool { return f.GetName() == name }) {
 		return pki.Frontend, nil
 	}
-	return "", fmt.Errorf("no balancer and no frontend is called %q: give --role if it is a backend, a guest or an operator", name)
+	return "", fmt.Errorf("no balancer or frontend is named %q: give --role if it is a backend, a guest or an operator", name)
 }
 
 func promoteCommand() *cobra.Command {
 	return changeCommand(&cobra.Command{
 		Use:   "promote ID --dir DIR",
 		Short: "Give a balancer a vote",
-		Long: `Promote gives a balancer that follows without a vote its vote, once it has the whole
-state. An odd number of votes is best: four balancers bear the loss of one, as three do.`,
+		Long: `Promote gives a non-voting balancer a vote once it has caught up. Use an odd number of
+voters: four tolerate one failure, as three do.`,
 		Example: `  onelease cluster promote b4 --dir b1`,
 		Args:    oneArg("balancer's ID"),
 	}, &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_PROMOTE}, "Balancer %s has a vote.")
@@ -278,9 +275,9 @@ state. An odd number of votes is best: four balancers bear the loss of one, as t
 func demoteCommand() *cobra.Command {
 	return changeCommand(&cobra.Command{
 		Use:   "demote ID --dir DIR",
-		Short: "Take a balancer's vote",
-		Long: `Demote takes a balancer's vote. It goes on to follow, with a whole copy of the state,
-and cannot lead. The balancers that keep a vote must have a majority that is up.`,
+		Short: "Remove a balancer's vote",
+		Long: `Demote removes a balancer's vote. It keeps replicating the state but cannot lead. A
+majority of the remaining voters must be reachable.`,
 		Example: `  onelease cluster demote b4 --dir b1`,
 		Args:    oneArg("balancer's ID"),
 	}, &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_DEMOTE}, "Balancer %s has no vote.")
@@ -289,10 +286,9 @@ and cannot lead. The balancers that keep a vote must have a majority that is up.
 func transferCommand() *cobra.Command {
 	return changeCommand(&cobra.Command{
 		Use:   "transfer [ID] --dir DIR",
-		Short: "Hand the lead over, to a balancer or to any",
-		Long: `Transfer has another balancer lead: the one that you name, or any that has the whole
-state. It takes some milliseconds, and the frontends follow by themselves. A
-balancer that is told to end does it by itself.`,
+		Short: "Transfer the leadership to another balancer",
+		Long: `Transfer makes the named balancer the leader, or any up-to-date one. It takes
+milliseconds, and the frontends follow automatically. A leader also does this on SIGTERM.`,
 		Example: `  onelease cluster transfer --dir b1
   onelease cluster transfer b2 --dir b1`,
 		Args: atMostOneArg,
@@ -302,7 +298,7 @@ balancer that is told to end does it by itself.`,
 // atMostOneArg takes an ID or none.
 func atMostOneArg(cmd *cobra.Command, args []string) error {
 	if len(args) > 1 {
-		return wrongUse(cmd, fmt.Errorf("unexpected argument %q: one ID is wanted, or none", args[1]))
+		return wrongUse(cmd, fmt.Errorf("unexpected argument %q: want at most one ID", args[1]))
 	}
 	return nil
 }
@@ -314,11 +310,11 @@ func removeRoleCommand(role pki.Role) *cobra.Command {
 	cmd := changeCommand(&cobra.Command{
 		Use:     name + " NAME --dir DIR",
 		Short:   "Remove a " + string(role) + " from the cluster",
-		Long:    "The same as \"onelease cluster remove NAME --role " + string(role) + "\", whose help has more.",
+		Long:    "The same as \"onelease cluster remove NAME --role " + string(role) + "\". See its help for details.",
 		Example: "  onelease cluster " + name + " NAME --dir b1",
 		Args:    oneArg(string(role) + "'s name"),
 	}, request, removals[role].done)
-	cmd.Flags().BoolVar(&request.Force, "force", false, "even if the cluster has never heard of it: one that has joined and not been run")
+	cmd.Flags().BoolVar(&request.Force, "force", false, "even if the node has never connected")
 	return cmd
 }
 
@@ -332,7 +328,7 @@ func drainCommand(off bool) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     name + " NAME --dir DIR",
 		Short:   "The same as onelease " + name,
-		Long:    "The same as \"onelease " + name + "\" with the directory of a cluster's node, whose help has more.",
+		Long:    "The same as \"onelease " + name + "\" with the directory of a cluster's node. See its help for details.",
 		Example: "  onelease cluster " + name + " router-2 --dir b1",
 		Args:    oneArg("frontend's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -359,10 +355,9 @@ func (a *accessFlags) drain(cmd *cobra.Command, frontend string, off bool) error
 func policyCommand() *cobra.Command {
 	return group(&cobra.Command{
 		Use:   "policy",
-		Short: "Show or change the times and sizes that all leaders go by",
-		Long: `The policy is part of the replicated state: every leader goes by it, and not by its own
-flags. Values that are not set have the program's defaults, which worked best on stock
-routers.`,
+		Short: "Show or change a Destination's tunnel and LeaseSet settings",
+		Long: `Each Destination has a policy in the replicated state, which every leader applies. Unset
+values have the program's defaults.`,
 		Example: `  onelease cluster policy show --dir b1
   onelease cluster policy set --dir b1 --own-life 90s`,
 	}, policyShowCommand(), policySetCommand())
@@ -376,7 +371,7 @@ func policyShowCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "show --dir DIR",
 		Short:   "Show the policy",
-		Long:    `Show prints the policy's values; those that were never set are the program's defaults.`,
+		Long:    `Show prints the policy of a Destination. Unset values are shown as "default".`,
 		Example: `  onelease cluster policy show --dir b1 --json`,
 		Args:    noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -406,10 +401,10 @@ func policySetCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set --dir DIR [flags]",
 		Short: "Change values of the policy",
-		Long: `Set changes the values that you name and leaves the others. 0, 0s or "" goes back to
-the program's default. The leader takes it up at once: the frontends attach anew,
-which costs no traffic. --leases, --select-hops and --gateways need state version 3, which
-rules out a downgrade of the balancers.`,
+		Long: `Set changes the given values and keeps the others. 0, 0s or "" restores the default. The
+leader applies the change immediately: frontends reattach, without loss of traffic.
+--leases, --select-hops and --gateways need state version 3, which rules out a downgrade
+of the balancers.`,
 		Example: `  onelease cluster policy set --dir b1 --own-life 90s --own-refresh 10s
   onelease cluster policy set --dir b1 --rotation never
   onelease cluster policy set --dir b1 --drain-limit 0s      # the default again`,
@@ -509,14 +504,14 @@ func (v *policyView) flags(cmd *cobra.Command) map[string]func(*policyView) {
 	f.Uint32Var(&v.Leases, "leases", 0, "leases in the published LeaseSet: 1 to 16")
 	f.BoolVar(&v.SelectHops, "select-hops", false, "on Onelease routers, the leader selects the hops of each tunnel")
 	f.Uint32Var(&v.Gateways, "gateways", 0, "with --select-hops, restrict the inbound gateways to this many peers")
-	duration(&v.MergedLife, "merged-life", "how long a lease lives in the merged LeaseSet at most")
-	duration(&v.MergedRefresh, "merged-refresh", "how often the merged LeaseSet is published when nothing changes")
-	duration(&v.OwnLife, "own-life", "how long a lease lives in a member's own LeaseSet at most")
-	duration(&v.OwnRefresh, "own-refresh", "how often own LeaseSets are renewed when nothing changes")
-	f.StringVar(&v.Rotation, "rotation", "", "`when` a lost member begins a key epoch: never, after-hello or at-once")
-	duration(&v.DrainLimit, "drain-limit", "how long a drained router serves on")
+	duration(&v.MergedLife, "merged-life", "maximum lifetime of a lease in the published LeaseSet")
+	duration(&v.MergedRefresh, "merged-refresh", "how often an unchanged LeaseSet is published again")
+	duration(&v.OwnLife, "own-life", "maximum lifetime of a lease in a per-router LeaseSet")
+	duration(&v.OwnRefresh, "own-refresh", "how often unchanged per-router LeaseSets are renewed")
+	f.StringVar(&v.Rotation, "rotation", "", "`when` to rotate the encryption key after losing a router: never, after-hello or at-once")
+	duration(&v.DrainLimit, "drain-limit", "how long a drained router keeps serving")
 	f.BoolVar(&v.HandOverKeys, "hand-over-keys", false, "give backends the Destination's own signing key, at their next start or renewal")
-	duration(&v.DelegationLife, "delegation-life", "how long a backend's permission to sign is good")
+	duration(&v.DelegationLife, "delegation-life", "lifetime of a backend's delegation")
 	return map[string]func(*policyView){
 		"tunnels":         func(p *policyView) { p.Tunnels = v.Tunnels },
 		"hops":            func(p *policyView) { p.Hops = v.Hops },

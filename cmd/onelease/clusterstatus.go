@@ -34,7 +34,7 @@ func statusCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "status --dir DIR",
 		Short:   "The same as onelease status, with the directory of a node",
-		Long:    `The same as "onelease status" with the directory of a cluster's node, whose help has more.`,
+		Long:    `The same as "onelease status" with the directory of a cluster's node. See its help for details.`,
 		Example: "  onelease cluster status --dir b1",
 		Args:    noArgs,
 		RunE:    f.run,
@@ -42,7 +42,7 @@ func statusCommand() *cobra.Command {
 	f.access.add(cmd)
 	f.access.addDestination(cmd, "to show in detail and check (default: all)")
 	f.watch.add(cmd)
-	cmd.Flags().BoolVar(&f.check, "check", false, "fail if something is wrong")
+	cmd.Flags().BoolVar(&f.check, "check", false, "fail if there is any problem")
 	f.json.add(cmd)
 	return cmd
 }

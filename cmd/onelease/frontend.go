@@ -42,37 +42,34 @@ func frontendCommand() *cobra.Command {
 	f := frontendFlags{with: newFrontendFile()}
 	cmd := &cobra.Command{
 		Use:   "frontend --dir DIR",
-		Short: "Run the frontend beside a router",
-		Long: `Frontend connects one router to a cluster, until SIGINT or SIGTERM. It holds the
-Destination's session at the router, passes packets to and from backends over SAM,
-reports the router's tunnels to the leading balancer, and carries out its commands.
---dir was made by "onelease cluster join" with a token for a frontend.
+		Short: "Run a frontend, which connects one router to a cluster",
+		Long: `Frontend connects one router to a cluster, until SIGINT or SIGTERM. For each of the
+cluster's Destinations it holds a session at the router, passes packets to and from the
+backends over SAM, and reports tunnels to the leader. --dir comes from "onelease cluster
+join" with a frontend's token.
 
-For an Onelease router, give its access file as --router, or "own" to run one in this
-process. Packets then stay encrypted, and the frontend has no key for them. Backends
-learn the --sam address from the cluster, and always connect with TLS. The next three
-paragraphs apply only to stock routers.
+For an Onelease router, give its access file as --router, or "own" to embed one. Packets
+then stay encrypted, and the frontend has no key for them. Backends learn the --sam
+address from the cluster, and always use TLS. The next three paragraphs apply only to
+stock routers.
 
-A stock router runs on the same machine: the keys of LeaseSets cross I2CP in the clear.
-A router that serves is a --member, one that publishes the LeaseSet a --publisher;
-give every cluster a router of each kind at least. Without either it is a member.
-A --refuge is one router more: it serves nobody, until a member is lost. Then it
-takes in the visitors that the others could not serve before minutes.
-The frontend finds out the version of the router by itself.
+Run a stock router on the same machine, because I2CP carries keys unencrypted. A --member
+(the default) serves visitors, and a --publisher publishes the LeaseSet. A cluster needs
+at least one of each. A --refuge is a standby router: after a member is lost, it takes
+the visitors that the others could not serve for minutes. The router's version is
+detected automatically.
 
-Backends attach at --sam. On the loopback they do so as they are; on any other
-address they need a certificate of the cluster, for a backend, and TLS.
+Backends attach at --sam with TLS and a backend's certificate. On the loopback, backends
+of the first Destination need neither.
 
-With --guests backends of the cluster may have this router carry Destinations of their
-own as well, which come and go: "onelease sam" has some, one for each session. Each is
-a session more on the router, in the roles that this one has. --guests-of names the
-backends that may; all may if it is left out.
+--guests lets other programs, such as "onelease sam", open their own Destinations on
+this router, in this frontend's roles. --guests-of restricts who may do so.
 
---config has all of that in a file, and flags come on top: "onelease config example
-frontend" prints one with all keys.
+--config names a file with the same settings, which flags override: see "onelease config
+example frontend".
 
-It renews its certificate by itself; SIGHUP has it read a changed one. When no
-balancer can be reached it serves on with its last LeaseSet, for about ten minutes.`,
+The certificate is renewed automatically, and SIGHUP reloads it. Without a balancer the
+frontend keeps serving with its last LeaseSet for about ten minutes.`,
 		Example: `  onelease frontend --dir /var/lib/onelease/router-1 --router 127.0.0.1:7654 --sam 127.0.0.1:7670
   onelease frontend --dir router-3 --router 127.0.0.1:7674 --publisher --dont-publish auto
   onelease frontend --dir router-1 --sam 10.0.0.5:7670 --router-user u --router-password-file /etc/onelease/i2cp
@@ -127,7 +124,7 @@ func (f *frontendFlags) configure(cmd *cobra.Command, file *frontendFile) (cfg f
 	creds := client.Credentials()
 	id := creds.Credentials().Identity()
 	if id.Role != pki.Frontend {
-		return cfg, nil, userfile.Mistake(fmt.Errorf("%s is the directory of a %s: make a frontend's with onelease cluster invite --role frontend", file.Dir, id.Role))
+		return cfg, nil, userfile.Mistake(fmt.Errorf("%s is the directory of a %s: create a frontend's with onelease cluster invite --role frontend", file.Dir, id.Role))
 	}
 	if cfg.Logger, err = f.log.logger(cmd); err != nil {
 		return cfg, nil, err
@@ -211,25 +208,25 @@ func addresses(listeners []net.Listener) slog.Value {
 
 // A frontendFile has the settings of a frontend, from its file and flags.
 type frontendFile struct {
-	Dir                string   `toml:"dir" value:"directory" example:"/var/lib/onelease/router-1" shown:"yes" comment:"the frontend's directory, which onelease cluster join has made"`
-	Balancers          []string `toml:"balancers" flag:"balancer" value:"host:port" example:"10.0.0.1:7660,10.0.0.2:7660" comment:"host:port of a balancer, in place of those that dir names"`
-	Router             string   `toml:"router" value:"router" default:"127.0.0.1:7654" comment:"host:port of a stock router's I2CP, on this machine; or the access file of an Onelease router; or own, to run one in this process"`
+	Dir                string   `toml:"dir" value:"directory" example:"/var/lib/onelease/router-1" shown:"yes" comment:"the frontend's directory, from onelease cluster join"`
+	Balancers          []string `toml:"balancers" flag:"balancer" value:"host:port" example:"10.0.0.1:7660,10.0.0.2:7660" comment:"host:port of a balancer, instead of those in dir"`
+	Router             string   `toml:"router" value:"router" default:"127.0.0.1:7654" comment:"a stock router's local I2CP host:port, an Onelease router's access file, or own to embed one"`
 	RouterUser         string   `toml:"router-user" value:"user" example:"onelease" comment:"user for Java I2P with i2cp.auth"`
-	RouterPasswordFile string   `toml:"router-password-file" value:"file" example:"/etc/onelease/i2cp-password" comment:"file with its password, which only its owner may read"`
-	Member             bool     `toml:"member" default:"false" comment:"the router serves visitors, as it does too without any role"`
+	RouterPasswordFile string   `toml:"router-password-file" value:"file" example:"/etc/onelease/i2cp-password" comment:"file with its password; mode 0600"`
+	Member             bool     `toml:"member" default:"false" comment:"the router serves visitors (the default role)"`
 	Publisher          bool     `toml:"publisher" default:"false" comment:"the router publishes the LeaseSet"`
-	Refuge             bool     `toml:"refuge" default:"false" comment:"the router takes in, after a loss, the remotes that no other can serve at once"`
-	DontPublish        string   `toml:"dont-publish" default:"normal" comment:"how the router reads i2cp.dontPublishLeaseSet, if it is neither i2pd nor Java I2P, whose versions tell: normal, inverted or auto"`
-	SAM                []string `toml:"sam" value:"host:port" example:"127.0.0.1:7670" comment:"host:port to serve backends on; by TLS if that is not the loopback"`
-	Guests             string   `toml:"guests" value:"host:port" example:"10.0.0.5:7671" comment:"host:port at which guests of the cluster may open Destinations of their own; by TLS"`
-	GuestsOf           []string `toml:"guests-of" value:"names" example:"sam-1" comment:"names of the guests and backends that may have Destinations here: all by default"`
-	GuestsMax          int      `toml:"guests-max" default:"1000" comment:"most Destinations of all guests"`
-	GuestsPerBackend   int      `toml:"guests-per-backend" example:"100" comment:"most Destinations of one guest: guests-max by default"`
+	Refuge             bool     `toml:"refuge" default:"false" comment:"standby router, which takes stranded visitors after a loss"`
+	DontPublish        string   `toml:"dont-publish" default:"normal" comment:"how an unknown router reads i2cp.dontPublishLeaseSet: normal, inverted or auto"`
+	SAM                []string `toml:"sam" value:"host:port" example:"127.0.0.1:7670" comment:"host:port for backends; requires TLS except on the loopback"`
+	Guests             string   `toml:"guests" value:"host:port" example:"10.0.0.5:7671" comment:"host:port at which guests open their own Destinations, over TLS"`
+	GuestsOf           []string `toml:"guests-of" value:"names" example:"sam-1" comment:"names of the permitted guests and backends: all by default"`
+	GuestsMax          int      `toml:"guests-max" default:"1000" comment:"maximum Destinations of all guests"`
+	GuestsPerBackend   int      `toml:"guests-per-backend" example:"100" comment:"maximum Destinations per guest: guests-max by default"`
 
 	Advertise           string   `toml:"advertise" value:"host:port" example:"10.0.0.5:7670" comment:"on an Onelease router: host:port at which backends reach sam, if that differs"`
 	AllowShorterTunnels bool     `toml:"allow-shorter-tunnels" default:"false" comment:"on an Onelease router: apply a cluster policy of fewer than 3 hops instead of warning"`
-	Addresses           []string `toml:"address" value:"ip:port" example:"203.0.113.7:23456" comment:"with router own: ip:port at which other routers connect to it, which is published; or auto"`
-	SSU2                string   `toml:"ssu2" value:"mode" example:"outbound" comment:"with router own: mode of UDP, introducers, outbound or off, as for onelease router"`
+	Addresses           []string `toml:"address" value:"ip:port" example:"203.0.113.7:23456" comment:"with router own: ip:port to publish for other routers, or auto"`
+	SSU2                string   `toml:"ssu2" value:"mode" example:"outbound" comment:"with router own: UDP mode: introducers, outbound or off"`
 	Bandwidth           int      `toml:"bandwidth" value:"KiB/s" example:"1024" comment:"with router own: limit in KiB/s for each direction, 256 by default"`
 	Network             string   `toml:"network" value:"file" example:"/etc/onelease/network.toml" comment:"with router own: file that describes a private network, for tests" empty:"the router joins the PUBLIC I2P network"`
 	admin.Address
@@ -300,9 +297,9 @@ func (f *frontendFile) checkGuests() error {
 	case slices.ContainsFunc(f.GuestsOf, func(name string) bool { return !frontend.ValidName(name) }):
 		return strict.At(fmt.Errorf("--guests-of %s: %w", strings.Join(f.GuestsOf, ","), routers.ErrName), "guests-of")
 	case f.GuestsMax < 1:
-		return strict.At(fmt.Errorf("--guests-max %d: want 1 or more; leave --guests out to have none", f.GuestsMax), "guests-max")
+		return strict.At(fmt.Errorf("--guests-max %d: want 1 or more; omit --guests to allow none", f.GuestsMax), "guests-max")
 	case f.GuestsPerBackend < 0:
-		return strict.At(fmt.Errorf("--guests-per-backend %d: want 1 or more; leave --guests out to have none", f.GuestsPerBackend), "guests-per-backend")
+		return strict.At(fmt.Errorf("--guests-per-backend %d: want 1 or more; omit --guests to allow none", f.GuestsPerBackend), "guests-per-backend")
 	}
 	return nil
 }
@@ -353,7 +350,7 @@ func guestName(cert *x509.Certificate) (string, error) {
 // router that the frontend itself has found.
 func guestTemplate(own frontend.Status, cfg frontend.Config) (frontend.Config, error) {
 	if own.Quirk == frontend.Auto {
-		return frontend.Config{}, errors.New("the frontend is still finding out how its router reads i2cp.dontPublishLeaseSet")
+		return frontend.Config{}, errors.New("the frontend is still testing how its router reads i2cp.dontPublishLeaseSet")
 	}
 	return frontend.Config{
 		Router: cfg.Router, DontPublish: own.Quirk, Hybrid: func(context.Context) bool { return own.Hybrid },

@@ -32,32 +32,32 @@ var ErrConfig = errors.New("backend")
 // Config has the settings of a backend, as its file does. Either Dir or Keys is set. The tags
 // describe the keys, and the reference in docs/ is made of them: see strict.Key.
 type Config struct {
-	Dir         string   `toml:"dir" value:"directory" example:"/var/lib/onelease/backend-1" shown:"yes" comment:"the backend's directory, which onelease cluster join has made"`
-	Balancers   []string `toml:"balancers" flag:"balancer" value:"host:port" example:"10.0.0.1:7660,10.0.0.2:7660" comment:"host:port of a balancer, in place of those that dir names"`
-	Destination string   `toml:"destination" value:"name" example:"shop" comment:"name or b32 address of the Destination; refuse to start if dir was invited for another"`
-	Keys        string   `toml:"keys" value:"file" example:"site.dat" comment:"the Destination's private key file, in place of dir, for a setup without a cluster"`
-	Name        string   `toml:"name" example:"backend-1" comment:"the backend's name, if several have keys; with dir it is in the certificate"`
-	Weight      int      `toml:"weight" default:"1" comment:"share of new visitors, in proportion to the other backends', 1 to 65535"`
+	Dir         string   `toml:"dir" value:"directory" example:"/var/lib/onelease/backend-1" shown:"yes" comment:"the backend's directory, from onelease cluster join"`
+	Balancers   []string `toml:"balancers" flag:"balancer" value:"host:port" example:"10.0.0.1:7660,10.0.0.2:7660" comment:"host:port of a balancer, instead of those in dir"`
+	Destination string   `toml:"destination" value:"name" example:"shop" comment:"name or b32 address that dir must be invited for"`
+	Keys        string   `toml:"keys" value:"file" example:"site.dat" comment:"the Destination's private key file, without a cluster"`
+	Name        string   `toml:"name" example:"backend-1" comment:"the backend's name, if several use keys"`
+	Weight      int      `toml:"weight" default:"1" comment:"relative share of new visitors, 1 to 65535"`
 	Standby     bool     `toml:"standby" default:"false" comment:"take new visitors only while no other backend does"`
-	SAM         string   `toml:"sam" value:"host:port" example:"10.0.0.8:7671" comment:"on Onelease routers: host:port at which other backends attach by mutual TLS while this one is the owner; all that have it serve together"`
+	SAM         string   `toml:"sam" value:"host:port" example:"10.0.0.8:7671" comment:"on Onelease routers: host:port for other backends, so that all serve together"`
 	Advertise   string   `toml:"advertise" value:"host:port" example:"10.0.0.8:7671" comment:"host:port at which other backends reach sam, if that differs"`
 	// Plugins is the directory of the catalog of plugins.
 	Plugins string `toml:"plugins" value:"directory" example:"/var/lib/onelease/plugins" comment:"directory of registered plugins: that of onelease plugin by default"`
 	// DrainLimit is how long streams may go on when it is told to end: 5 min.
-	DrainLimit backend.Duration `toml:"drain-limit" value:"duration" default:"5m" comment:"how long streams may go on when it is told to end"`
+	DrainLimit backend.Duration `toml:"drain-limit" value:"duration" default:"5m" comment:"how long streams may continue after SIGTERM"`
 	// Control is the path of the socket for operators: control.sock in Dir. Without
 	// either there is none.
-	Control string `toml:"control" value:"path" example:"/run/onelease/backend.sock" comment:"path of the socket for status and reloads: control.sock in dir by default"`
+	Control string `toml:"control" value:"path" example:"/run/onelease/backend.sock" comment:"path of the status socket: control.sock in dir by default"`
 	// Address says where it can be watched, besides at Control.
 	admin.Address
 	onelease.Visitors
-	Frontends []Frontend `toml:"frontend" shown:"yes" comment:"a frontend to attach to; there may be several of these tables"`
+	Frontends []Frontend `toml:"frontend" shown:"yes" comment:"a frontend to attach to; repeatable"`
 	// AllowShorterTunnels is that of onelease.Config.
 	AllowShorterTunnels bool `toml:"allow-shorter-tunnels" default:"false" comment:"on Onelease routers, apply a cluster policy of fewer than 3 hops instead of warning"`
 	// OwnRouters are routers of Onelease, in place of Frontends.
-	OwnRouters []routers.Own `toml:"own-router" flag:"-" comment:"a router of Onelease itself, a process of onelease router, in place of frontends; there may be several of these tables, the same for all backends"`
+	OwnRouters []routers.Own `toml:"own-router" flag:"-" comment:"an onelease router process, instead of frontends; the same on all backends"`
 	// Services run side by side, and open ports of their own each.
-	Services []Service `toml:"service" flag:"-" shown:"yes" reload:"yes" comment:"a service to run, as --run, --plugin and --builtin have it: one of plugin, path and builtin is set; there may be several of these tables"`
+	Services []Service `toml:"service" flag:"-" shown:"yes" reload:"yes" comment:"a service to run, with one of plugin, path and builtin; repeatable"`
 
 	// Logger is slog.Default() if nil.
 	Logger *slog.Logger `toml:"-"`
@@ -73,11 +73,11 @@ type Frontend struct {
 type Service struct {
 	// Name is the operator's name for it; the name of the plugin or program if it is empty.
 	Name         string       `toml:"name" example:"web" comment:"its name: that of the plugin or program by default"`
-	Plugin       string       `toml:"plugin" example:"site" comment:"name of a plugin that onelease plugin add has registered"`
-	Path         string       `toml:"path" value:"path" example:"/usr/lib/onelease/site" comment:"path of the program of a plugin"`
-	Builtin      string       `toml:"builtin" example:"echo" shown:"yes" comment:"name of a service that is built in: echo, proxy or site"`
-	SettingsFile string       `toml:"settings-file" value:"file" example:"site.toml" comment:"file with its settings, in place of those that the plugin was registered with" reload:"yes"`
-	Settings     strict.Table `toml:"settings" example:"{ root = \"/srv/www\" }" comment:"single settings, which take precedence over the file's; docs/services.md has the ready services', onelease plugin info a plugin's" reload:"yes"`
+	Plugin       string       `toml:"plugin" example:"site" comment:"name of a plugin from onelease plugin add"`
+	Path         string       `toml:"path" value:"path" example:"/usr/lib/onelease/site" comment:"path of a plugin program"`
+	Builtin      string       `toml:"builtin" example:"echo" shown:"yes" comment:"name of a built-in service: echo, proxy or site"`
+	SettingsFile string       `toml:"settings-file" value:"file" example:"site.toml" comment:"file that replaces its registered settings" reload:"yes"`
+	Settings     strict.Table `toml:"settings" example:"{ root = \"/srv/www\" }" comment:"settings that override the file; see docs/services.md or onelease plugin info" reload:"yes"`
 }
 
 // defaultDrain is Config.DrainLimit's default.
@@ -199,7 +199,7 @@ var errName = errors.New("--weight and --standby are for one of several backends
 func (c *Config) check() error {
 	switch {
 	case (c.Dir == "") == (c.Keys == ""):
-		return strict.At(errors.New("give either --dir, which onelease cluster join has made, or --keys"), "dir")
+		return strict.At(errors.New("give either --dir, from onelease cluster join, or --keys"), "dir")
 	case c.Destination != "" && c.Dir == "":
 		return strict.At(errors.New("--destination with --keys: the key file is the Destination"), "destination")
 	case c.Name != "" && c.Dir != "":

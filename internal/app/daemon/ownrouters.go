@@ -13,9 +13,9 @@ import (
 func (c *Config) checkOwnRouters() error {
 	switch {
 	case len(c.Frontends) > 0:
-		return strict.At(errors.New("frontends, which are of stock routers, and routers of Onelease: a LeaseSet lists one kind only; choose one"), "own-router")
+		return strict.At(errors.New("frontends of stock routers and Onelease routers: a LeaseSet lists one kind only; choose one"), "own-router")
 	case c.Dir == "":
-		return strict.At(errors.New("--router with --keys: a backend above routers of Onelease is one of a cluster, and has a --dir that onelease cluster join has made; without a cluster use onelease up"), "own-router")
+		return strict.At(errors.New("--router with --keys: a backend on Onelease routers is part of a cluster, and needs a --dir from onelease cluster join; without a cluster use onelease up"), "own-router")
 	case c.Weight != 0 && c.SAM == "":
 		return strict.At(errors.New("--weight without --sam: on Onelease routers one backend then serves all visitors; give each backend a --sam"), "weight")
 	}
@@ -33,7 +33,7 @@ func checkOwner(s *admin.Snapshot, own *onelease.OwnStatus) {
 				part = "is attached to it"
 			}
 		}
-		s.Need("owner", own.Owner != "", "backend "+own.Owner+" owns the Destination, this one "+part, "no leading balancer has said yet which backend owns the Destination")
+		s.Need("owner", own.Owner != "", "backend "+own.Owner+" owns the Destination, this one "+part, "no leader has named the owner yet")
 		s.Need("takeover", own.Unfit == nil, "this backend could take over", fmt.Sprint("this backend could not take over: ", own.Unfit))
 		return
 	}

@@ -59,7 +59,7 @@ func Brief(m *controlpb.LeaseSetStatus, now time.Time) string {
 }
 
 func checkBalancer(shown *admin.Snapshot, s cluster.Status) {
-	shown.Need("member", s.Member, "of the cluster", "not of the cluster yet, or no more")
+	shown.Need("member", s.Member, "of the cluster", "not a member of the cluster")
 	shown.Need("keys", s.Able, "held: it can lead", s.Office)
 	shown.Need("leader", s.Leader != "", s.Leader, "none is known: a majority of the voters cannot be reached")
 }
@@ -169,7 +169,7 @@ func checkLeaseSet(shown *admin.Snapshot, s *controlpb.Status, now time.Time) {
 	}
 	expires := time.Unix(m.GetExpires(), 0)
 	shown.Advise("leaseset", now.Before(expires), fmt.Sprintf("leases %d, routers %d, expires in %s", m.GetLeases(), m.GetRouters(), left(expires, now)),
-		"the merged one has expired, and no new one could be signed")
+		"the published one has expired, and no new one could be signed")
 }
 
 // unsigned says why a leader has signed no merged LeaseSet yet.
@@ -228,7 +228,7 @@ func checkNetDB(shown *admin.Snapshot, s *controlpb.Status, now time.Time) {
 		shown.Advise("netdb", true, "found by "+asked, "")
 	default:
 		text := fmt.Sprintf("not found, last by %s; lookups: %d; found last: %s", asked, n.GetMisses(), last)
-		shown.Advise("netdb", n.GetMisses() < balancer.MissesUntilGone, text, text+": newcomers cannot come; see that a publisher has its router, and onelease doctor")
+		shown.Advise("netdb", n.GetMisses() < balancer.MissesUntilGone, text, text+": new visitors cannot connect; check that a publisher has its router, and run onelease doctor")
 	}
 }
 
@@ -272,7 +272,7 @@ func checkClocks(shown *admin.Snapshot, frontends []*controlpb.FrontendStatus) {
 		}
 	}
 	shown.Advise("clocks", len(bad) == 0, fmt.Sprintf("the frontends' are within %v of the leader's", clockSlack),
-		strings.Join(bad, ", ")+" from the leader's: see to NTP on all machines")
+		strings.Join(bad, ", ")+" from the leader's: check NTP on all machines")
 }
 
 // ClockOff is how far a frontend's clock is ahead of the leader's, nil if not known.

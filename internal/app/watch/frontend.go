@@ -127,9 +127,9 @@ func checkFrontend(shown *admin.Snapshot, s frontend.Status, now time.Time) {
 			fmt.Sprintf("the last one, seq %d, has expired: no balancer has sent another", s.Seq))
 	}
 	shown.Need("drain", !s.Draining, "none", OutOfService(s.DrainUntil))
-	shown.Advise("tunnels", len(s.Pool) > 0 || s.Outbound, fmt.Sprintf("%d inbound", len(s.Pool)), "the router has no inbound tunnels: it was started just now, or finds no peers")
-	shown.Advise("balancer", s.Balancer != "", "attached to "+s.Balancer, "none can be reached: it serves on with what it has, for about ten minutes")
-	shown.Advise("reserve", !s.OnReserve, "not in use", "the router goes on with the fallback LeaseSet until that expires: no balancer has sent a LeaseSet for long")
+	shown.Advise("tunnels", len(s.Pool) > 0 || s.Outbound, fmt.Sprintf("%d inbound", len(s.Pool)), "the router has no inbound tunnels: it has just started, or finds no peers")
+	shown.Advise("balancer", s.Balancer != "", "attached to "+s.Balancer, "none can be reached: the frontend keeps serving for about ten minutes")
+	shown.Advise("reserve", !s.OnReserve, "not in use", "no balancer has sent a recent LeaseSet: the router uses the fallback until it expires")
 	shown.Advise("fence", s.FenceError == "", "kept", "a restart could forget which LeaseSets are older: "+s.FenceError)
 }
 
