@@ -20,64 +20,65 @@ import (
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 
-// Store is the replicated state. *raftstate.Store is one.
+// Store is the replicated state. *raftstate.Store implements it.
 type Store interface {
 	// Apply commits a command. Only the leader can.
 	Apply(ctx context.Context, command *statepb.Command) (ledger.Result, error)
-	// State returns the state as committed so far. It must not be changed.
+	// State returns the committed state. The caller must not modify it.
 	State() *ledger.State
-	// Barrier returns when State has all that earlier leaders committed.
+	// Barrier blocks until State includes everything that earlier leaders committed.
 	Barrier(ctx context.Context) error
-	// EnsureGeneration begins the state's first generation, if none has begun.
+	// EnsureGeneration starts the state's first generation if there is none.
 	EnsureGeneration(ctx context.Context, now time.Time) error
-	// Leader returns the node that leads, and whether that is this one.
+	// Leader returns the current leader.
 	Leader() ledger.Leader
-	// LeaderCh tells when this node begins and ceases to lead. Only the Balancer reads it.
+	// LeaderCh signals when this node gains or loses the leadership. The Balancer must be its only
+	// reader.
 	LeaderCh() <-chan bool
 	// LeaderChanged returns a channel that is closed when the leader changes or is lost.
 	LeaderChanged() <-chan struct{}
 }
 
-// Config has the settings of a Balancer.
+// Config configures a Balancer.
 type Config struct {
 	// Keys are the Destination's keys, with its signing key. Required.
 	Keys *i2p.Keys
 	// Store is the replicated state. Required.
 	Store Store
-	// Policy has times and sizes. Its zero fields have the values of DefaultPolicy, and a policy
+	// Policy sets timing and tunnel parameters. Zero fields default to DefaultPolicy, and a policy
 	// in the replicated state takes precedence.
 	Policy Policy
-	// Session has I2CP options for the routers' sessions, such as "outbound.quantity". They
-	// override the Policy's, but not the options that decide what is published and how messages
-	// are passed on.
+	// Session holds I2CP options for the routers' sessions, such as "outbound.quantity". They
+	// override the Policy, but not the options that control publishing and message delivery.
 	Session i2p.Mapping
-	// LeaseSet has the options of the LeaseSets, such as service records.
+	// LeaseSet holds options to include in LeaseSets, such as service records.
 	LeaseSet i2p.Mapping
-	// EncryptionTypes are listed in LeaseSets besides X25519 if every router reads them:
+	// EncryptionTypes are listed in LeaseSets in addition to X25519 if every router supports them:
 	// i2p.CryptoMLKEM768 if nil, none if empty.
 	EncryptionTypes []i2p.CryptoType
-	// Unpublished makes LeaseSets say that they are not in the netDB until a publisher attaches,
-	// so that visitors do not ask floodfills for them. Never set it for a Destination that others
-	// may publish: a floodfill that gets such a LeaseSet forgets the Destination.
+	// Unpublished marks LeaseSets as unpublished until a publisher attaches, so that visitors do
+	// not query floodfills for them. Never set it for a Destination that others may publish: a
+	// floodfill that receives such a LeaseSet drops the Destination.
 	Unpublished bool
-	// Expect is the number of serving routers, if known. The first LeaseSet waits for that many,
-	// for Policy.FirstWait at most.
+	// Expect is the number of serving routers, if known. The first LeaseSet waits up to
+	// Policy.FirstWait for that many.
 	Expect int
-	// LookEvery is how often a frontend looks the published Destination up in the netDB, for
-	// Status; never if 0. A failed lookup is repeated sooner.
+	// LookEvery is the interval at which a frontend looks up the Destination in the netDB, for
+	// Status. Zero disables lookups. A failed lookup is retried sooner.
 	LookEvery time.Duration
-	// Predecessor, if set, has another program publish no more: its Retire. It is called before each
-	// LeaseSet that is published.
+	// Predecessor, if set, calls Retire on the program that served the Destination before. It is
+	// called before each published LeaseSet.
 	Predecessor func(ctx context.Context, published time.Time) (time.Time, error)
-	// OwnRouters means that this is the only balancer, and that its process runs the frontends of Onelease
-	// routers. ListAll then lists a lease of each, even if they are more than Policy.Leases.
+	// OwnRouters means that this is the only balancer, and that its process runs the frontends of
+	// Onelease routers. ListAll then lists a lease of every router, even beyond Policy.Leases.
 	OwnRouters, ListAll bool
 	// Revocations, if set, returns the nodes that frontends must refuse.
 	Revocations func() *controlpb.Revocations
 	// Destinations, if set, returns the cluster's added Destinations, which frontends serve too.
 	Destinations func() *controlpb.Destinations
-	// Authorize says whether the caller of the control service may act as the named frontend or
-	// backend. Nil allows everybody, for a service that only this process can reach.
+	// Authorize returns an error unless the caller of the control service may act as the named
+	// frontend or backend. Nil allows everyone, which suits a service that only this process can
+	// reach.
 	Authorize func(ctx context.Context, role, name string) error
 	// Now is the machine's clock; time.Now if nil. Tests set it.
 	Now func() time.Time
@@ -91,8 +92,8 @@ const (
 	RoleBackend  = "backend"
 )
 
-// A Balancer plans, commits and signs the LeaseSets while its Store leads. Make one with New,
-// give Control to a gRPC server, and call Run.
+// A Balancer plans, commits and signs LeaseSets while its Store is the leader. Create one with New,
+// register Control with a gRPC server, and call Run.
 type Balancer struct {
 	cfg     Config
 	hash    i2p.Hash
@@ -101,8 +102,8 @@ type Balancer struct {
 	wakeups chan struct{}
 	own     atomic.Pointer[fleet.Fleet] // nil on stock routers; changed with mu held
 
-	// roles is held from reading a frontend's replicated roles until their change is committed
-	// and in force. It is locked before mu.
+	// roles is held from reading a frontend's replicated roles until a change is committed and
+	// applied. It is locked before mu.
 	roles longlock.Mutex
 
 	// issuing is held while LeaseSets are signed and handed out. It is locked before mu.
@@ -125,8 +126,8 @@ type Balancer struct {
 	firstPool    time.Time       // when the first serving router had a tunnel
 	rotateAt     time.Time       // when the next key rotation is due; zero: not planned
 	rotatedAt    time.Time       // when the last key rotation was; zero: not since New
-	// refugeUntil is until when a standby router is listed in place of the others. It is kept
-	// when the leadership ends, since a change of the policy ends it too.
+	// refugeUntil is when a standby router stops being listed instead of the others. It survives
+	// stepDown, which a policy change also triggers.
 	refugeUntil time.Time
 	publishes   uint64
 	published   bool      // a publisher has attached
@@ -138,7 +139,7 @@ type Balancer struct {
 	granted     time.Time // least date of the next published LeaseSet, by the Predecessor
 }
 
-// New checks cfg and makes a Balancer that does nothing yet.
+// New validates cfg and returns a Balancer that is idle until Run.
 func New(cfg Config) (*Balancer, error) {
 	if cfg.Keys == nil || cfg.Store == nil {
 		return nil, errors.New("balancer: Config needs Keys and Store")
@@ -173,11 +174,11 @@ func New(cfg Config) (*Balancer, error) {
 	return b, err
 }
 
-// retryTime is the pause after a failed step.
-const retryTime = 200 * time.Millisecond
+// retryDelay is the pause after a failed step.
+const retryDelay = 200 * time.Millisecond
 
-// Run does the leader's work whenever the Store leads, until ctx ends. It then returns nil, and
-// the frontends attach to the next leader.
+// Run does the leader's work whenever the Store is the leader. It returns nil when ctx is canceled,
+// and the frontends then attach to the next leader.
 func (b *Balancer) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -202,13 +203,13 @@ func (b *Balancer) Run(ctx context.Context) error {
 		next, err := b.step(ctx, b.cfg.Now())
 		if err != nil && ctx.Err() == nil {
 			b.log.Log(ctx, failures.Level(), "LeaseSets not signed, trying again", "error", err)
-			next = b.cfg.Now().Add(retryTime)
+			next = b.cfg.Now().Add(retryDelay)
 		}
 		timer.Reset(next.Sub(b.cfg.Now()))
 	}
 }
 
-// wake makes Run do at once what is due.
+// wake makes Run take a step immediately.
 func (b *Balancer) wake() {
 	select {
 	case b.wakeups <- struct{}{}:
@@ -216,11 +217,11 @@ func (b *Balancer) wake() {
 	}
 }
 
-// step does all that is due at now, and returns when it has to be called again.
+// step does everything that is due at now, and returns the time of the next step.
 func (b *Balancer) step(ctx context.Context, now time.Time) (time.Time, error) {
 	if !b.cfg.Store.Leader().Self {
 		b.stepDown()
-		return now.Add(retryTime), nil
+		return now.Add(retryDelay), nil
 	}
 	if !b.leads() || b.outdated() {
 		if err := b.takeOver(ctx, now); err != nil {
@@ -346,7 +347,7 @@ func (b *Balancer) leads() bool {
 	return b.leading
 }
 
-// takeOver begins the leadership with the replicated state.
+// takeOver starts leading from the replicated state.
 func (b *Balancer) takeOver(ctx context.Context, now time.Time) error {
 	if err := b.cfg.Store.Barrier(ctx); err != nil {
 		return fmt.Errorf("take over: %w", err)
@@ -388,7 +389,7 @@ func (b *Balancer) outdated() bool {
 	return state.Destination(b.hash).Policy != b.policyOf || state.Generation != b.generation
 }
 
-// stepDown ends the leadership. The frontends then attach to the next leader.
+// stepDown stops leading. The frontends then attach to the next leader.
 func (b *Balancer) stepDown() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -414,8 +415,8 @@ func (b *Balancer) setLeadingLocked(leading bool) {
 	b.leadership = make(chan struct{})
 }
 
-// awaitLeadership waits until this balancer leads (ok), until another leads that is not at
-// unreachable, or for leaderTimeout.
+// awaitLeadership waits up to leaderTimeout for a leader whose address is not unreachable. ok
+// reports whether it is this balancer.
 func (b *Balancer) awaitLeadership(ctx context.Context, unreachable string) (leader ledger.Leader, ok bool) {
 	timeout := time.NewTimer(leaderTimeout)
 	defer timeout.Stop()
@@ -439,8 +440,8 @@ func (b *Balancer) awaitLeadership(ctx context.Context, unreachable string) (lea
 	}
 }
 
-// restoreFrontends returns the frontends of the replicated state. A drained one has no role
-// there; its frontend says which it had.
+// restoreFrontends returns the frontends of the replicated state. A drained one has no role there,
+// and reports it when it attaches.
 func restoreFrontends(state *ledger.State, hash [32]byte, now time.Time, policy Policy) map[string]*frontend {
 	frontends := map[string]*frontend{}
 	for name, known := range state.Frontends {

@@ -10,15 +10,15 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// clockTolerance is how much the frontends' clocks may differ from this one before LeaseSets are
-// dated by theirs. Machines with NTP differ less, and routers and visitors accept more.
+// clockTolerance is how far the frontends' clocks may differ from the local one before LeaseSets
+// are dated by theirs. NTP keeps machines closer than this, and routers and visitors tolerate more.
 const clockTolerance = 5 * time.Second
 
-// A clock dates LeaseSets. It starts with the machine's time and then follows the monotonic
-// clock, so that a change of the machine's time has no effect. `published` must rise: a date far
-// ahead makes floodfills refuse all later ones until it is rewound. If the frontends'
-// clocks differ, the clock follows theirs. They are beside working routers, which is a proof,
-// since a router whose clock is off by a minute has no tunnels.
+// A clock dates LeaseSets. It starts from the wall clock and then follows the monotonic clock, so
+// steps of the system time have no effect. This matters because `published` must increase: a date
+// far ahead makes floodfills refuse all later ones until it is rewound. If the frontends' clocks
+// disagree, the clock follows them. They can be trusted, since a router whose clock is off by a
+// minute cannot build tunnels.
 type clock struct {
 	base time.Time     // with its monotonic reading
 	off  time.Duration // the correction by the frontends' clocks
@@ -40,8 +40,7 @@ func (b *Balancer) localLocked(date, now time.Time) time.Time {
 	return now.Add(date.Sub(b.dateLocked(now)))
 }
 
-// noteClockLocked notes a frontend's clock. It seems some milliseconds late, since the message took
-// time.
+// noteClockLocked records a frontend's clock, which appears late by the message's transit time.
 func (b *Balancer) noteClockLocked(f *frontend, clockMs int64, now time.Time) {
 	if clockMs == 0 {
 		return
@@ -50,7 +49,7 @@ func (b *Balancer) noteClockLocked(f *frontend, clockMs int64, now time.Time) {
 	b.correctClockLocked()
 }
 
-// noteRouterClock is noteClockLocked for an Onelease router, whose clock is forgotten with 0.
+// noteRouterClock is noteClockLocked for an Onelease router. Zero clears the router's clock.
 func (b *Balancer) noteRouterClock(name string, clockMs int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -115,8 +114,8 @@ func (b *Balancer) rewind(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// medianOffsetLocked returns the median difference of the frontends' clocks. Of two in the middle
-// it returns the smaller difference.
+// medianOffsetLocked returns the median offset of the frontends' clocks. For an even count it
+// returns the smaller of the two middle offsets.
 func (b *Balancer) medianOffsetLocked() time.Duration {
 	offs := slices.Collect(maps.Values(b.routerClocks))
 	for _, f := range b.frontends {

@@ -38,9 +38,9 @@ type attachStream = controlpb.Control_AttachServer
 // maxQueued is how many messages may wait for a frontend that does not read.
 const maxQueued = 64
 
-// beatEvery is the time between heartbeats to a frontend, which leaves a leader that was silent
-// for two seconds.
-const beatEvery = 500 * time.Millisecond
+// heartbeatInterval is the time between heartbeats to a frontend, which abandons a leader after two
+// seconds of silence.
+const heartbeatInterval = 500 * time.Millisecond
 
 var heartbeat = &controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Heartbeat{Heartbeat: &controlpb.Heartbeat{}}}
 
@@ -63,7 +63,7 @@ func (s *controlStream) send(m *controlpb.BalancerMessage) {
 	}
 }
 
-// close ends the stream soon. It may be called more than once.
+// close makes the stream's handler return. It may be called more than once.
 func (s *controlStream) close() {
 	select {
 	case s.done <- struct{}{}:
@@ -71,8 +71,8 @@ func (s *controlStream) close() {
 	}
 }
 
-// Attach serves a frontend until its stream ends, it is silent for too long, or another
-// frontend attaches with its name.
+// Attach serves a frontend until its stream closes or times out, or another frontend attaches under
+// the same name.
 func (c controlServer) Attach(stream attachStream) error {
 	b := c.balancer
 	first, err := stream.Recv()
@@ -99,7 +99,7 @@ func (c controlServer) Attach(stream attachStream) error {
 	return b.serve(stream, hello, s, func(m *controlpb.FrontendMessage) error { return b.handle(stream.Context(), f, s, m) })
 }
 
-// serve passes messages both ways until the stream ends.
+// serve exchanges messages until the stream closes.
 func (b *Balancer) serve(stream attachStream, hello *controlpb.Hello, s *controlStream, handle func(*controlpb.FrontendMessage) error) error {
 	revoked := &controlpb.Revocations{}
 	sendRevocations := func() error {
@@ -131,7 +131,7 @@ func (b *Balancer) serve(stream attachStream, hello *controlpb.Hello, s *control
 	b.mu.Unlock()
 	silence := time.NewTimer(lostAfter)
 	defer silence.Stop()
-	beat := time.NewTicker(beatEvery)
+	beat := time.NewTicker(heartbeatInterval)
 	defer beat.Stop()
 	for {
 		select {
@@ -168,7 +168,7 @@ func (b *Balancer) revocations() *controlpb.Revocations {
 	return b.cfg.Revocations()
 }
 
-// receive reads stream in a goroutine, which ends with the stream.
+// receive reads stream in a goroutine, which exits when the stream closes.
 func receive(stream attachStream) (<-chan *controlpb.FrontendMessage, <-chan error) {
 	in, failed := make(chan *controlpb.FrontendMessage), make(chan error, 1)
 	go func() {
@@ -222,7 +222,7 @@ func (b *Balancer) attach(ctx context.Context, hello *controlpb.Hello) (*fronten
 	if f.publisher && !b.published {
 		b.published = true
 		if b.cfg.Unpublished {
-			b.renewAllLocked() // the present ones say that they are unpublished
+			b.renewAllLocked() // the current ones are marked unpublished
 		}
 	}
 	first := f.stream == nil
@@ -243,7 +243,7 @@ func (b *Balancer) attach(ctx context.Context, hello *controlpb.Hello) (*fronten
 	return f, f.stream, nil
 }
 
-// errorCode distinguishes invalid requests from those that may be repeated.
+// errorCode distinguishes invalid requests from those that may be retried.
 func errorCode(err error) codes.Code {
 	if errors.Is(err, ledger.ErrInvalid) {
 		return codes.InvalidArgument
@@ -251,7 +251,7 @@ func errorCode(err error) codes.Code {
 	return codes.Unavailable
 }
 
-// errSteppedDown ends the stream of a frontend when the leadership has ended meanwhile.
+// errSteppedDown closes a frontend's stream after the leadership was lost.
 var errSteppedDown = status.Error(codes.Aborted, "this balancer does not lead any more")
 
 // checkHello refuses a frontend that no leader would accept, and one that is not authorized.
@@ -280,13 +280,13 @@ func (b *Balancer) authorize(ctx context.Context, role, name string) error {
 	return nil
 }
 
-// detach notes that the stream has ended, unless the frontend has another one already.
+// detach records that the stream has closed, unless the frontend already has a newer one.
 func (b *Balancer) detach(f *frontend, s *controlStream) {
 	b.mu.Lock()
 	if f.stream == s && b.frontends[f.name] == f {
 		f.attached, f.goneAt, f.wantsSession = false, b.cfg.Now(), false
 		b.netDB.frontendLeft(f, f.goneAt)
-		b.renewAllLocked() // if it does not come back, its visitors need newer LeaseSets at once
+		b.renewAllLocked() // if it does not come back, its visitors need newer LeaseSets immediately
 		b.log.Info("frontend detached", "frontend", f.name)
 	}
 	b.mu.Unlock()
@@ -319,7 +319,7 @@ func (b *Balancer) handle(ctx context.Context, f *frontend, s *controlStream, m 
 	return status.Errorf(codes.InvalidArgument, "frontend %s sent an unexpected %T", f.name, m.GetKind())
 }
 
-// handlePool commits a router's pool and takes it over.
+// handlePool commits a router's pool and applies it.
 func (b *Balancer) handlePool(ctx context.Context, f *frontend, s *controlStream, report *controlpb.Pool) error {
 	leases, err := fleet.ParseLeases(report.GetLeases())
 	if err != nil {
@@ -352,7 +352,7 @@ func (b *Balancer) answerPublisherLocked(f *frontend, now time.Time) {
 	}
 }
 
-// handleInstalled notes which LeaseSet a frontend's router has.
+// handleInstalled records which LeaseSet a frontend's router has.
 func (b *Balancer) handleInstalled(f *frontend, reply *controlpb.Installed) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -382,12 +382,12 @@ func (b *Balancer) handleSessionRequest(f *frontend, request *controlpb.SessionR
 	return nil
 }
 
-// startPublishersLocked answers the publishers that wait for a session, if it is time for that.
-// Else it returns when that is.
+// startPublishersLocked answers the publishers that are waiting for a session, or returns when it
+// is time to.
 func (b *Balancer) startPublishersLocked(now time.Time) (next time.Time) {
 	start := b.firstPool.Add(b.policy.HeadStart)
 	if b.firstPool.IsZero() {
-		return now.Add(idleTime)
+		return now.Add(idleInterval)
 	}
 	if !b.readyLocked() && now.Before(start) {
 		return start
@@ -399,7 +399,7 @@ func (b *Balancer) startPublishersLocked(now time.Time) (next time.Time) {
 			}
 		}
 	}
-	return now.Add(idleTime)
+	return now.Add(idleInterval)
 }
 
 func (b *Balancer) sendSessionLocked(f *frontend) error {

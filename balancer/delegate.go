@@ -13,13 +13,13 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// maxDelegationLife bounds Policy.DelegationLife, since a permission cannot be revoked before it
-// ends.
+// maxDelegationLife bounds Policy.DelegationLife, since a delegation cannot be revoked before it
+// expires.
 const maxDelegationLife = 30 * 24 * time.Hour
 
-// Delegate permits a backend to sign as the Destination for a while, by an offline signature of
-// its transient key. If the policy allows it, a backend can get the Destination's own key. Each
-// permission is committed first, like a LeaseSet.
+// Delegate lets a backend sign for the Destination for a limited time, by an offline signature of
+// its transient key. If the policy allows it, the backend can get the Destination's signing key
+// instead. Like a LeaseSet, each delegation is committed first.
 func (c controlServer) Delegate(ctx context.Context, r *controlpb.DelegateRequest) (*controlpb.DelegateReply, error) {
 	b := c.balancer
 	if v := r.GetVersion(); v != controlVersion {

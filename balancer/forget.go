@@ -8,8 +8,8 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// Forget removes a router whose frontend has stopped for good, with its drain. Its tunnels leave the
-// published LeaseSet as after a loss. Only the leader can do this.
+// Forget removes a router whose frontend has stopped permanently, with its drain. Its tunnels leave
+// the published LeaseSet as after a loss. Only the leader can do this.
 func (b *Balancer) Forget(name string) error {
 	b.roles.Lock()
 	defer b.roles.Unlock()
@@ -23,7 +23,7 @@ func (b *Balancer) Forget(name string) error {
 	}
 	b.mu.Unlock()
 	defer b.wake()
-	ctx, cancel := context.WithTimeout(context.Background(), drainTime)
+	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
 	defer cancel()
 	if _, err := b.apply(ctx, ledger.RemoveFrontend(name)); err != nil && !errors.Is(err, ledger.ErrUnknownFrontend) {
 		return fmt.Errorf("remove router %.80q: %w", name, err)

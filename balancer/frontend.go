@@ -27,7 +27,7 @@ type frontend struct {
 	refuge    bool // a standby router, not listed with the others; see Balancer.openRefugeLocked
 
 	attached bool
-	goneAt   time.Time // when the stream ended, if not attached
+	goneAt   time.Time // when the stream closed, if not attached
 	stream   *controlStream
 	reported bool                        // it has reported its pool since it attached
 	backends *controlpb.AttachedBackends // nil if it has not reported them
@@ -61,7 +61,7 @@ type frontend struct {
 // hasVisitors reports whether the router may have visitors.
 func (f *frontend) hasVisitors() bool { return f.member && f.up }
 
-// isDraining reports whether new visitors are to use other routers.
+// isDraining reports whether new visitors should use other routers.
 func (f *frontend) isDraining() bool { return !f.drainUntil.IsZero() }
 
 // canBeListed reports whether the router's leases belong in the published LeaseSet.
@@ -74,8 +74,8 @@ func (f *frontend) isMember() bool { return f.member && !f.refuge }
 // has nothing to answer with.
 func (f *frontend) waitsForFirst() bool { return f.own == nil && !f.requested.IsZero() }
 
-// ownDue returns when the per-router LeaseSet is due: at once if its tunnels, its key epoch or
-// its key types have changed, else when it is to be renewed.
+// ownDue returns when the per-router LeaseSet is due: immediately if its tunnels, key epoch or key
+// types have changed, and otherwise at its next renewal.
 func (f *frontend) ownDue(now time.Time, refresh time.Duration, epoch uint64, types []i2p.CryptoType) time.Time {
 	if f.own == nil || f.changed || f.own.epoch != epoch || !slices.Equal(f.own.types, types) {
 		return now
@@ -113,7 +113,7 @@ func (f *frontend) sendLocked(m *controlpb.BalancerMessage) {
 
 func (b *Balancer) namesLocked() []string { return slices.Sorted(maps.Keys(b.frontends)) }
 
-// setPoolLocked takes over a reported pool.
+// setPoolLocked applies a reported pool.
 func (b *Balancer) setPoolLocked(f *frontend, up, requested bool, leases []i2p.Lease, now time.Time) {
 	wasUp := f.up
 	b.tunnelsKept = b.tunnelsKept || !f.reported && up && shareTunnels(f.leases, leases)
@@ -147,7 +147,7 @@ func (b *Balancer) lostLocked(f *frontend, now time.Time) {
 	}
 }
 
-// renewAllLocked makes all per-router LeaseSets due at once. The visitors of a lost router hold
+// renewAllLocked makes all per-router LeaseSets due immediately. The visitors of a lost router hold
 // its last one. They accept another router's LeaseSet only if that is newer.
 func (b *Balancer) renewAllLocked() {
 	for _, f := range b.frontends {
@@ -155,9 +155,9 @@ func (b *Balancer) renewAllLocked() {
 	}
 }
 
-// planRotationLocked plans a key rotation after a loss, unless the last one was a short while ago.
-// Then the visitors' sessions are young, and stock routers do not replace them: another key would
-// cut off the visitors of all routers until they look the Destination up again.
+// planRotationLocked schedules a key rotation after a loss, unless the last one was recent. Stock
+// routers do not replace young sessions, so another key would then cut off the visitors of all
+// routers until their next lookup.
 func (b *Balancer) planRotationLocked(now time.Time) {
 	if !b.rotatedAt.IsZero() && now.Before(b.rotatedAt.Add(b.policy.RotationGap)) {
 		return
@@ -170,7 +170,7 @@ func (b *Balancer) planRotationLocked(now time.Time) {
 	}
 }
 
-// dropSilent treats frontends as lost that have not attached again in time.
+// dropSilent marks frontends as lost if they have not reattached in time.
 func (b *Balancer) dropSilent(ctx context.Context, now time.Time) {
 	b.mu.Lock()
 	var lost []string
@@ -220,31 +220,31 @@ func tunnelsOf(leases []i2p.Lease) map[tunnelKey]bool {
 
 // Errors of Drain, besides those of the Store.
 var (
-	// ErrUnknownFrontend says that no frontend of that name was ever attached.
+	// ErrUnknownFrontend means that no frontend of that name was ever attached.
 	ErrUnknownFrontend = ledger.ErrUnknownFrontend
-	// ErrNotMember says that a frontend only publishes, or has a standby router. New visitors do
-	// not use it, and no other router could take over the visitors of a standby router.
+	// ErrNotMember means that the frontend only publishes, or has a standby router. New visitors do
+	// not use it, and no other router could take over a standby router's visitors.
 	ErrNotMember = errors.New("frontend is no member: it can be stopped as it is, a publisher if another publishes")
-	// ErrLastMember says that no other router could serve new visitors.
+	// ErrLastMember means that no other router could serve new visitors.
 	ErrLastMember = fleet.ErrLastRouter
 )
 
-// drainTime bounds the commit of a drain.
-const drainTime = 5 * time.Second
+// drainTimeout bounds the commit of a drain.
+const drainTimeout = 5 * time.Second
 
-// Drain takes a serving router out of service before maintenance, or puts it back. The published
-// LeaseSet lists it no longer, after Policy.PublishGap at most, so that new visitors use other
-// routers. Its own LeaseSet is still renewed for the present visitors. After Policy.DrainLimit its
-// frontend closes the session until the drain is undone. Drains are replicated, so they outlive
-// leaders and restarts. Drain does nothing if the router is in that state already.
+// Drain takes a serving router out of service, or returns it to service. Within Policy.PublishGap
+// the router leaves the published LeaseSet, so that new visitors use others. Its per-router
+// LeaseSet is still renewed for current visitors. After Policy.DrainLimit its frontend closes the
+// session until the drain is undone. Drains are replicated, so they survive elections and restarts.
+// Drain is idempotent.
 //
 // On Onelease routers visitors move immediately, and the router keeps its tunnels.
 //
-// Only the leader can do this. The errors are those above and package ledger's.
+// Only the leader can drain. The errors are those above and those of package ledger.
 func (b *Balancer) Drain(name string, on bool) error {
 	b.roles.Lock()
 	defer b.roles.Unlock()
-	ctx, cancel := context.WithTimeout(context.Background(), drainTime)
+	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
 	defer cancel()
 	if own := b.own.Load(); own != nil {
 		if err := own.Drain(name, on, func() error { return b.commitOwnDrain(ctx, name, on) }); err != nil {
@@ -291,7 +291,7 @@ func (b *Balancer) rolesAfter(name string, on bool) (ledger.Roles, error) {
 		return known.Roles, nil
 	case !on && f != nil:
 		return ledger.Roles{Member: f.member, Publisher: f.publisher}, nil
-	case !on: // its frontend will say which role it has
+	case !on: // its frontend will report its role
 		return ledger.Roles{Member: true}, nil
 	case !known.Roles.Member:
 		return none, ErrNotMember
@@ -316,8 +316,8 @@ func (b *Balancer) knownNames() string {
 	return strings.Join(names, ", ")
 }
 
-// setDrain applies a committed drain, or its end. It renews all per-router LeaseSets, the drained
-// router's first: visitors move to another router only by a newer LeaseSet.
+// setDrain applies a committed drain or undrain. It renews all per-router LeaseSets, the drained
+// router's first, because visitors move only for a newer LeaseSet.
 func (b *Balancer) setDrain(name string, on bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -334,8 +334,8 @@ func (b *Balancer) setDrain(name string, on bool) {
 	b.wake()
 }
 
-// resumeDrainLocked restores the drain of a frontend that has just attached. If this is its first
-// time with this leader, the frontend knows the time limit from an earlier one.
+// resumeDrainLocked restores the drain of a frontend that has just attached. On its first attach to
+// this leader, the frontend supplies the deadline from the previous one.
 func (b *Balancer) resumeDrainLocked(f *frontend, first, drained bool, untilMs int64) {
 	limit := b.cfg.Now().Add(b.policy.DrainLimit)
 	switch {
@@ -401,17 +401,17 @@ func (b *Balancer) drainingFirstLocked() []string {
 	return append(draining, others...)
 }
 
-// drainDelay is how long the LeaseSet of a drained router is sent after those of the others, which
-// are newer. A session ping may move a visitor just then, by another router's previous LeaseSet. It
-// then gets the new one first, and the drained router's answer cannot call it back to a session
-// that this router does not know.
+// drainDelay is how long a drained router's LeaseSet is held back after the newer ones of the other
+// routers. A session ping may be moving a visitor with another router's previous LeaseSet. The
+// delay lets that visitor get the new one first, so that the drained router's reply cannot pull it
+// back to an unknown session.
 const drainDelay = 5 * time.Second
 
 // canDelay reports whether the next per-router LeaseSet can wait for drainDelay: not if the router
 // has none, or asks for one.
 func (f *frontend) canDelay() bool { return f.isDraining() && f.own != nil && f.requested.IsZero() }
 
-// sendDelayed sends the LeaseSets whose delay is over.
+// sendDelayed sends the LeaseSets whose delay has passed.
 func (b *Balancer) sendDelayed(now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

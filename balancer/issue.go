@@ -28,7 +28,7 @@ type pendingLeaseSet struct {
 
 func (d pendingLeaseSet) merged() bool { return d.frontend == "" }
 
-// A signedLeaseSet was committed and signed.
+// A signedLeaseSet has been committed and signed.
 type signedLeaseSet struct {
 	pendingLeaseSet
 	key      *ecdh.PrivateKey // of the epoch
@@ -37,8 +37,8 @@ type signedLeaseSet struct {
 	install  *controlpb.Install
 }
 
-// issue commits the pending LeaseSets in one step, and then signs exactly what was committed. A
-// balancer that does not lead any more cannot commit, and so signs nothing.
+// issue commits the pending LeaseSets in one command, and then signs exactly what was committed. A
+// deposed leader cannot commit, and so signs nothing.
 func (b *Balancer) issue(ctx context.Context, pending []pendingLeaseSet, now time.Time) ([]signedLeaseSet, error) {
 	made, records, err := b.build(pending, now)
 	if err != nil {
@@ -60,18 +60,17 @@ func (b *Balancer) issue(ctx context.Context, pending []pendingLeaseSet, now tim
 const maxPerCommit = ledger.MaxRecords / 2
 
 // A LeaseSet gets a fallback if `published` is at most fallbackAhead ahead of the clock. If its
-// frontend's last LeaseSet had none, the limit is lateAhead once in lateEach times the number of
-// routers, so that the first ones do not get all fallbacks. The limits matter when several routers
-// are lost one after the other: each time all LeaseSets are renewed, and with twice as many dates
-// the newer ones, which session pings need, would have to wait (MaxAhead).
+// frontend's last LeaseSet had none, the limit is lateAhead, once per lateEach times the number of
+// routers, so that the first routers do not take all fallbacks. The limits matter when routers fail
+// in sequence: each failure renews all LeaseSets, and doubling the dates used would delay the ones
+// that session pings need (MaxAhead).
 const (
 	fallbackAhead = 5 * time.Second
 	lateAhead     = 15 * time.Second
 	lateEach      = 4 * perIssue
 )
 
-// build makes the LeaseSets, each with a fallback if there is time for that, and the records of
-// all.
+// build creates the LeaseSets, their fallbacks if spare dates allow, and the records of all.
 func (b *Balancer) build(pending []pendingLeaseSet, now time.Time) ([]signedLeaseSet, []ledger.Record, error) {
 	b.mu.Lock()
 	least, retired := b.leastDateLocked(now), !b.successor.IsZero()
@@ -105,8 +104,8 @@ type batch struct {
 	records   []ledger.Record
 }
 
-// add makes the LeaseSet of s, and a fallback if there is time. The fallback is one second newer,
-// and lives as long as the tunnels.
+// add creates the LeaseSet of s, and a fallback if spare dates allow. The fallback is one second
+// newer, and lasts as long as the tunnels.
 func (o *batch) add(s *signedLeaseSet) (err error) {
 	most := fallbackAhead
 	if s.late {

@@ -102,7 +102,7 @@ func TestMissesAreCounted(t *testing.T) {
 func TestSilentFrontendIsSkipped(t *testing.T) {
 	looks(t, func(w *bench, _, m1, m2 *caller) {
 		m1.awaitAsked(lookupDelay + time.Second)
-		id := m2.awaitAsked(lookupTime + lookupRetry + time.Second)
+		id := m2.awaitAsked(lookupTimeout + lookupRetry + time.Second)
 		if got := w.b.Status().GetNetDb(); got.GetBy() != "m1" || got.GetError() == "" {
 			t.Errorf("m1 did not answer: %v", got)
 		}

@@ -75,7 +75,7 @@ func (b *Balancer) closeFleetLocked() {
 	b.routerClocks = nil
 }
 
-// claimForStock ends a Fleet that has no working router, so that a stock frontend can attach.
+// claimForStock closes a Fleet that has no working router, so that a stock frontend can attach.
 func (b *Balancer) claimForStock() error {
 	if own := b.own.Load(); b.cfg.OwnRouters || own != nil && slices.ContainsFunc(own.Status().GetFrontends(), (*controlpb.FrontendStatus).GetAttached) {
 		return status.Errorf(codes.FailedPrecondition, "the Destination is on Onelease routers, and %v: stop their frontends and backends first", ErrMixedRouters)

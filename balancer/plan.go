@@ -17,14 +17,14 @@ import (
 // Floodfills refuse dates two minutes ahead.
 const MaxAhead = ledger.MaxAhead
 
-// idleTime is the pause while nothing is due.
-const idleTime = time.Hour
+// idleInterval is the pause while nothing is due.
+const idleInterval = time.Hour
 
-// minLeaseLife is how much longer a lease should live to be published: 51 s before the end, i2pd
-// looks for other leases and asks the netDB again.
+// minLeaseLife is the remaining lifetime that a lease needs to be published. i2pd looks for other
+// leases, and queries the netDB, 51 s before expiry.
 const minLeaseLife = 60 * time.Second
 
-// plan returns the LeaseSets that are due at now, and when it has to be called again.
+// plan returns the LeaseSets that are due at now, and when to plan again.
 func (b *Balancer) plan(now time.Time) ([]pendingLeaseSet, time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -47,8 +47,8 @@ func (b *Balancer) plan(now time.Time) ([]pendingLeaseSet, time.Time) {
 	return append(pending, b.planOwnLocked(now, &next, issued, ok && b.merged == nil)...), next
 }
 
-// typesOf returns the key types of a LeaseSet. hybrid says whether all its routers read types 5
-// to 7: a visitor uses the first type that it knows, whichever router it reaches.
+// typesOf returns the key types of a LeaseSet. hybrid reports whether all its routers support types
+// 5 to 7: a visitor uses the first type that it knows, whichever router it reaches.
 func (b *Balancer) typesOf(hybrid bool) []i2p.CryptoType {
 	if !hybrid {
 		return []i2p.CryptoType{i2p.CryptoX25519}
@@ -92,18 +92,18 @@ func (b *Balancer) dueTimesLocked(now time.Time) []time.Time {
 	return dues
 }
 
-// minLeaseEndLocked returns how long a lease must live to be listed: longer than until the last
-// `published` of this step.
+// minLeaseEndLocked returns the remaining lifetime that a lease needs to be listed: it must outlast
+// the last `published` of this step.
 func (b *Balancer) minLeaseEndLocked(now time.Time, issued ledger.Destination) time.Time {
 	_, published := issued.Next(b.leastDateLocked(now))
 	return time.Unix(int64(published), 0).Add(time.Duration(2*len(b.frontends)+2) * time.Second)
 }
 
-// planOwnLocked returns the per-router LeaseSets that are due. Those of drained routers come
-// first and make the others due, so that the others are newer: else a visitor that has moved
-// could follow a late LeaseSet back. Normally `published` must not be far ahead of the clock. But
-// after the first published LeaseSet (first) the per-router ones do not wait for that, since
-// replies to new visitors get lost without them.
+// planOwnLocked returns the per-router LeaseSets that are due. Those of drained routers come first
+// and make the others due, so that the others are newer. Otherwise a visitor that has moved could
+// follow a late LeaseSet back. Normally `published` must not run far ahead of the clock. The
+// LeaseSets that follow the first published one (first) are exempt, since replies to new visitors
+// are lost without them.
 func (b *Balancer) planOwnLocked(now time.Time, next *time.Time, issued ledger.Destination, first bool) []pendingLeaseSet {
 	members := b.countLocked((*frontend).hasVisitors)
 	life := b.effectivePolicyLocked().ownLife(members)
@@ -174,7 +174,7 @@ func (b *Balancer) mergedDueLocked(now time.Time, d pendingLeaseSet) time.Time {
 	due := b.firstPool.Add(b.policy.FirstWait)
 	switch {
 	case b.firstPool.IsZero():
-		return now.Add(idleTime)
+		return now.Add(idleInterval)
 	case b.tunnelsKept: // the last one of an earlier leader is still good
 		due = later(b.takeoverEnds, gap)
 	}
@@ -186,8 +186,8 @@ func (b *Balancer) mergedDueLocked(now time.Time, d pendingLeaseSet) time.Time {
 	return due
 }
 
-// latestGap is the least time between two published LeaseSets if all publishers skip outdated ones.
-// Java I2P publishes the newest LeaseSet once a minute: a delayed one would miss its turn.
+// latestGap is the minimum interval between published LeaseSets if all publishers skip outdated
+// ones. Java I2P publishes the newest LeaseSet once a minute, so a delayed one would miss its turn.
 const latestGap = 2 * time.Second
 
 func (b *Balancer) publishGapLocked() time.Duration {
@@ -269,10 +269,10 @@ type pool struct {
 	leases   []i2p.Lease
 }
 
-// choose picks up to i2p.MaxLeases leases for the published LeaseSet: one from each pool in turn,
-// the longest-lived first, so that the routers' shares differ by one at most while they have
-// leases. Leases that end within least are used only if no router has a better one. With more
-// pools than leases, turn selects where to begin, so that all routers are listed in time.
+// choose picks up to i2p.MaxLeases leases for the published LeaseSet, round-robin and longest-lived
+// first, so that the routers' shares differ by at most one while they have leases. Leases that
+// expire within least are used only if no router has a better one. With more pools than leases,
+// turn selects the first pool, so that every router is listed eventually.
 func choose(pools []pool, now time.Time, least time.Duration, turn int) []i2p.Lease {
 	if chosen := takeTurns(pools, now.Add(least), turn); len(chosen) > 0 {
 		return chosen
@@ -280,8 +280,8 @@ func choose(pools []pool, now time.Time, least time.Duration, turn int) []i2p.Le
 	return takeTurns(pools, now, turn)
 }
 
-// takeTurns takes one lease after the other from the pools until the LeaseSet is full or no lease
-// that ends after the given time is left.
+// takeTurns takes leases from the pools round-robin until the LeaseSet is full or none that expires
+// after the given time is left.
 func takeTurns(pools []pool, after time.Time, turn int) []i2p.Lease {
 	sorted := make([][]i2p.Lease, 0, len(pools))
 	for i := range pools {
@@ -304,7 +304,7 @@ func takeTurns(pools []pool, after time.Time, turn int) []i2p.Lease {
 	return chosen
 }
 
-// longest returns the leases that end after the given time, longest life first.
+// longest returns the leases that expire after the given time, latest first.
 func longest(leases []i2p.Lease, after time.Time) []i2p.Lease {
 	alive := make([]i2p.Lease, 0, len(leases))
 	for _, l := range leases {
@@ -316,16 +316,15 @@ func longest(leases []i2p.Lease, after time.Time) []i2p.Lease {
 	return alive
 }
 
-// shuffle sorts leases by tunnel ID, so that the LeaseSet does not show which are of the same
-// router. Equal sets give equal orders.
+// shuffle sorts leases by tunnel ID, so that their order does not reveal which share a router.
+// Equal sets give equal orders.
 func shuffle(leases []i2p.Lease) {
 	slices.SortFunc(leases, func(a, b i2p.Lease) int {
 		return cmp.Or(cmp.Compare(a.Tunnel, b.Tunnel), slices.Compare(a.Gateway[:], b.Gateway[:]))
 	})
 }
 
-// clip ends every lease at the given time at the latest, so that visitors soon look the
-// Destination up again.
+// clip caps each lease's expiry at the given time, so that visitors soon repeat their lookup.
 func clip(leases []i2p.Lease, end time.Time) []i2p.Lease {
 	clipped := slices.Clone(leases)
 	for i := range clipped {
@@ -343,17 +342,17 @@ func clip(leases []i2p.Lease, end time.Time) []i2p.Lease {
 //	                                         \--another is lost--/ (the time begins again)
 //
 // It has another key, that of the next epoch. Visitors of the lost router that no session ping
-// reaches go on using a dead session until they look the Destination up. A router finds the
-// session by the key, so with the old key they would keep using the dead one even then. With
-// another key they begin a new session. Visitors of the other routers do not look the Destination
-// up, and so notice nothing. The standby router keeps the visitors that it has taken in: its own
-// LeaseSets always have its key.
+// reaches keep using a dead session until they look the Destination up. A router finds the session
+// by the key, so with the old key they would keep using the dead one even then. With another key
+// they begin a new session. Visitors of the other routers do not look the Destination up, and so
+// notice nothing. The standby router keeps the visitors that it has taken in: its own LeaseSets
+// always have its key.
 //
 // A leader that takes over in that time lists the serving routers, since the loss is not in the
 // replicated state. If a router is lost together with the leader, the new leader handles that as
 // any other loss.
 
-// isReadyRefuge reports whether this is a standby router that can take visitors in.
+// isReadyRefuge reports whether this is a standby router that can accept visitors.
 func (f *frontend) isReadyRefuge() bool { return f.refuge && f.up && len(f.leases) > 0 }
 
 // epoch returns the key epoch of the router's own LeaseSets.
@@ -364,8 +363,8 @@ func (f *frontend) epoch(issued ledger.Destination) uint64 {
 	return issued.Epoch
 }
 
-// openRefugeLocked lists the standby router after a loss, if there is one. Before the first
-// published LeaseSet there are no visitors: then a lost session is of a router that still starts.
+// openRefugeLocked lists the standby router, if any, after a loss. Before the first published
+// LeaseSet there are no visitors, and a lost session only means that a router is still starting.
 func (b *Balancer) openRefugeLocked(now time.Time) {
 	if b.mergedAt.IsZero() {
 		return
@@ -398,8 +397,8 @@ func (b *Balancer) mergedEpochLocked(now time.Time, issued ledger.Destination) u
 	return issued.Epoch
 }
 
-// effectivePolicyLocked returns the policy in force. With a standby router, per-router LeaseSets
-// live shorter.
+// effectivePolicyLocked returns the effective policy. A standby router shortens the lifetime of
+// per-router LeaseSets.
 func (b *Balancer) effectivePolicyLocked() Policy {
 	p := b.policy
 	if b.countLocked(func(f *frontend) bool { return f.refuge }) > 0 {

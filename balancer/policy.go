@@ -12,7 +12,7 @@ import (
 // ErrSelectHops is the error for Policy.SelectHops on stock routers.
 var ErrSelectHops = errors.New("policy SelectHops needs Onelease routers: stock routers choose their own hops")
 
-// Rotation says when the loss of a serving router causes a key rotation.
+// Rotation determines when the loss of a serving router causes a key rotation.
 type Rotation string
 
 // The policies of rotation. After a loss, backends send a session ping (hello): the first message
@@ -27,7 +27,7 @@ const (
 	RotateAtOnce     Rotation = "at-once"
 )
 
-// A Policy has the balancer's times and sizes. Zero fields have the values of DefaultPolicy.
+// A Policy sets the balancer's timing and tunnel parameters. Zero fields default to DefaultPolicy.
 type Policy struct {
 	// Tunnels is how many inbound tunnels each serving router builds, and how many outbound ones.
 	// Onelease routers share the LeaseSet's inbound tunnels, so there it sets only the outbound ones.
@@ -37,34 +37,33 @@ type Policy struct {
 	// Leases is how many leases the published LeaseSet lists, up to 16. If 0, it lists all tunnels of stock
 	// routers that fit, and five of Onelease routers.
 	Leases int
-	// SelectHops has the leader select the hops of each tunnel from its router's fast tier. Gateways, if
-	// not 0, restricts the inbound gateways to that many peers, but at least one for each router. Both
-	// need Onelease routers.
+	// SelectHops makes the leader select the hops of each tunnel from its router's fast tier.
+	// Gateways, if not 0, restricts the inbound gateways to that many peers, but at least one per
+	// router. Both require Onelease routers.
 	SelectHops bool
 	Gateways   int
-	// MergedLife is how long a lease in the published LeaseSet is valid at most, and so how long a
-	// visitor may keep using a router that is gone.
+	// MergedLife is the maximum lifetime of a lease in the published LeaseSet. It bounds how long a
+	// visitor keeps using a failed router.
 	MergedLife time.Duration
-	// MergedRefresh is how often that LeaseSet is published if nothing changes.
+	// MergedRefresh is the interval at which an unchanged LeaseSet is published again.
 	MergedRefresh time.Duration
-	// PublishGap is the least time between two published LeaseSets.
+	// PublishGap is the minimum interval between published LeaseSets.
 	PublishGap time.Duration
-	// FirstWait is how long the first one waits at most until all serving routers are ready.
+	// FirstWait is the longest that the first LeaseSet waits for all serving routers.
 	FirstWait time.Duration
-	// HeadStart is how long the publishers' sessions wait at most until all serving routers are
-	// ready.
+	// HeadStart is the longest that the publishers' sessions wait for all serving routers.
 	HeadStart time.Duration
-	// OwnLife is how long a lease in a per-router LeaseSet is valid at most.
+	// OwnLife is the maximum lifetime of a lease in a per-router LeaseSet.
 	OwnLife time.Duration
-	// OwnRefresh is how often a per-router LeaseSet is renewed if nothing changes.
+	// OwnRefresh is the interval at which an unchanged per-router LeaseSet is renewed.
 	OwnRefresh time.Duration
 	// RefugeOwnLife replaces OwnLife, if it is shorter, while there is a standby router.
 	RefugeOwnLife time.Duration
 	// RefugeTime is how long a standby router is listed after a loss.
 	RefugeTime time.Duration
-	// Rotation says when keys are rotated; RotateNever if empty.
+	// Rotation determines when keys are rotated; RotateNever if empty.
 	Rotation Rotation
-	// RotationGap is the least time between two key rotations.
+	// RotationGap is the minimum interval between key rotations.
 	RotationGap time.Duration
 	// HelloTime is how long RotateAfterHello waits.
 	HelloTime time.Duration
@@ -77,12 +76,12 @@ type Policy struct {
 	// TakeoverTime is how long a new leader waits for the frontends of an earlier one before they
 	// count as lost.
 	TakeoverTime time.Duration
-	// AnswerTime is how long a router's request waits at most for a better LeaseSet.
+	// AnswerTime is the longest that a router's request waits for a better LeaseSet.
 	AnswerTime time.Duration
 	// DrainLimit is how long a drained router serves its visitors before its frontend closes the
 	// session.
 	DrainLimit time.Duration
-	// DelegationLife is how long a backend's permission to sign is valid.
+	// DelegationLife is the lifetime of a backend's delegation.
 	DelegationLife time.Duration
 	// HandOverKeys gives backends the Destination's own signing key, for visitors that cannot
 	// verify offline signatures.
@@ -99,9 +98,9 @@ func DefaultPolicy() Policy {
 		PublishGap:     21 * time.Second,        // i2pd delays a LeaseSet by 20 s if it comes within 20 s of the last store
 		FirstWait:      30 * time.Second,        // a router's tunnels are all there after about 27 s
 		HeadStart:      10 * time.Second,        // a publisher's tunnels take as long as the last ones of the others
-		OwnLife:        100 * time.Second,       // the 90 s for which a silent visitor keeps its session, and a refresh; a longer life keeps visitors longer with a lost router (docs/streams.md)
-		OwnRefresh:     10 * time.Second,        // several times in each lease's life, since not every message carries it
-		RefugeOwnLife:  75 * time.Second,        // a lost router's visitor has 65-75 s left and looks for another LeaseSet 51 s before the end: after 14-24 s, when the netDB has the standby router
+		OwnLife:        100 * time.Second,       // the 90 s for which a silent visitor keeps its session, and a refresh; a longer lifetime keeps visitors longer with a lost router (docs/streams.md)
+		OwnRefresh:     10 * time.Second,        // several times in each lease's lifetime, since not every message carries it
+		RefugeOwnLife:  75 * time.Second,        // a lost router's visitor has 65-75 s left and looks for another LeaseSet 51 s before expiry: after 14-24 s, when the netDB has the standby router
 		RefugeTime:     130 * time.Second,       // then all earlier sessions are older than 120 s, so that a session ping works
 		Rotation:       RotateNever,             // see RotateNever
 		RotationGap:    130 * time.Second,       // a session younger than 120 s is not replaced by a new one
@@ -228,11 +227,11 @@ func (p Policy) check() error {
 	return fmt.Errorf("policy Rotation is %q, want %s, %s or %s", p.Rotation, RotateNever, RotateAfterHello, RotateAtOnce)
 }
 
-// perIssue is how much time one LeaseSet needs: `published` must rise with each and counts whole
-// seconds. A fallback needs as much.
+// perIssue is the span of dates that one LeaseSet or fallback consumes: `published` counts whole
+// seconds and must increase.
 const perIssue = 1250 * time.Millisecond
 
-// nearEnd is a little more than the 51 s before its end at which i2pd replaces a lease.
+// nearEnd is slightly more than the 51 s before expiry at which i2pd replaces a lease.
 const nearEnd = 60 * time.Second
 
 // ownRefresh returns how often each of that many per-router LeaseSets can be renewed without
@@ -246,8 +245,8 @@ func (p Policy) ownRefresh(members int) time.Duration {
 	return 2 * round
 }
 
-// ownLife returns the life of leases in per-router LeaseSets. It is longer if ownRefresh is, so
-// that LeaseSets are renewed in time.
+// ownLife returns the lifetime of leases in per-router LeaseSets. It grows with ownRefresh, so that
+// LeaseSets are renewed in time.
 func (p Policy) ownLife(members int) time.Duration {
 	return min(max(p.OwnLife, p.ownRefresh(members)+nearEnd), i2p.MaxLeaseSetLife)
 }

@@ -14,7 +14,7 @@ import (
 
 // On stock routers the leader knows of backends and tunnels only from its frontends.
 
-// unreachableLocked returns why new visitors cannot be served, as far as I2CP tells, or "".
+// unreachableLocked returns why new visitors cannot be served, as far as I2CP reveals, or "".
 func (b *Balancer) unreachableLocked(issued ledger.Destination, now time.Time) string {
 	date := b.dateLocked(now)
 	receives := func(f *frontend) bool {

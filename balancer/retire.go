@@ -24,13 +24,14 @@ import (
 // A router that is member and publisher publishes whatever it gets: i2pd does even if it is told
 // not to any more. Its LeaseSets have to be older, so that floodfills refuse them.
 
-// behind is how much older than the successor's LeaseSets those are that a router publishes in
-// spite of all. Each one needs a date of its own until the successor publishes again.
+// behind is how much older than the successor's LeaseSets those of a router are that cannot stop
+// publishing. Each needs its own date until the successor publishes again.
 const behind = 30 * time.Second
 
-// Retire has another program publish the Destination's LeaseSets from now on. The next of these is
-// to be dated published: Retire returns that, or a later date, which it then must have. It is
-// called again before each. Nothing makes the Balancer publish again but a restart.
+// Retire stops publishing, so that another program can take over the Destination. published is the
+// date that the successor proposes for its next LeaseSet. Retire returns that or a later date,
+// which the successor must use. The successor calls it before each LeaseSet. Only a restart makes
+// the Balancer publish again.
 func (b *Balancer) Retire(published time.Time) time.Time {
 	if own := b.own.Load(); own != nil {
 		defer own.Retire()
@@ -63,13 +64,13 @@ func (b *Balancer) Retired() bool {
 	return !b.successor.IsZero()
 }
 
-// publishesAnywayLocked reports whether a serving router publishes what it gets.
+// publishesAnywayLocked reports whether a serving router publishes every LeaseSet that it gets.
 func (b *Balancer) publishesAnywayLocked() bool {
 	return b.countLocked(func(f *frontend) bool { return f.member && f.publisher }) > 0
 }
 
-// leastDateLocked returns the least `published` of the next LeaseSet. It is at least one second
-// after the last in any case.
+// leastDateLocked returns the earliest `published` of the next LeaseSet. That is always at least
+// one second after the last.
 func (b *Balancer) leastDateLocked(now time.Time) time.Time {
 	date := b.dateLocked(now)
 	switch {
@@ -81,8 +82,8 @@ func (b *Balancer) leastDateLocked(now time.Time) time.Time {
 	return later(date, b.successor.Add(2*time.Second)) // the successor's fallback is one second newer
 }
 
-// retirePredecessor has the program that published before stop, if a LeaseSet is to be published.
-// One that does not answer cannot hold the site up: it is asked again before the next.
+// retirePredecessor stops the previous publisher if a LeaseSet is about to be published. An
+// unresponsive one does not block the site: the call is repeated before the next LeaseSet.
 func (b *Balancer) retirePredecessor(ctx context.Context, pending []pendingLeaseSet, now time.Time) {
 	if b.cfg.Predecessor == nil || !slices.ContainsFunc(pending, pendingLeaseSet.merged) {
 		return

@@ -57,7 +57,7 @@ func (b *Balancer) Status() *controlpb.Status {
 	return s
 }
 
-// publicationLocked says which publishers have the last published LeaseSet.
+// publicationLocked reports which publishers have the last published LeaseSet.
 func (b *Balancer) publicationLocked() *controlpb.Publication {
 	p := &controlpb.Publication{AtMs: b.dateLocked(b.mergedAt).UnixMilli()}
 	if !b.takenAt.IsZero() {
@@ -152,17 +152,16 @@ func anyListed(leases []i2p.Lease, listed map[tunnelKey]bool) bool {
 	return false
 }
 
-// probeTime is how long a frontend has for a probe: two sessions on its router, each of which has
-// to build tunnels first.
-const probeTime = 2 * time.Minute
+// probeTimeout bounds a frontend's probe, which opens two sessions and waits for their tunnels.
+const probeTimeout = 2 * time.Minute
 
-// ErrNotAttached says that no frontend of that name is attached.
+// ErrNotAttached means that no frontend of that name is attached.
 var ErrNotAttached = errors.New("frontend is not attached")
 
 // Probe asks a frontend to test its router: how that reads i2cp.dontPublishLeaseSet, and whether
 // a lookup finds the Destination in the netDB. It takes up to two minutes.
 func (b *Balancer) Probe(ctx context.Context, name string) (*controlpb.ProbeReply, error) {
-	ctx, cancel := context.WithTimeout(ctx, probeTime)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	reply := make(chan *controlpb.ProbeReply, 1)
 	if err := b.askProbe(name, reply); err != nil {
@@ -204,8 +203,8 @@ func (b *Balancer) handleProbe(f *frontend, reply *controlpb.ProbeReply) {
 	}
 }
 
-// LookEvery is a good Config.LookEvery where an operator watches. A published LeaseSet lives for
-// 150 s, so that Status shows after about three minutes that publishing has stopped.
+// LookEvery is a suitable Config.LookEvery for monitoring. A published LeaseSet lasts 150 s, so
+// Status shows within about three minutes that publishing has stopped.
 const LookEvery = time.Minute
 
 const (
@@ -215,17 +214,17 @@ const (
 	// lookupRetry is the time before the next frontend is asked if a lookup failed, which may
 	// happen by chance.
 	lookupRetry = 10 * time.Second
-	// lookupTime is how long a frontend has for its answer.
-	lookupTime = time.Minute
+	// lookupTimeout is how long a frontend has to answer.
+	lookupTimeout = time.Minute
 )
 
-// MissesUntilGone is how many lookups in a row must fail until the Destination counts as missing
-// in the netDB.
+// MissesUntilGone is the number of consecutive failed lookups after which the Destination counts as
+// missing from the netDB.
 const MissesUntilGone = 3
 
 // A netDB has the results of lookups in the netDB. Balancer.mu guards it.
 //
-//	idle --due--> a frontend is asked --answer, detached or lookupTime--> idle
+//	idle --due--> a frontend is asked --answer, detached or lookupTimeout--> idle
 type netDB struct {
 	due     time.Time // of the next lookup, or of the answer's deadline; zero: nothing was published yet
 	asked   string    // the frontend that looks the Destination up, empty while idle
@@ -256,7 +255,7 @@ func (b *Balancer) startLookup(now time.Time) {
 		return
 	}
 	if n.asked != "" {
-		b.finishLookupLocked(&controlpb.LookReply{Error: "no answer in " + lookupTime.String() + ": the frontend may run an earlier version"}, now)
+		b.finishLookupLocked(&controlpb.LookReply{Error: "no answer in " + lookupTimeout.String() + ": the frontend may run an earlier version"}, now)
 		return
 	}
 	f := b.nextLookupFrontendLocked()
@@ -265,7 +264,7 @@ func (b *Balancer) startLookup(now time.Time) {
 		return
 	}
 	b.lookups++
-	n.id, n.asked, n.due = b.lookups, f.name, now.Add(lookupTime)
+	n.id, n.asked, n.due = b.lookups, f.name, now.Add(lookupTimeout)
 	f.sendLocked(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Look{Look: &controlpb.Look{Id: n.id}}})
 }
 

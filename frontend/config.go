@@ -15,48 +15,47 @@ import (
 	"github.com/onelease/onelease/internal/dialer"
 )
 
-// Errors that callers can tell apart.
+// Errors that callers can test for.
 var (
-	// ErrConfig says that a Config is invalid; the message names the field.
+	// ErrConfig means that a Config is invalid; the message names the field.
 	ErrConfig = errors.New("frontend configuration")
-	// ErrPublisherOnly says that a router which only publishes serves no backends.
+	// ErrPublisherOnly means that a router which only publishes serves no backends.
 	ErrPublisherOnly = errors.New("this frontend only publishes and carries no traffic; attach to one that is a member")
 )
 
-// A Quirk says how a router reads the option i2cp.dontPublishLeaseSet. A Frontend finds that out
-// by the router's version at each connection. The setting counts only if the version does not
-// tell.
+// A Quirk describes how a router interprets the option i2cp.dontPublishLeaseSet. A Frontend derives
+// it from the router's version on each connection. The setting applies only if the version is
+// inconclusive.
 type Quirk string
 
-// The ways to read the option.
+// The interpretations of the option.
 const (
-	// Normal routers do what the option's name says: Java I2P, and i2pd but for two versions.
+	// Normal routers follow the option: Java I2P, and all but two versions of i2pd.
 	Normal Quirk = "normal"
-	// Inverted routers publish if they are told not to: i2pd 2.58 and 2.59.
+	// Inverted routers do the opposite: i2pd 2.58 and 2.59.
 	Inverted Quirk = "inverted"
-	// Auto has the router tested before its first session. That takes until the router has
-	// built tunnels, and up to 90 s more.
+	// Auto tests the router before its first session. That takes until the router has built
+	// tunnels, plus up to 90 s.
 	Auto Quirk = "auto"
 )
 
-// Config has the settings of a Frontend. Name, Router and Control must be set; for the others
-// the zero value is a working default.
+// Config configures a Frontend. Name, Router and Control are required; the other fields have
+// working zero values.
 type Config struct {
 	// Name distinguishes the frontends of a Destination: 1 to 64 of a-z, 0-9, ".", "_" and "-".
 	Name string
 	// Member makes this a serving router, which carries traffic. A Publisher puts the published
 	// LeaseSet into the netDB. Without Publisher it is a Member.
 	Member, Publisher bool
-	// Refuge makes this a standby router: after a loss it takes in the visitors that no other
-	// router can serve (see balancer/DESIGN.md, "The standby router has the next key"). It
-	// cannot be a Publisher.
+	// Refuge makes this a standby router: after a loss it accepts the visitors that no other router
+	// can serve (see balancer/DESIGN.md). It cannot be a Publisher.
 	Refuge bool
-	// Router says how to reach the router.
+	// Router specifies how to reach the router.
 	Router RouterConfig
-	// DontPublish is the router's quirk if its version does not tell; Normal if empty.
+	// DontPublish is the router's quirk if its version is inconclusive; Normal if empty.
 	DontPublish Quirk
-	// Quirk, if set, replaces the test of Auto. It may take as long as that test does, and
-	// returns Auto if its context ends first.
+	// Quirk, if set, replaces the test of Auto. It may take as long as that test, and returns Auto
+	// if its context is canceled first.
 	Quirk func(context.Context) Quirk
 	// Hybrid, if set, reports whether the router reads encryption types 5 to 7; see ReadsHybrid.
 	// It is called for each session, once the router has tunnels. LeaseSets list the types if
@@ -65,16 +64,16 @@ type Config struct {
 	// ProbeOptions are I2CP options, such as tunnel lengths, for the test sessions of Auto and
 	// of a balancer's probe; nil leaves them to the router.
 	ProbeOptions i2p.Mapping
-	// Control says how to reach the balancers.
+	// Control specifies how to reach the balancers.
 	Control ControlConfig
-	// Dir keeps the fencing token of the newest LeaseSet, so that an older LeaseSet is refused
-	// after a restart too. It is made if it does not exist. If empty, the token is only in
-	// memory, which is enough with a balancer in the same process.
+	// Dir stores the fencing token of the newest LeaseSet, so that older LeaseSets are also refused
+	// after a restart. It is created if necessary. If empty, the token is kept in memory, which is
+	// enough with a balancer in the same process.
 	Dir string
-	// SAM has the listeners for backends, besides DialSAM. Run closes them. Those on TCP must
-	// be bound to the loopback unless SAMTLS is set.
+	// SAM holds the listeners for backends, in addition to DialSAM. Run closes them. TCP listeners
+	// must be bound to the loopback unless SAMTLS is set.
 	SAM []net.Listener
-	// SAMTLS is used on TCP listeners that are not on the loopback. It must demand client
+	// SAMTLS secures TCP listeners that are not on the loopback. It must require client
 	// certificates.
 	SAMTLS *tls.Config
 	// BackendName, if set, returns the name that a backend's certificate requires, under
@@ -84,9 +83,9 @@ type Config struct {
 	// on the same router and SAM listeners. A backend's certificate selects its Destination, so
 	// backends without TLS reach only the first. Status describes the first, and Added the others.
 	AllDestinations bool
-	// Refused, if set, is called when the router refuses the session for a reason that the
-	// operator has to resolve: the keys, the password, another program that uses the
-	// Destination. The frontend still tries again after about half a minute.
+	// Refused, if set, is called when the router refuses the session for a reason that an operator
+	// must fix: the keys, the password, or another program that uses the Destination. The frontend
+	// retries after about half a minute.
 	Refused func(error)
 	// Logger is slog.Default() if nil. Visitors appear at debug level only.
 	Logger *slog.Logger
@@ -95,24 +94,25 @@ type Config struct {
 	added i2p.Hash
 }
 
-// RouterConfig says how to reach the router. With SAM or Own set, all other fields must be empty.
+// RouterConfig specifies how to reach the router. If SAM or Own is set, all other fields must be
+// empty.
 type RouterConfig struct {
 	// Addr is the router's I2CP address, "host:port"; 127.0.0.1:7654 if empty.
 	Addr string
 	// Dial, if set, replaces TCP to Addr.
 	Dial func(ctx context.Context) (net.Conn, error)
-	// TLS, if set, is used above the connection.
+	// TLS, if set, secures the connection.
 	TLS *tls.Config
 	// User and Password are for Java I2P with i2cp.auth.
 	User, Password string
-	// SAM, if set, uses a stock SAM port in place of I2CP: see the package's comment.
+	// SAM, if set, uses a stock SAM port instead of I2CP: see the package's comment.
 	SAM *UpstreamConfig
 	// Own, if set, uses an Onelease router.
 	Own *OwnConfig
 }
 
-// UpstreamConfig has a stock SAM port and the keys to use there. Packets come from it over UDP,
-// where any process of the machine could forge them.
+// UpstreamConfig specifies a stock SAM port and the keys to use there. Its packets arrive over UDP,
+// where any local process could forge them.
 type UpstreamConfig struct {
 	// Addr is the SAM bridge, "host:port". It must be on the loopback, since private keys are
 	// sent to it in the clear.
@@ -125,7 +125,7 @@ type UpstreamConfig struct {
 	Options []string
 }
 
-// ControlConfig says how to reach the balancers.
+// ControlConfig specifies how to reach the balancers.
 type ControlConfig = control.Config
 
 var namePattern = regexp.MustCompile(`^[a-z0-9._-]{1,64}$`)

@@ -22,17 +22,17 @@ import (
 const controlVersion = 1
 
 const (
-	// minRetry is the first wait before another try, and maxRetry the longest.
+	// minRetry and maxRetry bound the backoff between attempts.
 	minRetry = 100 * time.Millisecond
 	maxRetry = 5 * time.Second
 )
 
-// errLost says that a leader is silent or does not lead any more.
+// errLost means that the leader is silent or was deposed.
 var errLost = errors.New("leader lost")
 
-// A controlClient finds the leading balancer, stays connected to it, and passes
-// messages both ways. Messages that are due are kept as flags and not in a queue, so that
-// a new leader learns the present state and not the past.
+// A controlClient finds the leading balancer, stays connected to it, and passes messages both ways.
+// Messages that are due are kept as flags and not in a queue, so that a new leader learns the
+// current state and not the past.
 //
 //	run: search --> attach --> controlStream: handshake, then sendLoop and receiveLoop
 //	  ^--------------- the leader is lost ---------------/
@@ -57,7 +57,7 @@ func newControlClient(f *Frontend) *controlClient {
 	return &controlClient{frontend: f, log: newLogger(&f.cfg), wake: make(chan struct{}, 1), backends: make(chan struct{}, 1), answer: make(chan []byte, 1)}
 }
 
-// helloMessage says which frontend this is.
+// helloMessage identifies this frontend.
 func (c *controlClient) helloMessage() *controlpb.Hello {
 	cfg := &c.frontend.cfg
 	if c.frontend.own != nil {
@@ -69,11 +69,11 @@ func (c *controlClient) helloMessage() *controlpb.Hello {
 	}
 }
 
-// maxPause bounds the wait before the next balancer is tried: half of the 4 s after which a new
-// leader gives up frontends that have not come (balancer.Policy.TakeoverTime).
+// maxPause bounds the wait before the next balancer is tried. It is half of the 4 s after which a
+// new leader declares missing frontends lost (balancer.Policy.TakeoverTime).
 const maxPause = 2 * time.Second
 
-// run stays attached to the leader until ctx ends.
+// run stays attached to the leader until ctx is canceled.
 func (c *controlClient) run(ctx context.Context) {
 	cfg := &c.frontend.cfg.Control
 	search := dialer.NewLeaderSearch(dialerFor(cfg), cfg.Balancers, minRetry)
@@ -157,22 +157,21 @@ const (
 	// balancer may take a second. It is short because a new leader waits only four
 	// seconds for this frontend.
 	handshakeTimeout = 2500 * time.Millisecond
-	// heartbeatEvery is the time between heartbeats to the leader.
-	heartbeatEvery = 500 * time.Millisecond
-	// maxSilence is how long the leader, which sends two heartbeats a second, may be
-	// silent. A process that hangs keeps its connections open.
-	maxSilence = 2 * time.Second
-	// closeTimeout is for the last messages when the frontend stops.
+	// heartbeatInterval is the time between heartbeats to the leader.
+	heartbeatInterval = 500 * time.Millisecond
+	// silenceTimeout is how long the leader, which sends two heartbeats a second, may be silent. A
+	// hung process keeps its connections open.
+	silenceTimeout = 2 * time.Second
+	// closeTimeout bounds the final messages when the frontend stops.
 	closeTimeout = time.Second
 )
 
-// A controlStream is one Attach stream. It ends when either side closes it, when the
-// leader is lost, or by close.
+// A controlStream is one Attach stream. It lasts until either side closes it or the leader is lost.
 type controlStream struct {
 	c         *controlClient
 	target    string
 	client    controlpb.ControlClient
-	ctx       context.Context // ends with the stream
+	ctx       context.Context // canceled when the stream closes
 	cancel    context.CancelCauseFunc
 	stop      func() bool // detaches the stream from newControlStream's ctx
 	stream    attachStream
@@ -235,7 +234,7 @@ func (s *controlStream) handshake(ctx context.Context) (*controlpb.Welcome, erro
 	return m.GetWelcome(), nil
 }
 
-// failed returns the reason why the stream ended, if it has, and else err.
+// failed returns why the stream closed, or err if it is still open.
 func (s *controlStream) failed(err error) error {
 	if s.ctx.Err() != nil {
 		err = context.Cause(s.ctx)
@@ -243,8 +242,8 @@ func (s *controlStream) failed(err error) error {
 	return fmt.Errorf("balancer %s: %w", s.target, err)
 }
 
-// serve passes messages both ways until the stream ends. When ctx ends, it first sends
-// the last messages.
+// serve exchanges messages until the stream closes. If ctx is canceled, it sends the pending
+// messages first.
 func (s *controlStream) serve(ctx context.Context) error {
 	var group sync.WaitGroup
 	group.Go(s.receiveLoop)
@@ -253,9 +252,9 @@ func (s *controlStream) serve(ctx context.Context) error {
 	return s.failed(s.ctx.Err())
 }
 
-// sendLoop sends messages until the stream or ctx ends.
+// sendLoop sends messages until the stream closes or ctx is canceled.
 func (s *controlStream) sendLoop(ctx context.Context) {
-	beat := time.NewTicker(heartbeatEvery)
+	beat := time.NewTicker(heartbeatInterval)
 	defer beat.Stop()
 	for {
 		if err := s.send(s.c.takePending()...); err != nil {
@@ -292,9 +291,9 @@ func (s *controlStream) send(messages ...*controlpb.FrontendMessage) error {
 	return nil
 }
 
-// receiveLoop handles the leader's messages, and ends the stream when it is silent.
+// receiveLoop handles the leader's messages, and closes the stream if the leader is silent.
 func (s *controlStream) receiveLoop() {
-	timeout := rtt.Silence(maxSilence, s.roundTrip)
+	timeout := rtt.Silence(silenceTimeout, s.roundTrip)
 	silence := time.AfterFunc(timeout, func() {
 		s.cancel(fmt.Errorf("%w: it was silent for %v", errLost, timeout))
 	})
@@ -335,7 +334,7 @@ func (s *controlStream) receiveLoop() {
 	}
 }
 
-// setLeader notes the leader, empty for none, and what a new one has to learn.
+// setLeader records the leader, empty for none, and marks what a new one must be sent.
 func (c *controlClient) setLeader(leader string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -350,7 +349,7 @@ func (c *controlClient) attachedTo() string {
 	return c.attached
 }
 
-// poolChanged has the pool reported soon.
+// poolChanged schedules a report of the pool.
 func (c *controlClient) poolChanged() {
 	c.mu.Lock()
 	c.pool = true
@@ -358,7 +357,7 @@ func (c *controlClient) poolChanged() {
 	c.kick()
 }
 
-// reply sends m to the present leader. Without one m is dropped.
+// reply sends m to the current leader. Without one m is dropped.
 func (c *controlClient) reply(m *controlpb.FrontendMessage) {
 	c.mu.Lock()
 	if c.attached != "" {
@@ -368,7 +367,8 @@ func (c *controlClient) reply(m *controlpb.FrontendMessage) {
 	c.kick()
 }
 
-// backendsChanged has the leader told now, so that its status does not lag behind a backend's.
+// backendsChanged notifies the leader immediately, so that its status does not lag behind a
+// backend's.
 func (c *controlClient) backendsChanged() {
 	select {
 	case c.backends <- struct{}{}:
@@ -383,8 +383,8 @@ func (c *controlClient) kick() {
 	}
 }
 
-// askSession asks this leader, and each later one, for a signed session configuration,
-// which comes by the channel, until stopAsking.
+// askSession requests a signed session configuration from this and each later leader, until
+// stopAsking. The channel delivers it.
 func (c *controlClient) askSession(m *controlpb.SessionRequest) <-chan []byte {
 	c.mu.Lock()
 	select {
@@ -432,7 +432,7 @@ func (c *controlClient) takePending() []*controlpb.FrontendMessage {
 	return messages
 }
 
-// installedReply tells a leader whether the router got its LeaseSet.
+// installedReply reports to a leader whether the router got its LeaseSet.
 func installedReply(term, seq uint64, err error) *controlpb.FrontendMessage {
 	m := &controlpb.Installed{Term: term, Seq: seq}
 	if err != nil {
@@ -456,7 +456,7 @@ func (c *controlClient) welcome(dest i2p.Destination, idKey []byte) error {
 	return nil
 }
 
-// poolReport returns the router's tunnels and abilities.
+// poolReport returns the router's tunnels and capabilities.
 func (c *controlClient) poolReport() *controlpb.Pool {
 	f := c.frontend
 	report := f.leases.report()

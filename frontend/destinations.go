@@ -119,8 +119,8 @@ func (f *Frontend) startAdded(ctx context.Context, hash i2p.Hash, name string) *
 const (
 	// testPoll is how often an added Destination checks the first one's router tests.
 	testPoll = 250 * time.Millisecond
-	// hybridTimeout is longer than the test of ReadsHybrid takes.
-	hybridTimeout = 5 * time.Minute
+	// hybridWaitTimeout is longer than the test of ReadsHybrid takes.
+	hybridWaitTimeout = 5 * time.Minute
 )
 
 // awaitQuirk waits until f has determined its router's Quirk.
@@ -137,7 +137,7 @@ func (f *Frontend) awaitQuirk(ctx context.Context) Quirk {
 
 // awaitHybrid waits until f has found that its router reads the hybrid encryption types.
 func (f *Frontend) awaitHybrid(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, hybridTimeout)
+	ctx, cancel := context.WithTimeout(ctx, hybridWaitTimeout)
 	defer cancel()
 	for {
 		if s := f.Status(); s.Hybrid && s.RouterUp {

@@ -1,4 +1,4 @@
-// Package frontend connects one router with the other parts. It holds the Destination's I2CP
+// Package frontend connects one router to a service. It holds the Destination's I2CP
 // session on the router, passes packets between that session and the backends, which attach
 // over SAM, reports the router's inbound tunnels to the balancers, and installs the LeaseSets
 // that the leader signs.
@@ -11,9 +11,10 @@
 //	})
 //	err = f.Run(ctx)
 //
-// A Frontend has no signing key of the Destination, decides nothing about LeaseSets and knows
-// no streams. It only looks whether a packet begins a stream, and then gives the router its
-// LeaseSet again for the new visitor. Any number of frontends may serve one Destination.
+// A Frontend has no signing key, makes no decisions about LeaseSets and tracks no streams. It only
+// detects a new visitor's first packet, and then gives the router its LeaseSet again. Any number of
+// frontends may serve one Destination, and with Config.AllDestinations one Frontend serves all
+// Destinations of its cluster.
 //
 // # Without the balancers
 //
@@ -23,7 +24,7 @@
 //
 // # Upstream SAM
 //
-// With RouterConfig.SAM the frontend uses a stock SAM port in place of I2CP. The router then
-// holds the keys and publishes its own LeaseSet, so that the last publisher wins, and only raw
-// datagrams without ports pass. This mode is a fallback, and a baseline for comparisons.
+// With RouterConfig.SAM the frontend uses a stock SAM port instead of I2CP. The router then holds
+// the keys and publishes its own LeaseSet, so that the last publisher wins, and only raw datagrams
+// without ports pass. This mode is a fallback, and a baseline for comparisons.
 package frontend

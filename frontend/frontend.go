@@ -22,8 +22,7 @@ import (
 	"github.com/onelease/onelease/internal/revoke"
 )
 
-// A Frontend serves one router. Its methods may be called by many goroutines, before,
-// during and after Run.
+// A Frontend serves one router. It is safe for concurrent use before, during and after Run.
 type Frontend struct {
 	cfg      Config
 	log      *slog.Logger
@@ -41,7 +40,7 @@ type Frontend struct {
 
 	client    atomic.Pointer[i2cp.Client] // nil before the first session
 	ran       atomic.Bool
-	running   context.Context // ends with Run
+	running   context.Context // canceled when Run returns
 	stop      context.CancelFunc
 	serving   sync.WaitGroup // connections of DialSAM and ServeSAM; no Add after stop
 	probing   sync.WaitGroup // tests of the router
@@ -63,8 +62,7 @@ type Frontend struct {
 // traffic counts packets.
 type traffic struct{ in, out, dropped atomic.Uint64 }
 
-// New checks cfg and returns a Frontend that does nothing until Run. The error is
-// ErrConfig.
+// New validates cfg and returns a Frontend that is idle until Run. The error is ErrConfig.
 func New(cfg Config) (*Frontend, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
@@ -96,14 +94,15 @@ func New(cfg Config) (*Frontend, error) {
 	return f, nil
 }
 
-// errRan says that Run was called before.
+// errRan means that Run was called before.
 var errRan = errors.New("frontend: Run was called before; make another with New")
 
-// Run serves until ctx ends, and then returns nil. It keeps trying while the router or the
-// balancers are away or refuse. An error comes only from a SAM listener. Run is called once.
+// Run serves until ctx is canceled, and then returns nil. It retries while the router or the
+// balancers are unreachable or refuse it. Only a SAM listener makes it fail. Run may be called
+// once.
 //
-// At the end the backends and the router are disconnected first and the balancers last, so
-// that these learn at once that the router's tunnels are gone.
+// On shutdown it disconnects the backends and the router before the balancers, so that those learn
+// immediately that the router's tunnels are gone.
 func (f *Frontend) Run(ctx context.Context) error {
 	if f.ran.Swap(true) {
 		return errRan
@@ -145,8 +144,8 @@ func (f *Frontend) Run(ctx context.Context) error {
 	return err
 }
 
-// DialSAM attaches a backend of the same process: it returns a connection in memory to
-// the SAM server. It fails with ErrPublisherOnly, and with net.ErrClosed once Run has ended.
+// DialSAM returns an in-memory connection to the SAM server, for a backend in the same process. It
+// fails with ErrPublisherOnly, or with net.ErrClosed once Run has returned.
 func (f *Frontend) DialSAM(ctx context.Context) (net.Conn, error) {
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
@@ -162,8 +161,8 @@ func (f *Frontend) DialSAM(ctx context.Context) (net.Conn, error) {
 	return client, nil
 }
 
-// ServeSAM serves the backend at the other end of conn until conn ends. The caller has
-// authenticated the backend. ServeSAM fails as DialSAM does.
+// ServeSAM serves a backend until conn closes. The caller must have authenticated the backend. The
+// errors are those of DialSAM.
 func (f *Frontend) ServeSAM(conn net.Conn) error {
 	if err := f.enter(); err != nil {
 		return err
@@ -190,7 +189,7 @@ func (f *Frontend) enter() error {
 	return nil
 }
 
-// A Mode says how a frontend uses its router.
+// A Mode describes how a frontend uses its router.
 type Mode string
 
 // The modes of a frontend.
@@ -209,41 +208,41 @@ type Status struct {
 	Name              string
 	Mode              Mode
 	Member, Publisher bool
-	// Refuge says that this is a standby router, which is published only after a loss.
+	// Refuge means that this is a standby router, which is published only after a loss.
 	Refuge bool
 	// Destination is the b32 address, empty until a balancer has named it.
 	Destination string
 
-	// RouterUp says that the router has our session, Serving that it has a LeaseSet too, so
-	// that backends may attach.
+	// RouterUp means that the router holds the session. Serving means that it also has a LeaseSet,
+	// so that backends may attach.
 	RouterUp, Serving bool
-	// RouterError says why RouterUp is false.
+	// RouterError explains why RouterUp is false.
 	RouterError string
-	// Draining says that the leader takes the router out of service. The session is closed at
+	// Draining means that the leader is taking the router out of service. The session closes at
 	// DrainUntil.
 	Draining   bool
 	DrainUntil time.Time
-	// Pool has the router's inbound tunnels.
+	// Pool holds the router's inbound tunnels.
 	Pool []i2p.Lease
-	// Quirk is how the router reads i2cp.dontPublishLeaseSet, or the setting before the
-	// router has answered. QuirkProbed says that the router's version or a test has shown it.
+	// Quirk is how the router reads i2cp.dontPublishLeaseSet, or the setting before the router has
+	// answered. QuirkProbed means that the router's version or a test has shown it.
 	Quirk       Quirk
 	QuirkProbed bool
 
-	// Hybrid says that the router reads encryption types 5 to 7, which combine X25519 with a
+	// Hybrid means that the router reads encryption types 5 to 7, which combine X25519 with a
 	// post-quantum key exchange.
 	Hybrid bool
 
 	// Balancer is the address of the leader, empty while the frontend has none.
 	Balancer string
-	// Generation, Term and Seq identify the newest LeaseSet, and Expires is when that ends.
-	// They are zero before the first.
+	// Generation, Term and Seq identify the newest LeaseSet, and Expires is its expiry. They are
+	// zero before the first.
 	Generation, Term, Seq uint64
 	Expires               time.Time
-	// OnReserve says that no balancer has sent a LeaseSet for long, so that the router uses
-	// the fallback. It has no LeaseSet after Expires.
+	// OnReserve means that no balancer has sent a recent LeaseSet, so the router uses the fallback.
+	// It has no LeaseSet after Expires.
 	OnReserve bool
-	// FenceError says why a restarted frontend might accept an older LeaseSet.
+	// FenceError explains why a restarted frontend might accept an older LeaseSet.
 	FenceError string
 
 	// Owner is the backend that may use an Onelease router, if a leader has named one.
@@ -322,9 +321,9 @@ func (f *Frontend) attachedBackends() *controlpb.AttachedBackends {
 const maxSeen = 64
 
 // dedupHandler is a slog.Handler that drops repeated warnings: while a router or balancer is
-// away, every try fails in the same way. Warnings are the same if their texts and their "err"
-// differ only in digits, which are often ports and times. Any record at level Info or above
-// Warn makes it forget them.
+// unreachable, every attempt fails in the same way. Warnings are equal if their messages and "err"
+// attributes differ only in digits, which are often ports and times. An Info or Error record resets
+// it.
 type dedupHandler struct {
 	slog.Handler
 	seen *seenWarnings // shared with handlers made by WithAttrs

@@ -20,16 +20,16 @@ import (
 )
 
 const (
-	// minLife is how much longer a LeaseSet must be valid to answer the router's
-	// request with it again, before a balancer has sent a newer one.
+	// minLife is the remaining lifetime that a held LeaseSet needs to be reused for a router's
+	// request.
 	minLife = 20 * time.Second
-	// answerDeadline is when the router gets the LeaseSet there is, though no
-	// balancer has sent a newer one: i2pd closes the session after 10 s.
+	// answerDeadline is when the router gets the held LeaseSet even though no balancer has sent a
+	// newer one. i2pd closes the session after 10 s.
 	answerDeadline = 8 * time.Second
 )
 
-// ErrOlder says that a LeaseSet comes before one that the frontend has already
-// accepted: the balancer that signed it does not lead any more.
+// ErrOlder means that a LeaseSet precedes one that the frontend has accepted: a deposed leader
+// signed it.
 var ErrOlder = errors.New("LeaseSet is older than the one that is held")
 
 // leaseSets holds the router's tunnels and its newest LeaseSet. It answers each
@@ -49,7 +49,7 @@ type leaseSets struct {
 	asked    bool            // the router waits for a LeaseSet
 	served   bool            // the router has got a LeaseSet in this session
 	pool     []i2p.Lease
-	own      map[tunnel]time.Time // every tunnel that was in the pool, and when it ends
+	own      map[tunnel]time.Time // every tunnel that was in the pool, and its expiry
 	held     *leaseSet            // the newest accepted LeaseSet, or nil
 	deadline *time.Timer          // runs out at answerDeadline, while asked
 
@@ -66,7 +66,7 @@ type leaseSets struct {
 	resendPending bool        // resend was called meanwhile
 }
 
-// A tunnel is a lease without its end.
+// A tunnel is a lease without its expiry.
 type tunnel struct {
 	gateway i2p.Hash
 	id      uint32
@@ -95,14 +95,14 @@ func (s *leaseSets) setDestination(dest i2p.Destination) error {
 
 var errOtherDestination = errors.New("another Destination")
 
-// sessionUp notes a new session of the router, which has no tunnels yet.
+// sessionUp records a new router session, which has no tunnels yet.
 func (s *leaseSets) sessionUp() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.resetLocked(true)
 }
 
-// sessionDown notes the end of the router's session, and reports whether there was one.
+// sessionDown records that the router's session closed, and reports whether there was one.
 func (s *leaseSets) sessionDown() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -119,7 +119,7 @@ func (s *leaseSets) resetLocked(up bool) {
 	s.control.poolChanged()
 }
 
-// answeredLocked notes that the router has its answer.
+// answeredLocked records that the router's request was answered.
 func (s *leaseSets) answeredLocked() {
 	s.asked = false
 	if s.deadline != nil {
@@ -180,9 +180,8 @@ func (s *leaseSets) ownLeasesLocked() (alive, gone int) {
 	return alive, gone
 }
 
-// answerWithHeld gives the router the held LeaseSet again, so that the router
-// does not close the session, though some of its tunnels may have ended. If all
-// have, the LeaseSet would only mislead visitors.
+// answerWithHeld gives the router the held LeaseSet again to keep the session open, even if some of
+// its tunnels have expired. If all have, the LeaseSet would only mislead visitors.
 func (s *leaseSets) answerWithHeld() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -294,7 +293,7 @@ func (s *leaseSets) giveLocked(l *leaseSet) error {
 	return nil
 }
 
-// logLocked logs the fate of l at debug level.
+// logLocked logs the outcome for l at debug level.
 func (s *leaseSets) logLocked(what string, l *leaseSet, err error) {
 	s.log.Debug(what, "generation", l.token.Generation, "term", l.token.Term, "seq", l.token.Seq,
 		"merged", l.merged, "published", l.parsed.Published.Unix(), "err", err)
@@ -314,7 +313,7 @@ func (s *leaseSets) hasFresh() bool {
 	return s.held != nil && s.freshLocked(time.Now())
 }
 
-// report returns the pool as the control protocol has it.
+// report returns the pool as a control message.
 func (s *leaseSets) report() *controlpb.Pool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -413,16 +412,15 @@ func (s *leaseSets) loadToken(dir string) error {
 	return err
 }
 
-// resumeTokenLocked goes on from the saved token, if it is for dest.
+// resumeTokenLocked continues from the saved token, if it is for dest.
 func (s *leaseSets) resumeTokenLocked(dest i2p.Destination) {
 	if s.saved.Destination == dest.Base32() {
 		s.highest = s.saved.fencingToken
 	}
 }
 
-// raiseTokenLocked notes the token of a LeaseSet before that is accepted. A full disk
-// does not stop the service: the token then counts until this process ends, and the
-// status says so.
+// raiseTokenLocked records the token of a LeaseSet before that is accepted. A full disk does not
+// stop the service: the token then holds until the process exits, and the status reports it.
 func (s *leaseSets) raiseTokenLocked(token fencingToken) error {
 	if token.before(s.highest) {
 		return fmt.Errorf("%w: %v, after %v", ErrOlder, token, s.highest)
@@ -439,13 +437,13 @@ func (s *leaseSets) raiseTokenLocked(token fencingToken) error {
 	return nil
 }
 
-// fallbackAhead is how long before the end of a LeaseSet its fallback takes over:
-// 51 s before the end, i2pd looks for other leases and asks the netDB.
+// fallbackAhead is how long before a LeaseSet expires its fallback takes over. i2pd looks for other
+// leases, and queries the netDB, 51 s before expiry.
 const fallbackAhead = 55 * time.Second
 
-// While no balancer can be reached, the router goes on with a fallback LeaseSet. It
-// was signed together with the held one, is newer, and lists the same tunnels for as
-// long as they live, up to ten minutes.
+// While no balancer can be reached, the router continues with a fallback LeaseSet. It was signed
+// together with the held one, is newer, and lists the same tunnels for as long as they live, up to
+// ten minutes.
 //
 //	held is renewed by a leader --fallbackAhead before its end--> fallback --Install--> renewed
 //
@@ -480,7 +478,7 @@ func (s *leaseSets) useFallback(held *leaseSet) {
 	s.log.Warn("no balancer has sent a newer LeaseSet: the router goes on with the fallback", "expires", s.held.parsed.Expires)
 }
 
-// stop ends the timers.
+// stop cancels the timers.
 func (s *leaseSets) stop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -492,8 +490,8 @@ func (s *leaseSets) stop() {
 	}
 }
 
-// resendGap is the least time between two resends. i2pd accepts a LeaseSet every
-// 200 ms (2.55 and later).
+// resendGap is the minimum interval between resends. i2pd accepts a LeaseSet every 200 ms (2.55 and
+// later).
 const resendGap = 200 * time.Millisecond
 
 // resend gives the router its LeaseSet again, so that the router sends it to a new

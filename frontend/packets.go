@@ -15,8 +15,7 @@ import (
 	"github.com/onelease/onelease/internal/lru"
 )
 
-// A sendError tells a backend why a packet was not sent. All are made in advance, so
-// that an error allocates nothing.
+// A sendError reports to a backend why a packet was not sent. All are preallocated.
 type sendError struct {
 	result sam.Result
 	text   string
@@ -157,10 +156,10 @@ func (f *Frontend) deliver(p sam.Packet) {
 }
 
 const (
-	// maxSenders is how many senders of datagrams are remembered, or twice as many.
+	// maxSenders is the number of datagram senders remembered per generation. Two generations are
+	// kept.
 	maxSenders = 4096
-	// senderLife is how long they are remembered, or twice as long: routers keep an idle
-	// session for ten minutes.
+	// senderLife is the lifetime of a generation. Routers keep an idle session for ten minutes.
 	senderLife = 5 * time.Minute
 )
 

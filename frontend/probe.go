@@ -21,10 +21,10 @@ import (
 )
 
 const (
-	// sessionTime is how long the router may take to open the sessions, and
-	// probeTime bounds the rest. A balancer waits for two minutes.
-	sessionTime = 15 * time.Second
-	probeTime   = 90 * time.Second
+	// sessionTimeout is how long the router may take to open the sessions, and probeTimeout bounds
+	// the rest. A balancer waits for two minutes.
+	sessionTimeout = 15 * time.Second
+	probeTimeout   = 90 * time.Second
 	// lookupPause is the time before each lookup of the same Destination.
 	lookupPause = 2 * time.Second
 	// lookupTries is how often a Destination of the caller's is looked up.
@@ -33,11 +33,11 @@ const (
 
 // Errors of TestNetDB, each from a later step.
 var (
-	// ErrProbeSession says that the router opened no session for the test, or was lost during it.
+	// ErrProbeSession means that the router opened no session for the test, or was lost during it.
 	ErrProbeSession = errors.New("no session for the self-test")
-	// ErrProbeTunnels says that the router has built no tunnels for the test's sessions.
+	// ErrProbeTunnels means that the router has built no tunnels for the test's sessions.
 	ErrProbeTunnels = errors.New("the router has built no tunnels for the self-test")
-	// ErrProbeNetDB says that the router has published nothing, so that the test has no result.
+	// ErrProbeNetDB means that the router has published nothing, so that the test has no result.
 	ErrProbeNetDB = errors.New("the netDB has neither of two throwaway Destinations, of which it should have one")
 )
 
@@ -59,10 +59,10 @@ func (f *Frontend) prober() *prober {
 	return &prober{&f.cfg.Router, f.cfg.ProbeOptions, f.log}
 }
 
-// selfTest opens two sessions with new Destinations on the router. One asks the router not
-// to publish it. Each then looks the other up: whichever is found shows how the router reads
-// the option, unless its version tells already. If neither is found there is no result, since
-// a router may also fail to publish. At last the test looks dests up.
+// selfTest opens two sessions with new Destinations on the router, one of them unpublished. Each
+// then looks up the other. Whichever is found shows how the router interprets the option, unless
+// its version already does. If neither is found there is no result, since a router may also fail to
+// publish. Finally the test looks up dests.
 func (p *prober) selfTest(ctx context.Context, dests []i2p.Hash, failed func(error)) (probeResult, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var group sync.WaitGroup
@@ -83,19 +83,20 @@ func (p *prober) selfTest(ctx context.Context, dests []i2p.Hash, failed func(err
 			}
 		})
 	}
-	// because returns err, or why there is no session: a router that was lost on the way proves nothing.
+	// because returns err, or why there is no session: a router that was lost during the test
+	// proves nothing.
 	because := func(err error) error {
 		if lost := errors.Join(hidden.sessionError(), open.sessionError()); err != nil && lost != nil {
 			return fmt.Errorf("%w: %w", ErrProbeSession, lost)
 		}
 		return err
 	}
-	limit := time.AfterFunc(sessionTime, cancel)
+	limit := time.AfterFunc(sessionTimeout, cancel)
 	defer limit.Stop()
 	if !await(ctx, hidden.up) || !await(ctx, open.up) {
 		return probeResult{}, because(ErrProbeSession)
 	}
-	limit.Reset(probeTime)
+	limit.Reset(probeTimeout)
 	if !await(ctx, hidden.ready) || !await(ctx, open.ready) {
 		return probeResult{}, because(ErrProbeTunnels)
 	}
@@ -103,7 +104,7 @@ func (p *prober) selfTest(ctx context.Context, dests []i2p.Hash, failed func(err
 	return result, because(err)
 }
 
-// await waits for done, and reports whether it came before ctx ended.
+// await reports whether done is closed before ctx is canceled.
 func await(ctx context.Context, done <-chan struct{}) bool {
 	select {
 	case <-done:
@@ -113,8 +114,8 @@ func await(ctx context.Context, done <-chan struct{}) bool {
 	}
 }
 
-// testLookups has each session look the other up, and then dests. If the router's version
-// tells which of the two it publishes, only that one is looked up.
+// testLookups has each session look up the other, and then dests. If the router's version
+// determines which of the two it publishes, only that one is looked up.
 func testLookups(ctx context.Context, hidden, open *probeSession, dests []i2p.Hash) (probeResult, error) {
 	router, _ := open.client.Router()
 	inverts, known := router.InvertsDontPublish()
@@ -163,7 +164,7 @@ func testLookups(ctx context.Context, hidden, open *probeSession, dests []i2p.Ha
 	return result, nil
 }
 
-// errSharedStore says that a lookup by this router also finds the LeaseSets of its own clients.
+// errSharedStore means that a lookup by this router also finds the LeaseSets of its own clients.
 var errSharedStore = errors.New("this router cannot test the netDB: Java I2P up to 2.3 also finds unpublished LeaseSets of its own clients")
 
 // lookInStore looks dests up by such a router. Only a LeaseSet that it finds counts: one
@@ -178,9 +179,9 @@ func lookInStore(ctx context.Context, by *i2cp.Client, dests []i2p.Hash) probeRe
 	return result
 }
 
-// find looks hash up until it is found or ctx ends. It does not begin at once: on i2pd
-// 2.45.1 a lookup that comes before the publishing may take 40 s to fail, and later ones
-// wait for it.
+// find looks hash up until it is found or ctx is canceled. It does not begin immediately: on i2pd
+// 2.45.1 a lookup that comes before the publishing may take 40 s to fail, and later ones wait for
+// it.
 func find(ctx context.Context, by *i2cp.Client, hash i2p.Hash) bool {
 	for {
 		retry.Sleep(ctx, lookupPause)
@@ -259,11 +260,10 @@ type probeSession struct {
 }
 
 const (
-	// renewFirst is when the LeaseSet is renewed for the first time, and renewEvery the
-	// time between later renewals: i2pd publishes once per 20 s, and each new LeaseSet
-	// delays that.
-	renewFirst = 7 * time.Second
-	renewEvery = 22 * time.Second
+	// renewFirst is the delay of the first renewal, and renewInterval that of later ones. i2pd
+	// publishes once per 20 s, and each new LeaseSet delays that.
+	renewFirst    = 7 * time.Second
+	renewInterval = 22 * time.Second
 )
 
 // probeTunnels are short, since a test needs no anonymity: they are built sooner and fail less
@@ -340,7 +340,7 @@ func (t *probeSession) LeasesRequested(leases []i2p.Lease) {
 	t.readyOnce.Do(func() { close(t.ready) })
 }
 
-// install gives the router a new LeaseSet with its present tunnels.
+// install gives the router a new LeaseSet with its current tunnels.
 func (t *probeSession) install() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -360,10 +360,10 @@ func (t *probeSession) install() error {
 	return t.client.InstallLeaseSet(raw, keys)
 }
 
-// renew installs a new LeaseSet from time to time until ctx ends: i2pd 2.45.1 does not
+// renew installs a new LeaseSet from time to time until ctx is canceled: i2pd 2.45.1 does not
 // repeat a publishing that failed because it had no tunnels yet.
 func (t *probeSession) renew(ctx context.Context) {
-	for wait := renewFirst; ; wait = renewEvery {
+	for wait := renewFirst; ; wait = renewInterval {
 		retry.Sleep(ctx, wait)
 		if ctx.Err() != nil {
 			return
@@ -408,9 +408,9 @@ func (t *probeSession) MessageStatus(_ uint32, s i2cp.Status) {
 	}
 }
 
-// lookupTime bounds a lookup for a balancer, which waits for a minute. i2pd 2.45.1 may take
-// 40 s to find nothing.
-const lookupTime = 45 * time.Second
+// lookupTimeout bounds a lookup for a balancer, which waits for a minute. i2pd 2.45.1 may take 40 s
+// to find nothing.
+const lookupTimeout = 45 * time.Second
 
 // startLookup looks the Destination up in the netDB for a balancer, and replies later.
 func (f *Frontend) startLookup(id uint64) {
@@ -429,7 +429,7 @@ func (f *Frontend) startLookup(id uint64) {
 // that this frontend gave it.
 func (f *Frontend) lookUpDestination(id uint64) *controlpb.LookReply {
 	reply := &controlpb.LookReply{Id: id}
-	ctx, cancel := context.WithTimeout(f.running, lookupTime)
+	ctx, cancel := context.WithTimeout(f.running, lookupTimeout)
 	defer cancel()
 	dest, _ := f.leases.serving()
 	err := i2cp.Visit(ctx, f.cfg.Router.client(slog.New(slog.DiscardHandler), nil), func(ctx context.Context, c *i2cp.Client) error {

@@ -231,7 +231,7 @@ func (w *world) look(id uint64) *controlpb.LookReply {
 	w.t.Helper()
 	before := w.leader.count(func() int { return len(w.leader.looks) })
 	w.leader.send(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Look{Look: &controlpb.Look{Id: id}}})
-	w.within(lookupTime+time.Second, "it answers", func() bool { return w.leader.count(func() int { return len(w.leader.looks) }) > before })
+	w.within(lookupTimeout+time.Second, "it answers", func() bool { return w.leader.count(func() int { return len(w.leader.looks) }) > before })
 	var got *controlpb.LookReply
 	w.leader.set(func() { got = w.leader.looks[before] })
 	if got.GetId() != id {

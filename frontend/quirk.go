@@ -13,25 +13,25 @@ import (
 	"github.com/onelease/onelease/internal/retry"
 )
 
-// FindQuirk finds out how a router reads i2cp.dontPublishLeaseSet, as a Frontend with Auto
-// does. Its result is for the frontends that share the router: see Config.Quirk. It waits for
-// a router that is away. If neither the router's version nor a test tells, it returns Normal
-// and logs that. It returns Auto if ctx ends first.
+// FindQuirk determines how a router interprets i2cp.dontPublishLeaseSet, as a Frontend with Auto
+// does. Frontends that share the router can reuse the result: see Config.Quirk. It waits for an
+// unreachable router. If both the version and a test are inconclusive, it logs that and returns
+// Normal. It returns Auto if ctx is canceled first.
 func FindQuirk(ctx context.Context, router RouterConfig, options i2p.Mapping, log *slog.Logger) Quirk {
 	p := &prober{&router, options, log}
 	quirk, _ := p.detect(ctx, func(error) {})
 	return quirk
 }
 
-// TestNetDB has a router build tunnels for two new Destinations and finds out how it reads
-// i2cp.dontPublishLeaseSet: by its version, or by which of the two it publishes. Then it
-// reports which of dests the netDB has. The test takes until the router has built tunnels, and
-// up to 90 s more. Its errors are ErrProbeSession, ErrProbeTunnels and ErrProbeNetDB, also when
-// ctx ends; the Quirk is then Auto.
+// TestNetDB builds tunnels for two new Destinations, and determines how the router interprets
+// i2cp.dontPublishLeaseSet: by its version, or by which of the two it publishes. It then reports
+// which of dests are in the netDB. The test takes until the router has built tunnels, plus up to 90
+// s. The errors are ErrProbeSession, ErrProbeTunnels and ErrProbeNetDB, also if ctx is canceled;
+// the Quirk is then Auto.
 //
-// A session looks dests up only after it has found another Destination, so that a failure
-// means something. The map has no entry for a Destination that could not be looked up, or that
-// was not found by a router whose lookups prove nothing (i2cp.Router, SharesStore).
+// A session looks up dests only after it has found another Destination, so that a failure is
+// meaningful. The map has no entry for a Destination that could not be looked up, or that was not
+// found by a router whose lookups are inconclusive (i2cp.Router.SharesStore).
 func TestNetDB(ctx context.Context, router RouterConfig, options i2p.Mapping, log *slog.Logger, dests ...i2p.Hash) (Quirk, map[i2p.Hash]bool, error) {
 	p := &prober{&router, options, log}
 	result, err := p.selfTest(ctx, dests, func(error) {})
@@ -48,16 +48,16 @@ func quirkOf(inverted bool) Quirk {
 	return Normal
 }
 
-// setRouter notes the router that has answered. It may have another version than before.
+// setRouter records the router that answered. Its version may have changed.
 func (f *Frontend) setRouter(r i2cp.Router) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.router = r
 }
 
-// updateQuirk finds out how the router reads i2cp.dontPublishLeaseSet. The router's version
-// decides, whatever the settings say, since they outlive an upgrade. If the version does not
-// tell, the setting counts, and with Auto the router is tested, once for each version.
+// updateQuirk determines how the router interprets i2cp.dontPublishLeaseSet. The router's version
+// overrides the setting, which may predate an upgrade. If the version is inconclusive the setting
+// applies, and Auto tests the router once per version.
 func (f *Frontend) updateQuirk(ctx context.Context) (inverted bool) {
 	f.mu.Lock()
 	router, tested := f.router, f.tested
@@ -79,7 +79,7 @@ func (f *Frontend) updateQuirk(ctx context.Context) (inverted bool) {
 	return f.quirk == Inverted
 }
 
-// setQuirk returns the value before.
+// setQuirk returns the previous value.
 func (f *Frontend) setQuirk(quirk Quirk, probed bool) Quirk {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -88,7 +88,7 @@ func (f *Frontend) setQuirk(quirk Quirk, probed bool) Quirk {
 	return before
 }
 
-// detectQuirk has the router tested, or asks Config.Quirk.
+// detectQuirk tests the router, or calls Config.Quirk.
 func (f *Frontend) detectQuirk(ctx context.Context, router i2cp.Router) {
 	quirk, probed := Auto, true
 	if f.cfg.Quirk != nil {
@@ -110,8 +110,8 @@ func (f *Frontend) detectQuirk(ctx context.Context, router i2cp.Router) {
 
 var errAwaitQuirk = errors.New("finding out how the router reads i2cp.dontPublishLeaseSet")
 
-// detect asks the router for its version, and tests it if that does not tell, until there is
-// a result. failed is called with the reason while there is none.
+// detect queries the router's version, and tests the router if that is inconclusive, until there is
+// a result. It calls failed after each failed attempt.
 func (p *prober) detect(ctx context.Context, failed func(error)) (quirk Quirk, probed bool) {
 	for ctx.Err() == nil {
 		result, err := p.readOption(ctx, failed)
@@ -159,13 +159,13 @@ func (p *prober) version(ctx context.Context) (router i2cp.Router, err error) {
 	return router, err
 }
 
-// hybridTime bounds the test once the router has tunnels: the netDB has to get its LeaseSet,
-// and one message has to arrive.
-const hybridTime = 90 * time.Second
+// hybridTimeout bounds the test once the router has tunnels: its LeaseSet must reach the netDB, and
+// one message must arrive.
+const hybridTimeout = 90 * time.Second
 
-// hybridAgain is the time between the test's messages. Each may cause a lookup of a LeaseSet
+// hybridInterval is the time between the test's messages. Each may cause a lookup of a LeaseSet
 // that is not published yet.
-const hybridAgain = 3 * time.Second
+const hybridInterval = 3 * time.Second
 
 // hybridReplies is how many replies the test sends in the handshake, and hybridReplyTimeout how long it
 // waits for two of them.
@@ -177,17 +177,17 @@ const (
 var (
 	// errHybridReplies means that the test's message arrived, but not its replies.
 	errHybridReplies = errors.New("the router's replies in a post-quantum handshake are unreadable")
-	// errNoHybrid says that the test's message did not arrive.
+	// errNoHybrid means that the test's message did not arrive.
 	errNoHybrid = errors.New("the router does not read post-quantum encryption")
-	// errLoopback says that the message arrived without encryption.
+	// errLoopback means that the message arrived without encryption.
 	errLoopback = errors.New("the router delivers messages between its own clients unencrypted, so that its encryption cannot be tested")
 )
 
-// ReadsHybrid tests whether a router reads encryption types 5 to 7, which combine X25519 with a
-// post-quantum key exchange. Of two new Destinations, one lists only such a type in its
-// LeaseSet and must receive a message from the other. No version tells: i2pd reads the types
-// since 2.58 if it was built with OpenSSL 3.5. The test takes some 20 s once the router has
-// built tunnels. The error says why the test has not shown it.
+// ReadsHybrid tests whether a router supports encryption types 5 to 7, which combine X25519 with a
+// post-quantum key exchange. One new Destination lists only such a type, and must receive a message
+// from another. The version is not enough: i2pd supports the types since 2.58, but only if built
+// with OpenSSL 3.5. The test takes about 20 s once the router has built tunnels. The error explains
+// why support was not confirmed.
 //
 // More than one reply must arrive too. Of the replies that i2pd 2.59 sends before the handshake is
 // complete, only the first can be decrypted, which stalls new visitors when there is latency.
@@ -207,7 +207,7 @@ func (r RouterConfig) HybridTest(log *slog.Logger) func(context.Context) bool {
 	}
 }
 
-// sessionStarted notes a new session: the router may be another build than before.
+// sessionStarted records a new session. The router may be a different build now.
 func (f *Frontend) sessionStarted() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -232,7 +232,7 @@ func (f *Frontend) testHybrid() {
 	})
 }
 
-// readsHybrid notes the result for that session, unless there is a newer one.
+// readsHybrid records the result for that session, unless there is a newer one.
 func (f *Frontend) readsHybrid(session int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -266,12 +266,12 @@ func (p *prober) hybrid(ctx context.Context) error {
 	for _, t := range []*probeSession{receiver, sender} {
 		group.Go(func() { t.client.Run(ctx) })
 	}
-	limit := time.AfterFunc(sessionTime, cancel)
+	limit := time.AfterFunc(sessionTimeout, cancel)
 	defer limit.Stop()
 	if !await(ctx, receiver.up) || !await(ctx, sender.up) {
 		return fmt.Errorf("%w: %w", ErrProbeSession, errors.Join(receiver.sessionError(), sender.sessionError()))
 	}
-	limit.Reset(hybridTime)
+	limit.Reset(hybridTimeout)
 	if !await(ctx, receiver.ready) || !await(ctx, sender.ready) {
 		return ErrProbeTunnels
 	}
@@ -307,12 +307,12 @@ const statusDelay = time.Second
 
 // sendUntilReceived sends messages to another session until one has arrived.
 func (t *probeSession) sendUntilReceived(ctx context.Context, to *probeSession) error {
-	again := time.NewTicker(hybridAgain)
+	again := time.NewTicker(hybridInterval)
 	defer again.Stop()
 	for {
 		select {
 		case <-to.received:
-			// The router may say a moment later that it took no tunnel.
+			// The router may report shortly afterwards that it used no tunnel.
 			select {
 			case <-t.looped:
 				return errLoopback

@@ -23,7 +23,7 @@ const (
 	configTimeout = 3 * time.Second
 )
 
-// runRouter keeps the session on the router until ctx ends.
+// runRouter keeps the session on the router until ctx is canceled.
 func (f *Frontend) runRouter(ctx context.Context) error {
 	for ctx.Err() == nil {
 		drained, err := f.keepSession(ctx)
@@ -43,7 +43,7 @@ func (f *Frontend) runRouter(ctx context.Context) error {
 	return nil
 }
 
-// keepSession returns when ctx or a drain ends the session, or the router refuses it.
+// keepSession returns when ctx is canceled, a drain closes the session, or the router refuses it.
 func (f *Frontend) keepSession(ctx context.Context) (drained bool, err error) {
 	session, cancel := f.drain.allow(ctx)
 	defer cancel()
@@ -64,7 +64,7 @@ func (r *RouterConfig) client(log *slog.Logger, signed func(context.Context) ([]
 	}
 }
 
-// refusalAdvice says what the operator can do about a refusal.
+// refusalAdvice returns what the operator can do about a refusal.
 func refusalAdvice(err error) string {
 	switch {
 	case errors.Is(err, i2cp.ErrUnauthorized):
@@ -164,8 +164,8 @@ func (h routerHandler) SessionUp() {
 	h.f.leases.sessionUp()
 }
 
-// SessionDown implements i2cp.Handler. It tells the backends at once, so that they
-// move to other frontends.
+// SessionDown implements i2cp.Handler. It notifies the backends immediately, so that they move to
+// other frontends.
 func (h routerHandler) SessionDown(err error) {
 	h.f.setRouterError(err)
 	if !h.f.leases.sessionDown() {
@@ -258,7 +258,7 @@ func (d *drain) stopLocked() {
 	}
 }
 
-// stop ends the timer.
+// stop cancels the timer.
 func (d *drain) stop() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -272,7 +272,7 @@ func (d *drain) limit() time.Time {
 	return d.until
 }
 
-// closed reports whether there may be no session now.
+// closed reports whether the drain currently forbids a session.
 func (d *drain) closed() bool { return d.current().Err() != nil }
 
 func (d *drain) current() context.Context {
@@ -281,8 +281,8 @@ func (d *drain) current() context.Context {
 	return d.open
 }
 
-// allow waits until there may be a session. The returned context ends with ctx, and at
-// the limit of the next drain.
+// allow waits until a session is allowed. The returned context is canceled with ctx, or at the next
+// drain's deadline.
 func (d *drain) allow(ctx context.Context) (context.Context, context.CancelFunc) {
 	for d.closed() && ctx.Err() == nil {
 		select {

@@ -20,15 +20,15 @@ import (
 )
 
 const (
-	// bridgeCheck is how often the bridge is checked, and bridgeTime how long it may take to
-	// answer.
-	bridgeCheck = 2 * time.Second
-	bridgeTime  = 5 * time.Second
+	// bridgeCheckInterval is how often the bridge is checked, and bridgeTimeout how long it may
+	// take to answer.
+	bridgeCheckInterval = 2 * time.Second
+	bridgeTimeout       = 5 * time.Second
 	// maxUpstreamRetry bounds the wait before the bridge is tried again.
 	maxUpstreamRetry = 30 * time.Second
 )
 
-var errBridgeSilent = fmt.Errorf("the SAM bridge does not answer within %v", bridgeTime)
+var errBridgeSilent = fmt.Errorf("the SAM bridge does not answer within %v", bridgeTimeout)
 
 // RawSession.WriteTo of sam3 writes an address by its String method, which returns the b32
 // address by default. Bridges want base64 there.
@@ -50,7 +50,7 @@ type upstreamSession struct {
 
 func newUpstream(f *Frontend) *upstream { return &upstream{f: f, cfg: f.cfg.Router.SAM} }
 
-// run keeps the session open until ctx ends.
+// run keeps the session open until ctx is canceled.
 func (u *upstream) run(ctx context.Context) error {
 	u.f.log.Warn("upstream SAM is a fallback: the router publishes for itself, the last publisher wins, " +
 		"and only raw datagrams without ports pass")
@@ -72,7 +72,7 @@ func (u *upstream) run(ctx context.Context) error {
 	return nil
 }
 
-// connect opens a session and serves it until it ends.
+// connect opens a session and serves it until it closes.
 func (u *upstream) connect(ctx context.Context) (opened bool, err error) {
 	bridge, err := u.dial(ctx)
 	if err != nil {
@@ -105,7 +105,7 @@ func (u *upstream) dial(ctx context.Context) (*sam3.SAM, error) {
 		bridge, err := sam3.NewSAM(u.cfg.Addr)
 		done <- result{bridge, err}
 	}()
-	timer := time.NewTimer(bridgeTime)
+	timer := time.NewTimer(bridgeTimeout)
 	defer timer.Stop()
 	var err error
 	select {
@@ -151,7 +151,7 @@ func withoutKeys(err error) error {
 	return err
 }
 
-// serve passes packets to the backends until the session ends.
+// serve passes packets to the backends until the session closes.
 func (u *upstream) serve(ctx context.Context, s *upstreamSession) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var group sync.WaitGroup
@@ -179,11 +179,11 @@ func (u *upstream) serve(ctx context.Context, s *upstreamSession) error {
 // name that the bridge can resolve by itself.
 func (u *upstream) watch(ctx context.Context, s *upstreamSession) error {
 	for {
-		retry.Sleep(ctx, bridgeCheck)
+		retry.Sleep(ctx, bridgeCheckInterval)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		timer := time.AfterFunc(bridgeTime, func() { s.bridge.Close() })
+		timer := time.AfterFunc(bridgeTimeout, func() { s.bridge.Close() })
 		_, err := s.bridge.Lookup("ME")
 		if !timer.Stop() {
 			return errBridgeSilent
@@ -194,7 +194,7 @@ func (u *upstream) watch(ctx context.Context, s *upstreamSession) error {
 	}
 }
 
-// maxDatagram is the most that i2pd's bridge reads of a datagram, with its header line.
+// maxDatagram is the largest datagram that i2pd's bridge reads, including its header line.
 const maxDatagram = 32768
 
 var (
@@ -253,8 +253,8 @@ func (u *upstream) Lookup(ctx context.Context, name string) (i2p.Destination, er
 	return i2p.ParseDestinationBase64(string(addr))
 }
 
-// enableBackendNames lets named backends share the datagrams. The key for that comes from a
-// balancer otherwise.
+// enableBackendNames lets named backends share the datagrams. In other modes a balancer provides
+// the key for that.
 func (u *upstream) enableBackendNames() {
 	key, err := u.cfg.Keys.StreamIDKey()
 	if err == nil {

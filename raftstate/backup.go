@@ -49,10 +49,9 @@ type Backup struct {
 	SealedKeys map[i2p.Hash][]byte
 }
 
-// Backup writes the state to w while the node runs. A leader's backup has all that was committed
-// before. A follower's may have less, as its Index shows. It has no keys and no secrets. The
-// errors are ErrNoState, ErrUncertain, ErrClosed and those of w, which then has a part of the
-// file.
+// Backup writes the state to w while the node runs. A leader's backup includes all earlier commits.
+// A follower's may lag, as its Index shows. It contains no keys or secrets. The errors are
+// ErrNoState, ErrUncertain, ErrClosed and those of w, which may then hold a partial file.
 func (s *Store) Backup(ctx context.Context, w io.Writer) (BackupInfo, error) {
 	if s.Leader().Self {
 		if err := s.Barrier(ctx); err != nil {
@@ -196,10 +195,10 @@ func decodeBackup(body []byte) (*Backup, error) {
 // errRestoring refuses commands while the state is replaced.
 var errRestoring = fmt.Errorf("a backup is being restored: %w", ledger.ErrNotLeader)
 
-// Restore replaces the state of all members by that of the backup. The members themselves stay
-// the same. This node must lead, and all members must read version 2. Meanwhile commands fail
-// with ErrNotLeader. The errors are ErrVersion, ErrNotLeader, ErrNotMember for a backup of
-// another cluster, ErrUncertain and ErrClosed.
+// Restore replaces the state of all members with the backup's. The membership is unchanged. This
+// node must be the leader, and all members must support the backup's version, at least 2. Meanwhile
+// commands fail with ErrNotLeader. The errors are ErrVersion, ErrNotLeader, ErrNotMember for a
+// backup of another cluster, ErrUncertain and ErrClosed.
 func (s *Store) Restore(ctx context.Context, b *Backup, now time.Time) error {
 	if err := s.checkRestore(b); err != nil {
 		return fmt.Errorf("restore backup: %w", err)

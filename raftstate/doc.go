@@ -5,14 +5,14 @@
 //	...
 //	defer store.Close()
 //	if leading := <-store.LeaderCh(); leading {
-//		err := store.Barrier(ctx) // from here on State has all that earlier leaders committed
+//		err := store.Barrier(ctx) // from here on State includes all that earlier leaders committed
 //		d := store.State().Destination(hash)
 //		seq, published := d.Next(time.Now())
 //		_, err = store.Apply(ctx, ledger.Issue(hash, ledger.Record{Seq: seq, Published: published, ...}))
 //		...                       // err == nil: sign exactly that LeaseSet
 //	}
 //
-// It guarantees that seq and published of LeaseSets rise in the order of the log, whichever
+// It guarantees that seq and published of LeaseSets increase in log order, whichever
 // leaders issue them. A leader signs only LeaseSets that Apply has accepted, and the Apply of a
 // deposed leader fails, so that no two balancers sign LeaseSets with the same numbers.
 //

@@ -19,7 +19,7 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// files has raft's permanent state.
+// files holds raft's persistent state.
 type files struct {
 	logs      raft.LogStore
 	stable    raft.StableStore

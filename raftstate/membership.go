@@ -17,13 +17,13 @@ type Member struct {
 	ID string
 	// Addr is the host:port at which the other nodes reach it.
 	Addr string
-	// Voter says that it counts for the majority and may lead. Other members only have a copy of
-	// the state.
+	// Voter means that it counts toward the majority and may lead. Other members only replicate the
+	// state.
 	Voter bool
 
 	// Only Store.Members sets the fields below.
 
-	// Leader says that it leads, and Self that it is the node whose Store was asked.
+	// Leader means that it is the leader, and Self that it is the local node.
 	Leader, Self bool
 	// LastContact is when it last answered this node as the leader; zero if it has not.
 	LastContact time.Time
@@ -33,9 +33,9 @@ type Member struct {
 	Lag uint64
 }
 
-// Members returns the members of the cluster as far as this node knows, none if it has not been
-// added yet. If none of them is Self, this node has been removed. A dead member shows by its
-// LastContact, and stays until Remove. The error is ErrClosed.
+// Members returns the cluster's members as this node knows them, or none if it has not been added
+// yet. If none of them is Self, this node has been removed. A dead member has an old LastContact,
+// and stays until Remove. The error is ErrClosed.
 func (s *Store) Members() ([]Member, error) {
 	select {
 	case <-s.closing:
@@ -104,13 +104,13 @@ func configuration(members []Member) raft.Configuration {
 	return c
 }
 
-// All membership changes are made on the leader, one after the other, and return when a majority
-// has them. Besides the errors that each one names, they return ErrInvalid, ErrNotLeader,
+// Membership changes run on the leader, one at a time, and return when a majority has committed
+// them. In addition to the errors that each one names, they return ErrInvalid, ErrNotLeader,
 // ErrUncertain and ErrClosed.
 
-// BootstrapWith makes a new cluster of this node and others, for automation that starts all nodes
-// at once. It is called on one or all of them, with the same members. None may have a state yet.
-// The error is ErrBootstrapped if there is one.
+// BootstrapWith creates a cluster of this node and others, for automation that starts all nodes
+// together. Call it on one or all of them, with the same members. It fails with ErrBootstrapped if
+// there already is a state.
 func (s *Store) BootstrapWith(members []Member) error {
 	self, ok := find(members, s.id)
 	if err := validMembers(members); err != nil {
@@ -157,11 +157,11 @@ func validMembers(members []Member) error {
 // catchUpPause is the time between checks whether a new member has caught up.
 const catchUpPause = 2 * time.Millisecond
 
-// AddMember adds a node, which must run at that host:port. A voter gets its vote once it has the
-// whole state, so that the cluster does not wait for it. If ctx ends before, it stays a member
-// without a vote. It is no error if the node is such a member already. The errors are
-// ErrUnreachable; ErrNotMember for a node with another ID, of another cluster, or with a state,
-// which would conflict with the cluster's; and ErrVersion for a node that cannot read the state.
+// AddMember adds a node, which must be running at that host:port. A voter gets its vote once it has
+// caught up, so that the cluster does not wait for it. If ctx is canceled before that, it remains a
+// non-voting member. AddMember is idempotent. The errors are ErrUnreachable; ErrNotMember for a
+// node with another ID, of another cluster, or with a conflicting state; and ErrVersion for a node
+// that cannot read the state.
 func (s *Store) AddMember(ctx context.Context, id, addr string, voter bool) error {
 	if err := cmp.Or(ledger.ValidName("node", id), validAddr(addr)); err != nil {
 		return fmt.Errorf("add member: %w", err)
@@ -260,8 +260,8 @@ func (s *Store) awaitLog(ctx context.Context, id string) error {
 	return nil
 }
 
-// Demote takes a member's vote away. The errors are ErrUnknownMember, and ErrQuorum if the
-// remaining voters could not commit.
+// Demote removes a member's vote. The errors are ErrUnknownMember, and ErrQuorum if the remaining
+// voters could not commit.
 func (s *Store) Demote(ctx context.Context, id string) error {
 	m, err := s.member(id)
 	if err == nil && m.Voter {
@@ -334,7 +334,7 @@ func (s *Store) checkQuorum(id string) error {
 			continue
 		}
 		voters++
-		if m.Self || s.transport == nil || time.Since(m.LastContact) < s.patience() {
+		if m.Self || s.transport == nil || time.Since(m.LastContact) < s.contactTimeout() {
 			alive++
 		}
 	}
@@ -344,9 +344,9 @@ func (s *Store) checkQuorum(id string) error {
 	return nil
 }
 
-// patience is how long a member may be silent and still count as alive: two heartbeat timeouts,
-// in which a live member answers some twenty times.
-func (s *Store) patience() time.Duration { return 2 * s.heartbeat }
+// contactTimeout is how long a member may be silent and still count as alive: two heartbeat
+// timeouts, in which a live member answers about twenty times.
+func (s *Store) contactTimeout() time.Duration { return 2 * s.heartbeat }
 
 // change makes a membership change, and waits until the live members know it.
 func (s *Store) change(ctx context.Context, submit func() raft.IndexFuture) error {
@@ -357,16 +357,16 @@ func (s *Store) change(ctx context.Context, submit func() raft.IndexFuture) erro
 	return err
 }
 
-// awaitReplication waits until all members that answer have the whole log, for patience at most.
-// Members with raft v1.7.3 do not vote for a node that they do not know as a voter. If only this
-// node and a new voter had its promotion, and this node died, the others would refuse the only
-// node that can lead, until this node is back.
+// awaitReplication waits up to contactTimeout until all reachable members have the whole log. With
+// raft v1.7.3, members do not vote for a node that they do not know as a voter. If only this node
+// and a new voter had the promotion and this node died, the others would reject the only electable
+// node until this one returned.
 func (s *Store) awaitReplication(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, s.patience())
+	ctx, cancel := context.WithTimeout(ctx, s.contactTimeout())
 	defer cancel()
 	members, _ := s.Members()
 	for _, m := range members {
-		if !m.Self && time.Since(m.LastContact) < s.patience() {
+		if !m.Self && time.Since(m.LastContact) < s.contactTimeout() {
 			s.awaitLog(ctx, m.ID) // or not in time
 		}
 	}
@@ -383,10 +383,11 @@ func wrap(err error, format string, args ...any) error {
 // errHandingOver refuses commands during a change of the leadership.
 var errHandingOver = fmt.Errorf("leadership is being handed over: %w", ledger.ErrNotLeader)
 
-// Transfer hands the leadership to another voter, to the one that answered last if id is empty.
-// It returns when this node knows the new leader. That takes some milliseconds, in which commands
-// fail with ErrNotLeader. The errors are ErrUnknownMember, ErrUnreachable, ErrQuorum if there is
-// no other voter, ErrNotLeader and ErrUncertain. After an error this node may still lead.
+// Transfer transfers the leadership to another voter, or to the one that answered last if id is
+// empty. It returns when this node knows the new leader. That takes milliseconds, during which
+// commands fail with ErrNotLeader. The errors are ErrUnknownMember, ErrUnreachable, ErrQuorum if
+// there is no other voter, ErrNotLeader and ErrUncertain. After an error this node may still be the
+// leader.
 func (s *Store) Transfer(ctx context.Context, id string) error {
 	to, err := s.successor(id)
 	if err != nil {
@@ -401,12 +402,12 @@ func (s *Store) Transfer(ctx context.Context, id string) error {
 	return s.waitSuccessor(ctx)
 }
 
-// handOver hands the leadership over while no command is under way. If raft v1.7.3 loses the
-// leadership while it still sends entries to the successor, it can stay in the transfer forever
-// and accept no commands even when it leads again (github.com/hashicorp/raft issue 696). So the
+// handOver hands the leadership over while no command is in progress. If raft v1.7.3 loses the
+// leadership while it still sends entries to the successor, it can stay in the transfer forever and
+// accept no commands even when it leads again (github.com/hashicorp/raft issue 696). So the
 // successor must have all entries before.
 func (s *Store) handOver(ctx context.Context, to Member) error {
-	catchUp, cancel := context.WithTimeout(ctx, s.patience())
+	catchUp, cancel := context.WithTimeout(ctx, s.contactTimeout())
 	defer cancel()
 	if err := s.awaitLog(catchUp, to.ID); err != nil {
 		return err
@@ -455,8 +456,8 @@ func (s *Store) successor(id string) (Member, error) {
 	return best, nil
 }
 
-// waitSuccessor returns when there is another leader, or this node leads again. For a moment,
-// this node still names itself after it has ceased to lead.
+// waitSuccessor returns when there is another leader, or this node is elected again. This node
+// briefly still names itself after it has stepped down.
 func (s *Store) waitSuccessor(ctx context.Context) error {
 	for {
 		changed := s.LeaderChanged()
@@ -473,9 +474,8 @@ func (s *Store) waitSuccessor(ctx context.Context) error {
 	}
 }
 
-// StepDown hands a leader's leadership to another voter, if there is one, so that the others need
-// no election. Call it before Close, which does not do it, so that it ends a node as fast as a
-// crash does. On other nodes StepDown does nothing.
+// StepDown transfers the leadership to another voter, if there is one, which avoids an election.
+// Call it before Close, which stops the node as abruptly as a crash. On a follower it does nothing.
 func (s *Store) StepDown(ctx context.Context) error {
 	if !s.Leader().Self {
 		return nil

@@ -17,30 +17,30 @@ import (
 
 // Errors of changes to the membership.
 var (
-	// ErrUnknownMember says that the cluster has no node with that ID.
+	// ErrUnknownMember means that the cluster has no node with that ID.
 	ErrUnknownMember = errors.New("unknown member")
-	// ErrQuorum says that the cluster would lose its majority.
+	// ErrQuorum means that the cluster would lose its majority.
 	ErrQuorum = errors.New("no majority would be left")
-	// ErrUnreachable says that the node does not answer. Start it, or wait, and try again.
+	// ErrUnreachable means that the node does not answer. Start it, or wait, and try again.
 	ErrUnreachable = errors.New("node does not answer")
 )
 
 // Errors of Open and of functions that work on a directory.
 var (
-	// ErrNotMember says that the directory or the node belongs to another node or cluster.
+	// ErrNotMember means that the directory or the node belongs to another node or cluster.
 	ErrNotMember = errors.New("not a member of the cluster")
-	// ErrBootstrapped says that there is a state already, and so a cluster.
+	// ErrBootstrapped means that there is a state already, and so a cluster.
 	ErrBootstrapped = errors.New("has state already")
-	// ErrNoState says that there is nothing to recover or to back up.
+	// ErrNoState means that there is nothing to recover or to back up.
 	ErrNoState = errors.New("has no state")
 )
 
-// Config has the settings of a Store. ID must be set, and one of Dir and InMemory.
+// Config configures a Store. ID is required, and one of Dir and InMemory.
 type Config struct {
 	// ID is the node's permanent name: 1 to 64 characters of a-z 0-9 . - _
 	ID string
-	// Dir has the state: raft.db and snapshots, which only their owner can read. It is made if it
-	// does not exist.
+	// Dir holds raft.db and the snapshots, readable only by their owner. It is created if
+	// necessary.
 	Dir string
 	// InMemory keeps the state in memory, for tests and temporary services.
 	InMemory bool
@@ -50,16 +50,16 @@ type Config struct {
 	// Cluster is the ID of the cluster; the Transport's if empty. A directory belongs to the
 	// cluster with which it was first opened.
 	Cluster string
-	// Bootstrap makes a new cluster of this node if it has no state, to which others can be
-	// added. Without it, a node without state waits for AddMember on the leader, or for
-	// BootstrapWith. A node without a Transport always bootstraps.
+	// Bootstrap creates a cluster of this node if it has no state; others can then be added.
+	// Without it, a node without state waits for AddMember on the leader, or for BootstrapWith. A
+	// node without a Transport always bootstraps.
 	Bootstrap bool
 	// MaxVersion limits the node, and so the cluster, to an older version of commands and
 	// snapshots, so that an older program can still read the directory. ledger.Version if 0.
 	MaxVersion uint32
 	// Preset is the cluster's timing; LAN if zero.
 	Preset Preset
-	// Logger gets raft's log; slog.Default if nil.
+	// Logger receives raft's log; slog.Default if nil.
 	Logger *slog.Logger
 
 	// noSync skips fsync, for benchmarks.
@@ -131,10 +131,10 @@ func (c *Config) raftConfig(logger hclog.Logger) *raft.Config {
 	rc.LocalID = raft.ServerID(c.ID)
 	rc.Logger = logger
 	rc.NoLegacyTelemetry = true
-	// A removed node becomes idle. Only Close ends it, in the right order.
+	// A removed node becomes idle. Only Close shuts it down, in the right order.
 	rc.ShutdownOnRemove = false
-	// A snapshot has a few 100 KB at most, and a long log makes a slow start. The log that is
-	// kept after a snapshot lets a node that was away catch up without one, and replaces the last
+	// A snapshot is typically a few hundred KB, and a long log slows the start. The log that is
+	// kept after a snapshot lets a node catch up after downtime without one, and replaces the last
 	// snapshot if that is damaged.
 	rc.SnapshotThreshold, rc.TrailingLogs = 1024, 4096
 	c.Preset.configure(rc)
@@ -226,14 +226,14 @@ func isMember(cluster raft.Configuration, id string) bool {
 	return slices.ContainsFunc(cluster.Servers, func(s raft.Server) bool { return s.ID == raft.ServerID(id) })
 }
 
-// A Preset is the timing of a cluster. A dead leader is replaced sooner with shorter times, but
-// so is a slow one. All nodes of a cluster have the same Preset.
+// A Preset is the timing of a cluster. Shorter timeouts replace a dead leader sooner, but also a
+// slow one. All nodes of a cluster must use the same Preset.
 type Preset struct {
 	// Heartbeat is how long a follower waits for the leader before it starts an election, after a
 	// random delay of up to the same time. It is also the time until an election without a winner
 	// is repeated.
 	Heartbeat time.Duration
-	// LeaderLease is how long a leader goes on without a majority; at most Heartbeat.
+	// LeaderLease is how long a leader continues without a majority; at most Heartbeat.
 	LeaderLease time.Duration
 	// Commit is how soon followers learn of a commit if no other one follows.
 	Commit time.Duration

@@ -42,11 +42,11 @@ func HasState(dir string) (bool, error) {
 	return exists, err
 }
 
-// Recover replaces the members in the state of node id, for a cluster that has lost its majority
-// for good. All nodes must be down. Call it for each of the members, with the same list; or for
-// only one, to which others are added later with empty directories. Choose the node with the
-// longest log: entries that it does not have are lost, and those that it has count as committed.
-// The errors are ErrInvalid, ErrNoState, ErrNotMember and those of Open.
+// Recover replaces the members in the state of node id, for a cluster that has permanently lost its
+// majority. All nodes must be stopped. Call it for each member with the same list, or for only one
+// and add the others later with empty directories. Choose the node with the longest log: entries
+// that it lacks are lost, and those that it has count as committed. The errors are ErrInvalid,
+// ErrNoState, ErrNotMember and those of Open.
 func Recover(dir, id string, members []Member) error {
 	c := &Config{ID: id, Dir: dir}
 	logger := newRaftLogger(slog.New(slog.DiscardHandler))
@@ -127,8 +127,8 @@ func (c *Config) recoverFromPeers(f *files, logger hclog.Logger) error {
 	return nil
 }
 
-// ReadPeers returns the members in the peers.json of a node's directory, by which the next Open
-// replaces the present ones. The error is fs.ErrNotExist if there is no such file.
+// ReadPeers returns the members in the peers.json of a node's directory, which replace the current
+// ones at the next Open. The error is fs.ErrNotExist if there is no such file.
 func ReadPeers(dir string) ([]Member, error) {
 	path := filepath.Join(dir, peersName)
 	members, err := readPeers(path)

@@ -17,8 +17,7 @@ import (
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 
-// A Store is one node of the replicated state. Open returns one. Its methods may be called by
-// many goroutines.
+// A Store is one node of the replicated state. Open returns one. It is safe for concurrent use.
 type Store struct {
 	id        string
 	cluster   string
@@ -32,10 +31,10 @@ type Store struct {
 
 	observed chan raft.Observation
 	closing  chan struct{}
-	watched  chan struct{} // closed when watch has ended
+	watched  chan struct{} // closed when watch has returned
 
 	mu        sync.Mutex
-	stopped   error          // why nothing may be begun any more, or now
+	stopped   error          // why new commands are rejected
 	inFlight  sync.WaitGroup // grows only while stopped is nil
 	changed   chan struct{}  // closed at the next change of the leader
 	wasMember bool           // when last looked
@@ -57,7 +56,7 @@ func newStore(c *Config, replica *replica, r *raft.Raft, f *files) *Store {
 	return s
 }
 
-// State returns this node's present state, without waiting. On a leader it includes all commands
+// State returns this node's current state, without waiting. On a leader it includes all commands
 // whose Apply has returned, and after a Barrier also those of earlier leaders.
 func (s *Store) State() *ledger.State { return s.replica.state.Load() }
 
@@ -73,9 +72,9 @@ func (s *Store) Leader() ledger.Leader {
 // Term returns the newest term that this node has seen.
 func (s *Store) Term() uint64 { return s.raft.CurrentTerm() }
 
-// LeaderCh returns a channel that tells when this node begins (true) and ceases (false) to lead.
-// There is one channel, for one reader, and it holds only the latest change: after two values of
-// true, another node may have led in between. It is never closed.
+// LeaderCh returns a channel that signals when this node gains (true) or loses (false) the
+// leadership. It supports one reader, and holds only the latest change: between two values of true,
+// another node may have led. It is never closed.
 func (s *Store) LeaderCh() <-chan bool { return s.raft.LeaderCh() }
 
 // Apply commits cmd, and returns its Result when a majority of the cluster has it on disk and
@@ -83,8 +82,8 @@ func (s *Store) LeaderCh() <-chan bool { return s.raft.LeaderCh() }
 // ErrStale, ErrUnknownFrontend, ErrUnknownInvite, ErrInviteExpired, ErrNotLeader, ErrUncertain
 // and ErrClosed.
 //
-// When ctx ends, Apply returns at once with ErrUncertain and the cause. If ctx has ended before
-// the call, Apply does nothing and returns only the cause.
+// When ctx is canceled, Apply returns immediately with ErrUncertain and the cause. If ctx was
+// canceled before the call, Apply does nothing and returns only the cause.
 func (s *Store) Apply(ctx context.Context, cmd *statepb.Command) (ledger.Result, error) {
 	if err := ledger.Validate(cmd); err != nil {
 		return ledger.Result{}, err
@@ -109,9 +108,9 @@ func (s *Store) Apply(ctx context.Context, cmd *statepb.Command) (ledger.Result,
 	return o.result, o.err
 }
 
-// Barrier returns when State has all that was committed before, by any leader. A new leader calls
-// it before it acts on State. The errors are ErrNotLeader, ErrClosed, and ErrUncertain, after
-// which the caller may try again.
+// Barrier blocks until State includes everything that any leader committed before. A new leader
+// calls it before it acts on State. The errors are ErrNotLeader, ErrClosed, and ErrUncertain, after
+// which the caller may retry.
 func (s *Store) Barrier(ctx context.Context) error {
 	err := s.do(ctx, func() raft.Future { return s.raft.Barrier(0) })
 	if err != nil {
@@ -120,8 +119,7 @@ func (s *Store) Barrier(ctx context.Context) error {
 	return nil
 }
 
-// Snapshot writes a snapshot now, and removes the old part of the log. Raft does this by itself
-// from time to time.
+// Snapshot takes a snapshot and compacts the log. Raft also does this periodically.
 func (s *Store) Snapshot() error {
 	if err := s.enter(); err != nil {
 		return fmt.Errorf("take snapshot: %w", err)
@@ -138,10 +136,10 @@ func (s *Store) Snapshot() error {
 // still returns the last state. Further calls do nothing.
 func (s *Store) Close() error { return s.close() }
 
-// shutdown implements Close. It waits for commands under way first: when raft shuts down, it
-// never completes the futures of commands that are committed but not applied. All commands end,
-// at the latest when a leader without a majority steps down. The files are closed last, when
-// nothing writes to them any more.
+// shutdown implements Close. It first waits for commands in progress, because a raft that shuts
+// down never completes the futures of committed but unapplied commands. They all finish, at the
+// latest when a leader without a majority steps down. The files are closed last, when nothing
+// writes to them.
 func (s *Store) shutdown() error {
 	close(s.closing)
 	<-s.watched
@@ -149,8 +147,8 @@ func (s *Store) shutdown() error {
 	return errors.Join(err, s.files.close())
 }
 
-// halt lets no command begin, and stops raft. It closes the transport while raft shuts down. Raft
-// would do that last, and first wait for answers of nodes that may be dead.
+// halt rejects new commands and stops raft. It closes the transport concurrently: raft would do
+// that last, after waiting for replies from nodes that may be dead.
 func (s *Store) halt(why error) error {
 	s.drain(why)
 	ended := s.raft.Shutdown()
@@ -160,7 +158,7 @@ func (s *Store) halt(why error) error {
 	return ended.Error()
 }
 
-// drain lets no command begin, and waits for those under way.
+// drain rejects new commands, and waits for those in progress.
 func (s *Store) drain(why error) {
 	s.mu.Lock()
 	s.stopped = why
@@ -181,7 +179,7 @@ func (s *Store) pause(why error) error {
 	return nil
 }
 
-// resume lets commands begin again, unless the Store was stopped meanwhile.
+// resume accepts commands again, unless the Store was stopped meanwhile.
 func (s *Store) resume(why error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -190,7 +188,7 @@ func (s *Store) resume(why error) {
 	}
 }
 
-// enter counts a command as under way, unless the Store is stopped.
+// enter counts a command as in progress, unless the Store is stopped.
 func (s *Store) enter() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -201,7 +199,7 @@ func (s *Store) enter() error {
 	return nil
 }
 
-// do submits a request to raft, and waits for it until ctx ends.
+// do submits a request to raft, and waits for it until ctx is canceled.
 func (s *Store) do(ctx context.Context, submit func() raft.Future) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -337,7 +335,7 @@ func (s *Store) withWriteVersion(cmd *statepb.Command) (*statepb.Command, error)
 	return nil, fmt.Errorf("command of version %d: %s: %w", cmd.GetVersion(), s.versionAdvice(holder), ledger.ErrVersion)
 }
 
-// versionAdvice says what to do about the member that limits the version.
+// versionAdvice returns what to do about the member that limits the version.
 func (s *Store) versionAdvice(holder string) string {
 	reads := s.nodeInfo(holder).version
 	if holder == s.id {
@@ -350,7 +348,7 @@ func (s *Store) versionAdvice(holder string) string {
 }
 
 // EnsureGeneration begins the first generation if there is none and all members read version 2.
-// Else it does nothing. A new leader calls it after Barrier. The errors are those of Apply.
+// Otherwise it does nothing. A new leader calls it after Barrier. The errors are those of Apply.
 func (s *Store) EnsureGeneration(ctx context.Context, now time.Time) error {
 	if s.State().Generation != 0 || s.WriteVersion() < 2 {
 		return nil
@@ -380,8 +378,8 @@ func newReplica(maxVersion uint32) *replica {
 	return r
 }
 
-// fail makes the replica apply nothing more. Other nodes have applied the command that this node
-// cannot read, so with later commands the states would differ.
+// fail stops the replica from applying commands. Other nodes have applied the one that this node
+// cannot read, so later ones would make the states diverge.
 func (r *replica) fail(err error) error {
 	r.once.Do(func() {
 		r.err = fmt.Errorf("this node has stopped at its last good state: %w; upgrade this program, or raise its MaxVersion", err)

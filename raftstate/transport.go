@@ -22,8 +22,8 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// A TransportConfig has the settings of a Transport. All but Authorize, Logger, MaxVersion and
-// the timeouts must be set.
+// A TransportConfig configures a Transport. All fields except Authorize, Logger, MaxVersion and the
+// timeouts are required.
 type TransportConfig struct {
 	// ID is this node's ID, as in Config.
 	ID string
@@ -78,11 +78,11 @@ func NewTransport(c TransportConfig) (*Transport, error) {
 	t := &Transport{nodeInfos: &nodeInfos{}}
 	t.stream = newStream(c, t.nodeInfos)
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		// With pipelining, raft v1.7.3 can stop replicating to a follower until the leader
-		// changes, and its shutdown then never ends: when an answer fails, pipelineDecode
-		// returns, and nothing wakes a sender that waits for room in the pipeline
-		// (github.com/hashicorp/raft issue 612). TestNothingIsIssuedTwiceOrLost finds it at once.
-		// One request at a time costs little, since raft sends entries in batches.
+		// With pipelining, raft v1.7.3 can stop replicating to a follower until the leader changes,
+		// and its shutdown then never ends: when an answer fails, pipelineDecode returns, and
+		// nothing wakes a sender that waits for room in the pipeline (github.com/hashicorp/raft
+		// issue 612). TestNothingIsIssuedTwiceOrLost finds it immediately. One request at a time
+		// costs little, since raft sends entries in batches.
 		MaxRPCsInFlight: 1,
 		Stream:          t.stream, MaxPool: poolSize, Timeout: cmp.Or(c.Timeout, defaultTimeout),
 		Logger: newRaftLogger(c.Logger),
@@ -116,7 +116,7 @@ func validAddr(addr string) error {
 	return nil
 }
 
-// AppendEntries implements raft.Transport. It also notes the other node's answer.
+// AppendEntries implements raft.Transport. It also records the other node's reply.
 func (t *Transport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	err := t.NetworkTransport.AppendEntries(id, addr, args, resp)
 	if err == nil {
@@ -125,12 +125,12 @@ func (t *Transport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, arg
 	return err
 }
 
-// A Peer has another node's data from its handshake.
+// A Peer describes another node, from its handshake.
 type Peer struct {
 	ID string
 	// Version is the highest version that it reads.
 	Version uint32
-	// HasState says that it is, or was, a member of some cluster.
+	// HasState means that it is, or was, a member of some cluster.
 	HasState bool
 }
 
@@ -151,8 +151,7 @@ func (t *Transport) serve(nodeAt func(addr string) string, hasState func() bool)
 	t.stream.hasState.Store(&hasState)
 }
 
-// maxHandshakes is how many connections may be in their handshake at a time. Others wait in the
-// listener.
+// maxHandshakes limits concurrent handshakes. Other connections wait in the listener.
 const maxHandshakes = 32
 
 // acceptPause is the pause after an error of the listener, such as too many open files.
@@ -167,7 +166,7 @@ type stream struct {
 	nodeAt   atomic.Pointer[func(addr string) string]
 	hasState atomic.Pointer[func() bool]
 
-	ctx      context.Context // ends with Close
+	ctx      context.Context // canceled by Close
 	cancel   context.CancelFunc
 	accepted chan net.Conn
 	work     sync.WaitGroup
@@ -191,7 +190,7 @@ func (s *stream) listen() {
 	for s.ctx.Err() == nil {
 		conn, err := s.config.Listener.Accept()
 		if errors.Is(err, net.ErrClosed) {
-			return // it is closed only when this node ends
+			return // it is closed only when this node stops
 		}
 		if err != nil {
 			s.acceptFailed(err)
@@ -242,7 +241,7 @@ func (s *stream) handshake(raw net.Conn) {
 	}
 }
 
-// answer reads the other node's hello, and answers with an own one or a refusal.
+// answer reads the other node's hello, and replies with a hello or a refusal.
 func (s *stream) answer(conn net.Conn) (hello, error) {
 	conn.SetDeadline(time.Now().Add(s.config.DialTimeout))
 	peer, err := readHello(conn)
@@ -374,7 +373,7 @@ func (s *stream) Accept() (net.Conn, error) {
 	}
 }
 
-// Close closes all connections, and waits for handshakes under way.
+// Close closes all connections, and waits for handshakes in progress.
 func (s *stream) Close() error {
 	s.mu.Lock()
 	s.closed = true
@@ -432,7 +431,7 @@ const (
 	maxRefusal    = 255
 )
 
-// errHello says that the other end did not send a hello.
+// errHello means that the other end did not send a hello.
 var errHello = errors.New("not a node of an onelease cluster")
 
 // A hello is the first message of a node on a connection.
@@ -443,7 +442,7 @@ type hello struct {
 	Refusal string
 	// MaxVersion is the highest version that it reads.
 	MaxVersion uint32
-	// HasState says that it is, or was, a member of some cluster.
+	// HasState means that it is, or was, a member of some cluster.
 	HasState bool
 }
 
@@ -528,7 +527,7 @@ func validCluster(id string) error {
 	return ledger.ValidName("cluster", id)
 }
 
-// A nodeInfo has what a Transport knows of another node.
+// A nodeInfo holds what a Transport knows of another node.
 type nodeInfo struct {
 	// version is the highest version that it reads, as of the last connection.
 	version uint32
@@ -538,7 +537,7 @@ type nodeInfo struct {
 	lastLog     uint64
 }
 
-// nodeInfos has them by node ID.
+// nodeInfos maps node IDs to their nodeInfo.
 type nodeInfos struct {
 	mu   sync.Mutex
 	byID map[string]nodeInfo
@@ -561,8 +560,7 @@ func (c *nodeInfos) update(id string, change func(*nodeInfo)) {
 	c.byID[id] = info
 }
 
-// answered notes a follower's answer to this node. The LastLog of an answer is from before the
-// request.
+// answered records a follower's reply to this node. The LastLog of a reply predates the request.
 func (c *nodeInfos) answered(id raft.ServerID, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
 	last := resp.LastLog
 	if n := len(args.Entries); n > 0 && resp.Success {

@@ -152,7 +152,7 @@ func (c *Conn) BackupTo(ctx context.Context, w io.Writer) (raftstate.BackupInfo,
 	return backup.BackupInfo, err
 }
 
-// RestoreFrom replaces the replicated state by a backup, and returns the new generation.
+// RestoreFrom replaces the replicated state with a backup, and returns the new generation.
 func (c *Conn) RestoreFrom(ctx context.Context, file []byte) (uint64, error) {
 	stream, err := c.ClusterClient.Restore(ctx)
 	if err != nil {
@@ -208,8 +208,8 @@ func (r *chunkReader) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// Recover replaces the members of a cluster that has lost its majority for good, in the directory
-// of a balancer that is down: see raftstate.Recover. The balancer may get another address. The
+// Recover replaces the members of a cluster that has permanently lost its majority, in the
+// directory of a stopped balancer: see raftstate.Recover. The balancer may get a new address. The
 // errors are ErrInvalid and those of package raftstate.
 func Recover(dir string, members []raftstate.Member) error {
 	info, err := readBalancer(dir)
@@ -255,9 +255,9 @@ func applyPeers(dir string, info nodedir.Info) (nodedir.Info, error) {
 	return nodedir.Read(dir)
 }
 
-// RestoreDir writes a backup to the directory of a balancer that is down and has no state, for a
-// cluster that was lost completely. The balancer then starts as a cluster of one. The errors are
-// ErrInvalid and those of package raftstate.
+// RestoreDir writes a backup to the directory of a stopped balancer without state, after the whole
+// cluster was lost. The balancer then starts as a cluster of one. The errors are ErrInvalid and
+// those of package raftstate.
 func RestoreDir(dir string, backup *raftstate.Backup) error {
 	info, err := readBalancer(dir)
 	if err != nil {
@@ -283,7 +283,7 @@ func readBalancer(dir string) (nodedir.Info, error) {
 	return info, err
 }
 
-// HasKeys reports whether the directory has the Destination's keys, sealed.
+// HasKeys reports whether the directory holds the first Destination's sealed keys.
 func HasKeys(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, keysName))
 	return err == nil

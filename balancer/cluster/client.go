@@ -55,9 +55,9 @@ func NewClient(dir string, balancers ...string) (*Client, error) {
 	return &Client{dir: dir, creds: creds, addrs: balancers, dial: dialTCP}, nil
 }
 
-// requestTime bounds the connection and the request to one balancer, so that others are asked if
+// requestTimeout bounds the connection and the request to one balancer, so that others are asked if
 // it is gone.
-const requestTime = 5 * time.Second
+const requestTimeout = 5 * time.Second
 
 // A Conn is a connection to one balancer.
 type Conn struct {
@@ -83,8 +83,8 @@ func connect(addr string, dial DialFunc, secure *tls.Config) (*Conn, error) {
 	return &Conn{clusterpb.NewClusterClient(conn), controlpb.NewControlClient(conn), addr, conn}, nil
 }
 
-// Members returns the cluster's members, from the leader if possible: only that knows which are
-// silent.
+// Members returns the cluster's members. It prefers the leader's view, since only the leader knows
+// which are unreachable.
 func (c *Client) Members(ctx context.Context) (*clusterpb.MembersReply, error) {
 	reply, err := c.anyMembers(ctx)
 	if err != nil || reply.GetLeaderAddress() == "" || reply.GetLeader() == reply.GetSelf() {
@@ -98,7 +98,7 @@ func (c *Client) Members(ctx context.Context) (*clusterpb.MembersReply, error) {
 
 // membersAt asks one balancer.
 func (c *Client) membersAt(ctx context.Context, addr string) (*clusterpb.MembersReply, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTime)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	conn, err := c.To(addr)
 	if err != nil {
@@ -143,8 +143,8 @@ func (c *Client) Leader(ctx context.Context) (*Conn, error) {
 	return c.To(reply.GetLeaderAddress())
 }
 
-// enterTime includes the transfer of the state, some megabytes at most.
-const enterTime = 30 * time.Second
+// enterTimeout includes the transfer of the state, some megabytes at most.
+const enterTimeout = 30 * time.Second
 
 // becomeMember asks the leader to make this balancer a member.
 func (c *Client) becomeMember(ctx context.Context, address string, voter bool) error {
@@ -153,7 +153,7 @@ func (c *Client) becomeMember(ctx context.Context, address string, voter bool) e
 		return err
 	}
 	defer leader.Close()
-	ctx, cancel := context.WithTimeout(ctx, enterTime)
+	ctx, cancel := context.WithTimeout(ctx, enterTimeout)
 	defer cancel()
 	_, err = leader.Enter(ctx, &clusterpb.EnterRequest{Address: address, Voter: voter})
 	return plainError(err)
@@ -184,18 +184,18 @@ func trimGRPC(message string) string {
 }
 
 const (
-	// leaderTime is how long AwaitLeader waits for a leader: an election takes half a second with
+	// leaderTimeout is how long AwaitLeader waits for a leader: an election takes half a second with
 	// the LAN preset, and some seconds with WAN.
-	leaderTime = 6 * time.Second
+	leaderTimeout = 6 * time.Second
 	// retryPause is the time between two tries.
 	retryPause = 100 * time.Millisecond
 )
 
-// AwaitLeader connects to the leader and makes sure that it leads. During an election, or if the
-// leader that others name is gone, it tries again. The error is ErrNoLeader with the reason, or
-// says why no balancer answers.
+// AwaitLeader connects to the leader and confirms its leadership. It retries during an election, or
+// if the leader that others name is unreachable. The error is ErrNoLeader with the reason, or
+// explains why no balancer answers.
 func (c *Client) AwaitLeader(ctx context.Context) (*Conn, error) {
-	waiting, cancel := context.WithTimeout(ctx, leaderTime)
+	waiting, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	ticker := time.NewTicker(retryPause)
 	defer ticker.Stop()
@@ -222,7 +222,7 @@ func (c *Client) confirmedLeader(ctx context.Context) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestTime)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	reply, err := conn.Members(ctx, &clusterpb.MembersRequest{})
 	if err == nil && reply.GetSelf() == reply.GetLeader() {
@@ -235,13 +235,13 @@ func (c *Client) confirmedLeader(ctx context.Context) (*Conn, error) {
 	return nil, fmt.Errorf("%w: %s is said to, and does not", ErrNoLeader, conn.addr)
 }
 
-// KeepRenewed calls Upkeep every hour until ctx ends. It is not for balancers, which renew their
-// certificates themselves.
+// KeepRenewed calls Upkeep every hour until ctx is canceled. It is not for balancers, which renew
+// their certificates themselves.
 func (c *Client) KeepRenewed(ctx context.Context, log *slog.Logger) {
 	renew.Hourly(ctx, log, func() error { return c.Upkeep(ctx) })
 }
 
-// Upkeep renews the certificate in the directory if at most a third of its life is left, and
+// Upkeep renews the certificate in the directory if at most a third of its lifetime is left, and
 // updates the balancers' addresses there.
 func (c *Client) Upkeep(ctx context.Context) error {
 	return renew.Node{Dir: c.dir, Credentials: c.creds, Balancers: c.addrs, Dial: c.dial}.Upkeep(ctx)

@@ -241,7 +241,7 @@ func (n *Node) storeKeys(hash i2p.Hash, sealed []byte) error {
 }
 
 func (n *Node) askForKeys(addr string, hashes []i2p.Hash) (*clusterpb.FetchKeysReply, error) {
-	ctx, cancel := context.WithTimeout(n.ctx, requestTime)
+	ctx, cancel := context.WithTimeout(n.ctx, requestTimeout)
 	defer cancel()
 	conn, err := n.client().To(addr)
 	if err != nil {
@@ -296,7 +296,7 @@ func (n *Node) unusedLocked(ctx context.Context, hashes []i2p.Hash) ([]i2p.Hash,
 	if hashes = slices.DeleteFunc(slices.Clone(hashes), served); len(hashes) == 0 {
 		return nil, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestTime)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if err := n.store.Barrier(ctx); err != nil {
 		return nil, err

@@ -1,6 +1,6 @@
-// Package cluster runs balancers as a cluster that an operator can form, extend, watch and
-// repair. A Node is one balancer: it has a copy of the replicated state (package raftstate) and,
-// while it leads, does the leader's work (package balancer).
+// Package cluster runs balancers as a cluster that serves one or more Destinations. A Node is one
+// balancer: it has a copy of the replicated state (package raftstate) and, while it is the leader,
+// runs a balancer.Balancer for each Destination.
 //
 //	err := cluster.Init(cluster.InitConfig{Dir: dir, ID: "b1", Address: "10.0.0.1:7660", Keys: keys, Secret: secret})
 //	node, err := cluster.Start(cluster.Config{Dir: dir, Secret: secret})
@@ -21,21 +21,19 @@
 //
 // # Permissions
 //
-// A client without a certificate can only join, and is disconnected after half a minute. A
-// frontend may attach and a backend may ask for its permission to sign, each with its own name.
-// Raft is for balancers that are members, and other balancers may only ask to become members. A
-// guest, whose Destinations are on frontends' routers, may only renew its certificate. All else
-// is for operators.
+// A client without a certificate can only join, and is disconnected after 30 s. A frontend may
+// attach, and a backend may request a delegation for its Destination, each under its own name. Raft
+// is for member balancers; other balancers may only ask to become members. A guest may only renew
+// its certificate. Everything else requires an operator.
 //
-// A balancer's key is not sealed, since a locked balancer still votes. So its certificate gives
-// no commands. With its directory, an operator gets another certificate from the balancer that
-// runs there (Client.Commander).
+// A balancer's TLS key is not sealed, since a locked balancer still votes. Its certificate therefore
+// carries no operator rights: see Client.Commander.
 //
-// A certificate is valid for a year. When a node is removed (Change), all balancers refuse its
-// certificates and close its connections. It can join again with a new invitation. A removed
-// backend's permission to sign is valid until it ends, and the LeaseSets of a removed frontend's
-// router are valid for some minutes. A removed balancer has had the CA's key and the
-// Destination's keys: if it is hostile, make a new cluster with a new Destination.
+// Certificates are valid for a year. When a node is removed, all balancers refuse its certificates
+// and close its connections. It can join again with a new invitation. A removed backend's delegation
+// stays valid until it expires, and a removed frontend's LeaseSets for some minutes. A removed
+// balancer has had the CA's key and all Destinations' keys: if it is hostile, create a new cluster
+// with new Destinations.
 //
 // # The directory
 //
@@ -53,7 +51,7 @@
 //
 // # Keys
 //
-// A balancer without the Destination's keys is locked: it votes, but hands the leadership to one
-// that has them. It gets them from destination.age, or from an operator (Unlock) for as long as
-// it runs. They also open the CA's key, so that a locked balancer cannot issue certificates.
+// A balancer without the first Destination's keys is locked: it votes, but passes the leadership to
+// an unlocked one. It reads them from destination.age, or gets them from an operator (Unlock) until
+// it exits. They also open the CA's key and the keys of added Destinations (Conn.Add).
 package cluster

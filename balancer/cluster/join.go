@@ -28,19 +28,20 @@ const (
 	stateName = "raft"
 )
 
-// Errors that callers can tell apart.
+// Errors that callers can test for.
 var (
-	// ErrInvalid says that a setting or a file is invalid; the message names it.
+	// ErrInvalid means that a setting or a file is invalid; the message names it.
 	ErrInvalid = nodedir.ErrInvalid
-	// ErrExists says that the directory belongs to another node.
+	// ErrExists means that the directory belongs to another node.
 	ErrExists = errors.New("the directory is in use")
-	// ErrRefused says that the cluster refuses a request; the message says why and what to do.
+	// ErrRefused means that the cluster refused a request. The message gives the reason and the
+	// fix.
 	ErrRefused = errors.New("refused by the cluster")
-	// ErrNoLeader says that no balancer that answers leads or knows the leader.
+	// ErrNoLeader means that no reachable balancer knows a leader.
 	ErrNoLeader = errors.New("no balancer leads")
 )
 
-// An InitConfig has the settings of a new cluster.
+// An InitConfig configures a new cluster.
 type InitConfig struct {
 	// Dir is the new node's directory. It must be empty or missing.
 	Dir string
@@ -48,7 +49,7 @@ type InitConfig struct {
 	ID string
 	// Address is the host:port at which the others reach it.
 	Address string
-	// Keys are the Destination's keys, with its own signing key.
+	// Keys are the first Destination's keys. Transient keys are refused.
 	Keys *i2p.Keys
 	// Secret seals the keys in Dir. If nil, they are not stored, and an operator has to unlock
 	// each balancer after each start. The CA's key is sealed in either case.
@@ -57,7 +58,7 @@ type InitConfig struct {
 	Expect int
 }
 
-// Init makes a new cluster: its CA, and the directory of the first balancer. The errors are
+// Init creates a cluster: its CA, and the directory of the first balancer. The errors are
 // ErrInvalid, ErrExists and those of the file system.
 func Init(c InitConfig) error {
 	id := pki.Identity{Cluster: pki.NewCluster(), Role: pki.Balancer, Name: c.ID}
@@ -81,7 +82,7 @@ func Init(c InitConfig) error {
 	}.Write(c.Dir)
 }
 
-// Check returns the error that Init would return, whatever is in Dir. The error is ErrInvalid.
+// Check validates c without looking at Dir. The error is ErrInvalid.
 func (c InitConfig) Check() error {
 	return c.check(pki.Identity{Cluster: pki.NewCluster(), Role: pki.Balancer, Name: c.ID})
 }
@@ -139,7 +140,7 @@ func (c *InitConfig) makeCA(id pki.Identity) error {
 	return errors.Join(ca.SaveSealed(c.Dir, seal), creds.Save(c.Dir))
 }
 
-// A JoinConfig has the settings of a node that joins.
+// A JoinConfig configures a node that joins a cluster.
 type JoinConfig struct {
 	// Dir is the new node's directory. It must be empty or missing.
 	Dir string
@@ -151,9 +152,9 @@ type JoinConfig struct {
 	Dial DialFunc
 }
 
-// Join gets a certificate for an invitation, and makes the node's directory. A balancer becomes a
-// member after its start. The errors are ErrInvalid, ErrExists, ErrRefused, ErrNoLeader and those
-// of the connections.
+// Join exchanges an invitation for a certificate, and creates the node's directory. A balancer
+// becomes a member when it first starts. The errors are ErrInvalid, ErrExists, ErrRefused,
+// ErrNoLeader and connection errors.
 func Join(ctx context.Context, c JoinConfig) error {
 	if err := c.check(); err != nil {
 		return err
@@ -202,7 +203,7 @@ func (c *JoinConfig) check() error {
 
 // redeem asks the token's balancers for a certificate, again and again during an election.
 func (c *JoinConfig) redeem(ctx context.Context, csr []byte) (*clusterpb.JoinReply, error) {
-	waiting, cancel := context.WithTimeout(ctx, leaderTime)
+	waiting, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	for {
 		reply, electing, err := c.redeemNow(ctx, csr)
@@ -216,7 +217,7 @@ func (c *JoinConfig) redeem(ctx context.Context, csr []byte) (*clusterpb.JoinRep
 	}
 }
 
-// redeemNow asks each balancer once, until the leader answers. electing says that there may soon
+// redeemNow asks each balancer once, until the leader answers. electing means that there may soon
 // be a leader.
 func (c *JoinConfig) redeemNow(ctx context.Context, csr []byte) (reply *clusterpb.JoinReply, electing bool, err error) {
 	var errs []error
@@ -236,7 +237,7 @@ func (c *JoinConfig) redeemNow(ctx context.Context, csr []byte) (reply *clusterp
 
 // redeemAt asks one balancer.
 func (c *JoinConfig) redeemAt(ctx context.Context, addr string, csr []byte) (*clusterpb.JoinReply, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTime)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	conn, err := connect(addr, c.Dial, pki.JoinTLS(c.Token))
 	if err != nil {

@@ -24,9 +24,9 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// A LocalConfig has the settings of a Local.
+// A LocalConfig configures a Local.
 type LocalConfig struct {
-	// Dir has a directory for each balancer and each other node.
+	// Dir holds a subdirectory for each node.
 	Dir string
 	// Balancers is the number of balancers, 1 to 9.
 	Balancers int
@@ -41,8 +41,8 @@ type LocalConfig struct {
 	Configure func(name string, c *Config)
 }
 
-// A Local is a whole cluster in one process, connected through memory. It is for tests, and for
-// demonstrations of a leader's loss. It can be the onelease.Config.Balancers of a program.
+// A Local is a whole cluster in one process, with in-memory connections, for tests and failover
+// demonstrations. It can serve as onelease.Config.Balancers.
 type Local struct {
 	cfg LocalConfig
 
@@ -51,8 +51,8 @@ type Local struct {
 	listeners map[string]*memconn.Listener
 }
 
-// StartLocal makes a cluster in Dir, or starts the one that is there. It returns when all
-// balancers are members.
+// StartLocal creates a cluster in Dir, or starts the existing one. It returns when all balancers
+// are members.
 func StartLocal(ctx context.Context, cfg LocalConfig) (*Local, error) {
 	if cfg.Balancers < 1 || cfg.Balancers > 9 {
 		return nil, fmt.Errorf("%d balancers: want 1 to 9: %w", cfg.Balancers, ErrInvalid)
@@ -130,7 +130,7 @@ func (l *Local) start(dir, addr string) error {
 	return node.Unlock(l.cfg.Keys)
 }
 
-// Restart starts a balancer that has ended, for example by Kill.
+// Restart starts a balancer that was stopped, for example by Kill.
 func (l *Local) Restart(name string) error {
 	return l.start(l.dirOf(pki.Balancer, name), localAddr(name))
 }
@@ -280,8 +280,8 @@ func (l *Local) Balancer() *balancer.Balancer {
 	return nil
 }
 
-// Control returns the settings by which the frontend of that name reaches the balancers, with its
-// certificate.
+// Control returns the addresses and certificate with which the named frontend reaches the
+// balancers.
 func (l *Local) Control(ctx context.Context, name string) (control.Config, error) {
 	creds, err := l.Join(ctx, pki.Frontend, name)
 	if err != nil {
@@ -304,7 +304,7 @@ func (l *Local) Issued() (term, seq uint64) {
 	return term, seq
 }
 
-// Close ends all balancers, the leader last, so that there is no election.
+// Close stops all balancers, the leader last, so that there is no election.
 func (l *Local) Close() error {
 	var errs []error
 	leader := l.Leader()

@@ -361,10 +361,10 @@ func (s service) Enter(ctx context.Context, r *clusterpb.EnterRequest) (*cluster
 	return &clusterpb.EnterReply{}, nil
 }
 
-// errUnknownBackend says that the cluster has given no permission to such a backend.
+// errUnknownBackend means that the cluster has given no permission to such a backend.
 var errUnknownBackend = fmt.Errorf("no backend of that name has requested a delegation for this Destination: check --destination, or force it if it has a certificate: %w", ledger.ErrInvalid)
 
-// revoke makes the node's present certificates invalid and closes its connections.
+// revoke makes the node's current certificates invalid and closes its connections.
 func (n *Node) revoke(ctx context.Context, role pki.Role, name string) error {
 	return n.revokeIdentity(ctx, pki.Identity{Cluster: n.info.Cluster, Role: role, Name: name})
 }
@@ -460,7 +460,7 @@ func (d *destination) removeBackend(ctx context.Context, name string, force bool
 
 const markPrefix = "removed-"
 
-// errRemoved says that a valid certificate is refused because of a mark.
+// errRemoved means that a valid certificate is refused because of a mark.
 var errRemoved = errors.New("was removed from the cluster: it can join again with a new invitation")
 
 func markID(id pki.Identity) string {
@@ -476,7 +476,7 @@ func markTime(mark ledger.Invite) time.Time {
 	return time.Unix(int64(mark.Expires), 0).Add(-pki.DefaultLife)
 }
 
-// mark makes the present certificates of id invalid, a balancer's once it is no longer a member.
+// mark makes the current certificates of id invalid, a balancer's once it is no longer a member.
 func (n *Node) mark(ctx context.Context, id pki.Identity) error {
 	now := time.Now()
 	_, err := n.store.Apply(ctx, ledger.RemoveInvite(markID(id))) // of an earlier removal

@@ -30,10 +30,9 @@ import (
 // A DialFunc connects to the host:port of a balancer.
 type DialFunc func(ctx context.Context, addr string) (net.Conn, error)
 
-// Config has the settings of a Node. Dir must be set; for the others the zero value is a
-// working default.
+// Config configures a Node. Dir is required; the other fields have working zero values.
 type Config struct {
-	// Dir was made by Init or Join.
+	// Dir is a directory that Init or Join created.
 	Dir string
 	// Listen is the host:port to listen on; the node's own address if empty.
 	Listen string
@@ -45,11 +44,11 @@ type Config struct {
 	Secret *keystore.Secret
 	// Preset is the cluster's timing, the same on all nodes; LAN if zero.
 	Preset raftstate.Preset
-	// Policy has the values that the cluster's policy does not set.
+	// Policy supplies the values that the replicated policy does not set.
 	Policy balancer.Policy
 	// LookEvery is how often the Destination is looked up in the netDB: see balancer.Config.
 	LookEvery time.Duration
-	// MaxVersion holds the node to an older format: see raftstate.Config.
+	// MaxVersion limits the node to an older state version: see raftstate.Config.
 	MaxVersion uint32
 	// Now is the clock that LeaseSets are dated by: see balancer.Config.
 	Now func() time.Time
@@ -73,8 +72,7 @@ func dialTCP(ctx context.Context, addr string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", addr)
 }
 
-// A Node is one balancer of a cluster. Start makes one; it runs until Close or
-// Kill.
+// A Node is one balancer of a cluster. It runs from Start until Close or Kill.
 type Node struct {
 	cfg    Config
 	info   nodedir.Info
@@ -105,9 +103,9 @@ type Node struct {
 	once    sync.Once
 }
 
-// Start runs the balancer of a directory that Init or Join has made. It returns when the balancer
-// can be reached, maybe before it is a member. The errors are ErrInvalid, and those of packages
-// pki, keystore and raftstate.
+// Start runs the balancer of a directory that Init or Join created. It returns when the balancer is
+// reachable, possibly before it is a member. The errors are ErrInvalid, and those of packages pki,
+// keystore and raftstate.
 func Start(cfg Config) (*Node, error) {
 	if cfg.Dir == "" {
 		return nil, fmt.Errorf("no directory (Dir): %w", ErrInvalid)
@@ -237,7 +235,7 @@ const (
 	maxStreams = 64 // of one connection
 )
 
-// pulse detects connections whose other end has vanished.
+// keepAlive detects connections whose other end has vanished.
 var keepAlive = keepalive.ServerParameters{Time: 30 * time.Second, Timeout: 10 * time.Second}
 
 // serve starts the services for frontends, backends, operators and balancers.
@@ -249,7 +247,7 @@ func (n *Node) serve() {
 		grpc.MaxRecvMsgSize(maxMessage),
 		grpc.MaxHeaderListSize(maxHeaders),
 		grpc.MaxConcurrentStreams(maxStreams),
-		grpc.ConnectionTimeout(handshakeTime),
+		grpc.ConnectionTimeout(handshakeTimeout),
 		grpc.KeepaliveParams(keepAlive),
 		grpc.WaitForHandlers(true), // handlers use the store, which is closed last
 	)
@@ -269,13 +267,13 @@ func (n *Node) abandon() {
 	}
 }
 
-// stepDownTime is how long a leader may take to hand over the leadership.
-const stepDownTime = 2 * time.Second
+// stepDownTimeout is how long a leader may take to hand over the leadership.
+const stepDownTimeout = 2 * time.Second
 
-// Close ends the balancer. A leader first hands over the leadership, so that the frontends attach
+// Close stops the balancer. A leader first transfers the leadership, so that the frontends attach
 // to the next one. The error comes from closing the state.
 func (n *Node) Close() error {
-	ctx, cancel := context.WithTimeout(context.Background(), stepDownTime)
+	ctx, cancel := context.WithTimeout(context.Background(), stepDownTimeout)
 	defer cancel()
 	if err := n.store.StepDown(ctx); err != nil {
 		n.cfg.Logger.Warn("the lead was not handed over: the others will elect", "error", err)
@@ -283,11 +281,11 @@ func (n *Node) Close() error {
 	return n.end()
 }
 
-// Kill ends the balancer as a crash does, without handing over.
+// Kill stops the balancer as a crash would, without transferring the leadership.
 func (n *Node) Kill() { _ = n.end() }
 
 // end closes the connections first, so that nothing waits for an answer on them. The state is
-// closed last, which ends the commands under way.
+// closed last, which ends the commands in progress.
 func (n *Node) end() (err error) {
 	n.once.Do(func() {
 		n.stop()
@@ -300,8 +298,8 @@ func (n *Node) end() (err error) {
 	return err
 }
 
-// Failed returns a channel that is closed when the balancer cannot go on, for example because it
-// has received state of a newer version. Err has the reason. The Node must still be closed.
+// Failed returns a channel that is closed when the balancer cannot continue, for example after it
+// received state of a newer version. Err returns the reason. The Node must still be closed.
 func (n *Node) Failed() <-chan struct{} { return n.store.Failed() }
 
 // Err returns why the balancer has failed, or nil.
@@ -316,12 +314,12 @@ func (n *Node) Address() string { return n.info.Address }
 // Store returns the node's copy of the replicated state.
 func (n *Node) Store() *raftstate.Store { return n.store }
 
-// Balancer returns the balancer.Balancer of this node, nil while the node has no keys and so
-// cannot lead.
+// Balancer returns the first Destination's balancer.Balancer, or nil while the node is locked.
 func (n *Node) Balancer() *balancer.Balancer { return n.first.balancer.Load() }
 
-// Unlock takes the Destination's keys, holds them in memory, and opens the CA's key with them.
-// The errors are ErrInvalid for transient keys, and those of keystore.Memory and pki.LoadSealed.
+// Unlock keeps the first Destination's keys in memory, and uses them to open the CA's key and the
+// keys of added Destinations. The errors are ErrInvalid for transient keys, and those of
+// keystore.Memory and pki.LoadSealed.
 func (n *Node) Unlock(keys *i2p.Keys) error {
 	if keys.Offline != nil {
 		return fmt.Errorf("%w: %w", errTransient, ErrInvalid)
@@ -367,7 +365,7 @@ func (n *Node) isForming() bool {
 	return n.voters() < n.info.Expect && n.store.State().Generation == 0
 }
 
-// activity says what the balancer does, or why it does nothing.
+// activity reports what the balancer does, or why it does nothing.
 func (n *Node) activity() string {
 	switch {
 	case n.Balancer() == nil:
@@ -396,7 +394,7 @@ func (n *Node) handOver() {
 	if !n.store.Leader().Self {
 		return
 	}
-	ctx, cancel := context.WithTimeout(n.ctx, handOverTime)
+	ctx, cancel := context.WithTimeout(n.ctx, handOverTimeout)
 	defer cancel()
 	to := n.unlockedVoter(ctx)
 	if to == "" {
@@ -407,8 +405,8 @@ func (n *Node) handOver() {
 	}
 }
 
-// handOverTime bounds handOver, which asks all other balancers.
-const handOverTime = 5 * time.Second
+// handOverTimeout bounds handOver, which asks all other balancers.
+const handOverTimeout = 5 * time.Second
 
 // unlockedVoter returns another balancer that can lead.
 func (n *Node) unlockedVoter(ctx context.Context) string {
@@ -461,12 +459,12 @@ func (n *Node) becomeMember() {
 }
 
 const (
-	// isolationTime is how long a leader may have no frontend although it knows some: longer than
+	// isolationTimeout is how long a leader may have no frontend although it knows some: longer than
 	// they take to find a leader, and shorter than their LeaseSets are valid.
-	isolationTime = 10 * time.Second
-	// maxIsolationTime bounds the time as it doubles, since the frontends may not reach any
+	isolationTimeout = 10 * time.Second
+	// maxIsolationTimeout bounds the time as it doubles, since the frontends may not reach any
 	// balancer.
-	maxIsolationTime = 10 * time.Minute
+	maxIsolationTimeout = 10 * time.Minute
 )
 
 // watchIsolation hands the leadership to another balancer if no frontend reaches this one. The
@@ -490,13 +488,13 @@ func (n *Node) watchIsolation() {
 
 // isolation tracks how long a leader has had no frontends.
 type isolation struct {
-	patience time.Duration
-	since    time.Time // zero: it has some, knows none, or does not lead
+	timeout time.Duration
+	since   time.Time // zero: it has some, knows none, or does not lead
 }
 
-func newIsolation() isolation { return isolation{patience: isolationTime} }
+func newIsolation() isolation { return isolation{timeout: isolationTimeout} }
 
-// exceeded reports whether that was too long, and then starts again with twice the patience.
+// exceeded reports whether that was too long, and then starts again with twice the timeout.
 func (l *isolation) exceeded(known, attached int, now time.Time) bool {
 	switch {
 	case attached > 0:
@@ -505,8 +503,8 @@ func (l *isolation) exceeded(known, attached int, now time.Time) bool {
 		l.since = time.Time{}
 	case l.since.IsZero():
 		l.since = now
-	case now.Sub(l.since) > l.patience:
-		l.patience, l.since = min(2*l.patience, maxIsolationTime), time.Time{}
+	case now.Sub(l.since) > l.timeout:
+		l.timeout, l.since = min(2*l.timeout, maxIsolationTimeout), time.Time{}
 		return true
 	}
 	return false
@@ -543,7 +541,7 @@ func (n *Node) handOverIsolated() {
 	if n.voters() < 2 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(n.ctx, stepDownTime)
+	ctx, cancel := context.WithTimeout(n.ctx, stepDownTimeout)
 	defer cancel()
 	n.cfg.Logger.Warn("no frontend or backend reaches this balancer, which leads: handing over the leadership")
 	if err := n.store.Transfer(ctx, ""); err != nil {
@@ -551,22 +549,22 @@ func (n *Node) handOverIsolated() {
 	}
 }
 
-// A Status has what a balancer knows of itself and the cluster, without asking the others.
+// A Status is a balancer's local view of itself and the cluster.
 type Status struct {
 	Name, Address string
-	// Office says in words what the balancer does, or why it does nothing.
+	// Office describes what the balancer is doing, or why it is idle.
 	Office string
-	// Able says that the balancer has the keys, so that it can lead. Leads says that it does.
+	// Able means that the balancer has the keys, so that it can lead. Leads means that it does.
 	Able, Leads bool
 	// Leader is the leader's name, as far as this balancer knows; empty if there is none.
 	Leader string
-	// Member says that this balancer is a member of the cluster. Voters counts the members with a
+	// Member means that this balancer is a member of the cluster. Voters counts the members with a
 	// vote.
 	Member bool
 	Voters int
 	// Generation is when the state was made or last restored, in ms since 1970; 0 before.
 	Generation uint64
-	// Issued has the Destination's last LeaseSets, in this copy of the state.
+	// Issued holds the Destination's last LeaseSets, from the local copy of the state.
 	Issued ledger.Destination
 	// Working is the leader's status; nil if this balancer does not lead.
 	Working *controlpb.Status

@@ -190,7 +190,7 @@ func TestFlood(t *testing.T) {
 	}
 	took := time.Since(began)
 	t.Logf("attached in %v behind 1,000 silent connections", took)
-	if took > handshakeTime { // for which each silent one could hold it up
+	if took > handshakeTimeout { // for which each silent one could hold it up
 		t.Errorf("attached after %v", took)
 	}
 	if n := r.nodes[0].port.unauthenticated.Len(); n > connlimit.Max {
@@ -400,11 +400,11 @@ func TestIsolatedLeaderHandsOver(t *testing.T) {
 		t.Errorf("one is there: it hands over after %v", at)
 	}
 	at := left(0, time.Hour, 2, 0)
-	if len(at) < 5 || len(at) > 20 || at[0] < isolationTime || at[0] > 2*isolationTime {
+	if len(at) < 5 || len(at) > 20 || at[0] < isolationTimeout || at[0] > 2*isolationTimeout {
 		t.Errorf("all are away: it hands over after %v", at)
 	}
 	left(0, time.Second, 2, 2)
-	if at := left(0, 2*isolationTime, 2, 0); len(at) != 1 {
+	if at := left(0, 2*isolationTimeout, 2, 0); len(at) != 1 {
 		t.Errorf("away again: it hands over after %v", at)
 	}
 }

@@ -90,7 +90,7 @@ type backendConn struct {
 	name    string
 	since   time.Time
 	standby bool
-	// keyPerType says that its sessions have a key for each encryption type.
+	// keyPerType means that its sessions have a key for each encryption type.
 	keyPerType bool
 	roundTrip  time.Duration // as the backend measured it
 	signing    chan struct{} // a semaphore
@@ -180,7 +180,7 @@ func (o *owners) appoint(l *backendConn, last ownership) error {
 	o.deciding.Lock()
 	defer o.deciding.Unlock()
 	n := o.node
-	ctx, cancel := context.WithTimeout(o.dest.ctx, requestTime)
+	ctx, cancel := context.WithTimeout(o.dest.ctx, requestTimeout)
 	defer cancel()
 	if err := n.catchUp(ctx); err != nil {
 		return err

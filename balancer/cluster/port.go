@@ -34,10 +34,10 @@ const (
 )
 
 const (
-	// handshakeTime is how long a TLS handshake may take.
-	handshakeTime = 5 * time.Second
-	// joinTime is how long a client without a certificate may stay connected, which can only join.
-	joinTime = 30 * time.Second
+	// handshakeTimeout is how long a TLS handshake may take.
+	handshakeTimeout = 5 * time.Second
+	// joinTimeout is how long a client without a certificate may stay connected, which can only join.
+	joinTimeout = 30 * time.Second
 	// acceptPause is the pause after an error of the listener, such as too many open files.
 	acceptPause = 10 * time.Millisecond
 )
@@ -109,7 +109,7 @@ func (p *port) pause(err error) bool {
 // dispatch does the TLS handshake and passes the connection to raft or gRPC.
 func (p *port) dispatch(raw net.Conn) error {
 	conn := &trackedConn{Conn: tls.Server(raw, p.tls), port: p, raw: raw}
-	ctx, cancel := context.WithTimeout(context.Background(), handshakeTime)
+	ctx, cancel := context.WithTimeout(context.Background(), handshakeTimeout)
 	defer cancel()
 	if err := conn.HandshakeContext(ctx); err != nil {
 		return err
@@ -119,7 +119,7 @@ func (p *port) dispatch(raw net.Conn) error {
 	if known {
 		p.setCertificate(raw, state.PeerCertificates[0])
 	} else {
-		conn.joinTimer = time.AfterFunc(joinTime, func() { raw.Close() })
+		conn.joinTimer = time.AfterFunc(joinTimeout, func() { raw.Close() })
 	}
 	switch {
 	case state.NegotiatedProtocol == alpnGRPC:
@@ -130,7 +130,7 @@ func (p *port) dispatch(raw net.Conn) error {
 	return fmt.Errorf("%v speaks %q: raft is for balancers only", id, state.NegotiatedProtocol)
 }
 
-// track notes an open connection, unless the port is closed.
+// track records an open connection, unless the port is closed.
 func (p *port) track(conn net.Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -142,7 +142,7 @@ func (p *port) track(conn net.Conn) bool {
 	return true
 }
 
-// setCertificate notes the certificate of an authenticated connection.
+// setCertificate records the certificate of an authenticated connection.
 func (p *port) setCertificate(conn net.Conn, cert *x509.Certificate) {
 	p.unauthenticated.Remove(conn)
 	p.mu.Lock()
@@ -364,7 +364,7 @@ func (n *Node) authorizeCall(ctx context.Context, method string) error {
 	return nil
 }
 
-// advice says what to do about a refusal.
+// advice reports what to do about a refusal.
 func advice(role pki.Role) string {
 	if role == pki.Balancer {
 		return ": give commands beside the balancer that runs, by the program of its version, or with an operator's directory"

@@ -31,7 +31,7 @@ const (
 	askThere    = ": ask there"
 )
 
-// needLeader returns an error if this balancer does not lead. Else State is up to date.
+// needLeader returns an error if this balancer does not lead. Otherwise State is up to date.
 func (n *Node) needLeader(ctx context.Context) error {
 	leader := n.store.Leader()
 	switch {

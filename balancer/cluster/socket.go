@@ -32,8 +32,8 @@ const (
 	// maxRequest bounds a request and its answer, in bytes: a Destination's keys have up to 5 KB,
 	// certificates 2.
 	maxRequest = 16 << 10
-	// shutdownTime is how long requests under way may take when the balancer ends.
-	shutdownTime = time.Second
+	// shutdownTimeout is how long requests in progress may take when the balancer ends.
+	shutdownTimeout = time.Second
 )
 
 // socketPath returns the path of the balancer's socket for users of its machine.
@@ -55,7 +55,7 @@ func (n *Node) serveSocket() {
 	n.running.Go(func() { _ = server.Serve(accept.Patient(ln, n.cfg.Logger)) }) // ends with the server
 	n.running.Go(func() {
 		<-n.ctx.Done()
-		ctx, cancel := context.WithTimeout(context.Background(), shutdownTime)
+		ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 		defer cancel()
 		_ = server.Shutdown(ctx) // requests under way use the store, which is closed after this
 		server.Close()
@@ -116,12 +116,12 @@ func (n *Node) signOperatorCert(csr []byte) ([]byte, error) {
 	return ca.Sign(csr, pki.Identity{Cluster: n.info.Cluster, Role: pki.Operator, Name: n.info.Name}, operatorCertLife)
 }
 
-// ErrNotRunning says that the balancer does not run, which commands with its directory need.
+// ErrNotRunning means that no balancer is running in the directory, which commands with it require.
 var ErrNotRunning = errors.New("no balancer runs with that directory")
 
-// Commander returns a Client that may give commands. With an operator's directory it is c itself.
-// With a balancer's directory it has a certificate for 15 minutes from the balancer that runs
-// there. The errors are ErrNotRunning, ErrRefused and those of the socket.
+// Commander returns a Client with operator rights. For an operator's directory that is c itself.
+// For a balancer's directory, it gets a 15-minute certificate from the balancer that runs there.
+// The errors are ErrNotRunning, ErrRefused and those of the socket.
 func (c *Client) Commander(ctx context.Context) (*Client, error) {
 	own := c.creds.Credentials()
 	if own.Identity().Role != pki.Balancer {
@@ -152,8 +152,8 @@ func newOperatorCreds(own *pki.Credentials, sign func(csr []byte) ([]byte, error
 	return pki.NewCredentials(key, cert, own.CAPEM())
 }
 
-// UnlockHere unlocks the balancer that runs with dir by the Destination's keys, which it holds in
-// memory. The errors are those of Commander.
+// UnlockHere sends the first Destination's keys to the balancer that runs in dir, which keeps them
+// in memory. The errors are those of Commander.
 func UnlockHere(ctx context.Context, dir string, keys *i2p.Keys) error {
 	content := keys.Bytes()
 	defer clear(content)
@@ -182,7 +182,7 @@ func requestOperatorCert(ctx context.Context, dir string, csr []byte) ([]byte, e
 
 func callSocket(ctx context.Context, dir, what string, content []byte) ([]byte, error) {
 	path := socketPath(dir)
-	ctx, cancel := context.WithTimeout(ctx, requestTime)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://balancer"+what, bytes.NewReader(content))
 	if err != nil {
@@ -200,7 +200,7 @@ func callSocket(ctx context.Context, dir, what string, content []byte) ([]byte, 
 	return answer, err
 }
 
-// socketError says what to do about a socket that does not answer.
+// socketError reports what to do about a socket that does not answer.
 func socketError(path string, err error) error {
 	switch {
 	case errors.Is(err, os.ErrPermission):

@@ -9,9 +9,9 @@ import (
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 
-// Apply returns the state after cmd, which was committed in that term. After an error the state
-// is the same. The result depends only on s and the arguments, since every node must get the same
-// state from the same log. So any change to Apply needs a new version of the command.
+// Apply returns the state after cmd, which was committed in that term. After an error the state is
+// unchanged. Apply is deterministic, since every node must derive the same state from the same log,
+// so any change to it requires a new command version.
 func (s *State) Apply(term uint64, cmd *statepb.Command) (*State, Result, error) {
 	if err := Validate(cmd); err != nil {
 		return s, Result{}, err

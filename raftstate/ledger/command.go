@@ -109,8 +109,8 @@ func PutInvite(i Invite, now time.Time) *statepb.Command {
 	}}
 }
 
-// UseInvite returns the command that uses an invite up. It fails with ErrUnknownInvite if there
-// is none or it was used already, and with ErrInviteExpired.
+// UseInvite returns the command that consumes an invite. It fails with ErrUnknownInvite if there is
+// none or it was already used, and with ErrInviteExpired.
 func UseInvite(id string, now time.Time) *statepb.Command {
 	return &statepb.Command{Version: 2, Op: &statepb.Command_UseInvite{
 		UseInvite: &statepb.UseInvite{Id: id, NowUnix: unix32(now)},

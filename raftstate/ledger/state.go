@@ -10,38 +10,38 @@ import (
 	"github.com/onelease/onelease/internal/dirlock"
 )
 
-// A State is the common state of all nodes at one point of the log. It never changes: a command
-// makes a new State, which shares the unchanged parts. So it can be read and kept without
-// copying, and neither it nor its values may be written to.
+// A State is the replicated state at one point of the log. It is immutable: a command produces a
+// new State that shares the unchanged parts. Callers may keep it without copying, and must not
+// modify it or its values.
 type State struct {
 	// Version is the highest version of the commands applied so far, 1 at first. All members of
 	// the cluster can read it, or have stopped.
 	Version uint32
-	// Generation is when the state was made or last restored, in milliseconds since 1970; 0 in
-	// version 1. It counts more than the term in deciding what is newer.
+	// Generation is when the state was created or last restored, in milliseconds since 1970; 0 in
+	// version 1. It takes precedence over the term in ordering LeaseSets.
 	Generation uint64
 	// Frontends holds the frontends of the first Destination by name. See Scoped for the others.
 	Frontends map[string]Frontend
-	// Destinations has them by hash, also those without frontends: their numbers are never
-	// forgotten.
+	// Destinations is keyed by hash. Entries are never deleted, so that their counters never
+	// repeat.
 	Destinations map[i2p.Hash]Destination
-	// Invites has the unused ones by ID.
+	// Invites holds the unused invites by ID.
 	Invites map[string]Invite
 }
 
 // Roles are the roles of a frontend's router. A known frontend without any is drained.
 type Roles struct {
-	// Member says that it is a serving router.
+	// Member means that it is a serving router.
 	Member bool
-	// Publisher says that it publishes the common LeaseSet.
+	// Publisher means that it publishes the common LeaseSet.
 	Publisher bool
-	// Refuge says that it is a standby router, which has no other role. It needs version 2.
+	// Refuge means that it is a standby router, which has no other role. It needs version 2.
 	Refuge bool
 }
 
-// A Pool has the inbound tunnels that a frontend last reported.
+// A Pool holds the inbound tunnels that a frontend last reported.
 type Pool struct {
-	// Up says that the router answers. If not, Leases are the last known ones.
+	// Up means that the router answers. If not, Leases are the last known ones.
 	Up bool
 	// Leases has at most MaxPoolLeases; End has whole seconds.
 	Leases []i2p.Lease
@@ -55,7 +55,7 @@ type Frontend struct {
 	Pool        Pool
 }
 
-// A Record has the numbers of one issued LeaseSet.
+// A Record identifies one issued LeaseSet.
 type Record struct {
 	// Seq counts the LeaseSets of a Destination from 1.
 	Seq uint64
@@ -69,7 +69,7 @@ type Record struct {
 	Term uint64
 }
 
-// A Destination has the last LeaseSets of one Destination. It is zero before the first.
+// A Destination is the state of one Destination. It is zero before the first LeaseSet.
 type Destination struct {
 	// LastSeq, LastPublished (seconds since 1970) and LastTerm are those of the last LeaseSet of
 	// any kind. LastTerm is 0 if none was issued in this generation.
@@ -82,11 +82,11 @@ type Destination struct {
 	EpochReason string
 	// Merged is the last published LeaseSet; its Seq is 0 if there is none.
 	Merged Record
-	// Own has the last per-router LeaseSet of each frontend that still exists.
+	// Own holds the last per-router LeaseSet of each existing frontend.
 	Own map[string]Record
 	// Policy is nil if none was set.
 	Policy *Policy
-	// Delegations has the last one of each backend, by its name.
+	// Delegations holds each backend's last delegation, by backend name.
 	Delegations map[string]Delegation
 	// Name is set between AddDestination and RemoveDestination. It is empty for the first
 	// Destination.
@@ -127,8 +127,8 @@ func unix32(t time.Time) uint32 {
 	return 0
 }
 
-// A Policy has the replicated settings of a Destination. A zero field means the default. Times
-// have whole milliseconds.
+// A Policy holds the replicated settings of a Destination. A zero field means the default.
+// Durations have millisecond precision.
 type Policy struct {
 	// Tunnels is how many inbound tunnels each router builds, up to 16.
 	Tunnels uint32
@@ -138,7 +138,8 @@ type Policy struct {
 	// per-router LeaseSets. MergedRefresh and OwnRefresh are how often these are renewed.
 	MergedLife, MergedRefresh time.Duration
 	OwnLife, OwnRefresh       time.Duration
-	// Rotation says when keys are rotated: up to MaxRotationLength characters of a-z 0-9 . - _
+	// Rotation determines when keys are rotated: up to MaxRotationLength characters of a-z 0-9 . -
+	// _
 	Rotation string
 	// DrainLimit is how long a drained router still serves its visitors.
 	DrainLimit time.Duration
@@ -173,7 +174,7 @@ type Invite struct {
 	Role string
 	// Name is the node's name; empty for any.
 	Name string
-	// Voter says that a balancer gets a vote.
+	// Voter means that a balancer gets a vote.
 	Voter bool
 	// Expires is the last second, since 1970, in which it is valid.
 	Expires uint32
@@ -189,7 +190,7 @@ const (
 	RoleOperator = "operator"
 )
 
-// A Result has the numbers of an accepted command.
+// A Result describes an accepted command.
 type Result struct {
 	// Index is the command's index in raft's log; 0 without raft.
 	Index uint64
@@ -207,42 +208,42 @@ type Leader struct {
 	ID string
 	// Addr is its address for the other nodes.
 	Addr string
-	// Self says that it is this node.
+	// Self means that it is this node.
 	Self bool
 }
 
 // Errors of Apply and Barrier in the packages that store a State. The command then has no effect,
 // except maybe after ErrUncertain.
 var (
-	// ErrInvalid says that the command is malformed, or exceeds a limit.
+	// ErrInvalid means that the command is malformed, or exceeds a limit.
 	ErrInvalid = errors.New("invalid")
-	// ErrVersion, an ErrInvalid, says that another version of this program made the command, or
+	// ErrVersion, an ErrInvalid, means that another version of this program made the command, or
 	// that some nodes of the cluster cannot read it yet.
 	ErrVersion = fmt.Errorf("unknown version: %w", ErrInvalid)
-	// ErrStale says that the command was made from an older State. Make it again.
+	// ErrStale means that the command was derived from an older State. Rebuild it and retry.
 	ErrStale = errors.New("stale")
-	// ErrUnknownFrontend says that there is no such frontend, or that it was removed.
+	// ErrUnknownFrontend means that there is no such frontend, or that it was removed.
 	ErrUnknownFrontend = errors.New("unknown frontend")
 	// ErrUnknownDestination means that the Destination was not added, or has been removed.
 	ErrUnknownDestination = errors.New("unknown Destination")
-	// ErrUnknownInvite says that there is no such invite, or that it was used or removed.
+	// ErrUnknownInvite means that there is no such invite, or that it was used or removed.
 	ErrUnknownInvite = errors.New("unknown invite")
-	// ErrInviteExpired says that the invite was not used in time.
+	// ErrInviteExpired means that the invite was not used in time.
 	ErrInviteExpired = errors.New("invite has expired")
-	// ErrNotLeader says that another node leads, or none. Send the command to the Leader.
+	// ErrNotLeader means that another node leads, or none. Send the command to the Leader.
 	ErrNotLeader = errors.New("not the leader")
-	// ErrUncertain says that the leadership, the disk or the caller's context ended while the
-	// command was under way, so that it may take effect or not. After a Barrier on the next
-	// leader, the State shows it.
+	// ErrUncertain means that the leadership was lost, the disk failed or the context was canceled
+	// while the command was in progress. It may or may not take effect: the State shows which after
+	// a Barrier on the next leader.
 	ErrUncertain = errors.New("outcome unknown")
-	// ErrClosed says that the Store was closed.
+	// ErrClosed means that the Store was closed.
 	ErrClosed = errors.New("store is closed")
 )
 
 // Errors of opening a directory with a State.
 var (
-	// ErrLocked says that another process has the directory open.
+	// ErrLocked means that another process has the directory open.
 	ErrLocked = dirlock.ErrLocked
-	// ErrCorrupt says that the directory's files are damaged, or do not belong together.
+	// ErrCorrupt means that the directory's files are damaged, or do not belong together.
 	ErrCorrupt = errors.New("damaged state")
 )

@@ -21,10 +21,9 @@ const (
 	MaxFrontends = 256
 	// MaxDestinations includes those whose frontends are gone.
 	MaxDestinations = 1024
-	// MaxPoolLeases is the most tunnels of one router, 16, and two that are being replaced.
+	// MaxPoolLeases is a router's maximum of 16 tunnels, plus two that are being replaced.
 	MaxPoolLeases = i2p.MaxLeases + 2
-	// MaxRecords is the most records of one Issue: the published LeaseSet, and one for every
-	// frontend.
+	// MaxRecords limits one Issue: the published LeaseSet, and one for every frontend.
 	MaxRecords = MaxFrontends + 1
 	// MaxReasonLength is the longest reason of a key epoch, in bytes.
 	MaxReasonLength = 200
@@ -32,9 +31,9 @@ const (
 
 // Limits of version 2.
 const (
-	// MaxDelegations is the most of all Destinations together, before version 4.
+	// MaxDelegations limits the delegations of all Destinations together, before version 4.
 	MaxDelegations = 256
-	// MaxInvites is the most that have neither expired nor been used.
+	// MaxInvites limits the invites that are neither expired nor used.
 	MaxInvites = 1024
 	// MaxRotationLength is the longest Policy.Rotation, in characters.
 	MaxRotationLength = 16
