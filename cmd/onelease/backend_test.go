@@ -59,7 +59,7 @@ func TestBackend(t *testing.T) {
 		t.Errorf("status %+v", s)
 	}
 	text := do(t, "backend", "status", "--dir", worker)
-	for _, want := range []string{d.b32, "backend worker, weight 1", "member-1", "up", "site", "2.0", "site ended last"} {
+	for _, want := range []string{d.b32, "backend worker, weight 1", "member-1", "up", "site", "2.0", "site last exited"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("%q is not in\n%s", want, text)
 		}

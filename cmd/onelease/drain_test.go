@@ -110,5 +110,5 @@ func TestDrainCluster(t *testing.T) {
 	if got := do(t, "cluster", "remove", "other", "--dir", d.of("b1")); got != "Removed frontend other.\n" {
 		t.Errorf("remove: %s", got)
 	}
-	fails(t, exitFailed, []string{"is called \"web\"", "give --role"}, "", "cluster", "remove", "web", "--dir", d.of("b1"))
+	fails(t, exitFailed, []string{"is named \"web\"", "give --role"}, "", "cluster", "remove", "web", "--dir", d.of("b1"))
 }
