@@ -265,7 +265,6 @@ func TestBackendReloadsItsFile(t *testing.T) {
 	}
 	reload(text(two, one, "weigth = 1\n"), `line 3: unknown key \"weigth\": did you mean \"weight\"?`)
 	reload(text(two, one, "drain-limit = \"1s\"\n"), "drain-limit: nothing was changed")
-	reload(strings.Replace(text(two, one, ""), `"other"`, `"another"`, 1), "service.name: nothing was changed")
 	d.wantPage("one")
 	// The second is refused by the plugin, after the first was replaced.
 	reload(text(two, "/nowhere", ""), "/nowhere")
@@ -274,6 +273,8 @@ func TestBackendReloadsItsFile(t *testing.T) {
 		t.Errorf("a reload counts as done: %s", b.log())
 	}
 	reload(text(two, two, ""), "plugins read again")
+	d.wantPage("two")
+	reload(strings.Replace(text(two, two, ""), `"other"`, `"another"`, 1), "plugins read again")
 	d.wantPage("two")
 	b.end()
 }
