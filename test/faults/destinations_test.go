@@ -6,10 +6,12 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net"
+	"os"
 	"runtime"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/onelease/onelease/backend"
@@ -90,36 +92,48 @@ func greets(w *world, creds *pki.Reloader, machine string) bool {
 	return strings.Contains(line, "RESULT=OK")
 }
 
-// BenchmarkDestinations measures a cluster with 100 Destinations in real time: three balancers, three
-// frontends, a backend for each Destination and the network, all in this process.
-//
-//	go test ./test/faults -run '^$' -bench Destinations -benchtime 1x -timeout 30m
-func BenchmarkDestinations(b *testing.B) {
-	b.Run("stock", func(b *testing.B) {
+// TestManyDestinations adds Destinations to a cluster of three balancers and three frontends, and then
+// kills the leader. With ONELEASE_SOAK=1 it measures 100 of them. All times are virtual.
+func TestManyDestinations(t *testing.T) {
+	if testing.Short() {
+		t.Skip("simulates a cluster for minutes")
+	}
+	run := func(name string, test func(*testing.T)) {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				t.Cleanup(func() { time.Sleep(time.Minute) }) // until all timeouts have passed
+				test(t)
+			})
+		})
+	}
+	run("stock", func(t *testing.T) {
 		network := simnet.New(simnet.Config{Seed: 1, Logger: ct.Quiet})
-		b.Cleanup(network.Close)
-		measureDestinations(b, func(config *frontend.Config) {
+		t.Cleanup(network.Close)
+		measureDestinations(t, func(config *frontend.Config) {
 			config.Router.Dial = network.NewRouter(simnet.RouterConfig{Name: config.Name, Profile: simnet.I2PD245}).DialI2CP
 			config.Publisher = config.Name == "f3"
 		}, func(spec *site.Spec) {
 			spec.Frontends = []backend.Frontend{{Name: "f1", Addr: "f1:7670"}, {Name: "f2", Addr: "f2:7670"}}
 		})
 	})
-	b.Run("onelease", func(b *testing.B) {
-		network := ct.NewNetwork(b)
-		measureDestinations(b, func(config *frontend.Config) { ct.OnRouter(network.NewRouter())(config) }, nil)
+	run("onelease", func(t *testing.T) {
+		network := ct.NewNetwork(t)
+		measureDestinations(t, func(config *frontend.Config) { ct.OnRouter(network.NewRouter())(config) }, nil)
 	})
 }
 
-func measureDestinations(b *testing.B, configureFrontend func(*frontend.Config), configureBackend func(*site.Spec)) {
-	const count = 100
-	c := ct.New(b, 3, nil)
+func measureDestinations(t *testing.T, configureFrontend func(*frontend.Config), configureBackend func(*site.Spec)) {
+	count, idle := 3, 5*time.Second
+	if os.Getenv("ONELEASE_SOAK") != "" {
+		count, idle = 100, time.Minute
+	}
+	c := ct.New(t, 3, func(_, _ string) time.Duration { return 50 * time.Millisecond })
 	for _, name := range []string{"f1", "f2", "f3"} {
 		c.AddFrontend(name, configureFrontend)
 	}
 	c.AddBackend("w0", configureBackend)
 	awaitAll := func(n int, what string, ok func(*controlpb.Status) bool) {
-		ct.Await(b, what, func() bool {
+		ct.Await(t, what, func() bool {
 			all := statuses(c)
 			return len(all) == n && !slices.ContainsFunc(all, func(s *controlpb.Status) bool { return !ok(s) })
 		})
@@ -142,23 +156,22 @@ func measureDestinations(b *testing.B, configureFrontend func(*frontend.Config),
 		c.AddDestination(fmt.Sprint("site-", i))
 		c.AddBackendOf(fmt.Sprint("site-", i), fmt.Sprint("w", i), configureBackend)
 	}
-	b.ReportMetric(time.Since(start).Seconds(), "s-to-add")
+	t.Logf("%d Destinations added after %v", count-1, time.Since(start))
 	awaitAll(count, "all Destinations", published)
-	b.ReportMetric(time.Since(start).Seconds(), "s-to-publish")
+	t.Logf("all published and reachable after %v", time.Since(start))
 
-	time.Sleep(30 * time.Second)
+	time.Sleep(idle / 2)
 	first, start := index(), time.Now()
-	time.Sleep(time.Minute)
-	b.ReportMetric(float64(index()-first)/time.Since(start).Seconds(), "commits/s")
-	b.ReportMetric((memory()-base)/(count-1), "MiB/Destination")
+	time.Sleep(idle)
+	t.Logf("%.1f commits/s", float64(index()-first)/time.Since(start).Seconds())
+	t.Logf("%.2f MiB of heap and stack per Destination, for all nodes and the network", (memory()-base)/float64(count-1))
 
 	start = time.Now()
 	c.Kill(c.Leader().Name())
-	ct.Await(b, "an election", func() bool { return c.Leader() != nil })
-	b.ReportMetric(time.Since(start).Seconds(), "s-to-elect")
+	ct.Await(t, "an election", func() bool { return c.Leader() != nil })
+	t.Logf("next leader elected after %v", time.Since(start))
 	awaitAll(count, "the failover", func(s *controlpb.Status) bool {
 		return reachable(s) && len(s.GetFrontends()) == 3 && !slices.ContainsFunc(s.GetFrontends(), func(f *controlpb.FrontendStatus) bool { return !f.GetAttached() })
 	})
-	b.ReportMetric(time.Since(start).Seconds(), "s-to-fail-over")
-	b.ReportMetric(0, "ns/op")
+	t.Logf("all reattached and reachable after %v", time.Since(start))
 }
