@@ -120,9 +120,9 @@ func TestBalancer(t *testing.T) {
 		"follows":       {func(s *cluster.Status) { s.Leads, s.Working, s.Leader = false, nil, "b2" }, 200, "[+] leader: b2\n"},
 		"locked":        {func(s *cluster.Status) { s.Able, s.Office, s.Working = false, "locked: no keys", nil }, 503, "[-] keys: locked: no keys\n"},
 		"no leader":     {func(s *cluster.Status) { s.Leader, s.Working = "", nil }, 503, "[-] leader: none is known"},
-		"no member":     {func(s *cluster.Status) { s.Member, s.Working = false, nil }, 503, "[-] member: not of the cluster"},
+		"no member":     {func(s *cluster.Status) { s.Member, s.Working = false, nil }, 503, "[-] member: not a member of the cluster"},
 		"signed none":   {func(s *cluster.Status) { s.Working.Merged = nil }, 200, "[!] leaseset: none signed"},
-		"expired":       {func(s *cluster.Status) { s.Working.Merged.Expires = now.Unix() }, 200, "[!] leaseset: the merged one has expired"},
+		"expired":       {func(s *cluster.Status) { s.Working.Merged.Expires = now.Unix() }, 200, "[!] leaseset: the published one has expired"},
 		"no frontends":  {func(s *cluster.Status) { s.Working.Frontends = nil }, 200, "[!] frontends: 0 of 0"},
 		"all frontends": {func(s *cluster.Status) { s.Working.Frontends[1].Up = true }, 200, "[+] frontends: 2 of 2"},
 	} {
@@ -166,14 +166,14 @@ func TestLeaderChecks(t *testing.T) {
 		}, "[+] publication: 1s ago, given to the routers of none yet"},
 		{"not looked", func(s *controlpb.Status) { s.NetDb = nil }, "[+] netdb: not looked up yet"},
 		{"one miss", func(s *controlpb.Status) { s.NetDb.Found, s.NetDb.Misses = false, 2 }, "[+] netdb: not found, last by a, 7s ago; lookups: 2; found last: 7s ago"},
-		{"gone", func(s *controlpb.Status) { s.NetDb = &controlpb.NetDB{AtMs: s.NetDb.AtMs, By: "a", Misses: 3} }, "[!] netdb: not found, last by a, 7s ago; lookups: 3; found last: never by this leader: newcomers cannot come"},
+		{"gone", func(s *controlpb.Status) { s.NetDb = &controlpb.NetDB{AtMs: s.NetDb.AtMs, By: "a", Misses: 3} }, "[!] netdb: not found, last by a, 7s ago; lookups: 3; found last: never by this leader: new visitors cannot connect"},
 		{"could not look", func(s *controlpb.Status) { s.NetDb.Found, s.NetDb.Error = false, "refused" }, "[+] netdb: not known; found last: 7s ago; a, 7s ago could not look: refused"},
 		{"cannot look", func(s *controlpb.Status) {
 			s.NetDb = &controlpb.NetDB{AtMs: s.NetDb.AtMs, By: "a", Error: "refused"}
 		}, "[!] netdb: not known; found last: never by this leader"},
 		{"away", func(s *controlpb.Status) { s.Frontends[1].Attached = false }, "[!] frontends: 1 of 2 are attached and have their router; p is away"},
 		{"no router", func(s *controlpb.Status) { s.Frontends[0].Up = false }, "; a has no router"},
-		{"a wrong clock", func(s *controlpb.Status) { s.Frontends[0].ClockOffMs = 90_000 }, "[!] clocks: a's is +90.0 s off from the leader's: see to NTP"},
+		{"a wrong clock", func(s *controlpb.Status) { s.Frontends[0].ClockOffMs = 90_000 }, "[!] clocks: a's is +90.0 s off from the leader's: check NTP"},
 		{"no tunnels", func(s *controlpb.Status) { s.Merged, s.Publication = nil, nil }, "[!] leaseset: none signed by this leader yet: no member has reported tunnels"},
 		{"nobody to publish", func(s *controlpb.Status) {
 			s.Merged, s.Publication, s.Frontends[0].Leases, s.Frontends[1].Up = nil, nil, []*controlpb.Lease{{}}, false
@@ -181,7 +181,7 @@ func TestLeaderChecks(t *testing.T) {
 		{"a new leader", func(s *controlpb.Status) {
 			s.Merged, s.Publication, s.Frontends[0].Leases = nil, nil, []*controlpb.Lease{{}}
 		}, "[!] leaseset: none signed by this leader yet: it is due within half a minute"},
-		{"expired", func(s *controlpb.Status) { s.Merged.Expires = now.Unix() }, "[!] leaseset: the merged one has expired"},
+		{"expired", func(s *controlpb.Status) { s.Merged.Expires = now.Unix() }, "[!] leaseset: the published one has expired"},
 	} {
 		s := published()
 		c.edit(s)
