@@ -248,7 +248,7 @@ func (h *Hub) LookupOptions(ctx context.Context, name string) (i2p.Destination, 
 func Lookup(ctx context.Context, e *endpoint.Endpoint, name string) (i2p.Destination, i2p.Mapping, error) {
 	hash, err := i2p.ParseBase32(i2p.HostName(name))
 	if err != nil {
-		return i2p.Destination{}, nil, fmt.Errorf("look up %.60q: routers of Onelease know no host names, give the b32 address: %w", name, sam.ResultKeyNotFound)
+		return i2p.Destination{}, nil, fmt.Errorf("look up %.60q: no hosts file or subscription has this name, and Onelease routers have no address book: %w", name, sam.ResultKeyNotFound)
 	}
 	if err := Find(ctx, e, hash); err != nil {
 		return i2p.Destination{}, nil, fmt.Errorf("look up %.60q: %w", name, err)
