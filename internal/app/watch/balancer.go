@@ -169,7 +169,7 @@ func checkLeaseSet(shown *admin.Snapshot, s *controlpb.Status, now time.Time) {
 	}
 	expires := time.Unix(m.GetExpires(), 0)
 	shown.Advise("leaseset", now.Before(expires), fmt.Sprintf("leases %d, routers %d, expires in %s", m.GetLeases(), m.GetRouters(), left(expires, now)),
-		"the published one has expired, and no new one could be signed")
+		"the merged one has expired, and no new one could be signed")
 }
 
 // unsigned says why a leader has signed no merged LeaseSet yet.

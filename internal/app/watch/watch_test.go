@@ -122,7 +122,7 @@ func TestBalancer(t *testing.T) {
 		"no leader":     {func(s *cluster.Status) { s.Leader, s.Working = "", nil }, 503, "[-] leader: none is known"},
 		"no member":     {func(s *cluster.Status) { s.Member, s.Working = false, nil }, 503, "[-] member: not a member of the cluster"},
 		"signed none":   {func(s *cluster.Status) { s.Working.Merged = nil }, 200, "[!] leaseset: none signed"},
-		"expired":       {func(s *cluster.Status) { s.Working.Merged.Expires = now.Unix() }, 200, "[!] leaseset: the published one has expired"},
+		"expired":       {func(s *cluster.Status) { s.Working.Merged.Expires = now.Unix() }, 200, "[!] leaseset: the merged one has expired"},
 		"no frontends":  {func(s *cluster.Status) { s.Working.Frontends = nil }, 200, "[!] frontends: 0 of 0"},
 		"all frontends": {func(s *cluster.Status) { s.Working.Frontends[1].Up = true }, 200, "[+] frontends: 2 of 2"},
 	} {
@@ -181,7 +181,7 @@ func TestLeaderChecks(t *testing.T) {
 		{"a new leader", func(s *controlpb.Status) {
 			s.Merged, s.Publication, s.Frontends[0].Leases = nil, nil, []*controlpb.Lease{{}}
 		}, "[!] leaseset: none signed by this leader yet: it is due within half a minute"},
-		{"expired", func(s *controlpb.Status) { s.Merged.Expires = now.Unix() }, "[!] leaseset: the published one has expired"},
+		{"expired", func(s *controlpb.Status) { s.Merged.Expires = now.Unix() }, "[!] leaseset: the merged one has expired"},
 	} {
 		s := published()
 		c.edit(s)
