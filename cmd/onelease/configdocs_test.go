@@ -99,7 +99,9 @@ func docsRows(prefix string, keys, top []strict.Key) (rows []string) {
 		var inner []strict.Key
 		var repeated []string
 		for _, in := range k.Table {
-			if slices.ContainsFunc(top, func(t strict.Key) bool { return t.Name == in.Name && t.Comment == in.Comment && t.Default == in.Default }) {
+			if slices.ContainsFunc(top, func(t strict.Key) bool {
+				return t.Name == in.Name && t.Comment == in.Comment && t.Default == in.Default
+			}) {
 				repeated = append(repeated, "`"+in.Name+"`")
 			} else {
 				inner = append(inner, in)
