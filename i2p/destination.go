@@ -14,15 +14,15 @@ import (
 
 // Errors that the parsers of this package wrap, and ErrNotFound.
 var (
-	// ErrTruncated says that the input is too short.
+	// ErrTruncated means that the input is too short.
 	ErrTruncated = errors.New("input ends too early")
-	// ErrInvalid says that the input is complete but malformed.
+	// ErrInvalid means that the input is complete but malformed.
 	ErrInvalid = errors.New("invalid")
-	// ErrUnsupported says that the input has a type that this package does not handle.
+	// ErrUnsupported means that the input has a type that this package does not handle.
 	ErrUnsupported = errors.New("unsupported")
-	// ErrNotFound says that the netDB has no such entry.
+	// ErrNotFound means that the netDB has no such entry.
 	ErrNotFound = errors.New("not in the netDB")
-	// ErrSignature says that a signature does not verify.
+	// ErrSignature means that a signature does not verify.
 	ErrSignature = errors.New("signature does not verify")
 )
 
@@ -33,7 +33,7 @@ const HashSize = sha256.Size
 // netDB.
 type Hash [HashSize]byte
 
-// Base64 is I2P's alphabet: "-" and "~" in place of "+" and "/".
+// Base64 is I2P's alphabet: "-" and "~" instead of "+" and "/".
 var Base64 = base64.NewEncoding("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-~")
 
 // decodeBase64 reads I2P's base64 with or without the "=" at its end.

@@ -13,7 +13,7 @@ import (
 	"github.com/onelease/onelease/internal/wholefile"
 )
 
-// ErrPermissions says that other users of the machine can access a key file.
+// ErrPermissions means that other users of the machine can access a key file.
 var ErrPermissions = userfile.ErrPermissions
 
 // A KeyFormat is a format of key files.
@@ -80,8 +80,8 @@ func ReadKeys(r io.Reader) (*Keys, KeyFormat, error) {
 	return k, format, nil
 }
 
-// CheckKeyFile returns ErrPermissions if the group or others may read, write or use the file at
-// path. On Windows, where the mode does not show that, it never does.
+// CheckKeyFile returns ErrPermissions if the group or others may read, write or execute the file at
+// path. On Windows, where the mode does not show that, it always returns nil.
 func CheckKeyFile(path string) error {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -104,7 +104,7 @@ func WriteKeyFile(path string, k *Keys, format KeyFormat) error {
 }
 
 // ReplaceKeyFile is WriteKeyFile, but replaces an existing file atomically. It is only for
-// transient keys, which can be made again.
+// transient keys, which can be regenerated.
 func ReplaceKeyFile(path string, k *Keys, format KeyFormat) error {
 	if k.Offline == nil {
 		return fmt.Errorf("write key file %s: it would replace a Destination's own key: %w", path, ErrInvalid)

@@ -15,12 +15,12 @@ import (
 )
 
 // Keys are a Destination and its private keys. All fields except Destination and Offline are
-// secret; printed, logged or in JSON, Keys show only the address. They may be used by many
-// goroutines that do not change them.
+// secret; printed, logged or in JSON, Keys show only the address. They are safe for concurrent use
+// as long as they are not modified.
 type Keys struct {
 	Destination Destination
-	// Encryption is the private key of the Destination's own encryption key, which is unused;
-	// it is kept so that a key file is written as it was read.
+	// Encryption is the private key of the encryption key in the Destination, which is unused; it
+	// is kept so that a key file is written as it was read.
 	Encryption []byte
 	// Signing is the private signing key: the Destination's, or the transient one if Offline is
 	// set. For Ed25519 it is the 32-byte seed, for RSA the modulus and the private exponent.
@@ -68,10 +68,10 @@ var _ Signer = (*Keys)(nil)
 // to verify.
 func GenerateKeys() (*Keys, error) { return GenerateKeysOf(SigEd25519) }
 
-// GenerateKeysOf makes a new Destination with a signing key of type t, or returns
-// ErrUnsupported if t is not Known. RSA takes long: SigRSA4096 a second of processor time or
-// more. The unused encryption key (of type ElGamal) and the padding repeat one random block of
-// 32 bytes (proposal 161), so that the Destination compresses well.
+// GenerateKeysOf makes a new Destination with a signing key of type t, or returns ErrUnsupported if
+// t is not Known. RSA is slow: SigRSA4096 takes a second of CPU time or more. The unused encryption
+// key (of type ElGamal) and the padding repeat one random block of 32 bytes (proposal 161), so that
+// the Destination compresses well.
 func GenerateKeysOf(t SigType) (*Keys, error) {
 	private, err := generateSigning(t)
 	if err != nil {

@@ -34,8 +34,8 @@ type EncryptionKey struct {
 	Key  []byte
 }
 
-// A LeaseSet2 says by which tunnels a Destination can be reached, until when, and to which keys
-// peers encrypt. Times have a resolution of one second.
+// A LeaseSet2 lists the tunnels through which a Destination can be reached, their expiry, and the
+// keys that peers encrypt to. Times have a resolution of one second.
 type LeaseSet2 struct {
 	Destination Destination
 	// Published orders the LeaseSets of a Destination: the newest is valid.
@@ -48,7 +48,7 @@ type LeaseSet2 struct {
 	Options Mapping
 	// Keys are in order of preference, 1 to MaxEncryptionKeys of them.
 	Keys []EncryptionKey
-	// Leases are at most MaxLeases.
+	// Leases has at most MaxLeases entries.
 	Leases []Lease
 	// Signature is set by Sign and ParseLeaseSet2.
 	Signature []byte
@@ -143,9 +143,8 @@ func (ls *LeaseSet2) appendKeys(b []byte) []byte {
 	return b
 }
 
-// ParseLeaseSet2 reads the LeaseSet2 at the start of b (without the netDB's type byte) and
-// returns it with its size. It checks the form; Verify checks the signature. It keeps nothing
-// of b.
+// ParseLeaseSet2 reads the LeaseSet2 at the start of b (without the netDB's type byte) and returns
+// it with its size. It checks the form; Verify checks the signature. It does not retain b.
 func ParseLeaseSet2(b []byte) (*LeaseSet2, int, error) {
 	p := leaseSetParser{rest: b}
 	ls := &LeaseSet2{}

@@ -95,7 +95,7 @@ type RouterInfo struct {
 	hash Hash // of Identity, set with raw
 }
 
-// A RouterAddress says how to connect to a router by one transport.
+// A RouterAddress describes how to connect to a router by one transport.
 type RouterAddress struct {
 	// Cost orders the addresses: the lowest is tried first.
 	Cost byte
@@ -104,7 +104,7 @@ type RouterAddress struct {
 	Options Mapping
 }
 
-// SignRouterInfo returns info signed with the keys k. It sets Identity, and cuts Published to
+// SignRouterInfo returns info signed with the keys k. It sets Identity, and truncates Published to
 // milliseconds.
 func SignRouterInfo(info RouterInfo, k *RouterKeys) (*RouterInfo, error) {
 	if len(info.Addresses) > 255 {
@@ -154,8 +154,8 @@ func (ri *RouterInfo) Verify() error {
 	return key.Verify(ri.raw[:signed], ri.raw[signed:])
 }
 
-// ParseRouterInfo reads all of b. It checks the form; Verify checks the signature. It keeps
-// nothing of b.
+// ParseRouterInfo reads all of b. It checks the form; Verify checks the signature. It does not
+// retain b.
 func ParseRouterInfo(b []byte) (*RouterInfo, error) {
 	ri := &RouterInfo{raw: slices.Clone(b)}
 	if err := ri.parse(); err != nil {

@@ -19,7 +19,7 @@ import (
 	"filippo.io/edwards25519"
 )
 
-// A Signer signs for a Destination, with its own key or a transient one. Keys is a Signer;
+// A Signer signs for a Destination, with its master key or a transient key. Keys is a Signer;
 // others may keep their key elsewhere.
 type Signer interface {
 	// SigType returns the type of the signing key.
@@ -365,7 +365,7 @@ type OfflineSignature struct {
 	Signature []byte
 }
 
-// SignOffline signs key with signer, which has the Destination's own key, until expires, in
+// SignOffline signs key with signer, which has the Destination's master key, until expires, in
 // whole seconds.
 func SignOffline(signer Signer, key SigningPublicKey, expires time.Time) (*OfflineSignature, error) {
 	o := &OfflineSignature{Expires: expires.Truncate(time.Second), Key: key}

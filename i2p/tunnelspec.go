@@ -5,7 +5,7 @@ import (
 	"strconv"
 )
 
-// MaxTunnelLength is the most hops that a tunnel can have.
+// MaxTunnelLength is the maximum number of hops of a tunnel.
 const MaxTunnelLength = 7
 
 // A TunnelSpec describes a Destination's tunnels at one router of any kind.
@@ -21,7 +21,7 @@ type TunnelSide struct {
 	Quantity int
 }
 
-// Lengths returns the least and the most hops that a tunnel may have.
+// Lengths returns the minimum and maximum number of hops of a tunnel.
 func (s TunnelSide) Lengths() (least, most int) {
 	return max(s.Length+min(s.Variance, 0), 0), min(s.Length+max(s.Variance, -s.Variance), MaxTunnelLength)
 }

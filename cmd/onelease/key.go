@@ -24,15 +24,15 @@ import (
 func keyCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "key",
-		Short: "Make, show, convert and sign for the keys of Destinations",
-		Long: `Key works on key files: the private keys of one Destination each, in the form of i2pd
-(.dat) and Java I2P (eepPriv.dat), which is the same, or in SAM's base64. All commands
-that take a key file read either.
+		Short: "Generate, inspect and convert Destination keys",
+		Long: `Key manages key files. Each holds the private keys of one Destination, in the format
+shared by i2pd (.dat) and Java I2P (eepPriv.dat), or in SAM's base64. All commands read
+both formats.
 
-The owner of such a file is the Destination, and so is a thief, for good. New files are
-readable by you alone, and no command writes over one; only "onelease key rotate" replaces a
-file, of transient keys. The output is never private, but for that of "onelease key export
---output -".`,
+Anyone who has the master key (the Destination's own signing key) controls the
+Destination permanently. New files are readable only by you. No command overwrites a key
+file, except "onelease key rotate", which replaces a transient key. Only "onelease key
+export --output -" prints private keys.`,
 		Example: `  onelease key generate site.dat --vanity shop     # a new Destination
   onelease key import /var/lib/i2pd/site.dat site.dat
   onelease key show site.dat`,
@@ -58,14 +58,14 @@ func (f *formatFlag) get(cmd *cobra.Command) (i2p.KeyFormat, error) {
 type typeFlag struct{ name string }
 
 func (f *typeFlag) add(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.name, "type", i2p.SigEd25519.Code(), "signature `type` of the new key, by its name or number in I2P, such as ECDSA_SHA256_P256")
+	cmd.Flags().StringVar(&f.name, "type", i2p.SigEd25519.Code(), "signature `type` of the new key, as an I2P name or number, such as ECDSA_SHA256_P256")
 }
 
 // get returns the type, which must be one of Destinations: Ed25519ph is for signing files.
 func (f *typeFlag) get(cmd *cobra.Command) (i2p.SigType, error) {
 	t, err := i2p.ParseSigType(f.name)
 	if err != nil || t == i2p.SigEd25519ph {
-		return 0, wrongUse(cmd, fmt.Errorf("--type %q: want EdDSA_SHA512_Ed25519, or where a program needs it ECDSA_SHA256_P256, another of I2P's, or its number", f.name))
+		return 0, wrongUse(cmd, fmt.Errorf("--type %q: want EdDSA_SHA512_Ed25519 or another I2P signature type, by name or number", f.name))
 	}
 	return t, nil
 }
@@ -81,7 +81,7 @@ func twoArgs(first, second string) cobra.PositionalArgs {
 		case 2:
 			return nil
 		}
-		return wrongUse(cmd, fmt.Errorf("unexpected argument %q: one %s and one %s are wanted", args[2], first, second))
+		return wrongUse(cmd, fmt.Errorf("unexpected argument %q: want one %s and one %s", args[2], first, second))
 	}
 }
 
@@ -89,7 +89,7 @@ func twoArgs(first, second string) cobra.PositionalArgs {
 func ownKeys(path string) (*i2p.Keys, error) {
 	keys, err := readKeys(path)
 	if err == nil && keys.Offline != nil {
-		err = fmt.Errorf("key file %s has a transient key, which cannot permit another: give the file with the Destination's own key", path)
+		err = fmt.Errorf("key file %s has a transient key, which cannot sign another: give the file with the master key", path)
 	}
 	return keys, err
 }
@@ -98,11 +98,11 @@ func ownKeys(path string) (*i2p.Keys, error) {
 // is done that would be lost.
 func checkVacant(path string) error {
 	if _, err := os.Lstat(path); err == nil {
-		return fmt.Errorf("%s is there already: give another name, or move that file away first", path)
+		return fmt.Errorf("%s already exists: choose another name, or move that file first", path)
 	}
 	probe, err := os.CreateTemp(dirOf(path), ".new-*")
 	if err != nil {
-		return fmt.Errorf("nothing can be written there: %w", err)
+		return fmt.Errorf("the directory is not writable: %w", err)
 	}
 	return errors.Join(probe.Close(), os.Remove(probe.Name()))
 }
@@ -166,9 +166,9 @@ func keyViewOf(path string, keys *i2p.Keys, format i2p.KeyFormat) keyView {
 	switch o := keys.Offline; {
 	case o != nil:
 		v.Offline = &offlineView{o.Key.Type.Code(), o.Expires.UTC(), !time.Now().Before(o.Expires)}
-		v.NotInCluster = "the key is a transient one: give the Destination's own"
+		v.NotInCluster = "the key is transient: give the master key"
 	case dest.SigType() != i2p.SigEd25519:
-		v.NotInCluster = "only Ed25519 Destinations can be served by one"
+		v.NotInCluster = "clusters serve only Ed25519 Destinations"
 	}
 	return v
 }
@@ -176,7 +176,7 @@ func keyViewOf(path string, keys *i2p.Keys, format i2p.KeyFormat) keyView {
 func (v keyView) text(w io.Writer) {
 	rows := [][]string{{"Address", v.Address}, {"Signature", v.SignatureType}}
 	if v.Offline == nil {
-		rows = append(rows, []string{"Key", "the Destination's own"})
+		rows = append(rows, []string{"Key", "master key"})
 	} else {
 		rows = append(rows, []string{"Key", "a transient one, " + v.Offline.SignatureType + ", " + v.Offline.describe(time.Now())})
 	}
@@ -196,7 +196,7 @@ func (o *offlineView) describe(now time.Time) string {
 	if o.Expired {
 		return "expired on " + until + ": make another with onelease key rotate"
 	}
-	return "good until " + until + " (" + days(o.Expires.Sub(now)) + ")"
+	return "valid until " + until + " (" + days(o.Expires.Sub(now)) + ")"
 }
 
 // days returns a duration in words, in days from two on.
@@ -215,12 +215,12 @@ func keyShowCommand() *cobra.Command {
 	var asJSON jsonFlag
 	cmd := &cobra.Command{
 		Use:   "show FILE",
-		Short: "Show the address and the types of a key file, nothing private",
-		Long: `Show prints the public facts of a key file: the b32 address, its signature type,
-whether it has the Destination's own key or a transient one and until when that is
-good, whether a cluster can serve it, and the mode of the file. "-" reads stdin.
+		Short: "Show the address and key types of a key file",
+		Long: `Show prints the public facts of a key file: the b32 address, the signature type, whether
+it holds the master key or a transient key and when that expires, whether a cluster can
+serve it, and the file mode. "-" reads stdin.
 
-With --json it has the whole Destination in base64 as well, which address books take.`,
+--json adds the full Destination in base64, as address books need it.`,
 		Example: `  onelease key show site.dat
   onelease key show site.dat --json`,
 		Args: oneArg("file"),
@@ -248,17 +248,17 @@ func keyGenerateCommand() *cobra.Command {
 	var f generateFlags
 	cmd := &cobra.Command{
 		Use:   "generate FILE",
-		Short: "Make the keys of a new Destination, and print its address",
-		Long: `Generate makes a Destination and writes its private keys to a new file that only you may
-read. It prints the b32 address. There is no other copy: keep one somewhere safe and
-offline. Its type is Ed25519, which clusters serve; other types are for programs that need
+		Short: "Generate a new Destination and print its address",
+		Long: `Generate creates a Destination, writes its private keys to a new file that only you may
+read, and prints the b32 address. There is no other copy: keep a backup offline. The
+default type is Ed25519, which clusters require; other types are for programs that need
 them.
 
---vanity looks for an address that begins with some characters, of a-z and 2-7, on all
-cores: on two, four characters take less than a second, six take a minute, and each more 32
-times as long. The search changes bytes in an unused part of the Destination, so the keys are
-as strong as others. The time left that it prints is an average, and does not shrink: a search
-has no memory. Interrupted, it writes nothing.`,
+--vanity searches on all cores for an address with a given prefix (a-z and 2-7). On two
+cores, four characters take less than a second and six take a minute; each further
+character takes 32 times as long. The search varies unused bytes of the Destination, so
+the keys are no weaker. The estimated time left does not shrink, because attempts are
+independent. An interrupted search writes nothing.`,
 		Example: `  onelease key generate site.dat
   onelease key generate site.dat --vanity shop
   onelease cluster init --dir b1 --name b1 --address 10.0.0.1:7660 --keys site.dat`,
@@ -267,7 +267,7 @@ has no memory. Interrupted, it writes nothing.`,
 	}
 	f.kind.add(cmd)
 	f.format.add(cmd, i2p.KeyBinary)
-	cmd.Flags().StringVar(&f.vanity, "vanity", "", "`characters` that the address is to begin with")
+	cmd.Flags().StringVar(&f.vanity, "vanity", "", "`characters` that the address must begin with")
 	f.json.add(cmd)
 	return cmd
 }
@@ -314,13 +314,13 @@ func findVanity(cmd *cobra.Command, search *vanity.Search, keys *i2p.Keys) (*i2p
 	cores := runtime.GOMAXPROCS(0)
 	rate := vanity.Rate(keys.Destination) * float64(cores)
 	if takes := search.Takes(rate); takes > vanity.LongestSearch {
-		return nil, wrongUse(cmd, fmt.Errorf("--vanity: %s on the average on this machine, at %s addresses/s: give fewer characters", longDuration(takes), roughCount(rate)))
+		return nil, wrongUse(cmd, fmt.Errorf("--vanity: %s on average on this machine, at %s addresses/s: give fewer characters", longDuration(takes), roughCount(rate)))
 	}
 	p := progress{out: cmd.ErrOrStderr(), search: search, began: time.Now(), every: logEvery}
 	if f, ok := p.out.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
 		p.every, p.inPlace = lineEvery, true
 	}
-	fmt.Fprintf(p.out, "Looking through about %s addresses on %s: %s on the average.\n",
+	fmt.Fprintf(p.out, "Searching about %s addresses on %s: %s on average.\n",
 		roughCount(search.Expected()), counted(uint32(cores), "core"), longDuration(search.Takes(rate)))
 	stop := p.start()
 	found, err := search.Run(cmd.Context(), keys, cores)
@@ -420,13 +420,13 @@ func keyImportCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "import SOURCE FILE",
-		Short: "Copy the keys of another program to a key file that only you may read",
+		Short: "Copy another program's keys to a private key file",
 		Long: `Import reads i2pd's .dat, Java I2P's eepPriv.dat, or SAM's base64 (the PRIV of DEST
-GENERATE), checks that its keys belong together, and writes them to a new file that only
-you may read. "-" reads stdin, which keeps them out of the command line.
+GENERATE), checks that the keys match, and writes them to a new file that only you may
+read. "-" reads stdin.
 
-The Destination stays the same. Do not let the other program serve it at the same
-time: two programs that publish take the LeaseSet from each other.`,
+The Destination stays the same. Do not let the other program serve it at the same time:
+the two would overwrite each other's LeaseSets.`,
 		Example: `  onelease key import /var/lib/i2pd/site.dat site.dat
   onelease key import - site.dat < site.b64`,
 		Args: twoArgs("source", "new file"),
@@ -470,12 +470,11 @@ func keyExportCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "export FILE --output NEW",
 		Short: "Write the private keys for another program",
-		Long: `Export writes the private keys of a key file to a new file that only you may read, in
-SAM's base64, or with --format dat as i2pd and Java I2P have them. FILE itself must be
-readable by you alone.
+		Long: `Export writes the private keys of a key file to a new file that only you may read: in
+SAM's base64, or with --format dat in the format of i2pd and Java I2P. FILE itself must
+be readable only by you.
 
---output - writes them to stdout, for a pipe, and refuses a terminal, where they would
-stay on the screen.`,
+--output - writes them to stdout for a pipe. It refuses to write to a terminal.`,
 		Example: `  onelease key export site.dat --output site.b64
   onelease key export site.b64 --format dat --output site.dat
   onelease key export site.dat --output - | age -p > site.age`,
@@ -532,14 +531,14 @@ type transientFlags struct {
 
 func (f *transientFlags) add(cmd *cobra.Command) {
 	f.kind.add(cmd)
-	cmd.Flags().StringVar(&f.duration, "for", "", "how long it is good: a `time` such as 90d, 2w or 36h")
+	cmd.Flags().StringVar(&f.duration, "for", "", "validity: a `time` such as 90d, 2w or 36h")
 	f.json.add(cmd)
 }
 
 // check returns the type of the key and the end of its life.
 func (f *transientFlags) check(cmd *cobra.Command) (i2p.SigType, time.Time, error) {
 	kind, kindErr := f.kind.get(cmd)
-	err := cmp.Or(kindErr, need(cmd, "for", "say how long the transient key is good, such as 90d"))
+	err := cmp.Or(kindErr, need(cmd, "for", "give the validity of the transient key, such as 90d"))
 	if err != nil {
 		return 0, time.Time{}, err
 	}
@@ -589,19 +588,19 @@ func keyOfflineCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "offline OWN NEW --for TIME",
-		Short: "Make a transient key, so that the Destination's own can stay offline",
-		Long: `Offline makes a transient key, signs it with the Destination's own key in OWN for a
-time, and writes both to NEW, which is then all that a server needs: OWN can stay on a
-machine without a network. If NEW is stolen it is good until it ends and no longer; it
-cannot be taken back before.
+		Short: "Make a transient key, so that the master key can stay offline",
+		Long: `Offline generates a transient key, signs it for a limited time with the master key in
+OWN, and writes the transient key and its signature to NEW. A server needs only NEW, so
+OWN can stay on an offline machine. A stolen NEW is valid until it expires and cannot be
+revoked.
 
-Routers must take sessions that such keys sign: over I2CP Java I2P does, and i2pd does
-not, so "onelease sam" can serve them on Java I2P only. A cluster wants the Destination's
-own key, which it keeps sealed: there only balancers have it, and backends get transient
-keys by themselves.`,
+The router must accept sessions signed by a transient key. Over I2CP, Java I2P does and
+i2pd does not, so "onelease sam" cannot serve them on i2pd. A cluster needs the master
+key: only its balancers hold it, encrypted, and backends get transient keys
+automatically.`,
 		Example: `  onelease key offline site.dat site-2027.dat --for 90d
   onelease key offline site.dat site-2027.b64 --for 90d --format base64`,
-		Args: twoArgs("file with the Destination's own key", "new file"),
+		Args: twoArgs("file with the master key", "new file"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			kind, expires, err := f.check(cmd)
 			form, formatErr := format.get(cmd)
@@ -634,19 +633,19 @@ func keyRotateCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "rotate FILE --own OWN --for TIME",
-		Short: "Replace the transient key in a file by a new one",
-		Long: `Rotate makes a new transient key, as "onelease key offline" does, and puts it in the
-place of the one in FILE, at once. The address stays. The old key goes on to be good where
-it was copied to, until its end. The programs that use FILE must be started again.
+		Short: "Replace the transient key in a file",
+		Long: `Rotate generates a new transient key, as "onelease key offline" does, and atomically
+replaces the one in FILE. The address stays the same. Copies of the old key remain valid
+until they expire. Restart the programs that use FILE.
 
-It is about signing keys alone. The key that LeaseSets carry for encryption is another: a
-cluster begins a new epoch of it after a loss if its policy says so ("onelease cluster
-policy set --rotation"), and never else.`,
+This affects signing keys only. A cluster changes the encryption key in its LeaseSets
+only after a loss, and only if its policy says so ("onelease cluster policy set
+--rotation").`,
 		Example: `  onelease key rotate site-2027.dat --own /media/stick/site.dat --for 90d`,
 		Args:    oneArg("file with a transient key"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			kind, expires, err := f.check(cmd)
-			if err := cmp.Or(err, need(cmd, "own", "name the file with the Destination's own key")); err != nil {
+			if err := cmp.Or(err, need(cmd, "own", "name the file with the master key")); err != nil {
 				return err
 			}
 			old, form, err := readAnyKeys(cmd, args[0])
@@ -664,21 +663,21 @@ policy set --rotation"), and never else.`,
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().StringVar(&own, "own", "", "`file` with the Destination's own key")
+	cmd.Flags().StringVar(&own, "own", "", "`file` with the master key")
 	return cmd
 }
 
 // rotated makes the keys that replace the old ones in path.
 func rotated(path string, old *i2p.Keys, own string, kind i2p.SigType, expires time.Time) (*i2p.Keys, error) {
 	if old.Offline == nil {
-		return nil, fmt.Errorf("%s has a Destination's own key, which is its address: it cannot be replaced; make a transient one with onelease key offline", path)
+		return nil, fmt.Errorf("%s has a master key, which defines the address and cannot be replaced; make a transient key with onelease key offline", path)
 	}
 	master, err := ownKeys(own)
 	if err != nil {
 		return nil, err
 	}
 	if !sameDestination(master, old) {
-		return nil, fmt.Errorf("%s is of %s, and %s of %s: give the own key of the same Destination", path, old, own, master)
+		return nil, fmt.Errorf("%s belongs to %s, and %s to %s: give the master key of the same Destination", path, old, own, master)
 	}
 	return transientKeys(master, kind, expires)
 }

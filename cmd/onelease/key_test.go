@@ -42,7 +42,7 @@ func TestKeyGenerate(t *testing.T) {
 		t.Errorf("printed %s, and the file has %+v", b32, v)
 	}
 	before, _ := os.ReadFile(path)
-	if r := inside(t.Context(), "", "key", "generate", path); r.code != exitFailed || !strings.Contains(r.said, "is there already") {
+	if r := inside(t.Context(), "", "key", "generate", path); r.code != exitFailed || !strings.Contains(r.said, "already exists") {
 		t.Errorf("%+v", r)
 	}
 	if after, err := os.ReadFile(path); err != nil || !bytes.Equal(before, after) {
@@ -64,7 +64,7 @@ func TestKeyGenerateOther(t *testing.T) {
 func TestVanityInterrupted(t *testing.T) {
 	dir := t.TempDir()
 	d := start(t, "key", "generate", filepath.Join(dir, "site.dat"), "--vanity", "aaaaaaaa")
-	d.says("on the average.\n")
+	d.says("on average.\n")
 	d.cmd.Process.Signal(os.Interrupt)
 	if got := code(t, d.cmd.Wait()); got != exitFailed || !strings.Contains(d.log(), "interrupted: nothing was written") {
 		t.Errorf("exit code %d: %s", got, d.log())
@@ -252,7 +252,7 @@ func TestKeyBadInput(t *testing.T) {
 		{"import OWN", "", exitUsage, []string{"no new file given"}},
 		{"import", "", exitUsage, []string{"no source given"}},
 		{"import OWN NEW x", "", exitUsage, []string{`unexpected argument "x"`}},
-		{"import OWN OTHER", "", exitFailed, []string{"exists", "move that file away"}},
+		{"import OWN OTHER", "", exitFailed, []string{"exists", "move that file"}},
 		{"import PUBLIC NEW", "", exitFailed, []string{"the public part", "DEST GENERATE"}},
 		{"import - NEW", "hello", exitFailed, []string{"on stdin", "want a private key file"}},
 		{"import - NEW", "", exitFailed, []string{"on stdin"}},
@@ -270,12 +270,12 @@ func TestKeyBadInput(t *testing.T) {
 		{"offline OWN NEW --for -3d", "", exitUsage, []string{"with its unit"}},
 		{"offline OWN NEW --for 11111d", "", exitUsage, []string{"want 1h to 3650d"}},
 		{"offline OPEN NEW --for 1d", "", exitFailed, []string{"chmod 600"}},
-		{"offline TRANSIENT NEW --for 1d", "", exitFailed, []string{"has a transient key", "Destination's own key"}},
+		{"offline TRANSIENT NEW --for 1d", "", exitFailed, []string{"has a transient key", "master key"}},
 		{"offline OWN OTHER --for 1d", "", exitFailed, []string{"exists"}},
 		{"rotate TRANSIENT --for 1d", "", exitUsage, []string{"--own is not set"}},
 		{"rotate OTHER --own OWN --for 1d", "", exitFailed, []string{"cannot be replaced", "onelease key offline"}},
 		{"rotate TRANSIENT --own OTHER --for 1d", "", exitFailed, []string{"same Destination"}},
-		{"rotate TRANSIENT --own TRANSIENT --for 1d", "", exitFailed, []string{"cannot permit another"}},
+		{"rotate TRANSIENT --own TRANSIENT --for 1d", "", exitFailed, []string{"cannot sign another"}},
 		{"rotate TRANSIENT --own OPEN --for 1d", "", exitFailed, []string{"chmod 600"}},
 	} {
 		args := strings.NewReplacer(

@@ -20,30 +20,29 @@ import (
 	"github.com/onelease/onelease/plugins/sambridge"
 )
 
-const samLong = `Sam is a SAM bridge (SAM 3.0 to 3.3), until SIGINT or SIGTERM. Programs that speak SAM,
-torrent clients, wallets, chats, connect to it as to a router's bridge and need no
-change; but their Destinations are served by all routers at once, and their streams
-outlive a router that dies.
+const samLong = `Sam runs a SAM bridge (SAM 3.0 to 3.3) until SIGINT or SIGTERM. SAM programs such as
+torrent clients, wallets and chats connect to it unchanged. All routers serve their
+Destinations together, and their streams survive the loss of a router.
 
-Each --router is one of yours, by its I2CP port, on this machine. Its roles follow after
-commas: a member serves, a publisher has the LeaseSets of sessions that listen put
-into the netDB, a refuge takes in the remotes that no other can serve after a loss. Without
-a role it is a member; the only router is both. Give every bridge two members and one
-publisher at least. Or each is a router of Onelease, by its access file: --router a=FILE, see
-"onelease router --help".
+Each --router names a stock router on this machine by its I2CP port, followed by its
+roles. A member serves traffic, a publisher stores the LeaseSets of listening sessions
+in the netDB, and a refuge takes the peers that no other router can serve after a loss.
+The default role is member; a single router is also the publisher. Use at least two
+members and one publisher. For Onelease routers, give access files instead: --router
+a=FILE (see "onelease router --help").
 
-Routers on other machines are reached by the frontends of a cluster beside them, which
-take guests: each --frontend is one, by its --guests port, with its roles as above. --dir
-was made by "onelease cluster join" with a token for a guest, for its certificate.
+Routers on other machines are reached through a cluster's frontends that accept guests.
+Each --frontend names one by its --guests port, with roles as above. --dir holds the
+certificate that "onelease cluster join" obtained with a guest token.
 
-Clients connect to --listen, and send datagrams to --udp. On any address but the loopback
-they need TLS, and a name and a password of --users, a file that "onelease sam user add"
-makes, and SAM's own AUTH ADD and AUTH REMOVE change while the bridge runs.
+Clients connect to --listen and send datagrams to --udp. On a non-loopback address they
+need TLS and a user from --users. "onelease sam user add" creates that file, and SAM's
+AUTH ADD and AUTH REMOVE change it while the bridge runs.
 
 Host names are resolved from --hosts files, then from --subscription feeds, and then by
-stock routers. Onelease routers have no address book of their own.
+stock routers. Onelease routers have no address book.
 
---config has all of that in a file, and flags come on top:
+--config reads the same settings from a file; flags override it:
 
   listen = ["127.0.0.1:7656"]
   udp = "127.0.0.1:7655"
@@ -53,13 +52,13 @@ stock routers. Onelease routers have no address book of their own.
   address = "127.0.0.1:7654"
   roles = ["member"]
 
-"onelease config example sam" prints one with all keys. On SIGHUP the file, the
-certificates and the users are read again: either all changes apply, or none.
+"onelease config example sam" prints a file with all keys. SIGHUP reloads the file, the
+certificates and the users: either all changes apply, or none.
 
-docs/sam.md describes the features for clients, and the effects of multihoming. "onelease
-demo --sam 127.0.0.1:7656" is the same bridge on an embedded network, to try.
+docs/sam.md describes the features for clients and the effects of multihoming. To try
+the bridge on an embedded network, run "onelease demo --sam 127.0.0.1:7656".
 
-Exit codes: 0 it was told to end; 1 it failed; 2 wrong use.`
+Exit codes: 0 stopped on request; 1 failure; 2 usage error.`
 
 func samCommand() *cobra.Command {
 	var f samFlags
@@ -194,10 +193,10 @@ const maxPassword = 4096
 func samUserCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "user",
-		Short: "Make and change the file of a SAM bridge's users",
-		Long: `User changes the file that --users of "onelease sam" names, while no bridge uses it: a
-bridge that runs is told by SAM's own AUTH ADD and AUTH REMOVE, by an administrator. The first
-user in a file is one. The file has only hashes of passwords.`,
+		Short: "Manage the users of a SAM bridge",
+		Long: `User edits the --users file of "onelease sam" while no bridge uses it. On a running
+bridge, an administrator uses SAM's AUTH ADD and AUTH REMOVE instead. The first user in
+a file is an administrator. The file stores only hashes of passwords.`,
 		Example: `  onelease sam user add alice --users sam.users           # asks for the password
   onelease sam user list --users sam.users`,
 	}
@@ -221,8 +220,9 @@ func samUserAddCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "add NAME --users FILE",
 		Short: "Add a user",
-		Long: `Add adds a user. The password is typed at a prompt, or comes from stdin or a file that only
-its owner may read: never from the command line, which others can read.`,
+		Long: `Add adds a user. The password is read from a prompt, from stdin, or from a file that
+only its owner may read. It is never taken from the command line, which other users can
+see.`,
 		Example: `  onelease sam user add alice --users sam.users
   onelease sam user add bob --users sam.users < password`,
 		Args: oneArg("user's name"),
@@ -302,7 +302,7 @@ func samUserListCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list --users FILE",
 		Short:   "Print the users' names",
-		Long:    `List prints the names of the users in the file, one on a line.`,
+		Long:    `List prints the names of the users in the file, one per line.`,
 		Example: `  onelease sam user list --users sam.users`,
 		Args:    noArgs,
 	}

@@ -102,9 +102,9 @@ func checkSize(size int) error {
 
 // Errors of this package. The decoders also wrap those of package i2p.
 var (
-	// ErrTooLarge says that a payload does not fit into a datagram.
+	// ErrTooLarge means that a payload does not fit into a datagram.
 	ErrTooLarge = errors.New("datagram too large")
-	// ErrExpired says that an offline signature has expired.
+	// ErrExpired means that an offline signature has expired.
 	ErrExpired = errors.New("offline signature has expired")
 )
 
@@ -117,7 +117,7 @@ type Datagram1 struct {
 // Overhead1 returns how many bytes a Datagram1 from dest adds to its payload.
 func Overhead1(dest i2p.Destination) int { return dest.Size() + dest.SigType().SignatureSize() }
 
-// AppendDatagram1 appends a datagram from dest, signed with the Destination's own key. If the
+// AppendDatagram1 appends a datagram from dest, signed with the Destination's master key. If the
 // result is larger than MaxSize the error is ErrTooLarge.
 func AppendDatagram1(b []byte, dest i2p.Destination, signer i2p.Signer, payload []byte) ([]byte, error) {
 	if signer.SigType() != dest.SigType() {

@@ -21,48 +21,48 @@ import (
 // Errors of the wire format. Parsers also wrap those of package i2p: ErrTruncated, ErrInvalid
 // and ErrUnsupported.
 var (
-	// ErrTooBig says that a frame, a field or a message is too large.
+	// ErrTooBig means that a frame, a field or a message is too large.
 	ErrTooBig = errors.New("too big")
-	// ErrProtocol says that the other side violates I2CP.
+	// ErrProtocol means that the other side violates I2CP.
 	ErrProtocol = errors.New("not I2CP")
 )
 
 // Errors that end a session or an attempt to create one. Run retries after all except
 // ErrInvalidSession, ErrUnauthorized and ErrOutdated.
 var (
-	// ErrUnreachable says that no connection to the router's address was possible.
+	// ErrUnreachable means that no connection to the router's address was possible.
 	ErrUnreachable = errors.New("router cannot be reached")
-	// ErrInvalidSession says that the router refuses the session's configuration: its signature
+	// ErrInvalidSession means that the router refuses the session's configuration: its signature
 	// is bad, or the Destination has a session already.
 	ErrInvalidSession = errors.New("router refuses the session's configuration")
-	// ErrUnauthorized says that the router refuses the user or the password.
+	// ErrUnauthorized means that the router refuses the user or the password.
 	ErrUnauthorized = errors.New("router refuses user and password")
-	// ErrOutdated says that the router is too old for a LeaseSet2 with an X25519 key.
+	// ErrOutdated means that the router is too old for a LeaseSet2 with an X25519 key.
 	ErrOutdated = errors.New("router is too old")
-	// ErrRefused says that the router has too many sessions.
+	// ErrRefused means that the router has too many sessions.
 	ErrRefused = errors.New("router refuses another session")
-	// ErrDisconnected says that the router has ended the connection.
+	// ErrDisconnected means that the router has ended the connection.
 	ErrDisconnected = errors.New("router ended the connection")
-	// ErrUnresponsive says that the router is connected but does not answer.
+	// ErrUnresponsive means that the router is connected but does not answer.
 	ErrUnresponsive = errors.New("router does not answer")
 )
 
 // Errors of a Client's methods.
 var (
-	// ErrNoSession says that there is no session at the moment.
+	// ErrNoSession means that there is no session at the moment.
 	ErrNoSession = errors.New("no session with the router")
-	// ErrQueueFull says that the router does not read fast enough.
+	// ErrQueueFull means that the router does not read fast enough.
 	ErrQueueFull = errors.New("queue to the router is full")
-	// ErrTooEarly says that the router has not asked for a LeaseSet yet. i2pd ignores earlier
+	// ErrTooEarly means that the router has not asked for a LeaseSet yet. i2pd ignores earlier
 	// ones.
 	ErrTooEarly = errors.New("router has not asked for a LeaseSet yet")
-	// ErrNotNewer says that a LeaseSet is not newer than the last one.
+	// ErrNotNewer means that a LeaseSet is not newer than the last one.
 	ErrNotNewer = errors.New("LeaseSet is not newer than the last")
-	// ErrInvalidLeaseSet says that a router would refuse the LeaseSet.
+	// ErrInvalidLeaseSet means that a router would refuse the LeaseSet.
 	ErrInvalidLeaseSet = errors.New("invalid LeaseSet")
-	// ErrNotFound says that a lookup found nothing.
+	// ErrNotFound means that a lookup found nothing.
 	ErrNotFound = errors.New("not found")
-	// ErrNoLeaseSet says that the LeaseSet is not in the netDB, so that its options are
+	// ErrNoLeaseSet means that the LeaseSet is not in the netDB, so that its options are
 	// unknown.
 	ErrNoLeaseSet = errors.New("LeaseSet not found")
 )
@@ -78,7 +78,7 @@ const Version = "0.9.66"
 type Config struct {
 	// Addr is the router's I2CP address, "host:port"; empty is DefaultAddr.
 	Addr string
-	// Dial, if set, connects in place of a TCP connection to Addr.
+	// Dial, if set, connects instead of dialing TCP to Addr.
 	Dial func(ctx context.Context) (net.Conn, error)
 	// TLS, if set, encrypts the connection. Java I2P has it as "i2cp.SSL"; i2pd needs a proxy
 	// in front. Without it private keys and the password are not encrypted, so the connection
@@ -179,13 +179,12 @@ type Handler interface {
 	LeasesRequested(leases []i2p.Lease)
 	// Message is called for each received message. p.Data is valid only during the call.
 	Message(p Payload)
-	// MessageStatus is called with the status of the message with that nonce. No status means
-	// that the message was delivered.
+	// MessageStatus is called with the status of the message with that nonce. None of the statuses
+	// proves delivery.
 	MessageStatus(nonce uint32, status Status)
 }
 
-// A Client keeps a session on one router. Its methods may be called by many goroutines at any
-// time.
+// A Client keeps a session on one router. It is safe for concurrent use.
 type Client struct {
 	cfg      Config
 	handler  Handler
@@ -290,9 +289,9 @@ func (c *Client) InstallLeaseSet(leaseSet []byte, keys []PrivateKey) error {
 	return nil
 }
 
-// Reconfigure changes options of the session; signed is the result of BuildSessionConfig. It
-// waits for the router's answer, for Config.HandshakeTimeout at most; ErrInvalidSession says
-// that the router has refused.
+// Reconfigure changes options of the session; signed is the result of BuildSessionConfig. It waits
+// for the router's answer, for Config.HandshakeTimeout at most; ErrInvalidSession means that the
+// router has refused.
 func (c *Client) Reconfigure(ctx context.Context, signed []byte) error {
 	s := c.current.Load()
 	if s == nil {

@@ -565,8 +565,8 @@ type SendOptions struct {
 }
 
 // Send queues a message of at most MaxData bytes and copies data. It does not wait and does not
-// allocate. The error is ErrQueueFull or ErrNoSession if the message cannot be sent now,
-// ErrTooBig or i2p.ErrInvalid if it never can. nil says nothing about delivery.
+// allocate. The error is ErrQueueFull or ErrNoSession if the message cannot be sent now, ErrTooBig
+// or i2p.ErrInvalid if it never can. nil does not imply delivery.
 func (c *Client) Send(to i2p.Destination, fromPort, toPort uint16, protocol uint8, data []byte, o SendOptions) error {
 	if len(data) > MaxData {
 		return fmt.Errorf("message of %d bytes, at most %d fit: %w", len(data), MaxData, ErrTooBig)

@@ -17,8 +17,8 @@ const lookupTimeout = 15 * time.Second
 // maxLookups is how many lookups may wait for an answer.
 const maxLookups = 1000
 
-// LookupHash asks the router for the Destination of a hash. i2pd needs tunnels for that, and
-// fails at once without. The error is ErrNotFound if the router does not find it, else
+// LookupHash asks the router for the Destination of a hash. i2pd needs tunnels for that, and fails
+// immediately without them. The error is ErrNotFound if the router does not find it, else
 // ErrNoSession, ErrQueueFull or that of ctx; without a deadline the lookup ends after 15 s. The
 // Handler must not call it.
 func (c *Client) LookupHash(ctx context.Context, hash i2p.Hash) (i2p.Destination, error) {

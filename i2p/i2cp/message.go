@@ -188,10 +188,10 @@ func codeOf(codes *[16]uint16, n uint16) uint16 {
 	return uint16(code)
 }
 
-// Status is the status of an outgoing message ("MessageStatusMessage"). No status means that a
-// message was delivered: the best of them, StatusHandedOn, means that the router has sent it
-// through a tunnel, and i2pd sends that status for dropped messages as well. Only an answer of
-// the receiver proves delivery.
+// Status is the status of an outgoing message ("MessageStatusMessage"). None of the statuses proves
+// delivery: the best of them, StatusHandedOn, means that the router has sent it through a tunnel,
+// and i2pd sends that status for dropped messages as well. Only an answer of the receiver proves
+// delivery.
 type Status uint8
 
 // The statuses of outgoing messages.
@@ -301,7 +301,7 @@ var statusNames = map[Status]string{
 	StatusLoopbackDenied:        "loopback denied",
 }
 
-// String describes s. No status is "delivered".
+// String describes s, never as "delivered".
 func (s Status) String() string { return nameIn(statusNames, s, "message status") }
 
 var hostResultNames = map[HostResult]string{

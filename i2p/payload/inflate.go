@@ -18,13 +18,11 @@ var (
 	errTrailing = errors.New("there are bytes after the deflate stream")
 )
 
-// An Inflater unframes payloads. Its zero value is ready; it is for one
-// goroutine.
+// An Inflater unframes payloads. The zero value is ready to use. It is not safe for concurrent use.
 //
-// Stored payloads, which i2pd and Append write, cost no allocation.
-// Compressed ones, which Java I2P writes, cost what compress/flate allocates,
-// which is a table for each prefix of a code of more than nine bits: 0 to 3
-// times, 83 bytes in all, for 1,730 bytes of text (measured with Go 1.26).
+// Uncompressed payloads, which i2pd and Append write, cause no allocation. Compressed ones, which
+// Java I2P writes, cause only those of compress/flate: one table for each prefix of a code longer
+// than nine bits.
 type Inflater struct {
 	// All is made for the first payload that is compressed, and kept.
 	packed bytes.Reader

@@ -1,6 +1,6 @@
-// Package payload frames what Destinations send each other: the data with its ports and
-// protocol, as the specification "I2CP" has it under "Payload format". It is the same
-// whether a router encrypts it or package i2p/ratchet.
+// Package payload frames messages between Destinations: the data with its ports and protocol, as
+// specified in "I2CP", section "Payload format". The framing is the same whether a router or
+// package i2p/ratchet encrypts the message.
 package payload
 
 import (
@@ -24,30 +24,27 @@ const (
 	deflateStoredAndEnd = 1 // a block that is stored and the last
 )
 
-// MaxData is the most that one message carries. An I2NP message holds 62,708
-// bytes; the rest is for headers, encryption and a bundled LeaseSet. The
-// limit is kept here because i2pd up to 2.58 copies a message of any length into
-// a buffer of that size without a check.
+// MaxData is the maximum data size of one message. An I2NP message holds 62,708 bytes; the rest is
+// for headers, encryption and a bundled LeaseSet. The limit is enforced here because i2pd up to
+// 2.58 copies a message of any length into a buffer of that size without a check.
 const MaxData = 60000
 
-// ErrPayload says that a payload is not what Append describes.
+// ErrPayload means that a payload is malformed; see Append for the format.
 var ErrPayload = errors.New("malformed payload")
 
-// A Payload is what one message carries, with I2P's ports, which have nothing
-// to do with those of the machine.
+// A Payload is the content of one message. Its ports are I2P ports, unrelated to those of the host.
 type Payload struct {
 	FromPort, ToPort uint16
 	Protocol         uint8
 	Data             []byte
 }
 
-// FramedSize is the number of bytes that Append makes of p.
+// FramedSize is the size in bytes of p as framed by Append.
 func (p Payload) FramedSize() int { return payloadOverhead + len(p.Data) }
 
-// Append frames data, at most MaxData bytes: a gzip header whose unused fields
-// hold the ports (in that of the time) and the protocol (in that of the
-// system), one stored block, the checksum and the size. It does not allocate
-// if b has room.
+// Append frames data, at most MaxData bytes: a gzip header whose unused fields hold the ports (in
+// MTIME) and the protocol (in OS), one stored block, the checksum and the size. It does not
+// allocate if b has room.
 func Append(b []byte, fromPort, toPort uint16, protocol uint8, data []byte) []byte {
 	b = append(b, 0x1f, 0x8b, 8, 0)
 	b = binary.BigEndian.AppendUint16(b, fromPort)

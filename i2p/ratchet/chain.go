@@ -21,7 +21,7 @@ type chain struct {
 	Tag      [32]byte
 	Constant [32]byte
 	Key      [32]byte
-	// NextTag and NextKey are the numbers that nextTag and nextKey are for.
+	// NextTag and NextKey are the message numbers that nextTag and nextKey belong to.
 	NextTag, NextKey uint16
 }
 

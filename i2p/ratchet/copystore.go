@@ -6,9 +6,9 @@ import (
 	"sync"
 )
 
-// A CopyStore is a Store for sessions that go from machine to machine. It is in memory, and tells
-// its changes, so that other machines have copies. These may be out of date: Config.Owner
-// has to be set, which makes that safe.
+// A CopyStore is a Store for sessions that move between machines. It is held in memory and reports
+// its changes, so that other machines can keep copies. Copies may be stale, which is safe only if
+// Config.Owner is set.
 //
 //	store := ratchet.NewCopyStore(copied)
 //	sessions, err := ratchet.New(ratchet.Config{Key: key, Store: store, Owner: number})
@@ -28,7 +28,7 @@ type CopyStore struct {
 	closed bool
 }
 
-// NewCopyStore returns a store with the values that an earlier one had, as far as they were copied.
+// NewCopyStore returns a store initialized with the values copied from an earlier one.
 func NewCopyStore(copied map[uint64][]byte) *CopyStore {
 	return &CopyStore{changed: make(chan struct{}, 1), values: cloneValues(copied), dirty: map[uint64]struct{}{}}
 }
@@ -99,17 +99,17 @@ func (s *CopyStore) Check() error {
 	return nil
 }
 
-// Close ends the use of the store: another process has the sessions.
+// Close releases the store after another process has taken over the sessions.
 func (s *CopyStore) Close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true
 }
 
-// Changed has a value after something has changed.
+// Changed returns a channel that receives a value after a change.
 func (s *CopyStore) Changed() <-chan struct{} { return s.changed }
 
-// ChangeAll has Changes return all values again, for a machine that has no copies yet.
+// ChangeAll makes Changes return all values again, for a machine that has no copy yet.
 func (s *CopyStore) ChangeAll() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -120,9 +120,9 @@ func (s *CopyStore) ChangeAll() {
 	s.wake()
 }
 
-// Changes returns what has changed since the last call, at most some size bytes of it; nil is a
-// value that was deleted. whole says that all values were returned since ChangeAll: others that a
-// copy has are gone.
+// Changes returns up to about size bytes of the changes since the last call; a nil value is a
+// deletion. whole means that all values have been returned since ChangeAll, so a copy must drop any
+// others.
 func (s *CopyStore) Changes(size int) (changes map[uint64][]byte, whole bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -140,7 +140,7 @@ func (s *CopyStore) Changes(size int) (changes map[uint64][]byte, whole bool) {
 	return changes, whole
 }
 
-// IsSession reports whether the value of a key is that of a session: there are others beside it.
+// IsSession reports whether a key holds a session rather than another kind of record.
 func IsSession(key uint64) bool { return key&3 == sessionValue }
 
 // changeOverhead is about what a change takes beside its value.

@@ -1,43 +1,42 @@
-// Package ratchet encrypts what the Destinations of I2P say to one another, from end
-// to end, as every current router does it: ECIES-X25519-AEAD-Ratchet, with ML-KEM
-// against quantum computers. It makes and reads garlic messages, and knows nothing
-// of routers, tunnels or streams: how a message travels is up to its user.
+// Package ratchet implements I2P's end-to-end encryption between Destinations:
+// ECIES-X25519-AEAD-Ratchet, including the post-quantum ML-KEM hybrids. It seals and opens garlic
+// messages; the caller transports them.
 //
-// A Destination has one Sessions. Its LeaseSet names their keys:
+// A Destination has one Sessions. Its LeaseSet lists their keys:
 //
 //	sessions, err := ratchet.New(ratchet.Config{})
 //	ls := &i2p.LeaseSet2{Destination: keys.Destination, Keys: sessions.Keys(), ...}
 //	signed, err := ls.Sign(keys)
 //	err = sessions.SetLeaseSet(signed) // again with each new one
 //
-// To say something to a remote whose LeaseSet is known:
+// To send to a remote whose LeaseSet is known:
 //
 //	remote, err := sessions.To(theirs)
 //	body := append(binary.BigEndian.AppendUint32(nil, uint32(len(data))), data...)
 //	cloves := []ratchet.Clove{{Delivery: ratchet.ToDestination, To: hash, Type: ratchet.TypeData, Body: body}}
 //	garlic, err := remote.Seal(nil, cloves, ratchet.Options{})
 //
-// To read what comes, and to answer:
+// To receive and reply:
 //
 //	var m ratchet.Message
 //	if err := sessions.Open(garlic, &m); err != nil {
-//		return // junk or a repetition: drop it
+//		return // invalid or replayed: drop it
 //	}
 //	for _, clove := range m.Cloves { ... }
 //	answer, err := m.Session.Seal(nil, cloves, ratchet.Options{})
 //
-// The answer goes to a lease of m.Session.LeaseSet(), which the remote sent along.
-// The package adds what else the two sides have to tell each other: new keys,
-// acknowledgements, and our LeaseSet until the remote has it. If nothing is to be
-// said to a remote, but Session.Due reports true, send it a message without cloves.
+// Send the reply to a lease of m.Session.LeaseSet(), which the remote bundled. The package adds the
+// protocol's control data: new keys, acknowledgements, and the local LeaseSet until the remote
+// acknowledges it. If Session.Due reports true and there is no data to send, send a message without
+// cloves.
 //
-// With a Store the sessions outlive the process, even one that is killed. A restart
-// then costs a remote nothing but what it sent meanwhile:
+// With a Store the sessions outlive the process, even one that is killed. A remote then loses only
+// the messages sent during the restart:
 //
 //	store, err := ratchet.NewFileStore(dir, key)
 //	sessions, err := ratchet.New(ratchet.Config{Key: private, Store: store})
 //
-// The new process locks the old one out. If that still runs, or wakes up, its calls
-// return ErrTakenOver. The remotes do not know the tunnels of the new process: once it
-// has a LeaseSet, send each of Sessions.All a message until Session.Told reports true.
+// The new process locks the old one out. If that still runs, or wakes up, its calls return
+// ErrTakenOver. The remotes do not know the tunnels of the new process: once it has a LeaseSet,
+// send each of Sessions.All a message until Session.Told reports true.
 package ratchet

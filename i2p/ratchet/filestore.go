@@ -12,11 +12,10 @@ import (
 
 // A FileStore is a Store in a directory of a local disk.
 //
-// Each holder writes a file of its own, sessions.N. It takes over by creating the one
-// with the next number, which only one can do, and then makes the files before it
-// read-only. Their holders can go on to write, since they have them open, but look at
-// the mode after each write, and before messages: the next holder reads all that was
-// written while the file was writable.
+// Each holder writes a separate file, sessions.N. It takes over by exclusively creating the file
+// with the next number and then making earlier files read-only. Earlier holders can still write to
+// their open files, so they check the mode after each write and before sending. The next holder
+// reads everything written while the file was writable.
 type FileStore struct {
 	dir string
 	key [32]byte
@@ -35,12 +34,12 @@ type FileStore struct {
 
 var errNotTaken = errors.New("store is used before Take or after Close")
 
-// NewFileStore returns the store in a directory, which it creates if need be, for one
-// Sessions: there are as many stores of a directory as there were processes. The key
-// seals the files: they are as secret as the messages that are still to come. Sessions
-// are not resumed from a file that was copied or restored from a backup, or was in use when the
-// machine stopped. Detecting that takes Linux and a file system with birth times; elsewhere they are
-// never resumed. A restored snapshot of the file system or machine is not detected.
+// NewFileStore returns a store for one Sessions in a directory, which it creates if necessary. Each
+// process opens a new store on the same directory. The key seals the files, whose content could
+// decrypt future messages. Sessions are not resumed from a file that was copied or restored from a
+// backup, or was in use when the machine stopped. Detecting that requires Linux and a file system
+// with birth times; elsewhere they are never resumed. A restored snapshot of the file system or
+// machine is not detected.
 func NewFileStore(dir string, key [32]byte) (*FileStore, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
@@ -48,8 +47,8 @@ func NewFileStore(dir string, key [32]byte) (*FileStore, error) {
 	return &FileStore{dir: dir, key: key}, nil
 }
 
-// Take locks out the holder before, even one that hangs, and returns what it left. A
-// damaged file counts as empty, so that every session begins anew.
+// Take locks out the previous holder, even a hung one, and returns its values. A damaged file is
+// treated as empty, so all sessions start again.
 func (s *FileStore) Take() (map[uint64][]byte, error) {
 	s.syncing.Lock()
 	defer s.syncing.Unlock()
@@ -276,8 +275,7 @@ func (s *FileStore) replace() error {
 	return old.Close()
 }
 
-// Close ends the use of the store. Its values stay for the next holder, even if the machine
-// is started again.
+// Close releases the store. Its values remain for the next holder, even after a reboot.
 func (s *FileStore) Close() error {
 	s.syncing.Lock()
 	defer s.syncing.Unlock()

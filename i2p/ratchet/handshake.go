@@ -90,8 +90,8 @@ func staticKeys(key *ecdh.PrivateKey, types []i2p.CryptoType) ([]*ecdh.PrivateKe
 	return keys, nil
 }
 
-// EncryptionKeys returns what the LeaseSet of Sessions with that Config.Key and those Types has as
-// its encryption keys, as Sessions.Keys does: for a signer that has the key, but not the Sessions.
+// EncryptionKeys returns the LeaseSet encryption keys for the given Config.Key and Config.Types,
+// like Sessions.Keys. It is for a signer that has the key but no Sessions.
 func EncryptionKeys(key *ecdh.PrivateKey, types []i2p.CryptoType) ([]i2p.EncryptionKey, error) {
 	if len(types) == 0 {
 		return nil, nil

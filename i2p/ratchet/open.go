@@ -11,30 +11,29 @@ import (
 	"github.com/onelease/onelease/internal/noise"
 )
 
-// A Message is what Open found in a garlic message.
+// A Message is the content of an opened garlic message.
 type Message struct {
-	// Session is for the answer; nil if the sender did not say who it is.
+	// Session is the session for replies; nil if the sender is anonymous.
 	Session *Session
-	// Cloves has everything in the message but the sender's LeaseSet.
+	// Cloves holds all cloves except the sender's LeaseSet.
 	Cloves []Clove
-	// LeaseSet is the sender's, if the message brought a new one. Its signature
-	// is good, and the sender has the private key of an encryption key in it.
+	// LeaseSet is the sender's, if the message bundled a new one. Its signature is verified, and
+	// the sender holds the private key for one of its encryption keys.
 	LeaseSet *i2p.LeaseSet2
-	// Acked has the tokens of our messages that the sender says it received.
+	// Acked holds the tokens of the messages that the sender acknowledges.
 	Acked []uint64
-	// Ended says that the sender ended the session. The next Seal begins anew.
+	// Ended means that the sender ended the session. The next Seal starts a new one.
 	Ended bool
 
 	hadLeaseSet bool // only the first one is verified
 }
 
-// Open reads a garlic message (the data of the I2NP message after its length) into
-// m, whose slices it uses again. It decrypts in place: garlic belongs to m then. After
-// an error neither is of any use.
+// Open decrypts a garlic message (the data of the I2NP message after its length) into m, reusing
+// m's slices. It decrypts in place, so m then refers to garlic. After an error both are invalid.
 //
-// The error is ErrUnknown for what nobody sent us, ErrReplay for what was opened
-// before, ErrBusy if more new sessions come than we take. All of them are normal on
-// a network, and there is nothing to do but to drop the message. ErrTakenOver is not.
+// The error is ErrUnknown if the message is not for these sessions, ErrReplay if it was opened
+// before, and ErrBusy if new sessions exceed the rate limit. These are normal on a network: drop
+// the message. ErrTakenOver is fatal.
 func (s *Sessions) Open(garlic []byte, m *Message) error { return s.OpenFrom(nil, 0, garlic, m) }
 
 // OpenFrom is Open for a message that came through a known router and inbound tunnel. Each of these
@@ -58,7 +57,7 @@ func (s *Sessions) OpenFrom(router *Source, tunnel uint32, garlic []byte, m *Mes
 	return s.openNewSession(share, garlic, m, now)
 }
 
-// Expects reports whether a message has the tag of a session. Otherwise Open takes a key exchange.
+// Expects reports whether a message has the tag of a session. If not, Open needs a key exchange.
 func (s *Sessions) Expects(garlic []byte) bool {
 	if len(garlic) < tagSize {
 		return false

@@ -10,17 +10,17 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A Delivery says where the receiver of a clove is to pass it on.
+// A Delivery tells the receiver of a clove where to forward it.
 type Delivery byte
 
 const (
-	// Local cloves are for the one that opens the message.
+	// Local cloves are for the receiver of the message.
 	Local Delivery = 0
-	// ToDestination cloves are for a Destination of the one that opens the
-	// message. Messages of applications are delivered so.
+	// ToDestination cloves are for a Destination of the receiver. Application messages use this
+	// delivery.
 	ToDestination Delivery = 1
-	// ToRouter and ToTunnel cloves are to be sent on to a router, or into the
-	// tunnel Tunnel at one.
+	// ToRouter and ToTunnel cloves are forwarded to a router, or into the tunnel Tunnel at a
+	// router.
 	ToRouter Delivery = 2
 	ToTunnel Delivery = 3
 )
@@ -42,14 +42,14 @@ type Clove struct {
 	To i2p.Hash
 	// Tunnel is for ToTunnel only.
 	Tunnel uint32
-	// Type is that of the I2NP message: TypeData for an application's data.
+	// Type is the I2NP message type: TypeData for application data.
 	Type byte
-	// ID is that of the I2NP message. Seal sets a random one for 0.
+	// ID is the I2NP message ID. If it is 0, Seal chooses a random one.
 	ID uint32
-	// Expires has a resolution of a second. Seal sets 8 s from now for zero.
+	// Expires has a resolution of one second. If it is zero, Seal uses 8 s from now.
 	Expires time.Time
-	// Body is that of the I2NP message: with TypeData the length of the data in 4
-	// bytes, big-endian, and the data. After Open it lies within the garlic message.
+	// Body is the I2NP message body: for TypeData, a 4-byte big-endian length and the data. After
+	// Open it refers to the garlic message.
 	Body []byte
 }
 

@@ -71,9 +71,8 @@ const (
 	askForKeys = 4096
 )
 
-// A Session is what we have with one remote. It may be used by several
-// goroutines at once, and does not end for its user: if the remote forgot it or
-// ended it, the next message begins anew.
+// A Session is the encryption state shared with one remote. It is safe for concurrent use and stays
+// valid: if the remote has forgotten or ended it, the next message starts a new handshake.
 type Session struct {
 	all    *Sessions
 	number uint64 // in the store
@@ -120,14 +119,13 @@ type ask struct {
 	leaseSet uint64 // version of ours within it, 0 for none
 }
 
-// Options of one message.
+// Options are the options of one message.
 type Options struct {
-	// Token, if not 0, asks the remote for an acknowledgement, with which it
-	// comes back in Message.Acked. An idle i2pd acknowledges nothing before it
-	// has something to send.
+	// Token, if not 0, requests an acknowledgement, which returns the token in Message.Acked. An
+	// idle i2pd sends acknowledgements only together with data.
 	Token uint64
-	// LeaseSet adds our LeaseSet unless the remote has acknowledged the current
-	// one. Without it that happens as often as stock routers do it.
+	// LeaseSet bundles the local LeaseSet unless the remote has acknowledged it. Otherwise it is
+	// bundled as often as stock routers do.
 	LeaseSet bool
 	// End tells the remote to forget the session after this message.
 	End bool
@@ -157,7 +155,7 @@ func (x *Session) Forgotten() bool {
 // Used returns when the last message was sent or received.
 func (x *Session) Used() time.Time { return time.Unix(0, x.used.Load()) }
 
-// KeyChanges returns how often the keys of our messages were changed since the session began.
+// KeyChanges returns how often the sending keys have changed since the session began.
 func (x *Session) KeyChanges() int {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -167,7 +165,7 @@ func (x *Session) KeyChanges() int {
 	return x.pair.out.id
 }
 
-// Told reports whether the remote has acknowledged our newest LeaseSet.
+// Told reports whether the remote has acknowledged the newest local LeaseSet.
 func (x *Session) Told() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -175,9 +173,9 @@ func (x *Session) Told() bool {
 	return ours != nil && ours.version == x.told
 }
 
-// Ready reports whether there is a session that the remote should know. While it is
-// false each message begins one, and is 100 to 1,700 bytes longer. i2pd drops those
-// that come within 200 ms of another: best send one and wait.
+// Ready reports whether there is a session that the remote should know. While it is false each
+// message begins one, and is 100 to 1,700 bytes longer. i2pd drops those that come within 200 ms of
+// another: send one and wait.
 func (x *Session) Ready() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -403,9 +401,8 @@ func (x *Session) sealNewSession(b []byte, cloves []Clove, o Options, now time.T
 	return b, nil
 }
 
-// SealOnce appends a garlic message to the Destination of a LeaseSet that belongs to no
-// session and does not say whom it is from, so that there is no answer. Java I2P drops
-// such messages.
+// SealOnce appends an anonymous garlic message to the Destination of a LeaseSet. It belongs to no
+// session and cannot be answered. Java I2P drops such messages.
 func (s *Sessions) SealOnce(b []byte, to *i2p.LeaseSet2, cloves []Clove) ([]byte, error) {
 	static, suite := s.choose(to)
 	if suite == nil {

@@ -16,56 +16,54 @@ import (
 )
 
 var (
-	// ErrUnknown says that a garlic message is none for these sessions.
+	// ErrUnknown means that a garlic message is not for these sessions.
 	ErrUnknown = errors.New("garlic message of no session, and for another key")
-	// ErrReplay says that a message was opened before, or is too old to tell.
+	// ErrReplay means that a message was opened before, or is too old to tell.
 	ErrReplay = errors.New("garlic message was opened before")
-	// ErrBusy says that a new session was refused to leave room for the others.
+	// ErrBusy means that a new session was refused to leave room for the others.
 	ErrBusy = errors.New("too many new sessions")
-	// ErrNoKey says that a remote has no encryption type in common with us.
+	// ErrNoKey means that a remote supports none of the local encryption types.
 	ErrNoKey = errors.New("no encryption type in common with the LeaseSet")
-	// ErrTooLong says that the cloves are more than one garlic message holds.
+	// ErrTooLong means that the cloves do not fit into one garlic message.
 	ErrTooLong = errors.New("garlic message too long")
-	// ErrUnanswered says that a remote has got as many messages as it may before
-	// it says something itself.
+	// ErrUnanswered means that no more messages may be sent to a remote until it replies.
 	ErrUnanswered = errors.New("the remote has not answered yet")
 )
 
-// Overhead is how much longer than the bodies of its cloves a garlic message is at
-// most, if there are no more than four and our LeaseSet has less than 4 KB. A buffer
-// with that much room is not made anew.
+// Overhead is the maximum by which a garlic message exceeds the bodies of its cloves, for up to
+// four cloves and a local LeaseSet under 4 KB. A buffer with that much room is not reallocated.
 const Overhead = 8 << 10
 
-// A Config has the settings of Sessions. The zero value works.
+// A Config configures Sessions. The zero value is valid.
 type Config struct {
-	// Key is the X25519 key that remotes encrypt to; nil for a new one. Keep it
-	// over restarts: those that have an older LeaseSet go on to use it. It is that of
-	// the first of Types; the others have keys that are derived from it.
+	// Key is the X25519 key that remotes encrypt to; nil generates one. Keep it across restarts,
+	// since remotes with an older LeaseSet still use it. It belongs to the first of Types; the keys
+	// of the other types are derived from it.
 	Key *ecdh.PrivateKey
-	// Types are the encryption types, the preferred first. The default is what
-	// current routers offer, ML-KEM-768 with X25519 and X25519 alone. ML-KEM-1024
-	// may be added; there is no ML-KEM-512.
+	// Types are the encryption types, in order of preference. The default is what current routers
+	// offer, ML-KEM-768 with X25519 and X25519 alone. ML-KEM-1024 may be added; ML-KEM-512 is not
+	// supported.
 	Types []i2p.CryptoType
 	// MaxSessions bounds the sessions, and with them the memory: 3 to 30 KB for
 	// each, depending on how busy it is. 0 means 50,000.
 	MaxSessions int
-	// MaxNewPerSecond bounds the attempts to open a message as the first one of a
-	// new session, each of which takes some 0.2 ms of a processor, whether it is
-	// one or junk. There is one for each key that the message may be for. 0 means 1,000.
+	// MaxNewPerSecond limits attempts to open a message as the start of a session. Each takes about
+	// 0.2 ms of CPU, valid or not, and a message takes one attempt per key that it may be for. 0
+	// means 1,000.
 	MaxNewPerSecond int
-	// NewKeysAfter is after how many messages of ours a session asks for new keys. 0 means 4,096.
+	// NewKeysAfter is the number of sent messages after which a session requests new keys. 0 means
+	// 4,096.
 	NewKeysAfter int
-	// Store keeps the sessions for the next process. Without it each restart costs
-	// the remotes that have a session some two minutes (i2pd) to eight (Java I2P).
+	// Store keeps the sessions for the next process. Without it, a restart cuts off remotes that
+	// have a session for about two minutes (i2pd) to eight (Java I2P).
 	Store Store
-	// Owner, if not 0, says that the Store has copies that may be out of date, as a CopyStore has.
-	// It counts the processes that had the sessions, and must be another one for each: they share
-	// the numbers of messages out.
+	// Owner, if not 0, means that the Store may hold stale copies, as a CopyStore does. It numbers
+	// the processes that have held the sessions and must differ for each, because it partitions the
+	// message numbers among them.
 	Owner uint64
 }
 
-// Sessions are the encrypted sessions of one Destination. They may be used by
-// several goroutines at once.
+// Sessions are the encrypted sessions of one Destination. They are safe for concurrent use.
 type Sessions struct {
 	key        *ecdh.PrivateKey            // of suites[0]
 	keys       map[*suite]*ecdh.PrivateKey // of all suites
@@ -159,7 +157,7 @@ func New(config Config) (*Sessions, error) {
 	return s, nil
 }
 
-// Keys returns what the LeaseSet is to have as its encryption keys.
+// Keys returns the encryption keys for the LeaseSet.
 func (s *Sessions) Keys() []i2p.EncryptionKey {
 	var keys []i2p.EncryptionKey
 	for _, suite := range s.suites {
@@ -177,9 +175,8 @@ func (s *Sessions) staticKey(suite *suite) *ecdh.PrivateKey {
 	return key
 }
 
-// SetLeaseSet gives our newest LeaseSet as LeaseSet2.Sign returned it. Every remote
-// that has a session gets it with the next message, and again until it has said
-// that it received it.
+// SetLeaseSet sets the newest local LeaseSet, as returned by LeaseSet2.Sign. It is bundled with
+// messages to each remote until that remote acknowledges it.
 func (s *Sessions) SetLeaseSet(signed []byte) error {
 	ls, size, err := i2p.ParseLeaseSet2(signed)
 	if err != nil {
@@ -210,8 +207,8 @@ func (s *Sessions) SetLeaseSet(signed []byte) error {
 	return nil
 }
 
-// To returns the session with the Destination of a LeaseSet, a new one if there is
-// none. The caller has checked the LeaseSet's signature.
+// To returns the session with the Destination of a LeaseSet, creating one if necessary. The caller
+// must have verified the LeaseSet's signature.
 func (s *Sessions) To(ls *i2p.LeaseSet2) (*Session, error) {
 	if ls.OfflineExpired() {
 		return nil, fmt.Errorf("LeaseSet with an expired offline signature: %w", i2p.ErrInvalid)
@@ -247,8 +244,8 @@ func (s *Sessions) To(ls *i2p.LeaseSet2) (*Session, error) {
 	return x, nil
 }
 
-// All returns the sessions in no order. After a restart, or when tunnels were lost, the
-// remotes among them do not know where to find us until they have the new LeaseSet.
+// All returns the sessions in unspecified order. After a restart or a loss of tunnels, their
+// remotes cannot reach this Destination until they have the new LeaseSet.
 func (s *Sessions) All() []*Session {
 	s.mu.Lock()
 	defer s.mu.Unlock()

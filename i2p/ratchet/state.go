@@ -46,7 +46,7 @@ type savedSession struct {
 type savedPair struct {
 	Number        uint32
 	Created, Sent int64
-	// Out goes on after the messages that are reserved.
+	// Out resumes after the reserved message numbers.
 	Out              savedSet
 	Sending, Hearing savedExchange
 }

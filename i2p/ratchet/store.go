@@ -5,29 +5,28 @@ import (
 	"sync/atomic"
 )
 
-// ErrTakenOver says that another process has taken over the sessions. This one must
-// give them up: nothing it could send or read is its own any more.
+// ErrTakenOver means that another process has taken over the sessions. This process must stop using
+// them.
 var ErrTakenOver = errors.New("another process has taken over the sessions")
 
-// A Store keeps the sessions where the next process finds them, so that remotes do
-// not notice a restart. FileStore is one; a cluster may have another. The cipher is
-// broken if two processes ever use one state, so a Store promises three things:
+// A Store keeps the sessions for the next process, so that remotes do not notice a restart.
+// FileStore is one; a cluster may have another. The cipher is broken if two processes ever use one
+// state, so a Store guarantees:
 //
-//   - Take locks out the user before, and only then reads.
+//   - Take locks out the previous holder before it reads.
 //   - No state is taken twice, or from a backup.
 //   - Every later Take reads the values that Put has stored with sync.
 type Store interface {
-	// Take makes the caller the only user, and returns what the one before left.
+	// Take makes the caller the only holder and returns the previous holder's values.
 	Take() (map[uint64][]byte, error)
-	// Put stores a value in place of the one before, and does not keep the slice.
-	// With sync it returns once the value would survive a power cut; without, it
-	// must survive the process only. ErrTakenOver means that it may not have been
-	// stored.
+	// Put stores a value, replacing the previous one, and does not retain the slice. With sync the
+	// value must survive a power cut; without, only the end of the process. After ErrTakenOver it
+	// may not have been stored.
 	Put(key uint64, value []byte, sync bool) error
 	// Delete removes the values of some keys, which need not exist.
 	Delete(keys ...uint64) error
-	// Check returns ErrTakenOver once somebody else has called Take. It is called
-	// before messages are sent, once in a millisecond at most.
+	// Check returns ErrTakenOver once another holder has called Take. It is called before messages
+	// are sent, at most once per millisecond.
 	Check() error
 }
 
@@ -46,7 +45,7 @@ func storeKey(number uint64, kind uint64) uint64 { return number<<2 | kind }
 // such sessions, which versions that know no records ignore.
 const recordNumber = 1 << 61
 
-// Save stores a record for the process that has the sessions next, an empty one to delete it. It
+// Save stores a record for the next process that holds the sessions; an empty record deletes it. It
 // need not survive a power cut.
 func (s *Sessions) Save(id uint32, record []byte) error {
 	key := storeKey(recordNumber|uint64(id), leaseSetValue)
@@ -56,7 +55,7 @@ func (s *Sessions) Save(id uint32, record []byte) error {
 	return s.store.Put(key, record, false)
 }
 
-// Saved returns the records that the process before had, once. They stay in the Store.
+// Saved returns the previous process's records, on the first call only. They remain in the Store.
 func (s *Sessions) Saved() map[uint32][]byte {
 	if records := s.records.Swap(nil); records != nil {
 		return *records

@@ -12,8 +12,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// Dial begins a stream to a port of remote, from fromPort (0: unspecified), and returns when
-// the peer has answered. It fails with ErrRefused, ErrTimeout, or the error of ctx or of
+// Dial opens a stream to a port of remote, from fromPort (0: unspecified), and returns when the
+// peer has answered. It fails with ErrRefused, ErrTimeout, or the error of ctx or of
 // Config.Current.
 func (s *Stack) Dial(ctx context.Context, remote *Remote, fromPort, toPort uint16) (*Stream, error) {
 	if err := ctx.Err(); err != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// RecordPeer returns the peer of the stream whose record Config.Save got.
+// RecordPeer returns the peer of the stream described by a record passed to Config.Save.
 func RecordPeer(record []byte) (i2p.Hash, error) {
 	o, err := parseRecord(record)
 	if err != nil {

@@ -186,8 +186,9 @@ type ending struct {
 	next    uint32 // number of the last reset
 }
 
-// EndOrphans resets the streams that an earlier process has left open, whose records Config.Save
-// got. Peers must be in reach by now. It returns at once; Save deletes the records in the end.
+// EndOrphans resets the streams that an earlier process has left open, given the records passed to
+// Config.Save. The peers must be reachable. It returns immediately; the records are later deleted
+// through Save.
 func (s *Stack) EndOrphans(saved map[uint32][]byte) {
 	var all []*ending
 	s.records.adopt(saved)

@@ -542,11 +542,11 @@ func (st *Stream) timeoutLocked() {
 	st.resetLocked(ErrTimeout)
 }
 
-// Nudge helps peers that have lost the way to us. On each stream with that peer on which
-// nothing was received after since, it sends the packet that most likely makes the peer answer:
-// the oldest unacked data; on a stream on which the peer sends, an ack that NACKs the next two
-// numbers; on an idle one, a duplicate of the last acked data. The retransmission timers
-// restart without their backoff. Nudge returns the number of such streams, without those whose
+// Nudge prompts a peer that may have lost its route to this Destination. On each stream with that
+// peer on which nothing was received after since, it sends the packet that most likely makes the
+// peer answer: the oldest unacked data; on a stream on which the peer sends, an ack that NACKs the
+// next two numbers; on an idle one, a duplicate of the last acked data. The retransmission timers
+// restart without their backoff. Nudge returns the number of such streams, excluding those whose
 // Dial still waits.
 func (s *Stack) Nudge(remote i2p.Hash, since time.Time) int {
 	at := since.Sub(s.epoch) + 1 // as in now
@@ -559,9 +559,9 @@ func (s *Stack) Nudge(remote i2p.Hash, since time.Time) int {
 	return silent
 }
 
-// WaitAnew restarts the time that streams with that peer wait for an ack (Config.GiveUp), since
-// a peer that has lost the way to us may need that long to come back. It leaves out streams
-// whose peer has closed its side, since that may be gone (closedGiveUp).
+// WaitAnew restarts the time that streams with that peer wait for an ack (Config.GiveUp), since a
+// peer that has lost its route to this Destination may need that long to come back. It skips
+// streams whose peer has closed its side, since that may be gone (closedGiveUp).
 func (s *Stack) WaitAnew(remote i2p.Hash) {
 	for _, st := range s.streamsWith(remote) {
 		st.mu.Lock()

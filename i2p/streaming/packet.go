@@ -44,9 +44,9 @@ const (
 
 // Errors of packets.
 var (
-	// ErrPacket says that bytes are not a packet of the protocol.
+	// ErrPacket means that bytes are not a packet of the protocol.
 	ErrPacket = errors.New("not a streaming packet")
-	// ErrUnsigned says that a packet has no valid signature but needs one.
+	// ErrUnsigned means that a packet has no valid signature but needs one.
 	ErrUnsigned = errors.New("streaming packet is not signed")
 
 	errNoSignature = errors.New("there is no signature")

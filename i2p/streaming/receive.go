@@ -21,7 +21,7 @@ type Inbound struct {
 	Sender Sender
 }
 
-// A Sender is the Destination whose encrypted session a packet came by.
+// A Sender is the Destination whose encrypted session carried a packet.
 type Sender struct {
 	// Hash is zero if the Destination is not known.
 	Hash i2p.Hash

@@ -2,10 +2,10 @@ package streaming
 
 import "context"
 
-// Settle waits until the streams that are closed by now have delivered all their data and sent their
-// CLOSE, or ctx ends. A program calls it before it exits: Close of a Stream sends in the background,
-// and Close of a Stack resets unfinished streams. Settle does not wait for open streams, nor for the
-// ack of a CLOSE, which i2pd does not send once its own client has gone.
+// Settle waits until the streams that are already closed have delivered all their data and sent
+// their CLOSE, or ctx ends. A program calls it before it exits: Close of a Stream sends in the
+// background, and Close of a Stack resets unfinished streams. Settle does not wait for open
+// streams, nor for the ack of a CLOSE, which i2pd does not send once its own client has gone.
 func (s *Stack) Settle(ctx context.Context) {
 	for _, st := range s.openStreams() {
 		st.settle(ctx)

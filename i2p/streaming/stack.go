@@ -20,17 +20,17 @@ import (
 
 // Errors of streams, beside net.ErrClosed and os.ErrDeadlineExceeded.
 var (
-	// ErrConfig says that a Config cannot work; the message names the field.
+	// ErrConfig means that a Config cannot work; the message names the field.
 	ErrConfig = errors.New("streaming configuration")
-	// ErrRefused says that the peer has refused the stream with a reset. It is
+	// ErrRefused means that the peer has refused the stream with a reset. It is
 	// syscall.ECONNREFUSED too.
 	ErrRefused error = &streamError{text: "stream refused", is: syscall.ECONNREFUSED}
-	// ErrReset says that the peer has reset the stream; data that was sent may be lost. It is
+	// ErrReset means that the peer has reset the stream; data that was sent may be lost. It is
 	// syscall.ECONNRESET too.
 	ErrReset error = &streamError{text: "stream reset by peer", is: syscall.ECONNRESET}
-	// ErrTimeout says that the peer was silent for too long. Its Timeout method returns true.
+	// ErrTimeout means that the peer was silent for too long. Its Timeout method returns true.
 	ErrTimeout error = &streamError{text: "stream timed out", timeout: true}
-	// ErrPortInUse says that there is a Listener on that port.
+	// ErrPortInUse means that there is a Listener on that port.
 	ErrPortInUse = errors.New("port is in use")
 
 	errNoID      = errors.New("all stream IDs are in use")
@@ -49,22 +49,20 @@ func (e *streamError) Unwrap() error   { return e.is }
 func (e *streamError) Timeout() bool   { return e.timeout }
 func (e *streamError) Temporary() bool { return false }
 
-// A Remote is the peer of a stream: the Destination at the other end. It is immutable and
-// shared.
+// A Remote is the Destination at the other end. It is immutable and shared.
 type Remote = datagram.Sender
 
 // NewRemote returns dest as a Remote.
 func NewRemote(dest i2p.Destination) *Remote { return datagram.NewSender(dest) }
 
-// A Link sends the packets of a Stack. Its methods are called by many goroutines, also with
-// locks of the Stack held: they must not block, and must not call the Stack.
+// A Link sends the packets of a Stack. Its methods are called concurrently, sometimes with locks of
+// the Stack held: they must not block, and must not call the Stack.
 type Link interface {
 	// Send sends packet, which it must not keep. nil does not mean that the packet will arrive;
 	// an error means that it will not, and counts as a loss.
 	Send(to *Remote, fromPort, toPort uint16, packet []byte) error
-	// Heard says that the packet that Receive got with via really came from that peer: it is
-	// signed, or has stream IDs that only the peer knows. It is called before the packet is
-	// answered.
+	// Heard reports that the packet passed to Receive with via is authentic: it is signed, or has
+	// stream IDs that only the peer knows. It is called before the packet is answered.
 	Heard(from *Remote, via any)
 }
 
@@ -82,11 +80,11 @@ type PathLink interface {
 type Config struct {
 	// Origin has the Destination of the streams, and the Signer of its packets.
 	Origin datagram.Origin
-	// Current, if set, returns the signer of each new stream in place of Origin's Signer, which
-	// may then be nil: a transient key is replaced from time to time. The result must have
-	// Origin's Destination. While it returns an error there are no new streams: Dial returns
-	// that error, and SYNs of peers are not answered, so that they are repeated. It is called
-	// with locks held: it must not block, and must not call the Stack.
+	// Current, if set, returns the signer of each new stream instead of Origin's Signer, which may
+	// then be nil: a transient key is replaced from time to time. The result must have Origin's
+	// Destination. While it returns an error there are no new streams: Dial returns that error, and
+	// SYNs of peers are not answered, so that they are repeated. It is called with locks held: it
+	// must not block, and must not call the Stack.
 	Current func() (*datagram.Origin, error)
 	// Link sends packets.
 	Link Link
@@ -113,10 +111,10 @@ type Config struct {
 	ConnectTimeout time.Duration
 	// IdleTimeout is how long a stream may be without a received packet before the peer gets a
 	// keep-alive. Without an answer to several of these the stream is reset. 10 min; negative
-	// is never.
+	// disables it.
 	IdleTimeout time.Duration
-	// GiveUp is how long data may stay unacked before the stream is reset: 5 min, so that a
-	// stream outlives the 120 s in which a peer returns that has lost the way to us.
+	// GiveUp is how long data may stay unacked before the stream is reset: 5 min, so that a stream
+	// outlives the 120 s that a peer needs to recover after losing its route to this Destination.
 	GiveUp time.Duration
 	// NoPongs leaves pings unanswered.
 	NoPongs bool
@@ -127,8 +125,8 @@ type Limits struct {
 	// Backlog is how many streams may wait for Accept on a port: 128. Further ones are refused
 	// with a reset.
 	Backlog int
-	// Streams is the number of streams at a time: 20,000. StreamsPerRemote is the number with one
-	// peer: 256.
+	// Streams is the maximum number of concurrent streams: 20,000. StreamsPerRemote is the maximum
+	// per peer: 256.
 	Streams, StreamsPerRemote int
 	// PerMinute, PerHour and PerDay are how many streams a peer may begin: no limit.
 	// TotalPerMinute and so on are for all peers together.

@@ -29,7 +29,7 @@ const (
 	ended
 )
 
-// A Stream is a connection with a peer. All methods may be called by many goroutines.
+// A Stream is a connection with a peer. It is safe for concurrent use.
 type Stream struct {
 	stack                 *Stack
 	remote                *Remote
@@ -300,8 +300,8 @@ func (st *Stream) Close() (err error) {
 	return nil
 }
 
-// CloseWrite ends our direction: the peer reads io.EOF after the written data. i2pd does not
-// know half-closed streams: it ends the other direction too, and drops data that it has not
+// CloseWrite ends the sending direction: the peer reads io.EOF after the written data. i2pd does
+// not support half-closed streams: it ends the other direction too, and drops data that it has not
 // sent yet (libi2pd/Streaming.cpp, ProcessPacket).
 func (st *Stream) CloseWrite() (err error) {
 	st.mu.Lock()
@@ -328,7 +328,7 @@ func (st *Stream) closeWriteLocked() {
 	st.outputLocked(st.stack.now())
 }
 
-// Reset ends the stream at once; the peer reads an error.
+// Reset ends the stream immediately; the peer reads an error.
 func (st *Stream) Reset() error {
 	st.abort(net.ErrClosed)
 	return nil

@@ -205,9 +205,9 @@ func (h *Hosting) claim(d *Hosted) error {
 	case h.hosted[d.hash] != nil:
 		return ErrHosted
 	case len(h.hosted) >= h.cfg.Max:
-		return fmt.Errorf("%w: %d are open, the most there can be", ErrQuota, len(h.hosted))
+		return fmt.Errorf("%w: %d are open, which is the limit", ErrQuota, len(h.hosted))
 	case owned >= h.cfg.MaxPerOwner:
-		return fmt.Errorf("%w: %d are open, the most that one user can have", ErrQuota, owned)
+		return fmt.Errorf("%w: %d are open, which is the limit per user", ErrQuota, owned)
 	}
 	h.hosted[d.hash] = d
 	h.owners[d.owner]++

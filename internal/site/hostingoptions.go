@@ -83,7 +83,7 @@ func parseOptions(options i2p.Mapping) (s sessionOptions, err error) {
 			s.leaseSet[key] = record
 		case strings.HasPrefix(name, "i2p.streaming."), known && what == drop, known && slices.Contains(harmless[name], value):
 		case known || strings.HasPrefix(name, "i2cp.leaseSetClient."):
-			return s, fmt.Errorf("%w %s: LeaseSets that are encrypted cannot be made here: leave it out, and others can find the Destination by its address", ErrOption, name)
+			return s, fmt.Errorf("%w %s: encrypted LeaseSets are not supported; without this option, anyone who knows the address can find the Destination", ErrOption, name)
 		default:
 			err = cmp.Or(err, checkOption(name, value))
 			s.session[name] = value

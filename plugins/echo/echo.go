@@ -1,15 +1,12 @@
-// Package echo is a service that sends every datagram back to its sender, and what
-// comes on a stream back on the same: the smallest service there is, and the one
-// to try a set of frontends with.
+// Package echo is a service that returns every datagram to its sender and echoes every stream. It
+// is the smallest service, useful for testing a deployment.
 //
 //	err := backend.Run(ctx, host, echo.Service{Port: 7})
 //
-// The service is a package, so that programs can link it (the demo does); the
-// plugin that runs it by itself is the main beside it, plugins/echo/cmd/echo.
+// Programs can link the package; plugins/echo/cmd/echo runs it as a plugin.
 //
-// It answers Datagram and Datagram2, which are signed. It does not answer
-// Datagram3 and UDP unless it is told to, since anybody can have the answer sent to
-// somebody else, and cannot answer Raw.
+// It answers Datagram and Datagram2, which are signed. It answers Datagram3 and UDP only if
+// configured to, because their senders can be forged. Raw datagrams cannot be answered.
 package echo
 
 import (
@@ -24,7 +21,7 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 )
 
-// Service echoes what comes to one port. Its zero value is ready.
+// Service echoes on one port. The zero value is ready to use.
 type Service struct {
 	Port       uint16         `toml:"port" comment:"I2P port; 0 is every port without a service of its own"`
 	Kinds      []backend.Kind `toml:"kinds" comment:"kinds of datagram to answer"`
@@ -48,7 +45,7 @@ func (s Service) Check() error {
 			return fmt.Errorf("echo: setting kinds: %w", err)
 		}
 		if slices.Contains(s.Kinds[:i], kind) {
-			return fmt.Errorf("echo: setting kinds: %v is there twice, name each kind once", kind)
+			return fmt.Errorf("echo: setting kinds: %v is listed twice", kind)
 		}
 	}
 	return nil

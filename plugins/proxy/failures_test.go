@@ -35,7 +35,7 @@ func TestTargetFails(t *testing.T) {
 		}
 		checkSecret(t, answer, body)
 	}
-	if s := w.log.String(); strings.Count(s, "start it, or set target") != 1 || !strings.Contains(s, addr) {
+	if s := w.log.String(); strings.Count(s, "start it, or correct the setting target") != 1 || !strings.Contains(s, addr) {
 		t.Errorf("log:\n%s", s)
 	}
 	if ln, err = net.Listen("tcp", addr); err != nil {
@@ -116,7 +116,7 @@ func TestTargetIsWatched(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		go p.watch(ctx, r)
 		synctest.Wait()
-		if first, err := <-r.reports, <-r.reports; first != nil || err == nil || !strings.Contains(err.Error(), "start it, or set target") {
+		if first, err := <-r.reports, <-r.reports; first != nil || err == nil || !strings.Contains(err.Error(), "start it, or correct the setting target") {
 			t.Errorf("at the start: %v", err)
 		}
 		ln, err := net.Listen("unix", gone)

@@ -166,12 +166,12 @@ func (h *handler) failed(w http.ResponseWriter, r *http.Request, err error) {
 
 // explained are the statuses that the proxy itself answers with.
 var explained = map[int]string{
-	http.StatusBadRequest:            "The request did not arrive whole.",
+	http.StatusBadRequest:            "The request was incomplete.",
 	http.StatusForbidden:             "This site is for I2P only: it is not served to proxies from the web.",
-	http.StatusMethodNotAllowed:      "This method is not served.",
-	http.StatusRequestEntityTooLarge: "That is more than this site takes in one request.",
-	http.StatusTooManyRequests:       "You have many requests under way. Please wait until some have ended.",
-	http.StatusBadGateway:            "The site has a fault. Please try again later.",
+	http.StatusMethodNotAllowed:      "This method is not allowed.",
+	http.StatusRequestEntityTooLarge: "The request is too large for this site.",
+	http.StatusTooManyRequests:       "You have too many requests in progress. Please wait for some to finish.",
+	http.StatusBadGateway:            "The site has an internal error. Please try again later.",
 	http.StatusServiceUnavailable:    "The site is not running. Please try again later.",
 	http.StatusGatewayTimeout:        "The site takes too long to answer. Please try again later.",
 }

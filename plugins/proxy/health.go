@@ -29,7 +29,7 @@ func (h *health) fails(err error) {
 		default:
 		}
 	}
-	h.log.Log(context.Background(), level, "the target does not answer: start it, or set target to where it is", "error", err)
+	h.log.Log(context.Background(), level, "the target does not answer: start it, or correct the setting target", "error", err)
 }
 
 func (h *health) works() {
@@ -69,7 +69,7 @@ func (p *proxy) watch(ctx context.Context, node backend.Node) {
 			return
 		case err != nil:
 			p.health.fails(err)
-			err = fmt.Errorf("the target %s takes no connections, visitors are told that the site is not running: start it, or set target to where it is: %w", p.Target, err)
+			err = fmt.Errorf("the target %s accepts no connections, so visitors see an error: start it, or correct the setting target: %w", p.Target, err)
 			wait = min(wait, lookWhenGone)
 		default:
 			conn.Close()

@@ -86,7 +86,7 @@ func (s *Service) check(t target) error {
 	case !t.http && s.RejectInproxy:
 		return fmt.Errorf("setting reject-inproxy is for HTTP: remove it, or make target http:// instead of %q", s.Target)
 	case strings.ContainsAny(s.SpoofHost, "/ \t\r\n"):
-		return fmt.Errorf("setting spoof-host: %q is no host name: write it as example.i2p or localhost:8080", s.SpoofHost)
+		return fmt.Errorf("setting spoof-host: %q is not a host name such as example.i2p or localhost:8080", s.SpoofHost)
 	case s.MaxBody < 0:
 		return errors.New("setting max-body is negative: leave it out to get the default")
 	case t.network == "udp" && s.CheckInterval != 0:

@@ -48,7 +48,7 @@ func parseTarget(text string) (target, error) {
 	if path, ok := strings.CutPrefix(text, "unix:"); ok {
 		path = strings.TrimPrefix(path, "//")
 		if !filepath.IsAbs(path) {
-			return target{}, fmt.Errorf("%q is no path from the root: %w", path, errTarget)
+			return target{}, fmt.Errorf("%q is not an absolute path: %w", path, errTarget)
 		}
 		return target{http: true, network: "unix", address: path}, nil
 	}

@@ -110,7 +110,7 @@ func TestTCPTargetIsDown(t *testing.T) {
 	w := newWorld(t, &Service{Target: target})
 	ln.Close() // not before, or else the world could have got the same port
 	wantReset(t, w)
-	if !w.log.Await("start it, or set target") || !w.log.Await(target) {
+	if !w.log.Await("start it, or correct the setting target") || !w.log.Await(target) {
 		t.Errorf("log:\n%s", w.log.String())
 	}
 }
@@ -186,13 +186,13 @@ func TestBadInput(t *testing.T) {
 		{Service{Target: "http://127.0.0.1:99999"}, "no port from 1"},
 		{Service{Target: "http://127.0.0.1:0"}, "no port from 1"},
 		{Service{Target: "tcp://127.0.0.1"}, "no port from 1"},
-		{Service{Target: "unix:app.sock"}, "no path from the root"},
+		{Service{Target: "unix:app.sock"}, "not an absolute path"},
 		{Service{Target: "http://%zz"}, "cannot be read"},
 		{Service{Target: "tcp://127.0.0.1:22", SpoofHost: "x"}, "setting spoof-host is for HTTP"},
 		{Service{Target: "tcp://127.0.0.1:22", RejectInproxy: true}, "setting reject-inproxy is for HTTP"},
-		{Service{Target: "http://127.0.0.1", SpoofHost: "http://x/"}, "is no host name"},
+		{Service{Target: "http://127.0.0.1", SpoofHost: "http://x/"}, "is not a host name"},
 		{Service{Target: "http://127.0.0.1", MaxBody: -1}, "setting max-body is negative"},
-		{Service{Target: "http://127.0.0.1", ResponseTimeout: 30}, "setting response-timeout: 30ns"},
+		{Service{Target: "http://127.0.0.1", ResponseTimeout: 30}, "setting response-timeout: invalid duration 30ns"},
 	} {
 		err := test.s.Serve(t.Context(), nil)
 		if err == nil || !strings.Contains(err.Error(), test.says) || !strings.HasPrefix(err.Error(), "proxy: ") || strings.Contains(err.Error(), "secret") {

@@ -57,9 +57,9 @@ type Config struct {
 type Limits struct {
 	// Conns is the number of control connections and streams: 16,384.
 	Conns int
-	// Young is the number of connections that have not sent HELLO and a command yet: 1,024.
-	// When there are more, the oldest connection of the address that has most of them is
-	// closed, so that one client cannot keep others out.
+	// Young limits the connections that have not sent HELLO and a command yet: 1,024. When there
+	// are more, the oldest connection of the address that has most of them is closed, so that one
+	// client cannot keep others out.
 	Young int
 	// Streams is the number of streams of a session: 4,096.
 	Streams int
@@ -71,8 +71,8 @@ type Limits struct {
 	BacklogTime time.Duration
 	// HelloTime is how long a client may take for HELLO, and again for the next command: 1 min.
 	HelloTime time.Duration
-	// PingTime is how long a connection may be silent before it gets a PING, and again before
-	// it is closed: 3 min, as on Java. Clients before 3.2 do not know PING.
+	// PingTime is how long a connection may be silent before it gets a PING, and again before it is
+	// closed: 3 min, as on Java. Clients before 3.2 do not support PING.
 	PingTime time.Duration
 	// OpenTime is how long SESSION CREATE may wait for a router: 3 min.
 	OpenTime time.Duration
@@ -85,7 +85,7 @@ type Limits struct {
 	// sends nothing: 5 min.
 	HalfOpenTime time.Duration
 	// KeepTime is how long a published Destination stays on the routers after its session has
-	// ended, for the next session with its keys: 2 min. Negative is not at all.
+	// ended, for the next session with its keys: 2 min. Negative disables this.
 	KeepTime time.Duration
 	// QueueBytes is how many bytes may wait for a session's connection: 1 MiB, besides as many
 	// that are being written. Further datagrams are dropped and counted.
@@ -147,7 +147,7 @@ func onLoopback(addr net.Addr) bool {
 	return true
 }
 
-// A Bridge serves SAM clients. Its methods may be called by many goroutines.
+// A Bridge serves SAM clients. It is safe for concurrent use.
 type Bridge struct {
 	cfg      Config
 	log      *slog.Logger

@@ -194,7 +194,7 @@ func (c *conn) TimedOut() error {
 	case e != nil:
 		return *e
 	case c.evicted.Load():
-		return sam.Refusef(sam.ResultI2PError, "too many idle connections; send HELLO at once")
+		return sam.Refusef(sam.ResultI2PError, "too many idle connections; send HELLO promptly")
 	case c.b.ctx.Err() != nil:
 		return sam.Refusef(sam.ResultI2PError, "the bridge is shutting down")
 	case !c.gotCommand:

@@ -45,7 +45,7 @@ func (c *conn) startLookup(s *session, name string, options bool) error {
 	select {
 	case slots <- struct{}{}:
 	default:
-		return c.namingReply(name, sam.Named{}, sam.Refusef(sam.ResultI2PError, "%d lookups are under way; wait for one", maxLookups))
+		return c.namingReply(name, sam.Named{}, sam.Refusef(sam.ResultI2PError, "%d lookups are in progress; wait for one", maxLookups))
 	}
 	go func() {
 		defer func() { <-slots }()

@@ -201,7 +201,7 @@ func (s *session) readPacket(cmd *sam.Command, to []byte) (out outgoingPacket, e
 // are passed to report, if that is set.
 func (s *session) sendPacket(out outgoingPacket, payload []byte, report func(error)) error {
 	if most := s.Style.maxSize(); len(payload) > most {
-		return sam.Refusef(sam.ResultI2PError, "%d bytes are too many: the most with STYLE=%v is %d", len(payload), s.Style, most)
+		return sam.Refusef(sam.ResultI2PError, "%d bytes are too many: the maximum with STYLE=%v is %d", len(payload), s.Style, most)
 	}
 	if out.name != "" {
 		return s.sendLater(out, payload, report)

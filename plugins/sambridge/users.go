@@ -21,11 +21,11 @@ import (
 )
 
 // Users are the users of a bridge, each with a password. The zero value is empty and only in
-// memory; OpenUsers has a file. Its methods may be called by many goroutines.
+// memory; OpenUsers has a file. Users is safe for concurrent use.
 //
-// A password is stored as a salted PBKDF2-HMAC-SHA256, which takes a tenth of a second to
-// check. SAM clients send it on each connection, so a right one is cached in memory, as a hash
-// with a key that ends with the process.
+// A password is stored as a salted PBKDF2-HMAC-SHA256, which takes a tenth of a second to check.
+// SAM clients send it on each connection, so a correct one is cached in memory, as a hash with a
+// key that ends with the process.
 type Users struct {
 	path string // of the file, empty for none
 
@@ -55,9 +55,9 @@ const (
 
 // Errors of Users.
 var (
-	// ErrUser says that a user exists already, or does not exist.
+	// ErrUser means that a user exists already, or does not exist.
 	ErrUser = errors.New("user")
-	// ErrPassword says that the user or the password is wrong, but not which.
+	// ErrPassword means that the user or the password is wrong, but not which.
 	ErrPassword = errors.New("authorization failed")
 )
 
@@ -92,7 +92,7 @@ func (u *Users) Add(name, password string) error {
 	return nil
 }
 
-// Remove removes a user, whose sessions go on.
+// Remove removes a user, whose sessions continue.
 func (u *Users) Remove(name string) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -233,9 +233,9 @@ func OpenUsers(path string) (*Users, error) {
 	return u, nil
 }
 
-// Reload reads the file of OpenUsers again after another program has changed it. commit is
-// called once the file is known to be good; after an error of either, nothing has changed.
-// Sessions of removed users go on.
+// Reload reads the file of OpenUsers again after another program has changed it. commit is called
+// once the file is known to be good; after an error of either, nothing has changed. Sessions of
+// removed users continue.
 func (u *Users) Reload(commit func() error) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()

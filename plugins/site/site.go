@@ -2,18 +2,15 @@
 //
 //	err := backend.Run(ctx, host, &site.Service{Root: "public"})
 //
-// Nothing outside of Root is served, whatever a path or a symbolic link says (see
-// os.Root), nor is a file whose name begins with a dot, but for what is in
-// /.well-known. Root is opened anew for each request, so a new version of a site
-// can take its place by a rename.
+// Paths and symbolic links cannot escape Root (see os.Root). Files whose names begin with a dot are
+// not served, except under /.well-known. Root is reopened for each request, so a rename can deploy
+// a new version of the site.
 //
-// Responses do not say when a file was changed, when they were sent or by which
-// software, since that tells hosts and their owners apart, and would be different
-// on each of several hosts of one Destination. A browser's copy is compared by a hash of
-// the content (ETag).
+// Responses carry no modification time, date or server name, which could identify a host and would
+// differ between the hosts of one Destination. Caches are validated by a hash of the content
+// (ETag).
 //
-// It is for files that do not change by themselves. For pages that a program makes
-// see package proxy.
+// For dynamic pages see package proxy.
 package site
 
 import (
@@ -90,7 +87,7 @@ func (s *Service) check() error {
 	case errors.Is(err, os.ErrNotExist):
 		return fmt.Errorf("setting root: there is no directory %q: make it, or set root to the directory with the site's files", s.Root)
 	case err != nil:
-		return fmt.Errorf("setting root: %w: the directory and those above it must be readable for the user that runs this", err)
+		return fmt.Errorf("setting root: %w: the service's user must be able to read the directory and its parents", err)
 	case !info.IsDir():
 		return fmt.Errorf("setting root: %q is a file: set root to the directory that it is in", s.Root)
 	}
@@ -111,8 +108,8 @@ func (s *Service) check() error {
 	return nil
 }
 
-// Serve serves until ctx ends; see backend.HTTP for how that goes. It fails if Check
-// does, or the port cannot be opened.
+// Serve serves until ctx ends, as described at backend.HTTP. It fails if Check does, or if the port
+// cannot be opened.
 func (s *Service) Serve(ctx context.Context, node backend.Node) error {
 	if err := s.Check(); err != nil {
 		return err

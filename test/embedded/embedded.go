@@ -1,6 +1,5 @@
-// Package embedded is an I2P network inside the program, for tests and for trying
-// things: routers to host a Destination on, and remotes that reach it. It needs
-// nothing installed and opens no socket.
+// Package embedded is an in-process I2P network for tests and experiments. It provides routers to
+// host a Destination on and remotes that reach it. It needs nothing installed and opens no socket.
 //
 //	network := embedded.Start(embedded.Config{})
 //	defer network.Close()
@@ -8,23 +7,18 @@
 //	client := http.Client{Transport: &http.Transport{DialContext: network.Remote().DialContext}}
 //	response, err := client.Get("http://" + keys.Destination.Base32() + "/")
 //
-// It is package simnet with what a program needs around it, and lives here, with
-// what crosses packages, since i2p/... knows none of the parts. All parts of
-// Onelease run as they do on real routers: I2CP sessions, LeaseSets in a netDB,
-// SAM between frontends and backend.
+// It wraps package simnet, and lives under test/ because i2p/... does not depend on the rest of
+// Onelease. All parts of Onelease run as they do on real routers: I2CP sessions, LeaseSets in a
+// netDB, and SAM between frontends and backend.
 //
-// # What it is like
+// # Fidelity
 //
-// It is as hard as the network that simnet models, and no kinder: its routers lose,
-// refuse, forget and delay as real ones do, with 50 ms from anywhere to
-// anywhere. One thing only is faster, and once: the first tunnels of each
-// Destination on each router are there after 0.8 s in place of a
-// quarter of a minute, so that a first request is answered after a second or two.
-// Tunnels after that, and after a router or a session was lost, take as long as they do. See
-// Config.Slow.
+// Routers lose, refuse, forget and delay as simnet models it, with 50 ms between any two points.
+// The one exception is that a Destination's first tunnels on each router take 0.8 s instead of 15
+// s, so that the first request is answered in a second or two. Later tunnels, including those after
+// the loss of a router or session, take the full time. See Config.Slow.
 //
-// It goes by the clock of package time, so inside testing/synctest by that of the
-// bubble: then a test of minutes takes none.
+// The network uses package time, so under testing/synctest it runs on virtual time.
 package embedded
 
 import (
@@ -40,32 +34,31 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 )
 
-// Config is what a Network is made of; its zero value is one without loss and with
-// two members.
+// Config configures a Network. The zero value has two members and no loss.
 type Config struct {
-	// Members are the routers that serve, 2 if 0; one that publishes is added. They
-	// are "member-1" and so on, and "publisher", for Network.Router.
+	// Members is the number of serving routers, 2 if 0; one publisher is added. Network.Router
+	// knows them as "member-1" and so on, and "publisher".
 	Members int
-	// Profile is how all routers behave; simnet.I2PD258 if its Name is empty.
+	// Profile is the behaviour of all routers; simnet.I2PD258 if its Name is empty.
 	Profile simnet.Profile
-	// Link is what lies between any two Destinations: latency, loss.
+	// Link is the latency and loss between any two Destinations.
 	Link simnet.Link
-	// Seed of all chance.
+	// Seed seeds all random choices.
 	Seed uint64
-	// Slow has first tunnels take as long as others.
+	// Slow makes first tunnels take as long as later ones.
 	Slow bool
-	// Names are host names, such as "zzz.i2p", that all routers' address books have.
-	// Behind each is a remote with a small site.
+	// Names are host names, such as "zzz.i2p", in the address books of all routers. Each names a
+	// remote with a small site.
 	Names []string
-	// Logger is for what the network has to say, nowhere if nil.
+	// Logger receives the network's log; nil discards it.
 	Logger *slog.Logger
 }
 
 // opening is when the first tunnels of a Destination are there.
 const opening = 800 * time.Millisecond
 
-// A Network is one that runs. Its simnet.Network can be asked, and made worse:
-// network.Router("member-1").Kill() is a router whose machine lost its power.
+// A Network is a running network. Its simnet.Network supports inspection and fault injection:
+// network.Router("member-1").Kill() simulates a power cut.
 type Network struct {
 	*simnet.Network
 	profile simnet.Profile
@@ -105,5 +98,5 @@ func (n *Network) add(r onelease.Router) {
 	n.routers = append(n.routers, r)
 }
 
-// Routers are for onelease.Config.Routers. Several Destinations may use them.
+// Routers returns routers for onelease.Config.Routers. Several Destinations may share them.
 func (n *Network) Routers() []onelease.Router { return append([]onelease.Router(nil), n.routers...) }

@@ -29,7 +29,7 @@ func page(host string) http.Handler {
 	})
 }
 
-// Close ends the network and all that is on it.
+// Close stops the network and everything on it.
 func (n *Network) Close() {
 	n.Network.Close()
 	n.sites.Wait()

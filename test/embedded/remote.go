@@ -19,24 +19,23 @@ const (
 	lookAgain = 10 * time.Millisecond
 )
 
-// A Remote is somebody else on the network: a Destination on a router of its own,
-// which publishes its LeaseSet.
+// A Remote is a client on the network: a Destination with a published LeaseSet, on a separate
+// router.
 type Remote struct {
 	*simnet.Remote
 	network *Network
 }
 
-// Remote adds one.
+// Remote adds a Remote to the network.
 func (n *Network) Remote() *Remote {
 	return &Remote{n.NewRemote(simnet.RemoteConfig{Profile: n.profile, Published: true, Streams: true}), n}
 }
 
-// DialContext begins a stream to "host:port", where the host is a b32 address or one of
-// Config.Names, and fits http.Transport.DialContext.
-// Unlike on a real router it waits until the Destination is in the netDB, so that a
-// program can start one and ask it at once; for a minute if ctx has no deadline.
-// The errors are those of Stack.Dial, simnet.ErrRouterDown and ErrClosed, and that
-// of ctx.
+// DialContext opens a stream to "host:port", where the host is a b32 address or one of
+// Config.Names, and fits http.Transport.DialContext. Unlike on a real router it waits until the
+// Destination is in the netDB, so that a program can start one and dial it immediately; it waits
+// for a minute if ctx has no deadline. The errors are those of Stack.Dial, simnet.ErrRouterDown and
+// ErrClosed, and that of ctx.
 func (r *Remote) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
 	conn, err := r.dial(ctx, address)
 	if err != nil {
@@ -92,7 +91,7 @@ func (r *Remote) await(ctx context.Context, hash i2p.Hash) (*streaming.Remote, e
 	}
 }
 
-// Client is an HTTP client whose connections r dials.
+// Client returns an HTTP client that dials through r.
 func (r *Remote) Client() *http.Client {
 	return &http.Client{Transport: &http.Transport{DialContext: r.DialContext}}
 }

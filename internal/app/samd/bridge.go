@@ -179,10 +179,10 @@ func (b *Bridge) Close() (err error) {
 }
 
 // errTLS refuses a reload that would begin or end TLS.
-var errTLS = errors.New("restart the bridge to begin or end TLS")
+var errTLS = errors.New("restart the bridge to enable or disable TLS")
 
 // errUsers is the same for users.
-var errUsers = errors.New("restart the bridge to begin or end with --users, or to take another file")
+var errUsers = errors.New("restart the bridge to add, remove or change --users")
 
 // Reload reads the certificates and the users again. Either all of them change or nothing:
 // an error leaves everything as it was. Open connections go on; removed users get no new ones.
@@ -273,9 +273,9 @@ func watchOwn(s *admin.Snapshot, own *onelease.OwnStatus) {
 // checkRouters adds the checks of the routers: the bridge is ready while a new session could be
 // served and found.
 func (b *Bridge) checkRouters(s *admin.Snapshot, hosts []onelease.RouterStatus) {
-	up, down := map[string]int{}, "cannot be reached: does it run, and its I2CP?"
+	up, down := map[string]int{}, "unreachable: check that it is running with I2CP enabled"
 	if len(b.cfg.OwnRouters) > 0 {
-		down = "cannot be reached: does it run, and is its access file current?"
+		down = "unreachable: check that it is running and its access file is current"
 	}
 	for _, r := range hosts {
 		if r.Up {

@@ -136,7 +136,7 @@ func newBridge(t *testing.T) *Bridge {
 func TestWatch(t *testing.T) {
 	b := newBridge(t)
 	code, text := admintest.Readiness(b.Watch())
-	if code != 503 || !strings.Contains(text, "[!] router a: cannot be reached") || !strings.Contains(text, "[-] members: none is up") {
+	if code != 503 || !strings.Contains(text, "[!] router a: unreachable") || !strings.Contains(text, "[-] members: none is up") {
 		t.Errorf("without routers: %d\n%s", code, text)
 	}
 	for up, c := range map[string]struct {

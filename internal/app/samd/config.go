@@ -43,14 +43,14 @@ const (
 // Config has the settings of a bridge, as its file does. The tags describe the keys, and the
 // reference in docs/ is made of them: see strict.Key.
 type Config struct {
-	Listen  []string `toml:"listen" value:"host:port" default:"127.0.0.1:7656" comment:"host:port for SAM clients; all but the loopback needs TLS and users"`
+	Listen  []string `toml:"listen" value:"host:port" default:"127.0.0.1:7656" comment:"host:port for SAM clients; non-loopback addresses need TLS and users"`
 	UDP     string   `toml:"udp" value:"host:port" default:"127.0.0.1:7655" comment:"host:port for datagrams, on the loopback, or none"`
-	TLSCert string   `toml:"tls-cert" value:"file" example:"/etc/onelease/sam.pem" comment:"PEM file with the certificate; all of listen then speaks TLS only" reload:"yes"`
+	TLSCert string   `toml:"tls-cert" value:"file" example:"/etc/onelease/sam.pem" comment:"PEM file with the certificate; all listeners then require TLS" reload:"yes"`
 	TLSKey  string   `toml:"tls-key" value:"file" example:"/etc/onelease/sam.key" comment:"PEM file with its key, which only its owner may read" reload:"yes"`
 	// AllowPlain lets others than this machine connect without TLS.
-	AllowPlain bool `toml:"allow-plain" default:"false" comment:"let other machines connect without TLS: only where something else encrypts"`
+	AllowPlain bool `toml:"allow-plain" default:"false" comment:"let other machines connect without TLS; only for an encrypted network"`
 	// Users is the file of users and their passwords, which AUTH ADD and REMOVE change.
-	Users string `toml:"users" value:"file" example:"/var/lib/onelease/sam.users" comment:"file with the users, which onelease sam user and SAM's AUTH change, and only its owner may read" reload:"yes"`
+	Users string `toml:"users" value:"file" example:"/var/lib/onelease/sam.users" comment:"file of users, readable only by its owner; changed by onelease sam user and SAM's AUTH" reload:"yes"`
 	Auth  bool   `toml:"auth" default:"false" comment:"ask for a password on the loopback too"`
 	// ForwardAnywhere lets clients forward streams to any host, not only their own.
 	ForwardAnywhere bool `toml:"forward-anywhere" default:"false" comment:"let clients forward streams to any host, not only their own"`
@@ -60,27 +60,27 @@ type Config struct {
 	// MaxSessions is how many Destinations there may be; MaxSessionsPerUser how many of one
 	// user, as many if 0. MaxConnections is how many connections of clients there may be,
 	// streams among them, and MaxStreams how many streams of a session. 0 is the default.
-	MaxSessions        int `toml:"max-sessions" default:"1000" comment:"most sessions at a time"`
-	MaxSessionsPerUser int `toml:"max-sessions-per-user" example:"10" comment:"most sessions of one user at a time: max-sessions by default"`
-	MaxConnections     int `toml:"max-connections" default:"16384" comment:"most connections of clients at a time, streams included"`
-	MaxStreams         int `toml:"max-streams" default:"4096" comment:"most streams of one session at a time"`
+	MaxSessions        int `toml:"max-sessions" default:"1000" comment:"maximum number of sessions"`
+	MaxSessionsPerUser int `toml:"max-sessions-per-user" example:"10" comment:"maximum sessions per user; max-sessions by default"`
+	MaxConnections     int `toml:"max-connections" default:"16384" comment:"maximum client connections, including streams"`
+	MaxStreams         int `toml:"max-streams" default:"4096" comment:"maximum streams per session"`
 	// Dir is the directory of a guest of the Frontends' cluster, for its certificate;
 	// Balancers are its balancers if they are not those that Dir names.
-	Dir       string   `toml:"dir" value:"directory" example:"/var/lib/onelease/sam-1" comment:"the directory of a guest of the frontends' cluster, which onelease cluster join has made"`
-	Balancers []string `toml:"balancers" flag:"balancer" value:"host:port" example:"10.0.0.1:7660,10.0.0.2:7660" comment:"host:port of a balancer, in place of those that dir names"`
+	Dir       string   `toml:"dir" value:"directory" example:"/var/lib/onelease/sam-1" comment:"guest directory for the frontends' cluster, made by onelease cluster join"`
+	Balancers []string `toml:"balancers" flag:"balancer" value:"host:port" example:"10.0.0.1:7660,10.0.0.2:7660" comment:"host:port of a balancer, instead of those recorded in dir"`
 	// Address says where it can be watched.
 	admin.Address
 	// Names are the sources of host names.
 	addressbook.Names
 	// Routers are those that host the Destinations of sessions.
-	Routers []routers.Router `toml:"router" shown:"yes" comment:"a router that hosts sessions, on this machine; there may be several of these tables"`
+	Routers []routers.Router `toml:"router" shown:"yes" comment:"a stock router on this machine; repeatable"`
 	// Frontends are those of a cluster that take guests, in place of Routers or with them.
-	Frontends []Frontend `toml:"frontend" comment:"a frontend of a cluster that takes guests; there may be several of these tables, with dir"`
+	Frontends []Frontend `toml:"frontend" comment:"a cluster's frontend that accepts guests; repeatable, needs dir"`
 
 	// AllowShorterTunnels is that of onelease.HostingConfig.
 	AllowShorterTunnels bool `toml:"allow-shorter-tunnels" default:"false" comment:"on Onelease routers, apply a client's outbound.length below its inbound.length, and a negative lengthVariance, instead of warning"`
 	// OwnRouters are routers of Onelease, in place of Routers and Frontends.
-	OwnRouters []routers.Own `toml:"own-router" flag:"-" comment:"a router of Onelease itself, a process of onelease router, in place of stock ones; there may be several of these tables"`
+	OwnRouters []routers.Own `toml:"own-router" flag:"-" comment:"a running onelease router, instead of stock routers; repeatable"`
 
 	// Embedded are routers inside the program, in place of Routers.
 	Embedded []onelease.Router `toml:"-"`
@@ -127,9 +127,9 @@ func (c *Config) checkListen() error {
 	case (c.TLSCert == "") != (c.TLSKey == ""):
 		return strict.At(errors.New("--tls-cert and --tls-key: give both, or none"), givenOf(c.TLSCert, "tls-cert", "tls-key"))
 	case c.Auth && !c.hasUsers():
-		return strict.At(errors.New("--auth without users: nobody could connect; give --users"), "auth")
+		return strict.At(errors.New("--auth needs users: give --users"), "auth")
 	case c.UDP != NoUDP && !dialer.Loopback(c.UDP):
-		return strict.At(fmt.Errorf("udp %s: SAM asks for no password there, so it must be on the loopback, as %s, or %q", c.UDP, DefaultUDP, NoUDP), "udp")
+		return strict.At(fmt.Errorf("udp %s: SAM does not authenticate datagrams, so it must be on the loopback, such as %s, or %q", c.UDP, DefaultUDP, NoUDP), "udp")
 	}
 	return nil
 }
@@ -173,7 +173,7 @@ func ParseFrontend(text string) (Frontend, error) {
 	words := strings.Split(text, ",")
 	name, addr, ok := strings.Cut(words[0], "=")
 	if !ok {
-		return Frontend{}, fmt.Errorf("frontend %q: want NAME=HOST:PORT of its --guests, and after commas %s or %s", text, routers.Member, routers.Publisher)
+		return Frontend{}, fmt.Errorf("frontend %q: want NAME=HOST:PORT of its --guests, optionally followed by ,%s or ,%s", text, routers.Member, routers.Publisher)
 	}
 	return Frontend{name, addr, words[1:]}, nil
 }
@@ -205,11 +205,11 @@ func (f *Frontend) check() (key string, err error) {
 	}
 	for _, role := range f.Roles {
 		if role != routers.Member && role != routers.Publisher {
-			return "roles", fmt.Errorf("%q is no role of a frontend here: want %s or %s", role, routers.Member, routers.Publisher)
+			return "roles", fmt.Errorf("%q is not a frontend role: want %s or %s", role, routers.Member, routers.Publisher)
 		}
 	}
 	if f.Name == "" {
-		return "name", errors.New("it has no name: give that of its certificate")
+		return "name", errors.New("it has no name: give the name in its certificate")
 	}
 	if !frontend.ValidName(f.Name) {
 		return "name", routers.ErrName

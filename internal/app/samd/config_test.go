@@ -78,7 +78,7 @@ func TestWrongConfig(t *testing.T) {
 		"[[frontend]]\nname = \"a\"\naddress = \"b:1\"\n":      "give --dir",
 		"dir = \"d\"\n" + router:                               "give --frontend",
 		"dir = \"d\"\n" + frontend:                             "no router is a publisher",
-		"dir = \"d\"\n" + frontend + "roles = [\"refuge\"]\n":  `"refuge" is no role`,
+		"dir = \"d\"\n" + frontend + "roles = [\"refuge\"]\n":  `"refuge" is not a frontend role`,
 		"dir = \"d\"\n[[frontend]]\nname = \"a\"\n":            "host:port of its --guests",
 	} {
 		var c Config
