@@ -16,6 +16,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -102,7 +103,7 @@ func Start(ctx context.Context, config Config) (*Router, error) {
 	}
 	r.peers = peers.New(peers.Config{
 		Routers: func() []*i2p.RouterInfo { return r.db.Routers() }, Reachable: r.reachable, Strict: config.strict(),
-		SSU2: config.ssu2Mode(r.hash) != SSU2Off,
+		SSU2: config.ssu2Mode(r.hash) != SSU2Off, Remote: func(h i2p.Hash) (netip.Addr, bool) { return r.transport.Remote(h) },
 	})
 	r.peers.Exclude(config.Siblings...)
 	database := netdb.Config{Network: config.networkID(), Self: r.hash, Private: !config.strict(), Keep: r.peers.Proven, Now: r.machine.Now}

@@ -3,6 +3,7 @@ package peers
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -45,6 +46,20 @@ func TestUncheckedAddress(t *testing.T) {
 	ri := newRouter(t, "1.2.3.4", nil)
 	if ri.Addresses[0].Style = "SSU2"; eligible(ri, false) || !eligible(ri, true) {
 		t.Error("a router with only an SSU2 address must be eligible exactly if we use SSU2")
+	}
+}
+
+// A peer's network is where it connects from, not what it writes into an address that was never dialed.
+func TestClaimedNetwork(t *testing.T) {
+	w := newWorld(t, 4, nil)
+	for _, ri := range w.routers {
+		ri.Addresses[0].Style = "SSU2"
+	}
+	liar, honest := w.routers[1].Hash(), w.routers[2].Hash()
+	from := map[i2p.Hash]netip.Addr{liar: netip.MustParseAddr("99.1.0.1"), honest: netip.MustParseAddr("1.2.7.7")}
+	w.config.SSU2, w.config.Remote = true, func(h i2p.Hash) (netip.Addr, bool) { return from[h], from[h].IsValid() }
+	if fast := w.Fast(); len(fast) != 3 || slices.Contains(fast, liar) {
+		t.Errorf("%d fast peers, the liar among them: %v", len(fast), slices.Contains(fast, liar))
 	}
 }
 

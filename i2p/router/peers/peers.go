@@ -18,6 +18,7 @@ import (
 	"errors"
 	"maps"
 	"math/rand/v2"
+	"net/netip"
 	"sync"
 	"time"
 
@@ -33,6 +34,8 @@ type Config struct {
 	Routers func() []*i2p.RouterInfo
 	// Reachable reports whether our transport can connect to a router.
 	Reachable func(*i2p.RouterInfo) bool
+	// Remote, if set, returns the address from which a router is connected.
+	Remote func(i2p.Hash) (addr netip.Addr, connected bool)
 	// SSU2 admits routers that publish only an SSU2 address.
 	SSU2 bool
 	// Strict makes Choose fail rather than relax a rule. The public network needs it; a network of

@@ -114,7 +114,7 @@ func (t *Table) rankLocked(now time.Time) []*ranked {
 		if !ok {
 			p = newPeer(ri, t.config.SSU2)
 		}
-		if parsed[ri] = p; p != nil && !t.siblings[p.hash] {
+		if parsed[ri] = p; p != nil && !t.siblings[p.hash] && !t.misplaced(p) {
 			profile := t.profiles[p.hash]
 			all = append(all, &ranked{p, profile, profile.capacity(now), profile.cost(now), now.Sub(ri.Published).Truncate(time.Hour)})
 		}
@@ -125,6 +125,17 @@ func (t *Table) rankLocked(now time.Time) []*ranked {
 		return cmp.Or(cmp.Compare(b.capacity, a.capacity), cmp.Compare(a.cost, b.cost), cmp.Compare(a.age, b.age), cmp.Compare(b.bandwidth, a.bandwidth))
 	})
 	return all
+}
+
+// misplaced reports whether a peer is connected from a network that it does not publish, which would
+// evade the limits per network. The NTCP2 handshake already rejects such a peer if it publishes an NTCP2
+// address.
+func (t *Table) misplaced(p *peer) bool {
+	if p.Transports&traits.NTCP2 != 0 || t.config.Remote == nil {
+		return false
+	}
+	remote, connected := t.config.Remote(p.hash)
+	return connected && !slices.Contains(p.Networks, traits.Network(remote))
 }
 
 func (t *Table) tiersLocked() tiers {
