@@ -143,7 +143,7 @@ func TestUnlock(t *testing.T) {
 	b.says("onelease cluster unlock")
 	b.says("balancer runs")
 	fails(t, exitFailed, []string{"b1 is locked", "onelease cluster unlock"}, "", "cluster", "invite", "--dir", dir, "--role", "operator", "--name", "op")
-	until(t, "it is locked", func() bool { return strings.Contains(do(t, "cluster", "members", "--dir", dir), "asked: locked") })
+	until(t, "it is locked", func() bool { return strings.Contains(do(t, "cluster", "members", "--dir", dir), "answered: locked") })
 	fails(t, exitFailed, []string{"another Destination"}, "", "cluster", "unlock", "--dir", dir, "--keys", keyFile(t))
 	do(t, "cluster", "unlock", "--dir", dir, "--keys", keys)
 	until(t, "it leads", func() bool { return decode[statusView](t, do(t, "cluster", "status", "--dir", dir, "--json")).InOffice })
