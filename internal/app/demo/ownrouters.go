@@ -211,7 +211,7 @@ type loss struct {
 // download has the visitor download, and kills the router that serves it in the middle. The
 // error is ErrBroken if it did not come to its end.
 func (d *ownDemo) download(ctx context.Context) error {
-	d.printf("A visitor starts a %d MB download. Like a browser, it publishes no LeaseSet.", filmSize>>20)
+	d.printf("A visitor without a published LeaseSet starts a %d MB download.", filmSize>>20)
 	stream := &d.report.Streams
 	response, err := d.visitor.get(ctx, d.report.Destination, filmPath)
 	if err != nil {

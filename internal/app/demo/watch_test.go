@@ -70,7 +70,7 @@ func TestPlotted(t *testing.T) {
 		left := map[string]string{routerName(0): routerName(1), routerName(1): routerName(0)}[killed]
 		moved := movesOf(t, watcher)
 		for line, least := range map[string]float64{
-			"leases/" + killed: 5, "publishes/": 2, "failovers/" + left + " installed": 1, "throughput/out": 2 * float64(downloadRate), "stalls/whose streams went on": 1,
+			"leases/" + killed: 5, "publishes/": 2, "failovers/" + left + " installed": 1, "throughput/out": 2 * float64(downloadRate), "stalls/resumed": 1,
 		} {
 			if moved[line] < least {
 				t.Errorf("%s rose and fell by %v in all, want %v", line, moved[line], least)
