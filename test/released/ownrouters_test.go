@@ -55,7 +55,7 @@ func TestRouterDirectory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		was := readJSON[struct{ Status routerd.Status }](t, "4a45c36/router-status.json").Status
 		time.Sleep(time.Until(was.Since) + 10*time.Minute)
-		network, err := routerd.ReadNetwork("testdata/4a45c36/network/network.toml")
+		network, err := router.ReadNetwork("testdata/4a45c36/network/network.toml")
 		check(t, err)
 		if network.ID != 99 || len(network.Routers) != 1 || network.Routers[0] != filepath.FromSlash("testdata/4a45c36/network/routers") {
 			t.Fatalf("network %+v", network)
