@@ -41,6 +41,8 @@ type Config struct {
 	Standby     bool     `toml:"standby" default:"false" comment:"take new visitors only while no other backend does"`
 	SAM         string   `toml:"sam" value:"host:port" example:"10.0.0.8:7671" comment:"on Onelease routers: host:port for other backends, so that all serve together"`
 	Advertise   string   `toml:"advertise" value:"host:port" example:"10.0.0.8:7671" comment:"host:port at which other backends reach sam, if that differs"`
+	// Hosts resolve host names for the services. A backend has no router to fetch subscriptions with.
+	Hosts []string `toml:"hosts" value:"file" example:"/etc/onelease/hosts.txt" comment:"hosts.txt file that resolves host names"`
 	// Plugins is the directory of the catalog of plugins.
 	Plugins string `toml:"plugins" value:"directory" example:"/var/lib/onelease/plugins" comment:"directory of registered plugins: that of onelease plugin by default"`
 	// DrainLimit is how long streams may go on when it is told to end: 5 min.

@@ -144,7 +144,7 @@ const stopMargin = 20 * time.Second
 // describe translates the configuration for the assembly, and reads the files that it names.
 func (d *Daemon) describe() error {
 	c := d.cfg
-	d.spec = site.Spec{Visitors: c.Visitors, AllowShorterTunnels: c.AllowShorterTunnels, Patience: time.Duration(c.DrainLimit) + stopMargin, Logger: d.log}
+	d.spec = site.Spec{Visitors: c.Visitors, Names: site.Names{Hosts: c.Hosts}, AllowShorterTunnels: c.AllowShorterTunnels, Patience: time.Duration(c.DrainLimit) + stopMargin, Logger: d.log}
 	if d.spec.Backends = []site.Backend{{}}; len(c.Frontends) > 0 {
 		d.spec.Backends[0] = site.Backend{Name: c.Name, Weight: c.Weight, Standby: c.Standby}
 	}
