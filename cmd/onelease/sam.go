@@ -58,7 +58,7 @@ certificates and the users: either all changes apply, or none.
 docs/sam.md describes the features for clients and the effects of multihoming. To try
 the bridge on an embedded network, run "onelease demo --sam 127.0.0.1:7656".
 
-Exit codes: 0 stopped on request; 1 failure; 2 usage error.`
+Exit codes: 0 stopped by a signal; 1 failure; 2 wrong use.`
 
 func samCommand() *cobra.Command {
 	var f samFlags

@@ -17,13 +17,13 @@ import (
 type networkFile struct {
 	// ID is the netId of its routers.
 	ID int `toml:"id"`
-	// Routers are files and folders with the first RouterInfos.
+	// Routers are files and directories with the initial RouterInfos.
 	Routers []string `toml:"routers" value:"path"`
-	// Reseed are URLs of folders with i2pseeds.su3, each ending with "/", and Signers the
-	// certificates of those who may sign that file, by the name in them.
+	// Reseed lists URLs of directories with i2pseeds.su3, each ending with "/". Signers maps the
+	// signer's name in that file to its certificate.
 	Reseed  []string `toml:"reseed"`
 	Signers []string `toml:"signers" value:"file"`
-	// Floodfill has this router keep the netDB for the others.
+	// Floodfill makes this router store the netDB for the others.
 	Floodfill bool `toml:"floodfill"`
 }
 

@@ -169,7 +169,7 @@ func TestNoStreams(t *testing.T) {
 func TestBadInput(t *testing.T) {
 	for says, s := range map[string]Service{
 		"setting kinds: raw is listed twice": {Kinds: []backend.Kind{backend.Raw, backend.Raw}},
-		"setting kinds: no such kind":       {Kinds: []backend.Kind{3}},
+		"setting kinds: no such kind":        {Kinds: []backend.Kind{3}},
 	} {
 		if err := s.Serve(t.Context(), nil); err == nil || !strings.Contains(err.Error(), says) {
 			t.Errorf("%v, want %q", err, says)

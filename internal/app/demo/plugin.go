@@ -13,17 +13,17 @@ import (
 	"github.com/onelease/onelease/backend/plugin/catalog"
 )
 
-// pluginDrain is how long a plugin of a demo that ends may finish its streams.
+// pluginDrain is how long a plugin may finish its streams when the demo ends.
 const pluginDrain = 2 * time.Second
 
-// newPlugin makes the service that is a plugin, as --plugin and --settings say.
+// newPlugin creates the plugin service configured by --plugin and --settings.
 func (c Config) newPlugin() (*plugin.Supervisor, error) {
 	return plugin.New(plugin.Config{
 		Name: c.pluginName(), Path: c.Plugin, SettingsFile: c.Settings, DrainLimit: pluginDrain, MustStart: true,
 	})
 }
 
-// pluginName returns the name of the program's file, if a plugin can have that name.
+// pluginName returns the program's file name, if that is a valid plugin name.
 func (c Config) pluginName() string {
 	if name := filepath.Base(c.Plugin); catalog.CheckName(name) == nil {
 		return name
@@ -31,8 +31,8 @@ func (c Config) pluginName() string {
 	return "plugin"
 }
 
-// describePlugin asks the plugin for its description, so that mistakes show before anybody waits
-// for tunnels.
+// describePlugin asks the plugin for its description, so that mistakes show before tunnels are
+// built.
 func (c Config) describePlugin(ctx context.Context) (*PluginReport, error) {
 	d, err := plugin.Describe(ctx, plugin.Config{Name: c.pluginName(), Path: c.Plugin})
 	if err != nil {
@@ -60,11 +60,10 @@ func running(s *plugin.Supervisor) int {
 	return 0
 }
 
-// errNoPlugin says that there is nothing to kill.
+// errNoPlugin means that no plugin process is running.
 var errNoPlugin = errors.New("no process of the plugin runs that could be killed")
 
-// killPlugin is kill -9 of a plugin's process. Streams that come until the next one is
-// ready wait for it.
+// killPlugin sends SIGKILL to the plugin's process. New streams wait until its successor is ready.
 func (r *run) killPlugin() error {
 	pid := 0
 	for _, s := range r.world.plugins {
@@ -87,7 +86,7 @@ func (r *run) killPlugin() error {
 	return nil
 }
 
-// checkPlugin notes the first answer to a request that was begun after the kill.
+// checkPlugin records the first answer to a request made after the kill.
 func (r *run) checkPlugin(e *event, now time.Time) {
 	if e.report.RecoveredMS != nil {
 		return
