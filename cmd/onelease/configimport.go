@@ -28,7 +28,8 @@ accepts the loss, except for an encrypted LeaseSet.
 
 Key files are looked for beside FILE, and in /var/lib/i2pd for a FILE in /etc/i2pd. The
 configuration refers to them where they are, unless --copy-keys is given. Without --router it
-uses the source router, by I2CP.
+uses the source router, by I2CP. --router own embeds an Onelease router, and --router NAME=FILE
+takes the access file of a running one.
 
 Exit codes: 0 imported; 2 not imported, or wrong use.`,
 		Example: `  onelease config import /etc/i2pd/tunnels.conf /etc/i2pd/tunnels.d --copy-keys keys > up.toml

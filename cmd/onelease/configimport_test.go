@@ -17,6 +17,9 @@ func TestConfigImport(t *testing.T) {
 		if r.code != 0 || !strings.Contains(r.out, want) || !strings.Contains(r.said, "[web] options not carried over: gzip") {
 			t.Errorf("%+v", r)
 		}
+		if strings.Contains(r.said, "joins the public I2P network") != (router == "own") {
+			t.Errorf("--router %s: %s", router, r.said)
+		}
 		write(t, out, r.out)
 		do(t, "config", "check", out)
 	}

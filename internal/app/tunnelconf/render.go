@@ -3,6 +3,7 @@ package tunnelconf
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode"
 
@@ -58,6 +59,9 @@ func (c *converter) render() (*Result, error) {
 		if c.Routers = []upd.Router{c.router}; c.router.Name == "i2pd" {
 			c.notes = append(c.notes, "i2pd needs enabled = true in the [i2cp] section of i2pd.conf")
 		}
+	}
+	if slices.ContainsFunc(c.OwnRouters, func(r upd.OwnRouter) bool { return r.Access == "" }) {
+		c.notes = append(c.notes, "an embedded router joins the public I2P network; for a private one, run onelease up with --network FILE")
 	}
 	c.notes = append(c.notes, "stop the imported tunnels in the old router before you start onelease up: two publishers of one address disturb each other")
 	var d document
