@@ -87,6 +87,7 @@ func TestFollowerIsMissed(t *testing.T) {
 	}
 	s.kill("b2")
 	s.await("it is missed", func(m membersView) bool { return strings.HasPrefix(m.member("b2").State, "silent for ") })
+	awaitCommand(t, exitFailed, []string{"[!] balancers: 1 of 2 up; no response from b2"}, "status", "--check", "--dir", s.of("b1"))
 }
 
 // TestOperator gives commands with a certificate of their own.

@@ -8,11 +8,13 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/internal/app/watch"
 )
@@ -68,16 +70,39 @@ func (f *clusterStatus) run(cmd *cobra.Command, _ []string) error {
 
 func (f *clusterStatus) ask(cmd *cobra.Command) (status statusView, err error) {
 	err = f.access.queryLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
+		members, err := leader.Members(ctx, &clusterpb.MembersRequest{})
+		if err != nil {
+			return err
+		}
 		if f.access.destination == "" {
 			all, err := watch.AskCluster(ctx, leader)
 			status = statusView(all)
+			status.Checks = append(status.Checks, balancerProblems(members)...)
 			return err
 		}
 		reply, err := leader.Control.GetStatus(ctx, &controlpb.StatusRequest{Destination: f.access.destination})
 		status = statusOf(reply, time.Now())
+		status.Checks = append(status.Checks, balancerProblems(members)...)
 		return err
 	})
 	return status, err
+}
+
+// balancerProblems returns a failed check if the leader does not hear from every balancer. Visitors
+// do not notice such a loss, but the next one may cost the majority.
+func balancerProblems(r *clusterpb.MembersReply) []watch.CheckResult {
+	var down []string
+	for _, m := range r.GetMembers() {
+		if silent := time.Duration(m.GetSilentMs()) * time.Millisecond; !m.GetLeader() && (silent < 0 || silent > silentAfter) {
+			down = append(down, m.GetId())
+		}
+	}
+	if len(down) == 0 {
+		return nil
+	}
+	total := len(r.GetMembers())
+	return []watch.CheckResult{{Name: "balancers", Text: fmt.Sprintf(
+		"%d of %d up; no response from %s: see onelease cluster members", total-len(down), total, strings.Join(down, ", "))}}
 }
 
 // clusterDrained returns the progress of a drain over all Destinations that use the router. The
