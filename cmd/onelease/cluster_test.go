@@ -52,7 +52,7 @@ func TestSession(t *testing.T) {
 	s.cluster("demote", "b3")
 	s.await("b3 has no vote", func(m membersView) bool { return !m.member("b3").Voter })
 	s.cluster("promote", "b3")
-	fails(t, exitFailed, []string{`no balancer and no frontend is called "b9"`}, "", append([]string{"cluster", "remove", "b9"}, s.access("b1")...)...)
+	fails(t, exitFailed, []string{`no balancer or frontend is named "b9"`}, "", append([]string{"cluster", "remove", "b9"}, s.access("b1")...)...)
 
 	// Without a majority nothing is decided.
 	s.running["b3"].end()
