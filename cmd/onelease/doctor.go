@@ -9,13 +9,12 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/admin"
@@ -208,13 +207,16 @@ func (f *doctorFlags) addRouters(cmd *cobra.Command, cfg *doctor.Config) error {
 
 // readRole reads the file of the role that its name begins with, or else a bridge's.
 func readRole(path string) (config any, err error) {
-	r, err := roleOf(path)
-	if err != nil {
-		r, err = roleCalled("sam")
+	r, unnamed := roleOf(path)
+	if unnamed != nil {
+		if r, err = roleCalled("sam"); err != nil {
+			return nil, err
+		}
 	}
-	if err == nil {
-		config = r.empty()
-		_, err = strict.ReadFile(path, config)
+	config = r.empty()
+	_, err = strict.ReadFile(path, config)
+	if err != nil && unnamed != nil && !errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf("%w; it was read as a file for onelease sam: for another role, begin its name with the role, as in up-%s", err, filepath.Base(path))
 	}
 	return config, err
 }
@@ -301,11 +303,16 @@ func askLeader(ctx context.Context, dir string, balancers []string) (none watch.
 	if client.Credentials().Credentials().Identity().Role == pki.Guest {
 		return none, doctor.ErrNotTold
 	}
-	status, err := leader.Control.GetStatus(ctx, &controlpb.StatusRequest{})
+	status, err := watch.AskCluster(ctx, leader)
 	if err != nil {
 		return none, cluster.Plain(err)
 	}
-	return watch.ClusterStatusOf(status, time.Now()), nil
+	members, err := leader.Members(ctx, &clusterpb.MembersRequest{})
+	if err != nil {
+		return none, cluster.Plain(err)
+	}
+	status.Checks = append(status.Checks, balancerProblems(members)...)
+	return status, nil
 }
 
 // isSite reports whether a directory belongs to onelease up: it is not a cluster node's, and has

@@ -132,6 +132,8 @@ func TestDoctorConfig(t *testing.T) {
 	if r := try(t, "", "doctor", "--config", filepath.Join(dir, "wrong.toml")); r.code != exitUsage || !strings.Contains(r.said, `did you mean "listen"?`) {
 		t.Errorf("exit code %d, says %q", r.code, r.said)
 	}
+	write(t, filepath.Join(dir, "sites.toml"), "[[site]]\n")
+	fails(t, exitUsage, []string{"read as a file for onelease sam", "up-sites.toml"}, "", "doctor", "--config", filepath.Join(dir, "sites.toml"))
 }
 
 // A site is asked at the control socket that its file names.
@@ -197,5 +199,23 @@ func wantDoctor(t *testing.T, network *embedded.Network, hash i2p.Hash, checks [
 		if seen[check] != doctor.OK {
 			t.Errorf("%s is %q in %s", check, seen[check], r.out)
 		}
+	}
+}
+
+// A dead balancer is reported.
+func TestDoctorMissesBalancer(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.addrs["b2"] = freeAddr(t)
+	token := s.cluster("invite", "--role", "balancer", "--name", "b2", "--non-voter")
+	if r := try(t, token, "cluster", "join", "--dir", s.of("b2"), "--address", s.addrs["b2"]); r.code != 0 {
+		t.Fatal(r.said)
+	}
+	s.start("b2")
+	s.await("it is heard", func(m membersView) bool { return m.member("b2").State == "follows" })
+	s.kill("b2")
+	s.await("it is missed", func(m membersView) bool { return strings.HasPrefix(m.member("b2").State, "silent for ") })
+	if r := try(t, "", "doctor", "--quick", "--running", "--dir", s.of("b1")); !strings.Contains(r.out, "no response from b2") {
+		t.Errorf("the dead balancer is not reported:\n%s", r.out)
 	}
 }

@@ -95,6 +95,15 @@ func judgeSite(on string, s watch.ClusterStatus) (results []Result) {
 			results = append(results, bad("backend-down", b.Name, "it is "+b.State)...)
 		}
 	}
+	for _, c := range s.Checks {
+		switch name, added := strings.CutPrefix(c.Name, "destination "); {
+		case c.OK:
+		case added:
+			results = append(results, bad("destination-problem", name, c.Text)...)
+		case c.Name == "balancers":
+			results = append(results, bad("balancer-down", on, c.Text)...)
+		}
+	}
 	if s.Owner != "" && len(s.Frontends) == 0 {
 		return append(results, unknown(checkCluster, on, "backend "+s.Owner+" reports no routers to the leader: see its status")...)
 	}

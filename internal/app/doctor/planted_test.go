@@ -70,6 +70,14 @@ var planted = map[string]func(s *setup){
 		s.led(errors.New("no site"))
 		s.cfg.Life, s.cfg.Site, s.cfg.Routers = Running, s.t.TempDir(), nil
 	},
+	"balancer-down": func(s *setup) {
+		s.led(nil)
+		s.status.Checks = []watch.CheckResult{{Name: "balancers", Text: "2 of 3 up"}}
+	},
+	"destination-problem": func(s *setup) {
+		s.led(nil)
+		s.status.Checks = []watch.CheckResult{{Name: "destination blog", Text: "no backend"}}
+	},
 	"backend-down":   func(s *setup) { s.led(nil); s.status.Backends = []watch.ClusterBackend{{Name: "web", State: "down"}} },
 	"unreachable":    func(s *setup) { s.led(nil); s.status.Unreachable = "no backend" },
 	"access-fails":   func(s *setup) { s.cfg.Access = []string{"missing.access"} },
