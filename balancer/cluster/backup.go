@@ -24,9 +24,9 @@ import (
 )
 
 const (
-	// chunkSize is the most data of a Chunk, in bytes.
+	// chunkSize is the maximum size of a Chunk's data, in bytes.
 	chunkSize = 64 << 10
-	// maxBackup is more than a backup can have, in bytes.
+	// maxBackup is an upper bound on the size of a backup, in bytes.
 	maxBackup = ledger.MaxSnapshotSize + 4<<20
 )
 
@@ -109,7 +109,7 @@ func (s service) Restore(stream grpc.ClientStreamingServer[clusterpb.Chunk, clus
 	if err := n.restore(stream.Context(), backup); err != nil {
 		return grpcError(err)
 	}
-	if err := n.markAgain(stream.Context(), marks); err != nil {
+	if err := n.restoreMarks(stream.Context(), marks); err != nil {
 		return status.Errorf(codes.Unavailable, "the backup was restored, but nodes that were removed are let in again: remove them once more: %v", err)
 	}
 	generation := n.store.State().Generation
@@ -127,7 +127,7 @@ func (n *Node) marks() (marks []ledger.Invite) {
 	return marks
 }
 
-func (n *Node) markAgain(ctx context.Context, marks []ledger.Invite) error {
+func (n *Node) restoreMarks(ctx context.Context, marks []ledger.Invite) error {
 	for _, mark := range marks {
 		if _, err := n.store.Apply(ctx, ledger.PutInvite(mark, time.Now())); err != nil {
 			return err
@@ -158,7 +158,7 @@ func (c *Conn) RestoreFrom(ctx context.Context, file []byte) (uint64, error) {
 	if err != nil {
 		return 0, plainError(err)
 	}
-	// CloseAndRecv returns the reason if the balancer does not accept more.
+	// If the balancer stops reading, CloseAndRecv returns the reason.
 	if _, err := (chunkWriter{stream.Send}).Write(file); err != nil && !errors.Is(err, io.EOF) {
 		return 0, plainError(err)
 	}
@@ -224,11 +224,11 @@ func Recover(dir string, members []raftstate.Member) error {
 	if err := raftstate.Recover(filepath.Join(dir, stateName), info.Name, members); err != nil {
 		return err
 	}
-	return noteMembers(dir, info, members)
+	return saveMembers(dir, info, members)
 }
 
-// noteMembers writes the members' addresses to the node's directory.
-func noteMembers(dir string, info nodedir.Info, members []raftstate.Member) error {
+// saveMembers writes the members' addresses to the node's directory.
+func saveMembers(dir string, info nodedir.Info, members []raftstate.Member) error {
 	info.Balancers = nil
 	for _, m := range members {
 		if m.ID == info.Name {
@@ -242,14 +242,14 @@ func noteMembers(dir string, info nodedir.Info, members []raftstate.Member) erro
 	return nil
 }
 
-// applyPeers is noteMembers for a peers.json that an operator has put into the state's directory.
+// applyPeers is saveMembers for a peers.json that an operator has put into the state's directory.
 // The state applies the file when it is opened, and refuses an invalid one then.
 func applyPeers(dir string, info nodedir.Info) (nodedir.Info, error) {
 	members, err := raftstate.ReadPeers(filepath.Join(dir, stateName))
 	if err != nil || !slices.ContainsFunc(members, func(m raftstate.Member) bool { return m.ID == info.Name }) {
 		return info, nil
 	}
-	if err := noteMembers(dir, info, members); err != nil {
+	if err := saveMembers(dir, info, members); err != nil {
 		return info, err
 	}
 	return nodedir.Read(dir)

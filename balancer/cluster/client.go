@@ -55,8 +55,8 @@ func NewClient(dir string, balancers ...string) (*Client, error) {
 	return &Client{dir: dir, creds: creds, addrs: balancers, dial: dialTCP}, nil
 }
 
-// requestTimeout bounds the connection and the request to one balancer, so that others are asked if
-// it is gone.
+// requestTimeout limits a request to one balancer, including the dial, so that the others are tried
+// if it is unreachable.
 const requestTimeout = 5 * time.Second
 
 // A Conn is a connection to one balancer.
@@ -96,7 +96,7 @@ func (c *Client) Members(ctx context.Context) (*clusterpb.MembersReply, error) {
 	return reply, nil
 }
 
-// membersAt asks one balancer.
+// membersAt requests the members from the balancer at addr.
 func (c *Client) membersAt(ctx context.Context, addr string) (*clusterpb.MembersReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -108,9 +108,9 @@ func (c *Client) membersAt(ctx context.Context, addr string) (*clusterpb.Members
 	return conn.Members(ctx, &clusterpb.MembersRequest{})
 }
 
-// anyMembers asks the balancers one after the other until an answer names a leader. It asks each
-// once, and returns why none has answered: a person waits for it. Nodes that have to stay connected
-// to the leader use a dialer.LeaderSearch.
+// anyMembers queries the balancers in turn until a reply names a leader. It does not retry, since a
+// user is waiting; if none replies, it returns all their errors. Nodes that must stay connected to
+// the leader use a dialer.LeaderSearch.
 func (c *Client) anyMembers(ctx context.Context) (*clusterpb.MembersReply, error) {
 	var best *clusterpb.MembersReply
 	var errs []error
@@ -143,7 +143,7 @@ func (c *Client) Leader(ctx context.Context) (*Conn, error) {
 	return c.To(reply.GetLeaderAddress())
 }
 
-// enterTimeout includes the transfer of the state, some megabytes at most.
+// enterTimeout includes the transfer of the state, a few megabytes at most.
 const enterTimeout = 30 * time.Second
 
 // becomeMember asks the leader to make this balancer a member.
@@ -159,8 +159,8 @@ func (c *Client) becomeMember(ctx context.Context, address string, voter bool) e
 	return plainError(err)
 }
 
-// Plain removes gRPC's wrapping from the error of a request. It is ErrRefused if a balancer
-// refused the request.
+// Plain removes gRPC's wrapping from the error of a request. The result wraps ErrRefused if a
+// balancer refused the request.
 func Plain(err error) error { return plainError(err) }
 
 func plainError(err error) error {
@@ -187,8 +187,8 @@ const (
 	// leaderTimeout is how long AwaitLeader waits for a leader: an election takes half a second with
 	// the LAN preset, and some seconds with WAN.
 	leaderTimeout = 6 * time.Second
-	// retryPause is the time between two tries.
-	retryPause = 100 * time.Millisecond
+	// retryDelay is the delay between two attempts.
+	retryDelay = 100 * time.Millisecond
 )
 
 // AwaitLeader connects to the leader and confirms its leadership. It retries during an election, or
@@ -197,7 +197,7 @@ const (
 func (c *Client) AwaitLeader(ctx context.Context) (*Conn, error) {
 	waiting, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
-	ticker := time.NewTicker(retryPause)
+	ticker := time.NewTicker(retryDelay)
 	defer ticker.Stop()
 	var last error
 	for {
@@ -253,7 +253,8 @@ func (c *Client) Credentials() *pki.Reloader { return c.creds }
 // Balancers returns the addresses of the balancers that the Client uses.
 func (c *Client) Balancers() []string { return c.addrs }
 
-// renew renews the balancer's certificate when a third of its life is left, while it is a member.
+// renew renews the balancer's certificate when a third of its lifetime is left, provided that the
+// balancer is a member.
 func (n *Node) renew() {
 	renew.Hourly(n.ctx, n.cfg.Logger, func() error {
 		if !n.isMember(n.info.Name) {

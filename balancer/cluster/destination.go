@@ -156,7 +156,8 @@ func (n *Node) resolve(name string) (i2p.Hash, error) {
 	return hash, status.Errorf(codes.NotFound, "the cluster does not serve Destination %.80q: see \"onelease cluster destination list\"", name)
 }
 
-// lookup is resolve for a Destination that this balancer must have the keys of.
+// lookup is like resolve, but returns the running destination. It fails if this balancer lacks the
+// keys.
 func (n *Node) lookup(name string) (*destination, error) {
 	hash, err := n.resolve(name)
 	if err != nil {

@@ -35,7 +35,7 @@ const (
 	sealedSuffix     = ".sealed"
 	sealedFormat     = 1
 	sealPurpose      = "onelease: seal of the keys of added Destinations, version 1"
-	// maxFetch is the most keys in one FetchKeys request.
+	// maxFetch is the maximum number of keys in one FetchKeys request.
 	maxFetch = 128
 )
 
@@ -115,7 +115,7 @@ func (n *Node) wakeSync() {
 	}
 }
 
-// followDestinations keeps the key files and the running Destinations in step with the replicated
+// followDestinations keeps the key files and the running Destinations in sync with the replicated
 // state.
 func (n *Node) followDestinations() {
 	ticker := time.NewTicker(checkInterval)

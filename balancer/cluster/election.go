@@ -13,25 +13,27 @@ import (
 // backend has become better, so ownership does not flap.
 
 const (
-	// reconnectTimeout is how long the owner has to come back after its connection broke, and
-	// findTimeout how long it has to find a new leader. Both grow with the distance.
+	// reconnectTimeout is how long the owner has to reconnect after its connection broke, and
+	// findTimeout how long it has to find a new leader. Both are extended on high-latency networks.
 	reconnectTimeout = 300 * time.Millisecond
 	findTimeout      = time.Second
-	// unfitTimeout is how long the owner must be unable to serve while another backend could. A fault
-	// that hits all backends takes less to show at all of them.
+	// unfitTimeout is how long the owner must be unable to serve, while another backend could,
+	// before it is replaced. A fault that affects all backends shows on all of them within this
+	// time.
 	unfitTimeout = 4 * time.Second
 	// probation keeps a backend from displacing an owner after it looked healthy as a standby, and then
 	// never served as the owner.
 	probation = time.Minute
 )
 
-// fit reports whether a backend could serve. One of the first release reports no health.
+// fit reports whether a backend could serve. Backends of the first release do not report their
+// health.
 func (l *backendConn) fit() bool {
 	return l.health.GetRoutersError() == "" && l.serviceError() == ""
 }
 
-// serviceError returns why no healthy service gets the visitors of this backend as the owner, or "".
-// Its own may be down while attached backends serve.
+// serviceError returns why no healthy service would receive visitors if this backend were the
+// owner, or "". The backend's own service may be down while attached backends serve.
 func (l *backendConn) serviceError() string {
 	if slices.ContainsFunc(l.health.GetShares(), func(s *controlpb.Share) bool { return s.GetServing() && s.GetHealthy() && !s.GetPartial() }) {
 		return ""
@@ -39,24 +41,25 @@ func (l *backendConn) serviceError() string {
 	return l.health.GetServiceError()
 }
 
-// electLocked returns the backend to appoint now, or else when to look again.
+// electLocked returns the backend to appoint now, or else the delay until the next check.
 func (o *owners) electLocked(last ownership, now time.Time) (*backendConn, time.Duration) {
 	current, next := o.conns[last.backend], o.successorLocked(now)
 	if current == nil {
 		if o.lost.IsZero() {
 			o.lost = now
 		}
-		// A new leader has no round trip of the owner. Raft's timing indicates how distant the machines are.
+		// A new leader does not know the owner's round-trip time, so it estimates the latency from
+		// Raft's timing.
 		find := max(findTimeout, 2*o.node.cfg.Preset.Heartbeat)
 		if wait := max(o.lost.Add(rtt.Reconnect(reconnectTimeout, o.ownerRoundTrip)).Sub(now), o.leads.Add(find).Sub(now)); wait > 0 {
 			return nil, wait
 		}
 	}
-	if current == nil || current.holds != last || current.resigned { // or it is another process, without the sessions
+	if current == nil || current.holds != last || current.resigned { // holds differs for a new process, which lacks the sessions
 		return next, aliveInterval
 	}
 	o.lost, o.ownerRoundTrip = time.Time{}, current.roundTrip
-	if current.fit() && now.Sub(o.appointed) > unfitTimeout { // an earlier report may be the standby's
+	if current.fit() && now.Sub(o.appointed) > unfitTimeout { // an earlier report may predate the appointment
 		o.appointed = time.Time{}
 	}
 	switch {

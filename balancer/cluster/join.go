@@ -87,7 +87,8 @@ func (c InitConfig) Check() error {
 	return c.check(pki.Identity{Cluster: pki.NewCluster(), Role: pki.Balancer, Name: c.ID})
 }
 
-// errTransient refuses transient signing keys, from which other encryption keys would be derived.
+// errTransient is returned for transient signing keys, which would derive different encryption
+// keys.
 var errTransient = errors.New("the keys are transient ones, which cannot permit backends to sign: give the Destination's own")
 
 func (c *InitConfig) check(id pki.Identity) error {
@@ -201,25 +202,25 @@ func (c *JoinConfig) check() error {
 	return newDir(c.Dir)
 }
 
-// redeem asks the token's balancers for a certificate, again and again during an election.
+// redeem requests a certificate from the token's balancers. It retries during an election.
 func (c *JoinConfig) redeem(ctx context.Context, csr []byte) (*clusterpb.JoinReply, error) {
 	waiting, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	for {
-		reply, electing, err := c.redeemNow(ctx, csr)
+		reply, electing, err := c.redeemOnce(ctx, csr)
 		if !electing || waiting.Err() != nil {
 			return reply, err
 		}
 		select {
-		case <-time.After(retryPause):
+		case <-time.After(retryDelay):
 		case <-waiting.Done():
 		}
 	}
 }
 
-// redeemNow asks each balancer once, until the leader answers. electing means that there may soon
+// redeemOnce tries each balancer once, until the leader replies. electing means that there may soon
 // be a leader.
-func (c *JoinConfig) redeemNow(ctx context.Context, csr []byte) (reply *clusterpb.JoinReply, electing bool, err error) {
+func (c *JoinConfig) redeemOnce(ctx context.Context, csr []byte) (reply *clusterpb.JoinReply, electing bool, err error) {
 	var errs []error
 	for _, addr := range c.Token.Balancers {
 		reply, err := c.redeemAt(ctx, addr, csr)
@@ -235,7 +236,7 @@ func (c *JoinConfig) redeemNow(ctx context.Context, csr []byte) (reply *clusterp
 	return nil, electing, errors.Join(errs...)
 }
 
-// redeemAt asks one balancer.
+// redeemAt requests a certificate from the balancer at addr.
 func (c *JoinConfig) redeemAt(ctx context.Context, addr string, csr []byte) (*clusterpb.JoinReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -250,11 +251,11 @@ func (c *JoinConfig) redeemAt(ctx context.Context, addr string, csr []byte) (*cl
 	})
 }
 
-// isElecting reports whether a balancer has answered that there is no leader, or named another
-// one, which may be gone.
+// isElecting reports whether a balancer replied that there is no leader, or named a leader, which
+// may be unreachable.
 func isElecting(err error) bool {
 	message := status.Convert(err).Message()
-	return message == nobodyLeads || strings.HasSuffix(message, askThere)
+	return message == noLeaderMessage || strings.HasSuffix(message, redirectSuffix)
 }
 
 // isFinal reports whether the other balancers would give the same answer.
@@ -294,8 +295,8 @@ func (c *JoinConfig) write(creds *pki.Credentials, reply *clusterpb.JoinReply) e
 
 // caOf returns the CA's certificate, which follows the node's own in PEM.
 func caOf(certificates []byte) []byte {
-	_, wait := pem.Decode(certificates)
-	return wait
+	_, rest := pem.Decode(certificates)
+	return rest
 }
 
 // newDir makes a directory for a new node. It refuses one that is in use or cannot be written to,

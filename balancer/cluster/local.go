@@ -62,7 +62,7 @@ func StartLocal(ctx context.Context, cfg LocalConfig) (*Local, error) {
 	}
 	l := &Local{cfg: cfg, listeners: map[string]*memconn.Listener{}}
 	// Existing balancers start first: there is no leader before a majority runs.
-	for _, add := range []func(context.Context, string) error{l.startOld, l.addNew} {
+	for _, add := range []func(context.Context, string) error{l.startExisting, l.addNew} {
 		for i := range cfg.Balancers {
 			if err := add(ctx, fmt.Sprintf("b%d", i+1)); err != nil {
 				l.Close()
@@ -73,8 +73,8 @@ func StartLocal(ctx context.Context, cfg LocalConfig) (*Local, error) {
 	return l, nil
 }
 
-// startOld starts a balancer if its directory exists.
-func (l *Local) startOld(_ context.Context, name string) error {
+// startExisting starts a balancer if its directory exists.
+func (l *Local) startExisting(_ context.Context, name string) error {
 	dir := l.dirOf(pki.Balancer, name)
 	if _, err := nodedir.Read(dir); err != nil {
 		return nil
@@ -82,7 +82,7 @@ func (l *Local) startOld(_ context.Context, name string) error {
 	return l.start(dir, localAddr(name))
 }
 
-// addNew makes and starts a balancer unless it runs, and waits until it has a vote.
+// addNew creates and starts a balancer unless it exists, and waits until it is a voter.
 func (l *Local) addNew(ctx context.Context, name string) (err error) {
 	dir, addr := l.dirOf(pki.Balancer, name), localAddr(name)
 	if _, missing := nodedir.Read(dir); missing != nil {
@@ -144,13 +144,13 @@ func (l *Local) Operate(ctx context.Context) (*Conn, error) {
 		return nil, err
 	}
 	leader, err := operator.Leader(ctx)
-	for errors.Is(err, ErrNoLeader) && retry.Sleep(ctx, checkInterval/20) { // an election goes on
+	for errors.Is(err, ErrNoLeader) && retry.Sleep(ctx, checkInterval/20) { // an election is in progress
 		leader, err = operator.Leader(ctx)
 	}
 	return leader, err
 }
 
-// join lets a node join, in the usual way.
+// join invites a node and redeems the invitation.
 func (l *Local) join(ctx context.Context, request *clusterpb.InviteRequest, dir, addr string) error {
 	leader, err := l.Operate(ctx)
 	if err != nil {
@@ -180,7 +180,7 @@ func (l *Local) client() *Client {
 	return &Client{creds: l.Nodes()[0].creds, addrs: l.Addresses(), dial: l.Dial}
 }
 
-// operator returns a Client that may give commands, with a certificate from a balancer that runs.
+// operator returns a Client with operator rights, using a certificate issued by a running balancer.
 func (l *Local) operator() (*Client, error) {
 	for _, n := range l.Nodes() {
 		if n.ctx.Err() != nil {
@@ -292,7 +292,7 @@ func (l *Local) Control(ctx context.Context, name string) (control.Config, error
 	}, nil
 }
 
-// Issued returns term and sequence number of the newest LeaseSet that any of the balancers knows.
+// Issued returns the term and sequence number of the newest LeaseSet known to any balancer.
 func (l *Local) Issued() (term, seq uint64) {
 	for _, n := range l.Nodes() {
 		for _, d := range n.store.State().Destinations {
@@ -310,11 +310,11 @@ func (l *Local) Close() error {
 	leader := l.Leader()
 	for _, n := range l.Nodes() {
 		if n != leader {
-			errs = append(errs, n.end())
+			errs = append(errs, n.shutdown())
 		}
 	}
 	if leader != nil {
-		errs = append(errs, leader.end())
+		errs = append(errs, leader.shutdown())
 	}
 	return errors.Join(errs...)
 }

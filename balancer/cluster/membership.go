@@ -48,7 +48,7 @@ func sealOf(keys *i2p.Keys) (seal pki.Seal, err error) {
 	return seal, nil
 }
 
-// findCA checks that there is a CA, and loads one that an earlier version has not sealed.
+// findCA checks that the CA exists, and loads it if an earlier version left it unsealed.
 func (n *Node) findCA() error {
 	if !pki.HasOpen(n.cfg.Dir) {
 		if !pki.HasSealed(n.cfg.Dir) {
@@ -67,8 +67,8 @@ func (n *Node) findCA() error {
 	return nil
 }
 
-// openCA opens the CA's key with the Destination's keys, or seals one that is not sealed. That
-// may be newer than Start, so it is read again.
+// openCA opens the CA's key with the Destination's keys, or seals the key if it is unsealed. An
+// unsealed key may have been written after Start, so it is read again.
 func (n *Node) openCA(keys *i2p.Keys) error {
 	seal, err := sealOf(keys)
 	if err != nil {
@@ -88,7 +88,7 @@ func (n *Node) openCA(keys *i2p.Keys) error {
 	n.ca.Store(ca)
 	if err := ca.SealFiles(n.cfg.Dir, seal); err != nil {
 		n.cfg.Logger.Error("the CA's key stays open, in ca.key", "error", err)
-		return nil // the balancer can do its work
+		return nil // the balancer still works
 	}
 	n.cfg.Logger.Warn("the CA's key is sealed now, and ca.key removed: remove it from backups of the directory too, since it is good for ever there")
 	return nil
@@ -127,16 +127,16 @@ func (n *Node) addSecrets(reply *clusterpb.JoinReply) error {
 }
 
 const (
-	// joinVersion is the version of Join: the client proves that it has the token. Older
-	// programs, which send the token itself, are accepted too.
+	// joinVersion is the current version of Join, in which the client proves that it has the token.
+	// Older clients, which send the token itself, are also accepted.
 	joinVersion, olderJoin = 2, 1
-	// inviteLife is the default life of an invitation. maxInviteLife bounds it, since a token is a
-	// password that may be copied.
-	inviteLife    = time.Hour
-	maxInviteLife = 7 * 24 * time.Hour
-	// maxClockOff is how much a joining node's clock may differ: floodfills refuse LeaseSets that
-	// are dated two minutes ahead.
-	maxClockOff = time.Minute
+	// inviteLifetime is the default lifetime of an invitation. maxInviteLifetime limits it, since a
+	// token is a password that may be copied.
+	inviteLifetime    = time.Hour
+	maxInviteLifetime = 7 * 24 * time.Hour
+	// maxClockSkew is the maximum clock skew of a joining node: floodfills refuse LeaseSets that are
+	// dated two minutes ahead.
+	maxClockSkew = time.Minute
 )
 
 // Invite implements clusterpb.ClusterServer.
@@ -147,10 +147,10 @@ func (s service) Invite(ctx context.Context, r *clusterpb.InviteRequest) (*clust
 	}
 	life := time.Duration(r.GetLifeMs()) * time.Millisecond
 	if life == 0 {
-		life = inviteLife
+		life = inviteLifetime
 	}
-	if life < time.Second || life > maxInviteLife {
-		return nil, status.Errorf(codes.InvalidArgument, "an invitation for %v: want 1s to %v", life, maxInviteLife)
+	if life < time.Second || life > maxInviteLifetime {
+		return nil, status.Errorf(codes.InvalidArgument, "an invitation for %v: want 1s to %v", life, maxInviteLifetime)
 	}
 	id := pki.Identity{Cluster: n.info.Cluster, Role: pki.Role(r.GetRole()), Name: r.GetName()}
 	if r.GetDestination() != "" {
@@ -198,8 +198,8 @@ func (n *Node) addresses() []string {
 	return addrs
 }
 
-// Join implements clusterpb.ClusterServer. It uses the invitation up last, so that an invalid
-// request does not cost it.
+// Join implements clusterpb.ClusterServer. It consumes the invitation last, so that an invalid
+// request leaves it usable.
 func (s service) Join(ctx context.Context, r *clusterpb.JoinRequest) (*clusterpb.JoinReply, error) {
 	n := s.node
 	if v := r.GetVersion(); v != joinVersion && v != olderJoin {
@@ -250,9 +250,9 @@ func (s service) Join(ctx context.Context, r *clusterpb.JoinRequest) (*clusterpb
 	return reply, nil
 }
 
-// checkInvite finds the invitation and the identity for which the CA has made its secret. Without
-// a secret of the CA, an invitation in the state is worth nothing. The error does not say whether
-// the ID or the secret is wrong.
+// checkInvite returns the invitation, and the identity for which the CA derived its secret. An
+// invitation in the state is useless without that secret. The error does not reveal whether the ID
+// or the secret is wrong.
 func (n *Node) checkInvite(ca *pki.CA, r *clusterpb.JoinRequest) (invite ledger.Invite, id pki.Identity, err error) {
 	invite, ok := n.store.State().Invites[r.GetInvite()]
 	if !ok || isMark(invite.ID) {
@@ -269,9 +269,9 @@ func (n *Node) checkInvite(ca *pki.CA, r *clusterpb.JoinRequest) (invite ledger.
 	if at < 0 {
 		return invite, id, inviteError(ledger.ErrUnknownInvite)
 	}
-	if off := time.Until(time.UnixMilli(r.GetClockMs())); off.Abs() > maxClockOff {
+	if off := time.Until(time.UnixMilli(r.GetClockMs())); off.Abs() > maxClockSkew {
 		return invite, id, status.Errorf(codes.FailedPrecondition,
-			"the joining machine's clock is off by %v, and LeaseSets bear no more than %v: set it by NTP and use the same token again", off.Round(time.Second), maxClockOff)
+			"the joining machine's clock is off by %v, and LeaseSets bear no more than %v: set it by NTP and use the same token again", off.Round(time.Second), maxClockSkew)
 	}
 	return invite, id, nil
 }
@@ -298,9 +298,9 @@ func scopeOf(invite ledger.Invite) string {
 	return invite.Destination.Base32()
 }
 
-// ledgerRole returns the role's name in the replicated state. Its format is older than guests,
-// whose invitations and marks are kept as a backend's. The secret of an invitation and the name
-// of a mark show which role is meant.
+// ledgerRole returns the role's name in the replicated state. The state's format predates guests,
+// so their invitations and marks are stored with the backend role. An invitation's secret and a
+// mark's ID distinguish the two roles.
 func ledgerRole(role pki.Role) string {
 	if role == pki.Guest {
 		return ledger.RoleBackend
@@ -361,10 +361,10 @@ func (s service) Enter(ctx context.Context, r *clusterpb.EnterRequest) (*cluster
 	return &clusterpb.EnterReply{}, nil
 }
 
-// errUnknownBackend means that the cluster has given no permission to such a backend.
+// errUnknownBackend means that the cluster has issued no delegation to a backend of that name.
 var errUnknownBackend = fmt.Errorf("no backend of that name has requested a delegation for this Destination: check --destination, or force it if it has a certificate: %w", ledger.ErrInvalid)
 
-// revoke makes the node's current certificates invalid and closes its connections.
+// revoke invalidates the node's current certificates and closes its connections.
 func (n *Node) revoke(ctx context.Context, role pki.Role, name string) error {
 	return n.revokeIdentity(ctx, pki.Identity{Cluster: n.info.Cluster, Role: role, Name: name})
 }
@@ -387,7 +387,7 @@ func (n *Node) removeBalancer(ctx context.Context, name string, force bool) erro
 		return fmt.Errorf("remove balancer %.80q: %w", name, raftstate.ErrUnknownMember)
 	}
 	err := n.revoke(ctx, pki.Balancer, name)
-	if errors.Is(err, ledger.ErrVersion) { // while the cluster is upgraded
+	if errors.Is(err, ledger.ErrVersion) { // during an upgrade of the cluster
 		n.cfg.Logger.Warn("the removed balancer's certificate stays good until all run this version", "name", name)
 		err = nil
 	}
@@ -398,7 +398,7 @@ func (n *Node) removeBalancer(ctx context.Context, name string, force bool) erro
 	if force {
 		remove = n.store.ForceRemove
 	}
-	return remove(ctx, name) // closeRefusedConns ends its connections, since one may be the caller's
+	return remove(ctx, name) // closeRefusedConns closes its connections later: one may be the caller's
 }
 
 // removeFrontend removes a frontend from all Destinations. With force, it may be one that has never
@@ -450,10 +450,9 @@ func (d *destination) removeBackend(ctx context.Context, name string, force bool
 	return err
 }
 
-// Certificates are valid for a year, and there is no list of them. So a removed node gets a mark
-// in the replicated state: an invitation that cannot be used, and that is kept for a year.
-// Certificates of that identity from before the mark are refused. The node may join again with a
-// newer one.
+// Certificates are valid for a year, and no list of them is kept. A removed node therefore gets a
+// mark in the replicated state: an unusable invitation that is kept for a year. Certificates of
+// that identity issued before the mark are refused. The node may join again with a newer one.
 //
 // A mark does not stop a hostile balancer, which has had the CA's key and the Destination's keys.
 // Only a new cluster with a new Destination does.
@@ -468,7 +467,7 @@ func markID(id pki.Identity) string {
 	return markPrefix + hex.EncodeToString(sum[:16])
 }
 
-// isMark reports whether the ID is a mark's, and not an invitation's.
+// isMark reports whether the ID belongs to a mark rather than an invitation.
 func isMark(invite string) bool { return strings.HasPrefix(invite, markPrefix) }
 
 // markTime returns the time of a mark. Earlier certificates are refused.
@@ -476,14 +475,15 @@ func markTime(mark ledger.Invite) time.Time {
 	return time.Unix(int64(mark.Expires), 0).Add(-pki.DefaultLife)
 }
 
-// mark makes the current certificates of id invalid, a balancer's once it is no longer a member.
+// mark invalidates the current certificates of id. For a balancer, this takes effect once it is no
+// longer a member.
 func (n *Node) mark(ctx context.Context, id pki.Identity) error {
 	now := time.Now()
-	_, err := n.store.Apply(ctx, ledger.RemoveInvite(markID(id))) // of an earlier removal
+	_, err := n.store.Apply(ctx, ledger.RemoveInvite(markID(id))) // left by an earlier removal
 	if err != nil && !errors.Is(err, ledger.ErrUnknownInvite) {
 		return err
 	}
-	// Certificates are dated in whole seconds, so the mark has the next one.
+	// Certificates are dated in whole seconds, so the mark is dated at the next second.
 	until := now.Truncate(time.Second).Add(time.Second + pki.DefaultLife)
 	_, err = n.store.Apply(ctx, ledger.PutInvite(ledger.Invite{
 		ID: markID(id), Role: ledgerRole(id.Role), Name: id.Name, Expires: uint32(until.Unix()), Destination: scopeHash(id),
@@ -491,15 +491,15 @@ func (n *Node) mark(ctx context.Context, id pki.Identity) error {
 	return err
 }
 
-// awaitMark waits until a new certificate is younger than id's mark. That takes a second at most
-// if the balancers' clocks are right.
+// awaitMark waits until a new certificate would be dated after id's mark. That takes at most a
+// second if the balancers' clocks are correct.
 func (n *Node) awaitMark(ctx context.Context, id pki.Identity) error {
 	mark, ok := n.store.State().Invites[markID(id)]
 	if !ok {
 		return nil
 	}
 	wait := time.Until(markTime(mark))
-	if wait > maxClockOff {
+	if wait > maxClockSkew {
 		return fmt.Errorf("by this balancer's clock %v is removed in %v only: set the balancers' clocks by NTP", id, wait.Round(time.Second))
 	}
 	timer := time.NewTimer(wait)
@@ -554,16 +554,16 @@ func (n *Node) isMember(name string) bool {
 	return false
 }
 
-// hasMembers reports whether this balancer knows the cluster's members, which it does once it is
-// one.
+// hasMembers reports whether this balancer knows the cluster's members, which it does once it has
+// become a member.
 func (n *Node) hasMembers() bool {
 	members, _ := n.store.Members()
 	return len(members) > 0
 }
 
-// closeRefusedConns closes connections whose certificates have expired or were revoked since they
-// began. A new connection is left open for a moment, so that a removed node can read why its requests
-// are refused.
+// closeRefusedConns periodically closes connections whose certificates have expired or been revoked
+// since the handshake. A new connection is left open briefly, so that a removed node can read why
+// its requests are refused.
 func (n *Node) closeRefusedConns() {
 	ticker := time.NewTicker(checkInterval)
 	defer ticker.Stop()

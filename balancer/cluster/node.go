@@ -55,7 +55,7 @@ type Config struct {
 	// Logger is slog.Default if nil.
 	Logger *slog.Logger
 
-	// inProcess leaves out the socket for commands.
+	// inProcess disables the command socket.
 	inProcess bool
 }
 
@@ -206,7 +206,7 @@ func (n *Node) open() error {
 		Bootstrap: n.info.First, MaxVersion: n.cfg.MaxVersion, Preset: n.cfg.Preset, Logger: n.cfg.Logger,
 	})
 	if err != nil {
-		n.stop() // ends goroutines that wait for the store
+		n.stop() // stops goroutines that wait for the store
 		transport.Close()
 		return err
 	}
@@ -228,14 +228,14 @@ func (n *Node) dialRaft(ctx context.Context, addr string) (net.Conn, error) {
 	return conn, nil
 }
 
-// Limits of the services. Most messages have some hundred bytes; a Chunk has 64 KiB.
+// Limits of the gRPC services. Most messages are a few hundred bytes; a Chunk is 64 KiB.
 const (
 	maxMessage = 256 << 10
 	maxHeaders = 16 << 10
-	maxStreams = 64 // of one connection
+	maxStreams = 64 // per connection
 )
 
-// keepAlive detects connections whose other end has vanished.
+// keepAlive detects dead peers.
 var keepAlive = keepalive.ServerParameters{Time: 30 * time.Second, Timeout: 10 * time.Second}
 
 // serve starts the services for frontends, backends, operators and balancers.
@@ -253,7 +253,7 @@ func (n *Node) serve() {
 	)
 	controlpb.RegisterControlServer(n.server, controlServer{node: n})
 	clusterpb.RegisterClusterServer(n.server, service{node: n})
-	n.running.Go(func() { _ = n.server.Serve(n.port.grpc) }) // ends with the port
+	n.running.Go(func() { _ = n.server.Serve(n.port.grpc) }) // returns when the port closes
 }
 
 // abandon cleans up after a failed Start.
@@ -278,15 +278,15 @@ func (n *Node) Close() error {
 	if err := n.store.StepDown(ctx); err != nil {
 		n.cfg.Logger.Warn("the lead was not handed over: the others will elect", "error", err)
 	}
-	return n.end()
+	return n.shutdown()
 }
 
 // Kill stops the balancer as a crash would, without transferring the leadership.
-func (n *Node) Kill() { _ = n.end() }
+func (n *Node) Kill() { _ = n.shutdown() }
 
-// end closes the connections first, so that nothing waits for an answer on them. The state is
-// closed last, which ends the commands in progress.
-func (n *Node) end() (err error) {
+// shutdown closes the connections first, so that nothing waits for a reply on them. It closes the
+// state last, which aborts the commands in progress.
+func (n *Node) shutdown() (err error) {
 	n.once.Do(func() {
 		n.stop()
 		n.port.close()
@@ -360,12 +360,13 @@ func (n *Node) work() {
 	}
 }
 
-// isForming reports whether a new cluster still waits for voters. Later it also works with fewer.
+// isForming reports whether a new cluster is still waiting for voters. Once formed, a cluster also
+// works with fewer.
 func (n *Node) isForming() bool {
 	return n.voters() < n.info.Expect && n.store.State().Generation == 0
 }
 
-// activity reports what the balancer does, or why it does nothing.
+// activity describes what the balancer is doing, or why it is idle.
 func (n *Node) activity() string {
 	switch {
 	case n.Balancer() == nil:
@@ -376,7 +377,7 @@ func (n *Node) activity() string {
 	return "follows"
 }
 
-// wait waits for new keys or another leader, for checkInterval at most.
+// wait waits up to checkInterval for new keys or a new leader.
 func (n *Node) wait(changed <-chan struct{}) {
 	timer := time.NewTimer(checkInterval)
 	defer timer.Stop()
@@ -388,8 +389,8 @@ func (n *Node) wait(changed <-chan struct{}) {
 	}
 }
 
-// handOver hands the leadership of this locked balancer to one that has keys. If there is none, the
-// leadership stays here, since a change would only cost an election.
+// handOver transfers the leadership from this locked balancer to an unlocked one. If there is none,
+// it keeps the leadership, since a transfer would only cost an election.
 func (n *Node) handOver() {
 	if !n.store.Leader().Self {
 		return
@@ -405,7 +406,7 @@ func (n *Node) handOver() {
 	}
 }
 
-// handOverTimeout bounds handOver, which asks all other balancers.
+// handOverTimeout limits handOver, which queries all other balancers.
 const handOverTimeout = 5 * time.Second
 
 // unlockedVoter returns another balancer that can lead.
@@ -427,7 +428,7 @@ func (n *Node) client() *Client {
 	return &Client{creds: n.creds, addrs: n.info.Balancers, dial: n.cfg.Dial}
 }
 
-// voters counts the balancers that have a vote.
+// voters returns the number of voting balancers.
 func (n *Node) voters() (count int) {
 	members, _ := n.store.Members()
 	for _, m := range members {
@@ -438,8 +439,9 @@ func (n *Node) voters() (count int) {
 	return count
 }
 
-// becomeMember asks the leader to make a new balancer a member, until it is one. It does nothing
-// if this balancer was a member before, since that may have been changed.
+// becomeMember asks the leader to make a new balancer a member, and retries until that succeeds. It
+// does nothing if this balancer has been a member before, since its membership may have been
+// changed since.
 func (n *Node) becomeMember() {
 	if n.hasMembers() || n.info.First {
 		return
@@ -459,17 +461,17 @@ func (n *Node) becomeMember() {
 }
 
 const (
-	// isolationTimeout is how long a leader may have no frontend although it knows some: longer than
-	// they take to find a leader, and shorter than their LeaseSets are valid.
+	// isolationTimeout is how long a leader that knows frontends may have none attached. It is
+	// longer than they need to find a leader, and shorter than the lifetime of their LeaseSets.
 	isolationTimeout = 10 * time.Second
-	// maxIsolationTimeout bounds the time as it doubles, since the frontends may not reach any
-	// balancer.
+	// maxIsolationTimeout caps the timeout, which doubles each time because the frontends may be
+	// unable to reach any balancer.
 	maxIsolationTimeout = 10 * time.Minute
 )
 
-// watchIsolation hands the leadership to another balancer if no frontend reaches this one. The
-// other balancers do not notice that a leader is cut off from the frontends, and would keep it
-// until all leases have ended.
+// watchIsolation transfers the leadership if no frontend reaches this balancer. The other balancers
+// do not notice that a leader is cut off from the frontends, and would keep it until all leases
+// have expired.
 func (n *Node) watchIsolation() {
 	ticker := time.NewTicker(checkInterval)
 	defer ticker.Stop()
@@ -489,12 +491,13 @@ func (n *Node) watchIsolation() {
 // isolation tracks how long a leader has had no frontends.
 type isolation struct {
 	timeout time.Duration
-	since   time.Time // zero: it has some, knows none, or does not lead
+	since   time.Time // zero if it has frontends, knows none, or does not lead
 }
 
 func newIsolation() isolation { return isolation{timeout: isolationTimeout} }
 
-// exceeded reports whether that was too long, and then starts again with twice the timeout.
+// exceeded reports whether the isolation has outlasted the timeout. If so, it restarts with twice
+// the timeout.
 func (l *isolation) exceeded(known, attached int, now time.Time) bool {
 	switch {
 	case attached > 0:
@@ -562,7 +565,8 @@ type Status struct {
 	// vote.
 	Member bool
 	Voters int
-	// Generation is when the state was made or last restored, in ms since 1970; 0 before.
+	// Generation is when the state was created or last restored, in Unix milliseconds; 0 before
+	// that.
 	Generation uint64
 	// Issued holds the Destination's last LeaseSets, from the local copy of the state.
 	Issued ledger.Destination

@@ -23,36 +23,36 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// On Onelease routers one backend owns the Destination: it has the encrypted sessions with visitors,
-// and frontends accept it alone. The others stand by.
+// On Onelease routers one backend owns the Destination: it holds the encrypted sessions with
+// visitors, and frontends accept no other. The other backends are standbys.
 //
 //	standing by --the owner is lost, or resigns--> owning --another one owns--> standing by
 //
-// The replicated state has the owner as the reason of the Destination's key epoch, whose number
-// counts the owners.
+// The replicated state records the owner in the reason of the Destination's key epoch. The epoch
+// number increases with each new owner.
 
 const (
-	// serveVersion is the version of what backends and the leader say to each other.
+	// serveVersion is the version of the protocol between backends and the leader.
 	serveVersion = 1
-	// ownedBy begins the reason of an epoch, before the name of the backend.
+	// ownedBy precedes the backend's name in the reason of an epoch.
 	ownedBy = "owned by backend "
-	// aliveInterval is how often each side says something at least, and silenceTimeout how long it may say
-	// nothing until the other takes it for lost, before rtt.Silence extends it.
+	// aliveInterval is the maximum interval between two messages of either side. silenceTimeout is
+	// how long a side may be silent before it is considered lost; rtt.Silence extends it.
 	aliveInterval  = 500 * time.Millisecond
 	silenceTimeout = 2 * time.Second
-	// maxWaiting is how many messages wait for a backend.
+	// maxWaiting is the maximum number of messages queued for a backend.
 	maxWaiting = 16
-	// maxSigning is how many of a backend's requests for signatures are handled concurrently.
+	// maxSigning is the maximum number of concurrent signing requests per backend.
 	maxSigning = 4
 )
 
-// An ownership is which backend owns the Destination, or did last.
+// An ownership identifies the Destination's current or most recent owner.
 type ownership struct {
 	backend            string
 	generation, number uint64
 }
 
-// ownership returns the last one; its backend is empty if there was none yet.
+// ownership returns the latest ownership. Its backend is empty if there has been no owner.
 func (d *destination) ownership() ownership {
 	state := d.node.store.State()
 	issued := state.Destination(d.hash)
@@ -63,25 +63,25 @@ func (d *destination) ownership() ownership {
 	return ownership{name, state.Generation, issued.Epoch}
 }
 
-// owners has the connections of the backends while this balancer leads.
+// owners holds the backends' connections while this balancer leads.
 type owners struct {
 	node *Node
 	dest *destination
 	wake chan struct{}
 
-	// deciding is held while an owner is chosen, and while a LeaseSet is signed for one: none is
-	// signed for a backend that was replaced. It is locked before mu.
+	// deciding is held while an owner is appointed and while a LeaseSet is signed for one, so that
+	// nothing is signed for a replaced owner. It is acquired before mu.
 	deciding longlock.Mutex
 
 	mu    sync.Mutex
-	conns map[string]*backendConn // by the backends' names
-	// leads is since when this balancer leads, lost since when the owner is away. Zero: it does
-	// not, it is not.
+	conns map[string]*backendConn // by backend name
+	// leads is when this balancer became the leader, and lost is when the owner became unreachable.
+	// Each is zero while its condition does not hold.
 	leads, lost time.Time
-	// unfit is since when another backend could serve and the owner cannot. appointed is when the owner
-	// was appointed, until it has shown that it can serve.
+	// unfit is when the owner became unable to serve while another backend could. appointed is when
+	// the owner was appointed; it is cleared once the owner has shown that it can serve.
 	unfit, appointed time.Time
-	// ownerRoundTrip is that of the owner's last connection.
+	// ownerRoundTrip is the round-trip time of the owner's last connection.
 	ownerRoundTrip time.Duration
 }
 
@@ -95,21 +95,21 @@ type backendConn struct {
 	roundTrip  time.Duration // as the backend measured it
 	signing    chan struct{} // a semaphore
 
-	out     chan *clusterpb.ToBackend
-	copies  chan *clusterpb.ToBackend // of the owner's sessions, which may wait
-	orders  chan *clusterpb.ToBackend // of the planner, which may wait too
-	done    chan struct{}
-	close   func()
-	passing longlock.Mutex // held while its sessions are passed on
+	out        chan *clusterpb.ToBackend
+	copies     chan *clusterpb.ToBackend // the owner's sessions; senders may block
+	orders     chan *clusterpb.ToBackend // the planner's messages; senders may block
+	done       chan struct{}
+	close      func()
+	forwarding longlock.Mutex // held while its sessions are forwarded
 
-	// The owners' mu guards these.
-	holds          ownership         // as it says, or was given
+	// Guarded by owners.mu.
+	holds          ownership         // as claimed by the backend, or as appointed
 	health         *controlpb.Health // nil if it plans its LeaseSets itself
-	signed         *leaseplan.Signed // the last of those
+	signed         *leaseplan.Signed // the last LeaseSet that it planned itself
 	plan           *fleet.Owner      // nil unless it is attached to the planner
 	probationUntil time.Time
 	resigned       bool
-	heard          time.Time
+	lastReceived   time.Time
 }
 
 func (l *backendConn) silenceTimeout() time.Duration { return rtt.Silence(silenceTimeout, l.roundTrip) }
@@ -118,7 +118,7 @@ func newOwners(d *destination) *owners {
 	return &owners{node: d.node, dest: d, wake: make(chan struct{}, 1), conns: map[string]*backendConn{}}
 }
 
-// run looks after the ownership until the Destination stops.
+// run maintains the ownership until the Destination stops.
 func (o *owners) run() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -143,7 +143,7 @@ func (o *owners) wakeUp() {
 	}
 }
 
-// step replaces the owner if it is lost, and returns when to look again.
+// step replaces the owner if it is lost, and returns the delay until the next check.
 func (o *owners) step(now time.Time) time.Duration {
 	last := o.dest.ownership()
 	if !o.node.store.Leader().Self || o.onStockRouters(last) {
@@ -155,7 +155,7 @@ func (o *owners) step(now time.Time) time.Duration {
 		o.leads, o.lost = now, time.Time{}
 	}
 	for _, l := range o.conns {
-		if now.Sub(l.heard) > l.silenceTimeout() {
+		if now.Sub(l.lastReceived) > l.silenceTimeout() {
 			o.dest.log.Warn("a backend is silent", "backend", l.name)
 			o.dropLocked(l)
 		}
@@ -165,17 +165,17 @@ func (o *owners) step(now time.Time) time.Duration {
 	switch {
 	case next == nil:
 		return wait
-	case last.generation == 0: // the state has just been made
-		return retryPause
+	case last.generation == 0: // the state has just been created
+		return retryDelay
 	}
 	if err := o.appoint(next, last); err != nil {
 		o.dest.log.Warn("no backend owns the Destination: trying again", "error", err)
-		return retryPause
+		return retryDelay
 	}
 	return aliveInterval
 }
 
-// appoint has l own the Destination, unless another ownership than last has begun.
+// appoint makes l the owner, unless last has been superseded.
 func (o *owners) appoint(l *backendConn, last ownership) error {
 	o.deciding.Lock()
 	defer o.deciding.Unlock()
@@ -196,13 +196,13 @@ func (o *owners) appoint(l *backendConn, last ownership) error {
 	o.unfit, o.appointed = time.Time{}, time.Now()
 	for _, other := range o.conns {
 		other.detachPlanLocked()
-		o.tellLocked(other, now)
+		o.notifyLocked(other, now)
 	}
 	return nil
 }
 
-// tellLocked tells a backend who owns the Destination, and the owner all that it needs for that.
-func (o *owners) tellLocked(l *backendConn, now ownership) {
+// notifyLocked notifies a backend of the current owner. The owner also receives its keys.
+func (o *owners) notifyLocked(l *backendConn, now ownership) {
 	m := &clusterpb.Owner{Backend: now.backend, Generation: now.generation, Number: now.number, Plans: true}
 	if l.holds == now {
 		if err := o.dest.addOwnerKeys(m); err != nil {
@@ -217,7 +217,7 @@ func (o *owners) tellLocked(l *backendConn, now ownership) {
 	}
 }
 
-// sendLocked drops a backend that does not read.
+// sendLocked queues m for a backend, or drops the backend if its queue is full.
 func (o *owners) sendLocked(l *backendConn, m *clusterpb.ToBackend) {
 	select {
 	case l.out <- m:
@@ -228,7 +228,7 @@ func (o *owners) sendLocked(l *backendConn, m *clusterpb.ToBackend) {
 
 var errLocked = errors.New("this balancer is locked: it has no keys")
 
-// addOwnerKeys adds what the owner alone gets.
+// addOwnerKeys adds the secrets that only the owner receives.
 func (d *destination) addOwnerKeys(m *clusterpb.Owner) error {
 	keys, ok := d.memory.Keys()
 	if !ok {
@@ -243,7 +243,7 @@ func (d *destination) addOwnerKeys(m *clusterpb.Owner) error {
 	return nil
 }
 
-// reset closes all connections: the backends find the next leader.
+// reset closes all connections, so that the backends look for the next leader.
 func (o *owners) reset() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -261,10 +261,10 @@ func (o *owners) dropLocked(l *backendConn) {
 	}
 }
 
-// attach adds the connection of a backend, which replaces an earlier one.
+// attach adds a backend's connection, replacing any earlier one.
 func (o *owners) attach(name string, hello *clusterpb.BackendHello) (*backendConn, error) {
 	last, now := o.dest.ownership(), time.Now()
-	l := &backendConn{name: name, since: now, heard: now, standby: hello.GetStandby(), keyPerType: hello.GetKeyPerType(), done: make(chan struct{}),
+	l := &backendConn{name: name, since: now, lastReceived: now, standby: hello.GetStandby(), keyPerType: hello.GetKeyPerType(), done: make(chan struct{}),
 		out: make(chan *clusterpb.ToBackend, maxWaiting), copies: make(chan *clusterpb.ToBackend, 1),
 		orders: make(chan *clusterpb.ToBackend), health: hello.GetHealth(),
 		roundTrip: time.Duration(hello.GetRoundTripMs()) * time.Millisecond, signing: make(chan struct{}, maxSigning)}
@@ -281,7 +281,7 @@ func (o *owners) attach(name string, hello *clusterpb.BackendHello) (*backendCon
 		o.dropLocked(old)
 	}
 	o.conns[name] = l
-	o.tellLocked(l, last)
+	o.notifyLocked(l, last)
 	o.wakeUp()
 	return l, nil
 }
@@ -355,7 +355,7 @@ func (l *backendConn) describeShares(s *controlpb.Status) (problem string) {
 	return problem
 }
 
-// plansItself reports whether a connected backend is of the first release, whose routers the planner
+// plansItself reports whether the connected owner runs the first release, whose routers the planner
 // does not know.
 func (o *owners) plansItself() bool {
 	o.mu.Lock()

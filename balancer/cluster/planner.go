@@ -83,8 +83,8 @@ func (l *backendConn) detachPlanLocked() {
 	}
 }
 
-// answer signs a LeaseSet for the owner, asynchronously.
-func (o *owners) answer(l *backendConn, r *clusterpb.SignLeaseSet) {
+// handleSign signs a LeaseSet for the owner, and replies asynchronously.
+func (o *owners) handleSign(l *backendConn, r *clusterpb.SignLeaseSet) {
 	select {
 	case l.signing <- struct{}{}:
 	default:
@@ -93,7 +93,8 @@ func (o *owners) answer(l *backendConn, r *clusterpb.SignLeaseSet) {
 	}
 	go func() {
 		signed, err := o.sign(l, r)
-		// A date becomes free every second, and a new leader takes over sooner.
+		// Retry once: a publication date becomes available every second, and a new leader takes over
+		// in less.
 		if errors.Is(err, ledger.ErrAhead) || errors.Is(err, ledger.ErrNotLeader) {
 			select {
 			case <-time.After(time.Second):

@@ -36,10 +36,11 @@ const (
 const (
 	// handshakeTimeout is how long a TLS handshake may take.
 	handshakeTimeout = 5 * time.Second
-	// joinTimeout is how long a client without a certificate may stay connected, which can only join.
+	// joinTimeout is how long a client without a certificate may stay connected. Such a client can
+	// only join.
 	joinTimeout = 30 * time.Second
-	// acceptPause is the pause after an error of the listener, such as too many open files.
-	acceptPause = 10 * time.Millisecond
+	// acceptDelay is the delay after a listener error, such as too many open files.
+	acceptDelay = 10 * time.Millisecond
 )
 
 // A port accepts connections for raft and for the services on one listener.
@@ -58,8 +59,8 @@ type port struct {
 
 // A client is the other end of a connection.
 type client struct {
-	cert  *x509.Certificate // nil without one
-	since time.Time         // when it showed cert
+	cert  *x509.Certificate // nil if it presented none
+	since time.Time         // when it presented cert
 }
 
 func newPort(ln net.Listener, creds *pki.Reloader, log *slog.Logger) *port {
@@ -95,12 +96,12 @@ func (p *port) accept() {
 	}
 }
 
-// pause waits a moment after an error of the listener, unless the port is closed.
+// pause waits for acceptDelay after a listener error. It returns false if the port is closed.
 func (p *port) pause(err error) bool {
 	select {
 	case <-p.closed:
 		return false
-	case <-time.After(acceptPause):
+	case <-time.After(acceptDelay):
 		p.log.Warn("connection not accepted", "error", err)
 		return true
 	}
@@ -159,8 +160,8 @@ func (p *port) forget(conn net.Conn) {
 	delete(p.conns, conn)
 }
 
-// closeRefused closes the connections from before that time whose certificates are no longer
-// accepted.
+// closeRefused closes the connections authenticated before the given time whose certificates are no
+// longer accepted.
 func (p *port) closeRefused(refused func(*x509.Certificate) error, before time.Time) {
 	for conn, client := range p.authenticatedClients() {
 		if client.since.After(before) {
@@ -262,7 +263,8 @@ func (q *queue) Close() error {
 	return nil
 }
 
-// handshakeDone has the credentials of connections whose TLS handshake is over already.
+// handshakeDone provides the credentials of connections that have already completed their TLS
+// handshake.
 type handshakeDone struct {
 	credentials.TransportCredentials
 }
@@ -316,10 +318,10 @@ var (
 	operator = []pki.Role{pki.Operator}
 )
 
-// permissions lists the roles that may call each method, besides Join. Other methods are for
-// operators. A balancer's certificate is only for votes, since its key is not sealed: it gives no
-// commands (Client.Commander), and only the balancer itself renews it. It may unlock, which needs
-// the Destination's keys anyway.
+// permissions lists the roles that may call each method, except Join. Unlisted methods require an
+// operator. A balancer's key is not sealed, so its certificate is meant only for voting: it carries
+// no operator rights (see Client.Commander), and only the balancer itself renews it. It may call
+// Unlock, which requires the Destination's keys anyway.
 var permissions = map[string][]pki.Role{
 	clusterpb.Cluster_Renew_FullMethodName:            {pki.Frontend, pki.Backend, pki.Guest, pki.Operator},
 	clusterpb.Cluster_Members_FullMethodName:          everyone,
@@ -364,7 +366,7 @@ func (n *Node) authorizeCall(ctx context.Context, method string) error {
 	return nil
 }
 
-// advice reports what to do about a refusal.
+// advice returns a hint to append to a refusal.
 func advice(role pki.Role) string {
 	if role == pki.Balancer {
 		return ": give commands beside the balancer that runs, by the program of its version, or with an operator's directory"
@@ -386,8 +388,8 @@ func (n *Node) authorizeStream(srv any, stream grpc.ServerStream, info *grpc.Str
 	return handler(srv, stream)
 }
 
-// authorizePeer checks the certificate at the other end of a raft connection. If the other end has
-// connected, it must be a member.
+// authorizePeer checks the peer's certificate on a raft connection. The peer of an inbound
+// connection must be a member.
 func (n *Node) authorizePeer(conn net.Conn, id string) error {
 	secure, ok := conn.(interface{ ConnectionState() tls.ConnectionState })
 	if !ok {
@@ -398,14 +400,14 @@ func (n *Node) authorizePeer(conn net.Conn, id string) error {
 		return fmt.Errorf("the certificate is of %v, not of balancer %q", peer, id)
 	}
 	if _, in := conn.(*trackedConn); !in {
-		return nil // the leader checks a new balancer before that is a member
+		return nil // the leader probes a new balancer before adding it
 	}
 	return n.checkPeer(id, secure.ConnectionState().PeerCertificates[0])
 }
 
-// checkPeer refuses raft to nodes that are not members. Without a leader it accepts them: this
-// balancer may have been away while they became members, and could not learn of it otherwise.
-// Raft itself gives no vote to other nodes.
+// checkPeer refuses raft connections from non-members. It accepts them while there is no leader:
+// this balancer may have been down when they were added, and could not learn of it otherwise. Raft
+// itself grants no vote to non-members.
 func (n *Node) checkPeer(id string, cert *x509.Certificate) error {
 	select {
 	case <-n.opened:

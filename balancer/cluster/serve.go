@@ -51,7 +51,7 @@ func (s service) Serve(stream clusterpb.Cluster_ServeServer) error {
 	return d.owners.serve(l, stream)
 }
 
-// awaitLeader waits a moment for a leader if there is none.
+// awaitLeader returns the leader, waiting up to findTimeout if there is none.
 func (n *Node) awaitLeader(ctx context.Context) ledger.Leader {
 	ctx, cancel := context.WithTimeout(ctx, findTimeout)
 	defer cancel()
@@ -67,10 +67,10 @@ func (n *Node) awaitLeader(ctx context.Context) ledger.Leader {
 	}
 }
 
-// serve talks to a backend until its connection closes.
+// serve exchanges messages with a backend until its connection closes.
 func (o *owners) serve(l *backendConn, stream clusterpb.Cluster_ServeServer) error {
 	failed := make(chan error, 1)
-	go func() { failed <- o.receive(l, stream) }() // ends with the stream
+	go func() { failed <- o.receive(l, stream) }() // returns when the stream closes
 	ticker := time.NewTicker(aliveInterval)
 	defer ticker.Stop()
 	for {
@@ -79,7 +79,7 @@ func (o *owners) serve(l *backendConn, stream clusterpb.Cluster_ServeServer) err
 		case m = <-l.orders:
 		case m = <-l.copies:
 		case m = <-l.out:
-			select { // a new owner gets what there is first
+			select { // a new owner must receive pending sessions first
 			case last := <-l.copies:
 				if err := stream.Send(last); err != nil {
 					return err
@@ -109,16 +109,16 @@ func (o *owners) receive(l *backendConn, stream clusterpb.Cluster_ServeServer) e
 			return err
 		}
 		o.mu.Lock()
-		l.heard, l.health = time.Now(), cmp.Or(m.GetAlive().GetHealth(), l.health)
+		l.lastReceived, l.health = time.Now(), cmp.Or(m.GetAlive().GetHealth(), l.health)
 		o.mu.Unlock()
 		switch kind := m.GetKind().(type) {
 		case *clusterpb.FromBackend_Plan:
 			o.handlePlan(l, kind.Plan)
 		case *clusterpb.FromBackend_Sign:
-			o.answer(l, kind.Sign)
+			o.handleSign(l, kind.Sign)
 		case *clusterpb.FromBackend_Sessions:
-			l.passing.Lock() // the owner has waited for SessionsPassed, which comes a moment before the end
-			go o.pass(l, kind.Sessions)
+			l.forwarding.Lock() // brief: the owner waited for SessionsPassed, sent just before the unlock
+			go o.forward(l, kind.Sessions)
 		case *clusterpb.FromBackend_Resign:
 			o.mu.Lock()
 			l.resigned = true
@@ -128,10 +128,10 @@ func (o *owners) receive(l *backendConn, stream clusterpb.Cluster_ServeServer) e
 	}
 }
 
-// pass gives the owner's sessions to all that stand by. It waits for those that are slow, so that
-// the owner sends no faster than they take it.
-func (o *owners) pass(l *backendConn, m *clusterpb.Sessions) {
-	defer l.passing.Unlock()
+// forward sends the owner's sessions to all standbys. It waits for slow ones, which applies
+// backpressure to the owner.
+func (o *owners) forward(l *backendConn, m *clusterpb.Sessions) {
+	defer l.forwarding.Unlock()
 	last := o.dest.ownership()
 	o.mu.Lock()
 	var others []*backendConn

@@ -27,8 +27,8 @@ type service struct {
 // Error messages of a balancer that does not lead. isElecting recognizes them, also in other
 // versions.
 const (
-	nobodyLeads = "no balancer leads now: a majority of those with a vote must be up"
-	askThere    = ": ask there"
+	noLeaderMessage = "no balancer leads now: a majority of those with a vote must be up"
+	redirectSuffix  = ": ask there"
 )
 
 // needLeader returns an error if this balancer does not lead. Otherwise State is up to date.
@@ -38,13 +38,13 @@ func (n *Node) needLeader(ctx context.Context) error {
 	case leader.Self:
 		return grpcError(n.catchUp(ctx))
 	case leader.ID == "":
-		return status.Error(codes.Unavailable, nobodyLeads)
+		return status.Error(codes.Unavailable, noLeaderMessage)
 	}
-	return status.Errorf(codes.FailedPrecondition, "balancer %s at %s leads%s", leader.ID, leader.Addr, askThere)
+	return status.Errorf(codes.FailedPrecondition, "balancer %s at %s leads%s", leader.ID, leader.Addr, redirectSuffix)
 }
 
-// catchUp waits until State has all that earlier leaders committed. That costs an entry in the
-// log, so it is done only once for each leadership.
+// catchUp waits until State includes everything that earlier leaders committed. That costs a log
+// entry, so it is done only once per leadership.
 func (n *Node) catchUp(ctx context.Context) error {
 	n.catchingUp.Lock()
 	defer n.catchingUp.Unlock()
@@ -249,8 +249,8 @@ func (s service) Unlock(_ context.Context, r *clusterpb.UnlockRequest) (*cluster
 	return &clusterpb.UnlockReply{Destination: s.node.dest.Base32()}, nil
 }
 
-// controlServer implements the control service: by the balancer.Balancer while this node can
-// lead, and else by redirects to the leader.
+// controlServer implements the control service. It uses the balancer.Balancer while this node can
+// lead, and otherwise redirects to the leader.
 type controlServer struct {
 	controlpb.UnimplementedControlServer
 	node *Node

@@ -19,28 +19,28 @@ import (
 	"github.com/onelease/onelease/internal/pki"
 )
 
-// A balancer's certificate gives no commands. Its key is not sealed, since a locked balancer must
-// be reachable. For a command with a balancer's directory, the balancer that runs there issues an
-// operator's certificate for operatorCertLife. The request comes over a socket that only the
-// balancer's user and root can connect to. So a copy of the directory gives no commands, and an
-// operator on the machine needs no other certificate.
+// A balancer's certificate carries no operator rights, because its key is not sealed: a locked
+// balancer must be reachable. When a command is run with a balancer's directory, the balancer
+// running there issues an operator certificate that is valid for operatorCertLifetime. The request
+// arrives on a socket that only the balancer's user and root can connect to. A copy of the
+// directory therefore grants no operator rights, and an operator on the machine needs no other
+// certificate.
 
 const (
-	// operatorCertLife is enough for one command, with the wait for a leader and clocks that
-	// differ.
-	operatorCertLife = 15 * time.Minute
-	// maxRequest bounds a request and its answer, in bytes: a Destination's keys have up to 5 KB,
-	// certificates 2.
+	// operatorCertLifetime covers one command, including the wait for a leader and clock skew.
+	operatorCertLifetime = 15 * time.Minute
+	// maxRequest limits a request and its response, in bytes. A Destination's keys take up to 5 KB,
+	// and certificates 2 KB.
 	maxRequest = 16 << 10
-	// shutdownTimeout is how long requests in progress may take when the balancer ends.
+	// shutdownTimeout is how long requests in progress may take when the balancer stops.
 	shutdownTimeout = time.Second
 )
 
 // socketPath returns the path of the balancer's socket for users of its machine.
 func socketPath(dir string) string { return filepath.Join(dir, "commands.sock") }
 
-// serveSocket serves users of this machine until the node ends. It issues operators'
-// certificates, and accepts the keys that unlock the balancer, which then cross no network.
+// serveSocket serves local users until the node stops. It issues operator certificates, and accepts
+// the keys that unlock the balancer, so that they cross no network.
 func (n *Node) serveSocket() {
 	path := socketPath(n.cfg.Dir)
 	ln, err := ownsocket.Listen(path)
@@ -52,12 +52,12 @@ func (n *Node) serveSocket() {
 	mux.HandleFunc("POST /pass", n.handleOperatorCert)
 	mux.HandleFunc("POST /unlock", n.handleUnlock)
 	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second, ReadTimeout: 10 * time.Second}
-	n.running.Go(func() { _ = server.Serve(accept.Patient(ln, n.cfg.Logger)) }) // ends with the server
+	n.running.Go(func() { _ = server.Serve(accept.Patient(ln, n.cfg.Logger)) }) // returns when the server closes
 	n.running.Go(func() {
 		<-n.ctx.Done()
 		ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 		defer cancel()
-		_ = server.Shutdown(ctx) // requests under way use the store, which is closed after this
+		_ = server.Shutdown(ctx) // requests in progress use the store, which is closed after this
 		server.Close()
 		os.Remove(path)
 	})
@@ -75,7 +75,7 @@ func (n *Node) handleOperatorCert(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, status.Convert(err).Message(), http.StatusConflict) // Commander returns the message
 		return
 	}
-	n.cfg.Logger.Info("operator's certificate issued to a user of this machine", "name", n.info.Name, "life", operatorCertLife)
+	n.cfg.Logger.Info("operator's certificate issued to a user of this machine", "name", n.info.Name, "life", operatorCertLifetime)
 	_, _ = w.Write(cert) // the client may be gone
 }
 
@@ -113,7 +113,7 @@ func (n *Node) signOperatorCert(csr []byte) ([]byte, error) {
 	if !n.isMember(n.info.Name) {
 		return nil, fmt.Errorf("balancer %q is not a member of the cluster: use another's directory, or an operator's", n.info.Name)
 	}
-	return ca.Sign(csr, pki.Identity{Cluster: n.info.Cluster, Role: pki.Operator, Name: n.info.Name}, operatorCertLife)
+	return ca.Sign(csr, pki.Identity{Cluster: n.info.Cluster, Role: pki.Operator, Name: n.info.Name}, operatorCertLifetime)
 }
 
 // ErrNotRunning means that no balancer is running in the directory, which commands with it require.
@@ -134,8 +134,8 @@ func (c *Client) Commander(ctx context.Context) (*Client, error) {
 	return &Client{creds: pki.Static(creds), addrs: c.addrs, dial: c.dial}, nil
 }
 
-// newOperatorCreds makes an operator's credentials, with a certificate by sign, for the cluster
-// of own.
+// newOperatorCreds returns operator credentials for own's cluster, with a certificate issued by
+// sign.
 func newOperatorCreds(own *pki.Credentials, sign func(csr []byte) ([]byte, error)) (*pki.Credentials, error) {
 	key, err := pki.NewKey()
 	if err != nil {
@@ -161,8 +161,8 @@ func UnlockHere(ctx context.Context, dir string, keys *i2p.Keys) error {
 	return err
 }
 
-// requestOperatorCert asks the balancer of dir for a certificate. Earlier versions have no
-// socket, but a CA whose key is not sealed.
+// requestOperatorCert requests a certificate from the balancer running in dir. Earlier versions
+// have no socket, but their CA key is unsealed and is used directly.
 func requestOperatorCert(ctx context.Context, dir string, csr []byte) ([]byte, error) {
 	cert, err := callSocket(ctx, dir, "/pass", csr)
 	if !errors.Is(err, ErrNotRunning) && !errors.Is(err, ownsocket.ErrLongPath) {
@@ -177,7 +177,7 @@ func requestOperatorCert(ctx context.Context, dir string, csr []byte) ([]byte, e
 		return nil, openErr
 	}
 	id := own.Identity()
-	return ca.Sign(csr, pki.Identity{Cluster: id.Cluster, Role: pki.Operator, Name: id.Name}, operatorCertLife)
+	return ca.Sign(csr, pki.Identity{Cluster: id.Cluster, Role: pki.Operator, Name: id.Name}, operatorCertLifetime)
 }
 
 func callSocket(ctx context.Context, dir, what string, content []byte) ([]byte, error) {
@@ -200,7 +200,7 @@ func callSocket(ctx context.Context, dir, what string, content []byte) ([]byte, 
 	return answer, err
 }
 
-// socketError reports what to do about a socket that does not answer.
+// socketError explains a failed request to the socket, with the fix if there is one.
 func socketError(path string, err error) error {
 	switch {
 	case errors.Is(err, os.ErrPermission):
