@@ -84,8 +84,8 @@ func (s *State) clone(version uint32) *State {
 	return &next
 }
 
-// The methods below change the new State of Apply before anyone else has it. They replace entries
-// of its maps, but never change the values behind an entry, which older States share.
+// The methods below modify Apply's new State before it is shared. They replace entries of its maps,
+// but never modify the values that an entry refers to, which older States share.
 
 func (s *State) putFrontend(cmd *statepb.PutFrontend) error {
 	f, known := s.Frontends[cmd.GetName()]
@@ -161,7 +161,7 @@ func (s *State) checkOwner(hash i2p.Hash, frontend string) error {
 	return err
 }
 
-// add makes r the last record of d. d.Own must be d's own copy.
+// add makes r the last record of d. d.Own must not be shared with another State.
 func (d *Destination) add(r Record) error {
 	if r.Seq != d.LastSeq+1 || r.Published <= d.LastPublished || r.Term < d.LastTerm {
 		return fmt.Errorf("seq %d, published %d, term %d do not follow the last issued, seq %d, published %d, term %d: %w",
@@ -172,7 +172,7 @@ func (d *Destination) add(r Record) error {
 	return nil
 }
 
-// set sets r as the last record of its kind and frontend.
+// set stores r as the last record of its kind and frontend.
 func (d *Destination) set(r Record) {
 	if r.Frontend == "" {
 		d.Merged = r
@@ -192,7 +192,7 @@ func (s *State) frontend(name string) (Frontend, error) {
 	return f, nil
 }
 
-// setDestination sets a Destination's data. A new one must fit the limit.
+// setDestination stores a Destination. It fails if a new one would exceed MaxDestinations.
 func (s *State) setDestination(hash i2p.Hash, d Destination) error {
 	if _, known := s.Destinations[hash]; !known && len(s.Destinations) >= MaxDestinations {
 		return fmt.Errorf("Destination %v: there are %d already, the most there can be: %w", hash, MaxDestinations, ErrInvalid)
@@ -201,8 +201,8 @@ func (s *State) setDestination(hash i2p.Hash, d Destination) error {
 	return nil
 }
 
-// setGeneration begins a new generation. Terms may then start again, since a later generation
-// counts more than any term.
+// setGeneration begins a new generation. Terms may then restart, since the generation takes
+// precedence over the term.
 func (s *State) setGeneration(gen uint64) error {
 	if gen <= s.Generation {
 		return fmt.Errorf("generation %d: the state is of generation %d already: %w", gen, s.Generation, ErrStale)
@@ -292,12 +292,12 @@ func (s *State) removeInvite(id string) error {
 	return nil
 }
 
-// A restored state differs from its backup in these points. It begins a new generation, so that
-// frontends accept its LeaseSets though seq and term may start again. No number is used twice:
-// LastSeq, LastPublished and Epoch are the higher ones of the backup and of the replaced state.
-// It has no invites, since one that was used after the backup would be valid again.
+// A restored state differs from its backup in three ways. It begins a new generation, so that
+// frontends accept its LeaseSets although seq and term may restart. It reuses no number: LastSeq,
+// LastPublished and Epoch are the maximum of the backup's and the replaced state's. And it has no
+// invites, since one that was used after the backup would be valid again.
 
-// Restored returns the state that replaces current at now, from the state s of a backup.
+// Restored returns the state that replaces current when the backup s is restored at time now.
 func (s *State) Restored(current *State, now time.Time) *State {
 	backup := s
 	s = backup.clone(2)
@@ -315,8 +315,8 @@ func (s *State) Restored(current *State, now time.Time) *State {
 	return s
 }
 
-// RestoredAlone is Restored if the replaced state is lost. The dates of its last LeaseSets are
-// then unknown, but not later than about now.
+// RestoredAlone is like Restored, for when the replaced state is lost. The dates of its last
+// LeaseSets are then unknown, but not much later than now.
 func (s *State) RestoredAlone(now time.Time) *State {
 	s = s.Restored(New(), now)
 	for hash, d := range s.Destinations {
@@ -326,7 +326,7 @@ func (s *State) RestoredAlone(now time.Time) *State {
 	return s
 }
 
-// after returns d in a new generation, with numbers that are not lower than last's.
+// after returns d in a new generation, with counters no lower than last's.
 func (d Destination) after(last Destination) Destination {
 	d.LastTerm = 0
 	d.LastSeq, d.LastPublished = max(d.LastSeq, last.LastSeq), max(d.LastPublished, last.LastPublished)

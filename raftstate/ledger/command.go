@@ -25,8 +25,8 @@ func PutFrontend(name string, destination i2p.Hash, roles Roles) *statepb.Comman
 	}}
 }
 
-// RemoveFrontend returns the command that removes a frontend with its pool and its own record.
-// The Destination's numbers stay.
+// RemoveFrontend returns the command that removes a frontend with its pool and its own record. The
+// Destination's counters are kept.
 func RemoveFrontend(name string) *statepb.Command {
 	return &statepb.Command{Version: 1, Op: &statepb.Command_RemoveFrontend{
 		RemoveFrontend: &statepb.RemoveFrontend{Name: name},
@@ -51,9 +51,9 @@ func SetEpoch(destination i2p.Hash, epoch uint64, reason string) *statepb.Comman
 	}}
 }
 
-// Issue returns the command after which the caller may sign LeaseSets: all of records, or none.
-// It fails with ErrStale unless each seq is one more than the last, and each published is later
-// than the last.
+// Issue returns the command that authorizes the caller to sign the LeaseSets of records. It applies
+// to all of them or none. It fails with ErrStale unless each seq is one more than the previous, and
+// each published is later than the previous.
 func Issue(destination i2p.Hash, records ...Record) *statepb.Command {
 	issue := &statepb.Issue{DestinationHash: destination[:]}
 	for _, r := range records {
@@ -65,9 +65,8 @@ func Issue(destination i2p.Hash, records ...Record) *statepb.Command {
 // The commands below have version 2. Apply refuses them with ErrVersion while a member of the
 // cluster reads only version 1.
 
-// SetGeneration returns the command that begins a generation: gen is when the state was made or
-// restored, in milliseconds since 1970. It fails with ErrStale unless gen is later than the last
-// one.
+// SetGeneration returns the command that begins a generation: gen is when the state was created or
+// restored, in Unix milliseconds. It fails with ErrStale unless gen is later than the last one.
 func SetGeneration(gen uint64) *statepb.Command {
 	return &statepb.Command{Version: 2, Op: &statepb.Command_SetGeneration{
 		SetGeneration: &statepb.SetGeneration{Generation: gen},
@@ -81,16 +80,15 @@ func PutPolicy(destination i2p.Hash, p Policy) *statepb.Command {
 	}}
 }
 
-// Delegate returns the command after which the caller may sign a backend's transient key. It
-// replaces the backend's last delegation.
+// Delegate returns the command that authorizes the caller to sign a backend's transient key. It
+// replaces the backend's previous delegation.
 func Delegate(destination i2p.Hash, d Delegation) *statepb.Command {
 	return &statepb.Command{Version: 2, Op: &statepb.Command_Delegate{
 		Delegate: &statepb.Delegate{DestinationHash: destination[:], Delegation: delegationToPB(d)},
 	}}
 }
 
-// RemoveDelegation returns the command that removes a backend's delegation. It is no error if
-// there is none.
+// RemoveDelegation returns the command that removes a backend's delegation, if there is one.
 func RemoveDelegation(destination i2p.Hash, backend string) *statepb.Command {
 	return &statepb.Command{Version: 2, Op: &statepb.Command_RemoveDelegation{
 		RemoveDelegation: &statepb.RemoveDelegation{DestinationHash: destination[:], Backend: backend},
@@ -153,7 +151,7 @@ func policyFromPB(pb *statepb.Policy) Policy {
 	}
 }
 
-// millis converts a negative time to a number above all limits.
+// millis converts d to milliseconds. A negative duration yields a number above all limits.
 func millis(d time.Duration) uint64 { return uint64(d.Milliseconds()) }
 
 func duration(ms uint64) time.Duration { return time.Duration(ms) * time.Millisecond }
@@ -200,7 +198,7 @@ func DecodeCommand(b []byte) (*statepb.Command, error) {
 	return cmd, nil
 }
 
-// The functions ...FromPB convert validated messages.
+// The ...FromPB functions expect validated messages.
 
 func rolesToPB(r Roles) *statepb.Roles {
 	return &statepb.Roles{Member: r.Member, Publisher: r.Publisher, Refuge: r.Refuge}

@@ -48,7 +48,7 @@ func (s *State) rewindDate(cmd *statepb.RewindDate) error {
 		return fmt.Errorf("rewind seq %d to %d: the last issued is seq %d, published %d: %w",
 			cmd.GetLastSeq(), cmd.GetPublishedUnix(), d.LastSeq, d.LastPublished, ErrStale)
 	}
-	// The records go too, or a new leader would take their LeaseSets for fresh.
+	// Drop the records too, or a new leader would consider their LeaseSets fresh.
 	d.LastPublished, d.Merged, d.Own = cmd.GetPublishedUnix(), Record{}, nil
 	return s.setDestination(hash, d)
 }

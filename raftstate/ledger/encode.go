@@ -14,7 +14,7 @@ import (
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 
-// MaxSnapshotSize, in bytes, is more than a State within its limits needs.
+// MaxSnapshotSize is an upper bound on the encoded size of a State within its limits, in bytes.
 const MaxSnapshotSize = 16 << 20
 
 // Encode returns s as a statepb.Snapshot, with the same bytes on every node.
@@ -97,7 +97,7 @@ func Decode(b []byte) (*State, error) {
 	return FromPB(pb)
 }
 
-// FromPB is Decode for a message.
+// FromPB is like Decode, but takes a parsed message.
 func FromPB(pb *statepb.Snapshot) (*State, error) {
 	if v := pb.GetVersion(); v < 1 || v > Version {
 		return nil, fmt.Errorf("snapshot of version %d, this program knows 1 to %d: %w", v, Version, ErrVersion)

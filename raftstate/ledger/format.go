@@ -3,8 +3,8 @@ package ledger
 // Version is the newest version of commands and snapshots that this package reads and writes. It
 // also reads all earlier ones.
 //
-// A command is made with the lowest version that has its operation. raftstate.Store.Apply writes
-// it with the version of WriteVersion.
+// A command is created with the lowest version that supports its operation. raftstate.Store.Apply
+// writes it with the version of WriteVersion.
 const Version = 4
 
 // BaseVersion is the version that a cluster moves to as soon as all members read it. It moves beyond

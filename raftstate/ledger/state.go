@@ -41,9 +41,9 @@ type Roles struct {
 
 // A Pool holds the inbound tunnels that a frontend last reported.
 type Pool struct {
-	// Up means that the router answers. If not, Leases are the last known ones.
+	// Up means that the router responds. If not, Leases are the last known ones.
 	Up bool
-	// Leases has at most MaxPoolLeases; End has whole seconds.
+	// Leases has at most MaxPoolLeases entries. Their End is in whole seconds.
 	Leases []i2p.Lease
 }
 
@@ -61,7 +61,8 @@ type Record struct {
 	Seq uint64
 	// Published and Expires are seconds since 1970, as in a LeaseSet2. Expires is 1 to 660 s later.
 	Published, Expires uint32
-	// Frontend is the one whose router has this LeaseSet; empty for the published LeaseSet.
+	// Frontend names the frontend whose router holds this LeaseSet; empty for the published
+	// LeaseSet.
 	Frontend string
 	// Digest is the SHA-256 of the LeaseSet without its signature.
 	Digest [32]byte
@@ -105,11 +106,11 @@ func New() *State {
 	}
 }
 
-// Destination returns the last LeaseSets of the Destination with hash h.
+// Destination returns the state of the Destination with hash h.
 func (s *State) Destination(h i2p.Hash) Destination { return s.Destinations[h] }
 
-// Next returns the seq of the next Record, and its published: now, or one second after the last
-// if that is later. For several Records at once, both rise by one with each.
+// Next returns the seq and published of the next Record. published is now, or one second after the
+// last if that is later. In a batch of Records, both increase by one per Record.
 func (d Destination) Next(now time.Time) (seq uint64, published uint32) {
 	published = unix32(now)
 	if published <= d.LastPublished {
@@ -138,8 +139,8 @@ type Policy struct {
 	// per-router LeaseSets. MergedRefresh and OwnRefresh are how often these are renewed.
 	MergedLife, MergedRefresh time.Duration
 	OwnLife, OwnRefresh       time.Duration
-	// Rotation determines when keys are rotated: up to MaxRotationLength characters of a-z 0-9 . -
-	// _
+	// Rotation determines when keys are rotated. It has up to MaxRotationLength characters of a-z
+	// 0-9 . - _
 	Rotation string
 	// DrainLimit is how long a drained router still serves its visitors.
 	DrainLimit time.Duration
@@ -194,8 +195,8 @@ const (
 type Result struct {
 	// Index is the command's index in raft's log; 0 without raft.
 	Index uint64
-	// Term is the term in which it was committed. It rises with each change of the leader, or
-	// with each start of a single balancer.
+	// Term is the term in which it was committed. It increases with each change of leader, or with
+	// each start of a single balancer.
 	Term uint64
 	// Seq and Published (seconds since 1970) are those of the last record of an Issue; 0 for
 	// other commands.
@@ -203,7 +204,7 @@ type Result struct {
 	Published uint32
 }
 
-// A Leader is the node that leads; zero if none is known.
+// A Leader identifies the leading node. It is zero if none is known.
 type Leader struct {
 	ID string
 	// Addr is its address for the other nodes.
@@ -212,13 +213,13 @@ type Leader struct {
 	Self bool
 }
 
-// Errors of Apply and Barrier in the packages that store a State. The command then has no effect,
-// except maybe after ErrUncertain.
+// Errors of Apply and Barrier in the packages that store a State. A failed command has no effect,
+// except possibly after ErrUncertain.
 var (
 	// ErrInvalid means that the command is malformed, or exceeds a limit.
 	ErrInvalid = errors.New("invalid")
-	// ErrVersion, an ErrInvalid, means that another version of this program made the command, or
-	// that some nodes of the cluster cannot read it yet.
+	// ErrVersion, which wraps ErrInvalid, means that another version of this program created the
+	// command, or that some nodes of the cluster cannot read it yet.
 	ErrVersion = fmt.Errorf("unknown version: %w", ErrInvalid)
 	// ErrStale means that the command was derived from an older State. Rebuild it and retry.
 	ErrStale = errors.New("stale")

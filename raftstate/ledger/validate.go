@@ -19,7 +19,7 @@ const (
 	MaxNameLength = 64
 	// MaxFrontends also limits the pools and per-router LeaseSets.
 	MaxFrontends = 256
-	// MaxDestinations includes those whose frontends are gone.
+	// MaxDestinations includes Destinations that no longer have frontends.
 	MaxDestinations = 1024
 	// MaxPoolLeases is a router's maximum of 16 tunnels, plus two that are being replaced.
 	MaxPoolLeases = i2p.MaxLeases + 2
@@ -37,11 +37,11 @@ const (
 	MaxInvites = 1024
 	// MaxRotationLength is the longest Policy.Rotation, in characters.
 	MaxRotationLength = 16
-	// maxPolicyTime is the longest time in a Policy, except those of LeaseSets.
+	// maxPolicyTime is the longest duration in a Policy, except those of LeaseSets.
 	maxPolicyTime = 10 * 365 * 24 * time.Hour
 	maxHops       = 8
-	// A delegated key is one of I2P's signature types: Ed25519 has 32 bytes,
-	// ECDSA P521 132.
+	// The size of a delegated key depends on its signature type: 32 bytes for Ed25519, 132 for ECDSA
+	// P521.
 	minKeySize, maxKeySize = 32, 132
 )
 
@@ -229,7 +229,7 @@ func validDelegation(d *statepb.Delegation) error {
 	return ValidName("backend", d.GetBackend())
 }
 
-// inviteRoles has the roles of invites, with the first version of each.
+// inviteRoles maps each role of an invite to the first version that supports it.
 var inviteRoles = map[string]uint32{RoleBalancer: 2, RoleFrontend: 2, RoleBackend: 2, RoleOperator: 2}
 
 func validInvite(version uint32, i *statepb.Invite) error {
