@@ -8,9 +8,9 @@
 //
 // # The file
 //
-// destination.age is an age file (age-encryption.org/v1) of i2p.Keys.Bytes, so that `age
-// --decrypt` opens it without this program. It is binary, since every byte is then authenticated;
-// armor has white space that is not. Another balancer gets a copy, by ReadSealed and WriteSealed.
+// destination.age is an age file (age-encryption.org/v1) of i2p.Keys.Bytes, so that `age --decrypt`
+// opens it without this program. It is binary, so that every byte is authenticated; the white space
+// of ASCII armor is not. ReadSealed and WriteSealed copy it to another balancer.
 //
 // With a passphrase, scrypt at 2^18 takes about a second and 256 MiB of memory, for each guess of
 // an attacker and for each Open.

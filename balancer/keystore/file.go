@@ -18,15 +18,15 @@ import (
 )
 
 var (
-	// ErrWrongSecret says that the passphrase or identity does not open the file.
+	// ErrWrongSecret means that the passphrase or identity does not open the file.
 	ErrWrongSecret = errors.New("wrong secret")
-	// ErrDamaged says that the file was changed or cut, or is another kind of file.
+	// ErrDamaged means that the file was modified or truncated, or is another kind of file.
 	ErrDamaged = errors.New("damaged key file")
-	// ErrInvalid says that a secret or a key cannot be used.
+	// ErrInvalid means that a secret or a key cannot be used.
 	ErrInvalid = errors.New("invalid")
-	// ErrPermissions says that other users may read the file of a secret.
+	// ErrPermissions means that other users can read the file of a secret.
 	ErrPermissions = userfile.ErrPermissions
-	// ErrDestination says that the keys are not those of the cluster's Destination.
+	// ErrDestination means that the keys do not belong to the cluster's Destination.
 	ErrDestination = errors.New("keys of another Destination")
 )
 
@@ -40,9 +40,9 @@ func Create(path string, keys *i2p.Keys, s *Secret) error {
 	return writeNew("create", path, sealed)
 }
 
-// Open returns the keys in the file at path. The errors are ErrWrongSecret, ErrDamaged and those
-// of the file system. The caller must check the Destination, since the public half of an identity
-// is enough to make such a file.
+// Open returns the keys in the file at path. The errors are ErrWrongSecret, ErrDamaged and those of
+// the file system. The caller must check the Destination, since the public half of an identity is
+// enough to create such a file.
 func Open(path string, s *Secret) (*i2p.Keys, error) {
 	sealed, err := readSealed(path)
 	if err != nil {
@@ -104,8 +104,8 @@ func writeNew(doing, path string, content []byte) error {
 	return nil
 }
 
-// maxSealed is more than the size of any sealed key file, in bytes: the largest known keys have
-// 4.6 KB, and age adds a header.
+// maxSealed is an upper bound on the size of a sealed key file, in bytes: the largest known keys
+// take 4.6 KB, and age adds a header.
 const maxSealed = 16 << 10
 
 // seal encrypts the keys.
@@ -204,11 +204,11 @@ func checkSealed(sealed []byte) error {
 	return nil
 }
 
-// maxIdentity is more than the size of any identity file, in bytes.
+// maxIdentity is an upper bound on the size of an identity file, in bytes.
 const maxIdentity = 16 << 10
 
-// IdentityFile reads a file of age-keygen with exactly one identity. Only its owner may be able
-// to read the file (ErrPermissions).
+// IdentityFile reads an age-keygen file with exactly one identity. The file must be readable only
+// by its owner (ErrPermissions).
 func IdentityFile(path string) (*Secret, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -233,7 +233,7 @@ func IdentityFile(path string) (*Secret, error) {
 
 // parseIdentity does not return age's own errors, which may quote the file.
 func parseIdentity(b []byte) (age.Identity, age.Recipient, error) {
-	var text strings.Builder // age takes no spaces around an identity
+	var text strings.Builder // age rejects spaces around an identity
 	for line := range strings.Lines(string(userfile.Text(b))) {
 		text.WriteString(strings.TrimSpace(line) + "\n")
 	}

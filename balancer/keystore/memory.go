@@ -9,7 +9,7 @@ import (
 )
 
 // A Memory holds keys that are not stored, so that an operator has to send them after each start.
-// It may be used by many goroutines. When printed, it shows only the hash of the Destination.
+// It is safe for concurrent use. When printed, it shows only the hash of the Destination.
 type Memory struct {
 	destination i2p.Hash
 
@@ -18,13 +18,13 @@ type Memory struct {
 	changed chan struct{}
 }
 
-// NewMemory returns a Memory for the keys of one Destination. It has none yet, and so is locked.
+// NewMemory returns an empty, and therefore locked, Memory for the keys of one Destination.
 func NewMemory(destination i2p.Hash) *Memory {
 	return &Memory{destination: destination, changed: make(chan struct{})}
 }
 
-// Set stores a copy of the keys. It refuses those of another Destination (ErrDestination), and
-// keys that do not match or cannot sign (ErrInvalid). After an error the present keys stay.
+// Set stores a copy of the keys. It refuses those of another Destination (ErrDestination), and keys
+// that do not match or cannot sign (ErrInvalid). On error the current keys are kept.
 func (m *Memory) Set(keys *i2p.Keys) error {
 	if got := keys.Destination.Hash(); got != m.destination {
 		return fmt.Errorf("keys of %s: %w; this cluster's is %s", got.Base32(), ErrDestination, m.destination.Base32())
@@ -44,7 +44,7 @@ func (m *Memory) Set(keys *i2p.Keys) error {
 	return nil
 }
 
-// usable tries the keys, so that an error shows here and not when a LeaseSet is due.
+// usable signs with the keys, so that bad keys fail now rather than when a LeaseSet is due.
 func usable(b []byte) error {
 	keys, err := i2p.ParseKeys(b)
 	if err != nil {
@@ -54,8 +54,8 @@ func usable(b []byte) error {
 	return err
 }
 
-// Keys returns a copy of the keys, and false while there are none. Lock does not clear the copy.
-// Keep it until Changed, since keys sign faster after the first time.
+// Keys returns a copy of the keys, or false if there are none. Lock does not clear the copy. Keep
+// it until Changed fires, since keys sign faster after their first use.
 func (m *Memory) Keys() (*i2p.Keys, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -66,8 +66,8 @@ func (m *Memory) Keys() (*i2p.Keys, bool) {
 	return keys, err == nil
 }
 
-// Lock overwrites and removes the keys. The owners of copies from Keys have to drop these after
-// Changed.
+// Lock overwrites and removes the keys. Holders of copies from Keys must drop them when Changed
+// fires.
 func (m *Memory) Lock() {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -23,25 +23,25 @@ const (
 	workFactor = 18
 )
 
-// A Secret opens a sealed key file. Its source is read at once, since a descriptor can be read
-// only once. When printed, logged or put in JSON, it shows only its source.
+// A Secret opens a sealed key file. Its source is read immediately, since a descriptor can be read
+// only once. When printed, logged or encoded as JSON, it shows only its source.
 type Secret struct {
 	kind   string // passphrase or identity
 	source string
 	// seal and open return age's values. They are functions because fmt prints the value behind a
-	// pointer if the verb does not fit.
+	// pointer if the verb does not match its type.
 	seal func() (age.Recipient, error)
 	open func() (age.Identity, error)
-	// openOld is open for keys that an earlier version has sealed with the same file; nil if that
-	// read it in the same way. marked says that openOld was needed.
+	// openOld is like open, but with the passphrase as earlier versions read it from the same file;
+	// nil if there is no such variant. marked records that openOld was needed.
 	openOld func() (age.Identity, error)
 	marked  *atomic.Bool
 	// logN is the work factor of new files.
 	logN int
 }
 
-// Marked reports whether the keys opened only in the way of earlier versions, for which a
-// byte-order mark and empty lines in the file belonged to the passphrase.
+// Marked reports whether the keys opened only with the passphrase as earlier versions read it,
+// including a byte-order mark and empty lines in the file.
 func (s Secret) Marked() bool { return s.marked != nil && s.marked.Load() }
 
 // The names of the kinds of secrets, for errors.
@@ -50,8 +50,8 @@ const (
 	identityKind   = "identity"
 )
 
-// PassphraseFile reads a passphrase from a file. Only its owner may be able to read the file
-// (ErrPermissions). Newlines at its end and a byte-order mark are ignored.
+// PassphraseFile reads a passphrase from a file, which must be readable only by its owner
+// (ErrPermissions). Trailing newlines and a byte-order mark are ignored.
 func PassphraseFile(path string) (*Secret, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -61,8 +61,8 @@ func PassphraseFile(path string) (*Secret, error) {
 	return readPassphrase(f, path)
 }
 
-// PassphraseFD reads a passphrase from an open descriptor until its end, and closes it. A file
-// needs the permissions of PassphraseFile, a pipe none.
+// PassphraseFD reads a passphrase from an open descriptor until EOF, and closes it. A file needs
+// the same permissions as for PassphraseFile; a pipe is not checked.
 func PassphraseFD(fd int) (*Secret, error) {
 	source := fmt.Sprintf("descriptor %d", fd)
 	f := os.NewFile(uintptr(fd), source)
@@ -93,7 +93,7 @@ func readPassphrase(f *os.File, source string) (*Secret, error) {
 	return newPassphrase(userfile.TrimNewlines(text), source, trimNewline(b))
 }
 
-// trimNewline reads a passphrase in the way of earlier versions.
+// trimNewline removes one trailing newline, as earlier versions did.
 func trimNewline(b []byte) []byte {
 	if line, ok := bytes.CutSuffix(b, []byte("\n")); ok {
 		return bytes.TrimSuffix(line, []byte("\r"))
@@ -101,10 +101,10 @@ func trimNewline(b []byte) []byte {
 	return b
 }
 
-// newPassphrase returns a Secret for a passphrase. For earlier versions, a byte-order mark and
-// empty lines belonged to it, and UTF-16 was not decoded: was is the passphrase as they read it.
-// It also opens keys that they have sealed.
-func newPassphrase(text []byte, source string, was []byte) (*Secret, error) {
+// newPassphrase returns a Secret for a passphrase. legacy is the passphrase as earlier versions
+// read it: they kept a byte-order mark and empty lines, and did not decode UTF-16. The Secret also
+// opens keys that they sealed.
+func newPassphrase(text []byte, source string, legacy []byte) (*Secret, error) {
 	if len(text) == 0 || len(text) > maxPassphrase {
 		return nil, fmt.Errorf("passphrase from %s has %d bytes: %w: want 1 to %d", source, len(text), ErrInvalid, maxPassphrase)
 	}
@@ -113,8 +113,8 @@ func newPassphrase(text []byte, source string, was []byte) (*Secret, error) {
 	s.seal = func() (age.Recipient, error) { return scryptRecipient(passphrase, s.logN) }
 	s.open = func() (age.Identity, error) { return scryptIdentity(passphrase) }
 	old := "\ufeff" + passphrase
-	if len(was) > 0 && !bytes.Equal(was, text) {
-		old = string(was)
+	if len(legacy) > 0 && !bytes.Equal(legacy, text) {
+		old = string(legacy)
 	}
 	s.openOld = func() (age.Identity, error) { return scryptIdentity(old) }
 	return s, nil
