@@ -6,24 +6,24 @@
 //	...
 //	defer store.Close()
 //
-// It gives the same guarantee as raftstate: when Apply returns, the command is on the disk, so
-// that seq and published of LeaseSets rise over restarts, crashes and power cuts. Each commit
-// writes the whole state to a new file that replaces the old one, so there is no log. The state
-// of a service on a few routers has some kilobytes and changes a few times a minute.
+// It gives the same guarantee as raftstate: when Apply returns, the command is on disk, so that the
+// seq and published of LeaseSets increase across restarts, crashes and power failures. Each commit
+// writes the whole state to a new file that replaces the old one, so there is no log. The state of
+// a service on a few routers takes a few kilobytes and changes a few times a minute.
 //
-// Each Open begins a new term, so that frontends can order the LeaseSets of two starts like those
-// of two leaders.
+// Each Open begins a new term, so that frontends can order the LeaseSets of two runs like those of
+// two leaders.
 //
-// Memory returns a Store that writes nothing, for a Destination that ends with the program. To
-// open the same Destination again, the caller has to know the date of its last LeaseSet.
+// Memory returns a Store that writes nothing, for a Destination that lasts only as long as the
+// process. To open the same Destination again, the caller must know the date of its last LeaseSet.
 //
 // # The file
 //
-// ledger.bin has a magic of 16 bytes, the file's version (1 byte), the term (8 bytes, big
-// endian), a statepb.Snapshot, and the SHA-256 of all before it. The program that uses the
+// ledger.bin consists of a 16-byte magic, the file's version (1 byte), the term (8 bytes, big
+// endian), a statepb.Snapshot, and the SHA-256 of all preceding bytes. The process that uses the
 // directory holds a lock on the file "lock".
 //
-// A directory belongs to one kind of balancer: Open refuses one with the state of raft, and
-// raftstate refuses one with a ledger.bin. A new state beside the other one would not know which
+// A directory belongs to one kind of balancer: Open refuses one with raft state, and raftstate
+// refuses one with a ledger.bin. A new state next to the existing one would not know which
 // LeaseSets were published.
 package solo

@@ -20,12 +20,12 @@ const (
 	versionAt   = len(magic)
 	termAt      = versionAt + 1
 	stateAt     = termAt + 8
-	smallest    = stateAt + sha256.Size
+	minFileSize = stateAt + sha256.Size
 )
 
-// restartDelay says when to go on without the last state. New LeaseSets are then dated by the clock,
-// and earlier ones are dated less than two minutes ahead of it (balancer.MaxAhead, and some more
-// for urgent ones).
+// restartDelay advises when it is safe to restart without the last state. New LeaseSets are then
+// dated by the clock, and earlier ones are dated less than two minutes ahead of it
+// (balancer.MaxAhead, plus a margin for urgent ones).
 const restartDelay = "no sooner than two minutes after the last program that signed for this Destination has ended"
 
 // encode returns the content of the file.
@@ -44,7 +44,7 @@ func encode(term uint64, state *ledger.State) ([]byte, error) {
 // decode checks and parses the content of the file. It checks the version first, since a later
 // version may have its digest elsewhere. The errors are ledger.ErrCorrupt and ErrVersion.
 func decode(b []byte) (term uint64, state *ledger.State, err error) {
-	if len(b) < smallest || !bytes.HasPrefix(b, []byte(magic)) {
+	if len(b) < minFileSize || !bytes.HasPrefix(b, []byte(magic)) {
 		return 0, nil, fmt.Errorf("%w: it is cut short, or not a file of onelease", ledger.ErrCorrupt)
 	}
 	if v := b[versionAt]; v != fileVersion {
@@ -90,8 +90,7 @@ func write(dir string, term uint64, state *ledger.State) error {
 	return wholefile.Replace(filepath.Join(dir, ledger.SoloFile), b, 0o600)
 }
 
-// removeTemporary removes the temporary files of writes that a crash has interrupted: see
-// wholefile.
+// removeTemporary removes the temporary files of writes interrupted by a crash: see wholefile.
 func removeTemporary(dir string) {
 	left, _ := filepath.Glob(filepath.Join(dir, ".new-*"))
 	for _, path := range left {
@@ -99,8 +98,8 @@ func removeTemporary(dir string) {
 	}
 }
 
-// refuseRaft refuses a directory with the state of raft: of a balancer of a cluster, of a cluster
-// in one process, or of a single balancer of an earlier version.
+// refuseRaft refuses a directory with raft state, whether it belongs to a cluster's balancer, an
+// in-process cluster, or a single balancer of an earlier version.
 func refuseRaft(dir string) error {
 	for _, name := range []string{ledger.RaftFile, filepath.Join("raft", ledger.RaftFile), filepath.Join("b1", "raft", ledger.RaftFile)} {
 		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {

@@ -16,8 +16,7 @@ import (
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 
-// A Store has the state in one directory, or in memory. Its methods may be called by many
-// goroutines.
+// A Store keeps the state in one directory, or in memory. It is safe for concurrent use.
 type Store struct {
 	dir         string // empty: in memory
 	term        uint64
@@ -29,12 +28,11 @@ type Store struct {
 	commits  sync.Mutex // held from reading the state to replacing it
 	mu       sync.Mutex
 	closed   bool
-	inFlight sync.WaitGroup // grows only while closed is false
+	inFlight sync.WaitGroup // no Add once closed is set
 }
 
-// Open opens the state in dir, or makes it, and begins a new term. The errors are
-// ledger.ErrLocked, ErrCorrupt, ErrVersion, ErrInvalid for a directory that raft uses, and those
-// of the file system.
+// Open opens or creates the state in dir, and begins a new term. The errors are ledger.ErrLocked,
+// ErrCorrupt, ErrVersion, ErrInvalid for a directory that raft uses, and those of the file system.
 func Open(dir string) (*Store, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("make a directory for the balancer's state: %w", err)
@@ -72,9 +70,9 @@ func (s *Store) load() error {
 	return write(s.dir, s.term, state)
 }
 
-// Apply commits cmd and returns when it is on the disk. The errors are those of
-// ledger.State.Apply, ErrClosed, and ErrUncertain if the disk fails or ctx ends meanwhile. If ctx
-// has ended before, the error is only its cause.
+// Apply commits cmd and returns when it is on disk. The errors are those of ledger.State.Apply,
+// ErrClosed, and ErrUncertain if the disk fails or ctx is canceled during the commit. If ctx is
+// already canceled, Apply returns just its cause.
 func (s *Store) Apply(ctx context.Context, cmd *statepb.Command) (ledger.Result, error) {
 	if ctx.Err() != nil {
 		return ledger.Result{}, context.Cause(ctx)
@@ -91,7 +89,7 @@ func (s *Store) Apply(ctx context.Context, cmd *statepb.Command) (ledger.Result,
 		err    error
 	}
 	done := make(chan outcome, 1)
-	go func() { // a disk that hangs ignores ctx
+	go func() { // a write to a hung disk cannot be canceled
 		defer s.inFlight.Done()
 		result, err := s.commit(cmd)
 		done <- outcome{result, err}
@@ -104,9 +102,9 @@ func (s *Store) Apply(ctx context.Context, cmd *statepb.Command) (ledger.Result,
 	}
 }
 
-// commit replaces the state by the one after cmd. If the disk fails, it may have either. The
-// Store then goes on with the old one. That repeats nothing, since no caller has seen the new
-// one.
+// commit replaces the state with the result of cmd. If the write fails, the disk may hold either
+// state, and the Store continues with the old one. No number is issued twice, since no caller has
+// seen the new state.
 func (s *Store) commit(cmd *statepb.Command) (ledger.Result, error) {
 	s.commits.Lock()
 	defer s.commits.Unlock()
@@ -123,10 +121,10 @@ func (s *Store) commit(cmd *statepb.Command) (ledger.Result, error) {
 	return result, nil
 }
 
-// State returns the state as committed so far. It must not be changed.
+// State returns the committed state. It must not be modified.
 func (s *Store) State() *ledger.State { return s.state.Load() }
 
-// Barrier returns at once. The error is ErrClosed.
+// Barrier returns immediately. The only error is ErrClosed.
 func (s *Store) Barrier(context.Context) error {
 	if err := s.enter(); err != nil {
 		return err
@@ -148,7 +146,7 @@ func (s *Store) EnsureGeneration(ctx context.Context, now time.Time) error {
 	return err
 }
 
-// Leader returns this Store until it is closed.
+// Leader reports this Store as the leader until it is closed.
 func (s *Store) Leader() ledger.Leader {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -158,13 +156,13 @@ func (s *Store) Leader() ledger.Leader {
 	return ledger.Leader{ID: "local", Self: true}
 }
 
-// LeaderCh returns a channel with one value: this Store leads.
+// LeaderCh returns a channel that delivers true once, since this Store always leads.
 func (s *Store) LeaderCh() <-chan bool { return s.leads }
 
 // LeaderChanged returns a channel that is never closed, since there is no other leader.
 func (s *Store) LeaderChanged() <-chan struct{} { return s.neverClosed }
 
-// Close waits for commands under way and releases the directory. Further calls do nothing.
+// Close waits for commands in progress and releases the directory. Further calls do nothing.
 func (s *Store) Close() error {
 	s.mu.Lock()
 	again := s.closed
@@ -180,7 +178,7 @@ func (s *Store) Close() error {
 	return s.lock.Close()
 }
 
-// enter counts a command as under way, unless the Store is closed.
+// enter registers a command in progress, unless the Store is closed.
 func (s *Store) enter() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -193,10 +191,10 @@ func (s *Store) enter() error {
 
 var _ balancer.Store = (*Store)(nil)
 
-// Memory returns a Store of one Destination that writes nothing. published is the date of the
-// Destination's last LeaseSet, in Unix time, or 0 if there is none: the first new one is dated
-// later. epoch is the first key epoch. If that is higher than before, visitors do not continue
-// sessions that are lost.
+// Memory returns a Store for one Destination that writes nothing. published is the date of the
+// Destination's last LeaseSet, in Unix time, or 0 if there is none; the first new one is dated
+// later. epoch is the first key epoch. If it is higher than in the previous run, visitors do not
+// try to continue sessions that were lost.
 func Memory(destination i2p.Hash, published uint32, epoch uint64) *Store {
 	s := newStore("")
 	s.term = 1
