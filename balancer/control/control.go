@@ -12,14 +12,14 @@ import (
 
 // Config specifies how to reach the balancers.
 type Config struct {
-	// Balancers are their control addresses, in any order. The addresses that
-	// they redirect to need not be among them, but are reached in the same way.
+	// Balancers are the balancers' control addresses, in any order. Redirects may lead to other
+	// addresses, which are dialed in the same way.
 	Balancers []string
 	// Dial, if set, replaces TCP, for example with an in-memory connection.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// Conn, if set, is used instead of a connection, for a single balancer in the same process.
 	Conn grpc.ClientConnInterface
-	// TLS secures the connection, with a client certificate. Without it, the balancers must be on
-	// the loopback or behind Dial.
+	// TLS secures the connection, with a client certificate. Without it, the balancers must be on a
+	// loopback address or reached through Dial.
 	TLS *tls.Config
 }
