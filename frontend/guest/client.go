@@ -19,39 +19,39 @@ import (
 	"github.com/onelease/onelease/internal/retry"
 )
 
-// A ClientConfig says how to reach a frontend process that accepts guests.
+// A ClientConfig specifies how to reach a frontend process that accepts guests.
 type ClientConfig struct {
 	// Name is the frontend's name, for messages.
 	Name string
-	// Dial connects to its port for guests.
+	// Dial connects to the frontend's guest port.
 	Dial func(ctx context.Context) (net.Conn, error)
-	// TLS is used above the connection, with a client certificate. It must make sure that the
-	// other end is that frontend. Without TLS, Dial must return a secured connection.
+	// TLS secures the connection, with a client certificate. It must verify that the peer is that
+	// frontend. Without TLS, Dial must return a secured connection.
 	TLS *tls.Config
 	// Logger is slog.Default if nil.
 	Logger *slog.Logger
 }
 
-// Pauses between attempts. The first is short, since a frontend that restarts is back at once.
-// A refusal needs the operator.
+// Delays between attempts. The first is short, since a frontend restarts quickly. The delay after a
+// refusal is long, since an operator must fix its cause.
 const (
-	retryFirst   = 100 * time.Millisecond
-	retryMost    = 5 * time.Second
-	retryRefused = 30 * time.Second
+	minRetryDelay     = 100 * time.Millisecond
+	maxRetryDelay     = 5 * time.Second
+	refusedRetryDelay = 30 * time.Second
 )
 
 // errNotConnected is the reason before the first connection.
 var errNotConnected = errors.New("not connected yet")
 
-// A Client connects to one frontend process for all guests there, and connects again when the
-// connection is lost. Its methods may be called by many goroutines.
+// A Client holds one connection to a frontend process for all its guests there, and reconnects when
+// the connection is lost. It is safe for concurrent use.
 type Client struct {
 	cfg      ClientConfig
 	log      *slog.Logger
 	instance instance
 
 	mu      sync.Mutex
-	guests  map[uint32]*Guest // those whose Run runs
+	guests  map[uint32]*Guest // those whose Run is in progress
 	last    uint32            // the ID of the newest guest
 	session *yamux.Session    // nil while there is no connection
 	reason  error             // why there is no connection
@@ -73,29 +73,29 @@ func NewClient(cfg ClientConfig) (*Client, error) {
 	return c, nil
 }
 
-// Run stays connected until ctx ends. End the guests first: then their frontends end with them,
-// and not after ServerConfig.Grace.
+// Run maintains the connection until ctx is canceled. Stop the guests first, so that their
+// frontends stop immediately rather than after ServerConfig.Grace.
 func (c *Client) Run(ctx context.Context) {
 	lastError := ""
-	for wait := retryFirst; ctx.Err() == nil; wait = min(2*wait, retryMost) {
+	for wait := minRetryDelay; ctx.Err() == nil; wait = min(2*wait, maxRetryDelay) {
 		connected, err := c.connect(ctx)
 		if ctx.Err() != nil {
 			break
 		}
 		if connected {
-			wait, lastError = retryFirst, ""
+			wait, lastError = minRetryDelay, ""
 		}
 		if text := err.Error(); text != lastError {
 			c.log.Warn("not connected to a frontend", "err", err)
 			lastError = text
 		}
 		c.set(nil, err)
-		retry.Sleep(ctx, wait/2+mathrand.N(wait)) // half to one and a half
+		retry.Sleep(ctx, wait/2+mathrand.N(wait)) // 0.5 to 1.5 times wait
 	}
 	c.set(nil, net.ErrClosed)
 }
 
-// connect serves one connection until it ends.
+// connect serves one connection until it closes.
 func (c *Client) connect(ctx context.Context) (connected bool, err error) {
 	conn, err := c.dial(ctx)
 	if err != nil {
@@ -107,7 +107,8 @@ func (c *Client) connect(ctx context.Context) (connected bool, err error) {
 		return false, err // only muxConfig could be wrong
 	}
 	defer context.AfterFunc(ctx, func() { session.Close() })()
-	// A server that refuses this backend closes the connection. One that answers has accepted it.
+	// A server that refuses this backend closes the connection, so a reply means that it was
+	// accepted.
 	if _, err := session.Ping(); err != nil {
 		session.Close()
 		return false, fmt.Errorf("the frontend refuses this backend, or has gone: %w", err)
@@ -118,11 +119,11 @@ func (c *Client) connect(ctx context.Context) (connected bool, err error) {
 	return true, errLost
 }
 
-// errLost says that an established connection has ended.
+// errLost means that an established connection was lost.
 var errLost = errors.New("the connection is lost")
 
 func (c *Client) dial(ctx context.Context) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, handshakeTime)
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	raw, err := c.cfg.Dial(ctx)
 	if err != nil || c.cfg.TLS == nil {
@@ -139,10 +140,10 @@ func (c *Client) dial(ctx context.Context) (net.Conn, error) {
 	return conn, nil
 }
 
-// errOtherPort says that the frontend answers, but not on its port for guests.
+// errOtherPort means that the frontend responded, but the port is not its guest port.
 var errOtherPort = errors.New("this port of the frontend is not for guests: use the port of its --guests")
 
-// set notes the connection, or why there is none.
+// set records the connection, or why there is none.
 func (c *Client) set(session *yamux.Session, reason error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -151,14 +152,14 @@ func (c *Client) set(session *yamux.Session, reason error) {
 	c.changed = make(chan struct{})
 }
 
-// now returns the connection, or why there is none. It is valid until changed is closed.
-func (c *Client) now() (session *yamux.Session, changed <-chan struct{}, reason error) {
+// state returns the connection, or why there is none. The result is valid until changed is closed.
+func (c *Client) state() (session *yamux.Session, changed <-chan struct{}, reason error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.session, c.changed, c.reason
 }
 
-// serve accepts the streams by which the frontends of guests reach their balancers.
+// serve accepts the streams over which the guests' frontends reach their balancers.
 func (c *Client) serve(ctx context.Context, session *yamux.Session) {
 	var group sync.WaitGroup
 	defer group.Wait()
@@ -181,7 +182,7 @@ func (c *Client) control(ctx context.Context, st stream) {
 }
 
 func (c *Client) tryControl(ctx context.Context, st stream) error {
-	st.SetDeadline(time.Now().Add(handshakeTime))
+	st.SetDeadline(time.Now().Add(handshakeTimeout))
 	h, err := readHeader(st)
 	if err != nil {
 		return err
@@ -201,7 +202,7 @@ func (c *Client) tryControl(ctx context.Context, st stream) error {
 
 // Connected reports whether there is a connection.
 func (c *Client) Connected() bool {
-	session, _, _ := c.now()
+	session, _, _ := c.state()
 	return session != nil
 }
 
@@ -209,10 +210,10 @@ func (c *Client) Connected() bool {
 type ClientStatus struct {
 	// Name is the frontend's name.
 	Name string
-	// Connected reports whether there is a connection. If not, Error says why.
+	// Connected reports whether there is a connection. If not, Error is the reason.
 	Connected bool
 	Error     error
-	// Guests counts the guests that run, Open those that the frontend has accepted.
+	// Guests counts the running guests, and Open those that the frontend has accepted.
 	Guests, Open int
 }
 
@@ -229,16 +230,16 @@ func (c *Client) Status() ClientStatus {
 	return s
 }
 
-// request opens a stream, sends h and more, and reads the reply. It gives up after patience,
-// or when ctx ends.
-func (c *Client) request(ctx context.Context, session *yamux.Session, h header, more []byte, patience time.Duration) (stream, []byte, error) {
+// request opens a stream, sends h followed by more, and reads the reply. It fails after timeout, or
+// when ctx is canceled.
+func (c *Client) request(ctx context.Context, session *yamux.Session, h header, more []byte, timeout time.Duration) (stream, []byte, error) {
 	opened, err := session.OpenStream()
 	if err != nil {
 		return stream{}, nil, fmt.Errorf("frontend %s: %w", c.cfg.Name, err)
 	}
 	st := stream{opened}
 	stop := context.AfterFunc(ctx, func() { st.Close() })
-	st.SetDeadline(time.Now().Add(patience))
+	st.SetDeadline(time.Now().Add(timeout))
 	h.instance = c.instance
 	var text []byte
 	if _, err = st.Write(append(h.append(nil), more...)); err == nil {
@@ -255,28 +256,28 @@ func (c *Client) request(ctx context.Context, session *yamux.Session, h header, 
 	return st, text, nil
 }
 
-// A Config has the settings of a Guest. Control must be set, and one role.
+// A Config configures a Guest. Control and at least one role must be set.
 type Config struct {
 	// Member, Publisher and Refuge are the roles of its frontend, as in frontend.Config.
 	Member, Publisher, Refuge bool
-	// Control serves a connection of the frontend by the balancer's control service, which is in
-	// this process, and closes it in the end. After an error the caller closes it.
+	// Control serves a connection from the frontend with the balancer's control service, which runs
+	// in this process, and closes it when done. If Control returns an error, the caller closes it.
 	Control func(ctx context.Context, conn net.Conn) error
-	// Refused, if set, is called when the frontend or its router refuses the guest for a reason
-	// that the operator has to resolve. The guest still tries again after about half a minute.
+	// Refused, if set, is called when the frontend or its router refuses the guest for a reason that
+	// the operator must fix. The guest still retries after about half a minute.
 	Refused func(error)
 }
 
-// A Guest is the frontend of one Destination in another process. Its methods may be
-// called by many goroutines, before, during and after Run.
+// A Guest is the frontend of one Destination in another process. It is safe for concurrent use
+// before, during and after Run.
 type Guest struct {
 	client *Client
 	cfg    Config
 	id     uint32
 
 	// Guarded by Client.mu.
-	on      *yamux.Session // the connection by which the frontend has accepted the guest, or nil
-	reason  error          // why it has not, though there is a connection
+	on      *yamux.Session // the connection on which the frontend accepted the guest, or nil
+	reason  error          // why it has not been accepted despite a connection
 	ended   bool
 	changed chan struct{} // closed and replaced when one of these is set
 }
@@ -289,20 +290,20 @@ func (c *Client) NewGuest(cfg Config) *Guest {
 	return &Guest{client: c, cfg: cfg, id: c.last, reason: errNotConnected, changed: make(chan struct{})}
 }
 
-// Run keeps the guest open at the frontend until ctx ends. It returns nil when the frontend has
-// closed the guest's session, or 3 s later. It keeps trying while the frontend is away or
-// refuses. Run is called once.
+// Run keeps the guest open at the frontend until ctx is canceled. It then returns nil once the
+// frontend has closed the guest's session, or after 3 s. It retries while the frontend is
+// unreachable or refuses the guest. Run must be called only once.
 func (g *Guest) Run(ctx context.Context) error {
 	c := g.client
 	c.mu.Lock()
 	c.guests[g.id] = g
 	c.mu.Unlock()
 	defer g.remove()
-	for wait := retryFirst; ctx.Err() == nil; wait = min(2*wait, retryMost) {
-		session, changed, _ := c.now()
+	for wait := minRetryDelay; ctx.Err() == nil; wait = min(2*wait, maxRetryDelay) {
+		session, changed, _ := c.state()
 		if session == nil || session.IsClosed() {
 			await(ctx, changed)
-			wait = retryFirst / 2 // no attempt was made, so that the next pause is retryFirst
+			wait = minRetryDelay / 2 // no attempt was made: make the next delay minRetryDelay
 			continue
 		}
 		opened, err := g.serveOnce(ctx, session)
@@ -311,9 +312,9 @@ func (g *Guest) Run(ctx context.Context) error {
 		case ctx.Err() != nil || session.IsClosed():
 			continue
 		case opened:
-			wait = retryFirst
+			wait = minRetryDelay
 		case errors.Is(err, ErrRefused) || errors.Is(err, ErrQuota):
-			wait = retryRefused
+			wait = refusedRetryDelay
 			g.refused(err)
 		}
 		c.log.Warn("a guest is not open at the frontend", "err", err)
@@ -328,7 +329,7 @@ func (g *Guest) refused(err error) {
 	}
 }
 
-// await waits until changed is closed or ctx ends.
+// await waits until changed is closed or ctx is canceled.
 func await(ctx context.Context, changed <-chan struct{}) {
 	select {
 	case <-changed:
@@ -336,7 +337,7 @@ func await(ctx context.Context, changed <-chan struct{}) {
 	}
 }
 
-// awaitFor is await with a time limit.
+// awaitFor is like await, with a timeout.
 func awaitFor(ctx context.Context, changed <-chan struct{}, limit time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -363,20 +364,20 @@ func (g *Guest) notifyLocked() {
 	g.changed = make(chan struct{})
 }
 
-// errEnded says that the frontend has ended the guest, or that the connection was lost.
+// errEnded means that the frontend stopped the guest, or that the connection was lost.
 var errEnded = errors.New("the frontend has ended it")
 
-// serveOnce opens the guest, and returns when ctx or the guest's stream ends.
+// serveOnce opens the guest, and returns when ctx is canceled or the guest's stream closes.
 func (g *Guest) serveOnce(ctx context.Context, session *yamux.Session) (opened bool, err error) {
 	h := header{kind: kindOpen, roles: rolesOf(g.cfg.Member, g.cfg.Publisher, g.cfg.Refuge), id: g.id}
-	st, _, err := g.client.request(ctx, session, h, nil, openTime)
+	st, _, err := g.client.request(ctx, session, h, nil, openTimeout)
 	if err != nil {
 		return false, err
 	}
 	defer st.Close()
 	g.set(session, nil)
-	defer context.AfterFunc(ctx, func() { // one byte tells the frontend to end the guest
-		st.SetDeadline(time.Now().Add(closeTime))
+	defer context.AfterFunc(ctx, func() { // one byte asks the frontend to stop the guest
+		st.SetDeadline(time.Now().Add(closeTimeout))
 		_, _ = st.Write([]byte{0})
 	})()
 	for {
@@ -390,28 +391,28 @@ func (g *Guest) serveOnce(ctx context.Context, session *yamux.Session) (opened b
 	}
 }
 
-// closeTime is how long a frontend may take to close a guest's session.
-const closeTime = 3 * time.Second
+// closeTimeout is how long a frontend may take to close a guest's session.
+const closeTimeout = 3 * time.Second
 
-// openTime bounds the reply to a new guest: the router may have to close an earlier session of
-// the Destination first.
-const openTime = 30 * time.Second
+// openTimeout limits the wait for the reply to a new guest. The router may first have to close an
+// earlier session of the Destination.
+const openTimeout = 30 * time.Second
 
-func (g *Guest) now() (on *yamux.Session, changed <-chan struct{}, ended bool, reason error) {
+func (g *Guest) state() (on *yamux.Session, changed <-chan struct{}, ended bool, reason error) {
 	c := g.client
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return g.on, g.changed, g.ended, cmp.Or(c.reason, g.reason)
 }
 
-// Open reports whether the frontend has accepted the guest. The error says why not, or is the
-// router's last refusal.
+// Open reports whether the frontend has accepted the guest. The error is the reason why it has not,
+// or the router's last refusal.
 func (g *Guest) Open() (bool, error) {
-	on, _, _, reason := g.now()
+	on, _, _, reason := g.state()
 	return on != nil, reason
 }
 
-// Status returns what this process knows of the guest's frontend: its roles, and as RouterError
+// Status returns what this process knows of the guest's frontend: its roles and, in RouterError,
 // why it cannot serve.
 func (g *Guest) Status() frontend.Status {
 	s := frontend.Status{
@@ -424,11 +425,11 @@ func (g *Guest) Status() frontend.Status {
 	return s
 }
 
-// attachTime is how long DialSAM waits until the frontend has accepted the guest.
-const attachTime = 5 * time.Second
+// attachTimeout is how long DialSAM waits for the frontend to accept the guest.
+const attachTimeout = 5 * time.Second
 
-// DialSAM attaches a backend: it returns a connection to the SAM server of the guest's frontend.
-// It fails with frontend.ErrPublisherOnly, with net.ErrClosed once Run has ended, and with the
+// DialSAM attaches a backend: it returns a connection to the SAM server of the guest's frontend. It
+// fails with frontend.ErrPublisherOnly, with net.ErrClosed once Run has returned, and with the
 // reason if the frontend does not accept the guest within 5 s.
 func (g *Guest) DialSAM(ctx context.Context) (net.Conn, error) {
 	if !g.cfg.Member && !g.cfg.Refuge {
@@ -438,7 +439,7 @@ func (g *Guest) DialSAM(ctx context.Context) (net.Conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("frontend %s: %w", g.client.cfg.Name, err)
 	}
-	st, _, err := g.client.request(ctx, session, header{kind: kindSAM, id: g.id}, nil, handshakeTime)
+	st, _, err := g.client.request(ctx, session, header{kind: kindSAM, id: g.id}, nil, handshakeTimeout)
 	if err != nil {
 		return nil, err
 	}
@@ -447,10 +448,10 @@ func (g *Guest) DialSAM(ctx context.Context) (net.Conn, error) {
 
 // open waits until the frontend has accepted the guest.
 func (g *Guest) open(ctx context.Context) (*yamux.Session, error) {
-	timer := time.NewTimer(attachTime)
+	timer := time.NewTimer(attachTimeout)
 	defer timer.Stop()
 	for {
-		on, changed, ended, reason := g.now()
+		on, changed, ended, reason := g.state()
 		switch {
 		case on != nil:
 			return on, nil

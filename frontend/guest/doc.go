@@ -14,21 +14,20 @@
 //	client, err := guest.NewClient(guest.ClientConfig{Name: "router-1", Dial: dial})
 //	go client.Run(ctx)
 //	g := client.NewGuest(guest.Config{Member: true, Control: serveBalancer})
-//	go g.Run(ctx)                   // keeps the guest open until ctx ends
+//	go g.Run(ctx)                   // keeps the guest open until ctx is canceled
 //	conn, err := g.DialSAM(ctx)     // as frontend.Frontend.DialSAM does
 //
 // # The connection
 //
-// One connection with mutual TLS carries all guests of a backend on a frontend, as streams of
-// yamux. The backend opens a stream for each guest, which lasts as long as the guest, and one
-// for each SAM connection. The frontend opens a stream for each guest's gRPC connection to its
-// balancer. Each stream begins with a header of 24 bytes (wire.go), and the frontend answers the
-// backend's streams with a reply.
+// One mutual TLS connection carries all of a backend's guests on a frontend, as yamux streams. The
+// backend opens a stream for each guest, which lasts as long as the guest, and one for each SAM
+// connection. The frontend opens a stream for each guest's gRPC connection to its balancer. Each
+// stream begins with a 24-byte header (wire.go), and the frontend sends a reply on each stream that
+// the backend opens.
 //
 // # When the connection is lost
 //
-// The guest stays for ServerConfig.Grace, so that its tunnels need not be rebuilt when the
-// backend comes back. The Client connects again by itself. No other backend can take the guest
-// over: it belongs to the backend's name in the certificate, and to 16 random bytes of its
-// process.
+// The guest is kept for ServerConfig.Grace, so that its tunnels need not be rebuilt when the
+// backend returns. The Client reconnects automatically. No other backend can take the guest over:
+// it is bound to the name in the backend's certificate, and to a random 16-byte ID of its process.
 package guest

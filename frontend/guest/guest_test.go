@@ -179,23 +179,23 @@ func TestBackendsAreSeparate(t *testing.T) {
 	for _, backend := range []string{"sam-1", "sam-2"} {
 		thief, stopThief := s.client(backend)
 		until(t, "it is connected", func() bool { return thief.Status().Connected })
-		session, _, _ := thief.now()
-		if _, _, err := thief.request(t.Context(), session, header{kind: kindSAM, id: v.id}, nil, handshakeTime); !errors.Is(err, ErrUnknown) {
+		session, _, _ := thief.state()
+		if _, _, err := thief.request(t.Context(), session, header{kind: kindSAM, id: v.id}, nil, handshakeTimeout); !errors.Is(err, ErrUnknown) {
 			t.Errorf("SAM of another's guest, as %s: %v", backend, err)
 		}
 		stopThief()
 	}
-	session, _, _ := owner.now()
+	session, _, _ := owner.state()
 	for _, h := range []header{{kind: kindSAM, id: v.id + 1}, {kind: kindControl, id: v.id}} {
-		if _, _, err := owner.request(t.Context(), session, h, nil, handshakeTime); err == nil {
+		if _, _, err := owner.request(t.Context(), session, h, nil, handshakeTimeout); err == nil {
 			t.Errorf("%+v is taken", h)
 		}
 	}
 	thief, stopThief := s.client("sam-2")
 	thief.instance = owner.instance // stolen, but the name differs
 	until(t, "it is connected", func() bool { return thief.Status().Connected })
-	session, _, _ = thief.now()
-	if _, _, err := thief.request(t.Context(), session, header{kind: kindSAM, id: v.id}, nil, handshakeTime); !errors.Is(err, ErrUnknown) {
+	session, _, _ = thief.state()
+	if _, _, err := thief.request(t.Context(), session, header{kind: kindSAM, id: v.id}, nil, handshakeTimeout); !errors.Is(err, ErrUnknown) {
 		t.Errorf("with its secret: %v", err)
 	}
 	stopThief()
@@ -218,7 +218,7 @@ func TestGarbage(t *testing.T) {
 		_, _ = conn.Write([]byte(text))
 		conn.Close()
 	}
-	session, _, _ := c.now()
+	session, _, _ := c.state()
 	for range 20 {
 		st, err := session.OpenStream()
 		if err != nil {
@@ -281,8 +281,8 @@ func TestPublisherServesNoSAM(t *testing.T) {
 	if err := v.hello(); !errors.Is(err, frontend.ErrPublisherOnly) {
 		t.Error(err)
 	}
-	session, _, _ := c.now()
-	if _, _, err := c.request(t.Context(), session, header{kind: kindSAM, id: v.id}, nil, handshakeTime); !errors.Is(err, ErrRefused) {
+	session, _, _ := c.state()
+	if _, _, err := c.request(t.Context(), session, header{kind: kindSAM, id: v.id}, nil, handshakeTimeout); !errors.Is(err, ErrRefused) {
 		t.Error(err)
 	}
 	v.stop()

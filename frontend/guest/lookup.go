@@ -11,8 +11,8 @@ import (
 	"github.com/onelease/onelease/i2p/i2cp"
 )
 
-// lookupTime is how long a router may look for a name: i2pd gives up after 12 s.
-const lookupTime = 20 * time.Second
+// lookupTimeout is how long a router may take to resolve a name. i2pd times out after 12 s.
+const lookupTimeout = 20 * time.Second
 
 // maxName is the longest name that can be looked up, in bytes.
 const maxName = 255
@@ -20,8 +20,8 @@ const maxName = 255
 // A Found is the result of a lookup by a router.
 type Found struct {
 	Destination i2p.Destination
-	// Options are the options of its LeaseSet. They are nil if they were not asked for, or if
-	// the router does not tell them.
+	// Options are the options of its LeaseSet. They are nil if they were not requested, or if the
+	// router does not report them.
 	Options i2p.Mapping
 }
 
@@ -36,9 +36,9 @@ func (b *backendConn) lookup(st stream) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(b.server.ctx, lookupTime)
+	ctx, cancel := context.WithTimeout(b.server.ctx, lookupTimeout)
 	defer cancel()
-	st.SetDeadline(time.Now().Add(lookupTime + handshakeTime))
+	st.SetDeadline(time.Now().Add(lookupTimeout + handshakeTimeout))
 	r := cfg.Router
 	var found Found
 	err = i2cp.Visit(ctx, i2cp.Config{Addr: r.Addr, Dial: r.Dial, TLS: r.TLS, User: r.User, Password: r.Password, Logger: b.server.log},
@@ -131,7 +131,7 @@ func readName(r io.Reader) (name string, options bool, err error) {
 	return string(text), b[0] != 0, err
 }
 
-// appendName appends a name of maxName bytes at most for readName.
+// appendName appends a name of at most maxName bytes, in the format of readName.
 func appendName(b []byte, name string, options bool) []byte {
 	b = append(b, 0, byte(len(name)))
 	if options {
@@ -140,19 +140,19 @@ func appendName(b []byte, name string, options bool) []byte {
 	return append(b, name...)
 }
 
-// Lookup resolves a b32 address or a host name by the frontend's router, and returns the options
-// of its LeaseSet if asked to. It fails with i2cp.ErrNotFound if the router does not know the
-// name, with i2cp.ErrNoLeaseSet as i2cp.Client.LookupOptions does, and at once if there is no
-// connection.
+// Lookup resolves a b32 address or a host name through the frontend's router, and returns the
+// options of its LeaseSet if requested. It fails with i2cp.ErrNotFound if the router does not know
+// the name, and with i2cp.ErrNoLeaseSet as i2cp.Client.LookupOptions does. It fails immediately if
+// there is no connection.
 func (c *Client) Lookup(ctx context.Context, name string, options bool) (Found, error) {
-	session, _, reason := c.now()
+	session, _, reason := c.state()
 	if session == nil {
 		return Found{}, fmt.Errorf("frontend %s: %w", c.cfg.Name, reason)
 	}
 	if len(name) > maxName {
 		return Found{}, fmt.Errorf("a name of %d bytes: %w: it is longer than %d", len(name), i2cp.ErrNotFound, maxName)
 	}
-	st, text, err := c.request(ctx, session, header{kind: kindLookup}, appendName(nil, name, options), lookupTime+handshakeTime)
+	st, text, err := c.request(ctx, session, header{kind: kindLookup}, appendName(nil, name, options), lookupTimeout+handshakeTimeout)
 	if errors.Is(err, ErrUnknown) {
 		return Found{}, fmt.Errorf("frontend %s: %w", c.cfg.Name, i2cp.ErrNotFound)
 	}

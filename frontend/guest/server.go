@@ -21,26 +21,26 @@ import (
 	"github.com/onelease/onelease/internal/quietlog"
 )
 
-// A ServerConfig has the settings of a Server. Frontend must be set, and one role.
+// A ServerConfig configures a Server. Frontend and at least one role must be set.
 type ServerConfig struct {
-	// Frontend returns the settings that the frontends of all guests share: Router, DontPublish,
-	// ProbeOptions. It is called for each guest, since DontPublish may still have to be found
-	// out. An error says that it is too early for guests.
+	// Frontend returns the settings shared by the frontends of all guests: Router, DontPublish and
+	// ProbeOptions. It is called for each guest, since DontPublish may not have been detected yet.
+	// An error means that guests cannot be accepted yet.
 	Frontend func() (frontend.Config, error)
-	// Name is the frontend process's name, which the frontends of its guests have too.
+	// Name is the name of the frontend process, which its guests' frontends share.
 	Name string
 	// Member, Publisher and Refuge are the roles that guests may have: those of the router.
 	Member, Publisher, Refuge bool
-	// TLS is for Serve. It must demand client certificates and offer ALPN.
+	// TLS is used by Serve. It must require client certificates and offer ALPN.
 	TLS *tls.Config
 	// BackendName returns the name in a backend's certificate. An error refuses the backend.
 	BackendName func(*x509.Certificate) (string, error)
 	// Backends are the names of the backends that may have guests; all if empty.
 	Backends []string
-	// MaxGuests is the most guests in all, 1000 if 0. MaxPerBackend is the most guests of one
+	// MaxGuests limits the total number of guests; 1000 if 0. MaxPerBackend limits the guests of one
 	// backend; MaxGuests if 0.
 	MaxGuests, MaxPerBackend int
-	// Grace is how long a guest stays when its backend is gone; 10 s if 0.
+	// Grace is how long a guest is kept after its backend disconnects; 10 s if 0.
 	Grace time.Duration
 	// Logger is slog.Default if nil. Guests' Destinations appear at debug level only.
 	Logger *slog.Logger
@@ -49,8 +49,8 @@ type ServerConfig struct {
 // Defaults of a ServerConfig.
 const (
 	defaultGuests = 1000
-	// defaultGrace is enough for a lost connection, or for the restart of a tunnel between the
-	// machines. A longer one would keep the sessions of backends that are gone.
+	// defaultGrace covers a reconnection, or the restart of a tunnel between the machines. A longer
+	// period would keep the sessions of backends that are gone.
 	defaultGrace = 10 * time.Second
 )
 
@@ -79,19 +79,19 @@ func rolesOf(member, publisher, refuge bool) (r roles) {
 	return r
 }
 
-// A Server runs guests: frontends on its router for Destinations of other processes. Its
-// methods may be called by many goroutines.
+// A Server runs guests: frontends on its router for Destinations of other processes. It is safe for
+// concurrent use.
 type Server struct {
 	cfg             ServerConfig
 	log             *slog.Logger
 	unauthenticated connlimit.Limiter // limits connections that are not authenticated yet
 
-	ctx    context.Context // ends with Close
+	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
 
 	mu      sync.Mutex
 	guests  map[key]*guest
-	conns   []*backendConn // the oldest first
+	conns   []*backendConn // oldest first
 	refused uint64
 	closed  bool
 	running sync.WaitGroup // guests and connections; no Add once closed
@@ -108,8 +108,8 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 	return s, nil
 }
 
-// Serve serves backends that connect to ln by TLS. When ctx or the Server ends, it closes ln
-// and returns nil.
+// Serve serves backends that connect to ln with TLS. When ctx is canceled or the Server is closed,
+// it closes ln and returns nil.
 func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	if s.cfg.TLS == nil || s.cfg.BackendName == nil || s.cfg.TLS.ClientAuth != tls.RequireAndVerifyClientCert || !slices.Contains(s.cfg.TLS.NextProtos, ALPN) {
 		ln.Close()
@@ -137,7 +137,7 @@ func (s *Server) accept(ctx context.Context, nc net.Conn) {
 func (s *Server) handshake(ctx context.Context, nc net.Conn, secured *tls.Conn) (backend string, err error) {
 	s.unauthenticated.Add(nc)
 	defer s.unauthenticated.Remove(nc)
-	ctx, cancel := context.WithTimeout(ctx, handshakeTime)
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	if err := secured.HandshakeContext(ctx); err != nil {
 		return "", err
@@ -146,7 +146,7 @@ func (s *Server) handshake(ctx context.Context, nc net.Conn, secured *tls.Conn) 
 	if state.NegotiatedProtocol != ALPN {
 		return "", fmt.Errorf("it does not speak %s: this port is for guests, and the --sam ports are for backends of this Destination", ALPN)
 	}
-	return s.cfg.BackendName(state.PeerCertificates[0]) // TLS demands one
+	return s.cfg.BackendName(state.PeerCertificates[0]) // the TLS configuration requires one
 }
 
 func (s *Server) countRefused() {
@@ -155,8 +155,8 @@ func (s *Server) countRefused() {
 	s.refused++
 }
 
-// maxConns is how many connections one backend may have: a live one, and lost ones that this
-// end still takes for alive. The oldest is closed for a new one.
+// maxConns limits the connections of one backend: a live one, and broken ones that this side has
+// not yet detected. A new connection beyond the limit closes the oldest.
 const maxConns = 4
 
 // A backendConn is a backend's connection, with a stream for each request.
@@ -167,8 +167,8 @@ type backendConn struct {
 	streams sync.WaitGroup
 }
 
-// ServeConn serves the backend of that name until the connection, ctx or the Server ends. The
-// caller has authenticated the backend.
+// ServeConn serves the named backend until the connection closes, ctx is canceled or the Server is
+// closed. The caller must have authenticated the backend.
 func (s *Server) ServeConn(ctx context.Context, nc net.Conn, backend string) {
 	defer nc.Close()
 	if len(s.cfg.Backends) > 0 && !slices.Contains(s.cfg.Backends, backend) {
@@ -207,7 +207,7 @@ func (s *Server) enter(b *backendConn) bool {
 	s.conns = append(s.conns, b)
 	of := func(o *backendConn) bool { return o.backend == b.backend }
 	if n := len(slices.DeleteFunc(slices.Clone(s.conns), func(o *backendConn) bool { return !of(o) })); n > maxConns {
-		go s.conns[slices.IndexFunc(s.conns, of)].session.Close() // it waits for the line's reader
+		go s.conns[slices.IndexFunc(s.conns, of)].session.Close() // Close waits for the connection's reader
 	}
 	return true
 }
@@ -221,13 +221,13 @@ func (s *Server) leave(b *backendConn) {
 
 // serve accepts the backend's streams. Each guest has three, and more for short requests.
 func (b *backendConn) serve() {
-	most := 64 + 4*b.server.cfg.MaxPerBackend
+	maxStreams := 64 + 4*b.server.cfg.MaxPerBackend
 	for {
 		st, err := b.session.AcceptStream()
 		if err != nil {
 			return
 		}
-		if b.session.NumStreams() > most {
+		if b.session.NumStreams() > maxStreams {
 			st.Close()
 			continue
 		}
@@ -235,10 +235,10 @@ func (b *backendConn) serve() {
 	}
 }
 
-// serveStream serves one stream until it ends.
+// serveStream serves one stream until it closes.
 func (b *backendConn) serveStream(st stream) {
 	defer st.Close()
-	st.SetDeadline(time.Now().Add(handshakeTime))
+	st.SetDeadline(time.Now().Add(handshakeTimeout))
 	h, err := readHeader(st)
 	if err == nil {
 		err = b.dispatch(st, h)
@@ -266,7 +266,7 @@ func (b *backendConn) refuse(st stream, err error) {
 		code = r.code
 	}
 	b.server.log.Debug("a stream is refused", "backend", b.backend, "err", err)
-	_, _ = st.Write(appendReply(nil, code, text)) // it fails only if the stream has ended
+	_, _ = st.Write(appendReply(nil, code, text)) // fails only if the stream is closed
 }
 
 // acceptStream sends a positive reply and removes the deadline of the request.
@@ -294,7 +294,7 @@ func (b *backendConn) sam(st stream, h header) error {
 // key returns the key of the guest in h. A backend cannot name another backend's guests.
 func (b *backendConn) key(h header) key { return key{b.backend, h.instance, h.id} }
 
-// dial opens a stream to the backend, by which the guest's frontend reaches its balancer.
+// dial opens a stream to the backend, over which the guest's frontend reaches its balancer.
 func (b *backendConn) dial(k key) (net.Conn, error) {
 	st, err := b.session.OpenStream()
 	if err != nil {
@@ -314,25 +314,25 @@ type key struct {
 	id       uint32
 }
 
-// A guest is one frontend, which runs for a backend.
+// A guest is a frontend that runs on behalf of a backend.
 type guest struct {
 	key
 	roles    roles
 	frontend *frontend.Frontend
 	stop     context.CancelFunc
 	refused  chan error    // the router's refusals, for the backend
-	done     chan struct{} // closed when the frontend has ended
+	done     chan struct{} // closed when the frontend has stopped
 
 	// Guarded by Server.mu.
-	conn   *backendConn // nil while the backend is away
-	grace  *time.Timer  // runs while conn is nil
-	ending bool
+	conn     *backendConn // nil while the backend is disconnected
+	grace    *time.Timer  // runs while conn is nil
+	stopping bool
 }
 
-// errBackendGone says that the guest's backend is not connected.
+// errBackendGone means that the guest's backend is not connected.
 var errBackendGone = errors.New("the backend is not connected")
 
-// open runs a guest until the backend or the frontend ends it. The stream carries the router's
+// open runs a guest until the backend or the frontend stops it. The stream carries the router's
 // refusals to the backend.
 func (b *backendConn) open(st stream, h header) error {
 	g, err := b.server.findOrStart(b, h)
@@ -349,12 +349,13 @@ func (b *backendConn) open(st stream, h header) error {
 		b.server.detach(g, b)
 		return nil
 	}
-	b.server.end(g)
-	<-g.done // only then the stream ends, which tells the backend that the router's session is closed
+	b.server.stopGuest(g)
+	<-g.done // wait, since closing the stream signals that the router's session is closed
 	return nil
 }
 
-// findOrStart returns the guest of h: a new one, or one that waits for its backend.
+// findOrStart returns the guest of h: a new one, or one that is waiting for its backend to
+// reconnect.
 func (s *Server) findOrStart(b *backendConn, h header) (*guest, error) {
 	if wrong := h.roles &^ s.cfg.roles(); wrong != 0 {
 		return nil, refuse(resultRefused, "this frontend's router is a %v, and accepts no guest that is a %v", s.cfg.roles(), wrong)
@@ -372,7 +373,8 @@ func (s *Server) findOrStart(b *backendConn, h header) (*guest, error) {
 	}
 }
 
-// tryStart returns a channel to wait for if another guest has to end first, and else nil.
+// tryStart starts or reattaches the guest of h. If another guest must stop first, it returns a
+// channel to wait on instead.
 func (s *Server) tryStart(b *backendConn, h header) (_ *guest, wait <-chan struct{}, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -380,12 +382,12 @@ func (s *Server) tryStart(b *backendConn, h header) (_ *guest, wait <-chan struc
 		return nil, nil, refuse(resultFailed, "the frontend is shutting down")
 	}
 	k := b.key(h)
-	if old := s.guests[k]; old != nil && old.ending {
+	if old := s.guests[k]; old != nil && old.stopping {
 		return nil, old.done, nil
 	} else if old != nil {
 		return old, nil, s.reattachLocked(old, b, h)
 	}
-	if left := s.endOldLocked(k); left != nil {
+	if left := s.stopStaleLocked(k); left != nil {
 		return nil, left.done, nil
 	}
 	if err := s.quotaLocked(k.backend); err != nil {
@@ -396,7 +398,7 @@ func (s *Server) tryStart(b *backendConn, h header) (_ *guest, wait <-chan struc
 	return g, nil, err
 }
 
-// reattachLocked gives g back to its backend, which has connected again.
+// reattachLocked returns g to its backend, which has reconnected.
 func (s *Server) reattachLocked(g *guest, b *backendConn, h header) error {
 	if g.roles != h.roles {
 		return refuse(resultFailed, "the guest is a %v: close it first", g.roles)
@@ -408,12 +410,13 @@ func (s *Server) reattachLocked(g *guest, b *backendConn, h header) error {
 	return nil
 }
 
-// endOldLocked ends the guests of an earlier process of k's backend. It returns one that still
-// runs: that may have the session of the same Destination, of which a router allows only one.
-func (s *Server) endOldLocked(k key) (left *guest) {
+// stopStaleLocked stops the guests of an earlier process of k's backend. It returns one that is
+// still running, since that may hold a session of the same Destination, and a router allows only
+// one.
+func (s *Server) stopStaleLocked(k key) (left *guest) {
 	for other, g := range s.guests {
 		if other.backend == k.backend && other.instance != k.instance && g.conn == nil {
-			s.endLocked(g)
+			s.stopGuestLocked(g)
 			left = g
 		}
 	}
@@ -436,8 +439,8 @@ func (s *Server) quotaLocked(backend string) error {
 	return nil
 }
 
-// watch sends the router's refusals to the backend, and closes st when the guest has ended. It
-// goes on until stop is called.
+// watch sends the router's refusals to the backend, and closes st when the guest has stopped. It
+// runs until stop is called.
 func (g *guest) watch(st stream) (stop func()) {
 	stopped := make(chan struct{})
 	var group sync.WaitGroup
@@ -525,12 +528,12 @@ func (s *Server) find(k key) *guest {
 	return s.guests[k]
 }
 
-// detach notes the end of b's stream for g. The guest then waits for its backend, unless that
-// has another connection already.
+// detach records that b's stream for g has closed. The guest then waits for its backend, unless the
+// backend has already reconnected.
 func (s *Server) detach(g *guest, b *backendConn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if g.conn != b || g.ending {
+	if g.conn != b || g.stopping {
 		return
 	}
 	g.conn = nil
@@ -538,19 +541,19 @@ func (s *Server) detach(g *guest, b *backendConn) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if g.conn == nil {
-			s.endLocked(g)
+			s.stopGuestLocked(g)
 		}
 	})
 }
 
-func (s *Server) end(g *guest) {
+func (s *Server) stopGuest(g *guest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.endLocked(g)
+	s.stopGuestLocked(g)
 }
 
-func (s *Server) endLocked(g *guest) {
-	g.ending = true
+func (s *Server) stopGuestLocked(g *guest) {
+	g.stopping = true
 	g.stop()
 }
 
@@ -558,7 +561,7 @@ func (s *Server) endLocked(g *guest) {
 type Status struct {
 	// Guests counts all guests, Lingering those whose backend is not connected.
 	Guests, Lingering int
-	// Backends has the number of guests of each backend that is connected or has guests.
+	// Backends holds the number of guests of each backend that is connected or has guests.
 	Backends map[string]int
 	// Refused counts refused connections and guests.
 	Refused uint64
@@ -581,7 +584,7 @@ func (s *Server) Status() Status {
 	return status
 }
 
-// Close ends all guests and connections, and waits until they have ended.
+// Close stops all guests, closes all connections, and waits for them to finish.
 func (s *Server) Close() error {
 	s.mu.Lock()
 	s.closed = true

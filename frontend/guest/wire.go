@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/yamux"
 )
 
-// ALPN is the protocol's name in TLS. Both ends insist on it, which shows when a backend is
-// given another port of the frontend.
+// ALPN is the protocol's name in TLS. Both sides require it, which detects a backend that was given
+// the wrong port of the frontend.
 const ALPN = "onelease-guests/1"
 
 // version is the version of the stream's header.
@@ -25,20 +25,20 @@ const version = 1
 type kind byte
 
 const (
-	// kindOpen, from the backend, opens a guest, which ends with the stream. After the reply
-	// the backend sends only one byte, to end the guest at once.
+	// kindOpen, from the backend, opens a guest that lasts as long as the stream. After the reply
+	// the backend sends only one byte, to stop the guest immediately.
 	kindOpen kind = 1 + iota
 	// kindSAM, from the backend, carries SAM with the guest's frontend after the reply.
 	kindSAM
 	// kindControl, from the frontend, connects the guest's frontend to its balancer.
 	kindControl
-	// kindLookup, from the backend, is followed by a name. The reply has its Destination
+	// kindLookup, from the backend, is followed by a name. The reply contains its Destination
 	// (lookup.go).
 	kindLookup
 	kinds
 )
 
-// roles has a bit for each role of a guest's frontend.
+// roles is a bit set of the roles of a guest's frontend.
 type roles byte
 
 const (
@@ -64,8 +64,8 @@ type instance [16]byte
 // A header begins each stream.
 type header struct {
 	kind  kind
-	roles roles // with kindOpen; else 0
-	// id is the guest's ID, which its backend has chosen; 0 with kindLookup only.
+	roles roles // 0 unless kind is kindOpen
+	// id is the guest's ID, chosen by its backend; 0 only with kindLookup.
 	id       uint32
 	instance instance
 }
@@ -75,7 +75,7 @@ type header struct {
 //	version 1 | kind 1 | roles 1 | 0 | id 4, big-endian | instance 16
 const headerSize = 24
 
-// errHeader says that a stream does not begin with a valid header.
+// errHeader means that a stream does not begin with a valid header.
 var errHeader = errors.New("invalid header of a guest's stream")
 
 // append appends the header's bytes to b.
@@ -111,7 +111,7 @@ func readHeader(r io.Reader) (header, error) {
 	return parseHeader(b[:])
 }
 
-// A result says what became of a request.
+// A result is the outcome of a request.
 type result byte
 
 const (
@@ -119,12 +119,12 @@ const (
 	resultRefused        // the settings do not allow it
 	resultQuota          // there are too many guests
 	resultUnknown        // there is no such guest or name
-	resultFailed         // it is not possible now
+	resultFailed         // a temporary failure
 	results
 )
 
-// maxText is the longest text of a reply, in bytes. A Destination takes 500, and the options of
-// its LeaseSet some more.
+// maxText is the maximum length of a reply's text, in bytes. A Destination takes 500, plus the
+// options of its LeaseSet.
 const maxText = 16 << 10
 
 // appendReply appends a reply's bytes to b:
@@ -139,7 +139,7 @@ func appendReply(b []byte, r result, text string) []byte {
 	return append(b, text...)
 }
 
-// errReply says that the other end sent no valid reply.
+// errReply means that the peer sent an invalid reply.
 var errReply = errors.New("invalid reply of a frontend")
 
 // readReply reads a reply. A negative one is a *Refusal.
@@ -166,7 +166,7 @@ func readReply(r io.Reader) (text []byte, err error) {
 	}
 }
 
-// A Refusal is the reason why a frontend did not do what this process asked for.
+// A Refusal is a frontend's reason for refusing a request.
 type Refusal struct {
 	code result
 	text string
@@ -192,52 +192,52 @@ func refuse(code result, format string, args ...any) error {
 	return &Refusal{code, fmt.Sprintf(format, args...)}
 }
 
-// Errors that callers can tell apart.
+// Errors that callers can test for.
 var (
-	// ErrConfig says that a configuration is invalid; the message names the field.
+	// ErrConfig means that a configuration is invalid; the message names the field.
 	ErrConfig = errors.New("guests configuration")
-	// ErrRefused says that the frontend does not accept such guests, or this backend. The
+	// ErrRefused means that the frontend does not accept such guests, or this backend. The
 	// frontend's operator can change that.
 	ErrRefused = errors.New("guest refused")
-	// ErrQuota says that the frontend has too many guests, in all or of this backend.
+	// ErrQuota means that the frontend has too many guests, in total or of this backend.
 	ErrQuota = errors.New("too many guests")
-	// ErrUnknown says that the frontend does not know the guest, or the name.
+	// ErrUnknown means that the frontend does not know the guest, or the name.
 	ErrUnknown = errors.New("not known")
 )
 
 const (
-	// keepAliveEvery is how often each end of a connection checks the other one, and
-	// keepAliveTime how long an answer may take. Both parts of a Destination notice a loss in
-	// 2 s by their own heartbeats. This check is for the connection, which is then made again.
-	keepAliveEvery = 2 * time.Second
-	keepAliveTime  = 10 * time.Second
-	// handshakeTime is for TLS, for a header and for a reply.
-	handshakeTime = 10 * time.Second
-	// streamCloseTime is how long the other end of a stream may take to close it too.
-	streamCloseTime = 10 * time.Second
+	// keepAliveInterval is how often each side pings the other, and keepAliveTimeout how long a
+	// reply may take. A Destination's frontend and balancer detect a loss within 2 s by their own
+	// heartbeats. This check is for the connection itself, which is then reestablished.
+	keepAliveInterval = 2 * time.Second
+	keepAliveTimeout  = 10 * time.Second
+	// handshakeTimeout limits the TLS handshake, a header and a reply.
+	handshakeTimeout = 10 * time.Second
+	// streamCloseTimeout is how long the peer may take to close its side of a stream.
+	streamCloseTimeout = 10 * time.Second
 )
 
-// muxConfig has the settings of both ends. Each stream has a window of 256 KiB, the least that
-// yamux allows, and a buffer that grows with unread data.
+// muxConfig returns the yamux settings of both sides. Each stream has a window of 256 KiB, the
+// minimum that yamux allows, and a buffer that grows with unread data.
 func muxConfig() *yamux.Config {
 	c := yamux.DefaultConfig()
-	c.KeepAliveInterval, c.ConnectionWriteTimeout = keepAliveEvery, keepAliveTime
-	c.StreamOpenTimeout, c.StreamCloseTimeout = 3*keepAliveTime, streamCloseTime
-	c.LogOutput = io.Discard // errors have all that matters
+	c.KeepAliveInterval, c.ConnectionWriteTimeout = keepAliveInterval, keepAliveTimeout
+	c.StreamOpenTimeout, c.StreamCloseTimeout = 3*keepAliveTimeout, streamCloseTimeout
+	c.LogOutput = io.Discard // the returned errors are sufficient
 	return c
 }
 
 // A stream is a net.Conn whose Close unblocks Read, as other connections do.
 type stream struct{ *yamux.Stream }
 
-// Close ends both directions.
+// Close closes both directions.
 func (s stream) Close() error {
 	err := s.Stream.Close()
 	s.Stream.SetReadDeadline(time.Unix(1, 0))
 	return err
 }
 
-// Read returns os.ErrDeadlineExceeded in place of yamux's own error.
+// Read returns os.ErrDeadlineExceeded instead of yamux's timeout error.
 func (s stream) Read(b []byte) (int, error) {
 	n, err := s.Stream.Read(b)
 	if err == yamux.ErrTimeout {
