@@ -1,11 +1,12 @@
-// Package ownership has a backend above routers of Onelease own its Destination, or stand by: one
-// of a cluster's backends owns it at a time, as the balancers' leader says.
+// Package ownership lets a backend on Onelease routers own its Destination, or act as a standby.
+// One backend of a cluster is the owner at a time, appointed by the balancers' leader.
 //
 //	client, err := ownership.New(ownership.Config{Name: name, Balancers: addrs, TLS: tls, Begin: begin, End: end})
 //	err = client.Run(ctx)
 //
-// The owner shows Ownership.Fence to frontends and routers, which locks its predecessor out. It lets the
-// leader plan the LeaseSets (Client.Attach), or plans them itself and has them signed (Client.Sign).
+// The owner presents Ownership.Fence to frontends and routers, which locks its predecessor out. It
+// lets the leader plan the LeaseSets (Client.Attach), or plans them itself and has them signed
+// (Client.Sign).
 package ownership
 
 import (
@@ -35,29 +36,30 @@ import (
 )
 
 var (
-	// ErrNoLeader says that no leader of the balancers can be reached now.
+	// ErrNoLeader means that the balancers' leader is currently unreachable.
 	ErrNoLeader = errors.New("no leading balancer can be reached")
-	// ErrRefused says that the leader did not sign; the message has its reason.
+	// ErrRefused means that the leader refused to sign; the message gives its reason.
 	ErrRefused = errors.New("the leading balancer refuses")
 )
 
-// Config is what a Client is made of. Only Dial, Standby, Health, Revoked and Logger may be left out.
+// Config configures a Client. Dial, Standby, Health, Revoked and Logger are optional.
 type Config struct {
-	// Name is the backend's, as in its certificate.
+	// Name is the backend's name, as in its certificate.
 	Name string
 	// Balancers are the addresses of balancers, in any order.
 	Balancers []string
-	// Dial connects to them in place of TCP.
+	// Dial, if set, replaces TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// TLS secures the connection, with the backend's certificate.
 	TLS *tls.Config
-	// Standby says that the backend is to own the Destination only while no other can.
+	// Standby means that the backend should own the Destination only while no other backend can.
 	Standby bool
-	// Begin is called when the backend owns the Destination from now on, and End when it does no
-	// longer, or Run ends; never both at once.
+	// Begin is called when the backend becomes the owner, and End when it ceases to be the owner or
+	// Run stops. They are never called concurrently.
 	Begin func(Ownership)
 	End   func()
-	// Health is called twice a second, for the choice of the owner. A backend that sets it must use Attach.
+	// Health is called twice a second; the leader uses the result to choose the owner. A backend
+	// that sets it must use Attach.
 	Health func() *controlpb.Health
 	// Revoked receives the nodes that were removed from the cluster, twice a second. It must not block.
 	Revoked func(*controlpb.Revocations)
@@ -65,25 +67,25 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// An Ownership is what the owner of a Destination gets.
+// An Ownership holds what the owner of a Destination receives on its appointment.
 type Ownership struct {
-	// Generation and Number count the owners: see Fence.
+	// Generation and Number order the owners: see Fence.
 	Generation, Number uint64
-	// Key is that of the sessions with visitors, the same for all owners.
+	// Key is the private key of the sessions with visitors. It is the same for all owners.
 	Key *ecdh.PrivateKey
-	// Sessions are those of the owner before, as far as they were copied: see Client.Copy.
+	// Sessions holds the previous owner's sessions, as far as they were copied: see Client.Copy.
 	Sessions map[uint64][]byte
 
 	secret []byte
 }
 
-// Fence is the token by which the owner locks all earlier ones out: the later one has the greater
-// token by bytes.Compare.
+// Fence returns the fencing token with which the owner locks out all earlier owners. A later
+// owner's token is greater according to bytes.Compare.
 func (o Ownership) Fence() []byte {
 	return fleet.Fence(o.Generation, o.Number)
 }
 
-// Secret is what all owners have in common for one purpose.
+// Secret derives a secret for the given purpose that is the same for all owners.
 func (o Ownership) Secret(purpose string) ([32]byte, error) {
 	b, err := hkdf.Expand(sha256.New, o.secret, purpose, 32)
 	if err != nil {
@@ -92,15 +94,16 @@ func (o Ownership) Secret(purpose string) ([32]byte, error) {
 	return [32]byte(b), nil
 }
 
-// Status is how a Client is.
+// Status is a snapshot of a Client.
 type Status struct {
-	// Owner is the backend that owns the Destination, as far as is known; Owns says that it is this one.
+	// Owner is the last known owner of the Destination. Owns means that it is this backend.
 	Owner string
 	Owns  bool
-	// Leader is the address of the leading balancer; empty while it is away. Err says why then.
+	// Leader is the leader's address. It is empty while the leader is unreachable, and Err is the
+	// reason.
 	Leader string
 	Err    error
-	// Copies is how many of the owner's sessions this backend has while it stands by.
+	// Copies is the number of the owner's sessions that this backend holds as a standby.
 	Copies int
 	// Site is the last status that a leader has sent, or nil. It must not be modified.
 	Site *controlpb.Status
@@ -108,43 +111,43 @@ type Status struct {
 
 const (
 	version = 1
-	// aliveEvery is how often each side says something at least, and silentTime how long it may
-	// say nothing until the other takes it for lost, before rtt.Silence extends it.
-	aliveEvery = 500 * time.Millisecond
-	silentTime = 2 * time.Second
-	// signTime bounds the wait for a leader, and then for its signature.
-	signTime = 2 * time.Second
-	// minRetry and maxRetry bound the pause before the next balancer is tried.
+	// aliveInterval is the maximum interval between two messages of either side. silenceTimeout is
+	// how long a side may be silent before it is considered lost; rtt.Silence extends it.
+	aliveInterval  = 500 * time.Millisecond
+	silenceTimeout = 2 * time.Second
+	// signTimeout limits the wait for a leader, and then the wait for its signature.
+	signTimeout = 2 * time.Second
+	// minRetry and maxRetry bound the delay before the next balancer is tried.
 	minRetry = 20 * time.Millisecond
 	maxRetry = time.Second
 )
 
-// A Client is a backend's line to the leader.
+// A Client maintains a backend's connection to the leader.
 type Client struct {
 	config Config
 	log    *slog.Logger
 
 	mu      sync.Mutex
 	status  Status
-	owned   Ownership // its Number is 0 while another backend owns the Destination
-	line    *line     // nil while there is none
-	copies  copies    // while it stands by
+	owned   Ownership   // its Number is 0 while another backend owns the Destination
+	conn    *leaderConn // nil while disconnected
+	copies  copies      // received as a standby
 	changed chan struct{}
 }
 
-// A line is a stream to the leader.
-type line struct {
+// A leaderConn is a stream to the leader.
+type leaderConn struct {
 	stream    clusterpb.Cluster_ServeClient
 	done      <-chan struct{}
 	roundTrip time.Duration // measured while connecting
 
-	plans  bool // the leader plans LeaseSets; set before the Client has the line
+	plans  bool // the leader plans LeaseSets; set before Client.conn is
 	orders atomic.Pointer[func(*controlpb.ToOwner)]
 
-	copies  bool          // others stand by; the Client's mu guards it
-	copied  uint64        // the ownership whose sessions go by the line; Copy alone has it
-	copyAll chan struct{} // another backend stands by
-	passed  chan struct{} // the last sessions have arrived
+	copies  bool          // there are standbys; guarded by Client.mu
+	copied  uint64        // number of the ownership whose sessions are being sent; used only by Copy
+	copyAll chan struct{} // signals a new standby
+	passed  chan struct{} // signals that the last sessions sent were forwarded
 
 	sending longlock.Mutex
 	mu      sync.Mutex
@@ -152,7 +155,7 @@ type line struct {
 	waiting map[uint64]chan *clusterpb.SignedLeaseSet
 }
 
-// New makes a Client that does nothing before Run.
+// New returns a Client that does nothing until Run.
 func New(config Config) *Client {
 	config.Logger = cmp.Or(config.Logger, slog.Default())
 	if config.Health == nil {
@@ -161,7 +164,7 @@ func New(config Config) *Client {
 	return &Client{config: config, log: config.Logger.With("part", "ownership"), changed: make(chan struct{})}
 }
 
-// Status returns how it is now.
+// Status returns a snapshot.
 func (c *Client) Status() Status {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -170,7 +173,7 @@ func (c *Client) Status() Status {
 	return s
 }
 
-// update changes the fields that mu guards, and wakes all that wait for a change.
+// update calls change with mu held, and wakes all callers of await.
 func (c *Client) update(change func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -179,7 +182,8 @@ func (c *Client) update(change func()) {
 	c.changed = make(chan struct{})
 }
 
-// await waits until ok, which is called with mu held.
+// await waits until ok, which is called with mu held, returns true. It returns false if ctx is
+// canceled first.
 func (c *Client) await(ctx context.Context, ok func() bool) bool {
 	for {
 		c.mu.Lock()
@@ -196,8 +200,8 @@ func (c *Client) await(ctx context.Context, ok func() bool) bool {
 	}
 }
 
-// Run keeps a line to the leader until ctx ends. The ownership outlives the line: the routers end it
-// for an owner that nobody can tell.
+// Run maintains a connection to the leader until ctx is canceled. The ownership outlives the
+// connection: if a replaced owner cannot be notified, the routers lock it out.
 func (c *Client) Run(ctx context.Context) {
 	var following sync.WaitGroup
 	following.Go(func() { c.follow(ctx) })
@@ -214,7 +218,7 @@ func (c *Client) Run(ctx context.Context) {
 				continue
 			}
 		}
-		c.note(balancer, err)
+		c.recordFailure(balancer, err)
 		search.Pause(ctx, maxRetry)
 	}
 }
@@ -223,21 +227,22 @@ func (c *Client) dialer() dialer.Dialer {
 	return dialer.Dialer{Dial: c.config.Dial, TLS: c.config.TLS}
 }
 
-// note keeps why there is no leader, and logs a reason that is new.
-func (c *Client) note(balancer string, err error) {
+// recordFailure records why the leader is unreachable, and logs the reason if it has changed.
+func (c *Client) recordFailure(balancer string, err error) {
 	if err == nil {
 		err = ErrNoLeader
 	}
 	c.mu.Lock()
-	news := c.status.Err == nil || c.status.Err.Error() != err.Error()
+	changed := c.status.Err == nil || c.status.Err.Error() != err.Error()
 	c.status.Err = err
 	c.mu.Unlock()
-	if news {
+	if changed {
 		c.log.Info("cannot reach the leader: trying again", "balancer", balancer, "reason", err)
 	}
 }
 
-// connect talks to a balancer as long as it leads. leader is another one that it names.
+// connect exchanges messages with a balancer for as long as it leads. leader is set if the balancer
+// redirects to another.
 func (c *Client) connect(ctx context.Context, target string) (leader string, connected bool, err error) {
 	conn, err := c.dialer().Connect(target)
 	if err != nil {
@@ -246,18 +251,18 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 	defer conn.Close()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	silence := time.AfterFunc(silentTime, cancel)
+	silence := time.AfterFunc(silenceTimeout, cancel)
 	defer silence.Stop()
 	begin := time.Now()
 	stream, err := clusterpb.NewClusterClient(conn).Serve(ctx)
 	if err != nil {
 		return "", false, plain(err)
 	}
-	l := &line{
+	l := &leaderConn{
 		stream: stream, done: ctx.Done(), copyAll: make(chan struct{}, 1), passed: make(chan struct{}, 1),
 		waiting: map[uint64]chan *clusterpb.SignedLeaseSet{}, roundTrip: c.dialer().RoundTrip(time.Since(begin)),
 	}
-	timeout := rtt.Silence(silentTime, l.roundTrip)
+	timeout := rtt.Silence(silenceTimeout, l.roundTrip)
 	silence.Reset(timeout)
 	health := c.config.Health()
 	c.mu.Lock()
@@ -269,10 +274,10 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 	if err := l.send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Hello{Hello: hello}}); err != nil {
 		return "", false, plain(err)
 	}
-	go l.beat(c.config.Health)
+	go l.heartbeat(c.config.Health)
 	defer func() {
 		if connected {
-			c.update(func() { c.line, c.status.Leader = nil, "" })
+			c.update(func() { c.conn, c.status.Leader = nil, "" })
 		}
 	}()
 	for {
@@ -290,7 +295,7 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 		if !connected && m.GetOwner() != nil {
 			connected, l.plans = true, m.GetOwner().GetPlans()
 			c.update(func() {
-				if c.line, c.status.Leader, c.status.Err = l, target, nil; !l.plans {
+				if c.conn, c.status.Leader, c.status.Err = l, target, nil; !l.plans {
 					c.status.Site = nil
 				}
 			})
@@ -299,10 +304,10 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 }
 
 // handle processes a message from the leader.
-func (c *Client) handle(l *line, m *clusterpb.ToBackend) error {
+func (c *Client) handle(l *leaderConn, m *clusterpb.ToBackend) error {
 	switch kind := m.GetKind().(type) {
 	case *clusterpb.ToBackend_Owner:
-		return c.hear(kind.Owner)
+		return c.handleOwner(kind.Owner)
 	case *clusterpb.ToBackend_Plan:
 		if handle := l.orders.Load(); handle != nil {
 			(*handle)(kind.Plan)
@@ -323,13 +328,13 @@ func (c *Client) handle(l *line, m *clusterpb.ToBackend) error {
 		signal(l.passed)
 	case *clusterpb.ToBackend_Sessions:
 		c.mu.Lock()
-		c.copies.take(kind.Sessions)
+		c.copies.apply(kind.Sessions)
 		c.mu.Unlock()
 	}
 	return nil
 }
 
-// signal has the reader of c do something, at least once from now on.
+// signal wakes the reader of c without blocking. Pending signals are coalesced.
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -340,15 +345,15 @@ func signal(c chan struct{}) {
 // plain removes gRPC's wrapping.
 func plain(err error) error { return errors.New(status.Convert(err).Message()) }
 
-func (l *line) send(m *clusterpb.FromBackend) error {
+func (l *leaderConn) send(m *clusterpb.FromBackend) error {
 	l.sending.Lock()
 	defer l.sending.Unlock()
 	return l.stream.Send(m)
 }
 
-// beat says that the backend lives, until the line ends.
-func (l *line) beat(health func() *controlpb.Health) {
-	ticker := time.NewTicker(aliveEvery)
+// heartbeat sends Alive messages until the connection closes.
+func (l *leaderConn) heartbeat(health func() *controlpb.Health) {
+	ticker := time.NewTicker(aliveInterval)
 	defer ticker.Stop()
 	for {
 		select {
@@ -362,8 +367,8 @@ func (l *line) beat(health func() *controlpb.Health) {
 	}
 }
 
-// hear notes who owns the Destination, as the leader says.
-func (c *Client) hear(m *clusterpb.Owner) error {
+// handleOwner records the owner that the leader announced.
+func (c *Client) handleOwner(m *clusterpb.Owner) error {
 	now := Ownership{Generation: m.GetGeneration(), Number: m.GetNumber(), secret: m.GetSecret()}
 	owns := m.GetBackend() == c.config.Name && len(now.secret) > 0
 	if owns {
@@ -378,7 +383,7 @@ func (c *Client) hear(m *clusterpb.Owner) error {
 	return nil
 }
 
-// follow calls Begin and End until ctx ends.
+// follow calls Begin and End as the ownership changes, until ctx is canceled.
 func (c *Client) follow(ctx context.Context) {
 	var current Ownership
 	for {
@@ -416,11 +421,11 @@ func (o Ownership) same(other Ownership) bool {
 	return o.Generation == other.Generation && o.Number == other.Number
 }
 
-// Resign has another backend take over, and returns when it does, or ctx ends: before this one ends
-// on purpose. It does nothing while another one owns the Destination.
+// Resign asks the leader to appoint another backend, and returns when it has or ctx is canceled.
+// Call it before a planned shutdown. It does nothing unless this backend is the owner.
 func (c *Client) Resign(ctx context.Context) {
 	c.mu.Lock()
-	l, owns := c.line, c.status.Owns
+	l, owns := c.conn, c.status.Owns
 	c.mu.Unlock()
 	if !owns || l == nil || l.send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Resign{Resign: &clusterpb.Resign{}}}) != nil {
 		return
@@ -428,12 +433,12 @@ func (c *Client) Resign(ctx context.Context) {
 	c.await(ctx, func() bool { return !c.status.Owns })
 }
 
-// Attach waits for a leader, and connects the owner to its planner: handle gets the planner's messages,
-// and send takes the owner's, until attached is canceled. Call Attach again then. send is nil if the
-// leader is of the first release, which has only Sign.
+// Attach waits for a leader, and connects the owner to the leader's planner. Until attached is
+// canceled, handle receives the planner's messages and send sends the owner's; after that, call
+// Attach again. send is nil if the leader runs the first release, which supports only Sign.
 func (c *Client) Attach(ctx context.Context, handle func(*controlpb.ToOwner)) (attached context.Context, send func(*controlpb.FromOwner)) {
-	var l *line
-	if !c.await(ctx, func() bool { l = c.line; return l != nil }) {
+	var l *leaderConn
+	if !c.await(ctx, func() bool { l = c.conn; return l != nil }) {
 		return ctx, nil
 	}
 	attached, cancel := context.WithCancel(ctx)
@@ -462,13 +467,13 @@ func (c *Client) Attach(ctx context.Context, handle func(*controlpb.ToOwner)) (a
 	}
 }
 
-// Sign has the leader sign a LeaseSet, of which the leases, the types of the keys and the flags count.
-// During an election it waits a moment.
+// Sign asks the leader to sign a LeaseSet. Only the leases, key types and flags of ls are used.
+// During an election it waits briefly for a leader.
 func (c *Client) Sign(ls *i2p.LeaseSet2) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), signTime)
+	ctx, cancel := context.WithTimeout(context.Background(), signTimeout)
 	defer cancel()
-	var l *line
-	if !c.await(ctx, func() bool { l = c.line; return l != nil }) {
+	var l *leaderConn
+	if !c.await(ctx, func() bool { l = c.conn; return l != nil }) {
 		return nil, ErrNoLeader
 	}
 	request := &clusterpb.SignLeaseSet{Unpublished: ls.Flags&i2p.FlagUnpublished != 0}
@@ -481,7 +486,7 @@ func (c *Client) Sign(ls *i2p.LeaseSet2) ([]byte, error) {
 	return l.sign(request)
 }
 
-func (l *line) sign(request *clusterpb.SignLeaseSet) ([]byte, error) {
+func (l *leaderConn) sign(request *clusterpb.SignLeaseSet) ([]byte, error) {
 	answer := make(chan *clusterpb.SignedLeaseSet, 1)
 	l.mu.Lock()
 	l.last++
@@ -503,16 +508,16 @@ func (l *line) sign(request *clusterpb.SignLeaseSet) ([]byte, error) {
 		}
 		return reply.GetLeaseSet(), nil
 	case <-l.done:
-	case <-time.After(rtt.Silence(signTime, l.roundTrip)):
+	case <-time.After(rtt.Silence(signTimeout, l.roundTrip)):
 	}
 	return nil, ErrNoLeader
 }
 
-func (l *line) answer(reply *clusterpb.SignedLeaseSet) {
+func (l *leaderConn) answer(reply *clusterpb.SignedLeaseSet) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if answer := l.waiting[reply.GetId()]; answer != nil {
-		answer <- reply // it has room for one
+		answer <- reply // buffered
 		delete(l.waiting, reply.GetId())
 	}
 }

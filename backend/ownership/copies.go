@@ -13,33 +13,33 @@ import (
 	"github.com/onelease/onelease/i2p/ratchet"
 )
 
-// The owner sends its sessions with visitors, as they change, to all that stand by: through the
-// leader, which has the Destination's key anyway. They are sealed, and who stands by can't open them: the
-// key comes with the ownership.
+// The owner sends its sessions with visitors to all standbys as they change. They pass through the
+// leader, which has the Destination's key anyway. They are encrypted, and a standby cannot decrypt
+// them until it becomes the owner and receives the key.
 
 const (
-	// settle is how long a change waits for others that belong to it: a copy is that much older than
-	// the time that it takes on its way.
-	settle = 5 * time.Millisecond
-	// maxCopied is how much goes at once, in bytes.
+	// batchDelay is how long a change waits for related changes. A copy lags by this much plus its
+	// transit time.
+	batchDelay = 5 * time.Millisecond
+	// maxCopied is the maximum size of one batch, in bytes.
 	maxCopied = 64 << 10
 )
 
-// A sealedValue is one that the owner sent.
+// A sealedValue is an encrypted value received from the owner.
 type sealedValue struct {
 	value []byte
-	fresh bool // it came since the last time that the copies were whole
+	fresh bool // received since the copies were last complete
 }
 
-// copies are what a backend has that stands by.
+// copies holds the values that a standby has received.
 type copies struct {
 	generation uint64
 	values     map[uint64]sealedValue
-	sessions   int // among the values
+	sessions   int // number of values that are sessions
 }
 
-// take adds what has changed.
-func (c *copies) take(m *clusterpb.Sessions) {
+// apply applies a batch of changes.
+func (c *copies) apply(m *clusterpb.Sessions) {
 	if c.values == nil || c.generation != m.GetGeneration() {
 		*c = copies{generation: m.GetGeneration(), values: map[uint64]sealedValue{}}
 	}
@@ -54,7 +54,7 @@ func (c *copies) take(m *clusterpb.Sessions) {
 		return
 	}
 	for key, v := range c.values {
-		if !v.fresh { // it was deleted while no message of it came
+		if !v.fresh { // it was deleted, and that message was missed
 			c.remove(key)
 			continue
 		}
@@ -77,8 +77,8 @@ func (o Ownership) cipher() (cipher.AEAD, error) {
 	return chacha20poly1305.NewX(key[:])
 }
 
-// open returns what the owner before had. Numbers of owners begin again with the cluster's state, so
-// copies from before that are of no use. Neither is one that can't be opened.
+// open decrypts the previous owner's values. It discards copies from another generation of the
+// cluster's state, since owner numbers restart with it, and values that cannot be decrypted.
 func (c *copies) open(o Ownership) (map[uint64][]byte, error) {
 	aead, err := o.cipher()
 	if err != nil || c.generation != o.Generation {
@@ -97,19 +97,19 @@ func (c *copies) open(o Ownership) (map[uint64][]byte, error) {
 	return values, nil
 }
 
-// Copy sends what changes in store to the backends that stand by, until ctx ends. The owner calls it
-// once, with the store that its Sessions are in.
+// Copy sends the changes in store to the standbys until ctx is canceled. The owner calls it once,
+// with the store that holds its Sessions.
 func (c *Client) Copy(ctx context.Context, o Ownership, store *ratchet.CopyStore) error {
 	aead, err := o.cipher()
 	if err != nil {
 		return err
 	}
 	for ctx.Err() == nil {
-		var l *line
-		if !c.await(ctx, func() bool { l = c.line; return l != nil && l.copies }) {
+		var l *leaderConn
+		if !c.await(ctx, func() bool { l = c.conn; return l != nil && l.copies }) {
 			return nil
 		}
-		if l.copied != o.Number { // another line, to backends that may have nothing yet
+		if l.copied != o.Number { // a new connection: the standbys may have nothing yet
 			l.copied = o.Number
 			store.ChangeAll()
 		}
@@ -123,7 +123,7 @@ func (c *Client) Copy(ctx context.Context, o Ownership, store *ratchet.CopyStore
 			return nil
 		}
 		select {
-		case <-time.After(settle):
+		case <-time.After(batchDelay):
 		case <-ctx.Done():
 			return nil
 		}
@@ -139,7 +139,7 @@ func (c *Client) Copy(ctx context.Context, o Ownership, store *ratchet.CopyStore
 			m.Values = append(m.Values, v)
 		}
 		if l.send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Sessions{Sessions: m}}) != nil {
-			continue // the next line begins with all of them
+			continue // the next connection starts with a full copy
 		}
 		select {
 		case <-l.passed:
