@@ -47,7 +47,7 @@ type fake struct {
 	redirect *controlpb.Redirect // set if it does not lead
 	fails    error
 	mute     bool // it does not answer
-	life     time.Duration
+	lifetime time.Duration
 	handOver bool                           // the operator allows it
 	spoil    func(*controlpb.DelegateReply) // changes the reply
 	asked    []asked
@@ -60,7 +60,7 @@ type asked struct {
 
 // add starts a fake that leads and gives permissions for 24 h.
 func (c *cluster) add(t *testing.T, addr string, keys *i2p.Keys) *fake {
-	b := &fake{t: t, keys: keys, life: 24 * time.Hour}
+	b := &fake{t: t, keys: keys, lifetime: 24 * time.Hour}
 	b.start()
 	t.Cleanup(b.stop)
 	c.mu.Lock()
@@ -136,7 +136,7 @@ func (b *fake) Delegate(ctx context.Context, r *controlpb.DelegateRequest) (*con
 		reply.PrivateKeys = b.keys.Bytes()
 	} else {
 		key := i2p.SigningPublicKey{Type: i2p.SigType(r.GetSigType()), Key: r.GetTransientKey()}
-		reply.OfflineSignature = signOffline(b.t, b.keys, key, time.Now().Add(b.life))
+		reply.OfflineSignature = signOffline(b.t, b.keys, key, time.Now().Add(b.lifetime))
 	}
 	if b.spoil != nil {
 		b.spoil(reply)

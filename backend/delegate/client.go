@@ -25,39 +25,37 @@ import (
 	"github.com/onelease/onelease/internal/retry"
 )
 
-// Errors that callers can tell apart.
+// Errors that callers can test for.
 var (
-	// ErrConfig says that a Config cannot work; the message names the field.
+	// ErrConfig means that a Config is invalid; the message names the field.
 	ErrConfig = errors.New("delegate configuration")
-	// ErrDenied says that the balancers do not let this backend sign; the message
-	// says what to change. The Client goes on asking.
+	// ErrDenied means that the balancers do not allow this backend to sign; the message gives the
+	// fix. The Client keeps retrying.
 	ErrDenied = errors.New("the balancers refuse")
-	// ErrReply says that a balancer's reply is invalid and was dropped.
+	// ErrReply means that a balancer's reply was invalid and was dropped.
 	ErrReply = errors.New("bad reply of a balancer")
 )
 
-// Config is what a Client is made of. Name and Balancers must be set.
+// Config configures a Client. Name and Balancers must be set.
 type Config struct {
-	// Name is the backend's, as in its certificate: 1 to 64 of a-z, 0-9, ".", "_"
-	// and "-".
+	// Name is the backend's name, as in its certificate: 1 to 64 of a-z, 0-9, ".", "_" and "-".
 	Name string
-	// Balancers are the control addresses of balancers, in any order. They may redirect
-	// to others, which are connected to in the same way.
+	// Balancers are the balancers' control addresses, in any order. Redirects may lead to other
+	// addresses, which are dialed in the same way.
 	Balancers []string
-	// Dial connects to a balancer in place of TCP to its address: in memory
-	// within one process.
+	// Dial, if set, replaces TCP, for example with an in-memory connection.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
-	// TLS secures the connection, with a client certificate. Without it the balancers
-	// must be on the loopback or behind Dial.
+	// TLS secures the connection, with a client certificate. Without it, the balancers must be on a
+	// loopback address or reached through Dial.
 	TLS *tls.Config
-	// Destination is the one to sign for. If it is zero, the first reply decides.
+	// Destination is the Destination to sign for. If it is zero, the first reply determines it.
 	Destination i2p.Destination
-	// HandOver asks for the Destination's own key in place of a permission. The operator
-	// must have allowed that. It is for remotes that take no offline signatures, and for
-	// datagrams of protocol 17, which have no place for them. An attacker who gets into
-	// this process then has the Destination for good.
+	// HandOver requests the Destination's own key instead of a delegation, which the operator must
+	// have allowed. It is for peers that do not accept offline signatures, and for datagrams of
+	// protocol 17, which have no field for them. An attacker who compromises this process then
+	// controls the Destination permanently.
 	HandOver bool
-	// AcceptKeys takes that key if the policy hands keys over, and a permission otherwise.
+	// AcceptKeys accepts that key if the policy hands keys over, and a delegation otherwise.
 	AcceptKeys bool
 	// Logger is slog.Default() if nil.
 	Logger *slog.Logger
@@ -89,22 +87,23 @@ func (c Config) check() error {
 	return nil
 }
 
-// dialer is how balancers are reached.
+// dialer returns the Dialer for the balancers.
 func (c *Config) dialer() dialer.Dialer { return dialer.Dialer{Dial: c.Dial, TLS: c.TLS} }
 
 const (
-	// minRetry and maxRetry bound the wait before the next balancer is asked.
+	// minRetry and maxRetry bound the delay before the next balancer is tried.
 	minRetry = 100 * time.Millisecond
 	maxRetry = 5 * time.Second
-	// calmRetry is maxRetry while the current permission lasts for calmLife.
-	calmRetry = time.Minute
-	calmLife  = time.Hour
-	// deniedRetry is the wait after a refusal, which takes a person to mend.
+	// slowRetry replaces maxRetry while the current delegation is valid for at least
+	// slowRetryMargin.
+	slowRetry       = time.Minute
+	slowRetryMargin = time.Hour
+	// deniedRetry is the delay after a refusal, which an operator must fix.
 	deniedRetry = 30 * time.Second
 )
 
-// A Client gets permissions to sign for the Destination, and renews them. It implements
-// backend.Credentials; its methods may be called by many goroutines.
+// A Client obtains and renews delegations to sign for the Destination. It implements
+// backend.Credentials, and is safe for concurrent use.
 type Client struct {
 	cfg Config
 	log *slog.Logger
@@ -114,10 +113,10 @@ type Client struct {
 	origin  *datagram.Origin
 	changed chan struct{} // closed, and replaced, when origin changes
 	renewed uint64
-	failed  error // why the last attempt failed; nil if it did not
+	failed  error // the error of the last attempt, or nil
 }
 
-// New returns a Client that does nothing until Run. An error is ErrConfig.
+// New returns a Client that does nothing until Run. The error is ErrConfig.
 func New(cfg Config) (*Client, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
@@ -126,8 +125,8 @@ func New(cfg Config) (*Client, error) {
 	return &Client{cfg: cfg, log: cfg.Logger.With("part", "delegate"), changed: make(chan struct{})}, nil
 }
 
-// Run gets a permission and renews it at half of its life, until ctx ends, which
-// is no error. It can be called once.
+// Run obtains a delegation and renews it halfway through its lifetime. It returns nil when ctx is
+// canceled. It may be called only once.
 func (c *Client) Run(ctx context.Context) error {
 	c.mu.Lock()
 	again := c.running
@@ -142,7 +141,7 @@ func (c *Client) Run(ctx context.Context) error {
 			return nil
 		}
 		c.use(origin)
-		if origin.Offline == nil { // handed over, for good
+		if origin.Offline == nil { // a handed-over key does not expire
 			<-ctx.Done()
 			return nil
 		}
@@ -151,20 +150,20 @@ func (c *Client) Run(ctx context.Context) error {
 	return nil
 }
 
-// renewAfter returns half of a permission's life, give or take a tenth of it, so that backends
-// that started together do not ask together.
-func renewAfter(life time.Duration) time.Duration {
-	tenth := max(life/10, 1)
-	return life/2 - tenth + rand.N(2*tenth)
+// renewAfter returns half of a delegation's lifetime, plus or minus a tenth of the lifetime, so
+// that backends that started together do not renew together.
+func renewAfter(lifetime time.Duration) time.Duration {
+	tenth := max(lifetime/10, 1)
+	return lifetime/2 - tenth + rand.N(2*tenth)
 }
 
-// obtain asks the balancers, one after the other, until one gives a valid permission; nil if
-// ctx ended.
+// obtain tries the balancers in turn until one issues a valid delegation. It returns nil if ctx is
+// canceled.
 func (c *Client) obtain(ctx context.Context) *datagram.Origin {
 	search := dialer.NewLeaderSearch(c.cfg.dialer(), c.cfg.Balancers, minRetry)
 	for ctx.Err() == nil {
 		balancer := search.Next()
-		origin, leader, err := c.ask(ctx, balancer)
+		origin, leader, err := c.obtainFrom(ctx, balancer)
 		if leader != "" {
 			if err = search.Follow(leader); err == nil {
 				continue
@@ -173,36 +172,36 @@ func (c *Client) obtain(ctx context.Context) *datagram.Origin {
 		if origin != nil || ctx.Err() != nil {
 			return origin
 		}
-		c.noteFailure(balancer, err)
+		c.recordFailure(balancer, err)
 		if errors.Is(err, ErrDenied) {
 			retry.Pause(ctx, deniedRetry)
 		} else {
-			search.Pause(ctx, c.longestWait())
+			search.Pause(ctx, c.maxRetryDelay())
 		}
 	}
 	return nil
 }
 
-// longestWait returns the longest wait between two attempts.
-func (c *Client) longestWait() time.Duration {
-	if o := c.Origin(); o != nil && !o.Expired(time.Now().Add(calmLife)) {
-		return calmRetry
+// maxRetryDelay returns the maximum delay between two attempts.
+func (c *Client) maxRetryDelay() time.Duration {
+	if o := c.Origin(); o != nil && !o.Expired(time.Now().Add(slowRetryMargin)) {
+		return slowRetry
 	}
 	return maxRetry
 }
 
-// noteFailure notes why there is no new permission, and logs a reason that is new.
-func (c *Client) noteFailure(balancer string, err error) {
+// recordFailure records why an attempt failed, and logs the reason if it has changed.
+func (c *Client) recordFailure(balancer string, err error) {
 	c.mu.Lock()
-	news := c.failed == nil || c.failed.Error() != err.Error()
+	changed := c.failed == nil || c.failed.Error() != err.Error()
 	c.failed = err
 	c.mu.Unlock()
-	if news {
+	if changed {
 		c.log.Warn("no new permission to sign, trying again", "balancer", balancer, "error", err)
 	}
 }
 
-// use replaces the current permission.
+// use replaces the current delegation.
 func (c *Client) use(origin *datagram.Origin) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -231,7 +230,7 @@ func (c *Client) Changed() <-chan struct{} {
 	return c.changed
 }
 
-// destination returns the Destination that replies must be for, zero if any will do.
+// destination returns the Destination that replies must be for, or zero if any is accepted.
 func (c *Client) destination() i2p.Destination {
 	if !c.cfg.Destination.IsZero() {
 		return c.cfg.Destination
@@ -246,14 +245,13 @@ func (c *Client) destination() i2p.Destination {
 type Status struct {
 	// Destination is zero until it is known.
 	Destination i2p.Destination
-	// Expires is when the permission ends; zero if there is none, or the key was
-	// handed over.
+	// Expires is when the delegation expires; zero if there is none, or the key was handed over.
 	Expires time.Time
-	// HandedOver says that the Destination's own key is used.
+	// HandedOver means that the Destination's own key is in use.
 	HandedOver bool
-	// Renewed counts the permissions so far.
+	// Renewed counts the delegations obtained so far.
 	Renewed uint64
-	// Error is why the last attempt to get one failed; empty if it did not.
+	// Error is the error of the last attempt to obtain one; empty if it succeeded.
 	Error string
 }
 
@@ -278,14 +276,14 @@ var _ backend.Credentials = (*Client)(nil)
 const (
 	// controlVersion is the version of the control protocol.
 	controlVersion = 1
-	// askTimeout bounds one question, connecting included.
-	askTimeout = 10 * time.Second
+	// requestTimeout limits one request, including the dial.
+	requestTimeout = 10 * time.Second
 )
 
-// ask asks one balancer, with a transient key that is new each time. leader is set if the
-// balancer redirects there.
-func (c *Client) ask(ctx context.Context, target string) (origin *datagram.Origin, leader string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+// obtainFrom requests a delegation for a new transient key from one balancer. leader is set if the
+// balancer redirects to another.
+func (c *Client) obtainFrom(ctx context.Context, target string) (origin *datagram.Origin, leader string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	transient, err := i2p.GenerateKeys()
 	if err != nil {
@@ -316,7 +314,7 @@ func (c *Client) request(transient *i2p.Keys) *controlpb.DelegateRequest {
 	return request
 }
 
-// call makes a connection for one request: the next one is hours away.
+// call uses a new connection for each request, since requests are hours apart.
 func (c *Client) call(ctx context.Context, target string, request *controlpb.DelegateRequest) (*controlpb.DelegateReply, error) {
 	conn, err := c.cfg.dialer().Connect(target)
 	if err != nil {
@@ -326,32 +324,32 @@ func (c *Client) call(ctx context.Context, target string, request *controlpb.Del
 	return controlpb.NewControlClient(conn).Delegate(ctx, request)
 }
 
-// explain adds to an error of gRPC what to do about it.
+// explain adds the fix to a gRPC error.
 func (c *Client) explain(err error) error {
-	says := status.Convert(err).Message()
+	message := status.Convert(err).Message()
 	switch status.Code(err) {
 	case codes.PermissionDenied, codes.Unauthenticated:
 		if c.cfg.HandOver {
-			return fmt.Errorf("%w to hand the key over: allow it there for this backend, or leave HandOver off and use offline signatures: %s", ErrDenied, says)
+			return fmt.Errorf("%w to hand the key over: allow it there for this backend, or leave HandOver off and use offline signatures: %s", ErrDenied, message)
 		}
-		return fmt.Errorf("%w: give the backend a certificate for the name %q, and list it there as a backend: %s", ErrDenied, c.cfg.Name, says)
+		return fmt.Errorf("%w: give the backend a certificate for the name %q, and list it there as a backend: %s", ErrDenied, c.cfg.Name, message)
 	case codes.InvalidArgument:
-		return fmt.Errorf("%w the request: run the same version of Onelease on both sides, and check the Name: %s", ErrDenied, says)
+		return fmt.Errorf("%w the request: run the same version of Onelease on both sides, and check the Name: %s", ErrDenied, message)
 	case codes.Unimplemented:
-		return fmt.Errorf("%w: this balancer cannot delegate: upgrade it: %s", ErrDenied, says)
+		return fmt.Errorf("%w: this balancer cannot delegate: upgrade it: %s", ErrDenied, message)
 	case codes.Unavailable, codes.DeadlineExceeded:
-		return fmt.Errorf("it cannot be reached: start it, or check the address and TLS: %s", says)
+		return fmt.Errorf("it cannot be reached: start it, or check the address and TLS: %s", message)
 	}
 	return err
 }
 
 const (
-	// minLife is the shortest life of a permission. A shorter one could not be renewed in
-	// time, and remotes' clocks may be a minute ahead.
-	minLife = 5 * time.Minute
-	// maxLife is the longest life. A permission cannot be taken back, so a longer one is a
+	// minLifetime is the minimum lifetime of a delegation. A shorter one could not be renewed in
+	// time, and peers' clocks may be a minute ahead.
+	minLifetime = 5 * time.Minute
+	// maxLifetime is the maximum lifetime. A delegation cannot be revoked, so a longer one is a
 	// mistake or an attack.
-	maxLife = 31 * 24 * time.Hour
+	maxLifetime = 31 * 24 * time.Hour
 )
 
 // accept checks the reply to a request with a transient key, and returns the key to sign with
@@ -370,15 +368,15 @@ func (c *Client) accept(reply *controlpb.DelegateReply, transient *i2p.Keys) (*d
 	if c.cfg.HandOver || c.cfg.AcceptKeys && len(reply.GetPrivateKeys()) > 0 {
 		return handedOver(reply.GetPrivateKeys(), dest)
 	}
-	offline, err := permission(reply.GetOfflineSignature(), dest, transient.Destination.SigningKey())
+	offline, err := parseDelegation(reply.GetOfflineSignature(), dest, transient.Destination.SigningKey())
 	if err != nil {
 		return nil, err
 	}
 	return &datagram.Origin{Destination: dest, Signer: transient, Offline: offline}, nil
 }
 
-// permission reads dest's permission for key.
-func permission(b []byte, dest i2p.Destination, key i2p.SigningPublicKey) (*i2p.OfflineSignature, error) {
+// parseDelegation parses and verifies dest's delegation to key.
+func parseDelegation(b []byte, dest i2p.Destination, key i2p.SigningPublicKey) (*i2p.OfflineSignature, error) {
 	offline, n, err := i2p.ParseOfflineSignature(b, dest.SigType())
 	switch {
 	case err != nil:
@@ -390,26 +388,26 @@ func permission(b []byte, dest i2p.Destination, key i2p.SigningPublicKey) (*i2p.
 	case !bytes.Equal(offline.Key.Key, key.Key):
 		return nil, fmt.Errorf("offline signature for another key: %w", i2p.ErrInvalid)
 	}
-	if err := checkLife(offline); err != nil {
+	if err := checkLifetime(offline); err != nil {
 		return nil, err
 	}
 	return offline, offline.Verify(dest)
 }
 
-func checkLife(o *i2p.OfflineSignature) error {
-	life := time.Until(o.Expires)
+func checkLifetime(o *i2p.OfflineSignature) error {
+	lifetime := time.Until(o.Expires)
 	switch {
-	case life <= 0:
+	case lifetime <= 0:
 		return fmt.Errorf("offline signature that ended at %s: set the clocks: %w", o.Expires.UTC().Format(time.RFC3339), datagram.ErrExpired)
-	case life < minLife:
-		return fmt.Errorf("offline signature for less than %v: set the clocks, or a longer life there", minLife)
-	case life > maxLife:
-		return fmt.Errorf("offline signature for more than %v: set the clocks, or a shorter life there", maxLife)
+	case lifetime < minLifetime:
+		return fmt.Errorf("offline signature for less than %v: set the clocks, or a longer life there", minLifetime)
+	case lifetime > maxLifetime:
+		return fmt.Errorf("offline signature for more than %v: set the clocks, or a shorter life there", maxLifetime)
 	}
 	return nil
 }
 
-// handedOver reads dest's own keys.
+// handedOver parses dest's own keys.
 func handedOver(b []byte, dest i2p.Destination) (*datagram.Origin, error) {
 	if len(b) == 0 {
 		return nil, errors.New("it has no private keys")
@@ -422,7 +420,7 @@ func handedOver(b []byte, dest i2p.Destination) (*datagram.Origin, error) {
 		return nil, errors.New("its private keys are of another Destination")
 	}
 	if keys.Offline != nil { // the balancers have only a transient key themselves
-		if err := checkLife(keys.Offline); err != nil {
+		if err := checkLifetime(keys.Offline); err != nil {
 			return nil, err
 		}
 	}

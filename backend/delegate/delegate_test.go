@@ -192,8 +192,8 @@ func TestBadReplies(t *testing.T) {
 		return o.Key
 	}
 	for name, c := range map[string]struct {
-		spoil func(keys *i2p.Keys, m *controlpb.DelegateReply)
-		says  string
+		spoil   func(keys *i2p.Keys, m *controlpb.DelegateReply)
+		message string
 	}{
 		"no Destination":    {func(_ *i2p.Keys, m *controlpb.DelegateReply) { m.Destination = nil }, "its Destination"},
 		"more of it":        {func(_ *i2p.Keys, m *controlpb.DelegateReply) { m.Destination = append(m.Destination, 0) }, "1 bytes too many"},
@@ -233,8 +233,8 @@ func TestBadReplies(t *testing.T) {
 				r.run(func() {
 					time.Sleep(time.Minute)
 					s := r.Status()
-					if r.Origin() != nil || !strings.Contains(s.Error, c.says) || !strings.Contains(s.Error, "bad reply") {
-						t.Errorf("want no permission since %q: %+v", c.says, s)
+					if r.Origin() != nil || !strings.Contains(s.Error, c.message) || !strings.Contains(s.Error, "bad reply") {
+						t.Errorf("want no permission since %q: %+v", c.message, s)
 					}
 					r.leader.set(func() { r.leader.spoil = nil })
 					r.within(10*time.Second, "a permission", func() bool { return r.Origin() != nil })
@@ -262,7 +262,7 @@ func TestFirstReplyDecidesTheDestination(t *testing.T) {
 func TestRefusalsSayWhatToDo(t *testing.T) {
 	for code, c := range map[codes.Code]struct {
 		handOver bool
-		says     string
+		message  string
 	}{
 		codes.PermissionDenied: {true, "leave HandOver off"},
 		codes.Unauthenticated:  {false, `certificate for the name "web-1"`},
@@ -275,8 +275,8 @@ func TestRefusalsSayWhatToDo(t *testing.T) {
 				r.run(func() {
 					time.Sleep(10 * time.Minute)
 					s := r.Status()
-					if !strings.Contains(s.Error, c.says) || !strings.Contains(s.Error, "says the balancer") || r.Origin() != nil {
-						t.Errorf("want %q: %+v", c.says, s)
+					if !strings.Contains(s.Error, c.message) || !strings.Contains(s.Error, "says the balancer") || r.Origin() != nil {
+						t.Errorf("want %q: %+v", c.message, s)
 					}
 					if n := len(r.leader.requests()); n < 15 || n > 45 {
 						t.Errorf("asked %d times in 10 min", n)
@@ -317,7 +317,7 @@ func TestHandOver(t *testing.T) {
 // Keys of another Destination, or none, are not taken.
 func TestHandOverOfOtherKeys(t *testing.T) {
 	other := newKeys(t)
-	for says, b := range map[string][]byte{"another Destination": other.Bytes(), "no private keys": nil, "private keys": other.Destination.Bytes()} {
+	for message, b := range map[string][]byte{"another Destination": other.Bytes(), "no private keys": nil, "private keys": other.Destination.Bytes()} {
 		inBubble(t, func(c *Config) { c.HandOver = true }, func(t *testing.T, r *running) {
 			r.leader.set(func() {
 				r.leader.handOver = true
@@ -325,8 +325,8 @@ func TestHandOverOfOtherKeys(t *testing.T) {
 			})
 			r.run(func() {
 				time.Sleep(10 * time.Second)
-				if s := r.Status(); r.Origin() != nil || !strings.Contains(s.Error, says) {
-					t.Errorf("want %q: %+v", says, s)
+				if s := r.Status(); r.Origin() != nil || !strings.Contains(s.Error, message) {
+					t.Errorf("want %q: %+v", message, s)
 				}
 			})
 		})
@@ -403,8 +403,8 @@ func TestOverMutualTLS(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mutual := mutualTLS(t)
 		for name, c := range map[string]struct {
-			tls  *tls.Config
-			says string // empty: it works
+			tls     *tls.Config
+			message string // empty: it works
 		}{
 			"trusted":  {mutual, ""},
 			"stranger": {mutualTLS(t), "cannot be reached"},
@@ -421,7 +421,7 @@ func TestOverMutualTLS(t *testing.T) {
 			r.Client = client
 			r.run(func() {
 				time.Sleep(10 * time.Second)
-				if s := r.Status(); (r.Origin() != nil) != (c.says == "") || !strings.Contains(s.Error, c.says) {
+				if s := r.Status(); (r.Origin() != nil) != (c.message == "") || !strings.Contains(s.Error, c.message) {
 					t.Errorf("%s: %+v", name, s)
 				}
 			})

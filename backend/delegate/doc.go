@@ -1,6 +1,6 @@
-// Package delegate gives a backend transient keys, so that it never holds the
-// Destination's signing key. The balancers permit each key for a while ("Offline
-// Signatures", I2P proposal 123), and it is replaced long before that ends.
+// Package delegate gives a backend transient keys, so that it never holds the Destination's signing
+// key. The balancers issue a time-limited delegation for each key ("Offline Signatures", I2P
+// proposal 123), and the key is replaced long before that expires.
 //
 //	client, err := delegate.New(delegate.Config{
 //		Name:      "web-1",
@@ -10,10 +10,10 @@
 //	go client.Run(ctx)
 //	host, err := backend.NewHost(backend.Config{Credentials: client, Frontends: frontends})
 //
-// A transient key is made here, and its private half never leaves the process. While no
-// balancer can be reached, the backend keeps the permission that it has until that ends.
-// A stolen key works until then as well: a permission cannot be taken back.
+// A transient key is generated locally, and its private half never leaves the process. While no
+// balancer is reachable, the backend uses its current delegation until it expires. A stolen key
+// also works until then: a delegation cannot be revoked.
 //
-// Package delegate talks to balancers, and package backend does not: hence two packages.
-// It neither signs nor sends anything for the Destination.
+// This package is separate from package backend, which does not connect to balancers. It neither
+// signs nor sends anything for the Destination.
 package delegate
