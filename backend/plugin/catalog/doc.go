@@ -5,11 +5,12 @@
 //	e, err := c.Add(catalog.Entry{Name: "site", Version: "1.2"}, "./site")
 //	held, err := c.Acquire("site") // as a Supervisor does at each start
 //
-// The directory has catalog.toml, which lists the plugins, and each program as a copy named by its
-// checksum, such as site-0123456789abcdef.plugin. So a plugin is replaced atomically, and its old
-// program stays while a supervisor holds a shared lock on the file, which it does across restarts.
+// The directory contains catalog.toml, which lists the plugins, and a copy of each program named by
+// its checksum, such as site-0123456789abcdef.plugin. A plugin is therefore replaced atomically,
+// and its old program is kept while a supervisor holds a shared lock on the file, which it does
+// across restarts.
 //
-// It does not store secrets, and anybody who can write to it decides which programs Onelease runs.
-// Therefore the directory and its programs must belong to our user or root, and nobody else may
-// write to them.
+// A catalog stores no secrets, but anyone who can write to it decides which programs Onelease runs.
+// The directory and its programs must therefore belong to the current user or root, and must not be
+// writable by anyone else.
 package catalog

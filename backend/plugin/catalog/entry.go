@@ -52,8 +52,7 @@ type Limits struct {
 	// MemoryMiB limits allocations (RLIMIT_DATA), in MiB; 128 is tight for a Go program. GOMEMLIMIT
 	// is set so that Go collects garbage first. Mapped files do not count.
 	MemoryMiB int `toml:"memory_mib,omitempty"`
-	// OpenFiles bounds its open files and connections (RLIMIT_NOFILE). Each stream
-	// is one.
+	// OpenFiles limits open files and connections (RLIMIT_NOFILE). Each stream counts as one.
 	OpenFiles int `toml:"open_files,omitempty"`
 	// Processes limits processes and threads (RLIMIT_NPROC). The kernel counts all of the user's,
 	// so this is useful only if Onelease has a dedicated user. It does not apply to root.
@@ -77,14 +76,14 @@ func (l Limits) Check() error {
 }
 
 var (
-	goodName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`)
-	// goodFile also identifies the programs that sweep may delete.
-	goodFile = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}-[0-9a-f]{16}\.plugin$`)
+	namePattern = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`)
+	// filePattern also identifies the programs that sweep may delete.
+	filePattern = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}-[0-9a-f]{16}\.plugin$`)
 )
 
 // CheckName validates a plugin's name. Errors match ErrInvalid.
 func CheckName(name string) error {
-	if !goodName.MatchString(name) {
+	if !namePattern.MatchString(name) {
 		return fmt.Errorf("%w: plugin name %.80q: want up to 64 of a-z, 0-9, dot, dash, underscore, a letter or digit first", ErrInvalid, name)
 	}
 	return nil
@@ -95,7 +94,7 @@ func (e Entry) check() error {
 	if err := CheckName(e.Name); err != nil {
 		return err
 	}
-	if !goodFile.MatchString(e.File) {
+	if !filePattern.MatchString(e.File) {
 		return fmt.Errorf("%w: plugin %s: file %.80q is not one that was registered", ErrInvalid, e.Name, e.File)
 	}
 	if sum, err := hex.DecodeString(e.SHA256); err != nil || len(sum) != 32 {

@@ -17,7 +17,7 @@ import (
 // fileName is the file that lists the plugins.
 const fileName = "catalog.toml"
 
-// maxCatalog and maxSettings bound what is read of those files, in bytes.
+// maxCatalog and maxSettings limit the size of the catalog file and of a settings file, in bytes.
 const (
 	maxCatalog  = 1 << 20
 	maxSettings = 1 << 20

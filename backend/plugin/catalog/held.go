@@ -38,14 +38,14 @@ func (c *Catalog) Acquire(name string) (*Held, error) {
 			f.Close()
 			return nil, fmt.Errorf("lock %s: %w", f.Name(), err)
 		}
-		if c.stillThere(f) {
+		if c.isCurrent(f) {
 			return &Held{Entry: e, catalog: c, file: f}, nil
 		}
 		f.Close() // another process replaced it just now
 	}
 }
 
-func (c *Catalog) stillThere(f *os.File) bool {
+func (c *Catalog) isCurrent(f *os.File) bool {
 	open, err1 := f.Stat()
 	now, err2 := os.Stat(f.Name())
 	return err1 == nil && err2 == nil && os.SameFile(open, now)
@@ -57,8 +57,7 @@ func (h *Held) Path() string { return h.file.Name() }
 // Settings returns the current text of the settings.
 func (h *Held) Settings() (string, error) { return h.catalog.Settings(h.Entry) }
 
-// Release ends the hold, and deletes the program if it was replaced and nobody else
-// holds it.
+// Release releases the program, and deletes it if it was replaced and nobody else holds it.
 func (h *Held) Release() {
 	h.release.Do(func() {
 		h.file.Close()
@@ -81,7 +80,7 @@ func (c *Catalog) sweep(l listing) {
 	}
 	for _, f := range files {
 		named := slices.ContainsFunc(l.Plugins, func(e Entry) bool { return e.File == f.Name() })
-		if !named && goodFile.MatchString(f.Name()) && f.Type() == fs.FileMode(0) {
+		if !named && filePattern.MatchString(f.Name()) && f.Type() == fs.FileMode(0) {
 			c.removeUnheld(f.Name())
 		}
 	}

@@ -20,7 +20,7 @@ func CheckProgram(path string) error {
 	case info.Mode()&0o111 == 0:
 		return fmt.Errorf("%s cannot be executed: if it is a plugin run: chmod 0755 %s: %w", path, userfile.Quote(path), ErrUnsafe)
 	}
-	return onlyOurs(path, info)
+	return checkWriters(path, info)
 }
 
 // checkDir checks the directory itself. It must not be a symbolic link, which could be redirected.
@@ -34,7 +34,7 @@ func checkDir(dir string) error {
 	case !info.IsDir():
 		return fmt.Errorf("%s is not a directory: %w", dir, ErrUnsafe)
 	}
-	return onlyOurs(dir, info)
+	return checkWriters(dir, info)
 }
 
 // checkFile checks a file in the directory.
@@ -46,11 +46,11 @@ func checkFile(path string) error {
 	case !info.Mode().IsRegular():
 		return fmt.Errorf("%s is not a file: %w", path, ErrUnsafe)
 	}
-	return onlyOurs(path, info)
+	return checkWriters(path, info)
 }
 
-// onlyOurs returns an error if users other than us and root may write to a file.
-func onlyOurs(path string, info fs.FileInfo) error {
+// checkWriters returns an error if anyone but the current user and root may write to a file.
+func checkWriters(path string, info fs.FileInfo) error {
 	if info.Mode().Perm()&0o022 != 0 {
 		return fmt.Errorf("%s can be written to by others (mode %04o): check that nobody has changed it, then run: chmod go-w %s: %w", path, info.Mode().Perm(), userfile.Quote(path), ErrUnsafe)
 	}
