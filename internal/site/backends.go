@@ -15,20 +15,20 @@ import (
 	"github.com/onelease/onelease/internal/dispatch"
 )
 
-// errRemoteBackend says that a backend of a Cluster needs a certificate of its own.
+// errRemoteBackend means that each backend of a Cluster needs its own certificate.
 var errRemoteBackend = fmt.Errorf("%w: one more backend in the Node of a Cluster: invite it, and Start another Node with its directory", ErrConfig)
 
-// A worker is a backend that runs. kill closes its connections.
+// A worker is a running backend. kill closes its connections.
 type worker struct {
 	host   *backend.Host
 	port   *dispatch.Port // see sessions.newPort
 	ctx    context.Context
 	stop   context.CancelCauseFunc
-	served chan struct{} // closed when its service has ended
+	served chan struct{} // closed when its service has returned
 
 	mu     sync.Mutex
 	killed bool
-	conns  map[string]net.Conn // the last to each frontend
+	conns  map[string]net.Conn // the latest connection to each frontend
 }
 
 // startBackends starts Spec.Backends.
@@ -99,7 +99,7 @@ func (s *Site) startBackend(b Backend, returned func()) error {
 // Host returns the host of the first backend.
 func (s *Site) Host() *backend.Host { return s.host }
 
-// config is that of b, whose connections w can cut.
+// config returns b's configuration, with connections that w.kill can close.
 func (w *worker) config(common backend.Config, b Backend) backend.Config {
 	cfg := common
 	cfg.Name, cfg.Weight, cfg.Standby = b.Name, b.Weight, b.Standby
@@ -112,8 +112,8 @@ func (w *worker) config(common backend.Config, b Backend) backend.Config {
 	return cfg
 }
 
-// AddBackend starts one more backend, beside Config.Backends or one that was killed.
-// Not with a Cluster.
+// AddBackend starts a backend in addition to Config.Backends, or replaces one that was killed. It
+// is not supported with a Cluster.
 func (s *Site) AddBackend(b Backend) error {
 	if s.member != nil {
 		return errRemoteBackend
@@ -124,8 +124,8 @@ func (s *Site) AddBackend(b Backend) error {
 	return s.startBackend(b, func() {})
 }
 
-// Backend is the host of one of Config.Backends or AddBackend, to ask for its Stats
-// or to Drain it; nil if there is none of that name.
+// Backend returns the host of the named backend from Config.Backends or AddBackend, for example to
+// call Stats or Drain. It returns nil if there is none.
 func (s *Site) Backend(name string) *backend.Host {
 	if w := s.worker(name); w != nil {
 		return w.host
@@ -139,8 +139,8 @@ func (s *Site) worker(name string) *worker {
 	return s.workers[name]
 }
 
-// KillBackend ends one as kill -9 would: its connections are cut before it can say
-// anything. It does not wait for its service, and does nothing if there is none.
+// KillBackend stops a backend as kill -9 would: its connections are closed before it can send
+// anything. It does not wait for the service, and does nothing if there is no such backend.
 func (s *Site) KillBackend(name string) {
 	if w := s.worker(name); w != nil {
 		w.kill()
@@ -182,27 +182,27 @@ func (w *worker) isKilled() bool {
 	return w.killed
 }
 
-// ErrPatience says that the service went on after it was told to end. Its streams are
-// cut; it is left running.
+// ErrPatience means that the service did not return within the shutdown timeout. Its streams are
+// closed, and it is left running.
 var ErrPatience = errors.New("it still ran when Config.Patience was over")
 
 const (
-	// defaultPatience is Spec.Patience if that is 0.
-	defaultPatience = 45 * time.Second
-	// flushTimeout is reserved from it for what the services have written last.
+	// defaultShutdownTimeout applies if Spec.Patience is 0.
+	defaultShutdownTimeout = 45 * time.Second
+	// flushTimeout is reserved from the shutdown timeout for sending the services' last writes.
 	flushTimeout = 15 * time.Second
 )
 
-// ending tells services how long they may take if Config.Patience was set to more than the
-// default, which applies when no limit is set.
-func (s *Site) ending() error {
-	if s.spec.Patience <= defaultPatience {
+// stopCause returns a cause that carries the services' time limit, if Config.Patience exceeds the
+// default. Otherwise it returns nil, and the default limit applies.
+func (s *Site) stopCause() error {
+	if s.spec.Patience <= defaultShutdownTimeout {
 		return nil
 	}
 	return &backend.Ending{Limit: s.spec.Patience - flushTimeout}
 }
 
-// stopBackends tells all services to end, and waits for as long as they may take.
+// stopBackends cancels all services, and waits for them until the shutdown timeout.
 func (s *Site) stopBackends(cause error) {
 	s.mu.Lock()
 	workers := maps.Clone(s.workers)
@@ -210,7 +210,7 @@ func (s *Site) stopBackends(cause error) {
 	for _, w := range workers {
 		w.stop(cause)
 	}
-	timer := time.NewTimer(cmp.Or(s.spec.Patience, defaultPatience))
+	timer := time.NewTimer(cmp.Or(s.spec.Patience, defaultShutdownTimeout))
 	defer timer.Stop()
 	for _, w := range workers {
 		select {

@@ -32,8 +32,8 @@ type Router struct {
 	// Refuge makes it a standby router. After a loss it takes the visitors that no member could serve
 	// for minutes. It normally serves nobody, so it can be small. It excludes Member and Publisher.
 	Refuge bool
-	// DontPublish is how the router reads i2cp.dontPublishLeaseSet:
-	// frontend.Normal if empty, frontend.Auto to find out.
+	// DontPublish is how the router interprets i2cp.dontPublishLeaseSet: frontend.Normal if empty,
+	// or frontend.Auto to detect it.
 	DontPublish frontend.Quirk
 	// Own makes it an Onelease router, and replaces all fields but Name. All Routers must be of one
 	// kind.
@@ -68,7 +68,7 @@ type OwnRouter struct {
 
 // A Cluster is a group of balancers that run elsewhere.
 type Cluster struct {
-	// Dir is the backend's directory: "onelease cluster join" made it.
+	// Dir is the backend's directory, created by "onelease cluster join".
 	Dir string
 	// Balancers are their addresses. If empty, those in the directories are used.
 	Balancers []string
@@ -78,9 +78,9 @@ type Cluster struct {
 	// Weight is this backend's share of new visitors, 1 to 65535; 0 means 1. On Onelease routers it
 	// requires SAM.
 	Weight int
-	// SAM, on Onelease routers, has this backend serve together with all others that set it. It is the
-	// host:port at which they attach, by mutual TLS, while this one owns the Destination. If it is empty no
-	// port is opened, and the backend serves only as the owner.
+	// SAM, on Onelease routers, lets this backend serve together with all others that set it. It is
+	// the host:port at which they attach, with mutual TLS, while this one owns the Destination. If
+	// it is empty no port is opened, and the backend serves only as the owner.
 	SAM string
 	// Advertise is the host:port at which the others reach SAM, if that differs.
 	Advertise string
@@ -126,7 +126,8 @@ func (r *Router) frontend() frontend.Config {
 	}
 }
 
-// CheckRouters checks each router, and counts those in either role. An Onelease router has both.
+// CheckRouters validates each router, and counts the members and publishers. An Onelease router is
+// both.
 func CheckRouters(routers []Router, policy balancer.Policy) (members, publishers int, err error) {
 	names := map[string]bool{}
 	for _, r := range routers {

@@ -86,9 +86,9 @@ func (s *Site) Balancer() *balancer.Balancer {
 	return nil
 }
 
-// A lead is a Balancer that runs in this process, and its control service: called
-// directly by frontends of the same process, and by gRPC over a connection in memory
-// for those of other processes. The server for those is made when the first comes.
+// A lead is a Balancer that runs in this process, with its control service. Frontends in this
+// process call the service directly, and those in other processes use gRPC over an in-memory
+// connection. The gRPC server is created on first use.
 type lead struct {
 	balancer *balancer.Balancer
 	near     *nearrpc.Conn
@@ -96,11 +96,11 @@ type lead struct {
 	part
 
 	mu      sync.Mutex
-	control *memconn.Listener // nil before the first
+	control *memconn.Listener // nil until first use
 	server  *grpc.Server
 }
 
-// startLead runs b. note is told of parts that end by themselves.
+// startLead runs b. note is called for parts that stop on their own.
 func startLead(b *balancer.Balancer, note func(part string, err error)) *lead {
 	l := &lead{balancer: b, note: note, near: nearrpc.New(&controlpb.Control_ServiceDesc, b.Control())}
 	l.init()
@@ -108,7 +108,7 @@ func startLead(b *balancer.Balancer, note func(part string, err error)) *lead {
 	return l
 }
 
-// config is how frontends reach l: by Conn here, by Dial for one elsewhere.
+// config returns how frontends reach l: through Conn in this process, and through Dial from others.
 func (l *lead) config() frontend.ControlConfig {
 	return frontend.ControlConfig{Balancers: []string{"local"}, Conn: l.near, Dial: l.dial}
 }
@@ -122,7 +122,7 @@ func (l *lead) dial(ctx context.Context, _ string) (net.Conn, error) {
 	return control.Dial(ctx)
 }
 
-// take has the control service serve conn, and close it in the end.
+// take passes conn to the control service, which closes it when done.
 func (l *lead) take(ctx context.Context, conn net.Conn) error {
 	control, err := l.listener()
 	if err != nil {
@@ -148,7 +148,7 @@ func (l *lead) listener() (*memconn.Listener, error) {
 func (l *lead) end() {
 	l.near.Close()
 	l.mu.Lock()
-	l.stop() // no server is made any more
+	l.stop() // prevents a new server
 	server := l.server
 	l.mu.Unlock()
 	if server != nil {

@@ -11,15 +11,16 @@ import (
 	"github.com/onelease/onelease/internal/dialer"
 )
 
-// An outpost is a router's frontend for one Destination, in this process or as a guest of another.
-type outpost interface {
+// A routerFrontend is a router's frontend for one Destination, in this process or as a guest of
+// another.
+type routerFrontend interface {
 	Run(ctx context.Context) error
 	DialSAM(ctx context.Context) (net.Conn, error)
 	Status() frontend.Status
 }
 
 type running struct {
-	outpost
+	routerFrontend
 	part
 }
 
@@ -45,7 +46,7 @@ func (s *Site) startStockRouters() error {
 	return nil
 }
 
-func (s *Site) startFrontend(r Router) (f outpost, err error) {
+func (s *Site) startFrontend(r Router) (f routerFrontend, err error) {
 	config := r.frontend()
 	config.Logger = s.log
 	switch config.Control, err = s.controlFor(r); {
@@ -65,8 +66,8 @@ func (s *Site) startFrontend(r Router) (f outpost, err error) {
 	return f, nil
 }
 
-func (s *Site) runFrontend(name string, f outpost) {
-	r := &running{outpost: f}
+func (s *Site) runFrontend(name string, f routerFrontend) {
+	r := &running{routerFrontend: f}
 	r.init()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -83,7 +84,7 @@ func (s *Site) running() map[string]*running {
 // Frontend returns the frontend of a router, or nil.
 func (s *Site) Frontend(name string) (f *frontend.Frontend) {
 	if r := s.running()[name]; r != nil {
-		f, _ = r.outpost.(*frontend.Frontend)
+		f, _ = r.routerFrontend.(*frontend.Frontend)
 	}
 	return f
 }

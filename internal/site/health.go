@@ -29,7 +29,7 @@ const (
 	probeTimeout  = 2500 * time.Millisecond
 )
 
-// health is what the backend reports to the leader.
+// health returns the backend's health report for the leader.
 func (c *candidate) health() *controlpb.Health {
 	h := &controlpb.Health{RoutersError: fleet.Text(c.routersErr()), ServiceError: fleet.Text(c.site.Host().Health()), Stopping: c.site.closing.Load()}
 	if c.sharing != nil {
@@ -80,8 +80,8 @@ func (c *candidate) keepProbing(ctx context.Context) {
 	}
 }
 
-// probeAny returns a router that answers. The preferred one has a head start, so that a large site
-// normally gets one probe.
+// probeAny returns a router that responds. The preferred one has a head start, so that a large site
+// normally sends only one probe.
 func (c *candidate) probeAny(ctx context.Context, preferred string) (string, error) {
 	var probes sync.WaitGroup
 	defer probes.Wait()

@@ -31,15 +31,15 @@ type Hosted struct {
 	owner       string
 	options     sessionOptions
 	unpublished bool // never published
-	brought     bool // the keys are of an earlier time, maybe
+	supplied    bool // the caller supplied the keys, which may have been used before
 
 	// Set by Hosting.claim.
-	published  uint32   // the first LeaseSet is to be later than this
-	members    []*place // some of which may publish
+	published  uint32   // the first LeaseSet must be dated later than this
+	members    []*place // some may also publish
 	publishers []*place
 
 	site    *Site
-	refused chan error  // room for one of each member
+	refused chan error  // buffered: one per member
 	expiry  *time.Timer // nil if its keys do not expire
 
 	mu     sync.Mutex // held while parts start or stop
@@ -47,9 +47,9 @@ type Hosted struct {
 	closed bool
 }
 
-// newHosted checks o and makes a Hosted that does nothing.
+// newHosted validates o and returns a Hosted that is not started yet.
 func (h *Hosting) newHosted(o Opening) (_ *Hosted, err error) {
-	d := &Hosted{hosting: h, keys: o.Keys, owner: o.Owner, brought: o.Keys != nil && !o.Fresh, site: newSite()}
+	d := &Hosted{hosting: h, keys: o.Keys, owner: o.Owner, supplied: o.Keys != nil && !o.Fresh, site: newSite()}
 	if d.options, err = parseOptions(o.Options); err != nil {
 		return nil, err
 	}
@@ -69,18 +69,18 @@ func (h *Hosting) newHosted(o Opening) (_ *Hosted, err error) {
 	return d, nil
 }
 
-// Host has the Destination's streams and datagrams.
+// Host returns the host of the Destination's streams and datagrams.
 func (d *Hosted) Host() *backend.Host { return d.site.Host() }
 
-// LeaseSetOptions are those of its LeaseSets, which Opening.Options asked for.
+// LeaseSetOptions returns the options of its LeaseSets, as requested by Opening.Options.
 func (d *Hosted) LeaseSetOptions() i2p.Mapping { return maps.Clone(d.options.leaseSet) }
 
-// Keys are the Destination's.
+// Keys returns the Destination's keys.
 func (d *Hosted) Keys() *i2p.Keys { return d.keys }
 
-// Publish has the LeaseSet published from now on: somebody is to find the Destination.
-// It does not wait: it takes as long as a router needs for two tunnels. It does
-// nothing for one that publishes, is closed, or whose Options say that it never does.
+// Publish starts publishing the LeaseSet, so that others can find the Destination. It does not wait
+// for the publication, which takes as long as a router needs to build two tunnels. It does nothing
+// if the Destination is already published or closed, or if its Options forbid publishing.
 func (d *Hosted) Publish() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -100,13 +100,12 @@ func (d *Hosted) publishLocked() {
 	}
 }
 
-// Done is closed when the Destination is served no more: it was closed, or a part
-// of it has failed, and it is time to Close it.
+// Done returns a channel that is closed when the Destination is no longer served: it was closed, or
+// one of its parts has failed and the caller should Close it.
 func (d *Hosted) Done() <-chan struct{} { return d.site.done }
 
-// Close ends the Destination's streams, takes it off the routers, and waits for
-// that: a second, if a router does not answer. The error is that of a part that had failed
-// before.
+// Close closes the Destination's streams, removes it from the routers, and waits for that, for a
+// second if a router does not respond. It returns the error of any part that failed earlier.
 func (d *Hosted) Close() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -130,7 +129,7 @@ func (d *Hosted) Close() error {
 	return nil
 }
 
-// start starts all parts, unless Hosting.Close was faster.
+// start starts all parts, unless Hosting.Close was called first.
 func (d *Hosted) start(o Opening) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -157,17 +156,17 @@ func (d *Hosted) start(o Opening) error {
 	return nil
 }
 
-// errExpired ends a Destination that nothing can sign for any more.
+// errExpired stops a Destination whose delegation has expired.
 var errExpired = errors.New("the permission of the transient key has ended: open the Destination with a newer one")
 
-// spec gives the Destination a key epoch of its own: remotes that know the
-// Destination from before would else go on with sessions that its routers have not.
+// spec returns the Site's Spec, with a new key epoch. Otherwise peers that already know the
+// Destination would continue sessions that its routers do not have.
 //
-// The LeaseSets of one that only dials say that nobody publishes them. Keys that were brought
-// may be published elsewhere, or have been until just now.
+// The LeaseSets of a Destination that only dials are flagged as unpublished, unless the caller
+// supplied its keys: those may be published elsewhere, or may have been until just now.
 func (d *Hosted) spec(o Opening) (Spec, error) {
 	h, now, published := d.hosting, time.Now(), d.published
-	if d.brought {
+	if d.supplied {
 		published = max(published, publishedBefore(h.began, now))
 	}
 	spec := Spec{
@@ -175,7 +174,7 @@ func (d *Hosted) spec(o Opening) (Spec, error) {
 		Backend: o.Backend, Backends: []Backend{{Name: o.Backend.Name, Weight: o.Backend.Weight, Standby: o.Backend.Standby}},
 		Balancer: balancer.Config{
 			Policy: h.cfg.Policy, LeaseSet: d.options.leaseSet, EncryptionTypes: d.options.encryption,
-			Unpublished: d.unpublished || !o.Publish && !d.brought,
+			Unpublished: d.unpublished || !o.Publish && !d.supplied,
 		},
 		store: solo.Memory(d.hash, published, uint64(now.UnixMilli())), links: h.links, open: d.openFrontend,
 	}
@@ -191,10 +190,10 @@ func (d *Hosted) spec(o Opening) (Spec, error) {
 		b.Session = d.options.divide(&b.Policy, len(spec.Routers))
 		return spec, nil
 	}
-	// The first release listed a lease of each router. Keys from before, and clients that ask for fewer
-	// tunnels than there are routers, keep that.
+	// The first release listed a lease of each router. That still applies to supplied keys, and to
+	// clients that request fewer tunnels than there are routers.
 	quantity, _ := strconv.Atoi(d.options.session["inbound.quantity"]) // it was checked
-	b.ListAll, b.Policy.Leases = b.Policy.Leases == 0 && (d.brought || quantity > 0), cmp.Or(quantity, b.Policy.Leases, likeness.Tunnels)
+	b.ListAll, b.Policy.Leases = b.Policy.Leases == 0 && (d.supplied || quantity > 0), cmp.Or(quantity, b.Policy.Leases, likeness.Tunnels)
 	spec.Routers, b.Session = h.cfg.Routers, d.options.divide(&b.Policy, len(h.cfg.Routers))
 	for _, r := range spec.Routers {
 		config := spec.Driver(r.Own)
@@ -215,7 +214,7 @@ func (p *place) roles() Router {
 	return r
 }
 
-func (d *Hosted) openFrontend(cfg frontend.Config, lead *lead) (outpost, error) {
+func (d *Hosted) openFrontend(cfg frontend.Config, lead *lead) (routerFrontend, error) {
 	if cfg.Member {
 		var once sync.Once
 		cfg.Refused = func(err error) { once.Do(func() { d.refused <- err }) }
@@ -259,7 +258,7 @@ func (d *Hosted) awaitReady(ctx context.Context) error {
 	return err
 }
 
-// refusal is the error when all have refused.
+// refusal returns the error to report when all routers have refused.
 func (d *Hosted) refusal(refusals []error) error {
 	err := fmt.Errorf("%w: %w", ErrRefused, errors.Join(refusals...))
 	if d.keys.Offline != nil {
@@ -268,11 +267,11 @@ func (d *Hosted) refusal(refusals []error) error {
 	return err
 }
 
-// AwaitPublished waits, after Publish, until a router that publishes has the LeaseSet, or
-// fails with ctx or net.ErrClosed. The netDB has it a moment later. It returns at
-// once for a Destination that is never published.
+// AwaitPublished waits, after Publish, until a publishing router has the LeaseSet. The netDB has it
+// shortly afterwards. It fails with ctx's cause or net.ErrClosed, and returns immediately for a
+// Destination that is never published.
 func (d *Hosted) AwaitPublished(ctx context.Context) error {
-	tick := time.NewTicker(publishedTick)
+	tick := time.NewTicker(publishedPoll)
 	defer tick.Stop()
 	for !d.unpublished && !d.atPublisher() {
 		select {
@@ -286,10 +285,10 @@ func (d *Hosted) AwaitPublished(ctx context.Context) error {
 	return nil
 }
 
-// publishedTick is how often frontends are asked: they tell nobody by themselves.
-const publishedTick = 50 * time.Millisecond
+// publishedPoll is how often the frontends are polled, since they send no notification.
+const publishedPoll = 50 * time.Millisecond
 
-// atPublisher says whether a router that publishes has the LeaseSet.
+// atPublisher reports whether a publishing router has the LeaseSet.
 func (d *Hosted) atPublisher() bool {
 	if own := d.site.OwnRouters(); own != nil {
 		return !own.LeaseSet.Found.IsZero()
@@ -302,17 +301,17 @@ func (d *Hosted) atPublisher() bool {
 	return false
 }
 
-// past is what `published` was at last of Destinations that were closed, in seconds
-// since 1970: of each for as long as anybody may hold its LeaseSet. It must rise, also
-// if a Destination is opened again (balancer/DESIGN.md, "Dates rise over all LeaseSets").
+// past holds the last `published` date of closed Destinations, in Unix seconds, for as long as
+// anyone may hold their LeaseSets. The date must keep increasing when a Destination is opened again
+// (balancer/DESIGN.md, "Dates rise over all LeaseSets").
 type past map[i2p.Hash]uint32
 
-// pruneOver is at which numbers of them those that are over are looked for.
+// Expired entries are pruned whenever the number of entries is a multiple of pruneOver.
 const pruneOver = 1024
 
 func (p past) last(hash i2p.Hash) uint32 { return p[hash] }
 
-// note remembers one, and forgets those that have run out.
+// note records a Destination's last date, and occasionally prunes expired entries.
 func (p past) note(hash i2p.Hash, published uint32, now time.Time) {
 	if published > p[hash] {
 		p[hash] = published
@@ -327,13 +326,13 @@ func (p past) note(hash i2p.Hash, published uint32, now time.Time) {
 	}
 }
 
-// lastRun is how far `published` may be ahead of the clock when a program ends: a LeaseSet
-// that can wait is at most balancer.MaxAhead ahead, and an urgent one some seconds more.
+// lastRun is how far `published` may be ahead of the clock when a program exits: at most
+// balancer.MaxAhead for an ordinary LeaseSet, and a few seconds more for an urgent one.
 const lastRun = balancer.MaxAhead + 10*time.Second
 
-// publishedBefore is what the first LeaseSet of keys that were brought must be later
-// than. This program may have run before with the same keys, and ended just before
-// this Hosting began, with `published` ahead of the clock.
+// publishedBefore returns the date that the first LeaseSet of supplied keys must be later than. An
+// earlier run of this program may have used the same keys and exited just before this Hosting
+// began, with `published` ahead of the clock.
 func publishedBefore(began, now time.Time) uint32 {
 	if until := began.Add(lastRun); now.Before(until) {
 		return uint32(until.Unix())

@@ -41,7 +41,7 @@ type sharedRouter struct {
 
 // open makes the frontend of a Destination, which does nothing until Run. cfg has
 // its roles and the way to its balancer, lead, in this process.
-func (s *sharedRouter) open(cfg frontend.Config, lead *lead) (outpost, error) {
+func (s *sharedRouter) open(cfg frontend.Config, lead *lead) (routerFrontend, error) {
 	if s.guests == nil {
 		cfg.Quirk, cfg.Hybrid = s.testQuirk, s.testHybrid
 		return frontend.New(cfg)
@@ -99,8 +99,8 @@ func choose(sites []*sharedRouter, members int, unpublished bool) (serve, publis
 }
 
 var (
-	_ outpost = (*frontend.Frontend)(nil)
-	_ outpost = (*guest.Guest)(nil)
+	_ routerFrontend = (*frontend.Frontend)(nil)
+	_ routerFrontend = (*guest.Guest)(nil)
 )
 
 const (

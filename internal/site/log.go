@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 )
 
-// A logHandler serves all parts of a Node. While the Node closes its parts lose each other, which is
-// expected, so warnings become information.
+// A logHandler serves all parts of a Node. While the Node closes, its parts are expected to lose
+// their connections to each other, so warnings are logged at info level.
 type logHandler struct {
 	slog.Handler
 	least   slog.Level

@@ -15,7 +15,7 @@ import (
 	"github.com/onelease/onelease/internal/renew"
 )
 
-// A member is a node of a Cluster, from the directory that "onelease cluster join" made.
+// A member is a node of a Cluster, loaded from a directory created by "onelease cluster join".
 type member struct {
 	renew.Node
 	info     nodedir.Info
@@ -46,7 +46,7 @@ func (s *Site) openMember(dir string, role pki.Role, name string) (*member, erro
 	return m, nil
 }
 
-// joinCluster has the backend sign with a key that the leader delegates.
+// joinCluster configures the backend to sign with a delegation from the leader.
 func (s *Site) joinCluster() (err error) {
 	if s.member, err = s.openMember(s.spec.Cluster.Dir, pki.Backend, ""); err != nil {
 		return fmt.Errorf("backend: %w", err)

@@ -44,7 +44,8 @@ func (s *Site) openNames() (err error) {
 	return err
 }
 
-// transientConfig offers the routers that now serve the Site to a transient Destination.
+// transientConfig returns the configuration for a transient Destination on the Site's current
+// routers.
 func (s *Site) transientConfig() HostingConfig {
 	cfg := HostingConfig{Policy: balancer.Policy{Hops: s.spec.Balancer.Policy.Hops}, AllowShorterTunnels: s.spec.AllowShorterTunnels, Logger: s.log}
 	for _, r := range s.Routers() {

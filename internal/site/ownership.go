@@ -99,7 +99,7 @@ func (c *candidate) giveUp() {
 	c.endpoint.Take(nil)
 }
 
-// reattachDelay is the pause before the owner attaches again to a leader whose planner was not ready.
+// reattachDelay is the delay before the owner reattaches to a leader whose planner was not ready.
 const reattachDelay = 50 * time.Millisecond
 
 // followLeaders attaches the owner to each leader's planner.
@@ -116,7 +116,7 @@ func (c *candidate) followLeaders(ctx context.Context, o ownership.Ownership, ow
 	}
 }
 
-// planLocally runs the planner in this process while the leader is of the first release, which only
+// planLocally runs the planner in this process while the leader runs the first release, which only
 // signs.
 func (c *candidate) planLocally(ctx context.Context, o ownership.Ownership, own *owner.Owner) {
 	wake, never := make(chan struct{}, 1), func(string) bool { return false }
@@ -155,7 +155,7 @@ func (c *candidate) planLocally(ctx context.Context, o ownership.Ownership, own 
 
 const (
 	// idleTimeout is how long the owner waits for a moment without streams before it hands the
-	// Destination over, and resignTimeout how long that may then take.
+	// Destination over, and resignTimeout how long the handover may take.
 	idleTimeout   = 5 * time.Second
 	resignTimeout = time.Second
 	idlePoll      = 20 * time.Millisecond
@@ -199,7 +199,8 @@ func (c *candidate) dropDeadStreams(ctx context.Context) {
 	}
 }
 
-// HandOver has another backend take over. If that cuts streams, it first waits for a moment without any.
+// HandOver lets another backend take over. If that would cut streams, it first waits for a moment
+// without any.
 func (s *Site) HandOver() {
 	if s.sessions == nil || s.sessions.cluster == nil || !s.sessions.cluster.client.Status().Owns {
 		return

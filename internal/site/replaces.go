@@ -45,8 +45,8 @@ func (s *Site) Retire(published time.Time) (time.Time, error) {
 	return date, nil
 }
 
-// takeKey begins a new key epoch if another program publishes the Destination now. Visitors may
-// still have sessions with an earlier Node by the last key, which this one does not know.
+// takeKey begins a new key epoch if another program currently publishes the Destination. Visitors
+// may still have sessions with an earlier Node under the last key, which this Node does not know.
 func (s *Site) takeKey() error {
 	c, store := &s.spec, s.store
 	if c.Replaces == nil {
@@ -59,7 +59,7 @@ func (s *Site) takeKey() error {
 		return err
 	}
 	hash := c.Keys.Destination.Hash()
-	// The time is the same in no other directory. A standby router has the next epoch.
+	// The time makes the epoch unique among directories. A standby router uses the following epoch.
 	epoch := max(uint64(time.Now().Unix()), store.State().Destination(hash).Epoch+2)
 	_, err = store.Apply(ctx, ledger.SetEpoch(hash, epoch, "taken over from another program"))
 	return err

@@ -68,11 +68,11 @@ func (s *Site) addRouter(r Router) error {
 }
 
 func (s *Site) addStockRouter(r Router) error {
-	outpost, err := s.startFrontend(r)
+	started, err := s.startFrontend(r)
 	if err != nil || !r.Member && !r.Refuge {
 		return err
 	}
-	f := backend.Frontend{Name: r.Name, Dial: outpost.DialSAM}
+	f := backend.Frontend{Name: r.Name, Dial: started.DialSAM}
 	s.spec.Backend.Frontends = append(slices.Clone(s.spec.Backend.Frontends), f)
 	for _, w := range s.allWorkers() {
 		cuttable := w.config(backend.Config{Frontends: []backend.Frontend{f}}, Backend{}).Frontends[0]

@@ -23,9 +23,9 @@ import (
 	"github.com/onelease/onelease/internal/owner"
 )
 
-// sessions is what a Site has only on Onelease routers: the Endpoint that decrypts, and the owner that
-// connects it to frontends. Without a Cluster the Site is the owner for good; ownership.go has the
-// other case.
+// sessions holds the parts that a Site has only on Onelease routers: the Endpoint that decrypts,
+// and the owner that connects it to frontends. Without a Cluster the Site is always the owner; see
+// ownership.go for the other case.
 type sessions struct {
 	site     *Site
 	endpoint *endpoint.Endpoint
@@ -42,7 +42,7 @@ type sessions struct {
 
 var errStandsBy = errors.New("another backend owns the Destination")
 
-// openSessions makes the Endpoint for the backend, and starts the embedded routers.
+// openSessions creates the backend's Endpoint, and starts the embedded routers.
 func (s *Site) openSessions() error {
 	o := &sessions{site: s, routers: map[string]*driver.Config{}, published: !s.spec.Unpublished}
 	o.endpoint = endpoint.New(endpoint.Config{Log: s.log, NoPathSelection: s.spec.Visitors.NoPathSelection})
@@ -157,7 +157,7 @@ func (o *sessions) openRouter(r Router) (err error) {
 	return err
 }
 
-// serveSessions makes the Site the owner, or a candidate for that.
+// serveSessions makes the Site the owner, or a candidate for the ownership.
 func (s *Site) serveSessions() error {
 	o := s.sessions
 	if o.cluster != nil {

@@ -23,8 +23,8 @@ import (
 	"github.com/onelease/onelease/internal/revoke"
 )
 
-// sharing is what a candidate has with Cluster.SAM. As the owner it serves the other backends, and
-// otherwise it attaches to the owner.
+// sharing is the state of a candidate with Cluster.SAM. As the owner it serves the other backends,
+// and otherwise it attaches to the owner.
 type sharing struct {
 	listener net.Listener
 	address  string // as announced
@@ -39,7 +39,7 @@ const (
 	// resets their streams. Visitors of a dead backend wait that long.
 	orphanTimeout    = 5 * time.Second
 	handshakeTimeout = 10 * time.Second
-	// ownerPoll is how often a backend checks who the owner is, and maxRedialDelay bounds the pause
+	// ownerPoll is how often a backend checks who the owner is, and maxRedialDelay limits the delay
 	// between its attempts to attach.
 	ownerPoll      = 50 * time.Millisecond
 	maxRedialDelay = time.Second
@@ -121,7 +121,7 @@ func (c *candidate) serveBackends(ctx context.Context) error {
 	})
 }
 
-// followOwners keeps the backend attached to each other owner.
+// followOwners keeps the backend attached to the current owner, if that is another backend.
 func (c *candidate) followOwners(ctx context.Context) {
 	var connections sync.WaitGroup
 	defer connections.Wait()
@@ -164,7 +164,7 @@ func (c *candidate) stayAttached(ctx context.Context, owner string) {
 	}
 }
 
-// addressOf returns where a backend serves the others, or "".
+// addressOf returns the address at which a backend serves the others, or "".
 func (c *candidate) addressOf(name string) string {
 	for _, b := range c.site.Leader().GetBackends() {
 		if b.GetName() == name {

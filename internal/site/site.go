@@ -56,7 +56,7 @@ type Spec struct {
 	// A Hosting sets these.
 	store *solo.Store
 	links map[string]*link.Shared
-	open  func(cfg frontend.Config, lead *lead) (outpost, error)
+	open  func(cfg frontend.Config, lead *lead) (routerFrontend, error)
 }
 
 // OwnRouters reports whether the Site is on Onelease routers.
@@ -110,7 +110,7 @@ func (p *part) end() {
 	p.Wait()
 }
 
-// startTimeout bounds the steps of a start that wait for another part.
+// startTimeout limits the startup steps that wait for another part.
 const startTimeout = 30 * time.Second
 
 // Start starts all parts. Routers and balancers may still be unreachable when it returns.
@@ -180,7 +180,7 @@ func (s *Site) Served() <-chan struct{} { return s.served }
 // Logger returns the logger of all parts.
 func (s *Site) Logger() *slog.Logger { return s.log }
 
-// Publish ends Spec.Unpublished.
+// Publish starts publishing a Site that was started with Spec.Unpublished.
 func (s *Site) Publish() {
 	if s.sessions != nil {
 		s.sessions.publish()
@@ -202,12 +202,12 @@ func (s *Site) Drain(name string, on bool) error {
 	return nil
 }
 
-// Close is Stop with the time that Spec.Patience leaves to the services.
-func (s *Site) Close() error { return s.Stop(s.ending()) }
+// Close is Stop with the time limit that Spec.Patience allows the services.
+func (s *Site) Close() error { return s.Stop(s.stopCause()) }
 
-// Stop stops all parts, and returns Err. cause is that of the services' contexts: nil or a
-// *backend.Ending. Backends stop first, so that their last packets have a way out, then the frontends,
-// then the balancer that these report to.
+// Stop stops all parts, and returns Err. cause is the cancellation cause of the services' contexts:
+// nil or a *backend.Ending. Backends stop first, so that their last packets can still be sent, then
+// the frontends, then the balancer that those report to.
 func (s *Site) Stop(cause error) error {
 	s.once.Do(func() {
 		s.Leave()
@@ -229,7 +229,8 @@ func (s *Site) Stop(cause error) error {
 	return s.Err()
 }
 
-// Leave begins a stop: the backend hands the Destination over, and never becomes its owner again.
+// Leave begins a shutdown: the backend hands the Destination over, and never becomes its owner
+// again.
 func (s *Site) Leave() {
 	if !s.closing.Swap(true) && s.sessions != nil && s.sessions.cluster != nil && s.host != nil {
 		s.sessions.cluster.leave()

@@ -46,14 +46,14 @@ type OwnStatus struct {
 	// known. StandsBy means that it is another one: this Node uses no router then.
 	Owner    string
 	StandsBy bool
-	// Copies is how many of the owner's sessions with visitors this Node has then.
+	// Copies is the number of the owner's sessions with visitors that this Node holds as a standby.
 	Copies int
 	// Unreachable is why new visitors cannot be served, nil if they can or the Node stands by.
 	Unreachable error
 	// Unfit is why a Node that stands by could not take over, or nil.
 	Unfit error
-	// Shares means that the Node has Cluster.SAM, and so serves visitors also while it StandsBy. Detached
-	// is why it is not attached to the owner, or nil.
+	// Shares means that the Node has Cluster.SAM, and so serves visitors even while it StandsBy.
+	// Detached is why it is not attached to the owner, or nil.
 	Shares   bool
 	Detached error
 	// LeaderErr is why the leader of the Cluster cannot be reached, or nil. Owner may be outdated then.
@@ -71,8 +71,8 @@ type OwnRouterStatus struct {
 	// later.
 	Up     bool
 	Leases []i2p.Lease
-	// Serving means that visitors can arrive by it. It may briefly have no lease, because a lost one
-	// is replaced as slowly as on i2pd.
+	// Serving means that visitors can arrive through it. It may briefly have no lease, because a
+	// lost one is replaced as slowly as on i2pd.
 	Serving bool
 	// Err is why it is not Up.
 	Err error
@@ -84,7 +84,7 @@ type OwnRouterStatus struct {
 	// and Losses how often its connection failed.
 	Suspected          bool
 	Suspicions, Losses uint64
-	// Tunnels are those that the router is asked for.
+	// Tunnels are the tunnels requested from the router.
 	Tunnels i2p.TunnelSpec
 	// Embedded is the router if it runs in this process, for its Status.
 	Embedded *router.Router

@@ -14,8 +14,8 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// openStore opens the balancer's state, and reads or makes the keys while no other program has the
-// directory.
+// openStore opens the balancer's state, and reads or generates the keys while it holds the
+// directory's lock.
 func (s *Site) openStore() (err error) {
 	spec := &s.spec
 	if spec.Dir == "" {
@@ -42,9 +42,10 @@ func (s *Site) openStore() (err error) {
 	return err
 }
 
-// fiveLeasesFile marks a site that lists five leases by default, however many routers it has. One that
-// the first release made lists a lease of each router, and a change would show in the netDB. The mark is
-// not in the balancer's state, so that the first release can still read that.
+// fiveLeasesFile marks a site that lists five leases by default, however many routers it has. A
+// site created by the first release lists a lease of each router, and a change would be visible in
+// the netDB. The mark is not in the balancer's state, so that the first release can still read
+// that.
 const fiveLeasesFile = "five-leases"
 
 func defaultLeases(dir string) int {
@@ -54,7 +55,7 @@ func defaultLeases(dir string) int {
 	return likeness.Tunnels
 }
 
-// forgetLastDrains puts the routers back if all that are still configured were drained.
+// forgetLastDrains returns the routers to service if all that are still configured were drained.
 func (s *Site) forgetLastDrains() {
 	for _, r := range s.spec.Routers {
 		if f, known := s.store.State().Frontends[r.Name]; !known || f.Roles != (ledger.Roles{}) {
