@@ -19,8 +19,8 @@ const (
 	skew = 5 * time.Minute
 )
 
-// A CA signs the certificates of one cluster. Printed, logged or put in JSON it
-// is only its name. It may be used by many goroutines.
+// A CA signs the certificates of one cluster. When printed, logged or encoded as JSON, it shows
+// only its name. It is safe for concurrent use.
 type CA struct {
 	cluster string
 	cert    *x509.Certificate
@@ -35,8 +35,8 @@ func (p Pin) String() string { return hex.EncodeToString(p[:]) }
 
 func pinOf(cert *x509.Certificate) Pin { return sha256.Sum256(cert.RawSubjectPublicKeyInfo) }
 
-// NewCA makes a CA for the cluster, good for ten years. Give a new cluster's ID
-// (NewCluster), or that of a cluster whose CA is to be replaced.
+// NewCA creates a CA that is valid for ten years. cluster is a new ID from NewCluster, or the ID of
+// a cluster whose CA is to be replaced.
 func NewCA(cluster string) (*CA, error) {
 	if err := validCluster(cluster); err != nil {
 		return nil, fmt.Errorf("new CA: %w", err)
@@ -63,11 +63,11 @@ func caTemplate(cluster string, now time.Time) *x509.Certificate {
 		KeyUsage:              x509.KeyUsageCertSign,
 		BasicConstraintsValid: true,
 		IsCA:                  true,
-		MaxPathLenZero:        true, // it signs leaves, no further CAs
+		MaxPathLenZero:        true, // it signs only leaves
 	}
 }
 
-// clusterOf is the cluster that a CA certificate is for.
+// clusterOf returns the cluster ID in a CA certificate.
 func clusterOf(ca *x509.Certificate) (string, error) {
 	if !ca.IsCA || len(ca.URIs) != 1 {
 		return "", fmt.Errorf("certificate %.80q is not an Onelease CA: %w", ca.Subject.CommonName, ErrInvalid)
@@ -79,19 +79,19 @@ func clusterOf(ca *x509.Certificate) (string, error) {
 	return cluster, validCluster(cluster)
 }
 
-// Cluster is the ID of the CA's cluster.
+// Cluster returns the ID of the CA's cluster.
 func (ca *CA) Cluster() string { return ca.cluster }
 
-// CertPEM is the CA's certificate, which is public.
+// CertPEM returns the CA's certificate, which is public.
 func (ca *CA) CertPEM() []byte { return encodeCerts(ca.cert) }
 
-// Pin is what a join token says about the CA.
+// Pin returns the value by which a join token identifies the CA.
 func (ca *CA) Pin() Pin { return pinOf(ca.cert) }
 
-// Expires is when the CA, and all that it has issued, is over.
+// Expires returns when the CA, and with it every certificate it has issued, expires.
 func (ca *CA) Expires() time.Time { return ca.cert.NotAfter }
 
-// newCA puts together a certificate and the key that is not sealed.
+// newCA builds a CA from a certificate and an unsealed key.
 func newCA(certPEM, keyPEM []byte) (*CA, error) {
 	certs, err := decodeCerts(certPEM)
 	if err != nil {

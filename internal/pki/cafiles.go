@@ -10,8 +10,8 @@ import (
 	"github.com/onelease/onelease/internal/wholefile"
 )
 
-// SaveSealed writes ca.crt and ca.key.sealed to dir: both or none, and not over other
-// ones (fs.ErrExist).
+// SaveSealed writes ca.crt and ca.key.sealed to dir, both or neither. It does not overwrite
+// different files (fs.ErrExist).
 func (ca *CA) SaveSealed(dir string, s Seal) error {
 	key, err := ca.sealed(s)
 	if err == nil {
@@ -23,9 +23,9 @@ func (ca *CA) SaveSealed(dir string, s Seal) error {
 	return nil
 }
 
-// SaveAuthority writes to dir what another balancer's MarshalSealed returned. One of an
-// earlier version sends the key open: then that is written, as ca.key, and SealFiles
-// seals it. The errors are ErrInvalid, fs.ErrExist and those of the file system.
+// SaveAuthority writes the result of another balancer's MarshalSealed to dir. An earlier version
+// sends the key unsealed; it is then written as ca.key, for SealFiles to seal. The errors are
+// ErrInvalid, fs.ErrExist and those of the file system.
 func SaveAuthority(dir string, b []byte) error {
 	cert, key, ok := cutCerts(b)
 	if !ok {
@@ -65,8 +65,7 @@ func LoadSealed(dir string, s Seal) (*CA, error) {
 // HasSealed reports whether dir has a CA's sealed key.
 func HasSealed(dir string) bool { return userfile.Exists(filepath.Join(dir, caSealedFile)) }
 
-// HasOpen reports whether dir has a CA's key that is not sealed, as earlier versions
-// wrote it.
+// HasOpen reports whether dir has an unsealed CA key, as written by earlier versions.
 func HasOpen(dir string) bool { return userfile.Exists(filepath.Join(dir, caKeyFile)) }
 
 // LoadOpen reads a CA of an earlier version, ca.crt and ca.key. The errors are
@@ -88,9 +87,9 @@ func LoadOpen(dir string) (*CA, error) {
 	return ca, nil
 }
 
-// SealFiles seals the open key in dir, that of ca, and removes ca.key when the sealed one
-// is on the disk and was opened from there. A crash leaves ca.key, or both: the next call does
-// the rest. A sealed key that is there is never replaced.
+// SealFiles seals ca's unsealed key in dir. It removes ca.key once the sealed key is on disk and
+// has been read back. A crash leaves ca.key or both files, and the next call completes the work. An
+// existing sealed key is never replaced.
 func (ca *CA) SealFiles(dir string, s Seal) error {
 	if !HasSealed(dir) {
 		key, err := ca.sealed(s)

@@ -16,22 +16,22 @@ import (
 const (
 	// pemSealed is the type of the PEM block with a CA's sealed key.
 	pemSealed = "ONELEASE SEALED CA KEY"
-	// SealSize is how many bytes a Seal has.
+	// SealSize is the size of a Seal, in bytes.
 	SealSize = 32
 	nonceLen = 12
 
-	// A header of the block has the format of what is in it. Blocks without one are of format 1 too.
+	// formatHeader is the PEM header that gives the block's format. A block without it has format 1.
 	formatHeader = "Format"
 	sealedFormat = "1"
 )
 
-// ErrSealed: the CA's key does not open with the seal that was given.
+// ErrSealed means that the given seal does not open the CA's key.
 var ErrSealed = errors.New("the key does not open it")
 
-// A Seal opens a CA's sealed key: 32 secret bytes, all as likely. It is an AES-256 key.
+// A Seal is the AES-256 key that opens a CA's sealed key: 32 uniformly random, secret bytes.
 type Seal [SealSize]byte
 
-// Format keeps the seal out of what is printed, whatever the verb.
+// Format keeps the seal out of formatted output, for every verb.
 func (Seal) Format(s fmt.State, _ rune) { fmt.Fprint(s, "(a seal)") }
 
 // MarshalText keeps it out of JSON and of structured logs.
@@ -45,8 +45,8 @@ func (s Seal) aead() (cipher.AEAD, error) {
 	return cipher.NewGCM(block)
 }
 
-// sealed is the key in a PEM block: a random nonce (12 bytes), and the PKCS #8 of the
-// key in AES-256-GCM, which also vouches for the CA's certificate.
+// sealed returns the sealed key as a PEM block: a random 12-byte nonce, then the key in PKCS #8,
+// encrypted with AES-256-GCM. The CA's certificate is the associated data.
 func (ca *CA) sealed(s Seal) ([]byte, error) {
 	der, err := x509.MarshalPKCS8PrivateKey(ca.key())
 	if err != nil {
@@ -62,7 +62,8 @@ func (ca *CA) sealed(s Seal) ([]byte, error) {
 	return pem.EncodeToMemory(&pem.Block{Type: pemSealed, Headers: map[string]string{formatHeader: sealedFormat}, Bytes: aead.Seal(nonce, nonce, der, ca.cert.Raw)}), nil
 }
 
-// sealedBlock tells a sealed key from anything else, without the seal.
+// sealedBlock returns the content of a sealed key's PEM block. It checks the format without the
+// seal.
 func sealedBlock(b []byte) ([]byte, error) {
 	block, rest := pem.Decode(bytes.TrimSpace(b))
 	if block == nil || block.Type != pemSealed || len(rest) > 0 || len(block.Bytes) <= nonceLen {
@@ -74,8 +75,8 @@ func sealedBlock(b []byte) ([]byte, error) {
 	return block.Bytes, nil
 }
 
-// openSealed finds the certificate of certPEM that the key was sealed with: there are
-// several while a CA is replaced.
+// openSealed opens a sealed key with the certificate in certPEM that it was sealed with. There are
+// several certificates while a CA is being replaced.
 func openSealed(certPEM, sealed []byte, s Seal) (*CA, error) {
 	certs, err := decodeCerts(certPEM)
 	if err != nil {
@@ -98,7 +99,7 @@ func openSealed(certPEM, sealed []byte, s Seal) (*CA, error) {
 	return nil, fmt.Errorf("%w, or it is damaged, or not that of the certificate: %w", ErrSealed, ErrInvalid)
 }
 
-// parseCA keeps the parser's own errors to itself, as they may quote the key.
+// parseCA does not return the parser's errors, which may quote the key.
 func parseCA(cert *x509.Certificate, der []byte) (*CA, error) {
 	defer clear(der)
 	key, err := x509.ParsePKCS8PrivateKey(der)
@@ -113,14 +114,14 @@ func parseCA(cert *x509.Certificate, der []byte) (*CA, error) {
 	return &CA{cluster, cert, hide(private)}, nil
 }
 
-// MarshalSealed returns the certificate, and the private key sealed, in PEM. They make a
-// further balancer a CA once it has the seal, and are of no use without that.
+// MarshalSealed returns the certificate and the sealed private key, in PEM. Another balancer can
+// act as the CA with them once it has the seal; without it they are useless.
 func (ca *CA) MarshalSealed(s Seal) ([]byte, error) {
 	key, err := ca.sealed(s)
 	return append(ca.CertPEM(), key...), err
 }
 
-// cutCerts divides what MarshalSealed has made.
+// cutCerts splits the result of MarshalSealed.
 func cutCerts(b []byte) (cert, key []byte, ok bool) {
 	end := []byte("-----END " + pemCert + "-----\n")
 	cert, key, ok = bytes.Cut(b, end)

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// Credentials are a node's certificate and key, and the CAs that it trusts.
-// Printed, logged or put in JSON they are only its identity. They do not change.
+// Credentials are a node's certificate and key, and the CAs that it trusts. They are immutable.
+// When printed, logged or encoded as JSON, they show only the node's identity.
 type Credentials struct {
 	identity Identity
 	key      hidden[*ecdsa.PrivateKey]
@@ -21,10 +21,9 @@ type Credentials struct {
 	pool     *x509.CertPool
 }
 
-// NewCredentials puts together a key, the certificate that was issued for it and
-// the cluster's CA certificates, both in PEM; only the first certificate of
-// certPEM counts. Whether it is still good is for Check.
-// The errors are ErrInvalid, ErrNoIdentity, ErrCluster and ErrUntrusted.
+// NewCredentials combines a key, its certificate and the cluster's CA certificates, both in PEM.
+// Only the first certificate of certPEM is used. The validity period is not checked: see Check. The
+// errors are ErrInvalid, ErrNoIdentity, ErrCluster and ErrUntrusted.
 func NewCredentials(key *ecdsa.PrivateKey, certPEM, caPEM []byte) (*Credentials, error) {
 	chain, err := decodeCerts(certPEM)
 	if err != nil {
@@ -44,7 +43,7 @@ func NewCredentials(key *ecdsa.PrivateKey, certPEM, caPEM []byte) (*Credentials,
 	return c, c.trust()
 }
 
-// trust fills the pool, and finds out which CA has issued the certificate.
+// trust fills the pool, and determines which CA issued the certificate.
 func (c *Credentials) trust() error {
 	for _, ca := range c.cas {
 		cluster, err := clusterOf(ca)
@@ -65,13 +64,13 @@ func (c *Credentials) trust() error {
 	return nil
 }
 
-// Identity is the node's, as its certificate has it.
+// Identity returns the identity in the node's certificate.
 func (c *Credentials) Identity() Identity { return c.identity }
 
-// Expires is when the certificate, or the CA that issued it, is over.
+// Expires returns when the certificate or its issuing CA expires, whichever is first.
 func (c *Credentials) Expires() time.Time { return earlier(c.leaf.NotAfter, c.issuer.NotAfter) }
 
-// Check returns ErrExpired or ErrNotYetValid.
+// Check returns ErrExpired or ErrNotYetValid if the credentials are not valid at now.
 func (c *Credentials) Check(now time.Time) error {
 	for _, cert := range []*x509.Certificate{c.leaf, c.issuer} {
 		if err := checkTime(cert, now); err != nil {
@@ -81,17 +80,16 @@ func (c *Credentials) Check(now time.Time) error {
 	return nil
 }
 
-// Key is the node's private key, for the CSR of its next certificate.
+// Key returns the node's private key, for the CSR of its next certificate.
 func (c *Credentials) Key() *ecdsa.PrivateKey { return c.key() }
 
-// CAPEM is the CA certificates that the node trusts.
+// CAPEM returns the CA certificates that the node trusts.
 func (c *Credentials) CAPEM() []byte { return encodeCerts(c.cas...) }
 
-// CAPin is the public key of the CA that issued the certificate, for join
-// tokens that bring nodes to this one.
+// CAPin returns the pin of the issuing CA, for join tokens that direct nodes to this one.
 func (c *Credentials) CAPin() Pin { return pinOf(c.issuer) }
 
-// certificate is what the node presents: with the CA, so that a joining node
+// certificate returns the chain that the node presents. It includes the CA, so that a joining node
 // can compare that with its token.
 func (c *Credentials) certificate() *tls.Certificate {
 	return &tls.Certificate{
@@ -99,7 +97,7 @@ func (c *Credentials) certificate() *tls.Certificate {
 	}
 }
 
-// String is the node's identity.
+// String returns the node's identity.
 func (c Credentials) String() string { return c.identity.String() }
 
 // GoString keeps the key out of %#v.
@@ -143,8 +141,8 @@ func loadKey(path string) (*ecdsa.PrivateKey, error) {
 	return key, nil
 }
 
-// Save writes the files of a new node to dir: all or none, and not over other
-// ones (fs.ErrExist). A ca.crt that is the same stays.
+// Save writes the files of a new node to dir, all or none. It does not overwrite different files
+// (fs.ErrExist). An identical ca.crt is kept.
 func (c *Credentials) Save(dir string) error {
 	key, err := encodeKey(c.key())
 	if err != nil {
@@ -158,9 +156,9 @@ func (c *Credentials) Save(dir string) error {
 	return nil
 }
 
-// Replace renews the files in dir, whose node and key must be c's (ErrChanged):
-// a renewal keeps the key, so that there is no moment in which key and
-// certificate do not match. A running node's Reloader takes them over.
+// Replace renews the files in dir, which must have c's identity and key (ErrChanged). A renewal
+// keeps the key, so that key and certificate match at all times. A running node's Reloader picks
+// the new files up.
 func (c *Credentials) Replace(dir string) error {
 	old, err := Load(dir)
 	if err != nil {

@@ -6,36 +6,38 @@ import (
 	"github.com/onelease/onelease/internal/userfile"
 )
 
-// Errors of what was given: identities, tokens, files. Other input cures them.
+// Errors caused by invalid input: identities, tokens and files.
 var (
-	// ErrInvalid: malformed, or parts that do not belong together.
+	// ErrInvalid means that the input is malformed, or that its parts do not belong together.
 	ErrInvalid = errors.New("invalid")
-	// ErrPermissions: others than its owner may read a key file.
+	// ErrPermissions means that users other than its owner can read a key file.
 	ErrPermissions = userfile.ErrPermissions
-	// ErrChanged: the files that were read again are those of another node.
+	// ErrChanged means that the reloaded files belong to another node.
 	ErrChanged = errors.New("another node's certificate")
 )
 
 // Errors of certificates. A handshake returns them on the side that refuses;
 // the other side sees only a TLS alert.
 var (
-	// ErrNoCertificate: the peer presented none, and must.
+	// ErrNoCertificate means that the peer presented no certificate, although one is required.
 	ErrNoCertificate = errors.New("no certificate")
-	// ErrNoIdentity: not exactly one URI, or one that is no identity.
+	// ErrNoIdentity means that the certificate does not have exactly one URI, or that its URI is not
+	// an identity.
 	ErrNoIdentity = errors.New("no identity in the certificate")
-	// ErrUntrusted: not signed by the cluster's CA, or not for this use.
+	// ErrUntrusted means that the certificate is not signed by the cluster's CA, or not for this
+	// use.
 	ErrUntrusted = errors.New("not from this cluster's CA")
-	// ErrExpired: its time, or its CA's, is over.
+	// ErrExpired means that the certificate or its CA has expired.
 	ErrExpired = errors.New("expired")
-	// ErrNotYetValid: its time has not come; a clock is wrong.
+	// ErrNotYetValid means that the certificate is not valid yet, which indicates a wrong clock.
 	ErrNotYetValid = errors.New("not valid yet")
-	// ErrCluster: of another cluster.
+	// ErrCluster means that the certificate belongs to another cluster.
 	ErrCluster = errors.New("of another cluster")
-	// ErrRole: its role is not the one wanted.
+	// ErrRole means that the certificate does not have the expected role.
 	ErrRole = errors.New("wrong role")
-	// ErrName: its name is not the one wanted.
+	// ErrName means that the certificate does not have the expected name.
 	ErrName = errors.New("wrong name")
 )
 
-// renew is the cure for a certificate whose time is over.
+// renew is the fix for an expired certificate.
 const renew = "renew with a new token: \"onelease cluster invite\" on a balancer, and \"onelease cluster join\" here with a new directory"

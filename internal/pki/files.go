@@ -16,7 +16,7 @@ import (
 // The names of the files in a directory.
 const (
 	caCertFile   = "ca.crt"
-	caKeyFile    = "ca.key" // of earlier versions: not sealed
+	caKeyFile    = "ca.key" // unsealed, written by earlier versions
 	caSealedFile = "ca.key.sealed"
 	nodeCertFile = "node.crt"
 	nodeKeyFile  = "node.key"
@@ -26,7 +26,7 @@ const (
 	publicMode fs.FileMode = 0o644
 	secretMode fs.FileMode = 0o600
 
-	// maxFile is more than any of the files has, in bytes.
+	// maxFile is an upper bound on the size of these files, in bytes.
 	maxFile = 64 << 10
 )
 
@@ -36,9 +36,8 @@ type file struct {
 	content []byte
 }
 
-// saveNew writes all of the files to dir, which is made, or none of them, and
-// never over one that is there (fs.ErrExist): it may hold the only copy of a
-// key. A file that already has that very content stays.
+// saveNew creates dir and writes all of the files to it, or none. It never overwrites a file
+// (fs.ErrExist), which may hold the only copy of a key. A file with identical content is kept.
 func saveNew(dir string, files ...file) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
@@ -65,7 +64,7 @@ func has(path string, content []byte) bool {
 	return err == nil && bytes.Equal(old, content)
 }
 
-// writeNew says what to do if the name is taken.
+// writeNew creates a file. If it exists, the error gives the fix.
 func writeNew(path string, f file) error {
 	err := wholefile.New(path, f.content, f.mode)
 	if errors.Is(err, fs.ErrExist) {
@@ -74,7 +73,7 @@ func writeNew(path string, f file) error {
 	return err
 }
 
-// replaceFile puts the file in the place of the one with its name, at once.
+// replaceFile atomically replaces the file of that name.
 func replaceFile(dir string, f file) error {
 	return wholefile.Replace(filepath.Join(dir, f.name), f.content, f.mode)
 }

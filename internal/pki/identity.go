@@ -14,8 +14,8 @@ import (
 // A Role is what a certificate's owner does in the cluster.
 type Role string
 
-// The roles. A Guest has Destinations of its own on the routers of the cluster's frontends,
-// and nothing to do with the cluster's. Operator is a person's, for the command line.
+// The roles. A Guest hosts its own Destinations on the routers of the cluster's frontends, and has
+// no access to the cluster's. Operator is for people who use the command line.
 const (
 	Balancer Role = "balancer"
 	Frontend Role = "frontend"
@@ -66,8 +66,7 @@ func NewCluster() string {
 	return hex.EncodeToString(id[:])
 }
 
-// ParseIdentity reads what String writes, and nothing else; the error is
-// ErrInvalid.
+// ParseIdentity parses exactly the format that String writes. The error is ErrInvalid.
 func ParseIdentity(uri string) (Identity, error) {
 	rest, ok := strings.CutPrefix(uri, scheme+"://")
 	parts := strings.Split(rest, "/")
@@ -84,12 +83,12 @@ func ParseIdentity(uri string) (Identity, error) {
 	return id, nil
 }
 
-// String is the identity's URI.
+// String returns the identity's URI.
 func (id Identity) String() string {
 	return scheme + "://" + id.Cluster + "/" + string(id.Role) + "/" + id.FullName()
 }
 
-// Validate returns ErrInvalid, saying which part is wrong.
+// Validate returns an ErrInvalid that names the invalid part, or nil.
 func (id Identity) Validate() error {
 	if err := validCluster(id.Cluster); err != nil {
 		return err
@@ -120,8 +119,8 @@ func validName(of, name string) error {
 	return nil
 }
 
-// IdentityOf returns the identity in a certificate. Only the certificate's chain proves that it is
-// true. The error is ErrNoIdentity.
+// IdentityOf returns the identity in a certificate. It does not verify the chain, which alone
+// proves the identity. The error is ErrNoIdentity.
 func IdentityOf(cert *x509.Certificate) (Identity, error) {
 	if n := len(cert.URIs); n != 1 {
 		return Identity{}, fmt.Errorf("certificate %.80q has %d URIs, want 1: %w", cert.Subject.CommonName, n, ErrNoIdentity)

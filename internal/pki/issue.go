@@ -12,14 +12,14 @@ import (
 	"time"
 )
 
-// DefaultLife is the default life of a certificate: long enough that a service with nobody to look
-// after it gets through a year.
+// DefaultLife is the default lifetime of a certificate: long enough for a service to run unattended
+// for a year.
 const DefaultLife = 365 * 24 * time.Hour
 
-// Issue makes a certificate for id, good as a server's and as a client's, from
-// five minutes before now (clocks differ) for life (0 means DefaultLife), but
-// not longer than the CA. It is returned in PEM, with the CA's after it. The
-// errors are ErrInvalid, ErrCluster, and ErrExpired for the CA.
+// Issue creates a server and client certificate for id. It is valid from five minutes before now,
+// to allow for clock skew, until life after now (DefaultLife if 0), but no longer than the CA. The
+// result is in PEM, followed by the CA's certificate. The errors are ErrInvalid, ErrCluster, and
+// ErrExpired for the CA.
 func (ca *CA) Issue(id Identity, public crypto.PublicKey, life time.Duration, now time.Time) ([]byte, error) {
 	if life == 0 {
 		life = DefaultLife
@@ -55,7 +55,7 @@ func (ca *CA) checkIssue(id Identity, public crypto.PublicKey, life time.Duratio
 
 func leafTemplate(id Identity, now time.Time) *x509.Certificate {
 	return &x509.Certificate{
-		Subject:               pkix.Name{CommonName: string(id.Role) + " " + id.Name}, // for people; nobody checks it
+		Subject:               pkix.Name{CommonName: string(id.Role) + " " + id.Name}, // informational; never checked
 		URIs:                  []*url.URL{id.url()},
 		NotBefore:             now.Add(-skew),
 		KeyUsage:              x509.KeyUsageDigitalSignature,
@@ -64,11 +64,11 @@ func leafTemplate(id Identity, now time.Time) *x509.Certificate {
 	}
 }
 
-// IssuedAt is when a certificate was issued, by the clock of the CA.
+// IssuedAt returns when a certificate was issued, by the CA's clock.
 func IssuedAt(cert *x509.Certificate) time.Time { return cert.NotBefore.Add(skew) }
 
-// CSR asks for a certificate for key, in PEM (PKCS #10). Role and name are for
-// people to read: Sign ignores them.
+// CSR returns a certificate request (PKCS #10) for key, in PEM. role and name are informational:
+// Sign ignores them.
 func CSR(key *ecdsa.PrivateKey, role Role, name string) ([]byte, error) {
 	template := &x509.CertificateRequest{Subject: pkix.Name{CommonName: string(role) + " " + name}}
 	der, err := x509.CreateCertificateRequest(rand.Reader, template, key)
@@ -78,9 +78,8 @@ func CSR(key *ecdsa.PrivateKey, role Role, name string) ([]byte, error) {
 	return pem.EncodeToMemory(&pem.Block{Type: pemCSR, Bytes: der}), nil
 }
 
-// Sign issues a certificate (see Issue), as of now, for the key in a CSR whose
-// maker proves by its signature that the key is theirs. Nothing else in the
-// CSR counts: the caller says the identity.
+// Sign issues a certificate as of now (see Issue) for the key in a CSR, whose signature proves
+// possession of the key. The rest of the CSR is ignored: the caller supplies the identity.
 func (ca *CA) Sign(csr []byte, id Identity, life time.Duration) ([]byte, error) {
 	block, rest := pem.Decode(csr)
 	if block == nil || block.Type != pemCSR || len(rest) > 0 {
@@ -103,5 +102,5 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// date is a time as errors give it.
+// date formats a time for error messages.
 func date(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") }

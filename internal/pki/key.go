@@ -18,17 +18,17 @@ const (
 	pemCSR  = "CERTIFICATE REQUEST"
 )
 
-// maxCerts is more certificates than any of our files has: a CA in use, the one
-// before and the one after.
+// maxCerts is an upper bound on the certificates in a file, which needs three at most: the current
+// CA, its predecessor and its successor.
 const maxCerts = 8
 
-// NewKey makes a node's key. All keys, the CA's too, are ECDSA P-256: fast, and
-// unlike Ed25519 known to every browser, HSM and TLS library.
+// NewKey generates a node's key. All keys, including the CA's, are ECDSA P-256, which is fast and,
+// unlike Ed25519, supported by every browser, HSM and TLS library.
 func NewKey() (*ecdsa.PrivateKey, error) {
 	return ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 }
 
-// checkPublic refuses keys that NewKey does not make.
+// checkPublic refuses key types that NewKey does not generate.
 func checkPublic(key crypto.PublicKey) (*ecdsa.PublicKey, error) {
 	public, ok := key.(*ecdsa.PublicKey)
 	if !ok || public.Curve != elliptic.P256() {
@@ -47,7 +47,7 @@ func encodeKey(key *ecdsa.PrivateKey) ([]byte, error) {
 	return pem.EncodeToMemory(&pem.Block{Type: pemKey, Bytes: der}), nil
 }
 
-// decodeKey keeps the parser's own errors to itself, as they may quote the key.
+// decodeKey does not return the parser's errors, which may quote the key.
 func decodeKey(b []byte) (*ecdsa.PrivateKey, error) {
 	block, rest := pem.Decode(bytes.TrimSpace(b)) // pasted text has blank lines around it
 	if block == nil || block.Type != pemKey || len(rest) > 0 {
@@ -93,9 +93,9 @@ func decodeCerts(b []byte) ([]*x509.Certificate, error) {
 	return certs, nil
 }
 
-// hidden holds a secret as a field of a struct. fmt calls no methods on what is
-// in unexported fields of others, and with a verb that does not fit it prints
-// even what a pointer points to (%!s(...)); of a function it prints the address.
+// hidden holds a secret in a struct field. fmt calls no methods on values in unexported fields, and
+// with a mismatched verb it even prints what a pointer points to (%!s(...)). For a function it
+// prints only the address.
 type hidden[T any] func() T
 
 func hide[T any](secret T) hidden[T] { return func() T { return secret } }

@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// A Reloader holds a node's credentials while their files are renewed: each new
-// connection uses those of the last successful Reload, and those that are open
-// go on. It may be used by many goroutines.
+// A Reloader holds a node's credentials across renewals of their files. New connections use those
+// of the last successful Reload, and open connections are unaffected. It is safe for concurrent
+// use.
 type Reloader struct {
 	dir     string
 	current atomic.Pointer[Credentials]
@@ -18,7 +18,7 @@ type Reloader struct {
 
 // NewReloader reads the files in dir. The errors are those of Load and of Check.
 func NewReloader(dir string) (*Reloader, error) {
-	c, err := loadGood(dir)
+	c, err := loadValid(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -27,19 +27,19 @@ func NewReloader(dir string) (*Reloader, error) {
 	return r, nil
 }
 
-// Static is a Reloader without files, whose Reload does nothing: for parts that
-// run in one process.
+// Static returns a Reloader without files, whose Reload does nothing. It is for nodes that run in
+// one process.
 func Static(c *Credentials) *Reloader {
 	r := &Reloader{}
 	r.current.Store(c)
 	return r
 }
 
-// Credentials are those in use.
+// Credentials returns the current credentials.
 func (r *Reloader) Credentials() *Credentials { return r.current.Load() }
 
-// Reload reads the files again. If they cannot be used, or are those of another
-// node or cluster (ErrChanged), the old ones stay in use.
+// Reload reads the files again. If they are unusable, or belong to another node or cluster
+// (ErrChanged), the old credentials stay in use.
 func (r *Reloader) Reload() error {
 	if r.dir == "" {
 		return nil
@@ -47,7 +47,7 @@ func (r *Reloader) Reload() error {
 	r.reading.Lock()
 	defer r.reading.Unlock()
 	old := r.Credentials()
-	c, err := loadGood(r.dir)
+	c, err := loadValid(r.dir)
 	if err == nil && c.identity != old.identity {
 		err = fmt.Errorf("%s in %s is that of %v: %w; put that of %v back", nodeCertFile, r.dir, c.identity, ErrChanged, old.identity)
 	}
@@ -58,7 +58,7 @@ func (r *Reloader) Reload() error {
 	return nil
 }
 
-func loadGood(dir string) (*Credentials, error) {
+func loadValid(dir string) (*Credentials, error) {
 	c, err := Load(dir)
 	if err != nil {
 		return nil, err

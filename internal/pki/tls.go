@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// ServerTLS is for a server that joining nodes reach too: a client may present
-// no certificate, and then has no PeerIdentity. One that it does present must be
-// of the cluster, in any role. TLS 1.3 only.
+// ServerTLS returns the configuration of a server that also accepts joining nodes. A client may
+// present no certificate, and then has no PeerIdentity. A certificate that it presents must belong
+// to the cluster, in any role. Only TLS 1.3 is allowed.
 func ServerTLS(r *Reloader, alpn ...string) *tls.Config {
 	return serverConfig(r, alpn, func(certs []*x509.Certificate) error {
 		if len(certs) == 0 {
@@ -19,8 +19,8 @@ func ServerTLS(r *Reloader, alpn ...string) *tls.Config {
 	})
 }
 
-// MutualTLS is for a server whose clients must have a certificate in one of the
-// roles: that of raft takes balancers only.
+// MutualTLS returns the configuration of a server whose clients must have a certificate with one of
+// the roles. For example, raft accepts only balancers.
 func MutualTLS(r *Reloader, roles []Role, alpn ...string) *tls.Config {
 	allowed := append([]Role{}, roles...) // not nil: no roles means nobody, not anybody
 	return serverConfig(r, alpn, func(certs []*x509.Certificate) error {
@@ -28,8 +28,9 @@ func MutualTLS(r *Reloader, roles []Role, alpn ...string) *tls.Config {
 	})
 }
 
-// DemandTLS is MutualTLS where crypto/tls is to demand the certificate as well, of the CAs
-// that are trusted at the time: for parts that look whether it does.
+// DemandTLS is like MutualTLS, but crypto/tls also requires and verifies the client certificate,
+// against the currently trusted CAs. It is for servers that check ClientAuth in their
+// configuration.
 func DemandTLS(r *Reloader, roles []Role, alpn ...string) *tls.Config {
 	base := MutualTLS(r, roles, alpn...)
 	base.ClientAuth = tls.RequireAndVerifyClientCert
@@ -43,8 +44,8 @@ func DemandTLS(r *Reloader, roles []Role, alpn ...string) *tls.Config {
 	return base
 }
 
-// ClientTLS is for a client of a server in the given role, Balancer if that is
-// "", and of the given name, any if that is "".
+// ClientTLS returns the configuration of a client whose server must have the given role (Balancer
+// if "") and name (any if "").
 func ClientTLS(r *Reloader, role Role, name string, alpn ...string) *tls.Config {
 	if role == "" {
 		role = Balancer
@@ -54,7 +55,7 @@ func ClientTLS(r *Reloader, role Role, name string, alpn ...string) *tls.Config 
 	})
 	c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		own := r.Credentials()
-		// Said here, since the server's refusal would come as a bare alert.
+		// Report this here, since the server's refusal would be a bare alert.
 		if err := own.Check(time.Now()); err != nil {
 			return nil, fmt.Errorf("own %w", err)
 		}
@@ -63,8 +64,8 @@ func ClientTLS(r *Reloader, role Role, name string, alpn ...string) *tls.Config 
 	return c
 }
 
-// JoinTLS is for a client that has a token and no certificate yet. It accepts a
-// balancer of the token's cluster whose CA has the public key in the token.
+// JoinTLS returns the configuration of a client that has a token but no certificate yet. It accepts
+// a balancer of the token's cluster whose CA has the public key that the token pins.
 func JoinTLS(t *Token, alpn ...string) *tls.Config {
 	return baseConfig(alpn, t.verify)
 }
@@ -83,8 +84,8 @@ func serverConfig(r *Reloader, alpn []string, verify func([]*x509.Certificate) e
 	return c
 }
 
-// baseConfig verifies all certificates by verify alone, which crypto/tls also
-// calls for resumed sessions. There are none: a full handshake costs 1 ms.
+// baseConfig leaves all certificate verification to verify, which crypto/tls would also call for
+// resumed sessions. Resumption is disabled, since a full handshake costs only 1 ms.
 func baseConfig(alpn []string, verify func([]*x509.Certificate) error) *tls.Config {
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,

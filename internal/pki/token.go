@@ -23,27 +23,26 @@ const (
 	maxAddressLength = 255
 )
 
-// A Token lets one node join. Only Text and Secret reveal its secret: printed,
-// logged or put in JSON, it is Redacted.
+// A Token lets one node join. Only Text and Secret reveal its secret: when printed, logged or
+// encoded as JSON, it is Redacted.
 type Token struct {
 	// Invite names the invite in the cluster's state.
 	Invite string
 	// CA is the public key of the CA that the node will trust.
 	CA Pin
-	// Node is the identity for which the node is invited; the cluster's state has the last word.
+	// Node is the identity for which the node is invited. The cluster's state is authoritative.
 	Node Identity
 	// Balancers are the addresses to join at, host:port.
 	Balancers []string
-	// Expires is when the cluster will no longer take the token, to the second.
-	// It is here to be told to people.
+	// Expires is when the cluster stops accepting the token, to the second. It is informational.
 	Expires time.Time
 
 	secret hidden[[secretSize]byte]
 }
 
-// NewToken makes a token for a node. Its secret follows from the CA's key and from all
-// that the token lets in: somebody who can write invitations into the cluster's state, and
-// has not that key, can make none that Redeems. The error is ErrInvalid.
+// NewToken creates a token for a node. Its secret is derived from the CA's key and from everything
+// that the token grants, so someone who can write invitations into the cluster's state, but lacks
+// that key, cannot create one that Redeems accepts. The error is ErrInvalid.
 func (ca *CA) NewToken(node Identity, balancers []string, expires time.Time) (*Token, error) {
 	t := &Token{CA: ca.Pin(), Node: node, Balancers: slices.Clone(balancers), Expires: time.Unix(expires.Unix(), 0).UTC()}
 	var id [inviteSize]byte
@@ -63,8 +62,8 @@ func (ca *CA) NewToken(node Identity, balancers []string, expires time.Time) (*T
 // tokenSecretInfo separates the secrets of tokens from every other use of a CA's key.
 const tokenSecretInfo = "onelease: secrets of join tokens, version 1"
 
-// tokenSecret is HMAC-SHA256 of the node's URI, the invite and the expiry, each after a
-// line feed, under a key that HKDF-SHA256 makes of the CA's private scalar.
+// tokenSecret returns the HMAC-SHA256 of the node's URI, the invite and the expiry, separated by
+// line feeds, under a key derived from the CA's private scalar with HKDF-SHA256.
 func (ca *CA) tokenSecret(invite string, node Identity, expires time.Time) (secret [secretSize]byte, err error) {
 	scalar, err := ca.key().Bytes()
 	if err != nil {
@@ -82,20 +81,20 @@ func (ca *CA) tokenSecret(invite string, node Identity, expires time.Time) (secr
 	return secret, nil
 }
 
-// Redeems reports whether the secret is that of a token which this CA has made for the
-// node, with that invite and expiry.
+// Redeems reports whether secret belongs to a token that this CA created for the node, with that
+// invite and expiry.
 func (ca *CA) Redeems(secret []byte, invite string, node Identity, expires time.Time) bool {
 	want, err := ca.tokenSecret(invite, node, expires)
 	return err == nil && subtle.ConstantTimeCompare(secret, want[:]) == 1
 }
 
-// RedeemsProof is Redeems for Token.Proof of the certificate request.
+// RedeemsProof is like Redeems, but checks the Token.Proof of a certificate request.
 func (ca *CA) RedeemsProof(proof, csr []byte, invite string, node Identity, expires time.Time) bool {
 	secret, err := ca.tokenSecret(invite, node, expires)
 	return err == nil && hmac.Equal(proof, proofOf(secret, csr))
 }
 
-// proofOf is HMAC-SHA256 of the request, under the token's secret.
+// proofOf returns the HMAC-SHA256 of the request, under the token's secret.
 func proofOf(secret [secretSize]byte, csr []byte) []byte {
 	mac := hmac.New(sha256.New, secret[:])
 	mac.Write(csr)
@@ -140,9 +139,9 @@ func printable(s string) bool {
 	return true
 }
 
-// Proof shows a balancer that the maker of the certificate request has the secret. It is
-// good for that request alone: somebody who reads it on the way, as with a balancer's
-// stolen certificate, cannot join with a key of their own.
+// Proof proves to a balancer that the author of the certificate request has the secret. It is valid
+// only for that request, so someone who intercepts it, for example with a balancer's stolen
+// certificate, cannot join with their own key.
 func (t *Token) Proof(csr []byte) []byte { return proofOf(t.secret(), csr) }
 
 // Secret returns a copy of the secret.
@@ -151,13 +150,13 @@ func (t *Token) Secret() []byte {
 	return secret[:]
 }
 
-// Digest returns the digest of the secret, which the cluster's state keeps. It is not secret:
-// there is no guessing 32 random bytes.
+// Digest returns the digest of the secret, which the cluster's state stores. It is not secret,
+// since 32 random bytes cannot be guessed.
 func (t *Token) Digest() [sha256.Size]byte { return sha256.Sum256(t.Secret()) }
 
-// verify checks the certificates of the balancer for a node that joins: the chain must end in the
-// pinned CA. Its signature of itself is checked, or the owner of one leaf could put that CA's key
-// into a certificate with other content.
+// verify checks a balancer's certificates for a joining node: the chain must end in the pinned CA.
+// The CA's self-signature is checked too, or the owner of a leaf could put the CA's key into a
+// certificate with other content.
 func (t *Token) verify(certs []*x509.Certificate) error {
 	at := slices.IndexFunc(certs, func(c *x509.Certificate) bool { return pinOf(c) == t.CA })
 	if at < 1 || certs[at].CheckSignatureFrom(certs[at]) != nil {
@@ -168,15 +167,15 @@ func (t *Token) verify(certs []*x509.Certificate) error {
 	return want{roots: roots, cluster: t.Node.Cluster, roles: []Role{Balancer}}.verify(certs)
 }
 
-// Redacted is the token without its secret, for people.
+// Redacted describes the token without its secret.
 func (t Token) Redacted() string {
 	return fmt.Sprintf("join token %s for %v until %s (secret hidden)", t.Invite, t.Node, date(t.Expires))
 }
 
-// String is Redacted.
+// String returns Redacted.
 func (t Token) String() string { return t.Redacted() }
 
-// Format prints Redacted, whatever the verb.
+// Format prints Redacted for every verb.
 func (t Token) Format(s fmt.State, _ rune) { fmt.Fprint(s, t.Redacted()) }
 
 // MarshalText keeps the secret out of JSON.

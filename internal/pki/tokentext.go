@@ -14,13 +14,13 @@ import (
 	"github.com/onelease/onelease/internal/userfile"
 )
 
-// Errors of ParseToken, for tokens that were damaged on their way. Each is an ErrInvalid.
+// Errors of ParseToken, for tokens that were damaged in transit. Each wraps ErrInvalid.
 var (
-	// ErrTokenPrefix: not a token at all, or one of another version.
+	// ErrTokenPrefix means that the text is not a token, or is a token of another version.
 	ErrTokenPrefix = fmt.Errorf("not a join token: %w", ErrInvalid)
-	// ErrTokenTruncated: its end is missing.
+	// ErrTokenTruncated means that the end of the token is missing.
 	ErrTokenTruncated = fmt.Errorf("the end of the join token is missing: %w", ErrInvalid)
-	// ErrTokenChecksum: characters are wrong, or there are too many.
+	// ErrTokenChecksum means that the token has wrong or extra characters.
 	ErrTokenChecksum = fmt.Errorf("the join token was changed on its way: %w", ErrInvalid)
 )
 
@@ -29,7 +29,7 @@ const (
 	tokenFamily  = "onelease-join-"
 	headSize     = 2 // bytes that give the length of the body
 	checksumSize = 4
-	// maxToken is more characters than any token has.
+	// maxToken is an upper bound on the length of a token, in characters.
 	maxToken = 8 << 10
 )
 
@@ -37,13 +37,13 @@ const (
 // selects all of it, and no shell needs quotes around it.
 var tokenText = base64.RawURLEncoding
 
-// Text is the token as it is given to the node's operator. It is secret.
+// Text returns the token in the form that is given to the node's operator. It is secret.
 //
-// After the prefix, in base64url: the length of the body (2 bytes, big endian),
-// the body, and the first four bytes of the SHA-256 of prefix, length and body.
-// The body: secret (32), CA (32), cluster (16), expiry (8, Unix seconds); then,
-// each after a byte with its length, invite, role, name; the number of
-// addresses (1), and each address after a byte with its length.
+// The prefix is followed by, in base64url: the length of the body (2 bytes, big endian), the body,
+// and the first four bytes of the SHA-256 of prefix, length and body. The body consists of the
+// secret (32), CA (32), cluster (16) and expiry (8, Unix seconds); the invite, role and name, each
+// preceded by a length byte; the number of addresses (1); and each address, preceded by a length
+// byte.
 func (t *Token) Text() string {
 	body := t.appendBody(nil)
 	b := binary.BigEndian.AppendUint16(nil, uint16(len(body)))
@@ -73,10 +73,9 @@ func checksum(b []byte) []byte {
 	return sum[:checksumSize]
 }
 
-// ParseToken reads a token's Text; white space and quotes in and around it do no harm.
-// The errors, ErrTokenPrefix, ErrTokenTruncated and ErrTokenChecksum, tell what
-// was copied badly; a token that is whole may still be wrong for the cluster. No
-// error has any of the text in it.
+// ParseToken parses a token's Text, ignoring white space and quotes in and around it.
+// ErrTokenPrefix, ErrTokenTruncated and ErrTokenChecksum indicate how it was miscopied; an intact
+// token may still be refused by the cluster. No error contains any of the text.
 func ParseToken(text string) (*Token, error) {
 	text = userfile.Unwrap(text[:min(len(text), 2*maxToken)])
 	encoded, ok := strings.CutPrefix(text, tokenPrefix)
@@ -106,13 +105,13 @@ func prefixError(text string) error {
 	return fmt.Errorf("%w; it begins with %s; copy all of it", ErrTokenPrefix, tokenPrefix)
 }
 
-// tokenBody undoes the base64 and checks length and checksum.
+// tokenBody decodes the base64, and checks the length and checksum.
 func tokenBody(encoded string) ([]byte, error) {
 	if len(encoded) > maxToken {
 		return nil, fmt.Errorf("%w: over %d characters; copy it again", ErrTokenChecksum, maxToken)
 	}
 	whole := encoded
-	if len(whole)%4 == 1 { // no base64 has that length: cut within a byte
+	if len(whole)%4 == 1 { // not a valid base64 length: truncated within a byte
 		whole = whole[:len(whole)-1]
 	}
 	b, err := tokenText.DecodeString(whole)
@@ -136,7 +135,7 @@ func tokenBody(encoded string) ([]byte, error) {
 	}
 }
 
-// tokenReader takes fields off b. Once b has been too short, all are empty.
+// tokenReader consumes fields from b. After a short read, all fields are empty.
 type tokenReader struct {
 	b     []byte
 	short bool

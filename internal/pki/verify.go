@@ -9,11 +9,11 @@ import (
 	"time"
 )
 
-// usages are what each certificate is for: a balancer is a server to frontends
-// and a client to other balancers.
+// usages are the extended key usages of every certificate: a balancer is a server to frontends and
+// a client to other balancers.
 var usages = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
 
-// want has the demands on a peer's certificate.
+// want holds the requirements for a peer's certificate.
 type want struct {
 	roots   *x509.CertPool
 	cluster string
@@ -22,9 +22,8 @@ type want struct {
 	self    Identity
 }
 
-// verify checks the certificate that a peer has presented. The claims are
-// looked at first, since "of another cluster" says more than "untrusted"; none
-// is believed before the chain has been verified.
+// verify checks a peer's certificate. It examines the claims first, since "of another cluster" is a
+// more helpful error than "untrusted", but trusts none before the chain is verified.
 func (w want) verify(certs []*x509.Certificate) error {
 	if len(certs) == 0 {
 		return fmt.Errorf("the peer has presented %w: it must join the cluster first", ErrNoCertificate)
@@ -42,7 +41,7 @@ func (w want) verify(certs []*x509.Certificate) error {
 	return w.verifyIdentity(id)
 }
 
-// verifyChain takes no intermediates: the CA signs every certificate itself.
+// verifyChain accepts no intermediates: the CA signs every certificate itself.
 func (w want) verifyChain(leaf *x509.Certificate) error {
 	now := time.Now()
 	for _, usage := range usages {
@@ -79,7 +78,7 @@ func chainError(err error, now time.Time) error {
 	return fmt.Errorf("is %w: %w", ErrUntrusted, err)
 }
 
-// checkTime returns ErrExpired or ErrNotYetValid, with the date and the cure.
+// checkTime returns ErrExpired or ErrNotYetValid, with the date and the fix.
 func checkTime(cert *x509.Certificate, now time.Time) error {
 	if now.After(cert.NotAfter) && cert.IsCA {
 		return fmt.Errorf("%w on %s with the cluster's CA: replace that", ErrExpired, date(cert.NotAfter))
@@ -93,8 +92,8 @@ func checkTime(cert *x509.Certificate, now time.Time) error {
 	return nil
 }
 
-// PeerIdentity returns the identity of the peer of a connection that was made with a config of
-// this package. It is false before the handshake is complete, and for a client without a
+// PeerIdentity returns the identity of the peer on a connection that uses a config from this
+// package. It returns false before the handshake is complete, and for a client without a
 // certificate, which may only join.
 func PeerIdentity(state tls.ConnectionState) (Identity, bool) {
 	if !state.HandshakeComplete || len(state.PeerCertificates) == 0 {
