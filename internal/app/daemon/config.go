@@ -26,11 +26,11 @@ import (
 	"github.com/onelease/onelease/plugins/site"
 )
 
-// ErrConfig says that a Config cannot work; the message names the key or flag.
+// ErrConfig means that a Config is invalid; the message names the key or flag.
 var ErrConfig = errors.New("backend")
 
-// Config has the settings of a backend, as its file does. Either Dir or Keys is set. The tags
-// describe the keys, and the reference in docs/ is made of them: see strict.Key.
+// Config holds the settings of a backend, as in its configuration file. Either Dir or Keys is set.
+// The tags describe the keys, and the reference in docs/ is generated from them: see strict.Key.
 type Config struct {
 	Dir         string   `toml:"dir" value:"directory" example:"/var/lib/onelease/backend-1" shown:"yes" comment:"the backend's directory, from onelease cluster join"`
 	Balancers   []string `toml:"balancers" flag:"balancer" value:"host:port" example:"10.0.0.1:7660,10.0.0.2:7660" comment:"host:port of a balancer, instead of those in dir"`
@@ -45,33 +45,33 @@ type Config struct {
 	Hosts []string `toml:"hosts" value:"file" example:"/etc/onelease/hosts.txt" comment:"hosts.txt file that resolves host names"`
 	// Plugins is the directory of the catalog of plugins.
 	Plugins string `toml:"plugins" value:"directory" example:"/var/lib/onelease/plugins" comment:"directory of registered plugins: that of onelease plugin by default"`
-	// DrainLimit is how long streams may go on when it is told to end: 5 min.
+	// DrainLimit is how long streams may continue during a shutdown; 5 min by default.
 	DrainLimit backend.Duration `toml:"drain-limit" value:"duration" default:"5m" comment:"how long streams may continue after SIGTERM"`
-	// Control is the path of the socket for operators: control.sock in Dir. Without
-	// either there is none.
+	// Control is the path of the control socket; control.sock in Dir by default. If both are empty
+	// there is no socket.
 	Control string `toml:"control" value:"path" example:"/run/onelease/backend.sock" comment:"path of the status socket: control.sock in dir by default"`
-	// Address says where it can be watched, besides at Control.
+	// Address configures monitoring in addition to Control.
 	admin.Address
 	onelease.Visitors
 	Frontends []Frontend `toml:"frontend" shown:"yes" comment:"a frontend to attach to; repeatable"`
-	// AllowShorterTunnels is that of onelease.Config.
+	// AllowShorterTunnels is as in onelease.Config.
 	AllowShorterTunnels bool `toml:"allow-shorter-tunnels" default:"false" comment:"on Onelease routers, apply a cluster policy of fewer than 3 hops instead of warning"`
-	// OwnRouters are routers of Onelease, in place of Frontends.
+	// OwnRouters are Onelease routers, used instead of Frontends.
 	OwnRouters []routers.Own `toml:"own-router" flag:"-" comment:"an onelease router process, instead of frontends; the same on all backends"`
-	// Services run side by side, and open ports of their own each.
+	// Services run concurrently, each on its own ports.
 	Services []Service `toml:"service" flag:"-" shown:"yes" reload:"yes" comment:"a service to run, with one of plugin, path and builtin; repeatable"`
 
 	// Logger is slog.Default() if nil.
 	Logger *slog.Logger `toml:"-"`
 }
 
-// A Frontend is one to attach to.
+// A Frontend is a frontend that the backend attaches to.
 type Frontend struct {
 	Name    string `toml:"name" example:"router-1" shown:"yes" comment:"its name"`
 	Address string `toml:"address" value:"host:port" example:"127.0.0.1:7670" shown:"yes" comment:"host:port of its --sam"`
 }
 
-// A Service is one that runs. One of Plugin, Path and Builtin is set.
+// A Service configures one service. Exactly one of Plugin, Path and Builtin is set.
 type Service struct {
 	// Name is the operator's name for it; the name of the plugin or program if it is empty.
 	Name         string       `toml:"name" example:"web" comment:"its name: that of the plugin or program by default"`
@@ -85,11 +85,11 @@ type Service struct {
 // defaultDrain is Config.DrainLimit's default.
 const defaultDrain = backend.Duration(5 * time.Minute)
 
-// maxFile is the largest file of settings, in bytes.
+// maxFile is the maximum size of a settings file, in bytes.
 const maxFile = 1 << 20
 
-// Check returns the first mistake that can be found without the network and without starting
-// a plugin. It is ErrConfig.
+// Check returns the first error that can be found without the network and without starting a
+// plugin. The error is ErrConfig.
 func (c Config) Check() error {
 	c, err := c.complete()
 	if err == nil {
@@ -98,8 +98,8 @@ func (c Config) Check() error {
 	return err
 }
 
-// CheckSettings returns an error, which is ErrConfig, of the first built-in service that cannot
-// use its settings, or wants the port of another.
+// CheckSettings returns an ErrConfig for the first built-in service whose settings are invalid, or
+// that uses another's port.
 func CheckSettings(all []Service) error {
 	for i, s := range all {
 		if err := s.checkSettings(); err != nil {
@@ -109,8 +109,9 @@ func CheckSettings(all []Service) error {
 	return checkServicePorts(all)
 }
 
-// CompleteServices fills in the names of services, and returns an error of the first that is not
-// exactly one service or has the name of another. plugins says whether there is a catalog.
+// CompleteServices fills in the names of services. It returns an error for the first entry that
+// does not specify exactly one service, or has a duplicate name. plugins reports whether there is a
+// catalog.
 func CompleteServices(all []Service, plugins bool) error {
 	if len(all) == 0 {
 		return strict.At(errors.New("no service to run: give --run, --plugin or --builtin, or [[service]] in --config"), "service")
@@ -129,22 +130,22 @@ func CompleteServices(all []Service, plugins bool) error {
 	return nil
 }
 
-// settingsError adds to an error of a service's settings the key that it is about: one of the
-// settings, or the one that names their file.
+// settingsError annotates an error in a service's settings with the key that it concerns: one of
+// the settings, or the key that names their file.
 func settingsError(err error, i int, s *Service) error {
 	if errors.Is(err, errFile) || s.SettingsFile != "" && len(s.Settings) == 0 {
-		// Lines in the text are the file's, and must not be taken for the configuration's.
+		// Line numbers in the text refer to the settings file, not to the configuration.
 		text := fmt.Sprintf("service %s: %s: %v", s.Called(), s.SettingsFile, err)
 		return userfile.Mark(strict.At(errors.New(text), "service", i, "settings-file"), ErrConfig)
 	}
 	return userfile.Mark(fmt.Errorf("service %s: %w", s.Called(), strict.Within(err, "service", i, "settings")), ErrConfig)
 }
 
-// errFile marks mistakes in the file with a service's settings.
+// errFile marks errors in a service's settings file.
 var errFile = errors.New("settings-file")
 
-// checkFile checks the settings file of a built-in service by itself: merged with other settings
-// it has no line numbers.
+// checkFile checks the settings file of a built-in service on its own, since merging it with other
+// settings loses the line numbers.
 func (s *Service) checkFile() error {
 	if s.SettingsFile == "" {
 		return nil
@@ -159,7 +160,7 @@ func (s *Service) checkFile() error {
 	return nil
 }
 
-// A fileError is errFile without its words.
+// A fileError matches errFile without adding its text.
 type fileError struct{ error }
 
 func (fileError) Is(target error) bool { return target == errFile }
@@ -193,7 +194,7 @@ func (c Config) complete() (Config, error) {
 	return c, nil
 }
 
-// maxWeight is the largest that frontends take.
+// maxWeight is the largest weight that frontends accept.
 const maxWeight = 65535
 
 var errName = errors.New("--weight and --standby are for one of several backends: give each its own --name")
@@ -217,11 +218,11 @@ func (c *Config) check() error {
 	case len(c.Frontends) == 0 && len(c.OwnRouters) == 0 && c.Dir == "":
 		return strict.At(errors.New("no frontend to attach to: give --frontend NAME=HOST:PORT, the --sam of one"), "frontend")
 	}
-	way := c.checkFrontends
+	checkRouters := c.checkFrontends
 	if len(c.OwnRouters) > 0 || len(c.Frontends) == 0 {
-		way = c.checkOwnRouters
+		checkRouters = c.checkOwnRouters
 	}
-	return cmp.Or(way(), c.Address.Check(), c.Visitors.Validate(len(c.Frontends) == 0), CompleteServices(c.Services, c.Plugins != ""), strict.CheckAddresses(c), c.checkSAM())
+	return cmp.Or(checkRouters(), c.Address.Check(), c.Visitors.Validate(len(c.Frontends) == 0), CompleteServices(c.Services, c.Plugins != ""), strict.CheckAddresses(c), c.checkSAM())
 }
 
 func (c *Config) checkFrontends() error {
@@ -244,7 +245,7 @@ func (c *Config) checkFrontends() error {
 	return nil
 }
 
-// check also fills in the name. key is the wrong one, "" if none is.
+// check validates s and fills in its name. key is the invalid key, or "".
 func (s *Service) check(plugins bool) (key string, err error) {
 	given := 0
 	for _, what := range []string{s.Plugin, s.Path, s.Builtin} {
@@ -264,7 +265,7 @@ func (s *Service) check(plugins bool) (key string, err error) {
 	return "name", catalog.CheckName(s.Name)
 }
 
-// Called is the service's name, or the default for it.
+// Called returns the service's name, or its default.
 func (s *Service) Called() string {
 	return cmp.Or(s.Name, s.Plugin, s.Builtin, filepath.Base(s.Path))
 }
@@ -276,10 +277,10 @@ var builtins = map[string]func() backend.Settings{
 	"site":  func() backend.Settings { return &site.Service{} },
 }
 
-// Builtins are their names.
+// Builtins returns the names of the built-in services.
 func Builtins() []string { return slices.Sorted(maps.Keys(builtins)) }
 
-// newBuiltin makes one of them, with its settings checked.
+// newBuiltin creates a built-in service and checks its settings.
 func newBuiltin(name, settings string) (backend.Service, error) {
 	create := builtins[name]
 	if create == nil {

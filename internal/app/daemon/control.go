@@ -24,7 +24,7 @@ import (
 // ControlPath returns the path of the control socket in a backend's directory.
 func ControlPath(dir string) string { return filepath.Join(dir, "control.sock") }
 
-// A Control is a unix socket for operators, to which only our own user may connect. It serves
+// A Control is a Unix socket for operators, to which only the current user may connect. It serves
 // HTTP with JSON. A nil Control serves nothing.
 type Control struct {
 	path string
@@ -57,7 +57,7 @@ func (c *Control) Close() {
 	}
 }
 
-// Serve serves operators until stop is called, which waits.
+// Serve serves operators until stop is called. stop waits for the server to exit.
 func (c *Control) Serve(handler http.Handler, log *slog.Logger) (stop func()) {
 	if c == nil {
 		return func() {}
@@ -78,7 +78,7 @@ func (c *Control) Serve(handler http.Handler, log *slog.Logger) (stop func()) {
 }
 
 // operators returns the handler for the control socket: GET /status, POST /reload/NAME, and all
-// that package admin shows.
+// routes of package admin.
 func (d *Daemon) operators(watcher *admin.Watcher) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { Answer(w, d.Status(), nil) })
@@ -87,15 +87,15 @@ func (d *Daemon) operators(watcher *admin.Watcher) http.Handler {
 	return mux
 }
 
-// A problem is the answer to a request that has failed.
+// A problem is the response to a failed request.
 type problem struct {
 	Error string `json:"error"`
 }
 
-// errUnknownService is answered with 404, other errors with 409.
+// errUnknownService maps to status 404, and other errors to 409.
 var errUnknownService = errors.New("see onelease backend status")
 
-// Answer answers an operator's request with v, or with the error.
+// Answer responds to an operator's request with v, or with the error.
 func Answer(w http.ResponseWriter, v any, err error) {
 	code := http.StatusOK
 	switch {
@@ -109,9 +109,8 @@ func Answer(w http.ResponseWriter, v any, err error) {
 	_ = json.NewEncoder(w).Encode(v) // the client may be gone
 }
 
-// ServeReload reloads the service that the request's path names, whether or not it has
-// changed. The client gets an answer when the new one is in place; if it leaves before, the
-// reload goes on.
+// ServeReload reloads the service named in the request's path, whether or not it has changed. It
+// responds when the new instance is running. The reload continues if the client disconnects.
 func (set *Set) ServeReload(w http.ResponseWriter, r *http.Request) {
 	status, err := set.reload(context.WithoutCancel(r.Context()), r.PathValue("name"))
 	Answer(w, status, err)
@@ -127,11 +126,11 @@ func (set *Set) reload(ctx context.Context, name string) (ServiceStatus, error) 
 	return ServiceStatus{}, fmt.Errorf("no service %q runs here: %w", name, errUnknownService)
 }
 
-// ErrNotRunning says that no process listens.
+// ErrNotRunning means that no process listens on the control socket.
 var ErrNotRunning = errors.New("no backend runs there")
 
-// maxAnswer bounds an answer, in bytes.
-const maxAnswer = 16 << 20
+// maxResponse limits the size of a response, in bytes.
+const maxResponse = 16 << 20
 
 // Ask returns the status of the backend with that control socket.
 func Ask(ctx context.Context, control string) (Status, error) {
@@ -139,14 +138,14 @@ func Ask(ctx context.Context, control string) (Status, error) {
 	return s, Command(ctx, control, http.MethodGet, "/status", &s)
 }
 
-// Reload has a backend reload a service, and returns the status of the service after that.
+// Reload asks a backend to reload a service, and returns the service's status afterwards.
 func Reload(ctx context.Context, control, service string) (ServiceStatus, error) {
 	var s ServiceStatus
 	return s, Command(ctx, control, http.MethodPost, "/reload/"+url.PathEscape(service), &s)
 }
 
-// Command asks a process at its control socket, and reads the answer. The errors are
-// ErrNotRunning, and the reason for which the process refuses.
+// Command sends a request to a process's control socket, and decodes the response. The error is
+// ErrNotRunning, or the reason why the process refused.
 func Command(ctx context.Context, control, method, path string, into any) error {
 	request, err := http.NewRequestWithContext(ctx, method, "http://backend"+path, nil)
 	if err != nil {
@@ -167,7 +166,7 @@ func Command(ctx context.Context, control, method, path string, into any) error 
 }
 
 func read(response *http.Response, into any) error {
-	decoder := json.NewDecoder(io.LimitReader(response.Body, maxAnswer))
+	decoder := json.NewDecoder(io.LimitReader(response.Body, maxResponse))
 	if response.StatusCode == http.StatusOK {
 		return decoder.Decode(into)
 	}

@@ -1,7 +1,6 @@
-// Package daemon is the process that "onelease backend" runs: a backend of one
-// Destination with the services that an operator wants on it, most of them
-// plugins, and a socket by which the operator asks how they are and has them
-// reloaded.
+// Package daemon implements the process that "onelease backend" runs: a backend of one Destination
+// with the services that an operator has configured, mostly plugins, and a control socket for
+// querying their status and reloading them.
 //
 //	d, err := daemon.New(daemon.Config{
 //		Dir:       "/var/lib/onelease/backend-1",
@@ -41,13 +40,12 @@ type Daemon struct {
 	since     time.Time
 	control   *Control        // nil without Config.Control
 	admin     *admin.Endpoint // nil without Config.Admin
-	// draining is set when it was told to end.
+	// draining is set once the shutdown has begun.
 	draining atomic.Bool
 }
 
-// New checks everything that can be before there is a network, and takes the control
-// socket. It starts nothing. Errors are ErrConfig, and those of packages plugin, catalog,
-// cluster and i2p.
+// New checks everything that does not need the network, and opens the control socket. It starts
+// nothing. Errors are ErrConfig, and those of packages plugin, catalog, cluster and i2p.
 func New(c Config) (*Daemon, error) {
 	c, err := c.complete()
 	if err != nil {
@@ -77,13 +75,13 @@ func (d *Daemon) prepare() (err error) {
 	return err
 }
 
-// Address is the Destination's b32 address.
+// Address returns the Destination's b32 address.
 func (d *Daemon) Address() string { return d.b32 }
 
-// Run runs until ctx ends, or all services have done their work or one has failed. When
-// ctx ends the backend takes no new streams, and open ones may go on for the DrainLimit. When
-// cut ends Run returns ErrCut at once: the process must end then, and so do its plugins. It
-// can be called once.
+// Run runs until ctx is canceled, all services have finished, or one has failed. When ctx is
+// canceled the backend accepts no new streams, and open ones may continue for the DrainLimit. When
+// cut is canceled Run returns ErrCut immediately: the process must then exit, which also stops its
+// plugins. Run may be called only once.
 func (d *Daemon) Run(ctx, cut context.Context) error {
 	defer d.set.Close()
 	d.spec.Backends[0].Service = d.set
@@ -111,10 +109,10 @@ func (d *Daemon) Run(ctx, cut context.Context) error {
 	})
 }
 
-// leaveTime is how long frontends have to confirm that they send no new visitors here.
-const leaveTime = time.Second
+// leaveTimeout is how long frontends have to confirm that they send no new visitors here.
+const leaveTimeout = time.Second
 
-// leave has new visitors go to other backends, if there are any.
+// leave directs new visitors to other backends, if there are any.
 func (d *Daemon) leave() {
 	d.draining.Store(true)
 	d.log.Info("backend drains", "limit", d.cfg.DrainLimit.String(), "do", "interrupt it once more to end at once")
@@ -122,9 +120,9 @@ func (d *Daemon) leave() {
 	if running.Leave(); running.Host().Stats().Name == "" {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), leaveTime)
+	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
-	// Drain waits for the streams as well, which are the services' to end: it may end early.
+	// Drain also waits for the streams, which the services close, so a timeout is expected.
 	_ = running.Host().Drain(ctx)
 }
 
@@ -141,7 +139,7 @@ func (d *Daemon) frontends() (names []string) {
 // stopMargin is how much longer than its services a site may take to stop.
 const stopMargin = 20 * time.Second
 
-// describe translates the configuration for the assembly, and reads the files that it names.
+// describe translates the configuration into a site.Spec, and reads the files that it names.
 func (d *Daemon) describe() error {
 	c := d.cfg
 	d.spec = site.Spec{Visitors: c.Visitors, Names: site.Names{Hosts: c.Hosts}, AllowShorterTunnels: c.AllowShorterTunnels, Patience: time.Duration(c.DrainLimit) + stopMargin, Logger: d.log}
@@ -216,27 +214,27 @@ func (d *Daemon) reloadCertificate() error {
 	return nil
 }
 
-// ErrCut says that streams were cut since the process was to end at once, or had not
-// ended in time.
+// ErrCut means that streams were closed prematurely, because the process had to exit immediately or
+// the shutdown timed out.
 var ErrCut = errors.New("ended before its streams had")
 
-// graceTime is how much longer than the DrainLimit a shutdown may take.
-const graceTime = 10 * time.Second
+// gracePeriod is how much longer than the DrainLimit a shutdown may take.
+const gracePeriod = 10 * time.Second
 
-// A Shutdown ends a process with services in order.
+// A Shutdown gracefully stops a process that runs services.
 type Shutdown struct {
-	// Limit is how long open streams may go on.
+	// Limit is how long open streams may continue.
 	Limit backend.Duration
-	// Leave is called first, before the services are told to end.
+	// Leave is called first, before the services are canceled.
 	Leave func()
-	// Set are the services.
+	// Set holds the services.
 	Set *Set
 }
 
-// Run runs serve and returns its error. When ctx ends, the context of serve does, by a
-// backend.Ending. Run returns ErrCut if the Limit was not enough, or a service could not end as
-// it should. When cut ends it returns ErrCut at once, and serve still runs: the process must
-// end then.
+// Run runs serve and returns its error. When ctx is canceled, so is serve's context, with a
+// backend.Ending as the cause. Run returns ErrCut if the Limit was exceeded, or a service did not
+// stop cleanly. When cut is canceled it returns ErrCut immediately, with serve still running: the
+// process must then exit.
 func (s *Shutdown) Run(ctx, cut context.Context, serve func(context.Context) error) error {
 	hosting, end := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer end(nil)
@@ -246,13 +244,13 @@ func (s *Shutdown) Run(ctx, cut context.Context, serve func(context.Context) err
 		s.Leave()
 		end(&backend.Ending{Limit: limit})
 		time.AfterFunc(limit, func() { close(atLimit) })
-		time.AfterFunc(limit+graceTime, func() { close(overdue) })
+		time.AfterFunc(limit+gracePeriod, func() { close(overdue) })
 	})()
 	ended := make(chan error, 1)
 	go func() { ended <- serve(hosting) }()
 	select {
 	case err := <-ended:
-		return s.verdict(err, atLimit)
+		return s.result(err, atLimit)
 	case <-cut.Done():
 		return ErrCut
 	case <-overdue:
@@ -260,9 +258,9 @@ func (s *Shutdown) Run(ctx, cut context.Context, serve func(context.Context) err
 	}
 }
 
-// verdict is the result of Run when serve has returned. A service that took all of the Limit
-// has cut the streams that were left.
-func (s *Shutdown) verdict(err error, atLimit <-chan struct{}) error {
+// result returns the result of Run after serve has returned. A service that used all of the Limit
+// has closed the remaining streams.
+func (s *Shutdown) result(err error, atLimit <-chan struct{}) error {
 	select {
 	case <-atLimit:
 		return errors.Join(err, s.late())

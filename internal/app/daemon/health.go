@@ -34,10 +34,10 @@ func (u *unit) health() error {
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.trouble
+	return u.problem
 }
 
-// A healthNode is the Node of a built-in service, and takes its reports of health.
+// A healthNode is the Node of a built-in service, and receives its health reports.
 type healthNode struct {
 	backend.Node
 	unit *unit
@@ -47,7 +47,7 @@ type healthNode struct {
 func (n healthNode) ReportHealth(err error) {
 	n.unit.mu.Lock()
 	defer n.unit.mu.Unlock()
-	n.unit.trouble = err
+	n.unit.problem = err
 }
 
 // HasFailover is for backend.HasFailover.

@@ -39,21 +39,21 @@ func checkOwner(s *admin.Snapshot, own *onelease.OwnStatus) {
 	}
 	s.Advise("owner", own.LeaderErr == nil, "this backend owns the Destination", fmt.Sprint("no leader confirms that this backend is still the owner: ", own.LeaderErr))
 	CheckReachable(s, own)
-	up, away := 0, ""
+	up, down := 0, ""
 	for _, r := range own.Routers {
 		if r.Up {
 			up++
 		} else {
-			away += fmt.Sprintf("; %s: %v", r.Name, r.Err)
+			down += fmt.Sprintf("; %s: %v", r.Name, r.Err)
 		}
 	}
 	text := fmt.Sprintf("%d of %d up", up, len(own.Routers))
-	s.Need("routers", up > 0, text, text+away)
-	s.Advise("all-routers", away == "", text, text+away)
+	s.Need("routers", up > 0, text, text+down)
+	s.Advise("all-routers", down == "", text, text+down)
 }
 
-// CheckReachable adds whether new visitors can be served on Onelease routers, and names the
-// routers that are connected but of no use.
+// CheckReachable adds the check of whether new visitors can be served on Onelease routers, and
+// names the routers that are connected but unusable.
 func CheckReachable(s *admin.Snapshot, own *onelease.OwnStatus) {
 	s.Need("reachable", own.Unreachable == nil, "new visitors can be served", fmt.Sprint(own.Unreachable))
 	if u := own.Usage; u.Refusing {

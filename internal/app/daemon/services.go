@@ -84,7 +84,8 @@ func (set *Set) current() []*unit {
 	return set.units
 }
 
-// maxTemp is the longest path of a directory for sockets, in bytes: their own names are long.
+// maxTemp is the maximum path length of the socket directory, in bytes, since the sockets' names
+// are long.
 const maxTemp = 45
 
 // makeTemp creates a private directory.
@@ -235,8 +236,8 @@ type unit struct {
 	mu sync.Mutex
 	// ran is the fingerprint of the running program and settings.
 	ran string
-	// trouble is the problem that a built-in service reports, or nil.
-	trouble error
+	// problem is the error that a built-in service reports, or nil.
+	problem error
 }
 
 // newUnit prepares a service. temp is a directory for sockets.
@@ -246,7 +247,7 @@ func newUnit(c Config, s Service, temp string) (*unit, error) {
 		return u, u.buildIn()
 	}
 	cfg := plugin.Config{
-		Name: s.Name, Path: s.Path, Edit: func(text string) (string, error) { s := u.now(); return s.edit(text) }, MustStart: true,
+		Name: s.Name, Path: s.Path, Edit: func(text string) (string, error) { s := u.snapshot(); return s.edit(text) }, MustStart: true,
 		DrainLimit: time.Duration(c.DrainLimit), TempDir: temp,
 	}
 	if s.Plugin != "" {
@@ -273,8 +274,8 @@ func missing(err error) error {
 	return err
 }
 
-// now returns the service with its current settings.
-func (u *unit) now() Service {
+// snapshot returns the service with its current settings.
+func (u *unit) snapshot() Service {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.Service
@@ -309,8 +310,7 @@ func (s *Service) edit(settings string) (string, error) {
 	return merged, nil
 }
 
-// readFile returns the text of the file with its settings, in whatever encoding an editor has
-// saved it.
+// readFile returns the text of the settings file, in whichever encoding an editor saved it.
 func (s *Service) readFile() (string, error) {
 	b, err := userfile.Read(s.SettingsFile, maxFile, "file of settings")
 	if err != nil {
@@ -351,7 +351,7 @@ func (u *unit) reload(ctx context.Context) error {
 	if u.plugin == nil {
 		return fmt.Errorf("service %s: %w", u.Name, errBuiltin)
 	}
-	s := u.now()
+	s := u.snapshot()
 	next, err := u.fingerprint(&s)
 	if err != nil {
 		return err
@@ -373,7 +373,7 @@ func (u *unit) changed(s *Service) (bool, error) {
 	return now != u.ran, err
 }
 
-// set replaces the settings by those of s. The next reload uses them.
+// set replaces the settings with those of s. The next reload uses them.
 func (u *unit) set(s *Service) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -50,7 +50,7 @@ type Change struct {
 	next    []*unit
 	added   []*unit // includes built-in services with new settings
 	reloads []pluginChange
-	applied int // how many of reloads
+	applied int // number of reloads applied
 }
 
 // A pluginChange gives a running plugin a new program or new settings.
@@ -91,7 +91,7 @@ func (c *Change) plan(s Service) error {
 			break
 		}
 		if changed {
-			c.reloads = append(c.reloads, pluginChange{u, u.now(), s})
+			c.reloads = append(c.reloads, pluginChange{u, u.snapshot(), s})
 		}
 		c.next = append(c.next, u)
 		return nil
@@ -205,7 +205,7 @@ func (c *Change) Commit() {
 	}
 }
 
-// retire takes a service's ports away, and has it drain.
+// retire releases a service's ports, and starts draining it.
 func (set *Set) retire(u *unit) {
 	set.ports.release(u)
 	if u.stop != nil {

@@ -14,16 +14,16 @@ import (
 	"github.com/onelease/onelease/internal/site"
 )
 
-// A Status is the status of a backend, as JSON has it.
+// A Status is the status of a backend, in its JSON form.
 type Status struct {
 	Destination string `json:"destination"` // b32
 	Name        string `json:"name"`        // empty: there is one backend
-	Weight      int    `json:"weight"`      // as frontends are told; 0: nothing new
+	Weight      int    `json:"weight"`      // as announced to frontends; 0: no new visitors
 	Standby     bool   `json:"standby"`
-	// Owner is the backend that owns the Destination above routers of Onelease: this one if it has
-	// its Name. Empty: none is known, or the backend is behind frontends.
+	// Owner is the backend that owns the Destination on Onelease routers; this one if it equals
+	// Name. It is empty if no owner is known, or on stock routers.
 	Owner string `json:"owner"`
-	// Copies are the owner's sessions that this backend has while it stands by.
+	// Copies is the number of the owner's sessions that this backend holds as a standby.
 	Copies    int              `json:"copies"`
 	PID       int              `json:"pid"`
 	Since     time.Time        `json:"since"`
@@ -31,29 +31,29 @@ type Status struct {
 	Frontends []FrontendStatus `json:"frontends"`
 	Streams   int              `json:"streams"` // open
 	Remotes   int              `json:"remotes"` // remembered
-	// Stranded are remotes that lost their frontend and were not heard since; Lost all that
-	// ever did, Stalled those of them that were not heard in time, and Moved
-	// those that came in by another frontend than before, whether theirs was lost or not.
+	// Stranded counts the remotes that lost their frontend and have sent nothing since. Lost counts
+	// all that ever lost it, and Stalled those of them that sent nothing in time. Moved counts those
+	// that arrived through a different frontend than before, whether or not theirs was lost.
 	Stranded int    `json:"stranded"`
 	Lost     uint64 `json:"lost"`
 	Stalled  uint64 `json:"stalled"`
 	Moved    uint64 `json:"moved"`
 	Stalls   Stalls `json:"stalls"`
-	// SignsUntil is when the permission to sign ends; null: the Destination's own key
-	// signs, or there is none.
+	// SignsUntil is when the delegation expires. It is null if the Destination's own key signs, or
+	// there is no delegation.
 	SignsUntil *time.Time      `json:"signs_until"`
 	Services   []ServiceStatus `json:"services"`
 	// Cluster is the leader's status as last received, on Onelease routers.
 	Cluster *watch.ClusterStatus `json:"cluster,omitempty"`
 }
 
-// Stalls are those of backend.StallStats: of remotes that had streams when their frontend was
+// Stalls mirrors backend.StallStats. It covers remotes that had streams when their frontend was
 // lost.
 type Stalls struct {
-	Resumed     uint64 `json:"resumed"`     // their streams went on
-	Unreachable uint64 `json:"unreachable"` // they were not heard again
-	Broken      uint64 `json:"broken"`      // they were, but for a stream
-	MedianMS    int64  `json:"median_ms"`   // how long streams stood still, of the last 100; 0: none resumed
+	Resumed     uint64 `json:"resumed"`     // their streams continued
+	Unreachable uint64 `json:"unreachable"` // nothing more was received from them
+	Broken      uint64 `json:"broken"`      // they returned, but a stream did not resume
+	MedianMS    int64  `json:"median_ms"`   // stall duration, over the last 100; 0: none resumed
 	MaxMS       int64  `json:"max_ms"`
 }
 
@@ -64,33 +64,33 @@ type FrontendStatus struct {
 	Since      time.Time `json:"since"`
 	Error      string    `json:"error"`
 	Draining   bool      `json:"draining"`
-	Remotes    int       `json:"remotes"`  // that are answered there
-	Stranded   int       `json:"stranded"` // those of them that came from a lost one, and were not heard yet
-	Hellos     uint64    `json:"hellos"`   // sent to bring those over
+	Remotes    int       `json:"remotes"`  // remotes whose replies use this frontend
+	Stranded   int       `json:"stranded"` // those moved from a lost frontend that have sent nothing yet
+	Hellos     uint64    `json:"hellos"`   // sent to move those here
 	Connects   uint64    `json:"connects"` // how often the link came up
 	PacketsIn  uint64    `json:"packets_in"`
 	PacketsOut uint64    `json:"packets_out"`
-	Dropped    uint64    `json:"dropped"` // that the link did not take
+	Dropped    uint64    `json:"dropped"` // packets that the link did not accept
 }
 
 // A ServiceStatus is the status of a service. Built-in ones have a name, a kind and Error only.
 type ServiceStatus struct {
 	Name string `json:"name"`
 	Kind string `json:"kind"` // plugin, program or builtin
-	// Instances are the processes that live, newest first.
+	// Instances are the running processes, newest first.
 	Instances []InstanceStatus `json:"instances"`
 	Restarts  uint64           `json:"restarts"`
 	Reloads   uint64           `json:"reloads"`
-	// NextStart is when it is started again; null: it runs.
+	// NextStart is when the service will be restarted; null while it runs.
 	NextStart *time.Time `json:"next_start"`
-	// LastExit is how the last process ended, null if none did.
+	// LastExit describes the last exit of a process; null if there was none.
 	LastExit *ExitStatus `json:"last_exit"`
-	// Waiting are streams that no process has accepted yet; Unaccepted were reset since
-	// none did in time.
+	// Waiting counts the streams that no process has accepted yet, and Unaccepted those that were
+	// reset because none did in time.
 	Waiting    int     `json:"waiting"`
 	Unaccepted uint64  `json:"unaccepted"`
 	Traffic    Traffic `json:"traffic"` // of all processes
-	// Error is the problem that the service reports, empty if it is well.
+	// Error is the problem that the service reports; empty if it is healthy.
 	Error string `json:"error"`
 }
 
@@ -101,18 +101,18 @@ type InstanceStatus struct {
 	Version   string    `json:"version"`
 	SHA256    string    `json:"sha256"`
 	Since     time.Time `json:"since"`
-	Unhealthy int       `json:"unhealthy"` // health checks in a row that failed
+	Unhealthy int       `json:"unhealthy"` // consecutive failed health checks
 	Traffic   Traffic   `json:"traffic"`
 }
 
-// An ExitStatus is the end of a process.
+// An ExitStatus describes the exit of a process.
 type ExitStatus struct {
 	At     time.Time `json:"at"`
 	Reason string    `json:"reason"`
-	Lines  []string  `json:"lines"` // the last ones of its log
+	Lines  []string  `json:"lines"` // the last lines of its log
 }
 
-// Traffic is that of plugin.Stats.
+// Traffic mirrors the traffic counters of plugin.Stats.
 type Traffic struct {
 	StreamsOpen int    `json:"streams_open"`
 	Streams     uint64 `json:"streams"`
@@ -125,7 +125,7 @@ type Traffic struct {
 	DroppedOut  uint64 `json:"dropped_out"`
 }
 
-// Status returns the present status. It has a meaning while Run runs.
+// Status returns the current status. It is meaningful only during Run.
 func (d *Daemon) Status() Status { return d.statusOf(d.parts()) }
 
 // parts is empty until Run has started the site. A service manager asks before that.
@@ -148,7 +148,7 @@ func (d *Daemon) statusOf(parts site.Status) Status {
 	return s
 }
 
-// StatusOf returns the status of a host and its services, which have run since then. It lacks
+// StatusOf returns the status of a host and its services, which started at since. It does not set
 // Destination and Draining.
 func StatusOf(stats backend.Stats, set *Set, since time.Time) Status {
 	s := Status{
@@ -182,8 +182,8 @@ func (u *unit) status() ServiceStatus {
 	if u.plugin == nil {
 		u.mu.Lock()
 		defer u.mu.Unlock()
-		if u.trouble != nil {
-			s.Error = u.trouble.Error()
+		if u.problem != nil {
+			s.Error = u.problem.Error()
 		}
 		return s
 	}
@@ -242,7 +242,7 @@ func (d *Daemon) show(parts site.Status) *admin.Snapshot {
 	return s
 }
 
-// Measure adds the metrics of a backend but for its services'.
+// Measure adds the metrics of a backend, except those of its services.
 func Measure(s *admin.Snapshot, stats backend.Stats, draining bool) {
 	measureHost(s, stats)
 	admin.MeasureIf(s, "onelease_backend_draining", draining)
@@ -252,20 +252,20 @@ func Measure(s *admin.Snapshot, stats backend.Stats, draining bool) {
 // CheckFrontends adds the checks of the links to frontends: the backend is ready while one of them
 // is up.
 func CheckFrontends(s *admin.Snapshot, frontends []backend.FrontendStats) {
-	up, away := 0, ""
+	up, down := 0, ""
 	for _, f := range frontends {
 		if f.State == backend.LinkUp {
 			up++
 			continue
 		}
-		away += fmt.Sprintf("; %s is %s", f.Name, f.State)
+		down += fmt.Sprintf("; %s is %s", f.Name, f.State)
 		if f.Error != "" {
-			away += ": " + f.Error
+			down += ": " + f.Error
 		}
 	}
 	text := fmt.Sprintf("%d of %d up", up, len(frontends))
-	s.Need("frontends", up > 0, text, text+away)
-	s.Advise("all-frontends", up == len(frontends), text, text+away)
+	s.Need("frontends", up > 0, text, text+down)
+	s.Advise("all-frontends", up == len(frontends), text, text+down)
 }
 
 func checkSigning(s *admin.Snapshot, stats backend.Stats, given *delegate.Status, now time.Time) {
@@ -294,13 +294,13 @@ func checkService(s *admin.Snapshot, service ServiceStatus) {
 	if last := service.LastExit; last != nil {
 		bad += "; the last one: " + last.Reason
 	}
-	well := running > 0
+	healthy := running > 0
 	if service.Kind == "builtin" {
-		well, good, bad = service.Error == "", "built in", service.Error
+		healthy, good, bad = service.Error == "", "built in", service.Error
 	} else if service.Error != "" {
-		well, bad = false, service.Error
+		healthy, bad = false, service.Error
 	}
-	s.Need("service "+service.Name, well, good, bad)
+	s.Need("service "+service.Name, healthy, good, bad)
 }
 
 func measureHost(s *admin.Snapshot, stats backend.Stats) {
