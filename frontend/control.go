@@ -77,6 +77,7 @@ const maxPause = 2 * time.Second
 func (c *controlClient) run(ctx context.Context) {
 	cfg := &c.frontend.cfg.Control
 	search := dialer.NewLeaderSearch(dialerFor(cfg), cfg.Balancers, minRetry)
+	search.Discover = cfg.Discover
 	var failures quietlog.Repeats
 	for ctx.Err() == nil {
 		target := search.Next()

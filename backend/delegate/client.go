@@ -43,6 +43,8 @@ type Config struct {
 	// Balancers are the balancers' control addresses, in any order. Redirects may lead to other
 	// addresses, which are dialed in the same way.
 	Balancers []string
+	// Discover, if set, returns the addresses of balancers that have joined since. It must not block.
+	Discover func() []string
 	// Dial, if set, replaces TCP, for example with an in-memory connection.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// TLS secures the connection, with a client certificate. Without it, the balancers must be on a
@@ -161,6 +163,7 @@ func renewAfter(lifetime time.Duration) time.Duration {
 // canceled.
 func (c *Client) obtain(ctx context.Context) *datagram.Origin {
 	search := dialer.NewLeaderSearch(c.cfg.dialer(), c.cfg.Balancers, minRetry)
+	search.Discover = c.cfg.Discover
 	for ctx.Err() == nil {
 		balancer := search.Next()
 		origin, leader, err := c.obtainFrom(ctx, balancer)

@@ -48,6 +48,8 @@ type Config struct {
 	Name string
 	// Balancers are the addresses of balancers, in any order.
 	Balancers []string
+	// Discover, if set, returns the addresses of balancers that have joined since. It must not block.
+	Discover func() []string
 	// Dial, if set, replaces TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// TLS secures the connection, with the backend's certificate.
@@ -207,6 +209,7 @@ func (c *Client) Run(ctx context.Context) {
 	following.Go(func() { c.follow(ctx) })
 	defer following.Wait()
 	search := dialer.NewLeaderSearch(c.dialer(), c.config.Balancers, minRetry)
+	search.Discover = c.config.Discover
 	for ctx.Err() == nil {
 		balancer, began := search.Next(), time.Now()
 		leader, connected, err := c.connect(ctx, balancer)

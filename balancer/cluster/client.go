@@ -26,10 +26,11 @@ import (
 // A Client sends requests to the balancers of a cluster, with the certificate in a node's
 // directory.
 type Client struct {
-	dir   string
-	creds *pki.Reloader
-	addrs []string
-	dial  DialFunc
+	dir    string
+	creds  *pki.Reloader
+	addrs  []string
+	pinned bool // addrs are the caller's
+	dial   DialFunc
 }
 
 // NewClient reads a node's directory. Without balancers it uses the addresses in the directory.
@@ -43,7 +44,8 @@ func NewClient(dir string, balancers ...string) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(balancers) == 0 {
+	pinned := len(balancers) > 0
+	if !pinned {
 		balancers = slices.Clone(info.Balancers)
 		if info.Address != "" {
 			balancers = append([]string{info.Address}, balancers...)
@@ -52,7 +54,7 @@ func NewClient(dir string, balancers ...string) (*Client, error) {
 	if len(balancers) == 0 {
 		return nil, fmt.Errorf("no balancer to ask: name one: %w", ErrInvalid)
 	}
-	return &Client{dir: dir, creds: creds, addrs: balancers, dial: dialTCP}, nil
+	return &Client{dir: dir, creds: creds, addrs: balancers, pinned: pinned, dial: dialTCP}, nil
 }
 
 // requestTimeout limits a request to one balancer, including the dial, so that the others are tried
@@ -235,23 +237,27 @@ func (c *Client) confirmedLeader(ctx context.Context) (*Conn, error) {
 	return nil, fmt.Errorf("%w: %s is said to, and does not", ErrNoLeader, conn.addr)
 }
 
-// KeepRenewed calls Upkeep every hour until ctx is canceled. It is not for balancers, which renew
-// their certificates themselves.
-func (c *Client) KeepRenewed(ctx context.Context, log *slog.Logger) {
-	renew.Hourly(ctx, log, func() error { return c.Upkeep(ctx) })
+// KeepRenewed keeps the certificate and the balancers' addresses current until ctx is canceled. It is not
+// for balancers, which renew their certificates themselves.
+func (c *Client) KeepRenewed(ctx context.Context, log *slog.Logger) { c.node().Maintain(ctx, log) }
+
+func (c *Client) node() renew.Node {
+	return renew.Node{Dir: c.dir, Credentials: c.creds, Balancers: c.addrs, Pinned: c.pinned, Dial: c.dial}
 }
 
 // Upkeep renews the certificate in the directory if at most a third of its lifetime is left, and
 // updates the balancers' addresses there.
-func (c *Client) Upkeep(ctx context.Context) error {
-	return renew.Node{Dir: c.dir, Credentials: c.creds, Balancers: c.addrs, Dial: c.dial}.Upkeep(ctx)
-}
+func (c *Client) Upkeep(ctx context.Context) error { return c.node().Upkeep(ctx) }
 
 // Credentials returns the credentials of the directory, which renewals replace.
 func (c *Client) Credentials() *pki.Reloader { return c.creds }
 
 // Balancers returns the addresses of the balancers that the Client uses.
 func (c *Client) Balancers() []string { return c.addrs }
+
+// Discover returns the balancers' addresses as KeepRenewed has last stored them. It returns none if
+// NewClient was given addresses.
+func (c *Client) Discover() []string { return c.node().Stored() }
 
 // renew renews the balancer's certificate when a third of its lifetime is left, provided that the
 // balancer is a member.

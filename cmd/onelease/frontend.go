@@ -136,7 +136,7 @@ func (f *frontendFlags) configure(cmd *cobra.Command, file *frontendFile) (cfg f
 	}
 	cfg.Name, cfg.Dir, cfg.DontPublish = id.Name, file.Dir, frontend.Quirk(file.DontPublish)
 	cfg.Hybrid = cfg.Router.HybridTest(cfg.Logger)
-	cfg.Control = frontend.ControlConfig{Balancers: client.Balancers(), TLS: pki.ClientTLS(creds, pki.Balancer, "")}
+	cfg.Control = frontend.ControlConfig{Balancers: client.Balancers(), Discover: client.Discover, TLS: pki.ClientTLS(creds, pki.Balancer, "")}
 	cfg.SAM, err = listenSAM(file.SAM)
 	cfg.SAMTLS, cfg.BackendName, cfg.AllDestinations = backendTLS(creds), backendName, true
 	return cfg, client, err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/onelease/onelease/internal/retry"
@@ -39,21 +40,26 @@ const (
 //		search.Pause(ctx, maxPause)
 //	}
 type LeaderSearch struct {
-	dialer    Dialer
-	balancers []string
-	next      int
-	lost      string // the leader that was lost last, to be tried last
-	redirect  string // the balancer to try next, if another named it
-	redirects int    // in a row
-	skips     int    // how many more tries need no pause
-	minPause  time.Duration
-	pause     time.Duration // the next one
+	// Discover, if set, returns more balancers to try. Next calls it, so that a search finds those that
+	// joined the cluster after it began.
+	Discover func() []string
+
+	dialer     Dialer
+	configured []string
+	balancers  []string // configured and discovered
+	next       int
+	lost       string // the leader that was lost last, to be tried last
+	redirect   string // the balancer to try next, if another named it
+	redirects  int    // in a row
+	skips      int    // how many more tries need no pause
+	minPause   time.Duration
+	pause      time.Duration // the next one
 }
 
 // NewLeaderSearch returns a search among balancers, of which there must be one at least. d connects
 // to them. The first pause between two tries is minPause.
 func NewLeaderSearch(d Dialer, balancers []string, minPause time.Duration) *LeaderSearch {
-	return &LeaderSearch{dialer: d, balancers: balancers, next: rand.IntN(len(balancers)), minPause: minPause, pause: minPause}
+	return &LeaderSearch{dialer: d, configured: balancers, balancers: balancers, next: rand.IntN(len(balancers)), minPause: minPause, pause: minPause}
 }
 
 // Next returns the address of the balancer to try next.
@@ -61,6 +67,9 @@ func (s *LeaderSearch) Next() string {
 	if leader := s.redirect; leader != "" {
 		s.redirect = ""
 		return leader
+	}
+	if s.Discover != nil {
+		s.balancers = Union(s.configured, s.Discover())
 	}
 	s.redirects = 0
 	s.next++
@@ -70,6 +79,17 @@ func (s *LeaderSearch) Next() string {
 	s.lost = "" // once round
 	s.next++
 	return s.balancers[s.next%len(s.balancers)]
+}
+
+// Union returns known, followed by the addresses of more that it lacks.
+func Union(known, more []string) []string {
+	all := slices.Clone(known)
+	for _, addr := range more {
+		if !slices.Contains(all, addr) {
+			all = append(all, addr)
+		}
+	}
+	return all
 }
 
 // Follow has Next return the leader that a balancer named. After an ErrNoLeader it does not.

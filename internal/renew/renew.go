@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"slices"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc/status"
@@ -18,6 +19,7 @@ import (
 	"github.com/onelease/onelease/internal/dialer"
 	"github.com/onelease/onelease/internal/nodedir"
 	"github.com/onelease/onelease/internal/pki"
+	"github.com/onelease/onelease/internal/retry"
 )
 
 // requestTimeout bounds a request to one balancer, so that the others are asked too.
@@ -28,11 +30,37 @@ type Node struct {
 	Dir         string
 	Credentials *pki.Reloader
 	Balancers   []string
+	// Pinned means that the operator has named Balancers, so that those in Dir are not used.
+	Pinned bool
 	// Dial, if set, replaces TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// Upkeep renews the certificate if that is due, and stores the balancers' addresses for the next start.
+// Stored returns the balancers' addresses that Dir has now, or none if they are Pinned.
+func (n Node) Stored() []string {
+	if n.Pinned {
+		return nil
+	}
+	info, _ := nodedir.Read(n.Dir) // Upkeep reports an unreadable directory
+	return info.Balancers
+}
+
+// addressInterval bounds how long a node is unaware of a new balancer.
+const addressInterval = 30 * time.Second
+
+// Maintain calls Upkeep every hour, and updates the addresses more often, until ctx is canceled.
+func (n Node) Maintain(ctx context.Context, log *slog.Logger) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	running.Go(func() { Hourly(ctx, log, func() error { return errors.Join(n.Credentials.Reload(), n.Upkeep(ctx)) }) })
+	for !n.Pinned && retry.Sleep(ctx, addressInterval) {
+		if err := n.updateAddresses(ctx); err != nil {
+			log.Debug("balancers' addresses not updated", "error", err)
+		}
+	}
+}
+
+// Upkeep renews the certificate if that is due, and stores the balancers' addresses.
 func (n Node) Upkeep(ctx context.Context) error {
 	err := Certificate(n.Dir, n.Credentials, func(csr []byte) (cert []byte, err error) {
 		err = n.ask(ctx, func(ctx context.Context, c clusterpb.ClusterClient) error {
@@ -72,7 +100,7 @@ func (n Node) updateAddresses(ctx context.Context) error {
 // ask sends a request to one balancer after the other, until it succeeds.
 func (n Node) ask(ctx context.Context, request func(context.Context, clusterpb.ClusterClient) error) error {
 	var errs []error
-	for _, addr := range n.Balancers {
+	for _, addr := range dialer.Union(n.Balancers, n.Stored()) {
 		conn, err := dialer.Dialer{Dial: n.Dial, TLS: pki.ClientTLS(n.Credentials, pki.Balancer, "")}.Connect(addr)
 		if err == nil {
 			ctx, cancel := context.WithTimeout(ctx, requestTimeout)

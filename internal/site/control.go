@@ -72,7 +72,7 @@ func (s *Site) controlFor(r Router) (frontend.ControlConfig, error) {
 	if err != nil {
 		return frontend.ControlConfig{}, err
 	}
-	return frontend.ControlConfig{Balancers: m.Balancers, Dial: m.Dial, TLS: m.balancerTLS()}, nil
+	return frontend.ControlConfig{Balancers: m.Balancers, Discover: m.Stored, Dial: m.Dial, TLS: m.balancerTLS()}, nil
 }
 
 // Balancer returns the leader if it is in this process, or nil.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"net"
 
@@ -33,16 +32,13 @@ func (s *Site) openMember(dir string, role pki.Role, name string) (*member, erro
 		return nil, fmt.Errorf("%w: %s is the directory of %s %q, not of %s %q", ErrConfig, dir, info.Role, info.Name, role, name)
 	}
 	m := &member{info: info, Node: renew.Node{Dir: dir, Balancers: s.spec.Cluster.Balancers, Dial: s.spec.Cluster.Dial}}
-	if len(m.Balancers) == 0 {
+	if m.Pinned = len(m.Balancers) > 0; !m.Pinned {
 		m.Balancers = info.Balancers
 	}
 	if m.Credentials, err = pki.NewReloader(dir); err != nil {
 		return nil, err
 	}
-	ctx := s.upkeep.ctx
-	s.upkeep.Go(func() {
-		renew.Hourly(ctx, s.log, func() error { return errors.Join(m.Credentials.Reload(), m.Upkeep(ctx)) })
-	})
+	s.upkeep.Go(func() { m.Maintain(s.upkeep.ctx, s.log) })
 	return m, nil
 }
 
@@ -56,7 +52,7 @@ func (s *Site) joinCluster() (err error) {
 		return fmt.Errorf("%s: %w", m.Dir, err)
 	}
 	m.delegate, err = delegate.New(delegate.Config{
-		Name: m.info.Name, Balancers: m.Balancers, Dial: m.Dial, TLS: m.balancerTLS(), Destination: config.Destination, AcceptKeys: true, Logger: s.log,
+		Name: m.info.Name, Balancers: m.Balancers, Discover: m.Stored, Dial: m.Dial, TLS: m.balancerTLS(), Destination: config.Destination, AcceptKeys: true, Logger: s.log,
 	})
 	if err != nil {
 		return err

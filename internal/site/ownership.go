@@ -34,7 +34,7 @@ func newCandidate(o *sessions) (_ *candidate, err error) {
 	c.running.init()
 	c.probed.Store(&errNotProbed)
 	config := ownership.Config{
-		Name: m.info.Name, Balancers: m.Balancers, Dial: m.Dial, TLS: m.balancerTLS(), Standby: o.site.spec.Cluster.Standby,
+		Name: m.info.Name, Balancers: m.Balancers, Discover: m.Stored, Dial: m.Dial, TLS: m.balancerTLS(), Standby: o.site.spec.Cluster.Standby,
 		Begin: c.takeOver, End: c.giveUp, Health: c.health, Logger: o.site.log,
 	}
 	if cluster := o.site.spec.Cluster; cluster.SAM != "" {

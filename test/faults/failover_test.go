@@ -5,6 +5,8 @@ import (
 	"time"
 
 	ct "github.com/onelease/onelease/internal/clustertest"
+	"github.com/onelease/onelease/internal/nodedir"
+	"github.com/onelease/onelease/internal/site"
 )
 
 // onBothPaths runs a test with two routers, reached through frontends and by access file.
@@ -120,5 +122,24 @@ func TestStoppingBackend(t *testing.T) {
 		if s := w.Status(); s.GetOwner() != "" || s.GetUnreachable() == "" || len(s.GetBackends()) != 2 {
 			t.Errorf("status %v", s)
 		}
+	})
+}
+
+// A backend that started with one balancer's address becomes the owner after that balancer is lost.
+func TestBackendFindsNewBalancers(t *testing.T) {
+	run(t, 3, 1, 0, func(t *testing.T, w *world) {
+		first := w.Leader().Name()
+		w.AddBackend("w1", func(spec *site.Spec) {
+			info := ct.Must(nodedir.Read(spec.Cluster.Dir))
+			info.Balancers, spec.Cluster.Balancers = []string{first + ":7660"}, nil
+			ct.Check(info.Write(spec.Cluster.Dir))
+		})
+		w.ready("w1")
+		w.Kill(first)
+		time.Sleep(15 * time.Minute) // longer than its tunnels last
+		if owner := w.Status().GetOwner(); owner != "w1" {
+			t.Errorf("the owner is %q", owner)
+		}
+		w.expect(w.visitor(), "w1", time.Minute)
 	})
 }

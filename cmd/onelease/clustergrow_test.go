@@ -1,0 +1,41 @@
+package main
+
+import (
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/internal/nodedir"
+)
+
+// A frontend that started with one balancer survives its loss after others have joined.
+func TestFrontendFindsNewBalancers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for the frontend to update its addresses")
+	}
+	t.Parallel()
+	s := newSite(t)
+	s.join("frontend", "east")
+	start(t, "frontend", "--dir", s.of("east"), "--router", quickRouter(t), "--member", "--publisher", "--sam", freeAddr(t))
+	attachedAt := func(balancer string) func() bool {
+		return func() bool {
+			r := try(t, "", "cluster", "status", "--json", "--dir", s.of(balancer))
+			if r.code != 0 {
+				return false
+			}
+			status := decode[statusView](t, r.out)
+			return status.InOffice && len(status.Frontends) == 1 && status.Frontends[0].Attached
+		}
+	}
+	until(t, "the frontend attaches", attachedAt("b1"))
+	s.add("b2")
+	s.add("b3")
+	for deadline := time.Now().Add(3 * time.Minute); ; time.Sleep(time.Second) {
+		if info, _ := nodedir.Read(s.of("east")); len(info.Balancers) == 3 {
+			break
+		} else if time.Now().After(deadline) {
+			t.Fatalf("the frontend knows %v", info.Balancers)
+		}
+	}
+	s.kill("b1")
+	until(t, "it attaches to the next leader", attachedAt("b2"))
+}
