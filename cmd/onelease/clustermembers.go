@@ -438,6 +438,9 @@ of the balancers.`,
 		if err != nil {
 			return err
 		}
+		if wanted.Hops != 0 && wanted.Hops < 3 {
+			fmt.Fprintln(cmd.ErrOrStderr(), "Onelease routers keep 3 hops until their frontends or backends run with --allow-shorter-tunnels.")
+		}
 		_, err = fmt.Fprintln(cmd.OutOrStdout(), "The policy is set.")
 		return err
 	}
