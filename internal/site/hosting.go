@@ -20,47 +20,44 @@ import (
 	"github.com/onelease/onelease/internal/addressbook"
 )
 
-// Errors of a Hosting that callers can tell apart, besides ErrConfig and
-// net.ErrClosed.
+// Errors of a Hosting, besides ErrConfig and net.ErrClosed.
 var (
-	// ErrHosted says that a Destination is hosted already.
+	// ErrHosted means that the Destination is already open.
 	ErrHosted = errors.New("the Destination is in use")
-	// ErrQuota says that an owner, or the Hosting, has as many Destinations as it may.
+	// ErrQuota means that an owner, or the Hosting, has reached its limit of Destinations.
 	ErrQuota = errors.New("too many Destinations")
-	// ErrOption says that a router would not take an I2CP option; the message
-	// names it.
+	// ErrOption means that an I2CP option is invalid. The message names it.
 	ErrOption = errors.New("I2CP option")
-	// ErrRefused says that all routers refuse a Destination.
+	// ErrRefused means that all routers refuse the Destination.
 	ErrRefused = errors.New("the routers refuse the Destination")
 )
 
-// A HostingConfig says where Destinations that come and go are hosted.
+// HostingConfig configures a Hosting.
 type HostingConfig struct {
-	// Routers are those to use, as in Config: at least one member and one publisher,
-	// or one that is both. None is a Refuge. Their Dir is not used. Or all are Onelease
-	// routers, each with Own.Dial or Own.Running.
+	// Routers are stock routers as in Config, with at least one member and one publisher but no Refuge, or
+	// Onelease routers, each with Own.Dial or Own.Running. Their Dir is not used.
 	Routers []Router
-	// Frontends are those of a cluster that run elsewhere, beside their routers, and take
-	// guests: to use in place of Routers, or with them.
+	// Frontends are a cluster's remote frontends that accept guests. They are used instead of Routers, or
+	// with them.
 	Frontends []RemoteFrontend
-	// Dir is the directory of a guest of that cluster, which "onelease cluster join" made:
-	// its certificate is shown to Frontends that have no TLS of their own.
+	// Dir is a guest's directory from "onelease cluster join". Its certificate is presented to the
+	// Frontends whose TLS is nil.
 	Dir string
-	// Members is how many routers serve each Destination, 2 if 0, or as many as
-	// there are. With more Routers the Destinations are spread over them.
+	// Members is the number of routers that serve each Destination: 2 if 0, and at most all. Destinations
+	// are spread over the routers.
 	Members int
-	// Policy is that of each Destination's balancer. Its Tunnels are 2 if 0, for
-	// each member, where Opening.Options say nothing.
+	// Policy is the policy of each Destination's balancer. Its Tunnels default to 2 per member, unless
+	// Opening.Options set a quantity.
 	Policy balancer.Policy
 	// AllowShorterTunnels is as in Config. It also confirms an outbound.length below inbound.length,
 	// and a negative lengthVariance, in Opening.Options.
 	AllowShorterTunnels bool
-	// Near has the Destinations hand over what they send each other within the process,
-	// as a router does for its own. No loss of a router then stops that; through the
-	// network it stands still for two minutes, since both ends lose the same router.
+	// Near delivers traffic between the Hosting's Destinations within the process, as a router does for
+	// its clients. Through the network such traffic can stall for two minutes when both ends lose the same
+	// router.
 	Near bool
-	// Max is how many Destinations there may be, 1000 if 0; MaxPerOwner how many of
-	// one Opening.Owner, as many if 0.
+	// Max limits the number of Destinations: 1000 if 0. MaxPerOwner limits those of one Opening.Owner: Max
+	// if 0.
 	Max, MaxPerOwner int
 	// Logger is as in Config. Destinations appear at debug level only.
 	Logger *slog.Logger
@@ -68,9 +65,8 @@ type HostingConfig struct {
 	Names Names
 }
 
-// A Hosting has many Destinations that come and go on the same routers. Their
-// keys are held in memory only, and nothing about them is kept. Its methods may be
-// called by many goroutines.
+// A Hosting runs many short-lived Destinations on the same routers. It keeps their keys in memory and
+// stores nothing. It is safe for concurrent use.
 type Hosting struct {
 	warnShorter sync.Once
 
@@ -94,25 +90,21 @@ type Hosting struct {
 	conns     part                    // to routers and Frontends; they end last
 }
 
-// An Opening is a Destination to be hosted.
+// An Opening describes a Destination to open.
 type Opening struct {
-	// Keys are its keys; new ones if nil. They may be offline-signed where the
-	// routers take that: Java I2P does, i2pd does not.
+	// Keys are generated if nil. They may be offline-signed, except on i2pd.
 	Keys *i2p.Keys
-	// Fresh says that Keys were made just now, so that nobody can know a LeaseSet of
-	// theirs.
+	// Fresh means that Keys were just generated, so that no earlier LeaseSet exists.
 	Fresh bool
-	// Owner is whose quota it counts for.
+	// Owner selects the quota that the Destination counts against.
 	Owner string
-	// Options are I2CP options for the routers' sessions, "inbound.quantity" and so
-	// on. Those for a client library, and those that Onelease sets itself, are left
-	// out; "i2cp.dontPublishLeaseSet" is heeded and overrides Publish.
+	// Options are I2CP options such as "inbound.quantity". Those for client libraries, and those that
+	// Onelease sets itself, are ignored. "i2cp.dontPublishLeaseSet" overrides Publish.
 	Options i2p.Mapping
-	// Publish has the LeaseSet in the netDB from the start; else from when
-	// Hosted.Publish is called. A Destination that only begins streams needs none.
+	// Publish publishes the LeaseSet from the start, instead of when Hosted.Publish is called. A
+	// Destination that only dials need not be published.
 	Publish bool
-	// Backend has what the Host is to be made of besides what the Hosting sets:
-	// streams' limits and times.
+	// Backend is the template for the Destination's Host, with the limits and timeouts of its streams.
 	Backend backend.Config
 }
 
@@ -173,10 +165,9 @@ func (c HostingConfig) check() error {
 	return nil
 }
 
-// Open hosts a Destination, and returns when a first router is ready for it, or
-// with the error of ctx. The others are ErrHosted, ErrQuota, ErrOption, ErrRefused,
-// ErrConfig for an Opening.Backend that cannot work, i2p.ErrUnsupported for keys
-// that cannot sign, and net.ErrClosed.
+// Open opens a Destination and waits until one router is ready for it. The error is that of ctx,
+// ErrHosted, ErrQuota, ErrOption, ErrRefused, ErrConfig for an invalid Opening.Backend,
+// i2p.ErrUnsupported for keys that cannot sign, or net.ErrClosed.
 func (h *Hosting) Open(ctx context.Context, o Opening) (*Hosted, error) {
 	d, err := h.newHosted(o)
 	if err != nil {
@@ -195,7 +186,7 @@ func (h *Hosting) Open(ctx context.Context, o Opening) (*Hosted, error) {
 	return d, nil
 }
 
-// claim has d's Destination and places for d alone, until forget.
+// claim reserves d's Destination and routers until forget is called.
 func (h *Hosting) claim(d *Hosted) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -216,7 +207,7 @@ func (h *Hosting) claim(d *Hosted) error {
 	return nil
 }
 
-// forget takes d, which has ended, off the books.
+// forget releases what claim reserved for d, which is closed.
 func (h *Hosting) forget(d *Hosted, published uint32) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -233,8 +224,7 @@ func (h *Hosting) forget(d *Hosted, published uint32) {
 	}
 }
 
-// Close ends all Destinations, and waits until they have. Then Open fails with
-// net.ErrClosed.
+// Close closes all Destinations and waits for them. Open then fails with net.ErrClosed.
 func (h *Hosting) Close() error {
 	h.mu.Lock()
 	h.stop()

@@ -13,39 +13,37 @@ import (
 	"github.com/onelease/onelease/i2p/router/link"
 )
 
-// nextLookup is how long a router has for a lookup until the next one is asked too.
+// nextLookup is the delay before a lookup also goes to the next router.
 const nextLookup = 3 * time.Second
 
-// lookupTime is how long a lookup lasts whose context has no deadline: i2pd gives up
-// after 12 s.
+// lookupTime bounds a lookup. i2pd gives up after 12 s.
 const lookupTime = 20 * time.Second
 
-// Lookup resolves a b32 address, or a host name by Names and the routers' address books, for
-// callers without a Destination. The routers are asked one after the other, in any order,
-// until one knows: at once when one says no, after three seconds when it says
-// nothing. The error is i2cp.ErrNotFound if one says so and none knows, else those
-// of all routers, that of ctx, or net.ErrClosed.
+// Lookup resolves a b32 address or a host name, for callers without a Destination. It consults Names,
+// and then the routers in random order, moving on after a negative reply or three seconds. The error
+// is i2cp.ErrNotFound if a router reports that and none succeeds. Otherwise it is the routers' errors,
+// that of ctx, or net.ErrClosed.
 func (h *Hosting) Lookup(ctx context.Context, name string) (i2p.Destination, error) {
 	a := h.lookup(ctx, question{name: name})
 	return a.dest, a.err
 }
 
-// LookupOptions is Lookup, and returns the options of the LeaseSet as well: nil,
-// which is not the same as none, if the router does not tell them, as i2pd. The error
-// is also i2cp.ErrNoLeaseSet, with the Destination if a router knows that.
+// LookupOptions is like Lookup, and also returns the LeaseSet's options. They are nil, rather than
+// empty, if the router does not report them, as i2pd does not. The error may also be
+// i2cp.ErrNoLeaseSet, together with the Destination if a router knows it.
 func (h *Hosting) LookupOptions(ctx context.Context, name string) (i2p.Destination, i2p.Mapping, error) {
 	a := h.lookup(ctx, question{name, true})
 	return a.dest, a.options, a.err
 }
 
-// An answer is what a router knows.
+// An answer is a router's reply to a question.
 type answer struct {
 	dest    i2p.Destination
 	options i2p.Mapping
 	err     error
 }
 
-// A question is a name, and whether the options are wanted.
+// A question is a lookup request.
 type question struct {
 	name    string
 	options bool

@@ -12,7 +12,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A rule says what becomes of an I2CP option.
+// A rule decides how an I2CP option is handled.
 type rule int
 
 const (
@@ -20,31 +20,30 @@ const (
 	refuse             // without it the Destination would be less private than was asked for
 )
 
-// optionRules are the options that do not go to the routers as they are. Those that
-// are not here go, such as nicknames and "crypto.*".
+// optionRules lists the options that are not passed to the routers unchanged.
 var optionRules = map[string]rule{
 	"i2cp.closeIdleTime": drop, "i2cp.closeOnIdle": drop, "i2cp.reduceIdleTime": drop, "i2cp.reduceOnIdle": drop,
 	"i2cp.reduceQuantity": drop, "i2cp.newDestOnResume": drop, "i2cp.delayOpen": drop, "i2cp.gzip": drop,
 	"i2cp.destination.sigType": drop, "i2cp.accessList": drop, "i2cp.enableAccessList": drop, "i2cp.enableBlackList": drop,
-	// How to reach another router, and the password for it.
+	// The address and password of another router.
 	"i2cp.tcp.host": drop, "i2cp.tcp.port": drop, "i2cp.SSL": drop, "i2cp.username": drop, "i2cp.password": drop,
-	// Onelease sets these itself: how messages come, and which LeaseSets there are.
+	// Onelease controls message delivery and LeaseSets itself.
 	"i2cp.dontPublishLeaseSet": drop, "i2cp.fastReceive": drop, "i2cp.messageReliability": drop,
 	"i2cp.leaseSetOfflineExpiration": drop, "i2cp.leaseSetOfflineSignature": drop, "i2cp.leaseSetTransientPublicKey": drop,
 	"shouldBundleReplyInfo": drop, "i2cp.leaseSetPrivateKey": drop, "i2cp.leaseSetSigningPrivateKey": drop,
-	// An encrypted LeaseSet, which there is none of.
+	// Encrypted LeaseSets are not supported.
 	"i2cp.encryptLeaseSet": refuse, "i2cp.leaseSetKey": refuse, "i2cp.leaseSetSecret": refuse, "i2cp.leaseSetPrivKey": refuse,
 	"i2cp.leaseSetAuthType": refuse, "i2cp.leaseSetBlindedType": refuse, "i2cp.leaseSetType": refuse,
 }
 
-// harmless are the values of options that would be refused with others.
+// harmless lists the accepted values of options that are otherwise refused.
 var harmless = map[string][]string{
 	"i2cp.encryptLeaseSet":  {"false"},
 	"i2cp.leaseSetAuthType": {"0"},
 	"i2cp.leaseSetType":     {"1", "3"},
 }
 
-// A span is the least and most that routers take, of options of both directions.
+// A span is the range that routers accept for an option of either direction.
 type span struct{ least, most int }
 
 var spans = map[string]span{
@@ -52,7 +51,7 @@ var spans = map[string]span{
 	"priority": {-25, 25}, "IPRestriction": {0, 4},
 }
 
-// sessionOptions are those of an Opening, sorted out.
+// sessionOptions are an Opening's parsed options.
 type sessionOptions struct {
 	session     i2p.Mapping      // for the routers
 	leaseSet    i2p.Mapping      // of the LeaseSets
@@ -100,9 +99,9 @@ func parseOptions(options i2p.Mapping) (s sessionOptions, err error) {
 	return s, nil
 }
 
-// hybridTypes are those of a client's encryption types that are listed beside X25519, where the
-// routers read them: the first of types 5 to 7, since Java I2P takes no more than one. The others
-// are X25519, which is always there, and old ones that no LeaseSet here has.
+// hybridTypes returns the client's encryption types to list beside X25519 where the routers support
+// them: only the first of types 5 to 7, because Java I2P accepts no more. Older types are never
+// listed.
 func hybridTypes(value string) []i2p.CryptoType {
 	if strings.TrimSpace(value) == "" {
 		return nil // the default
@@ -116,7 +115,7 @@ func hybridTypes(value string) []i2p.CryptoType {
 	return []i2p.CryptoType{}
 }
 
-// checkOption says what a router would not take.
+// checkOption returns an error for an option that a router would reject.
 func checkOption(name, value string) error {
 	direction, what, _ := strings.Cut(name, ".")
 	if direction != "inbound" && direction != "outbound" {
@@ -135,9 +134,9 @@ func checkOption(name, value string) error {
 	return nil
 }
 
-// divide is what each of so many members' sessions gets: of quantities its share,
-// rounded up, so that the Destination has as many tunnels as it asked for, and each
-// member hostedTunnels, if so many were asked for. The Policy goes by the inbound ones.
+// divide returns the options of each member's session. Quantities are divided among the members and
+// rounded up, to at least hostedTunnels each if that many were requested. The Policy gets the inbound
+// quantity.
 func (s sessionOptions) divide(policy *balancer.Policy, members int) i2p.Mapping {
 	session := maps.Clone(s.session)
 	for _, direction := range []string{"inbound", "outbound"} {

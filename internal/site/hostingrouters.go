@@ -20,8 +20,8 @@ import (
 	"github.com/onelease/onelease/internal/retry"
 )
 
-// hostedTunnels is how many inbound tunnels each member has of a Destination that
-// asks for no number: one may fail. A remote has to do with one member only.
+// hostedTunnels is the default number of inbound tunnels per member. A visitor uses one member, so
+// that member needs a spare.
 const hostedTunnels = 2
 
 // A sharedRouter is a router of a Hosting.
@@ -30,7 +30,7 @@ type sharedRouter struct {
 
 	guests *guest.Client // where its frontends run in another process; else nil
 
-	// Of one in this process: see run.
+	// For a router of this process; see run.
 	log    *slog.Logger
 	client atomic.Pointer[i2cp.Client] // nil while the router is away
 	tested quirkTest
@@ -39,8 +39,7 @@ type sharedRouter struct {
 	load int // places of Destinations; guarded by Hosting.mu
 }
 
-// open makes the frontend of a Destination, which does nothing until Run. cfg has
-// its roles and the way to its balancer, lead, in this process.
+// open returns a Destination's frontend, not yet running. cfg has its roles, and lead is its balancer.
 func (s *sharedRouter) open(cfg frontend.Config, lead *lead) (routerFrontend, error) {
 	if s.guests == nil {
 		cfg.Quirk, cfg.Hybrid = s.testQuirk, s.testHybrid
@@ -51,7 +50,7 @@ func (s *sharedRouter) open(cfg frontend.Config, lead *lead) (routerFrontend, er
 	}), nil
 }
 
-// away is 1 if the sharedRouter is known to be of no use now.
+// away returns 1 if the router is known to be unreachable, and otherwise 0.
 func (s *sharedRouter) away() int {
 	if s.guests != nil {
 		return count(!s.guests.Connected())
@@ -59,20 +58,19 @@ func (s *sharedRouter) away() int {
 	return count(s.client.Load() == nil)
 }
 
-// A place is what a Destination has at a sharedRouter.
+// A place is a Destination's use of a sharedRouter.
 type place struct {
 	router            *sharedRouter
 	member, publisher bool
 }
 
-// maxPublishers is how many routers publish a Destination: one more than must.
+// maxPublishers is the number of routers that publish a Destination, including one spare.
 const maxPublishers = 2
 
-// choose gives a Destination its places, and counts them: so many members at
-// most, those that can be reached and have least to do first, and the publishers, which open no session
-// until somebody is to find it. Routers that are no members publish, or members that
-// this Destination has no use for. Only where there are none do its members
-// publish: that costs stickiness, and they do so from the start.
+// choose assigns routers to a Destination, preferring reachable ones with the least load. Its
+// publishers are routers that do not serve it, and open no session until it is published. Members
+// publish only if there is no other router, because that makes visitors switch routers; they then
+// publish from the start.
 func choose(sites []*sharedRouter, members int, unpublished bool) (serve, publish []*place) {
 	sites = slices.Clone(sites)
 	rand.Shuffle(len(sites), func(i, j int) { sites[i], sites[j] = sites[j], sites[i] })
@@ -104,14 +102,13 @@ var (
 )
 
 const (
-	// leastRest and longestRest bound the wait before a router is tried again.
+	// leastRest and longestRest bound the delay before reconnecting to a router.
 	leastRest   = 500 * time.Millisecond
 	longestRest = 5 * time.Second
 )
 
-// run keeps a connection without a session to a router of this process until ctx
-// ends: it says whether the router is there, once for all Destinations, and answers
-// lookups.
+// run keeps a connection without a session to a local router until ctx is canceled. It tracks whether
+// the router is up for all Destinations, and carries lookups.
 func (s *sharedRouter) run(ctx context.Context) {
 	for rest := leastRest; ctx.Err() == nil; rest = min(2*rest, longestRest) {
 		err := i2cp.Visit(ctx, s.i2cp(), func(ctx context.Context, c *i2cp.Client) error {
@@ -133,8 +130,8 @@ func (s *sharedRouter) run(ctx context.Context) {
 	}
 }
 
-// A quirkTest is what was found out of a router whose version does not tell how it reads
-// i2cp.dontPublishLeaseSet, once for all Destinations.
+// A quirkTest caches, for all Destinations, how a router of unknown version reads
+// i2cp.dontPublishLeaseSet.
 type quirkTest struct {
 	one    chan struct{} // has a place for the one that tests
 	router i2cp.Router
@@ -143,7 +140,7 @@ type quirkTest struct {
 
 func newQuirkTest() quirkTest { return quirkTest{one: make(chan struct{}, 1)} }
 
-// testQuirk is for the frontends of such a router. It is tested anew when it is another version.
+// testQuirk returns the cached result, and repeats the test when the router's version changes.
 func (s *sharedRouter) testQuirk(ctx context.Context) frontend.Quirk {
 	select {
 	case s.tested.one <- struct{}{}:
@@ -165,8 +162,8 @@ func (s *sharedRouter) testQuirk(ctx context.Context) frontend.Quirk {
 	return s.tested.quirk
 }
 
-// A hybridTest is whether a router reads encryption types 5 to 7, found out once for all
-// Destinations, and anew when it was away.
+// A hybridTest caches, for all Destinations, whether a router supports encryption types 5 to 7. It is
+// repeated after a reconnect.
 type hybridTest struct {
 	done  chan struct{}
 	reads bool // once done is closed
@@ -174,7 +171,7 @@ type hybridTest struct {
 
 func newHybridTest() *hybridTest { return &hybridTest{done: make(chan struct{})} }
 
-// startHybrid begins the test, which ends with ctx, and returns what waits for its end.
+// startHybrid starts the test and returns a function that waits for it. Canceling ctx stops it.
 func (s *sharedRouter) startHybrid(ctx context.Context) (end func()) {
 	t := s.hybrid.Load()
 	go func() {
@@ -189,7 +186,7 @@ func (s *sharedRouter) startHybrid(ctx context.Context) (end func()) {
 	}
 }
 
-// testHybrid is for the frontends of the router.
+// testHybrid waits for the result of the test.
 func (s *sharedRouter) testHybrid(ctx context.Context) bool {
 	t := s.hybrid.Load()
 	select {
@@ -200,31 +197,30 @@ func (s *sharedRouter) testHybrid(ctx context.Context) bool {
 	}
 }
 
-// i2cp is how to reach the router.
+// i2cp returns the router's connection settings.
 func (s *sharedRouter) i2cp() i2cp.Config {
 	return i2cp.Config{Addr: s.Addr, Dial: s.Dial, TLS: s.TLS, User: s.User, Password: s.Password}
 }
 
-// A RemoteFrontend is a frontend process that takes guests ("onelease frontend --guests"):
-// there it runs a frontend for each Destination of a Hosting. Keys, balancers and streams
-// stay here. While it is away its router is lost to them, and it comes back by itself.
+// A RemoteFrontend is a frontend process that accepts guests ("onelease frontend --guests"). It runs a
+// frontend for each Destination of a Hosting, while keys, balancers and streams stay in this process.
+// The Hosting reconnects to it after a failure.
 type RemoteFrontend struct {
-	// Name is the frontend's, as in its certificate.
+	// Name is the name in the frontend's certificate.
 	Name string
 	// Addr is the host:port of its --guests.
 	Addr string
-	// Dial, if set, connects in place of TCP to Addr.
+	// Dial, if set, replaces TCP to Addr.
 	Dial func(ctx context.Context) (net.Conn, error)
-	// TLS is used above the connection, with a client certificate; it must make sure that
-	// the other end is that frontend. If it is nil, HostingConfig.Dir has what it takes;
-	// without that too, Dial must be set, and what it returns be secured already.
+	// TLS has a client certificate, and must verify the frontend. If it is nil, the certificate in
+	// HostingConfig.Dir is used. Without that, Dial must return secured connections.
 	TLS *tls.Config
-	// Member and Publisher are what the router is used as. It must be that for its
-	// frontend's own Destination too.
+	// Member and Publisher are the router's roles. It must have them for the frontend's own Destination
+	// too.
 	Member, Publisher bool
 }
 
-// routersOf has what is said of both.
+// routersOf returns the names and roles of the frontends as Routers.
 func routersOf(frontends []RemoteFrontend) (routers []Router) {
 	for _, f := range frontends {
 		routers = append(routers, Router{Name: f.Name, Addr: f.Addr, Member: f.Member, Publisher: f.Publisher})
@@ -247,7 +243,7 @@ func (c HostingConfig) checkFrontends() error {
 	return nil
 }
 
-// connect begins to connect to the Frontends.
+// connect starts connecting to the Frontends.
 func (h *Hosting) connect() error {
 	h.conns.init()
 	creds, err := h.cfg.credentials()
@@ -274,7 +270,7 @@ func (h *Hosting) connect() error {
 	return nil
 }
 
-// credentials are those in Dir, nil without one.
+// credentials returns those in Dir, or nil if it is not set.
 func (c HostingConfig) credentials() (*pki.Reloader, error) {
 	if c.Dir == "" {
 		return nil, nil

@@ -8,23 +8,23 @@ import (
 	"github.com/onelease/onelease/i2p/endpoint"
 )
 
-// Destinations is how many are open, those that open or close included.
+// Destinations returns the number of Destinations, including those that are opening or closing.
 func (h *Hosting) Destinations() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return len(h.hosted)
 }
 
-// A RouterStatus is what a Hosting knows of one of its routers.
+// RouterStatus is the status of one of a Hosting's routers.
 type RouterStatus struct {
 	Name string
-	// Up is whether it can be reached now.
+	// Up reports whether the router is reachable.
 	Up bool
-	// Destinations is how many have a session there, or are to get one.
+	// Destinations is the number of Destinations assigned to the router.
 	Destinations int
 }
 
-// Routers is a snapshot, in the order of HostingConfig, remote ones first.
+// Routers returns a snapshot in the order of HostingConfig, remote routers first.
 func (h *Hosting) Routers() []RouterStatus {
 	own := cmp.Or(h.OwnRouters(), &OwnStatus{})
 	h.mu.Lock()
