@@ -253,7 +253,7 @@ func (d *ownDemo) download(ctx context.Context) error {
 	}
 	stream.Survived, stream.HashOK = 1, true
 	d.report.Events[0].RecoveredMS = milliseconds(pause)
-	d.printf("All %d MB arrived, with the right SHA-256. %s resumed after %s.", filmSize>>20, d.serving().Name, d.pause())
+	d.printf("All %d MB arrived intact. %s resumed after %s.", filmSize>>20, d.serving().Name, d.pause())
 	if netDB.Wait(); notGone != nil {
 		return notGone
 	}
