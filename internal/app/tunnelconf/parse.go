@@ -74,6 +74,9 @@ func parse(file string, content []byte) ([]*section, error) {
 		if name := s.find("name"); s.java && name != nil && name.value != "" {
 			s.name, name.used = name.value, true
 		}
+		if s.name == "" && s.find("type") == nil {
+			return nil, fmt.Errorf("%s:%d: an option outside any tunnel; is this a tunnels.conf or an i2ptunnel.config?", file, s.line)
+		}
 	}
 	return p.sections, nil
 }
