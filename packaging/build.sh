@@ -67,7 +67,11 @@ rm "$stage"/{bash,zsh,fish}
 
 doc=usr/share/doc/onelease
 put 644 LICENSE $doc/copyright
-for file in README.md ARCHITECTURE.md docs/*; do put 644 "$file" "$doc/$file"; done
+# The manual, and the files that it links to.
+for file in README.md ARCHITECTURE.md docs/* $(find . -name DESIGN.md -not -path './dist/*') test/samconform/RESULTS.md \
+	examples/{visit,plugin-counter}/main.go examples/{backend,plugin}-python/shout.py; do
+	put 644 "$file" "$doc/$file"
+done
 mkdir -p "$stage/$doc/examples"
 for role in balancer frontend backend up sam router; do "$program" config example "$role" >"$stage/$doc/examples/$role.toml"; done
 printf 'onelease (%s) unstable; urgency=medium\n\n  * Of commit %s.\n\n -- The Onelease authors <onelease@localhost>  %s\n' \
