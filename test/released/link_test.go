@@ -129,7 +129,7 @@ func TestLinkFromReleasedClient(t *testing.T) {
 			conn.Write(f.Bytes())
 		case f.Kind != "T":
 			got := next()
-			for got.Kind == "T" {
+			for got.Kind == "T" || got.Kind == "c" { // the release ignores the clock that precedes each "T"
 				got = next()
 			}
 			varying := []string{"Version", "Router", "Peers", "In", "Out"}
