@@ -203,7 +203,14 @@ func (h host) Send(p sam.Packet) error {
 		onSend(p)
 	}
 	if id := p.ID; id != 0 { // capturing p would move it to the heap
-		time.AfterFunc(slow, func() { h.f.server.Status(id, status) })
+		// With Go 1.26, timers that are already due can crash the race detector when
+		// several goroutines of a synctest bubble start them concurrently.
+		report := func() { h.f.server.Status(id, status) }
+		if slow > 0 {
+			time.AfterFunc(slow, report)
+		} else {
+			go report()
+		}
 	}
 	return nil
 }
