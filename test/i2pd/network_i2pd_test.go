@@ -90,10 +90,17 @@ func checkStop(ctx context.Context, t *testing.T, r *Router) {
 	if err := r.Stop(); err != nil {
 		t.Fatal(err)
 	}
-	short, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
-	defer cancel()
-	if _, err := r.LeaseSets(short); err == nil {
-		t.Error("a stopped router answers")
+	// The signal takes effect only when one of the router's threads is next scheduled.
+	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(100 * time.Millisecond) {
+		short, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
+		_, err := r.LeaseSets(short)
+		if cancel(); err != nil {
+			break
+		}
+		if time.Now().After(deadline) {
+			t.Error("a stopped router answers")
+			break
+		}
 	}
 	if err := r.Continue(); err != nil {
 		t.Fatal(err)
