@@ -66,7 +66,9 @@ func (o *operator) checkNoPublisher() {
 func (o *operator) checkRunning() {
 	args := append(o.consoles(), o.routers(o.right())...)
 	var d *diagnosis
-	o.until(90*time.Second, "a LeaseSet of both members in the netDB", func() bool {
+	// After the lookups that failed without a publisher, the leader looks only once a minute. Its next one
+	// may come before the first publication.
+	o.until(3*time.Minute, "a LeaseSet of both members in the netDB", func() bool {
 		d = o.running(args...)
 		return d.Failed == 0 && d.made("leases")
 	})
