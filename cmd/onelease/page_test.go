@@ -136,7 +136,8 @@ func (w *pageWorld) lonely() {
 	}
 	w.watch("router", "of 0 known", "", []string{"Traffic", "Peers", "Tunnels for others"}, "--dir", w.of("router"), "--network", network)
 	page := w.pages["router"]
-	page.Shows, page.Well, page.Kind = "Not working: it has no peers", "bad", "bad"
+	// Until its first search for seeds the router reports "it has no peers". Wait for the lasting text.
+	page.Shows, page.Well, page.Kind = "Not working: it knows no working floodfills", "bad", "bad"
 	w.pages["router"] = page
 }
 
