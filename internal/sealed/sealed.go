@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/internal/coalesce"
 	"github.com/onelease/onelease/internal/pulse"
+	"github.com/onelease/onelease/internal/rawio"
 )
 
 // A Router is a frontend as the owner uses it. Its methods are those of link.Session.
@@ -59,6 +60,7 @@ type wire struct {
 }
 
 func newWire(conn net.Conn) *wire {
+	conn = rawio.Conn(conn)
 	w := &wire{conn: conn, out: coalesce.New(conn, maxQueued)}
 	w.in = sam.NewReader(w)
 	w.timeout.Store(int64(pulse.MaxLossTimeout))

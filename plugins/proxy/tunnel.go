@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/rawio"
 )
 
 // tunnel passes the streams of ln on to the target until ln is closed.
@@ -75,7 +76,7 @@ func (p *proxy) connect(ctx context.Context, remote net.Conn, source netip.Addr)
 
 // forward copies until from has ended, and then ends that direction of to.
 func forward(to, from net.Conn) error {
-	if _, err := io.Copy(to, from); err != nil {
+	if _, err := io.Copy(rawio.Conn(to), rawio.Conn(from)); err != nil {
 		return err
 	}
 	if half, ok := to.(interface{ CloseWrite() error }); ok {

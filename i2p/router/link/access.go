@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/ownsocket"
+	"github.com/onelease/onelease/internal/rawio"
 	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/internal/wholefile"
 )
@@ -102,25 +103,44 @@ func (a *Access) Listen() (net.Listener, error) {
 		if !filepath.IsAbs(path) {
 			return nil, fmt.Errorf("%s: want an absolute path", a.Address)
 		}
-		return ownsocket.Listen(path)
+		ln, err := ownsocket.Listen(path)
+		if err != nil {
+			return nil, err
+		}
+		return rawio.Listener(ln), nil
 	}
 	config, err := a.tls(serverSide)
 	if err != nil {
 		return nil, err
 	}
-	return tls.Listen("tcp", a.Address, config)
+	ln, err := net.Listen("tcp", a.Address)
+	if err != nil {
+		return nil, err
+	}
+	return tls.NewListener(rawio.Listener(ln), config), nil
 }
 
 // Dial connects to the router, for Open.
 func (a *Access) Dial(ctx context.Context) (net.Conn, error) {
 	if path, ok := strings.CutPrefix(a.Address, Unix); ok {
-		return new(net.Dialer).DialContext(ctx, "unix", path)
+		conn, err := new(net.Dialer).DialContext(ctx, "unix", path)
+		return rawio.Conn(conn), err
 	}
 	config, err := a.tls(clientSide)
 	if err != nil {
 		return nil, err
 	}
-	return (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", a.Address)
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", a.Address)
+	if err != nil {
+		return nil, err
+	}
+	config.ServerName, _, _ = net.SplitHostPort(a.Address) // it was dialed
+	encrypted := tls.Client(rawio.Conn(conn), config)
+	if err := encrypted.HandshakeContext(ctx); err != nil {
+		conn.Close()
+		return nil, err
+	}
+	return encrypted, nil
 }
 
 // Each end derives a different key pair from the Access's key, so that its messages cannot be

@@ -14,6 +14,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/noise"
+	"github.com/onelease/onelease/internal/rawio"
 )
 
 const (
@@ -177,11 +178,11 @@ func (t *Transport) initiate(conn net.Conn, to *i2p.RouterInfo, a target) (*sess
 func (t *Transport) newSession(conn net.Conn) *session {
 	conn.SetDeadline(time.Time{})
 	s := &session{
-		t: t, conn: conn, remote: addrPort(conn.RemoteAddr()), since: time.Now(),
+		t: t, conn: rawio.Conn(conn), remote: addrPort(conn.RemoteAddr()), since: time.Now(),
 		wake: make(chan struct{}, 1), stop: make(chan struct{}),
 	}
 	boundUnsent(conn)
-	s.reader.conn = conn
+	s.reader.conn = s.conn
 	s.reader.before = quickAck(conn)
 	s.reader.took = func(n int) error {
 		s.received.Add(uint64(n))

@@ -3,6 +3,7 @@ package ntcp2
 import (
 	"net"
 	"syscall"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -41,6 +42,9 @@ func quickAck(conn net.Conn) func() {
 	if err != nil {
 		return func() {}
 	}
-	set := func(fd uintptr) { syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_QUICKACK, 1) }
+	on := new(int32(1))
+	set := func(fd uintptr) { // raw, for the reason that package rawio gives
+		unix.RawSyscall6(unix.SYS_SETSOCKOPT, fd, unix.IPPROTO_TCP, unix.TCP_QUICKACK, uintptr(unsafe.Pointer(on)), unsafe.Sizeof(*on), 0)
+	}
 	return func() { raw.Control(set) }
 }
