@@ -9,6 +9,7 @@
 package pulse
 
 import (
+	"iter"
 	"sync/atomic"
 	"time"
 
@@ -18,8 +19,9 @@ import (
 const (
 	// CheckInterval is the unit in which silence is counted. If this process does not run for a
 	// while, that counts as one.
-	CheckInterval = 25 * time.Millisecond
-	// Pings are continuous while the client sends, and otherwise idlePingInterval apart.
+	CheckInterval = time.Second / 16
+	// Pings are pingInterval apart while the client sends, and otherwise idlePingInterval.
+	pingInterval     = 2 * CheckInterval
 	idlePingInterval = time.Second
 	// MinRetransmission is what TCP adds to the round trip at least before it retransmits.
 	MinRetransmission = 200 * time.Millisecond
@@ -29,19 +31,20 @@ const (
 	MinLossTimeout = 5 * time.Second
 	MaxLossTimeout = 10 * time.Second
 	// decayChecks is about how many checks a long silence is remembered for: 5 s.
-	decayChecks = 200
+	decayChecks = 80
 )
 
 // A Pulse tracks whether the other end responds. The zero value is ready for Watch.
 type Pulse struct {
-	sent     atomic.Bool // a message, since the last ping
-	heard    atomic.Bool // anything, since the last check
-	answered atomic.Bool // a ping, since the last check
+	sent     atomic.Bool               // a message, since the last ping
+	heard    atomic.Bool               // anything, since the last check
+	answered atomic.Pointer[time.Time] // when a ping was, since the last check
 
 	// These belong to the goroutine that watches.
 	rtt       rtt.Estimator // has no sample with routers that are too old to answer pings
 	pinged    bool          // a ping is unanswered
-	sincePing time.Duration
+	pingedAt  time.Time
+	sincePing time.Duration // in checks
 	silence   time.Duration // since the ping or the last frame
 	longest   time.Duration // recent silence
 	suspected bool
@@ -63,11 +66,11 @@ func (p *Pulse) lossTimeout() time.Duration {
 
 // check advances the state by one CheckInterval, and reports whether to ping the router now.
 func (p *Pulse) check() (ping bool) {
-	if p.answered.Swap(false) {
-		p.rtt.Add(p.sincePing)
+	p.sincePing += CheckInterval
+	if at := p.answered.Swap(nil); at != nil {
+		p.rtt.Add(min(at.Sub(p.pingedAt), p.sincePing))
 		p.pinged, p.suspected = false, false
 	}
-	p.sincePing += CheckInterval
 	measured := p.rtt.Smoothed() > 0
 	if p.heard.Swap(false) || !p.pinged {
 		p.longest, p.silence = max(p.silence, p.longest-p.longest/decayChecks), 0
@@ -77,35 +80,53 @@ func (p *Pulse) check() (ping bool) {
 	if measured && p.pinged && p.sincePing >= maxSuspectTimeout+p.rtt.Timeout(0) {
 		p.suspected = true // it sends, but does not receive
 	}
-	return !p.pinged && (p.sent.Swap(false) || !measured || p.sincePing >= idlePingInterval)
+	return !p.pinged && p.sincePing >= pingInterval && (p.sent.Swap(false) || !measured || p.sincePing >= idlePingInterval)
 }
 
-// Sent notes that a message was sent. Pings are then continuous.
+// Sent notes that a message was sent. Pings are then frequent.
 func (p *Pulse) Sent() { p.sent.Store(true) }
 
 // Received notes that anything has arrived.
 func (p *Pulse) Received() { p.heard.Store(true) }
 
 // Answered notes that a ping was answered.
-func (p *Pulse) Answered() { p.answered.Store(true) }
+func (p *Pulse) Answered() { p.answered.Store(new(time.Now())) }
 
 // Watch runs until done is closed. ping sends a ping, and gets the silence after which the connection
 // should be closed. notify is called when the other end becomes suspected, and when it answers again.
 func (p *Pulse) Watch(done <-chan struct{}, ping func(lossTimeout time.Duration) error, notify func(suspected bool)) {
-	ticker := time.NewTicker(CheckInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-done:
-			return
-		case <-ticker.C:
-		}
+	for range Ticks(done, CheckInterval) {
 		before := p.suspected
 		if p.check() {
-			p.pinged, p.sincePing = ping(p.lossTimeout()) == nil, 0 // the queue may be full
+			p.pingedAt, p.sincePing = time.Now(), 0
+			p.pinged = ping(p.lossTimeout()) == nil // the queue may be full
 		}
 		if p.suspected != before {
 			notify(p.suspected)
+		}
+	}
+}
+
+// Ticks yields at each multiple of interval on the wall clock, until done is closed. The ticks of all
+// connections thus coincide, and the process wakes once for them.
+func Ticks(done <-chan struct{}, interval time.Duration) iter.Seq[time.Time] {
+	next := func() time.Duration {
+		now := time.Now()
+		return now.Add(interval * 3 / 2).Truncate(interval).Sub(now)
+	}
+	return func(yield func(time.Time) bool) {
+		timer := time.NewTimer(next())
+		defer timer.Stop()
+		for {
+			select {
+			case <-done:
+				return
+			case now := <-timer.C:
+				if !yield(now) {
+					return
+				}
+				timer.Reset(next())
+			}
 		}
 	}
 }

@@ -260,15 +260,8 @@ func (w *wire) read() (kind byte, session uint32, body []byte, err error) {
 
 // beat keeps the link alive until done is closed.
 func (w *wire) beat(done <-chan struct{}, body func() []byte) {
-	ticker := time.NewTicker(aliveInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-done:
-			return
-		case <-ticker.C:
-			_ = w.write(frameAlive, 0, body()) // a full queue keeps the link alive anyway
-		}
+	for range pulse.Ticks(done, aliveInterval) {
+		_ = w.write(frameAlive, 0, body()) // a full queue keeps the link alive anyway
 	}
 }
 
