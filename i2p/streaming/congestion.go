@@ -9,6 +9,8 @@ import (
 const (
 	// initialWindow is what the tags of a new session allow: see Stream.windowLocked.
 	initialWindow = 20
+	// largeWindow is about 100 kB/s through six hops.
+	largeWindow = 4 * initialWindow
 	// minWindow is the smallest window after loss, and minDelayWindow the smallest because of delay.
 	minWindow      = 2
 	minDelayWindow = 16
@@ -30,6 +32,9 @@ const (
 	delayNoise = 30 * time.Millisecond
 	// busyNoise is what a busy machine adds. On a short path that must not count as many round trips of queue.
 	busyNoise = 250 * time.Millisecond
+	// jitterFraction is the part of a round trip by which an ordinary packet is slower than the fastest:
+	// hops batch what they forward, and the peer delays its acks.
+	jitterFraction = 8
 	// drainInterval is how often a standing queue is drained to measure the path without it.
 	drainInterval = 15 * time.Second
 	maxDrain      = time.Second
@@ -45,9 +50,9 @@ const (
 // DESIGN.md has the reasons, and what is adapted to tunnels.
 type congestion struct {
 	window, limit float64
-	threshold     float64 // the window doubles up to here on a new path
-	growth        float64 // added for each acked packet while there is no queue
-	beforeCut     float64
+	threshold     float64                          // the window doubles up to here on a new path
+	growth        float64                          // added for each acked packet while there is no queue
+	beforeCut     struct{ window, growth float64 } // zero unless a cut can be undone
 
 	since time.Duration // packets sent earlier describe another path
 	cutAt time.Duration // packets sent earlier describe another window
@@ -114,8 +119,11 @@ func (c *congestion) onAck(now time.Duration, d delivery, n int) {
 		return
 	}
 	d.rtt = min(d.rtt, c.base+d.excess) // the acks of some streams take longer tunnels
+	if c.delay < c.base/jitterFraction {
+		d.rtt -= c.base / jitterFraction
+	}
 	growth, carried := c.growth, float64(d.flight)-c.queueOf(d)
-	if c.window > 4*initialWindow { // hops delay a fast transfer a little while their own windows grow
+	if c.window > largeWindow { // hops delay a fast transfer a little while their own windows grow
 		carried = min(carried+c.alpha()/2, float64(d.flight))
 	}
 	if c.window < c.threshold {
@@ -160,8 +168,8 @@ func (c *congestion) endPeriod(now time.Duration, d delivery) {
 	if c.queued++; c.queued > 1 {
 		c.threshold, c.growth = 0, min(c.growth, steadyGrowth)
 	}
-	if d.sentAt >= c.cutAt {
-		c.window = min(max((c.window+flight-queue+alpha)/2, min(c.window, minDelayWindow)), c.limit)
+	if next := max((c.window+flight-queue+alpha)/2, min(c.window, minDelayWindow)); next < c.window || d.sentAt >= c.cutAt {
+		c.window = min(next, c.limit)
 	}
 	waited := now - c.drainedAt
 	if c.queued > 1 && c.delay < maxDrain && (waited > drainInterval || queue > 1.5*alpha && waited > 4*c.srtt) {
@@ -177,14 +185,18 @@ func (c *congestion) onLoss(now, sentAt time.Duration, n int) {
 		return
 	}
 	if c.lost += n; c.delay > c.base/8 || float64(c.lost) > 2+c.window*lossTolerated {
-		c.beforeCut, c.cutAt = c.window, now
+		c.beforeCut.window, c.beforeCut.growth, c.cutAt = c.window, c.growth, now
 		c.window, c.threshold, c.growth = max(c.window*0.7, minWindow), 0, lossyGrowth
 	}
 }
 
-// undoCut runs when a repeated packet had not been lost.
+// undoCut runs when a repeated packet had not been lost. A queue justifies the smaller window anyway.
 func (c *congestion) undoCut() {
-	c.window, c.beforeCut = min(max(c.window, c.beforeCut), c.limit), 0
+	if c.queued == 0 {
+		c.window = min(max(c.window, c.beforeCut.window), c.limit)
+	}
+	c.growth = max(c.growth, c.beforeCut.growth)
+	c.beforeCut.window, c.beforeCut.growth = 0, 0
 }
 
 // newPath forgets the measurements. It keeps floor, since the paths may share a queue.
@@ -197,7 +209,7 @@ func (c *congestion) leavePath(now time.Duration) {
 	pause := min(c.srtt-c.floor.least(), maxDrain)
 	// Half the rate at first, or the hops' connections, which start slowly, would inflate base.
 	c.threshold = c.window * float64(c.floor.least()) / float64(c.srtt)
-	c.window = max(c.threshold/2, min(c.window, initialWindow))
+	c.window = max(c.threshold/2, min(c.threshold, 2*initialWindow), min(c.window, initialWindow))
 	c.newPath(now)
 	c.nextSend = now + pause
 }
@@ -219,7 +231,7 @@ func (c *congestion) paceGrain() time.Duration {
 // onSent sets the time of the next packet, so that a window takes a little less than a round trip.
 func (c *congestion) onSent(now time.Duration) {
 	gain := 1.25
-	if c.growth == startGrowth && c.since == 0 && c.window < 4*initialWindow {
+	if c.growth == startGrowth && c.since == 0 && c.window < largeWindow {
 		gain = 2
 	}
 	interval := time.Duration(float64(c.srtt) / (c.window * gain))

@@ -197,7 +197,7 @@ func (f *flow) acked(now, oldest time.Duration, d delivery, packets, bytes int) 
 	f.roundBytes += bytes
 	f.roundPackets += packets
 	if !first {
-		if d.sentAt < f.roundStart {
+		if d.sentAt < f.roundStart || d.rtt == 0 { // the ack of a repeated packet may be for its first copy
 			return
 		}
 		if now-f.roundStart < minRound {
@@ -219,7 +219,7 @@ func (f *flow) reportLocked(now time.Duration) {
 		RTT:       f.srtt,
 		Rate:      float64(f.roundBytes) / (now - f.roundStart).Seconds(),
 		Loss:      float64(f.lost) / float64(f.lost+f.roundPackets),
-		Saturated: f.queued > 0 || f.cutAt > f.roundStart,
+		Saturated: f.queued > 0 || f.cutAt > f.roundStart && f.beforeCut.window > 0,
 	})
 	if chosen {
 		f.switchedAt, f.overtakenUntil, f.admitAt = now, now+f.srtt*5/4, 0
@@ -251,15 +251,28 @@ func (f *flow) undoLoss() {
 	f.undoCut()
 }
 
+// untriedLocked reports whether nothing has arrived yet by a path that we chose.
+func (f *flow) untriedLocked() bool {
+	return f.switchedAt != 0 && f.since == f.switchedAt && f.base == 0
+}
+
 // trialEnd returns when to give up a path that we chose, if g was sent by it and nothing has arrived yet.
 // Otherwise it returns 0. The stream's own timeout is inflated by the queue of the path before.
 func (f *flow) trialEnd(g *segment) time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.switchedAt == 0 || f.since != f.switchedAt || f.base != 0 || g.sentAt < f.since {
+	if !f.untriedLocked() || g.sentAt < f.since {
 		return 0
 	}
 	return g.sentAt + max(2*f.floor.least(), time.Second)
+}
+
+// fast reports whether the path carries a large window in spite of its losses. A random other one would
+// probably be slower, and that window would queue on it for many seconds.
+func (f *flow) fast() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.window >= largeWindow
 }
 
 // othersProgress reports whether other streams get acks while st gets none. The path works then.
@@ -272,7 +285,11 @@ func (f *flow) othersProgress(st *Stream, now time.Duration) bool {
 func (f *flow) noteSilence(now time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.restart(now)
+	if f.untriedLocked() {
+		f.newPath(now) // the Link returns to the path that carried this window
+	} else {
+		f.restart(now)
+	}
 }
 
 // setLimit sets the largest window by what the peer turned out to be. Java I2P stays Java I2P.

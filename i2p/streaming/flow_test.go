@@ -1,7 +1,9 @@
 package streaming
 
 import (
+	"cmp"
 	"io"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -124,4 +126,42 @@ func TestBusyMachine(t *testing.T) {
 			t.Errorf("%d of 500,000 bytes a second", rate)
 		}
 	})
+}
+
+type failureCounter struct {
+	Link
+	failures atomic.Int32
+}
+
+func (c *failureCounter) PathFailed(*Remote) { c.failures.Add(1) }
+func (c *failureCounter) PeerDone(*Remote)   {}
+
+// A packet that is lost twice condemns a slow path, but not one that carries a large window.
+func TestFastPathSurvivesRepeatedLoss(t *testing.T) {
+	for rate, want := range map[int]int32{30_000: 1, 2 << 20: 0} {
+		farBubble(t, func(t *testing.T, w *wire, a, b *end) {
+			link := &failureCounter{Link: b}
+			b.paths = link
+			w.set(func() { w.rate = rate })
+			startDownload(t, a, b)
+			time.Sleep(20 * time.Second)
+			var victim uint32
+			drops := 0
+			w.set(func() {
+				w.drop = func(from *end, p *Packet) bool {
+					if from != b || drops == 2 {
+						return false
+					}
+					if victim = cmp.Or(victim, p.Seq); p.Seq == victim {
+						drops++
+					}
+					return p.Seq == victim
+				}
+			})
+			time.Sleep(10 * time.Second)
+			if got, again := link.failures.Load(), b.Stats().Retransmits; got != want || again < 2 {
+				t.Errorf("at %d B/s: %d path failures and %d retransmissions, want %d failures", rate, got, again, want)
+			}
+		})
+	}
 }

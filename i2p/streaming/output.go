@@ -137,7 +137,7 @@ func (st *Stream) transmitLocked(g *segment, now time.Duration) {
 		st.lost--
 		st.inFlight++
 	}
-	if g.sends > 1 {
+	if g.sends > 1 && !st.flow.fast() {
 		st.pathFailedLocked()
 	}
 	if g.sends > 0 {

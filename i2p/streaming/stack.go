@@ -69,7 +69,7 @@ type Link interface {
 // A PathLink is a Link that has several paths to a peer. The same rules apply to its methods.
 type PathLink interface {
 	Link
-	// PathFailed reports a retransmission timeout, or a packet that was lost twice.
+	// PathFailed reports a retransmission timeout, or a packet that was lost twice on a slow path.
 	PathFailed(to *Remote)
 	// PeerDone follows our CLOSE to a peer that has closed first. i2pd does not answer it.
 	PeerDone(to *Remote)
