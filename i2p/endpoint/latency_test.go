@@ -166,22 +166,27 @@ func TestFailoverPause(t *testing.T) {
 	}
 }
 
-// watchFlows counts the site's outbound tunnels. The first one loses that many messages of ten.
+// watchFlows counts the site's outbound tunnels that carry data. The first one loses that many messages of ten.
 func (w *wan) watchFlows(tenths int) (count func() int) {
-	random, flows, first := rand.New(rand.NewPCG(1, 2)), map[uint64]bool{}, uint64(0)
+	random, flows, first := rand.New(rand.NewPCG(1, 2)), map[uint64]int{}, uint64(0)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.lose = func(from *lane, flow uint64) bool {
 		if !slices.Contains(w.routers, from) {
 			return false
 		}
-		first, flows[flow] = cmp.Or(first, flow), true
+		first, flows[flow] = cmp.Or(first, flow), flows[flow]+1
 		return flow == first && random.IntN(10) < tenths
 	}
-	return func() int {
+	return func() (used int) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		return len(flows)
+		for _, messages := range flows {
+			if messages > probesPerPath {
+				used++
+			}
+		}
+		return used
 	}
 }
 

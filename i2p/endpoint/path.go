@@ -49,6 +49,10 @@ type path struct {
 	refusedUntil time.Time
 }
 
+func (p *path) moveTo(c course, now time.Time) {
+	p.course, p.waitingSince, p.changedAt, p.failed = c, now, now, false
+}
+
 // Reroute makes the next message to a remote take another path, because the current one loses too
 // much. It does nothing within three round trips of the last change, whose effect is not known yet,
 // unless that was only a trial.
@@ -80,10 +84,9 @@ func (p *Peer) pathFailedLocked(now time.Time) bool {
 	return p.path.failed || waited >= minPathTimeout && waited >= p.timeout(0, 2)
 }
 
-// chooseLocked makes sure that the path has a router and a lease. It keeps both while they work; with
+// chooseLocked makes sure that way has a router and a lease. It keeps both while they work; with
 // reroute it changes them and the outbound tunnel, since any of the three may be dead.
-func (p *Peer) chooseLocked(now time.Time, reroute bool) error {
-	way := &p.path
+func (p *Peer) chooseLocked(way *path, now time.Time, reroute bool) error {
 	if reroute {
 		way.waitingSince, way.changedAt, way.failed = now, now, false
 	}

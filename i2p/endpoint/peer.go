@@ -101,8 +101,8 @@ func (p *Peer) timeout(least time.Duration, roundTrips float64) time.Duration {
 	return max(least, time.Duration(roundTrips*float64(p.session.RoundTrip())))
 }
 
-// heard records a message from the remote.
-func (p *Peer) heard(l *Link, tunnel uint32) {
+// heard records a message from the remote, and the tokens that it acknowledges.
+func (p *Peer) heard(l *Link, tunnel uint32, acked []uint64) {
 	now := time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -112,6 +112,9 @@ func (p *Peer) heard(l *Link, tunnel uint32) {
 	}
 	p.usedLocked(l, tunnel, now)
 	p.flushLocked(now)
+	for _, token := range acked {
+		p.probeAckedLocked(token, now)
+	}
 }
 
 // buffers pools the buffers for framing and encrypting messages.
@@ -183,7 +186,7 @@ func (p *Peer) sendDataLocked(framed []byte, now time.Time) error {
 
 // sealLocked encrypts a message and sends it, on a different path if reroute is set.
 func (p *Peer) sealLocked(cloves []ratchet.Clove, o ratchet.Options, reroute bool, now time.Time) error {
-	if err := p.chooseLocked(now, reroute && !p.fallBackLocked(now)); err != nil {
+	if err := p.chooseLocked(&p.path, now, reroute && !p.fallBackLocked(now)); err != nil {
 		return err
 	}
 	if p.path.link.load.backlog(now) > maxBacklog { // before a message number is spent

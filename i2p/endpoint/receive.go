@@ -67,7 +67,7 @@ func (l *Link) ReceiveFrom(tunnel uint32, garlic []byte) {
 	p := e.peerOf(sessions, m)
 	from, _ := p.Destination()
 	if p != nil {
-		p.heard(l, tunnel)
+		p.heard(l, tunnel, m.Acked)
 	}
 	for _, c := range m.Cloves {
 		if c.Type != ratchet.TypeData || len(c.Body) < 4 {

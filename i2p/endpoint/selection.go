@@ -21,15 +21,13 @@ const (
 	fastRate = 160_000
 	// A trial ends when the path's rate is known, or after maxTrialRounds.
 	maxTrialRounds = 6
-	// A remote gets trialBurst trials, and then one for each trialInterval.
-	trialBurst    = 4
-	trialInterval = time.Minute
 )
 
 // A measurement describes one path to one remote. The remote can fake it, so it is used for nothing else.
 type measurement struct {
 	course
 	rate, lastRate float64 // rate is the better of the last two rounds, less their loss
+	rtt            time.Duration
 	rounds         int
 	saturated      bool // in the last round
 	known          bool // also in the one before, or the rate has stopped growing
@@ -39,18 +37,18 @@ func (m *measurement) add(r Round) {
 	rate := r.Rate * (1 - r.Loss)
 	m.known = r.Saturated && (m.saturated || rate < minGain*m.lastRate)
 	m.rate, m.lastRate = max(rate, m.lastRate), rate
-	m.rounds, m.saturated = m.rounds+1, r.Saturated
+	m.rtt, m.rounds, m.saturated = r.RTT, m.rounds+1, r.Saturated
 }
 
 // A selection looks for a fast path to a remote, by moving its transfers:
 //
-//	settled --the path is saturated and slow--> trial --clearly faster--> settled on the new path
-//	   ^-------------- not faster, or silent -----'
+//	settled --the path is saturated and slow, and a search has found another--> trial --not slower--> settled there
+//	   ^---------------------------------------------------- slower, or silent ---'
 type selection struct {
-	current   measurement
-	fallback  *measurement // during a trial
-	paidUntil time.Time    // each trial adds trialInterval
-	reported  time.Time
+	current  measurement
+	fallback *measurement // during a trial
+	search   search
+	reported time.Time
 }
 
 // Measured records a round of a remote's streams, and may move them to a router with more free
@@ -94,34 +92,39 @@ func (e *Endpoint) Measured(remote i2p.Hash, r Round) (changed, chosen bool) {
 // selectLocked starts or ends a trial, and reports whether that changed the path.
 func (p *Peer) selectLocked(now time.Time) bool {
 	s := p.selection
-	known := s.current.known
 	if s.fallback != nil && s.current.rate > minGain*s.fallback.rate {
 		s.fallback = nil
 		p.endpoint.trialsWon.Add(1)
 	}
-	if s.fallback != nil {
-		if s.current.saturated && 2*s.current.rate < s.fallback.rate {
-			known, s.paidUntil = true, s.paidUntil.Add(trialInterval) // a costly trial counts twice
-		}
-		return (known || s.current.rounds >= maxTrialRounds) && (p.tryPathLocked(now) || p.fallBackLocked(now))
+	slow := s.current.rate < fastRate
+	if slow && s.current.saturated {
+		p.searchLocked(now)
 	}
-	if !known || s.current.rate >= fastRate || !p.tryPathLocked(now) {
+	if s.fallback != nil {
+		muchSlower := s.current.saturated && 2*s.current.rate < s.fallback.rate
+		if !s.current.known && !muchSlower && s.current.rounds < maxTrialRounds {
+			return false
+		}
+		if minGain*s.current.rate < s.fallback.rate {
+			return p.tryFoundLocked(now) || p.fallBackLocked(now)
+		}
+		s.fallback = nil // returning would cost more than it gains
+	}
+	if !s.current.known || !slow || !p.tryFoundLocked(now) {
 		return false
 	}
 	s.fallback = new(s.current)
 	return true
 }
 
-// tryPathLocked changes the path, if the remote has a trial left.
-func (p *Peer) tryPathLocked(now time.Time) bool {
-	s := p.selection
-	paid := later(s.paidUntil, now).Add(trialInterval)
-	if paid.Sub(now) > trialBurst*trialInterval {
-		return false
+// tryFoundLocked moves to the path that the last search has found, and reports whether there was one.
+func (p *Peer) tryFoundLocked(now time.Time) bool {
+	found, ok := p.selection.search.take(now)
+	if ok {
+		p.endpoint.trials.Add(1)
+		p.path.moveTo(found, now)
 	}
-	s.paidUntil = paid
-	p.endpoint.trials.Add(1)
-	return p.chooseLocked(now, true) == nil
+	return ok
 }
 
 // fallBackLocked ends a trial by returning to the path before it, and reports whether there was one.
@@ -130,9 +133,7 @@ func (p *Peer) fallBackLocked(now time.Time) bool {
 	if s == nil || s.fallback == nil {
 		return false
 	}
-	s.paidUntil = s.paidUntil.Add((trialBurst - 1) * trialInterval) // the search is over for a while
-	way := &p.path
-	way.course, s.fallback = s.fallback.course, nil
-	way.waitingSince, way.changedAt, way.failed = now, now, false
+	p.path.moveTo(s.fallback.course, now)
+	s.fallback = nil
 	return true
 }

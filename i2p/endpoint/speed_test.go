@@ -19,12 +19,16 @@ func endless(conn net.Conn) {
 	}
 }
 
+// probesPerPath is the most that a search sends through a path.
+const probesPerPath = 2
+
 // A download is what a visitor got in a minute, and what that took.
 type download struct {
 	rate         int // bytes per second
 	pause, queue time.Duration
 	repeated     float64 // fraction of packets
-	paths        int
+	paths        int     // that carried data
+	probed       int     // other paths
 }
 
 // downloadBy runs streams to one visitor. The site's nth path has the bandwidth rate(n) and an unbounded
@@ -44,7 +48,13 @@ func downloadBy(t *testing.T, config endpoint.Config, streams int, rate func(n i
 		visitor, home := w.visitor()
 		rates, busy, start, stores := map[uint64]int{}, map[uint64]time.Time{}, time.Now(), w.stores.Load()
 		w.mu.Lock()
+		messages := map[uint64]int{}
 		w.lose = func(from *lane, flow uint64) bool {
+			if from != home {
+				if messages[flow]++; messages[flow] == probesPerPath+1 {
+					d.paths++
+				}
+			}
 			if _, known := rates[flow]; !known && from != home {
 				rates[flow] = rate(len(rates))
 			}
@@ -69,7 +79,7 @@ func downloadBy(t *testing.T, config endpoint.Config, streams int, rate func(n i
 				pause := longestPause(t, conn, time.Until(start.Add(time.Minute)))
 				w.mu.Lock()
 				defer w.mu.Unlock()
-				d.pause, d.paths = max(d.pause, pause), len(rates)
+				d.pause, d.probed = max(d.pause, pause), len(rates)-d.paths
 			})
 		}
 		all.Wait()
@@ -88,7 +98,7 @@ func downloadBy(t *testing.T, config endpoint.Config, streams int, rate func(n i
 func TestAllPathsSlow(t *testing.T) {
 	for _, streams := range []int{1, 8} {
 		d := downloadBy(t, endpoint.Config{}, streams, func(int) int { return 100_000 })
-		if d.rate < 55_000 || d.pause >= 5*time.Second || d.repeated > 0.01 || d.queue > roundTrip*5/4 || d.paths > 5 {
+		if d.rate < 55_000 || d.pause >= 2*roundTrip || d.repeated > 0.01 || d.queue > roundTrip*5/4 || d.paths > 5 || d.paths+d.probed > 13 {
 			t.Errorf("%d streams: %+v", streams, d)
 		}
 	}
@@ -98,16 +108,24 @@ func TestSlowPathIsLeft(t *testing.T) {
 	thirdIsFast := func(n int) int { return []int{48_000, 32_000, 1_000_000}[n%3] }
 	kept := downloadBy(t, endpoint.Config{NoPathSelection: true}, 1, thirdIsFast)
 	left := downloadBy(t, endpoint.Config{}, 1, thirdIsFast)
-	if kept.paths != 1 || left.paths != 3 || left.rate < 3*kept.rate || left.repeated > 0.01 {
+	if kept.paths != 1 || kept.probed != 0 || left.paths != 2 || left.rate < 3*kept.rate || left.repeated > 0.01 {
 		t.Errorf("without selection %+v, with it %+v", kept, left)
 	}
 }
 
-// A transfer returns to its path if the others are slower or dead.
+// A transfer returns to its path if another passes the probes but is slower.
 func TestBestPathIsKept(t *testing.T) {
-	for _, others := range []int{32_000, 0} {
-		d := downloadBy(t, endpoint.Config{}, 1, func(n int) int { return []int{128_000, others}[min(n, 1)] })
-		if d.rate < 45_000 || d.pause > 5*time.Second || d.paths > 5 {
+	d := downloadBy(t, endpoint.Config{}, 1, func(n int) int { return []int{128_000, 32_000}[min(n, 1)] })
+	if d.rate < 45_000 || d.pause > 2*roundTrip || d.paths < 2 || d.paths > 5 {
+		t.Errorf("%+v", d)
+	}
+}
+
+// No data enters a path that is dead or very slow, so the search for a better one costs the transfer nothing.
+func TestProbesRejectBadPaths(t *testing.T) {
+	for _, others := range []int{0, 5_000} {
+		d := downloadBy(t, endpoint.Config{}, 8, func(n int) int { return []int{128_000, others}[min(n, 1)] })
+		if d.paths != 1 || d.probed == 0 || d.probed > 12 || d.repeated > 0 || d.rate < 85_000 {
 			t.Errorf("other paths of %d B/s: %+v", others, d)
 		}
 	}

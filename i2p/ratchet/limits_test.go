@@ -3,6 +3,7 @@ package ratchet
 import (
 	"crypto/rand"
 	"errors"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -204,5 +205,23 @@ func TestLostInARow(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// A message of padding alone has the size that was asked for, and is acknowledged.
+func TestPadding(t *testing.T) {
+	a, b := established(t, Config{})
+	garlic, err := a.session.Seal(nil, nil, Options{Token: 7, Padding: 12_000})
+	if err != nil || len(garlic) < 12_000 || len(garlic) > 12_100 {
+		t.Fatalf("%d bytes, error %v", len(garlic), err)
+	}
+	if m := b.open(t, garlic); len(m.Cloves) != 0 {
+		t.Errorf("%d cloves", len(m.Cloves))
+	}
+	if m := a.open(t, b.sealEmpty(t)); !slices.Contains(m.Acked, 7) {
+		t.Errorf("acknowledged %v, want 7", m.Acked)
+	}
+	if _, err := a.session.Seal(nil, nil, Options{Padding: 65_535}); err == nil {
+		t.Error("a message that no tunnel carries was sealed")
 	}
 }

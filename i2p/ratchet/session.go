@@ -132,6 +132,8 @@ type Options struct {
 	// Renew indicates that the remote may have lost the session, as after a restart. The message
 	// begins a new handshake, unless one began within the last round trips.
 	Renew bool
+	// Padding, if not 0, is the number of bytes of padding in a message of an established session.
+	Padding uint16
 }
 
 // LeaseSet returns the newest LeaseSet of the remote, nil if none is known or its offline
@@ -344,7 +346,11 @@ func (x *Session) sealExisting(p *pair, b []byte, cloves []Clove, o Options, now
 	if o.End {
 		b = append(appendBlock(b, blockTermination, 1), 0)
 	}
-	b = appendPadding(b, at+tagSize)
+	if size := int(o.Padding); size > 0 {
+		b = append(appendBlock(b, blockPadding, size), make([]byte, size)...)
+	} else {
+		b = appendPadding(b, at+tagSize)
+	}
 	if err := checkSize(len(b) - at); err != nil {
 		return nil, err
 	}

@@ -1,0 +1,110 @@
+package endpoint
+
+import (
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/onelease/onelease/i2p/ratchet"
+)
+
+const (
+	// candidates is the number of paths that a search probes.
+	candidates = 3
+	// probePadding is the size of a long probe. It takes a slow hop a noticeable time, and fits into
+	// the initial window of a connection between two hops.
+	probePadding = 12_000
+	// searchRounds is the number of round trips after which a search has failed.
+	searchRounds = 3
+	// foundLifetime is how long the result of a search is valid.
+	foundLifetime = 30 * time.Second
+	// A remote gets searchBurst searches, and then one for each searchInterval.
+	searchBurst    = 4
+	searchInterval = time.Minute
+)
+
+// A search probes other paths to a remote while its transfers stay on the current one. Probes are messages
+// without data, so a dead or slow path delays no stream.
+//
+// Each candidate first gets a short probe, which also makes its two tunnels connect to each other. Once that
+// is acknowledged it gets a long one. The first long probe to return within the round trip of the
+// saturated path wins.
+type search struct {
+	probes    []probe       // unanswered
+	limit     time.Duration // for the round trip of a long probe
+	found     *course
+	ends      time.Time // of the search, or of its result
+	paidUntil time.Time // each search adds searchInterval
+}
+
+type probe struct {
+	course
+	token  uint64
+	sentAt time.Time
+	long   bool
+}
+
+// searchLocked starts a search, unless the last one is not over or the remote has none left.
+func (p *Peer) searchLocked(now time.Time) {
+	sel := p.selection
+	s := &sel.search
+	paid := later(s.paidUntil, now).Add(searchInterval)
+	if now.Before(s.ends) || paid.Sub(now) > searchBurst*searchInterval {
+		return
+	}
+	*s = search{limit: sel.current.rtt, ends: now.Add(searchRounds * sel.current.rtt), paidUntil: paid}
+	if sel.fallback != nil {
+		s.limit = min(s.limit, sel.fallback.rtt)
+	}
+	way := path{course: p.path.course}
+	for range candidates {
+		if p.chooseLocked(&way, now, true) == nil {
+			p.probeLocked(way.course, false, now)
+		}
+	}
+}
+
+func (p *Peer) probeLocked(c course, long bool, now time.Time) {
+	if !p.session.Ready() || c.link.load.backlog(now) > maxBurstBacklog {
+		return
+	}
+	o := ratchet.Options{Token: rand.Uint64() | 1}
+	if long {
+		o.Padding = probePadding
+	}
+	way := path{course: c}
+	if garlic, err := p.session.Seal(nil, nil, o); err == nil && way.pass(c.link, garlic, now) == nil {
+		s := &p.selection.search
+		s.probes = append(s.probes, probe{c, o.Token, now, long})
+	}
+}
+
+// probeAckedLocked advances the search when the remote acknowledges a probe.
+func (p *Peer) probeAckedLocked(token uint64, now time.Time) {
+	if p.selection == nil {
+		return
+	}
+	s := &p.selection.search
+	i := slices.IndexFunc(s.probes, func(pr probe) bool { return pr.token == token })
+	if i < 0 || now.After(s.ends) {
+		return
+	}
+	acked := s.probes[i]
+	s.probes = slices.Delete(s.probes, i, i+1)
+	if !acked.long {
+		p.probeLocked(acked.course, true, now)
+	} else if now.Sub(acked.sentAt) <= s.limit {
+		s.probes, s.found, s.ends = nil, &acked.course, now.Add(foundLifetime)
+	}
+}
+
+// take returns the path that was found, if it is still usable. That ends the search.
+func (s *search) take(now time.Time) (_ course, ok bool) {
+	found := s.found
+	if found == nil {
+		return course{}, false
+	}
+	ok = now.Before(s.ends) && !found.link.closed.Load() && rank(found.link) == 0
+	s.found, s.ends = nil, now
+	return *found, ok
+}
