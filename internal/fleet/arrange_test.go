@@ -131,3 +131,17 @@ func TestRoutersInAnyOrder(t *testing.T) {
 		}
 	}
 }
+
+// After an election the owner may report between a frontend's attachment and its first report. The owner
+// must keep that route: it would disconnect from a router without an address.
+func TestOwnerReportsBeforeFrontend(t *testing.T) {
+	b := newBench(t)
+	if _, err := b.AttachRouter("a", 0, func(*controlpb.ToRouter) {}); err != nil {
+		t.Fatal(err)
+	}
+	b.owner.Handle(&controlpb.FromOwner{Report: &controlpb.OwnerReport{Routes: []*controlpb.OwnerReport_Route{{Name: "a", Address: "a:1", State: Up}}}})
+	b.Step()
+	if routes := b.owner.orders.GetRoutes(); len(routes) != 1 || routes[0].GetAddress() != "a:1" {
+		t.Errorf("the owner is told to use %v", routes)
+	}
+}
