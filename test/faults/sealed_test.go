@@ -80,7 +80,7 @@ func TestPacketFields(t *testing.T) {
 		var in, out []link.Tunnel
 		ct.Await(t, "tunnels", func() bool {
 			in, out, _ = session.Tunnels(t.Context())
-			return len(in) > 0 && len(out) > 0
+			return len(in) > 0 && len(out) > 0 && session.CanSend()
 		})
 		near, far := net.Pipe()
 		go sealed.Serve(t.Context(), far, func(_ context.Context, _ []byte, s sealed.Sink) (func(), error) {
