@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -24,6 +25,7 @@ var (
 	phasesFlag    = flag.String("phases", "pages,six,down1:5,down8:5,up1:5,kill,hole", "phases in order, each NAME or NAME:TIMES; also back, up8 and idle")
 	strangers     = flag.Int("strangers", 5, "visitors that begin with six parallel requests")
 	transfersFlag = flag.Int("transfers", 2, "visitors of each site that download or upload at a time; each is a sample")
+	aloneFlag     = flag.Bool("alone", false, "sites take turns in each phase instead of competing for the hops")
 	hopRateFlag   = flag.Int("hop-rate", defaultHopRate/kB, "bandwidth of the hops that are not slow, in kB/s")
 	othersFlag    = flag.Bool("others", true, "add a Java I2P visitor and an Onelease visitor")
 	logsFlag      = flag.String("logs", "", "absolute path of a directory to keep logs, metrics and tables in")
@@ -123,7 +125,12 @@ func (c *comparison) phase(name string, run func(*trial)) {
 	c.events.Println("phase", name)
 	begin, before := time.Now(), c.net.Stats()
 	trials := make([]*trial, len(c.sites))
+	var turn sync.Mutex
 	each(c.sites, func(i int, s *site) {
+		if *aloneFlag {
+			turn.Lock()
+			defer turn.Unlock()
+		}
 		trials[i] = &trial{world: c.world, audience: &c.audience, site: s, timeout: pageTimeout}
 		run(trials[i])
 	})

@@ -18,6 +18,8 @@ const (
 	losses      = "onelease_backend_router_losses_total"
 	retransmits = "onelease_streams_retransmits_total"
 	packetsOut  = "onelease_streams_packets_out_total"
+	pathTrials  = "onelease_backend_path_trials_total"
+	pathsWon    = "onelease_backend_path_trials_won_total"
 	builds      = "onelease_router_builds_total"
 	lookups     = "onelease_router_lookups_total"
 	drops       = "onelease_router_dropped_total"

@@ -13,6 +13,7 @@
 //	               far=/path/to/onelease measures another build
 //	-phases        pages, six, kill, hole, back, down1, down8, up1, up8, idle; down1:5 runs one five times
 //	-transfers     visitors of each site that download or upload concurrently; default 2
+//	-alone         sites take turns instead of competing for the hops
 //	-hop-rate      bandwidth of the hops in kB/s
 //	-strangers     visitors that take part in six without a session
 //	-others=false  leaves out the visitors on Java I2P and Onelease

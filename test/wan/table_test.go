@@ -116,6 +116,8 @@ func rows() []row {
 	return append(all,
 		countRow(survivors),
 		ratioRow("packets retransmitted, %", retransmits, packetsOut, 100),
+		sumRow("paths tried", pathTrials),
+		sumRow("paths that were faster", pathsWon),
 		ratioRow("tunnel builds that succeeded, %", builds+`{result="succeeded"}`, builds, 100),
 		ratioRow("lookups that found, %", lookups+`{result="found"}`, lookups, 100),
 		sumRow("messages that routers dropped", drops),
