@@ -126,16 +126,16 @@ func (h *Host) Run(ctx context.Context) error {
 	defer h.cfg.Neighbors.join(h)()
 	sending, stopSending := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopSending()
-	var group sync.WaitGroup
-	group.Go(func() { h.transport.run(ctx, sending) })
-	<-ctx.Done()
-	close(h.stop)
-	h.ports.closeAll()
-	if stack := h.stack(); stack != nil {
-		stack.Close()
-	}
-	stopSending()
-	group.Wait()
+	context.AfterFunc(ctx, func() {
+		close(h.stop)
+		h.ports.closeAll()
+		if stack := h.stack(); stack != nil {
+			stack.Close()
+		}
+		stopSending()
+	})
+	h.transport.run(ctx, sending)
+	<-sending.Done()
 	return nil
 }
 

@@ -61,11 +61,13 @@ type quota struct{ router, tunnel *limiter }
 type Source struct {
 	mu      sync.Mutex
 	router  limiter
-	tunnels [32]struct {
-		id uint32
-		limiter
-	}
-	next int // the entry to reuse
+	tunnels *[32]tunnelLimiter // nil until used: a Destination that only dials gets no handshakes
+	next    int                // the entry to reuse
+}
+
+type tunnelLimiter struct {
+	id uint32
+	limiter
 }
 
 // share returns a tunnel's quota of rate. The router's limit is for one that invents tunnel numbers.
@@ -76,6 +78,9 @@ func (s *Source) share(tunnel uint32, rate float64) quota {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.tunnels == nil {
+		s.tunnels = new([32]tunnelLimiter)
+	}
 	i := 0
 	for i < len(s.tunnels) && s.tunnels[i].id != tunnel {
 		i++

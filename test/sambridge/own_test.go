@@ -11,8 +11,7 @@ import (
 	"github.com/onelease/onelease/test/i2pd/samclient"
 )
 
-// A session above routers of Onelease has neither frontends nor a balancer, and shares its
-// connections: it takes a fifth of the memory and of the goroutines of one above stock routers.
+// A session on Onelease routers shares its connections, so it needs far less than one on stock routers.
 // The race detector has larger stacks.
 const (
 	ownSessionBudget = 100 << 10
@@ -25,7 +24,7 @@ func TestOwnCapacity(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	sessions, limit := 10, 4*time.Minute
+	sessions, limit := 40, 4*time.Minute // with fewer, the runtime's own stack caches dominate
 	if soaking() {
 		sessions, limit = 1000, 20*time.Minute
 	}
