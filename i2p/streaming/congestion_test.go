@@ -48,3 +48,18 @@ func TestSpuriousLossIsUndone(t *testing.T) {
 		}
 	}
 }
+
+// Silence on a path that was only tried keeps the window for the way back. Further silence does not.
+func TestFailedTrialKeepsTheWindow(t *testing.T) {
+	f := &flow{congestion: newCongestion()}
+	now := f.rounds(time.Minute, 3, 0)
+	f.switchedAt = now
+	f.leavePath(now)
+	before := f.window
+	if f.noteSilence(now + testRTT); f.window != before {
+		t.Errorf("a window of %.0f after the trial, want %.0f", f.window, before)
+	}
+	if f.noteSilence(now + 3*testRTT); f.window != minWindow {
+		t.Errorf("a window of %.0f after more silence, want %d", f.window, minWindow)
+	}
+}

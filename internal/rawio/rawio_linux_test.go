@@ -1,0 +1,15 @@
+//go:build !race
+
+package rawio
+
+import "testing"
+
+// The other tests would also pass with plain connections.
+func TestSocketsAreWrapped(t *testing.T) {
+	plain, accepted := pair(t)
+	for _, conn := range []any{Conn(plain), accepted} {
+		if _, ok := conn.(*socket); !ok {
+			t.Errorf("got %T, want *socket", conn)
+		}
+	}
+}
