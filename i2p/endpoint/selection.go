@@ -15,7 +15,7 @@ type Round struct {
 }
 
 const (
-	// minGain is how much better another path or router must be to replace the current one.
+	// minGain is the factor by which the rates of two paths or routers must differ to count as different.
 	minGain = 1.25
 	// fastRate is the rate in bytes per second from which a path is kept whatever others may offer.
 	fastRate = 160_000
@@ -42,8 +42,8 @@ func (m *measurement) add(r Round) {
 
 // A selection looks for a fast path to a remote, by moving its transfers:
 //
-//	settled --the path is saturated and slow, and a search has found another--> trial --not slower--> settled there
-//	   ^---------------------------------------------------- slower, or silent ---'
+//	settled --slow, and a search has found a path--> trial --not slower--> settled on that path
+//	   ^------------------------- slower, or silent ---'
 type selection struct {
 	current  measurement
 	fallback *measurement // during a trial

@@ -184,7 +184,7 @@ func (c *congestion) onLoss(now, sentAt time.Duration, n int) {
 	if sentAt < max(c.cutAt, c.since) {
 		return
 	}
-	if c.lost += n; c.delay > c.base/8 || float64(c.lost) > 2+c.window*lossTolerated {
+	if c.lost += n; c.delay > c.base/jitterFraction || float64(c.lost) > 2+c.window*lossTolerated {
 		c.beforeCut.window, c.beforeCut.growth, c.cutAt = c.window, c.growth, now
 		c.window, c.threshold, c.growth = max(c.window*0.7, minWindow), 0, lossyGrowth
 	}
@@ -207,7 +207,7 @@ func (c *congestion) newPath(now time.Duration) {
 // leavePath is newPath for a path that works. Its queue drains first, so that few packets are overtaken.
 func (c *congestion) leavePath(now time.Duration) {
 	pause := min(c.srtt-c.floor.least(), maxDrain)
-	// Half the rate at first, or the hops' connections, which start slowly, would inflate base.
+	// A large window starts at half its rate, or the hops' connections, which start slowly, would inflate base.
 	c.threshold = c.window * float64(c.floor.least()) / float64(c.srtt)
 	c.window = max(c.threshold/2, min(c.threshold, 2*initialWindow), min(c.window, initialWindow))
 	c.newPath(now)

@@ -38,13 +38,13 @@ const (
 type Pulse struct {
 	sent     atomic.Bool               // a message, since the last ping
 	heard    atomic.Bool               // anything, since the last check
-	answered atomic.Pointer[time.Time] // when a ping was, since the last check
+	answered atomic.Pointer[time.Time] // the time of a ping's answer, if one came since the last check
 
 	// These belong to the goroutine that watches.
 	rtt       rtt.Estimator // has no sample with routers that are too old to answer pings
 	pinged    bool          // a ping is unanswered
 	pingedAt  time.Time
-	sincePing time.Duration // in checks
+	sincePing time.Duration // counted by checks, so it excludes pauses of this process
 	silence   time.Duration // since the ping or the last frame
 	longest   time.Duration // recent silence
 	suspected bool
