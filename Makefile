@@ -14,7 +14,7 @@ TOOL := go tool -modfile=tools/go.mod
 PROTOS := backend/pluginpb/plugin.proto balancer/controlpb/control.proto balancer/cluster/clusterpb/cluster.proto raftstate/statepb/state.proto
 # Tests that need real routers are in files with such names; package test/i2pd makes sure.
 I2PD_FILES := $(shell find . -name '*i2pd_test.go' | xargs grep -l '^func Test')
-I2PD_TESTS := $(filter-out ./test ./test/ownrouters,$(sort $(patsubst %/,%,$(dir $(I2PD_FILES)))))
+I2PD_TESTS := $(filter-out ./test/stock ./test/ownrouters,$(sort $(patsubst %/,%,$(dir $(I2PD_FILES)))))
 I2PD_NAMES := $(shell sed -nE 's/^func (Test[A-Za-z0-9_]+)\(.*\*testing\.T\).*/\1/p' $(I2PD_FILES) | grep -v '^TestSoak' | sort -u)
 space := $() $()
 RUN := ^($(subst $(space),|,$(I2PD_NAMES)))$$
@@ -87,7 +87,7 @@ test-i2pd: routers ## The tests against real routers, i2pd and Java I2P, which i
 ifeq ($(origin RUN),file)
 	$(MAKE) -k -j3 --output-sync=target i2pd-most i2pd-patient i2pd-own i2pd-rest i2pd-conform
 else
-	$(I2PD) -run '$(RUN)' -skip '^TestSoak' ./test ./test/ownrouters $(I2PD_TESTS)
+	$(I2PD) -run '$(RUN)' -skip '^TestSoak' ./test/stock ./test/ownrouters $(I2PD_TESTS)
 endif
 
 # They mostly wait: side by side they take about fifteen minutes.
@@ -95,9 +95,9 @@ PATIENT := ^(TestRouters|TestStreamsSurvive|TestSAMBridgeSurvives|TestHosting|Te
 
 .PHONY: i2pd-most i2pd-patient i2pd-own i2pd-rest i2pd-conform
 i2pd-most:
-	$(I2PD) -run '$(RUN)' -skip '$(PATIENT)' ./test
+	$(I2PD) -run '$(RUN)' -skip '$(PATIENT)' ./test/stock
 i2pd-patient:
-	$(I2PD) -run '$(PATIENT)' ./test
+	$(I2PD) -run '$(PATIENT)' ./test/stock
 i2pd-rest:
 	$(I2PD) -run '$(RUN)' $(filter-out ./test/samconform,$(I2PD_TESTS))
 i2pd-conform:
@@ -116,7 +116,7 @@ routers: # for tests: the machine's i2pd, those of other Debian releases, Java I
 .PHONY: test-routers
 test-routers: routers ## Sites on i2pd and on Java I2P, visited from both: losses, drains, restarts; a table of seconds after half an hour
 	ONELEASE_TEST=i2pd go test -count=1 -timeout 10m -v ./test/javai2p
-	ONELEASE_TEST=i2pd ONELEASE_SOAK=1 go test -count=1 -timeout 45m -v -run '^TestSoakRouters$$' ./test $(ARGS)
+	ONELEASE_TEST=i2pd ONELEASE_SOAK=1 go test -count=1 -timeout 45m -v -run '^TestSoakRouters$$' ./test/stock $(ARGS)
 
 .PHONY: i2pd-names
 i2pd-names: # the tests that test-i2pd runs
@@ -150,7 +150,7 @@ test-image: ## The image of the Containerfile, built and run by podman, which mu
 
 .PHONY: bench
 bench: ## Merge and sign, packets per second against a bare loop, raft commits, plugins
-	go test -run '^$$' -bench . -benchmem ./balancer ./raftstate ./backend/plugin ./frontend/guest ./i2p/... ./internal/pluginwire ./plugins/sambridge ./test ./test/plugins
+	go test -run '^$$' -bench . -benchmem ./balancer ./raftstate ./backend/plugin ./frontend/guest ./i2p/... ./internal/protocol/pluginwire ./plugins/sambridge ./test/stock ./test/plugins
 
 .PHONY: bench-i2pd
 bench-i2pd: routers ## Packets per second and round trips through real i2pd routers
@@ -183,7 +183,7 @@ generate: ## Make the generated files anew
 	$(PROGRAM) go -C tools run ./protogen -root .. $(PROTOS)
 	$(PROGRAM) go test -vet=off ./i2p/sam -run '^TestDocs$$' -count=1 -update >/dev/null
 	$(PROGRAM) go test -vet=off ./internal/app/doctor -run '^TestDocs$$' -count=1 -update >/dev/null
-	$(PROGRAM) go test -vet=off ./internal/admin -run '^TestDocs$$' -count=1 -update >/dev/null
+	$(PROGRAM) go test -vet=off ./internal/app/admin -run '^TestDocs$$' -count=1 -update >/dev/null
 	$(PROGRAM) go test -vet=off ./cmd/onelease -run '^TestConfigDocs$$' -count=1 -update-config >/dev/null
 
 .PHONY: check

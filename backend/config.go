@@ -14,8 +14,8 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/dispatch"
-	"github.com/onelease/onelease/internal/pluginwire"
+	"github.com/onelease/onelease/internal/ownrouter/dispatch"
+	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
 // Errors that callers can test for. A service in a plugin gets the same ones, through package

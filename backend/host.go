@@ -14,8 +14,8 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/affinity"
-	"github.com/onelease/onelease/internal/fault"
+	"github.com/onelease/onelease/internal/lib/fault"
+	"github.com/onelease/onelease/internal/protocol/affinity"
 )
 
 // A Host is a Destination as a service sees it: its streams and PacketConns, and the transport that

@@ -10,8 +10,8 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/dispatch"
-	"github.com/onelease/onelease/internal/lru"
+	"github.com/onelease/onelease/internal/lib/lru"
+	"github.com/onelease/onelease/internal/ownrouter/dispatch"
 )
 
 // viaOwner is the transport of one of several backends on Onelease routers. The Destination's owner

@@ -16,9 +16,9 @@ import (
 	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/ratchet"
-	"github.com/onelease/onelease/internal/dispatch"
-	"github.com/onelease/onelease/internal/memconn"
-	"github.com/onelease/onelease/internal/sessiontest"
+	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/ownrouter/dispatch"
+	"github.com/onelease/onelease/internal/testkit/sessiontest"
 )
 
 type testOwner struct {

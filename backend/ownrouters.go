@@ -10,7 +10,7 @@ import (
 	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/dispatch"
+	"github.com/onelease/onelease/internal/ownrouter/dispatch"
 )
 
 // ownRouters is the transport for Onelease routers. The Endpoint in this process holds the

@@ -18,7 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/ratchet"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/sessiontest"
+	"github.com/onelease/onelease/internal/testkit/sessiontest"
 )
 
 // A cable joins Endpoints, as routers would: one message takes 10 ms, and the next one waits for it.

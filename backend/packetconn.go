@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/channel"
+	"github.com/onelease/onelease/internal/lib/syncutil"
 )
 
 // lookupTimeout bounds the lookup in a WriteTo without a deadline.
@@ -107,9 +107,9 @@ func (c *packetConn) ReadFrom(p []byte) (int, net.Addr, error) {
 
 func (c *packetConn) ended(passed <-chan struct{}) error {
 	switch {
-	case channel.IsClosed(c.closed):
+	case syncutil.IsClosed(c.closed):
 		return net.ErrClosed
-	case channel.IsClosed(passed):
+	case syncutil.IsClosed(passed):
 		return os.ErrDeadlineExceeded
 	}
 	return nil
@@ -212,7 +212,7 @@ func (c *packetConn) SetReadDeadline(t time.Time) error { return c.setDeadline(c
 func (c *packetConn) SetWriteDeadline(t time.Time) error { return c.setDeadline(c.write, t) }
 
 func (c *packetConn) setDeadline(d *deadline, t time.Time) error {
-	if channel.IsClosed(c.closed) {
+	if syncutil.IsClosed(c.closed) {
 		return c.fail("set", nil, net.ErrClosed)
 	}
 	d.set(t)
@@ -439,7 +439,7 @@ func (d *deadline) set(t time.Time) {
 	if fired {
 		<-d.passed // the timer's function closes it, and takes no lock
 	}
-	if channel.IsClosed(d.passed) {
+	if syncutil.IsClosed(d.passed) {
 		d.passed = make(chan struct{})
 	}
 	if t.IsZero() {

@@ -16,7 +16,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/sam"
-	_ "github.com/onelease/onelease/internal/seeded"
+	_ "github.com/onelease/onelease/internal/testkit/seeded"
 )
 
 func TestEveryKindRoundTrips(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/affinity"
+	"github.com/onelease/onelease/internal/protocol/affinity"
 )
 
 // FuzzRemotes has remotes, frontends, keys and the application act on a Host in any order.

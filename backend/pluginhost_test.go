@@ -25,8 +25,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/logtest"
-	"github.com/onelease/onelease/internal/pluginwire"
+	"github.com/onelease/onelease/internal/protocol/pluginwire"
+	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
 // testService is the variable that names the service of the test binary when that is

@@ -22,9 +22,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/onelease/onelease/backend/pluginpb"
-	"github.com/onelease/onelease/internal/hlog"
-	"github.com/onelease/onelease/internal/pluginwire"
-	"github.com/onelease/onelease/internal/strict"
+	"github.com/onelease/onelease/internal/lib/hlog"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
 // Serve runs a service as a plugin, a separate program that Onelease starts. Its main does nothing
@@ -416,12 +416,12 @@ func (s *pluginProgram) settingsExample() (string, error) {
 func (s *pluginProgram) configure(document string) error {
 	settings := s.settings()
 	if settings == nil {
-		if err := strict.Decode([]byte(document), &struct{}{}); err != nil {
+		if err := tomlconf.Decode([]byte(document), &struct{}{}); err != nil {
 			return fmt.Errorf("settings of %s: it has none: %w", s.name, err)
 		}
 		return nil
 	}
-	if err := strict.Decode([]byte(document), settings); err != nil {
+	if err := tomlconf.Decode([]byte(document), settings); err != nil {
 		return fmt.Errorf("settings of %s: %w", s.name, err)
 	}
 	if c, ok := settings.(interface{ Check() error }); ok {

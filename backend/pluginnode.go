@@ -17,9 +17,9 @@ import (
 	"github.com/onelease/onelease/backend/pluginpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
-	"github.com/onelease/onelease/internal/channel"
-	"github.com/onelease/onelease/internal/lru"
-	"github.com/onelease/onelease/internal/pluginwire"
+	"github.com/onelease/onelease/internal/lib/lru"
+	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
 // A pluginNode is the Node of a service in a plugin. It forwards everything to the Host's process.
@@ -547,7 +547,7 @@ func (c *pluginPackets) lookUp(hash i2p.Hash) (i2p.Destination, error) {
 	}()
 	dest, err := c.node.Lookup(ctx, hash.Base32())
 	switch {
-	case err != nil && channel.IsClosed(passed):
+	case err != nil && syncutil.IsClosed(passed):
 		return dest, os.ErrDeadlineExceeded
 	case err == nil && dest.Hash() != hash:
 		return dest, fmt.Errorf("look up %s: the answer is of %s: %w", hash.Base32(), dest.Base32(), i2p.ErrInvalid)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
-	"github.com/onelease/onelease/internal/affinity"
+	"github.com/onelease/onelease/internal/protocol/affinity"
 )
 
 // A Host with a Name shares its Destination with other backends behind the same frontends, which

@@ -15,7 +15,7 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/affinity"
+	"github.com/onelease/onelease/internal/protocol/affinity"
 )
 
 // A pair is two Hosts behind the same frontends, which tell backends apart.

@@ -12,7 +12,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/sam"
-	"github.com/onelease/onelease/internal/lru"
+	"github.com/onelease/onelease/internal/lib/lru"
 )
 
 // i2pd's UDP tunnels number their Datagram3s in options, and request acks with the last number

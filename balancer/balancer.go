@@ -13,9 +13,9 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/fleet"
-	"github.com/onelease/onelease/internal/longlock"
-	"github.com/onelease/onelease/internal/quietlog"
+	"github.com/onelease/onelease/internal/lib/quietlog"
+	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/ownrouter/fleet"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/raftstate/statepb"
 )
@@ -104,10 +104,10 @@ type Balancer struct {
 
 	// roles is held from reading a frontend's replicated roles until a change is committed and
 	// applied. It is locked before mu.
-	roles longlock.Mutex
+	roles syncutil.Mutex
 
 	// issuing is held while LeaseSets are signed and handed out. It is locked before mu.
-	issuing longlock.Mutex
+	issuing syncutil.Mutex
 
 	mu           sync.Mutex
 	leading      bool          // after takeOver, until stepDown

@@ -17,8 +17,8 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
-	"github.com/onelease/onelease/internal/fleet"
-	"github.com/onelease/onelease/internal/rtt"
+	"github.com/onelease/onelease/internal/lib/rtt"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -321,7 +321,7 @@ func (b *Balancer) handle(ctx context.Context, f *frontend, s *controlStream, m 
 
 // handlePool commits a router's pool and applies it.
 func (b *Balancer) handlePool(ctx context.Context, f *frontend, s *controlStream, report *controlpb.Pool) error {
-	leases, err := fleet.ParseLeases(report.GetLeases())
+	leases, err := ctlwire.ParseLeases(report.GetLeases())
 	if err != nil {
 		return status.Errorf(codes.InvalidArgument, "frontend %s: %v", f.name, err)
 	}

@@ -11,8 +11,8 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/fleet"
-	"github.com/onelease/onelease/internal/rtt"
+	"github.com/onelease/onelease/internal/lib/rtt"
+	"github.com/onelease/onelease/internal/ownrouter/fleet"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 

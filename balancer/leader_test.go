@@ -15,7 +15,7 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
-	"github.com/onelease/onelease/internal/fleet"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -129,7 +129,7 @@ func (c *caller) report(router, tunnels int, requested bool) {
 	for n := range tunnels {
 		l := leaseOf(router, n, 0)
 		l.End = time.Now().Add(10 * time.Minute)
-		pool.Leases = append(pool.Leases, fleet.LeaseMessages([]i2p.Lease{l})...)
+		pool.Leases = append(pool.Leases, ctlwire.LeaseMessages([]i2p.Lease{l})...)
 	}
 	if err := c.b.handlePool(c.ctx, c.f, c.l, pool); err != nil {
 		c.t.Fatal(err)

@@ -12,9 +12,10 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/fleet"
-	"github.com/onelease/onelease/internal/leaseplan"
-	"github.com/onelease/onelease/internal/rtt"
+	"github.com/onelease/onelease/internal/lib/rtt"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
+	"github.com/onelease/onelease/internal/ownrouter/fleet"
+	"github.com/onelease/onelease/internal/protocol/leaseplan"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -55,7 +56,7 @@ func (b *Balancer) startFleetLocked() {
 	}
 	c := fleet.Config{
 		Sign: b.issueDraft, Now: b.date, Clock: b.noteRouterClock, Wake: b.wake, Drained: b.drained, Removed: b.removed,
-		Key:     func(router string) [32]byte { return fleet.PoolKey(b.cfg.Keys, router, !b.cfg.OwnRouters) },
+		Key:     func(router string) [32]byte { return ctlwire.PoolKey(b.cfg.Keys, router, !b.cfg.OwnRouters) },
 		Tunnels: configured.Tunnels, Hops: configured.Hops, Leases: b.policy.Leases, ListAll: b.policy.Leases == 0 || b.cfg.ListAll,
 		SelectHops: b.policy.SelectHops, Gateways: b.policy.Gateways, TakeoverTime: b.policy.TakeoverTime,
 		Survey: b.cfg.LookEvery > 0, Log: b.log,

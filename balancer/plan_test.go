@@ -13,8 +13,8 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/fleet"
-	_ "github.com/onelease/onelease/internal/seeded"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
+	_ "github.com/onelease/onelease/internal/testkit/seeded"
 	"github.com/onelease/onelease/raftstate"
 )
 
@@ -421,7 +421,7 @@ func TestOwnLifeWithRefuge(t *testing.T) {
 func TestNextLeaderKnowsTheRefuge(t *testing.T) {
 	inBubble(t, Policy{}, func(w *bench) {
 		publisher, m1, _, _ := w.withRefuge()
-		atPublisher, atM1 := fleet.LeaseMessages(publisher.f.leases), fleet.LeaseMessages(m1.f.leases)
+		atPublisher, atM1 := ctlwire.LeaseMessages(publisher.f.leases), ctlwire.LeaseMessages(m1.f.leases)
 		w.succeed()
 		if f := w.b.Status().GetFrontends()[3]; !f.GetRefuge() {
 			t.Errorf("the next leader has %v", f)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/fleet"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 )
 
 // GetStatus implements controlpb.ControlServer.
@@ -88,7 +88,7 @@ func (b *Balancer) statusOfLocked(f *frontend) *controlpb.FrontendStatus {
 		Publisher:    f.publisher,
 		Attached:     f.attached,
 		Up:           f.up,
-		Leases:       fleet.LeaseMessages(f.leases),
+		Leases:       ctlwire.LeaseMessages(f.leases),
 		InstalledSeq: f.installedSeq,
 		Error:        f.failure,
 		Draining:     f.isDraining(),

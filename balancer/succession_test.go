@@ -9,7 +9,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/fleet"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -30,7 +30,7 @@ func TestNextLeaderGoesOn(t *testing.T) {
 		publisher, m1, m2 := w.three()
 		m1.installed()
 		before := m2.installed()
-		pools := [][]*controlpb.Lease{fleet.LeaseMessages(publisher.f.leases), fleet.LeaseMessages(m1.f.leases), fleet.LeaseMessages(m2.f.leases)}
+		pools := [][]*controlpb.Lease{ctlwire.LeaseMessages(publisher.f.leases), ctlwire.LeaseMessages(m1.f.leases), ctlwire.LeaseMessages(m2.f.leases)}
 		time.Sleep(5 * time.Second)
 		w.succeed()
 
@@ -55,7 +55,7 @@ func TestNextLeaderGoesOn(t *testing.T) {
 func TestNextLeaderDropsMissingFrontends(t *testing.T) {
 	inBubble(t, Policy{}, func(w *bench) {
 		publisher, m1, m2 := w.three()
-		pools := [][]*controlpb.Lease{fleet.LeaseMessages(publisher.f.leases), fleet.LeaseMessages(m1.f.leases)}
+		pools := [][]*controlpb.Lease{ctlwire.LeaseMessages(publisher.f.leases), ctlwire.LeaseMessages(m1.f.leases)}
 		time.Sleep(2 * DefaultPolicy().PublishGap)
 		w.succeed()
 		publisher, m1 = publisher.again(pools[0]), m1.again(pools[1])
@@ -115,7 +115,7 @@ func TestLeaseSetsAreDatedByTheFrontendsClocks(t *testing.T) {
 			inBubble(t, Policy{}, func(w *bench) {
 				theirs := func() time.Time { return time.Now().Add(off) }
 				m := w.attachWith(&controlpb.Hello{Version: 1, Name: "m", Member: true, ClockMs: theirs().UnixMilli()})
-				pool := &controlpb.Pool{Up: true, Leases: fleet.LeaseMessages([]i2p.Lease{{Tunnel: 1, End: theirs().Add(10 * time.Minute)}})}
+				pool := &controlpb.Pool{Up: true, Leases: ctlwire.LeaseMessages([]i2p.Lease{{Tunnel: 1, End: theirs().Add(10 * time.Minute)}})}
 				if err := w.b.handlePool(w.ctx, m.f, m.l, pool); err != nil {
 					t.Fatal(err)
 				}

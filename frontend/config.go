@@ -12,7 +12,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/control"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/dialer"
+	"github.com/onelease/onelease/internal/cluster/dialer"
 )
 
 // Errors that callers can test for.

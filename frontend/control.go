@@ -13,9 +13,9 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/dialer"
-	"github.com/onelease/onelease/internal/quietlog"
-	"github.com/onelease/onelease/internal/rtt"
+	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/lib/quietlog"
+	"github.com/onelease/onelease/internal/lib/rtt"
 )
 
 // controlVersion is the version of the control protocol that this package speaks.

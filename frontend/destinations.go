@@ -12,7 +12,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/lib/retry"
 )
 
 // With Config.AllDestinations a Frontend runs another Frontend for each Destination that the leader

@@ -17,9 +17,9 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/sam"
-	"github.com/onelease/onelease/internal/driver"
-	"github.com/onelease/onelease/internal/memconn"
-	"github.com/onelease/onelease/internal/revoke"
+	"github.com/onelease/onelease/internal/cluster/revoke"
+	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/ownrouter/driver"
 )
 
 // A Frontend serves one router. It is safe for concurrent use before, during and after Run.

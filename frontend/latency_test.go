@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/tcptest"
+	"github.com/onelease/onelease/internal/testkit/tcptest"
 )
 
 // Retransmissions do not cost a distant router or leader its connection. A long silence does.

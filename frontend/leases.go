@@ -16,7 +16,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/sam"
-	"github.com/onelease/onelease/internal/wholefile"
+	"github.com/onelease/onelease/internal/lib/atomicfile"
 )
 
 const (
@@ -395,7 +395,7 @@ func (f tokenFile) write(dir string) error {
 	if err != nil {
 		return err
 	}
-	return wholefile.Replace(filepath.Join(dir, tokenFileName), append(b, '\n'), 0o600)
+	return atomicfile.Replace(filepath.Join(dir, tokenFileName), append(b, '\n'), 0o600)
 }
 
 // loadToken reads the highest token of an earlier run. It counts only for the same

@@ -11,9 +11,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/sam"
-	"github.com/onelease/onelease/internal/accept"
-	"github.com/onelease/onelease/internal/connlimit"
-	"github.com/onelease/onelease/internal/pki"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/accept"
 )
 
 const (
@@ -34,7 +33,7 @@ func (f *Frontend) serveSAM(ctx context.Context, ln net.Listener) error {
 	if !allowPlain || f.cfg.AllDestinations {
 		_, config = f.Guard(ln, f.cfg.SAMTLS)
 	}
-	unauthenticated := new(connlimit.Limiter)
+	unauthenticated := new(accept.Limiter)
 	err := accept.Each(ctx, accept.Patient(ln, f.log), "accept SAM clients", func(ctx context.Context, conn net.Conn) {
 		defer conn.Close()
 		if config != nil {

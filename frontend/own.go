@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/driver"
-	"github.com/onelease/onelease/internal/sealed"
+	"github.com/onelease/onelease/internal/ownrouter/driver"
+	"github.com/onelease/onelease/internal/ownrouter/sealed"
 )
 
 // OwnConfig describes an Onelease router. Its frontend passes packets on still encrypted, to the one

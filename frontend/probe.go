@@ -16,8 +16,8 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
-	"github.com/onelease/onelease/internal/channel"
-	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/lib/syncutil"
 )
 
 const (
@@ -323,7 +323,7 @@ func (t *probeSession) SessionUp() {
 
 // SessionDown implements i2cp.Handler.
 func (t *probeSession) SessionDown(err error) {
-	if !channel.IsClosed(t.ended) {
+	if !syncutil.IsClosed(t.ended) {
 		t.setError(err)
 	}
 }

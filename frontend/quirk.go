@@ -10,7 +10,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
-	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/lib/retry"
 )
 
 // FindQuirk determines how a router interprets i2cp.dontPublishLeaseSet, as a Frontend with Auto

@@ -18,8 +18,8 @@ import (
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/logtest"
-	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
 // A world is a network with one router, a balancer at "b1" that leads, and a

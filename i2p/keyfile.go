@@ -9,8 +9,8 @@ import (
 	"os"
 	"strings"
 
-	"github.com/onelease/onelease/internal/userfile"
-	"github.com/onelease/onelease/internal/wholefile"
+	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // ErrPermissions means that other users of the machine can access a key file.
@@ -96,7 +96,7 @@ func CheckKeyFile(path string) error {
 // WriteKeyFile writes k to path with mode 0600: completely or not at all, and never over an
 // existing file (fs.ErrExist), since that may be the only copy of a Destination's key.
 func WriteKeyFile(path string, k *Keys, format KeyFormat) error {
-	err := writeKeyFile(wholefile.New, path, k, format)
+	err := writeKeyFile(atomicfile.New, path, k, format)
 	if errors.Is(err, fs.ErrExist) {
 		return fmt.Errorf("write key file %s: %w; give another name, or move that file away first", path, fs.ErrExist)
 	}
@@ -109,7 +109,7 @@ func ReplaceKeyFile(path string, k *Keys, format KeyFormat) error {
 	if k.Offline == nil {
 		return fmt.Errorf("write key file %s: it would replace a Destination's own key: %w", path, ErrInvalid)
 	}
-	return writeKeyFile(wholefile.Replace, path, k, format)
+	return writeKeyFile(atomicfile.Replace, path, k, format)
 }
 
 func writeKeyFile(write func(string, []byte, fs.FileMode) error, path string, k *Keys, format KeyFormat) error {

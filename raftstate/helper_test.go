@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
 var quiet = slog.New(slog.NewTextHandler(io.Discard, nil))

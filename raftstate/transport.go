@@ -18,7 +18,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onelease/onelease/internal/hostport"
+	"github.com/onelease/onelease/internal/lib/hostport"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 

@@ -3,7 +3,7 @@ package backendtest
 import (
 	"sync"
 
-	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
 // A pipe is a connection that can be frozen: reads and writes wait then.

@@ -20,9 +20,9 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
-	"github.com/onelease/onelease/internal/affinity"
-	"github.com/onelease/onelease/internal/dialer"
-	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/protocol/affinity"
 )
 
 // Errors that callers can test for.

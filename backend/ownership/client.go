@@ -29,10 +29,10 @@ import (
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/dialer"
-	"github.com/onelease/onelease/internal/fleet"
-	"github.com/onelease/onelease/internal/longlock"
-	"github.com/onelease/onelease/internal/rtt"
+	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/lib/rtt"
+	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 )
 
 var (
@@ -84,7 +84,7 @@ type Ownership struct {
 // Fence returns the fencing token with which the owner locks out all earlier owners. A later
 // owner's token is greater according to bytes.Compare.
 func (o Ownership) Fence() []byte {
-	return fleet.Fence(o.Generation, o.Number)
+	return ctlwire.Fence(o.Generation, o.Number)
 }
 
 // Secret derives a secret for the given purpose that is the same for all owners.
@@ -151,7 +151,7 @@ type leaderConn struct {
 	copyAll chan struct{} // signals a new standby
 	passed  chan struct{} // signals that the last sessions sent were forwarded
 
-	sending longlock.Mutex
+	sending syncutil.Mutex
 	mu      sync.Mutex
 	last    uint64
 	waiting map[uint64]chan *clusterpb.SignedLeaseSet

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/tcptest"
+	"github.com/onelease/onelease/internal/testkit/tcptest"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 

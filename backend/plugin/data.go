@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onelease/onelease/internal/accept"
-	"github.com/onelease/onelease/internal/pluginwire"
-	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/lib/accept"
+	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
 // A dataSocket accepts an instance's connections, one for each stream or datagram port.

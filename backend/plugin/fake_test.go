@@ -14,7 +14,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/pluginpb"
-	"github.com/onelease/onelease/internal/pluginwire"
+	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
 // A fake is a plugin that keeps to the protocol by itself.

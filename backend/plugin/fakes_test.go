@@ -17,7 +17,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/pluginpb"
-	"github.com/onelease/onelease/internal/pluginwire"
+	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
 // The test binary is its own plugin: by a link to it with the name of a kind in

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/logtest"
+	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
 // program is the path of a fake of that kind, "good" or "good-2".

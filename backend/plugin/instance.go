@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/onelease/onelease/backend/pluginpb"
-	"github.com/onelease/onelease/internal/pluginwire"
+	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
 // An instance is one process of the plugin.

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/channel"
+	"github.com/onelease/onelease/internal/lib/syncutil"
 )
 
 // A load makes streams all the time, none of which may be refused or broken.
@@ -27,7 +27,7 @@ func (r *rig) load(workers int) *load {
 	l := &load{quit: make(chan struct{})}
 	for range workers {
 		l.all.Go(func() {
-			for !channel.IsClosed(l.quit) {
+			for !syncutil.IsClosed(l.quit) {
 				err := oneStream(r.node)
 				l.mu.Lock()
 				l.streams++

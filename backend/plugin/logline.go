@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/onelease/onelease/internal/hlog"
+	"github.com/onelease/onelease/internal/lib/hlog"
 )
 
 // maxAttrs is how many attributes of a line are kept.

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/pluginwire"
+	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
 // acceptStream hands over a stream that was announced to the plugin.

@@ -18,8 +18,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/onelease/onelease/backend/plugin/catalog"
-	"github.com/onelease/onelease/internal/hlog"
-	"github.com/onelease/onelease/internal/pluginwire"
+	"github.com/onelease/onelease/internal/lib/hlog"
+	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
 // maxControl bounds a message of the control stream, in bytes.

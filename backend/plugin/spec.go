@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/onelease/onelease/backend/plugin/catalog"
-	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // maxSettings bounds the settings, in bytes.

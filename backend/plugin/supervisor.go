@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/channel"
+	"github.com/onelease/onelease/internal/lib/syncutil"
 )
 
 // timing holds the durations that tests shorten.
@@ -161,7 +161,7 @@ func (s *Supervisor) Stats() Stats {
 	for _, i := range slices.Backward(s.instances) {
 		traffic := i.traffic.snapshot()
 		stats.Traffic = stats.Traffic.plus(traffic)
-		if !channel.IsClosed(i.done) {
+		if !syncutil.IsClosed(i.done) {
 			stats.Instances = append(stats.Instances, i.stats(traffic))
 		}
 	}

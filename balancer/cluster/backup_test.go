@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
-	"github.com/onelease/onelease/internal/nodedir"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/raftstate"
 )
 

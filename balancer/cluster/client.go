@@ -17,10 +17,10 @@ import (
 
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/balancer/controlpb"
-	"github.com/onelease/onelease/internal/dialer"
-	"github.com/onelease/onelease/internal/nodedir"
-	"github.com/onelease/onelease/internal/pki"
-	"github.com/onelease/onelease/internal/renew"
+	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/renew"
 )
 
 // A Client sends requests to the balancers of a cluster, with the certificate in a node's

@@ -17,9 +17,9 @@ import (
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/fleet"
-	"github.com/onelease/onelease/internal/quietlog"
-	"github.com/onelease/onelease/internal/wholefile"
+	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/lib/quietlog"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 )
 
 // The keys of an added Destination are never in Raft. Each balancer stores them in
@@ -42,7 +42,7 @@ const (
 var errSealedKeys = errors.New("the sealed keys are damaged, or belong to another Destination or cluster")
 
 func keySeal(first *i2p.Keys) (cipher.AEAD, error) {
-	key := fleet.Derive(first, sealPurpose)
+	key := ctlwire.Derive(first, sealPurpose)
 	defer clear(key[:])
 	block, err := aes.NewCipher(key[:])
 	if err != nil {
@@ -92,7 +92,7 @@ func (k keyDir) write(hash i2p.Hash, sealed []byte) error {
 	if err := os.MkdirAll(string(k), 0o700); err != nil {
 		return err
 	}
-	return wholefile.Replace(k.path(hash), sealed, 0o600)
+	return atomicfile.Replace(k.path(hash), sealed, 0o600)
 }
 
 func (k keyDir) list() map[i2p.Hash]bool {
@@ -282,7 +282,7 @@ func (n *Node) deleteKeys(candidates []i2p.Hash) error {
 func (k keyDir) remove(hashes []i2p.Hash) error {
 	var errs []error
 	for _, hash := range hashes {
-		if err := wholefile.Remove(k.path(hash)); !errors.Is(err, fs.ErrNotExist) {
+		if err := atomicfile.Remove(k.path(hash)); !errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, err)
 		}
 	}

@@ -13,8 +13,8 @@ import (
 
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/pki"
-	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/balancer/controlpb"
-	"github.com/onelease/onelease/internal/rtt"
+	"github.com/onelease/onelease/internal/lib/rtt"
 )
 
 // The owner is replaced when it is lost, resigns or cannot serve. It is never replaced because another

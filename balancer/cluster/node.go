@@ -20,9 +20,9 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/longlock"
-	"github.com/onelease/onelease/internal/nodedir"
-	"github.com/onelease/onelease/internal/pki"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -87,14 +87,14 @@ type Node struct {
 	keyDir keyDir
 
 	// changing is held while Destinations are added, removed, started or stopped.
-	changing longlock.Mutex
+	changing syncutil.Mutex
 	added    atomic.Pointer[map[i2p.Hash]*destination] // those that run; the map is immutable
 	syncNow  chan struct{}                             // wakes followDestinations
 
 	opened chan struct{} // closed when store is set
 	idle   atomic.Value  // string: why the node cannot lead
 
-	catchingUp longlock.Mutex
+	catchingUp syncutil.Mutex
 	caughtUp   <-chan struct{} // the result of store.LeaderChanged at the last catchUp
 
 	ctx     context.Context

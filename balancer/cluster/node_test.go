@@ -16,8 +16,8 @@ import (
 
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/balancer/controlpb"
-	"github.com/onelease/onelease/internal/connlimit"
-	"github.com/onelease/onelease/internal/pki"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/accept"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -193,8 +193,8 @@ func TestFlood(t *testing.T) {
 	if took > handshakeTimeout { // for which each silent one could hold it up
 		t.Errorf("attached after %v", took)
 	}
-	if n := r.nodes[0].port.unauthenticated.Len(); n > connlimit.Max {
-		t.Errorf("%d strangers are let wait, want up to %d", n, connlimit.Max)
+	if n := r.nodes[0].port.unauthenticated.Len(); n > accept.MaxUnauthenticated {
+		t.Errorf("%d strangers are let wait, want up to %d", n, accept.MaxUnauthenticated)
 	}
 }
 

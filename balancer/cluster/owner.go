@@ -16,10 +16,11 @@ import (
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p/endpoint"
-	"github.com/onelease/onelease/internal/fleet"
-	"github.com/onelease/onelease/internal/leaseplan"
-	"github.com/onelease/onelease/internal/longlock"
-	"github.com/onelease/onelease/internal/rtt"
+	"github.com/onelease/onelease/internal/lib/rtt"
+	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
+	"github.com/onelease/onelease/internal/ownrouter/fleet"
+	"github.com/onelease/onelease/internal/protocol/leaseplan"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -71,7 +72,7 @@ type owners struct {
 
 	// deciding is held while an owner is appointed and while a LeaseSet is signed for one, so that
 	// nothing is signed for a replaced owner. It is acquired before mu.
-	deciding longlock.Mutex
+	deciding syncutil.Mutex
 
 	mu    sync.Mutex
 	conns map[string]*backendConn // by backend name
@@ -100,7 +101,7 @@ type backendConn struct {
 	orders     chan *clusterpb.ToBackend // the planner's messages; senders may block
 	done       chan struct{}
 	close      func()
-	forwarding longlock.Mutex // held while its sessions are forwarded
+	forwarding syncutil.Mutex // held while its sessions are forwarded
 
 	// Guarded by owners.mu.
 	holds          ownership         // as claimed by the backend, or as appointed
@@ -238,7 +239,7 @@ func (d *destination) addOwnerKeys(m *clusterpb.Owner) error {
 	if err != nil {
 		return err
 	}
-	secret := fleet.OwnerSecret(keys)
+	secret := ctlwire.OwnerSecret(keys)
 	m.Key, m.Secret = key.Bytes(), secret[:]
 	return nil
 }

@@ -11,7 +11,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/i2p/ratchet"
-	"github.com/onelease/onelease/internal/fleet"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
+	"github.com/onelease/onelease/internal/ownrouter/fleet"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -56,7 +57,7 @@ func (o *owners) attachPlanLocked(l *backendConn) {
 		return
 	}
 	plan := planner.AttachOwner(fleet.Identity{
-		Name: l.name, Fence: fleet.Fence(l.holds.generation, l.holds.number), Check: func() error { return nil },
+		Name: l.name, Fence: ctlwire.Fence(l.holds.generation, l.holds.number), Check: func() error { return nil },
 		Keys: func(types []i2p.CryptoType) ([]i2p.EncryptionKey, error) { return o.dest.sessionKeys(types, true) },
 	}, func(m *controlpb.ToOwner) {
 		select {

@@ -22,9 +22,8 @@ import (
 
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/balancer/controlpb"
-	"github.com/onelease/onelease/internal/accept"
-	"github.com/onelease/onelease/internal/connlimit"
-	"github.com/onelease/onelease/internal/pki"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/accept"
 )
 
 // The protocols on a balancer's port, by ALPN.
@@ -49,7 +48,7 @@ type port struct {
 	tls             *tls.Config
 	log             *slog.Logger
 	raft, grpc      *queue
-	unauthenticated connlimit.Limiter
+	unauthenticated accept.Limiter
 	handshakes      sync.WaitGroup
 	closed          chan struct{}
 

@@ -14,8 +14,8 @@ import (
 
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/balancer/controlpb"
-	"github.com/onelease/onelease/internal/nodedir"
-	"github.com/onelease/onelease/internal/pki"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/cluster/pki"
 )
 
 // remove removes a node.

@@ -14,9 +14,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/accept"
-	"github.com/onelease/onelease/internal/ownsocket"
-	"github.com/onelease/onelease/internal/pki"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/accept"
+	"github.com/onelease/onelease/internal/lib/unixsock"
 )
 
 // A balancer's certificate carries no operator rights, because its key is not sealed: a locked
@@ -43,7 +43,7 @@ func socketPath(dir string) string { return filepath.Join(dir, "commands.sock") 
 // the keys that unlock the balancer, so that they cross no network.
 func (n *Node) serveSocket() {
 	path := socketPath(n.cfg.Dir)
-	ln, err := ownsocket.Listen(path)
+	ln, err := unixsock.Listen(path)
 	if err != nil {
 		n.cfg.Logger.Warn("no commands can be given with this balancer's directory: use an operator's", "error", err)
 		return
@@ -165,7 +165,7 @@ func UnlockHere(ctx context.Context, dir string, keys *i2p.Keys) error {
 // have no socket, but their CA key is unsealed and is used directly.
 func requestOperatorCert(ctx context.Context, dir string, csr []byte) ([]byte, error) {
 	cert, err := callSocket(ctx, dir, "/pass", csr)
-	if !errors.Is(err, ErrNotRunning) && !errors.Is(err, ownsocket.ErrLongPath) {
+	if !errors.Is(err, ErrNotRunning) && !errors.Is(err, unixsock.ErrLongPath) {
 		return cert, err
 	}
 	ca, openErr := pki.LoadOpen(dir)
@@ -188,7 +188,7 @@ func callSocket(ctx context.Context, dir, what string, content []byte) ([]byte, 
 	if err != nil {
 		return nil, err
 	}
-	response, err := ownsocket.Transport(path).RoundTrip(request)
+	response, err := unixsock.Transport(path).RoundTrip(request)
 	if err != nil {
 		return nil, socketError(path, err)
 	}
@@ -205,7 +205,7 @@ func socketError(path string, err error) error {
 	switch {
 	case errors.Is(err, os.ErrPermission):
 		return fmt.Errorf("%w: give the command as the user that runs the balancer, or as root", err)
-	case ownsocket.NobodyListens(err):
+	case unixsock.NobodyListens(err):
 		return fmt.Errorf("%w (%s): start it, or use an operator's directory (\"onelease cluster invite --role operator\")", ErrNotRunning, path)
 	}
 	return fmt.Errorf("ask the balancer: %w", err)

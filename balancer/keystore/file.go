@@ -13,8 +13,8 @@ import (
 	"filippo.io/age"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/userfile"
-	"github.com/onelease/onelease/internal/wholefile"
+	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 var (
@@ -93,7 +93,7 @@ func readSealed(path string) ([]byte, error) {
 }
 
 func writeNew(doing, path string, content []byte) error {
-	err := wholefile.New(path, content, 0o600)
+	err := atomicfile.New(path, content, 0o600)
 	if errors.Is(err, fs.ErrExist) {
 		return fmt.Errorf("%s key file %s: %w; it may be the only copy of a Destination's key: give another name, or move it away first",
 			doing, path, fs.ErrExist)

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/channel"
+	"github.com/onelease/onelease/internal/lib/syncutil"
 )
 
 func newTestMemory(t *testing.T) (*Memory, *i2p.Keys) {
@@ -29,26 +29,26 @@ func TestMemory(t *testing.T) {
 	if got, ok := m.Keys(); !ok || !bytes.Equal(got.Bytes(), keys.Bytes()) {
 		t.Errorf("set, it has %v, %v", got, ok)
 	}
-	if !channel.IsClosed(changed) {
+	if !syncutil.IsClosed(changed) {
 		t.Error("Set told nobody")
 	}
 	changed = m.Changed()
-	if err := m.Set(keys); err != nil || channel.IsClosed(changed) {
-		t.Errorf("the same keys again: %v, a change %v", err, channel.IsClosed(changed))
+	if err := m.Set(keys); err != nil || syncutil.IsClosed(changed) {
+		t.Errorf("the same keys again: %v, a change %v", err, syncutil.IsClosed(changed))
 	}
 	m.Lock()
 	if got, ok := m.Keys(); ok || got != nil {
 		t.Errorf("locked, it has %v", got)
 	}
-	if !channel.IsClosed(changed) {
+	if !syncutil.IsClosed(changed) {
 		t.Error("Lock told nobody")
 	}
 	changed = m.Changed()
-	if m.Lock(); channel.IsClosed(changed) {
+	if m.Lock(); syncutil.IsClosed(changed) {
 		t.Error("the second Lock is a change")
 	}
-	if err := m.Set(keys); err != nil || !channel.IsClosed(changed) {
-		t.Errorf("unlocked: %v, a change %v", err, channel.IsClosed(changed))
+	if err := m.Set(keys); err != nil || !syncutil.IsClosed(changed) {
+		t.Errorf("unlocked: %v, a change %v", err, syncutil.IsClosed(changed))
 	}
 }
 
@@ -73,8 +73,8 @@ func TestMemoryRefuses(t *testing.T) {
 			t.Errorf("%s: %v, want %v and the Destination", name, err, c.want)
 		}
 	}
-	if got, ok := m.Keys(); !ok || !bytes.Equal(got.Bytes(), keys.Bytes()) || channel.IsClosed(changed) {
-		t.Errorf("afterwards: %v, %v, a change %v", got, ok, channel.IsClosed(changed))
+	if got, ok := m.Keys(); !ok || !bytes.Equal(got.Bytes(), keys.Bytes()) || syncutil.IsClosed(changed) {
+		t.Errorf("afterwards: %v, %v, a change %v", got, ok, syncutil.IsClosed(changed))
 	}
 }
 

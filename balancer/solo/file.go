@@ -10,7 +10,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/onelease/onelease/internal/wholefile"
+	"github.com/onelease/onelease/internal/lib/atomicfile"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -87,7 +87,7 @@ func write(dir string, term uint64, state *ledger.State) error {
 	if err != nil {
 		return err
 	}
-	return wholefile.Replace(filepath.Join(dir, ledger.SoloFile), b, 0o600)
+	return atomicfile.Replace(filepath.Join(dir, ledger.SoloFile), b, 0o600)
 }
 
 // removeTemporary removes the temporary files of writes interrupted by a crash: see wholefile.

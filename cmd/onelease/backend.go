@@ -19,7 +19,7 @@ import (
 	"github.com/onelease/onelease/backend/plugin/catalog"
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/routers"
-	"github.com/onelease/onelease/internal/strict"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
 func backendCommand() *cobra.Command {
@@ -251,11 +251,11 @@ func set(services []daemon.Service, text string) error {
 	if best == nil {
 		return fmt.Errorf("--set %q: want NAME.KEY=VALUE, with the name of a service: %s", text, servicesOf(services))
 	}
-	over, err := strict.ParseAssignment(strings.TrimPrefix(text, best.Called()+"."))
+	over, err := tomlconf.ParseAssignment(strings.TrimPrefix(text, best.Called()+"."))
 	if err != nil {
 		return fmt.Errorf("--set of %s: %w", best.Called(), err)
 	}
-	best.Settings = strict.Merge(best.Settings, over)
+	best.Settings = tomlconf.Merge(best.Settings, over)
 	return nil
 }
 

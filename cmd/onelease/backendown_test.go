@@ -12,7 +12,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/privatenet"
-	"github.com/onelease/onelease/internal/linktest"
+	"github.com/onelease/onelease/internal/testkit/linktest"
 )
 
 // TestBackendsAboveOwnRouters has two backends above the same routers of Onelease, as an operator has

@@ -12,9 +12,9 @@ import (
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/keystore"
-	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/nodedir"
-	"github.com/onelease/onelease/internal/strict"
+	"github.com/onelease/onelease/internal/app/admin"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -174,15 +174,15 @@ func newBalancerFile() *balancerFile { return &balancerFile{Preset: "lan"} }
 func (f *balancerFile) check() error {
 	switch {
 	case f.Dir == "":
-		return strict.At(errNoDir, "dir")
+		return tomlconf.At(errNoDir, "dir")
 	case f.Preset != "lan" && f.Preset != "wan":
-		return strict.At(fmt.Errorf("--preset %q: want lan or wan", f.Preset), "preset")
+		return tomlconf.At(fmt.Errorf("--preset %q: want lan or wan", f.Preset), "preset")
 	case f.MaxFormat > ledger.Version:
-		return strict.At(fmt.Errorf("--max-format %d: this program knows formats up to %d; omit it for the newest", f.MaxFormat, ledger.Version), "max-format")
+		return tomlconf.At(fmt.Errorf("--max-format %d: this program knows formats up to %d; omit it for the newest", f.MaxFormat, ledger.Version), "max-format")
 	case f.PassphraseFile != "" && f.IdentityFile != "":
-		return strict.At(errors.New("passphrase-file and identity-file: give one of them"), "identity-file")
+		return tomlconf.At(errors.New("passphrase-file and identity-file: give one of them"), "identity-file")
 	}
-	return cmp.Or(strict.CheckAddresses(f), f.Address.Check())
+	return cmp.Or(tomlconf.CheckAddresses(f), f.Address.Check())
 }
 
 // secret is the one that the file names, nil if it names none.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
-	ct "github.com/onelease/onelease/internal/clustertest"
+	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
 func TestDestinationsOnStockRouters(t *testing.T) {

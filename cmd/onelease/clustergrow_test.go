@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/nodedir"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
 )
 
 // A frontend that started with one balancer survives its loss after others have joined.

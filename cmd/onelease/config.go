@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/strict"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
 func configCommand() *cobra.Command {
@@ -51,7 +51,7 @@ func (r *role) example() string {
 #   onelease config check --role %s FILE
 # Keys are named like flags, which override them. Keys that are commented out are optional.
 # Paths are relative to this file, durations have units: "30s", "5m", "1h30m".
-`, r.name, r.short, r.name, r.name) + strict.Example(strict.Keys(r.empty()))
+`, r.name, r.short, r.name, r.name) + tomlconf.Example(tomlconf.Keys(r.empty()))
 }
 
 func configCheckCommand() *cobra.Command {
@@ -152,7 +152,7 @@ func checkFile(path, asked string) (fileView, error) {
 		return fileView{}, err
 	}
 	config := r.empty()
-	doc, err := strict.ReadFile(path, config)
+	doc, err := tomlconf.ReadFile(path, config)
 	var warnings []string
 	if err == nil {
 		warnings, err = doc.Warnings(), doc.Locate(r.check(config))
@@ -164,8 +164,8 @@ func checkFile(path, asked string) (fileView, error) {
 // problemsOf lists the problems in an error.
 func problemsOf(err error) []problemView {
 	views := []problemView{}
-	var all strict.Problems
-	var one *strict.Problem
+	var all tomlconf.Problems
+	var one *tomlconf.Problem
 	switch {
 	case err == nil:
 	case errors.As(err, &one) && !errors.As(err, &all):

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/strict"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
 const (
@@ -189,7 +189,7 @@ func TestExamples(t *testing.T) {
 		if got, err := checkFile(path, r.name); err != nil || !got.OK {
 			t.Errorf("%s: %+v, %v", r.name, got, err)
 		}
-		if err := strict.Decode([]byte(uncomment(r.example())), r.empty()); err != nil {
+		if err := tomlconf.Decode([]byte(uncomment(r.example())), r.empty()); err != nil {
 			t.Errorf("%s with all keys: %v in\n%s", r.name, err, uncomment(r.example()))
 		}
 		if again := r.example(); strings.Contains(again, "hunter") || strings.Count(again, "\n") < 20 {
@@ -219,7 +219,7 @@ func TestKeysAreDescribed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, k := range strict.Keys(r.empty()) {
+		for _, k := range tomlconf.Keys(r.empty()) {
 			described(t, r.name, k)
 			flag := cmd.Flags().Lookup(k.Flag)
 			if k.Flag != "-" && (flag == nil || k.Table == nil && !strings.Contains(flag.Usage, strings.Trim(strings.Fields(k.Comment)[0], ","))) {
@@ -232,7 +232,7 @@ func TestKeysAreDescribed(t *testing.T) {
 	}
 }
 
-func described(t *testing.T, of string, k strict.Key) {
+func described(t *testing.T, of string, k tomlconf.Key) {
 	t.Helper()
 	if k.Comment == "" || k.Table == nil && k.Default == "" && k.Example == "" {
 		t.Errorf("%s: the key %s has no comment, or neither a default nor an example", of, k.Name)
@@ -246,15 +246,15 @@ func described(t *testing.T, of string, k strict.Key) {
 func TestDefaultsOfFiles(t *testing.T) {
 	for _, of := range []func() any{func() any { return newFrontendFile() }, func() any { return newBalancerFile() }} {
 		is := of()
-		for _, k := range strict.Keys(is) {
+		for _, k := range tomlconf.Keys(is) {
 			if k.Default == "" {
-				if !strict.Field(reflect.ValueOf(is).Elem(), k.Name).IsZero() {
+				if !tomlconf.Field(reflect.ValueOf(is).Elem(), k.Name).IsZero() {
 					t.Errorf("%T: %s has a default that no tag says", is, k.Name)
 				}
 				continue
 			}
 			again := of()
-			if err := strict.Decode([]byte(k.Name+" = "+k.Default), again); err != nil || !reflect.DeepEqual(is, again) {
+			if err := tomlconf.Decode([]byte(k.Name+" = "+k.Default), again); err != nil || !reflect.DeepEqual(is, again) {
 				t.Errorf("%T: %s = %s is not the default: %+v, %v", is, k.Name, k.Default, again, err)
 			}
 		}
@@ -299,7 +299,7 @@ func TestChangedKeys(t *testing.T) {
 		{file{1, 2, "a", []table{{"q", "y"}}}, "table.name"},
 		{file{1, 2, "a", nil}, "table"},
 	} {
-		c := configFile{keyFlags: keyFlags{keys: strict.Keys(was)}, path: "f"}
+		c := configFile{keyFlags: keyFlags{keys: tomlconf.Keys(was)}, path: "f"}
 		got := fmt.Sprint(c.changed(&was, &test.is))
 		if test.want == "" && got != "<nil>" || !strings.Contains(got, test.want) || test.want != "" && !strings.Contains(got, "restart") {
 			t.Errorf("%+v: %s, want %q", test.is, got, test.want)

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/strict"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
 var updateConfigDocs = flag.Bool("update-config", false, "write the generated tables of docs/configuration.md")
@@ -56,7 +56,7 @@ func docsTables(t *testing.T) string {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, row := range docsRows("", strict.Keys(r.empty()), nil) {
+		for _, row := range docsRows("", tomlconf.Keys(r.empty()), nil) {
 			if roles[row] == nil {
 				rows = append(rows, row)
 			}
@@ -91,15 +91,15 @@ func docsTables(t *testing.T) string {
 
 // docsRows returns a row for each key, including those of nested tables. A nested key that
 // repeats one of the top level is only named, in the row of its table.
-func docsRows(prefix string, keys, top []strict.Key) (rows []string) {
+func docsRows(prefix string, keys, top []tomlconf.Key) (rows []string) {
 	if prefix == "" {
 		top = keys
 	}
 	for _, k := range keys {
-		var inner []strict.Key
+		var inner []tomlconf.Key
 		var repeated []string
 		for _, in := range k.Table {
-			if slices.ContainsFunc(top, func(t strict.Key) bool {
+			if slices.ContainsFunc(top, func(t tomlconf.Key) bool {
 				return t.Name == in.Name && t.Comment == in.Comment && t.Default == in.Default
 			}) {
 				repeated = append(repeated, "`"+in.Name+"`")
@@ -133,7 +133,7 @@ func docsRows(prefix string, keys, top []strict.Key) (rows []string) {
 	return rows
 }
 
-func docsType(k *strict.Key) string {
+func docsType(k *tomlconf.Key) string {
 	switch kind := k.Kind(); {
 	case kind == "true or false":
 		return "boolean"

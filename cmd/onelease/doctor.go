@@ -17,7 +17,7 @@ import (
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/doctor"
 	"github.com/onelease/onelease/internal/app/routerd"
@@ -25,11 +25,11 @@ import (
 	"github.com/onelease/onelease/internal/app/samd"
 	"github.com/onelease/onelease/internal/app/upd"
 	"github.com/onelease/onelease/internal/app/watch"
-	"github.com/onelease/onelease/internal/dialer"
-	"github.com/onelease/onelease/internal/nodedir"
-	"github.com/onelease/onelease/internal/pki"
-	"github.com/onelease/onelease/internal/strict"
-	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 const doctorLong = `Doctor checks a setup, before or while it runs, and suggests a fix for each fault. It checks
@@ -214,7 +214,7 @@ func readRole(path string) (config any, err error) {
 		}
 	}
 	config = r.empty()
-	_, err = strict.ReadFile(path, config)
+	_, err = tomlconf.ReadFile(path, config)
 	if err != nil && unnamed != nil && !errors.Is(err, fs.ErrNotExist) {
 		err = fmt.Errorf("%w; it was read as a file for onelease sam: for another role, begin its name with the role, as in up-%s", err, filepath.Base(path))
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/upd"
-	"github.com/onelease/onelease/internal/nodedir"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
 )
 
 func siteDrainCommand() *cobra.Command {

@@ -21,7 +21,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/logtest"
+	"github.com/onelease/onelease/internal/testkit/logtest"
 	siteplugin "github.com/onelease/onelease/plugins/site"
 	"github.com/onelease/onelease/test/embedded"
 )

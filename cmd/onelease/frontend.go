@@ -19,16 +19,16 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/frontend/guest"
-	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/routerd"
 	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/internal/app/watch"
-	"github.com/onelease/onelease/internal/dialer"
-	"github.com/onelease/onelease/internal/dirlock"
-	"github.com/onelease/onelease/internal/hostport"
-	"github.com/onelease/onelease/internal/pki"
-	"github.com/onelease/onelease/internal/strict"
-	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/dirlock"
+	"github.com/onelease/onelease/internal/lib/hostport"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // A frontendFlags has the flags of the command.
@@ -240,9 +240,9 @@ func newFrontendFile() *frontendFile {
 // check returns the first mistake that can be found without the network.
 func (f *frontendFile) check() error {
 	if f.Dir == "" {
-		return strict.At(errNoDir, "dir")
+		return tomlconf.At(errNoDir, "dir")
 	}
-	return cmp.Or(f.checkKind(), f.checkRoles(), f.checkGuests(), f.Address.Check(), strict.CheckAddresses(f))
+	return cmp.Or(f.checkKind(), f.checkRoles(), f.checkGuests(), f.Address.Check(), tomlconf.CheckAddresses(f))
 }
 
 // checkRouter keeps secrets from crossing a network in the clear.
@@ -250,17 +250,17 @@ func (f *frontendFile) checkRouter() error {
 	_, _, err := net.SplitHostPort(f.Router)
 	switch {
 	case err != nil:
-		return strict.At(fmt.Errorf("--router %q: want host:port of the router's I2CP, an access file, or own", f.Router), "router")
+		return tomlconf.At(fmt.Errorf("--router %q: want host:port of the router's I2CP, an access file, or own", f.Router), "router")
 	case hostport.Check(f.Router) != nil:
-		return strict.At(fmt.Errorf("--router %q: %w", f.Router, hostport.Check(f.Router)), "router")
+		return tomlconf.At(fmt.Errorf("--router %q: %w", f.Router, hostport.Check(f.Router)), "router")
 	case !dialer.Loopback(f.Router):
-		return strict.At(fmt.Errorf("--router %s is not on this machine: LeaseSets' keys would cross the network in the clear; run the frontend beside its router", f.Router), "router")
+		return tomlconf.At(fmt.Errorf("--router %s is not on this machine: LeaseSets' keys would cross the network in the clear; run the frontend beside its router", f.Router), "router")
 	case (f.RouterUser == "") != (f.RouterPasswordFile == ""):
 		key := "router-user"
 		if f.RouterUser == "" {
 			key = "router-password-file"
 		}
-		return strict.At(errors.New("--router-user and --router-password-file: give both, or none"), key)
+		return tomlconf.At(errors.New("--router-user and --router-password-file: give both, or none"), key)
 	}
 	return nil
 }
@@ -269,17 +269,17 @@ func (f *frontendFile) checkRoles() error {
 	switch f.DontPublish {
 	case "normal", "inverted", "auto":
 	default:
-		return strict.At(fmt.Errorf("--dont-publish %q: want normal, inverted or auto", f.DontPublish), "dont-publish")
+		return tomlconf.At(fmt.Errorf("--dont-publish %q: want normal, inverted or auto", f.DontPublish), "dont-publish")
 	}
 	if f.Refuge && (f.Member || f.Publisher) {
-		return strict.At(errors.New("--refuge with --member or --publisher: a refuge has another key than those; use a router of its own"), "refuge")
+		return tomlconf.At(errors.New("--refuge with --member or --publisher: a refuge has another key than those; use a router of its own"), "refuge")
 	}
 	if !f.Member && f.Publisher && len(f.SAM) > 0 {
-		return strict.At(errors.New("--sam with a router that only publishes: it serves no backends; leave it out, or add --member"), "sam")
+		return tomlconf.At(errors.New("--sam with a router that only publishes: it serves no backends; leave it out, or add --member"), "sam")
 	}
 	for _, addr := range f.SAM {
 		if _, _, err := net.SplitHostPort(addr); err != nil {
-			return strict.At(fmt.Errorf("--sam %q: want host:port to serve backends on", addr), "sam")
+			return tomlconf.At(fmt.Errorf("--sam %q: want host:port to serve backends on", addr), "sam")
 		}
 	}
 	return nil
@@ -289,17 +289,17 @@ func (f *frontendFile) checkGuests() error {
 	const alone = "--guests-of, --guests-max and --guests-per-backend go with --guests: give its host:port"
 	switch {
 	case f.Guests == "" && len(f.GuestsOf) > 0:
-		return strict.At(errors.New(alone), "guests-of")
+		return tomlconf.At(errors.New(alone), "guests-of")
 	case f.Guests == "" && f.GuestsMax != newFrontendFile().GuestsMax:
-		return strict.At(errors.New(alone), "guests-max")
+		return tomlconf.At(errors.New(alone), "guests-max")
 	case f.Guests == "" && f.GuestsPerBackend != 0:
-		return strict.At(errors.New(alone), "guests-per-backend")
+		return tomlconf.At(errors.New(alone), "guests-per-backend")
 	case slices.ContainsFunc(f.GuestsOf, func(name string) bool { return !frontend.ValidName(name) }):
-		return strict.At(fmt.Errorf("--guests-of %s: %w", strings.Join(f.GuestsOf, ","), routers.ErrName), "guests-of")
+		return tomlconf.At(fmt.Errorf("--guests-of %s: %w", strings.Join(f.GuestsOf, ","), routers.ErrName), "guests-of")
 	case f.GuestsMax < 1:
-		return strict.At(fmt.Errorf("--guests-max %d: want 1 or more; omit --guests to allow none", f.GuestsMax), "guests-max")
+		return tomlconf.At(fmt.Errorf("--guests-max %d: want 1 or more; omit --guests to allow none", f.GuestsMax), "guests-max")
 	case f.GuestsPerBackend < 0:
-		return strict.At(fmt.Errorf("--guests-per-backend %d: want 1 or more; omit --guests to allow none", f.GuestsPerBackend), "guests-per-backend")
+		return tomlconf.At(fmt.Errorf("--guests-per-backend %d: want 1 or more; omit --guests to allow none", f.GuestsPerBackend), "guests-per-backend")
 	}
 	return nil
 }

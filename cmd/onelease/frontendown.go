@@ -14,7 +14,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/internal/app/upd"
-	"github.com/onelease/onelease/internal/strict"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
 // ownRouter returns the Onelease router that --router names, and whether it names one.
@@ -40,18 +40,18 @@ func (f *frontendFile) checkKind() error {
 		{"ssu2", f.SSU2 != "", embedded},
 	} {
 		if setting.set && !setting.applies {
-			return strict.At(fmt.Errorf("--%s does not apply to --router %s: leave it out", setting.key, f.Router), setting.key)
+			return tomlconf.At(fmt.Errorf("--%s does not apply to --router %s: leave it out", setting.key, f.Router), setting.key)
 		}
 	}
 	if !own {
 		return f.checkRouter()
 	}
 	if len(f.SAM) == 0 {
-		return strict.At(errors.New("--sam is not set: give the host:port at which backends reach this frontend"), "sam")
+		return tomlconf.At(errors.New("--sam is not set: give the host:port at which backends reach this frontend"), "sam")
 	}
 	address := cmp.Or(f.Advertise, f.SAM[0])
 	if host, _, err := net.SplitHostPort(address); err != nil || host == "" || net.ParseIP(host).IsUnspecified() {
-		return strict.At(fmt.Errorf("backends cannot connect to %q: give this machine's host:port with --sam or --advertise", address), "advertise")
+		return tomlconf.At(fmt.Errorf("backends cannot connect to %q: give this machine's host:port with --sam or --advertise", address), "advertise")
 	}
 	return r.Check()
 }

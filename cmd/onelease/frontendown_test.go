@@ -7,7 +7,7 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
-	ct "github.com/onelease/onelease/internal/clustertest"
+	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
 // A cluster that is started by commands sends every message of proposal 140, on a router with an access

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/vanity"
+	"github.com/onelease/onelease/internal/app/vanity"
 )
 
 func keyCommand() *cobra.Command {

@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/addressbook"
+	"github.com/onelease/onelease/internal/protocol/addressbook"
 )
 
 func keyRegisterCommand() *cobra.Command {

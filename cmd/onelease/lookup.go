@@ -21,8 +21,8 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
-	"github.com/onelease/onelease/internal/dialer"
-	"github.com/onelease/onelease/internal/webconsole"
+	"github.com/onelease/onelease/internal/app/webconsole"
+	"github.com/onelease/onelease/internal/cluster/dialer"
 )
 
 const lookupLong = `Lookup asks routers for a Destination, given as a b32 address, a host name from their address

@@ -105,7 +105,7 @@ func console(t *testing.T, status int, page string) string {
 
 // TestLookupInConsole reads the page that a real floodfill showed.
 func TestLookupInConsole(t *testing.T) {
-	page, err := os.ReadFile("../../internal/webconsole/testdata/leasesets-2.45.1.html")
+	page, err := os.ReadFile("../../internal/app/webconsole/testdata/leasesets-2.45.1.html")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/manpage"
+	"github.com/onelease/onelease/internal/app/manpage"
 )
 
 // envEpoch names the variable with the date of a build, in seconds since 1970: see

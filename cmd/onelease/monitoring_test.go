@@ -13,7 +13,7 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-import ct "github.com/onelease/onelease/internal/clustertest"
+import ct "github.com/onelease/onelease/internal/testkit/clustertest"
 
 // awaitCommand repeats a command until it has the exit code and prints all the words.
 func awaitCommand(t *testing.T, code int, words []string, args ...string) {

@@ -18,8 +18,8 @@ import (
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/backend/plugin/catalog"
 	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/strict"
-	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 func pluginCommand() *cobra.Command {
@@ -183,7 +183,7 @@ func checkAdd(cmd *cobra.Command, e *catalog.Entry) error {
 	}
 	text, err := os.ReadFile(e.Settings)
 	if err == nil {
-		_, err = strict.ParseTable(string(text))
+		_, err = tomlconf.ParseTable(string(text))
 	}
 	if err != nil {
 		return fmt.Errorf("settings %s: %w", e.Settings, err)

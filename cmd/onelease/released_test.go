@@ -17,14 +17,14 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/demo"
 	"github.com/onelease/onelease/internal/app/routerd"
 	"github.com/onelease/onelease/internal/app/samd"
 	"github.com/onelease/onelease/internal/app/upd"
 	"github.com/onelease/onelease/internal/app/watch"
-	"github.com/onelease/onelease/internal/strict"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
 var recordReleased = flag.Bool("record-released", false, "write commands.txt anew: only for what was never released")
@@ -51,7 +51,7 @@ func TestReleasedNames(t *testing.T) {
 	now := map[string]bool{}
 	addCommands(now, root())
 	for _, r := range roles {
-		addKeys(now, "key "+r.name+" ", strict.Keys(r.empty()))
+		addKeys(now, "key "+r.name+" ", tomlconf.Keys(r.empty()))
 	}
 	for name, v := range printed {
 		addFields(now, "json "+name+" ", reflect.TypeOf(v))
@@ -91,7 +91,7 @@ func addCommands(all map[string]bool, cmd *cobra.Command) {
 	}
 }
 
-func addKeys(all map[string]bool, prefix string, keys []strict.Key) {
+func addKeys(all map[string]bool, prefix string, keys []tomlconf.Key) {
 	for _, k := range keys {
 		all[prefix+k.Name+": "+k.Kind()] = true
 		addKeys(all, prefix+k.Name+".", k.Table)
@@ -164,7 +164,7 @@ func TestReleasedFiles(t *testing.T) {
 				t.Fatal(err)
 			}
 			if allKeys { // they do not go together, but each can be read
-				if _, err := strict.ReadFile(path, r.empty()); err != nil {
+				if _, err := tomlconf.ReadFile(path, r.empty()); err != nil {
 					t.Errorf("%s: %v", path, err)
 				}
 			} else if checked, err := checkFile(path, ""); err != nil || !checked.OK {

@@ -19,14 +19,14 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/frontend/guest"
-	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/routerd"
 	"github.com/onelease/onelease/internal/app/samd"
+	"github.com/onelease/onelease/internal/app/sdnotify"
 	"github.com/onelease/onelease/internal/app/upd"
 	"github.com/onelease/onelease/internal/app/watch"
-	"github.com/onelease/onelease/internal/notify"
-	"github.com/onelease/onelease/internal/strict"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
 // A role is a long-running command with a configuration file.
@@ -115,7 +115,7 @@ func roleOf(path string) (*role, error) {
 type configFile struct {
 	keyFlags
 	path string
-	doc  *strict.Document // nil without a file
+	doc  *tomlconf.Document // nil without a file
 }
 
 // add takes a pointer to the struct of the file, as keyFlags.add.
@@ -130,7 +130,7 @@ func (c *configFile) read(cmd *cobra.Command, into any) (err error) {
 		signal.Notify(earlyHangups, syscall.SIGHUP)
 	}
 	if c.path != "" {
-		if c.doc, err = strict.ReadFile(c.path, into); err != nil {
+		if c.doc, err = tomlconf.ReadFile(c.path, into); err != nil {
 			return wrongUse(cmd, fmt.Errorf("configuration: %w", inFile(c.path, err)))
 		}
 		for _, warning := range c.doc.Warnings() {
@@ -191,7 +191,7 @@ func inFile(path string, err error) error {
 
 // locate adds the line in the file to an error of a key, unless the key was set by a flag.
 func (c *configFile) locate(cmd *cobra.Command, err error) error {
-	key := strict.TopKey(err)
+	key := tomlconf.TopKey(err)
 	if c.doc == nil || key == "" || cmd.Flags().Changed(c.flagOf(key)) {
 		return err
 	}
@@ -201,7 +201,7 @@ func (c *configFile) locate(cmd *cobra.Command, err error) error {
 // changed returns an error that names the changed keys that need a restart. was and is point to the
 // file's structs.
 func (c *configFile) changed(was, is any) error {
-	keys := strict.Changed(c.keys, reflect.ValueOf(was).Elem(), reflect.ValueOf(is).Elem())
+	keys := tomlconf.Changed(c.keys, reflect.ValueOf(was).Elem(), reflect.ValueOf(is).Elem())
 	if len(keys) == 0 {
 		return nil
 	}
@@ -211,22 +211,22 @@ func (c *configFile) changed(was, is any) error {
 // keyFlags has a flag for each key of a role's file that is not a table, with the same name,
 // description and default.
 type keyFlags struct {
-	keys []strict.Key
+	keys []tomlconf.Key
 	with reflect.Value // of a struct with the values of the flags
 }
 
 // add adds the flags; with is a pointer to the struct of the file, whose fields have the defaults
 // for --help.
 func (k *keyFlags) add(cmd *cobra.Command, with any) {
-	k.keys, k.with = strict.Keys(with), reflect.ValueOf(with).Elem()
+	k.keys, k.with = tomlconf.Keys(with), reflect.ValueOf(with).Elem()
 	for _, key := range k.keys {
 		if key.Flag != "-" && key.Table == nil {
-			addKeyFlag(cmd, &key, strict.Field(k.with, key.Name))
+			addKeyFlag(cmd, &key, tomlconf.Field(k.with, key.Name))
 		}
 	}
 }
 
-func addKeyFlag(cmd *cobra.Command, key *strict.Key, field reflect.Value) {
+func addKeyFlag(cmd *cobra.Command, key *tomlconf.Key, field reflect.Value) {
 	usage := strings.Replace(key.Comment, key.Value, "`"+key.Value+"`", 1)
 	if key.Value == "" {
 		usage = key.Comment
@@ -254,7 +254,7 @@ func addKeyFlag(cmd *cobra.Command, key *strict.Key, field reflect.Value) {
 }
 
 // addListFlag adds a repeatable flag. Lists of names may also be separated by commas.
-func addListFlag(cmd *cobra.Command, key *strict.Key, into *[]string, usage string) {
+func addListFlag(cmd *cobra.Command, key *tomlconf.Key, into *[]string, usage string) {
 	if key.Value == "names" {
 		cmd.Flags().StringSliceVar(into, key.Flag, nil, usage+", with commas; repeatable")
 		return
@@ -267,8 +267,8 @@ func (k *keyFlags) applyTo(cmd *cobra.Command, config any) {
 	v := reflect.ValueOf(config).Elem()
 	for _, key := range k.keys {
 		if key.Flag != "-" && key.Table == nil && cmd.Flags().Changed(key.Flag) {
-			strict.Field(v, key.Name).Set(strict.Field(k.with, key.Name))
-			if key.Empty != "" && strict.Field(v, key.Name).IsZero() {
+			tomlconf.Field(v, key.Name).Set(tomlconf.Field(k.with, key.Name))
+			if key.Empty != "" && tomlconf.Field(v, key.Name).IsZero() {
 				fmt.Fprintf(cmd.ErrOrStderr(), "onelease: warning: --%s is empty, so %s\n", key.Flag, key.Empty)
 			}
 		}
@@ -296,7 +296,7 @@ const drainSlack = time.Minute
 
 // serveManagerDraining is serveManager for a role that may drain for up to limit when ctx is canceled.
 func serveManagerDraining(ctx context.Context, source admin.Source, what string, reload func() error, log *slog.Logger, limit backend.Duration) (stop func()) {
-	manager, err := notify.FromEnv(log)
+	manager, err := sdnotify.FromEnv(log)
 	if err != nil {
 		log.Error("cannot report to the service manager", "error", err)
 	}

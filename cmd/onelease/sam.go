@@ -15,8 +15,8 @@ import (
 
 	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/internal/app/samd"
-	"github.com/onelease/onelease/internal/pki"
-	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/plugins/sambridge"
 )
 

@@ -19,9 +19,9 @@ import (
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/app/demo"
-	"github.com/onelease/onelease/internal/dialer"
-	"github.com/onelease/onelease/internal/memconn"
-	"github.com/onelease/onelease/internal/simproxy"
+	"github.com/onelease/onelease/internal/app/simproxy"
+	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/lib/memconn"
 	"github.com/onelease/onelease/test/embedded"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/privatenet"
-	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // linksPerPath is the number of connections that a packet crosses in two tunnels of three hops.

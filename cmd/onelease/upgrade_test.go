@@ -15,11 +15,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/test/programs"
 )
 
-import ct "github.com/onelease/onelease/internal/clustertest"
+import ct "github.com/onelease/onelease/internal/testkit/clustertest"
 
 // buildRelease builds the program of a commit. It needs the repository's history.
 func buildRelease(t *testing.T, commit string) string {

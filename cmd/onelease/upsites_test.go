@@ -20,8 +20,8 @@ import (
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/upd"
 	"github.com/onelease/onelease/internal/app/watch"
-	"github.com/onelease/onelease/internal/clustertest"
-	"github.com/onelease/onelease/internal/ownsocket"
+	"github.com/onelease/onelease/internal/lib/unixsock"
+	"github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
 // A sitesWorld is an "onelease up" with a file, on either kind of router.
@@ -118,7 +118,7 @@ func (w *sitesWorld) awaitPage(site, port, want string) {
 
 func (w *sitesWorld) metrics() string {
 	w.t.Helper()
-	client := http.Client{Transport: ownsocket.Transport(daemon.ControlPath(w.dir))}
+	client := http.Client{Transport: unixsock.Transport(daemon.ControlPath(w.dir))}
 	response, err := client.Get("http://up/metrics")
 	if err != nil {
 		w.t.Fatal(err)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/yamux"
 
-	"github.com/onelease/onelease/internal/pki"
+	"github.com/onelease/onelease/internal/cluster/pki"
 )
 
 // BenchmarkStream sends a packet in SAM's form there and back through TLS on the loopback, with

@@ -16,7 +16,7 @@ import (
 	"github.com/hashicorp/yamux"
 
 	"github.com/onelease/onelease/frontend"
-	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/lib/retry"
 )
 
 // A ClientConfig specifies how to reach a frontend process that accepts guests.

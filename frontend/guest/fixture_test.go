@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/frontend"
-	"github.com/onelease/onelease/internal/logtest"
-	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
 // A site has a Server and its clients. It uses the real clock: yamux shares timers between its

@@ -16,8 +16,8 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/memconn"
-	"github.com/onelease/onelease/internal/pki"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
 // A guest's frontend calls its own balancer, serves SAM, and ends with Guest.Run.

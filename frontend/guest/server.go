@@ -16,9 +16,8 @@ import (
 	"github.com/hashicorp/yamux"
 
 	"github.com/onelease/onelease/frontend"
-	"github.com/onelease/onelease/internal/accept"
-	"github.com/onelease/onelease/internal/connlimit"
-	"github.com/onelease/onelease/internal/quietlog"
+	"github.com/onelease/onelease/internal/lib/accept"
+	"github.com/onelease/onelease/internal/lib/quietlog"
 )
 
 // A ServerConfig configures a Server. Frontend and at least one role must be set.
@@ -84,7 +83,7 @@ func rolesOf(member, publisher, refuge bool) (r roles) {
 type Server struct {
 	cfg             ServerConfig
 	log             *slog.Logger
-	unauthenticated connlimit.Limiter // limits connections that are not authenticated yet
+	unauthenticated accept.Limiter // limits connections that are not authenticated yet
 
 	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc

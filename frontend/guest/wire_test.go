@@ -12,7 +12,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
-	_ "github.com/onelease/onelease/internal/seeded"
+	_ "github.com/onelease/onelease/internal/testkit/seeded"
 )
 
 // golden has headers that must not change on the wire.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/ratchet"
-	"github.com/onelease/onelease/internal/sessiontest"
+	"github.com/onelease/onelease/internal/testkit/sessiontest"
 )
 
 // A cost is what a site spends on strangers. Allocations stand for processor time, which a test cannot

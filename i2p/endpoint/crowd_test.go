@@ -20,8 +20,8 @@ import (
 	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/ratchet"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/capacity"
-	"github.com/onelease/onelease/internal/sessiontest"
+	"github.com/onelease/onelease/internal/protocol/capacity"
+	"github.com/onelease/onelease/internal/testkit/sessiontest"
 )
 
 const defaultBandwidth = 256 << 10

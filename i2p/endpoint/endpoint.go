@@ -29,7 +29,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/ratchet"
-	"github.com/onelease/onelease/internal/capacity"
+	"github.com/onelease/onelease/internal/protocol/capacity"
 )
 
 var (

@@ -16,7 +16,7 @@ import (
 	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/ratchet"
-	"github.com/onelease/onelease/internal/sessiontest"
+	"github.com/onelease/onelease/internal/testkit/sessiontest"
 )
 
 // A sink is a router that finds nobody, and records what it is given.

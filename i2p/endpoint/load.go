@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/capacity"
+	"github.com/onelease/onelease/internal/protocol/capacity"
 )
 
 // A LimitedRouter is a Router that knows its bandwidth. The Endpoint stays within it, so that messages

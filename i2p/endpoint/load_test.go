@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/capacity"
+	"github.com/onelease/onelease/internal/protocol/capacity"
 )
 
 // limitRouters adds routers without a lease until the site has that many, and gives each a bandwidth with

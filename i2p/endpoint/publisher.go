@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/leaseplan"
+	"github.com/onelease/onelease/internal/protocol/leaseplan"
 )
 
 // A Publisher signs and publishes the LeaseSets of an Endpoint that has no balancer. It plans them

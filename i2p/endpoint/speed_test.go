@@ -10,7 +10,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/endpoint"
-	"github.com/onelease/onelease/internal/capacity"
+	"github.com/onelease/onelease/internal/protocol/capacity"
 )
 
 func endless(conn net.Conn) {

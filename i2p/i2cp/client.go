@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/lib/retry"
 )
 
 // Errors of the wire format. Parsers also wrap those of package i2p: ErrTruncated, ErrInvalid

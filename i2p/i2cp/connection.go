@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/coalesce"
-	"github.com/onelease/onelease/internal/rtt"
+	"github.com/onelease/onelease/internal/lib/coalesce"
+	"github.com/onelease/onelease/internal/lib/rtt"
 )
 
 // closeTimeout is how long the end of a session waits for the router.

@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
 func TestUnreachable(t *testing.T) {

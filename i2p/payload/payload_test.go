@@ -12,7 +12,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "github.com/onelease/onelease/internal/seeded"
+	_ "github.com/onelease/onelease/internal/testkit/seeded"
 )
 
 // i2pd's bytes for "hello" from port 1 to port 2 as a raw datagram: the layout

@@ -3,7 +3,7 @@ package ratchet
 import (
 	"encoding/binary"
 
-	"github.com/onelease/onelease/internal/noise"
+	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
 const (

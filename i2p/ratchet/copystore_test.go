@@ -8,7 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "github.com/onelease/onelease/internal/seeded"
+	_ "github.com/onelease/onelease/internal/testkit/seeded"
 )
 
 // copied is what another machine has of a CopyStore.

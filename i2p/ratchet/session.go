@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/noise"
-	"github.com/onelease/onelease/internal/rtt"
+	"github.com/onelease/onelease/internal/lib/rtt"
+	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
 // These times match those of stock routers. Those that wait for the remote are minimums: see

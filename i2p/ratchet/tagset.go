@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/onelease/onelease/internal/noise"
+	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
 const (

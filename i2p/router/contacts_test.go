@@ -14,7 +14,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/ntcp2"
-	"github.com/onelease/onelease/internal/routerenv"
+	"github.com/onelease/onelease/internal/protocol/routerenv"
 )
 
 // A recorder is a machine whose transport only records what the router asks of it.

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/wholefile"
+	"github.com/onelease/onelease/internal/lib/atomicfile"
 )
 
 // An SSU2Mode selects how a router uses the UDP transport.
@@ -55,7 +55,7 @@ const (
 const introducersName = "introducers"
 
 func allowIntroducers(dir string, router i2p.Hash) error {
-	return wholefile.Replace(filepath.Join(dir, introducersName), []byte(i2p.Base64.EncodeToString(router[:])+"\n"), 0o600)
+	return atomicfile.Replace(filepath.Join(dir, introducersName), []byte(i2p.Base64.EncodeToString(router[:])+"\n"), 0o600)
 }
 
 func allowsIntroducers(dir string, router i2p.Hash) bool {

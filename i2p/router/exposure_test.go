@@ -18,9 +18,9 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/ssu2"
 	"github.com/onelease/onelease/i2p/router/tunnel"
-	"github.com/onelease/onelease/internal/memconn"
-	"github.com/onelease/onelease/internal/retry"
-	"github.com/onelease/onelease/internal/udpsim"
+	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/testkit/udpsim"
 )
 
 // A udpHost is a machine with IPv4 on which all TCP connections fail.

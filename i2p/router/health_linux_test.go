@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/lib/retry"
 )
 
 // Over real NTCP2 sessions, a router that publishes another address than it has reports that.

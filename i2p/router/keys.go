@@ -14,9 +14,9 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/ntcp2"
 	"github.com/onelease/onelease/i2p/router/ssu2"
-	"github.com/onelease/onelease/internal/noise"
-	"github.com/onelease/onelease/internal/userfile"
-	"github.com/onelease/onelease/internal/wholefile"
+	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
 // keys are a router's secrets. Like the port they persist across restarts, since a router with new
@@ -90,7 +90,7 @@ func createKeys(path string) (*keys, error) {
 	}
 	b, err := json.Marshal(f)
 	if err == nil {
-		err = wholefile.New(path, b, 0o600)
+		err = atomicfile.New(path, b, 0o600)
 	}
 	if err == nil {
 		err = allowIntroducers(filepath.Dir(path), k.router.Identity.Hash())

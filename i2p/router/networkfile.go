@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 
 	"github.com/onelease/onelease/i2p/router/reseed"
-	"github.com/onelease/onelease/internal/strict"
-	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // networkFile describes a private network.
@@ -31,7 +31,7 @@ type networkFile struct {
 // --network" creates.
 func ReadNetwork(path string) (*Network, error) {
 	var f networkFile
-	if _, err := strict.ReadFile(path, &f); err != nil {
+	if _, err := tomlconf.ReadFile(path, &f); err != nil {
 		return nil, fmt.Errorf("network: %s: %w", path, err)
 	}
 	if f.ID < 3 || f.ID > 254 {

@@ -11,7 +11,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/netdb"
 	"github.com/onelease/onelease/i2p/router/tunnel"
-	"github.com/onelease/onelease/internal/capacity"
+	"github.com/onelease/onelease/internal/protocol/capacity"
 )
 
 // PoolConfig describes a Pool's tunnels, and the handlers of their messages.

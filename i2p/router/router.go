@@ -30,8 +30,8 @@ import (
 	"github.com/onelease/onelease/i2p/router/ssu2"
 	"github.com/onelease/onelease/i2p/router/transport"
 	"github.com/onelease/onelease/i2p/router/tunnel"
-	"github.com/onelease/onelease/internal/capacity"
-	"github.com/onelease/onelease/internal/routerenv"
+	"github.com/onelease/onelease/internal/protocol/capacity"
+	"github.com/onelease/onelease/internal/protocol/routerenv"
 )
 
 // ErrUnknownRouter means that a router was not found in the netDB.

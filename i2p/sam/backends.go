@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/affinity"
-	"github.com/onelease/onelease/internal/lru"
+	"github.com/onelease/onelease/internal/lib/lru"
+	"github.com/onelease/onelease/internal/protocol/affinity"
 )
 
 // defaultWeight is the weight of a backend that sets none.

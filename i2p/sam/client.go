@@ -16,10 +16,10 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/affinity"
-	"github.com/onelease/onelease/internal/coalesce"
-	"github.com/onelease/onelease/internal/lru"
-	"github.com/onelease/onelease/internal/rtt"
+	"github.com/onelease/onelease/internal/lib/coalesce"
+	"github.com/onelease/onelease/internal/lib/lru"
+	"github.com/onelease/onelease/internal/lib/rtt"
+	"github.com/onelease/onelease/internal/protocol/affinity"
 )
 
 var (

@@ -14,8 +14,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 	datagrams "github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/affinity"
-	"github.com/onelease/onelease/internal/coalesce"
+	"github.com/onelease/onelease/internal/lib/coalesce"
+	"github.com/onelease/onelease/internal/protocol/affinity"
 )
 
 // An endless connection reads as one frame, repeated, and discards writes.

@@ -4,7 +4,7 @@ import (
 	"crypto/rand"
 	"errors"
 
-	"github.com/onelease/onelease/internal/affinity"
+	"github.com/onelease/onelease/internal/protocol/affinity"
 )
 
 // A Local is a named backend in the Server's process. It has no connection: Deliver calls it directly,

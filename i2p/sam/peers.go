@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lru"
+	"github.com/onelease/onelease/internal/lib/lru"
 )
 
 // A PeerHost is a Host that holds the encrypted sessions itself. It names the sender of each packet,

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/affinity"
-	"github.com/onelease/onelease/internal/coalesce"
+	"github.com/onelease/onelease/internal/lib/coalesce"
+	"github.com/onelease/onelease/internal/protocol/affinity"
 )
 
 // onRawSend reads a packet from a backend. Only an unusable SIZE ends the connection, since the

@@ -11,7 +11,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
-	"github.com/onelease/onelease/internal/coalesce"
+	"github.com/onelease/onelease/internal/lib/coalesce"
 )
 
 const (

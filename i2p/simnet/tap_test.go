@@ -10,7 +10,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/coalesce"
+	"github.com/onelease/onelease/internal/lib/coalesce"
 )
 
 // newTap opens a session whose client returns every message unchanged, and taps it.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lru"
+	"github.com/onelease/onelease/internal/lib/lru"
 )
 
 // replyLead is how long the SYN reply and one more packet are ahead of the others, unless they are

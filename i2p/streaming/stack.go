@@ -14,8 +14,8 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
-	"github.com/onelease/onelease/internal/admission"
-	"github.com/onelease/onelease/internal/fault"
+	"github.com/onelease/onelease/internal/lib/fault"
+	"github.com/onelease/onelease/internal/protocol/admission"
 )
 
 // Errors of streams, beside net.ErrClosed and os.ErrDeadlineExceeded.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
-	"github.com/onelease/onelease/internal/channel"
+	"github.com/onelease/onelease/internal/lib/syncutil"
 )
 
 // A state is that of a stream:
@@ -509,7 +509,7 @@ func (st *Stream) failLocked() {
 		return
 	}
 	st.state, st.err = ended, errFault
-	if st.dialled != nil && !channel.IsClosed(st.dialled) {
+	if st.dialled != nil && !syncutil.IsClosed(st.dialled) {
 		close(st.dialled)
 	}
 	next := st.una + uint32(st.sent)

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/dispatch"
+	"github.com/onelease/onelease/internal/ownrouter/dispatch"
 )
 
 // errRemoteBackend means that each backend of a Cluster needs its own certificate.

@@ -11,10 +11,10 @@ import (
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/frontend"
-	"github.com/onelease/onelease/internal/dialer"
-	"github.com/onelease/onelease/internal/memconn"
-	"github.com/onelease/onelease/internal/nearrpc"
-	"github.com/onelease/onelease/internal/pki"
+	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/localrpc"
+	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
 // startControl connects the Site to its balancers, or starts one.
@@ -91,7 +91,7 @@ func (s *Site) Balancer() *balancer.Balancer {
 // connection. The gRPC server is created on first use.
 type lead struct {
 	balancer *balancer.Balancer
-	near     *nearrpc.Conn
+	near     *localrpc.Conn
 	note     func(part string, err error)
 	part
 
@@ -102,7 +102,7 @@ type lead struct {
 
 // startLead runs b. note is called for parts that stop on their own.
 func startLead(b *balancer.Balancer, note func(part string, err error)) *lead {
-	l := &lead{balancer: b, note: note, near: nearrpc.New(&controlpb.Control_ServiceDesc, b.Control())}
+	l := &lead{balancer: b, note: note, near: localrpc.New(&controlpb.Control_ServiceDesc, b.Control())}
 	l.init()
 	l.Go(func() { note("balancer", b.Run(l.ctx)) })
 	return l

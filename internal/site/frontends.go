@@ -8,7 +8,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/frontend"
-	"github.com/onelease/onelease/internal/dialer"
+	"github.com/onelease/onelease/internal/cluster/dialer"
 )
 
 // A routerFrontend is a router's frontend for one Destination, in this process or as a guest of

@@ -11,10 +11,10 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p/router/link"
-	"github.com/onelease/onelease/internal/fleet"
-	"github.com/onelease/onelease/internal/owner"
-	"github.com/onelease/onelease/internal/retry"
-	"github.com/onelease/onelease/internal/sealed"
+	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
+	"github.com/onelease/onelease/internal/ownrouter/owner"
+	"github.com/onelease/onelease/internal/ownrouter/sealed"
 )
 
 // A standby must know whether it could take over, so it keeps checking that it reaches a router.
@@ -31,7 +31,7 @@ const (
 
 // health returns the backend's health report for the leader.
 func (c *candidate) health() *controlpb.Health {
-	h := &controlpb.Health{RoutersError: fleet.Text(c.routersErr()), ServiceError: fleet.Text(c.site.Host().Health()), Stopping: c.site.closing.Load()}
+	h := &controlpb.Health{RoutersError: ctlwire.Text(c.routersErr()), ServiceError: ctlwire.Text(c.site.Host().Health()), Stopping: c.site.closing.Load()}
 	if c.sharing != nil {
 		h.Sam, h.Shares = c.sharing.address, c.shares()
 	}

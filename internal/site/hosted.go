@@ -17,9 +17,9 @@ import (
 	"github.com/onelease/onelease/balancer/solo"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/driver"
-	"github.com/onelease/onelease/internal/likeness"
-	"github.com/onelease/onelease/internal/quietlog"
+	"github.com/onelease/onelease/internal/lib/quietlog"
+	"github.com/onelease/onelease/internal/ownrouter/driver"
+	"github.com/onelease/onelease/internal/protocol/mimic"
 )
 
 // A Hosted is one Destination of a Hosting: a balancer, a frontend at each of its
@@ -193,7 +193,7 @@ func (d *Hosted) spec(o Opening) (Spec, error) {
 	// The first release listed a lease of each router. That still applies to supplied keys, and to
 	// clients that request fewer tunnels than there are routers.
 	quantity, _ := strconv.Atoi(d.options.session["inbound.quantity"]) // it was checked
-	b.ListAll, b.Policy.Leases = b.Policy.Leases == 0 && (d.supplied || quantity > 0), cmp.Or(quantity, b.Policy.Leases, likeness.Tunnels)
+	b.ListAll, b.Policy.Leases = b.Policy.Leases == 0 && (d.supplied || quantity > 0), cmp.Or(quantity, b.Policy.Leases, mimic.Tunnels)
 	spec.Routers, b.Session = h.cfg.Routers, d.options.divide(&b.Policy, len(h.cfg.Routers))
 	for _, r := range spec.Routers {
 		config := spec.Driver(r.Own)

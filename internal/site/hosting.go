@@ -17,7 +17,7 @@ import (
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/link"
-	"github.com/onelease/onelease/internal/addressbook"
+	"github.com/onelease/onelease/internal/protocol/addressbook"
 )
 
 // Errors of a Hosting, besides ErrConfig and net.ErrClosed.

@@ -8,10 +8,10 @@ import (
 	"net"
 
 	"github.com/onelease/onelease/backend/delegate"
-	"github.com/onelease/onelease/internal/dialer"
-	"github.com/onelease/onelease/internal/nodedir"
-	"github.com/onelease/onelease/internal/pki"
-	"github.com/onelease/onelease/internal/renew"
+	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/renew"
 )
 
 // A member is a node of a Cluster, loaded from a directory created by "onelease cluster join".

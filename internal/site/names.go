@@ -9,8 +9,8 @@ import (
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/internal/addressbook"
-	"github.com/onelease/onelease/internal/quietlog"
+	"github.com/onelease/onelease/internal/lib/quietlog"
+	"github.com/onelease/onelease/internal/protocol/addressbook"
 )
 
 // Names lists the hosts.txt files and subscriptions that resolve host names.

@@ -8,11 +8,12 @@ import (
 	"github.com/onelease/onelease/backend/ownership"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/ratchet"
-	"github.com/onelease/onelease/internal/dispatch"
-	"github.com/onelease/onelease/internal/fleet"
-	"github.com/onelease/onelease/internal/leaseplan"
-	"github.com/onelease/onelease/internal/owner"
-	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
+	"github.com/onelease/onelease/internal/ownrouter/dispatch"
+	"github.com/onelease/onelease/internal/ownrouter/fleet"
+	"github.com/onelease/onelease/internal/ownrouter/owner"
+	"github.com/onelease/onelease/internal/protocol/leaseplan"
 )
 
 // A candidate is a backend of a cluster on Onelease routers. It owns the Destination while the leader
@@ -131,7 +132,7 @@ func (c *candidate) planLocally(ctx context.Context, o ownership.Ownership, own 
 			return leaseplan.Parse(signed)
 		},
 		Key: func(router string) [32]byte {
-			key, _ := o.Secret(fleet.PoolPurpose + router) // it fails only for another length
+			key, _ := o.Secret(ctlwire.PoolPurpose + router) // it fails only for another length
 			return key
 		},
 		Wake: func() {

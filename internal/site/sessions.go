@@ -17,10 +17,11 @@ import (
 	"github.com/onelease/onelease/i2p/ratchet"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/link"
-	"github.com/onelease/onelease/internal/dispatch"
-	"github.com/onelease/onelease/internal/driver"
-	"github.com/onelease/onelease/internal/fleet"
-	"github.com/onelease/onelease/internal/owner"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
+	"github.com/onelease/onelease/internal/ownrouter/dispatch"
+	"github.com/onelease/onelease/internal/ownrouter/driver"
+	"github.com/onelease/onelease/internal/ownrouter/fleet"
+	"github.com/onelease/onelease/internal/ownrouter/owner"
 )
 
 // sessions holds the parts that a Site has only on Onelease routers: the Endpoint that decrypts,
@@ -104,7 +105,7 @@ func (o *sessions) resume() error {
 	if spec.Dir == "" {
 		return o.take(ratchet.Config{Key: key})
 	}
-	store, err := ratchet.NewFileStore(filepath.Join(spec.Dir, "sessions"), fleet.Derive(spec.Keys, "onelease: stored sessions, version 1"))
+	store, err := ratchet.NewFileStore(filepath.Join(spec.Dir, "sessions"), ctlwire.Derive(spec.Keys, "onelease: stored sessions, version 1"))
 	if err != nil {
 		return err
 	}

@@ -14,13 +14,13 @@ import (
 	"github.com/onelease/onelease/backend/ownership"
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p/sam"
-	"github.com/onelease/onelease/internal/accept"
-	"github.com/onelease/onelease/internal/dialer"
-	"github.com/onelease/onelease/internal/dispatch"
-	"github.com/onelease/onelease/internal/hostport"
-	"github.com/onelease/onelease/internal/pki"
-	"github.com/onelease/onelease/internal/retry"
-	"github.com/onelease/onelease/internal/revoke"
+	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/revoke"
+	"github.com/onelease/onelease/internal/lib/accept"
+	"github.com/onelease/onelease/internal/lib/hostport"
+	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/ownrouter/dispatch"
 )
 
 // sharing is the state of a candidate with Cluster.SAM. As the owner it serves the other backends,

@@ -22,7 +22,7 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/link"
-	"github.com/onelease/onelease/internal/addressbook"
+	"github.com/onelease/onelease/internal/protocol/addressbook"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 

@@ -16,8 +16,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/internal/fleet"
-	"github.com/onelease/onelease/internal/owner"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
+	"github.com/onelease/onelease/internal/ownrouter/owner"
 )
 
 // Status is a snapshot of all parts that a Site runs or knows of.
@@ -205,8 +205,8 @@ func (o *sessions) routerStatus(routes []owner.RouteStatus, leader *controlpb.St
 		}
 		for _, f := range leader.GetFrontends() {
 			if f.GetName() == r.Name {
-				r.Leases, _ = fleet.ParseLeases(f.GetLeases()) // the leader has checked them
-				r.Serving, r.Draining, r.Tunnels = r.Up && f.GetServing(), r.Draining || f.GetDraining(), fleet.ParseSpec(f.GetSpec())
+				r.Leases, _ = ctlwire.ParseLeases(f.GetLeases()) // the leader has checked them
+				r.Serving, r.Draining, r.Tunnels = r.Up && f.GetServing(), r.Draining || f.GetDraining(), ctlwire.ParseSpec(f.GetSpec())
 			}
 		}
 		for _, stats := range traffic {

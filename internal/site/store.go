@@ -10,7 +10,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/solo"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/likeness"
+	"github.com/onelease/onelease/internal/protocol/mimic"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -52,7 +52,7 @@ func defaultLeases(dir string) int {
 	if _, err := os.Stat(filepath.Join(dir, fiveLeasesFile)); err != nil {
 		return 0
 	}
-	return likeness.Tunnels
+	return mimic.Tunnels
 }
 
 // forgetLastDrains returns the routers to service if all that are still configured were drained.

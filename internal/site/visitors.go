@@ -3,7 +3,7 @@ package site
 import (
 	"fmt"
 
-	"github.com/onelease/onelease/internal/strict"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
 // Visitors has the settings for serving many visitors. Zero is the default. All but MaxStreams need
@@ -32,10 +32,10 @@ func (v Visitors) Validate(ownRouters bool) error {
 		{"no-path-selection", 0, v.NoPathSelection},
 	} {
 		if s.value < 0 {
-			return strict.At(fmt.Errorf("%s is %d: want a positive number", s.key, s.value), s.key)
+			return tomlconf.At(fmt.Errorf("%s is %d: want a positive number", s.key, s.value), s.key)
 		}
 		if s.ownOnly && !ownRouters {
-			return strict.At(fmt.Errorf("%s needs Onelease routers: stock routers manage sessions and paths themselves", s.key), s.key)
+			return tomlconf.At(fmt.Errorf("%s needs Onelease routers: stock routers manage sessions and paths themselves", s.key), s.key)
 		}
 	}
 	return nil

@@ -11,7 +11,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/admission"
+	"github.com/onelease/onelease/internal/protocol/admission"
 )
 
 // refusalLogInterval is the least time between two log entries about refused streams.

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"testing/iotest"
 
-	"github.com/onelease/onelease/internal/logtest"
+	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
 func TestLimitsOfRequests(t *testing.T) {

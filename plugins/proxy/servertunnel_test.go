@@ -21,7 +21,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/servicetest"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/logtest"
+	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
 // A tunnelWorld serves Services on a Host in memory, to two visitors.

@@ -15,7 +15,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // dialTimeout bounds a connection to the target, including its TLS handshake.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/rawio"
+	"github.com/onelease/onelease/internal/lib/rawio"
 )
 
 // tunnel passes the streams of ln on to the target until ln is closed.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
 // FuzzConversation sends any input to a bridge without a router. The connection must end when

@@ -11,7 +11,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
-	"github.com/onelease/onelease/internal/channel"
+	"github.com/onelease/onelease/internal/lib/syncutil"
 )
 
 // A key names a session: each user has its own IDs.
@@ -271,7 +271,7 @@ func (r *registry) closeKept() (some bool) {
 }
 
 // ended reports whether a Destination is no longer served.
-func ended(h *onelease.Hosted) bool { return channel.IsClosed(h.Done()) }
+func ended(h *onelease.Hosted) bool { return syncutil.IsClosed(h.Done()) }
 
 // noteOption notes an option that changes how a Destination is served. Nicknames do not, and
 // may contain the ID.

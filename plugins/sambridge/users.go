@@ -16,8 +16,8 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/onelease/onelease/internal/userfile"
-	"github.com/onelease/onelease/internal/wholefile"
+	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // Users are the users of a bridge, each with a password. The zero value is empty and only in
@@ -305,7 +305,7 @@ func (u *Users) writeLocked() error {
 		}
 		text = fmt.Appendf(text, "%s %s pbkdf2-sha256 %d %s %s\n", encode([]byte(name)), role, user.iterations, encode(user.salt), encode(user.hash))
 	}
-	if err := wholefile.Replace(u.path, text, 0o600); err != nil {
+	if err := atomicfile.Replace(u.path, text, 0o600); err != nil {
 		return fmt.Errorf("users' file: %w", err)
 	}
 	return nil

@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/onelease/onelease/i2p"
-	_ "github.com/onelease/onelease/internal/seeded"
+	_ "github.com/onelease/onelease/internal/testkit/seeded"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/raftstate/ledger/ledgertest"
 	"github.com/onelease/onelease/raftstate/statepb"

@@ -10,7 +10,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
-	"github.com/onelease/onelease/internal/pki"
+	"github.com/onelease/onelease/internal/cluster/pki"
 )
 
 // operators make changes while things go wrong, and note what was acknowledged.

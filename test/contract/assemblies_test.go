@@ -26,9 +26,9 @@ import (
 	"github.com/onelease/onelease/internal/app/samd"
 	"github.com/onelease/onelease/internal/app/upd"
 	"github.com/onelease/onelease/internal/app/watch"
-	ct "github.com/onelease/onelease/internal/clustertest"
-	"github.com/onelease/onelease/internal/pki"
-	"github.com/onelease/onelease/internal/strict"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
 // A deployment is a running site with the settings of the contract. A field is nil if its assembly has no
@@ -95,7 +95,7 @@ func byUp(t *testing.T, k *kind) *deployment {
 	root, c := t.TempDir(), upd.Default()
 	ct.Check(os.WriteFile(filepath.Join(root, "index.html"), []byte(page), 0o644))
 	c.Dir, c.Embedded, c.Hops, c.Tunnels, c.Leases, c.Logger = t.TempDir(), k.routers, hops, tunnels, leases, ct.Quiet
-	c.Services, c.DrainLimit = []daemon.Service{{Builtin: "site", Settings: strict.Table{"root": root}}}, backend.Duration(time.Second)
+	c.Services, c.DrainLimit = []daemon.Service{{Builtin: "site", Settings: tomlconf.Table{"root": root}}}, backend.Duration(time.Second)
 	up := ct.Must(upd.Start(c))
 	inBackground(t, func(ctx context.Context) error { return up.Run(ctx, context.Background()) })
 	d := &deployment{dest: ct.Must(i2p.ReadKeyFile(c.KeptKeys())).Destination, drain: func(router string, on bool) error {

@@ -10,8 +10,8 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
-	ct "github.com/onelease/onelease/internal/clustertest"
-	"github.com/onelease/onelease/internal/pki"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
 // The settings of every site. None is a default.

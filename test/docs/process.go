@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/admin"
 )
 
 // goesOn are commands that run until they are ended.

@@ -14,7 +14,7 @@ import (
 	"github.com/onelease/onelease"
 )
 
-import ct "github.com/onelease/onelease/internal/clustertest"
+import ct "github.com/onelease/onelease/internal/testkit/clustertest"
 
 // An alone is a site without a cluster, with routers a, b, ... on other machines.
 type alone struct {

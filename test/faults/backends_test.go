@@ -17,9 +17,9 @@ import (
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/affinity"
-	ct "github.com/onelease/onelease/internal/clustertest"
+	"github.com/onelease/onelease/internal/protocol/affinity"
 	"github.com/onelease/onelease/internal/site"
+	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
 const echoPort = 7

@@ -4,9 +4,9 @@ import (
 	"testing"
 	"time"
 
-	ct "github.com/onelease/onelease/internal/clustertest"
-	"github.com/onelease/onelease/internal/nodedir"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/site"
+	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
 // onBothPaths runs a test with two routers, reached through frontends and by access file.

@@ -11,8 +11,8 @@ import (
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/watch"
-	ct "github.com/onelease/onelease/internal/clustertest"
-	"github.com/onelease/onelease/internal/pki"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
 // Routers are added, drained and removed while one visitor keeps getting pages from one backend.

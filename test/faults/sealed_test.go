@@ -13,12 +13,12 @@ import (
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/link"
-	"github.com/onelease/onelease/internal/fleet"
-	"github.com/onelease/onelease/internal/pki"
-	"github.com/onelease/onelease/internal/sealed"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
+	"github.com/onelease/onelease/internal/ownrouter/sealed"
 )
 
-import ct "github.com/onelease/onelease/internal/clustertest"
+import ct "github.com/onelease/onelease/internal/testkit/clustertest"
 
 // A probe is an owner that records what its frontend reports.
 type probe struct {
@@ -56,7 +56,7 @@ func (p *probe) want(t *testing.T, event string) {
 
 func TestOnlyTheOwnerAttaches(t *testing.T) {
 	run(t, 1, 1, 2, func(t *testing.T, w *world) {
-		for backend, fence := range map[string][]byte{"w2": w.Frontends["f1"].Driver().Status().Fence, "w1": fleet.Fence(1, 1)} {
+		for backend, fence := range map[string][]byte{"w2": w.Frontends["f1"].Driver().Status().Fence, "w1": ctlwire.Fence(1, 1)} {
 			config := pki.ClientTLS(ct.Must(pki.NewReloader(w.Dir(pki.Backend, backend))), pki.Frontend, "f1")
 			conn := tls.Client(ct.Must(w.LAN.Dial(t.Context(), backend, "f1:7670")), config)
 			ct.Check(conn.Handshake())

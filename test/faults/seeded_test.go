@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
-	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/watch"
-	ct "github.com/onelease/onelease/internal/clustertest"
+	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
 var (

@@ -11,7 +11,7 @@ import (
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/link"
-	ct "github.com/onelease/onelease/internal/clustertest"
+	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
 func lengths(tunnels []link.Tunnel) (all []int) {

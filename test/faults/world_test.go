@@ -17,8 +17,8 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
-	ct "github.com/onelease/onelease/internal/clustertest"
-	"github.com/onelease/onelease/internal/leaseplan"
+	"github.com/onelease/onelease/internal/protocol/leaseplan"
+	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
 // A world is a cluster whose machines are 30 to 80 ms apart, with frontends f1, f2, ... and backends w1,

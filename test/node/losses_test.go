@@ -18,7 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/tally"
+	"github.com/onelease/onelease/internal/app/tally"
 )
 
 // A survival is streams over members of which one is lost every lossEvery and

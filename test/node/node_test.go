@@ -27,7 +27,7 @@ import (
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/logtest"
+	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
 // TestExistingKeys moves a Destination that i2pd made from one node to

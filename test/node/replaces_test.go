@@ -17,7 +17,7 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/privatenet"
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/linktest"
+	"github.com/onelease/onelease/internal/testkit/linktest"
 )
 
 // TestReplaced has a second node take the Destination over on other routers, while visitors that

@@ -19,7 +19,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/tally"
+	"github.com/onelease/onelease/internal/app/tally"
 )
 
 // startStreams starts a node whose service has streams, with that many remotes

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/netsim"
+	"github.com/onelease/onelease/internal/testkit/netsim"
 )
 
 // The constants of i2pd 2.58 (Tunnel.h, TunnelPool.h, Destination.h, Profiling.h). Untyped times are

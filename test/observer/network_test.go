@@ -11,7 +11,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/internal/netsim"
+	"github.com/onelease/onelease/internal/testkit/netsim"
 )
 
 var epoch = time.Date(2027, 1, 1, 22, 0, 0, 0, time.UTC)

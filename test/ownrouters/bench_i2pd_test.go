@@ -20,8 +20,8 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/aescbc"
-	"github.com/onelease/onelease/internal/noise"
+	"github.com/onelease/onelease/internal/protocol/aescbc"
+	"github.com/onelease/onelease/internal/protocol/noise"
 	"github.com/onelease/onelease/test/i2pd"
 )
 

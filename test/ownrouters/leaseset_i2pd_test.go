@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/likeness"
+	"github.com/onelease/onelease/internal/protocol/mimic"
 	"github.com/onelease/onelease/test/i2pd"
 )
 
@@ -15,15 +15,15 @@ func TestLeaseSet(t *testing.T) {
 	node := w.site(filepath.Join(t.TempDir(), "site"), 2, handler)
 	site := node.Host().Destination().Hash()
 	leases := 0
-	for began := time.Now(); leases < likeness.Tunnels; time.Sleep(time.Second) {
+	for began := time.Now(); leases < mimic.Tunnels; time.Sleep(time.Second) {
 		if time.Since(began) > 2*time.Minute {
-			t.Fatalf("the netDB has %d leases, want %d", leases, likeness.Tunnels)
+			t.Fatalf("the netDB has %d leases, want %d", leases, mimic.Tunnels)
 		}
 		for _, ls := range w.net.LookupLeaseSet(t.Context(), site) {
 			leases = max(leases, len(ls.Leases))
 		}
 	}
-	if leases > likeness.Tunnels {
-		t.Errorf("the netDB has %d leases, want %d", leases, likeness.Tunnels)
+	if leases > mimic.Tunnels {
+		t.Errorf("the netDB has %d leases, want %d", leases, mimic.Tunnels)
 	}
 }

@@ -22,8 +22,8 @@ import (
 	"github.com/onelease/onelease/i2p/router/privatenet"
 	"github.com/onelease/onelease/i2p/router/ssu2"
 	"github.com/onelease/onelease/internal/app/routerd"
-	"github.com/onelease/onelease/internal/linktest"
-	"github.com/onelease/onelease/internal/udpsim"
+	"github.com/onelease/onelease/internal/testkit/linktest"
+	"github.com/onelease/onelease/internal/testkit/udpsim"
 )
 
 func check(t *testing.T, err error) {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/router/privatenet"
-	"github.com/onelease/onelease/internal/linktest"
+	"github.com/onelease/onelease/internal/testkit/linktest"
 	"github.com/onelease/onelease/test/i2pd/samclient"
 )
 

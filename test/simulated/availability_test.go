@@ -16,7 +16,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/internal/netsim"
+	"github.com/onelease/onelease/internal/testkit/netsim"
 )
 
 const day = 24 * time.Hour

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/internal/netsim"
+	"github.com/onelease/onelease/internal/testkit/netsim"
 )
 
 // small is cheap to create. Most builds succeed in it, so that time limits measure the router's

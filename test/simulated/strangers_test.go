@@ -7,7 +7,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/tunnel"
-	"github.com/onelease/onelease/internal/netsim"
+	"github.com/onelease/onelease/internal/testkit/netsim"
 )
 
 // 2,000 identities in one /16, beside 2,000 honest routers, rarely become our neighbour and cannot

@@ -2,7 +2,7 @@
 // them, with commas between:
 //
 //	ONELEASE_TEST=i2pd,tools go test ./...
-//	ONELEASE_TEST=i2pd=newest go test ./test    # another i2pd: a version or a path
+//	ONELEASE_TEST=i2pd=newest go test ./test/stock    # another i2pd: a version or a path
 //
 // A test that is named fails where something it needs is missing; the others are skipped.
 // ONELEASE_SOAK=1 has the long forms run, ONELEASE_SEED sets the seed of those that draw.

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onelease/onelease/internal/userfile"
-	"github.com/onelease/onelease/internal/wholefile"
+	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // A Catalog is a directory of plugins. It is safe for concurrent use, also by several processes:
@@ -151,7 +151,7 @@ func (c *Catalog) install(e Entry, program []byte) error {
 	if c.verify(e) == nil {
 		return nil
 	}
-	return wholefile.Replace(c.Path(e), program, 0o555)
+	return atomicfile.Replace(c.Path(e), program, 0o555)
 }
 
 // Remove unregisters a plugin, or fails with ErrNotFound. Its program is deleted once nothing runs

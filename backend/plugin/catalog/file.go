@@ -10,8 +10,8 @@ import (
 
 	"github.com/pelletier/go-toml/v2"
 
-	"github.com/onelease/onelease/internal/strict"
-	"github.com/onelease/onelease/internal/wholefile"
+	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
 // fileName is the file that lists the plugins.
@@ -39,7 +39,7 @@ func (c *Catalog) read() (listing, error) {
 	if err != nil {
 		return l, err
 	}
-	if err := strict.Decode(b, &l); err != nil {
+	if err := tomlconf.Decode(b, &l); err != nil {
 		return l, fmt.Errorf("%s: %w: %w", c.file(fileName), ErrInvalid, err)
 	}
 	return l, c.check(l)
@@ -68,7 +68,7 @@ func (c *Catalog) write(l listing) error {
 		return err
 	}
 	head := "# The plugins of Onelease. `onelease plugin add` and `remove` change it.\n"
-	return wholefile.Replace(c.file(fileName), append([]byte(head), b...), 0o644)
+	return atomicfile.Replace(c.file(fileName), append([]byte(head), b...), 0o644)
 }
 
 // file returns the path of a name in the directory.

@@ -5,7 +5,7 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // CheckProgram returns an error unless path is a regular, executable file that other users cannot

@@ -11,7 +11,7 @@ import (
 
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/frontend/guest"
-	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
 // Backend is the name of the backend that connects.

@@ -19,10 +19,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onelease/onelease/internal/ownsocket"
-	"github.com/onelease/onelease/internal/rawio"
-	"github.com/onelease/onelease/internal/userfile"
-	"github.com/onelease/onelease/internal/wholefile"
+	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/lib/rawio"
+	"github.com/onelease/onelease/internal/lib/unixsock"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // An Access lets a program use a router in another process. It holds the router's address and a
@@ -94,7 +94,7 @@ func KeepAccess(path, address string) (*Access, error) {
 	if err != nil {
 		return nil, err
 	}
-	return a, wholefile.Replace(path, append(text, '\n'), 0o600)
+	return a, atomicfile.Replace(path, append(text, '\n'), 0o600)
 }
 
 // Listen listens at the Address, for Serve.
@@ -103,7 +103,7 @@ func (a *Access) Listen() (net.Listener, error) {
 		if !filepath.IsAbs(path) {
 			return nil, fmt.Errorf("%s: want an absolute path", a.Address)
 		}
-		ln, err := ownsocket.Listen(path)
+		ln, err := unixsock.Listen(path)
 		if err != nil {
 			return nil, err
 		}

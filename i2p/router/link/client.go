@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/leaseplan"
-	"github.com/onelease/onelease/internal/longlock"
-	"github.com/onelease/onelease/internal/pulse"
+	"github.com/onelease/onelease/internal/lib/liveness"
+	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/protocol/leaseplan"
 )
 
 // Config describes a Destination's tunnels, and the handlers of their messages. The handlers run on
@@ -63,7 +63,7 @@ func (c *Config) Settings() Settings { return Settings{c.Listed, c.Rhythm, c.Dir
 // when the router stops responding.
 type Conn struct {
 	wire      *wire
-	pulse     pulse.Pulse
+	pulse     liveness.Pulse
 	responded atomic.Bool
 	capacity  atomic.Uint64 // the body of the last frameAlive
 	done      chan struct{}
@@ -77,7 +77,7 @@ type Conn struct {
 // NewConn returns a Conn that owns conn.
 func NewConn(conn net.Conn) *Conn {
 	c := &Conn{wire: newWire(conn), done: make(chan struct{}), sessions: map[uint32]*Session{}}
-	c.wire.timeout.Store(int64(pulse.MinLossTimeout))
+	c.wire.timeout.Store(int64(liveness.MinLossTimeout))
 	go c.run()
 	go c.wire.beat(c.done, func() []byte { return nil })
 	go c.pulse.Watch(c.done, c.ping, c.notify)
@@ -474,7 +474,7 @@ func (s *Session) Tunnels(ctx context.Context) (in, out []Tunnel, err error) {
 type Shared struct {
 	dial func(context.Context) (net.Conn, error)
 
-	mu   longlock.Mutex
+	mu   syncutil.Mutex
 	conn *Conn
 }
 
@@ -508,7 +508,7 @@ func (s *Shared) Probe(ctx context.Context) error {
 	}
 	for c.responded.Store(false); !c.responded.Load(); {
 		select {
-		case <-time.After(pulse.CheckInterval):
+		case <-time.After(liveness.CheckInterval):
 		case <-c.done:
 			return c.err
 		case <-ctx.Done():

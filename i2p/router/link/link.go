@@ -28,8 +28,8 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/tunnel"
-	"github.com/onelease/onelease/internal/coalesce"
-	"github.com/onelease/onelease/internal/pulse"
+	"github.com/onelease/onelease/internal/lib/coalesce"
+	"github.com/onelease/onelease/internal/lib/liveness"
 )
 
 // version is the protocol version. Both sides send theirs, and the lower one applies.
@@ -190,7 +190,7 @@ type wire struct {
 func newWire(conn net.Conn) *wire {
 	w := &wire{conn: conn, out: coalesce.New(conn, queue)}
 	w.in = bufio.NewReaderSize(w, 64<<10)
-	w.timeout.Store(int64(pulse.MaxLossTimeout))
+	w.timeout.Store(int64(liveness.MaxLossTimeout))
 	return w
 }
 
@@ -260,7 +260,7 @@ func (w *wire) read() (kind byte, session uint32, body []byte, err error) {
 
 // beat keeps the link alive until done is closed.
 func (w *wire) beat(done <-chan struct{}, body func() []byte) {
-	for range pulse.Ticks(done, aliveInterval) {
+	for range liveness.Ticks(done, aliveInterval) {
 		_ = w.write(frameAlive, 0, body()) // a full queue keeps the link alive anyway
 	}
 }

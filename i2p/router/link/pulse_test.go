@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/pulse"
+	"github.com/onelease/onelease/internal/lib/liveness"
 )
 
 // rig is a session with a router that is nothing but its end of the connection, in time that the
@@ -151,7 +151,7 @@ func TestRetransmissionIsNoFailure(t *testing.T) {
 			for _, losses := range []int{1, 2, 1, 2, 4} {
 				time.AfterFunc(20*time.Second, func() {
 					<-r.runs
-					r.sleep((1<<losses-1)*(roundTrip/2+pulse.MinRetransmission) - pulse.CheckInterval)
+					r.sleep((1<<losses-1)*(roundTrip/2+liveness.MinRetransmission) - liveness.CheckInterval)
 					r.runs <- struct{}{}
 				})
 				ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second)

@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/userfile"
-	"github.com/onelease/onelease/internal/wholefile"
+	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // fileHeader starts the file that Save writes. RouterInfos follow, each prefixed with its size in
@@ -26,7 +26,7 @@ func (db *Database) Save(path string) error {
 		b = binary.BigEndian.AppendUint16(b, uint16(len(ri.Bytes())))
 		b = append(b, ri.Bytes()...)
 	}
-	if err := wholefile.Replace(path, b, 0o600); err != nil {
+	if err := atomicfile.Replace(path, b, 0o600); err != nil {
 		return fmt.Errorf("save the netDB: %w", err)
 	}
 	return nil

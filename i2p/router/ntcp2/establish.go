@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/noise"
-	"github.com/onelease/onelease/internal/rawio"
+	"github.com/onelease/onelease/internal/lib/rawio"
+	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
 const (

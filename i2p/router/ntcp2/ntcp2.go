@@ -27,7 +27,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/transport"
-	"github.com/onelease/onelease/internal/accept"
+	"github.com/onelease/onelease/internal/lib/accept"
 )
 
 var (

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
 // Routers that connect to each other at the same moment end with sessions that

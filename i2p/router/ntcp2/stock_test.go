@@ -14,8 +14,8 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
-	"github.com/onelease/onelease/internal/memconn"
-	"github.com/onelease/onelease/internal/noise"
+	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
 // inBubble runs a test with two nodes that are connected through memory, in a time

@@ -8,7 +8,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/internal/traits"
-	"github.com/onelease/onelease/internal/quarter"
+	"github.com/onelease/onelease/internal/protocol/hoporder"
 )
 
 // A Request describes the tunnel that peers are chosen for.
@@ -95,7 +95,7 @@ func (c *chooser) extend(neighbour *peer) []*i2p.RouterInfo {
 	// Between the ends the key decides the order.
 	if len(hops) > 3 {
 		slices.SortFunc(hops[1:len(hops)-1], func(a, b *peer) int {
-			x, y := quarter.Key(c.Key).Rank(a.hash), quarter.Key(c.Key).Rank(b.hash)
+			x, y := hoporder.Key(c.Key).Rank(a.hash), hoporder.Key(c.Key).Rank(b.hash)
 			return bytes.Compare(x[:], y[:])
 		})
 	}
@@ -160,7 +160,7 @@ func (c *chooser) inQuarter(p *peer, place int) bool {
 	if place == c.Length-1 && c.Listed {
 		return !c.inQuarter(p, 0) || !slices.Contains(c.fast, p)
 	}
-	return quarter.Key(c.Key).Allows(p.hash, place, c.Length)
+	return hoporder.Key(c.Key).Allows(p.hash, place, c.Length)
 }
 
 // related reports whether two peers may have the same operator.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/wholefile"
+	"github.com/onelease/onelease/internal/lib/atomicfile"
 )
 
 // How long failures count against a peer. The values are i2pd's where it has one.
@@ -115,7 +115,7 @@ func (t *Table) Save(path string) error {
 	b, err := json.Marshal(s)
 	t.mu.Unlock()
 	if err == nil {
-		err = wholefile.Replace(path, b, 0o600)
+		err = atomicfile.Replace(path, b, 0o600)
 	}
 	if err != nil {
 		return fmt.Errorf("save the profiles of peers: %w", err)

@@ -23,7 +23,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/ntcp2"
-	"github.com/onelease/onelease/internal/wholefile"
+	"github.com/onelease/onelease/internal/lib/atomicfile"
 )
 
 // Config says how large a network is. Only Dir is needed.
@@ -168,7 +168,7 @@ func (n *Network) WriteFile(path string) error {
 	if err != nil {
 		return err
 	}
-	return wholefile.New(path, fmt.Appendf(nil, "id = %d\nrouters = [%q]\n", n.config.ID, seeds), 0o600)
+	return atomicfile.New(path, fmt.Appendf(nil, "id = %d\nrouters = [%q]\n", n.config.ID, seeds), 0o600)
 }
 
 // Close stops all routers.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/privatenet"
-	"github.com/onelease/onelease/internal/logtest"
+	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
 // No router tries to reach another before that listens: it would not try again for minutes,

@@ -26,7 +26,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // publicServers are the reseed servers of both stock routers whose signers Debian's i2pd knows, and

@@ -13,8 +13,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/internal/traits"
 	"github.com/onelease/onelease/i2p/router/transport"
-	"github.com/onelease/onelease/internal/lru"
-	"github.com/onelease/onelease/internal/noise"
+	"github.com/onelease/onelease/internal/lib/lru"
+	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
 const (

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/onelease/onelease/internal/rtt"
+	"github.com/onelease/onelease/internal/lib/rtt"
 )
 
 const (

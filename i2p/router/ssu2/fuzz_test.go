@@ -8,8 +8,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/onelease/onelease/i2p"
-	_ "github.com/onelease/onelease/internal/seeded"
-	"github.com/onelease/onelease/internal/udpsim"
+	_ "github.com/onelease/onelease/internal/testkit/seeded"
+	"github.com/onelease/onelease/internal/testkit/udpsim"
 )
 
 // An ACK block never covers a missing packet, and omits none between its first and its last.

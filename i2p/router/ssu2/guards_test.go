@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/udpsim"
+	"github.com/onelease/onelease/internal/testkit/udpsim"
 )
 
 // firstPacketTo returns a Session Request of n, or a Token Request if token is 0.

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/crypto/chacha20poly1305"
 
-	"github.com/onelease/onelease/internal/noise"
+	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
 const (

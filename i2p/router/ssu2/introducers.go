@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/lib/retry"
 )
 
 // These follow i2pd. An introducer is replaced after introducerTerm, but serves those who have our

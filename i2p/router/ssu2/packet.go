@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/crypto/chacha20"
 
-	"github.com/onelease/onelease/internal/noise"
+	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
 var be = binary.BigEndian

@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/onelease/onelease/internal/noise"
+	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
 const challengeInterval = 500 * time.Millisecond

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/router/i2np"
-	"github.com/onelease/onelease/internal/noise"
+	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lru"
-	"github.com/onelease/onelease/internal/noise"
+	"github.com/onelease/onelease/internal/lib/lru"
+	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
 const (

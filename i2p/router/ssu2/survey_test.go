@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/udpsim"
+	"github.com/onelease/onelease/internal/testkit/udpsim"
 )
 
 // helpers starts routers that each keep a session with a tester of their own.

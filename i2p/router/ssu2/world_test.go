@@ -18,7 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/transport"
-	"github.com/onelease/onelease/internal/udpsim"
+	"github.com/onelease/onelease/internal/testkit/udpsim"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"crypto/cipher"
 	"encoding/binary"
 
-	"github.com/onelease/onelease/internal/aescbc"
+	"github.com/onelease/onelease/internal/protocol/aescbc"
 )
 
 // A tunnel message ("Tunnel Message Specification"), in bytes: the tunnel's number

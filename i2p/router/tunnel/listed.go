@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/likeness"
-	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/protocol/mimic"
 )
 
 // The tunnels in a Destination's LeaseSet are maintained on the schedule of package likeness, so
@@ -33,7 +33,7 @@ func (p *Pool) SetRhythm(rhythm uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.alone = rhythm == 0; !p.alone {
-		p.rhythm = likeness.NewRhythm(rhythm)
+		p.rhythm = mimic.NewRhythm(rhythm)
 	}
 	p.wake()
 }
@@ -116,7 +116,7 @@ func (p *Pool) scheduleLocked(now time.Time, pending int, due func(time.Time)) {
 	if !p.canBuildLocked(s) {
 		return
 	}
-	for range min(missing, likeness.AtOnce, 2*s.quantity-len(s.started)) {
+	for range min(missing, mimic.AtOnce, 2*s.quantity-len(s.started)) {
 		s.asked, s.started = tick, append(s.started, now)
 		p.t.running.Go(func() {
 			// The neighbour must not see a fixed delay between our connection and the request.

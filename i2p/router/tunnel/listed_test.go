@@ -11,7 +11,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
-	"github.com/onelease/onelease/internal/likeness"
+	"github.com/onelease/onelease/internal/protocol/mimic"
 )
 
 // The leases of two routers are like those of one i2pd: tunnels end in step, each after ten minutes, and
@@ -26,10 +26,10 @@ func TestListedTunnels(t *testing.T) {
 		var pools []*Pool
 		for i, n := range net.order[:2] {
 			n.tunnels.NewPool(PoolConfig{Exploratory: true, Inbound: 2, Outbound: 2})
-			pools = append(pools, n.tunnels.NewPool(PoolConfig{Listed: likeness.Share(likeness.Tunnels, i, 2), Rhythm: replacement*15 + renewal}))
+			pools = append(pools, n.tunnels.NewPool(PoolConfig{Listed: mimic.Share(mimic.Tunnels, i, 2), Rhythm: replacement*15 + renewal}))
 		}
 		leases := func() []i2p.Lease { return slices.Concat(pools[0].Leases(), pools[1].Leases()) }
-		waitFor(t, "all tunnels", time.Minute, func() bool { return len(leases()) == likeness.Tunnels })
+		waitFor(t, "all tunnels", time.Minute, func() bool { return len(leases()) == mimic.Tunnels })
 		first := time.Now()
 		kept, others, fewer := 0, 0, 0 // new leases, and seconds with fewer than all
 		before := leases()
@@ -57,23 +57,23 @@ func TestListedTunnels(t *testing.T) {
 					t.Errorf("a tunnel was replaced after %v", age)
 				}
 			}
-			if len(now) == 0 || len(now) > likeness.Tunnels {
-				t.Errorf("%d leases, want %d", len(now), likeness.Tunnels)
+			if len(now) == 0 || len(now) > mimic.Tunnels {
+				t.Errorf("%d leases, want %d", len(now), mimic.Tunnels)
 			}
-			if len(now) < likeness.Tunnels {
+			if len(now) < mimic.Tunnels {
 				fewer++
 			}
 			before = now
 		}
 		if fewer > 5*60 {
-			t.Errorf("for %d s there were fewer than %d leases", fewer, likeness.Tunnels)
+			t.Errorf("for %d s there were fewer than %d leases", fewer, mimic.Tunnels)
 		}
 		if kept < 5*others || kept < 25 {
 			t.Errorf("%d new leases had the gateway of one before, %d had not", kept, others)
 		}
 
-		pools[1].List(likeness.Tunnels) // the other router is lost
-		waitFor(t, "its share", time.Minute, func() bool { return len(pools[1].Leases()) == likeness.Tunnels })
+		pools[1].List(mimic.Tunnels) // the other router is lost
+		waitFor(t, "its share", time.Minute, func() bool { return len(pools[1].Leases()) == mimic.Tunnels })
 		pools[1].List(2)
 		waitFor(t, "its former share", 11*time.Minute, func() bool { return len(pools[1].Leases()) == 2 })
 	})
@@ -230,7 +230,7 @@ func TestRequestLeavesAtTick(t *testing.T) {
 		n.tunnels.NewPool(PoolConfig{Exploratory: true, Inbound: 2, Outbound: 2})
 		p := n.tunnels.NewPool(PoolConfig{Listed: 2, Rhythm: rhythm})
 		time.Sleep(2 * time.Minute)
-		time.Sleep(time.Until(likeness.NewRhythm(rhythm).Replacement(time.Now())) + time.Second)
+		time.Sleep(time.Until(mimic.NewRhythm(rhythm).Replacement(time.Now())) + time.Second)
 		for leases := 3; leases < 10; leases++ {
 			p.List(leases)
 			waitFor(t, "new lease", time.Minute, func() bool { return len(p.Leases()) == leases })

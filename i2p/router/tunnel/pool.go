@@ -13,9 +13,9 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
-	"github.com/onelease/onelease/internal/likeness"
-	"github.com/onelease/onelease/internal/quarter"
-	"github.com/onelease/onelease/internal/rtt"
+	"github.com/onelease/onelease/internal/lib/rtt"
+	"github.com/onelease/onelease/internal/protocol/hoporder"
+	"github.com/onelease/onelease/internal/protocol/mimic"
 )
 
 const (
@@ -92,7 +92,7 @@ type Pool struct {
 	choosing sync.Mutex // makes concurrent builds see each other's hops; taken before mu
 
 	mu       sync.Mutex
-	rhythm   likeness.Rhythm
+	rhythm   mimic.Rhythm
 	alone    bool // no other pool has tunnels of the Destination
 	listed   side // inbound tunnels in the LeaseSet
 	inbound  side // others
@@ -135,7 +135,7 @@ func (t *Tunnels) NewPool(cfg PoolConfig) *Pool {
 	}
 	p := &Pool{
 		t: t, cfg: cfg, kick: make(chan struct{}, 1), suspect: make(chan struct{}, 1), byKey: map[uint64]*path{},
-		rhythm: likeness.NewRhythm(cfg.Rhythm), alone: alone,
+		rhythm: mimic.NewRhythm(cfg.Rhythm), alone: alone,
 		listed:  side{inbound: true, listed: true, length: cmp.Or(cfg.InboundLength, defaultLength), given: cfg.InboundHops},
 		inbound: side{inbound: true, length: cmp.Or(cfg.InboundLength, defaultLength), given: cfg.InboundHops},
 		outbound: side{
@@ -148,7 +148,7 @@ func (t *Tunnels) NewPool(cfg PoolConfig) *Pool {
 	} else if p.listed.quantity = inbound; cfg.Listed > 0 {
 		p.listLocked(cfg.Listed)
 	}
-	p.inbound.key, p.outbound.key = quarter.NewKey(cfg.Key, true), quarter.NewKey(cfg.Key, false)
+	p.inbound.key, p.outbound.key = hoporder.NewKey(cfg.Key, true), hoporder.NewKey(cfg.Key, false)
 	p.listed.key = p.inbound.key
 	p.offers = map[bool]chan *offer{true: make(chan *offer), false: make(chan *offer)}
 	p.Direct(cfg.Directed, cfg.Avoid)
@@ -280,7 +280,7 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 		missing -= pending
 		if s.listed {
 			p.renewLocked(now, living)
-			missing = min(missing, likeness.AtOnce)
+			missing = min(missing, mimic.AtOnce)
 		}
 		if !hurry {
 			p.scheduleLocked(now, pending, due)

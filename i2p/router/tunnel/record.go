@@ -11,7 +11,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
-	"github.com/onelease/onelease/internal/noise"
+	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
 // Sizes of the short build records, in bytes ("Tunnel Creation ECIES").

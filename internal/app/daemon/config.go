@@ -16,11 +16,11 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/plugin/catalog"
 	"github.com/onelease/onelease/frontend"
-	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/routers"
-	"github.com/onelease/onelease/internal/dialer"
-	"github.com/onelease/onelease/internal/strict"
-	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/plugins/echo"
 	"github.com/onelease/onelease/plugins/proxy"
 	"github.com/onelease/onelease/plugins/site"
@@ -30,7 +30,7 @@ import (
 var ErrConfig = errors.New("backend")
 
 // Config holds the settings of a backend, as in its configuration file. Either Dir or Keys is set.
-// The tags describe the keys, and the reference in docs/ is generated from them: see strict.Key.
+// The tags describe the keys, and the reference in docs/ is generated from them: see tomlconf.Key.
 type Config struct {
 	Dir         string   `toml:"dir" value:"directory" example:"/var/lib/onelease/backend-1" shown:"yes" comment:"the backend's directory, from onelease cluster join"`
 	Balancers   []string `toml:"balancers" flag:"balancer" value:"host:port" example:"10.0.0.1:7660,10.0.0.2:7660" comment:"host:port of a balancer, instead of those in dir"`
@@ -74,12 +74,12 @@ type Frontend struct {
 // A Service configures one service. Exactly one of Plugin, Path and Builtin is set.
 type Service struct {
 	// Name is the operator's name for it; the name of the plugin or program if it is empty.
-	Name         string       `toml:"name" example:"web" comment:"its name: that of the plugin or program by default"`
-	Plugin       string       `toml:"plugin" example:"site" comment:"name of a plugin from onelease plugin add"`
-	Path         string       `toml:"path" value:"path" example:"/usr/lib/onelease/site" comment:"path of a plugin program"`
-	Builtin      string       `toml:"builtin" example:"echo" shown:"yes" comment:"name of a built-in service: echo, proxy or site"`
-	SettingsFile string       `toml:"settings-file" value:"file" example:"site.toml" comment:"file that replaces its registered settings" reload:"yes"`
-	Settings     strict.Table `toml:"settings" example:"{ root = \"/srv/www\" }" comment:"settings that override the file; see docs/services.md or onelease plugin info" reload:"yes"`
+	Name         string         `toml:"name" example:"web" comment:"its name: that of the plugin or program by default"`
+	Plugin       string         `toml:"plugin" example:"site" comment:"name of a plugin from onelease plugin add"`
+	Path         string         `toml:"path" value:"path" example:"/usr/lib/onelease/site" comment:"path of a plugin program"`
+	Builtin      string         `toml:"builtin" example:"echo" shown:"yes" comment:"name of a built-in service: echo, proxy or site"`
+	SettingsFile string         `toml:"settings-file" value:"file" example:"site.toml" comment:"file that replaces its registered settings" reload:"yes"`
+	Settings     tomlconf.Table `toml:"settings" example:"{ root = \"/srv/www\" }" comment:"settings that override the file; see docs/services.md or onelease plugin info" reload:"yes"`
 }
 
 // defaultDrain is Config.DrainLimit's default.
@@ -114,16 +114,16 @@ func CheckSettings(all []Service) error {
 // catalog.
 func CompleteServices(all []Service, plugins bool) error {
 	if len(all) == 0 {
-		return strict.At(errors.New("no service to run: give --run, --plugin or --builtin, or [[service]] in --config"), "service")
+		return tomlconf.At(errors.New("no service to run: give --run, --plugin or --builtin, or [[service]] in --config"), "service")
 	}
 	names := map[string]bool{}
 	for i := range all {
 		s := &all[i]
 		if key, err := s.check(plugins); err != nil {
-			return strict.At(fmt.Errorf("service %d: %w", i+1, err), "service", i, key)
+			return tomlconf.At(fmt.Errorf("service %d: %w", i+1, err), "service", i, key)
 		}
 		if names[s.Name] {
-			return strict.At(fmt.Errorf("two services are called %q: give one of them another name", s.Name), "service", i, "name")
+			return tomlconf.At(fmt.Errorf("two services are called %q: give one of them another name", s.Name), "service", i, "name")
 		}
 		names[s.Name] = true
 	}
@@ -136,9 +136,9 @@ func settingsError(err error, i int, s *Service) error {
 	if errors.Is(err, errFile) || s.SettingsFile != "" && len(s.Settings) == 0 {
 		// Line numbers in the text refer to the settings file, not to the configuration.
 		text := fmt.Sprintf("service %s: %s: %v", s.Called(), s.SettingsFile, err)
-		return userfile.Mark(strict.At(errors.New(text), "service", i, "settings-file"), ErrConfig)
+		return userfile.Mark(tomlconf.At(errors.New(text), "service", i, "settings-file"), ErrConfig)
 	}
-	return userfile.Mark(fmt.Errorf("service %s: %w", s.Called(), strict.Within(err, "service", i, "settings")), ErrConfig)
+	return userfile.Mark(fmt.Errorf("service %s: %w", s.Called(), tomlconf.Within(err, "service", i, "settings")), ErrConfig)
 }
 
 // errFile marks errors in a service's settings file.
@@ -152,7 +152,7 @@ func (s *Service) checkFile() error {
 	}
 	text, err := s.readFile()
 	if err == nil {
-		err = strict.Decode([]byte(text), builtins[s.Builtin]())
+		err = tomlconf.Decode([]byte(text), builtins[s.Builtin]())
 	}
 	if err != nil {
 		return fileError{err}
@@ -202,27 +202,27 @@ var errName = errors.New("--weight and --standby are for one of several backends
 func (c *Config) check() error {
 	switch {
 	case (c.Dir == "") == (c.Keys == ""):
-		return strict.At(errors.New("give either --dir, from onelease cluster join, or --keys"), "dir")
+		return tomlconf.At(errors.New("give either --dir, from onelease cluster join, or --keys"), "dir")
 	case c.Destination != "" && c.Dir == "":
-		return strict.At(errors.New("--destination with --keys: the key file is the Destination"), "destination")
+		return tomlconf.At(errors.New("--destination with --keys: the key file is the Destination"), "destination")
 	case c.Name != "" && c.Dir != "":
-		return strict.At(errors.New("--name with --dir: the name is that of the certificate in --dir"), "name")
+		return tomlconf.At(errors.New("--name with --dir: the name is that of the certificate in --dir"), "name")
 	case c.Name != "" && !frontend.ValidName(c.Name):
-		return strict.At(fmt.Errorf("--name %q: %w", c.Name, routers.ErrName), "name")
+		return tomlconf.At(fmt.Errorf("--name %q: %w", c.Name, routers.ErrName), "name")
 	case c.Name == "" && c.Dir == "" && c.Weight != 0:
-		return strict.At(errName, "weight")
+		return tomlconf.At(errName, "weight")
 	case c.Name == "" && c.Dir == "" && c.Standby:
-		return strict.At(errName, "standby")
+		return tomlconf.At(errName, "standby")
 	case c.Weight < 0 || c.Weight > maxWeight:
-		return strict.At(fmt.Errorf("--weight %d: want 1 to %d; see --standby", c.Weight, maxWeight), "weight")
+		return tomlconf.At(fmt.Errorf("--weight %d: want 1 to %d; see --standby", c.Weight, maxWeight), "weight")
 	case len(c.Frontends) == 0 && len(c.OwnRouters) == 0 && c.Dir == "":
-		return strict.At(errors.New("no frontend to attach to: give --frontend NAME=HOST:PORT, the --sam of one"), "frontend")
+		return tomlconf.At(errors.New("no frontend to attach to: give --frontend NAME=HOST:PORT, the --sam of one"), "frontend")
 	}
 	checkRouters := c.checkFrontends
 	if len(c.OwnRouters) > 0 || len(c.Frontends) == 0 {
 		checkRouters = c.checkOwnRouters
 	}
-	return cmp.Or(checkRouters(), c.Address.Check(), c.Visitors.Validate(len(c.Frontends) == 0), CompleteServices(c.Services, c.Plugins != ""), strict.CheckAddresses(c), c.checkSAM())
+	return cmp.Or(checkRouters(), c.Address.Check(), c.Visitors.Validate(len(c.Frontends) == 0), CompleteServices(c.Services, c.Plugins != ""), tomlconf.CheckAddresses(c), c.checkSAM())
 }
 
 func (c *Config) checkFrontends() error {
@@ -231,14 +231,14 @@ func (c *Config) checkFrontends() error {
 		host, _, err := net.SplitHostPort(f.Address)
 		switch {
 		case f.Name == "":
-			return strict.At(fmt.Errorf("frontend %s has no name: give it one", f.Address), "frontend", i, "name")
+			return tomlconf.At(fmt.Errorf("frontend %s has no name: give it one", f.Address), "frontend", i, "name")
 		case err != nil || host == "":
-			return strict.At(fmt.Errorf("frontend %s: address %q: want host:port of its --sam", f.Name, f.Address), "frontend", i, "address")
+			return tomlconf.At(fmt.Errorf("frontend %s: address %q: want host:port of its --sam", f.Name, f.Address), "frontend", i, "address")
 		case names[f.Name]:
-			return strict.At(fmt.Errorf("two frontends are called %q: give one of them another name", f.Name), "frontend", i, "name")
+			return tomlconf.At(fmt.Errorf("two frontends are called %q: give one of them another name", f.Name), "frontend", i, "name")
 		case c.Dir == "" && !dialer.Loopback(f.Address):
 			err := fmt.Errorf("frontend %s is not on this machine, and would be reached in the clear: join a cluster and give --dir", f.Name)
-			return strict.At(err, "frontend", i, "address")
+			return tomlconf.At(err, "frontend", i, "address")
 		}
 		names[f.Name] = true
 	}
@@ -287,7 +287,7 @@ func newBuiltin(name, settings string) (backend.Service, error) {
 		return nil, userfile.Mark(fmt.Errorf("no built-in service %q: there are %s", name, strings.Join(Builtins(), ", ")), ErrConfig)
 	}
 	service := create()
-	if err := strict.Decode([]byte(settings), service); err != nil {
+	if err := tomlconf.Decode([]byte(settings), service); err != nil {
 		return nil, userfile.Mark(fmt.Errorf("settings: %w", err), ErrConfig)
 	}
 	service.SetDefaults()

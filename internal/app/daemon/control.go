@@ -15,10 +15,10 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/onelease/onelease/internal/accept"
-	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/ownsocket"
-	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/internal/app/admin"
+	"github.com/onelease/onelease/internal/lib/accept"
+	"github.com/onelease/onelease/internal/lib/unixsock"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // ControlPath returns the path of the control socket in a backend's directory.
@@ -37,11 +37,11 @@ func OpenControl(path string) (*Control, error) {
 	if path == "" {
 		return nil, nil
 	}
-	ln, err := ownsocket.Listen(path)
+	ln, err := unixsock.Listen(path)
 	switch {
-	case errors.Is(err, ownsocket.ErrLongPath):
+	case errors.Is(err, unixsock.ErrLongPath):
 		return nil, userfile.Mark(fmt.Errorf("control: %w, by --control", err), ErrConfig)
-	case errors.Is(err, ownsocket.ErrInUse):
+	case errors.Is(err, unixsock.ErrInUse):
 		return nil, fmt.Errorf("another process runs with the control socket %s: end it, or give another directory", path)
 	case err != nil:
 		return nil, fmt.Errorf("control: %w", err)
@@ -151,12 +151,12 @@ func Command(ctx context.Context, control, method, path string, into any) error 
 	if err != nil {
 		return err
 	}
-	response, err := ownsocket.Transport(control).RoundTrip(request)
+	response, err := unixsock.Transport(control).RoundTrip(request)
 	if err != nil {
 		if _, missing := os.Stat(filepath.Dir(control)); errors.Is(missing, fs.ErrNotExist) {
 			return fmt.Errorf("%w: there is no directory %s: is the path right?", ErrNotRunning, filepath.Dir(control))
 		}
-		if ownsocket.NobodyListens(err) {
+		if unixsock.NobodyListens(err) {
 			return fmt.Errorf("%w: %w", ErrNotRunning, err)
 		}
 		return fmt.Errorf("ask the backend: %w", err)

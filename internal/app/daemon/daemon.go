@@ -21,12 +21,12 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/nodedir"
-	"github.com/onelease/onelease/internal/pki"
+	"github.com/onelease/onelease/internal/app/admin"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/site"
-	"github.com/onelease/onelease/internal/strict"
-	"github.com/onelease/onelease/internal/userfile"
 )
 
 // A Daemon is one backend with its services.
@@ -165,14 +165,14 @@ func (d *Daemon) describe() error {
 func (c *Config) checkSAM() error {
 	switch {
 	case c.SAM == "" && c.Advertise != "":
-		return strict.At(errors.New("--advertise without --sam: give the address to listen on too"), "advertise")
+		return tomlconf.At(errors.New("--advertise without --sam: give the address to listen on too"), "advertise")
 	case c.SAM == "":
 		return nil
 	case len(c.Frontends) > 0:
-		return strict.At(errors.New("--sam with --frontend: on stock routers all backends attach to the frontends; leave it out"), "sam")
+		return tomlconf.At(errors.New("--sam with --frontend: on stock routers all backends attach to the frontends; leave it out"), "sam")
 	}
 	if err := site.CheckAdvertised(cmp.Or(c.Advertise, c.SAM)); err != nil {
-		return strict.At(fmt.Errorf("%w: give this machine's host:port with --sam or --advertise", err), "sam")
+		return tomlconf.At(fmt.Errorf("%w: give this machine's host:port with --sam or --advertise", err), "sam")
 	}
 	return nil
 }

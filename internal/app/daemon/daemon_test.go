@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/i2p"
-	ct "github.com/onelease/onelease/internal/clustertest"
+	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
 func TestHostsResolveNames(t *testing.T) {

@@ -5,19 +5,19 @@ import (
 	"fmt"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/routers"
-	"github.com/onelease/onelease/internal/strict"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
 func (c *Config) checkOwnRouters() error {
 	switch {
 	case len(c.Frontends) > 0:
-		return strict.At(errors.New("frontends of stock routers and Onelease routers: a LeaseSet lists one kind only; choose one"), "own-router")
+		return tomlconf.At(errors.New("frontends of stock routers and Onelease routers: a LeaseSet lists one kind only; choose one"), "own-router")
 	case c.Dir == "":
-		return strict.At(errors.New("--router with --keys: a backend on Onelease routers is part of a cluster, and needs a --dir from onelease cluster join; without a cluster use onelease up"), "own-router")
+		return tomlconf.At(errors.New("--router with --keys: a backend on Onelease routers is part of a cluster, and needs a --dir from onelease cluster join; without a cluster use onelease up"), "own-router")
 	case c.Weight != 0 && c.SAM == "":
-		return strict.At(errors.New("--weight without --sam: on Onelease routers one backend then serves all visitors; give each backend a --sam"), "weight")
+		return tomlconf.At(errors.New("--weight without --sam: on Onelease routers one backend then serves all visitors; give each backend a --sam"), "weight")
 	}
 	return routers.CheckOwn(c.OwnRouters)
 }

@@ -16,9 +16,9 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/backend/plugin/catalog"
-	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/strict"
-	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/internal/app/admin"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // A Set runs the services of a Destination, plugins and built-in ones, concurrently. It is a
@@ -303,7 +303,7 @@ func (s *Service) edit(settings string) (string, error) {
 		}
 		settings = text
 	}
-	merged, err := strict.MergeText(settings, s.Settings)
+	merged, err := tomlconf.MergeText(settings, s.Settings)
 	if err != nil {
 		return "", userfile.Mark(fmt.Errorf("settings of service %s: %w", s.Name, err), ErrConfig)
 	}

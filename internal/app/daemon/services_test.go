@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/backend/plugin/catalog"
-	"github.com/onelease/onelease/internal/strict"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
 func write(t *testing.T, path, text string, mode os.FileMode) {
@@ -35,7 +35,7 @@ func TestChanged(t *testing.T) {
 	write(t, own, "port = 8080\n", 0o600)
 	var units []*unit
 	for _, s := range []Service{
-		{Name: "one", Plugin: "site", Settings: strict.Table{"limit": int64(3)}},
+		{Name: "one", Plugin: "site", Settings: tomlconf.Table{"limit": int64(3)}},
 		{Name: "two", Plugin: "site", SettingsFile: own},
 	} {
 		u, err := newUnit(Config{Plugins: c.Dir()}, s, dir)
@@ -73,7 +73,7 @@ func TestEdit(t *testing.T) {
 	if got, err := s.edit("# mine\nport = 1\n"); got != "# mine\nport = 1\n" || err != nil {
 		t.Errorf("%q, %v", got, err)
 	}
-	s.Settings = strict.Table{"port": int64(2)}
+	s.Settings = tomlconf.Table{"port": int64(2)}
 	if got, err := s.edit("# mine\nport = 1\nroot = '/srv'\n"); !strings.Contains(got, "port = 2") || !strings.Contains(got, "root = '/srv'") || err != nil {
 		t.Errorf("%q, %v", got, err)
 	}
@@ -96,7 +96,7 @@ path = "/bin/site"
 settings-file = "site.toml"
 `, 0o600)
 	var c Config
-	_, err := strict.ReadFile(path, &c)
+	_, err := tomlconf.ReadFile(path, &c)
 	if err == nil {
 		c, err = c.complete()
 	}
@@ -111,7 +111,7 @@ settings-file = "site.toml"
 // The tags have the defaults that the code has; a weight of 1 is that of 0 in package
 // backend.
 func TestDefaultsAreTagged(t *testing.T) {
-	for _, k := range strict.Keys(Config{}) {
+	for _, k := range tomlconf.Keys(Config{}) {
 		if want := map[string]string{"drain-limit": `"` + defaultDrain.String() + `"`, "weight": "1", "standby": "false", "no-path-selection": "false", "allow-shorter-tunnels": "false"}[k.Name]; k.Default != want {
 			t.Errorf("%s has the default %s, want %s", k.Name, k.Default, want)
 		}

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/strict"
-	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/plugins/echo"
 	"github.com/onelease/onelease/plugins/proxy"
 	"github.com/onelease/onelease/plugins/site"
@@ -53,7 +53,7 @@ func checkPorts(units []*unit) error {
 		for _, c := range u.claims() {
 			if other, ok := taken[c]; ok {
 				err := fmt.Errorf("services %s and %s both use port %d: give each service a port of its own", other.Called(), u.Called(), c.port)
-				return userfile.Mark(strict.At(err, "service", i, "settings"), ErrConfig)
+				return userfile.Mark(tomlconf.At(err, "service", i, "settings"), ErrConfig)
 			}
 			taken[c] = u
 		}

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/internal/strict"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/test/embedded"
 )
 
@@ -22,7 +22,7 @@ func TestReloadKeepsPorts(t *testing.T) {
 	files := func(name string, port int64, text string) Service {
 		root := t.TempDir()
 		write(t, filepath.Join(root, "index.html"), text, 0o644)
-		return Service{Name: name, Builtin: "site", Settings: strict.Table{"root": root, "port": port}}
+		return Service{Name: name, Builtin: "site", Settings: tomlconf.Table{"root": root, "port": port}}
 	}
 	other, versions := files("other", 0, "other"), []Service{files("web", 80, "1"), files("web", 80, "2")}
 	synctest.Test(t, func(t *testing.T) {
@@ -55,7 +55,7 @@ func TestReloadKeepsPorts(t *testing.T) {
 		var reloads sync.WaitGroup
 		reloads.Go(func() {
 			for i := 0; ctx.Err() == nil; i++ {
-				echo := Service{Name: "echo", Builtin: "echo", Settings: strict.Table{"port": int64(7), "max-streams": int64(i + 1)}}
+				echo := Service{Name: "echo", Builtin: "echo", Settings: tomlconf.Table{"port": int64(7), "max-streams": int64(i + 1)}}
 				if err := reload(nil, other, versions[i%2], echo); err != nil {
 					t.Error(err)
 				}

@@ -9,7 +9,7 @@ import (
 	"github.com/onelease/onelease/backend/delegate"
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/site"
 )

@@ -9,8 +9,8 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/plugin"
-	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/admin/admintest"
+	"github.com/onelease/onelease/internal/app/admin"
+	"github.com/onelease/onelease/internal/app/admin/admintest"
 	"github.com/onelease/onelease/internal/site"
 )
 

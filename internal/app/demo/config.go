@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/admin"
 )
 
 // The policies that a demo can show.

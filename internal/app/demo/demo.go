@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/lib/retry"
 )
 
 // A run is one demo in progress.

@@ -28,8 +28,8 @@ import (
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/i2p/router/privatenet"
 	"github.com/onelease/onelease/i2p/router/tunnel"
-	"github.com/onelease/onelease/internal/memconn"
-	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/lib/retry"
 )
 
 // OwnConfig is that of a demo on routers of Onelease.

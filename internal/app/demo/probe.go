@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/lib/retry"
 )
 
 const (

@@ -12,9 +12,9 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/channel"
-	"github.com/onelease/onelease/internal/retry"
-	"github.com/onelease/onelease/internal/tally"
+	"github.com/onelease/onelease/internal/app/tally"
+	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/lib/syncutil"
 )
 
 const (
@@ -99,7 +99,7 @@ func (c *client) ask(ctx context.Context) {
 	}
 }
 
-func (c *client) isServed() bool { return channel.IsClosed(c.served) }
+func (c *client) isServed() bool { return syncutil.IsClosed(c.served) }
 
 // askOnce sends one request: a datagram with its number. A remote that cannot
 // send has its own router to blame; that does not happen here.

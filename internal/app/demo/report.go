@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onelease/onelease/internal/tally"
+	"github.com/onelease/onelease/internal/app/tally"
 )
 
 // Errors of a demo that did not go as it should.

@@ -7,10 +7,10 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/samd"
-	"github.com/onelease/onelease/internal/dialer"
-	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/test/embedded"
 )
 

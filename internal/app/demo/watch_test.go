@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/balancer/controlpb"
-	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/admin/admintest"
+	"github.com/onelease/onelease/internal/app/admin"
+	"github.com/onelease/onelease/internal/app/admin/admintest"
 )
 
 // The demo is shown as a site is, and a router's death at once.

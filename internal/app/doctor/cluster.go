@@ -12,7 +12,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/watch"
-	"github.com/onelease/onelease/internal/webconsole"
+	"github.com/onelease/onelease/internal/app/webconsole"
 )
 
 // A Tunnel identifies an inbound tunnel, as a lease does.

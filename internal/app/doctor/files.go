@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // A Space is the room in a file system.

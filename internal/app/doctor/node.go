@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/nodedir"
-	"github.com/onelease/onelease/internal/pki"
-	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // askBalancer is the time for a balancer's answer.

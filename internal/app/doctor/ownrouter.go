@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/admin"
 )
 
 // embeddedChecks are the checks of an embedded router that are shown among those of its site. There

@@ -15,9 +15,9 @@ import (
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/watch"
-	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
 const day = 24 * time.Hour

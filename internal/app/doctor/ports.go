@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/onelease/onelease/internal/dialer"
+	"github.com/onelease/onelease/internal/cluster/dialer"
 )
 
 // ports checks which of the setup's ports other machines can connect to.

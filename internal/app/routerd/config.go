@@ -18,9 +18,9 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/link"
-	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/strict"
-	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/internal/app/admin"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // ErrConfig says that a Config cannot work; the message names the key or flag.
@@ -30,7 +30,7 @@ var ErrConfig = errors.New("router")
 const AccessFile = "router.access"
 
 // Config is what a router is made of, as its file has it. The tags describe the keys, and
-// the reference is made of them: see strict.Key.
+// the reference is made of them: see tomlconf.Key.
 type Config struct {
 	Dir string `toml:"dir" value:"directory" example:"/var/lib/onelease/router" shown:"yes" comment:"directory for the router's keys, netDB and router.access; created if missing"`
 	// Addresses and so on are those of router.Config.
@@ -63,12 +63,12 @@ func (c Config) Check() error {
 func (c Config) complete() (Config, router.Config, error) {
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	r := router.Config{Dir: c.Dir, Bandwidth: c.Bandwidth << 10, Share: c.Share, Seeds: c.Seeds, SSU2: router.SSU2Mode(c.SSU2), AutoAddress: IsAuto(c.Addresses), Log: c.Logger}
-	err := cmp.Or(c.check(), c.Address.Check(), strict.CheckAddresses(c), strict.At(r.SSU2.Check(r.AutoAddress), "ssu2"))
+	err := cmp.Or(c.check(), c.Address.Check(), tomlconf.CheckAddresses(c), tomlconf.At(r.SSU2.Check(r.AutoAddress), "ssu2"))
 	if err == nil && !r.AutoAddress {
 		r.Addresses, err = addresses(c.Addresses, "address")
 	}
 	for i, a := range r.Addresses {
-		err = cmp.Or(err, strict.At(router.CheckAddress(a, c.Network != ""), "address", i))
+		err = cmp.Or(err, tomlconf.At(router.CheckAddress(a, c.Network != ""), "address", i))
 	}
 	if err == nil {
 		r.Listen, err = addresses(c.Listen, "listen")
@@ -78,7 +78,7 @@ func (c Config) complete() (Config, router.Config, error) {
 	}
 	if err == nil && c.Network != "" {
 		r.Network, err = router.ReadNetwork(c.Network)
-		err = strict.At(err, "network")
+		err = tomlconf.At(err, "network")
 	}
 	if err != nil {
 		return c, r, userfile.Mark(err, ErrConfig)
@@ -89,15 +89,15 @@ func (c Config) complete() (Config, router.Config, error) {
 func (c *Config) check() error {
 	switch {
 	case c.Dir == "":
-		return strict.At(errors.New("--dir is not set: name a directory for the router's keys, which is made if it is not there"), "dir")
+		return tomlconf.At(errors.New("--dir is not set: name a directory for the router's keys, which is made if it is not there"), "dir")
 	case c.Bandwidth < 1:
-		return strict.At(fmt.Errorf("--bandwidth %d: want KiB a second, 1 or more", c.Bandwidth), "bandwidth")
+		return tomlconf.At(fmt.Errorf("--bandwidth %d: want KiB a second, 1 or more", c.Bandwidth), "bandwidth")
 	case c.Share != -1 && (c.Share < 1 || c.Share > 100):
-		return strict.At(fmt.Errorf("--share %d: want 1 to 100 percent, or -1 to carry nothing for others", c.Share), "share")
+		return tomlconf.At(fmt.Errorf("--share %d: want 1 to 100 percent, or -1 to carry nothing for others", c.Share), "share")
 	case len(c.Addresses) > 1 && slices.Contains(c.Addresses, "auto"):
-		return strict.At(errors.New("--address auto cannot be combined with other addresses"), "address")
+		return tomlconf.At(errors.New("--address auto cannot be combined with other addresses"), "address")
 	case len(c.Listen) > 0 && len(c.Addresses) == 0:
-		return strict.At(errors.New("--listen without --address: other routers would not know where to connect to; give the address that they reach"), "listen")
+		return tomlconf.At(errors.New("--listen without --address: other routers would not know where to connect to; give the address that they reach"), "listen")
 	}
 	return nil
 }
@@ -110,7 +110,7 @@ func addresses(all []string, key string) (parsed []netip.AddrPort, err error) {
 	for i, text := range all {
 		a, err := netip.ParseAddrPort(strings.TrimSpace(text))
 		if err != nil || a.Port() == 0 {
-			return nil, strict.At(fmt.Errorf("%s %q: want an IP address and a port, such as 203.0.113.7:23456", key, text), key, i)
+			return nil, tomlconf.At(fmt.Errorf("%s %q: want an IP address and a port, such as 203.0.113.7:23456", key, text), key, i)
 		}
 		parsed = append(parsed, a)
 	}
@@ -121,7 +121,7 @@ func hashes(all []string) (parsed []i2p.Hash, err error) {
 	for i, text := range all {
 		b, err := i2p.Base64.DecodeString(strings.TrimSpace(text))
 		if err != nil || len(b) != i2p.HashSize {
-			return nil, strict.At(fmt.Errorf("sibling %q: want the hash of a router, as its status shows it", text), "sibling", i)
+			return nil, tomlconf.At(fmt.Errorf("sibling %q: want the hash of a router, as its status shows it", text), "sibling", i)
 		}
 		parsed = append(parsed, i2p.Hash(b))
 	}

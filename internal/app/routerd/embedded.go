@@ -2,7 +2,7 @@ package routerd
 
 import (
 	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/admin"
 )
 
 // AddEmbedded adds the checks and metrics of a router inside another node, unless r is nil. The checks

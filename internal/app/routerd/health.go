@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/admin"
 )
 
 // clockSlack is the greatest difference from peers' clocks that is no problem.

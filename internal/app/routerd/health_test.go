@@ -7,8 +7,8 @@ import (
 
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/ssu2"
-	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/admin/admintest"
+	"github.com/onelease/onelease/internal/app/admin"
+	"github.com/onelease/onelease/internal/app/admin/admintest"
 )
 
 func TestChecks(t *testing.T) {

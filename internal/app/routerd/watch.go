@@ -6,7 +6,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/admin"
 )
 
 // A Status is the status of a router, as JSON has it. It names no other router, and no

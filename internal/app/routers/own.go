@@ -10,11 +10,11 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p/router/link"
-	"github.com/onelease/onelease/internal/strict"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
 // An Own is an Onelease router in another process, "onelease router". The tags describe the keys: see
-// strict.Key.
+// tomlconf.Key.
 type Own struct {
 	Name   string `toml:"name" example:"a" shown:"yes" comment:"name of the router"`
 	Access string `toml:"access" value:"file" example:"/var/lib/onelease/router/router.access" shown:"yes" comment:"access file that onelease router has written"`
@@ -45,17 +45,17 @@ func isFile(path string) bool {
 }
 
 // CheckOwn checks the names, and that all have access files. The errors are of the key
-// "own-router": see strict.At.
+// "own-router": see tomlconf.At.
 func CheckOwn(all []Own) error {
 	names := map[string]bool{}
 	for i, r := range all {
 		switch {
 		case !frontend.ValidName(r.Name):
-			return strict.At(fmt.Errorf(`router %q: want a name of 1 to 64 of a-z, 0-9, ".", "_" and "-"`, r.Name), "own-router", i, "name")
+			return tomlconf.At(fmt.Errorf(`router %q: want a name of 1 to 64 of a-z, 0-9, ".", "_" and "-"`, r.Name), "own-router", i, "name")
 		case names[r.Name]:
-			return strict.At(fmt.Errorf("two routers are called %q: give one of them another name", r.Name), "own-router", i, "name")
+			return tomlconf.At(fmt.Errorf("two routers are called %q: give one of them another name", r.Name), "own-router", i, "name")
 		case r.Access == "":
-			return strict.At(fmt.Errorf("router %q: it has no access file: run onelease router, and give the one that it writes, --router %s=FILE", r.Name, r.Name), "own-router", i, "access")
+			return tomlconf.At(fmt.Errorf("router %q: it has no access file: run onelease router, and give the one that it writes, --router %s=FILE", r.Name, r.Name), "own-router", i, "access")
 		}
 		names[r.Name] = true
 	}

@@ -12,9 +12,9 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/frontend"
-	"github.com/onelease/onelease/internal/dialer"
-	"github.com/onelease/onelease/internal/strict"
-	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // The roles of a router, as in onelease.Router.
@@ -25,7 +25,7 @@ const (
 )
 
 // A Router has the settings of one of the operator's routers. The tags describe the keys: see
-// strict.Key.
+// tomlconf.Key.
 type Router struct {
 	Name    string `toml:"name" example:"a" shown:"yes" comment:"name of the router"`
 	Address string `toml:"address" value:"host:port" example:"127.0.0.1:7654" shown:"yes" comment:"host:port of its I2CP listener, on this machine"`
@@ -63,14 +63,14 @@ func Parse(text string) (Router, error) {
 }
 
 // Complete fills in the roles and validates each router. others means that there are more routers than
-// all, so a single one need not have every role. Errors name a key: see strict.At.
+// all, so a single one need not have every role. Errors name a key: see tomlconf.At.
 func Complete(all []Router, others bool) error {
 	if len(all) == 1 && !others && len(all[0].Roles) == 0 {
 		all[0].Roles = []string{Member, Publisher}
 	}
 	for i := range all {
 		if key, err := all[i].check(); err != nil {
-			return strict.At(fmt.Errorf("router %q: %w", all[i].Name, err), "router", i, key)
+			return tomlconf.At(fmt.Errorf("router %q: %w", all[i].Name, err), "router", i, key)
 		}
 	}
 	return nil
@@ -81,7 +81,7 @@ func Complete(all []Router, others bool) error {
 func CheckNear(all []Router) error {
 	for i, r := range all {
 		if !dialer.Loopback(r.Address) {
-			return strict.At(fmt.Errorf("router %q: %s is not on this machine: keys would cross the network in the clear; run onelease frontend beside it", r.Name, r.Address), "router", i, "address")
+			return tomlconf.At(fmt.Errorf("router %q: %s is not on this machine: keys would cross the network in the clear; run onelease frontend beside it", r.Name, r.Address), "router", i, "address")
 		}
 	}
 	return nil
@@ -103,9 +103,9 @@ func Count(all []Router) map[string]int {
 func CheckRoles(count map[string]int, what string) error {
 	switch {
 	case count[Member] == 0:
-		return strict.At(errors.New("no router is a member: nothing would serve; add the role to one"), "router")
+		return tomlconf.At(errors.New("no router is a member: nothing would serve; add the role to one"), "router")
 	case count[Publisher] == 0:
-		return strict.At(fmt.Errorf("no router is a publisher: nobody could find %s; add the role to one, best to a small router that is nothing else", what), "router")
+		return tomlconf.At(fmt.Errorf("no router is a publisher: nobody could find %s; add the role to one, best to a small router that is nothing else", what), "router")
 	}
 	return nil
 }

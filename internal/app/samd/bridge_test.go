@@ -18,8 +18,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/admin/admintest"
+	"github.com/onelease/onelease/internal/app/admin"
+	"github.com/onelease/onelease/internal/app/admin/admintest"
 	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/plugins/sambridge"
 )

@@ -13,13 +13,13 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/frontend"
-	"github.com/onelease/onelease/internal/addressbook"
-	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/routers"
-	"github.com/onelease/onelease/internal/dialer"
-	"github.com/onelease/onelease/internal/pki"
-	"github.com/onelease/onelease/internal/strict"
-	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/protocol/addressbook"
 )
 
 // ErrConfig says that a Config cannot work; the message names the key or flag.
@@ -41,7 +41,7 @@ const (
 )
 
 // Config has the settings of a bridge, as its file does. The tags describe the keys, and the
-// reference in docs/ is made of them: see strict.Key.
+// reference in docs/ is made of them: see tomlconf.Key.
 type Config struct {
 	Listen  []string `toml:"listen" value:"host:port" default:"127.0.0.1:7656" comment:"host:port for SAM clients; non-loopback addresses need TLS and users"`
 	UDP     string   `toml:"udp" value:"host:port" default:"127.0.0.1:7655" comment:"host:port for datagrams, on the loopback, or none"`
@@ -104,7 +104,7 @@ func (c Config) complete() (Config, error) {
 	c.UDP = cmp.Or(c.UDP, DefaultUDP)
 	c.MaxSessions = cmp.Or(c.MaxSessions, defaultSessions)
 	c.MaxConnections, c.MaxStreams = cmp.Or(c.MaxConnections, defaultConnections), cmp.Or(c.MaxStreams, defaultStreams)
-	err := cmp.Or(c.checkRouters(), c.checkListen(), c.checkLimits(), c.Address.Check(), c.Names.Validate(), strict.CheckAddresses(c))
+	err := cmp.Or(c.checkRouters(), c.checkListen(), c.checkLimits(), c.Address.Check(), c.Names.Validate(), tomlconf.CheckAddresses(c))
 	if err != nil {
 		return c, userfile.Mark(err, ErrConfig)
 	}
@@ -114,22 +114,22 @@ func (c Config) complete() (Config, error) {
 func (c *Config) checkListen() error {
 	for _, addr := range c.Listen {
 		if _, _, err := net.SplitHostPort(addr); err != nil {
-			return strict.At(fmt.Errorf("listen %q: want host:port, as %s", addr, DefaultListen), "listen")
+			return tomlconf.At(fmt.Errorf("listen %q: want host:port, as %s", addr, DefaultListen), "listen")
 		}
 		if c.TLSCert == "" && !c.AllowPlain && !dialer.Loopback(addr) {
-			return strict.At(fmt.Errorf("listen %s: others could connect, and passwords and keys would cross the network in the clear; give --tls-cert and --tls-key, or listen on 127.0.0.1", addr), "listen")
+			return tomlconf.At(fmt.Errorf("listen %s: others could connect, and passwords and keys would cross the network in the clear; give --tls-cert and --tls-key, or listen on 127.0.0.1", addr), "listen")
 		}
 		if !c.hasUsers() && !dialer.Loopback(addr) {
-			return strict.At(fmt.Errorf("listen %s: clients from other machines need a password, and there are no users: give --users", addr), "listen")
+			return tomlconf.At(fmt.Errorf("listen %s: clients from other machines need a password, and there are no users: give --users", addr), "listen")
 		}
 	}
 	switch {
 	case (c.TLSCert == "") != (c.TLSKey == ""):
-		return strict.At(errors.New("--tls-cert and --tls-key: give both, or none"), givenOf(c.TLSCert, "tls-cert", "tls-key"))
+		return tomlconf.At(errors.New("--tls-cert and --tls-key: give both, or none"), givenOf(c.TLSCert, "tls-cert", "tls-key"))
 	case c.Auth && !c.hasUsers():
-		return strict.At(errors.New("--auth needs users: give --users"), "auth")
+		return tomlconf.At(errors.New("--auth needs users: give --users"), "auth")
 	case c.UDP != NoUDP && !dialer.Loopback(c.UDP):
-		return strict.At(fmt.Errorf("udp %s: SAM does not authenticate datagrams, so it must be on the loopback, such as %s, or %q", c.UDP, DefaultUDP, NoUDP), "udp")
+		return tomlconf.At(fmt.Errorf("udp %s: SAM does not authenticate datagrams, so it must be on the loopback, such as %s, or %q", c.UDP, DefaultUDP, NoUDP), "udp")
 	}
 	return nil
 }
@@ -153,7 +153,7 @@ func (c *Config) checkLimits() error {
 		{"max-connections", c.MaxConnections}, {"max-streams", c.MaxStreams},
 	} {
 		if limit.value < 0 {
-			return strict.At(fmt.Errorf("%s %d: want 1 or more, or 0 for the default", limit.name, limit.value), limit.name)
+			return tomlconf.At(fmt.Errorf("%s %d: want 1 or more, or 0 for the default", limit.name, limit.value), limit.name)
 		}
 	}
 	return nil
@@ -182,14 +182,14 @@ func ParseFrontend(text string) (Frontend, error) {
 func (c *Config) checkFrontends(count map[string]int) error {
 	switch {
 	case len(c.Frontends) > 0 && c.Dir == "":
-		return strict.At(errors.New("a frontend needs a certificate of the cluster: give --dir, the directory of a guest that joined it"), "frontend", 0)
+		return tomlconf.At(errors.New("a frontend needs a certificate of the cluster: give --dir, the directory of a guest that joined it"), "frontend", 0)
 	case len(c.Frontends) == 0 && (c.Dir != "" || len(c.Balancers) > 0):
-		return strict.At(errors.New("--dir and --balancer are for frontends of a cluster: give --frontend NAME=HOST:PORT of each"), givenOf(c.Dir, "dir", "balancers"))
+		return tomlconf.At(errors.New("--dir and --balancer are for frontends of a cluster: give --frontend NAME=HOST:PORT of each"), givenOf(c.Dir, "dir", "balancers"))
 	}
 	for i := range c.Frontends {
 		f := &c.Frontends[i]
 		if key, err := f.check(); err != nil {
-			return strict.At(fmt.Errorf("frontend %q: %w", f.Name, err), "frontend", i, key)
+			return tomlconf.At(fmt.Errorf("frontend %q: %w", f.Name, err), "frontend", i, key)
 		}
 		for _, role := range f.Roles {
 			count[role]++
@@ -258,12 +258,12 @@ func (c *Config) checkRouters() error {
 	}
 	if len(c.OwnRouters) > 0 {
 		if len(c.Routers)+len(c.Frontends) > 0 {
-			return strict.At(errors.New("stock routers and routers of Onelease: a LeaseSet lists one kind only; choose one"), "own-router")
+			return tomlconf.At(errors.New("stock routers and routers of Onelease: a LeaseSet lists one kind only; choose one"), "own-router")
 		}
 		return routers.CheckOwn(c.OwnRouters)
 	}
 	if len(c.Routers)+len(c.Frontends) == 0 {
-		return strict.At(errors.New("no router to host on: give --router NAME=HOST:PORT, the I2CP port of one, or [[router]] in --config"), "router")
+		return tomlconf.At(errors.New("no router to host on: give --router NAME=HOST:PORT, the I2CP port of one, or [[router]] in --config"), "router")
 	}
 	if err := routers.Complete(c.Routers, len(c.Frontends) > 0); err != nil {
 		return err

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/internal/app/routers"
-	"github.com/onelease/onelease/internal/strict"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
 const whole = `
@@ -37,7 +37,7 @@ func TestReadConfig(t *testing.T) {
 	path := writeFile(t, "sam.toml", whole)
 	dir := filepath.Dir(path)
 	var got Config
-	if _, err := strict.ReadFile(path, &got); err != nil {
+	if _, err := tomlconf.ReadFile(path, &got); err != nil {
 		t.Fatal(err)
 	}
 	want := Config{
@@ -82,7 +82,7 @@ func TestWrongConfig(t *testing.T) {
 		"dir = \"d\"\n[[frontend]]\nname = \"a\"\n":            "host:port of its --guests",
 	} {
 		var c Config
-		_, err := strict.ReadFile(writeFile(t, "sam.toml", text), &c)
+		_, err := tomlconf.ReadFile(writeFile(t, "sam.toml", text), &c)
 		if err == nil {
 			if _, err = New(c); !errors.Is(err, ErrConfig) {
 				t.Errorf("%q: %v is no ErrConfig", text, err)
@@ -136,13 +136,13 @@ func TestDefaultsAreTagged(t *testing.T) {
 		t.Fatal(err)
 	}
 	var text strings.Builder
-	for _, k := range strict.Keys(Config{}) {
+	for _, k := range tomlconf.Keys(Config{}) {
 		if k.Default != "" && k.Table == nil {
 			text.WriteString(k.Name + " = " + k.Default + "\n")
 		}
 	}
 	written := Config{Routers: one}
-	if err := strict.Decode([]byte(text.String()), &written); err != nil {
+	if err := tomlconf.Decode([]byte(text.String()), &written); err != nil {
 		t.Fatal(err)
 	}
 	if reflect.DeepEqual(written, Config{Routers: one}) {

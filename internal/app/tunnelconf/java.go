@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/onelease/onelease/internal/app/upd"
-	"github.com/onelease/onelease/internal/dialer"
+	"github.com/onelease/onelease/internal/cluster/dialer"
 )
 
 // Java I2P's defaults, from TunnelPoolSettings.java and TunnelController.java.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // A section is one tunnel of either format.

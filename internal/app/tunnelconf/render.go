@@ -9,7 +9,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/upd"
-	"github.com/onelease/onelease/internal/strict"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
 // A document is TOML for people to read and edit, in a fixed order and with comments.
@@ -87,7 +87,7 @@ func (c *converter) render() (*Result, error) {
 		d.site(s)
 	}
 	config := upd.Default()
-	err := strict.Decode([]byte(d.String()), &config)
+	err := tomlconf.Decode([]byte(d.String()), &config)
 	if err == nil {
 		err = config.Check()
 	}

@@ -11,17 +11,17 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/frontend"
-	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/routers"
-	"github.com/onelease/onelease/internal/strict"
-	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // ErrConfig means that a Config is invalid. The message names the key or flag.
 var ErrConfig = errors.New("up")
 
-// Config has the settings of the process, as its file does. The tags describe the keys: see strict.Key.
+// Config has the settings of the process, as its file does. The tags describe the keys: see tomlconf.Key.
 //
 // Keys and Services describe the main site, whose state is in Dir itself. It may be absent if there are
 // Sites.
@@ -98,7 +98,7 @@ func (c Config) complete() (Config, error) {
 		c.Control = daemon.ControlPath(c.Dir)
 	}
 	own := len(c.OwnRouters) > 0
-	err := cmp.Or(c.check(), c.TunnelSettings.check(own), c.checkRouters(), c.Visitors.Validate(own), c.Names.Validate(), c.checkSites(), c.Address.Check(), strict.CheckAddresses(c))
+	err := cmp.Or(c.check(), c.TunnelSettings.check(own), c.checkRouters(), c.Visitors.Validate(own), c.Names.Validate(), c.checkSites(), c.Address.Check(), tomlconf.CheckAddresses(c))
 	if err != nil {
 		return c, userfile.Mark(err, ErrConfig)
 	}
@@ -108,15 +108,15 @@ func (c Config) complete() (Config, error) {
 func (c *Config) check() error {
 	switch {
 	case c.Dir == "":
-		return strict.At(errors.New("--dir is not set: name a directory for the keys and state, such as site-1, which is made if it does not exist"), "dir")
+		return tomlconf.At(errors.New("--dir is not set: name a directory for the keys and state, such as site-1, which is made if it does not exist"), "dir")
 	case c.DrainLimit <= 0:
-		return strict.At(fmt.Errorf("--drain-limit %v: want more than 0s", c.DrainLimit), "drain-limit")
+		return tomlconf.At(fmt.Errorf("--drain-limit %v: want more than 0s", c.DrainLimit), "drain-limit")
 	case c.Replaces != "" && filepath.Clean(c.Replaces) == filepath.Clean(c.Dir):
-		return strict.At(fmt.Errorf("--replaces %s: that is --dir as well: the new process needs a directory of its own", c.Replaces), "replaces")
+		return tomlconf.At(fmt.Errorf("--replaces %s: that is --dir as well: the new process needs a directory of its own", c.Replaces), "replaces")
 	case len(c.Services) == 0 && len(c.Sites) == 0:
-		return strict.At(errors.New("nothing to serve: give --proxy URL, --site DIR, --run, --plugin or --builtin, or [[service]] or [[site]] in --config"), "service")
+		return tomlconf.At(errors.New("nothing to serve: give --proxy URL, --site DIR, --run, --plugin or --builtin, or [[service]] or [[site]] in --config"), "service")
 	case len(c.Services) == 0 && c.Keys != "":
-		return strict.At(errors.New("--keys without a service: add a [[service]], or move keys into a [[site]]"), "keys")
+		return tomlconf.At(errors.New("--keys without a service: add a [[service]], or move keys into a [[site]]"), "keys")
 	case len(c.Services) == 0 && !c.Names.Empty():
 		return errors.New("hosts or subscriptions without a service: sites do not inherit them; move them into a [[site]]")
 	}
@@ -134,11 +134,11 @@ func (c *Config) checkSites() error {
 		tunnels := s.inherit(c.TunnelSettings)
 		switch {
 		case !frontend.ValidName(s.Name) || s.Name[0] == '.':
-			return strict.At(fmt.Errorf("site %q: %w, that does not begin with a dot", s.Name, routers.ErrName), "site", i, "name")
+			return tomlconf.At(fmt.Errorf("site %q: %w, that does not begin with a dot", s.Name, routers.ErrName), "site", i, "name")
 		case names[s.Name]:
-			return strict.At(fmt.Errorf("two sites are called %q: give one of them another name", s.Name), "site", i, "name")
+			return tomlconf.At(fmt.Errorf("two sites are called %q: give one of them another name", s.Name), "site", i, "name")
 		case len(s.Services) == 0:
-			return strict.At(fmt.Errorf("site %s has no service: add a [[site.service]]", s.Name), "site", i)
+			return tomlconf.At(fmt.Errorf("site %s has no service: add a [[site.service]]", s.Name), "site", i)
 		}
 		names[s.Name] = true
 		if err := tunnels.check(own, "site", i); err != nil {
@@ -153,7 +153,7 @@ func (c *Config) checkSites() error {
 
 // inSite makes an error of a key one of that key in the i-th [[site]].
 func inSite(err error, i int, name string) error {
-	return strict.Under(fmt.Errorf("site %s: %w", name, err), "site", i)
+	return tomlconf.Under(fmt.Errorf("site %s: %w", name, err), "site", i)
 }
 
 // sites returns the complete settings of all sites. The main site is first, and has no Name.
@@ -188,7 +188,7 @@ func (c *Config) checkRouters() error {
 		return c.checkOwnRouters()
 	}
 	if len(c.Routers) == 0 {
-		return strict.At(errors.New("no router: give --router NAME=HOST:PORT for the I2CP port of i2pd or Java I2P, or --router own to embed an Onelease router (see docs/own-routers.md); in --config these are [[router]] and [[own-router]]"), "router")
+		return tomlconf.At(errors.New("no router: give --router NAME=HOST:PORT for the I2CP port of i2pd or Java I2P, or --router own to embed an Onelease router (see docs/own-routers.md); in --config these are [[router]] and [[own-router]]"), "router")
 	}
 	all := c.Written()
 	if err := cmp.Or(routers.Complete(all, false), routers.CheckNear(all)); err != nil {
@@ -199,9 +199,9 @@ func (c *Config) checkRouters() error {
 		c.Routers[i] = Router(r)
 		switch {
 		case names[r.Name]:
-			return strict.At(fmt.Errorf("two routers are called %q: give one of them another name", r.Name), "router", i, "name")
+			return tomlconf.At(fmt.Errorf("two routers are called %q: give one of them another name", r.Name), "router", i, "name")
 		case r.Has(routers.Refuge) && len(r.Roles) > 1:
-			return strict.At(fmt.Errorf("router %q: a refuge has another key than members and publishers; use a router of its own", r.Name), "router", i, "roles")
+			return tomlconf.At(fmt.Errorf("router %q: a refuge has another key than members and publishers; use a router of its own", r.Name), "router", i, "roles")
 		}
 		names[r.Name] = true
 	}

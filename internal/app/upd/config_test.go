@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/strict"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
 func small() Config {
@@ -19,13 +19,13 @@ func small() Config {
 // The tags have the defaults that the code has: to write them changes nothing.
 func TestDefaultsAreTagged(t *testing.T) {
 	var text strings.Builder
-	for _, k := range strict.Keys(Config{}) {
+	for _, k := range tomlconf.Keys(Config{}) {
 		if k.Default != "" && k.Table == nil {
 			text.WriteString(k.Name + " = " + k.Default + "\n")
 		}
 	}
 	var written Config
-	if err := strict.Decode([]byte(text.String()), &written); err != nil || !reflect.DeepEqual(written, Default()) {
+	if err := tomlconf.Decode([]byte(text.String()), &written); err != nil || !reflect.DeepEqual(written, Default()) {
 		t.Errorf("%+v, %v; want %+v", written, err, Default())
 	}
 }
@@ -70,7 +70,7 @@ func TestRouters(t *testing.T) {
 	if r, err := c.configuredRouters(); err != nil || r[0].DontPublish != "inverted" || !r[0].Member || !r[0].Publisher {
 		t.Errorf("%+v, %v", r, err)
 	}
-	for _, k := range strict.Keys(Config{}) {
+	for _, k := range tomlconf.Keys(Config{}) {
 		for _, inner := range k.Table {
 			if inner.Name == "dont-publish" && inner.Default != `"auto"` {
 				t.Errorf("the tag says %s", inner.Default)

@@ -10,7 +10,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/daemon"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/balancer/controlpb"
-	"github.com/onelease/onelease/internal/admin/admintest"
-	"github.com/onelease/onelease/internal/logtest"
+	"github.com/onelease/onelease/internal/app/admin/admintest"
+	"github.com/onelease/onelease/internal/testkit/logtest"
 	"github.com/onelease/onelease/test/embedded"
 )
 

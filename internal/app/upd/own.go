@@ -11,7 +11,7 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/internal/app/routerd"
 	"github.com/onelease/onelease/internal/app/routers"
-	"github.com/onelease/onelease/internal/strict"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
 // An OwnRouter is an Onelease router: "onelease router" by its access file, or else an embedded one.
@@ -32,25 +32,25 @@ func ParseOwnRouter(text string) (OwnRouter, bool) {
 
 func (c *Config) checkOwnRouters() error {
 	if len(c.Routers) > 0 {
-		return strict.At(errors.New("stock routers and Onelease routers: a LeaseSet lists one kind only; choose one"), "own-router")
+		return tomlconf.At(errors.New("stock routers and Onelease routers: a LeaseSet lists one kind only; choose one"), "own-router")
 	}
 	names := map[string]bool{}
 	for i, r := range c.OwnRouters {
 		switch {
 		case !frontend.ValidName(r.Name):
-			return strict.At(fmt.Errorf(`router %q: want a name of 1 to 64 of a-z, 0-9, ".", "_" and "-"`, r.Name), "own-router", i, "name")
+			return tomlconf.At(fmt.Errorf(`router %q: want a name of 1 to 64 of a-z, 0-9, ".", "_" and "-"`, r.Name), "own-router", i, "name")
 		case names[r.Name]:
-			return strict.At(fmt.Errorf("two routers are called %q: give one of them another name", r.Name), "own-router", i, "name")
+			return tomlconf.At(fmt.Errorf("two routers are called %q: give one of them another name", r.Name), "own-router", i, "name")
 		case r.Access != "" && (len(r.Addresses) > 0 || r.Bandwidth != 0 || r.Network != "" || r.SSU2 != ""):
-			return strict.At(fmt.Errorf("router %q: access excludes the settings of an embedded router: set them for onelease router", r.Name), "own-router", i, "access")
+			return tomlconf.At(fmt.Errorf("router %q: access excludes the settings of an embedded router: set them for onelease router", r.Name), "own-router", i, "access")
 		case r.Bandwidth < 0:
-			return strict.At(fmt.Errorf("router %q: bandwidth %d: want KiB/s", r.Name, r.Bandwidth), "own-router", i, "bandwidth")
+			return tomlconf.At(fmt.Errorf("router %q: bandwidth %d: want KiB/s", r.Name, r.Bandwidth), "own-router", i, "bandwidth")
 		}
 		if _, err := r.addresses(); err != nil {
-			return strict.At(err, "own-router", i, "address")
+			return tomlconf.At(err, "own-router", i, "address")
 		}
 		if err := router.SSU2Mode(r.SSU2).Check(routerd.IsAuto(r.Addresses)); err != nil {
-			return strict.At(fmt.Errorf("router %q: %w", r.Name, err), "own-router", i, "ssu2")
+			return tomlconf.At(fmt.Errorf("router %q: %w", r.Name, err), "own-router", i, "ssu2")
 		}
 		names[r.Name] = true
 	}

@@ -19,10 +19,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/nodedir"
-	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // A Process runs the sites of a Config.

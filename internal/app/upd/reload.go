@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/strict"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
 // ErrRestart refuses a reload with a change that only a start can apply.
@@ -115,7 +115,7 @@ func (r *reload) keep(s *Site, cfg SiteConfig) error {
 
 // fixedKeys returns the keys that differ, but cannot change while a site runs.
 func fixedKeys(was, is SiteConfig) []string {
-	return strict.Changed(strict.Keys(was), reflect.ValueOf(was), reflect.ValueOf(is))
+	return tomlconf.Changed(tomlconf.Keys(was), reflect.ValueOf(was), reflect.ValueOf(is))
 }
 
 func (r *reload) prepare(ctx context.Context) error {

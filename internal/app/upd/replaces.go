@@ -18,9 +18,9 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/balancer/solo"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/strict"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
 // TunnelSettings describe a site's tunnels. A [[site]] inherits those that it leaves at zero.
@@ -71,9 +71,9 @@ func (t *TunnelSettings) spec() *i2p.TunnelSpec {
 func (t *TunnelSettings) check(ownRouters bool, at ...any) error {
 	invalid := func(key string, value int, want string) error {
 		if len(at) > 0 {
-			return strict.At(fmt.Errorf("%s = %d: %s", key, value, want), append(at, key)...)
+			return tomlconf.At(fmt.Errorf("%s = %d: %s", key, value, want), append(at, key)...)
 		}
-		return strict.At(fmt.Errorf("--%s %d: %s", key, value, want), key)
+		return tomlconf.At(fmt.Errorf("--%s %d: %s", key, value, want), key)
 	}
 	const wantLength, noZeroHops = "want 1 to 7, or -1 for none", "Onelease routers build tunnels of 1 to 7 hops"
 	switch {
@@ -86,7 +86,7 @@ func (t *TunnelSettings) check(ownRouters bool, at ...any) error {
 	case t.Leases < 0 || t.Leases > i2p.MaxLeases:
 		return invalid("leases", t.Leases, "want 1 to 16")
 	case t.SelectHops && !ownRouters:
-		return strict.At(errors.New("--select-hops needs Onelease routers: stock routers choose their own hops"), append(at, "select-hops")...)
+		return tomlconf.At(errors.New("--select-hops needs Onelease routers: stock routers choose their own hops"), append(at, "select-hops")...)
 	case t.Gateways < 0 || t.Gateways > 0 && !t.SelectHops:
 		return invalid("gateways", t.Gateways, "want a positive number, together with --select-hops")
 	case ownRouters && t.Leases != 0 && t.InboundQuantity != 0 && t.Leases != t.InboundQuantity:

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/onelease/onelease/balancer/controlpb"
-	"github.com/onelease/onelease/internal/admin"
+	"github.com/onelease/onelease/internal/app/admin"
 )
 
 // A ClusterBackend is a backend as the leader knows it.

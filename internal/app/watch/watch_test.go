@@ -12,8 +12,8 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/frontend/guest"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/admin"
-	"github.com/onelease/onelease/internal/admin/admintest"
+	"github.com/onelease/onelease/internal/app/admin"
+	"github.com/onelease/onelease/internal/app/admin/admintest"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 

@@ -1,0 +1,203 @@
+package admin
+
+import (
+	"cmp"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"strings"
+	"sync"
+
+	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/lib/accept"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/lib/unixsock"
+	"github.com/onelease/onelease/internal/lib/userfile"
+)
+
+// ErrConfig says that a Config cannot work; the message names the flag.
+var ErrConfig = errors.New("admin address")
+
+// Config has the address at which a node can be watched, as the flags say.
+type Config struct {
+	// Listen is host:port, or Unix and the path of a socket that only our user may
+	// connect to. Empty: nowhere.
+	Listen string
+	// TLSCert and TLSKey are files of PEM. Any address but the loopback needs them.
+	TLSCert, TLSKey string
+	// TokenFile has what clients must know, on one line, MinToken bytes at least. Any
+	// address but the loopback needs it.
+	TokenFile string
+	// Logger is slog.Default() if nil.
+	Logger *slog.Logger
+}
+
+// Unix begins an address that is the path of a socket.
+const Unix = "unix:"
+
+// MinToken is the least length of a token, in bytes: that of "openssl rand -hex 16".
+const MinToken = 32
+
+func (c *Config) check() error {
+	path, unix := strings.CutPrefix(c.Listen, Unix)
+	local := unix || dialer.Loopback(c.Listen)
+	_, _, err := net.SplitHostPort(c.Listen)
+	switch {
+	case c.Listen == "" && (c.TLSCert != "" || c.TLSKey != "" || c.TokenFile != ""):
+		return errors.New("--admin-tls-cert, --admin-tls-key and --admin-token-file go with --admin: give its host:port")
+	case c.Listen == "":
+		return nil
+	case unix && path == "":
+		return errors.New("--admin unix: has no path; want unix:PATH, such as unix:/run/onelease/admin.sock")
+	case unix && (c.TLSCert != "" || c.TLSKey != "" || c.TokenFile != ""):
+		return errors.New("--admin unix: takes neither certificate nor token, since only this user can connect: leave them out")
+	case !unix && err != nil:
+		return fmt.Errorf("--admin %q: want host:port, such as 127.0.0.1:7680, or unix:PATH", c.Listen)
+	case (c.TLSCert == "") != (c.TLSKey == ""):
+		return errors.New("--admin-tls-cert and --admin-tls-key: give both, or none")
+	case !local && (c.TLSCert == "" || c.TokenFile == ""):
+		return fmt.Errorf("--admin %s is not on this machine alone: give --admin-tls-cert, --admin-tls-key and --admin-token-file, or listen on 127.0.0.1", c.Listen)
+	}
+	return nil
+}
+
+// An Endpoint listens at the address. A nil Endpoint serves nobody.
+type Endpoint struct {
+	cfg   Config
+	ln    net.Listener
+	path  string // of a unix socket
+	token []byte // its SHA-256, empty if none is asked for
+	log   *slog.Logger
+	once  sync.Once
+}
+
+// Open checks c and listens at the address, so that mistakes show before anything runs. Without an
+// address it returns nil. Errors are ErrConfig, and those of files and sockets.
+func Open(c Config) (*Endpoint, error) {
+	if err := c.check(); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
+	}
+	if c.Listen == "" {
+		return nil, nil
+	}
+	e := &Endpoint{cfg: c, log: cmp.Or(c.Logger, slog.Default())}
+	if err := e.readToken(); err != nil {
+		return nil, err
+	}
+	config, err := c.readTLS()
+	if err != nil {
+		return nil, err
+	}
+	if err := e.listen(); err != nil {
+		return nil, err
+	}
+	e.ln = limit(accept.Patient(e.ln, e.log))
+	if config != nil {
+		e.ln = tls.NewListener(e.ln, config)
+	}
+	return e, nil
+}
+
+func (e *Endpoint) listen() (err error) {
+	var unix bool
+	if e.path, unix = strings.CutPrefix(e.cfg.Listen, Unix); unix {
+		e.ln, err = unixsock.Listen(e.path)
+		return err
+	}
+	e.path = ""
+	if e.ln, err = net.Listen("tcp", e.cfg.Listen); err != nil {
+		return fmt.Errorf("listen at the admin address: %w; give another --admin", err)
+	}
+	return nil
+}
+
+func (e *Endpoint) readToken() error {
+	if e.cfg.TokenFile == "" {
+		return nil
+	}
+	token, err := ReadToken(e.cfg.TokenFile)
+	if err != nil {
+		return err
+	}
+	e.token = digest(token)
+	return nil
+}
+
+// ReadToken reads a token's file, which only its owner may read.
+func ReadToken(path string) (string, error) {
+	token, err := userfile.ReadSecret(path, "token")
+	if err != nil {
+		return "", fmt.Errorf("token: %w", err)
+	}
+	if token = strings.TrimSpace(token); len(token) < MinToken || strings.ContainsAny(token, " \t\r\n") {
+		return "", userfile.Mistake(fmt.Errorf("token: %s: want one line of %d characters or more, without spaces; \"openssl rand -hex 16\" makes one", path, MinToken))
+	}
+	return token, nil
+}
+
+// readTLS returns nil if there is no certificate.
+func (c *Config) readTLS() (*tls.Config, error) {
+	if c.TLSCert == "" {
+		return nil, nil
+	}
+	cert, err := userfile.KeyPair(c.TLSCert, c.TLSKey)
+	if err != nil {
+		return nil, fmt.Errorf("certificate of the admin address: %w", err)
+	}
+	return &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12}, nil
+}
+
+// Addr returns the address in the form of --admin, "" if there is none.
+func (e *Endpoint) Addr() string {
+	switch {
+	case e == nil:
+		return ""
+	case e.path != "":
+		return Unix + e.path
+	}
+	return e.ln.Addr().String()
+}
+
+// Where returns an instruction how to open the page or see the status.
+func (e *Endpoint) Where() string {
+	if e.path == "" && e.cfg.TLSCert == "" {
+		return "watch it at http://" + e.Addr() + "/"
+	}
+	return "watch it: onelease status --admin " + userfile.Quote(e.Addr())
+}
+
+// Close stops listening. After Serve it need not be called.
+func (e *Endpoint) Close() {
+	if e == nil {
+		return
+	}
+	e.once.Do(func() {
+		e.ln.Close()
+		if e.path != "" {
+			os.Remove(e.path)
+		}
+	})
+}
+
+// An Address has the keys of a role's file, and its flags, that say where it can be watched. The
+// struct of a role's file embeds them.
+type Address struct {
+	Admin          string `toml:"admin" value:"host:port" example:"127.0.0.1:7680" comment:"host:port or unix:PATH for status page, metrics and profiles; off by default"`
+	AdminTLSCert   string `toml:"admin-tls-cert" value:"file" example:"/etc/onelease/admin.pem" comment:"PEM file with the certificate for admin; required off loopback"`
+	AdminTLSKey    string `toml:"admin-tls-key" value:"file" example:"/etc/onelease/admin.key" comment:"PEM file with that certificate's key, mode 0600"`
+	AdminTokenFile string `toml:"admin-token-file" value:"file" example:"/etc/onelease/admin.token" comment:"file with the token for admin, mode 0600; required off loopback"`
+}
+
+// Config returns the Config for Open.
+func (a Address) Config(log *slog.Logger) Config {
+	return Config{a.Admin, a.AdminTLSCert, a.AdminTLSKey, a.AdminTokenFile, log}
+}
+
+// Check finds what is wrong without a network.
+func (a Address) Check() error {
+	cfg := a.Config(nil)
+	return tomlconf.At(cfg.check(), "admin")
+}

@@ -1,0 +1,104 @@
+// Package nodedir reads and writes node.json, which tells the node that a directory belongs to.
+// "onelease cluster init" and "onelease cluster join" write it beside the node's certificate
+// (package pki). The package needs nothing of a balancer, so that a program can take part in a
+// cluster and link no raft.
+package nodedir
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/lib/userfile"
+)
+
+// FileName is the name of the file in a node's directory.
+const FileName = "node.json"
+
+// FirstDestination is the name of the Destination that a cluster was created with.
+const FirstDestination = "default"
+
+// format is the version of the file's format. Files without one are of format 1 too.
+const format = 1
+
+// ErrInvalid says that the file is not what Write has written.
+var ErrInvalid = errors.New("invalid")
+
+// An Info has the name and role of a node, and the addresses of its cluster.
+type Info struct {
+	// Format is set by Write.
+	Format  int    `json:"format"`
+	Cluster string `json:"cluster"`
+	Role    string `json:"role"`
+	Name    string `json:"name"`
+	// Destination is in I2P base64.
+	Destination string `json:"destination"`
+	// DestinationName is set for a backend of an added Destination.
+	DestinationName string `json:"destination_name,omitempty"`
+	// Address is where the others reach a balancer, host:port.
+	Address string `json:"address,omitempty"`
+	// Balancers are those that were known when the node joined.
+	Balancers []string `json:"balancers,omitempty"`
+	// Voter is whether a balancer has a vote.
+	Voter bool `json:"voter,omitempty"`
+	// First is whether this balancer made the cluster.
+	First bool `json:"first,omitempty"`
+	// Expect is how many voters there must be before any leads.
+	Expect int `json:"expect,omitempty"`
+}
+
+// Read reads a node's directory. The errors are ErrInvalid and those of the file
+// system.
+func Read(dir string) (Info, error) {
+	var info Info
+	path := filepath.Join(dir, FileName)
+	b, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return info, fmt.Errorf("%s is not the directory of a node: make one with \"onelease cluster init\" or \"onelease cluster join\": %w", dir, err)
+	}
+	if err == nil {
+		if err = userfile.ParseJSON(b, &info); err != nil {
+			err = fmt.Errorf("%w: %w", ErrInvalid, err)
+		}
+	}
+	if err == nil && info.Format > format {
+		return info, fmt.Errorf("%s is of format %d, and this program reads %d: use the version that wrote it, or a later one: %w", path, info.Format, format, ErrInvalid)
+	}
+	if err == nil && (info.Name == "" || info.Cluster == "") {
+		err = ErrInvalid
+	}
+	if err != nil {
+		return info, fmt.Errorf("%s: %w: correct that, restore it from a backup, or join anew with another directory", path, err)
+	}
+	return info, nil
+}
+
+// Write completes a new directory.
+func (i Info) Write(dir string) error {
+	i.Format = format
+	b, err := json.MarshalIndent(i, "", "\t")
+	if err != nil {
+		return err
+	}
+	return atomicfile.Replace(filepath.Join(dir, FileName), append(b, '\n'), 0o600)
+}
+
+// ParseDestination is Destination parsed.
+func (i Info) ParseDestination() (i2p.Destination, error) {
+	dest, err := i2p.ParseDestinationBase64(i.Destination)
+	if err != nil {
+		return dest, fmt.Errorf("%s: Destination: %w", FileName, err)
+	}
+	return dest, nil
+}
+
+// Identity returns the identity that the node's certificate must have.
+func (i Info) Identity() pki.Identity {
+	return pki.Identity{Cluster: i.Cluster, Role: pki.Role(i.Role), Name: i.Name}
+}

@@ -1,0 +1,106 @@
+package pki
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/lib/userfile"
+)
+
+// The names of the files in a directory.
+const (
+	caCertFile   = "ca.crt"
+	caKeyFile    = "ca.key" // unsealed, written by earlier versions
+	caSealedFile = "ca.key.sealed"
+	nodeCertFile = "node.crt"
+	nodeKeyFile  = "node.key"
+)
+
+const (
+	publicMode fs.FileMode = 0o644
+	secretMode fs.FileMode = 0o600
+
+	// maxFile is an upper bound on the size of these files, in bytes.
+	maxFile = 64 << 10
+)
+
+type file struct {
+	name    string
+	mode    fs.FileMode
+	content []byte
+}
+
+// saveNew creates dir and writes all of the files to it, or none. It never overwrites a file
+// (fs.ErrExist), which may hold the only copy of a key. A file with identical content is kept.
+func saveNew(dir string, files ...file) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	var made []string
+	for _, f := range files {
+		path := filepath.Join(dir, f.name)
+		if has(path, f.content) {
+			continue
+		}
+		if err := writeNew(path, f); err != nil {
+			for _, m := range made {
+				os.Remove(m)
+			}
+			return err
+		}
+		made = append(made, path)
+	}
+	return nil
+}
+
+func has(path string, content []byte) bool {
+	old, err := readSmall(path)
+	return err == nil && bytes.Equal(old, content)
+}
+
+// writeNew creates a file. If it exists, the error gives the fix.
+func writeNew(path string, f file) error {
+	err := atomicfile.New(path, f.content, f.mode)
+	if errors.Is(err, fs.ErrExist) {
+		return fmt.Errorf("%s: %w; use another directory, or move that file away first", path, fs.ErrExist)
+	}
+	return err
+}
+
+// replaceFile atomically replaces the file of that name.
+func replaceFile(dir string, f file) error {
+	return atomicfile.Replace(filepath.Join(dir, f.name), f.content, f.mode)
+}
+
+func readSmall(path string) ([]byte, error) {
+	return readChecked(path, func(string, fs.FileInfo) error { return nil })
+}
+
+// readSecret is readSmall for a key file.
+func readSecret(path string) ([]byte, error) { return readChecked(path, userfile.CheckPrivate) }
+
+func readChecked(path string, check func(string, fs.FileInfo) error) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return nil, err
+	}
+	if err := check(path, info); err != nil {
+		return nil, err
+	}
+	b, err := io.ReadAll(io.LimitReader(f, maxFile+1))
+	if err == nil && len(b) > maxFile {
+		err = fmt.Errorf("%s has over %d bytes: %w", path, maxFile, ErrInvalid)
+	}
+	return userfile.PEM(b), err
+}

@@ -1,0 +1,132 @@
+// Package liveness detects that the other end of a connection hangs.
+//
+// A hung router or a cut cable leaves the connection open and silent. So does a lost TCP segment,
+// until it is retransmitted. The client therefore measures the round trip with pings, and expresses
+// its two timeouts in retransmissions of one segment:
+//
+//	responsive --two would have arrived--> suspected --four would have--> lost
+//	     ^------------- a ping is answered -----'
+package liveness
+
+import (
+	"iter"
+	"sync/atomic"
+	"time"
+
+	"github.com/onelease/onelease/internal/lib/rtt"
+)
+
+const (
+	// CheckInterval is the unit in which silence is counted. If this process does not run for a
+	// while, that counts as one.
+	CheckInterval = time.Second / 16
+	// Pings are pingInterval apart while the client sends, and otherwise idlePingInterval.
+	pingInterval     = 2 * CheckInterval
+	idlePingInterval = time.Second
+	// MinRetransmission is what TCP adds to the round trip at least before it retransmits.
+	MinRetransmission = 200 * time.Millisecond
+	// maxSuspectTimeout applies when pings queue behind data.
+	maxSuspectTimeout = 3 * time.Second
+	// A silence between MinLossTimeout and MaxLossTimeout ends the connection.
+	MinLossTimeout = 5 * time.Second
+	MaxLossTimeout = 10 * time.Second
+	// decayChecks is about how many checks a long silence is remembered for: 5 s.
+	decayChecks = 80
+)
+
+// A Pulse tracks whether the other end responds. The zero value is ready for Watch.
+type Pulse struct {
+	sent     atomic.Bool               // a message, since the last ping
+	heard    atomic.Bool               // anything, since the last check
+	answered atomic.Pointer[time.Time] // the time of a ping's answer, if one came since the last check
+
+	// These belong to the goroutine that watches.
+	rtt       rtt.Estimator // has no sample with routers that are too old to answer pings
+	pinged    bool          // a ping is unanswered
+	pingedAt  time.Time
+	sincePing time.Duration // counted by checks, so it excludes pauses of this process
+	silence   time.Duration // since the ping or the last frame
+	longest   time.Duration // recent silence
+	suspected bool
+}
+
+// retransmitted returns how long an answer takes if a segment is lost n times.
+func (p *Pulse) retransmitted(n int) time.Duration {
+	return p.rtt.Timeout(0) + (1<<n-1)*(p.rtt.Smoothed()+MinRetransmission)
+}
+
+// suspectTimeout is longer after a false alarm.
+func (p *Pulse) suspectTimeout() time.Duration {
+	return min(max(p.retransmitted(2), 2*p.longest), maxSuspectTimeout)
+}
+
+func (p *Pulse) lossTimeout() time.Duration {
+	return min(max(p.retransmitted(4), MinLossTimeout), MaxLossTimeout)
+}
+
+// check advances the state by one CheckInterval, and reports whether to ping the router now.
+func (p *Pulse) check() (ping bool) {
+	p.sincePing += CheckInterval
+	if at := p.answered.Swap(nil); at != nil {
+		p.rtt.Add(min(at.Sub(p.pingedAt), p.sincePing))
+		p.pinged, p.suspected = false, false
+	}
+	measured := p.rtt.Smoothed() > 0
+	if p.heard.Swap(false) || !p.pinged {
+		p.longest, p.silence = max(p.silence, p.longest-p.longest/decayChecks), 0
+	} else if p.silence += CheckInterval; measured && p.silence >= p.suspectTimeout() {
+		p.suspected = true
+	}
+	if measured && p.pinged && p.sincePing >= maxSuspectTimeout+p.rtt.Timeout(0) {
+		p.suspected = true // it sends, but does not receive
+	}
+	return !p.pinged && p.sincePing >= pingInterval && (p.sent.Swap(false) || !measured || p.sincePing >= idlePingInterval)
+}
+
+// Sent notes that a message was sent. Pings are then frequent.
+func (p *Pulse) Sent() { p.sent.Store(true) }
+
+// Received notes that anything has arrived.
+func (p *Pulse) Received() { p.heard.Store(true) }
+
+// Answered notes that a ping was answered.
+func (p *Pulse) Answered() { p.answered.Store(new(time.Now())) }
+
+// Watch runs until done is closed. ping sends a ping, and gets the silence after which the connection
+// should be closed. notify is called when the other end becomes suspected, and when it answers again.
+func (p *Pulse) Watch(done <-chan struct{}, ping func(lossTimeout time.Duration) error, notify func(suspected bool)) {
+	for range Ticks(done, CheckInterval) {
+		before := p.suspected
+		if p.check() {
+			p.pingedAt, p.sincePing = time.Now(), 0
+			p.pinged = ping(p.lossTimeout()) == nil // the queue may be full
+		}
+		if p.suspected != before {
+			notify(p.suspected)
+		}
+	}
+}
+
+// Ticks yields at each multiple of interval on the wall clock, until done is closed. The ticks of all
+// connections thus coincide, and the process wakes once for them.
+func Ticks(done <-chan struct{}, interval time.Duration) iter.Seq[time.Time] {
+	next := func() time.Duration {
+		now := time.Now()
+		return now.Add(interval * 3 / 2).Truncate(interval).Sub(now)
+	}
+	return func(yield func(time.Time) bool) {
+		timer := time.NewTimer(next())
+		defer timer.Stop()
+		for {
+			select {
+			case <-done:
+				return
+			case now := <-timer.C:
+				if !yield(now) {
+					return
+				}
+				timer.Reset(next())
+			}
+		}
+	}
+}

@@ -1,0 +1,20 @@
+package syncutil
+
+import "sync"
+
+// A Mutex is a lock that may be held while waiting for the network. A goroutine that waits for a
+// sync.Mutex stops the clock of testing/synctest, so the holder would wait forever.
+// The zero value is unlocked.
+type Mutex struct {
+	once sync.Once
+	held chan struct{}
+}
+
+// Lock waits until m is free.
+func (m *Mutex) Lock() {
+	m.once.Do(func() { m.held = make(chan struct{}, 1) })
+	m.held <- struct{}{}
+}
+
+// Unlock frees m, which must be locked.
+func (m *Mutex) Unlock() { <-m.held }

@@ -1,0 +1,219 @@
+package tomlconf
+
+import (
+	"encoding"
+	"fmt"
+	"reflect"
+	"strings"
+)
+
+// A Key describes a key of a role's file, by the tags of a struct's field:
+//
+//	Listen []string `toml:"listen" value:"host:port" default:"127.0.0.1:7656" comment:"where clients connect"`
+//
+// The example files, the reference in docs/ and the flags of commands are all made of Keys.
+type Key struct {
+	Name string
+	// Flag is the name of the flag that says the same, from the tag "flag" if it is not
+	// Name. "-" says that there is none.
+	Flag string
+	// Value is the kind of value: a word such as file or host:port.
+	Value string
+	// Default is the value if the key is left out, Example a value to show in its place,
+	// both as they are in TOML; empty if there is none.
+	Default, Example string
+	// Comment describes the key.
+	Comment string
+	// Shown says that an example has the key as a line that counts, since there must be
+	// one.
+	Shown bool
+	// Reload says that SIGHUP has a value that was changed, or the file that it names, take
+	// effect.
+	Reload bool
+	// Empty, if set, is what an empty value means. Giving one explicitly draws a warning, since it
+	// is often an unset variable in a template.
+	Empty string
+	// Type is that of the field. Table are the keys of a table of which there may be
+	// several.
+	Type  reflect.Type
+	Table []Key
+}
+
+// Keys are the keys of a struct or of a pointer to one, in the order of its fields. Those of
+// a struct that is embedded are among them.
+func Keys(config any) []Key { return keys(reflect.TypeOf(config)) }
+
+func keys(t reflect.Type) (all []Key) {
+	for _, field := range reflect.VisibleFields(element(t)) {
+		name := nameOf(field)
+		if name == "" {
+			continue
+		}
+		tag := field.Tag
+		key := Key{
+			Name: name, Flag: tag.Get("flag"), Value: tag.Get("value"), Comment: tag.Get("comment"),
+			Shown: tag.Get("shown") != "", Reload: tag.Get("reload") != "", Empty: tag.Get("empty"), Type: field.Type,
+		}
+		key.Default, key.Example = written(field.Type, tag.Get("default")), written(field.Type, tag.Get("example"))
+		if key.Flag == "" {
+			key.Flag = name
+		}
+		if isTables(field.Type) {
+			key.Table = keys(field.Type)
+		}
+		all = append(all, key)
+	}
+	return all
+}
+
+// Field returns the field of a struct that has the key.
+func Field(v reflect.Value, key string) reflect.Value {
+	for _, field := range reflect.VisibleFields(v.Type()) {
+		if nameOf(field) == key {
+			return v.FieldByIndex(field.Index)
+		}
+	}
+	panic("no key " + key)
+}
+
+// Changed lists the keys that differ between two structs and that a reload does not apply. If the number of
+// tables of a kind differs, it lists the kind.
+func Changed(keys []Key, was, is reflect.Value) (names []string) {
+	for _, key := range keys {
+		a, b := Field(was, key.Name), Field(is, key.Name)
+		switch {
+		case key.Reload || reflect.DeepEqual(a.Interface(), b.Interface()):
+		case key.Table == nil || a.Len() != b.Len():
+			names = append(names, key.Name)
+		default:
+			for i := range a.Len() {
+				for _, name := range Changed(key.Table, a.Index(i), b.Index(i)) {
+					names = append(names, key.Name+"."+name)
+				}
+			}
+		}
+	}
+	return names
+}
+
+// written is the text of a tag as a value in TOML.
+func written(t reflect.Type, text string) string {
+	_, isText := reflect.New(t).Interface().(encoding.TextUnmarshaler)
+	switch {
+	case text == "":
+		return ""
+	case isText || t.Kind() == reflect.String:
+		return fmt.Sprintf("%q", text)
+	case t.Kind() == reflect.Slice:
+		return `["` + strings.ReplaceAll(text, ",", `", "`) + `"]`
+	}
+	return text
+}
+
+// Kind is the type of value in words: text, list, number, true or false, table.
+func (k *Key) Kind() string {
+	_, isText := reflect.New(k.Type).Interface().(encoding.TextUnmarshaler)
+	switch kind := k.Type.Kind(); {
+	case k.Table != nil:
+		return "tables"
+	case kind == reflect.Slice:
+		return "list"
+	case kind == reflect.Map:
+		return "table"
+	case kind == reflect.Bool:
+		return "true or false"
+	case isText || kind == reflect.String:
+		return "text"
+	}
+	return "number"
+}
+
+// empty is a value of the key's kind, for an example that has no better one.
+func (k *Key) empty() string {
+	switch k.Kind() {
+	case "list":
+		return "[]"
+	case "table":
+		return "{}"
+	case "text":
+		return `""`
+	case "number":
+		return "0"
+	}
+	return "false"
+}
+
+// width is how long lines of an example's comments are, in characters.
+const width = 96
+
+// Example is a document of all keys, each with its comment. Optional keys are commented out, with
+// their default or an example.
+func Example(all []Key) string { return example(all, "", "\n") }
+
+// example has the keys of the table with that prefix, and gap before each.
+func example(all []Key, prefix, gap string) string {
+	var b strings.Builder
+	for _, k := range all {
+		if k.Table == nil {
+			b.WriteString(gap + exampleLine(&k))
+		}
+	}
+	for _, k := range all {
+		if k.Table != nil {
+			b.WriteString(gap + exampleTable(&k, prefix+k.Name))
+		}
+	}
+	return b.String()
+}
+
+// exampleTable has a # before each line if the table may be left out.
+func exampleTable(k *Key, name string) string {
+	text := comment(k.Comment) + "[[" + name + "]]\n" + example(k.Table, name+".", "")
+	if k.Shown {
+		return text
+	}
+	var b strings.Builder
+	for line := range strings.Lines(text) {
+		if !strings.HasPrefix(line, "#") {
+			b.WriteByte('#')
+		}
+		b.WriteString(line)
+	}
+	return b.String()
+}
+
+func exampleLine(k *Key) string {
+	value, note := k.Default, "default"
+	if value == "" {
+		value, note = k.Example, "example"
+	}
+	if value == "" {
+		value, note = k.empty(), "default"
+	}
+	text := k.Comment
+	if note == "example" && !k.Shown && !strings.Contains(text, "default") {
+		text += "; not set by default"
+	}
+	if k.Reload {
+		text += "; read again on SIGHUP"
+	}
+	line := fmt.Sprintf("%s = %s\n", k.Name, value)
+	if !k.Shown {
+		line = "#" + line
+	}
+	return comment(text) + line
+}
+
+// comment is text behind "# ", in lines.
+func comment(text string) string {
+	var b strings.Builder
+	line := "#"
+	for word := range strings.FieldsSeq(text) {
+		if len(line)+1+len(word) > width {
+			b.WriteString(line + "\n")
+			line = "#"
+		}
+		line += " " + word
+	}
+	return b.String() + line + "\n"
+}

@@ -1,0 +1,88 @@
+// Package ctlwire holds what the balancer, frontends and backends of Onelease routers must agree on:
+// conversions for their control messages, derived secrets, and the fencing token of an owner.
+package ctlwire
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+// The states of a connection in a report.
+const (
+	Connecting = controlpb.ConnState_CONN_STATE_CONNECTING
+	Up         = controlpb.ConnState_CONN_STATE_UP
+	Down       = controlpb.ConnState_CONN_STATE_DOWN
+)
+
+// Text returns an error's text for a message, or "" for nil. A router's text may be long or invalid
+// UTF-8, and would then break the whole connection.
+func Text(err error) string {
+	if err == nil {
+		return ""
+	}
+	return strings.ToValidUTF8(fmt.Sprintf("%.1000s", err.Error()), "?")
+}
+
+// ParseLeases reads and checks the leases of a report.
+func ParseLeases(messages []*controlpb.Lease) ([]i2p.Lease, error) {
+	if len(messages) > ledger.MaxPoolLeases {
+		return nil, fmt.Errorf("pool of %d leases, at most %d", len(messages), ledger.MaxPoolLeases)
+	}
+	leases := make([]i2p.Lease, 0, len(messages))
+	for _, l := range messages {
+		end := time.UnixMilli(l.GetEndMs())
+		if len(l.GetGateway()) != i2p.HashSize || end.Unix() <= 0 || end.Unix() > 0xffffffff {
+			return nil, fmt.Errorf("lease with a gateway of %d bytes that ends at %d ms", len(l.GetGateway()), l.GetEndMs())
+		}
+		leases = append(leases, i2p.Lease{Gateway: i2p.Hash(l.GetGateway()), Tunnel: l.GetTunnelId(), End: end})
+	}
+	return leases, nil
+}
+
+// LeaseMessages is the inverse of ParseLeases.
+func LeaseMessages(leases []i2p.Lease) []*controlpb.Lease {
+	messages := make([]*controlpb.Lease, len(leases))
+	for i, l := range leases {
+		messages[i] = &controlpb.Lease{Gateway: l.Gateway[:], TunnelId: l.Tunnel, EndMs: l.End.UnixMilli()}
+	}
+	return messages
+}
+
+// ParseHashes returns the well-formed hashes of a message.
+func ParseHashes(messages [][]byte) (hashes []i2p.Hash) {
+	for _, b := range messages {
+		if len(b) == i2p.HashSize {
+			hashes = append(hashes, i2p.Hash(b))
+		}
+	}
+	return hashes
+}
+
+// HashMessages is the inverse of ParseHashes.
+func HashMessages(hashes []i2p.Hash) (messages [][]byte) {
+	for _, hash := range hashes {
+		messages = append(messages, hash[:])
+	}
+	return messages
+}
+
+// ParseSpec reads a TunnelSpec, without checking it.
+func ParseSpec(m *controlpb.TunnelSpec) i2p.TunnelSpec {
+	side := func(s *controlpb.TunnelSpec_Side) i2p.TunnelSide {
+		return i2p.TunnelSide{Length: int(s.GetLength()), Variance: int(s.GetVariance()), Quantity: int(s.GetQuantity())}
+	}
+	return i2p.TunnelSpec{Inbound: side(m.GetInbound()), Outbound: side(m.GetOutbound())}
+}
+
+// SpecMessage is the inverse of ParseSpec.
+func SpecMessage(spec i2p.TunnelSpec) *controlpb.TunnelSpec {
+	side := func(s i2p.TunnelSide) *controlpb.TunnelSpec_Side {
+		return &controlpb.TunnelSpec_Side{Length: int32(s.Length), Variance: int32(s.Variance), Quantity: int32(s.Quantity)}
+	}
+	return &controlpb.TunnelSpec{Inbound: side(spec.Inbound), Outbound: side(spec.Outbound)}
+}

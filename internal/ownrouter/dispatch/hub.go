@@ -1,0 +1,277 @@
+// Package dispatch lets several backends serve one Destination on Onelease routers. The owner of the
+// encrypted sessions runs a Hub, which gives each decrypted packet to one backend, as the frontend of a
+// stock router does. Each backend has a Port, which outlives owners, and so do its streams.
+//
+//	hub, err := dispatch.NewHub(config) // at the owner, with hub.ServeConn for each connection
+//	err = hub.Attach(port)              // in the same process: direct calls
+//	err = port.Connect(ctx, dial)       // elsewhere: SAM
+package dispatch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/endpoint"
+	"github.com/onelease/onelease/i2p/payload"
+	"github.com/onelease/onelease/i2p/sam"
+	"github.com/onelease/onelease/internal/lib/lru"
+	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/protocol/affinity"
+)
+
+// Config describes a Hub.
+type Config struct {
+	// Endpoint already has its sessions.
+	Endpoint    *endpoint.Endpoint
+	Destination i2p.Destination
+	// IDKey is the key of stream IDs, the same for all owners.
+	IDKey []byte
+	// BackendName is that of sam.ServerConfig.
+	BackendName func(net.Conn) (string, error)
+	// OrphanTimeout is how long a backend may be detached before its streams are reset.
+	OrphanTimeout time.Duration
+	// Drops may be shared with earlier Hubs and with Ports.
+	Drops *Drops
+	Log   *slog.Logger
+}
+
+// Drops counts the packets lost between an Endpoint and its backends.
+type Drops struct{ noBackend, noOwner, backlog atomic.Uint64 }
+
+// AddTo adds the counts to those of endpoint.Endpoint.Drops.
+func (d *Drops) AddTo(byReason map[string]uint64) {
+	byReason["no_backend"], byReason["no_owner"], byReason["backend_backlog"] = d.noBackend.Load(), d.noOwner.Load(), d.backlog.Load()
+}
+
+// A Hub is the user of an Endpoint. It is safe for concurrent use.
+type Hub struct {
+	config  Config
+	server  *sam.Server
+	ids     *affinity.IDs
+	streams streamTable
+	pacer   pacer
+	stop    context.CancelFunc
+	running sync.WaitGroup
+
+	mu     sync.Mutex
+	locals map[string]*Port // by session
+	// Sessions that name no Destination get numbers, by which backends identify them.
+	anonymous     lru.Cache[uint32, *endpoint.Peer]
+	lastAnonymous uint32
+}
+
+// sweepInterval is how often a Hub looks for streams that have lost their backend.
+const sweepInterval = 500 * time.Millisecond
+
+// NewHub attaches a Hub to the Endpoint.
+func NewHub(c Config) (*Hub, error) {
+	h := &Hub{config: c, locals: map[string]*Port{}, pacer: pacer{link: c.Endpoint, dropped: &c.Drops.backlog, queues: map[i2p.Hash]*queue{}}}
+	h.server = sam.NewServer(sam.ServerConfig{Host: h, BackendName: c.BackendName, Logger: c.Log})
+	var err error
+	if h.ids, err = affinity.NewIDs(c.IDKey); err == nil {
+		err = h.server.SetIDKey(c.IDKey)
+	}
+	if err != nil {
+		return nil, err
+	}
+	h.streams.init(c.Endpoint)
+	c.Endpoint.Attach(h)
+	var ctx context.Context
+	ctx, h.stop = context.WithCancel(context.Background())
+	h.running.Go(func() {
+		for c.Endpoint.Ready(ctx) == nil && retry.Sleep(ctx, sweepInterval) {
+			h.sweep(time.Now())
+		}
+	})
+	return h, nil
+}
+
+// Close detaches all backends. Their streams stay open, for the next owner.
+func (h *Hub) Close() {
+	h.stop()
+	h.running.Wait()
+	for _, p := range h.ports() {
+		p.Detach()
+	}
+	h.server.Close()
+	h.pacer.close()
+}
+
+// ServeConn serves an authenticated backend, and closes conn.
+func (h *Hub) ServeConn(conn net.Conn) { h.server.ServeConn(conn) }
+
+// Sessions describes the attached backends.
+func (h *Hub) Sessions() []sam.SessionInfo { return h.server.Sessions() }
+
+// Attach connects a Port of this process, until Port.Detach or Close.
+func (h *Hub) Attach(p *Port) error {
+	local, err := h.server.AttachLocal(p.name, p.standby, p.user.Receive)
+	if err != nil {
+		return err
+	}
+	if err := p.attach(&attachment{hub: h, local: local}, h.config.IDKey); err != nil {
+		local.Close()
+		return err
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.locals[local.ID()] = p
+	return nil
+}
+
+func (h *Hub) detach(local *sam.Local) {
+	local.Close()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	delete(h.locals, local.ID())
+}
+
+func (h *Hub) ports() []*Port {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Collect(maps.Values(h.locals))
+}
+
+// sweep has a local backend reset the streams of lost ones. Their visitors would wait for minutes.
+func (h *Hub) sweep(now time.Time) {
+	h.pacer.sweep(now)
+	attached := map[string]bool{}
+	for _, s := range h.server.Sessions() {
+		attached[s.ID] = true
+	}
+	for _, heir := range h.ports() {
+		if a := heir.current.Load(); a != nil && a.hub == h {
+			if orphans := h.streams.adopt(attached, now, h.config.OrphanTimeout, a.local.ID(), heir.user); len(orphans) > 0 {
+				h.config.Log.Info("resetting the streams of a lost backend", "streams", len(orphans))
+				heir.user.EndOrphans(orphans)
+			}
+			return
+		}
+	}
+}
+
+// Receive implements endpoint.User.
+func (h *Hub) Receive(in endpoint.Packet) {
+	p := sam.Packet{FromPort: in.FromPort, ToPort: in.ToPort, Protocol: in.Protocol, Data: in.Data, Via: in.Peer}
+	if heir := h.streams.heirOf(&p); heir != nil {
+		heir.Receive(p)
+		return
+	}
+	var known bool
+	if p.Sender, known = in.Peer.Destination(); !known {
+		h.mu.Lock()
+		h.lastAnonymous = max(h.lastAnonymous+1, 1)
+		p.Anonymous = h.lastAnonymous
+		h.anonymous.Put(p.Anonymous, in.Peer)
+		h.mu.Unlock()
+	}
+	if h.server.Deliver(p) == 0 {
+		h.config.Drops.noBackend.Add(1)
+	}
+}
+
+// Active implements endpoint.User.
+func (h *Hub) Active(peer i2p.Hash) bool {
+	return h.streams.has(peer) || slices.ContainsFunc(h.ports(), func(p *Port) bool { return p.user.Active(peer) })
+}
+
+// Moved implements endpoint.User.
+func (h *Hub) Moved(peer i2p.Hash, lost time.Time) {
+	for _, p := range h.ports() {
+		p.user.Moved(peer, lost)
+	}
+	h.server.Notify(sam.PeerEvent{Type: sam.PeerMoved, Peer: peer, Age: time.Since(lost)})
+}
+
+// PeerEvent implements sam.PeerHost.
+func (h *Hub) PeerEvent(session, backend string, e sam.PeerEvent) {
+	switch e.Type {
+	case sam.PeerReroute:
+		h.config.Endpoint.Reroute(e.Peer)
+	case sam.PeerDone:
+		h.config.Endpoint.ExpectSilence(e.Peer)
+	case sam.PeerIdentified:
+		h.mu.Lock()
+		peer, _ := h.anonymous.Get(e.ID)
+		h.mu.Unlock()
+		h.config.Endpoint.Identify(peer, e.Peer)
+	case sam.PeerStream:
+		if len(e.Record) == 0 {
+			h.streams.remove(session, e.ID)
+		} else if h.ids.Tag(e.ID) == affinity.Tag(backend) { // which also bounds the table
+			h.streams.put(session, e.ID, e.Record)
+		}
+	}
+}
+
+// Destination implements sam.Host.
+func (h *Hub) Destination() (i2p.Destination, bool) { return h.config.Destination, true }
+
+// Send implements sam.Host.
+func (h *Hub) Send(p sam.Packet) (err error) {
+	if p.Protocol == sam.ProtocolStreaming {
+		err = h.pacer.send(p.Peer.Hash(), payloadOf(&p))
+	} else {
+		err = h.config.Endpoint.Deliver(p.Peer.Hash(), payloadOf(&p))
+	}
+	if err == nil && p.ID != 0 {
+		h.server.Status(p.ID, nil)
+	}
+	return err
+}
+
+func payloadOf(p *sam.Packet) payload.Payload {
+	return payload.Payload{FromPort: p.FromPort, ToPort: p.ToPort, Protocol: p.Protocol, Data: p.Data}
+}
+
+// Lookup implements sam.Host.
+func (h *Hub) Lookup(ctx context.Context, name string) (i2p.Destination, error) {
+	dest, _, err := h.LookupOptions(ctx, name)
+	return dest, err
+}
+
+// LookupOptions implements sam.OptionsHost.
+func (h *Hub) LookupOptions(ctx context.Context, name string) (i2p.Destination, i2p.Mapping, error) {
+	return Lookup(ctx, h.config.Endpoint, name)
+}
+
+// Lookup finds a Destination by its b32 address. Onelease routers have no address book.
+func Lookup(ctx context.Context, e *endpoint.Endpoint, name string) (i2p.Destination, i2p.Mapping, error) {
+	hash, err := i2p.ParseBase32(i2p.HostName(name))
+	if err != nil {
+		return i2p.Destination{}, nil, fmt.Errorf("look up %.60q: no hosts file or subscription has this name, and Onelease routers have no address book: %w", name, sam.ResultKeyNotFound)
+	}
+	if err := Find(ctx, e, hash); err != nil {
+		return i2p.Destination{}, nil, fmt.Errorf("look up %.60q: %w", name, err)
+	}
+	ls := e.LeaseSet(hash)
+	if ls == nil {
+		return i2p.Destination{}, nil, fmt.Errorf("look up %.60q: %w", name, sam.ResultKeyNotFound)
+	}
+	return ls.Destination, ls.Options, nil
+}
+
+// Find is Endpoint.Find with the errors of SAM.
+func Find(ctx context.Context, e *endpoint.Endpoint, peer i2p.Hash) error {
+	err := e.Find(ctx, peer)
+	if errors.Is(err, i2p.ErrNotFound) {
+		return fmt.Errorf("%w: %w", sam.ResultKeyNotFound, err)
+	}
+	return err
+}
+
+var (
+	_ endpoint.User   = (*Hub)(nil)
+	_ sam.Host        = (*Hub)(nil)
+	_ sam.OptionsHost = (*Hub)(nil)
+	_ sam.PeerHost    = (*Hub)(nil)
+)

@@ -1,0 +1,241 @@
+package dispatch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/sam"
+	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/protocol/pluginwire"
+)
+
+// ErrDetached means that a Port has no Hub. It is temporary, and is backend.ErrNoFrontend.
+var ErrDetached = fmt.Errorf("not attached to the Destination's owner: %w", pluginwire.ErrNoFrontend)
+
+// A User is the backend behind a Port. Its methods must not block.
+type User interface {
+	// Receive takes a packet. Via is its *endpoint.Peer, or nil if the Hub is remote.
+	Receive(sam.Packet)
+	// Active and Moved are those of endpoint.User.
+	Active(peer i2p.Hash) bool
+	Moved(peer i2p.Hash, lost time.Time)
+	// EndOrphans is that of streaming.Stack.
+	EndOrphans(records map[uint32][]byte)
+	// SetIDKey is called before the backend gets streams from a Hub.
+	SetIDKey(key []byte) error
+}
+
+// A Port connects one backend to the current Hub. It is safe for concurrent use after Bind.
+type Port struct {
+	name    string
+	standby bool
+	user    User
+	drops   *Drops
+	current atomic.Pointer[attachment] // nil while detached; set with mu held
+
+	mu       sync.Mutex
+	attached chan struct{} // closed and replaced by attach
+	weight   int
+	healthy  bool
+	records  map[uint32][]byte // of the open streams
+}
+
+// An attachment has either a hub and a local, or a client.
+type attachment struct {
+	hub    *Hub
+	local  *sam.Local
+	client *sam.PacketClient
+	// abort closes the client after a change of state was lost. The next attachment sends all state.
+	abort context.CancelCauseFunc
+}
+
+// NewPort returns a detached Port.
+func NewPort(drops *Drops) *Port {
+	return &Port{drops: drops, attached: make(chan struct{}), records: map[uint32][]byte{}}
+}
+
+// Bind sets the backend, once.
+func (p *Port) Bind(name string, standby bool, user User) {
+	p.name, p.standby, p.user = name, standby, user
+}
+
+// pingInterval is well below the 2 s after which a Hub sends no new visitors to a silent backend.
+const pingInterval = 500 * time.Millisecond
+
+// Connect attaches to a remote Hub, until ctx is canceled or the connection fails.
+func (p *Port) Connect(ctx context.Context, dial func(context.Context) (net.Conn, error)) error {
+	ctx, abort := context.WithCancelCause(ctx)
+	defer abort(nil)
+	client, err := sam.Dial(ctx, sam.ClientConfig{
+		Dial: dial, Backend: p.name, Standby: p.standby, PingInterval: pingInterval, OnPacket: p.user.Receive,
+		OnPeer: func(e sam.PeerEvent) {
+			if e.Type == sam.PeerMoved {
+				p.user.Moved(e.Peer, time.Now().Add(-e.Age))
+			}
+		},
+	})
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	a := &attachment{client: client, abort: abort}
+	if err := p.attach(a, client.IDKey()); err != nil {
+		return err
+	}
+	defer p.current.CompareAndSwap(a, nil)
+	select {
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case <-client.Done():
+		return client.Err()
+	}
+}
+
+var errReplaced = errors.New("the backend is attached to another owner")
+
+// attach claims the open streams at a new Hub, and has them retransmit. A local Hub takes precedence.
+func (p *Port) attach(a *attachment, idKey []byte) error {
+	if err := p.user.SetIDKey(idKey); err != nil {
+		return err
+	}
+	p.mu.Lock()
+	switch old := p.current.Load(); {
+	case old == nil:
+	case old.local != nil:
+		p.mu.Unlock()
+		return errReplaced
+	default:
+		old.abort(errReplaced)
+	}
+	p.current.Store(a)
+	p.sendShareLocked()
+	records := maps.Clone(p.records)
+	for id, record := range records {
+		p.Notify(sam.PeerEvent{Type: sam.PeerStream, ID: id, Record: record})
+	}
+	close(p.attached)
+	p.attached = make(chan struct{})
+	p.mu.Unlock()
+	now, nudged := time.Now(), map[i2p.Hash]bool{}
+	for _, record := range records {
+		if peer, err := streaming.RecordPeer(record); err == nil && !nudged[peer] {
+			nudged[peer] = true
+			p.user.Moved(peer, now)
+		}
+	}
+	return nil
+}
+
+// Detach undoes Hub.Attach.
+func (p *Port) Detach() {
+	if a := p.current.Load(); a != nil && a.local != nil && p.current.CompareAndSwap(a, nil) {
+		a.hub.detach(a.local)
+	}
+}
+
+// Attached reports whether the Port has a Hub.
+func (p *Port) Attached() bool { return p.current.Load() != nil }
+
+// Wait waits until packets can be sent.
+func (p *Port) Wait(ctx context.Context) error {
+	for {
+		p.mu.Lock()
+		a, attached := p.current.Load(), p.attached
+		p.mu.Unlock()
+		if a != nil && a.hub != nil {
+			return a.hub.config.Endpoint.Ready(ctx)
+		} else if a != nil && a.client.Err() == nil {
+			return nil
+		}
+		select {
+		case <-attached:
+		case <-ctx.Done():
+			return fmt.Errorf("wait for the Destination's owner: %w", context.Cause(ctx))
+		}
+	}
+}
+
+// Send sends a packet to its Peer, whose hash is given. It does not block.
+func (p *Port) Send(packet sam.Packet, to i2p.Hash) error {
+	err := ErrDetached
+	if a := p.current.Load(); a != nil && a.hub != nil {
+		return a.hub.config.Endpoint.Deliver(to, payloadOf(&packet))
+	} else if a != nil {
+		err = a.client.Send(packet)
+	}
+	if err != nil {
+		p.drops.noOwner.Add(1)
+	}
+	return err
+}
+
+// Lookup resolves a b32 address at the Hub.
+func (p *Port) Lookup(ctx context.Context, name string) (i2p.Destination, i2p.Mapping, error) {
+	switch a := p.current.Load(); {
+	case a == nil:
+		return i2p.Destination{}, nil, ErrDetached
+	case a.hub != nil:
+		return a.hub.LookupOptions(ctx, name)
+	default:
+		return a.client.LookupOptions(ctx, i2p.HostName(name))
+	}
+}
+
+// Notify passes an event to the Hub, if there is one.
+func (p *Port) Notify(e sam.PeerEvent) {
+	if a := p.current.Load(); a != nil && a.hub != nil {
+		a.hub.PeerEvent(a.local.ID(), p.name, e)
+	} else if a != nil {
+		if err := a.client.Notify(e); err != nil && e.Type == sam.PeerStream {
+			a.abort(err)
+		}
+	}
+}
+
+// SaveStream is for streaming.Config.Save.
+func (p *Port) SaveStream(id uint32, record []byte) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.records[id] = record; record == nil {
+		delete(p.records, id)
+	}
+	p.Notify(sam.PeerEvent{Type: sam.PeerStream, ID: id, Record: record})
+}
+
+// SetShare is that of sam.PacketClient, for this Hub and later ones.
+func (p *Port) SetShare(weight int, healthy bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.weight, p.healthy = weight, healthy
+	p.sendShareLocked()
+}
+
+func (p *Port) sendShareLocked() {
+	if a := p.current.Load(); a != nil && a.local != nil {
+		a.local.SetShare(p.weight, p.healthy)
+	} else if a != nil {
+		if err := a.client.SetShare(p.weight, p.healthy); err != nil {
+			a.abort(err)
+		}
+	}
+}
+
+// Weight returns the weight that is in force at the Hub, 0 while there is none.
+func (p *Port) Weight() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch a := p.current.Load(); {
+	case a == nil:
+		return 0
+	case a.client != nil:
+		return a.client.Weight()
+	}
+	return p.weight
+}

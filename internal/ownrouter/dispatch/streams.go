@@ -1,0 +1,108 @@
+package dispatch
+
+import (
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/endpoint"
+	"github.com/onelease/onelease/i2p/sam"
+	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/protocol/affinity"
+)
+
+// A streamTable has the open streams of all backends. Their records are stored with the sessions, and so
+// reach the next owner. A backend claims its streams whenever it attaches; unclaimed ones are orphans.
+type streamTable struct {
+	endpoint *endpoint.Endpoint
+
+	mu     sync.RWMutex
+	byID   map[uint32]*stream
+	byPeer map[i2p.Hash]int
+	heirs  map[uint32]User // the backend that resets each orphan
+}
+
+type stream struct {
+	peer    i2p.Hash
+	record  []byte
+	session string    // that claimed it; empty if it is inherited
+	lost    time.Time // when that session was first missed
+}
+
+func (t *streamTable) init(e *endpoint.Endpoint) {
+	t.endpoint, t.byID, t.byPeer, t.heirs = e, map[uint32]*stream{}, map[i2p.Hash]int{}, map[uint32]User{}
+	for id, record := range e.SavedStreams() {
+		t.put("", id, record)
+	}
+}
+
+func (t *streamTable) put(session string, id uint32, record []byte) {
+	peer, _ := streaming.RecordPeer(record) // an heir logs and deletes a malformed record
+	t.mu.Lock()
+	t.removeLocked(id)
+	t.byID[id] = &stream{peer: peer, record: record, session: session}
+	t.byPeer[peer]++
+	t.mu.Unlock()
+	t.endpoint.SaveStream(id, record)
+}
+
+func (t *streamTable) remove(session string, id uint32) {
+	t.mu.Lock()
+	s := t.byID[id]
+	claimed := s != nil && s.session == session
+	if claimed {
+		t.removeLocked(id)
+	}
+	t.mu.Unlock()
+	if claimed {
+		t.endpoint.SaveStream(id, nil)
+	}
+}
+
+func (t *streamTable) removeLocked(id uint32) {
+	if s := t.byID[id]; s != nil {
+		delete(t.byID, id)
+		delete(t.heirs, id)
+		if t.byPeer[s.peer]--; t.byPeer[s.peer] == 0 {
+			delete(t.byPeer, s.peer)
+		}
+	}
+}
+
+func (t *streamTable) has(peer i2p.Hash) bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.byPeer[peer] > 0
+}
+
+// adopt gives the streams whose sessions have been missing for the timeout to an heir and its session,
+// and returns their records.
+func (t *streamTable) adopt(attached map[string]bool, now time.Time, timeout time.Duration, session string, heir User) map[uint32][]byte {
+	orphans := map[uint32][]byte{}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for id, s := range t.byID {
+		switch {
+		case attached[s.session]:
+			s.lost = time.Time{}
+		case s.lost.IsZero():
+			s.lost = now
+		case now.Sub(s.lost) >= timeout:
+			s.session, t.heirs[id], orphans[id] = session, heir, s.record
+		}
+	}
+	return orphans
+}
+
+// heirOf returns nil unless the packet belongs to an orphan.
+func (t *streamTable) heirOf(p *sam.Packet) User {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	if len(t.heirs) == 0 {
+		return nil
+	}
+	if a := affinity.Of(p.Protocol, p.FromPort, p.ToPort, p.Data); a.Kind == affinity.ByStreamID {
+		return t.heirs[a.ID]
+	}
+	return nil
+}

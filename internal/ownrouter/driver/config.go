@@ -1,0 +1,69 @@
+package driver
+
+import (
+	"cmp"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/i2p/router/link"
+	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/internal/protocol/mimic"
+)
+
+// Config describes an Onelease router. One of Embedded and Link is set, and the caller closes it.
+type Config struct {
+	// Embedded is a router in this process.
+	Embedded *router.Router
+	// Link connects to a router in another process.
+	Link *link.Shared
+	// Address is the host:port at which backends reach the frontend's SAM listener.
+	Address string
+
+	// Length and Tunnels, if not 0, override the policy's hops and outbound tunnels. Options, the
+	// I2CP options of a SAM session, override both.
+	Length, Tunnels int
+	Options         i2p.Mapping
+	// DefaultHops and DefaultTunnels apply where the leader's policy sets nothing.
+	DefaultHops, DefaultTunnels int
+	// AllowShorterTunnels confirms a policy or option that shortens tunnels.
+	AllowShorterTunnels bool
+}
+
+const defaultHops = 3
+
+// ShorterTunnelsWarning is logged when Spec has overruled a length.
+const ShorterTunnelsWarning = "a lower tunnel length is not applied: confirm it with --allow-shorter-tunnels or " +
+	"AllowShorterTunnels; Onelease routers never use zero hops"
+
+func (c *Config) requested(tunnels, hops int) i2p.TunnelSpec {
+	side := i2p.TunnelSide{Length: max(cmp.Or(c.Length, hops, defaultHops), 0), Quantity: cmp.Or(c.Tunnels, tunnels, mimic.Tunnels)}
+	return i2p.TunnelSpec{Inbound: side, Outbound: side}.With(c.Options)
+}
+
+// Spec returns the tunnels to build under a policy.
+//
+// Earlier releases ignored all lengths but Length and inbound.length. So that an upgrade does not
+// shorten tunnels, the others lower a length only with AllowShorterTunnels; raised reports whether one
+// was overruled.
+func (c *Config) Spec(tunnels, hops int) (spec i2p.TunnelSpec, raised bool) {
+	spec = c.requested(cmp.Or(tunnels, c.DefaultTunnels), cmp.Or(hops, c.DefaultHops))
+	for _, side := range []*i2p.TunnelSide{&spec.Inbound, &spec.Outbound} {
+		floor := c.requested(0, 0).Inbound.Length
+		if c.AllowShorterTunnels && side.Length > 0 {
+			floor = 1
+		}
+		if least, most := side.Lengths(); least < floor {
+			side.Length, side.Variance, raised = floor, max(most-floor, 0), true
+		}
+	}
+	return spec, raised
+}
+
+// CheckTunnels returns why the router cannot build the configured tunnels, or nil.
+func (c *Config) CheckTunnels() error {
+	if asked := c.requested(0, 0); min(asked.Inbound.Length, asked.Outbound.Length) == 0 || c.AllowShorterTunnels && c.DefaultHops < 0 {
+		return tunnel.ErrZeroHops
+	}
+	spec, _ := c.Spec(0, 0)
+	return tunnel.CheckSpec(spec)
+}

@@ -1,0 +1,281 @@
+// Package driver is the part of a frontend that runs an Onelease router: it keeps the Destination's
+// session there, carries out the leader's orders and requests, and passes packets between the router
+// and the owner. It has no key that decrypts them.
+//
+//	d := driver.New(config, accept, log)
+//	go d.Run(ctx)
+//	d.SetLeader(send) // then d.Handle for each of the leader's messages
+//	detach, err := d.Attach(ctx, backend, fence, sink)
+package driver
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"reflect"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/link"
+	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
+	"github.com/onelease/onelease/internal/ownrouter/sealed"
+)
+
+var (
+	errConnecting = errors.New("still connecting")
+	errRebuild    = errors.New("the policy has changed: replacing the router's tunnels")
+	errStopped    = errors.New("the frontend has stopped")
+)
+
+const (
+	reportInterval = 10 * time.Second
+	// pollInterval is how often an embedded router's outbound tunnels are checked.
+	pollInterval = 250 * time.Millisecond
+	// logInterval limits the warnings about a router that stays unreachable.
+	logInterval = 5 * time.Minute
+)
+
+// A session is a *link.Session or a *link.Local.
+type session interface {
+	sealed.Router
+	commands
+	Router() i2p.Hash
+	Now() time.Time
+	Configure(link.Settings)
+	CanSend() bool
+	Doubts() <-chan bool
+	Done() <-chan struct{}
+	Err() error
+	Close() error
+}
+
+// A Driver is safe for concurrent use.
+type Driver struct {
+	config  Config
+	accept  func(generation, term, seq uint64) error
+	log     *slog.Logger
+	wake    chan struct{}
+	session atomic.Pointer[session] // nil while the router is down
+	warned  time.Time               // belongs to Run
+
+	reporting syncutil.Mutex // keeps reports in order; taken before mu
+	relay
+
+	mu       sync.Mutex
+	changed  chan struct{}               // closed and replaced with new orders or a new session
+	leader   func(*controlpb.FromRouter) // nil while there is none
+	requests map[uint64]context.CancelFunc
+	orders   *controlpb.RouterOrders // nil before the first
+	siblings []i2p.Hash
+	status   Status
+}
+
+// Status is a snapshot of a Driver.
+type Status struct {
+	// Err is why the router is down, or nil.
+	Err    error
+	Leases []i2p.Lease
+	Spec   i2p.TunnelSpec
+	Sends  bool // there is an outbound tunnel
+	// Attached means that the Driver has a leader. The next five fields are as a leader last ordered.
+	Attached   bool
+	Draining   bool
+	Owner      string
+	Fence      []byte
+	Generation uint64
+	LeaseSet   *controlpb.LeaseSetStatus
+	// Owned means that the owner is connected.
+	Owned            bool
+	In, Out, Dropped uint64 // packets
+}
+
+// New returns a Driver that does nothing until Run. accept checks and records a LeaseSet's fencing token.
+func New(c Config, accept func(generation, term, seq uint64) error, log *slog.Logger) *Driver {
+	d := &Driver{config: c, accept: accept, log: log, wake: make(chan struct{}, 1), changed: make(chan struct{})}
+	d.status.Spec, _ = c.Spec(0, 0)
+	d.status.Err, d.requests = errConnecting, map[uint64]context.CancelFunc{}
+	return d
+}
+
+// Status returns a snapshot.
+func (d *Driver) Status() Status {
+	session := d.session.Load()
+	sends := session != nil && (*session).CanSend()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	s := d.status
+	s.Attached, s.Owned, s.Sends = d.leader != nil, d.active.Load() != nil, sends
+	s.In, s.Out, s.Dropped = d.in.Load(), d.out.Load(), d.dropped.Load()
+	return s
+}
+
+// update applies a change and wakes everything that waits for one.
+func (d *Driver) update(change func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	change()
+	close(d.changed)
+	d.changed = make(chan struct{})
+	select {
+	case d.wake <- struct{}{}:
+	default:
+	}
+}
+
+// await waits until check, which is called with mu held, returns nil. When ctx is canceled it returns
+// the last result.
+func (d *Driver) await(ctx context.Context, check func() error) error {
+	for {
+		d.mu.Lock()
+		err, changed := check(), d.changed
+		d.mu.Unlock()
+		if err == nil {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return err
+		}
+	}
+}
+
+// Run keeps a session at the router until ctx is canceled. It needs a leader only for the first orders.
+func (d *Driver) Run(ctx context.Context) {
+	_ = d.await(ctx, func() error {
+		if d.orders == nil {
+			return errConnecting
+		}
+		return nil
+	})
+	sealed.Keep(ctx, func() bool {
+		s, config, err := d.open(ctx)
+		wasUp := err == nil
+		if wasUp {
+			err = d.use(ctx, s, config)
+			d.session.Store(nil)
+			s.Close()
+		}
+		switch {
+		case ctx.Err() != nil:
+			err = errStopped
+		case err == errRebuild:
+			d.log.Info(err.Error())
+		case wasUp || time.Since(d.warned) >= logInterval:
+			d.warned = time.Now()
+			d.log.Warn("router is lost, or can't be reached: trying again", "error", err)
+		}
+		d.update(func() { d.status.Err, d.status.Leases = err, nil })
+		d.routerDown(err) // first, so that the owner notifies visitors only once
+		d.report()
+		return wasUp
+	})
+}
+
+// wanted returns the session that the orders call for, and when to replace one with other tunnels.
+func (d *Driver) wanted() (link.Config, time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	o := d.orders
+	spec, _ := d.config.Spec(int(o.GetTunnels()), int(o.GetHops()))
+	return link.Config{
+		Key: [32]byte(o.GetKey()), Program: o.GetProgram(), Fence: d.status.Fence, Tunnels: spec,
+		Listed: min(int(o.GetShare()), i2p.MaxLeases), Rhythm: o.GetRhythm(), Directed: o.GetDirected() && d.leader != nil, Siblings: d.siblings,
+	}, time.Duration(o.GetRebuildDelayMs()) * time.Millisecond
+}
+
+func (d *Driver) open(ctx context.Context) (session, link.Config, error) {
+	config, _ := d.wanted()
+	d.update(func() { d.status.Spec, d.status.Leases = config.Tunnels, nil })
+	config.ReceiveFrom, config.Status = d.receive, d.sendStatus
+	config.Changed = func(leases []i2p.Lease) { d.update(func() { d.status.Leases = leases }) }
+	if d.config.Embedded != nil {
+		return link.OpenLocal(d.config.Embedded, config), config, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, sealed.DialTimeout)
+	defer cancel()
+	conn, err := d.config.Link.Connect(ctx)
+	if err != nil {
+		return nil, config, err
+	}
+	s, err := conn.Open(ctx, config)
+	if err != nil {
+		return nil, config, err
+	}
+	d.log.Info("router is connected", "tunnels-kept", s.Resumed())
+	if !s.Exact() {
+		d.log.Warn("router is of an earlier release, and may not apply all tunnel settings: upgrade it")
+	}
+	return s, config, nil
+}
+
+// use follows a session until it must end, and returns why.
+func (d *Driver) use(ctx context.Context, s session, config link.Config) error {
+	d.session.Store(&s)
+	d.update(func() { d.status.Err = nil })
+	interval := reportInterval
+	if d.config.Embedded != nil {
+		interval = pollInterval
+	}
+	ticker := time.NewTicker(interval)
+	defer ticker.Stop()
+	var rebuild <-chan time.Time
+	var reported time.Time
+	settings := config.Settings()
+	for sends, suspected := false, false; ; {
+		wanted, delay := d.wanted()
+		if !reflect.DeepEqual(wanted.Settings(), settings) {
+			settings = wanted.Settings()
+			s.Configure(settings)
+		}
+		if wanted.Tunnels == config.Tunnels {
+			rebuild = nil
+		} else if rebuild == nil {
+			rebuild = time.After(delay)
+		}
+		if can := s.CanSend(); can != sends || time.Since(reported) >= reportInterval-pollInterval {
+			sends, reported = can, time.Now()
+			d.report()
+		}
+		d.routerUp(d, sends, suspected)
+		select {
+		case suspected = <-s.Doubts():
+		case <-d.wake:
+			reported = time.Time{}
+		case <-ticker.C:
+		case <-rebuild:
+			return errRebuild
+		case <-s.Done():
+			return s.Err()
+		case <-ctx.Done():
+			return errStopped
+		}
+	}
+}
+
+// report sends the Driver's state to the leader, if there is one.
+func (d *Driver) report() {
+	d.reporting.Lock()
+	defer d.reporting.Unlock()
+	d.mu.Lock()
+	status, leader := d.status, d.leader
+	r := &controlpb.RouterReport{
+		Address: d.config.Address, Spec: ctlwire.SpecMessage(status.Spec), Share: d.orders.GetShare(), Rhythm: d.orders.GetRhythm(),
+	}
+	d.mu.Unlock()
+	if s := d.session.Load(); s != nil {
+		hash := (*s).Router()
+		r.State, r.Hash, r.Leases = ctlwire.Up, hash[:], ctlwire.LeaseMessages(status.Leases)
+		r.Sends, r.ClockMs = (*s).CanSend(), (*s).Now().UnixMilli()
+	} else if status.Err != errConnecting {
+		r.State, r.Error = ctlwire.Down, ctlwire.Text(cmp.Or(status.Err, errStopped))
+	}
+	if leader != nil {
+		leader(&controlpb.FromRouter{Report: r})
+	}
+}

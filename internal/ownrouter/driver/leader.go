@@ -1,0 +1,137 @@
+package driver
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/link"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+// commands are what a leader asks of a router.
+type commands interface {
+	FastTier(ctx context.Context) ([]i2p.Hash, error)
+	BuildNext(ctx context.Context, hops []i2p.Hash, inbound bool) error
+	Tunnels(ctx context.Context) (in, out []link.Tunnel, err error)
+	PublishLeaseSet(ctx context.Context, signed []byte) error
+}
+
+// SetLeader sets where reports and replies go, or with nil that there is no leader. The router then
+// chooses its own hops, and everything else stays as last ordered.
+func (d *Driver) SetLeader(send func(*controlpb.FromRouter)) {
+	d.update(func() {
+		d.leader = send
+		for _, cancel := range d.requests {
+			cancel()
+		}
+	})
+	d.report()
+}
+
+// Handle processes a message of the leader. Requests are answered asynchronously.
+func (d *Driver) Handle(m *controlpb.ToRouter) {
+	if orders := m.GetOrders(); len(orders.GetKey()) == 32 {
+		d.handleOrders(orders)
+	}
+	if m.GetRequest() != nil {
+		d.handleRequest(m.GetRequest())
+	}
+}
+
+func (d *Driver) handleOrders(o *controlpb.RouterOrders) {
+	ls := o.GetLeaseSet()
+	newest := ls != nil && d.accept(o.GetGeneration(), ls.GetTerm(), ls.GetSeq()) == nil
+	d.update(func() {
+		if spec, raised := d.config.Spec(int(o.GetTunnels()), int(o.GetHops())); raised && (d.orders == nil || d.orders.GetHops() != o.GetHops()) {
+			d.log.Warn(ShorterTunnelsWarning, "inbound", spec.Inbound.Length, "outbound", spec.Outbound.Length)
+		}
+		d.orders, d.status.Draining = o, o.GetDraining()
+		if newest {
+			d.status.Generation, d.status.LeaseSet = o.GetGeneration(), ls
+		}
+		if bytes.Compare(o.GetFence(), d.status.Fence) > 0 {
+			d.status.Owner, d.status.Fence = o.GetOwner(), o.GetFence()
+		}
+		// A new leader learns the routers one by one, so the list shrinks only once it has signed. It
+		// must shrink then, or a hostile frontend could exclude any number of peers.
+		siblings := ctlwire.ParseHashes(o.GetSiblings())
+		for _, known := range d.siblings {
+			if ls == nil && !slices.Contains(siblings, known) {
+				siblings = append(siblings, known)
+			}
+		}
+		d.siblings = siblings[:min(len(siblings), ledger.MaxFrontends)]
+	})
+	d.dropFormerOwner()
+}
+
+func (d *Driver) handleRequest(q *controlpb.RouterRequest) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if cancel := d.requests[q.GetId()]; cancel != nil {
+		cancel()
+	}
+	leader := d.leader
+	if leader == nil || q.GetMethod() == controlpb.RouterRequest_METHOD_CANCEL {
+		return
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	d.requests[q.GetId()] = cancel
+	go func() {
+		defer cancel()
+		reply := &controlpb.RouterReply{Id: q.GetId()}
+		err := d.execute(ctx, q, reply)
+		reply.Error, reply.NotFound, reply.NotNeeded = ctlwire.Text(err), errors.Is(err, i2p.ErrNotFound), errors.Is(err, link.ErrNotNeeded)
+		d.mu.Lock()
+		delete(d.requests, q.GetId())
+		d.mu.Unlock()
+		leader(&controlpb.FromRouter{Reply: reply})
+	}()
+}
+
+func (d *Driver) execute(ctx context.Context, q *controlpb.RouterRequest, reply *controlpb.RouterReply) (err error) {
+	current := d.session.Load()
+	if current == nil {
+		return link.ErrNoTunnel
+	}
+	switch s := *current; q.GetMethod() {
+	case controlpb.RouterRequest_METHOD_GET_FAST_TIER:
+		peers, err := s.FastTier(ctx)
+		reply.Peers = ctlwire.HashMessages(peers)
+		return err
+	case controlpb.RouterRequest_METHOD_CREATE_TUNNEL:
+		return s.BuildNext(ctx, ctlwire.ParseHashes(q.GetHops()), q.GetInbound())
+	case controlpb.RouterRequest_METHOD_GET_TUNNEL_POOL:
+		in, out, err := s.Tunnels(ctx)
+		reply.Inbound, reply.Outbound = tunnelMessages(in), tunnelMessages(out)
+		return err
+	case controlpb.RouterRequest_METHOD_PUBLISH_LEASE_SET:
+		ls := q.GetInstall()
+		if err := d.accept(ls.GetGeneration(), ls.GetTerm(), ls.GetSeq()); err != nil {
+			return err
+		}
+		return s.PublishLeaseSet(ctx, ls.GetLeaseSet())
+	case controlpb.RouterRequest_METHOD_FIND_LEASE_SET:
+		if len(q.GetDestinationHash()) == i2p.HashSize {
+			reply.LeaseSet, err = s.FindSigned(ctx, i2p.Hash(q.GetDestinationHash()))
+			return err
+		}
+	}
+	return fmt.Errorf("request %v: %w", q.GetMethod(), i2p.ErrInvalid)
+}
+
+// maxTunnels keeps a faulty router's list within the size of a message.
+const maxTunnels = 64
+
+func tunnelMessages(tunnels []link.Tunnel) (messages []*controlpb.RouterReply_Tunnel) {
+	for _, t := range tunnels[:min(len(tunnels), maxTunnels)] {
+		messages = append(messages, &controlpb.RouterReply_Tunnel{Hops: t.Hops, EndMs: t.Ends.UnixMilli()})
+	}
+	return messages
+}

@@ -1,0 +1,211 @@
+package driver
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/link"
+	"github.com/onelease/onelease/internal/ownrouter/sealed"
+)
+
+var (
+	errNotOwner = errors.New("the leader has not named this backend as the owner")
+	errReplaced = errors.New("the owner has connected again")
+)
+
+const (
+	// attachTimeout is how long an owner waits for the leader's orders and the router.
+	attachTimeout = 2 * time.Second
+	// Packets wait for the next owner within these limits.
+	maxHeldBytes = 2 << 20
+	maxHeldAge   = 30 * time.Second
+)
+
+// A relay passes packets and the router's state to the owner.
+type relay struct {
+	in, out, dropped atomic.Uint64
+	active           atomic.Pointer[attachment] // between the sink's Up and Down
+
+	notifying        sync.Mutex // held during the sink's Up, Health and Down; taken before Driver.mu
+	local            *attachment
+	sends, suspected bool
+
+	holding   sync.Mutex
+	held      []heldPacket
+	heldBytes int
+}
+
+type attachment struct {
+	sealed.Sink
+	backend string // empty for an owner in this process
+	fence   []byte
+}
+
+type heldPacket struct {
+	at     time.Time
+	tunnel uint32
+	garlic []byte
+}
+
+// SetSink connects an owner in this process, for good. Call it before Run.
+func (d *Driver) SetSink(sink sealed.Sink) { d.local = &attachment{Sink: sink} }
+
+// Attach connects an authenticated backend, if it is the owner that the leader has named last. It stays
+// connected until detach, or the sink's Down.
+func (d *Driver) Attach(ctx context.Context, backend string, fence []byte, sink sealed.Sink) (detach func(), err error) {
+	check := func() error {
+		if !d.ownerLocked(backend, fence) {
+			return errNotOwner
+		}
+		return d.status.Err
+	}
+	ctx, cancel := context.WithTimeout(ctx, attachTimeout)
+	_ = d.await(ctx, check)
+	cancel()
+	d.notifying.Lock()
+	defer d.notifying.Unlock()
+	if err := d.await(ctx, check); err != nil { // again, now that no change can be missed
+		return nil, err
+	}
+	if old := d.active.Swap(nil); old != nil {
+		old.Down(errReplaced)
+	}
+	a := &attachment{sink, backend, fence}
+	d.activate(d, a)
+	return func() { d.active.CompareAndSwap(a, nil) }, nil
+}
+
+func (d *Driver) ownerLocked(backend string, fence []byte) bool {
+	return backend == d.status.Owner && len(fence) > 0 && bytes.Equal(fence, d.status.Fence)
+}
+
+// dropFormerOwner disconnects a backend that is no longer the owner.
+func (d *Driver) dropFormerOwner() {
+	if d.local != nil {
+		return
+	}
+	d.notifying.Lock()
+	defer d.notifying.Unlock()
+	d.mu.Lock()
+	a := d.active.Load()
+	former := a != nil && !d.ownerLocked(a.backend, a.fence)
+	d.mu.Unlock()
+	if former {
+		d.active.Store(nil)
+		a.Down(link.ErrTakenOver)
+	}
+}
+
+// activate is called with notifying held.
+func (r *relay) activate(router sealed.Router, a *attachment) {
+	a.Up(router)
+	a.Health(r.sends, r.suspected)
+	r.holding.Lock()
+	defer r.holding.Unlock()
+	for _, p := range r.held {
+		if time.Since(p.at) > maxHeldAge || a.Receive(p.tunnel, p.garlic) != nil {
+			r.dropped.Add(1)
+		}
+	}
+	r.held, r.heldBytes = nil, 0
+	r.active.Store(a)
+}
+
+func (r *relay) routerUp(router sealed.Router, sends, suspected bool) {
+	r.notifying.Lock()
+	defer r.notifying.Unlock()
+	changed := sends != r.sends || suspected != r.suspected
+	r.sends, r.suspected = sends, suspected
+	if a := r.active.Load(); a != nil && changed {
+		a.Health(sends, suspected)
+	} else if a == nil && r.local != nil {
+		r.activate(router, r.local)
+	}
+}
+
+func (r *relay) routerDown(err error) {
+	r.notifying.Lock()
+	defer r.notifying.Unlock()
+	r.sends, r.suspected = false, false
+	if a := r.active.Swap(nil); a != nil {
+		a.Down(err)
+	} else if r.local != nil {
+		r.local.Down(err)
+	}
+}
+
+func (r *relay) receive(tunnel uint32, garlic []byte) {
+	r.in.Add(1)
+	a := r.active.Load()
+	if a == nil {
+		a = r.hold(tunnel, garlic)
+	}
+	if a != nil && a.Receive(tunnel, garlic) != nil {
+		r.dropped.Add(1)
+	}
+}
+
+// hold keeps a packet for the next owner, or returns the one that has just attached.
+func (r *relay) hold(tunnel uint32, garlic []byte) *attachment {
+	const overhead = 64 // of a heldPacket
+	r.holding.Lock()
+	defer r.holding.Unlock()
+	if a := r.active.Load(); a != nil {
+		return a
+	}
+	r.held = append(r.held, heldPacket{time.Now(), tunnel, bytes.Clone(garlic)})
+	for r.heldBytes += overhead + len(garlic); r.heldBytes > maxHeldBytes; r.held = r.held[1:] {
+		r.heldBytes -= overhead + len(r.held[0].garlic)
+		r.dropped.Add(1)
+	}
+	return nil
+}
+
+func (r *relay) sendStatus(id uint32, err error) {
+	if err != nil {
+		r.dropped.Add(1)
+	}
+	if a := r.active.Load(); a != nil {
+		a.Status(id, err)
+	}
+}
+
+// SendPacket implements sealed.Router.
+func (d *Driver) SendPacket(p link.Packet) error {
+	err := link.ErrNoTunnel
+	if s := d.session.Load(); s != nil {
+		err = (*s).SendPacket(p)
+		if errors.Is(err, link.ErrRefused) && d.local == nil { // a remote owner cannot take this packet back
+			err = (*s).SendPacket(p)
+		}
+	}
+	if err == nil {
+		d.out.Add(1)
+	} else if d.local == nil { // a local owner tries another router
+		d.dropped.Add(1)
+	}
+	return err
+}
+
+// FindSigned implements sealed.Router.
+func (d *Driver) FindSigned(ctx context.Context, remote i2p.Hash) ([]byte, error) {
+	if s := d.session.Load(); s != nil {
+		return (*s).FindSigned(ctx, remote)
+	}
+	return nil, link.ErrNoTunnel
+}
+
+// Capacity implements sealed.Router.
+func (d *Driver) Capacity() (send, receive int) {
+	if s := d.session.Load(); s != nil {
+		return (*s).Capacity()
+	}
+	return 0, 0
+}
+
+var _ sealed.Router = (*Driver)(nil)

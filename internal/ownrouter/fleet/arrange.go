@@ -1,0 +1,159 @@
+package fleet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/protocol/leaseplan"
+	"github.com/onelease/onelease/internal/protocol/mimic"
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+// ErrLastRouter means that a drain would leave visitors without a router.
+var ErrLastRouter = errors.New("no other member could take its place: add one, or just stop it")
+
+// An allotment is a router's part of the LeaseSet.
+type allotment struct {
+	drained   bool
+	inService bool // it carries replies
+	listed    bool // it also has a place in the LeaseSet
+	// share is how many inbound tunnels it keeps. An unlisted router keeps one, to replace a listed
+	// router immediately.
+	share          int
+	inheritedShare int // from the previous leader
+	// formerShare is a greater share, whose tunnels may live until formerUntil.
+	formerShare int
+	formerUntil time.Time
+	offered     []i2p.Lease // to the plan
+}
+
+func (a *allotment) setShare(share int) {
+	if share < a.share {
+		a.formerShare, a.formerUntil = a.allowance(), time.Now().Add(i2p.MaxLeaseSetLife)
+	}
+	a.share = share
+}
+
+// allowance is the most leases that are listed of a router, so that a faulty one cannot attract the
+// others' visitors.
+func (a *allotment) allowance() int {
+	if time.Now().Before(a.formerUntil) {
+		return max(a.share, a.formerShare)
+	}
+	return a.share
+}
+
+// arrangeLocked divides the LeaseSet among the routers, and passes their leases to the plan.
+func (f *Fleet) arrangeLocked() {
+	listed := f.selectLocked(f.inServiceLocked())
+	vacant := f.config.Leases
+	for _, r := range f.routers {
+		i := slices.Index(listed, r)
+		if r.listed = i >= 0; r.listed {
+			r.setShare(mimic.Share(f.config.Leases, i, len(listed)))
+			vacant -= min(len(r.listable()), r.share)
+		} else if r.share == 0 || r.inService {
+			r.setShare(1)
+		}
+	}
+	for _, r := range f.routers {
+		leases := r.listable()
+		// Tunnels of a former share stay listed only until the other routers have built theirs.
+		if surplus := len(leases) - r.share; surplus > 0 {
+			surplus = min(surplus, max(vacant, 0))
+			leases, vacant = leases[:r.share+surplus], vacant-surplus
+		}
+		if !slices.Equal(leases, r.offered) {
+			f.urgent = f.urgent || !r.inService
+			r.offered = leases
+			f.plan.Report(r, leases, func(ctx context.Context, ls *leaseplan.Signed) error { return f.publish(ctx, r, ls) })
+		}
+	}
+}
+
+// listable returns the leases that may be listed. A new router's wait until the owner is connected to
+// it; a listed router's stay while a new owner connects.
+func (r *router) listable() []i2p.Lease {
+	if !r.listed || !r.routed() && len(r.offered) == 0 {
+		return nil
+	}
+	return r.leases[:min(len(r.leases), r.allowance())]
+}
+
+// inServiceLocked returns the routers that are to serve. Drained ones stand in once all others are
+// lost, until one of those has tunnels again.
+func (f *Fleet) inServiceLocked() (all []*router) {
+	others, tunnels := false, false
+	for _, r := range f.routers {
+		if r.drained = r.route.GetDrained() || f.config.Drained(r.name); !r.drained && r.usable() {
+			others, tunnels = true, tunnels || len(r.leases) > 0
+		}
+	}
+	f.standIn = !others && len(f.routers) > 0 || f.standIn && !tunnels
+	for _, r := range f.routers {
+		if r.inService = r.usable() && (!r.drained || f.standIn); r.inService {
+			all = append(all, r)
+		}
+	}
+	return all
+}
+
+// selectLocked returns the routers to list. If there are more than leases, those already listed keep
+// their place for as long as they serve.
+func (f *Fleet) selectLocked(routers []*router) []*router {
+	hosted := func(r *router) bool { return r.address == "" }
+	if len(routers) <= f.config.Leases || f.config.ListAll && slices.ContainsFunc(routers, hosted) {
+		return routers
+	}
+	now := f.config.Now()
+	rank := func(r *router) int {
+		switch {
+		case r.listed && now.Before(r.serves):
+			return 0
+		case len(r.leases) > 0:
+			return 1
+		}
+		return 2
+	}
+	slices.SortStableFunc(routers, func(a, b *router) int { return rank(a) - rank(b) })
+	return routers[:f.config.Leases]
+}
+
+// Drain checks that a router can be drained or put back, calls commit, which must change what
+// Config.Drained returns, and applies the result. Calls must not overlap.
+func (f *Fleet) Drain(name string, on bool, commit func() error) error {
+	if err := CheckDrain(f.Status(), name, on); err != nil {
+		return err
+	}
+	if err := commit(); err != nil {
+		return err
+	}
+	f.update(func() {})
+	if on {
+		_ = f.renew() // the plan retries and logs
+	}
+	return nil
+}
+
+// CheckDrain returns why a router cannot be drained or put back, or nil.
+func CheckDrain(s *controlpb.Status, name string, on bool) error {
+	var names []string
+	others := false
+	for _, r := range s.GetFrontends() {
+		names = append(names, r.GetName())
+		others = others || r.GetName() != name && r.GetServing() && !r.GetDraining()
+	}
+	switch {
+	case !slices.Contains(names, name):
+		return fmt.Errorf("%w: there are %s", ledger.ErrUnknownFrontend, strings.Join(names, ", "))
+	case on && !others:
+		return ErrLastRouter
+	}
+	return nil
+}

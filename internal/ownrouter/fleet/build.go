@@ -1,0 +1,169 @@
+package fleet
+
+import (
+	"bytes"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
+	"github.com/onelease/onelease/internal/protocol/hoporder"
+	"github.com/onelease/onelease/internal/protocol/mimic"
+)
+
+// The leader reads each router's fast tier and pools. With SelectHops it also keeps Create Tunnel
+// requests open, which the router carries out whenever it needs a tunnel. A tunnel uses only peers that
+// its own router has named: a hostile router must not choose another's neighbours.
+
+const (
+	surveyInterval = time.Minute
+	// While a router has no tunnels or the leader selects hops, the interval is shorter.
+	shortSurveyInterval = 4 * time.Second
+	maxTier             = 256
+	// openBuilds is the number of requests for each direction. Most builds fail on the public network,
+	// so a router attempts several concurrently.
+	openBuilds      = 6
+	buildRetryDelay = 500 * time.Millisecond
+	// A gateway of the restricted set is replaced after so many consecutive failures. At a success rate
+	// of 25 % that happens to a working one in 0.3 % of its tunnels.
+	maxGatewayFailures = 20
+)
+
+// A survey is what the leader knows about a router's peers and tunnels.
+type survey struct {
+	nextSurvey        time.Time
+	tier              []i2p.Hash
+	inbound, outbound []*controlpb.RouterReply_Tunnel
+	gateways          map[i2p.Hash]int // the restricted set, with consecutive failures
+	built, failed     uint64
+}
+
+// surveyLocked starts a survey if one is due.
+func (f *Fleet) surveyLocked(r *router) {
+	c := r.conn
+	if c == nil || !r.up() || time.Now().Before(r.nextSurvey) || !f.config.Survey && !f.config.SelectHops {
+		return
+	}
+	r.nextSurvey = time.Now().Add(2 * requestTimeout)
+	go func() {
+		tier, _ := f.request(c.ctx, r, &controlpb.RouterRequest{Method: controlpb.RouterRequest_METHOD_GET_FAST_TIER})
+		pools, _ := f.request(c.ctx, r, &controlpb.RouterRequest{Method: controlpb.RouterRequest_METHOD_GET_TUNNEL_POOL})
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		r.tier, r.inbound, r.outbound = ctlwire.ParseHashes(tier.GetPeers()), pools.GetInbound(), pools.GetOutbound()
+		r.tier = slices.DeleteFunc(r.tier[:min(len(r.tier), maxTier)], f.isSiblingLocked)
+		if r.nextSurvey = time.Now().Add(surveyInterval); f.config.SelectHops || len(r.inbound) == 0 || len(r.outbound) == 0 {
+			r.nextSurvey = time.Now().Add(shortSurveyInterval)
+		}
+		if f.config.SelectHops && !c.building {
+			c.building = true
+			for i := range 2 * openBuilds {
+				go f.keepBuilding(c, i < openBuilds)
+			}
+		}
+	}()
+}
+
+func (f *Fleet) isSiblingLocked(peer i2p.Hash) bool {
+	return slices.ContainsFunc(f.routers, func(r *router) bool { return bytes.Equal(r.hash, peer[:]) })
+}
+
+func (f *Fleet) keepBuilding(c *Router, inbound bool) {
+	for ; c.ctx.Err() == nil; retry.Sleep(c.ctx, buildRetryDelay/2+rand.N(buildRetryDelay)) {
+		f.mu.Lock()
+		hops := f.selectHopsLocked(c.router, inbound)
+		f.mu.Unlock()
+		if hops == nil {
+			continue
+		}
+		reply, err := f.request(c.ctx, c.router, &controlpb.RouterRequest{
+			Method: controlpb.RouterRequest_METHOD_CREATE_TUNNEL, Hops: ctlwire.HashMessages(hops), Inbound: inbound,
+		})
+		if reply != nil && !reply.GetNotNeeded() {
+			f.mu.Lock()
+			c.router.countBuild(hops[0], inbound, err == nil)
+			f.mu.Unlock()
+		}
+	}
+}
+
+func (s *survey) countBuild(first i2p.Hash, inbound, ok bool) {
+	failures, restricted := s.gateways[first]
+	if ok {
+		s.built, failures = s.built+1, 0
+	} else {
+		s.failed, failures = s.failed+1, failures+1
+	}
+	switch {
+	case !inbound || !restricted:
+	case failures < maxGatewayFailures:
+		s.gateways[first] = failures
+	default:
+		delete(s.gateways, first)
+	}
+}
+
+// selectHopsLocked returns the hops of a tunnel in the order in which messages pass them, or nil if the
+// tier is too small. The router checks them against the rules that need addresses.
+func (f *Fleet) selectHopsLocked(r *router, inbound bool) []i2p.Hash {
+	spec := ctlwire.ParseSpec(r.report.GetSpec())
+	least, most := spec.Outbound.Lengths()
+	if inbound {
+		least, most = spec.Inbound.Lengths()
+	}
+	if !r.up() || least < 1 || most < least || most > i2p.MaxTunnelLength {
+		return nil
+	}
+	length, key := least+rand.IntN(most-least+1), hoporder.NewKey(r.key, inbound)
+	var hops []i2p.Hash // the far end first
+	for place := length - 1; place >= 0; place-- {
+		peers := candidates(r.tier, hops, key, place, length)
+		if inbound && hops == nil && f.config.Gateways > 0 {
+			peers = f.gatewaysLocked(r, peers)
+		}
+		if len(peers) == 0 {
+			return nil
+		}
+		hops = append(hops, peers[rand.IntN(len(peers))])
+	}
+	if !inbound {
+		slices.Reverse(hops)
+	}
+	return hops
+}
+
+// candidates returns the unused peers whose quarter allows them a place, or all unused ones if there are
+// none. Only a router in a private network accepts those.
+func candidates(tier, used []i2p.Hash, key hoporder.Key, place, length int) []i2p.Hash {
+	unused := slices.DeleteFunc(slices.Clone(tier), func(peer i2p.Hash) bool { return slices.Contains(used, peer) })
+	if allowed := slices.DeleteFunc(slices.Clone(unused), func(peer i2p.Hash) bool { return !key.Allows(peer, place, length) }); len(allowed) > 0 {
+		return allowed
+	}
+	return unused
+}
+
+// gatewaysLocked returns a router's share of the restricted set. A new leader starts with the gateways
+// that the router uses already, and adds random peers.
+func (f *Fleet) gatewaysLocked(r *router, peers []i2p.Hash) []i2p.Hash {
+	rand.Shuffle(len(peers), func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
+	if r.gateways == nil {
+		r.gateways = map[i2p.Hash]int{}
+		for _, t := range r.inbound {
+			if hops := ctlwire.ParseHashes(t.GetHops()); len(hops) > 0 {
+				peers = slices.Insert(peers, 0, hops[0])
+			}
+		}
+	}
+	size := mimic.Share(f.config.Gateways, slices.Index(f.routers, r), max(len(f.routers), 1))
+	for _, peer := range peers {
+		if _, member := r.gateways[peer]; !member && len(r.gateways) < size {
+			r.gateways[peer] = 0
+		}
+	}
+	maps.DeleteFunc(r.gateways, func(peer i2p.Hash, _ int) bool { return len(r.gateways) > size || f.isSiblingLocked(peer) })
+	return slices.Collect(maps.Keys(r.gateways))
+}

@@ -1,0 +1,177 @@
+// Package fleet is the leading balancer's planner for Onelease routers. It tracks the frontends and
+// the owner, divides the LeaseSet among the routers, and commands them with the messages of proposal
+// 140. Package leaseplan times the LeaseSets, and the balancer signs them.
+//
+//	f := fleet.New(config)
+//	router, err := f.AttachRouter(name, grace, toFrontend) // then router.Handle for each message
+//	owner := f.AttachOwner(identity, toOwner)              // then owner.Handle
+//	delay := f.Step()                                      // again after delay, or when woken
+//
+// A Fleet lasts for one leadership. Its successor learns everything from reports, except for
+// drains and the policy, which are replicated.
+package fleet
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/protocol/leaseplan"
+	"github.com/onelease/onelease/internal/protocol/mimic"
+)
+
+var errNoOwner = errors.New("no backend owns the Destination")
+
+// Config connects a Fleet to its balancer. All functions are required, and must not call the Fleet.
+type Config struct {
+	// Sign commits and signs a draft with leases, keys and flags.
+	Sign func(ctx context.Context, draft *i2p.LeaseSet2) (*leaseplan.Signed, error)
+	// Now is the corrected clock. Clock receives a router's time in Unix milliseconds, or 0 if it is down.
+	Now   func() time.Time
+	Clock func(router string, ms int64)
+	// Wake requests a call of Step. It must not block.
+	Wake func()
+	// Key returns the secret of a router's pool. Program is as in link.Config.
+	Key     func(router string) [32]byte
+	Program uint64
+	// Drained and Removed report what an operator has done with a router.
+	Drained, Removed func(router string) bool
+
+	// Tunnels, Hops, Leases, SelectHops, Gateways and TakeoverTime are as in balancer.Policy.
+	Tunnels, Hops, Leases, Gateways int
+	SelectHops                      bool
+	TakeoverTime                    time.Duration
+	// ListAll gives each router that the owner runs a lease, even if that makes more than Leases. The
+	// first release did so.
+	ListAll bool
+	// Survey has fast tiers and pools read even without SelectHops, for Status.
+	Survey bool
+	Log    *slog.Logger
+}
+
+// A Fleet is safe for concurrent use, except that calls of Step must not overlap.
+type Fleet struct {
+	config Config
+	plan   *leaseplan.Plan
+	ctx    context.Context
+	cancel context.CancelFunc
+	began  time.Time
+
+	// These belong to Step.
+	quietUntil time.Time // for logReachability
+	logged     bool
+
+	mu        sync.Mutex // taken before the plan's lock
+	routers   []*router  // sorted by name
+	owner     *Owner     // nil while none is attached
+	current   *leaseplan.Signed
+	rhythm    uint64
+	requests  uint64 // the last ID; it starts at random, so that replies to an earlier leader match nothing
+	standIn   bool   // drained routers serve, because all others are lost
+	urgent    bool   // a router has left, and the LeaseSet does not reflect that yet
+	inherited bool   // the previous leader's LeaseSet still serves
+}
+
+// New returns a Fleet without routers.
+func New(c Config) *Fleet {
+	c.Leases = cmp.Or(c.Leases, mimic.Tunnels)
+	f := &Fleet{config: c, began: time.Now(), quietUntil: time.Now().Add(startGrace), requests: rand.Uint64()}
+	f.ctx, f.cancel = context.WithCancel(context.Background())
+	f.plan = leaseplan.New(leaseplan.Config{
+		Sign: f.sign, Install: f.install, Find: f.find, Now: c.Now, Wake: c.Wake, Leases: c.Leases, Unpublished: true, Log: c.Log,
+		Suspected: func(r any) bool { return r.(*router).suspected.Load() },
+	})
+	return f
+}
+
+// Close detaches the owner and all frontends. It does not block.
+func (f *Fleet) Close() { f.cancel() }
+
+// Retire is leaseplan.Plan.Retire.
+func (f *Fleet) Retire() { f.plan.Retire() }
+
+// stepInterval bounds the time between Steps, so that an outage is logged soon.
+const stepInterval = 2 * time.Second
+
+// Step does what is due, and returns when to call it again.
+func (f *Fleet) Step() time.Duration {
+	f.mu.Lock()
+	f.arrangeLocked()
+	delay, signs, urgent := stepInterval, f.canSignLocked(), f.urgent
+	f.urgent = false
+	for _, r := range f.routers {
+		if left := time.Until(r.graceUntil); r.conn == nil && left > 0 {
+			delay = min(delay, left)
+		}
+		f.surveyLocked(r)
+	}
+	f.mu.Unlock()
+	if signs && urgent {
+		_ = f.plan.Renew() // the plan retries and logs
+	}
+	if signs {
+		delay = min(delay, f.plan.Step(f.ctx))
+	}
+	f.mu.Lock()
+	f.orderRoutersLocked()
+	if !f.urgent { // the owner must learn of a loss together with the next LeaseSet
+		f.orderOwnerLocked()
+	}
+	f.mu.Unlock()
+	f.logReachability()
+	return delay
+}
+
+// update applies a change, and acts on it.
+func (f *Fleet) update(change func()) {
+	f.mu.Lock()
+	change()
+	f.arrangeLocked()
+	f.mu.Unlock()
+	f.config.Wake()
+}
+
+// canSignLocked reports whether the owner can serve visitors, and no frontend that it uses is still
+// looking for this leader. A LeaseSet without that one would move its visitors for nothing.
+func (f *Fleet) canSignLocked() (usable bool) {
+	for _, r := range f.routers {
+		if r.routed() && r.report == nil && r.present() {
+			return false
+		}
+		usable = usable || r.routed()
+	}
+	return usable
+}
+
+func (f *Fleet) sign(draft *i2p.LeaseSet2) (_ *leaseplan.Signed, err error) {
+	f.mu.Lock()
+	o := f.owner
+	var types []i2p.CryptoType
+	if o != nil {
+		for _, t := range o.report.GetKeyTypes() {
+			types = append(types, i2p.CryptoType(t))
+		}
+	}
+	f.mu.Unlock()
+	if o == nil {
+		return nil, errNoOwner
+	}
+	if draft.Keys, err = o.Keys(types); err != nil {
+		return nil, err
+	}
+	return f.config.Sign(f.ctx, draft)
+}
+
+func (f *Fleet) install(ls *leaseplan.Signed, _ bool) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.current = ls; f.owner != nil {
+		f.owner.leaseSet = ls.Bytes
+	}
+	return nil
+}

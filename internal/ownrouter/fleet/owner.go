@@ -1,0 +1,206 @@
+package fleet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
+)
+
+// Identity is what the leader itself knows about an owner.
+type Identity struct {
+	// Name and Fence are empty without a cluster.
+	Name  string
+	Fence []byte
+	// Keys returns the public keys of the owner's sessions for the given encryption types.
+	Keys func([]i2p.CryptoType) ([]i2p.EncryptionKey, error)
+	// Check returns why the owner cannot serve, or nil.
+	Check func() error
+}
+
+// An Owner is the connection of the backend that holds the encrypted sessions.
+type Owner struct {
+	Identity
+	fleet    *Fleet
+	box      mailbox[*controlpb.ToOwner]
+	ctx      context.Context
+	cancel   context.CancelFunc
+	renewing chan struct{} // a semaphore
+
+	// Fleet.mu guards these.
+	report   *controlpb.OwnerReport
+	orders   *controlpb.OwnerOrders
+	leaseSet []byte
+}
+
+// maxRenewing bounds an owner's concurrent requests for LeaseSets.
+const maxRenewing = 16
+
+var (
+	errTooManyRequests = errors.New("too many LeaseSets are waiting to be signed")
+	errNotReady        = errors.New("the leader is waiting for routers")
+)
+
+// AttachOwner connects an owner, and detaches the previous one. Calls of deliver do not overlap, and may
+// block.
+func (f *Fleet) AttachOwner(id Identity, deliver func(*controlpb.ToOwner)) *Owner {
+	o := &Owner{Identity: id, fleet: f, renewing: make(chan struct{}, maxRenewing)}
+	o.box.deliver = deliver
+	o.ctx, o.cancel = context.WithCancel(f.ctx)
+	f.update(func() {
+		f.owner.detachLocked()
+		f.owner = o
+	})
+	f.plan.Invalidate()
+	return o
+}
+
+// Done is closed when the owner is detached.
+func (o *Owner) Done() <-chan struct{} { return o.ctx.Done() }
+
+// Detach reports that the connection has closed, or that the backend is no longer the owner.
+func (o *Owner) Detach() { o.fleet.update(o.detachLocked) }
+
+func (o *Owner) detachLocked() {
+	if o == nil || o.fleet.owner != o {
+		return
+	}
+	o.cancel()
+	o.fleet.owner = nil
+	for _, r := range o.fleet.routers {
+		r.setRoute(nil)
+		if r.conn != nil && r.conn.hosted {
+			r.conn.detachLocked()
+		}
+	}
+}
+
+func (r *router) setRoute(route *controlpb.OwnerReport_Route) {
+	r.route = route
+	r.suspected.Store(route.GetSuspected())
+}
+
+func (o *Owner) send(m *controlpb.ToOwner) {
+	if !o.box.post(m) {
+		o.cancel()
+	}
+}
+
+// Handle processes a message of the owner. It does not wait for signatures.
+func (o *Owner) Handle(m *controlpb.FromOwner) {
+	f := o.fleet
+	f.update(func() {
+		if f.owner != o {
+			return
+		}
+		if m.GetReport() != nil {
+			o.handleReportLocked(m.GetReport())
+		}
+		if i, known := f.searchLocked(m.GetRouter().GetName()); known {
+			o.handleRouterLocked(f.routers[i], m.GetRouter())
+		}
+		if m.GetRenew() != nil {
+			o.handleRenew(m.GetRenew())
+		}
+	})
+}
+
+func (o *Owner) handleRouterLocked(r *router, m *controlpb.FromRouter) {
+	if r.conn == nil || !r.conn.hosted {
+		return
+	}
+	if err := r.conn.handleLocked(m); err != nil {
+		r.report, r.leases = &controlpb.RouterReport{State: ctlwire.Down, Error: fmt.Sprint("invalid report: ", err)}, nil
+	}
+}
+
+func (o *Owner) handleReportLocked(report *controlpb.OwnerReport) {
+	f := o.fleet
+	if report.GetPublish() && !o.report.GetPublish() {
+		f.plan.Publish()
+	}
+	if o.report == nil && f.current == nil {
+		f.inherited = report.GetWasReachable()
+	}
+	o.report = report
+	for _, r := range f.routers {
+		r.route = nil
+	}
+	for _, route := range report.GetRoutes() {
+		hosted := route.GetAddress() == ""
+		_, known := f.searchLocked(route.GetName())
+		if len(route.GetAddress()) > maxText || !known && !hosted && f.config.Removed(route.GetName()) {
+			continue
+		}
+		r, err := f.routerLocked(route.GetName())
+		if err != nil || hosted && r.conn != nil && !r.conn.hosted {
+			continue
+		}
+		if r.setRoute(route); hosted || r.report == nil && r.address == "" { // a frontend's own report overrides it
+			r.address = route.GetAddress()
+		}
+		if hosted && r.conn == nil {
+			f.connectLocked(r, f.config.TakeoverTime, func(m *controlpb.ToRouter) { o.send(&controlpb.ToOwner{Router: m}) }).hosted = true
+		}
+	}
+	// An access file that this owner does not have is no part of the site.
+	f.removeLocked(func(r *router) bool { return r.address == "" && r.route == nil && (r.conn == nil || r.conn.hosted) })
+}
+
+func (o *Owner) handleRenew(request *controlpb.Renew) {
+	reply := func(detour []byte, err error) {
+		o.send(&controlpb.ToOwner{Renewed: &controlpb.Renewed{Id: request.GetId(), Detour: detour, Error: ctlwire.Text(err)}})
+	}
+	select {
+	case o.renewing <- struct{}{}:
+	default:
+		reply(nil, errTooManyRequests)
+		return
+	}
+	go func() {
+		defer func() { <-o.renewing }()
+		if request.GetDetour() {
+			reply(o.fleet.plan.Detour())
+		} else {
+			reply(nil, o.fleet.renew())
+		}
+	}()
+}
+
+// renew signs a LeaseSet now, if one is due, and sends it to the owner.
+func (f *Fleet) renew() error {
+	f.mu.Lock()
+	signs := f.canSignLocked()
+	f.mu.Unlock()
+	if !signs {
+		return errNotReady
+	}
+	err := f.plan.Renew()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.orderOwnerLocked()
+	return err
+}
+
+// orderOwnerLocked sends the owner's orders if they have changed.
+func (f *Fleet) orderOwnerLocked() {
+	o := f.owner
+	if o == nil || o.report == nil {
+		return
+	}
+	orders := &controlpb.OwnerOrders{LeaseSet: o.leaseSet}
+	for _, r := range f.routers {
+		orders.Routes = append(orders.Routes, &controlpb.OwnerOrders_Route{
+			Name: r.name, Address: r.address, Leaving: !r.inService && r.routed(),
+		})
+	}
+	if !proto.Equal(orders, o.orders) {
+		o.orders = orders
+		o.send(&controlpb.ToOwner{Orders: orders})
+	}
+}

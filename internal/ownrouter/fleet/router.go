@@ -1,0 +1,235 @@
+package fleet
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+// A router is the leader's record of one router. It stays until an operator removes it, so that a dead
+// one is listed as down. Fleet.mu guards it.
+type router struct {
+	name    string
+	key     [32]byte
+	address string // of its frontend; empty if the owner runs that
+	conn    *Router
+	// Without a connection the last report counts until graceUntil.
+	graceUntil time.Time
+	report     *controlpb.RouterReport // nil before the first
+	hash       []byte
+	leases     []i2p.Lease
+	serves     time.Time                    // until when it counts as serving without another lease
+	route      *controlpb.OwnerReport_Route // nil if the owner has not named it
+	suspected  atomic.Bool
+
+	allotment
+	survey
+}
+
+// replacedWithin is how long a router may take to replace a lease.
+const replacedWithin = 3 * time.Minute
+
+func (r *router) present() bool { return r.conn != nil || time.Now().Before(r.graceUntil) }
+func (r *router) up() bool      { return r.present() && r.report.GetState() == ctlwire.Up }
+func (r *router) routed() bool  { return r.route.GetState() == ctlwire.Up }
+
+// usable includes a router that is still connecting.
+func (r *router) usable() bool {
+	return r.present() && r.report.GetState() != ctlwire.Down && r.route.GetState() != ctlwire.Down
+}
+
+func (r *router) serving(now time.Time) bool { return r.up() && r.routed() && now.Before(r.serves) }
+
+func (f *Fleet) searchLocked(name string) (int, bool) {
+	return slices.BinarySearchFunc(f.routers, name, func(r *router, name string) int { return cmp.Compare(r.name, name) })
+}
+
+// routerLocked returns the router of that name, which it adds if necessary.
+func (f *Fleet) routerLocked(name string) (*router, error) {
+	i, known := f.searchLocked(name)
+	if known {
+		return f.routers[i], nil
+	}
+	if err := ledger.ValidName("router", name); err != nil {
+		return nil, err
+	}
+	if len(f.routers) >= ledger.MaxFrontends {
+		return nil, fmt.Errorf("there are already %d routers: %w", len(f.routers), ledger.ErrInvalid)
+	}
+	f.routers = slices.Insert(f.routers, i, &router{name: name, key: f.config.Key(name), graceUntil: time.Now().Add(f.config.TakeoverTime)})
+	return f.routers[i], nil
+}
+
+// Remove forgets a router and detaches its frontend.
+func (f *Fleet) Remove(name string) {
+	f.update(func() { f.removeLocked(func(r *router) bool { return r.name == name }) })
+}
+
+func (f *Fleet) removeLocked(which func(*router) bool) {
+	f.routers = slices.DeleteFunc(f.routers, func(r *router) bool {
+		if !which(r) {
+			return false
+		}
+		r.conn.detachLocked()
+		f.urgent = f.urgent || len(r.offered) > 0
+		f.plan.Report(r, nil, nil)
+		return true
+	})
+}
+
+// A Router is the connection of one frontend.
+type Router struct {
+	fleet  *Fleet
+	router *router
+	grace  time.Duration
+	send   func(*controlpb.ToRouter)
+	ctx    context.Context
+	cancel context.CancelFunc
+
+	// Fleet.mu guards these.
+	hosted   bool // the owner runs the frontend
+	orders   *controlpb.RouterOrders
+	waiting  map[uint64]chan *controlpb.RouterReply
+	building bool
+}
+
+// AttachRouter connects a frontend that is a process of its own, and replaces its earlier connection.
+// After Detach it counts as unchanged for grace. Calls of deliver do not overlap, and may block.
+func (f *Fleet) AttachRouter(name string, grace time.Duration, deliver func(*controlpb.ToRouter)) (c *Router, err error) {
+	f.update(func() {
+		var r *router
+		if r, err = f.routerLocked(name); err != nil {
+			return
+		}
+		if r.conn != nil && r.conn.hosted {
+			err = fmt.Errorf("the owning backend has an access file for a router named %s: join under another name", name)
+			return
+		}
+		box := &mailbox[*controlpb.ToRouter]{deliver: deliver}
+		c = f.connectLocked(r, grace, func(m *controlpb.ToRouter) {
+			if !box.post(m) {
+				c.cancel()
+			}
+		})
+	})
+	return c, err
+}
+
+func (f *Fleet) connectLocked(r *router, grace time.Duration, send func(*controlpb.ToRouter)) *Router {
+	if !r.present() && r.report != nil {
+		r.report, r.leases = nil, nil // outdated
+	}
+	r.conn.detachLocked()
+	c := &Router{fleet: f, router: r, grace: grace, send: send, waiting: map[uint64]chan *controlpb.RouterReply{}}
+	c.ctx, c.cancel = context.WithCancel(f.ctx)
+	r.conn = c
+	return c
+}
+
+// Done is closed when the frontend is detached.
+func (c *Router) Done() <-chan struct{} { return c.ctx.Done() }
+
+// Detach reports that the connection has closed.
+func (c *Router) Detach() { c.fleet.update(c.detachLocked) }
+
+func (c *Router) detachLocked() {
+	if c != nil && c.router.conn == c {
+		c.cancel()
+		c.router.conn, c.router.graceUntil = nil, time.Now().Add(c.grace)
+		c.fleet.config.Clock(c.router.name, 0)
+	}
+}
+
+// Handle processes a message of the frontend.
+func (c *Router) Handle(m *controlpb.FromRouter) (err error) {
+	c.fleet.update(func() { err = c.handleLocked(m) })
+	return err
+}
+
+// maxText bounds the texts of a report, which end up in every status.
+const maxText = 300
+
+func (c *Router) handleLocked(m *controlpb.FromRouter) error {
+	if id := m.GetReply().GetId(); c.waiting[id] != nil {
+		c.waiting[id] <- m.GetReply()
+		delete(c.waiting, id)
+	}
+	f, r, report := c.fleet, c.router, m.GetReport()
+	if report == nil || r.conn != c {
+		return nil
+	}
+	leases, err := ctlwire.ParseLeases(report.GetLeases())
+	if err != nil {
+		return err
+	}
+	if address := report.GetAddress(); c.hosted != (address == "") || len(address) > maxText {
+		return errors.New("invalid SAM address")
+	}
+	if r.report == nil {
+		r.inheritedShare = min(int(report.GetShare()), f.config.Leases)
+	}
+	if len(report.GetHash()) == i2p.HashSize {
+		r.hash = report.GetHash()
+	}
+	r.report, r.leases, r.address, f.rhythm = report, leases, report.GetAddress(), cmp.Or(f.rhythm, report.GetRhythm())
+	f.config.Clock(r.name, report.GetClockMs())
+	switch soon := f.config.Now().Add(replacedWithin); {
+	case report.GetState() != ctlwire.Up:
+		r.serves, r.leases = time.Time{}, nil
+	case len(leases) > 0:
+		r.serves = leases[0].End.Add(replacedWithin)
+	case soon.Before(r.serves):
+		r.serves = soon
+	}
+	return nil
+}
+
+// rebuildInterval separates the routers when a new policy replaces their tunnels.
+const rebuildInterval = time.Minute
+
+// orderRoutersLocked sends the orders that have changed.
+func (f *Fleet) orderRoutersLocked() {
+	for i, r := range f.routers {
+		if r.conn == nil || r.report == nil {
+			continue
+		}
+		if f.rhythm == 0 && len(f.routers) > 1 {
+			f.rhythm = rand.Uint64() | 1 // new at each start, as i2pd's phases are
+		}
+		c, key := &f.config, r.key
+		orders := &controlpb.RouterOrders{
+			Key: key[:], Program: c.Program, Tunnels: uint32(c.Tunnels), Hops: int32(c.Hops), Directed: c.SelectHops,
+			RebuildDelayMs: int64(i) * rebuildInterval.Milliseconds(), Share: uint32(r.share), Rhythm: f.rhythm, Draining: r.drained,
+		}
+		if r.inheritedShare > 0 && time.Since(f.began) < c.TakeoverTime { // the others are still attaching
+			orders.Share = uint32(r.inheritedShare)
+		}
+		for _, other := range f.routers {
+			if other != r && other.hash != nil {
+				orders.Siblings = append(orders.Siblings, other.hash)
+			}
+		}
+		if f.owner != nil {
+			orders.Owner, orders.Fence = f.owner.Name, f.owner.Fence
+		}
+		if f.current != nil {
+			orders.Generation, orders.LeaseSet = f.current.Generation, Describe(f.current)
+		}
+		if !proto.Equal(orders, r.conn.orders) {
+			r.conn.orders = orders
+			r.conn.send(&controlpb.ToRouter{Name: r.name, Orders: orders})
+		}
+	}
+}

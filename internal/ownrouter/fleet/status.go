@@ -1,0 +1,128 @@
+package fleet
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
+	"github.com/onelease/onelease/internal/protocol/leaseplan"
+)
+
+var (
+	errNoRouters  = errors.New("no router has joined: start a frontend, or give the backends an access file")
+	errNoRouterUp = errors.New("no router is connected")
+	errNoOutbound = errors.New("no router has an outbound tunnel")
+)
+
+const (
+	// inheritedGrace is how long the previous leader's LeaseSet stands in for one of this leader.
+	inheritedGrace = 45 * time.Second
+	// startGrace is how long after a start an unreachable Destination is not logged.
+	startGrace  = time.Minute
+	logInterval = 5 * time.Minute
+)
+
+// Status returns the fields of a leader's status that depend on the routers.
+func (f *Fleet) Status() *controlpb.Status {
+	plan, now := f.plan.Status(), f.config.Now()
+	s := &controlpb.Status{OwnRouters: true, Unreachable: ctlwire.Text(f.check()), Unpublished: plan.Unpublished, Publishes: plan.Publications}
+	if ls := plan.Current; ls != nil {
+		s.Merged = Describe(ls)
+		s.Merged.Leases, s.Merged.Routers, s.Merged.LeaseSet = uint32(plan.Leases), uint32(plan.Routers), ls.Bytes
+	}
+	if by, ok := plan.StoredBy.(*router); ok {
+		at := plan.StoredAt.UnixMilli()
+		s.Publication = &controlpb.Publication{AtMs: at, TakenMs: at, Publishers: []string{by.name}, TakenBy: []string{by.name}}
+	}
+	if by, ok := plan.By.(*router); ok {
+		s.NetDb = &controlpb.NetDB{AtMs: plan.At.UnixMilli(), By: by.name, Error: ctlwire.Text(plan.Err), Misses: uint32(plan.Misses)}
+		if !plan.Found.IsZero() {
+			s.NetDb.Found, s.NetDb.FoundMs = plan.Misses == 0, plan.Found.UnixMilli()
+		}
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, r := range f.routers {
+		status := &controlpb.FrontendStatus{
+			Name: r.name, Address: r.address, Member: true, Publisher: true, Attached: r.conn != nil, Up: r.up(), Error: r.problem(),
+			Draining: r.drained, Serving: r.serving(now), Suspected: r.suspected.Load(), Listed: uint32(plan.Listed[r]),
+			Spec: ctlwire.SpecMessage(ctlwire.ParseSpec(r.report.GetSpec())), Built: r.built, BuildsFailed: r.failed,
+		}
+		if status.Up {
+			status.Leases, status.FastPeers = ctlwire.LeaseMessages(r.leases), uint32(len(r.tier))
+			status.InboundTunnels, status.OutboundTunnels = uint32(len(r.inbound)), uint32(len(r.outbound))
+		}
+		if plan.StoredBy == r {
+			status.InstalledSeq = plan.Stored.Seq
+		}
+		s.Frontends = append(s.Frontends, status)
+	}
+	return s
+}
+
+// Describe describes a LeaseSet, without its bytes.
+func Describe(ls *leaseplan.Signed) *controlpb.LeaseSetStatus {
+	return &controlpb.LeaseSetStatus{Term: ls.Term, Seq: ls.Seq, Published: ls.Published.Unix(), Expires: ls.Expires.Unix(), Leases: uint32(len(ls.Leases))}
+}
+
+// problem returns why a router is of no use, or "".
+func (r *router) problem() string {
+	switch {
+	case !r.present():
+		return errDetached.Error()
+	case !r.up():
+		return fmt.Sprintf("%.*s", maxText, cmp.Or(r.report.GetError(), "still connecting"))
+	case r.route.GetState() == ctlwire.Down:
+		return fmt.Sprintf("the owner cannot reach it: %.*s", maxText, r.route.GetError())
+	}
+	return ""
+}
+
+// check returns why new visitors cannot be served, or nil.
+func (f *Fleet) check() error {
+	planErr := f.plan.Check()
+	f.mu.Lock()
+	o, err := f.owner, f.checkLocked(planErr)
+	f.mu.Unlock()
+	if o == nil {
+		return errNoOwner
+	}
+	return cmp.Or(o.Check(), err)
+}
+
+func (f *Fleet) checkLocked(planErr error) error {
+	f.inherited = f.inherited && planErr != nil && time.Since(f.began) < inheritedGrace
+	working := slices.DeleteFunc(slices.Clone(f.routers), func(r *router) bool { return !r.usable() || !r.routed() || r.suspected.Load() })
+	switch {
+	case len(f.routers) == 0:
+		return errNoRouters
+	case len(working) == 0:
+		first := f.routers[0]
+		return fmt.Errorf("%w: %s: %s", errNoRouterUp, first.name, cmp.Or(first.problem(), "it does not answer the owner"))
+	case f.inherited:
+		return nil
+	case planErr == nil && !slices.ContainsFunc(working, func(r *router) bool { return r.report.GetSends() }):
+		return errNoOutbound
+	}
+	return planErr
+}
+
+// logReachability logs when the Destination becomes unreachable, and when it recovers.
+func (f *Fleet) logReachability() {
+	switch err := f.check(); {
+	case err == nil:
+		if f.logged {
+			f.config.Log.Info("the Destination is reachable again")
+		}
+		f.quietUntil, f.logged = time.Time{}, false
+	case f.quietUntil.IsZero(): // a failover takes a moment
+		f.quietUntil = time.Now().Add(stepInterval / 2)
+	case time.Now().After(f.quietUntil):
+		f.config.Log.Warn("the Destination is unreachable", "reason", err)
+		f.quietUntil, f.logged = time.Now().Add(logInterval), true
+	}
+}

@@ -1,0 +1,250 @@
+// Package owner is the part of a backend that holds a Destination's encrypted sessions on Onelease
+// routers. It connects an Endpoint to the frontends, reports to the leader which of them it reaches, and
+// installs the LeaseSets that the leader signs. It decides nothing about them.
+//
+//	o := owner.New(config)
+//	o.SetLeader(send) // then o.Handle for each of the leader's messages
+//	defer o.Close()
+package owner
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/i2p/endpoint"
+	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
+	"github.com/onelease/onelease/internal/ownrouter/driver"
+)
+
+var errNoLeader = errors.New("no leader answers")
+
+// renewTimeout bounds the wait for a LeaseSet after a loss. Visitors are then notified without one.
+const renewTimeout = 2 * time.Second
+
+// Config describes an Owner.
+type Config struct {
+	// Endpoint already has its sessions.
+	Endpoint *endpoint.Endpoint
+	// Frontends are those in this process, by name. The caller runs them after New.
+	Frontends map[string]*driver.Driver
+	// Dial connects to a frontend that the leader names, and Fence is shown to it.
+	Dial  func(ctx context.Context, name, address string) (net.Conn, error)
+	Fence []byte
+	// Publish has the LeaseSet published from the start.
+	Publish bool
+	Log     *slog.Logger
+}
+
+// An Owner is safe for concurrent use.
+type Owner struct {
+	config  Config
+	ctx     context.Context
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+
+	sending  syncutil.Mutex // keeps reports in order; taken before mu
+	applying sync.Mutex     // held while orders are applied; taken before mu
+	leaseSet []byte         // guarded by applying
+
+	mu       sync.Mutex
+	leader   func(*controlpb.FromOwner) // nil while there is none
+	routes   map[string]*route
+	losses   int // routes that are about to notify visitors
+	requests uint64
+	waiting  map[uint64]chan *controlpb.Renewed
+}
+
+// New returns an Owner without a leader.
+func New(c Config) *Owner {
+	o := &Owner{config: c, routes: map[string]*route{}, waiting: map[uint64]chan *controlpb.Renewed{}}
+	o.ctx, o.cancel = context.WithCancel(context.Background())
+	for name, d := range c.Frontends {
+		d.SetSink(o.addLocked(name, ""))
+	}
+	return o
+}
+
+// Close disconnects from the leader and from remote frontends. The caller then stops the local ones.
+func (o *Owner) Close() {
+	o.SetLeader(nil, false)
+	o.applying.Lock()
+	o.cancel()
+	o.applying.Unlock()
+	o.running.Wait()
+}
+
+// SetLeader attaches to a leader, or with nil notes that there is none. Visitors are served meanwhile,
+// until the LeaseSet expires. wasReachable is the previous leader's verdict.
+func (o *Owner) SetLeader(send func(*controlpb.FromOwner), wasReachable bool) {
+	o.sending.Lock()
+	o.mu.Lock()
+	o.leader = send
+	report := o.reportLocked()
+	for id, waiting := range o.waiting {
+		waiting <- &controlpb.Renewed{Error: errNoLeader.Error()}
+		delete(o.waiting, id)
+	}
+	o.mu.Unlock()
+	if report.WasReachable = wasReachable; send != nil {
+		send(&controlpb.FromOwner{Attach: true, Report: report})
+	}
+	o.sending.Unlock()
+	for name, d := range o.frontends() {
+		setLeader(name, d, send)
+	}
+}
+
+// Publish has the LeaseSet published from now on.
+func (o *Owner) Publish() { o.update(func() { o.config.Publish = true }) }
+
+// Drain asks the leader to drain a router, or to put it back, for as long as this Owner lasts.
+func (o *Owner) Drain(name string, on bool) {
+	o.update(func() {
+		if r := o.routes[name]; r != nil {
+			r.Drained = on
+		}
+	})
+}
+
+// update applies a change and reports the result.
+func (o *Owner) update(change func()) {
+	o.sending.Lock()
+	defer o.sending.Unlock()
+	o.mu.Lock()
+	change()
+	leader, report := o.leader, o.reportLocked()
+	o.mu.Unlock()
+	if leader != nil {
+		leader(&controlpb.FromOwner{Report: report})
+	}
+}
+
+func (o *Owner) reportLocked() *controlpb.OwnerReport {
+	report := &controlpb.OwnerReport{Publish: o.config.Publish}
+	for _, key := range o.config.Endpoint.Keys() {
+		report.KeyTypes = append(report.KeyTypes, uint32(key.Type))
+	}
+	for _, r := range o.routes {
+		report.Routes = append(report.Routes, &controlpb.OwnerReport_Route{
+			Name: r.Name, Address: r.address, State: r.state, Error: ctlwire.Text(r.Err), Suspected: r.Suspected, Drained: r.Drained,
+		})
+	}
+	return report
+}
+
+// Routes returns the state of the connections to frontends, sorted by name.
+func (o *Owner) Routes() (all []RouteStatus) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, name := range slices.Sorted(maps.Keys(o.routes)) {
+		all = append(all, o.routes[name].RouteStatus)
+	}
+	return all
+}
+
+// Handle processes a message of the leader.
+func (o *Owner) Handle(m *controlpb.ToOwner) {
+	if d := o.frontends()[m.GetRouter().GetName()]; d != nil {
+		d.Handle(m.GetRouter())
+	}
+	if m.GetOrders() != nil {
+		o.apply(m.GetOrders())
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if id := m.GetRenewed().GetId(); o.waiting[id] != nil {
+		o.waiting[id] <- m.GetRenewed()
+		delete(o.waiting, id)
+	}
+}
+
+// apply installs the LeaseSet first, so that visitors who are moved to other routers get it.
+func (o *Owner) apply(orders *controlpb.OwnerOrders) {
+	o.applying.Lock()
+	defer o.applying.Unlock()
+	if o.ctx.Err() != nil {
+		return
+	}
+	o.mu.Lock()
+	moves, notifies := o.setRoutesLocked(orders.GetRoutes())
+	notifies = notifies || o.losses > 0
+	o.mu.Unlock()
+	if ls := orders.GetLeaseSet(); len(ls) > 0 && !bytes.Equal(ls, o.leaseSet) {
+		install := o.config.Endpoint.ReplaceLeaseSet
+		if notifies {
+			install = o.config.Endpoint.SetLeaseSet
+		}
+		if err := install(ls); err != nil {
+			o.config.Log.Error("the leader's LeaseSet was refused", "error", err)
+		}
+		o.leaseSet = ls
+	}
+	for _, move := range moves {
+		move()
+	}
+}
+
+// setRoutesLocked connects to new frontends. It returns the remaining changes, and whether these notify
+// visitors.
+func (o *Owner) setRoutesLocked(ordered []*controlpb.OwnerOrders_Route) (moves []func(), notifies bool) {
+	for name, r := range o.routes {
+		same := func(m *controlpb.OwnerOrders_Route) bool { return m.GetName() == name && m.GetAddress() == r.address }
+		if r.address != "" && !slices.ContainsFunc(ordered, same) {
+			delete(o.routes, name)
+			moves = append(moves, r.stop)
+		}
+	}
+	for _, m := range ordered {
+		r := o.routes[m.GetName()]
+		if r == nil {
+			if m.GetAddress() != "" && o.config.Dial != nil {
+				o.addLocked(m.GetName(), m.GetAddress()).connect()
+			}
+			continue
+		}
+		if l, leaving := r.link.Load(), m.GetLeaving(); l != nil && leaving == r.leftAt.IsZero() {
+			if r.leftAt = (time.Time{}); leaving {
+				r.leftAt, notifies = time.Now(), true
+			}
+			moves = append(moves, func() { l.Leave(leaving) })
+		}
+	}
+	return moves, notifies
+}
+
+// renew asks the leader for a LeaseSet that reflects the last report, and waits for it.
+func (o *Owner) renew(detour bool) ([]byte, error) {
+	result := make(chan *controlpb.Renewed, 1)
+	o.mu.Lock()
+	o.requests++
+	leader, id := o.leader, o.requests
+	o.waiting[id] = result
+	o.mu.Unlock()
+	defer func() {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		delete(o.waiting, id)
+	}()
+	if leader == nil {
+		return nil, errNoLeader
+	}
+	leader(&controlpb.FromOwner{Renew: &controlpb.Renew{Id: id, Detour: detour}})
+	select {
+	case reply := <-result:
+		if reply.GetError() != "" {
+			return nil, errors.New(reply.GetError())
+		}
+		return reply.GetDetour(), nil
+	case <-time.After(renewTimeout):
+		return nil, errNoLeader
+	}
+}

@@ -1,0 +1,184 @@
+package owner
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/endpoint"
+	"github.com/onelease/onelease/i2p/router/link"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
+	"github.com/onelease/onelease/internal/ownrouter/sealed"
+	"github.com/onelease/onelease/internal/protocol/leaseplan"
+)
+
+var errConnecting = errors.New("still connecting")
+
+// RouteStatus is the state of the connection to one frontend.
+type RouteStatus struct {
+	Name string
+	// Err is why the router cannot be used, or nil.
+	Err                       error
+	Sends, Suspected, Drained bool
+	// Suspicions and Losses count how often it became unresponsive and was lost.
+	Suspicions, Losses uint64
+}
+
+// A route is the connection to one frontend.
+type route struct {
+	owner   *Owner
+	address string // empty if the frontend is in this process
+	stop    context.CancelFunc
+	link    atomic.Pointer[endpoint.Link] // nil while it is down
+	// confirm makes the next packet ask for its status: the first, and the first after a failure.
+	confirm, failing atomic.Bool
+
+	// Owner.mu guards the rest.
+	RouteStatus
+	state  controlpb.ConnState
+	leftAt time.Time // when replies were moved to other routers; zero if they are not
+}
+
+func (o *Owner) addLocked(name, address string) *route {
+	o.routes[name] = &route{owner: o, address: address, RouteStatus: RouteStatus{Name: name, Err: errConnecting}}
+	return o.routes[name]
+}
+
+// connect keeps a sealed session with a remote frontend.
+func (r *route) connect() {
+	o := r.owner
+	var ctx context.Context
+	ctx, r.stop = context.WithCancel(o.ctx)
+	o.running.Go(func() {
+		sealed.Keep(ctx, func() bool {
+			dialing, cancel := context.WithTimeout(ctx, sealed.DialTimeout)
+			defer cancel()
+			conn, err := o.config.Dial(dialing, r.Name, r.address)
+			if err != nil {
+				r.Down(err)
+				return false
+			}
+			return sealed.Run(ctx, conn, o.config.Fence, r)
+		})
+	})
+}
+
+func (r *route) Up(router sealed.Router) {
+	o := r.owner
+	r.confirm.Store(true)
+	l := o.config.Endpoint.Connect(r.Name, sender{r, router})
+	o.update(func() {
+		r.link.Store(l)
+		r.state, r.Err, r.leftAt = ctlwire.Up, nil, time.Time{}
+	})
+	if r.address != "" {
+		o.config.Log.Info("frontend is connected", "frontend", r.Name)
+	}
+}
+
+func (r *route) Health(sends, suspected bool) {
+	o, changed := r.owner, false
+	o.update(func() {
+		if changed = suspected != r.Suspected; changed && suspected {
+			r.Suspicions++
+		}
+		r.Sends, r.Suspected = sends, suspected
+	})
+	if !changed {
+		return
+	}
+	if suspected {
+		o.config.Log.Info("router is unresponsive", "router", r.Name)
+	} else {
+		o.config.Log.Info("router responds again", "router", r.Name)
+	}
+	if err := r.link.Load().Suspect(suspected, func() ([]byte, error) { return o.renew(true) }); err != nil {
+		o.config.Log.Info("its visitors get no other LeaseSet", "router", r.Name, "reason", err)
+	}
+}
+
+func (r *route) Down(err error) {
+	o, l := r.owner, r.link.Swap(nil)
+	var news, notify bool
+	o.update(func() {
+		news = r.state != ctlwire.Down && o.routes[r.Name] == r && o.ctx.Err() == nil
+		// The leader may have learned of the loss first, and visitors were then notified already.
+		notify = l != nil && o.ctx.Err() == nil && time.Since(r.leftAt) > renewTimeout
+		r.state, r.Err, r.Sends, r.Suspected = ctlwire.Down, err, false, false
+		if l != nil {
+			r.Losses++
+		}
+		if notify {
+			o.losses++
+		}
+	})
+	if news && r.address != "" {
+		o.config.Log.Warn("frontend is lost, or cannot be reached: trying again", "frontend", r.Name, "error", err)
+	}
+	if !notify {
+		if l != nil {
+			l.Cancel()
+		}
+		return
+	}
+	if _, err := o.renew(false); err != nil {
+		o.config.Endpoint.AnnounceNext()
+	}
+	o.mu.Lock()
+	o.losses--
+	o.mu.Unlock()
+	l.Close()
+}
+
+func (r *route) Receive(tunnel uint32, garlic []byte) error {
+	l := r.link.Load()
+	if l == nil {
+		return net.ErrClosed
+	}
+	l.Dispatch(tunnel, garlic)
+	return nil
+}
+
+// Status counts the packets that a router has dropped, and logs when that starts and stops.
+func (r *route) Status(_ uint32, err error) {
+	c := &r.owner.config
+	if err != nil {
+		c.Endpoint.Unsent()
+		r.confirm.Store(true)
+	}
+	if r.failing.Swap(err != nil) != (err != nil) {
+		c.Log.Debug("send status changed", "router", r.Name, "error", err)
+	}
+}
+
+// A sender is a frontend as the Endpoint uses it.
+type sender struct {
+	route  *route
+	router sealed.Router
+}
+
+func (s sender) Send(to i2p.Lease, key uint64, garlic []byte) error {
+	p := link.Packet{To: to, Flow: key, Garlic: garlic}
+	if !s.route.confirm.Load() {
+		return s.router.SendPacket(p)
+	}
+	p.ID = 1
+	err := s.router.SendPacket(p)
+	s.route.confirm.Store(err != nil)
+	return err
+}
+
+func (s sender) Capacity() (send, receive int) { return s.router.Capacity() }
+
+func (s sender) FindLeaseSet(ctx context.Context, remote i2p.Hash) (*i2p.LeaseSet2, error) {
+	return leaseplan.Find(ctx, remote, s.router.FindSigned)
+}
+
+var (
+	_ sealed.Sink            = (*route)(nil)
+	_ endpoint.LimitedRouter = sender{}
+)

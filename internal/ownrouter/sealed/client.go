@@ -1,0 +1,218 @@
+package sealed
+
+import (
+	"bytes"
+	"context"
+	"math"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/link"
+	"github.com/onelease/onelease/i2p/sam"
+	"github.com/onelease/onelease/internal/lib/liveness"
+)
+
+const hello = "HELLO VERSION MIN=3.3 MAX=3.3\n"
+
+type client struct {
+	*wire
+	sink    Sink
+	pulse   liveness.Pulse
+	ctx     context.Context
+	changed chan struct{} // one of the three below
+	// The frontend reports sends and routerHangs. hangs is about the frontend itself.
+	sends, routerHangs, hangs atomic.Bool
+	rateOut, rateIn           atomic.Uint64
+
+	mu      sync.Mutex
+	last    uint32
+	lookups map[uint32]chan answer
+}
+
+type answer struct {
+	signed []byte
+	err    error
+}
+
+// Probe returns nil if a frontend accepts this backend's connection, without opening a session. It
+// closes conn.
+func Probe(ctx context.Context, conn net.Conn) error {
+	w := newWire(conn)
+	defer w.close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	_ = w.printf(hello)
+	return w.expectOK()
+}
+
+func (w *wire) expectOK() error {
+	if err := w.next(); err != nil {
+		return err
+	}
+	return w.result()
+}
+
+// Run opens a session and passes its events to sink, until ctx is canceled or the frontend is lost. It
+// closes conn, calls Down, and reports whether the session was up.
+func Run(ctx context.Context, conn net.Conn, fence []byte, sink Sink) (wasUp bool) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	c := &client{wire: newWire(conn), sink: sink, ctx: ctx, changed: make(chan struct{}, 1), lookups: map[uint32]chan answer{}}
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer func() { sink.Down(context.Cause(ctx)) }()
+	running.Go(func() {
+		<-ctx.Done()
+		c.close()
+	})
+	c.timeout.Store(int64(liveness.MinLossTimeout))
+	_ = c.printf(hello+"SESSION CREATE STYLE=RAW ID=owner DESTINATION=TRANSIENT SEALED=true FENCE=%x\n", fence)
+	for range 2 {
+		if err := c.expectOK(); err != nil {
+			cancel(err)
+			return false
+		}
+	}
+	c.readHealth()
+	sink.Up(c)
+	running.Go(func() { cancel(c.read()) })
+	running.Go(func() {
+		c.pulse.Watch(ctx.Done(), c.ping, func(suspected bool) {
+			c.hangs.Store(suspected)
+			c.wake()
+		})
+	})
+	for {
+		select {
+		case <-c.changed:
+			sink.Health(c.sends.Load(), c.hangs.Load() || c.routerHangs.Load())
+		case <-ctx.Done():
+			return true
+		}
+	}
+}
+
+func (c *client) ping(lossTimeout time.Duration) error {
+	c.timeout.Store(int64(lossTimeout))
+	return c.printf("PING\n")
+}
+
+func (c *client) wake() {
+	select {
+	case c.changed <- struct{}{}:
+	default:
+	}
+}
+
+func (c *client) readHealth() {
+	c.sends.Store(c.command.Flag("SENDS", false))
+	c.routerHangs.Store(c.command.Flag("SUSPECTED", false))
+	c.wake()
+}
+
+func (c *client) read() (err error) {
+	for err == nil {
+		if err = c.next(); err != nil {
+			break
+		}
+		c.pulse.Received()
+		switch c.command.Kind {
+		case sam.KindRawReceived:
+			err = c.readPacket()
+		case sam.KindRawStatus:
+			c.sink.Status(uint32(c.number("ID", 32, &err)), c.result())
+		case sam.KindPong:
+			c.pulse.Answered()
+		case sam.KindNamingReply:
+			err = c.readAnswer()
+		case sam.KindSessionStatus:
+			err = c.readStatus()
+		}
+	}
+	return err
+}
+
+// readStatus reads either the router's capacity or its health.
+func (c *client) readStatus() error {
+	err := c.result()
+	if _, given := c.command.Bytes("RATE_OUT"); given {
+		c.rateOut.Store(min(c.number("RATE_OUT", 64, &err), math.MaxInt32))
+		c.rateIn.Store(min(c.number("RATE_IN", 64, &err), math.MaxInt32))
+	} else if err == nil {
+		c.readHealth()
+	}
+	return err
+}
+
+func (c *client) Capacity() (send, receive int) { return int(c.rateOut.Load()), int(c.rateIn.Load()) }
+
+func (c *client) readPacket() (err error) {
+	tunnel := c.number("TUNNEL", 32, &err)
+	if err != nil {
+		return err
+	}
+	garlic, err := c.payload()
+	if err == nil {
+		_ = c.sink.Receive(uint32(tunnel), garlic) // an owner refuses packets only after Down
+	}
+	return err
+}
+
+func (c *client) readAnswer() (err error) {
+	id, result := uint32(c.number("ID", 32, &err)), c.result()
+	if err != nil {
+		return err
+	}
+	signed, err := c.payload()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if waiting := c.lookups[id]; waiting != nil && err == nil {
+		waiting <- answer{bytes.Clone(signed), result}
+		delete(c.lookups, id)
+	}
+	return err
+}
+
+func (c *client) SendPacket(p link.Packet) error {
+	switch {
+	case !c.sends.Load():
+		return link.ErrNoTunnel
+	case len(p.Garlic) > sam.MaxPayload:
+		return i2p.ErrInvalid
+	}
+	c.pulse.Sent()
+	return c.out.Append(func(b []byte) []byte {
+		b = i2p.Base64.AppendEncode(append(b, "RAW SEND GATEWAY="...), p.To.Gateway[:])
+		b = appendNumber(appendNumber(b, "TUNNEL", uint64(p.To.Tunnel)), "FLOW", p.Flow)
+		b = appendNumber(appendNumber(b, "OUTBOUND", uint64(p.Outbound)), "ID", uint64(p.ID))
+		return appendPayload(b, p.Garlic)
+	})
+}
+
+func (c *client) FindSigned(ctx context.Context, remote i2p.Hash) ([]byte, error) {
+	result := make(chan answer, 1)
+	c.mu.Lock()
+	c.last++
+	id := c.last
+	c.lookups[id] = result
+	c.mu.Unlock()
+	defer func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		delete(c.lookups, id)
+	}()
+	if err := c.printf("NAMING LOOKUP NAME=%s ID=%d\n", remote.Base32(), id); err != nil {
+		return nil, err
+	}
+	select {
+	case a := <-result:
+		return a.signed, a.err
+	case <-c.ctx.Done():
+		return nil, context.Cause(c.ctx)
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+}
+
+var _ Router = (*client)(nil)

@@ -1,0 +1,31 @@
+package sealed
+
+import (
+	"context"
+	"time"
+
+	"github.com/onelease/onelease/internal/lib/retry"
+)
+
+const (
+	// DialTimeout bounds an attempt to reach a router or frontend. The system's own retries become
+	// too rare.
+	DialTimeout = 5 * time.Second
+
+	retryDelay   = 500 * time.Millisecond
+	maxFlapDelay = 16 * time.Second
+)
+
+// Keep calls use until ctx is canceled. The pause doubles while connections are short-lived, since each
+// changes the LeaseSet twice.
+func Keep(ctx context.Context, use func() (wasUp bool)) {
+	for flapDelay := retryDelay; ctx.Err() == nil; {
+		start, delay := time.Now(), retryDelay
+		if wasUp := use(); time.Since(start) > maxFlapDelay {
+			flapDelay = retryDelay
+		} else if wasUp {
+			delay, flapDelay = flapDelay, min(2*flapDelay, maxFlapDelay)
+		}
+		retry.Sleep(ctx, delay)
+	}
+}

@@ -1,0 +1,178 @@
+// Package addressbook resolves I2P host names from hosts.txt files and from subscriptions. Stock
+// routers have address books of their own; Onelease routers have none.
+//
+//	book, err := addressbook.Open(addressbook.Names{Hosts: []string{"hosts.txt"}}, connect, log)
+//	defer book.Close()
+//	dest, ok := book.Lookup(ctx, "example.i2p")
+package addressbook
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/url"
+	"os"
+	"strings"
+	"sync"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/lib/userfile"
+)
+
+// Names lists the sources of host names. The zero value has none.
+type Names struct {
+	// Hosts are hosts.txt files, which are read again when they change. The first entry for a name wins.
+	Hosts []string `toml:"hosts" value:"file" example:"/etc/onelease/hosts.txt" comment:"hosts.txt file that resolves host names"`
+	// Subscriptions are URLs of hosts.txt feeds in I2P, for names that Hosts lack.
+	Subscriptions []string `toml:"subscriptions" flag:"subscription" value:"URL" example:"http://reg.i2p/hosts.txt" comment:"URL of a hosts.txt feed to fetch over I2P twice a day"`
+	// HostsCache is the file that keeps the names from Subscriptions across restarts.
+	HostsCache string `toml:"hosts-cache" value:"file" example:"/var/lib/onelease/subscribed.txt" comment:"file that keeps subscribed names across restarts"`
+}
+
+// Empty reports whether c has no source.
+func (c Names) Empty() bool { return len(c.Hosts) == 0 && len(c.Subscriptions) == 0 }
+
+// Validate returns an error for the first invalid setting. It reads no file.
+func (c Names) Validate() error {
+	for _, s := range c.Subscriptions {
+		u, err := url.Parse(s)
+		if err != nil || u.Scheme != "http" || u.User != nil || !strings.HasSuffix(i2p.HostName(u.Hostname()), ".i2p") {
+			return tomlconf.At(errors.New("subscriptions are fetched over I2P only: want http://NAME.i2p/PATH, without a user name"), "subscriptions")
+		}
+	}
+	if c.HostsCache != "" && len(c.Subscriptions) == 0 {
+		return tomlconf.At(errors.New("hosts-cache has no effect without subscriptions"), "hosts-cache")
+	}
+	return nil
+}
+
+// A Book resolves host names. It is safe for concurrent use. A nil Book knows no name.
+type Book struct {
+	config  Names
+	connect Connect
+	log     *slog.Logger
+
+	stop    context.CancelFunc
+	running sync.WaitGroup
+	fetched chan struct{} // closed once each subscription has been tried
+
+	saving sync.Mutex // held while the cache is written
+
+	mu         sync.Mutex
+	files      []*hostsFile
+	subscribed map[string]i2p.Destination
+}
+
+// Open reads the files of c, and starts to fetch its subscriptions. It returns nil if c is empty.
+func Open(c Names, connect Connect, log *slog.Logger) (*Book, error) {
+	if err := c.Validate(); err != nil || c.Empty() {
+		return nil, err
+	}
+	b := &Book{config: c, connect: connect, log: log.With("part", "names"), fetched: make(chan struct{}), subscribed: map[string]i2p.Destination{}}
+	for _, path := range c.Hosts {
+		f := &hostsFile{path: path}
+		if err := f.refresh(b.log); err != nil {
+			return nil, err
+		}
+		b.files = append(b.files, f)
+	}
+	if err := b.loadCache(); err != nil {
+		return nil, err
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	b.stop = stop
+	b.running.Go(func() { b.subscribe(ctx) })
+	return b, nil
+}
+
+// Close stops fetching.
+func (b *Book) Close() {
+	if b != nil {
+		b.stop()
+		b.running.Wait()
+	}
+}
+
+// Lookup returns the Destination of a host name. For an unknown one it waits until the subscriptions have
+// been tried once, or ctx is done.
+func (b *Book) Lookup(ctx context.Context, name string) (i2p.Destination, bool) {
+	if name = i2p.HostName(name); b == nil || checkName(name) != nil {
+		return i2p.Destination{}, false
+	}
+	if dest, ok := b.find(name); ok {
+		return dest, true
+	}
+	select {
+	case <-b.fetched:
+	case <-ctx.Done():
+	}
+	return b.find(name)
+}
+
+func (b *Book) find(name string) (i2p.Destination, bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, f := range b.files {
+		err := f.refresh(b.log)
+		if err != nil && !f.failed {
+			b.log.Warn("cannot read a hosts file: its last entries stay in use", "error", err)
+		}
+		f.failed = err != nil
+		if dest, ok := f.names[name]; ok {
+			return dest, true
+		}
+	}
+	dest, ok := b.subscribed[name]
+	return dest, ok
+}
+
+// A hostsFile is the last readable version of a hosts.txt file.
+type hostsFile struct {
+	path   string
+	info   os.FileInfo // of the last version, readable or not
+	names  map[string]i2p.Destination
+	err    error // of that version
+	failed bool  // an error has been logged
+}
+
+// refresh reads the file if it has changed.
+func (f *hostsFile) refresh(log *slog.Logger) error {
+	info, err := os.Stat(f.path)
+	if err != nil {
+		return fmt.Errorf("hosts file: %w", err)
+	}
+	if f.info == nil || !os.SameFile(info, f.info) || !info.ModTime().Equal(f.info.ModTime()) || info.Size() != f.info.Size() {
+		f.info, f.err = info, f.read(log)
+	}
+	return f.err
+}
+
+func (f *hostsFile) read(log *slog.Logger) error {
+	content, err := userfile.Read(f.path, maxFile, "hosts file")
+	if err != nil {
+		return err
+	}
+	entries, skipped := parseHosts(string(userfile.Text(content)))
+	if skipped != nil && len(entries) == 0 {
+		return userfile.Mistake(fmt.Errorf("hosts file %s has no valid entry: %w", f.path, skipped))
+	}
+	if skipped != nil {
+		log.Warn("skipped invalid lines of a hosts file", "file", f.path, "first", skipped)
+	}
+	f.names = make(map[string]i2p.Destination, len(entries))
+	for _, e := range entries {
+		e.addTo(f.names)
+	}
+	return nil
+}
+
+// addTo adds a new name. A known one changes only if its Destination has signed for that.
+func (e entry) addTo(names map[string]i2p.Destination) (changed bool) {
+	if names[e.name] != e.replaces && !names[e.name].IsZero() {
+		return false
+	}
+	names[e.name] = e.dest
+	return true
+}

@@ -1,0 +1,103 @@
+// Package admission decides which visitors may open a stream: by access list, and by the rate
+// at which they open streams. SAM sessions and the proxy service share it.
+package admission
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/lib/lru"
+)
+
+// A List is a set of visitors.
+type List map[i2p.Hash]bool
+
+// ParseList parses b32 addresses and base64 hashes of Destinations.
+func ParseList(names []string) (List, error) {
+	list := make(List, len(names))
+	for _, name := range names {
+		hash, err := parseHash(strings.TrimSpace(name))
+		if err != nil {
+			return nil, err
+		}
+		list[hash] = true
+	}
+	return list, nil
+}
+
+func parseHash(name string) (i2p.Hash, error) {
+	if hash, err := i2p.ParseBase32(name); err == nil || strings.HasSuffix(name, ".i2p") {
+		return hash, err
+	}
+	raw, err := i2p.Base64.DecodeString(name)
+	if err != nil || len(raw) != i2p.HashSize {
+		return i2p.Hash{}, fmt.Errorf("%.20q: want hashes in base64 or b32 addresses", name)
+	}
+	return i2p.Hash(raw), nil
+}
+
+// Rates are numbers of streams per minute, hour and day. Zero or less is no limit.
+type Rates [3]int
+
+var periods = [len(Rates{})]time.Duration{time.Minute, time.Hour, 24 * time.Hour}
+
+// maxVisitors is the number of most recent visitors whose counts are certain to be kept.
+const maxVisitors = 8192
+
+// A Limiter counts new streams in fixed periods. The zero value admits all. It is not safe for
+// concurrent use.
+type Limiter struct {
+	// Each limits each visitor, and Total all visitors together.
+	Each, Total Rates
+
+	total    counts
+	visitors lru.Cache[i2p.Hash, *counts]
+}
+
+// Allow counts a new stream and returns true, unless it would exceed a limit. now is the time since
+// any fixed moment.
+func (l *Limiter) Allow(visitor i2p.Hash, now time.Duration) bool {
+	if !l.total.within(l.Total, now) {
+		return false
+	}
+	if l.Each != (Rates{}) {
+		c, ok := l.visitors.Get(visitor)
+		if !ok {
+			c = new(counts)
+			l.visitors.Size = maxVisitors
+			l.visitors.Put(visitor, c)
+		}
+		if !c.within(l.Each, now) {
+			return false
+		}
+		c.add()
+	}
+	l.total.add()
+	return true
+}
+
+// counts are the streams of the current minute, hour and day.
+type counts struct {
+	period [len(periods)]time.Duration
+	count  Rates
+}
+
+// within reports whether the counts are below limits. They restart with each period.
+func (c *counts) within(limits Rates, now time.Duration) bool {
+	ok := true
+	for i, length := range periods {
+		if period := now / length; period != c.period[i] {
+			c.period[i], c.count[i] = period, 0
+		}
+		ok = ok && (limits[i] <= 0 || c.count[i] < limits[i])
+	}
+	return ok
+}
+
+func (c *counts) add() {
+	for i := range c.count {
+		c.count[i]++
+	}
+}

@@ -1,0 +1,46 @@
+// Package hoporder fixes the positions that a peer may take in a pool's tunnels. A secret key divides
+// all peers into quarters, so that few ever become our neighbour, and none is seen at both ends.
+// Routers apply the rule, and a balancer that selects hops follows it.
+package hoporder
+
+import (
+	"crypto/sha256"
+
+	"github.com/onelease/onelease/i2p"
+)
+
+// A Key orders the peers for one direction of one pool.
+type Key [32]byte
+
+// NewKey derives a Key from a pool's secret. The directions differ, or else the far ends of both
+// would be the same few routers.
+func NewKey(secret [32]byte, inbound bool) Key {
+	direction := "outbound"
+	if inbound {
+		direction = "inbound"
+	}
+	return sha256.Sum256(append([]byte(direction), secret[:]...))
+}
+
+// Rank returns a peer's position in the order.
+func (k Key) Rank(peer i2p.Hash) i2p.Hash {
+	var b [64]byte
+	copy(b[copy(b[:], k[:]):], peer[:])
+	return sha256.Sum256(b[:])
+}
+
+// Allows reports whether a peer may take a place in a tunnel. Place 0 is our neighbour.
+func (k Key) Allows(peer i2p.Hash, place, length int) bool {
+	switch quarter := k.Rank(peer)[0] & 3; {
+	case length == 1:
+		return true
+	case length == 2:
+		return int(quarter/2) == place
+	case place == 0:
+		return quarter == 0
+	case place == length-1:
+		return quarter == 1
+	default:
+		return quarter >= 2
+	}
+}

@@ -1,0 +1,145 @@
+package leaseplan
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/protocol/mimic"
+)
+
+const (
+	// The delay after a failed publication doubles between these bounds. Routers retry with their own
+	// backoff, so an attempt that fails quickly has sent nothing.
+	minPublishDelay = 50 * time.Millisecond
+	maxPublishDelay = 2 * time.Second
+	// warnAfter is the number of failures that is logged. At a start there may be no tunnel yet.
+	warnAfter = 7
+	// verifyInterval is how often the netDB is asked whether it still has the LeaseSet, as by i2pd.
+	verifyInterval = 100 * time.Second
+	// crossCheckDelay replaces the first of these intervals if the netDB's previous LeaseSet would not
+	// last that long: a faulty router may have confirmed the new one falsely.
+	crossCheckDelay = 10 * time.Second
+	// publishTimeout is how long one router may try before another one does.
+	publishTimeout = time.Minute
+	lookupTimeout  = time.Minute
+)
+
+// A publication times the stores at floodfills. Storing each LeaseSet immediately would distinguish
+// the site from those on i2pd.
+type publication struct {
+	last, next *Signed // published, and waiting
+	sent, at   time.Time
+}
+
+// begin returns how long ls must wait. If that is 0, it counts as published.
+func (p *publication) begin(ls *Signed, urgent bool, now time.Time) time.Duration {
+	if ls != p.next {
+		p.next, p.at = ls, now.Add(mimic.PublishIn(p.sent, now))
+	}
+	if !urgent && now.Before(p.at) {
+		return p.at.Sub(now)
+	}
+	p.last, p.sent = ls, now
+	return 0
+}
+
+// publish has routers publish the current LeaseSet until one succeeds, and again when the netDB no
+// longer has it.
+func (p *Plan) publish(ctx context.Context) {
+	failures := 0
+	for ctx.Err() == nil && !p.Retired() {
+		for _, router := range p.responsive() {
+			now := p.config.Now()
+			p.mu.Lock()
+			r, signed, leases, delay := p.routers[router], p.current, p.listed, verifyInterval
+			if r == nil {
+				p.mu.Unlock()
+				continue
+			}
+			publish := r.publish
+			if len(p.routers) > 1 && !p.anyLiveLocked(p.confirmed, now.Add(verifyInterval)) {
+				delay = crossCheckDelay
+			}
+			p.mu.Unlock()
+			attempt, cancel := context.WithTimeout(ctx, publishTimeout)
+			err := publish(attempt, signed)
+			cancel()
+			if ctx.Err() != nil {
+				return
+			}
+			if err == nil {
+				p.mu.Lock()
+				p.netDB.Stored, p.netDB.StoredBy, p.netDB.StoredAt = signed, router, now
+				p.mu.Unlock()
+				p.confirm(leases, router)
+				if p.watch(ctx, signed, router, delay); ctx.Err() != nil || p.Retired() {
+					return
+				}
+				failures = 0
+				continue
+			}
+			p.mu.Lock()
+			p.netDB.Err, p.netDB.By, p.netDB.At = err, router, now
+			p.mu.Unlock()
+			if failures++; failures == warnAfter {
+				p.config.Log.Warn("the LeaseSet is not published yet: trying again", "err", err)
+			}
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(min(minPublishDelay<<min(failures, 10), maxPublishDelay)):
+		}
+	}
+}
+
+// responsive returns the routers that are not suspected, in random order.
+func (p *Plan) responsive() []any {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	routers := slices.DeleteFunc(slices.Collect(maps.Keys(p.routers)), p.config.Suspected)
+	rand.Shuffle(len(routers), func(i, j int) { routers[i], routers[j] = routers[j], routers[i] })
+	return routers
+}
+
+// watch returns when the netDB no longer has a LeaseSet that was published: floodfills come and go. It
+// asks another router than the one that published it, first after delay.
+func (p *Plan) watch(ctx context.Context, ls *Signed, router any, delay time.Duration) {
+	for ; ; delay = verifyInterval {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(delay):
+		}
+		lookup, cancel := context.WithTimeout(ctx, lookupTimeout)
+		found, by, err := p.config.Find(lookup, ls.Destination.Hash(), router)
+		cancel()
+		switch {
+		case ctx.Err() != nil:
+			return
+		case errors.Is(err, i2p.ErrNotFound):
+			p.confirm(nil, by)
+			return
+		case err == nil:
+			if p.confirm(found.Leases, by); found.Published.Before(ls.Published) {
+				return
+			}
+		}
+	}
+}
+
+// confirm records the leases that a router saw in the netDB, nil if it saw no LeaseSet.
+func (p *Plan) confirm(leases []i2p.Lease, by any) {
+	now := p.config.Now()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.trackFindableLocked(now)
+	p.confirmed, p.netDB.By, p.netDB.At = leases, by, now
+	if p.netDB.Misses++; leases != nil {
+		p.netDB.Found, p.netDB.Err, p.netDB.Misses = now, nil, 0
+	}
+}

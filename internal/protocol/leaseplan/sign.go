@@ -1,0 +1,153 @@
+package leaseplan
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/protocol/mimic"
+)
+
+const (
+	// maxAhead is how far in the future an urgent LeaseSet may be dated.
+	maxAhead = 5 * time.Second
+	// RefusedAhead is how far in the future a LeaseSet is dated that floodfills refuse. No later one
+	// needs to be newer than such a one.
+	RefusedAhead = 2 * time.Minute
+)
+
+// sign makes a LeaseSet of the live tunnels if they have changed. If it is too early for another one,
+// it returns how long to wait.
+func (p *Plan) sign(urgent bool) (delay time.Duration, err error) {
+	p.signing.Lock()
+	defer p.signing.Unlock()
+	now := p.config.Now()
+	p.mu.Lock()
+	draft := p.draftLocked(now, nil)
+	due := p.dueLocked(draft.Leases, now)
+	if due {
+		delay = p.delayLocked(now, urgent)
+		p.stale = p.stale && delay > 0
+	}
+	p.mu.Unlock()
+	if !due || delay > 0 {
+		return delay, nil
+	}
+	leases := slices.Clone(draft.Leases)
+	ls, err := p.signDraft(draft)
+	if err == nil {
+		err = p.config.Install(ls, urgent)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.signErr = err; err != nil {
+		p.stale = true
+	} else {
+		p.current, p.listed = ls, leases
+	}
+	return 0, err
+}
+
+// Detour signs a LeaseSet without the suspected routers, for the visitors that use them. It is never
+// published. The result is nil if the rate limit forbids one, or no lease would be left.
+func (p *Plan) Detour() ([]byte, error) {
+	p.signing.Lock()
+	defer p.signing.Unlock()
+	now := p.config.Now()
+	p.mu.Lock()
+	draft, allowed := p.draftLocked(now, p.config.Suspected), p.delayLocked(now, true) <= 0
+	p.mu.Unlock()
+	if !allowed || len(draft.Leases) == 0 {
+		return nil, nil
+	}
+	ls, err := p.signDraft(draft)
+	if err != nil {
+		return nil, err
+	}
+	return ls.Bytes, nil
+}
+
+// dueLocked reports whether a LeaseSet with these leases should replace the current one. A lease that
+// has merely expired is no reason.
+func (p *Plan) dueLocked(leases []i2p.Lease, now time.Time) bool {
+	lacksOneOf := func(list, others []i2p.Lease) bool {
+		return slices.ContainsFunc(others, func(l i2p.Lease) bool { return l.End.After(now) && !slices.ContainsFunc(list, l.SameTunnel) })
+	}
+	extended := slices.ContainsFunc(leases, func(l i2p.Lease) bool {
+		i := slices.IndexFunc(p.listed, l.SameTunnel)
+		return i >= 0 && l.End.Sub(p.listed[i].End) > retiredRefresh
+	})
+	clockSetBack := p.signedDate.Sub(now) > RefusedAhead
+	return len(leases) > 0 && (p.stale || clockSetBack || extended || lacksOneOf(p.listed, leases) || lacksOneOf(leases, p.listed))
+}
+
+// delayLocked returns how long the next LeaseSet must wait. Each is dated at least a second after the
+// last, so only urgent ones may be dated ahead of the clock, by up to maxAhead. If dates are further
+// ahead, as after the clock was set back, signing is slow enough for the clock to catch up.
+func (p *Plan) delayLocked(now time.Time, urgent bool) time.Duration {
+	if p.retired || p.dated.IsZero() {
+		return 0
+	}
+	ahead, since := p.dated.Add(time.Second).Sub(now), time.Since(p.signedAt)
+	if urgent {
+		return min(ahead-maxAhead, 2*time.Second-since)
+	}
+	return min(ahead, maxAhead-since)
+}
+
+// draftLocked returns an unsigned LeaseSet of all routers but those that skip, if set, selects.
+func (p *Plan) draftLocked(now time.Time, skip func(router any) bool) *i2p.LeaseSet2 {
+	var routers []*reported
+	for name, r := range p.routers {
+		if skip == nil || !skip(name) {
+			routers = append(routers, r)
+		}
+	}
+	slices.SortFunc(routers, func(a, b *reported) int { return a.order - b.order })
+	most := i2p.MaxLeases
+	if len(routers) > 1 {
+		most = cmp.Or(p.config.Leases, mimic.Tunnels)
+	}
+	lists := make([][]i2p.Lease, len(routers))
+	for i, r := range routers {
+		lists[i] = validLeases(r.leases, most, now)
+	}
+	ls := &i2p.LeaseSet2{Leases: mimic.List(lists, now)}
+	if p.retired {
+		for i, l := range ls.Leases {
+			if latest := now.Add(retiredLifetime); l.End.After(latest) {
+				ls.Leases[i].End = latest
+			}
+		}
+	}
+	if p.config.Unpublished {
+		ls.Flags = i2p.FlagUnpublished
+	}
+	return ls
+}
+
+// validLeases returns the first of a router's leases that may be listed. i2pd rejects a whole LeaseSet
+// for one lease that ends too late.
+func validLeases(leases []i2p.Lease, most int, now time.Time) (valid []i2p.Lease) {
+	for _, l := range leases {
+		left := l.End.Sub(now)
+		if len(valid) < most && left > 0 && left <= i2p.MaxLeaseSetLife && !slices.ContainsFunc(valid, l.SameTunnel) {
+			valid = append(valid, l)
+		}
+	}
+	return valid
+}
+
+// signDraft is called with p.signing held.
+func (p *Plan) signDraft(draft *i2p.LeaseSet2) (*Signed, error) {
+	ls, err := p.config.Sign(draft)
+	if err != nil {
+		return nil, err
+	}
+	now := p.config.Now()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.signedAt, p.signedDate, p.dated = time.Now(), now.Round(0), ls.Published
+	return ls, nil
+}

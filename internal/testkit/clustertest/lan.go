@@ -1,0 +1,119 @@
+package clustertest
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/lib/retry"
+)
+
+// A LAN connects named machines in memory, with latency and faults.
+type LAN struct {
+	// RoundTrip, if set, returns the round trip between two machines.
+	RoundTrip func(a, b string) time.Duration
+
+	mu        sync.Mutex
+	listeners map[string]func(context.Context) (net.Conn, error)
+	blocked   map[[2]string]bool // from and to; "" is any machine
+	conns     map[string][]net.Conn
+}
+
+// Serve has connections to a machine made by dial.
+func (n *LAN) Serve(machine string, dial func(context.Context) (net.Conn, error)) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.listeners == nil {
+		n.listeners = map[string]func(context.Context) (net.Conn, error){}
+	}
+	n.listeners[machine] = dial
+}
+
+// Listen returns the one listener of a machine.
+func (n *LAN) Listen(machine string) net.Listener {
+	ln := memconn.Listen(machine + ":7670")
+	n.Serve(machine, ln.Dial)
+	return ln
+}
+
+// Block stalls all data from one machine to another, until Heal. An empty name means all machines.
+func (n *LAN) Block(from, to string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.blocked == nil {
+		n.blocked = map[[2]string]bool{}
+	}
+	n.blocked[[2]string{from, to}] = true
+}
+
+// Hang makes a machine look frozen to all others.
+func (n *LAN) Hang(machine string) {
+	n.Block(machine, "")
+	n.Block("", machine)
+}
+
+// Heal ends all stalls. Stalled data then arrives, as with TCP.
+func (n *LAN) Heal() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.blocked = nil
+}
+
+func (n *LAN) passes(from, to string) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return !n.blocked[[2]string{from, to}] && !n.blocked[[2]string{from, ""}] && !n.blocked[[2]string{"", to}]
+}
+
+// Connected reports whether data passes both ways.
+func (n *LAN) Connected(a, b string) bool { return a == b || n.passes(a, b) && n.passes(b, a) }
+
+// Cut closes a machine's connections.
+func (n *LAN) Cut(machine string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, conn := range n.conns[machine] {
+		conn.Close()
+	}
+	delete(n.conns, machine)
+}
+
+// retransmitInterval is how often stalled data is tried again.
+const retransmitInterval = 500 * time.Millisecond
+
+// Dial connects a machine to "machine:port".
+func (n *LAN) Dial(ctx context.Context, from, address string) (net.Conn, error) {
+	to, _, _ := strings.Cut(address, ":")
+	var roundTrip time.Duration
+	if n.RoundTrip != nil {
+		roundTrip = n.RoundTrip(from, to)
+	}
+	for retry.Sleep(ctx, roundTrip) && !n.Connected(from, to) {
+		retry.Sleep(ctx, retransmitInterval)
+	}
+	n.mu.Lock()
+	dial := n.listeners[to]
+	n.mu.Unlock()
+	if ctx.Err() != nil || dial == nil {
+		return nil, cmp.Or(ctx.Err(), error(syscall.ECONNREFUSED))
+	}
+	far, err := dial(ctx)
+	if err != nil {
+		return nil, err
+	}
+	client, near := memconn.Pair(address)
+	go relay(near, far, roundTrip/2, func() bool { return n.passes(from, to) })
+	go relay(far, near, roundTrip/2, func() bool { return n.passes(to, from) })
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.conns == nil {
+		n.conns = map[string][]net.Conn{}
+	}
+	n.conns[from], n.conns[to] = append(n.conns[from], near), append(n.conns[to], far)
+	return client, nil
+}

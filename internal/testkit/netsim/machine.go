@@ -1,0 +1,116 @@
+package netsim
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/internal/protocol/routerenv"
+)
+
+// port is that of all published addresses. No socket is ever opened for them.
+const port = 20000
+
+// A Machine runs one real router at a time. Its network and its clock can be made to fail.
+type Machine struct {
+	// Config is what Start uses. By default the router publishes no address and logs nothing.
+	Config router.Config
+
+	n         *Network
+	address   netip.Addr
+	unplugged bool
+	clock     time.Duration
+}
+
+// NewMachine returns a working machine with an IPv4 address and an empty router directory.
+func (n *Network) NewMachine() *Machine {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.machines++
+	m := &Machine{n: n, address: netip.AddrFrom4([4]byte{90, byte(n.machines), 0, 1})}
+	m.Config = router.Config{
+		Dir: n.t.TempDir(), Log: slog.New(slog.DiscardHandler),
+		Network: &router.Network{ID: networkID, Simulated: m, Reseed: reseedServers{m}.config()},
+	}
+	return m
+}
+
+// Start starts the machine's router. It is closed at the end of the test, if not before.
+func (m *Machine) Start() *router.Router {
+	r, err := router.Start(context.Background(), m.Config)
+	if err != nil {
+		m.n.t.Fatal(err)
+	}
+	m.n.t.Cleanup(func() { _ = r.Close() }) // tests that care about saving close it themselves
+	return r
+}
+
+// SetAddress changes the machine's IP address, which silently cuts its connections. With the zero
+// Addr, new connections fail immediately.
+func (m *Machine) SetAddress(a netip.Addr) {
+	m.n.mu.Lock()
+	defer m.n.mu.Unlock()
+	m.address = a
+}
+
+// SetUnplugged starts or stops dropping all packets.
+func (m *Machine) SetUnplugged(unplugged bool) {
+	m.n.mu.Lock()
+	defer m.n.mu.Unlock()
+	m.unplugged = unplugged
+}
+
+// SetClock sets how far the wall clock is ahead. That affects handshakes, RouterInfos and routing
+// keys, but not the dates in tunnel messages and LeaseSets.
+func (m *Machine) SetClock(ahead time.Duration) {
+	m.n.mu.Lock()
+	defer m.n.mu.Unlock()
+	m.clock = ahead
+}
+
+func (m *Machine) onlineLocked() bool { return m.address.IsValid() && !m.unplugged }
+
+// Now implements routerenv.Machine.
+func (m *Machine) Now() time.Time {
+	m.n.mu.Lock()
+	defer m.n.mu.Unlock()
+	return time.Now().Add(m.clock).Round(0)
+}
+
+// Addresses implements routerenv.Machine.
+func (m *Machine) Addresses() ([]netip.Addr, error) {
+	m.n.mu.Lock()
+	defer m.n.mu.Unlock()
+	if !m.address.IsValid() {
+		return nil, nil
+	}
+	return []netip.Addr{m.address}, nil
+}
+
+// Introduce has strangers hand their RouterInfos to a running router: fast floodfills, in many
+// networks, that no honest router names. The result counts the messages they have received since.
+func (n *Network) Introduce(to i2p.Hash, strangers int) (received func() int) {
+	n.mu.Lock()
+	t, all := n.transports[to], make([]*peer, strangers)
+	for i := range all {
+		all[i] = n.newPeerLocked(-len(n.peers), 0, time.Now())
+	}
+	n.mu.Unlock()
+	for _, p := range all {
+		t.config.Learned(p.info(time.Now()))
+		t.config.Receive(p.hash, p.greeting())
+	}
+	return func() (sum int) {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		for _, p := range all {
+			sum += p.received
+		}
+		return sum
+	}
+}
+
+var _ routerenv.Machine = (*Machine)(nil)

@@ -1,0 +1,182 @@
+// Package netsim simulates an I2P network of the public one's size for real routers, on the
+// virtual clock of testing/synctest. Everything above a router's transport is the product's code,
+// with real messages and cryptography. DESIGN.md describes the model and its limits.
+//
+//	synctest.Test(t, func(t *testing.T) {
+//		n := netsim.New(t, netsim.Config{Seed: 1})
+//		site := n.NewSite(n.NewMachine().Start())
+//		time.Sleep(time.Hour)
+//		visit := site.Visit()
+//	})
+//
+// Package i2p/simnet, by contrast, simulates stock routers as an I2CP client sees them.
+package netsim
+
+import (
+	"cmp"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/i2np"
+	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/internal/lib/retry"
+)
+
+const networkID = 99
+
+// Config describes a network. The zero value has the figures of the public one.
+type Config struct {
+	// Seed fixes the peers: identities, properties and when they run. The real routers make their own
+	// random choices, so two runs with one seed are statistically alike, not identical.
+	Seed uint64
+	// Routers is the number of honest peers, 30,000 if 0. Floodfills of them are floodfills, 2,000 if 0.
+	Routers, Floodfills int
+	// BuildSuccess is about the share of a router's tunnel builds that succeed, 0.25 if 0.
+	BuildSuccess float64
+	// Crowd is a number of additional peers in a single /16. They are fast, always run and accept
+	// every tunnel. As floodfills they acknowledge stores, discard them and only name each other.
+	Crowd int
+	// Stored, if set, is called with each LeaseSet that a real router stores at a floodfill. It must
+	// not call the Network.
+	Stored func(*i2p.LeaseSet2)
+}
+
+// A Network is a set of simulated peers and of Machines with real routers.
+type Network struct {
+	t      testing.TB
+	config Config
+	start  time.Time
+
+	// mu guards the rest, and all peers, Machines and transports. It is not held while a router or
+	// a hop handles a message.
+	mu         sync.Mutex
+	rand       *rand.Rand
+	acceptance float64 // of an average hop
+	slots      []*peer // floodfills first; nil until needed
+	peers      map[i2p.Hash]*peer
+	floodfills []*peer // sorted by hash
+	hops       map[*peer]*hop
+	leaseSets  map[i2p.Hash]map[*peer]leaseSet
+	transports map[i2p.Hash]*transport
+	machines   int
+	seedAge    time.Duration
+}
+
+// New returns a network that runs until the test ends. It must be called in a synctest bubble.
+func New(t testing.TB, c Config) *Network {
+	n := newNetwork(c, time.Now())
+	n.t = t
+	n.indexFloodfillsLocked()
+	var running sync.WaitGroup
+	running.Go(func() {
+		for retry.Sleep(t.Context(), sweepInterval) {
+			n.sweep()
+		}
+		n.sweep()
+	})
+	t.Cleanup(running.Wait)
+	return n
+}
+
+func newNetwork(c Config, start time.Time) *Network {
+	c.Routers, c.Floodfills = cmp.Or(c.Routers, 30_000), cmp.Or(c.Floodfills, 2000)
+	n := &Network{
+		config: c, start: start, rand: rand.New(rand.NewPCG(c.Seed, 0)),
+		slots: make([]*peer, c.Crowd+c.Routers), peers: map[i2p.Hash]*peer{}, hops: map[*peer]*hop{},
+		leaseSets: map[i2p.Hash]map[*peer]leaseSet{}, transports: map[i2p.Hash]*transport{},
+	}
+	n.SetBuildSuccess(cmp.Or(c.BuildSuccess, 0.25))
+	return n
+}
+
+// selectionGain is how much more often a router's builds succeed than those through three average
+// peers, since it prefers good peers and some of its tunnels are shorter. Published success rates
+// include that gain.
+const selectionGain = 1.4
+
+// SetBuildSuccess changes Config.BuildSuccess.
+func (n *Network) SetBuildSuccess(p float64) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.acceptance = math.Cbrt(p / selectionGain)
+}
+
+// Populate creates all peers now rather than on first use, so that the simulation's own memory does
+// not grow afterwards.
+func (n *Network) Populate() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for slot := range n.slots {
+		n.peerLocked(slot)
+	}
+}
+
+// InCrowd reports whether a router is one of Config.Crowd.
+func (n *Network) InCrowd(router i2p.Hash) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	p := n.peers[router]
+	return p != nil && p.crowd
+}
+
+const (
+	sweepInterval = 10 * time.Minute
+	// hopLifetime exceeds that of a transit tunnel.
+	hopLifetime = 12 * time.Minute
+)
+
+// sweep replaces floodfills that have left, and releases what has expired.
+func (n *Network) sweep() {
+	n.mu.Lock()
+	if len(n.transports) > 0 { // weeks without a router cost nothing
+		n.indexFloodfillsLocked()
+	}
+	n.expireLocked()
+	var idle []*tunnel.Tunnels
+	for p, h := range n.hops {
+		if time.Since(h.asked) > hopLifetime || n.t.Context().Err() != nil {
+			idle = append(idle, h.accepting, h.refusing)
+			delete(n.hops, p)
+		}
+	}
+	n.mu.Unlock()
+	for _, tunnels := range idle {
+		if tunnels != nil {
+			tunnels.Close()
+		}
+	}
+}
+
+func (n *Network) indexFloodfillsLocked() {
+	n.floodfills = n.floodfills[:0]
+	for slot := range n.config.Crowd + n.config.Floodfills {
+		n.floodfills = append(n.floodfills, n.peerLocked(slot))
+	}
+	slices.SortFunc(n.floodfills, func(a, b *peer) int { return cmp.Compare(a.position, b.position) })
+}
+
+// lossRate is the probability that a running peer drops a message.
+const lossRate = 0.001
+
+// sendLocked delivers a copy of m to a peer or a real router after the given delay.
+func (n *Network) sendLocked(from, to i2p.Hash, m i2np.Message, delay time.Duration) {
+	m.Body = slices.Clone(m.Body)
+	if t := n.transports[to]; t != nil {
+		time.AfterFunc(delay, func() { t.receive(from, m) })
+	} else if p := n.peers[to]; p != nil && n.rand.Float64() >= lossRate {
+		time.AfterFunc(delay, func() { p.receive(from, m) })
+	}
+}
+
+// must panics on errors that only a bug in the simulation can cause.
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}

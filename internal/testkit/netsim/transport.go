@@ -1,0 +1,309 @@
+package netsim
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/i2np"
+	"github.com/onelease/onelease/i2p/router/ntcp2"
+	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/protocol/routerenv"
+)
+
+// The timeouts and checks of NTCP2.
+const (
+	dialTimeout    = 10 * time.Second
+	writeTimeout   = 30 * time.Second
+	idleTimeout    = 2 * time.Minute
+	refusalTimeout = time.Minute
+	maxSkew        = time.Minute
+	maxInfoAge     = 90 * time.Minute
+	maxInfoAhead   = 2 * time.Minute
+	// handshakeTrips counts one-way delays: TCP's handshake, then NTCP2's.
+	handshakeTrips = 4
+)
+
+var (
+	errUnreachable = errors.New("network is unreachable")
+	errClock       = errors.New("clock skew")
+)
+
+// A transport stands in for a real router's ntcp2.Transport. The router always dials.
+type transport struct {
+	*Machine
+	config  ntcp2.Config
+	ctx     context.Context
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+
+	sessions map[i2p.Hash]*session
+	refused  map[i2p.Hash]time.Time
+	stats    ntcp2.Stats
+}
+
+type session struct {
+	peer          *peer // nil if it has left the network
+	local, remote netip.Addr
+	cancel        context.CancelFunc
+	dialed        chan struct{} // closed once err is set
+	err           error
+	established   bool
+	rejected      bool
+	queue         []i2np.Message // while dialing
+	active        time.Time
+	unacked       time.Time // since when sent data has been lost; zero if none
+}
+
+// NewTransport implements routerenv.Machine.
+func (m *Machine) NewTransport(c ntcp2.Config) (routerenv.Transport, error) {
+	t := &transport{Machine: m, config: c, sessions: map[i2p.Hash]*session{}, refused: map[i2p.Hash]time.Time{}}
+	t.ctx, t.cancel = context.WithCancel(context.Background())
+	return t, nil
+}
+
+func (t *transport) Serve() {
+	t.n.mu.Lock()
+	defer t.n.mu.Unlock()
+	t.n.transports[t.config.Router] = t
+	t.n.indexFloodfillsLocked()
+}
+
+func (t *transport) Close() error {
+	t.n.mu.Lock()
+	delete(t.n.transports, t.config.Router)
+	t.cancel()
+	t.n.mu.Unlock()
+	t.running.Wait()
+	return nil
+}
+
+func (t *transport) Reset() {
+	t.n.mu.Lock()
+	defer t.n.mu.Unlock()
+	clear(t.refused)
+	for _, s := range t.sessions {
+		if s.established {
+			s.cancel()
+		}
+	}
+}
+
+// target returns the address of ri that the router's own RouterInfo allows it to dial.
+func (t *transport) target(ri *i2p.RouterInfo) netip.Addr {
+	own := t.config.Info().Addresses[0].Options
+	ipv6 := own["caps"] == "6" || strings.Contains(own["host"], ":")
+	for _, a := range ri.Addresses {
+		if host, err := netip.ParseAddr(a.Options["host"]); err == nil && host.Is6() == ipv6 {
+			return host
+		}
+	}
+	return netip.Addr{}
+}
+
+func (t *transport) Reachable(ri *i2p.RouterInfo) bool { return t.target(ri).IsValid() }
+
+// open returns the session with a peer, and dials if there is none.
+func (t *transport) open(to *i2p.RouterInfo) (*session, error) {
+	t.n.mu.Lock()
+	defer t.n.mu.Unlock()
+	hash := to.Hash()
+	switch {
+	case t.ctx.Err() != nil:
+		return nil, ntcp2.ErrClosed
+	case t.sessions[hash] != nil:
+		return t.sessions[hash], nil
+	case !t.Reachable(to):
+		return nil, ntcp2.ErrNoAddress
+	case time.Since(t.refused[hash]) < refusalTimeout:
+		return nil, ntcp2.ErrRefused
+	}
+	ctx, cancel := context.WithCancel(t.ctx)
+	s := &session{peer: t.n.peers[hash], local: t.address, remote: t.target(to), cancel: cancel, dialed: make(chan struct{})}
+	t.sessions[hash] = s
+	t.running.Go(func() {
+		defer cancel()
+		t.run(ctx, hash, s)
+	})
+	return s, nil
+}
+
+// run is the life of a session.
+func (t *transport) run(ctx context.Context, hash i2p.Hash, s *session) {
+	if s.err = t.dial(ctx, s); s.err == nil {
+		t.establish(s)
+		close(s.dialed)
+		for wait := 2 * s.peer.delay; wait > 0 && retry.Sleep(ctx, wait); {
+			wait = t.remaining(s)
+		}
+	}
+	t.n.mu.Lock()
+	delete(t.sessions, hash)
+	if s.err != nil {
+		t.stats.FailedOut++
+		close(s.dialed)
+	} else if s.rejected {
+		t.stats.Rejected++
+		t.refused[hash] = time.Now()
+	}
+	t.n.mu.Unlock()
+	if t.ctx.Err() == nil && (s.established || len(s.queue) > 0) {
+		t.config.Closed(hash, net.ErrClosed)
+	}
+}
+
+func (t *transport) dial(ctx context.Context, s *session) error {
+	t.n.mu.Lock()
+	works, clock := t.worksLocked(s), t.clock
+	t.n.mu.Unlock()
+	switch {
+	case s.local.BitLen() != s.remote.BitLen():
+		return errUnreachable
+	case !works:
+		retry.Sleep(ctx, dialTimeout)
+		return os.ErrDeadlineExceeded
+	case !retry.Sleep(ctx, handshakeTrips*s.peer.delay):
+		return ntcp2.ErrClosed
+	}
+	if t.config.Skew(s.peer.hash, -clock); clock.Abs() > maxSkew {
+		return errClock
+	}
+	return nil
+}
+
+// establish applies the checks that a peer makes after the dialer considers the handshake complete.
+func (t *transport) establish(s *session) {
+	t.n.mu.Lock()
+	defer t.n.mu.Unlock()
+	info := t.config.Info()
+	age, host := time.Since(info.Published), info.Addresses[0].Options["host"]
+	s.rejected = age > maxInfoAge || age < -maxInfoAhead || host != "" && host != s.local.String()
+	s.established, s.active = true, time.Now()
+	t.stats.Connected++
+	if s.peer.inSample(0, 50) { // i2pd greets, Java does not
+		t.n.sendLocked(s.peer.hash, t.config.Router, s.peer.greeting(), 2*s.peer.delay)
+	}
+	for _, m := range s.queue {
+		t.writeLocked(s, m)
+	}
+	s.queue = nil
+}
+
+// greeting is the message in which a peer sends its own RouterInfo.
+func (p *peer) greeting() i2np.Message {
+	return i2np.New(i2np.TypeDatabaseStore, i2np.DatabaseStore{Key: p.hash, Data: i2np.StoredRouterInfo(p.info(time.Now()))}.Body())
+}
+
+// remaining returns for how long a session certainly stays open.
+func (t *transport) remaining(s *session) time.Duration {
+	t.n.mu.Lock()
+	defer t.n.mu.Unlock()
+	switch {
+	case s.rejected:
+		return 0
+	case !s.unacked.IsZero():
+		return writeTimeout - time.Since(s.unacked)
+	}
+	return min(writeTimeout, idleTimeout-time.Since(s.active))
+}
+
+func (t *transport) worksLocked(s *session) bool {
+	return t.onlineLocked() && s.local == t.address && s.peer != nil && s.peer.running() && !s.rejected
+}
+
+func (t *transport) Connect(ctx context.Context, to *i2p.RouterInfo) error {
+	s, err := t.open(to)
+	if err != nil {
+		return err
+	}
+	select {
+	case <-s.dialed:
+		return s.err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (t *transport) Send(to *i2p.RouterInfo, m i2np.Message) error {
+	if _, err := t.open(to); err != nil {
+		return err
+	}
+	return t.SendConnected(to.Hash(), m)
+}
+
+func (t *transport) SendConnected(to i2p.Hash, m i2np.Message) error {
+	t.n.mu.Lock()
+	defer t.n.mu.Unlock()
+	switch s := t.sessions[to]; {
+	case s == nil:
+		return ntcp2.ErrNotConnected
+	case s.established:
+		t.writeLocked(s, m)
+	default:
+		m.Body = slices.Clone(m.Body)
+		s.queue = append(s.queue, m)
+	}
+	return nil
+}
+
+func (t *transport) writeLocked(s *session, m i2np.Message) {
+	t.stats.MessagesSent++
+	s.active = time.Now()
+	if t.worksLocked(s) {
+		s.unacked = time.Time{}
+		t.n.sendLocked(t.config.Router, s.peer.hash, m, s.peer.delayLocked())
+	} else if s.unacked.IsZero() {
+		s.unacked = s.active
+	}
+}
+
+// receive delivers a peer's message, if the router has a working session with it.
+func (t *transport) receive(from i2p.Hash, m i2np.Message) {
+	t.n.mu.Lock()
+	s := t.sessions[from]
+	if t.ctx.Err() != nil || s == nil || !s.established || !t.worksLocked(s) {
+		t.n.mu.Unlock()
+		return
+	}
+	s.active = time.Now()
+	t.stats.MessagesReceived++
+	t.running.Add(1)
+	defer t.running.Done()
+	t.n.mu.Unlock()
+	t.config.Receive(from, m)
+}
+
+func (t *transport) Remote(peer i2p.Hash) (netip.Addr, bool) {
+	t.n.mu.Lock()
+	defer t.n.mu.Unlock()
+	if s := t.sessions[peer]; s != nil && s.established {
+		return s.remote, true
+	}
+	return netip.Addr{}, false
+}
+
+func (t *transport) Peers() (all []ntcp2.Peer) {
+	t.n.mu.Lock()
+	defer t.n.mu.Unlock()
+	for hash, s := range t.sessions {
+		if s.established {
+			all = append(all, ntcp2.Peer{Router: hash, Address: netip.AddrPortFrom(s.remote, port)})
+		}
+	}
+	return all
+}
+
+func (t *transport) Stats() ntcp2.Stats {
+	t.n.mu.Lock()
+	defer t.n.mu.Unlock()
+	return t.stats
+}
+
+var _ routerenv.Transport = (*transport)(nil)

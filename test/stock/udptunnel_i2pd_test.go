@@ -1,0 +1,128 @@
+package stock
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/test/i2pd"
+)
+
+// TestUDPTunnel is a program that reaches a UDP service by a stock router's UDP tunnel, of the
+// oldest i2pd and of the newest: its packets come and are answered, and go on coming.
+func TestUDPTunnel(t *testing.T) {
+	for _, version := range []string{i2pd.Oldest, i2pd.Newest} {
+		t.Run(version, func(t *testing.T) {
+			t.Parallel()
+			udpTunnel(t, version)
+		})
+	}
+}
+
+func udpTunnel(t *testing.T, version string) {
+	keys, visitor := newKeys(t), remoteRouters[0]
+	local, err := net.ListenPacket("udp", "127.0.0.1:0") // a port that is free
+	if err != nil {
+		t.Fatal(err)
+	}
+	entry := local.LocalAddr().(*net.UDPAddr)
+	local.Close()
+	tunnels := filepath.Join(t.TempDir(), "tunnels.conf")
+	text := fmt.Sprintf("[udp]\ntype = udpclient\naddress = 127.0.0.1\nport = %d\ndestination = %s\ndestinationport = 7\n"+
+		"inbound.length = 1\noutbound.length = 1\n", entry.Port, keys.Destination.Base32())
+	if err := os.WriteFile(tunnels, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	routers := i2pd.Start(t, i2pd.Config{
+		Version: version, Routers: 13, Floodfills: floodfills, Killable: members,
+		Args: map[int][]string{visitor: {"--tunconf=" + tunnels}},
+	})
+	var came atomic.Int64
+	service := backend.Packets(backend.UDP, 7, func(_ context.Context, conn net.PacketConn) error {
+		for b := make([]byte, 2000); ; came.Add(1) {
+			n, from, err := conn.ReadFrom(b)
+			if err != nil {
+				return err
+			}
+			conn.WriteTo(b[:n], from) // or it is lost, as packets are
+		}
+	})
+	node, err := onelease.Start(onelease.Config{
+		Keys: keys, Dir: t.TempDir(), Routers: threeMembers(routers), Policy: testPolicy, Logger: quiet(t),
+		Service: service,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer node.Close()
+	took := await(t, 2*time.Minute, "the service in the netDB", func() bool {
+		return len(routers.LookupLeaseSet(t.Context(), keys.Destination.Hash())) > 0
+	})
+	t.Logf("published after %.1f s", took.Seconds())
+	program, err := net.DialUDP("udp", nil, entry)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer program.Close()
+	awaitEcho(t, program)
+	came.Store(0)
+
+	// Bursts, of more packets than a tunnel sends without an answer that they arrive. In each
+	// the first has its sender, and the others are raw.
+	const packets, burst = 600, 10
+	answered := make(chan int)
+	go func() {
+		n, b := 0, make([]byte, 2000)
+		for program.SetReadDeadline(time.Now().Add(10*time.Second)) == nil {
+			size, err := program.Read(b)
+			if err != nil || size != 200 {
+				break
+			}
+			if n++; binary.BigEndian.Uint32(b) == packets {
+				break
+			}
+		}
+		answered <- n
+	}()
+	for n := range uint32(packets) {
+		packet := make([]byte, 200)
+		binary.BigEndian.PutUint32(packet, n+1)
+		if _, err := program.Write(packet); err != nil {
+			t.Fatal(err)
+		}
+		if time.Sleep(5 * time.Millisecond); n%burst == burst-1 {
+			time.Sleep(150 * time.Millisecond)
+		}
+	}
+	got := <-answered
+	t.Logf("i2pd %s: of %d packets %d came and %d were answered", routers.Version, packets, came.Load(), got)
+	if got < packets/2 { // they may be lost, and are while a tunnel looks for another path
+		t.Errorf("%d of %d packets were answered", got, packets)
+	}
+}
+
+// awaitEcho sends until there is an answer: the tunnels of both ends are being built.
+func awaitEcho(t *testing.T, program *net.UDPConn) {
+	t.Helper()
+	for began := time.Now(); time.Since(began) < 2*time.Minute; {
+		program.Write([]byte("is anybody there?"))
+		program.SetReadDeadline(time.Now().Add(time.Second))
+		if _, err := program.Read(make([]byte, 100)); err == nil {
+			t.Logf("the first answer after %.1f s", time.Since(began).Seconds())
+			for err == nil { // answers that are still on their way
+				program.SetReadDeadline(time.Now().Add(2 * time.Second))
+				_, err = program.Read(make([]byte, 100))
+			}
+			return
+		}
+	}
+	t.Fatal("no packet was answered in two minutes")
+}
