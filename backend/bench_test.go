@@ -13,12 +13,13 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // startHost runs a Host outside synctest, with one frontend; sent packets are dropped.
 func startHost(t testing.TB) (*Host, *backendtest.Frontend) {
 	t.Helper()
-	keys := newKeys(t)
+	keys := testkit.Keys(t)
 	f := backendtest.NewFrontend(keys.Destination)
 	f.OnSend(func(sam.Packet) {})
 	host, err := NewHost(Config{
@@ -177,7 +178,7 @@ func TestStreamPathAllocations(t *testing.T) {
 
 // hostPath returns a function that takes one packet in and one out.
 func hostPath(t testing.TB, host *Host) func() {
-	remote := streaming.NewRemote(newKeys(t).Destination)
+	remote := streaming.NewRemote(testkit.Keys(t).Destination)
 	link, packet := streamLink{host}, make([]byte, 1800)
 	return func() {
 		link.Heard(remote, frontendsOf(host).conns[0])
@@ -202,7 +203,7 @@ func (l directLink) Heard(*streaming.Remote, any) {}
 // remote, by way of SAM; both ends run here.
 func BenchmarkStream(b *testing.B) {
 	host, frontend := startHost(b)
-	keys := newKeys(b)
+	keys := testkit.Keys(b)
 	stack, err := streaming.New(streaming.Config{
 		Origin: datagram.Origin{Destination: keys.Destination, Signer: keys},
 		Link:   directLink{frontend}, Logger: slog.New(slog.DiscardHandler),

@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // withCredentials has a rig sign with Credentials in place of its keys.
@@ -138,7 +139,7 @@ func TestExpiredPermissionSignsNothingNew(t *testing.T) {
 }
 
 func TestUselessPermissions(t *testing.T) {
-	other, keys := newKeys(t), newKeys(t)
+	other, keys := testkit.Keys(t), testkit.Keys(t)
 	good := backendtest.NewCredentials(t, keys).Permit(time.Hour)
 	foreign := backendtest.NewCredentials(t, other).Permit(time.Hour)
 	for name, c := range map[string]struct {
@@ -275,14 +276,14 @@ func TestCredentialsAllocateNothing(t *testing.T) {
 	if raceEnabled {
 		t.Skip("the race detector allocates")
 	}
-	keys := newKeys(t)
+	keys := testkit.Keys(t)
 	c := backendtest.NewCredentials(t, keys)
 	c.Permit(time.Hour)
 	host, err := NewHost(Config{Frontends: []Frontend{{Addr: "x"}}, Destination: keys.Destination, Credentials: c})
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, to, b, payload := host.self.Load(), newKeys(t).Destination.Hash(), make([]byte, 0, 4096), []byte("payload")
+	s, to, b, payload := host.self.Load(), testkit.Keys(t).Destination.Hash(), make([]byte, 0, 4096), []byte("payload")
 	got := testing.AllocsPerRun(100, func() {
 		if _, err := s.encode(Datagram2, b, payload, to); err != nil {
 			t.Error(err)

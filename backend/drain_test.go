@@ -10,6 +10,7 @@ import (
 
 	"github.com/onelease/onelease/backend/backendtest"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // chat writes a word each way now and then, and fails the test if one takes
@@ -113,7 +114,7 @@ func TestDrainingFrontendsGetNoNewPeers(t *testing.T) {
 		synctest.Wait()
 		sendAll := func() string {
 			for range 30 {
-				write(t, conn, i2p.NewAddr(newKeys(t).Destination, 9), "x")
+				write(t, conn, i2p.NewAddr(testkit.Keys(t).Destination, 9), "x")
 			}
 			time.Sleep(minSearchTimeout) // the bubble's clock
 			sent := r.sentBy()

@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // A rig is a Host that runs with frontends in memory, inside a synctest bubble.
@@ -28,7 +29,7 @@ type rig struct {
 // makeRig makes a Host with n frontends. Nothing runs.
 func makeRig(t *testing.T, n int, change func(*Config)) *rig {
 	t.Helper()
-	r := &rig{t: t, keys: newKeys(t)}
+	r := &rig{t: t, keys: testkit.Keys(t)}
 	cfg := Config{Signer: r.keys, Destination: r.keys.Destination, Logger: slog.New(slog.DiscardHandler)}
 	for i := range n {
 		f := backendtest.NewFrontend(r.keys.Destination)
@@ -69,15 +70,6 @@ func newRig(t *testing.T, n int, change func(*Config)) *rig {
 	}
 	synctest.Wait()
 	return r
-}
-
-func newKeys(t testing.TB) *i2p.Keys {
-	t.Helper()
-	keys, err := i2p.GenerateKeys()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return keys
 }
 
 func (r *rig) listen(kind Kind, port uint16) net.PacketConn {

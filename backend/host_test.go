@@ -17,10 +17,11 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 func TestConfigIsChecked(t *testing.T) {
-	keys, other := newKeys(t), newKeys(t)
+	keys, other := testkit.Keys(t), testkit.Keys(t)
 	front := []Frontend{{Addr: "127.0.0.1:7656"}}
 	expired := backendtest.NewCredentials(t, keys).Permit(-time.Hour)
 	for _, c := range []struct {
@@ -45,7 +46,7 @@ func TestConfigIsChecked(t *testing.T) {
 
 func TestAFrontendOfAnotherDestinationIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		stranger := backendtest.NewFrontend(newKeys(t).Destination)
+		stranger := backendtest.NewFrontend(testkit.Keys(t).Destination)
 		defer stranger.Close()
 		r := newRig(t, 1, func(c *Config) {
 			c.Frontends = append(c.Frontends, Frontend{Name: "stranger", Dial: stranger.Dial})
@@ -57,7 +58,7 @@ func TestAFrontendOfAnotherDestinationIsRefused(t *testing.T) {
 			t.Fatalf("%+v", s)
 		}
 		for range 20 {
-			write(t, conn, i2p.NewAddr(newKeys(t).Destination, 1), "x")
+			write(t, conn, i2p.NewAddr(testkit.Keys(t).Destination, 1), "x")
 		}
 		time.Sleep(minSearchTimeout) // the bubble's clock
 		if sent := r.sentBy(); len(sent[0]) != 20 {
@@ -83,7 +84,7 @@ func TestTheFirstFrontendDecidesTheDestination(t *testing.T) {
 
 func TestASignerOfAnotherDestinationIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, func(c *Config) { c.Destination, c.Signer = i2p.Destination{}, newKeys(t) })
+		r := newRig(t, 1, func(c *Config) { c.Destination, c.Signer = i2p.Destination{}, testkit.Keys(t) })
 		defer r.stop()
 		if s := r.host.Stats().Frontends[0]; s.State != LinkRefused || !strings.Contains(s.Error, "key file") {
 			t.Errorf("%+v", s)
@@ -159,7 +160,7 @@ func TestARefusalIsRetriedRarely(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var dialled atomic.Int64
 		count := dials(&dialled)
-		r := newRig(t, 1, func(c *Config) { count(c); c.Destination, c.Signer = newKeys(t).Destination, nil })
+		r := newRig(t, 1, func(c *Config) { count(c); c.Destination, c.Signer = testkit.Keys(t).Destination, nil })
 		defer r.stop()
 		time.Sleep(10 * time.Minute)
 		if n := dialled.Load(); n < 600/45 || n > 1+600/15 {
@@ -231,7 +232,7 @@ func TestRun(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				keys := newKeys(t)
+				keys := testkit.Keys(t)
 				f := backendtest.NewFrontend(keys.Destination)
 				defer f.Close()
 				host, err := NewHost(Config{Frontends: []Frontend{{Name: "f", Dial: f.Dial}}, Logger: slog.New(slog.DiscardHandler)})
@@ -279,7 +280,7 @@ func TestRunEndsWhileNoFrontendIsUp(t *testing.T) {
 }
 
 func TestAddr(t *testing.T) {
-	keys := newKeys(t)
+	keys := testkit.Keys(t)
 	a := i2p.NewAddr(keys.Destination, 80)
 	got, err := i2p.ParseAddr(a.String())
 	if err != nil || got.Hash != a.Hash || got.Port != 80 || !got.Destination.IsZero() {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // Packets between neighbors arrive and pass no frontend, even when all frontends are lost.
@@ -73,7 +74,7 @@ func TestNeighborsNeedADestination(t *testing.T) {
 		"no Destination": func(c *Config) { c.Destination = i2p.Destination{} },
 		"a Name":         func(c *Config) { c.Name = "one" },
 	} {
-		keys := newKeys(t)
+		keys := testkit.Keys(t)
 		cfg := Config{Signer: keys, Destination: keys.Destination, Neighbors: new(Neighbors), Frontends: []Frontend{{Addr: "127.0.0.1:1"}}}
 		change(&cfg)
 		if _, err := NewHost(cfg); !errors.Is(err, ErrConfig) {
@@ -114,7 +115,7 @@ func TestDatagramsToSelf(t *testing.T) {
 
 // Packets that do not fit are dropped and counted, and the others arrive.
 func TestTooMuchToSelf(t *testing.T) {
-	h, err := NewHost(Config{Signer: newKeys(t), Frontends: []Frontend{{Addr: "127.0.0.1:1"}}})
+	h, err := NewHost(Config{Signer: testkit.Keys(t), Frontends: []Frontend{{Addr: "127.0.0.1:1"}}})
 	if err != nil {
 		t.Fatal(err)
 	}

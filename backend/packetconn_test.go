@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/sam"
+	"github.com/onelease/onelease/internal/testkit"
 	_ "github.com/onelease/onelease/internal/testkit/seeded"
 )
 
@@ -79,7 +80,7 @@ func TestDatagram3LooksItsSenderUpOnce(t *testing.T) {
 		if _, err := conn.WriteTo([]byte("x"), from); !errors.Is(err, sam.ResultKeyNotFound) {
 			t.Errorf("unknown sender: %v", err)
 		}
-		third := &Addr{Hash: newKeys(t).Destination.Hash()}
+		third := &Addr{Hash: testkit.Keys(t).Destination.Hash()}
 		r.frontends[0].Name(third.Hash.Base32(), other.Destination)
 		if _, err := conn.WriteTo([]byte("x"), third); !errors.Is(err, i2p.ErrInvalid) {
 			t.Errorf("lookup with a wrong answer: %v", err)
@@ -222,7 +223,7 @@ func TestReadFromCutsAndWriteToRefuses(t *testing.T) {
 		if payload, _ := read(t, conn); payload != "67890" {
 			t.Errorf("after a cut one: %q", payload)
 		}
-		to := i2p.NewAddr(newKeys(t).Destination, 1)
+		to := i2p.NewAddr(testkit.Keys(t).Destination, 1)
 		large := make([]byte, datagram.MaxSize+1)
 		for _, c := range []net.PacketConn{conn, signed} {
 			if _, err := c.WriteTo(large, to); !errors.Is(err, ErrTooLarge) || !strings.Contains(err.Error(), "32768") {

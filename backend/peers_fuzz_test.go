@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/protocol/affinity"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // FuzzRemotes has remotes, frontends, keys and the application act on a Host in any order.
@@ -30,7 +31,7 @@ func FuzzRemotes(f *testing.F) {
 			f.Add(append([]byte{signs | byte(i%2)*named}, s...))
 		}
 	}
-	keys := [...]*i2p.Keys{newKeys(f), newKeys(f), newKeys(f)} // of the Host and the remotes
+	keys := [...]*i2p.Keys{testkit.Keys(f), testkit.Keys(f), testkit.Keys(f)} // of the Host and the remotes
 	f.Fuzz(func(t *testing.T, input []byte) {
 		if len(input) == 0 || len(input) > 3*200 {
 			return

@@ -7,6 +7,7 @@ import (
 
 	"github.com/onelease/onelease/backend/backendtest"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 func TestAnswersGoThroughThePeersFrontend(t *testing.T) {
@@ -104,7 +105,7 @@ func TestUnknownPeersAreSpreadAndKeepTheirFrontend(t *testing.T) {
 		conn := r.listen(Raw, 0)
 		spread := make([]int, len(r.frontends))
 		for range 100 {
-			to := i2p.NewAddr(newKeys(t).Destination, 9)
+			to := i2p.NewAddr(testkit.Keys(t).Destination, 9)
 			write(t, conn, to, "one")
 			write(t, conn, to, "two")
 			time.Sleep(minSearchTimeout) // the bubble's clock

@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // The header of a packet ("Streaming Library Specification", Packet Format):
@@ -29,7 +30,7 @@ const (
 // Stock streaming libraries answer a ping with these flags, FROM, the offline signature and
 // the signature over all of it.
 func TestPingIsSigned(t *testing.T) {
-	keys, transient := newKeys(t), newKeys(t)
+	keys, transient := testkit.Keys(t), testkit.Keys(t)
 	offline, err := i2p.SignOffline(keys, transient.Destination.SigningKey(), time.Now().Add(time.Hour))
 	if err != nil {
 		t.Fatal(err)
@@ -108,7 +109,7 @@ func FuzzParsePong(f *testing.F) {
 
 // toUnknown returns a raw message to a peer that was never heard.
 func toUnknown(t *testing.T) (Message, i2p.Hash) {
-	to := i2p.NewAddr(newKeys(t).Destination, 0)
+	to := i2p.NewAddr(testkit.Keys(t).Destination, 0)
 	return Message{Kind: Raw, Protocol: 18, Peer: to, Data: []byte("x")}, to.Hash
 }
 

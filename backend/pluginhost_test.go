@@ -26,6 +26,7 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
@@ -80,7 +81,7 @@ func startPlugin(t *testing.T, service string) *fakeHost {
 	t.Helper()
 	dir := t.TempDir()
 	h := &fakeHost{
-		t: t, cmd: exec.Command(os.Args[0]), dest: newKeys(t).Destination, token: pluginwire.Token{1, 2, 3}, log: &logtest.Buffer{},
+		t: t, cmd: exec.Command(os.Args[0]), dest: testkit.Keys(t).Destination, token: pluginwire.Token{1, 2, 3}, log: &logtest.Buffer{},
 		runErr: make(chan error, 1), opened: make(chan *pluginpb.Open, 10), closed: make(chan uint64, 10),
 		dials: make(chan *hostDial, 10), packets: make(chan *pluginwire.PacketConn, 10), waiting: make(map[uint64]chan *pluginwire.Conn),
 	}
@@ -263,7 +264,7 @@ func (h *fakeHost) offer(port *pluginpb.Open) chan *pluginwire.Conn {
 func (h *fakeHost) stream(port *pluginpb.Open) *pluginwire.Conn {
 	h.t.Helper()
 	c := within(h.t, "a stream is accepted", h.offer(port))
-	remote := i2p.NewAddr(newKeys(h.t).Destination, 99)
+	remote := i2p.NewAddr(testkit.Keys(h.t).Destination, 99)
 	if err := c.Begin(&i2p.Addr{Destination: h.dest, Hash: h.dest.Hash(), Port: uint16(port.Port)}, remote); err != nil {
 		h.t.Fatal(err)
 	}

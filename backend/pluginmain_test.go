@@ -24,6 +24,7 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // probing returns a probe that runs, and its port.
@@ -202,7 +203,7 @@ func TestPluginPackets(t *testing.T) {
 	}
 	conn := within(t, "the port is connected", h.packets)
 	conn.Begin()
-	remote := i2p.NewAddr(newKeys(t).Destination, 3)
+	remote := i2p.NewAddr(testkit.Keys(t).Destination, 3)
 	buffer := make([]byte, 2000)
 	trip := func(text string, from *Addr) (string, *Addr) {
 		conn.WriteTo([]byte(text), from)

@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/protocol/affinity"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // A pair is two Hosts behind the same frontends, which tell backends apart.
@@ -27,7 +28,7 @@ type pair struct {
 
 func newSharedPair(t *testing.T, n int) *pair {
 	t.Helper()
-	keys := newKeys(t)
+	keys := testkit.Keys(t)
 	p := &pair{}
 	for i := range n {
 		name := fmt.Sprint("router-", i)
@@ -161,7 +162,7 @@ func TestBackendsSharePings(t *testing.T) {
 // A frontend with another key would give our packets to other backends.
 func TestFrontendWithAnotherKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		keys := newKeys(t)
+		keys := testkit.Keys(t)
 		odd := backendtest.NewShared(keys.Destination, "odd", make([]byte, affinity.KeySize))
 		good := backendtest.NewShared(keys.Destination, "good", bytes.Repeat([]byte{3}, affinity.KeySize))
 		defer odd.Close()

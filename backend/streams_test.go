@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // A streamRig is a rig whose peers have streams.
@@ -199,7 +200,7 @@ func TestStreamsEndWithTheHost(t *testing.T) {
 }
 
 func TestStreamsNeedASigner(t *testing.T) {
-	host, err := NewHost(Config{Frontends: []Frontend{{Addr: "x"}}, Destination: newKeys(t).Destination})
+	host, err := NewHost(Config{Frontends: []Frontend{{Addr: "x"}}, Destination: testkit.Keys(t).Destination})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -209,7 +210,7 @@ func TestStreamsNeedASigner(t *testing.T) {
 	if _, err := host.DialContext(t.Context(), "", "x.i2p"); !errors.Is(err, ErrNoSigner) {
 		t.Error(err)
 	}
-	host, err = NewHost(Config{Frontends: []Frontend{{Addr: "x"}}, Signer: newKeys(t)})
+	host, err = NewHost(Config{Frontends: []Frontend{{Addr: "x"}}, Signer: testkit.Keys(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -291,8 +292,8 @@ func TestDialFails(t *testing.T) {
 		defer r.stop()
 		remote := r.net.NewRemote(1, false)
 		r.frontends[0].Name("closed.i2p", remote.Destination)
-		gone := newKeys(t).Destination
-		other := newKeys(t).Destination
+		gone := testkit.Keys(t).Destination
+		other := testkit.Keys(t).Destination
 		r.frontends[0].Name(other.Base32(), remote.Destination)
 		for address, want := range map[string]error{
 			"closed.i2p:80":                streaming.ErrRefused,

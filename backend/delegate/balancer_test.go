@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // A cluster is fake balancers by address, on memory.
@@ -167,7 +168,7 @@ type running struct {
 func inBubble(t *testing.T, change func(*Config), test func(t *testing.T, r *running)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		r := &running{t: t, keys: newKeys(t), log: &strings.Builder{}}
+		r := &running{t: t, keys: testkit.Keys(t), log: &strings.Builder{}}
 		r.leader = r.cluster.add(t, "b1", r.keys)
 		cfg := Config{Name: "web-1", Balancers: []string{"b1"}, Dial: r.cluster.dial, Logger: logger(r.log)}
 		if change != nil {
@@ -203,15 +204,6 @@ func (r *running) within(limit time.Duration, what string, so func() bool) {
 			r.t.Fatalf("no sign of %s in %v: %+v", what, limit, r.Status())
 		}
 	}
-}
-
-func newKeys(t *testing.T) *i2p.Keys {
-	t.Helper()
-	keys, err := i2p.GenerateKeys()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return keys
 }
 
 // A lockedWriter may be written to by many goroutines.

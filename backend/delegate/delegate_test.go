@@ -25,6 +25,7 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 func TestConfigIsChecked(t *testing.T) {
@@ -186,7 +187,7 @@ func TestBalancersAway(t *testing.T) {
 }
 
 func TestBadReplies(t *testing.T) {
-	other := newKeys(t)
+	other := testkit.Keys(t)
 	key := func(b []byte) i2p.SigningPublicKey { // that a reply permits
 		o, _, _ := i2p.ParseOfflineSignature(b, i2p.SigEd25519)
 		return o.Key
@@ -250,7 +251,7 @@ func TestFirstReplyDecidesTheDestination(t *testing.T) {
 		r.run(func() {
 			r.within(time.Second, "a permission", func() bool { return r.Origin() != nil })
 			first := r.wantOrigin()
-			r.leader.set(func() { r.leader.keys = newKeys(t) })
+			r.leader.set(func() { r.leader.keys = testkit.Keys(t) })
 			time.Sleep(20 * time.Hour)
 			if s := r.Status(); r.Origin() != first || !strings.Contains(s.Error, "this backend is of") {
 				t.Errorf("%+v", s)
@@ -316,7 +317,7 @@ func TestHandOver(t *testing.T) {
 
 // Keys of another Destination, or none, are not taken.
 func TestHandOverOfOtherKeys(t *testing.T) {
-	other := newKeys(t)
+	other := testkit.Keys(t)
 	for message, b := range map[string][]byte{"another Destination": other.Bytes(), "no private keys": nil, "private keys": other.Destination.Bytes()} {
 		inBubble(t, func(c *Config) { c.HandOver = true }, func(t *testing.T, r *running) {
 			r.leader.set(func() {
@@ -410,7 +411,7 @@ func TestOverMutualTLS(t *testing.T) {
 			"stranger": {mutualTLS(t), "cannot be reached"},
 			"clear":    {nil, "cannot be reached"},
 		} {
-			r := &running{t: t, keys: newKeys(t), log: &strings.Builder{}}
+			r := &running{t: t, keys: testkit.Keys(t), log: &strings.Builder{}}
 			r.leader = r.cluster.add(t, "node:1", r.keys)
 			r.leader.stop()
 			r.leader.start(grpc.Creds(credentials.NewTLS(mutual)))

@@ -10,13 +10,15 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // A service that fails is started again, ever more seldom, and nothing else suffers.
 func TestServicesThatFail(t *testing.T) {
 	r := start(t, Config{Path: program(t, "fails")}, fast)
 	n := beside(t, r.node)
-	until(t, "restarts", func() bool { return r.sup.Stats().Restarts >= 3 })
+	testkit.Until(t, "restarts", func() bool { return r.sup.Stats().Restarts >= 3 })
 	n.check(t)
 	r.stop()
 	r.untilLogged("the database is away")
@@ -36,7 +38,7 @@ func TestALogThatFloods(t *testing.T) {
 	c := r.node.await(t, echoPort)
 	echo(t, c, "hello")
 	r.untilLogged("the plugin logs too much")
-	until(t, "a second of it", func() bool { return strings.Count(r.logs.String(), "the plugin logs too much") >= 3 })
+	testkit.Until(t, "a second of it", func() bool { return strings.Count(r.logs.String(), "the plugin logs too much") >= 3 })
 	echo(t, c, "still here")
 	c.Close()
 	n.check(t)
@@ -82,7 +84,7 @@ func TestChildrenDieWithThePlugin(t *testing.T) {
 		t.Fatal("no child")
 	}
 	syscall.Kill(r.untilRunning(), syscall.SIGKILL)
-	until(t, "the child's end", func() bool { return !lives(child) })
+	testkit.Until(t, "the child's end", func() bool { return !lives(child) })
 	r.stop()
 }
 

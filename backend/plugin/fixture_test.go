@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
@@ -122,20 +123,9 @@ func (r *rig) wait(want error) {
 	}
 }
 
-// until waits for what happens in another process.
-func until(t testing.TB, what string, is func() bool) {
-	t.Helper()
-	for by := time.Now().Add(30 * time.Second); !is(); {
-		if time.Now().After(by) {
-			t.Fatalf("waited for %s", what)
-		}
-		time.Sleep(2 * time.Millisecond)
-	}
-}
-
 func (r *rig) untilLogged(text string) {
 	r.t.Helper()
-	until(r.t, "the log to say "+text, func() bool { return strings.Contains(r.logs.String(), text) })
+	testkit.Until(r.t, "the log to say "+text, func() bool { return strings.Contains(r.logs.String(), text) })
 }
 
 func (r *rig) pid() int {
@@ -149,7 +139,7 @@ func (r *rig) pid() int {
 
 func (r *rig) untilRunning() (pid int) {
 	r.t.Helper()
-	until(r.t, "a running plugin", func() bool { pid = r.pid(); return pid != 0 })
+	testkit.Until(r.t, "a running plugin", func() bool { pid = r.pid(); return pid != 0 })
 	return pid
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 func sick(ctx context.Context, node backend.Node) error {
@@ -22,7 +23,7 @@ func TestHealth(t *testing.T) {
 	t.Parallel()
 	await := func(r *rig, want string) {
 		t.Helper()
-		until(t, "the health is "+want, func() bool { return strings.Contains(fmt.Sprint(r.sup.Health()), want) })
+		testkit.Until(t, "the health is "+want, func() bool { return strings.Contains(fmt.Sprint(r.sup.Health()), want) })
 	}
 	await(start(t, Config{Path: program(t, "sick")}), "no database")
 

@@ -11,10 +11,10 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/backendtest"
-	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // A directLink joins a remote's streams to a frontend, without a network.
@@ -30,7 +30,7 @@ func (l directLink) Heard(*streaming.Remote, any) {}
 // realHost is a Host with one frontend, and a remote's streams.
 func realHost(t *testing.T) (*backend.Host, *streaming.Stack) {
 	t.Helper()
-	ours, theirs := newKeys(t), newKeys(t)
+	ours, theirs := testkit.Keys(t), testkit.Keys(t)
 	f := backendtest.NewFrontend(ours.Destination)
 	quiet := slog.New(slog.DiscardHandler)
 	host, err := backend.NewHost(backend.Config{
@@ -51,15 +51,6 @@ func realHost(t *testing.T) (*backend.Host, *streaming.Stack) {
 	})
 	t.Cleanup(func() { remote.Close(); f.Close() })
 	return host, remote
-}
-
-func newKeys(t *testing.T) *i2p.Keys {
-	t.Helper()
-	keys, err := i2p.GenerateKeys()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return keys
 }
 
 // The streams of I2P go through a plugin, and its death is a reset to their remotes.
@@ -92,7 +83,7 @@ func TestOnAHost(t *testing.T) {
 
 func dialHost(t *testing.T, host *backend.Host, remote *streaming.Stack) (c net.Conn) {
 	t.Helper()
-	until(t, "a stream", func() bool {
+	testkit.Until(t, "a stream", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		s, err := remote.Dial(ctx, streaming.NewRemote(host.Destination()), 0, echoPort)

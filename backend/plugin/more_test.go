@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 func TestDialAndLookup(t *testing.T) {
@@ -51,7 +53,7 @@ func (r *rig) ask(line string) string {
 func (r *rig) packets() *memPackets {
 	r.t.Helper()
 	var p *memPackets
-	until(r.t, "the port for datagrams", func() bool {
+	testkit.Until(r.t, "the port for datagrams", func() bool {
 		r.node.mu.Lock()
 		defer r.node.mu.Unlock()
 		p = r.node.packets[portKey{18, echoPort}]
@@ -85,7 +87,7 @@ func testDatagrams(t *testing.T, kind string) {
 			}
 		}
 		r.sup.killAll()
-		until(t, "a restart", func() bool { now := r.pid(); return now != 0 && now != pid })
+		testkit.Until(t, "a restart", func() bool { now := r.pid(); return now != 0 && now != pid })
 	}
 	if s := r.sup.Stats(); s.PacketsIn != 300 || s.PacketsOut != 300 || s.DroppedIn != 0 || s.DroppedOut != 0 {
 		t.Errorf("%+v", s)
@@ -98,10 +100,10 @@ func TestDatagramsThatAreNotRead(t *testing.T) {
 	n := beside(t, r.node)
 	p := r.packets()
 	p.in <- []byte("one")
-	until(t, "an answer", func() bool { return len(p.out) == 1 })
+	testkit.Until(t, "an answer", func() bool { return len(p.out) == 1 })
 	syscall.Kill(r.untilRunning(), syscall.SIGSTOP)
 	packet := make([]byte, 10_000)
-	until(t, "drops", func() bool {
+	testkit.Until(t, "drops", func() bool {
 		for range 100 {
 			p.in <- packet
 		}
@@ -127,9 +129,9 @@ func testKills(t *testing.T, kind string) {
 	load := r.load(8)
 	for round := range 3 {
 		pid := r.untilRunning()
-		until(t, "streams", func() bool { return r.sup.Stats().Streams > uint64(100*(round+1)) })
+		testkit.Until(t, "streams", func() bool { return r.sup.Stats().Streams > uint64(100*(round+1)) })
 		syscall.Kill(pid, syscall.SIGKILL)
-		until(t, "a restart", func() bool { now := r.pid(); return now != 0 && now != pid })
+		testkit.Until(t, "a restart", func() bool { now := r.pid(); return now != 0 && now != pid })
 	}
 	streams, errs := load.end()
 	t.Logf("%d streams, %d broke", streams, len(errs))
@@ -158,7 +160,7 @@ func TestDrainFinishesStreams(t *testing.T) {
 	echo(t, c, "before")
 	r.end()
 	r.untilLogged("draining the plugin")
-	until(t, "the port to close", func() bool { return r.sup.Stats().Ports == 0 })
+	testkit.Until(t, "the port to close", func() bool { return r.sup.Stats().Ports == 0 })
 	echo(t, c, "while it drains")
 	c.(memStream).CloseWrite()
 	if _, err := io.ReadAll(c); err != nil {
@@ -220,7 +222,7 @@ func TestPluginsEndWithTheirHost(t *testing.T) {
 		t.Fatalf("plugin %d does not run", pid)
 	}
 	host.Process.Kill()
-	until(t, "the plugin's end", func() bool { return !lives(pid) })
+	testkit.Until(t, "the plugin's end", func() bool { return !lives(pid) })
 }
 
 func TestLimitsAreSet(t *testing.T) {

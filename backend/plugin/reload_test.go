@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend/plugin/catalog"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // installed has the kinds of fakes one after the other under one path.
@@ -70,7 +71,7 @@ func TestReload(t *testing.T) {
 	if _, err := io.ReadAll(old); err != nil {
 		t.Errorf("the old stream: %v", err)
 	}
-	until(t, "the end of the old one", func() bool { return len(r.sup.Stats().Instances) == 1 })
+	testkit.Until(t, "the end of the old one", func() bool { return len(r.sup.Stats().Instances) == 1 })
 	load.stop(t)
 	n.check(t)
 	if s := r.sup.Stats(); s.Broken != 0 || s.Reloads != 1 || s.Restarts != 0 || s.Ports != 4 {
@@ -90,7 +91,7 @@ func TestReloads(t *testing.T) {
 		if err := r.sup.Reload(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		until(t, "streams", func() bool { return r.sup.Stats().Streams > before+50 })
+		testkit.Until(t, "streams", func() bool { return r.sup.Stats().Streams > before+50 })
 	}
 	load.stop(t)
 	if s := r.sup.Stats(); s.Broken != 0 || s.Unaccepted != 0 || s.Restarts != 0 || s.Reloads != 3 {
@@ -131,7 +132,7 @@ func TestReloadTakesStreamsAlong(t *testing.T) {
 	p := install(t, "sleeps-1")
 	r := start(t, Config{Path: p.path}, fast, func(s *Supervisor) { s.timing.accept = time.Minute })
 	c := r.node.await(t, echoPort)
-	until(t, "the stream", func() bool { return r.sup.Stats().Waiting == 1 })
+	testkit.Until(t, "the stream", func() bool { return r.sup.Stats().Waiting == 1 })
 	p.put("good-2")
 	if err := r.sup.Reload(t.Context()); err != nil {
 		t.Fatal(err)
@@ -152,7 +153,7 @@ func TestReloadMayDropPorts(t *testing.T) {
 	}
 	echo(t, c, "still served")
 	c.Close()
-	until(t, "the ports to close", func() bool { return r.sup.Stats().Ports == 0 })
+	testkit.Until(t, "the ports to close", func() bool { return r.sup.Stats().Ports == 0 })
 }
 
 func TestReloadWhenTheOldOneDies(t *testing.T) {
@@ -161,7 +162,7 @@ func TestReloadWhenTheOldOneDies(t *testing.T) {
 	r.untilRunning()
 	p.put("late-2")
 	go func() {
-		until(t, "both", func() bool { return len(r.sup.Stats().Instances) == 2 })
+		testkit.Until(t, "both", func() bool { return len(r.sup.Stats().Instances) == 2 })
 		r.sup.mu.Lock()
 		r.sup.instances[0].killProcess()
 		r.sup.mu.Unlock()
@@ -202,7 +203,7 @@ func TestReloadFromTheCatalog(t *testing.T) {
 	r.untilRunning()
 	add("good-2")
 	r.sup.killAll()
-	until(t, "a restart", func() bool { return r.sup.Stats().Restarts == 1 && r.pid() != 0 })
+	testkit.Until(t, "a restart", func() bool { return r.sup.Stats().Restarts == 1 && r.pid() != 0 })
 	if v := r.version(); v != "1" {
 		t.Errorf("a restart runs version %q, want the old one until a Reload", v)
 	}
@@ -212,7 +213,7 @@ func TestReloadFromTheCatalog(t *testing.T) {
 	if v := r.version(); v != "2" {
 		t.Errorf("version %q", v)
 	}
-	until(t, "the old program's end", func() bool {
+	testkit.Until(t, "the old program's end", func() bool {
 		_, err := os.Stat(c.Path(first))
 		return errors.Is(err, os.ErrNotExist)
 	})

@@ -4,6 +4,8 @@ import (
 	"io"
 	"testing"
 	"time"
+
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 func TestStreamsGoThroughAPlugin(t *testing.T) {
@@ -47,7 +49,7 @@ func TestKilledPluginIsBackWithinASecond(t *testing.T) {
 	if _, err := io.ReadAll(open); err == nil {
 		t.Error("its stream ended as if it were whole")
 	}
-	until(t, "another process", func() bool { pid := r.pid(); return pid != 0 && pid != killed })
+	testkit.Until(t, "another process", func() bool { pid := r.pid(); return pid != 0 && pid != killed })
 	c := r.node.await(t, echoPort)
 	echo(t, c, "again")
 	c.Close()

@@ -14,19 +14,13 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
 func (r *rig) addDestination(name string) (keys *i2p.Keys, pending []string) {
 	r.t.Helper()
-	keys = must(i2p.GenerateKeys())
+	keys = testkit.Must(i2p.GenerateKeys())
 	r.until("the Destination is added", func() bool {
 		var err error
 		pending, err = r.leader().Add(r.t.Context(), name, keys)
@@ -37,9 +31,9 @@ func (r *rig) addDestination(name string) (keys *i2p.Keys, pending []string) {
 
 func (r *rig) joinBackend(destination, name string) string {
 	r.t.Helper()
-	reply := must(r.leader().Invite(r.t.Context(), &clusterpb.InviteRequest{Role: "backend", Name: name, Destination: destination}))
+	reply := testkit.Must(r.leader().Invite(r.t.Context(), &clusterpb.InviteRequest{Role: "backend", Name: name, Destination: destination}))
 	dir := r.t.TempDir()
-	if err := Join(r.t.Context(), JoinConfig{Dir: dir, Token: must(pki.ParseToken(reply.GetToken()))}); err != nil {
+	if err := Join(r.t.Context(), JoinConfig{Dir: dir, Token: testkit.Must(pki.ParseToken(reply.GetToken()))}); err != nil {
 		r.t.Fatal(err)
 	}
 	return dir
@@ -67,29 +61,29 @@ func TestBackendsAreConfinedToTheirDestination(t *testing.T) {
 		if !bytes.Equal(delegation.GetDestination(), c.keys.Destination.Bytes()) {
 			t.Errorf("%s: delegation for another Destination", c.name)
 		}
-		if got := must(conn.Control.GetStatus(ctx, &controlpb.StatusRequest{Destination: c.other})).GetDestination(); got != address {
+		if got := testkit.Must(conn.Control.GetStatus(ctx, &controlpb.StatusRequest{Destination: c.other})).GetDestination(); got != address {
 			t.Errorf("%s: status of %s, want %s", c.name, got, address)
 		}
-		if all := must(conn.Destinations(ctx)); len(all) != 1 || all[0].GetAddress() != address {
+		if all := testkit.Must(conn.Destinations(ctx)); len(all) != 1 || all[0].GetAddress() != address {
 			t.Errorf("%s: sees %v", c.name, all)
 		}
 		_, err := conn.FetchKeys(ctx, &clusterpb.FetchKeysRequest{})
 		wantCode(t, "FetchKeys", err, codes.PermissionDenied)
 
-		stream := must(conn.Serve(ctx))
+		stream := testkit.Must(conn.Serve(ctx))
 		stream.Send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Hello{Hello: &clusterpb.BackendHello{Version: serveVersion}}})
 		var owner *clusterpb.Owner
 		for owner.GetKey() == nil {
 			stream.Send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Alive{Alive: &clusterpb.Alive{}}})
-			owner = must(stream.Recv()).GetOwner()
+			owner = testkit.Must(stream.Recv()).GetOwner()
 		}
 		want := &clusterpb.Owner{}
-		if err := must(r.nodes[0].lookup(address)).addOwnerKeys(want); err != nil || !bytes.Equal(owner.GetKey(), want.GetKey()) {
+		if err := testkit.Must(r.nodes[0].lookup(address)).addOwnerKeys(want); err != nil || !bytes.Equal(owner.GetKey(), want.GetKey()) {
 			t.Errorf("%s: the owner has another Destination's key (%v)", c.name, err)
 		}
 	}
 
-	must(r.leader().Change(ctx, &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_REMOVE_BACKEND, Id: "web", Destination: "shop"}))
+	testkit.Must(r.leader().Change(ctx, &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_REMOVE_BACKEND, Id: "web", Destination: "shop"}))
 	if _, err := conns["shop"].Control.Delegate(ctx, request); err == nil {
 		t.Error("the removed backend got a delegation")
 	}
@@ -102,7 +96,7 @@ func TestBackendsAreConfinedToTheirDestination(t *testing.T) {
 
 	// A backend of a removed Destination does not fall back to the first.
 	other := r.leaderFor(r.joinBackend("shop", "other"))
-	must(r.leader().RemoveDestination(ctx, &clusterpb.RemoveDestinationRequest{Destination: "shop"}))
+	testkit.Must(r.leader().RemoveDestination(ctx, &clusterpb.RemoveDestinationRequest{Destination: "shop"}))
 	request.Name = "other"
 	_, err := other.Control.Delegate(ctx, request)
 	wantCode(t, "Delegate after the removal", err, codes.NotFound)
@@ -124,7 +118,7 @@ func TestBalancerFetchesKeys(t *testing.T) {
 	if err := keyDirOf(r.nodeDir(2)).write(hash, []byte("damaged")); err != nil {
 		t.Fatal(err)
 	}
-	n := must(Start(Config{Dir: r.nodeDir(2), Listen: address, Secret: r.secret, Preset: r.preset, Logger: r.logger}))
+	n := testkit.Must(Start(Config{Dir: r.nodeDir(2), Listen: address, Secret: r.secret, Preset: r.preset, Logger: r.logger}))
 	r.nodes[2] = n
 	t.Cleanup(n.Kill)
 	r.until("b3 leads for the Destination", func() bool {
@@ -147,12 +141,12 @@ func TestAddDestinationNeedsVersion4(t *testing.T) {
 	r.form(1)
 	ln := listen(t)
 	r.redeem("balancer", "b2", JoinConfig{Dir: r.nodeDir(1), Address: ln.Addr().String()})
-	old := must(Start(Config{Dir: r.nodeDir(1), Listener: ln, Secret: r.secret, Preset: r.preset, MaxVersion: 3, Logger: r.logger}))
+	old := testkit.Must(Start(Config{Dir: r.nodeDir(1), Listener: ln, Secret: r.secret, Preset: r.preset, MaxVersion: 3, Logger: r.logger}))
 	t.Cleanup(old.Kill)
 	r.nodes = append(r.nodes, old)
 	r.until("b2 is a member", func() bool { return old.isMember("b2") })
 	n := r.awaitLeader()
-	_, err := r.leader().AddDestination(t.Context(), &clusterpb.AddDestinationRequest{Name: "shop", PrivateKeys: must(i2p.GenerateKeys()).Bytes()})
+	_, err := r.leader().AddDestination(t.Context(), &clusterpb.AddDestinationRequest{Name: "shop", PrivateKeys: testkit.Must(i2p.GenerateKeys()).Bytes()})
 	wantCode(t, "AddDestination", err, codes.FailedPrecondition, `"b2"`, "version 4")
 	r.until("the keys are deleted", func() bool { return len(n.keyDir.list()) == 0 })
 	if got := n.store.State().Version; got != ledger.BaseVersion {
@@ -161,8 +155,8 @@ func TestAddDestinationNeedsVersion4(t *testing.T) {
 }
 
 func FuzzOpenKeys(f *testing.F) {
-	first, keys := must(i2p.GenerateKeys()), must(i2p.GenerateKeys())
-	hash, sealed := keys.Destination.Hash(), must(sealKeys(first, keys))
+	first, keys := testkit.Must(i2p.GenerateKeys()), testkit.Must(i2p.GenerateKeys())
+	hash, sealed := keys.Destination.Hash(), testkit.Must(sealKeys(first, keys))
 	if _, err := openKeys(first, i2p.Hash{1}, sealed); err == nil {
 		f.Error("the file opens for another Destination")
 	}

@@ -24,16 +24,8 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 )
-
-func newKeys(t *testing.T) *i2p.Keys {
-	t.Helper()
-	keys, err := i2p.GenerateKeys()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return keys
-}
 
 // unlock unlocks a balancer with the first balancer's certificate.
 func (r *rig) unlock(n *Node, keys []byte) error {
@@ -96,7 +88,7 @@ func TestLocked(t *testing.T) {
 	}{
 		{"nothing", nil, ""},
 		{"noise", bytes.Repeat([]byte{0xa5}, 700), ""},
-		{"another Destination's", newKeys(t).Bytes(), "this cluster's is " + r.keys.Destination.Base32()},
+		{"another Destination's", testkit.Keys(t).Bytes(), "this cluster's is " + r.keys.Destination.Base32()},
 		{"transient ones", transient(t, r.keys).Bytes(), "give the Destination's own"},
 	} {
 		wantCode(t, wrong.what, r.unlock(follower, wrong.keys), codes.InvalidArgument, wrong.says)
@@ -176,7 +168,7 @@ func TestKeysAtRest(t *testing.T) {
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
-	if err := keystore.Create(path, newKeys(t), r.secret); err != nil {
+	if err := keystore.Create(path, testkit.Keys(t), r.secret); err != nil {
 		t.Fatal(err)
 	}
 	if err := start(r.secret); !errors.Is(err, keystore.ErrDestination) || !strings.Contains(err.Error(), path) {

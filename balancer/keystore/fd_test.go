@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // dup returns a descriptor of f without an os.File, like an inherited one.
@@ -36,7 +38,7 @@ func TestPassphraseFD(t *testing.T) {
 	if err != nil || !opens(t, s, "secret") {
 		t.Errorf("from a pipe: %v, %v", s, err)
 	}
-	path := write(t, "secret\n")
+	path := testkit.TempFile(t, "secret", "secret\n", 0o600)
 	os.Chmod(path, 0o644)
 	f, err := os.Open(path)
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"filippo.io/age"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // created returns the path of a new key file.
@@ -148,7 +149,7 @@ func TestOpenRefuses(t *testing.T) {
 		"no keys in it":   {seal([]byte("hello"), 1), "not a Destination's keys"},
 		"hostile":         {hostile, "work factor"},
 	} {
-		path := write(t, c.content)
+		path := testkit.TempFile(t, "secret", c.content, 0o600)
 		got, err := Open(path, s)
 		if !errors.Is(err, ErrDamaged) || got != nil {
 			t.Errorf("%s: %v, %v", name, got, err)
@@ -201,7 +202,7 @@ func TestSealedMustBeAnAgeFile(t *testing.T) {
 		if err := WriteSealed(path, b); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), path) {
 			t.Errorf("WriteSealed of %s: %v", name, err)
 		}
-		if got, err := ReadSealed(write(t, string(b))); !errors.Is(err, ErrDamaged) || got != nil {
+		if got, err := ReadSealed(testkit.TempFile(t, "secret", string(b), 0o600)); !errors.Is(err, ErrDamaged) || got != nil {
 			t.Errorf("ReadSealed of %s: %d bytes, %v", name, len(got), err)
 		}
 	}
@@ -237,7 +238,7 @@ func TestSavedOnWindows(t *testing.T) {
 	for name, text := range map[string]string{
 		"UTF-8": "\ufeffcorrect horse\r\n", "empty lines": "correct horse\n\n\n", "UTF-16": "\xff\xfec\x00o\x00r\x00r\x00e\x00c\x00t\x00 \x00h\x00o\x00r\x00s\x00e\x00\r\x00\n\x00",
 	} {
-		s, err := PassphraseFile(write(t, text))
+		s, err := PassphraseFile(testkit.TempFile(t, "secret", text, 0o600))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -245,7 +246,7 @@ func TestSavedOnWindows(t *testing.T) {
 			t.Errorf("%s: %v, marked %v", name, err, s.Marked())
 		}
 	}
-	if _, err := IdentityFile(write(t, "\ufeff"+newIdentityText(t)+"\r\n")); err != nil {
+	if _, err := IdentityFile(testkit.TempFile(t, "secret", "\ufeff"+newIdentityText(t)+"\r\n", 0o600)); err != nil {
 		t.Error(err)
 	}
 }
@@ -259,7 +260,7 @@ func TestMarkedPassphrase(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, text := range []string{"\ufeffcorrect horse\r\n", "correct horse\n"} {
-		s, err := PassphraseFile(write(t, text))
+		s, err := PassphraseFile(testkit.TempFile(t, "secret", text, 0o600))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -271,7 +272,7 @@ func TestMarkedPassphrase(t *testing.T) {
 	if err := Create(lines, keys, passphrase(t, "correct horse\n")); err != nil {
 		t.Fatal(err)
 	}
-	s, err := PassphraseFile(write(t, "correct horse\n\n"))
+	s, err := PassphraseFile(testkit.TempFile(t, "secret", "correct horse\n\n", 0o600))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,13 +1,12 @@
 package keystore
 
 import (
-	"os"
-	"path/filepath"
 	"testing"
 
 	"filippo.io/age"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 func newTestKeys(t testing.TB) *i2p.Keys {
@@ -30,15 +29,6 @@ func passphrase(t testing.TB, text string) *Secret {
 	return s
 }
 
-func write(t testing.TB, content string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), "secret")
-	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return path
-}
-
 func newIdentityText(t testing.TB) string {
 	t.Helper()
 	i, err := age.GenerateX25519Identity()
@@ -50,7 +40,7 @@ func newIdentityText(t testing.TB) string {
 
 func identity(t testing.TB) *Secret {
 	t.Helper()
-	s, err := IdentityFile(write(t, newIdentityText(t)+"\n"))
+	s, err := IdentityFile(testkit.TempFile(t, "secret", newIdentityText(t)+"\n", 0o600))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"filippo.io/age"
+
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // opens reports whether s is the passphrase text.
@@ -33,7 +35,7 @@ func TestPassphraseLosesOneNewline(t *testing.T) {
 		"secret": "secret", "secret\n": "secret", "secret\r\n": "secret", "secret\n\n": "secret\n",
 		" two words ": " two words ", "secret\r": "secret\r", long: long, long + "\r\n": long,
 	} {
-		s, err := PassphraseFile(write(t, content))
+		s, err := PassphraseFile(testkit.TempFile(t, "secret", content, 0o600))
 		if err != nil {
 			t.Errorf("%.20q: %v", content, err)
 		} else if !opens(t, s, want) {
@@ -47,7 +49,7 @@ func TestPassphraseRefuses(t *testing.T) {
 		"empty": "", "newline": "\n", "Windows newline": "\r\n",
 		"long": strings.Repeat("x", maxPassphrase+1), "huge": strings.Repeat("x", 1<<20),
 	} {
-		path := write(t, content)
+		path := testkit.TempFile(t, "secret", content, 0o600)
 		if s, err := PassphraseFile(path); !errors.Is(err, ErrInvalid) || s != nil || !strings.Contains(err.Error(), path) {
 			t.Errorf("%s: %v, %v", name, s, err)
 		}
@@ -59,7 +61,7 @@ func TestPassphraseRefuses(t *testing.T) {
 
 func TestSecretFilesAreTheOwnersOnly(t *testing.T) {
 	for name, read := range map[string]func(string) (*Secret, error){"passphrase": PassphraseFile, "identity": IdentityFile} {
-		path := write(t, newIdentityText(t))
+		path := testkit.TempFile(t, "secret", newIdentityText(t), 0o600)
 		for mode, good := range map[fs.FileMode]bool{0o600: true, 0o400: true, 0o640: false, 0o604: false, 0o620: false, 0o601: false} {
 			os.Chmod(path, mode)
 			s, err := read(path)
@@ -93,7 +95,7 @@ func TestIdentityFileRefuses(t *testing.T) {
 		"huge":      strings.Repeat("#", maxIdentity) + "\n" + one,
 		"other":     "my passphrase",
 	} {
-		path := write(t, content)
+		path := testkit.TempFile(t, "secret", content, 0o600)
 		s, err := IdentityFile(path)
 		if !errors.Is(err, ErrInvalid) || s != nil || !strings.Contains(err.Error(), path) {
 			t.Errorf("%s: %v, %v", name, s, err)
@@ -109,7 +111,7 @@ func TestIdentitiesOfBothKinds(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, text := range []string{newIdentityText(t), hybrid.String(), "# created: today\n" + newIdentityText(t) + "\n"} {
-		s, err := IdentityFile(write(t, text))
+		s, err := IdentityFile(testkit.TempFile(t, "secret", text, 0o600))
 		if err != nil {
 			t.Error(err)
 			continue
@@ -126,7 +128,7 @@ func TestIdentitiesOfBothKinds(t *testing.T) {
 
 func TestNothingPrintsASecret(t *testing.T) {
 	keyText := newIdentityText(t)
-	id, err := IdentityFile(write(t, keyText))
+	id, err := IdentityFile(testkit.TempFile(t, "secret", keyText, 0o600))
 	if err != nil {
 		t.Fatal(err)
 	}

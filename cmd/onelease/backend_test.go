@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // TestBackend is a backend with a plugin as an operator has it: it is started, upgraded
@@ -27,7 +28,7 @@ func TestBackend(t *testing.T) {
 		do(t, "plugin", "add", sitePlugin(t, version), "--settings", settings, "--plugins", plugins)
 	}
 	reload := []string{"plugin", "reload", "site", "--dir", worker}
-	write(t, settings, `root = "`+page(t, "one")+`"`)
+	testkit.WriteFile(t, settings, `root = "`+page(t, "one")+`"`, 0o644)
 	add("1.0")
 	b := d.backend("--dir", worker, "--plugins", plugins, "--run", "site")
 	d.wantPage("one")
@@ -41,10 +42,10 @@ func TestBackend(t *testing.T) {
 	}
 	d.wantPage("one")
 
-	write(t, settings, `rooot = "/"`)
+	testkit.WriteFile(t, settings, `rooot = "/"`, 0o644)
 	fails(t, exitFailed, []string{"the old one goes on", "rooot", "root"}, "", reload...)
 	d.wantPage("one")
-	write(t, settings, `root = "`+page(t, "two")+`"`)
+	testkit.WriteFile(t, settings, `root = "`+page(t, "two")+`"`, 0o644)
 	b.cmd.Process.Signal(syscall.SIGHUP)
 	b.says("read again")
 	d.wantPage("two")
@@ -91,7 +92,7 @@ func TestBackendDrains(t *testing.T) {
 	b := d.backend(run...)
 	large := d.begin("/large.bin")
 	b.cmd.Process.Signal(syscall.SIGTERM)
-	until(t, "it drains", func() bool { return d.status(worker).Draining })
+	testkit.Until(t, "it drains", func() bool { return d.status(worker).Draining })
 	if n, err := large(); n != 8<<20 || err != nil {
 		t.Errorf("%d bytes of the file came, %v", n, err)
 	}
@@ -115,7 +116,7 @@ func TestBackendDrains(t *testing.T) {
 	if got := code(t, b.cmd.Wait()); got != exitFailed || !strings.Contains(b.log(), "ended before its streams had") {
 		t.Errorf("exit code %d after the second signal: %s", got, b.log())
 	}
-	until(t, "the plugin is gone", func() bool { return errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) })
+	testkit.Until(t, "the plugin is gone", func() bool { return errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) })
 }
 
 // TestBackendAlone has the Destination's keys, and its services in its own process.
@@ -127,7 +128,7 @@ func TestBackendAlone(t *testing.T) {
 	d := newDeployment(t)
 	control := filepath.Join(d.dir, "c")
 	config := filepath.Join(d.dir, "backend.toml")
-	write(t, config, `
+	testkit.WriteFile(t, config, `
 keys = "`+d.keys+`"
 control = "c"
 [[service]]
@@ -136,7 +137,7 @@ settings = { root = "`+page(t, "alone")+`" }
 [[service]]
 builtin = "echo"
 settings = { port = 7 }
-`)
+`, 0o644)
 	b := d.backend("--config", config, "--drain-limit", "1s")
 	d.wantPage("alone")
 	status := do(t, "backend", "status", "--control", control)
@@ -156,7 +157,7 @@ func TestBackendBadInput(t *testing.T) {
 	s := newSite(t)
 	s.join("backend", "worker")
 	config := filepath.Join(s.dir, "backend.toml")
-	write(t, config, "drain_limit = \"5m\"\n")
+	testkit.WriteFile(t, config, "drain_limit = \"5m\"\n", 0o644)
 	for args, want := range map[string][]string{
 		"--dir B1 F --builtin echo":                           {"directory of a balancer", "--role backend"},
 		"--dir W F --builtin eco":                             {`"eco"`, "echo, proxy, site"},
@@ -209,7 +210,7 @@ func TestBackendsShare(t *testing.T) {
 		backends[name] = d.backend("--dir", d.of(name), "--builtin", "site", "--set", `site.root="`+page(t, name)+`"`)
 	}
 	for name := range other {
-		until(t, name+" is attached", func() bool { return d.status(d.of(name)).Weight == 1 })
+		testkit.Until(t, name+" is attached", func() bool { return d.status(d.of(name)).Weight == 1 })
 	}
 	served, err := d.get("/")
 	if other[served] == "" {
@@ -218,8 +219,8 @@ func TestBackendsShare(t *testing.T) {
 	large := d.begin("/large.bin")
 	b := backends[served]
 	b.cmd.Process.Signal(syscall.SIGTERM)
-	until(t, "it wants nothing new", func() bool { s := d.status(d.of(served)); return s.Draining && s.Weight == 0 })
-	until(t, "the frontend knows", func() bool {
+	testkit.Until(t, "it wants nothing new", func() bool { s := d.status(d.of(served)); return s.Draining && s.Weight == 0 })
+	testkit.Until(t, "the frontend knows", func() bool {
 		got, err := d.get("/")
 		return err == nil && got == other[served]
 	})
@@ -248,16 +249,16 @@ func TestBackendReloadsItsFile(t *testing.T) {
 			"[[service]]\nname = \"site\"\npath = \"" + program + "\"\nsettings = { root = \"" + root + "\" }\n" +
 			"[[service]]\nname = \"other\"\npath = \"" + program + "\"\nsettings = { port = 81, root = \"" + otherRoot + "\" }\n"
 	}
-	write(t, file, text(one, one, ""))
+	testkit.WriteFile(t, file, text(one, one, ""), 0o644)
 	b := d.backend("--config", file)
-	until(t, "both plugins serve", func() bool { got, err := d.get("/"); return err == nil && got == "one" })
+	testkit.Until(t, "both plugins serve", func() bool { got, err := d.get("/"); return err == nil && got == "one" })
 	reloads := func() int { return strings.Count(b.log(), "changed plugins") }
 	reload := func(text, says string) {
 		t.Helper()
 		before := reloads()
-		write(t, file, text)
+		testkit.WriteFile(t, file, text, 0o644)
 		b.cmd.Process.Signal(syscall.SIGHUP)
-		until(t, "it has tried", func() bool { return reloads() > before })
+		testkit.Until(t, "it has tried", func() bool { return reloads() > before })
 		log := b.log()
 		if last := log[strings.LastIndex(log, "changed plugins"):]; !strings.Contains(last, says) {
 			t.Errorf("it does not say %q: %s", says, last)

@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/privatenet"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/linktest"
 )
 
@@ -43,11 +44,11 @@ func TestBackendsAboveOwnRouters(t *testing.T) {
 		return b
 	}
 	ready := func(name string) {
-		until(t, name+" is ready", func() bool { return try(t, "", "status", "--dir", s.of(name)).code == 0 })
+		testkit.Until(t, name+" is ready", func() bool { return try(t, "", "status", "--dir", s.of(name)).code == 0 })
 	}
 	says := func(name, what string) {
 		t.Helper()
-		until(t, name+" says "+what, func() bool { return strings.Contains(do(t, "backend", "status", "--dir", s.of(name)), what) })
+		testkit.Until(t, name+" says "+what, func() bool { return strings.Contains(do(t, "backend", "status", "--dir", s.of(name)), what) })
 	}
 	s.join("backend", "one")
 	s.join("backend", "two")
@@ -57,7 +58,7 @@ func TestBackendsAboveOwnRouters(t *testing.T) {
 	two := worker("two")
 	says("two", "backend two, which stands by: one owns the Destination")
 	ready("two")
-	until(t, "the leader reports no problem", func() bool { // it learns of health with the next heartbeat
+	testkit.Until(t, "the leader reports no problem", func() bool { // it learns of health with the next heartbeat
 		text := s.cluster("status")
 		return strings.Contains(text, "backend one owns the Destination") && !strings.Contains(text, "[!]")
 	})

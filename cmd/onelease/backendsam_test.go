@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/testkit"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 	"github.com/onelease/onelease/test/switches"
@@ -48,7 +49,7 @@ func (s *sharedSite) backend(name string, args ...string) *process {
 			s.t.Logf("%s logged\n%s", name, b.log())
 		}
 	})
-	until(s.t, name+" is ready", func() bool { return try(s.t, "", "status", "--dir", s.of(name)).code == 0 && s.status(name).Weight > 0 })
+	testkit.Until(s.t, name+" is ready", func() bool { return try(s.t, "", "status", "--dir", s.of(name)).code == 0 && s.status(name).Weight > 0 })
 	return b
 }
 
@@ -58,7 +59,7 @@ func (s *sharedSite) status(name string) daemon.Status {
 
 func (s *sharedSite) awaitPage(want string) {
 	s.t.Helper()
-	until(s.t, "the page is "+want, func() bool { got, _ := ct.Get(s.visitor, s.dest, 10*time.Second); return got == want })
+	testkit.Until(s.t, "the page is "+want, func() bool { got, _ := ct.Get(s.visitor, s.dest, 10*time.Second); return got == want })
 }
 
 // One download outlives an upgrade of its plugin, the owner's death, and then the stop of its own backend.
@@ -68,7 +69,7 @@ func TestBackendsServeTogether(t *testing.T) {
 		return s.backend(name, "--sam", "127.0.0.1:0", "--standby", "--builtin", "site", "--set", `site.root="`+page(t, name)+`"`)
 	}
 	upgrade := func(version string) {
-		write(t, s.of("site.toml"), `root = "`+page(t, version)+`"`)
+		testkit.WriteFile(t, s.of("site.toml"), `root = "`+page(t, version)+`"`, 0o644)
 		do(t, "plugin", "add", sitePlugin(t, version), "--settings", s.of("site.toml"), "--plugins", s.of("plugins"))
 	}
 	one := standby("one")
@@ -91,10 +92,10 @@ func TestBackendsServeTogether(t *testing.T) {
 	s.awaitPage("2.0")
 	one.kill()
 	s.awaitPage("2.0")
-	until(t, "three has the session", func() bool { status := s.status("three"); return status.Owner == "two" && status.Copies > 0 })
+	testkit.Until(t, "three has the session", func() bool { status := s.status("three"); return status.Owner == "two" && status.Copies > 0 })
 	two.cmd.Process.Signal(syscall.SIGTERM)
 	s.awaitPage("three")
-	until(t, "two has handed over", func() bool { return s.status("two").Owner == "three" })
+	testkit.Until(t, "two has handed over", func() bool { return s.status("two").Owner == "three" })
 	if n, err := io.Copy(io.Discard, download); n != size || err != nil {
 		t.Errorf("downloaded %d bytes, %v", n, err)
 	}
@@ -123,7 +124,7 @@ func TestPythonBackend(t *testing.T) {
 	})
 	conn := ct.Must(s.visitor.ListenPacket(backend.Raw, 5000))
 	ask := func(word string) {
-		until(t, "the answer to "+word, func() bool {
+		testkit.Until(t, "the answer to "+word, func() bool {
 			conn.WriteTo([]byte(word), i2p.NewAddr(s.dest, 7))
 			conn.SetReadDeadline(time.Now().Add(time.Second))
 			answer := make([]byte, 100)
@@ -132,7 +133,7 @@ func TestPythonBackend(t *testing.T) {
 		})
 	}
 	ask("hello")
-	until(t, "two has the session", func() bool { return s.status("two").Copies > 0 })
+	testkit.Until(t, "two has the session", func() bool { return s.status("two").Copies > 0 })
 	one.kill()
 	ask("again")
 	s.awaitPage("two")
@@ -155,9 +156,9 @@ func TestProxyTargetFailsOver(t *testing.T) {
 		d.backend("--dir", d.of(name), flag, "--builtin", "proxy", "--set", `proxy.target="unix:`+d.of(name+".sock")+`"`)
 	}
 	for _, name := range []string{"main", "spare"} {
-		until(t, name+" serves", func() bool { got, _ := d.get("/"); return got == name })
+		testkit.Until(t, name+" serves", func() bool { got, _ := d.get("/"); return got == name })
 		targets[name].Close()
-		until(t, name+" notices", func() bool { return d.status(d.of(name)).Services[0].Error != "" })
+		testkit.Until(t, name+" notices", func() bool { return d.status(d.of(name)).Services[0].Error != "" })
 	}
 }
 

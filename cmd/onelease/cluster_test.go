@@ -15,6 +15,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // TestSession is a cluster as an operator makes it, grows it, loses its leader,
@@ -124,7 +125,7 @@ func TestOperator(t *testing.T) {
 	if got := as("policy", "show"); !strings.Contains(got, "1m20s") {
 		t.Errorf("after the restore:\n%s", got)
 	}
-	until(t, "the leader is in office again", func() bool { return decode[statusView](t, as("status", "--json")).InOffice })
+	testkit.Until(t, "the leader is in office again", func() bool { return decode[statusView](t, as("status", "--json")).InOffice })
 	if after := s.members().Generation; after <= before {
 		t.Errorf("generation %d, and %d before", after, before)
 	}
@@ -144,10 +145,10 @@ func TestUnlock(t *testing.T) {
 	b.says("onelease cluster unlock")
 	b.says("balancer runs")
 	fails(t, exitFailed, []string{"b1 is locked", "onelease cluster unlock"}, "", "cluster", "invite", "--dir", dir, "--role", "operator", "--name", "op")
-	until(t, "it is locked", func() bool { return strings.Contains(do(t, "cluster", "members", "--dir", dir), "answered: locked") })
+	testkit.Until(t, "it is locked", func() bool { return strings.Contains(do(t, "cluster", "members", "--dir", dir), "answered: locked") })
 	fails(t, exitFailed, []string{"another Destination"}, "", "cluster", "unlock", "--dir", dir, "--keys", keyFile(t))
 	do(t, "cluster", "unlock", "--dir", dir, "--keys", keys)
-	until(t, "it leads", func() bool { return decode[statusView](t, do(t, "cluster", "status", "--dir", dir, "--json")).InOffice })
+	testkit.Until(t, "it leads", func() bool { return decode[statusView](t, do(t, "cluster", "status", "--dir", dir, "--json")).InOffice })
 	b.cmd.Process.Signal(syscall.SIGHUP)
 	b.says("certificates read again")
 	b.end()

@@ -13,6 +13,7 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
@@ -152,7 +153,7 @@ func TestDestinationCommands(t *testing.T) {
 		if got := strings.Join(names(), " "); got != want {
 			t.Errorf("%s: got %s, want %s", when, got, want)
 		}
-		until(t, "the balancer has the keys", func() bool { return try(t, "", "status", "--admin", s.admin("b1")).code == 0 })
+		testkit.Until(t, "the balancer has the keys", func() bool { return try(t, "", "status", "--admin", s.admin("b1")).code == 0 })
 		for destination, hops := range map[string]float64{"default": 0, "blog": 2} {
 			if got := decode[map[string]any](t, s.cluster("policy", "show", "--json", "--destination", destination))["hops"]; got != hops {
 				t.Errorf("%s: %s has %v hops, want %v", when, destination, got, hops)
@@ -161,7 +162,7 @@ func TestDestinationCommands(t *testing.T) {
 	}
 	check("after add")
 	s.cluster("destination", "remove", "blog")
-	until(t, "the keys are deleted", func() bool { return len(ct.Must(os.ReadDir(filepath.Join(s.of("b1"), "destinations")))) == 0 })
+	testkit.Until(t, "the keys are deleted", func() bool { return len(ct.Must(os.ReadDir(filepath.Join(s.of("b1"), "destinations")))) == 0 })
 	s.cluster("restore", s.of("after"))
 	check("after restore")
 

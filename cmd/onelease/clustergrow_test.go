@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // A frontend that started with one balancer survives its loss after others have joined.
@@ -26,7 +27,7 @@ func TestFrontendFindsNewBalancers(t *testing.T) {
 			return status.InOffice && len(status.Frontends) == 1 && status.Frontends[0].Attached
 		}
 	}
-	until(t, "the frontend attaches", attachedAt("b1"))
+	testkit.Until(t, "the frontend attaches", attachedAt("b1"))
 	s.add("b2")
 	s.add("b3")
 	for deadline := time.Now().Add(3 * time.Minute); ; time.Sleep(time.Second) {
@@ -37,5 +38,5 @@ func TestFrontendFindsNewBalancers(t *testing.T) {
 		}
 	}
 	s.kill("b1")
-	until(t, "it attaches to the next leader", attachedAt("b2"))
+	testkit.Until(t, "it attaches to the next leader", attachedAt("b2"))
 }

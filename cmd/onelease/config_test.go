@@ -9,6 +9,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 const (
@@ -116,7 +117,7 @@ var broken = []struct {
 func TestBrokenFiles(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
 	for _, test := range broken {
-		write(t, path, test.text)
+		testkit.WriteFile(t, path, test.text, 0o644)
 		got, err := checkFile(path, test.role)
 		if err != nil || got.OK || len(got.Problems) == 0 {
 			t.Errorf("%s, %q: %+v, %v", test.role, test.text, got, err)
@@ -142,10 +143,10 @@ func TestConfigCheck(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	good, bad := filepath.Join(dir, "sam.toml"), filepath.Join(dir, "backend-2.toml")
-	write(t, good, goodRouter)
+	testkit.WriteFile(t, good, goodRouter, 0o644)
 	other := filepath.Join(dir, "x.toml")
-	write(t, other, goodRouter)
-	write(t, bad, "drain_limit = \"5m\"\nweigth = 1\n")
+	testkit.WriteFile(t, other, goodRouter, 0o644)
+	testkit.WriteFile(t, bad, "drain_limit = \"5m\"\nweigth = 1\n", 0o644)
 	if r := try(t, "", "config", "check", good); r.code != 0 || !strings.Contains(r.out, "sam.toml: ok, for onelease sam") {
 		t.Errorf("a good file: %+v", r)
 	}
@@ -185,7 +186,7 @@ func TestConfigCheck(t *testing.T) {
 func TestExamples(t *testing.T) {
 	for _, r := range roles {
 		path := filepath.Join(t.TempDir(), "file")
-		write(t, path, r.example())
+		testkit.WriteFile(t, path, r.example(), 0o644)
 		if got, err := checkFile(path, r.name); err != nil || !got.OK {
 			t.Errorf("%s: %+v, %v", r.name, got, err)
 		}
@@ -266,7 +267,7 @@ func TestDefaultsOfFiles(t *testing.T) {
 func TestFlagsOnTop(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "frontend.toml")
-	write(t, file, "dir = \"nowhere\"\ndont-publish = \"maybe\"\n")
+	testkit.WriteFile(t, file, "dir = \"nowhere\"\ndont-publish = \"maybe\"\n", 0o644)
 	fails(t, exitUsage, []string{file + ": line 2:", `--dont-publish "maybe"`}, "", "frontend", "--config", file)
 	fails(t, exitUsage, []string{filepath.Join(filepath.Dir(file), "nowhere"), "not the directory of a node"}, "", "frontend", "--config", file, "--dont-publish", "auto")
 	r := try(t, "", "frontend", "--config", file, "--dont-publish", "perhaps")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/docs"
 )
 
@@ -144,7 +145,7 @@ func TestDocsFiles(t *testing.T) {
 		for _, block := range file.FindAllStringSubmatch(page.Text, -1) {
 			found++
 			path := filepath.Join(t.TempDir(), block[2]+".toml")
-			write(t, path, block[1])
+			testkit.WriteFile(t, path, block[1], 0o644)
 			do(t, "config", "check", path)
 		}
 	}

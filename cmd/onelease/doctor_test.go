@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/doctor"
 	"github.com/onelease/onelease/internal/app/samd"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
 )
 
@@ -110,7 +111,7 @@ func TestDoctorConfig(t *testing.T) {
 		"wrong.toml":      "lisen = []\n",
 		"users":           "",
 	} {
-		write(t, filepath.Join(dir, name), text)
+		testkit.WriteFile(t, filepath.Join(dir, name), text, 0o644)
 		if err := os.Chmod(filepath.Join(dir, name), 0o640); err != nil { // with any umask
 			t.Fatal(err)
 		}
@@ -132,7 +133,7 @@ func TestDoctorConfig(t *testing.T) {
 	if r := try(t, "", "doctor", "--config", filepath.Join(dir, "wrong.toml")); r.code != exitUsage || !strings.Contains(r.said, `did you mean "listen"?`) {
 		t.Errorf("exit code %d, says %q", r.code, r.said)
 	}
-	write(t, filepath.Join(dir, "sites.toml"), "[[site]]\n")
+	testkit.WriteFile(t, filepath.Join(dir, "sites.toml"), "[[site]]\n", 0o644)
 	fails(t, exitUsage, []string{"read as a file for onelease sam", "up-sites.toml"}, "", "doctor", "--config", filepath.Join(dir, "sites.toml"))
 }
 
@@ -147,7 +148,7 @@ func TestDoctorControl(t *testing.T) {
 	defer control.Serve(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		io.WriteString(w, `{"balancer": {"frontends": [{"name": "a", "attached": true}]}, "frontends": [{"name": "a", "router_error": "it is away"}]}`)
 	}), slog.New(slog.DiscardHandler))()
-	write(t, filepath.Join(dir, "up.toml"), "dir = \".\"\ncontrol = \"c\"\n[[router]]\nname = \"a\"\naddress = \""+closedPort(t)+"\"\n")
+	testkit.WriteFile(t, filepath.Join(dir, "up.toml"), "dir = \".\"\ncontrol = \"c\"\n[[router]]\nname = \"a\"\naddress = \""+closedPort(t)+"\"\n", 0o644)
 	r := inside(t.Context(), "", "doctor", "--quick", "--running", "--config", filepath.Join(dir, "up.toml"))
 	if want := "warn  cluster a: it is away"; !strings.Contains(r.out, want) {
 		t.Errorf("does not say %q:\n%s%s", want, r.out, r.said)

@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/upd"
 	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 func TestDrainedOver(t *testing.T) {
@@ -79,7 +80,7 @@ func TestDrainCluster(t *testing.T) {
 	}
 	t.Parallel()
 	d := newDeployment(t)
-	until(t, "the leader knows both frontends", func() bool {
+	testkit.Until(t, "the leader knows both frontends", func() bool {
 		return len(decode[statusView](t, d.cluster("status", "--json")).Frontends) == 2
 	})
 	fails(t, exitFailed, []string{"no other member"}, "", "drain", "member-1", "--dir", d.of("b1"))
@@ -91,7 +92,7 @@ func TestDrainCluster(t *testing.T) {
 	go func() { _ = d.network.Router("publisher").ServeI2CP(ln) }() // ends with the listener
 	d.join("frontend", "other")
 	start(t, "frontend", "--dir", d.of("other"), "--router", ln.Addr().String(), "--member", "--sam", freeAddr(t))
-	until(t, "another member has tunnels", func() bool {
+	testkit.Until(t, "another member has tunnels", func() bool {
 		return slices.ContainsFunc(decode[statusView](t, d.cluster("status", "--json")).Frontends, func(f watch.ClusterFrontend) bool {
 			return f.Name == "other" && f.Leases > 0
 		})

@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 	siteplugin "github.com/onelease/onelease/plugins/site"
 	"github.com/onelease/onelease/test/embedded"
@@ -149,22 +150,7 @@ func (d *process) end() {
 // says waits until it has logged it.
 func (d *process) says(words string) {
 	d.t.Helper()
-	until(d.t, "it logs "+words, func() bool { return strings.Contains(d.log(), words) })
-}
-
-// until polls, since what is waited for happens in other processes.
-func until(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	deadline := time.After(time.Minute)
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatalf("not within a minute: %s", what)
-		}
-	}
+	testkit.Until(d.t, "it logs "+words, func() bool { return strings.Contains(d.log(), words) })
 }
 
 // freeAddr is a port of the loopback that was free just now.
@@ -337,13 +323,6 @@ func page(t *testing.T, text string) string {
 	return dir
 }
 
-func write(t *testing.T, path, text string) {
-	t.Helper()
-	if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
-		t.Fatal(err)
-	}
-}
-
 // begin begins a download and returns a function that reads the rest.
 func (d *deployment) begin(path string) func() (int64, error) {
 	d.t.Helper()
@@ -438,7 +417,7 @@ func (s *site) members() membersView {
 
 func (s *site) await(what string, ok func(membersView) bool) {
 	s.t.Helper()
-	until(s.t, what, func() bool { return ok(s.members()) })
+	testkit.Until(s.t, what, func() bool { return ok(s.members()) })
 }
 
 // member is that of the ID, or nobody.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/simnet"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // TestFrontendServes runs one beside a router of the embedded network: its
@@ -26,7 +27,7 @@ func TestFrontendServes(t *testing.T) {
 	admin := freeAddr(t)
 	f := start(t, "frontend", "--dir", s.of("router-1"), "--router", quickRouter(t), "--member", "--publisher", "--sam", sam, "--admin", admin)
 	var status statusView
-	until(t, "the router has a LeaseSet", func() bool {
+	testkit.Until(t, "the router has a LeaseSet", func() bool {
 		status = decode[statusView](t, s.cluster("status", "--json"))
 		return status.LeaseSet != nil && status.Frontends[0].InstalledSeq > 0
 	})
@@ -51,7 +52,7 @@ func TestFrontendServes(t *testing.T) {
 	// A new leader has the frontend come over.
 	s.add("b2")
 	s.cluster("transfer", "b2")
-	until(t, "it is attached to the new leader", func() bool {
+	testkit.Until(t, "it is attached to the new leader", func() bool {
 		status = decode[statusView](t, s.cluster("status", "--json"))
 		return status.InOffice && status.Frontends[0].Attached && status.Frontends[0].RouterUp
 	})
@@ -104,7 +105,7 @@ func TestFrontendWithoutRouter(t *testing.T) {
 		t.Errorf("exit code %d, status %s", r.code, r.out)
 	}
 	var status statusView
-	until(t, "the leader knows it", func() bool {
+	testkit.Until(t, "the leader knows it", func() bool {
 		status = decode[statusView](t, s.cluster("status", "--json"))
 		return len(status.Frontends) == 1 && status.Frontends[0].Attached
 	})

@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/simnet"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
 )
 
@@ -38,7 +39,7 @@ func routerOn(t *testing.T, profile simnet.Profile) (addr string, network *embed
 // lookUp runs the command until somebody finds it: a site's LeaseSet takes a second.
 func lookUp(t *testing.T, args ...string) (v lookupView) {
 	t.Helper()
-	until(t, "found: "+strings.Join(args, " "), func() bool {
+	testkit.Until(t, "found: "+strings.Join(args, " "), func() bool {
 		r := inside(t.Context(), "", append([]string{"lookup", "--json", "--timeout", "10s"}, args...)...)
 		v = decode[lookupView](t, r.out)
 		return r.code == 0
@@ -164,7 +165,7 @@ func (d *deployment) wantLookup() {
 	if err != nil {
 		d.t.Fatal(err)
 	}
-	until(d.t, "all leases in the netDB are a frontend's", func() bool {
+	testkit.Until(d.t, "all leases in the netDB are a frontend's", func() bool {
 		raw, _ := d.network.Lookup(hash)
 		addr := console(d.t, 200, consolePage(d.t, raw))
 		v := lookUp(d.t, append(d.access("b1"), d.b32, "--router", d.i2cp, "--console", addr)...)

@@ -5,13 +5,15 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // TestPlugins registers plugins as an operator does, and finds what somebody changed.
 func TestPlugins(t *testing.T) {
 	t.Parallel()
 	dir, settings := filepath.Join(t.TempDir(), "plugins"), filepath.Join(t.TempDir(), "site.toml")
-	write(t, settings, "root = \"/srv\"\n")
+	testkit.WriteFile(t, settings, "root = \"/srv\"\n", 0o644)
 	plugin := func(args ...string) string {
 		t.Helper()
 		return do(t, append(append([]string{"plugin"}, args...), "--plugins", dir)...)

@@ -25,6 +25,7 @@ import (
 	"github.com/onelease/onelease/internal/app/upd"
 	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 var recordReleased = flag.Bool("record-released", false, "write commands.txt anew: only for what was never released")
@@ -66,7 +67,7 @@ func TestReleasedNames(t *testing.T) {
 			lines = append(lines, line+"\n")
 		}
 		slices.Sort(lines)
-		write(t, path, strings.Join(lines, ""))
+		testkit.WriteFile(t, path, strings.Join(lines, ""), 0o644)
 	}
 	text, err := os.ReadFile(path)
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/privatenet"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 func TestRouterSettings(t *testing.T) {
@@ -25,7 +26,7 @@ func TestRouterSettings(t *testing.T) {
 	} {
 		path := filepath.Join(t.TempDir(), role+".toml")
 		for line, warns := range map[string]bool{"": false, `network = ""`: true} {
-			write(t, path, head+line)
+			testkit.WriteFile(t, path, head+line, 0o644)
 			if out := do(t, "config", "check", path); strings.Contains(out, warning) != warns {
 				t.Errorf("%s with %q: %s", role, line, out)
 			}
@@ -34,13 +35,13 @@ func TestRouterSettings(t *testing.T) {
 			"address = ['auto']": true, "ssu2 = 'off'": true, "ssu2 = 'yes'": false,
 			"address = ['auto']\nssu2 = 'outbound'": false, "address = ['auto', '91.1.1.2:23456']": false,
 		} {
-			write(t, path, head+settings)
+			testkit.WriteFile(t, path, head+settings, 0o644)
 			if v, err := checkFile(path, ""); err != nil || v.OK != ok {
 				t.Errorf("%s with %q: %+v, %v", role, settings, v, err)
 			}
 		}
 		for _, address := range []string{"0.0.0.0:23456", "[::]:23456", "192.168.1.5:23456", "127.0.0.1:23456"} {
-			write(t, path, head+"address = ['"+address+"']")
+			testkit.WriteFile(t, path, head+"address = ['"+address+"']", 0o644)
 			if v, err := checkFile(path, ""); err != nil || v.OK || !strings.Contains(v.Problems[0].Error, "cannot be published") {
 				t.Errorf("%s with %s: %+v, %v", role, address, v, err)
 			}
@@ -91,10 +92,10 @@ func TestOwnRouterStatus(t *testing.T) {
 	private := network.Config("unused", router.Config{}).Network
 	seeds := t.TempDir()
 	for i, ri := range private.Infos {
-		write(t, filepath.Join(seeds, fmt.Sprintf("routerInfo-%d.dat", i)), string(ri.Bytes()))
+		testkit.WriteFile(t, filepath.Join(seeds, fmt.Sprintf("routerInfo-%d.dat", i)), string(ri.Bytes()), 0o644)
 	}
-	write(t, at("network.toml"), fmt.Sprintf("id = %d\nrouters = [%q]", private.ID, seeds))
-	write(t, at("up.toml"), "[[own-router]]\nname = 'b'\nssu2 = 'outbound'\nnetwork = 'network.toml'")
+	testkit.WriteFile(t, at("network.toml"), fmt.Sprintf("id = %d\nrouters = [%q]", private.ID, seeds), 0o644)
+	testkit.WriteFile(t, at("up.toml"), "[[own-router]]\nname = 'b'\nssu2 = 'outbound'\nnetwork = 'network.toml'", 0o644)
 	run := func(role string, args ...string) *process {
 		return start(t, append([]string{role, "--admin", "unix:" + at(role+".sock")}, args...)...)
 	}
@@ -105,7 +106,7 @@ func TestOwnRouterStatus(t *testing.T) {
 		}}}
 		for _, pattern := range patterns {
 			want := regexp.MustCompile(pattern)
-			until(t, role+" shows "+pattern, func() bool {
+			testkit.Until(t, role+" shows "+pattern, func() bool {
 				response, err := client.Get("http://localhost" + path)
 				if err != nil {
 					return false

@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
 )
 
@@ -141,7 +142,7 @@ func TestSAM(t *testing.T) {
 	add("bob")
 	reload := func(text, says string) {
 		t.Helper()
-		write(t, file, text)
+		testkit.WriteFile(t, file, text, 0o644)
 		p.cmd.Process.Signal(syscall.SIGHUP)
 		p.says(says)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/i2cp"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // TestSimnetFates: another process kills a router, has one hang, and brings both back. The others
@@ -21,13 +22,13 @@ func TestSimnetFates(t *testing.T) {
 		cfg := i2cp.Config{Addr: addr, HandshakeTimeout: time.Second}
 		return i2cp.Visit(ctx, cfg, func(context.Context, *i2cp.Client) error { return nil }) == nil
 	}
-	until(t, "both routers answer", func() bool { return answers(a) && answers(b) })
+	testkit.Until(t, "both routers answer", func() bool { return answers(a) && answers(b) })
 	for _, fate := range []string{"kill", "hang"} {
 		if got := do(t, "simnet", fate, a); got == "" || answers(a) || !answers(b) {
 			t.Errorf("after %s %s: %q; a answers: %v, b: %v", fate, a, got, answers(a), answers(b))
 		}
 		do(t, "simnet", "start", a)
-		until(t, "it is back", func() bool { return answers(a) })
+		testkit.Until(t, "it is back", func() bool { return answers(a) })
 	}
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

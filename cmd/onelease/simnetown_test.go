@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // A browser reaches a site through simnet's proxy, and waits for the latency in both directions.
@@ -22,8 +24,8 @@ func TestSimnetLatency(t *testing.T) {
 	dir, proxy, keys := t.TempDir(), freeAddr(t), keyFile(t)
 	network, config := filepath.Join(dir, "network.toml"), filepath.Join(dir, "up.toml")
 	simnet := start(t, "simnet", "--network", network, "--http-proxy", proxy, "--latency", latency.String())
-	until(t, "the network file", func() bool { _, err := os.Stat(network); return err == nil })
-	write(t, config, fmt.Sprintf("[[own-router]]\nname = 'a'\nnetwork = %q\n", network))
+	testkit.Until(t, "the network file", func() bool { _, err := os.Stat(network); return err == nil })
+	testkit.WriteFile(t, config, fmt.Sprintf("[[own-router]]\nname = 'a'\nnetwork = %q\n", network), 0o644)
 	start(t, "up", "--config", config, "--keys", keys, "--dir", filepath.Join(dir, "site"), "--site", page(t, "hello"))
 
 	client := http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{Proxy: http.ProxyURL(&url.URL{Scheme: "http", Host: proxy})}}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
 )
 
@@ -161,7 +162,7 @@ func TestUp(t *testing.T) {
 			}
 		})
 	}
-	until(t, "the loss is seen", func() bool {
+	testkit.Until(t, "the loss is seen", func() bool {
 		s := w.status()
 		return s.Balancer.LeaseSet.Routers == 1 && !s.Frontends[1].RouterUp
 	})
@@ -239,20 +240,20 @@ func TestUpProxy(t *testing.T) {
 			"[[service]]\nname = \"files\"\npath = \"" + program + "\"\nsettings = { port = 81, root = \"" + root + "\" }\n"
 	}
 	one, two := page(t, "one"), page(t, "two")
-	write(t, file, text(one, ""))
+	testkit.WriteFile(t, file, text(one, ""), 0o644)
 	p, v := w.up(append(w.routers, "--config", file)...)
 	if v.Destination != own.Destination.Base32() || v.MadeKeys != "" {
 		t.Errorf("it prints %+v", v)
 	}
 	w.wantPage(v.Destination, "behind")
 	// Until its process has opened the port, what comes to it is the proxy's.
-	until(t, "the plugin has its port", func() bool {
+	testkit.Until(t, "the plugin has its port", func() bool {
 		got, _ := w.get(v.Destination+":81", "/")
 		return got == "one"
 	})
 	reload := func(text, says string) {
 		t.Helper()
-		write(t, file, text)
+		testkit.WriteFile(t, file, text, 0o644)
 		p.cmd.Process.Signal(syscall.SIGHUP)
 		p.says(says)
 	}
@@ -268,7 +269,7 @@ func TestUpProxy(t *testing.T) {
 	}
 	reload(text(two, "")+"[[service]]\nname = \"bad\"\npath = \""+program+"\"\nsettings = { port = 82, rot = 1 }\n", "service bad: ")
 	reload(text(one, "")+"[[service]]\nname = \"more\"\npath = \""+program+"\"\nsettings = { port = 82, root = \""+two+"\" }\n", "service=more")
-	until(t, "the added plugin has its port", func() bool {
+	testkit.Until(t, "the added plugin has its port", func() bool {
 		got, _ := w.get(v.Destination+":82", "/")
 		return got == "two"
 	})
@@ -299,12 +300,12 @@ func TestUpDrains(t *testing.T) {
 	const large = 700_000 // bytes: more than a stream has on its way
 	w := newUpWorld(t)
 	root := t.TempDir()
-	write(t, filepath.Join(root, "large.bin"), strings.Repeat("x", large))
+	testkit.WriteFile(t, filepath.Join(root, "large.bin"), strings.Repeat("x", large), 0o644)
 	args := append(w.routers, "--site", root)
 	p, v := w.up(args...)
 	rest := w.begin(v.Destination)
 	p.cmd.Process.Signal(syscall.SIGTERM)
-	until(t, "it drains", func() bool { return w.status().Backend.Draining })
+	testkit.Until(t, "it drains", func() bool { return w.status().Backend.Draining })
 	if n, err := rest(); n != large || err != nil {
 		t.Errorf("%d bytes of the file came, %v", n, err)
 	}
@@ -335,7 +336,7 @@ func TestUpRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	write(t, open, string(text))
+	testkit.WriteFile(t, open, string(text), 0o644)
 	other := t.TempDir()
 	if err := os.Rename(keyFile(t), filepath.Join(other, "destination.dat")); err != nil {
 		t.Fatal(err)
@@ -372,7 +373,7 @@ func TestUpRefused(t *testing.T) {
 		if err := os.MkdirAll(node, 0o700); err != nil {
 			t.Fatal(err)
 		}
-		write(t, filepath.Join(node, "node.json"), `{"cluster": "c", "role": "frontend", "name": "x"}`)
+		testkit.WriteFile(t, filepath.Join(node, "node.json"), `{"cluster": "c", "role": "frontend", "name": "x"}`, 0o644)
 		args := strings.NewReplacer("NODE", node, "OTHER", other, "KEYS", keys, "OPEN", open, "SELF", filepath.Join(node, "node.json"), "D ", "--dir "+filepath.Join(dir, "d")+" ", "R", "--router a=127.0.0.1:1").Replace(c.args)
 		fails(t, c.code, c.says, "", append([]string{"up"}, strings.Fields(args)...)...)
 	}

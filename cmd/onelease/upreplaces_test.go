@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/i2p/simnet"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // TestUpReplaces: a second process takes a site over on other routers. Visitors stay with the first,
@@ -41,7 +42,7 @@ func TestUpReplaces(t *testing.T) {
 	}
 	next.says("the replaced site publishes no more")
 	old.says("another process publishes the site from now on")
-	until(t, "newcomers go to the second", func() bool {
+	testkit.Until(t, "newcomers go to the second", func() bool {
 		got, err := getBy(w.network.Remote(), v.Destination, "/") // one that came too early stays with the first
 		return got == "new" && err == nil
 	})

@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/internal/app/upd"
 	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/lib/unixsock"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
@@ -73,9 +74,9 @@ func (w *sitesWorld) reload(text string) string {
 	w.t.Helper()
 	const verdict = "read again"
 	before := strings.Count(w.process.log(), verdict)
-	write(w.t, w.file, text)
+	testkit.WriteFile(w.t, w.file, text, 0o644)
 	w.process.cmd.Process.Signal(syscall.SIGHUP)
-	until(w.t, "the reload is logged", func() bool { return strings.Count(w.process.log(), verdict) > before })
+	testkit.Until(w.t, "the reload is logged", func() bool { return strings.Count(w.process.log(), verdict) > before })
 	log := w.process.log()
 	at := strings.LastIndex(log, verdict)
 	line, _, _ := strings.Cut(log[strings.LastIndex(log[:at], "\n")+1:], "\n")
@@ -100,9 +101,9 @@ func (w *sitesWorld) site(name string) (s upd.SiteStatus) {
 
 func (w *sitesWorld) awaitPage(site, port, want string) {
 	w.t.Helper()
-	until(w.t, site+" is ready", func() bool { return w.site(site).Ready })
+	testkit.Until(w.t, site+" is ready", func() bool { return w.site(site).Ready })
 	client := http.Client{Timeout: 20 * time.Second, Transport: &http.Transport{DialContext: w.dial, DisableKeepAlives: true}}
-	until(w.t, site+" serves "+want, func() bool {
+	testkit.Until(w.t, site+" serves "+want, func() bool {
 		response, err := client.Get("http://" + w.site(site).Destination + port)
 		if err != nil {
 			return false
@@ -145,7 +146,7 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 	const main = "drain-limit = \"1s\"\nhops = 2\n[[service]]\nbuiltin = \"echo\"\nsettings = { port = 7 }\n"
 	blog := "[[site]]\nname = \"blog\"\n" + files("site.service", "blog", "")
 	w.file = filepath.Join(t.TempDir(), "up.toml")
-	write(t, w.file, main+w.tables+blog)
+	testkit.WriteFile(t, w.file, main+w.tables+blog, 0o644)
 	var v upView
 	w.process, v = w.up("--config", w.file)
 	if len(v.Sites) != 2 || v.Sites[0].MadeKeys != filepath.Join(w.dir, "destination.dat") || v.Sites[1].MadeKeys != filepath.Join(w.dir, "sites/blog/destination.dat") {
@@ -153,7 +154,7 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 	}
 	w.awaitPage("blog", "", "blog")
 	var stream net.Conn
-	until(t, "the main site accepts a stream", func() bool {
+	testkit.Until(t, "the main site accepts a stream", func() bool {
 		var err error
 		stream, err = w.dial(t.Context(), "i2p", v.Destination+":7")
 		return err == nil
@@ -192,7 +193,7 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 	w.mustReload(edited + files("service", "second", ", port = 81"))
 	w.awaitPage("blog", "", "edited")
 	w.awaitPage("main", ":81", "second")
-	until(t, "both sites have tunnels on the new router", func() bool {
+	testkit.Until(t, "both sites have tunnels on the new router", func() bool {
 		n := 0
 		for _, s := range w.status().Sites {
 			for _, f := range s.Frontends {
@@ -211,7 +212,7 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 	w.mustReload(edited + shop)
 	w.awaitPage("shop", "", "shop")
 	w.process.says("site added")
-	until(t, "the new site has drained the router", func() bool {
+	testkit.Until(t, "the new site has drained the router", func() bool {
 		return strings.Contains(try(t, "", "status", "--dir", w.dir).out, "[!] shop/drain d")
 	})
 	r := try(t, "", "status", "--dir", w.dir, "--check")
@@ -219,7 +220,7 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 		t.Errorf("status --check during a drain: %+v", r)
 	}
 	do(t, "undrain", "d", "--dir", w.dir)
-	until(t, "the new site has its own tunnel settings", func() bool {
+	testkit.Until(t, "the new site has its own tunnel settings", func() bool {
 		spec := w.tunnels(w.site("shop").Destination)
 		return spec.Inbound.Length == 3 && spec.Outbound == i2p.TunnelSide{Length: 1, Variance: 1, Quantity: 4}
 	})
@@ -239,7 +240,7 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 
 	// A site and a router are removed.
 	w.mustReload(main + w.tables + shop)
-	until(t, "only the remaining sites and routers are shown", func() bool {
+	testkit.Until(t, "only the remaining sites and routers are shown", func() bool {
 		text := try(t, "", "status", "--dir", w.dir, "--json").out
 		return json.Valid([]byte(text)) && !strings.Contains(text, "blog") && !strings.Contains(text, `"name": "d"`)
 	})
@@ -247,10 +248,10 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 	echoes("the removals")
 	if w.network == nil { // Onelease routers: the stream even survives the exchange of its embedded router
 		w.mustReload(main + strings.Replace(w.tables, `"a"`, `"e"`, 1) + w.tables + shop)
-		until(t, "the new router has tunnels", func() bool {
+		testkit.Until(t, "the new router has tunnels", func() bool {
 			return slices.ContainsFunc(w.status().Frontends, func(f watch.FrontendStatus) bool { return f.Name == "e" && len(f.Tunnels) > 0 })
 		})
-		until(t, "the old router drains", func() bool { return try(t, "", "drain", "a", "--dir", w.dir).code == 0 })
+		testkit.Until(t, "the old router drains", func() bool { return try(t, "", "drain", "a", "--dir", w.dir).code == 0 })
 		w.mustReload(main + strings.Replace(w.tables, `"a"`, `"e"`, 1) + shop)
 		echoes("the exchange of routers")
 	}
@@ -277,7 +278,7 @@ func TestUpSiteFails(t *testing.T) {
 			fmt.Sprintf("[[site]]\nname = \"bad\"\n[[site.service]]\npath = %q\nsettings = { %s = %q }\n", sitePlugin(t, "1.0"), key, page(t, "fixed"))
 	}
 	w.file = filepath.Join(t.TempDir(), "up.toml")
-	write(t, w.file, text("rot"))
+	testkit.WriteFile(t, w.file, text("rot"), 0o644)
 	w.process, _ = w.up("--config", w.file)
 	w.process.says("the site has stopped")
 	w.awaitPage("good", "", "good")
@@ -286,7 +287,7 @@ func TestUpSiteFails(t *testing.T) {
 	}
 	do(t, "status", "--dir", w.dir, "--site", "good")
 	w.mustReload(text("root"))
-	until(t, "the site runs again", func() bool { return w.site("bad").Ready })
+	testkit.Until(t, "the site runs again", func() bool { return w.site("bad").Ready })
 	if got := do(t, "plugin", "reload", "bad/"+w.site("bad").Backend.Services[0].Name, "--dir", w.dir); got == "" {
 		t.Error("plugin reload prints nothing")
 	}
@@ -304,11 +305,11 @@ func TestUpSitesReplace(t *testing.T) {
 		return fmt.Sprintf("[[site]]\nname = %q\n[[site.service]]\nbuiltin = \"echo\"\n", name)
 	}
 	w.file = filepath.Join(t.TempDir(), "up.toml")
-	write(t, w.file, w.tables+site("stays")+site("moves"))
+	testkit.WriteFile(t, w.file, w.tables+site("stays")+site("moves"), 0o644)
 	_, old := w.up("--config", w.file)
 	before := *w.upWorld
 	w.dir = filepath.Join(t.TempDir(), "next")
-	write(t, w.file, strings.Replace(w.extra, `"member"`, `"member", "publisher"`, 1)+site("moves")+site("new"))
+	testkit.WriteFile(t, w.file, strings.Replace(w.extra, `"member"`, `"member", "publisher"`, 1)+site("moves")+site("new"), 0o644)
 	next, v := w.up("--config", w.file, "--replaces", before.dir)
 	if v.Sites[0].Destination != old.Sites[1].Destination || v.Sites[0].MadeKeys != "" || v.Sites[1].MadeKeys == "" {
 		t.Errorf("%+v replaces %+v", v.Sites, old.Sites)

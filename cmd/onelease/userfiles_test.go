@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/i2p/simnet"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
 )
 
@@ -90,8 +91,8 @@ func TestBadFiles(t *testing.T) {
 func TestConfigCheckNamesFile(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	write(t, filepath.Join(dir, "up.toml"), "dir = \"d\"\n[[router]]\nname = \"a\"\naddress = \"127.0.0.1:7654\"\n[[service]]\nbuiltin = \"site\"\nsettings-file = \"site.toml\"\n")
-	write(t, filepath.Join(dir, "site.toml"), "\ufeff# my site\r\nrooot = \"/srv/www\"\r\n")
+	testkit.WriteFile(t, filepath.Join(dir, "up.toml"), "dir = \"d\"\n[[router]]\nname = \"a\"\naddress = \"127.0.0.1:7654\"\n[[service]]\nbuiltin = \"site\"\nsettings-file = \"site.toml\"\n", 0o644)
+	testkit.WriteFile(t, filepath.Join(dir, "site.toml"), "\ufeff# my site\r\nrooot = \"/srv/www\"\r\n", 0o644)
 	r := try(t, "", "config", "check", filepath.Join(dir, "up.toml"))
 	if r.code != exitUsage || !strings.Contains(r.out, "up.toml: line 7: ") || !strings.Contains(r.out, `site.toml: line 2: unknown key "rooot": did you mean "root"?`) {
 		t.Errorf("exit code %d, it printed %s", r.code, r.out)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
@@ -58,7 +59,7 @@ func newSite(t *testing.T, change func(*ServerConfig)) *site {
 		s.stop()
 		s.server.Close()
 		s.group.Wait()
-		until(t, "all goroutines have ended", func() bool { return runtime.NumGoroutine() <= before })
+		testkit.Until(t, "all goroutines have ended", func() bool { return runtime.NumGoroutine() <= before })
 		if t.Failed() {
 			t.Log(s.log.String())
 		}
@@ -68,17 +69,6 @@ func newSite(t *testing.T, change func(*ServerConfig)) *site {
 
 func (s *site) logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(&s.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
-}
-
-// until polls, since there is no event to wait for.
-func until(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for began := time.Now(); !ok(); time.Sleep(time.Millisecond) {
-		if time.Since(began) > time.Minute {
-			buf := make([]byte, 1<<20)
-			t.Fatalf("not within a minute: %s\n%s", what, buf[:runtime.Stack(buf, true)])
-		}
-	}
 }
 
 // dial connects a client that the server takes for that backend.

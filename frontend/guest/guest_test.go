@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // A guest's frontend calls its own balancer, serves SAM, and ends with Guest.Run.
@@ -60,7 +61,7 @@ func TestRefusals(t *testing.T) {
 	defer stop()
 	reason := func(v *visit, want error, text string) {
 		t.Helper()
-		until(t, "it is refused", func() bool {
+		testkit.Until(t, "it is refused", func() bool {
 			_, err := v.Open()
 			return errors.Is(err, want) && strings.Contains(err.Error(), text)
 		})
@@ -68,7 +69,7 @@ func TestRefusals(t *testing.T) {
 	}
 	reason(s.visit(c, Config{Publisher: true}), ErrRefused, "router is a member, and accepts no guest that is a publisher")
 	one, two := s.visit(c, Config{Member: true}), s.visit(c, Config{Member: true})
-	until(t, "both are open", func() bool { return one.isOpen() && two.isOpen() })
+	testkit.Until(t, "both are open", func() bool { return one.isOpen() && two.isOpen() })
 	reason(s.visit(c, Config{Member: true}), ErrQuota, "--guests-per-backend")
 	other, stopOther := s.client("sam-2")
 	defer stopOther()
@@ -77,7 +78,7 @@ func TestRefusals(t *testing.T) {
 	reason(s.visit(other, Config{Member: true}), ErrQuota, "--guests-max")
 	stranger, stopStranger := s.client("sam-3")
 	defer stopStranger()
-	until(t, "a backend that is not on the list is refused", func() bool {
+	testkit.Until(t, "a backend that is not on the list is refused", func() bool {
 		status := stranger.Status()
 		return !status.Connected && strings.Contains(status.Error.Error(), "refuses this backend")
 	})
@@ -102,7 +103,7 @@ func TestReconnect(t *testing.T) {
 	<-v.calls
 	before := s.only()
 	s.cut("sam-1", false)
-	until(t, "it is open again", func() bool { return v.isOpen() && s.server.Status().Lingering == 0 })
+	testkit.Until(t, "it is open again", func() bool { return v.isOpen() && s.server.Status().Lingering == 0 })
 	<-v.calls // its frontend calls again
 	v.greets(t)
 	if after := s.only(); after != before {
@@ -132,7 +133,7 @@ func TestGrace(t *testing.T) {
 	v := s.visit(c, Config{Member: true})
 	v.greets(t)
 	s.cut("sam-1", true)
-	until(t, "the guest has ended", func() bool { return s.server.Status().Guests == 0 })
+	testkit.Until(t, "the guest has ended", func() bool { return s.server.Status().Guests == 0 })
 	if _, err := v.DialSAM(timeout(t, time.Millisecond)); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("SAM without a connection: %v", err)
 	}
@@ -154,7 +155,7 @@ func TestRestartedBackend(t *testing.T) {
 	v := s.visit(first, Config{Member: true})
 	v.greets(t)
 	s.cut("sam-1", true)
-	until(t, "it lingers", func() bool { return s.server.Status().Lingering == 1 })
+	testkit.Until(t, "it lingers", func() bool { return s.server.Status().Lingering == 1 })
 	v.stop()
 	stopFirst()
 	s.cut("sam-1", false)
@@ -178,7 +179,7 @@ func TestBackendsAreSeparate(t *testing.T) {
 	v.greets(t)
 	for _, backend := range []string{"sam-1", "sam-2"} {
 		thief, stopThief := s.client(backend)
-		until(t, "it is connected", func() bool { return thief.Status().Connected })
+		testkit.Until(t, "it is connected", func() bool { return thief.Status().Connected })
 		session, _, _ := thief.state()
 		if _, _, err := thief.request(t.Context(), session, header{kind: kindSAM, id: v.id}, nil, handshakeTimeout); !errors.Is(err, ErrUnknown) {
 			t.Errorf("SAM of another's guest, as %s: %v", backend, err)
@@ -193,7 +194,7 @@ func TestBackendsAreSeparate(t *testing.T) {
 	}
 	thief, stopThief := s.client("sam-2")
 	thief.instance = owner.instance // stolen, but the name differs
-	until(t, "it is connected", func() bool { return thief.Status().Connected })
+	testkit.Until(t, "it is connected", func() bool { return thief.Status().Connected })
 	session, _, _ = thief.state()
 	if _, _, err := thief.request(t.Context(), session, header{kind: kindSAM, id: v.id}, nil, handshakeTimeout); !errors.Is(err, ErrUnknown) {
 		t.Errorf("with its secret: %v", err)
@@ -248,7 +249,7 @@ func TestLookup(t *testing.T) {
 	c, stop := s.client("sam-1")
 	defer stop()
 	name := remote.Destination().Base32()
-	until(t, "it is found", func() bool {
+	testkit.Until(t, "it is found", func() bool {
 		found, err := c.Lookup(t.Context(), name, false)
 		return err == nil && found.Destination.Base32() == name && found.Options == nil
 	})
@@ -277,7 +278,7 @@ func TestPublisherServesNoSAM(t *testing.T) {
 	c, stop := s.client("sam-1")
 	defer stop()
 	v := s.visit(c, Config{Publisher: true})
-	until(t, "it is open", v.isOpen)
+	testkit.Until(t, "it is open", v.isOpen)
 	if err := v.hello(); !errors.Is(err, frontend.ErrPublisherOnly) {
 		t.Error(err)
 	}
@@ -320,12 +321,12 @@ func TestTooEarly(t *testing.T) {
 	c, stop := s.client("sam-1")
 	defer stop()
 	v := s.visit(c, Config{Member: true})
-	until(t, "it is told so", func() bool {
+	testkit.Until(t, "it is told so", func() bool {
 		_, err := v.Open()
 		return err != nil && strings.Contains(err.Error(), "is being tested")
 	})
 	ready.Store(true)
-	until(t, "it is open", v.isOpen)
+	testkit.Until(t, "it is open", v.isOpen)
 	v.stop()
 }
 
@@ -335,7 +336,7 @@ func TestStreamDeadline(t *testing.T) {
 	c, stop := s.client("sam-1")
 	defer stop()
 	v := s.visit(c, Config{Member: true})
-	until(t, "it is open", v.isOpen)
+	testkit.Until(t, "it is open", v.isOpen)
 	conn, err := v.DialSAM(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -389,7 +390,7 @@ func TestTLS(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) { s.tries(t, ln, test.tls, test.ok) })
 	}
 	// The server counts a refusal after it has told the client.
-	until(t, "all refusals are counted", func() bool { return s.server.Status().Refused >= 5 })
+	testkit.Until(t, "all refusals are counted", func() bool { return s.server.Status().Refused >= 5 })
 	if status := s.server.Status(); status.Guests != 0 {
 		t.Errorf("status %+v", status)
 	}
@@ -404,7 +405,7 @@ func (s *site) tries(t *testing.T, ln *memconn.Listener, secure *tls.Config, ok 
 	}
 	defer s.running(c.Run)()
 	if !ok {
-		until(t, "it is refused", func() bool { return c.Status().Error != nil && c.Status().Error != errNotConnected })
+		testkit.Until(t, "it is refused", func() bool { return c.Status().Error != nil && c.Status().Error != errNotConnected })
 		if c.Status().Connected {
 			t.Error("it is connected")
 		}
@@ -440,7 +441,7 @@ func TestOtherPort(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.running(c.Run)()
-	until(t, "it says so", func() bool { return errors.Is(c.Status().Error, errOtherPort) })
+	testkit.Until(t, "it says so", func() bool { return errors.Is(c.Status().Error, errOtherPort) })
 }
 
 // blunt accepts any server, so that the server has to refuse.

@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/i2p/ratchet"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/protocol/capacity"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/sessiontest"
 )
 
@@ -52,24 +53,17 @@ func (r *narrowRouter) Send(to i2p.Lease, _ uint64, garlic []byte) error {
 	return nil
 }
 
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return value
-}
-
 func newCrowdSite(t testing.TB, config ratchet.Config, routers int) *crowdSite {
-	store := must(ratchet.NewFileStore(t.TempDir(), [32]byte{1}))
+	store := testkit.Must(ratchet.NewFileStore(t.TempDir(), [32]byte{1}))
 	config.Store = store
 	s := &crowdSite{Destination: sessiontest.New(t, config, nil)}
 	s.endpoint = s.Endpoint()
 	var id uint32
-	s.stack = must(streaming.New(streaming.Config{
+	s.stack = testkit.Must(streaming.New(streaming.Config{
 		Origin: datagram.Origin{Destination: s.Keys.Destination, Signer: s.Keys}, Link: (*link)(&s.host),
 		NewID: func() uint32 { id++; return id }, Limits: streaming.Limits{Backlog: -1},
 	}))
-	must(s.stack.Listen(0))
+	testkit.Must(s.stack.Listen(0))
 	s.endpoint.Attach(&s.host)
 	for range routers {
 		s.links = append(s.links, s.endpoint.Connect("", &narrowRouter{site: s}))
@@ -103,7 +97,7 @@ func (s *crowdSite) admit(t *testing.T, visitors, streams int) (hashes []i2p.Has
 		var first, second payload.Payload
 		if i < streams {
 			syn := streaming.Packet{ReceiveID: id, Flags: streaming.FlagSync | streaming.FlagFrom | streaming.FlagNoAck, NACKs: s.Hash[:]}
-			first = payload.Payload{Protocol: 6, Data: must(syn.AppendSigned(nil, &origin))}
+			first = payload.Payload{Protocol: 6, Data: testkit.Must(syn.AppendSigned(nil, &origin))}
 			second = payload.Payload{Protocol: 6, Data: (&streaming.Packet{SendID: id, ReceiveID: id}).AppendTo(nil)}
 		}
 		l.Dispatch(1, v.Message(s.Destination, first))
@@ -175,7 +169,7 @@ func TestNoticesInACrowd(t *testing.T) {
 		})
 		ls, _, _ := i2p.ParseLeaseSet2(s.Signed)
 		ls.Published = ls.Published.Add(time.Second)
-		if err := s.endpoint.SetLeaseSet(must(ls.Sign(s.Keys))); err != nil {
+		if err := s.endpoint.SetLeaseSet(testkit.Must(ls.Sign(s.Keys))); err != nil {
 			t.Fatal(err)
 		}
 		s.links[0].Close()
@@ -246,16 +240,16 @@ func BenchmarkHandshake(b *testing.B) {
 
 // BenchmarkHandshakeFloor is the public-key cryptography of that.
 func BenchmarkHandshakeFloor(b *testing.B) {
-	kem := must(mlkem.GenerateKey768()).EncapsulationKey().Bytes()
+	kem := testkit.Must(mlkem.GenerateKey768()).EncapsulationKey().Bytes()
 	public, private, _ := ed25519.GenerateKey(nil)
 	signature := ed25519.Sign(private, kem)
 	for b.Loop() {
 		// Every second key has an Elligator2 representative.
-		x, y := must(ecdh.X25519().GenerateKey(rand.Reader)), must(ecdh.X25519().GenerateKey(rand.Reader))
+		x, y := testkit.Must(ecdh.X25519().GenerateKey(rand.Reader)), testkit.Must(ecdh.X25519().GenerateKey(rand.Reader))
 		for range 4 {
-			must(x.ECDH(y.PublicKey()))
+			testkit.Must(x.ECDH(y.PublicKey()))
 		}
-		must(mlkem.NewEncapsulationKey768(kem)).Encapsulate()
+		testkit.Must(mlkem.NewEncapsulationKey768(kem)).Encapsulate()
 		ed25519.Verify(public, kem, signature) // the LeaseSet
 	}
 }

@@ -172,16 +172,6 @@ func (c *testClient) send(to i2p.Destination, data []byte, nonce uint32) {
 	c.write(b, err)
 }
 
-// newKeys makes a Destination.
-func newKeys(t *testing.T) *i2p.Keys {
-	t.Helper()
-	keys, err := i2p.GenerateKeys()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return keys
-}
-
 // newX25519 makes an encryption key.
 func newX25519() *ecdh.PrivateKey {
 	key, err := ecdh.X25519().GenerateKey(rand.Reader)

@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/simnet"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // newPair returns a client and a remote that have each other's LeaseSets.
@@ -20,7 +21,7 @@ func newPair(t *testing.T, n *simnet.Network, r *simnet.Router) (*testClient, *s
 	t.Helper()
 	got := new(int)
 	remote := n.NewRemote(simnet.RemoteConfig{Published: true, OnMessage: func(i2cp.Payload) { *got++ }})
-	c := dial(t, r, newKeys(t))
+	c := dial(t, r, testkit.Keys(t))
 	c.answerAlone(newX25519())
 	c.onMessage = func(p i2cp.Payload) { c.send(remote.Destination(), p.Data, 0) }
 	c.start()
@@ -63,7 +64,7 @@ func TestFreezeAndThaw(t *testing.T) {
 	inNetwork(t, simnet.I2PD258, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
 		c, remote, got := newPair(t, n, r)
 		r.Freeze()
-		late := dial(t, r, newKeys(t)) // connects, and nobody answers
+		late := dial(t, r, testkit.Keys(t)) // connects, and nobody answers
 		late.start()
 		late.create(nil)
 		remote.Send(c.keys.Destination.Hash(), 0, 0, i2cp.ProtocolRaw, []byte("lost"))
@@ -114,7 +115,7 @@ func TestChurn(t *testing.T) {
 		n := simnet.New(simnet.Config{Seed: 5, PeerLife: 10 * time.Minute})
 		defer n.Close()
 		r := n.NewRouter(simnet.RouterConfig{})
-		c := dial(t, r, newKeys(t))
+		c := dial(t, r, testkit.Keys(t))
 		c.answerAlone(newX25519())
 		c.start()
 		c.create(i2p.Mapping{"inbound.quantity": "3"})
@@ -207,7 +208,7 @@ func TestTCP(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	c := &testClient{t: t, conn: conn, keys: newKeys(t)}
+	c := &testClient{t: t, conn: conn, keys: testkit.Keys(t)}
 	conn.Write([]byte{i2cp.ProtocolByte})
 	installed := make(chan struct{}, 10)
 	c.answerAlone(newX25519())

@@ -8,6 +8,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/simnet"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // A holder is a client whose LeaseSets the test installs, without a request.
@@ -19,7 +20,7 @@ type holder struct {
 
 // newHolder returns a holder after its first request for a LeaseSet.
 func newHolder(t *testing.T, r *simnet.Router, options i2p.Mapping) *holder {
-	h := &holder{testClient: dial(t, r, newKeys(t))}
+	h := &holder{testClient: dial(t, r, testkit.Keys(t))}
 	options["inbound.quantity"] = "1"
 	h.start()
 	h.create(options)

@@ -11,6 +11,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/simnet"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // ready returns remotes of that make that count received messages, ready to send.
@@ -396,7 +397,7 @@ func TestOpening(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := simnet.New(simnet.Config{Seed: 1, Tunnels: simnet.TunnelTimes{Opening: 200 * time.Millisecond}})
 		defer n.Close()
-		r, keys := n.NewRouter(simnet.RouterConfig{Name: "r"}), newKeys(t)
+		r, keys := n.NewRouter(simnet.RouterConfig{Name: "r"}), testkit.Keys(t)
 		pools := func() int { // how many lease requests in a second
 			c := dial(t, r, keys)
 			c.answerAlone(newX25519())

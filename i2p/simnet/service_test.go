@@ -10,6 +10,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/simnet"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // Times of the sticky scheme under test.
@@ -58,7 +59,7 @@ type testRemote struct {
 }
 
 func newService(t *testing.T, n *simnet.Network, sticky bool, ownLife time.Duration, profile simnet.Profile) *service {
-	s := &service{t: t, keys: newKeys(t), sticky: sticky, ownLife: ownLife, key: newX25519(), at: map[byte]*member{}}
+	s := &service{t: t, keys: testkit.Keys(t), sticky: sticky, ownLife: ownLife, key: newX25519(), at: map[byte]*member{}}
 	for range 3 {
 		s.members = append(s.members, s.join(n, profile, !sticky))
 	}

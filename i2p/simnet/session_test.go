@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/simnet"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // inNetwork runs f with one router of that make, in virtual time.
@@ -52,7 +53,7 @@ func (c *testClient) waitRequest(n int) []i2p.Lease {
 
 func TestUnansweredRequestEndsSession(t *testing.T) {
 	inNetwork(t, simnet.I2PD258, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
-		c := open(t, r, newKeys(t), nil)
+		c := open(t, r, testkit.Keys(t), nil)
 		c.waitRequest(1)
 		asked := time.Now()
 		time.Sleep(time.Minute)
@@ -72,7 +73,7 @@ func TestUnansweredRequestEndsSession(t *testing.T) {
 
 func TestRequests(t *testing.T) {
 	inNetwork(t, simnet.I2PD245, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
-		c := dial(t, r, newKeys(t))
+		c := dial(t, r, testkit.Keys(t))
 		c.answerAlone(newX25519())
 		c.start()
 		c.create(i2p.Mapping{"inbound.quantity": "3", "inbound.length": "0"})
@@ -161,7 +162,7 @@ func TestInvalidLeaseSetIsNoAnswer(t *testing.T) {
 	for name, spoil := range invalid {
 		t.Run(name, func(t *testing.T) {
 			inNetwork(t, simnet.I2PD258, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
-				c := open(t, r, newKeys(t), nil)
+				c := open(t, r, testkit.Keys(t), nil)
 				leases := c.waitRequest(1)
 				asked := time.Now()
 				time.Sleep(4 * time.Second)
@@ -182,7 +183,7 @@ func TestInvalidLeaseSetIsNoAnswer(t *testing.T) {
 
 func TestUnaskedLeaseSetAnswers(t *testing.T) {
 	inNetwork(t, simnet.I2PD258, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
-		c := open(t, r, newKeys(t), i2p.Mapping{"inbound.quantity": "1"})
+		c := open(t, r, testkit.Keys(t), i2p.Mapping{"inbound.quantity": "1"})
 		leases := c.waitRequest(1)
 		key := newX25519()
 		for i := range 5 { // one asked for, four not
@@ -199,7 +200,7 @@ func TestUnaskedLeaseSetAnswers(t *testing.T) {
 
 func TestJavaPatienceAndDisconnect(t *testing.T) {
 	inNetwork(t, simnet.JavaI2P, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
-		c := open(t, r, newKeys(t), nil)
+		c := open(t, r, testkit.Keys(t), nil)
 		c.waitRequest(1)
 		asked := time.Now()
 		time.Sleep(10 * time.Minute)
@@ -208,7 +209,7 @@ func TestJavaPatienceAndDisconnect(t *testing.T) {
 				t.Errorf("ended after %v, %q; want 6 min and a Disconnect", d, c.reasons)
 			}
 		})
-		c = open(t, r, newKeys(t), nil)
+		c = open(t, r, testkit.Keys(t), nil)
 		c.installBroken(c.waitRequest(1), invalid["another private key"])
 		time.Sleep(time.Second)
 		c.seen(func() {
@@ -221,12 +222,12 @@ func TestJavaPatienceAndDisconnect(t *testing.T) {
 
 func TestCreateSession(t *testing.T) {
 	inNetwork(t, simnet.I2PD258, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
-		keys := newKeys(t)
+		keys := testkit.Keys(t)
 		first := open(t, r, keys, nil)
 		synctest.Wait()
 		second := open(t, r, keys, nil)
 		first.create(nil)
-		forged := dial(t, r, newKeys(t))
+		forged := dial(t, r, testkit.Keys(t))
 		forged.start()
 		config, _ := i2cp.BuildSessionConfig(forged.keys, forged.keys.Destination, nil, time.Now())
 		config[len(config)-1] ^= 1
@@ -251,7 +252,7 @@ func TestCreateSession(t *testing.T) {
 func TestJavaChecksDate(t *testing.T) {
 	inNetwork(t, simnet.JavaI2P, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
 		for off, want := range map[time.Duration]i2cp.SessionState{2 * time.Minute: i2cp.SessionCreated, 4 * time.Minute: i2cp.SessionInvalid} {
-			c := dial(t, r, newKeys(t))
+			c := dial(t, r, testkit.Keys(t))
 			c.start()
 			config, _ := i2cp.BuildSessionConfig(c.keys, c.keys.Destination, nil, time.Now().Add(off))
 			c.write(i2cp.AppendCreateSession(nil, config))
@@ -266,7 +267,7 @@ func TestJavaChecksDate(t *testing.T) {
 
 func TestMalformedEndsOnlyItsSession(t *testing.T) {
 	inNetwork(t, simnet.I2PD258, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
-		good := dial(t, r, newKeys(t))
+		good := dial(t, r, testkit.Keys(t))
 		good.answerAlone(newX25519())
 		good.start()
 		good.create(nil)
@@ -276,7 +277,7 @@ func TestMalformedEndsOnlyItsSession(t *testing.T) {
 			"short HostLookup":  {0, 0, 0, 1, 38, 1},
 			"short Reconfigure": {0, 0, 0, 1, 2, 1},
 		} {
-			c := dial(t, r, newKeys(t))
+			c := dial(t, r, testkit.Keys(t))
 			c.start()
 			c.write(bad, nil)
 			c.seen(func() {
@@ -296,7 +297,7 @@ func TestMalformedEndsOnlyItsSession(t *testing.T) {
 
 func TestDestroySession(t *testing.T) {
 	inNetwork(t, simnet.I2PD258, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
-		keys := newKeys(t)
+		keys := testkit.Keys(t)
 		c := open(t, r, keys, nil)
 		c.seen(func() {})
 		c.write(i2cp.DestroySession{Session: c.session()}.AppendFrame(nil))
@@ -334,7 +335,7 @@ func TestDateLookupAndNames(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		hash := remote.Destination().Hash()
 		n.SetName("echo.i2p", hash)
-		c := dial(t, r, newKeys(t))
+		c := dial(t, r, testkit.Keys(t))
 		c.start()
 		c.write(i2cp.GetDate{Version: "0.9.60"}.AppendFrame(nil))
 		for i, m := range []i2cp.HostLookup{
@@ -378,7 +379,7 @@ func TestLookupWithOptions(t *testing.T) {
 				remote := n.NewRemote(simnet.RemoteConfig{Published: true})
 				time.Sleep(30 * time.Second)
 				n.SetName("echo.i2p", remote.Destination().Hash())
-				client := dial(t, r, newKeys(t))
+				client := dial(t, r, testkit.Keys(t))
 				client.start()
 				for i, m := range []i2cp.HostLookup{
 					{Kind: i2cp.LookupOptionsByName, Name: "echo.i2p"},
@@ -408,14 +409,14 @@ func TestLookupWithOptions(t *testing.T) {
 func TestStatuses(t *testing.T) {
 	inNetwork(t, simnet.I2PD258, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
 		remote := n.NewRemote(simnet.RemoteConfig{Published: true})
-		c := dial(t, r, newKeys(t))
+		c := dial(t, r, testkit.Keys(t))
 		c.answerAlone(newX25519())
 		c.start()
 		c.create(nil)
 		c.seen(func() {})
 		c.send(remote.Destination(), []byte("early"), 1)
 		time.Sleep(30 * time.Second)
-		c.send(newKeys(t).Destination, []byte("to nobody"), 2)
+		c.send(testkit.Keys(t).Destination, []byte("to nobody"), 2)
 		time.Sleep(time.Minute)
 		c.send(remote.Destination(), []byte("new session"), 3)
 		time.Sleep(time.Second)
@@ -438,7 +439,7 @@ func TestStatuses(t *testing.T) {
 func TestReconfigure(t *testing.T) {
 	inNetwork(t, simnet.I2PD258, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
 		gateway := r.FastTier()[3]
-		c := dial(t, r, newKeys(t))
+		c := dial(t, r, testkit.Keys(t))
 		c.answerAlone(newX25519())
 		c.start()
 		c.create(i2p.Mapping{"explicitPeers": i2p.Base64.EncodeToString(gateway[:]), "inbound.quantity": "4"})

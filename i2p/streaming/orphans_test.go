@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // A site is a Destination whose processes are killed. Each leaves its records to the next.
@@ -165,7 +166,7 @@ func TestOrphansThatJustBegan(t *testing.T) {
 				if lost == "reply" {
 					again, _ := s.Listen(80)
 					defer again.Close()
-					transfer(t, <-dialled, must(again.Accept()), 1, 100<<10)
+					transfer(t, <-dialled, testkit.Must(again.Accept()), 1, 100<<10)
 				} else {
 					_, err := (<-dialled).Read(make([]byte, 1))
 					wantError(t, err, ErrReset)
@@ -177,13 +178,6 @@ func TestOrphansThatJustBegan(t *testing.T) {
 			})
 		})
 	}
-}
-
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return value
 }
 
 // Streams that ended leave no record. Those that a Stack resets at its end do.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 const (
@@ -26,7 +27,7 @@ func TestBadSAM(t *testing.T) {
 	long, noise := strings.Repeat("x", 10<<20), make([]byte, 1<<20)
 	rand.NewChaCha8([32]byte{}).Read(noise)
 	whileServing(t, func(v *target) {
-		other := newKeys(t).Destination.Base64()
+		other := testkit.Keys(t).Destination.Base64()
 		for _, test := range []struct {
 			name, says string
 			want       []string // in the last line of the answer
@@ -120,7 +121,7 @@ func TestManyConnections(t *testing.T) {
 
 // TestBadKeyFiles: an error on a key file names the file, the reason and the cure.
 func TestBadKeyFiles(t *testing.T) {
-	good := newKeys(t).Bytes()
+	good := testkit.Keys(t).Bytes()
 	flipped := bytes.Clone(good)
 	flipped[len(flipped)-1] ^= 1
 	dir := t.TempDir()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // TestBadLeaseSets has I2CP clients of other Destinations on a member's router
@@ -39,7 +40,7 @@ func TestBadLeaseSets(t *testing.T) {
 				raw, _ := v.network.Lookup(v.keys.Destination.Hash())
 				theirs, _, _ := i2p.ParseLeaseSet2(raw)
 				theirs.Destination = ls.Destination
-				body, _ := theirs.Sign(newKeys(t))
+				body, _ := theirs.Sign(testkit.Keys(t))
 				copy(body, v.keys.Destination.Bytes())
 				return body
 			}, "signature"},
@@ -58,7 +59,7 @@ func TestBadLeaseSets(t *testing.T) {
 // silence, and the session after 10 s without a good one.
 func (v *target) installBad(name string, spoil func(*i2p.LeaseSet2, []byte) []byte, said string) {
 	v.t.Helper()
-	keys, router := newKeys(v.t), v.network.Router("a")
+	keys, router := testkit.Keys(v.t), v.network.Router("a")
 	invalid, logged := router.Stats().Invalid, len(v.log.String())
 	conn := v.openSession(keys)
 	defer conn.Close()

@@ -20,6 +20,7 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/app/tally"
 	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/plugins/echo"
 )
 
@@ -47,7 +48,7 @@ const (
 func whileServing(t *testing.T, mischief func(v *target)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		v := &target{t: t, keys: newKeys(t), control: memconn.Listen("balancer")}
+		v := &target{t: t, keys: testkit.Keys(t), control: memconn.Listen("balancer")}
 		v.network = simnet.New(simnet.Config{Seed: 1, Logger: v.logger()})
 		defer v.network.Close()
 		defer v.start()()
@@ -197,13 +198,4 @@ func (l *textLog) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.b.String()
-}
-
-func newKeys(tb testing.TB) *i2p.Keys {
-	tb.Helper()
-	keys, err := i2p.GenerateKeys()
-	if err != nil {
-		tb.Fatal(err)
-	}
-	return keys
 }

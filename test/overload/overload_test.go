@@ -20,6 +20,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/i2p/router/privatenet"
 	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
@@ -33,13 +34,6 @@ const (
 	backlog   = 128 << 10
 	blockSize = 8 << 10
 )
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // In each minute of overload the payload is at least half the bandwidth and the site is reachable.
 // When the load ends, every stream still works.
@@ -57,22 +51,22 @@ func TestOverload(t *testing.T) {
 func overload(t *testing.T, upload bool) {
 	site, limited, hosting := start(t, onelease.Visitors{}, bandwidth)
 	ln, err := site.Listen(80)
-	check(t, err)
+	testkit.Check(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	check(t, site.Ready(ctx))
+	testkit.Check(t, site.Ready(ctx))
 
 	var received, finished atomic.Int64
 	var stop atomic.Bool
 	begin := make(chan struct{})
 	for range visitors {
 		visitor, err := hosting.Open(ctx, onelease.Opening{})
-		check(t, err)
+		testkit.Check(t, err)
 		sender, err := visitor.Host().DialContext(ctx, "tcp", site.Host().Destination().Base32()+":80")
-		check(t, err)
+		testkit.Check(t, err)
 		defer sender.Close()
 		receiver, err := ln.Accept()
-		check(t, err)
+		testkit.Check(t, err)
 		defer receiver.Close()
 		if !upload {
 			sender, receiver = receiver, sender
@@ -142,14 +136,14 @@ func start(t *testing.T, limits onelease.Visitors, bandwidths ...int) (*onelease
 	t.Cleanup(cancel)
 	log := slog.New(slog.DiscardHandler)
 	network, err := privatenet.Start(ctx, privatenet.Config{Dir: t.TempDir(), Routers: 12, Sockets: new(clustertest.Sockets)})
-	check(t, err)
+	testkit.Check(t, err)
 	t.Cleanup(func() { network.Close() })
 	var configs []router.Config
 	var hashes []i2p.Hash
 	for i, limit := range append([]int{0}, bandwidths...) {
 		config := network.Config(fmt.Sprint("r", i), router.Config{Share: -1, Bandwidth: limit})
 		info, err := router.Describe(config)
-		check(t, err)
+		testkit.Check(t, err)
 		configs, hashes = append(configs, config), append(hashes, info.Hash())
 	}
 	var started []*router.Router
@@ -157,17 +151,17 @@ func start(t *testing.T, limits onelease.Visitors, bandwidths ...int) (*onelease
 	for i, config := range configs {
 		config.Siblings = slices.Concat(hashes[:i], hashes[i+1:])
 		r, err := network.Join(ctx, fmt.Sprint("r", i), config)
-		check(t, err)
+		testkit.Check(t, err)
 		ln := memconn.Listen("router")
 		go link.Serve(ctx, ln, r, log)
 		started = append(started, r)
 		routers = append(routers, onelease.Router{Name: fmt.Sprint("r", i), Own: &onelease.OwnRouter{Length: min(1+i, 2), Dial: ln.Dial}})
 	}
 	site, err := onelease.Start(onelease.Config{Dir: t.TempDir(), Logger: log, Routers: routers[1:], Visitors: limits})
-	check(t, err)
+	testkit.Check(t, err)
 	t.Cleanup(func() { site.Close() })
 	hosting, err := onelease.NewHosting(onelease.HostingConfig{Logger: log, Routers: routers[:1]})
-	check(t, err)
+	testkit.Check(t, err)
 	t.Cleanup(func() { hosting.Close() })
 	return site, started[1:], hosting
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // A fileSite answers each line with as many bytes as it names.
@@ -32,7 +33,7 @@ func withFileSite(t *testing.T, limits onelease.Visitors, bandwidths []int, test
 		s := &fileSite{t: t}
 		s.Node, _, s.hosting = start(t, limits, bandwidths...)
 		ln, err := s.Listen(80)
-		check(t, err)
+		testkit.Check(t, err)
 		go func() {
 			for conn, err := ln.Accept(); err == nil; conn, err = ln.Accept() {
 				go serveFiles(conn)
@@ -40,7 +41,7 @@ func withFileSite(t *testing.T, limits onelease.Visitors, bandwidths []int, test
 		}()
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
-		check(t, s.Ready(ctx))
+		testkit.Check(t, s.Ready(ctx))
 		time.Sleep(20 * time.Second) // until all routers have tunnels
 		test(t, s)
 	})
@@ -59,14 +60,14 @@ func serveFiles(conn net.Conn) {
 // connect returns a stream of a new visitor.
 func (s *fileSite) connect() net.Conn {
 	conn, err := s.dial()
-	check(s.t, err)
+	testkit.Check(s.t, err)
 	s.t.Cleanup(func() { conn.(interface{ Reset() error }).Reset() })
 	return conn
 }
 
 func (s *fileSite) dial() (net.Conn, error) {
 	visitor, err := s.hosting.Open(s.t.Context(), onelease.Opening{})
-	check(s.t, err)
+	testkit.Check(s.t, err)
 	return visitor.Host().DialContext(s.t.Context(), "tcp", s.Host().Destination().Base32()+":80")
 }
 
@@ -112,7 +113,7 @@ func TestPageBesideDownloads(t *testing.T) {
 				start := time.Now()
 				fmt.Fprintln(conn, 5000)
 				_, err := io.CopyN(io.Discard, conn, 5000)
-				check(t, err)
+				testkit.Check(t, err)
 				longest = max(longest, time.Since(start))
 			}
 			return longest

@@ -18,6 +18,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/programs"
 )
 
@@ -42,7 +43,7 @@ func TestAPI(t *testing.T) {
 		t.Fatal(err)
 	}
 	added, err := os.ReadFile("testdata/4a45c36/api.txt")
-	check(t, err)
+	testkit.Check(t, err)
 	for line := range strings.Lines(string(text) + string(added)) {
 		// A type may have become an alias of another.
 		name, of, _ := strings.Cut(strings.TrimSpace(line), ": ")

@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/linktest"
 	"github.com/onelease/onelease/test/released/linkscript"
 )
@@ -100,7 +101,7 @@ func TestLinkFromReleasedClient(t *testing.T) {
 	t.Parallel()
 	_, access := linktest.Serve(t.Context(), t, privateNetwork(t), "a")
 	conn, err := access.Dial(t.Context())
-	check(t, err)
+	testkit.Check(t, err)
 	defer conn.Close()
 	conn.SetDeadline(time.Now().Add(2 * time.Minute))
 	frames := releasedPeer(conn, 0)
@@ -154,13 +155,13 @@ func TestLinkFromReleasedClient(t *testing.T) {
 func TestAccessFile(t *testing.T) {
 	t.Parallel()
 	access, err := link.ReadAccess(filepath.Join(copyOf(t, "4a45c36/router"), "router.access"))
-	check(t, err)
+	testkit.Check(t, err)
 	if access.Address != "127.0.0.1:7670" {
 		t.Errorf("address %q", access.Address)
 	}
 	access.Address = "127.0.0.1:0"
 	ln, err := access.Listen()
-	check(t, err)
+	testkit.Check(t, err)
 	defer ln.Close()
 	go func() {
 		if conn, err := ln.Accept(); err == nil {
@@ -170,7 +171,7 @@ func TestAccessFile(t *testing.T) {
 	}()
 	access.Address = ln.Addr().String()
 	conn, err := access.Dial(t.Context())
-	check(t, err)
+	testkit.Check(t, err)
 	defer conn.Close()
 	if !linkscript.ServerKey(conn).Equal(transcript(t).ServerKey) {
 		t.Error("the router's TLS key has changed")

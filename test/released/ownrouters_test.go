@@ -22,29 +22,23 @@ import (
 	"github.com/onelease/onelease/i2p/router/privatenet"
 	"github.com/onelease/onelease/i2p/router/ssu2"
 	"github.com/onelease/onelease/internal/app/routerd"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/linktest"
 	"github.com/onelease/onelease/internal/testkit/udpsim"
 )
 
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func readJSON[T any](t *testing.T, name string) (v T) {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join("testdata", name))
-	check(t, err)
-	check(t, json.Unmarshal(text, &v))
+	testkit.Check(t, err)
+	testkit.Check(t, json.Unmarshal(text, &v))
 	return v
 }
 
 func privateNetwork(t *testing.T) *privatenet.Network {
 	t.Helper()
 	network, err := privatenet.Start(t.Context(), privatenet.Config{Dir: t.TempDir()})
-	check(t, err)
+	testkit.Check(t, err)
 	t.Cleanup(func() { network.Close() })
 	return network
 }
@@ -56,30 +50,30 @@ func TestRouterDirectory(t *testing.T) {
 		was := readJSON[struct{ Status routerd.Status }](t, "4a45c36/router-status.json").Status
 		time.Sleep(time.Until(was.Since) + 10*time.Minute)
 		network, err := router.ReadNetwork("testdata/4a45c36/network/network.toml")
-		check(t, err)
+		testkit.Check(t, err)
 		if network.ID != 99 || len(network.Routers) != 1 || network.Routers[0] != filepath.FromSlash("testdata/4a45c36/network/routers") {
 			t.Fatalf("network %+v", network)
 		}
 		dir := copyOf(t, "4a45c36/router")
 		info, err := router.Describe(router.Config{Dir: dir, Network: network})
-		check(t, err)
+		testkit.Check(t, err)
 		if hash := info.Hash(); i2p.Base64.EncodeToString(hash[:]) != was.Router {
 			t.Errorf("the router is %v, want %s", hash, was.Router)
 		}
 		upgraded, err := router.Start(t.Context(), router.Config{Dir: copyOf(t, "4a45c36/router"), Network: &router.Network{ID: 99, Sockets: unplugged{}}, Log: slog.New(slog.DiscardHandler)})
-		check(t, err)
+		testkit.Check(t, err)
 		defer upgraded.Close()
 		if s := upgraded.Status(); s.Hash != info.Hash() || s.SSU2 != router.SSU2Outbound {
 			t.Errorf("an upgrade must keep the identity and expose nothing: %+v", s)
 		}
 		db := netdb.New(netdb.Config{Network: network.ID, Self: info.Hash(), Private: true})
 		_, err = db.Load(filepath.Join(dir, "netdb"))
-		check(t, err)
+		testkit.Check(t, err)
 		if known, floodfills := db.Len(); known != was.Known || floodfills != was.Floodfills {
 			t.Errorf("%d routers and %d floodfills, want %d and %d", known, floodfills, was.Known, was.Floodfills)
 		}
 		table := peers.New(peers.Config{Routers: db.Routers})
-		check(t, table.Load(filepath.Join(dir, "peers.json")))
+		testkit.Check(t, table.Load(filepath.Join(dir, "peers.json")))
 		for _, ri := range db.Routers() {
 			if table.Proven(ri.Hash()) {
 				return
@@ -98,18 +92,18 @@ func servesOnOwnRouter(t *testing.T, cfg onelease.Config, dest i2p.Destination) 
 	cfg.Service, cfg.Logger = hello, quiet(t)
 	cfg.Routers = []onelease.Router{{Name: "a", Own: &onelease.OwnRouter{Dial: access.Dial, Length: 2}}}
 	site, err := onelease.Start(cfg)
-	check(t, err)
+	testkit.Check(t, err)
 	defer site.Close()
 	for site.OwnRouters().LeaseSet.Found.IsZero() {
-		check(t, ctx.Err())
+		testkit.Check(t, ctx.Err())
 		time.Sleep(20 * time.Millisecond)
 	}
 	visitor, err := onelease.Start(onelease.Config{Dir: t.TempDir(), Logger: cfg.Logger, Routers: cfg.Routers})
-	check(t, err)
+	testkit.Check(t, err)
 	defer visitor.Close()
 	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: visitor.DialContext, DisableKeepAlives: true}}
 	response, err := client.Get("http://" + dest.Base32() + "/")
-	check(t, err)
+	testkit.Check(t, err)
 	response.Body.Close()
 }
 
@@ -117,7 +111,7 @@ func TestSiteOnOwnRouters(t *testing.T) {
 	t.Parallel()
 	dir := copyOf(t, "4a45c36/up")
 	keys, err := i2p.ReadKeyFile(filepath.Join(dir, onelease.KeysFile))
-	check(t, err)
+	testkit.Check(t, err)
 	servesOnOwnRouter(t, onelease.Config{Dir: dir}, keys.Destination)
 }
 
@@ -126,7 +120,7 @@ func TestClusterOnOwnRouters(t *testing.T) {
 	t.Parallel()
 	dir, keys := copyOf(t, "4a45c36/cluster"), siteKeys(t)
 	local, err := cluster.StartLocal(t.Context(), cluster.LocalConfig{Dir: dir, Balancers: 1, Keys: keys, Logger: quiet(t)})
-	check(t, err)
+	testkit.Check(t, err)
 	defer local.Close()
 	var before uint64
 	for limit := time.Now().Add(time.Minute); before == 0 && time.Now().Before(limit); time.Sleep(10 * time.Millisecond) {

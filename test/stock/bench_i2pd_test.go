@@ -10,6 +10,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/plugins/echo"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/i2pd/samclient"
@@ -31,7 +32,7 @@ const (
 // Destination on one other router, and gets them back.
 func BenchmarkI2PD(b *testing.B) {
 	routers := i2pd.Start(b, i2pd.Config{Routers: 10})
-	keys := newKeys(b)
+	keys := testkit.Keys(b)
 	node, err := onelease.Start(onelease.Config{
 		Keys: keys,
 		Dir:  b.TempDir(),

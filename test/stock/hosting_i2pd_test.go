@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease/frontend/guest/guesttest"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 )
 
@@ -28,7 +29,7 @@ func TestHosting(t *testing.T) {
 	t.Parallel() // with others that mostly wait
 	x := &hostingOnI2PD{routers: i2pd.Start(t, i2pd.Config{Routers: 13, Floodfills: floodfills, Killable: members})}
 	x.start(t)
-	keys := newKeys(t)
+	keys := testkit.Keys(t)
 	if err := x.open(t, onelease.Opening{Keys: keys}).Close(); err != nil {
 		t.Error(err)
 	}
@@ -100,7 +101,7 @@ func (x *hostingOnI2PD) open(t *testing.T, o onelease.Opening) *onelease.Hosted 
 
 func (x *hostingOnI2PD) checkOffline(t *testing.T) {
 	t.Helper()
-	keys, transient := newKeys(t), newKeys(t)
+	keys, transient := testkit.Keys(t), testkit.Keys(t)
 	offline, err := i2p.SignOffline(keys, transient.Destination.SigningKey(), time.Now().Add(time.Hour))
 	if err != nil {
 		t.Fatal(err)
@@ -138,7 +139,7 @@ func (x *hostingOnI2PD) checkLookup(t *testing.T, d *onelease.Hosted) {
 	t.Helper()
 	want := d.Keys().Destination
 	var err error
-	took := await(t, 2*time.Minute, "the Destination is found", func() bool {
+	took := testkit.Within(t, 2*time.Minute, "the Destination is found", func() bool {
 		var got i2p.Destination
 		got, err = x.hosting.Lookup(t.Context(), want.Base32())
 		return err == nil && got == want

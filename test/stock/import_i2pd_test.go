@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/programs"
 )
@@ -37,7 +38,7 @@ func TestImport(t *testing.T) {
 	for _, name := range []string{"blog", "shop", "alice", "bob"} {
 		// Onelease differs from i2pd for hashes that would give a trusted or the broadcast address.
 		for keys[name] == nil || keys[name].Destination.Hash()[0]%255 == 0 {
-			keys[name] = newKeys(t)
+			keys[name] = testkit.Keys(t)
 		}
 		path := write(name+".dat", string(keys[name].Bytes()))
 		keysLine[name] = "keys = " + strings.Repeat("../", 16) + path[1:] + "\ninbound.length = 1\noutbound.length = 1\n" // relative to i2pd's directory
@@ -82,7 +83,7 @@ func TestImport(t *testing.T) {
 	visitAll := func(router int) (seen []string) {
 		for i, v := range visits {
 			var text string
-			await(t, 3*time.Minute, fmt.Sprintf("%+v by router %d", v, router), func() bool {
+			testkit.Within(t, 3*time.Minute, fmt.Sprintf("%+v by router %d", v, router), func() bool {
 				text = visitThrough(net.JoinHostPort(entries[router], fmt.Sprint(2000+i)))
 				return strings.Contains(text, v.answers+" saw GET") || v.answers == "" && text != "timeout"
 			})
@@ -107,7 +108,7 @@ func TestImport(t *testing.T) {
 	}
 	defer up.Kill()
 	for _, site := range []string{"blog", "shop"} {
-		await(t, 3*time.Minute, "a new LeaseSet of "+site, func() bool {
+		testkit.Within(t, 3*time.Minute, "a new LeaseSet of "+site, func() bool {
 			current, outdated := leaseSets(site), 0
 			for i, ls := range current {
 				if ls.Expires.Equal(old[site][i].Expires) {

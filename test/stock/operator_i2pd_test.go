@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 )
 
@@ -61,7 +62,7 @@ type operator struct {
 
 func newOperator(t *testing.T) *operator {
 	t.Helper()
-	o := &operator{t: t, program: buildProgram(t), dir: t.TempDir(), site: newKeys(t), taken: newKeys(t), frontends: map[string]*service{}}
+	o := &operator{t: t, program: buildProgram(t), dir: t.TempDir(), site: testkit.Keys(t), taken: testkit.Keys(t), frontends: map[string]*service{}}
 	for name, keys := range map[string]*i2p.Keys{"site.dat": o.site, "taken.dat": o.taken} {
 		if err := i2p.WriteKeyFile(o.path(name), keys, i2p.KeyBinary); err != nil {
 			t.Fatal(err)

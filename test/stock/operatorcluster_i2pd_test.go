@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd/samclient"
 )
 
@@ -121,7 +122,7 @@ func (o *operator) checkLookup() {
 // killed: its leases are in the netDB until they end, and nobody's.
 func (o *operator) checkLookupNothing() {
 	router := "--router=" + o.net.Router(portsRouter).I2CPAddr()
-	if l := o.lookup(1, newKeys(o.t).Destination.Base32(), router); l.Routers[0].Result != "not_found" {
+	if l := o.lookup(1, testkit.Keys(o.t).Destination.Base32(), router); l.Routers[0].Result != "not_found" {
 		o.t.Errorf("%+v", l)
 	}
 	args := append(o.consoles(), "--dir="+o.path("b1"), router)

@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/test/i2pd"
 )
@@ -61,7 +62,7 @@ var probeOptions = i2p.Mapping{"inbound.length": "1", "outbound.length": "0"}
 // known of this version. The probe must find the Destination as well, which is
 // in the netDB only if the frontend makes of the option what its router does.
 func checkQuirk(t *testing.T, routers *i2pd.Network) {
-	want, keys := quirkOf(routers.Version), newKeys(t)
+	want, keys := quirkOf(routers.Version), testkit.Keys(t)
 	leader, control := startBalancer(t, keys)
 	began := time.Now()
 	auto := startFrontend(t, frontend.Config{
@@ -73,7 +74,7 @@ func checkQuirk(t *testing.T, routers *i2pd.Network) {
 		Router: frontend.RouterConfig{Addr: routers.Router(toldRouter).I2CPAddr()},
 	})
 	var status frontend.Status
-	await(t, 2*time.Minute, "the self-test's end", func() bool {
+	testkit.Within(t, 2*time.Minute, "the self-test's end", func() bool {
 		status = auto.Status()
 		return status.Quirk != frontend.Auto
 	})
@@ -152,29 +153,4 @@ func startFrontend(t *testing.T, cfg frontend.Config) *frontend.Frontend {
 // quiet logs errors only: much is tried in vain until routers are ready.
 func quiet(tb testing.TB) *slog.Logger {
 	return slog.New(slog.NewTextHandler(tb.Output(), &slog.HandlerOptions{Level: slog.LevelError}))
-}
-
-func newKeys(tb testing.TB) *i2p.Keys {
-	tb.Helper()
-	keys, err := i2p.GenerateKeys()
-	if err != nil {
-		tb.Fatal(err)
-	}
-	return keys
-}
-
-// await looks again and again until it is so, and returns how long that took:
-// real routers announce nothing. After limit it fails the test.
-func await(tb testing.TB, limit time.Duration, what string, so func() bool) time.Duration {
-	tb.Helper()
-	began := time.Now()
-	ticker := time.NewTicker(100 * time.Millisecond)
-	defer ticker.Stop()
-	for !so() {
-		if time.Since(began) > limit {
-			tb.Fatalf("no sign of %s in %v", what, limit)
-		}
-		<-ticker.C
-	}
-	return time.Since(began)
 }

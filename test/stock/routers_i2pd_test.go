@@ -19,6 +19,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/doctor"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/i2pd/samclient"
 	"github.com/onelease/onelease/test/javai2p"
@@ -100,7 +101,7 @@ type site struct {
 // putUp starts "onelease up" before what it serves.
 func (p *program) putUp(name, target string, routers ...router) *site {
 	p.t.Helper()
-	s := &site{program: p, name: name, dir: filepath.Join(p.t.TempDir(), "site"), keys: newKeys(p.t), keyFile: filepath.Join(p.t.TempDir(), "site.dat")}
+	s := &site{program: p, name: name, dir: filepath.Join(p.t.TempDir(), "site"), keys: testkit.Keys(p.t), keyFile: filepath.Join(p.t.TempDir(), "site.dat")}
 	if err := i2p.WriteKeyFile(s.keyFile, s.keys, i2p.KeyBinary); err != nil {
 		p.t.Fatal(err)
 	}
@@ -215,7 +216,7 @@ func judgeJava(p *program, routers []router, elsewhere *site) (took time.Duratio
 	keys := filepath.Join(p.t.TempDir(), "new.dat")
 	if elsewhere != nil {
 		keys = elsewhere.keyFile
-	} else if err := i2p.WriteKeyFile(keys, newKeys(p.t), i2p.KeyBinary); err != nil {
+	} else if err := i2p.WriteKeyFile(keys, testkit.Keys(p.t), i2p.KeyBinary); err != nil {
 		p.t.Error(err)
 	}
 	r := p.run(append([]string{"doctor", "--json", "--stopped", "--keys=" + keys}, flags(routers)...)...)

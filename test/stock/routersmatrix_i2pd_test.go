@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/i2pd/samclient"
 	"github.com/onelease/onelease/test/javai2p"
@@ -307,7 +308,7 @@ func (m *matrix) duringDownloads(visits []*visit, t streamservice.Transfer, act 
 			*pause(v) = max(meters[i].Report().Gap, time.Millisecond)
 		})
 	}
-	await(m.t, time.Minute, "a quarter of each download", func() bool {
+	testkit.Within(m.t, time.Minute, "a quarter of each download", func() bool {
 		for i := range meters {
 			if meters[i].Bytes() < t.Size/4 {
 				return false

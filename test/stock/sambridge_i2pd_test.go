@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/i2pd/samclient"
 	"github.com/onelease/onelease/test/streamservice"
@@ -296,7 +297,7 @@ func (a *samApps) transferAll() (runs []*streamRun) {
 func awaitHalf(t *testing.T, runs []*streamRun) {
 	t.Helper()
 	half := runs[0].transfer.Size / 2
-	await(t, time.Minute, "half of the transfers", func() bool {
+	testkit.Within(t, time.Minute, "half of the transfers", func() bool {
 		return !slices.ContainsFunc(runs, func(r *streamRun) bool { return r.meter.Bytes() < half })
 	})
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/streamservice"
 )
@@ -73,7 +74,7 @@ func (x *interop) checkRefused(t *testing.T) {
 	closer := openStreams(t, x.routers.Router(remoteRouters[1]), i2pd.StreamOptions{})
 	t.Run("by ours", func(t *testing.T) {
 		var conn net.Conn
-		await(t, 2*time.Minute, "its LeaseSet", func() (ok bool) {
+		testkit.Within(t, 2*time.Minute, "its LeaseSet", func() (ok bool) {
 			var err error
 			conn, err = x.stock.Dial(t.Context(), silent.dest)
 			return err == nil

@@ -10,6 +10,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/balancer"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/i2pd/samclient"
 	"github.com/onelease/onelease/test/streamservice"
@@ -57,7 +58,7 @@ func startHost(tb testing.TB, name string, routers []onelease.Router) *streamHos
 // startService runs a service on a Destination of ours, on those routers.
 func startService(tb testing.TB, name string, routers []onelease.Router, service backend.ServiceFunc) *streamHost {
 	tb.Helper()
-	keys := newKeys(tb)
+	keys := testkit.Keys(tb)
 	node, err := onelease.Start(onelease.Config{
 		Keys:    keys,
 		Dir:     tb.TempDir(),

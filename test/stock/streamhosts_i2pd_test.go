@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/i2pd/samclient"
 	"github.com/onelease/onelease/test/streamservice"
@@ -49,7 +50,7 @@ func (hosts streamHosts) await(tb testing.TB, client *samclient.Streams) {
 	tb.Helper()
 	for _, h := range hosts {
 		var last *streamRun
-		took := await(tb, 3*time.Minute, "a first download of "+h.name, func() bool {
+		took := testkit.Within(tb, 3*time.Minute, "a first download of "+h.name, func() bool {
 			last = h.start(tb.Context(), client, false, streamservice.Transfer{Size: 1000, Seed: 1}, 20*time.Second)
 			<-last.done
 			return last.err == nil

@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/streamservice"
 )
@@ -72,7 +73,7 @@ func startOffline(t *testing.T) *offline {
 // startOurs starts the Destination on one member and a publisher.
 func (x *offline) startOurs(t *testing.T) {
 	t.Helper()
-	keys := newKeys(t)
+	keys := testkit.Keys(t)
 	x.credentials = backendtest.NewCredentials(t, keys)
 	x.credentials.Permit(24 * time.Hour)
 	node, err := onelease.Start(onelease.Config{
@@ -173,7 +174,7 @@ func (x *offline) checkEndings(t *testing.T, change func()) {
 		t.Logf("%s: the stock end saw the close after %.2f s", name, time.Since(began).Seconds())
 	}
 	// A stream of a part before may be left: one that i2pd closed first, and knows no more.
-	await(t, 10*time.Second, "acks of both closes", func() bool { return x.open() <= before })
+	testkit.Within(t, 10*time.Second, "acks of both closes", func() bool { return x.open() <= before })
 }
 
 // open is how many streams ours has.

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/i2pd/samclient"
 	"github.com/onelease/onelease/test/streamservice"
@@ -139,7 +140,7 @@ func startSurvival(t *testing.T, net *i2pd.Network, l loss) *survival {
 func (s *survival) run(result *survivalResult) {
 	runs := s.startTransfers()
 	half := runs[0].transfer.Size / 2
-	await(s.t, time.Minute, "half of the transfers", func() bool {
+	testkit.Within(s.t, time.Minute, "half of the transfers", func() bool {
 		return !slices.ContainsFunc(runs, func(r *streamRun) bool { return r.meter.Bytes() < half })
 	})
 	victim, remotes := s.busiest()

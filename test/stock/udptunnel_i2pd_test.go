@@ -13,6 +13,7 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 )
 
@@ -28,7 +29,7 @@ func TestUDPTunnel(t *testing.T) {
 }
 
 func udpTunnel(t *testing.T, version string) {
-	keys, visitor := newKeys(t), remoteRouters[0]
+	keys, visitor := testkit.Keys(t), remoteRouters[0]
 	local, err := net.ListenPacket("udp", "127.0.0.1:0") // a port that is free
 	if err != nil {
 		t.Fatal(err)
@@ -63,7 +64,7 @@ func udpTunnel(t *testing.T, version string) {
 		t.Fatal(err)
 	}
 	defer node.Close()
-	took := await(t, 2*time.Minute, "the service in the netDB", func() bool {
+	took := testkit.Within(t, 2*time.Minute, "the service in the netDB", func() bool {
 		return len(routers.LookupLeaseSet(t.Context(), keys.Destination.Hash())) > 0
 	})
 	t.Logf("published after %.1f s", took.Seconds())

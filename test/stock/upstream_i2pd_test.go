@@ -10,6 +10,7 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 )
 
@@ -34,27 +35,27 @@ func baselineTime() time.Duration {
 // routers, through their SAM bridges. The router that published last gets all
 // remotes that come after, and when it dies none takes them over.
 func checkUpstream(t *testing.T, routers *i2pd.Network) {
-	keys, remoteKeys := newKeys(t), newKeys(t)
+	keys, remoteKeys := testkit.Keys(t), testkit.Keys(t)
 	first := startFallback(t, "first", 0, routers.Router(firstRouter), keys)
 	early := startFallback(t, "early", 0, routers.Router(earlyRouter), remoteKeys)
 	first.attach()
 	early.attach()
-	took := await(t, time.Minute, "an answer of the first host", func() bool {
+	took := testkit.Within(t, time.Minute, "an answer of the first host", func() bool {
 		early.ask(keys.Destination)
 		return early.answers[0].Load() > 0
 	})
 	t.Logf("upstream SAM on one router: answered after %.1f s", took.Seconds())
 
 	var old map[tunnel]bool
-	await(t, time.Minute, "the first host's LeaseSet", func() bool {
+	testkit.Within(t, time.Minute, "the first host's LeaseSet", func() bool {
 		old = tunnels(t, routers, keys)
 		return len(old) > 0
 	})
 	second := startFallback(t, "second", 1, routers.Router(secondRouter), keys)
-	late := startFallback(t, "late", 0, routers.Router(lateRouter), newKeys(t))
+	late := startFallback(t, "late", 0, routers.Router(lateRouter), testkit.Keys(t))
 	second.attach()
 	late.attach()
-	took = await(t, time.Minute, "the second host's LeaseSet in place of the first's", func() bool {
+	took = testkit.Within(t, time.Minute, "the second host's LeaseSet in place of the first's", func() bool {
 		return disjoint(old, tunnels(t, routers, keys))
 	})
 	t.Logf("all leases in the netDB are the second host's, waited %.1f s for it", took.Seconds())
@@ -115,7 +116,7 @@ func (c *classic) checkNoTakeover(router *i2pd.Router, host *fallback) {
 		c.t.Logf("kill -9 of the last publisher's router: %d of %d requests of the %s remote answered in the %v after",
 			answers[r][0]+answers[r][1], asked, remote.name, baselineTime())
 	}
-	await(c.t, 10*time.Second, "the loss in the frontend's status", func() bool { return !host.frontend.Status().RouterUp })
+	testkit.Within(c.t, 10*time.Second, "the loss in the frontend's status", func() bool { return !host.frontend.Status().RouterUp })
 	c.t.Logf("status of the second frontend: %s", host.frontend.Status().RouterError)
 }
 
@@ -184,7 +185,7 @@ func startFallback(t *testing.T, name string, number byte, router *i2pd.Router, 
 // attach waits for the session on the router and attaches the backend.
 func (f *fallback) attach() {
 	f.t.Helper()
-	took := await(f.t, time.Minute, "a SAM session of "+f.name, func() bool { return f.frontend.Status().RouterUp })
+	took := testkit.Within(f.t, time.Minute, "a SAM session of "+f.name, func() bool { return f.frontend.Status().RouterUp })
 	client, err := sam.Dial(f.t.Context(), sam.ClientConfig{Dial: f.frontend.DialSAM, OnPacket: f.take})
 	if err != nil {
 		f.t.Fatal(err)

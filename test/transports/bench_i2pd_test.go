@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/ssu2"
 	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/wan/netem"
@@ -52,13 +53,13 @@ func BenchmarkSSU2(b *testing.B) {
 		})
 	})
 	b.Run("100ms-1%", func(b *testing.B) {
-		network, fast := must(netem.New()), netem.Link{Rate: 1e9}
+		network, fast := testkit.Must(netem.New()), netem.Link{Rate: 1e9}
 		b.Cleanup(network.Close)
-		compareSpeed(b, program, must(network.AddSelf(fast)).Addr, func() [2]machine {
-			x, y := must(network.Add(fast)), must(network.Add(fast))
+		compareSpeed(b, program, testkit.Must(network.AddSelf(fast)).Addr, func() [2]machine {
+			x, y := testkit.Must(network.Add(fast)), testkit.Must(network.Add(fast))
 			network.Connect(x, y, netem.Link{Delay: 50 * time.Millisecond, Loss: 0.01, Rate: fast.Rate})
 			for _, host := range []*netem.Host{x, y} {
-				check(b, host.Do(namespace(0).command("sh", "-c", refuseNTCP2).Run))
+				testkit.Check(b, host.Do(namespace(0).command("sh", "-c", refuseNTCP2).Run))
 			}
 			return [2]machine{{x.Addr, x.Do}, {y.Addr, y.Do}}
 		})
@@ -102,8 +103,8 @@ func compareSpeed(b *testing.B, program string, here netip.Addr, newPair func() 
 	}
 	for _, m := range newPair() {
 		r := i2pd.NewRouter(b, i2pd.RouterConfig{Version: i2pd.Newest, Dir: b.TempDir(), Addr: m.ip, Args: []string{"--ntcp2.enabled=false", "--loglevel=error"}})
-		check(b, m.do(func() error {
-			stock.infos = append(stock.infos, must(i2p.ParseRouterInfo(must(r.MakeIdentity(b.Context())))))
+		testkit.Check(b, m.do(func() error {
+			stock.infos = append(stock.infos, testkit.Must(i2p.ParseRouterInfo(testkit.Must(r.MakeIdentity(b.Context())))))
 			return nil
 		}))
 		starts = append(starts, func(known []*i2p.RouterInfo) error {
@@ -114,7 +115,7 @@ func compareSpeed(b *testing.B, program string, here netip.Addr, newPair func() 
 	}
 	// Routers avoid a peer for minutes after a failed dial, so each knows only those that already run.
 	for i, info := range slices.Concat(ours.infos, stock.infos) {
-		check(b, starts[i](known))
+		testkit.Check(b, starts[i](known))
 		eventually(b, startTimeout, "a hop listens", func() error { return sink.Connect(b.Context(), info) })
 		known = append(known, info)
 	}
@@ -127,7 +128,7 @@ func compareSpeed(b *testing.B, program string, here netip.Addr, newPair func() 
 	for range benchRounds {
 		for _, c := range both {
 			ctx, cancel := context.WithTimeout(b.Context(), startTimeout)
-			check(b, c.pool.Ready(ctx))
+			testkit.Check(b, c.pool.Ready(ctx))
 			cancel()
 			before, start := c.cpu(), time.Now()
 			megabytes := float64(load(c.pool.Outbound(0), sink.info.Hash(), arrived)) * benchMessage / 1e6
@@ -143,7 +144,7 @@ func compareSpeed(b *testing.B, program string, here netip.Addr, newPair func() 
 		b.ReportMetric(slices.Sorted(slices.Values(c.rates))[benchRounds/2], c.name+"-MB/s")
 		b.ReportMetric(slices.Sorted(slices.Values(c.costs))[benchRounds/2], c.name+"-cpu-ms/MB")
 	}
-	b.Logf("load average: %s", must(os.ReadFile("/proc/loadavg")))
+	b.Logf("load average: %s", testkit.Must(os.ReadFile("/proc/loadavg")))
 }
 
 // load keeps benchWindow messages in a tunnel for a round, and returns how many arrived.

@@ -4,7 +4,6 @@ package transports
 
 import (
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
@@ -14,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 )
 
@@ -24,7 +24,7 @@ type namespace int
 func newNamespace(tb testing.TB) namespace {
 	holder := exec.Command("sleep", "infinity")
 	holder.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
-	check(tb, holder.Start())
+	testkit.Check(tb, holder.Start())
 	tb.Cleanup(func() {
 		_ = holder.Process.Kill()
 		_ = holder.Wait()
@@ -49,7 +49,7 @@ func (ns namespace) shell(tb testing.TB, format string, args ...any) {
 // run starts a program until the end of the test.
 func (ns namespace) run(tb testing.TB, args ...string) *i2pd.Process {
 	p := i2pd.NewProcess(filepath.Base(args[0]), filepath.Join(tb.TempDir(), "log"))
-	check(tb, p.Launch(ns.command(args...)))
+	testkit.Check(tb, p.Launch(ns.command(args...)))
 	tb.Cleanup(func() {
 		if p.Kill(); tb.Failed() {
 			tb.Logf("log of %v:\n%s", args, strings.Join(p.LastWords(20), "\n"))
@@ -116,26 +116,6 @@ func (h *home) forwardPorts(tb testing.TB) *home {
 	h.forwarded = true
 	h.gateway.shell(tb, "nft add rule ip home ports ip daddr %s meta l4proto udp dnat to 192.168.1.2", h.public)
 	return h
-}
-
-func check(tb testing.TB, err error) {
-	tb.Helper()
-	if err != nil {
-		tb.Fatal(err)
-	}
-}
-
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
-func write(tb testing.TB, path string, content []byte) string {
-	check(tb, os.MkdirAll(filepath.Dir(path), 0o700))
-	check(tb, os.WriteFile(path, content, 0o600))
-	return path
 }
 
 // eventually retries until try succeeds, and logs how long that took.

@@ -23,6 +23,7 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/javai2p"
 	"github.com/onelease/onelease/test/programs"
@@ -40,20 +41,20 @@ func startUDPOnly(t *testing.T) (routers []*i2pd.Router, infos []*i2p.RouterInfo
 			cfg.Version = i2pd.Oldest
 		}
 		r := i2pd.NewRouter(t, cfg)
-		info := must(r.MakeIdentity(t.Context()))
+		info := testkit.Must(r.MakeIdentity(t.Context()))
 		if bytes.Contains(info, []byte("NTCP2")) {
 			t.Fatal("i2pd has NTCP2")
 		}
 		seed(t, r.Dir(), infos)
-		check(t, r.Start())
-		check(t, r.Await(t.Context(), "listen", func() error {
+		testkit.Check(t, r.Start())
+		testkit.Check(t, r.Await(t.Context(), "listen", func() error {
 			conn, err := net.Dial("tcp", r.I2CPAddr())
 			if err != nil {
 				return err
 			}
 			return conn.Close()
 		}))
-		routers, infos = append(routers, r), append(infos, must(i2p.ParseRouterInfo(info)))
+		routers, infos = append(routers, r), append(infos, testkit.Must(i2p.ParseRouterInfo(info)))
 	}
 	return routers, infos
 }
@@ -94,11 +95,11 @@ func TestSSU2OnlyNetwork(t *testing.T) {
 	parent := t // a router that stopped with its subtest would break the tunnels of the others
 	// serve runs "onelease up" with an embedded router, and has all visitors fetch a page.
 	serve := func(t *testing.T, ns namespace, settings string) (url string) {
-		dir, keys := parent.TempDir(), must(i2p.GenerateKeys())
-		write(t, filepath.Join(dir, "www", "page"), page)
-		ns.run(parent, program, "up", "--dir", filepath.Join(dir, "state"), "--keys", write(t, filepath.Join(dir, "site.dat"), keys.Bytes()),
+		dir, keys := parent.TempDir(), testkit.Must(i2p.GenerateKeys())
+		testkit.WriteFile(t, filepath.Join(dir, "www", "page"), page, 0o600)
+		ns.run(parent, program, "up", "--dir", filepath.Join(dir, "state"), "--keys", testkit.WriteFile(t, filepath.Join(dir, "site.dat"), keys.Bytes(), 0o600),
 			"--hops", "2", "--site", filepath.Join(dir, "www"),
-			"--config", write(t, filepath.Join(dir, "up.toml"), fmt.Appendf(nil, "[[own-router]]\nname = 'a'\nnetwork = %q\n%s", networkFile, settings)))
+			"--config", testkit.WriteFile(t, filepath.Join(dir, "up.toml"), fmt.Appendf(nil, "[[own-router]]\nname = 'a'\nnetwork = %q\n%s", networkFile, settings), 0o600))
 		url = "http://" + keys.Destination.Base32() + "/page"
 		for name, client := range visitors {
 			eventually(t, startTimeout, "a visit from "+name, func() error { return fetch(t, client, url) })
@@ -128,7 +129,7 @@ var page = bytes.Repeat([]byte("onelease"), 8000)
 
 func samVisitor(t *testing.T, r *i2pd.Router) *http.Client {
 	session, err := r.OpenStreams(t.Context(), i2pd.StreamOptions{Unpublished: true})
-	check(t, err)
+	testkit.Check(t, err)
 	t.Cleanup(func() { session.Close() })
 	return &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
 		return session.Dial(ctx, strings.TrimSuffix(addr, ":80"))
@@ -138,7 +139,7 @@ func samVisitor(t *testing.T, r *i2pd.Router) *http.Client {
 func fetch(t *testing.T, client *http.Client, url string) error {
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
 	defer cancel()
-	response, err := client.Do(must(http.NewRequestWithContext(ctx, "GET", url, nil)))
+	response, err := client.Do(testkit.Must(http.NewRequestWithContext(ctx, "GET", url, nil)))
 	if err != nil {
 		return err
 	}
@@ -153,11 +154,11 @@ func fetch(t *testing.T, client *http.Client, url string) error {
 // between an i2pd without SSU2 and one without NTCP2.
 func testTransit(t *testing.T, network []*i2p.RouterInfo, udpOnly ...*i2p.RouterInfo) {
 	stock := i2pd.NewRouter(t, i2pd.RouterConfig{Version: i2pd.Newest, Dir: t.TempDir(), Addr: i2pd.NewAddr(t), Args: []string{"--ssu2.enabled=false"}})
-	tcpOnly := must(i2p.ParseRouterInfo(must(stock.MakeIdentity(t.Context()))))
+	tcpOnly := testkit.Must(i2p.ParseRouterInfo(testkit.Must(stock.MakeIdentity(t.Context()))))
 	hopConfig, hop := routerConfig(t, netip.AddrPortFrom(i2pd.NewAddr(t), 20500))
 	creatorConfig, creator := routerConfig(t, netip.AddrPortFrom(i2pd.NewAddr(t), 20500))
 	seed(t, stock.Dir(), []*i2p.RouterInfo{hop, creator})
-	check(t, stock.Start())
+	testkit.Check(t, stock.Start())
 	known := slices.Concat(network, []*i2p.RouterInfo{tcpOnly, hop})
 	middle, r := startRouter(t, hopConfig, known), startRouter(t, creatorConfig, known)
 	for _, peer := range udpOnly {

@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/ssu2"
 	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/programs"
 )
@@ -57,7 +58,7 @@ func newPanel(t *testing.T) *panel {
 			ping(ri.Hash())
 		}})
 		self.Store(bob.Transport)
-		check(t, bob.Connect(t.Context(), startBarePeer(t, newEndpoint(t), ssu2.Config{}).info))
+		testkit.Check(t, bob.Connect(t.Context(), startBarePeer(t, newEndpoint(t), ssu2.Config{}).info))
 		p.bobs = append(p.bobs, bob.info)
 		go func() { // without messages, sessions expire and routers consider themselves offline
 			for retry.Sleep(t.Context(), 5*time.Second) {
@@ -75,7 +76,7 @@ type subject func() (*i2p.RouterInfo, error)
 
 func (p *panel) startOurs(t *testing.T, h *home, program string, args ...string) subject {
 	dir := t.TempDir()
-	hash := must(router.Describe(router.Config{Dir: dir, Network: &router.Network{ID: networkID}})).Hash()
+	hash := testkit.Must(router.Describe(router.Config{Dir: dir, Network: &router.Network{ID: networkID}})).Hash()
 	h.run(t, append([]string{program, "router", "--dir", dir, "--network", seed(t, t.TempDir(), p.bobs)}, args...)...)
 	return func() (*i2p.RouterInfo, error) {
 		if ri, ok := p.seen.Load(hash); ok {
@@ -88,7 +89,7 @@ func (p *panel) startOurs(t *testing.T, h *home, program string, args ...string)
 func (p *panel) startStock(t *testing.T, h *home, version string) subject {
 	dir := t.TempDir()
 	seed(t, dir, p.bobs)
-	h.run(t, i2pd.BinaryOf(t, version), "--datadir="+dir, "--conf="+write(t, filepath.Join(dir, "i2pd.conf"), []byte(defaultConf)))
+	h.run(t, i2pd.BinaryOf(t, version), "--datadir="+dir, "--conf="+testkit.WriteFile(t, filepath.Join(dir, "i2pd.conf"), []byte(defaultConf), 0o600))
 	return func() (*i2p.RouterInfo, error) {
 		b, _ := os.ReadFile(filepath.Join(dir, "router.info"))
 		return i2p.ParseRouterInfo(b)

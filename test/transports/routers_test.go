@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/ssu2"
 	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 )
 
@@ -35,12 +36,12 @@ func routerConfig(tb testing.TB, at netip.AddrPort) (router.Config, *i2p.RouterI
 		Dir: tb.TempDir(), Addresses: []netip.AddrPort{at}, Bandwidth: 1 << 30,
 		Network: &router.Network{ID: networkID}, Log: slog.New(slog.DiscardHandler),
 	}
-	return c, must(router.Describe(c))
+	return c, testkit.Must(router.Describe(c))
 }
 
 func startRouter(tb testing.TB, c router.Config, known []*i2p.RouterInfo) *router.Router {
 	c.Network.Infos = known
-	r := must(router.Start(tb.Context(), c))
+	r := testkit.Must(router.Start(tb.Context(), c))
 	tb.Cleanup(func() { _ = r.Close() })
 	return r
 }
@@ -48,9 +49,9 @@ func startRouter(tb testing.TB, c router.Config, known []*i2p.RouterInfo) *route
 // seed writes RouterInfos into a directory as i2pd expects them, and returns a network file with them.
 func seed(tb testing.TB, dir string, infos []*i2p.RouterInfo) string {
 	for i, ri := range infos {
-		write(tb, filepath.Join(dir, "netDb", "rA", fmt.Sprintf("routerInfo-%d.dat", i)), ri.Bytes())
+		testkit.WriteFile(tb, filepath.Join(dir, "netDb", "rA", fmt.Sprintf("routerInfo-%d.dat", i)), ri.Bytes(), 0o600)
 	}
-	return write(tb, filepath.Join(dir, "network.toml"), fmt.Appendf(nil, "id = %d\nrouters = [%q]\n", networkID, filepath.Join(dir, "netDb")))
+	return testkit.WriteFile(tb, filepath.Join(dir, "network.toml"), fmt.Appendf(nil, "id = %d\nrouters = [%q]\n", networkID, filepath.Join(dir, "netDb")), 0o600)
 }
 
 func hops(infos ...*i2p.RouterInfo) (all []tunnel.Hop) {
@@ -68,15 +69,15 @@ type barePeer struct {
 }
 
 func startBarePeer(tb testing.TB, at netip.AddrPort, cfg ssu2.Config) barePeer {
-	cfg.Network, cfg.Private, cfg.Conns = networkID, true, []ssu2.PacketConn{must(ssu2.Listen(at, false))}
-	cfg.Router, cfg.Keys.Static = must(i2p.GenerateRouterKeys()), must(ecdh.X25519().GenerateKey(rand.Reader))
+	cfg.Network, cfg.Private, cfg.Conns = networkID, true, []ssu2.PacketConn{testkit.Must(ssu2.Listen(at, false))}
+	cfg.Router, cfg.Keys.Static = testkit.Must(i2p.GenerateRouterKeys()), testkit.Must(ecdh.X25519().GenerateKey(rand.Reader))
 	rand.Read(cfg.Keys.Intro[:])
-	info := must(i2p.SignRouterInfo(i2p.RouterInfo{
+	info := testkit.Must(i2p.SignRouterInfo(i2p.RouterInfo{
 		Published: time.Now(), Addresses: []i2p.RouterAddress{cfg.Keys.Address(at, 0)},
 		Options: i2p.Mapping{"caps": "XRG", "netId": fmt.Sprint(networkID), "router.version": "0.9.68"},
 	}, cfg.Router))
 	cfg.Info = func() *i2p.RouterInfo { return info }
-	p := barePeer{must(ssu2.New(cfg)), info}
+	p := barePeer{testkit.Must(ssu2.New(cfg)), info}
 	p.Serve()
 	tb.Cleanup(func() { p.Close() })
 	return p

@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // closest returns the known floodfills, the closest to key first.
@@ -212,13 +213,13 @@ func TestUnsupportedLeaseSet(t *testing.T) {
 
 func TestExpiredOfflineSignature(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		owner, transient := must(i2p.GenerateKeys()), must(i2p.GenerateKeys())
+		owner, transient := testkit.Must(i2p.GenerateKeys()), testkit.Must(i2p.GenerateKeys())
 		ls := i2p.LeaseSet2{
 			Destination: owner.Destination, Published: time.Now(), Expires: time.Now().Add(10 * time.Minute),
-			Offline: must(i2p.SignOffline(owner, transient.Destination.SigningKey(), time.Now().Add(time.Minute))),
+			Offline: testkit.Must(i2p.SignOffline(owner, transient.Destination.SigningKey(), time.Now().Add(time.Minute))),
 			Keys:    []i2p.EncryptionKey{{Type: i2p.CryptoX25519, Key: make([]byte, 32)}},
 		}
-		n, key, signed := newNetwork(t, 1), owner.Destination.Hash(), must(ls.Sign(transient))
+		n, key, signed := newNetwork(t, 1), owner.Destination.Hash(), testkit.Must(ls.Sign(transient))
 		n.closest(key)[0].holdLeaseSet(key, signed)
 		if _, err := n.client.FindLeaseSet(t.Context(), key, n.route); err != nil {
 			t.Fatal(err)
@@ -238,9 +239,9 @@ func TestExpiryFloor(t *testing.T) {
 	now := time.Now()
 	inUse := newRouter(t, "XR", now.Add(-20*time.Hour)).info
 	db := New(Config{Network: 99, Now: func() time.Time { return now }, Keep: func(h i2p.Hash) bool { return h == inUse.Hash() }})
-	must(0, db.Add(inUse))
+	testkit.Must(0, db.Add(inUse))
 	for i := range 500 {
-		must(0, db.Add(newRouter(t, []string{"XR", "XfR"}[i%2], now.Add(-10*time.Hour)).info))
+		testkit.Must(0, db.Add(newRouter(t, []string{"XR", "XfR"}[i%2], now.Add(-10*time.Hour)).info))
 	}
 	for _, extra := range []int{1, 0} {
 		db.Expire()
@@ -271,7 +272,7 @@ func TestLimitPerNetwork(t *testing.T) {
 		db := New(Config{Network: 99})
 		for i := range 2 * maxPerNetwork {
 			r := newRouter(t, "XR", time.Now().Add(-time.Minute))
-			must(0, db.Add(r.info)) // moving there later is no way around the limit
+			testkit.Must(0, db.Add(r.info)) // moving there later is no way around the limit
 			r.sign(t, "XR", time.Now(), fmt.Sprintf(format, i))
 			if err := db.Add(r.info); errors.Is(err, ErrTooMany) != (i >= maxPerNetwork) {
 				t.Errorf("%s, router %d: %v", format, i, err)
@@ -296,7 +297,7 @@ func FuzzReply(f *testing.F) {
 	f.Fuzz(func(t *testing.T, store bool, body []byte) {
 		synctest.Test(t, func(t *testing.T) {
 			n := newNetwork(t, 0)
-			must(0, n.db.Seed(floodfill))
+			testkit.Must(0, n.db.Seed(floodfill))
 			route := Route{Send: func(_ *i2p.RouterInfo, m i2np.Message) error {
 				reply := i2np.New(i2np.TypeSearchReply, slices.Concat(m.Body[:i2p.HashSize], body))
 				if store {
@@ -311,11 +312,4 @@ func FuzzReply(f *testing.F) {
 			}
 		})
 	})
-}
-
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
 }

@@ -8,6 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 	_ "github.com/onelease/onelease/internal/testkit/seeded"
 	"github.com/onelease/onelease/internal/testkit/udpsim"
 )
@@ -44,8 +45,8 @@ func TestAckProperty(t *testing.T) {
 
 // seedPayloads returns a plausible payload for each block type.
 func seedPayloads() (all [][]byte) {
-	keys := must(i2p.GenerateRouterKeys())
-	ri, at := must(i2p.SignRouterInfo(i2p.RouterInfo{Published: time.Now()}, keys)), new(world).newAddr()
+	keys := testkit.Must(i2p.GenerateRouterKeys())
+	ri, at := testkit.Must(i2p.SignRouterInfo(i2p.RouterInfo{Published: time.Now()}, keys)), new(world).newAddr()
 	hash, request, test := ri.Hash(), relayRequest.sign(keys, relayRequest.fields(1, at)), peerTest.sign(keys, peerTest.fields(1, at))
 	var empty, filled []byte
 	for kind := range byte(21) {

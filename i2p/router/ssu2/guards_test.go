@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/udpsim"
 )
 
@@ -15,7 +16,7 @@ import (
 func (n *node) firstPacketTo(to *node, token uint64) []byte {
 	d := dial{t: n.Transport, addr: addressOf(to.info(), FamilyOf(to.at)), id: randomID(), peerID: randomID(), token: token}
 	_, p, err := d.firstPacket()
-	return must(p, err)
+	return testkit.Must(p, err)
 }
 
 // Damaged copies of every packet arrive before the original, and change nothing.
@@ -150,7 +151,7 @@ func TestBadRouterInfoIsRefused(t *testing.T) {
 			at := w.newAddr()
 			a, b := w.start(spec{at: at, edit: edit, configure: func(c *Config) { c.Fixed[IPv4] = at }}), w.start(spec{})
 			if edit == nil {
-				a.current.Store(must(i2p.ParseRouterInfo(bytes.Replace(a.info().Bytes(), []byte("0.9.68"), []byte("0.9.69"), 1))))
+				a.current.Store(testkit.Must(i2p.ParseRouterInfo(bytes.Replace(a.info().Bytes(), []byte("0.9.68"), []byte("0.9.69"), 1))))
 			}
 			if err := a.Connect(t.Context(), b.info()); err == nil || b.Stats().FailedIn != 1 || b.footprint() != 0 {
 				t.Errorf("%s: %v, %+v", name, err, b.Stats())

@@ -12,6 +12,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/javai2p"
 )
@@ -52,7 +53,7 @@ func TestJavaI2P(t *testing.T) {
 	i2pd.Require(t)
 	t.Parallel()
 	java := javai2p.Start(t, i2pd.Start(t, i2pd.Config{Version: i2pd.Newest, Routers: 6}), javai2p.Config{})[0]
-	p := newProbe(t, must(i2p.ParseRouterInfo(must(java.RouterInfo()))), IPv4)
+	p := newProbe(t, testkit.Must(i2p.ParseRouterInfo(testkit.Must(java.RouterInfo()))), IPv4)
 	p.serverRoles()
 	p.clientRoles()
 }
@@ -63,13 +64,13 @@ func startI2PD(t *testing.T, version string, f Family, floodfill bool) *i2p.Rout
 		cfg.Args = []string{"--ipv6", "--address6=" + stockAddr(t, f).String()}
 	}
 	r := i2pd.NewRouter(t, cfg)
-	info := must(i2p.ParseRouterInfo(must(r.MakeIdentity(t.Context()))))
+	info := testkit.Must(i2p.ParseRouterInfo(testkit.Must(r.MakeIdentity(t.Context()))))
 	if err := r.Start(); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Log(strings.Join(must(r.Log(30)), "\n"))
+			t.Log(strings.Join(testkit.Must(r.Log(30)), "\n"))
 		}
 	})
 	return info

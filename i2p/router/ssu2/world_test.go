@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/transport"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/udpsim"
 )
 
@@ -100,12 +101,12 @@ func (w *world) start(s spec) *node {
 		n.conn = w.Listen(n.at, s.firewall)
 		conn = n.conn
 	} else {
-		conn = must(Listen(n.at, false))
+		conn = testkit.Must(Listen(n.at, false))
 		n.at = conn.LocalAddr().(*net.UDPAddr).AddrPort()
 	}
 	cfg := Config{
-		Network: testNetwork, Private: w.Network == nil, Router: must(i2p.GenerateRouterKeys()), Conns: []PacketConn{conn},
-		Keys: Keys{must(ecdh.X25519().GenerateKey(rand.Reader)), key(randomBytes(keySize))},
+		Network: testNetwork, Private: w.Network == nil, Router: testkit.Must(i2p.GenerateRouterKeys()), Conns: []PacketConn{conn},
+		Keys: Keys{testkit.Must(ecdh.X25519().GenerateKey(rand.Reader)), key(randomBytes(keySize))},
 		Info: n.info, Changed: n.publish, Logger: slog.New(slog.DiscardHandler),
 		Find: func(_ context.Context, router i2p.Hash) (*i2p.RouterInfo, error) {
 			if ri, ok := w.netDB.Load(router); ok {
@@ -131,7 +132,7 @@ func (w *world) start(s spec) *node {
 	if s.configure != nil {
 		s.configure(&cfg)
 	}
-	n.Transport = must(New(cfg))
+	n.Transport = testkit.Must(New(cfg))
 	n.publish()
 	n.Serve()
 	w.tb.Cleanup(func() { n.Close() })
@@ -160,7 +161,7 @@ func (n *node) publish() {
 	if n.edit != nil {
 		n.edit(&ri)
 	}
-	n.current.Store(must(i2p.SignRouterInfo(ri, n.cfg.Router)))
+	n.current.Store(testkit.Must(i2p.SignRouterInfo(ri, n.cfg.Router)))
 	n.w.netDB.Store(n.hash, n.info())
 }
 
@@ -251,11 +252,4 @@ func randomBytes(n int) []byte {
 	b := make([]byte, n)
 	rand.Read(b)
 	return b
-}
-
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
 }

@@ -3,10 +3,11 @@ package admin
 import (
 	"errors"
 	"net"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // A Config that cannot work is refused by an error that says how to mend it.
@@ -38,26 +39,16 @@ func TestConfigRefused(t *testing.T) {
 	e.Serve(nil)()
 }
 
-// write makes a file of that mode.
-func write(t *testing.T, text string, mode os.FileMode) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), "file")
-	if err := os.WriteFile(path, []byte(text), mode); err != nil {
-		t.Fatal(err)
-	}
-	return path
-}
-
 func TestReadToken(t *testing.T) {
 	good := strings.Repeat("x", MinToken)
-	if got, err := ReadToken(write(t, good+"\n", 0o600)); got != good || err != nil {
+	if got, err := ReadToken(testkit.TempFile(t, "file", good+"\n", 0o600)); got != good || err != nil {
 		t.Errorf("got %q, %v", got, err)
 	}
 	for name, path := range map[string]string{
-		"short":         write(t, good[1:]+"\n", 0o600),
-		"two lines":     write(t, good+"\n"+good+"\n", 0o600),
-		"read by all":   write(t, good, 0o644),
-		"long":          write(t, strings.Repeat("x", 4096+1), 0o600),
+		"short":         testkit.TempFile(t, "file", good[1:]+"\n", 0o600),
+		"two lines":     testkit.TempFile(t, "file", good+"\n"+good+"\n", 0o600),
+		"read by all":   testkit.TempFile(t, "file", good, 0o644),
+		"long":          testkit.TempFile(t, "file", strings.Repeat("x", 4096+1), 0o600),
 		"there is none": filepath.Join(t.TempDir(), "none"),
 	} {
 		if token, err := ReadToken(path); err == nil || strings.Contains(err.Error(), good[1:]) {

@@ -24,6 +24,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // shown is a Snapshot with a check of each kind.
@@ -219,14 +221,14 @@ func certificate(t *testing.T) (cert, key string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return write(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})), 0o644),
-		write(t, string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})), 0o600)
+	return testkit.TempFile(t, "file", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})), 0o644),
+		testkit.TempFile(t, "file", string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})), 0o600)
 }
 
 // With TLS and a token it tells nothing to clients that lack one of them.
 func TestToken(t *testing.T) {
 	cert, key := certificate(t)
-	token, wrong := write(t, strings.Repeat("t", MinToken), 0o600), write(t, strings.Repeat("w", MinToken), 0o600)
+	token, wrong := testkit.TempFile(t, "file", strings.Repeat("t", MinToken), 0o600), testkit.TempFile(t, "file", strings.Repeat("w", MinToken), 0o600)
 	e := serve(t, Config{Listen: "0.0.0.0:0", TLSCert: cert, TLSKey: key, TokenFile: token})
 	_, port, _ := net.SplitHostPort(e.Addr())
 	addr := net.JoinHostPort("127.0.0.1", port)

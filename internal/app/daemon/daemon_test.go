@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
@@ -14,7 +15,7 @@ func TestHostsResolveNames(t *testing.T) {
 	dir, friend := t.TempDir(), ct.Must(i2p.GenerateKeys()).Destination
 	keys, hosts := filepath.Join(dir, "site.dat"), filepath.Join(dir, "hosts.txt")
 	ct.Check(i2p.WriteKeyFile(keys, ct.Must(i2p.GenerateKeys()), i2p.KeyBinary))
-	write(t, hosts, "friend.i2p="+friend.Base64()+"\n", 0o644)
+	testkit.WriteFile(t, hosts, "friend.i2p="+friend.Base64()+"\n", 0o644)
 	frontend := ct.Must(net.Listen("tcp", "127.0.0.1:0")) // never answers
 	defer frontend.Close()
 	d := ct.Must(New(Config{

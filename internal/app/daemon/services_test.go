@@ -1,38 +1,31 @@
 package daemon
 
 import (
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/onelease/onelease/backend/plugin/catalog"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/testkit"
 )
-
-func write(t *testing.T, path, text string, mode os.FileMode) {
-	t.Helper()
-	if err := os.WriteFile(path, []byte(text), mode); err != nil {
-		t.Fatal(err)
-	}
-}
 
 // TestChanged: one plugin runs under two names, and each knows when what it would start
 // is another than what it did.
 func TestChanged(t *testing.T) {
 	dir, program := t.TempDir(), filepath.Join(t.TempDir(), "program")
-	write(t, program, "#!/bin/sh\n", 0o755)
+	testkit.WriteFile(t, program, "#!/bin/sh\n", 0o755)
 	c, err := catalog.Create(filepath.Join(dir, "plugins"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	file := filepath.Join(dir, "site.toml")
-	write(t, file, "port = 80\n", 0o600)
+	testkit.WriteFile(t, file, "port = 80\n", 0o600)
 	if _, err := c.Add(catalog.Entry{Name: "site", Settings: file}, program); err != nil {
 		t.Fatal(err)
 	}
 	own := filepath.Join(dir, "own.toml")
-	write(t, own, "port = 8080\n", 0o600)
+	testkit.WriteFile(t, own, "port = 8080\n", 0o600)
 	var units []*unit
 	for _, s := range []Service{
 		{Name: "one", Plugin: "site", Settings: tomlconf.Table{"limit": int64(3)}},
@@ -53,13 +46,13 @@ func TestChanged(t *testing.T) {
 		}
 	}
 	check("nothing", false, false)
-	write(t, file, "port = 81\n", 0o600)
+	testkit.WriteFile(t, file, "port = 81\n", 0o600)
 	check("the catalog's settings", true, false)
-	write(t, file, "port = 80\n", 0o600)
-	write(t, own, "port = 8081\n", 0o600)
+	testkit.WriteFile(t, file, "port = 80\n", 0o600)
+	testkit.WriteFile(t, own, "port = 8081\n", 0o600)
 	check("its own settings", false, true)
-	write(t, own, "port = 8080\n", 0o600)
-	write(t, program, "#!/bin/sh\n# new\n", 0o755)
+	testkit.WriteFile(t, own, "port = 8080\n", 0o600)
+	testkit.WriteFile(t, program, "#!/bin/sh\n# new\n", 0o755)
 	if _, err := c.Add(catalog.Entry{Name: "site", Settings: file}, program); err != nil {
 		t.Fatal(err)
 	}
@@ -85,7 +78,7 @@ func TestEdit(t *testing.T) {
 // TestReadConfig: paths are relative to the file.
 func TestReadConfig(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "backend.toml")
-	write(t, path, `
+	testkit.WriteFile(t, path, `
 dir = "web"
 drain-limit = "90s"
 [[frontend]]

@@ -14,6 +14,7 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
 )
 
@@ -21,7 +22,7 @@ import (
 func TestReloadKeepsPorts(t *testing.T) {
 	files := func(name string, port int64, text string) Service {
 		root := t.TempDir()
-		write(t, filepath.Join(root, "index.html"), text, 0o644)
+		testkit.WriteFile(t, filepath.Join(root, "index.html"), text, 0o644)
 		return Service{Name: name, Builtin: "site", Settings: tomlconf.Table{"root": root, "port": port}}
 	}
 	other, versions := files("other", 0, "other"), []Service{files("web", 80, "1"), files("web", 80, "2")}

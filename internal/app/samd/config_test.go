@@ -2,7 +2,6 @@ package samd
 
 import (
 	"errors"
-	"os"
 	"path/filepath"
 	"reflect"
 	"strings"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 const whole = `
@@ -34,7 +34,7 @@ password-file = "b.password"
 `
 
 func TestReadConfig(t *testing.T) {
-	path := writeFile(t, "sam.toml", whole)
+	path := testkit.TempFile(t, "sam.toml", whole, 0o600)
 	dir := filepath.Dir(path)
 	var got Config
 	if _, err := tomlconf.ReadFile(path, &got); err != nil {
@@ -82,7 +82,7 @@ func TestWrongConfig(t *testing.T) {
 		"dir = \"d\"\n[[frontend]]\nname = \"a\"\n":            "host:port of its --guests",
 	} {
 		var c Config
-		_, err := tomlconf.ReadFile(writeFile(t, "sam.toml", text), &c)
+		_, err := tomlconf.ReadFile(testkit.TempFile(t, "sam.toml", text, 0o600), &c)
 		if err == nil {
 			if _, err = New(c); !errors.Is(err, ErrConfig) {
 				t.Errorf("%q: %v is no ErrConfig", text, err)
@@ -117,15 +117,6 @@ func TestParseFrontend(t *testing.T) {
 	if _, err := ParseFrontend("10.0.0.5:7671"); err == nil {
 		t.Error("a frontend without a name")
 	}
-}
-
-func writeFile(t *testing.T, name, text string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), name)
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return path
 }
 
 // The tags have the defaults that the code has: to write them changes nothing.

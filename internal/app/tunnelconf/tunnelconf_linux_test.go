@@ -12,21 +12,15 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 var update = flag.Bool("update", false, "write testdata/*.toml")
 
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func read(t testing.TB, path string) string {
 	t.Helper()
 	text, err := os.ReadFile(path)
-	check(t, err)
+	testkit.Check(t, err)
 	return string(text)
 }
 
@@ -42,8 +36,8 @@ func newDataDir(t *testing.T) dataDir {
 	names := []string{d.path, "DIR"}
 	for _, name := range []string{"blog", "shop"} {
 		keys, err := i2p.GenerateKeys()
-		check(t, err)
-		check(t, i2p.WriteKeyFile(filepath.Join(d.path, name+".dat"), keys, i2p.KeyBinary))
+		testkit.Check(t, err)
+		testkit.Check(t, i2p.WriteKeyFile(filepath.Join(d.path, name+".dat"), keys, i2p.KeyBinary))
 		names = append(names, keys.Destination.Base32(), name+".b32.i2p")
 	}
 	d.names = strings.NewReplacer(names...)
@@ -52,8 +46,8 @@ func newDataDir(t *testing.T) dataDir {
 
 func (d dataDir) write(name, text string) string {
 	path := filepath.Join(d.path, name)
-	check(d, os.MkdirAll(filepath.Dir(path), 0o700))
-	check(d, os.WriteFile(path, []byte(text), 0o600))
+	testkit.Check(d, os.MkdirAll(filepath.Dir(path), 0o700))
+	testkit.Check(d, os.WriteFile(path, []byte(text), 0o600))
 	return path
 }
 
@@ -77,7 +71,7 @@ func TestSamples(t *testing.T) {
 		d, sample, golden := newDataDir(t), read(t, "testdata/"+name), "testdata/"+name+".toml"
 		if *update {
 			got, _ := d.run(Options{}, d.write(name, sample))
-			check(t, os.WriteFile(golden, []byte(got), 0o644))
+			testkit.Check(t, os.WriteFile(golden, []byte(got), 0o644))
 		}
 		for how, text := range map[string]string{
 			"plain": sample, "BOM": "\ufeff" + sample, "UTF-16": inUTF16(strings.ReplaceAll(sample, "\n", "\r\n")),
@@ -202,7 +196,7 @@ func TestDirectories(t *testing.T) {
 
 	// The keys are elsewhere, and others can read them, as i2pd writes them.
 	elsewhere, source := d.write("etc/tunnels.conf", i2pdSite), filepath.Join(d.path, "blog.dat")
-	check(t, os.Chmod(source, 0o644))
+	testkit.Check(t, os.Chmod(source, 0o644))
 	if got, _ := d.run(Options{DataDir: d.path}, elsewhere); !strings.Contains(got, "chmod 600 DIR/blog.dat") {
 		t.Error(got)
 	}
@@ -227,7 +221,7 @@ func FuzzConvert(f *testing.F) {
 		f.Add([]byte(text))
 	}
 	keys, err := i2p.GenerateKeys()
-	check(f, err)
+	testkit.Check(f, err)
 	comment := regexp.MustCompile(`(?m)^# Note: `)
 	f.Fuzz(func(t *testing.T, content []byte) {
 		sections, err := parse("file", content)

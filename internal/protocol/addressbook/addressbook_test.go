@@ -19,25 +19,11 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
-func newKeys(t testing.TB) *i2p.Keys {
-	keys, err := i2p.GenerateKeys()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return keys
-}
-
 func line(name string, dest i2p.Destination) string { return name + "=" + dest.Base64() + "\n" }
-
-func write(t *testing.T, path, text string) string {
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return path
-}
 
 func wantName(t *testing.T, b *Book, name string, want i2p.Destination) {
 	t.Helper()
@@ -71,12 +57,12 @@ func TestSignedCommandsOfJava(t *testing.T) {
 	if !first.addTo(names) || !second.addTo(names) || first.addTo(names) || names["moved.i2p"] != second.dest {
 		t.Error("the name did not move, or moved back")
 	}
-	if second.addTo(map[string]i2p.Destination{"moved.i2p": newKeys(t).Destination}) {
+	if second.addTo(map[string]i2p.Destination{"moved.i2p": testkit.Keys(t).Destination}) {
 		t.Error("a stranger has signed the name over")
 	}
 
 	// The new Destination cannot sign for the old one.
-	thief := newKeys(t)
+	thief := testkit.Keys(t)
 	text := fmt.Sprintf("moved.i2p=%s#!action=changedest#olddest=%s", thief.Destination.Base64(), first.dest.Base64())
 	for _, key := range []string{"#oldsig=", "#sig="} {
 		sig, _ := thief.Sign([]byte(text))
@@ -88,7 +74,7 @@ func TestSignedCommandsOfJava(t *testing.T) {
 }
 
 func TestRegistration(t *testing.T) {
-	keys := newKeys(t)
+	keys := testkit.Keys(t)
 	text, err := Registration("Shop.I2P", keys)
 	if e, parseErr := parseEntry(text); err != nil || parseErr != nil || e.name != "shop.i2p" || e.dest != keys.Destination || !strings.Contains(text, "#!sig=") {
 		t.Errorf("%q: %v, %v", text, err, parseErr)
@@ -101,10 +87,10 @@ func TestRegistration(t *testing.T) {
 }
 
 func TestHostsFiles(t *testing.T) {
-	a, b, dir := newKeys(t).Destination, newKeys(t).Destination, t.TempDir()
+	a, b, dir := testkit.Keys(t).Destination, testkit.Keys(t).Destination, t.TempDir()
 	notepad := "\ufeff# mine\r\nOne.i2p = " + a.Base64() + " # a comment\r\nbroken\r\n"
-	first := write(t, filepath.Join(dir, "first.txt"), notepad)
-	second := write(t, filepath.Join(dir, "second.txt"), line("one.i2p", b)+line("two.i2p", b)+line("two.i2p", a))
+	first := testkit.WriteFile(t, filepath.Join(dir, "first.txt"), notepad, 0o600)
+	second := testkit.WriteFile(t, filepath.Join(dir, "second.txt"), line("one.i2p", b)+line("two.i2p", b)+line("two.i2p", a), 0o600)
 	var log logtest.Buffer
 	book, err := Open(Names{Hosts: []string{first, second}}, nil, slog.New(slog.NewTextHandler(&log, nil)))
 	if err != nil {
@@ -118,10 +104,10 @@ func TestHostsFiles(t *testing.T) {
 		t.Errorf("the invalid line is not logged:\n%s", log.String())
 	}
 
-	write(t, first, line("three.i2p", a))
+	testkit.WriteFile(t, first, line("three.i2p", a), 0o600)
 	wantName(t, book, "three.i2p", a)
 	wantName(t, book, "one.i2p", b)
-	write(t, first, "<html>")
+	testkit.WriteFile(t, first, "<html>", 0o600)
 	wantName(t, book, "three.i2p", a)
 	os.Remove(first)
 	wantName(t, book, "three.i2p", a)
@@ -132,7 +118,7 @@ func TestHostsFiles(t *testing.T) {
 
 func TestBadSettings(t *testing.T) {
 	dir := t.TempDir()
-	mine, feed := write(t, filepath.Join(dir, "mine.txt"), "my notes"), []string{"http://feed.i2p/"}
+	mine, feed := testkit.WriteFile(t, filepath.Join(dir, "mine.txt"), "my notes", 0o600), []string{"http://feed.i2p/"}
 	for says, c := range map[string]Names{
 		"missing.txt":      {Hosts: []string{filepath.Join(dir, "missing.txt")}},
 		"no valid entry":   {Hosts: []string{mine}},
@@ -211,9 +197,9 @@ func (f *feeds) open(t *testing.T, c Names) *Book {
 
 func TestSubscriptions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, server, dir := newKeys(t).Destination, newKeys(t).Destination, newKeys(t).Destination, t.TempDir()
+		a, b, server, dir := testkit.Keys(t).Destination, testkit.Keys(t).Destination, testkit.Keys(t).Destination, t.TempDir()
 		config := Names{
-			Hosts:         []string{write(t, filepath.Join(dir, "hosts.txt"), line("feed.i2p", server)+line("mine.i2p", a))},
+			Hosts:         []string{testkit.WriteFile(t, filepath.Join(dir, "hosts.txt"), line("feed.i2p", server)+line("mine.i2p", a), 0o600)},
 			Subscriptions: []string{"http://feed.i2p/hosts.txt"}, HostsCache: filepath.Join(dir, "cache.txt"),
 		}
 		f := newFeeds(t)
@@ -250,7 +236,7 @@ func TestSubscriptions(t *testing.T) {
 }
 
 func TestBadFeeds(t *testing.T) {
-	good := line("one.i2p", newKeys(t).Destination)
+	good := line("one.i2p", testkit.Keys(t).Destination)
 	for says, handler := range map[string]http.HandlerFunc{
 		"larger than 16 MiB": func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Encoding", "gzip")
@@ -279,7 +265,7 @@ func TestBadFeeds(t *testing.T) {
 }
 
 func TestSubscribedNamesAreBounded(t *testing.T) {
-	dest := newKeys(t).Destination
+	dest := testkit.Keys(t).Destination
 	entries := make([]entry, maxSubscribed+7)
 	for i := range entries {
 		entries[i] = entry{name: fmt.Sprint(i, ".i2p"), dest: dest}

@@ -11,6 +11,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/netdb"
 	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // How stock floodfills behave.
@@ -89,7 +90,7 @@ func (p *peer) storeLocked(s i2np.DatabaseStore) {
 	if s.Type != i2p.StoreLeaseSet2 {
 		return
 	}
-	ls := leaseSet{must(i2p.ParseStored(append([]byte{byte(s.Type)}, s.Data...))), s.Data}
+	ls := leaseSet{testkit.Must(i2p.ParseStored(append([]byte{byte(s.Type)}, s.Data...))), s.Data}
 	if p.n.config.Stored != nil {
 		p.n.config.Stored(ls.LeaseSet2)
 	}
@@ -204,7 +205,7 @@ func (n *Network) Publish(keys *i2p.Keys) {
 		Destination: keys.Destination, Published: now, Expires: now.Add(10 * time.Minute),
 		Keys: []i2p.EncryptionKey{{Type: i2p.CryptoX25519, Key: make([]byte, 32)}},
 	}
-	key, signed := keys.Destination.Hash(), must(ls.Sign(keys))
+	key, signed := keys.Destination.Hash(), testkit.Must(ls.Sign(keys))
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	sample := n.rand.Uint64()

@@ -172,11 +172,3 @@ func (n *Network) sendLocked(from, to i2p.Hash, m i2np.Message, delay time.Durat
 		time.AfterFunc(delay, func() { p.receive(from, m) })
 	}
 }
-
-// must panics on errors that only a bug in the simulation can cause.
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}

@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/ntcp2"
 	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // The population. DESIGN.md says which figures are published and which are assumed.
@@ -81,7 +82,7 @@ func (n *Network) newPeerLocked(slot int, generation uint64, joins time.Time) *p
 	}
 	secret, host := random(), random()
 	p := &peer{
-		n: n, keys: must(i2p.NewRouterKeys(must(ecdh.X25519().NewPrivateKey(secret[:])), random(), random())),
+		n: n, keys: testkit.Must(i2p.NewRouterKeys(testkit.Must(ecdh.X25519().NewPrivateKey(secret[:])), random(), random())),
 		floodfill: slot < n.config.Crowd+n.config.Floodfills, caps: "XfR",
 		ipv4:  netip.AddrFrom4([4]byte{20 + host[0]%60, host[1], host[2], 1}),
 		delay: time.Duration(float64(medianDelay) * math.Exp(r.NormFloat64()/2)), quality: 0.75 + r.Float64()/2,
@@ -149,7 +150,7 @@ func (p *peer) info(at time.Time) *i2p.RouterInfo {
 			info.Addresses = append(info.Addresses, ntcp2.Keys{Static: p.keys.Encryption}.Address(netip.AddrPortFrom(host, port)))
 		}
 	}
-	return must(i2p.SignRouterInfo(info, p.keys))
+	return testkit.Must(i2p.SignRouterInfo(info, p.keys))
 }
 
 func (p *peer) delayLocked() time.Duration { return p.drawDelay(p.n.rand) }
@@ -198,9 +199,9 @@ func (p *peer) dispatch(m i2np.Message) *tunnel.Tunnels {
 	switch {
 	case n.t.Context().Err() != nil:
 	case m.Type == i2np.TypeDatabaseStore && p.floodfill:
-		p.storeLocked(must(i2np.ParseDatabaseStore(m.Body)))
+		p.storeLocked(testkit.Must(i2np.ParseDatabaseStore(m.Body)))
 	case m.Type == i2np.TypeDatabaseLookup && p.floodfill:
-		p.answerLocked(must(i2np.ParseDatabaseLookup(m.Body)))
+		p.answerLocked(testkit.Must(i2np.ParseDatabaseLookup(m.Body)))
 	case m.Type == i2np.TypeShortBuild:
 		return p.decideLocked()
 	case n.hops[p] != nil:

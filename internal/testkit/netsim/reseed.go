@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/router/reseed"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // A bundle has bundleSize routers, bundleFloodfills of them floodfills; a router fetches two.
@@ -24,7 +25,7 @@ const (
 	signerName       = "reseed@simulated.invalid"
 )
 
-var signer = sync.OnceValue(func() *rsa.PrivateKey { return must(rsa.GenerateKey(rand.Reader, 4096)) })
+var signer = sync.OnceValue(func() *rsa.PrivateKey { return testkit.Must(rsa.GenerateKey(rand.Reader, 4096)) })
 
 // SetSeedAge makes the reseed servers hand out bundles of the given age.
 func (n *Network) SetSeedAge(age time.Duration) {
@@ -59,8 +60,8 @@ func (s reseedServers) RoundTrip(*http.Request) (*http.Response, error) {
 			slots = len(n.floodfills)
 		}
 		if p := n.peerLocked(n.rand.IntN(slots)); made.Sub(p.lastSeen(made)) < listedFor {
-			file := must(archive.CreateHeader(&zip.FileHeader{Name: fmt.Sprintf("routerInfo-%d.dat", i)}))
-			must(file.Write(p.info(made).Bytes()))
+			file := testkit.Must(archive.CreateHeader(&zip.FileHeader{Name: fmt.Sprintf("routerInfo-%d.dat", i)}))
+			testkit.Must(file.Write(p.info(made).Bytes()))
 			i++
 		}
 	}
@@ -81,5 +82,5 @@ func su3(content []byte, made time.Time) []byte {
 	copy(b[headerSize:], strconv.FormatInt(made.Unix(), 10))
 	b = append(append(b, signerName...), content...)
 	sum := sha512.Sum512(b)
-	return append(b, must(rsa.SignPKCS1v15(nil, signer(), 0, sum[:]))...)
+	return append(b, testkit.Must(rsa.SignPKCS1v15(nil, signer(), 0, sum[:]))...)
 }

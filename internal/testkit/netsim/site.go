@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/internal/protocol/mimic"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // A Site is a Destination with default tunnel settings, published by a real endpoint.Publisher.
@@ -33,8 +34,8 @@ type Site struct {
 // NewSite starts a site on the given routers. It runs until the test ends.
 func (n *Network) NewSite(routers ...*router.Router) *Site {
 	log := slog.New(slog.DiscardHandler)
-	s := &Site{n: n, Keys: must(i2p.GenerateKeys())}
-	e := endpoint.New(endpoint.Config{Sessions: must(ratchet.New(ratchet.Config{})), Log: log})
+	s := &Site{n: n, Keys: testkit.Must(i2p.GenerateKeys())}
+	e := endpoint.New(endpoint.Config{Sessions: testkit.Must(ratchet.New(ratchet.Config{})), Log: log})
 	s.Publisher = endpoint.NewPublisher(endpoint.PublisherConfig{Keys: s.Keys, Endpoint: e, Log: log})
 	s.endpoint, s.Pools, s.links = e, make([]*router.Pool, len(routers)), make([]*endpoint.Link, len(routers))
 	if len(routers) > 1 {

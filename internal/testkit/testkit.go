@@ -1,0 +1,72 @@
+// Package testkit has the small helpers that many tests need. Its subpackages are larger fixtures:
+// simulated sockets, networks and clusters. No program imports them.
+package testkit
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+)
+
+// Must returns v, or panics if err is not nil.
+func Must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+// Check stops the test if err is not nil.
+func Check(tb testing.TB, err error) {
+	tb.Helper()
+	if err != nil {
+		tb.Fatal(err)
+	}
+}
+
+// Keys returns the keys of a new Destination.
+func Keys(tb testing.TB) *i2p.Keys {
+	tb.Helper()
+	keys, err := i2p.GenerateKeys()
+	Check(tb, err)
+	return keys
+}
+
+// WriteFile writes a file with the given permissions, creates its directory if necessary, and
+// returns path.
+func WriteFile[Content string | []byte](tb testing.TB, path string, content Content, mode os.FileMode) string {
+	tb.Helper()
+	Check(tb, os.MkdirAll(filepath.Dir(path), 0o700))
+	Check(tb, os.WriteFile(path, []byte(content), mode))
+	return path
+}
+
+// TempFile writes a file in a new temporary directory, and returns its path.
+func TempFile(tb testing.TB, name, content string, mode os.FileMode) string {
+	tb.Helper()
+	return WriteFile(tb, filepath.Join(tb.TempDir(), name), content, mode)
+}
+
+// Until polls ok until it returns true, and stops the test after a minute.
+func Until(tb testing.TB, what string, ok func() bool) {
+	tb.Helper()
+	Within(tb, time.Minute, what, ok)
+}
+
+// Within polls ok until it returns true, and returns how long that took. It stops the test after
+// timeout. The polling interval grows with the time waited, from 1 ms to 100 ms.
+func Within(tb testing.TB, timeout time.Duration, what string, ok func() bool) time.Duration {
+	tb.Helper()
+	start := time.Now()
+	for !ok() {
+		waited := time.Since(start)
+		if waited > timeout {
+			tb.Fatalf("timed out after %v waiting for: %s", timeout, what)
+		}
+		time.Sleep(min(time.Millisecond+waited/10, 100*time.Millisecond))
+	}
+	return time.Since(start)
+}
