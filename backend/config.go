@@ -247,7 +247,7 @@ func (s *self) check(o *datagram.Origin) error {
 	err := checkOrigin(s.Destination, o)
 	s.checked.Store(&originCheck{o, err})
 	if err != nil {
-		s.log.Error("the new signing key cannot be used", "error", err)
+		s.log.Error("the new signing key cannot be used", "err", err)
 	}
 	return err
 }

@@ -194,7 +194,7 @@ func (h *Host) receiveDatagram(via any, p sam.Packet) {
 	}
 	if err != nil {
 		h.invalid.Add(1)
-		h.log.Debug("packet dropped", "frontend", nameOfVia(via), "error", err)
+		h.log.Debug("packet dropped", "frontend", nameOfVia(via), "err", err)
 		return
 	}
 	t.deliver(Message{

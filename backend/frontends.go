@@ -322,7 +322,7 @@ func (c *frontendConn) failed(err error) {
 	c.setStateLocked(state)
 	f.mu.Unlock()
 	if news {
-		f.host.log.Warn("frontend is not up, trying again", "frontend", c.name(), "state", state.String(), "error", err)
+		f.host.log.Warn("frontend is not up, trying again", "frontend", c.name(), "state", state.String(), "err", err)
 	}
 }
 

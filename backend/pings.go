@@ -64,7 +64,7 @@ func (f *frontends) ping(client *sam.PacketClient, to i2p.Destination, why reaso
 	}
 	data, err := streaming.AppendPing(nil, origin, id, payload)
 	if err != nil {
-		f.host.log.Error("cannot sign a ping", "reason", why.String(), "error", err)
+		f.host.log.Error("cannot sign a ping", "reason", why.String(), "err", err)
 		return err
 	}
 	p := sam.Packet{Peer: to, Protocol: HelloProtocol, Data: data}
@@ -72,7 +72,7 @@ func (f *frontends) ping(client *sam.PacketClient, to i2p.Destination, why reaso
 		p.ID = id
 	}
 	if err := client.Send(p); err != nil {
-		f.host.log.Debug("cannot send a ping", "reason", why.String(), "error", err)
+		f.host.log.Debug("cannot send a ping", "reason", why.String(), "err", err)
 		return err
 	}
 	return nil
@@ -285,7 +285,7 @@ func (f *frontends) sendWaiting(waiting []sam.Packet, to i2p.Hash) {
 	for _, p := range waiting {
 		if err := f.sendDatagramNow(p, to); err != nil {
 			f.host.overflow.Add(1)
-			f.host.log.Debug("a datagram that waited was not sent", "error", err)
+			f.host.log.Debug("a datagram that waited was not sent", "err", err)
 		}
 	}
 }

@@ -362,7 +362,7 @@ func (p *probe) obey(c net.Conn, end chan<- error) {
 		fmt.Fprint(c, tell(err))
 	case "read":
 		_, err := io.Copy(io.Discard, in)
-		p.node.Logger().Warn("read", "error", tell(err), "n", 7)
+		p.node.Logger().Warn("read", "err", tell(err), "n", 7)
 	case "packets":
 		conn, err := p.node.ListenPacket(Datagram, 7)
 		if err != nil {

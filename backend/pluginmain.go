@@ -163,7 +163,7 @@ func (s *pluginProgram) runPlugin() int {
 	log := newPluginLog(os.Stderr, level) // now, since go-plugin is about to replace os.Stderr
 	example, err := s.settingsExample()
 	if err != nil {
-		log.Error("the plugin has a bug", "error", err)
+		log.Error("the plugin has a bug", "err", err)
 		return 1
 	}
 	p := &pluginServer{pluginProgram: s, example: example, log: log, level: level, ended: make(chan struct{})}
@@ -217,7 +217,7 @@ func (p *pluginServer) watchParent(parent int) {
 		time.Sleep(time.Second)
 	}
 	if !p.began.Load() {
-		p.log.Error("the plugin ends", "error", errNoHost)
+		p.log.Error("the plugin ends", "err", errNoHost)
 		os.Exit(1)
 	}
 }
@@ -353,7 +353,7 @@ func (r *pluginRun) receive() {
 	for {
 		m, err := r.stream.Recv()
 		if err != nil {
-			r.node.log.Debug("nothing more comes from Onelease", "error", err)
+			r.node.log.Debug("nothing more comes from Onelease", "err", err)
 			r.endService(errNoHost, stopTimeout)
 			r.node.streams.reset()
 			return

@@ -202,7 +202,7 @@ func (b *Balancer) Run(ctx context.Context) error {
 		}
 		next, err := b.step(ctx, b.cfg.Now())
 		if err != nil && ctx.Err() == nil {
-			b.log.Log(ctx, failures.Level(), "LeaseSets not signed, trying again", "error", err)
+			b.log.Log(ctx, failures.Level(), "LeaseSets not signed, trying again", "err", err)
 			next = b.cfg.Now().Add(retryDelay)
 		}
 		timer.Reset(next.Sub(b.cfg.Now()))

@@ -358,7 +358,7 @@ func (b *Balancer) handleInstalled(f *frontend, reply *controlpb.Installed) {
 	defer b.mu.Unlock()
 	f.failure = reply.GetError()
 	if f.failure != "" {
-		b.log.Warn("LeaseSet not installed", "frontend", f.name, "seq", reply.GetSeq(), "error", f.failure)
+		b.log.Warn("LeaseSet not installed", "frontend", f.name, "seq", reply.GetSeq(), "err", f.failure)
 		return
 	}
 	f.installedSeq = max(f.installedSeq, reply.GetSeq())
@@ -395,7 +395,7 @@ func (b *Balancer) startPublishersLocked(now time.Time) (next time.Time) {
 	for _, f := range b.frontends {
 		if f.publisher && f.wantsSession && f.attached {
 			if err := b.sendSessionLocked(f); err != nil {
-				b.log.Error("session not signed", "frontend", f.name, "error", err)
+				b.log.Error("session not signed", "frontend", f.name, "err", err)
 			}
 		}
 	}

@@ -183,7 +183,7 @@ func (b *Balancer) dropSilent(ctx context.Context, now time.Time) {
 	b.mu.Unlock()
 	for _, name := range lost {
 		if _, err := b.apply(ctx, ledger.ReportPool(name, ledger.Pool{})); err != nil {
-			b.log.Warn("loss not recorded", "frontend", name, "error", err)
+			b.log.Warn("loss not recorded", "frontend", name, "err", err)
 		}
 	}
 }

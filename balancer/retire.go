@@ -93,7 +93,7 @@ func (b *Balancer) retirePredecessor(ctx context.Context, pending []pendingLease
 	b.mu.Unlock()
 	granted, err := b.cfg.Predecessor(ctx, time.Unix(int64(published), 0))
 	if err != nil {
-		b.log.Warn("the program that published the Destination before does not stop", "error", err)
+		b.log.Warn("the program that published the Destination before does not stop", "err", err)
 		return
 	}
 	b.mu.Lock()

@@ -305,7 +305,7 @@ func (b *Balancer) finishLookupLocked(reply *controlpb.LookReply, now time.Time)
 	n.due = now.Add(lookupRetry)
 	switch {
 	case n.failure != "":
-		b.log.Debug("the netDB could not be searched", "frontend", n.by, "error", n.failure)
+		b.log.Debug("the netDB could not be searched", "frontend", n.by, "err", n.failure)
 	case n.found:
 		if n.misses >= MissesUntilGone {
 			b.log.Info("the netDB has the Destination again", "frontend", n.by)

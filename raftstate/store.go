@@ -264,7 +264,7 @@ func (s *Store) watch() {
 		case <-s.observed: // notify also covers observations that were dropped
 			s.notify()
 		case <-s.replica.failed:
-			s.logger.Error("this node has failed", "error", s.Err())
+			s.logger.Error("this node has failed", "err", s.Err())
 			s.halt(s.Err())
 			s.notify()
 			return

@@ -213,7 +213,7 @@ func (s *stream) acceptFailed(err error) {
 	if s.ctx.Err() != nil {
 		return
 	}
-	s.config.Logger.Error("cannot accept connections of other nodes", "error", err)
+	s.config.Logger.Error("cannot accept connections of other nodes", "err", err)
 	select {
 	case <-s.ctx.Done():
 	case <-time.After(acceptPause):
@@ -229,7 +229,7 @@ func (s *stream) handshake(raw net.Conn) {
 	peer, err := s.answer(conn)
 	if err != nil {
 		if s.ctx.Err() == nil {
-			s.config.Logger.Warn("refused a connection to the cluster", "node", peer.ID, "remote", raw.RemoteAddr(), "error", err)
+			s.config.Logger.Warn("refused a connection to the cluster", "node", peer.ID, "remote", raw.RemoteAddr(), "err", err)
 		}
 		conn.Close()
 		return

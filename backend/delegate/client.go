@@ -200,7 +200,7 @@ func (c *Client) recordFailure(balancer string, err error) {
 	c.failed = err
 	c.mu.Unlock()
 	if changed {
-		c.log.Warn("no new permission to sign, trying again", "balancer", balancer, "error", err)
+		c.log.Warn("no new permission to sign, trying again", "balancer", balancer, "err", err)
 	}
 }
 

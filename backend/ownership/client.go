@@ -412,7 +412,7 @@ func (c *Client) follow(ctx context.Context) {
 			c.mu.Unlock()
 			var err error
 			if current.Sessions, err = copied.open(current); err != nil {
-				c.log.Error("the sessions of the owner before are lost", "error", err)
+				c.log.Error("the sessions of the owner before are lost", "err", err)
 			}
 			c.log.Info("this backend owns the Destination", "number", current.Number, "values-copied", len(current.Sessions))
 			c.config.Begin(current)

@@ -74,7 +74,7 @@ func (i *instance) open(m *pluginpb.Open) {
 	}
 	answer := &pluginpb.Opened{Id: m.GetId()}
 	answer.Error, answer.Code = failure(err)
-	i.log.Debug("plugin opens a port", "kind", m.GetKind(), "port", m.GetPort(), "error", err)
+	i.log.Debug("plugin opens a port", "kind", m.GetKind(), "port", m.GetPort(), "err", err)
 	i.send(&pluginpb.ToPlugin{Message: &pluginpb.ToPlugin_Opened{Opened: answer}})
 }
 

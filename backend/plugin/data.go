@@ -53,7 +53,7 @@ func (d *dataSocket) accept() {
 			return
 		}
 		if err != nil { // it may be temporary
-			d.i.log.Warn("plugin connection refused", "error", err)
+			d.i.log.Warn("plugin connection refused", "err", err)
 			if !retry.Sleep(d.i.ctx, 100*time.Millisecond) {
 				return
 			}
@@ -104,7 +104,7 @@ func (d *dataSocket) serve(raw net.Conn) {
 		err = fmt.Errorf("preface with another token than that of Start: %w", pluginwire.ErrProtocol)
 	}
 	if err != nil {
-		d.i.log.Debug("connection of the plugin without a preface", "error", err)
+		d.i.log.Debug("connection of the plugin without a preface", "err", err)
 		d.i.logMisuse(err)
 		return
 	}
@@ -127,7 +127,7 @@ func (i *instance) logMisuse(err error) {
 	}
 	now, loggedAt := time.Now().Unix(), i.misused.Load()
 	if now-loggedAt >= 10 && i.misused.CompareAndSwap(loggedAt, now) {
-		i.log.Warn("the plugin violated its protocol: closing the connection", "error", err)
+		i.log.Warn("the plugin violated its protocol: closing the connection", "err", err)
 	}
 }
 

@@ -97,7 +97,7 @@ func (p *packetPort) run(s *Supervisor) {
 			return
 		}
 		if err != nil {
-			s.log.Error("port no longer accepts datagrams: reload the plugin", "error", err)
+			s.log.Error("port no longer accepts datagrams: reload the plugin", "err", err)
 			return
 		}
 		sink := p.await()

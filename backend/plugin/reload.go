@@ -50,7 +50,7 @@ func (s *Supervisor) replace(ctx context.Context, old *instance, current **spec)
 		err = s.awaitPorts(ctx, i, old)
 	}
 	if err != nil {
-		s.log.Error("plugin not replaced: the old process keeps serving", "error", err)
+		s.log.Error("plugin not replaced: the old process keeps serving", "err", err)
 		next.release()
 		return old, fmt.Errorf("reload: the old one goes on: %w", err)
 	}

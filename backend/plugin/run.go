@@ -73,7 +73,7 @@ func (s *Supervisor) once(ctx context.Context, current **spec, asked *reload) er
 	}
 	if err != nil {
 		if ctx.Err() == nil {
-			s.log.Error("plugin not started", "error", err)
+			s.log.Error("plugin not started", "err", err)
 			s.noteFailure(err)
 		}
 		return fmt.Errorf("%w: %w", errStart, err)

@@ -56,7 +56,7 @@ func (t *portTable) acceptFrom(p *port) {
 			return
 		}
 		if err != nil {
-			t.s.log.Error("port no longer accepts streams: reload the plugin", "port", p.number, "error", err)
+			t.s.log.Error("port no longer accepts streams: reload the plugin", "port", p.number, "err", err)
 			return
 		}
 		t.arrived(p, stream)

@@ -79,7 +79,7 @@ func (d *destination) lead(keys *i2p.Keys, changed <-chan struct{}) error {
 	}
 	b, err := balancer.New(config)
 	if err != nil {
-		d.log.Error("this balancer cannot lead", "error", err)
+		d.log.Error("this balancer cannot lead", "err", err)
 		return err
 	}
 	ctx, cancel := context.WithCancel(d.ctx)

@@ -87,7 +87,7 @@ func (n *Node) openCA(keys *i2p.Keys) error {
 	}
 	n.ca.Store(ca)
 	if err := ca.SealFiles(n.cfg.Dir, seal); err != nil {
-		n.cfg.Logger.Error("the CA's key stays open, in ca.key", "error", err)
+		n.cfg.Logger.Error("the CA's key stays open, in ca.key", "err", err)
 		return nil // the balancer still works
 	}
 	n.cfg.Logger.Warn("the CA's key is sealed now, and ca.key removed: remove it from backups of the directory too, since it is good for ever there")

@@ -276,7 +276,7 @@ func (n *Node) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), stepDownTimeout)
 	defer cancel()
 	if err := n.store.StepDown(ctx); err != nil {
-		n.cfg.Logger.Warn("the lead was not handed over: the others will elect", "error", err)
+		n.cfg.Logger.Warn("the lead was not handed over: the others will elect", "err", err)
 	}
 	return n.shutdown()
 }
@@ -402,7 +402,7 @@ func (n *Node) handOver() {
 		return
 	}
 	if err := n.store.Transfer(ctx, to); err != nil {
-		n.cfg.Logger.Warn("this balancer is locked, leads, and could not hand over", "to", to, "error", err)
+		n.cfg.Logger.Warn("this balancer is locked, leads, and could not hand over", "to", to, "err", err)
 	}
 }
 
@@ -454,7 +454,7 @@ func (n *Node) becomeMember() {
 		}
 		if n.ctx.Err() == nil && err.Error() != last {
 			last = err.Error()
-			n.cfg.Logger.Warn("not a member of the cluster yet, trying again", "error", err)
+			n.cfg.Logger.Warn("not a member of the cluster yet, trying again", "err", err)
 		}
 		n.wait(nil)
 	}
@@ -548,7 +548,7 @@ func (n *Node) handOverIsolated() {
 	defer cancel()
 	n.cfg.Logger.Warn("no frontend or backend reaches this balancer, which leads: handing over the leadership")
 	if err := n.store.Transfer(ctx, ""); err != nil {
-		n.cfg.Logger.Warn("the lead was not handed over", "error", err)
+		n.cfg.Logger.Warn("the lead was not handed over", "err", err)
 	}
 }
 

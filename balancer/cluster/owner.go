@@ -170,7 +170,7 @@ func (o *owners) step(now time.Time) time.Duration {
 		return retryDelay
 	}
 	if err := o.appoint(next, last); err != nil {
-		o.dest.log.Warn("no backend owns the Destination: trying again", "error", err)
+		o.dest.log.Warn("no backend owns the Destination: trying again", "err", err)
 		return retryDelay
 	}
 	return aliveInterval
@@ -207,7 +207,7 @@ func (o *owners) notifyLocked(l *backendConn, now ownership) {
 	m := &clusterpb.Owner{Backend: now.backend, Generation: now.generation, Number: now.number, Plans: true}
 	if l.holds == now {
 		if err := o.dest.addOwnerKeys(m); err != nil {
-			o.dest.log.Error("the owner can't get its keys", "error", err)
+			o.dest.log.Error("the owner can't get its keys", "err", err)
 			o.dropLocked(l)
 			return
 		}

@@ -87,7 +87,7 @@ func (p *port) accept() {
 		p.unauthenticated.Add(conn)
 		p.handshakes.Go(func() {
 			if err := p.dispatch(conn); err != nil {
-				p.log.Debug("connection refused", "from", conn.RemoteAddr(), "error", err)
+				p.log.Debug("connection refused", "from", conn.RemoteAddr(), "err", err)
 				conn.Close()
 				p.forget(conn)
 			}
@@ -101,7 +101,7 @@ func (p *port) pause(err error) bool {
 	case <-p.closed:
 		return false
 	case <-time.After(acceptDelay):
-		p.log.Warn("connection not accepted", "error", err)
+		p.log.Warn("connection not accepted", "err", err)
 		return true
 	}
 }

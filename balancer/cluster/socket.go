@@ -45,7 +45,7 @@ func (n *Node) serveSocket() {
 	path := socketPath(n.cfg.Dir)
 	ln, err := unixsock.Listen(path)
 	if err != nil {
-		n.cfg.Logger.Warn("no commands can be given with this balancer's directory: use an operator's", "error", err)
+		n.cfg.Logger.Warn("no commands can be given with this balancer's directory: use an operator's", "err", err)
 		return
 	}
 	mux := http.NewServeMux()

@@ -298,7 +298,7 @@ const drainSlack = time.Minute
 func serveManagerDraining(ctx context.Context, source admin.Source, what string, reload func() error, log *slog.Logger, limit backend.Duration) (stop func()) {
 	manager, err := sdnotify.FromEnv(log)
 	if err != nil {
-		log.Error("cannot report to the service manager", "error", err)
+		log.Error("cannot report to the service manager", "err", err)
 	}
 	var last time.Duration
 	if limit > 0 {
@@ -342,7 +342,7 @@ func reloadOnHangup(what string, reload func() error, log *slog.Logger) (stop fu
 				return
 			}
 			if err := reload(); err != nil {
-				log.Error(what+" not read again", "error", err)
+				log.Error(what+" not read again", "err", err)
 				continue
 			}
 			log.Info(what + " read again")

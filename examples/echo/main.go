@@ -65,7 +65,7 @@ func shout(ctx context.Context, node backend.Node) error {
 			return err // after ctx has ended, this is no error to Run
 		}
 		if _, err := conn.WriteTo(bytes.ToUpper(buffer[:n]), from); err != nil {
-			node.Logger().Debug("answer not sent", "error", err)
+			node.Logger().Debug("answer not sent", "err", err)
 		}
 	}
 }

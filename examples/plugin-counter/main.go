@@ -102,7 +102,7 @@ func (c *counter) next() int {
 	c.count++
 	if c.File != "" {
 		if err := save(c.File, c.count); err != nil {
-			c.log.Error("the number of visitors is not saved", "error", err)
+			c.log.Error("the number of visitors is not saved", "err", err)
 		}
 	}
 	return c.count

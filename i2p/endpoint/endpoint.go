@@ -162,7 +162,7 @@ func (e *Endpoint) Take(sessions *ratchet.Sessions) {
 func (e *Endpoint) SaveStream(id uint32, record []byte) {
 	if sessions := e.sessions.Load(); sessions != nil {
 		if err := sessions.Save(id, record); err != nil {
-			e.log.Debug("an open stream is not saved", "error", err)
+			e.log.Debug("an open stream is not saved", "err", err)
 		}
 	}
 }

@@ -228,7 +228,7 @@ func (c *Client) Run(ctx context.Context) error {
 			return err
 		}
 		wait := backoff/2 + rand.N(backoff/2+1)
-		c.cfg.Logger.Warn("no session with the router", "router", c.cfg.Addr, "error", err, "retry", wait)
+		c.cfg.Logger.Warn("no session with the router", "router", c.cfg.Addr, "err", err, "retry", wait)
 		if !retry.Sleep(ctx, wait) {
 			return ctx.Err()
 		}

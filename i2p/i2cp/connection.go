@@ -361,7 +361,7 @@ func (s *session) handle(kind MessageType, body []byte) error {
 	}
 	if err != nil {
 		s.client.counters.malformed.Add(1)
-		s.client.cfg.Logger.Debug("malformed message from the router", "type", kind, "error", err)
+		s.client.cfg.Logger.Debug("malformed message from the router", "type", kind, "err", err)
 	}
 	return nil
 }

@@ -361,7 +361,7 @@ func (u *udpSocket) read() {
 		}
 		if err := u.receive(b[:n]); err != nil {
 			u.s.stats.badDatagrams.Add(1)
-			u.s.log.Debug("datagram from UDP dropped", "error", err)
+			u.s.log.Debug("datagram from UDP dropped", "err", err)
 		}
 	}
 }
@@ -422,7 +422,7 @@ func (u *udpSocket) write() {
 			return
 		case d := <-u.queue:
 			if _, err := u.conn.WriteToUDPAddrPort(d.b, d.to); err != nil {
-				u.s.log.Debug("packet not forwarded over UDP", "error", err)
+				u.s.log.Debug("packet not forwarded over UDP", "err", err)
 			}
 			u.pool.Put(d)
 		}

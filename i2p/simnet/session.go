@@ -65,7 +65,7 @@ func (s *session) serve() {
 		}
 		s.waitThawed()
 		if err := s.handle(t, body); err != nil {
-			s.router.net.log.Debug("I2CP session ends", "router", s.router.cfg.Name, "error", err)
+			s.router.net.log.Debug("I2CP session ends", "router", s.router.cfg.Name, "err", err)
 			return
 		}
 	}
@@ -317,7 +317,7 @@ func (s *session) createLeaseSet(body []byte) error {
 		return nil
 	}
 	if !s.router.cfg.Profile.I2CP.InvalidEnds {
-		s.router.net.log.Debug("LeaseSet dropped", "router", s.router.cfg.Name, "error", err)
+		s.router.net.log.Debug("LeaseSet dropped", "router", s.router.cfg.Name, "err", err)
 		return nil
 	}
 	s.write(i2cp.Disconnect{Reason: "invalid LeaseSet"}.AppendFrame)

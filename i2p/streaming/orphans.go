@@ -198,7 +198,7 @@ func (s *Stack) EndOrphans(saved map[uint32][]byte) {
 		}
 		o, err := parseRecord(record)
 		if err != nil {
-			s.cfg.Logger.Debug("a stream of an earlier process is not ended", "error", err)
+			s.cfg.Logger.Debug("a stream of an earlier process is not ended", "err", err)
 			s.records.ended(id)
 			continue
 		}
@@ -286,7 +286,7 @@ func (s *Stack) receiveOrphan(p *Packet, in *Inbound) bool {
 	}
 	origin, err := s.cfg.Current()
 	if err != nil {
-		s.cfg.Logger.Debug("a stream of an earlier process is not reset yet", "remote", e.remote.Hash, "error", err)
+		s.cfg.Logger.Debug("a stream of an earlier process is not reset yet", "remote", e.remote.Hash, "err", err)
 		return true
 	}
 	s.sendPacket(origin, e.remote, e.localPort, e.remotePort, &Packet{

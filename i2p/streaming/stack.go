@@ -385,7 +385,7 @@ type Stats struct {
 func (s *Stack) send(to *Remote, fromPort, toPort uint16, packet []byte) {
 	s.counters.packetsOut.Add(1)
 	if err := s.cfg.Link.Send(to, fromPort, toPort, packet); err != nil {
-		s.cfg.Logger.Debug("packet of a stream was not sent", "remote", to.Hash, "error", err)
+		s.cfg.Logger.Debug("packet of a stream was not sent", "remote", to.Hash, "err", err)
 	}
 }
 
@@ -399,7 +399,7 @@ func (s *Stack) sendPacket(o *datagram.Origin, to *Remote, fromPort, toPort uint
 	} else {
 		var err error
 		if b, err = p.AppendSigned(b, o); err != nil {
-			s.cfg.Logger.Error("packet of a stream was not signed", "error", err)
+			s.cfg.Logger.Error("packet of a stream was not signed", "err", err)
 			return
 		}
 	}

@@ -124,7 +124,7 @@ func (s *sharedRouter) run(ctx context.Context) {
 			return
 		}
 		if rest == leastRest {
-			s.log.Warn("the router is lost: Destinations go on with their others", "error", err)
+			s.log.Warn("the router is lost: Destinations go on with their others", "err", err)
 		}
 		retry.Sleep(ctx, rest/2+rand.N(rest))
 	}

@@ -111,7 +111,7 @@ func (c *candidate) serveBackends(ctx context.Context) error {
 		conn := tls.Server(raw, config)
 		conn.SetDeadline(time.Now().Add(handshakeTimeout))
 		if err := conn.Handshake(); err != nil {
-			c.site.log.Debug("a backend's connection was refused", "error", err)
+			c.site.log.Debug("a backend's connection was refused", "err", err)
 		} else if hub := c.hub.Load(); hub != nil && c.sharing.informed.Load() {
 			conn.SetDeadline(time.Time{})
 			hub.ServeConn(conn)
@@ -154,11 +154,11 @@ func (c *candidate) stayAttached(ctx context.Context, owner string) {
 		c.sharing.failure.Store(&err)
 		switch {
 		case time.Since(began) > maxRedialDelay:
-			c.site.log.Warn("lost the owner: trying again", "error", err)
+			c.site.log.Warn("lost the owner: trying again", "err", err)
 			delay = ownerPoll
 		case delay < maxRedialDelay:
 			if delay = min(2*delay, maxRedialDelay); delay == maxRedialDelay {
-				c.site.log.Warn("this backend gets no visitors: trying again", "error", err)
+				c.site.log.Warn("this backend gets no visitors: trying again", "err", err)
 			}
 		}
 	}

@@ -150,7 +150,7 @@ func (s *Site) start(spec Spec) error {
 // note records the first error of a part that stopped by itself.
 func (s *Site) note(part string, err error) {
 	if err != nil && !errors.Is(err, context.Canceled) {
-		s.log.Error("part ended", "what", part, "error", err)
+		s.log.Error("part ended", "what", part, "err", err)
 		s.fail(fmt.Errorf("%s: %w", part, err))
 	}
 }

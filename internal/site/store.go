@@ -64,7 +64,7 @@ func (s *Site) forgetLastDrains() {
 	}
 	for _, r := range s.spec.Routers {
 		if _, err := s.store.Apply(context.Background(), ledger.RemoveFrontend(r.Name)); err != nil {
-			s.log.Warn("an old drain is not forgotten", "router", r.Name, "error", err)
+			s.log.Warn("an old drain is not forgotten", "router", r.Name, "err", err)
 		}
 	}
 }

@@ -101,7 +101,7 @@ func echoPackets(conn net.PacketConn, log *slog.Logger) error {
 		}
 		// Datagrams may be lost anywhere; one that cannot be sent is one of those.
 		if _, err := conn.WriteTo(buffer[:n], from); err != nil {
-			log.Debug("answer not sent", "error", err)
+			log.Debug("answer not sent", "err", err)
 		}
 	}
 }

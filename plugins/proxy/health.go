@@ -29,7 +29,7 @@ func (h *health) fails(err error) {
 		default:
 		}
 	}
-	h.log.Log(context.Background(), level, "the target does not answer: start it, or correct the setting target", "error", err)
+	h.log.Log(context.Background(), level, "the target does not answer: start it, or correct the setting target", "err", err)
 }
 
 func (h *health) works() {

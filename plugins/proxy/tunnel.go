@@ -66,7 +66,7 @@ func (p *proxy) connect(ctx context.Context, remote net.Conn, source netip.Addr)
 	go func() { ended <- forward(remote, local) }()
 	for range 2 {
 		if err := <-ended; err != nil {
-			p.health.log.Debug("stream broke off", "error", err)
+			p.health.log.Debug("stream broke off", "err", err)
 			abort()
 		}
 	}

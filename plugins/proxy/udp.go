@@ -134,7 +134,7 @@ func (r *udpRelay) forwardReplies(socket net.Conn, visitor *i2p.Addr) {
 		}
 		r.health.works()
 		if _, err := r.conn.WriteTo(buffer[:n], visitor); err != nil {
-			r.health.log.Debug("reply dropped", "error", err)
+			r.health.log.Debug("reply dropped", "err", err)
 		}
 	}
 }

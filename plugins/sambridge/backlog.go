@@ -317,7 +317,7 @@ func (f *forward) proxy(st *streaming.Stream) {
 	nc, err := f.dial()
 	if err != nil {
 		f.s.b.stats.forwardsFailed.Add(1)
-		f.s.b.log.Debug("stream not forwarded", "server", f.addr, "error", err)
+		f.s.b.log.Debug("stream not forwarded", "server", f.addr, "err", err)
 		st.Reset()
 		return
 	}

@@ -589,7 +589,7 @@ func (u *udpSockets) read(port *net.UDPConn) {
 		}
 		if err != nil {
 			u.b.stats.badDatagrams.Add(1)
-			u.b.log.Debug("datagram from UDP not sent", "error", err)
+			u.b.log.Debug("datagram from UDP not sent", "err", err)
 		}
 	}
 }

@@ -234,7 +234,7 @@ func (s *session) awaitPublished(ctx context.Context) {
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
 	if err := s.Hosted.AwaitPublished(ctx); err != nil {
-		s.b.log.Debug("not published yet", "error", err)
+		s.b.log.Debug("not published yet", "err", err)
 	}
 	s.published.Store(true)
 }

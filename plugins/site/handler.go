@@ -59,7 +59,7 @@ func say(w http.ResponseWriter, status int) {
 func (h *handler) serve(w http.ResponseWriter, r *http.Request) {
 	root, err := os.OpenRoot(h.Root)
 	if err != nil {
-		h.log.Error("the directory of the site cannot be opened: restore it, or change the setting root", "root", h.Root, "error", err)
+		h.log.Error("the directory of the site cannot be opened: restore it, or change the setting root", "root", h.Root, "err", err)
 		say(w, http.StatusServiceUnavailable)
 		return
 	}
@@ -176,7 +176,7 @@ func (h *handler) failed(w http.ResponseWriter, r *http.Request, root *os.Root, 
 		h.notFound(w, r, root)
 		return
 	}
-	h.log.Error("a file of the site cannot be read: check its permissions", "file", name, "error", err)
+	h.log.Error("a file of the site cannot be read: check its permissions", "file", name, "err", err)
 	say(w, http.StatusInternalServerError)
 }
 

@@ -53,7 +53,7 @@ func (e *Endpoint) Show(w *Watcher) (stop func()) {
 	go func() {
 		defer close(done)
 		if err := server.Serve(e.ln); !errors.Is(err, http.ErrServerClosed) {
-			e.log.Error("the admin server stopped", "admin", e.Addr(), "error", err)
+			e.log.Error("the admin server stopped", "admin", e.Addr(), "err", err)
 		}
 	}()
 	e.log.Info("it can be watched", "admin", e.Addr())

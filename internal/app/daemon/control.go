@@ -67,7 +67,7 @@ func (c *Control) Serve(handler http.Handler, log *slog.Logger) (stop func()) {
 	go func() {
 		defer close(done)
 		if err := server.Serve(accept.Patient(c.ln, log)); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
-			log.Error("operators are no longer served", "error", err)
+			log.Error("operators are no longer served", "err", err)
 		}
 	}()
 	return func() {

@@ -172,7 +172,7 @@ func (set *Set) noteExit(g *group, u *unit) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	if !slices.Contains(set.units, u) { // it was replaced, or its reload is not committed
-		set.log.Warn("service did not stop cleanly", "error", err)
+		set.log.Warn("service did not stop cleanly", "err", err)
 		return
 	}
 	if errors.As(context.Cause(g.ctx), new(*backend.Ending)) {

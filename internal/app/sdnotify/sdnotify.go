@@ -84,7 +84,7 @@ func (m *Manager) write(assignments ...string) error {
 // send is write for messages whose loss is only logged.
 func (m *Manager) send(assignments ...string) {
 	if err := m.write(assignments...); err != nil {
-		m.log.Warn("the service manager does not listen", "error", err)
+		m.log.Warn("the service manager does not listen", "err", err)
 	}
 }
 

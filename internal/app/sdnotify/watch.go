@@ -76,12 +76,12 @@ func (m *Manager) report(line string, err error) {
 // killed the process. The log has no arguments of functions, which may be keys.
 func (m *Manager) stuck(err error) {
 	if m.watchdog == 0 {
-		m.log.Error("it cannot say how it is", "error", err)
+		m.log.Error("it cannot say how it is", "err", err)
 		return
 	}
 	var where strings.Builder
 	if profile := pprof.Lookup("goroutine"); profile != nil {
 		err = errors.Join(err, profile.WriteTo(&where, 1))
 	}
-	m.log.Error("it cannot say how it is, and its service manager will end it", "error", err, "watchdog", m.watchdog.String(), "goroutines", where.String())
+	m.log.Error("it cannot say how it is, and its service manager will end it", "err", err, "watchdog", m.watchdog.String(), "goroutines", where.String())
 }

@@ -227,7 +227,7 @@ func (p *Process) launch(s *Site) {
 	go func() {
 		defer stop()
 		if s.err = s.run(ctx, p.cut); s.err != nil && p.ctx.Err() == nil && (p.HasSiteTables() || ctx.Err() != nil) {
-			s.log.Error("the site has stopped", "error", s.err)
+			s.log.Error("the site has stopped", "err", s.err)
 		}
 		close(s.done)
 		select {

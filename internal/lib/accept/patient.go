@@ -54,7 +54,7 @@ func (p *patient) logError(cure string, err error) {
 	if said != 0 && now.Sub(time.Unix(0, said)) < sayEvery || !p.said.CompareAndSwap(said, now.UnixNano()) {
 		return
 	}
-	p.log.Error("no connection can be taken, clients wait: "+cure, "listener", p.Addr().String(), "open-files-limit", maxFiles(), "error", err)
+	p.log.Error("no connection can be taken, clients wait: "+cure, "listener", p.Addr().String(), "open-files-limit", maxFiles(), "err", err)
 }
 
 // cureFor returns the cure for an error that is a limit of the machine, and "" for others.

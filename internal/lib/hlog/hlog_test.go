@@ -16,7 +16,7 @@ func TestLogsToSlog(t *testing.T) {
 	l.Debug("unseen")
 	l.Trace("unseen")
 	l.With("id", 7).Info("hello", "servers", hclog.Fmt("%+v", []int{1, 2}))
-	l.Named("sub").Warn("careful", "error", errors.New("it broke"))
+	l.Named("sub").Warn("careful", "err", errors.New("it broke"))
 	l.Error("bad")
 	want := []string{
 		`level=INFO msg=hello component=raft id=7 servers="[1 2]"`,

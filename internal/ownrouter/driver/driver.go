@@ -168,7 +168,7 @@ func (d *Driver) Run(ctx context.Context) {
 			d.log.Info(err.Error())
 		case wasUp || time.Since(d.warned) >= logInterval:
 			d.warned = time.Now()
-			d.log.Warn("router is lost, or can't be reached: trying again", "error", err)
+			d.log.Warn("router is lost, or can't be reached: trying again", "err", err)
 		}
 		d.update(func() { d.status.Err, d.status.Leases = err, nil })
 		d.routerDown(err) // first, so that the owner notifies visitors only once

@@ -117,7 +117,7 @@ func (r *route) Down(err error) {
 		}
 	})
 	if news && r.address != "" {
-		o.config.Log.Warn("frontend is lost, or cannot be reached: trying again", "frontend", r.Name, "error", err)
+		o.config.Log.Warn("frontend is lost, or cannot be reached: trying again", "frontend", r.Name, "err", err)
 	}
 	if !notify {
 		if l != nil {
@@ -151,7 +151,7 @@ func (r *route) Status(_ uint32, err error) {
 		r.confirm.Store(true)
 	}
 	if r.failing.Swap(err != nil) != (err != nil) {
-		c.Log.Debug("send status changed", "router", r.Name, "error", err)
+		c.Log.Debug("send status changed", "router", r.Name, "err", err)
 	}
 }
 

@@ -117,7 +117,7 @@ func (b *Book) find(name string) (i2p.Destination, bool) {
 	for _, f := range b.files {
 		err := f.refresh(b.log)
 		if err != nil && !f.failed {
-			b.log.Warn("cannot read a hosts file: its last entries stay in use", "error", err)
+			b.log.Warn("cannot read a hosts file: its last entries stay in use", "err", err)
 		}
 		f.failed = err != nil
 		if dest, ok := f.names[name]; ok {

@@ -74,7 +74,7 @@ func (b *Book) update(ctx context.Context, url string) bool {
 	entries, err := b.fetch(ctx, url)
 	if err != nil {
 		if ctx.Err() == nil {
-			b.log.Warn("cannot fetch a subscription: known names stay in use", "error", err)
+			b.log.Warn("cannot fetch a subscription: known names stay in use", "err", err)
 		}
 		return false
 	}
@@ -84,7 +84,7 @@ func (b *Book) update(ctx context.Context, url string) bool {
 	}
 	if changed > 0 {
 		if err := b.saveCache(); err != nil {
-			b.log.Warn("cannot save subscribed names", "error", err)
+			b.log.Warn("cannot save subscribed names", "err", err)
 		}
 	}
 	b.log.Info("fetched a subscription", "entries", len(entries), "new", changed)
