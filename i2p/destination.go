@@ -12,7 +12,7 @@ import (
 	"strings"
 )
 
-// Errors that the parsers of this package wrap, and ErrNotFound.
+// Errors returned by this package. The parsers wrap all of them except ErrNotFound.
 var (
 	// ErrTruncated means that the input is too short.
 	ErrTruncated = errors.New("input ends too early")
@@ -36,14 +36,14 @@ type Hash [HashSize]byte
 // Base64 is I2P's alphabet: "-" and "~" instead of "+" and "/".
 var Base64 = base64.NewEncoding("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-~")
 
-// decodeBase64 reads I2P's base64 with or without the "=" at its end.
+// decodeBase64 decodes I2P's base64, with or without trailing "=" padding.
 func decodeBase64(s string) ([]byte, error) {
 	return Base64.WithPadding(base64.NoPadding).DecodeString(strings.TrimRight(s, "="))
 }
 
 var base32Lower = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 
-// base32Suffix ends every b32 address.
+// base32Suffix is the suffix of every b32 address.
 const base32Suffix = ".b32.i2p"
 
 // Base32 returns the b32 address of h: 52 characters and ".b32.i2p".
@@ -51,12 +51,12 @@ func (h Hash) Base32() string {
 	return base32Lower.EncodeToString(h[:]) + base32Suffix
 }
 
-// String returns the first characters of h in I2P's base64, enough to tell the hashes in a log
-// apart.
+// String returns the first characters of h in I2P's base64, enough to distinguish hashes in a log.
 func (h Hash) String() string { return Base64.EncodeToString(h[:])[:6] }
 
-// HostName returns a host name or b32 address as routers know it: in lower case, and without a
-// ".alt" after ".i2p", which keeps a name out of the DNS (RFC 9476).
+// HostName normalises a host name or b32 address to the form that routers use. It converts the name
+// to lower case and removes a ".alt" after ".i2p", a suffix that keeps names out of the DNS (RFC
+// 9476).
 func HostName(name string) string {
 	name = strings.ToLower(name)
 	if strings.HasSuffix(name, ".i2p.alt") {
@@ -116,7 +116,7 @@ var sigInfos = map[SigType]sigInfo{
 	SigRedDSAEd25519: {"RedDSA-Ed25519", "RedDSA_SHA512_Ed25519", 32, 32, 64},
 }
 
-// sigAliases are short names.
+// sigAliases maps the short names that ParseSigType accepts to their types.
 var sigAliases = map[string]SigType{
 	"DSA": SigDSASHA1, "ED25519": SigEd25519, "ED25519PH": SigEd25519ph, "REDDSA": SigRedDSAEd25519,
 }
@@ -187,7 +187,7 @@ const (
 	CryptoP384    CryptoType = 2
 	CryptoP521    CryptoType = 3
 	CryptoX25519  CryptoType = 4
-	// ML-KEM together with X25519. The keys in a LeaseSet are those of X25519.
+	// ML-KEM combined with X25519. A LeaseSet contains only the X25519 key.
 	CryptoMLKEM512  CryptoType = 5
 	CryptoMLKEM768  CryptoType = 6
 	CryptoMLKEM1024 CryptoType = 7
@@ -224,8 +224,8 @@ const (
 	certKey  = 5
 )
 
-// A Destination is a public address in I2P: keys and a certificate. It is immutable and
-// comparable. The zero value is no Destination (see IsZero).
+// A Destination is a public address in I2P: keys and a certificate. It is immutable and comparable.
+// The zero value is not a valid Destination (see IsZero).
 type Destination struct {
 	raw    string
 	sig    SigType
@@ -349,7 +349,7 @@ const Network = "i2p"
 type Addr struct {
 	// Destination is zero if only the Hash is known, for example from a b32 address.
 	Destination Destination
-	// Hash is the Destination's; zero if it is unknown.
+	// Hash is the Destination's hash, or zero if it is unknown.
 	Hash Hash
 	// Port is the I2P port; 0 is unspecified.
 	Port uint16
@@ -360,7 +360,7 @@ func NewAddr(dest Destination, port uint16) *Addr {
 	return &Addr{Destination: dest, Hash: dest.Hash(), Port: port}
 }
 
-// ParseAddr reads "b32:port", as String writes it; without ":port" it is port 0.
+// ParseAddr parses "b32:port", the format of Addr.String. If ":port" is omitted, the port is 0.
 func ParseAddr(s string) (*Addr, error) {
 	name, portText, err := net.SplitHostPort(s)
 	if err != nil {

@@ -26,8 +26,8 @@ const (
 	KeyBase64
 )
 
-// maxKeyFile is the largest key file in bytes. The largest known keys have 4.6 KB, and more in
-// base64.
+// maxKeyFile is the maximum size of a key file in bytes. The largest known keys take 4.6 KB, and
+// more in base64.
 const maxKeyFile = 16 << 10
 
 // String returns "dat" or "base64".
@@ -53,7 +53,7 @@ func ReadKeyFile(path string) (*Keys, error) {
 	return k, nil
 }
 
-// ReadKeys reads the content of a key file, and returns its format.
+// ReadKeys reads the contents of a key file from r and returns the keys and their format.
 func ReadKeys(r io.Reader) (*Keys, KeyFormat, error) {
 	b, err := io.ReadAll(io.LimitReader(r, maxKeyFile+1))
 	defer clear(b)
@@ -93,8 +93,8 @@ func CheckKeyFile(path string) error {
 	return nil
 }
 
-// WriteKeyFile writes k to path with mode 0600: completely or not at all, and never over an
-// existing file (fs.ErrExist), since that may be the only copy of a Destination's key.
+// WriteKeyFile atomically writes k to path with mode 0600. If the file exists, it returns
+// fs.ErrExist, because that file may be the only copy of a Destination's key.
 func WriteKeyFile(path string, k *Keys, format KeyFormat) error {
 	err := writeKeyFile(atomicfile.New, path, k, format)
 	if errors.Is(err, fs.ErrExist) {
@@ -103,7 +103,7 @@ func WriteKeyFile(path string, k *Keys, format KeyFormat) error {
 	return err
 }
 
-// ReplaceKeyFile is WriteKeyFile, but replaces an existing file atomically. It is only for
+// ReplaceKeyFile is like WriteKeyFile but replaces an existing file atomically. It accepts only
 // transient keys, which can be regenerated.
 func ReplaceKeyFile(path string, k *Keys, format KeyFormat) error {
 	if k.Offline == nil {
@@ -124,7 +124,7 @@ func writeKeyFile(write func(string, []byte, fs.FileMode) error, path string, k 
 	return nil
 }
 
-// Encode returns the content of a key file. It is secret.
+// Encode returns the contents of a key file in the given format. The result is secret.
 func (k *Keys) Encode(format KeyFormat) []byte {
 	if format == KeyBase64 {
 		return []byte(k.Base64() + "\n")
@@ -133,9 +133,9 @@ func (k *Keys) Encode(format KeyFormat) []byte {
 }
 
 // Bytes encodes k as i2pd (.dat) and Java I2P (eepPriv.dat) do: Destination, private encryption
-// key, private signing key. With an offline signature there are zeros in place of the last,
-// then the offline signature and the transient private key (SAMv3, "SESSION CREATE"). The bytes
-// are secret.
+// key, private signing key. With an offline signature, the signing key is all zeros and is followed
+// by the offline signature and the transient private key (SAMv3, "SESSION CREATE"). The result is
+// secret.
 func (k *Keys) Bytes() []byte {
 	b := append(k.Destination.Bytes(), k.Encryption...)
 	if k.Offline != nil {
@@ -148,9 +148,9 @@ func (k *Keys) Bytes() []byte {
 // Base64 returns Bytes in I2P's base64, as in SAM's DEST REPLY PRIV. It is secret.
 func (k *Keys) Base64() string { return Base64.EncodeToString(k.Bytes()) }
 
-// ParseKeys reads all of b as Bytes writes it. The private signing key must belong to the
-// Destination (or to the transient key), and an offline signature must verify; its date is not
-// checked.
+// ParseKeys parses b, which must hold exactly one encoding as returned by Keys.Bytes. The private
+// signing key must belong to the Destination (or to the transient key), and an offline signature
+// must verify; its expiry is not checked.
 //
 // It refuses Ed25519 keys of the first versions of i2pd, which used other bits of the seed's
 // hash and so have another public key.
@@ -178,8 +178,8 @@ func ParseKeys(b []byte) (*Keys, error) {
 	return k, nil
 }
 
-// ParseKeysBase64 reads keys as Base64 writes them: SAM's PRIV. White space around it and line
-// ends in it are ignored.
+// ParseKeysBase64 parses keys in the format of Keys.Base64, which is SAM's PRIV. Surrounding white
+// space and embedded line breaks are ignored.
 func ParseKeysBase64(s string) (*Keys, error) {
 	b, err := decodeBase64(string(bytes.TrimSpace([]byte(s))))
 	if err != nil {
@@ -248,9 +248,10 @@ func (k *Keys) checkSigning() error {
 	return err
 }
 
-// findKeyText returns the base64 of private keys in a text file, as people store it: SAM's
-// PRIV, the whole line with it, in quotes, over several lines, and in the encodings of editors.
-// It returns false for a binary key file, which has zeros in its certificate.
+// findKeyText extracts base64-encoded private keys from a text file. It accepts the forms in which
+// people save them: SAM's PRIV value alone or with the rest of its line, quoted, wrapped over
+// several lines, and in the text encodings that editors use. It returns false for a binary key
+// file, whose certificate contains zero bytes.
 func findKeyText(b []byte) (string, bool) {
 	plain := userfile.Text(b)
 	if len(plain) == 0 || !userfile.IsText(plain) {
@@ -269,7 +270,7 @@ func findKeyText(b []byte) (string, bool) {
 // keyAlphabet replaces the standard alphabet of base64 by I2P's.
 var keyAlphabet = strings.NewReplacer("+", "-", "/", "~")
 
-// parseKeyText reads the text that findKeyText has found. Its errors contain none of it.
+// parseKeyText parses the text returned by findKeyText. Its errors never quote the text.
 func parseKeyText(text string) (*Keys, error) {
 	k, err := ParseKeysBase64(text)
 	if err != nil {

@@ -28,7 +28,7 @@ type Keys struct {
 	// Offline, if set, is the Destination's signature of the transient key.
 	Offline *OfflineSignature
 
-	// prepared belongs to Signing, unless a caller has changed that.
+	// prepared caches the parsed form of Signing. It is stale if a caller has changed Signing.
 	prepared *preparedKey
 }
 
@@ -64,8 +64,8 @@ func (k Keys) MarshalText() ([]byte, error) { return []byte(k.String()), nil }
 
 var _ Signer = (*Keys)(nil)
 
-// GenerateKeys makes a new Ed25519 Destination: all routers support it, and it is the fastest
-// to verify.
+// GenerateKeys generates a new Ed25519 Destination. All routers support that type, and it is the
+// fastest to verify.
 func GenerateKeys() (*Keys, error) { return GenerateKeysOf(SigEd25519) }
 
 // GenerateKeysOf makes a new Destination with a signing key of type t, or returns ErrUnsupported if
@@ -167,9 +167,9 @@ const epochKeyInfo = "onelease: X25519 key of an epoch, version 1: "
 // epochKeyInfo and the epoch as info. So every holder of the key file can derive it, and the
 // replicated state contains only the number of the epoch, no key.
 //
-// The price is that a thief of the signing key, who can take over the Destination in any case,
-// can also decrypt the first messages of recorded sessions. With offline keys it is derived
-// from the transient key, so a new transient key needs a new epoch.
+// The trade-off is that an attacker who steals the signing key, and can therefore already take over
+// the Destination, can also decrypt the first messages of recorded sessions. With offline keys the
+// result is derived from the transient key, so a new transient key needs a new epoch.
 func (k *Keys) EpochKey(epoch uint64) (*ecdh.PrivateKey, error) {
 	if len(k.Signing) == 0 || k.Destination.IsZero() {
 		return nil, errors.New("derive epoch key: Keys without a signing key or a Destination")

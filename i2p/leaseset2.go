@@ -42,7 +42,7 @@ type LeaseSet2 struct {
 	Published time.Time
 	// Expires is at most MaxLeaseSetLife after Published.
 	Expires time.Time
-	// Flags other than FlagOffline, which follows Offline.
+	// Flags holds the flags. FlagOffline is derived from Offline when encoding.
 	Flags   uint16
 	Offline *OfflineSignature
 	Options Mapping
@@ -53,21 +53,21 @@ type LeaseSet2 struct {
 	// Signature is set by Sign and ParseLeaseSet2.
 	Signature []byte
 
-	// original is set by ParseLeaseSet2 if AppendBody returns other bytes than those that were
-	// signed, for example if the options were not sorted.
+	// original is set by ParseLeaseSet2 if the output of AppendBody differs from the bytes that
+	// were signed, for example if the options were not sorted.
 	original *originalBody
 }
 
 // check returns an error if ls cannot be encoded.
 func (ls *LeaseSet2) check() error {
-	life := ls.Expires.Unix() - ls.Published.Unix()
+	lifetime := ls.Expires.Unix() - ls.Published.Unix()
 	switch {
 	case ls.Destination.IsZero():
 		return errors.New("no Destination")
 	case !fitsDate(ls.Published):
 		return fmt.Errorf("published at %v, want a time from 1970 to 2106", ls.Published)
-	case life < 0 || life > 0xffff:
-		return fmt.Errorf("expires %d s after it was published, want 0 to 65535", life)
+	case lifetime < 0 || lifetime > 0xffff:
+		return fmt.Errorf("expires %d s after it was published, want 0 to 65535", lifetime)
 	case len(ls.Keys) < 1 || len(ls.Keys) > MaxEncryptionKeys:
 		return fmt.Errorf("%d encryption keys, want 1 to %d", len(ls.Keys), MaxEncryptionKeys)
 	case len(ls.Leases) > MaxLeases:
@@ -160,7 +160,7 @@ func ParseLeaseSet2(b []byte) (*LeaseSet2, int, error) {
 	return ls, size, nil
 }
 
-// keepOriginal keeps body if AppendBody returns other bytes for ls.
+// keepOriginal saves body if re-encoding ls produces different bytes.
 func (ls *LeaseSet2) keepOriginal(body []byte) error {
 	encoded, err := ls.signedBytes()
 	if err != nil {
@@ -253,13 +253,13 @@ func (p *leaseSetParser) leases(ls *LeaseSet2) error {
 	return err
 }
 
-func (p *leaseSetParser) count(least, most int, of string) (int, error) {
+func (p *leaseSetParser) count(minCount, maxCount int, what string) (int, error) {
 	b, err := p.next(1)
 	if err != nil {
 		return 0, err
 	}
-	if n := int(b[0]); n < least || n > most {
-		return 0, fmt.Errorf("%d %s, want %d to %d: %w", n, of, least, most, ErrInvalid)
+	if n := int(b[0]); n < minCount || n > maxCount {
+		return 0, fmt.Errorf("%d %s, want %d to %d: %w", n, what, minCount, maxCount, ErrInvalid)
 	}
 	return int(b[0]), nil
 }
@@ -270,16 +270,17 @@ func (p *leaseSetParser) signature(ls *LeaseSet2) error {
 	return err
 }
 
-// An originalBody has a signed body as it was received, and as AppendBody encodes it, each
-// after the byte StoreLeaseSet2. While the fields are unchanged the signature is over received.
+// An originalBody holds a signed body both as it was received and as AppendBody encodes it, each
+// prefixed with StoreLeaseSet2. As long as the fields are unchanged, the signature is verified
+// against received.
 type originalBody struct{ received, encoded []byte }
 
-// Sign signs ls, sets its Signature and returns the whole encoded LeaseSet. It refuses a
-// LeaseSet that lives longer than MaxLeaseSetLife, and a signer with another type of key than
-// ls has.
+// Sign signs ls, sets its Signature and returns the whole encoded LeaseSet. It returns an error if
+// the lifetime of ls exceeds MaxLeaseSetLife, or if the signer's key type differs from the one that
+// ls specifies.
 func (ls *LeaseSet2) Sign(signer Signer) ([]byte, error) {
-	if life := ls.Expires.Sub(ls.Published); life > MaxLeaseSetLife {
-		return nil, fmt.Errorf("sign LeaseSet2: expires %v after it was published, at most %v: %w", life, MaxLeaseSetLife, ErrInvalid)
+	if lifetime := ls.Expires.Sub(ls.Published); lifetime > MaxLeaseSetLife {
+		return nil, fmt.Errorf("sign LeaseSet2: expires %v after it was published, at most %v: %w", lifetime, MaxLeaseSetLife, ErrInvalid)
 	}
 	if want := ls.signingType(); signer.SigType() != want {
 		return nil, fmt.Errorf("sign LeaseSet2: signer has %v, LeaseSet names %v: %w", signer.SigType(), want, ErrInvalid)
@@ -337,12 +338,12 @@ func (ls *LeaseSet2) OfflineExpired() bool {
 	return ls.Offline != nil && !time.Now().Before(ls.Offline.Expires)
 }
 
-// usualSize is enough for 16 leases and an Ed25519 Destination, in bytes.
-const usualSize = 1536
+// typicalLeaseSetSize is a buffer size in bytes that fits 16 leases and an Ed25519 Destination.
+const typicalLeaseSetSize = 1536
 
 // signedBytes returns the bytes that are signed.
 func (ls *LeaseSet2) signedBytes() ([]byte, error) {
-	return ls.AppendBody(append(make([]byte, 0, usualSize), StoreLeaseSet2))
+	return ls.AppendBody(append(make([]byte, 0, typicalLeaseSetSize), StoreLeaseSet2))
 }
 
 // Types of netDB entries, as in I2NP's DatabaseStore and I2CP's CreateLeaseSet2. The signature
@@ -374,8 +375,8 @@ func (t StoreType) String() string {
 	return fmt.Sprintf("netDB entry of type %d", byte(t))
 }
 
-// ParseStored reads all of b as a netDB entry: the byte of its type and the entry. For other
-// types than LeaseSet2 it returns ErrUnsupported.
+// ParseStored parses all of b as a netDB entry: a type byte followed by the entry. For types other
+// than LeaseSet2 it returns ErrUnsupported.
 func ParseStored(b []byte) (*LeaseSet2, error) {
 	if len(b) == 0 {
 		return nil, fmt.Errorf("netDB entry: %w", ErrTruncated)
@@ -405,7 +406,7 @@ type Lease struct {
 	End     time.Time
 }
 
-// SameTunnel reports whether l and o are the same tunnel, even if their ends differ.
+// SameTunnel reports whether l and o refer to the same tunnel, even if their expiry times differ.
 func (l Lease) SameTunnel(o Lease) bool { return l.Gateway == o.Gateway && l.Tunnel == o.Tunnel }
 
 // AppendLease appends l as a Lease of 44 bytes.
@@ -415,7 +416,7 @@ func (l Lease) AppendLease(b []byte) []byte {
 	return binary.BigEndian.AppendUint64(b, uint64(l.End.UnixMilli()))
 }
 
-// AppendLease2 appends l as a Lease2 of 40 bytes; End loses its fraction of a second.
+// AppendLease2 appends l as a Lease2 of 40 bytes. End is truncated to whole seconds.
 func (l Lease) AppendLease2(b []byte) []byte {
 	b = append(b, l.Gateway[:]...)
 	b = binary.BigEndian.AppendUint32(b, l.Tunnel)
@@ -513,7 +514,7 @@ func ParseMapping(b []byte) (Mapping, int, error) {
 		if err != nil {
 			return nil, 0, err
 		}
-		if _, twice := m[key]; twice {
+		if _, dup := m[key]; dup {
 			return nil, 0, fmt.Errorf("option %.40q is repeated: %w", key, ErrInvalid)
 		}
 		m[key] = value

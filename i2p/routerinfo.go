@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// A RouterIdentity has a router's public keys. It has the form of a Destination, but its
-// encryption key is in use.
+// A RouterIdentity holds a router's public keys. It has the same format as a Destination but,
+// unlike a Destination's, its encryption key is used.
 type RouterIdentity struct{ keys Destination }
 
 // Hash returns the router's hash, its key in the netDB and its name in tunnels.
@@ -86,7 +86,7 @@ const MaxRouterInfo = 3072
 // A RouterInfo is a router's entry in the netDB.
 type RouterInfo struct {
 	Identity RouterIdentity
-	// Published orders the RouterInfos of a router, in milliseconds.
+	// Published orders the RouterInfos of a router. It has millisecond resolution.
 	Published time.Time
 	Addresses []RouterAddress
 	Options   Mapping

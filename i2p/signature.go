@@ -55,7 +55,8 @@ func (k SigningPublicKey) Verify(message, signature []byte) error {
 // A signFunc signs a message with a private key that it holds.
 type signFunc func(message []byte) ([]byte, error)
 
-// signers make a signFunc from a private key of the right size, which the caller has checked.
+// signers maps each type to a function that returns a signFunc for a private key. The caller must
+// have checked the key's size.
 var signers = map[SigType]func(private []byte) (signFunc, error){
 	SigDSASHA1:       dsaSigner,
 	SigECDSAP256:     ecdsaSigner(elliptic.P256(), crypto.SHA256),
@@ -69,9 +70,8 @@ var signers = map[SigType]func(private []byte) (signFunc, error){
 	SigRedDSAEd25519: redDSASigner,
 }
 
-// A preparedKey is a private key in the form of its algorithm. For Ed25519 it also helps a
-// cache: crypto/ed25519 remembers computations by the key's address, so a key that stays in
-// place signs twice as fast.
+// A preparedKey is a private key parsed for its algorithm. It also doubles the speed of Ed25519
+// signing: crypto/ed25519 caches computations by the key's address, which stays the same here.
 type preparedKey struct {
 	kind    SigType
 	private []byte
@@ -94,7 +94,7 @@ func prepare(t SigType, private []byte) (*preparedKey, error) {
 	return &preparedKey{t, private, sign}, nil
 }
 
-// isFor reports whether p belongs to that key, which a caller may have changed.
+// isFor reports whether p was prepared from the given key.
 func (p *preparedKey) isFor(t SigType, private []byte) bool {
 	return p != nil && p.kind == t && bytes.Equal(p.private, private)
 }
@@ -125,8 +125,8 @@ func ecdsaSigner(curve elliptic.Curve, hash crypto.Hash) func(private []byte) (s
 	}
 }
 
-// rsaSigner takes keys of modulus and private exponent. Without the primes a signature takes
-// four times as long.
+// rsaSigner accepts keys that consist of the modulus and the private exponent. Without the primes,
+// signing takes four times as long.
 func rsaSigner(hash crypto.Hash) func(private []byte) (signFunc, error) {
 	return func(private []byte) (signFunc, error) {
 		n, d := splitHalves(private)
@@ -166,14 +166,14 @@ func joinHalves(r, s *big.Int, size int, err error) ([]byte, error) {
 	return signature, nil
 }
 
-// verifiers check a signature; the caller has checked the sizes.
+// verifiers maps each type to its verification function. The caller must have checked the sizes.
 //
-// RedDSA signs with another nonce than Ed25519 but verifies by the same equation ("Encrypted
-// LeaseSet", Sign/Verify Calculations; so does i2pd). No implementation uses the length prefix
-// and the tag of the "Red25519" document.
+// RedDSA derives its nonce differently from Ed25519 but verifies by the same equation, as it does
+// in i2pd ("Encrypted LeaseSet", Sign/Verify Calculations). No implementation uses the length
+// prefix and the tag of the "Red25519" document.
 //
-// Ed25519ph is that of Java I2P, plain Ed25519 over the message's SHA-512, and not that of RFC
-// 8032. Only update files have such signatures, no Destination.
+// Ed25519ph follows Java I2P, not RFC 8032: it is plain Ed25519 over the message's SHA-512. Only
+// update files use such signatures; Destinations do not.
 var verifiers = map[SigType]func(key, message, signature []byte) bool{
 	SigDSASHA1:       verifyDSA,
 	SigECDSAP256:     ecdsaVerifier(elliptic.P256(), crypto.SHA256),
@@ -309,7 +309,7 @@ func redDSAScalar(private []byte) *edwards25519.Scalar {
 	copy(wide[:], private)
 	s, err := edwards25519.NewScalar().SetUniformBytes(wide[:])
 	if err != nil {
-		panic(err) // the size is right
+		panic(err) // unreachable: the input has 64 bytes
 	}
 	return s
 }
@@ -341,7 +341,7 @@ func hashToScalar(parts ...[]byte) *edwards25519.Scalar {
 	}
 	s, err := edwards25519.NewScalar().SetUniformBytes(h.Sum(nil))
 	if err != nil {
-		panic(err) // SHA-512 has 64 bytes
+		panic(err) // unreachable: a SHA-512 hash has 64 bytes
 	}
 	return s
 }
@@ -352,7 +352,7 @@ func newRedDSA() []byte {
 	rand.Read(wide[:])
 	s, err := edwards25519.NewScalar().SetUniformBytes(wide[:])
 	if err != nil {
-		panic(err) // the size is right
+		panic(err) // unreachable: the input has 64 bytes
 	}
 	return s.Bytes()
 }
@@ -365,8 +365,8 @@ type OfflineSignature struct {
 	Signature []byte
 }
 
-// SignOffline signs key with signer, which has the Destination's master key, until expires, in
-// whole seconds.
+// SignOffline returns an offline signature that authorises key until expires, truncated to whole
+// seconds. The signer must hold the Destination's master key.
 func SignOffline(signer Signer, key SigningPublicKey, expires time.Time) (*OfflineSignature, error) {
 	o := &OfflineSignature{Expires: expires.Truncate(time.Second), Key: key}
 	if err := o.checkSigned(); err != nil {

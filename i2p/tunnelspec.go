@@ -13,7 +13,7 @@ type TunnelSpec struct{ Inbound, Outbound TunnelSide }
 
 // A TunnelSide describes the tunnels of one direction, with the meanings of the I2CP options.
 type TunnelSide struct {
-	// Length is the number of hops. 0 hides nothing.
+	// Length is the number of hops. A length of 0 provides no anonymity.
 	Length int
 	// Variance adds up to that many hops at random. If negative, it adds or subtracts them.
 	Variance int
@@ -22,7 +22,7 @@ type TunnelSide struct {
 }
 
 // Lengths returns the minimum and maximum number of hops of a tunnel.
-func (s TunnelSide) Lengths() (least, most int) {
+func (s TunnelSide) Lengths() (shortest, longest int) {
 	return max(s.Length+min(s.Variance, 0), 0), min(s.Length+max(s.Variance, -s.Variance), MaxTunnelLength)
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// Protocol numbers of I2CP for the forms of this package, and for raw datagrams.
+// I2CP protocol numbers of the datagram formats in this package and of raw datagrams.
 const (
 	Protocol1   = 17
 	ProtocolRaw = 18
@@ -19,12 +19,12 @@ const (
 	Protocol3   = 20
 )
 
-// MaxSize is the largest datagram in bytes, including the headers of this package. I2CP accepts
-// almost 64 KiB, but SAM's datagrams end at 32 KiB, and i2pd cuts larger ones off there
-// (MAX_DATAGRAM_SIZE). About 10 KB is the most that arrives reliably.
+// MaxSize is the maximum size of a datagram in bytes, including the headers of this package. I2CP
+// accepts almost 64 KiB, but SAM limits datagrams to 32 KiB, and i2pd truncates larger ones to that
+// size (MAX_DATAGRAM_SIZE). Only datagrams of up to about 10 KB arrive reliably.
 const MaxSize = 32 << 10
 
-// A Sender is the sender of datagrams, with the values that a check of its signatures needs.
+// A Sender is the sender of datagrams, with the values needed to verify its signatures.
 type Sender struct {
 	Destination i2p.Destination
 	Hash        i2p.Hash
@@ -36,7 +36,7 @@ func NewSender(dest i2p.Destination) *Sender {
 	return &Sender{Destination: dest, Hash: dest.Hash(), Key: dest.SigningKey()}
 }
 
-// ParseSender reads the From of a datagram. It does not keep from.
+// ParseSender parses the From field of a datagram. It does not retain from.
 func ParseSender(from []byte) (*Sender, error) {
 	dest, n, err := i2p.ParseDestination(from)
 	if err == nil && n != len(from) {
@@ -92,7 +92,7 @@ func take(b []byte, n int, what string) (taken, rest []byte, err error) {
 	return b[:n:n], b[n:], nil
 }
 
-// checkSize is the last step of each Append.
+// checkSize returns ErrTooLarge if size exceeds MaxSize.
 func checkSize(size int) error {
 	if size > MaxSize {
 		return fmt.Errorf("datagram of %d bytes is larger than %d; send less at once: %w", size, MaxSize, ErrTooLarge)
@@ -108,8 +108,8 @@ var (
 	ErrExpired = errors.New("offline signature has expired")
 )
 
-// A Datagram1 is a repliable datagram, protocol 17: from | signature | payload. It cannot have
-// an offline signature. Its fields are parts of the parsed bytes.
+// A Datagram1 is a repliable datagram, protocol 17: from | signature | payload. It cannot have an
+// offline signature. Its fields alias the parsed bytes.
 type Datagram1 struct {
 	From, Signature, Payload []byte
 }
@@ -136,7 +136,7 @@ func AppendDatagram1(b []byte, dest i2p.Destination, signer i2p.Signer, payload 
 	return append(b, payload...), nil
 }
 
-// sign1 signs the payload, or its SHA-256 for the oldest type of key.
+// sign1 signs the payload, or its SHA-256 if the key is DSA-SHA1.
 func sign1(signer i2p.Signer, payload []byte) ([]byte, error) {
 	if signer.SigType() != i2p.SigDSASHA1 {
 		return signer.Sign(payload)
@@ -180,9 +180,8 @@ const (
 	flagOffline = 1 << 5
 )
 
-// A Datagram2 is a repliable datagram that is signed for one receiver, protocol 19: from |
-// flags | options | offline signature | payload | signature. Its slices are parts of the parsed
-// bytes.
+// A Datagram2 is a repliable datagram that is signed for one receiver, protocol 19: from | flags |
+// options | offline signature | payload | signature. Its slices alias the parsed bytes.
 type Datagram2 struct {
 	From []byte
 	// Options is the encoded mapping, or nil; i2p.ParseMapping reads it.
@@ -194,7 +193,7 @@ type Datagram2 struct {
 	signed []byte // from the flags to the end of the payload
 }
 
-// An Origin signs Datagram2s, and streams. It does not change once it is in use.
+// An Origin signs Datagram2s and stream packets. It must not be modified after first use.
 type Origin struct {
 	Destination i2p.Destination
 	Signer      i2p.Signer
@@ -230,8 +229,8 @@ func AppendDatagram2(b []byte, o Origin, target i2p.Hash, options i2p.Mapping, p
 	if o.Offline != nil {
 		flags |= flagOffline
 	}
-	// The target is signed but not sent: it stands before the flags for the signature, and is
-	// then overwritten, which saves a second buffer.
+	// The target is signed but not sent. It is placed before the flags for signing and then
+	// overwritten, which saves a second buffer.
 	out := o.Destination.AppendTo(b)
 	prelude := len(out)
 	out, err := appendFlags(append(out, target[:]...), flags, options)
@@ -311,8 +310,8 @@ func parseFlags(b []byte, version uint16) (flags uint16, options, rest []byte, e
 	return flags, options, rest, err
 }
 
-// signedPool has buffers for the signed bytes, which are not contiguous in a datagram. Verify
-// uses one during the call.
+// signedPool holds buffers in which Verify assembles the signed bytes, which are not contiguous in
+// a datagram.
 var signedPool = sync.Pool{New: func() any { b := make([]byte, 0, i2p.HashSize+MaxSize); return &b }}
 
 // Verify returns nil if sender, whose Destination is d.From, has signed it for the receiver
@@ -338,7 +337,7 @@ func (d *Datagram2) Verify(sender *Sender, target i2p.Hash, now time.Time) error
 }
 
 // A Datagram3 is a datagram with an unverified sender, protocol 20: hash | flags | options |
-// payload. Its slices are parts of the parsed bytes.
+// payload. Its slices alias the parsed bytes.
 type Datagram3 struct {
 	// From is the hash of the sender that the datagram claims.
 	From i2p.Hash

@@ -3,7 +3,7 @@
 //
 //	b, err := datagram.AppendDatagram1(nil, keys.Destination, keys, payload)
 //	...
-//	d, err := datagram.ParseDatagram1(b)    // parts of b, nothing copied
+//	d, err := datagram.ParseDatagram1(b)    // d aliases b
 //	sender, err := datagram.ParseSender(d.From)
 //	err = d.Verify(sender)
 //

@@ -1,18 +1,19 @@
-// Package endpoint is one end of I2P's end-to-end encryption: a Destination above any number of
-// routers. It encrypts outgoing and decrypts incoming messages, chooses the router and the remote's
-// tunnel for each, and notifies remotes immediately when a router is lost. Routers see neither keys
-// nor contents, so any router can carry any remote.
+// Package endpoint implements one end of I2P's end-to-end encryption: a Destination on top of any
+// number of routers. It encrypts outgoing and decrypts incoming messages, chooses the router and
+// the peer's tunnel for each, and notifies peers immediately when a router is lost. Routers see
+// neither keys nor contents, so any router can carry any peer's traffic.
 //
 //	e := endpoint.New(endpoint.Config{Sessions: sessions})
-//	e.Attach(user)                  // receives what remotes send
-//	link := e.Connect(router)       // again for each router
+//	e.Attach(user)                  // receives packets from peers
+//	link := e.Connect(router)       // once for each router
 //	err = e.SetLeaseSet(signed)     // whenever it has changed
 //	link.Receive(garlic)            // a message from the router's inbound tunnels
 //	err = e.Find(ctx, remote)
 //	err = e.Send(remote, payload.Payload{Protocol: 6, Data: packet})
 //	link.Close()                    // the router is lost
 //
-// It does not sign: a Publisher or a balancer does. Streams and datagrams are above it.
+// An Endpoint does not sign LeaseSets; a Publisher or a balancer does. Streams and datagrams are
+// implemented on top of it.
 package endpoint
 
 import (
@@ -35,20 +36,20 @@ import (
 var (
 	// ErrNoRouter means that no router is connected. It is temporary.
 	ErrNoRouter = errors.New("no router is connected")
-	// ErrUnknown means that the remote's LeaseSet is not known; call Find.
+	// ErrUnknown means that the peer's LeaseSet is not known; call Find.
 	ErrUnknown = errors.New("the remote's LeaseSet is not known")
 	// ErrBusy means that messages are sent faster than the routers' bandwidth allows. It is temporary.
 	ErrBusy = errors.New("the routers' bandwidth is used up")
 )
 
 // KeyEpoch is the epoch of the sessions' key; see i2p.Keys.EpochKey. Stock routers use epochs from
-// 0. The keys differ so that remotes never mix up LeaseSets of the two kinds of router.
+// 0. The keys differ so that peers never confuse LeaseSets of the two kinds of router.
 const KeyEpoch = 1 << 63
 
-// A Router carries encrypted messages to remotes. Its methods must be safe for concurrent use. Send
+// A Router carries encrypted messages to peers. Its methods must be safe for concurrent use. Send
 // must neither block nor retain the garlic.
 type Router interface {
-	// Send sends a garlic message to a remote's inbound tunnel. Messages with the same key use the
+	// Send sends a garlic message to a peer's inbound tunnel. Messages with the same key use the
 	// same outbound tunnel while it lasts, to keep their order. An error means that the router has
 	// no tunnel, and another router is tried.
 	Send(to i2p.Lease, key uint64, garlic []byte) error
@@ -56,16 +57,16 @@ type Router interface {
 	FindLeaseSet(ctx context.Context, remote i2p.Hash) (*i2p.LeaseSet2, error)
 }
 
-// A User is the layer above an Endpoint: its streams and datagrams. Its methods must be safe for
-// concurrent use, and must not block.
+// A User is the layer above an Endpoint, which implements streams and datagrams. Its methods must
+// be safe for concurrent use, and must not block.
 type User interface {
-	// Receive handles a packet from a remote. It must not retain the packet's data.
+	// Receive handles a packet from a peer. It must not retain the packet's data.
 	Receive(Packet)
-	// Active reports whether a remote is in use, for example by a stream. Active remotes are
-	// notified of a lost router first, and more often.
+	// Active reports whether a peer is in use, for example by a stream. Active peers are notified
+	// of a lost router first, and more often.
 	Active(remote i2p.Hash) bool
-	// Moved reports that the path to a remote failed at lost, or is about to expire. Streams
-	// that have received nothing since should send a packet that the remote answers.
+	// Moved is called when the path to a peer failed at the time lost, or is about to expire.
+	// Streams that have received nothing since then should send a packet that the peer will answer.
 	Moved(remote i2p.Hash, lost time.Time)
 }
 
@@ -73,30 +74,32 @@ type User interface {
 type Config struct {
 	// Sessions holds the encrypted sessions. If it is nil, nothing is sent or received until Take.
 	Sessions *ratchet.Sessions
-	// Log defaults to slog.Default(). Remotes are named only at debug level.
+	// Log defaults to slog.Default(). Peers are named only at debug level.
 	Log *slog.Logger
-	// NoPathSelection keeps a transfer on its path for as long as that works. By default slow ones try
-	// other tunnels, which favours fast hops, hostile or not: see docs/security.md.
+	// NoPathSelection keeps a transfer on its path for as long as the path works. By default, slow
+	// transfers try other tunnels, which favours fast hops even if they are hostile; see
+	// docs/security.md.
 	NoPathSelection bool
 }
 
-// A Packet is a message from a remote.
+// A Packet is a message from a peer.
 type Packet struct {
 	payload.Payload
-	// From is zero if the remote did not identify itself. Otherwise the remote has the private key
-	// of that Destination's LeaseSet.
+	// From is zero if the peer did not identify itself. Otherwise the peer holds the private key of
+	// that Destination's LeaseSet.
 	From i2p.Hash
-	// Peer is for Endpoint.Identify.
+	// Peer can be passed to Endpoint.Identify.
 	Peer *Peer
 }
 
-// An Endpoint is safe for concurrent use.
+// An Endpoint sends and receives the encrypted messages of one Destination. It is safe for
+// concurrent use.
 type Endpoint struct {
 	user     atomic.Pointer[User]
-	sessions atomic.Pointer[ratchet.Sessions] // nil while another process has them
+	sessions atomic.Pointer[ratchet.Sessions] // nil while another process owns them
 	log      *slog.Logger
 
-	ready        chan struct{} // closed with the first LeaseSet
+	ready        chan struct{} // closed when the first LeaseSet is set
 	readyOnce    sync.Once
 	listed       atomic.Pointer[[]i2p.Lease] // in our LeaseSet
 	announceNext atomic.Bool                 // announce the next LeaseSet immediately
@@ -115,11 +118,11 @@ type Endpoint struct {
 	handshakes        atomic.Int32 // goroutines of Dispatch
 	refusedAt         atomic.Int64 // Unix seconds
 
-	mu    sync.RWMutex // taken before that of a Peer
+	mu    sync.RWMutex // acquired before Peer.mu
 	peers map[i2p.Hash]*Peer
-	// bySession has the same peers, and the anonymous ones.
+	// bySession indexes the same peers by session, and also includes anonymous peers.
 	bySession  map[*ratchet.Session]*Peer
-	maintained bool // upkeep has a timer
+	maintained bool // the upkeep timer is running
 }
 
 // New returns an Endpoint without routers.
@@ -130,7 +133,7 @@ func New(config Config) *Endpoint {
 	e := &Endpoint{log: config.Log, selectPaths: !config.NoPathSelection, ready: make(chan struct{})}
 	e.links.Store(&[]*Link{})
 	e.lookups.byRemote = map[i2p.Hash]*lookup{}
-	e.Attach(nobody{})
+	e.Attach(nopUser{})
 	e.Take(config.Sessions)
 	return e
 }
@@ -148,7 +151,7 @@ func (e *Endpoint) Take(sessions *ratchet.Sessions) {
 	}
 	for _, session := range sessions.All() { // inherited from an earlier process
 		if ls := session.LeaseSet(); ls != nil {
-			p := &Peer{endpoint: e, session: session, remote: ls.Destination.Hash(), verified: true, heardAt: time.Now()}
+			p := &Peer{endpoint: e, session: session, remote: ls.Destination.Hash(), verified: true, receivedAt: time.Now()}
 			e.addLocked(p)
 			if other := e.peers[p.remote]; other == nil || other.session.Used().Before(session.Used()) {
 				e.peers[p.remote] = p
@@ -167,7 +170,8 @@ func (e *Endpoint) SaveStream(id uint32, record []byte) {
 	}
 }
 
-// SavedStreams returns the records of an earlier process, once.
+// SavedStreams returns the stream records saved by an earlier process. Only the first call returns
+// them.
 func (e *Endpoint) SavedStreams() map[uint32][]byte {
 	if sessions := e.sessions.Load(); sessions != nil {
 		return sessions.Saved()
@@ -183,18 +187,18 @@ func (e *Endpoint) Keys() []i2p.EncryptionKey {
 	return nil
 }
 
-// Attach sets the user. Earlier packets are lost.
+// Attach sets the user. Packets received before the first call are dropped.
 func (e *Endpoint) Attach(u User) { e.user.Store(&u) }
 
-// nobody is the user before Attach.
-type nobody struct{}
+// nopUser is the User until Attach is called.
+type nopUser struct{}
 
-func (nobody) Receive(Packet)            {}
-func (nobody) Active(i2p.Hash) bool      { return false }
-func (nobody) Moved(i2p.Hash, time.Time) {}
+func (nopUser) Receive(Packet)            {}
+func (nopUser) Active(i2p.Hash) bool      { return false }
+func (nopUser) Moved(i2p.Hash, time.Time) {}
 
 // SetLeaseSet sets the Destination's newest LeaseSet, as returned by LeaseSet2.Sign. It is bundled
-// with the next message to each remote.
+// with the next message to each peer.
 func (e *Endpoint) SetLeaseSet(signed []byte) error {
 	sessions := e.sessions.Load()
 	if sessions == nil {
@@ -213,13 +217,12 @@ func (e *Endpoint) SetLeaseSet(signed []byte) error {
 	e.noticeCost.Store(int64(capacity.Cost(len(signed) + noticeOverhead)))
 	e.readyOnce.Do(func() { close(e.ready) })
 	if e.announceNext.Swap(false) {
-		e.notifyAll(func(r route) bool { return r.link.closed.Load() || r.link.leaving.Load() }, true) // they hold tunnels of an earlier process, or of a lost router
+		e.notifyAll(func(r route) bool { return r.link.closed.Load() || r.link.leaving.Load() }, true) // these peers know tunnels of an earlier process or of a lost router
 	}
 	return nil
 }
 
-// ReplaceLeaseSet is like SetLeaseSet, and also notifies the remotes of tunnels that were withdrawn
-// early.
+// ReplaceLeaseSet is like SetLeaseSet but also notifies peers if tunnels were withdrawn early.
 func (e *Endpoint) ReplaceLeaseSet(signed []byte) error {
 	before, announced := e.listed.Load(), e.announceNext.Load()
 	err := e.SetLeaseSet(signed)
@@ -229,8 +232,8 @@ func (e *Endpoint) ReplaceLeaseSet(signed []byte) error {
 	return err
 }
 
-// AnnounceNext makes the next LeaseSet go to all remotes immediately. Use it for a router loss that
-// the current LeaseSet does not reflect yet.
+// AnnounceNext causes the next LeaseSet to be sent to all peers immediately. Use it for a router
+// loss that the current LeaseSet does not reflect yet.
 func (e *Endpoint) AnnounceNext() { e.announceNext.Store(true) }
 
 // CheckStore returns an error while the session store cannot be written, which stops all traffic.
@@ -260,9 +263,9 @@ type Link struct {
 	traffic   traffic
 }
 
-// Leave moves remotes to other routers, before this one is stopped on purpose; with on false it
-// cancels that. Messages from the router are still accepted. SetLeaseSet should already have a
-// LeaseSet without its tunnels.
+// Leave(true) moves peers to other routers in preparation for stopping this one; Leave(false)
+// cancels that. Messages from the router are still accepted. The caller should first pass
+// SetLeaseSet a LeaseSet without the router's tunnels.
 func (l *Link) Leave(on bool) {
 	if l.leaving.Swap(on) != on && on {
 		l.endpoint.notifyAll(l.carries, true)
@@ -291,8 +294,8 @@ func (e *Endpoint) Ready(ctx context.Context) error {
 	}
 }
 
-// register returns the peer of a session, under the name in its LeaseSet. It returns nil if the
-// sessions have been replaced meanwhile.
+// register returns the Peer for a session, and records the Destination that the session's LeaseSet
+// names. It returns nil if the sessions have been replaced in the meantime.
 func (e *Endpoint) register(sessions *ratchet.Sessions, session *ratchet.Session) *Peer {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -310,14 +313,14 @@ func (e *Endpoint) register(sessions *ratchet.Sessions, session *ratchet.Session
 	return p
 }
 
-// nameLocked records which Destination p belongs to. A remote that restarts with another key has a
-// new session, and the newest one counts.
+// nameLocked records which Destination p belongs to. A peer that restarts with another key has a
+// new session, which replaces the old one.
 func (e *Endpoint) nameLocked(p *Peer, remote i2p.Hash, verified bool) {
 	p.mu.Lock()
 	before := p.remote
 	p.remote, p.verified = remote, verified
 	p.mu.Unlock()
-	if before != remote && e.peers[before] == p { // somebody else had published its key
+	if before != remote && e.peers[before] == p { // another Destination had published the same key
 		delete(e.peers, before)
 	}
 	if old := e.peers[remote]; old != nil && old != p {
@@ -327,8 +330,8 @@ func (e *Endpoint) nameLocked(p *Peer, remote i2p.Hash, verified bool) {
 	e.peers[remote] = p
 }
 
-// Identify records that an anonymous peer has proved by a signature to be a Destination. Replying
-// then requires the Destination's LeaseSet from the netDB.
+// Identify records that an anonymous peer has proved with a signature that it is the Destination
+// remote. Replying then requires the Destination's LeaseSet from the netDB.
 func (e *Endpoint) Identify(p *Peer, remote i2p.Hash) {
 	if p == nil || p.name() != (i2p.Hash{}) {
 		return // already known, by a LeaseSet's key
@@ -340,7 +343,7 @@ func (e *Endpoint) Identify(p *Peer, remote i2p.Hash) {
 	}
 }
 
-// LeaseSet returns the LeaseSet of a remote that is known, or nil.
+// LeaseSet returns the LeaseSet of a known peer, or nil.
 func (e *Endpoint) LeaseSet(remote i2p.Hash) *i2p.LeaseSet2 {
 	if p := e.peer(remote); p != nil {
 		return p.session.LeaseSet()

@@ -9,7 +9,7 @@ const (
 	holdTimeout  = 30 * time.Second
 )
 
-// A holdQueue has the messages that wait for a handshake or a lookup.
+// A holdQueue holds messages until a handshake or lookup completes.
 type holdQueue struct {
 	messages []heldMessage
 	bytes    int

@@ -10,8 +10,8 @@ import (
 	"github.com/onelease/onelease/internal/protocol/capacity"
 )
 
-// A LimitedRouter is a Router that knows its bandwidth. The Endpoint stays within it, so that messages
-// wait in their streams, which take turns, and not in the router's queue.
+// A LimitedRouter is a Router that reports its bandwidth. The Endpoint stays within that limit, so
+// that messages wait in their streams, which take turns, instead of in the router's queue.
 type LimitedRouter interface {
 	Router
 	// Capacity returns the bytes per second that the Destination may send and can receive now, or
@@ -20,53 +20,56 @@ type LimitedRouter interface {
 }
 
 const (
-	// usable is the fraction of a router's capacity that is scheduled. The rest is for building and
-	// testing tunnels.
-	usable = 0.96
-	// assumedCapacity weights a router that reports none. It is the default limit.
+	// usableFraction is the fraction of a router's capacity that is scheduled. The rest is left for
+	// building and testing tunnels.
+	usableFraction = 0.96
+	// assumedCapacity is the weight of a router that reports no capacity. It equals the default
+	// bandwidth limit.
 	assumedCapacity  = 256 << 10
 	capacityInterval = 250 * time.Millisecond
 	// turnSlack is how early or late a turn may be used, so that fast routers get batches.
 	turnSlack = 10 * time.Millisecond
-	// Bursts skip their turn while the router's backlog is below maxBurstBacklog. Beyond maxBacklog,
-	// which only datagrams reach, messages are refused: they would expire on the way.
+	// Bursts need not wait for their turn while the router's backlog is below maxBurstBacklog.
+	// Beyond maxBacklog, which only datagrams can reach, messages are rejected because they would
+	// expire in transit.
 	maxBurstBacklog = 250 * time.Millisecond
 	maxBacklog      = 4 * time.Second
 	// refusalDelay is how long streams wait after all routers have refused a message.
 	refusalDelay = 100 * time.Millisecond
-	// transferTimeout is how long after its last turn a remote counts as having a transfer.
+	// transferTimeout is how long after its last turn a peer still counts as having a transfer.
 	transferTimeout = 2 * time.Second
-	// fullLoad is the fraction of a capacity from which it counts as the bottleneck.
+	// fullLoad is the utilisation at which a capacity is considered the bottleneck.
 	fullLoad = 0.8
 )
 
 // turnCost is the cost of a full stream packet.
 var turnCost = capacity.Cost(1930)
 
-// A load is the use of one router. No other lock of the Endpoint is taken while mu is held.
+// A load tracks the utilisation of one router. No other lock of the Endpoint is acquired while mu
+// is held.
 type load struct {
 	router LimitedRouter // nil if the router reports no capacity
 
 	mu            sync.Mutex
 	send, receive float64 // capacity in bytes per second, 0 if unknown
-	askedAt       time.Time
+	polledAt      time.Time
 	out, in       capacity.Meter
-	expected      capacity.Meter // from remotes that have just moved here
+	expected      capacity.Meter // from peers that have just moved to this router
 	busyUntil     time.Time      // when the router will have sent what it was given
-	nextTurn      time.Time      // the same, with the turns that were promised
+	nextTurn      time.Time      // like busyUntil, but including reserved turns
 	transfers     map[*Peer]time.Time
 }
 
 func (l *load) lock(now time.Time) {
 	l.mu.Lock()
-	if now.Sub(l.askedAt) < capacityInterval {
+	if now.Sub(l.polledAt) < capacityInterval {
 		return
 	}
-	l.askedAt = now
+	l.polledAt = now
 	maps.DeleteFunc(l.transfers, func(_ *Peer, at time.Time) bool { return now.Sub(at) > transferTimeout })
 	if l.router != nil {
 		send, receive := l.router.Capacity()
-		l.send, l.receive = usable*float64(send), float64(receive)
+		l.send, l.receive = usableFraction*float64(send), float64(receive)
 	}
 }
 
@@ -85,7 +88,7 @@ func (l *load) capacityLocked() float64 {
 	return l.send
 }
 
-// sent counts a message, of whose cost prepaid was covered by a turn.
+// sent records a sent message. A turn has already covered prepaid bytes of its cost.
 func (l *load) sent(now time.Time, size, prepaid int) {
 	l.lock(now)
 	defer l.mu.Unlock()
@@ -107,7 +110,8 @@ func (l *load) backlog(now time.Time) time.Duration {
 	return l.busyUntil.Sub(now)
 }
 
-// reserve returns the time of the next free turn. A remote has one at a time, which makes it round robin.
+// reserve reserves the next free turn for p and returns its time. A peer holds one turn at a time,
+// so scheduling is round robin.
 func (l *load) reserve(p *Peer, now time.Time) time.Time {
 	l.lock(now)
 	defer l.mu.Unlock()
@@ -116,12 +120,12 @@ func (l *load) reserve(p *Peer, now time.Time) time.Time {
 	return at
 }
 
-// An offer is what a router has for remotes, in bytes per second.
+// An offer is the bandwidth that a router has available for peers, in bytes per second.
 type offer struct {
-	transfers int
-	capacity  float64
-	each      float64 // for each current transfer, at equal shares
-	another   float64 // for one more
+	transfers   int
+	capacity    float64
+	perTransfer float64 // for each current transfer, at equal shares
+	additional  float64 // for one additional transfer
 }
 
 func (l *load) offer(now time.Time) offer {
@@ -131,7 +135,8 @@ func (l *load) offer(now time.Time) offer {
 	return offer{len(l.transfers), all, all / max(n, 1), max(all-l.out.Rate(now)-l.expected.Rate(now), all/(n+1))}
 }
 
-// moveTo counts a transfer for another router immediately, so that others do not all follow it there.
+// moveTo accounts a transfer to another router immediately, so that the other transfers do not all
+// move there too.
 func (l *load) moveTo(to *load, p *Peer, rate float64, now time.Time) {
 	l.mu.Lock()
 	delete(l.transfers, p)
@@ -152,8 +157,9 @@ func (l *load) used(now time.Time) (in, out float64) {
 	return min(l.in.Rate(now)/l.receive, 1), min(l.out.Rate(now)/l.send, 1)
 }
 
-// Admit returns 0 if a stream may send a packet to a remote now, and otherwise the time until the remote's
-// turn at its router. A burst, the beginning of a response, goes first. See streaming.MeteredLink.
+// Admit returns 0 if a stream may send a packet to a peer now, and otherwise the time until the
+// peer's turn at its router. A burst, which is the beginning of a response, has priority. See
+// streaming.MeteredLink.
 func (e *Endpoint) Admit(remote i2p.Hash, burst bool) time.Duration {
 	p := e.peer(remote)
 	if p == nil {
@@ -162,30 +168,30 @@ func (e *Endpoint) Admit(remote i2p.Hash, burst bool) time.Duration {
 	now := time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	way, l := &p.path, p.path.link
-	if now.Before(way.refusedUntil) {
-		return way.refusedUntil.Sub(now)
+	current, l := &p.path, p.path.link
+	if now.Before(current.refusedUntil) {
+		return current.refusedUntil.Sub(now)
 	}
 	if l == nil || l.closed.Load() {
 		return 0
 	}
-	if burst && (way.turnBy != l || way.turn.After(now)) && l.load.backlog(now) < maxBurstBacklog {
+	if burst && (current.turnBy != l || current.turn.After(now)) && l.load.backlog(now) < maxBurstBacklog {
 		return 0
 	}
-	if way.turnBy != l {
-		way.turn, way.turnBy = l.load.reserve(p, now), l
+	if current.turnBy != l {
+		current.turn, current.turnBy = l.load.reserve(p, now), l
 	}
-	if wait := way.turn.Sub(now); wait > turnSlack {
-		way.waited += min(wait, time.Second)
+	if wait := current.turn.Sub(now); wait > turnSlack {
+		current.waited += min(wait, time.Second)
 		return min(wait, time.Second) // the router may be replaced meanwhile
 	}
-	way.turnBy, way.prepaid = nil, turnCost
+	current.turnBy, current.prepaid = nil, turnCost
 	return 0
 }
 
-// draw returns one of the best-ranked routers other than except, at random by free capacity. It
-// returns nil if there is none.
-func (e *Endpoint) draw(except *Link, now time.Time) (chosen *Link) {
+// pickRouter returns one of the best-ranked routers other than except, chosen at random and
+// weighted by free capacity. It returns nil if there is none.
+func (e *Endpoint) pickRouter(except *Link, now time.Time) (chosen *Link) {
 	best, sum := 0, 0.0
 	for _, l := range *e.links.Load() {
 		r := rank(l)
@@ -195,7 +201,7 @@ func (e *Endpoint) draw(except *Link, now time.Time) (chosen *Link) {
 		if chosen == nil || r < best {
 			best, sum = r, 0
 		}
-		free := l.load.offer(now).another
+		free := l.load.offer(now).additional
 		if sum += free; rand.Float64()*sum <= free {
 			chosen = l
 		}
@@ -203,33 +209,35 @@ func (e *Endpoint) draw(except *Link, now time.Time) (chosen *Link) {
 	return chosen
 }
 
-// firstRouter returns the router for a remote whose message arrived through l. It prefers l while
-// that has room: a remote that depends on one router is affected by fewer failures.
+// firstRouter returns the initial router for a peer whose message arrived through l. It prefers l
+// while l has spare capacity, because a peer that depends on a single router is affected by fewer
+// failures.
 func (e *Endpoint) firstRouter(l *Link, now time.Time) *Link {
-	other := e.draw(nil, now)
-	if _, used := l.load.used(now); other == nil || used < 0.5 && 2*l.load.offer(now).another > other.load.offer(now).another {
+	other := e.pickRouter(nil, now)
+	if _, used := l.load.used(now); other == nil || used < 0.5 && 2*l.load.offer(now).additional > other.load.offer(now).additional {
 		return l
 	}
 	return other
 }
 
-// rebalanceLocked moves a transfer that its router limits to one that offers clearly more, or is unused.
+// rebalanceLocked moves a transfer that is limited by its router to a router that is unused or
+// offers clearly more bandwidth. It reports whether the transfer moved.
 func (p *Peer) rebalanceLocked(r Round, now time.Time) bool {
 	from := p.path.link
 	var best *Link
 	here := from.load.offer(now)
-	rate := max(here.each, r.Rate)
-	most := rate
+	rate := max(here.perTransfer, r.Rate)
+	bestRate := rate
 	for _, l := range p.endpoint.others(from) {
 		o := l.load.offer(now)
-		if o.another > most && rank(l) == 0 && (o.another > minGain*rate || o.transfers == 0 && here.transfers > 1) {
-			best, most = l, o.another
+		if o.additional > bestRate && rank(l) == 0 && (o.additional > minGain*rate || o.transfers == 0 && here.transfers > 1) {
+			best, bestRate = l, o.additional
 		}
 	}
 	if best == nil {
 		return false
 	}
-	from.load.moveTo(&best.load, p, most, now)
+	from.load.moveTo(&best.load, p, bestRate, now)
 	p.path.link, p.path.changedAt = best, now
 	return true
 }

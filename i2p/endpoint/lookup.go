@@ -13,23 +13,23 @@ import (
 )
 
 const (
-	// lookupRouters is how many routers look a remote up concurrently.
+	// lookupRouters is the number of routers that look up a peer concurrently.
 	lookupRouters = 2
-	// Once one of them has not found it, the other gets as long again, and at least
-	// minSecondAnswerTimeout. It may still be waiting for tunnels.
+	// After one router reports "not found", the other is given the same time again, and at least
+	// minSecondAnswerTimeout, because it may still be waiting for tunnels.
 	minSecondAnswerTimeout = 5 * time.Second
 	lookupTimeout          = time.Minute
-	// Lookups that no caller waits for are repeated at intervals that double between these bounds,
-	// for at most maxLookups remotes.
+	// Background lookups are repeated at intervals that double between these bounds, for at most
+	// maxLookups peers.
 	minLookupInterval = 2 * time.Second
 	maxLookupInterval = 30 * time.Second
 	maxLookups        = 1024
-	// A remote's leases count as dead after four round trips without an answer, but not before
+	// A peer's leases are considered dead after four round trips without an answer, but not before
 	// minDeadTimeout.
 	minDeadTimeout = 5 * time.Second
 )
 
-// lookups has the running and the recent lookups. No other lock is taken while mu is held.
+// lookups tracks running and recent lookups. No other lock is acquired while mu is held.
 type lookups struct {
 	mu       sync.Mutex
 	byRemote map[i2p.Hash]*lookup
@@ -43,8 +43,8 @@ type lookup struct {
 	held     holdQueue
 }
 
-// Find makes a remote known, so that Send works. It queries the netDB unless a lease of the remote
-// is known already. Concurrent calls share one lookup.
+// Find makes a peer known, so that Send works. It queries the netDB unless one of the peer's leases
+// is already known. Concurrent calls share one lookup.
 func (e *Endpoint) Find(ctx context.Context, remote i2p.Hash) error {
 	if p := e.peer(remote); p != nil && time.Until(p.leasesEnd()) > leaseMargin {
 		return nil
@@ -60,7 +60,7 @@ func (e *Endpoint) Find(ctx context.Context, remote i2p.Hash) error {
 	}
 }
 
-// Deliver is like Send, but holds a message for an unknown remote until a lookup has found it. If
+// Deliver is like Send, but holds a message for an unknown peer until a lookup has found it. If
 // the lookup fails, or one has just failed, the message is dropped and counted.
 func (e *Endpoint) Deliver(remote i2p.Hash, payload payload.Payload) error {
 	framed := frame(&payload)
@@ -97,15 +97,15 @@ func (p *Peer) unansweredLocked(now time.Time) bool {
 	return !p.silentSince.IsZero() && waited > minDeadTimeout && waited > p.timeout(0, 4)
 }
 
-// refresh looks a remote up in the background.
+// refresh looks up a peer in the background.
 func (e *Endpoint) refresh(remote i2p.Hash) {
 	e.lookups.mu.Lock()
 	defer e.lookups.mu.Unlock()
 	e.startLookupLocked(remote, false)
 }
 
-// startLookupLocked returns the running lookup of a remote, or starts one. Unless a caller waits for
-// it, it returns nil if the last one was too recent.
+// startLookupLocked returns the running lookup for a peer, or starts one. If awaited is false, it
+// returns nil when the previous lookup was too recent.
 func (e *Endpoint) startLookupLocked(remote i2p.Hash, awaited bool) *lookup {
 	l := &lookup{done: make(chan struct{}), interval: minLookupInterval}
 	switch last := e.lookups.byRemote[remote]; {
@@ -133,7 +133,7 @@ func (e *Endpoint) runLookup(remote i2p.Hash, l *lookup) {
 	l.err, l.finished, l.held = err, time.Now(), holdQueue{}
 	e.lookups.mu.Unlock()
 	if p := e.peer(remote); p != nil && err == nil && before != nil && ls.Published.After(before.Published) {
-		p.foundAgain()
+		p.onNewLeaseSet()
 	}
 	for _, m := range held.messages {
 		e.drops.count(e.send(remote, m.framed))
@@ -148,9 +148,9 @@ func (e *Endpoint) runLookup(remote i2p.Hash, l *lookup) {
 	})
 }
 
-// foundAgain retransmits to a silent remote that has a new LeaseSet. It may have restarted without
-// its sessions.
-func (p *Peer) foundAgain() {
+// onNewLeaseSet retransmits to a silent peer for which a newer LeaseSet was found. The peer may
+// have restarted and lost its sessions.
+func (p *Peer) onNewLeaseSet() {
 	now := time.Now()
 	p.mu.Lock()
 	silent := p.unansweredLocked(now)

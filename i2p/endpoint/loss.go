@@ -8,21 +8,23 @@ import (
 	"github.com/onelease/onelease/i2p/ratchet"
 )
 
-// Nothing tells a remote that a tunnel has died: it would notice only by its own timeouts. So remotes
-// that may still use one get our new LeaseSet by another path.
+// I2P does not notify a peer that a tunnel has died; the peer would notice only through its own
+// timeouts. Peers that may still be using a dead tunnel are therefore sent our new LeaseSet over
+// another path.
 
 const (
 	// A notice is repeated after a little more than a round trip, and then at growing intervals.
 	minNoticeInterval = 250 * time.Millisecond
 	activeRepeats     = 7
-	// An idle i2pd does not answer, so it gets all repeats. The remote's own tunnel may be dead too.
+	// An idle i2pd does not answer, so it receives every repeat. Repeats are needed because the
+	// peer's own tunnel may be dead too.
 	idleRepeats = 2
-	// earlyEnd is how long before its expiry a lease must be withdrawn to count as failed. A
-	// renewed lease is withdrawn later, and keeps working.
-	earlyEnd = 45 * time.Second
+	// earlyWithdrawalMargin is how long before its expiry a lease must be withdrawn to count as
+	// failed. A renewed lease is withdrawn later, and keeps working.
+	earlyWithdrawalMargin = 45 * time.Second
 )
 
-// A notice tells one remote to stop using some of our tunnels.
+// A notice is a message that makes one peer stop using some of our tunnels.
 type notice struct {
 	lost    time.Time
 	moved   bool // data in flight may be lost
@@ -36,15 +38,16 @@ type notice struct {
 	sentAt     time.Time // of the last copy
 }
 
-// Close reports that the router is lost or leaving. SetLeaseSet should already have a LeaseSet
-// without its tunnels, which is now sent to remotes.
+// Close removes a router that is lost or leaving, and sends the current LeaseSet to peers. The
+// caller should first pass SetLeaseSet a LeaseSet without the router's tunnels.
 func (l *Link) Close() {
 	if l.remove() {
 		l.endpoint.notifyAll(l.carries, true)
 	}
 }
 
-// Cancel removes a router that never became reachable, so that no remote knows its tunnels.
+// Cancel removes a router that never became reachable. It notifies no peers, because none knows the
+// router's tunnels.
 func (l *Link) Cancel() { l.remove() }
 
 // remove removes the router, and reports whether it was connected.
@@ -62,22 +65,23 @@ func (l *Link) remove() bool {
 
 func (l *Link) carries(r route) bool { return r.link == l }
 
-// leasesChanged notifies remotes if a lease was withdrawn early.
+// leasesChanged notifies peers if a lease was withdrawn early.
 func (e *Endpoint) leasesChanged(before, after []i2p.Lease) {
 	var failed []uint32
 	for _, lease := range before {
-		if time.Until(lease.End) > earlyEnd && !slices.ContainsFunc(after, lease.SameTunnel) {
+		if time.Until(lease.End) > earlyWithdrawalMargin && !slices.ContainsFunc(after, lease.SameTunnel) {
 			failed = append(failed, lease.Tunnel)
 		}
 	}
 	if len(failed) > 0 {
-		// Single tunnels fail often, so most idle remotes are notified only if nothing else is left.
+		// Single tunnels fail often, so unaffected idle peers are notified only if at least half of
+		// the leases have failed.
 		e.notifyAll(func(r route) bool { return slices.Contains(failed, r.tunnel) }, 2*len(failed) >= len(before))
 	}
 }
 
-// notifyAll sends our LeaseSet to the remotes that are active or used an affected route, and with
-// everyone also to the other idle ones. Only affected remotes retransmit their data.
+// notifyAll sends our LeaseSet to the peers that are active or used an affected route. If everyone
+// is set, it also notifies the other idle peers. Only the data of affected peers is retransmitted.
 func (e *Endpoint) notifyAll(affected func(route) bool, everyone bool) {
 	now := time.Now()
 	for _, p := range e.allPeers() {
@@ -102,8 +106,8 @@ func (n notice) choose(affected, other priority) priority {
 	return other
 }
 
-// notify sends a notice and repeats it until the remote has reacted. It replaces an earlier one. If nothing
-// was received since the previous copy, it takes another path.
+// notify sends a notice, which replaces any earlier one, and repeats it until the peer responds. If
+// nothing was received since the previous copy, the notice takes another path.
 func (p *Peer) notify(n notice) {
 	now, e := time.Now(), p.endpoint
 	p.mu.Lock()
@@ -114,7 +118,7 @@ func (p *Peer) notify(n notice) {
 		p.mu.Unlock()
 		return
 	}
-	e.drops.count(p.sealLocked(n.detour, ratchet.Options{LeaseSet: n.suspect == nil}, p.heardAt.Before(n.sentAt), now))
+	e.drops.count(p.sealLocked(n.detour, ratchet.Options{LeaseSet: n.suspect == nil}, p.receivedAt.Before(n.sentAt), now))
 	p.mu.Unlock()
 	if n.moved {
 		(*e.user.Load()).Moved(p.name(), n.lost)
@@ -140,7 +144,7 @@ func (p *Peer) noticedLocked(n notice) bool {
 	case n.id != p.notices:
 		return true
 	case n.suspect != nil:
-		return !p.heardAt.Before(n.sentAt) || !n.suspect.suspected.Load()
+		return !p.receivedAt.Before(n.sentAt) || !n.suspect.suspected.Load()
 	}
 	return p.session.Told()
 }

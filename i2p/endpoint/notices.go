@@ -12,7 +12,7 @@ const (
 	affectedActive priority = iota
 	affectedIdle
 	affectedAgain
-	otherActive // from here on notices leave half of the bandwidth to data
+	otherActive // this and later priorities leave half of the bandwidth to data
 	otherIdle
 	otherAgain
 	priorities
@@ -20,18 +20,19 @@ const (
 
 const (
 	noticeInterval = 5 * time.Millisecond
-	// noticeBurst is how much of the routers' time notices may take without a pause.
+	// noticeBurst is how much of the routers' sending time notices may use without a pause.
 	noticeBurst = 250 * time.Millisecond
-	// minNoticeTime limits notices where bandwidth does not.
+	// minNoticeTime is the minimum sending time charged per notice. It limits the rate on fast
+	// routers.
 	minNoticeTime = 200 * time.Microsecond
 )
 
-// A noticeQueue paces notices to the routers' bandwidth. A remote has one notice in it, however many
-// tunnels fail meanwhile. No other lock is taken while mu is held.
+// A noticeQueue paces notices to the routers' bandwidth. It holds at most one notice per peer,
+// however many tunnels fail in the meantime. No other lock is acquired while mu is held.
 type noticeQueue struct {
 	mu        sync.Mutex
 	pending   map[*Peer]notice
-	order     [priorities][]*Peer // may have remotes whose notice was replaced
+	order     [priorities][]*Peer // may contain peers whose notice was replaced
 	busyUntil time.Time
 	scheduled bool
 }
@@ -44,7 +45,7 @@ func (q *noticeQueue) push(p *Peer, n notice) {
 	}
 	old, queued := q.pending[p]
 	if queued && n.copies > 0 && (old.copies == 0 || old.id > n.id) {
-		return // a repeat does not replace news
+		return // a repeat does not replace a newer notice
 	}
 	if queued {
 		n.moved, n.priority = n.moved || old.moved, min(n.priority, old.priority)
@@ -55,9 +56,9 @@ func (q *noticeQueue) push(p *Peer, n notice) {
 	q.pending[p] = n
 }
 
-// pop returns the most urgent notice, and charges each to the routers. If the notice must wait, pop
-// returns nil and arranges for resume to be called.
-func (q *noticeQueue) pop(each time.Duration, resume func()) (*Peer, notice) {
+// pop returns the most urgent notice, and charges cost to the routers' sending time. If the notice
+// must wait, pop returns nil and arranges for resume to be called.
+func (q *noticeQueue) pop(cost time.Duration, resume func()) (*Peer, notice) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	now := time.Now()
@@ -67,10 +68,10 @@ func (q *noticeQueue) pop(each time.Duration, resume func()) (*Peer, notice) {
 			q.order[i] = q.order[i][1:]
 			if n, ok := q.pending[p]; ok && n.priority == i {
 				if i >= otherActive || i == affectedActive { // streams retransmit too
-					each *= 2
+					cost *= 2
 				}
 				delete(q.pending, p)
-				q.busyUntil = later(q.busyUntil, now).Add(each)
+				q.busyUntil = later(q.busyUntil, now).Add(cost)
 				return p, n
 			}
 		}
@@ -96,9 +97,9 @@ func (e *Endpoint) sendNotices() {
 		rate += l.load.offer(now).capacity
 	}
 	seconds := float64(e.noticeCost.Load()) / max(rate, assumedCapacity/8)
-	each := max(time.Duration(seconds*float64(time.Second)), minNoticeTime)
+	cost := max(time.Duration(seconds*float64(time.Second)), minNoticeTime)
 	for {
-		p, n := e.notices.pop(each, e.sendNotices)
+		p, n := e.notices.pop(cost, e.sendNotices)
 		if p == nil {
 			return
 		}

@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// leaseMargin is how long before it expires a remote's lease is avoided.
+	// leaseMargin is how long before its expiry a peer's lease is avoided.
 	leaseMargin = 10 * time.Second
 	// leaseGrace is how long after its expiry a lease is still tried if there is no other. Hops
 	// keep a tunnel for another minute.
@@ -22,10 +22,10 @@ const (
 	maxRoutes   = 8
 )
 
-// A course is the router and the two tunnels through which messages reach a remote.
+// A course is the router and the two tunnels through which messages reach a peer.
 type course struct {
 	link *Link
-	// flow selects the router's outbound tunnel. It is random, so it reveals nothing of the remote.
+	// flow selects the router's outbound tunnel. It is random, so it reveals nothing about the peer.
 	flow  uint64
 	lease i2p.Lease
 }
@@ -42,10 +42,10 @@ type path struct {
 	changedAt    time.Time
 	failed       bool // see Endpoint.Reroute
 
-	turn         time.Time // reserved at the router turnBy, unless that is nil
+	turn         time.Time // turn reserved at the router turnBy; invalid if turnBy is nil
 	turnBy       *Link
 	prepaid      int           // bytes of the next message that a turn has covered
-	waited       time.Duration // for turns, in this round
+	waited       time.Duration // time spent waiting for turns in this round
 	refusedUntil time.Time
 }
 
@@ -53,9 +53,9 @@ func (p *path) moveTo(c course, now time.Time) {
 	p.course, p.waitingSince, p.changedAt, p.failed = c, now, now, false
 }
 
-// Reroute makes the next message to a remote take another path, because the current one loses too
-// much. It does nothing within three round trips of the last change, whose effect is not known yet,
-// unless that was only a trial.
+// Reroute makes the next message to a peer take another path, because the current one loses too
+// many messages. It does nothing within three round trips of the last change, whose effect is not
+// known yet, unless that change was only a trial.
 func (e *Endpoint) Reroute(remote i2p.Hash) {
 	if p := e.peer(remote); p != nil {
 		p.mu.Lock()
@@ -65,8 +65,8 @@ func (e *Endpoint) Reroute(remote i2p.Hash) {
 	}
 }
 
-// ExpectSilence indicates that the remote need not answer the last message. Its silence then neither
-// replaces a working path nor starts a lookup.
+// ExpectSilence indicates that the peer need not answer the last message. The lack of an answer
+// then neither replaces a working path nor starts a lookup.
 func (e *Endpoint) ExpectSilence(remote i2p.Hash) {
 	if p := e.peer(remote); p != nil {
 		p.mu.Lock()
@@ -84,20 +84,20 @@ func (p *Peer) pathFailedLocked(now time.Time) bool {
 	return p.path.failed || waited >= minPathTimeout && waited >= p.timeout(0, 2)
 }
 
-// chooseLocked makes sure that way has a router and a lease. It keeps both while they work; with
-// reroute it changes them and the outbound tunnel, since any of the three may be dead.
-func (p *Peer) chooseLocked(way *path, now time.Time, reroute bool) error {
+// chooseLocked ensures that target has a router and a lease. It keeps both while they work. If
+// reroute is set, it changes both and also the outbound tunnel, since any of the three may be dead.
+func (p *Peer) chooseLocked(target *path, now time.Time, reroute bool) error {
 	if reroute {
-		way.waitingSince, way.changedAt, way.failed = now, now, false
+		target.waitingSince, target.changedAt, target.failed = now, now, false
 	}
-	if reroute || way.flow == 0 {
-		way.flow = rand.Uint64()
+	if reroute || target.flow == 0 {
+		target.flow = rand.Uint64()
 	}
-	if lost := way.link == nil || way.link.closed.Load(); lost || reroute || rank(way.link) > 0 {
-		other := p.endpoint.draw(way.link, now)
+	if lost := target.link == nil || target.link.closed.Load(); lost || reroute || rank(target.link) > 0 {
+		other := p.endpoint.pickRouter(target.link, now)
 		switch {
-		case other != nil && (lost || rank(other) < rank(way.link) || reroute && rank(other) == rank(way.link)):
-			way.link, way.waitingSince, way.changedAt = other, now, now
+		case other != nil && (lost || rank(other) < rank(target.link) || reroute && rank(other) == rank(target.link)):
+			target.link, target.waitingSince, target.changedAt = other, now, now
 		case lost:
 			return ErrNoRouter
 		}
@@ -107,16 +107,16 @@ func (p *Peer) chooseLocked(way *path, now time.Time, reroute bool) error {
 		return ErrUnknown
 	}
 	for _, margin := range [...]time.Duration{leaseMargin, -leaseGrace} {
-		if lease, ok := chooseLease(ls.Leases, way.lease, now.Add(margin), reroute); ok {
-			way.lease = lease
+		if lease, ok := chooseLease(ls.Leases, target.lease, now.Add(margin), reroute); ok {
+			target.lease = lease
 			return nil
 		}
 	}
 	return ErrUnknown
 }
 
-// chooseLease returns a lease that expires after until: current, or with change any other if there
-// is one.
+// chooseLease returns a lease that expires after until. It prefers current, unless change is set,
+// in which case it prefers any other.
 func chooseLease(leases []i2p.Lease, current i2p.Lease, until time.Time, change bool) (chosen i2p.Lease, ok bool) {
 	if i := slices.IndexFunc(leases, current.SameTunnel); i >= 0 && leases[i].End.After(until) {
 		if chosen, ok = leases[i], true; !change {
@@ -131,7 +131,7 @@ func chooseLease(leases []i2p.Lease, current i2p.Lease, until time.Time, change 
 	return chosen, ok
 }
 
-// leasesEnd returns when the remote's last known lease expires, zero if there is none.
+// leasesEnd returns when the peer's last known lease expires, zero if there is none.
 func (p *Peer) leasesEnd() (end time.Time) {
 	if ls := p.session.LeaseSet(); ls != nil {
 		for _, lease := range ls.Leases {
@@ -167,12 +167,12 @@ func (p *path) pass(l *Link, garlic []byte, now time.Time) error {
 	return err
 }
 
-// A routerError is why no router accepted a message.
+// A routerError wraps the reason why no router accepted a message.
 type routerError struct{ error }
 
 func (e routerError) Unwrap() error { return e.error }
 
-// A route is a router that a remote's traffic has used recently, and the inbound tunnel if known.
+// A route is a router that a peer's traffic has used recently, and the inbound tunnel if known.
 type route struct {
 	link   *Link
 	tunnel uint32
@@ -197,11 +197,11 @@ func (p *Peer) usedLocked(l *Link, tunnel uint32, now time.Time) {
 	}
 }
 
-// uses reports whether the remote's latest traffic took a matching route. A remote without any, as
-// after a restart, may use all.
+// uses reports whether the peer's latest traffic took a matching route. A peer with no recorded
+// routes, as after a restart, is assumed to use all of them.
 func (p *Peer) uses(match func(route) bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	since := p.heardAt.Add(-p.timeout(time.Second, 1))
+	since := p.receivedAt.Add(-p.timeout(time.Second, 1))
 	return len(p.routes) == 0 || slices.ContainsFunc(p.routes, func(r route) bool { return r.at.After(since) && match(r) })
 }

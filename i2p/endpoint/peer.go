@@ -13,15 +13,15 @@ import (
 )
 
 const (
-	// answerDelay is how long an acknowledgement or key that the remote waits for may wait for a
-	// message to carry it.
+	// answerDelay is how long an acknowledgement or key that the peer needs is delayed so that
+	// another message can carry it.
 	answerDelay = 100 * time.Millisecond
 	// minHandshakeTimeout is the minimum interval between our handshakes: i2pd drops those that
 	// follow another within 200 ms.
 	minHandshakeTimeout = 1500 * time.Millisecond
 )
 
-// A Peer is the state of the path to a remote.
+// A Peer holds the state of the path to a remote Destination.
 type Peer struct {
 	endpoint *Endpoint
 	session  *ratchet.Session
@@ -33,12 +33,12 @@ type Peer struct {
 	routes    []route
 	selection *selection // nil before the first transfer
 
-	heardAt, sentAt time.Time // sentAt counts data only
-	silentSince     time.Time // first data since heardAt, zero if there was none
-	renew           bool      // the remote may have restarted
-	// oursExpires is when the newest LeaseSet that we sent to the remote expires.
-	oursExpires time.Time
-	notices     int // identifies the notice that is being repeated
+	receivedAt, sentAt time.Time // sentAt counts data only
+	silentSince        time.Time // when data was first sent after receivedAt, or zero
+	renew              bool      // the peer may have restarted
+	// ourLeaseSetExpires is when the newest LeaseSet that we sent to the peer expires.
+	ourLeaseSetExpires time.Time
+	notices            int // identifies the notice that is being repeated
 
 	handshakeAt time.Time // when our unanswered handshake began
 	held        holdQueue // until the handshake completes
@@ -52,8 +52,8 @@ func (p *Peer) name() i2p.Hash {
 	return p.remote
 }
 
-// Destination returns the remote whose valid LeaseSet has the session's key, if there is one. p may
-// be nil.
+// Destination returns the hash of the Destination whose valid LeaseSet contains the session's key,
+// if there is one. p may be nil.
 func (p *Peer) Destination() (remote i2p.Hash, known bool) {
 	if p == nil {
 		return remote, false
@@ -86,7 +86,7 @@ func (p *Peer) inherit(old *Peer) {
 func (p *Peer) idle(now time.Time) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return now.Sub(later(p.heardAt, p.sentAt))
+	return now.Sub(later(p.receivedAt, p.sentAt))
 }
 
 func later(a, b time.Time) time.Time {
@@ -96,17 +96,17 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// timeout returns that many round trips to the remote, or least if that is longer.
-func (p *Peer) timeout(least time.Duration, roundTrips float64) time.Duration {
-	return max(least, time.Duration(roundTrips*float64(p.session.RoundTrip())))
+// timeout returns the given multiple of the round-trip time, but at least minimum.
+func (p *Peer) timeout(minimum time.Duration, roundTrips float64) time.Duration {
+	return max(minimum, time.Duration(roundTrips*float64(p.session.RoundTrip())))
 }
 
-// heard records a message from the remote, and the tokens that it acknowledges.
-func (p *Peer) heard(l *Link, tunnel uint32, acked []uint64) {
+// onReceive records a message from the peer and the tokens that it acknowledges.
+func (p *Peer) onReceive(l *Link, tunnel uint32, acked []uint64) {
 	now := time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.heardAt, p.silentSince, p.handshakeAt, p.renew = now, time.Time{}, time.Time{}, false
+	p.receivedAt, p.silentSince, p.handshakeAt, p.renew = now, time.Time{}, time.Time{}, false
 	if p.path.waitingSince = (time.Time{}); p.path.link == nil {
 		p.path.link = p.endpoint.firstRouter(l, now)
 	}
@@ -190,7 +190,7 @@ func (p *Peer) sealLocked(cloves []ratchet.Clove, o ratchet.Options, reroute boo
 		return err
 	}
 	if p.path.link.load.backlog(now) > maxBacklog { // before a message number is spent
-		other := p.endpoint.draw(p.path.link, now)
+		other := p.endpoint.pickRouter(p.path.link, now)
 		if other == nil || rank(other) > rank(p.path.link) || other.load.backlog(now) > maxBacklog {
 			return routerError{ErrBusy}
 		}
@@ -202,13 +202,14 @@ func (p *Peer) sealLocked(cloves []ratchet.Clove, o ratchet.Options, reroute boo
 	if err != nil {
 		return err
 	}
-	*buffer, p.oursExpires = garlic, p.endpoint.leaseSetExpires()
+	*buffer, p.ourLeaseSetExpires = garlic, p.endpoint.leaseSetExpires()
 	err = p.passLocked(garlic, now)
 	p.usedLocked(p.path.link, 0, now)
 	return err
 }
 
-// answerSoon sends the remote what it waits for, unless another message carries it first.
+// answerSoon sends the acknowledgements and keys that the peer is waiting for after answerDelay,
+// unless another message carries them first.
 func (p *Peer) answerSoon() {
 	if !p.session.Owes() {
 		return
@@ -223,7 +224,7 @@ func (p *Peer) answerSoon() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.answering = false
-		for p.session.Owes() { // once for each of the remote's handshakes
+		for p.session.Owes() { // once for each of the peer's handshakes
 			if err := p.sealLocked(nil, ratchet.Options{}, false, time.Now()); err != nil {
 				p.endpoint.drops.count(err)
 				return

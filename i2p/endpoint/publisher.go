@@ -22,8 +22,8 @@ type Publisher struct {
 	wake   chan struct{}
 
 	mu      sync.Mutex // held while a LeaseSet is dated and signed
-	version time.Time  // the last date
-	least   time.Time  // the earliest next date, after Retire
+	version time.Time  // date of the last LeaseSet
+	minDate time.Time  // the earliest next date, after Retire
 }
 
 // PublisherStatus describes the newest LeaseSet.
@@ -52,20 +52,20 @@ type PublisherConfig struct {
 	// than in any earlier LeaseSet, also across restarts, so it may change Published and Expires,
 	// and must store them. After an error nothing is signed.
 	Commit func(*i2p.LeaseSet2) error
-	// Unpublished keeps the LeaseSet out of the netDB. Remotes that we contact still get it, but
+	// Unpublished keeps the LeaseSet out of the netDB. Peers that we contact still get it, but
 	// others cannot find the Destination.
 	Unpublished bool
-	// Leases is the total number of leases that the routers should have, and thus the most that are
-	// listed for any one. 0 means 5.
+	// Leases is the total number of leases that the routers should have, and thus the maximum
+	// listed for any one router. 0 means 5.
 	Leases int
 	Log    *slog.Logger
 }
 
-// A PublishFunc publishes a signed LeaseSet2 through one router, and returns nil once others find
-// it.
+// A PublishFunc publishes a signed LeaseSet2 through one router, and returns nil once other routers
+// can find it.
 type PublishFunc func(ctx context.Context, signed []byte) error
 
-// NewPublisher returns a Publisher that works while Run runs.
+// NewPublisher returns a Publisher. Call Run to start it.
 func NewPublisher(c PublisherConfig) *Publisher {
 	p := &Publisher{config: c, wake: make(chan struct{}, 1)}
 	p.plan = leaseplan.New(leaseplan.Config{
@@ -105,7 +105,7 @@ func (p *Publisher) Report(router any, leases []i2p.Lease, publish PublishFunc) 
 }
 
 // Forget removes a lost router's tunnels from the LeaseSet immediately, before Link.Close notifies
-// remotes. If that is not possible yet, they are notified as soon as it is.
+// peers. If a new LeaseSet cannot be signed yet, peers are notified as soon as one is.
 func (p *Publisher) Forget(router any) error {
 	p.plan.Report(router, nil, nil)
 	err := p.plan.Renew()
@@ -118,7 +118,7 @@ func (p *Publisher) Forget(router any) error {
 	return err
 }
 
-// Doubt is Link.Suspect with a detour that this Publisher signs.
+// Doubt calls l.Suspect with a detour LeaseSet that this Publisher signs.
 func (p *Publisher) Doubt(l *Link, on bool) error { return l.Suspect(on, p.plan.Detour) }
 
 // Status describes the newest LeaseSet.
@@ -131,20 +131,20 @@ func (p *Publisher) Status() PublisherStatus {
 	return s
 }
 
-// Check returns why new visitors cannot reach the Destination, or nil. For one that is unpublished or
-// retired the netDB does not matter.
+// Check returns an error if new visitors cannot reach the Destination. The netDB is not considered
+// for a Destination that is unpublished or retired.
 func (p *Publisher) Check() error { return cmp.Or(p.config.Endpoint.CheckStore(), p.plan.Check()) }
 
-// Retire leaves publishing to another process, whose next LeaseSet is to be dated published. It
-// returns that date, or a later one that the LeaseSet must have instead. Call it again before each,
-// so that ours stay newer: a remote with an open stream then keeps using our tunnels after a
-// lookup.
+// Retire hands publishing over to another process, which intends to date its next LeaseSet
+// published. It returns that date, or a later one that the LeaseSet must have instead. Call it
+// again before each such LeaseSet, so that ours stay newer: a peer with an open stream then keeps
+// using our tunnels after a lookup.
 func (p *Publisher) Retire(published time.Time) time.Time {
 	defer p.plan.Retire()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	published = later(published, p.version.Add(time.Second)).Truncate(time.Second)
-	p.least = published.Add(2 * time.Second) // its fallback may be one second newer
+	p.minDate = published.Add(2 * time.Second) // its fallback may be one second newer
 	return published
 }
 
@@ -152,7 +152,7 @@ func (p *Publisher) Retire(published time.Time) time.Time {
 func (p *Publisher) Retired() bool { return p.plan.Retired() }
 
 func (p *Publisher) install(ls *leaseplan.Signed, urgent bool) error {
-	if urgent { // Forget's caller notifies remotes
+	if urgent { // Forget's caller notifies peers
 		return p.config.Endpoint.SetLeaseSet(ls.Bytes)
 	}
 	return p.config.Endpoint.ReplaceLeaseSet(ls.Bytes)
@@ -193,7 +193,7 @@ func (p *Publisher) signByKeys(ls *i2p.LeaseSet2) ([]byte, error) {
 	if !ls.Published.After(p.version) && p.version.Sub(ls.Published) <= leaseplan.RefusedAhead {
 		ls.Published = p.version.Add(time.Second)
 	}
-	ls.Published = later(ls.Published, p.least)
+	ls.Published = later(ls.Published, p.minDate)
 	ls.Expires = Expiry(ls.Published, ls.Leases)
 	if p.config.Commit != nil {
 		if err := p.config.Commit(ls); err != nil {
@@ -204,8 +204,8 @@ func (p *Publisher) signByKeys(ls *i2p.LeaseSet2) ([]byte, error) {
 	return ls.Sign(p.config.Keys)
 }
 
-// Expiry returns when a LeaseSet with that date expires: with its last tunnel, within the maximum
-// lifetime.
+// Expiry returns when a LeaseSet published at the given time expires: when its last lease does, but
+// no later than the maximum lifetime allows.
 func Expiry(published time.Time, leases []i2p.Lease) time.Time {
 	end := slices.MaxFunc(leases, func(a, b i2p.Lease) int { return a.End.Compare(b.End) }).End
 	if latest := published.Add(i2p.MaxLeaseSetLife); end.After(latest) {

@@ -10,7 +10,8 @@ import (
 	"github.com/onelease/onelease/i2p/ratchet"
 )
 
-// maxHandshakes bounds the goroutines of Dispatch. Beyond it the router's connection waits.
+// maxHandshakes limits the goroutines that Dispatch starts. At the limit, Dispatch blocks the
+// router's connection.
 const maxHandshakes = 64
 
 // A reader holds the buffers for decrypting one message.
@@ -21,8 +22,9 @@ type reader struct {
 
 var readers = sync.Pool{New: func() any { return new(reader) }}
 
-// Dispatch is like ReceiveFrom, but decrypts the first message of a session in the background. That
-// takes a hundred times as long as others, so it should use all cores and not delay them.
+// Dispatch is like ReceiveFrom but decrypts the first message of a session in the background. Such
+// a message takes a hundred times as long as later ones, so it should use all cores and not delay
+// the others.
 func (l *Link) Dispatch(tunnel uint32, garlic []byte) {
 	e := l.endpoint
 	if sessions := e.sessions.Load(); sessions != nil && !sessions.Expects(garlic) {
@@ -43,9 +45,9 @@ func (l *Link) Dispatch(tunnel uint32, garlic []byte) {
 // tunnels. It decrypts in place.
 func (l *Link) Receive(garlic []byte) { l.ReceiveFrom(0, garlic) }
 
-// ReceiveFrom is like Receive, with the tunnel ID of the lease that the message arrived through.
-// Junk through one tunnel then does not shut out the others, and the failure of one disturbs only
-// its users.
+// ReceiveFrom is like Receive but takes the tunnel ID of the lease that the message arrived
+// through. With the ID, junk on one tunnel does not block the others, and the failure of a tunnel
+// affects only the peers that use it.
 func (l *Link) ReceiveFrom(tunnel uint32, garlic []byte) {
 	r := readers.Get().(*reader)
 	defer readers.Put(r)
@@ -67,7 +69,7 @@ func (l *Link) ReceiveFrom(tunnel uint32, garlic []byte) {
 	p := e.peerOf(sessions, m)
 	from, _ := p.Destination()
 	if p != nil {
-		p.heard(l, tunnel, m.Acked)
+		p.onReceive(l, tunnel, m.Acked)
 	}
 	for _, c := range m.Cloves {
 		if c.Type != ratchet.TypeData || len(c.Body) < 4 {
@@ -89,7 +91,7 @@ func (l *Link) ReceiveFrom(tunnel uint32, garlic []byte) {
 	}
 }
 
-// peerOf returns the sender of a message, nil if it wants no answer.
+// peerOf returns the sender of a message, or nil if the sender expects no answer.
 func (e *Endpoint) peerOf(sessions *ratchet.Sessions, m *ratchet.Message) *Peer {
 	if m.Session == nil {
 		return nil

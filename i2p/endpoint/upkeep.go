@@ -67,12 +67,12 @@ func (e *Endpoint) upkeep() {
 func (p *Peer) needsKeepAlive(now time.Time) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	silence, left := now.Sub(p.heardAt), p.leasesEnd().Sub(now)
+	silence, left := now.Sub(p.receivedAt), p.leasesEnd().Sub(now)
 	switch {
-	case p.heardAt.IsZero(), min(silence, now.Sub(p.sentAt)) < upkeepInterval*9/10, left < -leaseGrace:
+	case p.receivedAt.IsZero(), min(silence, now.Sub(p.sentAt)) < upkeepInterval*9/10, left < -leaseGrace:
 		return false
 	case left < renewalWindow, silence > keepAliveInterval && silence < keepAliveInterval+time.Minute:
 		return true
 	}
-	return p.oursExpires.Sub(now) < 2*renewalWindow && p.endpoint.leaseSetExpires().After(p.oursExpires)
+	return p.ourLeaseSetExpires.Sub(now) < 2*renewalWindow && p.endpoint.leaseSetExpires().After(p.ourLeaseSetExpires)
 }
