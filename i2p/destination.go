@@ -71,7 +71,7 @@ func ParseBase32(s string) (Hash, error) {
 	var h Hash
 	name := strings.TrimSuffix(HostName(s), base32Suffix)
 	if len(name) >= 56 {
-		return h, fmt.Errorf("b32 address %.60q is of an encrypted LeaseSet: %w", s, ErrUnsupported)
+		return h, fmt.Errorf("b32 address %.60q refers to an encrypted LeaseSet: %w", s, ErrUnsupported)
 	}
 	b, err := base32Lower.DecodeString(name)
 	if err != nil || len(b) != HashSize {

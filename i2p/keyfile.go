@@ -61,12 +61,12 @@ func ReadKeys(r io.Reader) (*Keys, KeyFormat, error) {
 		return nil, 0, fmt.Errorf("read keys: %w", err)
 	}
 	if len(b) > maxKeyFile {
-		return nil, 0, fmt.Errorf("over %d bytes, too many for a key file: %w", maxKeyFile, ErrInvalid)
+		return nil, 0, fmt.Errorf("key file is larger than %d bytes: %w", maxKeyFile, ErrInvalid)
 	}
 	var k *Keys
 	format := KeyBinary
 	if bytes.Contains(b, []byte("-----BEGIN ")) {
-		err = fmt.Errorf("%w: a key in PEM is one of TLS or SSH, and no Destination's", ErrInvalid)
+		err = fmt.Errorf("%w: PEM files hold TLS or SSH keys, not Destination keys", ErrInvalid)
 	} else if text, ok := findKeyText(b); ok {
 		format = KeyBase64
 		k, err = parseKeyText(text)
@@ -98,7 +98,7 @@ func CheckKeyFile(path string) error {
 func WriteKeyFile(path string, k *Keys, format KeyFormat) error {
 	err := writeKeyFile(atomicfile.New, path, k, format)
 	if errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("write key file %s: %w; give another name, or move that file away first", path, fs.ErrExist)
+		return fmt.Errorf("write key file %s: %w; choose another name, or move that file away first", path, fs.ErrExist)
 	}
 	return err
 }
@@ -107,7 +107,7 @@ func WriteKeyFile(path string, k *Keys, format KeyFormat) error {
 // transient keys, which can be regenerated.
 func ReplaceKeyFile(path string, k *Keys, format KeyFormat) error {
 	if k.Offline == nil {
-		return fmt.Errorf("write key file %s: it would replace a Destination's own key: %w", path, ErrInvalid)
+		return fmt.Errorf("write key file %s: only transient keys may replace an existing file: %w", path, ErrInvalid)
 	}
 	return writeKeyFile(atomicfile.Replace, path, k, format)
 }
@@ -160,7 +160,7 @@ func ParseKeys(b []byte) (*Keys, error) {
 		return nil, fmt.Errorf("private keys: %w", err)
 	}
 	if n == len(b) {
-		return nil, fmt.Errorf("private keys: this is only the public part, the Destination: %w", ErrInvalid)
+		return nil, fmt.Errorf("private keys: input contains only the public part, the Destination: %w", ErrInvalid)
 	}
 	k := &Keys{Destination: dest}
 	rest := b[n:]
@@ -170,7 +170,7 @@ func ParseKeys(b []byte) (*Keys, error) {
 		}
 	}
 	if len(rest) > 0 {
-		return nil, fmt.Errorf("private keys: %d bytes too many: %w", len(rest), ErrInvalid)
+		return nil, fmt.Errorf("private keys: %d trailing bytes: %w", len(rest), ErrInvalid)
 	}
 	if err := k.checkSigning(); err != nil {
 		return nil, fmt.Errorf("private keys: %w", err)
@@ -225,7 +225,7 @@ func (k *Keys) parseOffline(b []byte) ([]byte, error) {
 	}
 	end := n + offline.Key.Type.PrivateSize()
 	if len(b) < end {
-		return nil, fmt.Errorf("%d bytes from the offline signature on, want %d: %w", len(b), end, ErrTruncated)
+		return nil, fmt.Errorf("offline signature and transient key have %d bytes, want %d: %w", len(b), end, ErrTruncated)
 	}
 	k.Offline, k.Signing = offline, bytes.Clone(b[n:end])
 	return b[end:], nil

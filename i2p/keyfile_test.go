@@ -142,10 +142,10 @@ func TestReadKeyFileErrors(t *testing.T) {
 		says    string
 	}{
 		"empty":         {nil, ErrTruncated, "want a private key file"},
-		"large":         {make([]byte, maxKeyFile+1), ErrInvalid, "too many for a key file"},
+		"large":         {make([]byte, maxKeyFile+1), ErrInvalid, "key file is larger than"},
 		"text":          {[]byte("PRIV=secretsecretsecret!"), ErrInvalid, "the file is text"},
 		"long text":     {[]byte(strings.Repeat("secret words ", 100)), ErrInvalid, "the file is text"},
-		"PEM":           {[]byte("-----BEGIN PRIVATE KEY-----\nsecret"), ErrInvalid, "one of TLS or SSH"},
+		"PEM":           {[]byte("-----BEGIN PRIVATE KEY-----\nsecret"), ErrInvalid, "hold TLS or SSH keys"},
 		"short base64":  {[]byte("secretsecretsecret"), ErrTruncated, "want a private key file"},
 		"bad base64":    {[]byte("secret=secret"), ErrInvalid, "not I2P base64"},
 		"wrong key":     {wrong, ErrInvalid, "does not match"},
@@ -279,7 +279,7 @@ func TestParseKeysRefuses(t *testing.T) {
 		"empty":               {nil, ErrTruncated, "destination"},
 		"public part only":    {k.Destination.Bytes(), ErrInvalid, "the public part"},
 		"cut":                 {good[:len(good)-1], ErrTruncated, "287 bytes after the Destination, want 288"},
-		"too long":            {append(bytes.Clone(good), 0), ErrInvalid, "1 bytes too many"},
+		"too long":            {append(bytes.Clone(good), 0), ErrInvalid, "1 trailing bytes"},
 		"other private key":   {broken(good, len(good)-1), ErrInvalid, "does not match"},
 		"other public key":    {broken(good, keysSize-1), ErrInvalid, "does not match"},
 		"no key at all":       {append(bytes.Clone(good[:seed]), make([]byte, 32)...), ErrTruncated, "all zeros"},

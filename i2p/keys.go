@@ -172,7 +172,7 @@ const epochKeyInfo = "onelease: X25519 key of an epoch, version 1: "
 // result is derived from the transient key, so a new transient key needs a new epoch.
 func (k *Keys) EpochKey(epoch uint64) (*ecdh.PrivateKey, error) {
 	if len(k.Signing) == 0 || k.Destination.IsZero() {
-		return nil, errors.New("derive epoch key: Keys without a signing key or a Destination")
+		return nil, errors.New("derive epoch key: Keys has no signing key or no Destination")
 	}
 	salt := k.Destination.Hash()
 	info := binary.BigEndian.AppendUint64([]byte(epochKeyInfo), epoch)
@@ -191,12 +191,12 @@ const streamIDKeyInfo = "onelease: key of stream IDs, version 1"
 // streamIDKeyInfo as info: secret, and the same after every restart.
 func (k *Keys) StreamIDKey() ([]byte, error) {
 	if len(k.Signing) == 0 || k.Destination.IsZero() {
-		return nil, errors.New("derive key of stream IDs: Keys without a signing key or a Destination")
+		return nil, errors.New("derive stream ID key: Keys has no signing key or no Destination")
 	}
 	salt := k.Destination.Hash()
 	key, err := hkdf.Key(sha256.New, k.Signing, salt[:], streamIDKeyInfo, 32)
 	if err != nil {
-		return nil, fmt.Errorf("derive key of stream IDs: %w", err)
+		return nil, fmt.Errorf("derive stream ID key: %w", err)
 	}
 	return key, nil
 }

@@ -71,7 +71,7 @@ func (ls *LeaseSet2) check() error {
 	case len(ls.Keys) < 1 || len(ls.Keys) > MaxEncryptionKeys:
 		return fmt.Errorf("%d encryption keys, want 1 to %d", len(ls.Keys), MaxEncryptionKeys)
 	case len(ls.Leases) > MaxLeases:
-		return fmt.Errorf("%d leases, at most %d fit", len(ls.Leases), MaxLeases)
+		return fmt.Errorf("%d leases, want at most %d", len(ls.Leases), MaxLeases)
 	}
 	return ls.checkParts()
 }
@@ -84,7 +84,7 @@ func (ls *LeaseSet2) checkParts() error {
 	}
 	for _, lease := range ls.Leases {
 		if !fitsDate(lease.End) {
-			return fmt.Errorf("a lease ends at %v, want a time from 1970 to 2106", lease.End)
+			return fmt.Errorf("lease expires at %v, want a time from 1970 to 2106", lease.End)
 		}
 	}
 	if ls.Offline != nil {
@@ -100,7 +100,7 @@ func (k EncryptionKey) check() error {
 		return fmt.Errorf("encryption key of type %d has %d bytes, want %d", k.Type, len(k.Key), want)
 	}
 	if len(k.Key) > 0xffff {
-		return fmt.Errorf("encryption key of %d bytes, at most 65535 fit", len(k.Key))
+		return fmt.Errorf("encryption key of %d bytes, want at most 65535", len(k.Key))
 	}
 	return nil
 }
@@ -430,7 +430,7 @@ func ParseLease(b []byte) (Lease, error) {
 	}
 	ms := binary.BigEndian.Uint64(b[HashSize+4:])
 	if ms > maxDate*1000 {
-		return Lease{}, fmt.Errorf("lease that ends at %d ms: %w", ms, ErrInvalid)
+		return Lease{}, fmt.Errorf("lease expires at %d ms: %w", ms, ErrInvalid)
 	}
 	return Lease{
 		Gateway: Hash(b[:HashSize]),
@@ -484,7 +484,7 @@ func (m Mapping) AppendTo(b []byte) ([]byte, error) {
 	}
 	size := len(b) - start - 2
 	if size > maxMappingSize {
-		return nil, fmt.Errorf("options of %d bytes, at most %d fit: %w", size, maxMappingSize, ErrInvalid)
+		return nil, fmt.Errorf("options of %d bytes, want at most %d: %w", size, maxMappingSize, ErrInvalid)
 	}
 	binary.BigEndian.PutUint16(b[start:], uint16(size))
 	return b, nil

@@ -228,19 +228,19 @@ func TestVerifyAfterChange(t *testing.T) {
 func TestSignRefuses(t *testing.T) {
 	k := mustGenerate(t)
 	for says, change := range map[string]func(*LeaseSet2){
-		"no Destination":          func(ls *LeaseSet2) { *ls = LeaseSet2{} },
-		"1970 to 2106":            func(ls *LeaseSet2) { ls.Published, ls.Expires = time.Time{}, time.Time{} },
-		"a lease ends":            func(ls *LeaseSet2) { ls.Leases[0].End = time.Time{} },
-		"at most 11m0s":           func(ls *LeaseSet2) { ls.Expires = ls.Published.Add(661 * time.Second) },
-		"want 0 to 65535":         func(ls *LeaseSet2) { ls.Expires = ls.Published.Add(-time.Second) },
-		"want 1 to 8":             func(ls *LeaseSet2) { ls.Keys = nil },
-		"has 31 bytes, want 32":   func(ls *LeaseSet2) { ls.Keys[0].Key = ls.Keys[0].Key[1:] },
-		"at most 65535 fit":       func(ls *LeaseSet2) { ls.Keys[0] = EncryptionKey{Type: 99, Key: make([]byte, 1<<16)} },
-		"17 leases, at most 16":   func(ls *LeaseSet2) { ls.Leases = append(ls.Leases, ls.Leases[0]) },
-		"at most 255 bytes":       func(ls *LeaseSet2) { ls.Options = Mapping{strings.Repeat("k", 256): ""} },
-		"signature of 0 bytes":    func(ls *LeaseSet2) { ls.Offline = &OfflineSignature{Key: k.Destination.SigningKey()} },
-		"signer has Ed25519":      func(ls *LeaseSet2) { ls.Offline = &OfflineSignature{Key: SigningPublicKey{Type: SigECDSAP256}} },
-		"want a time from 1970 t": func(ls *LeaseSet2) { ls.Published = time.Unix(1<<32, 0); ls.Expires = ls.Published },
+		"no Destination":             func(ls *LeaseSet2) { *ls = LeaseSet2{} },
+		"1970 to 2106":               func(ls *LeaseSet2) { ls.Published, ls.Expires = time.Time{}, time.Time{} },
+		"lease expires":              func(ls *LeaseSet2) { ls.Leases[0].End = time.Time{} },
+		"at most 11m0s":              func(ls *LeaseSet2) { ls.Expires = ls.Published.Add(661 * time.Second) },
+		"want 0 to 65535":            func(ls *LeaseSet2) { ls.Expires = ls.Published.Add(-time.Second) },
+		"want 1 to 8":                func(ls *LeaseSet2) { ls.Keys = nil },
+		"has 31 bytes, want 32":      func(ls *LeaseSet2) { ls.Keys[0].Key = ls.Keys[0].Key[1:] },
+		"want at most 65535":         func(ls *LeaseSet2) { ls.Keys[0] = EncryptionKey{Type: 99, Key: make([]byte, 1<<16)} },
+		"17 leases, want at most 16": func(ls *LeaseSet2) { ls.Leases = append(ls.Leases, ls.Leases[0]) },
+		"at most 255 bytes":          func(ls *LeaseSet2) { ls.Options = Mapping{strings.Repeat("k", 256): ""} },
+		"signature of 0 bytes":       func(ls *LeaseSet2) { ls.Offline = &OfflineSignature{Key: k.Destination.SigningKey()} },
+		"signer has Ed25519":         func(ls *LeaseSet2) { ls.Offline = &OfflineSignature{Key: SigningPublicKey{Type: SigECDSAP256}} },
+		"want a time from 1970 t":    func(ls *LeaseSet2) { ls.Published = time.Unix(1<<32, 0); ls.Expires = ls.Published },
 	} {
 		ls := someLeaseSet(k, MaxLeases)
 		change(ls)

@@ -136,7 +136,7 @@ func rsaSigner(hash crypto.Hash) func(private []byte) (signFunc, error) {
 		}
 		signature, err := sign(nil)
 		if err != nil || rsa.VerifyPKCS1v15(&key.PublicKey, hash, digest(hash, nil), signature) != nil {
-			return nil, fmt.Errorf("private exponent is not that of the RSA key: %w", ErrInvalid)
+			return nil, fmt.Errorf("private exponent does not match the RSA key: %w", ErrInvalid)
 		}
 		return sign, nil
 	}
@@ -271,7 +271,7 @@ func deriveECDSA(curve elliptic.Curve, private []byte) ([]byte, error) {
 	return point[1:], nil
 }
 
-var errOutOfRange = fmt.Errorf("private signing key is out of its range: %w", ErrInvalid)
+var errOutOfRange = fmt.Errorf("private signing key is out of range: %w", ErrInvalid)
 
 // rsaExponent is the public exponent of all RSA keys in I2P.
 const rsaExponent = 65537

@@ -95,7 +95,7 @@ func take(b []byte, n int, what string) (taken, rest []byte, err error) {
 // checkSize returns ErrTooLarge if size exceeds MaxSize.
 func checkSize(size int) error {
 	if size > MaxSize {
-		return fmt.Errorf("datagram of %d bytes is larger than %d; send less at once: %w", size, MaxSize, ErrTooLarge)
+		return fmt.Errorf("datagram of %d bytes is larger than %d; send a smaller payload: %w", size, MaxSize, ErrTooLarge)
 	}
 	return nil
 }

@@ -37,7 +37,7 @@ var (
 	// ErrNoRouter means that no router is connected. It is temporary.
 	ErrNoRouter = errors.New("no router is connected")
 	// ErrUnknown means that the peer's LeaseSet is not known; call Find.
-	ErrUnknown = errors.New("the remote's LeaseSet is not known")
+	ErrUnknown = errors.New("the peer's LeaseSet is not known")
 	// ErrBusy means that messages are sent faster than the routers' bandwidth allows. It is temporary.
 	ErrBusy = errors.New("the routers' bandwidth is used up")
 )
@@ -165,7 +165,7 @@ func (e *Endpoint) Take(sessions *ratchet.Sessions) {
 func (e *Endpoint) SaveStream(id uint32, record []byte) {
 	if sessions := e.sessions.Load(); sessions != nil {
 		if err := sessions.Save(id, record); err != nil {
-			e.log.Debug("an open stream is not saved", "err", err)
+			e.log.Debug("cannot save open stream", "err", err)
 		}
 	}
 }

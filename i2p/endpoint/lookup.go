@@ -56,7 +56,7 @@ func (e *Endpoint) Find(ctx context.Context, remote i2p.Hash) error {
 	case <-l.done:
 		return l.err
 	case <-ctx.Done():
-		return fmt.Errorf("find the remote: %w", context.Cause(ctx))
+		return fmt.Errorf("find peer: %w", context.Cause(ctx))
 	}
 }
 
@@ -196,7 +196,7 @@ func (e *Endpoint) askRouters(remote i2p.Hash) (*i2p.LeaseSet2, error) {
 		}
 		errs = errors.Join(errs, a.err)
 	}
-	return nil, fmt.Errorf("find the remote: %w", errs)
+	return nil, fmt.Errorf("find peer: %w", errs)
 }
 
 func (e *Endpoint) learn(ls *i2p.LeaseSet2) error {
