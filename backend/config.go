@@ -23,14 +23,14 @@ import (
 var (
 	// ErrConfig means that a Config is invalid; the message names the field.
 	ErrConfig = pluginwire.ErrConfig
-	// ErrNoFrontend means that no frontend is connected, or that the remote's frontend was just
+	// ErrNoFrontend means that no frontend is connected, or that the visitor's frontend was just
 	// lost and no other is ready for it. The error is temporary.
 	ErrNoFrontend = pluginwire.ErrNoFrontend
 	// ErrNoSigner means that there is no signing key: Config has neither Signer nor Credentials, or
 	// the Credentials have no valid delegation. The latter is temporary, and also matches
 	// datagram.ErrExpired if a delegation has expired.
-	ErrNoSigner = pluginwire.ErrNoSigner
-	errUnset    = fmt.Errorf("set Config.Signer or Config.Credentials: %w", ErrNoSigner)
+	ErrNoSigner    = pluginwire.ErrNoSigner
+	errSignerUnset = fmt.Errorf("set Config.Signer or Config.Credentials: %w", ErrNoSigner)
 	// ErrPortInUse means that the port is already open, for streams or that kind of datagram.
 	ErrPortInUse = streaming.ErrPortInUse
 	// ErrTooLarge means that a datagram's payload does not fit; the message gives the limit.
@@ -60,25 +60,27 @@ type Config struct {
 	// Owner connects one of several backends to the one that holds the sessions. It requires
 	// Endpoint and Name. Package onelease sets it.
 	Owner *dispatch.Port
-	// Failover means that another backend can take the visitors although this one has no Name.
+	// Failover means that another backend can take over the visitors, even though this one has no
+	// Name.
 	Failover bool
-	// Name identifies one of several backends of a Destination: 1 to 64 of a-z, 0-9, ".", "_" and
-	// "-", unique among them. Frontends then give each packet to one backend, and a remote stays
-	// with one. All backends must serve the same ports. In a cluster it is the name in the
-	// certificate. Without a Name the Host gets all packets.
+	// Name identifies one of several backends of a Destination. It must be unique among them, and
+	// consist of 1 to 64 characters from a-z, 0-9, ".", "_" and "-". Frontends then deliver each
+	// packet to one backend, and a visitor stays with the same backend. All backends must serve the
+	// same ports. In a cluster, Name is the name in the certificate. A Host without a Name receives
+	// all packets.
 	Name string
 	// Weight is this backend's share of new streams and datagrams, relative to the other backends
 	// that are not on standby: 1 to 65535, with 0 meaning 1. It applies from the first Listen or
 	// ListenPacket. See SetWeight and Drain.
 	Weight int
-	// Standby makes the backend get new streams only while no other backend accepts any.
+	// Standby makes the backend receive new streams only while no other backend accepts any.
 	Standby bool
-	// Destination is the one that the frontends must serve. If it is zero, the
-	// first frontend to answer decides.
+	// Destination is the Destination that the frontends must serve. If it is zero, the Host adopts
+	// the Destination of the first frontend that responds.
 	Destination i2p.Destination
-	// Signer signs what the Destination sends. Without Signer or Credentials there are no streams,
-	// only Raw and Datagram3 ports can be opened, and remotes are not moved when their frontend is
-	// lost.
+	// Signer signs outgoing packets for the Destination. Without Signer or Credentials there are no
+	// streams, only Raw and Datagram3 ports can be opened, and visitors are not migrated when their
+	// frontend is lost.
 	Signer i2p.Signer
 	// Offline is the Destination's delegation, if Signer's key is transient. Datagram ports cannot
 	// be opened then, since that format has no room for it. Once it has expired nothing new is
@@ -91,22 +93,22 @@ type Config struct {
 	// Neighbors, if set, are the other Hosts of this process, with which this one exchanges packets
 	// directly. It requires Destination, and excludes Name.
 	Neighbors *Neighbors
-	// Logger defaults to slog.Default(). Remotes are logged only at debug level.
+	// Logger defaults to slog.Default(). Visitors are logged only at debug level.
 	Logger *slog.Logger
 
 	// Streams holds the limits and timeouts of streams, each with a default. Leave its Origin,
 	// Current, Link, NewID, Save and Logger unset: the Host sets them.
 	Streams streaming.Config
 
-	// MaxRemotes limits the remembered remotes, at about 1.5 KiB each. The least recently active
-	// one is evicted first. The default is 65,536.
+	// MaxRemotes limits the number of visitors that the Host tracks, at about 1.5 KiB each. The
+	// least recently active one is evicted first. The default is 65,536.
 	MaxRemotes int
-	// RemoteIdle is how long a silent remote is remembered. The default is 10 min, the lifetime of
-	// a lease.
+	// RemoteIdle is how long an idle visitor is tracked. The default is 10 min, the lifetime of a
+	// lease.
 	RemoteIdle time.Duration
-	// StrandWindow is how recently a remote of a lost frontend must have been active to be pinged
-	// through another. Remotes that were silent for longer start a new session by themselves. The
-	// default is 5 min.
+	// StrandWindow is how recently a visitor of a lost frontend must have been active to be pinged
+	// through another frontend. Visitors that have been idle for longer start a new session by
+	// themselves. The default is 5 min.
 	StrandWindow time.Duration
 	// HelloRate limits session pings ("hellos") per second and frontend. Each costs the router a
 	// LeaseSet lookup and about a millisecond of encryption. The default is 50.
@@ -121,8 +123,8 @@ type Config struct {
 	// as i2pd up to 2.58 does. This gives up Datagram2's protection: any receiver of such a
 	// datagram can replay it.
 	SenderTarget bool
-	// Resolve, if set, resolves host names before the routers are asked. Package onelease sets it from its
-	// Config.Names.
+	// Resolve, if set, resolves host names before the routers are queried. Package onelease sets it
+	// from its Config.Names.
 	Resolve func(ctx context.Context, name string) (dest i2p.Destination, found bool)
 }
 
@@ -177,8 +179,8 @@ func (c Config) check() error {
 	return nil
 }
 
-// signs reports whether there is, or will be, a key to sign with.
-func (c *Config) signs() bool { return c.Signer != nil || c.Credentials != nil }
+// canSign reports whether there is, or will be, a key to sign with.
+func (c *Config) canSign() bool { return c.Signer != nil || c.Credentials != nil }
 
 func (f Frontend) name() string { return cmp.Or(f.Name, f.Addr) }
 
@@ -194,30 +196,32 @@ type Credentials interface {
 	Changed() <-chan struct{}
 }
 
-// fixed are Credentials that never change: Config's Signer and Offline.
-type fixed datagram.Origin
+// fixedCredentials implements Credentials for a key that never changes: Config's Signer and
+// Offline.
+type fixedCredentials datagram.Origin
 
-func (f *fixed) Origin() *datagram.Origin { return (*datagram.Origin)(f) }
+func (f *fixedCredentials) Origin() *datagram.Origin { return (*datagram.Origin)(f) }
 
 // Changed returns nil, which blocks forever.
-func (f *fixed) Changed() <-chan struct{} { return nil }
+func (f *fixedCredentials) Changed() <-chan struct{} { return nil }
 
 // errNoDelegation means that Credentials have no key yet.
 var errNoDelegation = fmt.Errorf("%w: no delegation from the balancers yet", ErrNoSigner)
 
-// origin returns the key for a new signature. Failures are ErrNoSigner, and are counted.
+// origin returns the key for a new signature. Errors match ErrNoSigner, and are counted in
+// Stats.Unsigned.
 func (s *self) origin() (*datagram.Origin, error) {
-	o, err := s.newest()
+	o, err := s.newestOrigin()
 	if err != nil {
 		s.unsigned.Add(1)
 	}
 	return o, err
 }
 
-// newest is like origin, but does not count failures.
-func (s *self) newest() (*datagram.Origin, error) {
+// newestOrigin is like origin, but does not count failures.
+func (s *self) newestOrigin() (*datagram.Origin, error) {
 	if s.credentials == nil {
-		return nil, errUnset
+		return nil, errSignerUnset
 	}
 	o := s.credentials.Origin()
 	if o == nil {
@@ -252,8 +256,8 @@ func (s *self) check(o *datagram.Origin) error {
 	return err
 }
 
-// checkOrigin verifies that o can sign as dest. Otherwise the only symptom of a wrong key would be
-// that no remote ever answers.
+// checkOrigin verifies that o can sign as dest. Without this check, the only symptom of a wrong key
+// would be that no visitor ever responds.
 func checkOrigin(dest i2p.Destination, o *datagram.Origin) error {
 	if o.Destination != dest {
 		return fmt.Errorf("%w: the signing key is for %s, but this backend serves %s; correct the balancers' or frontends' addresses",
@@ -280,8 +284,9 @@ func checkOrigin(dest i2p.Destination, o *datagram.Origin) error {
 	return nil
 }
 
-// until returns when the newest key's delegation expires, or zero if it needs none.
-func (s *self) until() time.Time {
+// delegationExpiry returns when the newest key's delegation expires, or the zero time if the key
+// needs no delegation.
+func (s *self) delegationExpiry() time.Time {
 	if s.credentials == nil {
 		return time.Time{}
 	}
@@ -291,7 +296,7 @@ func (s *self) until() time.Time {
 	return time.Time{}
 }
 
-var _ Credentials = (*fixed)(nil)
+var _ Credentials = (*fixedCredentials)(nil)
 
 // self holds a Host's Destination, keys and streams.
 type self struct {
@@ -304,14 +309,15 @@ type self struct {
 	stack       *streaming.Stack // nil without credentials
 }
 
-// adopt makes dest the Destination of h, or checks that it is.
+// adopt sets the Host's Destination to dest. If it is already set, adopt checks that it equals
+// dest.
 func (h *Host) adopt(dest i2p.Destination) error {
 	if s := h.self.Load(); s != nil {
 		return sameDestination(s.Destination, dest)
 	}
 	s := &self{Destination: dest, hash: dest.Hash(), log: h.log, credentials: h.cfg.Credentials}
 	if h.cfg.Signer != nil {
-		s.credentials = &fixed{Destination: dest, Signer: h.cfg.Signer, Offline: h.cfg.Offline}
+		s.credentials = &fixedCredentials{Destination: dest, Signer: h.cfg.Signer, Offline: h.cfg.Offline}
 		if err := s.checkFixed(); err != nil {
 			return err
 		}
@@ -325,13 +331,13 @@ func (h *Host) adopt(dest i2p.Destination) error {
 	return nil
 }
 
-// checkFixed refuses a key that can never work.
+// checkFixed returns an error if the configured key can never sign for the Destination.
 func (s *self) checkFixed() error {
 	o := s.credentials.Origin()
 	if err := checkOrigin(s.Destination, o); err != nil {
 		return err
 	}
-	_, err := s.newest()
+	_, err := s.newestOrigin()
 	return err
 }
 

@@ -31,10 +31,10 @@ type Message struct {
 	Data []byte
 }
 
-// SendOptions are hints for the router. The zero value gives none.
+// SendOptions are hints for the router. The zero value sets no hints.
 type SendOptions = sam.SendOptions
 
-// A Match selects the messages that a Tap gets.
+// A Match selects the messages that a Tap receives.
 type Match struct {
 	Kind Kind
 	// Protocol is the protocol number for Raw, or 0 for everything but streams that no other Tap
@@ -46,13 +46,13 @@ type Match struct {
 }
 
 var (
-	errStreaming = errors.New("protocol 6 is reserved for streams: use Listen and DialContext")
-	errTaken     = errors.New("protocols 6, 17, 19 and 20 are reserved for streams and repliable datagrams: choose another for raw ones")
-	errNowhere   = errors.New("the address has no Destination: look it up first")
+	errStreaming        = errors.New("protocol 6 is reserved for streams: use Listen and DialContext")
+	errReservedProtocol = errors.New("protocols 6, 17, 19 and 20 are reserved for streams and repliable datagrams: choose another for raw ones")
+	errNoDestination    = errors.New("the address has no Destination: look it up first")
 )
 
-// number returns the I2CP protocol that m matches.
-func (m *Match) number() uint8 {
+// protocolNumber returns the I2CP protocol that m matches.
+func (m *Match) protocolNumber() uint8 {
 	if m.Kind == Raw {
 		return m.Protocol
 	}
@@ -70,7 +70,7 @@ func (m *Match) number() uint8 {
 func (h *Host) Tap(match Match, deliver func(Message)) (stop func(), err error) {
 	t := &tap{match: match, deliver: deliver}
 	if err := h.openTap(t); err != nil {
-		return nil, fmt.Errorf("listen for %v of protocol %d on port %d: %w", match.Kind, match.number(), match.Port, err)
+		return nil, fmt.Errorf("listen for %v of protocol %d on port %d: %w", match.Kind, match.protocolNumber(), match.Port, err)
 	}
 	return func() { h.ports.close(t) }, nil
 }
@@ -79,7 +79,7 @@ func (h *Host) openTap(t *tap) error {
 	if err := h.checkKind(t.match.Kind); err != nil {
 		return err
 	}
-	if t.match.number() == ProtocolStreaming {
+	if t.match.protocolNumber() == ProtocolStreaming {
 		return errStreaming
 	}
 	if err := h.ports.open(t); err != nil {
@@ -93,7 +93,7 @@ func (h *Host) openTap(t *tap) error {
 type tap struct {
 	match   Match
 	deliver func(Message)
-	end     func() // called when the Host stops; may be nil
+	onStop  func() // called when the Host stops; may be nil
 }
 
 // A portKey is a protocol and a port; 0 stands for all of them.
@@ -102,7 +102,7 @@ type portKey struct {
 	port     uint16
 }
 
-func (t *tap) key() portKey { return portKey{t.match.number(), t.match.Port} }
+func (t *tap) key() portKey { return portKey{t.match.protocolNumber(), t.match.Port} }
 
 // A portTable holds the open ports. Its zero value is empty.
 type portTable struct {
@@ -167,14 +167,14 @@ func (t *portTable) closeAll() {
 	t.taps = nil
 	t.mu.Unlock()
 	for _, p := range open {
-		if p.end != nil {
-			p.end() // takes the lock
+		if p.onStop != nil {
+			p.onStop() // takes the lock
 		}
 	}
 }
 
-// receiveDatagram hands a datagram to its Tap. via identifies the path that it arrived on, and is
-// nil if it was sent in this process.
+// receiveDatagram delivers a datagram to its Tap. via identifies the path that the datagram arrived
+// on, and is nil if it was sent from this process.
 func (h *Host) receiveDatagram(via any, p sam.Packet) {
 	t := h.ports.find(p.Protocol, p.ToPort)
 	if t == nil && h.unclaimedTunnel(via, &p) {
@@ -186,7 +186,7 @@ func (h *Host) receiveDatagram(via any, p sam.Packet) {
 	}
 	kind := t.match.Kind
 	payload, from, err := h.decode(via, p, kind)
-	if err == errAnswered {
+	if err == errHandled {
 		return
 	}
 	if err == nil && from != nil && !senderOf(via, &p).MayBe(from.Hash) {
@@ -212,8 +212,8 @@ func nameOfVia(via any) string {
 
 var errForeignSession = errors.New("datagram arrived through the session of a Destination other than its sender")
 
-// errAnswered means that the Host has handled the packet itself.
-var errAnswered = errors.New("answered")
+// errHandled means that the Host has handled the packet itself.
+var errHandled = errors.New("answered")
 
 // decode returns a packet's payload, which aliases p.Data, and its sender, which is nil for a raw
 // packet. It reports the packet's path to the transport.
@@ -228,14 +228,14 @@ func (h *Host) decode(via any, p sam.Packet, kind Kind) ([]byte, *Addr, error) {
 		if err != nil {
 			return nil, nil, err
 		}
-		from := h.heard(via, d.From, nil, p.FromPort)
+		from := h.noteDatagram(via, d.From, nil, p.FromPort)
 		if h.ackTunnel(&p, from, d.Options, d.Payload) {
-			return nil, nil, errAnswered
+			return nil, nil, errHandled
 		}
 		return d.Payload, from, nil
 	}
 	if via != nil {
-		h.transport.heardRaw(via)
+		h.transport.noteRaw(via)
 	}
 	return p.Data, nil, nil
 }
@@ -252,7 +252,7 @@ func (h *Host) decode1(via any, p sam.Packet) ([]byte, *Addr, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	return d.Payload, h.heard(via, sender.Hash, sender, p.FromPort), nil
+	return d.Payload, h.noteDatagram(via, sender.Hash, sender, p.FromPort), nil
 }
 
 func (h *Host) decode2(via any, p sam.Packet) ([]byte, *Addr, error) {
@@ -267,7 +267,7 @@ func (h *Host) decode2(via any, p sam.Packet) ([]byte, *Addr, error) {
 	if err := h.verify2(&d, sender); err != nil {
 		return nil, nil, err
 	}
-	return d.Payload, h.heard(via, sender.Hash, sender, p.FromPort), nil
+	return d.Payload, h.noteDatagram(via, sender.Hash, sender, p.FromPort), nil
 }
 
 func (h *Host) verify2(d *datagram.Datagram2, sender *datagram.Sender) error {
@@ -291,13 +291,13 @@ func (h *Host) parseSender(from []byte) (*datagram.Sender, error) {
 	return s, nil
 }
 
-// heard reports a received datagram to the transport, and returns its sender's address. sender is
-// nil if the datagram is unauthenticated.
-func (h *Host) heard(via any, from i2p.Hash, sender *datagram.Sender, port uint16) *Addr {
+// noteDatagram reports a received datagram to the transport, and returns its sender's address.
+// sender is nil if the datagram is unauthenticated.
+func (h *Host) noteDatagram(via any, from i2p.Hash, sender *datagram.Sender, port uint16) *Addr {
 	if via == nil {
 		return newAddr(from, sender, port)
 	}
-	return h.transport.heardDatagram(via, from, sender, port)
+	return h.transport.noteDatagram(via, from, sender, port)
 }
 
 // newAddr returns an address; sender may be nil.
@@ -314,7 +314,7 @@ func newAddr(hash i2p.Hash, sender *datagram.Sender, port uint16) *Addr {
 // was not sent and may be retried. ErrTooLarge and ErrNoSigner are as for WriteTo.
 func (h *Host) SendMessage(m Message, o SendOptions) error {
 	if m.Peer == nil || m.Peer.Destination.IsZero() {
-		return errNowhere
+		return errNoDestination
 	}
 	p := sam.Packet{
 		Peer: m.Peer.Destination, FromPort: m.FromPort, ToPort: m.ToPort, Protocol: uint8(m.Kind), Options: o,
@@ -360,13 +360,13 @@ func (h *Host) send(kind Kind, p sam.Packet, payload []byte, to i2p.Hash) error 
 	return h.sendDatagram(p, to)
 }
 
-// checkRaw refuses raw datagrams that the receiver would mistake for something else, or that SAM
-// does not carry.
+// checkRaw rejects raw datagrams that the receiver would mistake for another protocol, or that SAM
+// cannot carry.
 func checkRaw(protocol uint8, size int) error {
 	_, other := Kind(protocol).index()
 	switch {
 	case protocol == ProtocolStreaming, other && Kind(protocol) != Raw:
-		return errTaken
+		return errReservedProtocol
 	case size == 0:
 		return errors.New("a raw datagram must have at least 1 byte: SAM carries no empty packets")
 	case size > datagram.MaxSize:
@@ -398,13 +398,13 @@ func (s *self) encode(kind Kind, b, payload []byte, to i2p.Hash) ([]byte, error)
 // sendDatagram sends p to another Host of this process, or through the transport.
 func (h *Host) sendDatagram(p sam.Packet, to i2p.Hash) error {
 	if local := h.localHost(to); local != nil {
-		return local.loopIn(p)
+		return local.deliverLocal(p)
 	}
 	return h.transport.sendDatagram(p, to)
 }
 
-// complete returns to with its Destination, looking it up if necessary.
-func (h *Host) complete(ctx context.Context, to *Addr) (*Addr, error) {
+// resolveAddr returns the address to with its Destination filled in, looking that up if necessary.
+func (h *Host) resolveAddr(ctx context.Context, to *Addr) (*Addr, error) {
 	if !to.Destination.IsZero() {
 		return to, nil
 	}

@@ -217,12 +217,12 @@ func TestStragglersDoNotMoveAPeerBack(t *testing.T) {
 		if served() != 1 {
 			t.Error("a straggler took it back")
 		}
-		time.Sleep(settleTime)
+		time.Sleep(settleDuration)
 		say()
 		if served() != 0 {
 			t.Error("it has a new session at the draining frontend, and is answered by the other")
 		}
-		chat(t, near, far, sessionAge+15*time.Second)
+		chat(t, near, far, minSessionAge+15*time.Second)
 		if served() != 1 {
 			t.Error("not moved again")
 		}

@@ -17,11 +17,11 @@ import (
 	"github.com/onelease/onelease/internal/lib/retry"
 )
 
-// frontends is the transport through frontends, whose routers hold the encrypted sessions with
-// peers. A peer must be answered through the right frontend, since only the router that has its
-// session can decrypt what it sends next.
+// frontends is the transport for stock routers, which hold the encrypted sessions with peers. A
+// peer must be answered through the right frontend, since only the router that has its session can
+// decrypt what it sends next.
 //
-//	packet in:   frontendConn.receive -> Host.receiveStream, receiveDatagram -> heardStream, heardDatagram
+//	packet in:   frontendConn.receive -> Host.receiveStream, receiveDatagram -> noteStream, noteDatagram
 //	packet out:  sendStream, sendDatagram -> routeLocked -> frontendConn.send
 //
 // peers.go tracks peers and chooses frontends, migration.go moves peers off lost or draining
@@ -29,7 +29,7 @@ import (
 type frontends struct {
 	host         *Host
 	pingInterval time.Duration // between two pings through one frontend
-	sooner       chan struct{} // signaled when a task moves to the head of the queue
+	wake         chan struct{} // signaled when a task moves to the head of the queue
 
 	running sync.WaitGroup
 
@@ -38,15 +38,16 @@ type frontends struct {
 	sending   context.Context // nil unless the transport runs
 	someUp    chan struct{}   // closed, and replaced, when a frontend comes up
 	weight    int             // announced to frontends; see Config.Weight
-	unhealthy bool            // likewise: see ReportHealth
-	// peers are known by their signatures, and unverified ones only from unsigned datagrams or the
-	// netDB. They are kept apart, so that nobody can evict or redirect a peer by forging its name.
+	unhealthy bool            // also announced to frontends; see ReportHealth
+	// peers holds the peers that have sent a signed packet, and unverified those known only from
+	// unsigned datagrams or the netDB. The tables are separate so that an attacker cannot evict or
+	// redirect a peer by forging its hash.
 	peers, unverified    *peerTable
 	migrations           map[uint32]*migration // by the ID in the token
 	searches             searches
 	keepAlives           pingLimiter
 	queue                taskQueue
-	forget               task
+	expiry               task
 	lost, moved, stalled uint64 // see Stats
 	stalls               stalls
 }
@@ -57,13 +58,13 @@ func newFrontends(h *Host) *frontends {
 	f := &frontends{
 		host:         h,
 		pingInterval: time.Second / time.Duration(h.cfg.HelloRate),
-		sooner:       make(chan struct{}, 1),
+		wake:         make(chan struct{}, 1),
 		someUp:       make(chan struct{}),
 		peers:        newPeerTable(h.cfg.MaxRemotes),
 		unverified:   newPeerTable(h.cfg.MaxRemotes),
 		migrations:   map[uint32]*migration{},
 		searches:     searches{byHash: map[i2p.Hash]*search{}, byID: map[uint32]*search{}},
-		forget:       task{reason: toForget},
+		expiry:       task{reason: toForget},
 	}
 	for i, config := range h.cfg.Frontends {
 		f.conns = append(f.conns, newFrontendConn(f, i, config))
@@ -107,7 +108,7 @@ func (f *frontends) waitUp(ctx context.Context) error {
 	}
 }
 
-// stats counts the peers of each frontend.
+// stats adds the counters, and the number of peers on each frontend, to s.
 func (f *frontends) stats(s *Stats) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -117,7 +118,7 @@ func (f *frontends) stats(s *Stats) {
 		s.Frontends = append(s.Frontends, c.statsLocked())
 	}
 	for _, m := range f.migrations {
-		if m.arrived || m.drains {
+		if m.arrived || m.draining {
 			continue
 		}
 		s.Stranded++
@@ -135,12 +136,12 @@ func (f *frontends) stats(s *Stats) {
 	}
 }
 
-// Delays between connection attempts. The first is short, since most disconnects are restarts. A
-// refusal needs an operator to fix it.
+// Delays between connection attempts. The first is short, since most disconnects are restarts. The
+// delay after a refusal is long, since only an operator can fix the cause.
 const (
-	retryFirst    = 100 * time.Millisecond
-	maxRetryDelay = 5 * time.Second
-	retryRefused  = 30 * time.Second
+	firstRetryDelay   = 100 * time.Millisecond
+	maxRetryDelay     = 5 * time.Second
+	refusedRetryDelay = 30 * time.Second
 )
 
 // maxLinkPingInterval is the longest interval between PINGs on a connection. A frontend declares a named
@@ -159,7 +160,7 @@ type frontendConn struct {
 	// The fields below are guarded by frontends.mu.
 
 	index   int                // in frontends.conns; -1 once it is removed
-	stop    context.CancelFunc // nil until it runs
+	stop    context.CancelFunc // nil until the connection is started
 	state   LinkState
 	since   time.Time
 	reason  error // why it was last lost or refused
@@ -168,7 +169,7 @@ type frontendConn struct {
 	// draining is set while the frontend reports that its router is being drained.
 	draining bool
 	// standby is set if the router is a standby router ("refuge"). It serves the peers that arrive
-	// there, but has another key, so no ping through it can save a stream.
+	// there, but has a different key, so a ping through it cannot resume a stream.
 	standby bool
 	// published is the date of the LeaseSet that the router bundles with pings, or 0 if unknown.
 	published uint32
@@ -178,8 +179,9 @@ func newFrontendConn(f *frontends, index int, config Frontend) *frontendConn {
 	return &frontendConn{frontends: f, index: index, config: config, seed: seedOf(config.name()), since: time.Now()}
 }
 
-// seedOf derives the seed from the frontend's name: the one that it reports, or until then the one
-// in Config. So all backends of a Destination choose alike, also after a restart.
+// seedOf derives a rendezvous hashing seed from a frontend's name: the name that the frontend
+// reports or, until it has connected, the one in Config. All backends of a Destination therefore
+// choose the same frontend for a peer, even after a restart.
 func seedOf(name string) uint64 {
 	seed := fnv.New64a()
 	seed.Write([]byte(name))
@@ -192,24 +194,24 @@ func (c *frontendConn) up() bool { return c.client.Load() != nil }
 
 // run keeps reconnecting until ctx is canceled.
 func (c *frontendConn) run(ctx context.Context) {
-	for wait := retryFirst; ctx.Err() == nil; wait = min(2*wait, maxRetryDelay) {
+	for wait := firstRetryDelay; ctx.Err() == nil; wait = min(2*wait, maxRetryDelay) {
 		connects, began := c.connects.Load(), time.Now()
 		err := c.serve(ctx)
 		if ctx.Err() != nil {
 			return
 		}
 		if c.connects.Load() != connects || time.Since(began) > maxRetryDelay {
-			wait = retryFirst // it was up, or the frontend was waiting for its router
+			wait = firstRetryDelay // the frontend was up, or was waiting for its router
 		}
 		if refused(err) {
-			wait = retryRefused
+			wait = refusedRetryDelay
 		}
 		c.failed(err)
-		retry.Sleep(ctx, wait/2+rand.N(wait)) // half to one and a half
+		retry.Sleep(ctx, wait/2+rand.N(wait)) // jitter: 0.5 to 1.5 times the delay
 	}
 }
 
-// refused reports whether an early retry is pointless.
+// refused reports whether err is a configuration error, which an early retry cannot fix.
 func refused(err error) bool {
 	return errors.Is(err, ErrMismatch) || errors.Is(err, errOtherKey) || errors.Is(err, sam.ResultInvalidKey) || errors.Is(err, i2p.ErrSignature)
 }
@@ -231,7 +233,7 @@ func (c *frontendConn) serve(ctx context.Context) error {
 	c.connected(client)
 	select {
 	case <-ctx.Done():
-		c.client.Store(nil) // its peers stay: this backend is stopping
+		c.client.Store(nil) // do not migrate its peers: this backend is stopping
 		return ctx.Err()
 	case <-client.Done():
 		c.disconnected()
@@ -239,8 +241,9 @@ func (c *frontendConn) serve(ctx context.Context) error {
 	}
 }
 
-// dial opens a session that gets all packets, or a named backend's share of them. It is
-// pinged, since a frontend that hangs, or whose machine is gone, closes no connection.
+// dial opens a session that receives all packets, or a named backend's share of them. The session
+// is monitored with pings, since a frontend that hangs, or whose machine has failed, does not close
+// its connections.
 func (c *frontendConn) dial(ctx context.Context) (*sam.PacketClient, error) {
 	f := c.frontends
 	f.mu.Lock()
@@ -302,7 +305,7 @@ func (c *frontendConn) connected(client *sam.PacketClient) {
 // disconnected takes the frontend out of service, and migrates its peers.
 func (c *frontendConn) disconnected() {
 	f := c.frontends
-	defer f.host.contain("peers of a lost frontend are not moved to others")
+	defer f.host.recoverPanic("peers of a lost frontend are not moved to others")
 	f.mu.Lock()
 	c.client.Store(nil)
 	c.draining = false
@@ -317,11 +320,11 @@ func (c *frontendConn) failed(err error) {
 		state = LinkRefused
 	}
 	f.mu.Lock()
-	news := c.reason == nil || c.reason.Error() != err.Error()
+	changed := c.reason == nil || c.reason.Error() != err.Error()
 	c.reason = err
 	c.setStateLocked(state)
 	f.mu.Unlock()
-	if news {
+	if changed {
 		f.host.log.Warn("frontend is not up, trying again", "frontend", c.name(), "state", state.String(), "err", err)
 	}
 }
@@ -330,7 +333,7 @@ func (c *frontendConn) failed(err error) {
 // Signatures are verified there, so connections verify in parallel. It does not retain p.Data.
 func (c *frontendConn) receive(p sam.Packet) {
 	f := c.frontends
-	defer f.host.contain("one packet is dropped")
+	defer f.host.recoverPanic("one packet is dropped")
 	if !c.up() { // the frontend's Destination is not checked yet
 		f.host.unclaimed.Add(1)
 		return
@@ -366,7 +369,7 @@ func (c *frontendConn) send(p sam.Packet) error {
 	return nil
 }
 
-// statsLocked leaves out Remotes and Stranded.
+// statsLocked returns the frontend's statistics, except for Remotes and Stranded.
 func (c *frontendConn) statsLocked() FrontendStats {
 	s := FrontendStats{
 		Name:     c.config.name(),
@@ -389,10 +392,10 @@ func (c *frontendConn) statsLocked() FrontendStats {
 }
 
 // frontendLookupTimeout is how long one frontend may take for a lookup before the next is tried. A
-// frontend answers within 15 s, whatever its router does.
+// frontend responds within 15 s even if its router does not.
 const frontendLookupTimeout = 16 * time.Second
 
-// lookup asks each frontend in turn until one knows the name.
+// lookup queries each frontend in turn until one resolves the name.
 func (f *frontends) lookup(ctx context.Context, name string, withOptions bool) (dest i2p.Destination, options i2p.Mapping, err error) {
 	err = ErrNoFrontend
 	for _, c := range f.current() {
@@ -421,10 +424,10 @@ func lookUpOnce(ctx context.Context, client *sam.PacketClient, name string, with
 	return dest, nil, err
 }
 
-// reach makes the router that will carry a stream look up an unknown peer's LeaseSet. A peer
-// without one then fails immediately, and the SYN is not retransmitted during the lookup, which
-// would block i2pd 2.58 (see migration). It then waits for its turn among neighbors that also start
-// sessions with the peer.
+// reach has the router that will carry a stream look up the LeaseSet of an unknown peer. A dial to
+// a peer without a LeaseSet then fails immediately, and the SYN is not retransmitted during the
+// lookup, which would block i2pd 2.58 (see migration). reach then waits for the Host's turn among
+// neighbors that also start sessions with the peer.
 func (f *frontends) reach(ctx context.Context, to *streaming.Remote) error {
 	if err := f.waitUp(ctx); err != nil {
 		return err

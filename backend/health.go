@@ -2,24 +2,24 @@ package backend
 
 import "time"
 
-// ReportHealth reports the health of a Service: nil is healthy, and an error explains why it cannot
-// serve and what to do about that. New visitors then go to a healthy backend, if there is one; open
-// streams continue. "onelease up" and "onelease backend" show the error, and are not ready
-// meanwhile.
+// ReportHealth reports the health of a Service. A nil err means healthy; otherwise err should
+// explain why the Service cannot serve and how to fix that. New visitors then go to a healthy
+// backend, if there is one, and open streams continue. "onelease up" and "onelease backend" show
+// the error, and report that they are not ready until it is cleared.
 //
-// The last report to a Node counts, so Services that share one should repeat an error every few
-// seconds. ReportHealth returns false if node does not support reports. It is safe for concurrent
-// use.
-func ReportHealth(node Node, err error) (heard bool) {
-	listens, ok := node.(interface{ ReportHealth(error) })
+// A Node keeps only the latest report, so Services that share a Node should repeat an error every
+// few seconds. ReportHealth returns false if node does not support reports. It is safe for
+// concurrent use.
+func ReportHealth(node Node, err error) (supported bool) {
+	reporter, ok := node.(interface{ ReportHealth(error) })
 	if ok {
-		listens.ReportHealth(err)
+		reporter.ReportHealth(err)
 	}
 	return ok
 }
 
-// HasFailover reports whether other backends may take node's visitors. A Service should then check its
-// health every few seconds.
+// HasFailover reports whether other backends may take over node's visitors. If so, a Service should
+// check its health every few seconds.
 func HasFailover(node Node) bool {
 	n, ok := node.(interface{ HasFailover() bool })
 	return ok && n.HasFailover()
@@ -32,7 +32,7 @@ const (
 	recoveryDelay = 15 * time.Second
 )
 
-// health is guarded by Host.mu.
+// health is the reported health of a Host's services. It is guarded by Host.mu.
 type health struct {
 	err       error
 	relapsed  bool
@@ -40,17 +40,18 @@ type health struct {
 	recovery  *time.Timer // nil unless a recovery is pending
 }
 
-// HasFailover implements the function of that name.
+// HasFailover reports whether other backends may take over the Host's visitors.
 func (h *Host) HasFailover() bool { return h.cfg.Name != "" || h.cfg.Failover }
 
-// Health returns why visitors should go to other backends, or nil.
+// Health returns the reason why visitors should go to other backends, or nil if the Host is
+// healthy.
 func (h *Host) Health() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.health.err
 }
 
-// ReportHealth implements the function of that name.
+// ReportHealth records the health of the Host's services. See the function ReportHealth.
 func (h *Host) ReportHealth(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -33,11 +33,11 @@ type Host struct {
 	unclaimed, invalid, overflow atomic.Uint64
 	faults                       fault.Log
 
-	mu      sync.Mutex
-	running bool
-	weight  int  // see SetWeight
-	listens bool // a port was opened
-	health  health
+	mu        sync.Mutex
+	running   bool
+	weight    int  // see SetWeight
+	listening bool // a port was opened
+	health    health
 
 	ports    portTable
 	loopback loopback
@@ -54,15 +54,16 @@ type transport interface {
 	// waitUp waits until packets can be sent.
 	waitUp(ctx context.Context) error
 
-	// sendStream and sendDatagram send to a peer that has sent to us, or that reach has prepared.
+	// sendStream and sendDatagram send to a peer that has sent us a packet, or that reach has
+	// prepared.
 	sendStream(to *streaming.Remote, fromPort, toPort uint16, packet []byte) error
 	sendDatagram(p sam.Packet, to i2p.Hash) error
-	// heardStream, heardDatagram and heardRaw are called for each received packet, with the via
-	// that the transport passed to Host.receiveStream or receiveDatagram. The sender is nil for an
+	// noteStream, noteDatagram and noteRaw are called for each received packet, with the via that
+	// the transport passed to Host.receiveStream or receiveDatagram. The sender is nil for an
 	// unauthenticated datagram.
-	heardStream(from *streaming.Remote, via any)
-	heardDatagram(via any, from i2p.Hash, sender *datagram.Sender, port uint16) *Addr
-	heardRaw(via any)
+	noteStream(from *streaming.Remote, via any)
+	noteDatagram(via any, from i2p.Hash, sender *datagram.Sender, port uint16) *Addr
+	noteRaw(via any)
 
 	// sender returns the cached Destination for a hash, or nil. With verified set, it returns only
 	// one that has signed a packet. remember caches one that was looked up.
@@ -71,7 +72,7 @@ type transport interface {
 	// lookup resolves a b32 address or host name, with the LeaseSet's options if they are requested
 	// and available.
 	lookup(ctx context.Context, name string, options bool) (i2p.Destination, i2p.Mapping, error)
-	// reach prepares the first packet to a peer.
+	// reach prepares for sending the first packet to a peer.
 	reach(ctx context.Context, to *streaming.Remote) error
 
 	// setShare sets the Host's share of new streams, and hasWeight reports whether that is in
@@ -117,10 +118,10 @@ func NewHost(cfg Config) (*Host, error) {
 // the resets. Run may be called only once.
 func (h *Host) Run(ctx context.Context) error {
 	h.mu.Lock()
-	again := h.running
+	alreadyRan := h.running
 	h.running = true
 	h.mu.Unlock()
-	if again {
+	if alreadyRan {
 		return errors.New("backend: Run was already called: create a new Host")
 	}
 	defer h.cfg.Neighbors.join(h)()
@@ -162,7 +163,7 @@ func (h *Host) waitDelegation(ctx context.Context) error {
 	}
 	for {
 		changed := h.cfg.Credentials.Changed()
-		_, err := h.self.Load().newest()
+		_, err := h.self.Load().newestOrigin()
 		if err == nil {
 			return nil
 		}
@@ -176,14 +177,14 @@ func (h *Host) waitDelegation(ctx context.Context) error {
 	}
 }
 
-// contain recovers from a panic. It is deferred wherever a peer can trigger work in a Host: by its
-// packets, by frontends' reports about it, and by its timers. A panic there is a bug, but it should
-// cost only that one action, not the process or other peers. (streaming.Stats.Faults counts panics
-// within streams.) Locks on these paths must therefore be released by defer, unless they guard a
-// plain assignment.
-func (h *Host) contain(cost string) {
+// recoverPanic recovers from a panic and logs it together with its effect. It is deferred wherever
+// a peer can trigger work in a Host: through its packets, frontends' reports about it, or its
+// timers. A panic there is a bug, but it should affect only that one action, not the process or
+// other peers. (streaming.Stats.Faults counts panics within streams.) Locks on these paths must
+// therefore be released by defer, unless they guard a plain assignment.
+func (h *Host) recoverPanic(effect string) {
 	if v := recover(); v != nil {
-		h.faults.Note(h.log, v, cost)
+		h.faults.Note(h.log, v, effect)
 	}
 }
 
@@ -210,7 +211,7 @@ func (h *Host) Stats() Stats {
 		Faults:    h.faults.Count(),
 	}
 	if self := h.self.Load(); self != nil {
-		s.SignsUntil, s.Unsigned = self.until(), self.unsigned.Load()
+		s.SignsUntil, s.Unsigned = self.delegationExpiry(), self.unsigned.Load()
 	}
 	if stack := h.stack(); stack != nil {
 		s.Streams = stack.Stats()
@@ -255,22 +256,22 @@ func (s LinkState) MarshalText() ([]byte, error) { return []byte(s.String()), ni
 type Stats struct {
 	// Destination is zero until it is known.
 	Destination i2p.Destination
-	// Name and Standby are those of Config. Weight is the weight announced to frontends, 0 while
-	// the Host accepts nothing new. It is meaningless without a Name.
+	// Name and Standby are copied from Config. Weight is the weight announced to frontends, or 0
+	// while the Host accepts nothing new. It is meaningless without a Name.
 	Name      string
 	Weight    int
 	Standby   bool
 	Frontends []FrontendStats
-	// Remotes is the number of remotes that are remembered.
+	// Remotes is the number of visitors that the Host tracks.
 	Remotes int
-	// Stranded is the number of remotes that have been silent since they lost their frontend.
+	// Stranded is the number of visitors that have been silent since they lost their frontend.
 	Stranded int
-	// Lost counts remotes that lost their frontend, Moved those that changed frontend for any
+	// Lost counts visitors that lost their frontend, Moved those that changed frontend for any
 	// reason, and Stalled those that did not respond in time after a loss.
 	Lost, Moved, Stalled uint64
 	// Streams holds the stream statistics; zero if the Host cannot sign.
 	Streams streaming.Stats
-	// Stalls describes how streams fared when their remote's frontend was lost.
+	// Stalls describes how long streams stalled when their visitor's frontend was lost.
 	Stalls StallStats
 	// SignsUntil is when the newest signing key's delegation expires or expired. It is zero if
 	// there is none, or if the master key signs.
@@ -279,11 +280,11 @@ type Stats struct {
 	// accepted or aborted, and datagrams and pings that were not sent.
 	Unsigned uint64
 	// Unclaimed counts packets without a PacketConn or stream, and Invalid those that are malformed
-	// or badly signed. Overflow counts those that met a full PacketConn buffer, and outgoing
-	// datagrams that were dropped while waiting for their remote's frontend to be found.
+	// or badly signed. Overflow counts those dropped because a PacketConn's buffer was full, and
+	// outgoing datagrams that were dropped during the search for their recipient's frontend.
 	Unclaimed, Invalid, Overflow uint64
-	// Faults counts panics outside of streams, which are bugs: each cost a packet, or one
-	// action for one remote. Streams.Faults has the others.
+	// Faults counts recovered panics outside of streams, which are bugs. Each one dropped a packet,
+	// or aborted one action for one visitor. Streams.Faults counts the panics within streams.
 	Faults uint64
 }
 
@@ -301,13 +302,13 @@ type FrontendStats struct {
 	Hellos uint64
 	// Connects counts how often the link came up.
 	Connects uint64
-	// Draining means that the frontend's router is about to stop. Its remotes are moved to other
-	// frontends, and served here until then.
+	// Draining means that the frontend's router is about to stop. Its visitors are migrated to
+	// other frontends, and served here until then.
 	Draining bool
-	// TellsApart means that the frontend gives each packet to one named backend. A frontend of an
-	// earlier release gives every packet to all of them.
+	// TellsApart means that the frontend delivers each packet to one named backend. A frontend of
+	// an earlier release delivers every packet to all of them.
 	TellsApart bool
-	// Remotes is the number of remotes that are answered here. Stranded counts those that were
-	// moved here from a lost frontend and have not responded yet.
+	// Remotes is the number of visitors that are answered through this frontend. Stranded counts
+	// those that were moved here from a lost frontend and have not responded yet.
 	Remotes, Stranded int
 }

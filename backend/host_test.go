@@ -149,7 +149,7 @@ func TestRetries(t *testing.T) {
 		r.frontends[0].SessionDown()
 		synctest.Wait()
 		r.frontends[0].Up()
-		time.Sleep(retryFirst * 3 / 2)
+		time.Sleep(firstRetryDelay * 3 / 2)
 		if s := r.host.Stats().Frontends[0]; s.State != LinkUp {
 			t.Errorf("a frontend that was gone for a moment: %+v", s)
 		}

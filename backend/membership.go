@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// AddFrontend attaches the Host to one more frontend, before or during Run. The error is ErrConfig if its
-// name is taken, or the Host has an Endpoint instead of frontends.
+// AddFrontend attaches the Host to another frontend, before or during Run. The error matches
+// ErrConfig if the frontend's name is taken, or if the Host has an Endpoint instead of frontends.
 func (h *Host) AddFrontend(config Frontend) error {
 	f, ok := h.transport.(*frontends)
 	if !ok || config.Addr == "" && config.Dial == nil {
@@ -67,7 +67,7 @@ func (f *frontends) startLocked(c *frontendConn) {
 	var ctx context.Context
 	ctx, c.stop = context.WithCancel(sending)
 	f.running.Go(func() {
-		if c.run(ctx); sending.Err() == nil { // it was removed
+		if c.run(ctx); sending.Err() == nil { // the frontend was removed
 			c.disconnected()
 		}
 	})

@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// firstPingDelay is the delay from a loss to the first ping. It lets the new router get a
-	// LeaseSet that is newer than the lost router's. The peer accepts no older one, and i2pd 2.58
-	// drops all pings after the first until that is answered.
+	// firstPingDelay is the delay from a loss to the first ping. It gives the new router time to
+	// get a LeaseSet that is newer than the lost router's. The peer rejects an older one, and i2pd
+	// 2.58 drops all further pings until the first is answered.
 	firstPingDelay = 100 * time.Millisecond
 	// migrationTimeout is how long a peer of a lost frontend is pinged. i2pd and Java I2P replace a
 	// session only once it is 120 s old.
@@ -19,38 +19,38 @@ const (
 	// streamMigrationTimeout replaces migrationTimeout for a peer with streams, which wait this long for an ack
 	// (streaming.Config.GiveUp).
 	streamMigrationTimeout = 5 * time.Minute
-	// maxPingWait is the longest interval between two pings to a peer.
-	maxPingWait = 8 * time.Second
-	// drainPingJitter is the random jitter added to maxPingWait during a drain, when there may be
-	// many peers and no hurry.
+	// maxPingInterval is the longest interval between two pings to a peer.
+	maxPingInterval = 8 * time.Second
+	// drainPingJitter is the random jitter added to maxPingInterval during a drain, when there may
+	// be many peers and migration is not urgent.
 	drainPingJitter = 7 * time.Second
 	// leaseSetTimeout is how long a ping waits for its router to get a LeaseSet that is newer than
 	// the peer's; they are renewed every 10 s. If another router already has one, the ping switches
 	// to it after leaseSetSwitchDelay.
 	leaseSetTimeout     = 12 * time.Second
 	leaseSetSwitchDelay = time.Second
-	// pingStatusTimeout is how long the router may take to report a ping as sent. i2pd needs up to 12
-	// s to look up the peer's LeaseSet.
+	// pingStatusTimeout is how long the router may take to report a ping as sent. i2pd needs up to
+	// 12 s to look up the peer's LeaseSet.
 	pingStatusTimeout = 15 * time.Second
 	// resumeCheckDelay is the delay before checking the streams of a peer that left a draining frontend.
 	// They usually continue without a nudge.
 	resumeCheckDelay = time.Second
 )
 
-// pingWaits are the intervals after the first pings. They recover quickly from packet loss, while a
-// peer that cannot migrate yet costs little.
-var pingWaits = [...]time.Duration{
+// pingIntervals are the intervals after the first few pings. They start short to recover quickly
+// from packet loss, and grow so that a peer that cannot migrate yet costs little.
+var pingIntervals = [...]time.Duration{
 	100 * time.Millisecond, 400 * time.Millisecond, 500 * time.Millisecond,
 	time.Second, 2 * time.Second, 4 * time.Second,
 }
 
-// pingWait returns the interval after a number of pings. It is at least a round trip, since no
-// reply can arrive sooner and each repetition retransmits data.
-func pingWait(pings int, roundTrip time.Duration) time.Duration {
-	if pings <= len(pingWaits) {
-		return min(max(pingWaits[pings-1], roundTrip), maxPingWait)
+// pingBackoff returns the interval after the given number of pings. It is at least a round trip,
+// since no reply can arrive sooner and each repetition retransmits data.
+func pingBackoff(pings int, roundTrip time.Duration) time.Duration {
+	if pings <= len(pingIntervals) {
+		return min(max(pingIntervals[pings-1], roundTrip), maxPingInterval)
 	}
-	return maxPingWait
+	return maxPingInterval
 }
 
 // A migration moves one peer to another frontend, because its frontend is lost or draining. It has
@@ -58,61 +58,61 @@ func pingWait(pings int, roundTrip time.Duration) time.Duration {
 //
 //	pinging --a packet arrives via another frontend--> resuming --all streams respond--> done
 //
-// In the first phase the peer is pinged until it responds or times out. The first ping goes alone.
-// A router without the peer's LeaseSet queues messages during the lookup, and then starts a session
-// for each. i2pd 2.58 continues with the last of those while the peer has answered the first, so
-// nothing gets through until that path expires, 120 s later (libi2pd_client/I2CP.cpp, SendMsgTo,
-// AddRoutingSession). So nothing else is sent until the router reports the ping as sent. After
-// that, each ping to a peer whose frontend is lost is followed by a nudge to its streams, for peers
-// that answer no pings.
+// In the first phase the peer is pinged until it responds or times out. No other packet may
+// accompany the first ping. A router without the peer's LeaseSet queues messages during the lookup,
+// and then starts a session for each. i2pd 2.58 continues with the last of those sessions although
+// the peer has answered the first, so nothing gets through until that path expires, 120 s later
+// (libi2pd_client/I2CP.cpp, SendMsgTo, AddRoutingSession). Nothing else is therefore sent until the
+// router reports the ping as sent. After that, each ping to a peer whose frontend is lost is
+// followed by a nudge to its streams, in case the peer does not answer pings.
 //
 // A peer that responds may still have silent streams, since each keeps its session until it notices
 // that the session is dead. The second phase nudges them, immediately and then repeatedly.
 //
-// While no frontend is up, a migration waits for one. frontends.mu guards all of it.
+// While no frontend is up, a migration waits for one. frontends.mu guards all fields.
 type migration struct {
 	peer *peer
-	// from is the peer's previous frontend. If drains is set, it is not lost, and serves the peer
-	// until the peer arrives elsewhere.
-	from   *frontendConn
-	drains bool
+	// from is the peer's previous frontend. If draining is set, that frontend is not lost, and
+	// serves the peer until the peer's packets arrive through another.
+	from     *frontendConn
+	draining bool
 	// to is the frontend whose router sends the pings, or nil if there is none.
 	to    *frontendConn
 	token pingToken
 
-	awaitsStatus bool // the router has not reported on the last ping
-	pinged       bool // a ping was sent through to
-	everPinged   bool // a ping was sent since the loss, through any frontend
-	arrived      bool // in the second phase
+	awaitingStatus bool // the router has not reported on the last ping
+	pinged         bool // a ping was sent through the frontend in the to field
+	everPinged     bool // a ping was sent since the loss, through any frontend
+	arrived        bool // in the second phase
 	// lostAt is when the peer's streams began to stall. A stream counts as resumed if it has
-	// received a packet after since, which a second loss advances.
+	// received a packet after the time in since, which a second loss resets.
 	lostAt, since time.Time
 	streams       int // at the time of the loss
 	// silent counts the streams that have not resumed; -1 before the first count.
-	silent      int
-	streamHeard bool // a stream packet arrived, possibly of a new stream
-	resumed     bool // a silent stream has resumed
+	silent          int
+	gotStreamPacket bool // a stream packet arrived, possibly of a new stream
+	resumed         bool // a silent stream has resumed
 
 	// newest is the date of our newest LeaseSet that the peer may hold; it accepts only newer ones.
-	// leaseSetBy is how long a ping waits for a newer one, or zero if none is waiting.
-	newest     uint32
-	leaseSetBy time.Time
+	// leaseSetDeadline is when a ping stops waiting for a newer one, or zero if no ping is waiting.
+	newest           uint32
+	leaseSetDeadline time.Time
 
 	// notBefore is the time before which the peer's session is certainly too young to be replaced.
 	notBefore time.Time
 
-	task  task
-	pings int // in this phase
-	until time.Time
+	task     task
+	pings    int // in this phase
+	deadline time.Time
 }
 
-// blocksStreams reports whether nothing but a ping may go to the peer.
-func (m *migration) blocksStreams() bool { return !m.drains && !m.arrived && !m.pinged }
+// blocksStreams reports whether only pings may be sent to the peer.
+func (m *migration) blocksStreams() bool { return !m.draining && !m.arrived && !m.pinged }
 
-// blocksDatagrams is like blocksStreams for datagrams. They may pass while the session is too young
-// for a ping, since they do arrive and nothing would retransmit them.
+// blocksDatagrams is like blocksStreams, but for datagrams. They may pass while the session is too
+// young for a ping, since they still reach the peer and would never be retransmitted.
 func (m *migration) blocksDatagrams() bool {
-	return m.blocksStreams() && (m.awaitsStatus || time.Since(m.since) < firstPingDelay)
+	return m.blocksStreams() && (m.awaitingStatus || time.Since(m.since) < firstPingDelay)
 }
 
 // migrationLocked returns the migration of a peer, or nil.
@@ -125,8 +125,8 @@ func (f *frontends) migrationLocked(hash i2p.Hash) *migration {
 	return nil
 }
 
-// migrationOfLocked returns a peer's migration, creating it if necessary.
-func (f *frontends) migrationOfLocked(p *peer) *migration {
+// ensureMigrationLocked returns a peer's migration, creating it if necessary.
+func (f *frontends) ensureMigrationLocked(p *peer) *migration {
 	if p.migration == nil {
 		m := &migration{peer: p, from: p.conn, task: task{reason: toMigrate, peer: p}}
 		for m.token.id() == 0 || f.migrations[m.token.id()] != nil {
@@ -143,15 +143,16 @@ func (f *frontends) endMigrationLocked(m *migration) {
 	m.peer.migration = nil
 }
 
-// A connectedPeer is a peer of a frontend, with the number and round trip of its streams.
+// A connectedPeer is a peer of a frontend, with the number of its streams and their round-trip
+// time.
 type connectedPeer struct {
 	*peer
 	streams  int
 	measured time.Duration
 }
 
-// peersOf returns the peers of c. It asks the Stack for their streams, so it must be called without
-// the lock; the peers may have changed frontend when it returns.
+// peersOf returns the peers of c. It queries the Stack for their streams, so it must be called
+// without the lock; the peers may have changed frontend by the time it returns.
 func (f *frontends) peersOf(c *frontendConn) (all []connectedPeer) {
 	f.mu.Lock()
 	for _, t := range [...]*peerTable{f.peers, f.unverified} {
@@ -170,14 +171,14 @@ func (f *frontends) peersOf(c *frontendConn) (all []connectedPeer) {
 	return all
 }
 
-// isWorthMovingLocked reports whether a peer should migrate. One that has no streams and has long
+// shouldMigrateLocked reports whether a peer should migrate. One that has no streams and has long
 // been silent will start a new session by itself.
-func (f *frontends) isWorthMovingLocked(p connectedPeer, now time.Time) bool {
-	recent := !p.heard.Before(now.Add(-f.host.cfg.StrandWindow))
-	return p.sender != nil && f.host.cfg.signs() && (recent || p.streams > 0 || p.migration != nil)
+func (f *frontends) shouldMigrateLocked(p connectedPeer, now time.Time) bool {
+	recent := !p.lastSeen.Before(now.Add(-f.host.cfg.StrandWindow))
+	return p.sender != nil && f.host.cfg.canSign() && (recent || p.streams > 0 || p.migration != nil)
 }
 
-// migrateFromLost migrates the peers of c, which is lost. Those that are not worth it are just
+// migrateFromLost migrates the peers of c, which is lost. Peers that need no migration are only
 // assigned another frontend.
 func (f *frontends) migrateFromLost(c *frontendConn) {
 	peers := f.peersOf(c)
@@ -190,7 +191,7 @@ func (f *frontends) migrateFromLost(c *frontendConn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, p := range peers {
-		if p.conn == c { // it has not moved meanwhile
+		if p.conn == c { // the peer has not moved meanwhile
 			p.roundTrip = p.measured
 			f.migrateLostLocked(p, now)
 		}
@@ -199,8 +200,8 @@ func (f *frontends) migrateFromLost(c *frontendConn) {
 }
 
 func (f *frontends) migrateLostLocked(p connectedPeer, now time.Time) {
-	if f.isWorthMovingLocked(p, now) {
-		if p.migration == nil || p.migration.drains || p.migration.arrived {
+	if f.shouldMigrateLocked(p, now) {
+		if p.migration == nil || p.migration.draining || p.migration.arrived {
 			f.lost++
 		}
 		f.startLostLocked(p, now)
@@ -213,33 +214,33 @@ func (f *frontends) migrateLostLocked(p connectedPeer, now time.Time) {
 
 // startLostLocked starts or restarts the migration of a peer whose frontend is lost.
 func (f *frontends) startLostLocked(p connectedPeer, now time.Time) {
-	m := f.migrationOfLocked(p.peer)
-	if m.to == nil || m.arrived || m.awaitsStatus || m.pinged {
-		m.mayHold(p.conn)
+	m := f.ensureMigrationLocked(p.peer)
+	if m.to == nil || m.arrived || m.awaitingStatus || m.pinged {
+		m.noteLeaseSetOf(p.conn)
 	}
-	if m.arrived || m.drains {
+	if m.arrived || m.draining {
 		m.notBefore, m.everPinged = time.Time{}, false
 	}
 	m.notBefore = later(m.notBefore, p.youngUntil)
 	if m.lostAt.IsZero() || m.resumed {
 		m.lostAt, m.silent, m.resumed = now, -1, false
 	}
-	m.drains, m.awaitsStatus, m.pinged = false, false, false
-	m.arrived, m.streamHeard = false, false
-	m.since, m.until = now, now.Add(migrationTimeout)
+	m.draining, m.awaitingStatus, m.pinged = false, false, false
+	m.arrived, m.gotStreamPacket = false, false
+	m.since, m.deadline = now, now.Add(migrationTimeout)
 	if p.streams > 0 {
-		m.until = now.Add(streamMigrationTimeout)
+		m.deadline = now.Add(streamMigrationTimeout)
 	}
 	m.streams, m.pings, m.task.reserved = p.streams, 0, false
-	m.leaseSetBy = time.Time{}
+	m.leaseSetDeadline = time.Time{}
 	f.scheduleLocked(&m.task, later(m.notBefore, now.Add(firstPingDelay)))
 }
 
-// replaceTargetLocked finds another frontend for peers that were migrating from a draining one to
-// c.
+// replaceTargetLocked finds another target for the peers that were migrating from a draining
+// frontend to c.
 func (f *frontends) replaceTargetLocked(c *frontendConn, now time.Time) {
 	for _, m := range f.migrations {
-		if m.drains && !m.arrived && m.to == c {
+		if m.draining && !m.arrived && m.to == c {
 			f.retargetLocked(m, f.chooseUndrainedLocked(m.peer), now)
 		}
 	}
@@ -249,7 +250,7 @@ func (f *frontends) replaceTargetLocked(c *frontendConn, now time.Time) {
 func (f *frontends) offerLocked(c *frontendConn) {
 	now := time.Now()
 	for _, m := range f.migrations {
-		if m.to != nil || (m.drains && c.draining) {
+		if m.to != nil || (m.draining && c.draining) {
 			continue
 		}
 		m.to = c
@@ -272,30 +273,32 @@ func (f *frontends) offerLocked(c *frontendConn) {
 //     accepted (Destination.cpp, HandleDatabaseStoreMessage), so the peer sends to a router that
 //     cannot decrypt its messages, until it gets a newer LeaseSet. We therefore do not ping
 //     before the session is certainly old enough.
-//   - Beyond that, the new session replaces the old one, along with the bundled LeaseSet if that
-//     is newer. Streams and the pong switch before their next packet (Streaming.cpp,
-//     SendPackets). The draining router's messages stay readable only until the old session's
-//     tags are purged, within about a minute, so nothing more may be sent through it.
+//
+//   - Beyond that, the new session replaces the old one, along with the bundled LeaseSet if that is
+//     newer. Streams and the pong switch before their next packet (Streaming.cpp, SendPackets). The
+//     draining router's messages stay readable only until the old session's tags are purged, within
+//     about a minute, so nothing more may be sent through it.
 
 const (
-	// sessionAge is how long a peer must have used a frontend before it can migrate: 120 s, plus a
-	// margin for clocks that count whole seconds.
-	sessionAge = 123 * time.Second
+	// minSessionAge is how long a peer must have used a frontend before it can migrate: 120 s, plus
+	// a margin for clocks that count whole seconds.
+	minSessionAge = 123 * time.Second
 	// drainPingDelay is the delay from the start of a drain to the first ping. By then all other
-	// routers have newer LeaseSets than the draining one; otherwise the peer would keep sending
-	// there, with a session that it does not know. The leader, or its successor, issues them
-	// immediately. There is no hurry, since the draining router keeps serving.
+	// routers have newer LeaseSets than the draining one; otherwise the peer would keep sending to
+	// the draining router, with a session that this router does not know. The leader, or its
+	// successor, issues those LeaseSets immediately. The delay is harmless, since the draining
+	// router keeps serving.
 	drainPingDelay = 10 * time.Second
-	// stragglerTime is how long a migrated peer's packets may still arrive through the draining
+	// stragglerWindow is how long a migrated peer's packets may still arrive through the draining
 	// frontend without moving the peer back.
-	stragglerTime = 5 * time.Second
+	stragglerWindow = 5 * time.Second
 )
 
 // setDraining starts or cancels a frontend's drain. It runs on the goroutine that reads the
 // connection.
 func (c *frontendConn) setDraining(draining bool) {
 	f := c.frontends
-	defer f.host.contain("peers stay with a frontend that drains")
+	defer f.host.recoverPanic("peers stay with a frontend that drains")
 	f.host.log.Info("frontend drains", "frontend", c.name(), "draining", draining)
 	f.mu.Lock()
 	c.draining = draining
@@ -303,7 +306,7 @@ func (c *frontendConn) setDraining(draining bool) {
 	if draining {
 		f.migrateFromDraining(c)
 	} else {
-		f.stayWith(c)
+		f.cancelDrain(c)
 	}
 }
 
@@ -316,10 +319,10 @@ func (f *frontends) migrateFromDraining(c *frontendConn) {
 	for _, p := range peers {
 		p.roundTrip = p.measured
 		switch {
-		case p.conn != c || (p.migration != nil && p.migration.drains):
-		case p.migration != nil && !p.migration.arrived: // it was migrating to c
+		case p.conn != c || (p.migration != nil && p.migration.draining):
+		case p.migration != nil && !p.migration.arrived: // the peer was migrating to c
 			f.retargetLocked(p.migration, f.chooseLocked(p.hash, nil), now)
-		case f.isWorthMovingLocked(p, now):
+		case f.shouldMigrateLocked(p, now):
 			f.migrateDrainingLocked(p.peer, now)
 		}
 	}
@@ -329,16 +332,16 @@ func (f *frontends) migrateFromDraining(c *frontendConn) {
 // migrateDrainingLocked moves p off its draining frontend. The first ping is due once its session
 // is old enough and a frontend can send it.
 func (f *frontends) migrateDrainingLocked(p *peer, now time.Time) {
-	if p.migration != nil { // it has only just arrived here; its streams will follow
+	if p.migration != nil { // the peer has only just arrived here; its streams will follow
 		f.endMigrationLocked(p.migration)
 	}
-	due := now.Add(sessionAge)
+	due := now.Add(minSessionAge)
 	if !p.joined.IsZero() {
-		due = later(p.joined.Add(sessionAge), now.Add(drainPingDelay))
+		due = later(p.joined.Add(minSessionAge), now.Add(drainPingDelay))
 	}
-	m := f.migrationOfLocked(p)
-	m.drains, m.to, m.silent = true, f.chooseUndrainedLocked(p), -1
-	m.until, m.notBefore = now.Add(forever), due
+	m := f.ensureMigrationLocked(p)
+	m.draining, m.to, m.silent = true, f.chooseUndrainedLocked(p), -1
+	m.deadline, m.notBefore = now.Add(forever), due
 	f.scheduleLocked(&m.task, due)
 }
 
@@ -347,22 +350,22 @@ const forever = 365 * 24 * time.Hour
 
 // chooseUndrainedLocked returns the frontend to move p to from a draining one, or nil.
 func (f *frontends) chooseUndrainedLocked(p *peer) *frontendConn {
-	if c := f.chooseLocked(p.hash, nil); c != nil && c.reluctance() == 0 {
+	if c := f.chooseLocked(p.hash, nil); c != nil && c.penalty() == 0 {
 		return c
 	}
 	return nil
 }
 
-// stayWith cancels the migrations of peers that are still on c, which has stopped draining.
-func (f *frontends) stayWith(c *frontendConn) {
+// cancelDrain cancels the migrations of peers that are still on c, which has stopped draining.
+func (f *frontends) cancelDrain(c *frontendConn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, m := range f.migrations {
-		if m.drains && !m.arrived && m.from == c {
+		if m.draining && !m.arrived && m.from == c {
 			f.endMigrationLocked(m)
 		}
 	}
-	f.offerLocked(c) // to the peers of other draining frontends
+	f.offerLocked(c) // c is available to the peers of other draining frontends
 }
 
 func later(a, b time.Time) time.Time {
@@ -376,15 +379,15 @@ func later(a, b time.Time) time.Time {
 func (f *frontends) advanceLocked(p *peer, c *frontendConn, now time.Time) {
 	m := p.migration
 	switch {
-	case m.drains && c.draining && !m.arrived: // still on the draining frontend
+	case m.draining && c.draining && !m.arrived: // still on the draining frontend
 		m.from = c
-	case m.drains && c.draining: // it went back
+	case m.draining && c.draining: // the peer returned to the draining frontend
 		f.endMigrationLocked(m)
 	case m.arrived:
 		m.from, m.to = c, c
 	default:
-		if m.drains {
-			p.leftUntil = now.Add(max(stragglerTime, 2*p.roundTrip))
+		if m.draining {
+			p.leftUntil = now.Add(max(stragglerWindow, 2*p.roundTrip))
 		}
 		if f.host.stack() == nil {
 			f.endMigrationLocked(m)
@@ -399,21 +402,21 @@ func (f *frontends) arriveLocked(m *migration, c *frontendConn, now time.Time) {
 	m.arrived, m.from, m.to = true, c, c
 	m.pings = 0
 	due := now
-	if m.drains {
-		m.since, m.until = now, now.Add(migrationTimeout)
+	if m.draining {
+		m.since, m.deadline = now, now.Add(migrationTimeout)
 		due = now.Add(max(resumeCheckDelay, 2*m.peer.roundTrip))
 	}
 	f.scheduleLocked(&m.task, due)
 }
 
-// decide returns what to do about a migration that is due.
+// decide returns the next action for a migration that is due.
 func (m *migration) decide(now time.Time) decision {
 	switch {
-	case !now.Before(m.until):
+	case !now.Before(m.deadline):
 		return giveUp
 	case m.arrived:
 		return nudgeStreams
-	case m.awaitsStatus:
+	case m.awaitingStatus:
 		return assumePingSent
 	case m.to == nil || !m.to.up():
 		return awaitFrontend
@@ -421,7 +424,7 @@ func (m *migration) decide(now time.Time) decision {
 		return awaitLeaseSet
 	case !m.task.reserved:
 		return reserveMoment
-	case m.pinged && !m.drains:
+	case m.pinged && !m.draining:
 		return pingAndNudge
 	}
 	return sendPing
@@ -429,8 +432,8 @@ func (m *migration) decide(now time.Time) decision {
 
 // A peer accepts a ping's LeaseSet only if it is newer than the one that it holds, which is the
 // lost router's last or one from an earlier ping. Otherwise the peer combines one router's session
-// with another's leases, and nothing passes until it can migrate again, 120 s later. So a ping
-// waits until its router has a newer LeaseSet, or uses another router that has one.
+// with another's leases, and no traffic passes until it can migrate again, 120 s later. A ping
+// therefore waits until its router has a newer LeaseSet, or uses another router that has one.
 
 // setPublished records the date of the LeaseSet that the frontend's router has.
 func (c *frontendConn) setPublished(published uint32) {
@@ -439,8 +442,8 @@ func (c *frontendConn) setPublished(published uint32) {
 	c.published = published
 }
 
-// mayHold records that the peer may hold the LeaseSet of c's router.
-func (m *migration) mayHold(c *frontendConn) {
+// noteLeaseSetOf records that the peer may hold the LeaseSet of c's router.
+func (m *migration) noteLeaseSetOf(c *frontendConn) {
 	if c != nil {
 		m.newest = max(m.newest, c.published)
 	}
@@ -454,16 +457,16 @@ func (c *frontendConn) hasNewer(m *migration) bool {
 
 // lacksLeaseSet reports whether a ping has to wait for a newer LeaseSet.
 func (m *migration) lacksLeaseSet(now time.Time) bool {
-	return !m.drains && !m.pinged && !m.to.hasNewer(m) && (m.leaseSetBy.IsZero() || now.Before(m.leaseSetBy))
+	return !m.draining && !m.pinged && !m.to.hasNewer(m) && (m.leaseSetDeadline.IsZero() || now.Before(m.leaseSetDeadline))
 }
 
 // awaitLeaseSetLocked schedules a ping that is waiting for a newer LeaseSet, through another
 // frontend if that has one.
 func (f *frontends) awaitLeaseSetLocked(m *migration, now time.Time) {
-	if m.leaseSetBy.IsZero() {
-		m.leaseSetBy = now.Add(leaseSetTimeout)
+	if m.leaseSetDeadline.IsZero() {
+		m.leaseSetDeadline = now.Add(leaseSetTimeout)
 	}
-	if !now.Before(m.leaseSetBy.Add(leaseSetSwitchDelay - leaseSetTimeout)) {
+	if !now.Before(m.leaseSetDeadline.Add(leaseSetSwitchDelay - leaseSetTimeout)) {
 		if other := f.nextTargetLocked(m, func(c *frontendConn) bool { return c.hasNewer(m) }); other != nil {
 			f.retargetLocked(m, other, now)
 			return
@@ -472,15 +475,15 @@ func (f *frontends) awaitLeaseSetLocked(m *migration, now time.Time) {
 	f.scheduleLocked(&m.task, now.Add(firstPingDelay))
 }
 
-// nextTargetLocked returns the frontend to try after m's has failed, or nil. It cycles by
-// descending rank through those that accept new peers and satisfy fits. Each gets a turn, since
-// i2pd 2.58 sends nothing for two minutes after an unanswered ping.
+// nextTargetLocked returns the frontend to try after m's target has failed, or nil. It cycles by
+// descending rank through those that accept new peers and satisfy fits. Each is tried in turn,
+// since i2pd 2.58 sends nothing for two minutes after an unanswered ping.
 func (f *frontends) nextTargetLocked(m *migration, fits func(*frontendConn) bool) *frontendConn {
 	var next *frontendConn
 	hash := m.peer.hash
 	own := m.to.rank(hash)
 	for _, c := range f.conns {
-		if !c.up() || c == m.to || c.reluctance() > 0 || !fits(c) {
+		if !c.up() || c == m.to || c.penalty() > 0 || !fits(c) {
 			continue
 		}
 		// Lower ranks come first; the difference wraps around for higher ones.
@@ -493,17 +496,17 @@ func (f *frontends) nextTargetLocked(m *migration, fits func(*frontendConn) bool
 
 func anyFrontend(*frontendConn) bool { return true }
 
-// retargetLocked sends further pings through c. The first again goes alone.
+// retargetLocked sends further pings through c. Again, no other packet may accompany the first one.
 func (f *frontends) retargetLocked(m *migration, c *frontendConn, now time.Time) {
 	due := later(m.task.due, now)
-	if m.awaitsStatus {
+	if m.awaitingStatus {
 		due = now
 	}
-	if m.awaitsStatus || m.pinged {
-		m.mayHold(m.to)
+	if m.awaitingStatus || m.pinged {
+		m.noteLeaseSetOf(m.to)
 	}
-	m.to, m.awaitsStatus, m.pinged = c, false, false
-	if !m.drains {
+	m.to, m.awaitingStatus, m.pinged = c, false, false
+	if !m.draining {
 		m.peer.conn = c
 	}
 	f.scheduleLocked(&m.task, due)
@@ -513,19 +516,19 @@ func (f *frontends) retargetLocked(m *migration, c *frontendConn, now time.Time)
 func (f *frontends) scheduleNextLocked(m *migration, now time.Time) {
 	m.pings++
 	m.task.reserved = false
-	wait := pingWait(m.pings, m.peer.roundTrip)
-	if m.drains && !m.arrived {
-		wait = maxPingWait + rand.N(drainPingJitter)
+	wait := pingBackoff(m.pings, m.peer.roundTrip)
+	if m.draining && !m.arrived {
+		wait = maxPingInterval + rand.N(drainPingJitter)
 	}
 	due := now.Add(wait)
-	if due.After(m.until) {
-		due = m.until
+	if due.After(m.deadline) {
+		due = m.deadline
 	}
 	f.scheduleLocked(&m.task, due)
 }
 
-// nudge makes the peer's streams that have been silent since then send something. It finishes the
-// migration if there are none.
+// nudge makes each of the peer's streams send a packet if it has been silent since the given time.
+// It finishes the migration if there are no such streams.
 func (f *frontends) nudge(m *migration, since time.Time) {
 	silent := 0
 	if stack := f.host.stack(); stack != nil {
@@ -534,23 +537,23 @@ func (f *frontends) nudge(m *migration, since time.Time) {
 	now := time.Now()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if m.peer.migration != m || !since.Equal(m.since) { // it has finished or restarted
+	if m.peer.migration != m || !since.Equal(m.since) { // the migration has finished or restarted
 		return
 	}
 	f.countSilentLocked(m, silent, now)
 	switch {
 	case m.arrived && silent == 0:
 		f.endMigrationLocked(m)
-	case m.task.place == 0: // it was not scheduled for another reason
+	case m.task.place == 0: // the task was not scheduled for another reason
 		f.scheduleNextLocked(m, now)
 	}
 }
 
 // countSilentLocked records how many of the peer's streams are still silent.
 func (f *frontends) countSilentLocked(m *migration, silent int, now time.Time) {
-	if (silent < m.silent || m.silent < 0 && m.streamHeard) && !m.resumed {
+	if (silent < m.silent || m.silent < 0 && m.gotStreamPacket) && !m.resumed {
 		m.resumed = true
-		if !m.drains {
+		if !m.draining {
 			f.stalls.add(now.Sub(m.lostAt))
 		}
 	}
@@ -560,11 +563,11 @@ func (f *frontends) countSilentLocked(m *migration, silent int, now time.Time) {
 // pingStatus handles the router's status for a ping; err is nil if it was sent.
 func (c *frontendConn) pingStatus(id uint32, err error) {
 	f := c.frontends
-	defer f.host.contain("the status of a ping is ignored")
+	defer f.host.recoverPanic("the status of a ping is ignored")
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	m := f.migrations[id]
-	if m == nil || m.to != c || m.arrived || !m.awaitsStatus {
+	if m == nil || m.to != c || m.arrived || !m.awaitingStatus {
 		return
 	}
 	if err == nil {
@@ -574,12 +577,12 @@ func (c *frontendConn) pingStatus(id uint32, err error) {
 }
 
 // pingSentLocked records a ping's outcome. A peer of a lost frontend is pinged through another
-// router if this one failed, for example in the lookup, or has had enough time: i2pd 2.58 sends
-// only one ping, which may be lost.
+// router if this one failed, for example in the lookup, or has used up its attempts: i2pd 2.58
+// sends only one ping, which may be lost.
 func (f *frontends) pingSentLocked(m *migration, ok bool, now time.Time) {
-	m.awaitsStatus, m.pinged, m.everPinged = false, m.pinged || ok, m.everPinged || ok
+	m.awaitingStatus, m.pinged, m.everPinged = false, m.pinged || ok, m.everPinged || ok
 	f.scheduleNextLocked(m, now)
-	if m.drains || ok && m.pings < len(pingWaits) {
+	if m.draining || ok && m.pings < len(pingIntervals) {
 		return
 	}
 	if other := f.nextTargetLocked(m, anyFrontend); other != nil {
@@ -601,15 +604,16 @@ func (f *frontends) giveUpLocked(m *migration) {
 	f.endMigrationLocked(m)
 }
 
-// StallStats describe how long streams stalled when their remote's frontend was lost. A remote with
-// streams counts once per loss.
+// StallStats describe how long streams stalled when their visitor's frontend was lost. A visitor
+// with streams counts once per loss.
 type StallStats struct {
-	// Resumed counts remotes with at least one resumed stream. A remote's streams share a session.
+	// Resumed counts visitors with at least one resumed stream. A visitor's streams share a
+	// session.
 	Resumed uint64
-	// P50 and Max measure from the loss to a stream's first packet, over the last 100 resumed
-	// remotes.
+	// P50 and Max are the median and maximum time from the loss to a stream's first packet, over
+	// the last 100 resumed visitors.
 	P50, Max time.Duration
-	// Unreachable counts remotes that did not respond within 5 min; on stock routers, those that
+	// Unreachable counts visitors that did not respond within 5 min; on stock routers, those that
 	// publish no LeaseSet or have left. Broken counts those that responded, but had a stream that
 	// did not.
 	Unreachable, Broken uint64
@@ -618,7 +622,7 @@ type StallStats struct {
 // stalls holds StallStats and their samples.
 type stalls struct {
 	StallStats
-	last [100]time.Duration // a ring
+	last [100]time.Duration // ring buffer
 }
 
 func (s *stalls) add(stall time.Duration) {

@@ -96,7 +96,7 @@ func TestPingSchedule(t *testing.T) {
 		for i := range want {
 			want[i] *= time.Millisecond
 		}
-		for last := want[len(want)-1] + maxPingWait; last < migrationTimeout; last += maxPingWait {
+		for last := want[len(want)-1] + maxPingInterval; last < migrationTimeout; last += maxPingInterval {
 			want = append(want, last)
 		}
 		if !slices.Equal(at, want) {
@@ -429,7 +429,7 @@ func TestNothingIsSentBeforeThePing(t *testing.T) {
 		time.Sleep(time.Second)
 		lostAt = time.Now()
 		r.frontends[0].Kill()
-		for _, want := range []sent{{firstPingDelay, true}, {firstPingDelay + pingWaits[0], true}, {firstPingDelay + pingWaits[0], false}} {
+		for _, want := range []sent{{firstPingDelay, true}, {firstPingDelay + pingIntervals[0], true}, {firstPingDelay + pingIntervals[0], false}} {
 			if got := <-first; got != want {
 				t.Errorf("sent %+v, want %+v", got, want)
 			}
@@ -458,7 +458,7 @@ func TestNothingIsSentWhileThePingWaits(t *testing.T) {
 		if f := r.host.Stats().Frontends[1]; f.Out != before.Out || f.Hellos != 0 {
 			t.Errorf("%+v", f)
 		}
-		time.Sleep(firstPingDelay + pingWaits[0])
+		time.Sleep(firstPingDelay + pingIntervals[0])
 		write(t, conn, i2p.NewAddr(to, 1), "x")
 		if f := r.host.Stats().Frontends[1]; f.Hellos != 1 || f.Out == before.Out {
 			t.Errorf("after the lookup: %+v", f)
@@ -513,7 +513,7 @@ func TestYoungSessionsArePingedWhenTheyAreOld(t *testing.T) {
 		}
 		near.Write([]byte("word"))
 		io.ReadFull(far, make([]byte, 4))
-		if age := time.Since(began); age < sessionAge || age > sessionAge+time.Second {
+		if age := time.Since(began); age < minSessionAge || age > minSessionAge+time.Second {
 			t.Errorf("went on after %v", age)
 		}
 		if s := r.host.Stats(); s.Frontends[1].Hellos != 1 {
@@ -632,7 +632,7 @@ func TestEachPingBringsANewerLeaseSet(t *testing.T) {
 		if at < 0 {
 			t.Fatalf("no ping by the second: %v", *pings)
 		}
-		if when := (*pings)[at].at; when < renewed || when > renewed+maxPingWait {
+		if when := (*pings)[at].at; when < renewed || when > renewed+maxPingInterval {
 			t.Errorf("a ping went out after %v, the router's LeaseSet was newer after %v", when, renewed)
 		}
 	})
@@ -652,7 +652,7 @@ func TestAllFrontendsPingInTurn(t *testing.T) {
 		time.Sleep(migrationTimeout)
 		synctest.Wait()
 		var order []int
-		for _, s := range (*pings)[len(pingWaits)-1:] {
+		for _, s := range (*pings)[len(pingIntervals)-1:] {
 			order = append(order, s.frontend)
 		}
 		want := r.byRank(remote)
@@ -694,7 +694,7 @@ func TestASessionWithAFrontendThatCameBackIsYoung(t *testing.T) {
 		time.Sleep(migrationTimeout)
 		synctest.Wait()
 		// The pong was a minute ago.
-		if want := sessionAge - time.Minute; len(*pings) == 0 || (*pings)[0].at < want-time.Second || (*pings)[0].at > want+time.Second {
+		if want := minSessionAge - time.Minute; len(*pings) == 0 || (*pings)[0].at < want-time.Second || (*pings)[0].at > want+time.Second {
 			t.Errorf("pings %v, want the first after %v", *pings, want)
 		}
 	})
@@ -712,7 +712,7 @@ func TestPingsLastAsLongAsStreams(t *testing.T) {
 		time.Sleep(streamMigrationTimeout + time.Minute)
 		synctest.Wait()
 		last := (*pings)[len(*pings)-1].at
-		if last < streamMigrationTimeout-maxPingWait || last > streamMigrationTimeout {
+		if last < streamMigrationTimeout-maxPingInterval || last > streamMigrationTimeout {
 			t.Errorf("the last ping after %v, want about %v", last, streamMigrationTimeout)
 		}
 		if s := r.host.Stats(); s.Stalls.Unreachable != 1 || s.Stranded != 0 {

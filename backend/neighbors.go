@@ -13,11 +13,11 @@ import (
 )
 
 // Neighbors connects the Hosts of one process, each with a different Destination. They exchange
-// packets without a router, as Destinations on one stock router do, which is free and unaffected by
-// router failures. They also take turns starting sessions with the same remote. The zero value is
-// empty and ready to use.
+// packets without a router, as Destinations on one stock router do, which uses no bandwidth and is
+// unaffected by router failures. They also take turns starting sessions with the same peer. The
+// zero value is empty and ready to use.
 type Neighbors struct {
-	// Apart makes them reach each other through the network anyway.
+	// Apart makes the Hosts reach each other through the network instead of directly.
 	Apart bool
 
 	mu    sync.RWMutex
@@ -27,10 +27,11 @@ type Neighbors struct {
 	turns   map[i2p.Hash]time.Time // when the next session with a peer may begin
 }
 
-// sessionGap separates two sessions that neighbors start with one peer. Recent i2pd accepts one new
-// session per 200 ms and Destination, and drops the rest; a dial then fails, and pings are useless
-// for two minutes. Tunnel delays vary, so with gaps of 250 ms two of eight still collided.
-const sessionGap = 500 * time.Millisecond
+// sessionInterval separates two sessions that neighbors start with one peer. Recent i2pd accepts
+// one new session per 200 ms and Destination, and drops the rest; a dial then fails, and pings are
+// useless for two minutes. Tunnel delays vary, so with an interval of 250 ms, two of eight sessions
+// still collided.
+const sessionInterval = 500 * time.Millisecond
 
 // maxTurns is the number of turns at which expired ones are purged.
 const maxTurns = 1024
@@ -80,7 +81,7 @@ func (n *Neighbors) reserveTurn(peer i2p.Hash, at time.Time) time.Time {
 		n.turns = map[i2p.Hash]time.Time{}
 	}
 	at = later(at, n.turns[peer])
-	n.turns[peer] = at.Add(sessionGap)
+	n.turns[peer] = at.Add(sessionInterval)
 	return at
 }
 
@@ -97,7 +98,7 @@ func (n *Neighbors) awaitTurn(ctx context.Context, peer i2p.Hash) error {
 	}
 }
 
-// localHost returns the Host of this process that has a Destination, or nil.
+// localHost returns the Host in this process that serves the given Destination, or nil.
 func (h *Host) localHost(to i2p.Hash) *Host {
 	if self := h.self.Load(); self != nil && self.hash == to {
 		return h
@@ -105,8 +106,8 @@ func (h *Host) localHost(to i2p.Hash) *Host {
 	return h.cfg.Neighbors.find(to)
 }
 
-// maxLooped bounds the bytes that wait in a loopback.
-const maxLooped = 4 << 20
+// maxLoopbackBytes limits the bytes queued in a loopback.
+const maxLoopbackBytes = 4 << 20
 
 // A loopback queues packets that a Host of this process sends to the Destination. The sender is a
 // neighbor or the Host itself: some programs have several sessions on one Destination, or test
@@ -119,14 +120,14 @@ type loopback struct {
 	running bool
 }
 
-// loopIn delivers p on another goroutine, since the sender may hold locks that the receiver needs.
-// It drops p if the queue is full.
-func (h *Host) loopIn(p sam.Packet) error {
+// deliverLocal delivers p on another goroutine, since the sender may hold locks that the receiver
+// needs. It drops p if the queue is full.
+func (h *Host) deliverLocal(p sam.Packet) error {
 	p.Data = bytes.Clone(p.Data)
 	l := &h.loopback
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.bytes+len(p.Data) > maxLooped {
+	if l.bytes+len(p.Data) > maxLoopbackBytes {
 		h.overflow.Add(1)
 		return nil
 	}
@@ -134,24 +135,24 @@ func (h *Host) loopIn(p sam.Packet) error {
 	l.waiting = append(l.waiting, p)
 	if !l.running {
 		l.running = true
-		go h.receiveLooped()
+		go h.drainLoopback()
 	}
 	return nil
 }
 
-// receiveLooped delivers queued packets until there are none.
-func (h *Host) receiveLooped() {
+// drainLoopback delivers queued packets until there are none.
+func (h *Host) drainLoopback() {
 	for {
 		p, ok := h.loopback.next()
 		if !ok {
 			return
 		}
-		h.receiveOneLooped(p)
+		h.receiveLocal(p)
 	}
 }
 
-func (h *Host) receiveOneLooped(p sam.Packet) {
-	defer h.contain("one packet is dropped")
+func (h *Host) receiveLocal(p sam.Packet) {
+	defer h.recoverPanic("one packet is dropped")
 	if p.Protocol == ProtocolStreaming {
 		h.receiveStream(nil, p)
 	} else {

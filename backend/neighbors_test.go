@@ -121,10 +121,10 @@ func TestTooMuchToSelf(t *testing.T) {
 	}
 	h.loopback.running = true // nobody takes any
 	const size = 1 << 10
-	for range maxLooped/size + 3 {
-		h.loopIn(sam.Packet{Data: make([]byte, size)})
+	for range maxLoopbackBytes/size + 3 {
+		h.deliverLocal(sam.Packet{Data: make([]byte, size)})
 	}
-	if got := h.overflow.Load(); got != 3 || h.loopback.bytes != maxLooped {
+	if got := h.overflow.Load(); got != 3 || h.loopback.bytes != maxLoopbackBytes {
 		t.Errorf("%d dropped, %d bytes wait", got, h.loopback.bytes)
 	}
 }

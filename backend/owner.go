@@ -15,8 +15,8 @@ import (
 )
 
 // viaOwner is the transport of one of several backends on Onelease routers. The Destination's owner
-// is this process or another, and may change while streams are open. While it is another, the local
-// Endpoint knows no peers.
+// is this process or another, and may change while streams are open. While another process is the
+// owner, the local Endpoint has no peers.
 type viaOwner struct {
 	ownRouters
 	port *dispatch.Port
@@ -25,7 +25,8 @@ type viaOwner struct {
 	found lru.Cache[i2p.Hash, *datagram.Sender] // saves a lookup for each reply to a Datagram3
 }
 
-// A remoteSession is the via of a packet from a remote owner: its sam.Packet.Anonymous.
+// A remoteSession is the via value of a packet from an owner in another process. It holds the
+// packet's sam.Packet.Anonymous.
 type remoteSession uint32
 
 func newViaOwner(h *Host) *viaOwner {
@@ -68,9 +69,9 @@ func (o *viaOwner) EndOrphans(records map[uint32][]byte) {
 // SetIDKey implements dispatch.User.
 func (o *viaOwner) SetIDKey(key []byte) error { return o.host.adoptKey(key) }
 
-func (o *viaOwner) heardStream(from *streaming.Remote, via any) {
+func (o *viaOwner) noteStream(from *streaming.Remote, via any) {
 	if session, remote := via.(remoteSession); !remote {
-		o.ownRouters.heardStream(from, via)
+		o.ownRouters.noteStream(from, via)
 	} else if session != 0 {
 		o.port.Notify(sam.PeerEvent{Type: sam.PeerIdentified, Peer: from.Hash, ID: uint32(session)})
 	}
@@ -89,7 +90,7 @@ func (o *viaOwner) reach(ctx context.Context, to *streaming.Remote) error {
 	if _, _, err := o.port.Lookup(ctx, to.Hash.Base32()); errors.Is(err, sam.ResultKeyNotFound) || errors.Is(err, i2p.ErrUnsupported) {
 		return err
 	}
-	return nil // the SYN is retransmitted, also to the next owner
+	return nil // the SYN is retransmitted, to the next owner if necessary
 }
 
 func (o *viaOwner) lookup(ctx context.Context, name string, _ bool) (i2p.Destination, i2p.Mapping, error) {

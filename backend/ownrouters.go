@@ -54,7 +54,7 @@ func (r ownRouters) Receive(p endpoint.Packet) {
 }
 
 func (r ownRouters) receive(via any, p sam.Packet) {
-	defer r.host.contain("one packet is dropped")
+	defer r.host.recoverPanic("one packet is dropped")
 	if p.Protocol == ProtocolStreaming {
 		r.host.receiveStream(via, p)
 	} else {
@@ -62,7 +62,7 @@ func (r ownRouters) receive(via any, p sam.Packet) {
 	}
 }
 
-// A pathLink passes what streams know of a path to the Endpoint.
+// A pathLink passes the streams' observations about a path to the Endpoint.
 type pathLink struct{ streamLink }
 
 func (l pathLink) PathFailed(to *streaming.Remote) { l.cfg.Endpoint.Reroute(to.Hash) }
@@ -81,8 +81,7 @@ var (
 	_ streaming.MeteredLink = pathLink{}
 )
 
-// senderOf returns the owner of the session that a packet arrived through. Stock routers do not
-// report it.
+// senderOf returns the peer whose session a packet arrived through. Stock routers do not report it.
 func senderOf(via any, p *sam.Packet) streaming.Sender {
 	switch via := via.(type) {
 	case *endpoint.Peer:
@@ -108,15 +107,15 @@ func (r ownRouters) Moved(peer i2p.Hash, lost time.Time) {
 	}
 }
 
-func (r ownRouters) heardStream(from *streaming.Remote, via any) {
+func (r ownRouters) noteStream(from *streaming.Remote, via any) {
 	r.endpoint.Identify(via.(*endpoint.Peer), from.Hash)
 }
 
-func (r ownRouters) heardDatagram(_ any, from i2p.Hash, sender *datagram.Sender, port uint16) *Addr {
+func (r ownRouters) noteDatagram(_ any, from i2p.Hash, sender *datagram.Sender, port uint16) *Addr {
 	return newAddr(from, sender, port)
 }
 
-func (r ownRouters) heardRaw(any) {}
+func (r ownRouters) noteRaw(any) {}
 
 func (r ownRouters) sendStream(to *streaming.Remote, fromPort, toPort uint16, packet []byte) error {
 	return r.endpoint.Deliver(to.Hash, payload.Payload{FromPort: fromPort, ToPort: toPort, Protocol: ProtocolStreaming, Data: packet})

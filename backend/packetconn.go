@@ -20,7 +20,8 @@ const lookupTimeout = 30 * time.Second
 type packetConn struct {
 	host *Host
 	tap  *tap
-	// kindOf, if set, returns the kind of datagrams to a peer; else it is the tap's.
+	// kindOf, if set, returns the kind of datagram to send to a peer. Otherwise the tap's kind is
+	// used.
 	kindOf func(to *Addr) Kind
 
 	closeOnce   sync.Once
@@ -42,14 +43,14 @@ func newPacketConn(h *Host, kind Kind, port uint16) *packetConn {
 	}
 	c.tap = &tap{
 		match:   Match{Kind: kind, Protocol: uint8(kind), Port: port},
-		deliver: c.take,
-		end:     func() { c.Close() },
+		deliver: c.enqueue,
+		onStop:  func() { c.Close() },
 	}
 	return c
 }
 
-// take queues a message, or counts it if there is no room.
-func (c *packetConn) take(m Message) {
+// enqueue queues a message, or drops and counts it if there is no room.
+func (c *packetConn) enqueue(m Message) {
 	from := m.Peer
 	if from == nil {
 		from = c.rawAddr(m.FromPort)
@@ -91,8 +92,8 @@ func (c *packetConn) ReadFrom(p []byte) (int, net.Addr, error) {
 		// As in package net, a past deadline or a closed connection fails the read even if a
 		// datagram is queued.
 		passed := c.read.wait()
-		if err := c.ended(passed); err != nil {
-			return 0, nil, c.fail("read", nil, err)
+		if err := c.interruptErr(passed); err != nil {
+			return 0, nil, c.opError("read", nil, err)
 		}
 		if n, from, ok := c.pop(p); ok {
 			return n, from, nil
@@ -105,7 +106,8 @@ func (c *packetConn) ReadFrom(p []byte) (int, net.Addr, error) {
 	}
 }
 
-func (c *packetConn) ended(passed <-chan struct{}) error {
+// interruptErr returns an error if c is closed or the deadline has passed.
+func (c *packetConn) interruptErr(passed <-chan struct{}) error {
 	switch {
 	case syncutil.IsClosed(c.closed):
 		return net.ErrClosed
@@ -128,21 +130,21 @@ func (c *packetConn) pop(p []byte) (int, *Addr, bool) {
 // WriteTo sends a datagram.
 func (c *packetConn) WriteTo(p []byte, addr net.Addr) (int, error) {
 	passed := c.write.wait()
-	if err := c.ended(passed); err != nil {
-		return 0, c.fail("write", addr, err)
+	if err := c.interruptErr(passed); err != nil {
+		return 0, c.opError("write", addr, err)
 	}
 	to, ok := addr.(*Addr)
 	if !ok || to == nil {
-		return 0, c.fail("write", addr, fmt.Errorf("address is a %T, want an *i2p.Addr", addr))
+		return 0, c.opError("write", addr, fmt.Errorf("address is a %T, want an *i2p.Addr", addr))
 	}
 	if to.Destination.IsZero() {
 		var err error
 		if to, err = c.lookUp(to, passed); err != nil {
-			return 0, c.fail("write", addr, err)
+			return 0, c.opError("write", addr, err)
 		}
 	}
 	if err := c.host.SendMessage(c.message(p, to), SendOptions{}); err != nil {
-		return 0, c.fail("write", addr, err)
+		return 0, c.opError("write", addr, err)
 	}
 	return len(p), nil
 }
@@ -155,7 +157,7 @@ func (c *packetConn) message(p []byte, to *Addr) Message {
 	return Message{Kind: m.Kind, Protocol: m.Protocol, FromPort: m.Port, ToPort: to.Port, Peer: to, Data: p}
 }
 
-// lookUp completes an address. It is canceled by the write deadline or by Close.
+// lookUp fills in the Destination of an address. It is canceled by the write deadline or by Close.
 func (c *packetConn) lookUp(to *Addr, passed <-chan struct{}) (*Addr, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
@@ -169,18 +171,18 @@ func (c *packetConn) lookUp(to *Addr, passed <-chan struct{}) (*Addr, error) {
 		}
 		cancel()
 	}()
-	full, err := c.host.complete(ctx, to)
+	full, err := c.host.resolveAddr(ctx, to)
 	cancel()
 	<-watcher
-	if ended := c.ended(passed); err != nil && ended != nil {
-		return nil, ended
+	if interrupted := c.interruptErr(passed); err != nil && interrupted != nil {
+		return nil, interrupted
 	}
 	return full, err
 }
 
 // Close frees the port and unblocks all calls. A second Close returns net.ErrClosed.
 func (c *packetConn) Close() error {
-	err := c.fail("close", nil, net.ErrClosed)
+	err := c.opError("close", nil, net.ErrClosed)
 	c.closeOnce.Do(func() {
 		c.host.ports.close(c.tap)
 		close(c.closed)
@@ -213,13 +215,13 @@ func (c *packetConn) SetWriteDeadline(t time.Time) error { return c.setDeadline(
 
 func (c *packetConn) setDeadline(d *deadline, t time.Time) error {
 	if syncutil.IsClosed(c.closed) {
-		return c.fail("set", nil, net.ErrClosed)
+		return c.opError("set", nil, net.ErrClosed)
 	}
 	d.set(t)
 	return nil
 }
 
-func (c *packetConn) fail(op string, to net.Addr, err error) error {
+func (c *packetConn) opError(op string, to net.Addr, err error) error {
 	return &net.OpError{Op: op, Net: i2p.Network, Source: c.LocalAddr(), Addr: to, Err: err}
 }
 
@@ -236,7 +238,7 @@ const (
 	// Raw carries only the payload, and does not identify its sender.
 	Raw Kind = 18
 	// Datagram2 is signed for one receiver, so it cannot be replayed to another, and may be signed
-	// by a transient key. Not all remotes accept transient keys: i2pd 2.45.1 lacks Datagram2, and
+	// by a transient key. Not all peers accept transient keys: i2pd 2.45.1 lacks Datagram2, and
 	// 2.58 prepends the offline signature to the payload if it knows our LeaseSet
 	// (libi2pd/Datagram.cpp, HandleDatagram2).
 	Datagram2 Kind = 19
@@ -245,7 +247,7 @@ const (
 
 	// UDP is not an I2CP protocol, and is only valid in ListenPacket. It matches everything that
 	// i2pd's UDP tunnels send: a Datagram or, since 2.59, a Datagram3, followed by Raw ones. A
-	// reply has the kind that the remote sent last. The sender is not authenticated; use Datagram
+	// reply has the kind that the visitor sent last. The sender is not authenticated; use Datagram
 	// or Datagram2 for that.
 	UDP Kind = 255
 )
@@ -291,13 +293,14 @@ var errKind = errors.New("no such kind of datagram: want raw, datagram, datagram
 // index returns k's index in tables by kind, and whether k is one of the four.
 func (k Kind) index() (int, bool) { return int(k - Datagram), k >= Datagram && k <= Datagram3 }
 
-// An Addr is the sender or receiver of a datagram, or an end of a stream. For the sender
-// of a Datagram3 it has a Hash and no Destination, and for that of a Raw datagram only a
-// port. Writing to an Addr that has only a Hash looks the Destination up.
+// An Addr is the sender or receiver of a datagram, or an end of a stream. The sender of a Datagram3
+// has a Hash but no Destination, and the sender of a Raw datagram has only a port. Writing to an
+// Addr that has only a Hash looks up the Destination.
 type Addr = i2p.Addr
 
-// ListenPacket opens a port for datagrams of one kind, or of all with UDP. Port 0 matches every
-// port that is not opened explicitly. It works before Run, and until the Host stops.
+// ListenPacket opens a port for datagrams of one kind, or of all kinds if kind is UDP. Port 0
+// matches every port that is not opened explicitly. It may be called before Run, and until the Host
+// stops.
 //
 // The connection is a net.PacketConn, with these particulars:
 //
@@ -312,9 +315,10 @@ type Addr = i2p.Addr
 //   - When it is closed, or the Host stops, calls return net.ErrClosed, and
 //     datagrams that were not read are lost.
 //
-// It fails with ErrPortInUse, or if nothing could ever be sent: with ErrNoSigner, or ErrConfig for
-// a Datagram from a transient key. While Credentials have no delegation, WriteTo of signed kinds
-// fails with ErrNoSigner.
+// ListenPacket fails with ErrPortInUse if the port is open. It also fails if nothing could ever be
+// sent: with ErrNoSigner if there is no key, or with ErrConfig if kind is Datagram and the key is
+// transient. While Credentials have no delegation, WriteTo fails with ErrNoSigner for the signed
+// kinds.
 func (h *Host) ListenPacket(kind Kind, port uint16) (net.PacketConn, error) {
 	if kind == UDP {
 		c, err := h.listenUDP(port)
@@ -335,8 +339,8 @@ func (h *Host) checkKind(kind Kind) error {
 	switch _, ok := kind.index(); {
 	case !ok:
 		return errKind
-	case signed && !h.cfg.signs():
-		return errUnset
+	case signed && !h.cfg.canSign():
+		return errSignerUnset
 	case kind == Datagram && h.transient():
 		return errTransient
 	}
@@ -355,13 +359,13 @@ func (h *Host) transient() bool {
 	return o != nil && o.Offline != nil
 }
 
-// A queue holds payloads and their addresses in order. It is a ring of bytes, so its memory is
+// A queue holds payloads and their addresses in order. It is a ring buffer, so its memory is
 // bounded, and it stops allocating once it has been full. It is not safe for concurrent use.
 type queue struct {
 	data       []byte
 	start, len int // of the bytes in use, which may wrap around
 
-	entries []entry // a ring too, which grows
+	entries []entry // also a ring buffer, which grows as needed
 	first   int
 	count   int
 }

@@ -17,24 +17,25 @@ type peer struct {
 	hash i2p.Hash
 	// sender has the peer's Destination. It is nil while only the hash is known; once
 	// set it does not change.
-	sender *datagram.Sender
-	heard  time.Time
+	sender   *datagram.Sender
+	lastSeen time.Time
 	// conn is the frontend that the peer's packets last arrived through, or that it is migrating
 	// to. It may be nil.
 	conn *frontendConn
 	// joined is when the first packet arrived through conn, or zero. The peer's session with that
 	// router is at least as old.
 	joined time.Time
-	// arrived is joined, or when the peer returned after a long silence. followed is when its last
-	// packet arrived through conn.
-	arrived, followed time.Time
+	// arrived equals joined, or is when the peer returned after a long silence. lastOnConn is when
+	// its last packet arrived through conn.
+	arrived, lastOnConn time.Time
 	// youngUntil is the time before which that session is certainly too young for another router to
 	// replace. It is zero if the session may predate joined, because the frontend had only recently
-	// come up. That is ruled out if the peer came from another frontend, or was pinged since the
-	// loss.
+	// come up. The session cannot predate joined if the peer came from another frontend, or was
+	// pinged since the loss.
 	youngUntil time.Time
 	migration  *migration // nil unless the peer has to change frontends
-	// roundTrip is that of its streams when its frontend was last lost or drained; 0 if unknown.
+	// roundTrip is the round-trip time of the peer's streams when its frontend was last lost or
+	// drained, or 0 if unknown.
 	roundTrip time.Duration
 	// leftUntil is the time until which packets through the draining frontend that the peer has
 	// left are ignored for routing.
@@ -52,24 +53,24 @@ type peer struct {
 	// keepAlive is due when the session is keepAliveAge old, counted from keepAliveSince.
 	keepAlive      task
 	keepAliveSince time.Time
-	// leaseSetAt is when a LeaseSet was last sent to the peer despite NoLeaseSet, and leaseSetBy
+	// leaseSetAt is when a LeaseSet was last sent to the peer despite NoLeaseSet, and leaseSetDeadline
 	// through which frontend. See needsLeaseSetLocked.
 	leaseSetAt time.Time
 	leaseSetBy *frontendConn
 
-	older, newer *peer // list links, ordered by heard
+	older, newer *peer // list links, ordered by lastSeen
 }
 
 // A peerTable holds a bounded number of peers, ordered by their last activity.
 type peerTable struct {
 	limit  int
 	byHash map[i2p.Hash]*peer
-	ends   peer // sentinel of the ring: newer is the oldest peer, older the newest
+	root   peer // sentinel of the ring: newer is the oldest peer, older the newest
 }
 
 func newPeerTable(limit int) *peerTable {
 	t := &peerTable{limit: limit, byHash: make(map[i2p.Hash]*peer)}
-	t.ends.older, t.ends.newer = &t.ends, &t.ends
+	t.root.older, t.root.newer = &t.root, &t.root
 	return t
 }
 
@@ -81,23 +82,23 @@ func (t *peerTable) touch(hash i2p.Hash, now time.Time, removed func(*peer)) *pe
 		p.unlink()
 	} else {
 		for len(t.byHash) >= t.limit {
-			t.remove(t.ends.newer, removed)
+			t.remove(t.root.newer, removed)
 		}
 		p = &peer{hash: hash}
 		p.ack = task{reason: toAck, peer: p}
 		p.keepAlive = task{reason: toKeepAlive, peer: p}
 		t.byHash[hash] = p
 	}
-	p.heard = now
-	p.older, p.newer = t.ends.older, &t.ends
+	p.lastSeen = now
+	p.older, p.newer = t.root.older, &t.root
 	p.older.newer, p.newer.older = p, p
 	return p
 }
 
-// unheardSince returns the peers that have been silent since then.
-func (t *peerTable) unheardSince(since time.Time) []*peer {
+// idleSince returns the peers that have been silent since the given time.
+func (t *peerTable) idleSince(since time.Time) []*peer {
 	var all []*peer
-	for p := t.ends.newer; p != &t.ends && p.heard.Before(since); p = p.newer {
+	for p := t.root.newer; p != &t.root && p.lastSeen.Before(since); p = p.newer {
 		all = append(all, p)
 	}
 	return all
@@ -105,7 +106,7 @@ func (t *peerTable) unheardSince(since time.Time) []*peer {
 
 // each calls do for all peers, the most recently active first.
 func (t *peerTable) each(do func(*peer)) {
-	for p := t.ends.older; p != &t.ends; p = p.older {
+	for p := t.root.older; p != &t.root; p = p.older {
 		do(p)
 	}
 }
@@ -118,27 +119,27 @@ func (t *peerTable) remove(p *peer, removed func(*peer)) {
 
 func (p *peer) unlink() { p.older.newer, p.newer.older = p.newer, p.older }
 
-// heardStream records the frontend that a stream packet arrived through. The first one after a loss
+// noteStream records the frontend that a stream packet arrived through. The first one after a loss
 // triggers an immediate check of the peer's other streams.
-func (f *frontends) heardStream(from *streaming.Remote, via any) {
+func (f *frontends) noteStream(from *streaming.Remote, via any) {
 	now := time.Now()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	p := f.heardLocked(via.(*frontendConn), from.Hash, from, now)
-	if m := p.migration; m != nil && m.arrived && !m.drains && !m.streamHeard {
-		m.streamHeard = true
+	p := f.notePacketLocked(via.(*frontendConn), from.Hash, from, now)
+	if m := p.migration; m != nil && m.arrived && !m.draining && !m.gotStreamPacket {
+		m.gotStreamPacket = true
 		f.scheduleLocked(&m.task, now)
 	}
 }
 
-// heardDatagram records the frontend that a datagram arrived through, and returns its sender's
+// noteDatagram records the frontend that a datagram arrived through, and returns its sender's
 // address.
-func (f *frontends) heardDatagram(via any, from i2p.Hash, sender *datagram.Sender, port uint16) *Addr {
+func (f *frontends) noteDatagram(via any, from i2p.Hash, sender *datagram.Sender, port uint16) *Addr {
 	now := time.Now()
 	c := via.(*frontendConn)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	p := f.heardLocked(c, from, sender, now)
+	p := f.notePacketLocked(c, from, sender, now)
 	if p.addr == nil || p.addr.Port != port || (p.addr.Destination.IsZero() && p.sender != nil) {
 		p.addr = newAddr(from, p.sender, port)
 	}
@@ -148,16 +149,16 @@ func (f *frontends) heardDatagram(via any, from i2p.Hash, sender *datagram.Sende
 	return p.addr
 }
 
-// heardRaw records the frontend that a raw datagram arrived through; see search.
-func (f *frontends) heardRaw(via any) {
+// noteRaw records the frontend that a raw datagram arrived through; see search.
+func (f *frontends) noteRaw(via any) {
 	f.mu.Lock()
 	f.searches.rawBy, f.searches.rawAt = via.(*frontendConn), time.Now()
 	f.mu.Unlock()
 }
 
-// heardLocked records that a peer's packet arrived through c. The sender is nil if the packet is
-// unauthenticated.
-func (f *frontends) heardLocked(c *frontendConn, from i2p.Hash, sender *datagram.Sender, now time.Time) *peer {
+// notePacketLocked records that a peer's packet arrived through c. The sender is nil if the packet
+// is unauthenticated.
+func (f *frontends) notePacketLocked(c *frontendConn, from i2p.Hash, sender *datagram.Sender, now time.Time) *peer {
 	if sender == nil {
 		p := f.unverified.touch(from, now, f.removedLocked)
 		f.followLocked(p, c, now)
@@ -174,7 +175,7 @@ func (f *frontends) heardLocked(c *frontendConn, from i2p.Hash, sender *datagram
 // followLocked makes c the frontend of a peer whose packet arrived through it, unless the peer has
 // just left c or is settling elsewhere, or c has been lost meanwhile.
 func (f *frontends) followLocked(p *peer, c *frontendConn, now time.Time) {
-	if !c.up() || (c.draining && now.Before(p.leftUntil)) || p.staysLocked(c, now) {
+	if !c.up() || (c.draining && now.Before(p.leftUntil)) || p.isPinnedLocked(c, now) {
 		return
 	}
 	from, pinged := p.conn, false
@@ -185,39 +186,39 @@ func (f *frontends) followLocked(p *peer, c *frontendConn, now time.Time) {
 	if from != nil && from != c {
 		f.moved++
 	}
-	if p.conn != c || p.joined.IsZero() || now.Sub(p.followed) > returnSilence {
+	if p.conn != c || p.joined.IsZero() || now.Sub(p.lastOnConn) > resettleTimeout {
 		p.arrived = now
 	}
-	p.followed = now
+	p.lastOnConn = now
 	if p.conn != c || p.joined.IsZero() {
 		p.joined, p.youngUntil = now, time.Time{}
-		if pinged || from != nil && from != c || now.Sub(c.since) > sessionAge {
-			p.youngUntil = now.Add(sessionAge)
+		if pinged || from != nil && from != c || now.Sub(c.since) > minSessionAge {
+			p.youngUntil = now.Add(minSessionAge)
 		}
 		f.keepAliveLocked(p, now)
 	}
 	p.conn = c
-	if c.draining && p.migration == nil && p.sender != nil && f.host.cfg.signs() {
+	if c.draining && p.migration == nil && p.sender != nil && f.host.cfg.canSign() {
 		f.migrateDrainingLocked(p, now)
 	}
 }
 
-// settleTime is how long a peer is answered through its new frontend, even if packets arrive
+// settleDuration is how long a peer is answered through its new frontend, even if packets arrive
 // through others. A peer that opens several streams together starts a session for each, possibly
 // with different routers. It replaces the unanswered sessions with the answered one (i2pd
 // Streaming.cpp, SendPackets: IsReadyToSend). If a second one were answered, its stream would keep
 // it forever, and no ping could replace it.
-const settleTime = 10 * time.Second
+const settleDuration = 10 * time.Second
 
-// returnSilence is the silence after which a peer settles again, even with the same frontend: i2pd
-// starts new sessions after 90 s without a message.
-const returnSilence = time.Minute
+// resettleTimeout is the idle time after which a peer settles again, even on the same frontend:
+// i2pd starts new sessions after 90 s without a message.
+const resettleTimeout = time.Minute
 
-// staysLocked reports whether p keeps its frontend although a packet arrived through c.
-func (p *peer) staysLocked(c *frontendConn, now time.Time) bool {
-	migrates := p.migration != nil && !p.migration.arrived
-	return !migrates && p.conn != nil && p.conn != c && p.conn.up() && !p.conn.draining &&
-		!p.joined.IsZero() && now.Sub(p.arrived) < settleTime
+// isPinnedLocked reports whether p keeps its frontend although a packet arrived through c.
+func (p *peer) isPinnedLocked(c *frontendConn, now time.Time) bool {
+	migrating := p.migration != nil && !p.migration.arrived
+	return !migrating && p.conn != nil && p.conn != c && p.conn.up() && !p.conn.draining &&
+		!p.joined.IsZero() && now.Sub(p.arrived) < settleDuration
 }
 
 // removedLocked cancels the pending work for a peer that has left its table. A search continues,
@@ -278,7 +279,7 @@ func (f *frontends) streamRoute(to i2p.Hash) (c *frontendConn, blocked bool) {
 
 // sendDatagram sends p immediately, unless its recipient needs a search first.
 func (f *frontends) sendDatagram(p sam.Packet, to i2p.Hash) error {
-	if kind := Kind(p.Protocol); kind != Datagram && kind != Datagram2 && f.searchFirst(&p, to) {
+	if kind := Kind(p.Protocol); kind != Datagram && kind != Datagram2 && f.queueForSearch(&p, to) {
 		return nil
 	}
 	return f.sendDatagramNow(p, to)
@@ -312,9 +313,9 @@ func (f *frontends) datagramRoute(p *sam.Packet, to i2p.Hash) *frontendConn {
 const leaseSetInterval = 20 * time.Second
 
 // needsLeaseSetLocked reports whether a message must bundle our LeaseSet despite NoLeaseSet. A peer
-// that has never sent anything needs none, and perhaps must not learn ours. Any other stays on its
-// router only through the per-router LeaseSet, which lasts about a minute. Without the next one it
-// would use another router's lease, and its messages would be lost.
+// that has never sent anything needs none, and perhaps must not learn ours. Any other peer stays on
+// its router only because of the per-router LeaseSet, which lasts about a minute. Without the next
+// one it would use another router's lease, and its messages would be lost.
 func (f *frontends) needsLeaseSetLocked(hash i2p.Hash, c *frontendConn) bool {
 	for _, t := range [...]*peerTable{f.peers, f.unverified} {
 		p := t.byHash[hash]
@@ -332,8 +333,8 @@ func (f *frontends) needsLeaseSetLocked(hash i2p.Hash, c *frontendConn) bool {
 }
 
 // routeLocked returns the frontend for packets to a peer: the one that its packets last arrived
-// through, once it has settled (see settleTime). Only that router can decrypt their shared session,
-// and a reply through another would break it.
+// through, once it has settled (see settleDuration). Only that router can decrypt their shared
+// session, and a reply through another would break it.
 func (f *frontends) routeLocked(hash i2p.Hash) *frontendConn {
 	for _, t := range [...]*peerTable{f.peers, f.unverified} {
 		if p := t.byHash[hash]; p != nil && p.conn != nil {
@@ -343,28 +344,29 @@ func (f *frontends) routeLocked(hash i2p.Hash) *frontendConn {
 	return f.chooseLocked(hash, nil)
 }
 
-// chooseLocked returns the frontend for a peer without one: by rendezvous hashing over those that
-// are up, except not. A draining frontend is chosen only if all are draining, and a standby router
-// only as a last resort. This spreads peers evenly, and moves as few as possible when frontends
-// change. It also keeps a peer on one router until it answers; round robin would start a session in
-// each router.
-func (f *frontends) chooseLocked(hash i2p.Hash, not *frontendConn) *frontendConn {
+// chooseLocked returns the frontend for a peer that has none. It uses rendezvous hashing over the
+// frontends that are up, other than exclude. A draining frontend is chosen only if all are
+// draining, and a standby router only as a last resort. This spreads peers evenly, and moves as few
+// as possible when frontends change. It also keeps a peer on one router until it answers; round
+// robin would start a session in each router.
+func (f *frontends) chooseLocked(hash i2p.Hash, exclude *frontendConn) *frontendConn {
 	var best *frontendConn
 	var highest uint64
 	for _, c := range f.conns {
-		if !c.up() || c == not || (best != nil && c.reluctance() > best.reluctance()) {
+		if !c.up() || c == exclude || (best != nil && c.penalty() > best.penalty()) {
 			continue
 		}
 		rank := c.rank(hash)
-		if best == nil || rank > highest || c.reluctance() < best.reluctance() {
+		if best == nil || rank > highest || c.penalty() < best.penalty() {
 			best, highest = c, rank
 		}
 	}
 	return best
 }
 
-// reluctance is lower for preferred frontends, and 0 for those that always accept new peers.
-func (c *frontendConn) reluctance() int {
+// penalty returns a lower value for preferred frontends, and 0 for those that always accept new
+// peers.
+func (c *frontendConn) penalty() int {
 	switch {
 	case c.standby:
 		return 2
@@ -374,8 +376,8 @@ func (c *frontendConn) reluctance() int {
 	return 0
 }
 
-// rank mixes the frontend's seed with a hash, which is random already; the finishing
-// steps are those of splitmix64.
+// rank returns the frontend's rendezvous score for a peer. It mixes the frontend's seed with the
+// hash, which is already random, using the finalizer of splitmix64.
 func (c *frontendConn) rank(hash i2p.Hash) uint64 {
 	x := binary.BigEndian.Uint64(hash[:]) ^ c.seed
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
@@ -383,31 +385,32 @@ func (c *frontendConn) rank(hash i2p.Hash) uint64 {
 	return x ^ x>>31
 }
 
-// forgetInterval returns the interval at which idle peers are removed. Lateness is harmless.
-func (f *frontends) forgetInterval() time.Duration {
+// expiryInterval returns the interval at which idle peers are removed. Removing them late is
+// harmless.
+func (f *frontends) expiryInterval() time.Duration {
 	return max(f.host.cfg.RemoteIdle/10, time.Millisecond)
 }
 
-// forgetIdle removes the peers of t that have been silent for Config.RemoteIdle, except those with
+// expireIdle removes the peers of t that have been silent for Config.RemoteIdle, except those with
 // a stream, even an idle one. It calls the Stack without the lock.
-func (f *frontends) forgetIdle(t *peerTable, now time.Time) {
-	defer f.host.contain("peers that were not heard for long are remembered")
+func (f *frontends) expireIdle(t *peerTable, now time.Time) {
+	defer f.host.recoverPanic("peers that were not heard for long are remembered")
 	since := now.Add(-f.host.cfg.RemoteIdle)
 	f.mu.Lock()
-	idle := t.unheardSince(since)
+	idle := t.idleSince(since)
 	f.mu.Unlock()
 	stack := f.host.stack()
 	for _, p := range idle {
-		f.forgetOne(t, p, since, now, stack != nil && stack.Streams(p.hash) > 0)
+		f.expirePeer(t, p, since, now, stack != nil && stack.Streams(p.hash) > 0)
 	}
 }
 
-// forgetOne removes p, or marks it as active if keep is set.
-func (f *frontends) forgetOne(t *peerTable, p *peer, since, now time.Time, keep bool) {
+// expirePeer removes p, or marks it as active if keep is set.
+func (f *frontends) expirePeer(t *peerTable, p *peer, since, now time.Time, keep bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch {
-	case t.byHash[p.hash] != p || !p.heard.Before(since): // removed or active meanwhile
+	case t.byHash[p.hash] != p || !p.lastSeen.Before(since): // removed or active meanwhile
 	case keep:
 		t.touch(p.hash, now, f.removedLocked)
 	default:

@@ -56,7 +56,7 @@ func TestTheNewerFrontendIsFollowed(t *testing.T) {
 		conn := r.listen(Datagram, 7)
 		remote := r.remote()
 		for moves, f := range []int{2, 0, 1} {
-			time.Sleep(settleTime)
+			time.Sleep(settleDuration)
 			r.hear(f, remote)
 			_, from := read(t, conn)
 			write(t, conn, from, "x")

@@ -18,13 +18,14 @@ import (
 // HelloProtocol is the I2CP protocol of the session ping ("hello") to a peer whose frontend was
 // lost. The ping is a streaming ping.
 //
-// It only has to reach the peer's router as the first message of a new session, bundled with the
-// new router's LeaseSet, without disturbing the application. For a message of an experimental
+// The ping only has to reach the peer's router as the first message of a new session, bundled with
+// the new router's LeaseSet, without disturbing the application. For a message of an experimental
 // protocol (224), i2pd logs an error at the peer ("Unexpected protocol", libi2pd/Destination.cpp,
 // HandleDataMessage). For an empty datagram it logs a warning ("decompression failed"), and SAM
-// cannot carry an empty packet at all. A streaming ping is quiet: every i2pd Destination answers it
-// by default (i2p.streaming.answerPings), as does every Java I2P client that uses streams. Other
-// Java clients drop it with a warning that is hidden by default (I2PSessionDemultiplexer).
+// cannot carry an empty packet at all. A streaming ping causes no such log line: every i2pd
+// Destination answers it by default (i2p.streaming.answerPings), as does every Java I2P client that
+// uses streams. Other Java clients drop it with a warning that is hidden by default
+// (I2PSessionDemultiplexer).
 //
 // The pong is useful too. It completes the new session's handshake even if the application has
 // nothing to send; until then the new i2pd drops whatever the backend sends to that peer. It also
@@ -48,15 +49,15 @@ func newPingToken(newID func() uint32) (t pingToken) {
 }
 
 // ping sends a ping. Only pings whose pong matters carry the token; the others have no payload, so
-// they cannot be confused. Only a migration's ping requests a status, which goes to
-// frontendConn.pingStatus.
+// their pongs are never mistaken for one that does. Only a migration's ping requests a status,
+// which is delivered to frontendConn.pingStatus.
 func (f *frontends) ping(client *sam.PacketClient, to i2p.Destination, why reason, token pingToken) error {
 	if client == nil {
 		return ErrNoFrontend // lost just now
 	}
 	origin, err := f.host.self.Load().origin()
 	if err != nil {
-		return err // counted
+		return err // origin has counted the failure
 	}
 	id, payload := token.id(), token[4:]
 	if why == toAck || why == toKeepAlive {
@@ -91,7 +92,7 @@ func parsePong(b []byte) (token pingToken, ok bool) {
 
 // pong handles a pong that arrived through c. Only the pinged peer can know its token.
 func (f *frontends) pong(c *frontendConn, token pingToken) {
-	if f.found(c, token) {
+	if f.handleSearchPong(c, token) {
 		return
 	}
 	now := time.Now()
@@ -123,20 +124,20 @@ type search struct {
 	peer    *peer
 	dest    i2p.Destination
 	token   pingToken
-	by      *frontendConn
+	via     *frontendConn
 	waiting []sam.Packet
 	bytes   int
 	task    task
 }
 
 const (
-	// minSearchTimeout is the minimum wait for a pong, and the wait before any has been timed.
+	// minSearchTimeout is the minimum wait for a pong. It also applies until a pong has been timed.
 	minSearchTimeout = 1500 * time.Millisecond
 	// searchRetryDelay is the delay before searching again for a peer that did not answer.
 	searchRetryDelay = 20 * time.Second
-	// rawRecent is how long a received raw datagram counts as the likely request for an outgoing
-	// one.
-	rawRecent = 5 * time.Second
+	// rawRequestWindow is how long a received raw datagram counts as the likely request for an
+	// outgoing one.
+	rawRequestWindow = 5 * time.Second
 	// maxSearches limits concurrent searches. The other two limit the datagrams that wait for each.
 	maxSearches      = 64
 	maxSearchPackets = 32
@@ -146,7 +147,7 @@ const (
 // searches holds the searches in progress.
 type searches struct {
 	byHash map[i2p.Hash]*search // while datagrams wait
-	byID   map[uint32]*search   // by the ID in the token, while a pong counts
+	byID   map[uint32]*search   // by the ID in the token, while a pong is accepted
 	// rawBy is the frontend that a raw datagram last arrived through, at rawAt.
 	rawBy *frontendConn
 	rawAt time.Time
@@ -159,20 +160,21 @@ func (s *searches) timeout() time.Duration {
 	return min(max(s.pongs.Timeout(0), minSearchTimeout), searchRetryDelay/2)
 }
 
-// searchFirst queues p if it has to wait until its recipient is found.
-func (f *frontends) searchFirst(p *sam.Packet, to i2p.Hash) (taken bool) {
-	if p.Options.NoLeaseSet || !f.host.cfg.signs() {
+// queueForSearch queues p if it has to wait until its recipient is found, and reports whether it
+// does.
+func (f *frontends) queueForSearch(p *sam.Packet, to i2p.Hash) (queued bool) {
+	if p.Options.NoLeaseSet || !f.host.cfg.canSign() {
 		return false // the peer must not get our LeaseSet, or there is no key to sign a ping
 	}
 	s, began := f.searchFor(p, to)
 	if began { // on failure, the datagrams are sent at the timeout
-		_ = f.ping(s.by.client.Load(), s.dest, toFind, s.token)
+		_ = f.ping(s.via.client.Load(), s.dest, toFind, s.token)
 	}
 	return s != nil
 }
 
-// searchFor returns the search that p waits for, nil if it need not wait. With began set, the
-// caller sends the ping.
+// searchFor returns the search that p waits for, or nil if p need not wait. If began is true, the
+// caller must send the ping.
 func (f *frontends) searchFor(p *sam.Packet, to i2p.Hash) (s *search, began bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -185,7 +187,7 @@ func (f *frontends) searchFor(p *sam.Packet, to i2p.Hash) (s *search, began bool
 	}
 	if len(s.waiting) >= maxSearchPackets || s.bytes+len(p.Data) > maxSearchBytes {
 		f.host.overflow.Add(1)
-		return s, began // it is lost, as on a full connection
+		return s, began // drop the datagram, as a full connection would
 	}
 	kept := *p
 	kept.Data = bytes.Clone(p.Data)
@@ -210,7 +212,7 @@ func (f *frontends) needsSearchLocked(to i2p.Hash) *peer {
 		p = f.unverified.touch(to, now, f.removedLocked)
 	}
 	c := f.chooseLocked(to, nil)
-	if raw := f.searches.rawBy; raw != nil && now.Sub(f.searches.rawAt) < rawRecent && raw.up() {
+	if raw := f.searches.rawBy; raw != nil && now.Sub(f.searches.rawAt) < rawRequestWindow && raw.up() {
 		c = raw
 	}
 	if last := p.searchedBy; last != nil && c == last {
@@ -226,20 +228,20 @@ func (f *frontends) needsSearchLocked(to i2p.Hash) *peer {
 }
 
 func (f *frontends) newSearchLocked(p *peer, dest i2p.Destination) *search {
-	if p.search != nil { // it has timed out too
+	if p.search != nil { // the previous search has timed out
 		f.forgetSearchLocked(p.search)
 	}
-	s := &search{peer: p, dest: dest, by: p.searchedBy, token: newPingToken(f.host.newID), task: task{reason: toFind, peer: p}}
+	s := &search{peer: p, dest: dest, via: p.searchedBy, token: newPingToken(f.host.newID), task: task{reason: toFind, peer: p}}
 	p.search = s
 	f.searches.byHash[p.hash], f.searches.byID[s.token.id()] = s, s
 	f.scheduleLocked(&s.task, p.searchedAt.Add(f.searches.timeout()))
 	return s
 }
 
-// found handles a pong that answers the ping of a search: the datagrams that waited are sent. It
-// reports false for other pongs.
-func (f *frontends) found(c *frontendConn, token pingToken) bool {
-	s, waiting := f.foundBy(c, token)
+// handleSearchPong handles a pong that answers the ping of a search, and sends the queued
+// datagrams. It returns false for other pongs.
+func (f *frontends) handleSearchPong(c *frontendConn, token pingToken) bool {
+	s, waiting := f.completeSearch(c, token)
 	if s == nil {
 		return false
 	}
@@ -247,7 +249,7 @@ func (f *frontends) found(c *frontendConn, token pingToken) bool {
 	return true
 }
 
-func (f *frontends) foundBy(c *frontendConn, token pingToken) (*search, []sam.Packet) {
+func (f *frontends) completeSearch(c *frontendConn, token pingToken) (*search, []sam.Packet) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s := f.searches.byID[token.id()]
@@ -255,7 +257,7 @@ func (f *frontends) foundBy(c *frontendConn, token pingToken) (*search, []sam.Pa
 		return nil, nil
 	}
 	f.searches.pongs.Add(time.Since(s.peer.searchedAt))
-	f.heardLocked(c, s.peer.hash, datagram.NewSender(s.dest), time.Now())
+	f.notePacketLocked(c, s.peer.hash, datagram.NewSender(s.dest), time.Now())
 	waiting := f.endSearchLocked(s)
 	f.forgetSearchLocked(s)
 	return s, waiting
@@ -271,7 +273,7 @@ func (f *frontends) endSearchLocked(s *search) []sam.Packet {
 	return waiting
 }
 
-// forgetSearchLocked makes further pongs to s be ignored.
+// forgetSearchLocked removes s, so that further pongs for it are ignored.
 func (f *frontends) forgetSearchLocked(s *search) {
 	f.unscheduleLocked(&s.task)
 	s.peer.search = nil
@@ -303,9 +305,9 @@ const ackInterval = 20 * time.Second
 // datagram with an empty message (Datagram.cpp, Ack). I2CP has no empty messages. The ping also
 // delivers the per-router LeaseSet that keeps the peer on its router.
 //
-// Only authenticated peers get acks; otherwise anybody could make us ping others.
+// Only authenticated peers get acks; otherwise an attacker could make us ping third parties.
 func (f *frontends) ackLocked(p *peer, now time.Time) {
-	if p.sender == nil || !f.host.cfg.signs() || now.Sub(p.sentAt) < ackInterval || now.Sub(p.ackedAt) < ackInterval {
+	if p.sender == nil || !f.host.cfg.canSign() || now.Sub(p.sentAt) < ackInterval || now.Sub(p.ackedAt) < ackInterval {
 		return
 	}
 	p.ackedAt = now
@@ -324,19 +326,19 @@ func (f *frontends) ackLocked(p *peer, now time.Time) {
 // outlast the 90 s, so pings continue for keepAliveDuration.
 
 const (
-	// keepAliveAge is the session age from which 90 s of silence end after the session's 120 s,
-	// plus a margin for a slow first reply.
+	// keepAliveAge is the session age after which 90 s of silence outlast the session's first 120
+	// s, plus a margin for a slow first reply.
 	keepAliveAge = 45 * time.Second
-	// keepAliveHeard is the session age from which a packet from the peer makes the ping
+	// keepAliveSkipAge is the session age from which a packet from the peer makes the ping
 	// unnecessary. Per-router LeaseSets are renewed every 10 s.
-	keepAliveHeard = 40 * time.Second
-	// keepAliveDuration is how long a silent peer is pinged where one ping is not enough.
+	keepAliveSkipAge = 40 * time.Second
+	// keepAliveDuration is how long a silent peer is pinged when one ping is not enough.
 	keepAliveDuration = 5 * time.Minute
 )
 
 // keepAliveLocked schedules a keep-alive check for p, which has just joined its frontend.
 func (f *frontends) keepAliveLocked(p *peer, now time.Time) {
-	if f.peers.byHash[p.hash] != p || !f.host.cfg.signs() {
+	if f.peers.byHash[p.hash] != p || !f.host.cfg.canSign() {
 		return
 	}
 	p.keepAliveSince, p.keepAlive.reserved = now, false
@@ -346,7 +348,7 @@ func (f *frontends) keepAliveLocked(p *peer, now time.Time) {
 // keepAliveAgainLocked schedules another check for p, if one ping is not enough.
 func (f *frontends) keepAliveAgainLocked(p *peer, now time.Time) {
 	f.unscheduleLocked(&p.keepAlive)
-	if f.hasStandbyLocked() && now.Sub(p.heard) < keepAliveDuration {
+	if f.hasStandbyLocked() && now.Sub(p.lastSeen) < keepAliveDuration {
 		f.keepAliveLocked(p, now)
 	}
 }
@@ -364,12 +366,12 @@ type pingLimiter struct{ next time.Time }
 const pingBurst = 10
 
 // reserve takes and returns the next free send time, now or later.
-func (l *pingLimiter) reserve(now time.Time, every time.Duration) time.Time {
-	if earliest := now.Add(-(pingBurst - 1) * every); l.next.Before(earliest) {
+func (l *pingLimiter) reserve(now time.Time, interval time.Duration) time.Time {
+	if earliest := now.Add(-(pingBurst - 1) * interval); l.next.Before(earliest) {
 		l.next = earliest
 	}
 	at := l.next
-	l.next = at.Add(every)
+	l.next = at.Add(interval)
 	if at.Before(now) {
 		return now
 	}

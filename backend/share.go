@@ -78,14 +78,14 @@ func (h *Host) newID() uint32 {
 func (h *Host) portOpened() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if !h.listens {
-		h.listens = true
+	if !h.listening {
+		h.listening = true
 		h.updateShareLocked()
 	}
 }
 
 func (h *Host) updateShareLocked() {
-	if h.listens {
+	if h.listening {
 		h.transport.setShare(h.weight, h.health.err == nil)
 	}
 }
@@ -220,7 +220,7 @@ func (f *frontends) followAndAnnounceLocked(p *peer, c *frontendConn, now time.T
 // heardByOther is called when another backend has received from a peer through this frontend.
 func (c *frontendConn) heardByOther(hash i2p.Hash) {
 	f := c.frontends
-	defer f.host.contain("it is ignored that another backend heard a peer")
+	defer f.host.recoverPanic("it is ignored that another backend heard a peer")
 	now := time.Now()
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -233,7 +233,7 @@ func (c *frontendConn) heardByOther(hash i2p.Hash) {
 // followOtherLocked makes p settle on the same frontend as for the other backends. If two backends
 // first see a peer on different frontends simultaneously, both choose the one of higher rank.
 func (f *frontends) followOtherLocked(p *peer, c *frontendConn, now time.Time) {
-	if p.staysLocked(c, now) {
+	if p.isPinnedLocked(c, now) {
 		if c.rank(p.hash) < p.conn.rank(p.hash) {
 			return
 		}

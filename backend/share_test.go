@@ -71,7 +71,7 @@ func (p *pair) sentBy(want func(sam.Packet) bool) []int {
 
 // heard has a packet of a peer's stream come in by one of the frontends.
 func (r *rig) heard(link int, from *backendtest.Remote) {
-	frontendsOf(r.host).heardStream(datagram.NewSender(from.Destination), frontendsOf(r.host).conns[link])
+	frontendsOf(r.host).noteStream(datagram.NewSender(from.Destination), frontendsOf(r.host).conns[link])
 }
 
 // answers returns the frontend by which a Host answers a peer.
@@ -101,7 +101,7 @@ func TestBackendsAgreeOnTheFrontend(t *testing.T) {
 		expect("when a has heard it", other)
 		p.b.heard(chosen, remote)
 		expect("while it settles", other)
-		time.Sleep(settleTime)
+		time.Sleep(settleDuration)
 		p.b.heard(chosen, remote)
 		expect("when b has heard it elsewhere", chosen)
 		for range 3 { // it is news once

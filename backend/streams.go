@@ -55,8 +55,8 @@ func (h *Host) needStack() (*streaming.Stack, error) {
 	switch stack := h.stack(); {
 	case stack != nil:
 		return stack, nil
-	case !h.cfg.signs():
-		return nil, errUnset
+	case !h.cfg.canSign():
+		return nil, errSignerUnset
 	}
 	return nil, fmt.Errorf("the Destination is not known yet, call WaitReady or set Config.Destination: %w", ErrNoFrontend)
 }
@@ -123,14 +123,14 @@ type streamLink struct{ *Host }
 // Heard records the path of a stream packet whose sender the Stack has verified.
 func (l streamLink) Heard(from *streaming.Remote, via any) {
 	if via != nil { // not from this process
-		l.transport.heardStream(from, via)
+		l.transport.noteStream(from, via)
 	}
 }
 
 // Send sends to another Host of this process, or through the transport.
 func (l streamLink) Send(to *streaming.Remote, fromPort, toPort uint16, packet []byte) error {
 	if local := l.localHost(to.Hash); local != nil {
-		return local.loopIn(sam.Packet{FromPort: fromPort, ToPort: toPort, Protocol: ProtocolStreaming, Data: packet})
+		return local.deliverLocal(sam.Packet{FromPort: fromPort, ToPort: toPort, Protocol: ProtocolStreaming, Data: packet})
 	}
 	return l.transport.sendStream(to, fromPort, toPort, packet)
 }
@@ -220,8 +220,8 @@ func (h *Host) canSign() error {
 		_, err := s.origin()
 		return err
 	}
-	if !h.cfg.signs() {
-		return errUnset
+	if !h.cfg.canSign() {
+		return errSignerUnset
 	}
 	return nil
 }

@@ -76,7 +76,7 @@ func (f *frontends) scheduleLocked(t *task, due time.Time) {
 	}
 	if t.place == 1 { // runTasks may be waiting for a later one
 		select {
-		case f.sooner <- struct{}{}:
+		case f.wake <- struct{}{}:
 		default:
 		}
 	}
@@ -91,7 +91,7 @@ func (f *frontends) unscheduleLocked(t *task) {
 // runTasks runs due tasks until ctx is canceled.
 func (f *frontends) runTasks(ctx context.Context) {
 	f.mu.Lock()
-	f.scheduleLocked(&f.forget, time.Now().Add(f.forgetInterval()))
+	f.scheduleLocked(&f.expiry, time.Now().Add(f.expiryInterval()))
 	f.mu.Unlock()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -104,14 +104,14 @@ func (f *frontends) runTasks(ctx context.Context) {
 		timer.Reset(wait)
 		select {
 		case <-ctx.Done():
-		case <-f.sooner:
+		case <-f.wake:
 		case <-timer.C:
 		}
 	}
 }
 
 func (f *frontends) doContained(do func()) {
-	defer f.host.contain("something that was due for a peer is not done")
+	defer f.host.recoverPanic("something that was due for a peer is not done")
 	do()
 }
 
@@ -189,7 +189,7 @@ func (f *frontends) decideLocked(t *task, now time.Time) decision {
 		switch {
 		case !f.isSettledLocked(p):
 			return endTask
-		case p.heard.Sub(p.keepAliveSince) >= keepAliveHeard || !p.conn.up():
+		case p.lastSeen.Sub(p.keepAliveSince) >= keepAliveSkipAge || !p.conn.up():
 			return checkAgain
 		case !t.reserved:
 			return reserveMoment
@@ -228,7 +228,7 @@ func (f *frontends) doLocked(t *task, now time.Time) (do func()) {
 	case assumePingSent:
 		f.pingSentLocked(p.migration, true, now)
 	case awaitFrontend: // offerLocked or migrateFromLost will schedule it sooner
-		f.scheduleLocked(t, p.migration.until)
+		f.scheduleLocked(t, p.migration.deadline)
 	case awaitLeaseSet:
 		f.awaitLeaseSetLocked(p.migration, now)
 	case giveUp:
@@ -240,10 +240,10 @@ func (f *frontends) doLocked(t *task, now time.Time) (do func()) {
 	case forgetSearch:
 		f.forgetSearchLocked(p.search)
 	case forgetIdle:
-		f.scheduleLocked(t, now.Add(f.forgetInterval()))
+		f.scheduleLocked(t, now.Add(f.expiryInterval()))
 		return func() {
-			f.forgetIdle(f.peers, now)
-			f.forgetIdle(f.unverified, now)
+			f.expireIdle(f.peers, now)
+			f.expireIdle(f.unverified, now)
 			f.repeatWeight()
 		}
 	}
@@ -257,7 +257,7 @@ func (f *frontends) reserveLocked(t *task, now time.Time) time.Time {
 		return f.keepAlives.reserve(now, f.pingInterval)
 	}
 	m := t.peer.migration
-	m.leaseSetBy = time.Time{}
+	m.leaseSetDeadline = time.Time{}
 	return f.host.cfg.Neighbors.reserveTurn(t.peer.hash, m.to.limiter.reserve(now, f.pingInterval))
 }
 
@@ -267,7 +267,7 @@ func (f *frontends) pingLocked(t *task, now time.Time) func() {
 	if t.reason == toMigrate {
 		m, c, client := p.migration, p.migration.to, p.migration.to.client.Load()
 		// The task is due again when pingStatus is called, or times out.
-		m.awaitsStatus = true
+		m.awaitingStatus = true
 		f.scheduleLocked(t, now.Add(pingStatusTimeout))
 		return func() {
 			if err := f.ping(client, to.Destination, toMigrate, m.token); err != nil {

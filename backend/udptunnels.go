@@ -78,7 +78,7 @@ func (h *Host) unclaimedTunnel(via any, p *sam.Packet) bool {
 		return false
 	}
 	d, err := datagram.ParseDatagram3(p.Data)
-	return err == nil && len(d.Payload) == 0 && h.ackTunnel(p, h.heard(via, d.From, nil, p.FromPort), d.Options, nil)
+	return err == nil && len(d.Payload) == 0 && h.ackTunnel(p, h.noteDatagram(via, d.From, nil, p.FromPort), d.Options, nil)
 }
 
 // sendAck acknowledges a number, once the Destination of the tunnel is known.
@@ -102,7 +102,7 @@ func (h *Host) sendAck(to *Addr, fromPort, toPort uint16, seqn string) {
 		return // the tunnel will ask again
 	}
 	go func() {
-		defer h.contain("a UDP tunnel gets no ack")
+		defer h.recoverPanic("a UDP tunnel gets no ack")
 		defer func() { <-h.tunnels.waiting }()
 		ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 		defer cancel()
@@ -155,7 +155,7 @@ func (h *Host) listenUDP(port uint16) (*udpPort, error) {
 			u.taps = append(u.taps, t)
 		}
 	}
-	u.taps[0].end = func() { u.Close() }
+	u.taps[0].onStop = func() { u.Close() }
 	return u, nil
 }
 
@@ -167,7 +167,7 @@ func (u *udpPort) take(m Message) {
 		return
 	}
 	m.Peer = from
-	u.packetConn.take(m)
+	u.packetConn.enqueue(m)
 }
 
 func (u *udpPort) peerOf(m Message) *Addr {
