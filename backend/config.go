@@ -151,7 +151,7 @@ func (c Config) check() error {
 	case c.Owner != nil && (c.Endpoint == nil || c.Name == ""):
 		return errors.New("field Owner requires Endpoint and Name")
 	case len(c.Frontends) == 0 && c.Endpoint == nil:
-		return errors.New("field Frontends is empty: name one SAM address at least")
+		return errors.New("field Frontends is empty: add at least one SAM address")
 	case c.Neighbors != nil && (c.Destination.IsZero() || c.Name != ""):
 		return errors.New("field Neighbors requires Destination, and excludes Name")
 	case c.MaxRemotes < 0 || c.RemoteIdle < 0 || c.StrandWindow < 0 || c.HelloRate < 0 || c.HangTimeout < 0 || c.ReceiveBuffer < 0:
@@ -161,7 +161,7 @@ func (c Config) check() error {
 	case c.Credentials != nil && (c.Signer != nil || c.Offline != nil):
 		return errors.New("field Credentials is set with Signer or Offline: choose one way to sign")
 	case c.Offline != nil && c.Signer == nil:
-		return errors.New("field Offline is set without a Signer: set the Signer of its transient key")
+		return errors.New("field Offline is set without a Signer: set Signer to the transient key")
 	}
 	if err := c.checkName(); err != nil {
 		return err
@@ -172,7 +172,7 @@ func (c Config) check() error {
 			return fmt.Errorf("field Frontends[%d] has neither Addr nor Dial: set one", i)
 		}
 		if names[f.name()] {
-			return fmt.Errorf("field Frontends[%d]: %q is there twice: give each a unique Name", i, f.name())
+			return fmt.Errorf("field Frontends[%d]: duplicate name %q: give each frontend a unique Name", i, f.name())
 		}
 		names[f.name()] = true
 	}
@@ -251,7 +251,7 @@ func (s *self) check(o *datagram.Origin) error {
 	err := checkOrigin(s.Destination, o)
 	s.checked.Store(&originCheck{o, err})
 	if err != nil {
-		s.log.Error("the new signing key cannot be used", "err", err)
+		s.log.Error("cannot use new signing key", "err", err)
 	}
 	return err
 }
@@ -269,7 +269,7 @@ func checkOrigin(dest i2p.Destination, o *datagram.Origin) error {
 	key := dest.SigningKey()
 	if o.Offline != nil {
 		if err := o.Offline.Verify(dest); err != nil {
-			return fmt.Errorf("offline signature is not of %s: %w", dest.Base32(), err)
+			return fmt.Errorf("offline signature does not belong to %s: %w", dest.Base32(), err)
 		}
 		key = o.Offline.Key
 	}
@@ -279,7 +279,7 @@ func checkOrigin(dest i2p.Destination, o *datagram.Origin) error {
 		return fmt.Errorf("signer of %s: %w", dest.Base32(), err)
 	}
 	if err := key.Verify(probe, signature); err != nil {
-		return fmt.Errorf("signer is not of %s, give the key file of that Destination: %w", dest.Base32(), err)
+		return fmt.Errorf("signer does not belong to %s; use the key file of that Destination: %w", dest.Base32(), err)
 	}
 	return nil
 }
@@ -345,5 +345,5 @@ func sameDestination(want, got i2p.Destination) error {
 	if want == got {
 		return nil
 	}
-	return fmt.Errorf("%w: it serves %s, this backend is of %s; correct its keys or leave it out", ErrMismatch, got.Base32(), want.Base32())
+	return fmt.Errorf("%w: frontend serves %s, but this backend serves %s; correct the frontend's keys or remove it", ErrMismatch, got.Base32(), want.Base32())
 }

@@ -370,7 +370,7 @@ func checkRaw(protocol uint8, size int) error {
 	case size == 0:
 		return errors.New("a raw datagram must have at least 1 byte: SAM carries no empty packets")
 	case size > datagram.MaxSize:
-		return fmt.Errorf("raw datagram of %d bytes, at most %d fit; send a smaller one: %w", size, datagram.MaxSize, ErrTooLarge)
+		return fmt.Errorf("raw datagram of %d bytes exceeds the limit of %d; send a smaller one: %w", size, datagram.MaxSize, ErrTooLarge)
 	}
 	return nil
 }

@@ -283,7 +283,7 @@ func (c *frontendConn) setStateLocked(state LinkState) {
 // connected puts the frontend into service.
 func (c *frontendConn) connected(client *sam.PacketClient) {
 	f := c.frontends
-	f.host.log.Info("frontend is up", "frontend", c.name())
+	f.host.log.Info("frontend connected", "frontend", c.name())
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	c.client.Store(client)
@@ -305,7 +305,7 @@ func (c *frontendConn) connected(client *sam.PacketClient) {
 // disconnected takes the frontend out of service, and migrates its peers.
 func (c *frontendConn) disconnected() {
 	f := c.frontends
-	defer f.host.recoverPanic("peers of a lost frontend are not moved to others")
+	defer f.host.recoverPanic("peers of a lost frontend are not migrated")
 	f.mu.Lock()
 	c.client.Store(nil)
 	c.draining = false
@@ -325,7 +325,7 @@ func (c *frontendConn) failed(err error) {
 	c.setStateLocked(state)
 	f.mu.Unlock()
 	if changed {
-		f.host.log.Warn("frontend is not up, trying again", "frontend", c.name(), "state", state.String(), "err", err)
+		f.host.log.Warn("frontend unavailable; retrying", "frontend", c.name(), "state", state.String(), "err", err)
 	}
 }
 
@@ -363,7 +363,7 @@ func (c *frontendConn) send(p sam.Packet) error {
 	}
 	if err := client.Send(p); err != nil {
 		c.dropped.Add(1)
-		return fmt.Errorf("send by frontend %s: %w", c.name(), err)
+		return fmt.Errorf("send through frontend %s: %w", c.name(), err)
 	}
 	c.out.Add(1)
 	return nil

@@ -30,13 +30,13 @@ func TestConfigIsChecked(t *testing.T) {
 	}{
 		{"Frontends is empty", Config{}},
 		{"neither Addr nor Dial", Config{Frontends: []Frontend{{Name: "x"}}}},
-		{"is there twice", Config{Frontends: append(front, front...)}},
+		{"duplicate name", Config{Frontends: append(front, front...)}},
 		{"negative", Config{Frontends: front, HelloRate: -1}},
 		{"without a Signer", Config{Frontends: front, Offline: &i2p.OfflineSignature{}}},
 		{"choose one way to sign", Config{Frontends: front, Signer: keys, Credentials: backendtest.NewCredentials(t, keys)}},
 		{"a Current", Config{Frontends: front, Streams: streaming.Config{Current: func() (*datagram.Origin, error) { return nil, nil }}}},
 		{"delegation expires at", Config{Frontends: front, Destination: keys.Destination, Signer: expired.Signer, Offline: expired.Offline}},
-		{"signer is not of", Config{Frontends: front, Destination: keys.Destination, Signer: other}},
+		{"signer does not belong to", Config{Frontends: front, Destination: keys.Destination, Signer: other}},
 	} {
 		if _, err := NewHost(c.cfg); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("want %q: %v", c.want, err)

@@ -298,8 +298,8 @@ const (
 // connection.
 func (c *frontendConn) setDraining(draining bool) {
 	f := c.frontends
-	defer f.host.recoverPanic("peers stay with a frontend that drains")
-	f.host.log.Info("frontend drains", "frontend", c.name(), "draining", draining)
+	defer f.host.recoverPanic("peers of a draining frontend are not migrated")
+	f.host.log.Info("frontend drain state changed", "frontend", c.name(), "draining", draining)
 	f.mu.Lock()
 	c.draining = draining
 	f.mu.Unlock()

@@ -94,7 +94,7 @@ func (n *Neighbors) awaitTurn(ctx context.Context, peer i2p.Hash) error {
 	case <-timer.C:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("wait for neighbors that begin sessions with the remote: %w", context.Cause(ctx))
+		return fmt.Errorf("wait for neighbors that are starting sessions with the peer: %w", context.Cause(ctx))
 	}
 }
 

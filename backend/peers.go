@@ -257,7 +257,7 @@ func (f *frontends) remember(sender *datagram.Sender) {
 
 // errMigrating means that a stream packet was not sent, because it would precede a migration's
 // first ping.
-var errMigrating = errors.New("the peer changes frontends and gets a ping first")
+var errMigrating = errors.New("peer is migrating to another frontend and must be pinged first")
 
 // sendStream sends through the peer's current frontend.
 func (f *frontends) sendStream(to *streaming.Remote, fromPort, toPort uint16, packet []byte) error {
@@ -394,7 +394,7 @@ func (f *frontends) expiryInterval() time.Duration {
 // expireIdle removes the peers of t that have been silent for Config.RemoteIdle, except those with
 // a stream, even an idle one. It calls the Stack without the lock.
 func (f *frontends) expireIdle(t *peerTable, now time.Time) {
-	defer f.host.recoverPanic("peers that were not heard for long are remembered")
+	defer f.host.recoverPanic("idle peers are not removed")
 	since := now.Add(-f.host.cfg.RemoteIdle)
 	f.mu.Lock()
 	idle := t.idleSince(since)

@@ -287,7 +287,7 @@ func (f *frontends) sendWaiting(waiting []sam.Packet, to i2p.Hash) {
 	for _, p := range waiting {
 		if err := f.sendDatagramNow(p, to); err != nil {
 			f.host.overflow.Add(1)
-			f.host.log.Debug("a datagram that waited was not sent", "err", err)
+			f.host.log.Debug("cannot send queued datagram", "err", err)
 		}
 	}
 }
