@@ -11,20 +11,20 @@ import (
 const (
 	// candidates is the number of paths that a search probes.
 	candidates = 3
-	// probePadding is the size of a long probe. It takes a slow hop a noticeable time, and fits into
-	// the initial window of a connection between two hops.
+	// probePadding is the size of a long probe. It is large enough to delay a slow hop noticeably,
+	// and fits into the initial window of a connection between two hops.
 	probePadding = 12_000
 	// searchRounds is the number of round trips after which a search has failed.
 	searchRounds = 3
 	// foundLifetime is how long the result of a search is valid.
 	foundLifetime = 30 * time.Second
-	// A remote gets searchBurst searches, and then one for each searchInterval.
+	// Each peer is allowed searchBurst searches, and then one per searchInterval.
 	searchBurst    = 4
 	searchInterval = time.Minute
 )
 
-// A search probes other paths to a remote while its transfers stay on the current one. Probes are messages
-// without data, so a dead or slow path delays no stream.
+// A search probes other paths to a peer while its transfers stay on the current one. Probes are
+// messages without data, so a dead or slow path delays no stream.
 //
 // Each candidate first gets a short probe, which also makes its two tunnels connect to each other. Once that
 // is acknowledged it gets a long one. The first long probe to return within the round trip of the
@@ -33,7 +33,7 @@ type search struct {
 	probes    []probe       // unanswered
 	limit     time.Duration // for the round trip of a long probe
 	found     *course
-	ends      time.Time // of the search, or of its result
+	ends      time.Time // when the search or its result expires
 	paidUntil time.Time // each search adds searchInterval
 }
 
@@ -44,7 +44,8 @@ type probe struct {
 	long   bool
 }
 
-// searchLocked starts a search, unless the last one is not over or the remote has none left.
+// searchLocked starts a search, unless the previous one is still running or the peer's allowance is
+// used up.
 func (p *Peer) searchLocked(now time.Time) {
 	sel := p.selection
 	s := &sel.search
@@ -56,10 +57,10 @@ func (p *Peer) searchLocked(now time.Time) {
 	if sel.fallback != nil {
 		s.limit = min(s.limit, sel.fallback.rtt)
 	}
-	way := path{course: p.path.course}
+	candidate := path{course: p.path.course}
 	for range candidates {
-		if p.chooseLocked(&way, now, true) == nil {
-			p.probeLocked(way.course, false, now)
+		if p.chooseLocked(&candidate, now, true) == nil {
+			p.probeLocked(candidate.course, false, now)
 		}
 	}
 }
@@ -72,14 +73,14 @@ func (p *Peer) probeLocked(c course, long bool, now time.Time) {
 	if long {
 		o.Padding = probePadding
 	}
-	way := path{course: c}
-	if garlic, err := p.session.Seal(nil, nil, o); err == nil && way.pass(c.link, garlic, now) == nil {
+	candidate := path{course: c}
+	if garlic, err := p.session.Seal(nil, nil, o); err == nil && candidate.pass(c.link, garlic, now) == nil {
 		s := &p.selection.search
 		s.probes = append(s.probes, probe{c, o.Token, now, long})
 	}
 }
 
-// probeAckedLocked advances the search when the remote acknowledges a probe.
+// probeAckedLocked advances the search when the peer acknowledges a probe.
 func (p *Peer) probeAckedLocked(token uint64, now time.Time) {
 	if p.selection == nil {
 		return
@@ -98,7 +99,7 @@ func (p *Peer) probeAckedLocked(token uint64, now time.Time) {
 	}
 }
 
-// take returns the path that was found, if it is still usable. That ends the search.
+// take returns the path that was found, if it is still usable, and finishes the search.
 func (s *search) take(now time.Time) (_ course, ok bool) {
 	found := s.found
 	if found == nil {

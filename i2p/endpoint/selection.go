@@ -6,7 +6,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A Round is what the streams with a remote achieved in about one round trip: see streaming.Round.
+// A Round holds the measurements of a peer's streams over about one round trip; see
+// streaming.Round.
 type Round struct {
 	RTT       time.Duration
 	Rate      float64 // bytes per second
@@ -17,20 +18,21 @@ type Round struct {
 const (
 	// minGain is the factor by which the rates of two paths or routers must differ to count as different.
 	minGain = 1.25
-	// fastRate is the rate in bytes per second from which a path is kept whatever others may offer.
+	// fastRate is the rate in bytes per second above which a path is kept without trying others.
 	fastRate = 160_000
 	// A trial ends when the path's rate is known, or after maxTrialRounds.
 	maxTrialRounds = 6
 )
 
-// A measurement describes one path to one remote. The remote can fake it, so it is used for nothing else.
+// A measurement describes one path to one peer. The peer can falsify it, so it is used only for
+// that peer.
 type measurement struct {
 	course
-	rate, lastRate float64 // rate is the better of the last two rounds, less their loss
+	rate, lastRate float64 // rate is the higher of the last two rounds, discounted by their loss
 	rtt            time.Duration
 	rounds         int
 	saturated      bool // in the last round
-	known          bool // also in the one before, or the rate has stopped growing
+	known          bool // saturated in the last two rounds, or the rate has stopped growing
 }
 
 func (m *measurement) add(r Round) {
@@ -40,7 +42,7 @@ func (m *measurement) add(r Round) {
 	m.rtt, m.rounds, m.saturated = r.RTT, m.rounds+1, r.Saturated
 }
 
-// A selection looks for a fast path to a remote, by moving its transfers:
+// A selection looks for a fast path to a peer, by moving its transfers:
 //
 //	settled --slow, and a search has found a path--> trial --not slower--> settled on that path
 //	   ^------------------------- slower, or silent ---'
@@ -51,7 +53,7 @@ type selection struct {
 	reported time.Time
 }
 
-// Measured records a round of a remote's streams, and may move them to a router with more free
+// Measured records a round of a peer's streams, and may move them to a router with more free
 // capacity or to a path that may be faster. See streaming.MeteredLink.
 func (e *Endpoint) Measured(remote i2p.Hash, r Round) (changed, chosen bool) {
 	p := e.peer(remote)
@@ -61,22 +63,22 @@ func (e *Endpoint) Measured(remote i2p.Hash, r Round) (changed, chosen bool) {
 	now := time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	way := &p.path
-	if way.link == nil {
+	current := &p.path
+	if current.link == nil {
 		return false, false
 	}
 	if p.selection == nil {
-		p.selection = &selection{current: measurement{course: way.course}}
+		p.selection = &selection{current: measurement{course: current.course}}
 	}
 	s := p.selection
 	if now.Sub(s.reported) > exchangeGap {
 		s.current, s.fallback = measurement{course: s.current.course}, nil
 	}
-	limited := way.waited > r.RTT/2
-	way.waited, s.reported = 0, now
+	limited := current.waited > r.RTT/2
+	current.waited, s.reported = 0, now
 	s.current.add(r)
 	switch {
-	case !s.current.same(way.course):
+	case !s.current.same(current.course):
 		changed, s.fallback = true, nil
 	case limited && s.fallback == nil:
 		chosen = s.current.rounds > 1 && p.rebalanceLocked(r, now)
@@ -84,7 +86,7 @@ func (e *Endpoint) Measured(remote i2p.Hash, r Round) (changed, chosen bool) {
 		chosen = p.selectLocked(now)
 	}
 	if changed = changed || chosen; changed {
-		s.current = measurement{course: way.course}
+		s.current = measurement{course: current.course}
 	}
 	return changed, chosen
 }

@@ -58,14 +58,14 @@ func reasonOf(err error) dropReason {
 // Drops returns the number of dropped messages by reason. Every reason is present:
 //
 //	unreadable         received, but for no session and no key of ours
-//	replay             received before, or dated too far from our clock
+//	replay             already received, or dated too far from our clock
 //	session_limit      too many sessions, or too many new ones
 //	malformed          decrypted, but with an invalid payload
 //	session_error      any other failure of a session, such as a full disk
-//	no_leaseset        not sent: no lease of the remote is known
+//	no_leaseset        not sent: no lease of the peer is known
 //	no_tunnel          not sent: no router has a tunnel, or room in its queue
-//	queue_full         not sent: too many wait for a handshake or lookup
-//	handshake_timeout  not sent: the remote did not complete the handshake
+//	queue_full         not sent: too many messages await a handshake or lookup
+//	handshake_timeout  not sent: the peer did not complete the handshake
 func (e *Endpoint) Drops() map[string]uint64 {
 	counts := make(map[string]uint64, dropReasons)
 	for reason, name := range dropNames {
@@ -74,7 +74,7 @@ func (e *Endpoint) Drops() map[string]uint64 {
 	return counts
 }
 
-// Unsent counts a message that a router accepted, and then reported as dropped.
+// Unsent counts a message that a router accepted but later reported as dropped.
 func (e *Endpoint) Unsent() { e.drops.add(dropNoTunnel) }
 
 type traffic struct{ messagesIn, messagesOut, bytesIn, bytesOut atomic.Uint64 }
@@ -88,7 +88,7 @@ type RouterStats struct {
 	Since time.Time
 	// These count the traffic through the router.
 	MessagesIn, MessagesOut, BytesIn, BytesOut uint64
-	// Remotes counts the remotes that are answered through it.
+	// Remotes is the number of peers whose outgoing messages use the router.
 	Remotes int
 	// LoadIn and LoadOut are the fractions of its capacity that are in use, 0 if it reports none.
 	LoadIn, LoadOut float64
@@ -98,12 +98,13 @@ type RouterStats struct {
 type Usage struct {
 	// Sessions is the number of encrypted sessions, of at most MaxSessions.
 	Sessions, MaxSessions int
-	// Refusing means that a limit of the sessions has dropped a message within the last minute.
+	// Refusing means that a session limit has caused a message to be dropped within the last
+	// minute.
 	Refusing bool
 	// PathTrials counts the transfers that were moved to try another path, and PathTrialsWon those that stayed.
 	PathTrials, PathTrialsWon uint64
-	// InboundLimited means that the routers with listed tunnels receive nearly all that they can, so that
-	// more routers help only with more leases.
+	// InboundLimited means that the routers with listed tunnels are close to their inbound
+	// capacity, so adding routers helps only if the LeaseSet lists more leases.
 	InboundLimited bool
 }
 
@@ -114,7 +115,7 @@ func (e *Endpoint) Usage() Usage {
 	if sessions := e.sessions.Load(); sessions != nil {
 		u.Sessions, u.MaxSessions = sessions.Len(), sessions.Cap()
 	}
-	// Weighted by itself, the load is what the average message meets.
+	// Weighting each router's load by itself gives the load that the average message encounters.
 	var sum, squares float64
 	for _, l := range *e.links.Load() {
 		in, _ := l.load.used(time.Now())

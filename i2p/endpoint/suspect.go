@@ -8,10 +8,10 @@ import (
 	"github.com/onelease/onelease/i2p/ratchet"
 )
 
-// Suspect reports that the router is unresponsive and may be lost, or with on false that it responds
-// again. Meanwhile messages take other routers, and remotes that have a transfer in progress through
-// this one get the LeaseSet that sign returns, if any, which should omit its tunnels. Neither the netDB
-// nor any other remote sees a change.
+// Suspect(true) marks the router as unresponsive and possibly lost; Suspect(false) clears the mark.
+// While it is set, messages take other routers, and peers with a transfer in progress through this
+// router are sent the LeaseSet that sign returns, if any. That LeaseSet should omit the router's
+// tunnels. Neither the netDB nor any other peer sees a change.
 func (l *Link) Suspect(on bool, sign func() ([]byte, error)) error {
 	if l.suspected.Swap(on) == on || !on {
 		return nil
@@ -30,7 +30,7 @@ func (l *Link) Suspect(on bool, sign func() ([]byte, error)) error {
 	return err
 }
 
-// detourClove wraps a signed LeaseSet for a remote.
+// detourClove wraps a signed LeaseSet in a DatabaseStore clove.
 func detourClove(signed []byte, err error) ([]ratchet.Clove, error) {
 	if len(signed) == 0 {
 		return nil, err

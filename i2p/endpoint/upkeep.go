@@ -62,8 +62,8 @@ func (e *Endpoint) upkeep() {
 }
 
 // needsKeepAlive reports whether an idle stream must exchange a packet, and with it both LeaseSets.
-// A side that publishes none is unreachable once the other side's copy has expired. An empty message
-// would not do, since i2pd answers only packets of a stream.
+// A side that publishes no LeaseSet is unreachable once the other side's copy has expired. An empty
+// message is not enough, because i2pd answers only stream packets.
 func (p *Peer) needsKeepAlive(now time.Time) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -27,7 +27,7 @@ var (
 	ErrProtocol = errors.New("not I2CP")
 )
 
-// Errors that end a session or an attempt to create one. Run retries after all except
+// Errors that terminate a session or an attempt to create one. Run retries after all except
 // ErrInvalidSession, ErrUnauthorized and ErrOutdated.
 var (
 	// ErrUnreachable means that no connection to the router's address was possible.
@@ -41,7 +41,7 @@ var (
 	ErrOutdated = errors.New("router is too old")
 	// ErrRefused means that the router has too many sessions.
 	ErrRefused = errors.New("router refuses another session")
-	// ErrDisconnected means that the router has ended the connection.
+	// ErrDisconnected means that the router has closed the connection.
 	ErrDisconnected = errors.New("router ended the connection")
 	// ErrUnresponsive means that the router is connected but does not answer.
 	ErrUnresponsive = errors.New("router does not answer")
@@ -80,33 +80,32 @@ type Config struct {
 	Addr string
 	// Dial, if set, connects instead of dialing TCP to Addr.
 	Dial func(ctx context.Context) (net.Conn, error)
-	// TLS, if set, encrypts the connection. Java I2P has it as "i2cp.SSL"; i2pd needs a proxy
-	// in front. Without it private keys and the password are not encrypted, so the connection
+	// TLS, if set, encrypts the connection. Java I2P supports it with "i2cp.SSL"; i2pd needs a TLS
+	// proxy. Without TLS, private keys and the password are sent unencrypted, so the connection
 	// must stay within the machine.
 	TLS *tls.Config
 	// User and Password are for Java I2P with i2cp.auth.
 	User, Password string
-	// SignedConfig returns the result of BuildSessionConfig with the current date. It is called
-	// for each connection; the holder of the Destination's key signs. See SessionOptions for
-	// the options.
+	// SignedConfig returns the result of BuildSessionConfig with the current date, signed by the
+	// holder of the Destination's key. It is called for each connection. See SessionOptions for the
+	// options.
 	SignedConfig func(ctx context.Context) ([]byte, error)
-	// Greeted, if set, is called with the router's version and make, each time before
+	// Greeted, if set, is called with the router's version and implementation before each call of
 	// SignedConfig.
 	Greeted func(Router)
 
-	// Logger gets the client's log; nil discards it.
+	// Logger receives the client's log; nil discards it.
 	Logger *slog.Logger
-	// HandshakeTimeout limits connecting, and each answer of the router until the session is
-	// created, and to Reconfigure; 0 is 10 s.
+	// HandshakeTimeout limits dialing, the wait for each of the router's answers until the session
+	// is created, and the wait for an answer to Reconfigure. 0 means 10 s.
 	HandshakeTimeout time.Duration
-	// KeepAlive is how long a hanging router may go unnoticed. It gets five keep-alives in that
-	// time, and the session ends if four in a row are not answered. 0 is 2 s.
+	// KeepAlive is how long an unresponsive router may go unnoticed. Five keep-alives are sent in
+	// that time, and the session is closed if four in a row are not answered. 0 means 2 s.
 	KeepAlive time.Duration
-	// MinBackoff and MaxBackoff limit the time before the next connection, which doubles with
-	// jitter; 0 are 0.5 s and 30 s.
+	// MinBackoff and MaxBackoff bound the delay before reconnecting, which doubles with jitter.
+	// They default to 0.5 s and 30 s.
 	MinBackoff, MaxBackoff time.Duration
-	// QueueSize is how many bytes may wait to be sent before Send returns ErrQueueFull; 0 is 1
-	// MiB.
+	// QueueSize is how many bytes may be queued before Send returns ErrQueueFull. 0 means 1 MiB.
 	QueueSize int
 }
 
@@ -164,18 +163,18 @@ func EncryptionTypes(types []i2p.CryptoType) string {
 	return strings.Join(numbers, ",")
 }
 
-// A Handler handles a Client's events. Its methods are called one after another by the
-// goroutine that reads from the router, which reads nothing meanwhile. They may call Send and
+// A Handler handles a Client's events. Its methods are called sequentially by the goroutine that
+// reads from the router, and reading pauses during each call. They may call Send and
 // InstallLeaseSet, but no method that waits for the router.
 type Handler interface {
 	// SessionUp is called when the router has created a session.
 	SessionUp()
-	// SessionDown is called when a session has ended, or could not be created. The Client tries
-	// again unless Run returns.
+	// SessionDown is called when a session has closed or could not be created. The Client retries
+	// unless Run returns.
 	SessionDown(err error)
-	// LeasesRequested is called with the session's inbound tunnels, first when they are ready,
-	// then on each change. The answer is InstallLeaseSet, within milliseconds: i2pd reports no
-	// further change before it, and ends the session after 10 s.
+	// LeasesRequested is called with the session's inbound tunnels, first when they are ready, then
+	// on each change. The handler should call InstallLeaseSet within milliseconds: until then i2pd
+	// reports no further change, and after 10 s it closes the session.
 	LeasesRequested(leases []i2p.Lease)
 	// Message is called for each received message. p.Data is valid only during the call.
 	Message(p Payload)
@@ -191,7 +190,7 @@ type Client struct {
 	counters counters
 	// current is the session, nil while there is none.
 	current atomic.Pointer[session]
-	// hadSession is set after the first session. It is for Run's goroutine only.
+	// hadSession is set after the first session. Only Run's goroutine accesses it.
 	hadSession bool
 
 	// install is held while a LeaseSet is checked and sent, so that LeaseSets are sent in the
@@ -206,10 +205,10 @@ func New(cfg Config, h Handler) *Client {
 	return &Client{cfg: cfg.withDefaults(), handler: h}
 }
 
-// Run keeps a session on the router, and creates another when it is lost, until ctx ends or the
-// router refuses for a permanent reason: then it returns ctx's error, or ErrInvalidSession,
-// ErrUnauthorized or ErrOutdated. When ctx ends it destroys the session and waits for that, for
-// a second at most. It is called once.
+// Run maintains a session on the router, and creates a new one whenever it is lost. It returns
+// ctx's error when ctx is canceled, or ErrInvalidSession, ErrUnauthorized or ErrOutdated when the
+// router refuses permanently. On cancellation it destroys the session and waits up to a second for
+// the router to confirm. Run must be called only once.
 func (c *Client) Run(ctx context.Context) error {
 	backoff := c.cfg.MinBackoff
 	for {
@@ -236,7 +235,7 @@ func (c *Client) Run(ctx context.Context) error {
 	}
 }
 
-// connect creates one session and serves it to its end. The error is never nil.
+// connect creates one session and serves it until it closes. The error is never nil.
 func (c *Client) connect(ctx context.Context) (up bool, err error) {
 	s, err := c.open(ctx)
 	if err != nil {
@@ -254,17 +253,18 @@ func (c *Client) connect(ctx context.Context) (up bool, err error) {
 	return true, s.serve(ctx)
 }
 
-// isFinal reports whether there is no point in a retry after err. If there was a session
-// before, its configuration is valid: then the router has not noticed yet that the last
-// connection is gone.
+// isFinal reports whether err is permanent, so that retrying is pointless. ErrInvalidSession is not
+// permanent after an earlier session: the configuration is known to be valid, and the router has
+// merely not noticed yet that the previous connection is gone.
 func (c *Client) isFinal(err error) bool {
 	return errors.Is(err, ErrUnauthorized) || errors.Is(err, ErrOutdated) || errors.Is(err, ErrInvalidSession) && !c.hadSession
 }
 
-// InstallLeaseSet gives the router a signed LeaseSet2 and the private keys of its encryption
-// keys, requested or not. The router does not answer. The LeaseSet is first checked as a router
-// would, see ErrInvalidLeaseSet, ErrNotNewer and ErrTooEarly: each must have a later date than
-// all before, also those of earlier sessions. The newest may be sent again unchanged.
+// InstallLeaseSet sends the router a signed LeaseSet2 and the private keys for its encryption keys,
+// whether or not the router has a request pending. The router does not answer, so the LeaseSet is
+// first validated as a router would; see ErrInvalidLeaseSet, ErrNotNewer and ErrTooEarly. Each
+// LeaseSet must be dated later than all previous ones, including those of earlier sessions. The
+// newest may be sent again unchanged.
 func (c *Client) InstallLeaseSet(leaseSet []byte, keys []PrivateKey) error {
 	c.install.Lock()
 	defer c.install.Unlock()
@@ -306,10 +306,10 @@ func (c *Client) Reconfigure(ctx context.Context, signed []byte) error {
 }
 
 // Visit connects to a router without a session, and calls f with a Client that can only look up
-// names. cfg needs no SignedConfig. i2pd then uses its shared Destination for the netDB, Java
-// I2P its own tunnels. The connection ends when f returns, and f's context when the connection
-// is lost. The errors are those of connecting, such as ErrUnreachable, ErrUnauthorized and
-// ErrUnresponsive, those of a lost connection, and f's.
+// names. cfg needs no SignedConfig. For netDB queries, i2pd then uses its shared Destination and
+// Java I2P its own tunnels. The connection is closed when f returns, and f's context is canceled if
+// the connection is lost. Visit returns an error from connecting (such as ErrUnreachable,
+// ErrUnauthorized or ErrUnresponsive), from a lost connection, or from f.
 func Visit(ctx context.Context, cfg Config, f func(context.Context, *Client) error) error {
 	c := New(cfg, nopHandler{})
 	s, err := c.open(ctx)
@@ -346,12 +346,12 @@ func (nopHandler) MessageStatus(uint32, Status) {}
 
 var _ Handler = nopHandler{}
 
-// Stats are counters since New.
+// Stats holds a Client's counters since it was created.
 type Stats struct {
 	// Sessions counts created sessions.
 	Sessions uint64
-	// Sent counts messages to the router, Dropped those that Send refused because there was no
-	// session or no room.
+	// Sent counts messages queued for the router. Dropped counts those that Send rejected because
+	// there was no session or the queue was full.
 	Sent, Dropped uint64
 	// Received counts messages for the Handler.
 	Received uint64

@@ -19,7 +19,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/rtt"
 )
 
-// closeTimeout is how long the end of a session waits for the router.
+// closeTimeout is how long closing a session waits for the router.
 const closeTimeout = time.Second
 
 // A session is one connection to the router. Its fields are set by the end of handshake and
@@ -33,7 +33,7 @@ type session struct {
 	id          uint16
 	destination i2p.Destination
 	router      Router        // from the handshake
-	ended       chan struct{} // closed by close
+	done        chan struct{} // closed by close
 
 	requested    atomic.Bool  // the router has asked for a LeaseSet
 	alive        atomic.Bool  // the router has answered since the last keep-alive
@@ -51,7 +51,7 @@ func newSession(c *Client, conn net.Conn) *session {
 		client:  c,
 		conn:    conn,
 		in:      NewFrameReader(conn),
-		ended:   make(chan struct{}),
+		done:    make(chan struct{}),
 		changed: make(chan SessionState, 1),
 		lookups: newLookups(),
 	}
@@ -59,14 +59,14 @@ func newSession(c *Client, conn net.Conn) *session {
 	return s
 }
 
-// close closes the connection first: that frees a write that hangs, for which out.Close waits.
+// close closes the connection first, to unblock any pending write that out.Close would wait for.
 func (s *session) close() {
-	close(s.ended)
+	close(s.done)
 	s.conn.Close()
 	s.out.Close()
 }
 
-// serve reads until the session ends. The error is never nil.
+// serve reads frames until the session closes. The error is never nil.
 func (s *session) serve(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, s.destroy)
 	defer stop()
@@ -83,14 +83,14 @@ func (s *session) serve(ctx context.Context) error {
 	}
 }
 
-// destroy asks the router to end the session, and makes serve return even if the router does
+// destroy asks the router to destroy the session, and makes serve return even if the router does
 // not answer.
 func (s *session) destroy() {
 	s.sendFrame(DestroySession{s.id})
 	s.conn.SetDeadline(time.Now().Add(closeTimeout))
 }
 
-var errEnded = fmt.Errorf("%w without a reason", ErrDisconnected)
+var errClosedByRouter = fmt.Errorf("%w without a reason", ErrDisconnected)
 
 // readError returns the reason for a failed read as an error of this package.
 func (s *session) readError(err error) error {
@@ -98,7 +98,7 @@ func (s *session) readError(err error) error {
 	case s.unresponsive.Load():
 		return fmt.Errorf("%w: nothing came from %s for %v", ErrUnresponsive, s.client.cfg.Addr, s.client.cfg.KeepAlive)
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-		return errEnded
+		return errClosedByRouter
 	case errors.Is(err, ErrTooBig):
 		return fmt.Errorf("%w: %w", ErrProtocol, err)
 	}
@@ -131,7 +131,7 @@ func (s *session) reconfigure(ctx context.Context, signed []byte) error {
 			return nil
 		}
 		return fmt.Errorf("%w: session %v", ErrInvalidSession, state)
-	case <-s.ended:
+	case <-s.done:
 		return ErrNoSession
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -180,7 +180,7 @@ func isLoopback(addr net.Addr) bool {
 	return ok && tcp.IP.IsLoopback()
 }
 
-// secure puts TLS above conn, which it closes if that fails.
+// secure performs a TLS handshake over conn. It closes conn on failure.
 func (c *Client) secure(ctx context.Context, conn net.Conn) (net.Conn, error) {
 	cfg := c.cfg.TLS.Clone()
 	if host, _, err := net.SplitHostPort(c.cfg.Addr); err == nil && cfg.ServerName == "" {
@@ -207,18 +207,18 @@ func (s *session) handshake(ctx context.Context) error {
 	return s.conn.SetReadDeadline(time.Time{})
 }
 
-// getRouter gets the router's date, version and make, which must be known before other messages
-// are sent.
+// getRouter queries the router's date, version and implementation, which must be known before other
+// messages are sent.
 func (s *session) getRouter() error {
 	if err := s.sendFrame(s.getDate()); err != nil && !errors.Is(err, ErrNoSession) {
 		return err
 	} // if the router has closed the connection, await returns the reason
-	asked := time.Now()
+	sentAt := time.Now()
 	body, err := s.await(TypeSetDate)
 	if err != nil {
 		return s.explain(err)
 	}
-	s.roundTrip.Store(int64(time.Since(asked)))
+	s.roundTrip.Store(int64(time.Since(sentAt)))
 	m, err := ParseSetDate(body)
 	if err == nil {
 		err = s.handleDate(body)
@@ -234,32 +234,33 @@ func (s *session) getRouter() error {
 	return s.getMake()
 }
 
-// otherServers are the first letters of servers that people name in place of a router's I2CP.
-var otherServers = []struct{ says, is string }{
+// otherServers lists the response prefixes of servers whose address is commonly mistaken for a
+// router's I2CP port.
+var otherServers = []struct{ prefix, name string }{
 	{"HTTP", "an HTTP server"}, {"<", "an HTTP server"}, {"HELLO", "a SAM bridge"}, {"SSH-", "an SSH server"}, {"\x15\x03", "a TLS server"},
 }
 
-// explain returns the error of a first answer that is no date, and says so if it is one of
-// another protocol.
+// explain annotates the error from a first response that was not a SetDate. If the server appears
+// to speak another protocol, the error names it.
 func (s *session) explain(err error) error {
 	addr := s.client.cfg.Addr
 	silent := errors.Is(err, ErrUnresponsive)
 	switch {
-	case errors.Is(err, errEnded):
+	case errors.Is(err, errClosedByRouter):
 		return fmt.Errorf("%w: does the router run, and is %s its I2CP port?", err, addr)
-	case silent: // as a server is that waits for the end of a line
+	case silent: // the server may be waiting for the end of a line
 		s.conn.SetDeadline(time.Now().Add(closeTimeout))
 		s.conn.Write([]byte("\r\n\r\n"))
 	case !errors.Is(err, ErrTooBig):
 		return err
 	}
-	first, ended := s.in.peek(HeaderSize)
+	first, peekErr := s.in.peek(HeaderSize)
 	for _, other := range otherServers {
-		if strings.HasPrefix(string(first), other.says) {
-			return fmt.Errorf("%w: %s answers at %s: give the router's I2CP port, 7654 unless it was changed", ErrProtocol, other.is, addr)
+		if strings.HasPrefix(string(first), other.prefix) {
+			return fmt.Errorf("%w: %s answers at %s: give the router's I2CP port, 7654 unless it was changed", ErrProtocol, other.name, addr)
 		}
 	}
-	if silent && errors.Is(ended, io.EOF) {
+	if silent && errors.Is(peekErr, io.EOF) {
 		return fmt.Errorf("%w: %s takes lines of text: give the router's I2CP port, 7654 unless it was changed", ErrProtocol, addr)
 	}
 	return err
@@ -319,7 +320,7 @@ func (s *session) await(want MessageType) ([]byte, error) {
 	return body, err
 }
 
-// awaitAny is await for one of several types.
+// awaitAny is like await but accepts any of several types.
 func (s *session) awaitAny(want ...MessageType) (MessageType, []byte, error) {
 	s.conn.SetReadDeadline(time.Now().Add(s.client.cfg.HandshakeTimeout))
 	for {
@@ -338,7 +339,7 @@ func (s *session) awaitAny(want ...MessageType) (MessageType, []byte, error) {
 	}
 }
 
-// handle handles one frame. An error ends the session.
+// handle handles one frame. An error closes the session.
 func (s *session) handle(kind MessageType, body []byte) error {
 	var err error
 	switch kind {
@@ -421,8 +422,8 @@ func (s *session) handleReply(body []byte) error {
 	return err
 }
 
-// handleSessionStatus handles the states after the session was created: answers to Reconfigure,
-// and the end.
+// handleSessionStatus handles a SessionStatus that arrives after the session was created: an answer
+// to Reconfigure, or the session's destruction.
 func (s *session) handleSessionStatus(body []byte) error {
 	m, err := ParseSessionStatus(body)
 	if err != nil {
@@ -459,8 +460,8 @@ func disconnectError(body []byte) error {
 	return fmt.Errorf("%w: %q", err, m.Reason)
 }
 
-// disconnectReasons are texts of Java I2P in place of a SessionStatus
-// (ClientMessageEventListener), in lower case.
+// disconnectReasons maps the reasons that Java I2P sends instead of a SessionStatus
+// (ClientMessageEventListener), in lower case, to errors.
 var disconnectReasons = []struct {
 	part string
 	err  error
@@ -477,7 +478,7 @@ var disconnectReasons = []struct {
 const (
 	// pingsPerKeepAlive is how many keep-alives are sent in Config.KeepAlive.
 	pingsPerKeepAlive = 5
-	// maxUnanswered is how many unanswered ones in a row end the session.
+	// maxUnanswered is how many consecutive unanswered keep-alives close the session.
 	maxUnanswered = 4
 )
 
@@ -485,16 +486,17 @@ const (
 // some intervals without a frame of any kind (see also progressWriter). Both i2pd and Java I2P
 // answer GetDate at any time; I2CP has no other message for this.
 //
-// It counts intervals, not time, and a Ticker drops intervals that were missed: if this process
-// was stopped or short of processor time, waiting frames are read first.
+// It counts intervals instead of elapsed time, and a Ticker drops missed intervals. If this process
+// was stopped or starved of CPU, pending frames are therefore read before the router is declared
+// unresponsive.
 func (s *session) keepAlive() {
 	interval := s.client.cfg.KeepAlive / pingsPerKeepAlive
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
 	for silent := 0; silent < s.maxSilent(interval); {
-		s.sendFrame(s.getDate()) // a full queue has a message to answer too
+		s.sendFrame(s.getDate()) // if the queue is full, the router still has queued messages to answer
 		select {
-		case <-s.ended:
+		case <-s.done:
 			return
 		case <-ticker.C:
 		}
@@ -515,17 +517,18 @@ func (s *session) maxSilent(interval time.Duration) int {
 const (
 	// writeChunk is the largest write in bytes.
 	writeChunk = 64 << 10
-	// readTime is the least time for a whole chunk if the router has to read first. A copy into
-	// the kernel's buffers takes a twentieth of that.
-	readTime = time.Millisecond
-	// sendBuffer is the size of the kernel's buffer: data there delays a GetDate.
+	// minBlockedWriteTime is the minimum time that writing a full chunk takes if the router has to
+	// read first. A copy into the kernel's buffers takes a twentieth of that.
+	minBlockedWriteTime = time.Millisecond
+	// sendBuffer is the size of the kernel's send buffer. It is limited because buffered data
+	// delays a GetDate.
 	sendBuffer = 128 << 10
 )
 
-// A progressWriter writes to the router. If a chunk had to wait and then went through, the
-// router reads, which counts as an answer to a keep-alive. A flooded router answers GetDate
-// only after the thousands of messages before it: i2pd 2.45.1 with 5,000 messages/s up to 7 s
-// later (measured).
+// A progressWriter writes to the router. A chunk that blocks and then completes shows that the
+// router is reading, which counts as an answer to a keep-alive. This matters because a flooded
+// router answers GetDate only after the thousands of messages before it: at 5,000 messages/s, i2pd
+// 2.45.1 was measured to answer up to 7 s late.
 type progressWriter struct{ s *session }
 
 func (w progressWriter) Write(b []byte) (int, error) {
@@ -538,14 +541,14 @@ func (w progressWriter) Write(b []byte) (int, error) {
 		if err != nil {
 			return written, err
 		}
-		if len(chunk) == writeChunk && time.Since(began) >= readTime {
+		if len(chunk) == writeChunk && time.Since(began) >= minBlockedWriteTime {
 			w.s.alive.Store(true)
 		}
 	}
 	return written, nil
 }
 
-// limitSendBuffer sets the kernel's sendBuffer, if conn has one.
+// limitSendBuffer sets the kernel's send buffer to sendBuffer, if conn supports that.
 func limitSendBuffer(conn net.Conn) {
 	if c, ok := conn.(interface{ SetWriteBuffer(bytes int) error }); ok {
 		c.SetWriteBuffer(sendBuffer)
@@ -560,7 +563,7 @@ type SendOptions struct {
 	Nonce uint32
 	// Expires is when the message becomes useless; i2pd ignores it.
 	Expires time.Time
-	// Flags are those of SendMessage; i2pd ignores them.
+	// Flags are the flags of SendMessage; i2pd ignores them.
 	Flags uint16
 }
 

@@ -69,33 +69,32 @@ func endFrame(b []byte, start int, err error) ([]byte, error) {
 }
 
 const (
-	// firstBuffer is the buffer of a quiet connection, fullBuffer that of a busy one: a frame
-	// of the largest size.
-	firstBuffer = 2 << 10
-	fullBuffer  = HeaderSize + maxBody
-	// maxEmptyReads is how often in a row a connection may read nothing and give no
-	// error.
+	// minBuffer is the buffer size for a quiet connection. maxBuffer, for a busy one, holds a frame
+	// of the maximum size.
+	minBuffer = 2 << 10
+	maxBuffer = HeaderSize + maxBody
+	// maxEmptyReads is how many consecutive reads may return neither data nor an error.
 	maxEmptyReads = 100
 )
 
 // A FrameReader splits the data of a connection into frames. Its buffer grows with the data
-// that has come, not with an announced size, up to the largest frame, so that it reads many
-// frames at a time from a busy connection; it then allocates nothing.
+// actually received, not with an announced size, up to the maximum frame size. On a busy connection
+// it therefore reads many frames at a time, without allocating.
 type FrameReader struct {
 	src io.Reader
-	// buf[from:to] is what was read and not yet discarded.
+	// buf[from:to] holds the bytes that were read and not yet discarded.
 	buf      []byte
 	from, to int
 	busy     bool  // the last read filled buf: there may be more
 	last     int   // size of the frame that Next returned and has not yet discarded
-	err      error // of src, returned after buf
+	err      error // from src; returned once buf is drained
 }
 
 // NewFrameReader reads frames from r.
 func NewFrameReader(r io.Reader) *FrameReader { return &FrameReader{src: r} }
 
-// ReadProtocolByte reads the first byte of a client, for servers. Any other than ProtocolByte
-// is ErrProtocol.
+// ReadProtocolByte reads a client's first byte, for use by servers. It returns ErrProtocol if that
+// is not ProtocolByte.
 func (f *FrameReader) ReadProtocolByte() error {
 	b, err := f.peek(1)
 	if err != nil {
@@ -130,7 +129,7 @@ func (f *FrameReader) Next() (MessageType, []byte, error) {
 	return MessageType(frame[4]), frame[HeaderSize:], nil
 }
 
-// peek returns the next n bytes, or an error with the bytes that there are.
+// peek returns the next n bytes, or the available bytes and an error.
 func (f *FrameReader) peek(n int) ([]byte, error) {
 	for f.to-f.from < n {
 		if f.err == nil {
@@ -162,8 +161,8 @@ func (f *FrameReader) fill() {
 func (f *FrameReader) makeRoom() {
 	left := f.to - f.from
 	target := f.buf
-	if (f.busy || left == len(f.buf)) && len(f.buf) < fullBuffer {
-		target = make([]byte, min(max(firstBuffer, 2*len(f.buf)), fullBuffer))
+	if (f.busy || left == len(f.buf)) && len(f.buf) < maxBuffer {
+		target = make([]byte, min(max(minBuffer, 2*len(f.buf)), maxBuffer))
 	}
 	copy(target, f.buf[f.from:f.to])
 	f.buf, f.from, f.to = target, 0, left
@@ -226,7 +225,7 @@ func (c *cursor) date() time.Time {
 	return time.Time{}
 }
 
-// maxMillis is far in the future, and its nanoseconds still do not overflow.
+// maxMillis is a date far in the future that does not overflow when converted to nanoseconds.
 const maxMillis = 1 << 42
 
 func dateFrom(c *cursor, ms uint64) time.Time {

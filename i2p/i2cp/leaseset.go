@@ -14,7 +14,7 @@ import (
 // client sends with CreateLeaseSet2. i2pd closes the connection if none comes within 10 s.
 type RequestVariableLeaseSet struct {
 	Session uint16
-	// Leases have ends in milliseconds; there are at most 255.
+	// Leases holds at most 255 leases, with expiry times in milliseconds.
 	Leases []i2p.Lease
 }
 
@@ -85,9 +85,9 @@ func (m CreateLeaseSet2) AppendFrame(b []byte) ([]byte, error) {
 	return endFrame(b, start, nil)
 }
 
-// ParseCreateLeaseSet2 reads the body of a CreateLeaseSet2. LeaseSet and Keys are parts of
-// body. It checks the LeaseSet's form, but not its signature. For other types than LeaseSet2 it
-// returns i2p.ErrUnsupported.
+// ParseCreateLeaseSet2 reads the body of a CreateLeaseSet2. LeaseSet and Keys alias body. It checks
+// the LeaseSet's form, but not its signature. For types other than LeaseSet2 it returns
+// i2p.ErrUnsupported.
 func ParseCreateLeaseSet2(body []byte) (CreateLeaseSet2, error) {
 	c := cursor{rest: body}
 	m := CreateLeaseSet2{Session: c.uint16()}
@@ -107,10 +107,10 @@ func ParseCreateLeaseSet2(body []byte) (CreateLeaseSet2, error) {
 	return m, c.done(TypeCreateLeaseSet2)
 }
 
-// maxAhead is how far ahead of a router's clock a LeaseSet and its leases may end. i2pd
-// silently drops a later one, and then ends the session after ten seconds without an answer. It
-// also drops a LeaseSet that was published over 12 minutes ago, but such a one has expired: a
-// LeaseSet lives for 11 minutes at most.
+// maxAhead is how far ahead of a router's clock a LeaseSet and its leases may expire. i2pd silently
+// drops a LeaseSet that expires later, and then closes the session after ten seconds without an
+// answer. It also drops a LeaseSet that was published over 12 minutes ago, but that needs no
+// separate check: a LeaseSet's lifetime is at most 11 minutes.
 const maxAhead = 12 * time.Minute
 
 // checkLeaseSet refuses LeaseSets that a router would refuse: i2pd silently, Java I2P by
@@ -153,7 +153,8 @@ func checkDates(ls *i2p.LeaseSet2, now time.Time) error {
 	return nil
 }
 
-// checkKeys compares private with public keys, of type X25519 only.
+// checkKeys checks that the private keys match the LeaseSet's public keys. Only X25519 keys are
+// compared by value.
 func checkKeys(ls *i2p.LeaseSet2, keys []PrivateKey) error {
 	if len(keys) != len(ls.Keys) {
 		return fmt.Errorf("%d private keys for %d public ones", len(keys), len(ls.Keys))

@@ -18,9 +18,9 @@ const lookupTimeout = 15 * time.Second
 const maxLookups = 1000
 
 // LookupHash asks the router for the Destination of a hash. i2pd needs tunnels for that, and fails
-// immediately without them. The error is ErrNotFound if the router does not find it, else
-// ErrNoSession, ErrQueueFull or that of ctx; without a deadline the lookup ends after 15 s. The
-// Handler must not call it.
+// immediately without them. The error is ErrNotFound if the router does not find it, and otherwise
+// ErrNoSession, ErrQueueFull or ctx's error. If ctx has no deadline, the lookup times out after 15
+// s. The Handler must not call LookupHash.
 func (c *Client) LookupHash(ctx context.Context, hash i2p.Hash) (i2p.Destination, error) {
 	dest, err := c.lookup(ctx, HostLookup{Kind: LookupByHash, Hash: hash})
 	if err == nil && dest.Hash() != hash {
@@ -48,10 +48,10 @@ func (c *Client) LookupName(ctx context.Context, name string) (i2p.Destination, 
 	return dest, nil
 }
 
-// LookupOptions is LookupName, and also returns the options of the LeaseSet. They are nil, in
-// contrast to empty, if the router does not tell them: i2pd does not, nor does Java I2P before
-// 2.10, which is not asked. The error may also be ErrNoLeaseSet, with the Destination if the
-// router knows it.
+// LookupOptions is like LookupName but also returns the options of the LeaseSet. They are nil, as
+// opposed to empty, if the router does not report them. That applies to i2pd, and to Java I2P
+// before 2.10, which is not asked for them. The error may also be ErrNoLeaseSet, with the
+// Destination if the router knows it.
 func (c *Client) LookupOptions(ctx context.Context, name string) (i2p.Destination, i2p.Mapping, error) {
 	name = i2p.HostName(name)
 	if router, ok := c.Router(); ok && !router.LooksUpOptions() {
@@ -62,7 +62,7 @@ func (c *Client) LookupOptions(ctx context.Context, name string) (i2p.Destinatio
 	if hash, err := i2p.ParseBase32(name); err == nil {
 		m = HostLookup{Kind: LookupOptionsByHash, Hash: hash}
 	}
-	reply, err := c.ask(ctx, m)
+	reply, err := c.query(ctx, m)
 	switch {
 	case err != nil:
 	case reply.Result == HostFound && (m.Kind.byName() || reply.Destination.Hash() == m.Hash):
@@ -86,14 +86,14 @@ func (c *Client) Router() (Router, bool) {
 }
 
 func (c *Client) lookup(ctx context.Context, m HostLookup) (i2p.Destination, error) {
-	reply, err := c.ask(ctx, m)
+	reply, err := c.query(ctx, m)
 	if err == nil && reply.Result != HostFound {
 		err = fmt.Errorf("%w: the router's answer is %q", ErrNotFound, reply.Result)
 	}
 	return reply.Destination, err
 }
 
-func (c *Client) ask(ctx context.Context, m HostLookup) (HostReply, error) {
+func (c *Client) query(ctx context.Context, m HostLookup) (HostReply, error) {
 	s := c.current.Load()
 	if s == nil {
 		return HostReply{}, ErrNoSession
@@ -122,7 +122,7 @@ func (s *session) lookup(ctx context.Context, m HostLookup) (HostReply, error) {
 	select {
 	case r := <-reply:
 		return r, nil
-	case <-s.ended:
+	case <-s.done:
 		return HostReply{}, ErrNoSession
 	case <-ctx.Done():
 		return HostReply{}, ctx.Err()
@@ -166,7 +166,7 @@ func (l *lookups) deliver(m HostReply) {
 	}
 }
 
-// A LookupKind says by which value a HostLookup searches ("HostLookupMessage").
+// A LookupKind selects the value by which a HostLookup searches ("HostLookupMessage").
 type LookupKind uint8
 
 // Kinds of lookup. i2pd knows the first two. The others also ask for the options of the
@@ -194,8 +194,8 @@ type HostLookup struct {
 	// Timeout has a resolution of 1 ms. i2pd ignores it.
 	Timeout time.Duration
 	Kind    LookupKind
-	Hash    i2p.Hash // for those by hash
-	Name    string   // for those by name
+	Hash    i2p.Hash // for lookups by hash
+	Name    string   // for lookups by name
 }
 
 // AppendFrame appends m as a frame. It fails on names over 255 bytes.
@@ -250,8 +250,8 @@ type HostReply struct {
 	Result  HostResult
 	// Destination is set with HostFound, and may be with HostNoLeaseSet.
 	Destination i2p.Destination
-	// Options are those of the LeaseSet, nil if they were not asked for. They come
-	// with HostFound only.
+	// Options are the LeaseSet's options, or nil if they were not requested. They are set only with
+	// HostFound.
 	Options i2p.Mapping
 }
 

@@ -59,7 +59,7 @@ func (m *SendMessage) end(b []byte, start int) ([]byte, error) {
 
 func (m *SendMessage) expires() bool { return m.Flags != 0 || !m.Expires.IsZero() }
 
-// appendWith appends m as a frame with p, framed, in place of m.Payload.
+// appendWith appends m as a frame, with the framed p instead of m.Payload.
 func (m *SendMessage) appendWith(b []byte, p Payload) ([]byte, error) {
 	start := len(b)
 	b = m.begin(b)
@@ -67,8 +67,8 @@ func (m *SendMessage) appendWith(b []byte, p Payload) ([]byte, error) {
 	return m.end(AppendPayload(b, p.FromPort, p.ToPort, p.Protocol, p.Data), start)
 }
 
-// ParseSendMessage reads the body of a SendMessage or a SendMessageExpires, according to t.
-// Payload is a part of body.
+// ParseSendMessage reads the body of a SendMessage or a SendMessageExpires, according to t. Payload
+// aliases body.
 func ParseSendMessage(t MessageType, body []byte) (SendMessage, error) {
 	c := cursor{rest: body}
 	m := SendMessage{Session: c.uint16(), To: c.destination(), Payload: c.sized(), Nonce: c.uint32()}
@@ -99,8 +99,8 @@ func (m MessagePayload) AppendFrame(b []byte) ([]byte, error) {
 	return endFrame(append(b, m.Payload...), start, nil)
 }
 
-// ParseMessagePayload reads the body of a MessagePayload. Payload is a part of
-// body. It does not allocate.
+// ParseMessagePayload reads the body of a MessagePayload. Payload aliases body. It does not
+// allocate.
 func ParseMessagePayload(body []byte) (MessagePayload, error) {
 	c := cursor{rest: body}
 	m := MessagePayload{Session: c.uint16(), ID: c.uint32(), Payload: c.sized()}
@@ -160,9 +160,8 @@ func AppendPayload(b []byte, fromPort, toPort uint16, protocol uint8, data []byt
 	return payload.Append(b, fromPort, toPort, protocol, data)
 }
 
-// Codes of the numbers of session tags in the flags of SendMessage
-// ("SendMessageExpiresMessage", Flags Field): an index into these is four bits.
-// They are for ElGamal only.
+// These tables map the four-bit codes in the flags of SendMessage to numbers of session tags
+// ("SendMessageExpiresMessage", Flags Field). They apply only to ElGamal.
 var (
 	tagCodes       = [16]uint16{0, 2, 4, 6, 8, 12, 16, 24, 32, 40, 51, 64, 80, 100, 125, 160}
 	thresholdCodes = [16]uint16{0, 2, 3, 6, 9, 14, 20, 27, 35, 45, 57, 72, 92, 117, 147, 192}
@@ -301,7 +300,7 @@ var statusNames = map[Status]string{
 	StatusLoopbackDenied:        "loopback denied",
 }
 
-// String describes s, never as "delivered".
+// String describes s. No status is described as "delivered".
 func (s Status) String() string { return nameIn(statusNames, s, "message status") }
 
 var hostResultNames = map[HostResult]string{

@@ -5,10 +5,10 @@ import (
 	"syscall"
 )
 
-// quickAck makes the kernel acknowledge received data at once. i2pd leaves Nagle's algorithm
-// on: a second small frame waits in its kernel until the first is acknowledged, which ours
-// would delay by 40 ms to send it along with data. Linux resets the option, so it is set after
-// each read.
+// quickAck makes the kernel acknowledge received data immediately. i2pd leaves Nagle's algorithm
+// on, so its kernel holds a second small frame until the first is acknowledged, and our kernel
+// would delay that acknowledgement by 40 ms. Linux resets the option, so it is set again after each
+// read.
 func quickAck(conn net.Conn) net.Conn {
 	tcp, ok := conn.(*net.TCPConn)
 	if !ok {
@@ -26,7 +26,7 @@ func quickAck(conn net.Conn) net.Conn {
 type quickConn struct {
 	*net.TCPConn
 	raw syscall.RawConn
-	ack func(fd uintptr) // made once, so that Read does not allocate
+	ack func(fd uintptr) // created once, so that Read does not allocate
 }
 
 func (c *quickConn) Read(b []byte) (int, error) {

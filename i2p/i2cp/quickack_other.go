@@ -4,5 +4,5 @@ package i2cp
 
 import "net"
 
-// quickAck does nothing here: see quickack_linux.go.
+// quickAck returns conn unchanged. TCP_QUICKACK is specific to Linux.
 func quickAck(conn net.Conn) net.Conn { return conn }

@@ -6,12 +6,12 @@ import (
 	"fmt"
 )
 
-// A Router is what a client learns about a router when it connects. Its methods know which
-// version can do what: a Client asks them before it sends a message that some routers do not
-// support.
+// A Router describes a router as a client sees it after connecting. Its methods report the
+// capabilities of its version; a Client checks them before it sends a message that some routers do
+// not support.
 type Router struct {
-	// API is the router's version of I2CP. i2pd up to 2.57 repeats the client's, so it is
-	// Version then.
+	// API is the router's I2CP version. i2pd up to 2.57 echoes the client's version, so API equals
+	// Version for those routers.
 	API string
 	// Make is known from API 0.9.62 on; for older routers it makes no difference.
 	Make Make
@@ -27,18 +27,18 @@ const (
 	MakeJava
 )
 
-// Versions of the API with a change.
+// API versions at which the behaviour of routers changed.
 const (
 	// apiX25519 is the first that accepts a LeaseSet2 with an X25519 key.
 	apiX25519 = 9_046
 	// apiOwnStores is Java I2P 2.4, which stores LeaseSets separately for each client.
 	apiOwnStores = 9_061
-	// apiTellsLimits is Java I2P 2.5, which reports the router's own bandwidth; i2pd does not.
-	apiTellsLimits = 9_062
+	// apiReportsLimits is Java I2P 2.5, which reports the router's own bandwidth; i2pd does not.
+	apiReportsLimits = 9_062
 	// apiLookupOptions is Java I2P 2.10, which returns a LeaseSet's options. Older versions
 	// close the connection when a client asks for them.
 	apiLookupOptions = 9_067
-	// apiHybrid are i2pd 2.58 and Java I2P 2.10.
+	// apiHybrid is i2pd 2.58 and Java I2P 2.10, which support hybrid post-quantum encryption.
 	apiHybrid = 9_067
 	// apiInverted to apiInvertedLast are i2pd 2.58 and 2.59, which invert dontPublishLeaseSet,
 	// and Java I2P 2.10 and 2.11, which do not.
@@ -64,8 +64,8 @@ func (r Router) LooksUpOptions() bool {
 }
 
 // InvertsDontPublish reports whether the router publishes the LeaseSet of a session with
-// "i2cp.dontPublishLeaseSet=true", and does not with "false". That is unknown for a router that
-// is neither i2pd nor Java I2P and has the API version of those that did.
+// "i2cp.dontPublishLeaseSet=true", and does not with "false". The answer is unknown for a router
+// that has an affected API version but is identified as neither i2pd nor Java I2P.
 func (r Router) InvertsDontPublish() (inverts, known bool) {
 	switch api := r.number(); {
 	case api == 0:
@@ -92,14 +92,14 @@ func (r Router) checkVersion() error {
 	return nil
 }
 
-// PublishesLatest reports whether the router publishes once a minute, and then its newest
-// LeaseSet (Java I2P). Others publish each LeaseSet, and one that comes too soon delays that.
+// PublishesLatest reports whether the router publishes its newest LeaseSet once a minute, as Java
+// I2P does. Other routers publish every LeaseSet, and one that arrives too soon delays publication.
 func (r Router) PublishesLatest() bool { return r.Make == MakeJava || r.SharesStore() }
 
-// getMake finds the router's make. A router that answers only the second GetDate does not know
-// GetBandwidthLimits.
+// getMake determines the router's implementation. A router that answers only the second GetDate
+// does not support GetBandwidthLimits.
 func (s *session) getMake() error {
-	if s.router.number() < apiTellsLimits {
+	if s.router.number() < apiReportsLimits {
 		return nil
 	}
 	for _, m := range []encoder{GetBandwidthLimits{}, s.getDate()} {

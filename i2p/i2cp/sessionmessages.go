@@ -10,7 +10,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// GetDate is a client's first message; the router answers with SetDate, at any later time too.
+// GetDate is a client's first message, and may be sent again at any time. The router answers with
+// SetDate.
 type GetDate struct {
 	// Version is the client's I2CP version, such as "0.9.66".
 	Version string
@@ -41,8 +42,8 @@ func ParseGetDate(body []byte) (GetDate, error) {
 	return m, c.done(TypeGetDate)
 }
 
-// SetDate has the router's clock and version. i2pd 2.45.1 repeats the client's version; 2.58
-// and Java I2P send that of their API, such as "0.9.67".
+// SetDate carries the router's clock and version. i2pd 2.45.1 echoes the client's version; 2.58 and
+// Java I2P send their own API version, such as "0.9.67".
 type SetDate struct {
 	Date    time.Time
 	Version string
@@ -87,16 +88,15 @@ func (m ReconfigureSession) AppendFrame(b []byte) ([]byte, error) {
 	return endFrame(append(b, m.Config...), start, nil)
 }
 
-// ParseReconfigureSession reads the body of a ReconfigureSession. Config is a
-// part of body.
+// ParseReconfigureSession reads the body of a ReconfigureSession. Config aliases body.
 func ParseReconfigureSession(body []byte) (ReconfigureSession, error) {
 	c := cursor{rest: body}
 	m := ReconfigureSession{Session: c.uint16(), Config: c.rest}
 	return m, c.done(TypeReconfigureSession)
 }
 
-// DestroySession ends a session. i2pd answers with SessionDestroyed and closes the
-// connection, Java I2P with Disconnect.
+// DestroySession closes a session. i2pd answers with SessionDestroyed and closes the connection;
+// Java I2P answers with Disconnect.
 type DestroySession struct{ Session uint16 }
 
 // AppendFrame appends m as a frame.
@@ -146,7 +146,7 @@ func ParseSessionStatus(body []byte) (SessionStatus, error) {
 	return m, c.done(TypeSessionStatus)
 }
 
-// Disconnect says why the sender is about to close the connection. i2pd never sends it.
+// Disconnect gives the reason why the sender is about to close the connection. i2pd never sends it.
 type Disconnect struct{ Reason string }
 
 // AppendFrame appends m as a frame.

@@ -10,7 +10,7 @@ import (
 	"io"
 )
 
-// maxInflated bounds what a payload may unpack to.
+// maxInflated is the maximum size of a decompressed payload.
 const maxInflated = 64 << 10
 
 var (
@@ -24,15 +24,14 @@ var (
 // Java I2P writes, cause only those of compress/flate: one table for each prefix of a code longer
 // than nine bits.
 type Inflater struct {
-	// All is made for the first payload that is compressed, and kept.
+	// These fields are initialised for the first compressed payload, and then reused.
 	packed bytes.Reader
 	flate  io.Reader
-	out    []byte // one byte more than is allowed, to see what is too much
+	out    []byte // one byte larger than maxInflated, to detect oversized payloads
 }
 
-// Parse unframes one payload. Data is a part of gz if that was stored without
-// compression, else it is valid until the next call. All errors are
-// ErrPayload.
+// Parse unframes one payload. Data aliases gz if the payload is uncompressed; otherwise it is valid
+// until the next call. All errors wrap ErrPayload.
 func (d *Inflater) Parse(gz []byte) (Payload, error) {
 	if len(gz) < gzipHeaderSize+gzipTrailerSize {
 		return Payload{}, fmt.Errorf("payload of %d bytes: %w", len(gz), ErrPayload)

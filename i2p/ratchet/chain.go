@@ -8,15 +8,15 @@ import (
 
 const (
 	tagSize = 8
-	// maxMessages is how many messages a tag set has. The specification allows
-	// two more, but i2pd ends here.
+	// maxMessages is the number of messages in a tag set. The specification allows two more, but
+	// i2pd stops here.
 	maxMessages = 65534
 )
 
-// A chain makes the tag and the key of each message of a tag set, in order. It
-// cannot go back: the keys of messages before its position are gone. Its two
-// halves move apart on the receiving side, which knows tags far ahead but makes
-// a key only once its message is there.
+// A chain derives the tag and the key of each message of a tag set, in order. It cannot be rewound:
+// the keys of earlier messages are gone. On the receiving side the tag and key chains advance
+// separately, because tags are computed far ahead but a key is derived only when its message
+// arrives.
 type chain struct {
 	Tag      [32]byte
 	Constant [32]byte
@@ -47,13 +47,12 @@ func (c *chain) nextKey() (key [32]byte) {
 	return key
 }
 
-// tagOf is the tag at the start of a message.
+// tagOf returns the tag at the start of a message.
 func tagOf(message []byte) uint64 { return binary.LittleEndian.Uint64(message) }
 
 func appendTag(b []byte, tag uint64) []byte { return binary.LittleEndian.AppendUint64(b, tag) }
 
-// A reference is the tag set and the number of a message, as an acknowledgement
-// names it.
+// A reference identifies a message by its tag set and number, as in an acknowledgement.
 type reference uint32
 
 func refer(set, number int) reference { return reference(set<<16 | number) }

@@ -21,8 +21,8 @@ type CopyStore struct {
 
 	mu     sync.Mutex
 	values map[uint64][]byte
-	// dirty are the keys of values that have changed or were deleted. all says that they are, or
-	// were, those of all values.
+	// dirty holds the keys of values that have changed or were deleted. all is set while a full
+	// copy requested by ChangeAll is in progress.
 	dirty  map[uint64]struct{}
 	all    bool
 	closed bool
@@ -40,7 +40,7 @@ func (s *CopyStore) Take() (map[uint64][]byte, error) {
 	return cloneValues(s.values), nil
 }
 
-// cloneValues copies the values too: Put writes over them.
+// cloneValues returns a deep copy, because Put overwrites values in place.
 func cloneValues(values map[uint64][]byte) map[uint64][]byte {
 	clone := make(map[uint64][]byte, len(values))
 	for key, value := range values {
@@ -57,7 +57,7 @@ func (s *CopyStore) Put(key uint64, value []byte, _ bool) error {
 		return ErrTakenOver
 	}
 	s.values[key] = append(s.values[key][:0], value...)
-	s.noteLocked(key)
+	s.markDirtyLocked(key)
 	return nil
 }
 
@@ -71,13 +71,13 @@ func (s *CopyStore) Delete(keys ...uint64) error {
 	for _, key := range keys {
 		if _, ok := s.values[key]; ok {
 			delete(s.values, key)
-			s.noteLocked(key)
+			s.markDirtyLocked(key)
 		}
 	}
 	return nil
 }
 
-func (s *CopyStore) noteLocked(key uint64) {
+func (s *CopyStore) markDirtyLocked(key uint64) {
 	s.dirty[key] = struct{}{}
 	s.wake()
 }
@@ -143,7 +143,7 @@ func (s *CopyStore) Changes(size int) (changes map[uint64][]byte, whole bool) {
 // IsSession reports whether a key holds a session rather than another kind of record.
 func IsSession(key uint64) bool { return key&3 == sessionValue }
 
-// changeOverhead is about what a change takes beside its value.
+// changeOverhead is the approximate size of a change, excluding its value.
 const changeOverhead = 64
 
 var _ Store = (*CopyStore)(nil)

@@ -9,12 +9,12 @@
 //	signed, err := ls.Sign(keys)
 //	err = sessions.SetLeaseSet(signed) // again with each new one
 //
-// To send to a remote whose LeaseSet is known:
+// To send to a peer whose LeaseSet is known:
 //
-//	remote, err := sessions.To(theirs)
+//	peer, err := sessions.To(peerLeaseSet)
 //	body := append(binary.BigEndian.AppendUint32(nil, uint32(len(data))), data...)
 //	cloves := []ratchet.Clove{{Delivery: ratchet.ToDestination, To: hash, Type: ratchet.TypeData, Body: body}}
-//	garlic, err := remote.Seal(nil, cloves, ratchet.Options{})
+//	garlic, err := peer.Seal(nil, cloves, ratchet.Options{})
 //
 // To receive and reply:
 //
@@ -25,18 +25,18 @@
 //	for _, clove := range m.Cloves { ... }
 //	answer, err := m.Session.Seal(nil, cloves, ratchet.Options{})
 //
-// Send the reply to a lease of m.Session.LeaseSet(), which the remote bundled. The package adds the
-// protocol's control data: new keys, acknowledgements, and the local LeaseSet until the remote
+// Send the reply to a lease of m.Session.LeaseSet(), which the peer bundled. The package adds the
+// protocol's control data: new keys, acknowledgements, and the local LeaseSet until the peer
 // acknowledges it. If Session.Due reports true and there is no data to send, send a message without
 // cloves.
 //
-// With a Store the sessions outlive the process, even one that is killed. A remote then loses only
+// With a Store the sessions outlive the process, even one that is killed. A peer then loses only
 // the messages sent during the restart:
 //
 //	store, err := ratchet.NewFileStore(dir, key)
 //	sessions, err := ratchet.New(ratchet.Config{Key: private, Store: store})
 //
-// The new process locks the old one out. If that still runs, or wakes up, its calls return
-// ErrTakenOver. The remotes do not know the tunnels of the new process: once it has a LeaseSet,
+// The new process locks the old one out. If the old process is still running, or resumes, its calls
+// return ErrTakenOver. Peers do not know the tunnels of the new process, so once it has a LeaseSet,
 // send each of Sessions.All a message until Session.Told reports true.
 package ratchet

@@ -17,8 +17,8 @@ var (
 	curveA   = new(field.Element).Mult32(fieldOne, 486662)
 )
 
-// represent returns the string of 254 bits that stands for a public key, one of
-// two by high. About half of all keys have none.
+// represent returns a 254-bit representative of a public key; high selects one of the two. About
+// half of all keys have no representative.
 func represent(public []byte, high bool) (rep [32]byte, ok bool) {
 	u, err := new(field.Element).SetBytes(public)
 	if err != nil {
@@ -26,16 +26,16 @@ func represent(public []byte, high bool) (rep [32]byte, ok bool) {
 	}
 	sum := new(field.Element).Add(u, curveA)
 	sum.Negate(sum)
-	above, below := u, sum
+	numerator, denominator := u, sum
 	if high {
-		above, below = sum, u
+		numerator, denominator = sum, u
 	}
-	r, square := new(field.Element).SqrtRatio(above, new(field.Element).Add(below, below))
+	r, square := new(field.Element).SqrtRatio(numerator, new(field.Element).Add(denominator, denominator))
 	if square == 0 {
 		return rep, false
 	}
-	// Of r and -r the smaller is meant. Twice the larger one wraps around the
-	// prime, and is odd therefore.
+	// The representative is the smaller of r and -r. Doubling the larger one wraps around the prime
+	// and therefore gives an odd number.
 	if new(field.Element).Add(r, r).IsNegative() == 1 {
 		r.Negate(r)
 	}
@@ -43,8 +43,8 @@ func represent(public []byte, high bool) (rep [32]byte, ok bool) {
 	return rep, true
 }
 
-// publicOf returns the public key that a string stands for. Every string stands
-// for one; the two highest bits do not count.
+// publicOf returns the public key that rep represents. Every 32-byte string represents a key; the
+// two highest bits are ignored.
 func publicOf(rep []byte) (public [32]byte) {
 	copy(public[:], rep)
 	public[31] &= 0x3f

@@ -20,26 +20,28 @@ type FileStore struct {
 	dir string
 	key [32]byte
 
-	// syncing is held while the disk is waited for, and taken before mu.
+	// syncing is held while waiting for the disk. It is acquired before mu.
 	syncing sync.Mutex
-	synced  uint64 // written is on the disk up to here
+	synced  uint64 // the value of written at the last sync
 
 	mu        sync.Mutex
 	taken     bool
 	discarded error
 	file      *valueFile // nil before Take and after Close
 	values    map[uint64][]byte
-	written   uint64 // values, in all files
+	written   uint64 // number of values written, across all files
 }
 
 var errNotTaken = errors.New("store is used before Take or after Close")
 
 // NewFileStore returns a store for one Sessions in a directory, which it creates if necessary. Each
-// process opens a new store on the same directory. The key seals the files, whose content could
-// decrypt future messages. Sessions are not resumed from a file that was copied or restored from a
-// backup, or was in use when the machine stopped. Detecting that requires Linux and a file system
-// with birth times; elsewhere they are never resumed. A restored snapshot of the file system or
-// machine is not detected.
+// process opens a new store on the same directory. The key encrypts the files, whose contents could
+// otherwise be used to decrypt future messages.
+//
+// Sessions are not resumed from a file that was copied or restored from a backup, or was in use
+// when the machine stopped. Detecting that requires Linux and a file system with birth times;
+// elsewhere they are never resumed. A restored snapshot of the file system or machine is not
+// detected.
 func NewFileStore(dir string, key [32]byte) (*FileStore, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
@@ -54,7 +56,7 @@ func (s *FileStore) Take() (map[uint64][]byte, error) {
 	defer s.syncing.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.taken { // its first user would not notice
+	if s.taken { // the first user would not notice the takeover
 		return nil, errors.New("store was taken before: make another one for the same directory")
 	}
 	file, older, err := s.create()
@@ -62,8 +64,8 @@ func (s *FileStore) Take() (map[uint64][]byte, error) {
 		return nil, err
 	}
 	for _, number := range older {
-		// One that is gone was taken by a holder that we find in its place, or
-		// that has locked us out meanwhile.
+		// A missing file was removed by a later holder, whose file is either among the older ones
+		// or has locked us out in the meantime.
 		if err := os.Chmod(filePath(s.dir, number), 0o400); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, errors.Join(err, file.Close())
 		}
@@ -101,7 +103,8 @@ func (s *FileStore) Discarded() error {
 	return s.discarded
 }
 
-// create makes the file after all others, and returns the numbers of those.
+// create creates a file with a higher number than all existing ones, and also returns the numbers
+// of those.
 func (s *FileStore) create() (*valueFile, []uint64, error) {
 	for {
 		older, err := s.files()
@@ -119,8 +122,8 @@ func (s *FileStore) create() (*valueFile, []uint64, error) {
 		if err != nil {
 			return nil, nil, err
 		}
-		// Others may have had that number, and the next ones, and removed their files since we
-		// looked. Then the newest holder would not notice that we are here.
+		// Since the directory was listed, other processes may have used this number and later ones,
+		// and removed their files. The newest holder would then not notice this one.
 		now, err := s.files()
 		if err == nil && slices.Max(append(now, next)) == next {
 			return file, older, nil
@@ -146,8 +149,7 @@ func (s *FileStore) files() ([]uint64, error) {
 	return numbers, err
 }
 
-// remove deletes files that nobody needs any more, the oldest first. After an error the
-// next holder deletes the rest.
+// remove deletes obsolete files, the oldest first. If that fails, the next holder deletes the rest.
 func (s *FileStore) remove(older []uint64) {
 	for _, number := range slices.Backward(older) {
 		removeMarkers(filePath(s.dir, number))
@@ -160,7 +162,7 @@ func (s *FileStore) Put(key uint64, value []byte, sync bool) error {
 	s.mu.Lock()
 	err := s.write(key, value)
 	written := s.written
-	sync = sync || err == nil && s.file.size >= s.file.limit // which compacts the file
+	sync = sync || err == nil && s.file.size >= s.file.limit // sync also compacts the file
 	s.mu.Unlock()
 	if err != nil || !sync {
 		return err
@@ -197,7 +199,7 @@ func (s *FileStore) check() error {
 	return s.file.check()
 }
 
-// write adds a value to the file, an empty one to delete it.
+// write appends a value to the file. An empty value deletes the key.
 func (s *FileStore) write(key uint64, value []byte) error {
 	if s.file == nil {
 		return errNotTaken
@@ -214,7 +216,7 @@ func (s *FileStore) write(key uint64, value []byte) error {
 	return s.file.check()
 }
 
-// sync waits until the disk has what was written. One call serves all that wait.
+// sync waits until the first written values are on disk. One fsync serves all concurrent callers.
 func (s *FileStore) sync(written uint64) error {
 	s.syncing.Lock()
 	defer s.syncing.Unlock()
@@ -239,8 +241,8 @@ func (s *FileStore) sync(written uint64) error {
 	return s.replace()
 }
 
-// replace goes on in a new file, if much in the old one is out of date. If that fails,
-// as on a full disk, the old one serves on, and there is another attempt later.
+// replace compacts the store into a new file if much of the old one is obsolete. If that fails, as
+// on a full disk, the old file stays in use and compaction is retried later.
 func (s *FileStore) replace() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -256,14 +258,14 @@ func (s *FileStore) replace() error {
 	if err != nil {
 		return nil
 	}
-	// The next holder may have come and gone on to a file with a higher number.
+	// Another holder may have taken over and already moved on to a file with a higher number.
 	if err = old.check(); err == nil {
 		err = file.begin(s.values)
 	}
 	if err != nil {
 		_ = file.Close()
 		removeMarkers(file.Name())
-		// The next holder would take it for the newest.
+		// Remove the new file, or the next holder would treat it as the newest.
 		if err := os.Remove(filePath(s.dir, file.number)); err != nil {
 			s.file = nil
 			return errors.Join(err, old.Close())

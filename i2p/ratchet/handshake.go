@@ -56,7 +56,7 @@ func suiteOf(kind i2p.CryptoType) *suite {
 	return suites[i]
 }
 
-// sealedSize is the size of n bytes once they are sealed, 0 for none.
+// sealedSize returns the size of n bytes after sealing, or 0 if n is 0.
 func sealedSize(n int) int {
 	if n == 0 {
 		return 0
@@ -70,10 +70,10 @@ const keySize = 32
 // of the type follows. All versions must agree on it.
 const staticKeyInfo = "onelease: X25519 key of an encryption type, version 1: "
 
-// staticKeys returns our static key for each encryption type: for the first one key itself, for
-// the others keys that are derived from it, so that a successor needs no more than the one key.
-// Stock routers have a key pair for each type, and a LeaseSet with one for all would tell us from
-// them.
+// staticKeys returns our static key for each encryption type. The first type uses key itself; the
+// other keys are derived from it, so that a successor process needs only that one key. Stock
+// routers have a separate key pair for each type, so a LeaseSet with one key for all types would
+// distinguish us from them.
 func staticKeys(key *ecdh.PrivateKey, types []i2p.CryptoType) ([]*ecdh.PrivateKey, error) {
 	keys := []*ecdh.PrivateKey{key}
 	for _, kind := range types[1:] {
@@ -107,16 +107,16 @@ func EncryptionKeys(key *ecdh.PrivateKey, types []i2p.CryptoType) ([]i2p.Encrypt
 	return keys, nil
 }
 
-// newSize is what a New Session message has before its payload.
+// newSize returns the size of a New Session message before its payload.
 func (s *suite) newSize() int { return keySize + sealedSize(s.keySize) + sealedSize(keySize) }
 
-// replySize is what a New Session Reply has before its payload.
+// replySize returns the size of a New Session Reply before its payload.
 func (s *suite) replySize() int {
 	return tagSize + keySize + sealedSize(s.textSize) + noise.TagSize
 }
 
-// begin is the state of a handshake once both sides know the responder's static
-// key and the initiator's ephemeral one.
+// begin returns the state of a handshake once both sides know the responder's static key and the
+// initiator's ephemeral one.
 func (s *suite) begin(responder, ephemeral []byte) noise.State {
 	state := s.start
 	state.MixHash(responder)
@@ -124,23 +124,24 @@ func (s *suite) begin(responder, ephemeral []byte) noise.State {
 	return state
 }
 
-// An initiator is a New Session message that we sent, as its replies need it.
+// An initiator holds the state of a New Session message that we sent, which is needed to open its
+// replies.
 type initiator struct {
 	suite     *suite
 	state     noise.State
 	own       *ecdh.PrivateKey // the static key that the message names
 	ephemeral *ecdh.PrivateKey
 	kem       crypto.Decapsulator
-	// question is what a reply acknowledges.
+	// question is the acknowledgement request that a reply answers.
 	question ask
 	answered bool
 	// overtaken is set if another handshake completed while this one was open.
 	overtaken bool
 }
 
-// sealNewSession makes a New Session message of b[at:], whose first newSize bytes are
-// free and whose rest is the payload. An unbound one does not say whom it is
-// from, and has no reply.
+// sealNewSession turns b[at:] into a New Session message. The first newSize bytes are reserved for
+// the header and the rest is the payload. An unbound message does not identify its sender, and gets
+// no reply.
 func (s *suite) sealNewSession(b []byte, at int, own *ecdh.PrivateKey, remote []byte, unbound bool) ([]byte, *initiator, error) {
 	ephemeral, hidden, err := hiddenKey()
 	if err != nil {
@@ -170,21 +171,22 @@ func (s *suite) sealNewSession(b []byte, at int, own *ecdh.PrivateKey, remote []
 	return h.state.Seal(head, b[len(head):]), h, nil
 }
 
-// A responder is a New Session message that we received, as replies to it need it.
+// A responder holds the state of a New Session message that we received, which is needed to seal
+// replies to it.
 type responder struct {
 	suite     *suite
 	state     noise.State
 	ephemeral [keySize]byte
-	kem       []byte        // encapsulation key, which takes five times as much once it is read
+	kem       []byte        // encapsulation key, kept encoded because the parsed form is five times as large
 	static    [keySize]byte // zero if the message is unbound
 	tags      chain         // of the replies
 	expires   time.Time
-	first     uint32 // number of the pair that the first reply proposed, 0 before
-	leaseSet  uint64 // version of ours when the message came
+	first     uint32 // number of the pair that the first reply proposed, or 0 before it is sent
+	leaseSet  uint64 // version of our LeaseSet when the message arrived
 }
 
-// openNewSession opens a New Session message in place. secret is what our static key
-// and the message's ephemeral one have in common.
+// openNewSession opens a New Session message in place. secret is the shared secret of our static
+// key and the message's ephemeral key.
 func (s *suite) openNewSession(message []byte, own *ecdh.PrivateKey, ephemeral [keySize]byte, secret []byte) (payload []byte, a *responder, err error) {
 	if len(message) < s.newSize()+noise.TagSize {
 		return nil, nil, ErrUnknown
@@ -217,15 +219,15 @@ func (s *suite) openNewSession(message []byte, own *ecdh.PrivateKey, ephemeral [
 	return payload, a, nil
 }
 
-// replyChain makes the tags of the replies to a New Session message.
+// replyChain returns the chain of tags for the replies to a New Session message.
 func replyChain(state *noise.State) (chain, [32]byte) {
 	key, _ := noise.HKDF(state.Chain[:], nil, "SessionReplyTags")
 	return newChain(state.Chain, key)
 }
 
-// seal makes a New Session Reply of b[at:], whose first replySize bytes are free
-// and whose rest is the payload. Each has an ephemeral key of its own, and with
-// it another secret for the session, which the remote chooses among.
+// seal turns b[at:] into a New Session Reply. The first replySize bytes are reserved for the header
+// and the rest is the payload. Each reply has its own ephemeral key and therefore proposes a
+// different session secret; the peer chooses one of them.
 func (a *responder) seal(b []byte, at int) ([]byte, [32]byte, error) {
 	none := [32]byte{}
 	if a.tags.NextTag >= maxReplies {
@@ -298,8 +300,8 @@ func (h *initiator) openReply(message []byte) (payload []byte, secret [32]byte, 
 	return payload, state.Chain, err
 }
 
-// split makes the first tag sets of a session from its secret: that of the
-// initiator's messages, and that of the responder's.
+// split derives a session's first tag sets from its secret: one for the initiator's messages and
+// one for the responder's.
 func split(secret [32]byte) (initiator, responder chain, roots [2][32]byte) {
 	a, b := noise.HKDF(secret[:], nil, "")
 	initiator, roots[0] = newChain(secret, a)
@@ -307,7 +309,7 @@ func split(secret [32]byte) (initiator, responder chain, roots [2][32]byte) {
 	return initiator, responder, roots
 }
 
-// replyKey is the key of a New Session Reply's payload.
+// replyKey returns the key of a New Session Reply's payload.
 func replyKey(secret [32]byte) [32]byte {
 	_, b := noise.HKDF(secret[:], nil, "")
 	key, _ := noise.HKDF(b[:], nil, "AttachPayloadKDF")

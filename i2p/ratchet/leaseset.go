@@ -8,14 +8,14 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// These bound the memory that a remote's LeaseSet takes. i2pd has the same size limit.
+// These bound the memory that a peer's LeaseSet takes. i2pd has the same size limit.
 const (
 	maxLeaseSetSize    = 4 << 10
 	maxLeaseSetOptions = 64
 )
 
-// readLeaseSet keeps and returns the LeaseSet of a DatabaseStore message if it is the remote's own,
-// and newer than the one we have.
+// readLeaseSet stores and returns the LeaseSet in a DatabaseStore message, if it is the peer's own
+// and newer than the current one.
 func (x *Session) readLeaseSet(store []byte) *i2p.LeaseSet2 {
 	const header = i2p.HashSize + 1 + 4 // key, type, reply token
 	if len(store) < header || len(store) > header+maxLeaseSetSize ||
@@ -36,8 +36,8 @@ func (x *Session) readLeaseSet(store []byte) *i2p.LeaseSet2 {
 			return nil
 		}
 	}
-	ours := func(key i2p.EncryptionKey) bool { return string(key.Key) == string(x.remote[:]) }
-	if !slices.ContainsFunc(ls.Keys, ours) || ls.OfflineExpired() || ls.Verify() != nil {
+	isSessionKey := func(key i2p.EncryptionKey) bool { return string(key.Key) == string(x.remote[:]) }
+	if !slices.ContainsFunc(ls.Keys, isSessionKey) || ls.OfflineExpired() || ls.Verify() != nil {
 		return nil
 	}
 	x.vouched = true
@@ -51,8 +51,8 @@ func replaces(ls, old *i2p.LeaseSet2) bool {
 	return ls.Published.After(old.Published) || time.Until(old.Published) > maxAhead && time.Until(ls.Published) <= maxAhead
 }
 
-// setLeaseSet keeps the remote's LeaseSet, also for a successor: many remotes publish none. The
-// stored value has one more byte if the remote vouched for it.
+// setLeaseSet records the peer's LeaseSet, and persists it for a successor process because many
+// peers publish none. The stored value has an extra byte if the peer vouched for it.
 func (x *Session) setLeaseSet(ls *i2p.LeaseSet2) {
 	x.leaseSet = ls
 	if !x.all.lasting {
@@ -65,11 +65,11 @@ func (x *Session) setLeaseSet(ls *i2p.LeaseSet2) {
 	if value = append(value, ls.Signature...); x.vouched {
 		value = append(value, 1)
 	}
-	// A successor without it must wait until the remote sends another one.
+	// If this fails, a successor has to wait until the peer sends another LeaseSet.
 	_ = x.all.store.Put(storeKey(x.number, leaseSetValue), value, false)
 }
 
-// loadLeaseSet reads what setLeaseSet stored.
+// loadLeaseSet restores a LeaseSet stored by setLeaseSet.
 func (x *Session) loadLeaseSet(value []byte) {
 	if ls, size, err := i2p.ParseLeaseSet2(value); err == nil {
 		x.leaseSet, x.vouched = ls, size < len(value)

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// A limiter allows so many events a second, and as many in a burst after a quiet second.
+// A limiter is a token bucket that allows rate events per second, with a burst of one second's
+// worth.
 type limiter struct {
 	mu   sync.Mutex
 	rate float64
@@ -34,8 +35,8 @@ func (l *limiter) take(now time.Time, credit float64) bool {
 	return true
 }
 
-// allowWith is allow, but an event within its quota may borrow from the next second. Events beyond
-// their quota repay the debt, so the total rate holds.
+// allowWith is like allow, but an event within its quota may borrow from the next second. Events
+// beyond their quota repay the debt, so the total rate holds.
 func (l *limiter) allowWith(q quota, now time.Time) bool {
 	if q.tunnel != nil && q.tunnel.allow(now) && q.router.allow(now) {
 		return l.take(now, l.rate)
@@ -70,8 +71,8 @@ type tunnelLimiter struct {
 	limiter
 }
 
-// share returns a tunnel's quota of rate. The router's limit is for one that invents tunnel numbers.
-// It is below half, since a message can cost two key exchanges.
+// share returns a tunnel's quota of rate. The per-router limit guards against a router that invents
+// tunnel IDs. It is less than half of rate, since a message can cost two key exchanges.
 func (s *Source) share(tunnel uint32, rate float64) quota {
 	if s == nil {
 		return quota{}

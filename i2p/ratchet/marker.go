@@ -8,12 +8,13 @@ import (
 )
 
 // A marker detects a backup that was written over a valueFile in place, which keeps the file's
-// identity. It is an empty file whose name says how many values the valueFile had at its last
-// reservation. A restore either leaves the newer name, or replaces the marker with a file of another
-// identity.
+// identity. It is an empty file whose name records how many values the valueFile had at its last
+// reservation. A restore either leaves the newer name, or replaces the marker with a file that has
+// another identity.
 type marker struct{ prefix, path string }
 
-// markerPrefix is the path of a file's marker without the count: that of sessions.3 is used.3.COUNT.
+// markerPrefix returns the path of a file's marker without the count. For example, the marker of
+// sessions.3 is used.3.COUNT.
 func markerPrefix(file string) string {
 	return filepath.Join(filepath.Dir(file), "used"+filepath.Ext(file)+".")
 }
@@ -41,8 +42,8 @@ func (m *marker) advance(count uint64) error {
 	return nil
 }
 
-// listMarkers returns the counts of a file's markers by path. An error leaves markers out, which
-// only discards sessions.
+// listMarkers returns the counts of a file's markers by path. Errors are ignored, because a missing
+// marker only causes sessions to be discarded.
 func listMarkers(file string) map[string]uint64 {
 	dir, name := filepath.Dir(file), filepath.Base(markerPrefix(file))
 	entries, _ := os.ReadDir(dir)

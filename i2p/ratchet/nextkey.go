@@ -9,23 +9,23 @@ import (
 	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
-// After some thousand messages of a tag set its sender asks for new keys. The
-// next set comes from the root key of the last one and a Diffie-Hellman secret,
-// to which the two sides bring new keys in turns:
+// After several thousand messages of a tag set, its sender requests new keys. The next set is
+// derived from the root key of the previous one and a Diffie-Hellman secret, to which the two sides
+// alternately contribute new keys:
 //
 //	set        sender's key    receiver's key
 //	1          new, ID 0       new, ID 0
 //	2, 4, ..   new             as before
 //	3, 5, ..   as before       new
 //
-// Each side repeats its part in every message until it sees the effect: the
-// sender until the answer comes, the receiver until a message of the new set.
+// Each side repeats its NextKey block in every message until it sees the effect: the sender until
+// the answer arrives, the receiver until a message of the new set arrives.
 
 // Flags of a NextKey block.
 const (
 	keyPresent byte = 1 << iota // the key follows
 	keyReverse                  // from the receiver of the tag set
-	keyRequest                  // the sender wants a new key of the receiver
+	keyRequest                  // the sender requests a new key from the receiver
 )
 
 // A nextKey is the content of a NextKey block.
@@ -35,8 +35,8 @@ type nextKey struct {
 	key   [32]byte
 }
 
-// forwardKey and reverseKey are what the sender and the receiver of a tag set say
-// for it, without the keys.
+// forwardKey and reverseKey return the NextKey blocks, without the keys, that the sender and the
+// receiver of a tag set send for it.
 func forwardKey(set int) nextKey {
 	k := nextKey{id: uint16(set / 2)}
 	if set%2 == 0 || set == 1 {
@@ -82,18 +82,18 @@ func parseNextKey(b []byte) (k nextKey, err error) {
 	return k, nil
 }
 
-// An exchange is the keys for the tag sets of one direction.
+// An exchange holds the keys for the tag sets of one direction.
 type exchange struct {
 	own    *ecdh.PrivateKey
 	share  share // of the tag sets that follow from own
 	remote [32]byte
-	// part is what goes into our messages while pending.
+	// part is the NextKey block that our messages carry while pending is set.
 	part    nextKey
 	pending bool
 }
 
-// say makes our part, with a new key if it calls for one.
-func (e *exchange) say(part nextKey) (err error) {
+// offer sets our NextKey block, and generates a new key if the block requires one.
+func (e *exchange) offer(part nextKey) (err error) {
 	if part.flags&keyPresent != 0 {
 		if e.own, err = ecdh.X25519().GenerateKey(rand.Reader); err != nil {
 			return err
@@ -104,14 +104,14 @@ func (e *exchange) say(part nextKey) (err error) {
 	return nil
 }
 
-// hear takes the remote's part.
-func (e *exchange) hear(part nextKey) {
+// accept records the key in the peer's NextKey block, if it has one.
+func (e *exchange) accept(part nextKey) {
 	if part.flags&keyPresent != 0 {
 		e.remote = part.key
 	}
 }
 
-// next makes the tag set after the one with that root key.
+// next derives the tag set that follows the one with the given root key.
 func (e *exchange) next(root [32]byte) (chain, [32]byte, error) {
 	secret, err := noise.DH(e.own, e.remote[:])
 	if err != nil {

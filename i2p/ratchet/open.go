@@ -204,7 +204,7 @@ func (x *Session) readNextKey(data []byte, in *inbound, now time.Time) error {
 		if !p.sending.pending || !part.same(reverseKey(p.out.id+1)) {
 			return nil // a repeated one
 		}
-		p.sending.hear(part)
+		p.sending.accept(part)
 		chain, root, err := p.sending.next(p.out.root)
 		if err != nil {
 			return err
@@ -218,8 +218,8 @@ func (x *Session) readNextKey(data []byte, in *inbound, now time.Time) error {
 	if in != p.in[len(p.in)-1] || !part.same(forwardKey(in.id+1)) || !x.all.costly.allow(now) {
 		return nil
 	}
-	p.hearing.hear(part)
-	if err := p.hearing.say(reverseKey(in.id + 1)); err != nil {
+	p.hearing.accept(part)
+	if err := p.hearing.offer(reverseKey(in.id + 1)); err != nil {
 		return err
 	}
 	chain, root, err := p.hearing.next(in.root)

@@ -312,7 +312,7 @@ func (x *Session) askForKeys() error {
 	if part.flags&keyPresent != 0 {
 		p.sending.share = x.all.shareOf(x.all.owner)
 	}
-	return p.sending.say(part)
+	return p.sending.offer(part)
 }
 
 func (x *Session) sealExisting(p *pair, b []byte, cloves []Clove, o Options, now time.Time) ([]byte, error) {
