@@ -42,7 +42,7 @@ var (
 	// ErrRefused means that the router has too many sessions.
 	ErrRefused = errors.New("router refuses another session")
 	// ErrDisconnected means that the router has closed the connection.
-	ErrDisconnected = errors.New("router ended the connection")
+	ErrDisconnected = errors.New("router closed the connection")
 	// ErrUnresponsive means that the router is connected but does not answer.
 	ErrUnresponsive = errors.New("router does not answer")
 )
@@ -246,7 +246,7 @@ func (c *Client) connect(ctx context.Context) (up bool, err error) {
 		return false, err
 	}
 	c.counters.sessions.Add(1)
-	c.cfg.Logger.Info("session with the router", "router", c.cfg.Addr, "session", s.id, "version", s.router.API)
+	c.cfg.Logger.Info("router session created", "router", c.cfg.Addr, "session", s.id, "version", s.router.API)
 	c.current.Store(s)
 	defer c.current.Store(nil)
 	c.handler.SessionUp()
@@ -280,7 +280,7 @@ func (c *Client) InstallLeaseSet(leaseSet []byte, keys []PrivateKey) error {
 		return err
 	}
 	if !ls.Published.After(c.published) && string(leaseSet) != string(c.installed) {
-		return fmt.Errorf("published %v, the last %v: %w", ls.Published.Unix(), c.published.Unix(), ErrNotNewer)
+		return fmt.Errorf("published at %v, the previous LeaseSet at %v: %w", ls.Published.Unix(), c.published.Unix(), ErrNotNewer)
 	}
 	if err := s.sendFrame(CreateLeaseSet2{Session: s.id, LeaseSet: leaseSet, Keys: keys}); err != nil {
 		return fmt.Errorf("install LeaseSet: %w", err)

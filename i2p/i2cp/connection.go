@@ -96,7 +96,7 @@ var errClosedByRouter = fmt.Errorf("%w without a reason", ErrDisconnected)
 func (s *session) readError(err error) error {
 	switch {
 	case s.unresponsive.Load():
-		return fmt.Errorf("%w: nothing came from %s for %v", ErrUnresponsive, s.client.cfg.Addr, s.client.cfg.KeepAlive)
+		return fmt.Errorf("%w: nothing received from %s for %v", ErrUnresponsive, s.client.cfg.Addr, s.client.cfg.KeepAlive)
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 		return errClosedByRouter
 	case errors.Is(err, ErrTooBig):
@@ -148,7 +148,7 @@ func (c *Client) open(ctx context.Context) (*session, error) {
 	defer cancel()
 	conn, err := c.dial(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("%w at %s: %w: check that the router runs and that I2CP is enabled there",
+		return nil, fmt.Errorf("%w at %s: %w: check that the router is running and that I2CP is enabled there",
 			ErrUnreachable, c.cfg.Addr, err)
 	}
 	limitSendBuffer(conn)
@@ -228,7 +228,7 @@ func (s *session) getRouter() error {
 	}
 	s.router.API = m.Version
 	if skew := time.Duration(s.skew.Load()); skew.Abs() > maxSkew {
-		s.client.cfg.Logger.Warn("the router's clock differs from ours: set both by NTP",
+		s.client.cfg.Logger.Warn("router clock differs from local clock; synchronise both with NTP",
 			"router", s.client.cfg.Addr, "ahead", skew.Round(time.Second))
 	}
 	return s.getMake()
@@ -247,7 +247,7 @@ func (s *session) explain(err error) error {
 	silent := errors.Is(err, ErrUnresponsive)
 	switch {
 	case errors.Is(err, errClosedByRouter):
-		return fmt.Errorf("%w: does the router run, and is %s its I2CP port?", err, addr)
+		return fmt.Errorf("%w: is the router running, and is %s its I2CP port?", err, addr)
 	case silent: // the server may be waiting for the end of a line
 		s.conn.SetDeadline(time.Now().Add(closeTimeout))
 		s.conn.Write([]byte("\r\n\r\n"))
@@ -257,11 +257,11 @@ func (s *session) explain(err error) error {
 	first, peekErr := s.in.peek(HeaderSize)
 	for _, other := range otherServers {
 		if strings.HasPrefix(string(first), other.prefix) {
-			return fmt.Errorf("%w: %s answers at %s: give the router's I2CP port, 7654 unless it was changed", ErrProtocol, other.name, addr)
+			return fmt.Errorf("%w: %s answers at %s: use the router's I2CP port (7654 by default)", ErrProtocol, other.name, addr)
 		}
 	}
 	if silent && errors.Is(peekErr, io.EOF) {
-		return fmt.Errorf("%w: %s takes lines of text: give the router's I2CP port, 7654 unless it was changed", ErrProtocol, addr)
+		return fmt.Errorf("%w: %s speaks a line-based text protocol: use the router's I2CP port (7654 by default)", ErrProtocol, addr)
 	}
 	return err
 }
@@ -306,7 +306,7 @@ func (s *session) checkCreated(body []byte) error {
 		s.id = m.Session
 		return nil
 	case SessionInvalid:
-		return fmt.Errorf("%w: its signature is bad, or another client of the router has a session for %s",
+		return fmt.Errorf("%w: the signature is invalid, or another client of the router has a session for %s",
 			ErrInvalidSession, s.destination.Base32())
 	case SessionRefused:
 		return ErrRefused
@@ -572,10 +572,10 @@ type SendOptions struct {
 // or i2p.ErrInvalid if it never can. nil does not imply delivery.
 func (c *Client) Send(to i2p.Destination, fromPort, toPort uint16, protocol uint8, data []byte, o SendOptions) error {
 	if len(data) > MaxData {
-		return fmt.Errorf("message of %d bytes, at most %d fit: %w", len(data), MaxData, ErrTooBig)
+		return fmt.Errorf("message of %d bytes, want at most %d: %w", len(data), MaxData, ErrTooBig)
 	}
 	if to.IsZero() {
-		return fmt.Errorf("message to no Destination: %w", i2p.ErrInvalid)
+		return fmt.Errorf("message has no Destination: %w", i2p.ErrInvalid)
 	}
 	err := c.send(to, Payload{FromPort: fromPort, ToPort: toPort, Protocol: protocol, Data: data}, o)
 	if err != nil {

@@ -59,7 +59,7 @@ func beginFrame(b []byte, t MessageType) []byte {
 func endFrame(b []byte, start int, err error) ([]byte, error) {
 	size := len(b) - start
 	if err == nil && size > MaxFrame {
-		err = fmt.Errorf("frame of %d bytes, at most %d fit: %w", size, MaxFrame, ErrTooBig)
+		err = fmt.Errorf("frame of %d bytes, want at most %d: %w", size, MaxFrame, ErrTooBig)
 	}
 	if err != nil {
 		return b[:start], fmt.Errorf("encode %v: %w", MessageType(b[start+4]), err)
@@ -307,7 +307,7 @@ const maxText = 255
 // appendText appends a String; for more than 255 bytes it returns ErrTooBig.
 func appendText(b []byte, s string) ([]byte, error) {
 	if len(s) > maxText {
-		return b, fmt.Errorf("%.20q... is of %d bytes, at most %d fit: %w", s, len(s), maxText, ErrTooBig)
+		return b, fmt.Errorf("string %.20q... has %d bytes, want at most %d: %w", s, len(s), maxText, ErrTooBig)
 	}
 	return append(append(b, byte(len(s))), s...), nil
 }

@@ -118,10 +118,10 @@ const maxAhead = 12 * time.Minute
 func checkLeaseSet(b []byte, keys []PrivateKey, dest i2p.Destination, now time.Time) (*i2p.LeaseSet2, error) {
 	ls, n, err := i2p.ParseLeaseSet2(b)
 	if err == nil && n != len(b) {
-		err = fmt.Errorf("%d bytes after its end", len(b)-n)
+		err = fmt.Errorf("%d trailing bytes", len(b)-n)
 	}
 	if err == nil && ls.Destination != dest {
-		err = fmt.Errorf("its Destination is not the session's")
+		err = fmt.Errorf("Destination differs from the session's")
 	}
 	if err == nil {
 		err = checkDates(ls, now)
@@ -147,7 +147,7 @@ func checkDates(ls *i2p.LeaseSet2, now time.Time) error {
 	}
 	for i, lease := range ls.Leases {
 		if ahead := lease.End.Sub(now); ahead > maxAhead {
-			return fmt.Errorf("lease %d ends in %v, routers accept %v", i, ahead, maxAhead)
+			return fmt.Errorf("lease %d expires in %v, routers accept %v", i, ahead, maxAhead)
 		}
 	}
 	return nil
@@ -161,7 +161,7 @@ func checkKeys(ls *i2p.LeaseSet2, keys []PrivateKey) error {
 	}
 	for i, key := range keys {
 		if key.Type != ls.Keys[i].Type {
-			return fmt.Errorf("private key %d is of type %d, the public one of type %d", i, key.Type, ls.Keys[i].Type)
+			return fmt.Errorf("private key %d has type %d, but the public key has type %d", i, key.Type, ls.Keys[i].Type)
 		}
 		if key.Type != i2p.CryptoX25519 {
 			continue

@@ -142,7 +142,7 @@ func (l *lookups) add() (uint32, <-chan HostReply, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.waiting) >= maxLookups {
-		return 0, nil, fmt.Errorf("%d lookups wait for an answer: %w", maxLookups, ErrQueueFull)
+		return 0, nil, fmt.Errorf("%d lookups are pending: %w", maxLookups, ErrQueueFull)
 	}
 	l.next++
 	reply := make(chan HostReply, 1)

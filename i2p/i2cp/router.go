@@ -87,7 +87,7 @@ func (r Router) SharesStore() bool { return r.before(apiOwnStores) }
 // checkVersion returns ErrOutdated if the router cannot serve a Client.
 func (r Router) checkVersion() error {
 	if r.before(apiX25519) {
-		return fmt.Errorf("%w: it has API %.20s, but 0.9.46 is needed", ErrOutdated, r.API)
+		return fmt.Errorf("%w: API version is %.20s, but 0.9.46 is needed", ErrOutdated, r.API)
 	}
 	return nil
 }

@@ -14,8 +14,8 @@ import (
 const maxInflated = 64 << 10
 
 var (
-	errInflated = errors.New("it unpacks to more than 64 KiB")
-	errTrailing = errors.New("there are bytes after the deflate stream")
+	errInflated = errors.New("decompressed payload exceeds 64 KiB")
+	errTrailing = errors.New("trailing bytes after the deflate stream")
 )
 
 // An Inflater unframes payloads. The zero value is ready to use. It is not safe for concurrent use.

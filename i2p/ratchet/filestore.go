@@ -57,7 +57,7 @@ func (s *FileStore) Take() (map[uint64][]byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.taken { // the first user would not notice the takeover
-		return nil, errors.New("store was taken before: make another one for the same directory")
+		return nil, errors.New("store was already taken: create a new one for the same directory")
 	}
 	file, older, err := s.create()
 	if err != nil {
