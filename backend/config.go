@@ -179,7 +179,7 @@ func (c Config) check() error {
 	return nil
 }
 
-// canSign reports whether there is, or will be, a key to sign with.
+// checkSigner reports whether there is, or will be, a key to sign with.
 func (c *Config) canSign() bool { return c.Signer != nil || c.Credentials != nil }
 
 func (f Frontend) name() string { return cmp.Or(f.Name, f.Addr) }

@@ -166,7 +166,7 @@ func TestUselessPermissions(t *testing.T) {
 				t.Errorf("error %v, want ErrNoSigner and %v", err, c.is)
 			}
 			credentials.Set(good)
-			if err := host.canSign(); err != nil {
+			if err := host.checkSigner(); err != nil {
 				t.Errorf("with a good one then: %v", err)
 			}
 		})

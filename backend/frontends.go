@@ -64,7 +64,7 @@ func newFrontends(h *Host) *frontends {
 		unverified:   newPeerTable(h.cfg.MaxRemotes),
 		migrations:   map[uint32]*migration{},
 		searches:     searches{byHash: map[i2p.Hash]*search{}, byID: map[uint32]*search{}},
-		expiry:       task{reason: toForget},
+		expiry:       task{reason: toExpire},
 	}
 	for i, config := range h.cfg.Frontends {
 		f.conns = append(f.conns, newFrontendConn(f, i, config))
@@ -261,7 +261,7 @@ func (c *frontendConn) dial(ctx context.Context) (*sam.PacketClient, error) {
 		Backend:      cfg.Name,
 		Weight:       weight,
 		Standby:      cfg.Standby,
-		OnHeard:      c.heardByOther,
+		OnHeard:      c.noteOtherBackend,
 		PingInterval: min(cfg.HangTimeout/4, maxLinkPingInterval),
 		PingTimeout:  cfg.HangTimeout,
 	})
@@ -348,7 +348,7 @@ func (c *frontendConn) receive(p sam.Packet) {
 		return
 	}
 	if f.host.receiveStream(c, p) {
-		f.announceBegan(c, p)
+		f.announceSYN(c, p)
 	}
 }
 

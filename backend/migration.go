@@ -423,7 +423,7 @@ func (m *migration) decide(now time.Time) decision {
 	case !m.task.reserved && m.lacksLeaseSet(now):
 		return awaitLeaseSet
 	case !m.task.reserved:
-		return reserveMoment
+		return reserveSendTime
 	case m.pinged && !m.draining:
 		return pingAndNudge
 	}
@@ -544,7 +544,7 @@ func (f *frontends) nudge(m *migration, since time.Time) {
 	switch {
 	case m.arrived && silent == 0:
 		f.endMigrationLocked(m)
-	case m.task.place == 0: // the task was not scheduled for another reason
+	case m.task.position == 0: // the task was not scheduled for another reason
 		f.scheduleNextLocked(m, now)
 	}
 }

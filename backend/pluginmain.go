@@ -27,16 +27,16 @@ import (
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
-// Serve runs a service as a plugin, a separate program that Onelease starts. Its main does nothing
-// else:
+// Serve runs a service as a plugin, a separate program that Onelease starts. The program's main
+// function needs nothing else:
 //
 //	func main() { backend.Serve(&site.Service{}) }
 //
-// Started by Onelease, the program runs service with a Node that reaches Onelease's Host
+// When Onelease starts the program, Serve runs service with a Node that forwards to Onelease's Host
 // (docs/plugin-protocol.md), until Onelease drains the plugin or exits; then the program exits too.
-// Started by hand, it prints what it is and how to register it; --version prints its name and
-// version. Serve does not return: the exit code is 0, or 1 if the service failed, or 2 for unknown
-// arguments.
+// When started by hand, the program prints a description of itself and how to register it;
+// --version prints its name and version. Serve does not return: the exit code is 0 on success, 1 if
+// the service failed, and 2 for unknown arguments.
 //
 // If service is a pointer to a struct, its exported fields are its settings (see Settings) and are
 // set from the operator's TOML before service.Serve is called. An unknown key is an error, and so
@@ -55,7 +55,7 @@ func Serve(service Service, options ...ServeOption) {
 	if os.Getenv(pluginwire.CookieKey) == pluginwire.Cookie {
 		os.Exit(s.runPlugin())
 	}
-	os.Exit(s.introduce(os.Args[1:], os.Stdout, os.Stderr))
+	os.Exit(s.runFromShell(os.Args[1:], os.Stdout, os.Stderr))
 }
 
 // A ServeOption overrides part of the plugin's description.
@@ -68,11 +68,11 @@ func ServeName(name string) ServeOption { return func(s *pluginProgram) { s.name
 // commit from the build information.
 func ServeVersion(version string) ServeOption { return func(s *pluginProgram) { s.version = version } }
 
-// A pluginProgram is the program of a plugin.
+// A pluginProgram describes a plugin's executable and the service that it runs.
 type pluginProgram struct {
 	service       Service
 	name, version string
-	program       string // its path
+	program       string // path of the executable
 }
 
 func newPluginProgram(service Service, options []ServeOption) *pluginProgram {
@@ -121,8 +121,8 @@ func versionOf(info *debug.BuildInfo) string {
 	return version
 }
 
-// introduce handles a start from the command line, and returns the exit code.
-func (s *pluginProgram) introduce(args []string, stdout, stderr io.Writer) int {
+// runFromShell handles a start from the command line, and returns the exit code.
+func (s *pluginProgram) runFromShell(args []string, stdout, stderr io.Writer) int {
 	if len(args) == 1 && (args[0] == "--version" || args[0] == "-version") {
 		fmt.Fprintln(stdout, s.name, s.version)
 		return 0
@@ -160,13 +160,13 @@ func indent(text string) string {
 // code.
 func (s *pluginProgram) runPlugin() int {
 	level := new(slog.LevelVar)
-	log := newPluginLog(os.Stderr, level) // now, since go-plugin is about to replace os.Stderr
+	log := newPluginLog(os.Stderr, level) // create it first, since go-plugin is about to replace os.Stderr
 	example, err := s.settingsExample()
 	if err != nil {
 		log.Error("the plugin has a bug", "err", err)
 		return 1
 	}
-	p := &pluginServer{pluginProgram: s, example: example, log: log, level: level, ended: make(chan struct{})}
+	p := &pluginServer{pluginProgram: s, example: example, log: log, level: level, done: make(chan struct{})}
 	go p.watchParent(os.Getppid())
 	var server *grpc.Server
 	plugin.Serve(&plugin.ServeConfig{
@@ -184,15 +184,16 @@ func (s *pluginProgram) runPlugin() int {
 	return p.exitCode(server != nil)
 }
 
-// exitCode waits for the service if it runs.
+// exitCode returns the program's exit code. If the service was started, it first waits for it to
+// return.
 func (p *pluginServer) exitCode(listened bool) int {
-	if !p.began.Load() {
+	if !p.started.Load() {
 		if listened {
 			return 0 // Onelease only wanted a description
 		}
 		return 1 // the reason was logged
 	}
-	<-p.ended
+	<-p.done
 	if p.err != nil {
 		return 1
 	}
@@ -202,9 +203,9 @@ func (p *pluginServer) exitCode(listened bool) int {
 // resultTimeout is how long the host may take to read Run's result.
 const resultTimeout = time.Second
 
-// stopAfter stops the server after Run.
+// stopAfter stops the gRPC server once Run has returned.
 func (p *pluginServer) stopAfter(server *grpc.Server) {
-	<-p.ended
+	<-p.done
 	// GracefulStop waits for all calls, and go-plugin has one that never returns.
 	defer time.AfterFunc(resultTimeout, server.Stop).Stop()
 	server.GracefulStop()
@@ -216,7 +217,7 @@ func (p *pluginServer) watchParent(parent int) {
 	for os.Getppid() == parent {
 		time.Sleep(time.Second)
 	}
-	if !p.began.Load() {
+	if !p.started.Load() {
 		p.log.Error("the plugin ends", "err", errNoHost)
 		os.Exit(1)
 	}
@@ -247,29 +248,29 @@ const stopTimeout = 5 * time.Second
 
 var errNoHost = errors.New("the program that started this plugin has exited")
 
-// A pluginServer answers the calls of the host.
+// A pluginServer serves the host's gRPC calls.
 type pluginServer struct {
 	pluginpb.UnimplementedPluginServer
 	*pluginProgram
-	example string // of settings
+	example string // example settings document
 	log     *slog.Logger
 	level   *slog.LevelVar
-	began   atomic.Bool   // Run was called
-	ended   chan struct{} // closed when Run has returned
-	err     error         // of Run, set before that
+	started atomic.Bool   // Run was called
+	done    chan struct{} // closed when Run has returned
+	err     error         // Run's result, set before done is closed
 }
 
-// Describe implements the call.
+// Describe implements pluginpb.PluginServer.
 func (p *pluginServer) Describe(context.Context, *pluginpb.DescribeRequest) (*pluginpb.Description, error) {
 	return &pluginpb.Description{Name: p.name, Version: p.version, Settings: p.example}, nil
 }
 
-// Run implements the call.
+// Run implements pluginpb.PluginServer.
 func (p *pluginServer) Run(stream pluginpb.Plugin_RunServer) error {
-	if p.began.Swap(true) {
+	if p.started.Swap(true) {
 		return status.Error(codes.FailedPrecondition, "Run was already called: a process runs its service once")
 	}
-	defer close(p.ended)
+	defer close(p.done)
 	p.err = p.run(stream)
 	return p.err
 }
@@ -289,7 +290,7 @@ func (p *pluginServer) run(stream pluginpb.Plugin_RunServer) error {
 	if err := p.configure(start.GetSettings()); err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
-	r := &pluginRun{stream: stream, late: make(chan struct{})}
+	r := &pluginRun{stream: stream, expired: make(chan struct{})}
 	if r.node, err = newPluginNode(start, p.log, r.send); err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
@@ -305,14 +306,14 @@ type pluginRun struct {
 	stream pluginpb.Plugin_RunServer
 	cancel context.CancelCauseFunc // cancels the service's context
 
-	sending sync.Mutex
-	limit   sync.Once
-	late    chan struct{} // closed when the shutdown deadline has passed
+	sendMu       sync.Mutex
+	deadlineOnce sync.Once
+	expired      chan struct{} // closed when the shutdown deadline has passed
 }
 
 func (r *pluginRun) send(m *pluginpb.FromPlugin) error {
-	r.sending.Lock()
-	defer r.sending.Unlock()
+	r.sendMu.Lock()
+	defer r.sendMu.Unlock()
 	return r.stream.Send(m)
 }
 
@@ -326,21 +327,22 @@ func (r *pluginRun) serve(service Service) error {
 	var err error
 	select {
 	case err = <-done:
-		r.endWithin(stopTimeout)
-	case <-r.late:
-		err = errLate
+		r.setStopDeadline(stopTimeout)
+	case <-r.expired:
+		err = errStopTimeout
 	}
 	r.node.close()
-	r.node.streams.finish(r.late)
+	r.node.streams.finish(r.expired)
 	return runError(err, context.Cause(ctx))
 }
 
-var errLate = errors.New("the service did not stop in time")
+var errStopTimeout = errors.New("the service did not stop in time")
 
-// runError returns the error of Run.
+// runError converts the service's error and its context's cause to the gRPC status that Run
+// returns.
 func runError(err, cause error) error {
 	switch {
-	case err == errLate:
+	case err == errStopTimeout:
 		return status.Error(codes.DeadlineExceeded, err.Error())
 	case cause != nil || err == nil:
 		return nil // Serve was canceled, or finished its work
@@ -354,32 +356,33 @@ func (r *pluginRun) receive() {
 		m, err := r.stream.Recv()
 		if err != nil {
 			r.node.log.Debug("nothing more comes from Onelease", "err", err)
-			r.endService(errNoHost, stopTimeout)
+			r.stopService(errNoHost, stopTimeout)
 			r.node.streams.reset()
 			return
 		}
 		if d := m.GetDrain(); d != nil {
 			limit := time.Duration(d.GetLimitMs()) * time.Millisecond
-			r.endService(&Ending{limit}, limit)
+			r.stopService(&Ending{limit}, limit)
 			continue
 		}
 		r.node.handle(m)
 	}
 }
 
-// endService cancels the service, and sets the shutdown deadline. Only the first call has an
+// stopService cancels the service, and sets the shutdown deadline. Only the first call has an
 // effect.
-func (r *pluginRun) endService(why error, limit time.Duration) {
-	r.endWithin(limit)
-	r.cancel(why)
+func (r *pluginRun) stopService(cause error, limit time.Duration) {
+	r.setStopDeadline(limit)
+	r.cancel(cause)
 }
 
-// endWithin sets the shutdown deadline, unless it is already set.
-func (r *pluginRun) endWithin(limit time.Duration) {
-	r.limit.Do(func() { time.AfterFunc(limit, func() { close(r.late) }) })
+// setStopDeadline sets the shutdown deadline, unless it is already set.
+func (r *pluginRun) setStopDeadline(limit time.Duration) {
+	r.deadlineOnce.Do(func() { time.AfterFunc(limit, func() { close(r.expired) }) })
 }
 
-// settings returns the pointer to the struct of s's settings, or nil if it has none.
+// settings returns a pointer to the service's settings struct, or nil if the service has no
+// settings.
 func (s *pluginProgram) settings() any {
 	v := reflect.ValueOf(s.service)
 	if v.Kind() != reflect.Pointer || v.IsNil() || v.Elem().Kind() != reflect.Struct {
@@ -433,7 +436,7 @@ func (s *pluginProgram) configure(document string) error {
 	return nil
 }
 
-// newPluginLog returns a log that writes the JSON lines of hclog. Onelease reads levels and
+// newPluginLog returns a logger that writes JSON lines in hclog's format. Onelease reads levels and
 // attributes from them.
 func newPluginLog(w io.Writer, level slog.Leveler) *slog.Logger {
 	return slog.New(slog.NewJSONHandler(w, &slog.HandlerOptions{Level: level, ReplaceAttr: asHclog}))
@@ -459,7 +462,8 @@ func asHclog(groups []string, a slog.Attr) slog.Attr {
 	return a
 }
 
-// levelName returns hclog's name of a level. It has none between slog's, and one below.
+// levelName returns hclog's name for a level. hclog has no levels between slog's, and one, trace,
+// below them.
 func levelName(level slog.Level) string {
 	if level < slog.LevelDebug {
 		return "trace"

@@ -375,7 +375,7 @@ func TestIntroduction(t *testing.T) {
 	s := newPluginProgram(&probe{}, []ServeOption{ServeName("probe"), ServeVersion("1.2")})
 	say := func(args ...string) (string, string, int) {
 		var out, err strings.Builder
-		code := s.introduce(args, &out, &err)
+		code := s.runFromShell(args, &out, &err)
 		return out.String(), err.String(), code
 	}
 	for _, args := range [][]string{nil, {"--help"}} {

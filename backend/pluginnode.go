@@ -31,10 +31,10 @@ type pluginNode struct {
 	send     func(*pluginpb.FromPlugin) error // safe for concurrent use
 	failover bool
 
-	ctx     context.Context // canceled with net.ErrClosed at shutdown
-	end     context.CancelCauseFunc
-	streams streamSet
-	found   destinations
+	ctx         context.Context // canceled with net.ErrClosed at shutdown
+	cancel      context.CancelCauseFunc
+	streams     streamSet
+	lookupCache destinationCache
 
 	mu        sync.Mutex
 	lastID    uint64
@@ -54,7 +54,7 @@ func newPluginNode(start *pluginpb.Start, log *slog.Logger, send func(*pluginpb.
 	}
 	ctx, end := context.WithCancelCause(context.Background())
 	return &pluginNode{
-		ctx: ctx, end: end,
+		ctx: ctx, cancel: end,
 		self: i2p.NewAddr(dest, 0), socket: start.GetDataSocket(), token: pluginwire.Token(start.GetToken()),
 		log: log, send: send, failover: start.GetFailover(),
 		opening:   make(map[uint64]chan *pluginpb.Opened),
@@ -70,16 +70,16 @@ func (n *pluginNode) Destination() i2p.Destination { return n.self.Destination }
 // Logger implements Node.
 func (n *pluginNode) Logger() *slog.Logger { return n.log }
 
-// HasFailover implements the function of that name.
+// HasFailover reports whether other backends may take over the node's visitors.
 func (n *pluginNode) HasFailover() bool { return n.failover }
 
-// ReportHealth implements the function of that name.
+// ReportHealth forwards a health report to the host. See the function ReportHealth.
 func (n *pluginNode) ReportHealth(err error) {
 	m := &pluginpb.Health{}
 	if err != nil {
 		m.Error = cmp.Or(strings.ToValidUTF8(err.Error(), "?"), "unhealthy")
 	}
-	_ = n.send(&pluginpb.FromPlugin{Message: &pluginpb.FromPlugin_Health{Health: m}}) // fails only without a host
+	_ = n.send(&pluginpb.FromPlugin{Message: &pluginpb.FromPlugin_Health{Health: m}}) // fails only if the host has exited
 }
 
 // local returns the Destination's address with a port.
@@ -95,9 +95,9 @@ func (n *pluginNode) handle(m *pluginpb.ToPlugin) {
 	defer n.mu.Unlock()
 	switch m := m.GetMessage().(type) {
 	case *pluginpb.ToPlugin_Opened:
-		answer(n.opening, m.Opened.GetId(), m.Opened)
+		deliverReply(n.opening, m.Opened.GetId(), m.Opened)
 	case *pluginpb.ToPlugin_LookedUp:
-		answer(n.lookups, m.LookedUp.GetId(), m.LookedUp)
+		deliverReply(n.lookups, m.LookedUp.GetId(), m.LookedUp)
 	case *pluginpb.ToPlugin_Incoming:
 		if l := n.listeners[m.Incoming.GetListener()]; l != nil {
 			l.offer(m.Incoming.GetStream())
@@ -105,23 +105,23 @@ func (n *pluginNode) handle(m *pluginpb.ToPlugin) {
 	}
 }
 
-// answer delivers a reply to the call that waits for it, if any.
-func answer[T any](waiting map[uint64]chan T, id uint64, a T) {
+// deliverReply delivers a reply to the call that waits for it, if any.
+func deliverReply[T any](waiting map[uint64]chan T, id uint64, a T) {
 	if c, ok := waiting[id]; ok {
 		delete(waiting, id)
 		c <- a // buffered
 	}
 }
 
-// ask sends a request and waits for its reply. question builds the request for an ID, and is called
-// with the lock held.
-func ask[T any](ctx context.Context, n *pluginNode, waiting map[uint64]chan T, question func(id uint64) *pluginpb.FromPlugin) (answer T, err error) {
+// callHost sends a request and waits for its reply. newRequest builds the request for an ID, and is
+// called with the lock held.
+func callHost[T any](ctx context.Context, n *pluginNode, waiting map[uint64]chan T, newRequest func(id uint64) *pluginpb.FromPlugin) (reply T, err error) {
 	c := make(chan T, 1)
 	n.mu.Lock()
 	n.lastID++
 	id := n.lastID
 	waiting[id] = c
-	q := question(id)
+	q := newRequest(id)
 	n.mu.Unlock()
 	defer func() {
 		n.mu.Lock()
@@ -129,19 +129,19 @@ func ask[T any](ctx context.Context, n *pluginNode, waiting map[uint64]chan T, q
 		delete(waiting, id)
 	}()
 	if n.ctx.Err() != nil || n.send(q) != nil {
-		return answer, net.ErrClosed
+		return reply, net.ErrClosed
 	}
 	select {
-	case answer = <-c:
-		return answer, nil
+	case reply = <-c:
+		return reply, nil
 	case <-n.ctx.Done():
-		return answer, net.ErrClosed
+		return reply, net.ErrClosed
 	case <-ctx.Done():
-		return answer, context.Cause(ctx)
+		return reply, context.Cause(ctx)
 	}
 }
 
-// hostError returns the error in an answer of the host, or nil.
+// hostError returns the error in a reply from the host, or nil.
 func hostError(code pluginpb.ErrorCode, text string) error {
 	if code == pluginpb.ErrorCode_ERROR_CODE_NONE && text == "" {
 		return nil
@@ -151,7 +151,7 @@ func hostError(code pluginpb.ErrorCode, text string) error {
 
 // Lookup implements Node.
 func (n *pluginNode) Lookup(ctx context.Context, name string) (i2p.Destination, error) {
-	a, err := ask(ctx, n, n.lookups, func(id uint64) *pluginpb.FromPlugin {
+	a, err := callHost(ctx, n, n.lookups, func(id uint64) *pluginpb.FromPlugin {
 		return &pluginpb.FromPlugin{Message: &pluginpb.FromPlugin_Lookup{Lookup: &pluginpb.Lookup{Id: id, Name: name}}}
 	})
 	if err != nil {
@@ -192,7 +192,7 @@ func (n *pluginNode) dial(ctx context.Context, network, address string) (*plugin
 	if cause := context.Cause(ctx); cause != nil && !isHostError(err) {
 		err = cause
 	}
-	if !isHostError(err) { // an error of the host names the address
+	if !isHostError(err) { // the host's errors already name the address
 		err = fmt.Errorf("%.80s: %w", address, err)
 	}
 	return nil, err
@@ -205,7 +205,7 @@ func isHostError(err error) bool {
 
 // close closes all ports, and unblocks all calls that wait for the host. Streams stay open.
 func (n *pluginNode) close() {
-	n.end(net.ErrClosed)
+	n.cancel(net.ErrClosed)
 	n.mu.Lock()
 	listeners, packets := slices.Collect(maps.Values(n.listeners)), slices.Collect(maps.Values(n.packets))
 	n.mu.Unlock()
@@ -219,7 +219,7 @@ func (n *pluginNode) close() {
 
 var _ Node = (*pluginNode)(nil)
 
-// A pluginListener is a port for streams. They wait at the host until they are accepted; the
+// A pluginListener is a port for streams. The streams wait at the host until they are accepted; the
 // listener holds their IDs.
 type pluginListener struct {
 	node *pluginNode
@@ -243,9 +243,9 @@ func (n *pluginNode) Listen(port uint16) (net.Listener, error) {
 	if err == nil {
 		return l, nil
 	}
-	n.forget(l.id)
+	n.removePort(l.id)
 	if isHostError(err) {
-		return nil, err // it names the port
+		return nil, err // the host's error already names the port
 	}
 	return nil, fmt.Errorf("listen for streams on port %d: %w", port, err)
 }
@@ -253,7 +253,7 @@ func (n *pluginNode) Listen(port uint16) (net.Listener, error) {
 // open opens a port. register is called with the lock held, before a stream or datagram can arrive
 // on the port.
 func (n *pluginNode) open(protocol uint8, port uint16, register func(id uint64)) error {
-	a, err := ask(n.ctx, n, n.opening, func(id uint64) *pluginpb.FromPlugin {
+	a, err := callHost(n.ctx, n, n.opening, func(id uint64) *pluginpb.FromPlugin {
 		register(id)
 		return &pluginpb.FromPlugin{Message: &pluginpb.FromPlugin_Open{
 			Open: &pluginpb.Open{Id: id, Kind: uint32(protocol), Port: uint32(port)},
@@ -265,17 +265,17 @@ func (n *pluginNode) open(protocol uint8, port uint16, register func(id uint64))
 	return hostError(a.GetCode(), a.GetError())
 }
 
-// forget drops a port.
-func (n *pluginNode) forget(id uint64) {
+// removePort removes a port from the node's tables.
+func (n *pluginNode) removePort(id uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	delete(n.listeners, id)
 	delete(n.packets, id)
 }
 
-// closePort tells the host that a port is closed.
+// closePort notifies the host that a port is closed.
 func (n *pluginNode) closePort(id uint64) {
-	n.forget(id)
+	n.removePort(id)
 	// If this fails, the host has exited and its ports are closed.
 	_ = n.send(&pluginpb.FromPlugin{Message: &pluginpb.FromPlugin_Close{Close: &pluginpb.Close{Id: id}}})
 }
@@ -304,7 +304,7 @@ func (l *pluginListener) Accept() (net.Conn, error) {
 			return conn, nil
 		}
 		if !isGone(err) {
-			return nil, err // it may be Temporary, as when there are too many open files
+			return nil, err // may be Temporary, for example when there are too many open files
 		}
 	}
 }
@@ -349,16 +349,16 @@ var _ net.Listener = (*pluginListener)(nil)
 // A streamSet tracks a plugin's open streams, to wait for them or reset them. The zero value is
 // empty.
 type streamSet struct {
-	mu    sync.Mutex
-	ended bool
-	open  map[*pluginwire.Conn]struct{}
-	none  chan struct{} // closed when none is open, after end was called
+	mu     sync.Mutex
+	closed bool
+	open   map[*pluginwire.Conn]struct{}
+	empty  chan struct{} // closed when no stream is open, after close was called
 }
 
 func (s *streamSet) add(c *pluginwire.Conn) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.ended {
+	if s.closed {
 		c.Reset()
 		return net.ErrClosed
 	}
@@ -374,38 +374,38 @@ func (s *streamSet) remove(c *pluginwire.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.open, c)
-	if len(s.open) == 0 && s.ended {
-		close(s.none)
+	if len(s.open) == 0 && s.closed {
+		close(s.empty)
 	}
 }
 
-// end refuses further streams, and returns a channel that is closed when none is open.
-func (s *streamSet) end() <-chan struct{} {
+// close refuses further streams, and returns a channel that is closed when no stream is open.
+func (s *streamSet) close() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.ended, s.none = true, make(chan struct{})
+	s.closed, s.empty = true, make(chan struct{})
 	if len(s.open) == 0 {
-		close(s.none)
+		close(s.empty)
 	}
-	return s.none
+	return s.empty
 }
 
-// resetWait is how long the resets may take to reach the host.
-const resetWait = time.Second
+// resetTimeout is how long the resets may take to reach the host.
+const resetTimeout = time.Second
 
-// finish waits until no stream is open, or late is closed; then it resets the rest.
-// It is called once.
-func (s *streamSet) finish(late <-chan struct{}) {
-	none := s.end()
+// finish waits until no stream is open or expired is closed, and then resets the remaining streams.
+// It must be called only once.
+func (s *streamSet) finish(expired <-chan struct{}) {
+	none := s.close()
 	select {
 	case <-none:
 		return
-	case <-late:
+	case <-expired:
 	}
 	s.reset()
 	select {
 	case <-none:
-	case <-time.After(resetWait):
+	case <-time.After(resetTimeout):
 	}
 }
 
@@ -438,7 +438,7 @@ func (n *pluginNode) ListenPacket(kind Kind, port uint16) (net.PacketConn, error
 	case err == nil:
 		return c, nil
 	case isHostError(err):
-		return nil, err // it names the port
+		return nil, err // the host's error already names the port
 	}
 	return nil, fmt.Errorf("listen for %v on port %d: %w", kind, port, err)
 }
@@ -456,7 +456,7 @@ func (n *pluginNode) listenPacket(kind Kind, port uint16) (*pluginPackets, error
 	defer cancel()
 	c.PacketConn, err = pluginwire.OpenPackets(ctx, n.socket, n.token, c.id, n.local(port))
 	if err == nil {
-		err = n.keep(c)
+		err = n.track(c)
 	}
 	if err != nil {
 		n.closePort(c.id)
@@ -465,8 +465,8 @@ func (n *pluginNode) listenPacket(kind Kind, port uint16) (*pluginPackets, error
 	return c, nil
 }
 
-// keep adds c to the ports that close closes.
-func (n *pluginNode) keep(c *pluginPackets) error {
+// track adds c to the ports that are closed at shutdown.
+func (n *pluginNode) track(c *pluginPackets) error {
 	n.mu.Lock()
 	n.packets[c.id] = c
 	n.mu.Unlock()
@@ -480,7 +480,7 @@ func (n *pluginNode) keep(c *pluginPackets) error {
 // WriteTo sends a datagram.
 func (c *pluginPackets) WriteTo(p []byte, addr net.Addr) (int, error) {
 	if to, ok := addr.(*Addr); ok && to != nil {
-		full, err := c.complete(p, to)
+		full, err := c.resolveAddr(p, to)
 		if err != nil {
 			return 0, &net.OpError{Op: "write", Net: i2p.Network, Source: c.LocalAddr(), Addr: addr, Err: err}
 		}
@@ -489,9 +489,9 @@ func (c *pluginPackets) WriteTo(p []byte, addr net.Addr) (int, error) {
 	return c.PacketConn.WriteTo(p, addr)
 }
 
-// complete validates a datagram as far as possible without the host, and returns its address with a
-// Destination, looking that up if necessary.
-func (c *pluginPackets) complete(p []byte, to *Addr) (*Addr, error) {
+// resolveAddr validates a datagram as far as possible without the host, and returns its address
+// with a Destination, looking that up if necessary.
+func (c *pluginPackets) resolveAddr(p []byte, to *Addr) (*Addr, error) {
 	switch err := c.checkSize(len(p)); {
 	case err != nil:
 		return nil, err
@@ -500,49 +500,49 @@ func (c *pluginPackets) complete(p []byte, to *Addr) (*Addr, error) {
 	case to.Hash == (i2p.Hash{}):
 		return nil, fmt.Errorf("no Destination in the address %s: a raw datagram does not name its sender", to)
 	}
-	dest, ok := c.node.found.get(to.Hash)
+	dest, ok := c.node.lookupCache.get(to.Hash)
 	if !ok {
 		var err error
 		if dest, err = c.lookUp(to.Hash); err != nil {
 			return nil, err
 		}
-		c.node.found.put(to.Hash, dest)
+		c.node.lookupCache.put(to.Hash, dest)
 	}
 	return &Addr{Destination: dest, Hash: to.Hash, Port: to.Port}, nil
 }
 
-// checkSize refuses datagrams that are too large for the host to send. It cannot account for a
-// transient key's delegation, which takes room in the datagram too.
+// checkSize rejects datagrams that are too large for the host to send. It cannot account for a
+// transient key's delegation, which takes up space in the datagram too.
 func (c *pluginPackets) checkSize(size int) error {
 	dest := c.node.self.Destination
-	most := datagram.MaxSize
+	limit := datagram.MaxSize
 	switch c.kind {
 	case Raw:
 		return checkRaw(uint8(Raw), size)
 	case Datagram, UDP:
-		most -= datagram.Overhead1(dest)
+		limit -= datagram.Overhead1(dest)
 	case Datagram2:
-		most -= dest.Size() + 2 + dest.SigType().SignatureSize()
+		limit -= dest.Size() + 2 + dest.SigType().SignatureSize()
 	case Datagram3:
-		most -= datagram.Overhead3
+		limit -= datagram.Overhead3
 	}
-	if size > most {
-		return fmt.Errorf("payload of %d bytes, at most %d fit into a %v; send a smaller one: %w", size, most, c.kind, ErrTooLarge)
+	if size > limit {
+		return fmt.Errorf("payload of %d bytes, at most %d fit into a %v; send a smaller one: %w", size, limit, c.kind, ErrTooLarge)
 	}
 	return nil
 }
 
-// lookUp looks a Destination up, until the write deadline.
+// lookUp looks up a Destination. It is canceled by the write deadline.
 func (c *pluginPackets) lookUp(hash i2p.Hash) (i2p.Destination, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
-	passed, over := c.write.wait(), make(chan struct{})
-	defer close(over)
+	passed, done := c.write.wait(), make(chan struct{})
+	defer close(done)
 	go func() {
 		select {
 		case <-passed:
 			cancel()
-		case <-over:
+		case <-done:
 		}
 	}()
 	dest, err := c.node.Lookup(ctx, hash.Base32())
@@ -582,19 +582,19 @@ func (c *pluginPackets) Close() error {
 	return nil
 }
 
-// destinations caches lookups. Its zero value is empty.
-type destinations struct {
+// A destinationCache caches lookups. Its zero value is empty.
+type destinationCache struct {
 	mu     sync.Mutex
 	recent lru.Cache[i2p.Hash, i2p.Destination]
 }
 
-func (d *destinations) get(h i2p.Hash) (i2p.Destination, bool) {
+func (d *destinationCache) get(h i2p.Hash) (i2p.Destination, bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.recent.Get(h)
 }
 
-func (d *destinations) put(h i2p.Hash, dest i2p.Destination) {
+func (d *destinationCache) put(h i2p.Hash, dest i2p.Destination) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.recent.Put(h, dest)

@@ -17,9 +17,9 @@ import (
 
 // A Service is an application that runs on a Node.
 type Service interface {
-	// Serve runs until ctx is canceled; its error is then ignored. If it returns earlier, the Host
-	// stops too, with its error. Ports and connections that it opened through node are closed after
-	// it returns.
+	// Serve runs until ctx is canceled, in which case its error is ignored. If Serve returns
+	// earlier, the Host stops too, and Run returns Serve's error. Ports and connections that it
+	// opened through node are closed after it returns.
 	Serve(ctx context.Context, node Node) error
 }
 
@@ -46,14 +46,14 @@ type ServiceFunc func(ctx context.Context, node Node) error
 // Serve calls f.
 func (f ServiceFunc) Serve(ctx context.Context, node Node) error { return f(ctx, node) }
 
-// flushTime is how long closed streams may take to deliver their data, unless an Ending allows
-// more. Some 100 KB of a response may still be buffered when its handler returns.
-const flushTime = 5 * time.Second
+// flushTimeout is how long closed streams may take to deliver their data, unless an Ending allows
+// more. About 100 KB of a response may still be buffered when its handler returns.
+const flushTimeout = 5 * time.Second
 
-// Run runs host and, once it knows its Destination, service, until ctx is canceled or either
-// returns. It returns nil if ctx was canceled or the service finished, and otherwise the first
-// error. The service stops first, so its connections work until its Serve returns. Streams that it
-// has closed may then deliver their data for 5 s, or until the limit of an Ending.
+// Run runs host, and runs service once the host knows its Destination, until ctx is canceled or
+// either returns. It returns nil if ctx was canceled or the service finished, and otherwise the
+// first error. The service stops first, so its connections work until its Serve returns. Streams
+// that it has closed may then deliver their data for 5 s, or until the limit of an Ending.
 func Run(ctx context.Context, host *Host, service Service) error {
 	hostCtx, stopHost := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopHost()
@@ -68,24 +68,24 @@ func Run(ctx context.Context, host *Host, service Service) error {
 		hostDone <- err
 	}()
 	err := serve(serveCtx, host, service)
-	ended := serveCtx.Err() != nil
+	canceled := serveCtx.Err() != nil
 	host.settle(flushLimit(ctx, canceledAt))
 	stopHost()
 	hostErr := <-hostDone
-	if ended {
+	if canceled {
 		err = nil // Serve was canceled
 	}
 	return errors.Join(err, hostErr)
 }
 
-// flushLimit returns how long streams may take to finish after their service. canceledAt delivers the
-// time at which ctx was canceled.
+// flushLimit returns how long streams may take to finish after their service has returned.
+// canceledAt delivers the time at which ctx was canceled.
 func flushLimit(ctx context.Context, canceledAt <-chan time.Time) time.Duration {
 	var e *Ending
 	if !errors.As(context.Cause(ctx), &e) {
-		return flushTime
+		return flushTimeout
 	}
-	return max(flushTime, e.Limit-time.Since(<-canceledAt))
+	return max(flushTimeout, e.Limit-time.Since(<-canceledAt))
 }
 
 func serve(ctx context.Context, host *Host, service Service) error {
@@ -109,11 +109,11 @@ func Listener(port uint16, serve func(ctx context.Context, ln net.Listener) erro
 	return ServiceFunc(func(ctx context.Context, node Node) error {
 		ln, err := node.Listen(port)
 		if err != nil {
-			return err // it names the port
+			return err // already names the port
 		}
 		defer ln.Close()
 		defer context.AfterFunc(ctx, func() { ln.Close() })()
-		return unlessEnded(ctx, serve(ctx, ln))
+		return ignoreClosed(ctx, serve(ctx, ln))
 	})
 }
 
@@ -128,19 +128,20 @@ func Packets(kind Kind, port uint16, serve func(ctx context.Context, conn net.Pa
 		}
 		defer conn.Close()
 		defer context.AfterFunc(ctx, func() { conn.Close() })()
-		return unlessEnded(ctx, serve(ctx, conn))
+		return ignoreClosed(ctx, serve(ctx, conn))
 	})
 }
 
-// unlessEnded drops the error of using a connection that was closed because ctx was canceled.
-func unlessEnded(ctx context.Context, err error) error {
+// ignoreClosed returns nil if err results from using a connection that was closed because ctx was
+// canceled, and err otherwise.
+func ignoreClosed(ctx context.Context, err error) error {
 	if ctx.Err() != nil && errors.Is(err, net.ErrClosed) {
 		return nil
 	}
 	return err
 }
 
-// Reset aborts a stream, so that the remote reads an error instead of io.EOF. A connection that
+// Reset aborts a stream, so that the peer reads an error instead of io.EOF. A connection that
 // cannot be reset is closed.
 func Reset(conn net.Conn) {
 	if r, ok := conn.(interface{ Reset() error }); ok {
@@ -151,9 +152,9 @@ func Reset(conn net.Conn) {
 
 // Services combines several Services on one Destination. They must open different ports.
 //
-// It returns when all have returned, so immediately if there are none. The first error stops all of
-// them and is returned, because a Destination with half of its services would look healthy, and
-// nobody would restart it.
+// The combined Service returns when all of them have returned, or immediately if there are none.
+// The first error stops all of them and is returned, because a Destination with half of its
+// services would look healthy, and would never be restarted.
 func Services(services ...Service) Service {
 	return ServiceFunc(func(ctx context.Context, node Node) error {
 		group, ctx := errgroup.WithContext(ctx)
@@ -176,15 +177,15 @@ func Services(services ...Service) Service {
 // An Ending is the cause (context.Cause) of a Service's canceled context when shutdown has a time
 // limit: the drain limit of a plugin, or of "onelease backend".
 type Ending struct {
-	// Limit is the time from the cancellation until open connections are cut.
+	// Limit is the time from the cancellation until open connections are aborted.
 	Limit time.Duration
 }
 
 // Error describes the limit.
 func (e *Ending) Error() string { return fmt.Sprintf("told to end within %v", e.Limit) }
 
-// defaultEnding is the limit without an Ending.
-const defaultEnding = 30 * time.Second
+// defaultShutdownTimeout is the limit that applies without an Ending.
+const defaultShutdownTimeout = 30 * time.Second
 
 // TimeToEnd returns how long a Service may take to finish open connections once its context, or a
 // derived one, is canceled: the Limit of its Ending, or 30 s.
@@ -193,7 +194,7 @@ func TimeToEnd(ctx context.Context) time.Duration {
 	if errors.As(context.Cause(ctx), &e) {
 		return e.Limit
 	}
-	return defaultEnding
+	return defaultShutdownTimeout
 }
 
 var _ error = (*Ending)(nil)
@@ -207,9 +208,9 @@ var _ error = (*Ending)(nil)
 //	}
 //
 // A zero field means its default, which Serve fills in by calling SetDefaults on a copy. The
-// example that an operator sees is SetDefaults of a zero Service. Fields that could publish files
-// or ports by accident have no default. They are empty in the example, and their comments say that
-// they must be set.
+// example that an operator sees is a zero Service after SetDefaults. Fields that could publish
+// files or ports by accident have no default. They are empty in the example, and their comments
+// state that they must be set.
 type Settings interface {
 	Service
 	// SetDefaults sets zero fields to their defaults.
@@ -237,7 +238,7 @@ func (d Duration) String() string {
 // MarshalText implements encoding.TextMarshaler.
 func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
 
-// UnmarshalText reads the format of time.ParseDuration, without negative durations.
+// UnmarshalText parses the format of time.ParseDuration, but rejects negative durations.
 func (d *Duration) UnmarshalText(text []byte) error {
 	parsed, err := time.ParseDuration(string(text))
 	if err != nil || parsed < 0 {

@@ -20,9 +20,9 @@ import (
 // backend while that accepts new streams.
 //
 // A peer may still have streams with several backends, for example from before one joined or left,
-// but it has only one session, with one router. So all backends must answer it through the same
-// frontend. They choose alike (frontendConn.rank), and notify each other through a peer's new
-// frontend when it changes (SESSION HEARD).
+// but it has only one session, with one router. All backends must therefore answer it through the
+// same frontend. They make the same choice (frontendConn.rank), and notify each other through a
+// peer's new frontend when it changes (SESSION HEARD).
 
 // maxWeight is the largest Config.Weight.
 const maxWeight = affinity.MaxWeight
@@ -40,11 +40,11 @@ func (c *Config) checkName() error {
 	return nil
 }
 
-// errOtherKey means that a frontend would give our packets to other backends.
+// errOtherKey means that a frontend would deliver our packets to other backends.
 var errOtherKey = errors.New("the frontend's stream ID key differs from the others': restart it")
 
-// adoptKey takes the key of stream IDs from the first frontend that has one, and checks
-// that the others have the same. A frontend without one gives every backend all packets.
+// adoptKey takes the stream ID key from the first frontend that has one, and checks that the others
+// have the same key. A frontend without one delivers all packets to every backend.
 func (h *Host) adoptKey(key []byte) error {
 	if h.cfg.Name == "" || len(key) == 0 {
 		return nil
@@ -62,8 +62,8 @@ func (h *Host) adoptKey(key []byte) error {
 	return nil
 }
 
-// newID chooses the ID of a stream or a ping: with our name in it, if frontends look for
-// one.
+// newID returns a random ID for a stream or a ping. If the frontends route by ID, it encodes the
+// backend's name.
 func (h *Host) newID() uint32 {
 	var random [4]byte
 	rand.Read(random[:])
@@ -109,20 +109,21 @@ func (h *Host) SetWeight(weight int) error {
 const (
 	// drainPollInterval is Drain's polling interval.
 	drainPollInterval = 100 * time.Millisecond
-	// finalAckTimeout is how long it waits for the acks of CLOSEs, which i2pd may never send.
+	// finalAckTimeout is how long Drain waits for the acks of CLOSE packets, which i2pd may never
+	// send.
 	finalAckTimeout = 600 * time.Millisecond
 )
 
-// Drain sends new streams and datagrams to other backends. It returns once all frontends have
-// confirmed that and no stream is left, including those that the Host has dialed, or with the error
-// of ctx. SetWeight undoes it.
+// Drain directs new streams and datagrams to other backends. It returns nil once all frontends have
+// confirmed the change and no stream is left, including those that the Host has dialed. It returns
+// an error if ctx is canceled first. SetWeight undoes it.
 func (h *Host) Drain(ctx context.Context) error {
 	if err := h.SetWeight(0); err != nil {
 		return err
 	}
 	ticker := time.NewTicker(drainPollInterval)
 	defer ticker.Stop()
-	for busy := time.Now(); ; {
+	for lastBusy := time.Now(); ; {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("drain: %d streams are left: %w", h.Stats().Streams.Open, context.Cause(ctx))
@@ -130,15 +131,15 @@ func (h *Host) Drain(ctx context.Context) error {
 			return nil
 		case <-ticker.C:
 			if !h.Idle() {
-				busy = time.Now()
-			} else if h.transport.hasWeight(0) && (h.Stats().Streams.Open == 0 || time.Since(busy) >= finalAckTimeout) {
+				lastBusy = time.Now()
+			} else if h.transport.hasWeight(0) && (h.Stats().Streams.Open == 0 || time.Since(lastBusy) >= finalAckTimeout) {
 				return nil
 			}
 		}
 	}
 }
 
-// setShare notifies all frontends.
+// setShare records the Host's weight and health, and announces them to all frontends.
 func (f *frontends) setShare(weight int, healthy bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -150,9 +151,9 @@ func (f *frontends) setShare(weight int, healthy bool) {
 	}
 }
 
-// repeatWeight resends the weight to frontends that have not confirmed it, since a connection may
+// resendWeight resends the weight to frontends that have not confirmed it, since a connection may
 // have been full when it changed.
-func (f *frontends) repeatWeight() {
+func (f *frontends) resendWeight() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, c := range f.conns {
@@ -162,12 +163,12 @@ func (f *frontends) repeatWeight() {
 	}
 }
 
-// hasWeight reports whether all frontends that are up have confirmed a weight, and repeats
-// the newest one to those that have not.
+// hasWeight reports whether all frontends that are up have confirmed a weight. It also resends the
+// current weight to those that have not.
 func (f *frontends) hasWeight(weight int) bool {
-	f.repeatWeight()
+	f.resendWeight()
 	for _, c := range f.current() {
-		if client := c.client.Load(); client != nil && tellsApart(client) && client.Weight() != weight {
+		if client := c.client.Load(); client != nil && routesByBackend(client) && client.Weight() != weight {
 			return false
 		}
 	}
@@ -179,17 +180,17 @@ func (f *frontends) confirmedLocked(client *sam.PacketClient) bool {
 }
 
 func (f *frontends) announceWeightLocked(client *sam.PacketClient) {
-	if tellsApart(client) {
+	if routesByBackend(client) {
 		client.SetShare(f.weight, !f.unhealthy)
 	}
 }
 
-// tellsApart reports whether a frontend gives each packet to one of the backends.
-func tellsApart(client *sam.PacketClient) bool { return len(client.IDKey()) > 0 }
+// routesByBackend reports whether a frontend delivers each packet to only one of the backends.
+func routesByBackend(client *sam.PacketClient) bool { return len(client.IDKey()) > 0 }
 
-// announceBegan notifies the other frontends of a SYN that was accepted through c, so that a
+// announceSYN notifies the other frontends of a SYN that was accepted through c, so that a
 // retransmission through one of them reaches us too.
-func (f *frontends) announceBegan(c *frontendConn, p sam.Packet) {
+func (f *frontends) announceSYN(c *frontendConn, p sam.Packet) {
 	if f.host.cfg.Name == "" {
 		return
 	}
@@ -199,7 +200,7 @@ func (f *frontends) announceBegan(c *frontendConn, p sam.Packet) {
 	}
 	from := claim.Hash()
 	for _, other := range f.current() {
-		if client := other.client.Load(); other != c && client != nil && tellsApart(client) {
+		if client := other.client.Load(); other != c && client != nil && routesByBackend(client) {
 			client.Began(from, claim.ID)
 		}
 	}
@@ -211,14 +212,15 @@ func (f *frontends) followAndAnnounceLocked(p *peer, c *frontendConn, now time.T
 	joined := p.joined
 	f.followLocked(p, c, now)
 	client := c.client.Load()
-	if f.host.cfg.Name == "" || p.joined.Equal(joined) || client == nil || !tellsApart(client) {
+	if f.host.cfg.Name == "" || p.joined.Equal(joined) || client == nil || !routesByBackend(client) {
 		return
 	}
 	client.Heard(p.hash)
 }
 
-// heardByOther is called when another backend has received from a peer through this frontend.
-func (c *frontendConn) heardByOther(hash i2p.Hash) {
+// noteOtherBackend is called when another backend has received a packet from a peer through this
+// frontend.
+func (c *frontendConn) noteOtherBackend(hash i2p.Hash) {
 	f := c.frontends
 	defer f.host.recoverPanic("it is ignored that another backend heard a peer")
 	now := time.Now()

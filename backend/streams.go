@@ -50,8 +50,8 @@ func (h *Host) stack() *streaming.Stack {
 	return nil
 }
 
-// needStack returns the streaming stack, or the reason why there is none.
-func (h *Host) needStack() (*streaming.Stack, error) {
+// requireStack returns the streaming stack, or an error that explains why there is none.
+func (h *Host) requireStack() (*streaming.Stack, error) {
 	switch stack := h.stack(); {
 	case stack != nil:
 		return stack, nil
@@ -70,7 +70,7 @@ func (h *Host) needStack() (*streaming.Stack, error) {
 // Credentials have no delegation it succeeds, and streams are accepted once there is one. When the
 // Host stops, the listener is closed and the streams are reset.
 func (h *Host) Listen(port uint16) (net.Listener, error) {
-	stack, err := h.needStack()
+	stack, err := h.requireStack()
 	if err != nil {
 		return nil, fmt.Errorf("listen for streams on port %d: %w", port, err)
 	}
@@ -106,8 +106,8 @@ func (h *Host) settle(timeout time.Duration) {
 	}
 }
 
-// receiveStream hands a packet to its stream, and reports whether there is one. via identifies the
-// path that it arrived on, and is nil if it was sent in this process.
+// receiveStream delivers a packet to its stream, and reports whether there is one. via identifies
+// the path that the packet arrived on, and is nil if it was sent from this process.
 func (h *Host) receiveStream(via any, p sam.Packet) bool {
 	stack := h.stack()
 	if stack == nil || !stack.Receive(streaming.Inbound{Data: p.Data, FromPort: p.FromPort, ToPort: p.ToPort, Via: via, Sender: senderOf(via, &p)}) {
@@ -117,7 +117,7 @@ func (h *Host) receiveStream(via any, p sam.Packet) bool {
 	return true
 }
 
-// streamLink joins the Stack to the transport.
+// streamLink connects the Stack to the transport.
 type streamLink struct{ *Host }
 
 // Heard records the path of a stream packet whose sender the Stack has verified.
@@ -143,7 +143,7 @@ const dialTimeout = 60 * time.Second
 // minBase64 is the minimum length of a Destination in base64.
 const minBase64 = 516
 
-// DialContext opens a stream. It fits http.Transport.DialContext:
+// DialContext opens a stream. It can be used as http.Transport.DialContext:
 //
 //	client := http.Client{Transport: &http.Transport{DialContext: host.DialContext}}
 //	client.Get("http://example.i2p/")
@@ -190,10 +190,10 @@ func splitAddress(address string) (name string, port uint16, err error) {
 	return address[:at], uint16(n), nil
 }
 
-// DialPorts is like DialContext, with an explicit source port and a name without a port. Its errors
-// do not name the remote.
+// DialPorts is like DialContext, but takes an explicit source port and a name without a port. Its
+// errors do not name the peer.
 func (h *Host) DialPorts(ctx context.Context, name string, from, to uint16) (*streaming.Stream, error) {
-	if err := h.canSign(); err != nil {
+	if err := h.checkSigner(); err != nil {
 		return nil, err
 	}
 	if _, ok := ctx.Deadline(); !ok {
@@ -213,9 +213,9 @@ func (h *Host) DialPorts(ctx context.Context, name string, from, to uint16) (*st
 	return h.stack().Dial(ctx, remote, from, to)
 }
 
-// canSign returns an error if a Dial is certain to fail for lack of a key. While the Destination is
-// unknown, any key is assumed to be valid.
-func (h *Host) canSign() error {
+// checkSigner returns an error if a Dial is certain to fail for lack of a key. While the
+// Destination is unknown, any key is assumed to be valid.
+func (h *Host) checkSigner() error {
 	if s := h.self.Load(); s != nil {
 		_, err := s.origin()
 		return err
@@ -226,7 +226,7 @@ func (h *Host) canSign() error {
 	return nil
 }
 
-// resolve finds the Destination of a name, and waits for a frontend if it has to ask one.
+// resolve returns the Destination for a name. It waits for a frontend if it has to query one.
 func (h *Host) resolve(ctx context.Context, name string) (*streaming.Remote, error) {
 	hash, err := i2p.ParseBase32(name)
 	if err == nil {
@@ -246,8 +246,8 @@ func (h *Host) resolve(ctx context.Context, name string) (*streaming.Remote, err
 	return streaming.NewRemote(dest), nil
 }
 
-// resolveHash finds the Destination of a hash: one that is remembered, that of another Host
-// of this process, or the answer of lookup.
+// resolveHash returns the Destination for a hash. It tries the cache, then the other Hosts of this
+// process, and finally lookup.
 func (h *Host) resolveHash(ctx context.Context, hash i2p.Hash, lookup lookupFunc) (*streaming.Remote, error) {
 	if known := h.transport.sender(hash, false); known != nil {
 		return known, nil

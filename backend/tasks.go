@@ -7,52 +7,52 @@ import (
 )
 
 // All timed work for peers is a task in one queue, run by one goroutine: next takes the task that
-// is due, decideLocked decides what to do, and doLocked does it.
+// is due, decideLocked chooses an action, and doLocked performs it.
 
 // A reason is why a task is due, and why a peer is pinged. A peer has at most one task for each.
 type reason uint8
 
 const (
-	// toMigrate: the peer's frontend is lost or draining. See migration.
+	// toMigrate means that the peer's frontend is lost or draining. See migration.
 	toMigrate reason = iota
-	// toFind: the peer's frontend is unknown. See search.
+	// toFind means that the peer's frontend is unknown. See search.
 	toFind
-	// toAck: the service may not have answered the peer's datagram. See ackLocked.
+	// toAck means that the service may not have answered the peer's datagram. See ackLocked.
 	toAck
-	// toKeepAlive: the peer may have fallen silent. See keepAliveLocked.
+	// toKeepAlive means that the peer may have fallen silent. See keepAliveLocked.
 	toKeepAlive
-	// toForget sends no ping: it removes idle peers.
-	toForget
+	// toExpire removes idle peers. It sends no ping.
+	toExpire
 )
 
 var reasons = [...]string{"migration", "search", "ack", "keep-alive", "forget"}
 
 func (r reason) String() string { return reasons[r] }
 
-// A task is due at a time.
+// A task is a piece of work that is scheduled for a given time.
 type task struct {
 	reason reason
-	peer   *peer // nil for toForget
+	peer   *peer // nil for toExpire
 	due    time.Time
 	// reserved means that due is a send time reserved for the task's ping.
 	reserved bool
-	place    int // 1-based index in the queue; 0 if not queued
+	position int // 1-based index in the queue; 0 if not queued
 }
 
-// A taskQueue is a heap by due.
+// A taskQueue is a min-heap of tasks, ordered by due time.
 type taskQueue []*task
 
 func (q taskQueue) Len() int           { return len(q) }
 func (q taskQueue) Less(i, j int) bool { return q[i].due.Before(q[j].due) }
 func (q taskQueue) Swap(i, j int) {
 	q[i], q[j] = q[j], q[i]
-	q[i].place, q[j].place = i+1, j+1
+	q[i].position, q[j].position = i+1, j+1
 }
 
 func (q *taskQueue) Push(x any) {
 	t := x.(*task)
 	*q = append(*q, t)
-	t.place = len(*q)
+	t.position = len(*q)
 }
 
 func (q *taskQueue) Pop() any {
@@ -60,7 +60,7 @@ func (q *taskQueue) Pop() any {
 	t := (*q)[last]
 	(*q)[last] = nil
 	*q = (*q)[:last]
-	t.place = 0
+	t.position = 0
 	return t
 }
 
@@ -69,12 +69,12 @@ var _ heap.Interface = (*taskQueue)(nil)
 // scheduleLocked schedules or reschedules t.
 func (f *frontends) scheduleLocked(t *task, due time.Time) {
 	t.due = due
-	if t.place > 0 {
-		heap.Fix(&f.queue, t.place-1)
+	if t.position > 0 {
+		heap.Fix(&f.queue, t.position-1)
 	} else {
 		heap.Push(&f.queue, t)
 	}
-	if t.place == 1 { // runTasks may be waiting for a later one
+	if t.position == 1 { // runTasks may be waiting for a later one
 		select {
 		case f.wake <- struct{}{}:
 		default:
@@ -83,8 +83,8 @@ func (f *frontends) scheduleLocked(t *task, due time.Time) {
 }
 
 func (f *frontends) unscheduleLocked(t *task) {
-	if t.place > 0 {
-		heap.Remove(&f.queue, t.place-1)
+	if t.position > 0 {
+		heap.Remove(&f.queue, t.position-1)
 	}
 }
 
@@ -98,7 +98,7 @@ func (f *frontends) runTasks(ctx context.Context) {
 	for ctx.Err() == nil {
 		do, wait := f.next(time.Now())
 		if do != nil {
-			f.doContained(do)
+			f.runRecovering(do)
 			continue
 		}
 		timer.Reset(wait)
@@ -110,7 +110,7 @@ func (f *frontends) runTasks(ctx context.Context) {
 	}
 }
 
-func (f *frontends) doContained(do func()) {
+func (f *frontends) runRecovering(do func()) {
 	defer f.host.recoverPanic("something that was due for a peer is not done")
 	do()
 }
@@ -120,7 +120,7 @@ func (f *frontends) doContained(do func()) {
 func (f *frontends) next(now time.Time) (do func(), wait time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	defer f.containTaskLocked()
+	defer f.recoverTaskLocked()
 	for len(f.queue) > 0 {
 		t := f.queue[0]
 		if wait := t.due.Sub(now); wait > 0 {
@@ -133,9 +133,9 @@ func (f *frontends) next(now time.Time) (do func(), wait time.Duration) {
 	return nil, time.Hour // or until a task is scheduled
 }
 
-// containTaskLocked is Host.contain for the due task. It drops the task, so that it does not block
-// the others.
-func (f *frontends) containTaskLocked() {
+// recoverTaskLocked is like Host.recoverPanic, for the task that is due. It drops the task, so that
+// it does not block the others.
+func (f *frontends) recoverTaskLocked() {
 	v := recover()
 	if v == nil {
 		return
@@ -151,23 +151,23 @@ func (f *frontends) containTaskLocked() {
 	}
 }
 
-// A decision is what to do about a task that is due.
+// A decision is the action to take for a task that is due.
 type decision uint8
 
 const (
-	endTask        decision = iota // there is nothing left to do
-	checkAgain                     // the peer is not silent yet, but may be later
-	reserveMoment                  // a ping is due, and needs a send time
-	sendPing                       // its send time has come
-	pingAndNudge                   // the same, followed by a nudge to the peer's streams
-	nudgeStreams                   // the peer has arrived, but some streams may be silent
-	assumePingSent                 // the router has not reported on a ping in time
-	awaitFrontend                  // no frontend is up that could send a ping
-	awaitLeaseSet                  // the peer would not accept the router's LeaseSet yet
-	giveUp                         // the migration has timed out
-	sendWaiting                    // datagrams have waited long enough for a search
-	forgetSearch                   // a pong would come too late now
-	forgetIdle                     // idle peers are removed
+	endTask         decision = iota // there is nothing left to do
+	checkAgain                      // the peer is not silent yet, but may be later
+	reserveSendTime                 // a ping is due, and needs a send time
+	sendPing                        // the reserved send time has come
+	pingAndNudge                    // like sendPing, followed by a nudge to the peer's streams
+	nudgeStreams                    // the peer has arrived, but some streams may be silent
+	assumePingSent                  // the router has not reported on a ping in time
+	awaitFrontend                   // no frontend is up that could send a ping
+	awaitLeaseSet                   // the peer would not accept the router's LeaseSet yet
+	giveUp                          // the migration has timed out
+	sendWaiting                     // datagrams have waited long enough for a search
+	forgetSearch                    // the search no longer accepts a pong
+	removeIdle                      // idle peers are removed
 )
 
 func (f *frontends) decideLocked(t *task, now time.Time) decision {
@@ -192,11 +192,11 @@ func (f *frontends) decideLocked(t *task, now time.Time) decision {
 		case p.lastSeen.Sub(p.keepAliveSince) >= keepAliveSkipAge || !p.conn.up():
 			return checkAgain
 		case !t.reserved:
-			return reserveMoment
+			return reserveSendTime
 		}
 		return sendPing
 	}
-	return forgetIdle
+	return removeIdle
 }
 
 // isSettledLocked reports whether p can be pinged through its current frontend.
@@ -213,7 +213,7 @@ func (f *frontends) doLocked(t *task, now time.Time) (do func()) {
 		f.unscheduleLocked(t)
 	case checkAgain:
 		f.keepAliveAgainLocked(p, now)
-	case reserveMoment:
+	case reserveSendTime:
 		t.reserved = true
 		f.scheduleLocked(t, f.reserveLocked(t, now))
 	case sendPing:
@@ -239,12 +239,12 @@ func (f *frontends) doLocked(t *task, now time.Time) (do func()) {
 		return func() { f.sendWaiting(waiting, p.hash) }
 	case forgetSearch:
 		f.forgetSearchLocked(p.search)
-	case forgetIdle:
+	case removeIdle:
 		f.scheduleLocked(t, now.Add(f.expiryInterval()))
 		return func() {
 			f.expireIdle(f.peers, now)
 			f.expireIdle(f.unverified, now)
-			f.repeatWeight()
+			f.resendWeight()
 		}
 	}
 	return nil
@@ -263,7 +263,7 @@ func (f *frontends) reserveLocked(t *task, now time.Time) time.Time {
 
 // pingLocked returns a function that sends a task's ping.
 func (f *frontends) pingLocked(t *task, now time.Time) func() {
-	p, to := t.peer, t.peer.sender // which does not change once it is set
+	p, to := t.peer, t.peer.sender // sender does not change once it is set
 	if t.reason == toMigrate {
 		m, c, client := p.migration, p.migration.to, p.migration.to.client.Load()
 		// The task is due again when pingStatus is called, or times out.

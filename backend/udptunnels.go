@@ -15,27 +15,27 @@ import (
 	"github.com/onelease/onelease/internal/lib/lru"
 )
 
-// i2pd's UDP tunnels number their Datagram3s in options, and request acks with the last number
-// received (libi2pd_client/UDPTunnel.cpp). Without an ack they stop sending, and ask again every 8
-// s with an empty packet that has no number or ports.
+// i2pd's UDP tunnels put sequence numbers in the options of their Datagram3s, and request acks with
+// the last number received (libi2pd_client/UDPTunnel.cpp). Without an ack they stop sending, and
+// repeat the request every 8 s with an empty packet that has no number or ports.
 const (
 	optionSeqn  = "seqn"
 	optionFlags = "flags"
 	optionAcked = "acked"
-	// flagAckRequested is in optionFlags.
+	// flagAckRequested is a bit in the value of optionFlags.
 	flagAckRequested = 2
 )
 
 // maxTunnelAcks limits the acks that wait for a lookup. A Datagram3 has only its sender's hash,
-// which anybody can forge.
+// which can be forged.
 const maxTunnelAcks = 32
 
-// udpTunnels are the tunnels that have sent something.
+// udpTunnels tracks the UDP tunnels that have sent a datagram.
 type udpTunnels struct {
-	waiting chan struct{} // has an element for each ack that waits
+	waiting chan struct{} // semaphore for the acks that wait for a lookup
 
 	mu   sync.Mutex
-	last lru.Cache[i2p.Hash, string] // the last number of each
+	last lru.Cache[i2p.Hash, string] // each tunnel's last sequence number
 }
 
 func newUDPTunnels() udpTunnels {
@@ -43,7 +43,7 @@ func newUDPTunnels() udpTunnels {
 }
 
 // ackTunnel handles a received datagram's options. It reports whether the datagram is otherwise
-// empty, so that no service should get it.
+// empty, in which case no service should receive it.
 func (h *Host) ackTunnel(p *sam.Packet, from *Addr, options, payload []byte) (done bool) {
 	if options == nil {
 		return false
@@ -81,7 +81,7 @@ func (h *Host) unclaimedTunnel(via any, p *sam.Packet) bool {
 	return err == nil && len(d.Payload) == 0 && h.ackTunnel(p, h.noteDatagram(via, d.From, nil, p.FromPort), d.Options, nil)
 }
 
-// sendAck acknowledges a number, once the Destination of the tunnel is known.
+// sendAck acknowledges a sequence number, looking up the tunnel's Destination first if necessary.
 func (h *Host) sendAck(to *Addr, fromPort, toPort uint16, seqn string) {
 	send := func(dest i2p.Destination) {
 		data, err := datagram.AppendDatagram3(nil, h.self.Load().hash, i2p.Mapping{optionAcked: seqn}, nil)
@@ -99,7 +99,7 @@ func (h *Host) sendAck(to *Addr, fromPort, toPort uint16, seqn string) {
 	select {
 	case h.tunnels.waiting <- struct{}{}:
 	default:
-		return // the tunnel will ask again
+		return // the tunnel will repeat its request
 	}
 	go func() {
 		defer h.recoverPanic("a UDP tunnel gets no ack")
@@ -127,9 +127,9 @@ type udpPort struct {
 }
 
 type udpPeer struct {
-	kind  Kind
-	addr  *Addr
-	heard time.Time
+	kind     Kind
+	addr     *Addr
+	lastSeen time.Time
 }
 
 const (
@@ -144,7 +144,7 @@ func (h *Host) listenUDP(port uint16) (*udpPort, error) {
 	u := &udpPort{packetConn: newPacketConn(h, Datagram, port), signed: Datagram, peers: map[uint16]udpPeer{}}
 	u.packetConn.kindOf = u.kindOf
 	for _, kind := range []Kind{Datagram, Datagram2, Datagram3, Raw} {
-		t := &tap{match: Match{Kind: kind, Protocol: uint8(kind), Port: port}, deliver: u.take}
+		t := &tap{match: Match{Kind: kind, Protocol: uint8(kind), Port: port}, deliver: u.receive}
 		switch err := h.openTap(t); {
 		case errors.Is(err, errTransient):
 			u.signed = Datagram2
@@ -159,8 +159,8 @@ func (h *Host) listenUDP(port uint16) (*udpPort, error) {
 	return u, nil
 }
 
-// take queues a datagram, unless it is raw and from a port without a known peer.
-func (u *udpPort) take(m Message) {
+// receive queues a datagram, unless it is raw and from a port without a known peer.
+func (u *udpPort) receive(m Message) {
 	from := u.peerOf(m)
 	if from == nil {
 		u.host.unclaimed.Add(1)
@@ -180,18 +180,18 @@ func (u *udpPort) peerOf(m Message) *Addr {
 	case !known:
 		return nil
 	}
-	peer.heard = time.Now()
+	peer.lastSeen = time.Now()
 	if !known && len(u.peers) >= maxUDPPeers {
-		u.removeLocked(peer.heard)
+		u.evictLocked(peer.lastSeen)
 	}
 	u.peers[m.FromPort] = peer
 	return peer.addr
 }
 
-// removeLocked makes room for a peer.
-func (u *udpPort) removeLocked(now time.Time) {
+// evictLocked makes room for a peer.
+func (u *udpPort) evictLocked(now time.Time) {
 	for port, peer := range u.peers {
-		if now.Sub(peer.heard) > udpPeerTimeout {
+		if now.Sub(peer.lastSeen) > udpPeerTimeout {
 			delete(u.peers, port)
 		}
 	}

@@ -24,14 +24,15 @@ func NewCredentials(t testing.TB, keys *i2p.Keys) *Credentials {
 	return &Credentials{t: t, keys: keys, changed: make(chan struct{})}
 }
 
-// Permit generates a transient key that may sign for that long, and makes it current.
-func (c *Credentials) Permit(life time.Duration) *datagram.Origin {
+// Permit generates a transient key that may sign for the given lifetime, and makes it the current
+// key.
+func (c *Credentials) Permit(lifetime time.Duration) *datagram.Origin {
 	c.t.Helper()
 	transient, err := i2p.GenerateKeys()
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	offline, err := i2p.SignOffline(c.keys, transient.Destination.SigningKey(), time.Now().Add(life))
+	offline, err := i2p.SignOffline(c.keys, transient.Destination.SigningKey(), time.Now().Add(lifetime))
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-// Package backendtest provides in-memory frontends and remotes for tests of backends and services.
+// Package backendtest provides in-memory frontends and peers for tests of backends and services.
 //
 //	keys, _ := i2p.GenerateKeys()
 //	f := backendtest.NewFrontend(keys.Destination)
@@ -6,11 +6,11 @@
 //	host, _ := backend.NewHost(backend.Config{
 //		Frontends: []backend.Frontend{{Name: "f", Dial: f.Dial}},
 //	})
-//	f.Deliver(packet)      // as if the router had handed it in
-//	sent := f.Sent()       // what went to the router
+//	f.Deliver(packet)      // as if the router had received it
+//	sent := f.Sent()       // the packets sent to the router
 //
-// A Frontend is a sam.Server in memory, so backends meet the real protocol; it works inside
-// testing/synctest. For whole routers see package simnet.
+// A Frontend is an in-memory sam.Server, so backends are tested against the real protocol; it works
+// inside testing/synctest. To simulate whole routers, see package simnet.
 package backendtest
 
 import (
@@ -31,16 +31,16 @@ type Frontend struct {
 	server *sam.Server
 	conns  sync.WaitGroup
 
-	mu     sync.Mutex
-	dest   i2p.Destination
-	down   bool
-	pipes  []*pipe
-	sent   []sam.Packet
-	onSend func(sam.Packet)
-	onName func(string)
-	slow   time.Duration
-	status error
-	names  map[string]i2p.Destination
+	mu          sync.Mutex
+	dest        i2p.Destination
+	down        bool
+	pipes       []*pipe
+	sent        []sam.Packet
+	onSend      func(sam.Packet)
+	onLookup    func(string)
+	statusDelay time.Duration
+	status      error
+	names       map[string]i2p.Destination
 }
 
 // NewFrontend returns a running Frontend. It must be closed.
@@ -51,8 +51,8 @@ func NewRefuge(dest i2p.Destination) *Frontend {
 	return newFrontend(dest, sam.ServerConfig{Refuge: true})
 }
 
-// NewShared is like NewFrontend, for several named backends. It has a name and the 32-byte key of
-// stream IDs.
+// NewShared is like NewFrontend, for several named backends. It takes the frontend's name and the
+// 32-byte stream ID key.
 func NewShared(dest i2p.Destination, name string, idKey []byte) *Frontend {
 	f := newFrontend(dest, sam.ServerConfig{Name: name})
 	if err := f.server.SetIDKey(idKey); err != nil {
@@ -68,18 +68,18 @@ func newFrontend(dest i2p.Destination, cfg sam.ServerConfig) *Frontend {
 	return f
 }
 
-// Dial is a backend.Frontend's Dial.
+// Dial connects to the Frontend. Use it as backend.Frontend.Dial.
 func (f *Frontend) Dial(context.Context) (net.Conn, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.down {
 		return nil, errors.New("the frontend is down")
 	}
-	near, far := memconn.Pair("frontend")
-	p := newPipe(far)
+	client, server := memconn.Pair("frontend")
+	p := newPipe(server)
 	f.pipes = append(f.pipes, p)
 	f.conns.Go(func() { f.server.ServeConn(p) })
-	return near, nil
+	return client, nil
 }
 
 // Sessions describes the attached backends.
@@ -105,12 +105,12 @@ func (f *Frontend) OnSend(handle func(p sam.Packet)) {
 	f.onSend = handle
 }
 
-// Status delays the status of packets, as a LeaseSet lookup would. By default they are reported
-// immediately.
+// Status makes the Frontend report err as the status of packets after a delay, as a LeaseSet lookup
+// would. By default success is reported immediately.
 func (f *Frontend) Status(after time.Duration, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.slow, f.status = after, err
+	f.statusDelay, f.status = after, err
 }
 
 // Name makes lookups of name return dest.
@@ -124,7 +124,7 @@ func (f *Frontend) Name(name string, dest i2p.Destination) {
 func (f *Frontend) OnLookup(handle func(name string)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.onName = handle
+	f.onLookup = handle
 }
 
 // SetDraining notifies the attached backends whether the router is draining.
@@ -193,7 +193,7 @@ func (h host) Destination() (i2p.Destination, bool) {
 
 func (h host) Send(p sam.Packet) error {
 	h.f.mu.Lock()
-	onSend, slow, status := h.f.onSend, h.f.slow, h.f.status
+	onSend, delay, status := h.f.onSend, h.f.statusDelay, h.f.status
 	if onSend == nil {
 		p.Data = append([]byte(nil), p.Data...)
 		h.f.sent = append(h.f.sent, p)
@@ -206,8 +206,8 @@ func (h host) Send(p sam.Packet) error {
 		// With Go 1.26, timers that are already due can crash the race detector when
 		// several goroutines of a synctest bubble start them concurrently.
 		report := func() { h.f.server.Status(id, status) }
-		if slow > 0 {
-			time.AfterFunc(slow, report)
+		if delay > 0 {
+			time.AfterFunc(delay, report)
 		} else {
 			go report()
 		}
@@ -218,8 +218,8 @@ func (h host) Send(p sam.Packet) error {
 func (h host) Lookup(_ context.Context, name string) (i2p.Destination, error) {
 	h.f.mu.Lock()
 	defer h.f.mu.Unlock()
-	if h.f.onName != nil {
-		h.f.onName(name)
+	if h.f.onLookup != nil {
+		h.f.onLookup(name)
 	}
 	if d, ok := h.f.names[name]; ok {
 		return d, nil

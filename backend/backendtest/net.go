@@ -14,14 +14,14 @@ import (
 const (
 	// Latency is how long a packet takes through a Net, one way.
 	Latency = 20 * time.Millisecond
-	// SessionAge is how old a remote's session must be for another frontend's
-	// router to take it over, as in i2pd and Java I2P.
+	// SessionAge is how old a peer's session must be for another frontend's router to take it over,
+	// as in i2pd and Java I2P.
 	SessionAge = 120 * time.Second
 )
 
-// A Net is a network of frontends and remotes, with simplified rules of stock routers: a remote
-// sends through the frontend that has its session, and switches to another only if that sends it
-// something once the session is old enough. Package simnet has the full rules.
+// A Net is a network of frontends and peers that follows simplified rules of stock routers. A peer
+// sends through the frontend that has its session. It switches to another frontend only if that one
+// sends it a packet once the session is old enough. Package simnet has the full rules.
 type Net struct {
 	t         testing.TB
 	frontends []*Frontend
@@ -34,7 +34,7 @@ type Net struct {
 	rng     *rand.Rand
 }
 
-// NewNet takes over what the frontends send. It must be closed, after the
+// NewNet returns a Net that carries the packets sent through frontends. It must be closed after the
 // hosts and before the frontends.
 func NewNet(t testing.TB, frontends []*Frontend) *Net {
 	n := &Net{t: t, frontends: frontends, remotes: make(map[i2p.Destination]*peer)}
@@ -44,14 +44,15 @@ func NewNet(t testing.TB, frontends []*Frontend) *Net {
 	return n
 }
 
-// Lose drops packets from now on, each with that probability (0 to 1), drawn from a seed.
+// Lose makes the Net drop each later packet with the given probability (0 to 1). seed seeds the
+// random choice.
 func (n *Net) Lose(probability float64, seed uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.loss, n.rng = probability, rand.New(rand.NewPCG(seed, seed))
 }
 
-func (n *Net) loses() bool {
+func (n *Net) shouldDrop() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	lost := n.loss > 0 && n.rng.Float64() < n.loss
@@ -68,25 +69,25 @@ func (n *Net) Lost() int {
 	return n.lost
 }
 
-// send takes a packet from a frontend to its remote.
+// send carries a packet from a frontend to its peer.
 func (n *Net) send(frontend int, p sam.Packet) {
 	n.mu.Lock()
 	r := n.remotes[p.Peer]
 	n.mu.Unlock()
-	if r != nil && !n.loses() {
+	if r != nil && !n.shouldDrop() {
 		p.Data = bytes.Clone(p.Data)
 		r.in.send(func() { r.receive(frontend, p) })
 	}
 }
 
-// Close stops all remotes.
+// Close stops all peers.
 func (n *Net) Close() {
 	n.mu.Lock()
 	remotes := n.remotes
 	n.remotes = nil
 	n.mu.Unlock()
 	for _, r := range remotes {
-		r.end()
+		r.stop()
 		r.in.close()
 		r.out.close()
 	}
@@ -94,25 +95,25 @@ func (n *Net) Close() {
 }
 
 // A wire runs functions in order, each after Latency.
-type wire struct{ parcels chan parcel }
+type wire struct{ queue chan delivery }
 
-type parcel struct {
+type delivery struct {
 	due     time.Time
 	deliver func()
 }
 
-func newWire() wire { return wire{make(chan parcel, 1<<14)} }
+func newWire() wire { return wire{make(chan delivery, 1<<14)} }
 
-// send drops what does not fit, as networks do.
+// send queues deliver, or drops it if the queue is full, as a network would.
 func (w wire) send(deliver func()) {
 	select {
-	case w.parcels <- parcel{time.Now().Add(Latency), deliver}:
+	case w.queue <- delivery{time.Now().Add(Latency), deliver}:
 	default:
 	}
 }
 
 func (w wire) run() {
-	for p := range w.parcels {
+	for p := range w.queue {
 		if p.deliver == nil {
 			return
 		}
@@ -121,5 +122,5 @@ func (w wire) run() {
 	}
 }
 
-// close ends run. Packets sent later are never delivered.
-func (w wire) close() { w.parcels <- parcel{} }
+// close makes run return. Packets sent later are never delivered.
+func (w wire) close() { w.queue <- delivery{} }

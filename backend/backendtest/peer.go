@@ -9,25 +9,25 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 )
 
-// A peer is what all remotes on a Net have: keys, and a session with one of the
-// frontends' routers.
+// A peer holds the state common to all remote Destinations on a Net: keys, and a session with one
+// of the frontends' routers.
 type peer struct {
 	*i2p.Keys
 
 	net         *Net
 	unpublished bool
 	in, out     wire
-	deliver     func(sam.Packet) // takes what came
-	end         func()
+	deliver     func(sam.Packet) // handles a received packet
+	stop        func()
 
 	mu       sync.Mutex
 	frontend int
-	since    time.Time // of the session
-	sent     []int     // by frontend
+	since    time.Time // when the session started
+	sent     []int     // packets sent, by frontend
 }
 
-// newPeer returns one whose session is with a frontend from now on. join is to
-// follow.
+// newPeer returns a peer that starts a session with the given frontend. The caller must then call
+// join.
 func (n *Net) newPeer(frontend int, unpublished bool) *peer {
 	n.t.Helper()
 	keys, err := i2p.GenerateKeys()
@@ -40,7 +40,7 @@ func (n *Net) newPeer(frontend int, unpublished bool) *peer {
 	}
 }
 
-// join makes r known to the Net.
+// join adds r to the Net.
 func (n *Net) join(r *peer) {
 	if !r.unpublished {
 		for _, f := range n.frontends {
@@ -54,7 +54,7 @@ func (n *Net) join(r *peer) {
 	n.remotes[r.Destination] = r
 }
 
-// receive takes a packet that came through a frontend.
+// receive handles a packet that arrived through a frontend.
 func (r *peer) receive(frontend int, p sam.Packet) {
 	r.mu.Lock()
 	if frontend != r.frontend {
@@ -70,13 +70,13 @@ func (r *peer) receive(frontend int, p sam.Packet) {
 	r.deliver(p)
 }
 
-// send sends p, whose Data is copied, by the frontend that the session is with.
+// send sends a copy of p through the frontend that has r's session.
 func (r *peer) send(p sam.Packet) {
 	r.mu.Lock()
 	frontend := r.net.frontends[r.frontend]
 	r.sent[r.frontend]++
 	r.mu.Unlock()
-	if !r.net.loses() {
+	if !r.net.shouldDrop() {
 		p.Data = bytes.Clone(p.Data)
 		r.out.send(func() { frontend.Deliver(p) })
 	}

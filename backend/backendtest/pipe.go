@@ -6,14 +6,14 @@ import (
 	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
-// A pipe is a connection that can be frozen: reads and writes wait then.
+// A pipe is a connection that can be frozen, which blocks reads and writes.
 type pipe struct {
 	*memconn.Conn
 	closed chan struct{}
 	once   sync.Once
 
 	mu   sync.Mutex
-	flow chan struct{} // closed while it is not frozen
+	flow chan struct{} // closed while the pipe is not frozen
 }
 
 func newPipe(c *memconn.Conn) *pipe {
@@ -38,7 +38,7 @@ func (p *pipe) thaw() {
 	}
 }
 
-// wait returns when the pipe is not frozen, or closed.
+// wait blocks while the pipe is frozen and open.
 func (p *pipe) wait() {
 	p.mu.Lock()
 	flow := p.flow
@@ -49,8 +49,8 @@ func (p *pipe) wait() {
 	}
 }
 
-// Read waits after the read: data that was under way when the pipe froze is not
-// seen before it thaws.
+// Read blocks after reading, so that data in transit when the pipe froze is not returned until it
+// thaws.
 func (p *pipe) Read(b []byte) (int, error) {
 	n, err := p.Conn.Read(b)
 	p.wait()

@@ -14,7 +14,7 @@ type Remote struct {
 	*i2p.Keys
 	t  testing.TB
 	to i2p.Destination
-	// Port is the remote's own port.
+	// Port is the Remote's source port.
 	Port uint16
 }
 

@@ -17,8 +17,8 @@ type StreamRemote struct {
 	Stack *streaming.Stack
 }
 
-// NewRemote returns a remote whose session is with a frontend from now on. One
-// that is unpublished cannot be looked up, nor reached by others.
+// NewRemote returns a StreamRemote that starts a session with the given frontend. If it is
+// unpublished, it cannot be looked up, or reached through other frontends.
 func (n *Net) NewRemote(frontend int, unpublished bool) *StreamRemote {
 	n.t.Helper()
 	r := &StreamRemote{peer: n.newPeer(frontend, unpublished)}
@@ -30,7 +30,7 @@ func (n *Net) NewRemote(frontend int, unpublished bool) *StreamRemote {
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	r.Stack, r.end = stack, func() { stack.Close() }
+	r.Stack, r.stop = stack, func() { stack.Close() }
 	r.deliver = func(p sam.Packet) {
 		if p.Protocol == protocolStreaming {
 			stack.Receive(streaming.Inbound{Data: p.Data, FromPort: p.FromPort, ToPort: p.ToPort})
@@ -49,11 +49,12 @@ func (r *StreamRemote) Send(_ *streaming.Remote, fromPort, toPort uint16, packet
 // Heard implements streaming.Link.
 func (r *StreamRemote) Heard(*streaming.Remote, any) {}
 
-// A HostRemote is a Destination with a Frontend of its own, for a backend.Host at
-// the other end: that has streams and all kinds of datagrams.
+// A HostRemote is a Destination with its own Frontend. Attach a backend.Host to that Frontend to
+// get a peer with streams and all kinds of datagrams.
 type HostRemote struct {
 	*peer
-	// Own is the remote's Frontend. It can look up the Destination that the Net's frontends serve.
+	// Own is the HostRemote's Frontend. It can look up the Destination that the Net's frontends
+	// serve.
 	Own *Frontend
 }
 
@@ -69,7 +70,7 @@ func (n *Net) NewHostRemote(frontend int, unpublished bool) *HostRemote {
 			r.send(p)
 		}
 	})
-	r.deliver, r.end = r.Own.Deliver, r.Own.Close
+	r.deliver, r.stop = r.Own.Deliver, r.Own.Close
 	n.join(r.peer)
 	return r
 }

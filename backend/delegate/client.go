@@ -43,7 +43,8 @@ type Config struct {
 	// Balancers are the balancers' control addresses, in any order. Redirects may lead to other
 	// addresses, which are dialed in the same way.
 	Balancers []string
-	// Discover, if set, returns the addresses of balancers that have joined since. It must not block.
+	// Discover, if set, returns the addresses of balancers that have joined the cluster later. It
+	// must not block.
 	Discover func() []string
 	// Dial, if set, replaces TCP, for example with an in-memory connection.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
@@ -52,12 +53,12 @@ type Config struct {
 	TLS *tls.Config
 	// Destination is the Destination to sign for. If it is zero, the first reply determines it.
 	Destination i2p.Destination
-	// HandOver requests the Destination's own key instead of a delegation, which the operator must
-	// have allowed. It is for peers that do not accept offline signatures, and for datagrams of
-	// protocol 17, which have no field for them. An attacker who compromises this process then
+	// HandOver requests the Destination's master key instead of a delegation; the operator must
+	// have allowed this. It is for peers that do not accept offline signatures, and for datagrams
+	// of protocol 17, which have no field for them. An attacker who compromises this process then
 	// controls the Destination permanently.
 	HandOver bool
-	// AcceptKeys accepts that key if the policy hands keys over, and a delegation otherwise.
+	// AcceptKeys accepts the master key if the policy hands keys over, and a delegation otherwise.
 	AcceptKeys bool
 	// Logger is slog.Default() if nil.
 	Logger *slog.Logger
@@ -93,15 +94,15 @@ func (c Config) check() error {
 func (c *Config) dialer() dialer.Dialer { return dialer.Dialer{Dial: c.Dial, TLS: c.TLS} }
 
 const (
-	// minRetry and maxRetry bound the delay before the next balancer is tried.
-	minRetry = 100 * time.Millisecond
-	maxRetry = 5 * time.Second
-	// slowRetry replaces maxRetry while the current delegation is valid for at least
+	// minRetryDelay and retryDelayLimit bound the delay before the next balancer is tried.
+	minRetryDelay = 100 * time.Millisecond
+	maxRetryDelay = 5 * time.Second
+	// slowRetryDelay replaces retryDelayLimit while the current delegation is valid for at least
 	// slowRetryMargin.
-	slowRetry       = time.Minute
+	slowRetryDelay  = time.Minute
 	slowRetryMargin = time.Hour
-	// deniedRetry is the delay after a refusal, which an operator must fix.
-	deniedRetry = 30 * time.Second
+	// deniedRetryDelay is the delay after a refusal, which an operator must fix.
+	deniedRetryDelay = 30 * time.Second
 )
 
 // A Client obtains and renews delegations to sign for the Destination. It implements
@@ -115,10 +116,10 @@ type Client struct {
 	origin  *datagram.Origin
 	changed chan struct{} // closed, and replaced, when origin changes
 	renewed uint64
-	failed  error // the error of the last attempt, or nil
+	lastErr error // the error of the last attempt, or nil
 }
 
-// New returns a Client that does nothing until Run. The error is ErrConfig.
+// New returns a Client that is idle until Run is called. Errors match ErrConfig.
 func New(cfg Config) (*Client, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
@@ -131,10 +132,10 @@ func New(cfg Config) (*Client, error) {
 // canceled. It may be called only once.
 func (c *Client) Run(ctx context.Context) error {
 	c.mu.Lock()
-	again := c.running
+	alreadyRan := c.running
 	c.running = true
 	c.mu.Unlock()
-	if again {
+	if alreadyRan {
 		return errors.New("delegate: Run was called before: make a new Client")
 	}
 	for ctx.Err() == nil {
@@ -162,7 +163,7 @@ func renewAfter(lifetime time.Duration) time.Duration {
 // obtain tries the balancers in turn until one issues a valid delegation. It returns nil if ctx is
 // canceled.
 func (c *Client) obtain(ctx context.Context) *datagram.Origin {
-	search := dialer.NewLeaderSearch(c.cfg.dialer(), c.cfg.Balancers, minRetry)
+	search := dialer.NewLeaderSearch(c.cfg.dialer(), c.cfg.Balancers, minRetryDelay)
 	search.Discover = c.cfg.Discover
 	for ctx.Err() == nil {
 		balancer := search.Next()
@@ -177,27 +178,27 @@ func (c *Client) obtain(ctx context.Context) *datagram.Origin {
 		}
 		c.recordFailure(balancer, err)
 		if errors.Is(err, ErrDenied) {
-			retry.Pause(ctx, deniedRetry)
+			retry.Pause(ctx, deniedRetryDelay)
 		} else {
-			search.Pause(ctx, c.maxRetryDelay())
+			search.Pause(ctx, c.retryDelayLimit())
 		}
 	}
 	return nil
 }
 
-// maxRetryDelay returns the maximum delay between two attempts.
-func (c *Client) maxRetryDelay() time.Duration {
+// retryDelayLimit returns the maximum delay between two attempts.
+func (c *Client) retryDelayLimit() time.Duration {
 	if o := c.Origin(); o != nil && !o.Expired(time.Now().Add(slowRetryMargin)) {
-		return slowRetry
+		return slowRetryDelay
 	}
-	return maxRetry
+	return maxRetryDelay
 }
 
 // recordFailure records why an attempt failed, and logs the reason if it has changed.
 func (c *Client) recordFailure(balancer string, err error) {
 	c.mu.Lock()
-	changed := c.failed == nil || c.failed.Error() != err.Error()
-	c.failed = err
+	changed := c.lastErr == nil || c.lastErr.Error() != err.Error()
+	c.lastErr = err
 	c.mu.Unlock()
 	if changed {
 		c.log.Warn("no new permission to sign, trying again", "balancer", balancer, "err", err)
@@ -208,7 +209,7 @@ func (c *Client) recordFailure(balancer string, err error) {
 func (c *Client) use(origin *datagram.Origin) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.origin, c.failed = origin, nil
+	c.origin, c.lastErr = origin, nil
 	c.renewed++
 	close(c.changed)
 	c.changed = make(chan struct{})
@@ -250,7 +251,7 @@ type Status struct {
 	Destination i2p.Destination
 	// Expires is when the delegation expires; zero if there is none, or the key was handed over.
 	Expires time.Time
-	// HandedOver means that the Destination's own key is in use.
+	// HandedOver means that the Destination's master key is in use.
 	HandedOver bool
 	// Renewed counts the delegations obtained so far.
 	Renewed uint64
@@ -264,8 +265,8 @@ func (c *Client) Status() Status {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s.Renewed = c.renewed
-	if c.failed != nil {
-		s.Error = c.failed.Error()
+	if c.lastErr != nil {
+		s.Error = c.lastErr.Error()
 	}
 	if c.origin != nil && c.origin.Offline != nil {
 		s.Expires = c.origin.Offline.Expires
@@ -294,7 +295,7 @@ func (c *Client) obtainFrom(ctx context.Context, target string) (origin *datagra
 	}
 	reply, err := c.call(ctx, target, c.request(transient))
 	if err != nil {
-		return nil, "", fmt.Errorf("balancer %s: %w", target, c.explain(err))
+		return nil, "", fmt.Errorf("balancer %s: %w", target, c.withHint(err))
 	}
 	if to := reply.GetRedirect(); to != nil {
 		if to.GetLeader() == "" {
@@ -317,7 +318,8 @@ func (c *Client) request(transient *i2p.Keys) *controlpb.DelegateRequest {
 	return request
 }
 
-// call uses a new connection for each request, since requests are hours apart.
+// call sends a request to a balancer. It uses a new connection each time, since requests are hours
+// apart.
 func (c *Client) call(ctx context.Context, target string, request *controlpb.DelegateRequest) (*controlpb.DelegateReply, error) {
 	conn, err := c.cfg.dialer().Connect(target)
 	if err != nil {
@@ -327,8 +329,8 @@ func (c *Client) call(ctx context.Context, target string, request *controlpb.Del
 	return controlpb.NewControlClient(conn).Delegate(ctx, request)
 }
 
-// explain adds the fix to a gRPC error.
-func (c *Client) explain(err error) error {
+// withHint adds a suggested fix to a gRPC error.
+func (c *Client) withHint(err error) error {
 	message := status.Convert(err).Message()
 	switch status.Code(err) {
 	case codes.PermissionDenied, codes.Unauthenticated:
@@ -355,8 +357,8 @@ const (
 	maxLifetime = 31 * 24 * time.Hour
 )
 
-// accept checks the reply to a request with a transient key, and returns the key to sign with
-// from now on.
+// accept validates the reply to a request for the given transient key, and returns the new signing
+// key.
 func (c *Client) accept(reply *controlpb.DelegateReply, transient *i2p.Keys) (*datagram.Origin, error) {
 	dest, n, err := i2p.ParseDestination(reply.GetDestination())
 	if err == nil && n != len(reply.GetDestination()) {
@@ -369,7 +371,7 @@ func (c *Client) accept(reply *controlpb.DelegateReply, transient *i2p.Keys) (*d
 		return nil, fmt.Errorf("it is of %s, this backend is of %s: correct the balancers' addresses", dest.Base32(), want.Base32())
 	}
 	if c.cfg.HandOver || c.cfg.AcceptKeys && len(reply.GetPrivateKeys()) > 0 {
-		return handedOver(reply.GetPrivateKeys(), dest)
+		return parseHandedOver(reply.GetPrivateKeys(), dest)
 	}
 	offline, err := parseDelegation(reply.GetOfflineSignature(), dest, transient.Destination.SigningKey())
 	if err != nil {
@@ -410,8 +412,8 @@ func checkLifetime(o *i2p.OfflineSignature) error {
 	return nil
 }
 
-// handedOver parses dest's own keys.
-func handedOver(b []byte, dest i2p.Destination) (*datagram.Origin, error) {
+// parseHandedOver parses dest's private keys, which a balancer has handed over.
+func parseHandedOver(b []byte, dest i2p.Destination) (*datagram.Origin, error) {
 	if len(b) == 0 {
 		return nil, errors.New("it has no private keys")
 	}

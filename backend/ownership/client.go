@@ -48,7 +48,8 @@ type Config struct {
 	Name string
 	// Balancers are the addresses of balancers, in any order.
 	Balancers []string
-	// Discover, if set, returns the addresses of balancers that have joined since. It must not block.
+	// Discover, if set, returns the addresses of balancers that have joined the cluster later. It
+	// must not block.
 	Discover func() []string
 	// Dial, if set, replaces TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
@@ -69,13 +70,15 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// An Ownership holds what the owner of a Destination receives on its appointment.
+// An Ownership holds the keys and state that a backend receives when it becomes the owner of a
+// Destination.
 type Ownership struct {
 	// Generation and Number order the owners: see Fence.
 	Generation, Number uint64
-	// Key is the private key of the sessions with visitors. It is the same for all owners.
+	// Key is the private encryption key for sessions with visitors. It is the same for all owners.
 	Key *ecdh.PrivateKey
-	// Sessions holds the previous owner's sessions, as far as they were copied: see Client.Copy.
+	// Sessions holds those of the previous owner's sessions that were copied to this backend. See
+	// Client.Copy.
 	Sessions map[uint64][]byte
 
 	secret []byte
@@ -119,9 +122,9 @@ const (
 	silenceTimeout = 2 * time.Second
 	// signTimeout limits the wait for a leader, and then the wait for its signature.
 	signTimeout = 2 * time.Second
-	// minRetry and maxRetry bound the delay before the next balancer is tried.
-	minRetry = 20 * time.Millisecond
-	maxRetry = time.Second
+	// minRetryDelay and maxRetryDelay bound the delay before the next balancer is tried.
+	minRetryDelay = 20 * time.Millisecond
+	maxRetryDelay = time.Second
 )
 
 // A Client maintains a backend's connection to the leader.
@@ -143,21 +146,21 @@ type leaderConn struct {
 	done      <-chan struct{}
 	roundTrip time.Duration // measured while connecting
 
-	plans  bool // the leader plans LeaseSets; set before Client.conn is
-	orders atomic.Pointer[func(*controlpb.ToOwner)]
+	plans       bool // the leader plans LeaseSets; set before Client.conn is
+	planHandler atomic.Pointer[func(*controlpb.ToOwner)]
 
-	copies  bool          // there are standbys; guarded by Client.mu
-	copied  uint64        // number of the ownership whose sessions are being sent; used only by Copy
-	copyAll chan struct{} // signals a new standby
-	passed  chan struct{} // signals that the last sessions sent were forwarded
+	hasStandbys bool          // guarded by Client.mu
+	copied      uint64        // number of the ownership whose sessions are being sent; used only by Copy
+	copyAll     chan struct{} // signals a new standby
+	forwarded   chan struct{} // signals that the last sessions sent were forwarded
 
-	sending syncutil.Mutex
+	sendMu  syncutil.Mutex
 	mu      sync.Mutex
-	last    uint64
+	lastID  uint64
 	waiting map[uint64]chan *clusterpb.SignedLeaseSet
 }
 
-// New returns a Client that does nothing until Run.
+// New returns a Client that is idle until Run is called.
 func New(config Config) *Client {
 	config.Logger = cmp.Or(config.Logger, slog.Default())
 	if config.Health == nil {
@@ -208,7 +211,7 @@ func (c *Client) Run(ctx context.Context) {
 	var following sync.WaitGroup
 	following.Go(func() { c.follow(ctx) })
 	defer following.Wait()
-	search := dialer.NewLeaderSearch(c.dialer(), c.config.Balancers, minRetry)
+	search := dialer.NewLeaderSearch(c.dialer(), c.config.Balancers, minRetryDelay)
 	search.Discover = c.config.Discover
 	for ctx.Err() == nil {
 		balancer, began := search.Next(), time.Now()
@@ -222,7 +225,7 @@ func (c *Client) Run(ctx context.Context) {
 			}
 		}
 		c.recordFailure(balancer, err)
-		search.Pause(ctx, maxRetry)
+		search.Pause(ctx, maxRetryDelay)
 	}
 }
 
@@ -259,10 +262,10 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 	begin := time.Now()
 	stream, err := clusterpb.NewClusterClient(conn).Serve(ctx)
 	if err != nil {
-		return "", false, plain(err)
+		return "", false, stripGRPC(err)
 	}
 	l := &leaderConn{
-		stream: stream, done: ctx.Done(), copyAll: make(chan struct{}, 1), passed: make(chan struct{}, 1),
+		stream: stream, done: ctx.Done(), copyAll: make(chan struct{}, 1), forwarded: make(chan struct{}, 1),
 		waiting: map[uint64]chan *clusterpb.SignedLeaseSet{}, roundTrip: c.dialer().RoundTrip(time.Since(begin)),
 	}
 	timeout := rtt.Silence(silenceTimeout, l.roundTrip)
@@ -275,7 +278,7 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 	}
 	c.mu.Unlock()
 	if err := l.send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Hello{Hello: hello}}); err != nil {
-		return "", false, plain(err)
+		return "", false, stripGRPC(err)
 	}
 	go l.heartbeat(c.config.Health)
 	defer func() {
@@ -286,11 +289,11 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 	for {
 		m, err := stream.Recv()
 		if err != nil {
-			return "", connected, plain(err)
+			return "", connected, stripGRPC(err)
 		}
 		silence.Reset(timeout)
-		if elsewhere := m.GetElsewhere(); elsewhere != nil {
-			return elsewhere.GetLeader(), false, nil
+		if redirect := m.GetElsewhere(); redirect != nil {
+			return redirect.GetLeader(), false, nil
 		}
 		if err := c.handle(l, m); err != nil {
 			return "", connected, err
@@ -312,7 +315,7 @@ func (c *Client) handle(l *leaderConn, m *clusterpb.ToBackend) error {
 	case *clusterpb.ToBackend_Owner:
 		return c.handleOwner(kind.Owner)
 	case *clusterpb.ToBackend_Plan:
-		if handle := l.orders.Load(); handle != nil {
+		if handle := l.planHandler.Load(); handle != nil {
 			(*handle)(kind.Plan)
 		}
 	case *clusterpb.ToBackend_Alive:
@@ -323,12 +326,12 @@ func (c *Client) handle(l *leaderConn, m *clusterpb.ToBackend) error {
 			c.config.Revoked(revoked)
 		}
 	case *clusterpb.ToBackend_Signed:
-		l.answer(kind.Signed)
+		l.deliverSigned(kind.Signed)
 	case *clusterpb.ToBackend_SendAll:
-		c.update(func() { l.copies = true })
+		c.update(func() { l.hasStandbys = true })
 		signal(l.copyAll)
 	case *clusterpb.ToBackend_Passed:
-		signal(l.passed)
+		signal(l.forwarded)
 	case *clusterpb.ToBackend_Sessions:
 		c.mu.Lock()
 		c.copies.apply(kind.Sessions)
@@ -345,12 +348,12 @@ func signal(c chan struct{}) {
 	}
 }
 
-// plain removes gRPC's wrapping.
-func plain(err error) error { return errors.New(status.Convert(err).Message()) }
+// stripGRPC returns an error with only the message of a gRPC status.
+func stripGRPC(err error) error { return errors.New(status.Convert(err).Message()) }
 
 func (l *leaderConn) send(m *clusterpb.FromBackend) error {
-	l.sending.Lock()
-	defer l.sending.Unlock()
+	l.sendMu.Lock()
+	defer l.sendMu.Unlock()
 	return l.stream.Send(m)
 }
 
@@ -372,17 +375,17 @@ func (l *leaderConn) heartbeat(health func() *controlpb.Health) {
 
 // handleOwner records the owner that the leader announced.
 func (c *Client) handleOwner(m *clusterpb.Owner) error {
-	now := Ownership{Generation: m.GetGeneration(), Number: m.GetNumber(), secret: m.GetSecret()}
-	owns := m.GetBackend() == c.config.Name && len(now.secret) > 0
+	next := Ownership{Generation: m.GetGeneration(), Number: m.GetNumber(), secret: m.GetSecret()}
+	owns := m.GetBackend() == c.config.Name && len(next.secret) > 0
 	if owns {
 		var err error
-		if now.Key, err = ecdh.X25519().NewPrivateKey(m.GetKey()); err != nil {
+		if next.Key, err = ecdh.X25519().NewPrivateKey(m.GetKey()); err != nil {
 			return fmt.Errorf("key of the sessions: %w", err)
 		}
 	} else {
-		now = Ownership{}
+		next = Ownership{}
 	}
-	c.update(func() { c.owned, c.status.Owner, c.status.Owns = now, m.GetBackend(), owns })
+	c.update(func() { c.owned, c.status.Owner, c.status.Owns = next, m.GetBackend(), owns })
 	return nil
 }
 
@@ -438,7 +441,7 @@ func (c *Client) Resign(ctx context.Context) {
 
 // Attach waits for a leader, and connects the owner to the leader's planner. Until attached is
 // canceled, handle receives the planner's messages and send sends the owner's; after that, call
-// Attach again. send is nil if the leader runs the first release, which supports only Sign.
+// Attach again. send is nil if the leader runs Onelease's first release, which supports only Sign.
 func (c *Client) Attach(ctx context.Context, handle func(*controlpb.ToOwner)) (attached context.Context, send func(*controlpb.FromOwner)) {
 	var l *leaderConn
 	if !c.await(ctx, func() bool { l = c.conn; return l != nil }) {
@@ -462,7 +465,7 @@ func (c *Client) Attach(ctx context.Context, handle func(*controlpb.ToOwner)) (a
 			handle(m)
 		}
 	}
-	l.orders.Store(&receive)
+	l.planHandler.Store(&receive)
 	return attached, func(m *controlpb.FromOwner) {
 		if attached.Err() == nil && l.send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Plan{Plan: m}}) != nil {
 			cancel()
@@ -492,8 +495,8 @@ func (c *Client) Sign(ls *i2p.LeaseSet2) ([]byte, error) {
 func (l *leaderConn) sign(request *clusterpb.SignLeaseSet) ([]byte, error) {
 	answer := make(chan *clusterpb.SignedLeaseSet, 1)
 	l.mu.Lock()
-	l.last++
-	request.Id = l.last
+	l.lastID++
+	request.Id = l.lastID
 	l.waiting[request.Id] = answer
 	l.mu.Unlock()
 	defer func() {
@@ -502,7 +505,7 @@ func (l *leaderConn) sign(request *clusterpb.SignLeaseSet) ([]byte, error) {
 		delete(l.waiting, request.Id)
 	}()
 	if err := l.send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Sign{Sign: request}}); err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrNoLeader, plain(err))
+		return nil, fmt.Errorf("%w: %w", ErrNoLeader, stripGRPC(err))
 	}
 	select {
 	case reply := <-answer:
@@ -516,7 +519,7 @@ func (l *leaderConn) sign(request *clusterpb.SignLeaseSet) ([]byte, error) {
 	return nil, ErrNoLeader
 }
 
-func (l *leaderConn) answer(reply *clusterpb.SignedLeaseSet) {
+func (l *leaderConn) deliverSigned(reply *clusterpb.SignedLeaseSet) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if answer := l.waiting[reply.GetId()]; answer != nil {

@@ -21,8 +21,8 @@ const (
 	// batchDelay is how long a change waits for related changes. A copy lags by this much plus its
 	// transit time.
 	batchDelay = 5 * time.Millisecond
-	// maxCopied is the maximum size of one batch, in bytes.
-	maxCopied = 64 << 10
+	// maxBatchBytes is the maximum size of one batch.
+	maxBatchBytes = 64 << 10
 )
 
 // A sealedValue is an encrypted value received from the owner.
@@ -54,7 +54,7 @@ func (c *copies) apply(m *clusterpb.Sessions) {
 		return
 	}
 	for key, v := range c.values {
-		if !v.fresh { // it was deleted, and that message was missed
+		if !v.fresh { // the value was deleted, but the deletion was missed
 			c.remove(key)
 			continue
 		}
@@ -106,7 +106,7 @@ func (c *Client) Copy(ctx context.Context, o Ownership, store *ratchet.CopyStore
 	}
 	for ctx.Err() == nil {
 		var l *leaderConn
-		if !c.await(ctx, func() bool { l = c.conn; return l != nil && l.copies }) {
+		if !c.await(ctx, func() bool { l = c.conn; return l != nil && l.hasStandbys }) {
 			return nil
 		}
 		if l.copied != o.Number { // a new connection: the standbys may have nothing yet
@@ -127,7 +127,7 @@ func (c *Client) Copy(ctx context.Context, o Ownership, store *ratchet.CopyStore
 		case <-ctx.Done():
 			return nil
 		}
-		changes, whole := store.Changes(maxCopied)
+		changes, whole := store.Changes(maxBatchBytes)
 		m := &clusterpb.Sessions{Generation: o.Generation, Number: o.Number, Whole: whole}
 		for key, value := range changes {
 			v := &clusterpb.SessionValue{Key: key}
@@ -142,7 +142,7 @@ func (c *Client) Copy(ctx context.Context, o Ownership, store *ratchet.CopyStore
 			continue // the next connection starts with a full copy
 		}
 		select {
-		case <-l.passed:
+		case <-l.forwarded:
 		case <-l.done:
 		case <-ctx.Done():
 		}

@@ -15,8 +15,8 @@ type Limits = catalog.Limits
 
 // A Config describes the plugin to run. Either Path or Catalog must be set.
 type Config struct {
-	// Name is the service's name in the log, to the plugin and in the Catalog: up to 64 of a-z,
-	// 0-9, dot, dash and underscore.
+	// Name is the service's name in the log, in the Catalog, and as passed to the plugin. It has up
+	// to 64 characters from a-z, 0-9, dot, dash and underscore.
 	Name string
 
 	// Catalog holds the plugin, with its checksum, settings and limits, under Entry. Entry defaults
@@ -36,10 +36,10 @@ type Config struct {
 	// Edit, if set, transforms the settings each time they are read from the Catalog, the file or
 	// this Config.
 	Edit func(settings string) (string, error)
-	// NoTLS disables mutual TLS on the control connection, for languages where that is hard. The
-	// socket is in a private directory either way.
+	// NoTLS disables mutual TLS on the control connection, for plugins in languages where it is
+	// hard to set up. The socket is in a private directory either way.
 	NoTLS bool
-	// Limits are set before the service runs.
+	// Limits are applied to the process before the service runs.
 	Limits Limits
 
 	// StartLimit is how long a plugin may take to become ready. The default is 10 s.

@@ -21,8 +21,9 @@ const (
 	maxLookups = 64
 	// lookupTimeout is the timeout of each lookup.
 	lookupTimeout = 30 * time.Second
-	// healthFailures is how many health checks in a row may fail.
-	healthFailures = 3
+	// maxHealthFailures is the number of consecutive failed health checks after which a plugin is
+	// killed.
+	maxHealthFailures = 3
 )
 
 // receive handles the plugin's requests until its control stream closes. It returns nil if the
@@ -45,14 +46,14 @@ func (i *instance) receive() error {
 			i.lookUp(m.Lookup)
 		case *pluginpb.FromPlugin_Health:
 			i.reported.Store(m.Health)
-		default: // of a later version of the protocol
+		default: // from a later version of the protocol
 			i.log.Debug("message of the plugin that is not known", "message", fmt.Sprintf("%T", m))
 		}
 	}
 }
 
-// explain describes why a control stream closed.
-func (i *instance) explain(err error) error {
+// closeReason converts the error that closed a control stream to the reason why the plugin stopped.
+func (i *instance) closeReason(err error) error {
 	s := status.Convert(err)
 	switch s.Code() {
 	case codes.OK:
@@ -73,12 +74,12 @@ func (i *instance) open(m *pluginpb.Open) {
 	default:
 	}
 	answer := &pluginpb.Opened{Id: m.GetId()}
-	answer.Error, answer.Code = failure(err)
+	answer.Error, answer.Code = encodeError(err)
 	i.log.Debug("plugin opens a port", "kind", m.GetKind(), "port", m.GetPort(), "err", err)
 	i.send(&pluginpb.ToPlugin{Message: &pluginpb.ToPlugin_Opened{Opened: answer}})
 }
 
-func failure(err error) (string, pluginpb.ErrorCode) {
+func encodeError(err error) (string, pluginpb.ErrorCode) {
 	e := pluginwire.Of(err)
 	if e == nil {
 		return "", pluginpb.ErrorCode_ERROR_CODE_NONE
@@ -100,20 +101,20 @@ func (i *instance) lookUp(m *pluginpb.Lookup) {
 		defer cancel()
 		dest, err := i.s.node.Lookup(ctx, m.GetName())
 		answer := &pluginpb.LookedUp{Id: m.GetId(), Destination: dest.Bytes()}
-		answer.Error, answer.Code = failure(err)
+		answer.Error, answer.Code = encodeError(err)
 		i.send(&pluginpb.ToPlugin{Message: &pluginpb.ToPlugin_LookedUp{LookedUp: answer}})
 	}()
 }
 
-// drain asks the plugin to stop, and kills it if it has not within limit.
+// drain asks the plugin to stop, and kills it if it is still running after limit.
 func (i *instance) drain(limit time.Duration) {
 	i.setState(Draining)
 	i.s.ports.reassign()
 	i.send(&pluginpb.ToPlugin{Message: &pluginpb.ToPlugin_Drain{Drain: &pluginpb.Drain{LimitMs: limit.Milliseconds()}}})
-	late := time.AfterFunc(limit, func() { i.kill(errDrained) })
+	timer := time.AfterFunc(limit, func() { i.kill(errDrainTimeout) })
 	go func() {
 		<-i.done
-		late.Stop()
+		timer.Stop()
 	}()
 }
 
@@ -123,18 +124,18 @@ func (i *instance) watchHealth(ctx context.Context) {
 	for {
 		interval := i.s.timing.health
 		if i.unhealthy.Load() == 0 {
-			interval /= 4 // so that visitors soon go elsewhere
+			interval /= 4 // detect a hang quickly, so that visitors go to another backend
 		}
 		select {
 		case <-time.After(interval):
 		case <-ctx.Done():
 			return
 		}
-		i.asked.CompareAndSwap(nil, new(time.Now()))
+		i.checkSentAt.CompareAndSwap(nil, new(time.Now()))
 		if i.checkHealth(ctx, health) || ctx.Err() != nil {
-			i.asked.Store(nil)
+			i.checkSentAt.Store(nil)
 			i.unhealthy.Store(0)
-		} else if i.unhealthy.Add(1) >= healthFailures {
+		} else if i.unhealthy.Add(1) >= maxHealthFailures {
 			i.kill(errHung)
 			return
 		}
@@ -150,7 +151,7 @@ func (i *instance) checkHealth(ctx context.Context, health grpc_health_v1.Health
 
 // problem returns InstanceStats.Problem.
 func (i *instance) problem() string {
-	if asked := i.asked.Load(); asked != nil && time.Since(*asked) > i.s.timing.health*3/4 {
+	if asked := i.checkSentAt.Load(); asked != nil && time.Since(*asked) > i.s.timing.health*3/4 {
 		return "it does not answer a health check"
 	}
 	return shorten(i.reported.Load().GetError(), 500)

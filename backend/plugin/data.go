@@ -52,7 +52,7 @@ func (d *dataSocket) accept() {
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
-		if err != nil { // it may be temporary
+		if err != nil { // may be temporary
 			d.i.log.Warn("plugin connection refused", "err", err)
 			if !retry.Sleep(d.i.ctx, 100*time.Millisecond) {
 				return
@@ -61,23 +61,23 @@ func (d *dataSocket) accept() {
 		}
 		select {
 		case d.slots <- struct{}{}:
-			d.take(conn)
+			d.track(conn)
 		default:
 			conn.Close()
-			d.overLimit()
+			d.logOverLimit()
 		}
 	}
 }
 
-// overLimit logs that there are too many connections, at a limited rate.
-func (d *dataSocket) overLimit() {
+// logOverLimit logs that there are too many connections, at a limited rate.
+func (d *dataSocket) logOverLimit() {
 	if now := time.Now(); now.Sub(d.loggedAt) > 10*time.Second {
 		d.loggedAt = now
 		d.i.log.Warn("the plugin is at its stream limit: refusing further streams", "limit", cap(d.slots))
 	}
 }
 
-func (d *dataSocket) take(conn net.Conn) {
+func (d *dataSocket) track(conn net.Conn) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.closed {
@@ -96,7 +96,8 @@ func (d *dataSocket) take(conn net.Conn) {
 	})
 }
 
-// serve serves one connection. One without the token, or that is silent, is closed.
+// serve serves one connection. It closes a connection that sends the wrong token or no preface in
+// time.
 func (d *dataSocket) serve(raw net.Conn) {
 	raw.SetDeadline(time.Now().Add(d.i.s.timing.preface))
 	preface, err := pluginwire.ReadPreface(raw)
@@ -125,8 +126,8 @@ func (i *instance) logMisuse(err error) {
 	if !errors.Is(err, pluginwire.ErrProtocol) {
 		return
 	}
-	now, loggedAt := time.Now().Unix(), i.misused.Load()
-	if now-loggedAt >= 10 && i.misused.CompareAndSwap(loggedAt, now) {
+	now, loggedAt := time.Now().Unix(), i.misuseLoggedAt.Load()
+	if now-loggedAt >= 10 && i.misuseLoggedAt.CompareAndSwap(loggedAt, now) {
 		i.log.Warn("the plugin violated its protocol: closing the connection", "err", err)
 	}
 }
@@ -141,13 +142,13 @@ func (d *dataSocket) close(limit time.Duration) {
 	d.mu.Lock()
 	d.closed = true
 	d.mu.Unlock()
-	defer time.AfterFunc(limit, d.cut).Stop()
-	stop := context.AfterFunc(d.i.s.closing, d.cut)
+	defer time.AfterFunc(limit, d.closeConns).Stop()
+	stop := context.AfterFunc(d.i.s.closing, d.closeConns)
 	defer stop()
 	d.all.Wait()
 }
 
-func (d *dataSocket) cut() {
+func (d *dataSocket) closeConns() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for conn := range d.conns {

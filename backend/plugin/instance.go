@@ -28,18 +28,18 @@ type instance struct {
 	token pluginwire.Token
 	since time.Time
 
-	client      *goplugin.Client
-	conn        *grpc.ClientConn
-	control     pluginpb.Plugin_RunClient
-	description atomic.Pointer[pluginpb.Description]
-	out         *outbox
-	lookups     chan struct{} // a slot for each
-	data        *dataSocket
-	traffic     traffic
-	unhealthy   atomic.Int32
-	asked       atomic.Pointer[time.Time] // of the oldest unanswered health check
-	reported    atomic.Pointer[pluginpb.Health]
-	misused     atomic.Int64 // when a misuse was logged, in Unix seconds
+	client         *goplugin.Client
+	conn           *grpc.ClientConn
+	control        pluginpb.Plugin_RunClient
+	description    atomic.Pointer[pluginpb.Description]
+	out            *outbox
+	lookups        chan struct{} // a slot for each
+	data           *dataSocket
+	traffic        traffic
+	unhealthy      atomic.Int32
+	checkSentAt    atomic.Pointer[time.Time] // of the oldest unanswered health check
+	reported       atomic.Pointer[pluginpb.Health]
+	misuseLoggedAt atomic.Int64 // when a misuse was logged, in Unix seconds
 
 	// ctx is canceled when the process is to be killed or has exited; its cause gives the reason.
 	ctx     context.Context
@@ -116,7 +116,7 @@ func (i *instance) getState() State {
 // send queues a message for the plugin. It never blocks.
 func (i *instance) send(m *pluginpb.ToPlugin) {
 	if !i.out.put(m) {
-		i.kill(errDeaf)
+		i.kill(errNotReading)
 	}
 }
 
@@ -137,7 +137,7 @@ func (i *instance) end(err error) {
 	cause := context.Cause(i.ctx)
 	i.stopProcess()
 	if cause == nil || errors.Is(cause, errDied) {
-		cause = i.explain(err)
+		cause = i.closeReason(err)
 	}
 	i.err = cause
 	i.cancel(cause)
