@@ -139,10 +139,10 @@ func (s *pluginProgram) runFromShell(args []string, stdout, stderr io.Writer) in
 	}
 	fmt.Fprintf(stdout, introduction, s.name, s.version, s.program)
 	if example == "" {
-		fmt.Fprintln(stdout, "\nIt has no settings.")
+		fmt.Fprintln(stdout, "\nThis plugin has no settings.")
 		return 0
 	}
-	fmt.Fprintf(stdout, "\nIts settings go into a file, passed with --settings FILE. The defaults are:\n\n%s", indent(example))
+	fmt.Fprintf(stdout, "\nPut the plugin's settings in a file, and pass it with --settings FILE. The defaults are:\n\n%s", indent(example))
 	return 0
 }
 
@@ -163,7 +163,7 @@ func (s *pluginProgram) runPlugin() int {
 	log := newPluginLog(os.Stderr, level) // create it first, since go-plugin is about to replace os.Stderr
 	example, err := s.settingsExample()
 	if err != nil {
-		log.Error("the plugin has a bug", "err", err)
+		log.Error("invalid settings type in plugin", "err", err)
 		return 1
 	}
 	p := &pluginServer{pluginProgram: s, example: example, log: log, level: level, done: make(chan struct{})}
@@ -218,7 +218,7 @@ func (p *pluginServer) watchParent(parent int) {
 		time.Sleep(time.Second)
 	}
 	if !p.started.Load() {
-		p.log.Error("the plugin ends", "err", errNoHost)
+		p.log.Error("plugin exiting", "err", errNoHost)
 		os.Exit(1)
 	}
 }
@@ -237,7 +237,7 @@ func (g grpcPlugin) GRPCServer(_ *plugin.GRPCBroker, s *grpc.Server) error {
 
 // GRPCClient implements plugin.GRPCPlugin.
 func (grpcPlugin) GRPCClient(context.Context, *plugin.GRPCBroker, *grpc.ClientConn) (any, error) {
-	return nil, errors.New("this is the plugin's side")
+	return nil, errors.New("a plugin cannot be a gRPC client")
 }
 
 var _ plugin.GRPCPlugin = grpcPlugin{}
@@ -355,7 +355,7 @@ func (r *pluginRun) receive() {
 	for {
 		m, err := r.stream.Recv()
 		if err != nil {
-			r.node.log.Debug("nothing more comes from Onelease", "err", err)
+			r.node.log.Debug("control stream closed", "err", err)
 			r.stopService(errNoHost, stopTimeout)
 			r.node.streams.reset()
 			return
@@ -420,7 +420,7 @@ func (s *pluginProgram) configure(document string) error {
 	settings := s.settings()
 	if settings == nil {
 		if err := tomlconf.Decode([]byte(document), &struct{}{}); err != nil {
-			return fmt.Errorf("settings of %s: it has none: %w", s.name, err)
+			return fmt.Errorf("settings of %s: this plugin takes no settings: %w", s.name, err)
 		}
 		return nil
 	}

@@ -97,7 +97,7 @@ func TestPluginSettings(t *testing.T) {
 		t.Errorf("exit code %d", code)
 	}
 	h = startPlugin(t, "plain")
-	if err := h.begin("x = 1"); status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "it has none") {
+	if err := h.begin("x = 1"); status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "takes no settings") {
 		t.Errorf("settings for a service that has none: %v", err)
 	}
 	h, port := probing(t, "port = 8080\ngreeting = 'hello '")

@@ -527,7 +527,7 @@ func (c *pluginPackets) checkSize(size int) error {
 		limit -= datagram.Overhead3
 	}
 	if size > limit {
-		return fmt.Errorf("payload of %d bytes, at most %d fit into a %v; send a smaller one: %w", size, limit, c.kind, ErrTooLarge)
+		return fmt.Errorf("payload of %d bytes exceeds the limit of %d for a %v; send a smaller one: %w", size, limit, c.kind, ErrTooLarge)
 	}
 	return nil
 }
@@ -550,7 +550,7 @@ func (c *pluginPackets) lookUp(hash i2p.Hash) (i2p.Destination, error) {
 	case err != nil && syncutil.IsClosed(passed):
 		return dest, os.ErrDeadlineExceeded
 	case err == nil && dest.Hash() != hash:
-		return dest, fmt.Errorf("look up %s: the answer is of %s: %w", hash.Base32(), dest.Base32(), i2p.ErrInvalid)
+		return dest, fmt.Errorf("look up %s: the reply is for %s: %w", hash.Base32(), dest.Base32(), i2p.ErrInvalid)
 	}
 	return dest, err
 }
@@ -576,7 +576,7 @@ func (c *pluginPackets) Close() error {
 	}
 	c.write.set(time.Time{})
 	if lost := c.Lost(); lost > 0 {
-		c.node.log.Debug("datagrams could not be sent", "port", c.LocalAddr().(*Addr).Port, "count", lost)
+		c.node.log.Debug("cannot send datagrams", "port", c.LocalAddr().(*Addr).Port, "count", lost)
 	}
 	c.node.closePort(c.id)
 	return nil

@@ -182,7 +182,7 @@ type Ending struct {
 }
 
 // Error describes the limit.
-func (e *Ending) Error() string { return fmt.Sprintf("told to end within %v", e.Limit) }
+func (e *Ending) Error() string { return fmt.Sprintf("shutting down within %v", e.Limit) }
 
 // defaultShutdownTimeout is the limit that applies without an Ending.
 const defaultShutdownTimeout = 30 * time.Second
@@ -290,7 +290,7 @@ func (s *Size) UnmarshalText(text []byte) error {
 	unit := strings.TrimSpace(string(text)[len(digits):])
 	n, err := strconv.ParseUint(digits, 10, 63)
 	if err != nil {
-		return fmt.Errorf("%.40q is no size: %w", text, errSize)
+		return fmt.Errorf("%.40q is not a size: %w", text, errSize)
 	}
 	for _, u := range sizeUnits {
 		if strings.EqualFold(unit, u.name) {
@@ -301,5 +301,5 @@ func (s *Size) UnmarshalText(text []byte) error {
 			return fmt.Errorf("%.40q is too large a size: %w", text, errSize)
 		}
 	}
-	return fmt.Errorf("%.40q is no size: %w", text, errSize)
+	return fmt.Errorf("%.40q is not a size: %w", text, errSize)
 }

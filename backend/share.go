@@ -31,11 +31,11 @@ const maxWeight = affinity.MaxWeight
 func (c *Config) checkName() error {
 	switch {
 	case c.Name == "" && (c.Weight != 0 || c.Standby):
-		return errors.New("field Weight or Standby is set without a Name: give each of several backends one")
+		return errors.New("field Weight or Standby is set without a Name: give each backend a Name")
 	case c.Name != "" && !affinity.ValidName(c.Name):
-		return fmt.Errorf("field Name is %.80q: want 1 to 64 of a-z, 0-9, \".\", \"_\" and \"-\", unlike other backends' names", c.Name)
+		return fmt.Errorf("field Name is %.80q: want 1 to 64 characters from a-z, 0-9, \".\", \"_\" and \"-\", unique among the backends", c.Name)
 	case c.Weight < 0 || c.Weight > maxWeight:
-		return fmt.Errorf("field Weight is %d: want 1 to %d, or 0 for 1", c.Weight, maxWeight)
+		return fmt.Errorf("field Weight is %d: want 1 to %d, or 0 for the default", c.Weight, maxWeight)
 	}
 	return nil
 }
@@ -222,7 +222,7 @@ func (f *frontends) followAndAnnounceLocked(p *peer, c *frontendConn, now time.T
 // frontend.
 func (c *frontendConn) noteOtherBackend(hash i2p.Hash) {
 	f := c.frontends
-	defer f.host.recoverPanic("it is ignored that another backend heard a peer")
+	defer f.host.recoverPanic("another backend's report about a peer is ignored")
 	now := time.Now()
 	f.mu.Lock()
 	defer f.mu.Unlock()

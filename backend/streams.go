@@ -58,7 +58,7 @@ func (h *Host) requireStack() (*streaming.Stack, error) {
 	case !h.cfg.canSign():
 		return nil, errSignerUnset
 	}
-	return nil, fmt.Errorf("the Destination is not known yet, call WaitReady or set Config.Destination: %w", ErrNoFrontend)
+	return nil, fmt.Errorf("Destination is not known yet; call WaitReady or set Config.Destination: %w", ErrNoFrontend)
 }
 
 // Listen opens a port for streams. Port 0 matches every port that is not opened explicitly.
@@ -261,7 +261,7 @@ func (h *Host) resolveHash(ctx context.Context, hash i2p.Hash, lookup lookupFunc
 	}
 	found := streaming.NewRemote(dest)
 	if found.Hash != hash {
-		return nil, fmt.Errorf("look up %s: the answer is of %s: %w", hash.Base32(), dest.Base32(), i2p.ErrInvalid)
+		return nil, fmt.Errorf("look up %s: the reply is for %s: %w", hash.Base32(), dest.Base32(), i2p.ErrInvalid)
 	}
 	h.transport.remember(found)
 	return found, nil

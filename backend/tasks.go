@@ -111,7 +111,7 @@ func (f *frontends) runTasks(ctx context.Context) {
 }
 
 func (f *frontends) runRecovering(do func()) {
-	defer f.host.recoverPanic("something that was due for a peer is not done")
+	defer f.host.recoverPanic("a scheduled task for a peer is skipped")
 	do()
 }
 
@@ -140,7 +140,7 @@ func (f *frontends) recoverTaskLocked() {
 	if v == nil {
 		return
 	}
-	f.host.faults.Note(f.host.log, v, "something that was due for a peer is not done")
+	f.host.faults.Note(f.host.log, v, "a scheduled task for a peer is skipped")
 	if len(f.queue) == 0 {
 		return
 	}

@@ -89,7 +89,7 @@ func (h *Host) sendAck(to *Addr, fromPort, toPort uint16, seqn string) {
 			err = h.sendDatagram(sam.Packet{Peer: dest, FromPort: fromPort, ToPort: toPort, Protocol: uint8(Datagram3), Data: data}, to.Hash)
 		}
 		if err != nil {
-			h.log.Debug("ack to a UDP tunnel not sent", "err", err)
+			h.log.Debug("cannot send ack to UDP tunnel", "err", err)
 		}
 	}
 	if known := h.transport.sender(to.Hash, false); known != nil {

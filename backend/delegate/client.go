@@ -33,7 +33,7 @@ var (
 	// fix. The Client keeps retrying.
 	ErrDenied = errors.New("the balancers refuse")
 	// ErrReply means that a balancer's reply was invalid and was dropped.
-	ErrReply = errors.New("bad reply of a balancer")
+	ErrReply = errors.New("invalid reply from balancer")
 )
 
 // Config configures a Client. Name and Balancers must be set.
@@ -76,15 +76,15 @@ func (c Config) withDefaults() (Config, error) {
 func (c Config) check() error {
 	switch {
 	case !affinity.ValidName(c.Name):
-		return fmt.Errorf("field Name is %.80q: want 1 to 64 of a-z, 0-9, \".\", \"_\" and \"-\", as in the backend's certificate", c.Name)
+		return fmt.Errorf("field Name is %.80q: want 1 to 64 characters from a-z, 0-9, \".\", \"_\" and \"-\", as in the backend's certificate", c.Name)
 	case len(c.Balancers) == 0:
-		return errors.New("field Balancers is empty: name one balancer at least")
+		return errors.New("field Balancers is empty: add at least one balancer")
 	case c.TLS != nil && len(c.TLS.Certificates) == 0 && c.TLS.GetClientCertificate == nil:
-		return errors.New("field TLS has no client certificate: balancers want one")
+		return errors.New("field TLS has no client certificate: balancers require one")
 	}
 	for _, addr := range c.Balancers {
 		if !c.dialer().Reaches(addr) {
-			return fmt.Errorf("field Balancers has %q, which is not on the loopback: set TLS", addr)
+			return fmt.Errorf("field Balancers has %q, which is not a loopback address: set TLS", addr)
 		}
 	}
 	return nil
@@ -136,7 +136,7 @@ func (c *Client) Run(ctx context.Context) error {
 	c.running = true
 	c.mu.Unlock()
 	if alreadyRan {
-		return errors.New("delegate: Run was called before: make a new Client")
+		return errors.New("delegate: Run was already called: create a new Client")
 	}
 	for ctx.Err() == nil {
 		origin := c.obtain(ctx)
@@ -201,7 +201,7 @@ func (c *Client) recordFailure(balancer string, err error) {
 	c.lastErr = err
 	c.mu.Unlock()
 	if changed {
-		c.log.Warn("no new permission to sign, trying again", "balancer", balancer, "err", err)
+		c.log.Warn("cannot renew delegation; retrying", "balancer", balancer, "err", err)
 	}
 }
 
@@ -214,10 +214,10 @@ func (c *Client) use(origin *datagram.Origin) {
 	close(c.changed)
 	c.changed = make(chan struct{})
 	if origin.Offline == nil {
-		c.log.Warn("the Destination's own key was handed over", "destination", origin.Destination.Base32())
+		c.log.Warn("master key received from balancer", "destination", origin.Destination.Base32())
 		return
 	}
-	c.log.Info("permission to sign", "destination", origin.Destination.Base32(), "until", origin.Offline.Expires)
+	c.log.Info("delegation received", "destination", origin.Destination.Base32(), "until", origin.Offline.Expires)
 }
 
 // Origin implements backend.Credentials.
@@ -335,15 +335,15 @@ func (c *Client) withHint(err error) error {
 	switch status.Code(err) {
 	case codes.PermissionDenied, codes.Unauthenticated:
 		if c.cfg.HandOver {
-			return fmt.Errorf("%w to hand the key over: allow it there for this backend, or leave HandOver off and use offline signatures: %s", ErrDenied, message)
+			return fmt.Errorf("%w to hand the key over: allow it on the balancers for this backend, or leave HandOver off and use offline signatures: %s", ErrDenied, message)
 		}
-		return fmt.Errorf("%w: give the backend a certificate for the name %q, and list it there as a backend: %s", ErrDenied, c.cfg.Name, message)
+		return fmt.Errorf("%w: give the backend a certificate for the name %q, and list it as a backend on the balancers: %s", ErrDenied, c.cfg.Name, message)
 	case codes.InvalidArgument:
 		return fmt.Errorf("%w the request: run the same version of Onelease on both sides, and check the Name: %s", ErrDenied, message)
 	case codes.Unimplemented:
 		return fmt.Errorf("%w: this balancer cannot delegate: upgrade it: %s", ErrDenied, message)
 	case codes.Unavailable, codes.DeadlineExceeded:
-		return fmt.Errorf("it cannot be reached: start it, or check the address and TLS: %s", message)
+		return fmt.Errorf("cannot be reached: start the balancer, or check the address and TLS: %s", message)
 	}
 	return err
 }
@@ -362,13 +362,13 @@ const (
 func (c *Client) accept(reply *controlpb.DelegateReply, transient *i2p.Keys) (*datagram.Origin, error) {
 	dest, n, err := i2p.ParseDestination(reply.GetDestination())
 	if err == nil && n != len(reply.GetDestination()) {
-		err = fmt.Errorf("%d bytes too many: %w", len(reply.GetDestination())-n, i2p.ErrInvalid)
+		err = fmt.Errorf("%d trailing bytes: %w", len(reply.GetDestination())-n, i2p.ErrInvalid)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("its Destination: %w", err)
+		return nil, fmt.Errorf("parse Destination: %w", err)
 	}
 	if want := c.destination(); !want.IsZero() && want != dest {
-		return nil, fmt.Errorf("it is of %s, this backend is of %s: correct the balancers' addresses", dest.Base32(), want.Base32())
+		return nil, fmt.Errorf("balancer serves %s, but this backend serves %s: correct the balancers' addresses", dest.Base32(), want.Base32())
 	}
 	if c.cfg.HandOver || c.cfg.AcceptKeys && len(reply.GetPrivateKeys()) > 0 {
 		return parseHandedOver(reply.GetPrivateKeys(), dest)
@@ -387,7 +387,7 @@ func parseDelegation(b []byte, dest i2p.Destination, key i2p.SigningPublicKey) (
 	case err != nil:
 		return nil, err
 	case n != len(b):
-		return nil, fmt.Errorf("offline signature with %d bytes too many: %w", len(b)-n, i2p.ErrInvalid)
+		return nil, fmt.Errorf("offline signature has %d trailing bytes: %w", len(b)-n, i2p.ErrInvalid)
 	case offline.Key.Type != key.Type:
 		return nil, fmt.Errorf("offline signature for a key of type %v, want %v: %w", offline.Key.Type, key.Type, i2p.ErrInvalid)
 	case !bytes.Equal(offline.Key.Key, key.Key):
@@ -403,11 +403,11 @@ func checkLifetime(o *i2p.OfflineSignature) error {
 	lifetime := time.Until(o.Expires)
 	switch {
 	case lifetime <= 0:
-		return fmt.Errorf("offline signature that ended at %s: set the clocks: %w", o.Expires.UTC().Format(time.RFC3339), datagram.ErrExpired)
+		return fmt.Errorf("offline signature expired at %s: set the clocks: %w", o.Expires.UTC().Format(time.RFC3339), datagram.ErrExpired)
 	case lifetime < minLifetime:
-		return fmt.Errorf("offline signature for less than %v: set the clocks, or a longer life there", minLifetime)
+		return fmt.Errorf("offline signature is valid for less than %v: set the clocks, or configure a longer lifetime on the balancers", minLifetime)
 	case lifetime > maxLifetime:
-		return fmt.Errorf("offline signature for more than %v: set the clocks, or a shorter life there", maxLifetime)
+		return fmt.Errorf("offline signature is valid for more than %v: set the clocks, or configure a shorter lifetime on the balancers", maxLifetime)
 	}
 	return nil
 }
@@ -415,14 +415,14 @@ func checkLifetime(o *i2p.OfflineSignature) error {
 // parseHandedOver parses dest's private keys, which a balancer has handed over.
 func parseHandedOver(b []byte, dest i2p.Destination) (*datagram.Origin, error) {
 	if len(b) == 0 {
-		return nil, errors.New("it has no private keys")
+		return nil, errors.New("reply has no private keys")
 	}
 	keys, err := i2p.ParseKeys(b)
 	switch {
 	case err != nil:
 		return nil, err
 	case keys.Destination != dest:
-		return nil, errors.New("its private keys are of another Destination")
+		return nil, errors.New("private keys belong to another Destination")
 	}
 	if keys.Offline != nil { // the balancers have only a transient key themselves
 		if err := checkLifetime(keys.Offline); err != nil {

@@ -34,10 +34,10 @@ func TestConfigIsChecked(t *testing.T) {
 		t.Errorf("a good one: %v", err)
 	}
 	for want, change := range map[string]func(*Config){
-		"Name is":               func(c *Config) { c.Name = "Web 1" },
-		"Balancers is empty":    func(c *Config) { c.Balancers = nil },
-		"not on the loopback":   func(c *Config) { c.Balancers = append(c.Balancers, "10.0.0.1:7660") },
-		"no client certificate": func(c *Config) { c.TLS = &tls.Config{} },
+		"Name is":                func(c *Config) { c.Name = "Web 1" },
+		"Balancers is empty":     func(c *Config) { c.Balancers = nil },
+		"not a loopback address": func(c *Config) { c.Balancers = append(c.Balancers, "10.0.0.1:7660") },
+		"no client certificate":  func(c *Config) { c.TLS = &tls.Config{} },
 	} {
 		cfg := good
 		cfg.Balancers = append([]string(nil), good.Balancers...)
@@ -180,7 +180,7 @@ func TestBalancersAway(t *testing.T) {
 				t.Error("it has expired")
 			}
 		})
-		if n := strings.Count(r.log.String(), "no new permission"); n == 0 || n > 5 {
+		if n := strings.Count(r.log.String(), "cannot renew delegation"); n == 0 || n > 5 {
 			t.Errorf("%d warnings for the same", n)
 		}
 	})
@@ -196,17 +196,17 @@ func TestBadReplies(t *testing.T) {
 		spoil   func(keys *i2p.Keys, m *controlpb.DelegateReply)
 		message string
 	}{
-		"no Destination":    {func(_ *i2p.Keys, m *controlpb.DelegateReply) { m.Destination = nil }, "its Destination"},
-		"more of it":        {func(_ *i2p.Keys, m *controlpb.DelegateReply) { m.Destination = append(m.Destination, 0) }, "1 bytes too many"},
+		"no Destination":    {func(_ *i2p.Keys, m *controlpb.DelegateReply) { m.Destination = nil }, "parse Destination"},
+		"more of it":        {func(_ *i2p.Keys, m *controlpb.DelegateReply) { m.Destination = append(m.Destination, 0) }, "1 trailing bytes"},
 		"nothing":           {func(_ *i2p.Keys, m *controlpb.DelegateReply) { m.OfflineSignature = nil }, "offline signature"},
 		"cut off":           {func(_ *i2p.Keys, m *controlpb.DelegateReply) { m.OfflineSignature = m.OfflineSignature[:50] }, "offline signature"},
-		"more of that":      {func(_ *i2p.Keys, m *controlpb.DelegateReply) { m.OfflineSignature = append(m.OfflineSignature, 0) }, "1 bytes too many"},
+		"more of that":      {func(_ *i2p.Keys, m *controlpb.DelegateReply) { m.OfflineSignature = append(m.OfflineSignature, 0) }, "1 trailing bytes"},
 		"another's":         {func(_ *i2p.Keys, m *controlpb.DelegateReply) { m.OfflineSignature[len(m.OfflineSignature)-1] ^= 1 }, "does not verify"},
 		"unasked keys only": {func(k *i2p.Keys, m *controlpb.DelegateReply) { m.OfflineSignature, m.PrivateKeys = nil, k.Bytes() }, "offline signature"},
 		"another Destination": {func(_ *i2p.Keys, m *controlpb.DelegateReply) {
 			m.OfflineSignature = signOffline(t, other, key(m.OfflineSignature), time.Now().Add(time.Hour))
 			m.Destination = other.Destination.Bytes()
-		}, "this backend is of"},
+		}, "but this backend serves"},
 		"signed by another": {func(_ *i2p.Keys, m *controlpb.DelegateReply) {
 			m.OfflineSignature = signOffline(t, other, key(m.OfflineSignature), time.Now().Add(time.Hour))
 		}, "does not verify"},
@@ -219,7 +219,7 @@ func TestBadReplies(t *testing.T) {
 		}, "of type"},
 		"expired": {func(k *i2p.Keys, m *controlpb.DelegateReply) {
 			m.OfflineSignature = signOffline(t, k, key(m.OfflineSignature), time.Now().Add(-time.Hour))
-		}, "that ended at"},
+		}, "signature expired at"},
 		"too short": {func(k *i2p.Keys, m *controlpb.DelegateReply) {
 			m.OfflineSignature = signOffline(t, k, key(m.OfflineSignature), time.Now().Add(time.Minute))
 		}, "less than 5m"},
@@ -234,7 +234,7 @@ func TestBadReplies(t *testing.T) {
 				r.run(func() {
 					time.Sleep(time.Minute)
 					s := r.Status()
-					if r.Origin() != nil || !strings.Contains(s.Error, c.message) || !strings.Contains(s.Error, "bad reply") {
+					if r.Origin() != nil || !strings.Contains(s.Error, c.message) || !strings.Contains(s.Error, "invalid reply") {
 						t.Errorf("want no permission since %q: %+v", c.message, s)
 					}
 					r.leader.set(func() { r.leader.spoil = nil })
@@ -253,7 +253,7 @@ func TestFirstReplyDecidesTheDestination(t *testing.T) {
 			first := r.wantOrigin()
 			r.leader.set(func() { r.leader.keys = testkit.Keys(t) })
 			time.Sleep(20 * time.Hour)
-			if s := r.Status(); r.Origin() != first || !strings.Contains(s.Error, "this backend is of") {
+			if s := r.Status(); r.Origin() != first || !strings.Contains(s.Error, "but this backend serves") {
 				t.Errorf("%+v", s)
 			}
 		})

@@ -243,7 +243,7 @@ func (c *Client) recordFailure(balancer string, err error) {
 	c.status.Err = err
 	c.mu.Unlock()
 	if changed {
-		c.log.Info("cannot reach the leader: trying again", "balancer", balancer, "reason", err)
+		c.log.Info("cannot reach the leader; retrying", "balancer", balancer, "err", err)
 	}
 }
 
@@ -380,7 +380,7 @@ func (c *Client) handleOwner(m *clusterpb.Owner) error {
 	if owns {
 		var err error
 		if next.Key, err = ecdh.X25519().NewPrivateKey(m.GetKey()); err != nil {
-			return fmt.Errorf("key of the sessions: %w", err)
+			return fmt.Errorf("parse session encryption key: %w", err)
 		}
 	} else {
 		next = Ownership{}
@@ -402,7 +402,7 @@ func (c *Client) follow(ctx context.Context) {
 			next = Ownership{}
 		}
 		if current.Number != 0 && !next.same(current) {
-			c.log.Info("this backend does not own the Destination any more")
+			c.log.Info("ownership of the Destination ended")
 			c.config.End()
 		}
 		if ctx.Err() != nil {
@@ -415,9 +415,9 @@ func (c *Client) follow(ctx context.Context) {
 			c.mu.Unlock()
 			var err error
 			if current.Sessions, err = copied.open(current); err != nil {
-				c.log.Error("the sessions of the owner before are lost", "err", err)
+				c.log.Error("cannot restore the previous owner's sessions", "err", err)
 			}
-			c.log.Info("this backend owns the Destination", "number", current.Number, "values-copied", len(current.Sessions))
+			c.log.Info("ownership of the Destination acquired", "number", current.Number, "values-copied", len(current.Sessions))
 			c.config.Begin(current)
 		}
 	}

@@ -126,7 +126,7 @@ func TestAStoppedPluginIsKilled(t *testing.T) {
 	if _, err := io.ReadAll(c); err == nil {
 		t.Error("its stream ended as if it were whole")
 	}
-	r.untilLogged("it hangs or was stopped")
+	r.untilLogged("it is hung or suspended")
 	again := r.node.await(t, echoPort)
 	echo(t, again, "again")
 	again.Close()
@@ -193,7 +193,7 @@ func TestAPluginThatBreaksTheProtocol(t *testing.T) {
 func TestTheLogTellsWhatBreaksTheProtocol(t *testing.T) {
 	for kind, want := range map[string]string{"breaks": "preface does not begin", "misspeaks": "datagram: not the plugin protocol"} {
 		r := start(t, Config{Path: program(t, kind)}, fast)
-		r.untilLogged("level=WARN msg=\"the plugin violated its protocol")
+		r.untilLogged("level=WARN msg=\"plugin violated the protocol")
 		r.untilLogged(want)
 		r.stop()
 	}
@@ -224,7 +224,7 @@ func TestStreamsAreLimited(t *testing.T) {
 	if b, err := io.ReadAll(r.node.await(t, echoPort)); err == nil {
 		t.Errorf("the fifth reads %q, want an error", b)
 	}
-	r.untilLogged("at its stream limit")
+	r.untilLogged("stream limit reached")
 	for _, c := range open {
 		c.Close()
 	}

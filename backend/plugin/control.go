@@ -47,7 +47,7 @@ func (i *instance) receive() error {
 		case *pluginpb.FromPlugin_Health:
 			i.reported.Store(m.Health)
 		default: // from a later version of the protocol
-			i.log.Debug("message of the plugin that is not known", "message", fmt.Sprintf("%T", m))
+			i.log.Debug("ignoring unknown message from plugin", "message", fmt.Sprintf("%T", m))
 		}
 	}
 }
@@ -61,7 +61,7 @@ func (i *instance) closeReason(err error) error {
 	case codes.Unavailable, codes.Canceled:
 		return errDied
 	}
-	return fmt.Errorf("its service failed: %s", shorten(s.Message(), 500))
+	return fmt.Errorf("service failed: %s", shorten(s.Message(), 500))
 }
 
 func (i *instance) open(m *pluginpb.Open) {
@@ -75,7 +75,7 @@ func (i *instance) open(m *pluginpb.Open) {
 	}
 	answer := &pluginpb.Opened{Id: m.GetId()}
 	answer.Error, answer.Code = encodeError(err)
-	i.log.Debug("plugin opens a port", "kind", m.GetKind(), "port", m.GetPort(), "err", err)
+	i.log.Debug("plugin opened a port", "kind", m.GetKind(), "port", m.GetPort(), "err", err)
 	i.send(&pluginpb.ToPlugin{Message: &pluginpb.ToPlugin_Opened{Opened: answer}})
 }
 
@@ -152,7 +152,7 @@ func (i *instance) checkHealth(ctx context.Context, health grpc_health_v1.Health
 // problem returns InstanceStats.Problem.
 func (i *instance) problem() string {
 	if asked := i.checkSentAt.Load(); asked != nil && time.Since(*asked) > i.s.timing.health*3/4 {
-		return "it does not answer a health check"
+		return "plugin is not responding to health checks"
 	}
 	return shorten(i.reported.Load().GetError(), 500)
 }
@@ -166,5 +166,5 @@ func (s *Supervisor) Health() error {
 			return nil
 		}
 	}
-	return errors.New("it has no running process")
+	return errors.New("plugin has no running process")
 }

@@ -53,7 +53,7 @@ func (d *dataSocket) accept() {
 			return
 		}
 		if err != nil { // may be temporary
-			d.i.log.Warn("plugin connection refused", "err", err)
+			d.i.log.Warn("cannot accept plugin connection", "err", err)
 			if !retry.Sleep(d.i.ctx, 100*time.Millisecond) {
 				return
 			}
@@ -73,7 +73,7 @@ func (d *dataSocket) accept() {
 func (d *dataSocket) logOverLimit() {
 	if now := time.Now(); now.Sub(d.loggedAt) > 10*time.Second {
 		d.loggedAt = now
-		d.i.log.Warn("the plugin is at its stream limit: refusing further streams", "limit", cap(d.slots))
+		d.i.log.Warn("plugin stream limit reached; refusing further streams", "limit", cap(d.slots))
 	}
 }
 
@@ -102,10 +102,10 @@ func (d *dataSocket) serve(raw net.Conn) {
 	raw.SetDeadline(time.Now().Add(d.i.s.timing.preface))
 	preface, err := pluginwire.ReadPreface(raw)
 	if err == nil && !preface.Token.Equal(d.i.token) {
-		err = fmt.Errorf("preface with another token than that of Start: %w", pluginwire.ErrProtocol)
+		err = fmt.Errorf("preface token differs from the token in Start: %w", pluginwire.ErrProtocol)
 	}
 	if err != nil {
-		d.i.log.Debug("connection of the plugin without a preface", "err", err)
+		d.i.log.Debug("plugin connection has no valid preface", "err", err)
 		d.i.logMisuse(err)
 		return
 	}
@@ -128,7 +128,7 @@ func (i *instance) logMisuse(err error) {
 	}
 	now, loggedAt := time.Now().Unix(), i.misuseLoggedAt.Load()
 	if now-loggedAt >= 10 && i.misuseLoggedAt.CompareAndSwap(loggedAt, now) {
-		i.log.Warn("the plugin violated its protocol: closing the connection", "err", err)
+		i.log.Warn("plugin violated the protocol; closing connection", "err", err)
 	}
 }
 

@@ -25,10 +25,10 @@ var (
 	// ErrNotServing means that there is nothing to reload, because Serve is not running.
 	ErrNotServing = errors.New("the plugin is not being served")
 
-	errHung         = errors.New("it answered no health check: it hangs or was stopped")
-	errDrainTimeout = errors.New("it did not stop within its drain limit")
-	errStopped      = errors.New("no longer wanted")
-	errNotReading   = errors.New("it does not read its control stream")
-	errViolation    = errors.New("it violated the protocol")
-	errDied         = errors.New("its process ended")
+	errHung         = errors.New("plugin did not respond to health checks: it is hung or suspended")
+	errDrainTimeout = errors.New("plugin did not stop within its drain limit")
+	errStopped      = errors.New("stopped by the supervisor")
+	errNotReading   = errors.New("plugin is not reading its control stream")
+	errViolation    = errors.New("plugin violated the protocol")
+	errDied         = errors.New("plugin process exited")
 )

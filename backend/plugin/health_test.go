@@ -33,7 +33,7 @@ func TestHealth(t *testing.T) {
 	pid := r.untilRunning()
 	await(r, "<nil>")
 	syscall.Kill(pid, syscall.SIGSTOP)
-	await(r, "does not answer")
+	await(r, "is not responding")
 	syscall.Kill(pid, syscall.SIGKILL)
 	await(r, "no running process")
 }
