@@ -70,7 +70,7 @@ func TestOtherServers(t *testing.T) {
 		"HTTP":     {nil, "an HTTP server answers at "},
 		"SAM":      {afterLine("HELLO REPLY RESULT=I2P_ERROR\n"), "a SAM bridge answers at "},
 		"SSH":      {func(conn net.Conn) { io.WriteString(conn, "SSH-2.0-x\r\n") }, "an SSH server answers at "},
-		"lines":    {afterLine(""), "takes lines of text"},
+		"lines":    {afterLine(""), "speaks a line-based text protocol"},
 		"no words": {func(conn net.Conn) { io.ReadFull(conn, make([]byte, 10)) }, "its I2CP port?"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
