@@ -120,9 +120,9 @@ func BenchmarkTakeOver(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		x.heard = time.Now()
+		x.receivedAt = time.Now()
 		if i%10 > 0 {
-			x.heard = x.heard.Add(-2 * busyTime)
+			x.receivedAt = x.receivedAt.Add(-2 * busyThreshold)
 		}
 		x.adopt(x.newPair([32]byte{byte(i), byte(i >> 8)}, false, time.Now()))
 		x.pair.in[0].id = 1

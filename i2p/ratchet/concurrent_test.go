@@ -12,7 +12,7 @@ import (
 func TestConcurrentUse(t *testing.T) {
 	const remotes, streams, messages = 3, 4, 150
 	server := newSide(t, Config{Store: openStore(t, t.TempDir())})
-	server.askForKeys = 100
+	server.newKeysAfter = 100
 	var tags sync.Map
 	seal := func(x *Session, i uint32) []byte {
 		garlic, err := x.Seal(nil, clove(i), Options{})
@@ -28,7 +28,7 @@ func TestConcurrentUse(t *testing.T) {
 	var all sync.WaitGroup
 	for range remotes {
 		client := newSide(t, Config{})
-		client.askForKeys = 120
+		client.newKeysAfter = 120
 		client.dial(t, server)
 		server.open(t, client.seal(t, 1, Options{}))
 		client.open(t, server.seal(t, 1, Options{}))

@@ -79,7 +79,7 @@ func TestNextOwner(t *testing.T) {
 						b.open(t, a.seal(t, 100*i+300+owner, Options{}))
 						a.open(t, b.seal(t, 1000*owner+300+i, Options{}))
 					}
-					if p := b.session.pair; p == nil || p.out.share != makersShare {
+					if p := b.session.pair; p == nil || p.out.share != creatorShare {
 						t.Fatalf("after %d messages, %d more and an answer owner %d has %+v", messages, late, owner, p)
 					}
 					b.open(t, a.seal(t, 900+owner, Options{}))
@@ -111,7 +111,7 @@ func oldCopies(t *rapid.T) {
 	a, copy := newSide(t, Config{}), copied{}
 	store := NewCopyStore(nil)
 	b := newSide(t, Config{Store: store, Owner: 1})
-	a.askForKeys, b.askForKeys = 40, 30
+	a.newKeysAfter, b.newKeysAfter = 40, 30
 	n.sides = [2]*side{a, b}
 	a.dial(t, b)
 	var before []*side // the earlier processes
@@ -161,7 +161,7 @@ func oldCopies(t *rapid.T) {
 			old := *b
 			before = append(before, &old)
 			store = b.takeOver(t, copy)
-			b.askForKeys = 30
+			b.newKeysAfter = 30
 		},
 		"wait": func(t *rapid.T) {
 			time.Sleep(time.Duration(rapid.IntRange(0, 100).Draw(t, "seconds")) * time.Second)
@@ -178,7 +178,7 @@ func oldCopies(t *rapid.T) {
 			if tries == 15 {
 				t.Fatalf("side %d is not understood any more", from)
 			}
-			time.Sleep(doubtTime + time.Second)
+			time.Sleep(ackTimeout + time.Second)
 		}
 	}
 }

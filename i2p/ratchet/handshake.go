@@ -132,8 +132,8 @@ type initiator struct {
 	own       *ecdh.PrivateKey // the static key that the message names
 	ephemeral *ecdh.PrivateKey
 	kem       crypto.Decapsulator
-	// question is the acknowledgement request that a reply answers.
-	question ask
+	// request is the acknowledgement request that a reply answers.
+	request  ackRequest
 	answered bool
 	// overtaken is set if another handshake completed while this one was open.
 	overtaken bool

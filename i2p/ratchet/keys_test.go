@@ -144,11 +144,11 @@ func TestUpgrade(t *testing.T) {
 		site.open(t, plain.seal(t, 1, Options{}))
 		plain.open(t, site.seal(t, 1, Options{}))
 
-		time.Sleep(oneKeyLife - i2p.MaxLeaseSetLife + time.Second)
+		time.Sleep(oneKeyGracePeriod - i2p.MaxLeaseSetLife + time.Second)
 		site.open(t, visitor.seal(t, 4, Options{}))
 		visitor.open(t, site.seal(t, 4, Options{}))
 		if err := site.Open(late.seal(t, 1, Options{}), &site.m); !errors.Is(err, ErrUnknown) {
-			t.Errorf("type 4 by the key of type 6, %v after the upgrade: %v, want ErrUnknown", oneKeyLife, err)
+			t.Errorf("type 4 by the key of type 6, %v after the upgrade: %v, want ErrUnknown", oneKeyGracePeriod, err)
 		}
 		synctest.Wait()
 	})
@@ -158,7 +158,7 @@ func TestUpgrade(t *testing.T) {
 func TestShortJunk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSide(t, Config{MaxNewPerSecond: 50})
-		time.Sleep(oneKeyLife)
+		time.Sleep(oneKeyGracePeriod)
 		tried, junk := 0, make([]byte, 1000)
 		for range 100 {
 			rand.Read(junk)

@@ -61,7 +61,7 @@ func TestIdleSession(t *testing.T) {
 		if tags := b.index.size(); tags < 500 {
 			t.Errorf("%d tags after 1,000 messages, want a window of 500 at least", tags)
 		}
-		time.Sleep(idleAfter + 2*sweepEvery)
+		time.Sleep(idleAfter + 2*sweepInterval)
 		if tags := b.index.size(); tags > idleWindow+2*firstWindow {
 			t.Errorf("%d tags for an idle session, want about %d", tags, idleWindow)
 		}
@@ -72,9 +72,9 @@ func TestIdleSession(t *testing.T) {
 		if tags := b.index.size(); tags < 500 {
 			t.Errorf("%d tags once the remote is back, want the whole window", tags)
 		}
-		time.Sleep(idleLife + 2*sweepEvery)
+		time.Sleep(idleTimeout + 2*sweepInterval)
 		if tags, sessions := b.index.size(), len(b.All()); tags > 0 || sessions > 0 {
-			t.Errorf("%d tags and %d sessions are left after %v", tags, sessions, idleLife)
+			t.Errorf("%d tags and %d sessions are left after %v", tags, sessions, idleTimeout)
 		}
 		b.open(t, a.seal(t, 2001, Options{})) // begins anew
 		a.open(t, b.seal(t, 2001, Options{}))
@@ -100,7 +100,7 @@ func TestLeaseSetIsRepeated(t *testing.T) {
 		if !bundled(Options{}) || bundled(Options{}) || !bundled(Options{LeaseSet: true}) {
 			t.Error("want the new LeaseSet once, and when it is asked for")
 		}
-		time.Sleep(confirmTime + time.Second)
+		time.Sleep(leaseSetAckTimeout + time.Second)
 		garlic := b.seal(t, 4, Options{Token: 5})
 		if m := a.open(t, garlic); m.LeaseSet == nil || !m.LeaseSet.Published.Equal(b.signed.Published) {
 			t.Errorf("LeaseSet %v, want the new one again, since it was not acknowledged", m.LeaseSet)
@@ -111,7 +111,7 @@ func TestLeaseSetIsRepeated(t *testing.T) {
 		if m := b.open(t, a.seal(t, 4, Options{})); len(m.Acked) != 1 || m.Acked[0] != 5 || !b.session.Told() {
 			t.Errorf("acknowledged %v, want 5", m.Acked)
 		}
-		time.Sleep(confirmTime + time.Second)
+		time.Sleep(leaseSetAckTimeout + time.Second)
 		if bundled(Options{}) {
 			t.Error("an acknowledged LeaseSet goes along again")
 		}
@@ -137,10 +137,10 @@ func TestRemoteBeginsAnew(t *testing.T) {
 		b.open(t, a.seal(t, 8, Options{}))
 		a.open(t, b.seal(t, 8, Options{}))
 
-		time.Sleep(silenceAge + time.Second)
+		time.Sleep(minSilenceAge + time.Second)
 		b.start(t, Config{Key: b.key})
 		if err := b.Open(a.seal(t, 9, Options{}), &b.m); err != nil {
-			t.Errorf("after %v of silence: %v, want a message that any successor understands", silenceAge, err)
+			t.Errorf("after %v of silence: %v, want a message that any successor understands", minSilenceAge, err)
 		}
 	})
 }
@@ -182,7 +182,7 @@ func TestLostInARow(t *testing.T) {
 	for _, test := range []struct {
 		options Options
 		within  time.Duration
-	}{{Options{}, doubtTime + 2*renewEvery}, {Options{LeaseSet: true}, urgentTime + 2*renewEvery}} {
+	}{{Options{}, ackTimeout + 2*renewInterval}, {Options{LeaseSet: true}, urgentAckTimeout + 2*renewInterval}} {
 		synctest.Test(t, func(t *testing.T) {
 			a, b := established(t, Config{})
 			for i := range uint32(50) {
@@ -198,7 +198,7 @@ func TestLostInARow(t *testing.T) {
 					t.Fatalf("not understood %v after the loss", time.Since(began))
 				}
 				time.Sleep(250 * time.Millisecond)
-				b.session.doubt = doubt{} // i2pd has none
+				b.session.unacked = unackedState{} // i2pd has none
 				a.open(t, b.seal(t, i, Options{}))
 				if garlic := a.seal(t, i, test.options); b.Open(garlic, &b.m) == nil {
 					b.take(t)

@@ -22,7 +22,7 @@ type Message struct {
 	LeaseSet *i2p.LeaseSet2
 	// Acked holds the tokens of the messages that the sender acknowledges.
 	Acked []uint64
-	// Ended means that the sender ended the session. The next Seal starts a new one.
+	// Ended means that the sender terminated the session. The next Seal starts a new one.
 	Ended bool
 
 	hadLeaseSet bool // only the first one is verified
@@ -36,8 +36,8 @@ type Message struct {
 // the message. ErrTakenOver is fatal.
 func (s *Sessions) Open(garlic []byte, m *Message) error { return s.OpenFrom(nil, 0, garlic, m) }
 
-// OpenFrom is Open for a message that came through a known router and inbound tunnel. Each of these
-// has a guaranteed share of MaxNewPerSecond, so junk through one does not shut out the others.
+// OpenFrom is like Open, for a message that arrived through a known router and inbound tunnel. Each
+// of these has a guaranteed share of MaxNewPerSecond, so junk on one does not block the others.
 func (s *Sessions) OpenFrom(router *Source, tunnel uint32, garlic []byte, m *Message) error {
 	*m = Message{Cloves: m.Cloves[:0], Acked: m.Acked[:0]}
 	if len(garlic) < tagSize+noise.TagSize {
@@ -83,26 +83,26 @@ func (x *Session) open(in *inbound, number int, garlic []byte, m *Message, now t
 		}
 	}
 	if errors.Is(err, noise.ErrOpen) {
-		return ErrUnknown // somebody else used a tag of ours
+		return ErrUnknown // a third party reused one of our tags
 	}
 	if err != nil {
 		return err
 	}
 	m.Session = x
-	x.heard, in.heard = now, now
+	x.receivedAt, in.receivedAt = now, now
 	x.used.Store(now.UnixNano())
 	if in.initiator == nil {
-		x.heardOn(in, m, now)
+		x.onReceive(in, m, now)
 	}
 	err = x.read(payload, in, number, m, now)
-	if x.all.lasting && x.pair != nil && x.saver.busy == nil && (len(x.pair.out.ready) == 0 || x.saver.stored < x.saver.state) {
-		x.save(x.pair) // while the answer is being made
+	if x.all.persistent && x.pair != nil && x.saver.busy == nil && (len(x.pair.out.ready) == 0 || x.saver.stored < x.saver.state) {
+		x.save(x.pair) // overlaps with the preparation of the answer
 	}
 	return err
 }
 
-// openReply opens a reply to a New Session message of ours. The first one to each makes
-// a pair; the remote may have sent several before it hears from us.
+// openReply opens a reply to one of our New Session messages. Only the first reply to each creates
+// a pair; the peer may send several before our next message arrives.
 func (x *Session) openReply(in *inbound, number int, garlic []byte, m *Message, now time.Time) ([]byte, error) {
 	if !in.expects(number, tagOf(garlic)) {
 		return nil, ErrReplay
@@ -113,28 +113,27 @@ func (x *Session) openReply(in *inbound, number int, garlic []byte, m *Message, 
 	}
 	in.replied(&x.all.index, number)
 	if h := in.initiator; !h.answered {
-		h.answered = true // later replies bring data only
-		x.confirmed(h.question, m, now)
+		h.answered = true // later replies only carry data
+		x.confirmed(h.request, m, now)
 		p := x.newPair(secret, true, now)
-		p.begun = in.heard
+		p.begun = in.receivedAt
 		x.accept(p, h)
 	}
 	return payload, nil
 }
 
-// confirmed notes that the remote has a message of ours.
-func (x *Session) confirmed(question ask, m *Message, now time.Time) {
-	if !question.sent.IsZero() {
-		x.measure(now.Sub(question.sent))
+// confirmed records that the peer has received one of our messages.
+func (x *Session) confirmed(request ackRequest, m *Message, now time.Time) {
+	if !request.sent.IsZero() {
+		x.measure(now.Sub(request.sent))
 	}
-	if question.token != 0 {
-		m.Acked = append(m.Acked, question.token)
+	if request.token != 0 {
+		m.Acked = append(m.Acked, request.token)
 	}
-	x.told = max(x.told, question.leaseSet)
+	x.ackedVersion = max(x.ackedVersion, request.leaseSet)
 }
 
-// read goes through the blocks of a payload. in is nil for those of a handshake's
-// first message.
+// read processes the blocks of a payload. in is nil for the first message of a handshake.
 func (x *Session) read(payload []byte, in *inbound, number int, m *Message, now time.Time) error {
 	existing := in != nil && in.initiator == nil
 	for len(payload) > 0 {
@@ -186,10 +185,10 @@ func (x *Session) readClove(data []byte, m *Message) error {
 func (x *Session) readAcks(data []byte, m *Message, now time.Time) {
 	for ; len(data) >= 4; data = data[4:] {
 		message := reference(binary.BigEndian.Uint32(data))
-		if i := slices.IndexFunc(x.asks, func(a ask) bool { return a.message == message }); i >= 0 {
-			x.confirmed(x.asks[i], m, now)
-			x.doubt = doubt{}
-			x.asks = slices.Delete(x.asks, i, i+1)
+		if i := slices.IndexFunc(x.ackRequests, func(a ackRequest) bool { return a.message == message }); i >= 0 {
+			x.confirmed(x.ackRequests[i], m, now)
+			x.unacked = unackedState{}
+			x.ackRequests = slices.Delete(x.ackRequests, i, i+1)
 		}
 	}
 }
@@ -202,7 +201,7 @@ func (x *Session) readNextKey(data []byte, in *inbound, now time.Time) error {
 	p := in.pair
 	if part.flags&keyReverse != 0 {
 		if !p.sending.pending || !part.same(reverseKey(p.out.id+1)) {
-			return nil // a repeated one
+			return nil // duplicate
 		}
 		p.sending.accept(part)
 		chain, root, err := p.sending.next(p.out.root)
@@ -218,11 +217,11 @@ func (x *Session) readNextKey(data []byte, in *inbound, now time.Time) error {
 	if in != p.in[len(p.in)-1] || !part.same(forwardKey(in.id+1)) || !x.all.costly.allow(now) {
 		return nil
 	}
-	p.hearing.accept(part)
-	if err := p.hearing.offer(reverseKey(in.id + 1)); err != nil {
+	p.receiving.accept(part)
+	if err := p.receiving.offer(reverseKey(in.id + 1)); err != nil {
 		return err
 	}
-	chain, root, err := p.hearing.next(in.root)
+	chain, root, err := p.receiving.next(in.root)
 	if err != nil {
 		return err
 	}
@@ -231,10 +230,11 @@ func (x *Session) readNextKey(data []byte, in *inbound, now time.Time) error {
 	return nil
 }
 
-// tryKeys opens a New Session message by whichever of our keys it is for. Nothing in it tells, so
-// that it takes a key exchange with one after the other, as in i2pd. But a short message can't be
-// of a type with ML-KEM. The first exchange was allowed; those that follow count too, so that a
-// flood of junk takes no more time than with a single key.
+// tryKeys opens a New Session message with whichever of our keys it is encrypted to. The message
+// does not identify the key, so each key is tried in turn, as in i2pd, at the cost of one key
+// exchange. Types with ML-KEM are skipped for messages that are too short. The rate limiter has
+// already allowed the first exchange; further ones are charged too, so that a flood of junk costs
+// no more time than with a single key.
 func (s *Sessions) tryKeys(share quota, garlic []byte, now time.Time) (payload []byte, a *responder, err error) {
 	ephemeral := publicOf(garlic)
 	exchanges := 0
@@ -264,7 +264,7 @@ func (s *Sessions) tryKeys(share quota, garlic []byte, now time.Time) (payload [
 	return nil, nil, ErrUnknown
 }
 
-// openNewSession opens the first message of a remote.
+// openNewSession opens a peer's first message.
 func (s *Sessions) openNewSession(share quota, garlic []byte, m *Message, now time.Time) error {
 	payload, a, err := s.tryKeys(share, garlic, now)
 	if err != nil {
@@ -286,7 +286,7 @@ func (s *Sessions) openNewSession(share quota, garlic []byte, m *Message, now ti
 	}
 	defer x.mu.Unlock()
 	m.Session = x
-	x.heard = now
+	x.receivedAt = now
 	x.used.Store(now.UnixNano())
 	x.respondTo(a, now)
 	return x.read(payload, nil, 0, m, now)

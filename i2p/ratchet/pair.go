@@ -7,8 +7,8 @@ import (
 
 // A pairState is the state of a pair:
 //
-//	our reply --> proposed --used by the remote--> live --ended or replaced--> retired
-//	the remote's reply -----------------------------^
+//	our reply --> proposed --used by the peer----> live --ended or replaced--> retired
+//	the peer's reply -------------------------------^
 //
 // One live pair is current and carries our data. The other live ones are its siblings: i2pd starts
 // a handshake for each stream that begins before the first reply, and each stream keeps its own.
@@ -22,30 +22,30 @@ const (
 
 // A pair is the outcome of one handshake: tag sets for both directions.
 type pair struct {
-	number      uint32
-	state       pairState
-	created     time.Time
-	initiated   bool      // our first message lets the remote switch to short ones
-	begun       time.Time // if initiated, when our New Session message was sent
-	sent, heard time.Time
-	out         *outbound
-	in          []*inbound // the newest last
-	sending     exchange   // for the tag sets of our messages
-	hearing     exchange   // for those of the remote's
+	number           uint32
+	state            pairState
+	created          time.Time
+	initiated        bool      // we initiated; our first message lets the peer switch to short messages
+	begun            time.Time // if initiated, when our New Session message was sent
+	sent, receivedAt time.Time
+	out              *outbound
+	in               []*inbound // the newest last
+	sending          exchange   // for the tag sets of our messages
+	receiving        exchange   // for the tag sets of the peer's messages
 
-	// Requests of the remote since our last message:
+	// Requests from the peer since our last message:
 	acks         []reference
 	keyRequested bool
 
 	// While proposed:
-	proposal  ask    // the reply that the pair came from
-	handshake uint32 // the same for all replies to one New Session message
+	proposal  ackRequest // the reply that the pair came from
+	handshake uint32     // the same for all replies to one New Session message
 	secret    [32]byte
 }
 
-// due reports whether the remote waits for a message by this pair.
+// due reports whether the peer is waiting for a message on this pair.
 func (p *pair) due() bool {
-	return !p.exhausted() && (len(p.acks) > 0 || p.keyRequested && p.hearing.pending || p.initiated && p.sent.IsZero())
+	return !p.exhausted() && (len(p.acks) > 0 || p.keyRequested && p.receiving.pending || p.initiated && p.sent.IsZero())
 }
 
 // exhausted reports whether this process has no message numbers left in the pair.
@@ -69,7 +69,7 @@ func (x *Session) dueSibling() *pair {
 	return nil
 }
 
-// accept takes the pair from the first reply to a handshake of ours.
+// accept installs the pair from the first reply to one of our handshakes.
 func (x *Session) accept(p *pair, h *initiator) {
 	if h.overtaken && x.pair != nil {
 		x.keep(p)
@@ -79,15 +79,15 @@ func (x *Session) accept(p *pair, h *initiator) {
 		other.initiator.overtaken = true
 	}
 	x.adopt(p)
-	// A late reply is either fresh, from an idle i2pd, or delayed, and then the remote may have
+	// A late reply is either fresh, from an idle i2pd, or delayed, in which case the peer may have
 	// dropped the pair. Use it, but require an acknowledgement.
-	x.doubt.resumed = p.created.Sub(p.begun) > replyLife
+	x.unacked.resumed = p.created.Sub(p.begun) > replyTimeout
 }
 
-// heardOn updates the pairs after the remote has used a tag set.
-func (x *Session) heardOn(in *inbound, m *Message, now time.Time) {
+// onReceive updates the pairs after the peer has used a tag set.
+func (x *Session) onReceive(in *inbound, m *Message, now time.Time) {
 	p := in.pair
-	p.heard = now
+	p.receivedAt = now
 	switch {
 	case p.state == proposed:
 		x.confirmed(p.proposal, m, now)
@@ -95,8 +95,8 @@ func (x *Session) heardOn(in *inbound, m *Message, now time.Time) {
 	case p == x.pair:
 		x.stopReplying()
 	case p.isLive() && !p.exhausted() &&
-		(!x.usable(now) || now.Sub(x.pair.heard) > x.timeout(switchDelay, 2) || x.inDoubt(now, true)):
-		x.adopt(p) // acknowledgements only come by a pair that the remote uses
+		(!x.usable(now) || now.Sub(x.pair.receivedAt) > x.timeout(switchDelay, 2) || x.ackOverdue(now, true)):
+		x.adopt(p) // acknowledgements arrive only on a pair that the peer uses
 	}
 	p.used(in)
 }
@@ -112,7 +112,7 @@ func (x *Session) choose(p *pair) {
 	x.evict()
 }
 
-// adopt makes p the current pair. The previous one is retired, unless the remote has several in use.
+// adopt makes p the current pair. The previous one is retired, unless the peer has several in use.
 func (x *Session) adopt(p *pair) {
 	old := x.pair
 	if old != nil {
@@ -124,7 +124,7 @@ func (x *Session) adopt(p *pair) {
 		}
 	}
 	x.others = slices.DeleteFunc(x.others, func(other *pair) bool { return other == p })
-	x.pair, x.asks, x.doubt = p, x.asks[:0], doubt{}
+	x.pair, x.ackRequests, x.unacked = p, x.ackRequests[:0], unackedState{}
 	if old != nil {
 		x.keep(old)
 	}
@@ -140,7 +140,7 @@ func (x *Session) end() {
 	}
 	x.pair.retire()
 	x.keep(x.pair)
-	x.pair, x.asks, x.superseded = nil, x.asks[:0], false
+	x.pair, x.ackRequests, x.superseded = nil, x.ackRequests[:0], false
 	x.known.Store(false)
 }
 
@@ -150,19 +150,20 @@ func (x *Session) keep(p *pair) {
 	x.evict()
 }
 
-// evict drops the least recently used pair of a kind that has one too many.
+// evict drops the least recently used proposal, and the least recently used other pair, if their
+// limits are exceeded.
 func (x *Session) evict() {
-	limit := func(proposals bool, most int) {
+	limit := func(proposals bool, room int) {
 		var oldest *pair
 		for _, p := range x.others {
 			if (p.state == proposed) != proposals {
 				continue
 			}
-			if most--; oldest == nil || p.heard.Before(oldest.heard) {
+			if room--; oldest == nil || p.receivedAt.Before(oldest.receivedAt) {
 				oldest = p
 			}
 		}
-		if most < 0 {
+		if room < 0 {
 			x.dropPairs(func(p *pair) bool { return p == oldest })
 		}
 	}
@@ -185,8 +186,8 @@ func (x *Session) dropPairs(drop func(*pair) bool) {
 func (x *Session) sweepPairs(now time.Time) {
 	x.dropPairs(func(p *pair) bool {
 		p.sweep(&x.all.index, now)
-		idle := now.Sub(p.heard)
-		return len(p.in) == 0 || idle > idleLife || p.state == proposed && idle > proposalRetention
+		idle := now.Sub(p.receivedAt)
+		return len(p.in) == 0 || idle > idleTimeout || p.state == proposed && idle > proposalRetention
 	})
 	if x.pair != nil {
 		x.pair.sweep(&x.all.index, now)
@@ -195,18 +196,18 @@ func (x *Session) sweepPairs(now time.Time) {
 
 func (p *pair) sweep(index *tagIndex, now time.Time) {
 	p.in = slices.DeleteFunc(p.in, func(in *inbound) bool {
-		expired := in.replaced && now.Sub(in.heard) > oldLife
+		expired := in.replaced && now.Sub(in.receivedAt) > replacedSetTimeout
 		if expired {
 			in.stop(index)
 		}
 		return expired
 	})
-	if now.Sub(p.heard) > idleAfter && now.Sub(p.sent) > idleAfter {
-		p.rest(index)
+	if now.Sub(p.receivedAt) > idleAfter && now.Sub(p.sent) > idleAfter {
+		p.shrink(index)
 	}
 }
 
-// newPair makes the tag sets that follow from a handshake.
+// newPair derives a pair's tag sets from the secret of a handshake.
 func (x *Session) newPair(secret [32]byte, initiator bool, now time.Time) *pair {
 	mine, theirs, roots := split(secret)
 	if !initiator {
@@ -215,14 +216,14 @@ func (x *Session) newPair(secret [32]byte, initiator bool, now time.Time) *pair 
 	}
 	x.pairs++
 	own := x.all.shareOf(x.all.owner)
-	p := &pair{number: x.pairs, created: now, heard: now, initiated: initiator, out: &outbound{chain: mine, root: roots[0], share: own}, sending: exchange{share: own}}
+	p := &pair{number: x.pairs, created: now, receivedAt: now, initiated: initiator, out: &outbound{chain: mine, root: roots[0], share: own}, sending: exchange{share: own}}
 	x.listen(p, &inbound{root: roots[1], chain: theirs}, firstWindow, now)
 	return p
 }
 
-// listen adds a tag set of the remote's messages to a pair, that many of them.
+// listen adds an inbound tag set to a pair, and listens for its first ahead messages.
 func (x *Session) listen(p *pair, in *inbound, ahead int, now time.Time) {
-	in.session, in.pair, in.heard = x, p, now
+	in.session, in.pair, in.receivedAt = x, p, now
 	if p.in = append(p.in, in); len(p.in) > maxSets {
 		p.in[0].stop(&x.all.index)
 		p.in = slices.Delete(p.in, 0, 1)
@@ -238,23 +239,23 @@ func (p *pair) stop(index *tagIndex) {
 	p.in = nil
 }
 
-// used notes that the remote uses a tag set: once it does that with the newest one it
-// has our part of the exchange, and the sets before are over.
+// used records that the peer has used a tag set. Once it uses the newest one, it has received our
+// NextKey block, and the earlier sets are obsolete.
 func (p *pair) used(in *inbound) {
-	if in != p.in[len(p.in)-1] || !p.hearing.pending {
+	if in != p.in[len(p.in)-1] || !p.receiving.pending {
 		return
 	}
-	p.hearing.pending = false
+	p.receiving.pending = false
 	for _, old := range p.in[:len(p.in)-1] {
 		old.replaced = true
 	}
 }
 
-// rest makes a pair small that nobody uses at the moment.
-func (p *pair) rest(index *tagIndex) {
+// shrink reduces the memory that an idle pair uses.
+func (p *pair) shrink(index *tagIndex) {
 	for _, in := range p.in {
 		in.forget(index, len(in.late))
 		in.late = nil
-		in.rest(index, idleWindow)
+		in.shrink(index, idleWindow)
 	}
 }

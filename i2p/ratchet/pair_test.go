@@ -142,14 +142,14 @@ func TestHandshakesAreBounded(t *testing.T) {
 
 // An idle i2pd replies to our handshake only with its next request, and accepts no other for two minutes.
 func TestLateReply(t *testing.T) {
-	for _, idle := range []time.Duration{time.Second, 47 * time.Second, silence - time.Second} {
+	for _, idle := range []time.Duration{time.Second, 47 * time.Second, silenceTimeout - time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			site, visitor := newSide(t, Config{}), newSide(t, Config{})
 			site.dial(t, visitor)
 			visitor.open(t, site.seal(t, 1, Options{}))
 			time.Sleep(idle)
 			reply := visitor.seal(t, 2, Options{})
-			time.Sleep(sweepEvery + 2*time.Second)
+			time.Sleep(sweepInterval + 2*time.Second)
 			site.open(t, reply)
 			deliverToAny(t, []*side{visitor}, site.seal(t, 3, Options{}))
 		})

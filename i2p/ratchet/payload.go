@@ -10,7 +10,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A Delivery tells the receiver of a clove where to forward it.
+// A Delivery specifies where the receiver of a clove forwards it.
 type Delivery byte
 
 const (
@@ -32,8 +32,8 @@ const (
 	TypeData           = 20
 )
 
-// cloveLife is how long a clove lives if Expires does not say it, as in i2pd.
-const cloveLife = 8 * time.Second
+// cloveLifetime is the lifetime of a clove whose Expires is zero, as in i2pd.
+const cloveLifetime = 8 * time.Second
 
 // A Clove is one I2NP message within a garlic message.
 type Clove struct {
@@ -68,18 +68,18 @@ const (
 )
 
 const (
-	// maxGarlic is the largest garlic message that i2pd takes.
+	// maxGarlic is the size of the largest garlic message that i2pd accepts.
 	maxGarlic = 62708 - 20
-	// goodPayload is the payload of an Existing Session message that fills two
-	// messages of a tunnel. Padding does not add a third.
-	goodPayload = 1912
+	// optimalPayload is the payload size at which an Existing Session message exactly fills two
+	// tunnel messages. Padding never adds a third.
+	optimalPayload = 1912
 )
 
 var errPayload = errors.New("malformed payload")
 
 var zeros [16]byte
 
-// appendBlock appends a block's header. Its data are to follow.
+// appendBlock appends a block's header. The caller appends the data.
 func appendBlock(b []byte, kind byte, size int) []byte {
 	return append(b, kind, byte(size>>8), byte(size))
 }
@@ -122,7 +122,7 @@ func appendClove(b []byte, c *Clove, now time.Time) []byte {
 		id = rand.Uint32()
 	}
 	if expires.IsZero() {
-		expires = now.Add(cloveLife)
+		expires = now.Add(cloveLifetime)
 	}
 	b = append(b, c.Type)
 	b = binary.BigEndian.AppendUint32(b, id)
@@ -169,7 +169,7 @@ func appendAcks(b []byte, acks []reference) []byte {
 // appendPadding appends 1 to 16 bytes of padding to a payload that begins at b[at].
 func appendPadding(b []byte, at int) []byte {
 	size := 1 + rand.IntN(16)
-	if room := goodPayload - (len(b) - at) - blockHeader; room >= -blockHeader {
+	if room := optimalPayload - (len(b) - at) - blockHeader; room >= -blockHeader {
 		size = min(size, room)
 	}
 	if size < 1 {

@@ -7,17 +7,16 @@ import (
 )
 
 const (
-	// maxAge and maxAhead are how far the clock of a remote may be off, as far as
-	// its New Session messages show it.
+	// maxAge and maxAhead bound the clock skew that a peer's New Session messages may show.
 	maxAge   = 5 * time.Minute
 	maxAhead = 2 * time.Minute
 	// replayBatchSize is how many messages share a stored value, which is rewritten for each.
 	replayBatchSize = 16
 )
 
-// A replayFilter accepts each New Session message once. It remembers an ephemeral key for as long as
-// the message's date could be accepted, by the monotonic clock, so a step of the wall clock neither
-// empties the filter nor locks remotes out. Config.MaxNewPerSecond bounds its size.
+// A replayFilter accepts each New Session message once. It remembers an ephemeral key for as long
+// as the message's date could be accepted, measured by the monotonic clock, so a step of the wall
+// clock neither empties the filter nor locks peers out. Config.MaxNewPerSecond bounds its size.
 type replayFilter struct {
 	store Store
 
@@ -69,7 +68,7 @@ func (f *replayFilter) begin(number uint64) {
 	f.next = max(f.next, number+1)
 }
 
-// add puts a key into the newest batch, and returns that.
+// add adds a key to the newest batch, and returns the batch.
 func (f *replayFilter) add(key uint64, sent int64, now time.Time) *replayBatch {
 	b := f.batches[len(f.batches)-1]
 	b.keys, b.newest, b.updated = append(b.keys, key), max(b.newest, sent), now
@@ -100,6 +99,6 @@ func (f *replayFilter) expire(now time.Time) {
 
 func (f *replayFilter) erase(number uint64) {
 	if f.store != nil {
-		_ = f.store.Delete(storeKey(number, seenValue)) // otherwise the next process does
+		_ = f.store.Delete(storeKey(number, seenValue)) // on failure, the next process deletes it
 	}
 }

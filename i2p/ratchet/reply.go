@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// respondTo queues a handshake of the remote for replies. One that arrives just after another has
-// completed was already in flight, and the remote will use the completed one.
+// respondTo queues a peer's handshake for replies. A handshake that arrives just after another has
+// completed was already in flight, and is ignored because the peer will use the completed one.
 func (x *Session) respondTo(a *responder, now time.Time) {
 	if x.pair != nil && now.Sub(x.pair.created) <= siblingAge {
 		return
 	}
-	a.expires = now.Add(silence)
+	a.expires = now.Add(silenceTimeout)
 	if ours := x.all.leaseSet.Load(); ours != nil {
 		a.leaseSet = ours.version
 	}
@@ -21,7 +21,7 @@ func (x *Session) respondTo(a *responder, now time.Time) {
 
 func (a *responder) unanswered() bool { return a.first == 0 }
 
-// open reports whether the remote still reads replies to the handshake.
+// open reports whether the peer still reads replies to the handshake.
 func (a *responder) open(now time.Time) bool { return now.Before(a.expires) }
 
 // replying reports whether data must be sent in replies to a handshake.
@@ -39,7 +39,7 @@ func (x *Session) unanswered(now time.Time) *responder {
 	return nil
 }
 
-// stopReplying is called when the remote uses a pair. Each handshake still gets its first reply.
+// stopReplying is called when the peer uses a pair. Each handshake still gets its first reply.
 func (x *Session) stopReplying() {
 	x.superseded = false
 	x.responders = slices.DeleteFunc(x.responders, func(a *responder) bool { return !a.unanswered() })
@@ -50,7 +50,7 @@ func (x *Session) stopReplying() {
 func (x *Session) nextResponder(now time.Time) *responder {
 	inFlight := 0
 	for _, p := range x.others {
-		if p.state == proposed && now.Sub(p.created) < replyLife {
+		if p.state == proposed && now.Sub(p.created) < replyTimeout {
 			inFlight++
 		}
 	}
@@ -71,11 +71,11 @@ func (x *Session) sealReply(a *responder, b []byte, cloves []Clove, o Options, n
 	}
 	at := len(b)
 	b = append(b, make([]byte, a.suite.replySize())...)
-	question := ask{sent: now, token: o.Token}
-	// The remote found us, so it has a LeaseSet. The first message after the replies
-	// brings the newest in any case.
-	if ours := x.all.leaseSet.Load(); ours != nil && ours.version != x.told && (o.LeaseSet || ours.version != a.leaseSet) {
-		question.leaseSet = ours.version
+	request := ackRequest{sent: now, token: o.Token}
+	// The peer found us, so it has a LeaseSet. The first message after the replies carries the
+	// newest one in any case.
+	if ours := x.all.leaseSet.Load(); ours != nil && ours.version != x.ackedVersion && (o.LeaseSet || ours.version != a.leaseSet) {
+		request.leaseSet = ours.version
 		b = appendLeaseSet(b, ours, now)
 	}
 	for i := range cloves {
@@ -93,12 +93,12 @@ func (x *Session) sealReply(a *responder, b []byte, cloves []Clove, o Options, n
 	if a.unanswered() {
 		a.first = p.number
 		for _, other := range x.responders {
-			if end := now.Add(replyLife); other.expires.After(end) {
+			if end := now.Add(replyTimeout); other.expires.After(end) {
 				other.expires = end
 			}
 		}
 	}
-	p.state, p.proposal, p.handshake, p.secret = proposed, question, a.first, secret
+	p.state, p.proposal, p.handshake, p.secret = proposed, request, a.first, secret
 	x.keep(p)
 	x.saver.state++
 	for ok := false; !ok; {

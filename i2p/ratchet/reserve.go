@@ -2,37 +2,39 @@ package ratchet
 
 import "time"
 
-// A message number is used only once its reservation is stored. So the chain of our
-// messages is always at the end of what is reserved, as in the store, and Seal can
-// take nothing but the keys that were made on the way there.
+// A message number is used only after its reservation has been stored. The outbound chain is
+// therefore always positioned at the end of the reserved range, as it is in the store, and Seal can
+// use only the keys that were derived while reserving.
 
 // An outbound is the tag set of our messages.
 type outbound struct {
 	id    int
 	root  [32]byte // for the next tag set
 	chain chain
-	// ready are the keys of reserved messages, the next first.
+	// ready holds the keys of reserved messages, in sending order.
 	ready []messageKey
 	share share
 }
 
-// A share is which numbers of a tag set a process may use. Sessions that go from machine to machine
-// are taken up from copies, which may be out of date, so that nobody knows what the process before
-// has used. So that one had other numbers.
+// A share is the subset of a tag set's message numbers that a process may use. Sessions that move
+// between machines are resumed from copies that may be stale, so a process cannot know which
+// numbers its predecessor used. Each process therefore has a disjoint share.
 type share uint64
 
 const (
-	// wholeShare is for sessions that are always taken up where they were.
+	// wholeShare is for sessions that are always resumed from their latest state.
 	wholeShare share = iota
-	// makersShare is that of the process that made the tag set. The next ones follow, up to lastShare.
-	makersShare
+	// creatorShare belongs to the process that created the tag set. Its successors have the
+	// following shares, up to lastShare.
+	creatorShare
 	nextShare
 	_
 	lastShare
 )
 
-// has reports whether the share has message number n. The next process has one in eight, so that a
-// remote that listens for the next 24 hears it, even if two are lost.
+// has reports whether the share includes message number n. The first successor has one number in
+// eight, so that a peer that listens for the next 24 numbers receives its messages even if two are
+// lost.
 func (s share) has(n uint16) bool {
 	switch {
 	case s == wholeShare:
@@ -42,19 +44,21 @@ func (s share) has(n uint16) bool {
 	case n%8 == 3:
 		return s == nextShare+1+share(n/8%2)
 	}
-	return s == makersShare
+	return s == creatorShare
 }
 
-// shareOf is this process's share of the tag sets that follow from what an earlier one made.
-func (s *Sessions) shareOf(maker uint64) share {
+// shareOf returns this process's share of the tag sets derived from keys that the process creator
+// generated.
+func (s *Sessions) shareOf(creator uint64) share {
 	if s.owner == 0 {
 		return wholeShare
 	}
-	return makersShare + share(s.owner-maker)
+	return creatorShare + share(s.owner-creator)
 }
 
-// makerOf is the process that made what this one has that share of.
-func (s *Sessions) makerOf(mine share) uint64 { return s.owner - uint64(mine-makersShare) }
+// creatorOf is the inverse of shareOf: it returns the process that created a tag set of which this
+// process has the given share.
+func (s *Sessions) creatorOf(mine share) uint64 { return s.owner - uint64(mine-creatorShare) }
 
 type messageKey struct {
 	number uint16
@@ -62,7 +66,7 @@ type messageKey struct {
 	key    [32]byte
 }
 
-// number is that of the next message.
+// number returns the number of the next message.
 func (o *outbound) number() int {
 	if len(o.ready) > 0 {
 		return int(o.ready[0].number)
@@ -70,19 +74,20 @@ func (o *outbound) number() int {
 	return int(o.chain.NextTag)
 }
 
-// reserveAhead is how many numbers are reserved at a time. A successor goes on after
-// them, so the remote must listen that far ahead even if some messages before were
-// lost: by the specification for 24 and a quarter of the last number, for 160 at most
-// and in all later tag sets. Stock routers go further.
+// reserveAhead returns how many numbers to reserve at a time. A successor continues after them, so
+// the peer must listen that far ahead even if some earlier messages were lost. The specification
+// has it listen for 24 messages plus a quarter of the last number, up to 160, and for 160 in all
+// later tag sets. Stock routers listen further ahead.
 func (o *outbound) reserveAhead() int {
-	const most = 128
+	const limit = 128
 	if o.id > 0 {
-		return most
+		return limit
 	}
-	return min(12+o.number()/4, most)
+	return min(12+o.number()/4, limit)
 }
 
-// extend makes the keys of the next n messages, and the chain after them.
+// extend derives the keys of the next n messages, and returns them with the chain that follows
+// them.
 func (o *outbound) extend(n int) (chain, []messageKey) {
 	next := o.chain
 	keys := make([]messageKey, 0, n)
@@ -96,22 +101,23 @@ func (o *outbound) extend(n int) (chain, []messageKey) {
 	return next, keys
 }
 
-// take returns the key of the next message, which reserve has made sure of.
+// take returns the key of the next message. The caller must have called reserve.
 func (o *outbound) take() messageKey {
 	key := o.ready[0]
 	o.ready = o.ready[1:]
 	return key
 }
 
-// checkEvery is how long an answer of Store.Check holds: for a FileStore it is a system call. A process
-// that hung asks before its next message. One that runs may send for that long after it was locked out,
-// by numbers that are its own.
-const checkEvery = time.Millisecond
+// checkInterval is how long a result of Store.Check is cached, since for a FileStore it costs a
+// system call. A process that was suspended checks again before its next message. A running process
+// may keep sending for this long after it was locked out, but only with numbers that it has
+// reserved.
+const checkInterval = time.Millisecond
 
 // check returns ErrTakenOver once another process has the sessions.
 func (s *Sessions) check(now time.Time) error {
 	at := now.Sub(s.begun)
-	if last := time.Duration(s.checked.Load()); last != 0 && at-last < checkEvery {
+	if last := time.Duration(s.checked.Load()); last != 0 && at-last < checkInterval {
 		return nil
 	}
 	err := s.store.Check()
@@ -121,18 +127,18 @@ func (s *Sessions) check(now time.Time) error {
 	return err
 }
 
-// A saver stores one session, one state after the other.
+// A saver writes the successive states of one session to the store, one at a time.
 type saver struct {
-	// state counts the changes that the remote comes to depend on with our next
-	// message, stored says which of them are stored.
+	// state counts the changes that the peer will depend on once our next message is sent. stored
+	// is the count as of the last stored state.
 	state, stored uint64
-	busy          chan struct{} // closed when the state on its way is stored
+	busy          chan struct{} // closed when the write in progress completes
 	err           error         // of the last attempt
 }
 
-// reserve makes sure that the next message may be sent: if it goes by a pair p there
-// is a key for it, and all that it tells the remote about is stored. It reports false
-// if it waited for that without x.mu, so that anything may have changed.
+// reserve ensures that the next message may be sent: a key is reserved for it if it uses the pair
+// p, and all state that it reveals to the peer is stored. It returns false if it released x.mu to
+// wait, in which case anything may have changed.
 func (x *Session) reserve(p *pair) (bool, error) {
 	need := func() bool { return x.saver.stored < x.saver.state || p != nil && len(p.out.ready) == 0 }
 	if x.saver.busy == nil && (need() || p != nil && len(p.out.ready) < p.out.reserveAhead()/2) {
@@ -149,7 +155,7 @@ func (x *Session) reserve(p *pair) (bool, error) {
 	return false, x.saver.err
 }
 
-// save begins to store the session, with more numbers reserved for p unless that is nil.
+// save starts storing the session, and reserves more numbers for p unless p is nil.
 func (x *Session) save(p *pair) {
 	state, out := x.saver.state, (*outbound)(nil)
 	var next chain
@@ -160,7 +166,7 @@ func (x *Session) save(p *pair) {
 	}
 	kept := next
 	if out != nil && out.share != wholeShare {
-		kept = out.chain // a successor has numbers of its own: better the next than later ones
+		kept = out.chain // a successor has its own share, and should use the earliest numbers in it
 	}
 	done := func(err error) {
 		if x.saver.err = err; err != nil {
@@ -171,7 +177,7 @@ func (x *Session) save(p *pair) {
 			out.chain, out.ready = next, append(out.ready, keys...)
 		}
 	}
-	if !x.all.lasting {
+	if !x.all.persistent {
 		done(nil)
 		return
 	}
@@ -196,25 +202,25 @@ func (x *Session) save(p *pair) {
 	}()
 }
 
-// erase removes all that is stored of a session.
+// erase removes a session from the store.
 func (x *Session) erase() {
-	if x.all.lasting {
-		// If it fails the state is of no use to a successor: its time is up.
+	if x.all.persistent {
+		// A failure is harmless: the state has expired, so a successor ignores it.
 		_ = x.all.store.Delete(storeKey(x.number, sessionValue), storeKey(x.number, positionValue), storeKey(x.number, leaseSetValue))
 	}
 }
 
-// farFromSaved is after how many messages of the remote its tag set is stored again,
-// so that a successor has not far to go.
-const farFromSaved = 4096
+// resaveMessages is the number of received messages after which their tag set is stored again, so
+// that a successor need not advance it far.
+const resaveMessages = 4096
 
-// keepPosition stores that a message came in a tag set, so that no successor opens it
-// again. Those that it overtook are lost to a successor.
+// keepPosition records in the store that a message of a tag set was received, so that no successor
+// opens it again. A successor cannot open the earlier messages that it overtook.
 func (x *Session) keepPosition(in *inbound, before int, now time.Time) error {
-	if !x.all.lasting || in.next() == before {
+	if !x.all.persistent || in.next() == before {
 		return nil
 	}
-	if before/farFromSaved != in.next()/farFromSaved && x.saver.busy == nil {
+	if before/resaveMessages != in.next()/resaveMessages && x.saver.busy == nil {
 		x.save(x.pair)
 	}
 	x.positions = x.appendPositions(x.positions[:0], now)

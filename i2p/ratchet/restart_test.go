@@ -77,7 +77,7 @@ func (s *side) restart(t tester, disk *memory) {
 	if old == nil {
 		return
 	}
-	time.Sleep(checkEvery)
+	time.Sleep(checkInterval)
 	if _, err := old.Seal(nil, nil, Options{}); !errors.Is(err, ErrTakenOver) {
 		t.Fatalf("Seal by a process that was replaced: %v, want ErrTakenOver", err)
 	}
@@ -130,7 +130,7 @@ func TestRestartOfSlowSession(t *testing.T) {
 			b.open(t, a.seal(t, i, Options{}))
 			a.open(t, b.seal(t, i, Options{}))
 			if i > 0 {
-				time.Sleep(silence - time.Second)
+				time.Sleep(silenceTimeout - time.Second)
 			}
 		}
 		b.restart(t, &disk)
@@ -147,7 +147,7 @@ func TestRestartOfSlowSession(t *testing.T) {
 // A remote gives up what its answer proposed if we do not use it soon, because the answer was
 // late or we had nothing to say. Then the next message begins anew, and is not lost.
 func TestUnusedAnswer(t *testing.T) {
-	for late, wait := range map[time.Duration]time.Duration{proposalLife + sweepEvery: time.Second, 0: proposalLife + sweepEvery + time.Second} {
+	for late, wait := range map[time.Duration]time.Duration{proposalLifetime + sweepInterval: time.Second, 0: proposalLifetime + sweepInterval + time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			a, b := newSide(t, Config{}), newSide(t, Config{})
 			a.dial(t, b)
@@ -185,7 +185,7 @@ func restarts(t *rapid.T) {
 	n := &network{tags: map[[tagSize]byte]bool{}, next: 2}
 	for i := range n.sides {
 		n.sides[i] = newSide(t, Config{Store: &memoryStore{memory: &disks[i]}})
-		n.sides[i].askForKeys = 40 + 20*i
+		n.sides[i].newKeysAfter = 40 + 20*i
 	}
 	side := rapid.IntRange(0, 1)
 	dial := func(t *rapid.T, from int) {
@@ -231,7 +231,7 @@ func restarts(t *rapid.T) {
 			i := side.Draw(t, "side")
 			checkRoundTrip(t, n.sides[i].Sessions)
 			n.sides[i].restart(t, &disks[i])
-			n.sides[i].askForKeys = 40 + 20*i
+			n.sides[i].newKeysAfter = 40 + 20*i
 		},
 		"wait": func(t *rapid.T) {
 			time.Sleep(time.Duration(rapid.IntRange(0, 200).Draw(t, "seconds")) * time.Second)
@@ -257,7 +257,7 @@ func restarts(t *rapid.T) {
 			if tries == 5 {
 				t.Fatalf("side %d is not understood any more", from)
 			}
-			time.Sleep(doubtTime + time.Second)
+			time.Sleep(ackTimeout + time.Second)
 		}
 	}
 }

@@ -8,11 +8,11 @@ import (
 const (
 	// initialRoundTrip is typical of twelve hops on the public network.
 	initialRoundTrip = 1500 * time.Millisecond
-	// maxRoundTrip bounds what a slow or dishonest remote can do to our timers.
+	// maxRoundTrip limits the effect of a slow or dishonest peer on our timers.
 	maxRoundTrip = 8 * time.Second
 )
 
-// RoundTrip returns the smoothed round-trip time to the remote, measured by handshakes and
+// RoundTrip returns the smoothed round-trip time to the peer, measured by handshakes and
 // acknowledgements. It is 1.5 s before the first sample.
 func (x *Session) RoundTrip() time.Duration {
 	x.mu.Lock()
@@ -32,7 +32,7 @@ func (x *Session) measure(sample time.Duration) {
 	x.rtt.Add(sample)
 }
 
-// timeout returns that many measured round trips, or least if that is longer.
-func (x *Session) timeout(least time.Duration, roundTrips int) time.Duration {
-	return max(least, time.Duration(roundTrips)*x.rtt.Smoothed())
+// timeout returns the given multiple of the measured round-trip time, but at least minimum.
+func (x *Session) timeout(minimum time.Duration, roundTrips int) time.Duration {
+	return max(minimum, time.Duration(roundTrips)*x.rtt.Smoothed())
 }

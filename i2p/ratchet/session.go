@@ -12,111 +12,114 @@ import (
 	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
-// These times match those of stock routers. Those that wait for the remote are minimums: see
+// These durations match those of stock routers. Those that wait for the peer are minimums; see
 // Session.timeout.
 const (
-	// silence is how long a remote may say nothing before we begin anew, since
-	// it may have forgotten the session; a session of that age at least.
-	silence    = 90 * time.Second
-	silenceAge = 2 * time.Minute
-	// doubtTime is how long a remote may leave us in doubt whether it still knows our
-	// numbers: until it acknowledges a message after a restart, or one of doubtful
-	// messages. It is urgentTime for a message that brings a LeaseSet on purpose.
-	doubtTime  = 10 * time.Second
-	urgentTime = 2 * time.Second
-	doubtful   = firstWindow
-	// renewEvery is how often a message begins anew while there is doubt. The others
-	// go as before: i2pd drops what begins anew too often.
-	renewEvery = 2 * time.Second
-	// sendLife is how long after our last message the remote surely knows it.
-	sendLife = 8 * time.Minute
-	// idleLife is how long we keep a session that nobody uses.
-	idleLife = 10 * time.Minute
-	// handshakeLife is how long a New Session message waits for a reply. An idle i2pd replies
+	// silenceTimeout is how long a peer may be silent before we start a new handshake, since it may
+	// have forgotten the session. It applies only to sessions older than minSilenceAge.
+	silenceTimeout = 90 * time.Second
+	minSilenceAge  = 2 * time.Minute
+	// ackTimeout is how long we wait for an acknowledgement that shows that the peer can still read
+	// our messages, either after a restart or after maxUnacked unacknowledged messages.
+	// urgentAckTimeout applies instead to a message that explicitly bundles a LeaseSet.
+	ackTimeout       = 10 * time.Second
+	urgentAckTimeout = 2 * time.Second
+	maxUnacked       = firstWindow
+	// renewInterval is how often a message starts a new handshake while an acknowledgement is
+	// overdue. Other messages use the current pair, because i2pd drops handshakes that are too
+	// frequent.
+	renewInterval = 2 * time.Second
+	// sendLifetime is how long after our last message the peer is certain to remember the session.
+	sendLifetime = 8 * time.Minute
+	// idleTimeout is how long an unused session is kept.
+	idleTimeout = 10 * time.Minute
+	// handshakeTimeout is how long a New Session message waits for a reply. An idle i2pd replies
 	// only when it has something to send, up to 90 s later.
-	handshakeLife = 2 * time.Minute
-	// replyLife is how long we keep replying to one if the remote does not react.
-	replyLife = 15 * time.Second
-	// proposalLife is how long after a reply we may start to use the pair that it proposed.
-	// proposalRetention is how long the remote may do so with ours: the reply may be delayed.
-	proposalLife      = 45 * time.Second
-	proposalRetention = handshakeLife + proposalLife
-	// switchDelay is how long the remote must leave the current pair unused before we follow it to
+	handshakeTimeout = 2 * time.Minute
+	// replyTimeout is how long we keep replying to a New Session message if the peer does not
+	// respond.
+	replyTimeout = 15 * time.Second
+	// proposalLifetime is how long after a reply we may start to use the pair that it proposed.
+	// proposalRetention is how long the peer may start to use a pair that we proposed; it is longer
+	// because the reply may be delayed.
+	proposalLifetime  = 45 * time.Second
+	proposalRetention = handshakeTimeout + proposalLifetime
+	// switchDelay is how long the peer must leave the current pair unused before we follow it to
 	// a sibling.
 	switchDelay = 2 * time.Second
-	// oldLife is how long after the last message of a tag set that was replaced
-	// we go on to listen for others.
-	oldLife = 3 * time.Minute
-	// siblingAge is how old a session is at most if a New Session message was
-	// on its way before the remote knew of it.
+	// replacedSetTimeout is how long after the last message of a replaced tag set we keep listening
+	// for more.
+	replacedSetTimeout = 3 * time.Minute
+	// siblingAge is the session age up to which a New Session message is assumed to have been sent
+	// before the peer knew of the session.
 	siblingAge = 10 * time.Second
-	// confirmTime is how long a LeaseSet waits for its acknowledgement before it
-	// goes along again. askEvery is how often we ask for one anyway, and askInDoubt how
-	// often while doubtful messages are unacknowledged.
-	confirmTime = 4 * time.Second
-	askEvery    = 33 * time.Second
-	askInDoubt  = time.Second
+	// leaseSetAckTimeout is how long we wait for a LeaseSet to be acknowledged before we bundle it
+	// again. ackRequestInterval is how often we request an acknowledgement in any case, and
+	// fastAckRequestInterval how often after a restart or maxUnacked unacknowledged messages.
+	leaseSetAckTimeout     = 4 * time.Second
+	ackRequestInterval     = 33 * time.Second
+	fastAckRequestInterval = time.Second
 )
 
 const (
-	maxInitiators = 8
-	maxHandshakes = 16 // that the remote has open at a time
-	maxOthers     = 16 // siblings and retired pairs
-	maxProposals  = 2*maxReplies + maxHandshakes
-	maxReplies    = 24 // to one New Session message
-	maxSets       = 4  // of a pair, for the remote's messages
-	maxAcks       = 32
-	maxAsks       = 32
-	// askForKeys is after how many messages of a tag set we ask for new keys.
-	askForKeys = 4096
+	maxInitiators  = 8
+	maxHandshakes  = 16 // that the peer may have open at a time
+	maxOthers      = 16 // siblings and retired pairs
+	maxProposals   = 2*maxReplies + maxHandshakes
+	maxReplies     = 24 // to one New Session message
+	maxSets        = 4  // inbound tag sets per pair
+	maxAcks        = 32
+	maxAckRequests = 32
+	// defaultNewKeysAfter is the number of messages of a tag set after which we request new keys.
+	defaultNewKeysAfter = 4096
 )
 
-// A Session is the encryption state shared with one remote. It is safe for concurrent use and stays
-// valid: if the remote has forgotten or ended it, the next message starts a new handshake.
+// A Session is the encryption state shared with one peer. It is safe for concurrent use and stays
+// valid: if the peer has forgotten or terminated it, the next message starts a new handshake.
 type Session struct {
 	all    *Sessions
 	number uint64 // in the store
 	remote [keySize]byte
 	suite  *suite
-	// used is when a message came or went last, in Unix nanoseconds.
+	// used is when a message was last sent or received, in Unix nanoseconds.
 	used atomic.Int64
-	// known is set once the remote has proved that it has the session's keys.
+	// known is set once the peer has proved that it has the session's keys.
 	known atomic.Bool
 
 	mu        sync.Mutex
-	forgotten bool   // not found by Sessions any more
-	pair      *pair  // that our messages go by, nil before the first answer
-	pairs     uint32 // that there were, to number them
+	forgotten bool   // removed from Sessions
+	pair      *pair  // carries our messages; nil before the first answer
+	pairs     uint32 // number of pairs created so far
 	saver     saver
-	positions []byte // as they are stored
-	// superseded is set while the remote has not used pair since it began another handshake.
+	positions []byte // in their stored encoding
+	// superseded is set if the peer has started another handshake and has not used pair since.
 	superseded bool
 	others     []*pair // in all other states, oldest first
 	initiators []*inbound
 	responders []*responder // oldest first
 	rtt        rtt.Estimator
-	heard      time.Time
-	doubt      doubt
-	renewed    time.Time // when we began anew last
+	receivedAt time.Time
+	unacked    unackedState
+	renewed    time.Time // when we last started a handshake
 	leaseSet   *i2p.LeaseSet2
-	// vouched says that the remote itself named the Destination of leaseSet as its own. Anybody can
-	// publish a LeaseSet with the remote's key.
+	// vouched means that the peer itself sent a LeaseSet naming the Destination of leaseSet. This
+	// matters because any Destination can publish a LeaseSet with the peer's key.
 	vouched bool
 
-	asks  []ask // by the current pair
-	asked time.Time
-	// told is the version of our LeaseSet that the remote has, sent the one that
-	// went out last.
-	told, sent uint64
-	sentAt     time.Time
+	ackRequests    []ackRequest // pending on the current pair
+	ackRequestedAt time.Time
+	// ackedVersion is the version of our LeaseSet that the peer has acknowledged, and sentVersion
+	// the one that was sent last.
+	ackedVersion, sentVersion uint64
+	sentAt                    time.Time
 }
 
-// An ask is a message of ours that the remote is to acknowledge.
-type ask struct {
+// An ackRequest is one of our messages that the peer has been asked to acknowledge.
+type ackRequest struct {
 	message  reference
 	sent     time.Time
 	token    uint64
-	leaseSet uint64 // version of ours within it, 0 for none
+	leaseSet uint64 // version of our LeaseSet in the message, or 0
 }
 
 // Options are the options of one message.
@@ -124,19 +127,19 @@ type Options struct {
 	// Token, if not 0, requests an acknowledgement, which returns the token in Message.Acked. An
 	// idle i2pd sends acknowledgements only together with data.
 	Token uint64
-	// LeaseSet bundles the local LeaseSet unless the remote has acknowledged it. Otherwise it is
+	// LeaseSet bundles the local LeaseSet unless the peer has acknowledged it. Otherwise it is
 	// bundled as often as stock routers do.
 	LeaseSet bool
-	// End tells the remote to forget the session after this message.
+	// End asks the peer to forget the session after this message.
 	End bool
-	// Renew indicates that the remote may have lost the session, as after a restart. The message
-	// begins a new handshake, unless one began within the last round trips.
+	// Renew indicates that the peer may have lost the session, as after a restart. The message
+	// starts a new handshake, unless one was started within the last few round trips.
 	Renew bool
 	// Padding, if not 0, is the number of bytes of padding in a message of an established session.
 	Padding uint16
 }
 
-// LeaseSet returns the newest LeaseSet of the remote, nil if none is known or its offline
+// LeaseSet returns the newest LeaseSet of the peer, nil if none is known or its offline
 // signature has expired.
 func (x *Session) LeaseSet() *i2p.LeaseSet2 {
 	x.mu.Lock()
@@ -167,17 +170,17 @@ func (x *Session) KeyChanges() int {
 	return x.pair.out.id
 }
 
-// Told reports whether the remote has acknowledged the newest local LeaseSet.
+// Told reports whether the peer has acknowledged the newest local LeaseSet.
 func (x *Session) Told() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	ours := x.all.leaseSet.Load()
-	return ours != nil && ours.version == x.told
+	return ours != nil && ours.version == x.ackedVersion
 }
 
-// Ready reports whether there is a session that the remote should know. While it is false each
-// message begins one, and is 100 to 1,700 bytes longer. i2pd drops those that come within 200 ms of
-// another: send one and wait.
+// Ready reports whether there is a session that the peer should know. While it is false, each
+// message starts a handshake and is 100 to 1,700 bytes longer. i2pd drops handshakes that arrive
+// within 200 ms of another, so send one message and wait.
 func (x *Session) Ready() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -185,8 +188,9 @@ func (x *Session) Ready() bool {
 	return x.replying(now) || x.usable(now)
 }
 
-// Owes reports whether the remote waits for a reply, an acknowledgement or a key that has not been
-// sent. If no other message follows within a second or so, seal empty ones until it is false.
+// Owes reports whether the peer is waiting for a reply, an acknowledgement or a key that has not
+// been sent. If no other message follows within about a second, seal empty messages until it is
+// false.
 func (x *Session) Owes() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -194,24 +198,24 @@ func (x *Session) Owes() bool {
 	return x.unanswered(now) != nil || x.dueSibling() != nil || x.usable(now) && x.pair.due()
 }
 
-// Due is Owes, but stays true until the remote has confirmed a handshake or a change of keys.
+// Due is like Owes but stays true until the peer has confirmed a handshake or a key change.
 func (x *Session) Due() bool {
 	if x.Owes() {
 		return true
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	return x.replying(time.Now()) || x.pair != nil && x.pair.hearing.pending
+	return x.replying(time.Now()) || x.pair != nil && x.pair.receiving.pending
 }
 
-// Seal appends a garlic message with the cloves to b: the data of the I2NP
-// message after its length. It needs up to Overhead bytes more than the cloves'
-// bodies. None of the cloves is kept.
+// Seal encrypts the cloves and appends the garlic message (the data of the I2NP message after its
+// length) to b. The message is up to Overhead bytes larger than the cloves' bodies. Seal does not
+// retain the cloves.
 func (x *Session) Seal(b []byte, cloves []Clove, o Options) ([]byte, error) {
 	now := time.Now()
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.forgotten { // another one has taken its place, or will
+	if x.forgotten { // use the session that replaces it
 		y, err := x.all.sessionOf(x.remote, x.suite)
 		if err != nil {
 			return nil, err
@@ -228,7 +232,7 @@ func (x *Session) Seal(b []byte, cloves []Clove, o Options) ([]byte, error) {
 			return nil, err
 		}
 		var p *pair
-		if len(cloves) == 0 && o == (Options{}) { // data takes only the newest handshake or the current pair
+		if len(cloves) == 0 && o == (Options{}) { // data uses only the newest handshake or the current pair
 			if a := x.unanswered(now); a != nil {
 				return x.sealReply(a, b, nil, o, now)
 			}
@@ -238,10 +242,10 @@ func (x *Session) Seal(b []byte, cloves []Clove, o Options) ([]byte, error) {
 			return x.sealReply(x.nextResponder(now), b, cloves, o, now)
 		}
 		if p == nil {
-			if !x.usable(now) || x.stale(now, len(cloves) > 0, o) && now.Sub(x.renewed) > x.timeout(renewEvery, 2) {
+			if !x.usable(now) || x.stale(now, len(cloves) > 0, o) && now.Sub(x.renewed) > x.timeout(renewInterval, 2) {
 				return x.sealNewSession(b, cloves, o, now)
 			}
-			if err := x.askForKeys(); err != nil {
+			if err := x.requestKeys(); err != nil {
 				return nil, err
 			}
 			p = x.pair
@@ -254,57 +258,57 @@ func (x *Session) Seal(b []byte, cloves []Clove, o Options) ([]byte, error) {
 	}
 }
 
-// usable reports whether there is a current pair that the remote should still know.
+// usable reports whether there is a current pair that the peer should still know.
 func (x *Session) usable(now time.Time) bool {
 	p := x.pair
 	switch {
 	case p == nil || x.superseded || p.exhausted():
 		return false
 	case p.sent.IsZero():
-		return !p.initiated || now.Sub(p.created) <= proposalLife
+		return !p.initiated || now.Sub(p.created) <= proposalLifetime
 	}
-	return now.Sub(p.sent) <= sendLife || now.Sub(p.heard) < silence
+	return now.Sub(p.sent) <= sendLifetime || now.Sub(p.receivedAt) < silenceTimeout
 }
 
-// stale reports whether the remote may have forgotten the pair, or our place in it. Silence alone
-// counts only if we have data to send: an idle i2pd still reads the old pair, and after our
-// handshake it would send its next requests as replies, of which with ML-KEM only the first is
+// stale reports whether the peer may have forgotten the pair, or our position in it. Silence alone
+// counts only if we have data to send. An idle i2pd still reads the old pair, and after our
+// handshake it would send its next requests as replies; with ML-KEM, only the first of those is
 // readable.
 func (x *Session) stale(now time.Time, data bool, o Options) bool {
-	return o.Renew || x.inDoubt(now, o.LeaseSet) ||
-		data && now.Sub(x.heard) > silence && now.Sub(x.pair.created) > silenceAge
+	return o.Renew || x.ackOverdue(now, o.LeaseSet) ||
+		data && now.Sub(x.receivedAt) > silenceTimeout && now.Sub(x.pair.created) > minSilenceAge
 }
 
-// A doubt is whether the remote still listens for the numbers of our messages. It cannot
-// read any more of them if too many were lost in a row. Only an acknowledgement ends the
-// doubt: a remote that can't read us still speaks.
-type doubt struct {
-	resumed bool      // since a restart, or a late reply
+// An unackedState tracks whether the peer still listens for our message numbers. If too many
+// consecutive messages are lost, it cannot read any later ones. Only an acknowledgement resets the
+// state, because a peer that cannot read our messages still sends its own.
+type unackedState struct {
+	resumed bool      // after a restart or a late reply
 	count   int       // messages since the last one that was acknowledged
-	since   time.Time // when the first of them went that asked for it
+	since   time.Time // when the first of them that requested an acknowledgement was sent
 }
 
-func (d *doubt) sent(asks bool, now time.Time) {
-	if d.count++; asks && d.since.IsZero() {
+func (d *unackedState) sent(requestsAck bool, now time.Time) {
+	if d.count++; requestsAck && d.since.IsZero() {
 		d.since = now
 	}
 }
 
-// inDoubt reports whether an acknowledgement is overdue.
-func (x *Session) inDoubt(now time.Time, urgent bool) bool {
-	d := &x.doubt
-	if d.since.IsZero() || !d.resumed && d.count < doubtful {
+// ackOverdue reports whether an acknowledgement is overdue.
+func (x *Session) ackOverdue(now time.Time, urgent bool) bool {
+	d := &x.unacked
+	if d.since.IsZero() || !d.resumed && d.count < maxUnacked {
 		return false
 	}
 	waited := now.Sub(d.since)
-	return waited > x.timeout(doubtTime, 6) || urgent && waited > x.timeout(urgentTime, 4)
+	return waited > x.timeout(ackTimeout, 6) || urgent && waited > x.timeout(urgentAckTimeout, 4)
 }
 
-// askForKeys begins the change to the next tag set when it is time: at once if the numbers are shared
-// with earlier processes.
-func (x *Session) askForKeys() error {
+// requestKeys starts the change to the next tag set when it is due. It is due immediately if the
+// message numbers are shared with earlier processes.
+func (x *Session) requestKeys() error {
 	p := x.pair
-	if p.sending.pending || p.out.share <= makersShare && p.out.number() < x.all.askForKeys {
+	if p.sending.pending || p.out.share <= creatorShare && p.out.number() < x.all.newKeysAfter {
 		return nil
 	}
 	x.saver.state++
@@ -319,16 +323,16 @@ func (x *Session) sealExisting(p *pair, b []byte, cloves []Clove, o Options, now
 	current := p == x.pair
 	at := len(b)
 	b = append(b, zeros[:tagSize]...)
-	question := ask{message: refer(p.out.id, p.out.number()), sent: now, token: o.Token}
-	if ours := x.all.leaseSet.Load(); current && ours != nil && ours.version != x.told &&
-		(o.LeaseSet || ours.version != x.sent || now.Sub(x.sentAt) > x.timeout(confirmTime, 2)) {
-		question.leaseSet = ours.version
+	request := ackRequest{message: refer(p.out.id, p.out.number()), sent: now, token: o.Token}
+	if ours := x.all.leaseSet.Load(); current && ours != nil && ours.version != x.ackedVersion &&
+		(o.LeaseSet || ours.version != x.sentVersion || now.Sub(x.sentAt) > x.timeout(leaseSetAckTimeout, 2)) {
+		request.leaseSet = ours.version
 		b = appendLeaseSet(b, ours, now)
 	}
-	quiet := now.Sub(x.asked)
-	asks := current && (question.leaseSet != 0 || question.token != 0 || quiet > askEvery ||
-		quiet > askInDoubt && (x.doubt.count >= doubtful || x.doubt.resumed))
-	if asks {
+	quiet := now.Sub(x.ackRequestedAt)
+	requestsAck := current && (request.leaseSet != 0 || request.token != 0 || quiet > ackRequestInterval ||
+		quiet > fastAckRequestInterval && (x.unacked.count >= maxUnacked || x.unacked.resumed))
+	if requestsAck {
 		b = append(appendBlock(b, blockAckRequest, 1), 0)
 	}
 	for i := range cloves {
@@ -337,8 +341,8 @@ func (x *Session) sealExisting(p *pair, b []byte, cloves []Clove, o Options, now
 	if len(p.acks) > 0 {
 		b = appendAcks(b, p.acks)
 	}
-	if p.hearing.pending {
-		b = appendNextKey(b, &p.hearing.part)
+	if p.receiving.pending {
+		b = appendNextKey(b, &p.receiving.part)
 	}
 	if p.sending.pending {
 		b = appendNextKey(b, &p.sending.part)
@@ -354,16 +358,16 @@ func (x *Session) sealExisting(p *pair, b []byte, cloves []Clove, o Options, now
 	if err := checkSize(len(b) - at); err != nil {
 		return nil, err
 	}
-	if asks {
-		x.asked, x.asks = now, appendLast(x.asks, question, maxAsks)
+	if requestsAck {
+		x.ackRequestedAt, x.ackRequests = now, appendLast(x.ackRequests, request, maxAckRequests)
 	}
-	if question.leaseSet != 0 {
-		x.sent, x.sentAt = question.leaseSet, now
+	if request.leaseSet != 0 {
+		x.sentVersion, x.sentAt = request.leaseSet, now
 	}
 	p.acks, p.keyRequested = p.acks[:0], false
 	p.sent = now
 	if current {
-		x.doubt.sent(asks, now)
+		x.unacked.sent(requestsAck, now)
 	}
 	key := p.out.take()
 	appendTag(b[:at], key.tag)
@@ -377,10 +381,10 @@ func (x *Session) sealExisting(p *pair, b []byte, cloves []Clove, o Options, now
 func (x *Session) sealNewSession(b []byte, cloves []Clove, o Options, now time.Time) ([]byte, error) {
 	at := len(b)
 	b = append(b, make([]byte, x.suite.newSize())...)
-	question := ask{sent: now, token: o.Token}
+	request := ackRequest{sent: now, token: o.Token}
 	b = appendDateTime(b, now)
 	if ours := x.all.leaseSet.Load(); ours != nil {
-		question.leaseSet = ours.version
+		request.leaseSet = ours.version
 		b = appendLeaseSet(b, ours, now)
 	}
 	for i := range cloves {
@@ -394,8 +398,8 @@ func (x *Session) sealNewSession(b []byte, cloves []Clove, o Options, now time.T
 	if err != nil {
 		return nil, err
 	}
-	h.question, x.renewed = question, now
-	in := &inbound{session: x, initiator: h, heard: now}
+	h.request, x.renewed = request, now
+	in := &inbound{session: x, initiator: h, receivedAt: now}
 	in.chain, in.root = replyChain(&h.state)
 	x.all.index.enter(in)
 	in.listen(&x.all.index, replyTags)

@@ -18,15 +18,15 @@ import (
 var (
 	// ErrUnknown means that a garlic message is not for these sessions.
 	ErrUnknown = errors.New("garlic message of no session, and for another key")
-	// ErrReplay means that a message was opened before, or is too old to tell.
+	// ErrReplay means that a message was opened before, or is too old to check.
 	ErrReplay = errors.New("garlic message was opened before")
 	// ErrBusy means that a new session was refused to leave room for the others.
 	ErrBusy = errors.New("too many new sessions")
-	// ErrNoKey means that a remote supports none of the local encryption types.
+	// ErrNoKey means that a peer supports none of the local encryption types.
 	ErrNoKey = errors.New("no encryption type in common with the LeaseSet")
 	// ErrTooLong means that the cloves do not fit into one garlic message.
 	ErrTooLong = errors.New("garlic message too long")
-	// ErrUnanswered means that no more messages may be sent to a remote until it replies.
+	// ErrUnanswered means that no more messages may be sent to a peer until it replies.
 	ErrUnanswered = errors.New("the remote has not answered yet")
 )
 
@@ -36,8 +36,8 @@ const Overhead = 8 << 10
 
 // A Config configures Sessions. The zero value is valid.
 type Config struct {
-	// Key is the X25519 key that remotes encrypt to; nil generates one. Keep it across restarts,
-	// since remotes with an older LeaseSet still use it. It belongs to the first of Types; the keys
+	// Key is the X25519 key that peers encrypt to; nil generates one. Keep it across restarts,
+	// since peers with an older LeaseSet still use it. It belongs to the first of Types; the keys
 	// of the other types are derived from it.
 	Key *ecdh.PrivateKey
 	// Types are the encryption types, in order of preference. The default is what current routers
@@ -54,7 +54,7 @@ type Config struct {
 	// NewKeysAfter is the number of sent messages after which a session requests new keys. 0 means
 	// 4,096.
 	NewKeysAfter int
-	// Store keeps the sessions for the next process. Without it, a restart cuts off remotes that
+	// Store keeps the sessions for the next process. Without it, a restart cuts off peers that
 	// have a session for about two minutes (i2pd) to eight (Java I2P).
 	Store Store
 	// Owner, if not 0, means that the Store may hold stale copies, as a CopyStore does. It numbers
@@ -65,27 +65,28 @@ type Config struct {
 
 // Sessions are the encrypted sessions of one Destination. They are safe for concurrent use.
 type Sessions struct {
-	key        *ecdh.PrivateKey            // of suites[0]
-	keys       map[*suite]*ecdh.PrivateKey // of all suites
-	suites     []*suite
-	max        int
-	askForKeys int
-	store      *watchedStore
-	lasting    bool // store is more than noStore
-	owner      uint64
-	index      tagIndex
-	leaseSet   atomic.Pointer[ownLeaseSet]
-	// oneKeyUntil is how long remotes may use key for all types, in Unix nanoseconds: see oneKeyLife.
+	key          *ecdh.PrivateKey            // of suites[0]
+	keys         map[*suite]*ecdh.PrivateKey // of all suites
+	suites       []*suite
+	max          int
+	newKeysAfter int
+	store        *watchedStore
+	persistent   bool // a Store is configured
+	owner        uint64
+	index        tagIndex
+	leaseSet     atomic.Pointer[ownLeaseSet]
+	// oneKeyUntil is the time until which peers may use key for all types, in Unix nanoseconds; see
+	// oneKeyGracePeriod.
 	oneKeyUntil atomic.Int64
 	newcomers   limiter
-	costly      limiter // of messages that cost a known remote little and us a millisecond
+	costly      limiter // limits messages that are cheap for a known peer to send but cost us a millisecond
 	replays     replayFilter
 	records     atomic.Pointer[map[uint32][]byte]
 	begun       time.Time
-	checked     atomic.Int64 // when the Store was last found to be ours, after begun
+	checked     atomic.Int64 // when Store.Check last succeeded, relative to begun
 
 	mu       sync.Mutex
-	sessions map[[keySize]byte]*Session // by the remote's static key
+	sessions map[[keySize]byte]*Session // by the peer's static key
 	number   uint64                     // of the newest session
 	sweeping bool
 }
@@ -96,21 +97,22 @@ type ownLeaseSet struct {
 	oneKey  bool   // it lists one key for several types
 }
 
-// oneKeyLife is how long after a start one key is accepted for all types. In earlier versions it
-// was that of all, and the start may be that of an upgrade: stock routers use a LeaseSet of before
-// for as long as it lives, and their clocks may differ. Remotes on Onelease use the first type.
-const oneKeyLife = i2p.MaxLeaseSetLife + 2*time.Minute
+// oneKeyGracePeriod is how long after a start the first key is accepted for all types. Earlier
+// versions used one key for all types, and the start may follow an upgrade: stock routers use an
+// old LeaseSet until it expires, and their clocks may differ. Peers that run Onelease use the first
+// type.
+const oneKeyGracePeriod = i2p.MaxLeaseSetLife + 2*time.Minute
 
 // New returns the sessions of a Destination.
 func New(config Config) (*Sessions, error) {
 	s := &Sessions{
-		key:        config.Key,
-		max:        config.MaxSessions,
-		owner:      config.Owner,
-		askForKeys: cmp.Or(config.NewKeysAfter, askForKeys),
-		store:      &watchedStore{Store: noStore{}},
-		begun:      time.Now(),
-		sessions:   map[[keySize]byte]*Session{},
+		key:          config.Key,
+		max:          config.MaxSessions,
+		owner:        config.Owner,
+		newKeysAfter: cmp.Or(config.NewKeysAfter, defaultNewKeysAfter),
+		store:        &watchedStore{Store: noStore{}},
+		begun:        time.Now(),
+		sessions:     map[[keySize]byte]*Session{},
 	}
 	if s.max == 0 {
 		s.max = 50_000
@@ -147,9 +149,9 @@ func New(config Config) (*Sessions, error) {
 	for i, suite := range s.suites {
 		s.keys[suite] = static[i]
 	}
-	s.oneKeyUntil.Store(time.Now().Add(oneKeyLife).UnixNano())
+	s.oneKeyUntil.Store(time.Now().Add(oneKeyGracePeriod).UnixNano())
 	if config.Store != nil {
-		s.store.Store, s.lasting = config.Store, true
+		s.store.Store, s.persistent = config.Store, true
 		if err := s.load(); err != nil {
 			return nil, fmt.Errorf("take over the sessions: %w", err)
 		}
@@ -166,7 +168,7 @@ func (s *Sessions) Keys() []i2p.EncryptionKey {
 	return keys
 }
 
-// staticKey is our key in messages of a type. Remotes refuse a LeaseSet that does not list it.
+// staticKey returns our key for messages of a type. Peers reject a LeaseSet that does not list it.
 func (s *Sessions) staticKey(suite *suite) *ecdh.PrivateKey {
 	key, offered := s.keys[suite] // a stored session may be of another type
 	if ours := s.leaseSet.Load(); !offered || ours != nil && ours.oneKey {
@@ -176,7 +178,7 @@ func (s *Sessions) staticKey(suite *suite) *ecdh.PrivateKey {
 }
 
 // SetLeaseSet sets the newest local LeaseSet, as returned by LeaseSet2.Sign. It is bundled with
-// messages to each remote until that remote acknowledges it.
+// messages to each peer until that peer acknowledges it.
 func (s *Sessions) SetLeaseSet(signed []byte) error {
 	ls, size, err := i2p.ParseLeaseSet2(signed)
 	if err != nil {
@@ -191,8 +193,8 @@ func (s *Sessions) SetLeaseSet(signed []byte) error {
 	if !known {
 		return fmt.Errorf("LeaseSet without the key of the sessions: %w", i2p.ErrInvalid)
 	}
-	if oneKey { // as a balancer signs it during an upgrade
-		s.oneKeyUntil.Store(time.Now().Add(oneKeyLife).UnixNano())
+	if oneKey { // a balancer signs such LeaseSets during an upgrade
+		s.oneKeyUntil.Store(time.Now().Add(oneKeyGracePeriod).UnixNano())
 	}
 	hash := ls.Destination.Hash()
 	store := append(hash[:], i2p.StoreLeaseSet2, 0, 0, 0, 0) // no reply wanted
@@ -244,8 +246,8 @@ func (s *Sessions) To(ls *i2p.LeaseSet2) (*Session, error) {
 	return x, nil
 }
 
-// All returns the sessions in unspecified order. After a restart or a loss of tunnels, their
-// remotes cannot reach this Destination until they have the new LeaseSet.
+// All returns the sessions in unspecified order. After a restart or a loss of tunnels, their peers
+// cannot reach this Destination until they have the new LeaseSet.
 func (s *Sessions) All() []*Session {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -308,16 +310,16 @@ func (s *Sessions) enter(x *Session) {
 func (s *Sessions) sweepLater() {
 	if !s.sweeping {
 		s.sweeping = true
-		time.AfterFunc(sweepEvery, s.sweep)
+		time.AfterFunc(sweepInterval, s.sweep)
 	}
 }
 
-// makeRoom forgets one session, of a few at random, that is worth less than a new
-// one: best a remote that has never answered, or else the one that was silent for
-// the longest time. The caller holds s.mu.
+// makeRoom evicts one session from a random sample, and reports whether it found one. It prefers a
+// peer that has never answered, and otherwise takes the one that has been silent longest. The
+// caller holds s.mu.
 func (s *Sessions) makeRoom() bool {
 	var worst *Session
-	silentSince := time.Now().Add(-silence).UnixNano()
+	silentSince := time.Now().Add(-silenceTimeout).UnixNano()
 	looked := 0
 	for _, x := range s.sessions {
 		switch known := x.known.Load(); {
@@ -333,13 +335,13 @@ func (s *Sessions) makeRoom() bool {
 		return false
 	}
 	delete(s.sessions, worst.remote)
-	go worst.forget() // takes its lock, which may be taken before s.mu
+	go worst.forget() // forget acquires the session's lock, which must not be acquired while s.mu is held
 	return true
 }
 
-const sweepEvery = 10 * time.Second
+const sweepInterval = 10 * time.Second
 
-// sweep removes what has expired. It runs as long as there are sessions.
+// sweep removes expired state. It reschedules itself as long as there are sessions.
 func (s *Sessions) sweep() {
 	now := time.Now()
 	for _, x := range s.All() {
@@ -348,12 +350,12 @@ func (s *Sessions) sweep() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.sweeping = len(s.sessions) > 0; s.sweeping {
-		time.AfterFunc(sweepEvery, s.sweep)
+		time.AfterFunc(sweepInterval, s.sweep)
 	}
 }
 
-// forget removes a session and all that it has. A user that has kept it goes on with
-// another one, without noticing.
+// forget removes a session and all its state. A caller that still holds the Session transparently
+// continues with a new one.
 func (x *Session) forget() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -384,12 +386,12 @@ func (x *Session) sweep(now time.Time) {
 	}
 	index := &x.all.index
 	used := time.Unix(0, x.used.Load())
-	if now.Sub(used) > idleLife {
+	if now.Sub(used) > idleTimeout {
 		x.forgetLocked()
 		return
 	}
 	x.initiators = slices.DeleteFunc(x.initiators, func(in *inbound) bool {
-		expired := now.Sub(in.heard) > handshakeLife
+		expired := now.Sub(in.receivedAt) > handshakeTimeout
 		if expired {
 			in.stop(index)
 		}

@@ -14,21 +14,28 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A stored session has, in big-endian order: a savedSession, its savedPair and the
-// pair's tag sets if there is one, and the proposals. With Config.Owner there follow the
-// makers, 8 bytes each, of the pair's tag set, of the key for the next one, and of each
-// proposal. The first releases stop there, and ignore what follows: a savedExtension, the handshake
-// number of each proposal, and the siblings, each as its number of tag sets, a savedPair, the tag sets
-// and its makers. A stored pair cannot make the keys of messages that were sent or received before.
+// A stored session consists of, in big-endian order:
+//
+//   - a savedSession;
+//   - the current pair's savedPair and tag sets, if there is one;
+//   - the proposals;
+//   - with Config.Owner, the creators (8 bytes each) of the pair's tag set, of the key for the next
+//     one, and of each proposal;
+//   - a savedExtension;
+//   - the handshake number of each proposal;
+//   - the siblings, each as its number of tag sets, a savedPair, the tag sets and its creators.
+//
+// The first releases ignore everything from the savedExtension on. The keys of messages that were
+// already sent or received cannot be derived from a stored pair.
 
 const stateVersion = 1
 
 const (
-	// busyTime is how long before a restart a remote was heard last that may have lost
-	// hundreds of messages by it.
-	busyTime = 15 * time.Second
-	// restartWindow is how far ahead the others are listened for until they are heard,
-	// so that thousands of sessions do not keep a restart waiting.
+	// busyThreshold is how recently before a restart a peer must have sent a message to count as
+	// busy. The restart may have lost hundreds of a busy peer's messages.
+	busyThreshold = 15 * time.Second
+	// restartWindow is how far ahead we listen for other peers until they send again, so that
+	// thousands of sessions do not delay a restart.
 	restartWindow = 64
 )
 
@@ -63,7 +70,7 @@ var zeroRoots = sync.OnceValue(func() [2][32]byte {
 	return roots
 })
 
-// public reports whether anybody can compute the keys of the set.
+// public reports whether the keys of the set can be computed without any secret.
 func (s savedSet) public() bool {
 	return s.Chain.Key == [32]byte{} || s.Root == zeroRoots()[0] || s.Root == zeroRoots()[1]
 }
@@ -87,7 +94,7 @@ type savedExtension struct {
 	Siblings   byte
 }
 
-// A position is a tag set that the remote has used, and the first number that may still come in it.
+// A position is a tag set that the peer has used, and the first number that may still arrive in it.
 // All positions of a session are stored whenever a message is opened.
 type position struct {
 	Pair      uint32
@@ -95,7 +102,8 @@ type position struct {
 	Heard     int64 // Unix seconds
 }
 
-// appendPositions starts with the current pair's newest tag set: the first releases read only one.
+// appendPositions appends the session's positions. It starts with the current pair's newest tag
+// set, because the first releases read only one.
 func (x *Session) appendPositions(b []byte, now time.Time) []byte {
 	add := func(p *pair) {
 		for _, in := range slices.Backward(p.in) {
@@ -134,10 +142,10 @@ func decode(b *[]byte, value any) error {
 	return nil
 }
 
-// state encodes a session. Messages by the pair reserving, which may be nil, continue with next.
+// state encodes a session. If reserving is not nil, its outbound chain is encoded as next.
 func (x *Session) state(reserving *pair, next chain) []byte {
 	s := savedSession{Version: stateVersion, Type: x.suite.kind, Remote: x.remote,
-		Heard: x.heard.Unix(), Used: time.Unix(0, x.used.Load()).Unix()}
+		Heard: x.receivedAt.Unix(), Used: time.Unix(0, x.used.Load()).Unix()}
 	extension := savedExtension{Superseded: x.superseded, RoundTrip: x.rtt.Smoothed()}
 	encodePair := func(p *pair) (b []byte, sets byte) {
 		out := savedSet{uint16(p.out.id), p.out.root, p.out.chain}
@@ -145,7 +153,7 @@ func (x *Session) state(reserving *pair, next chain) []byte {
 			out.Chain = next
 		}
 		b = encode(b, savedPair{Number: p.number, Created: p.created.Unix(), Sent: p.sent.Unix(),
-			Out: out, Sending: p.sending.save(), Hearing: p.hearing.save()})
+			Out: out, Sending: p.sending.save(), Hearing: p.receiving.save()})
 		for _, in := range p.in {
 			if !in.replaced {
 				b = encode(b, savedSet{uint16(in.id), in.root, in.position()})
@@ -154,47 +162,47 @@ func (x *Session) state(reserving *pair, next chain) []byte {
 		}
 		return b, sets
 	}
-	var current, proposals, makers, handshakes, siblings []byte
+	var current, proposals, creators, handshakes, siblings []byte
 	if p := x.pair; p != nil {
 		current, s.Sets = encodePair(p)
-		makers = x.appendMakers(makers, p.out.share, p.sending.share)
+		creators = x.appendCreators(creators, p.out.share, p.sending.share)
 	}
 	for _, p := range x.others {
 		switch {
 		case p.state == proposed:
 			proposals = encode(proposals, savedProposal{p.number, p.created.Unix(), p.secret})
-			makers = x.appendMakers(makers, p.out.share)
+			creators = x.appendCreators(creators, p.out.share)
 			handshakes = encode(handshakes, p.handshake)
 			s.Proposals++
 		case p.isLive():
 			b, sets := encodePair(p)
-			siblings = x.appendMakers(append(append(siblings, sets), b...), p.out.share, p.sending.share)
+			siblings = x.appendCreators(append(append(siblings, sets), b...), p.out.share, p.sending.share)
 			extension.Siblings++
 		}
 	}
-	return slices.Concat(encode(nil, s), current, proposals, makers, encode(nil, extension), handshakes, siblings)
+	return slices.Concat(encode(nil, s), current, proposals, creators, encode(nil, extension), handshakes, siblings)
 }
 
-func (x *Session) appendMakers(b []byte, shares ...share) []byte {
+func (x *Session) appendCreators(b []byte, shares ...share) []byte {
 	for _, mine := range shares {
 		if x.all.owner != 0 {
-			b = binary.BigEndian.AppendUint64(b, x.all.makerOf(mine))
+			b = binary.BigEndian.AppendUint64(b, x.all.creatorOf(mine))
 		}
 	}
 	return b
 }
 
-func (x *Session) loadMakers(b *[]byte, shares ...*share) error {
+func (x *Session) loadCreators(b *[]byte, shares ...*share) error {
 	if x.all.owner == 0 {
 		return nil
 	}
 	for _, mine := range shares {
-		var maker uint64
-		if err := decode(b, &maker); err != nil {
+		var creator uint64
+		if err := decode(b, &creator); err != nil {
 			return err
 		}
-		if *mine = x.all.shareOf(maker); maker >= x.all.owner {
-			return fmt.Errorf("%w: made by process %d, which is not before %d", errState, maker, x.all.owner)
+		if *mine = x.all.shareOf(creator); creator >= x.all.owner {
+			return fmt.Errorf("%w: made by process %d, which is not before %d", errState, creator, x.all.owner)
 		}
 	}
 	return nil
@@ -212,7 +220,7 @@ func (x *Session) load(b []byte, now time.Time) (err error) {
 	if x.suite = suiteOf(s.Type); x.suite == nil {
 		return fmt.Errorf("%w: encryption type %d", errState, s.Type)
 	}
-	x.remote, x.heard = s.Remote, time.Unix(s.Heard, 0)
+	x.remote, x.receivedAt = s.Remote, time.Unix(s.Heard, 0)
 	x.used.Store(time.Unix(s.Used, 0).UnixNano())
 	var shares []*share
 	if s.Sets > 0 {
@@ -234,10 +242,11 @@ func (x *Session) load(b []byte, now time.Time) (err error) {
 		x.others = append(x.others, p)
 		x.pairs = max(x.pairs, proposal.Number)
 	}
-	if err = x.loadMakers(&b, shares...); err == nil && len(b) > 0 {
+	if err = x.loadCreators(&b, shares...); err == nil && len(b) > 0 {
 		err = x.loadExtension(b, now)
 	}
-	// An earlier release stored zeros after a restart during a handshake. Anybody has that key.
+	// An earlier release stored a zero secret after a restart during a handshake. Its keys are
+	// public.
 	x.dropPairs(func(p *pair) bool { return p.state == proposed && p.secret == [32]byte{} })
 	return err
 }
@@ -265,7 +274,7 @@ func (x *Session) loadExtension(b []byte, now time.Time) error {
 			return err
 		}
 		x.others = append(x.others, p)
-		if err := x.loadMakers(&b, &p.out.share, &p.sending.share); err != nil {
+		if err := x.loadCreators(&b, &p.out.share, &p.sending.share); err != nil {
 			return err
 		}
 	}
@@ -285,14 +294,14 @@ func (x *Session) seek(positions []byte, now time.Time) error {
 			return err
 		}
 		x.pairs = max(x.pairs, pos.Pair)
-		x.heard = time.Unix(max(x.heard.Unix(), pos.Heard), 0)
-		x.used.Store(max(x.used.Load(), x.heard.UnixNano()))
+		x.receivedAt = time.Unix(max(x.receivedAt.Unix(), pos.Heard), 0)
+		x.used.Store(max(x.used.Load(), x.receivedAt.UnixNano()))
 		for _, p := range pairs {
 			i := slices.IndexFunc(p.in, func(in *inbound) bool { return in.id == int(pos.Set) })
 			if p.number != pos.Pair || i < 0 {
 				continue
 			}
-			used[p], p.heard = true, x.heard
+			used[p], p.receivedAt = true, x.receivedAt
 			p.in[i].skipTo(&x.all.index, int(pos.Next))
 			p.used(p.in[i])
 			if p.state == proposed {
@@ -305,7 +314,7 @@ func (x *Session) seek(positions []byte, now time.Time) error {
 	for _, p := range pairs {
 		for _, in := range p.in {
 			ahead := window(in.id, in.next())
-			if now.Sub(x.heard) > busyTime { // little can be on its way
+			if now.Sub(x.receivedAt) > busyThreshold { // few messages can be in flight
 				ahead = min(ahead, restartWindow)
 			}
 			in.listen(&x.all.index, ahead)
@@ -319,9 +328,9 @@ func (x *Session) loadPair(b *[]byte, sets int, now time.Time) (*pair, error) {
 	if err := decode(b, &s); err != nil {
 		return nil, err
 	}
-	p := &pair{number: s.Number, created: time.Unix(s.Created, 0), sent: time.Unix(s.Sent, 0), heard: x.heard,
+	p := &pair{number: s.Number, created: time.Unix(s.Created, 0), sent: time.Unix(s.Sent, 0), receivedAt: x.receivedAt,
 		out: &outbound{id: int(s.Out.ID), root: s.Out.Root, chain: s.Out.Chain}}
-	if err := errors.Join(p.sending.load(s.Sending), p.hearing.load(s.Hearing)); err != nil {
+	if err := errors.Join(p.sending.load(s.Sending), p.receiving.load(s.Hearing)); err != nil {
 		return nil, err
 	}
 	saved := make([]savedSet, sets)
@@ -368,7 +377,7 @@ type savedValue struct {
 	session, leaseSet, positions []byte
 }
 
-// load takes over the sessions of the process before.
+// load takes over the sessions of the previous process.
 func (s *Sessions) load() error {
 	values, err := s.store.Take()
 	if err != nil {
@@ -400,7 +409,7 @@ func (s *Sessions) load() error {
 	return nil
 }
 
-// loadSessions makes the tags of many sessions, which takes all processors.
+// loadSessions loads the sessions on all processors, because deriving their tags is expensive.
 func (s *Sessions) loadSessions(saved []savedValue, now time.Time) {
 	var next atomic.Int64
 	var all sync.WaitGroup
@@ -414,18 +423,18 @@ func (s *Sessions) loadSessions(saved []savedValue, now time.Time) {
 	all.Wait()
 }
 
-// loadSession takes over one session. One that cannot be read, or is too old for the
-// remote to remember, is as good as none: the next message begins anew.
+// loadSession takes over one session. A session that cannot be read, or is too old for the peer to
+// remember, is discarded, and the next message starts a new handshake.
 func (s *Sessions) loadSession(v savedValue, now time.Time) {
 	x := &Session{all: s, number: v.number}
 	err := x.load(v.session, now)
 	if err == nil {
 		err = x.seek(v.positions, now)
 	}
-	x.doubt.resumed = true
+	x.unacked.resumed = true
 	x.loadLeaseSet(v.leaseSet)
 	used := x.Used()
-	if err == nil && now.Sub(used) < idleLife && used.Sub(now) < time.Minute && s.resume(x) {
+	if err == nil && now.Sub(used) < idleTimeout && used.Sub(now) < time.Minute && s.resume(x) {
 		return
 	}
 	x.forget()

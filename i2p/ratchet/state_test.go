@@ -34,7 +34,7 @@ func TestStateRoundTrip(t *testing.T) {
 		site := newSide(t, Config{Owner: rapid.Uint64Range(0, 1).Draw(t, "owner"), NewKeysAfter: 3, MaxNewPerSecond: 1 << 20})
 		streams := parallelStreams(t, site, 3)
 		for _, s := range streams {
-			s.askForKeys = 4
+			s.newKeysAfter = 4
 			site.open(t, s.seal(t, 1, Options{}))
 		}
 		for range 16 {

@@ -9,7 +9,7 @@ import (
 // them.
 var ErrTakenOver = errors.New("another process has taken over the sessions")
 
-// A Store keeps the sessions for the next process, so that remotes do not notice a restart.
+// A Store keeps the sessions for the next process, so that peers do not notice a restart.
 // FileStore is one; a cluster may have another. The cipher is broken if two processes ever use one
 // state, so a Store guarantees:
 //
@@ -20,8 +20,8 @@ type Store interface {
 	// Take makes the caller the only holder and returns the previous holder's values.
 	Take() (map[uint64][]byte, error)
 	// Put stores a value, replacing the previous one, and does not retain the slice. With sync the
-	// value must survive a power cut; without, only the end of the process. After ErrTakenOver it
-	// may not have been stored.
+	// value must survive a power cut; without it, only the exit of the process. After ErrTakenOver
+	// the value may not have been stored.
 	Put(key uint64, value []byte, sync bool) error
 	// Delete removes the values of some keys, which need not exist.
 	Delete(keys ...uint64) error
@@ -41,8 +41,8 @@ const (
 
 func storeKey(number uint64, kind uint64) uint64 { return number<<2 | kind }
 
-// recordNumber is more than the number of any session. Records of others are stored as LeaseSets of
-// such sessions, which versions that know no records ignore.
+// recordNumber is larger than any session number. Records passed to Save are stored as the
+// LeaseSets of sessions from this number on, so versions without support for records ignore them.
 const recordNumber = 1 << 61
 
 // Save stores a record for the next process that holds the sessions; an empty record deletes it. It
@@ -77,8 +77,8 @@ func (s *watchedStore) Put(key uint64, value []byte, sync bool) error {
 	return err
 }
 
-// CheckStore returns why the Store cannot be written, such as a full disk, or nil. Nothing is sent
-// or received meanwhile. After a failure it tests the Store, so it also reports the recovery.
+// CheckStore returns an error if the Store cannot be written, as on a full disk. Nothing is sent or
+// received in that state. After a failure it tests the Store, so it also detects recovery.
 func (s *Sessions) CheckStore() error {
 	if !s.store.failed.Load() {
 		return nil
@@ -91,7 +91,7 @@ func (s *Sessions) CheckStore() error {
 	return s.store.Delete(key)
 }
 
-// noStore is for sessions that end with the process.
+// noStore is the Store for sessions that do not outlive the process.
 type noStore struct{}
 
 func (noStore) Take() (map[uint64][]byte, error) { return nil, nil }

@@ -12,17 +12,18 @@ const (
 	// at first and at most, as i2pd does.
 	firstWindow = 24
 	maxWindow   = 800
-	// idleWindow is how far we go on to listen for a remote that has been
-	// silent for idleAfter. It is the most that the specification asks for.
+	// idleWindow is how far ahead we listen for a peer that has been silent for idleAfter. It is
+	// the maximum that the specification requires.
 	idleWindow = 160
 	idleAfter  = time.Minute
-	// maxLate is how many messages that others have overtaken are waited for.
+	// maxLate is how many overtaken messages are still accepted.
 	maxLate = 400
-	// cheapSkip is how many messages may be missing without further ado.
+	// cheapSkip is how many messages may be skipped without being rate limited.
 	cheapSkip = 64
-	// markEvery is the distance of the positions that we can go back to.
-	markEvery = 64
-	// replyTags is how many replies to one New Session message are understood.
+	// markSpacing is the number of messages between the positions that the tag chain can be rewound
+	// to.
+	markSpacing = 64
+	// replyTags is how many replies to one New Session message are accepted.
 	replyTags = 32
 )
 
@@ -31,18 +32,18 @@ const (
 type inbound struct {
 	session   *Session
 	pair      *pair      // nil for replies
-	initiator *initiator // the New Session message that replies are to
+	initiator *initiator // for replies: the New Session message that they answer
 
-	place uint32 // in the tagIndex
+	slot  uint32 // in the tagIndex
 	id    int
 	root  [32]byte // for the next tag set
 	chain chain    // NextKey is the number after the highest one received
 	// ahead has the tags of the messages from chain.NextKey to chain.NextTag.
-	ahead tagQueue
-	marks []mark
-	late  []lateMessage
-	heard time.Time
-	// replaced is set once the remote has the keys of the next set.
+	ahead      tagQueue
+	marks      []mark
+	late       []lateMessage
+	receivedAt time.Time
+	// replaced is set once the peer has the keys of the next set.
 	replaced bool
 }
 
@@ -60,7 +61,7 @@ type lateMessage struct {
 	key    [32]byte
 }
 
-// window is how many messages after number n of a tag set are listened for.
+// window returns how many messages to listen for after message n of a tag set.
 func window(set, n int) int {
 	if set > 0 {
 		return maxWindow
@@ -74,7 +75,7 @@ func (in *inbound) next() int { return int(in.chain.NextKey) }
 func (in *inbound) listen(index *tagIndex, ahead int) {
 	for end := min(in.next()+ahead, maxMessages); int(in.chain.NextTag) < end; {
 		number := int(in.chain.NextTag)
-		if len(in.marks) == 0 || number%markEvery == 0 {
+		if len(in.marks) == 0 || number%markSpacing == 0 {
 			in.marks = append(in.marks, mark{in.chain.NextTag, in.chain.Tag})
 		}
 		tag := in.chain.nextTag()
@@ -83,9 +84,9 @@ func (in *inbound) listen(index *tagIndex, ahead int) {
 	}
 }
 
-// rest gives up the tags of all messages but the next ones, which a remote that
-// was silent for a while begins with. listen makes them again.
-func (in *inbound) rest(index *tagIndex, ahead int) {
+// shrink drops the tags of all but the next ahead messages, which are the ones that an idle peer
+// resumes with. listen derives the others again.
+func (in *inbound) shrink(index *tagIndex, ahead int) {
 	tags := in.ahead.tags()
 	if len(tags) <= ahead {
 		return
@@ -106,7 +107,7 @@ func (in *inbound) rest(index *tagIndex, ahead int) {
 	in.marks = slices.Clone(in.marks[:at+1])
 }
 
-// position is the chain as it was before the next message, or a little earlier.
+// position returns the chain as it was before the next message, or slightly earlier.
 func (in *inbound) position() chain {
 	c := in.chain
 	if len(in.marks) > 0 {
@@ -115,7 +116,7 @@ func (in *inbound) position() chain {
 	return c
 }
 
-// skipTo gives up the messages before number n.
+// skipTo discards the messages before number n.
 func (in *inbound) skipTo(index *tagIndex, n int) {
 	for in.next() < min(n, maxMessages) {
 		in.listen(index, 1)
@@ -125,20 +126,21 @@ func (in *inbound) skipTo(index *tagIndex, n int) {
 	in.forgetMarks()
 }
 
-// forgetMarks gives up the marks that position needs no more.
+// forgetMarks drops the marks that position no longer needs.
 func (in *inbound) forgetMarks() {
 	for len(in.marks) > 1 && int(in.marks[1].number) <= in.next() {
 		in.marks = slices.Delete(in.marks, 0, 1)
 	}
 }
 
-// expects reports whether that reply to a New Session message is still to come.
+// expects reports whether the message at offset n of the window has the given tag and has not
+// arrived yet.
 func (in *inbound) expects(n int, tag uint64) bool {
 	tags := in.ahead.tags()
 	return n < len(tags) && tags[n] == tag
 }
 
-// replied notes that it came.
+// replied records that reply n to a New Session message has arrived.
 func (in *inbound) replied(index *tagIndex, n int) {
 	tags := in.ahead.tags()
 	index.remove(in, tags[n])
@@ -157,15 +159,15 @@ func (in *inbound) stop(index *tagIndex) {
 	index.leave(in)
 }
 
-// open decrypts message number n in place. The set is as it was if that fails,
-// since anybody who sees a message pass can send another one with its tag.
+// open decrypts message number n in place. On failure the set is unchanged, because an observer of
+// a message can send a forged one with the same tag.
 func (in *inbound) open(index *tagIndex, n int, message []byte) ([]byte, error) {
 	tag := tagOf(message)
 	if n < in.next() {
 		return in.openLate(index, n, message)
 	}
 	if !in.expects(n-in.next(), tag) {
-		return nil, ErrReplay // received while we waited for the session
+		return nil, ErrReplay // received while we waited for the session's lock
 	}
 	chain := in.chain
 	for int(chain.NextKey) < n {
@@ -204,7 +206,7 @@ func (in *inbound) openLate(index *tagIndex, n int, message []byte) ([]byte, err
 	return plain, nil
 }
 
-// forget gives up the oldest n late messages.
+// forget drops the oldest n late messages.
 func (in *inbound) forget(index *tagIndex, n int) {
 	for _, m := range in.late[:n] {
 		index.remove(in, m.tag)
@@ -212,7 +214,7 @@ func (in *inbound) forget(index *tagIndex, n int) {
 	in.late = slices.Delete(in.late, 0, n)
 }
 
-// A tagQueue is a queue that keeps its memory.
+// A tagQueue is a queue that reuses its memory.
 type tagQueue struct {
 	all   []uint64
 	first int

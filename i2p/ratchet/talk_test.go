@@ -60,7 +60,7 @@ func FuzzTalk(f *testing.F) { f.Fuzz(rapid.MakeFuzz(talk)) }
 
 func talk(t *rapid.T) {
 	a, b := established(t, Config{})
-	a.askForKeys, b.askForKeys = 40, 60
+	a.newKeysAfter, b.newKeysAfter = 40, 60
 	n := &network{sides: [2]*side{a, b}, tags: map[[tagSize]byte]bool{}, next: 2}
 	side := rapid.IntRange(0, 1)
 	t.Repeat(map[string]func(*rapid.T){
@@ -119,7 +119,7 @@ func talk(t *rapid.T) {
 // 25 changes of keys in each direction.
 func TestManyKeys(t *testing.T) {
 	a, b := established(t, Config{})
-	a.askForKeys, b.askForKeys = 30, 50
+	a.newKeysAfter, b.newKeysAfter = 30, 50
 	for i := uint32(10); a.session.pair.out.id < 25 || b.session.pair.out.id < 25; i++ {
 		if i > 3000 {
 			t.Fatalf("tag sets %d and %d after %d messages", a.session.pair.out.id, b.session.pair.out.id, i)

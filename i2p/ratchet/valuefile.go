@@ -17,22 +17,22 @@ import (
 	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
-// A valueFile is a log of values: the last one of a key counts, an empty one deletes.
+// A valueFile is a log of values. The last value of a key wins, and an empty value deletes the key.
 //
-//	"onelease-sessions 1\n", salt 32, identity of the file 24, run of the machine 16
+//	"onelease-sessions 1\n", salt 32, identity of the file 24, boot ID 16
 //	length 4, sealed(key 8, value)
 //	...
 //
-// It begins with the values of the file before, which copiedKey ends. Without that the
-// file was never in use. closedKey is the last if the holder closed the file. markerKey has the
-// identity of the file's marker.
+// The log starts with the values of the previous file, followed by copiedKey. A file without
+// copiedKey was never in use. closedKey is the last entry if the holder closed the file. markerKey
+// holds the identity of the file's marker.
 type valueFile struct {
 	*os.File
 	number uint64
 	cipher cipher.AEAD
 	count  uint64 // of sealed values, the nonce of the next
 	size   int64
-	limit  int64 // size at which a new file is begun
+	limit  int64 // size at which the file is compacted
 	buffer []byte
 	marker marker
 }
@@ -55,7 +55,7 @@ func filePath(dir string, number uint64) string {
 	return filepath.Join(dir, filePrefix+strconv.FormatUint(number, 10))
 }
 
-// createFile fails with fs.ErrExist if there is one with that number.
+// createFile creates a valueFile. It returns fs.ErrExist if the number is already in use.
 func createFile(dir string, number uint64, key [32]byte) (*valueFile, error) {
 	f, err := os.OpenFile(filePath(dir, number), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
@@ -65,7 +65,7 @@ func createFile(dir string, number uint64, key [32]byte) (*valueFile, error) {
 	rand.Read(salt)
 	identity, boot := identityOf(f), bootID()
 	header := slices.Concat([]byte(fileMagic), salt, identity[:], boot[:])
-	if _, err := f.Write(header); err != nil { // the number is needed for another attempt
+	if _, err := f.Write(header); err != nil { // remove the file, so that another attempt can use the number
 		return nil, errors.Join(err, f.Close(), os.Remove(f.Name()))
 	}
 	return &valueFile{File: f, number: number, cipher: fileCipher(key, salt), size: int64(len(header))}, nil
@@ -77,8 +77,7 @@ func fileCipher(key [32]byte, salt []byte) cipher.AEAD {
 	return aead
 }
 
-// begin copies the values that are to be in the file from the start, and waits until
-// they are on the disk.
+// begin writes the file's initial values, and waits until they are on disk.
 func (f *valueFile) begin(values map[uint64][]byte) error {
 	identity, err := f.marker.create(f.Name())
 	if err != nil {
@@ -102,7 +101,7 @@ func (f *valueFile) begin(values map[uint64][]byte) error {
 	return f.check()
 }
 
-// write adds a value whole or not at all.
+// write appends a value, either completely or not at all.
 func (f *valueFile) write(key uint64, value []byte) error {
 	b := binary.BigEndian.AppendUint32(f.buffer[:0], uint32(8+len(value)+f.cipher.Overhead()))
 	b = append(binary.BigEndian.AppendUint64(b, key), value...)
@@ -125,9 +124,9 @@ func (f *valueFile) check() error {
 	return nil
 }
 
-// readFile returns the values of a file, nil if it was never in use. The error is errDamaged if
-// it may lack a reservation. An
-// incomplete value at the end was never stored: the process ended while writing it.
+// readFile returns the values of a file, or nil if it was never in use. It returns errDamaged if
+// the file may lack a reservation. An incomplete value at the end is ignored: the process exited
+// while writing it, so it was never stored.
 func readFile(dir string, number uint64, key [32]byte) (map[uint64][]byte, error) {
 	f, err := os.Open(filePath(dir, number))
 	if err != nil {

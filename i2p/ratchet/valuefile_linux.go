@@ -13,8 +13,8 @@ const (
 	bootSize     = 16
 )
 
-// identityOf tells a file from its copies: its number in the file system and when it
-// was made there. It is zero if the file system does not record both.
+// identityOf returns a value that distinguishes a file from its copies: its inode number and birth
+// time. It is zero if the file system does not record both.
 func identityOf(f *os.File) (id [identitySize]byte) {
 	var stat unix.Statx_t
 	if err := unix.Statx(int(f.Fd()), "", unix.AT_EMPTY_PATH, unix.STATX_INO|unix.STATX_BTIME, &stat); err != nil || stat.Mask&unix.STATX_BTIME == 0 {
@@ -26,7 +26,7 @@ func identityOf(f *os.File) (id [identitySize]byte) {
 	return id
 }
 
-// bootID changes whenever the machine starts. It is zero if it is unknown.
+// bootID returns a value that changes whenever the machine boots, or zero if it is unknown.
 func bootID() (id [bootSize]byte) {
 	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {

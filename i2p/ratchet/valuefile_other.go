@@ -9,10 +9,10 @@ const (
 	bootSize     = 16
 )
 
-// identityOf does not tell a file from its copies here.
+// identityOf returns zero: this platform cannot distinguish a file from its copies.
 func identityOf(*os.File) (id [identitySize]byte) { return id }
 
-// bootID does not tell whether the machine was started again here.
+// bootID returns zero: reboots are not detected on this platform.
 func bootID() (id [bootSize]byte) { return id }
 
 func isWritable(f *os.File) bool {

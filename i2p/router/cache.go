@@ -22,7 +22,7 @@ func (r *Router) loadProfiles() {
 	}
 }
 
-// save writes both caches, and reports a failure as a Problem too.
+// save writes both caches. A failure is also reported as a Problem.
 func (r *Router) save() error {
 	if known, _ := r.db.Len(); known == 0 || r.health.has(ProblemClock) {
 		return nil // a wrong clock may have kept good entries from being loaded

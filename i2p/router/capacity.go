@@ -11,5 +11,5 @@ func (r *Router) Capacity() (send, receive int) {
 // minOwnShare is the part of the bandwidth that transit traffic cannot take from Destinations.
 const minOwnShare = 0.2
 
-// Capacity is that of the Pool's Router.
+// Capacity returns the capacity of the Pool's Router.
 func (p *Pool) Capacity() (send, receive int) { return p.r.Capacity() }

@@ -19,16 +19,16 @@ type clock struct {
 
 const (
 	clockPeers = 64
-	// clockWrong is the offset that several peers must agree on before the operator is warned.
+	// clockWarnOffset is the offset that several peers must agree on before the operator is warned.
 	// Routers reject each other from 60 s.
-	clockWrong        = 20 * time.Second
-	clockRejected     = time.Minute
+	clockWarnOffset   = 20 * time.Second
+	clockRejectOffset = time.Minute
 	clockAgreement    = 3
 	clockWarnInterval = time.Hour
 )
 
-// heard records a peer's time. It returns our clock's error if a warning is due, and otherwise 0.
-func (c *clock) heard(peer i2p.Hash, ahead time.Duration) time.Duration {
+// record records a peer's time. It returns our clock's error if a warning is due, and otherwise 0.
+func (c *clock) record(peer i2p.Hash, ahead time.Duration) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.peers == nil {
@@ -37,7 +37,7 @@ func (c *clock) heard(peer i2p.Hash, ahead time.Duration) time.Duration {
 	evict(c.peers, clockPeers)
 	c.peers[peer] = ahead
 	c.median = c.medianLocked()
-	if len(c.peers) < clockAgreement || c.median.Abs() < clockWrong || time.Since(c.warned) < clockWarnInterval {
+	if len(c.peers) < clockAgreement || c.median.Abs() < clockWarnOffset || time.Since(c.warned) < clockWarnInterval {
 		return 0
 	}
 	c.warned = time.Now()
@@ -65,7 +65,7 @@ func (c *clock) medianLocked() time.Duration {
 
 // compareClock warns the operator if our clock is wrong.
 func (r *Router) compareClock(peer i2p.Hash, ahead time.Duration) {
-	if wrong := r.clock.heard(peer, ahead); wrong != 0 {
+	if wrong := r.clock.record(peer, ahead); wrong != 0 {
 		r.log.Warn("this machine's clock is wrong: run NTP; other routers reject this one once it is a minute off", "behind", wrong.Round(time.Second))
 	}
 }
@@ -81,7 +81,7 @@ func (c *clock) reset() {
 // problem returns the text of ProblemClock, or "".
 func (c *clock) problem() string {
 	ahead, peers := c.ahead()
-	if peers < clockAgreement || ahead.Abs() < clockRejected {
+	if peers < clockAgreement || ahead.Abs() < clockRejectOffset {
 		return ""
 	}
 	direction := "behind"

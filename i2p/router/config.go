@@ -164,7 +164,7 @@ func (c *Config) machine() routerenv.Machine {
 }
 
 // ipv6Only reports whether a router without Addresses must dial over IPv6, given the machine's
-// addresses. It never does beside IPv4, since IPv6 often bypasses the operator's VPN.
+// addresses. IPv6 is not used if IPv4 is available, since it often bypasses the operator's VPN.
 func (c *Config) ipv6Only(local []netip.Addr) bool {
 	return len(c.Addresses) == 0 && len(local) > 0 && !slices.ContainsFunc(local, netip.Addr.Is4)
 }

@@ -25,7 +25,7 @@ func (r *Router) addressOf(router i2p.Hash) *i2p.RouterInfo {
 	return ri
 }
 
-// addContact keeps a RouterInfo that somebody else chose for us.
+// addContact stores the RouterInfo of a router that we did not select ourselves.
 func (r *Router) addContact(ri *i2p.RouterInfo) {
 	_ = r.contacts.Add(ri) // the database counts those it rejects
 }
@@ -43,9 +43,9 @@ func (r *Router) findContact(ctx context.Context, router i2p.Hash) (*i2p.RouterI
 }
 
 // handleContact handles the netDB messages that connected peers exchange about themselves: i2pd
-// sends its RouterInfo to whoever connects, and Java asks for ours.
+// sends its RouterInfo to every router that connects, and Java I2P asks for ours.
 func (r *Router) handleContact(from i2p.Hash, m i2np.Message) bool {
-	if from == (i2p.Hash{}) || from == r.hash { // out of garlic or a tunnel
+	if from == (i2p.Hash{}) || from == r.hash { // the message came from garlic or a tunnel
 		return false
 	}
 	switch m.Type {
@@ -71,26 +71,26 @@ func (r *Router) handleContact(from i2p.Hash, m i2np.Message) bool {
 	return false
 }
 
-// finding looks up unknown routers that tunnel messages are addressed to, such as the next hop of a
-// transit tunnel.
-type finding struct {
+// pendingLookups holds tunnel messages for unknown routers, such as the next hop of a transit
+// tunnel, while those routers are looked up.
+type pendingLookups struct {
 	mu      sync.Mutex
 	waiting map[i2p.Hash][]i2np.Message
 }
 
 // Limits on the messages that wait for a lookup.
 const (
-	maxFinding  = 100
-	maxMessages = 20
+	maxPendingLookups = 100
+	maxMessages       = 20
 )
 
 var errTooManyLookups = errors.New("too many lookups of unknown routers in progress")
 
-func (f *finding) send(r *Router, to i2p.Hash, m i2np.Message) error {
+func (f *pendingLookups) send(r *Router, to i2p.Hash, m i2np.Message) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	list, known := f.waiting[to]
-	if !known && len(f.waiting) >= maxFinding || len(list) >= maxMessages {
+	if !known && len(f.waiting) >= maxPendingLookups || len(list) >= maxMessages {
 		r.counters.noRoute.Add(1)
 		return errTooManyLookups
 	}

@@ -15,7 +15,7 @@ import (
 type SSU2Mode string
 
 // The modes. The default, "", is SSU2Introducers, except for a router without an address whose
-// directory was created before Onelease had SSU2: that one uses SSU2Outbound.
+// directory was created by a version without SSU2, which uses SSU2Outbound.
 const (
 	// SSU2Introducers accepts sessions, through introducers unless a UDP port is published.
 	SSU2Introducers SSU2Mode = "introducers"
@@ -46,8 +46,8 @@ type Exposure string
 const (
 	ExposureOutbound    Exposure = "outbound"    // the routers that it dials
 	ExposureIntroducers Exposure = "introducers" // also any router that dials it
-	ExposureAuto        Exposure = "auto"        // everybody while it is reachable, else as with introducers
-	ExposurePublished   Exposure = "published"   // everybody
+	ExposureAuto        Exposure = "auto"        // public while the router is reachable, otherwise as with introducers
+	ExposurePublished   Exposure = "published"   // public
 )
 
 // introducersName is the file that marks an identity as created with introducers as the default.

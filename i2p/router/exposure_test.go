@@ -199,7 +199,7 @@ func TestClosedPortsAreFlaggedUnreachable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, at := udpsim.New(1, udpsim.Link{}), hostAddress(1)
 		r := udpHost{network, at, udpsim.Stateful}.start(t, Config{Addresses: []netip.AddrPort{at}}, startHelpers(t, network, 2)...)
-		if time.Sleep(tcpEvidence + time.Minute); r.Status().Flags != "OUG" {
+		if time.Sleep(tcpOpenTimeout + time.Minute); r.Status().Flags != "OUG" {
 			t.Errorf("flags %s, %+v", r.Status().Flags, r.Status().Reachability)
 		}
 	})

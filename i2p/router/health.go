@@ -86,9 +86,11 @@ const (
 	// addressTicks is how often the machine's addresses are read.
 	addressTicks = 5
 
-	// outageFailures failed connections without a message in between indicate a local cause.
+	// outageFailures is the number of failed connections, without a message in between, that
+	// indicates a local outage.
 	outageFailures = 6
-	// addressRejections peers must drop us after the handshake before our address is suspected.
+	// addressRejections is the number of peers that must drop us after the handshake before our
+	// address is suspected.
 	addressRejections = 3
 	// clockStep is the smallest jump of the wall clock that invalidates tunnels and the RouterInfo.
 	clockStep = 30 * time.Second
@@ -98,10 +100,10 @@ const (
 type monitor struct {
 	*Router
 	meter
-	tick, wall time.Time       // monotonic and wall time of the previous tick
-	silent     int             // ticks since a message arrived
-	heard      transport.Stats // as of that message
-	missing    netip.Addr      // an address of Config.Listen that the machine does not have
+	tick, wall    time.Time       // monotonic and wall time of the previous tick
+	silent        int             // ticks since a message arrived
+	atLastMessage transport.Stats // as of that message
+	missing       netip.Addr      // an address of Config.Listen that the machine does not have
 }
 
 func (r *Router) monitor() {
@@ -139,7 +141,7 @@ func (m *monitor) clockStepped(step time.Duration) {
 }
 
 func (m *monitor) checkTraffic(stats transport.Stats) {
-	if stats.MessagesReceived == m.heard.MessagesReceived {
+	if stats.MessagesReceived == m.atLastMessage.MessagesReceived {
 		switch m.silent++; m.silent {
 		case probeTicks:
 			m.exploreNow.signal()
@@ -149,14 +151,14 @@ func (m *monitor) checkTraffic(stats transport.Stats) {
 		}
 		return
 	}
-	failures := stats.FailedOut + stats.Rejected - m.heard.FailedOut - m.heard.Rejected
+	failures := stats.FailedOut + stats.Rejected - m.atLastMessage.FailedOut - m.atLastMessage.Rejected
 	if m.silent >= offlineTicks || m.silent > 1 && failures >= outageFailures {
 		m.endOutage()
 	} else {
 		m.peers.Confirm(m.tick)
 	}
 	m.report(ProblemOffline, "")
-	m.silent, m.heard = 0, stats
+	m.silent, m.atLastMessage = 0, stats
 }
 
 // disconnect drops all sessions and our tunnels, so that pools stop reporting their leases.
@@ -168,7 +170,7 @@ func (m *monitor) disconnect() {
 	}
 }
 
-// endOutage withdraws the blame that peers received during a local outage.
+// endOutage clears the penalties that peers received during a local outage.
 func (r *Router) endOutage() {
 	r.health.mu.Lock()
 	r.health.recovered = time.Now()
@@ -198,7 +200,7 @@ func (m *monitor) addressProblem(stats transport.Stats) string {
 	switch {
 	case m.missing.IsValid():
 		return fmt.Sprintf("this machine does not have the address %v: %s", m.missing, fix)
-	case len(m.config.Addresses) > 0 && stats.Rejected-m.heard.Rejected >= addressRejections:
+	case len(m.config.Addresses) > 0 && stats.Rejected-m.atLastMessage.Rejected >= addressRejections:
 		return fmt.Sprintf("peers reject this router, probably because it publishes the address %v and connects from another: %s", m.config.Addresses, fix)
 	}
 	return ""

@@ -22,10 +22,11 @@ var classes = []struct {
 	letter string
 }{{128, "L"}, {256, "O"}, {2048, "P"}}
 
-// ipv6MTU is published for IPv6 unless the interface is known. Every path has it.
+// ipv6MTU is the MTU published for IPv6 unless the interface is known. Every IPv6 path supports it.
 const ipv6MTU = 1280
 
-// facts are what a RouterInfo depends on besides the Config. Arrays are indexed by ssu2.Family.
+// facts holds the inputs of the RouterInfo other than the Config. Arrays are indexed by
+// ssu2.Family.
 type facts struct {
 	ssu2      SSU2Mode // never ""
 	ipv6Only  bool
@@ -151,8 +152,8 @@ func (r *Router) renewInfo() {
 // signLocked makes next the current RouterInfo and triggers its publication.
 func (r *Router) signLocked(next i2p.RouterInfo) {
 	// Peers ignore a RouterInfo that is not newer. A larger step back is a corrected clock.
-	if least := r.Info().Published.Add(time.Millisecond); next.Published.Before(least) && least.Sub(next.Published) < time.Second {
-		next.Published = least
+	if earliest := r.Info().Published.Add(time.Millisecond); next.Published.Before(earliest) && earliest.Sub(next.Published) < time.Second {
+		next.Published = earliest
 	}
 	info, err := i2p.SignRouterInfo(next, r.keys.router)
 	if err != nil {

@@ -25,7 +25,7 @@ type keys struct {
 	router *i2p.RouterKeys
 	ntcp2  ntcp2.Keys
 	ssu2   ssu2.Keys
-	// port is used unless the operator gives one.
+	// port is used unless the operator configures one.
 	port uint16
 	// pool is the secret that fixes the order of peers in the router's own tunnels.
 	pool [32]byte

@@ -20,8 +20,9 @@ const (
 	congestionJitter   = 130 * time.Second
 	maxTransitTunnels  = 2500
 
-	// The TCP port counts as open for tcpEvidence after the start and after each incoming session.
-	tcpEvidence = 30 * time.Minute
+	// The TCP port counts as open for tcpOpenTimeout after the start and after each incoming
+	// session.
+	tcpOpenTimeout = 30 * time.Minute
 )
 
 // A meter has the monitor's measurements of traffic.
@@ -56,7 +57,7 @@ func (m *monitor) measure(stats transport.Stats, now time.Time) {
 	if accepted := m.tcp.Stats().Accepted; accepted != m.accepted {
 		m.accepted, m.acceptedAt = accepted, now
 	}
-	if silent := now.Sub(m.acceptedAt) > tcpEvidence; silent != m.tcpSilent {
+	if silent := now.Sub(m.acceptedAt) > tcpOpenTimeout; silent != m.tcpSilent {
 		m.tcpSilent = silent
 		m.updateInfo(func(f *facts) { f.tcpSilent = silent })
 	}

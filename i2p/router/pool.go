@@ -17,8 +17,8 @@ import (
 // PoolConfig describes a Pool's tunnels, and the handlers of their messages.
 type PoolConfig = tunnel.PoolConfig
 
-// A Pool is a Destination's part of a router: tunnels that it shares with nobody, and
-// the netDB as seen through them. DESIGN.md lists what it shares with the router.
+// A Pool is a Destination's part of a router: its exclusive tunnels, and the netDB as seen through
+// them. DESIGN.md lists what it shares with the router.
 type Pool struct {
 	*tunnel.Pool
 	r *Router
@@ -43,12 +43,12 @@ func (r *Router) NewPool(config PoolConfig) *Pool {
 	return p
 }
 
-// routes is the maximum number of outbound tunnels that netDB messages are spread over.
-const routes = 16
+// maxRoutes is the maximum number of outbound tunnels that netDB messages are spread over.
+const maxRoutes = 16
 
 // route returns an outbound and an inbound tunnel of the pool, varying between calls.
 func (p *Pool) route() (netdb.Route, error) {
-	out, in := p.Outbound(rand.Uint64N(routes)), p.Inbound()
+	out, in := p.Outbound(rand.Uint64N(maxRoutes)), p.Inbound()
 	if out == nil || in == nil {
 		return netdb.Route{}, tunnel.ErrNoTunnel
 	}
@@ -58,8 +58,9 @@ func (p *Pool) route() (netdb.Route, error) {
 	}}, nil
 }
 
-// routeSoon returns a route that waits for tunnels while there are none, as at a start.
-func (p *Pool) routeSoon(ctx context.Context) func() (netdb.Route, error) {
+// awaitRoute is like route, but the returned function waits while there are no tunnels, as at
+// startup.
+func (p *Pool) awaitRoute(ctx context.Context) func() (netdb.Route, error) {
 	return func() (netdb.Route, error) {
 		if err := p.Ready(ctx); err != nil {
 			return netdb.Route{}, err
@@ -70,12 +71,12 @@ func (p *Pool) routeSoon(ctx context.Context) func() (netdb.Route, error) {
 
 // FindLeaseSet looks up a Destination. netdb.ErrNotFound means that it has no LeaseSet now.
 func (p *Pool) FindLeaseSet(ctx context.Context, destination i2p.Hash) (*i2p.LeaseSet2, error) {
-	return p.client.FindLeaseSet(ctx, destination, p.routeSoon(ctx))
+	return p.client.FindLeaseSet(ctx, destination, p.awaitRoute(ctx))
 }
 
 // FindSigned is like FindLeaseSet, but returns the signed bytes.
 func (p *Pool) FindSigned(ctx context.Context, destination i2p.Hash) ([]byte, error) {
-	_, signed, err := p.client.FindSigned(ctx, destination, p.routeSoon(ctx))
+	_, signed, err := p.client.FindSigned(ctx, destination, p.awaitRoute(ctx))
 	return signed, err
 }
 
@@ -103,7 +104,7 @@ func (p *Pool) Ready(ctx context.Context) error {
 	}
 }
 
-// Send sends a garlic message, without its length prefix, to a remote's inbound tunnel. Messages
+// Send sends a garlic message, without its length prefix, to a peer's inbound tunnel. Messages
 // with the same key use the same outbound tunnel while it lasts, to keep their order.
 func (p *Pool) Send(to i2p.Lease, key uint64, garlic []byte) error {
 	out := p.Outbound(key, to.Gateway)
@@ -119,9 +120,9 @@ func (p *Pool) SendBy(out *tunnel.Outbound, to i2p.Lease, garlic []byte) error {
 	return out.SendGarlic(to, garlic)
 }
 
-// BuildThrough builds one more tunnel, through given routers in the order in which
-// messages pass them, and returns nil once they have accepted: proposal 140's "Create
-// Tunnel".
+// BuildThrough builds one more tunnel through the given routers, in the order in which messages
+// pass them, and returns nil once they have accepted. It implements "Create Tunnel" of proposal
+// 140.
 func (p *Pool) BuildThrough(ctx context.Context, routers []i2p.Hash, inbound bool) error {
 	hops := make([]tunnel.Hop, len(routers))
 	for i, hash := range routers {

@@ -14,8 +14,9 @@ import (
 // reconnectTimeout allows for a handshake with two lost segments.
 const reconnectTimeout = 8 * time.Second
 
-// closed reconnects to a peer that shares a tunnel with us, since it may only have closed an idle
-// session. It does so for own and transit tunnels alike, or the peer could tell them apart.
+// closed reconnects to a peer that shares a tunnel with us, since the peer may only have closed an
+// idle session. It treats our own and transit tunnels alike, so that the peer cannot distinguish
+// them.
 func (r *Router) closed(peer i2p.Hash, cause error) {
 	r.log.Debug("session closed", "peer", peer, "err", cause)
 	r.running.Go(func() {

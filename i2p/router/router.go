@@ -72,7 +72,7 @@ type Router struct {
 	cancel  context.CancelFunc
 	serving chan struct{} // closed once all fields are set
 	running sync.WaitGroup
-	finding finding
+	finding pendingLookups
 	saving  sync.Mutex
 
 	closing  sync.Once
