@@ -272,7 +272,7 @@ func (s *Sessions) openNewSession(share quota, garlic []byte, m *Message, now ti
 	}
 	kind, data, _, err := nextBlock(payload)
 	if err != nil || kind != blockDateTime || len(data) < 4 {
-		return fmt.Errorf("%w: New Session message without a time", errPayload)
+		return fmt.Errorf("%w: New Session message has no DateTime block", errPayload)
 	}
 	if err := s.replays.take(a.ephemeral, time.Unix(int64(binary.BigEndian.Uint32(data)), 0), now); err != nil {
 		return err

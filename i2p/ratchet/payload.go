@@ -87,7 +87,7 @@ func appendBlock(b []byte, kind byte, size int) []byte {
 // nextBlock splits the first block off a payload.
 func nextBlock(b []byte) (kind byte, data, rest []byte, err error) {
 	if len(b) < blockHeader {
-		return 0, nil, nil, fmt.Errorf("%w: %d bytes where a block begins", errPayload, len(b))
+		return 0, nil, nil, fmt.Errorf("%w: truncated block header of %d bytes", errPayload, len(b))
 	}
 	kind, data = b[0], b[blockHeader:]
 	size := int(binary.BigEndian.Uint16(b[1:]))

@@ -441,7 +441,7 @@ func appendLeaseSet(b []byte, ours *ownLeaseSet, now time.Time) []byte {
 
 func checkSize(n int) error {
 	if n+noise.TagSize > maxGarlic {
-		return fmt.Errorf("%w: %d bytes, routers take %d", ErrTooLong, n, maxGarlic)
+		return fmt.Errorf("%w: %d bytes, routers accept %d", ErrTooLong, n, maxGarlic)
 	}
 	return nil
 }

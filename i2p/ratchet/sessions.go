@@ -17,7 +17,7 @@ import (
 
 var (
 	// ErrUnknown means that a garlic message is not for these sessions.
-	ErrUnknown = errors.New("garlic message of no session, and for another key")
+	ErrUnknown = errors.New("garlic message matches no session or key")
 	// ErrReplay means that a message was opened before, or is too old to check.
 	ErrReplay = errors.New("garlic message was opened before")
 	// ErrBusy means that a new session was refused to leave room for the others.
@@ -27,7 +27,7 @@ var (
 	// ErrTooLong means that the cloves do not fit into one garlic message.
 	ErrTooLong = errors.New("garlic message too long")
 	// ErrUnanswered means that no more messages may be sent to a peer until it replies.
-	ErrUnanswered = errors.New("the remote has not answered yet")
+	ErrUnanswered = errors.New("the peer has not answered yet")
 )
 
 // Overhead is the maximum by which a garlic message exceeds the bodies of its cloves, for up to

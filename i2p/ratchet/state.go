@@ -39,7 +39,7 @@ const (
 	restartWindow = 64
 )
 
-var errState = errors.New("malformed state of a session")
+var errState = errors.New("malformed session state")
 
 type savedSession struct {
 	Version     byte
@@ -202,7 +202,7 @@ func (x *Session) loadCreators(b *[]byte, shares ...*share) error {
 			return err
 		}
 		if *mine = x.all.shareOf(creator); creator >= x.all.owner {
-			return fmt.Errorf("%w: made by process %d, which is not before %d", errState, creator, x.all.owner)
+			return fmt.Errorf("%w: created by process %d, which does not precede process %d", errState, creator, x.all.owner)
 		}
 	}
 	return nil

@@ -93,13 +93,13 @@ const (
 
 func (c *Config) complete() error {
 	if c.Dir == "" {
-		return errors.New("router: Config.Dir is empty: it keeps the router's keys")
+		return errors.New("router: Config.Dir is empty; it is required to store the router's keys")
 	}
 	if c.Network == nil && testing.Testing() {
 		return errors.New("router: tests must name a private Network, so that none ever reaches the public one")
 	}
 	if c.Network != nil && (c.Network.ID == publicNetwork || c.Network.ID < 1 || c.Network.ID > 254) {
-		return fmt.Errorf("router: Network.ID is %d: a private network has one from 3 to 254", c.Network.ID)
+		return fmt.Errorf("router: Network.ID is %d: a private network needs an ID from 3 to 254", c.Network.ID)
 	}
 	if c.Bandwidth == 0 {
 		c.Bandwidth = defaultBandwidth
@@ -141,7 +141,7 @@ func (c *Config) networkID() int {
 // network or the public one.
 func CheckAddress(a netip.AddrPort, private bool) error {
 	if a.Addr().IsUnspecified() || !private && !ntcp2.IsPublic(a.Addr()) {
-		return fmt.Errorf("address %v cannot be published: give the public IP address that peers see, and the local one as the listen address; or give none", a)
+		return fmt.Errorf("address %v cannot be published: set it to the public IP address that peers see, with the local one as the listen address, or leave it unset", a)
 	}
 	return nil
 }

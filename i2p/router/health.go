@@ -131,7 +131,7 @@ func (r *Router) monitor() {
 
 // clockStepped replaces everything that was dated by the old time. A suspend looks the same.
 func (m *monitor) clockStepped(step time.Duration) {
-	m.log.Info("the clock jumped: reconnecting", "by", step.Round(time.Second))
+	m.log.Info("clock jumped; reconnecting", "duration", step.Round(time.Second))
 	m.clock.reset()
 	m.renewInfo()
 	m.loadCache()
@@ -190,7 +190,7 @@ func (m *monitor) checkAddresses() {
 		}
 	}
 	if only := m.config.ipv6Only(local); len(local) > 0 && m.facts().ipv6Only != only {
-		m.log.Info("the machine's IP versions changed", "ipv6_only", only)
+		m.log.Info("available IP versions changed", "ipv6_only", only)
 		m.updateInfo(func(f *facts) { f.ipv6Only = only })
 	}
 }

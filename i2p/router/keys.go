@@ -63,14 +63,14 @@ func loadKeys(path string) (*keys, error) {
 		err = userfile.ParseJSON(b, &f)
 	}
 	if err == nil && f.Version != keyFileVersion {
-		err = fmt.Errorf("format %d, this program knows %d", f.Version, keyFileVersion)
+		err = fmt.Errorf("file has format version %d, want %d", f.Version, keyFileVersion)
 	}
 	var k *keys
 	if err == nil {
 		k, err = f.keys()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("keys of the router, %s: %w", path, err)
+		return nil, fmt.Errorf("read router keys %s: %w", path, err)
 	}
 	return k, nil
 }
@@ -96,7 +96,7 @@ func createKeys(path string) (*keys, error) {
 		err = allowIntroducers(filepath.Dir(path), k.router.Identity.Hash())
 	}
 	if err != nil {
-		return nil, fmt.Errorf("write the keys of the router: %w", err)
+		return nil, fmt.Errorf("write router keys: %w", err)
 	}
 	return k, nil
 }

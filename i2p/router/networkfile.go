@@ -35,7 +35,7 @@ func ReadNetwork(path string) (*Network, error) {
 		return nil, fmt.Errorf("network: %s: %w", path, err)
 	}
 	if f.ID < 3 || f.ID > 254 {
-		return nil, fmt.Errorf("%s: id is %d: a private network has one from 3 to 254", path, f.ID)
+		return nil, fmt.Errorf("%s: id is %d: a private network needs an ID from 3 to 254", path, f.ID)
 	}
 	n := &Network{ID: f.ID, Routers: f.Routers, Floodfill: f.Floodfill}
 	if len(f.Reseed) == 0 {
