@@ -37,7 +37,7 @@ import (
 // ErrUnknownRouter means that a router was not found in the netDB.
 var ErrUnknownRouter = errors.New("unknown router")
 
-// A Router takes part in an I2P network until Close.
+// A Router participates in an I2P network until it is closed.
 type Router struct {
 	config      Config
 	keys        *keys
@@ -59,9 +59,9 @@ type Router struct {
 	senders     capacity.Divider[*Pool]
 	floodfill   *netdb.Floodfill // in private networks only, else nil
 
-	// db has the routers that we sought: seeds and results of exploration. Hops and floodfills are
-	// chosen from it. contacts has those that others brought to us, and is only used to connect. In
-	// a private network they are the same.
+	// db holds the routers that we looked for ourselves: seeds and results of exploration. Hops and
+	// floodfills are chosen from it. contacts holds the routers that others introduced to us, and
+	// is used only to connect. In a private network they are the same database.
 	db, contacts *netdb.Database
 	client       *netdb.Client // stores our RouterInfo, without tunnels
 	explorer     *netdb.Client // fills db, through the exploratory tunnels
@@ -72,7 +72,7 @@ type Router struct {
 	cancel  context.CancelFunc
 	serving chan struct{} // closed once all fields are set
 	running sync.WaitGroup
-	finding pendingLookups
+	lookups pendingLookups
 	saving  sync.Mutex
 
 	closing  sync.Once
@@ -171,7 +171,7 @@ func (r *Router) open(ctx context.Context) error {
 // As on i2pd, exploratory tunnels have one hop less than those of Destinations.
 const exploratoryLength, exploratoryQuantity = 2, 3
 
-// Close closes the router's tunnels and connections, and saves its caches. Remotes are not
+// Close closes the router's tunnels and connections, and saves its caches. Peers are not
 // notified, so move its Destinations to other routers before a planned stop.
 func (r *Router) Close() error {
 	r.closing.Do(func() {
@@ -203,9 +203,9 @@ func (r *Router) hasTunnels() bool {
 	return len(in) > 0 && len(out) > 0
 }
 
-// reachable reports whether a router can be our neighbour. The diversity rules go by published
-// addresses, so a peer that is connected from another network cannot. Neither can one that we might
-// dial through introducers, which could lead anywhere.
+// reachable reports whether a router can be our neighbour. The diversity rules use published
+// addresses, so a peer that is connected from a different network is excluded. So is a peer that we
+// might dial through introducers, which could lead to any address.
 func (r *Router) reachable(ri *i2p.RouterInfo) bool {
 	if remote, connected := r.transport.Remote(ri.Hash()); connected {
 		return !r.config.strict() || slices.Contains(traits.Of(ri).Networks, traits.Network(remote))
@@ -220,7 +220,7 @@ func (r *Router) handle(from i2p.Hash, m i2np.Message) {
 	if r.tunnels.Handle(from, m) || r.client.Handle(m) || r.handleContact(from, m) || r.floodfill != nil && r.floodfill.Handle(m) {
 		return
 	}
-	if m.Type != i2np.TypeGarlic || from == (i2p.Hash{}) { // garlic holds no garlic
+	if m.Type != i2np.TypeGarlic || from == (i2p.Hash{}) { // nested garlic is not accepted
 		r.counters.unexpected.Add(1)
 		return
 	}
@@ -267,7 +267,7 @@ func (t *tunnelRouter) Send(to i2p.Hash, m i2np.Message) error {
 	if err == transport.ErrNotConnected {
 		ri := r.addressOf(to)
 		if ri == nil {
-			return r.finding.send(r, to, m)
+			return r.lookups.send(r, to, m)
 		}
 		err = r.transport.Send(ri, m)
 	}
@@ -332,7 +332,7 @@ func (t *tunnelRouter) Built(hops []tunnel.Hop, took time.Duration, failed int, 
 		r.peers.Accepted(routers, took)
 	case errors.Is(err, tunnel.ErrSlow):
 		r.peers.Slow(routers, took)
-	case took > r.health.sinceOutage(): // it began during a local outage
+	case took > r.health.sinceOutage(): // the build started during a local outage
 	case errors.Is(err, tunnel.ErrNeighbour):
 		r.peers.Unreachable(routers[failed])
 	case failed >= 0:

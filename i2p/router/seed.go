@@ -16,13 +16,13 @@ import (
 const (
 	// A router reseeds when it has fewer usable routers or floodfills than these, as i2pd does, or
 	// has had no tunnels for strandedTimeout.
-	fewRouters      = 25
-	fewFloodfills   = 5
+	minRouters      = 25
+	minFloodfills   = 5
 	strandedTimeout = 2 * time.Minute
 
 	reseedCheckInterval = 10 * time.Second
-	// The delay between attempts doubles up to a limit. Servers limit the requests per client, so
-	// the limit is low only while no request reaches one.
+	// The delay between attempts doubles up to a limit. Servers rate-limit their clients, so the
+	// low limit applies only while no server is reachable.
 	minRetryDelay       = 5 * time.Second
 	maxUnreachableDelay = 10 * time.Second
 	maxRetryDelay       = 10 * time.Minute
@@ -62,8 +62,8 @@ func (r *Router) loadSeed(path string) error {
 	return err
 }
 
-// loadInfos reads the RouterInfos of a file or a folder. A file without any is no error, since a
-// stock router may be writing it just now.
+// loadInfos reads the RouterInfos in a file or a directory. A file without any is not an error,
+// since a stock router may be in the middle of writing it.
 func (r *Router) loadInfos(path string) error {
 	if _, err := r.db.Load(path); err != nil {
 		return err
@@ -109,7 +109,7 @@ func (r *Router) reseed() {
 			working = time.Now()
 		}
 		routers, floodfills := r.db.Usable()
-		few := routers < fewRouters || floodfills < fewFloodfills
+		few := routers < minRouters || floodfills < minFloodfills
 		if !r.config.strict() && hasTunnels && floodfills > 0 {
 			few = false // a private network may be that small
 		}
@@ -158,7 +158,7 @@ func (r *Router) fetchSeeds(quiet bool) error {
 	r.counters.reseeds.Add(1)
 	r.seed(infos)
 	r.log.Info("reseeded", "routers", len(infos))
-	_ = r.save() // reported as a Problem; a process that is killed soon need not ask again
+	_ = r.save() // a failure is reported as a Problem; saving now avoids another reseed if the process is killed
 	return nil
 }
 

@@ -65,7 +65,7 @@ type Reachability struct {
 	State  ssu2.State
 	// Port is the one to open or forward. It is 0 until the external address is known.
 	Port uint16
-	// Symmetric means that a NAT shows each peer another port.
+	// Symmetric means that the NAT maps a different port for each peer.
 	Symmetric   bool
 	Introducers int
 }

@@ -11,18 +11,18 @@ import (
 	"github.com/onelease/onelease/internal/lib/retry"
 )
 
-// Intervals and their jitter are those of i2pd.
+// The intervals and their jitter match i2pd.
 const (
-	publishDelay    = 10 * time.Second
-	publishInterval = 39 * time.Minute
-	publishJitter   = 105 * time.Second
-	publishRetry    = 5 * time.Second
-	maxPublishRetry = 40 * time.Second
-	infoLifetime    = 30 * time.Minute
-	exploreInterval = 55 * time.Second
-	exploreJitter   = 170 * time.Second
-	manyRouters     = 2500
-	saveInterval    = 10 * time.Minute
+	publishDelay         = 10 * time.Second
+	publishInterval      = 39 * time.Minute
+	publishJitter        = 105 * time.Second
+	publishRetryDelay    = 5 * time.Second
+	maxPublishRetryDelay = 40 * time.Second
+	infoLifetime         = 30 * time.Minute
+	exploreInterval      = 55 * time.Second
+	exploreJitter        = 170 * time.Second
+	manyRouters          = 2500
+	saveInterval         = 10 * time.Minute
 	// A RouterInfo in use is looked up again at refreshAge.
 	refreshAge = time.Hour
 	// Nothing expires for expiryGrace after a start or an outage, while replacements are found,
@@ -30,10 +30,10 @@ const (
 	expiryGrace = time.Hour
 )
 
-// saveRetry is the interval between attempts to save while the disk is full.
-const saveRetry = 30 * time.Second
+// saveRetryInterval is the interval between attempts to save while the disk is full.
+const saveRetryInterval = 30 * time.Second
 
-// wait returns false when the router closes first.
+// wait sleeps for d. It returns false if the router is closed first.
 func (r *Router) wait(d time.Duration) bool { return retry.Sleep(r.ctx, d) }
 
 // A trigger makes a periodic task run early.
@@ -59,7 +59,8 @@ func (t trigger) wait(ctx context.Context, d time.Duration) bool {
 	return false
 }
 
-// direct is the route for our RouterInfo, whose origin is no secret.
+// direct returns a route without tunnels. It is used for our RouterInfo, whose origin is not
+// secret.
 func (r *Router) direct() (netdb.Route, error) {
 	return netdb.Route{Gateway: r.Hash(), Send: r.transport.Send, Reachable: r.transport.Reachable}, nil
 }
@@ -74,16 +75,16 @@ func (r *Router) publish() {
 			r.renewInfo() // signals publishNow
 			continue
 		}
-		pause = publishRetry + rand.N(publishRetry)
+		pause = publishRetryDelay + rand.N(publishRetryDelay)
 		if r.health.has(ProblemOffline) {
-			continue // the floodfills would be blamed
+			continue // the floodfills would be penalised for our outage
 		}
 		_, err := r.client.Store(r.ctx, r.hash, i2p.StoreRouterInfo, i2np.StoredRouterInfo(r.Info()), r.direct)
 		if err == nil {
 			pause, failures = publishInterval-r.machine.Now().Sub(r.Info().Published)+rand.N(publishJitter), 0
 			continue
 		}
-		pause = min(pause<<min(failures, 3), maxPublishRetry)
+		pause = min(pause<<min(failures, 3), maxPublishRetryDelay)
 		if failures++; failures == 1 && r.ctx.Err() == nil {
 			r.log.Warn("cannot publish the router's RouterInfo: retrying", "err", err)
 		}
@@ -132,7 +133,7 @@ func (r *Router) refresh() {
 // housekeeping expires old RouterInfos and saves the caches.
 func (r *Router) housekeeping() {
 	due := time.Now().Add(saveInterval)
-	for r.wait(saveRetry) {
+	for r.wait(saveRetryInterval) {
 		if time.Now().Before(due) && !r.health.has(ProblemDisk) {
 			continue
 		}

@@ -64,7 +64,7 @@ func (r *Router) openTransports() (err error) {
 			all = append(all, r.udp)
 		case c.needsSSU2():
 			return errors.Join(fmt.Errorf("ssu2: %w", err), r.tcp.Close())
-		default: // a router that ran before it had SSU2 must still start
+		default: // without an explicit SSU2 setting, the router must still start
 			r.own.ssu2 = SSU2Off
 			r.report(ProblemUDP, fmt.Sprintf("SSU2 is off, which makes this router stand out: free its UDP port and restart it: %v", err))
 		}
@@ -173,7 +173,7 @@ func (r *Router) findIntroducer(ctx context.Context, router i2p.Hash) (*i2p.Rout
 	}
 }
 
-// reachabilityChanged publishes what SSU2 has measured.
+// reachabilityChanged publishes the reachability that SSU2 has measured.
 func (r *Router) reachabilityChanged() {
 	moved := false
 	r.updateInfo(func(f *facts) {

@@ -17,7 +17,7 @@ type Delivery byte
 
 // The delivery types.
 const (
-	ToReceiver    Delivery = 0 // the one that decrypts the garlic
+	ToReceiver    Delivery = 0 // the router that decrypts the garlic
 	ToDestination Delivery = 1
 	ToRouter      Delivery = 2
 	ToTunnel      Delivery = 3
@@ -39,23 +39,24 @@ const (
 	blockHeaderSize = 3
 )
 
-// Payload sizes whose garlic just fits into one tunnel message: encrypted for a router and
-// delivered to one, or tagged and for the tunnel's endpoint.
+// The largest payloads whose garlic fits into one tunnel message. fullForRouter is for garlic that
+// is encrypted for a router and delivered to one; fullTagged is for tagged garlic delivered to the
+// tunnel's endpoint.
 const (
 	fullForRouter = 900
 	fullTagged    = 956
-	mostPadding   = 15
+	maxPadding    = 15
 )
 
-// appendPadding appends up to 15 bytes of padding by i2pd's rule, or floodfills could tell our
-// Destinations from i2pd's. It adds none to a full payload, and never so much that the garlic needs
-// another tunnel message.
+// appendPadding appends up to 15 bytes of padding by i2pd's rule, so that floodfills cannot
+// distinguish our Destinations from i2pd's. It adds none to a full payload, and never so much that
+// the garlic needs another tunnel message.
 func appendPadding(b []byte, full int) []byte {
 	room := full - len(b) - blockHeaderSize
 	if room >= -blockHeaderSize && room <= 0 {
 		return b
 	}
-	size := mathrand.IntN(mostPadding + 1)
+	size := mathrand.IntN(maxPadding + 1)
 	if room > 0 && size > room {
 		size %= room
 	}
@@ -80,22 +81,22 @@ func appendClove(b []byte, c Clove) []byte {
 }
 
 func parseClove(b []byte) (c Clove, err error) {
-	short := fmt.Errorf("garlic clove: %w", i2p.ErrTruncated)
+	errShort := fmt.Errorf("garlic clove: %w", i2p.ErrTruncated)
 	if len(b) < 1 {
-		return c, short
+		return c, errShort
 	}
 	c.Delivery = Delivery(b[0] >> 5 & 3)
 	b = b[1:]
 	if c.Delivery != ToReceiver {
 		if len(b) < i2p.HashSize {
-			return c, short
+			return c, errShort
 		}
 		c.To = i2p.Hash(b[:i2p.HashSize])
 		b = b[i2p.HashSize:]
 	}
 	if c.Delivery == ToTunnel {
 		if len(b) < 4 {
-			return c, short
+			return c, errShort
 		}
 		c.Tunnel = binary.BigEndian.Uint32(b)
 		b = b[4:]

@@ -60,10 +60,10 @@ func ParseDatabaseStore(b []byte) (DatabaseStore, error) {
 // StoredRouterInfo encodes ri for a DatabaseStore: gzipped, and prefixed with its size. Like i2pd,
 // it does not compress one that fits into a tunnel message anyway.
 func StoredRouterInfo(ri *i2p.RouterInfo) []byte {
-	const fits = 901
+	const maxUncompressed = 901
 	raw := ri.Bytes()
 	b := bytes.NewBuffer(make([]byte, 2, 2+gzipFrame+len(raw)))
-	if len(raw) <= fits {
+	if len(raw) <= maxUncompressed {
 		b.WriteString("\x1f\x8b\x08\x00\x00\x00\x00\x00\x02\xff") // no name, no time
 		b.WriteByte(1)                                            // the only block, uncompressed
 		le := binary.LittleEndian
@@ -107,7 +107,7 @@ func (s DatabaseStore) RouterInfo() (*i2p.RouterInfo, error) {
 	return ri, err
 }
 
-// A LookupKind is what a DatabaseLookup asks for.
+// A LookupKind is the kind of entry that a DatabaseLookup requests.
 type LookupKind byte
 
 // Kinds of lookups, as encoded in the flags.
@@ -169,9 +169,9 @@ func (l DatabaseLookup) Body() []byte {
 
 // ParseDatabaseLookup reads a message's body.
 func ParseDatabaseLookup(b []byte) (l DatabaseLookup, err error) {
-	short := fmt.Errorf("DatabaseLookup: %w", i2p.ErrTruncated)
+	errShort := fmt.Errorf("DatabaseLookup: %w", i2p.ErrTruncated)
 	if len(b) < 2*i2p.HashSize+1 {
-		return l, short
+		return l, errShort
 	}
 	l.Key, l.Gateway = i2p.Hash(b[:i2p.HashSize]), i2p.Hash(b[i2p.HashSize:2*i2p.HashSize])
 	flags := b[2*i2p.HashSize]
@@ -179,17 +179,17 @@ func ParseDatabaseLookup(b []byte) (l DatabaseLookup, err error) {
 	b = b[2*i2p.HashSize+1:]
 	if flags&lookupByTunnel != 0 {
 		if len(b) < 4 {
-			return l, short
+			return l, errShort
 		}
 		l.Tunnel = binary.BigEndian.Uint32(b)
 		b = b[4:]
 	}
 	if len(b) < 2 {
-		return l, short
+		return l, errShort
 	}
 	n := int(binary.BigEndian.Uint16(b))
 	if b = b[2:]; n > maxExcluded || len(b) < n*i2p.HashSize {
-		return l, short
+		return l, errShort
 	}
 	for ; n > 0; n-- {
 		l.Excluded = append(l.Excluded, i2p.Hash(b[:i2p.HashSize]))
@@ -197,7 +197,7 @@ func ParseDatabaseLookup(b []byte) (l DatabaseLookup, err error) {
 	}
 	if flags&lookupSealed != 0 {
 		if len(b) < 32+1+8 || b[32] < 1 {
-			return l, short
+			return l, errShort
 		}
 		l.Reply = &ReplyKey{Key: [32]byte(b), Tag: [8]byte(b[33:])}
 	}

@@ -26,8 +26,8 @@ import (
 )
 
 // An Access lets a program use a router in another process. It holds the router's address and a
-// shared key. The router writes it to a file, which the operator copies to other machines; anybody
-// with the file can use the router.
+// shared key. The router writes it to a file, which the operator copies to other machines; anyone
+// who has the file can use the router.
 type Access struct {
 	// Address is "unix:" and the path of a socket that only the router's user may open, or
 	// host:port for TLS, where both sides prove that they have the key.
@@ -134,7 +134,7 @@ func (a *Access) Dial(ctx context.Context) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	config.ServerName, _, _ = net.SplitHostPort(a.Address) // it was dialed
+	config.ServerName, _, _ = net.SplitHostPort(a.Address) // cannot fail: the address was just dialed
 	encrypted := tls.Client(rawio.Conn(conn), config)
 	if err := encrypted.HandshakeContext(ctx); err != nil {
 		conn.Close()

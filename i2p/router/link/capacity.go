@@ -6,18 +6,18 @@ import (
 	"math"
 )
 
-// ErrRefused means that the router had no room for the previous packet of a flow. The sender should slow
-// down or take another router.
+// ErrRefused means that the router had no room for the previous packet of a flow. The sender should
+// slow down or use another router.
 var ErrRefused = errors.New("the router has refused a packet of this flow")
 
-// Capacity is router.Router.Capacity. It returns zeros in the first moments of a connection, and for a
-// router of the first release.
+// Capacity returns the result of router.Router.Capacity. It returns zeros until the router has
+// reported it, and for a router of the first release.
 func (s *Session) Capacity() (send, receive int) {
 	both := s.conn.capacity.Load()
 	return int(both >> 32 & math.MaxInt32), int(both & math.MaxInt32)
 }
 
-// Capacity is Session.Capacity.
+// Capacity is like Session.Capacity.
 func (l *Local) Capacity() (send, receive int) { return l.router.Capacity() }
 
 // capacity returns the body of the router's frameAlive.

@@ -27,7 +27,8 @@ type Config struct {
 	// Inbound and Outbound are numbers of tunnels, Length their hops; 0 is the router's
 	// default.
 	Inbound, Outbound, Length int
-	// Tunnels, if not zero, replaces these three. A router that has kept other tunnels builds new ones.
+	// Tunnels, if not zero, overrides Inbound, Outbound and Length. If the router has kept tunnels
+	// that differ from it, it builds new ones.
 	Tunnels i2p.TunnelSpec
 	// Listed is how many of the inbound tunnels are for the Destination's LeaseSet, all if 0.
 	// Rhythm is the schedule seed, which must be the same at all its routers; see
@@ -94,7 +95,7 @@ func (c *Conn) notify(suspected bool) {
 	defer c.mu.Unlock()
 	for _, s := range c.sessions {
 		select {
-		case <-s.suspicions: // unread, and no longer true
+		case <-s.suspicions: // discard an unread, stale value
 		default:
 		}
 		s.suspicions <- suspected
@@ -133,7 +134,7 @@ func (c *Conn) run() {
 		s := c.sessions[number]
 		c.mu.Unlock()
 		if s != nil {
-			s.take(kind, body)
+			s.handleFrame(kind, body)
 		}
 	}
 	c.mu.Lock()
@@ -234,7 +235,7 @@ func (s *Session) open(ctx context.Context) error {
 		err = context.Cause(ctx)
 	}
 	select {
-	case r := <-s.opened: // and tunnels may have followed
+	case r := <-s.opened: // the reply may have arrived at the same time
 		return s.begin(r)
 	default:
 		return err
@@ -252,8 +253,8 @@ func (s *Session) begin(r openReply) (err error) {
 	return err
 }
 
-// take handles a frame from the router.
-func (s *Session) take(kind byte, body []byte) {
+// handleFrame handles a frame from the router.
+func (s *Session) handleFrame(kind byte, body []byte) {
 	switch kind {
 	case frameReceive:
 		switch {
@@ -331,16 +332,17 @@ func (s *Session) Router() i2p.Hash { return s.router }
 // CanSend reports whether the router has an outbound tunnel for the session.
 func (s *Session) CanSend() bool { return s.out.Load() > 0 }
 
-// Exact reports whether the router has applied Config.Tunnels. One of the first release uses the
-// greater length in both directions without variance, and does not change tunnels that it has kept.
+// Exact reports whether the router has applied Config.Tunnels. A router of the first release uses
+// the greater length in both directions, without variance, and does not change tunnels that it has
+// kept.
 func (s *Session) Exact() bool { return s.exact }
 
 // Resumed reports whether the router had kept the tunnels of an earlier session.
 func (s *Session) Resumed() bool { return s.resumed }
 
 // Doubts returns a channel that receives true when the router has been silent for much longer than
-// usual, and false when it responds again. Meanwhile messages should use other routers. Done is
-// closed if it stays silent.
+// usual, and false when it responds again. In between, messages should use other routers. Done is
+// closed if the router stays silent.
 func (s *Session) Doubts() <-chan bool { return s.suspicions }
 
 // Done returns a channel that is closed when the router is lost. Err then returns the reason.
@@ -358,7 +360,7 @@ func (s *Session) Err() error {
 
 // List changes how many tunnels are for the Destination's LeaseSet.
 func (s *Session) List(tunnels int) {
-	_ = s.conn.wire.write(frameList, s.number, []byte{byte(tunnels)}) // a new session repeats it
+	_ = s.conn.wire.write(frameList, s.number, []byte{byte(tunnels)}) // a new session sends the setting again
 }
 
 // Close flushes and closes the session. The router keeps the tunnels for a while.
@@ -375,7 +377,7 @@ func (s *Session) Configure(settings Settings) {
 	_ = s.conn.wire.writeJSON(frameSettings, s.number, settings.request())
 }
 
-// A clockReading is the router's time, and ours when it arrived.
+// A clockReading holds the router's time and the local time at which it was received.
 type clockReading struct{ theirs, ours time.Time }
 
 // Now returns the time by which the router dates its leases, or ours if it has not reported it.
@@ -386,7 +388,7 @@ func (s *Session) Now() time.Time {
 	return time.Now()
 }
 
-func (s *Session) ask(ctx context.Context, q request) (reply, error) {
+func (s *Session) roundTrip(ctx context.Context, q request) (reply, error) {
 	answer := make(chan reply, 1)
 	s.mu.Lock()
 	s.last++
@@ -428,19 +430,19 @@ func (s *Session) FindLeaseSet(ctx context.Context, remote i2p.Hash) (*i2p.Lease
 
 // FindSigned is like FindLeaseSet, but returns the router's answer unparsed and unverified.
 func (s *Session) FindSigned(ctx context.Context, remote i2p.Hash) ([]byte, error) {
-	r, err := s.ask(ctx, request{Method: methodFind, Hash: remote[:]})
+	r, err := s.roundTrip(ctx, request{Method: methodFind, Hash: remote[:]})
 	return r.LeaseSet, err
 }
 
 // PublishLeaseSet publishes a signed LeaseSet2, and returns nil once others find it.
 func (s *Session) PublishLeaseSet(ctx context.Context, signed []byte) error {
-	_, err := s.ask(ctx, request{Method: methodPublish, LeaseSet: signed})
+	_, err := s.roundTrip(ctx, request{Method: methodPublish, LeaseSet: signed})
 	return err
 }
 
 // FastTier returns the peers that the router would build tunnels through now.
 func (s *Session) FastTier(ctx context.Context) ([]i2p.Hash, error) {
-	r, err := s.ask(ctx, request{Method: methodFastTier})
+	r, err := s.roundTrip(ctx, request{Method: methodFastTier})
 	var peers []i2p.Hash
 	for _, b := range r.Peers {
 		if hash, err := parseHash(b); err == nil {
@@ -453,20 +455,20 @@ func (s *Session) FastTier(ctx context.Context) ([]i2p.Hash, error) {
 // BuildTunnel makes the router build a tunnel through given peers, in the order in which messages
 // pass them, and returns nil once it works.
 func (s *Session) BuildTunnel(ctx context.Context, hops []i2p.Hash, inbound bool) error {
-	_, err := s.ask(ctx, request{Method: methodBuild, Hops: hashes(hops), Inbound: inbound})
+	_, err := s.roundTrip(ctx, request{Method: methodBuild, Hops: hashes(hops), Inbound: inbound})
 	return err
 }
 
 // BuildNext is like BuildTunnel, for a Directed session. The router waits until it needs a tunnel,
 // and refuses hops that break its rules. It returns ErrNotNeeded after 30 s without need.
 func (s *Session) BuildNext(ctx context.Context, hops []i2p.Hash, inbound bool) error {
-	_, err := s.ask(ctx, request{Method: methodNext, Hops: hashes(hops), Inbound: inbound})
+	_, err := s.roundTrip(ctx, request{Method: methodNext, Hops: hashes(hops), Inbound: inbound})
 	return err
 }
 
 // Tunnels lists the Destination's tunnels at the router.
 func (s *Session) Tunnels(ctx context.Context) (in, out []Tunnel, err error) {
-	r, err := s.ask(ctx, request{Method: methodPool})
+	r, err := s.roundTrip(ctx, request{Method: methodPool})
 	return r.In, r.Out, err
 }
 

@@ -37,7 +37,7 @@ func isolatedRouter(t testing.TB) *router.Router {
 }
 
 func newServer(t testing.TB, r *router.Router) *Server {
-	s := &Server{Router: r, Log: slog.New(slog.DiscardHandler), pools: map[sessionName]*served{}}
+	s := &Server{Router: r, Log: slog.New(slog.DiscardHandler), pools: map[sessionName]*servedPool{}}
 	t.Cleanup(s.close)
 	return s
 }

@@ -58,8 +58,8 @@ const (
 	frameClock   = 'c' // Unix milliseconds 8, before each frameTunnels
 	frameRefused = 'f' // key 8 of a packet that the router had no room for
 
-	// Sent periodically by both sides, with session 0. The router's has its capacity to send 4 and
-	// to receive 4, in bytes per second; that of the first release is empty.
+	// Sent periodically by both sides, with session 0. The router's frame carries its send and
+	// receive capacities in bytes per second, 4 bytes each; in the first release it is empty.
 	frameAlive = '.'
 	// From the client with session 0, and back with the same body. Earlier versions of the router
 	// do not answer.
@@ -68,8 +68,8 @@ const (
 
 const (
 	maxFrame = 1 << 17
-	// queue limits the unwritten data, in bytes.
-	queue = 4 << 20
+	// maxQueued limits the unwritten data, in bytes.
+	maxQueued = 4 << 20
 	// aliveInterval is how often each side sends something. The first release closes a connection after
 	// one silent second.
 	aliveInterval = 250 * time.Millisecond
@@ -81,7 +81,7 @@ var (
 	ErrNotFound = i2p.ErrNotFound
 	// ErrNoTunnel means that the router has no outbound tunnel. It is temporary.
 	ErrNoTunnel = errors.New("the router has no tunnel")
-	// ErrNotNeeded is a result of Session.BuildNext.
+	// ErrNotNeeded is returned by Session.BuildNext if the router needs no tunnel.
 	ErrNotNeeded = tunnel.ErrNotNeeded
 	// ErrSilent means that nothing arrived for 5 to 10 s, depending on the round trip.
 	ErrSilent = errors.New("the other side of the link is silent")
@@ -92,8 +92,8 @@ var (
 // openRequest asks for tunnels of a Destination.
 type openRequest struct {
 	Version int
-	// Key fixes the order of peers, and with Program names the session: a client with the same ones
-	// gets the existing tunnels.
+	// Key fixes the order of peers. Together with Program it identifies the session: a client with
+	// the same values gets the existing tunnels.
 	Key               []byte
 	Program           uint64 `json:",omitempty"`
 	Inbound, Outbound int
@@ -127,7 +127,7 @@ func (s Settings) request() settingsRequest {
 type openReply struct {
 	Version int
 	Router  []byte
-	// Resumed means that the tunnels are those of an earlier connection.
+	// Resumed means that the tunnels were kept from an earlier connection.
 	Resumed bool
 	// Exact means that the router has applied openRequest.Tunnels.
 	Exact bool   `json:",omitempty"`
@@ -188,7 +188,7 @@ type wire struct {
 }
 
 func newWire(conn net.Conn) *wire {
-	w := &wire{conn: conn, out: coalesce.New(conn, queue)}
+	w := &wire{conn: conn, out: coalesce.New(conn, maxQueued)}
 	w.in = bufio.NewReaderSize(w, 64<<10)
 	w.timeout.Store(int64(liveness.MaxLossTimeout))
 	return w

@@ -11,8 +11,8 @@ import (
 	"github.com/onelease/onelease/i2p/router/tunnel"
 )
 
-// Local is a Destination's use of a router in this process. Its methods are those of a Session, and a
-// Server answers with them. Its tunnels do not outlive it.
+// Local is a Destination's use of a router in this process. It has the same methods as a Session,
+// and a Server uses it to answer requests. Its tunnels do not outlive it.
 type Local struct {
 	router *router.Router
 	pool   *router.Pool
@@ -77,25 +77,25 @@ func (l *Local) send(p Packet) error {
 	return ErrNoTunnel
 }
 
-// FindSigned is Session.FindSigned.
+// FindSigned is like Session.FindSigned.
 func (l *Local) FindSigned(ctx context.Context, remote i2p.Hash) ([]byte, error) {
 	return l.pool.FindSigned(ctx, remote)
 }
 
-// PublishLeaseSet is Session.PublishLeaseSet.
+// PublishLeaseSet is like Session.PublishLeaseSet.
 func (l *Local) PublishLeaseSet(ctx context.Context, signed []byte) error {
 	return l.pool.PublishLeaseSet(ctx, signed)
 }
 
-// FastTier is Session.FastTier.
+// FastTier is like Session.FastTier.
 func (l *Local) FastTier(context.Context) ([]i2p.Hash, error) { return l.router.FastTier(), nil }
 
-// BuildNext is Session.BuildNext.
+// BuildNext is like Session.BuildNext.
 func (l *Local) BuildNext(ctx context.Context, hops []i2p.Hash, inbound bool) error {
 	return l.pool.Offer(ctx, hops, inbound)
 }
 
-// Tunnels is Session.Tunnels.
+// Tunnels is like Session.Tunnels.
 func (l *Local) Tunnels(context.Context) (in, out []Tunnel, err error) {
 	inbound, outbound := l.pool.Tunnels()
 	for _, t := range inbound {
@@ -107,13 +107,13 @@ func (l *Local) Tunnels(context.Context) (in, out []Tunnel, err error) {
 	return in, out, nil
 }
 
-// Doubts never receives.
+// Doubts returns nil: a router in this process is never suspected.
 func (l *Local) Doubts() <-chan bool { return nil }
 
-// Done is closed by Close.
+// Done returns a channel that is closed by Close.
 func (l *Local) Done() <-chan struct{} { return l.ctx.Done() }
 
-// Err is nil until Close.
+// Err returns nil until Close is called.
 func (l *Local) Err() error { return context.Cause(l.ctx) }
 
 // Close destroys the tunnels.

@@ -7,7 +7,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A Packet is an encrypted message for a remote's inbound tunnel.
+// A Packet is an encrypted message for a peer's inbound tunnel.
 type Packet struct {
 	To i2p.Lease
 	// Flow keeps packets in order: those with the same value take the same outbound tunnel.
@@ -31,8 +31,8 @@ func (s *Session) Send(to i2p.Lease, key uint64, garlic []byte) error {
 	return s.SendPacket(Packet{To: to, Flow: key, Garlic: garlic})
 }
 
-// SendPacket queues a packet for the router. It does not block, and does not keep p.Garlic. After an
-// error no status follows.
+// SendPacket queues a packet for the router. It does not block, and does not retain p.Garlic. If it
+// returns an error, Config.Status is not called.
 func (s *Session) SendPacket(p Packet) error {
 	if !s.CanSend() {
 		return ErrNoTunnel
@@ -53,7 +53,7 @@ func (s *Session) SendPacket(p Packet) error {
 	}
 	err := s.conn.wire.write(frameSend, s.number, head[optionsHead:], p.Garlic)
 	if err == nil && p.ID != 0 && s.config.Status != nil {
-		s.config.Status(p.ID, nil) // an earlier router reports nothing
+		s.config.Status(p.ID, nil) // routers of the first release report no status
 	}
 	return err
 }

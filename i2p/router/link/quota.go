@@ -13,12 +13,14 @@ import (
 const (
 	maxTunnels  = i2p.MaxLeases // in each direction
 	maxSiblings = 256
-	// maxPoolTunnels is how many a session may have when it asks for one through given peers.
+	// maxPoolTunnels is the number of tunnels at which a session's requests to build through given
+	// peers are refused.
 	maxPoolTunnels = 4 * maxTunnels
 	// maxSessions bounds the Destinations of one connection, and maxPools those of the router.
 	maxSessions = 10_000
 	maxPools    = 2 * maxSessions
-	// maxEndedPools bounds the tunnel pools that are kept for sessions that their client has ended.
+	// maxEndedPools bounds the tunnel pools that are kept for sessions that their client has
+	// closed.
 	maxEndedPools = 64
 	// maxHeld bounds the bytes that are kept for an absent client, and maxHeldTotal those for all.
 	maxHeld      = 2 << 20

@@ -18,12 +18,12 @@ func (s *Server) handleRequest(ctx context.Context, c *client, body []byte) erro
 		return err
 	}
 	select {
-	case c.asked <- struct{}{}:
+	case c.pending <- struct{}{}:
 	default:
 		return c.wire.writeJSON(frameReply, c.number, reply{ID: q.ID, Error: "too many questions are open"})
 	}
 	go func() {
-		defer func() { <-c.asked }()
+		defer func() { <-c.pending }()
 		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 		defer cancel()
 		_ = c.wire.writeJSON(frameReply, c.number, s.answer(ctx, c.served, q))
@@ -31,7 +31,7 @@ func (s *Server) handleRequest(ctx context.Context, c *client, body []byte) erro
 	return nil
 }
 
-func (s *Server) answer(ctx context.Context, d *served, q request) reply {
+func (s *Server) answer(ctx context.Context, d *servedPool, q request) reply {
 	r := reply{ID: q.ID}
 	var err error
 	switch q.Method {
@@ -55,7 +55,7 @@ func (s *Server) answer(ctx context.Context, d *served, q request) reply {
 	return r
 }
 
-func (s *Server) findLeaseSet(ctx context.Context, d *served, hash []byte) ([]byte, error) {
+func (s *Server) findLeaseSet(ctx context.Context, d *servedPool, hash []byte) ([]byte, error) {
 	remote, err := parseHash(hash)
 	if err != nil {
 		return nil, err
@@ -63,7 +63,7 @@ func (s *Server) findLeaseSet(ctx context.Context, d *served, hash []byte) ([]by
 	return d.pool.FindSigned(ctx, remote)
 }
 
-func (s *Server) build(ctx context.Context, d *served, q request) error {
+func (s *Server) build(ctx context.Context, d *servedPool, q request) error {
 	if len(q.Hops) == 0 || len(q.Hops) > i2p.MaxTunnelLength {
 		return fmt.Errorf("tunnel of %d hops, want 1 to %d: %w", len(q.Hops), i2p.MaxTunnelLength, i2p.ErrInvalid)
 	}

@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	// kept is how long a Destination's tunnels outlive its client: one lease lifetime.
-	kept           = 10 * time.Minute
+	// poolRetention is how long a Destination's tunnels outlive its client: one lease lifetime.
+	poolRetention  = 10 * time.Minute
 	requestTimeout = time.Minute
 )
 
@@ -35,9 +35,9 @@ type Server struct {
 	held                          atomic.Int64 // bytes, for all absent clients
 	slow, absent, unsent, invalid atomic.Uint64
 
-	mu    sync.Mutex // taken before that of a served
-	pools map[sessionName]*served
-	ended []*served // closed by their clients, oldest first
+	mu    sync.Mutex // acquired before servedPool.mu
+	pools map[sessionName]*servedPool
+	ended []*servedPool // closed by their clients, oldest first
 }
 
 // Drops returns the number of dropped messages by reason: "client_slow" and "client_absent" for
@@ -56,8 +56,8 @@ type sessionName struct {
 	program uint64
 }
 
-// served is a Destination's part of the router, with or without a client.
-type served struct {
+// A servedPool is a Destination's part of the router, with or without a client.
+type servedPool struct {
 	*Local
 	server *Server
 	name   sessionName
@@ -66,7 +66,7 @@ type served struct {
 
 	mu     sync.Mutex
 	client *client // nil while disconnected
-	fence  []byte  // the highest of its clients'
+	fence  []byte  // the highest fencing token of its clients
 	held   [][]byte
 	size   int
 	expiry *time.Timer
@@ -78,8 +78,8 @@ type client struct {
 	wire          *wire
 	number        uint32
 	fence         []byte
-	served        *served
-	asked         chan struct{} // holds one element per open request
+	served        *servedPool
+	pending       chan struct{} // holds one element per open request
 	outbound      int           // outbound tunnels last reported
 	reportPending atomic.Bool   // the last report did not fit into the queue
 }
@@ -96,7 +96,7 @@ func Serve(ctx context.Context, ln net.Listener, r *router.Router, log *slog.Log
 
 // Serve accepts connections until ctx is canceled, and then closes all tunnels. It is called once.
 func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
-	s.pools = map[sessionName]*served{}
+	s.pools = map[sessionName]*servedPool{}
 	defer s.close()
 	return accept.Each(ctx, accept.Patient(ln, s.log()), "accept clients of the router", s.serve)
 }
@@ -122,7 +122,7 @@ func (s *Server) serve(ctx context.Context, conn net.Conn) {
 	defer close(done)
 	go w.beat(done, s.capacity)
 	clients := map[uint32]*client{}
-	err := s.talk(ctx, w, clients)
+	err := s.readLoop(ctx, w, clients)
 	for _, c := range clients {
 		c.served.leave(c)
 	}
@@ -154,7 +154,7 @@ func (s *Server) open(w *wire, number uint32, body []byte) *client {
 		return refuse(err)
 	}
 	reply.Resumed, reply.Exact = resumed, q.Tunnels == d.spec
-	c := &client{wire: w, number: number, fence: q.Fence, served: d, asked: make(chan struct{}, maxRequests)}
+	c := &client{wire: w, number: number, fence: q.Fence, served: d, pending: make(chan struct{}, maxRequests)}
 	self := s.Router.Hash()
 	reply.Router = self[:]
 	_ = w.writeJSON(frameOpened, number, reply) // if the connection is closed, the client leaves next
@@ -166,10 +166,10 @@ func (s *Server) open(w *wire, number uint32, body []byte) *client {
 
 // find returns the Destination's part of the router, a new one if there is none with the requested
 // tunnels.
-func (s *Server) find(q openRequest) (d *served, resumed bool, err error) {
+func (s *Server) find(q openRequest) (d *servedPool, resumed bool, err error) {
 	name := sessionName{[32]byte(q.Key), q.Program}
 	spec := q.spec()
-	settings, _ := q.settings() // they were checked
+	settings, _ := q.settings() // already validated by check
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch old := s.pools[name]; {
@@ -179,18 +179,18 @@ func (s *Server) find(q openRequest) (d *served, resumed bool, err error) {
 	case !old.admit(q.Fence):
 		return nil, false, ErrTakenOver
 	case q.Length == 0 || old.spec == spec:
-		s.ended = slices.DeleteFunc(s.ended, func(d *served) bool { return d == old })
+		s.ended = slices.DeleteFunc(s.ended, func(d *servedPool) bool { return d == old })
 		old.Configure(settings)
 		return old, true, nil
 	default:
 		s.forgetLocked(old)
 	}
-	d = &served{server: s, name: name, spec: spec, fence: q.Fence}
-	d.mu.Lock() // the pool's functions wait for d.pool
+	d = &servedPool{server: s, name: name, spec: spec, fence: q.Fence}
+	d.mu.Lock() // the pool's callbacks must wait until d.pool is set
 	defer d.mu.Unlock()
 	d.Local = OpenLocal(s.Router, Config{
 		Key: name.key, Tunnels: spec, Listed: q.Listed, Rhythm: q.Rhythm, Directed: q.Directed, Siblings: settings.Siblings,
-		ReceiveFrom: d.receive, Changed: func([]i2p.Lease) { d.tell() },
+		ReceiveFrom: d.receive, Changed: func([]i2p.Lease) { d.reportTunnels() },
 	})
 	s.pools[name] = d
 	return d, false, nil
@@ -208,11 +208,11 @@ func (s *Server) end(c *client) {
 	}
 }
 
-func (s *Server) forgetLocked(d *served) {
+func (s *Server) forgetLocked(d *servedPool) {
 	if s.pools[d.name] == d {
 		delete(s.pools, d.name)
 	}
-	s.ended = slices.DeleteFunc(s.ended, func(other *served) bool { return other == d })
+	s.ended = slices.DeleteFunc(s.ended, func(other *servedPool) bool { return other == d })
 	d.mu.Lock()
 	d.closed = true
 	d.setClientLocked(nil)
@@ -220,9 +220,9 @@ func (s *Server) forgetLocked(d *served) {
 	d.Close()
 }
 
-// admit locks out all clients with an earlier fencing token, and reports whether fence is not such a
-// token itself.
-func (d *served) admit(fence []byte) bool {
+// admit reports whether fence is at least the current fencing token. If so, it locks out all
+// clients with an earlier one.
+func (d *servedPool) admit(fence []byte) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if bytes.Compare(fence, d.fence) < 0 {
@@ -233,7 +233,7 @@ func (d *served) admit(fence []byte) bool {
 }
 
 // join attaches a client to d, unless a later one already has. An earlier client is disconnected.
-func (d *served) join(c *client) bool {
+func (d *servedPool) join(c *client) bool {
 	d.mu.Lock()
 	if d.closed || !bytes.Equal(c.fence, d.fence) {
 		d.mu.Unlock()
@@ -242,13 +242,13 @@ func (d *served) join(c *client) bool {
 	}
 	d.setClientLocked(c)
 	d.mu.Unlock()
-	d.tell()
+	d.reportTunnels()
 	return true
 }
 
 // setClientLocked disconnects the current client, and passes the held messages to c, which may be
 // nil.
-func (d *served) setClientLocked(c *client) {
+func (d *servedPool) setClientLocked(c *client) {
 	if d.expiry != nil {
 		d.expiry.Stop()
 	}
@@ -266,21 +266,21 @@ func (d *served) setClientLocked(c *client) {
 }
 
 // serves reports whether c is the client, and is not locked out.
-func (d *served) serves(c *client) bool {
+func (d *servedPool) serves(c *client) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.client == c && bytes.Equal(c.fence, d.fence)
 }
 
 // leave keeps the tunnels for the next client, and reports whether c was the current one.
-func (d *served) leave(c *client) bool {
+func (d *servedPool) leave(c *client) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.client != c {
 		return false
 	}
 	d.client = nil
-	d.expiry = time.AfterFunc(kept, func() {
+	d.expiry = time.AfterFunc(poolRetention, func() {
 		d.server.mu.Lock()
 		defer d.server.mu.Unlock()
 		d.server.forgetLocked(d)
@@ -288,7 +288,7 @@ func (d *served) leave(c *client) bool {
 	return true
 }
 
-func (d *served) receive(tunnel uint32, garlic []byte) {
+func (d *servedPool) receive(tunnel uint32, garlic []byte) {
 	head := binary.BigEndian.AppendUint32(nil, tunnel)
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -306,8 +306,8 @@ func (d *served) receive(tunnel uint32, garlic []byte) {
 	}
 }
 
-// tell reports the state of its tunnels to the client.
-func (d *served) tell() {
+// reportTunnels reports the state of the tunnels to the client.
+func (d *servedPool) reportTunnels() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.client == nil {
@@ -322,8 +322,8 @@ func (d *served) tell() {
 	d.client.reportPending.Store(!d.client.write(frameTunnels, b))
 }
 
-// talk serves the clients on a connection until it closes.
-func (s *Server) talk(ctx context.Context, w *wire, clients map[uint32]*client) error {
+// readLoop serves the clients on a connection until it closes.
+func (s *Server) readLoop(ctx context.Context, w *wire, clients map[uint32]*client) error {
 	for {
 		kind, number, body, err := w.read()
 		if err != nil {
@@ -333,21 +333,21 @@ func (s *Server) talk(ctx context.Context, w *wire, clients map[uint32]*client) 
 		switch {
 		case kind == frameAlive:
 			for _, c := range clients {
-				c.follow()
+				c.pollOutbound()
 			}
 		case kind == framePing:
-			_ = w.write(framePing, 0, body) // a client that is too slow suspects us
+			_ = w.write(framePing, 0, body) // on failure, the slow client will suspect the router
 		case kind == frameOpen && len(clients) >= maxSessions:
 			_ = w.writeJSON(frameOpened, number, openReply{Version: version, Error: errTooManySessions.Error()})
 		case kind == frameOpen && c == nil:
 			if c := s.open(w, number, body); c != nil {
 				clients[number] = c
 			}
-		case c == nil: // it is closed, or was refused
+		case c == nil: // the session is closed, or was refused
 		case kind == frameEnd:
 			s.end(c)
 			delete(clients, number)
-		case !c.served.serves(c): // it may have sent more before it was notified
+		case !c.served.serves(c): // a replaced client may have sent more frames before it was notified
 		case kind == frameSend || kind == frameSendVia:
 			c.send(kind, body)
 		case kind == frameSettings:
@@ -364,11 +364,12 @@ func (s *Server) talk(ctx context.Context, w *wire, clients map[uint32]*client) 
 	}
 }
 
-// follow reports changes of outbound tunnels, since the router's Changed covers only inbound ones.
-func (c *client) follow() {
+// pollOutbound reports changes of outbound tunnels, since the router's Changed callback covers only
+// inbound ones.
+func (c *client) pollOutbound() {
 	if _, out := c.served.pool.Tunnels(); len(out) != c.outbound || c.reportPending.Load() {
 		c.outbound = len(out)
-		c.served.tell()
+		c.served.reportTunnels()
 	}
 }
 

@@ -22,7 +22,7 @@ const (
 	minTimeout    = 1600 * time.Millisecond
 	maxTimeout    = 6 * time.Second
 	timeoutJitter = 200 * time.Millisecond
-	// With nobody left to ask, a reply is awaited for lateFactor times its timeout.
+	// When no floodfill is left to ask, a reply is awaited for lateFactor times its timeout.
 	lateFactor = 3
 
 	// maxAsked is the number of floodfills that one lookup or store tries.
@@ -34,7 +34,7 @@ var (
 	ErrNotFound = i2p.ErrNotFound
 	// ErrNoAnswer means that no floodfill answered in time.
 	ErrNoAnswer = errors.New("no floodfill answers")
-	// ErrNoFloodfill means that none is known.
+	// ErrNoFloodfill means that no floodfill is known.
 	ErrNoFloodfill = errors.New("no floodfill is known")
 )
 
@@ -48,11 +48,11 @@ type Route struct {
 	Reachable func(*i2p.RouterInfo) bool
 }
 
-// send encrypts what goes through a tunnel for the floodfill, so that the tunnel's
-// endpoint learns nothing.
-func (way Route) send(to *i2p.RouterInfo, m i2np.Message) error {
-	if way.Tunnel == 0 {
-		return way.Send(to, m)
+// send sends m to a floodfill. A message that goes through a tunnel is encrypted for the floodfill,
+// so that the tunnel's endpoint learns nothing.
+func (route Route) send(to *i2p.RouterInfo, m i2np.Message) error {
+	if route.Tunnel == 0 {
+		return route.Send(to, m)
 	}
 	key, ok := to.Identity.EncryptionKey()
 	if !ok {
@@ -62,7 +62,7 @@ func (way Route) send(to *i2p.RouterInfo, m i2np.Message) error {
 	if err != nil {
 		return err
 	}
-	return way.Send(to, sealed)
+	return route.Send(to, sealed)
 }
 
 // A Client looks up and stores entries at floodfills. It records the routers it learns, and which
@@ -126,7 +126,7 @@ type exchange struct {
 type query struct {
 	to       *i2p.RouterInfo
 	key      i2p.Hash
-	way      Route
+	route    Route
 	inClear  bool // the floodfill may reply without encryption
 	sent     time.Time
 	timeout  time.Duration
@@ -138,7 +138,7 @@ type query struct {
 type reply struct {
 	i2np.Message
 	query *query
-	// attributed is false for an unencrypted reply that may be from anybody.
+	// attributed is false for an unencrypted reply, whose sender cannot be verified.
 	attributed bool
 }
 
@@ -162,21 +162,21 @@ func (c *Client) newExchange() *exchange {
 	return &exchange{Client: c, replies: make(chan reply, replyQueue)}
 }
 
-func (x *exchange) newQuery(to *i2p.RouterInfo, key i2p.Hash, way Route) *query {
+func (x *exchange) newQuery(to *i2p.RouterInfo, key i2p.Hash, route Route) *query {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return &query{
-		to: to, key: key, way: way, inClear: way.Tunnel == 0 || way.Gateway == to.Hash(), replies: x.replies, sent: time.Now(),
+		to: to, key: key, route: route, inClear: route.Tunnel == 0 || route.Gateway == to.Hash(), replies: x.replies, sent: time.Now(),
 		timeout: min(max(x.rtt.Timeout(minTimeout), minTimeout), maxTimeout) + mathrand.N(timeoutJitter),
 	}
 }
 
 // sendLookup sends l, with a reply key of its own if the reply comes through a tunnel.
-func (x *exchange) sendLookup(to *i2p.RouterInfo, l i2np.DatabaseLookup, way Route) (*query, error) {
-	q := x.newQuery(to, l.Key, way)
-	l.Gateway, l.Tunnel = way.Gateway, way.Tunnel
+func (x *exchange) sendLookup(to *i2p.RouterInfo, l i2np.DatabaseLookup, route Route) (*query, error) {
+	q := x.newQuery(to, l.Key, route)
+	l.Gateway, l.Tunnel = route.Gateway, route.Tunnel
 	forgetKey := func() {}
-	if way.Tunnel != 0 {
+	if route.Tunnel != 0 {
 		l.Reply = &i2np.ReplyKey{}
 		rand.Read(l.Reply.Key[:])
 		rand.Read(l.Reply.Tag[:])
@@ -202,9 +202,9 @@ func (x *exchange) sendLookup(to *i2p.RouterInfo, l i2np.DatabaseLookup, way Rou
 }
 
 // sendStore sends s with a token for the acknowledgement.
-func (x *exchange) sendStore(to *i2p.RouterInfo, s i2np.DatabaseStore, way Route) (*query, error) {
-	q := x.newQuery(to, s.Key, way)
-	s.Token, s.Gateway, s.Tunnel = i2np.RandomID(), way.Gateway, way.Tunnel
+func (x *exchange) sendStore(to *i2p.RouterInfo, s i2np.DatabaseStore, route Route) (*query, error) {
+	q := x.newQuery(to, s.Key, route)
+	s.Token, s.Gateway, s.Tunnel = i2np.RandomID(), route.Gateway, route.Tunnel
 	x.mu.Lock()
 	x.waiting[s.Token] = q
 	x.mu.Unlock()
@@ -217,7 +217,7 @@ func (x *exchange) sendStore(to *i2p.RouterInfo, s i2np.DatabaseStore, way Route
 }
 
 func (x *exchange) send(q *query, m i2np.Message) error {
-	if err := q.way.send(q.to, m); err != nil {
+	if err := q.route.send(q.to, m); err != nil {
 		q.cancel()
 		return err
 	}

@@ -23,7 +23,7 @@ func eligibleFloodfill(ri *i2p.RouterInfo, a traits.Addresses) bool {
 	return a.Transports&traits.IPv4 != 0 && !strings.ContainsAny(ri.Options["caps"], "UH") && traits.VersionAtLeast(ri, 0, 9, 62)
 }
 
-// RoutingKey is where key lies among the floodfills on the day of t (UTC).
+// RoutingKey returns the position of key among the floodfills on the day of t (UTC).
 func RoutingKey(key i2p.Hash, t time.Time) i2p.Hash {
 	return sha256.Sum256(t.UTC().AppendFormat(key[:len(key):len(key)], "20060102"))
 }
@@ -53,7 +53,7 @@ func (db *Database) Floodfills(key i2p.Hash, except map[i2p.Hash]bool) []*i2p.Ro
 	return all
 }
 
-// A record is our experience with a floodfill.
+// A record tracks how a floodfill has responded to us.
 type record struct {
 	answered  time.Time
 	failures  int       // consecutive timeouts
@@ -102,7 +102,7 @@ func (db *Database) maintainFork() {
 	db.parent.mu.RLock()
 	defer db.parent.mu.RUnlock()
 	for _, e := range db.parent.floodfills {
-		// The record is not copied: a floodfill decides whether it answers the router.
+		// The record is not copied, because a floodfill controls whether it answers the router.
 		_ = db.insert(entry{Addresses: e.Addresses, info: e.info, eligible: e.eligible}) // may be known already
 	}
 }
@@ -122,8 +122,8 @@ type selection struct {
 	target i2p.Hash
 	store  bool
 	used   map[i2p.Hash]bool
-	// networks are those of the used floodfills. Only one floodfill per network is used, so that
-	// one operator cannot occupy all places around a key.
+	// networks counts the networks of the used floodfills. Only one floodfill per network is used,
+	// so that one operator cannot occupy all positions around a key.
 	networks traits.Census
 	// named are floodfills that replies pointed to, including those that db had no room for.
 	named map[i2p.Hash]*entry
@@ -156,14 +156,15 @@ func (s *selection) available(e *entry) bool {
 }
 
 // next returns the closest unused floodfill of the best standing, or nil.
-func (s *selection) next(way Route) *i2p.RouterInfo {
+func (s *selection) next(route Route) *i2p.RouterInfo {
 	if s.db.parent != nil && len(s.used) == 0 {
 		s.db.maintainFork()
 	}
 	now := s.db.config.Now()
 	s.db.mu.RLock()
 	defer s.db.mu.RUnlock()
-	// A lost store counts against the whole network, or its next identity would lose the next one.
+	// A lost store counts against the floodfill's whole network. Otherwise its operator could drop
+	// each store with a new identity.
 	losing := traits.Census{}
 	if s.store {
 		for _, e := range s.db.floodfills {
@@ -176,7 +177,7 @@ func (s *selection) next(way Route) *i2p.RouterInfo {
 	var bestStanding standing
 	consider := func(hash i2p.Hash, e *entry) {
 		closer := best == nil || compareDistance(s.target, hash, best.Hash()) < 0
-		if !closer && bestStanding == good || !s.available(e) || way.Reachable != nil && !way.Reachable(e.info) {
+		if !closer && bestStanding == good || !s.available(e) || route.Reachable != nil && !route.Reachable(e.info) {
 			return
 		}
 		if st := s.standing(e, losing, now); best == nil || st < bestStanding || st == bestStanding && closer {
@@ -204,7 +205,7 @@ func (s *selection) standing(e *entry, losing traits.Census, now time.Time) stan
 	case s.store && (e.losesStores(now) || losing.Max(e.Addresses) > 0 || s.db.networks.Crowded(e.Addresses)):
 		return suspect
 	case s.named[e.info.Hash()] != nil && e.failures < manyFailures:
-		return good // another floodfill believes that it is running
+		return good // another floodfill reports that it is running
 	case e.failures > 0 && now.Sub(e.failed).Abs() < failurePenalty<<min(e.failures-1, maxDoublings), e.age(now) > maxAge:
 		return suspect
 	}

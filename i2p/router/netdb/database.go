@@ -39,8 +39,8 @@ const (
 	// maxPerNetwork and maxUnaddressed keep one operator from filling the database.
 	maxPerNetwork  = 16
 	maxUnaddressed = 2500
-	// Nothing expires in a database of fewRouters or fewer.
-	fewRouters = 90
+	// Nothing expires in a database of minRouters or fewer.
+	minRouters = 90
 	// Expiry leaves the newest floodfillFloor floodfills, and the newest routerFloor other routers
 	// that have an address.
 	floodfillFloor = 100
@@ -94,7 +94,8 @@ type entry struct {
 	record
 }
 
-// age is the time since the router was last known to run. A date in the future counts as old.
+// age returns the time since the router was last known to be running. A date in the future counts
+// as old.
 func (e *entry) age(now time.Time) time.Duration {
 	age := now.Sub(e.info.Published).Abs()
 	if !e.answered.IsZero() {
@@ -124,8 +125,8 @@ func (db *Database) Fork() *Database {
 	return fork
 }
 
-// Add stores a RouterInfo if it is of this network, correctly signed, current, newer than the
-// stored one, and within the limit of its address range.
+// Add stores a RouterInfo if it belongs to this network, is correctly signed, current and newer
+// than the stored one, and its address range is below the limit.
 func (db *Database) Add(ri *i2p.RouterInfo) error {
 	if err := db.check(ri, false); err != nil {
 		return err
@@ -284,10 +285,10 @@ func (db *Database) expiring(now time.Time) (old []*i2p.RouterInfo) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
 	db.expired = now
-	if len(db.routers) <= fewRouters {
+	if len(db.routers) <= minRouters {
 		return nil
 	}
-	limit := minAge + (maxAge-minAge)*fewRouters/time.Duration(len(db.routers))
+	limit := minAge + (maxAge-minAge)*minRouters/time.Duration(len(db.routers))
 	newestFirst := slices.SortedFunc(maps.Values(db.routers), func(a, b *entry) int { return cmp.Compare(a.age(now), b.age(now)) })
 	floodfills, others := 0, 0
 	for _, e := range newestFirst {

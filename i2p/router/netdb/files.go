@@ -36,7 +36,7 @@ func (db *Database) Save(path string) error {
 // such files or a stock router's netDb, at any depth. It returns how many were new and valid. Other
 // files are skipped; a missing path is an error.
 func (db *Database) Load(path string) (int, error) {
-	taken := 0
+	added := 0
 	err := filepath.WalkDir(path, func(name string, entry fs.DirEntry, err error) error {
 		if err != nil {
 			if name == path {
@@ -53,13 +53,13 @@ func (db *Database) Load(path string) (int, error) {
 		} else if err != nil {
 			return err
 		}
-		taken += db.loadFile(b)
+		added += db.loadFile(b)
 		return nil
 	})
 	if err != nil {
-		return taken, fmt.Errorf("load the netDB: %w", err)
+		return added, fmt.Errorf("load the netDB: %w", err)
 	}
-	return taken, nil
+	return added, nil
 }
 
 // CheckFile returns an error if path is a file, and not one that Load can read.
@@ -86,16 +86,16 @@ func (db *Database) loadFile(b []byte) int {
 	if !many {
 		return db.addBytes(b)
 	}
-	taken := 0
+	added := 0
 	for len(list) >= 2 {
 		size := int(binary.BigEndian.Uint16(list))
 		if list = list[2:]; len(list) < size {
 			break
 		}
-		taken += db.addBytes(list[:size])
+		added += db.addBytes(list[:size])
 		list = list[size:]
 	}
-	return taken
+	return added
 }
 
 func (db *Database) addBytes(b []byte) int {

@@ -26,8 +26,8 @@ type stored struct {
 	expires   time.Time
 }
 
-// copies is the number of other floodfills that a new entry is flooded to.
-const copies = 3
+// floodFanout is the number of other floodfills that a new entry is flooded to.
+const floodFanout = 3
 
 // NewFloodfill returns a floodfill that stores RouterInfos in db.
 func NewFloodfill(db *Database, send func(to i2p.Hash, tunnel uint32, m i2np.Message)) *Floodfill {
@@ -58,7 +58,7 @@ func (f *Floodfill) store(s i2np.DatabaseStore) {
 	f.send(s.Gateway, s.Tunnel, i2np.New(i2np.TypeDeliveryStatus, i2np.DeliveryStatus{ID: s.Token, At: time.Now()}.Body()))
 	s.Token = 0
 	near := f.db.Floodfills(s.Key, nil)
-	for _, other := range near[:min(len(near), copies)] {
+	for _, other := range near[:min(len(near), floodFanout)] {
 		f.send(other.Hash(), 0, i2np.New(i2np.TypeDatabaseStore, s.Body()))
 	}
 }
@@ -86,7 +86,7 @@ func (f *Floodfill) keep(s i2np.DatabaseStore) bool {
 }
 
 func (f *Floodfill) answer(l i2np.DatabaseLookup) {
-	m := i2np.New(i2np.TypeSearchReply, i2np.SearchReply{Key: l.Key, Peers: f.name(l), From: f.db.config.Self}.Body())
+	m := i2np.New(i2np.TypeSearchReply, i2np.SearchReply{Key: l.Key, Peers: f.referrals(l), From: f.db.config.Self}.Body())
 	if s, ok := f.find(l); ok {
 		m = i2np.New(i2np.TypeDatabaseStore, s.Body())
 	}
@@ -112,8 +112,9 @@ func (f *Floodfill) find(l i2np.DatabaseLookup) (i2np.DatabaseStore, bool) {
 	return i2np.DatabaseStore{Key: l.Key, Type: i2p.StoreLeaseSet2, Data: s.data}, true
 }
 
-// name returns routers that may know more: closer floodfills, or non-floodfills for an exploration.
-func (f *Floodfill) name(l i2np.DatabaseLookup) []i2p.Hash {
+// referrals returns routers that may know more: closer floodfills, or non-floodfills for an
+// exploration.
+func (f *Floodfill) referrals(l i2np.DatabaseLookup) []i2p.Hash {
 	except := map[i2p.Hash]bool{l.Gateway: true}
 	for _, hash := range l.Excluded {
 		except[hash] = true
@@ -124,7 +125,7 @@ func (f *Floodfill) name(l i2np.DatabaseLookup) []i2p.Hash {
 	}
 	var names []i2p.Hash
 	for _, ri := range known {
-		if hash := ri.Hash(); len(names) < copies && !except[hash] && (l.Kind != i2np.LookupExploration || !IsFloodfill(ri)) {
+		if hash := ri.Hash(); len(names) < floodFanout && !except[hash] && (l.Kind != i2np.LookupExploration || !IsFloodfill(ri)) {
 			names = append(names, hash)
 		}
 	}

@@ -292,7 +292,7 @@ func (l *lookup) follow(q *query, named []i2p.Hash) {
 		if len(fetches) == maxNamed || slices.ContainsFunc(l.queries, func(q *query) bool { return q.key == router && (q.answered || time.Now().Before(q.due())) }) {
 			continue
 		}
-		if fetch, err := l.sendLookup(q.to, i2np.DatabaseLookup{Key: router, Kind: i2np.LookupRouterInfo}, q.way); err == nil {
+		if fetch, err := l.sendLookup(q.to, i2np.DatabaseLookup{Key: router, Kind: i2np.LookupRouterInfo}, q.route); err == nil {
 			fetches = append(fetches, fetch)
 		}
 	}

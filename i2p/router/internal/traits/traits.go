@@ -1,5 +1,5 @@
-// Package traits extracts from a RouterInfo what the selection of hops and floodfills depends on.
-// Everything here is the router's own claim.
+// Package traits extracts the properties of a RouterInfo that the selection of hops and floodfills
+// depends on. All of them are the router's own unverified claims.
 package traits
 
 import (
@@ -103,14 +103,14 @@ func (c Census) Crowded(a Addresses) bool { return c.Max(a) >= crowdSize }
 // VersionAtLeast reports whether ri has the given version, such as 0, 9, 57, or a later one.
 func VersionAtLeast(ri *i2p.RouterInfo, want ...int) bool {
 	version := ri.Options["router.version"]
-	for _, least := range want {
+	for _, wanted := range want {
 		part, rest, _ := strings.Cut(version, ".")
 		n, err := strconv.Atoi(cmp.Or(part, "0"))
 		if err != nil {
 			return false
 		}
-		if n != least {
-			return n > least
+		if n != wanted {
+			return n > wanted
 		}
 		version = rest
 	}
