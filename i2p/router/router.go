@@ -227,7 +227,7 @@ func (r *Router) handle(from i2p.Hash, m i2np.Message) {
 	cloves, err := i2np.OpenForRouter(r.keys.router.Encryption, m.Body)
 	if err != nil {
 		r.counters.unreadable.Add(1)
-		r.log.Debug("garlic that can't be read", "peer", from, "err", err)
+		r.log.Debug("cannot decrypt garlic message", "peer", from, "err", err)
 		return
 	}
 	for _, c := range cloves {
@@ -245,7 +245,7 @@ func (r *Router) sendTo(to i2p.Hash, number uint32, m i2np.Message) {
 		m = tunnel.GatewayMessage(number, m)
 	}
 	if err := (*tunnelRouter)(r).Send(to, m); err != nil {
-		r.log.Debug("an answer was not sent", "router", to, "err", err)
+		r.log.Debug("cannot send reply", "router", to, "err", err)
 	}
 }
 

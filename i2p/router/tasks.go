@@ -86,7 +86,7 @@ func (r *Router) publish() {
 		}
 		pause = min(pause<<min(failures, 3), maxPublishRetryDelay)
 		if failures++; failures == 1 && r.ctx.Err() == nil {
-			r.log.Warn("cannot publish the router's RouterInfo: retrying", "err", err)
+			r.log.Warn("cannot publish RouterInfo; retrying", "err", err)
 		}
 	}
 }

@@ -188,7 +188,7 @@ func (r *Router) reachabilityChanged() {
 	})
 	if moved {
 		// SSU2 sessions migrate and hide the outage from the monitor, but TCP connections are dead.
-		r.log.Info("the router's external address changed: reconnecting")
+		r.log.Info("external address changed; reconnecting")
 		r.tcp.Reset()
 		r.endOutage()
 	}

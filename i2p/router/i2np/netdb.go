@@ -98,11 +98,11 @@ func (s DatabaseStore) RouterInfo() (*i2p.RouterInfo, error) {
 	}
 	raw, err := io.ReadAll(io.LimitReader(z, i2p.MaxRouterInfo+1))
 	if err != nil || len(raw) > i2p.MaxRouterInfo {
-		return nil, fmt.Errorf("stored RouterInfo of more than %d bytes, or cut off: %w", i2p.MaxRouterInfo, i2p.ErrInvalid)
+		return nil, fmt.Errorf("stored RouterInfo is larger than %d bytes or truncated: %w", i2p.MaxRouterInfo, i2p.ErrInvalid)
 	}
 	ri, err := i2p.ParseRouterInfo(raw)
 	if err == nil && ri.Hash() != s.Key {
-		err = fmt.Errorf("RouterInfo of another router than the key's: %w", i2p.ErrInvalid)
+		err = fmt.Errorf("RouterInfo does not match its key: %w", i2p.ErrInvalid)
 	}
 	return ri, err
 }

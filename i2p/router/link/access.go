@@ -54,12 +54,12 @@ const maxAccessFile = 4 << 10
 func ReadAccess(path string) (*Access, error) {
 	info, err := os.Stat(path)
 	if err != nil {
-		return nil, fmt.Errorf("access to a router: %w", err)
+		return nil, fmt.Errorf("read router access file: %w", err)
 	}
 	if err := userfile.CheckPrivate(path, info); err != nil {
-		return nil, fmt.Errorf("access to a router: %w", err)
+		return nil, fmt.Errorf("read router access file: %w", err)
 	}
-	text, err := userfile.Read(path, maxAccessFile, "access to a router")
+	text, err := userfile.Read(path, maxAccessFile, "router access file")
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +71,7 @@ func ReadAccess(path string) (*Access, error) {
 	case len(f.Key) != 32 || f.Address == "":
 		return nil, fmt.Errorf(`%s: %w: "onelease router" writes one, router.access, in its directory`, path, ErrAccess)
 	case f.Version != 1:
-		return nil, fmt.Errorf("%s: its format is %d, and this program knows 1: use a newer one: %w", path, f.Version, ErrAccess)
+		return nil, fmt.Errorf("%s: file has format version %d, want 1: use a newer version of this program: %w", path, f.Version, ErrAccess)
 	}
 	return &Access{Address: f.Address, key: [32]byte(f.Key)}, nil
 }
@@ -177,7 +177,7 @@ func (a *Access) tls(side string) (*tls.Config, error) {
 		SessionTicketsDisabled: true,
 		VerifyConnection: func(s tls.ConnectionState) error {
 			if len(s.PeerCertificates) != 1 || !peer.Public().(ed25519.PublicKey).Equal(s.PeerCertificates[0].PublicKey) {
-				return errors.New("the other side has another access key: copy the router's access file again")
+				return errors.New("the peer has a different access key: copy the router's access file again")
 			}
 			return nil
 		},

@@ -187,7 +187,7 @@ func (c *Conn) add(s *Session) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.sessions == nil {
-		return fmt.Errorf("the router is lost: %w", c.err)
+		return fmt.Errorf("router connection lost: %w", c.err)
 	}
 	for s.number == 0 || c.sessions[s.number] != nil {
 		c.last++
@@ -417,7 +417,7 @@ func (s *Session) roundTrip(ctx context.Context, q request) (reply, error) {
 		}
 		return r, nil
 	case <-s.done:
-		return reply{}, fmt.Errorf("the router is lost: %w", s.err)
+		return reply{}, fmt.Errorf("router connection lost: %w", s.err)
 	case <-ctx.Done():
 		return reply{}, context.Cause(ctx)
 	}

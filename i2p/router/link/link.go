@@ -208,7 +208,7 @@ func (w *wire) write(kind byte, session uint32, parts ...[]byte) error {
 		size += len(part)
 	}
 	if size > maxFrame {
-		return fmt.Errorf("frame of %d bytes, at most %d fit: %w", size, maxFrame, i2p.ErrInvalid)
+		return fmt.Errorf("frame of %d bytes, want at most %d: %w", size, maxFrame, i2p.ErrInvalid)
 	}
 	return w.out.Append(func(b []byte) []byte {
 		b = append(binary.BigEndian.AppendUint32(b, uint32(size)), kind)

@@ -24,7 +24,7 @@ const (
 	optionsHead = 4 + 4              // the fields that frameSendVia has before that
 )
 
-var errOldRouter = errors.New("the router is of an earlier release: upgrade it")
+var errOldRouter = errors.New("the router runs an earlier release: upgrade it")
 
 // Send is like SendPacket without the optional fields.
 func (s *Session) Send(to i2p.Lease, key uint64, garlic []byte) error {

@@ -20,7 +20,7 @@ func (s *Server) handleRequest(ctx context.Context, c *client, body []byte) erro
 	select {
 	case c.pending <- struct{}{}:
 	default:
-		return c.wire.writeJSON(frameReply, c.number, reply{ID: q.ID, Error: "too many questions are open"})
+		return c.wire.writeJSON(frameReply, c.number, reply{ID: q.ID, Error: "too many pending requests"})
 	}
 	go func() {
 		defer func() { <-c.pending }()
@@ -46,7 +46,7 @@ func (s *Server) answer(ctx context.Context, d *servedPool, q request) reply {
 	case methodBuild, methodNext:
 		err = s.build(ctx, d, q)
 	default:
-		err = fmt.Errorf("this version knows no method %.20q", q.Method)
+		err = fmt.Errorf("unknown method %.20q", q.Method)
 	}
 	if err != nil {
 		r.Error, r.NotFound = err.Error(), errors.Is(err, netdb.ErrNotFound)
@@ -78,7 +78,7 @@ func (s *Server) build(ctx context.Context, d *servedPool, q request) error {
 			return err
 		}
 		if slices.Contains(hops, hash) {
-			return fmt.Errorf("router %v is there twice: %w", hash, i2p.ErrInvalid)
+			return fmt.Errorf("router %v appears twice in the tunnel: %w", hash, i2p.ErrInvalid)
 		}
 		hops = append(hops, hash)
 	}

@@ -127,9 +127,9 @@ func (s *Server) serve(ctx context.Context, conn net.Conn) {
 		c.served.leave(c)
 	}
 	if ctx.Err() == nil && len(clients) == 0 {
-		s.log().Debug("a connection without sessions was closed", "err", err)
+		s.log().Debug("connection without sessions closed", "err", err)
 	} else if ctx.Err() == nil {
-		s.log().Info("a client disconnected: keeping its tunnels for a while", "destinations", len(clients), "err", err)
+		s.log().Info("client disconnected; keeping its tunnels", "destinations", len(clients), "err", err)
 	}
 }
 
@@ -138,13 +138,13 @@ func (s *Server) open(w *wire, number uint32, body []byte) *client {
 	var q openRequest
 	reply := openReply{Version: version}
 	refuse := func(err error) *client {
-		s.log().Warn("refused a client", "err", err)
+		s.log().Warn("client refused", "err", err)
 		reply.Error = err.Error()
 		_ = w.writeJSON(frameOpened, number, reply)
 		return nil
 	}
 	if err := json.Unmarshal(body, &q); err != nil {
-		return refuse(fmt.Errorf("no request for a session: %w", errors.Join(err, i2p.ErrInvalid)))
+		return refuse(fmt.Errorf("malformed session request: %w", errors.Join(err, i2p.ErrInvalid)))
 	}
 	if err := q.check(); err != nil {
 		return refuse(err)

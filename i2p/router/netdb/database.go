@@ -49,9 +49,9 @@ const (
 
 // Reasons why a RouterInfo is rejected.
 var (
-	ErrOtherNetwork = errors.New("of another I2P network")
+	ErrOtherNetwork = errors.New("belongs to another I2P network")
 	ErrOutOfDate    = errors.New("published too long ago, or in the future")
-	ErrOlder        = errors.New("a newer one is known")
+	ErrOlder        = errors.New("a newer RouterInfo is known")
 	ErrTooMany      = errors.New("too many routers are known, in total or in its address range")
 )
 
