@@ -66,8 +66,8 @@ type Config struct {
 	// LookEvery is the interval at which a frontend looks up the Destination in the netDB, for
 	// Status. Zero disables lookups. A failed lookup is retried sooner.
 	LookEvery time.Duration
-	// Predecessor, if set, calls Retire on the program that served the Destination before. It is
-	// called before each published LeaseSet.
+	// Predecessor, if set, calls Retire on the program that previously served the Destination. It
+	// is called before each published LeaseSet.
 	Predecessor func(ctx context.Context, published time.Time) (time.Time, error)
 	// OwnRouters means that this is the only balancer, and that its process runs the frontends of
 	// Onelease routers. ListAll then lists a lease of every router, even beyond Policy.Leases.
@@ -80,7 +80,7 @@ type Config struct {
 	// frontend or backend. Nil allows everyone, which suits a service that only this process can
 	// reach.
 	Authorize func(ctx context.Context, role, name string) error
-	// Now is the machine's clock; time.Now if nil. Tests set it.
+	// Now returns the machine's time. It defaults to time.Now; tests set it.
 	Now func() time.Time
 	// Logger is slog.Default if nil.
 	Logger *slog.Logger
@@ -97,46 +97,46 @@ const (
 type Balancer struct {
 	cfg     Config
 	hash    i2p.Hash
-	idKey   []byte // of stream IDs
+	idKey   []byte // key for stream IDs
 	log     *slog.Logger
 	wakeups chan struct{}
 	own     atomic.Pointer[fleet.Fleet] // nil on stock routers; changed with mu held
 
-	// roles is held from reading a frontend's replicated roles until a change is committed and
+	// rolesMu is held from reading a frontend's replicated roles until a change is committed and
 	// applied. It is locked before mu.
-	roles syncutil.Mutex
+	rolesMu syncutil.Mutex
 
-	// issuing is held while LeaseSets are signed and handed out. It is locked before mu.
-	issuing syncutil.Mutex
+	// issueMu is held while LeaseSets are signed and handed out. It is locked before mu.
+	issueMu syncutil.Mutex
 
-	mu           sync.Mutex
-	leading      bool          // after takeOver, until stepDown
-	leadership   chan struct{} // closed and replaced when leading changes
-	storeErr     error         // see StoreError
-	clock        clock
-	routerClocks map[string]time.Duration // the offsets of Onelease routers
-	policy       Policy                   // in force
-	policyOf     *ledger.Policy           // the replicated part of policy
-	frontends    map[string]*frontend
-	merged       *signedLeaseSet // the last published one of this leadership
-	mergedAt     time.Time       // when the last one was published, maybe by an earlier leader; zero: never
-	takeoverEnds time.Time       // until then an earlier leader's frontends have time to attach
-	tunnelsKept  bool            // one of them did, with tunnels that the state knew
-	generation   uint64          // of the state, since takeOver
-	firstPool    time.Time       // when the first serving router had a tunnel
-	rotateAt     time.Time       // when the next key rotation is due; zero: not planned
-	rotatedAt    time.Time       // when the last key rotation was; zero: not since New
+	mu               sync.Mutex
+	leading          bool          // after takeOver, until stepDown
+	leadership       chan struct{} // closed and replaced when leading changes
+	storeErr         error         // see StoreError
+	clock            clock
+	routerClocks     map[string]time.Duration // clock offsets of the Onelease routers
+	policy           Policy                   // the policy in effect
+	storedPolicy     *ledger.Policy           // the replicated part of policy
+	frontends        map[string]*frontend
+	merged           *signedLeaseSet // the last published LeaseSet of this leadership
+	mergedAt         time.Time       // when the last one was published, possibly by an earlier leader; zero if never
+	takeoverDeadline time.Time       // how long an earlier leader's frontends have to attach
+	tunnelsKept      bool            // one of them has attached, with tunnels that were in the state
+	generation       uint64          // the state's generation at takeOver
+	firstPool        time.Time       // when the first serving router had a tunnel
+	rotateAt         time.Time       // when the next key rotation is due; zero if none is planned
+	rotatedAt        time.Time       // time of the last key rotation; zero if none since New
 	// refugeUntil is when a standby router stops being listed instead of the others. It survives
 	// stepDown, which a policy change also triggers.
-	refugeUntil time.Time
-	publishes   uint64
-	published   bool      // a publisher has attached
-	takenAt     time.Time // when the first publisher's router got merged; zero: none has
-	netDB       netDB
-	probes      uint64
-	lookups     uint64    // in the netDB
-	successor   time.Time // date of the newest LeaseSet of another program; zero: this one publishes
-	granted     time.Time // least date of the next published LeaseSet, by the Predecessor
+	refugeUntil       time.Time
+	publishes         uint64
+	published         bool      // a publisher has attached
+	mergedInstalledAt time.Time // when a publisher's router first installed merged; zero if none has
+	netDB             netDB
+	probes            uint64
+	lookups           uint64    // number of netDB lookups
+	successor         time.Time // date of the newest LeaseSet of another program; zero while this one publishes
+	granted           time.Time // earliest date for the next published LeaseSet, granted by the Predecessor
 }
 
 // New validates cfg and returns a Balancer that is idle until Run.
@@ -174,7 +174,7 @@ func New(cfg Config) (*Balancer, error) {
 	return b, err
 }
 
-// retryDelay is the pause after a failed step.
+// retryDelay is the delay after a failed step.
 const retryDelay = 200 * time.Millisecond
 
 // Run does the leader's work whenever the Store is the leader. It returns nil when ctx is canceled,
@@ -187,7 +187,7 @@ func (b *Balancer) Run(ctx context.Context) error {
 		context.AfterFunc(ctx, b.own.Load().Close)
 	}
 	var failures quietlog.Repeats
-	select { // the first step sees by itself who leads, and must not be undone by older news
+	select { // drop a stale signal: the first step checks the leader itself, and must not be undone
 	case <-b.cfg.Store.LeaderCh():
 	default:
 	}
@@ -196,7 +196,7 @@ func (b *Balancer) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-b.cfg.Store.LeaderCh():
-			b.stepDown() // even if it leads again, since another may have led in between
+			b.stepDown() // even if this node leads again, since another may have led in between
 		case <-b.wakeups:
 		case <-timer.C:
 		}
@@ -223,7 +223,7 @@ func (b *Balancer) step(ctx context.Context, now time.Time) (time.Time, error) {
 		b.stepDown()
 		return now.Add(retryDelay), nil
 	}
-	if !b.leads() || b.outdated() {
+	if !b.isLeading() || b.outdated() {
 		if err := b.takeOver(ctx, now); err != nil {
 			return now, err
 		}
@@ -238,8 +238,8 @@ func (b *Balancer) step(ctx context.Context, now time.Time) (time.Time, error) {
 	if err := b.rotate(ctx, now); err != nil {
 		return now, err
 	}
-	b.issuing.Lock()
-	defer b.issuing.Unlock()
+	b.issueMu.Lock()
+	defer b.issueMu.Unlock()
 	if err := b.rewind(ctx, now); err != nil {
 		return now, err
 	}
@@ -248,12 +248,12 @@ func (b *Balancer) step(ctx context.Context, now time.Time) (time.Time, error) {
 		return next, nil
 	}
 	b.retirePredecessor(ctx, pending, now)
-	for some := range slices.Chunk(pending, maxPerCommit) {
-		made, err := b.issue(ctx, some, now)
+	for batch := range slices.Chunk(pending, maxPerCommit) {
+		signed, err := b.issue(ctx, batch, now)
 		if err != nil {
 			return now, err
 		}
-		b.handOut(made, now)
+		b.handOut(signed, now)
 	}
 	return now, nil
 }
@@ -302,11 +302,11 @@ func (b *Balancer) rotate(ctx context.Context, now time.Time) error {
 }
 
 // handOut sends signed LeaseSets to their frontends.
-func (b *Balancer) handOut(made []signedLeaseSet, now time.Time) {
+func (b *Balancer) handOut(signed []signedLeaseSet, now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for i := range made {
-		s := &made[i]
+	for i := range signed {
+		s := &signed[i]
 		if s.merged() {
 			b.publishLocked(s, now)
 		} else if f := b.frontends[s.frontend]; f != nil && f.canDelay() {
@@ -319,7 +319,7 @@ func (b *Balancer) handOut(made []signedLeaseSet, now time.Time) {
 }
 
 func (b *Balancer) publishLocked(s *signedLeaseSet, now time.Time) {
-	b.merged, b.mergedAt, b.takenAt = s, now, time.Time{}
+	b.merged, b.mergedAt, b.mergedInstalledAt = s, now, time.Time{}
 	b.publishes++
 	b.scheduleLookupLocked(now)
 	for _, f := range b.frontends {
@@ -330,7 +330,7 @@ func (b *Balancer) publishLocked(s *signedLeaseSet, now time.Time) {
 	b.log.Info("LeaseSet published", "term", s.install.Term, "seq", s.install.Seq, "leases", len(s.leaseSet.Leases))
 }
 
-// A Balancer leads from takeOver, a moment after its Store was elected, until stepDown:
+// A Balancer leads from takeOver, shortly after its Store is elected, until stepDown:
 //
 //	following --elected--> taking over --Barrier--> leading --deposed--> following
 //
@@ -340,8 +340,8 @@ func (b *Balancer) publishLocked(s *signedLeaseSet, now time.Time) {
 // leaderTimeout is how long a request waits for a leader. Elections take half a second.
 const leaderTimeout = time.Second
 
-// leads reports whether b is leading.
-func (b *Balancer) leads() bool {
+// isLeading reports whether b is leading.
+func (b *Balancer) isLeading() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.leading
@@ -360,10 +360,10 @@ func (b *Balancer) takeOver(ctx context.Context, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	b.stepDown() // frontends that are attached follow an earlier policy
+	b.stepDown() // attached frontends still use the earlier policy
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.policy, b.policyOf = policy, state.Destination(b.hash).Policy
+	b.policy, b.storedPolicy = policy, state.Destination(b.hash).Policy
 	b.clock, b.generation = newClock(now), state.Generation
 	if !b.cfg.OwnRouters {
 		b.frontends = restoreFrontends(state, b.hash, now, b.policy)
@@ -371,9 +371,9 @@ func (b *Balancer) takeOver(ctx context.Context, now time.Time) error {
 	b.merged, b.mergedAt, b.netDB = nil, time.Time{}, netDB{}
 	if last := state.Destination(b.hash).Merged; last.Seq != 0 {
 		b.mergedAt = earlier(b.localLocked(time.Unix(int64(last.Published), 0), now), now)
-		b.scheduleLookupLocked(now) // an earlier leader published it, and there may be no publisher to do so again
+		b.scheduleLookupLocked(now) // an earlier leader published the LeaseSet, and there may be no publisher to do so again
 	}
-	b.takeoverEnds, b.tunnelsKept = now.Add(b.policy.TakeoverTime), false
+	b.takeoverDeadline, b.tunnelsKept = now.Add(b.policy.TakeoverTime), false
 	b.firstPool, b.rotateAt = time.Time{}, time.Time{}
 	b.setLeadingLocked(true)
 	b.log.Info("this balancer leads", "frontends", len(b.frontends))
@@ -386,7 +386,7 @@ func (b *Balancer) outdated() bool {
 	state := b.cfg.Store.State()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return state.Destination(b.hash).Policy != b.policyOf || state.Generation != b.generation
+	return state.Destination(b.hash).Policy != b.storedPolicy || state.Generation != b.generation
 }
 
 // stepDown stops leading. The frontends then attach to the next leader.
@@ -415,8 +415,8 @@ func (b *Balancer) setLeadingLocked(leading bool) {
 	b.leadership = make(chan struct{})
 }
 
-// awaitLeadership waits up to leaderTimeout for a leader whose address is not unreachable. ok
-// reports whether it is this balancer.
+// awaitLeadership waits up to leaderTimeout for a leader whose address differs from unreachable. ok
+// reports whether the leader is this balancer.
 func (b *Balancer) awaitLeadership(ctx context.Context, unreachable string) (leader ledger.Leader, ok bool) {
 	timeout := time.NewTimer(leaderTimeout)
 	defer timeout.Stop()
@@ -440,8 +440,8 @@ func (b *Balancer) awaitLeadership(ctx context.Context, unreachable string) (lea
 	}
 }
 
-// restoreFrontends returns the frontends of the replicated state. A drained one has no role there,
-// and reports it when it attaches.
+// restoreFrontends returns the frontends recorded in the replicated state. A drained frontend has
+// no role there, and reports its role when it attaches.
 func restoreFrontends(state *ledger.State, hash [32]byte, now time.Time, policy Policy) map[string]*frontend {
 	frontends := map[string]*frontend{}
 	for name, known := range state.Frontends {

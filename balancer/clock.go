@@ -20,8 +20,8 @@ const clockTolerance = 5 * time.Second
 // disagree, the clock follows them. They can be trusted, since a router whose clock is off by a
 // minute cannot build tunnels.
 type clock struct {
-	base time.Time     // with its monotonic reading
-	off  time.Duration // the correction by the frontends' clocks
+	base   time.Time     // with its monotonic reading
+	offset time.Duration // correction derived from the frontends' clocks
 }
 
 func newClock(now time.Time) clock { return clock{base: now} }
@@ -30,7 +30,7 @@ func newClock(now time.Time) clock { return clock{base: now} }
 func (c clock) steady(now time.Time) time.Time { return c.base.Round(0).Add(now.Sub(c.base)) }
 
 // at returns the date of a LeaseSet that is signed at now.
-func (c clock) at(now time.Time) time.Time { return c.steady(now).Add(c.off) }
+func (c clock) at(now time.Time) time.Time { return c.steady(now).Add(c.offset) }
 
 // dateLocked returns the date of a LeaseSet that is signed at now.
 func (b *Balancer) dateLocked(now time.Time) time.Time { return b.clock.at(now) }
@@ -40,7 +40,7 @@ func (b *Balancer) localLocked(date, now time.Time) time.Time {
 	return now.Add(date.Sub(b.dateLocked(now)))
 }
 
-// noteClockLocked records a frontend's clock, which appears late by the message's transit time.
+// noteClockLocked records a frontend's clock, which appears to lag by the message's transit time.
 func (b *Balancer) noteClockLocked(f *frontend, clockMs int64, now time.Time) {
 	if clockMs == 0 {
 		return
@@ -49,7 +49,7 @@ func (b *Balancer) noteClockLocked(f *frontend, clockMs int64, now time.Time) {
 	b.correctClockLocked()
 }
 
-// noteRouterClock is noteClockLocked for an Onelease router. Zero clears the router's clock.
+// noteRouterClock is like noteClockLocked, for an Onelease router. Zero clears the router's clock.
 func (b *Balancer) noteRouterClock(name string, clockMs int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -67,23 +67,23 @@ func (b *Balancer) date() time.Time {
 }
 
 func (b *Balancer) correctClockLocked() {
-	off := b.medianOffsetLocked()
-	if off.Abs() < clockTolerance {
-		off = 0
+	offset := b.medianOffsetLocked()
+	if offset.Abs() < clockTolerance {
+		offset = 0
 	}
-	if (off - b.clock.off).Abs() < clockTolerance {
+	if (offset - b.clock.offset).Abs() < clockTolerance {
 		return
 	}
 	b.log.Warn("the frontends' clocks differ from this machine's: LeaseSets are dated by theirs; check NTP",
-		"off", off.Round(time.Millisecond))
-	b.clock.off = off
+		"off", offset.Round(time.Millisecond))
+	b.clock.offset = offset
 }
 
 // unconfirmedTolerance is how far the clock may be from the last LeaseSet of an earlier leader if
 // no frontend has confirmed it. A working service issues a LeaseSet every few seconds.
 const unconfirmedTolerance = 30 * time.Second
 
-// canDateLocked reports whether the clock is good enough to date LeaseSets.
+// canDateLocked reports whether the clock can be trusted to date LeaseSets.
 func (b *Balancer) canDateLocked(now time.Time, issued ledger.Destination) bool {
 	if b.countLocked(func(f *frontend) bool { return f.attached }) > 0 {
 		return true
@@ -115,19 +115,19 @@ func (b *Balancer) rewind(ctx context.Context, now time.Time) error {
 }
 
 // medianOffsetLocked returns the median offset of the frontends' clocks. For an even count it
-// returns the smaller of the two middle offsets.
+// returns whichever of the two middle offsets is closer to zero.
 func (b *Balancer) medianOffsetLocked() time.Duration {
-	offs := slices.Collect(maps.Values(b.routerClocks))
+	offsets := slices.Collect(maps.Values(b.routerClocks))
 	for _, f := range b.frontends {
 		if f.attached && f.clockKnown {
-			offs = append(offs, f.clockOffset)
+			offsets = append(offsets, f.clockOffset)
 		}
 	}
-	if len(offs) == 0 {
+	if len(offsets) == 0 {
 		return 0
 	}
-	slices.Sort(offs)
-	low, high := offs[(len(offs)-1)/2], offs[len(offs)/2]
+	slices.Sort(offsets)
+	low, high := offsets[(len(offsets)-1)/2], offsets[len(offsets)/2]
 	if low.Abs() <= high.Abs() {
 		return low
 	}

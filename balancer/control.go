@@ -35,7 +35,7 @@ type controlServer struct {
 
 type attachStream = controlpb.Control_AttachServer
 
-// maxQueued is how many messages may wait for a frontend that does not read.
+// maxQueued is the number of messages that may be queued for a frontend that is not reading.
 const maxQueued = 64
 
 // heartbeatInterval is the time between heartbeats to a frontend, which abandons a leader after two
@@ -47,7 +47,7 @@ var heartbeat = &controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Hear
 // A controlStream is one Attach stream, with a bounded queue of messages to the frontend.
 type controlStream struct {
 	out  chan *controlpb.BalancerMessage
-	done chan struct{} // gets a value from close
+	done chan struct{} // signaled by close
 }
 
 func newControlStream() *controlStream {
@@ -127,9 +127,9 @@ func (b *Balancer) serve(stream attachStream, hello *controlpb.Hello, s *control
 	}
 	in, failed := receive(stream)
 	b.mu.Lock()
-	lostAfter := rtt.Silence(b.policy.LostAfter, time.Duration(hello.GetRoundTripMs())*time.Millisecond)
+	timeout := rtt.Silence(b.policy.LostAfter, time.Duration(hello.GetRoundTripMs())*time.Millisecond)
 	b.mu.Unlock()
-	silence := time.NewTimer(lostAfter)
+	silence := time.NewTimer(timeout)
 	defer silence.Stop()
 	beat := time.NewTicker(heartbeatInterval)
 	defer beat.Stop()
@@ -140,7 +140,7 @@ func (b *Balancer) serve(stream attachStream, hello *controlpb.Hello, s *control
 				return err
 			}
 		case m := <-in:
-			silence.Reset(lostAfter)
+			silence.Reset(timeout)
 			if err := handle(m); err != nil {
 				return err
 			}
@@ -154,7 +154,7 @@ func (b *Balancer) serve(stream attachStream, hello *controlpb.Hello, s *control
 			}
 			return err
 		case <-silence.C:
-			return status.Errorf(codes.DeadlineExceeded, "frontend %s was silent for %v", hello.GetName(), lostAfter)
+			return status.Errorf(codes.DeadlineExceeded, "frontend %s was silent for %v", hello.GetName(), timeout)
 		case <-s.done:
 			return status.Errorf(codes.Aborted, "frontend %s attached again, did not read, or this balancer does not lead any more", hello.GetName())
 		}
@@ -188,11 +188,11 @@ func receive(stream attachStream) (<-chan *controlpb.FrontendMessage, <-chan err
 	return in, failed
 }
 
-// attach registers the frontend and welcomes it. If one of that name is attached already, its
-// stream is closed: the frontend has connected again.
+// attach registers the frontend and sends it a Welcome. If a frontend of that name is already
+// attached, it has reconnected, and its old stream is closed.
 func (b *Balancer) attach(ctx context.Context, hello *controlpb.Hello) (*frontend, *controlStream, error) {
-	b.roles.Lock()
-	defer b.roles.Unlock()
+	b.rolesMu.Lock()
+	defer b.rolesMu.Unlock()
 	if err := cmp.Or(b.checkRefuge(hello), b.claimForStock()); err != nil {
 		return nil, nil, err
 	}
@@ -210,7 +210,7 @@ func (b *Balancer) attach(ctx context.Context, hello *controlpb.Hello) (*fronten
 	if !b.leading {
 		return nil, nil, errSteppedDown
 	}
-	b.closeFleetLocked() // one may have started before the commit
+	b.closeFleetLocked() // a fleet may have started before the commit
 	f := b.frontends[hello.GetName()]
 	if f == nil {
 		f = &frontend{name: hello.GetName()}
@@ -222,7 +222,7 @@ func (b *Balancer) attach(ctx context.Context, hello *controlpb.Hello) (*fronten
 	if f.publisher && !b.published {
 		b.published = true
 		if b.cfg.Unpublished {
-			b.renewAllLocked() // the current ones are marked unpublished
+			b.renewAllLocked() // the current LeaseSets are marked unpublished
 		}
 	}
 	first := f.stream == nil
@@ -286,14 +286,14 @@ func (b *Balancer) detach(f *frontend, s *controlStream) {
 	if f.stream == s && b.frontends[f.name] == f {
 		f.attached, f.goneAt, f.wantsSession = false, b.cfg.Now(), false
 		b.netDB.frontendLeft(f, f.goneAt)
-		b.renewAllLocked() // if it does not come back, its visitors need newer LeaseSets immediately
+		b.renewAllLocked() // if the frontend does not return, its visitors need newer LeaseSets immediately
 		b.log.Info("frontend detached", "frontend", f.name)
 	}
 	b.mu.Unlock()
 	b.wake()
 }
 
-// handle handles one message of a frontend.
+// handle handles one message from a frontend.
 func (b *Balancer) handle(ctx context.Context, f *frontend, s *controlStream, m *controlpb.FrontendMessage) error {
 	switch kind := m.GetKind().(type) {
 	case *controlpb.FrontendMessage_Heartbeat:
@@ -341,8 +341,8 @@ func (b *Balancer) handlePool(ctx context.Context, f *frontend, s *controlStream
 	return nil
 }
 
-// answerPublisherLocked gives a publisher the published LeaseSet, if its router does not have it
-// and it is valid for a while.
+// answerPublisherLocked sends a publisher the published LeaseSet, unless its router already has it
+// or it is about to expire.
 func (b *Balancer) answerPublisherLocked(f *frontend, now time.Time) {
 	if !f.publisher || !f.up || b.merged == nil || f.sentSeq == b.merged.install.Seq {
 		return
@@ -362,15 +362,15 @@ func (b *Balancer) handleInstalled(f *frontend, reply *controlpb.Installed) {
 		return
 	}
 	f.installedSeq = max(f.installedSeq, reply.GetSeq())
-	if b.takenAt.IsZero() && b.hasMergedLocked(f) {
-		b.takenAt = b.cfg.Now()
+	if b.mergedInstalledAt.IsZero() && b.hasMergedLocked(f) {
+		b.mergedInstalledAt = b.cfg.Now()
 	}
 }
 
-// handleSessionRequest answers with a signed session configuration. A router that only publishes
-// gets it when all serving routers are ready, or Policy.HeadStart after the first one. Earlier
-// the router would ask for a LeaseSet that does not exist or is incomplete, and it closes a
-// session that has none after 10 s.
+// handleSessionRequest replies with a signed session configuration. A router that only publishes
+// gets it when all serving routers are ready, or Policy.HeadStart after the first one is. Any
+// earlier, the router would request a LeaseSet that does not exist or is incomplete, and it closes
+// a session that has no LeaseSet after 10 s.
 func (b *Balancer) handleSessionRequest(f *frontend, request *controlpb.SessionRequest) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -382,8 +382,8 @@ func (b *Balancer) handleSessionRequest(f *frontend, request *controlpb.SessionR
 	return nil
 }
 
-// startPublishersLocked answers the publishers that are waiting for a session, or returns when it
-// is time to.
+// startPublishersLocked replies to the publishers that are waiting for a session, if that is due.
+// It returns when to call it again.
 func (b *Balancer) startPublishersLocked(now time.Time) (next time.Time) {
 	start := b.firstPool.Add(b.policy.HeadStart)
 	if b.firstPool.IsZero() {
@@ -416,9 +416,9 @@ func (b *Balancer) sendSessionLocked(f *frontend) error {
 	return nil
 }
 
-// options returns the I2CP options of a session: the Policy's, then wanted, and then those that
-// must not change. The netDB must not get a per-router LeaseSet; the value that prevents it
-// depends on the router's version.
+// options returns the I2CP options of a session: the Policy's, overridden by wanted, overridden by
+// those that must not change. The netDB must not get a per-router LeaseSet; the option value that
+// prevents this depends on the router's version.
 func (p Policy) options(wanted i2p.Mapping, member, publisher, inverted bool) i2p.Mapping {
 	options := p.TunnelSpec().Options()
 	maps.Copy(options, wanted)

@@ -13,13 +13,13 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// maxDelegationLife bounds Policy.DelegationLife, since a delegation cannot be revoked before it
-// expires.
-const maxDelegationLife = 30 * 24 * time.Hour
+// maxDelegationLifetime bounds Policy.DelegationLife, since a delegation cannot be revoked before
+// it expires.
+const maxDelegationLifetime = 30 * 24 * time.Hour
 
-// Delegate lets a backend sign for the Destination for a limited time, by an offline signature of
-// its transient key. If the policy allows it, the backend can get the Destination's signing key
-// instead. Like a LeaseSet, each delegation is committed first.
+// Delegate lets a backend sign for the Destination for a limited time, by issuing an offline
+// signature for its transient key. If the policy allows it, the backend can get the master key
+// instead. Like a LeaseSet, each delegation is committed before it is signed.
 func (c controlServer) Delegate(ctx context.Context, r *controlpb.DelegateRequest) (*controlpb.DelegateReply, error) {
 	b := c.balancer
 	if v := r.GetVersion(); v != controlVersion {
@@ -55,7 +55,7 @@ func (b *Balancer) delegate(ctx context.Context, r *controlpb.DelegateRequest) (
 	if _, err := b.apply(ctx, command); err != nil {
 		return nil, status.Errorf(delegateErrorCode(err), "permission for backend %.80q not recorded: %v", r.GetName(), err)
 	}
-	if handsOver { // after the commit, by which the cluster knows its backends
+	if handsOver { // only after the commit, which records the backend in the cluster
 		return b.handOver(r.GetName())
 	}
 	offline, err := i2p.SignOffline(b.cfg.Keys, key, expires)
@@ -66,8 +66,8 @@ func (b *Balancer) delegate(ctx context.Context, r *controlpb.DelegateRequest) (
 	return &controlpb.DelegateReply{Destination: b.cfg.Keys.Destination.Bytes(), OfflineSignature: offline.AppendTo(nil)}, nil
 }
 
-// delegateErrorCode is errorCode, but a cluster that is being upgraded may accept the request
-// later.
+// delegateErrorCode is like errorCode, except that a version error may be retried: a cluster that
+// is being upgraded may accept the request later.
 func delegateErrorCode(err error) codes.Code {
 	if errors.Is(err, ledger.ErrVersion) {
 		return codes.Unavailable

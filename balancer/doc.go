@@ -2,12 +2,21 @@
 // tunnels from their frontends, chooses leases, signs and distributes LeaseSets, and decides when
 // they are published.
 //
-// It carries no packets. While no balancer runs, frontends keep serving with their last LeaseSet
-// and its fallback.
+// A Balancer carries no packets. While no balancer runs, frontends keep serving with their last
+// LeaseSet and its fallback.
 //
 //	b, err := balancer.New(balancer.Config{Keys: keys, Store: store})
 //	controlpb.RegisterControlServer(grpcServer, b.Control())
 //	err = b.Run(ctx)
+//
+// # Two kinds of router
+//
+// A Destination runs either on stock routers (i2pd or Java I2P) or on Onelease routers; a LeaseSet
+// never mixes them. Stock routers decrypt messages themselves, so a visitor must stay on the router
+// that holds its session, and this package plans their LeaseSets as described below. Onelease
+// routers only relay encrypted messages to one backend, the owner, so any router can carry any
+// visitor. Package fleet plans their tunnels and LeaseSets, and the Balancer commits and signs
+// those LeaseSets in the same way.
 //
 // # Two kinds of LeaseSet
 //

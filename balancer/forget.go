@@ -8,11 +8,11 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// Forget removes a router whose frontend has stopped permanently, with its drain. Its tunnels leave
-// the published LeaseSet as after a loss. Only the leader can do this.
+// Forget removes a router whose frontend has stopped permanently, along with any drain of it. Its
+// tunnels leave the published LeaseSet as after a loss. Only the leader can do this.
 func (b *Balancer) Forget(name string) error {
-	b.roles.Lock()
-	defer b.roles.Unlock()
+	b.rolesMu.Lock()
+	defer b.rolesMu.Unlock()
 	b.mu.Lock()
 	if f := b.frontends[name]; f != nil {
 		if f.up {

@@ -198,7 +198,7 @@ func (b *Balancer) lostAtLocked(f *frontend) time.Time {
 	for _, other := range b.frontends {
 		farthest = max(farthest, other.roundTrip)
 	}
-	return b.takeoverEnds.Add(rtt.Silence(0, farthest) + rtt.Reconnect(0, farthest))
+	return b.takeoverDeadline.Add(rtt.Silence(0, farthest) + rtt.Reconnect(0, farthest))
 }
 
 // sameTunnels reports whether a and b have the same tunnels, in any order.
@@ -242,8 +242,8 @@ const drainTimeout = 5 * time.Second
 //
 // Only the leader can drain. The errors are those above and those of package ledger.
 func (b *Balancer) Drain(name string, on bool) error {
-	b.roles.Lock()
-	defer b.roles.Unlock()
+	b.rolesMu.Lock()
+	defer b.rolesMu.Unlock()
 	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
 	defer cancel()
 	if own := b.own.Load(); own != nil {

@@ -51,8 +51,8 @@ func (b *Balancer) Fleet() (*fleet.Fleet, error) {
 
 func (b *Balancer) startFleetLocked() {
 	configured := b.cfg.Policy // the default number of tunnels differs from that of stock routers
-	if b.policyOf != nil {
-		configured = configured.with(*b.policyOf)
+	if b.storedPolicy != nil {
+		configured = configured.with(*b.storedPolicy)
 	}
 	c := fleet.Config{
 		Sign: b.issueDraft, Now: b.date, Clock: b.noteRouterClock, Wake: b.wake, Drained: b.drained, Removed: b.removed,
@@ -149,8 +149,8 @@ func (b *Balancer) Countersign(ctx context.Context, draft *i2p.LeaseSet2) (*leas
 
 // issueDraft issues the one LeaseSet of a Destination on Onelease routers.
 func (b *Balancer) issueDraft(ctx context.Context, draft *i2p.LeaseSet2) (*leaseplan.Signed, error) {
-	b.issuing.Lock()
-	defer b.issuing.Unlock()
+	b.issueMu.Lock()
+	defer b.issueMu.Unlock()
 	now, pending := b.cfg.Now(), []pendingLeaseSet{{draft: draft, leases: draft.Leases, life: i2p.MaxLeaseSetLife}}
 	if err := b.rewind(ctx, now); err != nil {
 		return nil, err

@@ -176,7 +176,7 @@ func (b *Balancer) mergedDueLocked(now time.Time, d pendingLeaseSet) time.Time {
 	case b.firstPool.IsZero():
 		return now.Add(idleInterval)
 	case b.tunnelsKept: // the last one of an earlier leader is still good
-		due = later(b.takeoverEnds, gap)
+		due = later(b.takeoverDeadline, gap)
 	}
 	for _, f := range b.frontends {
 		if f.publisher && !f.requested.IsZero() {

@@ -213,8 +213,8 @@ func (p Policy) check() error {
 		return fmt.Errorf("policy RefugeTime is %v, want more than 0, or 0 for the default", p.RefugeTime)
 	case p.PublishGap < 20*time.Second:
 		return fmt.Errorf("policy PublishGap is %v: below 20 s routers put publishing off again and again", p.PublishGap)
-	case p.DelegationLife < time.Minute || p.DelegationLife > maxDelegationLife:
-		return fmt.Errorf("policy DelegationLife is %v, want 1m to %v", p.DelegationLife, maxDelegationLife)
+	case p.DelegationLife < time.Minute || p.DelegationLife > maxDelegationLifetime:
+		return fmt.Errorf("policy DelegationLife is %v, want 1m to %v", p.DelegationLife, maxDelegationLifetime)
 	case p.DrainLimit < 0:
 		return fmt.Errorf("policy DrainLimit is %v, want more than 0, or 0 for the default", p.DrainLimit)
 	case p.AnswerTime >= 10*time.Second:

@@ -36,8 +36,8 @@ func (b *Balancer) Retire(published time.Time) time.Time {
 	if own := b.own.Load(); own != nil {
 		defer own.Retire()
 	}
-	b.issuing.Lock() // a LeaseSet that is on its way is older then
-	defer b.issuing.Unlock()
+	b.issueMu.Lock() // a LeaseSet that is on its way is older then
+	defer b.issueMu.Unlock()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	next := time.Unix(int64(b.issued().LastPublished), 0).Add(time.Second)

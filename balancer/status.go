@@ -60,8 +60,8 @@ func (b *Balancer) Status() *controlpb.Status {
 // publicationLocked reports which publishers have the last published LeaseSet.
 func (b *Balancer) publicationLocked() *controlpb.Publication {
 	p := &controlpb.Publication{AtMs: b.dateLocked(b.mergedAt).UnixMilli()}
-	if !b.takenAt.IsZero() {
-		p.TakenMs = b.dateLocked(b.takenAt).UnixMilli()
+	if !b.mergedInstalledAt.IsZero() {
+		p.TakenMs = b.dateLocked(b.mergedInstalledAt).UnixMilli()
 	}
 	for _, name := range b.namesLocked() {
 		f := b.frontends[name]

@@ -142,8 +142,8 @@ func TestOneWrongClockIsOutvoted(t *testing.T) {
 		}
 		w.b.mu.Lock()
 		defer w.b.mu.Unlock()
-		if w.b.clock.off != 0 {
-			t.Errorf("LeaseSets would be dated %v off", w.b.clock.off)
+		if w.b.clock.offset != 0 {
+			t.Errorf("LeaseSets would be dated %v off", w.b.clock.offset)
 		}
 	})
 }

@@ -41,7 +41,7 @@ func (i *instance) receive() error {
 		case *pluginpb.FromPlugin_Open:
 			i.open(m.Open)
 		case *pluginpb.FromPlugin_Close:
-			i.s.ports.closeOf(i, m.Close.GetId())
+			i.s.ports.closeBinding(i, m.Close.GetId())
 		case *pluginpb.FromPlugin_Lookup:
 			i.lookUp(m.Lookup)
 		case *pluginpb.FromPlugin_Health:

@@ -49,7 +49,7 @@ func fast(s *Supervisor) {
 	s.timing.preface = 200 * time.Millisecond
 	s.timing.portGrace = 500 * time.Millisecond
 	s.timing.backoff.first = 50 * time.Millisecond
-	s.timing.backoff.most = 200 * time.Millisecond
+	s.timing.backoff.limit = 200 * time.Millisecond
 }
 
 func start(t testing.TB, c Config, change ...func(*Supervisor)) *rig {

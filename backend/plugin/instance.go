@@ -24,7 +24,7 @@ type instance struct {
 	spec  *spec
 	log   *slog.Logger
 	logs  *logs
-	dir   string // of its sockets
+	dir   string // directory of the instance's sockets
 	token pluginwire.Token
 	since time.Time
 
@@ -33,25 +33,25 @@ type instance struct {
 	control        pluginpb.Plugin_RunClient
 	description    atomic.Pointer[pluginpb.Description]
 	out            *outbox
-	lookups        chan struct{} // a slot for each
+	lookups        chan struct{} // semaphore for concurrent lookups
 	data           *dataSocket
 	traffic        traffic
 	unhealthy      atomic.Int32
-	checkSentAt    atomic.Pointer[time.Time] // of the oldest unanswered health check
+	checkSentAt    atomic.Pointer[time.Time] // when the oldest unanswered health check was sent
 	reported       atomic.Pointer[pluginpb.Health]
 	misuseLoggedAt atomic.Int64 // when a misuse was logged, in Unix seconds
 
 	// ctx is canceled when the process is to be killed or has exited; its cause gives the reason.
-	ctx     context.Context
-	cancel  context.CancelCauseFunc
-	closing chan struct{} // closed when its control stream has closed
-	opened  chan struct{} // signalled when it has opened a port
-	done    chan struct{} // closed when the process has exited and err is set
-	gone    chan struct{} // closed when its streams have finished too
-	err     error         // nil if its service finished normally
+	ctx       context.Context
+	cancel    context.CancelCauseFunc
+	closing   chan struct{} // closed when the control stream has closed
+	opened    chan struct{} // signalled when the plugin has opened a port
+	done      chan struct{} // closed when the process has exited and err is set
+	cleanedUp chan struct{} // closed when the streams have finished too
+	err       error         // nil if the service finished normally
 
 	mu      sync.Mutex
-	process *process // nil before it has started
+	process *process // nil until the process has started
 	state   State
 }
 
@@ -65,13 +65,13 @@ func (s *Supervisor) newInstance(spec *spec) (*instance, error) {
 		s: s, spec: spec.use(), dir: dir, since: time.Now(), state: Starting,
 		log: s.log, logs: &logs{log: s.log, limit: &s.logLimit},
 		out: newOutbox(), lookups: make(chan struct{}, maxLookups),
-		opened: make(chan struct{}, 1), closing: make(chan struct{}), done: make(chan struct{}), gone: make(chan struct{}),
+		opened: make(chan struct{}, 1), closing: make(chan struct{}), done: make(chan struct{}), cleanedUp: make(chan struct{}),
 	}
 	rand.Read(i.token[:])
 	i.client = i.newClient()
 	i.ctx, i.cancel = context.WithCancelCause(context.Background())
 	context.AfterFunc(i.ctx, i.killProcess)
-	s.remember(i)
+	s.addInstance(i)
 	return i, nil
 }
 
@@ -87,7 +87,7 @@ func (i *instance) killProcess() {
 	}
 }
 
-// started is called when there is a process.
+// started records the instance's process once it has started.
 func (i *instance) started(p *process) {
 	i.mu.Lock()
 	i.process = p
@@ -122,18 +122,18 @@ func (i *instance) send(m *pluginpb.ToPlugin) {
 
 // run serves a ready plugin until it exits.
 func (i *instance) run() {
-	healthy, stop := context.WithCancel(i.ctx)
+	healthCtx, stop := context.WithCancel(i.ctx)
 	go i.data.accept()
-	go i.watchHealth(healthy)
+	go i.watchHealth(healthCtx)
 	err := i.receive()
 	stop()
 	close(i.closing)
-	i.s.ports.leave(i) // new streams and datagrams go to the next one
-	i.end(err)
+	i.s.ports.leave(i) // new streams and datagrams go to the next instance
+	i.shutDown(err)
 }
 
-// end stops the process after its control stream has closed with err.
-func (i *instance) end(err error) {
+// shutDown stops the process after its control stream has closed with err.
+func (i *instance) shutDown(err error) {
 	cause := context.Cause(i.ctx)
 	i.stopProcess()
 	if cause == nil || errors.Is(cause, errDied) {
@@ -141,8 +141,8 @@ func (i *instance) end(err error) {
 	}
 	i.err = cause
 	i.cancel(cause)
-	i.log.Log(context.Background(), i.levelOfEnd(), "plugin ended", i.endAttrs()...)
-	i.s.ended(i)
+	i.log.Log(context.Background(), i.exitLogLevel(), "plugin ended", i.exitAttrs()...)
+	i.s.recordExit(i)
 	close(i.done)
 	go i.cleanUp()
 }
@@ -150,8 +150,8 @@ func (i *instance) end(err error) {
 // stopProcess asks the process to exit, and kills it if it does not. For a process that is already
 // dead it only cleans up.
 func (i *instance) stopProcess() {
-	late := time.AfterFunc(stopTimeout, i.killProcess)
-	defer late.Stop()
+	timer := time.AfterFunc(stopTimeout, i.killProcess)
+	defer timer.Stop()
 	i.client.Kill()
 	i.mu.Lock()
 	p := i.process
@@ -173,11 +173,11 @@ func (i *instance) cleanUp() {
 	}
 	os.RemoveAll(i.dir)
 	i.spec.release()
-	i.s.forget(i)
-	close(i.gone)
+	i.s.removeInstance(i)
+	close(i.cleanedUp)
 }
 
-func (i *instance) endAttrs() []any {
+func (i *instance) exitAttrs() []any {
 	attrs := []any{"pid", i.pid(), "status", i.status(), "ran", time.Since(i.since).Round(time.Millisecond)}
 	if i.err != nil {
 		attrs = append(attrs, "error", i.err)
@@ -188,7 +188,7 @@ func (i *instance) endAttrs() []any {
 	return attrs
 }
 
-func (i *instance) levelOfEnd() slog.Level {
+func (i *instance) exitLogLevel() slog.Level {
 	if i.err == nil || errors.Is(i.err, errStopped) {
 		return slog.LevelInfo
 	}
@@ -206,7 +206,7 @@ func (i *instance) pid() int {
 
 func (i *instance) version() string { return shorten(i.description.Load().GetVersion(), 64) }
 
-// status describes how the process exited, or is "not started".
+// status describes how the process exited, or returns "not started".
 func (i *instance) status() string {
 	i.mu.Lock()
 	defer i.mu.Unlock()

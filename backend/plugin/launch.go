@@ -19,31 +19,32 @@ import (
 	"github.com/onelease/onelease/backend/pluginpb"
 )
 
-// socketPathMax is the longest path of a unix socket (unix(7)), and socketNameMax what
-// is added to the directory: "/plugin-dir1234567890/plugin1234567890".
+// maxSocketPath is the longest path of a unix socket (unix(7)). maxSocketName is the length that
+// go-plugin appends to the directory: "/plugin-dir1234567890/plugin1234567890".
 const (
-	socketPathMax = 107
-	socketNameMax = 40
+	maxSocketPath = 107
+	maxSocketName = 40
 )
 
 // makeSocketDir creates a private directory whose path leaves room for socket names.
-func makeSocketDir(in string) (string, error) {
-	dir, err := os.MkdirTemp(in, "onelease-")
+func makeSocketDir(parent string) (string, error) {
+	dir, err := os.MkdirTemp(parent, "onelease-")
 	if err != nil {
 		return "", fmt.Errorf("directory for the plugin's sockets: %w", err)
 	}
-	if len(dir)+socketNameMax <= socketPathMax {
+	if len(dir)+maxSocketName <= maxSocketPath {
 		return dir, nil
 	}
 	os.Remove(dir)
-	if in == "" {
+	if parent == "" {
 		return makeSocketDir("/tmp")
 	}
-	return "", fmt.Errorf("%w: TempDir %s is too long a path for sockets: use one of at most %d bytes", ErrConfig, in, socketPathMax-socketNameMax-20)
+	return "", fmt.Errorf("%w: TempDir %s is too long a path for sockets: use one of at most %d bytes", ErrConfig, parent, maxSocketPath-maxSocketName-20)
 }
 
-// launch starts an instance and returns it when it is ready, within the StartLimit. It
-// gets no port yet: see Supervisor.activate. A failed start leaves nothing behind.
+// launch starts an instance and returns it once it is ready, which must be within the StartLimit.
+// The instance is not assigned any ports yet; see Supervisor.activate. launch cleans up after a
+// failed start.
 func (s *Supervisor) launch(ctx context.Context, spec *spec) (*instance, error) {
 	i, err := s.newInstance(spec)
 	if err != nil {
@@ -61,18 +62,18 @@ func (s *Supervisor) launch(ctx context.Context, spec *spec) (*instance, error) 
 
 // startWithin starts the process and calls then, all within the StartLimit.
 func (i *instance) startWithin(ctx context.Context, then func() error) error {
-	late := time.AfterFunc(i.s.cfg.StartLimit, func() { i.kill(ErrStartLimit) })
-	defer late.Stop()
+	timer := time.AfterFunc(i.s.cfg.StartLimit, func() { i.kill(ErrStartLimit) })
+	defer timer.Stop()
 	defer context.AfterFunc(ctx, func() { i.kill(errStopped) })()
 	err := i.start()
 	if err == nil {
 		err = then()
 	}
 	if err != nil && context.Cause(i.ctx) == nil {
-		i.awaitDeath() // of which err may be the first sign
+		i.awaitExitBriefly() // err may be the first sign that the process is exiting
 	}
 	if cause := context.Cause(i.ctx); cause != nil {
-		err = i.explainEarlyEnd(cause, err)
+		err = i.earlyExitError(cause, err)
 	}
 	if err != nil {
 		err = fmt.Errorf("start plugin %s: %w", i.s.cfg.Name, err)
@@ -80,15 +81,15 @@ func (i *instance) startWithin(ctx context.Context, then func() error) error {
 	return err
 }
 
-// awaitDeath waits a moment for the process to exit.
-func (i *instance) awaitDeath() {
+// awaitExitBriefly waits a short time for the process to exit.
+func (i *instance) awaitExitBriefly() {
 	select {
 	case <-i.ctx.Done():
 	case <-time.After(50 * time.Millisecond):
 	}
 }
 
-func (i *instance) explainEarlyEnd(cause, err error) error {
+func (i *instance) earlyExitError(cause, err error) error {
 	known := errors.Is(err, ErrNotPlugin) || errors.Is(err, ErrVersion) || errors.Is(err, ErrSettings) || errors.Is(err, errViolation)
 	switch {
 	case errors.Is(cause, ErrStartLimit):
@@ -107,7 +108,7 @@ func (i *instance) discard(err error) {
 	i.stopProcess()
 	i.err = err
 	if !errors.Is(err, errStopped) {
-		i.s.ended(i)
+		i.s.recordExit(i)
 	}
 	close(i.done)
 	i.cleanUp()
@@ -116,7 +117,7 @@ func (i *instance) discard(err error) {
 // start starts the process and connects to it.
 func (i *instance) start() error {
 	if _, err := i.client.Start(); err != nil {
-		return i.explainStart(err)
+		return i.startError(err)
 	}
 	client, err := i.client.Client()
 	if err != nil {
@@ -130,8 +131,8 @@ func (i *instance) start() error {
 	return nil
 }
 
-// explainStart translates go-plugin's errors. Its handshake errors are plain strings.
-func (i *instance) explainStart(err error) error {
+// startError translates go-plugin's errors. Its handshake errors are plain strings.
+func (i *instance) startError(err error) error {
 	path := i.spec.path
 	switch {
 	case errors.Is(err, syscall.ENOEXEC):
@@ -201,8 +202,8 @@ func (i *instance) startMessage() *pluginpb.ToPlugin {
 	}}}
 }
 
-// Describe starts a Config's plugin, requests its description, and stops it. It fails as a start
-// does.
+// Describe starts the plugin of a Config, requests its description, and stops it. It returns the
+// same errors as a failed start.
 func Describe(ctx context.Context, c Config) (*pluginpb.Description, error) {
 	s, err := New(c)
 	if err != nil {

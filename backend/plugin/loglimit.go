@@ -26,9 +26,9 @@ type logLimit struct {
 	total      uint64
 }
 
-// allow reports whether a line may pass. At most once a second, tell is the number of suppressed
-// lines to report.
-func (l *logLimit) allow(now time.Time) (ok bool, tell uint64) {
+// allow reports whether a line may be logged. At most once a second, it also returns the number of
+// suppressed lines to report.
+func (l *logLimit) allow(now time.Time) (ok bool, report uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.filled.IsZero() {
@@ -44,13 +44,13 @@ func (l *logLimit) allow(now time.Time) (ok bool, tell uint64) {
 		l.total++
 	}
 	if l.suppressed > 0 && now.Sub(l.reportedAt) >= time.Second {
-		tell, l.suppressed, l.reportedAt = l.suppressed, 0, now
+		report, l.suppressed, l.reportedAt = l.suppressed, 0, now
 	}
-	return ok, tell
+	return ok, report
 }
 
-// rest returns the number of suppressed lines that have not been reported.
-func (l *logLimit) rest() uint64 {
+// takeUnreported returns the number of suppressed lines that have not been reported, and resets it.
+func (l *logLimit) takeUnreported() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	n := l.suppressed
@@ -58,7 +58,7 @@ func (l *logLimit) rest() uint64 {
 	return n
 }
 
-func (l *logLimit) suppressedInAll() uint64 {
+func (l *logLimit) totalSuppressed() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.total

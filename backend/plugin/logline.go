@@ -15,7 +15,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/hlog"
 )
 
-// maxAttrs is how many attributes of a line are kept.
+// maxAttrs is the maximum number of attributes kept from a line.
 const maxAttrs = 32
 
 // A logLine is a line of a plugin's log.
@@ -65,14 +65,14 @@ func attrsOf(fields map[string]any) []slog.Attr {
 			key = "module"
 		}
 		if !strings.HasPrefix(key, "@") && key != "service" {
-			attrs = append(attrs, slog.Any(key, plain(value)))
+			attrs = append(attrs, slog.Any(key, attrValue(value)))
 		}
 	}
 	slices.SortFunc(attrs, func(a, b slog.Attr) int { return strings.Compare(a.Key, b.Key) })
 	return attrs[:min(len(attrs), maxAttrs)]
 }
 
-func plain(value any) any {
+func attrValue(value any) any {
 	switch v := value.(type) {
 	case string, bool:
 		return v

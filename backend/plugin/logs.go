@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	// tailLines is how many last lines of a process are kept for its Exit.
+	// tailLines is the number of a process's last lines that are kept for its Exit.
 	tailLines = 10
-	// tailLine is the length in bytes at which each is truncated.
-	tailLine = 400
+	// maxTailLine is the length in bytes at which each of those lines is truncated.
+	maxTailLine = 400
 )
 
 // logs collects one process's standard output and error.
@@ -26,7 +26,7 @@ type logs struct {
 
 	mu    sync.Mutex
 	tail  []string // newest last
-	panic string   // the first line of what Go prints when it dies
+	panic string   // first line of a Go panic or fatal error
 }
 
 // readFrom logs lines until r is exhausted. It buffers at most one line, and slows down a flooding
@@ -70,7 +70,7 @@ func readLine(in *bufio.Reader) (line []byte, cut int, err error) {
 	return line, 0, err
 }
 
-// line logs a line, or reports false if it is over the limit.
+// line logs a line. It returns false if the rate limit suppressed the line.
 func (l *logs) line(line []byte, cut int) bool {
 	ok, suppressed := l.limit.allow(time.Now())
 	l.logSuppressed(suppressed)
@@ -90,9 +90,9 @@ func (l *logs) logSuppressed(n uint64) {
 }
 
 func (l *logs) keep(line logLine) {
-	text := shorten(line.text, tailLine)
+	text := shorten(line.text, maxTailLine)
 	for _, a := range line.attrs {
-		text = shorten(text+" "+a.String(), tailLine)
+		text = shorten(text+" "+a.String(), maxTailLine)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -6,8 +6,8 @@ import (
 	"github.com/onelease/onelease/backend/pluginpb"
 )
 
-// maxOutbox limits the messages queued for a plugin. One that reads has far fewer: at most 128
-// streams on each of 64 ports.
+// maxOutbox limits the messages queued for a plugin. A plugin that reads its control stream has far
+// fewer: at most 128 streams on each of 64 ports.
 const maxOutbox = 16 << 10
 
 // An outbox queues messages for a plugin, so that senders never block.
@@ -19,7 +19,7 @@ type outbox struct {
 
 func newOutbox() *outbox { return &outbox{wake: make(chan struct{}, 1)} }
 
-// put queues m. It reports false if the plugin is not reading.
+// put queues m. It returns false if the queue is full, which means that the plugin is not reading.
 func (o *outbox) put(m *pluginpb.ToPlugin) bool {
 	o.mu.Lock()
 	if len(o.queue) >= maxOutbox {

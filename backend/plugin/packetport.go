@@ -15,7 +15,7 @@ import (
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
-// maxPending is how many datagrams of a port may wait for the lookup of their recipient.
+// maxPending is the number of a port's datagrams that may wait for the lookup of their recipient.
 const maxPending = 16
 
 // A packetPort is the datagram part of a port. While no instance reads datagrams, they wait in the
@@ -27,7 +27,7 @@ type packetPort struct {
 	mu     sync.Mutex
 	owner  *binding
 	sinks  map[*binding]*packetSink
-	change chan struct{} // closed when sink was changed
+	change chan struct{} // closed when sink changes
 	closed bool
 }
 
@@ -88,7 +88,8 @@ func (p *packetPort) detach(b *binding) {
 	p.assignLocked()
 }
 
-// run passes datagrams to the instance that has the port. It waits only while there is none.
+// run forwards datagrams to the instance that owns the port. It blocks only while there is no such
+// instance.
 func (p *packetPort) run(s *Supervisor) {
 	buffer := make([]byte, datagram.MaxSize)
 	for {

@@ -11,7 +11,7 @@ import (
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
-// acceptStream hands over a stream that was announced to the plugin.
+// acceptStream connects the plugin to a stream that was announced to it.
 func (i *instance) acceptStream(conn *pluginwire.Conn, id uint64) {
 	stream, err := i.s.ports.claim(i, id)
 	if err != nil {
@@ -41,7 +41,7 @@ func (i *instance) dial(conn *pluginwire.Conn) {
 	i.join(conn, stream)
 }
 
-// join copies both ways until both ends have closed the stream.
+// join copies data in both directions until both ends have closed the stream.
 func (i *instance) join(conn *pluginwire.Conn, stream net.Conn) {
 	t := &i.traffic
 	t.streams.Add(1)
@@ -69,70 +69,71 @@ func addrOf(a net.Addr) *i2p.Addr {
 	return addr
 }
 
-// A pipe is a stream and its connection to the plugin. When one breaks, so does the other.
+// A pipe joins a stream to its connection to the plugin. If one fails, the other is aborted.
 type pipe struct {
-	i      *instance
-	conn   *pluginwire.Conn
-	stream net.Conn
-	broken atomic.Bool
-	over   atomic.Bool // the plugin has closed its end, and wants no more data
+	i        *instance
+	conn     *pluginwire.Conn
+	stream   net.Conn
+	broken   atomic.Bool
+	finished atomic.Bool // the plugin has closed its end, and wants no more data
 }
 
 func (p *pipe) toPlugin(count *atomic.Uint64) {
-	readErr, writeErr := move(p.conn, p.stream, count)
+	readErr, writeErr := copyCounted(p.conn, p.stream, count)
 	switch {
 	case readErr == io.EOF:
 		p.conn.CloseWrite()
 	case readErr != nil:
 		p.conn.Abort(readErr)
-		p.broke()
+		p.markBroken()
 	case !errors.Is(writeErr, net.ErrClosed): // otherwise it was closed, which fromPlugin sees
 		reset(p.stream)
-		p.broke()
+		p.markBroken()
 	}
 }
 
 func (p *pipe) fromPlugin(count *atomic.Uint64) {
-	readErr, writeErr := move(p.stream, p.conn, count)
+	readErr, writeErr := copyCounted(p.stream, p.conn, count)
 	switch {
 	case writeErr != nil:
 		p.conn.Abort(writeErr)
-		p.broke()
+		p.markBroken()
 	case readErr != io.EOF:
 		p.i.logMisuse(readErr)
 		reset(p.stream)
-		p.broke()
+		p.markBroken()
 	default:
-		p.endOfPlugin()
+		p.handlePluginEnd()
 	}
 }
 
-// endOfPlugin handles the plugin's END. If the plugin then closes the connection too, further data
-// is unwanted.
-func (p *pipe) endOfPlugin() {
+// handlePluginEnd handles the plugin's END frame. If the plugin then closes the connection too, it
+// wants no further data.
+func (p *pipe) handlePluginEnd() {
 	closeWrite(p.stream)
 	if err := p.conn.AwaitClose(); err != nil {
 		p.i.logMisuse(err)
 		reset(p.stream)
-		p.broke()
+		p.markBroken()
 		return
 	}
-	p.over.Store(true)
+	p.finished.Store(true)
 	p.stream.Close()
 }
 
-// broke records that a stream broke, unless it had already finished.
-func (p *pipe) broke() {
-	if !p.over.Load() {
+// markBroken records that a stream was aborted, unless it had already finished.
+func (p *pipe) markBroken() {
+	if !p.finished.Load() {
 		p.broken.Store(true)
 	}
 }
 
-// buffers are for move. Two are in use for each stream.
+// buffers holds the buffers for copyCounted. Each stream uses two.
 var buffers = sync.Pool{New: func() any { return new([32 << 10]byte) }}
 
-// move copies until reading or writing fails, and returns the error of either.
-func move(to io.Writer, from io.Reader, count *atomic.Uint64) (readErr, writeErr error) {
+// copyCounted copies until reading or writing fails, and returns that error. It adds the bytes
+// written to count.
+func copyCounted(to io.Writer, from io.Reader, count *atomic.Uint64) (readErr, writeErr error) {
 	buffer := buffers.Get().(*[32 << 10]byte)
 	defer buffers.Put(buffer)
 	for {
@@ -149,7 +150,7 @@ func move(to io.Writer, from io.Reader, count *atomic.Uint64) (readErr, writeErr
 	}
 }
 
-// reset aborts a stream, so that its remote does not mistake it for complete.
+// reset aborts a stream, so that the peer does not mistake it for complete.
 func reset(stream net.Conn) {
 	if r, ok := stream.(interface{ Reset() error }); ok {
 		r.Reset()

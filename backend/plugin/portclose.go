@@ -2,10 +2,11 @@ package plugin
 
 import "slices"
 
-// closeOf closes a port for an instance, and on the Node if no other instance has it open.
-func (t *portTable) closeOf(i *instance, id uint64) {
-	t.opens.Lock()
-	defer t.opens.Unlock()
+// closeBinding closes a port for an instance. It also closes the port on the Node if no other
+// instance has it open.
+func (t *portTable) closeBinding(i *instance, id uint64) {
+	t.openMu.Lock()
+	defer t.openMu.Unlock()
 	t.unbind(i, id).close()
 }
 
@@ -41,8 +42,8 @@ func (t *portTable) leave(i *instance) {
 
 // reap closes ports that no instance has open.
 func (t *portTable) reap() {
-	t.opens.Lock()
-	defer t.opens.Unlock()
+	t.openMu.Lock()
+	defer t.openMu.Unlock()
 	for _, p := range t.drop(func(p *port) bool { return len(p.bindings) == 0 }) {
 		t.s.log.Info("port closed: the plugin no longer opens it", "port", p.number, "kind", p.kindName())
 		p.close()
@@ -60,11 +61,11 @@ func (t *portTable) closeAll() {
 }
 
 // drop removes ports, and returns them for the caller to close.
-func (t *portTable) drop(which func(*port) bool) (dropped []*port) {
+func (t *portTable) drop(match func(*port) bool) (dropped []*port) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, p := range t.ports {
-		if which(p) {
+		if match(p) {
 			t.dropLocked(p)
 			dropped = append(dropped, p)
 		}

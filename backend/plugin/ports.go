@@ -19,14 +19,14 @@ const maxPorts = 64
 // instance runs, and streams and datagrams wait for the next one. A single lock guards the table,
 // and is never held during I/O.
 type portTable struct {
-	s     *Supervisor
-	opens sync.Mutex // held throughout open
+	s      *Supervisor
+	openMu sync.Mutex // held throughout open
 
 	mu         sync.Mutex
 	closed     bool
 	ports      map[portKey]*port
 	waiting    map[uint64]*incoming // by the ID that the plugin accepts it with
-	last       uint64               // the last such ID
+	lastID     uint64               // the most recently assigned ID
 	unaccepted uint64
 }
 
@@ -35,7 +35,7 @@ type portKey struct {
 	number uint16
 }
 
-// A port is open on the Node, for the newest instance that has it open.
+// A port is a port that is open on the Node. It serves the newest instance that has it open.
 type port struct {
 	portKey
 	bindings []*binding // oldest first
@@ -50,7 +50,7 @@ func (k portKey) kindName() string {
 	return k.kind.String()
 }
 
-// A binding is an Open of an instance.
+// A binding records an instance's Open request for a port.
 type binding struct {
 	port *port
 	i    *instance
@@ -61,13 +61,14 @@ func newPortTable(s *Supervisor) *portTable {
 	return &portTable{s: s, ports: make(map[portKey]*port), waiting: make(map[uint64]*incoming)}
 }
 
-// open opens a port for an instance, or gives it one that is open for another.
+// open opens a port for an instance, or binds the instance to a port that is already open for
+// another.
 func (t *portTable) open(i *instance, id uint64, key portKey) error {
-	t.opens.Lock()
-	defer t.opens.Unlock()
+	t.openMu.Lock()
+	defer t.openMu.Unlock()
 	p, err := t.find(i, key)
-	opens := err == nil && p == nil
-	if opens {
+	isNew := err == nil && p == nil
+	if isNew {
 		p, err = t.listen(key)
 	}
 	if err != nil {
@@ -82,7 +83,7 @@ func (t *portTable) open(i *instance, id uint64, key portKey) error {
 	t.ports[key] = p
 	p.bindings = append(p.bindings, &binding{p, i, id})
 	t.assignLocked(p)
-	if opens { // only after the table has it, since a stream may already be waiting
+	if isNew { // start only after the port is in the table, since a stream may already be waiting
 		t.s.work.Go(func() { t.serve(p) })
 	}
 	return nil
@@ -97,7 +98,8 @@ func (t *portTable) serve(p *port) {
 	p.packets.run(t.s)
 }
 
-// find returns the port if it is open.
+// find returns the port for key, or nil if it is not open. It fails if i already has that port
+// open, or has too many.
 func (t *portTable) find(i *instance, key portKey) (*port, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -151,7 +153,7 @@ func (t *portTable) assignLocked(p *port) {
 	}
 }
 
-// reassign gives each port to its instance once an instance's state has changed.
+// reassign recomputes the owner of each port after an instance's state has changed.
 func (t *portTable) reassign() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -160,8 +162,8 @@ func (t *portTable) reassign() {
 	}
 }
 
-// has reports whether next has opened all of old's ports.
-func (t *portTable) has(next, old *instance) bool {
+// hasOpenedAll reports whether next has opened all of old's ports.
+func (t *portTable) hasOpenedAll(next, old *instance) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, p := range t.ports {

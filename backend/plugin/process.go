@@ -15,30 +15,30 @@ import (
 // maxHandshake bounds the first line of a plugin, in bytes.
 const maxHandshake = 16 << 10
 
-// leftoverWait is how long a process's output is still read after it has exited. The pipes close
-// with it, unless a child has left its group and holds them.
-const leftoverWait = 500 * time.Millisecond
+// outputDrainTimeout is how long a process's output is still read after it has exited. The pipes
+// close when it exits, unless a child has left its process group and holds them open.
+const outputDrainTimeout = 500 * time.Millisecond
 
 // A process is a running program in a process group of its own.
 type process struct {
 	cmd  *exec.Cmd
 	logs *logs
-	// hello has the first line of its output, which go-plugin reads; the rest is log.
+	// hello holds the first line of output, which go-plugin reads. The rest is logged.
 	hello   firstLine
-	out, in [2]*os.File // standard output and error: our ends, and its ends
+	out, in [2]*os.File // standard output and error: our ends, and the process's ends
 	readers sync.WaitGroup
 
-	exited chan struct{} // closed when it has exited, its group is killed and its output is read
-	err    error         // its exit error, valid after exited
+	exited chan struct{} // closed when the process has exited, its group is killed and its output is read
+	err    error         // exit error, valid after exited is closed
 
 	mu     sync.Mutex
-	reaped bool // its PID may have been reused
+	reaped bool // the PID may have been reused
 }
 
-// startProcess runs cmd. Its children do not outlive it, unless they leave its process group, and
-// it does not outlive us. Limits are set before its service starts.
+// startProcess runs cmd. The process does not outlive this one, and its children do not outlive it
+// unless they leave its process group. Limits are set before its service starts.
 func startProcess(cmd *exec.Cmd, limits Limits, logs *logs) (*process, error) {
-	p := &process{cmd: cmd, logs: logs, exited: make(chan struct{}), hello: firstLine{came: make(chan struct{})}}
+	p := &process{cmd: cmd, logs: logs, exited: make(chan struct{}), hello: firstLine{ready: make(chan struct{})}}
 	if err := isolate(cmd); err != nil {
 		return nil, err
 	}
@@ -49,9 +49,9 @@ func startProcess(cmd *exec.Cmd, limits Limits, logs *logs) (*process, error) {
 	p.readers.Go(p.readOutput)
 	p.readers.Go(func() { logs.readFrom(p.out[1]) })
 	started := make(chan error)
-	go p.live(limits, started)
+	go p.startAndWait(limits, started)
 	if err := <-started; err != nil {
-		p.endOutputs()
+		p.drainOutputs()
 		return nil, err
 	}
 	return p, nil
@@ -73,9 +73,10 @@ func closeAll(files []*os.File) {
 	}
 }
 
-// live starts the program and waits for it to exit, on a locked thread: the kernel kills the
-// program when the thread that started it exits, not the process (prctl(2), PR_SET_PDEATHSIG).
-func (p *process) live(limits Limits, started chan<- error) {
+// startAndWait starts the program and waits for it to exit. It locks the OS thread, because the
+// kernel kills the program when the thread that started it exits, not the process (prctl(2),
+// PR_SET_PDEATHSIG).
+func (p *process) startAndWait(limits Limits, started chan<- error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	err := p.cmd.Start()
@@ -84,7 +85,7 @@ func (p *process) live(limits Limits, started chan<- error) {
 		started <- err
 		return
 	}
-	if err := limit(p.cmd.Process.Pid, limits); err != nil {
+	if err := setLimits(p.cmd.Process.Pid, limits); err != nil {
 		p.kill()
 		p.cmd.Wait()
 		started <- fmt.Errorf("set its limits: %w", err)
@@ -93,26 +94,26 @@ func (p *process) live(limits Limits, started chan<- error) {
 	started <- nil
 	awaitExit(p.cmd.Process.Pid)
 	p.mu.Lock()
-	killGroup(p.cmd.Process.Pid) // and its child processes
+	killGroup(p.cmd.Process.Pid) // kill the remaining child processes
 	p.reaped = true
 	p.mu.Unlock()
 	p.err = p.cmd.Wait()
-	p.endOutputs()
+	p.drainOutputs()
 	close(p.exited)
 }
 
-// endOutputs reads the remaining output.
-func (p *process) endOutputs() {
-	by := time.Now().Add(leftoverWait)
+// drainOutputs reads the remaining output and closes the pipes.
+func (p *process) drainOutputs() {
+	deadline := time.Now().Add(outputDrainTimeout)
 	for _, f := range p.out {
-		f.SetReadDeadline(by)
+		f.SetReadDeadline(deadline)
 	}
 	p.readers.Wait()
-	if !time.Now().Before(by) {
+	if !time.Now().Before(deadline) {
 		p.logs.log.Warn("a child of the plugin has left its process group and outlives it")
 	}
 	closeAll(p.out[:])
-	p.logs.logSuppressed(p.logs.limit.rest())
+	p.logs.logSuppressed(p.logs.limit.takeUnreported())
 }
 
 // readOutput forwards the first line to go-plugin, and logs the others.
@@ -131,17 +132,17 @@ func (p *process) readOutput() {
 // A firstLine is a Reader for a line that arrives later. It outlives the process, so that errors
 // can quote a program that printed something and exited.
 type firstLine struct {
-	came chan struct{}
-	line bytes.Reader
+	ready chan struct{}
+	line  bytes.Reader
 }
 
 func (l *firstLine) set(line []byte) {
 	l.line.Reset(line)
-	close(l.came)
+	close(l.ready)
 }
 
 func (l *firstLine) Read(p []byte) (int, error) {
-	<-l.came
+	<-l.ready
 	return l.line.Read(p)
 }
 

@@ -8,14 +8,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// isolate puts cmd in a new process group, and makes it die with us.
+// isolate puts cmd in a new process group, and has the kernel kill it when this process exits.
 func isolate(cmd *exec.Cmd) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	return nil
 }
 
-// limit sets the resource limits of a process.
-func limit(pid int, l Limits) error {
+// setLimits sets the resource limits of a process.
+func setLimits(pid int, l Limits) error {
 	for _, r := range []struct {
 		resource int
 		value    uint64
@@ -30,7 +30,7 @@ func limit(pid int, l Limits) error {
 		}
 		err := unix.Prlimit(pid, r.resource, &unix.Rlimit{Cur: r.value, Max: r.value}, nil)
 		if errors.Is(err, unix.ESRCH) {
-			return nil // it has already exited, which is reported elsewhere
+			return nil // the process has already exited, which is reported elsewhere
 		}
 		if err != nil {
 			return err

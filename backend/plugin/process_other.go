@@ -7,10 +7,11 @@ import (
 	"os/exec"
 )
 
-// Outside Linux nothing kills a plugin with its host, so none is started.
+// isolate fails: only Linux can kill a plugin when its host exits, so plugins are not started
+// elsewhere.
 func isolate(*exec.Cmd) error { return errors.New("plugins run only on Linux") }
 
-func limit(int, Limits) error { return nil }
+func setLimits(int, Limits) error { return nil }
 
 func awaitExit(int) {}
 

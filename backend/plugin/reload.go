@@ -9,14 +9,14 @@ import (
 
 type reload struct {
 	ctx    context.Context
-	answer chan error // buffered
+	result chan error // buffered
 }
 
-// Reload rereads what the Config names, and replaces the running instance even if nothing has
-// changed. The new instance starts beside the old one. Once it is ready and has opened the same
-// ports, or after some seconds, it gets new and unaccepted streams, and the old one drains. If it
-// does not become ready, the old one keeps serving and the error gives the reason. If no instance
-// is running, Reload starts one immediately.
+// Reload rereads the program and settings that the Config names, and replaces the running instance
+// even if nothing has changed. The new instance starts alongside the old one. Once it is ready and
+// has opened the same ports, or after a grace period, it receives new and unaccepted streams, and
+// the old one drains. If it does not become ready, the old one keeps serving and the error gives
+// the reason. If no instance is running, Reload starts one immediately.
 //
 // Reload returns once the new instance serves; the old one may still be draining. It fails with
 // ErrNotServing unless Serve is running.
@@ -35,7 +35,7 @@ func (s *Supervisor) Reload(ctx context.Context) error {
 	case <-closing.Done():
 		return fmt.Errorf("reload plugin %s: %w", s.cfg.Name, ErrNotServing)
 	}
-	return <-r.answer
+	return <-r.result
 }
 
 // replace returns a new instance that has replaced old, or old and an error.
@@ -68,14 +68,14 @@ func (s *Supervisor) replace(ctx context.Context, old *instance, current **spec)
 // awaitPorts waits until a new instance has opened the old one's ports, or portGrace has passed. It
 // fails if the new one exits.
 func (s *Supervisor) awaitPorts(ctx context.Context, i, old *instance) error {
-	late := time.NewTimer(s.timing.portGrace)
-	defer late.Stop()
-	for !s.ports.has(i, old) {
+	timeout := time.NewTimer(s.timing.portGrace)
+	defer timeout.Stop()
+	for !s.ports.hasOpenedAll(i, old) {
 		select {
 		case <-i.opened:
 		case <-old.done:
 			return nil
-		case <-late.C:
+		case <-timeout.C:
 			s.log.Warn("the new plugin has not opened all of the old one's ports, but takes over anyway")
 			return nil
 		case <-i.closing:

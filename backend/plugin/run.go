@@ -10,14 +10,14 @@ import (
 
 // A backoff computes the delay before the next start.
 type backoff struct {
-	first, most time.Duration // bounds of the wait
-	stable      time.Duration // an instance that ran this long resets the backoff
+	first, limit time.Duration // initial and maximum delay
+	stable       time.Duration // an instance that ran this long resets the backoff
 
 	failures int
 }
 
-// next returns the delay after an instance ran for that long: none after the first failure, then
-// doubling each time, less up to a quarter of jitter.
+// next returns the delay before a restart, given how long the instance ran. The delay is zero after
+// the first failure, and then doubles each time. Jitter reduces it by up to a quarter.
 func (b *backoff) next(ran time.Duration) time.Duration {
 	if ran >= b.stable {
 		b.failures = 0
@@ -26,7 +26,7 @@ func (b *backoff) next(ran time.Duration) time.Duration {
 	if b.failures == 1 {
 		return 0
 	}
-	wait := b.most
+	wait := b.limit
 	if n := b.failures - 2; n < 30 {
 		wait = min(wait, b.first<<n)
 	}
@@ -38,11 +38,11 @@ func (s *Supervisor) run(ctx context.Context) error {
 	var spec *spec // nil until there is something to run
 	defer func() { spec.release() }()
 	pause := s.timing.backoff
-	var asked *reload // answered by the next start
+	var request *reload // answered by the next start
 	for first := true; ; first = false {
 		began := time.Now()
-		err := s.once(ctx, &spec, asked)
-		asked = nil
+		err := s.runOnce(ctx, &spec, request)
+		request = nil
 		switch {
 		case errors.Is(err, errServiceDone):
 			s.log.Info("the plugin's service has finished")
@@ -52,7 +52,7 @@ func (s *Supervisor) run(ctx context.Context) error {
 		case first && s.cfg.MustStart && errors.Is(err, errStart):
 			return err
 		}
-		if asked, err = s.wait(ctx, pause.next(time.Since(began))); err != nil {
+		if request, err = s.wait(ctx, pause.next(time.Since(began))); err != nil {
 			return nil
 		}
 		s.mu.Lock()
@@ -61,15 +61,15 @@ func (s *Supervisor) run(ctx context.Context) error {
 	}
 }
 
-// errStart marks errors of a start.
+// errStart wraps the errors of a failed start.
 var errStart = errors.New("the plugin was not started")
 
-// once runs one instance and its replacements. It resolves the spec again if there is none or a
-// reload was requested, and answers that request.
-func (s *Supervisor) once(ctx context.Context, current **spec, asked *reload) error {
-	i, err := s.startOnce(ctx, current, asked != nil)
-	if asked != nil {
-		asked.answer <- err
+// runOnce runs one instance and its replacements. It resolves the spec again if there is none or a
+// reload was requested, and replies to that request.
+func (s *Supervisor) runOnce(ctx context.Context, current **spec, request *reload) error {
+	i, err := s.startOnce(ctx, current, request != nil)
+	if request != nil {
+		request.result <- err
 	}
 	if err != nil {
 		if ctx.Err() == nil {
@@ -114,7 +114,7 @@ func (s *Supervisor) supervise(ctx context.Context, i *instance, current **spec)
 		case r := <-s.reloads:
 			var err error
 			i, err = s.replace(r.ctx, i, current)
-			r.answer <- err
+			r.result <- err
 		case <-ctx.Done():
 			s.log.Info("draining the plugin", "limit", s.cfg.DrainLimit)
 			i.drain(s.cfg.DrainLimit)
@@ -124,7 +124,8 @@ func (s *Supervisor) supervise(ctx context.Context, i *instance, current **spec)
 	}
 }
 
-// wait waits before a restart. A Reload cuts it short, and is answered by that start.
+// wait waits before a restart. A Reload interrupts the wait, and is returned so that the next start
+// can reply to it.
 func (s *Supervisor) wait(ctx context.Context, pause time.Duration) (*reload, error) {
 	s.mu.Lock()
 	s.nextStart = time.Now().Add(pause)

@@ -89,7 +89,8 @@ func (connOnly) GRPCClient(_ context.Context, _ *goplugin.GRPCBroker, conn *grpc
 	return conn, nil
 }
 
-// A processRunner lets go-plugin use our process, and shows it only the first line of output.
+// A processRunner lets go-plugin use a process that this package manages. go-plugin sees only the
+// first line of output.
 type processRunner struct {
 	instance *instance
 	cmd      *exec.Cmd
@@ -114,7 +115,7 @@ func (r *processRunner) Kill(context.Context) error {
 	return nil
 }
 
-// ID is empty if there is nothing to kill.
+// ID returns the PID, or "" if there is no process to kill.
 func (r *processRunner) ID() string {
 	if r.process == nil {
 		return ""

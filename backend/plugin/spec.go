@@ -94,7 +94,7 @@ func (c Config) settings() (string, error) {
 	return string(text), nil
 }
 
-// use and release count the users of the program.
+// use and release count the references to the program.
 func (s *spec) use() *spec { s.users.Add(1); return s }
 
 func (s *spec) release() {

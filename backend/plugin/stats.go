@@ -12,7 +12,7 @@ import (
 //	    \--> (gone)
 type State string
 
-// The states.
+// The states of an instance.
 const (
 	Starting  State = "starting"
 	Candidate State = "candidate"
@@ -33,7 +33,7 @@ type Stats struct {
 	Reloads uint64
 	// Ports counts open ports, and Waiting the streams that no process has accepted yet.
 	Ports, Waiting int
-	// Unaccepted counts streams that were reset since no plugin accepted them in time.
+	// Unaccepted counts streams that were reset because no plugin accepted them in time.
 	Unaccepted uint64
 	// NextStart is when the plugin will be restarted, or zero while it runs.
 	NextStart time.Time
@@ -50,18 +50,19 @@ type InstanceStats struct {
 	PID     int
 	State   State
 	Version string // as reported by the plugin
-	SHA256  string // of its program
+	SHA256  string // checksum of the program
 	Since   time.Time
 	Traffic
-	// Unhealthy is how many health checks failed in a row.
+	// Unhealthy is the number of consecutive failed health checks.
 	Unhealthy int
-	// Problem is why it cannot serve: it hangs, or has called backend.ReportHealth. Empty if it can.
+	// Problem is the reason why the process cannot serve: it hangs, or has reported an error with
+	// backend.ReportHealth. It is empty if the process is healthy.
 	Problem string
 }
 
 // Traffic counts streams, bytes and datagrams.
 type Traffic struct {
-	// StreamsOpen counts open streams, and Streams all so far, in both directions.
+	// StreamsOpen counts open streams, and Streams all streams so far, both accepted and dialed.
 	StreamsOpen int
 	Streams     uint64
 	// Broken counts streams that either side reset.
@@ -76,9 +77,9 @@ type Traffic struct {
 // An Exit describes how a process exited.
 type Exit struct {
 	At time.Time
-	// Reason explains it, with the exit status.
+	// Reason describes the cause of the exit, including the exit status.
 	Reason string
-	// Lines are its last log lines.
+	// Lines are the process's last log lines.
 	Lines []string
 }
 

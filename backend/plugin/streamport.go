@@ -10,14 +10,14 @@ import (
 	"github.com/onelease/onelease/backend/pluginpb"
 )
 
-// maxIncoming is how many streams of a port may wait to be accepted. More wait
+// maxIncoming is the number of a port's streams that may wait to be accepted. Further streams wait
 // in the Node's own queue.
 const maxIncoming = 128
 
 // A streamPort is the stream part of a port. The table's lock guards its owner.
 type streamPort struct {
 	ln     net.Listener
-	slots  chan struct{} // one for each that waits
+	slots  chan struct{} // semaphore for waiting streams
 	owner  *binding      // nil while no running instance has it open
 	closed chan struct{}
 	once   sync.Once
@@ -28,8 +28,8 @@ type incoming struct {
 	id        uint64
 	port      *port
 	stream    net.Conn
-	announced *instance // the last one that it was announced to
-	late      *time.Timer
+	announced *instance // the last instance that the stream was announced to
+	timeout   *time.Timer
 }
 
 func newStreamPort(ln net.Listener) *streamPort {
@@ -59,12 +59,12 @@ func (t *portTable) acceptFrom(p *port) {
 			t.s.log.Error("port no longer accepts streams: reload the plugin", "port", p.number, "err", err)
 			return
 		}
-		t.arrived(p, stream)
+		t.enqueue(p, stream)
 	}
 }
 
-// arrived announces a stream to the port's current or next owner.
-func (t *portTable) arrived(p *port, stream net.Conn) {
+// enqueue registers a stream, and announces it to the port's current or next owner.
+func (t *portTable) enqueue(p *port, stream net.Conn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.ports[p.portKey] != p {
@@ -72,14 +72,15 @@ func (t *portTable) arrived(p *port, stream net.Conn) {
 		go reset(stream)
 		return
 	}
-	t.last++
-	w := &incoming{id: t.last, port: p, stream: stream}
-	w.late = time.AfterFunc(t.s.timing.accept, func() { t.expire(w) })
+	t.lastID++
+	w := &incoming{id: t.lastID, port: p, stream: stream}
+	w.timeout = time.AfterFunc(t.s.timing.accept, func() { t.expire(w) })
 	t.waiting[w.id] = w
 	t.announceLocked(w)
 }
 
-// announceLocked announces a stream to the port's owner, unless it has already. It does not block.
+// announceLocked announces a stream to the port's owner, unless it has already done so. It does not
+// block.
 func (t *portTable) announceLocked(w *incoming) {
 	owner := w.port.streams.owner
 	if owner == nil || w.announced == owner.i {
@@ -111,20 +112,20 @@ func (t *portTable) claim(i *instance, id uint64) (net.Conn, error) {
 
 func (t *portTable) takeLocked(w *incoming) {
 	delete(t.waiting, w.id)
-	w.late.Stop()
+	w.timeout.Stop()
 	<-w.port.streams.slots
 }
 
-// expire resets a stream that nobody has accepted in time.
+// expire resets a stream that no instance has accepted in time.
 func (t *portTable) expire(w *incoming) {
 	t.mu.Lock()
-	mine := t.waiting[w.id] == w
-	if mine {
+	pending := t.waiting[w.id] == w
+	if pending {
 		t.takeLocked(w)
 		t.unaccepted++
 	}
 	t.mu.Unlock()
-	if mine {
+	if pending {
 		reset(w.stream)
 	}
 }

@@ -15,10 +15,10 @@ import (
 
 // timing holds the durations that tests shorten.
 type timing struct {
-	health    time.Duration // between checks, and how long each may take
+	health    time.Duration // interval between health checks, and the timeout of each
 	accept    time.Duration // how long a stream waits for a plugin
 	preface   time.Duration // how long a connection may take to send its preface
-	portGrace time.Duration // how long a new instance may take to open the ports of the old
+	portGrace time.Duration // how long a new instance may take to open the old one's ports
 	linger    time.Duration // how long an exited plugin's data may take to be delivered
 	backoff   backoff
 }
@@ -29,7 +29,7 @@ var defaultTiming = timing{
 	preface:   5 * time.Second,
 	portGrace: 10 * time.Second,
 	linger:    2 * time.Minute,
-	backoff:   backoff{first: 250 * time.Millisecond, most: time.Minute, stable: time.Minute},
+	backoff:   backoff{first: 250 * time.Millisecond, limit: time.Minute, stable: time.Minute},
 }
 
 // A Supervisor runs a plugin. It is safe for concurrent use.
@@ -38,19 +38,19 @@ type Supervisor struct {
 	timing  timing
 	reloads chan reload
 
-	// While Serve runs:
+	// These fields are valid while Serve runs.
 	log      *slog.Logger
 	node     backend.Node
 	ports    *portTable
 	logLimit logLimit
-	work     sync.WaitGroup  // goroutines of ports
+	work     sync.WaitGroup  // the ports' goroutines
 	closing  context.Context // canceled when shutdown stops waiting
 	closeNow context.CancelFunc
 
 	mu        sync.Mutex
 	serving   bool
 	instances []*instance // running, or with open streams; oldest first
-	past      Traffic     // of removed instances
+	past      Traffic     // total of the removed instances
 	restarts  uint64
 	reloaded  uint64
 	nextStart time.Time
@@ -100,16 +100,16 @@ func (s *Supervisor) begin(node backend.Node) error {
 }
 
 // finish waits for the remaining instances. It closes the ports first, so that nothing new arrives.
-// The instances' last data has been delivered by then, or is cut at the drain limit.
+// The instances' remaining data is delivered until the drain limit, and discarded after that.
 func (s *Supervisor) finish() {
 	s.ports.closeAll()
-	late := time.AfterFunc(s.cfg.DrainLimit, s.closeNow)
-	defer late.Stop()
+	timer := time.AfterFunc(s.cfg.DrainLimit, s.closeNow)
+	defer timer.Stop()
 	s.mu.Lock()
 	left := slices.Clone(s.instances)
 	s.mu.Unlock()
 	for _, i := range left {
-		<-i.gone
+		<-i.cleanedUp
 	}
 	s.closeNow()
 	s.work.Wait()
@@ -118,7 +118,7 @@ func (s *Supervisor) finish() {
 	s.serving = false
 }
 
-// activate gives an instance the ports that it opens.
+// activate marks an instance as running, and assigns it the ports that it opens.
 func (s *Supervisor) activate(i *instance) {
 	i.setState(Running)
 	s.ports.reassign()
@@ -129,21 +129,21 @@ func (s *Supervisor) activate(i *instance) {
 	})
 }
 
-func (s *Supervisor) remember(i *instance) {
+func (s *Supervisor) addInstance(i *instance) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.nextStart = time.Time{}
 	s.instances = append(s.instances, i)
 }
 
-// ended records how an instance exited.
-func (s *Supervisor) ended(i *instance) {
+// recordExit records how an instance exited.
+func (s *Supervisor) recordExit(i *instance) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lastExit = i.exit()
 }
 
-func (s *Supervisor) forget(i *instance) {
+func (s *Supervisor) removeInstance(i *instance) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.instances = slices.DeleteFunc(s.instances, func(other *instance) bool { return other == i })
@@ -156,7 +156,7 @@ func (s *Supervisor) Stats() Stats {
 	defer s.mu.Unlock()
 	stats := Stats{
 		Name: s.cfg.Name, Restarts: s.restarts, Reloads: s.reloaded, NextStart: s.nextStart,
-		LastExit: s.lastExit, Traffic: s.past, LogSuppressed: s.logLimit.suppressedInAll(),
+		LastExit: s.lastExit, Traffic: s.past, LogSuppressed: s.logLimit.totalSuppressed(),
 	}
 	for _, i := range slices.Backward(s.instances) {
 		traffic := i.traffic.snapshot()
@@ -171,7 +171,7 @@ func (s *Supervisor) Stats() Stats {
 	return stats
 }
 
-// errServiceDone tells the run loop that the service has finished.
+// errServiceDone signals to the run loop that the service has finished.
 var errServiceDone = errors.New("the service has finished")
 
 var _ backend.Service = (*Supervisor)(nil)

@@ -19,7 +19,7 @@ func TestBackoff(t *testing.T) {
 	if waits[0] != 0 {
 		t.Errorf("the first restart waits %v", waits[0])
 	}
-	for i, most := 1, b.first; i < len(waits); i, most = i+1, min(2*most, b.most) {
+	for i, most := 1, b.first; i < len(waits); i, most = i+1, min(2*most, b.limit) {
 		if waits[i] > most || waits[i] < most*3/4 {
 			t.Errorf("restart %d waits %v, want 3/4 of %v at least", i+1, waits[i], most)
 		}
@@ -48,7 +48,7 @@ func TestLogLimit(t *testing.T) {
 		if passed < logBurst+9*logRate || passed > logBurst+10*logRate {
 			t.Errorf("%d lines passed", passed)
 		}
-		if all := told + l.rest(); all != uint64(100_000-passed) || l.suppressedInAll() != all || told == 0 {
+		if all := told + l.takeUnreported(); all != uint64(100_000-passed) || l.totalSuppressed() != all || told == 0 {
 			t.Errorf("%d left out, told %d of %d", 100_000-passed, told, all)
 		}
 		time.Sleep(time.Minute)

@@ -23,12 +23,12 @@ const stepTimeout = 30 * time.Second
 // inside testing/synctest, since a process has its own clock.
 func Conform(t *testing.T, cfg plugin.Config) {
 	cfg.MustStart = true
-	t.Run("says what it is", func(t *testing.T) { describes(t, cfg) })
-	t.Run("refuses settings that it does not know", func(t *testing.T) { refuses(t, cfg) })
-	t.Run("lives", func(t *testing.T) { lives(t, cfg) })
+	t.Run("says what it is", func(t *testing.T) { checkDescription(t, cfg) })
+	t.Run("refuses settings that it does not know", func(t *testing.T) { checkUnknownSettings(t, cfg) })
+	t.Run("lives", func(t *testing.T) { checkLifecycle(t, cfg) })
 }
 
-func describes(t *testing.T, cfg plugin.Config) {
+func checkDescription(t *testing.T, cfg plugin.Config) {
 	d, err := plugin.Describe(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -42,12 +42,12 @@ func describes(t *testing.T, cfg plugin.Config) {
 	}
 }
 
-func refuses(t *testing.T, cfg plugin.Config) {
+func checkUnknownSettings(t *testing.T, cfg plugin.Config) {
 	cfg.Settings, cfg.SettingsFile = "no-plugin-has-this-setting = 1", ""
 	s := supervise(t, cfg)
-	var ended error
+	var serveErr error
 	w := Start(t, backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
-		ended = s.Serve(ctx, node)
+		serveErr = s.Serve(ctx, node)
 		return nil
 	}), Options{})
 	select {
@@ -55,27 +55,27 @@ func refuses(t *testing.T, cfg plugin.Config) {
 	case <-time.After(stepTimeout):
 		t.Fatal("it runs all the same")
 	}
-	if !errors.Is(ended, plugin.ErrSettings) {
-		t.Errorf("it ended with %v, want an error of its settings", ended)
+	if !errors.Is(serveErr, plugin.ErrSettings) {
+		t.Errorf("it ended with %v, want an error of its settings", serveErr)
 	}
 }
 
-// lives tests the lifecycle of a plugin's processes.
-func lives(t *testing.T, cfg plugin.Config) {
+// checkLifecycle checks that a plugin starts, restarts after a kill, reloads and stops.
+func checkLifecycle(t *testing.T, cfg plugin.Config) {
 	s := supervise(t, cfg)
 	w := Start(t, s, Options{})
-	until(t, s, "opens a port", func(st plugin.Stats) bool { return running(st, 0) && st.Ports > 0 })
+	waitForStats(t, s, "opens a port", func(st plugin.Stats) bool { return running(st, 0) && st.Ports > 0 })
 	ports, first := s.Stats().Ports, s.Stats().Instances[0].PID
 	if err := syscall.Kill(first, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	until(t, s, "is there again after it was killed", func(st plugin.Stats) bool { return running(st, first) && st.Restarts > 0 })
+	waitForStats(t, s, "is there again after it was killed", func(st plugin.Stats) bool { return running(st, first) && st.Restarts > 0 })
 	second := s.Stats().Instances[0].PID
 	if err := s.Reload(t.Context()); err != nil {
 		t.Errorf("it does not hand over to a new process: %v", err)
 	}
-	until(t, s, "has handed over", func(st plugin.Stats) bool { return running(st, second) && len(st.Instances) == 1 })
-	until(t, s, "has its ports again", func(st plugin.Stats) bool { return st.Ports >= ports })
+	waitForStats(t, s, "has handed over", func(st plugin.Stats) bool { return running(st, second) && len(st.Instances) == 1 })
+	waitForStats(t, s, "has its ports again", func(st plugin.Stats) bool { return st.Ports >= ports })
 	began := time.Now()
 	if err := w.Stop(); err != nil {
 		t.Errorf("told to end: %v", err)
@@ -99,10 +99,10 @@ func running(st plugin.Stats, before int) bool {
 	return len(st.Instances) > 0 && st.Instances[0].State == plugin.Running && st.Instances[0].PID != before
 }
 
-func until(t *testing.T, s *plugin.Supervisor, what string, ok func(plugin.Stats) bool) {
+func waitForStats(t *testing.T, s *plugin.Supervisor, what string, ok func(plugin.Stats) bool) {
 	t.Helper()
-	for end := time.Now().Add(stepTimeout); !ok(s.Stats()); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
+	for deadline := time.Now().Add(stepTimeout); !ok(s.Stats()); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(deadline) {
 			t.Fatalf("it was waited for that it %s: %+v", what, s.Stats())
 		}
 	}

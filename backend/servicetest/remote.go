@@ -12,21 +12,22 @@ import (
 // exchange datagrams with the service, and accept the service's streams.
 type Remote struct {
 	*backend.Host
-	// At is the remote's attachment to the network, which determines its frontend.
+	// At is the Remote's attachment to the network, which determines its frontend.
 	At *backendtest.HostRemote
 }
 
-// Remote adds a remote that publishes its LeaseSet. Remotes are assigned to the frontends in turn.
+// Remote adds a visitor that publishes its LeaseSet. Visitors are assigned to the frontends in
+// turn.
 func (w *World) Remote() *Remote { return w.remote(false) }
 
-// Unpublished adds a remote without a published LeaseSet, like a browser behind a proxy. It cannot
+// Unpublished adds a visitor without a published LeaseSet, like a browser behind a proxy. It cannot
 // be dialed, or moved when its frontend is killed.
 func (w *World) Unpublished() *Remote { return w.remote(true) }
 
 func (w *World) remote(unpublished bool) *Remote {
 	w.t.Helper()
-	at := w.net.NewHostRemote(w.made%len(w.frontends), unpublished)
-	w.made++
+	at := w.net.NewHostRemote(w.numRemotes%len(w.frontends), unpublished)
+	w.numRemotes++
 	host, err := backend.NewHost(backend.Config{
 		Destination: at.Destination, Signer: at.Keys, Logger: slog.New(slog.DiscardHandler),
 		Frontends: []backend.Frontend{{Name: "own", Dial: at.Own.Dial}},

@@ -1,5 +1,5 @@
 // Package servicetest tests services. It runs one on an in-memory network, optionally with packet
-// loss, and provides remotes that connect to it.
+// loss, and provides visitors that connect to it.
 //
 //	func TestSite(t *testing.T) {
 //		synctest.Test(t, func(t *testing.T) {
@@ -9,12 +9,12 @@
 //		})
 //	}
 //
-// Frontends can be killed meanwhile (World.Frontends), which a service should not notice. When the
-// test ends the service is canceled, and its error fails the test.
+// A test can kill frontends (see World.Frontends), which a service should not notice. When the test
+// ends the service is canceled, and an error from it fails the test.
 //
-// It works inside testing/synctest, where minutes take no time, and outside. The service runs on a
-// real backend.Host, as does each remote; between them are backendtest.Frontends instead of
-// routers, which follow simplified rules of stock routers (backendtest.Net). For whole routers,
+// The package works both inside testing/synctest, where time is virtual, and outside. The service
+// runs on a real backend.Host, as does each visitor. Between them are backendtest.Frontends instead
+// of routers, which follow simplified rules of stock routers (backendtest.Net). For whole routers,
 // with tunnels and a netDB, see package test/embedded.
 //
 // Conform checks a plugin program against the protocol.
@@ -41,7 +41,8 @@ type Options struct {
 	Frontends int
 	// Loss is the probability that a packet is lost, 0 to 1. I2P loses a few percent.
 	Loss float64
-	// Seed seeds the losses. They are reproducible with one stream at a time.
+	// Seed seeds the random packet loss, which is reproducible if there is only one stream at a
+	// time.
 	Seed uint64
 	// Logger is for the service and its Host; nil discards the log.
 	Logger *slog.Logger
@@ -56,13 +57,13 @@ type World struct {
 	net       *backendtest.Net
 	host      *backend.Host
 
-	stop     context.CancelFunc
-	done     chan struct{} // closed when the service has returned
-	err      error         // the service's result
-	remotes  context.Context
-	hosts    sync.WaitGroup
-	endHosts context.CancelFunc
-	made     int // number of remotes
+	stop       context.CancelFunc
+	done       chan struct{} // closed when the service has returned
+	err        error         // the service's result
+	remotes    context.Context
+	hosts      sync.WaitGroup
+	stopHosts  context.CancelFunc
+	numRemotes int
 }
 
 // Start runs service until the test ends.
@@ -90,11 +91,12 @@ func Start(t testing.TB, service backend.Service, options Options) *World {
 	return w
 }
 
-// run runs the service on a goroutine. Net determines the shutdown order.
+// run runs the service on a goroutine, and registers a cleanup that shuts down in the order that
+// Net requires.
 func (w *World) run(service backend.Service) {
 	var ctx context.Context
 	ctx, w.stop = context.WithCancel(context.Background())
-	w.remotes, w.endHosts = context.WithCancel(context.Background())
+	w.remotes, w.stopHosts = context.WithCancel(context.Background())
 	go func() {
 		defer close(w.done)
 		w.err = backend.Run(ctx, w.host, service)
@@ -103,7 +105,7 @@ func (w *World) run(service backend.Service) {
 		if err := w.Stop(); err != nil {
 			w.t.Errorf("the service ended with: %v", err)
 		}
-		w.endHosts()
+		w.stopHosts()
 		w.hosts.Wait()
 		w.net.Close()
 		for _, f := range w.frontends {
@@ -112,8 +114,8 @@ func (w *World) run(service backend.Service) {
 	})
 }
 
-// Stop cancels the service and waits for it. It returns the service's error if that had already
-// failed. Remotes can still read what it has sent.
+// Stop cancels the service and waits for it to return. It returns the service's error if the
+// service had already failed. Visitors can still read what it has sent.
 func (w *World) Stop() error {
 	w.stop()
 	<-w.done

@@ -15,11 +15,11 @@ import (
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
-// A Catalog is a directory of plugins. It is safe for concurrent use, also by several processes:
+// A Catalog is a directory of plugins. It is safe for concurrent use, even by several processes:
 // each call rereads the files, and changes are serialized.
 type Catalog struct{ dir string }
 
-// Open opens an existing catalog. It fails with fs.ErrNotExist, ErrUnsafe, or an error of
+// Open opens an existing catalog. It fails with fs.ErrNotExist, ErrUnsafe, or an error from
 // Catalog.List.
 func Open(dir string) (*Catalog, error) {
 	dir, err := filepath.Abs(dir)
@@ -100,7 +100,7 @@ func (c *Catalog) verify(e Entry) error {
 	return err
 }
 
-// Settings returns the text of a plugin's settings, "" if it has none.
+// Settings returns the text of a plugin's settings, or "" if it has none.
 func (c *Catalog) Settings(e Entry) (string, error) {
 	if e.Settings == "" {
 		return "", nil

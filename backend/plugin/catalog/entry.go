@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Errors of a catalog. The message of the wrapping error names the file and the fix.
+// Errors returned by a Catalog. The message of the wrapping error names the file and the fix.
 var (
 	// ErrNotFound means that there is no plugin of that name.
 	ErrNotFound = errors.New("no such plugin")
@@ -23,8 +23,8 @@ var (
 
 // An Entry is one plugin of a catalog.
 type Entry struct {
-	// Name is the operator's name for it: up to 64 of a-z, 0-9, dot, dash and underscore, beginning
-	// with a letter or digit.
+	// Name is the operator's name for the plugin: up to 64 characters from a-z, 0-9, dot, dash and
+	// underscore, beginning with a letter or digit.
 	Name string `toml:"name"`
 	// File is the program's name in the directory. Add sets it.
 	File string `toml:"file"`
@@ -54,8 +54,9 @@ type Limits struct {
 	MemoryMiB int `toml:"memory_mib,omitempty"`
 	// OpenFiles limits open files and connections (RLIMIT_NOFILE). Each stream counts as one.
 	OpenFiles int `toml:"open_files,omitempty"`
-	// Processes limits processes and threads (RLIMIT_NPROC). The kernel counts all of the user's,
-	// so this is useful only if Onelease has a dedicated user. It does not apply to root.
+	// Processes limits processes and threads (RLIMIT_NPROC). The kernel counts all of the user's
+	// processes, so this is useful only if Onelease has a dedicated user. It does not apply to
+	// root.
 	Processes int `toml:"processes,omitempty"`
 	// Streams limits concurrent connections between the plugin and its host: streams and datagram
 	// ports. 0 means 4,096.
@@ -89,7 +90,7 @@ func CheckName(name string) error {
 	return nil
 }
 
-// check validates an entry that was read.
+// check validates an entry.
 func (e Entry) check() error {
 	if err := CheckName(e.Name); err != nil {
 		return err

@@ -29,7 +29,7 @@ type listing struct {
 	Plugins []Entry `toml:"plugin"`
 }
 
-// read reads the catalog; a missing file is empty.
+// read reads the catalog file. A missing file counts as an empty catalog.
 func (c *Catalog) read() (listing, error) {
 	var l listing
 	b, err := readFile(c.file(fileName), maxCatalog)

@@ -57,11 +57,11 @@ func (h *Held) Path() string { return h.file.Name() }
 // Settings returns the current text of the settings.
 func (h *Held) Settings() (string, error) { return h.catalog.Settings(h.Entry) }
 
-// Release releases the program, and deletes it if it was replaced and nobody else holds it.
+// Release releases the program, and deletes it if it was replaced and has no other holder.
 func (h *Held) Release() {
 	h.release.Do(func() {
 		h.file.Close()
-		// The next change deletes a program that cannot be deleted now.
+		// If the program cannot be deleted now, the next change to the catalog deletes it.
 		_ = h.catalog.locked(func() error {
 			l, err := h.catalog.read()
 			if err == nil {
@@ -72,7 +72,7 @@ func (h *Held) Release() {
 	})
 }
 
-// sweep deletes programs that no entry names and nobody holds.
+// sweep deletes programs that are neither listed nor held.
 func (c *Catalog) sweep(l listing) {
 	files, err := os.ReadDir(c.dir)
 	if err != nil {

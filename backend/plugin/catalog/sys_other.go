@@ -7,7 +7,7 @@ import (
 	"os"
 )
 
-// owner is unknown on this platform.
+// owner reports that a file's owner is unknown on this platform.
 func owner(fs.FileInfo) (uid int, ok bool) { return 0, false }
 
 // lock does nothing on this platform, so only one program at a time may change a catalog.
