@@ -202,7 +202,7 @@ func (b *Balancer) Run(ctx context.Context) error {
 		}
 		next, err := b.step(ctx, b.cfg.Now())
 		if err != nil && ctx.Err() == nil {
-			b.log.Log(ctx, failures.Level(), "LeaseSets not signed, trying again", "err", err)
+			b.log.Log(ctx, failures.Level(), "cannot sign LeaseSets; retrying", "err", err)
 			next = b.cfg.Now().Add(retryDelay)
 		}
 		timer.Reset(next.Sub(b.cfg.Now()))
@@ -294,7 +294,7 @@ func (b *Balancer) rotate(ctx context.Context, now time.Time) error {
 	if _, err := b.apply(ctx, ledger.SetEpoch(b.hash, epoch, "a member was lost")); err != nil {
 		return fmt.Errorf("begin key epoch %d: %w", epoch, err)
 	}
-	b.log.Info("key epoch begins", "epoch", epoch)
+	b.log.Info("key rotation started", "epoch", epoch)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.rotateAt, b.rotatedAt = time.Time{}, now
@@ -376,7 +376,7 @@ func (b *Balancer) takeOver(ctx context.Context, now time.Time) error {
 	b.takeoverDeadline, b.tunnelsKept = now.Add(b.policy.TakeoverTime), false
 	b.firstPool, b.rotateAt = time.Time{}, time.Time{}
 	b.setLeadingLocked(true)
-	b.log.Info("this balancer leads", "frontends", len(b.frontends))
+	b.log.Info("leadership acquired", "frontends", len(b.frontends))
 	return nil
 }
 
@@ -406,7 +406,7 @@ func (b *Balancer) stepDown() {
 		b.closeFleetLocked()
 	}
 	b.setLeadingLocked(false)
-	b.log.Info("this balancer does not lead any more")
+	b.log.Info("leadership lost")
 }
 
 func (b *Balancer) setLeadingLocked(leading bool) {

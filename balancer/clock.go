@@ -74,8 +74,8 @@ func (b *Balancer) correctClockLocked() {
 	if (offset - b.clock.offset).Abs() < clockTolerance {
 		return
 	}
-	b.log.Warn("the frontends' clocks differ from this machine's: LeaseSets are dated by theirs; check NTP",
-		"off", offset.Round(time.Millisecond))
+	b.log.Warn("local clock differs from the frontends' clocks; dating LeaseSets by theirs; check NTP",
+		"offset", offset.Round(time.Millisecond))
 	b.clock.offset = offset
 }
 
@@ -106,7 +106,7 @@ func (b *Balancer) rewind(ctx context.Context, now time.Time) error {
 	if _, err := b.apply(ctx, ledger.RewindDate(b.hash, issued.LastSeq, date)); err != nil {
 		return fmt.Errorf("rewind a LeaseSet date in the future: %w", err)
 	}
-	b.log.Warn("the last LeaseSet was dated in the future: continuing from the present; check NTP",
+	b.log.Warn("last LeaseSet was dated in the future; continuing from the present; check NTP",
 		"date", time.Unix(int64(issued.LastPublished), 0))
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -156,7 +156,7 @@ func (b *Balancer) serve(stream attachStream, hello *controlpb.Hello, s *control
 		case <-silence.C:
 			return status.Errorf(codes.DeadlineExceeded, "frontend %s was silent for %v", hello.GetName(), timeout)
 		case <-s.done:
-			return status.Errorf(codes.Aborted, "frontend %s attached again, did not read, or this balancer does not lead any more", hello.GetName())
+			return status.Errorf(codes.Aborted, "stream of frontend %s closed: the frontend attached again or stopped reading, or this balancer is no longer the leader", hello.GetName())
 		}
 	}
 }
@@ -252,7 +252,7 @@ func errorCode(err error) codes.Code {
 }
 
 // errSteppedDown closes a frontend's stream after the leadership was lost.
-var errSteppedDown = status.Error(codes.Aborted, "this balancer does not lead any more")
+var errSteppedDown = status.Error(codes.Aborted, "this balancer is no longer the leader")
 
 // checkHello refuses a frontend that no leader would accept, and one that is not authorized.
 func (b *Balancer) checkHello(ctx context.Context, hello *controlpb.Hello) error {
@@ -326,7 +326,7 @@ func (b *Balancer) handlePool(ctx context.Context, f *frontend, s *controlStream
 		return status.Errorf(codes.InvalidArgument, "frontend %s: %v", f.name, err)
 	}
 	if _, err := b.apply(ctx, ledger.ReportPool(f.name, ledger.Pool{Up: report.GetUp(), Leases: leases})); err != nil {
-		return status.Errorf(errorCode(err), "pool of %s not recorded: %v", f.name, err)
+		return status.Errorf(errorCode(err), "cannot record the pool of %s: %v", f.name, err)
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -358,7 +358,7 @@ func (b *Balancer) handleInstalled(f *frontend, reply *controlpb.Installed) {
 	defer b.mu.Unlock()
 	f.failure = reply.GetError()
 	if f.failure != "" {
-		b.log.Warn("LeaseSet not installed", "frontend", f.name, "seq", reply.GetSeq(), "err", f.failure)
+		b.log.Warn("frontend could not install LeaseSet", "frontend", f.name, "seq", reply.GetSeq(), "err", f.failure)
 		return
 	}
 	f.installedSeq = max(f.installedSeq, reply.GetSeq())
@@ -395,7 +395,7 @@ func (b *Balancer) startPublishersLocked(now time.Time) (next time.Time) {
 	for _, f := range b.frontends {
 		if f.publisher && f.wantsSession && f.attached {
 			if err := b.sendSessionLocked(f); err != nil {
-				b.log.Error("session not signed", "frontend", f.name, "err", err)
+				b.log.Error("cannot sign session configuration", "frontend", f.name, "err", err)
 			}
 		}
 	}
@@ -407,7 +407,7 @@ func (b *Balancer) sendSessionLocked(f *frontend) error {
 	maps.Copy(options, i2cp.OfflineOptions(b.cfg.Keys.Offline))
 	config, err := i2cp.BuildSessionConfig(b.cfg.Keys, b.cfg.Keys.Destination, options, b.dateLocked(b.cfg.Now()))
 	if err != nil {
-		return status.Errorf(codes.Internal, "session of %s: %v", f.name, err)
+		return status.Errorf(codes.Internal, "sign session configuration for %s: %v", f.name, err)
 	}
 	f.wantsSession = false
 	f.sendLocked(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Session{

@@ -39,7 +39,7 @@ func (c controlServer) Delegate(ctx context.Context, r *controlpb.DelegateReques
 
 func (b *Balancer) delegate(ctx context.Context, r *controlpb.DelegateRequest) (*controlpb.DelegateReply, error) {
 	if b.cfg.Keys.Offline != nil {
-		return nil, status.Error(codes.FailedPrecondition, "the balancers have only a transient key of the Destination, which cannot permit another: give them the Destination's own key")
+		return nil, status.Error(codes.FailedPrecondition, "the balancers have only a transient key, which cannot delegate to another: give them the Destination's master key")
 	}
 	if t := r.GetSigType(); t != uint32(i2p.SigEd25519) {
 		return nil, status.Errorf(codes.InvalidArgument, "transient key of type %d, want %v", t, i2p.SigEd25519)
@@ -53,7 +53,7 @@ func (b *Balancer) delegate(ctx context.Context, r *controlpb.DelegateRequest) (
 		Backend: r.GetName(), Key: key.Key, SigType: uint16(key.Type), Expires: uint32(expires.Unix()),
 	})
 	if _, err := b.apply(ctx, command); err != nil {
-		return nil, status.Errorf(delegateErrorCode(err), "permission for backend %.80q not recorded: %v", r.GetName(), err)
+		return nil, status.Errorf(delegateErrorCode(err), "cannot record delegation for backend %.80q: %v", r.GetName(), err)
 	}
 	if handsOver { // only after the commit, which records the backend in the cluster
 		return b.handOver(r.GetName())
@@ -62,7 +62,7 @@ func (b *Balancer) delegate(ctx context.Context, r *controlpb.DelegateRequest) (
 	if err != nil {
 		return nil, status.Errorf(codes.InvalidArgument, "transient key of backend %s: %v", r.GetName(), err)
 	}
-	b.log.Info("backend may sign", "backend", r.GetName(), "until", offline.Expires)
+	b.log.Info("delegation issued", "backend", r.GetName(), "until", offline.Expires)
 	return &controlpb.DelegateReply{Destination: b.cfg.Keys.Destination.Bytes(), OfflineSignature: offline.AppendTo(nil)}, nil
 }
 
@@ -81,8 +81,8 @@ func (b *Balancer) handOver(backend string) (*controlpb.DelegateReply, error) {
 	b.mu.Unlock()
 	if !allowed {
 		return nil, status.Errorf(codes.PermissionDenied,
-			"backend %s asks for the Destination's own key, which the policy does not allow: let it use a transient key, or set hand_over_keys", backend)
+			"backend %s requested the Destination's master key, which the policy does not allow: let it use a transient key, or set hand_over_keys", backend)
 	}
-	b.log.Warn("the Destination's own key was handed to a backend", "backend", backend)
+	b.log.Warn("master key handed over to backend", "backend", backend)
 	return &controlpb.DelegateReply{Destination: b.cfg.Keys.Destination.Bytes(), PrivateKeys: b.cfg.Keys.Bytes()}, nil
 }

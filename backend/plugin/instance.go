@@ -141,7 +141,7 @@ func (i *instance) shutDown(err error) {
 	}
 	i.err = cause
 	i.cancel(cause)
-	i.log.Log(context.Background(), i.exitLogLevel(), "plugin ended", i.exitAttrs()...)
+	i.log.Log(context.Background(), i.exitLogLevel(), "plugin exited", i.exitAttrs()...)
 	i.s.recordExit(i)
 	close(i.done)
 	go i.cleanUp()
@@ -178,9 +178,9 @@ func (i *instance) cleanUp() {
 }
 
 func (i *instance) exitAttrs() []any {
-	attrs := []any{"pid", i.pid(), "status", i.status(), "ran", time.Since(i.since).Round(time.Millisecond)}
+	attrs := []any{"pid", i.pid(), "status", i.status(), "duration", time.Since(i.since).Round(time.Millisecond)}
 	if i.err != nil {
-		attrs = append(attrs, "error", i.err)
+		attrs = append(attrs, "err", i.err)
 		if last := i.logs.last(); len(last) > 0 {
 			attrs = append(attrs, "last_lines", last)
 		}

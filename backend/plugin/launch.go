@@ -30,7 +30,7 @@ const (
 func makeSocketDir(parent string) (string, error) {
 	dir, err := os.MkdirTemp(parent, "onelease-")
 	if err != nil {
-		return "", fmt.Errorf("directory for the plugin's sockets: %w", err)
+		return "", fmt.Errorf("create directory for the plugin's sockets: %w", err)
 	}
 	if len(dir)+maxSocketName <= maxSocketPath {
 		return dir, nil
@@ -54,8 +54,8 @@ func (s *Supervisor) launch(ctx context.Context, spec *spec) (*instance, error) 
 		i.discard(err)
 		return nil, err
 	}
-	i.log.Info("plugin is ready", "pid", i.pid(), "version", i.version(), "sha256", spec.sum,
-		"took", time.Since(i.since).Round(time.Millisecond))
+	i.log.Info("plugin ready", "pid", i.pid(), "version", i.version(), "sha256", spec.sum,
+		"duration", time.Since(i.since).Round(time.Millisecond))
 	go i.run()
 	return i, nil
 }
@@ -93,13 +93,13 @@ func (i *instance) earlyExitError(cause, err error) error {
 	known := errors.Is(err, ErrNotPlugin) || errors.Is(err, ErrVersion) || errors.Is(err, ErrSettings) || errors.Is(err, errViolation)
 	switch {
 	case errors.Is(cause, ErrStartLimit):
-		return fmt.Errorf("%s was not ready within %v: it hangs at startup, or StartLimit is too short: %w", i.spec.path, i.s.cfg.StartLimit, ErrStartLimit)
+		return fmt.Errorf("%s was not ready within %v: the program hangs at startup, or StartLimit is too short: %w", i.spec.path, i.s.cfg.StartLimit, ErrStartLimit)
 	case !errors.Is(cause, errDied):
 		return cause
 	case known:
 		return err
 	}
-	return fmt.Errorf("%s ended before it was ready: %s; its last lines: %q", i.spec.path, i.status(), i.logs.last())
+	return fmt.Errorf("%s exited before it was ready: %s; last log lines: %q", i.spec.path, i.status(), i.logs.last())
 }
 
 // discard stops an instance that did not become ready, or was only started to describe itself.
@@ -146,7 +146,7 @@ func (i *instance) startError(err error) error {
 	case hasPrefix(err, "incompatible"):
 		return fmt.Errorf("%s: %s: build it with a compatible version of Onelease: %w", path, shorten(err.Error(), 200), ErrVersion)
 	}
-	return fmt.Errorf("%s: %s: it must print a plugin's first line, as backend.Serve does: %w", path, shorten(err.Error(), 300), ErrNotPlugin)
+	return fmt.Errorf("%s: %s: the program must print a plugin's handshake line, as backend.Serve does: %w", path, shorten(err.Error(), 300), ErrNotPlugin)
 }
 
 func hasPrefix(err error, prefix string) bool {
@@ -182,11 +182,11 @@ func (i *instance) begin() (err error) {
 	case status.Code(err) == codes.InvalidArgument:
 		return fmt.Errorf("%w: %s", ErrSettings, shorten(status.Convert(err).Message(), 500))
 	case err == io.EOF:
-		return fmt.Errorf("its service ended before it was ready: %w", errViolation)
+		return fmt.Errorf("service returned before it was ready: %w", errViolation)
 	case err != nil:
 		return errors.New(shorten(status.Convert(err).Message(), 500))
 	case first.GetReady() == nil:
-		return fmt.Errorf("its first message is not Ready: %w", errViolation)
+		return fmt.Errorf("first message is not Ready: %w", errViolation)
 	}
 	return nil
 }

@@ -85,7 +85,7 @@ func (l *logs) line(line []byte, cut int) bool {
 
 func (l *logs) logSuppressed(n uint64) {
 	if n > 0 {
-		l.log.Warn("the plugin logs too much", "lines_left_out", n, "limit_per_second", logRate)
+		l.log.Warn("plugin log rate limit exceeded", "lines_left_out", n, "limit_per_second", logRate)
 	}
 }
 

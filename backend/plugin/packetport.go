@@ -133,7 +133,7 @@ func (p *packetPort) await() *packetSink {
 func (i *instance) servePackets(raw net.Conn, id uint64) {
 	b := i.s.ports.packetsOf(i, id)
 	if b == nil {
-		pluginwire.NewPacketConn(raw, nil).Refuse(fmt.Errorf("no port for datagrams is open by id %d: %w", id, net.ErrClosed))
+		pluginwire.NewPacketConn(raw, nil).Refuse(fmt.Errorf("no open datagram port has id %d: %w", id, net.ErrClosed))
 		return
 	}
 	p := b.port.packets

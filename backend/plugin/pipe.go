@@ -25,7 +25,7 @@ func (i *instance) acceptStream(conn *pluginwire.Conn, id uint64) {
 func (i *instance) dial(conn *pluginwire.Conn) {
 	address, limit, err := conn.ReadDial()
 	if err != nil {
-		i.log.Debug("the plugin's dial cannot be read", "err", err)
+		i.log.Debug("cannot read plugin's dial request", "err", err)
 		i.logMisuse(err)
 		return
 	}

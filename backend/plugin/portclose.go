@@ -45,7 +45,7 @@ func (t *portTable) reap() {
 	t.openMu.Lock()
 	defer t.openMu.Unlock()
 	for _, p := range t.drop(func(p *port) bool { return len(p.bindings) == 0 }) {
-		t.s.log.Info("port closed: the plugin no longer opens it", "port", p.number, "kind", p.kindName())
+		t.s.log.Info("closing port that the plugin no longer uses", "port", p.number, "kind", p.kindName())
 		p.close()
 	}
 }

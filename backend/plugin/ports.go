@@ -112,7 +112,7 @@ func (t *portTable) find(i *instance, key portKey) (*port, error) {
 		}
 	}
 	if own >= maxPorts {
-		return nil, fmt.Errorf("%d ports are open, which is the limit", own)
+		return nil, fmt.Errorf("limit of %d open ports reached", own)
 	}
 	return t.ports[key], nil
 }

@@ -61,7 +61,7 @@ func (p *process) pipes() (err error) {
 	for i := range p.out {
 		if p.out[i], p.in[i], err = os.Pipe(); err != nil {
 			closeAll(append(p.out[:i], p.in[:i]...))
-			return fmt.Errorf("pipe for the plugin's output: %w", err)
+			return fmt.Errorf("create pipe for the plugin's output: %w", err)
 		}
 	}
 	return nil
@@ -88,7 +88,7 @@ func (p *process) startAndWait(limits Limits, started chan<- error) {
 	if err := setLimits(p.cmd.Process.Pid, limits); err != nil {
 		p.kill()
 		p.cmd.Wait()
-		started <- fmt.Errorf("set its limits: %w", err)
+		started <- fmt.Errorf("set resource limits: %w", err)
 		return
 	}
 	started <- nil
@@ -110,7 +110,7 @@ func (p *process) drainOutputs() {
 	}
 	p.readers.Wait()
 	if !time.Now().Before(deadline) {
-		p.logs.log.Warn("a child of the plugin has left its process group and outlives it")
+		p.logs.log.Warn("plugin's child process left the process group and is still running")
 	}
 	closeAll(p.out[:])
 	p.logs.logSuppressed(p.logs.limit.takeUnreported())

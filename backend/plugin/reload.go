@@ -42,7 +42,7 @@ func (s *Supervisor) Reload(ctx context.Context) error {
 func (s *Supervisor) replace(ctx context.Context, old *instance, current **spec) (*instance, error) {
 	next, err := s.cfg.resolve()
 	if err != nil {
-		return old, fmt.Errorf("reload: the old one goes on: %w", err)
+		return old, fmt.Errorf("reload failed; the old process keeps serving: %w", err)
 	}
 	i, err := s.launch(ctx, next)
 	if err == nil {
@@ -50,14 +50,14 @@ func (s *Supervisor) replace(ctx context.Context, old *instance, current **spec)
 		err = s.awaitPorts(ctx, i, old)
 	}
 	if err != nil {
-		s.log.Error("plugin not replaced: the old process keeps serving", "err", err)
+		s.log.Error("cannot replace plugin; the old process keeps serving", "err", err)
 		next.release()
-		return old, fmt.Errorf("reload: the old one goes on: %w", err)
+		return old, fmt.Errorf("reload failed; the old process keeps serving: %w", err)
 	}
 	(*current).release()
 	*current = next
 	s.activate(i)
-	s.log.Info("plugin replaced, the old one drains", "pid", i.pid(), "old_pid", old.pid(), "limit", s.cfg.DrainLimit)
+	s.log.Info("plugin replaced; draining the old process", "pid", i.pid(), "old_pid", old.pid(), "limit", s.cfg.DrainLimit)
 	old.drain(s.cfg.DrainLimit)
 	s.mu.Lock()
 	s.reloaded++
@@ -76,11 +76,11 @@ func (s *Supervisor) awaitPorts(ctx context.Context, i, old *instance) error {
 		case <-old.done:
 			return nil
 		case <-timeout.C:
-			s.log.Warn("the new plugin has not opened all of the old one's ports, but takes over anyway")
+			s.log.Warn("new plugin process has not opened all previous ports; taking over anyway")
 			return nil
 		case <-i.closing:
 			<-i.done
-			return fmt.Errorf("the new one ended: %w", cmp.Or(i.err, errServiceDone))
+			return fmt.Errorf("new process exited: %w", cmp.Or(i.err, errServiceDone))
 		case <-ctx.Done():
 			i.kill(errStopped)
 			<-i.done

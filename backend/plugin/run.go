@@ -45,7 +45,7 @@ func (s *Supervisor) run(ctx context.Context) error {
 		request = nil
 		switch {
 		case errors.Is(err, errServiceDone):
-			s.log.Info("the plugin's service has finished")
+			s.log.Info("plugin service finished")
 			return nil
 		case ctx.Err() != nil:
 			return nil
@@ -73,7 +73,7 @@ func (s *Supervisor) runOnce(ctx context.Context, current **spec, request *reloa
 	}
 	if err != nil {
 		if ctx.Err() == nil {
-			s.log.Error("plugin not started", "err", err)
+			s.log.Error("cannot start plugin", "err", err)
 			s.noteFailure(err)
 		}
 		return fmt.Errorf("%w: %w", errStart, err)
@@ -116,7 +116,7 @@ func (s *Supervisor) supervise(ctx context.Context, i *instance, current **spec)
 			i, err = s.replace(r.ctx, i, current)
 			r.result <- err
 		case <-ctx.Done():
-			s.log.Info("draining the plugin", "limit", s.cfg.DrainLimit)
+			s.log.Info("draining plugin", "limit", s.cfg.DrainLimit)
 			i.drain(s.cfg.DrainLimit)
 			<-i.done
 			return nil

@@ -73,7 +73,7 @@ func (s *spec) check() error {
 	secure := goplugin.SecureConfig{Checksum: sum, Hash: sha256.New()}
 	ok, err := secure.Check(s.path)
 	if err == nil && !ok {
-		err = fmt.Errorf("%s is no longer the program with SHA-256 %s: put that back, or reload: %w", s.path, s.sum, ErrChecksum)
+		err = fmt.Errorf("%s is no longer the program with SHA-256 %s: restore that program, or reload: %w", s.path, s.sum, ErrChecksum)
 	}
 	return err
 }
@@ -131,7 +131,7 @@ func (r *processRunner) Diagnose(context.Context) string { return "" }
 // PluginToHost accepts only a Unix socket, so that a plugin cannot make the host connect elsewhere.
 func (r *processRunner) PluginToHost(network, address string) (string, string, error) {
 	if network != "unix" {
-		return "", "", fmt.Errorf("its address is %.20q %.100q, want a unix socket: %w", network, address, errViolation)
+		return "", "", fmt.Errorf("plugin address is %.20q %.100q, want a unix socket: %w", network, address, errViolation)
 	}
 	return network, address, nil
 }

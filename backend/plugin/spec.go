@@ -57,7 +57,7 @@ func (c Config) find() (*spec, error) {
 		return nil, err
 	}
 	if c.SHA256 != "" && !strings.EqualFold(c.SHA256, sum) {
-		return nil, fmt.Errorf("%s has SHA-256 %s, and %s is wanted: %w", path, sum, c.SHA256, ErrChecksum)
+		return nil, fmt.Errorf("%s has SHA-256 %s, want %s: %w", path, sum, c.SHA256, ErrChecksum)
 	}
 	settings, err := c.settings()
 	return &spec{path: path, sum: sum, settings: settings, noTLS: c.NoTLS, limits: c.Limits}, err
@@ -83,7 +83,7 @@ func (c Config) settings() (string, error) {
 	if c.SettingsFile == "" {
 		return c.Settings, nil
 	}
-	b, err := userfile.Read(c.SettingsFile, maxSettings, "file of settings")
+	b, err := userfile.Read(c.SettingsFile, maxSettings, "settings file")
 	if err != nil {
 		return "", fmt.Errorf("settings: %w", err)
 	}

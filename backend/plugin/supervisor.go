@@ -90,7 +90,7 @@ func (s *Supervisor) begin(node backend.Node) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.serving {
-		return fmt.Errorf("plugin %s is being served already", s.cfg.Name)
+		return fmt.Errorf("plugin %s is already being served", s.cfg.Name)
 	}
 	s.serving = true
 	s.node, s.log = node, s.cfg.logger(node.Logger())

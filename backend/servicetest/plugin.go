@@ -23,9 +23,9 @@ const stepTimeout = 30 * time.Second
 // inside testing/synctest, since a process has its own clock.
 func Conform(t *testing.T, cfg plugin.Config) {
 	cfg.MustStart = true
-	t.Run("says what it is", func(t *testing.T) { checkDescription(t, cfg) })
-	t.Run("refuses settings that it does not know", func(t *testing.T) { checkUnknownSettings(t, cfg) })
-	t.Run("lives", func(t *testing.T) { checkLifecycle(t, cfg) })
+	t.Run("describes itself", func(t *testing.T) { checkDescription(t, cfg) })
+	t.Run("rejects unknown settings", func(t *testing.T) { checkUnknownSettings(t, cfg) })
+	t.Run("lifecycle", func(t *testing.T) { checkLifecycle(t, cfg) })
 }
 
 func checkDescription(t *testing.T, cfg plugin.Config) {
@@ -34,11 +34,11 @@ func checkDescription(t *testing.T, cfg plugin.Config) {
 		t.Fatal(err)
 	}
 	if d.Name == "" {
-		t.Error("it has no name")
+		t.Error("plugin description has no name")
 	}
 	var settings map[string]any
 	if err := toml.Unmarshal([]byte(d.Settings), &settings); err != nil {
-		t.Errorf("the example of its settings is no TOML: %v\n%s", err, d.Settings)
+		t.Errorf("example settings are not valid TOML: %v\n%s", err, d.Settings)
 	}
 }
 
@@ -53,10 +53,10 @@ func checkUnknownSettings(t *testing.T, cfg plugin.Config) {
 	select {
 	case <-w.Done():
 	case <-time.After(stepTimeout):
-		t.Fatal("it runs all the same")
+		t.Fatal("plugin is running despite an unknown setting, want it to fail")
 	}
 	if !errors.Is(serveErr, plugin.ErrSettings) {
-		t.Errorf("it ended with %v, want an error of its settings", serveErr)
+		t.Errorf("Serve with an unknown setting = %v, want ErrSettings", serveErr)
 	}
 }
 
@@ -64,24 +64,24 @@ func checkUnknownSettings(t *testing.T, cfg plugin.Config) {
 func checkLifecycle(t *testing.T, cfg plugin.Config) {
 	s := supervise(t, cfg)
 	w := Start(t, s, Options{})
-	waitForStats(t, s, "opens a port", func(st plugin.Stats) bool { return running(st, 0) && st.Ports > 0 })
+	waitForStats(t, s, "open a port", func(st plugin.Stats) bool { return running(st, 0) && st.Ports > 0 })
 	ports, first := s.Stats().Ports, s.Stats().Instances[0].PID
 	if err := syscall.Kill(first, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	waitForStats(t, s, "is there again after it was killed", func(st plugin.Stats) bool { return running(st, first) && st.Restarts > 0 })
+	waitForStats(t, s, "restart after being killed", func(st plugin.Stats) bool { return running(st, first) && st.Restarts > 0 })
 	second := s.Stats().Instances[0].PID
 	if err := s.Reload(t.Context()); err != nil {
-		t.Errorf("it does not hand over to a new process: %v", err)
+		t.Errorf("Reload: %v", err)
 	}
-	waitForStats(t, s, "has handed over", func(st plugin.Stats) bool { return running(st, second) && len(st.Instances) == 1 })
-	waitForStats(t, s, "has its ports again", func(st plugin.Stats) bool { return st.Ports >= ports })
+	waitForStats(t, s, "hand over to a new process", func(st plugin.Stats) bool { return running(st, second) && len(st.Instances) == 1 })
+	waitForStats(t, s, "reopen its ports", func(st plugin.Stats) bool { return st.Ports >= ports })
 	began := time.Now()
 	if err := w.Stop(); err != nil {
-		t.Errorf("told to end: %v", err)
+		t.Errorf("Stop: %v", err)
 	}
 	if took := time.Since(began); took > stepTimeout {
-		t.Errorf("it took %v to end, with nothing open", took)
+		t.Errorf("Stop with no open streams took %v, want at most %v", took, stepTimeout)
 	}
 }
 
@@ -103,7 +103,7 @@ func waitForStats(t *testing.T, s *plugin.Supervisor, what string, ok func(plugi
 	t.Helper()
 	for deadline := time.Now().Add(stepTimeout); !ok(s.Stats()); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("it was waited for that it %s: %+v", what, s.Stats())
+			t.Fatalf("timed out waiting for the plugin to %s; stats: %+v", what, s.Stats())
 		}
 	}
 }

@@ -103,7 +103,7 @@ func (w *World) run(service backend.Service) {
 	}()
 	w.t.Cleanup(func() {
 		if err := w.Stop(); err != nil {
-			w.t.Errorf("the service ended with: %v", err)
+			w.t.Errorf("service failed: %v", err)
 		}
 		w.stopHosts()
 		w.hosts.Wait()

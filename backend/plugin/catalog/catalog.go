@@ -95,7 +95,7 @@ func (c *Catalog) verify(e Entry) error {
 	}
 	sum, err := Sum(path)
 	if err == nil && sum != strings.ToLower(e.SHA256) {
-		err = fmt.Errorf("%s has SHA-256 %s, and %s was registered: find out who changed it, then add the plugin again: %w", path, sum, e.SHA256, ErrChecksum)
+		err = fmt.Errorf("%s has SHA-256 %s, but %s was registered: find out why it changed, then add the plugin again: %w", path, sum, e.SHA256, ErrChecksum)
 	}
 	return err
 }
@@ -128,7 +128,7 @@ func (c *Catalog) Add(e Entry, path string) (Entry, error) {
 	}
 	sum := sumOf(program)
 	if e.SHA256 != "" && !strings.EqualFold(e.SHA256, sum) {
-		return e, fmt.Errorf("add plugin %.80s: %s has SHA-256 %s, and %.80s is wanted: %w", e.Name, path, sum, e.SHA256, ErrChecksum)
+		return e, fmt.Errorf("add plugin %.80s: %s has SHA-256 %s, want %.80s: %w", e.Name, path, sum, e.SHA256, ErrChecksum)
 	}
 	e.SHA256, e.File, e.Added = sum, e.Name+"-"+sum[:16]+".plugin", time.Now().UTC().Truncate(time.Second)
 	if err := e.check(); err != nil {

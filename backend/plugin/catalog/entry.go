@@ -85,7 +85,7 @@ var (
 // CheckName validates a plugin's name. Errors match ErrInvalid.
 func CheckName(name string) error {
 	if !namePattern.MatchString(name) {
-		return fmt.Errorf("%w: plugin name %.80q: want up to 64 of a-z, 0-9, dot, dash, underscore, a letter or digit first", ErrInvalid, name)
+		return fmt.Errorf("%w: plugin name %.80q: want up to 64 characters from a-z, 0-9, dot, dash and underscore, starting with a letter or digit", ErrInvalid, name)
 	}
 	return nil
 }
@@ -102,7 +102,7 @@ func (e Entry) check() error {
 		return fmt.Errorf("%w: plugin %s: sha256 %.80q, want 64 hexadecimal digits", ErrInvalid, e.Name, e.SHA256)
 	}
 	if e.Settings != "" && !filepath.IsAbs(e.Settings) && !filepath.IsLocal(e.Settings) {
-		return fmt.Errorf("%w: plugin %s: settings %q lead out of the catalog: use an absolute path", ErrInvalid, e.Name, e.Settings)
+		return fmt.Errorf("%w: plugin %s: settings path %q leads out of the catalog: use an absolute path", ErrInvalid, e.Name, e.Settings)
 	}
 	if err := e.Limits.Check(); err != nil {
 		return fmt.Errorf("plugin %s: %w", e.Name, err)

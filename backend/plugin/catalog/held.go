@@ -32,7 +32,7 @@ func (c *Catalog) Acquire(name string) (*Held, error) {
 		}
 		f, err := os.Open(c.Path(e))
 		if err != nil {
-			return nil, fmt.Errorf("program of plugin %s, add it again: %w", name, err)
+			return nil, fmt.Errorf("open program of plugin %s (add the plugin again): %w", name, err)
 		}
 		if err := lock(f, true); err != nil {
 			f.Close()

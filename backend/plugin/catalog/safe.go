@@ -18,7 +18,7 @@ func CheckProgram(path string) error {
 	case !info.Mode().IsRegular():
 		return fmt.Errorf("%s is not a file: %w", path, ErrUnsafe)
 	case info.Mode()&0o111 == 0:
-		return fmt.Errorf("%s cannot be executed: if it is a plugin run: chmod 0755 %s: %w", path, userfile.Quote(path), ErrUnsafe)
+		return fmt.Errorf("%s cannot be executed: if it is a plugin, run: chmod 0755 %s: %w", path, userfile.Quote(path), ErrUnsafe)
 	}
 	return checkWriters(path, info)
 }
