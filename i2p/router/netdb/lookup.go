@@ -12,7 +12,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 )
 
-// maxNamed is how many unknown routers of one reply have their RouterInfos fetched.
+// maxNamed is the maximum number of unknown routers in one reply whose RouterInfos are fetched.
 const maxNamed = 3
 
 // errStale means that a floodfill returned a valid entry that is older than the wanted one.
@@ -119,7 +119,8 @@ func (c *Client) sample(ctx context.Context, kind i2np.LookupKind, route func() 
 	return l.added, nil
 }
 
-// A lookup asks the floodfills closest to a key one after the other, including those they name.
+// A lookup queries the floodfills closest to a key one at a time, including those that their
+// replies refer to.
 type lookup struct {
 	*exchange
 	key        i2p.Hash
@@ -134,9 +135,9 @@ type lookup struct {
 
 	excluded []i2p.Hash // not to be named again
 	awaited  []*query   // the next floodfill is asked once these are answered or overdue
-	added    int        // RouterInfos
+	added    int        // number of RouterInfos added to the database
 	source   i2p.Hash   // the floodfill that had the entry
-	failure  error      // the most informative so far
+	failure  error      // the most informative error so far
 }
 
 func (c *Client) newLookup(key i2p.Hash, kind i2np.LookupKind, route func() (Route, error)) *lookup {
@@ -171,17 +172,17 @@ func (l *lookup) run(ctx context.Context) error {
 // askNext sends the lookup to one more floodfill, if possible.
 func (l *lookup) askNext() {
 	for l.budget > 0 {
-		way, err := l.route()
+		route, err := l.route()
 		if err != nil {
 			l.budget, l.failure = 0, err // not ErrNotFound: the search is incomplete
 			return
 		}
-		floodfill := l.floodfills.next(way)
+		floodfill := l.floodfills.next(route)
 		if floodfill == nil {
 			return
 		}
 		l.budget--
-		q, err := l.sendLookup(floodfill, i2np.DatabaseLookup{Key: l.key, Kind: l.kind, Excluded: l.excluded}, way)
+		q, err := l.sendLookup(floodfill, i2np.DatabaseLookup{Key: l.key, Kind: l.kind, Excluded: l.excluded}, route)
 		l.exclude(floodfill.Hash())
 		if err == nil {
 			l.awaited = append(l.awaited, q)

@@ -38,16 +38,16 @@ func (c *Client) store(ctx context.Context, s i2np.DatabaseStore, route func() (
 	var ack reply
 	acknowledged, failure := false, ErrNoFloodfill
 	for i := 0; i < maxAsked && !acknowledged && ctx.Err() == nil; i++ {
-		way, err := route()
+		next, err := route()
 		if err != nil {
 			failure = err
 			break
 		}
-		floodfill := floodfills.next(way)
+		floodfill := floodfills.next(next)
 		if floodfill == nil {
 			break
 		}
-		q, err := x.sendStore(floodfill, s, way)
+		q, err := x.sendStore(floodfill, s, next)
 		if failure = err; err == nil {
 			failure = ErrNoAnswer
 			ack, acknowledged = x.receive(ctx, q.due())
@@ -123,7 +123,8 @@ func (c *Client) verify(ctx context.Context, ls *i2p.LeaseSet2, holder *i2p.Rout
 	if err := l.run(ctx); err != nil {
 		return err
 	}
-	// If it was an earlier holder, it is honest, and those that it floods to are not.
+	// If the source was penalised as an earlier holder, it is honest: the floodfills that it floods
+	// to lost the store.
 	c.db.update(l.source, (*record).noteServed)
 	return nil
 }

@@ -28,8 +28,8 @@ const (
 // ErrNoAddress means that a RouterInfo has no address that we may connect to.
 var ErrNoAddress = transport.ErrNoAddress
 
-// Keys identify the transport, beside the router's identity. They must stay the same as long as the
-// identity does.
+// Keys are the transport's keys, which are separate from the router's identity. They must stay the
+// same as long as the identity does.
 type Keys struct {
 	Static *ecdh.PrivateKey
 	// IV is published with the address. It hides the first key of a handshake from observers who do
@@ -51,7 +51,7 @@ func GenerateKeys() (Keys, error) {
 // String keeps the private key out of logs.
 func (k Keys) String() string { return "ntcp2.Keys" }
 
-// GoString keeps it out of %#v.
+// GoString keeps the private key out of %#v.
 func (k Keys) GoString() string { return k.String() }
 
 // Address returns the RouterInfo entry for an open port.
@@ -103,8 +103,8 @@ func targets(ri *i2p.RouterInfo) (all []target) {
 	return all
 }
 
-// parseTarget parses an address. Style "NTCP" with option "v" dates from when routers also ran the
-// first version of the protocol.
+// parseTarget parses an address. It also accepts style "NTCP" with option "v", which routers
+// published while they supported both versions of the protocol.
 func parseTarget(a i2p.RouterAddress) (target, bool) {
 	versions := strings.Split(a.Options["v"], ",")
 	if a.Style != Style && a.Style != "NTCP" || !slices.Contains(versions, "2") {
@@ -157,11 +157,11 @@ func checkSource(ri *i2p.RouterInfo, static []byte, from netip.Addr) error {
 		}
 		known = true
 		if t.host.IsValid() && t.host.Addr().Is4() == from.Unmap().Is4() && transport.Site(t.host.Addr()) != transport.Site(from) {
-			return &endError{reason: reasonBanned, text: "the peer publishes another address than it connects from"}
+			return &terminationError{reason: reasonBanned, text: "the peer publishes another address than it connects from"}
 		}
 	}
 	if !known {
-		return &endError{reason: reasonStaticKey, text: "the RouterInfo has another static key"}
+		return &terminationError{reason: reasonStaticKey, text: "the RouterInfo has another static key"}
 	}
 	return nil
 }

@@ -21,7 +21,8 @@ const (
 	dialTimeout      = 10 * time.Second
 	handshakeTimeout = 10 * time.Second
 
-	// A peer's RouterInfo may be that old, or that far in the future.
+	// maxInfoAge and maxInfoFuture bound how old a peer's RouterInfo may be, and how far in the
+	// future.
 	maxInfoAge    = 90 * time.Minute
 	maxInfoFuture = 2 * time.Minute
 )
@@ -88,15 +89,15 @@ func (t *Transport) dialWithRetry(to *i2p.RouterInfo, a target) (s *session, err
 		select {
 		case <-t.ctx.Done():
 			return nil, ErrClosed
-		case <-time.After(between(tryPause, (try+2)*tryPause)):
+		case <-time.After(between(retryDelay, (try+2)*retryDelay)):
 		}
 	}
 	return s, err
 }
 
 const (
-	maxTries = 5
-	tryPause = 200 * time.Millisecond
+	maxTries   = 5
+	retryDelay = 200 * time.Millisecond
 )
 
 func (t *Transport) dialAddress(to *i2p.RouterInfo, a target) (*session, error) {
@@ -183,8 +184,8 @@ func (t *Transport) newSession(conn net.Conn) *session {
 	}
 	boundUnsent(conn)
 	s.reader.conn = s.conn
-	s.reader.before = quickAck(conn)
-	s.reader.took = func(n int) error {
+	s.reader.beforeRead = quickAck(conn)
+	s.reader.afterRead = func(n int) error {
 		s.received.Add(uint64(n))
 		t.stats.bytesReceived.Add(uint64(n))
 		return t.in.Wait(t.ctx.Done(), n)
@@ -218,7 +219,7 @@ func (t *Transport) accept(ctx context.Context, conn net.Conn) {
 		t.stats.refused.Add(1)
 		return
 	}
-	defer t.crowd.leave(from)
+	defer t.incoming.leave(from)
 	s, ri, err := t.respond(conn, from)
 	established(err)
 	if err != nil {
@@ -248,8 +249,8 @@ func (t *Transport) accept(ctx context.Context, conn net.Conn) {
 // respond runs the listener's side of the handshake.
 //
 // Until message 1 proves that the peer has our RouterInfo, nothing is sent, and the connection
-// closes at a random time. A scanner sees a port that swallows bytes, and cannot tell a bad message
-// from a slow one.
+// closes at a random time. A scanner sees a port that silently discards data, and cannot
+// distinguish a bad message from a slow one.
 func (t *Transport) respond(conn net.Conn, from netip.Addr) (*session, *i2p.RouterInfo, error) {
 	timeout := between(handshakeTimeout, 4*handshakeTimeout)
 	began := time.Now()
@@ -268,7 +269,7 @@ func (t *Transport) respond(conn net.Conn, from netip.Addr) (*session, *i2p.Rout
 		err = t.checkRequest(request, h.remote)
 	}
 	if err != nil {
-		readOn(conn, rand.IntN(maxHelloPadding+helloSize), timeout-time.Since(began))
+		discard(conn, rand.IntN(maxHelloPadding+helloSize), timeout-time.Since(began))
 		return nil, nil, fmt.Errorf("message 1: %w", err)
 	}
 	conn.SetDeadline(time.Now().Add(handshakeTimeout))
@@ -287,7 +288,7 @@ func (t *Transport) respond(conn net.Conn, from netip.Addr) (*session, *i2p.Rout
 		return nil, nil, err
 	}
 	if skew.Abs() > maxSkew {
-		readOn(conn, staticSize+request.payload, time.Second) // so that it learns our time from message 2
+		discard(conn, staticSize+request.payload, time.Second) // give the peer time to read our clock from message 2
 		return nil, nil, errClock
 	}
 
@@ -303,7 +304,7 @@ func (t *Transport) respond(conn net.Conn, from netip.Addr) (*session, *i2p.Rout
 	s.incoming = true
 	s.reader.rx, s.tx = h.directions()
 	ri, err := t.readInfo(payload, static, from)
-	if end, ok := err.(*endError); ok {
+	if end, ok := err.(*terminationError); ok {
 		s.terminate(end.reason)
 	}
 	if err != nil {
@@ -339,19 +340,19 @@ func (t *Transport) readInfo(payload, static []byte, from netip.Addr) (*i2p.Rout
 		err = ri.Verify()
 	}
 	if err != nil {
-		return nil, &endError{reasonSignature, err.Error()}
+		return nil, &terminationError{reasonSignature, err.Error()}
 	}
 	if age := time.Since(ri.Published); age > maxInfoAge || age < -maxInfoFuture {
-		return nil, &endError{reasonConfirm, "the peer's RouterInfo is " + age.String() + " old"}
+		return nil, &terminationError{reasonConfirm, "the peer's RouterInfo is " + age.String() + " old"}
 	}
 	if id := ri.Options["netId"]; id != strconv.Itoa(int(t.cfg.Network)) {
-		return nil, &endError{reasonSignature, fmt.Sprintf("the peer is of network %.10q", id)}
+		return nil, &terminationError{reasonSignature, fmt.Sprintf("the peer is of network %.10q", id)}
 	}
 	return ri, checkSource(ri, static, from)
 }
 
-// readOn discards up to that many bytes, for up to d.
-func readOn(conn net.Conn, bytes int, d time.Duration) {
+// discard reads and discards up to the given number of bytes, for at most d.
+func discard(conn net.Conn, bytes int, d time.Duration) {
 	conn.SetReadDeadline(time.Now().Add(d))
 	io.CopyN(io.Discard, conn, int64(bytes))
 }

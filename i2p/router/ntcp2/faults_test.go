@@ -70,7 +70,7 @@ func TestFaults(t *testing.T) {
 			mu.Lock()
 			clear(down)
 			mu.Unlock()
-			time.Sleep(refusalTime + dialTimeout)
+			time.Sleep(refusalBackoff + dialTimeout)
 			for _, from := range nodes {
 				for _, to := range nodes {
 					if from == to {
@@ -90,8 +90,8 @@ func TestFaults(t *testing.T) {
 			time.Sleep(10 * time.Minute)
 			synctest.Wait()
 			for _, n := range nodes {
-				if len(n.peers) > 0 || n.crowd.total > 0 {
-					t.Errorf("seed %d: left behind: %d peers, %d connections", seed, len(n.peers), n.crowd.total)
+				if len(n.peers) > 0 || n.incoming.total > 0 {
+					t.Errorf("seed %d: left behind: %d peers, %d connections", seed, len(n.peers), n.incoming.total)
 				}
 			}
 		})

@@ -135,18 +135,18 @@ func appendTermination(b []byte, reason reason, frames uint64) []byte {
 	return append(binary.BigEndian.AppendUint64(b, frames), byte(reason))
 }
 
-// maxPaddingBlock is the most that appendPadding appends.
+// maxPaddingBlock is the maximum number of bytes that appendPadding appends.
 const maxPaddingBlock = headerSize + 268
 
-// appendPadding appends as much padding as i2pd does: up to 6 % of the frame, of
-// 256 bytes if it is smaller.
+// appendPadding appends as much padding as i2pd does: up to 6 % of the frame's size, or of 256
+// bytes if the frame is smaller.
 func appendPadding(b []byte) []byte {
 	room := maxFrame - noise.TagSize - headerSize - (len(b) - lengthSize)
 	if room < 0 {
 		return b
 	}
-	most := min(max(len(b)-lengthSize, 256)*6/100, maxPaddingBlock-headerSize, room)
-	size := rand.IntN(most + 1)
+	limit := min(max(len(b)-lengthSize, 256)*6/100, maxPaddingBlock-headerSize, room)
+	size := rand.IntN(limit + 1)
 	b = appendHeader(b, blockPadding, size)
 	return append(b, make([]byte, size)...)
 }

@@ -21,9 +21,11 @@ const (
 	// helloSize is the size of messages 1 and 2 without their padding: the ephemeral key, and the
 	// encrypted options.
 	helloSize = keySize + optionsSize + noise.TagSize
-	// maxHelloPadding keeps them within 287 bytes, beyond which i2pd closes.
+	// maxHelloPadding keeps messages 1 and 2 within 287 bytes, beyond which i2pd closes the
+	// connection.
 	maxHelloPadding = 287 - helloSize
-	// maxPeerPadding is the most that the specification allows a peer, from version 0.9.69.
+	// maxPeerPadding is the maximum padding that the specification allows a peer, from version
+	// 0.9.69.
 	maxPeerPadding = 880
 	// staticSize is the size of the first part of message 3, the encrypted static key.
 	staticSize = keySize + noise.TagSize
@@ -36,7 +38,7 @@ const (
 // errHandshake means that the peer's message violates the protocol.
 var errHandshake = errors.New("invalid handshake")
 
-// A handshake is the state of one side. It does no I/O: bytes in, bytes out.
+// A handshake is the state of one side. It does no I/O.
 //
 //	initiator                                  responder
 //	sendHello  ->  1: X, options, padding  ->  readHello, readPadding

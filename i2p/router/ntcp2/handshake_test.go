@@ -58,7 +58,7 @@ func TestRecordedHandshake(t *testing.T) {
 		t.Fatalf("message 3 is %x, %v", confirm, err)
 	}
 	_, rx := h.directions()
-	reader := frameReader{conn: newFeed(r.Frame), rx: rx, before: func() {}, took: func(int) error { return nil }}
+	reader := frameReader{conn: newFeed(r.Frame), rx: rx, beforeRead: func() {}, afterRead: func(int) error { return nil }}
 	blocks, err := reader.next()
 	if err != nil {
 		t.Fatal(err)

@@ -10,8 +10,8 @@ import (
 	"github.com/onelease/onelease/i2p/router/transport"
 )
 
-// A crowd counts incoming connections, by site.
-type crowd struct {
+// A connTracker counts incoming connections by site.
+type connTracker struct {
 	mu         sync.Mutex
 	sites      map[netip.Prefix]int
 	total      int
@@ -20,24 +20,26 @@ type crowd struct {
 }
 
 const (
-	// maxFailures is how many handshakes may fail from one site in failureTime before we refuse it.
-	maxFailures = 50
-	failureTime = 5 * time.Minute
-	maxSites    = 1 << 16
-	// A slower handshake gives up its slot to a new one if all slots are taken.
-	usualHandshake = 2 * time.Second
+	// maxFailures is how many handshakes from one site may fail within failureWindow before we
+	// refuse the site.
+	maxFailures   = 50
+	failureWindow = 5 * time.Minute
+	maxSites      = 1 << 16
+	// When all slots are taken, a handshake that has run longer than slowHandshakeTimeout is closed
+	// to make room for a new one.
+	slowHandshakeTimeout = 2 * time.Second
 )
 
 // admit decides whether to accept a new connection. The caller must call established when the
-// handshake is over, and crowd.leave when the connection has closed.
+// handshake has finished, and connTracker.leave when the connection has closed.
 func (t *Transport) admit(conn net.Conn, from netip.Addr) (established func(error), ok bool) {
-	c, at := &t.crowd, transport.Site(from)
+	c, at := &t.incoming, transport.Site(from)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !t.cfg.Private && (!IsPublic(from) || c.sites[at] >= t.cfg.MaxPerAddress || c.failures.count(at) >= maxFailures) {
 		return nil, false
 	}
-	if c.total >= t.cfg.MaxIncoming || len(c.handshakes) >= t.cfg.MaxHandshakes && !c.endSlowestLocked() {
+	if c.total >= t.cfg.MaxIncoming || len(c.handshakes) >= t.cfg.MaxHandshakes && !c.closeSlowestLocked() {
 		return nil, false
 	}
 	if c.sites == nil {
@@ -51,15 +53,15 @@ func (t *Transport) admit(conn net.Conn, from netip.Addr) (established func(erro
 		defer c.mu.Unlock()
 		delete(c.handshakes, conn)
 		if err != nil {
-			c.failures.add(at, failureTime, maxSites)
+			c.failures.add(at, failureWindow, maxSites)
 		}
 	}, true
 }
 
-// endSlowestLocked frees a handshake slot, so that silent connections cannot keep others out.
-func (c *crowd) endSlowestLocked() bool {
+// closeSlowestLocked frees a handshake slot, so that silent connections cannot keep others out.
+func (c *connTracker) closeSlowestLocked() bool {
 	var slowest net.Conn
-	began := time.Now().Add(-usualHandshake)
+	began := time.Now().Add(-slowHandshakeTimeout)
 	for conn, at := range c.handshakes {
 		if at.Before(began) {
 			slowest, began = conn, at
@@ -73,7 +75,7 @@ func (c *crowd) endSlowestLocked() bool {
 	return true
 }
 
-func (c *crowd) leave(from netip.Addr) {
+func (c *connTracker) leave(from netip.Addr) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.total--
@@ -101,7 +103,7 @@ func (r *recent[K]) add(k K, d time.Duration, limit int) {
 }
 
 const (
-	replayTime = 10 * time.Minute
+	replayWindow = 10 * time.Minute
 	// maxReplays bounds the memory of the filter to some 10 MB.
 	maxReplays = 1 << 17
 )
@@ -118,6 +120,6 @@ func (f *replayFilter) add(key [keySize]byte) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	known := f.keys.count(k) > 0
-	f.keys.add(k, replayTime, maxReplays)
+	f.keys.add(k, replayWindow, maxReplays)
 	return !known
 }

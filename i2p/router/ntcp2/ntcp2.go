@@ -34,7 +34,7 @@ var (
 	// ErrClosed means that the Transport was closed.
 	ErrClosed = transport.ErrClosed
 	// ErrRefused means that the peer closed our last session immediately. It is not dialed again
-	// for refusalTime.
+	// for refusalBackoff.
 	ErrRefused = transport.ErrRefused
 	// ErrNotConnected means that there is no session with the peer, nor an attempt at one.
 	ErrNotConnected = transport.ErrNotConnected
@@ -68,7 +68,7 @@ type Config struct {
 	// Receive is called for each message. The Body is valid only during the call, and may be
 	// modified.
 	Receive func(from i2p.Hash, m i2np.Message)
-	// Learned is called with a new, verified RouterInfo that a peer sent of itself.
+	// Learned is called with each new, verified RouterInfo that a peer sends about itself.
 	Learned func(*i2p.RouterInfo)
 	// Closed is called when the last session with a peer has closed, or a dial has failed and its
 	// waiting messages were dropped.
@@ -105,9 +105,9 @@ func (c *Config) complete() error {
 	if c.Keys.Static == nil || c.Info == nil || c.Router == (i2p.Hash{}) {
 		return errors.New("ntcp2: Config needs Router, Keys and Info")
 	}
-	set := func(v *int, otherwise int) {
+	set := func(v *int, fallback int) {
 		if *v == 0 {
-			*v = otherwise
+			*v = fallback
 		}
 	}
 	set(&c.MaxIncoming, 2000)
@@ -143,19 +143,19 @@ func (c *Config) complete() error {
 	return nil
 }
 
-// A Transport has the sessions with all peers.
+// A Transport manages the sessions with all peers.
 type Transport struct {
-	cfg     Config
-	ctx     context.Context // canceled by Close
-	cancel  context.CancelFunc
-	group   sync.WaitGroup
-	ports   []net.Listener
-	in, out *transport.Limiter
-	crowd   crowd
-	replays replayFilter
-	dials   chan struct{} // one element per outgoing handshake
-	stats   counters
-	connect func(ctx context.Context, from netip.Addr, to netip.AddrPort) (net.Conn, error)
+	cfg      Config
+	ctx      context.Context // canceled by Close
+	cancel   context.CancelFunc
+	group    sync.WaitGroup
+	ports    []net.Listener
+	in, out  *transport.Limiter
+	incoming connTracker
+	replays  replayFilter
+	dials    chan struct{} // one element per outgoing handshake
+	stats    counters
+	connect  func(ctx context.Context, from netip.Addr, to netip.AddrPort) (net.Conn, error)
 
 	mu      sync.RWMutex
 	peers   map[i2p.Hash]*peer
@@ -293,7 +293,7 @@ func (t *Transport) Reset() {
 	}
 }
 
-// send is called with at least a read lock.
+// send queues m. The caller must hold at least the Transport's read lock.
 func (p *peer) send(m i2np.Message) error {
 	err := p.queue.push(m)
 	if n := len(p.sessions); n > 0 && err == nil {
@@ -443,8 +443,8 @@ func (t *Transport) leave(s *session, err error) {
 }
 
 const (
-	refusalTime = time.Minute
-	maxRefusals = 1000
+	refusalBackoff = time.Minute
+	maxRefusals    = 1000
 )
 
 func (t *Transport) refuseLocked(peer i2p.Hash) {
@@ -453,7 +453,7 @@ func (t *Transport) refuseLocked(peer i2p.Hash) {
 		maps.DeleteFunc(t.refused, func(_ i2p.Hash, until time.Time) bool { return until.Before(now) })
 	}
 	if len(t.refused) < maxRefusals {
-		t.refused[peer] = now.Add(refusalTime)
+		t.refused[peer] = now.Add(refusalBackoff)
 	}
 }
 
@@ -515,7 +515,7 @@ type counters struct {
 	accepted, refused, failedIn, connected, failedOut        atomic.Uint64
 }
 
-// Stats count since New.
+// Stats holds a Transport's counters.
 type Stats = transport.Stats
 
 // Stats returns the counts since New.

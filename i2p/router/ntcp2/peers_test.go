@@ -140,7 +140,7 @@ func TestPeerThatDoesNotWantUs(t *testing.T) {
 		if err := a.Connect(t.Context(), b.info); !errors.Is(err, ErrRefused) || dials != 1 {
 			t.Errorf("connected %d times: %v", dials, err)
 		}
-		time.Sleep(refusalTime)
+		time.Sleep(refusalBackoff)
 		a.info = right
 		a.connectTo(b.info)
 	})
@@ -229,12 +229,12 @@ func TestFlood(t *testing.T) {
 		if n := runtime.NumGoroutine() - before; n > 3*b.cfg.MaxHandshakes {
 			t.Errorf("%d goroutines serve them", n)
 		}
-		time.Sleep(usualHandshake + 1)
+		time.Sleep(slowHandshakeTimeout + 1)
 		a.connectTo(b.info) // though they all wait for more
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if b.crowd.total != 1 || len(b.crowd.handshakes) != 0 || len(b.crowd.sites) != 1 {
-			t.Errorf("left behind: %d connections", b.crowd.total)
+		if b.incoming.total != 1 || len(b.incoming.handshakes) != 0 || len(b.incoming.sites) != 1 {
+			t.Errorf("left behind: %d connections", b.incoming.total)
 		}
 	})
 }
@@ -256,15 +256,15 @@ func TestHalfHandshakes(t *testing.T) {
 			b.dialled().Write(hello)
 		}
 		synctest.Wait()
-		if n := len(b.crowd.handshakes); n == 0 || n > b.cfg.MaxHandshakes {
+		if n := len(b.incoming.handshakes); n == 0 || n > b.cfg.MaxHandshakes {
 			t.Errorf("%d handshakes wait", n)
 		}
-		time.Sleep(usualHandshake + 1)
+		time.Sleep(slowHandshakeTimeout + 1)
 		a.connectTo(b.info)
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if b.crowd.total != 1 || len(b.crowd.handshakes) != 0 {
-			t.Errorf("left behind: %d connections", b.crowd.total)
+		if b.incoming.total != 1 || len(b.incoming.handshakes) != 0 {
+			t.Errorf("left behind: %d connections", b.incoming.total)
 		}
 	})
 }
@@ -364,7 +364,7 @@ func TestAdmit(t *testing.T) {
 	}
 	for _, established := range ended[:3] {
 		established(nil)
-		tr.crowd.leave(one)
+		tr.incoming.leave(one)
 	}
 	for range maxFailures {
 		established, ok := tr.admit(&memconn.Conn{}, one)
@@ -372,7 +372,7 @@ func TestAdmit(t *testing.T) {
 			t.Fatal("refused too early")
 		}
 		established(errHandshake)
-		tr.crowd.leave(one)
+		tr.incoming.leave(one)
 	}
 	if _, ok := tr.admit(&memconn.Conn{}, same); ok {
 		t.Error("admitted after many bad handshakes")

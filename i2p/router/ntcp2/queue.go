@@ -21,13 +21,13 @@ var (
 )
 
 const (
-	// messageHeader is what precedes a message's body: the block's header, type 1,
+	// messageHeader is the size of the fields before a message's body: the block's header, type 1,
 	// ID 4, expiration 4.
 	messageHeader = headerSize + 9
 	// fullFrame is the size at which a frame counts as full, as in i2pd. It holds 16 tunnel
 	// messages.
 	fullFrame = 16386
-	// frameEnd is what may follow the messages.
+	// frameEnd is the space reserved after the messages for padding and the tag.
 	frameEnd = maxPaddingBlock + noise.TagSize
 	// MaxBody is the size of the largest message body that i2pd accepts.
 	MaxBody = transport.MaxBody
@@ -38,7 +38,7 @@ const (
 type frame struct {
 	b        []byte
 	messages int
-	earliest uint32 // of their expirations, in Unix seconds
+	earliest uint32 // the earliest expiration of the messages, in Unix seconds
 	urgent   bool
 	pool     *sync.Pool
 }
@@ -103,7 +103,7 @@ func (f *frame) dropExpired(now uint32) (dropped int) {
 	return dropped
 }
 
-// A queue has the messages that wait to be sent to one peer, in frames.
+// A queue holds the messages waiting to be sent to one peer, grouped into frames.
 type queue struct {
 	maxMessages, maxBytes int
 	expired               *atomic.Uint64 // counts expired messages
@@ -147,7 +147,8 @@ func (q *queue) push(m i2np.Message) error {
 	return nil
 }
 
-// fullLocked lets urgent messages exceed the limits by an eighth.
+// fullLocked reports whether a message of the given size exceeds the limits. Urgent messages may
+// exceed them by an eighth.
 func (q *queue) fullLocked(size int, urgent bool) bool {
 	if urgent {
 		return q.messages >= q.maxMessages*9/8 || q.bytes+size > q.maxBytes*9/8
@@ -171,7 +172,7 @@ func (q *queue) dropExpiredLocked() {
 	})
 }
 
-// pop returns the next frame, which is the caller's to free, or nil.
+// pop returns the next frame, or nil. The caller must free it.
 func (q *queue) pop() *frame {
 	q.mu.Lock()
 	defer q.mu.Unlock()

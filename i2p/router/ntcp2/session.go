@@ -20,7 +20,7 @@ import (
 // A reason is a termination block's reason for closing a session.
 type reason byte
 
-// The reasons that we give.
+// The termination reasons that we send.
 const (
 	reasonNone       reason = 0
 	reasonIdle       reason = 2
@@ -34,18 +34,18 @@ const (
 	terminationDelay        = 50 * time.Millisecond
 )
 
-// An endError closes a session, and is sent to the peer.
-type endError struct {
+// A terminationError closes a session, and its reason is sent to the peer.
+type terminationError struct {
 	reason reason
 	text   string
 }
 
-func (e *endError) Error() string { return e.text }
+func (e *terminationError) Error() string { return e.text }
 
 var (
-	errIdle  error = &endError{reasonIdle, "the session was idle"}
-	errFrame error = &endError{reasonFrame, "invalid frame"}
-	errClock error = &endError{reasonClock, "the peer's clock is more than a minute off"}
+	errIdle  error = &terminationError{reasonIdle, "the session was idle"}
+	errFrame error = &terminationError{reasonFrame, "invalid frame"}
+	errClock error = &terminationError{reasonClock, "the peer's clock is more than a minute off"}
 )
 
 // A TerminatedError means that the peer closed the session. The NTCP2 specification lists the
@@ -63,8 +63,8 @@ const (
 )
 
 // between returns a random duration, so that our timing shows no fixed period.
-func between(least, most time.Duration) time.Duration {
-	return least + rand.N(most-least)
+func between(lo, hi time.Duration) time.Duration {
+	return lo + rand.N(hi-lo)
 }
 
 // A session is an established connection with a peer.
@@ -72,16 +72,16 @@ func between(least, most time.Duration) time.Duration {
 // One goroutine reads it, another writes. The writer drains the peer's queue for as long as the
 // session is the peer's current one.
 type session struct {
-	t        *Transport
-	peer     *peer
-	conn     net.Conn
-	remote   netip.AddrPort
-	incoming bool
-	since    time.Time
-	reader   frameReader
-	tx       direction // owned by the writer until it returns
-	info     []byte    // the RouterInfo that the peer sent last
-	heard    bool      // the peer has sent a message
+	t          *Transport
+	peer       *peer
+	conn       net.Conn
+	remote     netip.AddrPort
+	incoming   bool
+	since      time.Time
+	reader     frameReader
+	tx         direction // owned by the writer until it returns
+	info       []byte    // the RouterInfo that the peer sent last
+	gotMessage bool      // the peer has sent a message
 
 	current atomic.Bool
 	wake    chan struct{} // wakes the writer: the queue has data, or the session became current
@@ -120,9 +120,9 @@ func (s *session) run() {
 	if err == errFrame {
 		// A probe must learn nothing from when the connection closes.
 		defer context.AfterFunc(s.t.ctx, func() { s.conn.Close() })()
-		readOn(s.conn, 18+rand.IntN(1024), between(time.Second, 10*time.Second))
+		discard(s.conn, 18+rand.IntN(1024), between(time.Second, 10*time.Second))
 	}
-	if end, ok := err.(*endError); ok {
+	if end, ok := err.(*terminationError); ok {
 		s.terminate(end.reason)
 	} else if s.t.ctx.Err() != nil && !s.incoming && s.sent.Load() == 0 {
 		// Java I2P refuses an address for some minutes if its last connection closed without
@@ -134,8 +134,8 @@ func (s *session) run() {
 
 // refused reports whether the peer closed our session as soon as it had identified us.
 func (s *session) refused(err error) bool {
-	_, ours := err.(*endError)
-	return !s.incoming && !ours && !errors.Is(err, net.ErrClosed) && !s.heard && time.Since(s.since) < 5*time.Second
+	_, ours := err.(*terminationError)
+	return !s.incoming && !ours && !errors.Is(err, net.ErrClosed) && !s.gotMessage && time.Since(s.since) < 5*time.Second
 }
 
 // errStopped means that the writer has stopped because the reader has.
@@ -146,7 +146,7 @@ func (s *session) write() error {
 	idle := between(115*time.Second, 150*time.Second)
 	timer := time.NewTimer(idle)
 	defer timer.Stop()
-	info := time.Now().Add(infoInterval())
+	nextInfo := time.Now().Add(infoInterval())
 	if s.incoming {
 		// The peer may have dialed us with an old RouterInfo. i2pd sends its first one this way,
 		// and later ones as sendInfo does.
@@ -181,8 +181,8 @@ func (s *session) write() error {
 				if err != nil {
 					return err
 				}
-				if time.Now().After(info) {
-					info = time.Now().Add(infoInterval())
+				if time.Now().After(nextInfo) {
+					nextInfo = time.Now().Add(infoInterval())
 					if err := s.sendInfo(); err != nil {
 						return err
 					}
@@ -232,7 +232,7 @@ func (s *session) terminate(r reason) {
 	if _, err := s.conn.Write(s.tx.seal(b)); err == nil {
 		// Close resets the connection if something is unread, and a reset overtakes
 		// the frame.
-		readOn(s.conn, maxFrame, terminationDelay)
+		discard(s.conn, maxFrame, terminationDelay)
 	}
 }
 
@@ -267,7 +267,7 @@ func (s *session) handle(kind byte, data []byte) error {
 			return nil
 		}
 		s.t.stats.messagesReceived.Add(1)
-		s.heard = true
+		s.gotMessage = true
 		s.t.cfg.Receive(s.peer.hash, m)
 	case blockRouterInfo:
 		if len(data) > 1 {
@@ -287,10 +287,10 @@ func (s *session) handle(kind byte, data []byte) error {
 			return &TerminatedError{data[terminationSize-1]}
 		}
 	}
-	return nil // padding, options, and what later versions may have
+	return nil // padding, options and unknown block types
 }
 
-// learn handles a RouterInfo that the peer sent of itself.
+// learn handles a RouterInfo that the peer sent about itself.
 func (s *session) learn(raw []byte) {
 	if bytes.Equal(raw, s.info) || len(raw) > i2p.MaxRouterInfo {
 		return
@@ -303,21 +303,21 @@ func (s *session) learn(raw []byte) {
 	s.t.cfg.Learned(ri)
 }
 
-// idleBuffer is what a session without traffic keeps for reading: one message of
-// tunnel data fits.
+// idleBuffer is the size of the read buffer of a session without traffic. It fits one tunnel data
+// message.
 const idleBuffer = 1200
 
 // A frameReader reads all available data, and holds a large buffer only while it needs one.
 type frameReader struct {
-	conn   net.Conn
-	rx     direction
-	before func()            // called before each read from conn
-	took   func(n int) error // called after it
-	small  [idleBuffer]byte
-	large  *frame
-	buf    []byte // small or large
-	from   int    // buf[from:to] is read and not yet used
-	to     int
+	conn       net.Conn
+	rx         direction
+	beforeRead func()            // called before each read from conn
+	afterRead  func(n int) error // called after each read
+	small      [idleBuffer]byte
+	large      *frame
+	buf        []byte // small or large
+	from       int    // buf[from:to] has been read but not consumed
+	to         int
 }
 
 // next returns the blocks of the next frame. They are valid until the next call.
@@ -356,13 +356,13 @@ func (r *frameReader) need(n int) ([]byte, error) {
 		r.from, r.to = 0, copy(r.buf, have)
 	}
 	for r.to-r.from < n {
-		r.before()
+		r.beforeRead()
 		got, err := r.conn.Read(r.buf[r.to:])
 		if err != nil {
 			return nil, err
 		}
 		r.to += got
-		if err := r.took(got); err != nil {
+		if err := r.afterRead(got); err != nil {
 			return nil, err
 		}
 	}

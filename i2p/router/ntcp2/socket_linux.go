@@ -18,7 +18,7 @@ func freeBind(_, _ string, raw syscall.RawConn) error {
 }
 
 // boundUnsent limits how much data waits in the kernel, and for how long. Without the timeout, a
-// session that an address change has cut would accept messages for a quarter of an hour.
+// session broken by an address change would keep accepting messages for 15 minutes.
 func boundUnsent(conn net.Conn) {
 	if tcp, ok := conn.(*net.TCPConn); ok {
 		if raw, err := tcp.SyscallConn(); err == nil {
@@ -30,9 +30,10 @@ func boundUnsent(conn net.Conn) {
 	}
 }
 
-// quickAck returns a function to call before each read. It makes the kernel acknowledge
-// immediately. i2pd leaves Nagle's algorithm on: a small frame waits in its kernel until the one
-// before is acknowledged, which ours would delay by 40 ms. Linux forgets the option.
+// quickAck returns a function that makes the kernel acknowledge data immediately. It must be called
+// before each read, because Linux resets the option. i2pd leaves Nagle's algorithm on, so its
+// kernel holds a small frame until the previous one is acknowledged, and our kernel would delay
+// that acknowledgement by 40 ms.
 func quickAck(conn net.Conn) func() {
 	tcp, ok := conn.(*net.TCPConn)
 	if !ok {
@@ -43,7 +44,7 @@ func quickAck(conn net.Conn) func() {
 		return func() {}
 	}
 	on := new(int32(1))
-	set := func(fd uintptr) { // raw, for the reason that package rawio gives
+	set := func(fd uintptr) { // a raw system call; see package rawio for the reason
 		unix.RawSyscall6(unix.SYS_SETSOCKOPT, fd, unix.IPPROTO_TCP, unix.TCP_QUICKACK, uintptr(unsafe.Pointer(on)), unsafe.Sizeof(*on), 0)
 	}
 	return func() { raw.Control(set) }

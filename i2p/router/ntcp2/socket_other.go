@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// These do nothing here: see socket_linux.go.
+// These functions are no-ops on this platform; see socket_linux.go.
 func quickAck(net.Conn) func() { return func() {} }
 
 func boundUnsent(net.Conn) {}

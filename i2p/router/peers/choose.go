@@ -22,15 +22,16 @@ type Request struct {
 	// Used counts the live tunnels that each peer is part of, out of Tunnels.
 	Used    map[i2p.Hash]int
 	Tunnels int
-	// Listed means that the far end will be in a LeaseSet. It is drawn from all usable peers then, not
-	// from the fast ones: as on i2pd a gateway seldom comes back.
+	// Listed means that the far end will be in a LeaseSet. It is then drawn from all usable peers
+	// instead of the fast ones, so that, as with i2pd, the same gateway is rarely chosen again.
 	Listed bool
 	// Busy are peers that cannot be the first hop now.
 	Busy map[i2p.Hash]bool
 	// Avoid are peers that must not be hops.
 	Avoid []i2p.Hash
-	// Given, if set, has the only candidate for each place. All rules apply, except that a listed
-	// gateway may serve any number of tunnels: a restricted set of them is small on purpose.
+	// Given, if set, holds the only candidate for each position. All rules apply, except that a
+	// listed gateway may serve any number of tunnels, because a restricted set of gateways is
+	// deliberately small.
 	Given []i2p.Hash
 }
 
@@ -40,8 +41,9 @@ type rules struct{ share, quarters, networks bool }
 // relaxations lists the order in which the rules are dropped, unless Config.Strict is set.
 var relaxations = []rules{{share: true, quarters: true, networks: true}, {quarters: true, networks: true}, {networks: true}, {}}
 
-// attempts is how often a choice starts over when its first hops leave no candidate for a later one.
-const attempts = 3
+// maxAttempts is how often a choice starts over when its first hops leave no candidate for a later
+// one.
+const maxAttempts = 3
 
 // Choose returns the peers of a tunnel, starting with our neighbour.
 func (t *Table) Choose(r Request) ([]*i2p.RouterInfo, error) {
@@ -57,10 +59,10 @@ func (t *Table) Choose(r Request) ([]*i2p.RouterInfo, error) {
 		if t.config.Strict {
 			allowed = allowed[:1]
 		} else if c.fallback == nil {
-			allowed = allowed[:len(allowed)-1] // a slow hop is better than two of one network
+			allowed = allowed[:len(allowed)-1] // a slow hop is better than two hops in one network
 		}
 		for _, c.rules = range allowed {
-			for range attempts {
+			for range maxAttempts {
 				neighbour := c.next(nil)
 				if neighbour == nil {
 					break
@@ -82,7 +84,7 @@ type chooser struct {
 	fallback [][]*peer // tried after the usable peers
 }
 
-// extend fills the places beyond the neighbour. It returns nil if one stays empty.
+// extend fills the positions beyond the neighbour. It returns nil if one has no candidate.
 func (c *chooser) extend(neighbour *peer) []*i2p.RouterInfo {
 	hops := []*peer{neighbour}
 	for len(hops) < c.Length {
@@ -128,39 +130,39 @@ func (c *chooser) next(hops []*peer) *peer {
 
 // fits reports whether p may follow the given hops.
 func (c *chooser) fits(p *peer, hops []*peer) bool {
-	place := len(hops)
-	if slices.Contains(c.Avoid, p.hash) || place < len(c.Given) && p.hash != c.Given[place] {
+	position := len(hops)
+	if slices.Contains(c.Avoid, p.hash) || position < len(c.Given) && p.hash != c.Given[position] {
 		return false
 	}
-	givenGateway := c.Listed && place == len(c.Given)-1
+	givenGateway := c.Listed && position == len(c.Given)-1
 	for i, other := range hops {
-		adjacent := i == place-1 || c.Length > 3 // middle hops are reordered
+		adjacent := i == position-1 || c.Length > 3 // middle hops are reordered
 		if other == p || adjacent && other.Transports&p.Transports == 0 || c.networks && related(p, other) {
 			return false
 		}
 	}
 	switch {
-	case place == 0 && c.Busy[p.hash]:
+	case position == 0 && c.Busy[p.hash]:
 		return false
-	case c.networks && place == c.Length-1 && p.Transports&traits.IPv4 == 0:
+	case c.networks && position == c.Length-1 && p.Transports&traits.IPv4 == 0:
 		return false // the far end exchanges messages with arbitrary routers
-	case c.networks && place == 0 && c.known.Crowded(p.Addresses):
+	case c.networks && position == 0 && c.known.Crowded(p.Addresses):
 		return false
 	case c.share && !givenGateway && c.Used[p.hash] > 0 && 3*(c.Used[p.hash]+1) > c.Tunnels+1:
 		return false
-	case c.quarters && !c.Exploratory && !c.inQuarter(p, place):
+	case c.quarters && !c.Exploratory && !c.inQuarter(p, position):
 		return false
 	}
-	return place > 0 || c.config.Reachable(p.info)
+	return position > 0 || c.config.Reachable(p.info)
 }
 
-// inQuarter reports whether a peer's quarter allows it a place. A listed gateway may be any peer
-// except the fast ones that can be our neighbour.
-func (c *chooser) inQuarter(p *peer, place int) bool {
-	if place == c.Length-1 && c.Listed {
+// inQuarter reports whether a peer's quarter allows it at a position. A listed gateway may be any
+// peer except the fast ones that can be our neighbour.
+func (c *chooser) inQuarter(p *peer, position int) bool {
+	if position == c.Length-1 && c.Listed {
 		return !c.inQuarter(p, 0) || !slices.Contains(c.fast, p)
 	}
-	return hoporder.Key(c.Key).Allows(p.hash, place, c.Length)
+	return hoporder.Key(c.Key).Allows(p.hash, position, c.Length)
 }
 
 // related reports whether two peers may have the same operator.

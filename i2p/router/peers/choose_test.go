@@ -134,7 +134,7 @@ func TestProfilesAge(t *testing.T) {
 	if p := w.profiles[refuser]; p.usable(w.clock.Add(time.Hour)) || !p.usable(w.clock.Add(3*time.Hour)) {
 		t.Error("ten refusals should exclude a peer for more than one hour, and less than three")
 	}
-	w.clock = w.clock.Add(forgottenAfter)
+	w.clock = w.clock.Add(profileLifetime)
 	if w.Declined(i2p.Hash{2}); w.profiles[refuser] != nil {
 		t.Error("an old profile stays in memory")
 	}

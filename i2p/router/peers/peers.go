@@ -1,16 +1,16 @@
 // Package peers profiles other routers, and chooses the hops of our tunnels. Anonymity depends on
 // that choice, so it follows the rules of Java I2P:
 //
-//   - Only what we measured ourselves makes a peer fast or reliable.
-//   - Few routers are ever our neighbour. The fast peers fall into four quarters by a
-//     secret key of the pool; our neighbour is always from one quarter, the far end
-//     from another, and the middle from the other two.
-//   - The peers of a pool always come in the same order, so that nobody moves along a
-//     tunnel over time and sees both of its ends.
-//   - No two hops of a tunnel are of one network (IPv4 /16, IPv6 /32) or family, and
-//     no peer takes part in more than a third of our tunnels.
+//   - Only our own measurements make a peer fast or reliable.
+//   - Few routers are ever our neighbour. A secret key of the pool divides the fast peers into four
+//     quarters; our neighbour is always from one quarter, the far end from another, and the middle
+//     from the other two.
+//   - The peers of a pool always appear in the same order, so that no peer moves along a tunnel
+//     over time and sees both of its ends.
+//   - No two hops of a tunnel belong to the same network (IPv4 /16, IPv6 /32) or family, and no
+//     peer takes part in more than a third of our tunnels.
 //
-// In addition, each network has a limited number of places in the tiers, however many identities it
+// In addition, each network has a limited number of slots in the tiers, however many identities it
 // runs.
 package peers
 
@@ -81,7 +81,7 @@ func (t *Table) Exclude(routers ...i2p.Hash) {
 	for _, r := range routers {
 		t.siblings[r] = true
 	}
-	t.tiers.made = time.Time{}
+	t.tiers.builtAt = time.Time{}
 }
 
 // profileLocked returns a peer's profile for an update.
@@ -130,7 +130,7 @@ func (t *Table) Slow(routers []i2p.Hash, took time.Duration) {
 			p.Latency = max(p.Latency, took/time.Duration(len(routers)))
 		})
 	}
-	t.tiers.made = time.Time{}
+	t.tiers.builtAt = time.Time{}
 }
 
 // Declined records that a router refused a tunnel.
@@ -145,7 +145,7 @@ func (t *Table) Declined(router i2p.Hash) {
 }
 
 // Silent records that a build through these routers was not answered, or that their tunnel broke.
-// They share the blame.
+// The penalty is divided among them.
 func (t *Table) Silent(routers []i2p.Hash) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -195,8 +195,8 @@ func (t *Table) blameLocked(router i2p.Hash) *profile {
 	return p
 }
 
-// Confirm makes calls of Silent and Unreachable before the given time final: our own network worked
-// after them. Until then they affect Choose, but are not saved.
+// Confirm finalises the calls of Silent and Unreachable before the given time, because our own
+// network is known to have worked after them. Until then they affect Choose, but are not saved.
 func (t *Table) Confirm(before time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -211,14 +211,14 @@ func (t *Table) Forgive() {
 		t.profiles[router] = &c.profile
 	}
 	clear(t.provisional)
-	t.tiers.made = time.Time{}
+	t.tiers.builtAt = time.Time{}
 }
 
 // Reload makes the next choice consider routers that have just become known.
 func (t *Table) Reload() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.tiers.made = time.Time{}
+	t.tiers.builtAt = time.Time{}
 }
 
 // Proven reports whether a peer has recently accepted more tunnels than it has failed.

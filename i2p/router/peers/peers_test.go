@@ -172,7 +172,7 @@ func TestFailures(t *testing.T) {
 	}
 	w.clock = w.clock.Add(10 * time.Minute)
 	w.routers = w.routers[:3]
-	w.tiers.made = time.Time{}
+	w.tiers.builtAt = time.Time{}
 	if fast = w.Fast(); !slices.Contains(fast, bad) || !slices.Contains(fast, gone) || slices.Contains(fast, sibling) {
 		t.Errorf("%d peers are left, want both that failed long ago, never a sibling", len(fast))
 	}
@@ -221,7 +221,7 @@ func TestTiers(t *testing.T) {
 			w.Accepted([]i2p.Hash{ri.Hash()}, time.Duration(i+1)*20*time.Millisecond)
 		}
 	}
-	w.tiers.made = time.Time{}
+	w.tiers.builtAt = time.Time{}
 	fast := w.Fast()
 	if !slices.Contains(fast, w.routers[0].Hash()) || slices.Contains(fast, w.routers[99].Hash()) {
 		t.Error("the quickest is not fast, or the slowest is")

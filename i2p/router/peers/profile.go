@@ -13,20 +13,21 @@ import (
 	"github.com/onelease/onelease/internal/lib/atomicfile"
 )
 
-// How long failures count against a peer. The values are i2pd's where it has one.
+// These durations control how long failures count against a peer. They match i2pd where it has an
+// equivalent.
 const (
-	unreachableFor = 8 * time.Minute
-	declinedFor    = 330 * time.Second
-	silentFor      = 3 * time.Minute
-	forgottenAfter = 36 * time.Hour
-	sweepInterval  = 10 * time.Minute
+	unreachablePenalty = 8 * time.Minute
+	declinedPenalty    = 330 * time.Second
+	silentPenalty      = 3 * time.Minute
+	profileLifetime    = 36 * time.Hour
+	sweepInterval      = 10 * time.Minute
 	// Counts are halved every halfLife, and whenever they exceed maxCount.
 	halfLife = 2 * time.Hour
 	maxCount = 20
 )
 
-// A profile has our own measurements of a peer: its own claims do not count, since a
-// liar would claim the best.
+// A profile holds our own measurements of a peer. The peer's claims are ignored, since it could
+// lie.
 type profile struct {
 	// Accepted and Refused are decaying counts of tunnel builds; a build without an answer counts
 	// as a partial refusal by each of its hops.
@@ -39,7 +40,8 @@ type profile struct {
 	Updated     time.Time
 }
 
-// within reports whether t lies in the last d. A time saved by a clock that was ahead does not.
+// within reports whether t lies in the last d. A future time, saved by a clock that was ahead, does
+// not.
 func within(t time.Time, d time.Duration, now time.Time) bool {
 	return !t.IsZero() && !t.After(now) && now.Sub(t) <= d
 }
@@ -61,13 +63,13 @@ func (p *profile) decay(now time.Time) {
 	p.Updated = now
 }
 
-func (p *profile) forgotten(now time.Time) bool { return now.Sub(p.Updated) >= forgottenAfter }
+func (p *profile) forgotten(now time.Time) bool { return now.Sub(p.Updated) >= profileLifetime }
 
 // usable reports whether the peer is free of penalties.
 func (p *profile) usable(now time.Time) bool {
 	accepted, refused := p.counts(now)
-	return p == nil || !within(p.Unreachable, unreachableFor, now) && !within(p.Declined, declinedFor, now) &&
-		!within(p.Silent, silentFor, now) && (refused < 5 || accepted*4 >= refused)
+	return p == nil || !within(p.Unreachable, unreachablePenalty, now) && !within(p.Declined, declinedPenalty, now) &&
+		!within(p.Silent, silentPenalty, now) && (refused < 5 || accepted*4 >= refused)
 }
 
 // capacity estimates the probability that the peer accepts a tunnel; one half if it was never asked.

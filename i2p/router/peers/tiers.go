@@ -15,9 +15,9 @@ const (
 	maxFast     = 40
 	maxReliable = 100
 
-	// One network has at most usablePerNetwork usable peers, and one reliable peer. A crowded one has
-	// no reliable peer and is never our neighbour: a single place among the ten or so neighbours of
-	// a pool would be a tenth of its tunnels.
+	// One network has at most usablePerNetwork usable peers, and one reliable peer. A crowded
+	// network has no reliable peer and never provides our neighbour: a pool has about ten
+	// neighbours, so a single one would see a tenth of its tunnels.
 	usablePerNetwork = 2
 
 	// The tiers are rebuilt after tiersLifetime, or after shortLifetime while there are few peers.
@@ -65,7 +65,7 @@ func eligible(ri *i2p.RouterInfo, ssu2 bool) bool {
 
 // tiers are the peers to choose from. Slices are replaced, never changed.
 type tiers struct {
-	made     time.Time
+	builtAt  time.Time
 	fast     []*peer // for Destinations; a subset of reliable
 	reliable []*peer // for exploratory tunnels; a subset of usable
 	usable   []*peer // for listed gateways, in random order
@@ -79,7 +79,7 @@ func (t *tiers) outdated(now time.Time) bool {
 	if len(t.fast) < minFast {
 		lifetime = shortLifetime
 	}
-	return t.made.IsZero() || now.Sub(t.made) >= lifetime
+	return t.builtAt.IsZero() || now.Sub(t.builtAt) >= lifetime
 }
 
 // drop removes a peer that failed. Rebuilding the tiers from thousands of routers after each
@@ -91,11 +91,11 @@ func (t *tiers) drop(router i2p.Hash) {
 		}
 	}
 	if len(t.fast) < minFast {
-		t.made = time.Time{}
+		t.builtAt = time.Time{}
 	}
 }
 
-// A ranked is a peer with its current measurements.
+// A ranked pairs a peer with its current measurements.
 type ranked struct {
 	*peer
 	profile  *profile
@@ -144,7 +144,7 @@ func (t *Table) tiersLocked() tiers {
 		return t.tiers
 	}
 	all := t.rankLocked(now)
-	next := tiers{made: now, known: make(traits.Census, len(all))}
+	next := tiers{builtAt: now, known: make(traits.Census, len(all))}
 	fresh, quick := 0, 0
 	for _, r := range all {
 		next.known.Add(r.Addresses, 1)
@@ -163,19 +163,19 @@ func (t *Table) tiersLocked() tiers {
 			if failed.Add(r.Addresses, 1); !t.config.Strict || failed.Max(r.Addresses) <= usablePerNetwork {
 				next.failed = append(next.failed, r.peer)
 			}
-			if !slow && !within(r.profile.Unreachable, unreachableFor, now) {
+			if !slow && !within(r.profile.Unreachable, unreachablePenalty, now) {
 				declined = append(declined, r)
 			}
 			continue
 		}
 		taken.Add(r.Addresses, 1)
-		switch place := taken.Max(r.Addresses); {
-		case place > usablePerNetwork && t.config.Strict:
+		switch rank := taken.Max(r.Addresses); {
+		case rank > usablePerNetwork && t.config.Strict:
 		case slow, r.age > staleAge && fresh >= minFast && !r.profile.proven(now):
 			next.spare = append(next.spare, r.peer)
-		case place > usablePerNetwork:
+		case rank > usablePerNetwork:
 			next.spare, reserve = append(next.spare, r.peer), append(reserve, r)
-		case place > 1 || next.known.Crowded(r.Addresses) || len(reliable) == maxReliable:
+		case rank > 1 || next.known.Crowded(r.Addresses) || len(reliable) == maxReliable:
 			next.usable, reserve = append(next.usable, r.peer), append(reserve, r)
 		default:
 			next.usable, reliable = append(next.usable, r.peer), append(reliable, r)

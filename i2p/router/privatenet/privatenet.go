@@ -1,6 +1,6 @@
-// Package privatenet runs a small I2P network of our own routers within one process:
-// real packets, real encryption, on loopback addresses, ready in a second or two. Tests
-// and the demo use it; nothing of it reaches the public network.
+// Package privatenet runs a small I2P network of Onelease routers within one process. The routers
+// exchange real, encrypted packets on loopback addresses, and are ready in a second or two. Tests
+// and the demo use it; none of its traffic reaches the public network.
 //
 //	network, err := privatenet.Start(ctx, privatenet.Config{Dir: dir})
 //	defer network.Close()
@@ -26,15 +26,15 @@ import (
 	"github.com/onelease/onelease/internal/lib/atomicfile"
 )
 
-// Config says how large a network is. Only Dir is needed.
+// Config configures a network. Only Dir is required.
 type Config struct {
-	// Dir keeps the routers' directories.
+	// Dir holds the routers' directories.
 	Dir string
-	// Routers is how many there are to begin with: 10. Every other one keeps the netDB.
+	// Routers is the initial number of routers; 0 means 10. Every second one is a floodfill.
 	Routers int
-	// ID is the network's: 99.
+	// ID is the network ID; 0 means 99.
 	ID int
-	// Log takes what the routers say; nil is nowhere.
+	// Log receives the routers' logs; nil discards them.
 	Log *slog.Logger
 	// Sockets, if set, replaces TCP on loopback.
 	Sockets ntcp2.Sockets
@@ -45,16 +45,16 @@ type Config struct {
 
 // A Network is a running network.
 type Network struct {
-	config Config
-	port   uint16
-	first  int // of the addresses
+	config    Config
+	port      uint16
+	addrIndex int // counter from which addresses are derived
 
 	mu      sync.Mutex
 	routers []*router.Router
 	infos   []*i2p.RouterInfo
 }
 
-// Start starts a network. It ends with ctx, or by Close.
+// Start starts a network. It runs until ctx is canceled or Close is called.
 func Start(ctx context.Context, config Config) (*Network, error) {
 	if config.Routers == 0 {
 		config.Routers = 10
@@ -71,8 +71,8 @@ func Start(ctx context.Context, config Config) (*Network, error) {
 	if config.Latency > 0 {
 		config.Sockets = slowSockets{config.Latency}
 	}
-	// Networks of several tests run side by side.
-	n := &Network{config: config, port: uint16(20_000 + rand.IntN(10_000)), first: rand.IntN(200)}
+	// The port and addresses are random because the networks of several tests run concurrently.
+	n := &Network{config: config, port: uint16(20_000 + rand.IntN(10_000)), addrIndex: rand.IntN(200)}
 	configs := make([]router.Config, config.Routers)
 	for i := range configs {
 		configs[i] = n.complete(router.Config{}, fmt.Sprint("router-", i+1))
@@ -94,7 +94,7 @@ func Start(ctx context.Context, config Config) (*Network, error) {
 	return n, nil
 }
 
-// complete fills in what makes a router one of this network, at an address of its own.
+// complete fills in the settings that make a router part of this network, with its own address.
 func (n *Network) complete(c router.Config, name string) router.Config {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -114,15 +114,15 @@ func (n *Network) complete(c router.Config, name string) router.Config {
 	return c
 }
 
-// addressLocked is the next free address: in another /16 each time where the whole of
-// 127.0.0.0/8 is loopback, since no two hops of a tunnel share one.
+// addressLocked returns the next free address. Where all of 127.0.0.0/8 is loopback, each address
+// is in a different /16, since no two hops of a tunnel may share one.
 func (n *Network) addressLocked() netip.AddrPort {
-	n.first++
-	host := netip.AddrFrom4([4]byte{127, byte(1 + n.first%250), byte(n.first / 250), 1})
+	n.addrIndex++
+	host := netip.AddrFrom4([4]byte{127, byte(1 + n.addrIndex%250), byte(n.addrIndex / 250), 1})
 	if runtime.GOOS != "linux" {
 		host = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	}
-	return netip.AddrPortFrom(host, n.port+uint16(n.first%1000))
+	return netip.AddrPortFrom(host, n.port+uint16(n.addrIndex%1000))
 }
 
 func (n *Network) start(ctx context.Context, c router.Config) error {
@@ -136,15 +136,15 @@ func (n *Network) start(ctx context.Context, c router.Config) error {
 	return nil
 }
 
-// Routers are those that Start started.
+// Routers returns the routers that Start started.
 func (n *Network) Routers() []*router.Router {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.routers[:n.config.Routers:n.config.Routers]
 }
 
-// Join starts one more router. Of config, what is not set is completed: Dir is below
-// the network's by that name.
+// Join starts one more router. Unset fields of config get defaults; Dir defaults to the
+// subdirectory name of the network's directory.
 func (n *Network) Join(ctx context.Context, name string, config router.Config) (*router.Router, error) {
 	if err := n.start(ctx, n.complete(config, name)); err != nil {
 		return nil, err
@@ -154,10 +154,10 @@ func (n *Network) Join(ctx context.Context, name string, config router.Config) (
 	return n.routers[len(n.routers)-1], nil
 }
 
-// Config completes the Config of a router that others start: as Join does.
+// Config completes a router's Config as Join does, for a router that the caller starts.
 func (n *Network) Config(name string, c router.Config) router.Config { return n.complete(c, name) }
 
-// WriteFile writes the file by which other processes join, with "--network". It is valid while the
+// WriteFile writes the file that other processes pass to "--network" to join. It is valid while the
 // network runs. An existing file is an error.
 func (n *Network) WriteFile(path string) error {
 	seeds, err := filepath.Abs(filepath.Join(n.config.Dir, "seeds"))

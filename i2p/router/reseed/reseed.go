@@ -29,8 +29,8 @@ import (
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
-// publicServers are the reseed servers of both stock routers whose signers Debian's i2pd knows, and
-// whose certificates the system can verify.
+// publicServers are the reseed servers that both stock routers use, whose signers Debian's i2pd
+// knows, and whose certificates the system can verify.
 var publicServers = []string{
 	"https://coconut.incognet.io/",
 	"https://i2p.novg.net/",
@@ -49,10 +49,10 @@ const (
 	fileName      = "i2pseeds.su3"
 	// userAgent is the one that all routers send.
 	userAgent = "Wget/1.11.4"
-	// A reseed needs enoughInfos from enoughServers, since a single server could choose all our
-	// peers.
-	enoughInfos   = 100
-	enoughServers = 2
+	// A reseed needs minInfos RouterInfos from minServers servers, since a single server could
+	// choose all our peers.
+	minInfos      = 100
+	minServers    = 2
 	serverTimeout = time.Minute
 	// maxInfoAge is the age up to which i2pd accepts a RouterInfo from a server.
 	maxInfoAge = 270 * time.Hour
@@ -114,7 +114,7 @@ func Fetch(ctx context.Context, cfg Config) ([]*i2p.RouterInfo, error) {
 	infos := map[i2p.Hash]*i2p.RouterInfo{}
 	answered, reached := 0, false
 	for _, i := range rand.Perm(len(cfg.Servers)) {
-		if ctx.Err() != nil || len(infos) >= enoughInfos && answered >= enoughServers {
+		if ctx.Err() != nil || len(infos) >= minInfos && answered >= minServers {
 			break
 		}
 		some, err := fetch(ctx, &client, cfg.Servers[i], &cfg)
@@ -146,7 +146,8 @@ func Fetch(ctx context.Context, cfg Config) ([]*i2p.RouterInfo, error) {
 	return all, nil
 }
 
-// isPublicServer compares hosts only: a test must not reach one by another path.
+// isPublicServer reports whether server is one of publicServers. It compares only hosts, so that a
+// test cannot reach one through another path.
 func isPublicServer(server string) bool {
 	u, err := url.Parse(server)
 	return err != nil || slices.ContainsFunc(publicServers, func(public string) bool {

@@ -23,11 +23,11 @@ const (
 	maxIncoming   = 2000
 	maxPerNetwork = 64
 	maxPerSite    = 16
-	// maxHandshakes applies to each direction. When it is reached, an incoming handshake that is older
-	// than usualHandshake gives way to a new one.
-	maxHandshakes  = 200
-	usualHandshake = 2 * time.Second
-	// Key exchanges per second, for all and for one network.
+	// maxHandshakes applies to each direction. When it is reached, an incoming handshake that is
+	// older than slowHandshakeTimeout is aborted to make room for a new one.
+	maxHandshakes        = 200
+	slowHandshakeTimeout = 2 * time.Second
+	// Key exchanges per second, in total and per network.
 	handshakeRate        = 200
 	networkHandshakeRate = 8
 
@@ -123,8 +123,8 @@ func (t *Transport) hasRoomLocked(from netip.AddrPort) bool {
 	return l.total < maxIncoming && (t.cfg.Private || l.counts[transport.Site(ip)] < maxPerSite && l.counts[traits.Network(ip)] < maxPerNetwork)
 }
 
-// affordLocked reports whether a validated address may cause another key exchange.
-func (t *Transport) affordLocked(from netip.AddrPort, now time.Time) bool {
+// allowExchangeLocked reports whether a validated address may cause another key exchange.
+func (t *Transport) allowExchangeLocked(from netip.AddrPort, now time.Time) bool {
 	l, network := &t.listener, traits.Network(from.Addr())
 	rate, _ := l.rates.Get(network)
 	ok := t.cfg.Private || rate.take(networkHandshakeRate, now)
@@ -136,7 +136,7 @@ func (t *Transport) affordLocked(from netip.AddrPort, now time.Time) bool {
 func (t *Transport) admitLocked(from netip.AddrPort, now time.Time) bool {
 	l := &t.listener
 	for _, in := range l.pending {
-		if left := in.deadline.Sub(now); left <= 0 || len(l.pending) >= maxHandshakes && left < handshakeTimeout-usualHandshake {
+		if left := in.deadline.Sub(now); left <= 0 || len(l.pending) >= maxHandshakes && left < handshakeTimeout-slowHandshakeTimeout {
 			t.abortLocked(in)
 		}
 	}
@@ -167,7 +167,7 @@ func (t *Transport) tokenRequestLocked(h header, p []byte, from netip.AddrPort, 
 	if _, dated := payload.skew(); !ok || !dated {
 		return false
 	}
-	t.retryLocked(h, len(p), from, reasonNormal, now) // a refusal is longer, so it waits for a validated address
+	t.retryLocked(h, len(p), from, reasonNormal, now) // a refusal is longer than the request, so it is sent only to a validated address
 	return true
 }
 
@@ -182,7 +182,7 @@ func (t *Transport) requestLocked(h header, p []byte, from netip.AddrPort, now t
 	if _, replayed := l.replays.Get(ephemeral); replayed || h.source == h.dest {
 		return false
 	}
-	if !t.affordLocked(from, now) {
+	if !t.allowExchangeLocked(from, now) {
 		t.stats.Refused++
 		return true
 	}
@@ -242,7 +242,7 @@ func (t *Transport) confirmLocked(in *inbound, p []byte, now time.Time) bool {
 	if slices.ContainsFunc(in.fragments[:count], func(f []byte) bool { return f == nil }) {
 		return true
 	}
-	if !t.affordLocked(in.from, now) {
+	if !t.allowExchangeLocked(in.from, now) {
 		t.stats.Refused++
 		return true
 	}
@@ -271,7 +271,7 @@ func (t *Transport) confirmLocked(in *inbound, p []byte, now time.Time) bool {
 	})
 	// i2pd acknowledges packet 0 even if it was lost, so it carries nothing else.
 	s.transmit(s.remote, 0, pad(s.appendAck(nil, maxPayload), maxPayload))
-	s.peer.forward(t.cfg.Info(), nil) // the peer may have dialed by an old one
+	s.peer.forward(t.cfg.Info(), nil) // the peer may have dialed with an old RouterInfo
 	s.handleBlocks(payload[blockHeader+int(be.Uint16(payload[1:])):], in.from, now)
 	return true
 }
@@ -300,7 +300,7 @@ func (t *Transport) identify(payload blocks, static []byte, from netip.AddrPort)
 	}
 }
 
-// verify checks that a RouterInfo is signed, and is of another router in our network.
+// verify checks that a RouterInfo is signed, and belongs to another router in our network.
 func (t *Transport) verify(ri *i2p.RouterInfo) error {
 	if ri.Options["netId"] != strconv.Itoa(int(t.cfg.Network)) || ri.Hash() == t.hash {
 		return errors.New("the RouterInfo is ours, or of another network")

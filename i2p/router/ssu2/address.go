@@ -104,8 +104,8 @@ type address struct {
 	lapsed            bool         // it lists introducers, and all have expired
 }
 
-// addressOf returns a router's first SSU2 address of a family, or nil. Style "SSU" dates from when
-// routers ran both versions on one port.
+// addressOf returns a router's first SSU2 address of a family, or nil. It also accepts style "SSU",
+// which routers published while they ran both versions on one port.
 func addressOf(ri *i2p.RouterInfo, f Family) *address {
 	for _, entry := range ri.Addresses {
 		o := entry.Options

@@ -75,14 +75,14 @@ func (c *congestion) raised(d, divisor time.Duration) bool {
 	return d > base+max(base/divisor, 4*time.Millisecond)
 }
 
-// acked records the delivery of a packet, of which inFlight were outstanding.
+// acked records the delivery of a packet while inFlight packets were outstanding.
 func (c *congestion) acked(sent time.Time, inFlight int) {
 	c.lossRate -= c.lossRate / lossMemory
 	switch {
 	case !sent.After(c.reduced), float64(2*inFlight) < c.window: // an unused window proves nothing
 	case c.queueing(), c.lossRate > heavyLoss/2 && c.window >= c.threshold:
 		c.window += 1 / c.window
-	case c.window < c.threshold && !c.raised(c.recent.get(), 8): // doubling cannot wait for a round trip
+	case c.window < c.threshold && !c.raised(c.recent.get(), 8): // the window doubles too fast to wait a whole round trip for queueing
 		c.window++
 	default:
 		c.window += max(1/c.window, 1.0/16)

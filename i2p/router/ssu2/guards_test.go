@@ -129,7 +129,7 @@ func TestHandshakeTableIsBounded(t *testing.T) {
 				w.Inject(udpsim.Packet{From: from, To: b.at, Data: a.firstPacketTo(b, b.listener.retryToken(from, time.Now()))})
 				time.Sleep(test.pause)
 			}
-			sleep(usualHandshake + time.Second)
+			sleep(slowHandshakeTimeout + time.Second)
 			if got := len(b.listener.pending); got != test.want {
 				t.Errorf("%s: %d handshakes, want %d", name, got, test.want)
 			}
