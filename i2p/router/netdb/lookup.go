@@ -16,7 +16,7 @@ import (
 const maxNamed = 3
 
 // errStale means that a floodfill returned a valid entry that is older than the wanted one.
-var errStale = errors.New("an older version")
+var errStale = errors.New("entry is outdated")
 
 // FindLeaseSet looks up a Destination's LeaseSet through tunnels: route is called for each
 // floodfill that is asked. The result is verified. If floodfills only have a type other than
@@ -46,7 +46,7 @@ func (c *Client) FindSigned(ctx context.Context, destination i2p.Hash, route fun
 // offline signature that has not expired.
 func checkLeaseSet(s i2np.DatabaseStore) (*i2p.LeaseSet2, error) {
 	if s.Type == i2p.StoreRouterInfo {
-		return nil, fmt.Errorf("a RouterInfo instead of a LeaseSet: %w", i2p.ErrInvalid)
+		return nil, fmt.Errorf("got a RouterInfo instead of a LeaseSet: %w", i2p.ErrInvalid)
 	}
 	ls, err := i2p.ParseStored(append([]byte{byte(s.Type)}, s.Data...))
 	if err == nil {

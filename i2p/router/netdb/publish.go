@@ -75,12 +75,12 @@ func (c *Client) store(ctx context.Context, s i2np.DatabaseStore, route func() (
 func (c *Client) PublishLeaseSet(ctx context.Context, signed []byte, route func() (Route, error)) error {
 	destination, _, err := i2p.ParseDestination(signed)
 	if err != nil {
-		return fmt.Errorf("publish a LeaseSet: %w", err)
+		return fmt.Errorf("publish LeaseSet: %w", err)
 	}
 	s := i2np.DatabaseStore{Key: destination.Hash(), Type: i2p.StoreLeaseSet2, Data: signed}
 	ls, err := checkLeaseSet(s)
 	if err != nil {
-		return fmt.Errorf("publish a LeaseSet: %w", err)
+		return fmt.Errorf("publish LeaseSet: %w", err)
 	}
 	for delay := verifyDelay; ; delay = min(2*delay, maxVerifyDelay) {
 		holder, err := c.store(ctx, s, route)
@@ -97,7 +97,7 @@ func (c *Client) PublishLeaseSet(ctx context.Context, signed []byte, route func(
 			c.db.counters.publicationsConfirmed.Add(1)
 			return nil
 		case ctx.Err() != nil:
-			return fmt.Errorf("publish a LeaseSet: one floodfill has it, no other: %w", ctx.Err())
+			return fmt.Errorf("publish LeaseSet: stored at one floodfill but not confirmed by another: %w", ctx.Err())
 		case err == ErrNotFound:
 			c.db.update(holder.Hash(), (*record).noteLostStore)
 		}

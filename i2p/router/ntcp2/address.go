@@ -157,11 +157,11 @@ func checkSource(ri *i2p.RouterInfo, static []byte, from netip.Addr) error {
 		}
 		known = true
 		if t.host.IsValid() && t.host.Addr().Is4() == from.Unmap().Is4() && transport.Site(t.host.Addr()) != transport.Site(from) {
-			return &terminationError{reason: reasonBanned, text: "the peer publishes another address than it connects from"}
+			return &terminationError{reason: reasonBanned, text: "the peer connects from an address that it does not publish"}
 		}
 	}
 	if !known {
-		return &terminationError{reason: reasonStaticKey, text: "the RouterInfo has another static key"}
+		return &terminationError{reason: reasonStaticKey, text: "the RouterInfo has a different static key"}
 	}
 	return nil
 }

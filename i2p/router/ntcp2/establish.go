@@ -346,7 +346,7 @@ func (t *Transport) readInfo(payload, static []byte, from netip.Addr) (*i2p.Rout
 		return nil, &terminationError{reasonConfirm, "the peer's RouterInfo is " + age.String() + " old"}
 	}
 	if id := ri.Options["netId"]; id != strconv.Itoa(int(t.cfg.Network)) {
-		return nil, &terminationError{reasonSignature, fmt.Sprintf("the peer is of network %.10q", id)}
+		return nil, &terminationError{reasonSignature, fmt.Sprintf("the peer belongs to network %.10q", id)}
 	}
 	return ri, checkSource(ri, static, from)
 }

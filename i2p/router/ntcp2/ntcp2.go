@@ -223,7 +223,7 @@ func (t *Transport) Serve() {
 	for _, ln := range t.ports {
 		t.group.Go(func() {
 			if err := accept.Each(t.ctx, accept.Patient(ln, t.cfg.Logger), "accept NTCP2 connections", t.accept); err != nil {
-				t.cfg.Logger.Error("an NTCP2 port is lost", "err", err)
+				t.cfg.Logger.Error("NTCP2 listener failed", "err", err)
 			}
 		})
 	}
@@ -436,7 +436,7 @@ func (t *Transport) leave(s *session, err error) {
 	if t.ctx.Err() != nil {
 		return
 	}
-	t.cfg.Logger.Debug("NTCP2 session ended", "peer", p.hash, "err", err)
+	t.cfg.Logger.Debug("NTCP2 session closed", "peer", p.hash, "err", err)
 	if gone {
 		t.cfg.Closed(p.hash, err)
 	}

@@ -53,7 +53,7 @@ var (
 type TerminatedError struct{ Reason byte }
 
 func (e *TerminatedError) Error() string {
-	return fmt.Sprintf("the peer ended the session with reason %d", e.Reason)
+	return fmt.Sprintf("the peer terminated the session with reason %d", e.Reason)
 }
 
 const (
@@ -139,7 +139,7 @@ func (s *session) refused(err error) bool {
 }
 
 // errStopped means that the writer has stopped because the reader has.
-var errStopped = errors.New("the reader has ended")
+var errStopped = errors.New("reader stopped")
 
 // write sends the peer's queued messages, until an error occurs.
 func (s *session) write() error {

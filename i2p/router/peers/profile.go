@@ -120,7 +120,7 @@ func (t *Table) Save(path string) error {
 		err = atomicfile.Replace(path, b, 0o600)
 	}
 	if err != nil {
-		return fmt.Errorf("save the profiles of peers: %w", err)
+		return fmt.Errorf("save peer profiles: %w", err)
 	}
 	return nil
 }
@@ -136,10 +136,10 @@ func (t *Table) Load(path string) error {
 		err = json.Unmarshal(b, &s)
 	}
 	if err == nil && s.Version > fileVersion {
-		err = fmt.Errorf("format %d is of a newer version of this program", s.Version)
+		err = fmt.Errorf("format %d was written by a newer version of this program", s.Version)
 	}
 	if err != nil {
-		return fmt.Errorf("profiles of peers, %s: %w", path, err)
+		return fmt.Errorf("load peer profiles %s: %w", path, err)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -59,7 +59,7 @@ const (
 )
 
 // ErrPrivate means that the public servers were requested for a private network, or by a test.
-var ErrPrivate = errors.New("reseed: the public servers are only for routers of the public network: name other Servers")
+var ErrPrivate = errors.New("reseed: the public servers are only for routers of the public network: set Servers")
 
 // ErrUnreachable means that no server responded at all, as when the machine is offline.
 var ErrUnreachable = errors.New("no server is reachable")
@@ -122,7 +122,7 @@ func Fetch(ctx context.Context, cfg Config) ([]*i2p.RouterInfo, error) {
 		_, badCertificate := errors.AsType[*tls.CertificateVerificationError](err)
 		reached = reached || !noResponse || badCertificate
 		if err != nil {
-			cfg.Logger.Warn("a reseed server failed", "server", cfg.Servers[i], "err", err)
+			cfg.Logger.Warn("reseed server failed", "server", cfg.Servers[i], "err", err)
 			errs = append(errs, fmt.Errorf("%s: %w", cfg.Servers[i], err))
 			continue
 		}
@@ -173,7 +173,7 @@ func fetch(ctx context.Context, client *http.Client, server string, cfg *Config)
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("answered %s", response.Status)
+		return nil, fmt.Errorf("server responded with %s", response.Status)
 	}
 	infos, err := read(response.Body, cfg)
 	if len(infos) == 0 {

@@ -126,7 +126,7 @@ func open(b []byte, signers Signers) ([]byte, error) {
 	version := strings.TrimRight(string(b[headerSize:versionEnd]), "\x00")
 	made, err := strconv.ParseInt(version, 10, 64)
 	if err != nil {
-		return nil, fmt.Errorf("version %.40q, want the time when it was made: %w", version, ErrFormat)
+		return nil, fmt.Errorf("version %.40q is not a creation time: %w", version, ErrFormat)
 	}
 	if age := time.Since(time.Unix(made, 0)); age > maxAge {
 		return nil, fmt.Errorf("%d days old: %w", age/(24*time.Hour), ErrOld)

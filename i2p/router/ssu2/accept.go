@@ -292,9 +292,9 @@ func (t *Transport) identify(payload blocks, static []byte, from netip.AddrPort)
 	case age > maxInfoAge || age < -maxInfoFuture:
 		return nil, nil, fmt.Errorf("the peer's RouterInfo is %v old", age)
 	case a == nil || !bytes.Equal(a.static[:], static):
-		return nil, nil, errors.New("the RouterInfo has another static key")
+		return nil, nil, errors.New("the RouterInfo has a different static key")
 	case a.host.IsValid() && !sameSite(a.host, from):
-		return nil, nil, errors.New("the peer publishes another address than it connects from")
+		return nil, nil, errors.New("the peer connects from an address that it does not publish")
 	default:
 		return ri, a, nil
 	}
@@ -303,7 +303,7 @@ func (t *Transport) identify(payload blocks, static []byte, from netip.AddrPort)
 // verify checks that a RouterInfo is signed, and belongs to another router in our network.
 func (t *Transport) verify(ri *i2p.RouterInfo) error {
 	if ri.Options["netId"] != strconv.Itoa(int(t.cfg.Network)) || ri.Hash() == t.hash {
-		return errors.New("the RouterInfo is ours, or of another network")
+		return errors.New("the RouterInfo is ours, or belongs to another network")
 	}
 	return ri.Verify()
 }
