@@ -376,7 +376,7 @@ func (b *Balancer) takeOver(ctx context.Context, now time.Time) error {
 	b.takeoverDeadline, b.tunnelsKept = now.Add(b.policy.TakeoverTime), false
 	b.firstPool, b.rotateAt = time.Time{}, time.Time{}
 	b.setLeadingLocked(true)
-	b.log.Info("leadership acquired", "frontends", len(b.frontends))
+	b.log.Info("this balancer leads", "frontends", len(b.frontends))
 	return nil
 }
 
@@ -406,7 +406,7 @@ func (b *Balancer) stepDown() {
 		b.closeFleetLocked()
 	}
 	b.setLeadingLocked(false)
-	b.log.Info("leadership lost")
+	b.log.Info("this balancer no longer leads")
 }
 
 func (b *Balancer) setLeadingLocked(leading bool) {

@@ -37,8 +37,8 @@ func TestALogThatFloods(t *testing.T) {
 	n := beside(t, r.node)
 	c := r.node.await(t, echoPort)
 	echo(t, c, "hello")
-	r.untilLogged("the plugin logs too much")
-	testkit.Until(t, "a second of it", func() bool { return strings.Count(r.logs.String(), "the plugin logs too much") >= 3 })
+	r.untilLogged("log rate limit exceeded")
+	testkit.Until(t, "a second of it", func() bool { return strings.Count(r.logs.String(), "log rate limit exceeded") >= 3 })
 	echo(t, c, "still here")
 	c.Close()
 	n.check(t)
@@ -100,7 +100,7 @@ func TestWhatLeavesTheGroupIsNamed(t *testing.T) {
 	if took := time.Since(began); took > 3*time.Second {
 		t.Errorf("it was waited for %v", took)
 	}
-	if !lives(child) || !strings.Contains(r.logs.String(), "has left its process group") {
+	if !lives(child) || !strings.Contains(r.logs.String(), "left the process group") {
 		t.Errorf("lives: %v; the log does not name it", lives(child))
 	}
 }
@@ -207,7 +207,7 @@ func TestMemoryIsLimited(t *testing.T) {
 	}
 	r := start(t, Config{Path: program(t, "hungry"), MustStart: true, StartLimit: time.Minute, Limits: Limits{MemoryMiB: 512}})
 	n := beside(t, r.node)
-	if err := <-r.done; err == nil || !strings.Contains(err.Error(), "ended before it was ready") {
+	if err := <-r.done; err == nil || !strings.Contains(err.Error(), "exited before it was ready") {
 		t.Errorf("Serve: %v", err)
 	}
 	n.check(t)

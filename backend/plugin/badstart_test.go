@@ -45,7 +45,7 @@ func TestProgramsThatAreNoPlugins(t *testing.T) {
 			}
 			n.check(t)
 			s := r.sup.Stats()
-			if len(s.Instances) != 0 || s.LastExit.Reason == "" || !strings.Contains(r.logs.String(), "plugin not started") {
+			if len(s.Instances) != 0 || s.LastExit.Reason == "" || !strings.Contains(r.logs.String(), "cannot start plugin") {
 				t.Errorf("%+v", s)
 			}
 			if kind == "dies" && !strings.Contains(r.logs.String(), "cannot find my files") {

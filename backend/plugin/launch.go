@@ -146,7 +146,7 @@ func (i *instance) startError(err error) error {
 	case hasPrefix(err, "incompatible"):
 		return fmt.Errorf("%s: %s: build it with a compatible version of Onelease: %w", path, shorten(err.Error(), 200), ErrVersion)
 	}
-	return fmt.Errorf("%s: %s: the program must print a plugin's handshake line, as backend.Serve does: %w", path, shorten(err.Error(), 300), ErrNotPlugin)
+	return fmt.Errorf("%s: %s: the program must print a plugin handshake as its first line, as backend.Serve does: %w", path, shorten(err.Error(), 300), ErrNotPlugin)
 }
 
 func hasPrefix(err error, prefix string) bool {

@@ -159,7 +159,7 @@ func TestDrainFinishesStreams(t *testing.T) {
 	c := r.node.await(t, echoPort)
 	echo(t, c, "before")
 	r.end()
-	r.untilLogged("draining the plugin")
+	r.untilLogged("draining plugin")
 	testkit.Until(t, "the port to close", func() bool { return r.sup.Stats().Ports == 0 })
 	echo(t, c, "while it drains")
 	c.(memStream).CloseWrite()
