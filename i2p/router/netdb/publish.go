@@ -38,16 +38,16 @@ func (c *Client) store(ctx context.Context, s i2np.DatabaseStore, route func() (
 	var ack reply
 	acknowledged, failure := false, ErrNoFloodfill
 	for i := 0; i < maxAsked && !acknowledged && ctx.Err() == nil; i++ {
-		next, err := route()
+		via, err := route()
 		if err != nil {
 			failure = err
 			break
 		}
-		floodfill := floodfills.next(next)
+		floodfill := floodfills.next(via)
 		if floodfill == nil {
 			break
 		}
-		q, err := x.sendStore(floodfill, s, next)
+		q, err := x.sendStore(floodfill, s, via)
 		if failure = err; err == nil {
 			failure = ErrNoAnswer
 			ack, acknowledged = x.receive(ctx, q.due())
