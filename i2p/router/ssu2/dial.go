@@ -20,7 +20,7 @@ const (
 	stepTimeout    = 5 * time.Second
 	// routeDelay is the head start of an address or introducer over the next.
 	routeDelay = 1500 * time.Millisecond
-	// maxRetries allows for a Retry token that has expired on the way.
+	// maxRetries allows for a Retry token that expires in transit.
 	maxRetries = 2
 )
 
@@ -29,7 +29,7 @@ var (
 	errMoved = errors.New("the peer sees us at another address than we publish")
 )
 
-// An attempt is the dialing of one peer.
+// An attempt is a connection attempt to one peer.
 type attempt struct {
 	// ready is done once there is a session in either direction, or the attempt has failed.
 	ready     context.Context
@@ -108,7 +108,7 @@ func (t *Transport) attemptLocked(to *i2p.RouterInfo, routes []*address) (*attem
 	case t.ctx.Err() != nil:
 		return nil, transport.ErrClosed
 	case a != nil:
-		if a.ready.Err() != nil { // the session that the peer dialed meanwhile has closed again
+		if a.ready.Err() != nil { // a session that the peer opened in the meantime has closed again
 			a.ready, a.connected = context.WithCancel(context.Background())
 		}
 		return a, nil
@@ -173,8 +173,9 @@ func (d *dial) run(ctx context.Context, a *attempt) error {
 		return errClock
 	}
 	observed := parseEndpoint(created.find(blockAddress, 0))
-	// The peer would reject our RouterInfo, and Java I2P would ban us for it. If the operator's
-	// address is that of a proxy for TCP, we would also link our identity to another one.
+	// If the addresses differ, the peer would reject our RouterInfo, and Java I2P would ban us for
+	// it. If the configured address belongs to a TCP proxy, we would also link our identity to
+	// another address.
 	expected := t.cfg.Fixed[d.addr.family]
 	if own := t.own(d.addr.family); own != nil {
 		expected = cmp.Or(expected, own.host)
@@ -194,7 +195,8 @@ func (d *dial) run(ctx context.Context, a *attempt) error {
 	return d.confirm(ctx, hs, created, introduced)
 }
 
-// register routes the peer's packets to d until the result is called, and takes a saved token.
+// register routes the peer's packets to d until unregister is called. It also consumes a saved
+// token, if there is one.
 func (d *dial) register() (unregister func()) {
 	t := d.t
 	t.mu.Lock()

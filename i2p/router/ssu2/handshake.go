@@ -136,7 +136,7 @@ func (d *direction) seal(buf []byte, h header, intro *key, payload []byte) []byt
 	return protect(d.aead.Seal(p, d.nonce[:], payload, p), intro, &d.header)
 }
 
-// open decrypts a data packet in place. Only the tag survives a failure.
+// open decrypts a data packet in place. On failure, all of p except the tag may be overwritten.
 func (d *direction) open(p []byte, id uint64) (header, blocks, bool) {
 	h := unprotectShort(p, id, &d.header)
 	if h.kind != typeData {

@@ -13,7 +13,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/retry"
 )
 
-// This file has what introductions and peer tests share.
+// This file contains the code shared by introductions and peer tests.
 
 const (
 	// peerRequestRate limits the control blocks from one peer, and helpRate the requests that we serve
@@ -24,11 +24,11 @@ const (
 	maxForwarded = 8
 	// exchangeTimeout is how long Alice and Bob wait for Charlie's answer.
 	exchangeTimeout = 6 * time.Second
-	// minPort keeps requests from aiming our packets at system services.
+	// minPort prevents requests from directing our packets at system services.
 	minPort = 1024
 )
 
-// helper has the state for serving others as Bob or Charlie.
+// A helper holds the state for serving other routers as Bob or Charlie.
 type helper struct {
 	tags   map[uint32]*session
 	served lru.Cache[uint32, struct{}] // nonces
@@ -142,7 +142,8 @@ func (p *peer) forward(ri *i2p.RouterInfo, block []byte) {
 	p.sendControl(block)
 }
 
-// handleControl handles a block that is not about delivery, and reports whether it was acceptable.
+// handleControl handles a block that is unrelated to message delivery, and reports whether it was
+// accepted.
 func (s *session) handleControl(kind byte, data []byte) bool {
 	data = slices.Clone(data)
 	switch kind {
@@ -199,9 +200,9 @@ func (s *session) handleInfo(data []byte) bool {
 	return true
 }
 
-// takeInfo returns the verified RouterInfo of a router that p has forwarded, or nil. It waits a
-// moment, since packets are reordered. Each one serves once, so a request costs its sender more
-// bytes than we send to the address in it.
+// takeInfo returns the verified RouterInfo of a router that p has forwarded, or nil. It waits
+// briefly, since packets may be reordered. Each RouterInfo can be taken only once, so a request
+// costs its sender more bytes than we send to the address in it.
 func (p party) takeInfo(ctx context.Context, router i2p.Hash) *i2p.RouterInfo {
 	for range 10 {
 		var found forwardedInfo
@@ -287,5 +288,5 @@ func (l layout) verify(s statement, signer *i2p.RouterInfo, routers ...i2p.Hash)
 	return time.Since(s.time).Abs() <= 2*maxSkew && len(s.trailer) >= size && k.Verify(l.message(s.fields, routers), s.trailer[:size]) == nil
 }
 
-// targetable reports whether we may send to an address on the word of others.
+// targetable reports whether we may send to an address that another router has supplied.
 func (t *Transport) targetable(a netip.AddrPort) bool { return a.Port() >= minPort && t.usable(a) }

@@ -7,15 +7,15 @@ import (
 	"github.com/onelease/onelease/internal/lib/retry"
 )
 
-// These follow i2pd. An introducer is replaced after introducerTerm, but serves those who have our
-// old RouterInfo until introducerLifetime.
+// These values match i2pd. An introducer is replaced after introducerTerm, but keeps serving peers
+// that have our old RouterInfo until introducerLifetime.
 const (
 	maxIntroducers     = 3
 	introducerTerm     = time.Hour
 	introducerLifetime = 80 * time.Minute
 	keepAliveInterval  = 15 * time.Second
 	keepAliveJitter    = 4 * time.Second
-	// introducerInterval is the least time between two searches for new ones.
+	// introducerInterval is the minimum time between two searches for new introducers.
 	introducerInterval = 15 * time.Second
 )
 
@@ -24,7 +24,7 @@ func (t *Transport) wantsIntroducers(f Family) bool {
 	return !t.cfg.OutboundOnly && own != nil && !own.host.IsValid()
 }
 
-// An introducerSet has our published introducers of one family. It belongs to surveyLoop.
+// An introducerSet holds our published introducers of one family. Only surveyLoop accesses it.
 type introducerSet struct {
 	t          *Transport
 	family     Family
@@ -84,7 +84,7 @@ func (set *introducerSet) search() {
 		if s := set.enlist(c); s != nil || !retry.Sleep(t.ctx, resendInterval) {
 			return s
 		}
-		return set.enlist(c) // Java I2P sends the tag after it
+		return set.enlist(c) // Java I2P sends the tag after the handshake
 	}) {
 		if s != nil {
 			set.sessions = append(set.sessions, s)

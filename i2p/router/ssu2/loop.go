@@ -52,7 +52,7 @@ func (t *Transport) postLocked(to netip.AddrPort, p []byte) {
 	t.wakeLocked()
 }
 
-// post is postLocked for packets that we send on our own initiative.
+// post is like postLocked, for packets that we send on our own initiative.
 func (t *Transport) post(to netip.AddrPort, packets ...[]byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -63,7 +63,7 @@ func (t *Transport) post(to netip.AddrPort, packets ...[]byte) {
 	}
 }
 
-// wakeLocked makes sure that a flush follows.
+// wakeLocked ensures that a flush follows.
 func (t *Transport) wakeLocked() {
 	if t.delivering == 0 {
 		t.wake.notify()

@@ -24,7 +24,7 @@ func (s *session) checkPath(payload blocks, from netip.AddrPort, newest bool, no
 	var response []byte
 	if challenge := payload.find(blockPathChallenge, 0); challenge != nil {
 		response = pad(appendBlock(nil, blockPathResponse, challenge), len(payload))
-		if payload.find(blockAddress, 0) == nil { // the peer may see us elsewhere, and does not say where
+		if payload.find(blockAddress, 0) == nil { // the peer may see us at another address without reporting it
 			s.t.disagreeLocked(s.remote)
 		}
 	}

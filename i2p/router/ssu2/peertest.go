@@ -8,7 +8,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A peer test shows Alice whether a stranger's packet, message 5, reaches her:
+// A peer test shows Alice whether an unsolicited packet, message 5, reaches her:
 //
 //	Alice       Bob       Charlie
 //	  | --- 1 -> | --- 2 -> |
@@ -18,8 +18,8 @@ import (
 //	  | <------- 7 -------- |
 
 const (
-	// strangerTimeout is how long Alice waits for message 5 after message 4.
-	strangerTimeout = 4 * time.Second
+	// unsolicitedTimeout is how long Alice waits for message 5 after message 4.
+	unsolicitedTimeout = 4 * time.Second
 	// pinholeLifetime is how long a firewall may admit packets from an address that we have sent to.
 	pinholeLifetime = 3 * time.Minute
 )
@@ -61,8 +61,9 @@ func (t *Transport) testPacket(number byte, nonce uint32, to netip.AddrPort, int
 	return sealIntro(newLongHeader(typePeerTest, t.cfg.Network, id, ^id, randomID()), intro, pad(payload, maxPayload))
 }
 
-// stranger reports whether no recent packet of ours can have opened a firewall for an address.
-func (t *Transport) stranger(ip netip.Addr) bool {
+// uncontacted reports whether we have not sent to an address recently enough to have opened a
+// firewall for it.
+func (t *Transport) uncontacted(ip netip.Addr) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, s := range t.sessions {
@@ -74,7 +75,7 @@ func (t *Transport) stranger(ip netip.Addr) bool {
 	return time.Since(last) > pinholeLifetime
 }
 
-// test is Alice's part. It returns Untested if the test proves nothing.
+// test performs Alice's part of a peer test. It returns Untested if the test is inconclusive.
 func (t *Transport) test(bob party, own netip.AddrPort) State {
 	nonce := uint32(randomID())
 	answers, cancel := t.expect(nonceID(nonce), blockPeerTest, bob.hash)
@@ -96,7 +97,7 @@ func (t *Transport) test(bob party, own netip.AddrPort) State {
 			if m.number == 4 {
 				reply = m
 			} else if m.number == 5 && !source.IsValid() && FamilyOf(a.from) == FamilyOf(own) {
-				if source = a.from; t.stranger(source.Addr()) {
+				if source = a.from; t.uncontacted(source.Addr()) {
 					result = Reachable
 				}
 			}
@@ -115,7 +116,7 @@ func (t *Transport) test(bob party, own netip.AddrPort) State {
 		return Untested
 	}
 	if !source.IsValid() {
-		_ = receiveWithin(t.ctx, strangerTimeout, answers, until(5))
+		_ = receiveWithin(t.ctx, unsolicitedTimeout, answers, until(5))
 	}
 	if source.IsValid() {
 		t.post(source, t.testPacket(6, nonce, source, &a.intro, signed))
@@ -165,7 +166,7 @@ func (t *Transport) chooseTester(alice party) (charlie party, ok bool) {
 	return charlie, n > 0
 }
 
-// arrangeTest is Bob's part.
+// arrangeTest performs Bob's part of a peer test.
 func (t *Transport) arrangeTest(alice party, request statement) bool {
 	refuse := func(code byte) bool {
 		alice.send(nil, testBlock(4, code, make([]byte, i2p.HashSize), request.fields, request.trailer))
@@ -194,7 +195,7 @@ func (t *Transport) arrangeTest(alice party, request statement) bool {
 	}) == nil
 }
 
-// performTest is Charlie's part.
+// performTest performs Charlie's part of a peer test.
 func (t *Transport) performTest(bob party, m testMessage) bool {
 	signed := peerTest.sign(t.cfg.Router, m.fields, bob.hash, m.router)
 	refuse := func(code byte) bool {
@@ -215,8 +216,8 @@ func (t *Transport) performTest(bob party, m testMessage) bool {
 	if a == nil {
 		return refuse(codeBadAddress)
 	}
-	// This goes by Alice's identity, which she has proved. Going by the address in her request would
-	// let anybody ask whom we are connected to.
+	// The check uses Alice's identity, which she has proved. Using the address in her request would
+	// let any router find out which addresses we are connected to.
 	if _, connected := t.Remote(m.router); connected {
 		return refuse(codeConnected)
 	}
@@ -231,7 +232,7 @@ func (t *Transport) performTest(bob party, m testMessage) bool {
 	}
 	t.post(m.endpoint, t.testPacket(5, m.nonce, m.endpoint, &a.intro, signed))
 	bob.send(nil, testBlock(3, codeAccepted, signed))
-	if receiveWithin(t.ctx, strangerTimeout/3, answers, reply) == nil {
+	if receiveWithin(t.ctx, unsolicitedTimeout/3, answers, reply) == nil {
 		return true
 	}
 	// Alice may have dialed us since message 4. An old i2pd would then conclude that it has no firewall.

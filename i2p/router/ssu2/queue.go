@@ -21,7 +21,7 @@ const (
 type chunk struct {
 	next     *chunk
 	size     int
-	messages int   // that end in it
+	messages int   // number of messages that end in this chunk
 	expires  int64 // the latest expiration of its blocks, in Unix seconds
 	control  bool
 
@@ -79,7 +79,7 @@ func (l *list) reserve(size int, expires time.Time) *chunk {
 	return l.tail
 }
 
-// A queue has the chunks that wait for a peer, by priority.
+// A queue holds the chunks waiting to be sent to a peer, by priority.
 type queue struct{ lost, urgent, normal list }
 
 func (q *queue) lists() [3]*list { return [...]*list{&q.lost, &q.urgent, &q.normal} }

@@ -24,7 +24,7 @@ type reassemblyBudget struct {
 	abandoned uint64 // messages
 }
 
-// A reassembly has the incomplete messages from one peer.
+// A reassembly holds the incomplete messages from one peer.
 type reassembly struct {
 	budget   *reassemblyBudget
 	partials []*partial // oldest first

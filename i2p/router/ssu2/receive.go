@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// ackEvery packets are acknowledged without delay.
-	ackEvery = 8
-	// deliveredMemory is the least number of messages that the duplicate filter of a peer covers.
+	// ackThreshold is the number of unacknowledged packets at which an ACK is sent without delay.
+	ackThreshold = 8
+	// deliveredMemory is the minimum number of messages that the duplicate filter of a peer covers.
 	deliveredMemory = 4096
 	// receiveCredit is how many bytes a session may be ahead of the bandwidth limit, like the receive
 	// buffer of a TCP connection. Further packets are dropped, which slows their sender.
@@ -25,8 +25,8 @@ type receiver struct {
 	lastReceived    time.Time
 	unacked         int
 	ackDue          time.Time // zero if no ACK is owed
-	throttled       time.Time // until when the session is over the bandwidth limit
-	unpaidReceived  int       // bytes not yet charged to it
+	throttled       time.Time // the session is over the bandwidth limit until this time
+	unpaidReceived  int       // bytes not yet charged to that limit
 }
 
 func tagOf(p []byte) [noise.TagSize]byte { return [noise.TagSize]byte(p[len(p)-noise.TagSize:]) }
@@ -82,7 +82,7 @@ func (s *session) receive(p []byte, from netip.AddrPort, now time.Time) bool {
 	s.packetsReceived++
 
 	if urgent := h.flags&flagAckNow != 0; s.handleBlocks(payload, from, now) || urgent {
-		if s.unacked++; urgent || s.unacked >= ackEvery || number != highest+1 {
+		if s.unacked++; urgent || s.unacked >= ackThreshold || number != highest+1 {
 			s.ackDue = now
 		} else if s.ackDue.IsZero() {
 			s.ackDue = now.Add(s.ackDelay())
@@ -109,7 +109,8 @@ func (s *session) payForReceived(size int, now time.Time) bool {
 	return true
 }
 
-// appendAck appends an ACK block of at most room bytes. One that may lack ranges settles no debt.
+// appendAck appends an ACK block of at most room bytes. If the block may have been truncated, the
+// ACK stays due.
 func (s *session) appendAck(b []byte, room int) []byte {
 	start := len(b)
 	if b = s.history.appendAck(b, room); len(b)-start+2 <= room || len(s.history.spans) == 1 {
@@ -180,7 +181,7 @@ func (s *session) deliver(data []byte) {
 	s.peer.delivered.Put(identity, struct{}{})
 	if m.Type == i2np.TypeDatabaseStore {
 		s.peer.noteStore(m.Body)
-	} else { // a store may be a greeting, or part of a peer test
+	} else { // a store may be part of session setup or of a peer test, so it does not count as use
 		s.peer.used = true
 	}
 	s.t.stats.MessagesReceived++

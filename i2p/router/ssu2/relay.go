@@ -44,7 +44,7 @@ const (
 
 var errNoExternal = errors.New("our external address is not known")
 
-// An invitation says where and with which token to dial Charlie.
+// An invitation holds the address and token with which to dial Charlie.
 type invitation struct {
 	endpoint netip.AddrPort
 	token    uint64
@@ -87,11 +87,11 @@ func (t *Transport) connectIntroducer(ctx context.Context, router i2p.Hash) (par
 	if err != nil {
 		return party{}, err
 	}
-	// An introducer must have an open port, or introductions could nest without end.
+	// An introducer must have an open port, or introductions could nest indefinitely.
 	return t.connect(ctx, ri, slices.DeleteFunc(t.routes(ri), func(a *address) bool { return !t.usable(a.host) }))
 }
 
-// requestRelay is Alice's part.
+// requestRelay performs Alice's part of an introduction.
 func (t *Transport) requestRelay(ctx context.Context, bob party, tag uint32, charlie *i2p.RouterInfo, f Family) (in invitation, err error) {
 	own := t.endpoint(f, bob)
 	if !own.IsValid() {
@@ -154,7 +154,7 @@ func (t *Transport) responseBlock(code byte, nonce uint32, bob i2p.Hash, in invi
 	return appendBlock(nil, blockRelayResponse, []byte{0, code}, signed)
 }
 
-// relay is Bob's part.
+// relay performs Bob's part of an introduction.
 func (t *Transport) relay(alice party, request statement) bool {
 	refuse := func(code byte) bool {
 		alice.send(nil, t.responseBlock(code, request.nonce, t.hash, invitation{}))
@@ -186,7 +186,7 @@ func (t *Transport) relay(alice party, request statement) bool {
 	}) == nil
 }
 
-// invite is Charlie's part.
+// invite performs Charlie's part of an introduction.
 func (t *Transport) invite(bob party, router i2p.Hash, request statement) bool {
 	refuse := func(code byte) bool {
 		bob.send(nil, t.responseBlock(code, request.nonce, bob.hash, invitation{}))

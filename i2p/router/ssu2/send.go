@@ -29,10 +29,10 @@ type sender struct {
 	overdraft    int       // packets that may exceed the window after a timeout
 	backlogged   bool      // the last burst left chunks in the queue
 	paced        time.Time // when the next chunk is due by the congestion window
-	limited      time.Time // the same by the bandwidth limit
+	limited      time.Time // when the next chunk is due by the bandwidth limit
 	unpaidSent   int       // bytes not yet charged to that limit
 
-	awaiting time.Time // since when the peer owes an answer, or of the last probe; zero if it owes none
+	awaiting time.Time // when we began waiting for an answer, or sent the last probe; zero if none is expected
 	probes   int
 }
 

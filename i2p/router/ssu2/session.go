@@ -16,7 +16,8 @@ const (
 	// The idle timeout and its jitter are those of i2pd.
 	idleTimeout = 165 * time.Second
 	idleJitter  = 25 * time.Second
-	// A peer that owes an answer is probed every probeInterval, and given up after deadTimeout.
+	// A peer that has not answered is probed every probeInterval, and considered dead after
+	// deadTimeout.
 	probeInterval = 2 * time.Second
 	deadTimeout   = 10 * time.Second
 	// A closed session repeats its termination during closingTimeout if packets still arrive.
@@ -97,8 +98,8 @@ type session struct {
 
 	observed  netip.AddrPort // our address as the peer sees it
 	tag       uint32         // relay tag: from us if incoming, else from the peer
-	keepUntil time.Time      // of the peer's term as our introducer
-	keepDue   time.Time      // of the next keep-alive
+	keepUntil time.Time      // end of the peer's term as our introducer
+	keepDue   time.Time      // time of the next keep-alive
 
 	bytesReceived, bytesSent uint64
 }
@@ -148,7 +149,7 @@ func (s *session) close(reason byte, cause error) {
 		s.sendTermination()
 	}
 	if reason != reasonReceived {
-		// After only one, i2pd keeps sending messages into the session for up to half a minute.
+		// After a single termination, i2pd keeps sending messages into the session for up to 30 s.
 		s.sendTermination()
 	}
 	s.schedule()
@@ -233,7 +234,7 @@ func (s *session) due(deadline, now time.Time) bool {
 	return false
 }
 
-// poll does whatever is due, and sets the timer for the rest.
+// poll performs the work that is due, and sets the timer for the rest.
 func (s *session) poll(now time.Time) {
 	s.scheduled = false
 	if s.state == closing && s.due(s.closed.Add(closingTimeout), now) {

@@ -45,8 +45,8 @@ type Config struct {
 	Info func() *i2p.RouterInfo
 	// Conns has at most one socket per family. Close closes them.
 	Conns []PacketConn
-	// OutboundOnly keeps our IP address from everybody we do not dial: the Transport answers no
-	// request, has no introducers, and takes no part in peer tests.
+	// OutboundOnly hides our IP address from all routers that we do not dial: the Transport answers
+	// no request, has no introducers, and takes no part in peer tests.
 	OutboundOnly bool
 	// Fixed has the external addresses that the operator has set. They are tested instead of those
 	// that peers report.
@@ -54,8 +54,8 @@ type Config struct {
 	// In and Out limit the bandwidth.
 	In, Out *transport.Limiter
 
-	// Candidates returns the routers to choose testers and introducers from. Strangers must not be
-	// able to add to them. If it is nil, reachability is not measured.
+	// Candidates returns the routers to choose testers and introducers from. Other routers must not
+	// be able to add to them. If it is nil, reachability is not measured.
 	Candidates func() []*i2p.RouterInfo
 	// Find looks up the introducer of a peer.
 	Find func(context.Context, i2p.Hash) (*i2p.RouterInfo, error)
@@ -63,7 +63,7 @@ type Config struct {
 	Changed func()
 	// Receive is called for each message. The Body is valid only during the call, and may be modified.
 	Receive func(from i2p.Hash, m i2np.Message)
-	// Learned is called with a verified RouterInfo that a peer sent of itself.
+	// Learned is called with each verified RouterInfo that a peer sends about itself.
 	Learned func(*i2p.RouterInfo)
 	// Closed is called when the last session with a peer has closed.
 	Closed func(peer i2p.Hash, err error)
@@ -99,7 +99,7 @@ func (c *Config) complete() error {
 	return nil
 }
 
-// A Transport has the SSU2 sessions with all peers.
+// A Transport manages the SSU2 sessions with all peers.
 type Transport struct {
 	cfg     Config
 	hash    i2p.Hash
@@ -147,8 +147,9 @@ type self struct {
 
 // Counters are the statistics that only SSU2 has, since New.
 type Counters struct {
-	// Packets: Invalid ones failed to authenticate or were unsolicited, Throttled ones exceeded the
-	// bandwidth limit, and the system refused Unsent ones.
+	// These fields count packets. Invalid packets failed to authenticate or were unsolicited,
+	// Throttled packets exceeded the bandwidth limit, and Unsent packets were refused by the
+	// operating system.
 	Retransmitted, Invalid, Duplicate, Throttled, Unsent uint64
 	// Incomplete messages were dropped during reassembly.
 	Incomplete uint64
@@ -156,8 +157,8 @@ type Counters struct {
 	Migrated uint64
 	// Introduced counts the sessions that we dialed through an introducer.
 	Introduced uint64
-	// Relayed introductions and Tested peers are services to others. Declined requests for them were
-	// invalid, repeated or over a limit.
+	// Relayed and Tested count the introductions and peer tests performed for other routers.
+	// Declined counts such requests that were invalid, repeated or over a limit.
 	Relayed, Tested, Declined uint64
 }
 
@@ -311,7 +312,7 @@ func (t *Transport) Stats() transport.Stats {
 	return t.stats
 }
 
-// Counters returns the other statistics.
+// Counters returns the statistics that are specific to SSU2.
 func (t *Transport) Counters() Counters {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -15,19 +15,20 @@ import (
 
 const (
 	// A survey dials panelSize routers in different networks, and up to maxPanel if too few answer.
-	// Our address is the one that a majority reports, and at least addressQuorum.
+	// It accepts the address that a majority of them, and at least addressQuorum, report.
 	panelSize     = 5
 	maxPanel      = 15
 	addressQuorum = 3
 
-	// The first survey leaves the start to the router's tunnels. With a fixed address nothing waits for
-	// its result. surveyInterval is about i2pd's.
+	// The first survey is delayed so that the router's first tunnels have priority. The delay is
+	// longer with a fixed address, since nothing depends on the result. surveyInterval
+	// approximately matches i2pd.
 	fixedSurveyDelay = 45 * time.Second
 	surveyDelay      = 2 * time.Second
 	surveyInterval   = 68 * time.Minute
 	surveyJitter     = 3 * time.Minute
-	// Surveys are at least minSurveyPause apart. After inconclusive ones the pause doubles, but stays
-	// short while our address is in question.
+	// Surveys are at least minSurveyPause apart. After inconclusive ones the pause doubles, but
+	// stays short while our address is unknown.
 	minSurveyPause  = 10 * time.Second
 	maxAddressPause = 40 * time.Second
 	maxSurveyPause  = 10 * time.Minute
@@ -39,7 +40,7 @@ type State int
 // The states.
 const (
 	Untested   State = iota // no test has been conclusive at the current address
-	Reachable               // packets from strangers arrive
+	Reachable               // unsolicited packets arrive
 	Firewalled              // only answers arrive
 )
 
@@ -51,12 +52,13 @@ type Reachability struct {
 	// External is the IP address that peers see, with the port of our socket. It is zero until enough
 	// of them agree.
 	External netip.AddrPort
-	// Symmetric means that a NAT shows each peer another port. Firewalled peers cannot dial us then.
+	// Symmetric means that the NAT maps a different port for each peer. Firewalled peers then
+	// cannot dial us.
 	Symmetric   bool
 	Introducers []Introducer
 }
 
-// A survey has the state of measuring one family.
+// A survey holds the state of the reachability measurement for one family.
 type survey struct {
 	Reachability
 	mapped    netip.AddrPort // External with the port that most peers see
@@ -87,8 +89,8 @@ func (t *Transport) endpoint(f Family, bob party) netip.AddrPort {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	// Bob's view is the most recent. He could spoil the introduction anyway, but once we know our IP
-	// address he cannot make us sign another.
+	// Bob's view is the most recent. He could make the introduction fail anyway, but once we know
+	// our IP address he cannot make us sign another.
 	known := t.surveys[f].mapped
 	if bob.observed.IsValid() && FamilyOf(bob.observed) == f && (!known.IsValid() || sameSite(known, bob.observed)) {
 		return bob.observed
@@ -96,7 +98,8 @@ func (t *Transport) endpoint(f Family, bob party) netip.AddrPort {
 	return known
 }
 
-// observedLocked notes where a peer sees us. Anybody can become a peer, so this can only prompt a survey.
+// observedLocked records the address at which a peer sees us. Any router can become a peer, so a
+// report can only trigger a survey.
 func (t *Transport) observedLocked(peer, observed netip.AddrPort) {
 	if known := t.surveys[FamilyOf(peer)].External; known.IsValid() && observed.IsValid() && observed.Addr() != known.Addr() {
 		t.disagreeLocked(peer)
@@ -176,8 +179,8 @@ type candidate struct {
 	addr *address
 }
 
-// candidates returns one suitable router per network. The order is random by network, so that many
-// identities in one gain nothing.
+// candidates returns one suitable router per network. The order is random by network, so that
+// running many identities in one network gains nothing.
 func (t *Transport) candidates(f Family, suits func(*address) bool) (all []candidate) {
 	if t.own(f) == nil {
 		return nil
@@ -212,8 +215,8 @@ func (t *Transport) survey(f Family) (located, tested bool) {
 	panel := all[:min(len(all), panelSize)]
 	t.mu.Lock()
 	s := &t.surveys[f]
-	// The operator's address needs no vote, and neither does one that the last survey agreed on. The
-	// handshakes for the tests show when it has changed.
+	// A configured address needs no vote, and neither does one that the last survey agreed on. The
+	// handshakes for the tests reveal when it has changed.
 	located = t.cfg.Fixed[f].IsValid() || s.External.IsValid() && !s.stale && !s.unsettled
 	s.stale = false
 	t.mu.Unlock()

@@ -25,7 +25,7 @@ const (
 )
 
 // A Mux combines transports. It sends on the first one that has a session, and dials them in order.
-// Its choice never depends on the message, so a peer cannot tell own traffic from transit by it.
+// Its choice never depends on the message, so it does not reveal which traffic is ours.
 type Mux struct {
 	all     []Transport
 	failed  func(i2p.Hash, error)

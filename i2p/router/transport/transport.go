@@ -1,5 +1,5 @@
-// Package transport has what NTCP2 and SSU2 share: their interface, errors and statistics, the
-// bandwidth limit, and a Mux that chooses between them.
+// Package transport contains the parts that NTCP2 and SSU2 share: their interface, errors and
+// statistics, the bandwidth limit, and a Mux that chooses between them.
 //
 //	mux := transport.NewMux(closed, tcp, udp)
 //	mux.Serve()
@@ -57,11 +57,11 @@ type Peer struct {
 	Since    time.Time
 	// Received and Sent are in bytes.
 	Received, Sent uint64
-	// Queued is how many messages wait.
+	// Queued is the number of messages waiting to be sent.
 	Queued int
 }
 
-// Stats count since the transport was created.
+// Stats holds a transport's counters since it was created.
 type Stats struct {
 	BytesReceived, BytesSent       uint64
 	MessagesReceived, MessagesSent uint64

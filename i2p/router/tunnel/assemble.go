@@ -36,23 +36,23 @@ type partial struct {
 	to        target
 	since     time.Time
 	fragments [maxFragments]struct {
-		*kept
+		*fragmentBuffer
 		size int
 	}
-	came int // fragments received
-	size int // total fragments; 0 until the last has arrived
-	high int // the highest number received
+	received int // fragments received
+	size     int // total fragments; 0 until the last has arrived
+	high     int // the highest number received
 }
 
 // Buffers for stored fragments, and for a message during delivery.
 type (
-	kept  [payloadMax]byte
-	whole [maxFragments * payloadMax]byte
+	fragmentBuffer [payloadMax]byte
+	messageBuffer  [maxFragments * payloadMax]byte
 )
 
 var (
-	keptPool  = sync.Pool{New: func() any { return new(kept) }}
-	wholePool = sync.Pool{New: func() any { return new(whole) }}
+	fragmentPool = sync.Pool{New: func() any { return new(fragmentBuffer) }}
+	messagePool  = sync.Pool{New: func() any { return new(messageBuffer) }}
 )
 
 // read handles the decrypted tunnel message b, and delivers complete messages. Their bodies are
@@ -172,7 +172,7 @@ func (a *assembler) put(f fragment) error {
 		return fmt.Errorf("tunnel message: two fragments that can't be of one message: %w", i2p.ErrInvalid)
 	}
 	here := &p.fragments[f.number]
-	if here.kept != nil {
+	if here.fragmentBuffer != nil {
 		return nil // duplicate
 	}
 	if f.number == 0 {
@@ -182,22 +182,22 @@ func (a *assembler) put(f fragment) error {
 		p.size = f.number + 1
 	}
 	p.high = max(p.high, f.number)
-	here.kept = keptPool.Get().(*kept)
-	here.size = copy(here.kept[:], f.data)
-	p.came++
+	here.fragmentBuffer = fragmentPool.Get().(*fragmentBuffer)
+	here.size = copy(here.fragmentBuffer[:], f.data)
+	p.received++
 	a.kept++
 	if a.shared != nil {
 		a.shared.Add(-1)
 	}
-	if p.came != p.size {
+	if p.received != p.size {
 		a.makeRoom(f.id)
 		return nil
 	}
-	b := wholePool.Get().(*whole)
-	defer wholePool.Put(b)
+	b := messagePool.Get().(*messageBuffer)
+	defer messagePool.Put(b)
 	n := 0
 	for _, f := range p.fragments[:p.size] {
-		n += copy(b[n:], f.kept[:f.size])
+		n += copy(b[n:], f.fragmentBuffer[:f.size])
 	}
 	to := p.to
 	a.drop(f.id, p)
@@ -213,13 +213,13 @@ func (a *assembler) abandon(id uint32, p *partial) {
 
 func (a *assembler) drop(id uint32, p *partial) {
 	for _, f := range p.fragments[:p.high+1] {
-		if f.kept != nil {
-			keptPool.Put(f.kept)
+		if f.fragmentBuffer != nil {
+			fragmentPool.Put(f.fragmentBuffer)
 		}
 	}
-	a.kept -= p.came
+	a.kept -= p.received
 	if a.shared != nil {
-		a.shared.Add(int64(p.came))
+		a.shared.Add(int64(p.received))
 	}
 	delete(a.partials, id)
 }

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// A request for an inbound tunnel follows a new connection to its last hop after
-	// a random time between these, unless the pool has no inbound tunnel yet.
+	// After a new connection to an inbound tunnel's last hop, the build request is delayed by a
+	// random time between these bounds, unless the pool has no inbound tunnel yet.
 	minConnectedDelay = 300 * time.Millisecond
 	maxConnectedDelay = 2500 * time.Millisecond
 )
@@ -34,8 +34,8 @@ func (e *RefusedError) Error() string {
 	return fmt.Sprintf("%v refuses a tunnel, code %d", e.Router, e.Code)
 }
 
-// A building waits for the replies to a tunnel build.
-type building struct {
+// A pendingBuild waits for the replies to a tunnel build.
+type pendingBuild struct {
 	inbound   bool
 	neighbour i2p.Hash
 	pool      *Pool // whose tunnels carry an outbound tunnel's reply; may be nil
@@ -43,14 +43,14 @@ type building struct {
 	failed    chan error
 }
 
-func (b *building) answer(body []byte) {
+func (b *pendingBuild) answer(body []byte) {
 	select {
 	case b.answers <- bytes.Clone(body):
-	default: // there is already one
+	default: // a reply has already arrived
 	}
 }
 
-func (b *building) fail(err error) {
+func (b *pendingBuild) fail(err error) {
 	select {
 	case b.failed <- err:
 	default:
@@ -62,7 +62,7 @@ type plan struct {
 	hops    []Hop
 	inbound bool
 	keys    []hopKeys
-	places  []int    // of the hops' records
+	places  []int    // indices of the hops' records
 	first   uint32   // the tunnel's number at the first hop
 	reply   uint32   // ID of the reply message
 	records records  // as sent to the first hop
@@ -136,7 +136,7 @@ func (p *plan) check(body []byte) (failed int, err error) {
 	failed, refusal := -1, byte(accepted)
 	for i := len(p.hops) - 1; i >= 0; i-- {
 		code, err := answers.readAnswer(p.places[i], &p.keys[i])
-		if err != nil { // it, or one after it
+		if err != nil { // this hop or a later one corrupted the reply
 			return -1, fmt.Errorf("build reply of hop %d: %w", i+1, err)
 		}
 		if code != accepted {
@@ -152,17 +152,17 @@ func (p *plan) check(body []byte) (failed int, err error) {
 	return -1, nil
 }
 
-// build asks hops for a tunnel, and returns it as a part of pool p. Its lifetime counts from asked.
-// If that is in the future, the request waits for it.
-func (t *Tunnels) build(ctx context.Context, p *Pool, hops []Hop, inbound bool, asked time.Time) (*path, error) {
+// build asks hops for a tunnel, and returns it as a part of pool p. The tunnel's lifetime starts at
+// requestedAt. If that is in the future, the request is delayed until then.
+func (t *Tunnels) build(ctx context.Context, p *Pool, hops []Hop, inbound bool, requestedAt time.Time) (*path, error) {
 	if len(hops) == 0 || len(hops) >= maxRecords {
 		return nil, fmt.Errorf("tunnel of %d hops: %w", len(hops), i2p.ErrInvalid)
 	}
 	begun := time.Now()
-	path, failed, err := t.tryBuild(ctx, p, hops, inbound, asked)
+	path, failed, err := t.tryBuild(ctx, p, hops, inbound, requestedAt)
 	took := time.Since(begun)
 	if err == nil {
-		took = path.buildRTT // the hops are not ranked by our own connecting and waiting
+		took = path.buildRTT // exclude our own connection setup and delay from the hops' ranking
 	}
 	if ctx.Err() == nil && !errors.Is(err, ErrNoTunnel) {
 		t.cfg.Router.Built(hops, took, failed, err)
@@ -170,7 +170,7 @@ func (t *Tunnels) build(ctx context.Context, p *Pool, hops []Hop, inbound bool, 
 	return path, err
 }
 
-func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops []Hop, inbound bool, asked time.Time) (_ *path, failed int, err error) {
+func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops []Hop, inbound bool, requestedAt time.Time) (_ *path, failed int, err error) {
 	// The request for an inbound tunnel goes through an outbound one, so that the gateway does not
 	// see us. The reply for an outbound tunnel comes through an inbound one. Only the router's
 	// one-hop startup tunnels do without.
@@ -189,7 +189,7 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops []Hop, inbound boo
 	if err != nil {
 		return nil, -1, err
 	}
-	b := &building{
+	b := &pendingBuild{
 		inbound: inbound, neighbour: hops[neighbour].Router, pool: by,
 		answers: make(chan []byte, 1), failed: make(chan error, 1),
 	}
@@ -224,10 +224,10 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops []Hop, inbound boo
 	if err := t.cfg.Router.Connect(connecting, b.neighbour); err != nil {
 		return nil, neighbour, fmt.Errorf("%v: %w: %w", b.neighbour, ErrNeighbour, err)
 	}
-	delay := time.Until(asked)
+	delay := time.Until(requestedAt)
 	if inbound && delay < minConnectedDelay && time.Since(begun) > time.Millisecond && p.pick(true, nil) != nil {
-		// A hop that first hears from us just before it is asked to send to us could tell that the
-		// tunnel ends here.
+		// A hop that is first contacted by us just before it is asked to send to us could infer
+		// that the tunnel ends here.
 		delay = between(minConnectedDelay, maxConnectedDelay)
 	}
 	if delay > 0 && !retry.Sleep(ctx, delay) {
@@ -240,7 +240,7 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops []Hop, inbound boo
 	m := i2np.New(i2np.TypeShortBuild, plan.records)
 	first := hops[0]
 	if inbound && other != nil {
-		if other.end().Router != first.Router { // otherwise there is nobody to hide it from
+		if other.end().Router != first.Router { // otherwise the endpoint is the recipient, and encryption hides nothing
 			if m, err = i2np.SealForRouter(first.Key, i2np.Clove{Message: m}); err != nil {
 				return nil, 0, err
 			}
@@ -266,7 +266,7 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops []Hop, inbound boo
 	case <-ctx.Done():
 		return nil, -1, ErrNoReply
 	}
-	path, err := t.open(p, plan, asked)
+	path, err := t.open(p, plan, requestedAt)
 	if err != nil {
 		return nil, -1, err
 	}
@@ -286,13 +286,13 @@ func (r directReply) gateway(m i2np.Message) {
 
 // A path is one of our tunnels, in either direction.
 type path struct {
-	pool        *Pool
-	hops        []Hop // in the order in which messages pass them
-	in          *Inbound
-	out         *Outbound
-	asked, ends time.Time
-	buildRTT    time.Duration
-	mu          sync.Mutex // for the parts of in or out that messages change
+	pool              *Pool
+	hops              []Hop // in the order in which messages pass them
+	in                *Inbound
+	out               *Outbound
+	requestedAt, ends time.Time
+	buildRTT          time.Duration
+	mu                sync.Mutex // for the parts of in or out that messages change
 
 	// The pool's mutex guards the rest.
 	renew time.Time // when its successor is built
@@ -327,8 +327,8 @@ func (p *path) fills(now time.Time) bool {
 	return now.Before(p.renew)
 }
 
-// gone returns when the tunnel stops accepting messages.
-func (p *path) gone() time.Time {
+// dropAt returns when the tunnel stops accepting messages.
+func (p *path) dropAt() time.Time {
 	if p.listed {
 		return p.ends.Add(linger)
 	}
@@ -363,8 +363,8 @@ func (p *path) passes(router i2p.Hash) bool {
 }
 
 // open creates the tunnel that the hops of a plan have accepted.
-func (t *Tunnels) open(p *Pool, plan *plan, asked time.Time) (*path, error) {
-	path := &path{pool: p, hops: plan.hops, asked: asked, ends: asked.Add(life)}
+func (t *Tunnels) open(p *Pool, plan *plan, requestedAt time.Time) (*path, error) {
+	path := &path{pool: p, hops: plan.hops, requestedAt: requestedAt, ends: requestedAt.Add(life)}
 	layers := undoLayers(plan.keys)
 	if !plan.inbound {
 		path.out = newOutbound(t, path, plan.first, layers)

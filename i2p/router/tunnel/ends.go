@@ -17,7 +17,7 @@ type Inbound struct {
 	*path
 	t         *Tunnels
 	lease     i2p.Lease
-	number    uint32 // here
+	number    uint32 // the tunnel's ID at this router
 	layers    layers
 	assembler assembler
 	received  atomic.Int64 // valid tunnel messages in the current round of tests

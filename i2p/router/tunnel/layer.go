@@ -51,7 +51,7 @@ func undoLayer(k *hopKeys) inverseLayer {
 	return inverseLayer{newBlock(&k.iv), aescbc.NewDecrypter(&k.layer)}
 }
 
-// encrypt adds the layer of a newLayer to message b.
+// encrypt adds the hop's layer to message b.
 func (l *layer) encrypt(b []byte) {
 	iv, data := b[ivAt:dataAt], b[dataAt:messageSize]
 	l.iv.Encrypt(iv, iv)
@@ -60,7 +60,7 @@ func (l *layer) encrypt(b []byte) {
 	l.iv.Encrypt(iv, iv)
 }
 
-// decrypt removes that layer.
+// decrypt removes the hop's layer from message b.
 func (l *inverseLayer) decrypt(b []byte) {
 	iv, data := b[ivAt:dataAt], b[dataAt:messageSize]
 	l.iv.Decrypt(iv, iv)

@@ -153,7 +153,7 @@ func FuzzMessage(f *testing.F) {
 			_ = a.read(b)
 			kept := 0
 			for _, p := range a.partials {
-				kept += p.came
+				kept += p.received
 			}
 			if kept != a.kept || kept > a.limit {
 				t.Fatalf("%d fragments are kept, %d counted", kept, a.kept)

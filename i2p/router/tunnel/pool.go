@@ -246,7 +246,7 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 	}
 	for _, s := range p.sides() {
 		s.paths = slices.DeleteFunc(s.paths, func(path *path) bool {
-			gone := path.dead || !now.Before(path.gone())
+			gone := path.dead || !now.Before(path.dropAt())
 			if gone {
 				p.removeLocked(path)
 			}
@@ -254,7 +254,7 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 		})
 		living := 0
 		for _, path := range s.paths {
-			due(path.gone())
+			due(path.dropAt())
 			due(path.renew)
 			due(path.vacant)
 			due(path.ends.Add(-expiryMargin))
@@ -304,7 +304,7 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 	}
 	p.expireRetiredLocked(now)
 	for _, path := range p.retired {
-		due(path.gone())
+		due(path.dropAt())
 	}
 	return next
 }
@@ -313,7 +313,7 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 // pool is closed.
 func (p *Pool) expireRetiredLocked(now time.Time) {
 	p.retired = slices.DeleteFunc(p.retired, func(path *path) bool {
-		expired := p.ctx.Err() != nil || !now.Before(path.gone())
+		expired := p.ctx.Err() != nil || !now.Before(path.dropAt())
 		if expired {
 			p.t.remove(path.in.number)
 		}
@@ -469,7 +469,7 @@ func (p *Pool) addLocked(s *side, path *path) {
 	}
 	path.renew = path.ends.Add(-between(renewLatest, renewEarliest))
 	if path.listed = s.listed; path.listed {
-		path.renew, path.vacant = p.rhythm.Renewal(path.asked), p.rhythm.Ended(path.ends)
+		path.renew, path.vacant = p.rhythm.Renewal(path.requestedAt), p.rhythm.Ended(path.ends)
 		s.begun = true
 	}
 	s.paths = append(s.paths, path)
@@ -497,7 +497,7 @@ func (p *Pool) usableLocked(inbound bool, fits func(*path) bool) []*path {
 	soon := time.Now().Add(lastUse)
 	for _, path := range p.pathsLocked(inbound) {
 		switch {
-		case path.dead || path.gone().Before(soon) || fits != nil && !fits(path):
+		case path.dead || path.dropAt().Before(soon) || fits != nil && !fits(path):
 		case path.first:
 			first = append(first, path)
 		default:

@@ -120,9 +120,9 @@ type Tunnels struct {
 	running    sync.WaitGroup
 
 	mu          sync.RWMutex
-	receivers   map[uint32]receiver     // by the tunnel's number here
-	builds      map[uint32]*building    // by the ID of the reply
-	expected    map[[8]byte]expectation // by tag
+	receivers   map[uint32]receiver      // by the tunnel's number here
+	builds      map[uint32]*pendingBuild // by the ID of the reply
+	expected    map[[8]byte]expectation  // by tag
 	pools       map[*Pool]bool
 	exploratory *Pool
 }
@@ -158,7 +158,7 @@ func New(cfg Config) *Tunnels {
 		neighbours: peerCounter{window: neighbourTime},
 		repeated:   replayFilter{window: life, capacity: 2 * replayMemory},
 		receivers:  map[uint32]receiver{},
-		builds:     map[uint32]*building{},
+		builds:     map[uint32]*pendingBuild{},
 		expected:   map[[8]byte]expectation{},
 		pools:      map[*Pool]bool{},
 	}
@@ -260,7 +260,7 @@ func (t *Tunnels) fromTunnel(p *Pool, m i2np.Message) bool {
 	return false
 }
 
-func (t *Tunnels) building(reply uint32) *building {
+func (t *Tunnels) building(reply uint32) *pendingBuild {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return t.builds[reply]

@@ -45,7 +45,7 @@ func TestLostTests(t *testing.T) {
 		if send(idle, time.Second); received.Load() != 20 {
 			t.Errorf("%d of 20 messages arrived on the tunnel that failed its tests", received.Load())
 		}
-		time.Sleep(time.Until(idle.gone()) + time.Second)
+		time.Sleep(time.Until(idle.dropAt()) + time.Second)
 		if p.t.receiver(idle.number) != nil {
 			t.Error("the failed tunnel outlives its lease")
 		}
