@@ -26,7 +26,7 @@ const (
 
 var (
 	errBusy  = errors.New("too many SSU2 handshakes")
-	errMoved = errors.New("the peer sees us at another address than we publish")
+	errMoved = errors.New("the peer sees us at an address that we do not publish")
 )
 
 // An attempt is a connection attempt to one peer.

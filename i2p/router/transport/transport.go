@@ -19,7 +19,7 @@ import (
 // Errors of all transports.
 var (
 	ErrClosed       = errors.New("the transport is closed")
-	ErrRefused      = errors.New("the peer does not want a session")
+	ErrRefused      = errors.New("the peer refused the session")
 	ErrNotConnected = errors.New("not connected to the peer")
 	ErrNoAddress    = errors.New("no address to connect to")
 	ErrFull         = errors.New("the queue to the peer is full")

@@ -169,7 +169,7 @@ func (a *assembler) put(f fragment) error {
 	}
 	if p.size > 0 && f.number >= p.size || f.last && f.number < p.high {
 		a.drop(f.id, p)
-		return fmt.Errorf("tunnel message: two fragments that can't be of one message: %w", i2p.ErrInvalid)
+		return fmt.Errorf("tunnel message: fragments cannot belong to the same message: %w", i2p.ErrInvalid)
 	}
 	here := &p.fragments[f.number]
 	if here.fragmentBuffer != nil {

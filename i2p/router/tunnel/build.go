@@ -31,7 +31,7 @@ type RefusedError struct {
 
 // Error names the hop.
 func (e *RefusedError) Error() string {
-	return fmt.Sprintf("%v refuses a tunnel, code %d", e.Router, e.Code)
+	return fmt.Sprintf("%v refused the tunnel with code %d", e.Router, e.Code)
 }
 
 // A pendingBuild waits for the replies to a tunnel build.

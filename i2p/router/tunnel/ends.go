@@ -46,7 +46,7 @@ func (in *Inbound) data(from i2p.Hash, b []byte) {
 	defer in.mu.Unlock()
 	in.layers.undo(b)
 	if err := in.assembler.read(b); err != nil {
-		in.t.log.Debug("tunnels: inbound message", "hops", in.routers(), "err", err)
+		in.t.log.Debug("invalid inbound tunnel message", "hops", in.routers(), "err", err)
 		in.t.drops.invalid.Add(1)
 		return
 	}
