@@ -94,7 +94,7 @@ func (b *Balancer) canDateLocked(now time.Time, issued ledger.Destination) bool 
 // rewind recovers from a committed date far in the future, once a frontend has confirmed the clock.
 func (b *Balancer) rewind(ctx context.Context, now time.Time) error {
 	b.mu.Lock()
-	date := b.leastDateLocked(now)
+	date := b.earliestDateLocked(now)
 	// An Onelease router reports its clock with its leases.
 	confirmed := b.own.Load() != nil || b.countLocked(func(f *frontend) bool { return f.attached && f.clockKnown }) > 0
 	burst := time.Duration(2*len(b.frontends)) * time.Second // the first LeaseSets ignore MaxAhead

@@ -347,7 +347,7 @@ func (b *Balancer) answerPublisherLocked(f *frontend, now time.Time) {
 	if !f.publisher || !f.up || b.merged == nil || f.sentSeq == b.merged.install.Seq {
 		return
 	}
-	if b.merged.leaseSet.Expires.After(b.dateLocked(now).Add(minLeaseLife / 2)) {
+	if b.merged.leaseSet.Expires.After(b.dateLocked(now).Add(minLeaseLifetime / 2)) {
 		f.installLocked(b.merged, now)
 	}
 }

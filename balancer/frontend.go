@@ -18,7 +18,7 @@ import (
 
 // A frontend is the leader's record of a frontend. Balancer.mu guards it.
 //
-//	unknown --Hello--> attached --stream ends--> away --Hello--> attached
+//	unknown --Hello--> attached --stream lost--> away --Hello--> attached
 //	                                               \--ReattachTime--> lost
 type frontend struct {
 	name      string
@@ -29,32 +29,32 @@ type frontend struct {
 	attached bool
 	goneAt   time.Time // when the stream closed, if not attached
 	stream   *controlStream
-	reported bool                        // it has reported its pool since it attached
-	backends *controlpb.AttachedBackends // nil if it has not reported them
+	reported bool                        // the frontend has reported its pool since it attached
+	backends *controlpb.AttachedBackends // nil if the frontend has not reported them
 
 	clockKnown  bool
 	clockOffset time.Duration // the difference from our clock; see clock
 
 	up              bool
 	leases          []i2p.Lease
-	changed         bool          // the per-router LeaseSet is to be renewed
-	requested       time.Time     // since when the router waits for a LeaseSet; zero: it does not
-	wantsSession    bool          // a publisher waits until there is something to publish
+	changed         bool          // the per-router LeaseSet needs renewal
+	requested       time.Time     // when the router started waiting for a LeaseSet; zero if it is not waiting
+	wantsSession    bool          // a publisher is waiting until there is something to publish
 	inverted        bool          // the router publishes with dontPublishLeaseSet=true
-	roundTrip       time.Duration // as the frontend measured it
-	hybrid          bool          // the router reads encryption types 5 to 7
-	publishesLatest bool          // the router needs no time between two LeaseSets
-	drainUntil      time.Time     // when its session is to be closed; zero: no drain
+	roundTrip       time.Duration // as measured by the frontend
+	hybrid          bool          // the router supports encryption types 5 to 7
+	publishesLatest bool          // the router needs no delay between two LeaseSets
+	drainUntil      time.Time     // when its session is to be closed; zero if it is not draining
 
 	own          *signedLeaseSet // the per-router LeaseSet
 	ownAt        time.Time
-	delayedUntil time.Time // when own is to be sent; zero: it was
-	fallbackAt   time.Time // when it last got a fallback
-	sentSeq      uint64    // of the last LeaseSet sent on its stream
+	delayedUntil time.Time // when own is to be sent; zero if it has been sent
+	fallbackAt   time.Time // when the router last got a fallback
+	sentSeq      uint64    // sequence number of the last LeaseSet sent on the stream
 	installedSeq uint64
-	failure      string // the error of its last answer
+	failure      string // the error in its last Installed reply
 
-	probe   chan *controlpb.ProbeReply // for the caller of Probe; has room for one
+	probe   chan *controlpb.ProbeReply // buffered; delivers the reply to the caller of Probe
 	probeID uint64
 }
 
@@ -70,9 +70,9 @@ func (f *frontend) canBeListed() bool { return f.isMember() && f.up && !f.isDrai
 // isMember reports whether this is a serving router, and not a standby router.
 func (f *frontend) isMember() bool { return f.member && !f.refuge }
 
-// waitsForFirst reports whether the router waits for its first LeaseSet, so that its frontend
-// has nothing to answer with.
-func (f *frontend) waitsForFirst() bool { return f.own == nil && !f.requested.IsZero() }
+// awaitsFirst reports whether the router is waiting for its first LeaseSet, in which case its
+// frontend has none to give it.
+func (f *frontend) awaitsFirst() bool { return f.own == nil && !f.requested.IsZero() }
 
 // ownDue returns when the per-router LeaseSet is due: immediately if its tunnels, key epoch or key
 // types have changed, and otherwise at its next renewal.
@@ -83,7 +83,8 @@ func (f *frontend) ownDue(now time.Time, refresh time.Duration, epoch uint64, ty
 	return f.ownAt.Add(refresh)
 }
 
-// installLocked sends a LeaseSet to the frontend. A per-router one is kept until it attaches.
+// installLocked sends a LeaseSet to the frontend. If the frontend is not attached, a per-router
+// LeaseSet is kept until it attaches.
 func (f *frontend) installLocked(s *signedLeaseSet, now time.Time) {
 	if !s.merged() {
 		f.setOwnLocked(s, now)
@@ -142,7 +143,7 @@ func (b *Balancer) lostLocked(f *frontend, now time.Time) {
 		return // a rotation of the others' key does not help the visitors of a standby router
 	}
 	b.planRotationLocked(now)
-	if !f.isDraining() { // a drained router goes as planned
+	if !f.isDraining() { // the loss of a drained router is planned
 		b.openRefugeLocked(now)
 	}
 }
@@ -218,7 +219,7 @@ func tunnelsOf(leases []i2p.Lease) map[tunnelKey]bool {
 	return tunnels
 }
 
-// Errors of Drain, besides those of the Store.
+// Errors returned by Drain, besides those of the Store.
 var (
 	// ErrUnknownFrontend means that no frontend of that name was ever attached.
 	ErrUnknownFrontend = ledger.ErrUnknownFrontend
@@ -267,7 +268,8 @@ func (b *Balancer) Drain(name string, on bool) error {
 	return nil
 }
 
-// drained reports whether the frontend is drained in the replicated state: known, without a role.
+// drained reports whether the frontend is drained in the replicated state, which records it as a
+// frontend without roles.
 func (b *Balancer) drained(name string) bool {
 	f, known := b.cfg.Store.State().Frontends[name]
 	return known && f.Destination == b.hash && f.Roles == ledger.Roles{}
@@ -291,7 +293,7 @@ func (b *Balancer) rolesAfter(name string, on bool) (ledger.Roles, error) {
 		return known.Roles, nil
 	case !on && f != nil:
 		return ledger.Roles{Member: f.member, Publisher: f.publisher}, nil
-	case !on: // its frontend will report its role
+	case !on: // the frontend will report its role
 		return ledger.Roles{Member: true}, nil
 	case !known.Roles.Member:
 		return none, ErrNotMember
@@ -301,7 +303,7 @@ func (b *Balancer) rolesAfter(name string, on bool) (ledger.Roles, error) {
 	return none, nil
 }
 
-// knownNames lists the frontends for an error.
+// knownNames lists the frontends' names for an error message.
 func (b *Balancer) knownNames() string {
 	var names []string
 	for name, f := range b.cfg.Store.State().Frontends {
@@ -365,8 +367,9 @@ func (b *Balancer) drainUntilMsLocked(f *frontend) int64 {
 	return b.dateLocked(f.drainUntil).UnixMilli()
 }
 
-// listFilterLocked returns which routers' leases are to be published: those of the serving routers
-// that are not drained, of the drained ones if no other has any, or of a standby router.
+// listFilterLocked returns a filter for the routers whose leases are to be published. It selects
+// the standby router while that is listed, otherwise the serving routers that are not drained, and
+// the drained ones only if no other has leases.
 func (b *Balancer) listFilterLocked(now time.Time) func(*frontend) bool {
 	if b.refugeOpenLocked(now) {
 		return (*frontend).isReadyRefuge
@@ -407,8 +410,8 @@ func (b *Balancer) drainingFirstLocked() []string {
 // back to an unknown session.
 const drainDelay = 5 * time.Second
 
-// canDelay reports whether the next per-router LeaseSet can wait for drainDelay: not if the router
-// has none, or asks for one.
+// canDelay reports whether the next per-router LeaseSet can wait for drainDelay. It cannot if the
+// router has no LeaseSet, or has requested one.
 func (f *frontend) canDelay() bool { return f.isDraining() && f.own != nil && f.requested.IsZero() }
 
 // sendDelayed sends the LeaseSets whose delay has passed.
@@ -422,7 +425,7 @@ func (b *Balancer) sendDelayed(now time.Time) {
 	}
 }
 
-// renewListedLocked is renewAllLocked without the drained routers.
+// renewListedLocked is like renewAllLocked, but skips the drained routers.
 func (b *Balancer) renewListedLocked() {
 	for _, f := range b.frontends {
 		f.changed = f.changed || !f.isDraining()
@@ -431,7 +434,7 @@ func (b *Balancer) renewListedLocked() {
 
 // ownRefreshLocked returns how often the per-router LeaseSet is renewed.
 func (b *Balancer) ownRefreshLocked(f *frontend, members int) time.Duration {
-	if f.isDraining() || f.publisher { // a publisher has one of its own only after Retire
+	if f.isDraining() || f.publisher { // a publisher has a per-router LeaseSet only after Retire
 		return b.effectivePolicyLocked().drainRefresh(members)
 	}
 	return b.policy.ownRefresh(members)

@@ -12,17 +12,18 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// A pendingLeaseSet is due, but has no sequence number and no `published` yet.
+// A pendingLeaseSet is a LeaseSet that is due, but has no sequence number or published date yet.
 type pendingLeaseSet struct {
-	// frontend is the one whose router gets the LeaseSet; empty for the published LeaseSet.
-	frontend string
-	leases   []i2p.Lease
-	life     time.Duration
-	epoch    uint64
-	types    []i2p.CryptoType // key types, all with the same key
-	late     bool             // it should have a fallback, since others had one before
-	// draft is set on Onelease routers, and has the keys and flags. Its leases keep their order, and it
-	// has neither a fallback nor private keys.
+	// frontend names the frontend whose router gets the LeaseSet. It is empty for the published
+	// LeaseSet.
+	frontend      string
+	leases        []i2p.Lease
+	lifetime      time.Duration
+	epoch         uint64
+	types         []i2p.CryptoType // key types, all with the same key
+	needsFallback bool             // it is this router's turn for a fallback
+	// draft is set on Onelease routers, and holds the keys and flags. Its leases keep their order,
+	// and the LeaseSet has neither a fallback nor private keys.
 	draft *i2p.LeaseSet2
 }
 
@@ -31,7 +32,7 @@ func (d pendingLeaseSet) merged() bool { return d.frontend == "" }
 // A signedLeaseSet has been committed and signed.
 type signedLeaseSet struct {
 	pendingLeaseSet
-	key      *ecdh.PrivateKey // of the epoch
+	key      *ecdh.PrivateKey // the epoch's key
 	leaseSet *i2p.LeaseSet2
 	fallback *i2p.LeaseSet2 // with the same tunnels; see controlpb.Reserve; may be nil
 	install  *controlpb.Install
@@ -40,7 +41,7 @@ type signedLeaseSet struct {
 // issue commits the pending LeaseSets in one command, and then signs exactly what was committed. A
 // deposed leader cannot commit, and so signs nothing.
 func (b *Balancer) issue(ctx context.Context, pending []pendingLeaseSet, now time.Time) ([]signedLeaseSet, error) {
-	made, records, err := b.build(pending, now)
+	signed, records, err := b.build(pending, now)
 	if err != nil {
 		return nil, err
 	}
@@ -48,32 +49,34 @@ func (b *Balancer) issue(ctx context.Context, pending []pendingLeaseSet, now tim
 	if err != nil {
 		return nil, fmt.Errorf("commit %d LeaseSets: %w", len(pending), err)
 	}
-	for i := range made {
-		if err := b.sign(&made[i], result.Term); err != nil {
+	for i := range signed {
+		if err := b.sign(&signed[i], result.Term); err != nil {
 			return nil, err
 		}
 	}
-	return made, nil
+	return signed, nil
 }
 
-// maxPerCommit is how many pending LeaseSets fit into one Issue, each with its fallback.
+// maxPerCommit is the number of pending LeaseSets that fit into one Issue, each with its fallback.
 const maxPerCommit = ledger.MaxRecords / 2
 
-// A LeaseSet gets a fallback if `published` is at most fallbackAhead ahead of the clock. If its
-// frontend's last LeaseSet had none, the limit is lateAhead, once per lateEach times the number of
-// routers, so that the first routers do not take all fallbacks. The limits matter when routers fail
-// in sequence: each failure renews all LeaseSets, and doubling the dates used would delay the ones
-// that session pings need (MaxAhead).
+// A LeaseSet gets a fallback if its published date is at most maxFallbackAhead ahead of the clock.
+// If its frontend's last LeaseSet had none, the limit is maxOverdueAhead instead, so that the first
+// routers do not take all fallbacks. That exception applies once per overdueInterval times the
+// number of routers. The limits matter when routers fail in sequence: each failure renews all
+// LeaseSets, and using twice as many dates would delay the LeaseSets that session pings need (see
+// MaxAhead).
 const (
-	fallbackAhead = 5 * time.Second
-	lateAhead     = 15 * time.Second
-	lateEach      = 4 * perIssue
+	maxFallbackAhead = 5 * time.Second
+	maxOverdueAhead  = 15 * time.Second
+	overdueInterval  = 4 * perIssue
 )
 
-// build creates the LeaseSets, their fallbacks if spare dates allow, and the records of all.
+// build creates the LeaseSets, their fallbacks if enough dates are available, and the ledger
+// records for all of them.
 func (b *Balancer) build(pending []pendingLeaseSet, now time.Time) ([]signedLeaseSet, []ledger.Record, error) {
 	b.mu.Lock()
-	least, retired := b.leastDateLocked(now), !b.successor.IsZero()
+	earliest, retired := b.earliestDateLocked(now), !b.successor.IsZero()
 	now = b.dateLocked(now)
 	flags := b.flagsLocked()
 	b.mu.Unlock()
@@ -82,48 +85,48 @@ func (b *Balancer) build(pending []pendingLeaseSet, now time.Time) ([]signedLeas
 		return nil, nil, err
 	}
 	batch := &batch{b: b, now: now, flags: flags, retired: retired}
-	batch.seq, batch.published = b.issued().Next(least)
-	made := make([]signedLeaseSet, len(pending))
+	batch.seq, batch.published = b.issued().Next(earliest)
+	signed := make([]signedLeaseSet, len(pending))
 	for i, d := range pending {
-		made[i] = signedLeaseSet{pendingLeaseSet: d, key: keys[d.epoch], install: &controlpb.Install{Merged: d.merged()}}
-		if err := batch.add(&made[i]); err != nil {
+		signed[i] = signedLeaseSet{pendingLeaseSet: d, key: keys[d.epoch], install: &controlpb.Install{Merged: d.merged()}}
+		if err := batch.add(&signed[i]); err != nil {
 			return nil, nil, err
 		}
 	}
-	return made, batch.records, nil
+	return signed, batch.records, nil
 }
 
 // A batch gives LeaseSets their sequence numbers and dates, each newer than the one before.
 type batch struct {
 	b         *Balancer
 	now       time.Time
-	flags     uint16 // of each LeaseSet
-	retired   bool   // nobody is to keep a LeaseSet for long
-	seq       uint64 // of the next LeaseSet
+	flags     uint16 // set in each LeaseSet
+	retired   bool   // issue no fallbacks, since visitors should not keep a LeaseSet for long
+	seq       uint64 // sequence number of the next LeaseSet
 	published uint32
 	records   []ledger.Record
 }
 
-// add creates the LeaseSet of s, and a fallback if spare dates allow. The fallback is one second
-// newer, and lasts as long as the tunnels.
+// add creates the LeaseSet of s, and a fallback if enough dates are available. The fallback is one
+// second newer, and lasts as long as the tunnels.
 func (o *batch) add(s *signedLeaseSet) (err error) {
-	most := fallbackAhead
-	if s.late {
-		most = lateAhead
+	maxAhead := maxFallbackAhead
+	if s.needsFallback {
+		maxAhead = maxOverdueAhead
 	}
 	ahead := time.Unix(int64(o.published), 0).Sub(o.now)
 	s.install.Seq = o.seq
-	if s.leaseSet, err = o.record(s.pendingLeaseSet, s.key); err != nil || ahead > most || o.retired || s.draft != nil {
+	if s.leaseSet, err = o.record(s.pendingLeaseSet, s.key); err != nil || ahead > maxAhead || o.retired || s.draft != nil {
 		return err
 	}
 	s.install.Reserve = &controlpb.Reserve{Seq: o.seq}
 	longer := s.pendingLeaseSet
-	longer.life = i2p.MaxLeaseSetLife
+	longer.lifetime = i2p.MaxLeaseSetLife
 	s.fallback, err = o.record(longer, s.key)
 	return err
 }
 
-// record makes one LeaseSet and its record.
+// record creates one LeaseSet and appends its ledger record.
 func (o *batch) record(d pendingLeaseSet, key *ecdh.PrivateKey) (*i2p.LeaseSet2, error) {
 	leaseSet := o.b.leaseSet(d, key, o.now, time.Unix(int64(o.published), 0))
 	if leaseSet.Flags = o.flags; d.draft != nil {
@@ -166,11 +169,11 @@ func (b *Balancer) epochKeys(pending []pendingLeaseSet) (map[uint64]*ecdh.Privat
 	return keys, nil
 }
 
-// leaseSet returns the unsigned LeaseSet of d, by a clock that reads now.
+// leaseSet returns the unsigned LeaseSet for d. Lease lifetimes are measured from now.
 func (b *Balancer) leaseSet(d pendingLeaseSet, key *ecdh.PrivateKey, now, published time.Time) *i2p.LeaseSet2 {
-	leases := clip(d.leases, now.Add(d.life))
+	leases := clip(d.leases, now.Add(d.lifetime))
 	if d.draft == nil {
-		shuffle(leases)
+		sortByTunnel(leases)
 	}
 	expires := published
 	for _, l := range leases {

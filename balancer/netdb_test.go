@@ -86,7 +86,7 @@ func TestMissesAreCounted(t *testing.T) {
 	looks(t, func(w *bench, _, m1, m2 *caller) {
 		for i, c := range []*caller{m1, m2, m1} {
 			began := time.Now()
-			id := c.awaitAsked(lookupDelay + lookupRetry + time.Second)
+			id := c.awaitAsked(lookupDelay + lookupRetryDelay + time.Second)
 			if got := c.answer(&controlpb.LookReply{Id: id}); got.GetFound() || got.GetMisses() != uint32(i+1) || got.GetFoundMs() != 0 {
 				t.Errorf("miss %d, after %v: %v", i, time.Since(began), got)
 			}
@@ -102,7 +102,7 @@ func TestMissesAreCounted(t *testing.T) {
 func TestSilentFrontendIsSkipped(t *testing.T) {
 	looks(t, func(w *bench, _, m1, m2 *caller) {
 		m1.awaitAsked(lookupDelay + time.Second)
-		id := m2.awaitAsked(lookupTimeout + lookupRetry + time.Second)
+		id := m2.awaitAsked(lookupTimeout + lookupRetryDelay + time.Second)
 		if got := w.b.Status().GetNetDb(); got.GetBy() != "m1" || got.GetError() == "" {
 			t.Errorf("m1 did not answer: %v", got)
 		}
@@ -110,7 +110,7 @@ func TestSilentFrontendIsSkipped(t *testing.T) {
 		if got := m2.answer(&controlpb.LookReply{Id: id, Found: true}); got.GetFound() {
 			t.Errorf("the answer of a lost frontend counts: %v", got)
 		}
-		m1.awaitAsked(lookupRetry + DefaultPolicy().PublishGap + lookupDelay)
+		m1.awaitAsked(lookupRetryDelay + DefaultPolicy().PublishGap + lookupDelay)
 	})
 }
 
@@ -171,6 +171,6 @@ func TestNextLeaderLooksUp(t *testing.T) {
 		w.succeed()
 		again := w.attach("m1", true, false)
 		again.report(1, 3, false)
-		again.awaitAsked(lookupDelay + lookupRetry + time.Second)
+		again.awaitAsked(lookupDelay + lookupRetryDelay + time.Second)
 	})
 }

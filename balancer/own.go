@@ -19,9 +19,10 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// A Balancer has two planners: plan.go for stock routers, and a fleet.Fleet for Onelease routers. Both
-// use the one issuer and its clock. In a cluster the first frontend or backend to attach decides which
-// one works. The Fleet calls back into the Balancer, so it is never called with mu held.
+// A Balancer has two planners: plan.go for stock routers, and a fleet.Fleet for Onelease routers.
+// Both use the same issuer and clock. In a cluster, the first frontend or backend to attach
+// determines which planner runs. The Fleet calls back into the Balancer, so it is never called with
+// mu held.
 
 // ErrMixedRouters means that the Destination is on the other kind of router.
 var ErrMixedRouters = errors.New("a LeaseSet lists one kind of router only")
@@ -29,8 +30,8 @@ var ErrMixedRouters = errors.New("a LeaseSet lists one kind of router only")
 // commitTimeout bounds the commit of a LeaseSet that visitors may be waiting for.
 const commitTimeout = 2 * time.Second
 
-// Fleet returns the planner for Onelease routers, for the packages of this module. It fails with
-// ledger.ErrNotLeader and ErrMixedRouters.
+// Fleet returns the planner for Onelease routers, for use by the packages of this module. It fails
+// with ledger.ErrNotLeader or ErrMixedRouters.
 func (b *Balancer) Fleet() (*fleet.Fleet, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -41,7 +42,7 @@ func (b *Balancer) Fleet() (*fleet.Fleet, error) {
 		return nil, ledger.ErrNotLeader
 	}
 	for name, f := range b.cfg.Store.State().Frontends {
-		if f.Destination == b.hash && f.Roles != (ledger.Roles{}) { // one without roles records a drain
+		if f.Destination == b.hash && f.Roles != (ledger.Roles{}) { // a frontend without roles records a drain
 			return nil, fmt.Errorf("frontend %s is on a stock router, and %w: attach with --frontend, or stop such frontends and remove them with \"onelease cluster remove\"", name, ErrMixedRouters)
 		}
 	}
@@ -96,8 +97,8 @@ func (b *Balancer) removed(frontend string) bool {
 	})
 }
 
-// serveOwn serves the frontend of an Onelease router. Nothing of it is replicated, so earlier balancers
-// can stay in the cluster.
+// serveOwn serves the frontend of an Onelease router. None of its state is replicated, so balancers
+// of earlier releases can stay in the cluster.
 func (b *Balancer) serveOwn(stream attachStream, hello *controlpb.Hello) error {
 	own, err := b.Fleet()
 	if err != nil {
@@ -134,8 +135,8 @@ func (b *Balancer) serveOwn(stream attachStream, hello *controlpb.Hello) error {
 	})
 }
 
-// Countersign signs the leases, keys and flags that a backend of the first release has chosen itself. It
-// fails with ledger.ErrAhead while that backend asks too often.
+// Countersign signs the leases, keys and flags that a backend of Onelease's first release has
+// chosen itself. It fails with ledger.ErrAhead if that backend requests signatures too often.
 func (b *Balancer) Countersign(ctx context.Context, draft *i2p.LeaseSet2) (*leaseplan.Signed, error) {
 	if _, err := b.Fleet(); err != nil {
 		return nil, err
@@ -147,11 +148,11 @@ func (b *Balancer) Countersign(ctx context.Context, draft *i2p.LeaseSet2) (*leas
 	return b.issueDraft(ctx, draft)
 }
 
-// issueDraft issues the one LeaseSet of a Destination on Onelease routers.
+// issueDraft issues the single LeaseSet of a Destination on Onelease routers.
 func (b *Balancer) issueDraft(ctx context.Context, draft *i2p.LeaseSet2) (*leaseplan.Signed, error) {
 	b.issueMu.Lock()
 	defer b.issueMu.Unlock()
-	now, pending := b.cfg.Now(), []pendingLeaseSet{{draft: draft, leases: draft.Leases, life: i2p.MaxLeaseSetLife}}
+	now, pending := b.cfg.Now(), []pendingLeaseSet{{draft: draft, leases: draft.Leases, lifetime: i2p.MaxLeaseSetLife}}
 	if err := b.rewind(ctx, now); err != nil {
 		return nil, err
 	}
@@ -160,16 +161,17 @@ func (b *Balancer) issueDraft(ctx context.Context, draft *i2p.LeaseSet2) (*lease
 	}
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
-	made, err := b.issue(ctx, pending, now)
+	signed, err := b.issue(ctx, pending, now)
 	if err != nil {
 		return nil, err
 	}
-	m := made[0].install
-	return &leaseplan.Signed{LeaseSet2: made[0].leaseSet, Bytes: m.LeaseSet, Generation: m.Generation, Term: m.Term, Seq: m.Seq}, nil
+	m := signed[0].install
+	return &leaseplan.Signed{LeaseSet2: signed[0].leaseSet, Bytes: m.LeaseSet, Generation: m.Generation, Term: m.Term, Seq: m.Seq}, nil
 }
 
-// commitOwnDrain records a drain as a frontend without roles. A balancer of the first release would take
-// that for a stock router and stop signing, so in a cluster it needs version 3.
+// commitOwnDrain records a drain as a frontend without roles. A balancer of Onelease's first
+// release would mistake that for a stock router and stop signing, so in a cluster the command
+// requires version 3.
 func (b *Balancer) commitOwnDrain(ctx context.Context, name string, on bool) error {
 	if b.drained(name) == on {
 		return nil

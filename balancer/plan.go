@@ -13,16 +13,16 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// MaxAhead is how far `published` may be ahead of the clock for a LeaseSet that can wait.
+// MaxAhead is how far the published date may be ahead of the clock for a LeaseSet that can wait.
 // Floodfills refuse dates two minutes ahead.
 const MaxAhead = ledger.MaxAhead
 
-// idleInterval is the pause while nothing is due.
+// idleInterval is the time between steps while nothing is due.
 const idleInterval = time.Hour
 
-// minLeaseLife is the remaining lifetime that a lease needs to be published. i2pd looks for other
-// leases, and queries the netDB, 51 s before expiry.
-const minLeaseLife = 60 * time.Second
+// minLeaseLifetime is the remaining lifetime that a lease needs to be published. i2pd looks for
+// other leases, and queries the netDB, 51 s before expiry.
+const minLeaseLifetime = 60 * time.Second
 
 // plan returns the LeaseSets that are due at now, and when to plan again.
 func (b *Balancer) plan(now time.Time) ([]pendingLeaseSet, time.Time) {
@@ -39,8 +39,8 @@ func (b *Balancer) plan(now time.Time) ([]pendingLeaseSet, time.Time) {
 	var pending []pendingLeaseSet
 	d, ok := b.planMergedLocked(now, &next, issued)
 	if ok {
-		// A new visitor has the published LeaseSet, and accepts its router's own one only if that
-		// is newer.
+		// A new visitor has the published LeaseSet, and accepts its router's per-router LeaseSet
+		// only if that is newer.
 		pending = append(pending, d)
 		b.renewListedLocked()
 	}
@@ -69,7 +69,7 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// dueTimesLocked returns when something other than a LeaseSet is due.
+// dueTimesLocked returns the times at which work other than a LeaseSet is due.
 func (b *Balancer) dueTimesLocked(now time.Time) []time.Time {
 	var dues []time.Time
 	if !b.rotateAt.IsZero() {
@@ -92,23 +92,23 @@ func (b *Balancer) dueTimesLocked(now time.Time) []time.Time {
 	return dues
 }
 
-// minLeaseEndLocked returns the remaining lifetime that a lease needs to be listed: it must outlast
-// the last `published` of this step.
+// minLeaseEndLocked returns the earliest expiry with which a lease can be listed: it must outlast
+// the last published date of this step.
 func (b *Balancer) minLeaseEndLocked(now time.Time, issued ledger.Destination) time.Time {
-	_, published := issued.Next(b.leastDateLocked(now))
+	_, published := issued.Next(b.earliestDateLocked(now))
 	return time.Unix(int64(published), 0).Add(time.Duration(2*len(b.frontends)+2) * time.Second)
 }
 
 // planOwnLocked returns the per-router LeaseSets that are due. Those of drained routers come first
-// and make the others due, so that the others are newer. Otherwise a visitor that has moved could
-// follow a late LeaseSet back. Normally `published` must not run far ahead of the clock. The
-// LeaseSets that follow the first published one (first) are exempt, since replies to new visitors
-// are lost without them.
+// and make the others due, so that the others are newer. Otherwise a late LeaseSet could pull back
+// a visitor that has moved. Normally the published date must not run far ahead of the clock. If
+// first is set, the LeaseSets follow the first published one and are exempt, since replies to new
+// visitors are lost without them.
 func (b *Balancer) planOwnLocked(now time.Time, next *time.Time, issued ledger.Destination, first bool) []pendingLeaseSet {
 	members := b.countLocked((*frontend).hasVisitors)
-	life := b.effectivePolicyLocked().ownLife(members)
-	canWait := b.localLocked(time.Unix(int64(issued.LastPublished), 0).Add(-MaxAhead), now)
-	alive := b.minLeaseEndLocked(now, issued)
+	lifetime := b.effectivePolicyLocked().ownLifetime(members)
+	notBefore := b.localLocked(time.Unix(int64(issued.LastPublished), 0).Add(-MaxAhead), now)
+	minEnd := b.minLeaseEndLocked(now, issued)
 	var pending []pendingLeaseSet
 	for _, name := range b.drainingFirstLocked() {
 		f := b.frontends[name]
@@ -117,17 +117,17 @@ func (b *Balancer) planOwnLocked(now time.Time, next *time.Time, issued ledger.D
 		}
 		epoch, types := f.epoch(issued), b.typesOf(f.hybrid)
 		due := f.ownDue(now, b.ownRefreshLocked(f, members), epoch, types)
-		if !first && !f.waitsForFirst() {
-			due = later(due, canWait)
+		if !first && !f.awaitsFirst() {
+			due = later(due, notBefore)
 		}
 		if due.After(now) {
 			*next = earlier(*next, due)
 			continue
 		}
-		if leases := longest(f.leases, alive); len(leases) > 0 {
+		if leases := longest(f.leases, minEnd); len(leases) > 0 {
 			leases = leases[:min(len(leases), i2p.MaxLeases)]
-			late := (f.own == nil || f.own.fallback == nil) && now.Sub(f.fallbackAt) > time.Duration(members)*lateEach
-			pending = append(pending, pendingLeaseSet{frontend: name, leases: leases, life: life, epoch: epoch, types: types, late: late})
+			needsFallback := (f.own == nil || f.own.fallback == nil) && now.Sub(f.fallbackAt) > time.Duration(members)*overdueInterval
+			pending = append(pending, pendingLeaseSet{frontend: name, leases: leases, lifetime: lifetime, epoch: epoch, types: types, needsFallback: needsFallback})
 			if f.isDraining() {
 				b.renewListedLocked()
 			}
@@ -142,14 +142,14 @@ func (b *Balancer) planMergedLocked(now time.Time, next *time.Time, issued ledge
 	pools, epoch := b.poolsLocked(now), b.mergedEpochLocked(now, issued)
 	turn := int(b.publishes)
 	if len(pools) <= b.policy.Leases {
-		turn = 0 // all routers fit, and other leases would only cause a publication
+		turn = 0 // all routers fit, and rotating the leases would only cause a publication
 	}
-	leases := choose(pools, b.minLeaseEndLocked(now, issued), minLeaseLife, turn)
+	leases := choose(pools, b.minLeaseEndLocked(now, issued), minLeaseLifetime, turn)
 	leases = leases[:min(len(leases), b.maxLeasesLocked())]
 	if publishers == 0 || len(leases) == 0 || !b.successor.IsZero() {
 		return pendingLeaseSet{}, false
 	}
-	d := pendingLeaseSet{leases: leases, life: b.policy.MergedLife, epoch: epoch, types: b.typesOf(b.allHybridLocked()), late: true} // it always gets a fallback, since it is rare
+	d := pendingLeaseSet{leases: leases, lifetime: b.policy.MergedLife, epoch: epoch, types: b.typesOf(b.allHybridLocked()), needsFallback: true} // the published LeaseSet is rare, so it always gets a fallback
 	if due := b.mergedDueLocked(now, d); due.After(now) {
 		*next = earlier(*next, due)
 		return pendingLeaseSet{}, false
@@ -175,7 +175,7 @@ func (b *Balancer) mergedDueLocked(now time.Time, d pendingLeaseSet) time.Time {
 	switch {
 	case b.firstPool.IsZero():
 		return now.Add(idleInterval)
-	case b.tunnelsKept: // the last one of an earlier leader is still good
+	case b.tunnelsKept: // an earlier leader's last LeaseSet is still valid
 		due = later(b.takeoverDeadline, gap)
 	}
 	for _, f := range b.frontends {
@@ -186,15 +186,16 @@ func (b *Balancer) mergedDueLocked(now time.Time, d pendingLeaseSet) time.Time {
 	return due
 }
 
-// latestGap is the minimum interval between published LeaseSets if all publishers skip outdated
-// ones. Java I2P publishes the newest LeaseSet once a minute, so a delayed one would miss its turn.
-const latestGap = 2 * time.Second
+// minPublishInterval is the minimum interval between published LeaseSets if all publishers skip
+// outdated ones. Java I2P publishes the newest LeaseSet once a minute, so a delayed one would miss
+// its turn.
+const minPublishInterval = 2 * time.Second
 
 func (b *Balancer) publishGapLocked() time.Duration {
 	if b.countLocked(func(f *frontend) bool { return f.publisher && f.up && !f.publishesLatest }) > 0 {
 		return b.policy.PublishGap
 	}
-	return min(latestGap, b.policy.PublishGap)
+	return min(minPublishInterval, b.policy.PublishGap)
 }
 
 // changedLocked reports whether d differs from the last published LeaseSet in more than dates.
@@ -208,7 +209,7 @@ func (b *Balancer) changedLocked(now time.Time, d pendingLeaseSet) bool {
 		return true
 	}
 	if len(b.poolsLocked(now)) > b.maxLeasesLocked() {
-		return false // each LeaseSet lists other leases, so that only time makes it due
+		return false // each LeaseSet lists different leases, so only the refresh interval makes it due
 	}
 	for _, l := range d.leases {
 		if !had[keyOf(l)] {
@@ -241,10 +242,10 @@ func (b *Balancer) allReportedLocked() bool {
 	return b.countLocked(func(f *frontend) bool { return f.isMember() && f.up && !f.reported }) == 0
 }
 
-func (b *Balancer) countLocked(of func(*frontend) bool) int {
+func (b *Balancer) countLocked(match func(*frontend) bool) int {
 	n := 0
 	for _, f := range b.frontends {
-		if of(f) {
+		if match(f) {
 			n++
 		}
 	}
@@ -254,16 +255,16 @@ func (b *Balancer) countLocked(of func(*frontend) bool) int {
 // poolsLocked returns the pools for the published LeaseSet, sorted by their frontends' names.
 func (b *Balancer) poolsLocked(now time.Time) []pool {
 	var pools []pool
-	offers := b.listFilterLocked(now)
+	isListed := b.listFilterLocked(now)
 	for _, name := range b.namesLocked() {
-		if f := b.frontends[name]; offers(f) && len(f.leases) > 0 {
+		if f := b.frontends[name]; isListed(f) && len(f.leases) > 0 {
 			pools = append(pools, pool{name, f.leases})
 		}
 	}
 	return pools
 }
 
-// A pool has the leases of one router.
+// A pool holds the leases of one router.
 type pool struct {
 	frontend string
 	leases   []i2p.Lease
@@ -271,18 +272,18 @@ type pool struct {
 
 // choose picks up to i2p.MaxLeases leases for the published LeaseSet, round-robin and longest-lived
 // first, so that the routers' shares differ by at most one while they have leases. Leases that
-// expire within least are used only if no router has a better one. With more pools than leases,
-// turn selects the first pool, so that every router is listed eventually.
-func choose(pools []pool, now time.Time, least time.Duration, turn int) []i2p.Lease {
-	if chosen := takeTurns(pools, now.Add(least), turn); len(chosen) > 0 {
+// expire within minLifetime are used only if no router has a better one. With more pools than
+// leases, turn selects the first pool, so that every router is listed eventually.
+func choose(pools []pool, now time.Time, minLifetime time.Duration, turn int) []i2p.Lease {
+	if chosen := roundRobin(pools, now.Add(minLifetime), turn); len(chosen) > 0 {
 		return chosen
 	}
-	return takeTurns(pools, now, turn)
+	return roundRobin(pools, now, turn)
 }
 
-// takeTurns takes leases from the pools round-robin until the LeaseSet is full or none that expires
-// after the given time is left.
-func takeTurns(pools []pool, after time.Time, turn int) []i2p.Lease {
+// roundRobin takes leases from the pools in turn, until the LeaseSet is full or no lease is left
+// that expires after the given time.
+func roundRobin(pools []pool, after time.Time, turn int) []i2p.Lease {
 	sorted := make([][]i2p.Lease, 0, len(pools))
 	for i := range pools {
 		if leases := longest(pools[(i+turn)%len(pools)].leases, after); len(leases) > 0 {
@@ -316,9 +317,9 @@ func longest(leases []i2p.Lease, after time.Time) []i2p.Lease {
 	return alive
 }
 
-// shuffle sorts leases by tunnel ID, so that their order does not reveal which share a router.
+// sortByTunnel sorts leases by tunnel ID, so that their order does not reveal which share a router.
 // Equal sets give equal orders.
-func shuffle(leases []i2p.Lease) {
+func sortByTunnel(leases []i2p.Lease) {
 	slices.SortFunc(leases, func(a, b i2p.Lease) int {
 		return cmp.Or(cmp.Compare(a.Tunnel, b.Tunnel), slices.Compare(a.Gateway[:], b.Gateway[:]))
 	})
@@ -335,27 +336,27 @@ func clip(leases []i2p.Lease, end time.Time) []i2p.Lease {
 	return clipped
 }
 
-// A standby router (refuge) serves nobody until a router is lost. Then the published LeaseSet lists
-// only the standby router:
+// A standby router (refuge) serves no visitors until a router is lost. Then the published LeaseSet
+// lists only the standby router:
 //
 //	serving routers listed --one is lost--> standby router listed --RefugeTime--> serving routers listed
-//	                                         \--another is lost--/ (the time begins again)
+//	                                         \--another is lost--/ (RefugeTime restarts)
 //
-// It has another key, that of the next epoch. Visitors of the lost router that no session ping
-// reaches keep using a dead session until they look the Destination up. A router finds the session
-// by the key, so with the old key they would keep using the dead one even then. With another key
-// they begin a new session. Visitors of the other routers do not look the Destination up, and so
-// notice nothing. The standby router keeps the visitors that it has taken in: its own LeaseSets
-// always have its key.
+// The standby router has a different key, the next epoch's. Visitors of the lost router that no
+// session ping reaches keep using a dead session until they look up the Destination. A router finds
+// the session by the key, so with the old key they would keep using the dead one even then. With a
+// different key they begin a new session. Visitors of the other routers do not look up the
+// Destination, and so notice nothing. The standby router keeps the visitors that it has taken over:
+// its per-router LeaseSets always have its key.
 //
-// A leader that takes over in that time lists the serving routers, since the loss is not in the
-// replicated state. If a router is lost together with the leader, the new leader handles that as
+// A leader that takes over during that time lists the serving routers, since the loss is not in the
+// replicated state. If a router is lost together with the leader, the new leader handles that like
 // any other loss.
 
 // isReadyRefuge reports whether this is a standby router that can accept visitors.
 func (f *frontend) isReadyRefuge() bool { return f.refuge && f.up && len(f.leases) > 0 }
 
-// epoch returns the key epoch of the router's own LeaseSets.
+// epoch returns the key epoch of the router's per-router LeaseSets.
 func (f *frontend) epoch(issued ledger.Destination) uint64 {
 	if f.refuge {
 		return issued.Epoch + 1
@@ -375,10 +376,10 @@ func (b *Balancer) openRefugeLocked(now time.Time) {
 	}
 }
 
-// refugeOpenLocked reports whether the standby router is to be listed: for a time after a loss,
-// or while no serving router has tunnels. It is not if a serving router is a publisher too: that
-// router sends the published LeaseSet to its visitors, and another key would cut them off from
-// their sessions.
+// refugeOpenLocked reports whether the standby router is to be listed: for a time after a loss, or
+// while no serving router has tunnels. It is never listed if a serving router is also a publisher:
+// that router sends the published LeaseSet to its visitors, and a different key would cut them off
+// from their sessions.
 func (b *Balancer) refugeOpenLocked(now time.Time) bool {
 	if b.policy.Rotation != RotateNever || b.countLocked((*frontend).isReadyRefuge) == 0 {
 		return false

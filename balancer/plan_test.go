@@ -484,7 +484,7 @@ func BenchmarkMergeAndSign(b *testing.B) {
 		pools = append(pools, poolOf(router, i2p.MaxLeases, 5*time.Minute))
 	}
 	for turn := 0; b.Loop(); turn++ {
-		d := pendingLeaseSet{leases: choose(pools, epochStart, minLeaseLife, turn), life: leader.policy.MergedLife}
+		d := pendingLeaseSet{leases: choose(pools, epochStart, minLeaseLifetime, turn), lifetime: leader.policy.MergedLife}
 		made, _, err := leader.build([]pendingLeaseSet{d}, epochStart)
 		if err != nil {
 			b.Fatal(err)

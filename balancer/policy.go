@@ -15,12 +15,12 @@ var ErrSelectHops = errors.New("policy SelectHops needs Onelease routers: stock 
 // Rotation determines when the loss of a serving router causes a key rotation.
 type Rotation string
 
-// The policies of rotation. After a loss, backends send a session ping (hello): the first message
-// of a new session with the same key. It replaces the visitor's dead session if that is over 120
-// s old. With a new key, visitors with younger sessions begin new ones too, if they look for a
-// session by the LeaseSet's key before each message, as i2pd's I2CP clients do. But a new key
-// cuts off other visitors, also of routers that work: i2pd's SAM keeps the dead session, and i2pd
-// 2.58 sends nothing on a new one before it has a reply. So the default is RotateNever.
+// The rotation policies. After a loss, backends send a session ping (hello): the first message of a
+// new session with the same key. It replaces the visitor's dead session if that is over 120 s old.
+// With a new key, visitors with younger sessions begin new ones too, if they look for a session by
+// the LeaseSet's key before each message, as i2pd's I2CP clients do. But a new key cuts off other
+// visitors, even those of working routers: i2pd's SAM keeps the dead session, and i2pd 2.58 sends
+// nothing on a new one before it has a reply. The default is therefore RotateNever.
 const (
 	RotateNever      Rotation = "never"
 	RotateAfterHello Rotation = "after-hello" // Policy.HelloTime after the loss
@@ -29,13 +29,14 @@ const (
 
 // A Policy sets the balancer's timing and tunnel parameters. Zero fields default to DefaultPolicy.
 type Policy struct {
-	// Tunnels is how many inbound tunnels each serving router builds, and how many outbound ones.
-	// Onelease routers share the LeaseSet's inbound tunnels, so there it sets only the outbound ones.
+	// Tunnels is the number of inbound tunnels, and of outbound tunnels, that each serving router
+	// builds. Onelease routers share the LeaseSet's inbound tunnels, so for them it sets only the
+	// outbound ones.
 	Tunnels int
 	// Hops is the length of all tunnels. -1 means zero hops, without any anonymity, for tests.
 	Hops int
-	// Leases is how many leases the published LeaseSet lists, up to 16. If 0, it lists all tunnels of stock
-	// routers that fit, and five of Onelease routers.
+	// Leases is the number of leases in the published LeaseSet, up to 16. If it is 0, the LeaseSet
+	// lists all tunnels that fit on stock routers, and five on Onelease routers.
 	Leases int
 	// SelectHops makes the leader select the hops of each tunnel from its router's fast tier.
 	// Gateways, if not 0, restricts the inbound gateways to that many peers, but at least one per
@@ -83,23 +84,23 @@ type Policy struct {
 	DrainLimit time.Duration
 	// DelegationLife is the lifetime of a backend's delegation.
 	DelegationLife time.Duration
-	// HandOverKeys gives backends the Destination's own signing key, for visitors that cannot
-	// verify offline signatures.
+	// HandOverKeys gives backends the Destination's master key, for visitors that cannot verify
+	// offline signatures.
 	HandOverKeys bool
 }
 
 // DefaultPolicy returns the values that worked best with stock i2pd.
 func DefaultPolicy() Policy {
 	return Policy{
-		Tunnels:        3,                       // the proposal's own picture; i2pd's usual is 5
-		Hops:           3,                       // the default of routers
+		Tunnels:        3,                       // as in the proposal's diagram; i2pd usually builds 5
+		Hops:           3,                       // the routers' default
 		MergedLife:     150 * time.Second,       // with 75 s the LeaseSet vanished from floodfills
-		MergedRefresh:  45 * time.Second,        // above 41 s no timer of i2pd delays the next one that is urgent
+		MergedRefresh:  45 * time.Second,        // above 41 s, no i2pd timer delays an urgent LeaseSet that follows
 		PublishGap:     21 * time.Second,        // i2pd delays a LeaseSet by 20 s if it comes within 20 s of the last store
-		FirstWait:      30 * time.Second,        // a router's tunnels are all there after about 27 s
+		FirstWait:      30 * time.Second,        // a router has built all its tunnels after about 27 s
 		HeadStart:      10 * time.Second,        // a publisher's tunnels take as long as the last ones of the others
-		OwnLife:        100 * time.Second,       // the 90 s for which a silent visitor keeps its session, and a refresh; a longer lifetime keeps visitors longer with a lost router (docs/streams.md)
-		OwnRefresh:     10 * time.Second,        // several times in each lease's lifetime, since not every message carries it
+		OwnLife:        100 * time.Second,       // the 90 s for which a silent visitor keeps its session, plus a refresh; a longer lifetime keeps visitors on a lost router for longer (docs/streams.md)
+		OwnRefresh:     10 * time.Second,        // several times per lease lifetime, since not every message carries the LeaseSet
 		RefugeOwnLife:  75 * time.Second,        // a lost router's visitor has 65-75 s left and looks for another LeaseSet 51 s before expiry: after 14-24 s, when the netDB has the standby router
 		RefugeTime:     130 * time.Second,       // then all earlier sessions are older than 120 s, so that a session ping works
 		Rotation:       RotateNever,             // see RotateNever
@@ -109,19 +110,19 @@ func DefaultPolicy() Policy {
 		ReattachTime:   500 * time.Millisecond,  // a new connection takes milliseconds
 		TakeoverTime:   4 * time.Second,         // frontends leave a hanging leader after 2 s, and find the next within 1 s
 		AnswerTime:     7 * time.Second,         // i2pd closes the session at 10 s
-		DelegationLife: 24 * time.Hour,          // a stolen key signs for a day at most; renewal after half of that gives the cluster as long to come back
+		DelegationLife: 24 * time.Hour,          // a stolen key signs for a day at most; renewing halfway leaves the cluster half a day to recover
 		DrainLimit:     10 * time.Minute,        // visitors have forgotten the published LeaseSet after 150 s; the rest is for downloads
 	}
 }
 
-// TunnelSpec returns the tunnels that p asks of each router.
+// TunnelSpec returns the tunnels that p requires of each router.
 func (p Policy) TunnelSpec() i2p.TunnelSpec {
 	p = p.withDefaults()
 	side := i2p.TunnelSide{Length: max(p.Hops, 0), Quantity: p.Tunnels}
 	return i2p.TunnelSpec{Inbound: side, Outbound: side}
 }
 
-// policyFrom returns Config.Policy with the values that the replicated state overrides.
+// policyFrom returns Config.Policy, overridden by the values in the replicated state.
 func (b *Balancer) policyFrom(r *ledger.Policy) (Policy, error) {
 	p := b.cfg.Policy
 	if r != nil {
@@ -134,7 +135,7 @@ func (b *Balancer) policyFrom(r *ledger.Policy) (Policy, error) {
 	return p, nil
 }
 
-// with returns p with the fields of r that are set.
+// with returns p, overridden by the nonzero fields of r.
 func (p Policy) with(r ledger.Policy) Policy {
 	replace(&p.Tunnels, int(r.Tunnels))
 	replace(&p.Hops, int(r.Hops))
@@ -162,7 +163,7 @@ func replace[T comparable](field *T, value T) {
 // CheckWith returns an error if a leader with this policy could not apply r.
 func (p Policy) CheckWith(r ledger.Policy) error { return p.with(r).withDefaults().check() }
 
-// withDefaults returns p with its zero fields set.
+// withDefaults returns p with its zero fields set to their defaults.
 func (p Policy) withDefaults() Policy {
 	d := DefaultPolicy()
 	setDefault(&p.Tunnels, d.Tunnels)
@@ -227,16 +228,17 @@ func (p Policy) check() error {
 	return fmt.Errorf("policy Rotation is %q, want %s, %s or %s", p.Rotation, RotateNever, RotateAfterHello, RotateAtOnce)
 }
 
-// perIssue is the span of dates that one LeaseSet or fallback consumes: `published` counts whole
-// seconds and must increase.
+// perIssue is the span of dates that one LeaseSet or fallback consumes: the published date counts
+// whole seconds and must increase.
 const perIssue = 1250 * time.Millisecond
 
-// nearEnd is slightly more than the 51 s before expiry at which i2pd replaces a lease.
-const nearEnd = 60 * time.Second
+// expiryMargin is slightly more than the 51 s before expiry at which i2pd replaces a lease.
+const expiryMargin = 60 * time.Second
 
-// ownRefresh returns how often each of that many per-router LeaseSets can be renewed without
-// `published` running ahead of the clock. Up to eight are renewed at the best rate, some without
-// a fallback. With more the rate is lower, and there is time for all fallbacks.
+// ownRefresh returns the renewal interval for the per-router LeaseSets of the given number of
+// routers, such that the published date does not run ahead of the clock. Up to eight are renewed
+// every OwnRefresh, some without a fallback. With more routers the interval is longer, and leaves
+// time for all fallbacks.
 func (p Policy) ownRefresh(members int) time.Duration {
 	round := time.Duration(members) * perIssue
 	if round <= p.OwnRefresh {
@@ -245,15 +247,15 @@ func (p Policy) ownRefresh(members int) time.Duration {
 	return 2 * round
 }
 
-// ownLife returns the lifetime of leases in per-router LeaseSets. It grows with ownRefresh, so that
-// LeaseSets are renewed in time.
-func (p Policy) ownLife(members int) time.Duration {
-	return min(max(p.OwnLife, p.ownRefresh(members)+nearEnd), i2p.MaxLeaseSetLife)
+// ownLifetime returns the lifetime of leases in per-router LeaseSets. It grows with ownRefresh, so
+// that LeaseSets are renewed in time.
+func (p Policy) ownLifetime(members int) time.Duration {
+	return min(max(p.OwnLife, p.ownRefresh(members)+expiryMargin), i2p.MaxLeaseSetLife)
 }
 
-// drainRefresh is ownRefresh for a drained router. Each of its LeaseSets could call a visitor
-// back that has moved, so they are few, but still renewed in time.
+// drainRefresh is like ownRefresh, for a drained router. Each of its LeaseSets could pull back a
+// visitor that has moved, so they are renewed rarely, but still in time.
 func (p Policy) drainRefresh(members int) time.Duration {
-	life := p.ownLife(members)
-	return max(p.ownRefresh(members), min(life/3, life-nearEnd))
+	lifetime := p.ownLifetime(members)
+	return max(p.ownRefresh(members), min(lifetime/3, lifetime-expiryMargin))
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// On stock routers the leader knows of backends and tunnels only from its frontends.
+// On stock routers, the leader learns about backends and tunnels only from its frontends.
 
 // unreachableLocked returns why new visitors cannot be served, as far as I2CP reveals, or "".
 func (b *Balancer) unreachableLocked(issued ledger.Destination, now time.Time) string {
@@ -43,7 +43,8 @@ func healthy(backend *controlpb.BackendStatus) bool {
 	return backend.GetHealth().GetServiceError() == ""
 }
 
-// backendsLocked returns the named backends. One with a delegation that no frontend has is down.
+// backendsLocked returns the named backends. A backend that has a delegation but is attached to no
+// frontend is listed as down.
 func (b *Balancer) backendsLocked(issued ledger.Destination) []*controlpb.BackendStatus {
 	all, complete := map[string]*controlpb.BackendStatus{}, true
 	for _, f := range b.frontends {

@@ -6,27 +6,28 @@ import (
 	"time"
 )
 
-// Another program can take a Destination over, on other routers and with another key, and no
-// visitor notices:
+// Another program can take over a Destination, on other routers and with another key, without any
+// visitor noticing:
 //
 //	publishing --Retire--> serving its visitors
 //
-// The successor has tunnels before it has this balancer retire. From then on only the successor
-// publishes. The routers here get per-router LeaseSets for as long as they run, so that visitors
-// stay while they come back within Policy.OwnLife; after that they look the Destination up, and
-// find the successor.
+// The successor builds its tunnels before it asks this balancer to retire. From then on only the
+// successor publishes. The routers here get per-router LeaseSets for as long as they run, so
+// visitors stay as long as they return within Policy.OwnLife. After that they look up the
+// Destination, and find the successor.
 //
-// A visitor follows the newest LeaseSet that it sees. If it looks the Destination up while it
-// still uses a stream here, the per-router LeaseSet has to be newer, or the stream's packets go to
-// a program that does not know it. So the successor says the date of each LeaseSet that it
-// publishes, and the next ones here are later.
+// A visitor follows the newest LeaseSet that it sees. If it looks up the Destination while it still
+// has a stream here, the per-router LeaseSet has to be newer, or the stream's packets go to a
+// program that does not know the stream. The successor therefore reports the date of each LeaseSet
+// that it publishes, and the next ones here are dated later.
 //
-// A router that is member and publisher publishes whatever it gets: i2pd does even if it is told
-// not to any more. Its LeaseSets have to be older, so that floodfills refuse them.
+// A router that both serves and publishes will publish every LeaseSet that it gets: i2pd does so
+// even after the session's options change. Its LeaseSets have to be older than the successor's, so
+// that floodfills refuse them.
 
-// behind is how much older than the successor's LeaseSets those of a router are that cannot stop
-// publishing. Each needs its own date until the successor publishes again.
-const behind = 30 * time.Second
+// retiredDateLag is how much older than the successor's LeaseSets we date those of a router that
+// cannot stop publishing. Each needs its own date until the successor publishes again.
+const retiredDateLag = 30 * time.Second
 
 // Retire stops publishing, so that another program can take over the Destination. published is the
 // date that the successor proposes for its next LeaseSet. Retire returns that or a later date,
@@ -36,14 +37,14 @@ func (b *Balancer) Retire(published time.Time) time.Time {
 	if own := b.own.Load(); own != nil {
 		defer own.Retire()
 	}
-	b.issueMu.Lock() // a LeaseSet that is on its way is older then
+	b.issueMu.Lock() // ensures that any LeaseSet being issued is older
 	defer b.issueMu.Unlock()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	next := time.Unix(int64(b.issued().LastPublished), 0).Add(time.Second)
 	older := b.publishesAnywayLocked()
 	if older {
-		next = next.Add(behind)
+		next = next.Add(retiredDateLag)
 	}
 	if b.successor.IsZero() {
 		b.log.Info("another program publishes the Destination from now on: the visitors that are here are served")
@@ -69,15 +70,15 @@ func (b *Balancer) publishesAnywayLocked() bool {
 	return b.countLocked(func(f *frontend) bool { return f.member && f.publisher }) > 0
 }
 
-// leastDateLocked returns the earliest `published` of the next LeaseSet. That is always at least
-// one second after the last.
-func (b *Balancer) leastDateLocked(now time.Time) time.Time {
+// earliestDateLocked returns the earliest published date for the next LeaseSet. The actual date is
+// always at least one second after the last.
+func (b *Balancer) earliestDateLocked(now time.Time) time.Time {
 	date := b.dateLocked(now)
 	switch {
 	case b.successor.IsZero():
 		return later(date, b.granted)
 	case b.publishesAnywayLocked():
-		return earlier(date, b.successor.Add(-behind))
+		return earlier(date, b.successor.Add(-retiredDateLag))
 	}
 	return later(date, b.successor.Add(2*time.Second)) // the successor's fallback is one second newer
 }
@@ -89,7 +90,7 @@ func (b *Balancer) retirePredecessor(ctx context.Context, pending []pendingLease
 		return
 	}
 	b.mu.Lock()
-	_, published := b.issued().Next(b.leastDateLocked(now))
+	_, published := b.issued().Next(b.earliestDateLocked(now))
 	b.mu.Unlock()
 	granted, err := b.cfg.Predecessor(ctx, time.Unix(int64(published), 0))
 	if err != nil {

@@ -132,7 +132,7 @@ func (s *signedLeaseSet) status(pools []pool) *controlpb.LeaseSetStatus {
 	return described
 }
 
-// describe describes s without its routers.
+// describe returns the status of s, without counting its routers.
 func (s *signedLeaseSet) describe() *controlpb.LeaseSetStatus {
 	return &controlpb.LeaseSetStatus{
 		Term:      s.install.Term,
@@ -158,13 +158,13 @@ const probeTimeout = 2 * time.Minute
 // ErrNotAttached means that no frontend of that name is attached.
 var ErrNotAttached = errors.New("frontend is not attached")
 
-// Probe asks a frontend to test its router: how that reads i2cp.dontPublishLeaseSet, and whether
-// a lookup finds the Destination in the netDB. It takes up to two minutes.
+// Probe asks a frontend to test how its router interprets i2cp.dontPublishLeaseSet, and whether a
+// lookup finds the Destination in the netDB. It takes up to two minutes.
 func (b *Balancer) Probe(ctx context.Context, name string) (*controlpb.ProbeReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	reply := make(chan *controlpb.ProbeReply, 1)
-	if err := b.askProbe(name, reply); err != nil {
+	if err := b.sendProbe(name, reply); err != nil {
 		return nil, err
 	}
 	select {
@@ -178,7 +178,7 @@ func (b *Balancer) Probe(ctx context.Context, name string) (*controlpb.ProbeRepl
 	}
 }
 
-func (b *Balancer) askProbe(name string, reply chan *controlpb.ProbeReply) error {
+func (b *Balancer) sendProbe(name string, reply chan *controlpb.ProbeReply) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	f := b.frontends[name]
@@ -193,7 +193,7 @@ func (b *Balancer) askProbe(name string, reply chan *controlpb.ProbeReply) error
 	return nil
 }
 
-// handleProbe passes the reply to the last caller of Probe; earlier ones have given up.
+// handleProbe passes the reply to the latest caller of Probe; earlier callers have given up.
 func (b *Balancer) handleProbe(f *frontend, reply *controlpb.ProbeReply) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -211,9 +211,9 @@ const (
 	// lookupDelay is the time between publishing and the first lookup: on i2pd 2.45.1, lookups fail
 	// for up to 40 s after one that came too early.
 	lookupDelay = 15 * time.Second
-	// lookupRetry is the time before the next frontend is asked if a lookup failed, which may
-	// happen by chance.
-	lookupRetry = 10 * time.Second
+	// lookupRetryDelay is the delay before the next frontend is asked after a failed lookup, which
+	// may happen by chance.
+	lookupRetryDelay = 10 * time.Second
 	// lookupTimeout is how long a frontend has to answer.
 	lookupTimeout = time.Minute
 )
@@ -222,19 +222,19 @@ const (
 // missing from the netDB.
 const MissesUntilGone = 3
 
-// A netDB has the results of lookups in the netDB. Balancer.mu guards it.
+// A netDB holds the results of lookups in the netDB. Balancer.mu guards it.
 //
 //	idle --due--> a frontend is asked --answer, detached or lookupTimeout--> idle
 type netDB struct {
-	due     time.Time // of the next lookup, or of the answer's deadline; zero: nothing was published yet
-	asked   string    // the frontend that looks the Destination up, empty while idle
-	id      uint64    // of the lookup
+	due     time.Time // time of the next lookup, or the deadline for its answer; zero if nothing is published yet
+	asked   string    // the frontend that is doing the lookup; empty while idle
+	id      uint64    // ID of the lookup
 	by      string    // the frontend that answered last
-	at      time.Time // of that answer; zero: none
-	foundAt time.Time // of the last successful lookup; zero: none
+	at      time.Time // time of that answer; zero if none
+	foundAt time.Time // time of the last successful lookup; zero if none
 	found   bool
 	failure string // why the last lookup was not possible
-	misses  uint32 // failed lookups in a row
+	misses  uint32 // consecutive failed lookups
 }
 
 // scheduleLookupLocked plans a lookup for when the new LeaseSet should be in the netDB.
@@ -260,7 +260,7 @@ func (b *Balancer) startLookup(now time.Time) {
 	}
 	f := b.nextLookupFrontendLocked()
 	if f == nil {
-		n.due = now.Add(lookupRetry)
+		n.due = now.Add(lookupRetryDelay)
 		return
 	}
 	b.lookups++
@@ -268,17 +268,17 @@ func (b *Balancer) startLookup(now time.Time) {
 	f.sendLocked(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Look{Look: &controlpb.Look{Id: n.id}}})
 }
 
-// nextLookupFrontendLocked returns the next frontend in turn, nil if none has a router. A
-// publisher's router knows the LeaseSet anyway, so it is asked only if there is no other.
+// nextLookupFrontendLocked returns the next frontend in turn, or nil if none has a router. A
+// publisher's router has the LeaseSet locally, so it is asked only if there is no other.
 func (b *Balancer) nextLookupFrontendLocked() *frontend {
-	able := func(f *frontend) bool { return f.attached && f.up && !f.publisher }
-	if b.countLocked(able) == 0 {
-		able = func(f *frontend) bool { return f.attached && f.up }
+	eligible := func(f *frontend) bool { return f.attached && f.up && !f.publisher }
+	if b.countLocked(eligible) == 0 {
+		eligible = func(f *frontend) bool { return f.attached && f.up }
 	}
 	var first *frontend
 	for _, name := range b.namesLocked() {
 		switch f := b.frontends[name]; {
-		case !able(f):
+		case !eligible(f):
 		case name > b.netDB.by:
 			return f
 		case first == nil:
@@ -302,7 +302,7 @@ func (b *Balancer) finishLookupLocked(reply *controlpb.LookReply, now time.Time)
 	n := &b.netDB
 	n.by, n.at, n.asked = n.asked, now, ""
 	n.found, n.failure = reply.GetFound(), reply.GetError()
-	n.due = now.Add(lookupRetry)
+	n.due = now.Add(lookupRetryDelay)
 	switch {
 	case n.failure != "":
 		b.log.Debug("the netDB could not be searched", "frontend", n.by, "err", n.failure)
@@ -325,11 +325,11 @@ func (b *Balancer) finishLookupLocked(reply *controlpb.LookReply, now time.Time)
 // frontendLeft lets another frontend take over the lookup of f, which has detached.
 func (n *netDB) frontendLeft(f *frontend, now time.Time) {
 	if n.asked == f.name {
-		n.asked, n.due = "", now.Add(lookupRetry)
+		n.asked, n.due = "", now.Add(lookupRetryDelay)
 	}
 }
 
-// netDBStatusLocked returns the results for a Status, nil before the first.
+// netDBStatusLocked returns the lookup results for a Status, or nil before the first.
 func (b *Balancer) netDBStatusLocked() *controlpb.NetDB {
 	n := &b.netDB
 	if n.at.IsZero() {

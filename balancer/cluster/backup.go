@@ -49,8 +49,8 @@ func (s service) Backup(_ *clusterpb.BackupRequest, stream grpc.ServerStreamingS
 
 // backup returns the replicated state with the sealed keys of all added Destinations.
 func (n *Node) backup(ctx context.Context) (*raftstate.Backup, error) {
-	n.changing.Lock()
-	defer n.changing.Unlock()
+	n.changeMu.Lock()
+	defer n.changeMu.Unlock()
 	var file bytes.Buffer
 	if _, err := n.store.Backup(ctx, &file); err != nil {
 		return nil, err
@@ -62,7 +62,7 @@ func (n *Node) backup(ctx context.Context) (*raftstate.Backup, error) {
 	backup.SealedKeys = map[i2p.Hash][]byte{}
 	for _, hash := range backup.State.Added() {
 		if backup.SealedKeys[hash], err = n.keyDir.read(hash); err != nil {
-			return nil, status.Errorf(codes.Unavailable, "Destination %s: %s", backup.State.Destination(hash).Name, n.lacksKeys())
+			return nil, status.Errorf(codes.Unavailable, "Destination %s: %s", backup.State.Destination(hash).Name, n.missingKeysMessage())
 		}
 	}
 	return backup, nil
@@ -71,8 +71,8 @@ func (n *Node) backup(ctx context.Context) (*raftstate.Backup, error) {
 // restore stores the backup's keys and replaces the state. It refuses to drop a Destination, since
 // that would take a site down and delete its keys.
 func (n *Node) restore(ctx context.Context, backup *raftstate.Backup) error {
-	n.changing.Lock()
-	defer n.changing.Unlock()
+	n.changeMu.Lock()
+	defer n.changeMu.Unlock()
 	if state := n.store.State(); backup.Cluster == n.info.Cluster { // otherwise Restore refuses it
 		for _, hash := range state.Added() {
 			if backup.State.Destination(hash).Name == "" {
@@ -117,7 +117,8 @@ func (s service) Restore(stream grpc.ClientStreamingServer[clusterpb.Chunk, clus
 	return stream.SendAndClose(&clusterpb.RestoreReply{Generation: generation})
 }
 
-// marks returns the marks of removed nodes. A restore drops them with all invitations.
+// marks returns the entries that mark removed nodes. A restore drops them along with all
+// invitations.
 func (n *Node) marks() (marks []ledger.Invite) {
 	for id, invite := range n.store.State().Invites {
 		if isMark(id) {
@@ -184,13 +185,13 @@ func (w chunkWriter) Write(b []byte) (n int, err error) {
 
 // A chunkReader reads received Chunks.
 type chunkReader struct {
-	recv func() (*clusterpb.Chunk, error)
-	left []byte
-	got  int
+	recv   func() (*clusterpb.Chunk, error)
+	unread []byte
+	total  int
 }
 
 func (r *chunkReader) Read(b []byte) (int, error) {
-	for len(r.left) == 0 {
+	for len(r.unread) == 0 {
 		chunk, err := r.recv()
 		if errors.Is(err, io.EOF) {
 			return 0, io.EOF
@@ -198,13 +199,13 @@ func (r *chunkReader) Read(b []byte) (int, error) {
 		if err != nil {
 			return 0, plainError(err)
 		}
-		r.left = chunk.GetData()
-		if r.got += len(r.left); r.got > maxBackup {
+		r.unread = chunk.GetData()
+		if r.total += len(r.unread); r.total > maxBackup {
 			return 0, fmt.Errorf("over %d bytes: no backup has so many: %w", maxBackup, ErrInvalid)
 		}
 	}
-	n := copy(b, r.left)
-	r.left = r.left[n:]
+	n := copy(b, r.unread)
+	r.unread = r.unread[n:]
 	return n, nil
 }
 
@@ -242,8 +243,8 @@ func saveMembers(dir string, info nodedir.Info, members []raftstate.Member) erro
 	return nil
 }
 
-// applyPeers is saveMembers for a peers.json that an operator has put into the state's directory.
-// The state applies the file when it is opened, and refuses an invalid one then.
+// applyPeers calls saveMembers for a peers.json that an operator has put into the state's
+// directory. raftstate applies the file when it opens the state, and rejects an invalid one then.
 func applyPeers(dir string, info nodedir.Info) (nodedir.Info, error) {
 	members, err := raftstate.ReadPeers(filepath.Join(dir, stateName))
 	if err != nil || !slices.ContainsFunc(members, func(m raftstate.Member) bool { return m.ID == info.Name }) {

@@ -29,7 +29,7 @@ type Client struct {
 	dir    string
 	creds  *pki.Reloader
 	addrs  []string
-	pinned bool // addrs are the caller's
+	pinned bool // addrs were given by the caller
 	dial   DialFunc
 }
 
@@ -249,7 +249,7 @@ func (c *Client) node() renew.Node {
 // updates the balancers' addresses there.
 func (c *Client) Upkeep(ctx context.Context) error { return c.node().Upkeep(ctx) }
 
-// Credentials returns the credentials of the directory, which renewals replace.
+// Credentials returns the directory's credentials, which are reloaded after each renewal.
 func (c *Client) Credentials() *pki.Reloader { return c.creds }
 
 // Balancers returns the addresses of the balancers that the Client uses.

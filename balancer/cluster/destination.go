@@ -27,8 +27,8 @@ import (
 // FirstDestination is the name of the Destination that the cluster was created with.
 const FirstDestination = nodedir.FirstDestination
 
-// A destination is a Node's work for one Destination: a balancer.Balancer and the election of an
-// owner. Destinations share the Raft log and the port, and nothing else.
+// A destination holds a Node's state for one Destination: a balancer.Balancer and the election of
+// an owner. Destinations share the Raft log and the port, and nothing else.
 type destination struct {
 	node   *Node
 	name   string
@@ -97,8 +97,9 @@ func (d *destination) lead(keys *i2p.Keys, changed <-chan struct{}) error {
 	return b.Run(ctx)
 }
 
-// restartWork applies a new policy immediately. The balancer.Balancer would notice it only when its
-// next LeaseSet is due, which may take an hour.
+// restartWork restarts the balancer, so that a new policy applies immediately. The
+// balancer.Balancer would otherwise notice it only when its next LeaseSet is due, which may take an
+// hour.
 func (d *destination) restartWork() {
 	select {
 	case d.restart <- struct{}{}:
@@ -106,7 +107,8 @@ func (d *destination) restartWork() {
 	}
 }
 
-// revocations omits the backends of other Destinations, whose addresses d's backends must not learn.
+// revocations returns the revoked nodes, omitting the backends of other Destinations, whose
+// addresses d's backends must not learn.
 func (d *destination) revocations() *controlpb.Revocations { return d.node.revocations(d) }
 
 // leaderStatus returns the Destination's status, or nil if this balancer does not lead.
@@ -144,12 +146,12 @@ func (n *Node) destinations() []*destination {
 // resolve returns the hash of the Destination with that name or b32 address. The empty string means
 // the first Destination.
 func (n *Node) resolve(name string) (i2p.Hash, error) {
-	hash, notAddress := i2p.ParseBase32(name)
-	if name == "" || name == FirstDestination || notAddress == nil && hash == n.first.hash {
+	hash, parseErr := i2p.ParseBase32(name)
+	if name == "" || name == FirstDestination || parseErr == nil && hash == n.first.hash {
 		return n.first.hash, nil
 	}
 	for other, d := range n.store.State().Destinations {
-		if d.Name == name || d.Name != "" && notAddress == nil && other == hash {
+		if d.Name == name || d.Name != "" && parseErr == nil && other == hash {
 			return other, nil
 		}
 	}
@@ -170,7 +172,7 @@ func (n *Node) lookup(name string) (*destination, error) {
 		return d, nil
 	}
 	n.wakeSync()
-	return nil, status.Error(codes.Unavailable, n.lacksKeys())
+	return nil, status.Error(codes.Unavailable, n.missingKeysMessage())
 }
 
 // lookupCaller returns the Destination of the calling backend.
@@ -179,7 +181,7 @@ func (n *Node) lookupCaller(ctx context.Context) (*destination, error) {
 	return n.lookup(id.Destination)
 }
 
-// lookupAsLeader is lookup for requests that only the leader answers.
+// lookupAsLeader is like lookup, for requests that only the leader answers.
 func (n *Node) lookupAsLeader(ctx context.Context, name string) (*destination, error) {
 	if err := n.needLeader(ctx); err != nil {
 		return nil, err
@@ -187,7 +189,7 @@ func (n *Node) lookupAsLeader(ctx context.Context, name string) (*destination, e
 	return n.lookup(name)
 }
 
-func (n *Node) lacksKeys() string {
+func (n *Node) missingKeysMessage() string {
 	if _, unlocked := n.memory.Keys(); !unlocked {
 		return errLocked.Error()
 	}
@@ -201,7 +203,7 @@ func (n *Node) statusOf(hash i2p.Hash) *controlpb.Status {
 		d = n.first
 	}
 	if d == nil {
-		return &controlpb.Status{Destination: hash.Base32(), Unreachable: n.lacksKeys()}
+		return &controlpb.Status{Destination: hash.Base32(), Unreachable: n.missingKeysMessage()}
 	}
 	if s := d.leaderStatus(); s != nil {
 		return s

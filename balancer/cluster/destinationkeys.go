@@ -122,17 +122,17 @@ func (n *Node) followDestinations() {
 	defer ticker.Stop()
 	var failures quietlog.Repeats
 	for {
-		unlocked, elected := n.memory.Changed(), n.store.LeaderChanged()
-		n.changing.Lock()
+		keysChanged, elected := n.memory.Changed(), n.store.LeaderChanged()
+		n.changeMu.Lock()
 		missing, unused := n.reconcileLocked()
-		n.changing.Unlock()
+		n.changeMu.Unlock()
 		if err := errors.Join(n.fetchKeys(missing), n.deleteKeys(unused)); err != nil && n.ctx.Err() == nil {
 			n.cfg.Logger.Log(n.ctx, failures.Level(), "the keys of added Destinations are not up to date, retrying", "err", err)
 		}
 		select {
 		case <-n.ctx.Done():
 			return
-		case <-unlocked:
+		case <-keysChanged:
 		case <-elected:
 		case <-n.syncNow:
 		case <-ticker.C:
@@ -141,7 +141,7 @@ func (n *Node) followDestinations() {
 }
 
 // reconcileLocked starts and stops Destinations. It returns those that lack a usable key file, and
-// the key files that the state does not list. The caller holds n.changing.
+// the key files that the state does not list. The caller holds n.changeMu.
 func (n *Node) reconcileLocked() (missing, unused []i2p.Hash) {
 	state, files := n.store.State(), n.keyDir.list()
 	first, unlocked := n.memory.Keys()
@@ -169,7 +169,7 @@ func (n *Node) reconcileLocked() (missing, unused []i2p.Hash) {
 	return missing, slices.Collect(maps.Keys(files))
 }
 
-// startAdded opens the keys of an added Destination and starts working for it.
+// startAdded opens the keys of an added Destination and starts its balancer and election.
 func (n *Node) startAdded(first *i2p.Keys, name string, hash i2p.Hash) (*destination, error) {
 	sealed, err := n.keyDir.read(hash)
 	if err != nil {
@@ -210,10 +210,10 @@ func (n *Node) fetchKeys(missing []i2p.Hash) error {
 	var errs []error
 	for _, addr := range addrs {
 		var left []i2p.Hash
-		for some := range slices.Chunk(missing, maxFetch) {
-			reply, err := n.askForKeys(addr, some)
+		for batch := range slices.Chunk(missing, maxFetch) {
+			reply, err := n.requestKeys(addr, batch)
 			errs = append(errs, err)
-			for i, hash := range some {
+			for i, hash := range batch {
 				if i >= len(reply.GetSealed()) || len(reply.GetSealed()[i]) == 0 {
 					left = append(left, hash)
 				} else if err := n.storeKeys(hash, reply.GetSealed()[i]); err != nil {
@@ -240,7 +240,7 @@ func (n *Node) storeKeys(hash i2p.Hash, sealed []byte) error {
 	return n.keyDir.write(hash, sealed)
 }
 
-func (n *Node) askForKeys(addr string, hashes []i2p.Hash) (*clusterpb.FetchKeysReply, error) {
+func (n *Node) requestKeys(addr string, hashes []i2p.Hash) (*clusterpb.FetchKeysReply, error) {
 	ctx, cancel := context.WithTimeout(n.ctx, requestTimeout)
 	defer cancel()
 	conn, err := n.client().To(addr)
@@ -268,12 +268,12 @@ func (n *Node) deleteKeys(candidates []i2p.Hash) error {
 	}
 	candidates = candidates[:min(len(candidates), maxFetch)]
 	if leader.Self {
-		n.changing.Lock()
-		defer n.changing.Unlock()
+		n.changeMu.Lock()
+		defer n.changeMu.Unlock()
 		unused, err := n.unusedLocked(n.ctx, candidates)
 		return errors.Join(err, n.keyDir.remove(unused))
 	}
-	reply, err := n.askForKeys(leader.Addr, candidates)
+	reply, err := n.requestKeys(leader.Addr, candidates)
 	return errors.Join(err, n.keyDir.remove(slices.DeleteFunc(candidates, func(hash i2p.Hash) bool {
 		return !slices.ContainsFunc(reply.GetUnused(), func(b []byte) bool { return slices.Equal(b, hash[:]) })
 	})))

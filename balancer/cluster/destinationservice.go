@@ -63,8 +63,8 @@ func (n *Node) addDestination(ctx context.Context, name string, keys *i2p.Keys) 
 	case hash == n.first.hash:
 		return status.Errorf(codes.InvalidArgument, "the cluster already serves %s as %q", hash.Base32(), FirstDestination)
 	}
-	n.changing.Lock()
-	defer n.changing.Unlock()
+	n.changeMu.Lock()
+	defer n.changeMu.Unlock()
 	sealed, err := sealKeys(first, keys)
 	if err == nil {
 		err = n.keyDir.write(hash, sealed)
@@ -83,8 +83,8 @@ func (n *Node) addDestination(ctx context.Context, name string, keys *i2p.Keys) 
 
 const (
 	// copyTimeout is how long AddDestination waits for the other balancers to fetch the keys.
-	copyTimeout = 3 * time.Second
-	copyPoll    = 25 * time.Millisecond
+	copyTimeout      = 3 * time.Second
+	copyPollInterval = 25 * time.Millisecond
 )
 
 // awaitCopies waits until the other balancers have a Destination's keys, and returns those that do
@@ -117,7 +117,7 @@ func (n *Node) awaitCopy(ctx context.Context, addr string, hash i2p.Hash) bool {
 		if sealed := reply.GetSealed(); len(sealed) == 1 && len(sealed[0]) > 0 {
 			return true
 		}
-		if err != nil || !retry.Sleep(ctx, copyPoll) {
+		if err != nil || !retry.Sleep(ctx, copyPollInterval) {
 			return false
 		}
 	}
@@ -136,8 +136,8 @@ func (s service) RemoveDestination(ctx context.Context, r *clusterpb.RemoveDesti
 	if hash == n.first.hash {
 		return nil, status.Error(codes.InvalidArgument, "the cluster's first Destination cannot be removed, because its keys seal all others: stop its backends instead")
 	}
-	n.changing.Lock()
-	defer n.changing.Unlock()
+	n.changeMu.Lock()
+	defer n.changeMu.Unlock()
 	if _, err := n.store.Apply(ctx, ledger.RemoveDestination(hash)); err != nil {
 		return nil, grpcError(err)
 	}
@@ -184,8 +184,8 @@ func (s service) FetchKeys(ctx context.Context, r *clusterpb.FetchKeysRequest) (
 		hashes, reply.Sealed = append(hashes, i2p.Hash(b)), append(reply.Sealed, sealed)
 	}
 	if n.store.Leader().Self {
-		n.changing.Lock()
-		defer n.changing.Unlock()
+		n.changeMu.Lock()
+		defer n.changeMu.Unlock()
 		unused, _ := n.unusedLocked(ctx, hashes) // none after an error: the caller asks again
 		for _, hash := range unused {
 			reply.Unused = append(reply.Unused, hash[:])
@@ -195,7 +195,7 @@ func (s service) FetchKeys(ctx context.Context, r *clusterpb.FetchKeysRequest) (
 }
 
 // Add makes the cluster serve another Destination. It returns the balancers that have not fetched
-// the keys yet. The first added Destination rules out a downgrade of the balancers.
+// the keys yet. Once a Destination has been added, the balancers cannot be downgraded.
 func (c *Conn) Add(ctx context.Context, name string, keys *i2p.Keys) (pending []string, err error) {
 	content := keys.Bytes()
 	defer clear(content)

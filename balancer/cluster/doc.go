@@ -26,8 +26,8 @@
 // is for member balancers; other balancers may only ask to become members. A guest may only renew
 // its certificate. Everything else requires an operator.
 //
-// A balancer's TLS key is not sealed, since a locked balancer still votes. Its certificate therefore
-// carries no operator rights: see Client.Commander.
+// A balancer's TLS key is not sealed, since a locked balancer still votes. Its certificate
+// therefore carries no operator rights; see Client.Commander.
 //
 // Certificates are valid for a year. When a node is removed, all balancers refuse its certificates
 // and close its connections. It can join again with a new invitation. A removed backend's delegation

@@ -21,14 +21,14 @@ const (
 	// before it is replaced. A fault that affects all backends shows on all of them within this
 	// time.
 	unfitTimeout = 4 * time.Second
-	// probation keeps a backend from displacing an owner after it looked healthy as a standby, and then
-	// never served as the owner.
-	probation = time.Minute
+	// probationDuration is how long a backend may not displace an owner after it looked healthy as
+	// a standby, but then never served as the owner.
+	probationDuration = time.Minute
 )
 
-// fit reports whether a backend could serve. Backends of the first release do not report their
-// health.
-func (l *backendConn) fit() bool {
+// canServe reports whether a backend could serve. Backends of Onelease's first release do not
+// report their health.
+func (l *backendConn) canServe() bool {
 	return l.health.GetRoutersError() == "" && l.serviceError() == ""
 }
 
@@ -59,17 +59,17 @@ func (o *owners) electLocked(last ownership, now time.Time) (*backendConn, time.
 		return next, aliveInterval
 	}
 	o.lost, o.ownerRoundTrip = time.Time{}, current.roundTrip
-	if current.fit() && now.Sub(o.appointed) > unfitTimeout { // an earlier report may predate the appointment
+	if current.canServe() && now.Sub(o.appointed) > unfitTimeout { // an earlier report may predate the appointment
 		o.appointed = time.Time{}
 	}
 	switch {
-	case current.fit() || next == nil || !next.fit() || now.Before(next.probationUntil):
+	case current.canServe() || next == nil || !next.canServe() || now.Before(next.probationUntil):
 		o.unfit = time.Time{}
 	case o.unfit.IsZero():
 		o.unfit = now
 	case now.Sub(o.unfit) >= unfitTimeout:
 		if !o.appointed.IsZero() {
-			current.probationUntil = now.Add(probation)
+			current.probationUntil = now.Add(probationDuration)
 		}
 		o.dest.log.Warn("the owner cannot serve, and is replaced", "backend", current.name,
 			"reason", cmp.Or(current.health.GetRoutersError(), current.health.GetServiceError()))
@@ -78,11 +78,11 @@ func (o *owners) electLocked(last ownership, now time.Time) (*backendConn, time.
 	return nil, aliveInterval
 }
 
-// successorLocked returns the best backend that is not stopping, or nil. Among equals that is the one
-// connected longest, since it has the most sessions.
+// successorLocked returns the best backend that is not stopping, or nil. Among equals it prefers
+// the one connected longest, since that has copied the most sessions.
 func (o *owners) successorLocked(now time.Time) (best *backendConn) {
 	rank := func(l *backendConn) (rank int) {
-		for _, worse := range []bool{l.health.GetRoutersError() != "", !l.fit(), now.Before(l.probationUntil), l.standby, l.health.GetSam() == ""} {
+		for _, worse := range []bool{l.health.GetRoutersError() != "", !l.canServe(), now.Before(l.probationUntil), l.standby, l.health.GetSam() == ""} {
 			if rank *= 2; worse {
 				rank++
 			}

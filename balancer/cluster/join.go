@@ -45,16 +45,17 @@ var (
 type InitConfig struct {
 	// Dir is the new node's directory. It must be empty or missing.
 	Dir string
-	// ID names the first balancer: 1 to 64 of a-z 0-9 . - _
+	// ID names the first balancer. It has 1 to 64 characters from a-z, 0-9, ".", "-" and "_".
 	ID string
-	// Address is the host:port at which the others reach it.
+	// Address is the host:port at which other nodes reach the balancer.
 	Address string
 	// Keys are the first Destination's keys. Transient keys are refused.
 	Keys *i2p.Keys
 	// Secret seals the keys in Dir. If nil, they are not stored, and an operator has to unlock
 	// each balancer after each start. The CA's key is sealed in either case.
 	Secret *keystore.Secret
-	// Expect is how many voters the cluster needs before its first leader starts to work; one if 0.
+	// Expect is the number of voters that the cluster needs before its first leader starts signing.
+	// 0 means 1.
 	Expect int
 }
 
@@ -145,9 +146,9 @@ func (c *InitConfig) makeCA(id pki.Identity) error {
 type JoinConfig struct {
 	// Dir is the new node's directory. It must be empty or missing.
 	Dir string
-	// Token is the invitation, which has the node's role and name.
+	// Token is the invitation, which contains the node's role and name.
 	Token *pki.Token
-	// Address is the host:port at which the others reach a balancer; empty for other roles.
+	// Address is the host:port at which other nodes reach a balancer. It is empty for other roles.
 	Address string
 	// Dial connects to the balancers; TCP if nil.
 	Dial DialFunc
@@ -218,8 +219,8 @@ func (c *JoinConfig) redeem(ctx context.Context, csr []byte) (*clusterpb.JoinRep
 	}
 }
 
-// redeemOnce tries each balancer once, until the leader replies. electing means that there may soon
-// be a leader.
+// redeemOnce tries each balancer once, until the leader replies. electing reports whether there may
+// soon be a leader.
 func (c *JoinConfig) redeemOnce(ctx context.Context, csr []byte) (reply *clusterpb.JoinReply, electing bool, err error) {
 	var errs []error
 	for _, addr := range c.Token.Balancers {
@@ -299,8 +300,8 @@ func caOf(certificates []byte) []byte {
 	return rest
 }
 
-// newDir makes a directory for a new node. It refuses one that is in use or cannot be written to,
-// since the invitation would be lost.
+// newDir creates a directory for a new node. It rejects one that is in use or not writable, since
+// the invitation would otherwise be lost.
 func newDir(dir string) error {
 	if dir == "" {
 		return fmt.Errorf("no directory (Dir): %w", ErrInvalid)

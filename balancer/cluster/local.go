@@ -34,7 +34,7 @@ type LocalConfig struct {
 	Keys   *i2p.Keys
 	Policy balancer.Policy
 	Preset raftstate.Preset
-	// LookEvery is as in Config.
+	// LookEvery has the same meaning as in Config.
 	LookEvery time.Duration
 	Logger    *slog.Logger
 	// Configure, if set, may change a balancer's Config at each start, such as its Dial or Now.
@@ -85,7 +85,7 @@ func (l *Local) startExisting(_ context.Context, name string) error {
 // addNew creates and starts a balancer unless it exists, and waits until it is a voter.
 func (l *Local) addNew(ctx context.Context, name string) (err error) {
 	dir, addr := l.dirOf(pki.Balancer, name), localAddr(name)
-	if _, missing := nodedir.Read(dir); missing != nil {
+	if _, readErr := nodedir.Read(dir); readErr != nil {
 		if name == "b1" {
 			err = Init(InitConfig{Dir: dir, ID: name, Address: addr, Keys: l.cfg.Keys})
 		} else {
@@ -229,7 +229,7 @@ func (l *Local) JoinBackend(ctx context.Context, destination, name string) (dir 
 	if dir = l.dirOf(pki.Backend, name); destination != FirstDestination {
 		dir += "@" + destination
 	}
-	if _, missing := nodedir.Read(dir); missing != nil {
+	if _, readErr := nodedir.Read(dir); readErr != nil {
 		err = l.join(ctx, &clusterpb.InviteRequest{Role: string(pki.Backend), Name: name, Destination: destination}, dir, "")
 	}
 	return dir, err

@@ -86,8 +86,8 @@ type Node struct {
 	first  *destination
 	keyDir keyDir
 
-	// changing is held while Destinations are added, removed, started or stopped.
-	changing syncutil.Mutex
+	// changeMu is held while Destinations are added, removed, started or stopped.
+	changeMu syncutil.Mutex
 	added    atomic.Pointer[map[i2p.Hash]*destination] // those that run; the map is immutable
 	syncNow  chan struct{}                             // wakes followDestinations
 
