@@ -140,7 +140,7 @@ func TestPluginStreams(t *testing.T) {
 		c := h.stream(port)
 		io.WriteString(c, "read\n"+strings.Repeat("x", 100_000))
 		end(c)
-		h.awaitLog(`"error":"` + what)
+		h.awaitLog(`"err":"` + what)
 	}
 	wantAll(t, h.log.String(), `"@level":"warn"`, `"@message":"read"`, `"@timestamp":"2`, `"n":7`)
 }

@@ -184,7 +184,7 @@ func (b *Balancer) dropSilent(ctx context.Context, now time.Time) {
 	b.mu.Unlock()
 	for _, name := range lost {
 		if _, err := b.apply(ctx, ledger.ReportPool(name, ledger.Pool{})); err != nil {
-			b.log.Warn("loss not recorded", "frontend", name, "err", err)
+			b.log.Warn("cannot record router loss", "frontend", name, "err", err)
 		}
 	}
 }
@@ -225,7 +225,7 @@ var (
 	ErrUnknownFrontend = ledger.ErrUnknownFrontend
 	// ErrNotMember means that the frontend only publishes, or has a standby router. New visitors do
 	// not use it, and no other router could take over a standby router's visitors.
-	ErrNotMember = errors.New("frontend is no member: it can be stopped as it is, a publisher if another publishes")
+	ErrNotMember = errors.New("frontend is not a member and needs no drain: stop it directly, or if it is a publisher, once another publishes")
 	// ErrLastMember means that no other router could serve new visitors.
 	ErrLastMember = fleet.ErrLastRouter
 )
@@ -263,7 +263,7 @@ func (b *Balancer) Drain(name string, on bool) error {
 	if _, err := b.apply(ctx, ledger.PutFrontend(name, b.hash, roles)); err != nil {
 		return fmt.Errorf("drain %.80q: %w", name, err)
 	}
-	b.log.Info("drain", "frontend", name, "on", on)
+	b.log.Info("drain", "drain state changed", name, "draining", on)
 	b.setDrain(name, on)
 	return nil
 }

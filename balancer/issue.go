@@ -162,7 +162,7 @@ func (b *Balancer) epochKeys(pending []pendingLeaseSet) (map[uint64]*ecdh.Privat
 		}
 		key, err := b.cfg.Keys.EpochKey(d.epoch)
 		if err != nil {
-			return nil, fmt.Errorf("key of epoch %d: %w", d.epoch, err)
+			return nil, fmt.Errorf("derive key for epoch %d: %w", d.epoch, err)
 		}
 		keys[d.epoch] = key
 	}

@@ -372,7 +372,7 @@ func (b *Balancer) openRefugeLocked(now time.Time) {
 	}
 	b.refugeUntil = now.Add(b.policy.RefugeTime)
 	if b.refugeOpenLocked(now) {
-		b.log.Info("the standby router is listed", "until", b.refugeUntil)
+		b.log.Info("standby router listed", "until", b.refugeUntil)
 	}
 }
 

@@ -207,13 +207,13 @@ func (p Policy) check() error {
 	case p.Gateways < 0 || p.Gateways > 0 && !p.SelectHops:
 		return fmt.Errorf("policy Gateways is %d, want 0, or a positive number together with SelectHops", p.Gateways)
 	case p.MergedLife > i2p.MaxLeaseSetLife || p.OwnLife > i2p.MaxLeaseSetLife:
-		return fmt.Errorf("policy MergedLife and OwnLife are at most %v", i2p.MaxLeaseSetLife)
+		return fmt.Errorf("policy MergedLife and OwnLife must be at most %v", i2p.MaxLeaseSetLife)
 	case p.MergedRefresh >= p.MergedLife || p.OwnRefresh >= min(p.OwnLife, p.RefugeOwnLife):
-		return fmt.Errorf("policy MergedRefresh and OwnRefresh must be shorter than the lives they renew")
+		return fmt.Errorf("policy MergedRefresh and OwnRefresh must be shorter than the lifetimes that they renew")
 	case p.RefugeTime < 0:
 		return fmt.Errorf("policy RefugeTime is %v, want more than 0, or 0 for the default", p.RefugeTime)
 	case p.PublishGap < 20*time.Second:
-		return fmt.Errorf("policy PublishGap is %v: below 20 s routers put publishing off again and again", p.PublishGap)
+		return fmt.Errorf("policy PublishGap is %v: below 20 s, routers postpone publishing repeatedly", p.PublishGap)
 	case p.DelegationLife < time.Minute || p.DelegationLife > maxDelegationLifetime:
 		return fmt.Errorf("policy DelegationLife is %v, want 1m to %v", p.DelegationLife, maxDelegationLifetime)
 	case p.DrainLimit < 0:

@@ -47,7 +47,7 @@ func (b *Balancer) Retire(published time.Time) time.Time {
 		next = next.Add(retiredDateLag)
 	}
 	if b.successor.IsZero() {
-		b.log.Info("another program publishes the Destination from now on: the visitors that are here are served")
+		b.log.Info("successor took over publishing; still serving current visitors")
 	}
 	if b.successor.IsZero() || !older {
 		b.renewAllLocked()
@@ -94,7 +94,7 @@ func (b *Balancer) retirePredecessor(ctx context.Context, pending []pendingLease
 	b.mu.Unlock()
 	granted, err := b.cfg.Predecessor(ctx, time.Unix(int64(published), 0))
 	if err != nil {
-		b.log.Warn("the program that published the Destination before does not stop", "err", err)
+		b.log.Warn("cannot retire the previous publisher", "err", err)
 		return
 	}
 	b.mu.Lock()

@@ -305,16 +305,16 @@ func (b *Balancer) finishLookupLocked(reply *controlpb.LookReply, now time.Time)
 	n.due = now.Add(lookupRetryDelay)
 	switch {
 	case n.failure != "":
-		b.log.Debug("the netDB could not be searched", "frontend", n.by, "err", n.failure)
+		b.log.Debug("netDB lookup failed", "frontend", n.by, "err", n.failure)
 	case n.found:
 		if n.misses >= MissesUntilGone {
-			b.log.Info("the netDB has the Destination again", "frontend", n.by)
+			b.log.Info("Destination found in the netDB again", "frontend", n.by)
 		}
 		n.foundAt, n.misses, n.due = now, 0, now.Add(b.cfg.LookEvery)
 	default:
 		n.misses++
 		if n.misses == MissesUntilGone {
-			b.log.Warn("the netDB does not have the Destination: check that a publisher is connected to its router, and how that reads i2cp.dontPublishLeaseSet", "lookups", n.misses)
+			b.log.Warn("Destination missing from the netDB: check that a publisher is connected to its router, and how that router interprets i2cp.dontPublishLeaseSet", "lookups", n.misses)
 		}
 		if n.misses >= MissesUntilGone {
 			n.due = now.Add(b.cfg.LookEvery)

@@ -43,7 +43,7 @@ func (s service) Backup(_ *clusterpb.BackupRequest, stream grpc.ServerStreamingS
 	if err != nil {
 		return grpcError(err)
 	}
-	n.cfg.Logger.Info("backed up", "index", backup.Index, "term", backup.Term)
+	n.cfg.Logger.Info("backup created", "index", backup.Index, "term", backup.Term)
 	return nil
 }
 
@@ -110,10 +110,10 @@ func (s service) Restore(stream grpc.ClientStreamingServer[clusterpb.Chunk, clus
 		return grpcError(err)
 	}
 	if err := n.restoreMarks(stream.Context(), marks); err != nil {
-		return status.Errorf(codes.Unavailable, "the backup was restored, but nodes that were removed are let in again: remove them once more: %v", err)
+		return status.Errorf(codes.Unavailable, "the backup was restored, but removed nodes are admitted again: remove them once more: %v", err)
 	}
 	generation := n.store.State().Generation
-	n.cfg.Logger.Warn("a backup was restored", "made", backup.Created, "by", backup.Node, "generation", generation)
+	n.cfg.Logger.Warn("backup restored", "created", backup.Created, "node", backup.Node, "generation", generation)
 	return stream.SendAndClose(&clusterpb.RestoreReply{Generation: generation})
 }
 
@@ -201,7 +201,7 @@ func (r *chunkReader) Read(b []byte) (int, error) {
 		}
 		r.unread = chunk.GetData()
 		if r.total += len(r.unread); r.total > maxBackup {
-			return 0, fmt.Errorf("over %d bytes: no backup has so many: %w", maxBackup, ErrInvalid)
+			return 0, fmt.Errorf("backup exceeds the maximum of %d bytes: %w", maxBackup, ErrInvalid)
 		}
 	}
 	n := copy(b, r.unread)
@@ -238,7 +238,7 @@ func saveMembers(dir string, info nodedir.Info, members []raftstate.Member) erro
 		info.Balancers = append(info.Balancers, m.Addr)
 	}
 	if err := info.Write(dir); err != nil {
-		return fmt.Errorf("the members are changed, and their addresses could not be noted: %w; do the same again", err)
+		return fmt.Errorf("members changed, but their addresses could not be saved: %w; run the command again", err)
 	}
 	return nil
 }
@@ -265,7 +265,7 @@ func RestoreDir(dir string, backup *raftstate.Backup) error {
 		return err
 	}
 	if backup.Cluster != info.Cluster {
-		return fmt.Errorf("the backup is of cluster %s, and %s of cluster %s: %w", backup.Cluster, dir, info.Cluster, ErrInvalid)
+		return fmt.Errorf("backup belongs to cluster %s, but %s belongs to cluster %s: %w", backup.Cluster, dir, info.Cluster, ErrInvalid)
 	}
 	for hash, sealed := range backup.SealedKeys {
 		if err := keyDirOf(dir).write(hash, sealed); err != nil {
@@ -279,7 +279,7 @@ func RestoreDir(dir string, backup *raftstate.Backup) error {
 func readBalancer(dir string) (nodedir.Info, error) {
 	info, err := nodedir.Read(dir)
 	if err == nil && info.Role != string(pki.Balancer) {
-		err = fmt.Errorf("%s is the directory of a %s: a balancer's is wanted: %w", dir, info.Role, ErrInvalid)
+		err = fmt.Errorf("%s is the directory of a %s, want a balancer's: %w", dir, info.Role, ErrInvalid)
 	}
 	return info, err
 }

@@ -52,7 +52,7 @@ func NewClient(dir string, balancers ...string) (*Client, error) {
 		}
 	}
 	if len(balancers) == 0 {
-		return nil, fmt.Errorf("no balancer to ask: name one: %w", ErrInvalid)
+		return nil, fmt.Errorf("no balancer address is known: specify one: %w", ErrInvalid)
 	}
 	return &Client{dir: dir, creds: creds, addrs: balancers, pinned: pinned, dial: dialTCP}, nil
 }
@@ -140,7 +140,7 @@ func (c *Client) Leader(ctx context.Context) (*Conn, error) {
 		return nil, err
 	}
 	if reply.GetLeaderAddress() == "" {
-		return nil, fmt.Errorf("%w: a majority of those with a vote must be up", ErrNoLeader)
+		return nil, fmt.Errorf("%w: a majority of the voters must be up", ErrNoLeader)
 	}
 	return c.To(reply.GetLeaderAddress())
 }
@@ -232,9 +232,9 @@ func (c *Client) confirmedLeader(ctx context.Context) (*Conn, error) {
 	}
 	conn.Close()
 	if err != nil {
-		return nil, fmt.Errorf("%w: %s is said to, and does not answer: %w", ErrNoLeader, conn.addr, plainError(err))
+		return nil, fmt.Errorf("%w: reported leader %s does not answer: %w", ErrNoLeader, conn.addr, plainError(err))
 	}
-	return nil, fmt.Errorf("%w: %s is said to, and does not", ErrNoLeader, conn.addr)
+	return nil, fmt.Errorf("%w: reported leader %s is not leading", ErrNoLeader, conn.addr)
 }
 
 // KeepRenewed keeps the certificate and the balancers' addresses current until ctx is canceled. It is not
@@ -264,7 +264,7 @@ func (c *Client) Discover() []string { return c.node().Stored() }
 func (n *Node) renew() {
 	renew.Hourly(n.ctx, n.cfg.Logger, func() error {
 		if !n.isMember(n.info.Name) {
-			n.cfg.Logger.Debug("certificate not checked: this balancer is not a member")
+			n.cfg.Logger.Debug("skipping certificate renewal: this balancer is not a member")
 			return nil
 		}
 		return renew.Certificate(n.cfg.Dir, n.creds, n.sign)

@@ -79,7 +79,7 @@ func (d *destination) lead(keys *i2p.Keys, changed <-chan struct{}) error {
 	}
 	b, err := balancer.New(config)
 	if err != nil {
-		d.log.Error("this balancer cannot lead", "err", err)
+		d.log.Error("cannot start balancer", "err", err)
 		return err
 	}
 	ctx, cancel := context.WithCancel(d.ctx)
@@ -211,7 +211,7 @@ func (n *Node) statusOf(hash i2p.Hash) *controlpb.Status {
 	if b := d.balancer.Load(); b != nil {
 		return b.Status()
 	}
-	return &controlpb.Status{Destination: hash.Base32(), Unreachable: fmt.Sprintf("balancer %s is not working for this Destination", n.info.Name)}
+	return &controlpb.Status{Destination: hash.Base32(), Unreachable: fmt.Sprintf("balancer %s is not running for this Destination", n.info.Name)}
 }
 
 // drain drains a router, or returns it to service, for every Destination that uses it.

@@ -127,7 +127,7 @@ func (n *Node) followDestinations() {
 		missing, unused := n.reconcileLocked()
 		n.changeMu.Unlock()
 		if err := errors.Join(n.fetchKeys(missing), n.deleteKeys(unused)); err != nil && n.ctx.Err() == nil {
-			n.cfg.Logger.Log(n.ctx, failures.Level(), "the keys of added Destinations are not up to date, retrying", "err", err)
+			n.cfg.Logger.Log(n.ctx, failures.Level(), "cannot sync the keys of added Destinations; retrying", "err", err)
 		}
 		select {
 		case <-n.ctx.Done():

@@ -23,7 +23,7 @@ import (
 func CheckDestination(name string, keys *i2p.Keys) error {
 	switch {
 	case ledger.ValidName("Destination", name) != nil || strings.HasSuffix(name, ".b32.i2p"):
-		return fmt.Errorf("name %.80q: want 1 to 64 characters of a-z 0-9 . - _, and no b32 address: %w", name, ErrInvalid)
+		return fmt.Errorf("name %.80q: want 1 to 64 characters of a-z 0-9 . - _, and not a b32 address: %w", name, ErrInvalid)
 	case name == FirstDestination:
 		return fmt.Errorf("name %q is reserved for the cluster's first Destination: %w", name, ErrInvalid)
 	}

@@ -71,7 +71,7 @@ func (o *owners) electLocked(last ownership, now time.Time) (*backendConn, time.
 		if !o.appointed.IsZero() {
 			current.probationUntil = now.Add(probationDuration)
 		}
-		o.dest.log.Warn("the owner cannot serve, and is replaced", "backend", current.name,
+		o.dest.log.Warn("replacing owner that cannot serve", "backend", current.name,
 			"reason", cmp.Or(current.health.GetRoutersError(), current.health.GetServiceError()))
 		return next, aliveInterval
 	}

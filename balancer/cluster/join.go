@@ -70,7 +70,7 @@ func Init(c InitConfig) error {
 		return err
 	}
 	if err := c.makeCA(id); err != nil {
-		return fmt.Errorf("make the cluster's certificates: %w", err)
+		return fmt.Errorf("create the cluster's certificates: %w", err)
 	}
 	if c.Secret != nil {
 		if err := keystore.Create(filepath.Join(c.Dir, keysName), c.Keys, c.Secret); err != nil {
@@ -90,11 +90,11 @@ func (c InitConfig) Check() error {
 
 // errTransient is returned for transient signing keys, which would derive different encryption
 // keys.
-var errTransient = errors.New("the keys are transient ones, which cannot permit backends to sign: give the Destination's own")
+var errTransient = errors.New("transient keys cannot delegate signing to backends: use the Destination's master key")
 
 func (c *InitConfig) check(id pki.Identity) error {
 	if err := id.Validate(); err != nil {
-		return fmt.Errorf("name of the balancer: %w: %w", err, ErrInvalid)
+		return fmt.Errorf("balancer name: %w: %w", err, ErrInvalid)
 	}
 	if err := checkAddress(c.Address); err != nil {
 		return err
@@ -109,7 +109,7 @@ func (c *InitConfig) check(id pki.Identity) error {
 func checkKeys(keys *i2p.Keys) error {
 	switch {
 	case keys == nil:
-		return fmt.Errorf("no keys of a Destination: %w", ErrInvalid)
+		return fmt.Errorf("no Destination keys: %w", ErrInvalid)
 	case keys.Offline != nil:
 		return fmt.Errorf("%w: %w", errTransient, ErrInvalid)
 	case keys.SigType() != i2p.SigEd25519:
@@ -175,7 +175,7 @@ func Join(ctx context.Context, c JoinConfig) error {
 	}
 	creds, err := pki.NewCredentials(key, reply.GetCertificates(), caOf(reply.GetCertificates()))
 	if err != nil {
-		return fmt.Errorf("join: the balancer's answer: %w", err)
+		return fmt.Errorf("join: invalid reply from balancer: %w", err)
 	}
 	if creds.CAPin() != c.Token.CA {
 		return fmt.Errorf("join: the certificate is not from the CA that the token names: %w", ErrInvalid)
@@ -188,17 +188,17 @@ func (c *JoinConfig) check() error {
 		c.Dial = dialTCP
 	}
 	if c.Token == nil {
-		return fmt.Errorf("no token: make one with \"onelease cluster invite\": %w", ErrInvalid)
+		return fmt.Errorf("no token: create one with \"onelease cluster invite\": %w", ErrInvalid)
 	}
 	switch balancer := c.Token.Node.Role == pki.Balancer; {
 	case balancer && c.Address == "":
-		return fmt.Errorf("no address: say host:port at which the other balancers and the frontends reach this one: %w", ErrInvalid)
+		return fmt.Errorf("no address: specify the host:port at which the other balancers and the frontends reach this one: %w", ErrInvalid)
 	case balancer:
 		if err := checkAddress(c.Address); err != nil {
 			return err
 		}
 	case c.Address != "":
-		return fmt.Errorf("an address for a %s: only balancers are connected to: %w", c.Token.Node.Role, ErrInvalid)
+		return fmt.Errorf("an address was given for a %s, but only balancers accept connections: %w", c.Token.Node.Role, ErrInvalid)
 	}
 	return newDir(c.Dir)
 }
@@ -272,14 +272,14 @@ func isFinal(err error) bool {
 func (c *JoinConfig) write(creds *pki.Credentials, reply *clusterpb.JoinReply) error {
 	dest, _, err := i2p.ParseDestination(reply.GetDestination())
 	if err != nil {
-		return fmt.Errorf("join: the balancer's answer: %w", err)
+		return fmt.Errorf("join: invalid reply from balancer: %w", err)
 	}
 	if err := creds.Save(c.Dir); err != nil {
 		return err
 	}
 	if len(reply.GetAuthority()) > 0 {
 		if err := pki.SaveAuthority(c.Dir, reply.GetAuthority()); err != nil {
-			return fmt.Errorf("join: the balancer's answer: %w", err)
+			return fmt.Errorf("join: invalid reply from balancer: %w", err)
 		}
 	}
 	if sealed := reply.GetSealedKeys(); len(sealed) > 0 {
@@ -307,13 +307,13 @@ func newDir(dir string) error {
 		return fmt.Errorf("no directory (Dir): %w", ErrInvalid)
 	}
 	if info, err := nodedir.Read(dir); err == nil {
-		return fmt.Errorf("%s is that of %s %q: give another one: %w", dir, info.Role, info.Name, ErrExists)
+		return fmt.Errorf("%s belongs to %s %q: use another directory: %w", dir, info.Role, info.Name, ErrExists)
 	}
 	if left, err := os.ReadDir(dir); err == nil && len(left) > 0 {
-		return fmt.Errorf("%s is not empty: give another one, or remove what an interrupted try has left: %w", dir, ErrExists)
+		return fmt.Errorf("%s is not empty: use another directory, or remove what an interrupted attempt has left: %w", dir, ErrExists)
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("make a directory for the node: %w", err)
+		return fmt.Errorf("create the node's directory: %w", err)
 	}
 	probe, err := os.CreateTemp(dir, ".probe-*")
 	if err != nil {
@@ -332,7 +332,7 @@ func checkAddress(addr string) error {
 		return fmt.Errorf("%w: %w", err, ErrInvalid)
 	}
 	if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {
-		return fmt.Errorf("address %q: others cannot connect to it; name this machine: %w", addr, ErrInvalid)
+		return fmt.Errorf("address %q: other nodes cannot connect to it; name this machine: %w", addr, ErrInvalid)
 	}
 	return nil
 }

@@ -58,7 +58,7 @@ func StartLocal(ctx context.Context, cfg LocalConfig) (*Local, error) {
 		return nil, fmt.Errorf("%d balancers: want 1 to 9: %w", cfg.Balancers, ErrInvalid)
 	}
 	if _, err := os.Stat(filepath.Join(cfg.Dir, ledger.SoloFile)); err == nil {
-		return nil, fmt.Errorf("%s is the directory of a balancer that is alone (%s): use another one: %w", cfg.Dir, ledger.SoloFile, ErrExists)
+		return nil, fmt.Errorf("%s is the directory of a standalone balancer (%s): use another one: %w", cfg.Dir, ledger.SoloFile, ErrExists)
 	}
 	l := &Local{cfg: cfg, listeners: map[string]*memconn.Listener{}}
 	// Existing balancers start first: there is no leader before a majority runs.
