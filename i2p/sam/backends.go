@@ -29,8 +29,8 @@ func (r *sessionTable) all() []*session {
 	return append(append([]*session(nil), r.plain...), r.backends...)
 }
 
-// A backend is the state of a session whose backend has a name. Packets of its streams come to
-// it by their stream IDs, and new streams and datagrams go to a backend by their sender: see
+// A backend is the state of a session whose backend has a name. Packets of existing streams are
+// routed to it by stream ID; new streams and datagrams are assigned to a backend by sender. See
 // package affinity.
 type backend struct {
 	name      string
@@ -38,11 +38,11 @@ type backend struct {
 	standby   bool
 	weight    atomic.Int32
 	unhealthy atomic.Bool
-	// dedicated is set at a PeerHost for a session with a LISTEN_PORT. Its port is not shared with those that
-	// listen to all, as the owner always does.
+	// dedicated is set for a session with a LISTEN_PORT on a PeerHost. Its port is not shared with
+	// sessions that listen on all ports, as the owner always does.
 	dedicated bool
-	// lastRead is when the backend last sent something, as time since the Server started. It is
-	// quiet if that was long ago.
+	// lastRead is when the backend last sent something, relative to the Server's start. quiet is
+	// set once that is more than silenceTimeout ago.
 	lastRead atomic.Int64
 	quiet    atomic.Bool
 	syns     atomic.Uint64
@@ -55,13 +55,13 @@ type BackendInfo struct {
 	// them only while no other accepts any.
 	Weight  int
 	Standby bool
-	// Quiet means that the backend was silent for 2 s or more. It gets nothing new then, unless all
-	// are quiet.
+	// Quiet means that the backend has been silent for 2 s or more. It then gets no new streams,
+	// unless all backends are quiet.
 	Quiet bool
 	// Unhealthy means that the backend reports a failed service.
 	Unhealthy bool
-	// Outranked means that a standby, quiet or unhealthy backend gets nothing new, because a better one
-	// takes it.
+	// Outranked means that a standby, quiet or unhealthy backend gets no new streams, because a
+	// backend with a higher priority takes them.
 	Outranked bool
 	// Begun counts the SYNs that were assigned to this backend.
 	Begun uint64
@@ -88,8 +88,8 @@ func (ss *session) backendInfo(all []*session) *BackendInfo {
 }
 
 // SetIDKey sets the key that encodes backends' tags in stream IDs; all frontends of a Destination
-// need the same. Without a key, or with an empty one, sessions have no names, whatever they ask
-// for. Only the first key takes effect.
+// need the same key. Without a key, or with an empty one, sessions are unnamed even if they request
+// a name. Only the first key takes effect.
 func (s *Server) SetIDKey(key []byte) error {
 	if len(key) == 0 {
 		return nil
@@ -137,7 +137,7 @@ func (c *conn) newBackend(cmd *Command) (*backend, error) {
 	return n, nil
 }
 
-// checkName prevents that a backend takes the name in another's certificate.
+// checkName ensures that a backend uses the name in its own certificate.
 func (c *conn) checkName(name string) error {
 	if c.s.cfg.BackendName == nil {
 		return nil
@@ -185,9 +185,8 @@ func (s *Server) appendBackendReply(b []byte, ss *session) []byte {
 	return AppendOption(b, "ID_KEY", hexKey(s.ids.Load().Key()))
 }
 
-// deliverToBackend hands a packet to its named backend, and returns the number of sessions that
-// got it. A packet that nobody gets is counted as lost, unless a session without a name has
-// taken it.
+// deliverToBackend hands a packet to its named backend, and returns the number of sessions that got
+// it. A packet without a recipient is counted as lost, unless an unnamed session has taken it.
 func (s *Server) deliverToBackend(live *sessionTable, p Packet, taken bool) int {
 	c := affinity.Of(p.Protocol, p.FromPort, p.ToPort, p.Data)
 	var to *session
@@ -256,16 +255,16 @@ func (s *Server) chooseForSYN(live *sessionTable, p *Packet, c *affinity.Affinit
 }
 
 const (
-	// synsMost is how many SYNs are remembered, or twice as many.
-	synsMost = 4096
-	// synTime is how long they are remembered, or twice as long: a peer repeats a SYN for
-	// about a minute.
-	synTime = time.Minute
+	// At least synCacheSize SYNs are remembered, and at most twice as many.
+	synCacheSize = 4096
+	// SYNs are remembered for at least synLifetime, and at most twice as long. A peer retransmits a
+	// SYN for about a minute.
+	synLifetime = time.Minute
 )
 
 // synOwners remembers which backends got the latest SYNs, by the peer's stream ID, so that a
-// repeated one goes to the same backend though others have come or gone. All frontends know it:
-// the backend tells those by which the SYN did not come.
+// retransmitted SYN goes to the same backend even if the set of backends has changed. All frontends
+// have this information, because the backend notifies those that the SYN did not arrive through.
 type synOwners struct {
 	mu     sync.Mutex
 	recent lru.Cache[uint32, synOwner]
@@ -289,13 +288,13 @@ func (m *synOwners) get(id uint32) (synOwner, bool) {
 	return m.recent.Get(id)
 }
 
-// choose returns the backend for a new stream or a datagram, among those of the best priority;
-// nil if none takes any.
+// choose returns the backend for a new stream or a datagram, among those with the best priority. It
+// returns nil if no backend accepts any.
 func (r *sessionTable) choose(p *Packet, c *affinity.Affinity) *session {
 	var best *session
 	var highest float64
 	var key uint64
-	if p.Sender != (i2p.Hash{}) { // also of a raw datagram
+	if p.Sender != (i2p.Hash{}) { // set even for raw datagrams
 		key = affinity.SenderKey(p.Sender)
 	} else if len(r.backends) > 1 {
 		key = c.Key()
@@ -313,8 +312,8 @@ func (r *sessionTable) choose(p *Packet, c *affinity.Affinity) *session {
 	return best
 }
 
-// priority is lower for backends that are chosen before others. Quiet and unhealthy ones are better
-// than none: they may answer.
+// priority returns a lower value for backends that are preferred. Quiet and unhealthy backends are
+// a last resort, since they may still answer.
 func (n *backend) priority() (priority int) {
 	quiet := n.quiet.Load()
 	for _, worse := range [...]bool{quiet, !n.dedicated, n.unhealthy.Load(), n.standby && !quiet} {
@@ -325,17 +324,18 @@ func (n *backend) priority() (priority int) {
 	return priority
 }
 
-// silenceLimit is how long a named backend may send nothing, not even PING, before new streams
-// go to others.
-const silenceLimit = 2 * time.Second
+// silenceTimeout is how long a named backend may send nothing, not even PING, before new streams go
+// to others.
+const silenceTimeout = 2 * time.Second
 
-// peerSilenceLimit is when a session with SEND_PEERS is closed, so that its PeerHost resets its streams.
-const peerSilenceLimit = 15 * time.Second
+// peerSilenceTimeout is how long a session with SEND_PEERS may be silent before it is closed, so
+// that its PeerHost resets its streams.
+const peerSilenceTimeout = 15 * time.Second
 
-// watchSilence notices a silent backend: a stopped process or a lost machine closes no
-// connection.
+// watchSilence detects a silent backend, since a stopped process or a lost machine does not close
+// its connection.
 func (ss *session) watchSilence(ctx context.Context) {
-	timer := time.NewTimer(silenceLimit)
+	timer := time.NewTimer(silenceTimeout)
 	defer timer.Stop()
 	for {
 		select {
@@ -343,19 +343,19 @@ func (ss *session) watchSilence(ctx context.Context) {
 			return
 		case <-timer.C:
 		}
-		left := silenceLimit - time.Since(ss.conn.s.started) + time.Duration(ss.backend.lastRead.Load())
+		left := silenceTimeout - time.Since(ss.conn.s.started) + time.Duration(ss.backend.lastRead.Load())
 		if left <= 0 && !ss.backend.quiet.Swap(true) {
 			ss.conn.s.log.Warn("backend is silent, new streams go to others", "backend", ss.backend.name)
 		}
-		if ss.wantsPeers && silenceLimit-left >= peerSilenceLimit {
+		if ss.wantsPeers && silenceTimeout-left >= peerSilenceTimeout {
 			ss.conn.end("the backend was silent for too long: send PING every second")
 			return
 		}
-		timer.Reset(max(left, silenceLimit/8))
+		timer.Reset(max(left, silenceTimeout/8))
 	}
 }
 
-// An activityReader notes the time at which a named backend sent something. The connection's
+// An activityReader records when a named backend last sent something. Only the connection's
 // goroutine uses it.
 type activityReader struct{ c *conn }
 
@@ -371,8 +371,6 @@ func (r activityReader) Read(b []byte) (int, error) {
 }
 
 var _ io.Reader = activityReader{}
-
-// The commands of named backends.
 
 func hexKey(key []byte) string { return hex.EncodeToString(key) }
 
@@ -399,8 +397,8 @@ func (c *conn) onSessionWeight() error {
 	return nil
 }
 
-// onSessionHeard tells the other backends that this frontend has heard a peer. Malformed
-// commands, and those without a named session, are ignored.
+// onSessionHeard notifies the other backends that a peer's traffic has arrived through this
+// frontend. Malformed commands, and those without a named session, are ignored.
 func (c *conn) onSessionHeard() error {
 	remote, err := i2p.ParseBase32(c.Command.Value("DESTINATION"))
 	if err != nil || c.session == nil || c.session.backend == nil {
@@ -414,7 +412,8 @@ func (c *conn) onSessionHeard() error {
 	return nil
 }
 
-// onSessionBegan notes that the backend has the stream of a SYN that came by another frontend.
+// onSessionBegan records that the backend has the stream of a SYN that arrived through another
+// frontend.
 func (c *conn) onSessionBegan() error {
 	remote, err := i2p.ParseBase32(c.Command.Value("DESTINATION"))
 	id, numberErr := c.Command.Number("ID", 0, math.MaxUint32)
@@ -434,7 +433,7 @@ func appendBegan(b []byte, remote i2p.Hash, id uint32) []byte {
 	return append(AppendOption(b, "DESTINATION", remote.Base32()), '\n')
 }
 
-// appendShare ends a SESSION WEIGHT line.
+// appendShare appends the options and the newline of a SESSION WEIGHT line.
 func appendShare(b []byte, weight int, healthy bool) []byte {
 	if b = AppendNumber(b, "VALUE", weight); !healthy {
 		b = AppendOption(b, "HEALTHY", "false")

@@ -129,16 +129,16 @@ type PacketClient struct {
 	idKey     []byte
 	weight    atomic.Int32
 	unhealthy atomic.Bool
-	ctx       context.Context // ends with the reason in Err
+	ctx       context.Context // canceled with the error that Err returns
 	cancel    context.CancelCauseFunc
-	read      chan struct{} // closed when readLoop has ended
-	closed    chan struct{} // closed when all is over
+	read      chan struct{} // closed when readLoop has returned
+	closed    chan struct{} // closed when teardown has finished
 
 	start    time.Time
 	lastRead atomic.Int64 // time since start of the last read
 
 	mu      sync.Mutex
-	lookups map[lookupKey][]chan lookupResult // lookups under way
+	lookups map[lookupKey][]chan lookupResult // lookups in progress
 }
 
 // Dial connects and attaches a session; ctx limits only that. An error wraps the server's
@@ -184,15 +184,16 @@ func (c *PacketClient) Send(p Packet) error {
 	return c.w.Append(func(b []byte) []byte { return appendRawSend(b, name, p) })
 }
 
-// Frontend returns the server's name for itself, and IDKey the key of stream IDs with which it
-// identifies backends. Both are empty without ClientConfig.Backend, or if the server gives each
-// backend all packets.
+// Frontend returns the server's name. It is empty without ClientConfig.Backend, or if the server
+// delivers all packets to every backend.
 func (c *PacketClient) Frontend() string { return c.frontend }
 
-// IDKey is described at Frontend.
+// IDKey returns the stream ID key with which the server identifies backends. It is empty in the
+// same cases as Frontend.
 func (c *PacketClient) IDKey() []byte { return c.idKey }
 
-// SetWeight changes ClientConfig.Weight. Weight changes once the server has confirmed it.
+// SetWeight changes ClientConfig.Weight. The Weight method returns the new value once the server
+// has confirmed it.
 func (c *PacketClient) SetWeight(weight int) error { return c.SetShare(weight, true) }
 
 // SetShare is like SetWeight, with the health of the backend's services. An unhealthy backend gets
@@ -234,16 +235,16 @@ func (c *PacketClient) Close() error {
 	return nil
 }
 
-// handshake sends HELLO and creates the session, in the time of ctx.
+// handshake sends HELLO and creates the session. It is aborted when ctx is done.
 func (c *PacketClient) handshake(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, func() { c.nc.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
 	hello := AppendOption(AppendCommand(nil, KindHello), "MIN", "3.0")
 	hello = append(AppendOption(hello, "MAX", "3.3"), '\n')
-	cmd, err := c.ask(hello, KindHelloReply)
+	cmd, err := c.roundTrip(hello, KindHelloReply)
 	c.cfg.PingTimeout = rtt.Silence(c.cfg.PingTimeout, time.Since(c.start))
 	if err == nil {
-		cmd, err = c.ask(c.appendCreate(nil), KindSessionStatus)
+		cmd, err = c.roundTrip(c.appendCreate(nil), KindSessionStatus)
 	}
 	if err == nil {
 		c.dest, err = publicPart(cmd.Value("DESTINATION"))
@@ -308,8 +309,8 @@ func (c *PacketClient) readBackendReply(cmd *Command) error {
 	return nil
 }
 
-// ask writes a command and reads the reply, which must be OK.
-func (c *PacketClient) ask(line []byte, want Kind) (*Command, error) {
+// roundTrip writes a command and reads the reply, which must be OK.
+func (c *PacketClient) roundTrip(line []byte, want Kind) (*Command, error) {
 	if _, err := c.nc.Write(line); err != nil {
 		return nil, err
 	}
@@ -346,7 +347,7 @@ func publicPart(keys string) (i2p.Destination, error) {
 	return d, err
 }
 
-// readLoop handles what the server sends, until the connection ends.
+// readLoop handles the server's commands until the connection closes.
 func (c *PacketClient) readLoop() {
 	defer close(c.read)
 	var cmd Command
@@ -365,8 +366,8 @@ func (c *PacketClient) readLoop() {
 	}
 }
 
-// handle runs one command of the server. An error ends the session. Unknown commands are
-// ignored, since a later version may send some.
+// handle runs one command from the server. An error closes the session. Unknown commands are
+// ignored, since a later version may send them.
 func (c *PacketClient) handle(cmd *Command) error {
 	switch cmd.Kind {
 	case KindRawReceived:
@@ -386,7 +387,7 @@ func (c *PacketClient) handle(cmd *Command) error {
 	case KindSessionPeer:
 		return c.onPeer(cmd)
 	case KindSessionDrain:
-		if c.cfg.OnDrain != nil { // a server may send it unasked
+		if c.cfg.OnDrain != nil { // a server may send it unsolicited
 			return c.onSessionDrain(cmd)
 		}
 	case KindSessionLeaseSet:
@@ -434,7 +435,7 @@ func (c *PacketClient) onRawStatus(cmd *Command) error {
 	return nil
 }
 
-// onSessionDrain passes the state on. A command without ACTIVE is an error.
+// onSessionDrain calls OnDrain. A command without ACTIVE is an error.
 func (c *PacketClient) onSessionDrain(cmd *Command) error {
 	if !cmd.Has("ACTIVE") {
 		return fmt.Errorf("%v without ACTIVE: %w", cmd.Kind, ErrSyntax)
@@ -446,7 +447,7 @@ func (c *PacketClient) onSessionDrain(cmd *Command) error {
 	return err
 }
 
-// onSessionLeaseSet passes the date on.
+// onSessionLeaseSet calls OnLeaseSet.
 func (c *PacketClient) onSessionLeaseSet(cmd *Command) error {
 	if !cmd.Has("PUBLISHED") {
 		return fmt.Errorf("%v without PUBLISHED: %w", cmd.Kind, ErrSyntax)
@@ -471,7 +472,7 @@ func (c *PacketClient) onWeight(cmd *Command) error {
 	return err
 }
 
-// onHeard passes on that another backend has heard a peer.
+// onHeard calls OnHeard when another backend has received from a peer.
 func (c *PacketClient) onHeard(cmd *Command) error {
 	remote, err := i2p.ParseBase32(cmd.Value("DESTINATION"))
 	if err != nil {
@@ -529,7 +530,7 @@ func (c *PacketClient) lookUp(ctx context.Context, q lookupKey) lookupResult {
 	}
 }
 
-// startLookup asks the server, unless another caller's lookup for the same name is under way.
+// startLookup queries the server, unless another caller's lookup for the same name is in progress.
 func (c *PacketClient) startLookup(q lookupKey, wait chan lookupResult) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -569,7 +570,7 @@ func (c *PacketClient) onNamingReply(cmd *Command) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !q.options && len(c.lookups[q]) == 0 { // a server that knows no options
+	if !q.options && len(c.lookups[q]) == 0 { // the server does not support options
 		q.options = true
 	}
 	for _, wait := range c.lookups[q] {
@@ -589,7 +590,7 @@ func foundOptions(cmd *Command) i2p.Mapping {
 	return options
 }
 
-// A clientReader notes the time of the last read.
+// A clientReader records the time of the last read.
 type clientReader struct{ c *PacketClient }
 
 func (h clientReader) Read(b []byte) (int, error) {
@@ -600,8 +601,8 @@ func (h clientReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// keepAlive pings the server, ends the session if it is silent for too long, and cleans up when
-// the session ends for any reason.
+// keepAlive pings the server, closes the session if the server is silent for too long, and cleans
+// up when the session closes for any reason.
 func (c *PacketClient) keepAlive() {
 	defer close(c.closed)
 	defer c.teardown()
@@ -623,18 +624,19 @@ func (c *PacketClient) keepAlive() {
 	}
 }
 
-// teardown closes the connection. After Close it first sends the queued packets and a QUIT: the
-// server closes its end when it has passed all of them on. A frontend that is closed next might
-// otherwise lose its router before the last packets, such as RESETs, are sent.
+// teardown closes the connection. After Close it first sends the queued packets and a QUIT, and
+// waits for the server to close its end, which it does once it has forwarded them all. Otherwise a
+// frontend that is closed next might lose its router before the last packets, such as RESETs, are
+// sent.
 func (c *PacketClient) teardown() {
 	if c.Err() == ErrClosed {
-		by := time.Now().Add(flushTime)
-		c.nc.SetWriteDeadline(by)
+		deadline := time.Now().Add(flushTime)
+		c.nc.SetWriteDeadline(deadline)
 		c.w.Append(func(b []byte) []byte { return append(AppendCommand(b, KindQuit), '\n') })
 		c.w.Close()
 		select {
 		case <-c.read:
-		case <-time.After(time.Until(by)):
+		case <-time.After(time.Until(deadline)):
 		}
 	}
 	c.nc.Close()

@@ -4,7 +4,7 @@ import (
 	"strings"
 )
 
-// A Kind is a command or a reply of the table.
+// A Kind identifies a command or a reply in the command table.
 type Kind uint8
 
 // The lines that this package knows. KindUnknown is any other.
@@ -122,7 +122,7 @@ type Row struct {
 	// Verb and Action are its first words; Action is empty if there is none.
 	Verb, Action string
 	Form         Form
-	// From is the side that sends it, and By the servers of ours that handle it.
+	// From is the side that sends the line, and By the Onelease servers that handle it.
 	From Side
 	By   Service
 	// Since is the version of SAM that introduced it, or one of the constants below.
@@ -140,11 +140,11 @@ type Option struct {
 	// Value lists the values as "a|b", or names the kind of value.
 	Value   string
 	Meaning string
-	// For names the styles of session that have it; empty is all.
+	// For names the session styles that support the option; empty means all.
 	For string
-	// Since is empty if it is as old as its line.
+	// Since is empty if the option was introduced together with its line.
 	Since string
-	// By is 0 if all servers that handle the line have it.
+	// By is 0 if all servers that handle the line support the option.
 	By       Service
 	Required bool
 }
@@ -196,14 +196,14 @@ const (
 	// SinceAPI is an addition of 2025 to the specification, which gave it no
 	// version of its own (router API 0.9.66).
 	SinceAPI = "2025"
-	// SincePractice is sent by routers and is not in the specification.
+	// SincePractice marks a line that routers send but that is not in the specification.
 	SincePractice = "practice"
 	// SinceUs is an extension of Onelease.
 	SinceUs = "extension"
 )
 
-// commands is the protocol as data. Parser, printer, servers, client and the tables of the
-// documentation all use it; a new command is a new row.
+// commands describes the protocol as data. The parser, printer, servers, client and the tables in
+// the documentation all use it; a new command is a new row.
 var commands = assemble(connectionRows, sessionRows, streamRows, datagramRows, utilityRows, extensionRows)
 
 func assemble(groups ...map[Kind]Row) (all [kindCount]Row) {
@@ -221,7 +221,7 @@ var (
 	userOption    = Option{Key: "USER", Value: "name", Required: true, Meaning: "the user"}
 )
 
-// connectionRows are the lines that begin, keep and end a connection.
+// connectionRows are the lines that open, maintain and close a connection.
 var connectionRows = map[Kind]Row{
 	KindHello: {
 		Verb: "HELLO", Action: "VERSION", From: FromClient, By: ByBoth, Since: "3.0", Reply: KindHelloReply,
@@ -297,7 +297,7 @@ const (
 
 var idOption = Option{Key: "ID", Value: "name", Required: true, By: ByBoth, Meaning: "the session's unique name, without spaces"}
 
-// portOptions are those of a session and of its subsessions.
+// portOptions are the options common to sessions and subsessions.
 var portOptions = []Option{
 	{Key: "PORT", Value: portNumber, For: messages, By: ByBoth, Meaning: "UDP port to forward messages to, required for a subsession; by default they arrive on this connection"},
 	{Key: "HOST", Value: "address", For: messages, By: ByBoth, Meaning: "host of `PORT`; default is the client's"},
@@ -309,7 +309,7 @@ var portOptions = []Option{
 	{Key: "sam.udp.port", Value: portNumber, For: messages, By: ByBridge, Meaning: "as `sam.udp.host`"},
 }
 
-// listenOptions choose the packets of a session.
+// listenOptions select the packets that a session receives.
 var listenOptions = []Option{
 	{Key: "LISTEN_PORT", Value: portNumber, Since: "3.3", For: notPrimary, By: ByBoth, Meaning: "I2CP port that the session receives, 0 for all; default is `FROM_PORT`. `STREAM`: that or 0"},
 	{Key: "LISTEN_PROTOCOL", Value: protoNumber, Since: "3.3", For: "RAW", By: ByBoth, Meaning: "I2CP protocol that the session receives, 0 for all, never 6 on a bridge; default is `PROTOCOL`"},
@@ -413,7 +413,7 @@ var streamRows = map[Kind]Row{
 
 var sizeOption = Option{Key: "SIZE", Value: "1-65536", Required: true, By: ByBoth, Meaning: "bytes after the line"}
 
-// sendOptions are those of a message, in these lines and over UDP.
+// sendOptions are the options of an outgoing message, both in these lines and over UDP.
 var sendOptions = []Option{
 	{Key: "FROM_PORT", Value: portNumber, Since: "3.2", By: ByBoth, Meaning: "default is the session's"},
 	{Key: "TO_PORT", Value: portNumber, Since: "3.2", By: ByBoth, Meaning: "default is the session's"},
@@ -576,9 +576,8 @@ var extensionRows = map[Kind]Row{
 	},
 }
 
-// AppendHelp appends the commands that a server handles, a line for each. If topic is a verb
-// only its commands are there, with their options and what they mean. The last line is HELP
-// STATUS RESULT=OK.
+// AppendHelp appends the commands that a server handles, one per line. If topic is a verb, only its
+// commands are listed, with descriptions of their options. The last line is HELP STATUS RESULT=OK.
 func AppendHelp(b []byte, by Service, topic string) []byte {
 	topic = strings.ToUpper(topic)
 	known := false

@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// A Control is the part of a client's control connection that all SAM servers share: it reads
-// one line after another, and requires HELLO first. The server runs the commands and decides
-// how long a client may be silent: see ControlHandler. A Control is for one goroutine, except
-// the deadlines of Conn.
+// A Control is the part of a client's control connection that all SAM servers share: it reads lines
+// sequentially, and requires HELLO first. The server runs the commands and decides how long a
+// client may be silent; see ControlHandler. A Control is not safe for concurrent use, except for
+// setting the deadlines of Conn.
 type Control struct {
 	Conn   net.Conn
 	Reader *Reader
@@ -22,7 +22,7 @@ type Control struct {
 	Minor   int
 }
 
-// A ControlHandler is a server's part in a control connection. An error of any of its methods
+// A ControlHandler is a server's part in a control connection. An error from any of its methods
 // closes the connection.
 type ControlHandler interface {
 	// Next is called before each line is read. It may set the deadline for that.
@@ -85,7 +85,7 @@ func (c *Control) HelpTopic() string {
 }
 
 // LastReply returns the kind of reply that explains to a client why its connection is closing. It
-// returns false if the client closed it, since nobody would read the reply.
+// returns false if the client closed the connection and would not read the reply.
 func (c *Control) LastReply(reason error) (Kind, bool) {
 	var broken net.Error
 	switch {
@@ -99,8 +99,8 @@ func (c *Control) LastReply(reason error) (Kind, bool) {
 }
 
 const (
-	// lingerTime is how long Linger waits for a client.
-	lingerTime = time.Second
+	// lingerTimeout is how long Linger waits for a client.
+	lingerTimeout = time.Second
 	// lingerBytes is how much Linger reads at most.
 	lingerBytes = 16 << 20
 )
@@ -112,6 +112,6 @@ func (c *Control) Linger() {
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		half.CloseWrite()
 	}
-	c.Conn.SetReadDeadline(time.Now().Add(lingerTime))
+	c.Conn.SetReadDeadline(time.Now().Add(lingerTimeout))
 	io.CopyN(io.Discard, c.Conn, lingerBytes)
 }

@@ -17,9 +17,9 @@
 //	})
 //	err = client.Send(sam.Packet{Peer: peer, Protocol: 6, Data: data})
 //
-// A bridge for any program, with STREAM and DATAGRAM sessions, is another server on the same
-// parser, printer and table: Control, Reader, Command, Kind, the Append functions and Refusef are
-// for it too.
+// A bridge for arbitrary programs, with STREAM and DATAGRAM sessions, is a separate server built on
+// the same parser, printer and table. Control, Reader, Command, Kind, the Append functions and
+// Refusef are exported for it.
 //
 // The package is neither a streaming stack nor a router: it moves packets. Its Server supports only
 // RAW sessions.
@@ -28,7 +28,7 @@
 //
 //   - A session attaches to the Destination that is already hosted, so DESTINATION=TRANSIENT,
 //     its public base64, its b32 address and its private keys all mean that one; a key of
-//     another Destination is INVALID_KEY. Many sessions can attach together, and each gets every
+//     another Destination is INVALID_KEY. Many sessions can attach together, and each receives every
 //     packet that its LISTEN_PROTOCOL and LISTEN_PORT match, where SAM gives a packet to one.
 //   - PROTOCOL and LISTEN_PROTOCOL may be 6, 17, 19 and 20, and 0 listens to all protocols,
 //     streaming included.
@@ -39,10 +39,10 @@
 //     through which nothing new should go.
 //   - With SEND_LEASESETS=true, SESSION LEASESET PUBLISHED=n reports the date of the router's
 //     LeaseSet: a peer accepts no older one than it has.
-//   - With BACKEND=name, a session is one of several that share the packets, each packet to one:
-//     SESSION WEIGHT, HEARD and BEGAN, and the FRONTEND and ID_KEY of SESSION STATUS, are for
-//     these. See docs/sam-extension.md.
+//   - With BACKEND=name, several sessions share the packets, and each packet goes to one.
+//     SESSION WEIGHT, HEARD and BEGAN, and the FRONTEND and ID_KEY of SESSION STATUS, support
+//     this. See docs/sam-extension.md.
 //   - A session closes with SESSION STATUS RESULT=I2P_ERROR when its router goes down.
 //   - DEST GENERATE generates Ed25519 keys by default.
-//   - Plain UDP, in and out, stays on the loopback.
+//   - Plain UDP is restricted to the loopback interface in both directions.
 package sam

@@ -121,7 +121,7 @@ func NewServer(cfg ServerConfig) *Server {
 		creates:  pendingCreates{conns: make(map[*conn]struct{})},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.syns.recent = lru.Cache[uint32, synOwner]{Size: synsMost, MaxAge: synTime}
+	s.syns.recent = lru.Cache[uint32, synOwner]{Size: synCacheSize, MaxAge: synLifetime}
 	s.live.Store(new(sessionTable))
 	return s
 }

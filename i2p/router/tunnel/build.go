@@ -105,7 +105,7 @@ func planTunnel(self i2p.Hash, hops []Hop, inbound bool, end i2p.Hash, number ui
 		receive = q.next
 	}
 	if inbound {
-		if err := p.records.pretend(p.places[last+1], self); err != nil {
+		if err := p.records.fake(p.places[last+1], self); err != nil {
 			return nil, err
 		}
 		p.own = bytes.Clone(p.records.at(p.places[last+1]))
@@ -364,7 +364,7 @@ func (p *path) passes(router i2p.Hash) bool {
 
 // open creates the tunnel that the hops of a plan have accepted.
 func (t *Tunnels) open(p *Pool, plan *plan, requestedAt time.Time) (*path, error) {
-	path := &path{pool: p, hops: plan.hops, requestedAt: requestedAt, ends: requestedAt.Add(life)}
+	path := &path{pool: p, hops: plan.hops, requestedAt: requestedAt, ends: requestedAt.Add(tunnelLifetime)}
 	layers := undoLayers(plan.keys)
 	if !plan.inbound {
 		path.out = newOutbound(t, path, plan.first, layers)

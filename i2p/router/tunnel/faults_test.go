@@ -154,7 +154,7 @@ func TestBadHops(t *testing.T) {
 		p := tunnels.NewPool(PoolConfig{Inbound: 10, Outbound: 10}) // enough builds to meet all of them
 		// With random hops about one build in five succeeds, and the last listed tunnel gets one try
 		// every 15 s. By chance that can take longer than the first tunnels live.
-		waitFull(t, p, 6*life)
+		waitFull(t, p, 6*tunnelLifetime)
 		results := net.order[0].built()
 		if results["refused"] == 0 || len(results) < 3 {
 			t.Errorf("results %v: want refused and garbled builds too", results)

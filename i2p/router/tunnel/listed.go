@@ -10,8 +10,8 @@ import (
 	"github.com/onelease/onelease/internal/protocol/mimic"
 )
 
-// The tunnels in a Destination's LeaseSet are maintained on the schedule of package likeness, so
-// that the site looks in the netDB like one on i2pd. Other tunnels are replaced earlier, and
+// The tunnels in a Destination's LeaseSet are maintained on the schedule of package mimic, so that
+// in the netDB the site looks like one hosted on i2pd. Other tunnels are replaced earlier, and
 // immediately when they are lost.
 
 // expiryMargin is how long before its expiry a tunnel is no longer relied on.
@@ -27,8 +27,8 @@ func (p *Pool) List(tunnels int) {
 	}
 }
 
-// SetRhythm changes PoolConfig.Rhythm for the tunnels built from now on. A restarted site needs it to
-// keep its old and new pools in step.
+// SetRhythm changes PoolConfig.Rhythm for tunnels that are built later. A restarted site needs it
+// to keep its old and new pools synchronised.
 func (p *Pool) SetRhythm(rhythm uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -47,11 +47,12 @@ func (p *Pool) listLocked(tunnels int) {
 	}
 }
 
-// hurryLocked reports whether none of the pool's listed tunnels will last. Replacements are then
-// built immediately, not on i2pd's schedule. That does not apply if the pool has only one slot:
-// other routers supply the remaining leases, and the haste would show in the netDB.
-func (p *Pool) hurryLocked(now time.Time) bool {
-	if p.listed.quantity == 1 && p.listed.begun && !p.alone {
+// urgentLocked reports whether all of the pool's listed tunnels are dead or about to expire.
+// Replacements are then built immediately, not on i2pd's schedule. That does not apply if the pool
+// has only one slot: other routers supply the remaining leases, and an early replacement would be
+// visible in the netDB.
+func (p *Pool) urgentLocked(now time.Time) bool {
+	if p.listed.quantity == 1 && p.listed.hadListed && !p.alone {
 		return false
 	}
 	now = now.Add(expiryMargin)
@@ -64,24 +65,24 @@ func (p *Pool) placeLocked(s *side) *side {
 	if s == &p.outbound || p.cfg.Exploratory {
 		return s
 	}
-	living, soon := 0, time.Now().Add(expiryMargin)
+	alive, soon := 0, time.Now().Add(expiryMargin)
 	for _, path := range p.listed.paths {
 		if !path.dead && !path.given && !path.surplus && path.isListed(soon) {
-			living++
+			alive++
 		}
 	}
 	switch {
-	case living == 0:
+	case alive == 0:
 		return &p.listed
-	case living >= p.listed.quantity:
+	case alive >= p.listed.quantity:
 		return &p.inbound
 	}
 	return s
 }
 
-// asked returns the start of the lifetime of a tunnel that is built now. For a listed tunnel that
-// is a time at which i2pd would have requested it.
-func (p *Pool) asked(s *side) time.Time {
+// requestTime returns the start of the lifetime of a tunnel that is built now. For a listed tunnel
+// that is a time at which i2pd would have requested it.
+func (p *Pool) requestTime(s *side) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
@@ -91,15 +92,16 @@ func (p *Pool) asked(s *side) time.Time {
 	return now
 }
 
-// prepareAhead is how long before a tick its builds may connect to their neighbours, so that the requests
-// leave on time. A LeaseSet shows how long its newest tunnel took, and i2pd has its connections already.
+// prepareAhead is how long before a tick its builds may connect to their neighbours, so that the
+// requests are sent on time. A LeaseSet reveals how long its newest tunnel took to build, and i2pd
+// does not need to connect first.
 const prepareAhead = maxConnectedDelay + time.Second
 
-// scheduleLocked starts builds for the listed tunnels that will be missing at the next tick, once for
-// each tick. pending builds are in progress already.
+// scheduleLocked starts builds for the listed tunnels that will be missing at the next tick, once
+// per tick. pending is the number of builds already in progress.
 func (p *Pool) scheduleLocked(now time.Time, pending int, due func(time.Time)) {
 	s, tick := &p.listed, p.rhythm.Replacement(now)
-	if tick.Sub(s.asked).Abs() < time.Second { // monotonic readings of one tick differ slightly
+	if tick.Sub(s.lastTick).Abs() < time.Second { // monotonic readings of one tick differ slightly
 		tick = p.rhythm.Replacement(tick.Add(time.Second))
 	}
 	if start := tick.Add(-prepareAhead); now.Before(start) {
@@ -117,7 +119,7 @@ func (p *Pool) scheduleLocked(now time.Time, pending int, due func(time.Time)) {
 		return
 	}
 	for range min(missing, mimic.AtOnce, 2*s.quantity-len(s.started)) {
-		s.asked, s.started = tick, append(s.started, now)
+		s.lastTick, s.started = tick, append(s.started, now)
 		p.t.running.Go(func() {
 			// The neighbour must not see a fixed delay between our connection and the request.
 			retry.Sleep(p.ctx, time.Until(tick)-prepareAhead+between(0, maxConnectedDelay-minConnectedDelay))
@@ -127,10 +129,10 @@ func (p *Pool) scheduleLocked(now time.Time, pending int, due func(time.Time)) {
 }
 
 // renewLocked requests each listed tunnel's successor once it is due, unless there is a surplus.
-func (p *Pool) renewLocked(now time.Time, living int) {
+func (p *Pool) renewLocked(now time.Time, alive int) {
 	for _, path := range p.listed.paths {
 		if path.surplus && path.fills(now) {
-			living--
+			alive--
 		}
 	}
 	for _, path := range p.listed.paths {
@@ -138,8 +140,8 @@ func (p *Pool) renewLocked(now time.Time, living int) {
 			continue
 		}
 		path.renewed = true
-		if living > p.listed.quantity {
-			living--
+		if alive > p.listed.quantity {
+			alive--
 			path.surplus = true
 			continue
 		}

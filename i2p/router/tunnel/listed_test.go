@@ -40,10 +40,10 @@ func TestListedTunnels(t *testing.T) {
 				if slices.Contains(before, l) {
 					continue
 				}
-				if left := time.Until(l.End); left > life || left < life-minBuildTimeout {
+				if left := time.Until(l.End); left > tunnelLifetime || left < tunnelLifetime-minBuildTimeout {
 					t.Errorf("a new lease ends after %v", left)
 				}
-				if step := l.End.Unix() % 15; time.Since(first) > life && step != renewal && step != replacement {
+				if step := l.End.Unix() % 15; time.Since(first) > tunnelLifetime && step != renewal && step != replacement {
 					t.Errorf("a lease ends at %v, out of step", l.End)
 				}
 				if slices.ContainsFunc(before, func(old i2p.Lease) bool { return old.Gateway == l.Gateway }) {
@@ -53,7 +53,7 @@ func TestListedTunnels(t *testing.T) {
 				}
 			}
 			for _, old := range before {
-				if age := life - time.Until(old.End); !slices.Contains(now, old) && age < 570*time.Second {
+				if age := tunnelLifetime - time.Until(old.End); !slices.Contains(now, old) && age < 570*time.Second {
 					t.Errorf("a tunnel was replaced after %v", age)
 				}
 			}
@@ -200,7 +200,7 @@ func TestSetRhythm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := startPool(t, newNetwork(t, 10, unlimited), PoolConfig{Inbound: 2, Outbound: 2, Rhythm: 1})
 		p.SetRhythm(7*15 + 7) // both phases are 7 s
-		time.Sleep(2*life + time.Minute)
+		time.Sleep(2*tunnelLifetime + time.Minute)
 		waitFull(t, p, time.Minute)
 		for _, lease := range p.Leases() {
 			if phase := lease.End.Unix() % 15; phase != 7 {
@@ -234,7 +234,7 @@ func TestRequestLeavesAtTick(t *testing.T) {
 		for leases := 3; leases < 10; leases++ {
 			p.List(leases)
 			waitFor(t, "new lease", time.Minute, func() bool { return len(p.Leases()) == leases })
-			if age := life - time.Until(p.Leases()[0].End); age < 0 || age > 500*time.Millisecond {
+			if age := tunnelLifetime - time.Until(p.Leases()[0].End); age < 0 || age > 500*time.Millisecond {
 				t.Errorf("a new lease is %v old, want only the time that its request took", age)
 			}
 		}
@@ -246,7 +246,7 @@ func TestSpareInStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := startPool(t, newNetwork(t, 20, unlimited), PoolConfig{Listed: 1, Rhythm: 7*15 + 7})
 		for range 4 {
-			time.Sleep(life / 2)
+			time.Sleep(tunnelLifetime / 2)
 			in, _ := p.Tunnels()
 			for _, tunnel := range in {
 				if phase := tunnel.Lease().End.Unix() % 15; phase != 7 {

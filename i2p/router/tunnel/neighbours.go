@@ -11,7 +11,7 @@ import (
 // four in 220 seconds. Both our tunnels and transit tunnels count.
 const (
 	defaultPerNeighbour = 4
-	neighbourTime       = 225 * time.Second
+	neighbourWindow     = 225 * time.Second
 )
 
 // A peerCounter counts requests to or from each peer within a time window.

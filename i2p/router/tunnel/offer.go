@@ -10,15 +10,15 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A balancer can select a pool's hops. It offers them in advance, and the pool takes an offer whenever
-// it would otherwise choose. Timing, quotas and diversity rules thus stay the pool's, and a pool
-// whose balancer is gone keeps building.
+// A balancer can select a pool's hops. It offers them in advance, and the pool takes an offer
+// whenever it would otherwise choose. The pool thus stays in control of timing, quotas and
+// diversity rules, and keeps building if its balancer is gone.
 
 // ErrNotNeeded means that the pool needed no tunnel while an offer was open.
 var ErrNotNeeded = errors.New("no tunnel was needed")
 
 const (
-	// offerLifetime leaves time for the build within a request's minute.
+	// offerLifetime leaves time for the build within the one-minute timeout of a request.
 	offerLifetime = 30 * time.Second
 	// offerTimeout is how long a directed pool waits for a usable offer before it chooses by itself.
 	offerTimeout = 10 * time.Second
@@ -47,8 +47,8 @@ func (p *Pool) Direct(directed bool, avoid []i2p.Hash) {
 // Offer makes a directed pool build its next tunnel of one direction through the given routers, in
 // the order in which messages pass them. It returns the result of the build, or ErrNotNeeded.
 func (p *Pool) Offer(ctx context.Context, routers []i2p.Hash, inbound bool) error {
-	if least := p.sideOf(inbound).length; len(routers) < least || len(routers) > least+p.cfg.variance(inbound) {
-		return fmt.Errorf("tunnel of %d hops in a pool of length %d: %w", len(routers), least, i2p.ErrInvalid)
+	if minLength := p.sideOf(inbound).length; len(routers) < minLength || len(routers) > minLength+p.cfg.variance(inbound) {
+		return fmt.Errorf("tunnel of %d hops in a pool of length %d: %w", len(routers), minLength, i2p.ErrInvalid)
 	}
 	o := &offer{routers, make(chan error, 1)}
 	select {

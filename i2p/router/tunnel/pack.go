@@ -24,7 +24,7 @@ const (
 
 	followingSize = 1 + 4 + 2 // of the instructions of a following fragment
 	maxFragments  = 64
-	leastFragment = 64 // a first fragment that is smaller waits for the next tunnel message
+	minFragment   = 64 // a smaller first fragment is moved to the next tunnel message
 )
 
 // A target is where the end of a tunnel sends a message.
@@ -50,7 +50,7 @@ type packer struct {
 	// emit receives each finished message, complete except for its tunnel number. The buffer is
 	// reused.
 	emit    func(b []byte) error
-	padding *rand.ChaCha8 // one per tunnel, so that nothing links two of them
+	padding *rand.ChaCha8 // one per tunnel, so that padding cannot link two tunnels
 	message [messageSize]byte
 	used    int // bytes of payload, which begins at payloadAt until the message is full
 }
@@ -70,16 +70,16 @@ func (p *packer) add(to target, m i2np.Message) error {
 		return fmt.Errorf("message of %d bytes, a tunnel takes %d: %w", size, MaxMessage, i2p.ErrInvalid)
 	}
 	var buf [1 + 4 + i2p.HashSize + 4 + 2]byte
-	to2 := append(buf[:0], byte(to.delivery)<<deliveryShift)
+	instructions := append(buf[:0], byte(to.delivery)<<deliveryShift)
 	if to.delivery == toTunnel {
-		to2 = binary.BigEndian.AppendUint32(to2, to.tunnel)
+		instructions = binary.BigEndian.AppendUint32(instructions, to.tunnel)
 	}
 	if to.delivery != toEnd {
-		to2 = append(to2, to.router[:]...)
+		instructions = append(instructions, to.router[:]...)
 	}
-	whole := len(to2) + 2 + size
+	whole := len(instructions) + 2 + size
 	if whole > payloadMax-p.used &&
-		(whole <= payloadMax || payloadMax-p.used < len(to2)+6+leastFragment) {
+		(whole <= payloadMax || payloadMax-p.used < len(instructions)+6+minFragment) {
 		if err := p.flush(); err != nil {
 			return err
 		}
@@ -87,14 +87,14 @@ func (p *packer) add(to target, m i2np.Message) error {
 	var head [16]byte
 	rest := source{m.AppendHeader(head[:0]), m.Body}
 	if whole <= payloadMax-p.used {
-		p.write(binary.BigEndian.AppendUint16(to2, uint16(size)))
+		p.write(binary.BigEndian.AppendUint16(instructions, uint16(size)))
 		p.copy(&rest, size)
 		return nil
 	}
-	to2[0] |= flagFragmented
-	to2 = binary.BigEndian.AppendUint32(to2, m.ID)
-	n := payloadMax - p.used - len(to2) - 2
-	p.write(binary.BigEndian.AppendUint16(to2, uint16(n)))
+	instructions[0] |= flagFragmented
+	instructions = binary.BigEndian.AppendUint32(instructions, m.ID)
+	n := payloadMax - p.used - len(instructions) - 2
+	p.write(binary.BigEndian.AppendUint16(instructions, uint16(n)))
 	p.copy(&rest, n)
 	for i := 1; rest.len() > 0; i++ {
 		if err := p.flush(); err != nil {

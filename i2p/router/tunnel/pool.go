@@ -26,9 +26,9 @@ const (
 	// so that neither the tunnels of a pool nor those of two pools change together.
 	renewEarliest = 4*time.Minute + 30*time.Second
 	renewLatest   = 2 * time.Minute
-	// No new traffic uses a tunnel that expires within lastUse.
-	lastUse = 20 * time.Second
-	// linger is how long a listed tunnel still accepts messages after it has expired, from remotes
+	// No new traffic uses a tunnel that expires within lastUseMargin.
+	lastUseMargin = 20 * time.Second
+	// linger is how long a listed tunnel still accepts messages after it has expired, from peers
 	// whose clocks are behind. Its hops keep it for a minute.
 	linger = 45 * time.Second
 
@@ -99,8 +99,8 @@ type Pool struct {
 	outbound side
 	changed  bool             // since the last call of Changed
 	byKey    map[uint64]*path // the outbound tunnels that Outbound has returned
-	// retired are inbound tunnels that were given up. They receive until they expire, since the
-	// verdict may be wrong and remotes still have their leases.
+	// retired holds inbound tunnels that were declared dead. They keep receiving until they expire,
+	// since they may still work and peers still have their leases.
 	retired           []*path
 	buildRTT, testRTT rtt.Estimator
 	directed          chan struct{} // nil unless the pool waits for offers; closed when it stops waiting
@@ -109,19 +109,19 @@ type Pool struct {
 
 // A side has the tunnels of one direction and purpose.
 type side struct {
-	inbound  bool
-	listed   bool
-	length   int
-	quantity int
-	key      [32]byte // for the order of peers
-	given    []Hop
-	paths    []*path
-	chosen   [][]Hop     // of the builds in progress
-	started  []time.Time // the builds that have no result yet
-	failures int         // consecutive
-	retry    time.Time   // no build starts before this
-	asked    time.Time   // the last tick at which builds started
-	begun    bool        // it has had a listed tunnel
+	inbound   bool
+	listed    bool
+	length    int
+	quantity  int
+	key       [32]byte // for the order of peers
+	given     []Hop
+	paths     []*path
+	chosen    [][]Hop     // of the builds in progress
+	started   []time.Time // the builds that have no result yet
+	failures  int         // consecutive
+	retry     time.Time   // no build starts before this
+	lastTick  time.Time   // the last tick at which builds started
+	hadListed bool        // the side has had a listed tunnel
 }
 
 // NewPool starts building a pool's tunnels.
@@ -252,22 +252,22 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 			}
 			return gone
 		})
-		living := 0
+		alive := 0
 		for _, path := range s.paths {
 			due(path.dropAt())
 			due(path.renew)
 			due(path.vacant)
 			due(path.ends.Add(-expiryMargin))
 			if path.fills(now) {
-				living++
+				alive++
 			}
 		}
-		hurry := !s.listed
-		if s.listed && p.hurryLocked(now) {
-			hurry, living = true, 0
+		urgent := !s.listed
+		if s.listed && p.urgentLocked(now) {
+			urgent, alive = true, 0
 		}
-		missing, wait := s.quantity-living, p.hedgeDelayLocked()
-		if living >= s.quantity || !hurry { // the old tunnels, or others, are still alive
+		missing, wait := s.quantity-alive, p.hedgeDelayLocked()
+		if alive >= s.quantity || !urgent { // the old tunnels, or others, are still alive
 			wait = p.buildTimeoutLocked(s)
 		}
 		pending := 0 // builds that are not overdue
@@ -279,10 +279,10 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 		}
 		missing -= pending
 		if s.listed {
-			p.renewLocked(now, living)
+			p.renewLocked(now, alive)
 			missing = min(missing, mimic.AtOnce)
 		}
-		if !hurry {
+		if !urgent {
 			p.scheduleLocked(now, pending, due)
 			continue
 		}
@@ -380,9 +380,10 @@ func (p *Pool) buildAny(s *side, tick time.Time, first bool) (_ *path, err error
 			s.chosen = slices.DeleteFunc(s.chosen, func(other []Hop) bool { return &other[0] == &hops[0] })
 		}()
 	}
-	path, err := p.t.build(p.ctx, p, hops, s.inbound, cmp.Or(tick, p.asked(s)))
+	path, err := p.t.build(p.ctx, p, hops, s.inbound, cmp.Or(tick, p.requestTime(s)))
 	if errors.Is(err, ErrNeighbour) && len(s.given) == 0 {
-		// It saw no request. An outage would otherwise use up the quota of every neighbour.
+		// The neighbour received no request. An outage would otherwise use up the quota of every
+		// neighbour.
 		p.t.neighbours.refund(s.neighbour(hops))
 	}
 	return path, err
@@ -470,7 +471,7 @@ func (p *Pool) addLocked(s *side, path *path) {
 	path.renew = path.ends.Add(-between(renewLatest, renewEarliest))
 	if path.listed = s.listed; path.listed {
 		path.renew, path.vacant = p.rhythm.Renewal(path.requestedAt), p.rhythm.Ended(path.ends)
-		s.begun = true
+		s.hadListed = true
 	}
 	s.paths = append(s.paths, path)
 	p.changed = p.changed || s.listed
@@ -494,7 +495,7 @@ func (p *Pool) removeLocked(path *path) {
 // tunnels only if there are no others.
 func (p *Pool) usableLocked(inbound bool, fits func(*path) bool) []*path {
 	var usable, first []*path
-	soon := time.Now().Add(lastUse)
+	soon := time.Now().Add(lastUseMargin)
 	for _, path := range p.pathsLocked(inbound) {
 		switch {
 		case path.dead || path.dropAt().Before(soon) || fits != nil && !fits(path):
@@ -510,7 +511,7 @@ func (p *Pool) usableLocked(inbound bool, fits func(*path) bool) []*path {
 	return usable
 }
 
-// pickLocked returns one of them at random, nil if there is none.
+// pickLocked returns a random usable tunnel, or nil if there is none.
 func (p *Pool) pickLocked(inbound bool, fits func(*path) bool) *path {
 	if usable := p.usableLocked(inbound, fits); len(usable) > 0 {
 		return usable[rand.IntN(len(usable))]
@@ -524,7 +525,8 @@ func (p *Pool) pick(inbound bool, fits func(*path) bool) *path {
 	return p.pickLocked(inbound, fits)
 }
 
-// manyFailures consecutive failures may be caused by the pool's tunnels that carry the builds.
+// manyFailures is the number of consecutive build failures after which the pool's tunnels that
+// carry the builds are suspected.
 const manyFailures = 4
 
 // mayUse reports whether the build of a tunnel of the given length may pass through other. The
@@ -545,9 +547,9 @@ func (p *Pool) canBuildLocked(s *side) bool {
 	return exploratory != nil && exploratory.pick(!s.inbound, usable) != nil
 }
 
-// companion returns the tunnel of the other direction that a build needs: one of this pool's, which
-// links no two pools, or else an exploratory one. It returns nil without an error if the build must
-// do without.
+// companion returns the tunnel of the other direction that a build needs. It prefers one of this
+// pool's, which cannot link two pools, and otherwise takes an exploratory one. It returns nil
+// without an error if the build must proceed without one.
 func (p *Pool) companion(inbound bool, hops []Hop) (*path, error) {
 	usable := func(path *path) bool { return p.mayUse(path, len(hops)) }
 	fits := func(path *path) bool { // i2pd 2.45 often holds back a reply that is for a tunnel on itself
@@ -602,7 +604,7 @@ func (p *Pool) Inbound() *Inbound {
 	return nil
 }
 
-// Outbound returns the outbound tunnel for a key, such as the start of a remote's hash, or nil if
+// Outbound returns the outbound tunnel for a key, such as the start of a peer's hash, or nil if
 // there is none. A key keeps its tunnel while that lasts, so that messages keep their order. If
 // possible the tunnel does not end at a router in avoid, which should contain the target gateway:
 // i2pd often holds back the end of a message for a tunnel on itself until more data arrives.
@@ -611,7 +613,7 @@ func (p *Pool) Outbound(key uint64, avoid ...i2p.Hash) *Outbound {
 	defer p.mu.Unlock()
 	fits := func(path *path) bool { return !slices.Contains(avoid, path.end().Router) }
 	path := p.byKey[key]
-	if path == nil || path.dead || time.Until(path.ends) < lastUse || !fits(path) {
+	if path == nil || path.dead || time.Until(path.ends) < lastUseMargin || !fits(path) {
 		if path = p.pickOutboundLocked(fits); path == nil {
 			return nil
 		}

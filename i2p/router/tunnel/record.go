@@ -28,8 +28,9 @@ const (
 	flagGateway = 0x80
 	flagEnd     = 0x40
 
-	// life is a tunnel's lifetime, from its request. The hops keep it a minute longer.
-	life = 10 * time.Minute
+	// tunnelLifetime is a tunnel's lifetime, counted from its request. The hops keep it a minute
+	// longer.
+	tunnelLifetime = 10 * time.Minute
 )
 
 // A hop's reply codes.
@@ -41,7 +42,7 @@ const (
 // A request is the plaintext of one record: the part of a tunnel that one hop gets.
 type request struct {
 	receive    uint32   // the tunnel's number at this hop
-	next       uint32   // and at the next one
+	next       uint32   // the tunnel's number at the next hop
 	nextRouter i2p.Hash // for an endpoint, the gateway that receives the reply
 	gateway    bool     // of an inbound tunnel
 	endpoint   bool     // of an outbound tunnel
@@ -63,7 +64,7 @@ func (r request) encode() []byte {
 	}
 	b = append(b, flags, 0, 0, 0) // AES layers
 	b = binary.BigEndian.AppendUint32(b, uint32(r.at.Unix()/60))
-	b = binary.BigEndian.AppendUint32(b, uint32(life/time.Second))
+	b = binary.BigEndian.AppendUint32(b, uint32(tunnelLifetime/time.Second))
 	b = binary.BigEndian.AppendUint32(b, r.messageID)
 	return b[:requestSize] // no options, and zeros
 }
@@ -90,7 +91,7 @@ func parseRequest(b []byte) (request, error) {
 	return r, nil
 }
 
-// hopKeys are what the creator of a tunnel and one of its hops share.
+// hopKeys are the keys that the creator of a tunnel shares with one of its hops.
 type hopKeys struct {
 	reply     [32]byte // encrypts the hop's reply
 	hash      [32]byte // its associated data
@@ -113,7 +114,7 @@ func deriveKeys(s noise.State, endpoint bool) (k hopKeys) {
 	return k
 }
 
-// records are the body of a build message: their number, then each.
+// records is the body of a build message: the number of records, followed by the records.
 type records []byte
 
 func newRecords(n int) records {
@@ -153,9 +154,9 @@ func (r records) seal(i int, hop Hop, q request) (hopKeys, error) {
 	return deriveKeys(state, q.endpoint), nil
 }
 
-// pretend makes record i look like one for the router itself. The last hop of an inbound tunnel
-// finds it after its own, and cannot tell that the tunnel ends there.
-func (r records) pretend(i int, self i2p.Hash) error {
+// fake makes record i look like one for the router itself. The last hop of an inbound tunnel sees
+// it after its own, and so cannot tell that the tunnel ends at this router.
+func (r records) fake(i int, self i2p.Hash) error {
 	key, err := ecdh.X25519().GenerateKey(rand.Reader)
 	if err != nil {
 		return err

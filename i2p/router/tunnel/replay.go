@@ -9,8 +9,8 @@ import (
 
 // A replayFilter remembers the values of the last window, or as many as fit into its memory. Its
 // false positive rate is below one in a million. It is a sequence of Bloom filters, each twice the
-// size of the previous one while the load requires. The hash is secret, so that nobody can choose
-// values that fill it.
+// size of the previous one while the load requires. The hash is secret, so that an attacker cannot
+// choose values that fill it.
 type replayFilter struct {
 	window   time.Duration
 	capacity int // in values, of 8 bytes each
@@ -22,12 +22,12 @@ type replayFilter struct {
 }
 
 const (
-	leastGeneration = 1 << 12 // values
-	valuesPerBlock  = 8
-	bitsPerValue    = 8
+	minGeneration  = 1 << 12 // values
+	valuesPerBlock = 8
+	bitsPerValue   = 8
 )
 
-// A generation has a block of 512 bits, one cache line, for 8 values each.
+// A generation is one Bloom filter. It has one block of 512 bits, a cache line, per 8 values.
 type generation struct {
 	blocks []block
 	count  int
@@ -49,7 +49,7 @@ func (f *replayFilter) seen(value []byte) bool {
 	}
 	if current < 0 || f.generations[current].count >= f.generations[current].size() ||
 		now.Sub(f.generations[current].begun) > f.window {
-		f.turn(now)
+		f.rotate(now)
 		current = len(f.generations) - 1
 	}
 	h := maphash.Bytes(f.seed, value)
@@ -65,9 +65,9 @@ func (f *replayFilter) seen(value []byte) bool {
 	return false
 }
 
-// turn starts a new generation, and drops those that are too old or exceed the capacity.
-func (f *replayFilter) turn(now time.Time) {
-	size := leastGeneration
+// rotate starts a new generation, and drops those that are too old or exceed the capacity.
+func (f *replayFilter) rotate(now time.Time) {
+	size := minGeneration
 	if n := len(f.generations); n > 0 {
 		size = max(size, min(1<<bits.Len(uint(2*f.generations[n-1].count-1)), f.capacity/2))
 	}
@@ -81,10 +81,10 @@ func (f *replayFilter) turn(now time.Time) {
 	f.generations = append(f.generations, generation{blocks: make([]block, size/valuesPerBlock), begun: now})
 }
 
-// places returns the bit positions for h: its block, and eight offsets of 9 bits.
-func (g *generation) places(h uint64) (*block, [bitsPerValue]uint64) {
+// positions returns the bit positions for h: its block, and eight offsets of 9 bits.
+func (g *generation) positions(h uint64) (*block, [bitsPerValue]uint64) {
 	var p [bitsPerValue]uint64
-	x := h // mixed with splitmix64 it gives seven offsets, and h itself one
+	x := h // splitmix64 of h gives seven offsets, and h itself the eighth
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb
 	x ^= x >> 31
@@ -96,8 +96,8 @@ func (g *generation) places(h uint64) (*block, [bitsPerValue]uint64) {
 }
 
 func (g *generation) has(h uint64) bool {
-	block, places := g.places(h)
-	for _, p := range places {
+	block, offsets := g.positions(h)
+	for _, p := range offsets {
 		if block[p/64]>>(p%64)&1 == 0 {
 			return false
 		}
@@ -108,8 +108,8 @@ func (g *generation) has(h uint64) bool {
 // add sets the bits of h, and reports whether all were already set.
 func (g *generation) add(h uint64) bool {
 	seen := g.has(h)
-	block, places := g.places(h)
-	for _, p := range places {
+	block, offsets := g.positions(h)
+	for _, p := range offsets {
 		block[p/64] |= 1 << (p % 64)
 	}
 	return seen

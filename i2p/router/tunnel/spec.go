@@ -9,7 +9,7 @@ import (
 // ErrZeroHops means that a TunnelSpec allows tunnels without hops, which this package never builds.
 var ErrZeroHops = fmt.Errorf("tunnels of zero hops on an Onelease router: %w", i2p.ErrUnsupported)
 
-// CheckSpec returns why a pool cannot have such tunnels, or nil.
+// CheckSpec returns an error if a pool cannot have the tunnels that spec describes.
 func CheckSpec(spec i2p.TunnelSpec) error {
 	in, _ := spec.Inbound.Lengths()
 	out, _ := spec.Outbound.Lengths()
@@ -21,10 +21,10 @@ func CheckSpec(spec i2p.TunnelSpec) error {
 
 // WithSpec returns c with the lengths and quantities of a spec that has passed CheckSpec.
 func (c PoolConfig) WithSpec(spec i2p.TunnelSpec) PoolConfig {
-	least, most := spec.Inbound.Lengths()
-	c.InboundLength, c.inboundVariance = least, most-least
-	least, most = spec.Outbound.Lengths()
-	c.OutboundLength, c.outboundVariance = least, most-least
+	shortest, longest := spec.Inbound.Lengths()
+	c.InboundLength, c.inboundVariance = shortest, longest-shortest
+	shortest, longest = spec.Outbound.Lengths()
+	c.OutboundLength, c.outboundVariance = shortest, longest-shortest
 	c.Inbound, c.Outbound, c.Variance = spec.Inbound.Quantity, spec.Outbound.Quantity, 0
 	return c
 }

@@ -2,8 +2,8 @@ package tunnel
 
 import "time"
 
-// Every wait for a reply follows the round trips that the same pool has measured. Pools share no
-// estimate, so that delaying the tunnels of one does not show in the timing of another. The
+// All reply timeouts are derived from the round trips that the same pool has measured. Pools share
+// no estimate, so that delaying the tunnels of one does not affect the timing of another. The
 // package's other durations are lifetimes and rate limits of the protocol, or random delays.
 const (
 	// connectTimeout allows for a handshake with several lost segments. It does not count

@@ -29,22 +29,22 @@ const (
 	defaultTransit   = 2500
 	defaultBandwidth = 1_000_000
 
-	transitLifetime = life + time.Minute
+	transitLifetime = tunnelLifetime + time.Minute
 	buildQueue      = 128
-	longestBuild    = 2 * time.Millisecond // on a slow machine
+	maxBuildCost    = 2 * time.Millisecond // on a slow machine
 	gatewayQueue    = 128
 	endFragments    = 256     // of unfinished messages, for each endpoint
-	allFragments    = 32_768  // and for all
+	allFragments    = 32_768  // for all endpoints together
 	replayMemory    = 1 << 20 // values of 8 bytes in each filter
-	oldestRequest   = 8 * time.Minute
-	newestRequest   = 5 * time.Minute
+	maxRequestAge   = 8 * time.Minute
+	maxRequestAhead = 5 * time.Minute
 	skew            = time.Minute // of clocks, for the expiration of messages
 
 	// Java's limits for one neighbour: requests in 110 seconds, tunnels in 220.
 	minRequests, maxRequests, requestsPercent = 7, 27, 2
 	minTunnels, maxTunnels, tunnelsPercent    = defaultPerNeighbour, 22, 1
-	requestsTime                              = 110 * time.Second
-	// ownShare of the tunnels with one neighbour are left for our own.
+	requestsWindow                            = 110 * time.Second
+	// ownShare is the number of tunnels per neighbour that are reserved for our own.
 	ownShare = 2
 )
 
@@ -78,8 +78,8 @@ func (x *transits) start(t *Tunnels, cfg Transit) {
 	}
 	x.t, x.cfg = t, cfg
 	x.builds, x.waiting = make(chan buildMessage, buildQueue), make(chan *transit, gatewayQueue)
-	x.requests.window, x.accepted.window = requestsTime, neighbourTime
-	x.records = replayFilter{window: oldestRequest + newestRequest, capacity: replayMemory}
+	x.requests.window, x.accepted.window = requestsWindow, neighbourWindow
+	x.records = replayFilter{window: maxRequestAge + maxRequestAhead, capacity: replayMemory}
 	x.fragments.Store(allFragments)
 	t.running.Go(x.flush)
 	t.running.Go(x.answer)
@@ -105,7 +105,7 @@ func (x *transits) answer() {
 		case b := <-x.builds:
 			begun := time.Now()
 			x.build(b.from, b.m)
-			time.Sleep(4 * min(time.Since(begun), longestBuild))
+			time.Sleep(4 * min(time.Since(begun), maxBuildCost))
 		}
 	}
 }
@@ -118,8 +118,8 @@ func (x *transits) build(from i2p.Hash, m i2np.Message) {
 		t.drops.invalid.Add(1)
 		return
 	}
-	place := records.find(t.self)
-	if place < 0 {
+	index := records.find(t.self)
+	if index < 0 {
 		t.drops.invalid.Add(1)
 		return
 	}
@@ -129,7 +129,7 @@ func (x *transits) build(from i2p.Hash, m i2np.Message) {
 		t.drops.buildLimit.Add(1)
 		return
 	}
-	q, keys, err := records.open(place, t.cfg.Keys.Encryption)
+	q, keys, err := records.open(index, t.cfg.Keys.Encryption)
 	if err != nil {
 		t.drops.invalid.Add(1)
 		return
@@ -140,7 +140,7 @@ func (x *transits) build(from i2p.Hash, m i2np.Message) {
 	}
 	age := now.Sub(q.at)
 	switch {
-	case age > oldestRequest+time.Minute || age < -newestRequest: // in whole minutes
+	case age > maxRequestAge+time.Minute || age < -maxRequestAhead: // in whole minutes
 		t.drops.expired.Add(1)
 		return
 	case !q.gateway && !known, // only a gateway is asked through a tunnel
@@ -153,13 +153,13 @@ func (x *transits) build(from i2p.Hash, m i2np.Message) {
 	if x.accepts(from, q, count) && x.join(from, q, &keys) {
 		code = accepted
 	}
-	records.answer(place, &keys, code)
+	records.answer(index, &keys, code)
 	reply := i2np.Message{Type: i2np.TypeShortBuild, ID: q.messageID, Expires: now.Add(i2np.Lifetime), Body: records, Urgent: true}
 	if q.endpoint {
 		reply.Type = i2np.TypeShortBuildReply
 		reply = GatewayMessage(q.next, i2np.SealTagged(keys.garlic, i2np.Clove{Message: reply}))
 	}
-	_ = t.cfg.Router.Send(q.nextRouter, reply) // the creator will miss it
+	_ = t.cfg.Router.Send(q.nextRouter, reply) // on failure, the creator's build times out
 }
 
 // accepts decides whether to accept a valid request.
@@ -167,7 +167,7 @@ func (x *transits) accepts(from i2p.Hash, q request, count int) bool {
 	if x.cfg.Off || count >= x.cfg.Tunnels {
 		return false
 	}
-	if load := x.load.now(x.cfg.Bandwidth); load > 0.7 && rand.Float64() < (load-0.7)/0.3 {
+	if load := x.load.utilisation(x.cfg.Bandwidth); load > 0.7 && rand.Float64() < (load-0.7)/0.3 {
 		return false
 	}
 	limit := max(minTunnels, min(maxTunnels, count*tunnelsPercent/100), x.t.cfg.PerNeighbour)
@@ -249,7 +249,7 @@ type transit struct {
 	packer *packer    // a gateway's
 	waits  bool       // for flush
 	end    *assembler // an endpoint's
-	decoy  time.Time  // when the next message is urgent
+	decoy  time.Time  // the next message after this time is marked urgent
 }
 
 // data adds our layer to a tunnel message and forwards it. At an endpoint that is the last layer.
@@ -301,10 +301,10 @@ func (hop *transit) forward(b []byte) error {
 	binary.BigEndian.PutUint32(b, hop.number)
 	hop.layer.encrypt(b)
 	m := dataMessage(b)
-	// The next hop can see from the expirations that tests of our own tunnels overtake a queue, so
-	// messages of a transit tunnel do that as often.
+	// The next hop can see from the expirations that tests of our own tunnels overtake a queue. As
+	// a decoy, messages of a transit tunnel overtake it equally often.
 	if m.Urgent = m.Expires.After(hop.decoy); m.Urgent {
-		hop.decoy = m.Expires.Add(between(testEarliest, testLatest))
+		hop.decoy = m.Expires.Add(between(minTestInterval, maxTestInterval))
 	}
 	return hop.x.t.cfg.Router.Send(hop.next, m)
 }
@@ -325,8 +325,8 @@ func (hop *transit) deliver(to target, m i2np.Message) {
 	}
 }
 
-// ivAndBlock returns what the replay filter stores for a tunnel message: its IV XOR the first
-// block, which no sender can change without corrupting the rest.
+// ivAndBlock returns the value that the replay filter stores for a tunnel message: its IV XOR the
+// first block, which no sender can change without corrupting the rest.
 func ivAndBlock(b []byte) (v [dataAt - ivAt]byte) {
 	for i := range v {
 		v[i] = b[ivAt+i] ^ b[dataAt+i]
@@ -338,18 +338,18 @@ func ivAndBlock(b []byte) (v [dataAt - ivAt]byte) {
 type meter struct {
 	mu      sync.Mutex
 	at      time.Time
-	average float64 // bytes per second, over about the last loadTime
+	average float64 // bytes per second, over about the last loadWindow
 	burst   float64 // remaining burst, in bytes
 }
 
-const loadTime = 15 * time.Second
+const loadWindow = 15 * time.Second
 
 // take counts size bytes, or returns false if that exceeds rate, in bytes per second.
 func (m *meter) take(size, rate int) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.advanceLocked(rate)
-	m.average += float64(size) / loadTime.Seconds()
+	m.average += float64(size) / loadWindow.Seconds()
 	if m.burst < float64(size) {
 		return false
 	}
@@ -357,8 +357,8 @@ func (m *meter) take(size, rate int) bool {
 	return true
 }
 
-// now returns the fraction of rate that is in use.
-func (m *meter) now(rate int) float64 {
+// utilisation returns the fraction of rate that is in use.
+func (m *meter) utilisation(rate int) float64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.advanceLocked(rate)
@@ -367,8 +367,8 @@ func (m *meter) now(rate int) float64 {
 
 func (m *meter) advanceLocked(rate int) {
 	now := time.Now()
-	seconds := min(now.Sub(m.at), time.Minute).Seconds() // the first time, a minute too
+	seconds := min(now.Sub(m.at), time.Minute).Seconds() // the first call also counts as a minute
 	m.at = now
-	m.average *= math.Exp(-seconds / loadTime.Seconds())
+	m.average *= math.Exp(-seconds / loadWindow.Seconds())
 	m.burst = min(m.burst+seconds*float64(rate), float64(max(rate, 1<<16)))
 }

@@ -9,7 +9,7 @@
 //	if !tunnels.Handle(from, message) {
 //		// not for tunnels
 //	}
-//	err := pool.Outbound(remote).SendToTunnel(lease.Gateway, lease.Tunnel, garlic)
+//	err := pool.Outbound(key).SendToTunnel(lease.Gateway, lease.Tunnel, garlic)
 //
 // The formats are those of the specifications "Tunnel Message" and "Tunnel Creation ECIES", with
 // short build records only, which routers support since 0.9.51.
@@ -53,8 +53,8 @@ type Hop struct {
 	Key    [32]byte // its X25519 key
 }
 
-// A Router is what tunnels need from the surrounding router. Its methods must be safe for
-// concurrent use.
+// A Router provides the services that tunnels need from the surrounding router. Its methods must be
+// safe for concurrent use.
 type Router interface {
 	// Hash returns the router's hash.
 	Hash() i2p.Hash
@@ -85,8 +85,8 @@ type Request struct {
 	// Used counts the pool's Tunnels in this direction that each router is a hop of.
 	Used    map[i2p.Hash]int
 	Tunnels int
-	// Busy are routers that cannot be our neighbour now, because they recently were too often and
-	// would not reply.
+	// Busy are routers that cannot be our neighbour now, because they were asked too often recently
+	// and would not reply.
 	Busy map[i2p.Hash]bool
 	// Avoid are routers that must not be hops.
 	Avoid []i2p.Hash
@@ -155,8 +155,8 @@ func New(cfg Config) *Tunnels {
 		cfg:        cfg,
 		log:        cfg.Logger,
 		self:       cfg.Router.Hash(),
-		neighbours: peerCounter{window: neighbourTime},
-		repeated:   replayFilter{window: life, capacity: 2 * replayMemory},
+		neighbours: peerCounter{window: neighbourWindow},
+		repeated:   replayFilter{window: tunnelLifetime, capacity: 2 * replayMemory},
 		receivers:  map[uint32]receiver{},
 		builds:     map[uint32]*pendingBuild{},
 		expected:   map[[8]byte]expectation{},
@@ -172,13 +172,13 @@ type Stats struct {
 	// Transit counts transit tunnels, and TransitLoad is the used fraction of their bandwidth.
 	Transit     int
 	TransitLoad float64
-	// Drops counts since New.
+	// Drops counts the dropped messages since New.
 	Drops Drops
 }
 
 // Stats returns a snapshot.
 func (t *Tunnels) Stats() Stats {
-	return Stats{Transit: int(t.transits.count.Load()), TransitLoad: t.transits.load.now(t.transits.cfg.Bandwidth), Drops: t.drops.load()}
+	return Stats{Transit: int(t.transits.count.Load()), TransitLoad: t.transits.load.utilisation(t.transits.cfg.Bandwidth), Drops: t.drops.load()}
 }
 
 // Close closes all pools, and waits for their goroutines.
@@ -211,8 +211,8 @@ func (t *Tunnels) Handle(from i2p.Hash, m i2np.Message) bool {
 		}
 		return true
 	case i2np.TypeShortBuild:
-		// The last hop of an inbound tunnel knows the ID of its reply. From anybody else, a
-		// message with that ID is a request like any other.
+		// The last hop of an inbound tunnel knows the ID of its reply. From any other router, a
+		// message with that ID is an ordinary request.
 		if b := t.building(m.ID); b != nil && b.inbound && from == b.neighbour {
 			b.answer(m.Body)
 		} else {
@@ -362,7 +362,7 @@ func (t *Tunnels) tagged(p *Pool, m i2np.Message) bool {
 	if err != nil {
 		t.log.Debug("tunnels: expected garlic", "err", err)
 		t.drops.invalid.Add(1)
-		return true // the right one may still arrive
+		return true // the genuine message may still arrive
 	}
 	t.mu.Lock()
 	_, ok = t.expected[tag]

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// A pool tests its tunnels in pairs, at random times between these.
-	testEarliest = 10 * time.Second
-	testLatest   = 15 * time.Second
+	// A pool tests its tunnels in pairs, at random intervals between these bounds.
+	minTestInterval = 10 * time.Second
+	maxTestInterval = 15 * time.Second
 
 	// An inbound tunnel that receives busyRate messages a second may have a queue at its hops, in
 	// which tests are delayed or lost. That excuses its outbound partner for maxExcused rounds.
@@ -28,7 +28,7 @@ const (
 	slowMargin = time.Second
 )
 
-// Doubt makes the pool test its tunnels immediately, for example because a remote did not answer.
+// Doubt makes the pool test its tunnels immediately, for example because a peer did not answer.
 func (p *Pool) Doubt() {
 	select {
 	case p.suspect <- struct{}{}:
@@ -38,7 +38,7 @@ func (p *Pool) Doubt() {
 
 // watch detects tunnels that have died silently at a hop other than our neighbour.
 func (p *Pool) watch() {
-	timer := time.NewTimer(between(testEarliest, testLatest))
+	timer := time.NewTimer(between(minTestInterval, maxTestInterval))
 	defer timer.Stop()
 	for {
 		select {
@@ -47,14 +47,15 @@ func (p *Pool) watch() {
 		case <-p.suspect:
 		case <-timer.C:
 		}
-		timer.Reset(between(testEarliest, testLatest)) // a slow round does not postpone the next
+		timer.Reset(between(minTestInterval, maxTestInterval)) // a slow round does not postpone the next
 		p.test()
 	}
 }
 
 // test runs one round: it sends a message to ourselves through each tunnel, out through one and
 // back through another. A tunnel that fails is tested once more, with one that passed if there is
-// any, and given up if it fails again. Any valid message on an inbound tunnel counts as a pass.
+// any, and declared dead if it fails again. Any valid message on an inbound tunnel counts as a
+// pass.
 func (p *Pool) test() {
 	p.mu.Lock()
 	ins, outs := p.usableLocked(true, testable), p.usableLocked(false, testable)
@@ -171,7 +172,7 @@ func match(tunnels, partners []*path, done map[*path]bool) (pairs []pair) {
 }
 
 // testable excludes tunnels that would expire during a test; no hop is to blame for that.
-func testable(path *path) bool { return !path.first && time.Until(path.ends) > lastUse }
+func testable(path *path) bool { return !path.first && time.Until(path.ends) > lastUseMargin }
 
 // roundTrips tests pairs concurrently, and returns when each has passed or timed out.
 func (p *Pool) roundTrips(pairs []pair) {
@@ -209,7 +210,7 @@ func (p *Pool) roundTrip(pair pair) {
 	p.mu.Unlock()
 	status := i2np.New(i2np.TypeDeliveryStatus, i2np.DeliveryStatus{ID: newNumber(), At: sent}.Body())
 	m, lease := i2np.SealTagged(key, i2np.Clove{Message: status}), pair.in.in.lease
-	m.Urgent = true // our own queue says nothing about the tunnel
+	m.Urgent = true // bypass our own queue, whose delay is unrelated to the tunnel
 	if pair.out.out.SendToTunnel(lease.Gateway, lease.Tunnel, m) != nil {
 		return
 	}

@@ -60,7 +60,7 @@ func TestSlowNetwork(t *testing.T) {
 		p := startPool(t, net, PoolConfig{Inbound: 2, Outbound: 2})
 		time.Sleep(time.Minute)
 		before := net.order[0].built()[ErrNoReply.Error()]
-		time.Sleep(2 * life)
+		time.Sleep(2 * tunnelLifetime)
 		waitFull(t, p, time.Minute)
 		if results := net.order[0].built(); results[ErrDied.Error()] > 0 || results[ErrNoReply.Error()] > before {
 			t.Errorf("results %v; want no death, and only the %d timeouts of the start", results, before)
@@ -79,7 +79,7 @@ func TestFullSendQueue(t *testing.T) {
 			return 1, 0
 		}
 		p := startPool(t, net, PoolConfig{Inbound: 2, Outbound: 2})
-		time.Sleep(life)
+		time.Sleep(tunnelLifetime)
 		waitFull(t, p, time.Minute)
 		if results := net.order[0].built(); len(results) != 1 {
 			t.Errorf("results %v, want only successes", results)
