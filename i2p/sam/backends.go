@@ -147,7 +147,7 @@ func (c *conn) checkName(name string) error {
 		return Refusef(ResultI2PError, "BACKEND=%s: %v", name, err)
 	}
 	if want != "" && want != name {
-		return Refusef(ResultI2PError, "BACKEND=%s: the certificate is of backend %s; use that name", name, want)
+		return Refusef(ResultI2PError, "BACKEND=%s: the certificate belongs to backend %s; use that name", name, want)
 	}
 	return nil
 }

@@ -616,7 +616,7 @@ func (c *PacketClient) keepAlive() {
 		}
 		left := c.cfg.PingTimeout - time.Since(c.start) + time.Duration(c.lastRead.Load())
 		if left <= 0 {
-			c.cancel(fmt.Errorf("nothing for %v: %w", c.cfg.PingTimeout, ErrHung))
+			c.cancel(fmt.Errorf("nothing received for %v: %w", c.cfg.PingTimeout, ErrHung))
 			return
 		}
 		c.w.Append(func(b []byte) []byte { return append(AppendCommand(b, KindPing), '\n') })

@@ -71,7 +71,7 @@ func (c *Control) HandleLine(line []byte, h ControlHandler) error {
 // sets Greeted and Minor.
 func (c *Control) Negotiate() (int, error) {
 	if c.Greeted {
-		return 0, Refusef(ResultI2PError, "there was a HELLO already")
+		return 0, Refusef(ResultI2PError, "HELLO was already sent")
 	}
 	return Negotiate(c.Command.Value("MIN"), c.Command.Value("MAX"))
 }

@@ -152,7 +152,7 @@ func (p *Pool) renewLocked(now time.Time, alive int) {
 // renewOne builds the successor of a listed tunnel through the same routers, so that the LeaseSet
 // keeps its gateway.
 func (p *Pool) renewOne(old *path) {
-	err := fmt.Errorf("its neighbour was recently asked for %d tunnels: %w", p.t.cfg.PerNeighbour, ErrNoTunnel)
+	err := fmt.Errorf("the tunnel's neighbour was recently asked for %d tunnels: %w", p.t.cfg.PerNeighbour, ErrNoTunnel)
 	var path *path
 	if !p.keepsHops(old) {
 		path, err = p.buildOne(&p.listed, time.Time{}, false)
@@ -160,7 +160,7 @@ func (p *Pool) renewOne(old *path) {
 		path, err = p.t.build(p.ctx, p, old.hops, true, time.Now())
 	}
 	if err != nil {
-		p.t.log.Debug("tunnels: one has no successor", "err", err)
+		p.t.log.Debug("cannot renew tunnel", "err", err)
 		return
 	}
 	p.mu.Lock()

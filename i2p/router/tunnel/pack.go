@@ -67,7 +67,7 @@ func newPacker(emit func([]byte) error) *packer {
 func (p *packer) add(to target, m i2np.Message) error {
 	size := m.Size()
 	if size > MaxMessage {
-		return fmt.Errorf("message of %d bytes, a tunnel takes %d: %w", size, MaxMessage, i2p.ErrInvalid)
+		return fmt.Errorf("message of %d bytes, a tunnel carries at most %d: %w", size, MaxMessage, i2p.ErrInvalid)
 	}
 	var buf [1 + 4 + i2p.HashSize + 4 + 2]byte
 	instructions := append(buf[:0], byte(to.delivery)<<deliveryShift)

@@ -337,7 +337,7 @@ func (p *Pool) attempt(s *side, started, tick time.Time, first bool) {
 			}
 		}
 		if p.ctx.Err() == nil {
-			p.t.log.Debug("tunnels: build failed", "inbound", s.inbound, "failures", s.failures, "err", err)
+			p.t.log.Debug("tunnel build failed", "inbound", s.inbound, "failures", s.failures, "err", err)
 		}
 		return
 	}
@@ -576,7 +576,7 @@ func (p *Pool) companion(inbound bool, hops []Hop) (*path, error) {
 			return nil, nil
 		}
 	}
-	return nil, fmt.Errorf("to build another with: %w", ErrNoTunnel)
+	return nil, fmt.Errorf("find a tunnel to carry the build: %w", ErrNoTunnel)
 }
 
 // lost removes the tunnels whose neighbour is gone.

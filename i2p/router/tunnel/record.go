@@ -83,7 +83,7 @@ func parseRequest(b []byte) (request, error) {
 		messageID:  binary.BigEndian.Uint32(b[52:]),
 	}
 	if r.receive == 0 || r.next == 0 || r.gateway && r.endpoint {
-		return r, fmt.Errorf("build request for no possible tunnel: %w", i2p.ErrInvalid)
+		return r, fmt.Errorf("build request describes an impossible tunnel: %w", i2p.ErrInvalid)
 	}
 	if b[43] != 0 {
 		return r, fmt.Errorf("build request for layers of type %d: %w", b[43], i2p.ErrUnsupported)

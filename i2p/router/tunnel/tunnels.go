@@ -360,7 +360,7 @@ func (t *Tunnels) tagged(p *Pool, m i2np.Message) bool {
 	}
 	cloves, err := i2np.OpenTagged(e.key, m.Body)
 	if err != nil {
-		t.log.Debug("tunnels: expected garlic", "err", err)
+		t.log.Debug("cannot decrypt expected garlic message", "err", err)
 		t.drops.invalid.Add(1)
 		return true // the genuine message may still arrive
 	}

@@ -99,7 +99,7 @@ func (p *Pool) test() {
 		default:
 			path.dead = true
 			p.t.cfg.Router.Built(path.hops, 0, -1, ErrDied)
-			p.t.log.Debug("tunnels: one failed its tests", "inbound", path.in != nil, "hops", path.routers())
+			p.t.log.Debug("tunnel failed its tests", "inbound", path.in != nil, "hops", path.routers())
 			p.wake()
 		}
 	}
@@ -127,7 +127,7 @@ func (p *Pool) demoteLocked(slow *path) {
 	slow.slow, slow.renew = true, time.Now()
 	maps.DeleteFunc(p.byKey, func(_ uint64, other *path) bool { return other == slow })
 	p.t.cfg.Router.Built(slow.hops, slow.fastest, -1, ErrSlow)
-	p.t.log.Debug("tunnels: replacing a congested one", "rtt", slow.fastest, "hops", slow.routers())
+	p.t.log.Debug("replacing congested tunnel", "rtt", slow.fastest, "hops", slow.routers())
 	p.wake()
 }
 
