@@ -33,7 +33,7 @@ const (
 // Backup implements clusterpb.ClusterServer.
 func (s service) Backup(_ *clusterpb.BackupRequest, stream grpc.ServerStreamingServer[clusterpb.Chunk]) error {
 	n := s.node
-	if err := n.needLeader(stream.Context()); err != nil {
+	if err := n.requireLeader(stream.Context()); err != nil {
 		return err
 	}
 	backup, err := n.backup(stream.Context())
@@ -98,7 +98,7 @@ func (n *Node) restore(ctx context.Context, backup *raftstate.Backup) error {
 // Restore implements clusterpb.ClusterServer.
 func (s service) Restore(stream grpc.ClientStreamingServer[clusterpb.Chunk, clusterpb.RestoreReply]) error {
 	n := s.node
-	if err := n.needLeader(stream.Context()); err != nil {
+	if err := n.requireLeader(stream.Context()); err != nil {
 		return err
 	}
 	backup, err := raftstate.ReadBackup(&chunkReader{recv: stream.Recv})

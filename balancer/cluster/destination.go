@@ -183,7 +183,7 @@ func (n *Node) lookupCaller(ctx context.Context) (*destination, error) {
 
 // lookupAsLeader is like lookup, for requests that only the leader answers.
 func (n *Node) lookupAsLeader(ctx context.Context, name string) (*destination, error) {
-	if err := n.needLeader(ctx); err != nil {
+	if err := n.requireLeader(ctx); err != nil {
 		return nil, err
 	}
 	return n.lookup(name)

@@ -34,7 +34,7 @@ func CheckDestination(name string, keys *i2p.Keys) error {
 func (s service) AddDestination(ctx context.Context, r *clusterpb.AddDestinationRequest) (*clusterpb.AddDestinationReply, error) {
 	n := s.node
 	defer clear(r.GetPrivateKeys())
-	if err := n.needLeader(ctx); err != nil {
+	if err := n.requireLeader(ctx); err != nil {
 		return nil, err
 	}
 	keys, err := i2p.ParseKeys(r.GetPrivateKeys())
@@ -126,7 +126,7 @@ func (n *Node) awaitCopy(ctx context.Context, addr string, hash i2p.Hash) bool {
 // RemoveDestination implements clusterpb.ClusterServer.
 func (s service) RemoveDestination(ctx context.Context, r *clusterpb.RemoveDestinationRequest) (*clusterpb.RemoveDestinationReply, error) {
 	n := s.node
-	if err := n.needLeader(ctx); err != nil {
+	if err := n.requireLeader(ctx); err != nil {
 		return nil, err
 	}
 	hash, err := n.resolve(r.GetDestination())
@@ -150,7 +150,7 @@ func (s service) RemoveDestination(ctx context.Context, r *clusterpb.RemoveDesti
 // ListDestinations implements clusterpb.ClusterServer.
 func (s service) ListDestinations(ctx context.Context, _ *clusterpb.ListDestinationsRequest) (*clusterpb.ListDestinationsReply, error) {
 	n := s.node
-	if err := n.needLeader(ctx); err != nil {
+	if err := n.requireLeader(ctx); err != nil {
 		return nil, err
 	}
 	state := n.store.State()

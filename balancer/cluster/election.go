@@ -45,30 +45,30 @@ func (l *backendConn) serviceError() string {
 func (o *owners) electLocked(last ownership, now time.Time) (*backendConn, time.Duration) {
 	current, next := o.conns[last.backend], o.successorLocked(now)
 	if current == nil {
-		if o.lost.IsZero() {
-			o.lost = now
+		if o.lostAt.IsZero() {
+			o.lostAt = now
 		}
 		// A new leader does not know the owner's round-trip time, so it estimates the latency from
 		// Raft's timing.
 		find := max(findTimeout, 2*o.node.cfg.Preset.Heartbeat)
-		if wait := max(o.lost.Add(rtt.Reconnect(reconnectTimeout, o.ownerRoundTrip)).Sub(now), o.leads.Add(find).Sub(now)); wait > 0 {
+		if wait := max(o.lostAt.Add(rtt.Reconnect(reconnectTimeout, o.ownerRoundTrip)).Sub(now), o.leaderSince.Add(find).Sub(now)); wait > 0 {
 			return nil, wait
 		}
 	}
 	if current == nil || current.holds != last || current.resigned { // holds differs for a new process, which lacks the sessions
 		return next, aliveInterval
 	}
-	o.lost, o.ownerRoundTrip = time.Time{}, current.roundTrip
-	if current.canServe() && now.Sub(o.appointed) > unfitTimeout { // an earlier report may predate the appointment
-		o.appointed = time.Time{}
+	o.lostAt, o.ownerRoundTrip = time.Time{}, current.roundTrip
+	if current.canServe() && now.Sub(o.appointedAt) > unfitTimeout { // an earlier report may predate the appointment
+		o.appointedAt = time.Time{}
 	}
 	switch {
 	case current.canServe() || next == nil || !next.canServe() || now.Before(next.probationUntil):
-		o.unfit = time.Time{}
-	case o.unfit.IsZero():
-		o.unfit = now
-	case now.Sub(o.unfit) >= unfitTimeout:
-		if !o.appointed.IsZero() {
+		o.unfitSince = time.Time{}
+	case o.unfitSince.IsZero():
+		o.unfitSince = now
+	case now.Sub(o.unfitSince) >= unfitTimeout:
+		if !o.appointedAt.IsZero() {
 			current.probationUntil = now.Add(probationDuration)
 		}
 		o.dest.log.Warn("replacing owner that cannot serve", "backend", current.name,

@@ -129,7 +129,7 @@ func (n *Node) addSecrets(reply *clusterpb.JoinReply) error {
 const (
 	// joinVersion is the current version of Join, in which the client proves that it has the token.
 	// Older clients, which send the token itself, are also accepted.
-	joinVersion, olderJoin = 2, 1
+	joinVersion, legacyJoinVersion = 2, 1
 	// inviteLifetime is the default lifetime of an invitation. maxInviteLifetime limits it, since a
 	// token is a password that may be copied.
 	inviteLifetime    = time.Hour
@@ -142,15 +142,15 @@ const (
 // Invite implements clusterpb.ClusterServer.
 func (s service) Invite(ctx context.Context, r *clusterpb.InviteRequest) (*clusterpb.InviteReply, error) {
 	n := s.node
-	if err := n.needLeader(ctx); err != nil {
+	if err := n.requireLeader(ctx); err != nil {
 		return nil, err
 	}
-	life := time.Duration(r.GetLifeMs()) * time.Millisecond
-	if life == 0 {
-		life = inviteLifetime
+	lifetime := time.Duration(r.GetLifeMs()) * time.Millisecond
+	if lifetime == 0 {
+		lifetime = inviteLifetime
 	}
-	if life < time.Second || life > maxInviteLifetime {
-		return nil, status.Errorf(codes.InvalidArgument, "an invitation for %v: want 1s to %v", life, maxInviteLifetime)
+	if lifetime < time.Second || lifetime > maxInviteLifetime {
+		return nil, status.Errorf(codes.InvalidArgument, "an invitation for %v: want 1s to %v", lifetime, maxInviteLifetime)
 	}
 	id := pki.Identity{Cluster: n.info.Cluster, Role: pki.Role(r.GetRole()), Name: r.GetName()}
 	if r.GetDestination() != "" {
@@ -163,7 +163,7 @@ func (s service) Invite(ctx context.Context, r *clusterpb.InviteRequest) (*clust
 		}
 		id = d.backendIdentity(id.Name)
 	}
-	if err := n.checkFree(id); err != nil {
+	if err := n.checkNameFree(id); err != nil {
 		return nil, err
 	}
 	ca, err := n.unlockedCA()
@@ -171,7 +171,7 @@ func (s service) Invite(ctx context.Context, r *clusterpb.InviteRequest) (*clust
 		return nil, err
 	}
 	now := time.Now()
-	token, err := ca.NewToken(id, n.addresses(), now.Add(life))
+	token, err := ca.NewToken(id, n.addresses(), now.Add(lifetime))
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
@@ -202,10 +202,10 @@ func (n *Node) addresses() []string {
 // request leaves it usable.
 func (s service) Join(ctx context.Context, r *clusterpb.JoinRequest) (*clusterpb.JoinReply, error) {
 	n := s.node
-	if v := r.GetVersion(); v != joinVersion && v != olderJoin {
+	if v := r.GetVersion(); v != joinVersion && v != legacyJoinVersion {
 		return nil, status.Errorf(codes.FailedPrecondition, "join of version %d, this balancer speaks %d: upgrade it", v, joinVersion)
 	}
-	if err := n.needLeader(ctx); err != nil {
+	if err := n.requireLeader(ctx); err != nil {
 		return nil, err
 	}
 	ca, err := n.unlockedCA()
@@ -216,7 +216,7 @@ func (s service) Join(ctx context.Context, r *clusterpb.JoinRequest) (*clusterpb
 	if err != nil {
 		return nil, err
 	}
-	if err := n.checkFree(id); err != nil {
+	if err := n.checkNameFree(id); err != nil {
 		return nil, err
 	}
 	if err := n.awaitMark(ctx, id); err != nil {
@@ -269,9 +269,9 @@ func (n *Node) checkInvite(ca *pki.CA, r *clusterpb.JoinRequest) (invite ledger.
 	if at < 0 {
 		return invite, id, inviteError(ledger.ErrUnknownInvite)
 	}
-	if off := time.Until(time.UnixMilli(r.GetClockMs())); off.Abs() > maxClockSkew {
+	if skew := time.Until(time.UnixMilli(r.GetClockMs())); skew.Abs() > maxClockSkew {
 		return invite, id, status.Errorf(codes.FailedPrecondition,
-			"the joining machine's clock is off by %v, and LeaseSets bear no more than %v: set it by NTP and use the same token again", off.Round(time.Second), maxClockSkew)
+			"the joining machine's clock is off by %v, and LeaseSets bear no more than %v: set it by NTP and use the same token again", skew.Round(time.Second), maxClockSkew)
 	}
 	return invite, id, nil
 }
@@ -279,13 +279,13 @@ func (n *Node) checkInvite(ca *pki.CA, r *clusterpb.JoinRequest) (invite ledger.
 // redeems reports whether the request proves the secret of an invitation for id.
 func redeems(ca *pki.CA, r *clusterpb.JoinRequest, id pki.Identity, invite ledger.Invite) bool {
 	expires := time.Unix(int64(invite.Expires), 0)
-	if r.GetVersion() == olderJoin {
+	if r.GetVersion() == legacyJoinVersion {
 		return ca.Redeems(r.GetSecret(), invite.ID, id, expires)
 	}
 	return ca.RedeemsProof(r.GetSecret(), r.GetRequest(), invite.ID, id, expires)
 }
 
-// scopeHash converts pki.Identity.Destination to ledger.Invite.Destination, and scopeOf back.
+// scopeHash converts pki.Identity.Destination to ledger.Invite.Destination; scopeOf is its inverse.
 func scopeHash(id pki.Identity) i2p.Hash {
 	hash, _ := i2p.ParseBase32(id.Destination) // zero if there is none
 	return hash
@@ -318,9 +318,9 @@ func inviteError(err error) error {
 	return grpcError(err)
 }
 
-// checkFree refuses the name of an existing balancer. Other nodes may join again, from another
+// checkNameFree rejects the name of an existing balancer. Other nodes may join again, from another
 // machine.
-func (n *Node) checkFree(id pki.Identity) error {
+func (n *Node) checkNameFree(id pki.Identity) error {
 	members, _ := n.store.Members()
 	for _, m := range members {
 		if id.Role == pki.Balancer && m.ID == id.Name {
@@ -347,7 +347,7 @@ func (s service) Renew(ctx context.Context, r *clusterpb.RenewRequest) (*cluster
 // Enter implements clusterpb.ClusterServer.
 func (s service) Enter(ctx context.Context, r *clusterpb.EnterRequest) (*clusterpb.EnterReply, error) {
 	n := s.node
-	if err := n.needLeader(ctx); err != nil {
+	if err := n.requireLeader(ctx); err != nil {
 		return nil, err
 	}
 	id, _, _ := caller(ctx)

@@ -88,14 +88,14 @@ type Node struct {
 
 	// changeMu is held while Destinations are added, removed, started or stopped.
 	changeMu syncutil.Mutex
-	added    atomic.Pointer[map[i2p.Hash]*destination] // those that run; the map is immutable
+	added    atomic.Pointer[map[i2p.Hash]*destination] // the running Destinations; the map is immutable
 	syncNow  chan struct{}                             // wakes followDestinations
 
-	opened chan struct{} // closed when store is set
-	idle   atomic.Value  // string: why the node cannot lead
+	opened     chan struct{} // closed when store is set
+	idleReason atomic.Value  // a string: why the node cannot lead
 
-	catchingUp syncutil.Mutex
-	caughtUp   <-chan struct{} // the result of store.LeaderChanged at the last catchUp
+	catchUpMu syncutil.Mutex
+	caughtUp  <-chan struct{} // the result of store.LeaderChanged at the last catchUp
 
 	ctx     context.Context
 	stop    context.CancelFunc
@@ -119,7 +119,7 @@ func Start(cfg Config) (*Node, error) {
 	}
 	n := &Node{cfg: cfg.withDefaults(info), info: info, opened: make(chan struct{}), syncNow: make(chan struct{}, 1), keyDir: keyDirOf(cfg.Dir)}
 	n.ctx, n.stop = context.WithCancel(context.Background())
-	n.idle.Store("starting")
+	n.idleReason.Store("starting")
 	n.added.Store(&map[i2p.Hash]*destination{})
 	for _, step := range []func() error{n.load, n.unlock, n.listen, n.open} {
 		if err := step(); err != nil {
@@ -338,22 +338,22 @@ const checkInterval = time.Second
 
 // work runs a balancer.Balancer whenever this node can lead.
 //
-//	locked --keys--> waiting for voters --Expect--> following or leading --keys gone--> locked
+//	locked --keys--> waiting for voters --Expect--> following or leading --keys removed--> locked
 func (n *Node) work() {
 	for n.ctx.Err() == nil {
 		changed := n.memory.Changed()
 		keys, ok := n.memory.Keys()
 		switch {
 		case !ok:
-			n.idle.Store("locked: it has no keys; unlock it with \"onelease cluster unlock\"")
+			n.idleReason.Store("locked: it has no keys; unlock it with \"onelease cluster unlock\"")
 			n.handOver()
 			n.wait(changed)
 		case n.isForming():
-			n.idle.Store(fmt.Sprintf("waiting for %d balancers with a vote, there are %d", n.info.Expect, n.voters()))
+			n.idleReason.Store(fmt.Sprintf("waiting for %d balancers with a vote, there are %d", n.info.Expect, n.voters()))
 			n.wait(changed)
 		default:
 			if err := n.first.lead(keys, changed); err != nil {
-				n.idle.Store(err.Error())
+				n.idleReason.Store(err.Error())
 				n.wait(changed)
 			}
 		}
@@ -370,7 +370,7 @@ func (n *Node) isForming() bool {
 func (n *Node) activity() string {
 	switch {
 	case n.Balancer() == nil:
-		return n.idle.Load().(string)
+		return n.idleReason.Load().(string)
 	case n.store.Leader().Self:
 		return "leads"
 	}
@@ -409,7 +409,7 @@ func (n *Node) handOver() {
 // handOverTimeout limits handOver, which queries all other balancers.
 const handOverTimeout = 5 * time.Second
 
-// unlockedVoter returns another balancer that can lead.
+// unlockedVoter returns the name of another balancer that can lead, or "".
 func (n *Node) unlockedVoter(ctx context.Context) string {
 	members, _ := n.store.Members()
 	for _, m := range members {
@@ -440,8 +440,8 @@ func (n *Node) voters() (count int) {
 }
 
 // becomeMember asks the leader to make a new balancer a member, and retries until that succeeds. It
-// does nothing if this balancer has been a member before, since its membership may have been
-// changed since.
+// does nothing if this balancer has been a member before, because an operator may have changed its
+// membership in the meantime.
 func (n *Node) becomeMember() {
 	if n.hasMembers() || n.info.First {
 		return
@@ -491,7 +491,7 @@ func (n *Node) watchIsolation() {
 // isolation tracks how long a leader has had no frontends.
 type isolation struct {
 	timeout time.Duration
-	since   time.Time // zero if it has frontends, knows none, or does not lead
+	since   time.Time // zero if the balancer has frontends, knows none, or does not lead
 }
 
 func newIsolation() isolation { return isolation{timeout: isolationTimeout} }
@@ -557,7 +557,8 @@ type Status struct {
 	Name, Address string
 	// Office describes what the balancer is doing, or why it is idle.
 	Office string
-	// Able means that the balancer has the keys, so that it can lead. Leads means that it does.
+	// Able means that the balancer has the keys, so that it can lead. Leads means that it is the
+	// leader.
 	Able, Leads bool
 	// Leader is the leader's name, as far as this balancer knows; empty if there is none.
 	Leader string
@@ -572,7 +573,8 @@ type Status struct {
 	Issued ledger.Destination
 	// Working is the leader's status; nil if this balancer does not lead.
 	Working *controlpb.Status
-	// Added describes the added Destinations, sorted by name. Issued and Working are the first's.
+	// Added describes the added Destinations, sorted by name. Issued and Working above describe the
+	// first Destination.
 	Added []DestinationStatus
 }
 

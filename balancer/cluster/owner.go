@@ -29,8 +29,8 @@ import (
 //
 //	standing by --the owner is lost, or resigns--> owning --another one owns--> standing by
 //
-// The replicated state records the owner in the reason of the Destination's key epoch. The epoch
-// number increases with each new owner.
+// The replicated state records the owner in the reason field of the Destination's key epoch. The
+// epoch number increases with each new owner.
 
 const (
 	// serveVersion is the version of the protocol between backends and the leader.
@@ -41,8 +41,8 @@ const (
 	// how long a side may be silent before it is considered lost; rtt.Silence extends it.
 	aliveInterval  = 500 * time.Millisecond
 	silenceTimeout = 2 * time.Second
-	// maxWaiting is the maximum number of messages queued for a backend.
-	maxWaiting = 16
+	// maxQueued is the maximum number of messages queued for a backend.
+	maxQueued = 16
 	// maxSigning is the maximum number of concurrent signing requests per backend.
 	maxSigning = 4
 )
@@ -70,18 +70,18 @@ type owners struct {
 	dest *destination
 	wake chan struct{}
 
-	// deciding is held while an owner is appointed and while a LeaseSet is signed for one, so that
+	// decideMu is held while an owner is appointed and while a LeaseSet is signed for one, so that
 	// nothing is signed for a replaced owner. It is acquired before mu.
-	deciding syncutil.Mutex
+	decideMu syncutil.Mutex
 
 	mu    sync.Mutex
 	conns map[string]*backendConn // by backend name
-	// leads is when this balancer became the leader, and lost is when the owner became unreachable.
-	// Each is zero while its condition does not hold.
-	leads, lost time.Time
-	// unfit is when the owner became unable to serve while another backend could. appointed is when
-	// the owner was appointed; it is cleared once the owner has shown that it can serve.
-	unfit, appointed time.Time
+	// leaderSince is when this balancer became the leader, and lostAt is when the owner became
+	// unreachable. Each is zero while its condition does not hold.
+	leaderSince, lostAt time.Time
+	// unfitSince is when the owner became unable to serve while another backend could. appointedAt
+	// is when the owner was appointed; it is cleared once the owner has shown that it can serve.
+	unfitSince, appointedAt time.Time
 	// ownerRoundTrip is the round-trip time of the owner's last connection.
 	ownerRoundTrip time.Duration
 }
@@ -91,21 +91,21 @@ type backendConn struct {
 	name    string
 	since   time.Time
 	standby bool
-	// keyPerType means that its sessions have a key for each encryption type.
+	// keyPerType means that the backend's sessions have a key for each encryption type.
 	keyPerType bool
-	roundTrip  time.Duration // as the backend measured it
-	signing    chan struct{} // a semaphore
+	roundTrip  time.Duration // as measured by the backend
+	signing    chan struct{} // semaphore for signing requests
 
-	out        chan *clusterpb.ToBackend
-	copies     chan *clusterpb.ToBackend // the owner's sessions; senders may block
-	orders     chan *clusterpb.ToBackend // the planner's messages; senders may block
-	done       chan struct{}
-	close      func()
-	forwarding syncutil.Mutex // held while its sessions are forwarded
+	out       chan *clusterpb.ToBackend
+	copies    chan *clusterpb.ToBackend // the owner's sessions; senders may block
+	orders    chan *clusterpb.ToBackend // the planner's messages; senders may block
+	done      chan struct{}
+	close     func()
+	forwardMu syncutil.Mutex // held while the backend's sessions are forwarded
 
 	// Guarded by owners.mu.
 	holds          ownership         // as claimed by the backend, or as appointed
-	health         *controlpb.Health // nil if it plans its LeaseSets itself
+	health         *controlpb.Health // nil if the backend plans its LeaseSets itself
 	signed         *leaseplan.Signed // the last LeaseSet that it planned itself
 	plan           *fleet.Owner      // nil unless it is attached to the planner
 	probationUntil time.Time
@@ -152,8 +152,8 @@ func (o *owners) step(now time.Time) time.Duration {
 		return checkInterval
 	}
 	o.mu.Lock()
-	if o.leads.IsZero() {
-		o.leads, o.lost = now, time.Time{}
+	if o.leaderSince.IsZero() {
+		o.leaderSince, o.lostAt = now, time.Time{}
 	}
 	for _, l := range o.conns {
 		if now.Sub(l.lastReceived) > l.silenceTimeout() {
@@ -178,8 +178,8 @@ func (o *owners) step(now time.Time) time.Duration {
 
 // appoint makes l the owner, unless last has been superseded.
 func (o *owners) appoint(l *backendConn, last ownership) error {
-	o.deciding.Lock()
-	defer o.deciding.Unlock()
+	o.decideMu.Lock()
+	defer o.decideMu.Unlock()
 	n := o.node
 	ctx, cancel := context.WithTimeout(o.dest.ctx, requestTimeout)
 	defer cancel()
@@ -189,23 +189,23 @@ func (o *owners) appoint(l *backendConn, last ownership) error {
 	if _, err := o.dest.store.Apply(ctx, ledger.SetEpoch(o.dest.hash, last.number+1, ownedBy+l.name)); err != nil {
 		return fmt.Errorf("appoint backend %s: %w", l.name, err)
 	}
-	now := ownership{l.name, last.generation, last.number + 1}
-	o.dest.log.Info("a backend owns the Destination", "backend", l.name, "number", now.number)
+	next := ownership{l.name, last.generation, last.number + 1}
+	o.dest.log.Info("a backend owns the Destination", "backend", l.name, "number", next.number)
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	l.holds, o.lost, o.ownerRoundTrip = now, time.Time{}, l.roundTrip
-	o.unfit, o.appointed = time.Time{}, time.Now()
+	l.holds, o.lostAt, o.ownerRoundTrip = next, time.Time{}, l.roundTrip
+	o.unfitSince, o.appointedAt = time.Time{}, time.Now()
 	for _, other := range o.conns {
 		other.detachPlanLocked()
-		o.notifyLocked(other, now)
+		o.notifyLocked(other, next)
 	}
 	return nil
 }
 
 // notifyLocked notifies a backend of the current owner. The owner also receives its keys.
-func (o *owners) notifyLocked(l *backendConn, now ownership) {
-	m := &clusterpb.Owner{Backend: now.backend, Generation: now.generation, Number: now.number, Plans: true}
-	if l.holds == now {
+func (o *owners) notifyLocked(l *backendConn, current ownership) {
+	m := &clusterpb.Owner{Backend: current.backend, Generation: current.generation, Number: current.number, Plans: true}
+	if l.holds == current {
 		if err := o.dest.addOwnerKeys(m); err != nil {
 			o.dest.log.Error("the owner can't get its keys", "err", err)
 			o.dropLocked(l)
@@ -213,7 +213,7 @@ func (o *owners) notifyLocked(l *backendConn, now ownership) {
 		}
 	}
 	o.sendLocked(l, &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Owner{Owner: m}})
-	if owner := o.conns[now.backend]; owner != nil && owner.holds == now && len(o.conns) > 1 {
+	if owner := o.conns[current.backend]; owner != nil && owner.holds == current && len(o.conns) > 1 {
 		o.sendLocked(owner, &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_SendAll{SendAll: &clusterpb.SendAll{}}})
 	}
 }
@@ -251,7 +251,7 @@ func (o *owners) reset() {
 	for _, l := range o.conns {
 		o.dropLocked(l)
 	}
-	o.leads, o.lost = time.Time{}, time.Time{}
+	o.leaderSince, o.lostAt = time.Time{}, time.Time{}
 }
 
 func (o *owners) dropLocked(l *backendConn) {
@@ -266,7 +266,7 @@ func (o *owners) dropLocked(l *backendConn) {
 func (o *owners) attach(name string, hello *clusterpb.BackendHello) (*backendConn, error) {
 	last, now := o.dest.ownership(), time.Now()
 	l := &backendConn{name: name, since: now, lastReceived: now, standby: hello.GetStandby(), keyPerType: hello.GetKeyPerType(), done: make(chan struct{}),
-		out: make(chan *clusterpb.ToBackend, maxWaiting), copies: make(chan *clusterpb.ToBackend, 1),
+		out: make(chan *clusterpb.ToBackend, maxQueued), copies: make(chan *clusterpb.ToBackend, 1),
 		orders: make(chan *clusterpb.ToBackend), health: hello.GetHealth(),
 		roundTrip: time.Duration(hello.GetRoundTripMs()) * time.Millisecond, signing: make(chan struct{}, maxSigning)}
 	l.close = sync.OnceFunc(func() { close(l.done) })
@@ -323,7 +323,7 @@ func (o *owners) describe(s *controlpb.Status) {
 	if problem := l.describeShares(s); problem != "" && s.Unreachable == "" {
 		s.Unreachable = fmt.Sprintf("backend %s: %s", l.name, problem)
 	}
-	if l.health == nil { // it reports neither routers nor publications
+	if l.health == nil { // the backend reports neither routers nor publications
 		s.Frontends, s.Merged, s.Unpublished, s.Unreachable = nil, nil, false, ""
 		if l.signed != nil {
 			s.Merged = fleet.Describe(l.signed)
@@ -334,8 +334,8 @@ func (o *owners) describe(s *controlpb.Status) {
 	}
 }
 
-// describeShares adds the owner's view of which backends get new visitors. It returns why no healthy one
-// does, or "".
+// describeShares adds the owner's view of which backends get new visitors. It returns the reason
+// why no healthy backend gets any, or "".
 func (l *backendConn) describeShares(s *controlpb.Status) (problem string) {
 	shares := l.health.GetShares()
 	if len(shares) == 0 {
@@ -356,8 +356,8 @@ func (l *backendConn) describeShares(s *controlpb.Status) (problem string) {
 	return problem
 }
 
-// plansItself reports whether the connected owner runs the first release, whose routers the planner
-// does not know.
+// plansItself reports whether the connected owner runs Onelease's first release, whose routers the
+// planner does not know.
 func (o *owners) plansItself() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -30,8 +30,8 @@ func TestSessionsAtOnce(t *testing.T) {
 	r := newRig(t)
 	r.form(1)
 	l := &backendConn{out: make(chan *clusterpb.ToBackend, 1), done: make(chan struct{})}
-	l.forwarding.Lock()
-	time.AfterFunc(10*time.Millisecond, l.forwarding.Unlock)
+	l.forwardMu.Lock()
+	time.AfterFunc(10*time.Millisecond, l.forwardMu.Unlock)
 	if err := r.nodes[0].first.owners.receive(l, &sessionsStream{}); err != io.EOF {
 		t.Fatal(err)
 	}

@@ -34,7 +34,7 @@ func (o *owners) onStockRouters(last ownership) bool {
 	return errors.Is(err, balancer.ErrMixedRouters)
 }
 
-// handlePlan passes a message of the owner to the planner.
+// handlePlan passes a message from the owner to the planner.
 func (o *owners) handlePlan(l *backendConn, m *controlpb.FromOwner) {
 	o.mu.Lock()
 	if m.GetAttach() {
@@ -94,8 +94,8 @@ func (o *owners) handleSign(l *backendConn, r *clusterpb.SignLeaseSet) {
 	}
 	go func() {
 		signed, err := o.sign(l, r)
-		// Retry once: a publication date becomes available every second, and a new leader takes over
-		// in less.
+		// Retry once: a publication date becomes available every second, and a new leader takes
+		// over in less than a second.
 		if errors.Is(err, ledger.ErrAhead) || errors.Is(err, ledger.ErrNotLeader) {
 			select {
 			case <-time.After(time.Second):
@@ -123,10 +123,10 @@ var (
 	errTooManyRequests = errors.New("too many LeaseSets are waiting to be signed")
 )
 
-// sign passes the request of a backend that plans by itself to the issuer.
+// sign passes the request of a backend that plans its own LeaseSets to the issuer.
 func (o *owners) sign(l *backendConn, r *clusterpb.SignLeaseSet) (_ []byte, err error) {
-	o.deciding.Lock()
-	defer o.deciding.Unlock()
+	o.decideMu.Lock()
+	defer o.decideMu.Unlock()
 	d := o.dest
 	o.mu.Lock()
 	owns := l.holds == d.ownership()

@@ -59,7 +59,7 @@ type port struct {
 // A client is the other end of a connection.
 type client struct {
 	cert  *x509.Certificate // nil if it presented none
-	since time.Time         // when it presented cert
+	since time.Time         // when cert was presented
 }
 
 func newPort(ln net.Listener, creds *pki.Reloader, log *slog.Logger) *port {
@@ -161,12 +161,12 @@ func (p *port) forget(conn net.Conn) {
 
 // closeRefused closes the connections authenticated before the given time whose certificates are no
 // longer accepted.
-func (p *port) closeRefused(refused func(*x509.Certificate) error, before time.Time) {
+func (p *port) closeRefused(check func(*x509.Certificate) error, before time.Time) {
 	for conn, client := range p.authenticatedClients() {
 		if client.since.After(before) {
 			continue
 		}
-		if err := refused(client.cert); err != nil {
+		if err := check(client.cert); err != nil {
 			p.log.Info("connection closed", "from", conn.RemoteAddr(), "reason", err)
 			conn.Close()
 		}
@@ -312,9 +312,9 @@ func authorize(ctx context.Context, role, name string) error {
 }
 
 var (
-	parts    = []pki.Role{pki.Balancer, pki.Frontend, pki.Backend, pki.Operator}
-	everyone = append([]pki.Role{pki.Guest}, parts...)
-	operator = []pki.Role{pki.Operator}
+	nonGuests = []pki.Role{pki.Balancer, pki.Frontend, pki.Backend, pki.Operator}
+	everyone  = append([]pki.Role{pki.Guest}, nonGuests...)
+	operator  = []pki.Role{pki.Operator}
 )
 
 // permissions lists the roles that may call each method, except Join. Unlisted methods require an
@@ -328,10 +328,10 @@ var permissions = map[string][]pki.Role{
 	clusterpb.Cluster_Serve_FullMethodName:            {pki.Backend},
 	clusterpb.Cluster_Unlock_FullMethodName:           {pki.Operator, pki.Balancer},
 	clusterpb.Cluster_FetchKeys_FullMethodName:        {pki.Balancer},
-	clusterpb.Cluster_ListDestinations_FullMethodName: parts,
+	clusterpb.Cluster_ListDestinations_FullMethodName: nonGuests,
 	controlpb.Control_Attach_FullMethodName:           {pki.Frontend},
 	controlpb.Control_Delegate_FullMethodName:         {pki.Backend},
-	controlpb.Control_GetStatus_FullMethodName:        parts,
+	controlpb.Control_GetStatus_FullMethodName:        nonGuests,
 }
 
 // beforeMembership lists the methods that a balancer may call before it is a member.
@@ -354,7 +354,7 @@ func (n *Node) authorizeCall(ctx context.Context, method string) error {
 		roles = operator
 	}
 	if !slices.Contains(roles, id.Role) {
-		return status.Errorf(codes.PermissionDenied, "the certificate is of %s %q: this is for %v only%s", id.Role, id.Name, roles, advice(id.Role))
+		return status.Errorf(codes.PermissionDenied, "the certificate is of %s %q: this is for %v only%s", id.Role, id.Name, roles, roleHint(id.Role))
 	}
 	if err := n.checkCertificate(cert); err != nil {
 		return status.Error(codes.PermissionDenied, err.Error())
@@ -365,8 +365,8 @@ func (n *Node) authorizeCall(ctx context.Context, method string) error {
 	return nil
 }
 
-// advice returns a hint to append to a refusal.
-func advice(role pki.Role) string {
+// roleHint returns a hint to append to a refusal.
+func roleHint(role pki.Role) string {
 	if role == pki.Balancer {
 		return ": give commands beside the balancer that runs, by the program of its version, or with an operator's directory"
 	}
@@ -398,7 +398,7 @@ func (n *Node) authorizePeer(conn net.Conn, id string) error {
 	if !ok || peer.Role != pki.Balancer || peer.Name != id {
 		return fmt.Errorf("the certificate is of %v, not of balancer %q", peer, id)
 	}
-	if _, in := conn.(*trackedConn); !in {
+	if _, inbound := conn.(*trackedConn); !inbound {
 		return nil // the leader probes a new balancer before adding it
 	}
 	return n.checkPeer(id, secure.ConnectionState().PeerCertificates[0])

@@ -29,7 +29,7 @@ func (s service) Serve(stream clusterpb.Cluster_ServeServer) error {
 	if leader := n.awaitLeader(stream.Context()); !leader.Self {
 		return stream.Send(&clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Elsewhere{Elsewhere: &clusterpb.Elsewhere{Leader: leader.Addr}}})
 	}
-	if err := n.needLeader(stream.Context()); err != nil {
+	if err := n.requireLeader(stream.Context()); err != nil {
 		return err
 	}
 	if _, unlocked := n.memory.Keys(); !unlocked {
@@ -117,7 +117,7 @@ func (o *owners) receive(l *backendConn, stream clusterpb.Cluster_ServeServer) e
 		case *clusterpb.FromBackend_Sign:
 			o.handleSign(l, kind.Sign)
 		case *clusterpb.FromBackend_Sessions:
-			l.forwarding.Lock() // brief: the owner waited for SessionsPassed, sent just before the unlock
+			l.forwardMu.Lock() // brief: the owner waited for SessionsPassed, sent just before the unlock
 			go o.forward(l, kind.Sessions)
 		case *clusterpb.FromBackend_Resign:
 			o.mu.Lock()
@@ -131,7 +131,7 @@ func (o *owners) receive(l *backendConn, stream clusterpb.Cluster_ServeServer) e
 // forward sends the owner's sessions to all standbys. It waits for slow ones, which applies
 // backpressure to the owner.
 func (o *owners) forward(l *backendConn, m *clusterpb.Sessions) {
-	defer l.forwarding.Unlock()
+	defer l.forwardMu.Unlock()
 	last := o.dest.ownership()
 	o.mu.Lock()
 	var others []*backendConn

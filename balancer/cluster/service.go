@@ -24,15 +24,16 @@ type service struct {
 	node *Node
 }
 
-// Error messages of a balancer that does not lead. isElecting recognizes them, also in other
-// versions.
+// Error messages of a balancer that does not lead. isElecting matches them across versions, so they
+// must not change.
 const (
 	noLeaderMessage = "no balancer leads now: a majority of those with a vote must be up"
 	redirectSuffix  = ": ask there"
 )
 
-// needLeader returns an error if this balancer does not lead. Otherwise State is up to date.
-func (n *Node) needLeader(ctx context.Context) error {
+// requireLeader returns an error if this balancer does not lead. If it returns nil, State is up to
+// date.
+func (n *Node) requireLeader(ctx context.Context) error {
 	leader := n.store.Leader()
 	switch {
 	case leader.Self:
@@ -46,8 +47,8 @@ func (n *Node) needLeader(ctx context.Context) error {
 // catchUp waits until State includes everything that earlier leaders committed. That costs a log
 // entry, so it is done only once per leadership.
 func (n *Node) catchUp(ctx context.Context) error {
-	n.catchingUp.Lock()
-	defer n.catchingUp.Unlock()
+	n.catchUpMu.Lock()
+	defer n.catchUpMu.Unlock()
 	changed := n.store.LeaderChanged()
 	if n.caughtUp == changed {
 		return nil
@@ -59,7 +60,7 @@ func (n *Node) catchUp(ctx context.Context) error {
 	return nil
 }
 
-// grpcError adds gRPC's code to an error of the replicated state.
+// grpcError converts an error from the replicated state to a gRPC status.
 func grpcError(err error) error {
 	code := codes.Internal
 	switch {
@@ -120,7 +121,7 @@ func memberMessage(m raftstate.Member, leader string) *clusterpb.Member {
 // Change implements clusterpb.ClusterServer.
 func (s service) Change(ctx context.Context, r *clusterpb.ChangeRequest) (*clusterpb.ChangeReply, error) {
 	n := s.node
-	if err := n.needLeader(ctx); err != nil {
+	if err := n.requireLeader(ctx); err != nil {
 		return nil, err
 	}
 	err := n.change(ctx, r)
@@ -201,7 +202,7 @@ func (s service) SetPolicy(ctx context.Context, r *clusterpb.SetPolicyRequest) (
 	return &clusterpb.SetPolicyReply{}, nil
 }
 
-// checkFrontends returns an error if a stock frontend rules the policy out.
+// checkFrontends returns an error if the policy is incompatible with a stock frontend.
 func checkFrontends(state *ledger.State, p ledger.Policy) error {
 	for name, f := range state.Frontends {
 		switch {
@@ -228,7 +229,7 @@ func policyFromMessage(p *clusterpb.Policy) ledger.Policy {
 
 // Drain implements clusterpb.ClusterServer.
 func (s service) Drain(ctx context.Context, r *clusterpb.DrainRequest) (*clusterpb.DrainReply, error) {
-	if err := s.node.needLeader(ctx); err != nil {
+	if err := s.node.requireLeader(ctx); err != nil {
 		return nil, err
 	}
 	if s.node.Balancer() == nil {
@@ -332,7 +333,7 @@ func (c controlServer) Delegate(ctx context.Context, r *controlpb.DelegateReques
 }
 
 // GetStatus implements controlpb.ControlServer. A backend gets the status of its own Destination,
-// whichever it asks for.
+// regardless of the request.
 func (c controlServer) GetStatus(ctx context.Context, r *controlpb.StatusRequest) (*controlpb.Status, error) {
 	name := r.GetDestination()
 	if id, _, _ := caller(ctx); id.Role == pki.Backend {

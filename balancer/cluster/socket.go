@@ -116,7 +116,8 @@ func (n *Node) signOperatorCert(csr []byte) ([]byte, error) {
 	return ca.Sign(csr, pki.Identity{Cluster: n.info.Cluster, Role: pki.Operator, Name: n.info.Name}, operatorCertLifetime)
 }
 
-// ErrNotRunning means that no balancer is running in the directory, which commands with it require.
+// ErrNotRunning means that no balancer is running in the directory. Commands that use a balancer's
+// directory need one.
 var ErrNotRunning = errors.New("no balancer runs with that directory")
 
 // Commander returns a Client with operator rights. For an operator's directory that is c itself.
@@ -180,11 +181,11 @@ func requestOperatorCert(ctx context.Context, dir string, csr []byte) ([]byte, e
 	return ca.Sign(csr, pki.Identity{Cluster: id.Cluster, Role: pki.Operator, Name: id.Name}, operatorCertLifetime)
 }
 
-func callSocket(ctx context.Context, dir, what string, content []byte) ([]byte, error) {
+func callSocket(ctx context.Context, dir, route string, content []byte) ([]byte, error) {
 	path := socketPath(dir)
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://balancer"+what, bytes.NewReader(content))
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://balancer"+route, bytes.NewReader(content))
 	if err != nil {
 		return nil, err
 	}

@@ -15,7 +15,8 @@ type Config struct {
 	// Balancers are the balancers' control addresses, in any order. Redirects may lead to other
 	// addresses, which are dialed in the same way.
 	Balancers []string
-	// Discover, if set, returns the addresses of balancers that have joined since. It must not block.
+	// Discover, if set, returns the addresses of balancers that have joined the cluster later. It
+	// must not block.
 	Discover func() []string
 	// Dial, if set, replaces TCP, for example with an in-memory connection.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)

@@ -92,14 +92,14 @@ func readSealed(path string) ([]byte, error) {
 	return b, err
 }
 
-func writeNew(doing, path string, content []byte) error {
+func writeNew(op, path string, content []byte) error {
 	err := atomicfile.New(path, content, 0o600)
 	if errors.Is(err, fs.ErrExist) {
 		return fmt.Errorf("%s key file %s: %w; it may be the only copy of a Destination's key: give another name, or move it away first",
-			doing, path, fs.ErrExist)
+			op, path, fs.ErrExist)
 	}
 	if err != nil {
-		return fmt.Errorf("%s key file: %w", doing, err)
+		return fmt.Errorf("%s key file: %w", op, err)
 	}
 	return nil
 }
@@ -137,8 +137,8 @@ func unseal(sealed []byte, s *Secret) (*i2p.Keys, error) {
 		return nil, err
 	}
 	r, err := decrypt(sealed, s.open)
-	if mismatch := new(age.NoIdentityMatchError); errors.As(err, &mismatch) && s.openOld != nil {
-		if old, oldErr := decrypt(sealed, s.openOld); oldErr == nil {
+	if mismatch := new(age.NoIdentityMatchError); errors.As(err, &mismatch) && s.openLegacy != nil {
+		if old, oldErr := decrypt(sealed, s.openLegacy); oldErr == nil {
 			r, err = old, nil
 			s.marked.Store(true)
 		}
@@ -231,7 +231,8 @@ func IdentityFile(path string) (*Secret, error) {
 	}, nil
 }
 
-// parseIdentity does not return age's own errors, which may quote the file.
+// parseIdentity parses an identity file. It does not return age's own errors, which may quote the
+// file.
 func parseIdentity(b []byte) (age.Identity, age.Recipient, error) {
 	var text strings.Builder // age rejects spaces around an identity
 	for line := range strings.Lines(string(userfile.Text(b))) {

@@ -30,7 +30,7 @@ func (m *Memory) Set(keys *i2p.Keys) error {
 		return fmt.Errorf("keys of %s: %w; this cluster's is %s", got.Base32(), ErrDestination, m.destination.Base32())
 	}
 	b := keys.Bytes()
-	if err := usable(b); err != nil {
+	if err := checkCanSign(b); err != nil {
 		clear(b)
 		return fmt.Errorf("keys of %s: %w: %w", m.destination.Base32(), ErrInvalid, err)
 	}
@@ -44,8 +44,8 @@ func (m *Memory) Set(keys *i2p.Keys) error {
 	return nil
 }
 
-// usable signs with the keys, so that bad keys fail now rather than when a LeaseSet is due.
-func usable(b []byte) error {
+// checkCanSign signs with the keys, so that bad keys fail now rather than when a LeaseSet is due.
+func checkCanSign(b []byte) error {
 	keys, err := i2p.ParseKeys(b)
 	if err != nil {
 		return err

@@ -32,10 +32,10 @@ type Secret struct {
 	// pointer if the verb does not match its type.
 	seal func() (age.Recipient, error)
 	open func() (age.Identity, error)
-	// openOld is like open, but with the passphrase as earlier versions read it from the same file;
-	// nil if there is no such variant. marked records that openOld was needed.
-	openOld func() (age.Identity, error)
-	marked  *atomic.Bool
+	// openLegacy is like open, but with the passphrase as earlier versions read it from the same
+	// file; nil if there is no such variant. marked records that openLegacy was needed.
+	openLegacy func() (age.Identity, error)
+	marked     *atomic.Bool
 	// logN is the work factor of new files.
 	logN int
 }
@@ -103,7 +103,7 @@ func trimNewline(b []byte) []byte {
 
 // newPassphrase returns a Secret for a passphrase. legacy is the passphrase as earlier versions
 // read it: they kept a byte-order mark and empty lines, and did not decode UTF-16. The Secret also
-// opens keys that they sealed.
+// opens keys that those versions sealed.
 func newPassphrase(text []byte, source string, legacy []byte) (*Secret, error) {
 	if len(text) == 0 || len(text) > maxPassphrase {
 		return nil, fmt.Errorf("passphrase from %s has %d bytes: %w: want 1 to %d", source, len(text), ErrInvalid, maxPassphrase)
@@ -116,7 +116,7 @@ func newPassphrase(text []byte, source string, legacy []byte) (*Secret, error) {
 	if len(legacy) > 0 && !bytes.Equal(legacy, text) {
 		old = string(legacy)
 	}
-	s.openOld = func() (age.Identity, error) { return scryptIdentity(old) }
+	s.openLegacy = func() (age.Identity, error) { return scryptIdentity(old) }
 	return s, nil
 }
 

@@ -1,2 +1,2 @@
-// Package clusterpb is the cluster service as protobuf. See cluster.proto.
+// Package clusterpb holds the generated protobuf code of the cluster service. See cluster.proto.
 package clusterpb
