@@ -107,7 +107,7 @@ func TestPermissions(t *testing.T) {
 	defer nobody.Close()
 	r.checkRights("nobody", nobody, "")
 	_, err = nobody.Members(t.Context(), &clusterpb.MembersRequest{})
-	wantCode(t, "nobody", err, codes.Unauthenticated, "join it first")
+	wantCode(t, "nobody", err, codes.Unauthenticated, "join the cluster first")
 }
 
 func (r *rig) checkRights(who string, c *Conn, may string) {

@@ -88,7 +88,7 @@ func TestLocked(t *testing.T) {
 	}{
 		{"nothing", nil, ""},
 		{"noise", bytes.Repeat([]byte{0xa5}, 700), ""},
-		{"another Destination's", testkit.Keys(t).Bytes(), "this cluster's is " + r.keys.Destination.Base32()},
+		{"another Destination's", testkit.Keys(t).Bytes(), "this cluster serves " + r.keys.Destination.Base32()},
 		{"transient ones", transient(t, r.keys).Bytes(), "use the Destination's master key"},
 	} {
 		wantCode(t, wrong.what, r.unlock(follower, wrong.keys), codes.InvalidArgument, wrong.says)

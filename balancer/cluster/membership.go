@@ -52,7 +52,7 @@ func sealOf(keys *i2p.Keys) (seal pki.Seal, err error) {
 func (n *Node) findCA() error {
 	if !pki.HasOpen(n.cfg.Dir) {
 		if !pki.HasSealed(n.cfg.Dir) {
-			return fmt.Errorf("%s has no ca.key.sealed: restore it and ca.crt from one backup, or take another balancer's: %w", n.cfg.Dir, fs.ErrNotExist)
+			return fmt.Errorf("%s has no ca.key.sealed: restore it and ca.crt from one backup, or copy them from another balancer: %w", n.cfg.Dir, fs.ErrNotExist)
 		}
 		return nil
 	}
@@ -62,7 +62,7 @@ func (n *Node) findCA() error {
 	}
 	n.ca.Store(ca)
 	if n.cfg.Secret == nil {
-		n.cfg.Logger.Warn("the CA's key, ca.key, is not sealed: it will be when the balancer has the Destination's keys, from its passphrase or \"onelease cluster unlock\"")
+		n.cfg.Logger.Warn("CA key (ca.key) is not sealed; it will be once the balancer has the Destination's keys, from its passphrase or \"onelease cluster unlock\"")
 	}
 	return nil
 }
@@ -87,10 +87,10 @@ func (n *Node) openCA(keys *i2p.Keys) error {
 	}
 	n.ca.Store(ca)
 	if err := ca.SealFiles(n.cfg.Dir, seal); err != nil {
-		n.cfg.Logger.Error("the CA's key stays open, in ca.key", "err", err)
+		n.cfg.Logger.Error("cannot seal CA key; ca.key remains unencrypted", "err", err)
 		return nil // the balancer still works
 	}
-	n.cfg.Logger.Warn("the CA's key is sealed now, and ca.key removed: remove it from backups of the directory too, since it is good for ever there")
+	n.cfg.Logger.Warn("CA key sealed and ca.key removed; delete ca.key from backups of the directory too, since those copies never expire")
 	return nil
 }
 
@@ -100,7 +100,7 @@ func (n *Node) unlockedCA() (*pki.CA, error) {
 		return ca, nil
 	}
 	return nil, status.Errorf(codes.FailedPrecondition,
-		"balancer %s is locked, and can make no tokens and certificates: unlock it with \"onelease cluster unlock\", or start it with its passphrase", n.info.Name)
+		"balancer %s is locked, and cannot issue tokens or certificates: unlock it with \"onelease cluster unlock\", or start it with its passphrase", n.info.Name)
 }
 
 // addSecrets adds the sealed keys that a new balancer needs.
@@ -111,7 +111,7 @@ func (n *Node) addSecrets(reply *clusterpb.JoinReply) error {
 	}
 	keys, ok := n.memory.Keys()
 	if !ok {
-		return status.Errorf(codes.FailedPrecondition, "balancer %s is locked, and cannot seal the CA's key for another: unlock it with \"onelease cluster unlock\"", n.info.Name)
+		return status.Errorf(codes.FailedPrecondition, "balancer %s is locked, and cannot seal the CA key for another balancer: unlock it with \"onelease cluster unlock\"", n.info.Name)
 	}
 	seal, err := sealOf(keys)
 	if err == nil {
@@ -150,7 +150,7 @@ func (s service) Invite(ctx context.Context, r *clusterpb.InviteRequest) (*clust
 		lifetime = inviteLifetime
 	}
 	if lifetime < time.Second || lifetime > maxInviteLifetime {
-		return nil, status.Errorf(codes.InvalidArgument, "an invitation for %v: want 1s to %v", lifetime, maxInviteLifetime)
+		return nil, status.Errorf(codes.InvalidArgument, "invitation lifetime is %v: want 1s to %v", lifetime, maxInviteLifetime)
 	}
 	id := pki.Identity{Cluster: n.info.Cluster, Role: pki.Role(r.GetRole()), Name: r.GetName()}
 	if r.GetDestination() != "" {
@@ -182,7 +182,7 @@ func (s service) Invite(ctx context.Context, r *clusterpb.InviteRequest) (*clust
 	if err != nil {
 		return nil, grpcError(err)
 	}
-	n.cfg.Logger.Info("invitation made", "role", r.GetRole(), "name", r.GetName(), "expires", token.Expires)
+	n.cfg.Logger.Info("invitation created", "role", r.GetRole(), "name", r.GetName(), "expires", token.Expires)
 	return &clusterpb.InviteReply{Token: token.Text(), ExpiresMs: token.Expires.UnixMilli()}, nil
 }
 
@@ -203,7 +203,7 @@ func (n *Node) addresses() []string {
 func (s service) Join(ctx context.Context, r *clusterpb.JoinRequest) (*clusterpb.JoinReply, error) {
 	n := s.node
 	if v := r.GetVersion(); v != joinVersion && v != legacyJoinVersion {
-		return nil, status.Errorf(codes.FailedPrecondition, "join of version %d, this balancer speaks %d: upgrade it", v, joinVersion)
+		return nil, status.Errorf(codes.FailedPrecondition, "join protocol version %d, this balancer speaks %d: upgrade it", v, joinVersion)
 	}
 	if err := n.requireLeader(ctx); err != nil {
 		return nil, err
@@ -271,7 +271,7 @@ func (n *Node) checkInvite(ca *pki.CA, r *clusterpb.JoinRequest) (invite ledger.
 	}
 	if skew := time.Until(time.UnixMilli(r.GetClockMs())); skew.Abs() > maxClockSkew {
 		return invite, id, status.Errorf(codes.FailedPrecondition,
-			"the joining machine's clock is off by %v, and LeaseSets bear no more than %v: set it by NTP and use the same token again", skew.Round(time.Second), maxClockSkew)
+			"the joining machine's clock is off by %v, and LeaseSets tolerate at most %v: set it with NTP and use the same token again", skew.Round(time.Second), maxClockSkew)
 	}
 	return invite, id, nil
 }
@@ -311,9 +311,9 @@ func ledgerRole(role pki.Role) string {
 func inviteError(err error) error {
 	switch {
 	case errors.Is(err, ledger.ErrUnknownInvite):
-		return status.Error(codes.PermissionDenied, "the token is not known or was used: make another with \"onelease cluster invite\"")
+		return status.Error(codes.PermissionDenied, "the token is not known or was used: create another with \"onelease cluster invite\"")
 	case errors.Is(err, ledger.ErrInviteExpired):
-		return status.Error(codes.PermissionDenied, "the token has expired: make another with \"onelease cluster invite\"")
+		return status.Error(codes.PermissionDenied, "the token has expired: create another with \"onelease cluster invite\"")
 	}
 	return grpcError(err)
 }
@@ -324,7 +324,7 @@ func (n *Node) checkNameFree(id pki.Identity) error {
 	members, _ := n.store.Members()
 	for _, m := range members {
 		if id.Role == pki.Balancer && m.ID == id.Name {
-			return status.Errorf(codes.AlreadyExists, "there is a balancer %q already: choose another name, or remove that one first", id.Name)
+			return status.Errorf(codes.AlreadyExists, "balancer %q already exists: choose another name, or remove that one first", id.Name)
 		}
 	}
 	return nil
@@ -357,7 +357,7 @@ func (s service) Enter(ctx context.Context, r *clusterpb.EnterRequest) (*cluster
 	if err := n.store.AddMember(ctx, id.Name, r.GetAddress(), r.GetVoter()); err != nil {
 		return nil, grpcError(fmt.Errorf("balancer %s is not a member yet: %w", id.Name, err))
 	}
-	n.cfg.Logger.Info("balancer added", "name", id.Name, "address", r.GetAddress(), "voter", r.GetVoter())
+	n.cfg.Logger.Info("balancer added", "name", id.Name, "addr", r.GetAddress(), "voter", r.GetVoter())
 	return &clusterpb.EnterReply{}, nil
 }
 
@@ -388,7 +388,7 @@ func (n *Node) removeBalancer(ctx context.Context, name string, force bool) erro
 	}
 	err := n.revoke(ctx, pki.Balancer, name)
 	if errors.Is(err, ledger.ErrVersion) { // during an upgrade of the cluster
-		n.cfg.Logger.Warn("the removed balancer's certificate stays good until all run this version", "name", name)
+		n.cfg.Logger.Warn("removed balancer's certificate stays valid until all balancers run this version", "name", name)
 		err = nil
 	}
 	if err != nil {
@@ -500,7 +500,7 @@ func (n *Node) awaitMark(ctx context.Context, id pki.Identity) error {
 	}
 	wait := time.Until(markTime(mark))
 	if wait > maxClockSkew {
-		return fmt.Errorf("by this balancer's clock %v is removed in %v only: set the balancers' clocks by NTP", id, wait.Round(time.Second))
+		return fmt.Errorf("by this balancer's clock, the removal of %v takes effect only in %v: set the balancers' clocks with NTP", id, wait.Round(time.Second))
 	}
 	timer := time.NewTimer(wait)
 	defer timer.Stop()

@@ -145,7 +145,7 @@ func Start(cfg Config) (*Node, error) {
 // load reads the directory except for the keys and the state.
 func (n *Node) load() (err error) {
 	if n.info.Role != string(pki.Balancer) {
-		return fmt.Errorf("%s is the directory of a %s: a balancer's is wanted: %w", n.cfg.Dir, n.info.Role, ErrInvalid)
+		return fmt.Errorf("%s is the directory of a %s, want a balancer's: %w", n.cfg.Dir, n.info.Role, ErrInvalid)
 	}
 	if n.dest, err = n.info.ParseDestination(); err != nil {
 		return err
@@ -154,7 +154,7 @@ func (n *Node) load() (err error) {
 		return err
 	}
 	if got := n.creds.Credentials().Identity(); got != n.info.Identity() {
-		return fmt.Errorf("%s has the certificate of %v, and its %s is of %v: %w", n.cfg.Dir, got, nodedir.FileName, n.info.Identity(), ErrInvalid)
+		return fmt.Errorf("%s has the certificate of %v, but its %s belongs to %v: %w", n.cfg.Dir, got, nodedir.FileName, n.info.Identity(), ErrInvalid)
 	}
 	return n.findCA()
 }
@@ -171,11 +171,11 @@ func (n *Node) unlock() error {
 		return err
 	}
 	if n.cfg.Secret.Marked() {
-		n.cfg.Logger.Warn("an earlier version took a byte-order mark or empty lines in the passphrase's file for a part of the passphrase: the keys open as long as that file stays as it is",
+		n.cfg.Logger.Warn("keys were sealed by an earlier version, which included a byte-order mark or empty lines from the passphrase file in the passphrase; they open only while that file is unchanged",
 			"file", path)
 	}
 	if err := n.Unlock(keys); err != nil {
-		return fmt.Errorf("%s: %w; take another balancer's", path, err)
+		return fmt.Errorf("%s: %w; copy it from another balancer", path, err)
 	}
 	return nil
 }
@@ -276,7 +276,7 @@ func (n *Node) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), stepDownTimeout)
 	defer cancel()
 	if err := n.store.StepDown(ctx); err != nil {
-		n.cfg.Logger.Warn("the lead was not handed over: the others will elect", "err", err)
+		n.cfg.Logger.Warn("cannot transfer leadership; the other balancers will hold an election", "err", err)
 	}
 	return n.shutdown()
 }
@@ -349,7 +349,7 @@ func (n *Node) work() {
 			n.handOver()
 			n.wait(changed)
 		case n.isForming():
-			n.idleReason.Store(fmt.Sprintf("waiting for %d balancers with a vote, there are %d", n.info.Expect, n.voters()))
+			n.idleReason.Store(fmt.Sprintf("waiting for %d voting balancers, there are %d", n.info.Expect, n.voters()))
 			n.wait(changed)
 		default:
 			if err := n.first.lead(keys, changed); err != nil {
@@ -402,7 +402,7 @@ func (n *Node) handOver() {
 		return
 	}
 	if err := n.store.Transfer(ctx, to); err != nil {
-		n.cfg.Logger.Warn("this balancer is locked, leads, and could not hand over", "to", to, "err", err)
+		n.cfg.Logger.Warn("locked leader cannot transfer leadership", "peer", to, "err", err)
 	}
 }
 
@@ -454,7 +454,7 @@ func (n *Node) becomeMember() {
 		}
 		if n.ctx.Err() == nil && err.Error() != last {
 			last = err.Error()
-			n.cfg.Logger.Warn("not a member of the cluster yet, trying again", "err", err)
+			n.cfg.Logger.Warn("cannot become a cluster member; retrying", "err", err)
 		}
 		n.wait(nil)
 	}
@@ -546,9 +546,9 @@ func (n *Node) handOverIsolated() {
 	}
 	ctx, cancel := context.WithTimeout(n.ctx, stepDownTimeout)
 	defer cancel()
-	n.cfg.Logger.Warn("no frontend or backend reaches this balancer, which leads: handing over the leadership")
+	n.cfg.Logger.Warn("no frontend or backend reaches the leader; transferring leadership")
 	if err := n.store.Transfer(ctx, ""); err != nil {
-		n.cfg.Logger.Warn("the lead was not handed over", "err", err)
+		n.cfg.Logger.Warn("cannot transfer leadership", "err", err)
 	}
 }
 

@@ -157,7 +157,7 @@ func (o *owners) step(now time.Time) time.Duration {
 	}
 	for _, l := range o.conns {
 		if now.Sub(l.lastReceived) > l.silenceTimeout() {
-			o.dest.log.Warn("a backend is silent", "backend", l.name)
+			o.dest.log.Warn("backend timed out", "backend", l.name)
 			o.dropLocked(l)
 		}
 	}
@@ -170,7 +170,7 @@ func (o *owners) step(now time.Time) time.Duration {
 		return retryDelay
 	}
 	if err := o.appoint(next, last); err != nil {
-		o.dest.log.Warn("no backend owns the Destination: trying again", "err", err)
+		o.dest.log.Warn("cannot appoint an owner; retrying", "err", err)
 		return retryDelay
 	}
 	return aliveInterval
@@ -190,7 +190,7 @@ func (o *owners) appoint(l *backendConn, last ownership) error {
 		return fmt.Errorf("appoint backend %s: %w", l.name, err)
 	}
 	next := ownership{l.name, last.generation, last.number + 1}
-	o.dest.log.Info("a backend owns the Destination", "backend", l.name, "number", next.number)
+	o.dest.log.Info("owner appointed", "backend", l.name, "number", next.number)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	l.holds, o.lostAt, o.ownerRoundTrip = next, time.Time{}, l.roundTrip
@@ -207,7 +207,7 @@ func (o *owners) notifyLocked(l *backendConn, current ownership) {
 	m := &clusterpb.Owner{Backend: current.backend, Generation: current.generation, Number: current.number, Plans: true}
 	if l.holds == current {
 		if err := o.dest.addOwnerKeys(m); err != nil {
-			o.dest.log.Error("the owner can't get its keys", "err", err)
+			o.dest.log.Error("cannot derive the owner's keys", "err", err)
 			o.dropLocked(l)
 			return
 		}
@@ -276,7 +276,7 @@ func (o *owners) attach(name string, hello *clusterpb.BackendHello) (*backendCon
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if !o.node.store.Leader().Self || o.dest.ctx.Err() != nil {
-		return nil, status.Error(codes.Unavailable, "this balancer does not lead any more")
+		return nil, status.Error(codes.Unavailable, "this balancer is no longer the leader")
 	}
 	if old := o.conns[name]; old != nil {
 		o.dropLocked(old)
@@ -351,7 +351,7 @@ func (l *backendConn) describeShares(s *controlpb.Status) (problem string) {
 		served = served || share.GetServing() && share.GetHealthy() && !share.GetPartial()
 	}
 	if problem = l.serviceError(); problem == "" && !served {
-		return "neither it nor an attached backend takes new visitors"
+		return "neither the owner nor an attached backend accepts new visitors"
 	}
 	return problem
 }

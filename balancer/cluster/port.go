@@ -87,7 +87,7 @@ func (p *port) accept() {
 		p.unauthenticated.Add(conn)
 		p.handshakes.Go(func() {
 			if err := p.dispatch(conn); err != nil {
-				p.log.Debug("connection refused", "from", conn.RemoteAddr(), "err", err)
+				p.log.Debug("connection rejected", "addr", conn.RemoteAddr(), "err", err)
 				conn.Close()
 				p.forget(conn)
 			}
@@ -101,7 +101,7 @@ func (p *port) pause(err error) bool {
 	case <-p.closed:
 		return false
 	case <-time.After(acceptDelay):
-		p.log.Warn("connection not accepted", "err", err)
+		p.log.Warn("cannot accept connection", "err", err)
 		return true
 	}
 }
@@ -127,7 +127,7 @@ func (p *port) dispatch(raw net.Conn) error {
 	case state.NegotiatedProtocol == alpnRaft && known && id.Role == pki.Balancer:
 		return p.raft.put(conn)
 	}
-	return fmt.Errorf("%v speaks %q: raft is for balancers only", id, state.NegotiatedProtocol)
+	return fmt.Errorf("%v negotiated %q, but raft is for balancers only", id, state.NegotiatedProtocol)
 }
 
 // track records an open connection, unless the port is closed.
@@ -167,7 +167,7 @@ func (p *port) closeRefused(check func(*x509.Certificate) error, before time.Tim
 			continue
 		}
 		if err := check(client.cert); err != nil {
-			p.log.Info("connection closed", "from", conn.RemoteAddr(), "reason", err)
+			p.log.Info("closing connection with refused certificate", "addr", conn.RemoteAddr(), "err", err)
 			conn.Close()
 		}
 	}
@@ -271,7 +271,7 @@ type handshakeDone struct {
 func (handshakeDone) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	c, ok := conn.(*trackedConn)
 	if !ok {
-		return nil, nil, fmt.Errorf("connection of type %T", conn)
+		return nil, nil, fmt.Errorf("unexpected connection type %T", conn)
 	}
 	return conn, credentials.TLSInfo{
 		State:          c.ConnectionState(),
@@ -306,7 +306,7 @@ func caller(ctx context.Context) (pki.Identity, *x509.Certificate, bool) {
 func authorize(ctx context.Context, role, name string) error {
 	id, _, ok := caller(ctx)
 	if !ok || string(id.Role) != role || id.Name != name {
-		return fmt.Errorf("the certificate is of %s %q, which may not act as %s %.80q", id.Role, id.Name, role, name)
+		return fmt.Errorf("the certificate belongs to %s %q, which may not act as %s %.80q", id.Role, id.Name, role, name)
 	}
 	return nil
 }
@@ -347,14 +347,14 @@ func (n *Node) authorizeCall(ctx context.Context, method string) error {
 	}
 	id, cert, ok := caller(ctx)
 	if !ok {
-		return status.Error(codes.Unauthenticated, "a certificate of the cluster is wanted: join it first")
+		return status.Error(codes.Unauthenticated, "a certificate of the cluster is required: join the cluster first")
 	}
 	roles, listed := permissions[method]
 	if !listed {
 		roles = operator
 	}
 	if !slices.Contains(roles, id.Role) {
-		return status.Errorf(codes.PermissionDenied, "the certificate is of %s %q: this is for %v only%s", id.Role, id.Name, roles, roleHint(id.Role))
+		return status.Errorf(codes.PermissionDenied, "the certificate belongs to %s %q: this request is for %v only%s", id.Role, id.Name, roles, roleHint(id.Role))
 	}
 	if err := n.checkCertificate(cert); err != nil {
 		return status.Error(codes.PermissionDenied, err.Error())
@@ -368,7 +368,7 @@ func (n *Node) authorizeCall(ctx context.Context, method string) error {
 // roleHint returns a hint to append to a refusal.
 func roleHint(role pki.Role) string {
 	if role == pki.Balancer {
-		return ": give commands beside the balancer that runs, by the program of its version, or with an operator's directory"
+		return ": run this command on the running balancer's host with the same version of Onelease, or use an operator's directory"
 	}
 	return ""
 }
@@ -392,11 +392,11 @@ func (n *Node) authorizeStream(srv any, stream grpc.ServerStream, info *grpc.Str
 func (n *Node) authorizePeer(conn net.Conn, id string) error {
 	secure, ok := conn.(interface{ ConnectionState() tls.ConnectionState })
 	if !ok {
-		return fmt.Errorf("connection of type %T", conn)
+		return fmt.Errorf("unexpected connection type %T", conn)
 	}
 	peer, ok := pki.PeerIdentity(secure.ConnectionState())
 	if !ok || peer.Role != pki.Balancer || peer.Name != id {
-		return fmt.Errorf("the certificate is of %v, not of balancer %q", peer, id)
+		return fmt.Errorf("the certificate belongs to %v, not to balancer %q", peer, id)
 	}
 	if _, inbound := conn.(*trackedConn); !inbound {
 		return nil // the leader probes a new balancer before adding it

@@ -24,7 +24,7 @@ func (s service) Serve(stream clusterpb.Cluster_ServeServer) error {
 	}
 	hello := first.GetHello()
 	if hello.GetVersion() != serveVersion {
-		return status.Errorf(codes.FailedPrecondition, "version %d of a backend's protocol, this balancer speaks %d", hello.GetVersion(), serveVersion)
+		return status.Errorf(codes.FailedPrecondition, "backend protocol version %d, this balancer speaks %d", hello.GetVersion(), serveVersion)
 	}
 	if leader := n.awaitLeader(stream.Context()); !leader.Self {
 		return stream.Send(&clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Elsewhere{Elsewhere: &clusterpb.Elsewhere{Leader: leader.Addr}}})
@@ -94,7 +94,7 @@ func (o *owners) serve(l *backendConn, stream clusterpb.Cluster_ServeServer) err
 			}
 			return err
 		case <-l.done:
-			return status.Errorf(codes.Aborted, "backend %s connected again, was silent, or this balancer does not lead any more", l.name)
+			return status.Errorf(codes.Aborted, "stream of backend %s closed: the backend reconnected or timed out, or this balancer is no longer the leader", l.name)
 		}
 		if err := stream.Send(m); err != nil {
 			return err

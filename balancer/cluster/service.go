@@ -128,7 +128,7 @@ func (s service) Change(ctx context.Context, r *clusterpb.ChangeRequest) (*clust
 	if err != nil {
 		return nil, grpcError(err)
 	}
-	n.cfg.Logger.Info("cluster changed", "what", r.GetKind(), "id", r.GetId())
+	n.cfg.Logger.Info("cluster changed", "kind", r.GetKind(), "id", r.GetId())
 	return &clusterpb.ChangeReply{Leader: n.store.Leader().ID}, nil
 }
 
@@ -209,7 +209,7 @@ func checkFrontends(state *ledger.State, p ledger.Policy) error {
 		case p.SelectHops && f.Roles != (ledger.Roles{}):
 			return balancer.ErrSelectHops
 		case f.Roles.Refuge && p.Rotation != "" && p.Rotation != string(balancer.RotateNever):
-			return fmt.Errorf("policy Rotation is %q, and frontend %s is a refuge, which has the key that the others would get: remove it first", p.Rotation, name)
+			return fmt.Errorf("policy Rotation is %q, but frontend %s is a refuge, which has the key that the others would get: remove it first", p.Rotation, name)
 		}
 	}
 	return nil

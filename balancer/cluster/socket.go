@@ -45,7 +45,7 @@ func (n *Node) serveSocket() {
 	path := socketPath(n.cfg.Dir)
 	ln, err := unixsock.Listen(path)
 	if err != nil {
-		n.cfg.Logger.Warn("no commands can be given with this balancer's directory: use an operator's", "err", err)
+		n.cfg.Logger.Warn("cannot listen on the command socket; use an operator's directory for commands", "err", err)
 		return
 	}
 	mux := http.NewServeMux()
@@ -75,7 +75,7 @@ func (n *Node) handleOperatorCert(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, status.Convert(err).Message(), http.StatusConflict) // Commander returns the message
 		return
 	}
-	n.cfg.Logger.Info("operator's certificate issued to a user of this machine", "name", n.info.Name, "life", operatorCertLifetime)
+	n.cfg.Logger.Info("operator certificate issued to a local user", "name", n.info.Name, "lifetime", operatorCertLifetime)
 	_, _ = w.Write(cert) // the client may be gone
 }
 
@@ -98,7 +98,7 @@ func (n *Node) unlockBytes(keys []byte) error {
 		err = n.Unlock(parsed)
 	}
 	if err == nil {
-		n.cfg.Logger.Info("unlocked: the keys are held in memory")
+		n.cfg.Logger.Info("balancer unlocked; keys are held in memory")
 	}
 	return err
 }
@@ -111,7 +111,7 @@ func (n *Node) signOperatorCert(csr []byte) ([]byte, error) {
 		return nil, err
 	}
 	if !n.isMember(n.info.Name) {
-		return nil, fmt.Errorf("balancer %q is not a member of the cluster: use another's directory, or an operator's", n.info.Name)
+		return nil, fmt.Errorf("balancer %q is not a member of the cluster: use another balancer's directory, or an operator's", n.info.Name)
 	}
 	return ca.Sign(csr, pki.Identity{Cluster: n.info.Cluster, Role: pki.Operator, Name: n.info.Name}, operatorCertLifetime)
 }
@@ -130,7 +130,7 @@ func (c *Client) Commander(ctx context.Context) (*Client, error) {
 	}
 	creds, err := newOperatorCreds(own, func(csr []byte) ([]byte, error) { return requestOperatorCert(ctx, c.dir, csr) })
 	if err != nil {
-		return nil, fmt.Errorf("a certificate to give commands with: %w", err)
+		return nil, fmt.Errorf("get an operator certificate: %w", err)
 	}
 	return &Client{creds: pki.Static(creds), addrs: c.addrs, dial: c.dial}, nil
 }
@@ -205,9 +205,9 @@ func callSocket(ctx context.Context, dir, route string, content []byte) ([]byte,
 func socketError(path string, err error) error {
 	switch {
 	case errors.Is(err, os.ErrPermission):
-		return fmt.Errorf("%w: give the command as the user that runs the balancer, or as root", err)
+		return fmt.Errorf("%w: run the command as the user that runs the balancer, or as root", err)
 	case unixsock.NobodyListens(err):
 		return fmt.Errorf("%w (%s): start it, or use an operator's directory (\"onelease cluster invite --role operator\")", ErrNotRunning, path)
 	}
-	return fmt.Errorf("ask the balancer: %w", err)
+	return fmt.Errorf("query the balancer: %w", err)
 }

@@ -27,7 +27,7 @@ var (
 	// ErrPermissions means that other users can read the file of a secret.
 	ErrPermissions = userfile.ErrPermissions
 	// ErrDestination means that the keys do not belong to the cluster's Destination.
-	ErrDestination = errors.New("keys of another Destination")
+	ErrDestination = errors.New("keys belong to another Destination")
 )
 
 // Create seals keys in a new file at path with mode 0600. It writes the file completely or not at
@@ -79,7 +79,7 @@ func WriteSealed(path string, sealed []byte) error {
 func readSealed(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%w; make one with \"onelease cluster init\", or join by \"onelease cluster join\", which brings it here; without one, unlock the balancer with \"onelease cluster unlock\"", err)
+		return nil, fmt.Errorf("%w; create one with \"onelease cluster init\", or fetch it with \"onelease cluster join\"; without one, unlock the balancer with \"onelease cluster unlock\"", err)
 	}
 	if err != nil {
 		return nil, err
@@ -153,7 +153,7 @@ func unseal(sealed []byte, s *Secret) (*i2p.Keys, error) {
 	}
 	keys, err := i2p.ParseKeys(plain)
 	if err != nil {
-		return nil, fmt.Errorf("%w: its sealed content is not a Destination's keys: %w", ErrDamaged, err)
+		return nil, fmt.Errorf("%w: the sealed content is not a Destination's keys: %w", ErrDamaged, err)
 	}
 	return keys, nil
 }
@@ -174,14 +174,14 @@ func openError(err error, s *Secret) error {
 		return damaged(err)
 	}
 	if other := sealedWith(mismatch.StanzaTypes); other != s.kind {
-		return fmt.Errorf("%w: it takes a %s, not the %v", ErrWrongSecret, other, s)
+		return fmt.Errorf("%w: the file needs a %s, not the %v", ErrWrongSecret, other, s)
 	}
-	return fmt.Errorf("%w: the %v does not open it: it is the one given at \"onelease cluster init\" (a damaged file looks the same; then take another balancer's)",
+	return fmt.Errorf("%w: the %v does not open the file: use the one given to \"onelease cluster init\" (a damaged file causes the same error; in that case copy another balancer's)",
 		ErrWrongSecret, s)
 }
 
 func damaged(err error) error {
-	return fmt.Errorf("%w: %w; restore it from a backup, or take another balancer's", ErrDamaged, err)
+	return fmt.Errorf("%w: %w; restore it from a backup, or copy another balancer's", ErrDamaged, err)
 }
 
 // sealedWith returns the kind of Secret that opens a file with those stanzas.
@@ -199,7 +199,7 @@ func checkSealed(sealed []byte) error {
 		return fmt.Errorf("%w: over %d bytes", ErrDamaged, maxSealed)
 	}
 	if _, err := age.ExtractHeader(bytes.NewReader(sealed)); err != nil {
-		return fmt.Errorf("%w: not an age file; want the file that \"onelease cluster init\" has made", ErrDamaged)
+		return fmt.Errorf("%w: not an age file; want the file that \"onelease cluster init\" created", ErrDamaged)
 	}
 	return nil
 }
@@ -212,7 +212,7 @@ const maxIdentity = 16 << 10
 func IdentityFile(path string) (*Secret, error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return nil, fmt.Errorf("identity: %w; make one with age-keygen", err)
+		return nil, fmt.Errorf("identity: %w; create one with age-keygen", err)
 	}
 	defer f.Close()
 	b, err := readSecret(f, path, maxIdentity)
@@ -248,5 +248,5 @@ func parseIdentity(b []byte) (age.Identity, age.Recipient, error) {
 	case *age.HybridIdentity:
 		return i, i.Recipient(), nil
 	}
-	return nil, nil, fmt.Errorf("%w: an identity of a kind that this program does not know", ErrInvalid)
+	return nil, nil, fmt.Errorf("%w: unsupported kind of identity", ErrInvalid)
 }

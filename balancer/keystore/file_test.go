@@ -85,9 +85,9 @@ func TestWrongSecret(t *testing.T) {
 				t.Errorf("%s opened with %s: %v, %v", kind, given, keys, err)
 				continue
 			}
-			want := "it takes a" // the other kind
+			want := "the file needs a" // the other kind
 			if given == kind {
-				want = `given at "onelease cluster init"`
+				want = `given to "onelease cluster init"`
 			}
 			if text := err.Error(); !strings.Contains(text, want) || strings.Contains(text, "mouse") {
 				t.Errorf("%s opened with %s: %v", kind, given, err)

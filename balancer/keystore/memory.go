@@ -27,7 +27,7 @@ func NewMemory(destination i2p.Hash) *Memory {
 // that do not match or cannot sign (ErrInvalid). On error the current keys are kept.
 func (m *Memory) Set(keys *i2p.Keys) error {
 	if got := keys.Destination.Hash(); got != m.destination {
-		return fmt.Errorf("keys of %s: %w; this cluster's is %s", got.Base32(), ErrDestination, m.destination.Base32())
+		return fmt.Errorf("keys of %s: %w; this cluster serves %s", got.Base32(), ErrDestination, m.destination.Base32())
 	}
 	b := keys.Bytes()
 	if err := checkCanSign(b); err != nil {
