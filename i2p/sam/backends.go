@@ -168,7 +168,7 @@ func (s *Server) reserveNameLocked(ss *session) error {
 			return Refusef(ResultDuplicatedID, "BACKEND=%s: a backend of that name is attached; use another name", ss.backend.name)
 		default:
 			delete(s.sessions, other.id)
-			other.conn.end("another backend took its name while it was silent")
+			other.conn.closeWith("another backend took its name while it was silent")
 		}
 	}
 	return nil
@@ -348,7 +348,7 @@ func (ss *session) watchSilence(ctx context.Context) {
 			ss.conn.s.log.Warn("backend is silent, new streams go to others", "backend", ss.backend.name)
 		}
 		if ss.wantsPeers && silenceTimeout-left >= peerSilenceTimeout {
-			ss.conn.end("the backend was silent for too long: send PING every second")
+			ss.conn.closeWith("the backend was silent for too long: send PING every second")
 			return
 		}
 		timer.Reset(max(left, silenceTimeout/8))

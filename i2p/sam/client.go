@@ -630,7 +630,7 @@ func (c *PacketClient) keepAlive() {
 // sent.
 func (c *PacketClient) teardown() {
 	if c.Err() == ErrClosed {
-		deadline := time.Now().Add(flushTime)
+		deadline := time.Now().Add(flushTimeout)
 		c.nc.SetWriteDeadline(deadline)
 		c.w.Append(func(b []byte) []byte { return append(AppendCommand(b, KindQuit), '\n') })
 		c.w.Close()

@@ -15,18 +15,18 @@ import (
 )
 
 const (
-	// maxLookups is how many lookups a client may have under way.
+	// maxLookups is how many lookups a client may have in progress.
 	maxLookups = 32
-	// lookupTime limits each lookup.
-	lookupTime = time.Minute
+	// lookupTimeout limits each lookup.
+	lookupTimeout = time.Minute
 )
 
-// onNamingLookup replies at once if no router is needed, else when the Host knows. Replies may
-// come in another order than the commands; meanwhile the connection goes on.
+// onNamingLookup replies immediately if no router is needed, and otherwise when the Host has
+// answered. The connection keeps serving commands in the meantime, so replies may be out of order.
 func (c *conn) onNamingLookup() error {
 	name := c.Command.Value("NAME")
-	host, can := c.s.cfg.Host.(OptionsHost)
-	if c.Command.Flag("OPTIONS", false) && can && name != "" {
+	host, ok := c.s.cfg.Host.(OptionsHost)
+	if c.Command.Flag("OPTIONS", false) && ok && name != "" {
 		c.lookupOptions(host, name)
 		return nil
 	}
@@ -50,19 +50,19 @@ type OptionsHost interface {
 	LookupOptions(ctx context.Context, name string) (i2p.Destination, i2p.Mapping, error)
 }
 
-// lookupOptions replies to a NAMING LOOKUP with OPTIONS=true (proposal 167). The reply repeats
-// that option, so that a client can tell it from the reply to a lookup without.
+// lookupOptions replies to a NAMING LOOKUP with OPTIONS=true (proposal 167). The reply repeats that
+// option, so that a client can distinguish it from the reply to a plain lookup.
 func (c *conn) lookupOptions(host OptionsHost, name string) {
-	ask := name
+	query := name
 	if d, err, known := c.lookupLocal(name); known {
 		if err != nil {
 			c.w.Append(func(b []byte) []byte { return AppendNamingReply(b, name, Named{}, err) })
 			return
 		}
-		ask = d.Base32()
+		query = d.Base32()
 	}
 	started := c.start(func(ctx context.Context) {
-		d, options, err := host.LookupOptions(ctx, ask)
+		d, options, err := host.LookupOptions(ctx, query)
 		found := Named{Destination: d, Options: options, Asked: true}
 		c.w.Append(func(b []byte) []byte { return AppendNamingReply(b, name, found, lookupError(err)) })
 	})
@@ -90,8 +90,8 @@ func (c *conn) lookupLocal(name string) (d i2p.Destination, err error, known boo
 	return d, nil, known
 }
 
-// startLookup asks the Host in a goroutine of its own and passes on the result; false says that
-// too many lookups are under way.
+// startLookup queries the Host in a new goroutine and calls done with the result. It returns false
+// if too many lookups are in progress.
 func (c *conn) startLookup(name string, done func(i2p.Destination, error)) bool {
 	return c.start(func(ctx context.Context) {
 		d, err := c.s.cfg.Host.Lookup(ctx, name)
@@ -102,7 +102,7 @@ func (c *conn) startLookup(name string, done func(i2p.Destination, error)) bool 
 	})
 }
 
-// start runs a lookup while the connection goes on.
+// start runs a lookup in the background. It returns false if no slot is free.
 func (c *conn) start(lookup func(ctx context.Context)) bool {
 	select {
 	case c.lookupSlots <- struct{}{}:
@@ -111,14 +111,14 @@ func (c *conn) start(lookup func(ctx context.Context)) bool {
 	}
 	go func() {
 		defer func() { <-c.lookupSlots }()
-		ctx, cancel := context.WithTimeout(c.ctx, lookupTime)
+		ctx, cancel := context.WithTimeout(c.ctx, lookupTimeout)
 		defer cancel()
 		lookup(ctx)
 	}()
 	return true
 }
 
-// lookupError gives an error of the Host its Result.
+// lookupError maps an error from the Host to a Result.
 func lookupError(err error) error {
 	switch {
 	case errors.Is(err, ResultKeyNotFound):
@@ -138,10 +138,10 @@ func (c *conn) namingReply(name string, d i2p.Destination, err error) {
 // A Named is the result of a lookup.
 type Named struct {
 	Destination i2p.Destination
-	// Options are those of the LeaseSet. Only those that fit into a line are printed ("Name
-	// Lookup Options").
+	// Options are the LeaseSet's options. Only as many as fit into a line are printed ("Name Lookup
+	// Options").
 	Options i2p.Mapping
-	// Asked makes the reply include OPTIONS=true: an extension, between frontends and backends.
+	// Asked makes the reply include OPTIONS=true, an extension between frontends and backends.
 	Asked bool
 }
 
@@ -159,11 +159,11 @@ func AppendNamingReply(b []byte, name string, found Named, err error) []byte {
 	return append(appendFound(b, found.Options), '\n')
 }
 
-// optionPrefix begins the key of each option of a LeaseSet.
+// optionPrefix precedes the key of each LeaseSet option in a reply.
 const optionPrefix = "OPTION:"
 
-// appendFound appends options of a LeaseSet, in the order of their keys. Any peer may have
-// signed them.
+// appendFound appends the options of a LeaseSet, sorted by key. They come from an untrusted peer,
+// so those that would break the line are skipped.
 func appendFound(b []byte, options i2p.Mapping) []byte {
 	start := len(b)
 	for _, key := range slices.Sorted(maps.Keys(options)) {
@@ -179,14 +179,14 @@ func appendFound(b []byte, options i2p.Mapping) []byte {
 	return b
 }
 
-// maxFound limits the options in a reply, which must be a line that can be read.
+// maxFound limits the size of the options in a reply, so that the line stays within MaxLine.
 const maxFound = MaxLine - 2<<10
 
 // isBase64 reports whether name is the base64 of a Destination: the shortest has 516
 // characters, the longest host name 255.
 func isBase64(name []byte) bool { return len(name) > 255 }
 
-// decode returns the Destination of a base64, from the cache if it is there.
+// decode parses a Destination in base64, using the cache.
 func (c *conn) decode(name []byte) (i2p.Destination, error) {
 	if d, ok := c.dests.find(name); ok {
 		return d, nil
@@ -199,14 +199,14 @@ func (c *conn) decode(name []byte) (i2p.Destination, error) {
 	return d, nil
 }
 
-// A destCache has Destinations by their names in commands: base64 or b32. Host names are not
-// kept, since their Destinations may change.
+// A destCache caches Destinations by their names in commands: base64 or b32. Host names are not
+// cached, since their Destinations may change.
 type destCache struct {
 	mu    sync.Mutex
 	names lru.Cache[string, i2p.Destination]
 }
 
-// find looks up a name that is still in a read buffer.
+// find looks up a name without copying it out of the read buffer.
 func (c *destCache) find(name []byte) (i2p.Destination, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -30,8 +30,8 @@ type Packet struct {
 	Anonymous uint32
 	// Options are hints for the router that sends the packet.
 	Options SendOptions
-	// Data is the payload, 1 to MaxPayload bytes. It belongs to the caller of the function that
-	// gets the Packet, and is valid during the call.
+	// Data is the payload, 1 to MaxPayload bytes. It is owned by the caller of the function that
+	// receives the Packet, and is valid only during the call.
 	Data []byte
 
 	// Sender is the Destination whose encrypted session an incoming packet arrived through. Only a
@@ -44,7 +44,7 @@ type Packet struct {
 // appendRawSend appends RAW SEND with a packet's data.
 func appendRawSend(b []byte, destination string, p Packet) []byte {
 	b = AppendCommand(b, KindRawSend)
-	b = append(append(b, " DESTINATION="...), destination...) // base64 needs no quotes, so that its 516 characters need not be searched
+	b = append(append(b, " DESTINATION="...), destination...) // base64 needs no quotes, so skip scanning its 516 characters
 	b = AppendNumber(b, "SIZE", len(p.Data))
 	b = appendPorts(b, p)
 	if p.ID != 0 {
@@ -54,8 +54,8 @@ func appendRawSend(b []byte, destination string, p Packet) []byte {
 	return append(b, p.Data...)
 }
 
-// AppendRawReceived appends RAW RECEIVED with a packet's data. It has ports and protocol since
-// SAM 3.2.
+// AppendRawReceived appends RAW RECEIVED with a packet's data. If ports is set, as for SAM 3.2 and
+// later, it includes the ports and the protocol.
 func AppendRawReceived(b []byte, p Packet, ports bool) []byte {
 	b = AppendNumber(AppendCommand(b, KindRawReceived), "SIZE", len(p.Data))
 	if ports {
@@ -81,7 +81,7 @@ func appendPorts(b []byte, p Packet) []byte {
 	return AppendNumber(b, "PROTOCOL", int(p.Protocol))
 }
 
-// Ports reads FROM_PORT, TO_PORT and PROTOCOL into p. Missing ones leave its values.
+// Ports reads FROM_PORT, TO_PORT and PROTOCOL into p. Missing options leave their fields unchanged.
 func (c *Command) Ports(p *Packet) error {
 	from, err := c.Number("FROM_PORT", int(p.FromPort), 0xffff)
 	if err != nil {
@@ -100,7 +100,8 @@ func (c *Command) Ports(p *Packet) error {
 }
 
 // AppendDatagramReceived appends DATAGRAM RECEIVED with a datagram's data. from is the sender's
-// Destination in base64, or the hash in a Datagram3. It has ports since SAM 3.2.
+// Destination in base64, or the hash in a Datagram3. If ports is set, as for SAM 3.2 and later, it
+// includes the ports.
 func AppendDatagramReceived(b []byte, from string, p Packet, ports bool) []byte {
 	b = AppendCommand(b, KindDatagramReceived)
 	b = append(append(b, " DESTINATION="...), from...) // base64 needs no quotes
@@ -123,7 +124,7 @@ func appendFrom(b []byte, p Packet, ports bool) []byte {
 }
 
 const (
-	// maxTags is the largest SEND_TAGS and TAG_THRESHOLD; I2CP knows 192 at most.
+	// maxTags is the largest SEND_TAGS and TAG_THRESHOLD. I2CP can encode at most 192.
 	maxTags = 0xffff
 	// maxExpires is the largest EXPIRES, in seconds.
 	maxExpires = 1<<31 - 1
@@ -162,8 +163,8 @@ func (o *SendOptions) appendTo(b []byte) []byte {
 	return b
 }
 
-// SendOptions reads SEND_TAGS, TAG_THRESHOLD, EXPIRES and SEND_LEASESET into o. Missing ones
-// leave its values.
+// SendOptions reads SEND_TAGS, TAG_THRESHOLD, EXPIRES and SEND_LEASESET into o. Missing options
+// leave their fields unchanged.
 func (c *Command) SendOptions(o *SendOptions) error {
 	tags, err := c.Number("SEND_TAGS", int(o.Tags), maxTags)
 	if err != nil {

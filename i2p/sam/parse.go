@@ -16,15 +16,14 @@ const (
 	// The longest useful one is a SESSION CREATE with private keys and many
 	// options, about 3 KiB.
 	MaxLine = 8 << 10
-	// MaxPayload is the largest packet in bytes ("V3 Datagram MTU
-	// Considerations"). I2CP takes a little less.
+	// MaxPayload is the largest packet in bytes ("V3 Datagram MTU Considerations"). I2CP accepts
+	// slightly less.
 	MaxPayload = 64 << 10
 
-	// firstBuffer is the buffer of a connection that sends little.
-	firstBuffer = 1 << 10
-	maxBuffer   = MaxLine + MaxPayload
-	// maxEmptyReads is how often in a row a connection may read nothing and
-	// give no error.
+	// minBuffer is the buffer size for a connection that sends little.
+	minBuffer = 1 << 10
+	maxBuffer = MaxLine + MaxPayload
+	// maxEmptyReads is how many consecutive reads may return neither data nor an error.
 	maxEmptyReads = 100
 )
 
@@ -33,23 +32,23 @@ var ErrLineTooLong = errors.New("line too long")
 
 // A Reader reads the lines and payloads of a control connection. Its buffer is small at first and
 // grows with the data received, never with an announced size: to MaxLine for a line, and to 72 KiB
-// on a connection with payloads. It then stays, so that many packets are read at a time and nothing
-// is allocated.
+// on a connection with payloads. The buffer never shrinks, so many packets are read at a time
+// without allocating.
 type Reader struct {
 	src io.Reader
 	// buf[from:to] was read from src and not yet returned.
 	buf      []byte
 	from, to int
-	err      error // of src, returned after buf
+	err      error // from src; returned once buf is drained
 	payloads bool
 }
 
 // NewReader returns a Reader on r.
 func NewReader(r io.Reader) *Reader { return &Reader{src: r} }
 
-// Line returns the next line without its newline, valid until the next call, which the caller may
-// modify. It fails with ErrLineTooLong as soon as there are MaxLine bytes without a newline. After
-// a temporary error, such as a deadline, it may be called again: nothing is lost.
+// Line returns the next line without its newline. The line is valid until the next call, and the
+// caller may modify it. Line fails with ErrLineTooLong as soon as there are MaxLine bytes without a
+// newline. After a temporary error, such as a deadline, it may be called again without losing data.
 func (r *Reader) Line() ([]byte, error) {
 	for seen := 0; ; {
 		b := r.buf[r.from:min(r.to, r.from+MaxLine)]
@@ -84,18 +83,18 @@ func (r *Reader) Payload(n int) ([]byte, error) {
 	return b, nil
 }
 
-// Detach returns the bytes that were read from the connection and are in no line or payload
-// yet, and releases the buffer. The caller reads the connection from now on, as after a STREAM
-// CONNECT. The result of the last call stays valid.
+// Detach returns the buffered bytes that have not been consumed yet, and releases the buffer. The
+// caller then reads the connection directly, as after a STREAM CONNECT. The result of the last call
+// stays valid.
 func (r *Reader) Detach() []byte {
 	rest := bytes.Clone(r.buf[r.from:r.to])
 	r.buf, r.from, r.to = nil, 0, 0
 	return rest
 }
 
-// ReadAhead waits for further bytes without consuming any: the next Line returns them. A server
-// that runs a long command calls it to notice the end of the connection. It fails with
-// ErrLineTooLong if MaxLine bytes are waiting.
+// ReadAhead waits for further bytes without consuming any; the next Line returns them. A server
+// that runs a long command calls it to detect that the connection has closed. It fails with
+// ErrLineTooLong if MaxLine bytes are buffered.
 func (r *Reader) ReadAhead() error {
 	if r.to-r.from >= MaxLine {
 		return fmt.Errorf("%d bytes wait to be read: %w", r.to-r.from, ErrLineTooLong)
@@ -103,7 +102,7 @@ func (r *Reader) ReadAhead() error {
 	return r.fill()
 }
 
-// fill reads once more, at least a byte, and appends that to the buffer.
+// fill reads at least one more byte into the buffer.
 func (r *Reader) fill() error {
 	if err := r.err; err != nil {
 		r.err = nil
@@ -124,13 +123,13 @@ func (r *Reader) fill() error {
 	return io.ErrNoProgress
 }
 
-// makeRoom moves the unread bytes to the start of the buffer, or into one of twice the size if
-// they are one line or payload that fills it. On a connection with payloads a full buffer also
-// grows, since more can then be read at a time.
+// makeRoom moves the unread bytes to the start of the buffer, or doubles the buffer if a single
+// line or payload fills it. On a connection with payloads any full buffer grows, since more can
+// then be read at a time.
 func (r *Reader) makeRoom() {
 	full := r.to == len(r.buf)
 	if full && len(r.buf) < maxBuffer && (r.payloads || r.from == 0) {
-		grown := make([]byte, max(firstBuffer, min(2*len(r.buf), maxBuffer)))
+		grown := make([]byte, max(minBuffer, min(2*len(r.buf), maxBuffer)))
 		r.from, r.to = 0, copy(grown, r.buf[r.from:r.to])
 		r.buf = grown
 		return
@@ -208,9 +207,9 @@ func (c *Command) Number(key string, fallback, limit int) (int, error) {
 	return n, nil
 }
 
-// Bool returns the option as true or false, fallback if it was not given. A key without a value
-// is true, as in the Java router. Other values are an error: see Flag for options that routers'
-// bridges have too.
+// Bool returns the option as true or false, or fallback if it was not given. A key without a value
+// is true, as in the Java router. Other values are an error; use Flag for options that stock
+// routers' bridges also support.
 func (c *Command) Bool(key string, fallback bool) (bool, error) {
 	v, ok := c.find(key)
 	if !ok {
@@ -254,7 +253,7 @@ func (c *Command) find(key string) ([]byte, bool) {
 	return nil, false
 }
 
-// decimal reads a number of digits only, at most limit.
+// decimal parses an unsigned decimal number of at most limit.
 func decimal(b []byte, limit int) (int, bool) {
 	n := 0
 	for _, c := range b {
@@ -321,8 +320,8 @@ func (c *Command) setWords(verb, action []byte) {
 }
 
 // ParseDatagram reads a datagram that a client sends to the UDP port: "3.x ID DESTINATION
-// [options]", a newline, and the payload ("Sending Repliable or Raw Datagrams"). The options
-// are then c's; malformed ones are ignored. All results are parts of b.
+// [options]", a newline, and the payload ("Sending Repliable or Raw Datagrams"). The options are
+// stored in c; malformed ones are ignored. All results alias b.
 func (c *Command) ParseDatagram(b []byte) (id, destination, payload []byte, err error) {
 	line, payload, ok := bytes.Cut(b, []byte{'\n'})
 	if !ok || len(line) >= MaxLine || len(payload) == 0 || len(payload) > MaxPayload {
@@ -339,9 +338,9 @@ func (c *Command) ParseDatagram(b []byte) (id, destination, payload []byte, err 
 	return id, destination, payload, nil
 }
 
-// scanHeader reads the options of a datagram's header line. No reply can tell the client of a
-// mistake there, so as in the Java router malformed words are ignored, and of an option that is
-// there twice the last one counts.
+// scanHeader reads the options of a datagram's header line. Mistakes cannot be reported to the
+// client, so, as in the Java router, malformed words are ignored and the last of duplicate options
+// wins.
 func (c *Command) scanHeader(b []byte) {
 	for b = skipSpace(b); len(b) > 0; b = skipSpace(b) {
 		var word []byte
@@ -353,7 +352,7 @@ func (c *Command) scanHeader(b []byte) {
 	}
 }
 
-// set adds an option, or changes its value if it is there.
+// set adds an option, or replaces its value if it is already present.
 func (c *Command) set(o option) {
 	for i := range c.options {
 		if string(c.options[i].key) == string(o.key) {
@@ -366,8 +365,8 @@ func (c *Command) set(o option) {
 	}
 }
 
-// scan reads options to the end of b. A key that is there twice is refused, as by the Java
-// router: nobody knows which one was meant.
+// scan reads options to the end of b. A duplicate key is ambiguous and is rejected, as in the Java
+// router.
 func (c *Command) scan(b []byte) error {
 	plain := bytes.IndexByte(b, '\t') < 0 && bytes.IndexByte(b, '\\') < 0
 	for b = skipSpace(b); len(b) > 0; b = skipSpace(b) {
@@ -405,9 +404,9 @@ func (c *Command) add(o option) error {
 	return nil
 }
 
-// scanValue splits b into the value at its start and the rest. A plain b has neither tabs nor
-// backslashes: a library search then finds the end, many times faster over the 516 characters
-// of a Destination.
+// scanValue splits b into the value at its start and the rest. If plain is set, b has neither tabs
+// nor backslashes, and bytes.IndexByte finds the end. That is many times faster for the 516
+// characters of a Destination.
 func scanValue(b []byte, plain bool) (value, rest []byte, err error) {
 	switch {
 	case len(b) > 0 && b[0] == '"':

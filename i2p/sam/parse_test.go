@@ -19,10 +19,10 @@ func TestReaderGrows(t *testing.T) {
 		payload     int
 		want        int
 	}{
-		{"short lines", strings.Repeat("PING\n", 5000), 0, firstBuffer},
+		{"short lines", strings.Repeat("PING\n", 5000), 0, minBuffer},
 		{"a long line", strings.Repeat("x", MaxLine-2) + "\n", 0, MaxLine},
 		{"a long line is read no further", strings.Repeat("x", 1<<20), 0, MaxLine},
-		{"a payload that does not come", "RAW SEND SIZE=65536\n1234", MaxPayload, firstBuffer},
+		{"a payload that does not come", "RAW SEND SIZE=65536\n1234", MaxPayload, minBuffer},
 		{"packets", strings.Repeat(packet, 2000), 1000, maxBuffer},
 	} {
 		t.Run(test.name, func(t *testing.T) {

@@ -32,7 +32,7 @@ type PeerEventType string
 // The server sends PeerMoved, and backends send the others.
 const (
 	PeerMoved      PeerEventType = "MOVED"    // the path to Peer failed Age ago: retransmit now
-	PeerReroute    PeerEventType = "REROUTE"  // the path to Peer loses too much
+	PeerReroute    PeerEventType = "REROUTE"  // the path to Peer loses too many packets
 	PeerDone       PeerEventType = "DONE"     // Peer need not answer the last packet
 	PeerIdentified PeerEventType = "IDENTIFY" // Peer has signed a packet of the anonymous session ID
 	PeerStream     PeerEventType = "STREAM"   // stream ID is open, or closed if there is no Record
@@ -122,7 +122,7 @@ func appendReceivedFrom(b []byte, p Packet) []byte {
 	return append(append(b, '\n'), p.Data...)
 }
 
-// readSender reads what appendReceivedFrom has added.
+// readSender reads the options that appendReceivedFrom adds.
 func (c *PacketClient) readSender(cmd *Command, p *Packet) (err error) {
 	name, known := cmd.find("SENDER")
 	if !known {

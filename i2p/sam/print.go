@@ -62,9 +62,9 @@ func AppendResult(b []byte, err error) []byte {
 	return AppendMessage(AppendOption(b, "RESULT", string(ResultOf(err))), err)
 }
 
-// AppendMessage appends the option MESSAGE, unless err is nil. Its value has "'" and "/" instead of
-// quotes and backslashes: libtorrent up to 2.0.12 knows no escapes, and crashes on one. Long texts
-// are truncated.
+// AppendMessage appends the option MESSAGE, unless err is nil. Quotes and backslashes in its value
+// are replaced by "'" and "/", because libtorrent up to 2.0.12 does not support escapes and crashes
+// on them. Long texts are truncated.
 func AppendMessage(b []byte, err error) []byte {
 	if err == nil {
 		return b
@@ -106,8 +106,8 @@ func AppendText(b []byte, k Kind, text []byte) []byte {
 // the reply.
 type Result string
 
-// The results of SAM 3.3. ResultInvalidID and ResultAlreadyAccepting are not in its list, but
-// in its text and in replies of routers.
+// The results of SAM 3.3. ResultInvalidID and ResultAlreadyAccepting are missing from the
+// specification's list, but appear in its text and in the replies of routers.
 const (
 	ResultOK               Result = "OK"
 	ResultAlreadyAccepting Result = "ALREADY_ACCEPTING"
@@ -190,16 +190,16 @@ const (
 // Negotiate returns the minor number of the newest version within a client's limits, which are
 // optional.
 func Negotiate(low, high string) (int, error) {
-	least, err := version(low, "MIN", 0)
+	minVersion, err := version(low, "MIN", 0)
 	if err != nil {
 		return 0, err
 	}
-	most, err := version(high, "MAX", math.MaxInt)
+	maxVersion, err := version(high, "MAX", math.MaxInt)
 	if err != nil {
 		return 0, err
 	}
-	best := min(most, versionNumber(major, NewestMinor))
-	if best < least || best < versionNumber(major, 0) {
+	best := min(maxVersion, versionNumber(major, NewestMinor))
+	if best < minVersion || best < versionNumber(major, 0) {
 		return 0, Refusef(ResultNoVersion, "versions 3.0 to 3.%d are served", NewestMinor)
 	}
 	return best - versionNumber(major, 0), nil
@@ -230,8 +230,8 @@ func AppendHello(b []byte, minor int) []byte {
 	return append(AppendOption(b, "VERSION", fmt.Sprintf("%d.%d", major, minor)), '\n')
 }
 
-// MakeKeys generates keys of a SIGNATURE_TYPE, a name or a number. Empty is Ed25519, where the
-// specification has DSA_SHA1, which is weak. See i2p.GenerateKeysOf for the types that take long.
+// MakeKeys generates keys of a SIGNATURE_TYPE, given as a name or a number. The default is Ed25519
+// instead of the specification's weak DSA_SHA1. Some types are slow; see i2p.GenerateKeysOf.
 func MakeKeys(signatureType string) (*i2p.Keys, error) {
 	if signatureType == "" {
 		return i2p.GenerateKeys()

@@ -15,7 +15,7 @@ import (
 	"github.com/onelease/onelease/internal/protocol/affinity"
 )
 
-// onRawSend reads a packet from a backend. Only an unusable SIZE ends the connection, since the
+// onRawSend reads a packet from a backend. Only an unusable SIZE closes the connection, since the
 // start of the next line is then unknown.
 func (c *conn) onRawSend() error {
 	size, err := c.Command.Number("SIZE", 0, MaxPayload)
@@ -76,7 +76,8 @@ func (ss *session) readPeer(p *Packet, to []byte) (name string, err error) {
 	return string(to), nil
 }
 
-// send passes a packet on, now or after the lookup of its peer, and has its status reported.
+// send forwards a packet, immediately or after looking up its peer, and arranges for its status to
+// be reported.
 func (ss *session) send(p Packet, name string, err error) {
 	switch {
 	case err != nil:
@@ -95,7 +96,7 @@ func (ss *session) sendNow(p Packet) {
 	}
 	if err := ss.conn.s.cfg.Host.Send(p); err != nil {
 		ss.conn.s.pending.take(p.ID)
-		ss.conn.s.endPing(p.ID, err)
+		ss.conn.s.finishPing(p.ID, err)
 		ss.sendFailed(id, err)
 		return
 	}
@@ -113,8 +114,8 @@ func (ss *session) sendByName(p Packet, name string) {
 	}
 }
 
-// sendFailed counts a packet that was not taken, and reports that if the client has asked for
-// its status.
+// sendFailed counts a rejected packet, and reports the error if the client has asked for its
+// status.
 func (ss *session) sendFailed(id uint32, err error) {
 	ss.refused.Add(1)
 	if id != 0 {
@@ -133,8 +134,8 @@ func (c *conn) replyStatus(id uint32, err error) {
 // within a minute or never; at 4,000 packets/s this is 16 s.
 const pendingSize = 1 << 16
 
-// A statusRing has the packets whose status the Host has not reported yet. The newest takes the
-// place of the oldest.
+// A statusRing holds the packets whose status the Host has not reported yet. When it is full, the
+// newest overwrites the oldest.
 type statusRing struct {
 	mu    sync.Mutex
 	last  uint32
@@ -148,7 +149,7 @@ type statusRequest struct {
 }
 
 // put returns the id for a packet, and the request that it replaces.
-func (r *statusRing) put(c *conn, theirs uint32) (id uint32, replaced statusRequest) {
+func (r *statusRing) put(c *conn, clientID uint32) (id uint32, replaced statusRequest) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.slots == nil {
@@ -158,7 +159,7 @@ func (r *statusRing) put(c *conn, theirs uint32) (id uint32, replaced statusRequ
 		r.last = 1
 	}
 	slot := &r.slots[r.last%pendingSize]
-	replaced, *slot = *slot, statusRequest{r.last, theirs, c}
+	replaced, *slot = *slot, statusRequest{r.last, clientID, c}
 	return r.last, replaced
 }
 
@@ -175,7 +176,7 @@ func (r *statusRing) take(id uint32) (statusRequest, bool) {
 	return found, true
 }
 
-// forget drops the requests of a connection that ends.
+// forget drops the requests of a closing connection.
 func (r *statusRing) forget(c *conn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -186,41 +187,41 @@ func (r *statusRing) forget(c *conn) {
 	}
 }
 
-// trackPacket returns the ID under which the Host is to report on a packet. If it replaces an
-// open request, that client is told TIMEOUT.
-func (s *Server) trackPacket(c *conn, theirs uint32) uint32 {
-	id, lost := s.pending.put(c, theirs)
+// trackPacket returns the ID under which the Host reports a packet's status. If the packet
+// displaces a pending request, that request's client receives TIMEOUT.
+func (s *Server) trackPacket(c *conn, clientID uint32) uint32 {
+	id, lost := s.pending.put(c, clientID)
 	if lost.c != nil {
 		lost.c.replyStatus(lost.clientID, ResultTimeout)
 	}
 	return id
 }
 
-// Status reports on the packet that the Host got with id: nil if the router sent it, or an error
-// that may wrap a Result. Unknown ids are ignored.
+// Status reports the result of the packet that the Host received with id: nil if the router sent
+// it, or an error that may wrap a Result. Unknown ids are ignored.
 func (s *Server) Status(id uint32, err error) {
 	if o, ok := s.pending.take(id); ok {
 		o.c.replyStatus(o.clientID, err)
 	}
-	s.endPing(id, err)
+	s.finishPing(id, err)
 }
 
 const (
 	// pingTimeout is how long a ping may take: a router looks for a LeaseSet for 12 s at most.
 	pingTimeout = 15 * time.Second
-	// maxPings is how many pings may be under way before those that took too long are dropped.
+	// maxPings is how many pings may be in flight before timed-out ones are dropped.
 	maxPings = 1024
 	// maxShared is how many packets share the status of one ping.
 	maxShared = 64
 )
 
-// A pingTable has the pings of named backends on which the router has not reported.
+// A pingTable holds the pings of named backends whose status the router has not reported yet.
 //
-// When a router is lost, all backends ping the peers that they share, by the same frontend. Its
-// router would begin a session with each ping that comes while it looks for the peer's
-// LeaseSet, and only one of these sessions lives. So one ping is enough: the other backends get
-// its status. Each backend learns of the answer by its streams, or by SESSION HEARD from the
-// backend whose ping was answered.
+// When a router is lost, all backends ping the peers that they share through the same frontend. Its
+// router would start a session for each ping that arrives while it looks up the peer's LeaseSet,
+// and only one of these sessions survives. So only one ping is sent, and the other backends share
+// its status. Each backend learns of the answer through its streams, or through SESSION HEARD from
+// the backend whose ping was answered.
 type pingTable struct {
 	mu     sync.Mutex
 	byPeer map[i2p.Destination]*ping
@@ -234,9 +235,9 @@ type ping struct {
 	shared []statusRequest
 }
 
-// trackStatus gives p, which asks for its status, the ID under which the Host is to report on
-// it. It returns false if p is a ping that is not to be sent, because another backend's ping to
-// the same peer is under way: its status is for both.
+// trackStatus assigns p, which requests a status, the ID under which the Host reports it. It
+// returns false if p is a ping that must not be sent, because another backend's ping to the same
+// peer is in flight and its status will be shared.
 func (ss *session) trackStatus(p *Packet) bool {
 	s := ss.conn.s
 	if !ss.isShareable(p) {
@@ -246,8 +247,8 @@ func (ss *session) trackStatus(p *Packet) bool {
 	r := &s.pings
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if under := r.byPeer[p.Peer]; under != nil && time.Since(under.since) < pingTimeout && len(under.shared) < maxShared {
-		under.shared = append(under.shared, statusRequest{clientID: p.ID, c: ss.conn})
+	if inFlight := r.byPeer[p.Peer]; inFlight != nil && time.Since(inFlight.since) < pingTimeout && len(inFlight.shared) < maxShared {
+		inFlight.shared = append(inFlight.shared, statusRequest{clientID: p.ID, c: ss.conn})
 		return false
 	}
 	p.ID = s.trackPacket(ss.conn, p.ID)
@@ -295,11 +296,11 @@ func (r *pingTable) remove(id uint32) *ping {
 	return p
 }
 
-// endPing reports on a ping to the backends that share its status.
-func (s *Server) endPing(id uint32, err error) {
+// finishPing reports the result of a ping to the backends that share its status.
+func (s *Server) finishPing(id uint32, err error) {
 	if p := s.pings.remove(id); p != nil {
-		for _, rider := range p.shared {
-			rider.c.replyStatus(rider.clientID, err)
+		for _, waiter := range p.shared {
+			waiter.c.replyStatus(waiter.clientID, err)
 		}
 	}
 }
@@ -314,7 +315,7 @@ type udpSocket struct {
 	conn  *net.UDPConn
 	queue chan *datagram
 	pool  sync.Pool // of *datagram
-	cmd   Command   // read's
+	cmd   Command   // used only by read
 }
 
 type datagram struct {
@@ -351,7 +352,7 @@ func (s *Server) StartUDP(conn *net.UDPConn) error {
 	return nil
 }
 
-// read receives datagrams until the socket is closed. Other errors concern one datagram.
+// read receives datagrams until the socket is closed. Other errors affect only one datagram.
 func (u *udpSocket) read() {
 	b := make([]byte, MaxLine+MaxPayload)
 	for {
@@ -366,7 +367,7 @@ func (u *udpSocket) read() {
 	}
 }
 
-// errNoSession says that a datagram is for no session of this server.
+// errNoSession means that a datagram names no session of this server.
 var errNoSession = errors.New("no such session")
 
 // receive handles a datagram from a client.
@@ -413,7 +414,7 @@ func (s *Server) forward(ss *session, p Packet) error {
 	}
 }
 
-// write sends the queued packets, and closes the socket when the Server ends.
+// write sends the queued packets, and closes the socket when the Server is closed.
 func (u *udpSocket) write() {
 	defer u.conn.Close()
 	for {
@@ -429,8 +430,8 @@ func (u *udpSocket) write() {
 	}
 }
 
-// forwardAddr reads PORT and HOST of a SESSION CREATE; an invalid address
-// says that there is no PORT.
+// forwardAddr reads PORT and HOST of a SESSION CREATE. It returns an invalid address if there is no
+// PORT.
 func (c *conn) forwardAddr(cmd *Command) (none netip.AddrPort, err error) {
 	port, err := cmd.Number("PORT", 0, 0xffff)
 	if err != nil || port == 0 {
@@ -451,7 +452,7 @@ func (c *conn) forwardAddr(cmd *Command) (none netip.AddrPort, err error) {
 	return netip.AddrPortFrom(ip, uint16(port)), nil
 }
 
-// ip is the loopback address that the socket is bound to.
+// ip returns the loopback address that the socket is bound to.
 func (u *udpSocket) ip() netip.Addr {
 	return u.conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
 }

@@ -47,11 +47,11 @@ type ServerConfig struct {
 	HelloTimeout time.Duration
 	// MaxConns limits concurrent connections. Default 256.
 	MaxConns int
-	// Name is the frontend's name. Named backends rank frontends by it, so that all choose
-	// alike. If it is empty each backend uses its own name for the frontend.
+	// Name is the frontend's name. Named backends rank frontends by it, so that all make the same
+	// choice. If it is empty, each backend uses its own name for the frontend.
 	Name string
-	// BackendName, if set, returns the name that the backend at the other end of a connection
-	// must use if it uses one; empty allows any.
+	// BackendName, if set, returns the only name that the backend on a connection may use. An empty
+	// result allows any name.
 	BackendName func(net.Conn) (string, error)
 	// Refuge marks a standby router, for peers that reach no other. Sessions with SEND_DRAIN are
 	// notified, since nothing new should be sent through it.
@@ -86,11 +86,11 @@ func defaultTo[T int | time.Duration](v, fallback T) T {
 type Server struct {
 	cfg    ServerConfig
 	log    *slog.Logger
-	ctx    context.Context // ends with Close
+	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
 
-	// live has the sessions that get packets. add and remove replace it whole, so that Deliver
-	// takes no lock.
+	// live holds the sessions that receive packets. add and remove replace the whole table, so that
+	// Deliver needs no lock.
 	live      atomic.Pointer[sessionTable]
 	ids       atomic.Pointer[affinity.IDs] // nil: no backend has a name
 	udp       atomic.Pointer[udpSocket]
@@ -106,7 +106,7 @@ type Server struct {
 	conns    map[*conn]struct{}
 	sessions map[string]*session // by ID
 	draining bool                // see SetDraining
-	serving  sync.WaitGroup      // no Add once ctx has ended
+	serving  sync.WaitGroup      // no Add after ctx is canceled
 }
 
 // NewServer returns a Server without connections.
@@ -143,7 +143,7 @@ func (s *Server) serve(ctx context.Context, nc net.Conn) {
 	if err := s.addConn(c); err != nil {
 		c.explain(err)
 	}
-	stop := context.AfterFunc(ctx, func() { c.end("the server is shutting down; use another") })
+	stop := context.AfterFunc(ctx, func() { c.closeWith("the server is shutting down; use another") })
 	c.run(ctx)
 	stop()
 	s.removeConn(c)
@@ -181,23 +181,23 @@ func (s *Server) Close() error {
 	return nil
 }
 
-// flushTime bounds the last reply to a client.
-const flushTime = time.Second
+// flushTimeout limits the time for writing the last reply to a client.
+const flushTimeout = time.Second
 
 // A conn is one client's control connection. Its fields belong to the goroutine in run, except
 // w, to which any goroutine may append.
 //
-// It ends in this order: its session gets no more packets, lookups end (their replies need w),
-// the last reply is sent, the connection is closed.
+// It shuts down in this order: its session stops receiving packets, lookups finish (their replies
+// need w), the last reply is sent, and the connection is closed.
 type conn struct {
 	Control
 	s         *Server
 	w         *coalesce.Writer
 	timeout   atomic.Int64 // of a write
 	lastReply sync.Mutex   // held by sendLastReply
-	ending    atomic.Bool  // the last reply is on its way: run stops reading
+	closing   atomic.Bool  // the last reply is queued, so run stops reading
 
-	ctx         context.Context // ends with run
+	ctx         context.Context // canceled when run returns
 	cancel      context.CancelFunc
 	lookupSlots chan struct{} // has an element for each running lookup
 
@@ -216,16 +216,16 @@ func newConn(s *Server, nc net.Conn) *conn {
 	return c
 }
 
-// run serves the connection to its end and closes it.
+// run serves the connection until it is done, and closes it.
 func (c *conn) run(ctx context.Context) {
 	c.ctx, c.cancel = context.WithCancel(ctx)
 	c.Conn.SetReadDeadline(time.Now().Add(c.s.cfg.HelloTimeout))
 	c.shutdown(c.explain(c.Serve(c)))
 }
 
-// Next ends the reading after the last reply.
+// Next stops the read loop once the last reply is queued.
 func (c *conn) Next() error {
-	if c.ending.Load() {
+	if c.closing.Load() {
 		return ErrQuit
 	}
 	return nil
@@ -243,11 +243,10 @@ func (c *conn) Handle() error {
 	return Refusef(ResultI2PError, "command %.20q %.20q is not served here; packets go by RAW SEND", c.Command.Verb, c.Command.Action)
 }
 
-// TimedOut retries the SESSION CREATE that waits, or ends a connection that has sent no
-// command.
+// TimedOut retries the pending SESSION CREATE, or closes a connection that has sent no command.
 func (c *conn) TimedOut() error {
 	switch {
-	case c.ending.Load():
+	case c.closing.Load():
 		return ErrQuit
 	case c.pendingCreate != nil:
 		return c.retryCreate()
@@ -255,10 +254,10 @@ func (c *conn) TimedOut() error {
 	return Refusef(ResultI2PError, "no command in %v", c.s.cfg.HelloTimeout)
 }
 
-// explain tells the client why its connection ends, unless it was told or ended it itself. It
-// reports whether the client was told.
+// explain sends the client the reason why its connection is closing, unless a reason was already
+// sent or the client closed it. It reports whether the client has been sent one.
 func (c *conn) explain(err error) bool {
-	if c.ending.Load() {
+	if c.closing.Load() {
 		return true
 	}
 	kind, ok := c.LastReply(err)
@@ -268,19 +267,20 @@ func (c *conn) explain(err error) bool {
 	return ok
 }
 
-// sendLastReply tells the client why the connection ends, once. ending is set after the reply
-// is queued, since run then stops.
+// sendLastReply sends the client the reason why the connection is closing, at most once. closing is
+// set only after the reply is queued, since run then stops.
 func (c *conn) sendLastReply(kind Kind, err error) {
 	c.lastReply.Lock()
 	defer c.lastReply.Unlock()
-	if !c.ending.Load() {
+	if !c.closing.Load() {
 		c.reply(kind, err)
-		c.ending.Store(true)
+		c.closing.Store(true)
 	}
 }
 
-// end tells the client why the connection ends, and makes run stop. Any goroutine may call it.
-func (c *conn) end(reason string) {
+// closeWith sends the client the reason for closing the connection, and makes run stop. Any
+// goroutine may call it.
+func (c *conn) closeWith(reason string) {
 	c.sendLastReply(KindSessionStatus, Refusef(ResultI2PError, "%s", reason))
 	c.Conn.SetReadDeadline(time.Unix(1, 0))
 }
@@ -302,8 +302,8 @@ func (c *conn) shutdown(linger bool) {
 	for range maxLookups {
 		c.lookupSlots <- struct{}{} // waits for running lookups, and prevents new ones
 	}
-	c.timeout.Store(int64(flushTime))
-	c.Conn.SetWriteDeadline(time.Now().Add(flushTime))
+	c.timeout.Store(int64(flushTimeout))
+	c.Conn.SetWriteDeadline(time.Now().Add(flushTimeout))
 	c.w.Close()
 	if linger {
 		c.Linger()
@@ -326,7 +326,7 @@ func (w connWriter) Write(b []byte) (int, error) {
 
 var _ io.Writer = connWriter{}
 
-// handlers serve the commands. An error that one returns ends the connection.
+// handlers maps commands to their handlers. An error from a handler closes the connection.
 var handlers = [kindCount]func(*conn) error{
 	KindHello:         (*conn).onHello,
 	KindSessionCreate: (*conn).onSessionCreate,
@@ -369,7 +369,7 @@ func (c *conn) onPing() error {
 	return nil
 }
 
-// onDestGenerate makes keys for any client. This server has no use for them.
+// onDestGenerate generates keys for any client. The server itself does not use them.
 func (c *conn) onDestGenerate() error {
 	keys, err := MakeKeys(c.Command.Value("SIGNATURE_TYPE"))
 	c.w.Append(func(b []byte) []byte { return AppendDestReply(b, keys, err) })

@@ -11,13 +11,13 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// createTimeout is how long a SESSION CREATE waits for the router. A frontend's leases may be
-// in a LeaseSet as soon as the frontend serves, so its backends must be attached then: a
-// backend that is refused, and retries every few seconds, would miss the first packets. It is
-// less than ClientConfig.HandshakeTimeout.
+// createTimeout is how long a SESSION CREATE waits for the router. A frontend's leases may be in a
+// LeaseSet as soon as the frontend serves, so its backends must already be attached by then. A
+// backend that was refused and retried every few seconds would miss the first packets. The timeout
+// is shorter than ClientConfig.HandshakeTimeout.
 const createTimeout = 8 * time.Second
 
-// errHostDown is the reply to a SESSION CREATE that has waited for so long.
+// errHostDown is the reply to a SESSION CREATE that has waited for createTimeout.
 var errHostDown = Refusef(ResultI2PError, "the router is down; use another frontend or try again")
 
 // pendingCreates are the connections whose SESSION CREATE waits for the Host. No method of the
@@ -33,7 +33,7 @@ func (s *Server) HostUp() {
 	s.creates.mu.Lock()
 	defer s.creates.mu.Unlock()
 	for c := range s.creates.conns {
-		c.Conn.SetReadDeadline(time.Unix(1, 0)) // ends its Line
+		c.Conn.SetReadDeadline(time.Unix(1, 0)) // interrupts its pending read
 	}
 }
 
@@ -66,15 +66,16 @@ func (c *conn) onSessionCreate() error {
 	return c.finishCreate(err)
 }
 
-// retryCreate tries again, when the Host is up or has been down for too long.
+// retryCreate retries the pending SESSION CREATE, when the Host is up or has been down for too
+// long.
 func (c *conn) retryCreate() error {
 	cmd := c.pendingCreate
 	c.pendingCreate = nil
 	return c.finishCreate(c.create(cmd))
 }
 
-// create makes the session of a SESSION CREATE. It reads the command anew each time, since the
-// key of stream IDs may have come meanwhile.
+// create creates the session of a SESSION CREATE. It parses the command again on each call, since
+// the stream ID key may have arrived in the meantime.
 func (c *conn) create(cmd *Command) error {
 	ss, err := newSession(c, cmd)
 	if err == nil {
@@ -90,7 +91,7 @@ func (c *conn) create(cmd *Command) error {
 	return nil
 }
 
-// finishCreate ends the wait. The connection goes on, with a session or without.
+// finishCreate stops waiting for the Host. The connection stays open, with or without a session.
 func (c *conn) finishCreate(err error) error {
 	c.s.creates.remove(c)
 	if err != nil {
@@ -114,7 +115,7 @@ type session struct {
 	// listenProtocol and listenPort choose the packets to deliver; 0 is all.
 	listenProtocol uint8
 	listenPort     uint16
-	// wantsStatus says that RAW SEND may ask for a status by ID.
+	// wantsStatus means that RAW SEND may request a status by ID.
 	wantsStatus bool
 	// wantsDrain asks for SESSION DRAIN; drainSent is the state that was sent last, under the
 	// Server's lock.
@@ -216,9 +217,9 @@ func (ss *session) readFilters(cmd *Command) error {
 	return err
 }
 
-// checkDestination checks that value, the DESTINATION of a SESSION CREATE, is the hosted one,
-// and returns the DESTINATION of the reply. Libraries expect the keys that they gave, character
-// by character, or private keys if they gave none.
+// checkDestination checks that value, the DESTINATION of a SESSION CREATE, is the hosted one, and
+// returns the DESTINATION of the reply. Libraries expect exactly the keys that they sent, or
+// private keys if they sent none.
 func checkDestination(value string, hosted i2p.Destination) (string, error) {
 	if value == "TRANSIENT" {
 		return keylessBase64(hosted), nil
@@ -244,9 +245,9 @@ func checkHosted(same bool, hosted i2p.Destination) error {
 	return Refusef(ResultInvalidKey, "DESTINATION is not the one that is hosted here, %s; use TRANSIENT", hosted.Base32())
 }
 
-// keylessBase64 has the form of private keys, for libraries that check, but contains none:
-// backends do not hold the Destination's keys. The signing key is not all zeros, since that
-// would announce an offline signature.
+// keylessBase64 returns a string in the format of private keys, for libraries that check it, but
+// without real keys: backends do not hold the Destination's keys. The signing key is not all zeros,
+// since that would announce an offline signature.
 func keylessBase64(d i2p.Destination) string {
 	b := d.AppendTo(nil)
 	b = append(b, make([]byte, d.CryptoType().PrivateSize())...)
@@ -275,8 +276,8 @@ func (s *Server) add(ss *session, destination string) error {
 	}
 	s.sessions[ss.id] = ss
 	err = ss.conn.w.Append(func(b []byte) []byte {
-		// Under the writer's lock: no packet overtakes the SESSION STATUS,
-		// and none that comes after it misses the session.
+		// This runs under the writer's lock, so that no packet overtakes the SESSION STATUS, and
+		// none that arrives after it misses the session.
 		s.refreshLiveLocked()
 		b = AppendOption(AppendCommand(b, KindSessionStatus), "RESULT", string(ResultOK))
 		b = AppendOption(b, "DESTINATION", answer)
@@ -310,7 +311,7 @@ func (s *Server) remove(ss *session) {
 	}
 }
 
-// refreshLiveLocked gives Deliver the sessions as they are now.
+// refreshLiveLocked publishes the current sessions to Deliver.
 func (s *Server) refreshLiveLocked() {
 	defer s.cfg.Changed()
 	live := new(sessionTable)
@@ -324,7 +325,7 @@ func (s *Server) refreshLiveLocked() {
 	s.live.Store(live)
 }
 
-// find returns the session of an ID that is still in a read buffer.
+// find returns the session with an ID, without copying the ID out of the read buffer.
 func (s *Server) find(id []byte) *session {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -337,15 +338,14 @@ func (s *Server) find(id []byte) *session {
 func (s *Server) CloseSessions(reason string) {
 	for _, ss := range s.live.Load().all() {
 		if ss.local == nil {
-			ss.conn.end(reason)
+			ss.conn.closeWith(reason)
 		}
 	}
 }
 
-// Deliver hands a packet from the router to every session without a backend's name that listens
-// to its protocol and port, and to one named backend. It returns the number of sessions that
-// got it. It never blocks: a session whose backend is slow loses the packet. Peer and ID are
-// ignored.
+// Deliver hands a packet from the router to every unnamed session that listens to its protocol and
+// port, and to one named backend. It returns the number of sessions that got it. It never blocks: a
+// session whose backend is slow loses the packet. Peer and ID are ignored.
 func (s *Server) Deliver(p Packet) int {
 	if len(p.Data) == 0 || len(p.Data) > MaxPayload {
 		s.stats.unmatched.Add(1)
@@ -376,8 +376,9 @@ type SessionInfo struct {
 	// ListenProtocol and ListenPort are its filter; 0 is all.
 	ListenProtocol uint8
 	ListenPort     uint16
-	// Delivered and Dropped count packets to the backend that were queued, and that met a full
-	// queue. Sent and Refused count packets from the backend that the Host accepted, and refused.
+	// Delivered and Dropped count packets to the backend that were queued, and that were dropped
+	// because the queue was full. Sent and Refused count packets from the backend that the Host
+	// accepted and refused.
 	Delivered, Dropped, Sent, Refused uint64
 	// Backend is set if the backend has a name.
 	Backend *BackendInfo
@@ -398,7 +399,7 @@ func (s *Server) Sessions() []SessionInfo {
 	return infos
 }
 
-// Stats are the counters of a Server, without those of its sessions.
+// Stats holds the counters of a Server, excluding those of its sessions.
 type Stats struct {
 	// Unmatched counts packets from the router for which there was no session.
 	Unmatched uint64
@@ -420,9 +421,9 @@ func (s *Server) Stats() Stats {
 	}
 }
 
-// SetDraining notifies the sessions with SEND_DRAIN whether the router is being drained: nothing is
-// cut, but new streams belong elsewhere. Later sessions are notified when they start, and a session
-// with a full queue at its next PING.
+// SetDraining notifies the sessions with SEND_DRAIN whether the router is being drained. Existing
+// streams continue, but new streams should use other routers. Later sessions are notified when they
+// start, and a session with a full queue at its next PING.
 func (s *Server) SetDraining(draining bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -438,7 +439,7 @@ func (s *Server) sendDrainState(ss *session) {
 	s.sendDrainStateLocked(ss)
 }
 
-// sendDrainStateLocked tells ss of the state unless it knows.
+// sendDrainStateLocked notifies ss if the drain state has changed since it was last sent.
 func (s *Server) sendDrainStateLocked(ss *session) {
 	if !ss.wantsDrain || ss.drainSent == s.draining {
 		return

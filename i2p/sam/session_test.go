@@ -94,7 +94,7 @@ func TestLookupsUnderWay(t *testing.T) {
 		k.expect("RAW STATUS ID=3 RESULT=I2P_ERROR MESSAGE=\"32 lookups*")
 		h.asked <- struct{}{}
 		k.expect("NAMING REPLY RESULT=OK NAME=peer.i2p VALUE=*")
-		time.Sleep(lookupTime)
+		time.Sleep(lookupTimeout)
 		k.expect("NAMING REPLY RESULT=TIMEOUT NAME=peer.i2p*")
 		k.nc.Close()
 	})

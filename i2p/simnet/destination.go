@@ -21,12 +21,13 @@ type client interface {
 	deliver(payload []byte) bool
 	// status reports the status of the message with that nonce.
 	status(nonce uint32, s i2cp.Status)
-	// disconnect ends the session.
+	// disconnect closes the session.
 	disconnect(reason string)
 }
 
-// A pingAnswerer is a client whose router answers pings of the streaming protocol. Its method
-// is called like those of client, with a framed payload that came by that session.
+// A pingAnswerer is a client whose router answers pings of the streaming protocol. Its method is
+// called under the same conditions as those of client, with a framed payload and the session that
+// it arrived on.
 type pingAnswerer interface {
 	answerPing(payload []byte, by *ratchet)
 }
@@ -34,8 +35,8 @@ type pingAnswerer interface {
 // A staticKey is an X25519 public key, which identifies the peer of a ratchet session.
 type staticKey [32]byte
 
-// A destination is a Destination on a router: its tunnels, its LeaseSet, and all that the
-// router keeps for it. It is guarded by net.mu.
+// A destination is a Destination on a router: its tunnels, its LeaseSet, and all other state that
+// the router keeps for it. It is guarded by net.mu.
 type destination struct {
 	net    *Network
 	router *Router
@@ -171,8 +172,8 @@ func (d *destination) requestTimedOutLocked() {
 	d.requestLeasesLocked()
 }
 
-// installLocked accepts a LeaseSet from the client, requested or not, and ends an open request.
-// An error says why it is invalid.
+// installLocked accepts a LeaseSet from the client, requested or not, and completes any pending
+// request. It returns an error if the LeaseSet is invalid.
 func (d *destination) installLocked(raw []byte, keys []i2cp.PrivateKey) error {
 	static, err := d.checkInstall(raw, keys)
 	if err != nil {
@@ -224,8 +225,8 @@ func (d *destination) checkInstall(raw []byte, keys []i2cp.PrivateKey) (staticKe
 	return static, nil
 }
 
-// staticKeyOf returns the first X25519 key of ls, with hybrid also one for a post-quantum key
-// exchange.
+// staticKeyOf returns the first X25519 key of ls. If hybrid is set, keys for a post-quantum key
+// exchange also qualify.
 func staticKeyOf(ls *i2p.LeaseSet2, hybrid bool) (staticKey, bool) {
 	for _, key := range ls.Keys {
 		if (key.Type == i2p.CryptoX25519 || hybrid && isHybrid(key.Type)) && len(key.Key) == len(staticKey{}) {
@@ -246,19 +247,19 @@ func listsHybrid(ls *i2p.LeaseSet2) bool {
 type TunnelTimes struct {
 	// First is the time to a pool's first tunnel; 2 s if 0.
 	First time.Duration
-	// Rest is the time by which the pool is full; 15 s if 0 (seen with i2pd).
+	// Rest is the time by which the pool is full; 15 s if 0 (observed with i2pd).
 	Rest time.Duration
 	// Opening, if not 0, replaces First and Rest for the first pool of a Destination on a
 	// router, which is then full by that time, so that a demo or test starts sooner. Later
 	// tunnels take their usual time: successors, and pools after the loss of a router or
 	// session.
 	Opening time.Duration
-	// Life is a tunnel's life; 660 s if 0 (i2pd Tunnel.h, TUNNEL_EXPIRATION_TIMEOUT).
+	// Life is a tunnel's lifetime; 660 s if 0 (i2pd Tunnel.h, TUNNEL_EXPIRATION_TIMEOUT).
 	Life time.Duration
-	// Margin is how long before the tunnel's end its lease ends; 60 s if 0 (i2pd Tunnel.h,
+	// Margin is how long before the tunnel its lease expires; 60 s if 0 (i2pd Tunnel.h,
 	// TUNNEL_EXPIRATION_THRESHOLD).
 	Margin time.Duration
-	// Rebuild is the age at which a successor is built; 510 s if 0 (seen with
+	// Rebuild is the age at which a successor is built; 510 s if 0 (observed with
 	// i2pd: a request about every 8.5 minutes for each tunnel).
 	Rebuild time.Duration
 	// Replace is the time to a successor of a tunnel that failed, and to more
@@ -282,13 +283,13 @@ func (t TunnelTimes) withDefaults() TunnelTimes {
 // Destination.cpp, UpdateLeaseSet).
 const backupTunnels = 2
 
-// A tunnelKey is a lease without its end.
+// A tunnelKey is a lease without its expiry.
 type tunnelKey struct {
 	gateway i2p.Hash
 	id      uint32
 }
 
-// A tunnel leads from its gateway to its owner until it ends or fails.
+// A tunnel leads from its gateway to its owner until it expires or fails.
 type tunnel struct {
 	key     tunnelKey
 	gateway *peer
@@ -308,7 +309,8 @@ func (d *destination) openPoolLocked() {
 	d.fillPoolLocked(first, rest)
 }
 
-// fillPoolLocked builds the missing tunnels of the pool, one after first, and all by within.
+// fillPoolLocked builds the missing tunnels of the pool: one after the delay first, and all of them
+// before within.
 func (d *destination) fillPoolLocked(first, within time.Duration) {
 	missing := d.quantity - d.building
 	for _, t := range d.tunnels {
@@ -370,7 +372,7 @@ func (d *destination) chooseGatewayLocked() *peer {
 	return free[d.rng.IntN(len(free))]
 }
 
-// replaceLocked builds a successor in time before t ends.
+// replaceLocked builds a successor before t expires.
 func (d *destination) replaceLocked(t *tunnel) {
 	if t.spent || !slices.Contains(d.tunnels, t) {
 		return

@@ -9,11 +9,11 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A publisher publishes a destination's LeaseSet in the netDB as its router's profile says. Its
-// zero value has published nothing.
+// A publisher publishes a destination's LeaseSet in the netDB according to its router's profile.
+// Its zero value has published nothing.
 type publisher struct {
 	last     time.Time // time of the last store
-	delay    *event    // a publishing that is delayed
+	delay    *event    // the timer of a delayed publication
 	confirm  *event    // the timer of an unconfirmed store
 	verify   *event
 	excluded map[*Floodfill]bool
@@ -21,9 +21,9 @@ type publisher struct {
 	sent     []byte // the last LeaseSet that was sent
 }
 
-// publishLocked is called for every LeaseSet that the client installs, also for the same one
-// again: the answer to a request for leases counts like any other (i2pd Destination.cpp,
-// SetLeaseSet). It does not cancel a delayed publishing; see publishDelayLocked.
+// publishLocked is called for every LeaseSet that the client installs, even an unchanged one: the
+// answer to a request for leases counts like any other (i2pd Destination.cpp, SetLeaseSet). It does
+// not cancel a delayed publication; see publishDelayLocked.
 func (d *destination) publishLocked() {
 	if !d.public {
 		return
@@ -69,10 +69,10 @@ func (d *destination) publishNowLocked() {
 	d.storeLocked(d.floodfillToPublishLocked())
 }
 
-// publishDelayLocked returns how long a publishing has to wait. i2pd counts whole seconds since
-// the last store, and delays one that is too soon by the whole interval. Its timer goes on when
-// another publishing is sent meanwhile, and then publishes the same again: that is a store as
-// well, and delays others within the interval after it.
+// publishDelayLocked returns how long a publication has to wait. i2pd counts whole seconds since
+// the last store, and delays a premature publication by the whole interval. Its timer keeps running
+// when another publication is sent in the meantime, and then publishes the same LeaseSet again.
+// That counts as a store too, and delays others within the following interval.
 func (d *destination) publishDelayLocked() time.Duration {
 	rules, last := &d.profile().Publish, d.publisher.last
 	if !rules.WholeInterval {
@@ -136,8 +136,8 @@ func (d *destination) publishAgainLocked() {
 	d.publishNowLocked()
 }
 
-// storedLocked is the floodfill's side, and sends its confirmation. A floodfill also confirms
-// LeaseSets that it refuses.
+// storedLocked handles a store at the floodfill, and sends the confirmation. A floodfill also
+// confirms LeaseSets that it refuses.
 func (d *destination) storedLocked(f *Floodfill, raw []byte, token *event) {
 	if f.down {
 		return
@@ -153,7 +153,7 @@ func (d *destination) storedLocked(f *Floodfill, raw []byte, token *event) {
 	d.afterLocked(d.net.cfg.Link.delay(d.rng), func() { d.confirmedLocked(token) })
 }
 
-// confirmedLocked handles a confirmation. That of an earlier store is too late.
+// confirmedLocked handles a confirmation. It ignores the confirmation of an earlier store.
 func (d *destination) confirmedLocked(token *event) {
 	p, rules := &d.publisher, &d.profile().Publish
 	if p.confirm != token {
@@ -307,7 +307,7 @@ func (r *Router) lookupLocked(hash i2p.Hash, done func(raw []byte)) {
 	})
 }
 
-// maxFuture is how far ahead the date of a LeaseSet may be for a floodfill to accept it (seen
+// maxFuture is how far ahead the date of a LeaseSet may be for a floodfill to accept it (observed
 // with i2pd).
 const maxFuture = 2 * minute
 
@@ -347,7 +347,7 @@ func (f *Floodfill) Lookup(hash i2p.Hash) ([]byte, bool) {
 	return bytes.Clone(raw), ok
 }
 
-// SetDown removes f from the network, or returns it with the LeaseSets that it had.
+// SetDown removes f from the network, or restores it with the LeaseSets that it had.
 func (f *Floodfill) SetDown(down bool) {
 	f.net.mu.Lock()
 	defer f.net.mu.Unlock()

@@ -20,11 +20,11 @@ import (
 
 // Errors of this package.
 var (
-	// ErrClosed says that the network, or the part that was called, is closed.
+	// ErrClosed means that the network, or the part that was called, is closed.
 	ErrClosed = errors.New("simnet: closed")
-	// ErrRouterDown says that the router is killed or frozen.
+	// ErrRouterDown means that the router is killed or frozen.
 	ErrRouterDown = errors.New("simnet: router is down")
-	// ErrNotReady says that the Destination has no LeaseSet yet.
+	// ErrNotReady means that the Destination has no LeaseSet yet.
 	ErrNotReady = errors.New("simnet: no tunnels yet")
 )
 
@@ -37,15 +37,15 @@ type Config struct {
 	Peers int
 	// Floodfills is the number of floodfills; 6 if 0.
 	Floodfills int
-	// PeerLife is the mean life of a peer. When one ends, the tunnels through it fail, and a
-	// new peer replaces it. 0 is no churn.
+	// PeerLife is the mean lifetime of a peer. When a peer leaves, the tunnels through it fail, and
+	// a new peer replaces it. 0 means no churn.
 	PeerLife time.Duration
 	// Link is the connection between any two Destinations.
 	Link Link
 	// Tunnels are the times for building inbound tunnels.
 	Tunnels TunnelTimes
-	// Observe, if set, is called for each event that is worth a line in a log, with the network
-	// locked: it must be quick and must not call the network.
+	// Observe, if set, is called for each Event, with the network locked. It must return quickly
+	// and must not call the network.
 	Observe func(Event)
 	// Logger is slog's default if nil. Destinations are logged at debug level.
 	Logger *slog.Logger
@@ -107,8 +107,8 @@ func New(cfg Config) *Network {
 	return n
 }
 
-// Close kills every router and waits until all goroutines of the network are
-// gone. It must not be called from a callback of the network.
+// Close kills every router and waits until all goroutines of the network have exited. It must not
+// be called from a callback of the network.
 func (n *Network) Close() {
 	n.mu.Lock()
 	n.closed = true
@@ -163,9 +163,9 @@ const maxInFlight = 64 << 20
 
 // A Link is the connection between two Destinations. Probabilities are from 0 to 1.
 type Link struct {
-	// Latency is one way; 50 ms if 0, unless Instant.
+	// Latency is the one-way delay; 50 ms if 0, unless Instant is set.
 	Latency time.Duration
-	// Jitter is the largest random delay in addition, drawn for each message.
+	// Jitter is the maximum additional random delay, drawn for each message.
 	Jitter time.Duration
 	// Loss is the probability that a message is lost.
 	Loss float64
@@ -286,14 +286,14 @@ func (q *eventQueue) Swap(i, j int) {
 	q.list[i].index, q.list[j].index = i, j
 }
 
-// Push is for package heap.
+// Push implements heap.Interface.
 func (q *eventQueue) Push(x any) {
 	e := x.(*event)
 	e.index = len(q.list)
 	q.list = append(q.list, e)
 }
 
-// Pop is for package heap.
+// Pop implements heap.Interface.
 func (q *eventQueue) Pop() any {
 	last := len(q.list) - 1
 	e := q.list[last]
@@ -377,27 +377,27 @@ type Loss int
 
 // The reasons for which messages are lost.
 const (
-	// LostOnLink: Link.Loss.
+	// LostOnLink means that the message was dropped at random; see Link.Loss.
 	LostOnLink Loss = iota
-	// LostNoTunnel: the lease has ended, or the tunnel or its router has failed.
+	// LostNoTunnel means that the lease has expired, or the tunnel or its router has failed.
 	LostNoTunnel
-	// LostFrozen: the router is frozen.
+	// LostFrozen means that the router is frozen.
 	LostFrozen
-	// LostUnknownSession: the router does not know the ratchet session.
+	// LostUnknownSession means that the router does not know the ratchet session.
 	LostUnknownSession
-	// LostWrongKey: a new session for a static key that the router does not have.
+	// LostWrongKey means that a new session was for a static key that the router does not have.
 	LostWrongKey
-	// LostTooOften: a new session came too soon after another.
+	// LostTooOften means that a new session arrived too soon after another.
 	LostTooOften
-	// LostAwaitingReply: the message followed a new session before the reply to that.
+	// LostAwaitingReply means that the message was sent while a new session was awaiting its reply.
 	LostAwaitingReply
-	// LostNoLeaseSet: the receiver's LeaseSet was not found.
+	// LostNoLeaseSet means that the receiver's LeaseSet was not found.
 	LostNoLeaseSet
-	// LostNoLease: all leases of the receiver's LeaseSet have ended.
+	// LostNoLease means that all leases of the receiver's LeaseSet have expired.
 	LostNoLease
-	// LostQueueFull: the receiving client does not read fast enough.
+	// LostQueueFull means that the receiving client does not read fast enough.
 	LostQueueFull
-	// LostCrowded: too many messages are in transit.
+	// LostCrowded means that too many messages are in transit.
 	LostCrowded
 	lossCount
 )
@@ -413,15 +413,15 @@ func (l Loss) String() string {
 	return fmt.Sprintf("loss %d", int(l))
 }
 
-// Stats count messages, of a router or of the whole network. A message counts as sent and lost
-// at its sender's router, as delivered at the receiver's, and as unknown session, wrong key,
-// too often and queue full at the router that dropped it.
+// Stats holds the counters of a router or of the whole network. Sent and lost messages are counted
+// at the sender's router, and delivered ones at the receiver's. LostUnknownSession, LostWrongKey,
+// LostTooOften and LostQueueFull are counted at the router that dropped the message.
 type Stats struct {
 	// Sent counts messages from clients, and answers to pings.
 	Sent uint64
 	// Delivered counts messages to clients.
 	Delivered uint64
-	// NewSessions counts ratchet sessions that were begun, Replies those that were answered.
+	// NewSessions counts ratchet sessions that were started, Replies those that were answered.
 	NewSessions, Replies uint64
 	// Publishes counts LeaseSets that floodfills accepted, Refused the others.
 	Publishes, Refused uint64
@@ -429,7 +429,7 @@ type Stats struct {
 	Lookups, NotFound uint64
 	// Invalid counts LeaseSets of clients that the router refused.
 	Invalid uint64
-	// TunnelsBuilt counts inbound tunnels, TunnelsLost those that failed before their end.
+	// TunnelsBuilt counts inbound tunnels, TunnelsLost those that failed before they expired.
 	TunnelsBuilt, TunnelsLost uint64
 	// Lost is indexed by Loss.
 	Lost [lossCount]uint64
@@ -469,7 +469,7 @@ type Event struct {
 	Router string
 	// Destination is zero if the event is not about one.
 	Destination i2p.Hash
-	// LeaseSet are the bytes of EventInstalled, EventPublished and EventRefused.
+	// LeaseSet is the encoded LeaseSet of EventInstalled, EventPublished and EventRefused.
 	LeaseSet []byte
 	// Detail is a description.
 	Detail string
@@ -547,7 +547,7 @@ func (n *Network) tunnelsThroughLocked(p *peer) []*tunnel {
 	return through
 }
 
-// fastTierLocked returns r's choice of peers. It replaces those that have gone.
+// fastTierLocked returns r's fast tier, after replacing the peers that have left.
 func (r *Router) fastTierLocked() []*peer {
 	r.fast = slices.DeleteFunc(r.fast, func(p *peer) bool { return p.gone })
 	for _, i := range r.rng.Perm(len(r.net.peers)) {
@@ -573,9 +573,9 @@ func (r *Router) FastTier() []i2p.Hash {
 	return hashes
 }
 
-// restrictLocked limits d's tunnels to the peers of a list of hashes in I2P's base64, separated
-// by commas. As in i2pd that holds for the life of the session and sets the quantity to 1,
-// until a Reconfigure (seen with i2pd).
+// restrictLocked limits d's tunnels to the peers in a comma-separated list of hashes in I2P's
+// base64. As in i2pd, the limit holds for the lifetime of the session, and sets the quantity to 1
+// until a Reconfigure (observed with i2pd).
 func (d *destination) restrictLocked(list string) {
 	for _, name := range strings.Split(list, ",") {
 		hash, err := i2p.Base64.DecodeString(name)

@@ -6,13 +6,13 @@ import (
 	"github.com/onelease/onelease/i2p/i2cp"
 )
 
-// A Profile describes the behaviour of a make of router, as values. The comments name the
-// source file of i2pd, or of Java I2P, for each; "seen" stands for measurements on private
-// networks of stock routers.
+// A Profile describes the behaviour of a router implementation. The comments name the source file
+// of i2pd or Java I2P for each value; "observed" marks measurements on private networks of stock
+// routers.
 type Profile struct {
 	// Name is shown in statistics.
 	Name string
-	// APIVersion is the version in SetDate; empty repeats the client's.
+	// APIVersion is the version in SetDate. If it is empty, the client's version is echoed.
 	APIVersion string
 
 	I2CP    I2CPRules
@@ -28,23 +28,23 @@ type Profile struct {
 type I2CPRules struct {
 	// AnswerWithin is how long a client may take for a LeaseSet.
 	AnswerWithin time.Duration
-	// Unanswered is how many requests in a row may stay unanswered; one more ends the session.
+	// Unanswered is how many consecutive requests may stay unanswered; one more closes the session.
 	Unanswered int
-	// InvalidEnds ends a session that installs an invalid LeaseSet; else the LeaseSet is
-	// silently dropped, and the time for the answer goes on.
+	// InvalidEnds closes a session that installs an invalid LeaseSet. Otherwise the LeaseSet is
+	// silently dropped, and the timer for the answer keeps running.
 	InvalidEnds bool
 	// DateWithin is how much a session configuration's date may differ; 0 is any.
 	DateWithin time.Duration
 	// DontPublishInverted publishes with "i2cp.dontPublishLeaseSet=true", and does not with
 	// "false".
 	DontPublishInverted bool
-	// LooksUpOptions returns the options of a LeaseSet to clients that ask for them (proposal
-	// 167); else such lookups fail, or end the connection if LookupEnds is set.
+	// LooksUpOptions returns the options of a LeaseSet to clients that ask for them (proposal 167).
+	// Otherwise such lookups fail, or close the connection if LookupEnds is set.
 	LooksUpOptions, LookupEnds bool
 	// Limits is the answer to GetBandwidthLimits; zero is no answer.
 	Limits i2cp.BandwidthLimits
-	// SharedStore lets all clients of the router find the LeaseSets of each other, published or
-	// not, and those that others have looked up.
+	// SharedStore lets all clients of the router find each other's LeaseSets, published or not, and
+	// those that other clients have looked up.
 	SharedStore bool
 	// Loopback delivers messages to the router's own clients without a tunnel, unless
 	// RouterConfig.NoLoopback is set.
@@ -55,31 +55,31 @@ type I2CPRules struct {
 	Disconnects bool
 }
 
-// PublishRules say how a router publishes a LeaseSet in the netDB.
+// PublishRules describe how a router publishes a LeaseSet in the netDB.
 type PublishRules struct {
 	// First is the delay after a LeaseSet was installed.
 	First time.Duration
-	// MinInterval is the least time between two stores.
+	// MinInterval is the minimum time between two stores.
 	MinInterval time.Duration
-	// WholeInterval delays a LeaseSet that comes too soon by a whole MinInterval, which the
-	// next one restarts; else it waits for the rest of the interval.
+	// WholeInterval delays a LeaseSet that comes too soon by a whole MinInterval, and the next
+	// LeaseSet restarts that delay. Otherwise it waits for the rest of the interval.
 	WholeInterval bool
 	// Confirm is how long a floodfill may take to confirm.
 	Confirm time.Duration
 	// RetryUnready tries again, after Confirm, if there were no tunnels.
 	RetryUnready bool
-	// Resends repeats an unconfirmed or unverified store at once, without regard to
-	// MinInterval, unless the client has installed a newer LeaseSet since: that waits for its
-	// own turn.
+	// Resends repeats an unconfirmed or unverified store immediately, regardless of MinInterval,
+	// unless the client has since installed a newer LeaseSet, which is published on the normal
+	// schedule.
 	Resends bool
 	// Verify is when the router looks up its LeaseSet in the netDB, with a random delay of up
 	// to VerifyJitter. VerifyAgain is the interval after a success (0: never).
 	Verify, VerifyJitter, VerifyAgain time.Duration
-	// VerifyBytes compares all bytes; else a LeaseSet with the same or a later date is enough.
+	// VerifyBytes compares all bytes. Otherwise a LeaseSet with the same or a later date is enough.
 	VerifyBytes bool
 }
 
-// RatchetRules say how a router keeps end-to-end sessions.
+// RatchetRules describe how a router keeps end-to-end sessions.
 type RatchetRules struct {
 	// Hybrid supports encryption types 5 to 7, and uses them if both LeaseSets have one.
 	Hybrid bool
@@ -92,11 +92,11 @@ type RatchetRules struct {
 	// Takeover is the age from which a new incoming session replaces one with the same static
 	// key.
 	Takeover time.Duration
-	// NewInterval is the least time between two incoming new sessions of a Destination; 0 is no
-	// limit.
+	// NewInterval is the minimum time between two incoming new sessions of a Destination; 0 means
+	// no limit.
 	NewInterval time.Duration
-	// SilentUntilReply drops messages between the first of a new session and the reply to it;
-	// else each begins another new session.
+	// SilentUntilReply drops messages that are sent between the first message of a new session and
+	// the reply to it. Otherwise each starts another new session.
 	SilentUntilReply bool
 	// AckInterval is how often a sender asks for an acknowledgement, 0 is never. After
 	// AckAttempts unanswered ones, AckRetry apart, it chooses another lease.
@@ -109,9 +109,9 @@ type RatchetRules struct {
 	BundlesUntilThen bool
 	// ChecksBundledKey refuses an unknown LeaseSet whose key is not the session's.
 	ChecksBundledKey bool
-	// Idle is the time without a received message, and IdleSending without a sent one, after
-	// which a session ends. Establish is how long one may wait for the next message after its
-	// reply was sent; 0 is as long as Idle.
+	// Idle is the time without a received message, and IdleSending without a sent one, after which
+	// a session expires. Establish is how long a session waits for the next message after its reply
+	// was sent; 0 means Idle.
 	Idle, IdleSending, Establish time.Duration
 	// Cleanup is the interval of these checks, with a random addition of up to CleanupJitter.
 	Cleanup, CleanupJitter time.Duration
@@ -119,31 +119,31 @@ type RatchetRules struct {
 	Unreplied time.Duration
 }
 
-// LeaseRules say how a router chooses among a peer's leases.
+// LeaseRules describe how a router chooses among a peer's leases.
 type LeaseRules struct {
-	// Keep is how long a chosen lease is used, KeepMessages for how many messages; 0 is until
-	// its end.
+	// Keep is how long a chosen lease is used, and KeepMessages for how many messages; 0 means
+	// until it expires.
 	Keep         time.Duration
 	KeepMessages int
-	// NearEnd is the remaining life below which a lease is used only if there is no other.
+	// NearEnd is the remaining lifetime below which a lease is used only if there is no other.
 	NearEnd time.Duration
-	// PastEnd is how long after its end a lease is still used like others, Grace how long if
-	// there is no other.
+	// PastEnd is how long after its expiry a lease is still used like others, and Grace how long it
+	// is used if there is no other.
 	PastEnd, Grace time.Duration
-	// NearLooksUp looks up the LeaseSet again if all its leases are near their end. i2pd's
-	// streams do (Streaming.cpp, UpdateCurrentRemoteLease), its I2CP clients, on which the
-	// profiles were measured, do not (I2CP.cpp, SendMsg).
+	// NearLooksUp looks up the LeaseSet again if all its leases are about to expire. i2pd's streams
+	// do that (Streaming.cpp, UpdateCurrentRemoteLease). Its I2CP clients, on which the profiles
+	// were measured, do not (I2CP.cpp, SendMsg).
 	NearLooksUp bool
-	// Soon is the remaining life at which a LeaseSet is looked up again, Outlives how long
-	// after its end it is kept.
+	// Soon is the remaining lifetime at which a LeaseSet is looked up again, and Outlives how long
+	// after its expiry it is kept.
 	Soon, Outlives time.Duration
-	// LookupTimeout is how long one floodfill may take to answer, LookupMax how long all
-	// together.
+	// LookupTimeout is how long one floodfill may take to answer, and LookupMax the limit for the
+	// whole lookup.
 	LookupTimeout, LookupMax time.Duration
 }
 
-// KeptRules say when a client that keeps its session (RemoteConfig.KeepsSession) gives up a
-// lease. The rules for giving up the session are the same for all makes.
+// KeptRules describe when a client that keeps its session (RemoteConfig.KeepsSession) abandons a
+// lease. The rules for abandoning the session are the same for all implementations.
 type KeptRules struct {
 	// Silence is the time without a received message after which a lease is drawn for each
 	// message; 0 is never.
@@ -152,45 +152,46 @@ type KeptRules struct {
 	AckInterval time.Duration
 }
 
-// StreamRules say how the streams of a client (RemoteConfig.Streams) choose their sessions and
+// StreamRules describe how the streams of a client (RemoteConfig.Streams) choose their sessions and
 // leases, and when they give up.
 type StreamRules struct {
-	// OwnPath lets each stream keep a ratchet session until that is terminated, and a lease
-	// until it has left the LeaseSet or is near its end. Else packets of streams are sent like
-	// any message.
+	// OwnPath lets each stream keep a ratchet session until that is terminated, and a lease until
+	// it has left the LeaseSet or is about to expire. Otherwise stream packets are sent like any
+	// message.
 	OwnPath bool
 	// Reselect are the times without an ack after which a retransmission goes to another lease,
 	// ReselectSYN those for a SYN.
 	Reselect, ReselectSYN []time.Duration
-	// Handover is how long a lease near its end is still used while there are others, except
-	// for one packet; 0 is not at all.
+	// Handover is how long a lease that is about to expire is still used while there are others,
+	// except for one packet; 0 means not at all.
 	Handover time.Duration
-	// Unconfirmed is how long a bundled LeaseSet may be unacknowledged when an ack is sent;
-	// after that the path is chosen anew.
+	// Unconfirmed is how long a bundled LeaseSet may be unacknowledged when an ack is sent; after
+	// that a new path is chosen.
 	Unconfirmed time.Duration
 	// DuplicatesReselect chooses another lease when a packet is received twice.
 	DuplicatesReselect bool
-	// SharesAlways uses each lease that brought an ack for new streams; else only the SYN's is.
+	// SharesAlways lets new streams use every lease that brought an ack. Otherwise they use only
+	// the SYN's.
 	SharesAlways bool
-	// NeedsLeaseSet ends a stream if the peer's LeaseSet is not found.
+	// NeedsLeaseSet closes a stream if the peer's LeaseSet is not found.
 	NeedsLeaseSet bool
 	// GiveUp is how long data may stay unacked; 0 is the default of package streaming.
 	GiveUp time.Duration
 }
 
-// PingRules say how remotes answer pings of the streaming protocol.
+// PingRules describe how Remotes answer pings of the streaming protocol.
 type PingRules struct {
-	// Everyone answers for all clients, also for those that use only datagrams; else only those
-	// with RemoteConfig.Streams answer.
+	// Everyone answers for all clients, including those that use only datagrams. Otherwise only
+	// clients with RemoteConfig.Streams answer.
 	Everyone bool
 	// Signed answers only pings with a valid signature.
 	Signed bool
 	// SameKey answers only if the session of the ping has the key in the sender's LeaseSet.
 	SameKey bool
-	// LooksUp looks up the sender's LeaseSet if it is unknown, and then answers; else the
+	// LooksUp looks up the sender's LeaseSet if it is unknown, and then answers. Otherwise the
 	// answer is dropped.
 	LooksUp bool
-	// KeepsPorts answers from and to the ports of the ping; else both are 0.
+	// KeepsPorts answers from and to the ports of the ping. Otherwise both are 0.
 	KeepsPorts bool
 	// MaxPayload is how much of the payload is returned; 0 is all.
 	MaxPayload int
@@ -203,7 +204,7 @@ const (
 	milli  = time.Millisecond
 )
 
-// validFor is how far ahead a LeaseSet and its leases may end, and how old it
+// validFor is how far ahead a LeaseSet and its leases may expire, and how old it
 // may be (LeaseSet.h, LEASESET_EXPIRATION_TIME_THRESHOLD).
 const validFor = 12 * minute
 
@@ -247,9 +248,9 @@ var I2PD245 = Profile{
 	Kept: KeptRules{
 		Silence: 10 * second, // Datagram.h, DATAGRAM_SESSION_PATH_TIMEOUT
 	},
-	// Streaming.cpp, SendPackets, UpdateCurrentRemoteLease and HandleResendTimer:
-	// resends are one RTO, then twice that, 9, 18, 36 and 72 s apart, the second
-	// and the fourth go to another lease, and 144 s after the sixth is the end.
+	// Streaming.cpp, SendPackets, UpdateCurrentRemoteLease and HandleResendTimer: retransmissions
+	// are one RTO, then twice that, 9, 18, 36 and 72 s apart. The second and the fourth go to
+	// another lease, and the stream fails 144 s after the sixth.
 	Streams: StreamRules{
 		OwnPath:     true,
 		Reselect:    []time.Duration{600 * milli, 28 * second},
@@ -310,9 +311,9 @@ var I2PD258 = Profile{
 	Kept: KeptRules{
 		AckInterval: 5500 * milli, // Datagram.h, DATAGRAM_SESSION_ACK_REQUEST_INTERVAL
 	},
-	// Streaming.cpp, SendPackets, UpdateCurrentRemoteLease and ResendPacket: after
-	// two RTOs resends are 9 s apart, each second one goes to another lease, and
-	// instead of the eleventh it gives up.
+	// Streaming.cpp, SendPackets, UpdateCurrentRemoteLease and ResendPacket: after two RTOs,
+	// retransmissions are 9 s apart. Every second one goes to another lease, and the stream fails
+	// instead of sending the eleventh.
 	Streams: StreamRules{
 		OwnPath:            true,
 		Reselect:           []time.Duration{400 * milli, 18 * second, 36 * second, 54 * second, 72 * second},
@@ -332,7 +333,7 @@ var I2PD258 = Profile{
 	},
 }
 
-// I2PD259 is i2pd 2.59. Its values are those of 2.58.
+// I2PD259 is i2pd 2.59. It has the same values as 2.58.
 var I2PD259 = asVersion(I2PD258, "i2pd 2.59", "0.9.68", true)
 
 // I2PD260 is i2pd 2.60, which does not invert "i2cp.dontPublishLeaseSet" any more, built with
@@ -349,8 +350,8 @@ func asVersion(p Profile, name, api string, inverted bool) Profile {
 	return p
 }
 
-// JavaI2P is Java I2P 2.12, from the source of 2.8 and measurements with 2.3 (see JavaI2P23).
-// Comments say where it is simpler than the original.
+// JavaI2P is Java I2P 2.12, modelled on the source of 2.8 and measurements with 2.3 (see
+// JavaI2P23). Comments note where it is simpler than the original.
 var JavaI2P = Profile{
 	Name:       "Java I2P 2.12",
 	APIVersion: "0.9.69", // CoreVersion, PUBLISHED_VERSION
@@ -368,27 +369,27 @@ var JavaI2P = Profile{
 	},
 	Publish: PublishRules{
 		First:        3 * second,  // kademlia/KademliaNetworkDatabaseFacade, PUBLISH_DELAY
-		MinInterval:  60 * second, // same, publish: REPUBLISH_LEASESET_TIMEOUT after the last
-		Confirm:      15 * second, // same, getPeerTimeout: 6 to 15.3 s, by the floodfill's past
-		Resends:      true,        // kademlia/StoreJob goes on to the next; FloodfillVerifyStoreJob, resend
+		MinInterval:  60 * second, // same file, publish: REPUBLISH_LEASESET_TIMEOUT after the last store
+		Confirm:      15 * second, // same file, getPeerTimeout: 6 to 15.3 s, depending on the floodfill's history
+		Resends:      true,        // kademlia/StoreJob tries the next floodfill; FloodfillVerifyStoreJob, resend
 		RetryUnready: true,        // kademlia/RepublishLeaseSetJob: after 20 to 40 s; here after Confirm
 		Verify:       18 * second, // kademlia/FloodfillVerifyStoreJob, START_DELAY
 		VerifyJitter: 9 * second,  // same, START_DELAY_RAND
 	},
 	Ratchet: RatchetRules{
 		Inactive: 8 * minute, // ratchet/RatchetSKM, SESSION_TAG_DURATION_MS, in consumeNext
-		// Same, SESSION_REPLACE_AGE, for incoming sessions; there the reply to
-		// one's own never replaces another.
+		// Same file, SESSION_REPLACE_AGE, for incoming sessions. In Java I2P the reply to an
+		// outgoing session never replaces another.
 		Takeover:    120 * second,
 		AckInterval: 60 * second, // message/OutboundClientMessageOneShotJob, REPLY_REQUEST_INTERVAL
-		// There the lease is dropped 55 to 60 s after one unanswered request (same,
-		// SendTimeoutJob and clearCaches); here when the next one fails.
+		// Java I2P drops the lease 55 to 60 s after one unanswered request (same file,
+		// SendTimeoutJob and clearCaches); the simulation drops it when the next request fails.
 		AckRetry:         60 * second,
 		AckAttempts:      1,
 		Confirm:          55 * second, // same, REPLY_TIMEOUT_MS_MIN
 		BundlesUntilThen: true,        // same, getReplyLeaseSet
-		// Same, SESSION_LIFETIME_MAX_MS, for receiving. There a session for sending also ends
-		// when nothing was sent for 8 minutes.
+		// Same file, SESSION_LIFETIME_MAX_MS, for receiving. In Java I2P a session for sending also
+		// expires when nothing was sent for 8 minutes.
 		Idle:        10 * minute,
 		IdleSending: 10 * minute,
 		Cleanup:     60 * second, // ratchet/RatchetSKM, CleanupEvent
@@ -396,7 +397,7 @@ var JavaI2P = Profile{
 		// ChecksBundledKey, NewInterval and Establish are assumed to have no counterpart.
 	},
 	Leases: LeaseRules{
-		// No Keep and no NearEnd: a lease is kept until it ends, and then one is
+		// No Keep and no NearEnd: a lease is kept until it expires, and then one is
 		// drawn from all (message/OutboundClientMessageOneShotJob, getNextLease).
 		PastEnd:       15 * second,  // same: CLOCK_FUDGE_FACTOR / 4
 		Grace:         60 * second,  // same: CLOCK_FUDGE_FACTOR
@@ -405,7 +406,7 @@ var JavaI2P = Profile{
 		LookupTimeout: 3 * second,   // kademlia/IterativeSearchJob, SINGLE_SEARCH_TIME
 		LookupMax:     15 * second,  // message/OutboundClientMessageOneShotJob, LS_LOOKUP_TIMEOUT
 	},
-	// Streams is empty: they go over I2CP as all messages do.
+	// Streams is empty, because Java I2P sends streams over I2CP like all other messages.
 	Pings: PingRules{
 		Signed:     true, // streaming/impl/PacketHandler, receivePing
 		LooksUp:    true, // the answer is sent as any message
