@@ -41,7 +41,7 @@ func (c *conn) onNamingLookup() error {
 	return nil
 }
 
-var errManyLookups = Refusef(ResultI2PError, "%d lookups are under way; wait for one", maxLookups)
+var errManyLookups = Refusef(ResultI2PError, "%d lookups are in progress; wait for one to finish", maxLookups)
 
 // An OptionsHost is a Host that also looks up the options of a LeaseSet. They are nil if the router
 // does not report them. An error may also be ResultLeaseSetNotFound, with the Destination if that

@@ -97,7 +97,7 @@ func (r *Reader) Detach() []byte {
 // ErrLineTooLong if MaxLine bytes are buffered.
 func (r *Reader) ReadAhead() error {
 	if r.to-r.from >= MaxLine {
-		return fmt.Errorf("%d bytes wait to be read: %w", r.to-r.from, ErrLineTooLong)
+		return fmt.Errorf("%d bytes are waiting to be read: %w", r.to-r.from, ErrLineTooLong)
 	}
 	return r.fill()
 }
@@ -453,7 +453,7 @@ func scanQuoted(b []byte) (value, rest []byte, err error) {
 		b[w] = b[r]
 		w++
 	}
-	return nil, nil, fmt.Errorf("quote without an end: %w", ErrSyntax)
+	return nil, nil, fmt.Errorf("unterminated quote: %w", ErrSyntax)
 }
 
 // nextWord splits off the first word and the one space after it.

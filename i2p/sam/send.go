@@ -110,7 +110,7 @@ func (ss *session) sendByName(p Packet, name string) {
 		ss.send(p, "", err)
 	})
 	if !started {
-		ss.sendFailed(p.ID, Refusef(ResultI2PError, "%d lookups are under way; send by base64", maxLookups))
+		ss.sendFailed(p.ID, Refusef(ResultI2PError, "%d lookups are in progress; address the packet by base64", maxLookups))
 	}
 }
 
@@ -423,7 +423,7 @@ func (u *udpSocket) write() {
 			return
 		case d := <-u.queue:
 			if _, err := u.conn.WriteToUDPAddrPort(d.b, d.to); err != nil {
-				u.s.log.Debug("packet not forwarded over UDP", "err", err)
+				u.s.log.Debug("cannot forward packet over UDP", "err", err)
 			}
 			u.pool.Put(d)
 		}
@@ -439,7 +439,7 @@ func (c *conn) forwardAddr(cmd *Command) (none netip.AddrPort, err error) {
 	}
 	u := c.s.udp.Load()
 	if u == nil {
-		return none, Refusef(ResultI2PError, "PORT: no UDP here; without PORT packets come on this connection")
+		return none, Refusef(ResultI2PError, "PORT: UDP is not enabled; without PORT, packets arrive on this connection")
 	}
 	host := cmd.Value("HOST")
 	if host == "" || host == "localhost" {

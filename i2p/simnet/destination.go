@@ -166,7 +166,7 @@ func (d *destination) requestTimedOutLocked() {
 	d.leaseRequest = nil
 	d.unanswered++
 	if d.unanswered > d.profile().I2CP.Unanswered {
-		d.client.disconnect("no LeaseSet came in time")
+		d.client.disconnect("no LeaseSet received in time")
 		return
 	}
 	d.requestLeasesLocked()
@@ -204,22 +204,22 @@ func (d *destination) checkInstall(raw []byte, keys []i2cp.PrivateKey) (staticKe
 		return staticKey{}, err
 	}
 	if ls.Destination != d.dest {
-		return staticKey{}, fmt.Errorf("is of another Destination")
+		return staticKey{}, fmt.Errorf("LeaseSet belongs to another Destination")
 	}
 	static, ok := staticKeyOf(ls, true)
 	if !ok {
-		return staticKey{}, fmt.Errorf("has no X25519 key")
+		return staticKey{}, fmt.Errorf("LeaseSet has no X25519 key")
 	}
 	for i, key := range ls.Keys {
 		if isHybrid(key.Type) && !d.profile().Ratchet.Hybrid && d.profile().I2CP.InvalidEnds {
-			return staticKey{}, fmt.Errorf("has a key of type %d", key.Type)
+			return staticKey{}, fmt.Errorf("LeaseSet has a key of type %d", key.Type)
 		}
 		if i >= len(keys) || keys[i].Type != key.Type {
-			return staticKey{}, fmt.Errorf("comes without the private key of key %d", i)
+			return staticKey{}, fmt.Errorf("LeaseSet lacks the private key of key %d", i)
 		}
 		private, err := ecdh.X25519().NewPrivateKey(keys[i].Key)
 		if err != nil || staticKey(private.PublicKey().Bytes()) != static {
-			return staticKey{}, fmt.Errorf("comes with another private key than that of key %d", i)
+			return staticKey{}, fmt.Errorf("private key does not match LeaseSet key %d", i)
 		}
 	}
 	return static, nil

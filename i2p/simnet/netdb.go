@@ -437,12 +437,12 @@ func (f *Floodfill) acceptLocked(hash i2p.Hash, raw []byte, ls *i2p.LeaseSet2) e
 	old, have := f.entries[hash]
 	switch {
 	case ls.Published.After(now.Add(maxFuture)):
-		return fmt.Errorf("published %v ahead", ls.Published.Sub(now))
+		return fmt.Errorf("LeaseSet is dated %v in the future", ls.Published.Sub(now))
 	case have && !ls.Published.After(old.published):
-		return fmt.Errorf("not newer than the floodfill's")
+		return fmt.Errorf("LeaseSet is not newer than the floodfill's")
 	case ls.Flags&i2p.FlagUnpublished != 0 || !now.Before(ls.Expires):
 		delete(f.entries, hash)
-		return fmt.Errorf("unpublished or expired")
+		return fmt.Errorf("LeaseSet is unpublished or expired")
 	}
 	f.entries[hash] = netDBEntry{raw: raw, published: ls.Published, expires: ls.Expires}
 	return nil
@@ -464,11 +464,11 @@ func checkLeaseSet(raw []byte) (*i2p.LeaseSet2, error) {
 	latest := time.Now().Add(validFor)
 	switch {
 	case ls.Expires.After(latest):
-		return nil, fmt.Errorf("expires more than %v from now", validFor)
+		return nil, fmt.Errorf("LeaseSet expires more than %v from now", validFor)
 	case ls.Published.Before(time.Now().Add(-validFor)):
-		return nil, fmt.Errorf("published more than %v ago", validFor)
+		return nil, fmt.Errorf("LeaseSet was published more than %v ago", validFor)
 	case slices.ContainsFunc(ls.Leases, func(l i2p.Lease) bool { return l.End.After(latest) }):
-		return nil, fmt.Errorf("has a lease that ends more than %v from now", validFor)
+		return nil, fmt.Errorf("LeaseSet has a lease that expires more than %v from now", validFor)
 	}
 	return ls, nil
 }
