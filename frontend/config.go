@@ -28,7 +28,7 @@ var (
 // inconclusive.
 type Quirk string
 
-// The interpretations of the option.
+// The ways in which a router can interpret the option.
 const (
 	// Normal routers follow the option: Java I2P, and all but two versions of i2pd.
 	Normal Quirk = "normal"
@@ -42,10 +42,11 @@ const (
 // Config configures a Frontend. Name, Router and Control are required; the other fields have
 // working zero values.
 type Config struct {
-	// Name distinguishes the frontends of a Destination: 1 to 64 of a-z, 0-9, ".", "_" and "-".
+	// Name distinguishes the frontends of a Destination. It has 1 to 64 characters from a-z, 0-9,
+	// ".", "_" and "-".
 	Name string
-	// Member makes this a serving router, which carries traffic. A Publisher puts the published
-	// LeaseSet into the netDB. Without Publisher it is a Member.
+	// Member makes this a serving router, which carries traffic. Publisher makes the router put the
+	// published LeaseSet into the netDB. If Publisher is false, Member is implied.
 	Member, Publisher bool
 	// Refuge makes this a standby router: after a loss it accepts the visitors that no other router
 	// can serve (see balancer/DESIGN.md). It cannot be a Publisher.
@@ -57,9 +58,9 @@ type Config struct {
 	// Quirk, if set, replaces the test of Auto. It may take as long as that test, and returns Auto
 	// if its context is canceled first.
 	Quirk func(context.Context) Quirk
-	// Hybrid, if set, reports whether the router reads encryption types 5 to 7; see ReadsHybrid.
-	// It is called for each session, once the router has tunnels. LeaseSets list the types if
-	// all routers read them.
+	// Hybrid, if set, reports whether the router supports encryption types 5 to 7; see ReadsHybrid.
+	// It is called for each session, once the router has tunnels. LeaseSets list the types if all
+	// routers support them.
 	Hybrid func(context.Context) bool
 	// ProbeOptions are I2CP options, such as tunnel lengths, for the test sessions of Auto and
 	// of a balancer's probe; nil leaves them to the router.
@@ -105,7 +106,7 @@ type RouterConfig struct {
 	TLS *tls.Config
 	// User and Password are for Java I2P with i2cp.auth.
 	User, Password string
-	// SAM, if set, uses a stock SAM port instead of I2CP: see the package's comment.
+	// SAM, if set, uses a stock SAM port instead of I2CP; see the package documentation.
 	SAM *UpstreamConfig
 	// Own, if set, uses an Onelease router.
 	Own *OwnConfig
@@ -119,7 +120,7 @@ type UpstreamConfig struct {
 	Addr string
 	// UDPPort is the bridge's UDP port; 7655 if 0.
 	UDPPort int
-	// Keys are the Destination's.
+	// Keys are the Destination's keys.
 	Keys *i2p.Keys
 	// Options are options of the session, such as "inbound.quantity=3".
 	Options []string

@@ -22,33 +22,33 @@ import (
 const controlVersion = 1
 
 const (
-	// minRetry and maxRetry bound the backoff between attempts.
-	minRetry = 100 * time.Millisecond
-	maxRetry = 5 * time.Second
+	// minRetryDelay and maxRetryDelay bound the backoff between attempts.
+	minRetryDelay = 100 * time.Millisecond
+	maxRetryDelay = 5 * time.Second
 )
 
-// errLost means that the leader is silent or was deposed.
-var errLost = errors.New("leader lost")
+// errLeaderLost means that the leader is silent or was deposed.
+var errLeaderLost = errors.New("leader lost")
 
 // A controlClient finds the leading balancer, stays connected to it, and passes messages both ways.
-// Messages that are due are kept as flags and not in a queue, so that a new leader learns the
-// current state and not the past.
+// Pending messages are kept as flags instead of in a queue, so that a new leader receives the
+// current state and no history.
 //
 //	run: search --> attach --> controlStream: handshake, then sendLoop and receiveLoop
 //	  ^--------------- the leader is lost ---------------/
 type controlClient struct {
 	frontend *Frontend
 	log      *slog.Logger
-	wake     chan struct{} // a message is to be sent
-	backends chan struct{} // they have changed
+	wake     chan struct{} // signaled when a message is pending
+	backends chan struct{} // signaled when the backends have changed
 
-	unreachable string // the last balancer that could not be reached; only for run
+	unreachable string // the last balancer that could not be reached; used only by run
 
 	mu             sync.Mutex
 	attached       string // the leader's address, empty if none
-	pool           bool   // the pool is to be reported
+	poolPending    bool   // the pool needs to be reported
 	request        *controlpb.SessionRequest
-	requestPending bool // request is to be sent
+	requestPending bool // request needs to be sent
 	answer         chan []byte
 	replies        []*controlpb.FrontendMessage
 }
@@ -69,14 +69,14 @@ func (c *controlClient) helloMessage() *controlpb.Hello {
 	}
 }
 
-// maxPause bounds the wait before the next balancer is tried. It is half of the 4 s after which a
-// new leader declares missing frontends lost (balancer.Policy.TakeoverTime).
-const maxPause = 2 * time.Second
+// maxSearchDelay bounds the delay before the next balancer is tried. It is half of the 4 s after
+// which a new leader declares missing frontends lost (balancer.Policy.TakeoverTime).
+const maxSearchDelay = 2 * time.Second
 
 // run stays attached to the leader until ctx is canceled.
 func (c *controlClient) run(ctx context.Context) {
 	cfg := &c.frontend.cfg.Control
-	search := dialer.NewLeaderSearch(dialerFor(cfg), cfg.Balancers, minRetry)
+	search := dialer.NewLeaderSearch(dialerFor(cfg), cfg.Balancers, minRetryDelay)
 	search.Discover = cfg.Discover
 	var failures quietlog.Repeats
 	for ctx.Err() == nil {
@@ -98,12 +98,12 @@ func (c *controlClient) run(ctx context.Context) {
 			c.unreachable = target
 		}
 		c.log.Log(ctx, failures.Level(), "not attached to a balancer", "balancer", target, "err", err)
-		search.Pause(ctx, maxPause)
+		search.Pause(ctx, maxSearchDelay)
 	}
 }
 
-// attach connects to one balancer, and serves the connection if that is the leader.
-// If it is not, leader is the one that it names.
+// attach connects to one balancer, and serves the connection if that balancer is the leader.
+// Otherwise it returns the leader that the balancer names.
 func (c *controlClient) attach(ctx context.Context, target string) (attached bool, leader string, err error) {
 	conn, disconnect, err := connect(&c.frontend.cfg.Control, target)
 	if err != nil {
@@ -182,33 +182,33 @@ type controlStream struct {
 
 type attachStream = controlpb.Control_AttachClient
 
-// newControlStream returns a stream that outlives ctx by closeTimeout at most.
+// newControlStream returns a stream that outlives ctx by at most closeTimeout.
 func newControlStream(ctx context.Context, c *controlClient, target string, client controlpb.ControlClient) *controlStream {
 	s := &controlStream{c: c, target: target, client: client}
 	s.ctx, s.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	s.stop = context.AfterFunc(ctx, func() {
-		timer := time.AfterFunc(closeTimeout, s.end)
+		timer := time.AfterFunc(closeTimeout, s.abort)
 		context.AfterFunc(s.ctx, func() { timer.Stop() })
 	})
 	return s
 }
 
-func (s *controlStream) end() { s.cancel(context.Canceled) }
+func (s *controlStream) abort() { s.cancel(context.Canceled) }
 
 func (s *controlStream) close() {
 	s.stop()
-	s.end()
+	s.abort()
 }
 
 // handshake opens the stream and returns the leader's answer.
 func (s *controlStream) handshake(ctx context.Context) (*controlpb.Welcome, error) {
-	defer context.AfterFunc(ctx, s.end)()
+	defer context.AfterFunc(ctx, s.abort)()
 	timeout := time.AfterFunc(handshakeTimeout, func() { s.cancel(fmt.Errorf("no answer in %v", handshakeTimeout)) })
 	defer timeout.Stop()
 	var err error
 	begin := time.Now()
 	if s.stream, err = s.client.Attach(s.ctx); err != nil {
-		return nil, s.failed(err)
+		return nil, s.wrapError(err)
 	}
 	s.roundTrip = dialerFor(&s.c.frontend.cfg.Control).RoundTrip(time.Since(begin))
 	timeout.Reset(rtt.Silence(handshakeTimeout, s.roundTrip))
@@ -219,24 +219,25 @@ func (s *controlStream) handshake(ctx context.Context) (*controlpb.Welcome, erro
 	hello.RoundTripMs = uint32(s.roundTrip.Milliseconds())
 	err = s.stream.Send(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Hello{Hello: hello}})
 	if err != nil && !errors.Is(err, io.EOF) { // after EOF, Recv returns the reason
-		return nil, s.failed(err)
+		return nil, s.wrapError(err)
 	}
 	m, err := s.stream.Recv()
 	if err != nil {
-		return nil, s.failed(err)
+		return nil, s.wrapError(err)
 	}
 	if r := m.GetRedirect(); r != nil {
 		s.redirect = r.GetLeader()
-		return nil, s.failed(dialer.ErrNoLeader)
+		return nil, s.wrapError(dialer.ErrNoLeader)
 	}
 	if m.GetWelcome() == nil {
-		return nil, s.failed(fmt.Errorf("it answered with %T in place of Welcome", m.GetKind()))
+		return nil, s.wrapError(fmt.Errorf("it answered with %T in place of Welcome", m.GetKind()))
 	}
 	return m.GetWelcome(), nil
 }
 
-// failed returns why the stream closed, or err if it is still open.
-func (s *controlStream) failed(err error) error {
+// wrapError returns the reason why the stream closed, or err if it is still open, prefixed with the
+// balancer's address.
+func (s *controlStream) wrapError(err error) error {
 	if s.ctx.Err() != nil {
 		err = context.Cause(s.ctx)
 	}
@@ -250,7 +251,7 @@ func (s *controlStream) serve(ctx context.Context) error {
 	group.Go(s.receiveLoop)
 	s.sendLoop(ctx)
 	group.Wait()
-	return s.failed(s.ctx.Err())
+	return s.wrapError(s.ctx.Err())
 }
 
 // sendLoop sends messages until the stream closes or ctx is canceled.
@@ -259,7 +260,7 @@ func (s *controlStream) sendLoop(ctx context.Context) {
 	defer beat.Stop()
 	for {
 		if err := s.send(s.c.takePending()...); err != nil {
-			return // receiveLoop has the reason
+			return // receiveLoop records the reason
 		}
 		select {
 		case <-s.ctx.Done():
@@ -296,7 +297,7 @@ func (s *controlStream) send(messages ...*controlpb.FrontendMessage) error {
 func (s *controlStream) receiveLoop() {
 	timeout := rtt.Silence(silenceTimeout, s.roundTrip)
 	silence := time.AfterFunc(timeout, func() {
-		s.cancel(fmt.Errorf("%w: it was silent for %v", errLost, timeout))
+		s.cancel(fmt.Errorf("%w: it was silent for %v", errLeaderLost, timeout))
 	})
 	defer silence.Stop()
 	for {
@@ -304,7 +305,7 @@ func (s *controlStream) receiveLoop() {
 		silence.Reset(timeout)
 		if err != nil {
 			if errors.Is(err, io.EOF) {
-				err = fmt.Errorf("%w: it closed the stream", errLost)
+				err = fmt.Errorf("%w: it closed the stream", errLeaderLost)
 			}
 			s.cancel(err)
 			return
@@ -335,12 +336,13 @@ func (s *controlStream) receiveLoop() {
 	}
 }
 
-// setLeader records the leader, empty for none, and marks what a new one must be sent.
+// setLeader records the leader, or "" for none, and marks the messages that a new leader must
+// receive.
 func (c *controlClient) setLeader(leader string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.attached, c.replies = leader, nil
-	c.pool, c.requestPending = c.frontend.own == nil, c.request != nil
+	c.poolPending, c.requestPending = c.frontend.own == nil, c.request != nil
 }
 
 // attachedTo returns the leader's address, empty if there is none.
@@ -353,19 +355,19 @@ func (c *controlClient) attachedTo() string {
 // poolChanged schedules a report of the pool.
 func (c *controlClient) poolChanged() {
 	c.mu.Lock()
-	c.pool = true
+	c.poolPending = true
 	c.mu.Unlock()
-	c.kick()
+	c.wakeSender()
 }
 
-// reply sends m to the current leader. Without one m is dropped.
+// reply sends m to the current leader. If there is none, m is dropped.
 func (c *controlClient) reply(m *controlpb.FrontendMessage) {
 	c.mu.Lock()
 	if c.attached != "" {
 		c.replies = append(c.replies, m)
 	}
 	c.mu.Unlock()
-	c.kick()
+	c.wakeSender()
 }
 
 // backendsChanged notifies the leader immediately, so that its status does not lag behind a
@@ -377,28 +379,28 @@ func (c *controlClient) backendsChanged() {
 	}
 }
 
-func (c *controlClient) kick() {
+func (c *controlClient) wakeSender() {
 	select {
 	case c.wake <- struct{}{}:
 	default:
 	}
 }
 
-// askSession requests a signed session configuration from this and each later leader, until
-// stopAsking. The channel delivers it.
-func (c *controlClient) askSession(m *controlpb.SessionRequest) <-chan []byte {
+// requestSession requests a signed session configuration from the current leader and each later
+// one, until cancelSessionRequest is called. The returned channel delivers the configuration.
+func (c *controlClient) requestSession(m *controlpb.SessionRequest) <-chan []byte {
 	c.mu.Lock()
 	select {
-	case <-c.answer: // to an earlier request
+	case <-c.answer: // discard the answer to an earlier request
 	default:
 	}
 	c.request, c.requestPending = m, true
 	c.mu.Unlock()
-	c.kick()
+	c.wakeSender()
 	return c.answer
 }
 
-func (c *controlClient) stopAsking() {
+func (c *controlClient) cancelSessionRequest() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.request = nil
@@ -410,19 +412,19 @@ func (c *controlClient) deliverSession(config []byte) {
 	defer c.mu.Unlock()
 	if c.request != nil {
 		c.request = nil
-		c.answer <- config // has room, since askSession has emptied it
+		c.answer <- config // does not block, since requestSession has emptied the channel
 	}
 }
 
 // takePending returns the messages to be sent now.
 func (c *controlClient) takePending() []*controlpb.FrontendMessage {
 	c.mu.Lock()
-	pool, request := c.pool, c.request
+	pool, request := c.poolPending, c.request
 	if !c.requestPending {
 		request = nil
 	}
 	messages := c.replies
-	c.pool, c.requestPending, c.replies = false, false, nil
+	c.poolPending, c.requestPending, c.replies = false, false, nil
 	c.mu.Unlock()
 	if pool {
 		messages = append(messages, &controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Pool{Pool: c.poolReport()}})

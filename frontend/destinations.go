@@ -31,8 +31,8 @@ type addedFrontends struct {
 type addedFrontend struct {
 	name     string
 	frontend *Frontend // nil if it could not start
-	err      error     // the reason
-	stop     func()    // waits for Run
+	err      error     // why it could not start
+	stop     func()    // stops the Frontend, and waits for Run to return
 }
 
 func (c *Config) isAdded() bool { return c.added != i2p.Hash{} }
@@ -77,7 +77,7 @@ func (f *Frontend) runAdded(ctx context.Context) {
 		for hash, name := range wanted {
 			if running[hash] == nil && ctx.Err() == nil {
 				if running[hash] = f.startAdded(ctx, hash, name); running[hash].err != nil {
-					retryAfter = time.After(maxRetry)
+					retryAfter = time.After(maxRetryDelay)
 				}
 			}
 		}
@@ -109,7 +109,7 @@ func (f *Frontend) startAdded(ctx context.Context, hash i2p.Hash, name string) *
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
-	running.Go(func() { _ = added.Run(ctx) }) // only listeners make it fail
+	running.Go(func() { _ = added.Run(ctx) }) // only listeners can make Run fail
 	return &addedFrontend{name: name, frontend: added, stop: func() {
 		cancel()
 		running.Wait()
@@ -117,8 +117,8 @@ func (f *Frontend) startAdded(ctx context.Context, hash i2p.Hash, name string) *
 }
 
 const (
-	// testPoll is how often an added Destination checks the first one's router tests.
-	testPoll = 250 * time.Millisecond
+	// testPollInterval is how often an added Destination checks the first one's router tests.
+	testPollInterval = 250 * time.Millisecond
 	// hybridWaitTimeout is longer than the test of ReadsHybrid takes.
 	hybridWaitTimeout = 5 * time.Minute
 )
@@ -129,13 +129,13 @@ func (f *Frontend) awaitQuirk(ctx context.Context) Quirk {
 		if s := f.Status(); s.Quirk != Auto && s.RouterUp {
 			return s.Quirk
 		}
-		if !retry.Sleep(ctx, testPoll) {
+		if !retry.Sleep(ctx, testPollInterval) {
 			return Auto
 		}
 	}
 }
 
-// awaitHybrid waits until f has found that its router reads the hybrid encryption types.
+// awaitHybrid waits until f has found that its router supports the hybrid encryption types.
 func (f *Frontend) awaitHybrid(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, hybridWaitTimeout)
 	defer cancel()
@@ -143,7 +143,7 @@ func (f *Frontend) awaitHybrid(ctx context.Context) bool {
 		if s := f.Status(); s.Hybrid && s.RouterUp {
 			return true
 		}
-		if !retry.Sleep(ctx, testPoll) {
+		if !retry.Sleep(ctx, testPollInterval) {
 			return false
 		}
 	}

@@ -1,7 +1,6 @@
-// Package frontend connects one router to a service. It holds the Destination's I2CP
-// session on the router, passes packets between that session and the backends, which attach
-// over SAM, reports the router's inbound tunnels to the balancers, and installs the LeaseSets
-// that the leader signs.
+// Package frontend connects one router to a service. It passes packets between the router and the
+// backends, which attach over SAM, reports the router's inbound tunnels to the balancers, and gives
+// the router the LeaseSets that the leader signs.
 //
 //	f, err := frontend.New(frontend.Config{
 //		Name:    "router-1",
@@ -11,16 +10,27 @@
 //	})
 //	err = f.Run(ctx)
 //
-// A Frontend has no signing key, makes no decisions about LeaseSets and tracks no streams. It only
-// detects a new visitor's first packet, and then gives the router its LeaseSet again. Any number of
-// frontends may serve one Destination, and with Config.AllDestinations one Frontend serves all
-// Destinations of its cluster.
+// A Frontend has no signing key, makes no decisions about LeaseSets and tracks no streams. Any
+// number of frontends may serve one Destination, and with Config.AllDestinations one Frontend
+// serves all Destinations of its cluster.
+//
+// # Two kinds of router
+//
+// On a stock router (i2pd or Java I2P), as in the example, the frontend holds the Destination's
+// I2CP session. The router decrypts messages, and the frontend passes each packet to a backend.
+// When it detects a new visitor's first packet, it installs the LeaseSet again, so that the router
+// bundles it with the reply.
+//
+// On an Onelease router (RouterConfig.Own), neither the router nor the frontend can decrypt. The
+// frontend carries out the leader's orders for the router's tunnels, and relays the encrypted
+// messages to the owner, the one backend that holds the sessions with visitors. It refuses an owner
+// or a LeaseSet whose fencing token is older than the newest it has accepted.
 //
 // # Without the balancers
 //
-// Traffic does not need the balancers. While none answers, the frontend answers the router's
-// requests with the last LeaseSet for as long as that is valid. It opens a lost session again
-// with the last signed configuration, whose date i2pd does not check.
+// Traffic does not need the balancers. While none responds, the frontend answers a stock router's
+// requests with the last LeaseSet for as long as that is valid. It reopens a lost session with the
+// last signed configuration, whose date i2pd does not check.
 //
 // # Upstream SAM
 //

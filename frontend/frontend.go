@@ -38,31 +38,32 @@ type Frontend struct {
 	// firstPackets is used only by the goroutine that reads from the router.
 	firstPackets *firstPackets
 
-	client    atomic.Pointer[i2cp.Client] // nil before the first session
-	ran       atomic.Bool
-	running   context.Context // canceled when Run returns
-	stop      context.CancelFunc
-	serving   sync.WaitGroup // connections of DialSAM and ServeSAM; no Add after stop
-	probing   sync.WaitGroup // tests of the router
-	probeOne  sync.Mutex     // allows one self-test at a time
-	lookingUp sync.Mutex     // allows one lookup for a balancer at a time
+	client   atomic.Pointer[i2cp.Client] // nil before the first session
+	ran      atomic.Bool
+	running  context.Context // canceled when Run returns
+	stop     context.CancelFunc
+	serving  sync.WaitGroup // connections of DialSAM and ServeSAM; no Add after stop
+	probing  sync.WaitGroup // tests of the router
+	probeMu  sync.Mutex     // allows one self-test at a time
+	lookupMu sync.Mutex     // allows one lookup for a balancer at a time
 
-	mu          sync.Mutex
-	routerError string
-	router      i2cp.Router // the router that answered last
-	quirk       Quirk
-	probed      bool
-	tested      i2cp.Router // the router whose quirk a test has found out
-	lastConfig  []byte      // the newest signed session configuration
-	session     int         // counts the router's sessions from 1
-	tried       int         // the last session for which Config.Hybrid was called
-	hybrid      bool        // the router reads encryption types 5 to 7
+	mu           sync.Mutex
+	routerError  string
+	router       i2cp.Router // the router that answered last
+	quirk        Quirk
+	probed       bool
+	tested       i2cp.Router // the router whose quirk a test has determined
+	lastConfig   []byte      // the newest signed session configuration
+	session      int         // counts the router's sessions from 1
+	hybridTested int         // the last session for which Config.Hybrid was called
+	hybrid       bool        // the router supports encryption types 5 to 7
 }
 
 // traffic counts packets.
 type traffic struct{ in, out, dropped atomic.Uint64 }
 
-// New validates cfg and returns a Frontend that is idle until Run. The error is ErrConfig.
+// New validates cfg and returns a Frontend that is idle until Run is called. Errors match
+// ErrConfig.
 func New(cfg Config) (*Frontend, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
@@ -94,8 +95,8 @@ func New(cfg Config) (*Frontend, error) {
 	return f, nil
 }
 
-// errRan means that Run was called before.
-var errRan = errors.New("frontend: Run was called before; make another with New")
+// errAlreadyRan means that Run was already called.
+var errAlreadyRan = errors.New("frontend: Run was called before; make another with New")
 
 // Run serves until ctx is canceled, and then returns nil. It retries while the router or the
 // balancers are unreachable or refuse it. Only a SAM listener makes it fail. Run may be called
@@ -105,7 +106,7 @@ var errRan = errors.New("frontend: Run was called before; make another with New"
 // immediately that the router's tunnels are gone.
 func (f *Frontend) Run(ctx context.Context) error {
 	if f.ran.Swap(true) {
-		return errRan
+		return errAlreadyRan
 	}
 	controlCtx, stopControl := context.WithCancel(context.WithoutCancel(ctx))
 	var control sync.WaitGroup
@@ -172,7 +173,8 @@ func (f *Frontend) ServeSAM(conn net.Conn) error {
 	return nil
 }
 
-// enter makes Run wait for serving.Done before it returns.
+// enter registers a backend connection, so that Run waits for it. The caller must call
+// serving.Done.
 func (f *Frontend) enter() error {
 	if f.own != nil {
 		return fmt.Errorf("frontend %s: %w", f.cfg.Name, errSealed)
@@ -194,7 +196,7 @@ type Mode string
 
 // The modes of a frontend.
 const (
-	// ModeOneLease uses the router over I2CP, as one of those in the published LeaseSet.
+	// ModeOneLease uses a stock router over I2CP, as one of the routers in the published LeaseSet.
 	ModeOneLease Mode = "onelease"
 	// ModeUpstreamSAM uses the router over a stock SAM port. The router publishes its own
 	// LeaseSet, and the last publisher wins.
@@ -224,12 +226,13 @@ type Status struct {
 	DrainUntil time.Time
 	// Pool holds the router's inbound tunnels.
 	Pool []i2p.Lease
-	// Quirk is how the router reads i2cp.dontPublishLeaseSet, or the setting before the router has
-	// answered. QuirkProbed means that the router's version or a test has shown it.
+	// Quirk is how the router interprets i2cp.dontPublishLeaseSet, or the configured value until
+	// the router has responded. QuirkProbed means that the router's version or a test has confirmed
+	// it.
 	Quirk       Quirk
 	QuirkProbed bool
 
-	// Hybrid means that the router reads encryption types 5 to 7, which combine X25519 with a
+	// Hybrid means that the router supports encryption types 5 to 7, which combine X25519 with a
 	// post-quantum key exchange.
 	Hybrid bool
 
@@ -247,14 +250,15 @@ type Status struct {
 
 	// Owner is the backend that may use an Onelease router, if a leader has named one.
 	Owner string
-	// Outbound means that an Onelease router has outbound tunnels. A spare one has no leases.
+	// Outbound means that an Onelease router has outbound tunnels. A spare router has those, but no
+	// leases.
 	Outbound bool
-	// Backends counts the SAM sessions. Named lists those with a name: each packet goes to
-	// one of them.
+	// Backends counts the SAM sessions. Named lists those with a name; each packet goes to one of
+	// them.
 	Backends int
 	Named    []sam.BackendInfo
-	// PacketsIn came from the router, and PacketsOut were given to it. Dropped packets came in
-	// when no backend wanted them, or could not be sent.
+	// PacketsIn counts packets from the router, and PacketsOut packets to it. Dropped counts
+	// incoming packets that no backend accepted, and outgoing ones that could not be sent.
 	PacketsIn, PacketsOut, Dropped uint64
 	// Orphaned counts dropped packets of streams whose backend is gone, Unserved those that
 	// would have opened a stream when no backend accepts any.
@@ -317,7 +321,7 @@ func (f *Frontend) attachedBackends() *controlpb.AttachedBackends {
 	return m
 }
 
-// maxSeen is how many warnings are remembered.
+// maxSeen is the maximum number of remembered warnings.
 const maxSeen = 64
 
 // dedupHandler is a slog.Handler that drops repeated warnings: while a router or balancer is
@@ -334,7 +338,8 @@ type seenWarnings struct {
 	texts map[string]bool
 }
 
-// newLogger returns a logger for one part of a frontend, with its own memory of warnings.
+// newLogger returns a logger for one part of a frontend, which suppresses repeated warnings
+// independently of the other parts.
 func newLogger(cfg *Config) *slog.Logger {
 	return slog.New(newDedupHandler(cfg.Logger.Handler())).With("part", "frontend", "frontend", cfg.Name)
 }

@@ -89,7 +89,7 @@ func (w *world) outlives(d time.Duration) {
 func (k *leaseSets) waits() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.asked
+	return k.requested
 }
 
 func TestRefusesOlderTerm(t *testing.T) {
@@ -238,7 +238,7 @@ func TestLeaderLearnsOfTheEnd(t *testing.T) {
 		if _, err := w.frontend.DialSAM(t.Context()); !errors.Is(err, net.ErrClosed) {
 			t.Errorf("DialSAM after Run: %v", err)
 		}
-		if err := w.frontend.Run(t.Context()); !errors.Is(err, errRan) {
+		if err := w.frontend.Run(t.Context()); !errors.Is(err, errAlreadyRan) {
 			t.Errorf("second Run: %v", err)
 		}
 	})

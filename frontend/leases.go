@@ -20,49 +20,49 @@ import (
 )
 
 const (
-	// minLife is the remaining lifetime that a held LeaseSet needs to be reused for a router's
-	// request.
-	minLife = 20 * time.Second
-	// answerDeadline is when the router gets the held LeaseSet even though no balancer has sent a
-	// newer one. i2pd closes the session after 10 s.
-	answerDeadline = 8 * time.Second
+	// minReuseLifetime is the remaining lifetime that a held LeaseSet needs to be reused for a
+	// router's request.
+	minReuseLifetime = 20 * time.Second
+	// answerTimeout is how long a router's request waits for a balancer before the router gets the
+	// held LeaseSet. i2pd closes the session after 10 s.
+	answerTimeout = 8 * time.Second
 )
 
 // ErrOlder means that a LeaseSet precedes one that the frontend has accepted: a deposed leader
 // signed it.
 var ErrOlder = errors.New("LeaseSet is older than the one that is held")
 
-// leaseSets holds the router's tunnels and its newest LeaseSet. It answers each
-// request of the router in time, with a LeaseSet from a balancer if possible:
+// leaseSets holds the router's tunnels and its newest LeaseSet. It answers each of the router's
+// requests in time, with a LeaseSet from a balancer if possible:
 //
 //	request --> control reports the tunnels --> a balancer signs --> install --> give
-//	   \--answerDeadline: no balancer has answered--> give the held one again
+//	   \--answerTimeout: no balancer has answered--> give the held one again
 type leaseSets struct {
 	log     *slog.Logger
 	control *controlClient        // reports new tunnels and installed LeaseSets
 	server  *sam.Server           // lets backends attach once the router has a LeaseSet
 	give    func(*leaseSet) error // installs a LeaseSet on the router
 
-	mu       sync.Mutex
-	dest     i2p.Destination // zero until a balancer has named it
-	up       bool            // the router has a session
-	asked    bool            // the router waits for a LeaseSet
-	served   bool            // the router has got a LeaseSet in this session
-	pool     []i2p.Lease
-	own      map[tunnel]time.Time // every tunnel that was in the pool, and its expiry
-	held     *leaseSet            // the newest accepted LeaseSet, or nil
-	deadline *time.Timer          // runs out at answerDeadline, while asked
+	mu        sync.Mutex
+	dest      i2p.Destination // zero until a balancer has named it
+	up        bool            // the router has a session
+	requested bool            // the router is waiting for a LeaseSet
+	served    bool            // the router has received a LeaseSet in this session
+	pool      []i2p.Lease
+	own       map[tunnel]time.Time // every tunnel that was in the pool, and its expiry
+	held      *leaseSet            // the newest accepted LeaseSet, or nil
+	deadline  *time.Timer          // fires after answerTimeout; set while requested
 
-	dir        string       // keeps highest over restarts, if set
+	dir        string       // stores highest across restarts, if set
 	saved      tokenFile    // from an earlier run
-	highest    fencingToken // of all accepted LeaseSets
+	highest    fencingToken // the highest token of all accepted LeaseSets
 	tokenError string       // why highest was not saved
 
-	fallbackTimer *time.Timer // until held's fallback takes its place, or nil
-	onFallback    bool        // held was a fallback
+	fallbackTimer *time.Timer // fires when held's fallback is to replace it; may be nil
+	onFallback    bool        // held is a fallback
 	stopped       bool
 
-	resendTimer   *time.Timer // runs for resendGap after each resend, or nil
+	resendTimer   *time.Timer // runs for resendInterval after each resend; may be nil
 	resendPending bool        // resend was called meanwhile
 }
 
@@ -106,11 +106,11 @@ func (s *leaseSets) sessionUp() {
 func (s *leaseSets) sessionDown() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	was := s.up
-	if was {
+	wasUp := s.up
+	if wasUp {
 		s.resetLocked(false)
 	}
-	return was
+	return wasUp
 }
 
 func (s *leaseSets) resetLocked(up bool) {
@@ -121,7 +121,7 @@ func (s *leaseSets) resetLocked(up bool) {
 
 // answeredLocked records that the router's request was answered.
 func (s *leaseSets) answeredLocked() {
-	s.asked = false
+	s.requested = false
 	if s.deadline != nil {
 		s.deadline.Stop()
 		s.deadline = nil
@@ -134,12 +134,12 @@ func (s *leaseSets) request(leases []i2p.Lease) {
 	defer s.mu.Unlock()
 	now := time.Now()
 	s.rememberLocked(leases, now)
-	s.asked = true
+	s.requested = true
 	if s.held != nil && s.freshLocked(now) {
 		s.giveLocked(s.held)
 	}
-	if s.asked && s.deadline == nil {
-		s.deadline = time.AfterFunc(answerDeadline, s.answerWithHeld)
+	if s.requested && s.deadline == nil {
+		s.deadline = time.AfterFunc(answerTimeout, s.answerWithHeld)
 	}
 	s.control.poolChanged()
 }
@@ -156,11 +156,11 @@ func (s *leaseSets) rememberLocked(leases []i2p.Lease, now time.Time) {
 	}
 }
 
-// freshLocked reports whether the router can get the held LeaseSet again: it is
-// valid for a while and lists no tunnel that the router has lost.
+// freshLocked reports whether the router can get the held LeaseSet again: it remains valid for long
+// enough, and lists no tunnel that the router has lost.
 func (s *leaseSets) freshLocked(now time.Time) bool {
 	_, gone := s.ownLeasesLocked()
-	return gone == 0 && s.held.parsed.Expires.After(now.Add(minLife))
+	return gone == 0 && s.held.parsed.Expires.After(now.Add(minReuseLifetime))
 }
 
 // ownLeasesLocked counts the router's own leases in the held LeaseSet. The
@@ -173,7 +173,7 @@ func (s *leaseSets) ownLeasesLocked() (alive, gone int) {
 	for _, l := range s.held.parsed.Leases {
 		if pool[tunnelOf(l)] {
 			alive++
-		} else if _, was := s.own[tunnelOf(l)]; was {
+		} else if _, wasOwn := s.own[tunnelOf(l)]; wasOwn {
 			gone++
 		}
 	}
@@ -185,7 +185,7 @@ func (s *leaseSets) ownLeasesLocked() (alive, gone int) {
 func (s *leaseSets) answerWithHeld() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.asked {
+	if !s.requested {
 		return
 	}
 	s.deadline = nil
@@ -199,10 +199,10 @@ func (s *leaseSets) answerWithHeld() {
 	}
 }
 
-// A leaseSet was signed by the leading balancer.
+// A leaseSet is a LeaseSet signed by the leading balancer.
 type leaseSet struct {
 	token    fencingToken
-	merged   bool // it lists all routers' leases and is published, not this router's own
+	merged   bool // the published LeaseSet with all routers' leases, not a per-router one
 	raw      []byte
 	keys     []i2cp.PrivateKey
 	parsed   *i2p.LeaseSet2
@@ -243,8 +243,8 @@ func (l *leaseSet) parse() error {
 	return parsed.Verify()
 }
 
-// install accepts a LeaseSet from the leader and gives it to the router, now or
-// at its next request. After an error nothing has changed.
+// install accepts a LeaseSet from the leader and gives it to the router, now or at its next
+// request. On error the held LeaseSet is unchanged.
 func (s *leaseSets) install(l *leaseSet) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -294,8 +294,8 @@ func (s *leaseSets) giveLocked(l *leaseSet) error {
 }
 
 // logLocked logs the outcome for l at debug level.
-func (s *leaseSets) logLocked(what string, l *leaseSet, err error) {
-	s.log.Debug(what, "generation", l.token.Generation, "term", l.token.Term, "seq", l.token.Seq,
+func (s *leaseSets) logLocked(message string, l *leaseSet, err error) {
+	s.log.Debug(message, "generation", l.token.Generation, "term", l.token.Term, "seq", l.token.Seq,
 		"merged", l.merged, "published", l.parsed.Published.Unix(), "err", err)
 }
 
@@ -317,14 +317,14 @@ func (s *leaseSets) hasFresh() bool {
 func (s *leaseSets) report() *controlpb.Pool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	m := &controlpb.Pool{Up: s.up, Requested: s.asked}
+	m := &controlpb.Pool{Up: s.up, Requested: s.requested}
 	for _, l := range s.pool {
 		m.Leases = append(m.Leases, &controlpb.Lease{Gateway: l.Gateway[:], TunnelId: l.Tunnel, EndMs: l.End.UnixMilli()})
 	}
 	return m
 }
 
-// describe fills in the fields of a Status that are known here.
+// describe fills in the fields of a Status that concern tunnels and LeaseSets.
 func (s *leaseSets) describe(status *Status) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -340,10 +340,10 @@ func (s *leaseSets) describe(status *Status) {
 	status.FenceError = s.tokenError
 }
 
-// A fencingToken orders all LeaseSets that were ever signed for a Destination. Those
-// of a deposed leader come before its successor's, however late they arrive.
+// A fencingToken orders all LeaseSets that were ever signed for a Destination. A deposed leader's
+// LeaseSets precede its successor's, however late they arrive.
 type fencingToken struct {
-	Generation uint64 `json:"generation"` // of the balancers' state: see controlpb.Install
+	Generation uint64 `json:"generation"` // generation of the balancers' state; see controlpb.Install
 	Term       uint64 `json:"term"`
 	Seq        uint64 `json:"seq"`
 }
@@ -359,7 +359,7 @@ func (t fencingToken) String() string {
 // tokenFormat is the file's newest format. A file that names none has format 1.
 const tokenFormat = 1
 
-// A tokenFile keeps the highest fencing token over restarts.
+// A tokenFile stores the highest fencing token across restarts.
 type tokenFile struct {
 	Format      int    `json:"format"`
 	Destination string `json:"destination"` // b32
@@ -398,8 +398,7 @@ func (f tokenFile) write(dir string) error {
 	return atomicfile.Replace(filepath.Join(dir, tokenFileName), append(b, '\n'), 0o600)
 }
 
-// loadToken reads the highest token of an earlier run. It counts only for the same
-// Destination.
+// loadToken reads the highest token of an earlier run. It applies only to the same Destination.
 func (s *leaseSets) loadToken(dir string) error {
 	if dir == "" {
 		return nil
@@ -437,20 +436,21 @@ func (s *leaseSets) raiseTokenLocked(token fencingToken) error {
 	return nil
 }
 
-// fallbackAhead is how long before a LeaseSet expires its fallback takes over. i2pd looks for other
-// leases, and queries the netDB, 51 s before expiry.
-const fallbackAhead = 55 * time.Second
+// fallbackMargin is how long before a LeaseSet expires its fallback takes over. i2pd looks for
+// other leases, and queries the netDB, 51 s before expiry.
+const fallbackMargin = 55 * time.Second
 
 // While no balancer can be reached, the router continues with a fallback LeaseSet. It was signed
 // together with the held one, is newer, and lists the same tunnels for as long as they live, up to
 // ten minutes.
 //
-//	held is renewed by a leader --fallbackAhead before its end--> fallback --Install--> renewed
+//	held is renewed by a leader --fallbackMargin before expiry--> fallback --Install--> renewed
 //
-// Ordinary LeaseSets do not live that long: visitors would keep to a lost router for as
-// long as they do.
+// Ordinary LeaseSets do not live that long, since visitors keep using a lost router until its
+// LeaseSet expires.
 
-// startFallbackTimerLocked waits for a LeaseSet that is newer than held.
+// startFallbackTimerLocked schedules the switch to held's fallback, in case no newer LeaseSet
+// arrives.
 func (s *leaseSets) startFallbackTimerLocked() {
 	if s.fallbackTimer != nil {
 		s.fallbackTimer.Stop()
@@ -458,12 +458,12 @@ func (s *leaseSets) startFallbackTimerLocked() {
 	}
 	s.onFallback = false
 	if held := s.held; held.fallback != nil {
-		at := time.Until(held.parsed.Expires.Add(-fallbackAhead))
+		at := time.Until(held.parsed.Expires.Add(-fallbackMargin))
 		s.fallbackTimer = time.AfterFunc(max(0, at), func() { s.useFallback(held) })
 	}
 }
 
-// useFallback replaces held by its fallback, unless a newer LeaseSet has come.
+// useFallback replaces held with its fallback, unless a newer LeaseSet has arrived.
 func (s *leaseSets) useFallback(held *leaseSet) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -490,19 +490,18 @@ func (s *leaseSets) stop() {
 	}
 }
 
-// resendGap is the minimum interval between resends. i2pd accepts a LeaseSet every 200 ms (2.55 and
-// later).
-const resendGap = 200 * time.Millisecond
+// resendInterval is the minimum interval between resends. i2pd accepts a LeaseSet every 200 ms
+// (2.55 and later).
+const resendInterval = 200 * time.Millisecond
 
 // resend gives the router its LeaseSet again, so that the router sends it to a new
 // visitor with the first reply.
 //
-// i2pd bundles its LeaseSet with the first reply of a session that it began, but not
-// of one that the visitor began (ECIESX25519AEADRatchetSession's attachLeaseSetNS is
-// false there). It waits for the next LeaseSet, up to Policy.OwnRefresh. Until then
-// the visitor knows only the published LeaseSet, and if it retransmits, it picks a new
-// lease, mostly another router's, which does not know the session. The same LeaseSet,
-// given again, counts as the next.
+// i2pd bundles its LeaseSet with the first reply of a session that it began, but not of one that
+// the visitor began (ECIESX25519AEADRatchetSession's attachLeaseSetNS is false there). It waits for
+// the next LeaseSet, up to Policy.OwnRefresh. Until then the visitor knows only the published
+// LeaseSet, and if it retransmits, it picks a new lease, usually that of another router, which does
+// not know the session. i2pd treats the same LeaseSet, installed again, as the next one.
 func (s *leaseSets) resend() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -511,10 +510,10 @@ func (s *leaseSets) resend() {
 		return
 	}
 	s.resendLocked()
-	s.resendTimer = time.AfterFunc(resendGap, s.nextResend)
+	s.resendTimer = time.AfterFunc(resendInterval, s.nextResend)
 }
 
-// nextResend handles the calls of resend within the gap.
+// nextResend handles the calls to resend that were made during the interval.
 func (s *leaseSets) nextResend() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -524,11 +523,11 @@ func (s *leaseSets) nextResend() {
 	}
 	s.resendPending = false
 	s.resendLocked()
-	s.resendTimer = time.AfterFunc(resendGap, s.nextResend)
+	s.resendTimer = time.AfterFunc(resendInterval, s.nextResend)
 }
 
-// resendLocked does nothing for publishers: each LeaseSet delays their publishing by
-// another 20 s.
+// resendLocked reinstalls the held LeaseSet. It does nothing for publishers: each LeaseSet delays
+// their publishing by another 20 s.
 func (s *leaseSets) resendLocked() {
 	if !s.up || !s.served || s.held == nil || s.held.merged || !s.freshLocked(time.Now()) {
 		return

@@ -113,7 +113,7 @@ func TestFallbackBridgesAnOutage(t *testing.T) {
 		w.sign(0, 2, 100, 90*time.Second, 8*time.Minute)
 		w.untilAnswered(2, 100)
 		w.leader.stop()
-		time.Sleep(90*time.Second - fallbackAhead - 2*time.Second)
+		time.Sleep(90*time.Second - fallbackMargin - 2*time.Second)
 		if s := w.frontend.Status(); s.OnReserve || s.Seq != 100 {
 			t.Errorf("too early: %+v", s)
 		}
@@ -223,7 +223,7 @@ func TestFirstPacketsOfSenders(t *testing.T) {
 			t.Errorf("%d senders remembered", n.senders.Len())
 		}
 		n.isFirst(known)
-		time.Sleep(senderLife + time.Second)
+		time.Sleep(senderLifetime + time.Second)
 		if n.isFirst(known) {
 			t.Error("forgotten too early")
 		}

@@ -21,7 +21,8 @@ type OwnConfig = driver.Config
 
 var errSealed = errors.New("its packets are encrypted, and only the owning backend can use them")
 
-// Driver returns the part that runs an Onelease router, or nil. It is for the packages of this module.
+// Driver returns the part that runs an Onelease router, or nil. It is for use by the packages of
+// this module.
 func (f *Frontend) Driver() *driver.Driver { return f.own }
 
 // hosted reports whether the owner runs this frontend, and relays the leader's messages.
@@ -48,7 +49,7 @@ func (f *Frontend) acceptToken(generation, term, seq uint64) error {
 	token := fencingToken{generation, term, seq}
 	f.leases.mu.Lock()
 	defer f.leases.mu.Unlock()
-	if token == f.leases.highest || seq == 0 && f.cfg.hosted() { // a leader of the first release sends none
+	if token == f.leases.highest || seq == 0 && f.cfg.hosted() { // a leader of Onelease's first release sends no token
 		return nil
 	}
 	return f.leases.raiseTokenLocked(token)

@@ -30,8 +30,8 @@ var (
 	errQueueFull  = &sendError{sam.ResultI2PError, "the router does not take packets fast enough; send slower"}
 )
 
-// sendResults has the errors for the router's statuses. A status that is missing here
-// either is not final or is unknown.
+// sendResults holds the errors for the router's statuses. A status that is missing here is either
+// not final or unknown.
 var sendResults = [...]*sendError{
 	i2cp.StatusBestEffortFailure:     {sam.ResultCantReachPeer, "the router could not send it"},
 	i2cp.StatusFailure:               {sam.ResultCantReachPeer, "the router could not send it"},
@@ -124,7 +124,7 @@ func (h i2cpHost) Lookup(ctx context.Context, name string) (i2p.Destination, err
 	return dest, lookupError(err)
 }
 
-// lookupError translates an error of I2CP for SAM.
+// lookupError translates an I2CP error for SAM.
 func lookupError(err error) error {
 	switch {
 	case errors.Is(err, i2cp.ErrNotFound):
@@ -159,23 +159,23 @@ const (
 	// maxSenders is the number of datagram senders remembered per generation. Two generations are
 	// kept.
 	maxSenders = 4096
-	// senderLife is the lifetime of a generation. Routers keep an idle session for ten minutes.
-	senderLife = 5 * time.Minute
+	// senderLifetime is the lifetime of a generation. Routers keep an idle session for ten minutes.
+	senderLifetime = 5 * time.Minute
 )
 
-// firstPackets recognizes a visitor's first packet. Only one goroutine uses it. A sender
-// that is forgotten too early costs its router one LeaseSet more than needed.
+// firstPackets recognizes a visitor's first packet. It is not safe for concurrent use. Evicting a
+// sender too early only costs one unnecessary LeaseSet.
 type firstPackets struct {
 	seed    maphash.Seed
-	senders lru.Cache[uint64, struct{}] // of datagrams
+	senders lru.Cache[uint64, struct{}] // recent senders of datagrams
 }
 
 func newFirstPackets() *firstPackets {
-	return &firstPackets{seed: maphash.MakeSeed(), senders: lru.Cache[uint64, struct{}]{Size: maxSenders, MaxAge: senderLife}}
+	return &firstPackets{seed: maphash.MakeSeed(), senders: lru.Cache[uint64, struct{}]{Size: maxSenders, MaxAge: senderLifetime}}
 }
 
-// isFirst reports whether p may be a visitor's first packet: one that opens a stream, or
-// a datagram of an unknown sender.
+// isFirst reports whether p may be a visitor's first packet: one that opens a stream, or a datagram
+// from an unknown sender.
 func (n *firstPackets) isFirst(p *sam.Packet) bool {
 	if p.Protocol == sam.ProtocolStreaming {
 		return opensStream(p)
@@ -199,14 +199,14 @@ func opensStream(p *sam.Packet) bool {
 		binary.BigEndian.Uint32(p.Data) == 0 && binary.BigEndian.Uint32(p.Data[8:]) == 0
 }
 
-// sender returns the bytes that identify a datagram's sender: its keys, or its hash
-// ("Datagram Specification"). nil if the datagram names none.
+// sender returns the bytes that identify a datagram's sender: its keys, or its hash ("Datagram
+// Specification"). It returns nil if the datagram names no sender.
 func sender(p *sam.Packet) []byte {
-	const keys = 384 // of a Destination, before its certificate
+	const keysSize = 384 // a Destination's keys, which precede its certificate
 	size := 0
 	switch p.Protocol {
 	case datagram.Protocol1, datagram.Protocol2:
-		size = keys
+		size = keysSize
 	case datagram.Protocol3:
 		size = i2p.HashSize
 	}

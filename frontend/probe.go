@@ -25,13 +25,13 @@ const (
 	// the rest. A balancer waits for two minutes.
 	sessionTimeout = 15 * time.Second
 	probeTimeout   = 90 * time.Second
-	// lookupPause is the time before each lookup of the same Destination.
-	lookupPause = 2 * time.Second
-	// lookupTries is how often a Destination of the caller's is looked up.
-	lookupTries = 3
+	// lookupDelay is the delay before each lookup of the same Destination.
+	lookupDelay = 2 * time.Second
+	// maxLookups is the maximum number of lookups of each of the caller's Destinations.
+	maxLookups = 3
 )
 
-// Errors of TestNetDB, each from a later step.
+// Errors returned by TestNetDB, in the order of the test's steps.
 var (
 	// ErrProbeSession means that the router opened no session for the test, or was lost during it.
 	ErrProbeSession = errors.New("no session for the self-test")
@@ -44,7 +44,7 @@ var (
 // A probeResult is the result of a self-test.
 type probeResult struct {
 	inverted bool              // dontPublishLeaseSet=true publishes
-	found    map[i2p.Hash]bool // whether the netDB has them; those that could not be looked up are missing
+	found    map[i2p.Hash]bool // whether each is in the netDB; missing if the lookup was not possible
 	failed   error             // why a lookup failed
 }
 
@@ -60,7 +60,7 @@ func (f *Frontend) prober() *prober {
 }
 
 // selfTest opens two sessions with new Destinations on the router, one of them unpublished. Each
-// then looks up the other. Whichever is found shows how the router interprets the option, unless
+// then looks up the other. The one that is found shows how the router interprets the option, unless
 // its version already does. If neither is found there is no result, since a router may also fail to
 // publish. Finally the test looks up dests.
 func (p *prober) selfTest(ctx context.Context, dests []i2p.Hash, failed func(error)) (probeResult, error) {
@@ -83,9 +83,9 @@ func (p *prober) selfTest(ctx context.Context, dests []i2p.Hash, failed func(err
 			}
 		})
 	}
-	// because returns err, or why there is no session: a router that was lost during the test
-	// proves nothing.
-	because := func(err error) error {
+	// explain replaces err with the reason why there is no session, if there is one: a router that
+	// was lost during the test proves nothing.
+	explain := func(err error) error {
 		if lost := errors.Join(hidden.sessionError(), open.sessionError()); err != nil && lost != nil {
 			return fmt.Errorf("%w: %w", ErrProbeSession, lost)
 		}
@@ -94,14 +94,14 @@ func (p *prober) selfTest(ctx context.Context, dests []i2p.Hash, failed func(err
 	limit := time.AfterFunc(sessionTimeout, cancel)
 	defer limit.Stop()
 	if !await(ctx, hidden.up) || !await(ctx, open.up) {
-		return probeResult{}, because(ErrProbeSession)
+		return probeResult{}, explain(ErrProbeSession)
 	}
 	limit.Reset(probeTimeout)
 	if !await(ctx, hidden.ready) || !await(ctx, open.ready) {
-		return probeResult{}, because(ErrProbeTunnels)
+		return probeResult{}, explain(ErrProbeTunnels)
 	}
 	result, err := testLookups(ctx, hidden, open, dests)
-	return result, because(err)
+	return result, explain(err)
 }
 
 // await reports whether done is closed before ctx is canceled.
@@ -167,41 +167,42 @@ func testLookups(ctx context.Context, hidden, open *probeSession, dests []i2p.Ha
 // errSharedStore means that a lookup by this router also finds the LeaseSets of its own clients.
 var errSharedStore = errors.New("this router cannot test the netDB: Java I2P up to 2.3 also finds unpublished LeaseSets of its own clients")
 
-// lookInStore looks dests up by such a router. Only a LeaseSet that it finds counts: one
-// that it does not find may be in the netDB, since the router may search only its own store.
-func lookInStore(ctx context.Context, by *i2cp.Client, dests []i2p.Hash) probeResult {
+// lookInStore looks up dests through such a router. Only a LeaseSet that is found counts: one that
+// is not found may still be in the netDB, since the router may search only its own store.
+func lookInStore(ctx context.Context, client *i2cp.Client, dests []i2p.Hash) probeResult {
 	result := probeResult{found: map[i2p.Hash]bool{}, failed: errSharedStore}
 	for _, hash := range dests {
-		if found, err := exists(ctx, by, hash); found && err == nil {
+		if found, err := exists(ctx, client, hash); found && err == nil {
 			result.found[hash] = true
 		}
 	}
 	return result
 }
 
-// find looks hash up until it is found or ctx is canceled. It does not begin immediately: on i2pd
-// 2.45.1 a lookup that comes before the publishing may take 40 s to fail, and later ones wait for
+// find looks up hash until it is found or ctx is canceled. It does not begin immediately: on i2pd
+// 2.45.1 a lookup that precedes the publication may take 40 s to fail, and later lookups wait for
 // it.
-func find(ctx context.Context, by *i2cp.Client, hash i2p.Hash) bool {
+func find(ctx context.Context, client *i2cp.Client, hash i2p.Hash) bool {
 	for {
-		retry.Sleep(ctx, lookupPause)
+		retry.Sleep(ctx, lookupDelay)
 		if ctx.Err() != nil {
 			return false
 		}
-		if _, err := by.LookupHash(ctx, hash); err == nil {
+		if _, err := client.LookupHash(ctx, hash); err == nil {
 			return true
 		}
 	}
 }
 
-// exists looks hash up a few times, since a lookup may fail by chance.
-func exists(ctx context.Context, by *i2cp.Client, hash i2p.Hash) (bool, error) {
+// exists reports whether hash is in the netDB. It tries several times, since a lookup may fail by
+// chance.
+func exists(ctx context.Context, client *i2cp.Client, hash i2p.Hash) (bool, error) {
 	var err error
-	for range lookupTries {
-		if _, err = by.LookupHash(ctx, hash); err == nil {
+	for range maxLookups {
+		if _, err = client.LookupHash(ctx, hash); err == nil {
 			return true, nil
 		}
-		retry.Sleep(ctx, lookupPause)
+		retry.Sleep(ctx, lookupDelay)
 	}
 	if errors.Is(err, i2cp.ErrNotFound) {
 		err = nil
@@ -220,8 +221,8 @@ func (f *Frontend) startProbe(id uint64) {
 
 // replyProbe runs the self-test and sends the result.
 func (f *Frontend) replyProbe(id uint64) {
-	f.probeOne.Lock()
-	defer f.probeOne.Unlock()
+	f.probeMu.Lock()
+	defer f.probeMu.Unlock()
 	var dests []i2p.Hash
 	dest, _ := f.leases.serving()
 	if !dest.IsZero() {
@@ -239,39 +240,40 @@ func (f *Frontend) replyProbe(id uint64) {
 // A probeSession is a session with a new Destination, which tests the router. It signs its
 // own LeaseSets.
 type probeSession struct {
-	log     *slog.Logger
-	keys    *i2p.Keys
-	private *ecdh.PrivateKey
-	options i2p.Mapping
-	client  *i2cp.Client
-	types   []i2p.CryptoType // of the keys in its LeaseSets
-	failed  func(error)      // is called with the reason when there is no session
-	ended   <-chan struct{}  // closed when the test is over
+	log      *slog.Logger
+	keys     *i2p.Keys
+	private  *ecdh.PrivateKey
+	options  i2p.Mapping
+	client   *i2cp.Client
+	types    []i2p.CryptoType // the key types in its LeaseSets
+	failed   func(error)      // called with the reason when there is no session
+	testDone <-chan struct{}  // closed when the test is over
 
 	upOnce, readyOnce, loopedOnce sync.Once
 	up, ready                     chan struct{} // closed when there is a session, and when the router has its LeaseSet
 	looped                        chan struct{} // closed when a message was sent without a tunnel
-	received                      chan struct{} // gets a value for each message
+	received                      chan struct{} // signaled for each received message
 
 	mu        sync.Mutex
 	err       error // why there is no session
 	leases    []i2p.Lease
-	published time.Time // of its last LeaseSet
+	published time.Time // date of its last LeaseSet
 }
 
 const (
-	// renewFirst is the delay of the first renewal, and renewInterval that of later ones. i2pd
-	// publishes once per 20 s, and each new LeaseSet delays that.
-	renewFirst    = 7 * time.Second
-	renewInterval = 22 * time.Second
+	// firstRenewDelay is the delay before the first renewal, and renewInterval the interval between
+	// later ones. i2pd publishes once per 20 s, and each new LeaseSet delays that.
+	firstRenewDelay = 7 * time.Second
+	renewInterval   = 22 * time.Second
 )
 
 // probeTunnels are short, since a test needs no anonymity: they are built sooner and fail less
-// often. With one tunnel of three hops each way, two of three stock routers of 2.45.1 gave no
-// result in 90 s; with these the test took 4 to 14 s.
+// often. With one tunnel of three hops each way, two of three i2pd 2.45.1 routers gave no result in
+// 90 s; with these the test took 4 to 14 s.
 var probeTunnels = i2p.Mapping{"inbound.length": "1", "outbound.length": "1", "inbound.quantity": "2", "outbound.quantity": "2"}
 
-// newProbeSession returns a session that asks the router not to publish it, or to do so.
+// newProbeSession returns a session for a new Destination, with i2cp.dontPublishLeaseSet set to
+// dontPublish.
 func (p *prober) newProbeSession(ctx context.Context, dontPublish bool, failed func(error)) (*probeSession, error) {
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
@@ -281,7 +283,7 @@ func (p *prober) newProbeSession(ctx context.Context, dontPublish bool, failed f
 	if err != nil {
 		return nil, fmt.Errorf("generate keys: %w", err)
 	}
-	t := &probeSession{log: p.log, keys: keys, private: private, types: []i2p.CryptoType{i2p.CryptoX25519}, failed: failed, ended: ctx.Done()}
+	t := &probeSession{log: p.log, keys: keys, private: private, types: []i2p.CryptoType{i2p.CryptoX25519}, failed: failed, testDone: ctx.Done()}
 	t.received = make(chan struct{}, hybridReplies)
 	t.up, t.ready, t.looped = make(chan struct{}), make(chan struct{}), make(chan struct{})
 	t.err = i2cp.ErrNoSession
@@ -323,7 +325,7 @@ func (t *probeSession) SessionUp() {
 
 // SessionDown implements i2cp.Handler.
 func (t *probeSession) SessionDown(err error) {
-	if !syncutil.IsClosed(t.ended) {
+	if !syncutil.IsClosed(t.testDone) {
 		t.setError(err)
 	}
 }
@@ -360,10 +362,10 @@ func (t *probeSession) install() error {
 	return t.client.InstallLeaseSet(raw, keys)
 }
 
-// renew installs a new LeaseSet from time to time until ctx is canceled: i2pd 2.45.1 does not
-// repeat a publishing that failed because it had no tunnels yet.
+// renew installs a new LeaseSet periodically until ctx is canceled: i2pd 2.45.1 does not retry a
+// publication that failed because it had no tunnels yet.
 func (t *probeSession) renew(ctx context.Context) {
-	for wait := renewFirst; ; wait = renewInterval {
+	for wait := firstRenewDelay; ; wait = renewInterval {
 		retry.Sleep(ctx, wait)
 		if ctx.Err() != nil {
 			return
@@ -393,7 +395,7 @@ func (t *probeSession) leaseSet(leases []i2p.Lease, published time.Time) *i2p.Le
 	return ls
 }
 
-// Message implements i2cp.Handler. Only another probeSession sends any.
+// Message implements i2cp.Handler. Only another probeSession sends messages to this one.
 func (t *probeSession) Message(i2cp.Payload) {
 	select {
 	case t.received <- struct{}{}:
@@ -412,21 +414,21 @@ func (t *probeSession) MessageStatus(_ uint32, s i2cp.Status) {
 // to find nothing.
 const lookupTimeout = 45 * time.Second
 
-// startLookup looks the Destination up in the netDB for a balancer, and replies later.
+// startLookup looks up the Destination in the netDB for a balancer, and replies later.
 func (f *Frontend) startLookup(id uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.running.Err() == nil && f.lookingUp.TryLock() { // if one runs, an earlier leader asked for it, and the new one will ask again
+	if f.running.Err() == nil && f.lookupMu.TryLock() { // a running lookup was requested by an earlier leader; the new one will retry
 		f.probing.Go(func() {
-			defer f.lookingUp.Unlock()
+			defer f.lookupMu.Unlock()
 			f.control.reply(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_LookReply{LookReply: f.lookUpDestination(id)}})
 		})
 	}
 }
 
-// lookUpDestination looks the Destination up without a session, as a visitor would. Within
-// the Destination's own session, Java I2P would answer from its store, which has the LeaseSet
-// that this frontend gave it.
+// lookUpDestination looks up the Destination without a session, as a visitor would. Within the
+// Destination's own session, Java I2P would answer from its store, which has the LeaseSet that this
+// frontend gave it.
 func (f *Frontend) lookUpDestination(id uint64) *controlpb.LookReply {
 	reply := &controlpb.LookReply{Id: id}
 	ctx, cancel := context.WithTimeout(f.running, lookupTimeout)

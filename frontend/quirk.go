@@ -79,7 +79,7 @@ func (f *Frontend) updateQuirk(ctx context.Context) (inverted bool) {
 	return f.quirk == Inverted
 }
 
-// setQuirk returns the previous value.
+// setQuirk sets the quirk and returns its previous value.
 func (f *Frontend) setQuirk(quirk Quirk, probed bool) Quirk {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -95,8 +95,8 @@ func (f *Frontend) detectQuirk(ctx context.Context, router i2cp.Router) {
 		f.setRouterError(errAwaitQuirk)
 		quirk = f.cfg.Quirk(ctx)
 	} else {
-		f.probeOne.Lock()
-		defer f.probeOne.Unlock()
+		f.probeMu.Lock()
+		defer f.probeMu.Unlock()
 		quirk, probed = f.prober().detect(ctx, f.setRouterError)
 	}
 	if quirk == Auto {
@@ -128,13 +128,13 @@ func (p *prober) detect(ctx context.Context, failed func(error)) (quirk Quirk, p
 		default:
 			failed(err)
 			p.log.Warn("the router does not answer yet", "err", err)
-			retry.Pause(ctx, maxRetry)
+			retry.Pause(ctx, maxRetryDelay)
 		}
 	}
 	return Auto, false
 }
 
-// readOption tries once to find out how the router reads the option.
+// readOption makes one attempt to determine how the router interprets the option.
 func (p *prober) readOption(ctx context.Context, failed func(error)) (probeResult, error) {
 	router, err := p.version(ctx)
 	if err != nil {
@@ -167,8 +167,8 @@ const hybridTimeout = 90 * time.Second
 // that is not published yet.
 const hybridInterval = 3 * time.Second
 
-// hybridReplies is how many replies the test sends in the handshake, and hybridReplyTimeout how long it
-// waits for two of them.
+// hybridReplies is the number of replies that the test sends during the handshake, and
+// hybridReplyTimeout is how long it waits for two of them.
 const (
 	hybridReplies      = 4
 	hybridReplyTimeout = 5 * time.Second
@@ -207,7 +207,7 @@ func (r RouterConfig) HybridTest(log *slog.Logger) func(context.Context) bool {
 	}
 }
 
-// sessionStarted records a new session. The router may be a different build now.
+// sessionStarted records a new session. The router may have been replaced by a different build.
 func (f *Frontend) sessionStarted() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -215,25 +215,26 @@ func (f *Frontend) sessionStarted() {
 	f.hybrid = false
 }
 
-// testHybrid tests, once for each session, whether the router reads the types.
+// testHybrid tests, once for each session, whether the router supports the hybrid encryption types.
 func (f *Frontend) testHybrid() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.cfg.Hybrid == nil || f.tried == f.session || !f.router.MayReadHybrid() || f.running.Err() != nil {
+	if f.cfg.Hybrid == nil || f.hybridTested == f.session || !f.router.MayReadHybrid() || f.running.Err() != nil {
 		return
 	}
-	f.tried = f.session
+	f.hybridTested = f.session
 	session := f.session
 	f.probing.Go(func() {
-		if f.cfg.Hybrid(f.running) && f.readsHybrid(session) {
+		if f.cfg.Hybrid(f.running) && f.recordHybrid(session) {
 			f.log.Info("the router reads post-quantum encryption")
 			f.control.poolChanged()
 		}
 	})
 }
 
-// readsHybrid records the result for that session, unless there is a newer one.
-func (f *Frontend) readsHybrid(session int) bool {
+// recordHybrid records that the router supports the hybrid types, and returns true, unless a newer
+// session has started.
+func (f *Frontend) recordHybrid(session int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.hybrid = f.hybrid || f.session == session
@@ -275,8 +276,9 @@ func (p *prober) hybrid(ctx context.Context) error {
 	if !await(ctx, receiver.ready) || !await(ctx, sender.ready) {
 		return ErrProbeTunnels
 	}
-	// The LeaseSet is not renewed: these versions retry a failed publication themselves, and i2pd 2.59
-	// retries forever, with a warning each time, one that is pending when the session closes.
+	// The LeaseSet is not renewed: these versions retry a failed publication themselves. If a
+	// publication is pending when the session closes, i2pd 2.59 retries it forever, with a warning
+	// each time.
 	if err := sender.sendUntilReceived(ctx, receiver); err != nil {
 		return err
 	}
@@ -302,13 +304,13 @@ func (t *probeSession) send(to *probeSession) {
 	t.client.Send(to.keys.Destination, 0, 0, i2cp.ProtocolRaw, []byte("onelease"), i2cp.SendOptions{Nonce: 1})
 }
 
-// statusDelay is how long after a message its status may come.
+// statusDelay is how long after a message its status may arrive.
 const statusDelay = time.Second
 
 // sendUntilReceived sends messages to another session until one has arrived.
 func (t *probeSession) sendUntilReceived(ctx context.Context, to *probeSession) error {
-	again := time.NewTicker(hybridInterval)
-	defer again.Stop()
+	ticker := time.NewTicker(hybridInterval)
+	defer ticker.Stop()
 	for {
 		select {
 		case <-to.received:
@@ -321,7 +323,7 @@ func (t *probeSession) sendUntilReceived(ctx context.Context, to *probeSession) 
 			}
 		case <-t.looped:
 			return errLoopback
-		case <-again.C:
+		case <-ticker.C:
 			t.send(to)
 		case <-ctx.Done():
 			return errNoHybrid

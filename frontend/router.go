@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// refusedWait is the wait after a refusal that only the operator can resolve.
-	refusedWait = 30 * time.Second
+	// refusedRetryDelay is the delay after a refusal that only the operator can resolve.
+	refusedRetryDelay = 30 * time.Second
 	// configTimeout is how long a balancer may take to sign a session configuration
 	// before an earlier one is used again.
 	configTimeout = 3 * time.Second
@@ -33,11 +33,11 @@ func (f *Frontend) runRouter(ctx context.Context) error {
 			f.log.Info("drained: the session is closed until the drain is undone")
 			f.setRouterError(errDrained)
 		default:
-			f.log.Warn("the router refuses the session", "err", err, "do", refusalAdvice(err), "retry", refusedWait)
+			f.log.Warn("the router refuses the session", "err", err, "do", refusalAdvice(err), "retry", refusedRetryDelay)
 			if f.cfg.Refused != nil {
 				f.cfg.Refused(err)
 			}
-			retry.Pause(ctx, refusedWait)
+			retry.Pause(ctx, refusedRetryDelay)
 		}
 	}
 	return nil
@@ -84,15 +84,15 @@ func (f *Frontend) signedConfig(ctx context.Context) ([]byte, error) {
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
-	answer := f.control.askSession(&controlpb.SessionRequest{DontPublishInverted: inverted})
-	defer f.control.stopAsking()
-	patience := time.NewTicker(configTimeout)
-	defer patience.Stop()
+	answer := f.control.requestSession(&controlpb.SessionRequest{DontPublishInverted: inverted})
+	defer f.control.cancelSessionRequest()
+	ticker := time.NewTicker(configTimeout)
+	defer ticker.Stop()
 	for {
 		select {
 		case config := <-answer:
 			return config, f.useConfig(config)
-		case <-patience.C:
+		case <-ticker.C:
 			if config := f.reusableConfig(); config != nil {
 				f.log.Warn("no balancer answers: the last session configuration is used again")
 				return config, nil
@@ -186,13 +186,13 @@ func (h routerHandler) LeasesRequested(leases []i2p.Lease) {
 
 // Message implements i2cp.Handler.
 func (h routerHandler) Message(p i2cp.Payload) {
-	if !h.f.cfg.Member { // its leases are in no LeaseSet, so it should get nothing
+	if !h.f.cfg.Member { // the router's leases are in no LeaseSet, so it should receive nothing
 		h.f.log.Warn("a client of this router sends to the Destination, which is only published here: Java I2P delivers that " +
 			"without a tunnel unless i2cp.disableLoopback=true is in its router.config")
 	}
 	packet := sam.Packet{FromPort: p.FromPort, ToPort: p.ToPort, Protocol: p.Protocol, Data: p.Data}
 	if h.f.firstPackets.isFirst(&packet) {
-		h.f.leases.resend() // before a backend can reply
+		h.f.leases.resend() // must precede any reply from a backend
 	}
 	h.f.deliver(packet)
 }
@@ -212,20 +212,20 @@ var errDrained = errors.New("the router was drained and its session is closed: u
 //	serving --Drain--> draining --limit--> closed
 //	   \<--------------undone-------------/
 //
-// The limit holds also while no balancer can be reached.
+// The limit applies even while no balancer can be reached.
 type drain struct {
-	wake chan struct{} // open was replaced
+	wake chan struct{} // signaled when open is replaced
 
-	mu    sync.Mutex
-	until time.Time          // the limit; zero: no drain
-	timer *time.Timer        // cancels open at the limit
-	open  context.Context    // for as long as there may be a session
-	shut  context.CancelFunc // cancels open
+	mu     sync.Mutex
+	until  time.Time          // the limit; zero if there is no drain
+	timer  *time.Timer        // cancels open at the limit
+	open   context.Context    // canceled while no session is allowed
+	cancel context.CancelFunc // cancels open
 }
 
 func newDrain() *drain {
 	d := &drain{wake: make(chan struct{}, 1)}
-	d.open, d.shut = context.WithCancel(context.Background())
+	d.open, d.cancel = context.WithCancel(context.Background())
 	return d
 }
 
@@ -236,14 +236,14 @@ func (d *drain) set(until time.Time) {
 	d.stopLocked()
 	d.until = until
 	if !until.IsZero() && !until.After(time.Now()) {
-		d.shut()
+		d.cancel()
 		return
 	}
 	if d.open.Err() != nil {
-		d.open, d.shut = context.WithCancel(context.Background())
+		d.open, d.cancel = context.WithCancel(context.Background())
 	}
 	if !until.IsZero() {
-		d.timer = time.AfterFunc(time.Until(until), d.shut)
+		d.timer = time.AfterFunc(time.Until(until), d.cancel)
 	}
 	select {
 	case d.wake <- struct{}{}:

@@ -24,18 +24,18 @@ const (
 	// take to answer.
 	bridgeCheckInterval = 2 * time.Second
 	bridgeTimeout       = 5 * time.Second
-	// maxUpstreamRetry bounds the wait before the bridge is tried again.
-	maxUpstreamRetry = 30 * time.Second
+	// maxUpstreamRetryDelay bounds the delay before the bridge is tried again.
+	maxUpstreamRetryDelay = 30 * time.Second
 )
 
 var errBridgeSilent = fmt.Errorf("the SAM bridge does not answer within %v", bridgeTimeout)
 
-// RawSession.WriteTo of sam3 writes an address by its String method, which returns the b32
-// address by default. Bridges want base64 there.
+// sam3's RawSession.WriteTo formats an address with its String method, which returns the b32
+// address by default. Bridges require base64 there.
 func init() { i2pkeys.StringIsBase64 = true }
 
-// An upstream is a RAW session on a stock SAM bridge. It is opened again when it is lost. The
-// package's comment has its limits.
+// An upstream is a RAW session on a stock SAM bridge. It is reopened when it is lost. The package
+// documentation describes its limits.
 type upstream struct {
 	f       *Frontend
 	cfg     *UpstreamConfig
@@ -54,7 +54,7 @@ func newUpstream(f *Frontend) *upstream { return &upstream{f: f, cfg: f.cfg.Rout
 func (u *upstream) run(ctx context.Context) error {
 	u.f.log.Warn("upstream SAM is a fallback: the router publishes for itself, the last publisher wins, " +
 		"and only raw datagrams without ports pass")
-	wait := minRetry
+	wait := minRetryDelay
 	for ctx.Err() == nil {
 		opened, err := u.connect(ctx)
 		u.f.setRouterError(err)
@@ -62,12 +62,12 @@ func (u *upstream) run(ctx context.Context) error {
 			break
 		}
 		if opened {
-			wait = minRetry
+			wait = minRetryDelay
 			u.f.server.CloseSessions("the router is lost; use another frontend")
 		}
 		u.f.log.Warn("no session with the SAM bridge", "bridge", u.cfg.Addr, "err", err)
 		retry.Sleep(ctx, wait)
-		wait = min(2*wait, maxUpstreamRetry)
+		wait = min(2*wait, maxUpstreamRetryDelay)
 	}
 	return nil
 }
@@ -140,8 +140,8 @@ func (u *upstream) options() []string {
 	return append(options, "")
 }
 
-// withoutKeys removes private keys from err: sam3 quotes an answer that it does not know, and
-// a bridge's answer contains the keys.
+// withoutKeys removes private keys from err: sam3 quotes any reply that it does not recognize, and
+// a bridge's reply contains the keys.
 func withoutKeys(err error) error {
 	for word := range strings.FieldsSeq(err.Error()) {
 		if len(word) > 60 {
@@ -175,8 +175,8 @@ func (u *upstream) serve(ctx context.Context, s *upstreamSession) error {
 	}
 }
 
-// watch returns when the bridge is gone, which a session over UDP does not show. It looks up a
-// name that the bridge can resolve by itself.
+// watch returns when the bridge is lost, which a session over UDP does not reveal. It periodically
+// looks up a name that the bridge can resolve by itself.
 func (u *upstream) watch(ctx context.Context, s *upstreamSession) error {
 	for {
 		retry.Sleep(ctx, bridgeCheckInterval)

@@ -15,18 +15,18 @@ import (
 )
 
 const (
-	magic       = "onelease ledger\n"
-	fileVersion = 1
-	versionAt   = len(magic)
-	termAt      = versionAt + 1
-	stateAt     = termAt + 8
-	minFileSize = stateAt + sha256.Size
+	magic         = "onelease ledger\n"
+	fileVersion   = 1
+	versionOffset = len(magic)
+	termOffset    = versionOffset + 1
+	stateOffset   = termOffset + 8
+	minFileSize   = stateOffset + sha256.Size
 )
 
-// restartDelay advises when it is safe to restart without the last state. New LeaseSets are then
-// dated by the clock, and earlier ones are dated less than two minutes ahead of it
+// restartHint tells the operator when it is safe to restart without the last state. New LeaseSets
+// are then dated by the clock, and earlier ones are dated less than two minutes ahead of it
 // (balancer.MaxAhead, plus a margin for urgent ones).
-const restartDelay = "no sooner than two minutes after the last program that signed for this Destination has ended"
+const restartHint = "no sooner than two minutes after the last program that signed for this Destination has ended"
 
 // encode returns the content of the file.
 func encode(term uint64, state *ledger.State) ([]byte, error) {
@@ -47,18 +47,18 @@ func decode(b []byte) (term uint64, state *ledger.State, err error) {
 	if len(b) < minFileSize || !bytes.HasPrefix(b, []byte(magic)) {
 		return 0, nil, fmt.Errorf("%w: it is cut short, or not a file of onelease", ledger.ErrCorrupt)
 	}
-	if v := b[versionAt]; v != fileVersion {
+	if v := b[versionOffset]; v != fileVersion {
 		return 0, nil, fmt.Errorf("it is of version %d, this program knows %d; use the program that wrote it, or a newer one: %w", v, fileVersion, ledger.ErrVersion)
 	}
 	body := len(b) - sha256.Size
 	if sha256.Sum256(b[:body]) != [sha256.Size]byte(b[body:]) {
 		return 0, nil, fmt.Errorf("%w: its digest is not that of its content", ledger.ErrCorrupt)
 	}
-	state, err = ledger.Decode(b[stateAt:body])
+	state, err = ledger.Decode(b[stateOffset:body])
 	if err != nil && !errors.Is(err, ledger.ErrVersion) {
 		err = fmt.Errorf("%w: %w", ledger.ErrCorrupt, err)
 	}
-	return binary.BigEndian.Uint64(b[termAt:]), state, err
+	return binary.BigEndian.Uint64(b[termOffset:]), state, err
 }
 
 // read returns the state in dir, or a new one if there is none.
@@ -77,7 +77,7 @@ func read(dir string) (term uint64, state *ledger.State, err error) {
 		return 0, nil, fmt.Errorf("%s: %w", path, err)
 	case err != nil:
 		return 0, nil, fmt.Errorf("%s: %w; remove only this file, since the directory may hold the only copy of the Destination's keys, and start again %s",
-			path, err, restartDelay)
+			path, err, restartHint)
 	}
 	return term, state, nil
 }
@@ -90,10 +90,11 @@ func write(dir string, term uint64, state *ledger.State) error {
 	return atomicfile.Replace(filepath.Join(dir, ledger.SoloFile), b, 0o600)
 }
 
-// removeTemporary removes the temporary files of writes interrupted by a crash: see wholefile.
+// removeTemporary removes the temporary files of writes interrupted by a crash; see package
+// atomicfile.
 func removeTemporary(dir string) {
-	left, _ := filepath.Glob(filepath.Join(dir, ".new-*"))
-	for _, path := range left {
+	leftovers, _ := filepath.Glob(filepath.Join(dir, ".new-*"))
+	for _, path := range leftovers {
 		os.Remove(path)
 	}
 }
@@ -105,7 +106,7 @@ func refuseRaft(dir string) error {
 		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
 			return fmt.Errorf("%s has the state of a balancer on raft (%s), which one that is alone does not read; keep it, since it may hold the only copy of the Destination's keys, "+
 				"and start with those keys and a new directory, %s: %w",
-				dir, name, restartDelay, ledger.ErrInvalid)
+				dir, name, restartHint, ledger.ErrInvalid)
 		}
 	}
 	return nil

@@ -18,14 +18,14 @@ import (
 
 // A Store keeps the state in one directory, or in memory. It is safe for concurrent use.
 type Store struct {
-	dir         string // empty: in memory
+	dir         string // empty for a Store in memory
 	term        uint64
 	lock        *os.File // nil without dir
 	state       atomic.Pointer[ledger.State]
-	leads       chan bool
+	leaderCh    chan bool
 	neverClosed chan struct{} // for LeaderChanged, since there is no other leader
 
-	commits  sync.Mutex // held from reading the state to replacing it
+	commitMu sync.Mutex // held from reading the state to replacing it
 	mu       sync.Mutex
 	closed   bool
 	inFlight sync.WaitGroup // no Add once closed is set
@@ -53,8 +53,8 @@ func Open(dir string) (*Store, error) {
 }
 
 func newStore(dir string) *Store {
-	s := &Store{dir: dir, leads: make(chan bool, 1), neverClosed: make(chan struct{})}
-	s.leads <- true
+	s := &Store{dir: dir, leaderCh: make(chan bool, 1), neverClosed: make(chan struct{})}
+	s.leaderCh <- true
 	return s
 }
 
@@ -106,8 +106,8 @@ func (s *Store) Apply(ctx context.Context, cmd *statepb.Command) (ledger.Result,
 // state, and the Store continues with the old one. No number is issued twice, since no caller has
 // seen the new state.
 func (s *Store) commit(cmd *statepb.Command) (ledger.Result, error) {
-	s.commits.Lock()
-	defer s.commits.Unlock()
+	s.commitMu.Lock()
+	defer s.commitMu.Unlock()
 	next, result, err := s.State().Apply(s.term, cmd)
 	if err != nil {
 		return ledger.Result{}, err
@@ -157,7 +157,7 @@ func (s *Store) Leader() ledger.Leader {
 }
 
 // LeaderCh returns a channel that delivers true once, since this Store always leads.
-func (s *Store) LeaderCh() <-chan bool { return s.leads }
+func (s *Store) LeaderCh() <-chan bool { return s.leaderCh }
 
 // LeaderChanged returns a channel that is never closed, since there is no other leader.
 func (s *Store) LeaderChanged() <-chan struct{} { return s.neverClosed }
@@ -165,10 +165,10 @@ func (s *Store) LeaderChanged() <-chan struct{} { return s.neverClosed }
 // Close waits for commands in progress and releases the directory. Further calls do nothing.
 func (s *Store) Close() error {
 	s.mu.Lock()
-	again := s.closed
+	wasClosed := s.closed
 	s.closed = true
 	s.mu.Unlock()
-	if again {
+	if wasClosed {
 		return nil
 	}
 	s.inFlight.Wait()

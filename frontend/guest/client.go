@@ -40,7 +40,7 @@ const (
 	refusedRetryDelay = 30 * time.Second
 )
 
-// errNotConnected is the reason before the first connection.
+// errNotConnected is the reason reported before the first connection.
 var errNotConnected = errors.New("not connected yet")
 
 // A Client holds one connection to a frontend process for all its guests there, and reconnects when
@@ -51,14 +51,14 @@ type Client struct {
 	instance instance
 
 	mu      sync.Mutex
-	guests  map[uint32]*Guest // those whose Run is in progress
-	last    uint32            // the ID of the newest guest
+	guests  map[uint32]*Guest // the guests whose Run is in progress
+	lastID  uint32            // the ID of the newest guest
 	session *yamux.Session    // nil while there is no connection
 	reason  error             // why there is no connection
 	changed chan struct{}     // closed and replaced when session or reason is set
 }
 
-// NewClient returns a Client that does nothing until Run. The error is ErrConfig.
+// NewClient returns a Client that is idle until Run is called. Errors match ErrConfig.
 func NewClient(cfg ClientConfig) (*Client, error) {
 	if cfg.Dial == nil {
 		return nil, fmt.Errorf("%w: Dial is not set: it connects to the frontend", ErrConfig)
@@ -194,7 +194,7 @@ func (c *Client) tryControl(ctx context.Context, st stream) error {
 	g := c.guests[h.id]
 	c.mu.Unlock()
 	if g == nil {
-		return errEnded
+		return errGuestStopped
 	}
 	st.SetDeadline(time.Time{})
 	return g.cfg.Control(ctx, st)
@@ -223,7 +223,7 @@ func (c *Client) Status() ClientStatus {
 	defer c.mu.Unlock()
 	s := ClientStatus{Name: c.cfg.Name, Connected: c.session != nil, Error: c.reason, Guests: len(c.guests)}
 	for _, g := range c.guests {
-		if g.on != nil {
+		if g.session != nil {
 			s.Open++
 		}
 	}
@@ -276,18 +276,18 @@ type Guest struct {
 	id     uint32
 
 	// Guarded by Client.mu.
-	on      *yamux.Session // the connection on which the frontend accepted the guest, or nil
+	session *yamux.Session // the connection on which the frontend accepted the guest, or nil
 	reason  error          // why it has not been accepted despite a connection
-	ended   bool
-	changed chan struct{} // closed and replaced when one of these is set
+	stopped bool
+	changed chan struct{} // closed and replaced when one of these fields is set
 }
 
-// NewGuest returns a Guest that does nothing until Run.
+// NewGuest returns a Guest that is idle until Run is called.
 func (c *Client) NewGuest(cfg Config) *Guest {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.last++
-	return &Guest{client: c, cfg: cfg, id: c.last, reason: errNotConnected, changed: make(chan struct{})}
+	c.lastID++
+	return &Guest{client: c, cfg: cfg, id: c.lastID, reason: errNotConnected, changed: make(chan struct{})}
 }
 
 // Run keeps the guest open at the frontend until ctx is canceled. It then returns nil once the
@@ -338,8 +338,8 @@ func await(ctx context.Context, changed <-chan struct{}) {
 }
 
 // awaitFor is like await, with a timeout.
-func awaitFor(ctx context.Context, changed <-chan struct{}, limit time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+func awaitFor(ctx context.Context, changed <-chan struct{}, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	await(ctx, changed)
 }
@@ -348,14 +348,14 @@ func (g *Guest) remove() {
 	g.client.mu.Lock()
 	defer g.client.mu.Unlock()
 	delete(g.client.guests, g.id)
-	g.on, g.ended = nil, true
+	g.session, g.stopped = nil, true
 	g.notifyLocked()
 }
 
-func (g *Guest) set(on *yamux.Session, reason error) {
+func (g *Guest) set(session *yamux.Session, reason error) {
 	g.client.mu.Lock()
 	defer g.client.mu.Unlock()
-	g.on, g.reason = on, reason
+	g.session, g.reason = session, reason
 	g.notifyLocked()
 }
 
@@ -364,8 +364,8 @@ func (g *Guest) notifyLocked() {
 	g.changed = make(chan struct{})
 }
 
-// errEnded means that the frontend stopped the guest, or that the connection was lost.
-var errEnded = errors.New("the frontend has ended it")
+// errGuestStopped means that the frontend stopped the guest, or that the connection was lost.
+var errGuestStopped = errors.New("the frontend has ended it")
 
 // serveOnce opens the guest, and returns when ctx is canceled or the guest's stream closes.
 func (g *Guest) serveOnce(ctx context.Context, session *yamux.Session) (opened bool, err error) {
@@ -382,12 +382,12 @@ func (g *Guest) serveOnce(ctx context.Context, session *yamux.Session) (opened b
 	})()
 	for {
 		_, err := readReply(st)
-		var lastError *Refusal
-		if !errors.As(err, &lastError) {
-			return true, errEnded
+		var refusal *Refusal
+		if !errors.As(err, &refusal) {
+			return true, errGuestStopped
 		}
-		g.set(session, lastError)
-		g.refused(fmt.Errorf("frontend %s: %w", g.client.cfg.Name, lastError))
+		g.set(session, refusal)
+		g.refused(fmt.Errorf("frontend %s: %w", g.client.cfg.Name, refusal))
 	}
 }
 
@@ -398,22 +398,22 @@ const closeTimeout = 3 * time.Second
 // earlier session of the Destination.
 const openTimeout = 30 * time.Second
 
-func (g *Guest) state() (on *yamux.Session, changed <-chan struct{}, ended bool, reason error) {
+func (g *Guest) state() (session *yamux.Session, changed <-chan struct{}, stopped bool, reason error) {
 	c := g.client
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return g.on, g.changed, g.ended, cmp.Or(c.reason, g.reason)
+	return g.session, g.changed, g.stopped, cmp.Or(c.reason, g.reason)
 }
 
 // Open reports whether the frontend has accepted the guest. The error is the reason why it has not,
 // or the router's last refusal.
 func (g *Guest) Open() (bool, error) {
-	on, _, _, reason := g.state()
-	return on != nil, reason
+	session, _, _, reason := g.state()
+	return session != nil, reason
 }
 
-// Status returns what this process knows of the guest's frontend: its roles and, in RouterError,
-// why it cannot serve.
+// Status returns this process's view of the guest's frontend: its roles and, in RouterError, why it
+// cannot serve.
 func (g *Guest) Status() frontend.Status {
 	s := frontend.Status{
 		Name: g.client.cfg.Name, Mode: frontend.ModeOneLease,
@@ -451,11 +451,11 @@ func (g *Guest) open(ctx context.Context) (*yamux.Session, error) {
 	timer := time.NewTimer(attachTimeout)
 	defer timer.Stop()
 	for {
-		on, changed, ended, reason := g.state()
+		session, changed, stopped, reason := g.state()
 		switch {
-		case on != nil:
-			return on, nil
-		case ended:
+		case session != nil:
+			return session, nil
+		case stopped:
 			return nil, net.ErrClosed
 		}
 		select {
