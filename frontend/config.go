@@ -156,7 +156,7 @@ func (c Config) withDefaults() (Config, error) {
 func checkBasics(c *Config) error {
 	switch {
 	case !ValidName(c.Name):
-		return fmt.Errorf("the Name is %.80q: want 1 to 64 of a-z, 0-9, \".\", \"_\" and \"-\", unlike other frontends' names", c.Name)
+		return fmt.Errorf("field Name is %.80q: want 1 to 64 characters from a-z, 0-9, \".\", \"_\" and \"-\", unique among the frontends", c.Name)
 	case c.Refuge && c.Publisher:
 		return errors.New("a Refuge cannot be a Publisher, since its key is not the published one: use two routers")
 	case c.DontPublish != Normal && c.DontPublish != Inverted && c.DontPublish != Auto:
@@ -213,7 +213,7 @@ func checkControl(c *Config) error {
 		}
 	}
 	if t := c.Control.TLS; t != nil && len(t.Certificates) == 0 && t.GetClientCertificate == nil {
-		return errors.New("Control.TLS has no client certificate, which balancers demand")
+		return errors.New("Control.TLS has no client certificate, which balancers require")
 	}
 	return nil
 }
@@ -228,7 +228,7 @@ func checkListeners(c *Config) error {
 		return errors.New("AllDestinations needs SAMTLS, because a backend's certificate selects its Destination")
 	}
 	if c.SAMTLS != nil && c.SAMTLS.ClientAuth != tls.RequireAndVerifyClientCert {
-		return errors.New("SAMTLS does not demand client certificates: set ClientAuth to RequireAndVerifyClientCert")
+		return errors.New("SAMTLS does not require client certificates: set ClientAuth to RequireAndVerifyClientCert")
 	}
 	return nil
 }

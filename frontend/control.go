@@ -230,7 +230,7 @@ func (s *controlStream) handshake(ctx context.Context) (*controlpb.Welcome, erro
 		return nil, s.wrapError(dialer.ErrNoLeader)
 	}
 	if m.GetWelcome() == nil {
-		return nil, s.wrapError(fmt.Errorf("it answered with %T in place of Welcome", m.GetKind()))
+		return nil, s.wrapError(fmt.Errorf("expected Welcome, got %T", m.GetKind()))
 	}
 	return m.GetWelcome(), nil
 }
@@ -297,7 +297,7 @@ func (s *controlStream) send(messages ...*controlpb.FrontendMessage) error {
 func (s *controlStream) receiveLoop() {
 	timeout := rtt.Silence(silenceTimeout, s.roundTrip)
 	silence := time.AfterFunc(timeout, func() {
-		s.cancel(fmt.Errorf("%w: it was silent for %v", errLeaderLost, timeout))
+		s.cancel(fmt.Errorf("%w: no message for %v", errLeaderLost, timeout))
 	})
 	defer silence.Stop()
 	for {
@@ -305,7 +305,7 @@ func (s *controlStream) receiveLoop() {
 		silence.Reset(timeout)
 		if err != nil {
 			if errors.Is(err, io.EOF) {
-				err = fmt.Errorf("%w: it closed the stream", errLeaderLost)
+				err = fmt.Errorf("%w: stream closed by the balancer", errLeaderLost)
 			}
 			s.cancel(err)
 			return
@@ -454,7 +454,7 @@ func (c *controlClient) welcome(dest i2p.Destination, idKey []byte) error {
 		return err
 	}
 	if err := f.server.SetIDKey(idKey); err != nil {
-		f.log.Warn("backends cannot have names at this frontend", "err", err)
+		f.log.Warn("cannot set the stream ID key; named backends are not supported", "err", err)
 	}
 	return nil
 }
@@ -476,7 +476,7 @@ func (c *controlClient) install(m *controlpb.Install) {
 		err = c.frontend.leases.install(l)
 	}
 	if err != nil {
-		c.log.Warn("LeaseSet from the balancer refused", "term", m.GetTerm(), "seq", m.GetSeq(), "err", err)
+		c.log.Warn("refusing LeaseSet from balancer", "term", m.GetTerm(), "seq", m.GetSeq(), "err", err)
 		c.reply(installedReply(m.GetTerm(), m.GetSeq(), err))
 	}
 }

@@ -104,7 +104,7 @@ func (f *Frontend) startAdded(ctx context.Context, hash i2p.Hash, name string) *
 	}
 	added, err := New(cfg)
 	if err != nil {
-		f.log.Warn("cannot serve a Destination, retrying", "destination", name, "err", err)
+		f.log.Warn("cannot serve Destination; retrying", "destination", name, "err", err)
 		return &addedFrontend{name: name, err: err, stop: func() {}}
 	}
 	ctx, cancel := context.WithCancel(ctx)

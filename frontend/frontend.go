@@ -96,7 +96,7 @@ func New(cfg Config) (*Frontend, error) {
 }
 
 // errAlreadyRan means that Run was already called.
-var errAlreadyRan = errors.New("frontend: Run was called before; make another with New")
+var errAlreadyRan = errors.New("frontend: Run was already called: create a new Frontend")
 
 // Run serves until ctx is canceled, and then returns nil. It retries while the router or the
 // balancers are unreachable or refuse it. Only a SAM listener makes it fail. Run may be called
@@ -310,11 +310,11 @@ func (f *Frontend) attachedBackends() *controlpb.AttachedBackends {
 		health := &controlpb.Health{}
 		switch {
 		case b.Quiet:
-			health.ServiceError = "it does not answer the frontends"
+			health.ServiceError = "backend is not responding to the frontends"
 		case b.Unhealthy:
-			health.ServiceError = "its service is down"
+			health.ServiceError = "service is down"
 		case b.Weight == 0:
-			health.ServiceError = "it takes no new visitors: see its own status"
+			health.ServiceError = "backend accepts no new visitors: see its own status"
 		}
 		m.Named = append(m.Named, &controlpb.BackendStatus{Name: b.Name, Attached: true, Standby: b.Standby, Weight: uint32(b.Weight), Serving: health.ServiceError == "" && !b.Standby, Health: health})
 	}

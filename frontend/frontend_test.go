@@ -67,7 +67,7 @@ func TestAnswersBeforeTheLimitWithoutBalancer(t *testing.T) {
 		}
 		w.until("the router asks", func() bool { return w.frontend.leases.waits() })
 		w.outlives(20 * time.Second)
-		if w.log.count("gets its last LeaseSet again") == 0 {
+		if w.log.count("reinstalling the last LeaseSet") == 0 {
 			t.Error("the router was not given its last LeaseSet")
 		}
 	})
@@ -212,7 +212,7 @@ func TestRouterRestartWithoutBalancer(t *testing.T) {
 		w.router.Kill()
 		w.router.Restart()
 		w.until("there is a session with the last configuration", func() bool { return w.frontend.Status().RouterUp })
-		if w.log.count("the last session configuration is used again") == 0 {
+		if w.log.count("reusing the last session configuration") == 0 {
 			t.Error("the log does not say so")
 		}
 		if w.frontend.Status().Serving {
@@ -259,7 +259,7 @@ func TestRefusedSessionIsTriedAgainSlowly(t *testing.T) {
 		group.Go(func() { other.client.Run(ctx) })
 		w.until("another client has the Destination", func() bool { return other.sessionError() == nil })
 		w.control.add("later", w.leader)
-		w.until("the refusal is reported", func() bool { return w.log.count("the router refuses the session") == 1 })
+		w.until("the refusal is reported", func() bool { return w.log.count("router refused the session") == 1 })
 		if e := w.frontend.Status().RouterError; e == "" {
 			t.Error("the status does not say why")
 		}

@@ -30,7 +30,7 @@ const (
 
 // ErrOlder means that a LeaseSet precedes one that the frontend has accepted: a deposed leader
 // signed it.
-var ErrOlder = errors.New("LeaseSet is older than the one that is held")
+var ErrOlder = errors.New("LeaseSet is older than the current one")
 
 // leaseSets holds the router's tunnels and its newest LeaseSet. It answers each of the router's
 // requests in time, with a LeaseSet from a balancer if possible:
@@ -190,11 +190,11 @@ func (s *leaseSets) answerWithHeld() {
 	}
 	s.deadline = nil
 	if s.held == nil || !s.held.parsed.Expires.After(time.Now()) {
-		s.log.Warn("the router waits for a LeaseSet and there is no valid one: it may close the session")
+		s.log.Warn("no valid LeaseSet for the router's request; the router may close the session")
 		return
 	}
 	if alive, gone := s.ownLeasesLocked(); alive > 0 || gone == 0 {
-		s.log.Info("no balancer answers: the router gets its last LeaseSet again")
+		s.log.Info("no balancer responds; reinstalling the last LeaseSet")
 		s.giveLocked(s.held)
 	}
 }
@@ -237,7 +237,7 @@ func (l *leaseSet) parse() error {
 	case err != nil:
 		return err
 	case n != len(l.raw):
-		return fmt.Errorf("LeaseSet2 with %d bytes after it: %w", len(l.raw)-n, i2p.ErrInvalid)
+		return fmt.Errorf("LeaseSet2 has %d trailing bytes: %w", len(l.raw)-n, i2p.ErrInvalid)
 	}
 	l.parsed = parsed
 	return parsed.Verify()
@@ -272,7 +272,7 @@ func (s *leaseSets) acceptLocked(l *leaseSet) error {
 	}
 	s.held = l
 	s.startFallbackTimerLocked()
-	s.logLocked("LeaseSet taken", l, nil)
+	s.logLocked("LeaseSet accepted", l, nil)
 	return nil
 }
 
@@ -383,7 +383,7 @@ func readToken(dir string) (tokenFile, error) {
 		return f, fmt.Errorf("%s has format %d, and this program reads up to %d: use the version that wrote it, or a later one", path, f.Format, tokenFormat)
 	}
 	if err != nil {
-		return f, fmt.Errorf("%s: %w: it says which LeaseSet is the newest; if it is damaged, "+
+		return f, fmt.Errorf("%s: %w: this file records the newest LeaseSet; if it is damaged, "+
 			"remove it once you are sure that only one cluster of balancers runs", path, err)
 	}
 	return f, nil
@@ -404,7 +404,7 @@ func (s *leaseSets) loadToken(dir string) error {
 		return nil
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("directory of the frontend: %w", err)
+		return fmt.Errorf("create the frontend's directory: %w", err)
 	}
 	f, err := readToken(dir)
 	s.dir, s.saved = dir, f
@@ -431,7 +431,7 @@ func (s *leaseSets) raiseTokenLocked(token fencingToken) error {
 	s.tokenError = ""
 	if err := (tokenFile{tokenFormat, s.dest.Base32(), token}).write(s.dir); err != nil {
 		s.tokenError = fmt.Sprintf("the fencing token of the newest LeaseSet is not saved: %v", err)
-		s.log.Error("after a restart this frontend could accept an older LeaseSet", "err", err)
+		s.log.Error("cannot save fencing token; after a restart this frontend could accept an older LeaseSet", "err", err)
 	}
 	return nil
 }
@@ -471,11 +471,11 @@ func (s *leaseSets) useFallback(held *leaseSet) {
 		return
 	}
 	if err := s.acceptLocked(held.fallback); err != nil {
-		s.log.Warn("fallback LeaseSet not given to the router", "err", err)
+		s.log.Warn("cannot install fallback LeaseSet", "err", err)
 		return
 	}
 	s.onFallback = true
-	s.log.Warn("no balancer has sent a newer LeaseSet: the router goes on with the fallback", "expires", s.held.parsed.Expires)
+	s.log.Warn("no newer LeaseSet from a balancer; using the fallback", "expires", s.held.parsed.Expires)
 }
 
 // stop cancels the timers.
@@ -533,6 +533,6 @@ func (s *leaseSets) resendLocked() {
 		return
 	}
 	if err := s.giveLocked(s.held); err != nil {
-		s.log.Debug("LeaseSet not given to the router again", "err", err)
+		s.log.Debug("cannot reinstall LeaseSet", "err", err)
 	}
 }

@@ -41,7 +41,7 @@ func (f *Frontend) serveSAM(ctx context.Context, ln net.Listener) error {
 			secured, err := f.authenticate(ctx, conn, config, allowPlain)
 			unauthenticated.Remove(conn)
 			if err != nil {
-				f.log.Debug("a backend's connection was refused", "err", err)
+				f.log.Debug("backend connection rejected", "err", err)
 				return
 			}
 			conn = secured

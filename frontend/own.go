@@ -19,7 +19,7 @@ import (
 // host:port at which backends reach Config.SAM.
 type OwnConfig = driver.Config
 
-var errSealed = errors.New("its packets are encrypted, and only the owning backend can use them")
+var errSealed = errors.New("packets of an Onelease router are encrypted, and only the owning backend can use them")
 
 // Driver returns the part that runs an Onelease router, or nil. It is for use by the packages of
 // this module.
@@ -38,7 +38,7 @@ func checkOwn(c *Config) error {
 	case c.hosted() && (len(c.SAM) > 0 || own.Address != ""):
 		return errors.New("Control.Balancers is empty: name at least one balancer")
 	case !c.hosted() && (len(c.SAM) == 0 && !c.isAdded() || own.Address == "" || c.SAMTLS == nil || c.BackendName == nil):
-		return errors.New("Router.Own needs its Address, SAM, SAMTLS and BackendName: the owner connects by TLS, also on the loopback")
+		return errors.New("Router.Own needs its Address, SAM, SAMTLS and BackendName: the owner connects with TLS, even on the loopback")
 	}
 	c.Member, c.Publisher = true, true
 	return own.CheckTunnels()
@@ -63,7 +63,7 @@ func (f *Frontend) serveSealed(ctx context.Context, conn net.Conn) {
 			return f.own.Attach(ctx, backend, fence, sink)
 		})
 	}
-	f.log.Debug("a backend's connection was closed", "backend", backend, "err", err)
+	f.log.Debug("backend connection closed", "backend", backend, "err", err)
 }
 
 func (f *Frontend) describeOwn(s *Status) {

@@ -27,34 +27,34 @@ func (r *sendError) Unwrap() error { return r.result }
 
 var (
 	errRouterDown = &sendError{sam.ResultI2PError, "the router is down; use another frontend"}
-	errQueueFull  = &sendError{sam.ResultI2PError, "the router does not take packets fast enough; send slower"}
+	errQueueFull  = &sendError{sam.ResultI2PError, "the router does not accept packets fast enough; send more slowly"}
 )
 
 // sendResults holds the errors for the router's statuses. A status that is missing here is either
 // not final or unknown.
 var sendResults = [...]*sendError{
-	i2cp.StatusBestEffortFailure:     {sam.ResultCantReachPeer, "the router could not send it"},
-	i2cp.StatusFailure:               {sam.ResultCantReachPeer, "the router could not send it"},
-	i2cp.StatusLocalFailure:          {sam.ResultCantReachPeer, "a local Destination did not take it"},
+	i2cp.StatusBestEffortFailure:     {sam.ResultCantReachPeer, "the router could not send the packet"},
+	i2cp.StatusFailure:               {sam.ResultCantReachPeer, "the router could not send the packet"},
+	i2cp.StatusLocalFailure:          {sam.ResultCantReachPeer, "a local Destination did not accept the packet"},
 	i2cp.StatusRouterFailure:         {sam.ResultI2PError, "the router is shutting down or not ready"},
 	i2cp.StatusNetworkFailure:        {sam.ResultI2PError, "the router has no network"},
 	i2cp.StatusBadSession:            {sam.ResultI2PError, "the router does not know the session"},
-	i2cp.StatusBadMessage:            {sam.ResultI2PError, "the router finds the message invalid"},
-	i2cp.StatusBadOptions:            {sam.ResultI2PError, "the router finds the options invalid"},
+	i2cp.StatusBadMessage:            {sam.ResultI2PError, "the router rejected the message as invalid"},
+	i2cp.StatusBadOptions:            {sam.ResultI2PError, "the router rejected the options as invalid"},
 	i2cp.StatusOverflow:              {sam.ResultI2PError, "the router's queue is full"},
-	i2cp.StatusExpired:               {sam.ResultTimeout, "it expired before it was sent"},
-	i2cp.StatusBadLocalLeaseSet:      {sam.ResultI2PError, "the router has no valid LeaseSet of ours"},
+	i2cp.StatusExpired:               {sam.ResultTimeout, "the packet expired before it was sent"},
+	i2cp.StatusBadLocalLeaseSet:      {sam.ResultI2PError, "the router has no valid LeaseSet for this Destination"},
 	i2cp.StatusNoLocalTunnels:        {sam.ResultI2PError, "the router has no tunnels"},
 	i2cp.StatusUnsupportedEncryption: {sam.ResultCantReachPeer, "the recipient's encryption is not supported"},
-	i2cp.StatusBadDestination:        {sam.ResultInvalidKey, "the router finds the Destination invalid"},
+	i2cp.StatusBadDestination:        {sam.ResultInvalidKey, "the router rejected the Destination as invalid"},
 	i2cp.StatusBadLeaseSet:           {sam.ResultCantReachPeer, "the recipient's LeaseSet is invalid"},
 	i2cp.StatusExpiredLeaseSet:       {sam.ResultCantReachPeer, "the recipient's LeaseSet has expired"},
 	i2cp.StatusNoLeaseSet:            {sam.ResultCantReachPeer, "the recipient's LeaseSet was not found"},
 	i2cp.StatusMetaLeaseSet:          {sam.ResultCantReachPeer, "the recipient's LeaseSet is a meta LeaseSet, which the router cannot use"},
-	i2cp.StatusLoopbackDenied:        {sam.ResultCantReachPeer, "it was to itself, which the router denies"},
+	i2cp.StatusLoopbackDenied:        {sam.ResultCantReachPeer, "the router does not allow a Destination to send to itself"},
 }
 
-var errUnknownStatus = &sendError{sam.ResultI2PError, "the router failed to send it, for an unknown reason"}
+var errUnknownStatus = &sendError{sam.ResultI2PError, "the router failed to send the packet, for an unknown reason"}
 
 // sendResult reports whether s is the final status of a packet, and returns the error
 // for the backend. nil means that the router has passed the packet on: no router knows

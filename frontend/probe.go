@@ -38,7 +38,7 @@ var (
 	// ErrProbeTunnels means that the router has built no tunnels for the test's sessions.
 	ErrProbeTunnels = errors.New("the router has built no tunnels for the self-test")
 	// ErrProbeNetDB means that the router has published nothing, so that the test has no result.
-	ErrProbeNetDB = errors.New("the netDB has neither of two throwaway Destinations, of which it should have one")
+	ErrProbeNetDB = errors.New("neither of two temporary Destinations was found in the netDB, although one should be")
 )
 
 // A probeResult is the result of a self-test.
@@ -336,7 +336,7 @@ func (t *probeSession) LeasesRequested(leases []i2p.Lease) {
 	t.leases = leases
 	t.mu.Unlock()
 	if err := t.install(); err != nil {
-		t.log.Warn("LeaseSet of a test session", "err", err)
+		t.log.Warn("cannot install the LeaseSet of a test session", "err", err)
 		return
 	}
 	t.readyOnce.Do(func() { close(t.ready) })

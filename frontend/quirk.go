@@ -67,7 +67,7 @@ func (f *Frontend) updateQuirk(ctx context.Context) (inverted bool) {
 	case known:
 		before := f.setQuirk(quirkOf(inverts), true)
 		if before == Inverted && f.cfg.DontPublish == Inverted && !inverts {
-			f.log.Info("DontPublish is \"inverted\", and this router is not: the setting has no effect", "version", router.API)
+			f.log.Info("ignoring DontPublish \"inverted\": this router's version does not invert the option", "version", router.API)
 		}
 	case f.cfg.DontPublish != Auto:
 		f.setQuirk(f.cfg.DontPublish, false)
@@ -108,7 +108,7 @@ func (f *Frontend) detectQuirk(ctx context.Context, router i2cp.Router) {
 	f.tested = router
 }
 
-var errAwaitQuirk = errors.New("finding out how the router reads i2cp.dontPublishLeaseSet")
+var errAwaitQuirk = errors.New("determining how the router interprets i2cp.dontPublishLeaseSet")
 
 // detect queries the router's version, and tests the router if that is inconclusive, until there is
 // a result. It calls failed after each failed attempt.
@@ -119,15 +119,15 @@ func (p *prober) detect(ctx context.Context, failed func(error)) (quirk Quirk, p
 		case ctx.Err() != nil:
 		case err == nil:
 			quirk = quirkOf(result.inverted)
-			p.log.Info("found out how the router reads i2cp.dontPublishLeaseSet", "dontPublishLeaseSet", quirk)
+			p.log.Info("determined how the router interprets i2cp.dontPublishLeaseSet", "dontPublishLeaseSet", quirk)
 			return quirk, true
 		case !errors.Is(err, ErrProbeSession):
-			p.log.Warn("could not find out how the router reads i2cp.dontPublishLeaseSet: taking \"normal\"; "+
-				"if it publishes what it should not, set DontPublish to \"inverted\"", "err", err)
+			p.log.Warn("cannot determine how the router interprets i2cp.dontPublishLeaseSet; assuming \"normal\"; "+
+				"if the router publishes what it should not, set DontPublish to \"inverted\"", "err", err)
 			return Normal, false
 		default:
 			failed(err)
-			p.log.Warn("the router does not answer yet", "err", err)
+			p.log.Warn("router not responding; retrying", "err", err)
 			retry.Pause(ctx, maxRetryDelay)
 		}
 	}
@@ -143,7 +143,7 @@ func (p *prober) readOption(ctx context.Context, failed func(error)) (probeResul
 	if inverts, known := router.InvertsDontPublish(); known {
 		return probeResult{inverted: inverts}, nil
 	}
-	p.log.Info("testing how the router reads i2cp.dontPublishLeaseSet", "version", router.API)
+	p.log.Info("testing how the router interprets i2cp.dontPublishLeaseSet", "version", router.API)
 	return p.selfTest(ctx, nil, failed)
 }
 
@@ -178,7 +178,7 @@ var (
 	// errHybridReplies means that the test's message arrived, but not its replies.
 	errHybridReplies = errors.New("the router's replies in a post-quantum handshake are unreadable")
 	// errNoHybrid means that the test's message did not arrive.
-	errNoHybrid = errors.New("the router does not read post-quantum encryption")
+	errNoHybrid = errors.New("the router does not support post-quantum encryption")
 	// errLoopback means that the message arrived without encryption.
 	errLoopback = errors.New("the router delivers messages between its own clients unencrypted, so that its encryption cannot be tested")
 )
@@ -201,7 +201,7 @@ func (r RouterConfig) HybridTest(log *slog.Logger) func(context.Context) bool {
 	return func(ctx context.Context) bool {
 		err := ReadsHybrid(ctx, r, nil, slog.New(slog.DiscardHandler))
 		if err != nil && ctx.Err() == nil {
-			log.Info("post-quantum encryption is not offered through this router", "router", r.Addr, "err", err)
+			log.Info("post-quantum encryption disabled for this router", "router", r.Addr, "err", err)
 		}
 		return err == nil
 	}
@@ -226,7 +226,7 @@ func (f *Frontend) testHybrid() {
 	session := f.session
 	f.probing.Go(func() {
 		if f.cfg.Hybrid(f.running) && f.recordHybrid(session) {
-			f.log.Info("the router reads post-quantum encryption")
+			f.log.Info("router supports post-quantum encryption")
 			f.control.poolChanged()
 		}
 	})
@@ -248,7 +248,7 @@ func (p *prober) hybrid(ctx context.Context) error {
 		return err
 	}
 	if !version.MayReadHybrid() {
-		return fmt.Errorf("%w: it is too old", errNoHybrid)
+		return fmt.Errorf("%w: the router is too old", errNoHybrid)
 	}
 	inverts, _ := version.InvertsDontPublish()
 	receiver, err := p.newProbeSession(ctx, inverts, func(error) {})

@@ -30,10 +30,10 @@ func (f *Frontend) runRouter(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil:
 		case drained:
-			f.log.Info("drained: the session is closed until the drain is undone")
+			f.log.Info("router drained; the session stays closed until the drain is undone")
 			f.setRouterError(errDrained)
 		default:
-			f.log.Warn("the router refuses the session", "err", err, "do", refusalAdvice(err), "retry", refusedRetryDelay)
+			f.log.Warn("router refused the session", "err", err, "hint", refusalAdvice(err), "retry", refusedRetryDelay)
 			if f.cfg.Refused != nil {
 				f.cfg.Refused(err)
 			}
@@ -72,7 +72,7 @@ func refusalAdvice(err error) string {
 	case errors.Is(err, i2cp.ErrOutdated):
 		return "upgrade the router"
 	}
-	return "see that no other program, tunnel or frontend has the Destination open on this router: " +
+	return "check that no other program, tunnel or frontend has the Destination open on this router: " +
 		"each Destination can be open once per router"
 }
 
@@ -94,7 +94,7 @@ func (f *Frontend) signedConfig(ctx context.Context) ([]byte, error) {
 			return config, f.useConfig(config)
 		case <-ticker.C:
 			if config := f.reusableConfig(); config != nil {
-				f.log.Warn("no balancer answers: the last session configuration is used again")
+				f.log.Warn("no balancer responds; reusing the last session configuration")
 				return config, nil
 			}
 			f.setRouterError(errAwaitSession)
@@ -187,7 +187,7 @@ func (h routerHandler) LeasesRequested(leases []i2p.Lease) {
 // Message implements i2cp.Handler.
 func (h routerHandler) Message(p i2cp.Payload) {
 	if !h.f.cfg.Member { // the router's leases are in no LeaseSet, so it should receive nothing
-		h.f.log.Warn("a client of this router sends to the Destination, which is only published here: Java I2P delivers that " +
+		h.f.log.Warn("publish-only router received a packet from one of its own clients: Java I2P delivers that " +
 			"without a tunnel unless i2cp.disableLoopback=true is in its router.config")
 	}
 	packet := sam.Packet{FromPort: p.FromPort, ToPort: p.ToPort, Protocol: p.Protocol, Data: p.Data}
@@ -301,7 +301,7 @@ func (f *Frontend) setDrain(m *controlpb.Drain) {
 	if m.GetDraining() {
 		until = time.UnixMilli(m.GetUntilMs())
 	}
-	f.log.Info("drain", "on", m.GetDraining(), "until", until)
+	f.log.Info("drain state changed", "draining", m.GetDraining(), "until", until)
 	f.drain.set(until)
 	f.server.SetDraining(m.GetDraining())
 }

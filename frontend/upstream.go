@@ -89,7 +89,7 @@ func (u *upstream) connect(ctx context.Context) (opened bool, err error) {
 	u.f.server.HostUp()
 	defer u.session.Store(nil)
 	u.f.setRouterError(nil)
-	u.f.log.Info("session with the SAM bridge", "bridge", u.cfg.Addr, "session", s.id)
+	u.f.log.Info("SAM bridge session opened", "bridge", u.cfg.Addr, "session", s.id)
 	return true, u.serve(ctx, s)
 }
 
@@ -145,7 +145,7 @@ func (u *upstream) options() []string {
 func withoutKeys(err error) error {
 	for word := range strings.FieldsSeq(err.Error()) {
 		if len(word) > 60 {
-			return errors.New("the SAM bridge gave an answer to SESSION CREATE that sam3 does not know")
+			return errors.New("unrecognized reply to SESSION CREATE from the SAM bridge")
 		}
 	}
 	return err
@@ -189,7 +189,7 @@ func (u *upstream) watch(ctx context.Context, s *upstreamSession) error {
 			return errBridgeSilent
 		}
 		if err != nil {
-			return fmt.Errorf("the SAM bridge is gone: %w", err)
+			return fmt.Errorf("SAM bridge lost: %w", err)
 		}
 	}
 }
@@ -261,7 +261,7 @@ func (u *upstream) enableBackendNames() {
 		err = u.f.server.SetIDKey(key)
 	}
 	if err != nil {
-		u.f.log.Warn("backends cannot have names at this frontend", "err", err)
+		u.f.log.Warn("cannot set the stream ID key; named backends are not supported", "err", err)
 	}
 }
 

@@ -54,7 +54,7 @@ func runUpstream(t *testing.T) (*fakeBridge, *Frontend, *logBuffer) {
 }
 
 // opened is in the log once for each session with the bridge.
-const opened = "level=INFO msg=\"session with the SAM bridge\""
+const opened = "level=INFO msg=\"SAM bridge session opened\""
 
 // attachBackend attaches when the n-th session is open.
 func attachBackend(t *testing.T, f *Frontend, out *logBuffer, n int, cfg sam.ClientConfig) *sam.PacketClient {

@@ -26,7 +26,7 @@ const (
 // restartHint tells the operator when it is safe to restart without the last state. New LeaseSets
 // are then dated by the clock, and earlier ones are dated less than two minutes ahead of it
 // (balancer.MaxAhead, plus a margin for urgent ones).
-const restartHint = "no sooner than two minutes after the last program that signed for this Destination has ended"
+const restartHint = "no sooner than two minutes after the last program that signed for this Destination has exited"
 
 // encode returns the content of the file.
 func encode(term uint64, state *ledger.State) ([]byte, error) {
@@ -45,14 +45,14 @@ func encode(term uint64, state *ledger.State) ([]byte, error) {
 // version may have its digest elsewhere. The errors are ledger.ErrCorrupt and ErrVersion.
 func decode(b []byte) (term uint64, state *ledger.State, err error) {
 	if len(b) < minFileSize || !bytes.HasPrefix(b, []byte(magic)) {
-		return 0, nil, fmt.Errorf("%w: it is cut short, or not a file of onelease", ledger.ErrCorrupt)
+		return 0, nil, fmt.Errorf("%w: the file is truncated, or not a state file of onelease", ledger.ErrCorrupt)
 	}
 	if v := b[versionOffset]; v != fileVersion {
-		return 0, nil, fmt.Errorf("it is of version %d, this program knows %d; use the program that wrote it, or a newer one: %w", v, fileVersion, ledger.ErrVersion)
+		return 0, nil, fmt.Errorf("file has version %d, but this program reads version %d; use the program that wrote it, or a newer one: %w", v, fileVersion, ledger.ErrVersion)
 	}
 	body := len(b) - sha256.Size
 	if sha256.Sum256(b[:body]) != [sha256.Size]byte(b[body:]) {
-		return 0, nil, fmt.Errorf("%w: its digest is not that of its content", ledger.ErrCorrupt)
+		return 0, nil, fmt.Errorf("%w: the digest does not match the content", ledger.ErrCorrupt)
 	}
 	state, err = ledger.Decode(b[stateOffset:body])
 	if err != nil && !errors.Is(err, ledger.ErrVersion) {
@@ -69,7 +69,7 @@ func read(dir string) (term uint64, state *ledger.State, err error) {
 		return 0, ledger.New(), nil
 	}
 	if err != nil {
-		return 0, nil, fmt.Errorf("balancer's state: %w", err)
+		return 0, nil, fmt.Errorf("read balancer state: %w", err)
 	}
 	term, state, err = decode(b)
 	switch {
@@ -104,7 +104,7 @@ func removeTemporary(dir string) {
 func refuseRaft(dir string) error {
 	for _, name := range []string{ledger.RaftFile, filepath.Join("raft", ledger.RaftFile), filepath.Join("b1", "raft", ledger.RaftFile)} {
 		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
-			return fmt.Errorf("%s has the state of a balancer on raft (%s), which one that is alone does not read; keep it, since it may hold the only copy of the Destination's keys, "+
+			return fmt.Errorf("%s has the state of a balancer on raft (%s), which a standalone balancer does not read; keep it, since it may hold the only copy of the Destination's keys, "+
 				"and start with those keys and a new directory, %s: %w",
 				dir, name, restartHint, ledger.ErrInvalid)
 		}

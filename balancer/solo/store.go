@@ -35,7 +35,7 @@ type Store struct {
 // ErrCorrupt, ErrVersion, ErrInvalid for a directory that raft uses, and those of the file system.
 func Open(dir string) (*Store, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make a directory for the balancer's state: %w", err)
+		return nil, fmt.Errorf("create the balancer's state directory: %w", err)
 	}
 	if err := refuseRaft(dir); err != nil {
 		return nil, err

@@ -61,7 +61,7 @@ type Client struct {
 // NewClient returns a Client that is idle until Run is called. Errors match ErrConfig.
 func NewClient(cfg ClientConfig) (*Client, error) {
 	if cfg.Dial == nil {
-		return nil, fmt.Errorf("%w: Dial is not set: it connects to the frontend", ErrConfig)
+		return nil, fmt.Errorf("%w: Dial is not set: set it to a function that connects to the frontend", ErrConfig)
 	}
 	c := &Client{cfg: cfg, guests: map[uint32]*Guest{}, reason: errNotConnected, changed: make(chan struct{})}
 	if cfg.TLS != nil {
@@ -86,7 +86,7 @@ func (c *Client) Run(ctx context.Context) {
 			wait, lastError = minRetryDelay, ""
 		}
 		if text := err.Error(); text != lastError {
-			c.log.Warn("not connected to a frontend", "err", err)
+			c.log.Warn("frontend unavailable; retrying", "err", err)
 			lastError = text
 		}
 		c.set(nil, err)
@@ -111,16 +111,16 @@ func (c *Client) connect(ctx context.Context) (connected bool, err error) {
 	// accepted.
 	if _, err := session.Ping(); err != nil {
 		session.Close()
-		return false, fmt.Errorf("the frontend refuses this backend, or has gone: %w", err)
+		return false, fmt.Errorf("the frontend refused this backend, or has stopped: %w", err)
 	}
-	c.log.Info("connected to a frontend")
+	c.log.Info("frontend connected")
 	c.set(session, nil)
 	c.serve(ctx, session)
 	return true, errLost
 }
 
 // errLost means that an established connection was lost.
-var errLost = errors.New("the connection is lost")
+var errLost = errors.New("connection lost")
 
 func (c *Client) dial(ctx context.Context) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
@@ -176,7 +176,7 @@ func (c *Client) serve(ctx context.Context, session *yamux.Session) {
 // control connects a guest's frontend to its balancer.
 func (c *Client) control(ctx context.Context, st stream) {
 	if err := c.tryControl(ctx, st); err != nil {
-		c.log.Debug("a guest does not reach its balancer", "err", err)
+		c.log.Debug("cannot connect guest to its balancer", "err", err)
 		st.Close()
 	}
 }
@@ -317,7 +317,7 @@ func (g *Guest) Run(ctx context.Context) error {
 			wait = refusedRetryDelay
 			g.refused(err)
 		}
-		c.log.Warn("a guest is not open at the frontend", "err", err)
+		c.log.Warn("guest not open at the frontend; retrying", "err", err)
 		awaitFor(ctx, changed, wait/2+mathrand.N(wait))
 	}
 	return nil
@@ -365,7 +365,7 @@ func (g *Guest) notifyLocked() {
 }
 
 // errGuestStopped means that the frontend stopped the guest, or that the connection was lost.
-var errGuestStopped = errors.New("the frontend has ended it")
+var errGuestStopped = errors.New("the frontend has stopped the guest")
 
 // serveOnce opens the guest, and returns when ctx is canceled or the guest's stream closes.
 func (g *Guest) serveOnce(ctx context.Context, session *yamux.Session) (opened bool, err error) {

@@ -80,7 +80,7 @@ func TestRefusals(t *testing.T) {
 	defer stopStranger()
 	testkit.Until(t, "a backend that is not on the list is refused", func() bool {
 		status := stranger.Status()
-		return !status.Connected && strings.Contains(status.Error.Error(), "refuses this backend")
+		return !status.Connected && strings.Contains(status.Error.Error(), "refused this backend")
 	})
 	if status := s.server.Status(); status.Guests != 3 || status.Refused < 3 {
 		t.Errorf("status %+v", status)
