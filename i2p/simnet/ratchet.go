@@ -15,9 +15,9 @@ type ratchet struct {
 	owner  *destination
 	id     uint64
 	remote staticKey
-	hybrid bool // it has a post-quantum key exchange
+	hybrid bool // uses a post-quantum key exchange
 	state  ratchetState
-	// terminated says that another has replaced it; its tags work until a clean-up.
+	// terminated means that another session has replaced it. Its tags work until the next clean-up.
 	terminated bool
 
 	created      time.Time // when the reply was sent or received; zero before
@@ -25,7 +25,7 @@ type ratchet struct {
 	lastSent     time.Time
 	path         path
 
-	// The bundling of the own LeaseSet.
+	// These fields track the bundling of the owner's LeaseSet.
 	leaseSetState leaseSetState
 	leaseSetMsg   uint32 // the first message with it, whose acknowledgement confirms it
 	leaseSetSent  time.Time
@@ -33,7 +33,7 @@ type ratchet struct {
 	// messages counts sent messages, for acknowledgements.
 	messages    uint32
 	acksDue     []uint32 // to be sent with the next message
-	ackWanted   uint32   // requested but not received; 0 is none
+	ackWanted   uint32   // requested but not received; 0 means none
 	ackAsked    time.Time
 	ackAttempts int
 }
@@ -48,7 +48,7 @@ const (
 	ratchetEstablished
 )
 
-// A leaseSetState says whether the other side has the own LeaseSet (i2pd Garlic.h,
+// A leaseSetState records whether the other side has the owner's LeaseSet (i2pd Garlic.h,
 // LeaseSetUpdateStatus).
 type leaseSetState int
 
@@ -90,16 +90,16 @@ const (
 	kindExisting
 )
 
-// newRatchetLocked begins a session.
+// newRatchetLocked starts a session.
 func (d *destination) newRatchetLocked(remote *peerLeaseSet) *ratchet {
 	d.net.sessions++
 	d.net.countLocked(d.router, func(s *Stats) { s.NewSessions++ })
 	return &ratchet{owner: d, id: d.net.sessions, remote: remote.static, hybrid: d.hybrid && remote.hybrid, leaseSetState: leaseSetUpdated}
 }
 
-// ratchetForLocked returns the session for sending, by static key, so that a new key means a
-// new session (i2pd Garlic.cpp, GetRoutingSession). A session that has been silent for long is
-// replaced.
+// ratchetForLocked returns the session for sending. Sessions are indexed by static key, so a new
+// key means a new session (i2pd Garlic.cpp, GetRoutingSession). A session that has been silent for
+// too long is replaced.
 func (d *destination) ratchetForLocked(remote *peerLeaseSet) *ratchet {
 	rules := &d.profile().Ratchet
 	s := d.sessions[remote.static]
@@ -112,8 +112,8 @@ func (d *destination) ratchetForLocked(remote *peerLeaseSet) *ratchet {
 // olderThan reports whether s is older than age. It is also true for a session without a reply.
 func (s *ratchet) olderThan(age time.Duration) bool { return time.Since(s.created) > age }
 
-// addLocked uses s for sending. If the present session with the same key is not old enough it
-// stays, and s only receives (i2pd Garlic.cpp, AddECIESx25519Session).
+// addLocked uses s for sending. If the current session with the same key is not old enough, it
+// stays in use and s only receives (i2pd Garlic.cpp, AddECIESx25519Session).
 func (d *destination) addLocked(s *ratchet) {
 	if old := d.sessions[s.remote]; old != nil && old != s {
 		if !old.olderThan(d.profile().Ratchet.Takeover) {
@@ -124,7 +124,7 @@ func (d *destination) addLocked(s *ratchet) {
 	d.sessions[s.remote] = s
 }
 
-// currentPath returns the present lease, or nil if it was used for long enough.
+// currentPath returns the current lease, or nil if it has been used for long enough.
 func (s *ratchet) currentPath() *peerLease {
 	rules := &s.owner.profile().Leases
 	lease := s.path.lease
@@ -164,7 +164,7 @@ func (s *ratchet) onAck(number uint32) {
 	}
 }
 
-// cleanUpLaterLocked removes ended sessions at regular intervals.
+// cleanUpLaterLocked removes expired sessions at regular intervals.
 func (d *destination) cleanUpLaterLocked() {
 	rules := &d.profile().Ratchet
 	d.afterLocked(rules.Cleanup+between(d.rng, rules.CleanupJitter), func() {
@@ -209,10 +209,10 @@ func (s *ratchet) expired() bool {
 	return time.Since(s.lastReceived) > rules.Idle && time.Since(s.lastSent) > rules.IdleSending
 }
 
-// sessionForLocked returns the session for sending: the one that the client keeps, else that
-// for the key of the newest LeaseSet. A session that waits for its reply is not kept, so that
-// each message until then begins another (i2pd Datagram.cpp,
-// DatagramSession::GetSharedRoutingPath; Streaming.cpp, SendPackets).
+// sessionForLocked returns the session for sending: the one that the client keeps, or else the one
+// for the key of the newest LeaseSet. A session that is waiting for its reply is not kept, so each
+// message until then starts another (i2pd Datagram.cpp, DatagramSession::GetSharedRoutingPath;
+// Streaming.cpp, SendPackets).
 func (d *destination) sessionForLocked(remote *peerLeaseSet) *ratchet {
 	s := d.kept[remote.hash]
 	if s != nil && !s.terminated && s.state != ratchetNewSent {
@@ -225,9 +225,9 @@ func (d *destination) sessionForLocked(remote *peerLeaseSet) *ratchet {
 	return s
 }
 
-// cleanUpKeptLocked removes ended sessions. A session that was never the one for its key is not
-// terminated by others; it ends when it is idle (i2pd Datagram.h, DATAGRAM_SESSION_MAX_IDLE,
-// which is about the same time).
+// cleanUpKeptLocked removes terminated and expired sessions. A session that was never the current
+// one for its key is not terminated by others; it expires when it is idle (i2pd Datagram.h,
+// DATAGRAM_SESSION_MAX_IDLE, which is about the same time).
 func (d *destination) cleanUpKeptLocked() {
 	for hash, s := range d.kept {
 		if s.terminated || s.expired() {
@@ -236,7 +236,7 @@ func (d *destination) cleanUpKeptLocked() {
 	}
 }
 
-// isSilent reports whether a kept session gives up its lease because nothing was received.
+// isSilent reports whether a kept session abandons its lease because nothing was received.
 func (s *ratchet) isSilent() bool {
 	rules := &s.owner.profile().Kept
 	return s.owner.kept != nil && rules.Silence > 0 && time.Since(s.lastReceived) > rules.Silence
@@ -256,7 +256,7 @@ type peerLeaseSet struct {
 	hash      i2p.Hash
 	raw       []byte
 	published time.Time
-	until     time.Time // the latest of `expires` and the leases' ends
+	until     time.Time // the latest expiry of the LeaseSet and its leases
 	static    staticKey
 	hybrid    bool // it has a key of encryption types 5 to 7
 	leases    []*peerLease
@@ -269,7 +269,7 @@ type peerLease struct {
 	end time.Time
 }
 
-// findLeaseSetLocked returns the known LeaseSet of hash, and looks it up again if it ends soon
+// findLeaseSetLocked returns the known LeaseSet of hash, and looks it up again if it expires soon
 // (i2pd Destination.cpp, FindLeaseSet).
 func (d *destination) findLeaseSetLocked(hash i2p.Hash) *peerLeaseSet {
 	remote := d.leaseSets[hash]
@@ -315,8 +315,8 @@ func (d *destination) storeLeaseSetLocked(raw []byte, from *ratchet) {
 	known.update(raw, ls, static, d.profile().Leases.Grace)
 }
 
-// update replaces the LeaseSet. Leases in both keep their pointers, so that paths go on using
-// them; the others end.
+// update replaces the LeaseSet. Leases that are in both keep their pointers, so that paths keep
+// using them; the others expire.
 func (r *peerLeaseSet) update(raw []byte, ls *i2p.LeaseSet2, static staticKey, grace time.Duration) {
 	r.raw, r.published, r.until, r.static = raw, ls.Published, ls.Expires, static
 	r.hybrid = listsHybrid(ls)
@@ -346,8 +346,8 @@ func (r *peerLeaseSet) update(raw []byte, ls *i2p.LeaseSet2, static staticKey, g
 	}
 }
 
-// chooseLeaseLocked returns a random lease, or nil if all have ended. If all are near their end
-// it returns any (i2pd I2CP.cpp, SendMsg).
+// chooseLeaseLocked returns a random lease, or nil if all have expired. If all are about to expire,
+// it returns any of them (i2pd I2CP.cpp, SendMsg).
 func (d *destination) chooseLeaseLocked(remote *peerLeaseSet) *peerLease {
 	rules := &d.profile().Leases
 	leases := remote.endingAfter(time.Now().Add(rules.NearEnd - rules.PastEnd))
@@ -395,7 +395,7 @@ func (n *Network) AgeSessions(by time.Duration) {
 	}
 }
 
-// ratchetsLocked are all sessions that d knows.
+// ratchetsLocked returns all sessions that d knows.
 func (d *destination) ratchetsLocked() map[*ratchet]bool {
 	all := map[*ratchet]bool{}
 	for _, s := range d.sessions {

@@ -23,34 +23,35 @@ const (
 
 // A RemoteConfig configures a remote client.
 type RemoteConfig struct {
-	// Router is its router; nil is a new one with Profile.
+	// Router is the client's router. If it is nil, a new one is created with Profile.
 	Router *Router
 	// Profile is for a new router.
 	Profile Profile
-	// Keys are made if nil.
+	// Keys are generated if nil.
 	Keys *i2p.Keys
-	// Published publishes its LeaseSet in the netDB. Else only the receivers of its messages
-	// know it.
+	// Published publishes the client's LeaseSet in the netDB. Otherwise only the receivers of its
+	// messages know it.
 	Published bool
 	// Streams gives the client the streams of Remote.Stack, which choose sessions and leases as
 	// its router's own would (StreamRules). Java I2P answers pings only for such clients; i2pd
 	// for all (PingRules).
 	Streams bool
-	// NoPongs leaves pings unanswered, as i2p.streaming.answerPings=false does. That is the
-	// default of client tunnels of both makes (i2pd ClientContext.cpp, ReadI2CPOptions; Java
-	// i2ptunnel/I2PTunnelClientBase), but not of SAM clients.
+	// NoPongs leaves pings unanswered, as i2p.streaming.answerPings=false does. That is the default
+	// for client tunnels of both implementations (i2pd ClientContext.cpp, ReadI2CPOptions; Java
+	// i2ptunnel/I2PTunnelClientBase), but not for SAM clients.
 	NoPongs bool
-	// KeepsSession sends to a Destination on the present ratchet session until that is
-	// terminated, whatever the key in the newest LeaseSet: by a new session with the same key
-	// once it is older than RatchetRules.Takeover, or when it is idle. SAM datagram and raw
-	// sessions of i2pd do so (Datagram.cpp, DatagramSession::GetSharedRoutingPath), in 2.45.1
-	// and 2.58 with different KeptRules. Else the client finds the session by the LeaseSet's
-	// key, as I2CP clients of i2pd do (I2CP.cpp, I2CPDestination::SendMsg), and Java I2P, whose
-	// SAM uses I2CP.
+	// KeepsSession keeps sending to a Destination on the current ratchet session, regardless of the
+	// key in the newest LeaseSet. The session lasts until it is idle, or until a new session with
+	// the same key replaces it once it is older than RatchetRules.Takeover. i2pd's SAM datagram and
+	// raw sessions behave this way (Datagram.cpp, DatagramSession::GetSharedRoutingPath), with
+	// different KeptRules in 2.45.1 and 2.58.
+	//
+	// Otherwise the client finds the session by the LeaseSet's key, as do I2CP clients of i2pd
+	// (I2CP.cpp, I2CPDestination::SendMsg) and Java I2P, whose SAM uses I2CP.
 	KeepsSession bool
-	// OnMessage is called for each received message, also for pings but not for those of
-	// Streams, by one goroutine of the Remote. Message.Data is valid during the call. If it is
-	// slow, messages are lost.
+	// OnMessage is called for each received message, including pings but excluding the packets of
+	// Streams. It runs on a single goroutine of the Remote. The message's Data is valid only during
+	// the call. If OnMessage is slow, messages are lost.
 	OnMessage func(m i2cp.Payload)
 }
 
@@ -64,7 +65,7 @@ type Remote struct {
 	inbox   chan []byte
 	done    chan struct{}
 
-	// All below is guarded by net.mu.
+	// The remaining fields are guarded by net.mu.
 	pings     i2cp.Inflater
 	dest      *destination
 	stack     *streaming.Stack
@@ -72,8 +73,8 @@ type Remote struct {
 	published time.Time // date of the last LeaseSet
 }
 
-// NewRemote adds a remote client. It has tunnels, and can send, after some seconds. It panics
-// if keys cannot be made.
+// NewRemote adds a remote client. It has tunnels, and can send, after a few seconds. NewRemote
+// panics if keys cannot be generated.
 func (n *Network) NewRemote(cfg RemoteConfig) *Remote {
 	if cfg.Keys == nil {
 		keys, err := i2p.GenerateKeys()
@@ -109,7 +110,7 @@ func (n *Network) NewRemote(cfg RemoteConfig) *Remote {
 	return r
 }
 
-// startLocked opens the Destination on its router, as a new one.
+// startLocked opens the Destination on its router, with fresh state.
 func (r *Remote) startLocked() {
 	if r.closed || r.cfg.Router.state == routerDown {
 		return
@@ -220,7 +221,7 @@ func (r *Remote) closeLocked() {
 	}
 }
 
-// requestLeases implements client: it signs and installs a LeaseSet at once.
+// requestLeases implements client. It signs and installs a LeaseSet immediately.
 func (r *Remote) requestLeases(leases []i2p.Lease) {
 	published := time.Now().Truncate(second)
 	if !published.After(r.published) {
@@ -274,8 +275,8 @@ func (r *Remote) disconnect(string) {}
 
 var _ client = (*Remote)(nil)
 
-// Stack returns the streams of a Remote with RemoteConfig.Streams, nil for others. They end
-// with its router; after a restart there is a new Stack.
+// Stack returns the streams of a Remote with RemoteConfig.Streams, or nil for other Remotes. The
+// streams are closed when the router stops; after a restart there is a new Stack.
 func (r *Remote) Stack() *streaming.Stack {
 	r.net.mu.Lock()
 	defer r.net.mu.Unlock()
@@ -324,7 +325,7 @@ func (r *Remote) newStackLocked() {
 	r.stack = stack
 }
 
-// dropStackLocked ends all streams without notice to their peers.
+// dropStackLocked closes all streams without notifying their peers.
 func (r *Remote) dropStackLocked() {
 	if stack := r.stack; stack != nil {
 		r.stack = nil
@@ -429,8 +430,8 @@ func verifySignature(packet []byte, flags uint16, options []byte, from i2p.Desti
 	return key.Verify(packet, signature) == nil
 }
 
-// answerPing implements pingAnswerer as the make of the router does: with a packet that has the
-// ping's ID and payload (i2pd Streaming.cpp, HandlePing).
+// answerPing implements pingAnswerer. Depending on the router's profile, it answers with a packet
+// that has the ping's ID and payload (i2pd Streaming.cpp, HandlePing).
 func (r *Remote) answerPing(framed []byte, by *ratchet) {
 	rules := &r.dest.profile().Pings
 	if r.cfg.NoPongs || !(rules.Everyone || r.cfg.Streams) ||

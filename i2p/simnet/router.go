@@ -28,7 +28,7 @@ type RouterConfig struct {
 	FastTier int
 }
 
-// A routerState says whether a router runs.
+// A routerState records whether a router is running.
 //
 //	routerUp <-> routerFrozen
 //	   |  ^          |
@@ -48,7 +48,7 @@ type Router struct {
 	cfg  RouterConfig
 	hash i2p.Hash
 
-	// All below is guarded by net.mu.
+	// The remaining fields are guarded by net.mu.
 	rng              *rand.Rand
 	state            routerState
 	thawed           chan struct{} // closed unless frozen
@@ -137,8 +137,8 @@ func (r *Router) Sessions() int {
 	return len(r.sessions)
 }
 
-// DialI2CP connects to the router's I2CP server through memory. If the router is killed it
-// fails with ErrRouterDown, which wraps ECONNREFUSED; a frozen router accepts and does not
+// DialI2CP connects to the router's I2CP server in memory. If the router is killed, it fails with
+// ErrRouterDown, which wraps ECONNREFUSED. A frozen router accepts the connection and does not
 // answer.
 func (r *Router) DialI2CP(ctx context.Context) (net.Conn, error) {
 	if err := ctx.Err(); err != nil {
@@ -151,9 +151,9 @@ func (r *Router) DialI2CP(ctx context.Context) (net.Conn, error) {
 	return client, nil
 }
 
-// ServeI2CP accepts I2CP clients until the listener or the network is closed. The network does
-// not close the listener. While the router is down, connections are closed at once. It returns
-// the listener's error, or ErrClosed if the network was closed.
+// ServeI2CP accepts I2CP clients until the listener or the network is closed. The network does not
+// close the listener. While the router is down, connections are closed immediately. It returns the
+// listener's error, or ErrClosed if the network was closed.
 func (r *Router) ServeI2CP(l net.Listener) error {
 	for {
 		conn, err := l.Accept()
@@ -197,8 +197,8 @@ func reset(conn net.Conn) {
 	}
 }
 
-// Kill stops the router as SIGKILL does: its connections are reset, and its sessions and
-// tunnels disappear without notice. Messages to its leases are lost until these end.
+// Kill stops the router as SIGKILL does: its connections are reset, and its sessions and tunnels
+// disappear without notice. Messages to its leases are lost until those expire.
 func (r *Router) Kill() {
 	r.net.mu.Lock()
 	defer r.net.mu.Unlock()
@@ -226,15 +226,15 @@ func (r *Router) killLocked() {
 	r.observeLocked(EventRouterDown, "killed")
 }
 
-// Restart starts a killed router again, with the same identity and its remotes. It does nothing
-// if the router runs.
+// Restart starts a killed router again, with the same identity and its remotes. It does nothing if
+// the router is running.
 func (r *Router) Restart() {
 	r.net.mu.Lock()
 	defer r.net.mu.Unlock()
 	r.restartLocked()
 }
 
-// Upgrade restarts the router at once, as another version.
+// Upgrade restarts the router immediately with another profile.
 func (r *Router) Upgrade(to Profile) {
 	r.net.mu.Lock()
 	defer r.net.mu.Unlock()
@@ -289,8 +289,8 @@ func (r *Router) thawLocked() {
 	}
 }
 
-// FailTunnel makes the n-th newest inbound tunnel of a Destination on this router fail, and
-// reports whether there was one. The router notices at once.
+// FailTunnel makes the n-th newest inbound tunnel of a Destination on this router fail, and reports
+// whether there was one. The router notices immediately.
 func (r *Router) FailTunnel(dest i2p.Hash, n int) bool {
 	r.net.mu.Lock()
 	defer r.net.mu.Unlock()
@@ -302,9 +302,9 @@ func (r *Router) FailTunnel(dest i2p.Hash, n int) bool {
 	return true
 }
 
-// FailNextPublish makes the next publishing of a Destination on this router fail for lack of
-// tunnels; the profile's RetryUnready says what follows. It reports whether the router has that
-// Destination.
+// FailNextPublish makes the next publication of a Destination on this router fail for lack of
+// tunnels; the profile's RetryUnready determines what follows. It reports whether the router has
+// that Destination.
 func (r *Router) FailNextPublish(dest i2p.Hash) bool {
 	r.net.mu.Lock()
 	defer r.net.mu.Unlock()
@@ -355,9 +355,9 @@ func (r *Router) Tap(dest i2p.Hash, onSend func(payload []byte)) (*Tap, error) {
 	return nil, fmt.Errorf("tap %s: no I2CP session of %s: %w", r.cfg.Name, dest, ErrClosed)
 }
 
-// Inject sends the client a framed payload (see i2cp.AppendPayload), which is copied. If the
-// client is too slow the error is coalesce.ErrFull and the message is dropped;
-// coalesce.ErrClosed says that the session has ended.
+// Inject sends the client a framed payload (see i2cp.AppendPayload), which is copied. If the client
+// is too slow, the message is dropped and the error is coalesce.ErrFull. coalesce.ErrClosed means
+// that the session is closed.
 func (t *Tap) Inject(payload []byte) error {
 	return t.session.inject(t.injected.Add(1), payload)
 }

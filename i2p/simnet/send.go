@@ -54,8 +54,7 @@ func (d *destination) deliverLoopbackLocked(local *destination, payload []byte, 
 }
 
 // sendOnLastPathLocked sends on the last session and lease, if they are still usable (i2pd 2.58
-// I2CP.cpp, SendMessageMessageHandler; older versions choose the session anew for each
-// message).
+// I2CP.cpp, SendMessageMessageHandler; older versions choose the session again for each message).
 func (d *destination) sendOnLastPathLocked(s *ratchet, payload []byte, nonce uint32) bool {
 	if s == nil || s.terminated {
 		return false
@@ -115,8 +114,9 @@ func (d *destination) statusLocked(nonce uint32, status i2cp.Status) {
 	}
 }
 
-// wrapLocked makes the message for payload in the session's state, with the own LeaseSet if
-// that is due (i2pd ECIESX25519AEADRatchetSession.cpp, WrapSingleMessage and CreatePayload).
+// wrapLocked builds the message for payload according to the session's state, with the owner's
+// LeaseSet if that is due (i2pd ECIESX25519AEADRatchetSession.cpp, WrapSingleMessage and
+// CreatePayload).
 func (s *ratchet) wrapLocked(payload []byte) *message {
 	d := s.owner
 	if s.state == ratchetNewSent && d.profile().Ratchet.SilentUntilReply {
@@ -147,7 +147,7 @@ func (s *ratchet) wrapLocked(payload []byte) *message {
 	return m
 }
 
-// bundleLocked adds the own LeaseSet, acknowledgements and a request for one.
+// bundleLocked adds the owner's LeaseSet, acknowledgements and an acknowledgement request.
 func (s *ratchet) bundleLocked(m *message, first bool) {
 	rules := &s.owner.profile().Ratchet
 	now := time.Now()

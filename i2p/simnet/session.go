@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	// sendQueue is how many bytes wait for a client before messages to it are
-	// dropped (i2pd I2CP.h, I2CP_MAX_SEND_QUEUE_SIZE).
+	// sendQueue is how many bytes may be queued for a client before messages to it are dropped
+	// (i2pd I2CP.h, I2CP_MAX_SEND_QUEUE_SIZE).
 	sendQueue = 1 << 20
-	// flushWithin bounds what the end of a connection waits for its last frames.
-	flushWithin = second
+	// flushTimeout limits how long a closing connection waits for its last frames to be written.
+	flushTimeout = second
 )
 
 // A session is one I2CP connection, and the I2CP session on it. Its goroutine reads; frames to
@@ -31,7 +31,7 @@ type session struct {
 	out    *coalesce.Writer
 	tap    atomic.Pointer[Tap] // gets the client's messages, for benchmarks
 
-	// All below is guarded by net.mu.
+	// The remaining fields are guarded by net.mu.
 	id              uint16
 	dest            *destination // nil before CreateSession
 	reportsAccepted bool         // reports "accepted" for each message
@@ -49,7 +49,7 @@ func newSession(r *Router, conn net.Conn) *session {
 	}
 }
 
-// serve handles one frame after another until the connection ends.
+// serve handles frames until the connection closes.
 func (s *session) serve() {
 	defer s.finish()
 	if err := s.frames.ReadProtocolByte(); err != nil {
@@ -71,7 +71,7 @@ func (s *session) serve() {
 	}
 }
 
-// finish removes the session from its router, then sends the client the frames that wait.
+// finish removes the session from its router, then flushes the queued frames to the client.
 func (s *session) finish() {
 	n := s.router.net
 	n.mu.Lock()
@@ -81,7 +81,7 @@ func (s *session) finish() {
 		s.dest.closeLocked()
 	}
 	n.mu.Unlock()
-	s.conn.SetWriteDeadline(time.Now().Add(flushWithin))
+	s.conn.SetWriteDeadline(time.Now().Add(flushTimeout))
 	s.out.Close()
 	s.conn.Close()
 }
@@ -99,13 +99,13 @@ func (s *session) waitThawed() {
 
 // write queues a frame; it may be called with or without the lock.
 func (s *session) write(frame func(b []byte) ([]byte, error)) error {
-	var bad error
+	var encodeErr error
 	err := s.out.Append(func(b []byte) []byte {
-		b, bad = frame(b)
+		b, encodeErr = frame(b)
 		return b
 	})
 	if err == nil {
-		err = bad
+		err = encodeErr
 	}
 	return err
 }
@@ -140,8 +140,8 @@ func (s *session) status(nonce uint32, status i2cp.Status) {
 	s.write(i2cp.MessageStatus{Session: s.id, ID: s.messages, Status: status, Nonce: nonce}.AppendFrame)
 }
 
-// disconnect implements client: it sends the reason if the router's make does, and ends the
-// reading.
+// disconnect implements client. It sends the reason if the router's profile calls for that, and
+// stops the read loop.
 func (s *session) disconnect(reason string) {
 	if s.router.cfg.Profile.I2CP.Disconnects {
 		s.write(i2cp.Disconnect{Reason: reason}.AppendFrame)
@@ -149,7 +149,7 @@ func (s *session) disconnect(reason string) {
 	s.conn.SetReadDeadline(time.Unix(1, 0))
 }
 
-// malformed returns the error for input that ends the session.
+// malformed returns the error for input that closes the session.
 func malformed(err error) error { return fmt.Errorf("malformed input: %w", err) }
 
 var _ client = (*session)(nil)
@@ -167,7 +167,7 @@ const (
 	optionTransient   = "i2cp.leaseSetTransientPublicKey"
 )
 
-// handle handles one frame. An error ends the connection.
+// handle handles one frame. An error closes the connection.
 func (s *session) handle(t i2cp.MessageType, body []byte) error {
 	n := s.router.net
 	n.mu.Lock()
@@ -240,7 +240,7 @@ func (s *session) createSession(body []byte) error {
 	return s.sessionStatus(i2cp.SessionCreated)
 }
 
-// checkConfig refuses well-signed configurations that the router's make refuses.
+// checkConfig rejects correctly signed configurations that the router's profile does not accept.
 func (s *session) checkConfig(config *i2cp.SessionConfig) error {
 	rules := &s.router.cfg.Profile.I2CP
 	if _, offline := config.Options[optionTransient]; offline && !rules.Offline {
@@ -253,8 +253,8 @@ func (s *session) checkConfig(config *i2cp.SessionConfig) error {
 	return nil
 }
 
-// quantityOf reads the number of inbound tunnels. It is brought into its range; a malformed one
-// is ignored.
+// quantityOf reads the number of inbound tunnels, clamped to the valid range. It returns old if the
+// option is missing or malformed.
 func quantityOf(options i2p.Mapping, old int) int {
 	n, err := strconv.Atoi(options[optionQuantity])
 	if err != nil {
@@ -263,7 +263,7 @@ func quantityOf(options i2p.Mapping, old int) int {
 	return min(max(n, 1), i2p.MaxLeases)
 }
 
-// publishes reads "i2cp.dontPublishLeaseSet" as the router's make does.
+// publishes interprets "i2cp.dontPublishLeaseSet" according to the router's profile.
 func (r *I2CPRules) publishes(options i2p.Mapping, old bool) bool {
 	value, ok := options[optionDontPublish]
 	if !ok {
@@ -288,7 +288,7 @@ func (s *session) reconfigure(body []byte) error {
 	d.public = s.router.cfg.Profile.I2CP.publishes(config.Options, d.public)
 	d.quantity = quantityOf(config.Options, d.quantity)
 	replace := s.router.net.cfg.Tunnels.Replace
-	d.fillPoolLocked(replace/2, replace+replace/2) // within 5 to 15 s (seen with i2pd)
+	d.fillPoolLocked(replace/2, replace+replace/2) // within 5 to 15 s (observed with i2pd)
 	return s.sessionStatus(i2cp.SessionUpdated)
 }
 
@@ -303,8 +303,8 @@ func (s *session) destroy() error {
 	return errDestroyed
 }
 
-// createLeaseSet silently drops an invalid LeaseSet, or ends the session, as the router's make
-// does.
+// createLeaseSet installs a LeaseSet. Depending on the router's profile, an invalid one is silently
+// dropped or closes the session.
 func (s *session) createLeaseSet(body []byte) error {
 	m, err := i2cp.ParseCreateLeaseSet2(body)
 	if s.dest == nil || (err == nil && m.Session != s.id) {
@@ -324,8 +324,8 @@ func (s *session) createLeaseSet(body []byte) error {
 	return err
 }
 
-// sendMessage reports "accepted" first and then, if the router's make does, the status of the
-// message.
+// sendMessage reports "accepted" first and then, depending on the router's profile, the status of
+// the message.
 func (s *session) sendMessage(t i2cp.MessageType, body []byte) error {
 	m, err := i2cp.ParseSendMessage(t, body)
 	if err != nil {

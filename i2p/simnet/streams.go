@@ -7,8 +7,8 @@ import (
 	"github.com/onelease/onelease/i2p/streaming"
 )
 
-// streamIdle is how long the path of an idle stream is kept.
-const streamIdle = 30 * minute
+// streamIdleTimeout is how long the path of an idle stream is kept.
+const streamIdleTimeout = 30 * minute
 
 // A streamPath is the session and the lease that i2pd keeps for one stream (i2pd Streaming.h,
 // Stream; comments name its fields).
@@ -23,7 +23,7 @@ type streamPath struct {
 	shares  bool          // m_IsFirstACK: the next ack makes the lease the session's
 	next    *peerLease    // m_NextRemoteLease, while that replaces lease
 	since   time.Time     // m_RemoteLeaseChangeTime
-	ended   bool          // because there was no LeaseSet
+	ended   bool          // the stream failed because there was no LeaseSet
 	used    time.Time
 
 	// Sent packets: the highest number, the highest acked one (-1 is none), when the wait for
@@ -118,8 +118,8 @@ func (s *streamPath) sendLocked(p streamPacket) {
 	d.dispatchLocked(s.session.wrapLocked(p.payload), lease)
 }
 
-// noteSentLocked chooses another lease for a retransmission that has waited for long enough,
-// and a new path for an ack if the own LeaseSet is not acknowledged (i2pd Streaming.cpp,
+// noteSentLocked chooses another lease for a retransmission that has waited long enough, and a new
+// path for an ack if the owner's LeaseSet is not acknowledged (i2pd Streaming.cpp,
 // HandleResendTimer or ResendPacket, and HandleAckSendTimer).
 func (s *streamPath) noteSentLocked(p streamPacket) {
 	switch {
@@ -157,7 +157,7 @@ func (s *streamPath) rules() *StreamRules { return &s.owner.profile().Streams }
 
 func (d *destination) cleanUpStreamsLocked() {
 	for id, s := range d.streams {
-		if time.Since(s.used) > streamIdle {
+		if time.Since(s.used) > streamIdleTimeout {
 			delete(d.streams, id)
 		}
 	}
@@ -184,7 +184,7 @@ func (s *streamPath) leaseLocked() *peerLease {
 	return s.lease
 }
 
-// handOverLocked begins to change to another lease: this one packet goes there.
+// handOverLocked starts the change to another lease, and returns that lease for this one packet.
 func (s *streamPath) handOverLocked() *peerLease {
 	old := s.lease
 	s.reselectLocked(true)
@@ -192,9 +192,9 @@ func (s *streamPath) handOverLocked() *peerLease {
 	return s.next
 }
 
-// reselectLocked chooses another lease at random, if there is one; in place of one near its end
-// first one with the same gateway. It uses leases near their end only if there are no others,
-// and then also looks up the LeaseSet (i2pd Streaming.cpp, UpdateCurrentRemoteLease).
+// reselectLocked chooses another lease at random, if there is one. To replace a lease that is about
+// to expire, it prefers one with the same gateway. It uses expiring leases only if there are no
+// others, and then also looks up the LeaseSet (i2pd Streaming.cpp, UpdateCurrentRemoteLease).
 func (s *streamPath) reselectLocked(nearEnd bool) {
 	d, now := s.owner, time.Now()
 	s.next, s.shares = nil, s.shares || s.rules().SharesAlways
@@ -251,7 +251,7 @@ func (s *streamPath) drawLocked(leases []*peerLease, sameGateway bool) *peerLeas
 	return leases[i]
 }
 
-// receiveStreamLocked notes a received packet of a stream, and reports whether the stream still
+// receiveStreamLocked records a received packet of a stream, and reports whether the stream still
 // accepts it.
 func (d *destination) receiveStreamLocked(p *streaming.Packet) bool {
 	s := d.streams[p.SendID]
@@ -268,8 +268,8 @@ func (d *destination) receiveStreamLocked(p *streaming.Packet) bool {
 	return !s.ended
 }
 
-// onAckLocked makes new streams begin with the lease that works (i2pd Streaming.cpp,
-// ProcessAck).
+// onAckLocked handles an ack, and makes new streams start with the lease that worked (i2pd
+// Streaming.cpp, ProcessAck).
 func (s *streamPath) onAckLocked(seq int64) {
 	s.acked, s.waiting, s.reselected = seq, time.Now(), 0
 	if s.shares && s.session != nil && s.lease != nil {
@@ -297,10 +297,10 @@ func (s *streamPath) onDataLocked(seq int64) {
 	}
 }
 
-// StuckStreams counts the Remote's streams with a Destination that have a session which its
-// router would not use for another stream: streams that began together before there was a
-// session, each with its own, when more than one was answered. Such a session is never
-// replaced, so the stream ends with the router that knows it.
+// StuckStreams counts the Remote's streams with a Destination whose session the router would not
+// use for another stream. That happens when streams start together before there is a session, each
+// with its own, and more than one is answered. Such a session is never replaced, so the stream
+// fails with the router that knows it.
 func (r *Remote) StuckStreams(to i2p.Hash) int {
 	r.net.mu.Lock()
 	defer r.net.mu.Unlock()

@@ -19,7 +19,7 @@ func (st *Stream) sendAckLocked(now time.Duration) {
 	st.sendPacketLocked(&p)
 }
 
-// unchokeLocked ends the pause that we have asked the peer for.
+// unchokeLocked lifts the pause that we have asked the peer for.
 func (st *Stream) unchokeLocked() {
 	r := &st.receiver
 	if !r.choking || r.unread > st.stack.cfg.ReceiveBuffer/2 || st.state != open {
@@ -32,15 +32,15 @@ func (st *Stream) unchokeLocked() {
 	st.sendPacketLocked(&p)
 }
 
-// ackSoonLocked schedules an ack: at once if it is urgent or there are many packets to ack, but
-// not too often; otherwise after a tenth of a round trip, as i2pd does.
+// ackSoonLocked schedules an ack. It is sent immediately, subject to a rate limit, if it is urgent
+// or many packets are unacked, and otherwise after a tenth of a round trip, as i2pd does.
 func (st *Stream) ackSoonLocked(now time.Duration, urgent bool) {
-	const most = 16
+	const maxUnacked = 16
 	delay := min(max(st.timing.srtt/10, 2*time.Millisecond), 10*time.Millisecond)
 	st.unacked++
 	st.heldAck = 0
 	at := now + delay
-	if urgent || st.unacked >= most {
+	if urgent || st.unacked >= maxUnacked {
 		at = max(now, st.ackedAt+min(delay, 5*time.Millisecond))
 	}
 	if st.due.ack == 0 || at < st.due.ack {
@@ -51,7 +51,8 @@ func (st *Stream) ackSoonLocked(now time.Duration, urgent bool) {
 const (
 	// bulkAfter is how many packets of a stream are acked promptly.
 	bulkAfter = 8
-	// Bounds of the time between the acks of a long transfer. A shorter one is not worth having.
+	// Bounds of the interval between the acks of a long transfer. A shorter interval has no
+	// benefit.
 	minAckInterval = 20 * time.Millisecond
 	maxAckInterval = 240 * time.Millisecond
 )
@@ -82,7 +83,7 @@ func (st *Stream) ackBulkLocked(p *Packet, now time.Duration) bool {
 }
 
 func (st *Stream) ackIntervalLocked() time.Duration {
-	return min(st.timing.shortest.least()/7, maxAckInterval)
+	return min(st.timing.shortest.get()/7, maxAckInterval)
 }
 
 // sendDueAckLocked sends the ack that was scheduled.

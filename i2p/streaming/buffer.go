@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	// maxAhead is how far ahead of the first missing packet others are kept.
+	// maxAhead is how far beyond the first missing packet later packets are kept.
 	maxAhead = 1024
 	// maxSequence is above all numbers in use; see lastSequence.
 	maxSequence = 1<<31 - 1
@@ -16,7 +16,7 @@ const (
 type receiver struct {
 	next     uint32 // the first missing sequence number
 	newest   uint32 // the highest number in outOfOrder
-	closed   bool   // the peer has closed its side, and all data before that has come
+	closed   bool   // the peer has closed its side, and all earlier data has arrived
 	discards bool   // the application has closed the stream
 
 	inOrder         ring[*segment]
@@ -26,7 +26,7 @@ type receiver struct {
 	choking         bool                // we have asked the peer to pause
 }
 
-// An outcome says what a receiver did with a packet.
+// An outcome describes what a receiver did with a packet.
 type outcome uint8
 
 const (
@@ -36,8 +36,8 @@ const (
 	noRoom
 )
 
-// add adds a packet's payload if there is room, up to limit bytes. Packets out of order leave
-// room for the next ones in order, so that the stream goes on.
+// add adds a packet's payload if there is room, up to limit bytes. Out-of-order packets leave room
+// for the next ones in order, so that the stream can make progress.
 func (r *receiver) add(p *Packet, limit int, pool *segmentPool) outcome {
 	switch {
 	case p.Seq < r.next || r.closed || r.outOfOrder[p.Seq] != nil:
@@ -58,7 +58,7 @@ func (r *receiver) add(p *Packet, limit int, pool *segmentPool) outcome {
 	return outOfOrder
 }
 
-// store keeps a packet until the missing ones before it have come.
+// store keeps a packet until the missing ones before it have arrived.
 func (r *receiver) store(p *Packet, pool *segmentPool) {
 	if r.outOfOrder == nil {
 		r.outOfOrder = make(map[uint32]*segment)
@@ -73,7 +73,7 @@ func (r *receiver) store(p *Packet, pool *segmentPool) {
 	r.outOfOrderBytes += g.size()
 }
 
-// mergeReady moves packets that are in order now.
+// mergeReady moves the packets that have become contiguous to inOrder.
 func (r *receiver) mergeReady(pool *segmentPool) {
 	for len(r.outOfOrder) > 0 && !r.closed {
 		g := r.outOfOrder[r.next]
@@ -127,7 +127,7 @@ func (r *receiver) read(b []byte, pool *segmentPool) int {
 	return done
 }
 
-// discard drops the unread data, and all that comes later.
+// discard drops the unread data, and all data that arrives later.
 func (r *receiver) discard(pool *segmentPool) {
 	r.discards = true
 	for r.inOrder.len() > 0 {
@@ -215,7 +215,7 @@ func (p *segmentPool) get(size int) *segment {
 	return g
 }
 
-// put returns a segment to the pool, which must not be in use. nil is ignored.
+// put returns a segment, which must no longer be in use, to the pool. A nil segment is ignored.
 func (p *segmentPool) put(g *segment) {
 	if g != nil && len(g.buf) == headerSize+p.size {
 		p.pool.Put(g)

@@ -7,7 +7,7 @@ import (
 
 // Windows are in packets.
 const (
-	// initialWindow is what the tags of a new session allow: see Stream.windowLocked.
+	// initialWindow is the window that the tags of a new session allow; see Stream.windowLocked.
 	initialWindow = 20
 	// largeWindow is about 100 kB/s through six hops.
 	largeWindow = 4 * initialWindow
@@ -30,15 +30,16 @@ const (
 	lossTolerated = 0.08
 	// delayNoise is the delay that timers and schedulers add without any queue.
 	delayNoise = 30 * time.Millisecond
-	// busyNoise is what a busy machine adds. On a short path that must not count as many round trips of queue.
+	// busyNoise is the delay that a busy machine adds. On a short path it must not be mistaken for
+	// a queue of many round trips.
 	busyNoise = 250 * time.Millisecond
-	// jitterFraction is the part of a round trip by which an ordinary packet is slower than the fastest:
-	// hops batch what they forward, and the peer delays its acks.
+	// An ordinary packet is slower than the fastest by 1/jitterFraction of a round trip, because
+	// hops batch the messages that they forward, and the peer delays its acks.
 	jitterFraction = 8
 	// drainInterval is how often a standing queue is drained to measure the path without it.
 	drainInterval = 15 * time.Second
 	maxDrain      = time.Second
-	// floorPeriod is how long the shortest round trip is remembered, or twice as long.
+	// The shortest round trip is remembered for at least floorPeriod, and at most twice as long.
 	floorPeriod = 30 * time.Second
 )
 
@@ -47,7 +48,7 @@ const (
 //
 //	window = (window + flight*base/rtt + alpha) / 2
 //
-// DESIGN.md has the reasons, and what is adapted to tunnels.
+// DESIGN.md explains the choice and its adaptation to tunnels.
 type congestion struct {
 	window, limit float64
 	threshold     float64                          // the window doubles up to here on a new path
@@ -67,7 +68,7 @@ type congestion struct {
 	// hops delays many packets without any congestion.
 	periodStart time.Duration
 	fastest     delivery
-	queued      int // periods in a row with a queue
+	queued      int // consecutive periods with a queue
 
 	drainedAt time.Duration
 	draining  bool // the first packets after drainedAt set base
@@ -78,7 +79,7 @@ type congestion struct {
 type delivery struct {
 	sentAt time.Duration
 	rtt    time.Duration // 0 if unknown
-	excess time.Duration // of rtt over the shortest one of its stream
+	excess time.Duration // by how much rtt exceeds the shortest round trip of its stream
 	flight int           // packets in flight to the peer when it was sent
 }
 
@@ -93,8 +94,8 @@ func newCongestion() congestion {
 	return congestion{window: initialWindow, limit: maxWindow, growth: startGrowth}
 }
 
-// alpha is the target for the queue. A constant would be seconds on a slow path and noise on a fast one.
-// The root makes competing windows converge.
+// alpha returns the target queue length. A constant target would add seconds of delay on a slow
+// path and be lost in the noise on a fast one. The square root makes competing windows converge.
 func (c *congestion) alpha() float64 { return math.Sqrt(c.window)*3/4 + c.window/6 }
 
 // delayOf returns how long d was queued.
@@ -173,7 +174,7 @@ func (c *congestion) endPeriod(now time.Duration, d delivery) {
 	}
 	waited := now - c.drainedAt
 	if c.queued > 1 && c.delay < maxDrain && (waited > drainInterval || queue > 1.5*alpha && waited > 4*c.srtt) {
-		c.nextSend = now + min((max(c.srtt, d.rtt)-c.floor.least())*5/4, maxDrain)
+		c.nextSend = now + min((max(c.srtt, d.rtt)-c.floor.get())*5/4, maxDrain)
 		c.drainedAt, c.draining = c.nextSend, true
 	}
 }
@@ -190,7 +191,8 @@ func (c *congestion) onLoss(now, sentAt time.Duration, n int) {
 	}
 }
 
-// undoCut runs when a repeated packet had not been lost. A queue justifies the smaller window anyway.
+// undoCut runs when a retransmitted packet turns out not to have been lost. If there is a queue,
+// the window stays reduced.
 func (c *congestion) undoCut() {
 	if c.queued == 0 {
 		c.window = min(max(c.window, c.beforeCut.window), c.limit)
@@ -204,11 +206,12 @@ func (c *congestion) newPath(now time.Duration) {
 	*c = congestion{window: c.window, limit: c.limit, threshold: c.threshold, growth: startGrowth, since: now, srtt: c.srtt, floor: c.floor}
 }
 
-// leavePath is newPath for a path that works. Its queue drains first, so that few packets are overtaken.
+// leavePath is like newPath, for leaving a path that works. It lets that path's queue drain first,
+// so that few packets are overtaken.
 func (c *congestion) leavePath(now time.Duration) {
-	pause := min(c.srtt-c.floor.least(), maxDrain)
+	pause := min(c.srtt-c.floor.get(), maxDrain)
 	// A large window starts at half its rate, or the hops' connections, which start slowly, would inflate base.
-	c.threshold = c.window * float64(c.floor.least()) / float64(c.srtt)
+	c.threshold = c.window * float64(c.floor.get()) / float64(c.srtt)
 	c.window = max(c.threshold/2, min(c.threshold, 2*initialWindow), min(c.window, initialWindow))
 	c.newPath(now)
 	c.nextSend = now + pause
@@ -222,8 +225,8 @@ func (c *congestion) restart(now time.Duration) {
 	c.threshold, c.window, c.srtt = max(c.threshold, c.window*0.7, initialWindow), minWindow, 0
 }
 
-// paceGrain returns the shortest pause between packets. Those that become due in it are sent together,
-// which saves wake-ups and system calls all along the path.
+// paceGrain returns the shortest pause between packets. Packets that become due during it are sent
+// together, which saves wake-ups and system calls all along the path.
 func (c *congestion) paceGrain() time.Duration {
 	return min(max(c.srtt/6, time.Millisecond), delayNoise)
 }
@@ -238,7 +241,7 @@ func (c *congestion) onSent(now time.Duration) {
 	c.nextSend = max(c.nextSend, now-2*c.paceGrain()) + interval
 }
 
-// A windowedMin is the least sample of the current floorPeriod and the previous one.
+// A windowedMin is the minimum sample of the current floorPeriod and the previous one.
 type windowedMin struct{ current, previous, since time.Duration }
 
 func (m *windowedMin) add(now, sample time.Duration) time.Duration {
@@ -248,7 +251,7 @@ func (m *windowedMin) add(now, sample time.Duration) time.Duration {
 		*m = windowedMin{sample, m.current, now}
 	}
 	m.current = min(m.current, sample)
-	return m.least()
+	return m.get()
 }
 
-func (m *windowedMin) least() time.Duration { return min(m.current, m.previous) }
+func (m *windowedMin) get() time.Duration { return min(m.current, m.previous) }

@@ -45,19 +45,19 @@ func (st *Stream) sendSync() {
 	st.outputLocked(st.stack.now())
 }
 
-// awaitReply returns when the peer has answered, or ends the stream.
+// awaitReply waits until the peer has answered. On failure it closes the stream.
 func (st *Stream) awaitReply(ctx context.Context) (err error) {
-	var late <-chan time.Time
+	var timeout <-chan time.Time
 	if _, ok := ctx.Deadline(); !ok {
 		timer := time.NewTimer(st.stack.cfg.ConnectTimeout)
 		defer timer.Stop()
-		late = timer.C
+		timeout = timer.C
 	}
 	select {
 	case <-st.dialled:
 	case <-ctx.Done():
 		err = ctx.Err()
-	case <-late:
+	case <-timeout:
 		err = ErrTimeout
 	}
 	st.mu.Lock()
@@ -72,7 +72,7 @@ func (st *Stream) awaitReply(ctx context.Context) (err error) {
 	return nil
 }
 
-// A listener has the streams that wait for Accept on a port.
+// A listener holds the streams that are waiting for Accept on a port.
 type listener struct {
 	stack *Stack
 	port  uint16
@@ -83,8 +83,8 @@ type listener struct {
 	closed   bool
 }
 
-// Listen opens a port for incoming streams. Port 0 gets those for ports without a listener. It
-// fails with ErrPortInUse.
+// Listen opens a port for incoming streams. Port 0 receives the streams for ports without a
+// listener. Listen fails with ErrPortInUse if the port is already open.
 func (s *Stack) Listen(port uint16) (net.Listener, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -152,7 +152,7 @@ func (l *listener) Close() error {
 	l.closed, l.backlog = true, ring[*Stream]{}
 	l.notEmpty.Broadcast()
 	l.mu.Unlock()
-	for waiting.len() > 0 { // a stream's lock comes before a listener's
+	for waiting.len() > 0 { // outside l.mu: a stream's lock is acquired before a listener's
 		waiting.pop().Reset()
 	}
 	return nil
@@ -163,7 +163,7 @@ func (l *listener) Addr() net.Addr { return addrOf(l.stack.self, l.port) }
 
 var _ net.Listener = (*listener)(nil)
 
-// receiveSync handles a SYN that begins a stream.
+// receiveSync handles a SYN that opens a stream.
 func (s *Stack) receiveSync(p *Packet, in *Inbound) bool {
 	if p.ReceiveID == 0 || p.Seq != 0 || p.Flags&FlagReset != 0 {
 		return false
@@ -196,11 +196,12 @@ func (s *Stack) receiveSync(p *Packet, in *Inbound) bool {
 	return true
 }
 
-// closedPortInterval is the least time between two warnings about closed ports.
+// closedPortInterval is the minimum time between two warnings about closed ports.
 const closedPortInterval = 10 * time.Minute
 
-// logClosedPort warns of a stream to a port without a listener: client tunnels that name no port
-// dial port 0. A Stack without any listener is a client, or is starting or stopping.
+// logClosedPort warns of a stream to a port without a listener, which is common because client
+// tunnels without a configured port dial port 0. It does not warn if the Stack has no listener at
+// all: it is then a client, or is starting or stopping.
 func (s *Stack) logClosedPort(port uint16) {
 	now := s.now()
 	s.mu.Lock()
@@ -215,8 +216,8 @@ func (s *Stack) logClosedPort(port uint16) {
 	}
 }
 
-// acceptSYN makes the stream of a SYN, or refuses it. While no signer is available it does
-// neither: the peer repeats its SYN.
+// acceptSYN creates the stream for a SYN, or refuses it. While no signer is available it does
+// neither, and the peer retransmits its SYN.
 func (s *Stack) acceptSYN(l *listener, remote *Remote, p *Packet, in *Inbound) {
 	origin, err := s.cfg.Current()
 	if err != nil {
@@ -228,8 +229,8 @@ func (s *Stack) acceptSYN(l *listener, remote *Remote, p *Packet, in *Inbound) {
 	st.remoteID = p.ReceiveID
 	st.syn = synKey{remote.Hash, p.ReceiveID}
 	st.transient = p.transientSender(remote)
-	// Without our hash the SYN may be a replay of one that the peer sent to another
-	// Destination. Unless it came by the peer's session, the peer gets only a SYN reply and the
+	// Without our hash, the SYN may be a replay of one that the peer sent to another Destination.
+	// Unless it arrived on the peer's own session, the peer gets only a SYN reply, and the
 	// application no data, until the peer answers.
 	st.validated = p.NACKCount() == replayNACKs || in.Sender.Hash == remote.Hash
 	st.lossyPath = s.lossy.has(remote.Hash, s.now())
@@ -238,7 +239,7 @@ func (s *Stack) acceptSYN(l *listener, remote *Remote, p *Packet, in *Inbound) {
 	defer st.unlock(nil)
 	switch admitted, isNew := s.admit(st); {
 	case admitted && isNew && l.enqueue(st):
-	case !isNew: // the same SYN came by two routers at once
+	case !isNew: // the same SYN arrived through two routers concurrently
 		return
 	default:
 		s.forget(st)
@@ -255,8 +256,8 @@ func (s *Stack) acceptSYN(l *listener, remote *Remote, p *Packet, in *Inbound) {
 	st.outputLocked(s.now())
 }
 
-// startLocked handles the SYN and queues the reply. It is sent at once or, if the SYN had a
-// request, with the first data of the application.
+// startLocked handles the SYN and queues the reply. The reply is sent immediately or, if the SYN
+// carried a request, with the application's first data.
 func (st *Stream) startLocked(p *Packet) {
 	const replyDelay = 10 * time.Millisecond
 	now := st.stack.now()
@@ -293,8 +294,8 @@ func (st *Stream) repeatReply() {
 	st.rearmLocked(now)
 }
 
-// processReplyLocked handles packets before the stream is open. The SYN reply must be signed
-// and has the peer's ID; earlier packets wait for it.
+// processReplyLocked handles packets before the stream is open. The SYN reply must be signed, and
+// carries the peer's ID; packets that arrive before it are held.
 func (st *Stream) processReplyLocked(p *Packet, in *Inbound, now time.Duration) bool {
 	if p.Flags&(FlagSync|FlagReset) == 0 {
 		st.keepEarlyLocked(in)
@@ -340,8 +341,8 @@ func (st *Stream) processLateReplyLocked(p *Packet, in *Inbound, now time.Durati
 	return true
 }
 
-// refuse resets a stream that a signed SYN asks for. i2pd accepts a reset only with the next
-// sequence number that it expects, and i2pd 2.45.1 takes number 0 without FlagSync for an ack
+// refuse answers a signed SYN with a reset. i2pd accepts a reset only with the next sequence number
+// that it expects, and i2pd 2.45.1 treats number 0 without FlagSync as an ack
 // (libi2pd/Streaming.cpp, HandleNextPacket).
 func (s *Stack) refuse(remote *Remote, p *Packet, in *Inbound) {
 	s.counters.refused.Add(1)
@@ -358,25 +359,25 @@ func (s *Stack) refuse(remote *Remote, p *Packet, in *Inbound) {
 }
 
 // Packets may arrive before the SYN of their stream. A peer need not wait for our SYN reply: a
-// small request and its CLOSE may all be under way by then, and overtake a SYN that went
-// through another tunnel or was lost. Likewise the data of a peer may overtake its SYN reply.
-// Peers repeat these packets after 9 s or later (i2pd and Java I2P, as long as they know no
-// round trip time), so they are kept until the SYN or the SYN reply comes.
+// small request and its CLOSE may both be in flight by then, and overtake a SYN that went through
+// another tunnel or was lost. Likewise, a peer's data may overtake its SYN reply. i2pd and Java I2P
+// retransmit these packets only after 9 s or more while they have no round-trip estimate, so the
+// packets are kept until the SYN or the SYN reply arrives.
 
 const (
-	// maxEarly is how many packets wait for a SYN, in all streams together, since any peer can
-	// send some.
+	// maxEarly is how many packets may wait for a SYN, across all streams, since any peer can send
+	// some.
 	maxEarly = 256
-	// earlyLife is how long they wait: a lost SYN is repeated in that time.
-	earlyLife = 15 * time.Second
+	// earlyTimeout is how long they wait. A lost SYN is retransmitted within that time.
+	earlyTimeout = 15 * time.Second
 	// maxHeld is how many packets wait for the SYN reply of a dialled stream. A peer's first
 	// window is smaller.
 	maxHeld = 64
-	// largestEarly is the largest packet that is kept: peers send no larger ones.
-	largestEarly = 4 << 10
+	// maxEarlySize is the size of the largest packet that is kept. Peers send no larger ones.
+	maxEarlySize = 4 << 10
 )
 
-// earlyPackets has the packets that overtook the SYN of their stream, in a ring: the newest
+// earlyPackets holds the packets that overtook the SYN of their stream, in a ring where the newest
 // replace the oldest.
 type earlyPackets struct {
 	mu      sync.Mutex
@@ -385,7 +386,7 @@ type earlyPackets struct {
 }
 
 type earlyPacket struct {
-	id   uint32 // the peer's stream ID; 0 is an empty place
+	id   uint32 // the peer's stream ID; 0 marks an empty slot
 	at   time.Duration
 	from Sender
 	data []byte
@@ -393,7 +394,7 @@ type earlyPacket struct {
 
 // keep keeps a copy of a packet, unless it is larger than any that peers send.
 func (e *earlyPackets) keep(id uint32, in *Inbound, now time.Duration) {
-	if len(in.Data) > largestEarly {
+	if len(in.Data) > maxEarlySize {
 		return
 	}
 	e.mu.Lock()
@@ -407,8 +408,7 @@ func (e *earlyPackets) keep(id uint32, in *Inbound, now time.Duration) {
 	*at = earlyPacket{id: id, at: now, from: in.Sender, data: append(at.data[:0], in.Data...)}
 }
 
-// remove removes and returns the packets for id that are not too old, in the order in which
-// they came.
+// remove removes and returns the packets for id that have not expired, in arrival order.
 func (e *earlyPackets) remove(id uint32, remote *Remote, now time.Duration) iter.Seq[*Packet] {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -419,7 +419,7 @@ func (e *earlyPackets) remove(id uint32, remote *Remote, now time.Duration) iter
 			continue
 		}
 		at.id = 0
-		if now-at.at <= earlyLife && at.from.MayBe(remote.Hash) {
+		if now-at.at <= earlyTimeout && at.from.MayBe(remote.Hash) {
 			found = append(found, bytes.Clone(at.data))
 		}
 	}
@@ -438,15 +438,15 @@ func parsed(packets [][]byte) iter.Seq[*Packet] {
 	}
 }
 
-// keepEarlyLocked keeps a packet that came before the SYN reply. It has our ID, which only the
-// peer knows.
+// keepEarlyLocked keeps a packet that arrived before the SYN reply. It carries our ID, which only
+// the peer knows.
 func (st *Stream) keepEarlyLocked(in *Inbound) {
-	if len(st.early) < maxHeld && len(in.Data) <= largestEarly {
+	if len(st.early) < maxHeld && len(in.Data) <= maxEarlySize {
 		st.early = append(st.early, bytes.Clone(in.Data))
 	}
 }
 
-// processEarlyLocked handles the packets that came before the SYN reply.
+// processEarlyLocked handles the packets that arrived before the SYN reply.
 func (st *Stream) processEarlyLocked(now time.Duration) {
 	held := st.early
 	st.early = nil
@@ -457,10 +457,10 @@ func (st *Stream) processEarlyLocked(now time.Duration) {
 	}
 }
 
-// processZeroRTTLocked handles a packet that the peer sent before it got our SYN reply, which
-// therefore does not have our ID. Its only proof is the peer's ID, so it is accepted only as
-// part of the peer's first window, and for as long as that may be repeated: i2pd repeats the
-// same bytes. It returns false for other packets.
+// processZeroRTTLocked handles a packet that the peer sent before it received our SYN reply, and
+// that therefore lacks our ID. Only the peer's ID authenticates it, so it is accepted only as part
+// of the peer's first window. That applies for as long as the window may be retransmitted, since
+// i2pd retransmits the same bytes. It returns false for other packets.
 func (st *Stream) processZeroRTTLocked(p *Packet, now time.Duration) bool {
 	if p.Seq > maxWindow || !st.checkEndSignedLocked(p) {
 		return false
@@ -477,8 +477,8 @@ func (st *Stream) processZeroRTTLocked(p *Packet, now time.Duration) bool {
 	return true
 }
 
-// admit puts a stream that a peer begins into the tables, if the limits permit it; isNew is
-// false if it is there already.
+// admit adds an incoming stream to the tables, if the limits permit. isNew is false if the stream
+// is already there.
 func (s *Stack) admit(st *Stream) (admitted, isNew bool) {
 	l := &s.cfg.Limits
 	if l.Allow != nil && !l.Allow(st.remote.Hash) {
@@ -505,8 +505,8 @@ func (s *Stack) admit(st *Stream) (admitted, isNew bool) {
 	return true, true
 }
 
-// makeRoom ends the streams of a peer at its limit that wait only for the ack of our CLOSE.
-// Java I2P sends that ack only when the CLOSE is repeated, after two seconds or more.
+// makeRoom closes the streams of a peer at its limit that are waiting only for the ack of our
+// CLOSE. Java I2P sends that ack only when the CLOSE is retransmitted, after two seconds or more.
 func (s *Stack) makeRoom(remote *Remote) {
 	s.mu.RLock()
 	full := !withinLimit(len(s.peers[remote.Hash]), s.cfg.Limits.StreamsPerRemote)

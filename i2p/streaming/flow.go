@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// A MeteredLink is a Link that shares limited bandwidth among peers, and chooses paths by their speed.
-// The same rules apply to its methods.
+// A MeteredLink is a Link that shares limited bandwidth among peers, and chooses paths by their
+// speed. The rules for the methods of Link apply to its methods too.
 type MeteredLink interface {
 	Link
 	// Admit returns 0 if a data packet may be sent now, and otherwise when to ask again. burst
@@ -18,7 +18,7 @@ type MeteredLink interface {
 	Measured(to *Remote, r Round) (changed, chosen bool)
 }
 
-// A Round is what the streams with a peer achieved in about one round trip.
+// A Round holds the measurements of a peer's streams over about one round trip.
 type Round struct {
 	RTT  time.Duration
 	Rate float64 // acked bytes per second
@@ -33,13 +33,14 @@ const (
 	maxBursts = 4
 	// maxPage is the length in packets beyond which a response is a download, and gets no burst.
 	maxPage = 3 * initialWindow
-	// maxPromptRepeats is how many lost packets are repeated out of turn: the reader waits for them.
+	// maxPromptRepeats is how many lost packets are retransmitted out of turn, because the reader
+	// is waiting for them.
 	maxPromptRepeats = 12
 	minRound         = 250 * time.Millisecond
 )
 
-// A flow is the traffic of all streams with one peer. They share a path, so they share a window and a
-// pace, and take turns. Its lock is taken after that of a Stream.
+// A flow is the traffic of all streams with one peer. They share a path, so they share a window and
+// a pace, and take turns. Its lock is acquired after a Stream's.
 type flow struct {
 	stack  *Stack
 	remote *Remote
@@ -48,7 +49,7 @@ type flow struct {
 	congestion
 	inFlight int
 	lastAck  time.Duration
-	admitAt  time.Duration // the Link has no room before
+	admitAt  time.Duration // the Link has no room before this time
 	waiting  []*Stream     // in the order of their turns
 	timer    *time.Timer
 	armed    time.Duration
@@ -57,8 +58,9 @@ type flow struct {
 	roundBytes, roundPackets int
 	openedAt                 time.Duration // when a stream last sent its SYN
 
-	// Packets sent before switchedAt are on a path that we left. They may be overtaken until overtakenUntil,
-	// unless that path has delivered a later one, which was sent at arrivedThrough.
+	// Packets sent before switchedAt are on a path that we have left. They may be overtaken until
+	// overtakenUntil, unless that path has delivered a later packet. arrivedThrough is when the
+	// last such packet was sent.
 	switchedAt, arrivedThrough, overtakenUntil time.Duration
 }
 
@@ -135,7 +137,7 @@ func (f *flow) update(st *Stream, waits bool, now time.Duration) {
 	f.rearmLocked(now)
 }
 
-// nextTurnLocked returns when the first waiting stream may send, 0 if that takes an ack.
+// nextTurnLocked returns when the first waiting stream may send, or 0 if it must wait for an ack.
 func (f *flow) nextTurnLocked(now time.Duration) time.Duration {
 	if len(f.waiting) == 0 || f.inFlight >= int(f.window) {
 		return 0
@@ -209,8 +211,8 @@ func (f *flow) acked(now, oldest time.Duration, d delivery, packets, bytes int) 
 	f.roundStart, f.roundBytes, f.roundPackets, f.lost = now, 0, 0, 0
 }
 
-// reportLocked passes a round to the Link. It does not while a stream opens, since i2pd drops one whose
-// first packets are overtaken, as they might be by another path.
+// reportLocked passes a round to the Link. It skips that while a stream is opening, since the Link
+// might change the path, and i2pd drops a stream whose first packets are overtaken.
 func (f *flow) reportLocked(now time.Duration) {
 	if f.stack.metered == nil || now-f.openedAt < f.srtt {
 		return
@@ -251,20 +253,21 @@ func (f *flow) undoLoss() {
 	f.undoCut()
 }
 
-// untriedLocked reports whether nothing has arrived yet by a path that we chose.
+// untriedLocked reports whether we chose a new path and nothing has arrived over it yet.
 func (f *flow) untriedLocked() bool {
 	return f.switchedAt != 0 && f.since == f.switchedAt && f.base == 0
 }
 
-// trialEnd returns when to give up a path that we chose, if g was sent by it and nothing has arrived yet.
-// Otherwise it returns 0. The stream's own timeout is inflated by the queue of the path before.
+// trialEnd returns when to abandon a path that we chose, if g was sent over it and nothing has
+// arrived yet. Otherwise it returns 0. The stream's own timeout is unsuitable, because the previous
+// path's queue has inflated it.
 func (f *flow) trialEnd(g *segment) time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !f.untriedLocked() || g.sentAt < f.since {
 		return 0
 	}
-	return g.sentAt + max(2*f.floor.least(), time.Second)
+	return g.sentAt + max(2*f.floor.get(), time.Second)
 }
 
 // fast reports whether the path carries a large window in spite of its losses. A random other one would
@@ -275,7 +278,8 @@ func (f *flow) fast() bool {
 	return f.window >= largeWindow
 }
 
-// othersProgress reports whether other streams get acks while st gets none. The path works then.
+// othersProgress reports whether other streams get acks while st gets none, which shows that the
+// path works.
 func (f *flow) othersProgress(st *Stream, now time.Duration) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -292,7 +296,8 @@ func (f *flow) noteSilence(now time.Duration) {
 	}
 }
 
-// setLimit sets the largest window by what the peer turned out to be. Java I2P stays Java I2P.
+// setLimit sets the maximum window according to the peer's implementation. Once a peer is
+// identified as Java I2P, the limit no longer changes.
 func (f *flow) setLimit(limit float64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

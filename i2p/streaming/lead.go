@@ -8,11 +8,11 @@ import (
 	"github.com/onelease/onelease/internal/lib/lru"
 )
 
-// replyLead is how long the SYN reply and one more packet are ahead of the others, unless they are
-// acked before. A packet that a router on the way has to repeat is overtaken by later ones, and
-// i2pd ends a stream at once if two packets come before the SYN reply (libi2pd/Streaming.cpp,
-// HandleNextPacket: the second one sets its timer again, which runs at that moment). i2pd itself
-// sends the second packet after 150 ms, and each of the next as much later.
+// replyLead is the head start that the SYN reply and one more packet get over later ones, unless
+// they are acked sooner. A packet that an intermediate router has to retransmit is overtaken by
+// later ones, and i2pd closes a stream immediately if two packets arrive before the SYN reply
+// (libi2pd/Streaming.cpp, HandleNextPacket: the second one resets its timer, which makes it fire).
+// i2pd itself sends the second packet after 150 ms, and the following ones at the same interval.
 const replyLead = 150 * time.Millisecond
 
 // afterReplyLocked returns when the second or third packet of an accepted stream may be sent,
@@ -40,7 +40,8 @@ const (
 	lossMemory = 10 * time.Minute
 )
 
-// lossyPeers has the time of each peer's last loss. It is per peer, so that nobody can slow others down.
+// lossyPeers holds the time of each peer's last loss. It is tracked per peer, so that no peer can
+// slow others down.
 type lossyPeers struct {
 	mu   sync.Mutex
 	last lru.Cache[i2p.Hash, time.Duration]

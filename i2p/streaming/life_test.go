@@ -71,7 +71,7 @@ func TestCloseSendsTheRest(t *testing.T) {
 		}
 		w.set(func() { w.loss = 0 }) // a reset is sent once
 		// The application of b does not close, so a waits and then resets.
-		time.Sleep(2 * closeWait)
+		time.Sleep(2 * closeTimeout)
 		if n := a.Stats().Open; n != 0 {
 			t.Errorf("%d streams are left open", n)
 		}

@@ -9,33 +9,33 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A process that is killed can't reset its streams. A peer that only listens, as in a download,
-// would wait for minutes, and nothing of it would ever come. So each open stream has a record
-// that outlives the process (Config.Save), and the next process ends those that are left
+// A process that is killed cannot reset its streams. A peer that only receives, as in a download,
+// would wait for minutes without sending anything. So each open stream has a record that outlives
+// the process (Config.Save), and the next process resets the streams that are left
 // (Stack.EndOrphans).
 //
-// i2pd accepts a reset only with the next sequence number that it expects, which died with the
-// process (libi2pd/Streaming.cpp, HandleNextPacket, ProcessPacket). So the peer first gets a
-// packet again that it surely had, without its data. It answers a duplicate with an ack, which
-// has that number. Java I2P answers in the same way, and accepts a reset with any number
-// (ConnectionPacketHandler.receivePacket, verifyReset). A peer that has ended the stream
-// meanwhile drops both.
+// i2pd accepts a reset only with the next sequence number that it expects, which was lost with the
+// process (libi2pd/Streaming.cpp, HandleNextPacket, ProcessPacket). So the peer is first sent an
+// empty duplicate of a packet that it has certainly received. It answers with an ack, which reveals
+// that number. Java I2P answers in the same way, and accepts a reset with any number
+// (ConnectionPacketHandler.receivePacket, verifyReset). A peer that has closed the stream in the
+// meantime drops both packets.
 //
-// A peer that had no SYN reply yet repeats its SYN, and then has a stream with the next process. A
-// duplicate before that would break this, since i2pd takes our ID from the first packet that it
-// gets. So such a peer is left alone for a while.
+// A peer that has not received a SYN reply retransmits its SYN, and then has a stream with the next
+// process. An earlier duplicate would break that, since i2pd takes our ID from the first packet
+// that it receives. Such a peer is therefore not probed for synRetransmitTimeout.
 
 const (
-	// saveDelay is how soon a stream has its record.
+	// saveDelay is the delay before a stream's record is saved.
 	saveDelay = 5 * time.Millisecond
-	// maxRecords is how many streams have one, of 400 bytes and more.
+	// maxRecords is the maximum number of streams with a record. Each takes 400 bytes or more.
 	maxRecords = 4096
 
 	recordVersion  = 1
 	recordHeadSize = 10
 )
 
-// An orphan is a stream whose process has ended, with what its record has:
+// An orphan is a stream whose process has exited. Its record has this format:
 //
 //	version 1 | 1 if the peer knows our ID, else 0 | peer's stream ID 4 | our port 2 |
 //	peer's port 2 | peer's Destination
@@ -71,10 +71,10 @@ func parseRecord(b []byte) (*orphan, error) {
 	}, nil
 }
 
-// records keep a record of each open stream, by Config.Save. They are written later, in a
-// goroutine of their own.
+// records keeps a record of each open stream, using Config.Save. The records are written
+// asynchronously.
 type records struct {
-	save    func(id uint32, record []byte) // nil if there are none
+	save    func(id uint32, record []byte) // nil if records are disabled
 	writing sync.Mutex                     // taken before mu
 
 	mu      sync.Mutex
@@ -83,7 +83,8 @@ type records struct {
 	closed  bool
 }
 
-// opened has a stream saved: when it begins, and again once its peer knows our ID.
+// opened schedules saving a stream's record. It is called when the stream opens, and again once its
+// peer knows our ID.
 func (r *records) opened(st *Stream) {
 	if r.save == nil {
 		return
@@ -120,7 +121,7 @@ func (r *records) changeLocked(id uint32, o *orphan) {
 	r.changes[id] = o
 }
 
-// write saves what has changed.
+// write saves the pending changes.
 func (r *records) write() {
 	r.writing.Lock()
 	defer r.writing.Unlock()
@@ -144,7 +145,8 @@ func (r *records) write() {
 	}
 }
 
-// close leaves the records as they are: the resets that a Stack sends at its end may be lost.
+// close writes the pending changes and keeps the remaining records, because the resets that a
+// closing Stack sends may be lost.
 func (r *records) close() {
 	if r.save == nil {
 		return
@@ -156,30 +158,30 @@ func (r *records) close() {
 }
 
 const (
-	// orphanProbes is how many duplicates the peer of an orphan gets: the second after
-	// orphanPause, and each later one after twice as long, so the last after a minute.
-	orphanProbes = 8
-	orphanPause  = 500 * time.Millisecond
-	// resetProbes is how many follow a reset, which may have been lost.
+	// orphanProbes is how many duplicates the peer of an orphan is sent. The second follows after
+	// orphanProbeDelay, and the delay then doubles, so the last is sent after a minute.
+	orphanProbes     = 8
+	orphanProbeDelay = 500 * time.Millisecond
+	// resetProbes is how many duplicates follow a reset, which may have been lost.
 	resetProbes = 3
-	// repeatedSYN is how long a peer has for its SYN that had no reply: i2pd and Java I2P repeat it
-	// after 9 s.
-	repeatedSYN = 12 * time.Second
-	// orphanEvery spreads the first duplicates.
-	orphanEvery = 2 * time.Millisecond
-	// resetEvery is how soon a reset is repeated with the same number: a peer that sends has many
-	// packets under way. maxOrphanResets is how many there are.
-	resetEvery      = 400 * time.Millisecond
+	// synRetransmitTimeout is how long a peer is given to retransmit an unanswered SYN. i2pd and
+	// Java I2P do so after 9 s.
+	synRetransmitTimeout = 12 * time.Second
+	// orphanSpacing is the interval between the first duplicates of different orphans.
+	orphanSpacing = 2 * time.Millisecond
+	// resetInterval is the minimum time before a reset is repeated with the same number, since a
+	// sending peer has many packets in flight. maxOrphanResets limits the resets per orphan.
+	resetInterval   = 400 * time.Millisecond
 	maxOrphanResets = 8
 )
 
-// An ending is an orphan that is being ended.
-type ending struct {
+// An orphanReset is the state of resetting one orphan.
+type orphanReset struct {
 	*orphan
 	id uint32
 
 	mu      sync.Mutex
-	probes  int // that are left
+	probes  int // remaining
 	pause   time.Duration
 	resets  int
 	resetAt time.Duration
@@ -190,11 +192,11 @@ type ending struct {
 // Config.Save. The peers must be reachable. It returns immediately; the records are later deleted
 // through Save.
 func (s *Stack) EndOrphans(saved map[uint32][]byte) {
-	var all []*ending
+	var all []*orphanReset
 	s.records.adopt(saved)
 	for id, record := range saved {
 		if s.find(id) != nil {
-			continue // it is our own, and goes on
+			continue // the stream is open in this process
 		}
 		o, err := parseRecord(record)
 		if err != nil {
@@ -202,7 +204,7 @@ func (s *Stack) EndOrphans(saved map[uint32][]byte) {
 			s.records.ended(id)
 			continue
 		}
-		all = append(all, &ending{orphan: o, id: id, probes: orphanProbes, pause: orphanPause})
+		all = append(all, &orphanReset{orphan: o, id: id, probes: orphanProbes, pause: orphanProbeDelay})
 	}
 	s.orphansMu.Lock()
 	for _, e := range all {
@@ -211,9 +213,9 @@ func (s *Stack) EndOrphans(saved map[uint32][]byte) {
 	s.orphansMu.Unlock()
 	for i, e := range all {
 		if e.gotReply {
-			time.AfterFunc(time.Duration(i)*orphanEvery, func() { s.probeOrphan(e) })
+			time.AfterFunc(time.Duration(i)*orphanSpacing, func() { s.probeOrphan(e) })
 		} else {
-			time.AfterFunc(repeatedSYN+time.Duration(i)*orphanEvery, func() { s.refuseOrphan(e) })
+			time.AfterFunc(synRetransmitTimeout+time.Duration(i)*orphanSpacing, func() { s.refuseOrphan(e) })
 		}
 	}
 }
@@ -227,8 +229,8 @@ func (r *records) adopt(saved map[uint32][]byte) {
 	}
 }
 
-// refuseOrphan ends a stream whose peer may not know our ID, unless it has begun anew.
-func (s *Stack) refuseOrphan(e *ending) {
+// refuseOrphan resets a stream whose peer may not know our ID, unless the peer has reopened it.
+func (s *Stack) refuseOrphan(e *orphanReset) {
 	defer s.recoverPanic("a stream of an earlier process is not ended")
 	if s.closed.Load() {
 		return
@@ -237,22 +239,23 @@ func (s *Stack) refuseOrphan(e *ending) {
 		s.forgetOrphan(e)
 		return
 	}
-	// Without a SYN reply this is one, and else i2pd ignores it.
+	// A peer that has no SYN reply takes this packet as one; otherwise i2pd ignores it.
 	if origin, err := s.cfg.Current(); err == nil {
 		s.sendPacket(origin, e.remote, e.localPort, e.remotePort, &Packet{SendID: e.remoteID, Flags: FlagReset | FlagSync | FlagFrom})
 	}
-	time.AfterFunc(orphanPause, func() { s.probeOrphan(e) })
+	time.AfterFunc(orphanProbeDelay, func() { s.probeOrphan(e) })
 }
 
-func (s *Stack) forgetOrphan(e *ending) {
+func (s *Stack) forgetOrphan(e *orphanReset) {
 	s.orphansMu.Lock()
 	delete(s.orphans, e.id)
 	s.orphansMu.Unlock()
 	s.records.ended(e.id)
 }
 
-// probeOrphan has the peer say what it got, again after longer and longer pauses.
-func (s *Stack) probeOrphan(e *ending) {
+// probeOrphan sends a duplicate so that the peer acks what it has received, and repeats it with
+// backoff.
+func (s *Stack) probeOrphan(e *orphanReset) {
 	defer s.recoverPanic("a stream of an earlier process is not ended")
 	if s.closed.Load() {
 		return // the next process has the record
@@ -270,8 +273,8 @@ func (s *Stack) probeOrphan(e *ending) {
 	time.AfterFunc(pause, func() { s.probeOrphan(e) })
 }
 
-// receiveOrphan handles a packet with the ID of no stream: the peer of an orphan gets a reset. It
-// returns false for others.
+// receiveOrphan handles a packet whose ID matches no stream. If it belongs to an orphan, the peer
+// is sent a reset. It returns false for other packets.
 func (s *Stack) receiveOrphan(p *Packet, in *Inbound) bool {
 	s.orphansMu.RLock()
 	e := s.orphans[p.SendID]
@@ -295,8 +298,9 @@ func (s *Stack) receiveOrphan(p *Packet, in *Inbound) bool {
 	return true
 }
 
-// wantsReset reports whether a packet of the peer is to be answered, and by which number.
-func (e *ending) wantsReset(p *Packet, now time.Duration) (next uint32, wanted bool) {
+// wantsReset reports whether a packet from the peer should be answered with a reset, and returns
+// the reset's sequence number.
+func (e *orphanReset) wantsReset(p *Packet, now time.Duration) (next uint32, wanted bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if p.Flags&FlagReset != 0 {
@@ -307,7 +311,7 @@ func (e *ending) wantsReset(p *Packet, now time.Duration) (next uint32, wanted b
 	if p.NACKCount() > 0 {
 		next = min(next, p.NACK(0))
 	}
-	if p.Flags&FlagNoAck != 0 || e.resets == maxOrphanResets || next == e.next && now-e.resetAt < resetEvery {
+	if p.Flags&FlagNoAck != 0 || e.resets == maxOrphanResets || next == e.next && now-e.resetAt < resetInterval {
 		return 0, false
 	}
 	e.probes = min(e.probes, resetProbes)

@@ -7,12 +7,11 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// corkTime is how long a packet that is not full waits for more data while others are in
-// flight.
-const corkTime = 2 * time.Millisecond
+// corkDelay is how long a packet that is not full waits for more data while others are in flight.
+const corkDelay = 2 * time.Millisecond
 
-// maxSpan is how far the newest packet may be ahead of the oldest unacked one. Receivers keep that many
-// out of order (we: ReceiveBuffer; i2pd 2.58: 3 * 512 packets).
+// maxSpan is how far the newest packet may be ahead of the oldest unacked one. Receivers keep that
+// many out of order (Onelease: ReceiveBuffer; i2pd 2.58: 3 * 512 packets).
 const maxSpan = wideWindow
 
 // outputLocked sends what the window and the pace allow: lost segments first, then new ones.
@@ -55,8 +54,8 @@ func (st *Stream) windowLocked() int {
 	if st.timing.backoff > 0 { // the flow does not count them
 		return st.timeoutWindow
 	}
-	// A router that misses too many messages of a session in a row can't read any later one, for
-	// minutes: i2pd and Java I2P listen this far ahead, up to more than maxWindow.
+	// A router that misses too many consecutive messages of a session cannot read any later one for
+	// minutes. i2pd and Java I2P listen this far ahead, growing to more than maxWindow.
 	const first, reserve = 24, 4
 	return first - reserve + int(st.una)/2
 }
@@ -81,7 +80,7 @@ func (st *Stream) nextSegmentLocked(now time.Duration) *segment {
 		return nil
 	}
 	if g.flags == 0 && st.sent == st.queue.len()-1 && st.inFlight > 0 && g.room(st.payload) > 0 {
-		if ready := g.queuedAt + corkTime; ready > now {
+		if ready := g.queuedAt + corkDelay; ready > now {
 			st.due.send = ready
 			return nil
 		}
@@ -89,11 +88,11 @@ func (st *Stream) nextSegmentLocked(now time.Duration) *segment {
 	return g
 }
 
-// A CLOSE waits after the last ack for closeDelay, and the longer the more packets were sent, up to
-// maxCloseDelay. After a CLOSE i2pd's SAM bridge passes at most one more buffer of data to its client
-// and drops the rest; a router's own streams lose it too (libi2pd_client/SAM.cpp, HandleI2PReceive).
-// An ack says that the router has the data, not that the client has: on a busy machine that is 200 KB
-// behind after a MB.
+// A CLOSE is delayed after the last ack by closeDelay plus closeDelayPerPacket for each packet
+// sent, up to maxCloseDelay. After a CLOSE, i2pd's SAM bridge passes at most one more buffer of
+// data to its client and drops the rest; a router's own streams lose it too
+// (libi2pd_client/SAM.cpp, HandleI2PReceive). An ack only shows that the router has the data. On a
+// busy machine its client can be 200 KB behind after 1 MB.
 const (
 	closeDelay          = 250 * time.Millisecond
 	closeDelayPerPacket = time.Millisecond
@@ -104,7 +103,7 @@ const (
 // some time later, unless the peer has closed its side and reads nothing.
 func (st *Stream) mayCloseLocked(now time.Duration) bool {
 	if st.sent > 0 {
-		return false // it is called again with their acks
+		return false // called again when their acks arrive
 	}
 	if st.lastAck == 0 || st.receiver.closed {
 		return true
@@ -188,8 +187,8 @@ func (st *Stream) sendSegmentLocked(g *segment) {
 	}
 }
 
-// addSYNOptionsLocked adds the options of a SYN. A repeated SYN reply asks for an ack: i2pd
-// 2.58 does not ack one that it has (libi2pd/Streaming.cpp, HandleNextPacket).
+// addSYNOptionsLocked adds the options of a SYN. A retransmitted SYN reply requests an ack, because
+// i2pd 2.58 does not ack a duplicate otherwise (libi2pd/Streaming.cpp, HandleNextPacket).
 func (st *Stream) addSYNOptionsLocked(p *Packet, g *segment) {
 	p.Flags |= FlagFrom | FlagMaxSize
 	p.MaxSize = uint16(st.stack.cfg.MaxPayload)
@@ -198,7 +197,7 @@ func (st *Stream) addSYNOptionsLocked(p *Packet, g *segment) {
 		p.AckThrough = 0
 		p.NACKs = st.remote.Hash[:]
 	} else if g.sends > 1 {
-		p.Flags |= FlagDelay // 0
+		p.Flags |= FlagDelay // a delay of 0 requests an immediate ack
 	}
 }
 
@@ -245,9 +244,9 @@ func (st *Stream) processAckLocked(p *Packet, now time.Duration) {
 	}
 }
 
-// markNACKedLocked marks the segments in the NACKs of a packet. Those that should have arrived
-// long ago are lost: a peer whose way to us broke reports them with its first packet by another
-// router, together with some that it only expects.
+// markNACKedLocked marks the segments in the NACKs of a packet. Those that should have arrived long
+// ago are lost. A peer whose path to us broke reports them in its first packet through another
+// router, together with some that it merely expects.
 func (st *Stream) markNACKedLocked(p *Packet, now time.Duration) {
 	inAck := p.AckThrough-st.una < uint32(st.sent)
 	for i := range p.NACKCount() {
@@ -277,14 +276,14 @@ func (st *Stream) ackSegmentLocked(g *segment, now time.Duration) {
 		st.undoLossLocked()
 	} else {
 		st.inFlight--
-		if g.sends > 1 && now-g.sentAt < st.timing.shortest.least()/2 {
+		if g.sends > 1 && now-g.sentAt < st.timing.shortest.get()/2 {
 			st.undoLossLocked() // the ack is for the first transmission
 		}
 	}
 }
 
-// undoLossLocked runs when a repeated packet had not been lost: packets overtake each other by more
-// than assumed.
+// undoLossLocked runs when a retransmitted packet turns out not to have been lost, which means that
+// packets are reordered more than assumed.
 func (st *Stream) undoLossLocked() {
 	st.timing.reorder = min(st.timing.reorder+1, 4)
 	st.flow.undoLoss()
@@ -301,7 +300,7 @@ func (st *Stream) measureLocked(oldest, newest *segment, n, bytes int, now time.
 	} else {
 		st.timing.keepBackoff()
 	}
-	if newest.sends == 1 || rtt >= st.timing.shortest.least()/2 {
+	if newest.sends == 1 || rtt >= st.timing.shortest.get()/2 {
 		if newest.sentAt >= st.newestSent {
 			st.newestSent, st.newestSeq, st.newestRTT = newest.sentAt, newest.seq, rtt
 		}
@@ -309,7 +308,7 @@ func (st *Stream) measureLocked(oldest, newest *segment, n, bytes int, now time.
 	st.timing.backoff = 0
 	d := delivery{sentAt: newest.sentAt, flight: newest.flight}
 	if newest.sends == 1 && newest.flags == 0 {
-		d.rtt, d.excess = rtt, max(rtt-st.timing.shortest.least(), 0)
+		d.rtt, d.excess = rtt, max(rtt-st.timing.shortest.get(), 0)
 	}
 	st.flow.acked(now, oldest.sentAt, d, n, bytes)
 }
@@ -334,9 +333,9 @@ func (st *Stream) popAckedLocked() {
 	}
 }
 
-// detectLostLocked finds lost segments: those that are unacked some time after the ack of one
-// that was sent later, as in RACK (RFC 8985). That time is for packets that overtake each
-// other, since they go through several tunnels.
+// detectLostLocked finds lost segments: those that are still unacked some time after the ack of one
+// that was sent later, as in RACK (RFC 8985). The delay allows for reordering, since packets go
+// through several tunnels.
 func (st *Stream) detectLostLocked(now time.Duration) {
 	wait := st.newestRTT + st.timing.reorderWindow()
 	st.due.loss = 0
@@ -387,17 +386,16 @@ const (
 	// maxProbes is how many keep-alives an idle peer gets, at least probeInterval apart.
 	maxProbes     = 4
 	probeInterval = 15 * time.Second
-	// closeWait is how long a peer may go on sending to a stream that the application has
-	// closed.
-	closeWait = 30 * time.Second
+	// closeTimeout is how long a peer may keep sending to a stream that the application has closed.
+	closeTimeout = 30 * time.Second
 )
 
-// closedGiveUp is how long a peer that has closed its side may ack nothing. i2pd knows no
-// half-closed streams: after its client has gone it closes and acks nothing any more.
-const closedGiveUp = 15 * time.Second
+// closedAckTimeout is how long a peer that has closed its side may go without acking. i2pd does not
+// support half-closed streams: once its client has gone, it closes and stops acking.
+const closedAckTimeout = 15 * time.Second
 
-// rearmLocked sets the timer to the next time in due. The timer may end earlier, so that it
-// need not be set for each packet.
+// rearmLocked sets the timer to the next time in due. The timer may fire earlier, so that it need
+// not be reset for each packet.
 func (st *Stream) rearmLocked(now time.Duration) {
 	next := st.due.next()
 	if next == 0 || st.armed != 0 && st.armed <= next {
@@ -412,7 +410,7 @@ func (st *Stream) rearmLocked(now time.Duration) {
 	}
 }
 
-// onTimer does what is due.
+// onTimer performs the work that is due.
 func (st *Stream) onTimer() {
 	st.mu.Lock()
 	defer st.unlock(nil)
@@ -453,7 +451,7 @@ func (st *Stream) setRetryLocked(now time.Duration) {
 	}
 }
 
-// extendGiveUpLocked restarts the time that the peer has for an ack.
+// extendGiveUpLocked restarts the timeout for the peer's next ack.
 func (st *Stream) extendGiveUpLocked(now time.Duration) {
 	st.due.giveUp = 0
 	if st.state == dialling {
@@ -462,7 +460,7 @@ func (st *Stream) extendGiveUpLocked(now time.Duration) {
 	if st.inFlight > 0 || st.lost > 0 || st.queue.len() > 0 {
 		st.due.giveUp = now + st.stack.cfg.GiveUp
 		if st.receiver.closed {
-			st.due.giveUp = now + min(st.stack.cfg.GiveUp, closedGiveUp)
+			st.due.giveUp = now + min(st.stack.cfg.GiveUp, closedAckTimeout)
 		}
 	}
 }
@@ -474,9 +472,9 @@ func (st *Stream) setIdleLocked(now time.Duration) {
 	}
 }
 
-// retransmitLocked runs when no ack came in time. The first time, it repeats the oldest
-// segments, whose ack may show which others are lost. From the second time on all segments
-// count as lost, and the path as new.
+// retransmitLocked runs when no ack arrived in time. The first time, it retransmits the oldest
+// segments, whose ack may show which others are lost. On later timeouts all segments count as lost,
+// and the path as new.
 func (st *Stream) retransmitLocked(now time.Duration) {
 	c := &st.timing
 	c.backoff++
@@ -509,9 +507,9 @@ func (st *Stream) pathFailedLocked() {
 // resendOldestLocked repeats the oldest unacked segments, at most two, or sends a new one if
 // there are none.
 func (st *Stream) resendOldestLocked(now time.Duration) {
-	const most = 2
+	const maxResent = 2
 	count := 0
-	for i := 0; i < st.sent && count < most; i++ {
+	for i := 0; i < st.sent && count < maxResent; i++ {
 		if g := st.queue.at(i); !g.acked {
 			st.transmitLocked(g, now)
 			count++
@@ -532,7 +530,7 @@ func (st *Stream) probeLocked(now time.Duration) {
 	st.sendDuplicateLocked()
 }
 
-// timeoutLocked ends the stream because the peer is silent.
+// timeoutLocked resets the stream because the peer is silent.
 func (st *Stream) timeoutLocked() {
 	st.stack.counters.timeouts.Add(1)
 	if st.receiver.closed {
@@ -559,9 +557,9 @@ func (s *Stack) Nudge(remote i2p.Hash, since time.Time) int {
 	return silent
 }
 
-// WaitAnew restarts the time that streams with that peer wait for an ack (Config.GiveUp), since a
-// peer that has lost its route to this Destination may need that long to come back. It skips
-// streams whose peer has closed its side, since that may be gone (closedGiveUp).
+// WaitAnew restarts the ack timeout (Config.GiveUp) of the streams with a peer, since a peer that
+// has lost its route to this Destination may need that long to recover. It skips streams whose peer
+// has closed its side, since that peer may be gone (see closedAckTimeout).
 func (s *Stack) WaitAnew(remote i2p.Hash) {
 	for _, st := range s.streamsWith(remote) {
 		st.mu.Lock()
@@ -572,7 +570,8 @@ func (s *Stack) WaitAnew(remote i2p.Hash) {
 	}
 }
 
-// nudge reports whether the stream is open and silent.
+// nudge nudges the stream if nothing was received after since, and reports whether it was open and
+// silent.
 func (st *Stream) nudge(since time.Duration) bool {
 	st.mu.Lock()
 	defer st.unlock(nil)
@@ -604,19 +603,19 @@ func (st *Stream) nudgeLocked(now time.Duration) {
 	if st.remoteID == 0 {
 		return
 	}
-	// Was the peer sending when its last packet came?
-	const lately = 10 * time.Second
-	sending := st.lastData != 0 && st.lastHeard-st.lastData < lately && !st.receiver.closed
+	// Check whether the peer was sending data when its last packet arrived.
+	const recentWindow = 10 * time.Second
+	sending := st.lastData != 0 && st.lastHeard-st.lastData < recentWindow && !st.receiver.closed
 	if sending {
 		st.sendNextMissingLocked()
 	}
-	if !sending || st.nudges%2 == 1 || now-st.lastHeard > lately {
+	if !sending || st.nudges%2 == 1 || now-st.lastHeard > recentWindow {
 		st.sendDuplicateLocked()
 	}
 }
 
-// sendNextMissingLocked sends an ack that NACKs the next two numbers. If the peer has sent them
-// it sends them again.
+// sendNextMissingLocked sends an ack that NACKs the next two numbers. If the peer has already sent
+// them, it retransmits them.
 func (st *Stream) sendNextMissingLocked() {
 	if len(st.receiver.outOfOrder) > 0 {
 		st.sendAckLocked(st.stack.now())

@@ -226,7 +226,7 @@ type Stack struct {
 	records  records
 
 	orphansMu sync.RWMutex
-	orphans   map[uint32]*ending // streams of an earlier process, by our ID
+	orphans   map[uint32]*orphanReset // streams of an earlier process, by our ID
 
 	mu        sync.RWMutex
 	open      int                // streams that have not ended
@@ -275,7 +275,7 @@ func New(cfg Config) (*Stack, error) {
 		peers:     make(map[i2p.Hash]map[uint32]*Stream),
 		listeners: make(map[uint16]*listener),
 		records:   records{save: cfg.Save, saved: make(map[uint32]bool)},
-		orphans:   make(map[uint32]*ending),
+		orphans:   make(map[uint32]*orphanReset),
 	}
 	s.scratch.New = func() any { b := make([]byte, 0, 4096); return &b }
 	s.paths, _ = cfg.Link.(PathLink)

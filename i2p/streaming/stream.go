@@ -406,7 +406,7 @@ func (st *Stream) checkEndLocked(now time.Duration) {
 		}
 	}
 	if st.appClosed && st.closeAcked && st.due.closing == 0 {
-		st.due.closing = now + closeWait
+		st.due.closing = now + closeTimeout
 		st.rearmLocked(now)
 	}
 }

@@ -97,7 +97,7 @@ func TestWriteToARemoteThatClosed(t *testing.T) {
 		began := time.Now()
 		_, err := accepted.Write(make([]byte, 10<<20))
 		wantError(t, err, ErrReset)
-		if took := time.Since(began); took > closedGiveUp+time.Second {
+		if took := time.Since(began); took > closedAckTimeout+time.Second {
 			t.Errorf("the writer was told after %v", took)
 		}
 	})
