@@ -251,7 +251,7 @@ func (r *Remote) requestLeases(leases []i2p.Lease) {
 		err = r.dest.installLocked(raw, private)
 	}
 	if err != nil {
-		r.net.log.Error("remote's LeaseSet", "router", r.cfg.Router.cfg.Name, "err", err)
+		r.net.log.Error("cannot install a Remote's LeaseSet", "router", r.cfg.Router.cfg.Name, "err", err)
 		return
 	}
 	r.published = published

@@ -77,7 +77,7 @@ func (n *Network) newRouterLocked(cfg RouterConfig) *Router {
 		}
 	}
 	if n.routers[cfg.Name] != nil {
-		panic(fmt.Sprintf("simnet: a second router %q", cfg.Name))
+		panic(fmt.Sprintf("simnet: duplicate router %q", cfg.Name))
 	}
 	if cfg.Profile.Name == "" {
 		cfg.Profile = I2PD258

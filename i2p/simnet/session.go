@@ -65,7 +65,7 @@ func (s *session) serve() {
 		}
 		s.waitThawed()
 		if err := s.handle(t, body); err != nil {
-			s.router.net.log.Debug("I2CP session ends", "router", s.router.cfg.Name, "err", err)
+			s.router.net.log.Debug("I2CP session closed", "router", s.router.cfg.Name, "err", err)
 			return
 		}
 	}

@@ -221,7 +221,7 @@ func (s *Stack) logClosedPort(port uint16) {
 func (s *Stack) acceptSYN(l *listener, remote *Remote, p *Packet, in *Inbound) {
 	origin, err := s.cfg.Current()
 	if err != nil {
-		s.cfg.Logger.Debug("a stream is not answered yet", "remote", remote.Hash, "err", err)
+		s.cfg.Logger.Debug("cannot answer stream yet", "peer", remote.Hash, "err", err)
 		return
 	}
 	st := s.newStream(origin, remote, in.ToPort, in.FromPort)
@@ -349,7 +349,7 @@ func (s *Stack) refuse(remote *Remote, p *Packet, in *Inbound) {
 	s.cfg.Link.Heard(remote, in.Via)
 	origin, err := s.cfg.Current()
 	if err != nil {
-		s.cfg.Logger.Debug("a stream is refused without a reset", "remote", remote.Hash, "err", err)
+		s.cfg.Logger.Debug("stream refused without a reset", "peer", remote.Hash, "err", err)
 		return
 	}
 	s.sendPacket(origin, remote, in.ToPort, in.FromPort, &Packet{

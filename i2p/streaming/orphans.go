@@ -200,7 +200,7 @@ func (s *Stack) EndOrphans(saved map[uint32][]byte) {
 		}
 		o, err := parseRecord(record)
 		if err != nil {
-			s.cfg.Logger.Debug("a stream of an earlier process is not ended", "err", err)
+			s.cfg.Logger.Debug("cannot parse orphaned stream record", "err", err)
 			s.records.ended(id)
 			continue
 		}
@@ -231,7 +231,7 @@ func (r *records) adopt(saved map[uint32][]byte) {
 
 // refuseOrphan resets a stream whose peer may not know our ID, unless the peer has reopened it.
 func (s *Stack) refuseOrphan(e *orphanReset) {
-	defer s.recoverPanic("a stream of an earlier process is not ended")
+	defer s.recoverPanic("cannot reset orphaned stream")
 	if s.closed.Load() {
 		return
 	}
@@ -256,7 +256,7 @@ func (s *Stack) forgetOrphan(e *orphanReset) {
 // probeOrphan sends a duplicate so that the peer acks what it has received, and repeats it with
 // backoff.
 func (s *Stack) probeOrphan(e *orphanReset) {
-	defer s.recoverPanic("a stream of an earlier process is not ended")
+	defer s.recoverPanic("cannot reset orphaned stream")
 	if s.closed.Load() {
 		return // the next process has the record
 	}
@@ -289,7 +289,7 @@ func (s *Stack) receiveOrphan(p *Packet, in *Inbound) bool {
 	}
 	origin, err := s.cfg.Current()
 	if err != nil {
-		s.cfg.Logger.Debug("a stream of an earlier process is not reset yet", "remote", e.remote.Hash, "err", err)
+		s.cfg.Logger.Debug("cannot reset orphaned stream yet", "peer", e.remote.Hash, "err", err)
 		return true
 	}
 	s.sendPacket(origin, e.remote, e.localPort, e.remotePort, &Packet{
