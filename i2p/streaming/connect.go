@@ -212,7 +212,7 @@ func (s *Stack) logClosedPort(port uint16) {
 	s.mu.Unlock()
 	if due {
 		s.cfg.Logger.Warn("refused a stream to a port without a service", "port", port,
-			"do", "to serve all other ports, set a service's port to 0, or default-port in a proxy")
+			"hint", "to serve all other ports, set a service's port to 0, or default-port in a proxy")
 	}
 }
 
