@@ -20,8 +20,8 @@ const maxName = 255
 // A Found is the result of a lookup by a router.
 type Found struct {
 	Destination i2p.Destination
-	// Options are the options of its LeaseSet. They are nil if they were not requested, or if the
-	// router does not report them.
+	// Options are the options of the Destination's LeaseSet. They are nil if they were not
+	// requested, or if the router does not report them.
 	Options i2p.Mapping
 }
 
@@ -67,8 +67,8 @@ const (
 	foundNoLeaseSet // the Destination may be missing
 )
 
-// appendFound appends state 1 | Destination | options as a Mapping; the last two may be missing.
-// It returns err unless that is i2cp.ErrNoLeaseSet.
+// appendFound appends a lookup's result to b: a state byte, the Destination, and the options as a
+// Mapping. The last two may be missing. It returns err unless that is i2cp.ErrNoLeaseSet.
 func appendFound(b []byte, f Found, err error) ([]byte, error) {
 	switch {
 	case errors.Is(err, i2cp.ErrNoLeaseSet):
@@ -95,7 +95,7 @@ func appendFound(b []byte, f Found, err error) ([]byte, error) {
 	return b, nil
 }
 
-// parseFound parses the bytes of appendFound. The error may be i2cp.ErrNoLeaseSet.
+// parseFound parses the output of appendFound. The error may be i2cp.ErrNoLeaseSet.
 func parseFound(b []byte) (f Found, err error) {
 	if len(b) == 0 || b[0] > foundNoLeaseSet {
 		return f, errReply
@@ -107,20 +107,21 @@ func parseFound(b []byte) (f Found, err error) {
 	if state == foundNoLeaseSet && len(b) == 0 {
 		return f, err
 	}
-	dest, n, bad := i2p.ParseDestination(b)
-	if bad == nil && state == foundOptions {
+	dest, n, parseErr := i2p.ParseDestination(b)
+	if parseErr == nil && state == foundOptions {
 		var size int
-		f.Options, size, bad = i2p.ParseMapping(b[n:])
+		f.Options, size, parseErr = i2p.ParseMapping(b[n:])
 		n += size
 	}
-	if bad != nil || n != len(b) {
+	if parseErr != nil || n != len(b) {
 		return Found{}, errReply
 	}
 	f.Destination = dest
 	return f, err
 }
 
-// readName reads whether options are wanted 1 | length 1 | name.
+// readName reads a lookup request: one byte that is nonzero if options are wanted, a length byte,
+// and the name.
 func readName(r io.Reader) (name string, options bool, err error) {
 	var b [2 + maxName]byte
 	if _, err := io.ReadFull(r, b[:2]); err != nil {

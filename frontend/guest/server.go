@@ -45,16 +45,16 @@ type ServerConfig struct {
 	Logger *slog.Logger
 }
 
-// Defaults of a ServerConfig.
+// Default values for a ServerConfig.
 const (
-	defaultGuests = 1000
+	defaultMaxGuests = 1000
 	// defaultGrace covers a reconnection, or the restart of a tunnel between the machines. A longer
 	// period would keep the sessions of backends that are gone.
 	defaultGrace = 10 * time.Second
 )
 
 func (c ServerConfig) withDefaults() (ServerConfig, error) {
-	c.MaxGuests, c.Grace = cmp.Or(c.MaxGuests, defaultGuests), cmp.Or(c.Grace, defaultGrace)
+	c.MaxGuests, c.Grace = cmp.Or(c.MaxGuests, defaultMaxGuests), cmp.Or(c.Grace, defaultGrace)
 	c.MaxPerBackend, c.Logger = cmp.Or(c.MaxPerBackend, c.MaxGuests), cmp.Or(c.Logger, slog.Default())
 	switch {
 	case c.Frontend == nil:
@@ -70,8 +70,8 @@ func (c ServerConfig) withDefaults() (ServerConfig, error) {
 func (c *ServerConfig) roles() roles { return rolesOf(c.Member, c.Publisher, c.Refuge) }
 
 func rolesOf(member, publisher, refuge bool) (r roles) {
-	for i, is := range []bool{member, publisher, refuge} {
-		if is {
+	for i, set := range []bool{member, publisher, refuge} {
+		if set {
 			r |= 1 << i
 		}
 	}
@@ -96,7 +96,7 @@ type Server struct {
 	running sync.WaitGroup // guests and connections; no Add once closed
 }
 
-// NewServer returns a Server without guests. The error is ErrConfig.
+// NewServer returns a Server without guests. Errors match ErrConfig.
 func NewServer(cfg ServerConfig) (*Server, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
@@ -204,9 +204,9 @@ func (s *Server) enter(b *backendConn) bool {
 	}
 	s.running.Add(1)
 	s.conns = append(s.conns, b)
-	of := func(o *backendConn) bool { return o.backend == b.backend }
-	if n := len(slices.DeleteFunc(slices.Clone(s.conns), func(o *backendConn) bool { return !of(o) })); n > maxConns {
-		go s.conns[slices.IndexFunc(s.conns, of)].session.Close() // Close waits for the connection's reader
+	sameBackend := func(o *backendConn) bool { return o.backend == b.backend }
+	if n := len(slices.DeleteFunc(slices.Clone(s.conns), func(o *backendConn) bool { return !sameBackend(o) })); n > maxConns {
+		go s.conns[slices.IndexFunc(s.conns, sameBackend)].session.Close() // Close waits for the connection's reader
 	}
 	return true
 }
@@ -386,8 +386,8 @@ func (s *Server) tryStart(b *backendConn, h header) (_ *guest, wait <-chan struc
 	} else if old != nil {
 		return old, nil, s.reattachLocked(old, b, h)
 	}
-	if left := s.stopStaleLocked(k); left != nil {
-		return nil, left.done, nil
+	if stale := s.stopStaleLocked(k); stale != nil {
+		return nil, stale.done, nil
 	}
 	if err := s.quotaLocked(k.backend); err != nil {
 		s.refused++
@@ -412,14 +412,14 @@ func (s *Server) reattachLocked(g *guest, b *backendConn, h header) error {
 // stopStaleLocked stops the guests of an earlier process of k's backend. It returns one that is
 // still running, since that may hold a session of the same Destination, and a router allows only
 // one.
-func (s *Server) stopStaleLocked(k key) (left *guest) {
+func (s *Server) stopStaleLocked(k key) (stale *guest) {
 	for other, g := range s.guests {
 		if other.backend == k.backend && other.instance != k.instance && g.conn == nil {
 			s.stopGuestLocked(g)
-			left = g
+			stale = g
 		}
 	}
-	return left
+	return stale
 }
 
 func (s *Server) quotaLocked(backend string) error {

@@ -85,7 +85,7 @@ func (h header) append(b []byte) []byte {
 	return append(b, h.instance[:]...)
 }
 
-// parseHeader parses the bytes of append. The error is errHeader.
+// parseHeader parses the output of header.append. Errors match errHeader.
 func parseHeader(b []byte) (h header, err error) {
 	if len(b) != headerSize {
 		return h, fmt.Errorf("%w: %d bytes, want %d", errHeader, len(b), headerSize)
@@ -116,7 +116,7 @@ type result byte
 
 const (
 	resultOK      result = iota
-	resultRefused        // the settings do not allow it
+	resultRefused        // the settings do not allow the request
 	resultQuota          // there are too many guests
 	resultUnknown        // there is no such guest or name
 	resultFailed         // a temporary failure

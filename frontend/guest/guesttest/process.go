@@ -1,5 +1,5 @@
-// Package guesttest simulates frontend processes for tests and benchmarks: a guest.Server for one
-// router, reached through memory, that can be cut off, killed and started again.
+// Package guesttest simulates frontend processes for tests and benchmarks. A Process is an
+// in-memory guest.Server for one router, which a test can disconnect, kill and restart.
 package guesttest
 
 import (
@@ -17,18 +17,19 @@ import (
 // Backend is the name of the backend that connects.
 const Backend = "sam-1"
 
-// A Process serves one router. Its methods may be called by many goroutines.
+// A Process serves one router. It is safe for concurrent use.
 type Process struct {
 	cfg   guest.ServerConfig
 	dials atomic.Int64
 
 	mu     sync.Mutex
-	server *guest.Server // nil while the Process is dead
-	lines  []*memconn.Conn
+	server *guest.Server // nil while the Process is stopped
+	conns  []*memconn.Conn
 	group  sync.WaitGroup
 }
 
-// New returns a Process that is dead until Start. It sets cfg.Frontend for the router.
+// New returns a Process that is stopped until Start is called. It sets cfg.Frontend to use the
+// router.
 func New(cfg guest.ServerConfig, router frontend.RouterConfig, quirk frontend.Quirk) *Process {
 	p := &Process{cfg: cfg}
 	dial := router.Dial
@@ -58,7 +59,7 @@ func (p *Process) Start() {
 	p.server = server
 }
 
-// Dial connects as Backend, for guest.ClientConfig.Dial.
+// Dial connects to the Process as Backend. Use it as guest.ClientConfig.Dial.
 func (p *Process) Dial(context.Context) (net.Conn, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -66,7 +67,7 @@ func (p *Process) Dial(context.Context) (net.Conn, error) {
 		return nil, syscall.ECONNREFUSED
 	}
 	client, server := memconn.Pair(p.cfg.Name)
-	p.lines = append(p.lines, client)
+	p.conns = append(p.conns, client)
 	host := p.server
 	p.group.Go(func() { host.ServeConn(context.Background(), server, Backend) })
 	return client, nil
@@ -76,13 +77,13 @@ func (p *Process) Dial(context.Context) (net.Conn, error) {
 func (p *Process) Cut() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, line := range p.lines {
-		line.Reset()
+	for _, conn := range p.conns {
+		conn.Reset()
 	}
-	p.lines = nil
+	p.conns = nil
 }
 
-// Kill ends the Process at once, and waits until nothing of it runs.
+// Kill stops the Process immediately, and waits for its goroutines to exit.
 func (p *Process) Kill() {
 	p.mu.Lock()
 	server := p.server
@@ -95,7 +96,7 @@ func (p *Process) Kill() {
 	p.group.Wait()
 }
 
-// Status returns the Server's status, zero while the Process is dead.
+// Status returns the Server's status, or the zero Status while the Process is stopped.
 func (p *Process) Status() guest.Status {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -105,5 +106,5 @@ func (p *Process) Status() guest.Status {
 	return p.server.Status()
 }
 
-// Dials counts the connections to the router so far.
+// Dials returns the number of connections made to the router so far.
 func (p *Process) Dials() int64 { return p.dials.Load() }

@@ -1,6 +1,6 @@
 // Package dialer connects the parts of a service to each other: frontends and backends to
-// balancers, and backends to frontends. Connections are in memory, by TLS, or in the clear
-// within a machine.
+// balancers, and backends to frontends. Connections are in memory, over TLS, or unencrypted within
+// a machine.
 package dialer
 
 import (
@@ -16,30 +16,31 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// A Dialer connects to balancers. Its zero value is TCP in the clear.
+// A Dialer connects to balancers. The zero value uses unencrypted TCP.
 type Dialer struct {
-	// Dial connects in place of TCP.
+	// Dial, if set, replaces TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
-	// TLS, if set, is used above the connection.
+	// TLS, if set, secures the connection.
 	TLS *tls.Config
 }
 
-// Reaches reports whether addr may be connected to: not in the clear over a network.
+// Reaches reports whether d may connect to addr. Unencrypted connections over a network are not
+// allowed.
 func (d Dialer) Reaches(addr string) bool {
 	return d.Dial != nil || d.TLS != nil || Loopback(addr)
 }
 
-// buffer is how much of a control link's messages is read and written at once, in bytes:
-// they are short and few, and there may be thousands of links. gRPC takes 32 KiB
-// for each direction and end.
-const buffer = 4 << 10
+// bufferSize is the size in bytes of a control connection's read and write buffers. Messages are
+// short and few, and there may be thousands of connections. gRPC's default is 32 KiB for each
+// direction at each end.
+const bufferSize = 4 << 10
 
-// ServerBuffers are those of a server of control links.
+// ServerBuffers returns the options that set the buffer sizes for a server of control connections.
 func ServerBuffers() []grpc.ServerOption {
-	return []grpc.ServerOption{grpc.ReadBufferSize(buffer), grpc.WriteBufferSize(buffer)}
+	return []grpc.ServerOption{grpc.ReadBufferSize(bufferSize), grpc.WriteBufferSize(bufferSize)}
 }
 
-// Connect makes a connection to addr that is opened when it is first used.
+// Connect returns a connection to addr, which is opened when it is first used.
 func (d Dialer) Connect(addr string) (*grpc.ClientConn, error) {
 	secure := insecure.NewCredentials()
 	if d.TLS != nil {
@@ -47,7 +48,7 @@ func (d Dialer) Connect(addr string) (*grpc.ClientConn, error) {
 	}
 	conn, err := grpc.NewClient("passthrough:///"+addr,
 		grpc.WithTransportCredentials(secure), grpc.WithContextDialer(orTCP(d.Dial)),
-		grpc.WithReadBufferSize(buffer), grpc.WithWriteBufferSize(buffer),
+		grpc.WithReadBufferSize(bufferSize), grpc.WithWriteBufferSize(bufferSize),
 		grpc.WithIdleTimeout(0), grpc.WithNoProxy())
 	if err != nil {
 		return nil, fmt.Errorf("balancer %s: %w", addr, err)
@@ -55,9 +56,9 @@ func (d Dialer) Connect(addr string) (*grpc.ClientConn, error) {
 	return conn, nil
 }
 
-// RoundTrip estimates a connection's round trip, in whole milliseconds, from the time that its first
-// stream took to open. That is a round trip for TCP, half of one or more for HTTP/2, and one and a half
-// for TLS.
+// RoundTrip estimates a connection's round-trip time, in whole milliseconds, from the time that its
+// first stream took to open. Opening takes one round trip for TCP, at least half of one for HTTP/2,
+// and one and a half for TLS.
 func (d Dialer) RoundTrip(opening time.Duration) time.Duration {
 	if d.TLS == nil {
 		opening *= 2
@@ -65,7 +66,7 @@ func (d Dialer) RoundTrip(opening time.Duration) time.Duration {
 	return (opening / 3).Truncate(time.Millisecond)
 }
 
-// Loopback reports whether addr, "host:port", is surely on the loopback.
+// Loopback reports whether addr, a "host:port", is known to be a loopback address.
 func Loopback(addr string) bool {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -75,9 +76,9 @@ func Loopback(addr string) bool {
 	return host == "localhost" || err == nil && ip.IsLoopback()
 }
 
-// ToFrontend is how a backend reaches the frontend at addr: in the clear on the
-// loopback, and by TLS where it may be on another machine. dial connects in place
-// of TCP if it is not nil.
+// ToFrontend returns a function with which a backend connects to the frontend at addr. It uses no
+// encryption on the loopback, and TLS if the frontend may be on another machine. dial, if not nil,
+// replaces TCP.
 func ToFrontend(addr string, dial func(ctx context.Context, addr string) (net.Conn, error), secure *tls.Config) func(context.Context) (net.Conn, error) {
 	if Loopback(addr) {
 		return func(ctx context.Context) (net.Conn, error) { return orTCP(dial)(ctx, addr) }
@@ -85,7 +86,7 @@ func ToFrontend(addr string, dial func(ctx context.Context, addr string) (net.Co
 	return func(ctx context.Context) (net.Conn, error) { return Secure(ctx, addr, dial, secure) }
 }
 
-// Secure connects to addr by TLS.
+// Secure connects to addr over TLS.
 func Secure(ctx context.Context, addr string, dial dialFunc, secure *tls.Config) (net.Conn, error) {
 	raw, err := orTCP(dial)(ctx, addr)
 	if err != nil {

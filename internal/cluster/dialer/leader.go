@@ -11,26 +11,26 @@ import (
 	"github.com/onelease/onelease/internal/lib/retry"
 )
 
-// ErrNoLeader says that a balancer does not lead, and that no other one is known to.
+// ErrNoLeader means that a balancer does not lead, and knows no other that does.
 var ErrNoLeader = errors.New("no balancer leads now")
 
 const (
-	// maxRedirects is how many redirects in a row are followed at once: balancers that have just
-	// lost their leader may name each other.
+	// maxRedirects is the number of consecutive redirects that are followed without a delay:
+	// balancers that have just lost their leader may name each other.
 	maxRedirects = 3
-	// minUptime is how long a connection to a leader must have lasted for the others to be tried
-	// without a pause. Without it a leader that ends each connection at once would cause endless
-	// attempts.
+	// minUptime is how long a connection to a leader must have lasted for the other balancers to be
+	// tried without a delay. Otherwise a leader that closes each connection immediately would cause
+	// a busy loop.
 	minUptime = time.Second
 )
 
-// A LeaderSearch says which balancer to try next until one leads. It goes through them again and
-// again, from a random one on, and follows those that name the leader:
+// A LeaderSearch chooses which balancer to try next until one leads. It cycles through the
+// balancers from a random starting point, and follows redirects to the leader:
 //
 //	search := dialer.NewLeaderSearch(d, balancers, minPause)
 //	for ctx.Err() == nil {
 //		balancer := search.Next()
-//		leader, err := attach(ctx, balancer) // ends when the balancer does not lead, or no longer
+//		leader, err := attach(ctx, balancer) // returns when the balancer is not, or no longer, the leader
 //		if leader != "" {
 //			if err = search.Follow(leader); err == nil {
 //				continue
@@ -40,24 +40,24 @@ const (
 //		search.Pause(ctx, maxPause)
 //	}
 type LeaderSearch struct {
-	// Discover, if set, returns more balancers to try. Next calls it, so that a search finds those that
-	// joined the cluster after it began.
+	// Discover, if set, returns more balancers to try. Next calls it, so that a search finds the
+	// balancers that joined the cluster after it began.
 	Discover func() []string
 
 	dialer     Dialer
 	configured []string
 	balancers  []string // configured and discovered
 	next       int
-	lost       string // the leader that was lost last, to be tried last
+	lost       string // the most recently lost leader, which is tried last
 	redirect   string // the balancer to try next, if another named it
-	redirects  int    // in a row
-	skips      int    // how many more tries need no pause
+	redirects  int    // consecutive redirects
+	skips      int    // remaining attempts that need no delay
 	minPause   time.Duration
-	pause      time.Duration // the next one
+	pause      time.Duration // the next delay
 }
 
-// NewLeaderSearch returns a search among balancers, of which there must be one at least. d connects
-// to them. The first pause between two tries is minPause.
+// NewLeaderSearch returns a search among balancers, which must not be empty. d connects to them.
+// The first delay between two attempts is minPause.
 func NewLeaderSearch(d Dialer, balancers []string, minPause time.Duration) *LeaderSearch {
 	return &LeaderSearch{dialer: d, configured: balancers, balancers: balancers, next: rand.IntN(len(balancers)), minPause: minPause, pause: minPause}
 }
@@ -76,12 +76,12 @@ func (s *LeaderSearch) Next() string {
 	if next := s.balancers[s.next%len(s.balancers)]; next != s.lost {
 		return next
 	}
-	s.lost = "" // once round
+	s.lost = "" // skip it only once
 	s.next++
 	return s.balancers[s.next%len(s.balancers)]
 }
 
-// Union returns known, followed by the addresses of more that it lacks.
+// Union returns known, followed by the addresses in more that are not in known.
 func Union(known, more []string) []string {
 	all := slices.Clone(known)
 	for _, addr := range more {
@@ -92,7 +92,8 @@ func Union(known, more []string) []string {
 	return all
 }
 
-// Follow has Next return the leader that a balancer named. After an ErrNoLeader it does not.
+// Follow makes the next call to Next return leader, which a balancer has named. If the redirect
+// cannot be followed, it returns an error that matches ErrNoLeader.
 func (s *LeaderSearch) Follow(leader string) error {
 	switch {
 	case !s.dialer.Reaches(leader):
@@ -105,9 +106,9 @@ func (s *LeaderSearch) Follow(leader string) error {
 	return nil
 }
 
-// Lost notes that a leader is lost which was there for the given time. The others are tried at
-// once, since they may know the next leader. If the old one vanished without closing the
-// connection, seconds have passed already.
+// Lost records the loss of a leader that was connected for the given uptime. The other balancers
+// are then tried immediately, since they may know the next leader. If the old one vanished without
+// closing the connection, seconds have already passed.
 func (s *LeaderSearch) Lost(leader string, uptime time.Duration) {
 	s.lost = leader
 	if uptime > minUptime {
@@ -115,13 +116,13 @@ func (s *LeaderSearch) Lost(leader string, uptime time.Duration) {
 	}
 }
 
-// Pause waits before the next try: longer each time, up to longest, and not at all for the first
-// tries after a leader was lost.
-func (s *LeaderSearch) Pause(ctx context.Context, longest time.Duration) {
+// Pause waits before the next attempt. The delay doubles each time, up to maxDelay. There is no
+// delay for the first attempts after a leader was lost.
+func (s *LeaderSearch) Pause(ctx context.Context, maxDelay time.Duration) {
 	if s.skips > 0 {
 		s.skips--
 		return
 	}
 	retry.Pause(ctx, s.pause)
-	s.pause = min(2*s.pause, longest)
+	s.pause = min(2*s.pause, maxDelay)
 }

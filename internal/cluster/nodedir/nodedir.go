@@ -1,7 +1,7 @@
-// Package nodedir reads and writes node.json, which tells the node that a directory belongs to.
-// "onelease cluster init" and "onelease cluster join" write it beside the node's certificate
-// (package pki). The package needs nothing of a balancer, so that a program can take part in a
-// cluster and link no raft.
+// Package nodedir reads and writes node.json, which identifies the node that a directory belongs
+// to. "onelease cluster init" and "onelease cluster join" write it next to the node's certificate
+// (package pki). The package does not depend on the balancer, so that a program can take part in a
+// cluster without linking Raft.
 package nodedir
 
 import (
@@ -24,13 +24,13 @@ const FileName = "node.json"
 // FirstDestination is the name of the Destination that a cluster was created with.
 const FirstDestination = "default"
 
-// format is the version of the file's format. Files without one are of format 1 too.
+// format is the version of the file's format. Files that name no format have format 1.
 const format = 1
 
-// ErrInvalid says that the file is not what Write has written.
+// ErrInvalid means that the file is malformed, or has an unknown format.
 var ErrInvalid = errors.New("invalid")
 
-// An Info has the name and role of a node, and the addresses of its cluster.
+// An Info holds the name and role of a node, and the addresses of its cluster.
 type Info struct {
 	// Format is set by Write.
 	Format  int    `json:"format"`
@@ -41,15 +41,15 @@ type Info struct {
 	Destination string `json:"destination"`
 	// DestinationName is set for a backend of an added Destination.
 	DestinationName string `json:"destination_name,omitempty"`
-	// Address is where the others reach a balancer, host:port.
+	// Address is the host:port at which other nodes reach a balancer.
 	Address string `json:"address,omitempty"`
-	// Balancers are those that were known when the node joined.
+	// Balancers are the addresses of the balancers that were known when the node joined.
 	Balancers []string `json:"balancers,omitempty"`
-	// Voter is whether a balancer has a vote.
+	// Voter means that the balancer has a vote.
 	Voter bool `json:"voter,omitempty"`
-	// First is whether this balancer made the cluster.
+	// First means that this balancer created the cluster.
 	First bool `json:"first,omitempty"`
-	// Expect is how many voters there must be before any leads.
+	// Expect is the number of voters that a new cluster needs before a balancer leads.
 	Expect int `json:"expect,omitempty"`
 }
 
@@ -79,7 +79,7 @@ func Read(dir string) (Info, error) {
 	return info, nil
 }
 
-// Write completes a new directory.
+// Write writes node.json to dir, which completes a new directory.
 func (i Info) Write(dir string) error {
 	i.Format = format
 	b, err := json.MarshalIndent(i, "", "\t")
@@ -89,7 +89,7 @@ func (i Info) Write(dir string) error {
 	return atomicfile.Replace(filepath.Join(dir, FileName), append(b, '\n'), 0o600)
 }
 
-// ParseDestination is Destination parsed.
+// ParseDestination parses i.Destination.
 func (i Info) ParseDestination() (i2p.Destination, error) {
 	dest, err := i2p.ParseDestinationBase64(i.Destination)
 	if err != nil {

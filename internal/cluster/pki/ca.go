@@ -63,7 +63,7 @@ func caTemplate(cluster string, now time.Time) *x509.Certificate {
 		KeyUsage:              x509.KeyUsageCertSign,
 		BasicConstraintsValid: true,
 		IsCA:                  true,
-		MaxPathLenZero:        true, // it signs only leaves
+		MaxPathLenZero:        true, // the CA signs only leaves
 	}
 }
 

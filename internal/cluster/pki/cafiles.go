@@ -100,8 +100,8 @@ func (ca *CA) SealFiles(dir string, s Seal) error {
 			return fmt.Errorf("seal the CA's key: %w", err)
 		}
 	}
-	again, err := LoadSealed(dir, s)
-	if err == nil && !again.key().Equal(ca.key()) {
+	reloaded, err := LoadSealed(dir, s)
+	if err == nil && !reloaded.key().Equal(ca.key()) {
 		err = fmt.Errorf("%s has another key than %s: move the one away that is not the cluster's: %w", caSealedFile, caKeyFile, ErrInvalid)
 	}
 	if err != nil {

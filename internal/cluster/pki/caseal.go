@@ -34,7 +34,7 @@ type Seal [SealSize]byte
 // Format keeps the seal out of formatted output, for every verb.
 func (Seal) Format(s fmt.State, _ rune) { fmt.Fprint(s, "(a seal)") }
 
-// MarshalText keeps it out of JSON and of structured logs.
+// MarshalText keeps the seal out of JSON and of structured logs.
 func (Seal) MarshalText() ([]byte, error) { return []byte("(a seal)"), nil }
 
 func (s Seal) aead() (cipher.AEAD, error) {
@@ -99,7 +99,8 @@ func openSealed(certPEM, sealed []byte, s Seal) (*CA, error) {
 	return nil, fmt.Errorf("%w, or it is damaged, or not that of the certificate: %w", ErrSealed, ErrInvalid)
 }
 
-// parseCA does not return the parser's errors, which may quote the key.
+// parseCA builds a CA from a certificate and a PKCS #8 key. It does not return the parser's errors,
+// which may quote the key.
 func parseCA(cert *x509.Certificate, der []byte) (*CA, error) {
 	defer clear(der)
 	key, err := x509.ParsePKCS8PrivateKey(der)

@@ -16,8 +16,8 @@ var (
 	ErrChanged = errors.New("another node's certificate")
 )
 
-// Errors of certificates. A handshake returns them on the side that refuses;
-// the other side sees only a TLS alert.
+// Certificate errors. A handshake returns them on the side that refuses; the other side sees only a
+// TLS alert.
 var (
 	// ErrNoCertificate means that the peer presented no certificate, although one is required.
 	ErrNoCertificate = errors.New("no certificate")
@@ -39,5 +39,5 @@ var (
 	ErrName = errors.New("wrong name")
 )
 
-// renew is the fix for an expired certificate.
-const renew = "renew with a new token: \"onelease cluster invite\" on a balancer, and \"onelease cluster join\" here with a new directory"
+// renewHint is the suggested fix for an expired certificate.
+const renewHint = "renew with a new token: \"onelease cluster invite\" on a balancer, and \"onelease cluster join\" here with a new directory"

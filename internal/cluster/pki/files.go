@@ -42,29 +42,29 @@ func saveNew(dir string, files ...file) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	var made []string
+	var created []string
 	for _, f := range files {
 		path := filepath.Join(dir, f.name)
-		if has(path, f.content) {
+		if hasContent(path, f.content) {
 			continue
 		}
 		if err := writeNew(path, f); err != nil {
-			for _, m := range made {
+			for _, m := range created {
 				os.Remove(m)
 			}
 			return err
 		}
-		made = append(made, path)
+		created = append(created, path)
 	}
 	return nil
 }
 
-func has(path string, content []byte) bool {
+func hasContent(path string, content []byte) bool {
 	old, err := readSmall(path)
 	return err == nil && bytes.Equal(old, content)
 }
 
-// writeNew creates a file. If it exists, the error gives the fix.
+// writeNew creates a file. If it already exists, the error suggests a fix.
 func writeNew(path string, f file) error {
 	err := atomicfile.New(path, f.content, f.mode)
 	if errors.Is(err, fs.ErrExist) {
@@ -82,7 +82,7 @@ func readSmall(path string) ([]byte, error) {
 	return readChecked(path, func(string, fs.FileInfo) error { return nil })
 }
 
-// readSecret is readSmall for a key file.
+// readSecret is like readSmall, but also checks that the file is private.
 func readSecret(path string) ([]byte, error) { return readChecked(path, userfile.CheckPrivate) }
 
 func readChecked(path string, check func(string, fs.FileInfo) error) ([]byte, error) {

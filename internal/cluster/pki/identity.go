@@ -33,7 +33,7 @@ const (
 	// MaxNameLength is the longest name of a node, in bytes.
 	MaxNameLength = 64
 
-	clusterSize = 16 // bytes of a cluster's ID before hex
+	clusterSize = 16 // bytes in a cluster's ID, before hex encoding
 	scheme      = "onelease"
 )
 
@@ -51,7 +51,7 @@ type Identity struct {
 	Destination string
 }
 
-// FullName is Name, followed by a slash and Destination if that is set.
+// FullName returns Name, followed by a slash and Destination if that is set.
 func (id Identity) FullName() string {
 	if id.Destination == "" {
 		return id.Name
@@ -111,10 +111,10 @@ func validCluster(id string) error {
 	return nil
 }
 
-func validName(of, name string) error {
+func validName(field, name string) error {
 	const alphabet = "abcdefghijklmnopqrstuvwxyz0123456789.-_"
 	if name == "" || len(name) > MaxNameLength || strings.Trim(name, alphabet) != "" {
-		return fmt.Errorf("%s %.80q: want 1 to %d characters of a-z 0-9 . - _: %w", of, name, MaxNameLength, ErrInvalid)
+		return fmt.Errorf("%s %.80q: want 1 to %d characters of a-z 0-9 . - _: %w", field, name, MaxNameLength, ErrInvalid)
 	}
 	return nil
 }

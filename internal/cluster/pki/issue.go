@@ -17,19 +17,19 @@ import (
 const DefaultLife = 365 * 24 * time.Hour
 
 // Issue creates a server and client certificate for id. It is valid from five minutes before now,
-// to allow for clock skew, until life after now (DefaultLife if 0), but no longer than the CA. The
-// result is in PEM, followed by the CA's certificate. The errors are ErrInvalid, ErrCluster, and
-// ErrExpired for the CA.
-func (ca *CA) Issue(id Identity, public crypto.PublicKey, life time.Duration, now time.Time) ([]byte, error) {
-	if life == 0 {
-		life = DefaultLife
+// to allow for clock skew, for the given lifetime (DefaultLife if 0), but no longer than the CA.
+// The result is in PEM, followed by the CA's certificate. The errors are ErrInvalid, ErrCluster,
+// and ErrExpired for the CA.
+func (ca *CA) Issue(id Identity, public crypto.PublicKey, lifetime time.Duration, now time.Time) ([]byte, error) {
+	if lifetime == 0 {
+		lifetime = DefaultLife
 	}
-	key, err := ca.checkIssue(id, public, life, now)
+	key, err := ca.checkIssue(id, public, lifetime, now)
 	if err != nil {
 		return nil, fmt.Errorf("issue certificate: %w", err)
 	}
 	template := leafTemplate(id, now)
-	template.NotAfter = earlier(now.Add(life), ca.cert.NotAfter)
+	template.NotAfter = earlier(now.Add(lifetime), ca.cert.NotAfter)
 	der, err := x509.CreateCertificate(rand.Reader, template, ca.cert, key, ca.key())
 	if err != nil {
 		return nil, fmt.Errorf("issue certificate for %v: %w", id, err)
@@ -37,15 +37,15 @@ func (ca *CA) Issue(id Identity, public crypto.PublicKey, life time.Duration, no
 	return append(pem.EncodeToMemory(&pem.Block{Type: pemCert, Bytes: der}), ca.CertPEM()...), nil
 }
 
-func (ca *CA) checkIssue(id Identity, public crypto.PublicKey, life time.Duration, now time.Time) (*ecdsa.PublicKey, error) {
+func (ca *CA) checkIssue(id Identity, public crypto.PublicKey, lifetime time.Duration, now time.Time) (*ecdsa.PublicKey, error) {
 	if err := id.Validate(); err != nil {
 		return nil, err
 	}
 	if id.Cluster != ca.cluster {
 		return nil, fmt.Errorf("%v: %w, this CA's is %s", id, ErrCluster, ca.cluster)
 	}
-	if life < 0 {
-		return nil, fmt.Errorf("life of %v: want more than 0: %w", life, ErrInvalid)
+	if lifetime < 0 {
+		return nil, fmt.Errorf("life of %v: want more than 0: %w", lifetime, ErrInvalid)
 	}
 	if !now.Before(ca.cert.NotAfter) {
 		return nil, fmt.Errorf("the cluster's CA %w on %s: replace it", ErrExpired, date(ca.cert.NotAfter))
@@ -80,7 +80,7 @@ func CSR(key *ecdsa.PrivateKey, role Role, name string) ([]byte, error) {
 
 // Sign issues a certificate as of now (see Issue) for the key in a CSR, whose signature proves
 // possession of the key. The rest of the CSR is ignored: the caller supplies the identity.
-func (ca *CA) Sign(csr []byte, id Identity, life time.Duration) ([]byte, error) {
+func (ca *CA) Sign(csr []byte, id Identity, lifetime time.Duration) ([]byte, error) {
 	block, rest := pem.Decode(csr)
 	if block == nil || block.Type != pemCSR || len(rest) > 0 {
 		return nil, fmt.Errorf("certificate request of %v: want one %s block of PEM: %w", id, pemCSR, ErrInvalid)
@@ -92,7 +92,7 @@ func (ca *CA) Sign(csr []byte, id Identity, life time.Duration) ([]byte, error) 
 	if err := request.CheckSignature(); err != nil {
 		return nil, fmt.Errorf("certificate request of %v: its signature: %w: %w", id, ErrInvalid, err)
 	}
-	return ca.Issue(id, request.PublicKey, life, time.Now())
+	return ca.Issue(id, request.PublicKey, lifetime, time.Now())
 }
 
 func earlier(a, b time.Time) time.Time {

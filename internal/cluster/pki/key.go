@@ -47,7 +47,7 @@ func encodeKey(key *ecdsa.PrivateKey) ([]byte, error) {
 	return pem.EncodeToMemory(&pem.Block{Type: pemKey, Bytes: der}), nil
 }
 
-// decodeKey does not return the parser's errors, which may quote the key.
+// decodeKey parses a key in PEM. It does not return the parser's errors, which may quote the key.
 func decodeKey(b []byte) (*ecdsa.PrivateKey, error) {
 	block, rest := pem.Decode(bytes.TrimSpace(b)) // pasted text has blank lines around it
 	if block == nil || block.Type != pemKey || len(rest) > 0 {

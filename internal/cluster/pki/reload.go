@@ -11,9 +11,9 @@ import (
 // of the last successful Reload, and open connections are unaffected. It is safe for concurrent
 // use.
 type Reloader struct {
-	dir     string
-	current atomic.Pointer[Credentials]
-	reading sync.Mutex // one Reload at a time, so that the last to start wins
+	dir      string
+	current  atomic.Pointer[Credentials]
+	reloadMu sync.Mutex // one Reload at a time, so that the last to start wins
 }
 
 // NewReloader reads the files in dir. The errors are those of Load and of Check.
@@ -44,8 +44,8 @@ func (r *Reloader) Reload() error {
 	if r.dir == "" {
 		return nil
 	}
-	r.reading.Lock()
-	defer r.reading.Unlock()
+	r.reloadMu.Lock()
+	defer r.reloadMu.Unlock()
 	old := r.Credentials()
 	c, err := loadValid(r.dir)
 	if err == nil && c.identity != old.identity {

@@ -15,16 +15,16 @@ func ServerTLS(r *Reloader, alpn ...string) *tls.Config {
 		if len(certs) == 0 {
 			return nil
 		}
-		return r.want(nil, "").verify(certs)
+		return r.requirements(nil, "").verify(certs)
 	})
 }
 
 // MutualTLS returns the configuration of a server whose clients must have a certificate with one of
 // the roles. For example, raft accepts only balancers.
 func MutualTLS(r *Reloader, roles []Role, alpn ...string) *tls.Config {
-	allowed := append([]Role{}, roles...) // not nil: no roles means nobody, not anybody
+	allowed := append([]Role{}, roles...) // never nil: an empty list must allow no role, and nil allows all
 	return serverConfig(r, alpn, func(certs []*x509.Certificate) error {
-		return r.want(allowed, "").verify(certs)
+		return r.requirements(allowed, "").verify(certs)
 	})
 }
 
@@ -51,7 +51,7 @@ func ClientTLS(r *Reloader, role Role, name string, alpn ...string) *tls.Config 
 		role = Balancer
 	}
 	c := baseConfig(alpn, func(certs []*x509.Certificate) error {
-		return r.want([]Role{role}, name).verify(certs)
+		return r.requirements([]Role{role}, name).verify(certs)
 	})
 	c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		own := r.Credentials()
@@ -70,9 +70,9 @@ func JoinTLS(t *Token, alpn ...string) *tls.Config {
 	return baseConfig(alpn, t.verify)
 }
 
-func (r *Reloader) want(roles []Role, name string) want {
+func (r *Reloader) requirements(roles []Role, name string) requirements {
 	c := r.Credentials()
-	return want{roots: c.pool, cluster: c.identity.Cluster, roles: roles, name: name, self: c.identity}
+	return requirements{roots: c.pool, cluster: c.identity.Cluster, roles: roles, name: name, self: c.identity}
 }
 
 func serverConfig(r *Reloader, alpn []string, verify func([]*x509.Certificate) error) *tls.Config {
@@ -91,7 +91,7 @@ func baseConfig(alpn []string, verify func([]*x509.Certificate) error) *tls.Conf
 		MinVersion:             tls.VersionTLS13,
 		NextProtos:             alpn,
 		SessionTicketsDisabled: true,
-		InsecureSkipVerify:     true, // of host names; see the package comment
+		InsecureSkipVerify:     true, // skips only host name checks; see the package comment
 		VerifyConnection: func(s tls.ConnectionState) error {
 			return verify(s.PeerCertificates)
 		},

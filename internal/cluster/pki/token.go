@@ -17,7 +17,7 @@ import (
 
 const (
 	secretSize = 32
-	inviteSize = 8 // bytes of an invite's ID before hex
+	inviteSize = 8 // bytes in an invite's ID, before hex encoding
 
 	maxAddresses     = 16
 	maxAddressLength = 255
@@ -28,7 +28,7 @@ const (
 type Token struct {
 	// Invite names the invite in the cluster's state.
 	Invite string
-	// CA is the public key of the CA that the node will trust.
+	// CA pins the public key of the CA that the node will trust.
 	CA Pin
 	// Node is the identity for which the node is invited. The cluster's state is authoritative.
 	Node Identity
@@ -164,7 +164,7 @@ func (t *Token) verify(certs []*x509.Certificate) error {
 	}
 	roots := x509.NewCertPool()
 	roots.AddCert(certs[at])
-	return want{roots: roots, cluster: t.Node.Cluster, roles: []Role{Balancer}}.verify(certs)
+	return requirements{roots: roots, cluster: t.Node.Cluster, roles: []Role{Balancer}}.verify(certs)
 }
 
 // Redacted describes the token without its secret.

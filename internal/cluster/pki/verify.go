@@ -13,18 +13,18 @@ import (
 // a client to other balancers.
 var usages = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
 
-// want holds the requirements for a peer's certificate.
-type want struct {
+// requirements holds the conditions that a peer's certificate must meet.
+type requirements struct {
 	roots   *x509.CertPool
 	cluster string
-	roles   []Role // nil: any
-	name    string // "": any
+	roles   []Role // nil allows any role
+	name    string // empty allows any name
 	self    Identity
 }
 
-// verify checks a peer's certificate. It examines the claims first, since "of another cluster" is a
-// more helpful error than "untrusted", but trusts none before the chain is verified.
-func (w want) verify(certs []*x509.Certificate) error {
+// verify checks a peer's certificate. It examines the claims first, since ErrCluster is a more
+// helpful error than ErrUntrusted, but trusts none before the chain is verified.
+func (w requirements) verify(certs []*x509.Certificate) error {
 	if len(certs) == 0 {
 		return fmt.Errorf("the peer has presented %w: it must join the cluster first", ErrNoCertificate)
 	}
@@ -41,8 +41,9 @@ func (w want) verify(certs []*x509.Certificate) error {
 	return w.verifyIdentity(id)
 }
 
-// verifyChain accepts no intermediates: the CA signs every certificate itself.
-func (w want) verifyChain(leaf *x509.Certificate) error {
+// verifyChain verifies leaf against the cluster's CAs. It accepts no intermediates: the CA signs
+// every certificate itself.
+func (w requirements) verifyChain(leaf *x509.Certificate) error {
 	now := time.Now()
 	for _, usage := range usages {
 		_, err := leaf.Verify(x509.VerifyOptions{
@@ -55,7 +56,7 @@ func (w want) verifyChain(leaf *x509.Certificate) error {
 	return nil
 }
 
-func (w want) verifyIdentity(id Identity) error {
+func (w requirements) verifyIdentity(id Identity) error {
 	if w.roles != nil && !slices.Contains(w.roles, id.Role) {
 		return fmt.Errorf("peer %v: %w, want %v; check the address", id, ErrRole, w.roles)
 	}
@@ -84,7 +85,7 @@ func checkTime(cert *x509.Certificate, now time.Time) error {
 		return fmt.Errorf("%w on %s with the cluster's CA: replace that", ErrExpired, date(cert.NotAfter))
 	}
 	if now.After(cert.NotAfter) {
-		return fmt.Errorf("%w on %s: %s", ErrExpired, date(cert.NotAfter), renew)
+		return fmt.Errorf("%w on %s: %s", ErrExpired, date(cert.NotAfter), renewHint)
 	}
 	if now.Before(cert.NotBefore) {
 		return fmt.Errorf("is %w before %s: set the clocks of both machines", ErrNotYetValid, date(cert.NotBefore))

@@ -22,7 +22,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/retry"
 )
 
-// requestTimeout bounds a request to one balancer, so that the others are asked too.
+// requestTimeout bounds a request to one balancer, so that the others are tried too.
 const requestTimeout = 5 * time.Second
 
 // A Node is a member of a cluster other than a balancer.
@@ -36,7 +36,8 @@ type Node struct {
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// Stored returns the balancers' addresses that Dir has now, or none if they are Pinned.
+// Stored returns the balancers' addresses that are currently stored in Dir, or none if they are
+// Pinned.
 func (n Node) Stored() []string {
 	if n.Pinned {
 		return nil
@@ -63,7 +64,7 @@ func (n Node) Maintain(ctx context.Context, log *slog.Logger) {
 // Upkeep renews the certificate if that is due, and stores the balancers' addresses.
 func (n Node) Upkeep(ctx context.Context) error {
 	err := Certificate(n.Dir, n.Credentials, func(csr []byte) (cert []byte, err error) {
-		err = n.ask(ctx, func(ctx context.Context, c clusterpb.ClusterClient) error {
+		err = n.call(ctx, func(ctx context.Context, c clusterpb.ClusterClient) error {
 			reply, err := c.Renew(ctx, &clusterpb.RenewRequest{Request: csr})
 			cert = reply.GetCertificates()
 			return err
@@ -75,10 +76,10 @@ func (n Node) Upkeep(ctx context.Context) error {
 
 func (n Node) updateAddresses(ctx context.Context) error {
 	var members *clusterpb.MembersReply
-	err := n.ask(ctx, func(ctx context.Context, c clusterpb.ClusterClient) error {
+	err := n.call(ctx, func(ctx context.Context, c clusterpb.ClusterClient) error {
 		reply, err := c.Members(ctx, &clusterpb.MembersRequest{})
 		if members = cmp.Or(reply, members); err == nil && reply.GetLeaderAddress() == "" {
-			return dialer.ErrNoLeader // another balancer may know better
+			return dialer.ErrNoLeader // another balancer may know the leader
 		}
 		return err
 	})
@@ -97,8 +98,8 @@ func (n Node) updateAddresses(ctx context.Context) error {
 	return info.Write(n.Dir)
 }
 
-// ask sends a request to one balancer after the other, until it succeeds.
-func (n Node) ask(ctx context.Context, request func(context.Context, clusterpb.ClusterClient) error) error {
+// call sends a request to each balancer in turn, until one succeeds.
+func (n Node) call(ctx context.Context, request func(context.Context, clusterpb.ClusterClient) error) error {
 	var errs []error
 	for _, addr := range dialer.Union(n.Balancers, n.Stored()) {
 		conn, err := dialer.Dialer{Dial: n.Dial, TLS: pki.ClientTLS(n.Credentials, pki.Balancer, "")}.Connect(addr)
@@ -116,7 +117,7 @@ func (n Node) ask(ctx context.Context, request func(context.Context, clusterpb.C
 	return errors.Join(errs...)
 }
 
-// Hourly calls renew now and every hour, until ctx is canceled.
+// Hourly calls renew immediately and then every hour, until ctx is canceled.
 func Hourly(ctx context.Context, log *slog.Logger, renew func() error) {
 	ticker := time.NewTicker(time.Hour)
 	defer ticker.Stop()
@@ -132,7 +133,7 @@ func Hourly(ctx context.Context, log *slog.Logger, renew func() error) {
 	}
 }
 
-// Certificate renews a node's certificate if a third of its life is left.
+// Certificate renews a node's certificate if at most a third of its lifetime is left.
 func Certificate(dir string, creds *pki.Reloader, sign func(csr []byte) ([]byte, error)) error {
 	c := creds.Credentials()
 	if time.Until(c.Expires()) > pki.DefaultLife/3 {

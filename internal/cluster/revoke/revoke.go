@@ -1,4 +1,5 @@
-// Package revoke cuts the nodes that an operator has removed from a cluster off a TLS listener.
+// Package revoke makes a TLS listener refuse and disconnect the nodes that an operator has removed
+// from a cluster.
 package revoke
 
 import (
@@ -40,8 +41,8 @@ func (r *List) Guard(ln net.Listener, config *tls.Config) (net.Listener, *tls.Co
 	return guardedListener{ln, r}, guarded
 }
 
-// A List tracks the authenticated connections. It is not stored: a restarted node
-// serves nobody before a leader has sent it.
+// A List holds the removed nodes, and tracks the authenticated connections. It is not stored: a
+// restarted node serves no one until a leader has sent it the list.
 type List struct {
 	mu    sync.Mutex
 	nodes []*controlpb.Revocation
@@ -78,7 +79,7 @@ func (r *List) admit(conn net.Conn, chain []*x509.Certificate) error {
 func (r *List) checkLocked(cert *x509.Certificate) error {
 	id, err := pki.IdentityOf(cert)
 	if err != nil {
-		return nil // the program has a certificate authority of its own
+		return nil // the program uses its own certificate authority
 	}
 	for _, node := range r.nodes {
 		if node.GetRole() == string(id.Role) && node.GetName() == id.FullName() && pki.IssuedAt(cert).Unix() < node.GetBefore() {

@@ -1,5 +1,5 @@
-// Package ctlwire holds what the balancer, frontends and backends of Onelease routers must agree on:
-// conversions for their control messages, derived secrets, and the fencing token of an owner.
+// Package ctlwire holds the definitions that the balancer, frontends and backends share on Onelease
+// routers: conversions for their control messages, derived secrets, and the owner's fencing token.
 package ctlwire
 
 import (

@@ -8,7 +8,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// The purposes below are released: routers and stored sessions are found again by these secrets.
+// The purpose strings below must not change: routers and stored sessions of released versions are
+// identified by the secrets derived from them.
 
 // Derive returns a secret for one purpose from the Destination's signing key.
 func Derive(keys *i2p.Keys, purpose string) [32]byte {
@@ -24,7 +25,8 @@ func OwnerSecret(keys *i2p.Keys) [32]byte {
 // PoolPurpose, followed by a router's name, derives fleet.Config.Key from the OwnerSecret.
 const PoolPurpose = "tunnels at router: "
 
-// PoolKey is fleet.Config.Key, for a cluster or a single balancer.
+// PoolKey returns the value of fleet.Config.Key for a router, in a cluster or with a single
+// balancer.
 func PoolKey(keys *i2p.Keys, router string, cluster bool) [32]byte {
 	if !cluster {
 		return Derive(keys, "onelease: tunnels at router, version 1: "+router)
@@ -35,12 +37,13 @@ func PoolKey(keys *i2p.Keys, router string, cluster bool) [32]byte {
 
 func must(key []byte, err error) [32]byte {
 	if err != nil {
-		panic(err) // HKDF fails only for lengths that are constant here
+		panic(err) // HKDF fails only for invalid lengths, and the length is constant here
 	}
 	return [32]byte(key)
 }
 
-// Fence returns the fencing token of an owner. A later owner's is greater by bytes.Compare.
+// Fence returns the fencing token of an owner. A later owner's token is greater according to
+// bytes.Compare.
 func Fence(generation, number uint64) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, generation), number)
 }

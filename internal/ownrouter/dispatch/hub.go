@@ -1,6 +1,7 @@
-// Package dispatch lets several backends serve one Destination on Onelease routers. The owner of the
-// encrypted sessions runs a Hub, which gives each decrypted packet to one backend, as the frontend of a
-// stock router does. Each backend has a Port, which outlives owners, and so do its streams.
+// Package dispatch lets several backends serve one Destination on Onelease routers. The owner of
+// the encrypted sessions runs a Hub, which delivers each decrypted packet to one backend, as the
+// frontend of a stock router does. Each backend has a Port. The Port and its streams survive a
+// change of owner.
 //
 //	hub, err := dispatch.NewHub(config) // at the owner, with hub.ServeConn for each connection
 //	err = hub.Attach(port)              // in the same process: direct calls
@@ -30,12 +31,12 @@ import (
 
 // Config describes a Hub.
 type Config struct {
-	// Endpoint already has its sessions.
+	// Endpoint holds the encrypted sessions, which must already be restored.
 	Endpoint    *endpoint.Endpoint
 	Destination i2p.Destination
 	// IDKey is the key of stream IDs, the same for all owners.
 	IDKey []byte
-	// BackendName is that of sam.ServerConfig.
+	// BackendName has the same meaning as in sam.ServerConfig.
 	BackendName func(net.Conn) (string, error)
 	// OrphanTimeout is how long a backend may be detached before its streams are reset.
 	OrphanTimeout time.Duration
@@ -52,7 +53,8 @@ func (d *Drops) AddTo(byReason map[string]uint64) {
 	byReason["no_backend"], byReason["no_owner"], byReason["backend_backlog"] = d.noBackend.Load(), d.noOwner.Load(), d.backlog.Load()
 }
 
-// A Hub is the user of an Endpoint. It is safe for concurrent use.
+// A Hub distributes an Endpoint's packets among backends. It implements endpoint.User, and is safe
+// for concurrent use.
 type Hub struct {
 	config  Config
 	server  *sam.Server
@@ -64,7 +66,7 @@ type Hub struct {
 
 	mu     sync.Mutex
 	locals map[string]*Port // by session
-	// Sessions that name no Destination get numbers, by which backends identify them.
+	// Sessions whose Destination is unknown get numbers, by which backends identify them.
 	anonymous     lru.Cache[uint32, *endpoint.Peer]
 	lastAnonymous uint32
 }
@@ -141,18 +143,19 @@ func (h *Hub) ports() []*Port {
 	return slices.Collect(maps.Values(h.locals))
 }
 
-// sweep has a local backend reset the streams of lost ones. Their visitors would wait for minutes.
+// sweep has a local backend reset the streams of lost backends. Their visitors would otherwise wait
+// for minutes.
 func (h *Hub) sweep(now time.Time) {
 	h.pacer.sweep(now)
 	attached := map[string]bool{}
 	for _, s := range h.server.Sessions() {
 		attached[s.ID] = true
 	}
-	for _, heir := range h.ports() {
-		if a := heir.current.Load(); a != nil && a.hub == h {
-			if orphans := h.streams.adopt(attached, now, h.config.OrphanTimeout, a.local.ID(), heir.user); len(orphans) > 0 {
+	for _, adopter := range h.ports() {
+		if a := adopter.current.Load(); a != nil && a.hub == h {
+			if orphans := h.streams.adopt(attached, now, h.config.OrphanTimeout, a.local.ID(), adopter.user); len(orphans) > 0 {
 				h.config.Log.Info("resetting the streams of a lost backend", "streams", len(orphans))
-				heir.user.EndOrphans(orphans)
+				adopter.user.EndOrphans(orphans)
 			}
 			return
 		}
@@ -162,8 +165,8 @@ func (h *Hub) sweep(now time.Time) {
 // Receive implements endpoint.User.
 func (h *Hub) Receive(in endpoint.Packet) {
 	p := sam.Packet{FromPort: in.FromPort, ToPort: in.ToPort, Protocol: in.Protocol, Data: in.Data, Via: in.Peer}
-	if heir := h.streams.heirOf(&p); heir != nil {
-		heir.Receive(p)
+	if adopter := h.streams.adopterOf(&p); adopter != nil {
+		adopter.Receive(p)
 		return
 	}
 	var known bool
@@ -207,7 +210,7 @@ func (h *Hub) PeerEvent(session, backend string, e sam.PeerEvent) {
 	case sam.PeerStream:
 		if len(e.Record) == 0 {
 			h.streams.remove(session, e.ID)
-		} else if h.ids.Tag(e.ID) == affinity.Tag(backend) { // which also bounds the table
+		} else if h.ids.Tag(e.ID) == affinity.Tag(backend) { // this check also bounds the table
 			h.streams.put(session, e.ID, e.Record)
 		}
 	}
@@ -260,7 +263,7 @@ func Lookup(ctx context.Context, e *endpoint.Endpoint, name string) (i2p.Destina
 	return ls.Destination, ls.Options, nil
 }
 
-// Find is Endpoint.Find with the errors of SAM.
+// Find is like Endpoint.Find, but returns SAM errors.
 func Find(ctx context.Context, e *endpoint.Endpoint, peer i2p.Hash) error {
 	err := e.Find(ctx, peer)
 	if errors.Is(err, i2p.ErrNotFound) {

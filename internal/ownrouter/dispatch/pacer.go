@@ -15,16 +15,16 @@ const (
 	// The first burstPackets after a pause of burstGap count as the beginning of a response.
 	burstPackets = 12
 	burstGap     = 500 * time.Millisecond
-	// smallPacket is the size in bytes below which a packet, such as an ack, needs no turn.
+	// smallPacket is the size in bytes below which a packet, such as an ack, is not paced.
 	smallPacket = 256
 	// maxQueued bounds the packets that wait for one peer, and maxQueuedBytes those for all.
 	maxQueued      = 128
 	maxQueuedBytes = 32 << 20
 )
 
-// A pacer makes the streams of remote backends take turns at the routers. Local streams ask the Endpoint
-// before each packet, which would take remote ones a round trip. Without turns they would starve the
-// local ones and fill the routers' queues.
+// A pacer paces the streams of remote backends, so that they share the routers fairly. Local
+// streams ask the Endpoint for admission before each packet, which would cost remote ones a round
+// trip. Without pacing, remote streams would starve the local ones and fill the routers' queues.
 type pacer struct {
 	link interface {
 		Admit(peer i2p.Hash, burst bool) time.Duration
@@ -40,7 +40,7 @@ type pacer struct {
 type queue struct {
 	mu      sync.Mutex
 	waiting []payload.Payload // a timer runs while there are any
-	sent    int               // since the last pause
+	sent    int               // packets sent since the last pause
 	sentAt  time.Time
 }
 
@@ -101,7 +101,7 @@ func (p *pacer) flushAfter(wait time.Duration, peer i2p.Hash, q *queue) {
 	})
 }
 
-// sweep forgets idle peers.
+// sweep removes the queues of idle peers.
 func (p *pacer) sweep(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

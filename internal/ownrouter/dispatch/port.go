@@ -16,17 +16,17 @@ import (
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
-// ErrDetached means that a Port has no Hub. It is temporary, and is backend.ErrNoFrontend.
+// ErrDetached means that a Port has no Hub. It is temporary, and matches backend.ErrNoFrontend.
 var ErrDetached = fmt.Errorf("not attached to the Destination's owner: %w", pluginwire.ErrNoFrontend)
 
 // A User is the backend behind a Port. Its methods must not block.
 type User interface {
-	// Receive takes a packet. Via is its *endpoint.Peer, or nil if the Hub is remote.
+	// Receive handles a packet. Via is its *endpoint.Peer, or nil if the Hub is remote.
 	Receive(sam.Packet)
-	// Active and Moved are those of endpoint.User.
+	// Active and Moved have the same meaning as in endpoint.User.
 	Active(peer i2p.Hash) bool
 	Moved(peer i2p.Hash, lost time.Time)
-	// EndOrphans is that of streaming.Stack.
+	// EndOrphans has the same meaning as in streaming.Stack.
 	EndOrphans(records map[uint32][]byte)
 	// SetIDKey is called before the backend gets streams from a Hub.
 	SetIDKey(key []byte) error
@@ -44,15 +44,16 @@ type Port struct {
 	attached chan struct{} // closed and replaced by attach
 	weight   int
 	healthy  bool
-	records  map[uint32][]byte // of the open streams
+	records  map[uint32][]byte // records of the open streams
 }
 
-// An attachment has either a hub and a local, or a client.
+// An attachment is a Port's connection to a Hub. It has either a hub and a local, or a client.
 type attachment struct {
 	hub    *Hub
 	local  *sam.Local
 	client *sam.PacketClient
-	// abort closes the client after a change of state was lost. The next attachment sends all state.
+	// abort closes the client after a state update could not be sent. The next attachment sends the
+	// full state.
 	abort context.CancelCauseFunc
 }
 
@@ -61,7 +62,7 @@ func NewPort(drops *Drops) *Port {
 	return &Port{drops: drops, attached: make(chan struct{}), records: map[uint32][]byte{}}
 }
 
-// Bind sets the backend, once.
+// Bind sets the backend. It must be called once, before any other method.
 func (p *Port) Bind(name string, standby bool, user User) {
 	p.name, p.standby, p.user = name, standby, user
 }
@@ -199,7 +200,7 @@ func (p *Port) Notify(e sam.PeerEvent) {
 	}
 }
 
-// SaveStream is for streaming.Config.Save.
+// SaveStream stores a stream's record, and sends it to the Hub. Use it as streaming.Config.Save.
 func (p *Port) SaveStream(id uint32, record []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -209,7 +210,8 @@ func (p *Port) SaveStream(id uint32, record []byte) {
 	p.Notify(sam.PeerEvent{Type: sam.PeerStream, ID: id, Record: record})
 }
 
-// SetShare is that of sam.PacketClient, for this Hub and later ones.
+// SetShare sets the backend's weight and health, like sam.PacketClient.SetShare, for this Hub and
+// later ones.
 func (p *Port) SetShare(weight int, healthy bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -227,7 +229,7 @@ func (p *Port) sendShareLocked() {
 	}
 }
 
-// Weight returns the weight that is in force at the Hub, 0 while there is none.
+// Weight returns the weight that is in effect at the Hub, or 0 while there is no Hub.
 func (p *Port) Weight() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()

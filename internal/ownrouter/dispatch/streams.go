@@ -11,33 +11,34 @@ import (
 	"github.com/onelease/onelease/internal/protocol/affinity"
 )
 
-// A streamTable has the open streams of all backends. Their records are stored with the sessions, and so
-// reach the next owner. A backend claims its streams whenever it attaches; unclaimed ones are orphans.
+// A streamTable holds the open streams of all backends. Their records are stored with the sessions,
+// and so reach the next owner. A backend claims its streams whenever it attaches; unclaimed ones
+// are orphans.
 type streamTable struct {
 	endpoint *endpoint.Endpoint
 
-	mu     sync.RWMutex
-	byID   map[uint32]*stream
-	byPeer map[i2p.Hash]int
-	heirs  map[uint32]User // the backend that resets each orphan
+	mu       sync.RWMutex
+	byID     map[uint32]*stream
+	byPeer   map[i2p.Hash]int
+	adopters map[uint32]User // the backend that resets each orphan
 }
 
 type stream struct {
-	peer    i2p.Hash
-	record  []byte
-	session string    // that claimed it; empty if it is inherited
-	lost    time.Time // when that session was first missed
+	peer         i2p.Hash
+	record       []byte
+	session      string    // the session that claimed it; empty if inherited from the previous owner
+	missingSince time.Time // when that session was first found missing
 }
 
 func (t *streamTable) init(e *endpoint.Endpoint) {
-	t.endpoint, t.byID, t.byPeer, t.heirs = e, map[uint32]*stream{}, map[i2p.Hash]int{}, map[uint32]User{}
+	t.endpoint, t.byID, t.byPeer, t.adopters = e, map[uint32]*stream{}, map[i2p.Hash]int{}, map[uint32]User{}
 	for id, record := range e.SavedStreams() {
 		t.put("", id, record)
 	}
 }
 
 func (t *streamTable) put(session string, id uint32, record []byte) {
-	peer, _ := streaming.RecordPeer(record) // an heir logs and deletes a malformed record
+	peer, _ := streaming.RecordPeer(record) // the adopter logs and deletes a malformed record
 	t.mu.Lock()
 	t.removeLocked(id)
 	t.byID[id] = &stream{peer: peer, record: record, session: session}
@@ -62,7 +63,7 @@ func (t *streamTable) remove(session string, id uint32) {
 func (t *streamTable) removeLocked(id uint32) {
 	if s := t.byID[id]; s != nil {
 		delete(t.byID, id)
-		delete(t.heirs, id)
+		delete(t.adopters, id)
 		if t.byPeer[s.peer]--; t.byPeer[s.peer] == 0 {
 			delete(t.byPeer, s.peer)
 		}
@@ -75,34 +76,35 @@ func (t *streamTable) has(peer i2p.Hash) bool {
 	return t.byPeer[peer] > 0
 }
 
-// adopt gives the streams whose sessions have been missing for the timeout to an heir and its session,
-// and returns their records.
-func (t *streamTable) adopt(attached map[string]bool, now time.Time, timeout time.Duration, session string, heir User) map[uint32][]byte {
+// adopt assigns the streams whose sessions have been missing for the timeout to adopter and its
+// session, and returns their records.
+func (t *streamTable) adopt(attached map[string]bool, now time.Time, timeout time.Duration, session string, adopter User) map[uint32][]byte {
 	orphans := map[uint32][]byte{}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, s := range t.byID {
 		switch {
 		case attached[s.session]:
-			s.lost = time.Time{}
-		case s.lost.IsZero():
-			s.lost = now
-		case now.Sub(s.lost) >= timeout:
-			s.session, t.heirs[id], orphans[id] = session, heir, s.record
+			s.missingSince = time.Time{}
+		case s.missingSince.IsZero():
+			s.missingSince = now
+		case now.Sub(s.missingSince) >= timeout:
+			s.session, t.adopters[id], orphans[id] = session, adopter, s.record
 		}
 	}
 	return orphans
 }
 
-// heirOf returns nil unless the packet belongs to an orphan.
-func (t *streamTable) heirOf(p *sam.Packet) User {
+// adopterOf returns the backend that has adopted the packet's stream, or nil if the stream is not
+// an orphan.
+func (t *streamTable) adopterOf(p *sam.Packet) User {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	if len(t.heirs) == 0 {
+	if len(t.adopters) == 0 {
 		return nil
 	}
 	if a := affinity.Of(p.Protocol, p.FromPort, p.ToPort, p.Data); a.Kind == affinity.ByStreamID {
-		return t.heirs[a.ID]
+		return t.adopters[a.ID]
 	}
 	return nil
 }

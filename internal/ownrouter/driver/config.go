@@ -10,7 +10,8 @@ import (
 	"github.com/onelease/onelease/internal/protocol/mimic"
 )
 
-// Config describes an Onelease router. One of Embedded and Link is set, and the caller closes it.
+// Config describes an Onelease router. Exactly one of Embedded and Link must be set, and the caller
+// closes it.
 type Config struct {
 	// Embedded is a router in this process.
 	Embedded *router.Router
@@ -31,7 +32,7 @@ type Config struct {
 
 const defaultHops = 3
 
-// ShorterTunnelsWarning is logged when Spec has overruled a length.
+// ShorterTunnelsWarning is logged when Spec has overridden a length.
 const ShorterTunnelsWarning = "a lower tunnel length is not applied: confirm it with --allow-shorter-tunnels or " +
 	"AllowShorterTunnels; Onelease routers never use zero hops"
 
@@ -43,8 +44,8 @@ func (c *Config) requested(tunnels, hops int) i2p.TunnelSpec {
 // Spec returns the tunnels to build under a policy.
 //
 // Earlier releases ignored all lengths but Length and inbound.length. So that an upgrade does not
-// shorten tunnels, the others lower a length only with AllowShorterTunnels; raised reports whether one
-// was overruled.
+// shorten tunnels, the other settings lower a length only with AllowShorterTunnels; raised reports
+// whether one was overridden.
 func (c *Config) Spec(tunnels, hops int) (spec i2p.TunnelSpec, raised bool) {
 	spec = c.requested(cmp.Or(tunnels, c.DefaultTunnels), cmp.Or(hops, c.DefaultHops))
 	for _, side := range []*i2p.TunnelSide{&spec.Inbound, &spec.Outbound} {
@@ -52,8 +53,8 @@ func (c *Config) Spec(tunnels, hops int) (spec i2p.TunnelSpec, raised bool) {
 		if c.AllowShorterTunnels && side.Length > 0 {
 			floor = 1
 		}
-		if least, most := side.Lengths(); least < floor {
-			side.Length, side.Variance, raised = floor, max(most-floor, 0), true
+		if shortest, longest := side.Lengths(); shortest < floor {
+			side.Length, side.Variance, raised = floor, max(longest-floor, 0), true
 		}
 	}
 	return spec, raised
@@ -61,7 +62,7 @@ func (c *Config) Spec(tunnels, hops int) (spec i2p.TunnelSpec, raised bool) {
 
 // CheckTunnels returns why the router cannot build the configured tunnels, or nil.
 func (c *Config) CheckTunnels() error {
-	if asked := c.requested(0, 0); min(asked.Inbound.Length, asked.Outbound.Length) == 0 || c.AllowShorterTunnels && c.DefaultHops < 0 {
+	if want := c.requested(0, 0); min(want.Inbound.Length, want.Outbound.Length) == 0 || c.AllowShorterTunnels && c.DefaultHops < 0 {
 		return tunnel.ErrZeroHops
 	}
 	spec, _ := c.Spec(0, 0)

@@ -54,16 +54,16 @@ type session interface {
 	Close() error
 }
 
-// A Driver is safe for concurrent use.
+// A Driver runs a Destination's session on an Onelease router. It is safe for concurrent use.
 type Driver struct {
 	config  Config
 	accept  func(generation, term, seq uint64) error
 	log     *slog.Logger
 	wake    chan struct{}
 	session atomic.Pointer[session] // nil while the router is down
-	warned  time.Time               // belongs to Run
+	warned  time.Time               // time of the last warning; used only by Run
 
-	reporting syncutil.Mutex // keeps reports in order; taken before mu
+	reportMu syncutil.Mutex // keeps reports in order; taken before mu
 	relay
 
 	mu       sync.Mutex
@@ -82,7 +82,8 @@ type Status struct {
 	Leases []i2p.Lease
 	Spec   i2p.TunnelSpec
 	Sends  bool // there is an outbound tunnel
-	// Attached means that the Driver has a leader. The next five fields are as a leader last ordered.
+	// Attached means that the Driver has a leader. The next five fields hold the most recent
+	// orders.
 	Attached   bool
 	Draining   bool
 	Owner      string
@@ -94,7 +95,8 @@ type Status struct {
 	In, Out, Dropped uint64 // packets
 }
 
-// New returns a Driver that does nothing until Run. accept checks and records a LeaseSet's fencing token.
+// New returns a Driver that is idle until Run is called. accept checks and records a LeaseSet's
+// fencing token.
 func New(c Config, accept func(generation, term, seq uint64) error, log *slog.Logger) *Driver {
 	d := &Driver{config: c, accept: accept, log: log, wake: make(chan struct{}, 1), changed: make(chan struct{})}
 	d.status.Spec, _ = c.Spec(0, 0)
@@ -145,7 +147,8 @@ func (d *Driver) await(ctx context.Context, check func() error) error {
 	}
 }
 
-// Run keeps a session at the router until ctx is canceled. It needs a leader only for the first orders.
+// Run maintains a session on the router until ctx is canceled. It needs a leader only for the first
+// orders.
 func (d *Driver) Run(ctx context.Context) {
 	_ = d.await(ctx, func() error {
 		if d.orders == nil {
@@ -177,7 +180,8 @@ func (d *Driver) Run(ctx context.Context) {
 	})
 }
 
-// wanted returns the session that the orders call for, and when to replace one with other tunnels.
+// wanted returns the session that the orders call for, and the delay before a session with
+// different tunnels is replaced.
 func (d *Driver) wanted() (link.Config, time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -214,7 +218,7 @@ func (d *Driver) open(ctx context.Context) (session, link.Config, error) {
 	return s, config, nil
 }
 
-// use follows a session until it must end, and returns why.
+// use maintains a session until it must be closed, and returns the reason.
 func (d *Driver) use(ctx context.Context, s session, config link.Config) error {
 	d.session.Store(&s)
 	d.update(func() { d.status.Err = nil })
@@ -260,8 +264,8 @@ func (d *Driver) use(ctx context.Context, s session, config link.Config) error {
 
 // report sends the Driver's state to the leader, if there is one.
 func (d *Driver) report() {
-	d.reporting.Lock()
-	defer d.reporting.Unlock()
+	d.reportMu.Lock()
+	defer d.reportMu.Unlock()
 	d.mu.Lock()
 	status, leader := d.status, d.leader
 	r := &controlpb.RouterReport{
