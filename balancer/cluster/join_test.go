@@ -184,7 +184,7 @@ func TestTokenOfAnotherCluster(t *testing.T) {
 	token.Balancers = r.addrs()
 	dir := filepath.Join(t.TempDir(), "f1")
 	err := Join(t.Context(), JoinConfig{Dir: dir, Token: token})
-	if err == nil || !strings.Contains(err.Error(), "check token and address") {
+	if err == nil || !strings.Contains(err.Error(), "check the token and the address") {
 		t.Errorf("at another cluster: %v", err)
 	}
 	token.Balancers = other.addrs()

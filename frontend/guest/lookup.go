@@ -90,7 +90,7 @@ func appendFound(b []byte, f Found, err error) ([]byte, error) {
 		}
 	}
 	if len(b) > maxText {
-		return nil, fmt.Errorf("the result of the lookup has %d bytes, too many for a reply", len(b))
+		return nil, fmt.Errorf("lookup result of %d bytes is too large for a reply", len(b))
 	}
 	return b, nil
 }
@@ -151,7 +151,7 @@ func (c *Client) Lookup(ctx context.Context, name string, options bool) (Found, 
 		return Found{}, fmt.Errorf("frontend %s: %w", c.cfg.Name, reason)
 	}
 	if len(name) > maxName {
-		return Found{}, fmt.Errorf("a name of %d bytes: %w: it is longer than %d", len(name), i2cp.ErrNotFound, maxName)
+		return Found{}, fmt.Errorf("name of %d bytes: %w: the maximum length is %d", len(name), i2cp.ErrNotFound, maxName)
 	}
 	st, text, err := c.request(ctx, session, header{kind: kindLookup}, appendName(nil, name, options), lookupTimeout+handshakeTimeout)
 	if errors.Is(err, ErrUnknown) {

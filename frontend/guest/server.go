@@ -58,11 +58,11 @@ func (c ServerConfig) withDefaults() (ServerConfig, error) {
 	c.MaxPerBackend, c.Logger = cmp.Or(c.MaxPerBackend, c.MaxGuests), cmp.Or(c.Logger, slog.Default())
 	switch {
 	case c.Frontend == nil:
-		return c, fmt.Errorf("%w: Frontend is not set: it says which router to use", ErrConfig)
+		return c, fmt.Errorf("%w: Frontend is not set: it selects the router to use", ErrConfig)
 	case c.roles() == 0:
 		return c, fmt.Errorf("%w: neither Member nor Publisher nor Refuge: set the roles of the router", ErrConfig)
 	case c.MaxGuests < 0 || c.MaxPerBackend < 0 || c.Grace < 0:
-		return c, fmt.Errorf("%w: MaxGuests %d, MaxPerBackend %d, Grace %v: none may be below 0", ErrConfig, c.MaxGuests, c.MaxPerBackend, c.Grace)
+		return c, fmt.Errorf("%w: MaxGuests %d, MaxPerBackend %d, Grace %v: none may be negative", ErrConfig, c.MaxGuests, c.MaxPerBackend, c.Grace)
 	}
 	return c, nil
 }
@@ -127,7 +127,7 @@ func (s *Server) accept(ctx context.Context, nc net.Conn) {
 	if err != nil {
 		nc.Close()
 		s.countRefused()
-		s.log.Debug("a backend is not let in", "from", nc.RemoteAddr(), "err", err) // at debug level, since anyone can connect
+		s.log.Debug("backend rejected", "addr", nc.RemoteAddr(), "err", err) // at debug level, since anyone can connect
 		return
 	}
 	s.ServeConn(ctx, secured, backend)
@@ -143,7 +143,7 @@ func (s *Server) handshake(ctx context.Context, nc net.Conn, secured *tls.Conn) 
 	}
 	state := secured.ConnectionState()
 	if state.NegotiatedProtocol != ALPN {
-		return "", fmt.Errorf("it does not speak %s: this port is for guests, and the --sam ports are for backends of this Destination", ALPN)
+		return "", fmt.Errorf("client did not negotiate %s: this port is for guests, and the --sam ports are for backends of this Destination", ALPN)
 	}
 	return s.cfg.BackendName(state.PeerCertificates[0]) // the TLS configuration requires one
 }
@@ -172,7 +172,7 @@ func (s *Server) ServeConn(ctx context.Context, nc net.Conn, backend string) {
 	defer nc.Close()
 	if len(s.cfg.Backends) > 0 && !slices.Contains(s.cfg.Backends, backend) {
 		s.countRefused()
-		s.log.Warn("a backend is not let in: it is not among those that may have guests", "backend", backend)
+		s.log.Warn("backend rejected: not in the list of backends that may have guests", "backend", backend)
 		return
 	}
 	session, err := yamux.Server(nc, muxConfig())
@@ -184,7 +184,7 @@ func (s *Server) ServeConn(ctx context.Context, nc net.Conn, backend string) {
 		session.Close()
 		return
 	}
-	s.log.Info("a backend is connected, which may have guests", "backend", backend)
+	s.log.Info("guest backend connected", "backend", backend)
 	stop := context.AfterFunc(ctx, func() { session.Close() })
 	stopped := context.AfterFunc(s.ctx, func() { session.Close() })
 	b.serve()
@@ -193,7 +193,7 @@ func (s *Server) ServeConn(ctx context.Context, nc net.Conn, backend string) {
 	session.Close()
 	b.streams.Wait()
 	s.leave(b)
-	s.log.Info("the connection of a backend has ended", "backend", backend)
+	s.log.Info("guest backend disconnected", "backend", backend)
 }
 
 func (s *Server) enter(b *backendConn) bool {
@@ -256,7 +256,7 @@ func (b *backendConn) dispatch(st stream, h header) error {
 	case kindLookup:
 		return b.lookup(st)
 	}
-	return refuse(resultRefused, "a backend opens no stream of kind %d", h.kind)
+	return refuse(resultRefused, "a backend may not open a stream of kind %d", h.kind)
 }
 
 func (b *backendConn) refuse(st stream, err error) {
@@ -264,7 +264,7 @@ func (b *backendConn) refuse(st stream, err error) {
 	if r, ok := err.(*Refusal); ok {
 		code = r.code
 	}
-	b.server.log.Debug("a stream is refused", "backend", b.backend, "err", err)
+	b.server.log.Debug("stream refused", "backend", b.backend, "err", err)
 	_, _ = st.Write(appendReply(nil, code, text)) // fails only if the stream is closed
 }
 
@@ -297,11 +297,11 @@ func (b *backendConn) key(h header) key { return key{b.backend, h.instance, h.id
 func (b *backendConn) dial(k key) (net.Conn, error) {
 	st, err := b.session.OpenStream()
 	if err != nil {
-		return nil, fmt.Errorf("to backend %s: %w", b.backend, err)
+		return nil, fmt.Errorf("open stream to backend %s: %w", b.backend, err)
 	}
 	if _, err := st.Write(header{kind: kindControl, id: k.id, instance: k.instance}.append(nil)); err != nil {
 		st.Close()
-		return nil, fmt.Errorf("to backend %s: %w", b.backend, err)
+		return nil, fmt.Errorf("open stream to backend %s: %w", b.backend, err)
 	}
 	return stream{st}, nil
 }
@@ -478,7 +478,7 @@ func (s *Server) startLocked(b *backendConn, h header) (*guest, error) {
 	cfg.Refused = g.reportRefusal
 	cfg.Logger = quietlog.New(s.cfg.Logger).With("guest", h.id, "backend", b.backend)
 	if g.frontend, err = frontend.New(cfg); err != nil {
-		return nil, fmt.Errorf("frontend of a guest: %w", err)
+		return nil, fmt.Errorf("create frontend for guest: %w", err)
 	}
 	ctx, stop := context.WithCancel(s.ctx)
 	g.stop = stop
@@ -498,7 +498,7 @@ func (g *guest) reportRefusal(err error) {
 func (s *Server) run(ctx context.Context, g *guest) {
 	defer g.stop()
 	if err := g.frontend.Run(ctx); err != nil {
-		s.log.Warn("the frontend of a guest has failed", "backend", g.backend, "err", err)
+		s.log.Warn("guest frontend failed", "backend", g.backend, "err", err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -76,7 +76,7 @@ type header struct {
 const headerSize = 24
 
 // errHeader means that a stream does not begin with a valid header.
-var errHeader = errors.New("invalid header of a guest's stream")
+var errHeader = errors.New("invalid guest stream header")
 
 // append appends the header's bytes to b.
 func (h header) append(b []byte) []byte {
@@ -140,7 +140,7 @@ func appendReply(b []byte, r result, text string) []byte {
 }
 
 // errReply means that the peer sent an invalid reply.
-var errReply = errors.New("invalid reply of a frontend")
+var errReply = errors.New("invalid reply from frontend")
 
 // readReply reads a reply. A negative one is a *Refusal.
 func readReply(r io.Reader) (text []byte, err error) {
@@ -160,7 +160,7 @@ func readReply(r io.Reader) (text []byte, err error) {
 	case code == resultOK:
 		return text, nil
 	case !utf8.Valid(text):
-		return nil, fmt.Errorf("%w: its text is not UTF-8", errReply)
+		return nil, fmt.Errorf("%w: text is not UTF-8", errReply)
 	default:
 		return nil, &Refusal{code, string(text)}
 	}

@@ -60,7 +60,7 @@ func Read(dir string) (Info, error) {
 	path := filepath.Join(dir, FileName)
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return info, fmt.Errorf("%s is not the directory of a node: make one with \"onelease cluster init\" or \"onelease cluster join\": %w", dir, err)
+		return info, fmt.Errorf("%s is not the directory of a node: create one with \"onelease cluster init\" or \"onelease cluster join\": %w", dir, err)
 	}
 	if err == nil {
 		if err = userfile.ParseJSON(b, &info); err != nil {
@@ -68,13 +68,13 @@ func Read(dir string) (Info, error) {
 		}
 	}
 	if err == nil && info.Format > format {
-		return info, fmt.Errorf("%s is of format %d, and this program reads %d: use the version that wrote it, or a later one: %w", path, info.Format, format, ErrInvalid)
+		return info, fmt.Errorf("%s has format %d, but this program reads %d: use the version that wrote it, or a later one: %w", path, info.Format, format, ErrInvalid)
 	}
 	if err == nil && (info.Name == "" || info.Cluster == "") {
 		err = ErrInvalid
 	}
 	if err != nil {
-		return info, fmt.Errorf("%s: %w: correct that, restore it from a backup, or join anew with another directory", path, err)
+		return info, fmt.Errorf("%s: %w: correct the file, restore it from a backup, or join again with another directory", path, err)
 	}
 	return info, nil
 }

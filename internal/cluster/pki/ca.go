@@ -95,15 +95,15 @@ func (ca *CA) Expires() time.Time { return ca.cert.NotAfter }
 func newCA(certPEM, keyPEM []byte) (*CA, error) {
 	certs, err := decodeCerts(certPEM)
 	if err != nil {
-		return nil, fmt.Errorf("its certificate: %w", err)
+		return nil, fmt.Errorf("certificate: %w", err)
 	}
 	key, err := decodeKey(keyPEM)
 	if err != nil {
-		return nil, fmt.Errorf("its key: %w", err)
+		return nil, fmt.Errorf("key: %w", err)
 	}
 	at := slices.IndexFunc(certs, func(c *x509.Certificate) bool { return key.PublicKey.Equal(c.PublicKey) })
 	if at < 0 { // there are several while a CA is replaced
-		return nil, fmt.Errorf("the key is not that of the certificate: %w", ErrInvalid)
+		return nil, fmt.Errorf("the key does not match the certificate: %w", ErrInvalid)
 	}
 	cluster, err := clusterOf(certs[at])
 	if err != nil {

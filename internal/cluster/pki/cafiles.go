@@ -57,7 +57,7 @@ func LoadSealed(dir string, s Seal) (*CA, error) {
 	}
 	ca, err := openSealed(cert, key, s)
 	if err != nil {
-		return nil, fmt.Errorf("load CA: %s and %s in %s: %w; restore both from one backup, or take another balancer's", caCertFile, caSealedFile, dir, err)
+		return nil, fmt.Errorf("load CA: %s and %s in %s: %w; restore both from one backup, or copy another balancer's", caCertFile, caSealedFile, dir, err)
 	}
 	return ca, nil
 }
@@ -102,14 +102,14 @@ func (ca *CA) SealFiles(dir string, s Seal) error {
 	}
 	reloaded, err := LoadSealed(dir, s)
 	if err == nil && !reloaded.key().Equal(ca.key()) {
-		err = fmt.Errorf("%s has another key than %s: move the one away that is not the cluster's: %w", caSealedFile, caKeyFile, ErrInvalid)
+		err = fmt.Errorf("%s holds a different key than %s: move away the one that is not the cluster's: %w", caSealedFile, caKeyFile, ErrInvalid)
 	}
 	if err != nil {
-		return fmt.Errorf("seal the CA's key: read it again: %w", err)
+		return fmt.Errorf("seal the CA's key: read it back: %w", err)
 	}
 	err = atomicfile.Remove(filepath.Join(dir, caKeyFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("the CA's key is sealed, and the open one could not be removed: %w", err)
+		return fmt.Errorf("the CA's key is sealed, but the unsealed copy could not be removed: %w", err)
 	}
 	return nil
 }

@@ -26,7 +26,7 @@ const (
 )
 
 // ErrSealed means that the given seal does not open the CA's key.
-var ErrSealed = errors.New("the key does not open it")
+var ErrSealed = errors.New("the seal does not open the CA's key")
 
 // A Seal is the AES-256 key that opens a CA's sealed key: 32 uniformly random, secret bytes.
 type Seal [SealSize]byte
@@ -70,7 +70,7 @@ func sealedBlock(b []byte) ([]byte, error) {
 		return nil, fmt.Errorf("want one %s block of PEM: %w", pemSealed, ErrInvalid)
 	}
 	if format := cmp.Or(block.Headers[formatHeader], sealedFormat); format != sealedFormat {
-		return nil, fmt.Errorf("it is of format %.20q, and this program reads %s: use the version that wrote it, or a later one: %w", format, sealedFormat, ErrInvalid)
+		return nil, fmt.Errorf("sealed key has format %.20q, but this program reads %s: use the version that wrote it, or a later one: %w", format, sealedFormat, ErrInvalid)
 	}
 	return block.Bytes, nil
 }
@@ -80,11 +80,11 @@ func sealedBlock(b []byte) ([]byte, error) {
 func openSealed(certPEM, sealed []byte, s Seal) (*CA, error) {
 	certs, err := decodeCerts(certPEM)
 	if err != nil {
-		return nil, fmt.Errorf("its certificate: %w", err)
+		return nil, fmt.Errorf("certificate: %w", err)
 	}
 	b, err := sealedBlock(sealed)
 	if err != nil {
-		return nil, fmt.Errorf("its key: %w", err)
+		return nil, fmt.Errorf("key: %w", err)
 	}
 	aead, err := s.aead()
 	if err != nil {
@@ -96,7 +96,7 @@ func openSealed(certPEM, sealed []byte, s Seal) (*CA, error) {
 			return parseCA(cert, der)
 		}
 	}
-	return nil, fmt.Errorf("%w, or it is damaged, or not that of the certificate: %w", ErrSealed, ErrInvalid)
+	return nil, fmt.Errorf("%w, or the key is damaged or does not match the certificate: %w", ErrSealed, ErrInvalid)
 }
 
 // parseCA builds a CA from a certificate and a PKCS #8 key. It does not return the parser's errors,
@@ -106,7 +106,7 @@ func parseCA(cert *x509.Certificate, der []byte) (*CA, error) {
 	key, err := x509.ParsePKCS8PrivateKey(der)
 	private, ok := key.(*ecdsa.PrivateKey)
 	if err != nil || !ok || !private.PublicKey.Equal(cert.PublicKey) {
-		return nil, fmt.Errorf("the sealed key is not that of the certificate: %w", ErrInvalid)
+		return nil, fmt.Errorf("the sealed key does not match the certificate: %w", ErrInvalid)
 	}
 	cluster, err := clusterOf(cert)
 	if err != nil {

@@ -35,7 +35,7 @@ func NewCredentials(key *ecdsa.PrivateKey, certPEM, caPEM []byte) (*Credentials,
 	}
 	c := &Credentials{key: hide(key), leaf: chain[0], cas: cas, pool: x509.NewCertPool()}
 	if !key.PublicKey.Equal(c.leaf.PublicKey) {
-		return nil, fmt.Errorf("the key is not that of the certificate: %w", ErrInvalid)
+		return nil, fmt.Errorf("the key does not match the certificate: %w", ErrInvalid)
 	}
 	if c.identity, err = IdentityOf(c.leaf); err != nil {
 		return nil, err
@@ -51,7 +51,7 @@ func (c *Credentials) trust() error {
 			return err
 		}
 		if cluster != c.identity.Cluster {
-			return fmt.Errorf("CA certificate %w: its is %s, the node's %s", ErrCluster, cluster, c.identity.Cluster)
+			return fmt.Errorf("CA certificate %w: %s, but the node belongs to %s", ErrCluster, cluster, c.identity.Cluster)
 		}
 		if c.leaf.CheckSignatureFrom(ca) == nil {
 			c.issuer = ca
@@ -122,7 +122,7 @@ func Load(dir string) (*Credentials, error) {
 	}
 	c, err := NewCredentials(key, public[0], public[1])
 	if err != nil {
-		return nil, fmt.Errorf("load certificate: %s, %s and %s in %s: %w; restore all three from one backup, or join anew",
+		return nil, fmt.Errorf("load certificate: %s, %s and %s in %s: %w; restore all three from one backup, or join again",
 			nodeCertFile, nodeKeyFile, caCertFile, dir, err)
 	}
 	return c, nil
@@ -136,7 +136,7 @@ func loadKey(path string) (*ecdsa.PrivateKey, error) {
 	defer clear(b)
 	key, err := decodeKey(b)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w; restore it from a backup, or join anew", path, err)
+		return nil, fmt.Errorf("%s: %w; restore it from a backup, or join again", path, err)
 	}
 	return key, nil
 }

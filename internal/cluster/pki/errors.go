@@ -32,7 +32,7 @@ var (
 	// ErrNotYetValid means that the certificate is not valid yet, which indicates a wrong clock.
 	ErrNotYetValid = errors.New("not valid yet")
 	// ErrCluster means that the certificate belongs to another cluster.
-	ErrCluster = errors.New("of another cluster")
+	ErrCluster = errors.New("belongs to another cluster")
 	// ErrRole means that the certificate does not have the expected role.
 	ErrRole = errors.New("wrong role")
 	// ErrName means that the certificate does not have the expected name.

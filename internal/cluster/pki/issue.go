@@ -42,10 +42,10 @@ func (ca *CA) checkIssue(id Identity, public crypto.PublicKey, lifetime time.Dur
 		return nil, err
 	}
 	if id.Cluster != ca.cluster {
-		return nil, fmt.Errorf("%v: %w, this CA's is %s", id, ErrCluster, ca.cluster)
+		return nil, fmt.Errorf("%v %w; this CA's cluster is %s", id, ErrCluster, ca.cluster)
 	}
 	if lifetime < 0 {
-		return nil, fmt.Errorf("life of %v: want more than 0: %w", lifetime, ErrInvalid)
+		return nil, fmt.Errorf("lifetime is %v: want more than 0: %w", lifetime, ErrInvalid)
 	}
 	if !now.Before(ca.cert.NotAfter) {
 		return nil, fmt.Errorf("the cluster's CA %w on %s: replace it", ErrExpired, date(ca.cert.NotAfter))
@@ -90,7 +90,7 @@ func (ca *CA) Sign(csr []byte, id Identity, lifetime time.Duration) ([]byte, err
 		return nil, fmt.Errorf("certificate request of %v: %w: %w", id, ErrInvalid, err)
 	}
 	if err := request.CheckSignature(); err != nil {
-		return nil, fmt.Errorf("certificate request of %v: its signature: %w: %w", id, ErrInvalid, err)
+		return nil, fmt.Errorf("certificate request of %v: signature: %w: %w", id, ErrInvalid, err)
 	}
 	return ca.Issue(id, request.PublicKey, lifetime, time.Now())
 }

@@ -56,7 +56,7 @@ func decodeKey(b []byte) (*ecdsa.PrivateKey, error) {
 	defer clear(block.Bytes)
 	key, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
-		return nil, fmt.Errorf("the private key in it is damaged: %w", ErrInvalid)
+		return nil, fmt.Errorf("the private key is damaged: %w", ErrInvalid)
 	}
 	private, ok := key.(*ecdsa.PrivateKey)
 	if !ok || private.Curve != elliptic.P256() {

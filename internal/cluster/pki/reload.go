@@ -49,10 +49,10 @@ func (r *Reloader) Reload() error {
 	old := r.Credentials()
 	c, err := loadValid(r.dir)
 	if err == nil && c.identity != old.identity {
-		err = fmt.Errorf("%s in %s is that of %v: %w; put that of %v back", nodeCertFile, r.dir, c.identity, ErrChanged, old.identity)
+		err = fmt.Errorf("%s in %s belongs to %v: %w; restore the certificate of %v", nodeCertFile, r.dir, c.identity, ErrChanged, old.identity)
 	}
 	if err != nil {
-		return fmt.Errorf("the certificate until %s stays in use: %w", date(old.Expires()), err)
+		return fmt.Errorf("keeping the certificate that expires %s: %w", date(old.Expires()), err)
 	}
 	r.current.Store(c)
 	return nil

@@ -113,7 +113,7 @@ func TestFailedReloadKeepsTheOld(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := files.Reload(); !errors.Is(err, c.want) || !strings.Contains(err.Error(), dir) || !strings.Contains(err.Error(), "stays in use") {
+		if err := files.Reload(); !errors.Is(err, c.want) || !strings.Contains(err.Error(), dir) || !strings.Contains(err.Error(), "keeping the certificate") {
 			t.Errorf("%s: %v, want %v and the directory", name, err, c.want)
 		}
 		if got := files.Credentials(); !got.leaf.Equal(b.leaf) {

@@ -160,7 +160,7 @@ func (t *Token) Digest() [sha256.Size]byte { return sha256.Sum256(t.Secret()) }
 func (t *Token) verify(certs []*x509.Certificate) error {
 	at := slices.IndexFunc(certs, func(c *x509.Certificate) bool { return pinOf(c) == t.CA })
 	if at < 1 || certs[at].CheckSignatureFrom(certs[at]) != nil {
-		return fmt.Errorf("the server's certificate is %w, whose key the token has; check token and address, or someone is in between", ErrUntrusted)
+		return fmt.Errorf("the server's certificate is %w, whose key the token pins; check the token and the address, or the connection may be intercepted", ErrUntrusted)
 	}
 	roots := x509.NewCertPool()
 	roots.AddCert(certs[at])

@@ -21,7 +21,7 @@ var (
 	// ErrTokenTruncated means that the end of the token is missing.
 	ErrTokenTruncated = fmt.Errorf("the end of the join token is missing: %w", ErrInvalid)
 	// ErrTokenChecksum means that the token has wrong or extra characters.
-	ErrTokenChecksum = fmt.Errorf("the join token was changed on its way: %w", ErrInvalid)
+	ErrTokenChecksum = fmt.Errorf("the join token was altered in transit: %w", ErrInvalid)
 )
 
 const (
@@ -90,7 +90,7 @@ func ParseToken(text string) (*Token, error) {
 	r := &tokenReader{b: body}
 	r.token(t)
 	if r.short || len(r.b) > 0 {
-		return nil, fmt.Errorf("join token: its fields do not fill it: %w", ErrInvalid)
+		return nil, fmt.Errorf("join token: fields do not match the length: %w", ErrInvalid)
 	}
 	if err := t.validate(); err != nil {
 		return nil, fmt.Errorf("join token: %w", err)
@@ -100,9 +100,9 @@ func ParseToken(text string) (*Token, error) {
 
 func prefixError(text string) error {
 	if strings.HasPrefix(text, tokenFamily) {
-		return fmt.Errorf("%w; it is of another version than %s; make the token with this version, or upgrade this program", ErrTokenPrefix, tokenPrefix)
+		return fmt.Errorf("%w; its version differs from %s; create the token with this version, or upgrade this program", ErrTokenPrefix, tokenPrefix)
 	}
-	return fmt.Errorf("%w; it begins with %s; copy all of it", ErrTokenPrefix, tokenPrefix)
+	return fmt.Errorf("%w; a token begins with %s; copy all of it", ErrTokenPrefix, tokenPrefix)
 }
 
 // tokenBody decodes the base64, and checks the length and checksum.
@@ -116,7 +116,7 @@ func tokenBody(encoded string) ([]byte, error) {
 	}
 	b, err := tokenText.DecodeString(whole)
 	if err != nil {
-		return nil, fmt.Errorf("%w: it has a character that no token has; copy it again", ErrTokenChecksum)
+		return nil, fmt.Errorf("%w: invalid character; copy it again", ErrTokenChecksum)
 	}
 	if len(b) < headSize {
 		return nil, fmt.Errorf("%w; copy all of it", ErrTokenTruncated)

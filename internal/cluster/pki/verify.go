@@ -26,14 +26,14 @@ type requirements struct {
 // helpful error than ErrUntrusted, but trusts none before the chain is verified.
 func (w requirements) verify(certs []*x509.Certificate) error {
 	if len(certs) == 0 {
-		return fmt.Errorf("the peer has presented %w: it must join the cluster first", ErrNoCertificate)
+		return fmt.Errorf("the peer presented %w: it must join the cluster first", ErrNoCertificate)
 	}
 	id, err := IdentityOf(certs[0])
 	if err != nil {
 		return err
 	}
 	if id.Cluster != w.cluster {
-		return fmt.Errorf("peer %v is %w, this one is %s", id, ErrCluster, w.cluster)
+		return fmt.Errorf("peer %v %w; this cluster is %s", id, ErrCluster, w.cluster)
 	}
 	if err := w.verifyChain(certs[0]); err != nil {
 		return fmt.Errorf("certificate of peer %v %w", id, err)
@@ -61,7 +61,7 @@ func (w requirements) verifyIdentity(id Identity) error {
 		return fmt.Errorf("peer %v: %w, want %v; check the address", id, ErrRole, w.roles)
 	}
 	if id.Role == Backend && w.self.Role == Backend && id.Destination != w.self.Destination {
-		return fmt.Errorf("peer %v: %w, it serves another Destination; check the address", id, ErrName)
+		return fmt.Errorf("peer %v: %w: the peer serves another Destination; check the address", id, ErrName)
 	}
 	if w.name != "" && id.Name != w.name {
 		return fmt.Errorf("peer %v: %w, want %q; check the address", id, ErrName, w.name)
@@ -82,7 +82,7 @@ func chainError(err error, now time.Time) error {
 // checkTime returns ErrExpired or ErrNotYetValid, with the date and the fix.
 func checkTime(cert *x509.Certificate, now time.Time) error {
 	if now.After(cert.NotAfter) && cert.IsCA {
-		return fmt.Errorf("%w on %s with the cluster's CA: replace that", ErrExpired, date(cert.NotAfter))
+		return fmt.Errorf("%w on %s along with the cluster's CA: replace the CA", ErrExpired, date(cert.NotAfter))
 	}
 	if now.After(cert.NotAfter) {
 		return fmt.Errorf("%w on %s: %s", ErrExpired, date(cert.NotAfter), renewHint)

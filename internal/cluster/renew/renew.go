@@ -56,7 +56,7 @@ func (n Node) Maintain(ctx context.Context, log *slog.Logger) {
 	running.Go(func() { Hourly(ctx, log, func() error { return errors.Join(n.Credentials.Reload(), n.Upkeep(ctx)) }) })
 	for !n.Pinned && retry.Sleep(ctx, addressInterval) {
 		if err := n.updateAddresses(ctx); err != nil {
-			log.Debug("balancers' addresses not updated", "err", err)
+			log.Debug("cannot update the balancers' addresses", "err", err)
 		}
 	}
 }
@@ -123,7 +123,7 @@ func Hourly(ctx context.Context, log *slog.Logger, renew func() error) {
 	defer ticker.Stop()
 	for {
 		if err := renew(); err != nil && ctx.Err() == nil {
-			log.Warn("certificate not renewed, trying again in an hour", "err", err)
+			log.Warn("cannot renew certificate; retrying in an hour", "err", err)
 		}
 		select {
 		case <-ctx.Done():

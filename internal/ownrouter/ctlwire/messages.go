@@ -37,7 +37,7 @@ func ParseLeases(messages []*controlpb.Lease) ([]i2p.Lease, error) {
 	for _, l := range messages {
 		end := time.UnixMilli(l.GetEndMs())
 		if len(l.GetGateway()) != i2p.HashSize || end.Unix() <= 0 || end.Unix() > 0xffffffff {
-			return nil, fmt.Errorf("lease with a gateway of %d bytes that ends at %d ms", len(l.GetGateway()), l.GetEndMs())
+			return nil, fmt.Errorf("invalid lease with a gateway of %d bytes and an expiry of %d ms", len(l.GetGateway()), l.GetEndMs())
 		}
 		leases = append(leases, i2p.Lease{Gateway: i2p.Hash(l.GetGateway()), Tunnel: l.GetTunnelId(), End: end})
 	}

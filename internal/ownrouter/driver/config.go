@@ -33,7 +33,7 @@ type Config struct {
 const defaultHops = 3
 
 // ShorterTunnelsWarning is logged when Spec has overridden a length.
-const ShorterTunnelsWarning = "a lower tunnel length is not applied: confirm it with --allow-shorter-tunnels or " +
+const ShorterTunnelsWarning = "ignoring a lower tunnel length: confirm it with --allow-shorter-tunnels or " +
 	"AllowShorterTunnels; Onelease routers never use zero hops"
 
 func (c *Config) requested(tunnels, hops int) i2p.TunnelSpec {

@@ -171,7 +171,7 @@ func (d *Driver) Run(ctx context.Context) {
 			d.log.Info(err.Error())
 		case wasUp || time.Since(d.warned) >= logInterval:
 			d.warned = time.Now()
-			d.log.Warn("router is lost, or can't be reached: trying again", "err", err)
+			d.log.Warn("router unavailable; retrying", "err", err)
 		}
 		d.update(func() { d.status.Err, d.status.Leases = err, nil })
 		d.routerDown(err) // first, so that the owner notifies visitors only once
@@ -211,9 +211,9 @@ func (d *Driver) open(ctx context.Context) (session, link.Config, error) {
 	if err != nil {
 		return nil, config, err
 	}
-	d.log.Info("router is connected", "tunnels-kept", s.Resumed())
+	d.log.Info("router connected", "tunnels-kept", s.Resumed())
 	if !s.Exact() {
-		d.log.Warn("router is of an earlier release, and may not apply all tunnel settings: upgrade it")
+		d.log.Warn("router runs an earlier release, and may not apply all tunnel settings: upgrade it")
 	}
 	return s, config, nil
 }
