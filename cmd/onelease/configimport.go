@@ -24,7 +24,8 @@ Tunnels that share keys become one site. No source file is changed.
 
 Every section and option that is not carried over is named on stderr, and in a comment. If a
 site would lose a protection, the import fails: --skip leaves that tunnel out, and --drop
-accepts the loss, except for an encrypted LeaseSet.
+accepts the loss, except for an encrypted LeaseSet. Tunnels of fewer than two hops always
+cause a warning. A Java tunnel with startOnLoad=false is imported only if --include names it.
 
 Key files are looked for beside FILE, and in /var/lib/i2pd for a FILE in /etc/i2pd. The
 configuration refers to them where they are, unless --copy-keys is given. Without --router it
@@ -33,7 +34,7 @@ takes the access file of a running one.
 
 Exit codes: 0 imported; 2 not imported, or wrong use.`,
 		Example: `  onelease config import /etc/i2pd/tunnels.conf /etc/i2pd/tunnels.d --copy-keys keys > up.toml
-  onelease config import ~/.i2p/i2ptunnel.config.d --router own --drop maxPosts > up.toml`,
+  onelease config import ~/.i2p/i2ptunnel.config.d --router own --include 'I2P webserver' > up.toml`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				return wrongUse(cmd, errors.New("no file given"))
@@ -47,6 +48,7 @@ Exit codes: 0 imported; 2 not imported, or wrong use.`,
 	flags.StringVar(&options.DataDir, "data-dir", "", "the source router's `directory`, which has the key files")
 	flags.StringVar(&options.CopyKeys, "copy-keys", "", "`directory` to copy the key files to, with mode 0600")
 	flags.StringArrayVar(&options.Skip, "skip", nil, "`name` of a tunnel to leave out; repeatable")
+	flags.StringArrayVar(&options.Include, "include", nil, "`name` of a tunnel to import although it has startOnLoad=false; repeatable")
 	flags.StringArrayVar(&options.Drop, "drop", nil, "`option` whose protection may be lost, as an error names it; repeatable")
 	cmd.RunE = func(cmd *cobra.Command, paths []string) (err error) {
 		if options.Routers, options.OwnRouters, err = parseUpRouters(routers); err != nil {

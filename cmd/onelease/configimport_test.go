@@ -31,3 +31,15 @@ func TestConfigImport(t *testing.T) {
 	}
 	fails(t, exitUsage, []string{"no file given"}, "", "config", "import")
 }
+
+func TestConfigImportIncludesStoppedTunnel(t *testing.T) {
+	t.Parallel()
+	keys := keyFile(t)
+	text := "name=I2P webserver\ntype=httpserver\ntargetHost=127.0.0.1\ntargetPort=7658\nstartOnLoad=false\noption.inbound.length=1\nprivKeyFile=" + keys
+	file := testkit.TempFile(t, "i2ptunnel.config", text, 0o644)
+	fails(t, exitUsage, []string{"--include 'I2P webserver'"}, "", "config", "import", file)
+	r := try(t, "", "config", "import", file, "--include", "I2P webserver")
+	if r.code != 0 || !strings.Contains(r.out, "127.0.0.1:7658") || !strings.Contains(r.said, "only one hop") {
+		t.Errorf("import with --include = %+v, want the site and a warning about its hops", r)
+	}
+}

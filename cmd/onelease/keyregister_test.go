@@ -21,6 +21,8 @@ func TestKeyRegister(t *testing.T) {
 		t.Errorf("%q: %v", signed, err)
 	}
 	fails(t, exitUsage, []string{"not an I2P host name"}, "", "key", "register", file, "example.com")
+	fails(t, exitUsage, []string{"xn--"}, "", "key", "register", file, "my--site.i2p")
+	do(t, "key", "register", file, "www.xn--bcher-kva.i2p")
 	served := filepath.Join(t.TempDir(), "served.dat")
 	do(t, "key", "offline", file, served, "--for", "1d")
 	fails(t, exitUsage, []string{"transient key cannot register"}, "", "key", "register", served, "example.i2p")

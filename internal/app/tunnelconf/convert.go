@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -19,10 +20,11 @@ import (
 type converter struct {
 	Options
 	findKeys func(*section, *option) (keyFile, error)
+	hosts    string // the content of /etc/hosts
 
 	sites   []*site
-	clients map[i2p.Hash]*section // i2pd's first client tunnel with these keys
-	router  upd.Router            // the source router
+	clients map[string]*section // i2pd's first client tunnel with this identity
+	router  upd.Router          // the source router
 	notes   []string
 	errs    []error
 }
@@ -30,6 +32,7 @@ type converter struct {
 // A site is the server tunnels of one Destination.
 type site struct {
 	name       string
+	identity   string  // see tunnel.identify
 	source     keyFile // zero if the keys are transient
 	keysPath   string  // in the new configuration
 	first      *section
@@ -62,20 +65,24 @@ type tunnel struct {
 }
 
 func (c *converter) convert(sections []*section) (*Result, error) {
-	c.clients = map[i2p.Hash]*section{}
+	c.clients = map[string]*section{}
 	for _, s := range sections {
 		switch t := (tunnel{c, s}); {
 		case slices.Contains(c.Skip, s.name):
 			t.notef("not imported: --skip")
+		case len(s.invalid) > 0:
+			c.errs = append(c.errs, s.invalid...)
 		case s.java:
 			t.convertJava()
 		default:
 			t.convertI2pd()
 		}
 	}
-	for _, name := range c.Skip {
-		if !slices.ContainsFunc(sections, func(s *section) bool { return s.name == name }) {
-			c.errs = append(c.errs, fmt.Errorf("--skip %q: no tunnel has that name", name))
+	c.checkNames("--skip", c.Skip, sections)
+	c.checkNames("--include", c.Include, sections)
+	for _, name := range c.Include {
+		if slices.Contains(c.Skip, name) {
+			c.errs = append(c.errs, fmt.Errorf("tunnel %q is named by both --include and --skip", name))
 		}
 	}
 	if len(c.sites) == 0 && len(c.errs) == 0 {
@@ -85,6 +92,15 @@ func (c *converter) convert(sections []*section) (*Result, error) {
 		return nil, errors.Join(c.errs...)
 	}
 	return c.render()
+}
+
+// checkNames reports the values of a flag that name no tunnel.
+func (c *converter) checkNames(flag string, names []string, sections []*section) {
+	for _, name := range names {
+		if !slices.ContainsFunc(sections, func(s *section) bool { return s.name == name }) {
+			c.errs = append(c.errs, fmt.Errorf("%s %q: no tunnel has that name", flag, name))
+		}
+	}
 }
 
 func (t tunnel) where(line int) string { return fmt.Sprintf("%s:%d: [%s]", t.file, line, t.name) }
@@ -124,15 +140,46 @@ func (t tunnel) text(key string) string {
 	return ""
 }
 
+// require reports whether the tunnel has all these options. Its router does not start it otherwise.
 func (t tunnel) require(keys ...string) bool {
-	ok := true
 	for _, key := range keys {
 		if t.take(key) == nil {
-			t.failf(nil, "has no %s", key)
-			ok = false
+			t.notStarted("the tunnel has no " + key)
+			return false
 		}
 	}
-	return ok
+	return true
+}
+
+// notStarted leaves out a tunnel that its router cannot start. That is an error if the operator asked for it.
+func (t tunnel) notStarted(why string) {
+	if slices.Contains(t.Include, t.name) {
+		t.failf(nil, "cannot be imported: %s", why)
+	} else {
+		t.notef("not imported, as its router does not start it: %s", why)
+	}
+}
+
+var hostPattern = regexp.MustCompile(`^([\w.-]+|\[[\w:.%]+\])(:\d+)?$`)
+
+// checkHost refuses a value that is not a host with an optional port. The routers do not remove quotes.
+func (t tunnel) checkHost(o *option, value, setting string) {
+	if !hostPattern.MatchString(value) {
+		t.failf(o, "%.80q is not a valid %s: want a host name or IP address, without quotes", o.value, setting)
+	}
+}
+
+// spoofHost carries over an option that replaces the Host header, and returns the host without its port.
+func (t tunnel) spoofHost(s *service, o *option) string {
+	if o == nil {
+		return ""
+	}
+	t.checkHost(o, o.value, "spoof-host")
+	s.set("spoof-host", o.value)
+	if host, _, err := net.SplitHostPort(o.value); err == nil {
+		return host
+	}
+	return strings.Trim(o.value, "[]")
 }
 
 func (t tunnel) number(key string, preset, least, most int) int {
@@ -166,37 +213,52 @@ func (t tunnel) flag(key string, preset bool) bool {
 // noLimit stands for the upper bound of a number that has none.
 const noLimit = 1<<31 - 1
 
-// site returns the site with the keys that an option names, or nil after an error. The first section of a
-// Destination decides its tunnels, as in i2pd. Without keys the site is a new one.
-func (t tunnel) site(keys *option, quantity, maxStreams int) *site {
-	s := &site{first: t.section}
-	if keys != nil {
-		var err error
-		if s.source, err = t.findKeys(t.section, keys); err != nil {
-			t.failf(keys, "%v", err)
-			return nil
-		}
-		hash := s.source.keys.Destination.Hash()
-		for _, other := range t.sites {
-			if other.source.keys != nil && other.source.keys.Destination.Hash() == hash {
-				return other
-			}
-		}
-		s.first = cmp.Or(t.clients[hash], s.first)
+// identify returns a string that is the same for all tunnels of a Destination, and its key file, which is
+// zero for i2pd's transient keys.
+func (t tunnel) identify(keys *option) (identity string, file keyFile, err error) {
+	switch {
+	case !t.java && keys.value == sharedKeys:
+		return sharedKeys, file, nil
+	case !t.java && strings.HasPrefix(keys.value, transientKeys): // i2pd shares them within a file
+		return t.file + "\x00" + keys.value, file, nil
 	}
+	if file, err = t.findKeys(t.section, keys); err != nil {
+		return "", file, err
+	}
+	return file.keys.Destination.Base32(), file, nil
+}
+
+// site returns the site with the keys that an option names, or nil after an error. The first section of a
+// Destination decides its tunnels, as in i2pd.
+func (t tunnel) site(keys *option, quantity, maxStreams int) *site {
+	identity, source, err := t.identify(keys)
+	if err != nil {
+		t.failf(keys, "%v", err)
+		return nil
+	}
+	if i := slices.IndexFunc(t.sites, func(s *site) bool { return s.identity == identity }); i >= 0 {
+		return t.sites[i]
+	}
+	if source.keys == nil {
+		t.notef("has no key file: it gets a new address, which then stays the same")
+	}
+	s := &site{identity: identity, source: source, first: cmp.Or(t.clients[identity], t.section)}
 	s.name = unique(t.name, "site", func(name string) bool {
 		return slices.ContainsFunc(t.sites, func(s *site) bool { return s.name == name })
 	})
 	first := tunnel{t.converter, s.first}
-	if s.first != t.section {
+	if identity == sharedKeys {
+		t.notef("has default tunnel settings: i2pd ignores those of a section with keys = %s", sharedKeys)
+		first.section = &section{}
+	} else if s.first != t.section {
 		t.notef("has the tunnel settings of [%s], the first section with these keys", s.first.name)
 		first.checkProtections()
 	}
 	s.tunnels = i2p.TunnelSpec{Inbound: first.side("inbound", quantity), Outbound: first.side("outbound", quantity)}
 	s.maxStreams = max(first.number("i2p.streaming.maxConcurrentStreams", maxStreams, -1, noLimit), 0)
-	if s.keysPath = s.source.path; keys != nil && t.CopyKeys != "" {
+	if s.keysPath = s.source.path; source.keys != nil && t.CopyKeys != "" {
 		s.keysPath, _ = filepath.Abs(filepath.Join(t.CopyKeys, s.name+".dat")) // copyKeys reports a bad path
-	} else if keys != nil && !s.source.private {
+	} else if source.keys != nil && !s.source.private {
 		t.notef("others can read the key file, which onelease up refuses: use --copy-keys, or run chmod 600 %s", userfile.Quote(s.keysPath))
 	}
 	t.sites = append(t.sites, s)
@@ -212,8 +274,13 @@ func (t tunnel) side(direction string, quantity int) i2p.TunnelSide {
 	if !t.java { // i2pd keeps one hop
 		side.Variance = max(side.Variance, min(1-side.Length, 0))
 	}
-	if least, _ := side.Lengths(); least == 0 && len(t.OwnRouters) > 0 {
+	switch least, _ := side.Lengths(); {
+	case least == 0 && len(t.OwnRouters) > 0:
 		t.failf(t.find(direction+".length"), "Onelease routers build no tunnels of zero hops: use a stock router, or longer tunnels")
+	case least == 0:
+		t.notef("WARNING: %s tunnels can have zero hops, which reveals the router's IP address: check %[1]s-length and %[1]s-variance", direction)
+	case least == 1:
+		t.notef("WARNING: %s tunnels can have only one hop, which gives little anonymity: check %[1]s-length and %[1]s-variance", direction)
 	}
 	return side
 }
@@ -256,13 +323,23 @@ func (t tunnel) add(s *site, next *service) {
 	s.services = append(s.services, next)
 }
 
-// noteUnused names the options that nothing has used.
+// noteUnused names the options and lines that nothing has used.
 func (t tunnel) noteUnused() {
-	var keys []string
+	var keys, misplaced []string
 	for _, o := range t.options {
-		if !o.used {
+		switch {
+		case o.used:
+		case o.misplaced:
+			misplaced = append(misplaced, o.key)
+		default:
 			keys = append(keys, o.key)
 		}
+	}
+	if len(misplaced) > 0 {
+		t.notef("ignored, as in Java I2P, because the prefix \"option.\" is missing or does not belong there: %s", strings.Join(misplaced, ", "))
+	}
+	for _, line := range t.ignored {
+		t.notef("line %d is not a valid option, and is ignored as in the source router", line)
 	}
 	if len(keys) > 0 {
 		t.notef("options not carried over: %s", strings.Join(keys, ", "))

@@ -2,10 +2,10 @@ package tunnelconf
 
 import (
 	"cmp"
+	"fmt"
 	"net"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/onelease/onelease/internal/app/upd"
 )
@@ -15,6 +15,12 @@ const (
 	i2pdQuantity   = 5
 	i2pdMaxStreams = 2048
 	defaultI2CP    = "127.0.0.1:7654"
+)
+
+// Values of i2pd's "keys" that name no file. transientKeys is a prefix.
+const (
+	transientKeys = "transient"
+	sharedKeys    = "shareddest"
 )
 
 var (
@@ -36,7 +42,7 @@ func (t tunnel) convertI2pd() {
 		t.skipI2pdClient(kind.value)
 		return
 	case s.scheme == "":
-		t.failf(kind, "i2pd has no tunnel type %.20q", kind.value)
+		t.notStarted(fmt.Sprintf("i2pd has no tunnel type %.20q", kind.value))
 		return
 	case !t.require("host", "port", "keys"):
 		return
@@ -45,19 +51,12 @@ func (t tunnel) convertI2pd() {
 	}
 	host, port := t.text("host"), t.number("port", 1, 1, 65535)
 	s.address, s.port = net.JoinHostPort(host, strconv.Itoa(port)), t.number("inport", port, 0, 65535)
+	t.checkHost(t.take("host"), s.address, "target")
 	t.i2pdSource(s, host)
-	if s.scheme == "http" && t.text("hostoverride") != "" {
-		s.set("spoof-host", t.text("hostoverride"))
-	}
 	if s.scheme != "udp" {
 		t.i2pdStreams(s)
 	}
-	keys := t.take("keys")
-	if strings.HasPrefix(keys.value, "transient") || keys.value == "shareddest" {
-		t.notef("has no key file: it gets a new address, which then stays the same")
-		keys = nil
-	}
-	site := t.site(keys, i2pdQuantity, i2pdMaxStreams)
+	site := t.site(t.take("keys"), i2pdQuantity, i2pdMaxStreams)
 	if t.checkProtections(); site != nil {
 		t.add(site, s)
 	}
@@ -68,10 +67,9 @@ func (t tunnel) convertI2pd() {
 // skipI2pdClient remembers a client tunnel with keys, whose options also apply to later servers with them.
 func (t tunnel) skipI2pdClient(kind string) {
 	t.notef("not imported: %s is a client tunnel", kind)
-	if name := t.find("keys"); name != nil {
-		if file, err := t.findKeys(t.section, name); err == nil {
-			hash := file.keys.Destination.Hash()
-			t.clients[hash] = cmp.Or(t.clients[hash], t.section)
+	if name := t.find("keys"); name != nil && name.value != transientKeys {
+		if identity, _, err := t.identify(name); err == nil {
+			t.clients[identity] = cmp.Or(t.clients[identity], t.section)
 		}
 	}
 }
@@ -83,6 +81,8 @@ func (t tunnel) i2pdSource(s *service, host string) {
 	case source == nil:
 	case source.value == "127.0.0.1" || source.value == "::1": // the default source for a loopback target
 		unique = unique && s.scheme == "udp"
+	case source.value == "0.0.0.0" || source.value == "::": // any address
+		unique = false
 	default:
 		t.cannotKeep(source, source.key, "Onelease cannot connect from a fixed address, by which the target may recognize visitors")
 	}
@@ -92,9 +92,14 @@ func (t tunnel) i2pdSource(s *service, host string) {
 }
 
 func (t tunnel) i2pdStreams(s *service) {
+	serverName := ""
+	if s.scheme == "http" {
+		serverName = t.spoofHost(s, t.take("hostoverride"))
+	}
 	if t.flag("ssl", false) {
 		s.scheme = withTLS[s.scheme]
 		s.set("tls-insecure", true) // i2pd does not verify the target
+		s.set("tls-server-name", serverName)
 	}
 	if list := cmp.Or(t.take("accesslist"), t.take("whitelist")); list != nil {
 		s.settings = append(s.settings, t.allow(list))

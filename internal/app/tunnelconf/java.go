@@ -2,6 +2,7 @@ package tunnelconf
 
 import (
 	"cmp"
+	"fmt"
 	"net"
 	"slices"
 	"strconv"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/onelease/onelease/internal/app/upd"
 	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // Java I2P's defaults, from TunnelPoolSettings.java and TunnelController.java.
@@ -36,10 +38,10 @@ func (t tunnel) convertJava() {
 		t.notef("not imported: Onelease has no Streamr service")
 		return
 	case javaSchemes[kind.value] == "":
-		t.failf(kind, "Java I2P has no tunnel type %.20q", kind.value)
+		t.notStarted(fmt.Sprintf("Java I2P has no tunnel type %.20q", kind.value))
 		return
-	case !t.flag("startOnLoad", true):
-		t.notef("not imported: startOnLoad is false")
+	case !t.flag("startOnLoad", true) && !slices.Contains(t.Include, t.name):
+		t.notef("not imported: startOnLoad is false; import it with --include %s", userfile.Quote(t.name))
 		return
 	case !t.require("targetHost", "targetPort", "privKeyFile"):
 		return
@@ -48,7 +50,11 @@ func (t tunnel) convertJava() {
 	case kind.value == "httpbidirserver":
 		t.notef("its client proxy is not imported")
 	}
-	limits, maxStreams := t.javaLimits(kind.value)
+	if t.afterGap {
+		t.notef("follows a gap in the tunnel numbers, so Java I2P may never have started it: leave it out with --skip %s", userfile.Quote(t.name))
+	}
+	t.javaPostLimits(kind.value)
+	limits, maxStreams := t.javaLimits()
 	site := t.site(t.take("privKeyFile"), javaQuantity, maxStreams)
 	services := t.javaServices(javaSchemes[kind.value], append(t.javaLists(), limits...))
 	if len(services) > 1 && len(limits) > 0 {
@@ -67,16 +73,34 @@ func (t tunnel) convertJava() {
 	t.noteUnused()
 }
 
+// javaPostLimits notes the default limits on POST requests, which Java I2P adds to an HTTP server and saves
+// in its file. Other values are the operator's choice, and are left to checkProtections.
+func (t tunnel) javaPostLimits(kind string) {
+	applied := kind == "httpserver" && !t.flag("i2p.streaming.limitsManuallySet", false)
+	saved := false
+	for key, preset := range map[string]string{"maxPosts": "6", "maxTotalPosts": "20"} {
+		switch o := t.find(key); {
+		case o == nil || o.value == "0":
+		case javaSchemes[kind] != "http": // no effect in Java I2P
+			o.used = true
+		case o.value == preset:
+			o.used, saved = true, true
+		default:
+			applied = false
+		}
+	}
+	if applied || saved {
+		t.notef("Java I2P's default limits on POST requests are not carried over: Onelease has none")
+	}
+}
+
 // javaLimits returns the rate limits, and the default for concurrent streams. A server that sets no limit
 // has Java I2P's.
-func (t tunnel) javaLimits(kind string) (limits []setting, maxStreams int) {
+func (t tunnel) javaLimits() (limits []setting, maxStreams int) {
 	isSet := func(key string) bool { o := t.find(key); return o != nil && o.value != "0" }
 	limits = t.rateLimits()
 	if t.flag("i2p.streaming.limitsManuallySet", false) {
 		return limits, 0
-	}
-	if kind == "httpserver" && !isSet("maxPosts") && !isSet("maxTotalPosts") {
-		t.notef("Java I2P's default limits on POST requests are not carried over: Onelease has none")
 	}
 	const concurrent = "i2p.streaming.maxConcurrentStreams"
 	if isSet(concurrent) || slices.ContainsFunc(rates, func(r rate) bool { return isSet(r.option) }) {
@@ -114,18 +138,23 @@ func (t tunnel) javaLists() []setting {
 func (t tunnel) javaServices(scheme string, common []setting) (all []*service) {
 	ports := []int{0}
 	for _, o := range t.options {
-		if key, suffix, _ := strings.Cut(o.key, "."); key == "targetForPort" || key == "spoofedHost" && scheme == "http" {
+		if key, suffix, _ := strings.Cut(o.key, "."); !o.misplaced && (key == "targetForPort" || key == "spoofedHost" && scheme == "http") {
 			if port, err := strconv.ParseUint(suffix, 10, 16); err == nil && !slices.Contains(ports, int(port)) {
 				ports = append(ports, int(port))
 			}
 		}
 	}
 	address := net.JoinHostPort(strings.Trim(t.text("targetHost"), "[]"), strconv.Itoa(t.number("targetPort", 1, 1, 65535)))
+	t.checkHost(t.take("targetHost"), address, "target")
 	useTLS, unique := t.flag("useSSL", false), t.flag("enableUniqueLocal", false)
 	rejectInproxy := scheme == "http" && t.flag("rejectInproxy", false)
 	for _, port := range ports {
 		suffix := "." + strconv.Itoa(port)
-		s := &service{name: t.name, scheme: scheme, address: cmp.Or(t.text("targetForPort"+suffix), address), port: port}
+		s := &service{name: t.name, scheme: scheme, address: address, port: port}
+		if o := t.take("targetForPort" + suffix); o != nil {
+			s.address = o.value
+			t.checkHost(o, o.value, "target")
+		}
 		if port != 0 {
 			s.name += "-" + suffix[1:]
 		}
@@ -136,9 +165,7 @@ func (t tunnel) javaServices(scheme string, common []setting) (all []*service) {
 			s.scheme = "tcp"
 		}
 		if s.scheme == "http" {
-			if host := cmp.Or(t.text("spoofedHost"+suffix), t.text("spoofedHost")); host != "" {
-				s.set("spoof-host", host)
-			}
+			t.spoofHost(s, cmp.Or(t.take("spoofedHost"+suffix), t.take("spoofedHost")))
 			if rejectInproxy {
 				s.set("reject-inproxy", true)
 			}

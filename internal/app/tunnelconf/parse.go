@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"unicode"
 
@@ -17,19 +18,26 @@ type section struct {
 	name    string
 	java    bool
 	options []*option // in the order of the file
+
+	ignored []int   // lines that are not options, and that the router ignores
+	invalid []error // syntax errors, which matter unless the tunnel is skipped
+	// afterGap is set for a Java tunnel whose number follows a missing one.
+	afterGap bool
 }
 
-// An option is one line of a section. Java's are without the prefixes "tunnel.N." and "option.".
+// An option is one line of a section. Java's are without the prefix "tunnel.N.", and unless they are
+// misplaced without "option.".
 type option struct {
 	key, value string
 	line       int
 	raw        string // the value with a trailing comment, which i2pd does not strip
 	used       bool   // it was carried over or reported
+	misplaced  bool   // Java I2P ignores it, because the prefix "option." is missing or wrong
 }
 
 func (s *section) find(key string) *option {
 	for _, o := range s.options {
-		if o.key == key {
+		if o.key == key && !o.misplaced {
 			return o
 		}
 	}
@@ -47,6 +55,15 @@ var (
 	trailingComment = regexp.MustCompile(`(^|\s)[#;].*$`)
 	javaPrefix      = regexp.MustCompile(`^tunnel\.\d+\.`)
 )
+
+// javaProperties are the keys that Java I2P reads without the prefix "option." (TunnelController.java).
+// It reads all others only with that prefix.
+var javaProperties = []string{
+	"type", "name", "description", "configFile", "startOnLoad", "privKeyFile", "filterDefinition", "i2cpHost", "i2cpPort",
+	"targetHost", "targetPort", "spoofedHost", "interface", "listenPort", "targetDestination", "proxyList", "sharedClient",
+}
+
+var errSyntax = errors.New("want a section, key = value, or a comment; is this a tunnels.conf or an i2ptunnel.config?")
 
 // parse reads a tunnels.conf, an i2ptunnel.config, or a file of i2ptunnel.config.d, which has one tunnel
 // without prefixes. Errors never quote a line, which may have a secret.
@@ -74,11 +91,28 @@ func parse(file string, content []byte) ([]*section, error) {
 		if name := s.find("name"); s.java && name != nil && name.value != "" {
 			s.name, name.used = name.value, true
 		}
-		if s.name == "" && s.find("type") == nil {
-			return nil, fmt.Errorf("%s:%d: an option outside any tunnel; is this a tunnels.conf or an i2ptunnel.config?", file, s.line)
-		}
+	}
+	if outside := p.byPrefix[""]; p.java && outside != nil && outside.find("type") == nil && len(p.sections) == 1 {
+		return nil, fmt.Errorf("%s:%d: an option outside any tunnel; is this a tunnels.conf or an i2ptunnel.config?", file, outside.line)
+	}
+	if p.java {
+		p.markGaps()
 	}
 	return p.sections, nil
+}
+
+// markGaps finds the numbered tunnels that follow a missing number.
+func (p *parser) markGaps() {
+	for prefix, s := range p.byPrefix {
+		s.afterGap = prefix != ""
+	}
+	for n := 0; ; n++ {
+		s := p.byPrefix[fmt.Sprintf("tunnel.%d.", n)]
+		if s == nil {
+			return
+		}
+		s.afterGap = false
+	}
 }
 
 // normalize replaces the special spaces of pasted text, and drops invisible characters.
@@ -108,7 +142,7 @@ func (p *parser) parseLine(line string, number int) error {
 		return nil
 	}
 	if m := header.FindStringSubmatch(line); m != nil && !p.java {
-		if first := p.byPrefix[m[1]]; first != nil {
+		if first := p.byPrefix[m[1]]; first != nil && len(first.options) > 0 {
 			return fmt.Errorf("line %d already has a section of this name", first.line)
 		}
 		return p.begin(m[1], m[1], number)
@@ -118,24 +152,29 @@ func (p *parser) parseLine(line string, number int) error {
 	}
 	key, raw, ok := strings.Cut(line, "=")
 	o := &option{key: strings.TrimSpace(key), raw: strings.TrimSpace(raw), line: number}
-	if !ok || o.key == "" || strings.ContainsAny(o.key, " [\"'") {
-		return errors.New("want a section, key = value, or a comment; is this a tunnels.conf or an i2ptunnel.config?")
-	}
-	if p.java {
-		return p.addJava(o)
-	}
-	if len(p.sections) == 0 {
+	isOption := ok && o.key != "" && !strings.ContainsAny(o.key, " [\"'")
+	switch {
+	case p.java:
+		return p.addJava(o, isOption)
+	case line[0] == '[', len(p.sections) == 0 && !isOption:
+		return errSyntax
+	case len(p.sections) == 0:
 		return errors.New("an option before the first [section]; is this a tunnels.conf?")
 	}
 	s := p.sections[len(p.sections)-1]
-	if first := s.find(o.key); first != nil {
-		return fmt.Errorf("line %d already sets %s", first.line, o.key)
+	switch first := s.find(o.key); {
+	case !ok || o.key == "":
+		return s.reject(number, errSyntax)
+	case !isOption:
+		return s.ignore(number)
+	case first != nil:
+		return s.reject(number, fmt.Errorf("line %d already sets %s", first.line, o.key))
 	}
 	o.value = strings.TrimSpace(trailingComment.ReplaceAllString(raw, ""))
 	return s.add(o)
 }
 
-func (p *parser) addJava(o *option) error {
+func (p *parser) addJava(o *option, isOption bool) error {
 	prefix := javaPrefix.FindString(o.key)
 	if p.byPrefix[prefix] == nil {
 		if err := p.begin(prefix, strings.TrimSuffix(prefix, "."), o.line); err != nil {
@@ -143,7 +182,15 @@ func (p *parser) addJava(o *option) error {
 		}
 	}
 	s := p.byPrefix[prefix]
-	o.key, o.value = strings.TrimPrefix(o.key[len(prefix):], "option."), o.raw
+	if !isOption {
+		return s.ignore(o.line)
+	}
+	o.key, o.value = o.key[len(prefix):], o.raw
+	key, prefixed := strings.CutPrefix(o.key, "option.")
+	if o.misplaced = prefixed == slices.Contains(javaProperties, key); o.misplaced {
+		return s.add(o)
+	}
+	o.key = key
 	if first := s.find(o.key); first != nil {
 		*first = *o // the last one wins in Java I2P
 		return nil
@@ -161,9 +208,23 @@ func (p *parser) begin(prefix, name string, line int) error {
 }
 
 func (s *section) add(o *option) error {
-	if len(s.options) == maxOptions {
+	s.options = append(s.options, o)
+	return s.checkSize()
+}
+
+func (s *section) ignore(line int) error {
+	s.ignored = append(s.ignored, line)
+	return s.checkSize()
+}
+
+func (s *section) reject(line int, err error) error {
+	s.invalid = append(s.invalid, fmt.Errorf("%s:%d: %w", s.file, line, err))
+	return s.checkSize()
+}
+
+func (s *section) checkSize() error {
+	if len(s.options)+len(s.ignored)+len(s.invalid) > maxOptions {
 		return fmt.Errorf("more than %d options in a tunnel", maxOptions)
 	}
-	s.options = append(s.options, o)
 	return nil
 }

@@ -66,6 +66,8 @@ func (t tunnel) checkProtections() {
 		case o.used || !known:
 		case o.value == "" || slices.Contains(p.off, strings.ToLower(o.value)):
 			o.used = true
+		case o.misplaced:
+			t.cannotKeep(o, o.key, misplaced)
 		case p.what == encrypted:
 			o.used = true
 			t.failf(o, "%s; leave the tunnel where it is, with --skip %s", p.what, userfile.Quote(t.name))
@@ -154,9 +156,22 @@ func (t tunnel) uniqueLocal(s *service, o *option) {
 		t.notef("visitors reach the target from 127.0.0.1: unique-local needs Linux")
 	case host == "localhost" || ip.Is4() && ip.IsLoopback():
 		s.set("unique-local", true)
-	case err != nil:
-		t.notef("if %s is a loopback address, all visitors now come from 127.0.0.1: write the address instead, and set unique-local", host)
+	case err != nil && isLoopbackName(host, t.hosts):
+		t.notef("%s is a loopback name, so all visitors now come from 127.0.0.1: write its address instead, and set unique-local", host)
 	case ip.IsLoopback() && o != nil:
 		t.cannotKeep(o, o.key, "unique-local needs an IPv4 loopback target")
 	}
+}
+
+// isLoopbackName reports whether a host name is reserved for loopback, or has such an address in the
+// content of a hosts file. The import makes no DNS queries.
+func isLoopbackName(name, hosts string) bool {
+	name = strings.ToLower(name)
+	for line := range strings.Lines(strings.ToLower(hosts)) {
+		line, _, _ = strings.Cut(line, "#")
+		if fields := strings.Fields(line); len(fields) > 1 && slices.Contains(fields[1:], name) {
+			return net.ParseIP(fields[0]).IsLoopback()
+		}
+	}
+	return strings.HasSuffix(name, ".localhost") || name == "localhost.localdomain"
 }

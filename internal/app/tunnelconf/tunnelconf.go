@@ -36,6 +36,8 @@ type Options struct {
 	CopyKeys string
 	// Skip names sections to leave out, and Drop protections to give up.
 	Skip, Drop []string
+	// Include names Java tunnels to import although they have startOnLoad=false.
+	Include []string
 }
 
 // A Result is a valid configuration.
@@ -52,7 +54,8 @@ const maxFile = 4 << 20
 // Import reads files and directories, in the order in which their router does. It writes nothing but
 // Options.CopyKeys, and that only on success. The error lists all problems of files that could be parsed.
 func Import(o Options, paths ...string) (*Result, error) {
-	c := &converter{Options: o, findKeys: o.findKeys}
+	hosts, _ := os.ReadFile("/etc/hosts") // only a note depends on it
+	c := &converter{Options: o, findKeys: o.findKeys, hosts: string(hosts)}
 	var sections []*section
 	for _, path := range paths {
 		files, err := c.filesOf(path, paths)

@@ -243,3 +243,84 @@ func FuzzConvert(f *testing.F) {
 		}
 	})
 }
+
+// A setting has the effect that it had in the source router, and what that router ignores is only noted.
+func TestSourceRouterSemantics(t *testing.T) {
+	d := newDataDir(t)
+	transient := func(name, keys, port string) string {
+		return strings.NewReplacer("web", name, "blog.dat", keys, "80", port).Replace(i2pdSite)
+	}
+	numbered := func(prefix string) string {
+		return regexp.MustCompile(`(?m)^(.)`).ReplaceAllString(javaSite, prefix+"$1")
+	}
+	const oddClient = "[chat]\ntype = client\ndestination port = 6667\n"
+	for name, c := range map[string]struct {
+		text    string
+		options Options
+		refused bool
+		want    []string
+		not     string
+	}{
+		"TLS server name":      {text: i2pdSite + "ssl = true\nhostoverride = example.org:8443", want: []string{`tls-server-name = "example.org"`}},
+		"no TLS":               {text: i2pdSite + "hostoverride = example.org", not: "tls-server-name"},
+		"quoted Host":          {text: i2pdSite + `hostoverride = "example.org"`, refused: true, want: []string{"hostoverride", "without quotes"}},
+		"quoted Java Host":     {text: javaSite + `spoofedHost="example.org"`, refused: true, want: []string{"spoofedHost", "without quotes"}},
+		"quoted target":        {text: strings.Replace(i2pdSite, "127.0.0.1", `"web"`, 1), refused: true, want: []string{"without quotes"}},
+		"missing prefix":       {text: javaSite + "inbound.length=0", want: []string{"inbound-length = 3", "there: inbound.length"}, not: "WARNING"},
+		"both namespaces":      {text: javaSite + "option.inbound.length=4\ninbound.length=0", want: []string{"inbound-length = 4"}},
+		"wrong prefix":         {text: javaSite + "option.targetPort=22", want: []string{"127.0.0.1:80", "there: option.targetPort"}},
+		"misplaced port":       {text: javaSite + "targetForPort.22=127.0.0.1:22", not: "port = 22"},
+		"misplaced protection": {text: javaSite + "i2cp.enableAccessList=true", refused: true, want: []string{"the source router ignores it"}},
+		"gap":                  {text: numbered("tunnel.1."), want: []string{"follows a gap"}},
+		"no gap":               {text: numbered("tunnel.0."), not: "gap"},
+
+		"zero hops":     {text: javaSite + "option.inbound.length=0", want: []string{"WARNING: inbound tunnels can have zero hops"}},
+		"one hop":       {text: i2pdSite + "outbound.length = 1", want: []string{"WARNING: outbound tunnels can have only one hop"}},
+		"variance":      {text: i2pdSite + "inbound.lengthVariance = -2", want: []string{"WARNING: inbound tunnels can have only one hop"}},
+		"client's hops": {text: "[c]\ntype=socks\nkeys=blog.dat\ninbound.length=1\n" + i2pdSite, want: []string{"WARNING: inbound"}},
+		"two hops":      {text: i2pdSite + "inbound.length = 2", not: "WARNING"},
+
+		"same transient keys":  {text: transient("a", "transient-x", "80") + transient("b", "transient-x", "81"), want: []string{"port = 81"}, not: "[[site]]\nname = \"b\""},
+		"other transient keys": {text: transient("a", "transient-x", "80") + transient("b", "transient-y", "81"), want: []string{"[[site]]\nname = \"b\""}},
+		"shared Destination":   {text: transient("a", "shareddest", "80") + "inbound.length = 0", want: []string{"inbound-length = 3", "carried over: inbound.length"}},
+
+		"empty section":       {text: "[old]\n#type = server\n" + i2pdSite, want: []string{"[old] not imported"}},
+		"empty namesake":      {text: "[web]\n" + i2pdSite},
+		"unknown type":        {text: "[old]\ntype = off\n" + i2pdSite, want: []string{"[old] not imported"}},
+		"default POST limits": {text: javaSite + "option.maxPosts=6\noption.maxTotalPosts=20", want: []string{"default limits on POST"}},
+		"chosen POST limit":   {text: javaSite + "option.maxPosts=6\noption.maxTotalPosts=5", refused: true, want: []string{"--drop maxTotalPosts"}},
+		"any source":          {text: i2pdSite + "address = 0.0.0.0", not: "unique-local"},
+		"any UDP source":      {text: strings.Replace(i2pdSite, "http", "udpserver", 1) + "address = ::", not: "unique-local"},
+		"odd key in a client": {text: oddClient + i2pdSite},
+		"odd key":             {text: i2pdSite + "password " + secret + " = x", want: []string{"line 6 is not a valid option"}, not: secret},
+		"odd Java lines":      {text: numbered("tunnel.0.") + "tunnel.0.junk\nstray=1\n", want: []string{"line 6 is not a valid option"}},
+		"syntax error":        {text: oddClient + "junk\n" + i2pdSite, refused: true, want: []string{"tunnels:4: want a section"}},
+		"skipped error":       {text: oddClient + "junk\ntype = socks\n" + i2pdSite, options: Options{Skip: []string{"chat"}}},
+
+		"not started":     {text: javaSite + "startOnLoad=false", refused: true, want: []string{"--include web"}},
+		"included":        {text: javaSite + "startOnLoad=false", options: Options{Include: []string{"web"}}, want: []string{"DIR/blog.dat"}},
+		"unknown include": {text: javaSite, options: Options{Include: []string{"other"}}, refused: true, want: []string{"no tunnel has that name"}},
+
+		"container target": {text: strings.Replace(i2pdSite, "127.0.0.1", "web-container", 1), not: "loopback"},
+		"loopback name":    {text: strings.Replace(i2pdSite, "127.0.0.1", "app.localhost", 1), want: []string{"is a loopback name"}},
+	} {
+		got, ok := d.run(c.options, d.write("tunnels", c.text))
+		if ok == c.refused || c.not != "" && strings.Contains(got, c.not) {
+			t.Errorf("%s: imported = %v, want %v and no %q in\n%s", name, ok, !c.refused, c.not, got)
+		}
+		for _, want := range c.want {
+			if !strings.Contains(got, want) {
+				t.Errorf("%s: want %q in\n%s", name, want, got)
+			}
+		}
+	}
+}
+
+func TestLoopbackNames(t *testing.T) {
+	const hosts = "127.0.1.1 box box.lan # db\n10.0.0.2 db\n"
+	for name, want := range map[string]bool{"Box": true, "box.lan": true, "db": false, "web": false} {
+		if got := isLoopbackName(name, hosts); got != want {
+			t.Errorf("isLoopbackName(%q) = %v, want %v", name, got, want)
+		}
+	}
+}

@@ -40,3 +40,9 @@ func onlyForUs(path string) bool {
 	}
 	return true
 }
+
+// isReadOnlyMount reports whether the file at path is on a read-only mount.
+func isReadOnlyMount(path string) bool {
+	var stat unix.Statfs_t
+	return unix.Statfs(path, &stat) == nil && stat.Flags&unix.ST_RDONLY != 0
+}

@@ -52,21 +52,41 @@ func Read(path string, limit int, what string) ([]byte, error) {
 // ErrPermissions says that other users than its owner may read a file.
 var ErrPermissions = errors.New("others may read it")
 
-// IsPrivate reports whether only its owner and the user of this process may read the file at
-// path; info is that of the file. systemd's LoadCredential gives a service with a User its
-// secrets by an access list, and the mode then shows rights of the group that the group does not
-// have. IsPrivate is always true on Windows, where modes mean nothing, and of pipes and the like.
+// GroupVariable is the environment variable that names a group, by name or ID, that may read secrets.
+const GroupVariable = "ONELEASE_SECRETS_GROUP"
+
+// IsPrivate reports whether the file at path, which info describes, is protected well enough for a
+// secret. Normally only its owner may have access. There are three exceptions:
+//
+//   - An access list may grant it to the user of this process, as systemd's LoadCredential does.
+//   - Its group may read it on a read-only mount, where the mode cannot be changed. Kubernetes
+//     mounts secrets that way.
+//   - Its group may read it if GroupVariable names that group.
+//
+// IsPrivate is always true on Windows, which has no modes, and for pipes and devices.
 func IsPrivate(path string, info fs.FileInfo) bool {
-	mode := info.Mode()
-	return !mode.IsRegular() || mode.Perm()&0o077 == 0 || runtime.GOOS == "windows" || mode.Perm()&0o007 == 0 && onlyForUs(path)
+	switch mode := info.Mode(); {
+	case !mode.IsRegular() || mode.Perm()&0o077 == 0 || runtime.GOOS == "windows":
+		return true
+	case onlyGroupReads(mode) && (isReadOnlyMount(path) || hasGroup(info, os.Getenv(GroupVariable))):
+		return true
+	default:
+		return mode.Perm()&0o007 == 0 && onlyForUs(path)
+	}
 }
 
-// CheckPrivate returns ErrPermissions, with the command that mends it, unless IsPrivate.
+func onlyGroupReads(mode fs.FileMode) bool { return mode.Perm()&0o077 == 0o040 }
+
+// CheckPrivate returns ErrPermissions, with the command that fixes it, unless IsPrivate.
 func CheckPrivate(path string, info fs.FileInfo) error {
 	if IsPrivate(path, info) {
 		return nil
 	}
-	return fmt.Errorf("%s has mode %04o: %w; run: chmod 600 %s", path, info.Mode().Perm(), ErrPermissions, Quote(path))
+	alternative := ""
+	if onlyGroupReads(info.Mode()) {
+		alternative = "set " + GroupVariable + " to its group, or "
+	}
+	return fmt.Errorf("%s has mode %04o: %w; %srun: chmod 600 %s", path, info.Mode().Perm(), ErrPermissions, alternative, Quote(path))
 }
 
 // Exists reports whether there is something at path, also a link that leads nowhere.

@@ -154,7 +154,7 @@ func (f *hostsFile) read(log *slog.Logger) error {
 	if err != nil {
 		return err
 	}
-	entries, skipped := parseHosts(string(userfile.Text(content)))
+	entries, skipped := parseHosts(string(content))
 	if skipped != nil && len(entries) == 0 {
 		return userfile.Mistake(fmt.Errorf("hosts file %s has no valid entry: %w", f.path, skipped))
 	}

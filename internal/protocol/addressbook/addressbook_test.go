@@ -79,7 +79,7 @@ func TestRegistration(t *testing.T) {
 	if e, parseErr := parseEntry(text); err != nil || parseErr != nil || e.name != "shop.i2p" || e.dest != keys.Destination || !strings.Contains(text, "#!sig=") {
 		t.Errorf("%q: %v, %v", text, err, parseErr)
 	}
-	for _, name := range []string{"shop", "shop.com", ".i2p", "a..i2p", "-a.i2p", "a=b.i2p", "my.router.i2p", keys.Destination.Base32(), strings.Repeat("a", 64) + ".i2p"} {
+	for _, name := range []string{"shop", "shop.com", ".i2p", "a..i2p", "-a.i2p", "my--site.i2p", "xn--a.b--c.i2p", "a=b.i2p", "my.router.i2p", keys.Destination.Base32(), strings.Repeat("a", 64) + ".i2p"} {
 		if _, err := Registration(name, keys); err == nil {
 			t.Errorf("%q was accepted", name)
 		}
@@ -193,6 +193,16 @@ func (f *feeds) open(t *testing.T, c Names) *Book {
 	}
 	t.Cleanup(book.Close)
 	return book
+}
+
+func TestFeedWithByteOrderMark(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, dest := newFeeds(t), testkit.Keys(t).Destination
+		f.serve("\ufeff" + line("first.i2p", dest) + line("second.i2p", dest))
+		book := f.open(t, Names{Subscriptions: []string{"http://" + dest.Base32() + "/hosts.txt"}})
+		defer book.Close()
+		wantName(t, book, "first.i2p", dest)
+	})
 }
 
 func TestSubscriptions(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // maxName is the longest host name, with its ".i2p" ("Naming and Address Book", naming rules).
@@ -43,6 +44,11 @@ func Registration(name string, keys *i2p.Keys) (string, error) {
 	}
 	if reserved(name) {
 		return "", fmt.Errorf("routers reserve the name %s", name)
+	}
+	for label := range strings.SplitSeq(name, ".") {
+		if strings.Contains(label, "--") && !strings.HasPrefix(label, "xn--") {
+			return "", fmt.Errorf("address books refuse the name %s: \"--\" is allowed only in a label that begins with \"xn--\"", name)
+		}
 	}
 	if keys.Offline != nil {
 		return "", errors.New("a transient key cannot register a name: use the key file that it was made from")
@@ -133,10 +139,11 @@ func takeSignature(head string, options map[string]string, key string, signer i2
 // maxLine is far more than a command with two Destinations and two signatures takes.
 const maxLine = 8 << 10
 
-// parseHosts returns the entries of a hosts.txt file, and an error for its first invalid line.
+// parseHosts returns the entries of a hosts.txt file, and an error for its first invalid line. The
+// file may have any encoding that userfile.Text accepts.
 func parseHosts(text string) (entries []entry, skipped error) {
 	number := 0
-	for line := range strings.Lines(text) {
+	for line := range strings.Lines(string(userfile.Text([]byte(text)))) {
 		number++
 		if line = strings.TrimSpace(line); line == "" || line[0] == '#' || line[0] == ';' {
 			continue

@@ -172,7 +172,7 @@ func (b *Book) loadCache() error {
 	case !bytes.HasPrefix(userfile.Text(content), []byte(strings.TrimSpace(cacheHeader))):
 		return userfile.Mistake(fmt.Errorf("hosts-cache %s is not a cache of Onelease and would be overwritten: name a new file", b.config.HostsCache))
 	}
-	entries, _ := parseHosts(string(userfile.Text(content))) // the next fetch restores a damaged line
+	entries, _ := parseHosts(string(content)) // the next fetch restores a damaged line
 	b.merge(entries)
 	return nil
 }
