@@ -96,7 +96,7 @@ func (f *backendFlags) serve(cmd *cobra.Command, d *daemon.Daemon, cfg daemon.Co
 	cut, stop := onSecondSignal()
 	defer stop()
 	reload := reloading(cmd, &f.file, &cfg, f.config, func(next daemon.Config) error { return d.Reload(context.WithoutCancel(cmd.Context()), next) })
-	defer serveManagerDraining(cmd.Context(), d.Watch, "certificate and changed plugins", reload, cfg.Logger, cfg.DrainLimit)()
+	defer serveManagerDraining(cmd.Context(), d.Watch, &d.LastReload, "certificate and changed plugins", reload, cfg.Logger, cfg.DrainLimit)()
 	fmt.Fprintln(cmd.OutOrStdout(), d.Address())
 	return misuse(cmd, d.Run(cmd.Context(), cut), byPeople...)
 }

@@ -73,10 +73,12 @@ func balancerCommand() *cobra.Command {
 			if err != nil {
 				return startError(cmd, err)
 			}
-			source := func() *admin.Snapshot { return watchBalancer(node) }
+			var last admin.LastReload
+			source := func() *admin.Snapshot { return last.AddTo(watchBalancer(node)) }
 			defer endpoint.Serve(source)()
+			defer serveOwnStatus(cfg.Dir, source, cfg.Logger)()
 			reload := func() error { return f.file.reload(cmd, file, newBalancerFile(), node.Reload) }
-			defer serveManager(cmd.Context(), source, "certificates", reload, cfg.Logger)()
+			defer serveManager(cmd.Context(), source, &last, "certificates", reload, cfg.Logger)()
 			return runBalancer(cmd.Context(), node, cfg.Logger)
 		},
 	}

@@ -16,6 +16,8 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/internal/app/admin"
+	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/watch"
 )
 
@@ -59,6 +61,7 @@ func (f *clusterStatus) run(cmd *cobra.Command, _ []string) error {
 	return f.watch.run(cmd, f.json, func() error {
 		status, err := f.ask(cmd)
 		if err == nil {
+			status.Checks = append(status.Checks, failedReload(cmd.Context(), f.access.dir)...)
 			err = f.json.show(cmd, status)
 		}
 		if err == nil && f.check && !status.healthy() {
@@ -86,6 +89,20 @@ func (f *clusterStatus) ask(cmd *cobra.Command) (status statusView, err error) {
 		return err
 	})
 	return status, err
+}
+
+// failedReload returns a failed check if a node runs in dir, and has refused its last SIGHUP.
+func failedReload(ctx context.Context, dir string) (checks []watch.CheckResult) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second) // a hung node must not delay the leader's answer for long
+	defer cancel()
+	client := admin.Client{Addr: admin.Unix + daemon.ControlPath(dir)}
+	report, _ := client.Report(ctx) // no node need be running there
+	for _, c := range report.Checks {
+		if c.Name == admin.ReloadCheck {
+			checks = append(checks, watch.CheckResult{Name: c.Name, OK: c.OK, Text: c.Text})
+		}
+	}
+	return checks
 }
 
 // balancerProblems returns a failed check if the leader does not hear from every balancer. Visitors

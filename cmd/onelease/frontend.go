@@ -175,16 +175,18 @@ func runFrontend(ctx context.Context, cfg frontend.Config, client *cluster.Clien
 	if err != nil {
 		return err
 	}
+	var last admin.LastReload
 	source := func() *admin.Snapshot {
 		shown := watchFrontend(f, host)
 		watch.AddFrontendDestinations(shown, f.Status(), f.Added(), time.Now())
 		if own := cfg.Router.Own; own != nil {
 			routerd.AddEmbedded(shown, cfg.Name, own.Embedded)
 		}
-		return shown
+		return last.AddTo(shown)
 	}
 	defer endpoint.Serve(source)()
-	defer serveManager(ctx, source, "certificates", reload, cfg.Logger)()
+	defer serveOwnStatus(cfg.Dir, source, cfg.Logger)()
+	defer serveManager(ctx, source, &last, "certificates", reload, cfg.Logger)()
 	var renewing sync.WaitGroup
 	defer renewing.Wait()
 	ctx, stop := context.WithCancel(ctx)

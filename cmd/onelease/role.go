@@ -285,29 +285,34 @@ func (k *keyFlags) flagOf(name string) string {
 	return name
 }
 
-// serveManager runs until stop is called. It calls reload on each SIGHUP, and reports the status and
-// the shutdown to the service manager, if there is one. The log calls the reloaded things what.
-func serveManager(ctx context.Context, source admin.Source, what string, reload func() error, log *slog.Logger) (stop func()) {
-	return serveManagerDraining(ctx, source, what, reload, log, 0)
+// serveManager runs until stop is called. It calls reload on each SIGHUP and records the result in last,
+// and reports the status and the shutdown to the service manager, if there is one. The log calls the
+// reloaded things what.
+func serveManager(ctx context.Context, source admin.Source, last *admin.LastReload, what string, reload func() error, log *slog.Logger) (stop func()) {
+	return serveManagerDraining(ctx, source, last, what, reload, log, 0)
 }
 
 // drainSlack is how much longer than the drain limit a shutdown may take.
 const drainSlack = time.Minute
 
 // serveManagerDraining is serveManager for a role that may drain for up to limit when ctx is canceled.
-func serveManagerDraining(ctx context.Context, source admin.Source, what string, reload func() error, log *slog.Logger, limit backend.Duration) (stop func()) {
+func serveManagerDraining(ctx context.Context, source admin.Source, last *admin.LastReload, what string, reload func() error, log *slog.Logger, limit backend.Duration) (stop func()) {
 	manager, err := sdnotify.FromEnv(log)
 	if err != nil {
 		log.Error("cannot report to the service manager", "err", err)
 	}
-	var last time.Duration
+	var timeout time.Duration
 	if limit > 0 {
-		last = time.Duration(limit) + drainSlack
+		timeout = time.Duration(limit) + drainSlack
 	}
-	stopReloads := reloadOnHangup(what, func() error { return manager.Reload(reload) }, log)
+	stopReloads := reloadOnHangup(what, func() error {
+		err := manager.Reload(reload)
+		last.Set(err)
+		return err
+	}, log)
 	unwatch := manager.Watch(admin.Lines(source))
 	notified := make(chan struct{})
-	alive := context.AfterFunc(ctx, func() { manager.Ending(last); close(notified) })
+	alive := context.AfterFunc(ctx, func() { manager.Ending(timeout); close(notified) })
 	return func() {
 		if !alive() {
 			<-notified // or the process could exit before the manager is notified
@@ -349,6 +354,20 @@ func reloadOnHangup(what string, reload func() error, log *slog.Logger) (stop fu
 		}
 	}()
 	return func() { signal.Stop(hangups); close(done) }
+}
+
+// serveOwnStatus serves a balancer's or frontend's checks on the control socket in dir, until stop is
+// called. "onelease status --dir" reads there what the leader does not know. The node runs without the
+// socket if that cannot be opened.
+func serveOwnStatus(dir string, source admin.Source, log *slog.Logger) (stop func()) {
+	if dir == "" {
+		return func() {}
+	}
+	control, err := daemon.OpenControl(daemon.ControlPath(dir))
+	if err != nil {
+		log.Warn("no control socket: only status --admin will show a failed reload", "err", err)
+	}
+	return control.Serve(admin.StatusHandler(source), log)
 }
 
 // openAdmin listens on the address for monitoring; the endpoint is nil if there is none.

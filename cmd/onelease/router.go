@@ -70,7 +70,7 @@ func (f *routerFlags) run(cmd *cobra.Command, _ []string) error {
 	}
 	// Nothing of the file is read again: the router takes all of it from its start on.
 	reload := reloading(cmd, &f.file, &cfg, f.config, func(routerd.Config) error { return nil })
-	defer serveManager(cmd.Context(), p.Watch, "settings", reload, cfg.Logger)()
+	defer serveManager(cmd.Context(), p.Watch, &p.LastReload, "settings", reload, cfg.Logger)()
 	cfg.Logger.Info("the router runs", "access", p.Access())
 	defer cfg.Logger.Info("the router ends")
 	return p.Run(cmd.Context())

@@ -112,7 +112,7 @@ func (f *samFlags) run(cmd *cobra.Command, _ []string) error {
 		return errors.Join(err, b.Close())
 	}
 	reload := reloading(cmd, &f.file, &cfg, f.config, b.Reload)
-	defer serveManager(cmd.Context(), b.Watch, "certificates and users", reload, cfg.Logger)()
+	defer serveManager(cmd.Context(), b.Watch, &b.LastReload, "certificates and users", reload, cfg.Logger)()
 	cfg.Logger.Info("SAM bridge runs", "sam", b.Addrs(), "udp", b.UDPAddr(), "routers", len(cfg.Routers)+len(cfg.OwnRouters)+len(cfg.Frontends))
 	defer cfg.Logger.Info("SAM bridge ends")
 	return b.Run(cmd.Context())

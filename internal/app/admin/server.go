@@ -120,6 +120,13 @@ func (o *Watcher) Handler() http.Handler {
 	return mux
 }
 
+// StatusHandler serves only /status.json, and takes Snapshots only on request.
+func StatusHandler(source Source) http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /status.json", newWatcher(source).serveStatus)
+	return mux
+}
+
 func plain(w http.ResponseWriter, code int, text string) {
 	h := w.Header()
 	h.Set("Content-Type", "text/plain; charset=utf-8")

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"fmt"
+	"path"
 	"time"
 )
 
@@ -119,7 +120,8 @@ func (s *Snapshot) Line() string {
 		}
 	}
 	for _, c := range s.Checks {
-		if !c.OK && c.Advisory == ready {
+		// Package sdnotify appends a failed reload itself, without waiting for a Snapshot.
+		if !c.OK && c.Advisory == ready && path.Base(c.Name) != ReloadCheck {
 			line += "; " + c.Name + ": " + c.Text
 		}
 	}

@@ -293,3 +293,14 @@ func newBuiltin(name, settings string) (backend.Service, error) {
 	service.SetDefaults()
 	return service, service.Check()
 }
+
+// fileContents returns the content of the files that a built-in service reads once, when it starts. The
+// service's own check reports invalid settings and unreadable files.
+func fileContents(name, settings string) string {
+	var s proxy.Service // the other services open their files for each request
+	if name != "proxy" || tomlconf.Decode([]byte(settings), &s) != nil || s.TLSCA == "" {
+		return ""
+	}
+	content, _ := userfile.Read(s.TLSCA, maxFile, "certificate file")
+	return string(content)
+}

@@ -31,6 +31,9 @@ import (
 
 // A Daemon is one backend with its services.
 type Daemon struct {
+	// LastReload is set by the caller after each SIGHUP, and reported by Watch.
+	LastReload admin.LastReload
+
 	cfg       Config
 	log       *slog.Logger
 	spec      site.Spec

@@ -286,7 +286,7 @@ func (u *unit) buildIn() error {
 	if err != nil {
 		return err
 	}
-	u.ran = settings
+	u.ran = settings + fileContents(u.Builtin, settings)
 	if u.serve, err = newBuiltin(u.Builtin, settings); err != nil {
 		return fmt.Errorf("service %s: %w", u.Name, err)
 	}
@@ -320,11 +320,12 @@ func (s *Service) readFile() (string, error) {
 	return string(text), err
 }
 
-// fingerprint identifies the program and settings that a reload would start. If it differs
+// fingerprint identifies the program, settings and files that a reload would start with. If it differs
 // from ran, the service has changed.
 func (u *unit) fingerprint(s *Service) (string, error) {
 	if u.plugin == nil {
-		return s.edit("")
+		settings, err := s.edit("")
+		return settings + fileContents(u.Builtin, settings), err
 	}
 	if u.catalog == nil {
 		sum, err := catalog.Sum(u.Path)

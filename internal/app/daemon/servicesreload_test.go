@@ -2,6 +2,10 @@ package daemon
 
 import (
 	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"io"
 	"log/slog"
@@ -83,4 +87,33 @@ func TestReloadKeepsPorts(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+// A reload replaces a proxy if the content of its tls-ca has changed, and only then.
+func TestReloadRereadsCertificates(t *testing.T) {
+	certificate := func() []byte {
+		public, private, err := ed25519.GenerateKey(nil)
+		testkit.Check(t, err)
+		template := &x509.Certificate{}
+		return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: testkit.Must(x509.CreateCertificate(rand.Reader, template, template, public, private))})
+	}
+	file := testkit.WriteFile(t, filepath.Join(t.TempDir(), "ca.pem"), certificate(), 0o644)
+	services := []Service{{Name: "web", Builtin: "proxy", Settings: tomlconf.Table{"target": "https://127.0.0.1:8443", "tls-ca": file}}}
+	set, err := NewSet(Config{Services: services, DrainLimit: defaultDrain, Logger: slog.New(slog.DiscardHandler)})
+	testkit.Check(t, err)
+	defer set.Close()
+	for _, step := range []struct {
+		name              string
+		content           []byte
+		replaced, refused bool
+	}{{name: "unchanged"}, {name: "renewed", content: certificate(), replaced: true}, {name: "unchanged again"}, {name: "damaged", content: []byte("junk"), refused: true}} {
+		if step.content != nil {
+			testkit.WriteFile(t, file, step.content, 0o644)
+		}
+		before := set.current()[0]
+		err := set.Reload(t.Context(), services, func() error { return nil })
+		if replaced := set.current()[0] != before; replaced != step.replaced || (err != nil) != step.refused {
+			t.Errorf("%s: replaced = %v, error %v; want replaced = %v, refused = %v", step.name, replaced, err, step.replaced, step.refused)
+		}
+	}
 }

@@ -220,7 +220,7 @@ func (u *unit) kind() string {
 }
 
 // Watch returns the backend's checks, metrics and status.
-func (d *Daemon) Watch() *admin.Snapshot { return d.show(d.parts()) }
+func (d *Daemon) Watch() *admin.Snapshot { return d.LastReload.AddTo(d.show(d.parts())) }
 
 func (d *Daemon) show(parts site.Status) *admin.Snapshot {
 	stats, status := parts.Backend, d.statusOf(parts)

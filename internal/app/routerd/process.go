@@ -19,6 +19,9 @@ import (
 
 // A Process is a router with its sockets.
 type Process struct {
+	// LastReload is set by the caller after each SIGHUP, and reported by Watch.
+	LastReload admin.LastReload
+
 	router  *router.Router
 	server  *link.Server
 	log     *slog.Logger

@@ -79,5 +79,5 @@ func (p *Process) Watch() *admin.Snapshot {
 	shown.Brief = fmt.Sprintf("%d clients, %d peers, %d tunnels carried for others", s.Clients, s.Connected, s.Carried)
 	admin.Measure(shown, "onelease_router_clients", s.Clients)
 	admin.MeasureBy(shown, "onelease_router_dropped_total", p.server.Drops())
-	return shown
+	return p.LastReload.AddTo(shown)
 }

@@ -22,6 +22,9 @@ import (
 
 // A Bridge has its sockets, and serves when it is Run.
 type Bridge struct {
+	// LastReload is set by the caller after each SIGHUP, and reported by Watch.
+	LastReload admin.LastReload
+
 	cfg       Config
 	hosting   *onelease.Hosting
 	bridge    *sambridge.Bridge
@@ -257,7 +260,7 @@ func (b *Bridge) Watch() *admin.Snapshot {
 	}
 	admin.Measure(s, "onelease_sam_destinations", b.hosting.Destinations())
 	measureBridge(s, bridge)
-	return s
+	return b.LastReload.AddTo(s)
 }
 
 // watchOwn adds the checks and metrics that a bridge has only on Onelease routers.

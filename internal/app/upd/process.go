@@ -27,6 +27,9 @@ import (
 
 // A Process runs the sites of a Config.
 type Process struct {
+	// LastReload is set by the caller after each SIGHUP, and reported by Watch.
+	LastReload admin.LastReload
+
 	cfg     Config // as it was at the start
 	log     *slog.Logger
 	control *daemon.Control

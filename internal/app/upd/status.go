@@ -157,14 +157,14 @@ var errFinished = errors.New("its services have finished, or another process ser
 func (p *Process) Watch() *admin.Snapshot {
 	sites, removed := p.Sites(), p.removedSites()
 	shown := &admin.Snapshot{Role: admin.RoleUp}
-	routers := new(admin.Snapshot)
+	shared := p.LastReload.AddTo(new(admin.Snapshot)) // concerns all sites
 	for _, r := range p.routers.embedded() {
-		routerd.AddEmbedded(routers, r.Name, r.Own.Running)
+		routerd.AddEmbedded(shared, r.Name, r.Own.Running)
 	}
 	var status Status
 	for i, s := range sites {
 		part := s.watch()
-		for _, c := range routers.Checks {
+		for _, c := range shared.Checks {
 			if !c.OK && s.name != "" { // so that the view of one site shows the problem
 				part.Checks = append(part.Checks, c)
 			}
@@ -181,7 +181,7 @@ func (p *Process) Watch() *admin.Snapshot {
 	for _, s := range removed {
 		shown.Advise(s.Name()+"/removed", false, "", "the site was removed, and its open streams are draining")
 	}
-	shown.JoinSite("", routers)
+	shown.JoinSite("", shared)
 	shown.Status = status
 	return shown
 }

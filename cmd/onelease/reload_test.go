@@ -1,0 +1,62 @@
+package main
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/clustertest"
+)
+
+// Each role shows a refused SIGHUP until a good one follows. The page renders the checks that
+// "status --admin" receives.
+func TestRefusedReloadIsVisible(t *testing.T) {
+	t.Parallel()
+	s, router := newSite(t), freeAddr(t)
+	s.join("frontend", "frontend")
+	s.join("backend", "backend")
+	do(t, "cluster", "init", "--dir", s.of("balancer"), "--name", "b2", "--address", freeAddr(t), "--keys", s.keys, "--identity-file", s.identity)
+	_, network := clustertest.NewLoopbackNetwork(t)
+	routers := fmt.Sprintf("router = [{name = 'a', address = %q}]\n", router)
+	const echo = "service = [{builtin = 'echo'}]"
+	for role, text := range map[string]string{
+		"balancer": fmt.Sprintf("identity-file = %q", s.identity),
+		"frontend": fmt.Sprintf("router = %q\npublisher = true", router),
+		"backend":  fmt.Sprintf("frontend = [{name = 'a', address = %q}]\n%s", router, echo),
+		"router":   fmt.Sprintf("network = %q", network),
+		"up":       routers + "site = [{name = 'blog', " + echo + "}]",
+		"sam":      routers + "listen = ['127.0.0.1:0']\nudp = 'none'",
+	} {
+		t.Run(role, func(t *testing.T) {
+			file, address := filepath.Join(s.dir, role+".toml"), "unix:"+filepath.Join(s.dir, role+".sock")
+			views := [][]string{{"status", "--admin", address}}
+			if role != "sam" {
+				text = fmt.Sprintf("dir = %q\n%s", s.of(role), text)
+				views = append(views, []string{"status", "--dir", s.of(role)})
+			}
+			if role == "up" {
+				views = append(views, []string{"status", "--dir", s.of(role), "--site", "blog"})
+			}
+			testkit.WriteFile(t, file, text, 0o644)
+			p := start(t, role, "--config", file, "--admin", address)
+			await := func(refused bool) {
+				t.Helper()
+				for _, view := range views {
+					testkit.Until(t, fmt.Sprintf("%v shows refused = %v", view, refused), func() bool {
+						out := try(t, "", view...).out
+						return out != "" && strings.Contains(out, "reload: the last SIGHUP was refused") == refused && strings.Contains(out, `"junk"`) == refused
+					})
+				}
+			}
+			await(false)
+			for _, prefix := range []string{"junk = 1\n", ""} {
+				testkit.WriteFile(t, file, prefix+text, 0o644)
+				testkit.Check(t, p.cmd.Process.Signal(syscall.SIGHUP))
+				await(prefix != "")
+			}
+		})
+	}
+}
