@@ -51,7 +51,7 @@ func (s Service) Check() error {
 	return nil
 }
 
-// Serve echoes until ctx ends. It fails if a port cannot be opened.
+// Serve echoes until ctx is canceled. It fails if a port cannot be opened.
 func (s Service) Serve(ctx context.Context, node backend.Node) error {
 	if err := s.Check(); err != nil {
 		return err
@@ -77,8 +77,8 @@ func (s Service) Serve(ctx context.Context, node backend.Node) error {
 	return nil
 }
 
-// unlessTransient has service left out where it cannot be: a backend in a cluster signs with a
-// transient key, for which a Datagram has no place.
+// unlessTransient wraps service so that it is skipped if the key cannot sign Datagrams. A backend
+// in a cluster signs with a transient key, for which a Datagram has no room.
 func unlessTransient(service backend.Service, log *slog.Logger) backend.Service {
 	return backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
 		err := service.Serve(ctx, node)
@@ -91,7 +91,7 @@ func unlessTransient(service backend.Service, log *slog.Logger) backend.Service 
 	})
 }
 
-// echoPackets answers until conn is closed.
+// echoPackets echoes datagrams until conn is closed.
 func echoPackets(conn net.PacketConn, log *slog.Logger) error {
 	buffer := make([]byte, datagram.MaxSize)
 	for {
@@ -99,7 +99,7 @@ func echoPackets(conn net.PacketConn, log *slog.Logger) error {
 		if err != nil {
 			return err
 		}
-		// Datagrams may be lost anywhere; one that cannot be sent is one of those.
+		// Datagrams may be lost anywhere, so a failure to send one is not an error.
 		if _, err := conn.WriteTo(buffer[:n], from); err != nil {
 			log.Debug("answer not sent", "err", err)
 		}

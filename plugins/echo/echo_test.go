@@ -109,7 +109,7 @@ func TestStreams(t *testing.T) {
 		io.WriteString(two, "x")
 		began := time.Now()
 		io.ReadFull(two, make([]byte, 1))
-		if _, err := two.Read(make([]byte, 1)); !errors.Is(err, streaming.ErrReset) || time.Since(began) < idle {
+		if _, err := two.Read(make([]byte, 1)); !errors.Is(err, streaming.ErrReset) || time.Since(began) < idleTimeout {
 			t.Errorf("an idle stream after %v: %v", time.Since(began), err)
 		}
 		five := dial()

@@ -11,24 +11,24 @@ import (
 	"github.com/onelease/onelease/backend"
 )
 
-// idle is how long a stream may stand still.
-const idle = 10 * time.Minute
+// idleTimeout is how long a stream may be idle.
+const idleTimeout = 10 * time.Minute
 
-// echoStreams answers until ln is closed, and returns when all streams have ended.
+// echoStreams echoes streams until ln is closed, and returns when all streams have finished.
 func (s Service) echoStreams(ctx context.Context, ln net.Listener) error {
 	var group sync.WaitGroup
 	defer group.Wait()
-	places := make(chan struct{}, s.MaxStreams)
+	slots := make(chan struct{}, s.MaxStreams)
 	for {
 		conn, err := ln.Accept()
 		if err != nil {
 			return err
 		}
 		select {
-		case places <- struct{}{}:
+		case slots <- struct{}{}:
 			group.Go(func() {
 				echoStream(ctx, conn)
-				<-places
+				<-slots
 			})
 		default:
 			backend.Reset(conn)
@@ -36,18 +36,18 @@ func (s Service) echoStreams(ctx context.Context, ln net.Listener) error {
 	}
 }
 
-// echoStream answers until the remote ends the stream, or ctx does.
+// echoStream echoes until the peer closes the stream, or ctx is canceled.
 func echoStream(ctx context.Context, conn net.Conn) {
 	defer context.AfterFunc(ctx, func() { backend.Reset(conn) })()
 	buffer := make([]byte, 16<<10)
 	for {
-		_ = conn.SetDeadline(time.Now().Add(idle))
+		_ = conn.SetDeadline(time.Now().Add(idleTimeout))
 		n, err := conn.Read(buffer)
-		if _, failed := conn.Write(buffer[:n]); failed != nil {
-			err = failed
+		if _, writeErr := conn.Write(buffer[:n]); writeErr != nil {
+			err = writeErr
 		}
 		if errors.Is(err, io.EOF) {
-			conn.Close() // written data still goes out
+			conn.Close() // written data is still delivered
 			return
 		}
 		if err != nil {

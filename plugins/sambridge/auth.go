@@ -9,27 +9,27 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 )
 
-// authorize finds the connection's user, and returns an error if it may not go on. If no
-// password is required, the password of an existing user must still be right.
+// authorize identifies the connection's user, and returns an error if the connection is not
+// allowed. Even if no password is required, the password of an existing user must be correct.
 func (c *conn) authorize(name, password string) error {
-	needed := !c.local || c.b.auth.Load()
-	right, admin, known := c.b.cfg.Users.checkCached(name, password)
+	required := !c.local || c.b.auth.Load()
+	valid, admin, known := c.b.cfg.Users.checkCached(name, password)
 	switch {
-	case right:
+	case valid:
 		c.user, c.admin = name, admin
 		return nil
-	case !needed && !known:
+	case !required && !known:
 		return nil
-	case needed && name == "":
+	case required && name == "":
 		c.b.stats.wrongPasswords.Add(1)
 		return sam.Refusef(sam.ResultI2PError, "USER and PASSWORD required")
 	}
-	return c.authorizeSlowly(name, password)
+	return c.authorizeUncached(name, password)
 }
 
-// authorizeSlowly checks a password that is not cached: a few at a time, and more slowly for a
-// source of wrong passwords.
-func (c *conn) authorizeSlowly(name, password string) error {
+// authorizeUncached checks a password that is not cached. Only a few checks run concurrently, and a
+// source of wrong passwords is delayed.
+func (c *conn) authorizeUncached(name, password string) error {
 	wait, ok := c.b.logins.begin(c.network, time.Now())
 	if !ok {
 		c.b.stats.wrongPasswords.Add(1)
@@ -52,8 +52,8 @@ func (c *conn) authorizeSlowly(name, password string) error {
 	return nil
 }
 
-// checkPassword waits for its turn. Another connection may have proved the password right
-// meanwhile.
+// checkPassword waits for a free slot, and then checks a password. Another connection may have
+// verified and cached it meanwhile.
 func (c *conn) checkPassword(name, password string) (admin bool, err error) {
 	select {
 	case c.b.checking <- struct{}{}:
@@ -61,7 +61,7 @@ func (c *conn) checkPassword(name, password string) (admin bool, err error) {
 		return false, ErrPassword
 	}
 	defer func() { <-c.b.checking }()
-	if right, admin, _ := c.b.cfg.Users.checkCached(name, password); right {
+	if valid, admin, _ := c.b.cfg.Users.checkCached(name, password); valid {
 		return admin, nil
 	}
 	return c.b.cfg.Users.check(name, password)
@@ -70,8 +70,7 @@ func (c *conn) checkPassword(name, password string) (admin bool, err error) {
 // warnAfter is the number of wrong passwords from a source after which a warning is logged.
 const warnAfter = 10
 
-// maxChecks is how many passwords are checked at a time: each takes a processor for a tenth of
-// a second.
+// maxChecks limits concurrent password checks: each uses a CPU for a tenth of a second.
 const maxChecks = 2
 
 // onAuth serves AUTH to administrators, and to all clients on the loopback while no password is
@@ -97,7 +96,8 @@ func (c *conn) onAuth() error {
 	return c.reply(sam.KindAuthStatus, err)
 }
 
-// enableAuth requires passwords from now on. Without a user it would lock everybody out.
+// enableAuth requires passwords from now on. It fails if there is no user, since that would lock
+// out every client.
 func (c *conn) enableAuth() error {
 	if len(c.b.cfg.Users.Names()) == 0 {
 		return sam.Refusef(sam.ResultI2PError, "there is no user yet: AUTH ADD one first")
@@ -135,28 +135,28 @@ func (c *conn) listUsers() error {
 	})
 }
 
-// A loginLimiter slows down wrong passwords, by source. After the third in a row the next login
-// of the source waits for 200 ms, and the wait doubles with each further one, up to 10 s.
+// A loginLimiter throttles wrong passwords by source. After the third in a row, the source's next
+// login waits for 200 ms, and the delay doubles with each further one, up to 10 s.
 type loginLimiter struct {
 	mu       sync.Mutex
 	bySource map[string]loginRecord
 }
 
 type loginRecord struct {
-	count   int       // wrong passwords in a row
-	pending int       // logins that wait or are checked
-	next    time.Time // no login before
+	count   int       // consecutive wrong passwords
+	pending int       // logins that are waiting or being checked
+	next    time.Time // earliest time of the next login
 }
 
 const (
-	failureDelay  = 100 * time.Millisecond
-	maxDelay      = 10 * time.Second
-	maxDoublings  = 7
-	failureMemory = 10 * time.Minute
-	maxFailures   = 4096 // sources in memory
-	maxPending    = 64   // logins of a source at a time
-	maxLoginWait  = 30 * time.Second
-	freeFailures  = 2 // typing errors
+	failureDelay     = 100 * time.Millisecond
+	maxDelay         = 10 * time.Second
+	maxDoublings     = 7
+	failureRetention = 10 * time.Minute
+	maxSources       = 4096 // sources that are tracked
+	maxPending       = 64   // concurrent logins per source
+	maxLoginWait     = 30 * time.Second
+	freeFailures     = 2 // allowance for typing errors
 )
 
 func (f *loginRecord) delay() time.Duration {
@@ -166,61 +166,61 @@ func (f *loginRecord) delay() time.Duration {
 	return min(failureDelay<<min(f.count-freeFailures, maxDoublings), maxDelay)
 }
 
-// begin returns how long a login has to wait, and false if the source has too many. After a
-// login that may go on finish must be called.
+// begin returns how long a login has to wait, or false if the source has too many logins. If it
+// returns true, the caller must call finish.
 func (f *loginLimiter) begin(source string, now time.Time) (wait time.Duration, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	of := f.bySource[source]
-	if of.pending == 0 && now.Sub(of.next) > failureMemory {
-		of = loginRecord{next: now}
+	record := f.bySource[source]
+	if record.pending == 0 && now.Sub(record.next) > failureRetention {
+		record = loginRecord{next: now}
 	}
-	wait = max(0, of.next.Sub(now))
-	if wait > maxLoginWait || of.pending >= maxPending {
+	wait = max(0, record.next.Sub(now))
+	if wait > maxLoginWait || record.pending >= maxPending {
 		return 0, false
 	}
 	if f.bySource == nil {
 		f.bySource = map[string]loginRecord{}
 	}
-	if len(f.bySource) >= maxFailures {
-		f.forgetLocked(now)
+	if len(f.bySource) >= maxSources {
+		f.evictLocked(now)
 	}
-	of.next = now.Add(wait + of.delay())
-	of.pending++
-	f.bySource[source] = of
+	record.next = now.Add(wait + record.delay())
+	record.pending++
+	f.bySource[source] = record
 	return wait, true
 }
 
-// finish notes the result of a login, and returns the number of wrong ones of that source.
+// finish records the result of a login, and returns the source's number of wrong passwords.
 func (f *loginLimiter) finish(source string, wrong bool, now time.Time) (count int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	of := f.bySource[source]
-	of.pending = max(0, of.pending-1)
+	record := f.bySource[source]
+	record.pending = max(0, record.pending-1)
 	if wrong {
-		of.count++
-		if earliest := now.Add(of.delay()); of.next.Before(earliest) {
-			of.next = earliest
+		record.count++
+		if earliest := now.Add(record.delay()); record.next.Before(earliest) {
+			record.next = earliest
 		}
 	}
-	if of.count == 0 && of.pending == 0 {
+	if record.count == 0 && record.pending == 0 {
 		delete(f.bySource, source)
 		return 0
 	}
-	f.bySource[source] = of
-	return of.count
+	f.bySource[source] = record
+	return record.count
 }
 
-// forgetLocked removes old sources, or any one if there is none.
-func (f *loginLimiter) forgetLocked(now time.Time) {
-	var some string
-	for source, of := range f.bySource {
-		some = source
-		if now.Sub(of.next) > failureMemory {
+// evictLocked removes expired sources, or an arbitrary one if none has expired.
+func (f *loginLimiter) evictLocked(now time.Time) {
+	var victim string
+	for source, record := range f.bySource {
+		victim = source
+		if now.Sub(record.next) > failureRetention {
 			delete(f.bySource, source)
 		}
 	}
-	if len(f.bySource) >= maxFailures {
-		delete(f.bySource, some)
+	if len(f.bySource) >= maxSources {
+		delete(f.bySource, victim)
 	}
 }

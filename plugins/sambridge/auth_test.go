@@ -111,12 +111,12 @@ func TestFailures(t *testing.T) {
 		t.Error("another source waits")
 	}
 	f = loginLimiter{}
-	for i := range 2 * maxFailures {
+	for i := range 2 * maxSources {
 		source := string(rune(i))
 		f.begin(source, now)
 		f.finish(source, true, now)
 	}
-	if n := len(f.bySource); n > maxFailures {
+	if n := len(f.bySource); n > maxSources {
 		t.Errorf("%d sources are remembered", n)
 	}
 }

@@ -14,20 +14,20 @@ import (
 
 // A backlog passes the incoming streams of a session to its STREAM ACCEPTs, or to its STREAM
 // FORWARD. Before the first of these commands the port is closed, and streams are refused.
-// Later, streams wait for a moment if there is no ACCEPT, so that a client that accepts in a
+// Afterwards, streams wait for a while if no ACCEPT is pending, so that a client that accepts in a
 // loop misses none.
 type backlog struct {
 	s *session
 
 	mu      sync.Mutex
 	closed  bool
-	ln      net.Listener     // nil: the port is closed
+	ln      net.Listener     // nil while the port is closed
 	accepts []*pendingAccept // the first one gets the next stream
 	forward *forward
 	streams []*pendingStream
 }
 
-// A pendingAccept is a STREAM ACCEPT that waits.
+// A pendingAccept is a STREAM ACCEPT that is waiting for a stream.
 type pendingAccept struct{ stream chan *streaming.Stream }
 
 // A pendingStream is a stream that waits for an ACCEPT.
@@ -36,8 +36,8 @@ type pendingStream struct {
 	timer *time.Timer
 }
 
-// addAccept adds an ACCEPT, which gets the next stream. Several may wait, also of clients
-// before 3.2: the routers' bridges allow it, and programs rely on it.
+// addAccept adds an ACCEPT, which gets the next stream. Several may wait, even from clients before
+// SAM 3.2: the routers' bridges allow it, and programs rely on it.
 func (d *backlog) addAccept() (*pendingAccept, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -62,10 +62,11 @@ func (d *backlog) addAccept() (*pendingAccept, error) {
 	return w, nil
 }
 
-// maxAccepts is how many ACCEPTs of a session may wait.
+// maxAccepts limits the pending ACCEPTs of a session.
 const maxAccepts = 1024
 
-// removeAccept removes an ACCEPT. The next one gets the stream that it may have had already.
+// removeAccept removes an ACCEPT. If it has already been given a stream, that stream goes to the
+// next ACCEPT.
 func (d *backlog) removeAccept(w *pendingAccept) {
 	d.mu.Lock()
 	for i := range d.accepts {
@@ -78,14 +79,14 @@ func (d *backlog) removeAccept(w *pendingAccept) {
 	d.mu.Unlock()
 	select {
 	case st, ok := <-w.stream:
-		if ok { // else the backlog was closed
+		if ok { // otherwise the backlog was closed
 			d.deliver(st)
 		}
 	default:
 	}
 }
 
-// setForward passes all streams to f, also those that wait.
+// setForward passes all streams to f, including those that are waiting.
 func (d *backlog) setForward(f *forward) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -101,7 +102,7 @@ func (d *backlog) setForward(f *forward) error {
 	d.forward = f
 	for _, a := range d.streams {
 		a.timer.Stop()
-		f.take(a.st)
+		f.handle(a.st)
 	}
 	d.streams = nil
 	return nil
@@ -155,7 +156,7 @@ func (d *backlog) deliver(st *streaming.Stream) {
 	case d.closed || d.ln == nil:
 		st.Reset()
 	case d.forward != nil:
-		d.forward.take(st)
+		d.forward.handle(st)
 	case len(d.accepts) > 0:
 		d.accepts[0].stream <- st
 		d.accepts = d.accepts[1:]
@@ -183,7 +184,7 @@ func (d *backlog) expire(a *pendingStream) {
 	}
 }
 
-// close ends the backlog, and the commands that wait for streams.
+// close closes the backlog, and terminates the commands that are waiting for streams.
 func (d *backlog) close() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -196,13 +197,14 @@ func (d *backlog) close() {
 	}
 	d.accepts = nil
 	if d.forward != nil {
-		d.forward.control.end(errDone)
+		d.forward.control.closeWith(errDone)
 		d.forward = nil
 	}
 	d.closePortLocked()
 }
 
-// closePortLocked refuses streams until openPortLocked.
+// closePortLocked closes the port, and resets the waiting streams. Streams are refused until
+// openPortLocked is called.
 func (d *backlog) closePortLocked() {
 	if d.ln != nil {
 		d.ln.Close()
@@ -215,22 +217,22 @@ func (d *backlog) closePortLocked() {
 	d.streams = nil
 }
 
-// forwardTime is how long the client's server may take to accept a forwarded stream ("Forward
+// forwardTimeout is how long the client's server may take to accept a forwarded stream ("Forward
 // Response").
-const forwardTime = 3 * time.Second
+const forwardTimeout = 3 * time.Second
 
-// A forward passes the streams of a session to a server of the client. It ends with the control
+// A forward passes the streams of a session to the client's server. It lasts as long as the control
 // connection that requested it.
 type forward struct {
 	s       *session
 	control *conn
 	addr    string
-	tls     *tls.Config // nil: without TLS
+	tls     *tls.Config // nil without TLS
 	silent  bool
 	minor   int
 }
 
-// onStreamForward begins a forward. The connection stays a control connection, which may send
+// onStreamForward starts a forward. The connection remains a control connection, which may send
 // PING.
 func (c *conn) onStreamForward() error {
 	f, err := c.newForward()
@@ -238,7 +240,7 @@ func (c *conn) onStreamForward() error {
 		err = f.s.backlog.setForward(f)
 	}
 	if err != nil {
-		return c.refuseStream(false, err) // also if SILENT, as in the specification
+		return c.refuseStream(false, err) // reply even if SILENT, as the specification requires
 	}
 	c.forward = f
 	if !c.awaitPublished(f.s) {
@@ -282,8 +284,8 @@ func (f *forward) readSSL(c *conn, host string) {
 	}
 }
 
-// forwardHost checks HOST: it must be the client's own machine, unless there is
-// Config.ForwardAnywhere.
+// forwardHost checks HOST: it must be the client's own machine, unless Config.ForwardAnywhere is
+// set.
 func (c *conn) forwardHost(host string) (string, error) {
 	own := c.source
 	if own == "" {
@@ -301,8 +303,8 @@ func (c *conn) forwardHost(host string) (string, error) {
 	return "", sam.Refusef(sam.ResultI2PError, "HOST=%.40s is not your own machine; the bridge forwards to no other", host)
 }
 
-// take passes a stream to the server, in the background.
-func (f *forward) take(st *streaming.Stream) {
+// handle passes a stream to the server, in the background.
+func (f *forward) handle(st *streaming.Stream) {
 	if f.s.addStream() != nil {
 		st.Reset()
 		return
@@ -335,7 +337,7 @@ func (f *forward) proxy(st *streaming.Stream) {
 }
 
 func (f *forward) dial() (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(f.s.ctx, forwardTime)
+	ctx, cancel := context.WithTimeout(f.s.ctx, forwardTimeout)
 	defer cancel()
 	nc, err := f.s.b.dialServer(ctx, "tcp", f.addr)
 	if err != nil || f.tls == nil {
@@ -349,5 +351,5 @@ func (f *forward) dial() (net.Conn, error) {
 	return secure, nil
 }
 
-// end undoes onStreamForward.
-func (f *forward) end() { f.s.backlog.endForward(f) }
+// stop undoes onStreamForward.
+func (f *forward) stop() { f.s.backlog.endForward(f) }

@@ -20,14 +20,14 @@ import (
 // ErrConfig is wrapped by the errors of New; the message names the field.
 var ErrConfig = errors.New("SAM bridge configuration")
 
-// A Config configures a Bridge. Hosting and one of Listeners must be set.
+// A Config configures a Bridge. Hosting and at least one listener must be set.
 type Config struct {
 	// Hosting serves the Destinations of sessions. It outlives the Bridge.
 	Hosting *onelease.Hosting
-	// Listeners are the control sockets, by default of port 7656. Run closes them when it
+	// Listeners are the control sockets, conventionally on port 7656. Run closes them when it
 	// returns. A listener that is not bound to the loopback needs TLS.
 	Listeners []net.Listener
-	// Packets is the socket for datagrams, by default of port 7655; nil is none. SAM has no
+	// Packets is the socket for datagrams, conventionally on port 7655. It may be nil. SAM has no
 	// authorization for datagrams, so it must be bound to the loopback. Run closes it when it
 	// returns.
 	Packets net.PacketConn
@@ -36,13 +36,13 @@ type Config struct {
 	// AllowPlain permits Listeners without TLS that other machines can reach: passwords, keys
 	// and streams then cross the network unencrypted.
 	AllowPlain bool
-	// Users have passwords; nil is an empty list in memory.
+	// Users holds the users and their passwords. If nil, an empty list in memory is used.
 	Users *Users
 	// Auth requires a password on the loopback too, as AUTH ENABLE does. From other machines
 	// one is always required.
 	Auth bool
-	// ForwardAnywhere lets sessions without a user forward streams to any host. By default that
-	// is the client's own machine: a web page that can reach the bridge must not reach other
+	// ForwardAnywhere lets sessions without a user forward streams to any host. By default only the
+	// client's own machine is allowed: a web page that can reach the bridge must not reach other
 	// machines behind its firewall.
 	ForwardAnywhere bool
 	// ForwardTLS configures STREAM FORWARD with SSL=true; nil trusts the system's authorities.
@@ -53,42 +53,44 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Limits restrict the resources of clients. Zero is the default.
+// Limits restrict the resources of clients. A zero field means its default.
 type Limits struct {
-	// Conns is the number of control connections and streams: 16,384.
+	// Conns limits the control connections and streams. The default is 16,384.
 	Conns int
-	// Young limits the connections that have not sent HELLO and a command yet: 1,024. When there
-	// are more, the oldest connection of the address that has most of them is closed, so that one
-	// client cannot keep others out.
+	// Young limits the connections that have not sent HELLO and a command yet. Beyond the limit,
+	// the oldest connection from the address that has the most is closed, so that one client cannot
+	// lock others out. The default is 1,024.
 	Young int
-	// Streams is the number of streams of a session: 4,096.
+	// Streams limits the streams of a session. The default is 4,096.
 	Streams int
-	// Subsessions is the number of subsessions of a PRIMARY session: 64.
+	// Subsessions limits the subsessions of a PRIMARY session. The default is 64.
 	Subsessions int
-	// Backlog is the number of streams that wait for an ACCEPT of a session: 64. Those that
-	// wait longer than BacklogTime, 1 min, are reset.
+	// Backlog limits a session's streams that wait for an ACCEPT. Those that wait longer than
+	// BacklogTime are reset. The defaults are 64 and 1 min.
 	Backlog     int
 	BacklogTime time.Duration
-	// HelloTime is how long a client may take for HELLO, and again for the next command: 1 min.
+	// HelloTime is how long a client may take to send HELLO, and again to send the next command.
+	// The default is 1 min.
 	HelloTime time.Duration
 	// PingTime is how long a connection may be silent before it gets a PING, and again before it is
-	// closed: 3 min, as on Java. Clients before 3.2 do not support PING.
+	// closed. Clients before SAM 3.2 do not support PING. The default is 3 min, as in Java I2P.
 	PingTime time.Duration
-	// OpenTime is how long SESSION CREATE may wait for a router: 3 min.
+	// OpenTime is how long SESSION CREATE may wait for a router. The default is 3 min.
 	OpenTime time.Duration
-	// ConnectTime is how long STREAM CONNECT may take: 60 s.
+	// ConnectTime is how long STREAM CONNECT may take. The default is 60 s.
 	ConnectTime time.Duration
-	// WriteTime closes a control connection that does not read for so long: 10 s. Streams may
-	// pause for longer.
+	// WriteTime is how long a write to a control connection may block before the connection is
+	// closed. Streams may pause for longer. The default is 10 s.
 	WriteTime time.Duration
-	// HalfOpenTime is how long a stream lives after one side has ended it and while the other
-	// sends nothing: 5 min.
+	// HalfOpenTime is how long a stream may be idle after one side has closed it. The default is 5
+	// min.
 	HalfOpenTime time.Duration
 	// KeepTime is how long a published Destination stays on the routers after its session has
-	// ended, for the next session with its keys: 2 min. Negative disables this.
+	// closed, for the next session with the same keys. The default is 2 min; a negative value
+	// disables this.
 	KeepTime time.Duration
-	// QueueBytes is how many bytes may wait for a session's connection: 1 MiB, besides as many
-	// that are being written. Further datagrams are dropped and counted.
+	// QueueBytes limits the bytes queued for a session's connection, in addition to as many that
+	// are being written. Further datagrams are dropped and counted. The default is 1 MiB.
 	QueueBytes int
 }
 
@@ -110,7 +112,7 @@ func (l Limits) withDefaults() Limits {
 	return l
 }
 
-// check returns the Config with its defaults, or ErrConfig.
+// check returns the Config with its defaults filled in. Errors match ErrConfig.
 func (c Config) check() (Config, error) {
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	c.Limits = c.Limits.withDefaults()
@@ -135,8 +137,8 @@ func (c Config) check() (Config, error) {
 	return c, nil
 }
 
-// onLoopback reports whether only this machine can reach addr. Addresses other than IP are in
-// memory or in a file, and so are local.
+// onLoopback reports whether only this machine can reach addr. Non-IP addresses are in memory or in
+// the file system, and so are local.
 func onLoopback(addr net.Addr) bool {
 	switch a := addr.(type) {
 	case *net.TCPAddr:
@@ -158,18 +160,18 @@ type Bridge struct {
 	names    sam.NameCache
 	stats    counters
 	logins   loginLimiter
-	checking chan struct{} // has an element for each password that is being checked
+	checking chan struct{} // semaphore for concurrent password checks
 	// auth requires a password on the loopback too.
 	auth atomic.Bool
-	// dialServer connects to servers of STREAM FORWARD.
+	// dialServer connects to the servers named in STREAM FORWARD.
 	dialServer func(ctx context.Context, network, addr string) (net.Conn, error)
-	// ctx ends with Run.
+	// ctx is canceled when Run returns.
 	ctx    context.Context
 	cancel context.CancelFunc
 	group  sync.WaitGroup
 }
 
-// New returns a Bridge, which serves once Run is called. An error is ErrConfig.
+// New returns a Bridge, which serves once Run is called. Errors match ErrConfig.
 func New(cfg Config) (*Bridge, error) {
 	cfg, err := cfg.check()
 	if err != nil {
@@ -186,7 +188,8 @@ func New(cfg Config) (*Bridge, error) {
 	return b, nil
 }
 
-// Run serves until ctx ends, then ends all sessions and returns nil. It can be called once.
+// Run serves until ctx is canceled, then closes all sessions and returns nil. It may be called only
+// once.
 func (b *Bridge) Run(ctx context.Context) error {
 	defer b.sessions.closeKept()
 	defer b.group.Wait()
@@ -233,10 +236,10 @@ func (b *Bridge) accept(ln net.Listener) error {
 	}
 }
 
-// maxTries is how many times in a row Accept may fail: 25 s in all.
+// maxTries is the number of consecutive times that Accept may fail, which takes 25 s in total.
 const maxTries = 50
 
-// serve serves one connection to its end.
+// serve serves one connection until it closes.
 func (b *Bridge) serve(nc net.Conn, local bool) {
 	if b.cfg.TLS != nil {
 		nc = tls.Server(nc, b.cfg.TLS)
@@ -252,13 +255,13 @@ func (b *Bridge) serve(nc net.Conn, local bool) {
 	c.run()
 }
 
-// pastDeadline as a read deadline interrupts a waiting read.
+// pastDeadline is a read deadline that interrupts a blocked read.
 var pastDeadline = time.Unix(1, 0)
 
 // A connLimiter counts all connections, and limits new ones, which have not sent HELLO and a
-// command yet. When there are too many, the oldest connection of the address with the most is
-// closed: one without a HELLO if there is any. So a new client is always served, however many
-// idle connections there are.
+// command yet. When there are too many, it closes the oldest connection from the address that has
+// the most, preferring one that has not sent HELLO. A new client is therefore always served,
+// however many idle connections there are.
 type connLimiter struct {
 	max, maxNew int
 
@@ -295,13 +298,13 @@ func (w *connLimiter) evictLocked() {
 		return
 	}
 	w.removeNewLocked(c)
-	w.count-- // it no longer counts
+	w.count-- // an evicted connection no longer counts
 	c.b.stats.evicted.Add(1)
 	c.evicted.Store(true)
 	c.Conn.SetReadDeadline(pastDeadline)
 }
 
-// gotHello notes that c has sent HELLO.
+// gotHello records that c has sent HELLO.
 func (w *connLimiter) gotHello(c *conn) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -310,7 +313,7 @@ func (w *connLimiter) gotHello(c *conn) {
 	}
 }
 
-// gotCommand notes that c is no longer new.
+// gotCommand records that c is no longer new.
 func (w *connLimiter) gotCommand(c *conn) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -360,7 +363,7 @@ func hostOf(addr net.Addr) string {
 	return ""
 }
 
-// queues are connections by network, oldest first.
+// queues holds connections by network, oldest first.
 type queues struct {
 	count     int
 	byNetwork map[string][]*conn
@@ -373,7 +376,7 @@ func (q *queues) add(c *conn) {
 	q.byNetwork[c.network] = append(q.byNetwork[c.network], c)
 }
 
-// victim returns the oldest connection of the network with the most, or nil.
+// victim returns the oldest connection of the network that has the most connections, or nil.
 func (q *queues) victim() *conn {
 	var fullest []*conn
 	for _, conns := range q.byNetwork {
@@ -387,7 +390,7 @@ func (q *queues) victim() *conn {
 	return fullest[0]
 }
 
-// remove reports whether c was there.
+// remove removes c, and reports whether it was present.
 func (q *queues) remove(c *conn) bool {
 	conns := q.byNetwork[c.network]
 	for i := range conns {
@@ -409,29 +412,29 @@ func (q *queues) remove(c *conn) bool {
 	return false
 }
 
-// counters count since New.
+// counters holds totals since New.
 type counters struct {
 	sessions, connected, accepted atomic.Uint64
 	refused, evicted              atomic.Uint64
 	refusedStreams                atomic.Uint64
 	forwardsFailed                atomic.Uint64
 	wrongPasswords                atomic.Uint64
-	// datagrams, with RAW
+	// The datagram counters include RAW.
 	deliveredDatagrams, droppedDatagrams         atomic.Uint64
 	sentDatagrams, unsentDatagrams, badDatagrams atomic.Uint64
 }
 
-// A Status is a snapshot of a Bridge. Counts are since New, except Conns, Sessions and Streams,
-// which are current.
+// A Status is a snapshot of a Bridge. Counts are totals since New, except Conns, Sessions and
+// Streams, which are current values.
 type Status struct {
-	// Conns is the number of client connections, with those that carry streams.
+	// Conns is the number of client connections, including those that carry streams.
 	Conns int
-	// Sessions is the number of sessions by style, with subsessions.
+	// Sessions is the number of sessions by style, including subsessions.
 	Sessions map[string]int
 	// Streams is the number of open streams.
 	Streams int
-	// Created counts sessions. Connected counts streams that clients began, Accepted those that
-	// peers began.
+	// Created counts sessions. Connected counts streams that clients opened, and Accepted those
+	// that peers opened.
 	Created, Connected, Accepted uint64
 	// RefusedConns counts connections above Limits.Conns, Evicted those that were closed
 	// because of Limits.Young.
@@ -444,10 +447,10 @@ type Status struct {
 	// DeliveredDatagrams counts datagrams to clients, DroppedDatagrams those that a client did
 	// not read in time.
 	DeliveredDatagrams, DroppedDatagrams uint64
-	// SentDatagrams counts datagrams that were sent for clients, UnsentDatagrams those that
-	// were not, because no router was ready or fast enough, or the receiver was not found.
-	// BadDatagrams came by UDP and were malformed, or named no session that their sender may
-	// use.
+	// SentDatagrams counts datagrams that were sent for clients. UnsentDatagrams counts those that
+	// were not, because no router was ready or fast enough, or the recipient was not found.
+	// BadDatagrams counts UDP packets that were malformed, or named no session that their sender
+	// may use.
 	SentDatagrams, UnsentDatagrams, BadDatagrams uint64
 }
 

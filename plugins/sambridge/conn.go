@@ -16,8 +16,8 @@ import (
 	"github.com/onelease/onelease/internal/lib/coalesce"
 )
 
-// A conn is one control connection. Its fields belong to the goroutine in run, except the
-// deadlines of Conn and out, which any goroutine may use.
+// A conn is one control connection. Its fields belong to the goroutine in run, except for out and
+// the deadlines of Conn, which any goroutine may use.
 //
 //	new --HELLO, command--> control --SESSION CREATE--> control of a session
 //	                           \----STREAM ...----------> a stream, or its ACCEPT or FORWARD
@@ -28,25 +28,25 @@ type conn struct {
 	b       *Bridge
 	source  string // the client's IP address
 	network string // see networkOf
-	local   bool   // from a listener on the loopback
+	local   bool   // accepted on a loopback listener
 	out     *output
 
-	gotCommand bool // after HELLO
+	gotCommand bool // a command has followed HELLO
 	user       string
 	admin      bool
 	session    *session    // created on this connection
 	forward    *forward    // created on this connection
-	unwatch    func() bool // reads are no longer interrupted when the bridge ends
-	pingSent   time.Time   // time of a PING that is not answered yet, else zero
-	knowsPing  bool        // the client has sent PING or PONG
-	// lookups has an element for each running lookup; nil before the first.
+	unwatch    func() bool // stops the bridge's shutdown from interrupting reads
+	pingSent   time.Time   // time of the unanswered PING; zero if there is none
+	usesPing   bool        // the client has sent PING or PONG
+	// lookups is a semaphore for running lookups. It is nil before the first.
 	lookups chan struct{}
 	evicted atomic.Bool
-	// ending is why the connection has to end.
-	ending atomic.Pointer[error]
+	// closeReason is set when the connection has to close.
+	closeReason atomic.Pointer[error]
 }
 
-// errDone ends a connection whose client was told why.
+// errDone closes a connection whose client has already received the reason.
 var errDone = errors.New("done")
 
 func newConn(b *Bridge, nc net.Conn, local bool) *conn {
@@ -65,20 +65,20 @@ func (c *conn) refuse() {
 	c.Conn.Close()
 }
 
-// run serves the connection to its end and closes it.
+// run serves the connection until it fails or is done, and closes it.
 func (c *conn) run() {
 	defer c.Conn.Close()
 	c.Conn.SetReadDeadline(time.Now().Add(c.b.cfg.Limits.HelloTime))
 	err := c.Serve(c)
 	if c.forward != nil {
-		c.forward.end()
+		c.forward.stop()
 	}
 	if c.session != nil {
 		c.session.retire()
 	}
-	told := c.explain(err)
+	notified := c.sendCloseReason(err)
 	c.out.close()
-	if told && !c.evicted.Load() {
+	if notified && !c.evicted.Load() {
 		c.Linger()
 	}
 	c.Conn.Close()
@@ -110,15 +110,16 @@ func (c *conn) Handle() error {
 	return c.unknown()
 }
 
-// end makes run stop, and tell the client the reason. Any goroutine may call it.
-func (c *conn) end(reason error) {
-	c.ending.CompareAndSwap(nil, &reason)
+// closeWith makes run send the reason to the client and return. Any goroutine may call it.
+func (c *conn) closeWith(reason error) {
+	c.closeReason.CompareAndSwap(nil, &reason)
 	c.Conn.SetReadDeadline(pastDeadline)
 }
 
-// explain tells the client why its connection ends, unless it knows or ended it itself. It
-// reports whether the client was told.
-func (c *conn) explain(err error) bool {
+// sendCloseReason notifies the client of the reason why its connection is closing, unless it has
+// already been notified or closed the connection itself. It reports whether the client was
+// notified.
+func (c *conn) sendCloseReason(err error) bool {
 	if errors.Is(err, errDone) {
 		return true
 	}
@@ -129,7 +130,7 @@ func (c *conn) explain(err error) bool {
 	return ok
 }
 
-// reply sends the result of err. It fails if the client is gone.
+// reply sends a reply whose result corresponds to err. It fails if the client has disconnected.
 func (c *conn) reply(kind sam.Kind, err error) error {
 	return c.send(func(b []byte) []byte { return sam.AppendReply(b, kind, err) })
 }
@@ -137,9 +138,9 @@ func (c *conn) reply(kind sam.Kind, err error) error {
 // send writes the bytes that frame appends.
 func (c *conn) send(frame func(b []byte) []byte) error { return c.out.send(frame) }
 
-// whileConnected runs work, which may take long, and cancels it if the client closes the
-// connection. It returns false then. Commands of the client wait meanwhile.
-func (c *conn) whileConnected(work func(ctx context.Context)) (here bool) {
+// whileConnected runs work, which may take a long time. If the client closes the connection, it
+// cancels work and returns false. The client's further commands wait meanwhile.
+func (c *conn) whileConnected(work func(ctx context.Context)) (connected bool) {
 	ctx, cancel := context.WithCancel(c.b.ctx)
 	defer cancel()
 	done := make(chan struct{})
@@ -163,11 +164,11 @@ func (c *conn) whileConnected(work func(ctx context.Context)) (here bool) {
 	return true
 }
 
-// clearDeadline lets the next read take any time.
+// clearDeadline removes the read deadline.
 func (c *conn) clearDeadline() { c.Conn.SetReadDeadline(noDeadline) }
 
-// setDeadline sets the deadline for the next line: after HELLO, the limit for the next command;
-// later, the time of silence before a PING.
+// setDeadline sets the deadline for the next line. After HELLO that is the timeout for the first
+// command; later it is the idle time before a PING.
 func (c *conn) setDeadline() {
 	switch limits := &c.b.cfg.Limits; {
 	case !c.Greeted, !c.pingSent.IsZero():
@@ -180,17 +181,18 @@ func (c *conn) setDeadline() {
 	}
 }
 
-// interrupt interrupts the next read of a connection that has to end, since setDeadline may
-// have replaced the deadline that was to do that.
+// interrupt interrupts the next read of a connection that has to close, since setDeadline may have
+// replaced the deadline that was meant to do so.
 func (c *conn) interrupt() {
-	if c.ending.Load() != nil || c.b.ctx.Err() != nil || c.evicted.Load() {
+	if c.closeReason.Load() != nil || c.b.ctx.Err() != nil || c.evicted.Load() {
 		c.Conn.SetReadDeadline(pastDeadline)
 	}
 }
 
-// TimedOut ends the connection, or sends a PING if the deadline was for that.
+// TimedOut handles an expired read deadline. It returns the reason to close the connection, or
+// sends a PING if one is due.
 func (c *conn) TimedOut() error {
-	switch e := c.ending.Load(); {
+	switch e := c.closeReason.Load(); {
 	case e != nil:
 		return *e
 	case c.evicted.Load():
@@ -205,15 +207,15 @@ func (c *conn) TimedOut() error {
 	return c.ping()
 }
 
-// ping sends a PING. Java closes all connections that do not answer; here a connection with a
-// session or a forward stays open if the client has never used PING, since not all client
-// libraries know it.
+// ping sends a PING. Java I2P closes all connections that do not answer. Here a connection with a
+// session or a forward stays open if the client has never used PING, since not all client libraries
+// support it.
 func (c *conn) ping() error {
 	c.pingSent = time.Now()
 	err := c.send(func(b []byte) []byte {
 		return sam.AppendText(b, sam.KindPing, strconv.AppendInt(nil, c.pingSent.UnixMilli(), 10))
 	})
-	if c.knowsPing || c.session == nil && c.forward == nil {
+	if c.usesPing || c.session == nil && c.forward == nil {
 		c.Conn.SetReadDeadline(c.pingSent.Add(c.b.cfg.Limits.PingTime))
 	} else {
 		c.clearDeadline()
@@ -221,9 +223,9 @@ func (c *conn) ping() error {
 	return err
 }
 
-// An output writes to a control connection. Most connections get a line or two, which are
-// written at once; one that gets datagrams has a queue, so that a slow client never blocks
-// their delivery.
+// An output writes to a control connection. Most connections get a line or two, which are written
+// directly. One that receives datagrams has a queue, so that a slow client never blocks their
+// delivery.
 type output struct {
 	nc      net.Conn
 	timeout time.Duration
@@ -245,8 +247,8 @@ func (o *output) send(frame func(b []byte) []byte) error {
 	return err
 }
 
-// Write writes to the connection, in limited time. It closes a connection that cannot be
-// written to, since the reader would not notice.
+// Write writes to the connection with a timeout. It closes the connection if the write fails, since
+// the reader would not notice.
 func (o *output) Write(b []byte) (int, error) {
 	limit := o.timeout
 	if o.closing.Load() {
@@ -269,7 +271,7 @@ func (o *output) startQueue(limit int) {
 	}
 }
 
-// close writes the queued bytes, for a second at most.
+// close flushes the queued bytes, for at most a second.
 func (o *output) close() {
 	o.mu.Lock()
 	queue := o.queue
@@ -281,7 +283,7 @@ func (o *output) close() {
 	}
 }
 
-// handlers serve the commands. An error ends the connection; a handler that only refuses a
+// handlers serve the commands. An error closes the connection; a handler that only refuses a
 // command sends a reply and returns nil.
 var handlers = [sam.Kinds]func(*conn) error{
 	sam.KindHello:         (*conn).onHello,
@@ -308,16 +310,16 @@ var handlers = [sam.Kinds]func(*conn) error{
 	sam.KindHelp:          (*conn).onHelp,
 }
 
-// unknown replies to an unknown command, as Java does: "VERB STATUS".
+// unknown replies to an unknown command with "VERB STATUS", as Java I2P does.
 func (c *conn) unknown() error {
-	verb, what := c.Command.Verb, "unsupported command"
+	verb, problem := c.Command.Verb, "unsupported command"
 	if c.Command.Action == "" {
-		what = "missing or unknown subcommand"
+		problem = "missing or unknown subcommand"
 	}
 	if !printable(verb) {
 		return sam.Refusef(sam.ResultI2PError, "unsupported command, enter HELP for help")
 	}
-	return c.status(verb, sam.Refusef(sam.ResultI2PError, "%s, enter HELP for help", what))
+	return c.status(verb, sam.Refusef(sam.ResultI2PError, "%s, enter HELP for help", problem))
 }
 
 // status sends "VERB STATUS" with the result of err.
@@ -327,23 +329,23 @@ func (c *conn) status(verb string, err error) error {
 	})
 }
 
-// printable reports whether a verb can be repeated in a reply.
+// printable reports whether a verb is safe to echo in a reply.
 func printable(verb string) bool {
 	return len(verb) <= 16 && strings.Trim(verb, "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789") == ""
 }
 
 func (c *conn) onPong() error {
-	c.knowsPing = true
+	c.usesPing = true
 	return nil
 }
 
 func (c *conn) onPing() error {
-	c.knowsPing = true
+	c.usesPing = true
 	return c.send(func(b []byte) []byte { return sam.AppendText(b, sam.KindPong, c.Command.Text) })
 }
 
-// onQuit ends the connection and its session. A client that has read the answer may use the
-// session's ID again at once.
+// onQuit closes the connection and its session. A client that has read the reply may reuse the
+// session's ID immediately.
 func (c *conn) onQuit() error {
 	verb := c.Command.Verb
 	if c.session != nil {
@@ -353,7 +355,7 @@ func (c *conn) onQuit() error {
 	return errDone
 }
 
-// onHelp prints the table of commands, or those of one verb.
+// onHelp prints the table of all commands, or of one verb's commands.
 func (c *conn) onHelp() error {
 	return c.send(func(b []byte) []byte { return sam.AppendHelp(b, sam.ByBridge, c.HelpTopic()) })
 }
@@ -371,11 +373,11 @@ func (c *conn) onHello() error {
 	return c.send(func(b []byte) []byte { return sam.AppendHello(b, minor) })
 }
 
-// slowKeys limits how many RSA keys are made at once: one takes a processor for up to some
-// seconds.
+// slowKeys limits concurrent RSA key generation, which uses a CPU for up to several seconds.
 var slowKeys = make(chan struct{}, 1)
 
-// makeKeys makes keys of a SIGNATURE_TYPE, unless ctx ends while they wait for their turn.
+// makeKeys generates keys of a SIGNATURE_TYPE. It fails if ctx is canceled while it waits for
+// slowKeys.
 func makeKeys(ctx context.Context, signatureType string) (*i2p.Keys, error) {
 	if t, err := i2p.ParseSigType(signatureType); err == nil && t >= i2p.SigRSA2048 && t <= i2p.SigRSA4096 {
 		select {
@@ -388,12 +390,12 @@ func makeKeys(ctx context.Context, signatureType string) (*i2p.Keys, error) {
 	return sam.MakeKeys(signatureType)
 }
 
-// onDestGenerate makes keys, which the bridge does not keep.
+// onDestGenerate generates keys, which the bridge does not keep.
 func (c *conn) onDestGenerate() error {
 	signatureType := c.Command.Value("SIGNATURE_TYPE")
 	var keys *i2p.Keys
 	var err error
-	if here := c.whileConnected(func(ctx context.Context) { keys, err = makeKeys(ctx, signatureType) }); !here {
+	if connected := c.whileConnected(func(ctx context.Context) { keys, err = makeKeys(ctx, signatureType) }); !connected {
 		return sam.ErrQuit
 	}
 	return c.send(func(b []byte) []byte { return sam.AppendDestReply(b, keys, err) })

@@ -12,7 +12,7 @@ import (
 // data to read.
 type idleReader struct {
 	waitingReader
-	raw syscall.RawConn // nil: the connection is no socket
+	raw syscall.RawConn // nil if the connection is not a socket
 
 	try func(fd uintptr) bool
 	n   int
@@ -23,12 +23,13 @@ func newIdleReader(nc net.Conn) *idleReader {
 	r := &idleReader{waitingReader: waitingReader{nc: nc}}
 	if tcp, ok := nc.(*net.TCPConn); ok {
 		r.raw, _ = tcp.SyscallConn()
-		r.try = r.tryRead // made once, so that reading allocates nothing
+		r.try = r.tryRead // bound once, so that reading does not allocate
 	}
 	return r
 }
 
-// read returns the next bytes, which are valid until done is called, or io.EOF at the end.
+// read returns the next bytes, which are valid until done is called. It returns io.EOF at the end
+// of the stream.
 func (r *idleReader) read() ([]byte, error) {
 	if r.raw == nil {
 		return r.waitingReader.read()
@@ -43,7 +44,7 @@ func (r *idleReader) read() ([]byte, error) {
 	return r.chunk[:r.n], r.err
 }
 
-// tryRead returns false if there is nothing to be read yet.
+// tryRead makes one non-blocking read. It returns false if no data is available yet.
 func (r *idleReader) tryRead(fd uintptr) bool {
 	r.borrow()
 	for {

@@ -13,12 +13,12 @@ import (
 	"github.com/onelease/onelease/internal/lib/lru"
 )
 
-// maxLookups is how many lookups a connection may have under way.
+// maxLookups limits a connection's concurrent lookups.
 const maxLookups = 32
 
-// onNamingLookup replies at once if no router is needed. Other replies come when they are
-// known, in any order, while the connection goes on. On a connection without a session, which
-// may become a stream, later commands wait.
+// onNamingLookup replies immediately if no router is needed. Other replies are sent as their
+// lookups finish, in any order, while the connection handles further commands. On a connection
+// without a session, which may become a stream, later commands wait.
 func (c *conn) onNamingLookup() error {
 	name := c.Command.Value("NAME")
 	options := c.Command.Flag("OPTIONS", false)
@@ -27,8 +27,8 @@ func (c *conn) onNamingLookup() error {
 		return c.namingReply(name, found, err)
 	}
 	if c.session == nil {
-		here := c.whileConnected(func(ctx context.Context) { found, err = c.b.lookup(ctx, nil, name, options) })
-		if !here {
+		connected := c.whileConnected(func(ctx context.Context) { found, err = c.b.lookup(ctx, nil, name, options) })
+		if !connected {
 			return sam.ErrQuit
 		}
 		return c.namingReply(name, found, err)
@@ -36,7 +36,7 @@ func (c *conn) onNamingLookup() error {
 	return c.startLookup(c.session, name, options)
 }
 
-// startLookup looks a name up while the connection goes on.
+// startLookup looks up a name in the background.
 func (c *conn) startLookup(s *session, name string, options bool) error {
 	if c.lookups == nil {
 		c.lookups = make(chan struct{}, maxLookups)
@@ -86,7 +86,7 @@ func (c *conn) lookupLocal(name string, options bool) (found sam.Named, err erro
 	return found, err, err != nil || !options
 }
 
-// lookup asks the routers, by a session's Destination if there is one.
+// lookup queries the routers, through the session's Destination if s is not nil.
 func (b *Bridge) lookup(ctx context.Context, s *session, name string, options bool) (found sam.Named, err error) {
 	ctx, cancel := context.WithTimeout(ctx, lookupTime)
 	defer cancel()
@@ -113,7 +113,7 @@ func (b *Bridge) lookup(ctx context.Context, s *session, name string, options bo
 	}
 	err = lookupError(err, byHash)
 	if byHash && options && errors.Is(err, sam.ResultKeyNotFound) {
-		err = errNoLeaseSet // the hash is known, so only that can be missing
+		err = errNoLeaseSet // the hash is known, so only the LeaseSet can be missing
 	}
 	return found, err
 }
@@ -122,7 +122,7 @@ const unknownHostName = "no address book has that host name; the bridge takes mo
 
 var errNoLeaseSet = sam.Refusef(sam.ResultLeaseSetNotFound, "the netDB has no LeaseSet for it")
 
-// lookupError returns the reply to a failed lookup, of a hash or a host name.
+// lookupError returns the reply to a failed lookup of a hash or a host name.
 func lookupError(err error, byHash bool) error {
 	switch result := lookupResult(err); {
 	case result == sam.ResultLeaseSetNotFound:
@@ -137,14 +137,14 @@ func lookupError(err error, byHash bool) error {
 	return sam.Refusef(sam.ResultKeyNotFound, unknownHostName)
 }
 
-// lookupResult returns the Result of a lookup's error.
+// lookupResult returns the Result for a lookup's error.
 func lookupResult(err error) sam.Result {
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
 		return sam.ResultTimeout
 	case errors.Is(err, i2p.ErrInvalid), errors.Is(err, i2p.ErrUnsupported):
 		return sam.ResultInvalidKey
-	case errors.Is(err, i2cp.ErrNoLeaseSet): // of a lookup without a session
+	case errors.Is(err, i2cp.ErrNoLeaseSet): // from a lookup without a session
 		return sam.ResultLeaseSetNotFound
 	case errors.Is(err, i2cp.ErrNotFound):
 		return sam.ResultKeyNotFound
@@ -159,37 +159,38 @@ func (c *conn) namingReply(name string, found sam.Named, err error) error {
 const (
 	// nameTTL is how long the Destination of a host name is cached.
 	nameTTL = 5 * time.Minute
-	// forGood is the time for names that cannot change.
-	forGood = time.Duration(0)
+	// noExpiry is the TTL of names that cannot change.
+	noExpiry = time.Duration(0)
 )
 
-// A peerCache has the Destinations that clients send to, by how they name them: base64, b32
-// or host name. Its zero value is empty.
+// A peerCache holds the Destinations that clients send to, keyed by the name that they use: base64,
+// b32 or host name. Its zero value is empty.
 type peerCache struct {
 	mu     sync.Mutex
 	recent lru.Cache[string, peerEntry]
 }
 
 type peerEntry struct {
-	peer  *i2p.Addr
-	until time.Time // zero: for good
+	peer    *i2p.Addr
+	expires time.Time // zero if the entry never expires
 }
 
-// find returns the peer of a name that is still in a read buffer, or nil.
+// find returns the cached peer for a name, or nil. It takes bytes, so that a name in a read buffer
+// need not be copied.
 func (c *peerCache) find(name []byte) *i2p.Addr {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e, ok := lru.GetBytes(&c.recent, name)
-	if !ok || !e.until.IsZero() && time.Now().After(e.until) {
+	if !ok || !e.expires.IsZero() && time.Now().After(e.expires) {
 		return nil
 	}
 	return e.peer
 }
 
-func (c *peerCache) put(name string, peer *i2p.Addr, life time.Duration) {
+func (c *peerCache) put(name string, peer *i2p.Addr, ttl time.Duration) {
 	e := peerEntry{peer: peer}
-	if life != forGood {
-		e.until = time.Now().Add(life)
+	if ttl != noExpiry {
+		e.expires = time.Now().Add(ttl)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -199,7 +200,7 @@ func (c *peerCache) put(name string, peer *i2p.Addr, life time.Duration) {
 // ttlOf returns how long the Destination of a name is cached.
 func ttlOf(name string) time.Duration {
 	if strings.HasSuffix(name, ".b32.i2p") {
-		return forGood
+		return noExpiry
 	}
 	return nameTTL
 }

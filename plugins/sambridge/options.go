@@ -18,16 +18,16 @@ type optionRow struct {
 	set  func(s *settings, value string)
 }
 
-// settings are the objects that options of a SESSION CREATE change.
+// settings holds the objects that the options of a SESSION CREATE modify.
 type settings struct {
 	session *session
 	streams *streaming.Config
 	access  accessList
 }
 
-// optionRows are the options of Java's streaming library and I2CP client ("Tunnel, I2CP, and
-// Streaming Options") that apply here. A malformed number or flag leaves the default, as in
-// Java: programs rely on that. All other options go to the routers' sessions, which ignore
+// optionRows are the options of Java I2P's streaming library and I2CP client ("Tunnel, I2CP, and
+// Streaming Options") that apply here. A malformed number or flag leaves the default, as in Java
+// I2P, and programs rely on that. All other options go to the routers' sessions, which ignore
 // unknown ones.
 var optionRows = []optionRow{
 	{"i2cp.dontPublishLeaseSet", func(s *settings, v string) { s.session.dontPublish = sam.ParseFlag(v) }},
@@ -62,7 +62,7 @@ func (s *session) readOptions(cmd *sam.Command, o *onelease.Opening) error {
 		if cmd.Kind.Own(name) {
 			continue
 		}
-		if value == "" { // KEY, KEY= and KEY="" mean true, as on Java
+		if value == "" { // KEY, KEY= and KEY="" mean true, as in Java I2P
 			value = "true"
 		}
 		s.noteOption(name, value)
@@ -80,7 +80,7 @@ func (s *session) readOptions(cmd *sam.Command, o *onelease.Opening) error {
 	if own := s.b.cfg.Limits.Streams; limits.Streams <= 0 || limits.Streams > own {
 		limits.Streams = own
 	}
-	limits.StreamsPerRemote = limits.Streams // one peer may have all, as on Java
+	limits.StreamsPerRemote = limits.Streams // one peer may use all of them, as in Java I2P
 	limits.Allow = set.access.filter()
 	return nil
 }
@@ -94,22 +94,21 @@ func optionOf(name string) *optionRow {
 	return nil
 }
 
-// An accessList restricts which peers may begin streams.
+// An accessList restricts which peers may open streams.
 type accessList struct {
 	allow, block bool
 	hashes       admission.List
-	err          error // of a malformed list, which must not let all peers in
+	err          error // set if the list is malformed, which must not admit all peers
 }
 
-// read reads hashes of Destinations, in base64 or as b32 addresses, separated by commas or
-// spaces.
+// read parses hashes of Destinations, in base64 or as b32 addresses, separated by commas or spaces.
 func (a *accessList) read(value string) (err error) {
 	a.hashes, err = admission.ParseList(strings.FieldsFunc(value, func(r rune) bool { return r == ',' || r == ' ' }))
 	return err
 }
 
-// filter returns a function for streaming.Limits.Allow. If both options are on, the list has
-// the allowed peers, as on Java.
+// filter returns a function for streaming.Limits.Allow. If both options are set, the list holds the
+// allowed peers, as in Java I2P.
 func (a *accessList) filter() func(i2p.Hash) bool {
 	hashes := a.hashes
 	switch {
@@ -121,20 +120,21 @@ func (a *accessList) filter() func(i2p.Hash) bool {
 	return nil
 }
 
-// number reads a number as Java's getInt does.
+// number parses a number as Java I2P's getInt does.
 func number(value string) (n int, ok bool) {
 	n64, err := strconv.ParseInt(value, 10, 32)
 	return int(n64), err == nil
 }
 
-// setTime reads milliseconds. 0 and less mean no limit in Java; here the default stays.
-func setTime(to *time.Duration, value string, least, most time.Duration) {
+// setTime parses milliseconds, and clamps them to the given range. In Java I2P, zero or less means
+// no limit; here the default stays.
+func setTime(to *time.Duration, value string, lo, hi time.Duration) {
 	if ms, ok := number(value); ok && ms > 0 {
-		*to = min(max(time.Duration(ms)*time.Millisecond, least), most)
+		*to = min(max(time.Duration(ms)*time.Millisecond, lo), hi)
 	}
 }
 
-// setLimit reads a limit; 0 and less mean no limit.
+// setLimit parses a limit. Zero or less means no limit.
 func setLimit(to *int, value string) {
 	n, ok := number(value)
 	switch {
@@ -158,7 +158,7 @@ const (
 	styles
 )
 
-// styleRows has the names of styles, and their I2CP protocols.
+// styleRows holds the names of the styles, and their I2CP protocols.
 var styleRows = [styles]struct {
 	name     string
 	protocol uint8
@@ -174,10 +174,10 @@ var styleRows = [styles]struct {
 // String returns the style as SAM spells it.
 func (s style) String() string { return styleRows[s].name }
 
-// isDatagram reports whether s is a style of datagrams or RAW.
+// isDatagram reports whether s is one of the datagram styles, or RAW.
 func (s style) isDatagram() bool { return s != styleStream && s != stylePrimary }
 
-// styleOf reads a STYLE. MASTER is the old name of PRIMARY.
+// styleOf parses a STYLE. MASTER is the old name of PRIMARY.
 func styleOf(name string) (style, bool) {
 	if name == "MASTER" {
 		return stylePrimary, true
@@ -195,21 +195,21 @@ type ports struct {
 	FromPort, ToPort uint16
 	// Protocol is the I2CP protocol of sent messages.
 	Protocol uint8
-	// ListenPort and ListenProtocol are those of received messages and streams; 0 is all that
-	// no other subsession has.
+	// ListenPort and ListenProtocol select the received messages and streams. 0 matches everything
+	// that no other subsession listens for.
 	ListenPort     uint16
 	ListenProtocol uint8
 	// ForwardHost and ForwardPort are the UDP address for received datagrams. With port 0 they
 	// go to the control connection.
 	ForwardHost string
 	ForwardPort uint16
-	// Header begins forwarded RAW messages with a line of ports and protocol.
+	// Header prefixes forwarded RAW messages with a line that gives their ports and protocol.
 	Header bool
 }
 
 const maxPort = 1<<16 - 1
 
-// readPorts reads the options of ports and protocols of a SESSION CREATE or ADD.
+// readPorts parses the port and protocol options of a SESSION CREATE or ADD.
 func (s *session) readPorts(cmd *sam.Command) error {
 	if err := s.checkPrimary(cmd); err != nil {
 		return err
@@ -248,8 +248,8 @@ func (s *session) readPorts(cmd *sam.Command) error {
 	return s.checkPackets()
 }
 
-// optionStyles has the styles for which options of ports and protocols are ("Session Creation
-// Request").
+// optionStyles maps each port and protocol option to the styles that it applies to ("Session
+// Creation Request").
 var optionStyles = map[string]func(style) bool{
 	"PORT":            style.isDatagram,
 	"HOST":            style.isDatagram,
@@ -267,8 +267,8 @@ func (s style) notPrimary() bool { return s != stylePrimary }
 // bridges.
 func (s *session) uses(option string) bool { return optionStyles[option](s.Style) }
 
-// checkPrimary refuses options that are for the subsessions of a PRIMARY session, as the Java
-// router does: the client would wait for messages that never come.
+// checkPrimary refuses options on a PRIMARY session that are meant for its subsessions, as Java I2P
+// does: the client would wait for messages that never arrive.
 func (s *session) checkPrimary(cmd *sam.Command) error {
 	for option := range cmd.Options() {
 		if s.Style == stylePrimary && optionStyles[option] != nil {
@@ -289,7 +289,7 @@ func (s *session) checkPorts() error {
 	return nil
 }
 
-// maxSize returns the largest datagram of the style in bytes ("Sending Repliable or Raw
+// maxSize returns the size in bytes of the style's largest datagram ("Sending Repliable or Raw
 // Datagrams", "SAM Anonymous (Raw) Datagrams").
 func (s style) maxSize() int {
 	if s == styleRaw {
@@ -298,31 +298,31 @@ func (s style) maxSize() int {
 	return 31744
 }
 
-// tunnelOptions has the limits that routers' bridges apply to options of both directions,
-// "inbound." and "outbound.".
-var tunnelOptions = map[string]struct{ least, most int }{
+// tunnelOptions holds the ranges that routers' bridges apply to the "inbound." and "outbound."
+// options.
+var tunnelOptions = map[string]struct{ lo, hi int }{
 	"quantity": {1, i2p.MaxLeases}, "backupQuantity": {0, i2p.MaxLeases}, "length": {0, 7}, "lengthVariance": {-7, 7},
 	"priority": {-25, 25}, "IPRestriction": {0, 4},
 }
 
-// routerOption returns the value of an option for the routers' sessions. Programs ask for more
-// than is possible, or for nonsense, and routers' bridges accept that: a number is brought
-// within its limits, and a malformed one is left out, so that the default stays.
+// routerOption returns the value of an option for the routers' sessions. Programs request
+// impossible or malformed values, and routers' bridges accept them. A number is therefore clamped
+// to its range, and a malformed one is omitted, so that the default stays.
 func routerOption(name, value string) (string, bool) {
-	if strings.HasPrefix(name, "i2p.streaming.") || name == "i2cp.leaseSetEncType" && value == "true" { // it had no value
+	if strings.HasPrefix(name, "i2p.streaming.") || name == "i2cp.leaseSetEncType" && value == "true" { // the option had no value
 		return "", false
 	}
-	direction, what, _ := strings.Cut(name, ".")
+	direction, setting, _ := strings.Cut(name, ".")
 	if direction != "inbound" && direction != "outbound" {
 		return value, true
 	}
-	if what == "allowZeroHop" {
+	if setting == "allowZeroHop" {
 		return strconv.FormatBool(sam.ParseFlag(value)), true
 	}
-	limits, known := tunnelOptions[what]
+	limits, known := tunnelOptions[setting]
 	if !known {
 		return value, true
 	}
 	n, ok := number(value)
-	return strconv.Itoa(min(max(n, limits.least), limits.most)), ok
+	return strconv.Itoa(min(max(n, limits.lo), limits.hi)), ok
 }

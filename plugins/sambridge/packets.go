@@ -236,7 +236,7 @@ func (c *peerCache) resolve(to []byte) (peer *i2p.Addr, name string, err error) 
 		return nil, "", sam.Refusef(sam.ResultInvalidKey, "DESTINATION: %v", err)
 	}
 	peer = i2p.NewAddr(dest, 0)
-	c.put(name, peer, forGood)
+	c.put(name, peer, noExpiry)
 	return peer, "", nil
 }
 

@@ -329,7 +329,7 @@ func (s *session) settle() {
 func (s *session) watch() {
 	select {
 	case <-s.Hosted.Done():
-		s.control.end(sam.Refusef(sam.ResultI2PError, "the Destination is no longer served; create the session again"))
+		s.control.closeWith(sam.Refusef(sam.ResultI2PError, "the Destination is no longer served; create the session again"))
 	case <-s.ctx.Done():
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// commands are what a leader asks of a router.
+// commands are the operations that a leader can request from a router.
 type commands interface {
 	FastTier(ctx context.Context) ([]i2p.Hash, error)
 	BuildNext(ctx context.Context, hops []i2p.Hash, inbound bool) error
@@ -22,8 +22,8 @@ type commands interface {
 	PublishLeaseSet(ctx context.Context, signed []byte) error
 }
 
-// SetLeader sets where reports and replies go, or with nil that there is no leader. The router then
-// chooses its own hops, and everything else stays as last ordered.
+// SetLeader sets the function that sends reports and replies to the leader. nil means that there is
+// no leader: the router then chooses its own hops, and all other orders stay in effect.
 func (d *Driver) SetLeader(send func(*controlpb.FromRouter)) {
 	d.update(func() {
 		d.leader = send
@@ -34,7 +34,7 @@ func (d *Driver) SetLeader(send func(*controlpb.FromRouter)) {
 	d.report()
 }
 
-// Handle processes a message of the leader. Requests are answered asynchronously.
+// Handle processes a message from the leader. Requests are answered asynchronously.
 func (d *Driver) Handle(m *controlpb.ToRouter) {
 	if orders := m.GetOrders(); len(orders.GetKey()) == 32 {
 		d.handleOrders(orders)
@@ -58,8 +58,9 @@ func (d *Driver) handleOrders(o *controlpb.RouterOrders) {
 		if bytes.Compare(o.GetFence(), d.status.Fence) > 0 {
 			d.status.Owner, d.status.Fence = o.GetOwner(), o.GetFence()
 		}
-		// A new leader learns the routers one by one, so the list shrinks only once it has signed. It
-		// must shrink then, or a hostile frontend could exclude any number of peers.
+		// A new leader learns of the routers one by one, so the list of siblings shrinks only once
+		// it has signed a LeaseSet. It must shrink then, or a hostile frontend could exclude any
+		// number of peers.
 		siblings := ctlwire.ParseHashes(o.GetSiblings())
 		for _, known := range d.siblings {
 			if ls == nil && !slices.Contains(siblings, known) {

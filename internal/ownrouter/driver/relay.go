@@ -31,11 +31,11 @@ type relay struct {
 	in, out, dropped atomic.Uint64
 	active           atomic.Pointer[attachment] // between the sink's Up and Down
 
-	notifying        sync.Mutex // held during the sink's Up, Health and Down; taken before Driver.mu
+	notifyMu         sync.Mutex // held during the sink's Up, Health and Down; taken before Driver.mu
 	local            *attachment
 	sends, suspected bool
 
-	holding   sync.Mutex
+	holdMu    sync.Mutex
 	held      []heldPacket
 	heldBytes int
 }
@@ -52,11 +52,11 @@ type heldPacket struct {
 	garlic []byte
 }
 
-// SetSink connects an owner in this process, for good. Call it before Run.
+// SetSink permanently connects an owner in this process. Call it before Run.
 func (d *Driver) SetSink(sink sealed.Sink) { d.local = &attachment{Sink: sink} }
 
-// Attach connects an authenticated backend, if it is the owner that the leader has named last. It stays
-// connected until detach, or the sink's Down.
+// Attach connects an authenticated backend, if it is the owner that the leader has named most
+// recently. The backend stays connected until detach is called, or the sink's Down.
 func (d *Driver) Attach(ctx context.Context, backend string, fence []byte, sink sealed.Sink) (detach func(), err error) {
 	check := func() error {
 		if !d.ownerLocked(backend, fence) {
@@ -67,9 +67,9 @@ func (d *Driver) Attach(ctx context.Context, backend string, fence []byte, sink 
 	ctx, cancel := context.WithTimeout(ctx, attachTimeout)
 	_ = d.await(ctx, check)
 	cancel()
-	d.notifying.Lock()
-	defer d.notifying.Unlock()
-	if err := d.await(ctx, check); err != nil { // again, now that no change can be missed
+	d.notifyMu.Lock()
+	defer d.notifyMu.Unlock()
+	if err := d.await(ctx, check); err != nil { // check again, now that no change can be missed
 		return nil, err
 	}
 	if old := d.active.Swap(nil); old != nil {
@@ -89,8 +89,8 @@ func (d *Driver) dropFormerOwner() {
 	if d.local != nil {
 		return
 	}
-	d.notifying.Lock()
-	defer d.notifying.Unlock()
+	d.notifyMu.Lock()
+	defer d.notifyMu.Unlock()
 	d.mu.Lock()
 	a := d.active.Load()
 	former := a != nil && !d.ownerLocked(a.backend, a.fence)
@@ -101,12 +101,12 @@ func (d *Driver) dropFormerOwner() {
 	}
 }
 
-// activate is called with notifying held.
+// activate connects a to the router, and delivers the held packets. The caller holds notifyMu.
 func (r *relay) activate(router sealed.Router, a *attachment) {
 	a.Up(router)
 	a.Health(r.sends, r.suspected)
-	r.holding.Lock()
-	defer r.holding.Unlock()
+	r.holdMu.Lock()
+	defer r.holdMu.Unlock()
 	for _, p := range r.held {
 		if time.Since(p.at) > maxHeldAge || a.Receive(p.tunnel, p.garlic) != nil {
 			r.dropped.Add(1)
@@ -117,8 +117,8 @@ func (r *relay) activate(router sealed.Router, a *attachment) {
 }
 
 func (r *relay) routerUp(router sealed.Router, sends, suspected bool) {
-	r.notifying.Lock()
-	defer r.notifying.Unlock()
+	r.notifyMu.Lock()
+	defer r.notifyMu.Unlock()
 	changed := sends != r.sends || suspected != r.suspected
 	r.sends, r.suspected = sends, suspected
 	if a := r.active.Load(); a != nil && changed {
@@ -129,8 +129,8 @@ func (r *relay) routerUp(router sealed.Router, sends, suspected bool) {
 }
 
 func (r *relay) routerDown(err error) {
-	r.notifying.Lock()
-	defer r.notifying.Unlock()
+	r.notifyMu.Lock()
+	defer r.notifyMu.Unlock()
 	r.sends, r.suspected = false, false
 	if a := r.active.Swap(nil); a != nil {
 		a.Down(err)
@@ -152,9 +152,9 @@ func (r *relay) receive(tunnel uint32, garlic []byte) {
 
 // hold keeps a packet for the next owner, or returns the one that has just attached.
 func (r *relay) hold(tunnel uint32, garlic []byte) *attachment {
-	const overhead = 64 // of a heldPacket
-	r.holding.Lock()
-	defer r.holding.Unlock()
+	const overhead = 64 // approximate size of a heldPacket
+	r.holdMu.Lock()
+	defer r.holdMu.Unlock()
 	if a := r.active.Load(); a != nil {
 		return a
 	}
@@ -180,7 +180,7 @@ func (d *Driver) SendPacket(p link.Packet) error {
 	err := link.ErrNoTunnel
 	if s := d.session.Load(); s != nil {
 		err = (*s).SendPacket(p)
-		if errors.Is(err, link.ErrRefused) && d.local == nil { // a remote owner cannot take this packet back
+		if errors.Is(err, link.ErrRefused) && d.local == nil { // a remote owner cannot retry this packet elsewhere
 			err = (*s).SendPacket(p)
 		}
 	}

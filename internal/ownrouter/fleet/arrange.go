@@ -21,16 +21,16 @@ var ErrLastRouter = errors.New("no other member could take its place: add one, o
 // An allotment is a router's part of the LeaseSet.
 type allotment struct {
 	drained   bool
-	inService bool // it carries replies
-	listed    bool // it also has a place in the LeaseSet
-	// share is how many inbound tunnels it keeps. An unlisted router keeps one, to replace a listed
-	// router immediately.
+	inService bool // the router carries replies
+	listed    bool // the router also has a place in the LeaseSet
+	// share is the number of inbound tunnels that the router keeps. An unlisted router keeps one,
+	// so that it can replace a listed router immediately.
 	share          int
 	inheritedShare int // from the previous leader
-	// formerShare is a greater share, whose tunnels may live until formerUntil.
+	// formerShare is an earlier, greater share, whose tunnels may live until formerUntil.
 	formerShare int
 	formerUntil time.Time
-	offered     []i2p.Lease // to the plan
+	offered     []i2p.Lease // the leases last reported to the plan
 }
 
 func (a *allotment) setShare(share int) {
@@ -40,8 +40,8 @@ func (a *allotment) setShare(share int) {
 	a.share = share
 }
 
-// allowance is the most leases that are listed of a router, so that a faulty one cannot attract the
-// others' visitors.
+// allowance returns the maximum number of a router's leases that are listed, so that a faulty
+// router cannot attract the others' visitors.
 func (a *allotment) allowance() int {
 	if time.Now().Before(a.formerUntil) {
 		return max(a.share, a.formerShare)
@@ -77,8 +77,8 @@ func (f *Fleet) arrangeLocked() {
 	}
 }
 
-// listable returns the leases that may be listed. A new router's wait until the owner is connected to
-// it; a listed router's stay while a new owner connects.
+// listable returns the leases that may be listed. A new router's leases are withheld until the
+// owner is connected to it; a listed router's leases stay while a new owner connects.
 func (r *router) listable() []i2p.Lease {
 	if !r.listed || !r.routed() && len(r.offered) == 0 {
 		return nil
@@ -86,8 +86,8 @@ func (r *router) listable() []i2p.Lease {
 	return r.leases[:min(len(r.leases), r.allowance())]
 }
 
-// inServiceLocked returns the routers that are to serve. Drained ones stand in once all others are
-// lost, until one of those has tunnels again.
+// inServiceLocked returns the routers that should serve. Drained routers stand in once all others
+// are lost, until one of the others has tunnels again.
 func (f *Fleet) inServiceLocked() (all []*router) {
 	others, tunnels := false, false
 	for _, r := range f.routers {
@@ -104,8 +104,8 @@ func (f *Fleet) inServiceLocked() (all []*router) {
 	return all
 }
 
-// selectLocked returns the routers to list. If there are more than leases, those already listed keep
-// their place for as long as they serve.
+// selectLocked returns the routers to list. If there are more routers than leases, those already
+// listed keep their place for as long as they serve.
 func (f *Fleet) selectLocked(routers []*router) []*router {
 	hosted := func(r *router) bool { return r.address == "" }
 	if len(routers) <= f.config.Leases || f.config.ListAll && slices.ContainsFunc(routers, hosted) {
@@ -114,7 +114,7 @@ func (f *Fleet) selectLocked(routers []*router) []*router {
 	now := f.config.Now()
 	rank := func(r *router) int {
 		switch {
-		case r.listed && now.Before(r.serves):
+		case r.listed && now.Before(r.servingUntil):
 			return 0
 		case len(r.leases) > 0:
 			return 1
@@ -125,8 +125,8 @@ func (f *Fleet) selectLocked(routers []*router) []*router {
 	return routers[:f.config.Leases]
 }
 
-// Drain checks that a router can be drained or put back, calls commit, which must change what
-// Config.Drained returns, and applies the result. Calls must not overlap.
+// Drain checks that a router can be drained or returned to service, calls commit, and applies the
+// result. commit must change what Config.Drained returns. Calls must not overlap.
 func (f *Fleet) Drain(name string, on bool, commit func() error) error {
 	if err := CheckDrain(f.Status(), name, on); err != nil {
 		return err
@@ -141,7 +141,7 @@ func (f *Fleet) Drain(name string, on bool, commit func() error) error {
 	return nil
 }
 
-// CheckDrain returns why a router cannot be drained or put back, or nil.
+// CheckDrain returns why a router cannot be drained or returned to service, or nil.
 func CheckDrain(s *controlpb.Status, name string, on bool) error {
 	var names []string
 	others := false

@@ -16,24 +16,25 @@ import (
 )
 
 // The leader reads each router's fast tier and pools. With SelectHops it also keeps Create Tunnel
-// requests open, which the router carries out whenever it needs a tunnel. A tunnel uses only peers that
-// its own router has named: a hostile router must not choose another's neighbours.
+// requests open, which the router carries out whenever it needs a tunnel. A tunnel uses only peers
+// that its own router has named, so that a hostile router cannot choose another's neighbours.
 
 const (
 	surveyInterval = time.Minute
-	// While a router has no tunnels or the leader selects hops, the interval is shorter.
+	// shortSurveyInterval applies while a router has no tunnels, or the leader selects hops.
 	shortSurveyInterval = 4 * time.Second
 	maxTier             = 256
-	// openBuilds is the number of requests for each direction. Most builds fail on the public network,
-	// so a router attempts several concurrently.
+	// openBuilds is the number of open build requests for each direction. Most builds fail on the
+	// public network, so a router attempts several concurrently.
 	openBuilds      = 6
 	buildRetryDelay = 500 * time.Millisecond
-	// A gateway of the restricted set is replaced after so many consecutive failures. At a success rate
-	// of 25 % that happens to a working one in 0.3 % of its tunnels.
+	// maxGatewayFailures is the number of consecutive failures after which a gateway of the
+	// restricted set is replaced. At a success rate of 25 %, this replaces a working gateway in 0.3
+	// % of its tunnels.
 	maxGatewayFailures = 20
 )
 
-// A survey is what the leader knows about a router's peers and tunnels.
+// A survey holds the leader's information about a router's peers and tunnels.
 type survey struct {
 	nextSurvey        time.Time
 	tier              []i2p.Hash
@@ -111,14 +112,14 @@ func (s *survey) countBuild(first i2p.Hash, inbound, ok bool) {
 // tier is too small. The router checks them against the rules that need addresses.
 func (f *Fleet) selectHopsLocked(r *router, inbound bool) []i2p.Hash {
 	spec := ctlwire.ParseSpec(r.report.GetSpec())
-	least, most := spec.Outbound.Lengths()
+	shortest, longest := spec.Outbound.Lengths()
 	if inbound {
-		least, most = spec.Inbound.Lengths()
+		shortest, longest = spec.Inbound.Lengths()
 	}
-	if !r.up() || least < 1 || most < least || most > i2p.MaxTunnelLength {
+	if !r.up() || shortest < 1 || longest < shortest || longest > i2p.MaxTunnelLength {
 		return nil
 	}
-	length, key := least+rand.IntN(most-least+1), hoporder.NewKey(r.key, inbound)
+	length, key := shortest+rand.IntN(longest-shortest+1), hoporder.NewKey(r.key, inbound)
 	var hops []i2p.Hash // the far end first
 	for place := length - 1; place >= 0; place-- {
 		peers := candidates(r.tier, hops, key, place, length)
@@ -136,8 +137,9 @@ func (f *Fleet) selectHopsLocked(r *router, inbound bool) []i2p.Hash {
 	return hops
 }
 
-// candidates returns the unused peers whose quarter allows them a place, or all unused ones if there are
-// none. Only a router in a private network accepts those.
+// candidates returns the unused peers whose quarter (see package hoporder) allows them at the given
+// place. If there are none it returns all unused peers, which only a router in a private network
+// accepts.
 func candidates(tier, used []i2p.Hash, key hoporder.Key, place, length int) []i2p.Hash {
 	unused := slices.DeleteFunc(slices.Clone(tier), func(peer i2p.Hash) bool { return slices.Contains(used, peer) })
 	if allowed := slices.DeleteFunc(slices.Clone(unused), func(peer i2p.Hash) bool { return !key.Allows(peer, place, length) }); len(allowed) > 0 {
@@ -146,8 +148,8 @@ func candidates(tier, used []i2p.Hash, key hoporder.Key, place, length int) []i2
 	return unused
 }
 
-// gatewaysLocked returns a router's share of the restricted set. A new leader starts with the gateways
-// that the router uses already, and adds random peers.
+// gatewaysLocked returns a router's share of the restricted set. A new leader starts with the
+// gateways that the router already uses, and adds random peers.
 func (f *Fleet) gatewaysLocked(r *router, peers []i2p.Hash) []i2p.Hash {
 	rand.Shuffle(len(peers), func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
 	if r.gateways == nil {

@@ -1,6 +1,6 @@
 // Package fleet is the leading balancer's planner for Onelease routers. It tracks the frontends and
-// the owner, divides the LeaseSet among the routers, and commands them with the messages of proposal
-// 140. Package leaseplan times the LeaseSets, and the balancer signs them.
+// the owner, divides the LeaseSet among the routers, and controls them with the messages of
+// proposal 140. Package leaseplan schedules the LeaseSets, and the balancer signs them.
 //
 //	f := fleet.New(config)
 //	router, err := f.AttachRouter(name, grace, toFrontend) // then router.Handle for each message
@@ -31,30 +31,32 @@ var errNoOwner = errors.New("no backend owns the Destination")
 type Config struct {
 	// Sign commits and signs a draft with leases, keys and flags.
 	Sign func(ctx context.Context, draft *i2p.LeaseSet2) (*leaseplan.Signed, error)
-	// Now is the corrected clock. Clock receives a router's time in Unix milliseconds, or 0 if it is down.
+	// Now returns the corrected time. Clock receives a router's time in Unix milliseconds, or 0 if
+	// the router is down.
 	Now   func() time.Time
 	Clock func(router string, ms int64)
-	// Wake requests a call of Step. It must not block.
+	// Wake requests a call to Step. It must not block.
 	Wake func()
 	// Key returns the secret of a router's pool. Program is as in link.Config.
 	Key     func(router string) [32]byte
 	Program uint64
-	// Drained and Removed report what an operator has done with a router.
+	// Drained and Removed report whether an operator has drained or removed a router.
 	Drained, Removed func(router string) bool
 
 	// Tunnels, Hops, Leases, SelectHops, Gateways and TakeoverTime are as in balancer.Policy.
 	Tunnels, Hops, Leases, Gateways int
 	SelectHops                      bool
 	TakeoverTime                    time.Duration
-	// ListAll gives each router that the owner runs a lease, even if that makes more than Leases. The
-	// first release did so.
+	// ListAll gives a lease to each router that the owner runs, even if that exceeds Leases, as
+	// Onelease's first release did.
 	ListAll bool
-	// Survey has fast tiers and pools read even without SelectHops, for Status.
+	// Survey makes the Fleet read fast tiers and pools for Status, even without SelectHops.
 	Survey bool
 	Log    *slog.Logger
 }
 
-// A Fleet is safe for concurrent use, except that calls of Step must not overlap.
+// A Fleet plans the tunnels and LeaseSets of one Destination. It is safe for concurrent use, except
+// that calls to Step must not overlap.
 type Fleet struct {
 	config Config
 	plan   *leaseplan.Plan
@@ -62,25 +64,25 @@ type Fleet struct {
 	cancel context.CancelFunc
 	began  time.Time
 
-	// These belong to Step.
+	// These fields are used only by Step.
 	quietUntil time.Time // for logReachability
 	logged     bool
 
-	mu        sync.Mutex // taken before the plan's lock
-	routers   []*router  // sorted by name
-	owner     *Owner     // nil while none is attached
-	current   *leaseplan.Signed
-	rhythm    uint64
-	requests  uint64 // the last ID; it starts at random, so that replies to an earlier leader match nothing
-	standIn   bool   // drained routers serve, because all others are lost
-	urgent    bool   // a router has left, and the LeaseSet does not reflect that yet
-	inherited bool   // the previous leader's LeaseSet still serves
+	mu            sync.Mutex // taken before the plan's lock
+	routers       []*router  // sorted by name
+	owner         *Owner     // nil while none is attached
+	current       *leaseplan.Signed
+	rhythm        uint64
+	lastRequestID uint64 // starts at a random value, so that replies to an earlier leader match nothing
+	standIn       bool   // drained routers serve, because all others are lost
+	urgent        bool   // a router has left, and the LeaseSet does not reflect that yet
+	inherited     bool   // the previous leader's LeaseSet still serves
 }
 
 // New returns a Fleet without routers.
 func New(c Config) *Fleet {
 	c.Leases = cmp.Or(c.Leases, mimic.Tunnels)
-	f := &Fleet{config: c, began: time.Now(), quietUntil: time.Now().Add(startGrace), requests: rand.Uint64()}
+	f := &Fleet{config: c, began: time.Now(), quietUntil: time.Now().Add(startGrace), lastRequestID: rand.Uint64()}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	f.plan = leaseplan.New(leaseplan.Config{
 		Sign: f.sign, Install: f.install, Find: f.find, Now: c.Now, Wake: c.Wake, Leases: c.Leases, Unpublished: true, Log: c.Log,
@@ -92,29 +94,29 @@ func New(c Config) *Fleet {
 // Close detaches the owner and all frontends. It does not block.
 func (f *Fleet) Close() { f.cancel() }
 
-// Retire is leaseplan.Plan.Retire.
+// Retire stops publishing; see leaseplan.Plan.Retire.
 func (f *Fleet) Retire() { f.plan.Retire() }
 
 // stepInterval bounds the time between Steps, so that an outage is logged soon.
 const stepInterval = 2 * time.Second
 
-// Step does what is due, and returns when to call it again.
+// Step does the work that is due, and returns the delay until it should be called again.
 func (f *Fleet) Step() time.Duration {
 	f.mu.Lock()
 	f.arrangeLocked()
-	delay, signs, urgent := stepInterval, f.canSignLocked(), f.urgent
+	delay, canSign, urgent := stepInterval, f.canSignLocked(), f.urgent
 	f.urgent = false
 	for _, r := range f.routers {
-		if left := time.Until(r.graceUntil); r.conn == nil && left > 0 {
-			delay = min(delay, left)
+		if remaining := time.Until(r.graceUntil); r.conn == nil && remaining > 0 {
+			delay = min(delay, remaining)
 		}
 		f.surveyLocked(r)
 	}
 	f.mu.Unlock()
-	if signs && urgent {
+	if canSign && urgent {
 		_ = f.plan.Renew() // the plan retries and logs
 	}
-	if signs {
+	if canSign {
 		delay = min(delay, f.plan.Step(f.ctx))
 	}
 	f.mu.Lock()
@@ -137,7 +139,7 @@ func (f *Fleet) update(change func()) {
 }
 
 // canSignLocked reports whether the owner can serve visitors, and no frontend that it uses is still
-// looking for this leader. A LeaseSet without that one would move its visitors for nothing.
+// looking for this leader. A LeaseSet without that frontend would move its visitors needlessly.
 func (f *Fleet) canSignLocked() (usable bool) {
 	for _, r := range f.routers {
 		if r.routed() && r.report == nil && r.present() {

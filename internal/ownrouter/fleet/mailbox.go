@@ -16,7 +16,7 @@ type mailbox[M any] struct {
 // maxQueued is far more than a leader sends before it drops a silent receiver.
 const maxQueued = 1 << 14
 
-// post reports whether there was room for m.
+// post queues m for delivery, and reports whether there was room.
 func (b *mailbox[M]) post(m M) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

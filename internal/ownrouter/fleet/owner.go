@@ -12,7 +12,7 @@ import (
 	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 )
 
-// Identity is what the leader itself knows about an owner.
+// Identity holds the leader's own information about an owner, as opposed to what the owner reports.
 type Identity struct {
 	// Name and Fence are empty without a cluster.
 	Name  string
@@ -30,7 +30,7 @@ type Owner struct {
 	box      mailbox[*controlpb.ToOwner]
 	ctx      context.Context
 	cancel   context.CancelFunc
-	renewing chan struct{} // a semaphore
+	renewing chan struct{} // semaphore for Renew requests
 
 	// Fleet.mu guards these.
 	report   *controlpb.OwnerReport
@@ -46,8 +46,8 @@ var (
 	errNotReady        = errors.New("the leader is waiting for routers")
 )
 
-// AttachOwner connects an owner, and detaches the previous one. Calls of deliver do not overlap, and may
-// block.
+// AttachOwner connects an owner, and detaches the previous one. Calls to deliver do not overlap,
+// and may block.
 func (f *Fleet) AttachOwner(id Identity, deliver func(*controlpb.ToOwner)) *Owner {
 	o := &Owner{Identity: id, fleet: f, renewing: make(chan struct{}, maxRenewing)}
 	o.box.deliver = deliver
@@ -60,7 +60,7 @@ func (f *Fleet) AttachOwner(id Identity, deliver func(*controlpb.ToOwner)) *Owne
 	return o
 }
 
-// Done is closed when the owner is detached.
+// Done returns a channel that is closed when the owner is detached.
 func (o *Owner) Done() <-chan struct{} { return o.ctx.Done() }
 
 // Detach reports that the connection has closed, or that the backend is no longer the owner.
@@ -91,7 +91,7 @@ func (o *Owner) send(m *controlpb.ToOwner) {
 	}
 }
 
-// Handle processes a message of the owner. It does not wait for signatures.
+// Handle processes a message from the owner. It does not wait for signatures.
 func (o *Owner) Handle(m *controlpb.FromOwner) {
 	f := o.fleet
 	f.update(func() {
@@ -148,7 +148,7 @@ func (o *Owner) handleReportLocked(report *controlpb.OwnerReport) {
 			f.connectLocked(r, f.config.TakeoverTime, func(m *controlpb.ToRouter) { o.send(&controlpb.ToOwner{Router: m}) }).hosted = true
 		}
 	}
-	// An access file that this owner does not have is no part of the site.
+	// A router that only an earlier owner had an access file for is no longer part of the site.
 	f.removeLocked(func(r *router) bool { return r.address == "" && r.route == nil && (r.conn == nil || r.conn.hosted) })
 }
 
@@ -175,9 +175,9 @@ func (o *Owner) handleRenew(request *controlpb.Renew) {
 // renew signs a LeaseSet now, if one is due, and sends it to the owner.
 func (f *Fleet) renew() error {
 	f.mu.Lock()
-	signs := f.canSignLocked()
+	canSign := f.canSignLocked()
 	f.mu.Unlock()
-	if !signs {
+	if !canSign {
 		return errNotReady
 	}
 	err := f.plan.Renew()

@@ -28,8 +28,8 @@ func (f *Fleet) request(ctx context.Context, r *router, q *controlpb.RouterReque
 		f.mu.Unlock()
 		return nil, errDetached
 	}
-	f.requests++
-	q.Id, c.waiting[f.requests] = f.requests, result
+	f.lastRequestID++
+	q.Id, c.waiting[f.lastRequestID] = f.lastRequestID, result
 	c.send(&controlpb.ToRouter{Name: r.name, Request: q})
 	f.mu.Unlock()
 	select {
@@ -60,7 +60,7 @@ func (f *Fleet) publish(ctx context.Context, r *router, ls *leaseplan.Signed) er
 	return err
 }
 
-// find looks a Destination up through a random router, if possible not the given one.
+// find looks up a Destination through a random router, other than except if possible.
 func (f *Fleet) find(ctx context.Context, destination i2p.Hash, except any) (*i2p.LeaseSet2, any, error) {
 	f.mu.Lock()
 	routers := slices.DeleteFunc(slices.Clone(f.routers), func(r *router) bool { return !r.up() || r.suspected.Load() })

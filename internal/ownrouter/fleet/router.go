@@ -23,40 +23,43 @@ import (
 type router struct {
 	name    string
 	key     [32]byte
-	address string // of its frontend; empty if the owner runs that
+	address string // its frontend's address; empty if the owner runs the frontend
 	conn    *Router
 	// Without a connection the last report counts until graceUntil.
-	graceUntil time.Time
-	report     *controlpb.RouterReport // nil before the first
-	hash       []byte
-	leases     []i2p.Lease
-	serves     time.Time                    // until when it counts as serving without another lease
-	route      *controlpb.OwnerReport_Route // nil if the owner has not named it
-	suspected  atomic.Bool
+	graceUntil   time.Time
+	report       *controlpb.RouterReport // nil before the first
+	hash         []byte
+	leases       []i2p.Lease
+	servingUntil time.Time                    // it counts as serving until then, even without another lease
+	route        *controlpb.OwnerReport_Route // nil if the owner has not named it
+	suspected    atomic.Bool
 
 	allotment
 	survey
 }
 
-// replacedWithin is how long a router may take to replace a lease.
-const replacedWithin = 3 * time.Minute
+// leaseReplaceTimeout is how long a router may take to replace a lease.
+const leaseReplaceTimeout = 3 * time.Minute
 
 func (r *router) present() bool { return r.conn != nil || time.Now().Before(r.graceUntil) }
 func (r *router) up() bool      { return r.present() && r.report.GetState() == ctlwire.Up }
 func (r *router) routed() bool  { return r.route.GetState() == ctlwire.Up }
 
-// usable includes a router that is still connecting.
+// usable reports whether the router is not known to be down. That includes a router that is still
+// connecting.
 func (r *router) usable() bool {
 	return r.present() && r.report.GetState() != ctlwire.Down && r.route.GetState() != ctlwire.Down
 }
 
-func (r *router) serving(now time.Time) bool { return r.up() && r.routed() && now.Before(r.serves) }
+func (r *router) serving(now time.Time) bool {
+	return r.up() && r.routed() && now.Before(r.servingUntil)
+}
 
 func (f *Fleet) searchLocked(name string) (int, bool) {
 	return slices.BinarySearchFunc(f.routers, name, func(r *router, name string) int { return cmp.Compare(r.name, name) })
 }
 
-// routerLocked returns the router of that name, which it adds if necessary.
+// routerLocked returns the router with that name, adding it if necessary.
 func (f *Fleet) routerLocked(name string) (*router, error) {
 	i, known := f.searchLocked(name)
 	if known {
@@ -72,14 +75,14 @@ func (f *Fleet) routerLocked(name string) (*router, error) {
 	return f.routers[i], nil
 }
 
-// Remove forgets a router and detaches its frontend.
+// Remove removes a router and detaches its frontend.
 func (f *Fleet) Remove(name string) {
 	f.update(func() { f.removeLocked(func(r *router) bool { return r.name == name }) })
 }
 
-func (f *Fleet) removeLocked(which func(*router) bool) {
+func (f *Fleet) removeLocked(match func(*router) bool) {
 	f.routers = slices.DeleteFunc(f.routers, func(r *router) bool {
-		if !which(r) {
+		if !match(r) {
 			return false
 		}
 		r.conn.detachLocked()
@@ -105,8 +108,9 @@ type Router struct {
 	building bool
 }
 
-// AttachRouter connects a frontend that is a process of its own, and replaces its earlier connection.
-// After Detach it counts as unchanged for grace. Calls of deliver do not overlap, and may block.
+// AttachRouter connects a frontend that runs in its own process, and replaces its earlier
+// connection. After Detach, the router's last report stays valid for grace. Calls to deliver do not
+// overlap, and may block.
 func (f *Fleet) AttachRouter(name string, grace time.Duration, deliver func(*controlpb.ToRouter)) (c *Router, err error) {
 	f.update(func() {
 		var r *router
@@ -138,7 +142,7 @@ func (f *Fleet) connectLocked(r *router, grace time.Duration, send func(*control
 	return c
 }
 
-// Done is closed when the frontend is detached.
+// Done returns a channel that is closed when the frontend is detached.
 func (c *Router) Done() <-chan struct{} { return c.ctx.Done() }
 
 // Detach reports that the connection has closed.
@@ -152,13 +156,13 @@ func (c *Router) detachLocked() {
 	}
 }
 
-// Handle processes a message of the frontend.
+// Handle processes a message from the frontend.
 func (c *Router) Handle(m *controlpb.FromRouter) (err error) {
 	c.fleet.update(func() { err = c.handleLocked(m) })
 	return err
 }
 
-// maxText bounds the texts of a report, which end up in every status.
+// maxText bounds the length of the strings in a report, which appear in every status.
 const maxText = 300
 
 func (c *Router) handleLocked(m *controlpb.FromRouter) error {
@@ -185,18 +189,18 @@ func (c *Router) handleLocked(m *controlpb.FromRouter) error {
 	}
 	r.report, r.leases, r.address, f.rhythm = report, leases, report.GetAddress(), cmp.Or(f.rhythm, report.GetRhythm())
 	f.config.Clock(r.name, report.GetClockMs())
-	switch soon := f.config.Now().Add(replacedWithin); {
+	switch soon := f.config.Now().Add(leaseReplaceTimeout); {
 	case report.GetState() != ctlwire.Up:
-		r.serves, r.leases = time.Time{}, nil
+		r.servingUntil, r.leases = time.Time{}, nil
 	case len(leases) > 0:
-		r.serves = leases[0].End.Add(replacedWithin)
-	case soon.Before(r.serves):
-		r.serves = soon
+		r.servingUntil = leases[0].End.Add(leaseReplaceTimeout)
+	case soon.Before(r.servingUntil):
+		r.servingUntil = soon
 	}
 	return nil
 }
 
-// rebuildInterval separates the routers when a new policy replaces their tunnels.
+// rebuildInterval staggers the routers when a new policy replaces their tunnels.
 const rebuildInterval = time.Minute
 
 // orderRoutersLocked sends the orders that have changed.
@@ -206,7 +210,7 @@ func (f *Fleet) orderRoutersLocked() {
 			continue
 		}
 		if f.rhythm == 0 && len(f.routers) > 1 {
-			f.rhythm = rand.Uint64() | 1 // new at each start, as i2pd's phases are
+			f.rhythm = rand.Uint64() | 1 // chosen again at each start, like i2pd's phases
 		}
 		c, key := &f.config, r.key
 		orders := &controlpb.RouterOrders{

@@ -19,7 +19,8 @@ var (
 )
 
 const (
-	// inheritedGrace is how long the previous leader's LeaseSet stands in for one of this leader.
+	// inheritedGrace is how long the previous leader's LeaseSet counts as valid until this leader
+	// has one.
 	inheritedGrace = 45 * time.Second
 	// startGrace is how long after a start an unreachable Destination is not logged.
 	startGrace  = time.Minute
@@ -64,12 +65,12 @@ func (f *Fleet) Status() *controlpb.Status {
 	return s
 }
 
-// Describe describes a LeaseSet, without its bytes.
+// Describe returns the status of a LeaseSet, without its bytes.
 func Describe(ls *leaseplan.Signed) *controlpb.LeaseSetStatus {
 	return &controlpb.LeaseSetStatus{Term: ls.Term, Seq: ls.Seq, Published: ls.Published.Unix(), Expires: ls.Expires.Unix(), Leases: uint32(len(ls.Leases))}
 }
 
-// problem returns why a router is of no use, or "".
+// problem returns why a router is unusable, or "".
 func (r *router) problem() string {
 	switch {
 	case !r.present():
@@ -119,7 +120,7 @@ func (f *Fleet) logReachability() {
 			f.config.Log.Info("the Destination is reachable again")
 		}
 		f.quietUntil, f.logged = time.Time{}, false
-	case f.quietUntil.IsZero(): // a failover takes a moment
+	case f.quietUntil.IsZero(): // allow a moment for a failover
 		f.quietUntil = time.Now().Add(stepInterval / 2)
 	case time.Now().After(f.quietUntil):
 		f.config.Log.Warn("the Destination is unreachable", "reason", err)

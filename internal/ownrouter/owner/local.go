@@ -7,8 +7,8 @@ import (
 	"github.com/onelease/onelease/internal/ownrouter/driver"
 )
 
-// AddFrontend adds to Config.Frontends. The caller then runs the frontend. It must not be called
-// concurrently with SetLeader.
+// AddFrontend adds a frontend to Config.Frontends. The caller then runs the frontend. AddFrontend
+// must not be called concurrently with SetLeader.
 func (o *Owner) AddFrontend(name string, d *driver.Driver) {
 	var r *route
 	var send func(*controlpb.FromOwner)
@@ -21,7 +21,7 @@ func (o *Owner) AddFrontend(name string, d *driver.Driver) {
 	setLeader(name, d, send)
 }
 
-// RemoveFrontend forgets one of Config.Frontends that the caller has stopped.
+// RemoveFrontend removes one of Config.Frontends, which the caller has stopped.
 func (o *Owner) RemoveFrontend(name string) {
 	o.update(func() {
 		o.config.Frontends = maps.Clone(o.config.Frontends)
@@ -37,7 +37,8 @@ func (o *Owner) frontends() map[string]*driver.Driver {
 	return o.config.Frontends
 }
 
-// setLeader has a local frontend reach the leader by the owner's connection, which may be nil.
+// setLeader routes a local frontend's messages to the leader through the owner's connection, which
+// may be nil.
 func setLeader(name string, d *driver.Driver, send func(*controlpb.FromOwner)) {
 	if send == nil {
 		d.SetLeader(nil)

@@ -1,6 +1,6 @@
 // Package owner is the part of a backend that holds a Destination's encrypted sessions on Onelease
-// routers. It connects an Endpoint to the frontends, reports to the leader which of them it reaches, and
-// installs the LeaseSets that the leader signs. It decides nothing about them.
+// routers. It connects an Endpoint to the frontends, reports to the leader which of them it can
+// reach, and installs the LeaseSets that the leader signs. It makes no decisions about LeaseSets.
 //
 //	o := owner.New(config)
 //	o.SetLeader(send) // then o.Handle for each of the leader's messages
@@ -32,35 +32,36 @@ const renewTimeout = 2 * time.Second
 
 // Config describes an Owner.
 type Config struct {
-	// Endpoint already has its sessions.
+	// Endpoint holds the encrypted sessions, which must already be restored.
 	Endpoint *endpoint.Endpoint
-	// Frontends are those in this process, by name. The caller runs them after New.
+	// Frontends are the frontends in this process, by name. The caller runs them after New.
 	Frontends map[string]*driver.Driver
-	// Dial connects to a frontend that the leader names, and Fence is shown to it.
+	// Dial connects to a frontend that the leader names. Fence is the fencing token presented to
+	// that frontend.
 	Dial  func(ctx context.Context, name, address string) (net.Conn, error)
 	Fence []byte
-	// Publish has the LeaseSet published from the start.
+	// Publish requests that the LeaseSet be published from the start.
 	Publish bool
 	Log     *slog.Logger
 }
 
-// An Owner is safe for concurrent use.
+// An Owner connects an Endpoint to the frontends and the leader. It is safe for concurrent use.
 type Owner struct {
 	config  Config
 	ctx     context.Context
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 
-	sending  syncutil.Mutex // keeps reports in order; taken before mu
-	applying sync.Mutex     // held while orders are applied; taken before mu
-	leaseSet []byte         // guarded by applying
+	sendMu   syncutil.Mutex // keeps reports in order; taken before mu
+	applyMu  sync.Mutex     // held while orders are applied; taken before mu
+	leaseSet []byte         // guarded by applyMu
 
-	mu       sync.Mutex
-	leader   func(*controlpb.FromOwner) // nil while there is none
-	routes   map[string]*route
-	losses   int // routes that are about to notify visitors
-	requests uint64
-	waiting  map[uint64]chan *controlpb.Renewed
+	mu            sync.Mutex
+	leader        func(*controlpb.FromOwner) // nil while there is none
+	routes        map[string]*route
+	losses        int // routes that are about to notify visitors
+	lastRequestID uint64
+	waiting       map[uint64]chan *controlpb.Renewed
 }
 
 // New returns an Owner without a leader.
@@ -76,16 +77,17 @@ func New(c Config) *Owner {
 // Close disconnects from the leader and from remote frontends. The caller then stops the local ones.
 func (o *Owner) Close() {
 	o.SetLeader(nil, false)
-	o.applying.Lock()
+	o.applyMu.Lock()
 	o.cancel()
-	o.applying.Unlock()
+	o.applyMu.Unlock()
 	o.running.Wait()
 }
 
-// SetLeader attaches to a leader, or with nil notes that there is none. Visitors are served meanwhile,
-// until the LeaseSet expires. wasReachable is the previous leader's verdict.
+// SetLeader attaches the Owner to a leader. A nil send means that there is none; visitors are then
+// served until the LeaseSet expires. wasReachable reports whether the previous leader considered
+// the Destination reachable.
 func (o *Owner) SetLeader(send func(*controlpb.FromOwner), wasReachable bool) {
-	o.sending.Lock()
+	o.sendMu.Lock()
 	o.mu.Lock()
 	o.leader = send
 	report := o.reportLocked()
@@ -97,16 +99,17 @@ func (o *Owner) SetLeader(send func(*controlpb.FromOwner), wasReachable bool) {
 	if report.WasReachable = wasReachable; send != nil {
 		send(&controlpb.FromOwner{Attach: true, Report: report})
 	}
-	o.sending.Unlock()
+	o.sendMu.Unlock()
 	for name, d := range o.frontends() {
 		setLeader(name, d, send)
 	}
 }
 
-// Publish has the LeaseSet published from now on.
+// Publish requests that the LeaseSet be published from now on.
 func (o *Owner) Publish() { o.update(func() { o.config.Publish = true }) }
 
-// Drain asks the leader to drain a router, or to put it back, for as long as this Owner lasts.
+// Drain asks the leader to drain a router, or to return it to service, for as long as this Owner
+// lasts.
 func (o *Owner) Drain(name string, on bool) {
 	o.update(func() {
 		if r := o.routes[name]; r != nil {
@@ -117,8 +120,8 @@ func (o *Owner) Drain(name string, on bool) {
 
 // update applies a change and reports the result.
 func (o *Owner) update(change func()) {
-	o.sending.Lock()
-	defer o.sending.Unlock()
+	o.sendMu.Lock()
+	defer o.sendMu.Unlock()
 	o.mu.Lock()
 	change()
 	leader, report := o.leader, o.reportLocked()
@@ -151,7 +154,7 @@ func (o *Owner) Routes() (all []RouteStatus) {
 	return all
 }
 
-// Handle processes a message of the leader.
+// Handle processes a message from the leader.
 func (o *Owner) Handle(m *controlpb.ToOwner) {
 	if d := o.frontends()[m.GetRouter().GetName()]; d != nil {
 		d.Handle(m.GetRouter())
@@ -167,10 +170,11 @@ func (o *Owner) Handle(m *controlpb.ToOwner) {
 	}
 }
 
-// apply installs the LeaseSet first, so that visitors who are moved to other routers get it.
+// apply carries out the leader's orders. It installs the LeaseSet first, so that visitors that are
+// moved to other routers get it.
 func (o *Owner) apply(orders *controlpb.OwnerOrders) {
-	o.applying.Lock()
-	defer o.applying.Unlock()
+	o.applyMu.Lock()
+	defer o.applyMu.Unlock()
 	if o.ctx.Err() != nil {
 		return
 	}
@@ -193,8 +197,8 @@ func (o *Owner) apply(orders *controlpb.OwnerOrders) {
 	}
 }
 
-// setRoutesLocked connects to new frontends. It returns the remaining changes, and whether these notify
-// visitors.
+// setRoutesLocked connects to new frontends. It returns the remaining changes, and whether they
+// will notify visitors.
 func (o *Owner) setRoutesLocked(ordered []*controlpb.OwnerOrders_Route) (moves []func(), notifies bool) {
 	for name, r := range o.routes {
 		same := func(m *controlpb.OwnerOrders_Route) bool { return m.GetName() == name && m.GetAddress() == r.address }
@@ -225,8 +229,8 @@ func (o *Owner) setRoutesLocked(ordered []*controlpb.OwnerOrders_Route) (moves [
 func (o *Owner) renew(detour bool) ([]byte, error) {
 	result := make(chan *controlpb.Renewed, 1)
 	o.mu.Lock()
-	o.requests++
-	leader, id := o.leader, o.requests
+	o.lastRequestID++
+	leader, id := o.leader, o.lastRequestID
 	o.waiting[id] = result
 	o.mu.Unlock()
 	defer func() {

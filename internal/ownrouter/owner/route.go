@@ -24,7 +24,8 @@ type RouteStatus struct {
 	// Err is why the router cannot be used, or nil.
 	Err                       error
 	Sends, Suspected, Drained bool
-	// Suspicions and Losses count how often it became unresponsive and was lost.
+	// Suspicions and Losses count how often the router became unresponsive, and how often it was
+	// lost.
 	Suspicions, Losses uint64
 }
 
@@ -33,14 +34,15 @@ type route struct {
 	owner   *Owner
 	address string // empty if the frontend is in this process
 	stop    context.CancelFunc
-	link    atomic.Pointer[endpoint.Link] // nil while it is down
-	// confirm makes the next packet ask for its status: the first, and the first after a failure.
+	link    atomic.Pointer[endpoint.Link] // nil while the route is down
+	// confirm makes the next packet request its status. It is set for the first packet, and after a
+	// failure.
 	confirm, failing atomic.Bool
 
 	// Owner.mu guards the rest.
 	RouteStatus
 	state  controlpb.ConnState
-	leftAt time.Time // when replies were moved to other routers; zero if they are not
+	leftAt time.Time // when replies were moved to other routers; zero if they were not
 }
 
 func (o *Owner) addLocked(name, address string) *route {
@@ -48,7 +50,7 @@ func (o *Owner) addLocked(name, address string) *route {
 	return o.routes[name]
 }
 
-// connect keeps a sealed session with a remote frontend.
+// connect maintains a sealed session with a remote frontend.
 func (r *route) connect() {
 	o := r.owner
 	var ctx context.Context
@@ -103,10 +105,11 @@ func (r *route) Health(sends, suspected bool) {
 
 func (r *route) Down(err error) {
 	o, l := r.owner, r.link.Swap(nil)
-	var news, notify bool
+	var newlyDown, notify bool
 	o.update(func() {
-		news = r.state != ctlwire.Down && o.routes[r.Name] == r && o.ctx.Err() == nil
-		// The leader may have learned of the loss first, and visitors were then notified already.
+		newlyDown = r.state != ctlwire.Down && o.routes[r.Name] == r && o.ctx.Err() == nil
+		// The leader may have learned of the loss first, in which case visitors were already
+		// notified.
 		notify = l != nil && o.ctx.Err() == nil && time.Since(r.leftAt) > renewTimeout
 		r.state, r.Err, r.Sends, r.Suspected = ctlwire.Down, err, false, false
 		if l != nil {
@@ -116,7 +119,7 @@ func (r *route) Down(err error) {
 			o.losses++
 		}
 	})
-	if news && r.address != "" {
+	if newlyDown && r.address != "" {
 		o.config.Log.Warn("frontend is lost, or cannot be reached: trying again", "frontend", r.Name, "err", err)
 	}
 	if !notify {
@@ -155,7 +158,7 @@ func (r *route) Status(_ uint32, err error) {
 	}
 }
 
-// A sender is a frontend as the Endpoint uses it.
+// A sender adapts a frontend to the Endpoint's router interface.
 type sender struct {
 	route  *route
 	router sealed.Router

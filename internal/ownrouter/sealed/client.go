@@ -22,13 +22,14 @@ type client struct {
 	sink    Sink
 	pulse   liveness.Pulse
 	ctx     context.Context
-	changed chan struct{} // one of the three below
-	// The frontend reports sends and routerHangs. hangs is about the frontend itself.
-	sends, routerHangs, hangs atomic.Bool
-	rateOut, rateIn           atomic.Uint64
+	changed chan struct{} // signaled when one of the three flags below changes
+	// sends and routerSuspected are reported by the frontend. frontendSuspected means that the
+	// frontend itself is unresponsive.
+	sends, routerSuspected, frontendSuspected atomic.Bool
+	rateOut, rateIn                           atomic.Uint64
 
 	mu      sync.Mutex
-	last    uint32
+	lastID  uint32
 	lookups map[uint32]chan answer
 }
 
@@ -79,14 +80,14 @@ func Run(ctx context.Context, conn net.Conn, fence []byte, sink Sink) (wasUp boo
 	running.Go(func() { cancel(c.read()) })
 	running.Go(func() {
 		c.pulse.Watch(ctx.Done(), c.ping, func(suspected bool) {
-			c.hangs.Store(suspected)
+			c.frontendSuspected.Store(suspected)
 			c.wake()
 		})
 	})
 	for {
 		select {
 		case <-c.changed:
-			sink.Health(c.sends.Load(), c.hangs.Load() || c.routerHangs.Load())
+			sink.Health(c.sends.Load(), c.frontendSuspected.Load() || c.routerSuspected.Load())
 		case <-ctx.Done():
 			return true
 		}
@@ -107,7 +108,7 @@ func (c *client) wake() {
 
 func (c *client) readHealth() {
 	c.sends.Store(c.command.Flag("SENDS", false))
-	c.routerHangs.Store(c.command.Flag("SUSPECTED", false))
+	c.routerSuspected.Store(c.command.Flag("SUSPECTED", false))
 	c.wake()
 }
 
@@ -193,8 +194,8 @@ func (c *client) SendPacket(p link.Packet) error {
 func (c *client) FindSigned(ctx context.Context, remote i2p.Hash) ([]byte, error) {
 	result := make(chan answer, 1)
 	c.mu.Lock()
-	c.last++
-	id := c.last
+	c.lastID++
+	id := c.lastID
 	c.lookups[id] = result
 	c.mu.Unlock()
 	defer func() {

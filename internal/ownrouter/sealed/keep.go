@@ -8,16 +8,16 @@ import (
 )
 
 const (
-	// DialTimeout bounds an attempt to reach a router or frontend. The system's own retries become
-	// too rare.
+	// DialTimeout bounds an attempt to reach a router or frontend, since the operating system's own
+	// retries become too infrequent.
 	DialTimeout = 5 * time.Second
 
 	retryDelay   = 500 * time.Millisecond
 	maxFlapDelay = 16 * time.Second
 )
 
-// Keep calls use until ctx is canceled. The pause doubles while connections are short-lived, since each
-// changes the LeaseSet twice.
+// Keep calls use repeatedly until ctx is canceled. The delay between calls doubles while
+// connections are short-lived, since each one changes the LeaseSet twice.
 func Keep(ctx context.Context, use func() (wasUp bool)) {
 	for flapDelay := retryDelay; ctx.Err() == nil; {
 		start, delay := time.Now(), retryDelay

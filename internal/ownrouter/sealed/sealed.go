@@ -1,6 +1,6 @@
 // Package sealed carries still-encrypted packets between the frontend of an Onelease router and the
-// backend that owns the Destination, as a SAM RAW session with SEALED=true. DESIGN.md
-// describes its lines.
+// backend that owns the Destination, as a SAM RAW session with SEALED=true. DESIGN.md describes the
+// protocol.
 //
 // The frontend calls Serve for each connection, and the owner calls Run. Within one process the
 // two sides use Router and Sink directly.
@@ -24,15 +24,15 @@ import (
 	"github.com/onelease/onelease/internal/lib/rawio"
 )
 
-// A Router is a frontend as the owner uses it. Its methods are those of link.Session.
+// A Router is the owner's view of a frontend. Its methods are those of link.Session.
 type Router interface {
 	SendPacket(link.Packet) error
 	FindSigned(ctx context.Context, remote i2p.Hash) ([]byte, error)
 	Capacity() (send, receive int)
 }
 
-// A Sink is the owner as a frontend sees it. Calls of Up, Health and Down do not overlap, and may block
-// for seconds. The others must not block.
+// A Sink is a frontend's view of the owner. Calls to Up, Health and Down do not overlap, and may
+// block for seconds. The other methods must not block.
 type Sink interface {
 	// Up reports that the router is connected. Health follows.
 	Up(Router)
@@ -40,14 +40,14 @@ type Sink interface {
 	Health(sends, suspected bool)
 	// Down reports that the router is lost, or could not be reached.
 	Down(error)
-	// Receive takes a packet from an inbound tunnel. It may modify garlic but not keep it. After an
-	// error the packet is counted as dropped.
+	// Receive handles a packet from an inbound tunnel. It may modify garlic but must not retain it.
+	// After an error the packet is counted as dropped.
 	Receive(tunnel uint32, garlic []byte) error
-	// Status is as link.Config.Status.
+	// Status has the same meaning as link.Config.Status.
 	Status(id uint32, err error)
 }
 
-// maxQueued bounds what waits to be written, in bytes.
+// maxQueued limits the bytes that wait to be written.
 const maxQueued = 4 << 20
 
 // A wire reads and writes lines. Any goroutine may write.
@@ -56,7 +56,7 @@ type wire struct {
 	in      *sam.Reader
 	out     *coalesce.Writer
 	command sam.Command
-	timeout atomic.Int64 // of a read, as a time.Duration
+	timeout atomic.Int64 // read timeout, as a time.Duration
 }
 
 func newWire(conn net.Conn) *wire {
@@ -67,7 +67,7 @@ func newWire(conn net.Conn) *wire {
 	return w
 }
 
-// Read fails when the other side is silent for too long.
+// Read reads from the connection, and fails if the other side is silent for too long.
 func (w *wire) Read(b []byte) (int, error) {
 	w.conn.SetReadDeadline(time.Now().Add(time.Duration(w.timeout.Load())))
 	n, err := w.conn.Read(b)
@@ -77,7 +77,7 @@ func (w *wire) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// close gives waiting lines a second to be written.
+// close closes the connection, after allowing a second for queued lines to be written.
 func (w *wire) close() {
 	w.conn.SetWriteDeadline(time.Now().Add(time.Second))
 	w.out.Close()
@@ -93,7 +93,7 @@ func (w *wire) next() error {
 	return w.command.Parse(line)
 }
 
-// payload reads the SIZE bytes after the current line, whose options are invalid from then on.
+// payload reads the SIZE bytes after the current line. This invalidates the line's options.
 func (w *wire) payload() ([]byte, error) {
 	size, err := w.command.Number("SIZE", 0, sam.MaxPayload)
 	if err != nil || size == 0 {
@@ -102,14 +102,15 @@ func (w *wire) payload() ([]byte, error) {
 	return w.in.Payload(size)
 }
 
-// number returns an unsigned option of the current line, 0 if it is missing. A mistake is stored in *err.
+// number returns an unsigned option of the current line, or 0 if it is missing. A parse error is
+// stored in *err.
 func (w *wire) number(key string, bits int, err *error) uint64 {
 	text, given := w.command.Bytes(key)
 	if !given {
 		return 0
 	}
-	n, mistake := strconv.ParseUint(string(text), 10, bits)
-	if mistake != nil {
+	n, parseErr := strconv.ParseUint(string(text), 10, bits)
+	if parseErr != nil {
 		*err = fmt.Errorf("%s must be a number of up to %d bits", key, bits)
 	}
 	return n
@@ -133,7 +134,7 @@ func (w *wire) printf(format string, args ...any) error {
 	return w.out.Append(func(b []byte) []byte { return fmt.Appendf(b, format, args...) })
 }
 
-// appendNumber omits a value of 0.
+// appendNumber appends an option with a numeric value, unless the value is 0.
 func appendNumber(b []byte, key string, value uint64) []byte {
 	if value == 0 {
 		return b
@@ -141,7 +142,7 @@ func appendNumber(b []byte, key string, value uint64) []byte {
 	return strconv.AppendUint(append(append(append(b, ' '), key...), '='), value, 10)
 }
 
-// appendPayload ends a line.
+// appendPayload terminates a line with the SIZE option, and appends the payload.
 func appendPayload(b, payload []byte) []byte {
 	return append(append(appendNumber(b, "SIZE", uint64(len(payload))), '\n'), payload...)
 }

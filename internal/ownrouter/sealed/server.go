@@ -13,8 +13,8 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 )
 
-// An AttachFunc gives the router to a Sink if its fencing token is the current one. It calls Up before
-// it returns without an error.
+// An AttachFunc connects the router to a Sink if its fencing token is the current one. On success
+// it calls Up before it returns.
 type AttachFunc func(ctx context.Context, fence []byte, sink Sink) (detach func(), err error)
 
 const (
@@ -27,7 +27,7 @@ type server struct {
 	router   Router // nil before SESSION CREATE
 	ctx      context.Context
 	cancel   context.CancelCauseFunc
-	lookups  chan struct{} // a semaphore
+	lookups  chan struct{} // semaphore for concurrent lookups
 	capacity [2]int        // as last reported
 }
 
@@ -118,7 +118,7 @@ func (s *server) send() (err error) {
 	return nil
 }
 
-// lookup replies asynchronously.
+// lookup starts a lookup, and replies asynchronously.
 func (s *server) lookup() error {
 	remote, err := i2p.ParseBase32(s.command.Value("NAME"))
 	id := s.number("ID", 32, &err)
@@ -160,8 +160,8 @@ func (s *server) Health(sends, suspected bool) {
 
 func (s *server) reportCapacity() {
 	send, receive := s.router.Capacity()
-	if now := [2]int{send, receive}; now != s.capacity && s.printf("SESSION STATUS RESULT=OK RATE_OUT=%d RATE_IN=%d\n", send, receive) == nil {
-		s.capacity = now
+	if current := [2]int{send, receive}; current != s.capacity && s.printf("SESSION STATUS RESULT=OK RATE_OUT=%d RATE_IN=%d\n", send, receive) == nil {
+		s.capacity = current
 	}
 }
 

@@ -1,9 +1,9 @@
-// Command echo is a plugin that sends back what comes. Onelease starts it:
+// Command echo is a plugin that echoes streams and datagrams. Onelease starts it:
 //
 //	go build ./plugins/echo/cmd/echo
 //	onelease plugin add ./echo
 //
-// Without Onelease, examples/echo shows such a service in a program of its own.
+// examples/echo shows the same kind of service in a standalone program.
 package main
 
 import (
