@@ -85,7 +85,7 @@ func unlessTransient(service backend.Service, log *slog.Logger) backend.Service 
 		if !errors.Is(err, backend.ErrConfig) {
 			return err
 		}
-		log.Info("only the newer kind of signed datagrams is answered", "reason", err)
+		log.Info("Datagram disabled; answering only Datagram2", "err", err)
 		<-ctx.Done()
 		return nil
 	})
@@ -101,7 +101,7 @@ func echoPackets(conn net.PacketConn, log *slog.Logger) error {
 		}
 		// Datagrams may be lost anywhere, so a failure to send one is not an error.
 		if _, err := conn.WriteTo(buffer[:n], from); err != nil {
-			log.Debug("answer not sent", "err", err)
+			log.Debug("cannot send reply", "err", err)
 		}
 	}
 }

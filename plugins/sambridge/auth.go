@@ -44,7 +44,7 @@ func (c *conn) authorizeUncached(name, password string) error {
 	if err != nil {
 		c.b.stats.wrongPasswords.Add(1)
 		if count == warnAfter {
-			c.b.log.Warn("many wrong passwords; logins from there are slowed down", "source", c.network)
+			c.b.log.Warn("many wrong passwords; throttling logins from this source", "source", c.network)
 		}
 		return sam.Refusef(sam.ResultI2PError, "Authorization failed")
 	}

@@ -122,7 +122,7 @@ func (d *backlog) endForward(f *forward) {
 func (d *backlog) openPortLocked() error {
 	switch {
 	case d.closed:
-		return sam.Refusef(sam.ResultInvalidID, "the session has ended")
+		return sam.Refusef(sam.ResultInvalidID, "the session is closed")
 	case d.ln != nil:
 		return nil
 	}
@@ -319,7 +319,7 @@ func (f *forward) proxy(st *streaming.Stream) {
 	nc, err := f.dial()
 	if err != nil {
 		f.s.b.stats.forwardsFailed.Add(1)
-		f.s.b.log.Debug("stream not forwarded", "server", f.addr, "err", err)
+		f.s.b.log.Debug("cannot forward stream", "server", f.addr, "err", err)
 		st.Reset()
 		return
 	}

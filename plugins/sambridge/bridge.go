@@ -121,7 +121,7 @@ func (c Config) check() (Config, error) {
 	}
 	switch {
 	case c.Hosting == nil:
-		return c, fmt.Errorf("%w: Hosting is not set: onelease.NewHosting makes one", ErrConfig)
+		return c, fmt.Errorf("%w: Hosting is not set: create one with onelease.NewHosting", ErrConfig)
 	case len(c.Listeners) == 0:
 		return c, fmt.Errorf("%w: Listeners is empty: listen on 127.0.0.1:7656", ErrConfig)
 	case c.Packets != nil && !onLoopback(c.Packets.LocalAddr()):

@@ -60,7 +60,7 @@ func newConn(b *Bridge, nc net.Conn, local bool) *conn {
 func (c *conn) refuse() {
 	c.b.stats.refused.Add(1)
 	if c.b.cfg.TLS == nil {
-		c.reply(sam.KindHelloReply, sam.Refusef(sam.ResultI2PError, "all %d connections are taken; close some", c.b.cfg.Limits.Conns))
+		c.reply(sam.KindHelloReply, sam.Refusef(sam.ResultI2PError, "all %d connections are in use; close some", c.b.cfg.Limits.Conns))
 	}
 	c.Conn.Close()
 }
@@ -384,7 +384,7 @@ func makeKeys(ctx context.Context, signatureType string) (*i2p.Keys, error) {
 		case slowKeys <- struct{}{}:
 			defer func() { <-slowKeys }()
 		case <-ctx.Done():
-			return nil, sam.Refusef(sam.ResultI2PError, "SIGNATURE_TYPE=%.40s: too many clients want such keys; try again, or use 7 (Ed25519)", signatureType)
+			return nil, sam.Refusef(sam.ResultI2PError, "SIGNATURE_TYPE=%.40s: too many clients are requesting such keys; try again, or use 7 (Ed25519)", signatureType)
 		}
 	}
 	return sam.MakeKeys(signatureType)

@@ -118,9 +118,9 @@ func (b *Bridge) lookup(ctx context.Context, s *session, name string, options bo
 	return found, err
 }
 
-const unknownHostName = "no address book has that host name; the bridge takes more names by --hosts and --subscription"
+const unknownHostName = "no address book has that host name; add names with the bridge's --hosts and --subscription"
 
-var errNoLeaseSet = sam.Refusef(sam.ResultLeaseSetNotFound, "the netDB has no LeaseSet for it")
+var errNoLeaseSet = sam.Refusef(sam.ResultLeaseSetNotFound, "the netDB has no LeaseSet for the Destination")
 
 // lookupError returns the reply to a failed lookup of a hash or a host name.
 func lookupError(err error, byHash bool) error {
@@ -132,7 +132,7 @@ func lookupError(err error, byHash bool) error {
 	case result != sam.ResultKeyNotFound:
 		return sam.Refusef(result, "%v", err)
 	case byHash:
-		return sam.Refusef(result, "the netDB has no LeaseSet for it: it is not running, or publishes none")
+		return sam.Refusef(result, "the netDB has no LeaseSet for the Destination: it is not running, or publishes none")
 	}
 	return sam.Refusef(sam.ResultKeyNotFound, unknownHostName)
 }

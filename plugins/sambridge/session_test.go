@@ -239,7 +239,7 @@ func TestConnsTaken(t *testing.T) {
 		first.talk("PING", "PONG")
 		second.talk("PING", "PONG")
 		c := w.connect()
-		if line := c.line(); line != `HELLO REPLY RESULT=I2P_ERROR MESSAGE="all 2 connections are taken; close some"` {
+		if line := c.line(); line != `HELLO REPLY RESULT=I2P_ERROR MESSAGE="all 2 connections are in use; close some"` {
 			t.Errorf("got %q", line)
 		}
 		c.ends()

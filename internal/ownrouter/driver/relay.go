@@ -15,7 +15,7 @@ import (
 
 var (
 	errNotOwner = errors.New("the leader has not named this backend as the owner")
-	errReplaced = errors.New("the owner has connected again")
+	errReplaced = errors.New("the owner has reconnected")
 )
 
 const (

@@ -16,7 +16,7 @@ import (
 )
 
 // ErrLastRouter means that a drain would leave visitors without a router.
-var ErrLastRouter = errors.New("no other member could take its place: add one, or just stop it")
+var ErrLastRouter = errors.New("no other member could take this router's place: add one, or just stop the router")
 
 // An allotment is a router's part of the LeaseSet.
 type allotment struct {

@@ -78,7 +78,7 @@ func (r *router) problem() string {
 	case !r.up():
 		return fmt.Sprintf("%.*s", maxText, cmp.Or(r.report.GetError(), "still connecting"))
 	case r.route.GetState() == ctlwire.Down:
-		return fmt.Sprintf("the owner cannot reach it: %.*s", maxText, r.route.GetError())
+		return fmt.Sprintf("the owner cannot reach the frontend: %.*s", maxText, r.route.GetError())
 	}
 	return ""
 }
@@ -103,7 +103,7 @@ func (f *Fleet) checkLocked(planErr error) error {
 		return errNoRouters
 	case len(working) == 0:
 		first := f.routers[0]
-		return fmt.Errorf("%w: %s: %s", errNoRouterUp, first.name, cmp.Or(first.problem(), "it does not answer the owner"))
+		return fmt.Errorf("%w: %s: %s", errNoRouterUp, first.name, cmp.Or(first.problem(), "not responding to the owner"))
 	case f.inherited:
 		return nil
 	case planErr == nil && !slices.ContainsFunc(working, func(r *router) bool { return r.report.GetSends() }):
@@ -117,13 +117,13 @@ func (f *Fleet) logReachability() {
 	switch err := f.check(); {
 	case err == nil:
 		if f.logged {
-			f.config.Log.Info("the Destination is reachable again")
+			f.config.Log.Info("Destination reachable again")
 		}
 		f.quietUntil, f.logged = time.Time{}, false
 	case f.quietUntil.IsZero(): // allow a moment for a failover
 		f.quietUntil = time.Now().Add(stepInterval / 2)
 	case time.Now().After(f.quietUntil):
-		f.config.Log.Warn("the Destination is unreachable", "reason", err)
+		f.config.Log.Warn("Destination unreachable", "err", err)
 		f.quietUntil, f.logged = time.Now().Add(logInterval), true
 	}
 }

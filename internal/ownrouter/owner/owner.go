@@ -188,7 +188,7 @@ func (o *Owner) apply(orders *controlpb.OwnerOrders) {
 			install = o.config.Endpoint.SetLeaseSet
 		}
 		if err := install(ls); err != nil {
-			o.config.Log.Error("the leader's LeaseSet was refused", "err", err)
+			o.config.Log.Error("cannot install the leader's LeaseSet", "err", err)
 		}
 		o.leaseSet = ls
 	}

@@ -78,7 +78,7 @@ func (r *route) Up(router sealed.Router) {
 		r.state, r.Err, r.leftAt = ctlwire.Up, nil, time.Time{}
 	})
 	if r.address != "" {
-		o.config.Log.Info("frontend is connected", "frontend", r.Name)
+		o.config.Log.Info("frontend connected", "frontend", r.Name)
 	}
 }
 
@@ -94,12 +94,12 @@ func (r *route) Health(sends, suspected bool) {
 		return
 	}
 	if suspected {
-		o.config.Log.Info("router is unresponsive", "router", r.Name)
+		o.config.Log.Info("router unresponsive", "router", r.Name)
 	} else {
-		o.config.Log.Info("router responds again", "router", r.Name)
+		o.config.Log.Info("router responsive again", "router", r.Name)
 	}
 	if err := r.link.Load().Suspect(suspected, func() ([]byte, error) { return o.renew(true) }); err != nil {
-		o.config.Log.Info("its visitors get no other LeaseSet", "router", r.Name, "reason", err)
+		o.config.Log.Info("cannot send a detour LeaseSet to the router's visitors", "router", r.Name, "err", err)
 	}
 }
 
@@ -120,7 +120,7 @@ func (r *route) Down(err error) {
 		}
 	})
 	if newlyDown && r.address != "" {
-		o.config.Log.Warn("frontend is lost, or cannot be reached: trying again", "frontend", r.Name, "err", err)
+		o.config.Log.Warn("frontend unavailable; retrying", "frontend", r.Name, "err", err)
 	}
 	if !notify {
 		if l != nil {

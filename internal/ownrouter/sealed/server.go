@@ -69,7 +69,7 @@ func (s *server) serve(attach AttachFunc) error {
 			s.reportCapacity()
 			_ = s.out.Append(func(b []byte) []byte { return sam.AppendText(b, sam.KindPong, s.command.Text) })
 		default:
-			err = fmt.Errorf("a sealed session has no %v", s.command.Kind)
+			err = fmt.Errorf("a sealed session does not support %v", s.command.Kind)
 		}
 	}
 	return err
