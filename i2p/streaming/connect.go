@@ -287,7 +287,7 @@ func (st *Stream) repeatReply() {
 		return
 	}
 	now := st.stack.now()
-	st.lastHeard = now
+	st.lastReceived = now
 	if st.sent > 0 && now-st.queue.at(0).sentAt >= 100*time.Millisecond {
 		st.transmitLocked(st.queue.at(0), now)
 	}

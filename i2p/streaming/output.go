@@ -575,7 +575,7 @@ func (s *Stack) WaitAnew(remote i2p.Hash) {
 func (st *Stream) nudge(since time.Duration) bool {
 	st.mu.Lock()
 	defer st.unlock(nil)
-	if st.state == ended || st.lastHeard > since {
+	if st.state == ended || st.lastReceived > since {
 		return false
 	}
 	now := st.stack.now()
@@ -605,11 +605,11 @@ func (st *Stream) nudgeLocked(now time.Duration) {
 	}
 	// Check whether the peer was sending data when its last packet arrived.
 	const recentWindow = 10 * time.Second
-	sending := st.lastData != 0 && st.lastHeard-st.lastData < recentWindow && !st.receiver.closed
+	sending := st.lastData != 0 && st.lastReceived-st.lastData < recentWindow && !st.receiver.closed
 	if sending {
 		st.sendNextMissingLocked()
 	}
-	if !sending || st.nudges%2 == 1 || now-st.lastHeard > recentWindow {
+	if !sending || st.nudges%2 == 1 || now-st.lastReceived > recentWindow {
 		st.sendDuplicateLocked()
 	}
 }

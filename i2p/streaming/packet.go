@@ -11,11 +11,11 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 )
 
-// Flags are the type of a packet and the options that it has ("Streaming Library
+// Flags specify the type of a packet and which options it carries ("Streaming Library
 // Specification", Flags and Option Data Fields).
 type Flags uint16
 
-// The flags. The others are reserved, and ignored.
+// Packet flags. All other bits are reserved and ignored.
 const (
 	FlagSync           Flags = 1 << 0
 	FlagClose          Flags = 1 << 1
@@ -34,19 +34,19 @@ const (
 const (
 	// headerSize is the size of a header without NACKs.
 	headerSize = 22
-	// MaxNACKs is how many NACKs a packet can have.
+	// MaxNACKs is the maximum number of NACKs in a packet.
 	MaxNACKs = 255
-	// replayNACKs is how many NACKs of a SYN contain the receiver's hash.
+	// replayNACKs is the number of NACKs that hold the receiver's hash in a SYN.
 	replayNACKs = i2p.HashSize / 4
-	// ChokeDelay is the least Delay that asks for a pause.
+	// ChokeDelay is the smallest Delay that requests a pause.
 	ChokeDelay = 60001
 )
 
-// Errors of packets.
+// Errors returned when parsing and verifying packets.
 var (
-	// ErrPacket means that bytes are not a packet of the protocol.
+	// ErrPacket means that the input is not a valid streaming packet.
 	ErrPacket = errors.New("not a streaming packet")
-	// ErrUnsigned means that a packet has no valid signature but needs one.
+	// ErrUnsigned means that a packet lacks a required valid signature.
 	ErrUnsigned = errors.New("streaming packet is not signed")
 
 	errNoSignature = errors.New("there is no signature")
@@ -58,32 +58,32 @@ var (
 //	NACK count 1 | NACKs 4 each | resend delay 1 | flags 2 | option size 2 |
 //	options | payload
 //
-// with the options, those whose flag is set, in this order:
+// Each option is present only if its flag is set. The order is:
 //
 //	delay 2 | from 387+ | max packet size 2 | offline signature | signature
 //
-// Its slices are parts of the parsed bytes.
+// The slices of a parsed Packet alias the input.
 type Packet struct {
-	// SendID is the ID that the receiver of the packet chose, 0 in a first SYN;
-	// ReceiveID is the sender's.
+	// SendID is the stream ID chosen by the packet's receiver, or 0 in an initial SYN. ReceiveID is
+	// the ID chosen by its sender.
 	SendID, ReceiveID uint32
 	// Seq is 0 in a SYN, and in a packet that has neither payload nor FlagSync.
 	Seq uint32
-	// AckThrough is the highest number received, unless FlagNoAck is set or
+	// AckThrough is the highest sequence number received. It is invalid if FlagNoAck is set or
 	// SendID is 0.
 	AckThrough uint32
-	// NACKs are the missing numbers below AckThrough, 4 bytes each; in a SYN the hash of the
-	// receiver, or nothing.
+	// NACKs holds the missing sequence numbers below AckThrough, 4 bytes each. In a SYN it holds
+	// the receiver's hash or is empty.
 	NACKs []byte
-	// ResendDelay is the sender's timeout in seconds, a hint.
+	// ResendDelay is the sender's retransmission timeout in seconds. It is only a hint.
 	ResendDelay uint8
 	Flags       Flags
-	// Delay, with FlagDelay, is how long acks may wait, in milliseconds. From ChokeDelay on the
-	// sender of the packet asks for a pause.
+	// Delay is the maximum ack delay in milliseconds, if FlagDelay is set. A value of ChokeDelay or
+	// more requests a pause.
 	Delay uint16
-	// From is the sender's encoded Destination, with FlagFrom.
+	// From is the sender's encoded Destination, if FlagFrom is set.
 	From []byte
-	// MaxSize is the largest payload that the sender accepts, with FlagMaxSize.
+	// MaxSize is the largest payload that the sender accepts, if FlagMaxSize is set.
 	MaxSize uint16
 	// Payload is the data of the stream.
 	Payload []byte
@@ -102,7 +102,7 @@ func (p *Packet) NACKCount() int { return len(p.NACKs) / 4 }
 // NACK returns NACK number i, counted from 0.
 func (p *Packet) NACK(i int) uint32 { return binary.BigEndian.Uint32(p.NACKs[4*i:]) }
 
-// Parse reads b into p. It checks the form only, and allocates nothing. An error is ErrPacket.
+// Parse parses b into p without allocating. It checks only the syntax. Any error wraps ErrPacket.
 func (p *Packet) Parse(b []byte) error {
 	*p = Packet{raw: b}
 	if len(b) < headerSize {
@@ -168,13 +168,13 @@ func destinationSize(b []byte) (int, bool) {
 	return size, size <= len(b)
 }
 
-// Verify returns nil if sender, which the packet claims as its sender, has signed all of it,
-// with zeros in place of the signature. An offline signature must not have expired by now.
-// Verify writes to the packet and restores it. The error is ErrUnsigned.
+// Verify checks that sender signed the whole packet, with zeros in place of the signature, and that
+// any offline signature is still valid at now. It modifies the packet temporarily. Any error wraps
+// ErrUnsigned.
 //
-// A packet without FlagOffline is checked with sender.Key. A peer with a transient key in its
-// SYN may sign later packets with that and leave FlagOffline out; pass a Sender with the key
-// that SigningKey returned for these.
+// A packet without FlagOffline is checked against sender.Key. A peer whose SYN had a transient key
+// may sign later packets with that key and omit FlagOffline. For such packets, pass a Sender with
+// the key that SigningKey returned for the SYN.
 func (p *Packet) Verify(sender *datagram.Sender, now time.Time) error {
 	key, signatureAt, err := p.signedBy(sender, now)
 	if err != nil {
@@ -184,7 +184,7 @@ func (p *Packet) Verify(sender *datagram.Sender, now time.Time) error {
 	if size := key.Type.SignatureSize(); len(proof) != size {
 		return fmt.Errorf("%w: a signature of %d bytes, want %d", ErrUnsigned, len(proof), size)
 	}
-	var kept [512]byte // RSA-4096, the largest, has 512
+	var kept [512]byte // size of the largest signature, RSA-4096
 	signature := kept[:copy(kept[:], proof)]
 	clear(proof)
 	err = key.Verify(p.raw, signature)
@@ -195,8 +195,8 @@ func (p *Packet) Verify(sender *datagram.Sender, now time.Time) error {
 	return nil
 }
 
-// SigningKey returns the key with which Verify checks: the transient key in the packet, else
-// the sender's. The error is ErrUnsigned.
+// SigningKey returns the key that Verify uses: the packet's transient key if it has one, and
+// otherwise the sender's key. Any error wraps ErrUnsigned.
 func (p *Packet) SigningKey(sender *datagram.Sender, now time.Time) (i2p.SigningPublicKey, error) {
 	key, _, err := p.signedBy(sender, now)
 	if err != nil {
@@ -205,7 +205,7 @@ func (p *Packet) SigningKey(sender *datagram.Sender, now time.Time) (i2p.Signing
 	return key, nil
 }
 
-// signedBy returns the key that must have signed, and the position of the signature.
+// signedBy returns the expected signing key and the offset of the signature.
 func (p *Packet) signedBy(sender *datagram.Sender, now time.Time) (i2p.SigningPublicKey, int, error) {
 	if p.Flags&FlagSigned == 0 {
 		return i2p.SigningPublicKey{}, 0, errNoSignature
@@ -223,16 +223,16 @@ func (p *Packet) signedBy(sender *datagram.Sender, now time.Time) (i2p.SigningPu
 	return offline.Key, p.proofAt + n, offline.Verify(sender.Destination)
 }
 
-// AppendTo appends the packet without a signature: From is written if FlagFrom is set, and so
-// on; FlagSigned and FlagOffline must not be set (see AppendSigned). It does not check that
-// there are at most MaxNACKs NACKs.
+// AppendTo appends the unsigned packet to b, with the options whose flags are set. FlagSigned and
+// FlagOffline must not be set (see AppendSigned). It does not check that there are at most MaxNACKs
+// NACKs.
 func (p *Packet) AppendTo(b []byte) []byte {
 	b, sizeAt := p.appendHead(b)
 	binary.BigEndian.PutUint16(b[sizeAt:], uint16(len(b)-sizeAt-2))
 	return append(b, p.Payload...)
 }
 
-// appendHead appends everything before the signatures; the size of the options is left 0.
+// appendHead appends everything that precedes the signatures, leaving the option size field 0.
 func (p *Packet) appendHead(b []byte) (out []byte, sizeAt int) {
 	b = binary.BigEndian.AppendUint32(b, p.SendID)
 	b = binary.BigEndian.AppendUint32(b, p.ReceiveID)
@@ -256,9 +256,9 @@ func (p *Packet) appendHead(b []byte) (out []byte, sizeAt int) {
 	return b, sizeAt
 }
 
-// AppendSigned appends the packet, signed by o, whose Destination is its From if FlagFrom is
-// set. It sets FlagSigned. If o has an offline signature it also sets FlagOffline, and
-// FlagFrom, which that needs.
+// AppendSigned appends the packet to b, signed by o, and sets FlagSigned. If FlagFrom is set, From
+// is o's Destination. If o has an offline signature, AppendSigned also sets FlagOffline and
+// FlagFrom, which FlagOffline requires.
 func (p *Packet) AppendSigned(b []byte, o *datagram.Origin) ([]byte, error) {
 	start := len(b)
 	p.Flags |= FlagSigned
@@ -287,29 +287,29 @@ func (p *Packet) AppendSigned(b []byte, o *datagram.Origin) ([]byte, error) {
 	return b, nil
 }
 
-// signerLocked returns the signer of the stream's packets: the one that signed its SYN while
-// that is permitted, and then the newest.
+// signerLocked returns the signer for the stream's packets: the one that signed the SYN until its
+// delegation expires, and the newest one after that.
 //
-// Each signed packet has FROM and, from a transient key, OFFLINE_SIGNATURE, as in the SYN,
-// though the specification permits a CLOSE without them. The reasons are in i2pd 2.45.1 and
-// 2.58 (libi2pd/Streaming.cpp, ProcessOptions, UpdateCurrentRemoteLease; LeaseSet.h,
+// Like the SYN, every signed packet carries FROM and, if the key is transient, OFFLINE_SIGNATURE,
+// although the specification permits a CLOSE without them. This follows from the behaviour of i2pd
+// 2.45.1 and 2.58 (libi2pd/Streaming.cpp, ProcessOptions, UpdateCurrentRemoteLease; LeaseSet.h,
 // ProcessOfflineSignature) and Java I2P (Packet.verifySignature,
-// ConnectionPacketHandler.verifySignature); a test with 2.45.1 has shown that it accepts a
-// CLOSE by the SYN's key and by a newer one:
+// ConnectionPacketHandler.verifySignature). In a test, 2.45.1 accepted a CLOSE signed by either the
+// SYN's key or a newer one.
 //
-//   - i2pd forgets the SYN's key when it gets a new LeaseSet that is signed by
-//     the Destination's own key, as ours are, and uses that for signatures without
-//     OFFLINE_SIGNATURE. So every signed packet must have it.
-//   - i2pd then takes the key from the packet, but keeps the SYN's if it has no
-//     LeaseSet at the moment. So the key must be the SYN's while that is valid.
-//   - Both check each date. i2pd ends a stream whose CLOSE has expired without an
-//     ack for it, Java drops such a CLOSE. So the SYN's key is replaced when it
-//     expires: Java checks a packet with FROM by the key in it and not by the
-//     SYN's, i2pd does the same, except in the case above.
-//   - i2pd 2.58 checks none of this if the packet came in a ratchet session
-//     whose static key is in our LeaseSet, which is the usual case.
+//   - i2pd discards the SYN's key when it receives a new LeaseSet signed by the Destination's own
+//     key, as ours are, and then uses that key for signatures without OFFLINE_SIGNATURE. Every
+//     signed packet must therefore include the option.
+//   - i2pd then takes the key from the packet, but keeps the SYN's key if it currently has no
+//     LeaseSet. The SYN's key must therefore be used while it is valid.
+//   - Both routers check the expiry every time. On a CLOSE with an expired key, i2pd ends the
+//     stream without an ack and Java drops the packet. The SYN's key is therefore replaced when it
+//     expires. Java verifies a packet that has FROM with the key in that packet, not the SYN's. So
+//     does i2pd, except in the case above.
+//   - i2pd 2.58 skips all these checks if the packet arrived in a ratchet session whose static key
+//     is in our LeaseSet, which is the usual case.
 //
-// Unsigned packets, all data and acks, need no permission.
+// Data and acks are unsigned and need no delegation.
 func (st *Stream) signerLocked() *datagram.Origin {
 	if !st.origin.Expired(time.Now()) {
 		return st.origin
@@ -320,7 +320,7 @@ func (st *Stream) signerLocked() *datagram.Origin {
 	return st.origin
 }
 
-// sendPacketLocked sends a packet of the stream that is not in a segment.
+// sendPacketLocked sends a packet of the stream that does not belong to a segment.
 func (st *Stream) sendPacketLocked(p *Packet) {
 	var o *datagram.Origin
 	if p.mustBeSigned() {
@@ -329,9 +329,9 @@ func (st *Stream) sendPacketLocked(p *Packet) {
 	st.stack.sendPacket(o, st.remote, st.localPort, st.remotePort, p)
 }
 
-// verifyLocked checks the signature. i2pd 2.45.1 may sign a CLOSE with the transient key of the
-// SYN without a mention of that (libi2pd/Streaming.cpp, SendClose). The key is valid for the
-// stream as long as it lives.
+// verifyLocked checks the signature of p. i2pd 2.45.1 may sign a CLOSE with the SYN's transient key
+// without indicating it (libi2pd/Streaming.cpp, SendClose). That key stays valid for the lifetime
+// of the stream.
 func (st *Stream) verifyLocked(p *Packet) error {
 	sender := st.remote
 	if st.transient != nil && p.Flags&FlagOffline == 0 {
@@ -344,8 +344,8 @@ func (st *Stream) verifyLocked(p *Packet) error {
 	return err
 }
 
-// verifyIgnoringDate is Verify without the date, if the offline signature is for the key that
-// the peer has used before.
+// verifyIgnoringDate is like Verify but ignores the expiry, provided that the offline signature is
+// for the key that the peer used before.
 func (p *Packet) verifyIgnoringDate(transient *Remote) error {
 	always := time.Time{}
 	key, err := p.SigningKey(transient, always)

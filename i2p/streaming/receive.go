@@ -12,12 +12,12 @@ import (
 
 // An Inbound is a received packet.
 type Inbound struct {
-	// Data is not kept after the call.
+	// Data is not retained after the call.
 	Data             []byte
 	FromPort, ToPort uint16
 	// Via is passed to Link.Heard.
 	Via any
-	// Sender is what the encryption below knows of the sender. It is zero on stock routers.
+	// Sender is the sender as identified by the encryption layer. It is zero on stock routers.
 	Sender Sender
 }
 
@@ -25,14 +25,15 @@ type Inbound struct {
 type Sender struct {
 	// Hash is zero if the Destination is not known.
 	Hash i2p.Hash
-	// Anonymous indicates that the session is known, and that no Destination has claimed it.
+	// Anonymous indicates that the session is known but not associated with any Destination.
 	Anonymous bool
 }
 
-// MayBe reports whether the packet may be from remote. It then needs other proof, such as a signature.
+// MayBe reports whether the packet may be from remote. If so, it still needs other proof, such as a
+// signature.
 func (s Sender) MayBe(remote i2p.Hash) bool { return s.Hash == i2p.Hash{} || s.Hash == remote }
 
-// checkSender is MayBe, and counts a packet that fails.
+// checkSender calls MayBe and counts the packets that fail the check.
 func (s *Stack) checkSender(from Sender, remote *Remote) bool {
 	if !from.MayBe(remote.Hash) {
 		s.counters.unsigned.Add(1)
@@ -72,7 +73,7 @@ func (s *Stack) Receive(in Inbound) bool {
 	return known
 }
 
-// receiveKnown handles a packet that has an ID of ours.
+// receiveKnown handles a packet addressed to a local stream ID.
 func (s *Stack) receiveKnown(p *Packet, in *Inbound) bool {
 	st := s.find(p.SendID)
 	if st == nil {
@@ -86,8 +87,8 @@ func (s *Stack) receiveKnown(p *Packet, in *Inbound) bool {
 	return st.receiveLocked(p, in)
 }
 
-// receiveZeroRTT handles a packet that a peer sent before it got our SYN reply. Without a SYN
-// the packet is kept until one comes.
+// receiveZeroRTT handles a packet that a peer sent before it received our SYN reply. If the SYN has
+// not arrived yet, the packet is buffered until it does.
 func (s *Stack) receiveZeroRTT(p *Packet, in *Inbound) bool {
 	if in.Sender.Anonymous || p.ReceiveID == 0 || p.Seq == 0 && p.Flags&FlagReset == 0 {
 		return false
@@ -103,16 +104,16 @@ func (s *Stack) receiveZeroRTT(p *Packet, in *Inbound) bool {
 	st.mu.Lock()
 	defer st.unlock(nil)
 	now := s.now()
-	taken := st.processZeroRTTLocked(p, now)
+	handled := st.processZeroRTTLocked(p, now)
 	st.outputLocked(now)
-	return taken
+	return handled
 }
 
-// parseRemote reads the sender of a packet, and checks its signature.
+// parseRemote parses the sender of a packet and verifies its signature.
 func (p *Packet) parseRemote() (*Remote, error) {
 	if p.Flags&FlagFrom == 0 || p.Flags&FlagSigned == 0 {
-		// i2pd sends a SYN with FROM and without a signature if i2p.streaming.dontSign is set:
-		// its router checks the sender by the encrypted session, which we do not see.
+		// i2pd sends a SYN with FROM but no signature if i2p.streaming.dontSign is set. It
+		// authenticates senders by their encrypted session, which is not visible here.
 		return nil, fmt.Errorf("%w: FROM or the signature is missing", ErrUnsigned)
 	}
 	dest, n, err := i2p.ParseDestination(p.From)
@@ -123,8 +124,8 @@ func (p *Packet) parseRemote() (*Remote, error) {
 	return remote, p.Verify(remote, time.Now())
 }
 
-// transientSender returns remote with the transient key in p, which has been verified; nil if
-// there is none.
+// transientSender returns a copy of remote with the transient key in p, or nil if p has none. p
+// must have been verified.
 func (p *Packet) transientSender(remote *Remote) *Remote {
 	if p.Flags&FlagOffline == 0 {
 		return nil
@@ -136,13 +137,13 @@ func (p *Packet) transientSender(remote *Remote) *Remote {
 	return &Remote{Destination: remote.Destination, Hash: remote.Hash, Key: key}
 }
 
-// receiveLocked handles a packet that has the stream's ID.
+// receiveLocked handles a packet addressed to the stream's ID.
 func (st *Stream) receiveLocked(p *Packet, in *Inbound) bool {
 	now := st.stack.now()
 	if st.state == dialling {
 		return st.processReplyLocked(p, in, now)
 	}
-	// The reset of a peer may lack its own ID.
+	// A reset may omit the peer's own ID.
 	if p.ReceiveID != st.remoteID && (p.Flags&FlagReset == 0 || p.ReceiveID != 0) {
 		return st.state == ended && st.processLateReplyLocked(p, in, now)
 	}
@@ -168,7 +169,7 @@ func (st *Stream) checkEndSignedLocked(p *Packet) bool {
 	return false
 }
 
-// handleLocked handles a packet that is surely the peer's.
+// handleLocked handles an authenticated packet.
 func (st *Stream) handleLocked(p *Packet, now time.Duration) {
 	if p.Flags&FlagReset != 0 {
 		st.stack.counters.resets.Add(1)
@@ -178,9 +179,9 @@ func (st *Stream) handleLocked(p *Packet, now time.Duration) {
 	st.processLocked(p, now)
 }
 
-// notePeerLocked notes that the peer is alive and knows our ID.
+// notePeerLocked records that the peer is alive and knows our ID.
 func (st *Stream) notePeerLocked(now time.Duration) {
-	st.lastHeard, st.nudges, st.probes = now, 0, 0
+	st.lastReceived, st.nudges, st.probes = now, 0, 0
 	if !st.gotReply {
 		st.gotReply = true
 		st.stack.records.opened(st)
@@ -204,15 +205,15 @@ func (st *Stream) processLocked(p *Packet, now time.Duration) {
 		st.processDataLocked(p, now)
 	} else if p.Flags&FlagDelay != 0 && p.Delay == 0 {
 		st.due.ack = now
-		st.flow.setLimit(wideWindow) // i2pd 2.54 began to ask for the ack of an ack
+		st.flow.setLimit(wideWindow) // only i2pd 2.54 and later request an ack for an ack
 	}
 	st.checkEndLocked(now)
 	st.outputLocked(now)
 }
 
-// processDelayLocked handles a requested delay: from 60000 on the peer asks us to pause. The
-// specification begins one later, but i2pd sends just that. A packet without a delay changes
-// nothing, but i2pd ends the pause with a plain ack; see processAckLocked.
+// processDelayLocked handles a requested delay. A value of 60000 or more requests a pause: the
+// specification starts at 60001, but i2pd sends exactly 60000. A packet without a delay leaves the
+// state unchanged, except that i2pd ends the pause with a plain ack; see processAckLocked.
 func (st *Stream) processDelayLocked(delay uint16, now time.Duration) {
 	const choke, javaChoke = 60000, 61000
 	if delay < choke {
@@ -255,7 +256,7 @@ func (st *Stream) processDataLocked(p *Packet, now time.Duration) {
 	}
 }
 
-// answerLateLocked answers a packet after the end of the stream, which the peer has missed.
+// answerLateLocked answers a packet from a peer that has missed the end of the stream.
 func (st *Stream) answerLateLocked(p *Packet, now time.Duration) {
 	const maxAnswers = 8
 	if p.Flags&FlagReset != 0 || st.lateAnswers >= maxAnswers {
@@ -272,14 +273,13 @@ func (st *Stream) answerLateLocked(p *Packet, now time.Duration) {
 }
 
 const (
-	// pongRate and resetRate limit the answers to peers without a stream, for each second; that
-	// many may come at once. Each answer costs a signature check or two.
+	// pongRate and resetRate limit the replies per second to peers without a stream, and are also
+	// the burst sizes. Each reply costs one or two signature checks.
 	pongRate  = 50
 	resetRate = 50
 )
 
-// AppendPing appends a ping, signed by o. Its pong will have the same id, which must not be 0,
-// and the same payload.
+// AppendPing appends a ping signed by o to b. The pong echoes id, which must not be 0, and payload.
 func AppendPing(b []byte, o *datagram.Origin, id uint32, payload []byte) ([]byte, error) {
 	p := Packet{SendID: id, Flags: FlagEcho | FlagFrom, Payload: payload}
 	b, err := p.AppendSigned(b, o)
@@ -289,8 +289,7 @@ func AppendPing(b []byte, o *datagram.Origin, id uint32, payload []byte) ([]byte
 	return b, nil
 }
 
-// ParsePong returns the ID and the payload of the ping that the pong b answers. payload is part
-// of b.
+// ParsePong returns the ID and payload of the ping that the pong b answers. payload aliases b.
 func ParsePong(b []byte) (id uint32, payload []byte, ok bool) {
 	if len(b) < headerSize || binary.BigEndian.Uint32(b) != 0 {
 		return 0, nil, false
@@ -331,7 +330,7 @@ type tokenBucket struct {
 	at   time.Duration
 }
 
-// allow uses a token, if there is one.
+// allow consumes a token and reports whether one was available.
 func (t *tokenBucket) allow(now time.Duration, perSecond float64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

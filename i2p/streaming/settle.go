@@ -2,10 +2,10 @@ package streaming
 
 import "context"
 
-// Settle waits until the streams that are already closed have delivered all their data and sent
-// their CLOSE, or ctx ends. A program calls it before it exits: Close of a Stream sends in the
-// background, and Close of a Stack resets unfinished streams. Settle does not wait for open
-// streams, nor for the ack of a CLOSE, which i2pd does not send once its own client has gone.
+// Settle waits until the closed streams have delivered all their data and sent their CLOSE, or ctx
+// is done. A program should call it before exiting, because Stream.Close sends in the background
+// and Stack.Close resets unfinished streams. Settle does not wait for open streams, nor for the ack
+// of a CLOSE, which i2pd does not send once its own client has disconnected.
 func (s *Stack) Settle(ctx context.Context) {
 	for _, st := range s.openStreams() {
 		st.settle(ctx)
@@ -50,13 +50,14 @@ func (st *Stream) settle(ctx context.Context) {
 	}
 }
 
-// deliveredLocked reports whether the stream has ended, or is closed and lacks only the peer's CLOSE
-// or the ack of ours.
+// deliveredLocked reports whether the stream has ended, or is closed and is waiting only for the
+// peer's CLOSE or the ack of ours.
 func (st *Stream) deliveredLocked() bool {
 	return st.state == ended || st.appClosed && (st.closeAcked || st.sent == 1 && st.queue.at(0).flags == FlagClose)
 }
 
-// endIfDelivered ends such a stream without a reset. An unacked CLOSE is repeated one last time.
+// endIfDelivered ends the stream without a reset if deliveredLocked reports true. An unacked CLOSE
+// is retransmitted one last time.
 func (st *Stream) endIfDelivered() {
 	st.mu.Lock()
 	defer st.unlock(nil)

@@ -18,34 +18,34 @@ import (
 	"github.com/onelease/onelease/internal/protocol/admission"
 )
 
-// Errors of streams, beside net.ErrClosed and os.ErrDeadlineExceeded.
+// Errors returned by streams, in addition to net.ErrClosed and os.ErrDeadlineExceeded.
 var (
-	// ErrConfig means that a Config cannot work; the message names the field.
+	// ErrConfig means that a Config is invalid. The message names the field.
 	ErrConfig = errors.New("streaming configuration")
-	// ErrRefused means that the peer has refused the stream with a reset. It is
-	// syscall.ECONNREFUSED too.
-	ErrRefused error = &streamError{text: "stream refused", is: syscall.ECONNREFUSED}
-	// ErrReset means that the peer has reset the stream; data that was sent may be lost. It is
-	// syscall.ECONNRESET too.
-	ErrReset error = &streamError{text: "stream reset by peer", is: syscall.ECONNRESET}
+	// ErrRefused means that the peer refused the stream with a reset. It wraps
+	// syscall.ECONNREFUSED.
+	ErrRefused error = &streamError{text: "stream refused", errno: syscall.ECONNREFUSED}
+	// ErrReset means that the peer reset the stream, so sent data may be lost. It wraps
+	// syscall.ECONNRESET.
+	ErrReset error = &streamError{text: "stream reset by peer", errno: syscall.ECONNRESET}
 	// ErrTimeout means that the peer was silent for too long. Its Timeout method returns true.
 	ErrTimeout error = &streamError{text: "stream timed out", timeout: true}
-	// ErrPortInUse means that there is a Listener on that port.
+	// ErrPortInUse means that the port already has a Listener.
 	ErrPortInUse = errors.New("port is in use")
 
 	errNoID      = errors.New("all stream IDs are in use")
 	errExhausted = errors.New("stream has used up its sequence numbers")
 )
 
-// A streamError is a net.Error, which may also be one of the system's errors.
+// A streamError is a net.Error that may wrap a system error.
 type streamError struct {
 	text    string
-	is      error
+	errno   error
 	timeout bool
 }
 
 func (e *streamError) Error() string   { return e.text }
-func (e *streamError) Unwrap() error   { return e.is }
+func (e *streamError) Unwrap() error   { return e.errno }
 func (e *streamError) Timeout() bool   { return e.timeout }
 func (e *streamError) Temporary() bool { return false }
 
@@ -58,97 +58,99 @@ func NewRemote(dest i2p.Destination) *Remote { return datagram.NewSender(dest) }
 // A Link sends the packets of a Stack. Its methods are called concurrently, sometimes with locks of
 // the Stack held: they must not block, and must not call the Stack.
 type Link interface {
-	// Send sends packet, which it must not keep. nil does not mean that the packet will arrive;
-	// an error means that it will not, and counts as a loss.
+	// Send sends packet and must not retain it. A nil error does not guarantee delivery. A non-nil
+	// error means that the packet will not arrive, and counts as a loss.
 	Send(to *Remote, fromPort, toPort uint16, packet []byte) error
 	// Heard reports that the packet passed to Receive with via is authentic: it is signed, or has
 	// stream IDs that only the peer knows. It is called before the packet is answered.
 	Heard(from *Remote, via any)
 }
 
-// A PathLink is a Link that has several paths to a peer. The same rules apply to its methods.
+// A PathLink is a Link that has several paths to a peer. The rules for Link also apply to its
+// methods.
 type PathLink interface {
 	Link
 	// PathFailed reports a retransmission timeout, or a packet that was lost twice on a slow path.
 	PathFailed(to *Remote)
-	// PeerDone follows our CLOSE to a peer that has closed first. i2pd does not answer it.
+	// PeerDone is called after a CLOSE is sent to a peer that closed first. i2pd does not answer
+	// that CLOSE.
 	PeerDone(to *Remote)
 }
 
-// A Config configures a Stack. Origin and Link must be set; the zero value of the other fields
-// is a working default.
+// A Config configures a Stack. Origin and Link are required. The other fields have defaults.
 type Config struct {
-	// Origin has the Destination of the streams, and the Signer of its packets.
+	// Origin holds the local Destination and the Signer for its packets.
 	Origin datagram.Origin
-	// Current, if set, returns the signer of each new stream instead of Origin's Signer, which may
-	// then be nil: a transient key is replaced from time to time. The result must have Origin's
-	// Destination. While it returns an error there are no new streams: Dial returns that error, and
-	// SYNs of peers are not answered, so that they are repeated. It is called with locks held: it
-	// must not block, and must not call the Stack.
+	// Current, if set, returns the signer for each new stream, so that a transient key can be
+	// rotated. Origin's Signer may then be nil. The result must have Origin's Destination. While
+	// Current returns an error, no streams are opened: Dial returns the error, and incoming SYNs
+	// are ignored so that peers retransmit them. It is called with locks held, so it must not block
+	// or call the Stack.
 	Current func() (*datagram.Origin, error)
 	// Link sends packets.
 	Link Link
-	// Logger is slog.Default() if nil. Peers appear at debug level only.
+	// Logger defaults to slog.Default(). Peers are identified only at debug level.
 	Logger *slog.Logger
-	// NewID chooses a stream ID; nil is a random one. Several Stacks of one Destination need
-	// separate IDs, by which their packets are told apart. If an ID is 0 or in use, NewID is
-	// called again. It is called with locks held: it must not block, and must not call the
-	// Stack.
+	// NewID returns a stream ID. If nil, IDs are random. Stacks that share a Destination need
+	// disjoint IDs so that their packets can be distinguished. If an ID is 0 or in use, NewID is
+	// called again. It is called with locks held, so it must not block or call the Stack.
 	NewID func() uint32
-	// Save, if set, keeps a record of each open stream, by the stream's ID, where the next process
-	// finds it: see Stack.EndOrphans. nil deletes the record. It is called by one goroutine at a
-	// time, without locks, some time after the stream began or ended.
+	// Save, if set, persists a record for each open stream under the stream's ID, for use by the
+	// next process; see Stack.EndOrphans. A nil record deletes the entry. Save is called
+	// asynchronously after a stream begins or ends, by one goroutine at a time and without locks
+	// held.
 	Save func(id uint32, record []byte)
 	// Limits restrict peers.
 	Limits Limits
 
-	// MaxPayload is the largest payload of a packet, sent or received: 1812 bytes, which fit
-	// into two tunnel messages with ECIES-X25519.
+	// MaxPayload is the largest payload of a sent or received packet. The default is 1812 bytes,
+	// which fits into two tunnel messages with ECIES-X25519.
 	MaxPayload int
-	// SendBuffer and ReceiveBuffer are the sizes of each stream's buffers in bytes: 1 MiB each.
+	// SendBuffer and ReceiveBuffer are the sizes of each stream's buffers in bytes. The default is
+	// 1 MiB each.
 	SendBuffer, ReceiveBuffer int
-	// ConnectTimeout limits a Dial whose context has no deadline: 60 s.
+	// ConnectTimeout limits a Dial whose context has no deadline. The default is 60 s.
 	ConnectTimeout time.Duration
-	// IdleTimeout is how long a stream may be without a received packet before the peer gets a
-	// keep-alive. Without an answer to several of these the stream is reset. 10 min; negative
-	// disables it.
+	// IdleTimeout is how long a stream may receive nothing before it sends a keep-alive. After
+	// several unanswered keep-alives the stream is reset. The default is 10 min. A negative value
+	// disables keep-alives.
 	IdleTimeout time.Duration
-	// GiveUp is how long data may stay unacked before the stream is reset: 5 min, so that a stream
-	// outlives the 120 s that a peer needs to recover after losing its route to this Destination.
+	// GiveUp is how long data may stay unacked before the stream is reset. The default is 5 min, so
+	// that a stream outlives the 120 s that a peer needs to recover after losing its route to this
+	// Destination.
 	GiveUp time.Duration
 	// NoPongs leaves pings unanswered.
 	NoPongs bool
 }
 
-// Limits restrict peers. Zero is the default; a negative number is no limit.
+// Limits restrict peers. Zero selects the default, and a negative number means no limit.
 type Limits struct {
-	// Backlog is how many streams may wait for Accept on a port: 128. Further ones are refused
-	// with a reset.
+	// Backlog is the number of streams that may wait for Accept on a port. Further streams are
+	// refused with a reset. The default is 128.
 	Backlog int
-	// Streams is the maximum number of concurrent streams: 20,000. StreamsPerRemote is the maximum
-	// per peer: 256.
+	// Streams is the maximum number of concurrent streams, by default 20,000. StreamsPerRemote is
+	// the maximum per peer, by default 256.
 	Streams, StreamsPerRemote int
-	// PerMinute, PerHour and PerDay are how many streams a peer may begin: no limit.
-	// TotalPerMinute and so on are for all peers together.
+	// PerMinute, PerHour and PerDay limit the streams that one peer may open. The Total fields
+	// limit all peers together. The default is no limit.
 	PerMinute, PerHour, PerDay                int
 	TotalPerMinute, TotalPerHour, TotalPerDay int
-	// Allow, if set, is an access list: it is called for each stream that a peer begins, and
-	// may refuse.
+	// Allow, if set, is called for each incoming stream and reports whether to accept it.
 	Allow func(remote i2p.Hash) bool
 }
 
 const (
-	// defaultPayload is the largest payload for a peer that does not announce one: 1730 bytes.
+	// defaultPayload is the maximum payload size for a peer that does not announce one.
 	defaultPayload = 1730
-	// minPayload is the least that a peer may announce, so that none makes us send a packet for
-	// each byte. Java I2P has the same limit.
+	// minPayload is the smallest maximum that a peer may announce, so that it cannot force one
+	// packet per byte. Java I2P has the same limit.
 	minPayload = 512
 	maxPayload = 32 << 10
-	// maxLossyPeers bounds the peers whose paths are remembered as lossy.
+	// maxLossyPeers limits the number of peers whose paths are remembered as lossy.
 	maxLossyPeers = 8192
 )
 
-// withDefaults returns the Config with its defaults, or ErrConfig.
+// withDefaults validates c and fills in the defaults. Any error wraps ErrConfig.
 func (c Config) withDefaults() (Config, error) {
 	if c.Origin.Destination.IsZero() || c.Origin.Signer == nil && c.Current == nil {
 		return c, fmt.Errorf("%w: Origin has no Destination, or no Signer and there is no Current", ErrConfig)
@@ -201,16 +203,16 @@ func defaultTo[T comparable](value *T, preset T) {
 	}
 }
 
-// withinLimit reports whether n is below limit; a negative limit is none.
+// withinLimit reports whether n is below limit. A negative limit means no limit.
 func withinLimit(n, limit int) bool { return limit < 0 || n < limit }
 
 // A Stack holds the streams of one Destination.
 //
-// Lock order: a Stream, then the Stack, a flow or a listener. The Stack's lock is for its tables only;
-// nothing is signed, verified or sent with it.
+// Lock order: a Stream first, then the Stack, a flow or a listener. The Stack's lock guards only
+// its tables. Nothing is signed, verified or sent while it is held.
 type Stack struct {
 	cfg      Config
-	paths    PathLink    // nil if cfg.Link is none
+	paths    PathLink    // nil unless cfg.Link implements it
 	metered  MeteredLink // likewise
 	self     *Remote
 	epoch    time.Time
@@ -222,17 +224,17 @@ type Stack struct {
 	lossy    lossyPeers
 	early    earlyPackets
 	faults   fault.Log
-	closed   atomic.Bool // set with the lock
+	closed   atomic.Bool // written with mu held
 	records  records
 
 	orphansMu sync.RWMutex
-	orphans   map[uint32]*orphanReset // streams of an earlier process, by our ID
+	orphans   map[uint32]*orphanReset // streams of an earlier process, by local ID
 
 	mu        sync.RWMutex
 	open      int                // streams that have not ended
-	streams   map[uint32]*Stream // by our ID; also those that have just ended
-	bySYN     map[synKey]*Stream // those that peers began
-	byPeerID  map[uint32]*Stream // the same by the peer's ID alone
+	streams   map[uint32]*Stream // by local ID, including recently ended streams
+	bySYN     map[synKey]*Stream // incoming streams
+	byPeerID  map[uint32]*Stream // incoming streams, by the peer's ID alone
 	peers     map[i2p.Hash]map[uint32]*Stream
 	listeners map[uint16]*listener
 	ended     ring[lingering]
@@ -242,10 +244,10 @@ type Stack struct {
 	nextPortWarning time.Duration // see logClosedPort
 }
 
-// A synKey identifies a repeated SYN.
+// A synKey identifies a SYN and its retransmissions.
 type synKey struct {
 	remote i2p.Hash
-	id     uint32 // the peer's
+	id     uint32 // chosen by the peer
 }
 
 // counters are the source of Stats.
@@ -258,7 +260,8 @@ type counters struct {
 	invalid, unsigned, unclaimed, choked atomic.Uint64
 }
 
-// New returns a Stack. Without streams it has no goroutine and no timer. An error is ErrConfig.
+// New returns a Stack. A Stack without streams runs no goroutines or timers. Any error wraps
+// ErrConfig.
 func New(cfg Config) (*Stack, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
@@ -287,8 +290,8 @@ func New(cfg Config) (*Stack, error) {
 	return s, nil
 }
 
-// now returns the time since the Stack was made, in which all times of streams are. It is never
-// 0, which stands for no time.
+// now returns the time since the Stack was created. All stream times use this clock. The result is
+// never 0, which means unset.
 func (s *Stack) now() time.Duration { return time.Since(s.epoch) + 1 }
 
 // Streams returns the number of streams with a peer.
@@ -298,8 +301,8 @@ func (s *Stack) Streams(remote i2p.Hash) int {
 	return len(s.peers[remote])
 }
 
-// RoundTrip returns the longest smoothed round-trip time of the streams with a peer, 0 if none is
-// measured.
+// RoundTrip returns the longest smoothed round-trip time of the streams with a peer, or 0 if none
+// has been measured.
 func (s *Stack) RoundTrip(remote i2p.Hash) (longest time.Duration) {
 	for _, st := range s.streamsWith(remote) {
 		st.mu.Lock()
@@ -364,18 +367,18 @@ func (s *Stack) Stats() Stats {
 	}
 }
 
-// Stats are counters over the life of a Stack, except Open and Full.
+// Stats holds statistics of a Stack. All fields except Open and Full are cumulative.
 type Stats struct {
-	Open                         int    // streams now
-	Accepted, Dialled            uint64 // streams that peers began, that we began
+	Open                         int    // currently open streams
+	Accepted, Dialled            uint64 // incoming and outgoing streams
 	Refused                      uint64 // by limits, backlog, access list or closed ports
 	BytesIn, BytesOut            uint64 // payload that the application has read or written
 	PacketsIn, PacketsOut        uint64
-	Retransmits, Duplicates      uint64 // sent again; received again
+	Retransmits, Duplicates      uint64 // packets sent or received more than once
 	Resets, Timeouts             uint64
 	Invalid, Unsigned, Unclaimed uint64 // packets dropped
 	Choked                       uint64 // packets dropped because the application did not read
-	// Faults counts panics, which are bugs: each has ended one stream, or dropped a packet.
+	// Faults counts recovered panics, which are bugs. Each one ended a stream or dropped a packet.
 	Faults uint64
 	// Full means that Limits.Streams has refused a stream within the last minute.
 	Full bool
@@ -389,7 +392,7 @@ func (s *Stack) send(to *Remote, fromPort, toPort uint16, packet []byte) {
 	}
 }
 
-// sendPacket sends a packet that is not in a segment. It is signed by o if necessary.
+// sendPacket sends a packet that does not belong to a segment, signing it with o if necessary.
 func (s *Stack) sendPacket(o *datagram.Origin, to *Remote, fromPort, toPort uint16, p *Packet) {
 	buffer := s.scratch.Get().(*[]byte)
 	defer s.scratch.Put(buffer)
@@ -408,14 +411,14 @@ func (s *Stack) sendPacket(o *datagram.Origin, to *Remote, fromPort, toPort uint
 }
 
 const (
-	// lingerTime is how long an ended stream stays in the tables, for late packets: a delayed
-	// copy of its SYN must not begin it again, and a repeated CLOSE needs another ack.
+	// lingerTime is how long an ended stream stays in the tables to handle late packets: a delayed
+	// copy of its SYN must not reopen it, and a retransmitted CLOSE needs another ack.
 	lingerTime = time.Minute
-	// maxLinger is how many ended streams stay.
+	// maxLinger is the maximum number of ended streams in the tables.
 	maxLinger = 2048
 )
 
-// add puts a new stream into the tables, with an ID.
+// add assigns an ID to a new stream and adds it to the tables.
 func (s *Stack) add(st *Stream) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -430,7 +433,7 @@ func (s *Stack) add(st *Stream) error {
 
 // addLocked returns false if there is no ID left.
 func (s *Stack) addLocked(st *Stream) bool {
-	const tries = 1000 // enough while one ID in a hundred is free
+	const tries = 1000 // sufficient if one ID in a hundred is free
 	for n := 0; st.id == 0 || s.streams[st.id] != nil; n++ {
 		if n == tries {
 			return false
@@ -453,21 +456,21 @@ func (s *Stack) addLocked(st *Stream) bool {
 	return true
 }
 
-// find returns the stream with our ID, or nil.
+// find returns the stream with the given local ID, or nil.
 func (s *Stack) find(id uint32) *Stream {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.streams[id]
 }
 
-// findBySYN returns the stream that a SYN with the peer's ID began, or nil.
+// findBySYN returns the stream that remote opened with the given ID, or nil.
 func (s *Stack) findBySYN(remote *Remote, id uint32) *Stream {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.bySYN[synKey{remote.Hash, id}]
 }
 
-// findByPeerID returns the stream that a peer began with that ID, or nil.
+// findByPeerID returns the incoming stream with the given peer ID, or nil.
 func (s *Stack) findByPeerID(id uint32) *Stream {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -480,8 +483,8 @@ type lingering struct {
 	at     time.Duration
 }
 
-// linger removes st, which has ended, from the open streams, and forgets streams that ended
-// long ago. There is no timer for that.
+// linger removes the ended stream st from the open streams. It also prunes streams that ended long
+// ago, so no timer is needed.
 func (s *Stack) linger(st *Stream, now time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

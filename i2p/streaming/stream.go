@@ -14,13 +14,13 @@ import (
 	"github.com/onelease/onelease/internal/lib/syncutil"
 )
 
-// A state is that of a stream:
+// A state is the state of a stream:
 //
 //	dialling --SYN reply--> open --both closed and acked--> ended
 //	    \\_____________reset, timeout____|_____________________^
 //
-// A stream that a peer began is open from the start. An ended one stays in the Stack's tables
-// for a while.
+// An incoming stream starts in the open state. An ended stream stays in the Stack's tables for a
+// while.
 type state uint8
 
 const (
@@ -34,78 +34,78 @@ type Stream struct {
 	stack                 *Stack
 	remote                *Remote
 	localPort, remotePort uint16
-	id                    uint32        // ours
-	syn                   synKey        // if the peer began it
-	dialled               chan struct{} // closed when it is no longer dialling
+	id                    uint32        // local ID
+	syn                   synKey        // set for incoming streams
+	dialled               chan struct{} // closed when the stream leaves the dialling state
 
-	mu                sync.Mutex
-	canRead, canWrite sync.Cond
-	state             state
-	err               error // why it ended; nil if both sides closed
-	remoteID          uint32
-	early             [][]byte // packets that came before the SYN reply
-	transient         *Remote  // the peer with its transient key, if it has one
-	origin            *datagram.Origin
-	validated         bool // the peer has proved that it wants the stream: nobody replays its SYN
-	gotReply          bool // the peer knows our ID
-	lossyPath         bool // an earlier stream with the peer saw a loss
-	crowded           bool // the SYN reply may well be lost, so data waits for its ack: see replyLead
-	sawLoss           bool
-	appClosed         bool // Close was called
-	readBy, writeBy   deadline
+	mu                          sync.Mutex
+	canRead, canWrite           sync.Cond
+	state                       state
+	err                         error // why the stream ended; nil if both sides closed
+	remoteID                    uint32
+	early                       [][]byte // packets received before the SYN reply
+	transient                   *Remote  // the peer with its transient key, if it has one
+	origin                      *datagram.Origin
+	validated                   bool // the peer has proved that its SYN is not a replay
+	gotReply                    bool // the peer knows our ID
+	lossyPath                   bool // an earlier stream with the peer saw a loss
+	crowded                     bool // the SYN reply is likely to be lost, so data waits for its ack; see replyLead
+	sawLoss                     bool
+	appClosed                   bool // Close was called
+	readDeadline, writeDeadline deadline
 
 	// Sending:
 	queue         ring[*segment] // oldest unacked segment first; the first `sent` ones have been sent
 	sent          int
 	una           uint32 // sequence number of the first in queue
 	buffered      int    // bytes in queue
-	inFlight      int    // sent, neither acked nor lost
-	lost          int    // lost, to be sent again
+	inFlight      int    // segments sent and neither acked nor lost
+	lost          int    // segments awaiting retransmission
 	payload       int    // largest payload of a packet
 	closeQueued   bool
 	closeAcked    bool
 	choked        bool     // the peer has asked us to pause
 	last          *segment // last acked data, which a keep-alive repeats
 	timing        timing
-	notBefore     time.Duration // the SYN reply waits for data until then
-	burst         int           // packets that need not wait for a turn
+	notBefore     time.Duration // the SYN reply waits for data until this time
+	burst         int           // packets that may be sent without pacing
 	timeoutWindow int           // replaces the window from a timeout until the next ack
 
 	flow    *flow // set when the Stack adds the stream
-	counted int   // in flow.inFlight
-	waits   bool  // in flow.waiting
+	counted int   // segments counted in flow.inFlight
+	waits   bool  // whether the stream is in flow.waiting
 
-	// The acked segment that was sent last, and its round trip time.
+	// The send time, round-trip time and sequence number of the most recently sent acked segment.
 	newestSent, newestRTT time.Duration
 	newestSeq             uint32
 
 	receiver receiver
 
-	timer                        *time.Timer
-	armed                        time.Duration // when the timer ends, 0 if it is not running
-	due                          times
-	lastHeard, lastData, lastAck time.Duration
-	unacked                      int           // packets since the last ack
-	ackedAt                      time.Duration // time of the last ack
-	heldAck                      uint32        // if not 0, the ack that is due goes only so far
-	holdsNextAck                 bool
-	nudgedAt                     time.Duration // first nudge since the peer was heard
-	nudges, probes               int
-	lateAnswers                  int // sent since the stream ended
+	timer                           *time.Timer
+	armed                           time.Duration // when the timer fires; 0 if it is stopped
+	due                             times
+	lastReceived, lastData, lastAck time.Duration
+	unacked                         int           // packets since the last ack
+	ackedAt                         time.Duration // time of the last ack
+	heldAck                         uint32        // if not 0, the highest number that the pending ack covers
+	holdsNextAck                    bool
+	nudgedAt                        time.Duration // first nudge since the peer's last packet
+	nudges, probes                  int
+	lateAnswers                     int // replies sent since the stream ended
 }
 
-// times are when something has to be done; 0 is never.
+// times holds the due times of a stream's pending actions. 0 means never.
 type times struct {
 	ack     time.Duration // send an ack
-	retry   time.Duration // nothing was acked: retransmit
-	loss    time.Duration // segments that are unacked by then are lost
-	send    time.Duration // the next packet may go
-	giveUp  time.Duration // the peer has not acked for too long
-	idle    time.Duration // the peer gets a keep-alive
-	closing time.Duration // the application has closed, and the peer does not
+	retry   time.Duration // retransmit if nothing was acked
+	loss    time.Duration // mark unacked segments as lost
+	send    time.Duration // send the next packet
+	giveUp  time.Duration // give up waiting for an ack
+	idle    time.Duration // send a keep-alive
+	closing time.Duration // stop waiting for the peer's CLOSE after Close
 }
 
-// next returns the first of the times, or 0.
+// next returns the earliest time that is set, or 0.
 func (t *times) next() time.Duration {
 	var first time.Duration
 	for _, at := range [...]time.Duration{t.ack, t.retry, t.loss, t.send, t.giveUp, t.idle, t.closing} {
@@ -116,20 +116,20 @@ func (t *times) next() time.Duration {
 	return first
 }
 
-// reached reports whether the time at has come.
+// reached reports whether at is set and not after now.
 func reached(at, now time.Duration) bool { return at != 0 && at <= now }
 
 func (s *Stack) newStream(o *datagram.Origin, remote *Remote, localPort, remotePort uint16) *Stream {
 	now := s.now()
 	st := &Stream{
 		stack: s, remote: remote, localPort: localPort, remotePort: remotePort, origin: o,
-		payload:   min(defaultPayload, s.cfg.MaxPayload),
-		timing:    timing{rto: initialRTO, reorder: 1},
-		burst:     initialWindow,
-		lastHeard: now,
+		payload:      min(defaultPayload, s.cfg.MaxPayload),
+		timing:       timing{rto: initialRTO, reorder: 1},
+		burst:        initialWindow,
+		lastReceived: now,
 	}
 	st.canRead.L, st.canWrite.L = &st.mu, &st.mu
-	st.readBy.cond, st.writeBy.cond = &st.canRead, &st.canWrite
+	st.readDeadline.cond, st.writeDeadline.cond = &st.canRead, &st.canWrite
 	return st
 }
 
@@ -152,11 +152,11 @@ func (st *Stream) SetDeadline(t time.Time) error {
 	return st.SetWriteDeadline(t)
 }
 
-// SetReadDeadline ends pending and later Reads at t.
-func (st *Stream) SetReadDeadline(t time.Time) error { return st.setDeadline(&st.readBy, t) }
+// SetReadDeadline sets the deadline for pending and future Read calls.
+func (st *Stream) SetReadDeadline(t time.Time) error { return st.setDeadline(&st.readDeadline, t) }
 
-// SetWriteDeadline ends pending and later Writes at t.
-func (st *Stream) SetWriteDeadline(t time.Time) error { return st.setDeadline(&st.writeBy, t) }
+// SetWriteDeadline sets the deadline for pending and future Write calls.
+func (st *Stream) SetWriteDeadline(t time.Time) error { return st.setDeadline(&st.writeDeadline, t) }
 
 var _ net.Conn = (*Stream)(nil)
 
@@ -168,13 +168,13 @@ func (st *Stream) Read(b []byte) (n int, err error) {
 		switch {
 		case st.appClosed:
 			return 0, net.ErrClosed
-		case st.readBy.passed():
+		case st.readDeadline.passed():
 			return 0, os.ErrDeadlineExceeded
 		case len(b) == 0:
 			return 0, nil
 		case !st.validated && st.state == ended:
 			return 0, cmp.Or(st.err, io.EOF)
-		case !st.validated: // the data may not be the peer's
+		case !st.validated: // the data may be a replay
 		case st.receiver.unread > 0:
 			n := st.receiver.read(b, &st.stack.segments)
 			st.stack.counters.bytesIn.Add(uint64(n))
@@ -189,12 +189,12 @@ func (st *Stream) Read(b []byte) (n int, err error) {
 	}
 }
 
-// AwaitRead returns when Read would not wait: there is data, an end, an error or a deadline. A
-// server with thousands of idle streams needs no buffer for each.
+// AwaitRead blocks until Read would return immediately, because of data, EOF, an error or a
+// deadline. It lets a server keep thousands of idle streams without a buffer for each.
 func (st *Stream) AwaitRead() {
 	st.mu.Lock()
 	defer st.unlock(nil)
-	for !st.appClosed && !st.readBy.passed() && (!st.validated || st.receiver.unread == 0 && !st.receiver.closed) && st.err == nil {
+	for !st.appClosed && !st.readDeadline.passed() && (!st.validated || st.receiver.unread == 0 && !st.receiver.closed) && st.err == nil {
 		st.canRead.Wait()
 	}
 }
@@ -209,7 +209,7 @@ func (st *Stream) Write(b []byte) (written int, err error) {
 			return written, st.err
 		case st.appClosed, st.closeQueued, st.state == ended:
 			return written, net.ErrClosed
-		case st.writeBy.passed():
+		case st.writeDeadline.passed():
 			return written, os.ErrDeadlineExceeded
 		case written == len(b):
 			return written, nil
@@ -240,7 +240,7 @@ func (st *Stream) enqueueLocked(b []byte) int {
 	if tail := st.openTail(); tail != nil {
 		done = tail.add(b, st.limitOf(tail))
 		if done > 0 && tail.flags&FlagSync != 0 {
-			st.notBefore = now // the SYN reply has waited for this data
+			st.notBefore = now // the SYN reply was waiting for this data
 		}
 	}
 	for done < len(b) {
@@ -253,7 +253,7 @@ func (st *Stream) enqueueLocked(b []byte) int {
 	return done
 }
 
-// lastSequence is the last sequence number in use: i2pd counts with signed ones.
+// lastSequence is the highest usable sequence number, because i2pd uses signed integers.
 const lastSequence = 1<<31 - 1<<20
 
 // pushLocked appends a segment to the queue.
@@ -262,7 +262,7 @@ func (st *Stream) pushLocked(g *segment) {
 	st.queue.push(g)
 }
 
-// openTail returns the last segment if it has not been sent yet, so that it may take more data.
+// openTail returns the last segment if it is still unsent and can take more data, or nil.
 func (st *Stream) openTail() *segment {
 	if st.queue.len() == st.sent {
 		return nil
@@ -270,8 +270,8 @@ func (st *Stream) openTail() *segment {
 	return st.queue.at(st.queue.len() - 1)
 }
 
-// limitOf returns the largest payload of g. A SYN has less room, because of its options: they
-// depend on the signer of the stream, since the Stack's own Origin may have no Signer.
+// limitOf returns the maximum payload size of g. A SYN has less room because of its options. Their
+// size depends on the stream's signer, since the Stack's own Origin may have no Signer.
 func (st *Stream) limitOf(g *segment) int {
 	if g.flags&FlagSync == 0 {
 		return st.payload
@@ -282,8 +282,8 @@ func (st *Stream) limitOf(g *segment) int {
 	return max(0, st.payload-st.signerLocked().Overhead2())
 }
 
-// Close ends both directions. Written data is still sent, in the background; received data is
-// dropped.
+// Close closes both directions. Written data is still sent in the background. Received data is
+// discarded.
 func (st *Stream) Close() (err error) {
 	st.mu.Lock()
 	defer st.unlock(&err)
@@ -291,8 +291,8 @@ func (st *Stream) Close() (err error) {
 		return net.ErrClosed
 	}
 	st.appClosed = true
-	st.readBy.stop()
-	st.writeBy.stop()
+	st.readDeadline.stop()
+	st.writeDeadline.stop()
 	st.receiver.discard(&st.stack.segments)
 	st.canRead.Broadcast()
 	st.closeWriteLocked()
@@ -334,7 +334,7 @@ func (st *Stream) Reset() error {
 	return nil
 }
 
-// abort is Reset with the error for our side.
+// abort resets the stream. Local calls then return err.
 func (st *Stream) abort(err error) {
 	st.mu.Lock()
 	defer st.unlock(nil)
@@ -342,18 +342,18 @@ func (st *Stream) abort(err error) {
 	st.resetLocked(err)
 }
 
-// A deadline ends calls that wait on cond. The Stream's lock guards it.
+// A deadline interrupts calls that wait on cond. It is guarded by the Stream's lock.
 type deadline struct {
 	cond  *sync.Cond
-	at    time.Time // zero: none
+	at    time.Time // zero if unset
 	timer *time.Timer
 }
 
-// passed reports whether the time has come.
+// passed reports whether the deadline has passed.
 func (d *deadline) passed() bool { return !d.at.IsZero() && !time.Now().Before(d.at) }
 
-// wake runs when the timer ends. The deadline may have another clock than the timer, so it
-// checks.
+// wake runs when the timer fires. It checks the time again, because the deadline and the timer may
+// use different clocks.
 func (d *deadline) wake() {
 	if left := time.Until(d.at); !d.at.IsZero() && left > 0 {
 		d.timer.Reset(left)
@@ -393,7 +393,7 @@ func (st *Stream) setDeadline(d *deadline, t time.Time) error {
 	return nil
 }
 
-// checkEndLocked ends the stream when both sides have closed and acked that.
+// checkEndLocked ends the stream once both sides have closed and our CLOSE is acked.
 func (st *Stream) checkEndLocked(now time.Duration) {
 	if st.state != open {
 		return
@@ -441,13 +441,13 @@ func (st *Stream) endLocked(err error, now time.Duration) {
 	st.stack.linger(st, now)
 }
 
-// resetLocked ends the stream at once, and tells the peer.
+// resetLocked ends the stream immediately and sends a reset to the peer.
 func (st *Stream) resetLocked(err error) {
 	if st.state == ended {
 		return
 	}
-	// i2pd accepts a reset only with the next sequence number that it expects. That is the
-	// oldest unacked one if all later ones are lost, or else the next new one.
+	// i2pd accepts a reset only if it has the next expected sequence number. That is the oldest
+	// unacked number if all segments in flight were lost, and otherwise the next unused number.
 	oldest, next := st.una, st.una+uint32(st.sent)
 	st.due.ack = 0
 	st.endLocked(err, st.stack.now())
@@ -457,7 +457,7 @@ func (st *Stream) resetLocked(err error) {
 	}
 }
 
-// sendResetLocked sends a reset with that sequence number.
+// sendResetLocked sends a reset with the given sequence number.
 func (st *Stream) sendResetLocked(seq uint32) {
 	if st.remoteID == 0 {
 		return // the peer has not answered yet
@@ -471,20 +471,20 @@ func (st *Stream) sendResetLocked(seq uint32) {
 	st.sendPacketLocked(&p)
 }
 
-// The effects of a bug are limited. Any peer can send a Stack packets, in any order, at any
-// moment. If one of them triggers a panic, that ends
+// Panics are contained, because any peer can send a Stack any packet at any time. A panic never
+// terminates the process:
 //
-//   - the stream in which it happened: its peer gets a reset, its application an
-//     error, and all other streams go on;
-//   - outside of any stream, the handling of that packet;
+//   - Within a stream, it ends that stream only. The peer receives a reset and the application an
+//     error.
+//   - Outside a stream, it drops the packet.
 //
-// and never the process. The first panic of each place is logged with its stack, and all are
-// counted (Stats.Faults). For that, every function that locks a stream must defer unlock, and
-// all locks that are taken meanwhile, also by Link and the other functions of Config, must be
-// released by a defer.
+// The first panic at each location is logged with its stack, and all are counted in Stats.Faults.
+// For this to work, every function that locks a stream must defer unlock, and all locks acquired in
+// the meantime, including those in Link and the other Config callbacks, must be released by a
+// defer.
 
-// errFault ends a stream in which a panic occurred.
-var errFault error = &streamError{text: "stream ended by a bug in Onelease; see its log", is: syscall.ECONNRESET}
+// errFault is the error of a stream that was ended by a panic.
+var errFault error = &streamError{text: "stream ended by a bug in Onelease; see its log", errno: syscall.ECONNRESET}
 
 // unlock unlocks the stream. It must be deferred directly, right after Lock: if the function
 // then panics, unlock ends the stream, and sets *err unless err is nil.
@@ -501,8 +501,8 @@ func (st *Stream) unlock(err *error) {
 	st.failLocked()
 }
 
-// failLocked ends a stream that may be in any condition. Its buffers are left to the garbage
-// collector, since the pool may have them already.
+// failLocked ends a stream whose state may be inconsistent. Its buffers are left to the garbage
+// collector, since they may already be in the pool.
 func (st *Stream) failLocked() {
 	defer st.stack.recoverPanic("the peer of a broken stream gets no reset")
 	if st.state == ended {
@@ -529,9 +529,9 @@ func (st *Stream) failLocked() {
 	st.sendResetLocked(next)
 }
 
-// recoverPanic is deferred where a panic would not belong to one stream.
-func (s *Stack) recoverPanic(cost string) {
+// recoverPanic recovers from a panic outside any stream. It must be deferred.
+func (s *Stack) recoverPanic(impact string) {
 	if v := recover(); v != nil {
-		s.faults.Note(s.cfg.Logger, v, cost)
+		s.faults.Note(s.cfg.Logger, v, impact)
 	}
 }

@@ -4,28 +4,29 @@ import "time"
 
 const (
 	initialRTO = 3 * time.Second
-	// ackDelay is how much later than usual an ack may come: i2pd delays one by up to 200 ms if
-	// its own estimate of the round trip time is bad. i2pd 2.58 changes its path when it gets a
-	// packet twice, so the timeout must not be too short.
+	// ackDelay is the allowance for delayed acks: i2pd delays an ack by up to 200 ms if its own
+	// round-trip estimate is poor. i2pd 2.58 changes its path when it receives a duplicate, so the
+	// timeout must not be too short.
 	ackDelay = 250 * time.Millisecond
-	// maxRTO is low, since a path may be replaced at any time. It yields to two round trips.
+	// maxRTO is low because a path may be replaced at any time. The limit is raised to two round
+	// trips if that is longer.
 	maxRTO = 8 * time.Second
 )
 
-// timing has a stream's round trip time and the timeouts that follow from it. They are not shared with
-// other streams, since i2pd acks each one by its own tunnels and timer.
+// timing holds a stream's round-trip time and the timeouts derived from it. Streams do not share
+// them, since i2pd acks each stream with its own tunnels and timer.
 type timing struct {
-	// unreliable means that srtt is from a SYN, which may have waited for a LeaseSet, or from
-	// another path: the next sample replaces it.
+	// unreliable means that srtt was measured on a SYN, which may have waited for a LeaseSet, or on
+	// another path. The next sample replaces it.
 	unreliable        bool
 	srtt, rttvar, rto time.Duration
 	shortest          windowedMin
 	backoff           int // timeouts since the last ack of new data
-	reorder           int // how late packets may be, in quarters of srtt
+	reorder           int // tolerated reordering, in quarters of srtt
 }
 
-// sample adds the round trip times of the oldest and the newest packet of an ack. That of the
-// oldest includes the delay of the ack, and sets the timeouts (RFC 6298, section 2).
+// sample records the round-trip times of the oldest and newest packets covered by an ack. The
+// oldest one includes the ack delay and determines the timeouts (RFC 6298, section 2).
 func (t *timing) sample(now, oldest, newest time.Duration) {
 	if t.unreliable {
 		t.unreliable, t.srtt, t.shortest = false, 0, windowedMin{}
@@ -65,8 +66,8 @@ func (t *timing) keepBackoff() {
 
 func (t *timing) maxTimeout() time.Duration { return max(maxRTO, 2*t.srtt) }
 
-// resendDelay returns the header field of that name, in seconds. No receiver uses it, but before the
-// first sample any other value than i2pd's would identify us.
+// resendDelay returns the value of the ResendDelay header field, in seconds. No receiver uses it,
+// but before the first sample any value other than i2pd's would identify this implementation.
 func (t *timing) resendDelay() uint8 {
 	if t.srtt == 0 {
 		return 9

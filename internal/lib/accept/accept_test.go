@@ -56,7 +56,7 @@ func failures(n int) (steps []any) {
 func TestEach(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		here, there := net.Pipe()
-		ln := &script{steps: append(failures(tries-1), there), closed: make(chan struct{})}
+		ln := &script{steps: append(failures(maxAttempts-1), there), closed: make(chan struct{})}
 		ctx, cancel := context.WithCancel(t.Context())
 		served, ended := make(chan struct{}), make(chan error)
 		go func() {
@@ -86,7 +86,7 @@ func TestEach(t *testing.T) {
 
 func TestEachFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ln := &script{steps: failures(tries), closed: make(chan struct{})}
+		ln := &script{steps: failures(maxAttempts), closed: make(chan struct{})}
 		err := Each(t.Context(), ln, "accept SAM clients", nil)
 		if !errors.Is(err, errFull) || !strings.HasPrefix(err.Error(), "accept SAM clients on :7") {
 			t.Errorf("error %v", err)

@@ -6,17 +6,16 @@ import (
 	"sync"
 )
 
-// MaxUnauthenticated is how many unauthenticated connections there may be at a time.
+// MaxUnauthenticated is the maximum number of concurrent unauthenticated connections.
 const MaxUnauthenticated = 256
 
-// A Limiter holds the connections that are not authenticated: their handshake goes
-// on, or they have no certificate and come to join. When it is full the oldest
-// connection is closed, so that a flood of silent ones does not keep out a client
-// whose handshake takes some milliseconds; the oldest of the host that has most, so
-// that one host does not push out the others.
+// A Limiter tracks unauthenticated connections: those still in their handshake, and those without a
+// certificate that request to join. When it is full, it closes the oldest connection of the host
+// with the most connections. A flood of idle connections thus cannot block a client whose handshake
+// takes a few milliseconds, and one host cannot displace the others.
 type Limiter struct {
 	mu      sync.Mutex
-	waiting []pending // the oldest first
+	waiting []pending // oldest first
 }
 
 type pending struct {
@@ -24,13 +23,13 @@ type pending struct {
 	host string
 }
 
-// Add takes a connection in, and closes another one if there are too many.
+// Add adds conn, and closes another connection if the limit is exceeded.
 func (l *Limiter) Add(conn net.Conn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.waiting = append(l.waiting, pending{conn, hostOf(conn)})
 	if len(l.waiting) > MaxUnauthenticated {
-		i := l.oldestOfMostLocked()
+		i := l.evictionIndexLocked()
 		l.waiting[i].conn.Close()
 		l.waiting = slices.Delete(l.waiting, i, i+1)
 	}
@@ -43,22 +42,23 @@ func (l *Limiter) Remove(conn net.Conn) {
 	l.waiting = slices.DeleteFunc(l.waiting, func(s pending) bool { return s.conn == conn })
 }
 
-// Len returns the number of connections that it holds.
+// Len returns the number of tracked connections.
 func (l *Limiter) Len() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return len(l.waiting)
 }
 
-// oldestOfMostLocked finds the oldest of the host that has most.
-func (l *Limiter) oldestOfMostLocked() int {
-	count, most := map[string]int{}, ""
+// evictionIndexLocked returns the index of the oldest connection of the host with the most
+// connections.
+func (l *Limiter) evictionIndexLocked() int {
+	count, busiest := map[string]int{}, ""
 	for _, s := range l.waiting {
-		if count[s.host]++; count[s.host] > count[most] {
-			most = s.host
+		if count[s.host]++; count[s.host] > count[busiest] {
+			busiest = s.host
 		}
 	}
-	return slices.IndexFunc(l.waiting, func(s pending) bool { return s.host == most })
+	return slices.IndexFunc(l.waiting, func(s pending) bool { return s.host == busiest })
 }
 
 func hostOf(conn net.Conn) string {

@@ -2,5 +2,5 @@
 
 package accept
 
-// maxFiles is how many files this process may have open, 0 if that is not known.
+// maxFiles returns the process's open file limit, or 0 if it is unknown.
 func maxFiles() uint64 { return 0 }

@@ -4,7 +4,7 @@ package accept
 
 import "syscall"
 
-// maxFiles is how many files this process may have open, 0 if that is not known.
+// maxFiles returns the process's open file limit, or 0 if it is unknown.
 func maxFiles() uint64 {
 	var limit syscall.Rlimit
 	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) != nil {

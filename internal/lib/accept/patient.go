@@ -11,54 +11,54 @@ import (
 )
 
 const (
-	// fullPause is the longest wait between two attempts while a limit is reached.
-	fullPause = time.Second
-	// sayEvery is the time between two lines in the log about the limit.
-	sayEvery = time.Minute
+	// maxRetryDelay is the maximum delay between attempts while a resource is exhausted.
+	maxRetryDelay = time.Second
+	// logInterval is the minimum time between log messages about the exhaustion.
+	logInterval = time.Minute
 )
 
-// Patient returns ln with an Accept that waits, in place of failing, while this process or the
-// machine has no more files for connections. Clients are served once others have gone. The log
-// names the limit, since http.Server and others do not.
+// Patient wraps ln so that Accept waits instead of failing while the process or system is out of
+// file descriptors or memory. Waiting clients are served once others disconnect. The listener logs
+// which limit was reached, since http.Server and others do not.
 func Patient(ln net.Listener, log *slog.Logger) net.Listener {
-	return &patient{Listener: ln, log: log, closed: make(chan struct{})}
+	return &retryListener{Listener: ln, log: log, closed: make(chan struct{})}
 }
 
-type patient struct {
+type retryListener struct {
 	net.Listener
-	log    *slog.Logger
-	said   atomic.Int64 // when the log last named the limit, in Unix nanoseconds
-	closed chan struct{}
-	once   sync.Once
+	log        *slog.Logger
+	lastLogged atomic.Int64 // time of the last log message, in Unix nanoseconds
+	closed     chan struct{}
+	once       sync.Once
 }
 
 // Accept implements net.Listener.
-func (p *patient) Accept() (net.Conn, error) {
-	for pause := 10 * time.Millisecond; ; pause = min(2*pause, fullPause) {
+func (p *retryListener) Accept() (net.Conn, error) {
+	for delay := 10 * time.Millisecond; ; delay = min(2*delay, maxRetryDelay) {
 		nc, err := p.Listener.Accept()
-		cure := cureFor(err)
-		if cure == "" {
+		hint := hintFor(err)
+		if hint == "" {
 			return nc, err
 		}
-		p.logError(cure, err)
+		p.logError(hint, err)
 		select {
 		case <-p.closed:
 			return nil, net.ErrClosed
-		case <-time.After(pause):
+		case <-time.After(delay):
 		}
 	}
 }
 
-func (p *patient) logError(cure string, err error) {
-	now, said := time.Now(), p.said.Load()
-	if said != 0 && now.Sub(time.Unix(0, said)) < sayEvery || !p.said.CompareAndSwap(said, now.UnixNano()) {
+func (p *retryListener) logError(hint string, err error) {
+	now, last := time.Now(), p.lastLogged.Load()
+	if last != 0 && now.Sub(time.Unix(0, last)) < logInterval || !p.lastLogged.CompareAndSwap(last, now.UnixNano()) {
 		return
 	}
-	p.log.Error("no connection can be taken, clients wait: "+cure, "listener", p.Addr().String(), "open-files-limit", maxFiles(), "err", err)
+	p.log.Error("no connection can be taken, clients wait: "+hint, "listener", p.Addr().String(), "open-files-limit", maxFiles(), "err", err)
 }
 
-// cureFor returns the cure for an error that is a limit of the machine, and "" for others.
-func cureFor(err error) string {
+// hintFor returns a suggested fix if err indicates resource exhaustion, and "" otherwise.
+func hintFor(err error) string {
 	switch {
 	case errors.Is(err, syscall.EMFILE):
 		return "this process has as many files open as it may; raise LimitNOFILE= of its systemd unit, or ulimit -n before it starts"
@@ -71,7 +71,7 @@ func cureFor(err error) string {
 }
 
 // Close implements net.Listener.
-func (p *patient) Close() error {
+func (p *retryListener) Close() error {
 	p.once.Do(func() { close(p.closed) })
 	return p.Listener.Close()
 }

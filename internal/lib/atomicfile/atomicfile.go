@@ -1,5 +1,5 @@
-// Package atomicfile writes small files, such as keys and certificates, whole or not at all, also
-// through a power cut, and removes them.
+// Package atomicfile atomically and durably writes and removes small files, such as keys and
+// certificates.
 package atomicfile
 
 import (
@@ -9,22 +9,22 @@ import (
 	"path/filepath"
 )
 
-// New writes a file with that mode, and never over one that is there
-// (fs.ErrExist), since that may hold the only copy of a key.
+// New creates a file with the given content and mode. If the file exists, New fails with
+// fs.ErrExist, since the file may hold the only copy of a key.
 func New(path string, content []byte, mode fs.FileMode) error {
 	staged, err := stage(path, content, mode)
 	if err != nil {
 		return err
 	}
 	defer os.Remove(staged)
-	// Unlike a rename a link fails if its name is taken.
+	// Unlike Rename, Link fails if the target exists.
 	if err := os.Link(staged, path); err != nil {
 		return err
 	}
 	return syncDir(filepath.Dir(path))
 }
 
-// Replace writes a file with that mode in the place of what is there, at once.
+// Replace atomically creates or replaces a file with the given content and mode.
 func Replace(path string, content []byte, mode fs.FileMode) error {
 	staged, err := stage(path, content, mode)
 	if err != nil {
@@ -36,7 +36,7 @@ func Replace(path string, content []byte, mode fs.FileMode) error {
 	return syncDir(filepath.Dir(path))
 }
 
-// Remove removes a file, for good also through a power cut.
+// Remove removes a file and syncs its directory, so that the removal survives a power failure.
 func Remove(path string) error {
 	if err := os.Remove(path); err != nil {
 		return err
@@ -44,7 +44,8 @@ func Remove(path string) error {
 	return syncDir(filepath.Dir(path))
 }
 
-// stage writes the content beside path, to the disk, and returns under which name.
+// stage writes content to a temporary file in the directory of path, syncs it, and returns its
+// name.
 func stage(path string, content []byte, mode fs.FileMode) (string, error) {
 	f, err := os.CreateTemp(filepath.Dir(path), ".new-*") // mode 0600
 	if err != nil {
@@ -58,7 +59,7 @@ func stage(path string, content []byte, mode fs.FileMode) (string, error) {
 	return f.Name(), nil
 }
 
-// syncDir has new names in dir survive a power cut.
+// syncDir flushes the entries of dir to disk.
 func syncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {

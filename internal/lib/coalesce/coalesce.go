@@ -1,10 +1,9 @@
-// Package coalesce lets many goroutines write frames to one connection: they
-// append to a buffer, and one goroutine writes whatever has gathered, in one
-// call. Nothing waits for more to come: a frame alone is written at once, and
-// frames that arrive during a write go out together after it.
+// Package coalesce lets many goroutines write frames to one connection. They append to a buffer,
+// and a single goroutine writes its contents in one call. No delay is added: a single frame is
+// written immediately, and frames that arrive during a write are written together after it.
 //
-// It is for packets, which may be refused when the other side is slow. It is
-// not for bulk data whose writer should block.
+// The package is meant for packets, which may be dropped when the peer is slow. It is not suitable
+// for bulk data whose writer should block.
 //
 //	w := coalesce.New(conn, 1<<20)
 //	err := w.Append(func(b []byte) []byte { return append(b, frame...) })
@@ -23,32 +22,31 @@ import (
 )
 
 var (
-	// ErrFull says that the frame was not taken because too much is waiting.
+	// ErrFull means that a frame was rejected because the queue is full.
 	ErrFull = errors.New("write queue is full")
-	// ErrClosed says that the Writer was closed or that a write failed, then
-	// it wraps the reason too.
+	// ErrClosed means that the Writer was closed or that a write failed. In the latter case the
+	// returned error also wraps the cause.
 	ErrClosed = errors.New("write queue is closed")
 )
 
-// A Writer gathers frames for an io.Writer. Its methods may be called by many
-// goroutines. It must be closed, or its goroutine stays.
+// A Writer batches frames for an io.Writer. It is safe for concurrent use. It must be closed to
+// release its goroutine.
 type Writer struct {
 	w     io.Writer
 	limit int
-	done  chan struct{} // closed when run has ended
+	done  chan struct{} // closed when run returns
 
-	mu      sync.Mutex
-	filled  sync.Cond // pending is no longer empty, or the Writer has ended
-	pending []byte    // frames that wait; whole ones only
-	spare   []byte    // the buffer to swap with pending; run's during a write
-	large   time.Time // when a batch last filled much of its buffer; run's
-	ended   error     // returned by Append once it is set
-	failed  error     // why a write failed
+	mu        sync.Mutex
+	filled    sync.Cond // signalled when pending becomes non-empty or the Writer is closed
+	pending   []byte    // queued frames, always complete
+	spare     []byte    // swapped with pending; owned by run during a write
+	lastBurst time.Time // when a batch last filled over a quarter of its buffer; owned by run
+	closeErr  error     // returned by Append if not nil
+	writeErr  error     // error of the failed write
 }
 
-// New returns a Writer to w in which at most limit bytes wait while others are
-// written, so that it holds twice limit at most. A frame greater than limit is never
-// taken.
+// New returns a Writer to w that queues at most limit bytes while a write is in progress, so it
+// holds at most twice limit. A frame larger than limit is always rejected.
 func New(w io.Writer, limit int) *Writer {
 	c := &Writer{w: w, limit: limit, done: make(chan struct{})}
 	c.filled.L = &c.mu
@@ -56,15 +54,14 @@ func New(w io.Writer, limit int) *Writer {
 	return c
 }
 
-// Append calls frame with a buffer that it appends one frame to and returns.
-// It is called under a lock, so it only encodes. The frame is taken whole, or
-// not at all: then the error is ErrFull or ErrClosed. Append does not allocate
-// and never blocks for the connection.
+// Append calls frame, which must append one frame to its argument and return the result. frame runs
+// under a lock and should do nothing but encode. The frame is either queued whole or rejected with
+// ErrFull or ErrClosed. Append does not allocate and never blocks on the connection.
 func (c *Writer) Append(frame func(b []byte) []byte) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.ended != nil {
-		return c.ended
+	if c.closeErr != nil {
+		return c.closeErr
 	}
 	before := len(c.pending)
 	c.pending = frame(c.pending)
@@ -78,21 +75,21 @@ func (c *Writer) Append(frame func(b []byte) []byte) error {
 	return nil
 }
 
-// Close takes no more frames, writes those that wait and returns the error of
-// the write that failed, if one did. It blocks as long as the connection does: set a
-// write deadline first. It does not close the connection.
+// Close stops accepting frames, flushes the queue, and returns the write error, if any. It blocks
+// for as long as the connection does, so set a write deadline first. It does not close the
+// connection.
 func (c *Writer) Close() error {
 	c.mu.Lock()
-	if c.ended == nil {
-		c.ended = ErrClosed
+	if c.closeErr == nil {
+		c.closeErr = ErrClosed
 	}
 	c.filled.Signal()
 	c.mu.Unlock()
 	<-c.done
-	return c.failed
+	return c.writeErr
 }
 
-// run writes batch after batch until the Writer is closed or a write fails.
+// run writes batches until the Writer is closed or a write fails.
 func (c *Writer) run() {
 	defer close(c.done)
 	for {
@@ -104,38 +101,38 @@ func (c *Writer) run() {
 			c.fail(err)
 			return
 		}
-		c.spare = c.keep(batch)
+		c.spare = c.recycle(batch)
 	}
 }
 
 const (
-	// alwaysKept is the size of a buffer that is no burden, in bytes.
-	alwaysKept = 64 << 10
-	// burstTime without a batch that fills a quarter of a greater one says that the
-	// burst is over that made it so. Traffic that goes up and down must not have it made
-	// anew all the time.
-	burstTime = 5 * time.Second
+	// smallBufferSize is the size in bytes up to which a buffer is always reused.
+	smallBufferSize = 64 << 10
+	// shrinkDelay is how long a larger buffer is kept after a batch last filled a quarter of it.
+	// The delay avoids repeated reallocation under fluctuating traffic.
+	shrinkDelay = 5 * time.Second
 )
 
-// keep returns batch's buffer to be used again, or nil to have it freed.
-func (c *Writer) keep(batch []byte) []byte {
+// recycle returns batch's buffer for reuse, or nil if it should be freed.
+func (c *Writer) recycle(batch []byte) []byte {
 	switch {
-	case cap(batch) <= alwaysKept:
+	case cap(batch) <= smallBufferSize:
 		return batch[:0]
 	case len(batch) > cap(batch)/4:
-		c.large = time.Now()
+		c.lastBurst = time.Now()
 		return batch[:0]
-	case time.Since(c.large) < burstTime:
+	case time.Since(c.lastBurst) < shrinkDelay:
 		return batch[:0]
 	}
 	return nil
 }
 
-// next waits for frames and takes them, or returns nothing after Close.
+// next waits for queued frames and returns them. After Close it returns an empty batch once the
+// queue is drained.
 func (c *Writer) next() []byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for len(c.pending) == 0 && c.ended == nil {
+	for len(c.pending) == 0 && c.closeErr == nil {
 		c.filled.Wait()
 	}
 	batch := c.pending
@@ -146,8 +143,8 @@ func (c *Writer) next() []byte {
 func (c *Writer) fail(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.failed = err
-	c.ended = fmt.Errorf("%w: %w", ErrClosed, err)
+	c.writeErr = err
+	c.closeErr = fmt.Errorf("%w: %w", ErrClosed, err)
 	c.pending = nil
 }
 

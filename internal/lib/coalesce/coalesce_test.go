@@ -99,11 +99,11 @@ func TestBurstIsForgotten(t *testing.T) {
 		if n := held(); n < 1000<<10 {
 			t.Errorf("%d bytes are held during a burst", n)
 		}
-		time.Sleep(burstTime)
+		time.Sleep(shrinkDelay)
 		for range 2 {
 			write(100)
 		}
-		if n := held(); n > 2*alwaysKept {
+		if n := held(); n > 2*smallBufferSize {
 			t.Errorf("%d bytes are held after it", n)
 		}
 		w.Close()

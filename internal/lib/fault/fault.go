@@ -1,7 +1,6 @@
-// Package fault counts and logs panics that were contained. A panic is a bug, and some
-// packet that anybody may send can be what it takes to reach it. So the packages that
-// take packets of remotes recover where these enter, give up what the packet was for,
-// and go on with the rest:
+// Package fault counts and logs recovered panics. A panic is a bug, and a packet from an arbitrary
+// peer may trigger it. Packages that handle such packets therefore recover at their entry points,
+// abandon the affected operation, and continue:
 //
 //	defer func() {
 //		if v := recover(); v != nil {
@@ -9,8 +8,8 @@
 //		}
 //	}()
 //
-// It is for code that holds no lock without a defer, and leaves nothing half done that
-// others share.
+// This is safe only for code that releases all locks with defer and never leaves shared state
+// inconsistent.
 package fault
 
 import (
@@ -22,45 +21,47 @@ import (
 	"sync/atomic"
 )
 
-// maxPlaces bounds what a Log remembers. There are fewer bugs.
-const maxPlaces = 64
+// maxLocations limits the number of panic locations that a Log remembers.
+const maxLocations = 64
 
-// A Log has the panics of one part of the program. Its zero value is empty.
+// A Log records the panics of one component. The zero value is ready to use.
 type Log struct {
-	count  atomic.Uint64
-	mu     sync.Mutex
-	places map[uintptr]struct{}
+	count     atomic.Uint64
+	mu        sync.Mutex
+	locations map[uintptr]struct{}
 }
 
-// Count is how many there were.
+// Count returns the number of recorded panics.
 func (l *Log) Count() uint64 { return l.count.Load() }
 
-// Note takes a panic with value v, and what it cost. The first of each place is logged
-// with its stack: a peer that can cause one can cause many. It must be called by the
-// deferred function that recovered, since the stack is the panic's until that returns.
-func (l *Log) Note(log *slog.Logger, v any, cost string) {
+// Note records a panic with value v. impact describes its consequence. Only the first panic at each
+// location is logged, with its stack, because a peer that can cause one can cause many. Note must
+// be called from the deferred function that recovered, while the panicking stack is still
+// available.
+func (l *Log) Note(log *slog.Logger, v any, impact string) {
 	l.count.Add(1)
-	if l.isNew(place()) {
+	if l.isNew(panicLocation()) {
 		log.Error("a bug in Onelease was contained, please report it; it is logged once, and counted",
-			"cost", cost, "panic", v, "stack", string(debug.Stack()))
+			"cost", impact, "panic", v, "stack", string(debug.Stack()))
 	}
 }
 
-func (l *Log) isNew(place uintptr) bool {
+func (l *Log) isNew(pc uintptr) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if _, known := l.places[place]; known || len(l.places) >= maxPlaces {
+	if _, known := l.locations[pc]; known || len(l.locations) >= maxLocations {
 		return false
 	}
-	if l.places == nil {
-		l.places = make(map[uintptr]struct{})
+	if l.locations == nil {
+		l.locations = make(map[uintptr]struct{})
 	}
-	l.places[place] = struct{}{}
+	l.locations[pc] = struct{}{}
 	return true
 }
 
-// place is where the panic began: the first caller below the runtime's part of it.
-func place() uintptr {
+// panicLocation returns the program counter at which the panic began: the first frame below the
+// runtime's panic frames.
+func panicLocation() uintptr {
 	var callers [64]uintptr
 	frames := runtime.CallersFrames(callers[:runtime.Callers(1, callers[:])])
 	panicked := false

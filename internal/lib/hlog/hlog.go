@@ -1,4 +1,4 @@
-// Package hlog has libraries of HashiCorp log to slog.
+// Package hlog adapts slog to the logger interface of HashiCorp's libraries.
 package hlog
 
 import (
@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// New returns a logger that writes to l. An intercept logger that prints nothing
-// itself leaves one method to write, in place of hclog's twenty.
+// New returns a logger that writes to l. It uses a silent intercept logger with a sink, which needs
+// one method instead of the twenty of hclog.Logger.
 func New(l *slog.Logger) hclog.Logger {
 	intercept := hclog.NewInterceptLogger(&hclog.LoggerOptions{Level: hclog.Off, Output: io.Discard})
 	intercept.RegisterSink(slogSink{l})
@@ -33,7 +33,7 @@ func (s slogSink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	s.logger.Log(ctx, to, msg, args...)
 }
 
-// Level is the level of slog for one of hclog: Trace is Debug too.
+// Level converts an hclog level to a slog level. Trace maps to Debug.
 func Level(level hclog.Level) slog.Level {
 	switch level {
 	case hclog.Error:

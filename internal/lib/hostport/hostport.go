@@ -1,4 +1,4 @@
-// Package hostport checks addresses that people write before anything connects to them.
+// Package hostport validates network addresses entered by users.
 package hostport
 
 import (
@@ -9,7 +9,7 @@ import (
 	"unicode"
 )
 
-// Check returns an error that names addr unless addr can be used: see Reason.
+// Check is like Reason, but includes addr in the error.
 func Check(addr string) error {
 	if err := Reason(addr); err != nil {
 		return fmt.Errorf("address %q: %w", addr, err)
@@ -17,9 +17,9 @@ func Check(addr string) error {
 	return nil
 }
 
-// Reason returns an error unless addr is host:port with a port that there can be: a number up to
-// 65535, or a name that the system knows, as http. Without a host it is an address to listen
-// on, and with port 0 the system chooses.
+// Reason returns an error unless addr has the form host:port with a valid port: a number up to
+// 65535, or a service name such as http. The host may be empty and the port 0, as in a listen
+// address.
 func Reason(addr string) error {
 	if strings.ContainsFunc(addr, func(r rune) bool { return unicode.IsSpace(r) || !unicode.IsPrint(r) }) {
 		return errors.New("a space or an invisible character is in it: leave it out")

@@ -17,36 +17,36 @@ import (
 )
 
 const (
-	// CheckInterval is the unit in which silence is counted. If this process does not run for a
-	// while, that counts as one.
+	// CheckInterval is the unit in which silence is counted. A pause of this process counts as a
+	// single interval.
 	CheckInterval = time.Second / 16
 	// Pings are pingInterval apart while the client sends, and otherwise idlePingInterval.
 	pingInterval     = 2 * CheckInterval
 	idlePingInterval = time.Second
-	// MinRetransmission is what TCP adds to the round trip at least before it retransmits.
+	// MinRetransmission is the minimum that TCP adds to the round trip before it retransmits.
 	MinRetransmission = 200 * time.Millisecond
 	// maxSuspectTimeout applies when pings queue behind data.
 	maxSuspectTimeout = 3 * time.Second
 	// A silence between MinLossTimeout and MaxLossTimeout ends the connection.
 	MinLossTimeout = 5 * time.Second
 	MaxLossTimeout = 10 * time.Second
-	// decayChecks is about how many checks a long silence is remembered for: 5 s.
+	// decayChecks is the approximate number of checks (5 s) for which a long silence is remembered.
 	decayChecks = 80
 )
 
 // A Pulse tracks whether the other end responds. The zero value is ready for Watch.
 type Pulse struct {
-	sent     atomic.Bool               // a message, since the last ping
-	heard    atomic.Bool               // anything, since the last check
-	answered atomic.Pointer[time.Time] // the time of a ping's answer, if one came since the last check
+	sent     atomic.Bool               // a message was sent since the last ping
+	received atomic.Bool               // data was received since the last check
+	answered atomic.Pointer[time.Time] // time of the ping reply, if one arrived since the last check
 
-	// These belong to the goroutine that watches.
+	// The remaining fields are owned by Watch.
 	rtt       rtt.Estimator // has no sample with routers that are too old to answer pings
 	pinged    bool          // a ping is unanswered
 	pingedAt  time.Time
 	sincePing time.Duration // counted by checks, so it excludes pauses of this process
 	silence   time.Duration // since the ping or the last frame
-	longest   time.Duration // recent silence
+	longest   time.Duration // longest recent silence
 	suspected bool
 }
 
@@ -55,7 +55,8 @@ func (p *Pulse) retransmitted(n int) time.Duration {
 	return p.rtt.Timeout(0) + (1<<n-1)*(p.rtt.Smoothed()+MinRetransmission)
 }
 
-// suspectTimeout is longer after a false alarm.
+// suspectTimeout returns the silence after which the peer is suspected. It grows after a false
+// alarm.
 func (p *Pulse) suspectTimeout() time.Duration {
 	return min(max(p.retransmitted(2), 2*p.longest), maxSuspectTimeout)
 }
@@ -72,28 +73,29 @@ func (p *Pulse) check() (ping bool) {
 		p.pinged, p.suspected = false, false
 	}
 	measured := p.rtt.Smoothed() > 0
-	if p.heard.Swap(false) || !p.pinged {
+	if p.received.Swap(false) || !p.pinged {
 		p.longest, p.silence = max(p.silence, p.longest-p.longest/decayChecks), 0
 	} else if p.silence += CheckInterval; measured && p.silence >= p.suspectTimeout() {
 		p.suspected = true
 	}
 	if measured && p.pinged && p.sincePing >= maxSuspectTimeout+p.rtt.Timeout(0) {
-		p.suspected = true // it sends, but does not receive
+		p.suspected = true // the peer sends but does not receive
 	}
 	return !p.pinged && p.sincePing >= pingInterval && (p.sent.Swap(false) || !measured || p.sincePing >= idlePingInterval)
 }
 
-// Sent notes that a message was sent. Pings are then frequent.
+// Sent records that a message was sent, which increases the ping rate.
 func (p *Pulse) Sent() { p.sent.Store(true) }
 
-// Received notes that anything has arrived.
-func (p *Pulse) Received() { p.heard.Store(true) }
+// Received records that data has arrived.
+func (p *Pulse) Received() { p.received.Store(true) }
 
-// Answered notes that a ping was answered.
+// Answered records that a ping was answered.
 func (p *Pulse) Answered() { p.answered.Store(new(time.Now())) }
 
-// Watch runs until done is closed. ping sends a ping, and gets the silence after which the connection
-// should be closed. notify is called when the other end becomes suspected, and when it answers again.
+// Watch monitors the connection until done is closed. It calls ping to send a ping, passing the
+// silence after which the connection should be closed. It calls notify when the peer becomes
+// suspected and when it responds again.
 func (p *Pulse) Watch(done <-chan struct{}, ping func(lossTimeout time.Duration) error, notify func(suspected bool)) {
 	for range Ticks(done, CheckInterval) {
 		before := p.suspected

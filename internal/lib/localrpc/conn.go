@@ -12,27 +12,27 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A Conn leads to one service. Its methods may be called by many goroutines.
+// A Conn is a client connection to one service. It is safe for concurrent use.
 type Conn struct {
 	desc    *grpc.ServiceDesc
 	service any
 
-	ctx  context.Context // ends with Close
+	ctx  context.Context // canceled by Close
 	stop context.CancelFunc
 
 	mu      sync.Mutex
-	serving sync.WaitGroup // no Add after stop
+	serving sync.WaitGroup // Add must not be called after stop
 }
 
-// New returns a Conn to service, which implements what desc describes.
+// New returns a Conn to service, which must implement desc.
 func New(desc *grpc.ServiceDesc, service any) *Conn {
 	c := &Conn{desc: desc, service: service}
 	c.ctx, c.stop = context.WithCancel(context.Background())
 	return c
 }
 
-// Close ends all calls, and waits until the service's methods have returned. Later calls
-// fail with codes.Unavailable.
+// Close cancels all calls and waits for the service's methods to return. Later calls fail with
+// codes.Unavailable.
 func (c *Conn) Close() {
 	c.mu.Lock()
 	c.stop()
@@ -40,7 +40,7 @@ func (c *Conn) Close() {
 	c.serving.Wait()
 }
 
-// serve runs f, unless c is closed.
+// serve runs f in a new goroutine, unless c is closed.
 func (c *Conn) serve(f func()) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -73,18 +73,18 @@ func (c *Conn) invoke(ctx context.Context, m *grpc.MethodDesc, args, reply any) 
 		return err
 	}
 	var answer any
-	var failed error
+	var handlerErr error
 	done := make(chan struct{})
 	err = c.serve(func() {
 		defer close(done)
-		answer, failed = m.Handler(c.service, ctx, func(m any) error { return decode(request, m) }, nil)
+		answer, handlerErr = m.Handler(c.service, ctx, func(m any) error { return decode(request, m) }, nil)
 	})
 	if err != nil {
 		return err
 	}
 	<-done
-	if failed != nil {
-		return asStatus(failed)
+	if handlerErr != nil {
+		return asStatus(handlerErr)
 	}
 	response, err := encode(answer)
 	if err != nil {
@@ -109,13 +109,13 @@ func (c *Conn) NewStream(ctx context.Context, _ *grpc.StreamDesc, method string,
 	return nil, unknown(method)
 }
 
-// name is the method's name within the service, empty if it is another's.
+// name strips the service prefix from method. A method of another service is returned unchanged.
 func (c *Conn) name(method string) string {
 	name, _ := strings.CutPrefix(method, "/"+c.desc.ServiceName+"/")
 	return name
 }
 
-// asStatus returns the status as which a method's error arrives at the client.
+// asStatus converts a handler's error to the status error that the client receives.
 func asStatus(err error) error {
 	if s, ok := status.FromError(err); ok {
 		return s.Err()

@@ -1,13 +1,13 @@
-// Package localrpc calls a gRPC service of the same process with no connection in
-// between: the generated client and server are used as they are, messages are encoded
-// and decoded between them, and errors arrive as a status. It has no HTTP/2, no
-// metadata and no interceptors.
+// Package localrpc calls a gRPC service in the same process without a network connection. The
+// generated client and server are used unchanged, messages are encoded and decoded between them,
+// and errors are converted to a status. There is no HTTP/2, and metadata and interceptors are not
+// supported.
 //
-//	conn := nearrpc.New(&controlpb.Control_ServiceDesc, balancer.Control())
+//	conn := localrpc.New(&controlpb.Control_ServiceDesc, balancer.Control())
 //	client := controlpb.NewControlClient(conn)
 //	...
 //	conn.Close()
 //
-// It is for where many services with few clients each share a process: a stream is one
-// goroutine and some hundred bytes, where HTTP/2 takes eight and 100 KiB.
+// It suits processes that host many services with few clients each: a stream costs one goroutine
+// and a few hundred bytes, compared with eight goroutines and 100 KiB for HTTP/2.
 package localrpc

@@ -92,7 +92,7 @@ func TestStream(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		const messages = 3 * queue
+		const messages = 3 * queueSize
 		go func() {
 			for i := range messages {
 				stream.Send(beat(int64(i + 1)))
@@ -168,7 +168,7 @@ func TestFlowControl(t *testing.T) {
 			}
 		}()
 		synctest.Wait()
-		if sent == 0 || sent > 3*queue {
+		if sent == 0 || sent > 3*queueSize {
 			t.Errorf("%d messages were taken that nobody reads", sent)
 		}
 	})

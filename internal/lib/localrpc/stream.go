@@ -10,31 +10,31 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// queue is how many messages wait each way; the next one's sender does too, as it
-// would for a window of HTTP/2.
-const queue = 8
+// queueSize is the number of messages buffered in each direction. Beyond it the sender blocks, as
+// with HTTP/2 flow control.
+const queueSize = 8
 
-// A stream is one call, of which each side has its view.
+// A stream is the state of one call, shared by the client and the server.
 type stream struct {
-	ctx      context.Context // ends with the client's, with the Conn, and after the handler
+	ctx      context.Context // canceled with the client's context, on Conn.Close, or when the handler returns
 	cancel   context.CancelFunc
 	up, down chan []byte
 
 	closing sync.Once
-	closed  chan struct{} // the client has no more to say
-	done    chan struct{} // the handler has returned
+	closed  chan struct{} // closed by CloseSend
+	done    chan struct{} // closed when the handler returns
 	err     error         // the handler's result, set before done is closed
 }
 
 func newStream(ctx, conn context.Context) *stream {
-	s := &stream{up: make(chan []byte, queue), down: make(chan []byte, queue), closed: make(chan struct{}), done: make(chan struct{})}
+	s := &stream{up: make(chan []byte, queueSize), down: make(chan []byte, queueSize), closed: make(chan struct{}), done: make(chan struct{})}
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(conn, cancel)
 	s.ctx, s.cancel = ctx, func() { stop(); cancel() }
 	return s
 }
 
-// finish ends the call with what its handler returned.
+// finish ends the call with the handler's result.
 func (s *stream) finish(err error) {
 	if s.err = io.EOF; err != nil {
 		s.err = asStatus(err)
@@ -43,8 +43,9 @@ func (s *stream) finish(err error) {
 	s.cancel()
 }
 
-// ended returns the result of the call for its client: the handler's, if that has returned.
-func (s *stream) ended() error {
+// result returns the handler's result if the handler has returned, and otherwise the context's
+// error.
+func (s *stream) result() error {
 	select {
 	case <-s.done:
 		return s.err
@@ -53,7 +54,7 @@ func (s *stream) ended() error {
 	}
 }
 
-// A clientStream is the side that called.
+// A clientStream is the caller's side of a stream.
 type clientStream struct{ *stream }
 
 func (s clientStream) SendMsg(m any) error {
@@ -62,7 +63,7 @@ func (s clientStream) SendMsg(m any) error {
 		return err
 	}
 	if s.ctx.Err() != nil {
-		return io.EOF // RecvMsg knows why
+		return io.EOF // RecvMsg returns the cause
 	}
 	select {
 	case s.up <- b:
@@ -72,7 +73,7 @@ func (s clientStream) SendMsg(m any) error {
 	}
 }
 
-// RecvMsg returns what was sent before the end first.
+// RecvMsg returns buffered messages before it reports the end of the call.
 func (s clientStream) RecvMsg(m any) error {
 	select {
 	case b := <-s.down:
@@ -88,7 +89,7 @@ func (s clientStream) RecvMsg(m any) error {
 	case b := <-s.down:
 		return decode(b, m)
 	default:
-		return s.ended()
+		return s.result()
 	}
 }
 
@@ -101,7 +102,7 @@ func (s clientStream) Context() context.Context     { return s.ctx }
 func (s clientStream) Header() (metadata.MD, error) { return nil, nil }
 func (s clientStream) Trailer() metadata.MD         { return nil }
 
-// A serverStream is the side of the handler.
+// A serverStream is the handler's side of a stream.
 type serverStream struct{ *stream }
 
 func (s serverStream) SendMsg(m any) error {
@@ -117,7 +118,7 @@ func (s serverStream) SendMsg(m any) error {
 	}
 }
 
-// RecvMsg returns what was sent before CloseSend first.
+// RecvMsg returns buffered messages before it reports io.EOF.
 func (s serverStream) RecvMsg(m any) error {
 	select {
 	case b := <-s.up:

@@ -1,11 +1,11 @@
-// Package lru has a cache of limited size for recently used values.
+// Package lru implements a bounded cache of recently used values.
 //
 //	var names lru.Cache[string, i2p.Destination]
 //	names.Put(name, dest)
 //	dest, ok := names.Get(name)
 //
-// It has two generations of entries in place of a list of all in the order of their use: a
-// hit changes nothing, so that it costs no more than a map.
+// It keeps two generations of entries instead of a list in order of use. A hit in the young
+// generation modifies nothing, so it costs no more than a map lookup.
 package lru
 
 import (
@@ -13,22 +13,23 @@ import (
 	"time"
 )
 
-// DefaultSize is the Size of a Cache that sets none.
+// DefaultSize is used if a Cache's Size is zero.
 const DefaultSize = 2048
 
-// A Cache keeps the Size entries that were used last, and up to as many older ones. Its zero
-// value is empty. It has no lock.
+// A Cache keeps the Size most recently used entries, and up to as many older ones. The zero value
+// is an empty cache. It is not safe for concurrent use.
 type Cache[K comparable, V any] struct {
 	// Size is the number of entries in a generation.
 	Size int
-	// MaxAge, if set, drops entries that were not used for so long, or up to twice that.
+	// MaxAge, if set, evicts entries that have been unused for between one and two times this
+	// duration.
 	MaxAge time.Duration
 
 	young, old map[K]V
-	since      time.Time // of young, with a MaxAge
+	since      time.Time // when young was created, if MaxAge is set
 }
 
-// Get returns the value of a key, if it is still there.
+// Get returns the value for key and reports whether it was found.
 func (c *Cache[K, V]) Get(key K) (V, bool) {
 	if v, ok := c.young[key]; ok {
 		return v, true
@@ -40,8 +41,8 @@ func (c *Cache[K, V]) Get(key K) (V, bool) {
 	return v, ok
 }
 
-// GetBytes is Get for a key in a buffer that is used again. It allocates only to renew an old
-// entry: the compiler converts a key in an index expression in place.
+// GetBytes is like Get for a key in a reusable buffer. It allocates only to promote an old entry,
+// because the compiler does not copy a key that is converted in an index expression.
 func GetBytes[V any](c *Cache[string, V], key []byte) (V, bool) {
 	if v, ok := c.young[string(key)]; ok {
 		return v, true
@@ -53,7 +54,7 @@ func GetBytes[V any](c *Cache[string, V], key []byte) (V, bool) {
 	return v, ok
 }
 
-// Put adds an entry, or gives it another value.
+// Put adds or replaces an entry.
 func (c *Cache[K, V]) Put(key K, value V) {
 	if c.young == nil || len(c.young) >= cmp.Or(c.Size, DefaultSize) || c.MaxAge > 0 && time.Since(c.since) > c.MaxAge {
 		c.beginGeneration()
@@ -73,5 +74,5 @@ func (c *Cache[K, V]) beginGeneration() {
 	c.since = now
 }
 
-// Len returns the number of entries, with those that are in both generations twice.
+// Len returns the number of entries. An entry that is in both generations counts twice.
 func (c *Cache[K, V]) Len() int { return len(c.young) + len(c.old) }

@@ -8,10 +8,10 @@ import (
 	"syscall"
 )
 
-// backlog is how many connections may wait to be accepted, as with a socket.
+// backlog is the number of connections that may wait for Accept.
 const backlog = 128
 
-// A Listener accepts connections that its Dial makes.
+// A Listener accepts the connections created by its Dial method.
 type Listener struct {
 	name    Addr
 	waiting chan net.Conn
@@ -19,13 +19,13 @@ type Listener struct {
 	closed  chan struct{}
 }
 
-// Listen returns a Listener; the name is only for messages.
+// Listen returns a Listener. The name is used only in messages.
 func Listen(name string) *Listener {
 	return &Listener{name: Addr(name), waiting: make(chan net.Conn, backlog), closed: make(chan struct{})}
 }
 
-// Dial connects. It fails with ECONNREFUSED if the Listener is closed, and
-// waits if many connections wait to be accepted.
+// Dial connects to the Listener. It fails with ECONNREFUSED if the Listener is closed, and blocks
+// while the backlog is full.
 func (l *Listener) Dial(ctx context.Context) (net.Conn, error) {
 	client, server := Pair(string(l.name))
 	if err := l.Hand(ctx, server); err != nil {
@@ -34,8 +34,7 @@ func (l *Listener) Dial(ctx context.Context) (net.Conn, error) {
 	return client, nil
 }
 
-// Hand has Accept return conn, which came by another way, as Dial does. After an error
-// it is the caller's still.
+// Hand queues an existing connection for Accept. If it fails, the caller still owns conn.
 func (l *Listener) Hand(ctx context.Context, conn net.Conn) error {
 	select {
 	case <-l.closed:
@@ -44,7 +43,7 @@ func (l *Listener) Hand(ctx context.Context, conn net.Conn) error {
 	}
 	select {
 	case l.waiting <- conn:
-		l.resetIfClosed() // Close may just have passed by
+		l.resetIfClosed() // Close may have run concurrently
 		return nil
 	case <-l.closed:
 		return fmt.Errorf("dial %s: %w", l.name, syscall.ECONNREFUSED)
@@ -68,7 +67,8 @@ func (l *Listener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close resets the connections that were not accepted. Those that were go on.
+// Close closes the Listener and resets the connections in the backlog. Accepted connections are
+// unaffected.
 func (l *Listener) Close() error {
 	l.closing.Do(func() { close(l.closed) })
 	l.resetIfClosed()
@@ -95,7 +95,7 @@ func (l *Listener) resetIfClosed() {
 	}
 }
 
-// Addr is the Listener's name.
+// Addr returns the Listener's name.
 func (l *Listener) Addr() net.Addr { return l.name }
 
 var _ net.Listener = (*Listener)(nil)

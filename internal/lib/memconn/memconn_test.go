@@ -146,9 +146,9 @@ func TestBurstIsForgotten(t *testing.T) {
 		if n := cap(client.out.buf); n < bufferSize {
 			t.Errorf("%d bytes are held after a burst", n)
 		}
-		time.Sleep(burstTime)
+		time.Sleep(shrinkDelay)
 		exchange(100)
-		if n := cap(client.out.buf); n > alwaysKept {
+		if n := cap(client.out.buf); n > smallBufferSize {
 			t.Errorf("%d bytes are held long after it", n)
 		}
 	})

@@ -9,20 +9,20 @@ import (
 	"time"
 )
 
-// bufferSize is how many bytes a connection holds in each direction, as a
-// socket's buffers do: writers block beyond it.
+// bufferSize is the number of bytes buffered in each direction. Writers block when the buffer is
+// full.
 const bufferSize = 256 << 10
 
-// A pipe is one direction of a connection. It blocks on its condition only,
-// which testing/synctest knows.
+// A pipe is one direction of a connection. It blocks only on its condition variable, which
+// testing/synctest treats as durably blocking.
 type pipe struct {
-	mu      sync.Mutex
-	changed sync.Cond
-	buf     []byte // written and not read, from next on
-	next    int
-	large   time.Time // when buf was last emptied that had much in it
-	eof     bool      // the writer closed: reads return io.EOF once buf is empty
-	readErr error     // returned by reads
+	mu        sync.Mutex
+	changed   sync.Cond
+	buf       []byte // buf[next:] is unread
+	next      int
+	lastBurst time.Time // when buf was last drained after being over a quarter full
+	eof       bool      // the writer closed: reads return io.EOF once buf is empty
+	readErr   error     // returned by reads
 	// writeErr is returned by writes.
 	writeErr error
 }
@@ -33,7 +33,7 @@ func newPipe() *pipe {
 	return p
 }
 
-// read blocks until there is something, the pipe ends, or d expires.
+// read blocks until data is available, the pipe is closed, or d expires.
 func (p *pipe) read(b []byte, d *deadline) (int, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -63,22 +63,21 @@ func (p *pipe) readLocked(b []byte) int {
 }
 
 const (
-	// alwaysKept is the size of a buffer that is no burden, in bytes.
-	alwaysKept = 64 << 10
-	// burstTime without much in a greater one says that the burst is over that made
-	// it so.
-	burstTime = 5 * time.Second
+	// smallBufferSize is the size in bytes up to which a buffer is always reused.
+	smallBufferSize = 64 << 10
+	// shrinkDelay is how long a larger buffer is kept after it was last over a quarter full.
+	shrinkDelay = 5 * time.Second
 )
 
-// emptyLocked begins anew with buf, or without one if it is larger than is needed.
+// emptyLocked resets buf, and releases it if it is larger than needed.
 func (p *pipe) emptyLocked() {
-	little, greater := len(p.buf) <= cap(p.buf)/4, cap(p.buf) > alwaysKept
+	underused, large := len(p.buf) <= cap(p.buf)/4, cap(p.buf) > smallBufferSize
 	p.buf, p.next = p.buf[:0], 0
 	switch {
-	case !greater:
-	case !little:
-		p.large = time.Now()
-	case time.Since(p.large) >= burstTime:
+	case !large:
+	case !underused:
+		p.lastBurst = time.Now()
+	case time.Since(p.lastBurst) >= shrinkDelay:
 		p.buf = nil
 	}
 }
@@ -104,7 +103,7 @@ func (p *pipe) write(b []byte, d *deadline) (int, error) {
 	}
 }
 
-// appendLocked makes room by moving what is unread to the front.
+// appendLocked appends b to the buffer, first moving unread data to the front if it needs room.
 func (p *pipe) appendLocked(b []byte) {
 	if len(b) == 0 {
 		return
@@ -117,7 +116,7 @@ func (p *pipe) appendLocked(b []byte) {
 	p.changed.Broadcast()
 }
 
-// endWrite is the writer's close: written data can still be read.
+// endWrite closes the writing side. Buffered data can still be read.
 func (p *pipe) endWrite() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -125,14 +124,14 @@ func (p *pipe) endWrite() {
 	p.setErrorsLocked(nil, net.ErrClosed)
 }
 
-// endRead is the reader's close; unread data is gone.
+// endRead closes the reading side. Unread data is lost.
 func (p *pipe) endRead() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.setErrorsLocked(net.ErrClosed, syscall.EPIPE)
 }
 
-// reset ends the pipe for both sides at once.
+// reset fails both sides of the pipe immediately.
 func (p *pipe) reset() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -150,10 +149,10 @@ func (p *pipe) setErrorsLocked(read, write error) {
 	p.changed.Broadcast()
 }
 
-// A deadline wakes those who wait on a pipe. Guarded by the pipe's mu. Its
-// timer is kept, since servers set deadlines for every write.
+// A deadline wakes the goroutines that wait on a pipe. It is guarded by the pipe's mu. Its timer is
+// reused, since servers set a deadline for every write.
 type deadline struct {
-	at      time.Time // zero for never
+	at      time.Time // zero if unset
 	expired bool
 	timer   *time.Timer
 }
@@ -178,8 +177,8 @@ func (p *pipe) setDeadline(d *deadline, t time.Time) {
 	}
 }
 
-// expire is the timer's, which may come too late to be stopped: the deadline
-// may be another by now.
+// expire runs when the timer fires. It checks the deadline again, since that may have changed after
+// it was too late to stop the timer.
 func (p *pipe) expire(d *deadline) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -1,4 +1,4 @@
-// Package quietlog logs all but errors as debug, for the parts of short-lived Destinations.
+// Package quietlog reduces log noise from short-lived Destinations and from retry loops.
 package quietlog
 
 import (
@@ -6,10 +6,10 @@ import (
 	"log/slog"
 )
 
-// New is a logger for the parts of a Destination that comes and goes. They say what
-// each does while it opens, and when a router is lost hundreds say the same; and they
-// name the Destination, which is its user's alone. So every message that is no error
-// is at debug level.
+// New returns a logger that lowers every message below error level to debug level. It is meant for
+// the components of short-lived Destinations: they log each step of opening, hundreds of them log
+// the same event when a router is lost, and their messages name the Destination, which is private
+// to its user.
 func New(log *slog.Logger) *slog.Logger { return slog.New(handler{log.Handler()}) }
 
 type handler struct{ slog.Handler }

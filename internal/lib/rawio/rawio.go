@@ -8,9 +8,9 @@ package rawio
 
 import "net"
 
-// Conn returns a connection that behaves like conn, with only the methods of net.Conn. It returns conn
-// itself if that is no TCP or Unix socket, on systems other than Linux, and under the race detector,
-// which learns the order of events from ordinary system calls.
+// Conn returns a connection that behaves like conn, with only the methods of net.Conn. It returns
+// conn itself if conn is not a TCP or Unix socket, on systems other than Linux, and under the race
+// detector, which derives the order of events from ordinary system calls.
 func Conn(conn net.Conn) net.Conn { return wrap(conn) }
 
 // Listener applies Conn to the connections of ln.

@@ -12,7 +12,8 @@ import (
 	"unsafe"
 )
 
-// maxCall bounds the bytes of one call, during which the goroutine cannot be preempted.
+// maxCall limits the bytes transferred in one system call, during which the goroutine cannot be
+// preempted.
 const maxCall = 256 << 10
 
 type socket struct {
@@ -63,7 +64,7 @@ func (s *socket) Write(b []byte) (int, error) {
 	return n, s.opError("write", err)
 }
 
-// opError returns the error that package net would.
+// opError wraps err as package net would.
 func (s *socket) opError(op string, err error) error {
 	if err == nil {
 		return nil
@@ -77,7 +78,8 @@ func (s *socket) opError(op string, err error) error {
 	return &net.OpError{Op: op, Net: local.Network(), Source: local, Addr: s.RemoteAddr(), Err: err}
 }
 
-// run has poll call c.try whenever the socket is ready, until that is done with b.
+// run transfers b by passing c.try to poll, which calls it whenever the socket is ready until it
+// returns true.
 func (c *call) run(poll func(func(uintptr) bool) error, b []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -3,7 +3,7 @@
 //	for ctx.Err() == nil {
 //		err := connect(ctx)
 //		retry.Pause(ctx, wait)
-//		wait = min(2*wait, longest)
+//		wait = min(2*wait, maxWait)
 //	}
 package retry
 
@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// Sleep waits for d, or until ctx ends. It reports whether all of d has passed.
+// Sleep waits for d or until ctx is done. It reports whether the full duration elapsed.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -25,6 +25,6 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// Pause is Sleep for a random time between half of d and d, so that clients that have lost
-// the same server do not come back together. d must be 2 ns at least.
+// Pause is like Sleep but waits for a random time between d/2 and d, so that clients that lost the
+// same server do not reconnect simultaneously. d must be at least 2 ns.
 func Pause(ctx context.Context, d time.Duration) bool { return Sleep(ctx, d/2+rand.N(d/2)) }

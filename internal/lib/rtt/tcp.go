@@ -2,8 +2,8 @@ package rtt
 
 import "time"
 
-// maxRoundTrip bounds the round trip that extends a timeout, since it may be one unlucky sample or a
-// peer's claim.
+// maxRoundTrip caps the round trip used to extend a timeout, since it may be an outlier or a value
+// reported by a peer.
 const maxRoundTrip = time.Second
 
 // Silence returns how long a TCP connection with heartbeats may be silent, given the timeout for a
@@ -14,8 +14,9 @@ func Silence(base, roundTrip time.Duration) time.Duration {
 	return base + 8*min(roundTrip, maxRoundTrip)
 }
 
-// Reconnect returns how long a peer may take to replace a broken connection, given the time for a round
-// trip of zero. It allows a round trip each for noticing, TCP, TLS, HTTP/2 and the first message.
+// Reconnect returns how long a peer may take to replace a broken connection, given the time for a
+// round trip of zero. It allows one round trip each for detecting the failure, TCP, TLS, HTTP/2 and
+// the first message.
 func Reconnect(base, roundTrip time.Duration) time.Duration {
 	return base + 5*min(roundTrip, maxRoundTrip)
 }

@@ -1,8 +1,7 @@
-// Package syncutil has the synchronization primitives that package sync lacks.
+// Package syncutil provides synchronization primitives that package sync lacks.
 package syncutil
 
-// IsClosed reports whether c is closed. Nothing is ever sent on c: it is closed when something has
-// happened.
+// IsClosed reports whether c is closed. No value may ever be sent on c.
 func IsClosed(c <-chan struct{}) bool {
 	select {
 	case <-c:

@@ -10,11 +10,11 @@ type Mutex struct {
 	held chan struct{}
 }
 
-// Lock waits until m is free.
+// Lock locks m, blocking until it is available.
 func (m *Mutex) Lock() {
 	m.once.Do(func() { m.held = make(chan struct{}, 1) })
 	m.held <- struct{}{}
 }
 
-// Unlock frees m, which must be locked.
+// Unlock unlocks m, which must be locked.
 func (m *Mutex) Unlock() { <-m.held }

@@ -1,5 +1,5 @@
-// Package unixsock makes unix sockets that only the process's own user, and root, may
-// connect to. A client that can is a process of that user, and needs no other proof.
+// Package unixsock creates Unix sockets that only the process's own user and root can connect to.
+// Their clients therefore need no further authentication.
 package unixsock
 
 import (
@@ -14,20 +14,21 @@ import (
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
-// maxSocket is the longest path of a unix socket, in bytes (unix(7)).
-const maxSocket = 107
+// maxPathLen is the maximum length of a Unix socket path in bytes (unix(7)).
+const maxPathLen = 107
 
-// Errors of Listen and of a Transport, for messages that say which flag to change.
+// Errors returned by Listen and Transport. Callers match them to name the flag that must be
+// changed.
 var (
-	ErrLongPath = fmt.Errorf("the path, or that of a directory beside it, has over %d bytes: give a shorter one", maxSocket)
+	ErrLongPath = fmt.Errorf("the path, or that of a directory beside it, has over %d bytes: give a shorter one", maxPathLen)
 	ErrInUse    = errors.New("another process listens there: end it, or give another path")
 )
 
-// Listen listens on a socket of mode 0600: it is made in a directory that nobody else
-// may enter, and moved from there. One that a crash has left is replaced. The caller
-// removes the file after it has closed the listener.
+// Listen listens on a socket with mode 0600. The socket is created in a private directory and then
+// moved to path, replacing any stale socket left by a crash. The caller must remove the file after
+// closing the listener.
 func Listen(path string) (net.Listener, error) {
-	if len(path) > maxSocket {
+	if len(path) > maxPathLen {
 		return nil, fmt.Errorf("socket %s: %w", path, ErrLongPath)
 	}
 	if conn, err := net.Dial("unix", path); err == nil {
@@ -37,32 +38,33 @@ func Listen(path string) (net.Listener, error) {
 	if info, err := os.Lstat(path); err == nil && info.Mode().Type() != os.ModeSocket {
 		return nil, userfile.Mistake(fmt.Errorf("socket %s: there is a file of that name, which is no socket: give another path", path))
 	}
-	// The name is short, since its path must not be too long either.
+	// Keep the name short, since this path is subject to the same limit.
 	private, err := os.MkdirTemp(filepath.Dir(path), ".c")
 	if err != nil {
 		return nil, fmt.Errorf("socket: %w", err)
 	}
 	defer os.RemoveAll(private)
 	staged := filepath.Join(private, "s")
-	if len(staged) > maxSocket {
+	if len(staged) > maxPathLen {
 		return nil, fmt.Errorf("socket %s: %w", path, ErrLongPath)
 	}
 	ln, err := net.Listen("unix", staged)
 	if err != nil {
 		return nil, fmt.Errorf("socket: %w", err)
 	}
-	ln.(*net.UnixListener).SetUnlinkOnClose(false) // it has moved by then
+	ln.(*net.UnixListener).SetUnlinkOnClose(false) // the socket is renamed below
 	if err := errors.Join(os.Chmod(staged, 0o600), os.Rename(staged, path)); err != nil {
 		return nil, errors.Join(fmt.Errorf("socket: %w", err), ln.Close())
 	}
 	return ln, nil
 }
 
-// Transport is for one request of HTTP to the program that listens on the socket, whatever host its URL
-// names. The errors are ErrLongPath, and those that NobodyListens tells from others.
+// Transport returns an HTTP transport that sends each request to the socket at path, regardless of
+// the host in its URL. Requests fail with ErrLongPath if path is too long. Use NobodyListens to
+// recognise connection failures.
 func Transport(path string) *http.Transport {
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
-		if len(path) > maxSocket {
+		if len(path) > maxPathLen {
 			return nil, fmt.Errorf("socket %s: %w", path, ErrLongPath)
 		}
 		return new(net.Dialer).DialContext(ctx, "unix", path)
@@ -70,8 +72,8 @@ func Transport(path string) *http.Transport {
 	return &http.Transport{DisableKeepAlives: true, DialContext: dial}
 }
 
-// NobodyListens reports whether a request failed for want of a connection: no socket is
-// there, its process is gone, or it is another user's.
+// NobodyListens reports whether err is a failure to connect: the socket does not exist, its process
+// has exited, or it belongs to another user.
 func NobodyListens(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "dial"

@@ -29,7 +29,7 @@ func TestListen(t *testing.T) {
 		t.Fatalf("after a crash: %v", err)
 	}
 	ln.Close()
-	if _, err := Listen(strings.Repeat("x", maxSocket+1)); !errors.Is(err, ErrLongPath) {
+	if _, err := Listen(strings.Repeat("x", maxPathLen+1)); !errors.Is(err, ErrLongPath) {
 		t.Errorf("long: %v", err)
 	}
 	precious := filepath.Join(t.TempDir(), "keys")
@@ -74,7 +74,7 @@ func TestTransport(t *testing.T) {
 	if err := ask(path); !NobodyListens(err) {
 		t.Errorf("afterwards: %v", err)
 	}
-	if err := ask(strings.Repeat("x", maxSocket+1)); !errors.Is(err, ErrLongPath) || NobodyListens(err) {
+	if err := ask(strings.Repeat("x", maxPathLen+1)); !errors.Is(err, ErrLongPath) || NobodyListens(err) {
 		t.Errorf("a long path: %v", err)
 	}
 }
@@ -82,7 +82,7 @@ func TestTransport(t *testing.T) {
 // The directory in which a socket is made has a longer path than a socket of a short name.
 func TestListenWithoutRoomBeside(t *testing.T) {
 	dir := t.TempDir()
-	dir = filepath.Join(dir, strings.Repeat("d", maxSocket-len(dir)-len("//s")))
+	dir = filepath.Join(dir, strings.Repeat("d", maxPathLen-len(dir)-len("//s")))
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}

@@ -11,10 +11,10 @@ import (
 	"crypto/cipher"
 )
 
-// Stride is how many bytes are decrypted together. A tunnel message has nine strides.
+// Stride is the number of bytes decrypted in parallel. A tunnel message has nine strides.
 const Stride = 7 * aes.BlockSize
 
-// A Decrypter is not safe for concurrent use.
+// A Decrypter decrypts with one key. It is not safe for concurrent use.
 type Decrypter interface {
 	// Decrypt decrypts data in place. Its length must be a multiple of Stride.
 	Decrypt(iv *[aes.BlockSize]byte, data []byte)
@@ -23,7 +23,7 @@ type Decrypter interface {
 type generic struct{ cipher.BlockMode }
 
 func newGeneric(key *[32]byte) Decrypter {
-	block, _ := aes.NewCipher(key[:]) // fails for other sizes only
+	block, _ := aes.NewCipher(key[:]) // cannot fail for a 32-byte key
 	return generic{cipher.NewCBCDecrypter(block, make([]byte, aes.BlockSize))}
 }
 

@@ -12,7 +12,8 @@ import (
 
 const rounds = 14
 
-// roundKeys are those of the equivalent inverse cipher (FIPS 197, section 5.3.5), in the order of use.
+// roundKeys holds the round keys of the equivalent inverse cipher (FIPS 197, section 5.3.5), in
+// order of use.
 type roundKeys [rounds + 1][4]uint32
 
 // NewDecrypter returns the fastest Decrypter for this processor.

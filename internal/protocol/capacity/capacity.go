@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// Cost returns the bytes that a garlic message of that size takes between routers: whole tunnel
-// messages, with the transport's framing.
+// Cost returns the number of bytes needed to send a garlic message of the given size between
+// routers, counting whole tunnel messages and the transport's framing.
 func Cost(garlic int) int {
 	const headers, payload, onWire = 56, 996, 1060
 	return (garlic + headers + payload - 1) / payload * onWire
@@ -45,14 +45,14 @@ type Divider[User comparable] struct {
 	mu    sync.Mutex
 	since time.Time
 	used  map[User]int // bytes since then
-	// In the last interval:
+	// Results for the last interval:
 	users, heavy int
-	lightRate    float64 // of all that were not heavy
+	lightRate    float64 // total rate of the users that were not heavy
 }
 
 const divideInterval = time.Second
 
-// Add counts n bytes of a user.
+// Add counts n bytes for user.
 func (d *Divider[User]) Add(user User, n int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -75,13 +75,13 @@ func (d *Divider[User]) advanceLocked() {
 	if passed < divideInterval {
 		return
 	}
-	most := 0
+	maxUsed := 0
 	for _, n := range d.used {
-		most = max(most, n)
+		maxUsed = max(maxUsed, n)
 	}
 	d.users, d.heavy, d.lightRate = len(d.used), 0, 0
 	for _, n := range d.used {
-		if n >= most/4*3 {
+		if n >= maxUsed/4*3 {
 			d.heavy++
 		} else {
 			d.lightRate += float64(n) / passed.Seconds()

@@ -29,16 +29,16 @@ func (k Key) Rank(peer i2p.Hash) i2p.Hash {
 	return sha256.Sum256(b[:])
 }
 
-// Allows reports whether a peer may take a place in a tunnel. Place 0 is our neighbour.
-func (k Key) Allows(peer i2p.Hash, place, length int) bool {
+// Allows reports whether peer may take the given position in a tunnel. Position 0 is our neighbour.
+func (k Key) Allows(peer i2p.Hash, position, length int) bool {
 	switch quarter := k.Rank(peer)[0] & 3; {
 	case length == 1:
 		return true
 	case length == 2:
-		return int(quarter/2) == place
-	case place == 0:
+		return int(quarter/2) == position
+	case position == 0:
 		return quarter == 0
-	case place == length-1:
+	case position == length-1:
 		return quarter == 1
 	default:
 		return quarter >= 2

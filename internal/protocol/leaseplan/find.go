@@ -7,7 +7,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// Find looks a Destination up through a router that is not trusted, and verifies the answer.
+// Find looks up a Destination through an untrusted router and verifies the result.
 func Find(ctx context.Context, destination i2p.Hash, lookup func(context.Context, i2p.Hash) ([]byte, error)) (*i2p.LeaseSet2, error) {
 	signed, err := lookup(ctx, destination)
 	if err != nil {

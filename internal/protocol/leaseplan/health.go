@@ -9,8 +9,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// publishGrace is how long the netDB may lack all current leases before Check fails. Leases that were
-// renewed together keep working for that long, while their successors are published.
+// publishGrace is how long the netDB may lack all current leases before Check fails. Leases that
+// were renewed together keep working for that long while their successors are published.
 const publishGrace = 45 * time.Second
 
 var (
@@ -24,14 +24,15 @@ var (
 type Status struct {
 	// Current is the newest LeaseSet, or nil.
 	Current *Signed
-	// Listed counts its leases by router. Leases and Routers are totals without suspected routers.
+	// Listed counts the leases of Current by router. Leases and Routers are totals that exclude
+	// suspected routers.
 	Listed          map[any]int
 	Leases, Routers int
 	Unpublished     bool
 	NetDB
 }
 
-// NetDB is what routers have reported about the netDB. Its times are by Config.Now.
+// NetDB holds the routers' reports about the netDB. Its times come from Config.Now.
 type NetDB struct {
 	// Publications counts the LeaseSets that were due to be published.
 	Publications uint64
@@ -39,13 +40,14 @@ type NetDB struct {
 	Stored   *Signed
 	StoredBy any
 	StoredAt time.Time
-	// By is the router that last published or looked up the LeaseSet, or failed to, and At is when.
+	// By and At are the router and time of the last attempt to publish or look up the LeaseSet.
 	By any
 	At time.Time
-	// Found is when the netDB last had a LeaseSet. Misses counts the lookups since.
+	// Found is when a LeaseSet was last seen in the netDB. Misses counts the failed lookups since
+	// then.
 	Found  time.Time
 	Misses int
-	// Err is why the last attempt to publish failed, or nil.
+	// Err is the error of the last attempt to publish, or nil.
 	Err error
 }
 
@@ -69,8 +71,8 @@ func (p *Plan) Status() Status {
 	return s
 }
 
-// Check returns why new visitors cannot reach the Destination, or nil. For one that is unpublished or
-// retired the netDB does not matter.
+// Check returns an error if new visitors cannot reach the Destination. It ignores the netDB if the
+// Destination is unpublished or retired.
 func (p *Plan) Check() error {
 	now := p.config.Now()
 	p.mu.Lock()
@@ -97,7 +99,8 @@ func (p *Plan) Check() error {
 	return errUnconfirmed
 }
 
-// trackFindableLocked must be called before the routers' leases or the confirmed ones change.
+// trackFindableLocked updates p.findable. It must be called before the routers' leases or the
+// confirmed leases change.
 func (p *Plan) trackFindableLocked(now time.Time) {
 	if p.anyLiveLocked(p.confirmed, now) {
 		p.findable = time.Now()

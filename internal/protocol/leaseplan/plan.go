@@ -1,6 +1,6 @@
 // Package leaseplan decides which leases a Destination on Onelease routers lists, and when its
-// LeaseSet is signed and published. It holds no key and no connection: a balancer, or an
-// endpoint.Publisher, signs and reaches the routers for it.
+// LeaseSet is signed and published. It holds no keys or connections: a balancer or an
+// endpoint.Publisher does the signing and communicates with the routers.
 //
 //	plan := leaseplan.New(leaseplan.Config{Sign: sign, Install: install, Find: find, Wake: wake})
 //	plan.Report(router, leases, publish)
@@ -18,25 +18,26 @@ import (
 	"github.com/onelease/onelease/internal/lib/syncutil"
 )
 
-// ErrTooSoon means that the rate limit delays a LeaseSet. Step signs it later.
+// ErrTooSoon means that the rate limit has delayed a LeaseSet. Step signs it later.
 var ErrTooSoon = errors.New("the previous LeaseSet is too recent")
 
-// Config connects a Plan to its surroundings. All fields except Leases and Unpublished are required.
-// A router is any comparable value.
+// Config configures a Plan. All fields except Leases and Unpublished are required. A router is
+// identified by any comparable value.
 type Config struct {
 	// Sign signs a draft, which has only leases and flags. It must return within seconds.
 	Sign func(draft *i2p.LeaseSet2) (*Signed, error)
 	// Install receives each new LeaseSet, except detours. urgent is set if Renew caused it.
 	Install func(ls *Signed, urgent bool) error
-	// Find looks the Destination up in the netDB, if possible not through the given router.
+	// Find looks up the Destination in the netDB, avoiding the router except if possible.
 	Find func(ctx context.Context, destination i2p.Hash, except any) (ls *i2p.LeaseSet2, by any, err error)
 	// Suspected reports whether a router is unresponsive. It is called with a lock held.
 	Suspected func(router any) bool
-	// Now is the clock by which leases and LeaseSets are dated.
+	// Now returns the time used to date leases and LeaseSets.
 	Now func() time.Time
 	// Wake requests a call of Step. It must not block.
 	Wake func()
-	// Leases is the most leases that are listed of one among several routers. 0 means 5.
+	// Leases is the maximum number of leases listed per router when there are several routers. 0
+	// means 5.
 	Leases int
 	// Unpublished keeps the LeaseSet out of the netDB until Publish.
 	Unpublished bool
@@ -60,41 +61,44 @@ func Parse(signed []byte) (*Signed, error) {
 	return &Signed{LeaseSet2: ls, Bytes: signed}, nil
 }
 
-// A PublishFunc publishes a LeaseSet through one router, and returns nil once others can find it.
+// A PublishFunc publishes a LeaseSet through one router. It returns nil once the LeaseSet can be
+// found in the netDB.
 type PublishFunc func(context.Context, *Signed) error
 
-// A Plan is safe for concurrent use, except that calls of Step must not overlap.
+// A Plan schedules the LeaseSets of one Destination. It is safe for concurrent use, except that
+// calls of Step must not overlap.
 type Plan struct {
 	config  Config
 	signing syncutil.Mutex // held while a LeaseSet is signed, and taken before mu
 
-	// These belong to Step.
+	// These fields are owned by Step.
 	publication    publication
 	stopPublishing context.CancelFunc
 	recheck        time.Time
-	refresh        time.Time // of a retired Destination's LeaseSet
+	refresh        time.Time // when a retired Destination's LeaseSet is next renewed
 	failing        bool
 
 	mu      sync.Mutex
-	routers map[any]*reported
-	joined  int       // routers so far
+	routers map[any]*routerState
+	joined  int       // number of routers added so far
 	next    time.Time // when Step has work; zero if it has none
 	current *Signed
-	listed  []i2p.Lease // in current
+	listed  []i2p.Lease // leases in current
 	// The last LeaseSet, which may be a detour, was signed at signedAt by the machine's clock and at
 	// signedDate by Config.Now. dated is its Published.
 	signedAt, signedDate, dated time.Time
 	signErr                     error
-	// confirmed are the leases that the netDB had last; findable is when one of them was last live.
+	// confirmed holds the leases last seen in the netDB. findable is the last time that one of them
+	// was live.
 	confirmed []i2p.Lease
 	findable  time.Time
 	stale     bool // another LeaseSet is due, even if no lease has changed
-	urgent    bool // the netDB must get it immediately
+	urgent    bool // the LeaseSet must be published immediately
 	retired   bool
 	netDB     NetDB
 }
 
-type reported struct {
+type routerState struct {
 	leases   []i2p.Lease
 	publish  PublishFunc
 	order    int  // keeps the choice stable if there are more leases than fit
@@ -104,7 +108,8 @@ type reported struct {
 const (
 	// settleDelay is how long a change waits for related ones.
 	settleDelay = 200 * time.Millisecond
-	// recheckInterval is how soon leases are listed that became valid when the clock was corrected.
+	// recheckInterval is how often the leases are re-evaluated, so that those made valid by a clock
+	// correction are listed.
 	recheckInterval = 10 * time.Second
 	signRetryDelay  = time.Second
 	// retiredLifetime is how long a visitor of a retired Destination may be silent and still return
@@ -115,7 +120,7 @@ const (
 
 // New returns a Plan without routers.
 func New(c Config) *Plan {
-	return &Plan{config: c, routers: map[any]*reported{}, stopPublishing: func() {}}
+	return &Plan{config: c, routers: map[any]*routerState{}, stopPublishing: func() {}}
 }
 
 // change applies a change and schedules the work that it causes.
@@ -145,14 +150,14 @@ func (p *Plan) Report(router any, leases []i2p.Lease, publish PublishFunc) {
 		r := p.routers[router]
 		if r == nil {
 			p.joined++
-			r = &reported{order: p.joined}
+			r = &routerState{order: p.joined}
 			p.routers[router] = r
 		}
 		r.leases, r.publish, r.misdated = leases, publish, len(validLeases(leases, 1, now)) == 0
 	})
 }
 
-// Publish ends Config.Unpublished.
+// Publish clears Config.Unpublished.
 func (p *Plan) Publish() {
 	p.change(func() {
 		if p.config.Unpublished {
@@ -164,9 +169,9 @@ func (p *Plan) Publish() {
 // Invalidate makes a new LeaseSet due, even if no lease has changed.
 func (p *Plan) Invalidate() { p.change(func() { p.stale = true }) }
 
-// Retire stops publishing for good, because another program has taken the Destination over.
-// Visitors that stay get short-lived LeaseSets: after a pause they look the Destination up, and find
-// the other program. Each call makes a new LeaseSet due.
+// Retire permanently stops publishing, because another program has taken over the Destination.
+// Remaining visitors receive short-lived LeaseSets, so that after a pause they look up the
+// Destination and find the other program. Each call makes a new LeaseSet due.
 func (p *Plan) Retire() { p.change(func() { p.retired, p.stale = true, true }) }
 
 // Retired reports whether Retire was called.
@@ -176,8 +181,8 @@ func (p *Plan) Retired() bool {
 	return p.retired
 }
 
-// Renew signs a LeaseSet now if one is due, as after a router's loss, and has it published without
-// the usual delay.
+// Renew immediately signs a LeaseSet if one is due, for example after the loss of a router, and
+// schedules it for publication without the usual delay.
 func (p *Plan) Renew() error {
 	delay, err := p.sign(true)
 	p.change(func() { p.urgent = true })
@@ -187,8 +192,8 @@ func (p *Plan) Renew() error {
 	return err
 }
 
-// Step signs and publishes what is due, and returns when to call it again. Publishing continues in
-// the background until ctx is canceled.
+// Step signs and publishes a LeaseSet if one is due, and returns the delay until the next call.
+// Publishing continues in the background until ctx is canceled.
 func (p *Plan) Step(ctx context.Context) time.Duration {
 	now, date := time.Now(), p.config.Now()
 	p.mu.Lock()
@@ -207,9 +212,9 @@ func (p *Plan) Step(ctx context.Context) time.Duration {
 	return time.Until(p.recheck)
 }
 
-// advanceLocked releases the lock while it signs.
+// advanceLocked does the scheduled work. It releases the lock while signing.
 func (p *Plan) advanceLocked(ctx context.Context, now time.Time) {
-	urgent := p.urgent // taken first, so that what is signed is what is urgent
+	urgent := p.urgent // read before signing, so that the flag applies to this LeaseSet
 	p.next, p.urgent = time.Time{}, false
 	if p.retired {
 		p.stopPublishing()

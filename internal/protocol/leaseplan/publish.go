@@ -17,9 +17,11 @@ const (
 	// backoff, so an attempt that fails quickly has sent nothing.
 	minPublishDelay = 50 * time.Millisecond
 	maxPublishDelay = 2 * time.Second
-	// warnAfter is the number of failures that is logged. At a start there may be no tunnel yet.
+	// warnAfter is the number of failures after which a warning is logged. At startup there may be
+	// no tunnel yet.
 	warnAfter = 7
-	// verifyInterval is how often the netDB is asked whether it still has the LeaseSet, as by i2pd.
+	// verifyInterval is how often a lookup checks that the netDB still has the LeaseSet, as in
+	// i2pd.
 	verifyInterval = 100 * time.Second
 	// crossCheckDelay replaces the first of these intervals if the netDB's previous LeaseSet would not
 	// last that long: a faulty router may have confirmed the new one falsely.
@@ -29,14 +31,15 @@ const (
 	lookupTimeout  = time.Minute
 )
 
-// A publication times the stores at floodfills. Storing each LeaseSet immediately would distinguish
-// the site from those on i2pd.
+// A publication schedules the stores to floodfills. Storing each LeaseSet immediately would
+// distinguish the site from those on i2pd.
 type publication struct {
-	last, next *Signed // published, and waiting
+	last, next *Signed // the last published LeaseSet and the pending one
 	sent, at   time.Time
 }
 
-// begin returns how long ls must wait. If that is 0, it counts as published.
+// begin returns how long to wait before publishing ls. If the result is 0, ls is recorded as
+// published.
 func (p *publication) begin(ls *Signed, urgent bool, now time.Time) time.Duration {
 	if ls != p.next {
 		p.next, p.at = ls, now.Add(mimic.PublishIn(p.sent, now))
@@ -48,8 +51,8 @@ func (p *publication) begin(ls *Signed, urgent bool, now time.Time) time.Duratio
 	return 0
 }
 
-// publish has routers publish the current LeaseSet until one succeeds, and again when the netDB no
-// longer has it.
+// publish tries the routers in turn until one publishes the current LeaseSet, and repeats this
+// whenever the netDB loses it.
 func (p *Plan) publish(ctx context.Context) {
 	failures := 0
 	for ctx.Err() == nil && !p.Retired() {
@@ -106,8 +109,9 @@ func (p *Plan) responsive() []any {
 	return routers
 }
 
-// watch returns when the netDB no longer has a LeaseSet that was published: floodfills come and go. It
-// asks another router than the one that published it, first after delay.
+// watch blocks until the netDB no longer has the published LeaseSet, which happens as floodfills
+// join and leave. The first lookup is after delay. Lookups avoid the router that published the
+// LeaseSet.
 func (p *Plan) watch(ctx context.Context, ls *Signed, router any, delay time.Duration) {
 	for ; ; delay = verifyInterval {
 		select {
@@ -132,7 +136,8 @@ func (p *Plan) watch(ctx context.Context, ls *Signed, router any, delay time.Dur
 	}
 }
 
-// confirm records the leases that a router saw in the netDB, nil if it saw no LeaseSet.
+// confirm records the leases that a router found in the netDB. leases is nil if it found no
+// LeaseSet.
 func (p *Plan) confirm(leases []i2p.Lease, by any) {
 	now := p.config.Now()
 	p.mu.Lock()

@@ -98,13 +98,13 @@ func (p *Plan) delayLocked(now time.Time, urgent bool) time.Duration {
 
 // draftLocked returns an unsigned LeaseSet of all routers but those that skip, if set, selects.
 func (p *Plan) draftLocked(now time.Time, skip func(router any) bool) *i2p.LeaseSet2 {
-	var routers []*reported
+	var routers []*routerState
 	for name, r := range p.routers {
 		if skip == nil || !skip(name) {
 			routers = append(routers, r)
 		}
 	}
-	slices.SortFunc(routers, func(a, b *reported) int { return a.order - b.order })
+	slices.SortFunc(routers, func(a, b *routerState) int { return a.order - b.order })
 	most := i2p.MaxLeases
 	if len(routers) > 1 {
 		most = cmp.Or(p.config.Leases, mimic.Tunnels)
