@@ -49,7 +49,7 @@ var (
 	// ErrUnsigned means that a packet lacks a required valid signature.
 	ErrUnsigned = errors.New("streaming packet is not signed")
 
-	errNoSignature = errors.New("there is no signature")
+	errNoSignature = errors.New("missing signature")
 )
 
 // A Packet is one packet of the protocol ("Streaming Library Specification", Packet Format):
@@ -106,7 +106,7 @@ func (p *Packet) NACK(i int) uint32 { return binary.BigEndian.Uint32(p.NACKs[4*i
 func (p *Packet) Parse(b []byte) error {
 	*p = Packet{raw: b}
 	if len(b) < headerSize {
-		return fmt.Errorf("%w: %d bytes, a header has %d", ErrPacket, len(b), headerSize)
+		return fmt.Errorf("%w: %d bytes, want at least %d", ErrPacket, len(b), headerSize)
 	}
 	p.SendID = binary.BigEndian.Uint32(b)
 	p.ReceiveID = binary.BigEndian.Uint32(b[4:])
@@ -115,14 +115,14 @@ func (p *Packet) Parse(b []byte) error {
 	nacksEnd := 17 + 4*int(b[16])
 	optionsAt := nacksEnd + 5
 	if len(b) < optionsAt {
-		return fmt.Errorf("%w: ends in its %d NACKs", ErrPacket, b[16])
+		return fmt.Errorf("%w: truncated list of %d NACKs", ErrPacket, b[16])
 	}
 	p.NACKs = b[17:nacksEnd]
 	p.ResendDelay = b[nacksEnd]
 	p.Flags = Flags(binary.BigEndian.Uint16(b[nacksEnd+1:]))
 	payloadAt := optionsAt + int(binary.BigEndian.Uint16(b[nacksEnd+3:]))
 	if len(b) < payloadAt {
-		return fmt.Errorf("%w: ends in its options", ErrPacket)
+		return fmt.Errorf("%w: truncated options", ErrPacket)
 	}
 	p.Payload = b[payloadAt:]
 	return p.parseOptions(b[:payloadAt], optionsAt)
@@ -133,7 +133,7 @@ func (p *Packet) parseOptions(b []byte, at int) error {
 	need := func(n int) bool { return len(b)-at >= n }
 	if p.Flags&FlagDelay != 0 {
 		if !need(2) {
-			return fmt.Errorf("%w: no room for its delay", ErrPacket)
+			return fmt.Errorf("%w: truncated delay option", ErrPacket)
 		}
 		p.Delay = binary.BigEndian.Uint16(b[at:])
 		at += 2
@@ -141,14 +141,14 @@ func (p *Packet) parseOptions(b []byte, at int) error {
 	if p.Flags&FlagFrom != 0 {
 		size, ok := destinationSize(b[at:])
 		if !ok {
-			return fmt.Errorf("%w: no room for its sender", ErrPacket)
+			return fmt.Errorf("%w: truncated FROM option", ErrPacket)
 		}
 		p.From = b[at : at+size]
 		at += size
 	}
 	if p.Flags&FlagMaxSize != 0 {
 		if !need(2) {
-			return fmt.Errorf("%w: no room for its max packet size", ErrPacket)
+			return fmt.Errorf("%w: truncated max packet size option", ErrPacket)
 		}
 		p.MaxSize = binary.BigEndian.Uint16(b[at:])
 		at += 2
@@ -182,7 +182,7 @@ func (p *Packet) Verify(sender *datagram.Sender, now time.Time) error {
 	}
 	proof := p.raw[signatureAt:p.proofEnd]
 	if size := key.Type.SignatureSize(); len(proof) != size {
-		return fmt.Errorf("%w: a signature of %d bytes, want %d", ErrUnsigned, len(proof), size)
+		return fmt.Errorf("%w: signature has %d bytes, want %d", ErrUnsigned, len(proof), size)
 	}
 	var kept [512]byte // size of the largest signature, RSA-4096
 	signature := kept[:copy(kept[:], proof)]

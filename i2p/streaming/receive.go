@@ -114,7 +114,7 @@ func (p *Packet) parseRemote() (*Remote, error) {
 	if p.Flags&FlagFrom == 0 || p.Flags&FlagSigned == 0 {
 		// i2pd sends a SYN with FROM but no signature if i2p.streaming.dontSign is set. It
 		// authenticates senders by their encrypted session, which is not visible here.
-		return nil, fmt.Errorf("%w: FROM or the signature is missing", ErrUnsigned)
+		return nil, fmt.Errorf("%w: missing FROM option or signature", ErrUnsigned)
 	}
 	dest, n, err := i2p.ParseDestination(p.From)
 	if err != nil || n != len(p.From) {

@@ -153,14 +153,14 @@ const (
 // withDefaults validates c and fills in the defaults. Any error wraps ErrConfig.
 func (c Config) withDefaults() (Config, error) {
 	if c.Origin.Destination.IsZero() || c.Origin.Signer == nil && c.Current == nil {
-		return c, fmt.Errorf("%w: Origin has no Destination, or no Signer and there is no Current", ErrConfig)
+		return c, fmt.Errorf("%w: Origin needs a Destination, and a Signer unless Current is set", ErrConfig)
 	}
 	if c.Current == nil {
 		own := c.Origin
 		c.Current = func() (*datagram.Origin, error) { return &own, nil }
 	}
 	if c.Link == nil {
-		return c, fmt.Errorf("%w: there is no Link", ErrConfig)
+		return c, fmt.Errorf("%w: Link is nil", ErrConfig)
 	}
 	if c.NewID == nil {
 		c.NewID = randomID
@@ -388,7 +388,7 @@ type Stats struct {
 func (s *Stack) send(to *Remote, fromPort, toPort uint16, packet []byte) {
 	s.counters.packetsOut.Add(1)
 	if err := s.cfg.Link.Send(to, fromPort, toPort, packet); err != nil {
-		s.cfg.Logger.Debug("packet of a stream was not sent", "remote", to.Hash, "err", err)
+		s.cfg.Logger.Debug("cannot send streaming packet", "peer", to.Hash, "err", err)
 	}
 }
 
@@ -402,7 +402,7 @@ func (s *Stack) sendPacket(o *datagram.Origin, to *Remote, fromPort, toPort uint
 	} else {
 		var err error
 		if b, err = p.AppendSigned(b, o); err != nil {
-			s.cfg.Logger.Error("packet of a stream was not signed", "err", err)
+			s.cfg.Logger.Error("cannot sign streaming packet", "err", err)
 			return
 		}
 	}

@@ -504,7 +504,7 @@ func (st *Stream) unlock(err *error) {
 // failLocked ends a stream whose state may be inconsistent. Its buffers are left to the garbage
 // collector, since they may already be in the pool.
 func (st *Stream) failLocked() {
-	defer st.stack.recoverPanic("the peer of a broken stream gets no reset")
+	defer st.stack.recoverPanic("no reset is sent for the failed stream")
 	if st.state == ended {
 		return
 	}

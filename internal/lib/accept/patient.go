@@ -54,18 +54,18 @@ func (p *retryListener) logError(hint string, err error) {
 	if last != 0 && now.Sub(time.Unix(0, last)) < logInterval || !p.lastLogged.CompareAndSwap(last, now.UnixNano()) {
 		return
 	}
-	p.log.Error("no connection can be taken, clients wait: "+hint, "listener", p.Addr().String(), "open-files-limit", maxFiles(), "err", err)
+	p.log.Error("cannot accept connections, clients are waiting: "+hint, "listener", p.Addr().String(), "open-files-limit", maxFiles(), "err", err)
 }
 
 // hintFor returns a suggested fix if err indicates resource exhaustion, and "" otherwise.
 func hintFor(err error) string {
 	switch {
 	case errors.Is(err, syscall.EMFILE):
-		return "this process has as many files open as it may; raise LimitNOFILE= of its systemd unit, or ulimit -n before it starts"
+		return "the process has reached its open file limit; raise LimitNOFILE= in its systemd unit, or ulimit -n before starting it"
 	case errors.Is(err, syscall.ENFILE):
-		return "all processes together have as many files open as they may; raise the sysctl fs.file-max"
+		return "the system has reached its open file limit; raise the sysctl fs.file-max"
 	case errors.Is(err, syscall.ENOBUFS), errors.Is(err, syscall.ENOMEM):
-		return "the system has no memory for it; give it more, or end other programs"
+		return "the system is out of memory; add memory or stop other programs"
 	}
 	return ""
 }

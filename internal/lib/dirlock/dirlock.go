@@ -24,7 +24,7 @@ const (
 func Lock(dir string) (*os.File, error) {
 	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("%w; make %s writable for the user that runs this, or use another directory", err, dir)
+		return nil, fmt.Errorf("%w; make %s writable for the user that runs this program, or use another directory", err, dir)
 	}
 	for deadline := time.Now().Add(lockTimeout); ; time.Sleep(retryDelay) {
 		err := tryLock(f)

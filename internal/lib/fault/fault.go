@@ -41,8 +41,8 @@ func (l *Log) Count() uint64 { return l.count.Load() }
 func (l *Log) Note(log *slog.Logger, v any, impact string) {
 	l.count.Add(1)
 	if l.isNew(panicLocation()) {
-		log.Error("a bug in Onelease was contained, please report it; it is logged once, and counted",
-			"cost", impact, "panic", v, "stack", string(debug.Stack()))
+		log.Error("recovered from a panic, please report this bug in Onelease; repeats are counted but not logged",
+			"impact", impact, "panic", v, "stack", string(debug.Stack()))
 	}
 }
 

@@ -22,17 +22,17 @@ func Check(addr string) error {
 // address.
 func Reason(addr string) error {
 	if strings.ContainsFunc(addr, func(r rune) bool { return unicode.IsSpace(r) || !unicode.IsPrint(r) }) {
-		return errors.New("a space or an invisible character is in it: leave it out")
+		return errors.New("contains a space or an invisible character: remove it")
 	}
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return errors.New("want host:port")
 	}
 	if _, err := net.LookupPort("tcp", port); err != nil || port == "" {
-		return fmt.Errorf("there is no port %q: want a number from 1 to 65535", port)
+		return fmt.Errorf("invalid port %q: want a number from 1 to 65535", port)
 	}
 	if strings.Count(host, ".") >= 3 && strings.Trim(host, ".0123456789") == "" && net.ParseIP(host) == nil {
-		return fmt.Errorf("%s is no IP address: want four numbers from 0 to 255", host)
+		return fmt.Errorf("%s is not an IP address: want four numbers from 0 to 255", host)
 	}
 	return nil
 }

@@ -51,7 +51,7 @@ func (c *Conn) serve(f func()) error {
 	return nil
 }
 
-var errClosed = status.Error(codes.Unavailable, "the service has ended")
+var errClosed = status.Error(codes.Unavailable, "service is closed")
 
 // Invoke implements grpc.ClientConnInterface.
 func (c *Conn) Invoke(ctx context.Context, method string, args, reply any, _ ...grpc.CallOption) error {
@@ -130,7 +130,7 @@ func unknown(method string) error {
 func encode(m any) ([]byte, error) {
 	message, ok := m.(proto.Message)
 	if !ok {
-		return nil, status.Errorf(codes.Internal, "%T is no message", m)
+		return nil, status.Errorf(codes.Internal, "%T is not a protobuf message", m)
 	}
 	b, err := proto.Marshal(message)
 	if err != nil {
@@ -142,7 +142,7 @@ func encode(m any) ([]byte, error) {
 func decode(b []byte, m any) error {
 	message, ok := m.(proto.Message)
 	if !ok {
-		return status.Errorf(codes.Internal, "%T is no message", m)
+		return status.Errorf(codes.Internal, "%T is not a protobuf message", m)
 	}
 	if err := proto.Unmarshal(b, message); err != nil {
 		return status.Error(codes.Internal, fmt.Sprintf("decode %T: %v", m, err))

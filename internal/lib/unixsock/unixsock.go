@@ -20,8 +20,8 @@ const maxPathLen = 107
 // Errors returned by Listen and Transport. Callers match them to name the flag that must be
 // changed.
 var (
-	ErrLongPath = fmt.Errorf("the path, or that of a directory beside it, has over %d bytes: give a shorter one", maxPathLen)
-	ErrInUse    = errors.New("another process listens there: end it, or give another path")
+	ErrLongPath = fmt.Errorf("path, or a temporary path next to it, is longer than %d bytes: give a shorter one", maxPathLen)
+	ErrInUse    = errors.New("another process is listening on this path: stop it, or give another path")
 )
 
 // Listen listens on a socket with mode 0600. The socket is created in a private directory and then
@@ -36,7 +36,7 @@ func Listen(path string) (net.Listener, error) {
 		return nil, fmt.Errorf("socket %s: %w", path, ErrInUse)
 	}
 	if info, err := os.Lstat(path); err == nil && info.Mode().Type() != os.ModeSocket {
-		return nil, userfile.Mistake(fmt.Errorf("socket %s: there is a file of that name, which is no socket: give another path", path))
+		return nil, userfile.Mistake(fmt.Errorf("socket %s: file exists and is not a socket: give another path", path))
 	}
 	// Keep the name short, since this path is subject to the same limit.
 	private, err := os.MkdirTemp(filepath.Dir(path), ".c")

@@ -36,7 +36,7 @@ func TestListen(t *testing.T) {
 	if err := os.WriteFile(precious, []byte("keys"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Listen(precious); err == nil || !strings.Contains(err.Error(), "no socket") {
+	if _, err := Listen(precious); err == nil || !strings.Contains(err.Error(), "not a socket") {
 		t.Errorf("a file: %v", err)
 	}
 	if text, _ := os.ReadFile(precious); string(text) != "keys" {

@@ -178,7 +178,7 @@ type IDs struct {
 // NewIDs returns an IDs for key. It fails only if key is not KeySize bytes long.
 func NewIDs(key []byte) (*IDs, error) {
 	if len(key) != KeySize {
-		return nil, fmt.Errorf("key of stream IDs has %d bytes, want %d", len(key), KeySize)
+		return nil, fmt.Errorf("stream ID key has %d bytes, want %d", len(key), KeySize)
 	}
 	return &IDs{key: [KeySize]byte(key)}, nil
 }

@@ -228,7 +228,7 @@ func (p *Plan) advanceLocked(ctx context.Context, now time.Time) {
 	p.mu.Lock()
 	if err != nil {
 		if delay = signRetryDelay; !p.failing && ctx.Err() == nil {
-			p.config.Log.Error("the LeaseSet was not signed: trying again", "err", err)
+			p.config.Log.Error("cannot sign LeaseSet, retrying", "err", err)
 		}
 	}
 	p.failing = err != nil

@@ -90,7 +90,7 @@ func (p *Plan) publish(ctx context.Context) {
 			p.netDB.Err, p.netDB.By, p.netDB.At = err, router, now
 			p.mu.Unlock()
 			if failures++; failures == warnAfter {
-				p.config.Log.Warn("the LeaseSet is not published yet: trying again", "err", err)
+				p.config.Log.Warn("LeaseSet not published yet, retrying", "err", err)
 			}
 		}
 		select {
