@@ -20,8 +20,8 @@ import (
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 
-// A backup file has a magic of 16 bytes, the file's version (1 byte), a statepb.Backup, and the
-// SHA-256 of all before it.
+// A backup file consists of a 16-byte magic, the file's version (1 byte), a statepb.Backup, and the
+// SHA-256 of all preceding bytes.
 const (
 	backupMagic   = "onelease backup\n"
 	backupVersion = 1
@@ -33,11 +33,11 @@ const (
 type BackupInfo struct {
 	// Cluster is the cluster's ID, and Node the ID of the node that wrote the backup.
 	Cluster, Node string
-	// Index and Term are those of the last raft log entry in it.
+	// Index and Term identify the last raft log entry in the backup.
 	Index, Term uint64
-	// Generation is the state's.
+	// Generation is the state's generation.
 	Generation uint64
-	// Created has whole milliseconds.
+	// Created is the time of the backup, in whole milliseconds.
 	Created time.Time
 }
 
@@ -72,7 +72,7 @@ func (s *Store) Backup(ctx context.Context, w io.Writer) (BackupInfo, error) {
 	return b.BackupInfo, nil
 }
 
-// takeBackup makes a Backup from a snapshot, whose state and index belong together.
+// takeBackup creates a Backup from a snapshot, whose state and index are consistent.
 func (s *Store) takeBackup() (*Backup, error) {
 	meta, content, err := s.newestSnapshot()
 	if err != nil {
@@ -132,8 +132,8 @@ func (b *Backup) Write(w io.Writer) error {
 	return err
 }
 
-// ReadBackup reads and checks a file of Store.Backup. The errors are ErrCorrupt, ErrVersion and
-// those of r.
+// ReadBackup reads and checks a file that Store.Backup wrote. The errors are ErrCorrupt, ErrVersion
+// and those of r.
 func ReadBackup(r io.Reader) (*Backup, error) {
 	file, err := io.ReadAll(io.LimitReader(r, maxBackupSize+1))
 	if err != nil {
@@ -146,7 +146,8 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 	return b, nil
 }
 
-// parseBackup checks the version first, since a later version may have its digest elsewhere.
+// parseBackup parses a backup file. It checks the version first, since a later version may have its
+// digest elsewhere.
 func parseBackup(file []byte) (*Backup, error) {
 	if len(file) < backupHead || !bytes.HasPrefix(file, []byte(backupMagic)) {
 		return nil, fmt.Errorf("%w: it is no backup of onelease; give the file that a backup has written", ledger.ErrCorrupt)
@@ -192,7 +193,7 @@ func decodeBackup(body []byte) (*Backup, error) {
 	}}, nil
 }
 
-// errRestoring refuses commands while the state is replaced.
+// errRestoring rejects commands while the state is being replaced.
 var errRestoring = fmt.Errorf("a backup is being restored: %w", ledger.ErrNotLeader)
 
 // Restore replaces the state of all members with the backup's. The membership is unchanged. This
@@ -227,14 +228,14 @@ func (s *Store) checkRestore(b *Backup) error {
 	return nil
 }
 
-// replace lets raft send the restored state to all members as a snapshot.
+// replace has raft send the restored state to all members as a snapshot.
 func (s *Store) replace(ctx context.Context, b *Backup, now time.Time) error {
 	content, err := b.State.Restored(s.State(), now).Encode()
 	if err != nil {
 		return err
 	}
 	if _, err := ledger.Decode(content); err != nil {
-		return err // raft panics at what it cannot restore
+		return err // raft panics on a snapshot that it cannot restore
 	}
 	meta := &raft.SnapshotMeta{Version: raft.SnapshotVersionMax, Index: b.Index, Term: b.Term, Size: int64(len(content))}
 	done := make(chan error, 1)
@@ -250,8 +251,8 @@ func (s *Store) replace(ctx context.Context, b *Backup, now time.Time) error {
 }
 
 // RestoreDir writes the state of a backup to a directory without a state, for a cluster that was
-// lost completely. Open then starts a cluster of one with it, the node at addr. The other nodes
-// are added with empty directories. The errors are ErrInvalid, ErrBootstrapped, ErrLocked and
+// lost completely. Open then starts a cluster whose only member is the node at addr. The other
+// nodes are added with empty directories. The errors are ErrInvalid, ErrBootstrapped, ErrLocked and
 // those of the file system.
 func RestoreDir(dir, id, addr string, b *Backup) error {
 	self := Member{ID: id, Addr: addr, Voter: true}
@@ -270,8 +271,8 @@ func RestoreDir(dir, id, addr string, b *Backup) error {
 	return wrap(err, "restore backup to %s", dir)
 }
 
-// writeRestored writes the term last. If it is missing, the snapshot's later term shows that the
-// directory is incomplete.
+// writeRestored writes the backup as a snapshot, and the term last. If the term is missing, the
+// snapshot's later term shows that the directory is incomplete.
 func (c *Config) writeRestored(f *files, b *Backup, members raft.Configuration) error {
 	exists, err := raft.HasExistingState(f.logs, f.stable, f.snapshots)
 	if err != nil {

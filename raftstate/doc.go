@@ -1,4 +1,4 @@
-// Package raftstate replicates the common state of a service's balancers, a ledger.State, by
+// Package raftstate replicates the common state of a service's balancers, a ledger.State, using
 // hashicorp/raft.
 //
 //	store, err := raftstate.Open(raftstate.Config{ID: "balancer-1", Dir: "/var/lib/onelease/balancer"})
@@ -12,9 +12,9 @@
 //		...                       // err == nil: sign exactly that LeaseSet
 //	}
 //
-// It guarantees that seq and published of LeaseSets increase in log order, whichever
-// leaders issue them. A leader signs only LeaseSets that Apply has accepted, and the Apply of a
-// deposed leader fails, so that no two balancers sign LeaseSets with the same numbers.
+// The package guarantees that the sequence numbers and published dates of LeaseSets increase in log
+// order, whichever leaders issue them. A leader signs only LeaseSets that Apply has accepted, and a
+// deposed leader's Apply fails, so no two balancers sign LeaseSets with the same numbers.
 //
 // A Store without a Transport is a cluster of one. With Transports, the first node is opened with
 // Bootstrap, and the leader adds the others, which wait for it:
@@ -27,5 +27,6 @@
 // During an upgrade, nodes of two versions of this program work together. A newer format is
 // written only when all of them can read it.
 //
-// The files are raft-boltdb's, with commands and snapshots as in statepb/state.proto.
+// The files are in raft-boltdb's format, with commands and snapshots as defined in
+// statepb/state.proto.
 package raftstate

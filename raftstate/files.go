@@ -29,7 +29,7 @@ type files struct {
 
 const dbName = ledger.RaftFile
 
-// lockTimeout is how long a restarted node waits until the last process has released the directory.
+// lockTimeout is how long a restarted node waits for the previous process to release the directory.
 const lockTimeout = time.Second
 
 func (c *Config) openFiles(logger hclog.Logger) (*files, error) {
@@ -81,8 +81,8 @@ func openDB(path string, noSync bool) (db *raftboltdb.BoltStore, err error) {
 	return db, err
 }
 
-// recoverFaults runs f, which reads files, and returns an error for path if they are damaged:
-// bbolt panics at damaged pages, and faults if the end of a file is missing.
+// recoverFaults runs f, which reads files, and returns an error for path if they are damaged: bbolt
+// panics on damaged pages, and faults if the end of a file is missing.
 func recoverFaults(path string, f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -112,10 +112,11 @@ func openError(path string, err error) error {
 // snapshotDir is raft's directory for snapshots.
 const snapshotDir = "snapshots"
 
-// keepSnapshots is how many snapshots are kept: the last one, and one more in case that is damaged.
+// keepSnapshots is the number of snapshots that are kept: the last one, and one more in case that
+// is damaged.
 const keepSnapshots = 2
 
-// privateSnapshots makes snapshots that only their owner can read. Raft leaves that to the umask.
+// privateSnapshots creates snapshots that only their owner can read. Raft leaves that to the umask.
 type privateSnapshots struct {
 	raft.SnapshotStore
 	dir string
@@ -129,18 +130,18 @@ func openSnapshots(dir string, logger hclog.Logger) (raft.SnapshotStore, error) 
 	return privateSnapshots{store, filepath.Join(dir, snapshotDir)}, nil
 }
 
-// Create restricts the modes of the files that raft has just made. Other users could not read
-// them before either, since the directory above is private.
+// Create creates a snapshot, and restricts the modes of its files. Other users cannot read them in
+// between, since the parent directory is private.
 func (p privateSnapshots) Create(version raft.SnapshotVersion, index, term uint64,
 	cluster raft.Configuration, clusterIndex uint64, transport raft.Transport) (raft.SnapshotSink, error) {
 	sink, err := p.SnapshotStore.Create(version, index, term, cluster, clusterIndex, transport)
 	if err != nil {
 		return nil, err
 	}
-	made := filepath.Join(p.dir, sink.ID()+".tmp")
-	err = os.Chmod(made, 0o700)
+	created := filepath.Join(p.dir, sink.ID()+".tmp")
+	err = os.Chmod(created, 0o700)
 	for _, file := range []string{"meta.json", "state.bin"} {
-		err = errors.Join(err, os.Chmod(filepath.Join(made, file), 0o600))
+		err = errors.Join(err, os.Chmod(filepath.Join(created, file), 0o600))
 	}
 	if err != nil {
 		sink.Cancel()
@@ -149,9 +150,9 @@ func (p privateSnapshots) Create(version raft.SnapshotVersion, index, term uint6
 	return sink, nil
 }
 
-// checkHistory finds files that are damaged, missing or replaced. Raft uses the newest readable
-// snapshot and the log after it. It would panic at a gap between them, ignore that an unreadable
-// snapshot had more, and with an older raft.db use terms a second time.
+// checkHistory detects files that are damaged, missing or replaced. Raft uses the newest readable
+// snapshot and the log after it. It would panic on a gap between them, ignore that an unreadable
+// snapshot held more, and reuse terms with an older raft.db.
 func checkHistory(logs raft.LogStore, stable raft.StableStore, snapshots raft.SnapshotStore, maxVersion uint32) error {
 	newest, readable, err := findSnapshots(snapshots, maxVersion)
 	if err != nil {
@@ -194,7 +195,8 @@ func checkLog(db raft.LogStore, snapshot uint64, maxVersion uint32) (last uint64
 	return last, nil
 }
 
-// checkEntry also finds commands of a newer version, at which the node would stop later.
+// checkEntry checks that a log entry is readable. It also detects commands of a newer version, at
+// which the node would stop later.
 func checkEntry(db raft.LogStore, index uint64, maxVersion uint32) error {
 	entry := new(raft.Log)
 	if err := db.GetLog(index, entry); err != nil || entry.Type != raft.LogCommand {
@@ -204,9 +206,9 @@ func checkEntry(db raft.LogStore, index uint64, maxVersion uint32) error {
 	return cmp.Or(err, ledger.Validate(cmd), checkVersion(cmd.GetVersion(), maxVersion))
 }
 
-func checkVersion(version, most uint32) error {
-	if version > most {
-		return fmt.Errorf("version %d, and this node reads up to %d: %w", version, most, ledger.ErrVersion)
+func checkVersion(version, maxVersion uint32) error {
+	if version > maxVersion {
+		return fmt.Errorf("version %d, and this node reads up to %d: %w", version, maxVersion, ledger.ErrVersion)
 	}
 	return nil
 }
@@ -225,7 +227,7 @@ func findSnapshots(snapshots raft.SnapshotStore, maxVersion uint32) (newest, rea
 			return metas[0], meta, nil
 		}
 		if errors.Is(err, ledger.ErrVersion) {
-			return nil, nil, fmt.Errorf("snapshot %s: %w", meta.ID, err) // an older one would be wrong
+			return nil, nil, fmt.Errorf("snapshot %s: %w", meta.ID, err) // falling back to an older snapshot would be wrong
 		}
 		errs = append(errs, fmt.Errorf("snapshot %s: %w", meta.ID, err))
 	}

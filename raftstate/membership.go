@@ -15,21 +15,21 @@ import (
 // A Member is a node of the cluster.
 type Member struct {
 	ID string
-	// Addr is the host:port at which the other nodes reach it.
+	// Addr is the host:port at which the other nodes reach the member.
 	Addr string
-	// Voter means that it counts toward the majority and may lead. Other members only replicate the
-	// state.
+	// Voter means that the member counts toward the majority and may lead. Other members only
+	// replicate the state.
 	Voter bool
 
 	// Only Store.Members sets the fields below.
 
-	// Leader means that it is the leader, and Self that it is the local node.
+	// Leader means that the member is the leader, and Self that it is the local node.
 	Leader, Self bool
-	// LastContact is when it last answered this node as the leader; zero if it has not.
+	// LastContact is when the member last responded while this node was the leader; zero if never.
 	LastContact time.Time
-	// Version is the highest version of commands that it reads; 0 if unknown.
+	// Version is the highest command version that the member reads; 0 if unknown.
 	Version uint32
-	// Lag is the number of log entries that it was missing at LastContact.
+	// Lag is the number of log entries that the member was missing at LastContact.
 	Lag uint64
 }
 
@@ -70,7 +70,7 @@ func (s *Store) describe(server raft.Server, leader ledger.Leader) Member {
 	return m
 }
 
-// memberAt returns the ID of the member at an address, "" if there is none.
+// memberAt returns the ID of the member at an address, or "" if there is none.
 func (s *Store) memberAt(addr string) string {
 	for _, server := range s.raft.GetConfiguration().Configuration().Servers {
 		if string(server.Address) == addr {
@@ -133,7 +133,7 @@ func (s *Store) BootstrapWith(members []Member) error {
 	return nil
 }
 
-// validMembers checks names and addresses, and what raft would check.
+// validMembers checks names and addresses, and the conditions that raft would check.
 func validMembers(members []Member) error {
 	voters, ids, addrs := 0, map[string]bool{}, map[string]bool{}
 	for _, m := range members {
@@ -154,8 +154,8 @@ func validMembers(members []Member) error {
 	return nil
 }
 
-// catchUpPause is the time between checks whether a new member has caught up.
-const catchUpPause = 2 * time.Millisecond
+// catchUpPollInterval is the time between checks of whether a new member has caught up.
+const catchUpPollInterval = 2 * time.Millisecond
 
 // AddMember adds a node, which must be running at that host:port. A voter gets its vote once it has
 // caught up, so that the cluster does not wait for it. If ctx is canceled before that, it remains a
@@ -171,7 +171,7 @@ func (s *Store) AddMember(ctx context.Context, id, addr string, voter bool) erro
 		return fmt.Errorf("add member %q: %w", id, err)
 	}
 	if known, ok := find(members, id); ok {
-		return s.addAgain(ctx, known, addr, voter)
+		return s.addExisting(ctx, known, addr, voter)
 	}
 	if other := s.memberAt(addr); other != "" {
 		return fmt.Errorf("add member %q: at %s is member %q; remove that one first: %w", id, addr, other, ledger.ErrInvalid)
@@ -187,8 +187,8 @@ func (s *Store) AddMember(ctx context.Context, id, addr string, voter bool) erro
 	return s.Promote(ctx, id)
 }
 
-// addAgain handles AddMember for a node that is a member already.
-func (s *Store) addAgain(ctx context.Context, known Member, addr string, voter bool) error {
+// addExisting handles AddMember for a node that is already a member.
+func (s *Store) addExisting(ctx context.Context, known Member, addr string, voter bool) error {
 	switch {
 	case known.Addr != addr:
 		return fmt.Errorf("add member %q: it is a member at %s, not %s; remove it first: %w", known.ID, known.Addr, addr, ledger.ErrInvalid)
@@ -205,19 +205,19 @@ func (s *Store) probe(ctx context.Context, id, addr string) error {
 	if s.transport == nil {
 		return nil
 	}
-	at, err := s.transport.Probe(ctx, addr)
+	node, err := s.transport.Probe(ctx, addr)
 	switch {
 	case errors.Is(err, ErrNotMember), errors.Is(err, ledger.ErrVersion):
 		return err
 	case err != nil:
 		return fmt.Errorf("%w: %w; start it first, with this cluster's ID", ErrUnreachable, err)
-	case at.ID != id:
-		return fmt.Errorf("at %s is node %q: %w", addr, at.ID, ErrNotMember)
-	case at.HasState:
+	case node.ID != id:
+		return fmt.Errorf("at %s is node %q: %w", addr, node.ID, ErrNotMember)
+	case node.HasState:
 		return fmt.Errorf("it has state of another cluster, or of when it was a member; keep its directory, and start it with a new, empty directory and without Bootstrap: %w", ErrNotMember)
-	case at.Version < s.State().Version:
+	case node.Version < s.State().Version:
 		return fmt.Errorf("it reads up to version %d, and the state is of version %d; upgrade it, or raise its MaxVersion: %w",
-			at.Version, s.State().Version, ledger.ErrVersion)
+			node.Version, s.State().Version, ledger.ErrVersion)
 	}
 	return nil
 }
@@ -237,13 +237,13 @@ func (s *Store) Promote(ctx context.Context, id string) error {
 	}), "promote member %q", id)
 }
 
-// awaitLog waits until the member has the log as it is at the call.
+// awaitLog waits until the member has all log entries that exist at the time of the call.
 func (s *Store) awaitLog(ctx context.Context, id string) error {
 	if s.transport == nil {
-		return nil // without it there is no information about members
+		return nil // without a Transport there is no information about members
 	}
 	want := s.raft.LastIndex()
-	ticker := time.NewTicker(catchUpPause)
+	ticker := time.NewTicker(catchUpPollInterval)
 	defer ticker.Stop()
 	for s.nodeInfo(id).lastLog < want {
 		select {
@@ -287,8 +287,8 @@ func (s *Store) Remove(ctx context.Context, id string) error {
 	return s.remove(ctx, id)
 }
 
-// ForceRemove is Remove without ErrQuorum: the cluster may stop until other voters come back. The
-// last voter cannot be removed.
+// ForceRemove is like Remove, but skips the quorum check: the cluster may stop until other voters
+// return. The last voter cannot be removed.
 func (s *Store) ForceRemove(ctx context.Context, id string) error {
 	if _, err := s.member(id); err != nil {
 		return fmt.Errorf("remove member %q: %w", id, err)
@@ -300,7 +300,8 @@ func (s *Store) remove(ctx context.Context, id string) error {
 	return wrap(s.change(ctx, func() raft.IndexFuture { return s.raft.RemoveServer(raft.ServerID(id), 0, 0) }), "remove member %q", id)
 }
 
-// member returns a member on the leader. The errors are ErrNotLeader and ErrUnknownMember.
+// member returns the member with the given ID, if this node is the leader. The errors are
+// ErrNotLeader and ErrUnknownMember.
 func (s *Store) member(id string) (Member, error) {
 	members, err := s.leaderMembers()
 	if err != nil {
@@ -348,7 +349,7 @@ func (s *Store) checkQuorum(id string) error {
 // timeouts, in which a live member answers about twenty times.
 func (s *Store) contactTimeout() time.Duration { return 2 * s.heartbeat }
 
-// change makes a membership change, and waits until the live members know it.
+// change makes a membership change, and waits until the live members have received it.
 func (s *Store) change(ctx context.Context, submit func() raft.IndexFuture) error {
 	err := s.do(ctx, func() raft.Future { return submit() })
 	if err == nil {
@@ -367,7 +368,7 @@ func (s *Store) awaitReplication(ctx context.Context) {
 	members, _ := s.Members()
 	for _, m := range members {
 		if !m.Self && time.Since(m.LastContact) < s.contactTimeout() {
-			s.awaitLog(ctx, m.ID) // or not in time
+			s.awaitLog(ctx, m.ID) // best effort
 		}
 	}
 }
@@ -380,10 +381,10 @@ func wrap(err error, format string, args ...any) error {
 	return fmt.Errorf(format+": %w", append(args, err)...)
 }
 
-// errHandingOver refuses commands during a change of the leadership.
+// errHandingOver rejects commands during a leadership transfer.
 var errHandingOver = fmt.Errorf("leadership is being handed over: %w", ledger.ErrNotLeader)
 
-// Transfer transfers the leadership to another voter, or to the one that answered last if id is
+// Transfer transfers the leadership to another voter, or to the one that responded last if id is
 // empty. It returns when this node knows the new leader. That takes milliseconds, during which
 // commands fail with ErrNotLeader. The errors are ErrUnknownMember, ErrUnreachable, ErrQuorum if
 // there is no other voter, ErrNotLeader and ErrUncertain. After an error this node may still be the
@@ -402,10 +403,10 @@ func (s *Store) Transfer(ctx context.Context, id string) error {
 	return s.waitSuccessor(ctx)
 }
 
-// handOver hands the leadership over while no command is in progress. If raft v1.7.3 loses the
-// leadership while it still sends entries to the successor, it can stay in the transfer forever and
-// accept no commands even when it leads again (github.com/hashicorp/raft issue 696). So the
-// successor must have all entries before.
+// handOver transfers the leadership while no command is in progress. If raft v1.7.3 loses the
+// leadership while it is still sending entries to the successor, it can stay in the transfer
+// forever and accept no commands even when it leads again (github.com/hashicorp/raft issue 696).
+// The successor must therefore have all entries beforehand.
 func (s *Store) handOver(ctx context.Context, to Member) error {
 	catchUp, cancel := context.WithTimeout(ctx, s.contactTimeout())
 	defer cancel()

@@ -15,7 +15,7 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// Errors of changes to the membership.
+// Errors returned by membership changes.
 var (
 	// ErrUnknownMember means that the cluster has no node with that ID.
 	ErrUnknownMember = errors.New("unknown member")
@@ -25,11 +25,11 @@ var (
 	ErrUnreachable = errors.New("node does not answer")
 )
 
-// Errors of Open and of functions that work on a directory.
+// Errors returned by Open and by the functions that work on a directory.
 var (
 	// ErrNotMember means that the directory or the node belongs to another node or cluster.
 	ErrNotMember = errors.New("not a member of the cluster")
-	// ErrBootstrapped means that there is a state already, and so a cluster.
+	// ErrBootstrapped means that there already is a state, and therefore a cluster.
 	ErrBootstrapped = errors.New("has state already")
 	// ErrNoState means that there is nothing to recover or to back up.
 	ErrNoState = errors.New("has no state")
@@ -37,15 +37,15 @@ var (
 
 // Config configures a Store. ID is required, and one of Dir and InMemory.
 type Config struct {
-	// ID is the node's permanent name: 1 to 64 characters of a-z 0-9 . - _
+	// ID is the node's permanent name: 1 to 64 characters from a-z, 0-9, ".", "-" and "_".
 	ID string
 	// Dir holds raft.db and the snapshots, readable only by their owner. It is created if
 	// necessary.
 	Dir string
 	// InMemory keeps the state in memory, for tests and temporary services.
 	InMemory bool
-	// Transport connects to the other nodes: a *Transport. Close closes it, and after a failed
-	// Open it must not be used. Without one the node is a cluster of one.
+	// Transport connects to the other nodes, and is normally a *Transport. Close closes it, and
+	// after a failed Open it must not be used. Without one the node is a cluster of one.
 	Transport raft.Transport
 	// Cluster is the ID of the cluster; the Transport's if empty. A directory belongs to the
 	// cluster with which it was first opened.
@@ -109,7 +109,8 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// checkTransport checks that the Transport fits, and sets the cluster's ID from it.
+// checkTransport checks that the Transport matches c, and defaults the cluster's ID to the
+// Transport's.
 func (c *Config) checkTransport() error {
 	t, ok := c.Transport.(*Transport)
 	if !ok {
@@ -180,7 +181,7 @@ func (c *Config) prepare(rc *raft.Config, f *files, transport raft.Transport) er
 
 func (c *Config) bootstraps() bool { return c.Bootstrap || c.Transport == nil }
 
-// Keys of the stable store, beside raft's.
+// Keys in the stable store, in addition to raft's own.
 var (
 	keyNode    = []byte("OneleaseNode")
 	keyCluster = []byte("OneleaseCluster")
@@ -190,16 +191,16 @@ var (
 // missing ones.
 func (c *Config) checkIdentity(stable raft.StableStore, exists bool) error {
 	for _, name := range []struct {
-		what string
+		kind string
 		key  []byte
 		want string
 	}{{"node", keyNode, c.ID}, {"cluster", keyCluster, c.Cluster}} {
-		kept, _ := stable.Get(name.key) // an error or an empty result if there is none
+		stored, _ := stable.Get(name.key) // an error or an empty result if there is none
 		switch {
-		case name.want == "" || string(kept) == name.want:
-		case exists && len(kept) > 0:
+		case name.want == "" || string(stored) == name.want:
+		case exists && len(stored) > 0:
 			return fmt.Errorf("%s is the state of %s %q, not %q; use that ID or another directory: %w",
-				c.Dir, name.what, kept, name.want, ErrNotMember)
+				c.Dir, name.kind, stored, name.want, ErrNotMember)
 		default:
 			if err := stable.Set(name.key, []byte(name.want)); err != nil {
 				return err
@@ -259,12 +260,12 @@ func WAN() Preset {
 	return Preset{
 		// Twice raft's default of 1 s, with which a new leader's first commit took up to 2.8 s.
 		// Round trips between continents take 0.3 s, and TCP resends a lost heartbeat after a
-		// second or more. Some seconds without a leader cost little, since LeaseSets live for
+		// second or more. A few seconds without a leader cost little, since LeaseSets live for
 		// minutes.
 		Heartbeat: 2 * time.Second,
 		// Half the heartbeat, as in LAN.
 		LeaderLease: time.Second,
-		// Each pause costs a message to every follower. Fewer are better on a paid connection.
+		// Each interval costs a message to every follower, which matters on a metered connection.
 		Commit: 200 * time.Millisecond,
 	}
 }

@@ -21,12 +21,12 @@ import (
 type Store struct {
 	id        string
 	cluster   string
-	heartbeat time.Duration // of the Preset
+	heartbeat time.Duration // from the Preset
 	logger    *slog.Logger
 	replica   *replica
 	raft      *raft.Raft
 	files     *files
-	transport *Transport // nil if it is another kind
+	transport *Transport // nil if Config.Transport is not a *Transport
 	close     func() error
 
 	observed chan raft.Observation
@@ -37,7 +37,7 @@ type Store struct {
 	stopped   error          // why new commands are rejected
 	inFlight  sync.WaitGroup // grows only while stopped is nil
 	changed   chan struct{}  // closed at the next change of the leader
-	wasMember bool           // when last looked
+	wasMember bool           // at the last call to notify
 }
 
 func newStore(c *Config, replica *replica, r *raft.Raft, f *files) *Store {
@@ -149,41 +149,41 @@ func (s *Store) shutdown() error {
 
 // halt rejects new commands and stops raft. It closes the transport concurrently: raft would do
 // that last, after waiting for replies from nodes that may be dead.
-func (s *Store) halt(why error) error {
-	s.drain(why)
-	ended := s.raft.Shutdown()
+func (s *Store) halt(reason error) error {
+	s.drain(reason)
+	future := s.raft.Shutdown()
 	if s.transport != nil {
 		s.transport.Close()
 	}
-	return ended.Error()
+	return future.Error()
 }
 
 // drain rejects new commands, and waits for those in progress.
-func (s *Store) drain(why error) {
+func (s *Store) drain(reason error) {
 	s.mu.Lock()
-	s.stopped = why
+	s.stopped = reason
 	s.mu.Unlock()
 	s.inFlight.Wait()
 }
 
-// pause is drain until resume is called. It fails if the Store is stopped.
-func (s *Store) pause(why error) error {
+// pause is like drain, but lasts only until resume is called. It fails if the Store is stopped.
+func (s *Store) pause(reason error) error {
 	s.mu.Lock()
 	if s.stopped != nil {
 		defer s.mu.Unlock()
 		return s.stopped
 	}
-	s.stopped = why
+	s.stopped = reason
 	s.mu.Unlock()
 	s.inFlight.Wait()
 	return nil
 }
 
 // resume accepts commands again, unless the Store was stopped meanwhile.
-func (s *Store) resume(why error) {
+func (s *Store) resume(reason error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.stopped == why {
+	if s.stopped == reason {
 		s.stopped = nil
 	}
 }
@@ -249,10 +249,10 @@ func (s *Store) LeaderChanged() <-chan struct{} {
 }
 
 // Failed returns a channel that is closed if this node stops before Close, because it cannot read
-// the version of a command or snapshot. Err has the reason.
+// the version of a command or snapshot. Err returns the reason.
 func (s *Store) Failed() <-chan struct{} { return s.replica.failed }
 
-// Err returns why the node has failed, an ErrVersion, or nil.
+// Err returns why the node has failed, which matches ErrVersion, or nil.
 func (s *Store) Err() error { return s.replica.failure() }
 
 // watch reports changes of the leader until Close. If the node fails, watch shuts raft down,
@@ -297,22 +297,22 @@ func (s *Store) WriteVersion() uint32 {
 }
 
 // writeVersion returns the highest version that may be written, and the member that limits it.
-func (s *Store) writeVersion() (version uint32, holder string) {
-	at := s.State().Version
-	version, holder = s.replica.maxVersion, s.id
+func (s *Store) writeVersion() (version uint32, limiter string) {
+	current := s.State().Version
+	version, limiter = s.replica.maxVersion, s.id
 	for _, member := range s.raft.GetConfiguration().Configuration().Servers {
 		id := string(member.ID)
 		if id == s.id {
 			continue
 		}
-		if v := max(at, s.nodeInfo(id).version); v < version {
-			version, holder = v, id
+		if v := max(current, s.nodeInfo(id).version); v < version {
+			version, limiter = v, id
 		}
 	}
-	return max(version, at), holder
+	return max(version, current), limiter
 }
 
-// nodeInfo returns what the Transport knows of another node, if it is a *Transport.
+// nodeInfo returns the Transport's information about another node, if it is a *Transport.
 func (s *Store) nodeInfo(id string) nodeInfo {
 	if s.transport == nil {
 		return nodeInfo{}
@@ -335,7 +335,7 @@ func (s *Store) withWriteVersion(cmd *statepb.Command) (*statepb.Command, error)
 	return nil, fmt.Errorf("command of version %d: %s: %w", cmd.GetVersion(), s.versionAdvice(holder), ledger.ErrVersion)
 }
 
-// versionAdvice returns what to do about the member that limits the version.
+// versionAdvice returns a suggested fix for the member that limits the version.
 func (s *Store) versionAdvice(holder string) string {
 	reads := s.nodeInfo(holder).version
 	if holder == s.id {
@@ -360,7 +360,7 @@ func (s *Store) EnsureGeneration(ctx context.Context, now time.Time) error {
 	return err
 }
 
-// replica connects the state machine with raft, which calls Apply, Snapshot and Restore one at a
+// replica connects the state machine to raft, which calls Apply, Snapshot and Restore one at a
 // time. The state can be read at any time.
 type replica struct {
 	state atomic.Pointer[ledger.State]
@@ -409,7 +409,7 @@ func (r *replica) Apply(entry *raft.Log) any {
 	if err != nil {
 		return outcome{err: err}
 	}
-	if err := r.readable("log entry", cmd.GetVersion()); err != nil {
+	if err := r.checkReadable("log entry", cmd.GetVersion()); err != nil {
 		return outcome{err: err}
 	}
 	next, result, err := r.state.Load().Apply(entry.Term, cmd)
@@ -421,12 +421,12 @@ func (r *replica) Apply(entry *raft.Log) any {
 	return outcome{result: result}
 }
 
-// readable fails the replica if the version is too new.
-func (r *replica) readable(what string, version uint32) error {
+// checkReadable fails the replica if the version is too new.
+func (r *replica) checkReadable(kind string, version uint32) error {
 	if err := r.failure(); err != nil || version <= r.maxVersion {
 		return err
 	}
-	return r.fail(fmt.Errorf("%s of version %d, this node reads up to %d: %w", what, version, r.maxVersion, ledger.ErrVersion))
+	return r.fail(fmt.Errorf("%s of version %d, this node reads up to %d: %w", kind, version, r.maxVersion, ledger.ErrVersion))
 }
 
 // Snapshot returns an error if the replica has failed, since raft would record a later index than
@@ -446,15 +446,15 @@ func (r *replica) Restore(from io.ReadCloser) error {
 	if err != nil {
 		return err
 	}
-	if err := r.readable("snapshot", s.Version); err != nil {
+	if err := r.checkReadable("snapshot", s.Version); err != nil {
 		return err
 	}
 	r.state.Store(s)
 	return nil
 }
 
-// StoreConfiguration makes raft count membership changes as applied, so that a snapshot is
-// possible right after one.
+// StoreConfiguration makes raft count membership changes as applied, so that a snapshot can be
+// taken immediately after one.
 func (r *replica) StoreConfiguration(uint64, raft.Configuration) {}
 
 // stateSnapshot is a State that raft writes to a snapshot. States never change, so raft may apply

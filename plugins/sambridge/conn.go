@@ -83,7 +83,7 @@ func (c *conn) run() {
 	}
 	c.Conn.Close()
 	if c.session != nil {
-		c.session.end()
+		c.session.close()
 	}
 }
 

@@ -88,7 +88,7 @@ func (c *conn) lookupLocal(name string, options bool) (found sam.Named, err erro
 
 // lookup queries the routers, through the session's Destination if s is not nil.
 func (b *Bridge) lookup(ctx context.Context, s *session, name string, options bool) (found sam.Named, err error) {
-	ctx, cancel := context.WithTimeout(ctx, lookupTime)
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	byHash := formOf(name) != byName
 	if formOf(name) == inBase64 {

@@ -16,21 +16,21 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 )
 
-// packets is the state of a session of datagrams or RAW.
+// packets is the state of a datagram or RAW session.
 type packets struct {
 	kind backend.Kind
-	// stop ends the delivery of messages; nil for other styles.
+	// stop stops the delivery of messages. It is nil for other styles.
 	stop func()
-	// ports adds ports to received messages: SAM 3.2.
+	// ports adds the ports to received messages, as in SAM 3.2.
 	ports bool
-	// forward, if valid, is the UDP address for received messages, and socket sends them; else
-	// they go to the control connection.
+	// forward, if valid, is the UDP address to which socket sends received messages. Otherwise they
+	// go to the control connection.
 	forward netip.AddrPort
 	socket  *net.UDPConn
 	lookups lookupQueue
 }
 
-// beginPackets starts the delivery of messages for s: to its control connection, or over UDP.
+// beginPackets starts delivering the messages for s, to its control connection or over UDP.
 func (s *session) beginPackets() error {
 	if !s.Style.isDatagram() {
 		return nil
@@ -74,8 +74,8 @@ func (s *session) checkPackets() error {
 	return nil
 }
 
-// filter chooses the messages for s. A RAW session that is no subsession gets raw messages of
-// all protocols, as on Java.
+// filter returns the Match for the messages that s receives. A RAW session that is not a subsession
+// receives raw messages of all protocols, as in Java I2P.
 func (s *session) filter() backend.Match {
 	m := backend.Match{Kind: s.packets.kind, Protocol: s.ListenProtocol, Port: s.ListenPort}
 	if s.primary == nil {
@@ -93,8 +93,8 @@ func (s *session) endPackets() {
 	s.endForward()
 }
 
-// deliver passes a received message to the control connection. A client that does not read
-// loses it.
+// deliver passes a received message to the control connection. The message is dropped if the client
+// is not reading.
 func (s *session) deliver(m backend.Message) {
 	err := s.control.send(func(b []byte) []byte {
 		if m.Kind == backend.Raw {
@@ -114,7 +114,7 @@ func packetOf(m *backend.Message) sam.Packet {
 }
 
 // senderName returns the sender of a message as a client sees it: the Destination in base64. A
-// Datagram3 only claims a hash, so the client gets only that.
+// Datagram3 carries only an unverified hash, so the client gets only that.
 func (b *Bridge) senderName(m *backend.Message) string {
 	if m.Kind == backend.Datagram3 || m.Peer.Destination.IsZero() {
 		return i2p.Base64.EncodeToString(m.Peer.Hash[:])
@@ -130,14 +130,14 @@ type outgoingPacket struct {
 	name string
 }
 
-// onDatagramSend sends a datagram by the connection's session.
+// onDatagramSend sends a datagram through the connection's session.
 func (c *conn) onDatagramSend() error { return c.onPacketSend(false) }
 
-// onRawSend is onDatagramSend for RAW.
+// onRawSend is like onDatagramSend, for RAW.
 func (c *conn) onRawSend() error { return c.onPacketSend(true) }
 
-// onPacketSend sends the bytes after the line. Only errors are answered, as on other bridges. A
-// bad SIZE ends the connection, since the start of the next line is then unknown.
+// onPacketSend sends the payload that follows the line. Only errors get a reply, as on other
+// bridges. A bad SIZE closes the connection, since the start of the next line is then unknown.
 func (c *conn) onPacketSend(raw bool) error {
 	kind := c.Command.Kind
 	size, err := c.Command.Number("SIZE", 0, sam.MaxPayload)
@@ -165,8 +165,8 @@ func (c *conn) onPacketSend(raw bool) error {
 	return nil
 }
 
-// packetSession returns the connection's session, if it has the right style. Subsessions send
-// by UDP only ("Creating a Subsession").
+// packetSession returns the connection's session, if it has the right style. Subsessions send only
+// over UDP ("Creating a Subsession").
 func (c *conn) packetSession(raw bool) (*session, error) {
 	s := c.session
 	switch {
@@ -180,7 +180,7 @@ func (c *conn) packetSession(raw bool) (*session, error) {
 	return s, nil
 }
 
-// readPacket reads the options of a datagram to send. It keeps nothing of cmd and to.
+// readPacket parses the options of a datagram to send. It does not retain cmd or to.
 func (s *session) readPacket(cmd *sam.Command, to []byte) (out outgoingPacket, err error) {
 	p := sam.Packet{FromPort: s.FromPort, ToPort: s.ToPort, Protocol: s.Protocol}
 	if err := cmd.Ports(&p); err != nil {
@@ -196,12 +196,12 @@ func (s *session) readPacket(cmd *sam.Command, to []byte) (out outgoingPacket, e
 	return out, err
 }
 
-// sendPacket sends payload, now or after the lookup of its receiver. It returns an error that
-// the client made. Temporary errors are only counted, since datagrams may be lost. Later errors
-// are passed to report, if that is set.
+// sendPacket sends payload, immediately or after the lookup of its recipient. It returns only
+// errors that the client caused. Temporary errors are only counted, since datagrams may be lost.
+// Later errors are passed to report, if that is set.
 func (s *session) sendPacket(out outgoingPacket, payload []byte, report func(error)) error {
-	if most := s.Style.maxSize(); len(payload) > most {
-		return sam.Refusef(sam.ResultI2PError, "%d bytes are too many: the maximum with STYLE=%v is %d", len(payload), s.Style, most)
+	if limit := s.Style.maxSize(); len(payload) > limit {
+		return sam.Refusef(sam.ResultI2PError, "%d bytes are too many: the maximum with STYLE=%v is %d", len(payload), s.Style, limit)
 	}
 	if out.name != "" {
 		return s.sendLater(out, payload, report)
@@ -257,16 +257,16 @@ func checkName(name string) error {
 }
 
 const (
-	// A session may look up maxWaitingNames receivers at a time; maxWaitingPackets datagrams
-	// may wait for each, and maxWaitingBytes bytes in all.
+	// A session may look up maxWaitingNames recipients concurrently. Up to maxWaitingPackets
+	// datagrams may wait for each, and maxWaitingBytes bytes in total.
 	maxWaitingNames   = 16
 	maxWaitingPackets = 16
 	maxWaitingBytes   = 256 << 10
-	// lookupTime limits a lookup.
-	lookupTime = time.Minute
+	// lookupTimeout limits a lookup.
+	lookupTimeout = time.Minute
 )
 
-// A lookupQueue has datagrams that wait for the lookup of their receiver, by its name. Its zero
+// A lookupQueue holds datagrams that wait for the lookup of their recipient, by name. Its zero
 // value is empty.
 type lookupQueue struct {
 	mu     sync.Mutex
@@ -280,14 +280,14 @@ type queuedPacket struct {
 	report  func(error)
 }
 
-// sendLater keeps a copy of a datagram until its receiver is known. It drops the datagram if
+// sendLater queues a copy of a datagram until its recipient is known. It drops the datagram if
 // there is no room.
 func (s *session) sendLater(out outgoingPacket, payload []byte, report func(error)) error {
 	w := &s.packets.lookups
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	queue, under := w.byName[out.name]
-	if len(queue) >= maxWaitingPackets || w.bytes+len(payload) > maxWaitingBytes || !under && len(w.byName) >= maxWaitingNames {
+	queue, inProgress := w.byName[out.name]
+	if len(queue) >= maxWaitingPackets || w.bytes+len(payload) > maxWaitingBytes || !inProgress && len(w.byName) >= maxWaitingNames {
 		s.b.stats.unsentDatagrams.Add(1)
 		return nil
 	}
@@ -296,15 +296,15 @@ func (s *session) sendLater(out outgoingPacket, payload []byte, report func(erro
 	}
 	w.byName[out.name] = append(queue, queuedPacket{out, bytes.Clone(payload), report})
 	w.bytes += len(payload)
-	if !under {
+	if !inProgress {
 		go s.resolve(out.name)
 	}
 	return nil
 }
 
-// resolve looks a name up and sends the datagrams that wait for it.
+// resolve looks up a name and sends the datagrams that wait for it.
 func (s *session) resolve(name string) {
-	ctx, cancel := context.WithTimeout(s.ctx, lookupTime)
+	ctx, cancel := context.WithTimeout(s.ctx, lookupTimeout)
 	defer cancel()
 	dest, err := s.Hosted.Host().Lookup(ctx, name)
 	var peer *i2p.Addr
@@ -329,8 +329,8 @@ func (w *lookupQueue) take(name string) []queuedPacket {
 	return queue
 }
 
-// sendFound sends a datagram after the lookup. If that failed it reports the error, once for
-// each lookup.
+// sendFound sends a datagram after the lookup. If the lookup failed it reports the error, once per
+// lookup.
 func (s *session) sendFound(p queuedPacket, peer *i2p.Addr, err error, first bool) {
 	if err != nil {
 		err = lookupError(err, formOf(p.out.name) != byName)
@@ -373,10 +373,9 @@ func (s *session) endForward() {
 	}
 }
 
-// forwardIP returns the IP address for forwarded datagrams. It must be the machine of the
-// control connection, or the bridge could be used to send to any machine that it reaches.
-// Datagrams are not encrypted, so a machine other than the bridge's gets them only with
-// Config.AllowPlain.
+// forwardIP returns the IP address for forwarded datagrams. It must be the control connection's
+// address, or the bridge could be used to send to any machine that it can reach. Datagrams are not
+// encrypted, so they are forwarded to another machine only with Config.AllowPlain.
 func (s *session) forwardIP() (netip.Addr, error) {
 	own := ipOf(s.control.Conn.RemoteAddr())
 	ip, err := own, error(nil)
@@ -401,7 +400,7 @@ func (s *session) forwardIP() (netip.Addr, error) {
 	return ip, nil
 }
 
-// ipOf returns the IP address of a connection's client; connections in memory count as the
+// ipOf returns the IP address of a connection's client. In-memory connections count as the
 // loopback.
 func ipOf(addr net.Addr) netip.Addr {
 	if tcp, ok := addr.(*net.TCPAddr); ok {
@@ -413,8 +412,8 @@ func ipOf(addr net.Addr) netip.Addr {
 // datagramBuffers are reused for datagrams over UDP.
 var datagramBuffers = sync.Pool{New: func() any { b := make([]byte, 0, sam.MaxPayload); return &b }}
 
-// deliverByUDP forwards a received message. The kernel sends it or drops it; the call does not
-// wait for the client.
+// deliverByUDP forwards a received message. The kernel sends or drops it; the call does not wait
+// for the client.
 func (s *session) deliverByUDP(m backend.Message) {
 	buffer := datagramBuffers.Get().(*[]byte)
 	defer datagramBuffers.Put(buffer)
@@ -436,11 +435,10 @@ func (s *session) deliverByUDP(m backend.Message) {
 // udpSockets are the bridge's UDP sockets: clients send datagrams to its port, and it forwards
 // datagrams to sessions with PORT.
 //
-// SAM has no authorization for these, but each datagram names a session, and its source address
-// shows whether the sender may use that. Any program on this machine may use a session of the
-// user without a name, as on other bridges. A session of a user with a password accepts
-// datagrams only from the address to which its own are forwarded, since no other program can
-// send from there.
+// SAM has no authorization for UDP, but each datagram names a session, and its source address shows
+// whether the sender may use that session. Any program on this machine may use a session of the
+// unnamed user, as on other bridges. A session of a user with a password accepts datagrams only
+// from its own forwarding address, since no other program can send from there.
 type udpSockets struct {
 	b *Bridge
 
@@ -448,10 +446,10 @@ type udpSockets struct {
 	port    *net.UDPConn // Config.Packets, or nil
 	sockets [3]*net.UDPConn
 	closed  bool
-	// forwards has the sessions with PORT of users with a name.
+	// forwards holds the named users' sessions that have a PORT.
 	forwards map[forwardKey]*session
 
-	cmd sam.Command // read's
+	cmd sam.Command // used only by read
 }
 
 // A forwardKey is the UDP address of a session, and its ID.
@@ -460,7 +458,7 @@ type forwardKey struct {
 	id   string
 }
 
-// forwardFrom has the local addresses of sockets that only forward.
+// forwardFrom holds the local addresses of the sockets that only forward.
 var forwardFrom = [3]struct{ network, addr string }{
 	{"udp4", "127.0.0.1:0"}, {"udp6", "[::1]:0"}, {"udp", ":0"},
 }
@@ -475,7 +473,7 @@ const (
 // receiveBuffer is the size in bytes of the kernel's buffer for received datagrams.
 const receiveBuffer = 1 << 20
 
-// servePackets serves Config.Packets until stop is called, which waits for its end.
+// servePackets serves Config.Packets until stop is called. stop waits for the reader to exit.
 func (b *Bridge) servePackets() (stop func(), err error) {
 	u := &b.udp
 	if b.cfg.Packets == nil {
@@ -485,7 +483,7 @@ func (b *Bridge) servePackets() (stop func(), err error) {
 	if !ok {
 		return nil, fmt.Errorf("%w: Packets is a %T: want a *net.UDPConn", ErrConfig, b.cfg.Packets)
 	}
-	port.SetReadBuffer(receiveBuffer) // a smaller one works too
+	port.SetReadBuffer(receiveBuffer) // best effort: a smaller buffer works too
 	u.mu.Lock()
 	u.port = port
 	u.mu.Unlock()
@@ -500,7 +498,7 @@ func (b *Bridge) servePackets() (stop func(), err error) {
 	}, nil
 }
 
-// close closes all sockets, and lets no more be opened.
+// close closes all sockets, and prevents new ones from being opened.
 func (u *udpSockets) close() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -512,7 +510,7 @@ func (u *udpSockets) close() {
 	}
 }
 
-// socketFor returns the socket for forwarding to ip: if possible the port to which clients
+// socketFor returns the socket for forwarding to ip. If possible that is the port to which clients
 // send, since some clients accept datagrams from no other.
 func (u *udpSockets) socketFor(ip netip.Addr) (*net.UDPConn, error) {
 	u.mu.Lock()
@@ -525,24 +523,24 @@ func (u *udpSockets) socketFor(ip netip.Addr) (*net.UDPConn, error) {
 			return u.port, nil
 		}
 	}
-	at := fromAnywhere
+	index := fromAnywhere
 	switch {
 	case ip.IsLoopback() && ip.Is4():
-		at = fromLoopback4
+		index = fromLoopback4
 	case ip.IsLoopback():
-		at = fromLoopback6
+		index = fromLoopback6
 	}
-	if u.sockets[at] == nil {
-		socket, err := net.ListenPacket(forwardFrom[at].network, forwardFrom[at].addr)
+	if u.sockets[index] == nil {
+		socket, err := net.ListenPacket(forwardFrom[index].network, forwardFrom[index].addr)
 		if err != nil {
 			return nil, err
 		}
-		u.sockets[at] = socket.(*net.UDPConn)
+		u.sockets[index] = socket.(*net.UDPConn)
 	}
-	return u.sockets[at], nil
+	return u.sockets[index], nil
 }
 
-// addForward notes the UDP address of a session, and removeForward removes it.
+// addForward records the UDP address of a session, and removeForward removes it.
 func (u *udpSockets) addForward(s *session) {
 	if s.User == "" {
 		return
@@ -563,7 +561,7 @@ func (u *udpSockets) removeForward(s *session) {
 	}
 }
 
-// find returns the session of that ID if a datagram from that address may use it, or nil.
+// find returns the session with the given ID if a datagram from that address may use it, or nil.
 func (u *udpSockets) find(id []byte, from netip.AddrPort) *session {
 	if s := u.b.sessions.findAnonymous(id); s != nil {
 		return s
@@ -576,7 +574,7 @@ func (u *udpSockets) find(id []byte, from netip.AddrPort) *session {
 	return nil
 }
 
-// read receives datagrams until the socket is closed. Other errors concern one datagram.
+// read receives datagrams until the socket is closed. Other errors affect only one datagram.
 func (u *udpSockets) read(port *net.UDPConn) {
 	b := make([]byte, sam.MaxLine+sam.MaxPayload)
 	for {
@@ -599,7 +597,7 @@ var (
 	errNoPackets = errors.New("the session is for streams")
 )
 
-// receive handles a client's datagram. It keeps nothing of b.
+// receive handles a client's datagram. It does not retain b.
 func (u *udpSockets) receive(b []byte, from netip.AddrPort) error {
 	id, to, payload, err := u.cmd.ParseDatagram(b)
 	if err != nil {

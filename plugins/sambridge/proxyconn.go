@@ -16,36 +16,36 @@ var noDeadline time.Time
 
 // A proxyConn copies between a client's connection and its stream.
 //
-// Each direction ends by itself: the end of one side's data is passed on, and the other side
-// may send for as long as it is not silent for Limits.HalfOpenTime. An error on one side resets
-// the other: a client whose stream is reset reads a reset, not an end.
+// Each direction closes independently: EOF from one side is passed on, and the other side may keep
+// sending until it is idle for Limits.HalfOpenTime. An error on one side resets the other, so a
+// client whose stream is reset reads an error instead of EOF.
 type proxyConn struct {
 	s  *session
 	nc net.Conn
 	st *streaming.Stream
-	// halfClosed is set when one of the directions has ended.
+	// halfClosed is set when one of the directions has closed.
 	halfClosed   atomic.Bool
-	outboundDone atomic.Bool // the client has ended its side
+	outboundDone atomic.Bool // the client has closed its side
 	once         sync.Once
-	// answered is the time of the reply to CONNECT, zero if there was none; clientSent is
-	// closed when the client has sent something since.
-	answered   time.Time
+	// answeredAt is the time of the reply to CONNECT, or zero if there was none. clientSent is
+	// closed when the client has sent data since.
+	answeredAt time.Time
 	clientSent chan struct{}
-	hasSent    bool // clientSent is closed; for the goroutine that reads the client
+	hasSent    bool // clientSent is closed; used only by the goroutine that reads from the client
 }
 
-// answerTime is how long the peer's first bytes are held back after the reply to a CONNECT,
-// unless the client sends something itself. Libraries read that reply with one read, and drop
-// the other bytes that they find there (sam3, @diva.exchange/i2p-sam). A peer whose protocol
-// begins with the server's greeting may send it along with its SYN reply.
-const answerTime = 100 * time.Millisecond
+// firstBytesDelay is how long the peer's first bytes are held back after the reply to a CONNECT,
+// unless the client sends data itself. Some libraries read that reply with a single read, and drop
+// any further bytes that it returns (sam3, @diva.exchange/i2p-sam). A peer whose protocol begins
+// with the server's greeting may send it along with its SYN reply.
+const firstBytesDelay = 100 * time.Millisecond
 
-// startDelay starts the answerTime.
-func (j *proxyConn) startDelay() { j.answered, j.clientSent = time.Now(), make(chan struct{}) }
+// startDelay starts the firstBytesDelay.
+func (j *proxyConn) startDelay() { j.answeredAt, j.clientSent = time.Now(), make(chan struct{}) }
 
-// delayFirstBytes waits until the client has surely read its reply.
+// delayFirstBytes waits until the client can be assumed to have read its reply.
 func (j *proxyConn) delayFirstBytes() {
-	wait := time.Until(j.answered.Add(answerTime))
+	wait := time.Until(j.answeredAt.Add(firstBytesDelay))
 	if wait <= 0 {
 		return
 	}
@@ -62,22 +62,22 @@ func newProxyConn(s *session, nc net.Conn, st *streaming.Stream) *proxyConn {
 	return &proxyConn{s: s, nc: nc, st: st}
 }
 
-// run copies until both directions have ended or one has failed. early has the bytes that the
-// client has sent already.
+// run copies until both directions have closed or one has failed. early holds the bytes that the
+// client has already sent.
 func (j *proxyConn) run(early []byte) {
 	stop := context.AfterFunc(j.s.ctx, j.abort)
 	defer stop()
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		j.endInbound(j.copyIn())
+		j.finishInbound(j.copyIn())
 	}()
 	j.copyOutbound(early)
 	<-done
 	j.st.Close()
 }
 
-// copyOutbound passes on the client's data, and its end.
+// copyOutbound forwards the client's data, and then its EOF.
 func (j *proxyConn) copyOutbound(early []byte) {
 	if len(early) > 0 {
 		j.noteSent()
@@ -97,8 +97,8 @@ func (j *proxyConn) copyOutbound(early []byte) {
 	}
 }
 
-// endInbound passes the end of the peer's data on to the client.
-func (j *proxyConn) endInbound(err error) {
+// finishInbound passes the peer's EOF, or an error, on to the client.
+func (j *proxyConn) finishInbound(err error) {
 	if err != nil {
 		j.abort()
 		return
@@ -111,22 +111,23 @@ func (j *proxyConn) endInbound(err error) {
 	}
 }
 
-// halfOpen limits the silence of the other direction.
+// halfOpen starts the idle timeout for the remaining direction.
 func (j *proxyConn) halfOpen() {
 	j.halfClosed.Store(true)
 	j.extend()
 }
 
-// extend restarts the time limit of a half-open connection.
+// extend restarts the idle timeout of a half-open connection.
 func (j *proxyConn) extend() {
 	if j.halfClosed.Load() {
-		by := time.Now().Add(j.s.b.cfg.Limits.HalfOpenTime)
-		j.nc.SetReadDeadline(by)
-		j.st.SetReadDeadline(by)
+		deadline := time.Now().Add(j.s.b.cfg.Limits.HalfOpenTime)
+		j.nc.SetReadDeadline(deadline)
+		j.st.SetReadDeadline(deadline)
 	}
 }
 
-// abort ends both sides at once. If the client has ended its side, its data is still sent.
+// abort closes both sides immediately. If the client has already closed its side, its data is still
+// sent.
 func (j *proxyConn) abort() {
 	j.once.Do(func() {
 		if j.outboundDone.Load() {
@@ -142,7 +143,7 @@ func (j *proxyConn) abort() {
 	})
 }
 
-// reset closes a connection so that the client does not take the data so far for complete.
+// reset closes a connection so that the client does not mistake the data so far for complete.
 func reset(nc net.Conn) {
 	switch c := nc.(type) {
 	case *net.TCPConn:
@@ -153,9 +154,9 @@ func reset(nc net.Conn) {
 	nc.Close()
 }
 
-// copyIn copies from the stream to the client. It returns nil at the stream's end.
+// copyIn copies from the stream to the client. It returns nil at the stream's EOF.
 func (j *proxyConn) copyIn() error {
-	for first := !j.answered.IsZero(); ; first = false {
+	for first := !j.answeredAt.IsZero(); ; first = false {
 		j.st.AwaitRead()
 		if first {
 			j.delayFirstBytes()
@@ -176,7 +177,7 @@ func (j *proxyConn) copyIn() error {
 	}
 }
 
-// noteSent notes that the client has sent something. Only the goroutine that reads the client
+// noteSent records that the client has sent data. Only the goroutine that reads from the client
 // calls it.
 func (j *proxyConn) noteSent() {
 	if j.clientSent != nil && !j.hasSent {
@@ -185,7 +186,7 @@ func (j *proxyConn) noteSent() {
 	}
 }
 
-// copyOut copies from the client to the stream. It returns nil at the client's end.
+// copyOut copies from the client to the stream. It returns nil at the client's EOF.
 func (j *proxyConn) copyOut() error {
 	from := newIdleReader(j.nc)
 	for {
@@ -207,19 +208,20 @@ func (j *proxyConn) copyOut() error {
 	}
 }
 
-// chunkSize is how many bytes are copied at a time.
+// chunkSize is the number of bytes copied at a time.
 const chunkSize = 32 << 10
 
-// chunks are borrowed while there is data to copy: an idle stream has none.
+// chunks holds the copy buffers. They are borrowed only while there is data to copy, so an idle
+// stream has none.
 var chunks = sync.Pool{New: func() any { return new([chunkSize]byte) }}
 
-// A waitingReader reads from a connection that cannot tell whether there is data to read, such
-// as TLS. It waits with a small buffer, and borrows a chunk after that was filled.
+// A waitingReader reads from a connection that cannot report whether data is available, such as a
+// TLS connection. It waits with a small buffer, and borrows a chunk once that has been filled.
 type waitingReader struct {
 	nc    net.Conn
-	chunk *[chunkSize]byte // nil: not borrowed
+	chunk *[chunkSize]byte // nil unless borrowed
 	small []byte
-	more  bool // there is probably more to read at once
+	more  bool // more data is probably available
 }
 
 // smallSize is the size of an idle stream's buffer in bytes.
@@ -246,7 +248,7 @@ func (r *waitingReader) borrow() {
 	}
 }
 
-// done returns a borrowed chunk.
+// done returns the borrowed chunk, if any, to the pool.
 func (r *waitingReader) done() {
 	if r.chunk != nil {
 		chunks.Put(r.chunk)

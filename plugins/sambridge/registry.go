@@ -17,15 +17,15 @@ import (
 // A key names a session: each user has its own IDs.
 type key struct{ user, id string }
 
-// A registry has all sessions and subsessions.
+// A registry holds all sessions and subsessions.
 type registry struct {
 	mu    sync.Mutex
 	byKey map[key]*session
-	// byHash has the sessions with a Destination.
+	// byHash holds the sessions that have a Destination.
 	byHash map[i2p.Hash]*session
-	// closing has the Destinations of ended sessions, until they are off the routers.
+	// closing holds the Destinations of closed sessions, until they are removed from the routers.
 	closing map[i2p.Hash]chan struct{}
-	// kept has the Destinations that the next session may take over: see keep.
+	// kept holds the Destinations that the next session may take over; see keep.
 	kept map[i2p.Hash]*keptDestination
 }
 
@@ -36,7 +36,7 @@ func newRegistry() *registry {
 	}
 }
 
-// add adds s, or says that its ID is taken.
+// add adds s, or returns an error if its ID is taken.
 func (r *registry) add(s *session) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -48,8 +48,8 @@ func (r *registry) add(s *session) error {
 	return nil
 }
 
-// addWhenFree is add, but first waits if the session with that ID may be ending: see
-// noticeTime.
+// addWhenFree is like add, but first waits in case the session with that ID is closing; see
+// retireTimeout.
 func (r *registry) addWhenFree(s *session) error {
 	r.mu.Lock()
 	other := r.byKey[key{s.User, s.ID}]
@@ -60,7 +60,7 @@ func (r *registry) addWhenFree(s *session) error {
 	return r.add(s)
 }
 
-// setDestination notes that s has the Destination of that hash.
+// setDestination records that s has the Destination with the given hash.
 func (r *registry) setDestination(s *session, hash i2p.Hash) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -84,7 +84,7 @@ func (r *registry) removeLocked(s *session) {
 	}
 }
 
-// release frees the ID of s. awaitClosed waits for its Destination until close has run.
+// release frees the ID of s. awaitClosed then waits for its Destination until close has run.
 func (r *registry) release(s *session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -106,8 +106,8 @@ func (r *registry) find(user, id string) *session {
 	return nil
 }
 
-// findAnonymous is find for the user without a name, and an ID that is still in a read buffer.
-// It does not allocate.
+// findAnonymous is like find, for the unnamed user and an ID that is still in a read buffer. It
+// does not allocate.
 func (r *registry) findAnonymous(id []byte) *session {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -130,7 +130,7 @@ func (r *registry) all() []*session {
 	return sessions
 }
 
-// close takes a Destination off the routers.
+// close removes a Destination from the routers.
 func (r *registry) close(h *onelease.Hosted) {
 	hash := h.Keys().Destination.Hash()
 	h.Close()
@@ -141,8 +141,8 @@ func (r *registry) close(h *onelease.Hosted) {
 	close(done)
 }
 
-// awaitClosed waits for the Destination of an ending session, until it is closed or kept. It
-// returns false if the session does not end, or if ctx does.
+// awaitClosed waits until the Destination of a closing session is closed or kept. It returns false
+// if the session does not close, or if ctx is canceled.
 func (r *registry) awaitClosed(ctx context.Context, hash i2p.Hash) bool {
 	r.mu.Lock()
 	other := r.byHash[hash]
@@ -164,28 +164,28 @@ func (r *registry) awaitClosed(ctx context.Context, hash i2p.Hash) bool {
 	}
 }
 
-// A program that restarts, or has lost its connection, comes back with the same keys. If its
-// Destination were new on the routers, earlier peers could not reach it for one and a half
-// minutes, since they go on using sessions and tunnels that have ended. So a published
-// Destination stays on the routers for a while when its session ends (Limits.KeepTime), refuses
-// streams, and the next session takes it over at once.
+// A program that restarts, or has lost its connection, reconnects with the same keys. If its
+// Destination were new on the routers, earlier peers could not reach it for one and a half minutes,
+// since they keep using sessions and tunnels that no longer exist. A published Destination
+// therefore stays on the routers for a while after its session closes (Limits.KeepTime). It refuses
+// streams meanwhile, and the next session takes it over immediately.
 
-// maxKept is the number of kept Destinations; a further one replaces the oldest.
+// maxKept limits the kept Destinations; a further one replaces the oldest.
 const maxKept = 32
 
-// A keptDestination is served without a session.
+// A keptDestination is a Destination that is served without a session.
 type keptDestination struct {
 	hosted  *onelease.Hosted
 	user    string
-	options i2p.Mapping // of its session
+	options i2p.Mapping // its last session's options
 	since   time.Time
 	timer   *time.Timer
 }
 
-// keep keeps the Destination of an ended session, or returns false.
+// keep keeps the Destination of a closed session on the routers, and reports whether it did.
 func (r *registry) keep(s *session) bool {
-	life := s.b.cfg.Limits.KeepTime
-	if life < 0 || !s.published.Load() || s.dontPublish || s.b.ctx.Err() != nil || ended(s.Hosted) {
+	keepTime := s.b.cfg.Limits.KeepTime
+	if keepTime < 0 || !s.published.Load() || s.dontPublish || s.b.ctx.Err() != nil || isStopped(s.Hosted) {
 		return false
 	}
 	hash := s.Hosted.Keys().Destination.Hash()
@@ -196,15 +196,15 @@ func (r *registry) keep(s *session) bool {
 		oldest := slices.MinFunc(slices.Collect(maps.Values(r.kept)), func(a, b *keptDestination) int { return a.since.Compare(b.since) })
 		r.dropLocked(oldest)
 	}
-	k.timer = time.AfterFunc(life, func() { r.drop(k) })
+	k.timer = time.AfterFunc(keepTime, func() { r.drop(k) })
 	r.kept[hash] = k
 	close(r.closing[hash])
 	delete(r.closing, hash)
 	return true
 }
 
-// reuse returns the kept Destination of that hash for s, or nil. If it is served with other
-// options than s has, reuse closes it: it can be opened again after awaitClosed.
+// reuse returns the kept Destination with the given hash for s, or nil. If its options differ from
+// those of s, reuse closes it; it can be opened again after awaitClosed.
 func (r *registry) reuse(s *session, hash i2p.Hash) *onelease.Hosted {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -212,7 +212,7 @@ func (r *registry) reuse(s *session, hash i2p.Hash) *onelease.Hosted {
 	if k == nil {
 		return nil
 	}
-	if k.user != s.User || !maps.Equal(k.options, s.options) || ended(k.hosted) {
+	if k.user != s.User || !maps.Equal(k.options, s.options) || isStopped(k.hosted) {
 		r.dropLocked(k)
 		return nil
 	}
@@ -239,13 +239,13 @@ func (r *registry) dropLocked(k *keptDestination) {
 	go r.close(k.hosted)
 }
 
-// noticeTime is how long a new session waits for one with the same ID or Destination: its
-// client may have closed the connection just now, before the bridge has noticed.
-const noticeTime = 300 * time.Millisecond
+// retireTimeout is how long a new session waits for one with the same ID or Destination, whose
+// client may have closed its connection before the bridge has noticed.
+const retireTimeout = 300 * time.Millisecond
 
-// awaitRetired waits for a session to end, and returns false if it does not.
+// awaitRetired waits for a session to close, and returns false if it does not.
 func awaitRetired(s *session) bool {
-	timer := time.NewTimer(noticeTime)
+	timer := time.NewTimer(retireTimeout)
 	defer timer.Stop()
 	select {
 	case <-s.retired:
@@ -255,9 +255,9 @@ func awaitRetired(s *session) bool {
 	}
 }
 
-// closeKept closes all kept Destinations and waits until they, and those that are closing
-// already, are off the routers. It reports whether there were any.
-func (r *registry) closeKept() (some bool) {
+// closeKept closes all kept Destinations. It waits until they, and those that were already closing,
+// are removed from the routers. It reports whether there were any.
+func (r *registry) closeKept() (found bool) {
 	r.mu.Lock()
 	for _, k := range r.kept {
 		r.dropLocked(k)
@@ -270,11 +270,11 @@ func (r *registry) closeKept() (some bool) {
 	return len(closing) > 0
 }
 
-// ended reports whether a Destination is no longer served.
-func ended(h *onelease.Hosted) bool { return syncutil.IsClosed(h.Done()) }
+// isStopped reports whether a Destination is no longer served.
+func isStopped(h *onelease.Hosted) bool { return syncutil.IsClosed(h.Done()) }
 
-// noteOption notes an option that changes how a Destination is served. Nicknames do not, and
-// may contain the ID.
+// noteOption records an option that changes how a Destination is served. Nicknames do not, and may
+// contain the ID.
 func (s *session) noteOption(name, value string) {
 	if !strings.HasSuffix(name, ".nickname") {
 		s.options[name] = value

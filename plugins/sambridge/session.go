@@ -16,7 +16,7 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 )
 
-// onSessionCreate makes a session. After a refusal the connection stays as it was, so that the
+// onSessionCreate creates a session. After a refusal the connection is unchanged, so that the
 // client can try again.
 func (c *conn) onSessionCreate() error {
 	s, err := c.createSession()
@@ -24,7 +24,7 @@ func (c *conn) onSessionCreate() error {
 		return c.reply(sam.KindSessionStatus, err)
 	}
 	if s == nil {
-		return sam.ErrQuit // the client has gone
+		return sam.ErrQuit // the client has disconnected
 	}
 	c.session = s
 	c.b.log.Debug("session", "style", s.Style, "address", s.Hosted.Keys().Destination.Base32())
@@ -34,7 +34,8 @@ func (c *conn) onSessionCreate() error {
 	})
 }
 
-// createSession returns nil and no error if the client has gone meanwhile.
+// createSession creates and opens a session. It returns nil and no error if the client disconnects
+// meanwhile.
 func (c *conn) createSession() (*session, error) {
 	if c.session != nil {
 		return nil, sam.Refusef(sam.ResultI2PError, "Session already exists; use another connection")
@@ -47,22 +48,22 @@ func (c *conn) createSession() (*session, error) {
 	if err != nil {
 		return nil, err
 	}
-	here := c.whileConnected(func(ctx context.Context) {
+	connected := c.whileConnected(func(ctx context.Context) {
 		if err = s.open(ctx, opening); err == nil && opening.Publish {
 			s.awaitPublished(ctx)
 		}
 	})
-	if err == nil && here {
+	if err == nil && connected {
 		err = s.begin()
 	}
-	if err != nil || !here {
-		s.end()
+	if err != nil || !connected {
+		s.close()
 		return nil, err
 	}
 	return s, nil
 }
 
-// read reads a SESSION CREATE. It keeps nothing of cmd.
+// read parses a SESSION CREATE. It does not retain cmd.
 func (s *session) read(cmd *sam.Command) (onelease.Opening, error) {
 	o := onelease.Opening{Owner: s.User, Fresh: cmd.Value("DESTINATION") == "TRANSIENT"}
 	if err := s.readName(cmd); err != nil {
@@ -83,7 +84,7 @@ func (s *session) read(cmd *sam.Command) (onelease.Opening, error) {
 	return o, nil
 }
 
-// readName reads ID and STYLE.
+// readName parses ID and STYLE.
 func (s *session) readName(cmd *sam.Command) error {
 	switch {
 	case s.ID == "":
@@ -104,10 +105,10 @@ func (s *session) readName(cmd *sam.Command) error {
 	return nil
 }
 
-// maxID is the longest ID in bytes.
+// maxID is the maximum length of an ID in bytes.
 const maxID = 255
 
-// readKeys reads DESTINATION; it returns nil for new keys, which open makes.
+// readKeys parses DESTINATION. It returns nil for new keys, which open generates.
 func readKeys(cmd *sam.Command) (*i2p.Keys, error) {
 	switch value := cmd.Value("DESTINATION"); value {
 	case "":
@@ -123,8 +124,8 @@ func readKeys(cmd *sam.Command) (*i2p.Keys, error) {
 	}
 }
 
-// open gets the Destination onto the routers, unless it is still there from another session of
-// this bridge. It waits for a session that is ending.
+// open starts serving the Destination on the routers, unless it is still there from another session
+// of this bridge. It waits for a session that is closing.
 func (s *session) open(ctx context.Context, o onelease.Opening) error {
 	ctx, cancel := context.WithTimeout(ctx, s.b.cfg.Limits.OpenTime)
 	defer cancel()
@@ -147,7 +148,7 @@ func (s *session) open(ctx context.Context, o onelease.Opening) error {
 			s.Hosted = hosted
 			s.b.sessions.setDestination(s, hash)
 			return nil
-		case errors.Is(err, onelease.ErrHosted) && (s.b.sessions.awaitClosed(ctx, hash) || tries == 0): // it may be free now
+		case errors.Is(err, onelease.ErrHosted) && (s.b.sessions.awaitClosed(ctx, hash) || tries == 0): // the Destination may be free now
 		case errors.Is(err, onelease.ErrQuota) && s.b.sessions.closeKept():
 		default:
 			return openError(err)
@@ -155,7 +156,7 @@ func (s *session) open(ctx context.Context, o onelease.Opening) error {
 	}
 }
 
-// openError gives an error of Open its Result.
+// openError converts an error from Open to a SAM refusal.
 func openError(err error) error {
 	switch {
 	case errors.Is(err, onelease.ErrHosted):
@@ -179,10 +180,10 @@ func (s *session) begin() error {
 	return nil
 }
 
-// A session is the Destination of a client, or a subsession of a PRIMARY session. It lives as
-// long as the control connection that created it.
+// A session is the Destination of a client, or a subsession of a PRIMARY session. It lasts as long
+// as the control connection that created it.
 //
-//	new --add--> opening --a router is ready--> ready --connection or Destination is lost--> ended
+//	new --add--> opening --a router is ready--> ready --connection or Destination is lost--> closed
 //
 // Fields above mu do not change once the session is ready.
 type session struct {
@@ -192,43 +193,43 @@ type session struct {
 	// Style is the session's STYLE. A PRIMARY session only has subsessions.
 	Style  style
 	Hosted *onelease.Hosted
-	// signatureType is for the keys that open makes if the client has sent none.
+	// signatureType is the type of the keys that open generates if the client has sent none.
 	signatureType string
-	// options are those that change how Hosted is served.
+	// options holds the options that change how Hosted is served.
 	options i2p.Mapping
-	// control is the control connection, which gets the datagrams.
+	// control is the control connection, which receives the datagrams.
 	control *conn
-	// primary is the PRIMARY session of a subsession, else nil.
+	// primary is the PRIMARY session of a subsession, and nil otherwise.
 	primary *session
 	ports
 
 	// ready is set once Hosted is served.
 	ready atomic.Bool
-	// published is set once the LeaseSet is published, or that has taken too long.
+	// published is set once the LeaseSet is published, or the wait for that has timed out.
 	published atomic.Bool
-	// dontPublish keeps the LeaseSet out of the netDB, by an option of the client.
+	// dontPublish keeps the LeaseSet out of the netDB, at the client's request.
 	dontPublish bool
-	// connectTime limits STREAM CONNECT.
+	// connectTime is the timeout of STREAM CONNECT.
 	connectTime time.Duration
 	backlog     backlog
 	packets     packets
-	// streams is the number of streams, with those of subsessions.
+	// streams is the number of streams, including those of subsessions.
 	streams atomic.Int64
-	running sync.WaitGroup // streams; no Add once ended
+	running sync.WaitGroup // counts streams; no Add once closed is set
 
-	// ctx ends with the session, after settleTime for its streams.
+	// ctx is canceled when the session closes, after its streams have had settleTimeout to finish.
 	ctx    context.Context
 	cancel context.CancelFunc
 
-	once    sync.Once     // of end
+	once    sync.Once     // used by close
 	retired chan struct{} // closed by retire
 
-	mu    sync.Mutex
-	ended bool
-	subs  map[string]*session // of a PRIMARY, by ID
+	mu     sync.Mutex
+	closed bool
+	subs   map[string]*session // a PRIMARY session's subsessions, by ID
 }
 
-// newSession returns a session that ends with ctx at the latest.
+// newSession returns a session whose context is derived from ctx.
 func newSession(ctx context.Context, c *conn) *session {
 	s := &session{b: c.b, ID: c.Command.Value("ID"), User: c.user, control: c, options: i2p.Mapping{}, retired: make(chan struct{})}
 	s.ctx, s.cancel = context.WithCancel(ctx)
@@ -245,13 +246,13 @@ func (s *session) root() *session {
 	return s
 }
 
-// addStream counts a stream, or says why the session takes no more.
+// addStream counts a stream, or returns why the session accepts no more.
 func (s *session) addStream() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	root, limit := s.root(), int64(s.b.cfg.Limits.Streams)
 	switch {
-	case s.ended:
+	case s.closed:
 		return sam.Refusef(sam.ResultInvalidID, "the session has ended")
 	case root.streams.Add(1) > limit:
 		root.streams.Add(-1)
@@ -268,17 +269,17 @@ func (s *session) removeStream() {
 	s.running.Done()
 }
 
-// end ends the session and all that belongs to it. Data that its client has written to closed
-// streams is still sent.
+// close closes the session and everything that belongs to it. Data that its client has written to
+// closed streams is still sent.
 //
-// It ends in this order: no new streams and datagrams (retire), a moment for streams whose
-// client closes them now, the other streams, the Destination.
-func (s *session) end() {
+// It first refuses new streams and datagrams (retire), then waits briefly for streams that the
+// client is closing, resets the other streams, and finally releases the Destination.
+func (s *session) close() {
 	s.retire()
 	s.once.Do(func() {
 		var group sync.WaitGroup
 		for _, sub := range s.subsessions() {
-			group.Go(sub.end)
+			group.Go(sub.close)
 		}
 		group.Wait()
 		s.settle()
@@ -291,8 +292,8 @@ func (s *session) end() {
 // retire refuses new streams and datagrams, and frees the ID for another session.
 func (s *session) retire() {
 	s.mu.Lock()
-	first := !s.ended
-	s.ended = true
+	first := !s.closed
+	s.closed = true
 	s.ready.Store(false)
 	s.mu.Unlock()
 	if !first {
@@ -313,19 +314,19 @@ func (s *session) subsessions() []*session {
 	return slices.Collect(maps.Values(s.subs))
 }
 
-// settleTime is how long streams may take to close when the session ends: a program that exits
-// closes all connections at once.
-const settleTime = 300 * time.Millisecond
+// settleTimeout is how long streams may take to close when the session closes: a program that exits
+// closes all its connections simultaneously.
+const settleTimeout = 300 * time.Millisecond
 
-// settle waits for the streams, for settleTime at most, and then resets them.
+// settle waits up to settleTimeout for the streams, and then resets them.
 func (s *session) settle() {
-	timer := time.AfterFunc(settleTime, s.cancel)
+	timer := time.AfterFunc(settleTimeout, s.cancel)
 	defer timer.Stop()
 	s.running.Wait()
 	s.cancel()
 }
 
-// watch ends the control connection when the Destination is no longer served.
+// watch closes the control connection when the Destination is no longer served.
 func (s *session) watch() {
 	select {
 	case <-s.Hosted.Done():
@@ -337,10 +338,10 @@ func (s *session) watch() {
 // onSessionAdd adds a subsession to the connection's PRIMARY session.
 func (c *conn) onSessionAdd() error { return c.replySubsession("ADD", c.createSubsession()) }
 
-// onSessionRemove ends a subsession.
-func (c *conn) onSessionRemove() error { return c.replySubsession("REMOVE", c.endSubsession()) }
+// onSessionRemove closes a subsession.
+func (c *conn) onSessionRemove() error { return c.replySubsession("REMOVE", c.closeSubsession()) }
 
-// replySubsession answers as Java does: with the ID.
+// replySubsession replies with the ID, as Java I2P does.
 func (c *conn) replySubsession(action string, err error) error {
 	id := c.Command.Value("ID")
 	return c.send(func(b []byte) []byte {
@@ -376,7 +377,7 @@ func (c *conn) createSubsession() error {
 	return err
 }
 
-// readSubsession reads a SESSION ADD.
+// readSubsession parses a SESSION ADD.
 func (s *session) readSubsession(cmd *sam.Command) error {
 	if err := s.readName(cmd); err != nil {
 		return err
@@ -401,14 +402,14 @@ func (p *session) addSubsession(s *session) error {
 	}
 	if err != nil {
 		p.removeSubsession(s)
-		s.end()
+		s.close()
 		return err
 	}
 	s.ready.Store(true)
 	return nil
 }
 
-// reservePort gives s its protocol and port, if no other subsession has them.
+// reservePort assigns s its protocol and port, unless another subsession has them.
 func (p *session) reservePort(s *session) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -436,7 +437,7 @@ func (p *session) removeSubsession(s *session) {
 	}
 }
 
-func (c *conn) endSubsession() error {
+func (c *conn) closeSubsession() error {
 	p, err := c.primarySession()
 	if err != nil {
 		return err
@@ -448,7 +449,7 @@ func (c *conn) endSubsession() error {
 	if s == nil {
 		return sam.Refusef(sam.ResultInvalidID, "ID %s not found", id)
 	}
-	s.end()
+	s.close()
 	p.removeSubsession(s)
 	return nil
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/onelease/onelease/i2p/streaming"
 )
 
-// streamSession returns the session that a STREAM command names. A connection that has a
-// session, or forwards, cannot have streams.
+// streamSession returns the session that a STREAM command names. A connection that has a session or
+// a forward cannot carry a stream.
 func (c *conn) streamSession() (*session, error) {
 	id := c.Command.Value("ID")
 	switch {
@@ -36,7 +36,7 @@ func (c *conn) streamSession() (*session, error) {
 	return s, nil
 }
 
-// refuseStream ends a connection whose STREAM command failed. With SILENT the client gets no
+// refuseStream closes a connection whose STREAM command failed. With SILENT the client gets no
 // reply.
 func (c *conn) refuseStream(silent bool, err error) error {
 	if !silent {
@@ -67,7 +67,7 @@ func (c *conn) onStreamConnect() error {
 	return c.proxy(s, st, !silent)
 }
 
-// connect begins the stream of a STREAM CONNECT.
+// connect opens the stream of a STREAM CONNECT.
 func (c *conn) connect(s *session) (*streaming.Stream, error) {
 	name := c.Command.Value("DESTINATION")
 	from, err := c.Command.Number("FROM_PORT", int(s.FromPort), maxPort)
@@ -94,20 +94,20 @@ func (c *conn) connect(s *session) (*streaming.Stream, error) {
 	return st, nil
 }
 
-// connectTimeout is an option of sessions, and as on Java of STREAM CONNECT too.
+// connectTimeout names an option of sessions and, as in Java I2P, of STREAM CONNECT.
 const connectTimeout = "i2p.streaming.connectTimeout"
 
 func setConnectTime(to *time.Duration, value string) {
 	setTime(to, value, time.Second, 10*time.Minute)
 }
 
-// dial retries if the netDB does not have the peer: it may just be publishing its LeaseSet, as
-// when a program creates two sessions at once.
+// dial opens a stream. It retries if the netDB does not have the peer, which may still be
+// publishing its LeaseSet, as when a program creates two sessions together.
 func (s *session) dial(ctx context.Context, name string, from, to uint16) (*streaming.Stream, error) {
 	began := time.Now()
 	for {
 		st, err := s.Hosted.Host().DialPorts(ctx, name, from, to)
-		if !errors.Is(err, sam.ResultKeyNotFound) || formOf(name) == byName || time.Since(began) > retryTime {
+		if !errors.Is(err, sam.ResultKeyNotFound) || formOf(name) == byName || time.Since(began) > retryTimeout {
 			return st, err
 		}
 		select {
@@ -118,10 +118,10 @@ func (s *session) dial(ctx context.Context, name string, from, to uint16) (*stre
 	}
 }
 
-// dial retries for retryTime, every retryInterval. A failed lookup takes longer than that on a
-// real network, and is not repeated.
+// dial retries every retryInterval until retryTimeout has passed. On a real network a failed lookup
+// takes longer than that, and is not repeated.
 const (
-	retryTime     = 8 * time.Second
+	retryTimeout  = 8 * time.Second
 	retryInterval = 500 * time.Millisecond
 )
 
@@ -148,9 +148,9 @@ func formOf(name string) destinationForm {
 	return noDestination
 }
 
-// dialError gives an error of a Dial its Result: INVALID_KEY for a malformed or unknown name,
-// PEER_NOT_FOUND if the netDB has no such address, CANT_REACH_PEER if the peer does not answer
-// or refuses.
+// dialError converts a dial error to a SAM refusal: INVALID_KEY for a malformed or unknown name,
+// PEER_NOT_FOUND if the netDB has no such address, TIMEOUT if the peer does not answer, and
+// CANT_REACH_PEER if it refuses.
 func dialError(err error, form destinationForm) error {
 	switch {
 	case errors.Is(err, streaming.ErrRefused):
@@ -171,9 +171,9 @@ func dialError(err error, form destinationForm) error {
 	return sam.Refusef(sam.ResultInvalidKey, unknownHostName)
 }
 
-// proxy copies between the connection and a stream until both have ended. The connection cannot
-// be used for anything else afterwards. answered says that the client just got the reply to its
-// CONNECT.
+// proxy copies between the connection and a stream until both have closed. The connection cannot be
+// used for anything else afterwards. answered means that the client has just received the reply to
+// its CONNECT.
 func (c *conn) proxy(s *session, st *streaming.Stream, answered bool) error {
 	early := c.Reader.Detach()
 	c.Reader, c.Command = nil, sam.Command{}
@@ -197,7 +197,7 @@ func appendPeer(b []byte, st *streaming.Stream, minor int) []byte {
 	return append(b, '\n')
 }
 
-// onStreamAccept waits for a stream of a peer, and copies it.
+// onStreamAccept waits for a stream from a peer, and proxies it.
 func (c *conn) onStreamAccept() error {
 	silent := c.Command.Flag("SILENT", false)
 	s, err := c.streamSession()
@@ -219,18 +219,20 @@ func (c *conn) onStreamAccept() error {
 	return c.accept(s, st, silent)
 }
 
-// awaitPublished waits until peers can find the session, since OK promises that to a client:
-// the first ACCEPT or FORWARD publishes it. It returns false if the client has gone.
-func (c *conn) awaitPublished(s *session) (here bool) {
+// awaitPublished waits until peers can find the session, since a client takes OK to mean that. The
+// first ACCEPT or FORWARD publishes the session. awaitPublished returns false if the client has
+// disconnected.
+func (c *conn) awaitPublished(s *session) (connected bool) {
 	if s.published.Load() {
 		return true
 	}
 	return c.whileConnected(func(ctx context.Context) { s.awaitPublished(ctx) })
 }
 
-// awaitPublished waits for publishTime at most: then the client gets its OK all the same.
+// awaitPublished waits up to publishTimeout for the LeaseSet to be published. After that the client
+// gets its OK anyway.
 func (s *session) awaitPublished(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, publishTime)
+	ctx, cancel := context.WithTimeout(ctx, publishTimeout)
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
 	if err := s.Hosted.AwaitPublished(ctx); err != nil {
@@ -239,30 +241,30 @@ func (s *session) awaitPublished(ctx context.Context) {
 	s.published.Store(true)
 }
 
-// publishTime is how long a client waits for the LeaseSet to be published. The tunnels of a
-// publishing router take as long as those of a serving one.
-const publishTime = 20 * time.Second
+// publishTimeout is how long a client waits for the LeaseSet to be published. A publishing router
+// takes as long to build its tunnels as a serving one.
+const publishTimeout = 20 * time.Second
 
-// awaitStream returns nil if the session ends, or the client goes away. The next ACCEPT gets a
-// stream that came just then.
+// awaitStream waits for a stream. It returns nil if the session closes or the client disconnects. A
+// stream that arrives at that moment goes to the next ACCEPT.
 func (c *conn) awaitStream(s *session, w *pendingAccept) *streaming.Stream {
 	var st *streaming.Stream
 	c.clearDeadline()
-	here := c.whileConnected(func(ctx context.Context) {
+	connected := c.whileConnected(func(ctx context.Context) {
 		select {
 		case st = <-w.stream:
 		case <-ctx.Done():
 			s.backlog.removeAccept(w)
 		}
 	})
-	if !here && st != nil {
+	if !connected && st != nil {
 		s.backlog.deliver(st)
 		return nil
 	}
 	return st
 }
 
-// accept copies an incoming stream.
+// accept proxies an incoming stream.
 func (c *conn) accept(s *session, st *streaming.Stream, silent bool) error {
 	if err := s.addStream(); err != nil {
 		st.Reset()

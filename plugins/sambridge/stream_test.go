@@ -79,7 +79,7 @@ func TestStreamAnswerComesAlone(t *testing.T) {
 			if got := out.line(); got != "welcome" {
 				t.Errorf("hears %q", got)
 			}
-			if took := time.Since(answered); speaks != (took < answerTime) {
+			if took := time.Since(answered); speaks != (took < firstBytesDelay) {
 				t.Errorf("the client speaks %v: hears the remote after %v", speaks, took)
 			}
 			out.Close()

@@ -20,14 +20,14 @@ import (
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
-// Users are the users of a bridge, each with a password. The zero value is empty and only in
-// memory; OpenUsers has a file. Users is safe for concurrent use.
+// Users are the users of a bridge, each with a password. The zero value is empty and held only in
+// memory; OpenUsers returns one that is backed by a file. Users is safe for concurrent use.
 //
 // A password is stored as a salted PBKDF2-HMAC-SHA256, which takes a tenth of a second to check.
-// SAM clients send it on each connection, so a correct one is cached in memory, as a hash with a
-// key that ends with the process.
+// SAM clients send it on each connection, so a correct one is cached in memory, as an HMAC under a
+// key that lasts only as long as the process.
 type Users struct {
-	path string // of the file, empty for none
+	path string // the backing file; empty if there is none
 
 	mu     sync.Mutex
 	byName map[string]*user
@@ -41,7 +41,7 @@ type user struct {
 	cachedHash []byte // the fast hash of the password, after a login
 }
 
-// iterations let a check take a tenth of a second. Tests have fewer.
+// iterations is chosen so that a check takes a tenth of a second. Tests lower it.
 var iterations = 200_000
 
 const (
@@ -53,11 +53,11 @@ const (
 	maxPassword = 1024
 )
 
-// Errors of Users.
+// Errors returned by Users.
 var (
-	// ErrUser means that a user exists already, or does not exist.
+	// ErrUser means that a user already exists, or does not exist.
 	ErrUser = errors.New("user")
-	// ErrPassword means that the user or the password is wrong, but not which.
+	// ErrPassword means that the user or the password is wrong, without revealing which.
 	ErrPassword = errors.New("authorization failed")
 )
 
@@ -92,7 +92,7 @@ func (u *Users) Add(name, password string) error {
 	return nil
 }
 
-// Remove removes a user, whose sessions continue.
+// Remove removes a user. The user's sessions continue.
 func (u *Users) Remove(name string) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -132,20 +132,20 @@ func (u *Users) Names() []string {
 	return names
 }
 
-// checkCached checks a password against the cache, in no time. known reports whether the user
+// checkCached checks a password against the cache, which is fast. known reports whether the user
 // exists.
-func (u *Users) checkCached(name, password string) (right, admin, known bool) {
+func (u *Users) checkCached(name, password string) (valid, admin, known bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	user := u.byName[name]
 	if user == nil {
 		return false, false, false
 	}
-	right = user.cachedHash != nil && hmac.Equal(user.cachedHash, u.cacheHashLocked(user, password))
-	return right, user.admin, true
+	valid = user.cachedHash != nil && hmac.Equal(user.cachedHash, u.cacheHashLocked(user, password))
+	return valid, user.admin, true
 }
 
-// check checks a password. It takes as long for an unknown user.
+// check checks a password. It takes the same time for an unknown user.
 func (u *Users) check(name, password string) (admin bool, err error) {
 	u.mu.Lock()
 	found := u.byName[name]
@@ -154,8 +154,8 @@ func (u *Users) check(name, password string) (admin bool, err error) {
 	if against == nil || len(password) > maxPassword {
 		against, found = dummyUser(), nil
 	}
-	right := subtle.ConstantTimeCompare(against.derive(password[:min(len(password), maxPassword)]), against.hash) == 1
-	if found == nil || !right {
+	valid := subtle.ConstantTimeCompare(against.derive(password[:min(len(password), maxPassword)]), against.hash) == 1
+	if found == nil || !valid {
 		return false, ErrPassword
 	}
 	u.mu.Lock()
@@ -164,7 +164,7 @@ func (u *Users) check(name, password string) (admin bool, err error) {
 	return found.admin, nil
 }
 
-// dummyUser returns a user with whom no password is right.
+// dummyUser returns a user for which no password is valid.
 func dummyUser() *user {
 	return &user{iterations: iterations, salt: make([]byte, saltSize), hash: make([]byte, hashSize)}
 }
@@ -173,19 +173,19 @@ func dummyUser() *user {
 func (u *user) derive(password string) []byte {
 	hash, err := pbkdf2.Key(sha256.New, password, u.salt, u.iterations, hashSize)
 	if err != nil {
-		panic(err) // the sizes are constants, and valid
+		panic(err) // cannot happen: the sizes are valid constants
 	}
 	return hash
 }
 
 // cacheHashLocked returns the hash of a password for the cache.
-func (u *Users) cacheHashLocked(of *user, password string) []byte {
+func (u *Users) cacheHashLocked(account *user, password string) []byte {
 	if u.secret == nil {
 		u.secret = make([]byte, hashSize)
 		rand.Read(u.secret)
 	}
 	mac := hmac.New(sha256.New, u.secret)
-	mac.Write(of.salt)
+	mac.Write(account.salt)
 	mac.Write([]byte(password))
 	return mac.Sum(nil)
 }
@@ -193,20 +193,20 @@ func (u *Users) cacheHashLocked(of *user, password string) []byte {
 // maxIterations limits a check to a few seconds.
 const maxIterations = 10_000_000
 
-// usersFormat is the format of a file of users, which its first line names. Files without that
-// line have format 1 too.
+// usersFormat is the format of a users file, which its first line names. Files without that line
+// have format 1.
 const usersFormat = 1
 
-// usersHeader is the first line of a file of users.
-var usersHeader = fmt.Sprintf("%s%d: name, role, hash, iterations, salt, hash. Written by AUTH ADD.\n", usersBegin, usersFormat)
+// usersHeader is the first line of a users file.
+var usersHeader = fmt.Sprintf("%s%d: name, role, hash, iterations, salt, hash. Written by AUTH ADD.\n", usersHeaderPrefix, usersFormat)
 
-const usersBegin = "# Users of a SAM bridge, format "
+const usersHeaderPrefix = "# Users of a SAM bridge, format "
 
-// maxUsersFile is the largest file in bytes: room for a hundred thousand users.
+// maxUsersFile is the maximum file size in bytes, enough for a hundred thousand users.
 const maxUsersFile = 16 << 20
 
-// OpenUsers reads a file of users, and writes it when they change. A missing file has no users.
-// Other users of the machine must not be able to read it.
+// OpenUsers reads a users file, which is rewritten whenever the users change. A missing file has no
+// users. Other users of the machine must not be able to read it.
 func OpenUsers(path string) (*Users, error) {
 	u := &Users{path: path, byName: map[string]*user{}}
 	info, err := os.Stat(path)
@@ -233,8 +233,8 @@ func OpenUsers(path string) (*Users, error) {
 	return u, nil
 }
 
-// Reload reads the file of OpenUsers again after another program has changed it. commit is called
-// once the file is known to be good; after an error of either, nothing has changed. Sessions of
+// Reload rereads the file of OpenUsers after another program has changed it. commit is called once
+// the file is known to be valid. If reading or commit fails, the users are unchanged. Sessions of
 // removed users continue.
 func (u *Users) Reload(commit func() error) error {
 	u.mu.Lock()
@@ -242,24 +242,24 @@ func (u *Users) Reload(commit func() error) error {
 	if u.path == "" {
 		return commit()
 	}
-	// A missing file is as good as at the start, unless users would be lost with it.
+	// A missing file is acceptable, as at the start, unless that would drop existing users.
 	if _, err := os.Stat(u.path); err != nil && (len(u.byName) > 0 || !errors.Is(err, fs.ErrNotExist)) {
 		return fmt.Errorf("users' file: %w", err)
 	}
-	read, err := OpenUsers(u.path)
+	loaded, err := OpenUsers(u.path)
 	if err == nil {
 		err = commit()
 	}
 	if err == nil {
-		u.byName = read.byName
+		u.byName = loaded.byName
 	}
 	return err
 }
 
-// readLine reads a comment, or "name role pbkdf2-sha256 iterations salt hash", all but the numbers
-// and words in base64.
+// readLine parses a comment, or a line "name role pbkdf2-sha256 iterations salt hash" with name,
+// salt and hash in base64.
 func (u *Users) readLine(line string) error {
-	if format, is := strings.CutPrefix(line, usersBegin); is {
+	if format, ok := strings.CutPrefix(line, usersHeaderPrefix); ok {
 		format, _, _ = strings.Cut(format, ":")
 		if n, err := strconv.Atoi(format); err != nil || n > usersFormat {
 			return fmt.Errorf("the file has format %.20s, and this program reads %d: use the version that wrote it, or a later one", format, usersFormat)
@@ -272,9 +272,9 @@ func (u *Users) readLine(line string) error {
 	if len(fields) != 6 || fields[2] != "pbkdf2-sha256" || fields[1] != "admin" && fields[1] != "user" {
 		return errors.New("want name, admin or user, pbkdf2-sha256, iterations, salt and hash")
 	}
-	read := user{admin: fields[1] == "admin"}
+	entry := user{admin: fields[1] == "admin"}
 	var err error
-	if read.iterations, err = strconv.Atoi(fields[3]); err != nil || read.iterations < 1 || read.iterations > maxIterations {
+	if entry.iterations, err = strconv.Atoi(fields[3]); err != nil || entry.iterations < 1 || entry.iterations > maxIterations {
 		return fmt.Errorf("want 1 to %d iterations", maxIterations)
 	}
 	name, err1 := base64.StdEncoding.DecodeString(fields[0])
@@ -286,8 +286,8 @@ func (u *Users) readLine(line string) error {
 	if u.byName[string(name)] != nil {
 		return errors.New("the name occurs twice")
 	}
-	read.salt, read.hash = salt, hash
-	u.byName[string(name)] = &read
+	entry.salt, entry.hash = salt, hash
+	u.byName[string(name)] = &entry
 	return nil
 }
 
