@@ -150,14 +150,14 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 // digest elsewhere.
 func parseBackup(file []byte) (*Backup, error) {
 	if len(file) < backupHead || !bytes.HasPrefix(file, []byte(backupMagic)) {
-		return nil, fmt.Errorf("%w: it is no backup of onelease; give the file that a backup has written", ledger.ErrCorrupt)
+		return nil, fmt.Errorf("%w: not an Onelease backup; use the file that the backup command wrote", ledger.ErrCorrupt)
 	}
 	if v := file[backupHead-1]; v != backupVersion {
-		return nil, fmt.Errorf("it is of version %d, this program knows %d; use the program that wrote it, or a newer one: %w", v, backupVersion, ledger.ErrVersion)
+		return nil, fmt.Errorf("backup has version %d, but this program reads version %d; use the program that wrote it, or a newer one: %w", v, backupVersion, ledger.ErrVersion)
 	}
 	body := len(file) - sha256.Size
 	if body < backupHead || len(file) > maxBackupSize || sha256.Sum256(file[:body]) != [sha256.Size]byte(file[body:]) {
-		return nil, fmt.Errorf("%w: its digest is not that of its content, so it was changed or cut short; use another backup", ledger.ErrCorrupt)
+		return nil, fmt.Errorf("%w: the digest does not match the content, so the file was changed or truncated; use another backup", ledger.ErrCorrupt)
 	}
 	return decodeBackup(file[backupHead:body])
 }
@@ -168,7 +168,7 @@ func decodeBackup(body []byte) (*Backup, error) {
 		return nil, fmt.Errorf("%w: %w", ledger.ErrCorrupt, err)
 	}
 	if v := pb.GetState().GetVersion(); v > ledger.Version {
-		return nil, fmt.Errorf("its state is of version %d, this program knows %d; use the program that wrote it, or a newer one: %w", v, ledger.Version, ledger.ErrVersion)
+		return nil, fmt.Errorf("the backup's state has version %d, but this program reads version %d; use the program that wrote it, or a newer one: %w", v, ledger.Version, ledger.ErrVersion)
 	}
 	state, err := ledger.FromPB(pb.GetState())
 	if err == nil {
@@ -219,11 +219,11 @@ func (s *Store) checkRestore(b *Backup) error {
 	version, holder := s.writeVersion()
 	switch {
 	case b.Cluster != s.cluster:
-		return fmt.Errorf("it is of cluster %q, and this is cluster %q: %w", b.Cluster, s.cluster, ErrNotMember)
+		return fmt.Errorf("backup belongs to cluster %q, but this is cluster %q: %w", b.Cluster, s.cluster, ErrNotMember)
 	case !s.Leader().Self:
 		return ledger.ErrNotLeader
 	case version < max(2, b.State.Version):
-		return fmt.Errorf("it needs version %d: %s: %w", max(2, b.State.Version), s.versionAdvice(holder), ledger.ErrVersion)
+		return fmt.Errorf("backup needs version %d: %s: %w", max(2, b.State.Version), s.versionAdvice(holder), ledger.ErrVersion)
 	}
 	return nil
 }
@@ -279,7 +279,7 @@ func (c *Config) writeRestored(f *files, b *Backup, members raft.Configuration) 
 		return err
 	}
 	if exists {
-		return fmt.Errorf("it %w; keep it and give a new, empty directory, or restore on the running leader", ErrBootstrapped)
+		return fmt.Errorf("the directory %w; keep it and use a new, empty directory, or restore on the running leader", ErrBootstrapped)
 	}
 	if err := c.checkIdentity(f.stable, false); err != nil {
 		return err

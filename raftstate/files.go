@@ -53,7 +53,7 @@ func (c *Config) openFiles(logger hclog.Logger) (*files, error) {
 // openRaw opens the files of a directory without checking them.
 func (c *Config) openRaw(logger hclog.Logger) (*files, error) {
 	if _, err := os.Stat(filepath.Join(c.Dir, ledger.SoloFile)); err == nil {
-		return nil, fmt.Errorf("%s is the state of a balancer that is alone (%s): use another directory: %w", c.Dir, ledger.SoloFile, ErrNotMember)
+		return nil, fmt.Errorf("%s is the state of a standalone balancer (%s): use another directory: %w", c.Dir, ledger.SoloFile, ErrNotMember)
 	}
 	// Raft would make this directory readable for everyone.
 	if err := os.MkdirAll(filepath.Join(c.Dir, snapshotDir), 0o700); err != nil {
@@ -104,7 +104,7 @@ func openError(path string, err error) error {
 	case errors.Is(err, ledger.ErrVersion):
 		return fmt.Errorf("open %s: %w; upgrade this program, or raise its MaxVersion", path, err)
 	case errors.As(err, &file):
-		return fmt.Errorf("open state: %w; make %s writable for the user that runs this, or use another directory", err, path)
+		return fmt.Errorf("open state: %w; make %s writable for the user that runs this program, or use another directory", err, path)
 	}
 	return fmt.Errorf("open %s: %w: %w; restore the whole directory from one backup", path, ledger.ErrCorrupt, err)
 }
@@ -125,7 +125,7 @@ type privateSnapshots struct {
 func openSnapshots(dir string, logger hclog.Logger) (raft.SnapshotStore, error) {
 	store, err := raft.NewFileSnapshotStoreWithLogger(dir, keepSnapshots, logger)
 	if err != nil {
-		return nil, fmt.Errorf("state directory %s: %w; make it writable for the user that runs this", dir, err)
+		return nil, fmt.Errorf("state directory %s: %w; make it writable for the user that runs this program", dir, err)
 	}
 	return privateSnapshots{store, filepath.Join(dir, snapshotDir)}, nil
 }
@@ -170,7 +170,7 @@ func checkHistory(logs raft.LogStore, stable raft.StableStore, snapshots raft.Sn
 		return err
 	}
 	if term < newest.Term {
-		return fmt.Errorf("raft.db is of term %d, snapshot %s of a later one", term, newest.ID)
+		return fmt.Errorf("raft.db has term %d, but snapshot %s has a later one", term, newest.ID)
 	}
 	return nil
 }
@@ -208,7 +208,7 @@ func checkEntry(db raft.LogStore, index uint64, maxVersion uint32) error {
 
 func checkVersion(version, maxVersion uint32) error {
 	if version > maxVersion {
-		return fmt.Errorf("version %d, and this node reads up to %d: %w", version, maxVersion, ledger.ErrVersion)
+		return fmt.Errorf("version %d, but this node reads up to %d: %w", version, maxVersion, ledger.ErrVersion)
 	}
 	return nil
 }

@@ -126,7 +126,7 @@ func (s *Store) BootstrapWith(members []Member) error {
 	err := s.raft.BootstrapCluster(configuration(members)).Error()
 	switch {
 	case errors.Is(err, raft.ErrCantBootstrap), errors.Is(err, raft.ErrNotLeader):
-		return fmt.Errorf("bootstrap: node %q %w; it goes on in its cluster", s.id, ErrBootstrapped)
+		return fmt.Errorf("bootstrap: node %q %w; it stays in its cluster", s.id, ErrBootstrapped)
 	case err != nil:
 		return fmt.Errorf("bootstrap: %w: %w", ledger.ErrUncertain, err)
 	}
@@ -141,7 +141,7 @@ func validMembers(members []Member) error {
 			return err
 		}
 		if ids[m.ID] || addrs[m.Addr] {
-			return fmt.Errorf("member %q at %s: its ID or its address is there twice: %w", m.ID, m.Addr, ledger.ErrInvalid)
+			return fmt.Errorf("member %q at %s: duplicate ID or address: %w", m.ID, m.Addr, ledger.ErrInvalid)
 		}
 		ids[m.ID], addrs[m.Addr] = true, true
 		if m.Voter {
@@ -174,7 +174,7 @@ func (s *Store) AddMember(ctx context.Context, id, addr string, voter bool) erro
 		return s.addExisting(ctx, known, addr, voter)
 	}
 	if other := s.memberAt(addr); other != "" {
-		return fmt.Errorf("add member %q: at %s is member %q; remove that one first: %w", id, addr, other, ledger.ErrInvalid)
+		return fmt.Errorf("add member %q: address %s belongs to member %q; remove that one first: %w", id, addr, other, ledger.ErrInvalid)
 	}
 	if err := s.probe(ctx, id, addr); err != nil {
 		return fmt.Errorf("add member %q: %w", id, err)
@@ -191,9 +191,9 @@ func (s *Store) AddMember(ctx context.Context, id, addr string, voter bool) erro
 func (s *Store) addExisting(ctx context.Context, known Member, addr string, voter bool) error {
 	switch {
 	case known.Addr != addr:
-		return fmt.Errorf("add member %q: it is a member at %s, not %s; remove it first: %w", known.ID, known.Addr, addr, ledger.ErrInvalid)
+		return fmt.Errorf("add member %q: already a member at %s, not %s; remove it first: %w", known.ID, known.Addr, addr, ledger.ErrInvalid)
 	case known.Voter && !voter:
-		return fmt.Errorf("add member %q: it is a voter already; demote it: %w", known.ID, ledger.ErrInvalid)
+		return fmt.Errorf("add member %q: already a voter; demote it: %w", known.ID, ledger.ErrInvalid)
 	case voter && !known.Voter:
 		return s.Promote(ctx, known.ID)
 	}
@@ -212,11 +212,11 @@ func (s *Store) probe(ctx context.Context, id, addr string) error {
 	case err != nil:
 		return fmt.Errorf("%w: %w; start it first, with this cluster's ID", ErrUnreachable, err)
 	case node.ID != id:
-		return fmt.Errorf("at %s is node %q: %w", addr, node.ID, ErrNotMember)
+		return fmt.Errorf("the node at %s is %q: %w", addr, node.ID, ErrNotMember)
 	case node.HasState:
-		return fmt.Errorf("it has state of another cluster, or of when it was a member; keep its directory, and start it with a new, empty directory and without Bootstrap: %w", ErrNotMember)
+		return fmt.Errorf("the node has state from another cluster, or from an earlier membership; keep its directory, and start it with a new, empty directory and without Bootstrap: %w", ErrNotMember)
 	case node.Version < s.State().Version:
-		return fmt.Errorf("it reads up to version %d, and the state is of version %d; upgrade it, or raise its MaxVersion: %w",
+		return fmt.Errorf("the node reads up to version %d, but the state has version %d; upgrade it, or raise its MaxVersion: %w",
 			node.Version, s.State().Version, ledger.ErrVersion)
 	}
 	return nil
@@ -251,7 +251,7 @@ func (s *Store) awaitLog(ctx context.Context, id string) error {
 		case <-s.closing:
 			return ledger.ErrClosed
 		case <-ctx.Done():
-			return fmt.Errorf("it has not caught up: %w: %w", ErrUnreachable, context.Cause(ctx))
+			return fmt.Errorf("the member has not caught up: %w: %w", ErrUnreachable, context.Cause(ctx))
 		}
 		if !s.Leader().Self {
 			return ledger.ErrNotLeader
@@ -340,7 +340,7 @@ func (s *Store) checkQuorum(id string) error {
 		}
 	}
 	if alive < voters/2+1 {
-		return fmt.Errorf("of the %d voters then left %d answer: %w; start another first, or add one", voters, alive, ErrQuorum)
+		return fmt.Errorf("of the %d remaining voters, %d respond: %w; start another first, or add one", voters, alive, ErrQuorum)
 	}
 	return nil
 }

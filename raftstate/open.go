@@ -214,7 +214,7 @@ func (c *Config) checkIdentity(stable raft.StableStore, exists bool) error {
 // cluster, the node may have been removed or may still be added, as Members shows.
 func (c *Config) checkMember(cluster raft.Configuration) error {
 	if len(cluster.Servers) == 0 && c.bootstraps() {
-		return fmt.Errorf("%s: its first start was interrupted, and its %s has no state; remove only that file: %w", c.Dir, ledger.RaftFile, ledger.ErrCorrupt)
+		return fmt.Errorf("%s: the first start was interrupted, and %s has no state; remove only that file: %w", c.Dir, ledger.RaftFile, ledger.ErrCorrupt)
 	}
 	if c.Transport != nil || isMember(cluster, c.ID) {
 		return nil

@@ -55,7 +55,7 @@ func Recover(dir, id string, members []Member) error {
 	}
 	if exists, err := HasState(dir); err != nil || !exists {
 		if err == nil {
-			err = fmt.Errorf("it %w; give the directory of a node that was a member", ErrNoState)
+			err = fmt.Errorf("the directory %w; use the directory of a node that was a member", ErrNoState)
 		}
 		return fmt.Errorf("recover %s: %w", dir, err)
 	}
@@ -78,7 +78,7 @@ func (c *Config) recover(f *files, logger hclog.Logger, members []Member) error 
 	}
 	exists, err := raft.HasExistingState(f.logs, f.stable, f.snapshots)
 	if err == nil && !exists {
-		err = fmt.Errorf("it %w: there is nothing to recover", ErrNoState)
+		err = fmt.Errorf("the directory %w: there is nothing to recover", ErrNoState)
 	}
 	if err != nil {
 		return err
@@ -123,7 +123,7 @@ func (c *Config) recoverFromPeers(f *files, logger hclog.Logger) error {
 	if err := os.Rename(path, applied); err != nil {
 		return fmt.Errorf("%s was applied, and must be removed before the next start: %w", path, err)
 	}
-	c.logger().Warn("the membership was replaced by that of peers.json", "members", len(members), "kept_as", applied)
+	c.logger().Warn("membership replaced from peers.json", "members", len(members), "kept_as", applied)
 	return nil
 }
 
@@ -142,7 +142,7 @@ func readPeers(path string) ([]Member, error) {
 	}
 	members, err := parsePeers(content)
 	if err != nil {
-		return nil, fmt.Errorf("%w; it must be like %s", err, peersExample)
+		return nil, fmt.Errorf("%w; want a list such as %s", err, peersExample)
 	}
 	return members, nil
 }
@@ -159,7 +159,7 @@ func parsePeers(content []byte) ([]Member, error) {
 		return nil, fmt.Errorf("%w: %w", ledger.ErrInvalid, userfile.ExplainJSON(err, text))
 	}
 	if _, err := decoder.Token(); !errors.Is(err, io.EOF) {
-		return nil, fmt.Errorf("%w: there is more after the list", ledger.ErrInvalid)
+		return nil, fmt.Errorf("%w: trailing data after the list", ledger.ErrInvalid)
 	}
 	var members []Member
 	for _, p := range peers {

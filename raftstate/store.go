@@ -264,7 +264,7 @@ func (s *Store) watch() {
 		case <-s.observed: // notify also covers observations that were dropped
 			s.notify()
 		case <-s.replica.failed:
-			s.logger.Error("this node has failed", "err", s.Err())
+			s.logger.Error("raft node failed", "err", s.Err())
 			s.halt(s.Err())
 			s.notify()
 			return
@@ -281,7 +281,7 @@ func (s *Store) notify() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.wasMember && !member {
-		s.logger.Warn("this node has been removed from the cluster, and is idle", "node", s.id)
+		s.logger.Warn("node removed from the cluster; idle", "node", s.id)
 	}
 	s.wasMember = member
 	close(s.changed)
@@ -342,7 +342,7 @@ func (s *Store) versionAdvice(holder string) string {
 		reads = s.replica.maxVersion
 	}
 	if reads == 0 {
-		return fmt.Sprintf("it is not known whether member %q reads it; start that node, or remove it from the cluster", holder)
+		return fmt.Sprintf("the version that member %q reads is unknown; start that node, or remove it from the cluster", holder)
 	}
 	return fmt.Sprintf("member %q reads up to version %d; upgrade that node, or raise its MaxVersion", holder, reads)
 }

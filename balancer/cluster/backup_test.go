@@ -59,7 +59,7 @@ func TestRestoreBringsBackThePolicy(t *testing.T) {
 	for _, n := range r.nodes {
 		r.until("all have the new generation", func() bool { return n.store.State().Generation == generation })
 	}
-	if _, err := leader.RestoreFrom(t.Context(), []byte("nonsense")); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "no backup") {
+	if _, err := leader.RestoreFrom(t.Context(), []byte("nonsense")); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "not an Onelease backup") {
 		t.Errorf("nonsense: error %v", err)
 	}
 }

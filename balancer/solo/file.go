@@ -45,7 +45,7 @@ func encode(term uint64, state *ledger.State) ([]byte, error) {
 // version may have its digest elsewhere. The errors are ledger.ErrCorrupt and ErrVersion.
 func decode(b []byte) (term uint64, state *ledger.State, err error) {
 	if len(b) < minFileSize || !bytes.HasPrefix(b, []byte(magic)) {
-		return 0, nil, fmt.Errorf("%w: the file is truncated, or not a state file of onelease", ledger.ErrCorrupt)
+		return 0, nil, fmt.Errorf("%w: the file is truncated, or not an Onelease state file", ledger.ErrCorrupt)
 	}
 	if v := b[versionOffset]; v != fileVersion {
 		return 0, nil, fmt.Errorf("file has version %d, but this program reads version %d; use the program that wrote it, or a newer one: %w", v, fileVersion, ledger.ErrVersion)

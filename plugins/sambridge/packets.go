@@ -385,7 +385,7 @@ func (s *session) forwardIP() (netip.Addr, error) {
 		ip = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	default:
 		if ip, err = netip.ParseAddr(s.ForwardHost); err != nil {
-			return ip, sam.Refusef(sam.ResultI2PError, "HOST=%.40q is not an IP address; without HOST it is yours", s.ForwardHost)
+			return ip, sam.Refusef(sam.ResultI2PError, "HOST=%.40q is not an IP address; omit HOST to use your own", s.ForwardHost)
 		}
 		ip = ip.Unmap()
 	}
@@ -393,9 +393,9 @@ func (s *session) forwardIP() (netip.Addr, error) {
 	case ip.IsLoopback() && own.IsLoopback():
 		return ip, nil
 	case ip != own:
-		return ip, sam.Refusef(sam.ResultI2PError, "HOST=%v is not your own address, %v; datagrams go to no other", ip, own)
+		return ip, sam.Refusef(sam.ResultI2PError, "HOST=%v is not your own address, %v; datagrams are forwarded to no other", ip, own)
 	case !s.b.cfg.AllowPlain:
-		return ip, sam.Refusef(sam.ResultI2PError, "HOST=%v is another machine, and forwarded datagrams are not encrypted; without PORT they come on this connection", ip)
+		return ip, sam.Refusef(sam.ResultI2PError, "HOST=%v is another machine, and forwarded datagrams are not encrypted; omit PORT to receive them on this connection", ip)
 	}
 	return ip, nil
 }
@@ -587,7 +587,7 @@ func (u *udpSockets) read(port *net.UDPConn) {
 		}
 		if err != nil {
 			u.b.stats.badDatagrams.Add(1)
-			u.b.log.Debug("datagram from UDP not sent", "err", err)
+			u.b.log.Debug("cannot send datagram received over UDP", "err", err)
 		}
 	}
 }

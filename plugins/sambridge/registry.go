@@ -42,7 +42,7 @@ func (r *registry) add(s *session) error {
 	defer r.mu.Unlock()
 	k := key{s.User, s.ID}
 	if r.byKey[k] != nil {
-		return sam.Refusef(sam.ResultDuplicatedID, "there is a session %q; choose another ID", s.ID)
+		return sam.Refusef(sam.ResultDuplicatedID, "a session %q already exists; choose another ID", s.ID)
 	}
 	r.byKey[k] = s
 	return nil

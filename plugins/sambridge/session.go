@@ -27,7 +27,7 @@ func (c *conn) onSessionCreate() error {
 		return sam.ErrQuit // the client has disconnected
 	}
 	c.session = s
-	c.b.log.Debug("session", "style", s.Style, "address", s.Hosted.Keys().Destination.Base32())
+	c.b.log.Debug("session created", "style", s.Style, "destination", s.Hosted.Keys().Destination.Base32())
 	return c.send(func(b []byte) []byte {
 		b = sam.AppendResult(sam.AppendCommand(b, sam.KindSessionStatus), nil)
 		return append(sam.AppendOption(b, "DESTINATION", s.Hosted.Keys().Base64()), '\n')
@@ -162,7 +162,7 @@ func openError(err error) error {
 	case errors.Is(err, onelease.ErrHosted):
 		return sam.Refusef(sam.ResultDuplicatedDest, "another session has this Destination")
 	case errors.Is(err, onelease.ErrQuota):
-		return sam.Refusef(sam.ResultI2PError, "too many sessions; end some")
+		return sam.Refusef(sam.ResultI2PError, "too many sessions; close some")
 	case errors.Is(err, context.DeadlineExceeded):
 		return sam.Refusef(sam.ResultI2PError, "no router was ready in time; try again: %v", err)
 	}
@@ -253,7 +253,7 @@ func (s *session) addStream() error {
 	root, limit := s.root(), int64(s.b.cfg.Limits.Streams)
 	switch {
 	case s.closed:
-		return sam.Refusef(sam.ResultInvalidID, "the session has ended")
+		return sam.Refusef(sam.ResultInvalidID, "the session is closed")
 	case root.streams.Add(1) > limit:
 		root.streams.Add(-1)
 		s.b.stats.refusedStreams.Add(1)

@@ -160,7 +160,7 @@ func dialError(err error, form destinationForm) error {
 	case errors.Is(err, i2p.ErrInvalid), errors.Is(err, i2p.ErrTruncated), errors.Is(err, i2p.ErrUnsupported):
 		return sam.Refusef(sam.ResultInvalidKey, "DESTINATION: %v", err)
 	case errors.Is(err, context.Canceled):
-		return sam.Refusef(sam.ResultI2PError, "the session has ended")
+		return sam.Refusef(sam.ResultI2PError, "the session is closed")
 	case !errors.Is(err, sam.ResultKeyNotFound):
 		return sam.Refusef(sam.ResultI2PError, "%v", err)
 	case form == inBase64:
@@ -236,7 +236,7 @@ func (s *session) awaitPublished(ctx context.Context) {
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
 	if err := s.Hosted.AwaitPublished(ctx); err != nil {
-		s.b.log.Debug("not published yet", "err", err)
+		s.b.log.Debug("LeaseSet not published yet", "err", err)
 	}
 	s.published.Store(true)
 }

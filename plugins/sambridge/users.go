@@ -262,7 +262,7 @@ func (u *Users) readLine(line string) error {
 	if format, ok := strings.CutPrefix(line, usersHeaderPrefix); ok {
 		format, _, _ = strings.Cut(format, ":")
 		if n, err := strconv.Atoi(format); err != nil || n > usersFormat {
-			return fmt.Errorf("the file has format %.20s, and this program reads %d: use the version that wrote it, or a later one", format, usersFormat)
+			return fmt.Errorf("the file has format %.20s, but this program reads %d: use the version that wrote it, or a later one", format, usersFormat)
 		}
 	}
 	if line == "" || line[0] == '#' {
