@@ -12,13 +12,13 @@ import (
 const (
 	// maxAhead is how far in the future an urgent LeaseSet may be dated.
 	maxAhead = 5 * time.Second
-	// RefusedAhead is how far in the future a LeaseSet is dated that floodfills refuse. No later one
-	// needs to be newer than such a one.
+	// RefusedAhead is how far in the future a LeaseSet must be dated for floodfills to refuse it.
+	// Later LeaseSets need not be newer than such a LeaseSet.
 	RefusedAhead = 2 * time.Minute
 )
 
-// sign makes a LeaseSet of the live tunnels if they have changed. If it is too early for another one,
-// it returns how long to wait.
+// sign signs a LeaseSet with the live tunnels if they have changed. If the rate limit does not
+// allow one yet, it returns how long to wait.
 func (p *Plan) sign(urgent bool) (delay time.Duration, err error) {
 	p.signing.Lock()
 	defer p.signing.Unlock()
@@ -49,8 +49,9 @@ func (p *Plan) sign(urgent bool) (delay time.Duration, err error) {
 	return 0, err
 }
 
-// Detour signs a LeaseSet without the suspected routers, for the visitors that use them. It is never
-// published. The result is nil if the rate limit forbids one, or no lease would be left.
+// Detour signs a LeaseSet without the suspected routers, for the visitors that use them. It is
+// never published. Detour returns nil if the rate limit does not allow a LeaseSet, or if no lease
+// would remain.
 func (p *Plan) Detour() ([]byte, error) {
 	p.signing.Lock()
 	defer p.signing.Unlock()
@@ -68,8 +69,8 @@ func (p *Plan) Detour() ([]byte, error) {
 	return ls.Bytes, nil
 }
 
-// dueLocked reports whether a LeaseSet with these leases should replace the current one. A lease that
-// has merely expired is no reason.
+// dueLocked reports whether a LeaseSet with these leases should replace the current one. The expiry
+// of a lease alone does not require a replacement.
 func (p *Plan) dueLocked(leases []i2p.Lease, now time.Time) bool {
 	lacksOneOf := func(list, others []i2p.Lease) bool {
 		return slices.ContainsFunc(others, func(l i2p.Lease) bool { return l.End.After(now) && !slices.ContainsFunc(list, l.SameTunnel) })
@@ -82,9 +83,10 @@ func (p *Plan) dueLocked(leases []i2p.Lease, now time.Time) bool {
 	return len(leases) > 0 && (p.stale || clockSetBack || extended || lacksOneOf(p.listed, leases) || lacksOneOf(leases, p.listed))
 }
 
-// delayLocked returns how long the next LeaseSet must wait. Each is dated at least a second after the
-// last, so only urgent ones may be dated ahead of the clock, by up to maxAhead. If dates are further
-// ahead, as after the clock was set back, signing is slow enough for the clock to catch up.
+// delayLocked returns how long the next LeaseSet must wait. Each LeaseSet is dated at least a
+// second after the previous one, and only urgent ones may be dated ahead of the clock, by up to
+// maxAhead. If the dates are further ahead, for example after the clock was set back, signing slows
+// down so that the clock catches up.
 func (p *Plan) delayLocked(now time.Time, urgent bool) time.Duration {
 	if p.retired || p.dated.IsZero() {
 		return 0
@@ -96,7 +98,8 @@ func (p *Plan) delayLocked(now time.Time, urgent bool) time.Duration {
 	return min(ahead, maxAhead-since)
 }
 
-// draftLocked returns an unsigned LeaseSet of all routers but those that skip, if set, selects.
+// draftLocked returns an unsigned LeaseSet with the leases of all routers except those for which
+// skip returns true. skip may be nil.
 func (p *Plan) draftLocked(now time.Time, skip func(router any) bool) *i2p.LeaseSet2 {
 	var routers []*routerState
 	for name, r := range p.routers {
@@ -105,13 +108,13 @@ func (p *Plan) draftLocked(now time.Time, skip func(router any) bool) *i2p.Lease
 		}
 	}
 	slices.SortFunc(routers, func(a, b *routerState) int { return a.order - b.order })
-	most := i2p.MaxLeases
+	limit := i2p.MaxLeases
 	if len(routers) > 1 {
-		most = cmp.Or(p.config.Leases, mimic.Tunnels)
+		limit = cmp.Or(p.config.Leases, mimic.Tunnels)
 	}
 	lists := make([][]i2p.Lease, len(routers))
 	for i, r := range routers {
-		lists[i] = validLeases(r.leases, most, now)
+		lists[i] = validLeases(r.leases, limit, now)
 	}
 	ls := &i2p.LeaseSet2{Leases: mimic.List(lists, now)}
 	if p.retired {
@@ -127,19 +130,19 @@ func (p *Plan) draftLocked(now time.Time, skip func(router any) bool) *i2p.Lease
 	return ls
 }
 
-// validLeases returns the first of a router's leases that may be listed. i2pd rejects a whole LeaseSet
-// for one lease that ends too late.
-func validLeases(leases []i2p.Lease, most int, now time.Time) (valid []i2p.Lease) {
+// validLeases returns the first limit leases that may be listed. i2pd rejects a whole LeaseSet if
+// one lease expires too late.
+func validLeases(leases []i2p.Lease, limit int, now time.Time) (valid []i2p.Lease) {
 	for _, l := range leases {
 		left := l.End.Sub(now)
-		if len(valid) < most && left > 0 && left <= i2p.MaxLeaseSetLife && !slices.ContainsFunc(valid, l.SameTunnel) {
+		if len(valid) < limit && left > 0 && left <= i2p.MaxLeaseSetLife && !slices.ContainsFunc(valid, l.SameTunnel) {
 			valid = append(valid, l)
 		}
 	}
 	return valid
 }
 
-// signDraft is called with p.signing held.
+// signDraft signs draft and records the time. The caller must hold p.signing.
 func (p *Plan) signDraft(draft *i2p.LeaseSet2) (*Signed, error) {
 	ls, err := p.config.Sign(draft)
 	if err != nil {

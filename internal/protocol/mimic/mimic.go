@@ -1,8 +1,7 @@
-// Package mimic has the rules by which the netDB shows of a Destination above several
-// routers of Onelease what it would show of a site with one i2pd: how many tunnels a LeaseSet
-// lists, how old they get, when others follow, and when it is published. The times are those of
-// i2pd 2.58 (Tunnel.h, TunnelPool.h, Destination.h). Package test/observer measures how well
-// that works.
+// Package mimic makes a Destination on several Onelease routers look, in the netDB, like a site on
+// a single i2pd router. It defines how many tunnels a LeaseSet lists, how old they get, when they
+// are replaced, and when the LeaseSet is published. The timings are those of i2pd 2.58 (Tunnel.h,
+// TunnelPool.h, Destination.h). Package test/observer measures the resemblance.
 package mimic
 
 import (
@@ -14,10 +13,11 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// Tunnels are in a LeaseSet by default, those of all routers together.
+// Tunnels is the default number of tunnels in a LeaseSet, across all routers.
 const Tunnels = 5
 
-// Share returns how many of them one of several routers has: at least one, so that all are of use.
+// Share returns the number of tunnels assigned to the router with the given index. It is at least
+// one, so that every router is used.
 func Share(tunnels, router, routers int) int {
 	share := tunnels / routers
 	if router < tunnels%routers {
@@ -27,71 +27,73 @@ func Share(tunnels, router, routers int) int {
 }
 
 const (
-	// tick is how often i2pd looks after tunnels.
+	// tick is the interval of i2pd's tunnel maintenance.
 	tick = 15 * time.Second
-	// poolTick is how often the same loop checks whether a pool is due, which it is at every third.
+	// poolTick is how often the same loop checks whether a pool is due for maintenance, which it is
+	// on every third check.
 	poolTick = 5 * time.Second
-	// renewAge is how old a tunnel is when i2pd asks for its successor, at the next tick.
+	// renewAge is the age after which i2pd builds a tunnel's successor, at the next tick.
 	renewAge = 570 * time.Second
-	// AtOnce is how many missing tunnels are asked for at one time.
+	// AtOnce is the maximum number of missing tunnels that are requested together.
 	AtOnce = 3
 )
 
-// A Rhythm says when the tunnels in a Destination's LeaseSet are looked after. i2pd does so every 15
-// seconds, and all leases of a site end in step with that. So the routers of one Destination share a
-// Rhythm, and those of others have another.
+// A Rhythm is the maintenance schedule for the tunnels in a Destination's LeaseSet. i2pd maintains
+// them every 15 seconds, so all leases of a site expire in phase with that cycle. The routers of
+// one Destination therefore share a Rhythm, while other Destinations have different ones.
 type Rhythm struct{ renew, replace time.Duration }
 
-// NewRhythm makes the Rhythm of a number, which a site draws at each start. As in i2pd, its two phases
-// are a multiple of poolTick apart.
+// NewRhythm derives a Rhythm from a random number that a site chooses at each start. As in i2pd,
+// its two phases are a multiple of poolTick apart.
 func NewRhythm(number uint64) Rhythm {
 	const steps = uint64(tick / time.Second)
 	renew, replace := time.Duration(number%steps)*time.Second, time.Duration(number/steps%steps)*time.Second
 	return Rhythm{renew, replace.Truncate(poolTick) + renew%poolTick}
 }
 
-// next returns the first tick at a time or after it.
+// next returns the first tick at or after t.
 func next(t time.Time, phase time.Duration) time.Time {
 	since := time.Duration(t.UnixNano()) - phase
 	return t.Add((tick - since%tick) % tick)
 }
 
-// Renewal returns when the successor of a tunnel is asked for, through the same routers.
-func (r Rhythm) Renewal(asked time.Time) time.Time {
-	return next(asked.Add(renewAge+time.Second), r.renew)
+// Renewal returns when to request the successor of a tunnel that was itself requested at the given
+// time. The successor uses the same routers.
+func (r Rhythm) Renewal(requested time.Time) time.Time {
+	return next(requested.Add(renewAge+time.Second), r.renew)
 }
 
-// Replacement returns when others are asked for in place of tunnels that are missing since then, if
-// some are left.
+// Replacement returns when to request replacements for tunnels that went missing at the given time,
+// provided that other tunnels remain.
 func (r Rhythm) Replacement(missing time.Time) time.Time { return next(missing, r.replace) }
 
-// Replaced returns the last time at which that was done, or now.
+// Replaced returns the latest replacement tick at or before now.
 func (r Rhythm) Replaced(now time.Time) time.Time {
 	return next(now.Add(time.Nanosecond-tick), r.replace)
 }
 
-// Ended returns when a tunnel is missed that ends then and has no successor.
+// Ended returns when the loss of a tunnel is noticed if it expires at end without a successor.
 func (r Rhythm) Ended(end time.Time) time.Time { return next(end.Add(time.Second), r.renew) }
 
 const (
-	publishPause = 20 * time.Second
-	// roundTrip is about how long a floodfill takes to reply through tunnels.
+	publishDelay = 20 * time.Second
+	// roundTrip is the approximate time that a floodfill takes to reply through tunnels.
 	roundTrip = 1500 * time.Millisecond
-	// verified is when i2pd has looked up what it stored.
-	verified = roundTrip + 6*time.Second + roundTrip
+	// verifyDelay is the time from a store until i2pd has verified it with a lookup.
+	verifyDelay = roundTrip + 6*time.Second + roundTrip
 )
 
-// PublishIn returns how long a LeaseSet that has changed waits until it is published, after the
-// last one. Each later change restarts the wait.
+// PublishIn returns how long to wait before publishing a changed LeaseSet, given the time of the
+// last publication. Each further change restarts the wait.
 func PublishIn(last, now time.Time) time.Duration {
 	switch since := now.Sub(last); {
 	case since < 0:
 		return 0 // the clock was set back
 	case since < roundTrip:
 		// i2pd ignores a change while a store is pending. It notices at the lookup, and then pauses.
-		return verified + publishPause - since
-	case since < publishPause:
-		return publishPause
+		return verifyDelay + publishDelay - since
+	case since < publishDelay:
+		return publishDelay
 	}
 	return 0
 }
@@ -100,9 +102,9 @@ func PublishIn(last, now time.Time) time.Duration {
 // stable while they live and unrelated to anything in the LeaseSet.
 var tieSeed = maphash.MakeSeed()
 
-// List returns the leases of a LeaseSet, given those of each router: up to 16, of each in turn
-// the one that lives longest. The newest is first, so that the order tells nothing of the
-// routers.
+// List merges the routers' leases into those of one LeaseSet. It takes the longest-lived remaining
+// lease from each router in turn, up to 16 in total. The result is sorted newest first, so that the
+// order reveals nothing about the routers.
 func List(routers [][]i2p.Lease, now time.Time) []i2p.Lease {
 	newest := func(a, b i2p.Lease) int {
 		return cmp.Or(cmp.Compare(b.End.Unix(), a.End.Unix()), cmp.Compare(maphash.Comparable(tieSeed, a.Tunnel), maphash.Comparable(tieSeed, b.Tunnel)))

@@ -1,8 +1,7 @@
-// Package noise is the symmetric state of the Noise protocol framework with
-// X25519, ChaCha20-Poly1305 and SHA-256, as I2P uses it in four places: NTCP2
-// (pattern XK), tunnel build records and garlic for routers (N), and the
-// end-to-end sessions of ECIES-X25519-AEAD-Ratchet (IK). A handshake is written
-// out by its package, one call a token:
+// Package noise implements the symmetric state of the Noise protocol framework with X25519,
+// ChaCha20-Poly1305 and SHA-256. I2P uses it in four places: NTCP2 (pattern XK), tunnel build
+// records and garlic for routers (N), and the end-to-end sessions of ECIES-X25519-AEAD-Ratchet
+// (IK). Callers implement the handshakes themselves, with one call per token:
 //
 //	s := noise.New(noise.N)
 //	s.MixHash(remoteStatic)                  // pre-message
@@ -28,27 +27,27 @@ const (
 	IK = "Noise_IKelg2+hs2_25519_ChaChaPoly_SHA256"
 )
 
-// TagSize is what Seal adds to a text, in bytes.
+// TagSize is the number of bytes that Seal adds to a plaintext.
 const TagSize = chacha20poly1305.Overhead
 
-// ErrOpen says that a sealed text was changed, or sealed under another key.
+// ErrOpen means that a ciphertext was modified or was sealed with a different key.
 var ErrOpen = errors.New("message authentication failed")
 
-// A State is the symmetric state of one handshake. It may be copied to go on
-// from the same point twice; a copy must not seal where the original did.
+// A State is the symmetric state of one handshake. It may be copied to continue from the same point
+// twice, but the copy and the original must not both seal with the same key and nonce.
 type State struct {
-	// Hash covers all that was sent so far, and is the associated data of the
-	// next sealed text.
+	// Hash is the handshake hash. It covers all messages so far, and is the associated data of the
+	// next ciphertext.
 	Hash [32]byte
-	// Chain is the chaining key, from which the keys after the handshake come.
+	// Chain is the chaining key, from which the post-handshake keys are derived.
 	Chain [32]byte
 
 	key   [32]byte
 	nonce uint64
 }
 
-// New starts a handshake of the named protocol with an empty prologue. Names of
-// up to 32 bytes are the first hash as they are, longer ones by their SHA-256.
+// New starts a handshake of the named protocol with an empty prologue. A name of up to 32 bytes is
+// used directly as the initial hash. A longer name is hashed with SHA-256.
 func New(protocol string) State {
 	var s State
 	if len(protocol) <= len(s.Hash) {
@@ -69,14 +68,14 @@ func (s *State) MixHash(data []byte) {
 	h.Sum(s.Hash[:0])
 }
 
-// MixKey makes a new chaining key and a new cipher key from a shared secret.
+// MixKey derives a new chaining key and a new cipher key from a shared secret.
 func (s *State) MixKey(secret []byte) {
 	s.Chain, s.key = HKDF(s.Chain[:], secret, "")
 	s.nonce = 0
 }
 
-// MixDH is MixKey with the shared secret of two X25519 keys. It fails for a
-// public key of low order, with which the secret would be known to everybody.
+// MixDH calls MixKey with the shared secret of two X25519 keys. It fails for a low-order public
+// key, which would yield a publicly known secret.
 func (s *State) MixDH(private *ecdh.PrivateKey, public []byte) error {
 	secret, err := DH(private, public)
 	if err == nil {
@@ -85,7 +84,7 @@ func (s *State) MixDH(private *ecdh.PrivateKey, public []byte) error {
 	return err
 }
 
-// Seal appends the sealed text to dst, and mixes it into the hash.
+// Seal encrypts plain, appends the ciphertext to dst, and mixes the ciphertext into the hash.
 func (s *State) Seal(dst, plain []byte) []byte {
 	at := len(dst)
 	dst = Seal(dst, &s.key, s.nonce, plain, s.Hash[:])
@@ -94,11 +93,11 @@ func (s *State) Seal(dst, plain []byte) []byte {
 	return dst
 }
 
-// Open appends the text of sealed to dst, and mixes sealed into the hash. After
-// an error the state is as it was.
+// Open decrypts sealed, appends the plaintext to dst, and mixes sealed into the hash. On error the
+// state is unchanged.
 func (s *State) Open(dst, sealed []byte) ([]byte, error) {
 	hash := s.Hash
-	s.MixHash(sealed) // first, since dst may share its memory with sealed
+	s.MixHash(sealed) // before decrypting, since dst may overlap sealed
 	plain, err := Open(dst, &s.key, s.nonce, sealed, hash[:])
 	if err != nil {
 		s.Hash = hash
@@ -108,7 +107,7 @@ func (s *State) Open(dst, sealed []byte) ([]byte, error) {
 	return plain, nil
 }
 
-// DH is the shared secret of two X25519 keys.
+// DH returns the shared secret of two X25519 keys.
 func DH(private *ecdh.PrivateKey, public []byte) ([]byte, error) {
 	key, err := ecdh.X25519().NewPublicKey(public)
 	if err != nil {
@@ -117,18 +116,17 @@ func DH(private *ecdh.PrivateKey, public []byte) ([]byte, error) {
 	return private.ECDH(key)
 }
 
-// HKDF is RFC 5869's with SHA-256 and an output of 64 bytes, in halves. I2P's
-// specifications write it as HKDF(salt, secret, info, 64). salt and secret have up
-// to 64 bytes, info up to 32.
+// HKDF returns the two halves of 64 bytes of HKDF-SHA-256 output (RFC 5869). I2P's specifications
+// write this as HKDF(salt, secret, info, 64). salt and secret may be up to 64 bytes long, and info
+// up to 32.
 func HKDF(salt, secret []byte, info string) (a, b [32]byte) {
 	key := hmac(salt, secret, "", 0)
 	a = hmac(key[:], nil, info, 1)
 	return a, hmac(key[:], a[:], info, 2)
 }
 
-// hmac is HMAC-SHA-256 of data, info and, if it is not 0, count. Sessions take
-// several for each message, so it makes nothing that the garbage collector has to
-// remove, as the standard library's does.
+// hmac returns the HMAC-SHA-256 of data, info and, unless it is 0, count. Unlike crypto/hmac it
+// does not allocate, which matters because sessions call it several times per message.
 func hmac(key, data []byte, info string, count byte) [32]byte {
 	var inner [64 + 64 + 32 + 1]byte
 	var outer [64 + 32]byte
@@ -152,15 +150,16 @@ func hmac(key, data []byte, info string, count byte) [32]byte {
 	return sha256.Sum256(outer[:])
 }
 
-// Seal appends plain, sealed by ChaCha20-Poly1305, to dst. A key must never seal
-// two texts with one number.
+// Seal encrypts plain with ChaCha20-Poly1305 and appends the result to dst. A number must never be
+// reused with the same key.
 func Seal(dst []byte, key *[32]byte, number uint64, plain, associated []byte) []byte {
-	aead, _ := chacha20poly1305.New(key[:]) // fails for other key sizes only
+	aead, _ := chacha20poly1305.New(key[:]) // cannot fail for a 32-byte key
 	nonce := Nonce(number)
 	return aead.Seal(dst, nonce[:], plain, associated)
 }
 
-// Open appends the text that Seal sealed to dst; ErrOpen if it was changed.
+// Open decrypts the output of Seal and appends the plaintext to dst. It returns ErrOpen if
+// authentication fails.
 func Open(dst []byte, key *[32]byte, number uint64, sealed, associated []byte) ([]byte, error) {
 	aead, _ := chacha20poly1305.New(key[:])
 	nonce := Nonce(number)
@@ -171,8 +170,8 @@ func Open(dst []byte, key *[32]byte, number uint64, sealed, associated []byte) (
 	return plain, nil
 }
 
-// Nonce is a message number as ChaCha20-Poly1305 takes it: four zero bytes, then
-// the number, little-endian.
+// Nonce returns the ChaCha20-Poly1305 nonce for a message number: four zero bytes followed by the
+// number in little-endian order.
 func Nonce(number uint64) (nonce [chacha20poly1305.NonceSize]byte) {
 	binary.LittleEndian.PutUint64(nonce[4:], number)
 	return nonce

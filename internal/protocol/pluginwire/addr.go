@@ -11,10 +11,10 @@ import (
 // addrFixed is the size of an address without its Destination: port, hash, length.
 const addrFixed = addrKeySize + 2
 
-// addrKeySize is the size of what tells addresses apart.
+// addrKeySize is the size of the port and hash, which identify an address.
 const addrKeySize = 2 + i2p.HashSize
 
-// AppendAddr appends a: nil is port 0 of nobody.
+// AppendAddr appends the encoding of a to b. A nil a is encoded as the zero address.
 func AppendAddr(b []byte, a *i2p.Addr) []byte {
 	if a == nil {
 		a = &i2p.Addr{}
@@ -29,7 +29,7 @@ func AppendAddr(b []byte, a *i2p.Addr) []byte {
 	return a.Destination.AppendTo(b)
 }
 
-// addrSize is how many of b's bytes the address takes that it begins with.
+// addrSize returns the size of the encoded address at the start of b.
 func addrSize(b []byte) (int, error) {
 	if len(b) < addrFixed {
 		return 0, fmt.Errorf("address of %d bytes: %w", len(b), i2p.ErrTruncated)
@@ -41,8 +41,8 @@ func addrSize(b []byte) (int, error) {
 	return size, nil
 }
 
-// ParseAddr reads the address that b begins with, and returns how many bytes it
-// takes. That the hash is the Destination's is checked, unless it is zero.
+// ParseAddr parses the address at the start of b and returns it with its encoded size. If the
+// address has a Destination and a non-zero hash, they must match.
 func ParseAddr(b []byte) (*i2p.Addr, int, error) {
 	size, err := addrSize(b)
 	if err != nil {
@@ -66,8 +66,8 @@ func ParseAddr(b []byte) (*i2p.Addr, int, error) {
 	return a, size, nil
 }
 
-// An addrCache has the addresses that were parsed lately, so that packets of one
-// remote share one. Its zero value is empty. It has no lock.
+// An addrCache holds recently parsed addresses, so that packets from one peer share an Addr. The
+// zero value is an empty cache. It is not safe for concurrent use.
 type addrCache struct {
 	recent lru.Cache[[addrKeySize]byte, cachedAddr]
 }
@@ -77,7 +77,7 @@ type cachedAddr struct {
 	addr    *i2p.Addr
 }
 
-// parse is ParseAddr; the Addr may be one that was returned before.
+// parse is like ParseAddr, but may return a cached Addr.
 func (c *addrCache) parse(b []byte) (*i2p.Addr, int, error) {
 	size, err := addrSize(b)
 	if err != nil {

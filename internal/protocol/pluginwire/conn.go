@@ -11,127 +11,127 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A Conn is a stream over a connection to the data socket, at either end of it.
-// It behaves as a *streaming.Stream does, with one difference: after a Write that
-// a deadline, Close or Reset of this end cut off in the middle of a frame, the
-// other end gets either the rest by the next Write, or a reset.
+// A Conn is either end of a stream carried over a connection to the data socket. It behaves like a
+// *streaming.Stream, with one difference: if a deadline, Close or Reset interrupts a Write in the
+// middle of a frame, the other end receives either the rest of the frame from the next Write, or a
+// reset.
 //
-// All methods may be called by many goroutines, but for the handshake: those
-// of handshake.go come first, one after the other.
+// A Conn is safe for concurrent use once the handshake is complete. The methods in handshake.go
+// must be called first, sequentially.
 type Conn struct {
 	raw           net.Conn
 	local, remote *i2p.Addr
 	released      sync.Once
-	done          chan struct{} // closed when raw is
+	done          chan struct{} // closed when raw is closed
 	onDone        func()
 
 	rmu    sync.Mutex // held by a Read
 	reader *bufio.Reader
-	left   int // of the DATA frame that is being read
+	left   int // unread bytes of the current DATA frame
 
-	wmu        sync.Mutex // held by a Write
-	writeEnd   error      // why no Write can succeed any more
-	header     [headerSize]byte
-	headerLeft int         // of the frame that is being written
-	owed       int         // likewise, of its content
-	vec        [2][]byte   // room for parts
-	parts      net.Buffers // header and content, for one write
+	wmu         sync.Mutex // held by a Write
+	writeErr    error      // permanent write error
+	header      [headerSize]byte
+	headerLeft  int         // unwritten header bytes of the current frame
+	payloadLeft int         // unwritten payload bytes of the current frame
+	vec         [2][]byte   // backing array of parts
+	parts       net.Buffers // header and payload, for a single write
 
-	mu      sync.Mutex
-	readBy  time.Time
-	ending  bool  // Close or Reset was called
-	endSent bool  // END was written
-	readEnd error // returned by Read when nothing is left: io.EOF or why it broke
+	mu           sync.Mutex
+	readDeadline time.Time
+	closing      bool  // Close or Reset was called
+	endSent      bool  // END was written
+	readErr      error // returned by Read after the last data: io.EOF or the failure
 }
 
-// readSize is the buffer for headers and small frames; greater ones go straight
-// to the reader.
+// readSize is the size of the buffer for headers and small frames. Larger frames are read directly
+// into the caller's buffer.
 const readSize = 4096
 
-// NewConn makes a Conn of a connection whose preface has been read. It is of use
+// NewConn returns a Conn for a connection whose preface has been read. The Conn can carry data
 // after Begin.
 func NewConn(raw net.Conn) *Conn {
 	return &Conn{raw: raw, reader: bufio.NewReaderSize(raw, readSize), done: make(chan struct{})}
 }
 
-// LocalAddr is an *i2p.Addr.
+// LocalAddr returns an *i2p.Addr.
 func (c *Conn) LocalAddr() net.Addr { return c.local }
 
-// RemoteAddr is an *i2p.Addr.
+// RemoteAddr returns an *i2p.Addr.
 func (c *Conn) RemoteAddr() net.Addr { return c.remote }
 
-// Done is closed when the connection to the data socket is: all that was written
-// has gone, or never will.
+// Done returns a channel that is closed when the connection to the data socket is closed. By then
+// all written data has been sent or discarded.
 func (c *Conn) Done() <-chan struct{} { return c.done }
 
-// OnDone has f called when Done is closed. It must be set before c is used. As f is
-// called with locks of c held, it must call nothing of c, and not block.
+// OnDone sets a function to call when Done is closed. It must be called before c is used. f runs
+// with c's locks held, so it must not block or call c's methods.
 func (c *Conn) OnDone(f func()) { c.onDone = f }
 
-// SetDeadline is SetReadDeadline and SetWriteDeadline.
+// SetDeadline calls SetReadDeadline and SetWriteDeadline.
 func (c *Conn) SetDeadline(t time.Time) error {
 	c.SetReadDeadline(t)
 	return c.SetWriteDeadline(t)
 }
 
-// SetReadDeadline has pending and later Reads end at t.
+// SetReadDeadline sets the deadline for pending and future Read calls.
 func (c *Conn) SetReadDeadline(t time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.ending {
+	if c.closing {
 		return net.ErrClosed
 	}
-	c.readBy = t
-	c.raw.SetReadDeadline(t) // fails if all has ended, when nobody waits
+	c.readDeadline = t
+	c.raw.SetReadDeadline(t) // fails only if raw is closed, and then no Read is waiting
 	return nil
 }
 
-// SetWriteDeadline has pending and later Writes end at t.
+// SetWriteDeadline sets the deadline for pending and future Write calls.
 func (c *Conn) SetWriteDeadline(t time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.ending {
+	if c.closing {
 		return net.ErrClosed
 	}
 	c.raw.SetWriteDeadline(t)
 	return nil
 }
 
-// readState returns the reason for which a Read must not wait for more, or nil.
+// readState returns an error if c is closed or the read deadline has passed.
 func (c *Conn) readState() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
-	case c.ending:
+	case c.closing:
 		return net.ErrClosed
-	case !c.readBy.IsZero() && !time.Now().Before(c.readBy):
+	case !c.readDeadline.IsZero() && !time.Now().Before(c.readDeadline):
 		return os.ErrDeadlineExceeded
 	}
 	return nil
 }
 
-// end notes how the other end's direction ended, the first time, and returns that.
-// A RESET may follow END.
+// end records why the incoming direction ended and returns the recorded error. The first error is
+// kept, except that io.EOF may be replaced, since a RESET may follow END.
 func (c *Conn) end(err error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.readEnd == nil || c.readEnd == io.EOF {
-		c.readEnd = err
+	if c.readErr == nil || c.readErr == io.EOF {
+		c.readErr = err
 	}
-	if c.endSent || c.readEnd != io.EOF {
+	if c.endSent || c.readErr != io.EOF {
 		c.release()
 	}
-	return c.readEnd
+	return c.readErr
 }
 
-// ended is what end has noted, or nil.
+// ended returns the error recorded by end, or nil.
 func (c *Conn) ended() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.readEnd
+	return c.readErr
 }
 
-// release closes raw. Nothing more is to be written.
+// release closes raw. Nothing may be written afterwards.
 func (c *Conn) release() {
 	c.released.Do(func() {
 		c.raw.Close()

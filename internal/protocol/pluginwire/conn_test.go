@@ -80,7 +80,7 @@ func TestDeadlineInTheMiddleOfAFrame(t *testing.T) {
 			break
 		}
 		want(t, "a write to a full socket", err, os.ErrDeadlineExceeded)
-		if plugin.owed > 0 {
+		if plugin.payloadLeft > 0 {
 			cuts++
 		}
 		for {

@@ -7,56 +7,57 @@ import (
 	"github.com/onelease/onelease/i2p/streaming"
 )
 
-// resetWait bounds how long a RESET waits for room in the socket.
-const resetWait = 5 * time.Second
+// resetTimeout limits how long a RESET waits for space in the socket buffer.
+const resetTimeout = 5 * time.Second
 
-// Close ends both directions. Written data is still sent, in the background, for
-// as long as that takes; Done tells when it has gone. Received data is dropped.
+// Close closes both directions. Written data is still sent in the background, without a time limit,
+// and Done is closed afterwards. Received data is discarded.
 func (c *Conn) Close() error {
-	if !c.beginEnd() {
+	if !c.beginClose() {
 		return net.ErrClosed
 	}
 	go c.finish(appendFrame(nil, typeEnd, emptyFrame), time.Time{})
 	return nil
 }
 
-// Reset ends the stream at once; the other end reads an error.
+// Reset ends the stream immediately. The other end reads an error.
 func (c *Conn) Reset() error { return c.Abort(streaming.ErrReset) }
 
-// Abort is Reset with the error that the other end gets.
+// Abort is like Reset, but sends err to the other end.
 func (c *Conn) Abort(err error) error {
-	if c.beginEnd() {
-		go c.finish(appendFrame(nil, typeReset, Of(err).AppendTo), time.Now().Add(resetWait))
+	if c.beginClose() {
+		go c.finish(appendFrame(nil, typeReset, Of(err).AppendTo), time.Now().Add(resetTimeout))
 	}
 	return nil
 }
 
 func emptyFrame(b []byte) []byte { return b }
 
-// beginEnd has all calls end. It returns false if it was called before.
-func (c *Conn) beginEnd() bool {
+// beginClose marks c as closing and interrupts all pending calls. It returns false if c was already
+// closing.
+func (c *Conn) beginClose() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.ending {
+	if c.closing {
 		return false
 	}
-	c.ending = true
-	c.raw.SetDeadline(time.Unix(1, 0)) // a time that has passed, also in synctest
+	c.closing = true
+	c.raw.SetDeadline(time.Unix(1, 0)) // in the past, even under synctest
 	return true
 }
 
-// finish writes the last frame, unless that would be in the middle of another
-// or after it, and closes the connection.
-func (c *Conn) finish(last []byte, by time.Time) {
+// finish writes the final frame and closes the connection. It skips the frame if another frame is
+// incomplete, a write has failed, or it would repeat END.
+func (c *Conn) finish(last []byte, deadline time.Time) {
 	c.wmu.Lock()
 	defer c.wmu.Unlock()
 	defer c.release()
 	isEnd := frameType(last[0]) == typeEnd
 	c.mu.Lock()
-	send := c.owed == 0 && c.writeEnd == nil && !(c.endSent && isEnd)
+	send := c.payloadLeft == 0 && c.writeErr == nil && !(c.endSent && isEnd)
 	c.mu.Unlock()
 	if send {
-		c.raw.SetWriteDeadline(by)
+		c.raw.SetWriteDeadline(deadline)
 		c.raw.Write(last)
 	}
 }

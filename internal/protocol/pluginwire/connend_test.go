@@ -18,7 +18,7 @@ func TestCloseSendsWhatWasWritten(t *testing.T) {
 	host, plugin := conns(t)
 	data := bytes.Repeat([]byte("0123456789"), 10_000)
 	sent := fill(t, plugin, data[:1000])
-	if owed := plugin.owed; owed > 0 { // it took half a frame: that is to be whole
+	if owed := plugin.payloadLeft; owed > 0 { // it took half a frame: that is to be whole
 		n, _ := io.ReadFull(host, make([]byte, 10_000))
 		plugin.SetWriteDeadline(time.Time{})
 		plugin.Write(data[:owed])
@@ -49,7 +49,7 @@ func TestEndInTheMiddleOfAFrameIsAReset(t *testing.T) {
 		"CloseWrite": (*Conn).CloseWrite, "Close": (*Conn).Close, "Reset": (*Conn).Reset,
 	} {
 		host, plugin := conns(t)
-		for plugin.owed == 0 { // on a machine that is busy it may not have begun in time
+		for plugin.payloadLeft == 0 { // on a machine that is busy it may not have begun in time
 			plugin.SetWriteDeadline(time.Now().Add(20 * time.Millisecond))
 			if _, err := plugin.Write(make([]byte, 100*MaxFrame)); !errors.Is(err, os.ErrDeadlineExceeded) {
 				t.Fatal(err)

@@ -7,7 +7,7 @@ import (
 	"os"
 )
 
-// Read reads what came; io.EOF when the other end has said END.
+// Read reads received data. It returns io.EOF after the other end has sent END.
 func (c *Conn) Read(p []byte) (int, error) {
 	c.rmu.Lock()
 	defer c.rmu.Unlock()
@@ -27,8 +27,8 @@ func (c *Conn) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// nextFrame reads the header of a DATA frame, or returns what Read is to. A
-// deadline leaves everything as it was.
+// nextFrame reads the header of the next DATA frame, or returns the error for Read. If the deadline
+// passes, the state is unchanged.
 func (c *Conn) nextFrame() error {
 	if err := c.ended(); err != nil {
 		return err
@@ -49,7 +49,7 @@ func (c *Conn) nextFrame() error {
 	return nil
 }
 
-// lastFrame reads END or RESET, whose header has been seen.
+// lastFrame reads an END or RESET frame whose header has been peeked.
 func (c *Conn) lastFrame(t frameType, n int) error {
 	if t != typeEnd && t != typeReset {
 		return c.end(unexpectedFrame(t))
@@ -65,12 +65,12 @@ func (c *Conn) lastFrame(t frameType, n int) error {
 	return c.end(parseReset(b[headerSize:]))
 }
 
-// unexpectedFrame says that a stream has no such frames.
+// unexpectedFrame returns the error for a frame type that is invalid in a stream.
 func unexpectedFrame(t frameType) error {
 	return fmt.Errorf("frame of type %d in a stream: %w", t, ErrProtocol)
 }
 
-// parseReset is the error that a RESET or ERROR tells, or what is wrong with it.
+// parseReset returns the error carried by a RESET or ERROR frame, or the error from parsing it.
 func parseReset(content []byte) error {
 	e, err := ParseError(content)
 	if err != nil {
@@ -79,20 +79,21 @@ func parseReset(content []byte) error {
 	return e
 }
 
-// readFailed is what Read returns if raw failed. All but a deadline is final.
+// readFailed converts a read error of raw to the error for Read. All errors except timeouts are
+// permanent.
 func (c *Conn) readFailed(err error) error {
 	if state := c.readState(); state != nil {
 		return state
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		return os.ErrDeadlineExceeded // which has been moved since
+		return os.ErrDeadlineExceeded // the deadline has been extended since
 	}
 	return c.end(ErrBroken)
 }
 
-// AwaitClose is for the host, after Read has returned io.EOF. It returns nil when
-// the other end has closed the connection, and so wants nothing that still comes,
-// or when both have said END. Else it returns why the stream broke.
+// AwaitClose waits for the end of the stream. The host calls it after Read has returned io.EOF. It
+// returns nil when the other end has closed the connection and thus wants no more data, or when
+// both ends have sent END. Otherwise it returns the error that broke the stream.
 func (c *Conn) AwaitClose() error {
 	c.rmu.Lock()
 	defer c.rmu.Unlock()

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Write returns when the socket has taken all of p.
+// Write blocks until all of p has been written to the socket.
 func (c *Conn) Write(p []byte) (written int, err error) {
 	c.wmu.Lock()
 	defer c.wmu.Unlock()
@@ -22,38 +22,38 @@ func (c *Conn) Write(p []byte) (written int, err error) {
 	return written, err
 }
 
-// writeState returns the reason for which nothing may be written, or nil.
+// writeState returns an error if c can no longer be written to.
 func (c *Conn) writeState() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
-	case c.ending:
+	case c.closing:
 		return net.ErrClosed
-	case c.readEnd != nil && c.readEnd != io.EOF:
-		return c.readEnd
+	case c.readErr != nil && c.readErr != io.EOF:
+		return c.readErr
 	case c.endSent:
 		return net.ErrClosed
 	}
-	return c.writeEnd
+	return c.writeErr
 }
 
-// writeFrame writes a frame with the first of p, or of p what the last frame still
-// lacks since a deadline cut it short.
+// writeFrame writes one frame with a prefix of p. If a deadline interrupted the previous frame, it
+// completes that frame from p instead.
 func (c *Conn) writeFrame(p []byte) (int, error) {
-	if c.owed == 0 {
-		c.owed, c.headerLeft = min(len(p), MaxFrame), headerSize
-		putHeader(c.header[:], typeData, c.owed)
+	if c.payloadLeft == 0 {
+		c.payloadLeft, c.headerLeft = min(len(p), MaxFrame), headerSize
+		putHeader(c.header[:], typeData, c.payloadLeft)
 	}
-	c.vec = [2][]byte{c.header[headerSize-c.headerLeft:], p[:min(len(p), c.owed)]}
+	c.vec = [2][]byte{c.header[headerSize-c.headerLeft:], p[:min(len(p), c.payloadLeft)]}
 	c.parts = c.vec[:]
-	all, err := c.parts.WriteTo(c.raw)
+	total, err := c.parts.WriteTo(c.raw)
 	c.vec = [2][]byte{}
-	ofHeader := min(int(all), c.headerLeft)
-	n := int(all) - ofHeader
-	c.headerLeft -= ofHeader
-	c.owed -= n
+	headerBytes := min(int(total), c.headerLeft)
+	n := int(total) - headerBytes
+	c.headerLeft -= headerBytes
+	c.payloadLeft -= n
 	if c.headerLeft == headerSize {
-		c.owed = 0 // nothing went, so there is no such frame
+		c.payloadLeft = 0 // nothing was written, so the frame has not begun
 	}
 	if err != nil {
 		err = c.writeFailed(err)
@@ -61,8 +61,8 @@ func (c *Conn) writeFrame(p []byte) (int, error) {
 	return n, err
 }
 
-// CloseWrite says END: the other end reads io.EOF after what was written. It waits
-// as a Write does. In the middle of a frame that a deadline cut short it resets.
+// CloseWrite sends END, so that the other end reads io.EOF after the written data. It blocks like
+// Write. If a deadline left a frame incomplete, it resets the stream instead.
 func (c *Conn) CloseWrite() error {
 	c.wmu.Lock()
 	defer c.wmu.Unlock()
@@ -72,7 +72,7 @@ func (c *Conn) CloseWrite() error {
 	if err := c.writeState(); err != nil {
 		return err
 	}
-	if c.owed > 0 {
+	if c.payloadLeft > 0 {
 		c.Reset()
 		return os.ErrDeadlineExceeded
 	}
@@ -84,7 +84,7 @@ func (c *Conn) CloseWrite() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.endSent = true
-	if c.readEnd != nil {
+	if c.readErr != nil {
 		c.release()
 	}
 	return nil
@@ -93,10 +93,11 @@ func (c *Conn) CloseWrite() error {
 func (c *Conn) hasSentEnd() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.endSent && !c.ending
+	return c.endSent && !c.closing
 }
 
-// writeFailed is what Write returns if raw failed. All but a deadline is final.
+// writeFailed converts a write error of raw to the error for Write. All errors except timeouts are
+// permanent.
 func (c *Conn) writeFailed(err error) error {
 	state := c.writeState()
 	switch {
@@ -105,35 +106,36 @@ func (c *Conn) writeFailed(err error) error {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return os.ErrDeadlineExceeded
 	}
-	gone := c.closeReason()
+	reason := c.closeReason()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.writeEnd = gone
-	return gone
+	c.writeErr = reason
+	return reason
 }
 
 const (
-	goneWait = time.Second // more than enough to read what a socket has buffered
-	goneMost = 1 << 20     // more than a socket buffers
+	drainTimeout = time.Second // ample time to read a socket's buffer
+	maxDrain     = 1 << 20     // larger than a socket's buffer
 )
 
-// closeReason finds in what the other end sent before it closed the connection why it
-// did; Read still gets it all. A reader that waits has got the end by itself.
+// closeReason determines why the other end closed the connection by scanning the remaining input,
+// which stays available to Read. If a Read was pending, it has already recorded the reason.
 func (c *Conn) closeReason() error {
-	c.raw.SetReadDeadline(time.Now().Add(goneWait))
+	c.raw.SetReadDeadline(time.Now().Add(drainTimeout))
 	c.rmu.Lock()
 	defer c.rmu.Unlock()
 	end := c.ended()
 	if end != nil && end != io.EOF {
 		return end
 	}
-	rest, _ := io.ReadAll(io.LimitReader(c.reader, goneMost))
+	rest, _ := io.ReadAll(io.LimitReader(c.reader, maxDrain))
 	c.reader.Reset(bytes.NewReader(rest))
 	return resetError(rest, c.left, end)
 }
 
-// resetError is the error of the RESET in b, whose frames begin after left bytes; or
-// net.ErrClosed if there is END, or end is; or ErrBroken.
+// resetError scans the frames in b, which begin at offset left, and returns the error of a RESET
+// frame. Without one, it returns net.ErrClosed if b contains END or end is io.EOF, and ErrBroken
+// otherwise.
 func resetError(b []byte, left int, end error) error {
 	for len(b) >= left+headerSize {
 		b = b[left:]

@@ -1,16 +1,16 @@
-// Package pluginwire is what crosses a plugin's data socket: the frames of
-// docs/plugin-protocol.md, a stream made of them that is a net.Conn at both
-// ends (Conn), and a port for datagrams that is a net.PacketConn at both ends
-// (PacketConn). It knows nothing of services, processes or gRPC.
+// Package pluginwire implements the protocol of a plugin's data socket: the frames of
+// docs/plugin-protocol.md, and on top of them a net.Conn for streams (Conn) and a net.PacketConn
+// for datagram ports (PacketConn). Both ends use the same types. The package is independent of
+// services, processes and gRPC.
 //
-// The plugin's end connects:
+// The plugin connects to the socket:
 //
 //	conn, err := pluginwire.DialStream(ctx, socket, token, "name.i2p:80")
 //
-// The host's end takes what its listener accepts:
+// The host handles each connection that its listener accepts:
 //
 //	preface, err := pluginwire.ReadPreface(raw)
 //	conn := pluginwire.NewConn(raw)
-//	address, limit, err := conn.ReadDial()
+//	address, timeout, err := conn.ReadDial()
 //	err = conn.Begin(local, remote) // or conn.Refuse(err)
 package pluginwire

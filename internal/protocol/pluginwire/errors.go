@@ -12,8 +12,8 @@ import (
 	"github.com/onelease/onelease/i2p/streaming"
 )
 
-// Errors of a backend that cross. Package backend has them under the same names,
-// which is where to take them from.
+// Backend errors that can be sent over the socket. Callers should use the variables of the same
+// names in package backend.
 var (
 	ErrConfig     = errors.New("backend configuration")
 	ErrNoFrontend = errors.New("no frontend is connected")
@@ -21,18 +21,18 @@ var (
 )
 
 var (
-	// ErrProtocol says that the other end does not keep to the protocol.
+	// ErrProtocol means that the other end violated the protocol.
 	ErrProtocol = errors.New("not the plugin protocol")
-	// ErrBroken says that a connection ended without END or RESET, as when the
-	// process at the other end dies. It is streaming.ErrReset too.
+	// ErrBroken means that a connection ended without END or RESET, for example because the process
+	// at the other end died. It wraps streaming.ErrReset.
 	ErrBroken = fmt.Errorf("the connection to the data socket broke: %w", streaming.ErrReset)
 )
 
-// A Code tells errors apart that a caller would act upon. Its values are those of
-// ErrorCode in plugin.proto.
+// A Code classifies the errors that a caller may act on. Its values are those of ErrorCode in
+// plugin.proto.
 type Code uint8
 
-// The codes.
+// Error codes.
 const (
 	CodeNone Code = iota
 	CodeOther
@@ -48,8 +48,7 @@ const (
 	CodeConfig
 )
 
-// codes are what errors become. The first of a code is what it is made of again;
-// the first that fits is taken.
+// codes maps between errors and codes. In both directions the first match is used.
 var codes = []struct {
 	code Code
 	err  error
@@ -73,7 +72,8 @@ var codes = []struct {
 	{CodeConfig, ErrConfig},
 }
 
-// CodeOf is err's code: CodeNone of nil, CodeOther of what has none.
+// CodeOf returns the code of err. It returns CodeNone for nil, and CodeOther for an error without a
+// specific code.
 func CodeOf(err error) Code {
 	if err == nil {
 		return CodeNone
@@ -89,15 +89,15 @@ func CodeOf(err error) Code {
 	return CodeOther
 }
 
-// An Error is one that crossed. It is the error that its Code stands for, as
-// errors.Is has it.
+// An Error is an error sent over the socket. With errors.Is, it matches the errors that its Code
+// stands for.
 type Error struct {
 	Code Code
 	Text string
 }
 
-// Of is err as it crosses, or nil of nil. The net.OpError around it is left to the
-// other end, which makes one of its own.
+// Of converts err to an Error. It returns nil if err is nil. An enclosing net.OpError is stripped,
+// because the other end adds its own.
 func Of(err error) *Error {
 	if err == nil {
 		return nil
@@ -109,15 +109,15 @@ func Of(err error) *Error {
 	return &Error{code, err.Error()}
 }
 
-// Error is the text, or what the code says.
+// Error returns Text or, if that is empty, the message of the code's error.
 func (e *Error) Error() string {
-	if is := e.Unwrap(); e.Text == "" && is != nil {
-		return is.Error()
+	if base := e.Unwrap(); e.Text == "" && base != nil {
+		return base.Error()
 	}
 	return e.Text
 }
 
-// Unwrap is the error that the code stands for, or nil.
+// Unwrap returns the error that the code stands for, or nil.
 func (e *Error) Unwrap() error {
 	for _, c := range codes {
 		if c.code == e.Code {
@@ -127,8 +127,8 @@ func (e *Error) Unwrap() error {
 	return nil
 }
 
-// Is knows the other errors of its code, any of which it may have been: a bad name is
-// i2p.ErrInvalid or sam.ResultInvalidKey, depending on the side that refused it.
+// Is reports whether target is any of the errors that map to e's code. For example, a bad name
+// yields i2p.ErrInvalid or sam.ResultInvalidKey, depending on which side rejected it.
 func (e *Error) Is(target error) bool {
 	for _, c := range codes {
 		if c.code == e.Code && c.err == target {
@@ -138,13 +138,13 @@ func (e *Error) Is(target error) bool {
 	return false
 }
 
-// Timeout makes it a net.Error.
+// Timeout implements net.Error.
 func (e *Error) Timeout() bool { return e.Code == CodeTimeout }
 
-// Temporary is as a stream's errors have it.
+// Temporary implements net.Error. Like the errors of package streaming, it returns false.
 func (e *Error) Temporary() bool { return false }
 
-// maxError is the most bytes of an error: its code and its text.
+// maxError is the maximum size of an encoded error, including its code.
 const maxError = 1024
 
 // AppendTo appends the code and as much of the text as fits.
@@ -156,7 +156,7 @@ func (e *Error) AppendTo(b []byte) []byte {
 	return append(append(b, byte(e.Code)), strings.ToValidUTF8(text, "")...)
 }
 
-// ParseError reads an error.
+// ParseError parses an error encoded by AppendTo.
 func ParseError(b []byte) (*Error, error) {
 	if len(b) == 0 || len(b) > maxError {
 		return nil, fmt.Errorf("error of %d bytes: %w", len(b), ErrProtocol)

@@ -23,16 +23,16 @@ const (
 	frameTypes
 )
 
-// MaxFrame is the most bytes that a frame carries.
+// MaxFrame is the maximum payload size of a frame.
 const MaxFrame = 1 << 16
 
 const headerSize = 4
 
-// maxControl bounds the frames that are neither DATA nor PACKET. The longest is
-// OK with two Destinations.
+// maxControl is the maximum payload size of frames other than DATA and PACKET. The longest is an OK
+// with two Destinations.
 const maxControl = 3072
 
-// limit is the most bytes that a frame of type t carries.
+// limit returns the maximum payload size for frames of type t.
 func (t frameType) limit() int {
 	switch t {
 	case typeData, typePacket:
@@ -52,7 +52,7 @@ func putHeader(b []byte, t frameType, n int) {
 	binary.BigEndian.PutUint32(b, uint32(t)<<24|uint32(n))
 }
 
-// appendFrame appends a frame whose content add appends.
+// appendFrame appends a frame to b, calling add to append the payload.
 func appendFrame(b []byte, t frameType, add func([]byte) []byte) []byte {
 	at := len(b)
 	b = add(append(b, 0, 0, 0, 0))
@@ -60,7 +60,7 @@ func appendFrame(b []byte, t frameType, add func([]byte) []byte) []byte {
 	return b
 }
 
-// parseHeader reads the 4 bytes of a header.
+// parseHeader parses a 4-byte header and returns the frame's type and payload size.
 func parseHeader(b []byte) (frameType, int, error) {
 	h := binary.BigEndian.Uint32(b)
 	t, n := frameType(h>>24), int(h&0xffffff)
@@ -73,20 +73,20 @@ func parseHeader(b []byte) (frameType, int, error) {
 	return t, n, nil
 }
 
-// appendDial appends what a DIAL has: a limit of 0 is none.
-func appendDial(b []byte, address string, limit time.Duration) []byte {
-	b = binary.BigEndian.AppendUint64(b, uint64(limit.Milliseconds()))
+// appendDial appends the payload of a DIAL frame. A timeout of 0 means none.
+func appendDial(b []byte, address string, timeout time.Duration) []byte {
+	b = binary.BigEndian.AppendUint64(b, uint64(timeout.Milliseconds()))
 	return append(b, address...)
 }
 
-// maxLimit keeps a limit within a time.Duration.
-const maxLimit = 24 * time.Hour
+// maxDialTimeout caps the timeout of a DIAL, so that it cannot overflow a time.Duration.
+const maxDialTimeout = 24 * time.Hour
 
-func parseDial(b []byte) (address string, limit time.Duration, err error) {
+func parseDial(b []byte) (address string, timeout time.Duration, err error) {
 	if len(b) < 8 {
 		return "", 0, fmt.Errorf("DIAL of %d bytes: %w", len(b), i2p.ErrTruncated)
 	}
-	ms := min(binary.BigEndian.Uint64(b), uint64(maxLimit.Milliseconds()))
+	ms := min(binary.BigEndian.Uint64(b), uint64(maxDialTimeout.Milliseconds()))
 	return string(b[8:]), time.Duration(ms) * time.Millisecond, nil
 }
 

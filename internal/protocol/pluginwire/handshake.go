@@ -11,24 +11,24 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// AcceptStream takes the stream of an Incoming: the plugin's side.
+// AcceptStream connects to the stream announced by an Incoming message. It is called by the plugin.
 func AcceptStream(ctx context.Context, socket string, token Token, stream uint64) (*Conn, error) {
 	return openStream(ctx, socket, Preface{token, Accepts, stream}.AppendTo(nil))
 }
 
-// DialStream begins a stream to "host:port", until ctx ends: the plugin's side.
-// Its error is the host's, as an *Error, or that of ctx.
+// DialStream opens a stream to address, which has the form "host:port". It is called by the plugin.
+// If the host refuses, the error is an *Error. If ctx is done first, the error is its cause.
 func DialStream(ctx context.Context, socket string, token Token, address string) (*Conn, error) {
-	var limit time.Duration
-	if by, ok := ctx.Deadline(); ok {
-		limit = max(time.Until(by), time.Millisecond)
+	var timeout time.Duration
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = max(time.Until(deadline), time.Millisecond)
 	}
 	if len(address) > maxControl-8 {
 		return nil, fmt.Errorf("address of %d bytes: %w", len(address), i2p.ErrInvalid)
 	}
 	hello := Preface{Token: token, Role: Dials}.AppendTo(nil)
 	return openStream(ctx, socket, appendFrame(hello, typeDial, func(b []byte) []byte {
-		return appendDial(b, address, limit)
+		return appendDial(b, address, timeout)
 	}))
 }
 
@@ -36,7 +36,7 @@ func openStream(ctx context.Context, socket string, hello []byte) (*Conn, error)
 	var conn *Conn
 	err := open(ctx, socket, hello, func(raw net.Conn) error {
 		conn = NewConn(raw)
-		content, err := conn.answer()
+		content, err := conn.readReply()
 		if err == nil {
 			conn.local, conn.remote, err = parseEnds(content)
 		}
@@ -48,7 +48,7 @@ func openStream(ctx context.Context, socket string, hello []byte) (*Conn, error)
 	return conn, nil
 }
 
-// parseEnds reads the content of a stream's OK.
+// parseEnds parses the local and remote addresses in a stream's OK frame.
 func parseEnds(b []byte) (local, remote *i2p.Addr, err error) {
 	local, n, err := ParseAddr(b)
 	if err == nil {
@@ -57,12 +57,13 @@ func parseEnds(b []byte) (local, remote *i2p.Addr, err error) {
 	return local, remote, err
 }
 
-// open connects, sends hello and has await read the answer. It ends when ctx does.
+// open connects to socket, sends hello, and calls await to read the reply. It gives up when ctx is
+// done.
 func open(ctx context.Context, socket string, hello []byte, await func(net.Conn) error) error {
 	var d net.Dialer
 	raw, err := d.DialContext(ctx, "unix", socket)
 	if err != nil {
-		return err // as it is, since it may be Temporary
+		return err // not wrapped, so that callers can check Temporary
 	}
 	stop := context.AfterFunc(ctx, func() { raw.Close() })
 	if _, err = raw.Write(hello); err == nil {
@@ -77,12 +78,12 @@ func open(ctx context.Context, socket string, hello []byte, await func(net.Conn)
 	return err
 }
 
-// answer reads the host's first frame: the content of OK, good until the next
-// read, or the error of ERROR.
-func (c *Conn) answer() ([]byte, error) { return c.first(typeOK) }
+// readReply reads the host's first frame. For OK it returns the payload, which is valid until the
+// next read. For ERROR it returns the error.
+func (c *Conn) readReply() ([]byte, error) { return c.readFirst(typeOK) }
 
-// first reads the first frame, which is to be of type want or ERROR.
-func (c *Conn) first(want frameType) ([]byte, error) {
+// readFirst reads the first frame, which must be of type want or ERROR.
+func (c *Conn) readFirst(want frameType) ([]byte, error) {
 	b, err := c.reader.Peek(headerSize)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBroken, err)
@@ -104,19 +105,18 @@ func (c *Conn) first(want frameType) ([]byte, error) {
 	return b[headerSize:], nil
 }
 
-// ReadDial reads whom a connection that Dials is for: the host's side. A limit of
-// 0 is none.
-func (c *Conn) ReadDial() (address string, limit time.Duration, err error) {
-	b, err := c.first(typeDial)
+// ReadDial reads the target address and timeout from a connection with the role Dials. A timeout of
+// 0 means none. It is called by the host.
+func (c *Conn) ReadDial() (address string, timeout time.Duration, err error) {
+	b, err := c.readFirst(typeDial)
 	if err != nil {
 		return "", 0, err
 	}
 	return parseDial(b)
 }
 
-// Watch returns a context that also ends when the plugin gives up: the host's side,
-// between ReadDial and Begin. The function that it returns must be called before
-// anything else.
+// Watch returns a context that is also canceled if the plugin disconnects. The host calls it
+// between ReadDial and Begin, and must call the returned function before using c again.
 func (c *Conn) Watch(ctx context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	ended := make(chan struct{})
@@ -134,7 +134,7 @@ func (c *Conn) Watch(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// Begin says OK: the host's side. After it c is a stream.
+// Begin sends OK, after which c carries the stream. It is called by the host.
 func (c *Conn) Begin(local, remote *i2p.Addr) error {
 	c.local, c.remote = local, remote
 	_, err := c.raw.Write(appendFrame(nil, typeOK, func(b []byte) []byte {
@@ -143,9 +143,9 @@ func (c *Conn) Begin(local, remote *i2p.Addr) error {
 	return err
 }
 
-// Refuse says ERROR and closes the connection: the host's side.
+// Refuse sends ERROR and closes the connection. It is called by the host.
 func (c *Conn) Refuse(err error) error {
 	defer c.release()
-	_, failed := c.raw.Write(appendFrame(nil, typeError, Of(err).AppendTo))
-	return failed
+	_, writeErr := c.raw.Write(appendFrame(nil, typeError, Of(err).AppendTo))
+	return writeErr
 }

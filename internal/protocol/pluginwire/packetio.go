@@ -12,24 +12,24 @@ import (
 	"github.com/onelease/onelease/internal/lib/coalesce"
 )
 
-// ReadFrom returns the next datagram, or waits for one.
+// ReadFrom reads the next datagram, blocking until one arrives.
 func (c *PacketConn) ReadFrom(p []byte) (int, net.Addr, error) {
 	n, from, err := c.ReadPacket(p)
 	if err != nil {
-		return 0, nil, c.fail("read", nil, err)
+		return 0, nil, c.opError("read", nil, err)
 	}
 	return n, from, nil
 }
 
-// ReadPacket is ReadFrom without a net.OpError around the error.
+// ReadPacket is like ReadFrom, but does not wrap errors in a net.OpError.
 func (c *PacketConn) ReadPacket(p []byte) (int, *i2p.Addr, error) {
 	c.rmu.Lock()
 	defer c.rmu.Unlock()
 	for {
-		if err := c.state(&c.readBy); err != nil {
+		if err := c.state(&c.readDeadline); err != nil {
 			return 0, nil, err
 		}
-		t, content, err := c.frame()
+		t, content, err := c.readFrame()
 		if err != nil {
 			return 0, nil, err
 		}
@@ -44,8 +44,8 @@ func (c *PacketConn) ReadPacket(p []byte) (int, *i2p.Addr, error) {
 	}
 }
 
-// frame reads the next frame; its content is good until the next.
-func (c *PacketConn) frame() (frameType, []byte, error) {
+// readFrame reads the next frame. The payload is valid until the next call.
+func (c *PacketConn) readFrame() (frameType, []byte, error) {
 	b, err := c.reader.Peek(headerSize)
 	if err != nil {
 		return 0, nil, c.readFailed(err)
@@ -70,10 +70,10 @@ func (c *PacketConn) frame() (frameType, []byte, error) {
 	return t, b[headerSize:], nil
 }
 
-// readFailed is what ReadFrom returns if raw failed. All but a deadline is the
-// end of the port.
+// readFailed converts a read error of raw to the error for ReadFrom. Any error except a timeout
+// means that the port is closed.
 func (c *PacketConn) readFailed(err error) error {
-	if state := c.state(&c.readBy); state != nil {
+	if state := c.state(&c.readDeadline); state != nil {
 		return state
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
@@ -86,17 +86,17 @@ func (c *PacketConn) readFailed(err error) error {
 func (c *PacketConn) WriteTo(p []byte, addr net.Addr) (int, error) {
 	to, ok := addr.(*i2p.Addr)
 	if !ok || to == nil {
-		return 0, c.fail("write", addr, fmt.Errorf("address is a %T, want an *i2p.Addr", addr))
+		return 0, c.opError("write", addr, fmt.Errorf("address is a %T, want an *i2p.Addr", addr))
 	}
 	if err := c.WritePacket(p, to); err != nil {
-		return 0, c.fail("write", addr, err)
+		return 0, c.opError("write", addr, err)
 	}
 	return len(p), nil
 }
 
-// WritePacket is WriteTo without a net.OpError around the error.
+// WritePacket is like WriteTo, but does not wrap errors in a net.OpError.
 func (c *PacketConn) WritePacket(p []byte, to *i2p.Addr) error {
-	if err := c.state(&c.writeBy); err != nil {
+	if err := c.state(&c.writeDeadline); err != nil {
 		return err
 	}
 	if len(p) > datagram.MaxSize {
@@ -114,12 +114,12 @@ func (c *PacketConn) WritePacket(p []byte, to *i2p.Addr) error {
 	return err
 }
 
-// TellLost says how many datagrams of the other end were not sent so far.
+// TellLost reports to the other end the total number of its datagrams that could not be sent.
 func (c *PacketConn) TellLost(n uint64) error {
 	return c.out.Append(func(b []byte) []byte {
 		return appendFrame(b, typeLost, func(b []byte) []byte { return binary.BigEndian.AppendUint64(b, n) })
 	})
 }
 
-// Lost is what the other end told last by TellLost.
+// Lost returns the last count that the other end reported with TellLost.
 func (c *PacketConn) Lost() uint64 { return c.lost.Load() }

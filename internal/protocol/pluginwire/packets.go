@@ -15,19 +15,19 @@ import (
 )
 
 const (
-	// packetBatch is what is read at once, and no less than a frame.
+	// packetBatch is the size of the read buffer. It must hold a whole frame.
 	packetBatch = 128 << 10
-	// packetQueue is how many bytes wait for a slow other end, as many as in
+	// packetQueue is the maximum number of bytes queued for a slow peer. It matches
 	// backend.Config.ReceiveBuffer.
 	packetQueue = 1 << 20
-	// packetFlush bounds how long Close waits for what was written.
-	packetFlush = time.Second
+	// flushTimeout limits how long Close waits for queued packets to be written.
+	flushTimeout = time.Second
 )
 
-// A PacketConn is a port for datagrams over a connection to the data socket, at
-// either end of it: a net.PacketConn whose addresses are *i2p.Addr. ReadFrom
-// returns shared ones, which must not be changed, and drops what does not fit. WriteTo
-// never waits: it fails with coalesce.ErrFull if the other end is slow.
+// A PacketConn is either end of a datagram port carried over a connection to the data socket. It is
+// a net.PacketConn whose addresses are *i2p.Addr. ReadFrom truncates datagrams that do not fit, and
+// returns shared addresses, which must not be modified. WriteTo never blocks: it fails with
+// coalesce.ErrFull if the other end is slow.
 type PacketConn struct {
 	raw   net.Conn
 	local *i2p.Addr
@@ -38,13 +38,13 @@ type PacketConn struct {
 	reader *bufio.Reader
 	addrs  addrCache
 
-	mu              sync.Mutex
-	readBy, writeBy time.Time
-	closed          bool
+	mu                          sync.Mutex
+	readDeadline, writeDeadline time.Time
+	closed                      bool
 }
 
-// NewPacketConn makes a PacketConn of a connection whose preface has been read: the
-// host's side. It is of use after Begin.
+// NewPacketConn returns a PacketConn for a connection whose preface has been read. It is called by
+// the host. The PacketConn can carry datagrams after Begin.
 func NewPacketConn(raw net.Conn, local *i2p.Addr) *PacketConn {
 	if local == nil {
 		local = &i2p.Addr{}
@@ -56,13 +56,14 @@ func NewPacketConn(raw net.Conn, local *i2p.Addr) *PacketConn {
 	}
 }
 
-// OpenPackets connects a port that is open by the id of Open: the plugin's side.
+// OpenPackets connects to the datagram port with the given id, as returned by Open. It is called by
+// the plugin.
 func OpenPackets(ctx context.Context, socket string, token Token, id uint64, local *i2p.Addr) (*PacketConn, error) {
 	var c *PacketConn
 	err := open(ctx, socket, Preface{token, Packets, id}.AppendTo(nil), func(raw net.Conn) error {
 		c = NewPacketConn(raw, local)
 		first := Conn{reader: c.reader}
-		_, err := first.answer()
+		_, err := first.readReply()
 		return err
 	})
 	if err != nil {
@@ -74,47 +75,48 @@ func OpenPackets(ctx context.Context, socket string, token Token, id uint64, loc
 	return c, nil
 }
 
-// Begin says OK: the host's side.
+// Begin sends OK. It is called by the host.
 func (c *PacketConn) Begin() error {
 	return c.out.Append(func(b []byte) []byte { return appendFrame(b, typeOK, emptyFrame) })
 }
 
-// Refuse says ERROR and closes the connection: the host's side.
+// Refuse sends ERROR and closes the connection. It is called by the host.
 func (c *PacketConn) Refuse(err error) error {
 	c.out.Append(func(b []byte) []byte { return appendFrame(b, typeError, Of(err).AppendTo) })
 	return c.Close()
 }
 
-// Close ends all calls. Written packets are still sent, within a second.
+// Close interrupts all pending calls and closes the connection. It waits up to a second for queued
+// packets to be sent.
 func (c *PacketConn) Close() error {
 	c.mu.Lock()
 	if c.closed {
 		c.mu.Unlock()
-		return c.fail("close", nil, net.ErrClosed)
+		return c.opError("close", nil, net.ErrClosed)
 	}
 	c.closed = true
 	c.raw.SetReadDeadline(time.Unix(1, 0))
-	c.raw.SetWriteDeadline(time.Now().Add(packetFlush))
+	c.raw.SetWriteDeadline(time.Now().Add(flushTimeout))
 	c.mu.Unlock()
 	c.out.Close()
 	c.raw.Close()
 	return nil
 }
 
-// state returns the reason for which a call must not go on, or nil.
-func (c *PacketConn) state(by *time.Time) error {
+// state returns an error if c is closed or the deadline has passed.
+func (c *PacketConn) state(deadline *time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
 	case c.closed:
 		return net.ErrClosed
-	case !by.IsZero() && !time.Now().Before(*by):
+	case !deadline.IsZero() && !time.Now().Before(*deadline):
 		return os.ErrDeadlineExceeded
 	}
 	return nil
 }
 
-// LocalAddr is an *i2p.Addr.
+// LocalAddr returns an *i2p.Addr.
 func (c *PacketConn) LocalAddr() net.Addr { return c.local }
 
 // SetDeadline sets both deadlines.
@@ -124,25 +126,25 @@ func (c *PacketConn) SetDeadline(t time.Time) error {
 
 // SetReadDeadline sets when ReadFrom fails with os.ErrDeadlineExceeded.
 func (c *PacketConn) SetReadDeadline(t time.Time) error {
-	return c.setDeadline(func() { c.readBy = t; c.raw.SetReadDeadline(t) })
+	return c.setDeadline(func() { c.readDeadline = t; c.raw.SetReadDeadline(t) })
 }
 
 // SetWriteDeadline sets when WriteTo fails with os.ErrDeadlineExceeded.
 func (c *PacketConn) SetWriteDeadline(t time.Time) error {
-	return c.setDeadline(func() { c.writeBy = t })
+	return c.setDeadline(func() { c.writeDeadline = t })
 }
 
 func (c *PacketConn) setDeadline(set func()) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
-		return c.fail("set", nil, net.ErrClosed)
+		return c.opError("set", nil, net.ErrClosed)
 	}
 	set()
 	return nil
 }
 
-func (c *PacketConn) fail(op string, to net.Addr, err error) error {
+func (c *PacketConn) opError(op string, to net.Addr, err error) error {
 	return &net.OpError{Op: op, Net: i2p.Network, Source: c.local, Addr: to, Err: err}
 }
 

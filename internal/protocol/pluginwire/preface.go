@@ -12,23 +12,23 @@ import (
 // A Role is the purpose of a connection to the data socket.
 type Role uint8
 
-// The roles of a connection, with what Preface.ID then is.
+// Connection roles. The role determines the meaning of Preface.ID.
 const (
-	Accepts Role = 1 // a stream that came; ID is Incoming's stream
-	Dials   Role = 2 // a stream of the plugin's; ID is 0
-	Packets Role = 3 // a port for datagrams; ID is Open's
+	Accepts Role = 1 // an incoming stream; ID is the stream of the Incoming message
+	Dials   Role = 2 // an outgoing stream; ID is 0
+	Packets Role = 3 // a datagram port; ID is the one returned by Open
 )
 
 // A Token is the secret that each connection begins with.
 type Token [32]byte
 
-// Equal compares in constant time.
+// Equal reports whether t equals other, in constant time.
 func (t Token) Equal(other Token) bool { return subtle.ConstantTimeCompare(t[:], other[:]) == 1 }
 
-// String keeps the secret out of logs.
+// String returns a placeholder, to keep the secret out of logs.
 func (t Token) String() string { return "(token)" }
 
-// A Preface begins each connection; the plugin sends it.
+// A Preface is the first message that the plugin sends on each connection.
 type Preface struct {
 	Token Token
 	Role  Role
@@ -48,7 +48,7 @@ func (p Preface) AppendTo(b []byte) []byte {
 	return binary.BigEndian.AppendUint64(b, p.ID)
 }
 
-// ParsePreface reads a preface of 45 bytes. Its Token is not checked.
+// ParsePreface parses a 45-byte preface. It does not check the Token.
 func ParsePreface(b []byte) (Preface, error) {
 	if len(b) != prefaceSize {
 		return Preface{}, fmt.Errorf("preface of %d bytes, want %d: %w", len(b), prefaceSize, i2p.ErrTruncated)
@@ -64,8 +64,8 @@ func ParsePreface(b []byte) (Preface, error) {
 	return p, nil
 }
 
-// ReadPreface reads no byte more than the preface. The caller has set a
-// deadline, and compares the Token.
+// ReadPreface reads a preface from r without reading past it. The caller must set a deadline
+// beforehand and check the Token.
 func ReadPreface(r io.Reader) (Preface, error) {
 	var b [prefaceSize]byte
 	if _, err := io.ReadFull(r, b[:]); err != nil {
@@ -74,8 +74,8 @@ func ReadPreface(r io.Reader) (Preface, error) {
 	return ParsePreface(b[:])
 }
 
-// How a program knows that Onelease has started it as a plugin, and which protocol
-// it speaks. The cookie is no secret.
+// Handshake values. They let a program detect that Onelease started it as a plugin, and identify
+// the protocol version. The cookie is not a secret.
 const (
 	CookieKey       = "ONELEASE_PLUGIN"
 	Cookie          = "3c1f0c1d5d0e4b0c9c7a"

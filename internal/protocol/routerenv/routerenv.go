@@ -1,5 +1,5 @@
-// Package routerenv is the seam between a router and its machine: sockets, wall clock and network
-// interfaces. Package netsim has the only other implementation.
+// Package routerenv abstracts the machine that a router runs on: its sockets, wall clock and
+// network interfaces. Package netsim has the only other implementation.
 package routerenv
 
 import (
@@ -11,7 +11,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/transport"
 )
 
-// A Machine is what a router runs on.
+// A Machine is the environment in which a router runs.
 type Machine interface {
 	NewTransport(ntcp2.Config) (Transport, error)
 	// Now reads the wall clock, which may be wrong or jump. It has no monotonic reading.
