@@ -131,7 +131,7 @@ func hmac(key, data []byte, info string, count byte) [32]byte {
 	var inner [64 + 64 + 32 + 1]byte
 	var outer [64 + 32]byte
 	if len(key) > 64 || len(data) > 64 || len(info) > 32 {
-		panic("noise: input of HKDF too long")
+		panic("noise: HKDF input too long")
 	}
 	copy(inner[:], key)
 	for i := 0; i < 64; i += 8 {

@@ -57,7 +57,7 @@ func ParseAddr(b []byte) (*i2p.Addr, int, error) {
 		a.Hash = dest.Hash()
 	}
 	if err == nil && (n != size-addrFixed || dest.Hash() != a.Hash) {
-		err = fmt.Errorf("address whose hash or length is not its Destination's: %w", i2p.ErrInvalid)
+		err = fmt.Errorf("address hash or length does not match its Destination: %w", i2p.ErrInvalid)
 	}
 	if err != nil {
 		return nil, 0, err

@@ -65,7 +65,7 @@ func (c *PacketConn) readFrame() (frameType, []byte, error) {
 		c.lost.Store(lost)
 		return t, nil, err
 	default:
-		return 0, nil, fmt.Errorf("frame of type %d in a port for datagrams: %w", t, ErrProtocol)
+		return 0, nil, fmt.Errorf("frame of type %d on a datagram port: %w", t, ErrProtocol)
 	}
 	return t, b[headerSize:], nil
 }

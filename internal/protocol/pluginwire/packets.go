@@ -56,7 +56,7 @@ func NewPacketConn(raw net.Conn, local *i2p.Addr) *PacketConn {
 	}
 }
 
-// OpenPackets connects to the datagram port with the given id, as returned by Open. It is called by
+// OpenPackets connects to the datagram port with the id of an earlier Open message. It is called by
 // the plugin.
 func OpenPackets(ctx context.Context, socket string, token Token, id uint64, local *i2p.Addr) (*PacketConn, error) {
 	var c *PacketConn

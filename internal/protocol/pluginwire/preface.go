@@ -16,7 +16,7 @@ type Role uint8
 const (
 	Accepts Role = 1 // an incoming stream; ID is the stream of the Incoming message
 	Dials   Role = 2 // an outgoing stream; ID is 0
-	Packets Role = 3 // a datagram port; ID is the one returned by Open
+	Packets Role = 3 // a datagram port; ID is the id of the Open message
 )
 
 // A Token is the secret that each connection begins with.
