@@ -30,31 +30,33 @@ type TransportConfig struct {
 	// Cluster is the ID of the cluster, 1 to 64 characters of a-z 0-9 . - _
 	// Both sides refuse nodes of another cluster.
 	Cluster string
-	// Advertise is the host:port at which the others reach this node.
+	// Advertise is the host:port at which the other nodes reach this node.
 	Advertise string
-	// Listener accepts their connections, which must be authenticated and encrypted, for example
-	// by TLS with client certificates. Close closes it.
+	// Listener accepts connections from the other nodes. They must be authenticated and encrypted,
+	// for example by TLS with client certificates. Close closes the listener.
 	Listener net.Listener
-	// Dial connects to another node, with the same protection.
+	// Dial connects to another node. Its connections must also be authenticated and encrypted.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// Authorize returns an error unless the node at the other end of conn may use the ID peerID,
 	// for example by its certificate. Without it any connected node may use any ID.
 	Authorize func(conn net.Conn, peerID string) error
-	// MaxVersion is the highest version that this node reads, as in Config; ledger.Version if 0.
+	// MaxVersion is the highest format version that this node can read, as in Config. It defaults
+	// to ledger.Version.
 	MaxVersion uint32
-	// DialTimeout bounds a connection with its handshake; 3 s if 0.
+	// DialTimeout limits the time to connect and complete the handshake. It defaults to 3 s.
 	DialTimeout time.Duration
-	// Timeout bounds a request with its answer, which includes the other node's fsync; 5 s if 0.
-	// A snapshot has that time for every 256 KiB.
+	// Timeout limits the time for a request and its response, including the other node's fsync. It
+	// defaults to 5 s. For a snapshot, it applies per 256 KiB.
 	Timeout time.Duration
-	// Logger is slog.Default if nil.
+	// Logger defaults to slog.Default.
 	Logger *slog.Logger
 }
 
 const (
 	defaultDialTimeout = 3 * time.Second
 	defaultTimeout     = 5 * time.Second
-	// poolSize is how many connections are kept to each node: for heartbeats, log and votes.
+	// poolSize is the number of connections kept to each node: one each for heartbeats, log
+	// replication and votes.
 	poolSize = 3
 )
 
@@ -65,7 +67,8 @@ type Transport struct {
 	nodeInfos *nodeInfos
 }
 
-// NewTransport returns a Transport that accepts connections. Its error is ErrInvalid.
+// NewTransport returns a Transport that is already accepting connections. Its errors wrap
+// ErrInvalid.
 func NewTransport(c TransportConfig) (*Transport, error) {
 	if err := c.validate(); err != nil {
 		return nil, err
@@ -78,11 +81,11 @@ func NewTransport(c TransportConfig) (*Transport, error) {
 	t := &Transport{nodeInfos: &nodeInfos{}}
 	t.stream = newStream(c, t.nodeInfos)
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		// With pipelining, raft v1.7.3 can stop replicating to a follower until the leader changes,
-		// and its shutdown then never ends: when an answer fails, pipelineDecode returns, and
-		// nothing wakes a sender that waits for room in the pipeline (github.com/hashicorp/raft
-		// issue 612). TestNothingIsIssuedTwiceOrLost finds it immediately. One request at a time
-		// costs little, since raft sends entries in batches.
+		// Pipelining is disabled. With it, raft v1.7.3 can stop replicating to a follower until the
+		// leader changes, and then hangs on shutdown: when a response fails, pipelineDecode
+		// returns, and nothing wakes a sender that is waiting for room in the pipeline
+		// (github.com/hashicorp/raft issue 612). TestNothingIsIssuedTwiceOrLost reproduces this
+		// immediately. Sending one request at a time costs little, since raft batches entries.
 		MaxRPCsInFlight: 1,
 		Stream:          t.stream, MaxPool: poolSize, Timeout: cmp.Or(c.Timeout, defaultTimeout),
 		Logger: newRaftLogger(c.Logger),
@@ -103,7 +106,7 @@ func (c *TransportConfig) validate() error {
 	return nil
 }
 
-// maxAddrLength is the longest host name of DNS with a port.
+// maxAddrLength is the length of the longest DNS name plus a colon and a port.
 const maxAddrLength = 253 + 1 + 5
 
 // validAddr returns an error if other nodes cannot connect to addr.
@@ -120,22 +123,22 @@ func validAddr(addr string) error {
 func (t *Transport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	err := t.NetworkTransport.AppendEntries(id, addr, args, resp)
 	if err == nil {
-		t.nodeInfos.answered(id, args, resp)
+		t.nodeInfos.recordReply(id, args, resp)
 	}
 	return err
 }
 
-// A Peer describes another node, from its handshake.
+// A Peer describes another node, as reported in its handshake.
 type Peer struct {
 	ID string
-	// Version is the highest version that it reads.
+	// Version is the highest format version that the node can read.
 	Version uint32
-	// HasState means that it is, or was, a member of some cluster.
+	// HasState reports whether the node is, or was, a member of any cluster.
 	HasState bool
 }
 
-// Probe connects to the node at addr, which need not be a member, and returns its data. It fails
-// if a connection for raft would be refused.
+// Probe connects to the node at addr, which need not be a member, and returns its description. It
+// fails if a raft connection would be refused.
 func (t *Transport) Probe(ctx context.Context, addr string) (Peer, error) {
 	conn, peer, err := t.stream.connect(ctx, addr)
 	if err != nil {
@@ -144,8 +147,8 @@ func (t *Transport) Probe(ctx context.Context, addr string) (Peer, error) {
 	return Peer{ID: peer.ID, Version: peer.MaxVersion, HasState: peer.HasState}, conn.Close()
 }
 
-// serve sets the functions of the Store. nodeAt returns the ID of the member at an address, "" if
-// any node may be there. hasState reports whether this node has a state.
+// serve installs the Store's callbacks. nodeAt returns the ID of the member expected at an address,
+// or "" if any node is acceptable. hasState reports whether this node has raft state.
 func (t *Transport) serve(nodeAt func(addr string) string, hasState func() bool) {
 	t.stream.nodeAt.Store(&nodeAt)
 	t.stream.hasState.Store(&hasState)
@@ -154,15 +157,15 @@ func (t *Transport) serve(nodeAt func(addr string) string, hasState func() bool)
 // maxHandshakes limits concurrent handshakes. Other connections wait in the listener.
 const maxHandshakes = 32
 
-// acceptPause is the pause after an error of the listener, such as too many open files.
-const acceptPause = 100 * time.Millisecond
+// acceptRetryDelay is the delay after an Accept error, such as too many open files.
+const acceptRetryDelay = 100 * time.Millisecond
 
-// A stream makes and accepts the connections of a Transport. It tracks them, so that Close also
+// A stream dials and accepts the connections of a Transport. It tracks them so that Close also
 // closes the idle ones in raft's pool.
 type stream struct {
 	config    TransportConfig
 	nodeInfos *nodeInfos
-	// The functions of the Store, once there is one.
+	// The Store's callbacks; nil until serve is called.
 	nodeAt   atomic.Pointer[func(addr string) string]
 	hasState atomic.Pointer[func() bool]
 
@@ -176,21 +179,21 @@ type stream struct {
 	conns  map[*streamConn]struct{}
 }
 
-func newStream(c TransportConfig, known *nodeInfos) *stream {
-	s := &stream{config: c, nodeInfos: known, accepted: make(chan net.Conn), conns: map[*streamConn]struct{}{}}
+func newStream(c TransportConfig, infos *nodeInfos) *stream {
+	s := &stream{config: c, nodeInfos: infos, accepted: make(chan net.Conn), conns: map[*streamConn]struct{}{}}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.work.Go(s.listen)
 	return s
 }
 
-// listen does the handshakes of new connections in parallel, so that a silent one does not block
-// others.
+// listen accepts connections. It runs their handshakes concurrently, so that an unresponsive peer
+// does not block the others.
 func (s *stream) listen() {
 	slots := make(chan struct{}, maxHandshakes)
 	for s.ctx.Err() == nil {
 		conn, err := s.config.Listener.Accept()
 		if errors.Is(err, net.ErrClosed) {
-			return // it is closed only when this node stops
+			return // the listener is closed only when this node stops
 		}
 		if err != nil {
 			s.acceptFailed(err)
@@ -216,11 +219,11 @@ func (s *stream) acceptFailed(err error) {
 	s.config.Logger.Error("cannot accept connections of other nodes", "err", err)
 	select {
 	case <-s.ctx.Done():
-	case <-time.After(acceptPause):
+	case <-time.After(acceptRetryDelay):
 	}
 }
 
-// handshake passes a new connection to raft after the handshake.
+// handshake performs the handshake on an accepted connection and then passes it to raft.
 func (s *stream) handshake(raw net.Conn) {
 	conn := s.track(raw)
 	if conn == nil {
@@ -241,7 +244,7 @@ func (s *stream) handshake(raw net.Conn) {
 	}
 }
 
-// answer reads the other node's hello, and replies with a hello or a refusal.
+// answer reads the other node's hello and replies with this node's hello or a refusal.
 func (s *stream) answer(conn net.Conn) (hello, error) {
 	conn.SetDeadline(time.Now().Add(s.config.DialTimeout))
 	peer, err := readHello(conn)
@@ -280,7 +283,7 @@ func (s *stream) check(conn net.Conn, peer hello) error {
 		return nil
 	}
 	if raw, ok := conn.(*streamConn); ok {
-		conn = raw.Conn // the Listener's or Dial's own, with its TLS state
+		conn = raw.Conn // unwrap, so that Authorize can read the TLS state
 	}
 	if err := s.config.Authorize(conn, peer.ID); err != nil {
 		return fmt.Errorf("node %q is not authorized: %w", peer.ID, err)
@@ -309,7 +312,7 @@ func (s *stream) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn,
 	return conn, nil
 }
 
-// connect connects to a node and does the handshake.
+// connect dials a node and performs the handshake.
 func (s *stream) connect(ctx context.Context, addr string) (net.Conn, hello, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.config.DialTimeout)
 	defer cancel()
@@ -331,7 +334,7 @@ func (s *stream) connect(ctx context.Context, addr string) (net.Conn, hello, err
 	return conn, peer, nil
 }
 
-// sendHello sends the hello, and checks the answer.
+// sendHello sends this node's hello and validates the reply.
 func (s *stream) sendHello(ctx context.Context, conn *streamConn) (hello, error) {
 	defer context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })()
 	if _, err := conn.Write(s.hello().encode()); err != nil {
@@ -347,10 +350,10 @@ func (s *stream) sendHello(ctx context.Context, conn *streamConn) (hello, error)
 	return peer, s.check(conn, peer)
 }
 
-// quote returns another node's text in one line.
+// quote quotes text from another node, so that it fits on one line.
 func quote(text string) string { return fmt.Sprintf("%q", text) }
 
-// track adds a connection. If the stream is closed, it closes the connection and returns nil.
+// track registers a connection. If the stream is closed, it closes the connection and returns nil.
 func (s *stream) track(raw net.Conn) *streamConn {
 	conn := &streamConn{Conn: raw, stream: s}
 	s.mu.Lock()
@@ -363,7 +366,7 @@ func (s *stream) track(raw net.Conn) *streamConn {
 	return conn
 }
 
-// Accept returns the next connection after its handshake.
+// Accept returns the next connection that has completed its handshake.
 func (s *stream) Accept() (net.Conn, error) {
 	select {
 	case conn := <-s.accepted:
@@ -389,7 +392,7 @@ func (s *stream) Close() error {
 	return err
 }
 
-// Addr returns the address at which the others reach this node.
+// Addr returns the address at which the other nodes reach this node.
 func (s *stream) Addr() net.Addr { return advertisedAddr(s.config.Advertise) }
 
 type advertisedAddr string
@@ -412,23 +415,23 @@ func (c *streamConn) Close() error {
 	return c.Conn.Close()
 }
 
-// Every connection between nodes begins with a handshake: the node that connects sends a hello,
-// and the other one answers with its own:
+// Every connection between nodes begins with a handshake: the dialing node sends a hello, and the
+// other replies with its own. A hello consists of a header and a body:
 //
-//	13 bytes "onelease-raft", 1 byte protocol, 2 bytes length, then of that length
-//	node ID, cluster, refusal: each 1 byte length and text
-//	4 bytes: highest version of commands and snapshots that the node reads
-//	1 byte: 1 if the node has state, 0 if not
+//	header: 13 bytes "onelease-raft", 1 byte protocol version, 2 bytes body length
+//	body:   node ID, cluster and refusal, each as 1 byte length and text
+//	        4 bytes: highest version of commands and snapshots that the node can read
+//	        1 byte: 1 if the node has state, otherwise 0
 //
-// Integers are big-endian. The first line is the same in every version of the protocol, so that a
-// node can name a version that it does not know. Further data is skipped, so that a later version
-// may add some.
+// Integers are big-endian. The header is the same in every protocol version, so that a node can
+// report a version that it does not support. Trailing data in the body is ignored, so that later
+// versions can add fields.
 const (
-	helloMagic    = "onelease-raft"
-	helloProtocol = 1
-	helloHead     = len(helloMagic) + 3
-	maxHelloBody  = 1024
-	maxRefusal    = 255
+	helloMagic      = "onelease-raft"
+	helloProtocol   = 1
+	helloHeaderSize = len(helloMagic) + 3
+	maxHelloBody    = 1024
+	maxRefusal      = 255
 )
 
 // errHello means that the other end did not send a hello.
@@ -438,18 +441,18 @@ var errHello = errors.New("not a node of an onelease cluster")
 type hello struct {
 	ID      string
 	Cluster string
-	// Refusal is why the node refuses the connection, empty if it does not.
+	// Refusal is the reason why the node refuses the connection, or empty if it accepts.
 	Refusal string
-	// MaxVersion is the highest version that it reads.
+	// MaxVersion is the highest format version that the node can read.
 	MaxVersion uint32
-	// HasState means that it is, or was, a member of some cluster.
+	// HasState reports whether the node is, or was, a member of any cluster.
 	HasState bool
 }
 
-// encode returns the bytes of h. It cuts a refusal that is too long.
+// encode returns the wire encoding of h. It truncates a refusal that is too long.
 func (h hello) encode() []byte {
 	var body []byte
-	for _, text := range []string{h.ID, h.Cluster, cut(h.Refusal, maxRefusal)} {
+	for _, text := range []string{h.ID, h.Cluster, truncate(h.Refusal, maxRefusal)} {
 		body = append(body, byte(len(text)))
 		body = append(body, text...)
 	}
@@ -461,24 +464,24 @@ func (h hello) encode() []byte {
 	return append(binary.BigEndian.AppendUint16(head, uint16(len(body))), body...)
 }
 
-func cut(s string, most int) string {
-	if len(s) > most {
-		s = s[:most]
+func truncate(s string, limit int) string {
+	if len(s) > limit {
+		s = s[:limit]
 	}
 	return strings.ToValidUTF8(s, "?")
 }
 
-// readHello reads exactly one hello. Its errors are the reader's, errHello, and ErrVersion for a
-// later protocol.
+// readHello reads exactly one hello. It returns the reader's error, errHello, or ErrVersion if the
+// peer uses a later protocol version.
 func readHello(r io.Reader) (hello, error) {
-	head := make([]byte, helloHead)
+	head := make([]byte, helloHeaderSize)
 	if _, err := io.ReadFull(r, head); err != nil {
 		return hello{}, err
 	}
 	if !bytes.HasPrefix(head, []byte(helloMagic)) {
 		return hello{}, fmt.Errorf("it says %.13q: %w", head, errHello)
 	}
-	size := int(binary.BigEndian.Uint16(head[helloHead-2:]))
+	size := int(binary.BigEndian.Uint16(head[helloHeaderSize-2:]))
 	if size > maxHelloBody {
 		return hello{}, fmt.Errorf("hello of %d bytes, want up to %d: %w", size, maxHelloBody, errHello)
 	}
@@ -508,7 +511,8 @@ func parseHello(body []byte) (hello, error) {
 	return h, h.check()
 }
 
-// check checks the names by their usual rules, since they are logged and compared.
+// check validates the fields of h. The names must follow the usual rules, since they are logged and
+// compared.
 func (h hello) check() error {
 	if err := cmp.Or(ledger.ValidName("node", h.ID), validCluster(h.Cluster)); err != nil {
 		return fmt.Errorf("%w: %w", err, errHello)
@@ -529,10 +533,10 @@ func validCluster(id string) error {
 
 // A nodeInfo holds what a Transport knows of another node.
 type nodeInfo struct {
-	// version is the highest version that it reads, as of the last connection.
+	// version is the highest format version that the node can read, as of the last connection.
 	version uint32
-	// lastContact is when it last answered this node as the leader, and lastLog was then the end
-	// of its log.
+	// lastContact is when the node last replied to a request that this node sent as leader. lastLog
+	// is the node's last log index at that time.
 	lastContact time.Time
 	lastLog     uint64
 }
@@ -560,8 +564,9 @@ func (c *nodeInfos) update(id string, change func(*nodeInfo)) {
 	c.byID[id] = info
 }
 
-// answered records a follower's reply to this node. The LastLog of a reply predates the request.
-func (c *nodeInfos) answered(id raft.ServerID, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
+// recordReply records a follower's reply to AppendEntries. The reply's LastLog does not include the
+// entries of the request.
+func (c *nodeInfos) recordReply(id raft.ServerID, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
 	last := resp.LastLog
 	if n := len(args.Entries); n > 0 && resp.Success {
 		last = args.Entries[n-1].Index

@@ -9,9 +9,9 @@ import (
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 
-// Apply returns the state after cmd, which was committed in that term. After an error the state is
-// unchanged. Apply is deterministic, since every node must derive the same state from the same log,
-// so any change to it requires a new command version.
+// Apply returns the state after cmd, which was committed in the given term. On error the state is
+// unchanged. Apply is deterministic. Since every node must derive the same state from the same log,
+// any change in its behaviour requires a new command version.
 func (s *State) Apply(term uint64, cmd *statepb.Command) (*State, Result, error) {
 	if err := Validate(cmd); err != nil {
 		return s, Result{}, err
@@ -76,7 +76,7 @@ func (s *State) applyVersion2(cmd *statepb.Command) error {
 	return fmt.Errorf("command without an operation that this program knows: %w", ErrInvalid)
 }
 
-// clone returns a copy of s whose entries a command of that version may replace.
+// clone returns a shallow copy of s, to be modified by a command of the given version.
 func (s *State) clone(version uint32) *State {
 	next := *s
 	next.Version = max(s.Version, version)
@@ -149,7 +149,7 @@ func (s *State) issue(term uint64, cmd *statepb.Issue) error {
 	return s.setDestination(hash, d)
 }
 
-// checkOwner returns an error if the Destination cannot have a LeaseSet for that frontend.
+// checkOwner returns an error unless frontend is empty or belongs to the Destination.
 func (s *State) checkOwner(hash i2p.Hash, frontend string) error {
 	if frontend == "" {
 		return nil
@@ -260,11 +260,11 @@ func (s *State) putInvite(cmd *statepb.PutInvite) error {
 	invite := inviteFromPB(cmd.GetInvite())
 	invites := maps.Clone(s.Invites)
 	maps.DeleteFunc(invites, func(_ string, i Invite) bool { return i.Expires < cmd.GetNowUnix() })
-	known, again := invites[invite.ID]
-	if again && known != invite {
+	existing, exists := invites[invite.ID]
+	if exists && existing != invite {
 		return fmt.Errorf("invite %q: there is another of that ID: %w", invite.ID, ErrInvalid)
 	}
-	if !again && len(invites) >= MaxInvites {
+	if !exists && len(invites) >= MaxInvites {
 		return fmt.Errorf("invite %q: there are %d already, the most there can be: %w", invite.ID, MaxInvites, ErrInvalid)
 	}
 	if invites == nil {
@@ -326,7 +326,7 @@ func (s *State) RestoredAlone(now time.Time) *State {
 	return s
 }
 
-// after returns d in a new generation, with counters no lower than last's.
+// after returns d as it is in a new generation, with its counters raised to at least those of last.
 func (d Destination) after(last Destination) Destination {
 	d.LastTerm = 0
 	d.LastSeq, d.LastPublished = max(d.LastSeq, last.LastSeq), max(d.LastPublished, last.LastPublished)

@@ -51,9 +51,9 @@ func SetEpoch(destination i2p.Hash, epoch uint64, reason string) *statepb.Comman
 	}}
 }
 
-// Issue returns the command that authorizes the caller to sign the LeaseSets of records. It applies
-// to all of them or none. It fails with ErrStale unless each seq is one more than the previous, and
-// each published is later than the previous.
+// Issue returns the command that authorizes the caller to sign the LeaseSets of records. It is
+// applied atomically. It fails with ErrStale unless each record's Seq is one more than the previous
+// one's, and its Published is later.
 func Issue(destination i2p.Hash, records ...Record) *statepb.Command {
 	issue := &statepb.Issue{DestinationHash: destination[:]}
 	for _, r := range records {
@@ -123,7 +123,7 @@ func RemoveInvite(id string) *statepb.Command {
 	}}
 }
 
-// policyVersion returns the first version that has all fields that p sets.
+// policyVersion returns the lowest version that supports every field set in p.
 func policyVersion(p *statepb.Policy) uint32 {
 	if p.GetLeases() != 0 || p.GetSelectHops() || p.GetGateways() != 0 {
 		return 3
@@ -189,7 +189,7 @@ func inviteFromPB(pb *statepb.Invite) Invite {
 	return i
 }
 
-// DecodeCommand parses the data of a log entry. Its errors are ErrInvalid.
+// DecodeCommand parses the data of a log entry. Its errors wrap ErrInvalid.
 func DecodeCommand(b []byte) (*statepb.Command, error) {
 	cmd := new(statepb.Command)
 	if err := proto.Unmarshal(b, cmd); err != nil {

@@ -37,8 +37,8 @@ func RemoveDestination(destination i2p.Hash) *statepb.Command {
 	}}
 }
 
-// InScope returns cmd for an added Destination. It fails with ErrUnknownDestination once that has
-// been removed, so that nothing is signed for it afterwards.
+// InScope returns cmd scoped to an added Destination. The command fails with ErrUnknownDestination
+// once the Destination has been removed, so that nothing is signed for it afterwards.
 func InScope(destination i2p.Hash, cmd *statepb.Command) *statepb.Command {
 	return &statepb.Command{Version: max(cmd.GetVersion(), destinationsVersion), Op: cmd.GetOp(), Scope: destination[:]}
 }
@@ -174,8 +174,8 @@ func validScope(cmd *statepb.Command) error {
 	return validAdded(cmd.GetVersion(), scope)
 }
 
-// restoreAdded reads the name and frontends of an added Destination into d. It returns the State
-// whose Frontends are the Destination's.
+// restoreAdded reads the name and frontends of an added Destination into d. It returns a State
+// whose Frontends are those of the Destination.
 func (s *State) restoreAdded(d *Destination, pb *statepb.Destination) (*State, error) {
 	if pb.GetName() == "" && len(pb.GetFrontends()) == 0 {
 		return s, nil

@@ -17,12 +17,13 @@ import (
 // MaxSnapshotSize is an upper bound on the encoded size of a State within its limits, in bytes.
 const MaxSnapshotSize = 16 << 20
 
-// Encode returns s as a statepb.Snapshot, with the same bytes on every node.
+// Encode returns s encoded as a statepb.Snapshot. The encoding is identical on every node.
 func (s *State) Encode() ([]byte, error) {
 	return proto.MarshalOptions{Deterministic: true}.Marshal(s.ToPB())
 }
 
-// ToPB returns s as a message. A State of version 1 has no content of later versions.
+// ToPB returns s as a protobuf message. For a State of version 1, it sets no fields of later
+// versions.
 func (s *State) ToPB() *statepb.Snapshot {
 	pb := &statepb.Snapshot{Version: s.Version, Generation: s.Generation}
 	for _, name := range slices.Sorted(maps.Keys(s.Frontends)) {
@@ -72,7 +73,7 @@ func issuedToPB(r Record) *statepb.IssuedRecord {
 	return &statepb.IssuedRecord{Record: recordToPB(r), Term: r.Term}
 }
 
-// Read reads an encoded State. Its errors are ErrInvalid, or the reader's.
+// Read reads an encoded State. Its errors come from r or wrap ErrInvalid.
 func Read(r io.Reader) (*State, error) {
 	b, err := io.ReadAll(io.LimitReader(r, MaxSnapshotSize+1))
 	if err != nil {
@@ -194,7 +195,7 @@ func (s *State) restoreInvites(pb []*statepb.Invite) error {
 	return nil
 }
 
-// restoreVersion2 reads the fields of version 2 of a Destination.
+// restoreVersion2 reads the Destination's fields that were added in version 2.
 func (d *Destination) restoreVersion2(version uint32, pb *statepb.Destination) error {
 	if pb.GetPolicy() != nil {
 		if err := validPolicy(version, pb.GetPolicy()); err != nil {

@@ -7,6 +7,7 @@ package ledger
 // writes it with the version of WriteVersion.
 const Version = 4
 
-// BaseVersion is the version that a cluster moves to as soon as all members read it. It moves beyond
-// only for a command that needs it, so that an upgrade can be undone until then.
+// BaseVersion is the version that a cluster switches to as soon as all members can read it. The
+// cluster switches to a later version only when a command requires it, so that an upgrade can be
+// rolled back until then.
 const BaseVersion = 2

@@ -14,8 +14,8 @@ import (
 // new State that shares the unchanged parts. Callers may keep it without copying, and must not
 // modify it or its values.
 type State struct {
-	// Version is the highest version of the commands applied so far, 1 at first. All members of
-	// the cluster can read it, or have stopped.
+	// Version is the highest version of the commands applied so far, initially 1. A cluster member
+	// that cannot read this version stops.
 	Version uint32
 	// Generation is when the state was created or last restored, in milliseconds since 1970; 0 in
 	// version 1. It takes precedence over the term in ordering LeaseSets.
@@ -31,23 +31,24 @@ type State struct {
 
 // Roles are the roles of a frontend's router. A known frontend without any is drained.
 type Roles struct {
-	// Member means that it is a serving router.
+	// Member marks a serving router.
 	Member bool
-	// Publisher means that it publishes the common LeaseSet.
+	// Publisher marks a router that publishes the merged LeaseSet.
 	Publisher bool
-	// Refuge means that it is a standby router, which has no other role. It needs version 2.
+	// Refuge marks a standby router, which has no other role. It requires version 2.
 	Refuge bool
 }
 
 // A Pool holds the inbound tunnels that a frontend last reported.
 type Pool struct {
-	// Up means that the router responds. If not, Leases are the last known ones.
+	// Up reports whether the router is responding. If it is not, Leases holds the last known
+	// leases.
 	Up bool
-	// Leases has at most MaxPoolLeases entries. Their End is in whole seconds.
+	// Leases has at most MaxPoolLeases entries. Their End has a precision of one second.
 	Leases []i2p.Lease
 }
 
-// A Frontend serves one router.
+// A Frontend is the state of one frontend, which manages one router.
 type Frontend struct {
 	Name        string
 	Destination i2p.Hash
@@ -57,16 +58,17 @@ type Frontend struct {
 
 // A Record identifies one issued LeaseSet.
 type Record struct {
-	// Seq counts the LeaseSets of a Destination from 1.
+	// Seq numbers the LeaseSets of a Destination, starting at 1.
 	Seq uint64
-	// Published and Expires are seconds since 1970, as in a LeaseSet2. Expires is 1 to 660 s later.
+	// Published and Expires are seconds since 1970, as in a LeaseSet2. Expires is 1 to 660 s after
+	// Published.
 	Published, Expires uint32
 	// Frontend names the frontend whose router holds this LeaseSet; empty for the published
 	// LeaseSet.
 	Frontend string
 	// Digest is the SHA-256 of the LeaseSet without its signature.
 	Digest [32]byte
-	// Term is the term in which it was issued. Issue ignores it.
+	// Term is the term in which the LeaseSet was issued. Issue ignores it.
 	Term uint64
 }
 
@@ -109,8 +111,8 @@ func New() *State {
 // Destination returns the state of the Destination with hash h.
 func (s *State) Destination(h i2p.Hash) Destination { return s.Destinations[h] }
 
-// Next returns the seq and published of the next Record. published is now, or one second after the
-// last if that is later. In a batch of Records, both increase by one per Record.
+// Next returns the Seq and Published values for the next Record. The date is now, or one second
+// after the last date if that is later. In a batch of Records, both increase by one per Record.
 func (d Destination) Next(now time.Time) (seq uint64, published uint32) {
 	published = unix32(now)
 	if published <= d.LastPublished {
@@ -119,8 +121,8 @@ func (d Destination) Next(now time.Time) (seq uint64, published uint32) {
 	return d.LastSeq + 1, published
 }
 
-// unix32 returns t in the seconds of a LeaseSet2. If t is out of range, it returns 0, which no
-// command accepts.
+// unix32 returns t in seconds since 1970, as in a LeaseSet2. If t is out of range, it returns 0,
+// which no command accepts.
 func unix32(t time.Time) uint32 {
 	if s := t.Unix(); s > 0 && s <= math.MaxUint32 {
 		return uint32(s)
@@ -133,7 +135,7 @@ func unix32(t time.Time) uint32 {
 type Policy struct {
 	// Tunnels is how many inbound tunnels each router builds, up to 16.
 	Tunnels uint32
-	// Hops is the length of a tunnel, up to 8; -1 for none.
+	// Hops is the length of a tunnel, up to 8; -1 means zero hops.
 	Hops int32
 	// MergedLife and OwnLife are how long leases are valid, up to 660 s, in the published and the
 	// per-router LeaseSets. MergedRefresh and OwnRefresh are how often these are renewed.
@@ -144,7 +146,7 @@ type Policy struct {
 	Rotation string
 	// DrainLimit is how long a drained router still serves its visitors.
 	DrainLimit time.Duration
-	// HandOverKeys lets backends have the Destination's own signing key.
+	// HandOverKeys gives backends the Destination's master key.
 	HandOverKeys bool
 	// DelegationLife is how long backends' delegations are valid.
 	DelegationLife time.Duration
@@ -157,7 +159,7 @@ type Policy struct {
 // A Delegation permits a backend's transient key to sign for a Destination.
 type Delegation struct {
 	Backend string
-	// Key is the transient public key, 32 to 132 bytes. It must not be changed.
+	// Key is the transient public key, 32 to 132 bytes. It must not be modified.
 	Key []byte
 	// SigType is the key's signature type, as in a LeaseSet2's offline signature.
 	SigType uint16
@@ -173,11 +175,11 @@ type Invite struct {
 	SecretDigest [32]byte
 	// Role is one of RoleBalancer, RoleFrontend, RoleBackend and RoleOperator.
 	Role string
-	// Name is the node's name; empty for any.
+	// Name is the name that the node must have. If it is empty, any name is accepted.
 	Name string
-	// Voter means that a balancer gets a vote.
+	// Voter reports whether a balancer joins as a voter.
 	Voter bool
-	// Expires is the last second, since 1970, in which it is valid.
+	// Expires is the last second in which the invite is valid, in seconds since 1970.
 	Expires uint32
 	// Destination is the added Destination of a backend, and zero otherwise. It needs version 4.
 	Destination i2p.Hash
@@ -195,8 +197,8 @@ const (
 type Result struct {
 	// Index is the command's index in raft's log; 0 without raft.
 	Index uint64
-	// Term is the term in which it was committed. It increases with each change of leader, or with
-	// each start of a single balancer.
+	// Term is the term in which the command was committed. It increases with each change of leader,
+	// or with each start of a single balancer.
 	Term uint64
 	// Seq and Published (seconds since 1970) are those of the last record of an Issue; 0 for
 	// other commands.
@@ -204,12 +206,12 @@ type Result struct {
 	Published uint32
 }
 
-// A Leader identifies the leading node. It is zero if none is known.
+// A Leader identifies the cluster's leader. It is zero if no leader is known.
 type Leader struct {
 	ID string
-	// Addr is its address for the other nodes.
+	// Addr is the address at which the other nodes reach the leader.
 	Addr string
-	// Self means that it is this node.
+	// Self reports whether this node is the leader.
 	Self bool
 }
 
@@ -231,17 +233,18 @@ var (
 	ErrUnknownInvite = errors.New("unknown invite")
 	// ErrInviteExpired means that the invite was not used in time.
 	ErrInviteExpired = errors.New("invite has expired")
-	// ErrNotLeader means that another node leads, or none. Send the command to the Leader.
+	// ErrNotLeader means that this node is not the leader. Send the command to the Leader, if there
+	// is one.
 	ErrNotLeader = errors.New("not the leader")
-	// ErrUncertain means that the leadership was lost, the disk failed or the context was canceled
-	// while the command was in progress. It may or may not take effect: the State shows which after
-	// a Barrier on the next leader.
+	// ErrUncertain means that leadership was lost, the disk failed or the context was canceled
+	// while the command was in progress. The command may or may not take effect. To find out, read
+	// the State after a Barrier on the next leader.
 	ErrUncertain = errors.New("outcome unknown")
 	// ErrClosed means that the Store was closed.
 	ErrClosed = errors.New("store is closed")
 )
 
-// Errors of opening a directory with a State.
+// Errors returned when opening a state directory.
 var (
 	// ErrLocked means that another process has the directory open.
 	ErrLocked = dirlock.ErrLocked

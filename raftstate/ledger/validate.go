@@ -13,7 +13,7 @@ import (
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 
-// Limits of the state. A snapshot at all limits fits MaxSnapshotSize.
+// Limits of the state. A snapshot that reaches all of them still fits in MaxSnapshotSize.
 const (
 	// MaxNameLength is the longest name of a frontend or a node, in characters.
 	MaxNameLength = 64
@@ -25,7 +25,7 @@ const (
 	MaxPoolLeases = i2p.MaxLeases + 2
 	// MaxRecords limits one Issue: the published LeaseSet, and one for every frontend.
 	MaxRecords = MaxFrontends + 1
-	// MaxReasonLength is the longest reason of a key epoch, in bytes.
+	// MaxReasonLength is the maximum length of a key epoch's reason, in bytes.
 	MaxReasonLength = 200
 )
 
@@ -37,17 +37,17 @@ const (
 	MaxInvites = 1024
 	// MaxRotationLength is the longest Policy.Rotation, in characters.
 	MaxRotationLength = 16
-	// maxPolicyTime is the longest duration in a Policy, except those of LeaseSets.
-	maxPolicyTime = 10 * 365 * 24 * time.Hour
-	maxHops       = 8
+	// maxPolicyDuration limits the durations in a Policy, except those of LeaseSets.
+	maxPolicyDuration = 10 * 365 * 24 * time.Hour
+	maxHops           = 8
 	// The size of a delegated key depends on its signature type: 32 bytes for Ed25519, 132 for ECDSA
 	// P521.
 	minKeySize, maxKeySize = 32, 132
 )
 
-const maxLifeSeconds = uint32(i2p.MaxLeaseSetLife / time.Second)
+const maxLifetimeSeconds = uint32(i2p.MaxLeaseSetLife / time.Second)
 
-// Validate checks cmd without a state. Its errors are ErrInvalid.
+// Validate performs the checks on cmd that do not depend on the state. Its errors wrap ErrInvalid.
 func Validate(cmd *statepb.Command) error {
 	if v := cmd.GetVersion(); v < 1 || v > Version {
 		return fmt.Errorf("command of version %d, this program knows 1 to %d: %w", v, Version, ErrVersion)
@@ -106,11 +106,12 @@ func validateVersion2(cmd *statepb.Command) error {
 	return fmt.Errorf("command without an operation that this program knows: %w", ErrInvalid)
 }
 
-// ValidName checks the name of a node or frontend. The error is ErrInvalid.
-func ValidName(of, name string) error {
+// ValidName checks the name of a node or frontend. The kind of object appears in the error, which
+// wraps ErrInvalid.
+func ValidName(kind, name string) error {
 	const alphabet = "abcdefghijklmnopqrstuvwxyz0123456789.-_"
 	if name == "" || len(name) > MaxNameLength || strings.Trim(name, alphabet) != "" {
-		return fmt.Errorf("name of %s %.80q: want 1 to %d characters of a-z 0-9 . - _: %w", of, name, MaxNameLength, ErrInvalid)
+		return fmt.Errorf("name of %s %.80q: want 1 to %d characters of a-z 0-9 . - _: %w", kind, name, MaxNameLength, ErrInvalid)
 	}
 	return nil
 }
@@ -125,16 +126,16 @@ func validRoles(version uint32, r *statepb.Roles) error {
 	return nil
 }
 
-func validHash(of string, hash []byte) error {
+func validHash(kind string, hash []byte) error {
 	if len(hash) != i2p.HashSize {
-		return fmt.Errorf("hash of %s has %d bytes, want %d: %w", of, len(hash), i2p.HashSize, ErrInvalid)
+		return fmt.Errorf("hash of %s has %d bytes, want %d: %w", kind, len(hash), i2p.HashSize, ErrInvalid)
 	}
 	return nil
 }
 
 func validReason(reason string) error {
-	// unicode.IsPrint would be wrong: it changes with Go's version, and nodes of different
-	// versions must agree.
+	// Do not use unicode.IsPrint: its result depends on the Go version, and nodes built with
+	// different versions must agree.
 	if len(reason) > MaxReasonLength || !utf8.ValidString(reason) || strings.ContainsFunc(reason, unicode.IsControl) {
 		return fmt.Errorf("reason %.80q: want up to %d bytes of text without control characters: %w", reason, MaxReasonLength, ErrInvalid)
 	}
@@ -170,8 +171,8 @@ func validRecords(records []*statepb.Record) error {
 
 func validRecord(r *statepb.Record) error {
 	published, expires := r.GetPublishedUnix(), r.GetExpiresUnix()
-	if expires <= published || expires-published > maxLifeSeconds {
-		return fmt.Errorf("published %d expires %d: want 1 to %d s of life: %w", published, expires, maxLifeSeconds, ErrInvalid)
+	if expires <= published || expires-published > maxLifetimeSeconds {
+		return fmt.Errorf("published %d expires %d: want 1 to %d s of life: %w", published, expires, maxLifetimeSeconds, ErrInvalid)
 	}
 	if n := len(r.GetDigest()); n != len(Record{}.Digest) {
 		return fmt.Errorf("digest of %d bytes, want %d: %w", n, len(Record{}.Digest), ErrInvalid)
@@ -203,17 +204,17 @@ func validPolicy(version uint32, p *statepb.Policy) error {
 		return fmt.Errorf("rotation %.80q: want up to %d characters of a-z 0-9 . - _: %w", p.GetRotation(), MaxRotationLength, ErrInvalid)
 	}
 	return cmp.Or(
-		validTime("life of merged LeaseSets", p.GetMergedLifeMs(), i2p.MaxLeaseSetLife),
-		validTime("refresh of merged LeaseSets", p.GetMergedRefreshMs(), i2p.MaxLeaseSetLife),
-		validTime("life of own LeaseSets", p.GetOwnLifeMs(), i2p.MaxLeaseSetLife),
-		validTime("refresh of own LeaseSets", p.GetOwnRefreshMs(), i2p.MaxLeaseSetLife),
-		validTime("drain limit", p.GetDrainLimitMs(), maxPolicyTime),
-		validTime("life of delegations", p.GetDelegationLifeMs(), maxPolicyTime))
+		validDuration("life of merged LeaseSets", p.GetMergedLifeMs(), i2p.MaxLeaseSetLife),
+		validDuration("refresh of merged LeaseSets", p.GetMergedRefreshMs(), i2p.MaxLeaseSetLife),
+		validDuration("life of own LeaseSets", p.GetOwnLifeMs(), i2p.MaxLeaseSetLife),
+		validDuration("refresh of own LeaseSets", p.GetOwnRefreshMs(), i2p.MaxLeaseSetLife),
+		validDuration("drain limit", p.GetDrainLimitMs(), maxPolicyDuration),
+		validDuration("life of delegations", p.GetDelegationLifeMs(), maxPolicyDuration))
 }
 
-func validTime(of string, ms uint64, most time.Duration) error {
-	if ms > uint64(most.Milliseconds()) {
-		return fmt.Errorf("%s: %d ms, want 0 to %d: %w", of, int64(ms), most.Milliseconds(), ErrInvalid)
+func validDuration(field string, ms uint64, limit time.Duration) error {
+	if ms > uint64(limit.Milliseconds()) {
+		return fmt.Errorf("%s: %d ms, want 0 to %d: %w", field, int64(ms), limit.Milliseconds(), ErrInvalid)
 	}
 	return nil
 }

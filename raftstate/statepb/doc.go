@@ -1,8 +1,7 @@
-// Package statepb has the replicated state of the balancers in the forms in
-// which it lasts: commands in the raft log, and snapshots. Both are generated
-// from state.proto, by
+// Package statepb defines the persistent formats of the balancers' replicated state: commands in
+// the raft log, and snapshots. It is generated from state.proto by
 //
 //	go -C tools run ./protogen -root .. raftstate/statepb/state.proto
 //
-// Build and check them with package raftstate; nothing here is validated.
+// This package does no validation. Use package raftstate/ledger to build and validate the messages.
 package statepb

@@ -1,4 +1,4 @@
-// Package ledgertest has commands and values for tests of packages that store a ledger.
+// Package ledgertest provides commands and values for testing packages that store a ledger.
 package ledgertest
 
 import (
@@ -14,10 +14,10 @@ import (
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 
-// Hash returns the hash of a Destination.
+// Hash returns the hash of the nth test Destination.
 func Hash(n int) i2p.Hash { return i2p.Hash(sha256.Sum256(fmt.Append(nil, "destination ", n))) }
 
-// Record returns a record with that seq, and with a matching published and digest.
+// Record returns a record with the given seq, from which it derives the dates and the digest.
 func Record(seq uint64, frontend string) ledger.Record {
 	published := uint32(1_700_000_000 + seq)
 	return ledger.Record{
@@ -26,7 +26,7 @@ func Record(seq uint64, frontend string) ledger.Record {
 	}
 }
 
-// Records returns records whose seqs rise by one from first.
+// Records returns n records with consecutive sequence numbers, starting at first.
 func Records(first uint64, n int) []ledger.Record {
 	rs := make([]ledger.Record, n)
 	for i := range rs {
@@ -35,7 +35,7 @@ func Records(first uint64, n int) []ledger.Record {
 	return rs
 }
 
-// Leases returns leases with different gateways.
+// Leases returns n leases with distinct gateways.
 func Leases(n int) []i2p.Lease {
 	ls := make([]i2p.Lease, n)
 	for i := range ls {
@@ -54,19 +54,19 @@ func Delegation(backend string) ledger.Delegation {
 	return ledger.Delegation{Backend: backend, Key: []byte(strings.Repeat("k", 32)), SigType: 7, Expires: 1_700_086_400}
 }
 
-// FullPolicy returns a policy with every field set.
+// FullPolicy is a policy with every field of version 2 set.
 var FullPolicy = ledger.Policy{
 	Tunnels: 3, Hops: -1, MergedLife: 10 * time.Minute, MergedRefresh: time.Minute, OwnLife: 90 * time.Second,
 	OwnRefresh: 1500 * time.Millisecond, Rotation: "after-hello", DrainLimit: time.Hour, HandOverKeys: true, DelegationLife: 24 * time.Hour,
 }
 
-// InviteTime is when invites are put and used.
+// InviteTime is the time at which the test invites are created and used.
 var InviteTime = time.Unix(1_700_000_000, 0)
 
 // Term is the term of the files in testdata.
 const Term = 4
 
-// Commands1 returns all operations of version 1. Every field is set in one of them.
+// Commands1 returns commands that cover every operation and field of version 1.
 func Commands1() []*statepb.Command {
 	return []*statepb.Command{
 		ledger.PutFrontend("router-1", Hash(1), ledger.Roles{Member: true}),
@@ -81,7 +81,7 @@ func Commands1() []*statepb.Command {
 	}
 }
 
-// Commands2 returns those of version 1 and all operations of version 2.
+// Commands2 returns Commands1 followed by commands that cover every operation of version 2.
 func Commands2() []*statepb.Command {
 	return append(Commands1(),
 		ledger.SetGeneration(1_700_000_000_123),
@@ -99,7 +99,7 @@ func Commands2() []*statepb.Command {
 	)
 }
 
-// Encode is State.Encode without an error.
+// Encode is like State.Encode, but fails the test on error.
 func Encode(t rapid.TB, s *ledger.State) []byte {
 	t.Helper()
 	b, err := s.Encode()
