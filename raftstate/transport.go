@@ -101,7 +101,7 @@ func (c *TransportConfig) validate() error {
 		return fmt.Errorf("transport of node %q: set Listener and Dial: %w", c.ID, ledger.ErrInvalid)
 	}
 	if c.MaxVersion > ledger.Version {
-		return fmt.Errorf("transport of node %q: MaxVersion %d, this program knows up to %d: %w", c.ID, c.MaxVersion, ledger.Version, ledger.ErrInvalid)
+		return fmt.Errorf("transport of node %q: MaxVersion is %d, but this program supports up to %d: %w", c.ID, c.MaxVersion, ledger.Version, ledger.ErrInvalid)
 	}
 	return nil
 }
@@ -114,7 +114,7 @@ func validAddr(addr string) error {
 	host, port, err := net.SplitHostPort(addr)
 	ip := net.ParseIP(host)
 	if err != nil || len(addr) > maxAddrLength || host == "" || port == "0" || ip.IsUnspecified() || hostport.Reason(addr) != nil {
-		return fmt.Errorf("address %.80q: want host:port, such as 192.0.2.1:7650, by which the other nodes reach it: %w", addr, ledger.ErrInvalid)
+		return fmt.Errorf("address %.80q: want a host:port that the other nodes can reach, such as 192.0.2.1:7650: %w", addr, ledger.ErrInvalid)
 	}
 	return nil
 }
@@ -216,7 +216,7 @@ func (s *stream) acceptFailed(err error) {
 	if s.ctx.Err() != nil {
 		return
 	}
-	s.config.Logger.Error("cannot accept connections of other nodes", "err", err)
+	s.config.Logger.Error("cannot accept connections from other nodes", "err", err)
 	select {
 	case <-s.ctx.Done():
 	case <-time.After(acceptRetryDelay):
@@ -232,7 +232,7 @@ func (s *stream) handshake(raw net.Conn) {
 	peer, err := s.answer(conn)
 	if err != nil {
 		if s.ctx.Err() == nil {
-			s.config.Logger.Warn("refused a connection to the cluster", "node", peer.ID, "remote", raw.RemoteAddr(), "err", err)
+			s.config.Logger.Warn("refused cluster connection", "node", peer.ID, "remote", raw.RemoteAddr(), "err", err)
 		}
 		conn.Close()
 		return
@@ -275,10 +275,10 @@ func (s *stream) hello() hello {
 func (s *stream) check(conn net.Conn, peer hello) error {
 	switch {
 	case peer.Cluster != s.config.Cluster:
-		return fmt.Errorf("node %q is of cluster %q, and node %q of cluster %q; give it the same cluster, or the address of another node: %w",
+		return fmt.Errorf("node %q is in cluster %q, but node %q is in cluster %q; configure the same cluster, or use the address of another node: %w",
 			peer.ID, peer.Cluster, s.config.ID, s.config.Cluster, ErrNotMember)
 	case peer.ID == s.config.ID:
-		return fmt.Errorf("there are two nodes %q; give one another ID: %w", peer.ID, ErrNotMember)
+		return fmt.Errorf("two nodes have the ID %q; change one of them: %w", peer.ID, ErrNotMember)
 	case s.config.Authorize == nil:
 		return nil
 	}
@@ -307,7 +307,7 @@ func (s *stream) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn,
 	}
 	if want := (*nodeAt)(string(addr)); want != "" && want != peer.ID {
 		conn.Close()
-		return nil, fmt.Errorf("at %s is node %q, and not the member %q: %w", addr, peer.ID, want, ErrNotMember)
+		return nil, fmt.Errorf("the node at %s is %q, want member %q: %w", addr, peer.ID, want, ErrNotMember)
 	}
 	return conn, nil
 }
@@ -345,7 +345,7 @@ func (s *stream) sendHello(ctx context.Context, conn *streamConn) (hello, error)
 	case err != nil:
 		return peer, err
 	case peer.Refusal != "":
-		return peer, fmt.Errorf("node %q refuses this one: %s: %w", peer.ID, quote(peer.Refusal), ErrNotMember)
+		return peer, fmt.Errorf("node %q refused the connection: %s: %w", peer.ID, quote(peer.Refusal), ErrNotMember)
 	}
 	return peer, s.check(conn, peer)
 }
@@ -479,7 +479,7 @@ func readHello(r io.Reader) (hello, error) {
 		return hello{}, err
 	}
 	if !bytes.HasPrefix(head, []byte(helloMagic)) {
-		return hello{}, fmt.Errorf("it says %.13q: %w", head, errHello)
+		return hello{}, fmt.Errorf("unexpected greeting %.13q: %w", head, errHello)
 	}
 	size := int(binary.BigEndian.Uint16(head[helloHeaderSize-2:]))
 	if size > maxHelloBody {
@@ -490,7 +490,7 @@ func readHello(r io.Reader) (hello, error) {
 		return hello{}, err
 	}
 	if v := head[len(helloMagic)]; v != helloProtocol {
-		return hello{}, fmt.Errorf("it speaks protocol %d, this node %d; run the same program on both: %w", v, helloProtocol, ledger.ErrVersion)
+		return hello{}, fmt.Errorf("peer uses protocol version %d, this node uses %d; run the same release on both: %w", v, helloProtocol, ledger.ErrVersion)
 	}
 	return parseHello(body)
 }
@@ -499,13 +499,13 @@ func parseHello(body []byte) (hello, error) {
 	var h hello
 	for _, to := range []*string{&h.ID, &h.Cluster, &h.Refusal} {
 		if len(body) < 1 || len(body) < 1+int(body[0]) {
-			return hello{}, fmt.Errorf("hello is short: %w", errHello)
+			return hello{}, fmt.Errorf("truncated hello: %w", errHello)
 		}
 		n := 1 + int(body[0])
 		*to, body = string(body[1:n]), body[n:]
 	}
 	if len(body) < 5 {
-		return hello{}, fmt.Errorf("hello is short: %w", errHello)
+		return hello{}, fmt.Errorf("truncated hello: %w", errHello)
 	}
 	h.MaxVersion, h.HasState = binary.BigEndian.Uint32(body), body[4] == 1
 	return h, h.check()
@@ -518,7 +518,7 @@ func (h hello) check() error {
 		return fmt.Errorf("%w: %w", err, errHello)
 	}
 	if h.MaxVersion == 0 || !utf8.ValidString(h.Refusal) {
-		return fmt.Errorf("hello of version %d: %w", h.MaxVersion, errHello)
+		return fmt.Errorf("malformed hello with version %d: %w", h.MaxVersion, errHello)
 	}
 	return nil
 }

@@ -73,7 +73,7 @@ func (s *State) applyVersion2(cmd *statepb.Command) error {
 	case *statepb.Command_RemoveInvite:
 		return s.removeInvite(op.RemoveInvite.GetId())
 	}
-	return fmt.Errorf("command without an operation that this program knows: %w", ErrInvalid)
+	return fmt.Errorf("command has no known operation: %w", ErrInvalid)
 }
 
 // clone returns a shallow copy of s, to be modified by a command of the given version.
@@ -91,10 +91,10 @@ func (s *State) putFrontend(cmd *statepb.PutFrontend) error {
 	f, known := s.Frontends[cmd.GetName()]
 	hash := i2p.Hash(cmd.GetDestinationHash())
 	if known && f.Destination != hash {
-		return fmt.Errorf("frontend %q is one of Destination %v, not %v; remove it first: %w", f.Name, f.Destination, hash, ErrInvalid)
+		return fmt.Errorf("frontend %q belongs to Destination %v, not %v; remove it first: %w", f.Name, f.Destination, hash, ErrInvalid)
 	}
 	if !known && len(s.Frontends) >= MaxFrontends {
-		return fmt.Errorf("frontend %q: there are %d already, the most there can be: %w", cmd.GetName(), MaxFrontends, ErrInvalid)
+		return fmt.Errorf("frontend %q: the limit of %d frontends is reached: %w", cmd.GetName(), MaxFrontends, ErrInvalid)
 	}
 	f.Name, f.Destination, f.Roles = cmd.GetName(), hash, rolesFromPB(cmd.GetRoles())
 	s.Frontends[f.Name] = f
@@ -127,7 +127,7 @@ func (s *State) setEpoch(cmd *statepb.SetEpoch) error {
 	hash := i2p.Hash(cmd.GetDestinationHash())
 	d := s.Destinations[hash]
 	if cmd.GetEpoch() <= d.Epoch {
-		return fmt.Errorf("epoch %d of Destination %v: it is in epoch %d already: %w", cmd.GetEpoch(), hash, d.Epoch, ErrStale)
+		return fmt.Errorf("epoch %d of Destination %v is not later than the current epoch %d: %w", cmd.GetEpoch(), hash, d.Epoch, ErrStale)
 	}
 	d.Epoch, d.EpochReason = cmd.GetEpoch(), cmd.GetReason()
 	return s.setDestination(hash, d)
@@ -156,7 +156,7 @@ func (s *State) checkOwner(hash i2p.Hash, frontend string) error {
 	}
 	f, err := s.frontend(frontend)
 	if err == nil && f.Destination != hash {
-		err = fmt.Errorf("frontend %q is one of Destination %v, not %v: %w", frontend, f.Destination, hash, ErrInvalid)
+		err = fmt.Errorf("frontend %q belongs to Destination %v, not %v: %w", frontend, f.Destination, hash, ErrInvalid)
 	}
 	return err
 }
@@ -195,7 +195,7 @@ func (s *State) frontend(name string) (Frontend, error) {
 // setDestination stores a Destination. It fails if a new one would exceed MaxDestinations.
 func (s *State) setDestination(hash i2p.Hash, d Destination) error {
 	if _, known := s.Destinations[hash]; !known && len(s.Destinations) >= MaxDestinations {
-		return fmt.Errorf("Destination %v: there are %d already, the most there can be: %w", hash, MaxDestinations, ErrInvalid)
+		return fmt.Errorf("Destination %v: the limit of %d Destinations is reached: %w", hash, MaxDestinations, ErrInvalid)
 	}
 	s.Destinations[hash] = d
 	return nil
@@ -205,7 +205,7 @@ func (s *State) setDestination(hash i2p.Hash, d Destination) error {
 // precedence over the term.
 func (s *State) setGeneration(gen uint64) error {
 	if gen <= s.Generation {
-		return fmt.Errorf("generation %d: the state is of generation %d already: %w", gen, s.Generation, ErrStale)
+		return fmt.Errorf("generation %d is not later than the current generation %d: %w", gen, s.Generation, ErrStale)
 	}
 	s.Generation = gen
 	for hash, d := range s.Destinations {
@@ -226,7 +226,7 @@ func (s *State) delegate(cmd *statepb.Delegate) error {
 	hash, delegation := i2p.Hash(cmd.GetDestinationHash()), delegationFromPB(cmd.GetDelegation())
 	d := s.Destinations[hash]
 	if _, known := d.Delegations[delegation.Backend]; !known && s.delegations() >= s.maxDelegations() {
-		return fmt.Errorf("delegation for backend %q: there are %d already, the most there can be: %w",
+		return fmt.Errorf("delegation for backend %q: the limit of %d delegations is reached: %w",
 			delegation.Backend, s.maxDelegations(), ErrInvalid)
 	}
 	d.Delegations = maps.Clone(d.Delegations)
@@ -262,10 +262,10 @@ func (s *State) putInvite(cmd *statepb.PutInvite) error {
 	maps.DeleteFunc(invites, func(_ string, i Invite) bool { return i.Expires < cmd.GetNowUnix() })
 	existing, exists := invites[invite.ID]
 	if exists && existing != invite {
-		return fmt.Errorf("invite %q: there is another of that ID: %w", invite.ID, ErrInvalid)
+		return fmt.Errorf("invite %q: another invite has the same ID: %w", invite.ID, ErrInvalid)
 	}
 	if !exists && len(invites) >= MaxInvites {
-		return fmt.Errorf("invite %q: there are %d already, the most there can be: %w", invite.ID, MaxInvites, ErrInvalid)
+		return fmt.Errorf("invite %q: the limit of %d invites is reached: %w", invite.ID, MaxInvites, ErrInvalid)
 	}
 	if invites == nil {
 		invites = map[string]Invite{}

@@ -36,7 +36,7 @@ func RewindDate(destination i2p.Hash, lastSeq uint64, now time.Time) *statepb.Co
 
 func validRewind(version uint32, cmd *statepb.RewindDate) error {
 	if version < 3 || cmd.GetPublishedUnix() == 0 {
-		return fmt.Errorf("rewind of version %d to date %d: want version 3 and a date: %w", version, cmd.GetPublishedUnix(), ErrInvalid)
+		return fmt.Errorf("rewind command has version %d and date %d, want at least version 3 and a non-zero date: %w", version, cmd.GetPublishedUnix(), ErrInvalid)
 	}
 	return validHash("Destination", cmd.GetDestinationHash())
 }
@@ -45,7 +45,7 @@ func (s *State) rewindDate(cmd *statepb.RewindDate) error {
 	hash := i2p.Hash(cmd.GetDestinationHash())
 	d := s.Destinations[hash]
 	if cmd.GetLastSeq() != d.LastSeq || cmd.GetPublishedUnix() >= d.LastPublished {
-		return fmt.Errorf("rewind seq %d to %d: the last issued is seq %d, published %d: %w",
+		return fmt.Errorf("cannot rewind seq %d to date %d: the last issued is seq %d, published %d: %w",
 			cmd.GetLastSeq(), cmd.GetPublishedUnix(), d.LastSeq, d.LastPublished, ErrStale)
 	}
 	// Drop the records too, or a new leader would consider their LeaseSets fresh.

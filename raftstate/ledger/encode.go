@@ -80,7 +80,7 @@ func Read(r io.Reader) (*State, error) {
 		return nil, fmt.Errorf("read snapshot: %w", err)
 	}
 	if len(b) > MaxSnapshotSize {
-		return nil, fmt.Errorf("snapshot of more than %d bytes: %w", MaxSnapshotSize, ErrInvalid)
+		return nil, fmt.Errorf("snapshot exceeds %d bytes: %w", MaxSnapshotSize, ErrInvalid)
 	}
 	s, err := Decode(b)
 	if err != nil {
@@ -101,13 +101,13 @@ func Decode(b []byte) (*State, error) {
 // FromPB is like Decode, but takes a parsed message.
 func FromPB(pb *statepb.Snapshot) (*State, error) {
 	if v := pb.GetVersion(); v < 1 || v > Version {
-		return nil, fmt.Errorf("snapshot of version %d, this program knows 1 to %d: %w", v, Version, ErrVersion)
+		return nil, fmt.Errorf("snapshot has version %d, but this program supports 1 to %d: %w", v, Version, ErrVersion)
 	}
 	if pb.GetVersion() < 2 && hasVersion2(pb) {
-		return nil, fmt.Errorf("snapshot of version 1 with fields of version 2: %w", ErrInvalid)
+		return nil, fmt.Errorf("version 1 snapshot has fields of version 2: %w", ErrInvalid)
 	}
 	if f, d := len(pb.GetFrontends()), len(pb.GetDestinations()); f > MaxFrontends || d > MaxDestinations {
-		return nil, fmt.Errorf("%d frontends and %d Destinations, at most %d and %d fit: %w", f, d, MaxFrontends, MaxDestinations, ErrInvalid)
+		return nil, fmt.Errorf("snapshot has %d frontends and %d Destinations, want at most %d and %d: %w", f, d, MaxFrontends, MaxDestinations, ErrInvalid)
 	}
 	s := New()
 	s.Version, s.Generation = pb.GetVersion(), pb.GetGeneration()
@@ -160,7 +160,7 @@ func (s *State) restoreDestination(pb *statepb.Destination) error {
 			return fmt.Errorf("Destination %v: %w", hash, err)
 		}
 		if name := r.GetRecord().GetFrontend(); scope.checkOwner(hash, name) != nil {
-			return fmt.Errorf("Destination %v: own LeaseSet of frontend %q, which it does not have: %w", hash, name, ErrInvalid)
+			return fmt.Errorf("Destination %v: per-router LeaseSet for unknown frontend %q: %w", hash, name, ErrInvalid)
 		}
 		d.set(recordFromPB(r.GetRecord(), r.GetTerm()))
 	}
@@ -183,7 +183,7 @@ func hasVersion2(pb *statepb.Snapshot) bool {
 
 func (s *State) restoreInvites(pb []*statepb.Invite) error {
 	if len(pb) > MaxInvites || s.delegations() > s.maxDelegations() {
-		return fmt.Errorf("%d invites and %d delegations, at most %d and %d fit: %w",
+		return fmt.Errorf("snapshot has %d invites and %d delegations, want at most %d and %d: %w",
 			len(pb), s.delegations(), MaxInvites, s.maxDelegations(), ErrInvalid)
 	}
 	for _, invite := range pb {

@@ -50,7 +50,7 @@ const maxLifetimeSeconds = uint32(i2p.MaxLeaseSetLife / time.Second)
 // Validate performs the checks on cmd that do not depend on the state. Its errors wrap ErrInvalid.
 func Validate(cmd *statepb.Command) error {
 	if v := cmd.GetVersion(); v < 1 || v > Version {
-		return fmt.Errorf("command of version %d, this program knows 1 to %d: %w", v, Version, ErrVersion)
+		return fmt.Errorf("command has version %d, but this program supports 1 to %d: %w", v, Version, ErrVersion)
 	}
 	if err := validScope(cmd); err != nil {
 		return err
@@ -79,7 +79,7 @@ func Validate(cmd *statepb.Command) error {
 		return validAdded(cmd.GetVersion(), op.RemoveDestination.GetDestinationHash())
 	}
 	if cmd.GetVersion() < 2 {
-		return fmt.Errorf("command without an operation that version 1 has: %w", ErrInvalid)
+		return fmt.Errorf("command has no operation that version 1 supports: %w", ErrInvalid)
 	}
 	return validateVersion2(cmd)
 }
@@ -103,7 +103,7 @@ func validateVersion2(cmd *statepb.Command) error {
 	case *statepb.Command_RemoveInvite:
 		return ValidName("invite", op.RemoveInvite.GetId())
 	}
-	return fmt.Errorf("command without an operation that this program knows: %w", ErrInvalid)
+	return fmt.Errorf("command has no known operation: %w", ErrInvalid)
 }
 
 // ValidName checks the name of a node or frontend. The kind of object appears in the error, which
@@ -119,9 +119,9 @@ func ValidName(kind, name string) error {
 func validRoles(version uint32, r *statepb.Roles) error {
 	switch {
 	case r.GetRefuge() && version < 2:
-		return fmt.Errorf("refuge in version 1, which has none: %w", ErrInvalid)
+		return fmt.Errorf("version 1 does not support standby routers: %w", ErrInvalid)
 	case r.GetRefuge() && (r.GetMember() || r.GetPublisher()):
-		return fmt.Errorf("refuge that is a member or publisher as well: %w", ErrInvalid)
+		return fmt.Errorf("a standby router cannot also serve or publish: %w", ErrInvalid)
 	}
 	return nil
 }
@@ -144,14 +144,14 @@ func validReason(reason string) error {
 
 func validLeases(leases []*statepb.Lease) error {
 	if len(leases) > MaxPoolLeases {
-		return fmt.Errorf("pool of %d leases, at most %d fit: %w", len(leases), MaxPoolLeases, ErrInvalid)
+		return fmt.Errorf("pool has %d leases, want at most %d: %w", len(leases), MaxPoolLeases, ErrInvalid)
 	}
 	for i, l := range leases {
 		if err := validHash("gateway", l.GetGateway()); err != nil {
 			return fmt.Errorf("lease %d: %w", i, err)
 		}
 		if l.GetEndUnix() == 0 {
-			return fmt.Errorf("lease %d: end is not a time that a lease can have: %w", i, ErrInvalid)
+			return fmt.Errorf("lease %d: end time is missing or out of range: %w", i, ErrInvalid)
 		}
 	}
 	return nil
@@ -159,7 +159,7 @@ func validLeases(leases []*statepb.Lease) error {
 
 func validRecords(records []*statepb.Record) error {
 	if len(records) < 1 || len(records) > MaxRecords {
-		return fmt.Errorf("issue of %d records, want 1 to %d: %w", len(records), MaxRecords, ErrInvalid)
+		return fmt.Errorf("issue command has %d records, want 1 to %d: %w", len(records), MaxRecords, ErrInvalid)
 	}
 	for i, r := range records {
 		if err := validRecord(r); err != nil {
@@ -172,44 +172,44 @@ func validRecords(records []*statepb.Record) error {
 func validRecord(r *statepb.Record) error {
 	published, expires := r.GetPublishedUnix(), r.GetExpiresUnix()
 	if expires <= published || expires-published > maxLifetimeSeconds {
-		return fmt.Errorf("published %d expires %d: want 1 to %d s of life: %w", published, expires, maxLifetimeSeconds, ErrInvalid)
+		return fmt.Errorf("published %d, expires %d: want a lifetime of 1 to %d s: %w", published, expires, maxLifetimeSeconds, ErrInvalid)
 	}
 	if n := len(r.GetDigest()); n != len(Record{}.Digest) {
-		return fmt.Errorf("digest of %d bytes, want %d: %w", n, len(Record{}.Digest), ErrInvalid)
+		return fmt.Errorf("digest has %d bytes, want %d: %w", n, len(Record{}.Digest), ErrInvalid)
 	}
 	switch kind := r.GetKind(); {
 	case kind == statepb.Kind_KIND_OWN:
 		return ValidName("frontend", r.GetFrontend())
 	case kind != statepb.Kind_KIND_MERGED:
-		return fmt.Errorf("kind %d is unknown: %w", kind, ErrInvalid)
+		return fmt.Errorf("unknown record kind %d: %w", kind, ErrInvalid)
 	case r.GetFrontend() != "":
-		return fmt.Errorf("merged LeaseSet for frontend %.80q, want none: %w", r.GetFrontend(), ErrInvalid)
+		return fmt.Errorf("merged LeaseSet names frontend %.80q, want none: %w", r.GetFrontend(), ErrInvalid)
 	}
 	return nil
 }
 
 func validPolicy(version uint32, p *statepb.Policy) error {
 	if p == nil {
-		return fmt.Errorf("no policy: %w", ErrInvalid)
+		return fmt.Errorf("missing policy: %w", ErrInvalid)
 	}
 	if version < policyVersion(p) || p.GetLeases() > i2p.MaxLeases {
-		return fmt.Errorf("policy of version %d with %d leases: want version %d and up to %d: %w",
+		return fmt.Errorf("policy has version %d and %d leases, want version %d and up to %d leases: %w",
 			version, p.GetLeases(), policyVersion(p), i2p.MaxLeases, ErrInvalid)
 	}
 	if p.GetTunnels() > i2p.MaxLeases || p.GetHops() < -1 || p.GetHops() > maxHops {
-		return fmt.Errorf("policy of %d tunnels and %d hops: want up to %d, and -1 to %d: %w",
+		return fmt.Errorf("policy has %d tunnels and %d hops, want up to %d tunnels and -1 to %d hops: %w",
 			p.GetTunnels(), p.GetHops(), i2p.MaxLeases, maxHops, ErrInvalid)
 	}
 	if p.GetRotation() != "" && (len(p.GetRotation()) > MaxRotationLength || ValidName("", p.GetRotation()) != nil) {
 		return fmt.Errorf("rotation %.80q: want up to %d characters of a-z 0-9 . - _: %w", p.GetRotation(), MaxRotationLength, ErrInvalid)
 	}
 	return cmp.Or(
-		validDuration("life of merged LeaseSets", p.GetMergedLifeMs(), i2p.MaxLeaseSetLife),
-		validDuration("refresh of merged LeaseSets", p.GetMergedRefreshMs(), i2p.MaxLeaseSetLife),
-		validDuration("life of own LeaseSets", p.GetOwnLifeMs(), i2p.MaxLeaseSetLife),
-		validDuration("refresh of own LeaseSets", p.GetOwnRefreshMs(), i2p.MaxLeaseSetLife),
+		validDuration("lifetime of merged LeaseSets", p.GetMergedLifeMs(), i2p.MaxLeaseSetLife),
+		validDuration("refresh interval of merged LeaseSets", p.GetMergedRefreshMs(), i2p.MaxLeaseSetLife),
+		validDuration("lifetime of per-router LeaseSets", p.GetOwnLifeMs(), i2p.MaxLeaseSetLife),
+		validDuration("refresh interval of per-router LeaseSets", p.GetOwnRefreshMs(), i2p.MaxLeaseSetLife),
 		validDuration("drain limit", p.GetDrainLimitMs(), maxPolicyDuration),
-		validDuration("life of delegations", p.GetDelegationLifeMs(), maxPolicyDuration))
+		validDuration("lifetime of delegations", p.GetDelegationLifeMs(), maxPolicyDuration))
 }
 
 func validDuration(field string, ms uint64, limit time.Duration) error {
@@ -221,10 +221,10 @@ func validDuration(field string, ms uint64, limit time.Duration) error {
 
 func validDelegation(d *statepb.Delegation) error {
 	if n := len(d.GetKey()); n < minKeySize || n > maxKeySize {
-		return fmt.Errorf("delegated key of %d bytes, want %d to %d: %w", n, minKeySize, maxKeySize, ErrInvalid)
+		return fmt.Errorf("delegated key has %d bytes, want %d to %d: %w", n, minKeySize, maxKeySize, ErrInvalid)
 	}
 	if d.GetSigType() > math.MaxUint16 || d.GetExpiresUnix() == 0 {
-		return fmt.Errorf("delegation of signature type %d that expires at %d: want up to %d, and not 0: %w",
+		return fmt.Errorf("delegation has signature type %d and expiry %d, want a type up to %d and a non-zero expiry: %w",
 			d.GetSigType(), d.GetExpiresUnix(), math.MaxUint16, ErrInvalid)
 	}
 	return ValidName("backend", d.GetBackend())
@@ -242,7 +242,7 @@ func validInvite(version uint32, i *statepb.Invite) error {
 		return fmt.Errorf("digest of an invite's secret has %d bytes, want %d: %w", n, len(Invite{}.SecretDigest), ErrInvalid)
 	}
 	if i.GetExpiresUnix() == 0 {
-		return fmt.Errorf("invite that expires at no time: %w", ErrInvalid)
+		return fmt.Errorf("invite has no expiry: %w", ErrInvalid)
 	}
 	if hash := i.GetDestinationHash(); len(hash) > 0 {
 		if err := validAdded(version, hash); err != nil {
