@@ -43,7 +43,7 @@ func TestBackend(t *testing.T) {
 	d.wantPage("one")
 
 	testkit.WriteFile(t, settings, `rooot = "/"`, 0o644)
-	fails(t, exitFailed, []string{"the old one goes on", "rooot", "root"}, "", reload...)
+	fails(t, exitFailed, []string{"the old process keeps serving", "rooot", "root"}, "", reload...)
 	d.wantPage("one")
 	testkit.WriteFile(t, settings, `root = "`+page(t, "two")+`"`, 0o644)
 	b.cmd.Process.Signal(syscall.SIGHUP)

@@ -130,7 +130,7 @@ func TestOperator(t *testing.T) {
 		t.Errorf("generation %d, and %d before", after, before)
 	}
 	fails(t, exitFailed, []string{"is there already"}, "", "cluster", "backup", file, "--dir", s.of("alice"))
-	fails(t, exitFailed, []string{"no backup of onelease"}, "", "cluster", "restore", s.keys, "--dir", s.of("alice"))
+	fails(t, exitFailed, []string{"not an Onelease backup"}, "", "cluster", "restore", s.keys, "--dir", s.of("alice"))
 	s.cluster("remove-operator", "alice")
 	fails(t, exitFailed, []string{"removed"}, "", "cluster", "status", "--dir", s.of("alice"))
 	fails(t, exitUsage, []string{"name the balancers to unlock", "--balancer"}, "", "cluster", "unlock", "--keys", s.keys, "--dir", s.of("alice"))

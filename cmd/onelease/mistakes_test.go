@@ -15,8 +15,8 @@ func TestMistakes(t *testing.T) {
 		says []string
 		args []string
 	}{
-		{exitFailed, []string{"a key in PEM is one of TLS or SSH", "of i2pd or Java I2P"}, []string{"key", "show", pem}},
-		{exitUsage, []string{"a key in PEM is one of TLS or SSH"}, []string{"up", "--dir", nowhere, "--router", "a=127.0.0.1:1", "--echo", "--keys", pem}},
+		{exitFailed, []string{"PEM files hold TLS or SSH keys", "of i2pd or Java I2P"}, []string{"key", "show", pem}},
+		{exitUsage, []string{"PEM files hold TLS or SSH keys"}, []string{"up", "--dir", nowhere, "--router", "a=127.0.0.1:1", "--echo", "--keys", pem}},
 		{exitUsage, []string{"there is no directory " + nowhere, "is the path right?"}, []string{"status", "--dir", nowhere}},
 		{exitUsage, []string{"there is no directory " + nowhere, "is the path right?"}, []string{"drain", "a", "--dir", nowhere}},
 		{exitUsage, []string{"there is no directory " + nowhere}, []string{"doctor", "--dir", nowhere}},

@@ -103,7 +103,7 @@ func TestPluginBadInput(t *testing.T) {
 		{"add OPEN", exitFailed, []string{"written to by others", "chmod go-w"}},
 		{"add GOOD --name X!", exitUsage, []string{"plugin name", "a-z"}},
 		{"add GOOD --sha256 abc", exitUsage, []string{"--sha256", "64 hexadecimal"}},
-		{"add GOOD --sha256 ZEROS", exitFailed, []string{"checksum", "is wanted"}},
+		{"add GOOD --sha256 ZEROS", exitFailed, []string{"checksum", ", want 0000"}},
 		{"add GOOD --memory-mib 1", exitUsage, []string{"memory_mib", "16"}},
 		{"add GOOD --settings NOWHERE", exitFailed, []string{"no such file"}},
 		{"add GOOD --settings BROKEN", exitFailed, []string{"line 1"}},

@@ -194,7 +194,7 @@ func TestSAMOnFrontends(t *testing.T) {
 	}
 	p, view := startSAM(t, append(flags, "sam", "--dir", s.of("sam-1"), "--listen", "127.0.0.1:0", "--udp", "none", "--json")...)
 	for _, frontend := range processes {
-		frontend.says("a backend is connected")
+		frontend.says("guest backend connected")
 	}
 	control := dialSAM(t, view.SAM[0])
 	control.ask("HELLO VERSION", "HELLO REPLY RESULT=OK")
@@ -213,13 +213,13 @@ func TestSAMOnFrontends(t *testing.T) {
 	}
 	fetch("it")
 	processes["member-1"].kill()
-	p.says("not connected to a frontend")
+	p.says("frontend unavailable")
 	second := dialSAM(t, view.SAM[0])
 	second.ask("HELLO VERSION", "HELLO REPLY RESULT=OK")
 	second.ask("SESSION CREATE STYLE=STREAM ID=second DESTINATION=TRANSIENT", "SESSION STATUS RESULT=OK")
 	fetch("second")
 	p.end()
-	processes["member-2"].says("the connection of a backend has ended")
+	processes["member-2"].says("guest backend disconnected")
 	for name, p := range processes {
 		if strings.Contains(p.log(), strings.TrimSuffix(keys.Destination.Base32(), ".b32.i2p")) {
 			t.Errorf("%s has logged the Destination: %s", name, p.log())

@@ -28,7 +28,7 @@ func TestAdminRefused(t *testing.T) {
 		{exitFailed, []string{"no node answers"}, []string{"status", "--dir", t.TempDir()}},
 		{exitUsage, []string{"not on this machine alone", "--admin-token-file"}, []string{"sam", "--router", "a=127.0.0.1:1", "--listen", "127.0.0.1:0", "--udp", "none", "--admin", "0.0.0.0:0"}},
 		{exitUsage, []string{"not on this machine alone", "--admin-token-file"}, []string{"backend", "--keys", keyFile(t), "--frontend", "a=127.0.0.1:1", "--builtin", "echo", "--admin", ":7680"}},
-		{exitUsage, []string{"there is a file of that name"}, []string{"sam", "--router", "a=127.0.0.1:1", "--listen", "127.0.0.1:0", "--udp", "none", "--admin", "unix:" + filepath.Clean(short)}},
+		{exitUsage, []string{"file exists and is not a socket"}, []string{"sam", "--router", "a=127.0.0.1:1", "--listen", "127.0.0.1:0", "--udp", "none", "--admin", "unix:" + filepath.Clean(short)}},
 	} {
 		fails(t, c.code, c.says, "", c.args...)
 	}

@@ -144,7 +144,7 @@ func TestUp(t *testing.T) {
 	}
 	fails(t, exitFailed, []string{"no other member"}, "", "drain", "b", "--dir", w.dir)
 	fails(t, exitFailed, []string{"there are a, b, c"}, "", "drain", "d", "--control", v.Control)
-	fails(t, exitFailed, []string{"can be stopped as it is"}, "", "drain", "c", "--dir", w.dir)
+	fails(t, exitFailed, []string{"stop it directly"}, "", "drain", "c", "--dir", w.dir)
 	w.wantPage(v.Destination, "hello")
 	w.wantDrained("a", "b")
 	if got := do(t, "undrain", "a", "--dir", w.dir); got != "Router a is in service.\n" {

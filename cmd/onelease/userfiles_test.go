@@ -32,7 +32,7 @@ func TestSettingsExitCode(t *testing.T) {
 		"--plugin " + filepath.Join(t.TempDir(), "none"):                                 "none",
 		"--builtin site --settings site=" + secretFile(t, "# my site\nrooot = \"/srv\""): `line 2: unknown key "rooot"`,
 		"--builtin echo --set echo.max-streems=1":                                        `service echo: unknown key "max-streems"`,
-		"--builtin proxy --set proxy.max-body=\"1M\"":                                    `service proxy: max-body: "1M" is no size`,
+		"--builtin proxy --set proxy.max-body=\"1M\"":                                    `service proxy: max-body: "1M" is not a size`,
 	} {
 		r := try(t, "", append([]string{"up", "--dir", filepath.Join(t.TempDir(), "site"), "--router", "a=" + ln.Addr().String()}, strings.Fields(args)...)...)
 		if lines := strings.Split(strings.TrimSpace(r.said), "\n"); r.code != exitUsage || !strings.Contains(lines[len(lines)-1], want) {

@@ -14,7 +14,7 @@ var dialogues = []struct{ name, text string }{
 	{"no such version", "> HELLO VERSION MIN=4.0 MAX=4.1\n< HELLO REPLY RESULT=NOVERSION MESSAGE=*\n."},
 	{"lower case", "> hello version\n< HELLO REPLY RESULT=OK VERSION=3.3\n> ping x\n< PONG x"},
 	{"no HELLO", "> SESSION CREATE\n< HELLO REPLY RESULT=I2P_ERROR MESSAGE=*\n."},
-	{"HELLO twice", "> HELLO VERSION\n< HELLO REPLY RESULT=OK*\n> HELLO VERSION\n< SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"there was a HELLO already\"\n."},
+	{"HELLO twice", "> HELLO VERSION\n< HELLO REPLY RESULT=OK*\n> HELLO VERSION\n< SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"HELLO was already sent\"\n."},
 	{"not UTF-8", "> HELLO VERSION\n< HELLO REPLY RESULT=OK*\n> PING\xff\n< SESSION STATUS RESULT=I2P_ERROR MESSAGE=*\n."},
 	{"an option twice", "> HELLO VERSION MIN=3.0 MIN=3.1\n< HELLO REPLY RESULT=I2P_ERROR MESSAGE=*\n."},
 	{"ping", "> HELLO VERSION\n< HELLO REPLY RESULT=OK*\n> PING\n< PONG\n> PING a  b\n< PONG a  b\n> PONG x\n> \n> PING\n< PONG"},

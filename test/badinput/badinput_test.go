@@ -113,7 +113,7 @@ func TestManyConnections(t *testing.T) {
 			defer conn.Close()
 		}
 		synctest.Wait() // until all are taken in
-		v.expect("one too many", v.sam(samHello), "HELLO REPLY RESULT=I2P_ERROR", "connections are taken", "close some")
+		v.expect("one too many", v.sam(samHello), "HELLO REPLY RESULT=I2P_ERROR", "connections are in use", "close some")
 		time.Sleep(90 * time.Second) // those that say nothing are ended
 		v.expect("later", v.sam(samHello), "HELLO REPLY RESULT=OK")
 	})
@@ -133,10 +133,10 @@ func TestBadKeyFiles(t *testing.T) {
 		"truncated": {good[:len(good)-7], []string{"bytes after the Destination", "want a private key file"}},
 		"public":    {good[:391], []string{"public part", "want a private key file"}},
 		"flipped":   {flipped, []string{"does not match", "want a private key file"}},
-		"longer":    {append(bytes.Clone(good), 0), []string{"1 bytes too many"}},
+		"longer":    {append(bytes.Clone(good), 0), []string{"1 trailing bytes"}},
 		"text":      {[]byte("my keys are in the other file\n"), []string{"want a private key file"}},
 		"half PRIV": {[]byte(i2p.Base64.EncodeToString(good)[:700]), []string{"want a private key file"}},
-		"huge":      {make([]byte, 1<<20), []string{"too many for a key file"}},
+		"huge":      {make([]byte, 1<<20), []string{"key file is larger than"}},
 	} {
 		path := filepath.Join(dir, name)
 		if err := os.WriteFile(path, test.content, 0o600); err != nil {

@@ -144,16 +144,16 @@ func TestBadRouter(t *testing.T) {
 			hangsUp bool
 			want    string // in RouterError; empty: the session stays
 		}{
-			{"hangs up", false, nil, true, "ended the connection"},
+			{"hangs up", false, nil, true, "router closed the connection"},
 			{"says nothing", false, nil, false, "does not answer"},
 			{"noise", false, noise, false, "too big"},
 			{"HTTP", false, []byte("HTTP/1.1 400 Bad Request\r\n\r\n"), true, "an HTTP server answers"},
 			{"a frame of 4 GB", false, frame(i2cp.TypeSetDate, 1<<32-1, nil), false, "body of 4294967295 bytes"},
-			{"a frame cut short", false, frame(i2cp.TypeSetDate, 100, []byte("short")), true, "ended the connection"},
+			{"a frame cut short", false, frame(i2cp.TypeSetDate, 100, []byte("short")), true, "router closed the connection"},
 			{"a date of 2 bytes", false, frame(i2cp.TypeSetDate, 2, []byte("xx")), false, "not I2CP"},
 			{"a frame over the limit", true, frame(i2cp.TypeMessagePayload, 65536, make([]byte, 65536)), false, "body of 65536 bytes"},
 			{"noise in a session", true, noise, false, "too big"},
-			{"a message cut short", true, frame(i2cp.TypeMessagePayload, 60000, make([]byte, 1000)), true, "ended the connection"},
+			{"a message cut short", true, frame(i2cp.TypeMessagePayload, 60000, make([]byte, 1000)), true, "router closed the connection"},
 			{"a reason of 255 bytes", true, reason(strings.Repeat("x", 255)), true, "xxx"},
 			{"garbage of every type", true, allTypes(noise), false, ""},
 			{"empty frames", true, bytes.Repeat(frame(i2cp.TypeMessagePayload, 0, nil), 1000), false, ""},

@@ -19,7 +19,7 @@ func (o observer) Enabled(context.Context, slog.Level) bool { return true }
 // Handle implements slog.Handler.
 func (o observer) Handle(ctx context.Context, r slog.Record) error {
 	switch r.Message {
-	case "LeaseSet taken", "LeaseSet refused":
+	case "LeaseSet accepted", "LeaseSet refused":
 		o.note(r)
 	}
 	if r.Level < slog.LevelInfo {
