@@ -1,5 +1,5 @@
-// Package testkit has the small helpers that many tests need. Its subpackages are larger fixtures:
-// simulated sockets, networks and clusters. No program imports them.
+// Package testkit provides small helpers that many tests need. Its subpackages are larger fixtures:
+// simulated sockets, networks and clusters. Only tests import them.
 package testkit
 
 import (

@@ -16,8 +16,8 @@ import (
 
 import ct "github.com/onelease/onelease/internal/testkit/clustertest"
 
-// An alone is a site without a cluster, with routers a, b, ... on other machines.
-type alone struct {
+// A standalone is a site without a cluster, with routers a, b, ... on other machines.
+type standalone struct {
 	*onelease.Node
 	t       *testing.T
 	dir     string
@@ -25,13 +25,13 @@ type alone struct {
 	routers map[string]*ct.Router
 }
 
-func runAlone(t *testing.T, routers int, test func(*testing.T, *alone)) {
+func runStandalone(t *testing.T, routers int, test func(*testing.T, *standalone)) {
 	if testing.Short() {
 		t.Skip("simulates a network for minutes")
 	}
 	synctest.Test(t, func(t *testing.T) {
-		t.Cleanup(func() { time.Sleep(time.Minute) }) // until all timeouts have passed
-		network, a := ct.NewNetwork(t), &alone{t: t, dir: t.TempDir(), lan: &ct.LAN{}, routers: map[string]*ct.Router{}}
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // let all timeouts expire
+		network, a := ct.NewNetwork(t), &standalone{t: t, dir: t.TempDir(), lan: &ct.LAN{}, routers: map[string]*ct.Router{}}
 		for i := range routers {
 			name := string(rune('a' + i))
 			a.routers[name] = network.NewRouter()
@@ -42,8 +42,8 @@ func runAlone(t *testing.T, routers int, test func(*testing.T, *alone)) {
 	})
 }
 
-// restart stops the site, and starts it on those routers, if any.
-func (a *alone) restart(routers ...string) {
+// restart stops the site, and starts it again on the given routers, if there are any.
+func (a *standalone) restart(routers ...string) {
 	if a.Node != nil {
 		a.Close()
 	}
@@ -57,7 +57,7 @@ func (a *alone) restart(routers ...string) {
 	}
 }
 
-func (a *alone) awaitListed(want string) {
+func (a *standalone) awaitListed(want string) {
 	a.t.Helper()
 	ct.Await(a.t, "the leases "+want, func() bool {
 		var got []string
@@ -69,7 +69,7 @@ func (a *alone) awaitListed(want string) {
 }
 
 func TestDrainIsKept(t *testing.T) {
-	runAlone(t, 2, func(t *testing.T, a *alone) {
+	runStandalone(t, 2, func(t *testing.T, a *standalone) {
 		a.restart("a", "b")
 		a.awaitListed("a:3 b:2")
 		ct.Check(a.Drain("a", true))
@@ -77,38 +77,40 @@ func TestDrainIsKept(t *testing.T) {
 		a.awaitListed("a:0 b:5")
 		a.lan.Hang("b")
 		a.restart("a", "b")
-		a.awaitListed("a:5 b:0") // the only one left
+		a.awaitListed("a:5 b:0") // the drained router is the only one left
 		a.lan.Heal()
-		a.restart("a") // which ends the drain
+		a.restart("a") // removing b clears the drain
 		a.restart("a", "b")
 		a.awaitListed("a:3 b:2")
 	})
 }
 
-// A hung router is one loss, however often it is dialed, and is used soon after it is back.
+// TestHungRouter checks that a hung router counts as one loss, however often it is dialed, and is
+// used soon after it recovers.
 func TestHungRouter(t *testing.T) {
-	runAlone(t, 2, func(t *testing.T, a *alone) {
+	runStandalone(t, 2, func(t *testing.T, a *standalone) {
 		a.restart("a", "b")
 		a.awaitListed("a:3 b:2")
 		a.lan.Hang("b")
 		time.Sleep(2 * time.Minute)
 		a.awaitListed("a:5 b:0")
 		a.lan.Heal()
-		took := ct.Await(t, "the router", func() bool { return a.OwnRouters().Routers[1].Up })
+		took := ct.Await(t, "router b to reconnect", func() bool { return a.OwnRouters().Routers[1].Up })
 		if losses := a.OwnRouters().Routers[1].Losses; losses != 1 || took > 15*time.Second {
-			t.Errorf("%d losses, and back after %v", losses, took)
+			t.Errorf("router b has %d losses and reconnected after %v, want 1 loss and at most 15s", losses, took)
 		}
 	})
 }
 
-// A new site lists five leases. One of the first release keeps a lease for each router.
+// TestDefaultLeases checks that a new site lists five leases, and that a site created by the first
+// release keeps one lease per router.
 func TestDefaultLeases(t *testing.T) {
-	runAlone(t, 6, func(t *testing.T, a *alone) {
+	runStandalone(t, 6, func(t *testing.T, a *standalone) {
 		for _, want := range []int{5, 6} {
 			a.restart("a", "b", "c", "d", "e", "f")
 			time.Sleep(time.Minute)
 			if got := a.OwnRouters().LeaseSet; got.Leases != want || got.Routers != want {
-				t.Errorf("got %+v, want %d leases and routers", got, want)
+				t.Errorf("LeaseSet status = %+v, want %d leases and routers", got, want)
 			}
 			os.Remove(filepath.Join(a.dir, "five-leases"))
 		}

@@ -54,8 +54,8 @@ func (w *world) addSharing(name string, weight int, standby bool) {
 	w.ready(name)
 }
 
-// visitorOf returns a visitor that goes to the first of these backends while all have the same weight, to the
-// second without the first, and so on.
+// visitorOf returns a visitor that prefers the backends in the given order when their weights are
+// equal: it goes to the first, to the second if the first is unavailable, and so on.
 func (w *world) visitorOf(names ...string) *onelease.Hosted {
 search:
 	for {
@@ -83,7 +83,7 @@ func (w *world) awaitServing(want string, limit time.Duration) {
 		return strings.Join(names, " ") == want
 	})
 	if took > limit {
-		w.t.Errorf("%q serve after %v, want at most %v", want, took, limit)
+		w.t.Errorf("backends %q began serving after %v, want at most %v", want, took, limit)
 	}
 }
 
@@ -92,7 +92,7 @@ func (w *world) openEcho(v *onelease.Hosted) net.Conn {
 	conn := ct.Must(v.Host().DialPorts(w.t.Context(), w.Keys.Destination.Base32(), 0, echoPort))
 	w.t.Cleanup(func() { backend.Reset(conn) })
 	w.echo(conn, 10*time.Second)
-	time.Sleep(time.Second) // until its record is copied
+	time.Sleep(time.Second) // wait until the stream's record is replicated
 	return conn
 }
 
@@ -103,7 +103,7 @@ func (w *world) echo(conn net.Conn, limit time.Duration) {
 	io.WriteString(conn, want)
 	got := make([]byte, len(want))
 	if _, err := io.ReadFull(conn, got); err != nil || string(got) != want {
-		w.t.Fatalf("no echo within %v: %v", limit, err)
+		w.t.Fatalf("no matching echo within %v: %v", limit, err)
 	}
 	w.t.Logf("echo after %v", time.Since(start))
 }
@@ -112,7 +112,7 @@ func (w *world) expectReset(conn net.Conn, limit time.Duration) {
 	w.t.Helper()
 	conn.SetDeadline(time.Now().Add(limit))
 	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, streaming.ErrReset) {
-		w.t.Errorf("the stream of a lost backend: %v, want a reset within %v", err, limit)
+		w.t.Errorf("read from a lost backend's stream: got %v, want a reset within %v", err, limit)
 	}
 }
 
@@ -126,7 +126,8 @@ func runSharing(t *testing.T, test func(*testing.T, *world)) {
 	})
 }
 
-// Only the streams of a lost backend break, whether it is the owner or not, and their visitors get a reset.
+// TestStreamsOutliveOwner checks that only the streams of a lost backend break, whether or not it
+// is the owner, and that their visitors receive a reset.
 func TestStreamsOutliveOwner(t *testing.T) {
 	for name, lose := range map[string]func(*world, string){"killed": (*world).Kill, "hung": func(w *world, name string) { w.LAN.Hang(name) }} {
 		t.Run(name, func(t *testing.T) {
@@ -164,12 +165,13 @@ func TestStoppingOwnerFinishesStreams(t *testing.T) {
 		w.echo(conn, 5*time.Second)
 		conn.Close()
 		if start, err := time.Now(), <-stopped; err != nil || time.Since(start) > 3*time.Second {
-			t.Errorf("it stopped %v after its last stream: %v", time.Since(start), err)
+			t.Errorf("owner's Close returned %v after its last stream closed, with error %v; want at most 3s and nil", time.Since(start), err)
 		}
 	})
 }
 
-// Without a SAM address the hand-over cuts the streams, so there is nothing to wait for.
+// TestStoppingOwnerDoesNotLinger checks that an owner without a SAM address stops promptly. The
+// hand-over resets its streams, so there is nothing to wait for.
 func TestStoppingOwnerDoesNotLinger(t *testing.T) {
 	run(t, 1, 1, 0, func(t *testing.T, w *world) {
 		for _, name := range []string{"w1", "w2"} {
@@ -178,7 +180,7 @@ func TestStoppingOwnerDoesNotLinger(t *testing.T) {
 		}
 		conn := w.openEcho(w.visitor())
 		if start, err := time.Now(), w.Backends["w1"].Close(); err != nil || time.Since(start) > 8*time.Second {
-			t.Errorf("it stopped after %v: %v", time.Since(start), err)
+			t.Errorf("owner's Close returned after %v with error %v, want at most 8s and nil", time.Since(start), err)
 		}
 		w.expectReset(conn, 10*time.Second)
 	})
@@ -192,14 +194,15 @@ func TestRemovedBackendIsCutOff(t *testing.T) {
 		w.awaitServing("w1 w2", 2*time.Second)
 		time.Sleep(10 * time.Second)
 		if w.expect(v, "w2", 10*time.Second); w.Backends["w3"].OwnRouters().Detached == nil {
-			t.Error("the removed backend is attached")
+			t.Error("removed backend is still attached, want it detached")
 		}
 	})
 }
 
 var errServiceDown = errors.New("the database is down")
 
-// Visitors go to healthy backends, then to standbys. The ownership stays, and the status is true.
+// TestSharesFollowHealth checks that visitors go to healthy backends first and then to standbys,
+// that the owner does not change, and that the status is accurate.
 func TestSharesFollowHealth(t *testing.T) {
 	run(t, 1, 1, 0, func(t *testing.T, w *world) {
 		w.addSharing("w1", 1, false)
@@ -223,31 +226,32 @@ func TestSharesFollowHealth(t *testing.T) {
 			w.expect(v, step.page, 10*time.Second)
 			time.Sleep(6 * time.Second)
 			if s := w.Status(); (s.GetUnreachable() == "") != step.reachable || w.owners() != 1 {
-				t.Errorf("%+v: %d owners so far, unreachable: %q", step, w.owners(), s.GetUnreachable())
+				t.Errorf("step %+v: %d owners so far (want 1), unreachable reason %q", step, w.owners(), s.GetUnreachable())
 			}
 		}
 	})
 }
 
-// Without SAM addresses the ownership follows the health of the services.
+// TestOwnerWithoutService checks that, without SAM addresses, ownership moves to a backend whose
+// service is healthy.
 func TestOwnerWithoutService(t *testing.T) {
 	run(t, 1, 1, 2, func(t *testing.T, w *world) {
 		v, one, two := w.visitor(), w.Backends["w1"], w.Backends["w2"]
 		one.Host().ReportHealth(errServiceDown)
 		w.awaitOwner("w2", 6*time.Second)
 		if w.expect(v, "w2", 20*time.Second); one.OwnRouters().Unfit == nil {
-			t.Error("a standby without its service is ready")
+			t.Error("standby whose service is down has Unfit = nil, want an error")
 		}
 		two.Host().ReportHealth(errServiceDown)
 		time.Sleep(20 * time.Second)
 		if s := w.Status(); w.owners() != 2 || !strings.Contains(s.GetUnreachable(), errServiceDown.Error()) {
-			t.Errorf("%d owners so far, unreachable: %q", w.owners(), s.GetUnreachable())
+			t.Errorf("%d owners so far, unreachable reason %q; want 2 owners and the service's error", w.owners(), s.GetUnreachable())
 		}
 	})
 }
 
-// Each visitor of ten backends gets the one that the weights select. TestWeights in package backend
-// checks the proportions with many more.
+// TestTenBackends checks that each visitor reaches the one of ten backends that the weights select.
+// TestWeights in package backend checks the proportions with many more visitors.
 func TestTenBackends(t *testing.T) {
 	run(t, 1, 1, 0, func(t *testing.T, w *world) {
 		weights, listed := map[string]int{}, map[string]int{}
@@ -260,7 +264,7 @@ func TestTenBackends(t *testing.T) {
 			listed[b.GetName()] = int(b.GetWeight())
 		}
 		if !maps.Equal(listed, weights) {
-			t.Errorf("the leader lists the weights %v", listed)
+			t.Errorf("weights in the leader's status = %v, want %v", listed, weights)
 		}
 		for len(listed) > 0 {
 			keys, best := ct.Must(i2p.GenerateKeys()), "w0"
@@ -278,7 +282,8 @@ func TestTenBackends(t *testing.T) {
 	})
 }
 
-// A download from a remote backend takes turns with one from the owner, at a router that limits both.
+// TestBackendsShareBandwidth checks that downloads from the owner and from another backend get fair
+// shares of a bandwidth-limited router.
 func TestBackendsShareBandwidth(t *testing.T) {
 	run(t, 1, 0, 0, func(t *testing.T, w *world) {
 		w.routers["f1"] = w.network.NewLimitedRouter(128 << 10)
@@ -305,8 +310,8 @@ func TestBackendsShareBandwidth(t *testing.T) {
 		}
 		downloads.Wait()
 		t.Logf("bytes from the owner and the other backend: %v; drops %v", got, w.Backends["w1"].OwnRouters().Drops)
-		if least := min(got[0], got[1]); least < 500_000 || max(got[0], got[1]) > 2*least {
-			t.Error("the shares are too small, or unequal")
+		if smaller := min(got[0], got[1]); smaller < 500_000 || max(got[0], got[1]) > 2*smaller {
+			t.Errorf("downloaded %v bytes, want at least 500000 each and within a factor of 2", got)
 		}
 	})
 }

@@ -41,8 +41,8 @@ func statuses(c *ct.Cluster) []*controlpb.Status {
 	return all
 }
 
-// A drain applies to every Destination, including one that is added later. The owner of one
-// Destination refuses the backends of another.
+// TestDestinationsShareRouters checks that a drain applies to every Destination, including one that
+// is added later, and that the owner of one Destination refuses the backends of another.
 func TestDestinationsShareRouters(t *testing.T) {
 	run(t, 1, 2, 1, func(t *testing.T, w *world) {
 		shop := w.AddDestination("shop")
@@ -51,10 +51,10 @@ func TestDestinationsShareRouters(t *testing.T) {
 		})
 		w.ready("s1")
 		stranger := ct.Must(pki.NewReloader(w.Dir(pki.Backend, "w1")))
-		if greets(w, stranger, "s1") {
+		if answersHello(w, stranger, "s1") {
 			t.Error("the owner accepted a backend of another Destination")
 		}
-		if !greets(w, ct.Must(pki.NewReloader(ct.Must(w.JoinBackend(t.Context(), "shop", "s2")))), "s1") {
+		if !answersHello(w, ct.Must(pki.NewReloader(ct.Must(w.JoinBackend(t.Context(), "shop", "s2")))), "s1") {
 			t.Error("the owner refused a backend of its own Destination")
 		}
 
@@ -72,17 +72,17 @@ func TestDestinationsShareRouters(t *testing.T) {
 		}
 		ct.Await(t, "three drains", func() bool { return draining() == 3 })
 		if page, err := ct.Get(w.visitor().Host(), shop.Destination, time.Minute); page != "s1" || err != nil {
-			t.Errorf("got page %q, %v", page, err)
+			t.Errorf("got page %q, %v; want %q", page, err, "s1")
 		}
 		ct.Check(ct.Command(w.Cluster, (*cluster.Conn).Drain, &clusterpb.DrainRequest{Frontend: "f1", Off: true}))
 		if n := draining(); n != 0 {
-			t.Errorf("%d Destinations still drain", n)
+			t.Errorf("%d Destinations are still draining, want 0", n)
 		}
 	})
 }
 
-// greets reports whether a backend's SAM port answers HELLO.
-func greets(w *world, creds *pki.Reloader, machine string) bool {
+// answersHello reports whether a backend's SAM port answers HELLO.
+func answersHello(w *world, creds *pki.Reloader, machine string) bool {
 	config := pki.ClientTLS(creds, pki.Backend, "")
 	config.VerifyConnection = nil // only the server's check is under test
 	conn := tls.Client(ct.Must(w.LAN.Dial(w.t.Context(), "client", machine+":7671")), config)
@@ -101,7 +101,7 @@ func TestManyDestinations(t *testing.T) {
 	run := func(name string, test func(*testing.T)) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				t.Cleanup(func() { time.Sleep(time.Minute) }) // until all timeouts have passed
+				t.Cleanup(func() { time.Sleep(time.Minute) }) // let all timeouts expire
 				test(t)
 			})
 		})

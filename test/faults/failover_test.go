@@ -37,7 +37,8 @@ func (w *world) awaitOwner(name string, limit time.Duration) {
 
 func (w *world) owners() uint64 { return w.Status().GetEpoch() }
 
-// A returning visitor keeps its session when the owner hangs, and when it is killed.
+// TestOwners checks that a returning visitor keeps its session when the owner hangs, and when the
+// owner is killed.
 func TestOwners(t *testing.T) {
 	onBothPaths(t, func(t *testing.T, w *world, _ []string) {
 		v := w.visitor()
@@ -57,7 +58,7 @@ func TestOwnerWithoutRouters(t *testing.T) {
 	onBothPaths(t, func(t *testing.T, w *world, routers []string) {
 		v := w.visitor()
 		w.expect(v, "w1", 10*time.Second)
-		time.Sleep(3 * time.Second) // until its stream has closed
+		time.Sleep(3 * time.Second) // wait until the visitor's stream has closed
 		cutOff := w.visitor()
 		w.expect(cutOff, "w1", 10*time.Second)
 		for _, r := range routers {
@@ -65,13 +66,13 @@ func TestOwnerWithoutRouters(t *testing.T) {
 		}
 		w.awaitOwner("w2", 10*time.Second)
 		w.expect(v, "w2", 10*time.Second)
-		w.expect(cutOff, "w2", 30*time.Second) // it has missed replies, and may need a new session: see docs/limits.md
+		w.expect(cutOff, "w2", 30*time.Second) // this visitor has missed replies, and may need a new session: see docs/limits.md
 		time.Sleep(10 * time.Second)
 		if w.Backends["w1"].OwnRouters().Unfit == nil {
-			t.Error("a standby without routers is ready")
+			t.Error("standby without routers has Unfit = nil, want an error")
 		}
 
-		// Neither its recovery nor an outage of all routers moves the ownership.
+		// Neither w1's recovery nor an outage of all routers changes the owner.
 		w.LAN.Heal()
 		w.ready("w1")
 		for _, r := range routers {
@@ -79,7 +80,7 @@ func TestOwnerWithoutRouters(t *testing.T) {
 		}
 		time.Sleep(8 * time.Second)
 		if w.Status().GetUnreachable() == "" || len(w.Status().GetFrontends()) != 2 {
-			t.Errorf("without routers the status is %v", w.Status())
+			t.Errorf("status with all routers hung = %v, want unreachable with 2 frontends", w.Status())
 		}
 		w.LAN.Heal()
 		time.Sleep(30 * time.Second)
@@ -89,7 +90,8 @@ func TestOwnerWithoutRouters(t *testing.T) {
 	})
 }
 
-// A leader's loss changes neither the owner nor the listed routers, and a dead one stays listed as down.
+// TestLeaderLoss checks that losing the leader changes neither the owner nor the listed routers,
+// and that a dead frontend is still reported as down.
 func TestLeaderLoss(t *testing.T) {
 	run(t, 3, 3, 2, func(t *testing.T, w *world) {
 		v := w.visitor()
@@ -102,16 +104,17 @@ func TestLeaderLoss(t *testing.T) {
 				t.Errorf("the owner is not ready: %v", err)
 			}
 			if m := w.Status().GetMerged(); m != nil && m.GetRouters() != 2 {
-				t.Errorf("the new leader lists %d routers", m.GetRouters())
+				t.Errorf("new leader lists %d routers, want 2", m.GetRouters())
 			}
 		}
 		if f := w.Router("f3"); f == nil || f.GetUp() || w.owners() != 1 {
-			t.Errorf("%d owners so far, and the dead frontend is %v", w.owners(), f)
+			t.Errorf("%d owners so far, dead frontend = %v; want 1 owner and the frontend listed as down", w.owners(), f)
 		}
 	})
 }
 
-// A stopping backend is not appointed again, not even by another leader and for lack of others.
+// TestStoppingBackend checks that a stopping backend is not appointed owner again, even by a new
+// leader that has no other candidate.
 func TestStoppingBackend(t *testing.T) {
 	run(t, 3, 1, 2, func(t *testing.T, w *world) {
 		w.Backends["w1"].Leave()
@@ -120,12 +123,13 @@ func TestStoppingBackend(t *testing.T) {
 		w.Kill("w2")
 		time.Sleep(30 * time.Second)
 		if s := w.Status(); s.GetOwner() != "" || s.GetUnreachable() == "" || len(s.GetBackends()) != 2 {
-			t.Errorf("status %v", s)
+			t.Errorf("status = %v, want no owner, unreachable, and 2 backends", s)
 		}
 	})
 }
 
-// A backend that started with one balancer's address becomes the owner after that balancer is lost.
+// TestBackendFindsNewBalancers checks that a backend that started with a single balancer's address
+// is still the owner after that balancer is lost.
 func TestBackendFindsNewBalancers(t *testing.T) {
 	run(t, 3, 1, 0, func(t *testing.T, w *world) {
 		first := w.Leader().Name()
@@ -136,9 +140,9 @@ func TestBackendFindsNewBalancers(t *testing.T) {
 		})
 		w.ready("w1")
 		w.Kill(first)
-		time.Sleep(15 * time.Minute) // longer than its tunnels last
+		time.Sleep(15 * time.Minute) // longer than the tunnel lifetime
 		if owner := w.Status().GetOwner(); owner != "w1" {
-			t.Errorf("the owner is %q", owner)
+			t.Errorf("owner = %q, want w1", owner)
 		}
 		w.expect(w.visitor(), "w1", time.Minute)
 	})

@@ -15,7 +15,8 @@ import (
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
-// Routers are added, drained and removed while one visitor keeps getting pages from one backend.
+// TestRoutersAtRunTime checks that a visitor keeps getting pages from one backend while routers are
+// added, drained and removed.
 func TestRoutersAtRunTime(t *testing.T) {
 	run(t, 3, 1, 1, func(t *testing.T, w *world) {
 		v := w.visitor()
@@ -32,12 +33,12 @@ func TestRoutersAtRunTime(t *testing.T) {
 		}
 		step("f1:5", 2)
 		if drain("f1", false) == nil {
-			t.Error("the only router was drained")
+			t.Error("draining the only router succeeded, want an error")
 		}
 		w.addFrontend("f2")
 		step("f1:3 f2:2", 2)
 		if got := w.routers["f1"].Siblings(); !slices.Equal(got, []i2p.Hash{w.routers["f2"].Hash()}) {
-			t.Errorf("the siblings of f1 are %v", got)
+			t.Errorf("siblings of f1 = %v, want only f2's router", got)
 		}
 
 		ct.Check(drain("f1", false))
@@ -56,8 +57,8 @@ func TestRoutersAtRunTime(t *testing.T) {
 	})
 }
 
-// A removed owner is cut off at the frontends even if nothing replaces it. The same name can join again,
-// which is how credentials are replaced.
+// TestRemovedBackend checks that the frontends disconnect a removed owner even if no backend
+// replaces it, and that the same name can join again, which is how credentials are replaced.
 func TestRemovedBackend(t *testing.T) {
 	run(t, 1, 1, 2, func(t *testing.T, w *world) {
 		v := w.visitor()
@@ -76,13 +77,14 @@ func TestRemovedBackend(t *testing.T) {
 		ct.Check(w.change(clusterpb.ChangeRequest_KIND_REMOVE_BACKEND, "w1"))
 		time.Sleep(time.Second)
 		if page, err := ct.Get(v.Host(), w.Keys.Destination, 20*time.Second); err == nil || w.Status().GetUnreachable() == "" {
-			t.Errorf("with all backends removed: page %q, status %q", page, w.Status().GetUnreachable())
+			t.Errorf("with all backends removed: got page %q and unreachable reason %q, want a failed request and a reason", page, w.Status().GetUnreachable())
 		}
 	})
 }
 
-// Proposal 140's example: four routers with three leases each, built by the balancer through a
-// restricted set of gateways. Without a leader the routers renew their tunnels themselves.
+// TestBalancerSelectsHops runs the example of proposal 140: four routers with three leases each,
+// built by the balancer through a restricted set of gateways. It also checks that the routers renew
+// their tunnels themselves when there is no leader.
 func TestBalancerSelectsHops(t *testing.T) {
 	run(t, 1, 0, 0, func(t *testing.T, w *world) {
 		w.setPolicy(&clusterpb.Policy{Leases: 12, SelectHops: true, Gateways: 4, Hops: 2})
@@ -90,7 +92,7 @@ func TestBalancerSelectsHops(t *testing.T) {
 			w.addFrontend(fmt.Sprint("f", i+1))
 		}
 		w.AddBackend("w1", nil)
-		time.Sleep(11 * time.Minute) // the first routers have had larger shares
+		time.Sleep(11 * time.Minute) // wait for the larger initial shares of the first routers to expire
 		w.awaitPublished("f1:3 f2:3 f3:3 f4:3")
 		w.expect(w.visitor(), "w1", 10*time.Second)
 		gateways := map[i2p.Hash]bool{}
@@ -102,7 +104,7 @@ func TestBalancerSelectsHops(t *testing.T) {
 		}
 		for _, f := range w.Status().GetFrontends() {
 			if f.GetBuilt() < 8 || f.GetFastPeers() == 0 || f.GetInboundTunnels() < 3 || f.GetOutboundTunnels() == 0 {
-				t.Errorf("the leader's view: %v", f)
+				t.Errorf("frontend status at the leader = %v, want at least 8 builds, 3 inbound tunnels, an outbound tunnel and a fast peer", f)
 			}
 		}
 
@@ -110,7 +112,7 @@ func TestBalancerSelectsHops(t *testing.T) {
 		time.Sleep(11 * time.Minute)
 		for name, f := range w.Frontends {
 			if pool := f.Status().Pool; len(pool) == 0 || time.Until(pool[0].End) <= 0 {
-				t.Errorf("without a leader %s has the leases %v", name, pool)
+				t.Errorf("without a leader, leases of %s = %v, want unexpired leases", name, pool)
 			}
 		}
 		if w.Backends["w1"].OwnRouters().Unreachable == nil {
@@ -122,7 +124,8 @@ func TestBalancerSelectsHops(t *testing.T) {
 	})
 }
 
-// With more routers than leases the listed ones stay, and another takes the place of one that dies.
+// TestSpareRouters checks that the listed routers do not change when there are more routers than
+// leases, and that a spare replaces one that dies.
 func TestSpareRouters(t *testing.T) {
 	run(t, 1, 2, 1, func(t *testing.T, w *world) {
 		w.setPolicy(&clusterpb.Policy{Leases: 2})
@@ -132,13 +135,13 @@ func TestSpareRouters(t *testing.T) {
 		w.awaitPublished("f1:1 f2:1")
 		for _, c := range watch.LeaderChecks(w.Status(), time.Now()) {
 			if !c.OK {
-				t.Errorf("with a spare router: %v", c)
+				t.Errorf("check failed with a spare router: %v", c)
 			}
 		}
 		w.routers["f1"].Kill()
 		time.Sleep(5 * time.Second)
 		if got := w.published(); got != "f0:1 f2:1" {
-			t.Errorf("the netDB lists %q", got)
+			t.Errorf("the netDB lists %q, want %q", got, "f0:1 f2:1")
 		}
 	})
 }

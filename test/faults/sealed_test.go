@@ -47,7 +47,7 @@ func (p *probe) want(t *testing.T, event string) {
 	select {
 	case got := <-p.events:
 		if !strings.Contains(got, event) {
-			t.Fatalf("got %q, want %q", got, event)
+			t.Fatalf("event = %q, want it to contain %q", got, event)
 		}
 	case <-time.After(time.Minute):
 		t.Fatalf("timeout waiting for %q", event)
@@ -66,9 +66,10 @@ func TestOnlyTheOwnerAttaches(t *testing.T) {
 	})
 }
 
-// The optional fields of Send Packet and Packet Received pass through SAM and the router's link.
+// TestPacketFields checks that the optional fields of Send Packet and Packet Received pass through
+// SAM and the router's link.
 func TestPacketFields(t *testing.T) {
-	runAlone(t, 1, func(t *testing.T, a *alone) {
+	runStandalone(t, 1, func(t *testing.T, a *standalone) {
 		conn := link.NewConn(ct.Must(a.routers["a"].Dial(t.Context())))
 		defer conn.Close()
 		var sink atomic.Value

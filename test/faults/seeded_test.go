@@ -35,8 +35,8 @@ func TestSoakFaults(t *testing.T) {
 	runSeeds(t, 200)
 }
 
-// runSeeds applies rounds of random faults. A seed fixes the faults and the distances, not the order in
-// which goroutines run.
+// runSeeds applies rounds of random faults. A seed determines the faults and the latencies, but not
+// the order in which goroutines run.
 func runSeeds(t *testing.T, seeds uint64) {
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -44,23 +44,23 @@ func runSeeds(t *testing.T, seeds uint64) {
 				random, regular := rand.New(rand.NewPCG(seed, 0)), w.visitor()
 				for range 3 {
 					for range 1 + random.IntN(4) {
-						w.Log.Warn("FAULT " + w.strike(random))
+						w.Log.Warn("FAULT " + w.injectFault(random))
 						_, _ = ct.Get(regular.Host(), w.Keys.Destination, time.Duration(random.IntN(4000))*time.Millisecond)
 					}
-					if w.judge(); random.IntN(2) == 0 {
+					if w.awaitRecovery(); random.IntN(2) == 0 {
 						w.repair()
 					}
 				}
 				w.repair()
-				w.judge()
+				w.awaitRecovery()
 				w.awaitPublished("f1:2 f2:2 f3:1")
 			})
 		})
 	}
 }
 
-// strike applies one fault, and describes it.
-func (w *world) strike(random *rand.Rand) string {
+// injectFault applies one random fault, and returns its description.
+func (w *world) injectFault(random *rand.Rand) string {
 	a, b := machines[random.IntN(9)], machines[random.IntN(9)]
 	if s := w.Status(); random.IntN(3) == 0 {
 		a = cmp.Or([]string{s.GetLeaderName(), s.GetOwner()}[random.IntN(2)], a)
@@ -87,7 +87,7 @@ func (w *world) strike(random *rand.Rand) string {
 		return "none"
 	}
 	w.SetClock(name, ahead)
-	_ = w.change(clusterpb.ChangeRequest_KIND_TRANSFER, name) // it may be dead
+	_ = w.change(clusterpb.ChangeRequest_KIND_TRANSFER, name) // the balancer may be dead
 	return fmt.Sprint("clock of ", name, " ", ahead)
 }
 
@@ -115,15 +115,16 @@ func (w *world) viable() bool {
 	return false
 }
 
-// checkPasses returns the check of "onelease status --check" that is about visitors. The others fail
-// as soon as a spare part is down.
+// checkPasses reports whether the "reachable" check of "onelease status --check" passes. The other
+// checks fail as soon as a redundant node is down.
 func (w *world) checkPasses() bool {
 	s := w.Status()
 	return s.GetLeader() && slices.ContainsFunc(watch.LeaderChecks(s, time.Now()), func(c admin.Check) bool { return c.Name == "reachable" && c.OK })
 }
 
-// judge waits until a new visitor is served, if that is possible, and until the status agrees.
-func (w *world) judge() {
+// awaitRecovery waits until a new visitor is served, if that is possible, and until the status
+// agrees.
+func (w *world) awaitRecovery() {
 	w.t.Helper()
 	defer w.checkRecords()
 	start := time.Now()
@@ -138,7 +139,7 @@ func (w *world) judge() {
 		}
 		switch {
 		case falseReady > 1:
-			w.t.Fatalf("the check passes, and two visitors were not served: %v", err)
+			w.t.Fatalf("the reachable check passes, but two visitors were not served: %v", err)
 		case err == nil && passes && !strings.Contains(w.published(), "dead"):
 			return
 		case !w.viable() && !passes: // the last LeaseSet may still serve, but cannot be renewed

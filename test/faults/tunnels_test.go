@@ -22,7 +22,8 @@ func lengths(tunnels []link.Tunnel) (all []int) {
 	return slices.Compact(all)
 }
 
-// A new policy replaces the tunnels of one router at a time, and SAM options apply to each direction.
+// TestTunnelSettings checks that a new policy replaces the tunnels of one router at a time, and
+// that SAM options apply to each direction.
 func TestTunnelSettings(t *testing.T) {
 	run(t, 1, 2, 1, func(t *testing.T, w *world) {
 		v := w.visitor()
@@ -35,7 +36,7 @@ func TestTunnelSettings(t *testing.T) {
 		}
 		for name, r := range w.routers {
 			if in, out := r.Seize(t, 5); !slices.Equal(lengths(append(in, out...)), []int{4}) {
-				t.Errorf("%s has tunnels of %v and %v hops", name, lengths(in), lengths(out))
+				t.Errorf("%s has tunnels of %v inbound and %v outbound hops, want 4", name, lengths(in), lengths(out))
 			}
 		}
 
@@ -44,13 +45,13 @@ func TestTunnelSettings(t *testing.T) {
 		defer h.Close()
 		synctest.Wait()
 		if _, err := h.Open(t.Context(), onelease.Opening{Options: i2p.Mapping{"inbound.length": "0"}}); !errors.Is(err, onelease.ErrOption) {
-			t.Errorf("zero hops: %v, want ErrOption", err)
+			t.Errorf("Open with zero hops = %v, want ErrOption", err)
 		}
 		ct.Must(h.Open(t.Context(), onelease.Opening{Options: i2p.Mapping{
 			"inbound.length": "1", "outbound.length": "2", "outbound.lengthVariance": "1", "outbound.quantity": "16",
 		}}))
 		if in, out := r.Seize(t, 16); !slices.Equal(lengths(in), []int{1}) || !slices.Equal(lengths(out), []int{2, 3}) {
-			t.Errorf("tunnels of %v and %v hops, want 1, and 2 or 3", lengths(in), lengths(out))
+			t.Errorf("tunnels have %v inbound and %v outbound hops, want [1] and [2 3]", lengths(in), lengths(out))
 		}
 	})
 }

@@ -36,7 +36,7 @@ func run(t *testing.T, balancers, frontends, backends int, test func(*testing.T,
 		t.Skip("simulates a cluster for minutes")
 	}
 	synctest.Test(t, func(t *testing.T) {
-		t.Cleanup(func() { time.Sleep(time.Minute) }) // until all timeouts have passed
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // let all timeouts expire
 		w := &world{t: t, network: ct.NewNetwork(t), routers: map[string]*ct.Router{}}
 		w.visitors = w.network.NewHosting()
 		w.Cluster = ct.New(t, balancers, func(a, b string) time.Duration {
@@ -64,7 +64,7 @@ func (w *world) ready(backend string) {
 	ctx, cancel := context.WithTimeout(w.t.Context(), 2*time.Minute)
 	defer cancel()
 	if err := w.Backends[backend].Ready(ctx); err != nil {
-		w.t.Fatalf("%s: %v: %+v", backend, err, w.Backends[backend].OwnRouters())
+		w.t.Fatalf("backend %s is not ready: %v; routers: %+v", backend, err, w.Backends[backend].OwnRouters())
 	}
 }
 
@@ -72,7 +72,7 @@ func (w *world) visitor() *onelease.Hosted {
 	return ct.Must(w.visitors.Open(w.t.Context(), onelease.Opening{Options: i2p.Mapping{"inbound.quantity": "2"}}))
 }
 
-// expect fetches a page, which must come from that backend within the timeout.
+// expect fetches a page, which must come from the given backend within the timeout.
 func (w *world) expect(v *onelease.Hosted, backend string, timeout time.Duration) {
 	w.t.Helper()
 	if page, err := ct.Get(v.Host(), w.Keys.Destination, timeout); page != backend || err != nil {
@@ -88,18 +88,19 @@ func (w *world) change(kind clusterpb.ChangeRequest_Kind, name string) error {
 	return ct.Command(w.Cluster, (*cluster.Conn).Change, &clusterpb.ChangeRequest{Kind: kind, Id: name})
 }
 
-// published describes the netDB's LeaseSet, as in "f1:3 f2:2". Leases of no running frontend count as "dead".
+// published describes the LeaseSet in the netDB, as in "f1:3 f2:2". Leases that belong to no
+// running frontend count as "dead".
 func (w *world) published() string {
 	counts := map[string]int{}
 	if ls := w.network.Lookup(w.Keys.Destination.Hash()); ls != nil {
 		for _, lease := range ls.Leases {
-			of := "dead"
+			holder := "dead"
 			for name, f := range w.Frontends {
 				if slices.ContainsFunc(f.Status().Pool, lease.SameTunnel) {
-					of = name
+					holder = name
 				}
 			}
-			counts[of]++
+			counts[holder]++
 		}
 	}
 	return strings.Trim(strings.TrimPrefix(fmt.Sprint(counts), "map"), "[]")
@@ -116,38 +117,38 @@ func (w *world) awaitPublished(want string) {
 	}
 }
 
-// checkRecords checks the invariants that show at the routers.
+// checkRecords checks invariants of the LeaseSets and packets that the routers have recorded.
 func (w *world) checkRecords() {
 	w.t.Helper()
-	type issue struct {
+	type publication struct {
 		destination i2p.Hash
 		date        int64
 	}
-	byDate, byTag := map[issue][]byte{}, map[[8]byte][]byte{}
+	byDate, byTag := map[publication][]byte{}, map[[8]byte][]byte{}
 	for name, r := range w.routers {
 		published, packets := r.Recorded()
 		latest := map[i2p.Hash]time.Time{}
 		for _, signed := range published {
 			ls := ct.Must(leaseplan.Parse(signed))
-			key := issue{ls.Destination.Hash(), ls.Published.Unix()}
+			key := publication{ls.Destination.Hash(), ls.Published.Unix()}
 			switch other, last := byDate[key], latest[key.destination]; {
 			case ls.Verify() != nil || len(ls.Leases) > i2p.MaxLeases:
 				w.t.Errorf("%s published an invalid LeaseSet", name)
 			case other != nil && !bytes.Equal(other, signed):
-				w.t.Errorf("two LeaseSets are dated %v", ls.Published)
+				w.t.Errorf("two different LeaseSets have the same date %v", ls.Published)
 			case ls.Published.Before(last):
-				w.t.Errorf("%s published a LeaseSet of %v after one of %v", name, ls.Published, last)
+				w.t.Errorf("%s published a LeaseSet dated %v after one dated %v", name, ls.Published, last)
 			case time.Until(ls.Published) > balancer.MaxAhead:
-				w.t.Errorf("a LeaseSet is dated %v ahead", time.Until(ls.Published))
+				w.t.Errorf("a LeaseSet is dated %v ahead, want at most balancer.MaxAhead", time.Until(ls.Published))
 			}
 			byDate[key], latest[key.destination] = signed, ls.Published
 		}
-		for _, packet := range packets { // a tag stands for a key and a nonce
+		for _, packet := range packets { // a tag identifies a key and a nonce
 			if other := byTag[[8]byte(packet)]; other != nil && !bytes.Equal(other, packet) {
 				w.t.Errorf("tag %x was used twice", packet[:8])
 			}
 			if byTag[[8]byte(packet)] = packet; bytes.Contains(packet, []byte("HTTP/1.1")) {
-				w.t.Errorf("%s got plaintext", name)
+				w.t.Errorf("router %s received plaintext", name)
 			}
 		}
 	}

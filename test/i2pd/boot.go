@@ -16,14 +16,14 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// pollInterval is how often we look whether a real process has got somewhere.
+// pollInterval is how often the state of a router process is polled.
 const pollInterval = 100 * time.Millisecond
 
-// errNotYet is what a look at a router returns while there is nothing wrong but time.
+// errNotYet is returned by a poll when nothing is wrong, but the router needs more time.
 var errNotYet = errors.New("not yet")
 
-// boot starts every router twice. The first run only makes keys and a router.info; then all
-// are introduced to each other, which spares them reseeding, and started for good.
+// boot starts every router twice. The first run only generates keys and a router.info. The routers
+// are then introduced to each other, so that they need not reseed, and are started again.
 func (n *Network) boot(ctx context.Context) error {
 	if err := n.each(func(r *Router) error { return r.makeIdentity(ctx) }); err != nil {
 		return err
@@ -45,8 +45,8 @@ func (n *Network) each(do func(*Router) error) error {
 	return group.Wait()
 }
 
-// makeIdentity runs the router until its router.info is final: i2pd rewrites that file
-// while it starts, and opens its I2CP server after all that.
+// makeIdentity runs the router until its router.info is final. i2pd rewrites that file during
+// startup, and opens its I2CP server only afterwards.
 func (r *Router) makeIdentity(ctx context.Context) error {
 	if err := r.Start(); err != nil {
 		return err
@@ -59,7 +59,7 @@ func (r *Router) makeIdentity(ctx context.Context) error {
 	return r.markReachable()
 }
 
-// dialable returns nil if somebody listens at the TCP address.
+// dialable returns nil if the TCP address accepts connections.
 func dialable(ctx context.Context, addr string) error {
 	var d net.Dialer
 	conn, err := d.DialContext(ctx, "tcp", addr)
@@ -111,7 +111,8 @@ func (n *Network) RouterInfos() ([][]byte, error) {
 	return infos, nil
 }
 
-// learn stores a router.info; i2pd reads the files of its netDb whatever they are called.
+// learn stores a router.info in the router's netDb. i2pd reads the files there regardless of their
+// names.
 func (r *Router) learn(index int, info []byte) error {
 	dir := filepath.Join(r.dir, "netDb", "rA")
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -120,9 +121,9 @@ func (r *Router) learn(index int, info []byte) error {
 	return os.WriteFile(filepath.Join(dir, "routerInfo-"+strconv.Itoa(index)+".dat"), info, 0o600)
 }
 
-// identHash reads a router.info, which begins with the router's identity: 384 bytes of keys
-// and a certificate of type 1, length 2 and so many bytes (common structures,
-// "RouterIdentity").
+// identHash returns the hash of the router identity at the start of a router.info. The identity
+// consists of 384 bytes of keys and a certificate: a 1-byte type, a 2-byte length and the payload
+// (common structures, "RouterIdentity").
 func identHash(info []byte) (hash [32]byte, err error) {
 	const keys, head = 384, 387
 	if len(info) < head {

@@ -17,23 +17,24 @@ const (
 	i2cpPort      = 23000
 )
 
-// maxNumber bounds router numbers: they are part of IP addresses.
+// maxNumber is the highest router number. It is limited because the number is part of the IP
+// address.
 const maxNumber = 200
 
-// routerIP looks public, because i2pd 2.45.1 refuses 10.x and 127.x whatever it is told, and
-// each router has a /16 of its own.
+// routerIP returns an address that looks public, because i2pd 2.45.1 refuses 10.x and 127.x
+// regardless of its configuration. Each router has its own /16.
 func routerIP(number int) netip.Addr {
 	return netip.AddrFrom4([4]byte{30, byte(10 + number), byte(20 + number), byte(number)})
 }
 
-// lastNumber is the last number given out; numbers, and with them addresses and ports, are
-// not used again until they wrap, so networks can run side by side.
+// lastNumber is the most recently allocated router number. Numbers, and with them addresses and
+// ports, are not reused until they wrap around, so networks can run side by side.
 var lastNumber atomic.Int64
 
 func nextNumber() int { return int((lastNumber.Add(1)-1)%maxNumber) + 1 }
 
-// NewAddr gives this process an address as the routers have theirs, for a router that the
-// test runs itself: it looks public, is in a /16 of its own, and all its ports are free.
+// NewAddr allocates an address for a router that the test runs itself. Like the addresses of the
+// i2pd routers, it looks public and is in its own /16. All its ports are free.
 func NewAddr(tb testing.TB) netip.Addr {
 	tb.Helper()
 	number := nextNumber()
@@ -44,10 +45,10 @@ func NewAddr(tb testing.TB) netip.Addr {
 	return addr
 }
 
-// confTemplate is a configuration that 2.45.1 and 2.58 run well with. Less obvious is that
-// an addressbook that is disabled makes 2.45.1 crash on STREAM CONNECT, and one without
-// defaulturl ends every router after three minutes; hence the dummy. Without a reseed
-// threshold of 0 a router without peers tries to reach the world.
+// confTemplate is a configuration that works with i2pd 2.45.1 and 2.58. The address book has a
+// dummy URL, because 2.45.1 crashes on STREAM CONNECT if the address book is disabled, and every
+// router exits after three minutes if defaulturl is missing. The reseed threshold is 0, because a
+// router without peers would otherwise try to reach the internet.
 const confTemplate = `
 netid = 99
 host = %[1]s

@@ -1,13 +1,13 @@
-// Package i2pd gives tests a private I2P network of stock i2pd routers: real
-// processes, real tunnels, nothing mocked, and no way to the outside. It is not
-// for production, and not for tests that the embedded network (i2p/simnet) can
-// serve: starting a network takes seconds, not milliseconds.
+// Package i2pd gives tests a private I2P network of stock i2pd routers, with real processes and
+// real tunnels, and without access to the outside. It is not for production, nor for tests that can
+// use the embedded network (i2p/simnet), because starting a network takes seconds instead of
+// milliseconds.
 //
-// First use. The test package hands its TestMain over, once:
+// To use it, a test package calls Main from its TestMain:
 //
 //	func TestMain(m *testing.M) { os.Exit(i2pd.Main(m)) }
 //
-// and a test asks for routers:
+// A test then starts routers:
 //
 //	func TestSomething(t *testing.T) {
 //		net := i2pd.Start(t, i2pd.Config{Routers: 12, Floodfills: 6, Killable: []int{10, 11}})
@@ -18,38 +18,38 @@
 //
 // # Other versions, and other routers
 //
-// versions.sh unpacks the i2pd of each Debian release, and Config names one of them. Routers of
-// Java I2P join a network by package javai2p. So does one that the test runs itself: it needs an
-// address, and what the others publish:
+// versions.sh unpacks the i2pd of each Debian release, and Config selects one of them. Package
+// javai2p adds Java I2P routers to a network. A router that the test runs itself can join too. It
+// needs an address and the RouterInfos of the other routers:
 //
 //	self := i2pd.NewAddr(t) // such as 30.18.28.8, with all ports free
 //	net := i2pd.Start(t, i2pd.Config{Version: i2pd.Newest, Routers: 6, Strangers: [][]byte{ours}})
 //	infos, err := net.RouterInfos()
 //
-// Strangers, RouterInfos that all i2pd know from the start, can be left out: a router that
-// publishes itself is found. All have the network ID 99. A router's log is read by Log, its
-// files are in Dir.
+// Strangers lists RouterInfos that all i2pd routers know from the start. It is optional, because a
+// router that publishes itself is found anyway. All routers use the network ID 99. Log returns a
+// router's log, and Dir the directory with its files.
 //
 // # When these tests run
 //
-// They are slow, so plain "go test ./..." skips them. ONELEASE_TEST=i2pd turns them on
-// (package switches); where something is missing they fail and say what, and how to get it.
-// ONELEASE_TEST=i2pd=PATH names another i2pd, also by one of the versions of Config; else it
-// is looked for in PATH and at /usr/sbin/i2pd.
+// They are slow, so a plain "go test ./..." skips them. ONELEASE_TEST=i2pd enables them (see
+// package switches). If a prerequisite is missing, they fail with a message that explains how to
+// get it. ONELEASE_TEST=i2pd=PATH selects another i2pd, by path or by one of the versions that
+// Config accepts. By default, i2pd is looked up in PATH and at /usr/sbin/i2pd.
 //
-// # How it is closed
+// # Isolation
 //
-// Routers and test must share one network namespace with nothing but lo in it. Main
-// runs the test binary a second time, in new network, PID and mount namespaces, and
-// runs the tests there. The alternatives were a named namespace with "ip netns exec"
-// (outlives a crash), and switching single threads with setns (a Go test cannot keep
-// its goroutines on them). This way no namespace has a name, so none can be left
-// behind: the inner test binary is process 1 of its PID namespace, and when it ends,
-// however it ends, the kernel kills every router with it. The outer one only passes on
-// output, signals and the exit code. The kernel kills the inner one should the outer
-// one die (Pdeathsig); the outer one ends by itself should "go test" die.
+// The routers and the test must share a network namespace that contains only lo. Main runs the test
+// binary a second time, in new network, PID and mount namespaces, and runs the tests there. The
+// alternatives were a named namespace with "ip netns exec", which outlives a crash, and switching
+// single threads with setns, which fails because a Go test cannot keep its goroutines on them.
 //
-// Files live in one directory per run, which is TMPDIR for the tests inside. The outer
-// process removes it, and holds a lock on it meanwhile: the next run removes the
-// directories that nobody holds, so that not even kill -9 leaves something for long.
+// The namespaces have no names, so none can be left behind. The inner test binary is process 1 of
+// its PID namespace, and when it exits for any reason, the kernel kills every router. The outer
+// process only forwards output, signals and the exit code. The kernel kills the inner process if
+// the outer one dies (Pdeathsig), and the outer one exits if "go test" dies.
+//
+// Each run keeps its files in one directory, which is TMPDIR for the inner tests. The outer process
+// holds a lock on the directory and removes it at exit. The next run removes any unlocked
+// directories, so that even kill -9 leaves nothing behind for long.
 package i2pd

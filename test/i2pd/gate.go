@@ -17,18 +17,16 @@ const defaultBinary = "/usr/sbin/i2pd"
 // ErrNoBinary means that no i2pd is installed where this package looks for one.
 var ErrNoBinary = errors.New("no i2pd found")
 
-// errNotInside is what setup says until Main has brought the tests into their
-// namespace.
+// errNotInside is the value of setup until Main has moved the tests into their namespace.
 var errNotInside = errors.New(
 	"not inside a closed network namespace: add func TestMain(m *testing.M) { os.Exit(i2pd.Main(m)) } to this package")
 
-// setup is nil once routers can be started in this process; Main sets it, before any
-// test runs.
+// setup is nil once routers can be started in this process. Main sets it before any test runs.
 var setup = errNotInside
 
-// Require skips the test, in one line, unless tests with real routers are wanted and
-// possible here. Where they are wanted and not possible it fails the test. Start calls it;
-// call it first in tests that do costly things before Start.
+// Require skips the test unless tests with real routers are enabled. If they are enabled but cannot
+// run here, it fails the test. Start calls it; call it directly in tests that do expensive work
+// before Start.
 func Require(tb testing.TB) {
 	tb.Helper()
 	RequireThat(tb, func() error {
@@ -37,14 +35,14 @@ func Require(tb testing.TB) {
 	})
 }
 
-// RequireThat is Require for tests whose routers are others than the machine's own i2pd:
-// available returns what is missing to run them, and how to get it.
+// RequireThat is like Require for tests that use routers other than the installed i2pd. available
+// returns an error that describes what is missing and how to get it.
 func RequireThat(tb testing.TB, available func() error) {
 	tb.Helper()
 	if file := testFile(); file != "" && !strings.HasSuffix(file, fileSuffix) {
 		tb.Fatalf("a test with real routers is in %s: put it into a file whose name ends with %s, where \"make test-i2pd\" finds it", file, fileSuffix)
 	}
-	if !wanted() {
+	if !enabled() {
 		tb.Skipf("slow, needs real routers: set %s=%s to run it", switches.Env, switches.I2PD)
 	}
 	err := available()
@@ -56,10 +54,10 @@ func RequireThat(tb testing.TB, available func() error) {
 	}
 }
 
-// fileSuffix ends the names of files with tests that need real routers.
+// fileSuffix is the required suffix of test files that need real routers.
 const fileSuffix = "i2pd_test.go"
 
-// testFile returns the file of the test that runs in this goroutine, "" if none does.
+// testFile returns the file name of the test that runs in this goroutine, or "" if there is none.
 func testFile() string {
 	callers := make([]uintptr, 64)
 	frames := runtime.CallersFrames(callers[:runtime.Callers(2, callers)])
@@ -74,8 +72,8 @@ func testFile() string {
 	}
 }
 
-// RequireTool is Require for one more program that a test runs, and returns its path. It is
-// looked for in PATH and in /usr/sbin.
+// RequireTool calls Require, and returns the path of another program that the test needs. The
+// program is looked up in PATH and in /usr/sbin.
 func RequireTool(tb testing.TB, name string) string {
 	tb.Helper()
 	Require(tb)
@@ -88,8 +86,8 @@ func RequireTool(tb testing.TB, name string) string {
 	return ""
 }
 
-// Binary is the i2pd that tests run, for one that runs a router outside of any Network. It
-// is Require besides.
+// Binary calls Require, and returns the path of the i2pd that tests use. It is for tests that run a
+// router outside any Network.
 func Binary(tb testing.TB) string {
 	tb.Helper()
 	Require(tb)
@@ -100,7 +98,7 @@ func Binary(tb testing.TB) string {
 	return path
 }
 
-// BinaryOf is Binary for one of the versions that a Config may name.
+// BinaryOf is like Binary for one of the versions that Config accepts.
 func BinaryOf(tb testing.TB, version string) string {
 	tb.Helper()
 	found, err := findVersion(version)
@@ -108,10 +106,10 @@ func BinaryOf(tb testing.TB, version string) string {
 	return found.path
 }
 
-func wanted() bool { return switches.On(switches.I2PD) }
+func enabled() bool { return switches.On(switches.I2PD) }
 
-// findBinary returns the path of the i2pd to run: of that which ONELEASE_TEST names by a path or
-// a version as in Config, or the machine's own.
+// findBinary returns the path of the i2pd to run: the one that ONELEASE_TEST selects by path or by
+// version (as in Config), or else the installed one.
 func findBinary() (string, error) {
 	path := switches.Value(switches.I2PD)
 	if path == Oldest || path == Newest || path != "" && path[0] >= '0' && path[0] <= '9' {
@@ -142,7 +140,7 @@ func version(binary string) (string, error) {
 	return parseVersion(string(out))
 }
 
-// parseVersion reads the first line of "i2pd --version": "i2pd version 2.45.1 (0.9.57)".
+// parseVersion parses the first line of "i2pd --version", such as "i2pd version 2.45.1 (0.9.57)".
 func parseVersion(out string) (string, error) {
 	line, _, _ := strings.Cut(out, "\n")
 	fields := strings.Fields(line)

@@ -12,11 +12,11 @@ import (
 func TestParseVersion(t *testing.T) {
 	got, err := parseVersion("i2pd version 2.45.1 (0.9.57)\nBoost version 1.74.0\n")
 	if err != nil || got != "2.45.1" {
-		t.Errorf("got %q, %v", got, err)
+		t.Errorf("parseVersion = %q, %v; want 2.45.1", got, err)
 	}
 	for _, bad := range []string{"", "i2pd version", "bash: i2pd: command not found"} {
 		if got, err := parseVersion(bad); err == nil {
-			t.Errorf("%q: got %q, want an error", bad, got)
+			t.Errorf("parseVersion(%q) = %q, want an error", bad, got)
 		}
 	}
 }
@@ -24,12 +24,12 @@ func TestParseVersion(t *testing.T) {
 func TestFindBinarySaysWhatIsMissing(t *testing.T) {
 	t.Setenv(switches.Env, "tools,i2pd=/nowhere/i2pd")
 	if _, err := findBinary(); !errors.Is(err, ErrNoBinary) || !strings.Contains(err.Error(), switches.Env) {
-		t.Errorf("named binary that is not there: %v", err)
+		t.Errorf("findBinary with a missing path = %v, want ErrNoBinary mentioning %s", err, switches.Env)
 	}
 }
 
-// An outcome records how a test would have ended; only the methods that Require calls may be
-// used.
+// An outcome records whether a test would have been skipped or failed. It implements only the
+// methods that Require calls.
 type outcome struct {
 	testing.TB
 	skipped, failed string
@@ -41,7 +41,7 @@ func (o *outcome) Skip(args ...any) {
 	runtime.Goexit()
 }
 func (o *outcome) Skipf(string, ...any) {
-	o.skipped = "not wanted"
+	o.skipped = "disabled"
 	runtime.Goexit()
 }
 func (o *outcome) Fatalf(_ string, args ...any) {
@@ -54,15 +54,15 @@ func TestRequire(t *testing.T) {
 		name, tests string
 		want        outcome
 	}{
-		{"not wanted", "tools", outcome{skipped: "not wanted"}},
-		{"wanted, missing", "tools,i2pd=/nowhere", outcome{failed: ErrNoBinary.Error()}},
+		{"disabled", "tools", outcome{skipped: "disabled"}},
+		{"enabled but missing", "tools,i2pd=/nowhere", outcome{failed: ErrNoBinary.Error()}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Setenv(switches.Env, c.tests)
 			got := requireOutcome()
 			if !strings.HasPrefix(got.skipped, c.want.skipped) || !strings.HasPrefix(got.failed, c.want.failed) ||
 				(got.skipped == "") != (c.want.skipped == "") || (got.failed == "") != (c.want.failed == "") {
-				t.Errorf("got skipped %q, failed %q", got.skipped, got.failed)
+				t.Errorf("got skipped %q, failed %q; want prefixes %q, %q", got.skipped, got.failed, c.want.skipped, c.want.failed)
 			}
 		})
 	}
@@ -94,11 +94,11 @@ func TestConfigSaysWhatToChange(t *testing.T) {
 	} {
 		_, err := c.cfg.withDefaults()
 		if !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%+v: %v", c.cfg, err)
+			t.Errorf("withDefaults(%+v) = %v, want ErrConfig mentioning %s", c.cfg, err, c.want)
 		}
 	}
 	cfg, err := Config{}.withDefaults()
 	if err != nil || cfg.Routers != 12 || cfg.Floodfills != 6 {
-		t.Errorf("zero value: %+v, %v", cfg, err)
+		t.Errorf("withDefaults of the zero Config = %+v, %v; want 12 routers and 6 floodfills", cfg, err)
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// enter finishes the namespaces from within: a /proc that shows the processes of the PID
-// namespace, and lo up.
+// enter completes the setup of the namespaces from within. It mounts a /proc for the PID namespace,
+// and brings lo up.
 func enter() error {
 	if err := unix.Mount("proc", "/proc", "proc", 0, ""); err != nil {
 		return fmt.Errorf("mount /proc inside the new namespaces: %w", err)
@@ -22,11 +22,12 @@ func enter() error {
 	return netdevice(unix.SIOCSIFFLAGS, request)
 }
 
-// addressing is held while an address is made a /32. Until then it has the mask
-// of its class, others are secondary to it, and they go when its mask changes.
+// addressing is held until a new address has been given its /32 mask. Until then the address has
+// the mask of its class, so other addresses would become secondary to it, and would be removed when
+// its mask changes.
 var addressing sync.Mutex
 
-// addAddress gives lo the address as a /32, under the label lo:index.
+// addAddress adds the address to lo as a /32, with the label lo:index.
 func addAddress(index int, addr netip.Addr) error {
 	addressing.Lock()
 	defer addressing.Unlock()
@@ -37,7 +38,7 @@ func addAddress(index int, addr netip.Addr) error {
 	return setInet4(index, unix.SIOCSIFNETMASK, mask)
 }
 
-func setInet4(index int, what uint, value []byte) error {
+func setInet4(index int, op uint, value []byte) error {
 	request, err := unix.NewIfreq(fmt.Sprintf("lo:%d", index))
 	if err != nil {
 		return err
@@ -45,18 +46,18 @@ func setInet4(index int, what uint, value []byte) error {
 	if err := request.SetInet4Addr(value); err != nil {
 		return err
 	}
-	return netdevice(what, request)
+	return netdevice(op, request)
 }
 
-// netdevice performs a request of netdevice(7) on a socket of its own.
-func netdevice(what uint, request *unix.Ifreq) error {
+// netdevice performs a netdevice(7) ioctl on a temporary socket.
+func netdevice(op uint, request *unix.Ifreq) error {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return fmt.Errorf("set up lo: %w", err)
 	}
 	defer unix.Close(fd)
-	if err := unix.IoctlIfreq(fd, what, request); err != nil {
-		return fmt.Errorf("set up %s: ioctl %#x: %w", request.Name(), what, err)
+	if err := unix.IoctlIfreq(fd, op, request); err != nil {
+		return fmt.Errorf("set up %s: ioctl %#x: %w", request.Name(), op, err)
 	}
 	return nil
 }

@@ -27,7 +27,7 @@ func Main(m *testing.M) int {
 	case os.Getenv(envInside) != "":
 		setup = enter()
 		return m.Run()
-	case !wanted():
+	case !enabled():
 		return m.Run()
 	}
 	code, err := runInside()

@@ -37,20 +37,21 @@ import (
 // Quiet discards all records.
 var Quiet = slog.New(slog.DiscardHandler)
 
-// Check panics with an error of a test's setup.
+// Check panics if err is not nil. It is meant for errors during test setup.
 func Check(err error) {
 	if err != nil {
 		panic(err)
 	}
 }
 
-// Must is Check with a value.
+// Must returns v, or panics if err is not nil.
 func Must[T any](v T, err error) T {
 	Check(err)
 	return v
 }
 
-// Await polls until done, and returns how long that took. It fails the test after three minutes.
+// Await polls until done returns true, and returns how long that took. It fails the test after
+// three minutes.
 func Await(t testing.TB, what string, done func() bool) time.Duration {
 	t.Helper()
 	start := time.Now()
@@ -62,26 +63,27 @@ func Await(t testing.TB, what string, done func() bool) time.Duration {
 	return time.Since(start)
 }
 
-// A Cluster has balancers named b1, b2 and so on. Each node is a machine of its LAN. Its methods are
-// for one goroutine.
+// A Cluster has balancers named b1, b2 and so on. Each node is a machine on the cluster's LAN. Its
+// methods are not safe for concurrent use.
 type Cluster struct {
 	*cluster.Local
 	LAN  LAN
 	Keys *i2p.Keys
 	Log  *slog.Logger
-	// Frontends and Backends are those started last.
+	// Frontends and Backends hold the most recently started instance of each node, by name.
 	Frontends map[string]*frontend.Frontend
 	Backends  map[string]*site.Site
 
 	t        testing.TB
 	dir      string
-	clocks   sync.Map // of time.Duration
+	clocks   sync.Map // balancer name to clock offset (time.Duration)
 	start    map[string]func()
-	kill     map[string]func() // of the running nodes
+	kill     map[string]func() // has an entry for each running node
 	stopping sync.WaitGroup
 }
 
-// New starts the balancers. The log of all nodes is printed if the test fails.
+// New starts a cluster with the given number of balancers. The log of all nodes is printed if the
+// test fails.
 func New(t testing.TB, balancers int, roundTrip func(a, b string) time.Duration) *Cluster {
 	log := new(logtest.Buffer)
 	c := &Cluster{
@@ -117,7 +119,7 @@ func (c *Cluster) configureBalancer(name string, config *cluster.Config) {
 	c.start[name] = func() { Check(c.Local.Restart(name)) }
 }
 
-// Node returns a balancer.
+// Node returns the balancer with the given name.
 func (c *Cluster) Node(name string) *cluster.Node {
 	nodes := c.Nodes()
 	return nodes[slices.IndexFunc(nodes, func(n *cluster.Node) bool { return n.Name() == name })]
@@ -125,9 +127,9 @@ func (c *Cluster) Node(name string) *cluster.Node {
 
 // boot registers a running node, and returns its dialer.
 func (c *Cluster) boot(name string, stop func()) func(context.Context, string) (net.Conn, error) {
-	alive, die := context.WithCancel(context.Background())
+	alive, markDead := context.WithCancel(context.Background())
 	c.kill[name] = func() {
-		die()
+		markDead()
 		c.LAN.Cut(name)
 		stop()
 	}
@@ -150,7 +152,7 @@ func (c *Cluster) Kill(name string) {
 	}
 }
 
-// Runs reports whether a node has not been killed.
+// Runs reports whether a node is running, that is, has not been killed.
 func (c *Cluster) Runs(name string) bool { return c.kill[name] != nil }
 
 // Revive starts a killed node again.
@@ -160,11 +162,12 @@ func (c *Cluster) Revive(name string) {
 	}
 }
 
-// SetClock sets how far a balancer's clock is ahead. A real step leaves the monotonic clock alone, and so
-// shows only when the balancer next takes over: call it for one that does not lead.
+// SetClock sets how far a balancer's clock is ahead. A real clock step does not affect the
+// monotonic clock, so it takes effect only when the balancer next becomes the leader. Call SetClock
+// only for a follower.
 func (c *Cluster) SetClock(name string, ahead time.Duration) { c.clocks.Store(name, ahead) }
 
-// Dir returns the directory of a frontend or backend, which joins at the first call.
+// Dir returns the directory of a frontend or backend. The first call joins the node to the cluster.
 func (c *Cluster) Dir(role pki.Role, name string) string {
 	Must(c.Join(context.Background(), role, name))
 	return filepath.Join(c.dir, string(role)+"-"+name)
@@ -185,7 +188,7 @@ func OnRouter(r *Router) func(*frontend.Config) {
 	}
 }
 
-// AddFrontend starts a frontend as the command does. Its address is NAME:7670.
+// AddFrontend starts a frontend the way the onelease command does. Its address is NAME:7670.
 func (c *Cluster) AddFrontend(name string, configure func(*frontend.Config)) {
 	dir := c.Dir(pki.Frontend, name)
 	c.start[name] = func() {
@@ -216,12 +219,12 @@ func (c *Cluster) AddFrontend(name string, configure func(*frontend.Config)) {
 	c.start[name]()
 }
 
-// An external listener is not on the loopback, so a frontend demands TLS.
+// An external listener reports a non-loopback address, so that a frontend requires TLS on it.
 type external struct{ net.Listener }
 
 func (external) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 7670} }
 
-// AddBackend starts a backend whose page is its name. configure may be nil.
+// AddBackend starts a backend that serves its own name as a page. configure may be nil.
 func (c *Cluster) AddBackend(name string, configure func(*site.Spec)) {
 	c.AddBackendOf(cluster.FirstDestination, name, configure)
 }
@@ -234,7 +237,7 @@ func (c *Cluster) AddDestination(name string) *i2p.Keys {
 	return keys
 }
 
-// AddBackendOf is AddBackend for any Destination.
+// AddBackendOf is like AddBackend, but adds the backend to the named Destination.
 func (c *Cluster) AddBackendOf(destination, name string, configure func(*site.Spec)) {
 	dir := Must(c.JoinBackend(context.Background(), destination, name))
 	c.start[name] = func() {
@@ -253,7 +256,8 @@ func (c *Cluster) AddBackendOf(destination, name string, configure func(*site.Sp
 	c.start[name]()
 }
 
-// WithAccess configures a backend with access files: for machines r1, r2 and so on.
+// WithAccess configures a backend to reach the routers directly, as with access files. The routers
+// become the machines r1, r2 and so on.
 func (c *Cluster) WithAccess(routers ...*Router) func(*site.Spec) {
 	return func(spec *site.Spec) {
 		for i, r := range routers {
@@ -283,7 +287,8 @@ func (c *Cluster) Router(name string) *controlpb.FrontendStatus {
 	return nil
 }
 
-// Command gives an operator's command to the leader, as in Command(c, (*cluster.Conn).Drain, request).
+// Command sends an operator command to the leader, as in Command(c, (*cluster.Conn).Drain,
+// request).
 func Command[Q, R any](c *Cluster, method func(*cluster.Conn, context.Context, Q, ...grpc.CallOption) (R, error), request Q) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

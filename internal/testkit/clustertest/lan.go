@@ -15,16 +15,16 @@ import (
 
 // A LAN connects named machines in memory, with latency and faults.
 type LAN struct {
-	// RoundTrip, if set, returns the round trip between two machines.
+	// RoundTrip, if set, returns the round-trip time between two machines.
 	RoundTrip func(a, b string) time.Duration
 
 	mu        sync.Mutex
 	listeners map[string]func(context.Context) (net.Conn, error)
-	blocked   map[[2]string]bool // from and to; "" is any machine
+	blocked   map[[2]string]bool // keyed by {from, to}; "" matches any machine
 	conns     map[string][]net.Conn
 }
 
-// Serve has connections to a machine made by dial.
+// Serve registers dial as the function that opens connections to a machine.
 func (n *LAN) Serve(machine string, dial func(context.Context) (net.Conn, error)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -34,7 +34,7 @@ func (n *LAN) Serve(machine string, dial func(context.Context) (net.Conn, error)
 	n.listeners[machine] = dial
 }
 
-// Listen returns the one listener of a machine.
+// Listen returns a listener for a machine. It replaces the machine's previous listener, if any.
 func (n *LAN) Listen(machine string) net.Listener {
 	ln := memconn.Listen(machine + ":7670")
 	n.Serve(machine, ln.Dial)
@@ -57,7 +57,7 @@ func (n *LAN) Hang(machine string) {
 	n.Block("", machine)
 }
 
-// Heal ends all stalls. Stalled data then arrives, as with TCP.
+// Heal removes all blocks. Stalled data is then delivered, as with TCP.
 func (n *LAN) Heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -83,7 +83,7 @@ func (n *LAN) Cut(machine string) {
 	delete(n.conns, machine)
 }
 
-// retransmitInterval is how often stalled data is tried again.
+// retransmitInterval is how often delivery of stalled data is retried.
 const retransmitInterval = 500 * time.Millisecond
 
 // Dial connects a machine to "machine:port".

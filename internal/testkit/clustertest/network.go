@@ -35,7 +35,8 @@ type Network struct {
 // NewNetwork starts a network that runs until the test ends.
 func NewNetwork(t testing.TB) *Network { return newNetwork(t, new(Sockets)) }
 
-// NewLoopbackNetwork is NewNetwork with real sockets. Other processes join it by the returned file.
+// NewLoopbackNetwork is like NewNetwork, but uses real sockets. Other processes can join the
+// network with the returned file.
 func NewLoopbackNetwork(t testing.TB) (n *Network, file string) {
 	n, file = newNetwork(t, nil), filepath.Join(t.TempDir(), "network.toml")
 	Check(n.WriteFile(file))
@@ -53,10 +54,10 @@ func (n *Network) config() router.Config {
 	return n.Config(fmt.Sprint("joined-", n.joined.Add(1)), router.Config{Share: -1})
 }
 
-// A Router is what "onelease router" runs. It records what its clients send.
+// A Router is the in-process equivalent of "onelease router". It records what its clients send.
 type Router struct {
 	*router.Router
-	// Kill stops it without notice.
+	// Kill stops the router abruptly.
 	Kill func()
 
 	ln *memconn.Listener
@@ -66,7 +67,7 @@ type Router struct {
 // NewRouter adds a router that carries no tunnels for others.
 func (n *Network) NewRouter() *Router { return n.startRouter(n.config()) }
 
-// NewLimitedRouter is NewRouter with a bandwidth in bytes per second.
+// NewLimitedRouter is like NewRouter, but limits the bandwidth, in bytes per second.
 func (n *Network) NewLimitedRouter(bandwidth int) *Router {
 	config := n.config()
 	config.Bandwidth = bandwidth
@@ -97,7 +98,8 @@ func (r *Router) Dial(ctx context.Context) (net.Conn, error) {
 	return &tap{Conn: conn, records: &r.records}, nil
 }
 
-// AccessFile serves the router on a unix socket, for other processes.
+// AccessFile serves the router on a unix socket for other processes, and returns the path of its
+// access file.
 func (r *Router) AccessFile(t testing.TB) string {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "router.access")
@@ -110,8 +112,8 @@ func (r *Router) AccessFile(t testing.TB) string {
 	return file
 }
 
-// Seize takes the last session away from its client, and returns its tunnels once it has an inbound
-// one and enough outbound ones.
+// Seize takes over the most recently opened session from its client. It returns the session's
+// tunnels once there is an inbound tunnel and at least the given number of outbound tunnels.
 func (r *Router) Seize(t testing.TB, outbound int) (in, out []link.Tunnel) {
 	t.Helper()
 	q := r.session()
@@ -125,7 +127,7 @@ func (r *Router) Seize(t testing.TB, outbound int) (in, out []link.Tunnel) {
 	return in, out
 }
 
-// Lookup returns the LeaseSet that the netDB has, or nil.
+// Lookup returns the Destination's LeaseSet from the netDB, or nil.
 func (n *Network) Lookup(destination i2p.Hash) *i2p.LeaseSet2 {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
@@ -135,7 +137,7 @@ func (n *Network) Lookup(destination i2p.Hash) *i2p.LeaseSet2 {
 	return ls
 }
 
-// NewHosting returns a Hosting on a router of its own, for visitors.
+// NewHosting returns a Hosting for visitors that runs on a new router.
 func (n *Network) NewHosting() *onelease.Hosting {
 	routers := []onelease.Router{{Name: "visitors", Own: &onelease.OwnRouter{Dial: n.NewRouter().ln.Dial, Length: 1}}}
 	h := Must(onelease.NewHosting(onelease.HostingConfig{Routers: routers, Logger: Quiet}))
@@ -163,7 +165,7 @@ func Get(from backend.Node, site i2p.Destination, timeout time.Duration) (string
 	return string(body), err
 }
 
-// Page is a service whose every page is the given text.
+// Page returns a service that responds to every request with the given text.
 func Page(text string) backend.Service {
 	return backend.HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, text) }))
 }

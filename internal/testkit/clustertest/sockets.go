@@ -40,7 +40,8 @@ func (s *Sockets) Dial(ctx context.Context, from netip.Addr, to netip.AddrPort) 
 	return addressed{client, to}, nil
 }
 
-// relay copies with a delay, stalls while passes returns false, and closes both connections at the end.
+// relay copies data with the given latency, and stalls while passes returns false. It closes the
+// connections when the copy finishes.
 func relay(from, to net.Conn, latency time.Duration, passes func() bool) {
 	stall := func() {
 		for passes != nil && !passes() {

@@ -12,17 +12,17 @@ import (
 	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 )
 
-// records are what has passed between a Router and its clients.
+// records holds the traffic between a Router and its clients.
 type records struct {
 	mu        sync.Mutex
-	clients   []*tap // those with a session, the one that has opened one last at the end
+	clients   []*tap // clients with a session, in the order in which they opened it
 	published [][]byte
 	packets   [][]byte
 	seen      map[string]bool
-	replies   map[uint32]string // the message that answers a request
+	replies   map[uint32]string // name of the expected reply, by request ID
 }
 
-// session has the fields of a request for a session, or for its settings, that tests read.
+// session holds the fields that tests read from a request to open or configure a session.
 type session struct {
 	Key, Fence []byte
 	Program    uint64
@@ -30,7 +30,8 @@ type session struct {
 	Tunnels    i2p.TunnelSpec
 }
 
-// The messages of proposal 140, by the link protocol's frames and methods.
+// frames and methods map the link protocol's frame types and methods to the message names of
+// proposal 140.
 var (
 	frames  = map[byte]string{'O': "Create Session", 'o': "Session Status", 'S': "Send Packet", 's': "Send Status", 'R': "Packet Received"}
 	methods = map[string][2]string{
@@ -46,7 +47,7 @@ type tap struct {
 	opened        session // guarded by records.mu
 }
 
-// Close forgets the client's session, unless it is the only one.
+// Close closes the connection and forgets the client's session, unless it is the only one.
 func (c *tap) Close() error {
 	r := c.records
 	r.mu.Lock()
@@ -114,7 +115,8 @@ func (r *records) recordLocked(c *tap, kind byte, body []byte) {
 	}
 }
 
-// Seen reports whether a message of proposal 140 has passed. Replies count only if they report success.
+// Seen reports whether the named message of proposal 140 has been recorded. Replies count only if
+// they report success.
 func (r *records) Seen(message string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -137,8 +139,8 @@ func (r *records) session() session {
 	return r.clients[len(r.clients)-1].opened
 }
 
-// Siblings returns those of the last session.
+// Siblings returns the siblings of the most recently opened session.
 func (r *records) Siblings() []i2p.Hash { return ctlwire.ParseHashes(r.session().Siblings) }
 
-// Spec returns the tunnels that the last session asked for.
+// Spec returns the tunnel settings that the most recently opened session requested.
 func (r *records) Spec() i2p.TunnelSpec { return r.session().Tunnels }

@@ -1,4 +1,4 @@
-// Package linktest has routers for tests, that programs connect to.
+// Package linktest starts routers that programs under test connect to through the link protocol.
 package linktest
 
 import (
@@ -12,8 +12,8 @@ import (
 	"github.com/onelease/onelease/i2p/router/privatenet"
 )
 
-// Serve has one more router in the network until the test ends, and returns its access, and the
-// file with that.
+// Serve adds a router to the network and serves it until the test ends. It returns the path of the
+// router's access file and the file's contents.
 func Serve(ctx context.Context, t testing.TB, network *privatenet.Network, name string) (file string, access *link.Access) {
 	t.Helper()
 	r, err := network.Join(ctx, name, router.Config{Share: -1})
@@ -29,12 +29,12 @@ func Serve(ctx context.Context, t testing.TB, network *privatenet.Network, name 
 	if err != nil {
 		t.Fatal(err)
 	}
-	ended := make(chan error, 1)
+	served := make(chan error, 1)
 	serving, stop := context.WithCancel(context.Background())
-	go func() { ended <- link.Serve(serving, ln, r, slog.New(slog.DiscardHandler)) }()
+	go func() { served <- link.Serve(serving, ln, r, slog.New(slog.DiscardHandler)) }()
 	t.Cleanup(func() {
 		stop()
-		if err := <-ended; err != nil {
+		if err := <-served; err != nil {
 			t.Error(err)
 		}
 	})

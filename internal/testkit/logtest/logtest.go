@@ -1,4 +1,4 @@
-// Package logtest keeps what tests have logged.
+// Package logtest captures log output in tests.
 package logtest
 
 import (
@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// A Buffer is a log that can be read while it is written. Its zero value is empty.
+// A Buffer is a log that can be read while it is being written. Its zero value is an empty log.
 type Buffer struct {
 	mu      sync.Mutex
 	b       bytes.Buffer
-	changed chan struct{} // closed by the next Write if somebody waits for it
+	changed chan struct{} // closed by the next Write; nil unless Await has been waiting
 }
 
 // Write implements io.Writer.
@@ -26,9 +26,9 @@ func (l *Buffer) Write(p []byte) (int, error) {
 	return l.b.Write(p)
 }
 
-// Await waits until the log has the text, for ten seconds at most, and reports whether it has.
+// Await waits up to ten seconds for the log to contain text, and reports whether it does.
 func (l *Buffer) Await(text string) bool {
-	for limit := time.After(10 * time.Second); ; {
+	for timeout := time.After(10 * time.Second); ; {
 		l.mu.Lock()
 		if bytes.Contains(l.b.Bytes(), []byte(text)) {
 			l.mu.Unlock()
@@ -41,13 +41,13 @@ func (l *Buffer) Await(text string) bool {
 		l.mu.Unlock()
 		select {
 		case <-changed:
-		case <-limit:
+		case <-timeout:
 			return false
 		}
 	}
 }
 
-// String is all that was written.
+// String returns everything written so far.
 func (l *Buffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -8,8 +8,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// Names are the ways in which a log could name a Destination: its address, its base64, and its
-// hash, whole or shortened as slog shows it.
+// Names returns the forms in which a log could identify a Destination: its address, its base64
+// encoding, and its hash, either in full or shortened as slog prints it.
 func Names(d i2p.Destination) []string {
 	hash := d.Hash()
 	return []string{
@@ -18,11 +18,11 @@ func Names(d i2p.Destination) []string {
 	}
 }
 
-// Naming returns the lines that have one of the names. With loud it leaves out those at
-// debug level. The log is that of a slog.TextHandler, a line for each record.
-func (l *Buffer) Naming(loud bool, names ...string) (lines []string) {
+// Naming returns the log lines that contain one of the names. If skipDebug is true, it omits lines
+// at debug level. The log must come from a slog.TextHandler, which writes one line per record.
+func (l *Buffer) Naming(skipDebug bool, names ...string) (lines []string) {
 	for line := range strings.Lines(l.String()) {
-		if loud && strings.Contains(line, " level=DEBUG ") {
+		if skipDebug && strings.Contains(line, " level=DEBUG ") {
 			continue
 		}
 		for _, name := range names {
@@ -35,14 +35,14 @@ func (l *Buffer) Naming(loud bool, names ...string) (lines []string) {
 	return lines
 }
 
-// shortest is the length of a name that must stand by itself: letters of base64 could have
-// it within others by chance.
-const shortest = 6
+// maxShortName is the length up to which a name matches only as a whole word, because longer base64
+// text could contain it by chance.
+const maxShortName = 6
 
 func hasWord(line, name string) bool {
 	for at := strings.Index(line, name); at >= 0; {
 		end := at + len(name)
-		if len(name) > shortest || !isBase64(line, at-1) && !isBase64(line, end) {
+		if len(name) > maxShortName || !isBase64(line, at-1) && !isBase64(line, end) {
 			return true
 		}
 		next := strings.Index(line[end:], name)
@@ -54,16 +54,16 @@ func hasWord(line, name string) bool {
 	return false
 }
 
-// isBase64 reports whether text has one of those letters at i.
+// isBase64 reports whether text has a base64 character at index i.
 func isBase64(text string, i int) bool {
 	return i >= 0 && i < len(text) && strings.IndexByte(alphabet, text[i]) >= 0
 }
 
-// alphabet is I2P's base64.
+// alphabet is I2P's base64 alphabet.
 const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-~"
 
-// KeepsQuiet fails the test if the log names one of the Destinations above debug level:
-// an operator's log must not tell who talks to whom.
+// KeepsQuiet fails the test if the log identifies one of the Destinations above debug level. An
+// operator's log must not reveal which Destinations communicate.
 func (l *Buffer) KeepsQuiet(t testing.TB, destinations ...i2p.Destination) {
 	t.Helper()
 	for _, d := range destinations {

@@ -9,7 +9,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// However a Destination is written, it is found, and at debug level it may be.
+// TestNaming checks that a Destination is found in every notation, and that debug lines can be
+// excluded.
 func TestNaming(t *testing.T) {
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
@@ -21,23 +22,23 @@ func TestNaming(t *testing.T) {
 	}
 	d := keys.Destination
 	hash := d.Hash()
-	for _, said := range []any{
+	for _, value := range []any{
 		hash, fmt.Errorf("remote %s is gone", hash), hash.Base32(), "dial " + hash.Base32() + ":80: refused", fmt.Errorf("to %s", i2p.Base64.EncodeToString(d.Bytes())),
 		hex.EncodeToString(hash[:]), i2p.Base64.EncodeToString(hash[:]),
 	} {
 		var l Buffer
 		log := slog.New(slog.NewTextHandler(&l, &slog.HandlerOptions{Level: slog.LevelDebug}))
-		log.Debug("said", "remote", said)
+		log.Debug("event", "visitor", value)
 		if quiet, all := l.Naming(true, Names(d)...), l.Naming(false, Names(d)...); len(quiet) != 0 || len(all) != 1 {
-			t.Errorf("%v at debug level: %q, %q", said, quiet, all)
+			t.Errorf("%v logged at debug level: got lines %q without debug and %q with debug, want 0 and 1 lines", value, quiet, all)
 		}
-		log.Warn("said", "remote", said)
+		log.Warn("event", "visitor", value)
 		if lines := l.Naming(true, Names(d)...); len(lines) != 1 {
-			t.Errorf("%v is not seen: %q", said, lines)
+			t.Errorf("%v logged at warn level: got lines %q, want 1 line", value, lines)
 		}
 		l.KeepsQuiet(t, other.Destination)
 	}
 	if hasWord("xabcdef abcdefx abcdef-", "abcdef") || !hasWord("xabcdef (abcdef)", "abcdef") {
-		t.Error("six letters within others are no name")
+		t.Error("hasWord must match a six-letter name only as a whole word")
 	}
 }

@@ -14,12 +14,12 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// How stock floodfills behave.
+// These constants model the behaviour of stock floodfills.
 const (
 	// A new entry is flooded to the closest floodfills, and shortly before midnight also to tomorrow's.
 	copies, copiesForTomorrow = 3, 2
 	handover                  = 10 * time.Minute
-	// listedFor is how long floodfills keep naming a router that has stopped.
+	// listedFor is how long floodfills keep listing a router after it has stopped.
 	listedFor = time.Hour
 	// A floodfill knows these percentages of the other floodfills and of all other routers.
 	knownFloodfills, knownRouters = 90, 30
@@ -97,7 +97,7 @@ func (p *peer) storeLocked(s i2np.DatabaseStore) {
 	p.floodLocked(s.Key, ls)
 }
 
-// floodLocked keeps a LeaseSet and passes it on, if it is new.
+// floodLocked stores a LeaseSet and floods it, if it is new.
 func (p *peer) floodLocked(key i2p.Hash, ls leaseSet) {
 	if !p.keepLocked(key, ls) {
 		return
@@ -151,12 +151,13 @@ func (p *peer) answerLocked(l i2np.DatabaseLookup) {
 	p.replyLocked(l.Gateway, l.Tunnel, m)
 }
 
-// hasLocked is knows, plus the RouterInfos that are stored at p.
+// hasLocked is like knows, but includes the RouterInfos that are stored at p.
 func (p *peer) hasLocked(other *peer) bool {
 	return p.knows(other) || !p.crowd && other.listed() && slices.Contains(p.n.closestLocked(other.hash, time.Now(), 1+copies, (*peer).running), p)
 }
 
-// nameLocked returns the closest floodfills, or for an exploration routers that are no floodfills.
+// nameLocked returns the peers for a search reply: the closest floodfills or, for an exploration,
+// routers that are not floodfills.
 func (p *peer) nameLocked(l i2np.DatabaseLookup) (named []i2p.Hash) {
 	n := p.n
 	if ordinary := len(n.slots) - len(n.floodfills); l.Kind == i2np.LookupExploration && !p.crowd {
@@ -173,18 +174,20 @@ func (p *peer) nameLocked(l i2np.DatabaseLookup) (named []i2p.Hash) {
 	return named
 }
 
-// A stock router knows visitorKnows percent of the floodfills, and asks up to visitorAsks.
-const visitorKnows, visitorAsks = 50, 7
+// A stock router knows visitorKnownPercent percent of the floodfills, and queries up to
+// maxVisitorQueries of them.
+const visitorKnownPercent, maxVisitorQueries = 50, 7
 
-// Lookup returns the LeaseSet that a random stock router would find now, or nil. It takes no time.
+// Lookup returns the LeaseSet that a random stock router would find now, or nil. It takes no
+// virtual time.
 func (n *Network) Lookup(destination i2p.Hash) *i2p.LeaseSet2 {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	sample, l := n.rand.Uint64(), i2np.DatabaseLookup{Key: destination}
 	var named []i2p.Hash
-	for range visitorAsks {
+	for range maxVisitorQueries {
 		for _, p := range n.closestLocked(destination, time.Now(), 1, func(p *peer) bool {
-			return p.listed() && (p.inSample(sample, visitorKnows) || slices.Contains(named, p.hash)) && !slices.Contains(l.Excluded, p.hash)
+			return p.listed() && (p.inSample(sample, visitorKnownPercent) || slices.Contains(named, p.hash)) && !slices.Contains(l.Excluded, p.hash)
 		}) {
 			if l.Excluded = append(l.Excluded, p.hash); !p.running() {
 				continue
@@ -209,7 +212,7 @@ func (n *Network) Publish(keys *i2p.Keys) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	sample := n.rand.Uint64()
-	for _, p := range n.closestLocked(key, now, 1, func(p *peer) bool { return p.running() && !p.crowd && p.inSample(sample, visitorKnows) }) {
+	for _, p := range n.closestLocked(key, now, 1, func(p *peer) bool { return p.running() && !p.crowd && p.inSample(sample, visitorKnownPercent) }) {
 		p.floodLocked(key, leaseSet{ls, signed})
 	}
 }

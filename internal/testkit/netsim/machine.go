@@ -11,12 +11,13 @@ import (
 	"github.com/onelease/onelease/internal/protocol/routerenv"
 )
 
-// port is that of all published addresses. No socket is ever opened for them.
+// port is the port of all published addresses. No socket is ever opened for them.
 const port = 20000
 
 // A Machine runs one real router at a time. Its network and its clock can be made to fail.
 type Machine struct {
-	// Config is what Start uses. By default the router publishes no address and logs nothing.
+	// Config is the configuration that Start uses. By default the router publishes no address and
+	// logs nothing.
 	Config router.Config
 
 	n         *Network
@@ -38,13 +39,13 @@ func (n *Network) NewMachine() *Machine {
 	return m
 }
 
-// Start starts the machine's router. It is closed at the end of the test, if not before.
+// Start starts the machine's router. The router is closed at the end of the test at the latest.
 func (m *Machine) Start() *router.Router {
 	r, err := router.Start(context.Background(), m.Config)
 	if err != nil {
 		m.n.t.Fatal(err)
 	}
-	m.n.t.Cleanup(func() { _ = r.Close() }) // tests that care about saving close it themselves
+	m.n.t.Cleanup(func() { _ = r.Close() }) // tests that check saved state close the router themselves
 	return r
 }
 
@@ -90,8 +91,9 @@ func (m *Machine) Addresses() ([]netip.Addr, error) {
 	return []netip.Addr{m.address}, nil
 }
 
-// Introduce has strangers hand their RouterInfos to a running router: fast floodfills, in many
-// networks, that no honest router names. The result counts the messages they have received since.
+// Introduce makes unknown routers send their RouterInfos to a running router. They are fast
+// floodfills in many networks, and no honest router lists them. The returned function counts the
+// messages that they have received since.
 func (n *Network) Introduce(to i2p.Hash, strangers int) (received func() int) {
 	n.mu.Lock()
 	t, all := n.transports[to], make([]*peer, strangers)

@@ -1,6 +1,6 @@
-// Package netsim simulates an I2P network of the public one's size for real routers, on the
-// virtual clock of testing/synctest. Everything above a router's transport is the product's code,
-// with real messages and cryptography. DESIGN.md describes the model and its limits.
+// Package netsim simulates an I2P network as large as the public one. Real routers run in it on the
+// virtual clock of testing/synctest. Everything above a router's transport is production code, with
+// real messages and cryptography. DESIGN.md describes the model and its limits.
 //
 //	synctest.Test(t, func(t *testing.T) {
 //		n := netsim.New(t, netsim.Config{Seed: 1})
@@ -29,17 +29,19 @@ import (
 
 const networkID = 99
 
-// Config describes a network. The zero value has the figures of the public one.
+// Config describes a network. The zero value models the public network.
 type Config struct {
 	// Seed fixes the peers: identities, properties and when they run. The real routers make their own
 	// random choices, so two runs with one seed are statistically alike, not identical.
 	Seed uint64
-	// Routers is the number of honest peers, 30,000 if 0. Floodfills of them are floodfills, 2,000 if 0.
+	// Routers is the number of honest peers, 30,000 if 0. Floodfills is how many of them are
+	// floodfills, 2,000 if 0.
 	Routers, Floodfills int
-	// BuildSuccess is about the share of a router's tunnel builds that succeed, 0.25 if 0.
+	// BuildSuccess is the approximate fraction of a router's tunnel builds that succeed, 0.25 if 0.
 	BuildSuccess float64
-	// Crowd is a number of additional peers in a single /16. They are fast, always run and accept
-	// every tunnel. As floodfills they acknowledge stores, discard them and only name each other.
+	// Crowd is the number of additional peers in a single /16. They are fast, always run and accept
+	// every tunnel. As floodfills they acknowledge stores but discard them, and list only each
+	// other.
 	Crowd int
 	// Stored, if set, is called with each LeaseSet that a real router stores at a floodfill. It must
 	// not call the Network.
@@ -52,11 +54,11 @@ type Network struct {
 	config Config
 	start  time.Time
 
-	// mu guards the rest, and all peers, Machines and transports. It is not held while a router or
-	// a hop handles a message.
+	// mu guards the fields below, and all peers, Machines and transports. It is not held while a
+	// router or a hop handles a message.
 	mu         sync.Mutex
 	rand       *rand.Rand
-	acceptance float64 // of an average hop
+	acceptance float64 // probability that an average hop accepts a build request
 	slots      []*peer // floodfills first; nil until needed
 	peers      map[i2p.Hash]*peer
 	floodfills []*peer // sorted by hash
@@ -116,7 +118,7 @@ func (n *Network) Populate() {
 	}
 }
 
-// InCrowd reports whether a router is one of Config.Crowd.
+// InCrowd reports whether a router is one of the peers added by Config.Crowd.
 func (n *Network) InCrowd(router i2p.Hash) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -126,20 +128,20 @@ func (n *Network) InCrowd(router i2p.Hash) bool {
 
 const (
 	sweepInterval = 10 * time.Minute
-	// hopLifetime exceeds that of a transit tunnel.
+	// hopLifetime is longer than the lifetime of a transit tunnel.
 	hopLifetime = 12 * time.Minute
 )
 
-// sweep replaces floodfills that have left, and releases what has expired.
+// sweep replaces floodfills that have left, and releases expired LeaseSets and hops.
 func (n *Network) sweep() {
 	n.mu.Lock()
-	if len(n.transports) > 0 { // weeks without a router cost nothing
+	if len(n.transports) > 0 { // skip the work while no router runs, so that idle weeks are cheap
 		n.indexFloodfillsLocked()
 	}
 	n.expireLocked()
 	var idle []*tunnel.Tunnels
 	for p, h := range n.hops {
-		if time.Since(h.asked) > hopLifetime || n.t.Context().Err() != nil {
+		if time.Since(h.lastRequest) > hopLifetime || n.t.Context().Err() != nil {
 			idle = append(idle, h.accepting, h.refusing)
 			delete(n.hops, p)
 		}

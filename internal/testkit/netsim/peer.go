@@ -19,17 +19,19 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// The population. DESIGN.md says which figures are published and which are assumed.
+// These constants describe the population. DESIGN.md lists which figures are published and which
+// are assumed.
 const (
 	firewalledShare = 0.45 // of all routers; no floodfill is firewalled
 	dualStackShare  = 0.3  // of reachable routers
-	slowShare       = 0.4  // class L, of reachable routers that are no floodfills
+	slowShare       = 0.4  // class L, of reachable routers that are not floodfills
 
 	// A part-time router runs for onlineShare of a period of 4 to 24 hours.
 	partTimeShare          = 0.5
 	partTimeFloodfillShare = 0.2
 	onlineShare            = 0.6
-	// Identities have exponential lifetimes; a new one takes the place of each that leaves.
+	// Identities have exponentially distributed lifetimes. Each one that leaves is replaced by a
+	// new one.
 	meanLifetime = 7 * 24 * time.Hour
 
 	// The delay of a hop is log-normal with this median; with jitter its mean is 125 ms.
@@ -43,7 +45,7 @@ type peer struct {
 	n          *Network
 	keys       *i2p.RouterKeys
 	hash       i2p.Hash
-	position   uint64 // the start of hash
+	position   uint64 // the first 8 bytes of hash
 	caps       string
 	ipv4, ipv6 netip.Addr // invalid if it publishes none
 	floodfill  bool
@@ -55,7 +57,7 @@ type peer struct {
 	leaves        time.Time
 	period, phase time.Duration // period is 0 if it always runs
 
-	received int // messages
+	received int // number of messages received
 }
 
 // peerLocked returns the current occupant of a slot.
@@ -92,7 +94,7 @@ func (n *Network) newPeerLocked(slot int, generation uint64, joins time.Time) *p
 	p.hash = p.keys.Identity.Hash()
 	p.position = binary.BigEndian.Uint64(p.hash[:])
 	n.peers[p.hash] = p
-	if slot < n.config.Crowd { // and strangers, whose slots are negative
+	if slot < n.config.Crowd { // includes the peers of Introduce, whose slots are negative
 		p.crowd, p.delay, p.quality, p.leaves = true, medianDelay/4, math.MaxFloat64, joins.AddDate(100, 0, 0)
 		if slot >= 0 {
 			p.ipv4 = netip.AddrFrom4([4]byte{99, 1, host[2], host[3]})
@@ -125,7 +127,7 @@ func (n *Network) newPeerLocked(slot int, generation uint64, joins time.Time) *p
 	return p
 }
 
-// lastSeen returns the latest time up to at when the peer was running.
+// lastSeen returns the latest time, no later than at, when the peer was running.
 func (p *peer) lastSeen(at time.Time) time.Time {
 	if at.After(p.leaves) {
 		at = p.leaves
@@ -165,13 +167,15 @@ func (p *peer) drawDecision(r *rand.Rand) (accept, reply bool) {
 	return accept, accept || r.IntN(2) != 0
 }
 
-// A hop is a peer's part in tunnels: the product's transit code, with Java's limits per neighbour.
+// A hop handles a peer's transit tunnels. It runs the production transit code with Java I2P's
+// per-neighbour limits.
 type hop struct {
 	accepting, refusing *tunnel.Tunnels // nil until needed
-	asked               time.Time
+	lastRequest         time.Time
 }
 
-// perNeighbour leaves transit tunnels Java's four per neighbour, after the two reserved for own ones.
+// perNeighbour allows Java I2P's four transit tunnels per neighbour, plus the two that are reserved
+// for the router's own tunnels.
 const perNeighbour = 6
 
 func (p *peer) receive(from i2p.Hash, m i2np.Message) {
@@ -221,7 +225,7 @@ func (p *peer) decideLocked() *tunnel.Tunnels {
 		n.hops[p] = &hop{}
 	}
 	h := n.hops[p]
-	h.asked = time.Now()
+	h.lastRequest = time.Now()
 	tunnels := &h.refusing
 	if accept {
 		tunnels = &h.accepting
@@ -250,7 +254,7 @@ func (p *peer) Send(to i2p.Hash, m i2np.Message) error {
 // connectFactor lengthens the delay of builds and netDB messages, which often need a new connection.
 const connectFactor = 3
 
-// A peer builds no tunnels of its own, so it needs none of these.
+// A peer builds no tunnels of its own, so the following methods are stubs.
 func (p *peer) Connect(context.Context, i2p.Hash) error       { return errors.ErrUnsupported }
 func (p *peer) Choose(tunnel.Request) ([]tunnel.Hop, error)   { return nil, errors.ErrUnsupported }
 func (p *peer) Built([]tunnel.Hop, time.Duration, int, error) {}

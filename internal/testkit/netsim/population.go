@@ -17,7 +17,7 @@ type Peer struct {
 	joins time.Time
 }
 
-// Population returns all peers that a Network created at start has until end.
+// Population returns all peers that exist between start and end in a Network created at start.
 func Population(c Config, start, end time.Time) (all []*Peer) {
 	n := newNetwork(c, start)
 	for slot := range n.slots {
@@ -30,7 +30,7 @@ func Population(c Config, start, end time.Time) (all []*Peer) {
 	return all
 }
 
-// Known reports whether floodfills name the peer at the given time.
+// Known reports whether floodfills list the peer at the given time.
 func (p *Peer) Known(at time.Time) bool {
 	return !at.Before(p.joins) && at.Sub(p.peer.lastSeen(at)) < listedFor
 }
@@ -38,8 +38,8 @@ func (p *Peer) Known(at time.Time) bool {
 // Running reports whether the peer is running at the given time.
 func (p *Peer) Running(at time.Time) bool { return p.peer.lastSeen(at).Equal(at) }
 
-// Forward draws how long the peer takes to pass on a message, and whether it does. Builds and
-// netDB messages outside a tunnel need to connect.
+// Forward draws how long the peer takes to forward a message, and whether it forwards it at all.
+// Set connect for builds and for netDB messages outside a tunnel, which need a new connection.
 func (p *Peer) Forward(r *rand.Rand, at time.Time, connect bool) (delay time.Duration, ok bool) {
 	if delay = p.peer.drawDelay(r); connect {
 		delay *= connectFactor

@@ -18,7 +18,8 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// A bundle has bundleSize routers, bundleFloodfills of them floodfills; a router fetches two.
+// A reseed bundle contains bundleSize routers, of which bundleFloodfills are floodfills. A router
+// fetches two bundles.
 const (
 	bundleSize       = 77
 	bundleFloodfills = 50

@@ -28,7 +28,7 @@ type Site struct {
 	endpoint *endpoint.Endpoint
 	links    []*endpoint.Link // nil for a router that is detached
 	schedule uint64
-	probes   atomic.Int32 // that have arrived
+	probes   atomic.Int32 // number of probes received
 }
 
 // NewSite starts a site on the given routers. It runs until the test ends.
@@ -80,7 +80,7 @@ func (s *Site) Detach(i int) {
 	s.share()
 }
 
-// Attach puts r in the place of a router that was detached.
+// Attach replaces the site's detached i-th router with r.
 func (s *Site) Attach(i int, r *router.Router) {
 	s.connect(i, r)
 	s.share()
@@ -98,16 +98,16 @@ func (s *Site) share() {
 	}
 }
 
-// A Visit is what a new visitor on a stock router finds.
+// A Visit is the result of a new visitor's attempt to reach the site from a stock router.
 type Visit struct {
-	// Leases are the unexpired leases of the LeaseSet; 0 if none was found. Live are those that
-	// carried a message to the site.
+	// Leases is the number of unexpired leases in the LeaseSet, or 0 if none was found. Live is how
+	// many of them delivered a message to the site.
 	Leases, Live int
 	// CanReply reports whether the site had an outbound tunnel.
 	CanReply bool
 }
 
-// Served reports whether the visitor could reach the site and be answered.
+// Served reports whether the visitor could reach the site and receive a reply.
 func (v Visit) Served() bool { return v.Live > 0 && v.CanReply }
 
 // VisitDuration is how long Site.Visit takes.

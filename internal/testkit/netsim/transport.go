@@ -59,7 +59,7 @@ type session struct {
 	rejected      bool
 	queue         []i2np.Message // while dialing
 	active        time.Time
-	unacked       time.Time // since when sent data has been lost; zero if none
+	unacked       time.Time // when sent data was first lost; zero if none was
 }
 
 // NewTransport implements routerenv.Machine.
@@ -135,7 +135,7 @@ func (t *transport) open(to *i2p.RouterInfo) (*session, error) {
 	return s, nil
 }
 
-// run is the life of a session.
+// run dials a session, keeps it open until it fails or times out, and then removes it.
 func (t *transport) run(ctx context.Context, hash i2p.Hash, s *session) {
 	if s.err = t.dial(ctx, s); s.err == nil {
 		t.establish(s)
@@ -187,7 +187,7 @@ func (t *transport) establish(s *session) {
 	s.rejected = age > maxInfoAge || age < -maxInfoAhead || host != "" && host != s.local.String()
 	s.established, s.active = true, time.Now()
 	t.stats.Connected++
-	if s.peer.inSample(0, 50) { // i2pd greets, Java does not
+	if s.peer.inSample(0, 50) { // i2pd sends its RouterInfo on connect, Java I2P does not
 		t.n.sendLocked(s.peer.hash, t.config.Router, s.peer.greeting(), 2*s.peer.delay)
 	}
 	for _, m := range s.queue {
@@ -196,12 +196,12 @@ func (t *transport) establish(s *session) {
 	s.queue = nil
 }
 
-// greeting is the message in which a peer sends its own RouterInfo.
+// greeting returns the message in which a peer sends its own RouterInfo.
 func (p *peer) greeting() i2np.Message {
 	return i2np.New(i2np.TypeDatabaseStore, i2np.DatabaseStore{Key: p.hash, Data: i2np.StoredRouterInfo(p.info(time.Now()))}.Body())
 }
 
-// remaining returns for how long a session certainly stays open.
+// remaining returns the minimum time for which a session will stay open.
 func (t *transport) remaining(s *session) time.Duration {
 	t.n.mu.Lock()
 	defer t.n.mu.Unlock()

@@ -1,6 +1,6 @@
-// Package seeded has the property tests of a package begin with the same seed in every run, so
-// that a failure comes from the change, and not from an input that was never tried before. Import
-// it for this effect:
+// Package seeded makes a package's property tests start from the same seed in every run, so that a
+// failure is caused by the change under test and not by a previously untried input. Import it for
+// its side effect:
 //
 //	import _ "github.com/onelease/onelease/internal/testkit/seeded"
 //

@@ -16,11 +16,12 @@ import (
 	"github.com/onelease/onelease/i2p/ratchet"
 )
 
-// A Destination has keys, sessions, and a LeaseSet that is valid for ten minutes. Its gateway is Hash.
+// A Destination has keys, sessions, and a LeaseSet that is valid for ten minutes. The gateway of
+// its lease is Hash.
 type Destination struct {
 	Keys   *i2p.Keys
 	Hash   i2p.Hash
-	Signed []byte // its LeaseSet
+	Signed []byte // the signed LeaseSet
 
 	t        testing.TB
 	sessions *ratchet.Sessions

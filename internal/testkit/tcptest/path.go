@@ -15,7 +15,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
-// A Path carries connections. RoundTrip must be set before the first.
+// A Path carries connections. RoundTrip must be set before the first call to Connect.
 type Path struct {
 	RoundTrip time.Duration
 

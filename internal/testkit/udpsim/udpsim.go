@@ -19,23 +19,23 @@ type Link struct {
 	Delay, Jitter     time.Duration // one way
 	Loss, Duplication float64
 	Rate              int           // bytes per second; 0 is unlimited
-	Buffer            time.Duration // the longest wait at Rate
+	Buffer            time.Duration // maximum queueing delay at Rate
 }
 
-// A Firewall is what stands in front of a socket.
+// A Firewall is the kind of packet filter in front of a socket.
 type Firewall int
 
-// The firewalls.
+// The kinds of firewall.
 const (
 	Open      Firewall = iota
-	Stateful           // admits only packets from where the socket has sent to recently
-	Symmetric          // also uses another external port for each destination
+	Stateful           // admits only packets from addresses that the socket has recently sent to
+	Symmetric          // like Stateful, with a different external port for each destination
 )
 
-// pinholeTimeout is the shortest that is common in NATs.
+// pinholeTimeout is the shortest mapping timeout that is common in NATs.
 const pinholeTimeout = 30 * time.Second
 
-// A Packet has external addresses.
+// A Packet is a datagram. From and To are external addresses.
 type Packet struct {
 	From, To netip.AddrPort
 	Data     []byte
@@ -55,15 +55,15 @@ func New(seed uint64, link Link) *Network {
 	return &Network{link: link, random: rand.New(rand.NewPCG(seed, 0)), conns: map[netip.AddrPort]*Conn{}}
 }
 
-// SetLink applies to packets that are sent from now on.
+// SetLink changes the link for packets that are sent after the call.
 func (n *Network) SetLink(link Link) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.link = link
 }
 
-// SetFilter has keep decide on each packet that a socket sends. Its calls are serialized, and must
-// not use the Network. nil keeps all packets.
+// SetFilter sets a function that decides whether to keep each packet that a socket sends. Calls to
+// keep are serialized, and must not use the Network. A nil filter keeps all packets.
 func (n *Network) SetFilter(keep func(Packet) bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
