@@ -51,7 +51,7 @@ func (r *Router) makeIdentity(ctx context.Context) error {
 	if err := r.Start(); err != nil {
 		return err
 	}
-	err := r.Await(ctx, "make its keys", func() error { return dialable(ctx, r.I2CPAddr()) })
+	err := r.Await(ctx, "generate its keys", func() error { return dialable(ctx, r.I2CPAddr()) })
 	r.Kill()
 	if err != nil {
 		return err
@@ -77,7 +77,7 @@ func (n *Network) introduce() error {
 			return err
 		}
 		if r.hash, err = identHash(info); err != nil {
-			return fmt.Errorf("the router.info of %s: %w", r, err)
+			return fmt.Errorf("parse router.info of %s: %w", r, err)
 		}
 	}
 	infos, err := n.RouterInfos()
@@ -90,7 +90,7 @@ func (n *Network) introduce() error {
 				continue
 			}
 			if err := r.learn(i, info); err != nil {
-				return fmt.Errorf("introduce others to %s: %w", r, err)
+				return fmt.Errorf("add RouterInfo to the netDb of %s: %w", r, err)
 			}
 		}
 	}
@@ -131,7 +131,7 @@ func identHash(info []byte) (hash [32]byte, err error) {
 	}
 	size := head + int(binary.BigEndian.Uint16(info[keys+1:]))
 	if size > len(info) {
-		return hash, fmt.Errorf("router identity of %d bytes is cut off at %d", size, len(info))
+		return hash, fmt.Errorf("router identity of %d bytes is truncated at %d", size, len(info))
 	}
 	return sha256.Sum256(info[:size]), nil
 }

@@ -50,7 +50,7 @@ func RequireThat(tb testing.TB, available func() error) {
 		err = setup
 	}
 	if err != nil {
-		tb.Fatalf("%s names %s, but %v", switches.Env, switches.I2PD, err)
+		tb.Fatalf("%s includes %s, but %v", switches.Env, switches.I2PD, err)
 	}
 }
 
@@ -118,7 +118,7 @@ func findBinary() (string, error) {
 	}
 	if path != "" {
 		if _, err := exec.LookPath(path); err != nil {
-			return "", fmt.Errorf("%w: %w: correct %s, or name i2pd without a path to have it looked for", ErrNoBinary, err, switches.Env)
+			return "", fmt.Errorf("%w: %w: correct %s, or specify i2pd without a path to search for it", ErrNoBinary, err, switches.Env)
 		}
 		return path, nil
 	}
@@ -145,7 +145,7 @@ func parseVersion(out string) (string, error) {
 	line, _, _ := strings.Cut(out, "\n")
 	fields := strings.Fields(line)
 	if len(fields) < 3 || fields[0] != "i2pd" || fields[1] != "version" {
-		return "", fmt.Errorf("i2pd --version: unknown answer %q", line)
+		return "", fmt.Errorf("i2pd --version: unexpected output %q", line)
 	}
 	return fields[2], nil
 }

@@ -68,7 +68,7 @@ func (l *Buffer) KeepsQuiet(t testing.TB, destinations ...i2p.Destination) {
 	t.Helper()
 	for _, d := range destinations {
 		for _, line := range l.Naming(true, Names(d)...) {
-			t.Errorf("the log names a remote: %s", line)
+			t.Errorf("log identifies a visitor above debug level: %s", line)
 		}
 	}
 }
