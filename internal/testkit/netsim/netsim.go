@@ -31,8 +31,9 @@ const networkID = 99
 
 // Config describes a network. The zero value models the public network.
 type Config struct {
-	// Seed fixes the peers: identities, properties and when they run. The real routers make their own
-	// random choices, so two runs with one seed are statistically alike, not identical.
+	// Seed determines the peers: their identities, their properties and when they run. The real
+	// routers make their own random choices, so two runs with the same seed are statistically
+	// alike, but not identical.
 	Seed uint64
 	// Routers is the number of honest peers, 30,000 if 0. Floodfills is how many of them are
 	// floodfills, 2,000 if 0.
