@@ -1,12 +1,11 @@
-// Command echo is the smallest program on the framework: a service of its own
-// that answers datagrams with their text in capitals.
+// Command echo is a minimal backend. It replies to each datagram with the same text in upper case.
 //
-// It runs as it stands, against one or more frontends of a Destination:
+// Run it against one or more frontends of a Destination:
 //
 //	go run ./examples/echo echo.dat 127.0.0.1:7656 127.0.0.1:7657
 //
-// The first argument is the Destination's key file, the others are the SAM
-// addresses of its frontends.
+// The first argument is the Destination's key file. The others are the SAM addresses of its
+// frontends.
 package main
 
 import (
@@ -50,8 +49,8 @@ func run(ctx context.Context, args []string) error {
 	return backend.Run(ctx, host, backend.ServiceFunc(shout))
 }
 
-// shout is the service. The framework does the rest: which frontend a remote
-// is answered by, and what becomes of it when that one goes.
+// shout implements the service. The framework chooses the frontend for each reply, and migrates the
+// visitor if that frontend fails.
 func shout(ctx context.Context, node backend.Node) error {
 	conn, err := node.ListenPacket(backend.Datagram, 0)
 	if err != nil {
@@ -62,7 +61,7 @@ func shout(ctx context.Context, node backend.Node) error {
 	for {
 		n, from, err := conn.ReadFrom(buffer)
 		if err != nil {
-			return err // after ctx has ended, this is no error to Run
+			return err // Run ignores this error once ctx is canceled
 		}
 		if _, err := conn.WriteTo(bytes.ToUpper(buffer[:n]), from); err != nil {
 			node.Logger().Debug("answer not sent", "err", err)

@@ -38,7 +38,7 @@ func TestShout(t *testing.T) {
 		f.Deliver(remote.Datagram(1, "hello"))
 		synctest.Wait()
 		if sent := f.Sent(); len(sent) != 1 || remote.Open(sent[0]) != "HELLO" {
-			t.Errorf("sent %+v", sent)
+			t.Errorf("sent packets = %+v, want one with payload HELLO", sent)
 		}
 		cancel()
 		if err := <-done; err != nil {
@@ -47,7 +47,7 @@ func TestShout(t *testing.T) {
 	})
 }
 
-// The program as a user runs it, up to its end by a signal.
+// TestRun checks that the program connects to a frontend and exits cleanly when interrupted.
 func TestRun(t *testing.T) {
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
@@ -65,7 +65,7 @@ func TestRun(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
 		if c, err := ln.Accept(); err == nil {
-			cancel() // it has come to the frontend
+			cancel() // the program has connected to the frontend
 			c.Close()
 		}
 	}()
@@ -73,6 +73,6 @@ func TestRun(t *testing.T) {
 		t.Error(err)
 	}
 	if err := run(ctx, []string{file}); err == nil || !strings.Contains(err.Error(), "usage") {
-		t.Errorf("without a frontend: %v", err)
+		t.Errorf("run without a frontend = %v, want a usage error", err)
 	}
 }

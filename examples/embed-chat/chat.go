@@ -11,44 +11,45 @@ import (
 )
 
 const (
-	// maxLine is the longest line in bytes that is passed on.
+	// maxLine is the maximum length of a relayed line, in bytes.
 	maxLine = 400
-	// backlog is how many lines may wait for one who reads slowly; then he goes.
+	// backlog is the number of lines queued for a slow reader before it is disconnected.
 	backlog = 100
-	// writeTime is how long a line may take: a stream that moves to another router
-	// may stand still for some minutes.
-	writeTime = 3 * time.Minute
+	// writeTimeout limits the time to write one line. It is long because a stream may stall for
+	// minutes while it migrates to another router.
+	writeTimeout = 3 * time.Minute
 )
 
-// A room passes each line of one visitor on to all others.
+// A room relays each visitor's lines to all other visitors.
 type room struct {
 	mu       sync.Mutex
 	visitors map[*visitor]bool
-	made     int
+	lastID   int
 }
 
-// A visitor is one stream.
+// A visitor is a participant in the room, connected by one stream.
 type visitor struct {
 	name  string
 	conn  net.Conn
 	lines chan string
 }
 
-// serve takes visitors until ctx ends. They are told so.
+// serve accepts visitors until ln is closed. When ctx is canceled, it notifies and disconnects
+// them.
 func (r *room) serve(ctx context.Context, ln net.Listener) error {
-	var talks sync.WaitGroup
-	defer talks.Wait()
+	var handlers sync.WaitGroup
+	defer handlers.Wait()
 	for {
 		conn, err := ln.Accept()
 		if err != nil {
 			return err
 		}
-		talks.Go(func() { r.host(ctx, conn) })
+		handlers.Go(func() { r.handle(ctx, conn) })
 	}
 }
 
-// host is one visit.
-func (r *room) host(ctx context.Context, conn net.Conn) {
+// handle serves one visitor until it disconnects.
+func (r *room) handle(ctx context.Context, conn net.Conn) {
 	v := r.enter(conn)
 	var writing sync.WaitGroup
 	writing.Go(v.write)
@@ -56,27 +57,28 @@ func (r *room) host(ctx context.Context, conn net.Conn) {
 	lines := bufio.NewScanner(conn)
 	lines.Buffer(make([]byte, maxLine), maxLine)
 	for lines.Scan() {
-		r.say(v, v.name+": "+printable(lines.Text()))
+		r.broadcast(v, v.name+": "+printable(lines.Text()))
 	}
 	stop()
 	r.leave(v, "bye")
 	writing.Wait()
-	r.say(v, v.name+" has gone")
+	r.broadcast(v, v.name+" has gone")
 }
 
-// enter lets a visitor in, by a name that does not identify it.
+// enter adds a visitor to the room under an anonymous name.
 func (r *room) enter(conn net.Conn) *visitor {
 	r.mu.Lock()
-	r.made++
-	v := &visitor{fmt.Sprintf("guest-%d", r.made), conn, make(chan string, backlog)}
+	r.lastID++
+	v := &visitor{fmt.Sprintf("guest-%d", r.lastID), conn, make(chan string, backlog)}
 	v.lines <- fmt.Sprintf("you are %s, of %d here", v.name, len(r.visitors)+1)
 	r.visitors[v] = true
 	r.mu.Unlock()
-	r.say(v, v.name+" has come")
+	r.broadcast(v, v.name+" has come")
 	return v
 }
 
-// leave ends a visit, if it has not ended.
+// leave removes v from the room, unless it has already been removed, and sends last as its final
+// line.
 func (r *room) leave(v *visitor, last string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -85,7 +87,7 @@ func (r *room) leave(v *visitor, last string) {
 	}
 }
 
-// dropLocked has v's writer end after what waits for it.
+// dropLocked removes v from the room. Its writer exits after sending the queued lines.
 func (r *room) dropLocked(v *visitor, last string) {
 	delete(r.visitors, v)
 	select {
@@ -95,8 +97,8 @@ func (r *room) dropLocked(v *visitor, last string) {
 	close(v.lines)
 }
 
-// say passes a line on to all visitors but its sender.
-func (r *room) say(from *visitor, line string) {
+// broadcast queues line for all visitors except its sender. It drops visitors whose queue is full.
+func (r *room) broadcast(from *visitor, line string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for v := range r.visitors {
@@ -111,19 +113,19 @@ func (r *room) say(from *visitor, line string) {
 	}
 }
 
-// write sends what is said until the visit ends, and closes the stream: that also
-// ends the reading.
+// write sends queued lines until v leaves the room. It then closes the stream, which also unblocks
+// the reader.
 func (v *visitor) write() {
 	defer v.conn.Close()
 	for line := range v.lines {
-		_ = v.conn.SetWriteDeadline(time.Now().Add(writeTime))
+		_ = v.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
 		if _, err := io.WriteString(v.conn, line+"\n"); err != nil {
 			return
 		}
 	}
 }
 
-// printable is text without what could confuse a terminal.
+// printable returns text with control characters replaced by '?'.
 func printable(text string) string {
 	clean := []rune(text)
 	for i, c := range clean {

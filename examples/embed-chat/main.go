@@ -1,13 +1,13 @@
-// Command embed-chat is a room for talks in lines of text, over streams: each line goes
-// to all other visitors.
+// Command embed-chat is a line-based chat room over streams. It relays each line to all other
+// visitors.
 //
-// It runs as it stands, on an I2P network inside the program, where three remotes
-// come in and talk:
+// Without arguments it runs on an in-process I2P network, where three simulated visitors join and
+// chat:
 //
 //	go run ./examples/embed-chat
 //
-// and on real routers, by the addresses of their I2CP; then come in by a SAM client or a
-// client tunnel, to port 6667:
+// To run it on real routers, pass their I2CP addresses. Then connect to port 6667 with a SAM client
+// or a client tunnel:
 //
 //	go run ./examples/embed-chat --dir chat-state --member 127.0.0.1:7654 --publisher 127.0.0.1:7664
 package main
@@ -27,7 +27,7 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-// port is where the room is.
+// port is the I2P port on which the room listens.
 const port = 6667
 
 func main() {
@@ -39,7 +39,7 @@ func main() {
 	}
 }
 
-// newRoom is the service.
+// newRoom returns the chat service.
 func newRoom() backend.Service {
 	r := &room{visitors: map[*visitor]bool{}}
 	return backend.Listener(port, r.serve)
@@ -60,7 +60,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	}
 	config.Service = newRoom()
 	if len(config.Routers) == 0 {
-		return onEmbedded(ctx, config, out)
+		return runEmbedded(ctx, config, out)
 	}
 	config.Service = backend.Services(config.Service, backend.ServiceFunc(func(_ context.Context, node backend.Node) error {
 		fmt.Fprintf(out, "the room is %s:%d\n", node.Destination().Base32(), port)
@@ -75,17 +75,17 @@ func addRouter(config *onelease.Config, r onelease.Router) error {
 	return nil
 }
 
-// onEmbedded runs the room on a network of its own, and shows a talk in it.
-func onEmbedded(ctx context.Context, config onelease.Config, out io.Writer) error {
+// runEmbedded runs the room on an in-process network and prints a sample conversation.
+func runEmbedded(ctx context.Context, config onelease.Config, out io.Writer) error {
 	network := embedded.Start(embedded.Config{})
 	defer network.Close()
 	config.Routers = network.Routers()
-	ctx, end := context.WithCancel(ctx)
-	defer end()
-	talk := backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
-		defer end()
-		return show(ctx, network, fmt.Sprintf("%s:%d", node.Destination().Base32(), port), out)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	demo := backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
+		defer cancel()
+		return runDemo(ctx, network, fmt.Sprintf("%s:%d", node.Destination().Base32(), port), out)
 	})
-	config.Service = backend.Services(config.Service, talk)
+	config.Service = backend.Services(config.Service, demo)
 	return onelease.Run(ctx, config)
 }

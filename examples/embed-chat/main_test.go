@@ -20,8 +20,8 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-// open runs the room on a network that loses some of what is sent.
-func open(t *testing.T, test func(ctx context.Context, network *embedded.Network, address string, closeRoom func())) {
+// withRoom runs test against a room on a lossy network.
+func withRoom(t *testing.T, test func(ctx context.Context, network *embedded.Network, address string, closeRoom func())) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		network := embedded.Start(embedded.Config{Link: simnet.Link{Loss: 0.03, Jitter: 20 * time.Millisecond}})
@@ -31,15 +31,15 @@ func open(t *testing.T, test func(ctx context.Context, network *embedded.Network
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		ended := make(chan error, 1)
+		done := make(chan error, 1)
 		go func() {
-			ended <- onelease.Run(ctx, onelease.Config{
+			done <- onelease.Run(ctx, onelease.Config{
 				Keys: keys, Routers: network.Routers(), Service: newRoom(), Logger: slog.New(slog.DiscardHandler),
 			})
 		}()
 		closeRoom := sync.OnceFunc(func() {
 			cancel()
-			if err := <-ended; err != nil {
+			if err := <-done; err != nil {
 				t.Error(err)
 			}
 		})
@@ -48,16 +48,16 @@ func open(t *testing.T, test func(ctx context.Context, network *embedded.Network
 	})
 }
 
-// Of five remotes that talk at once, each hears all that the others say, in the
-// order in which they say it.
+// TestTalk checks that each of five visitors that send concurrently receives all of the others'
+// lines in order.
 func TestTalk(t *testing.T) {
-	const callers, lines = 5, 20
-	open(t, func(ctx context.Context, network *embedded.Network, address string, _ func()) {
-		var all []*caller
-		for i := range callers {
-			c, greeting, err := call(ctx, network.Remote(), address)
-			if err != nil || greeting != fmt.Sprintf("you are guest-%d, of %d here\n", i+1, i+1) {
-				t.Fatalf("caller %d was told %q, %v", i+1, greeting, err)
+	const numClients, lines = 5, 20
+	withRoom(t, func(ctx context.Context, network *embedded.Network, address string, _ func()) {
+		var all []*chatClient
+		for i := range numClients {
+			c, greeting, err := dialRoom(ctx, network.Remote(), address)
+			if err != nil || greeting != fmt.Sprintf("you are guest-%d (%d online)\n", i+1, i+1) {
+				t.Fatalf("client %d: greeting = %q, %v; want its name and the number of visitors", i+1, greeting, err)
 			}
 			defer c.conn.Close()
 			all = append(all, c)
@@ -66,32 +66,32 @@ func TestTalk(t *testing.T) {
 		for i, c := range all {
 			talking.Go(func() {
 				for n := range lines {
-					if err := c.say(fmt.Sprint(n)); err != nil {
+					if err := c.send(fmt.Sprint(n)); err != nil {
 						t.Error(err)
 					}
 				}
 			})
-			talking.Go(func() { c.checkHears(t, i+1, callers, lines) })
+			talking.Go(func() { c.checkReceived(t, i+1, numClients, lines) })
 		}
 		talking.Wait()
 	})
 }
 
-// checkHears reads what all others say.
-func (c *caller) checkHears(t *testing.T, self, callers, lines int) {
+// checkReceived checks that c receives every line of the other clients in order.
+func (c *chatClient) checkReceived(t *testing.T, self, numClients, lines int) {
 	next := map[string]int{}
-	for left := (callers - 1) * lines; left > 0; {
-		line, err := c.hear()
+	for left := (numClients - 1) * lines; left > 0; {
+		line, err := c.receive()
 		if err != nil {
-			t.Errorf("guest %d: %v, with %d lines to come", self, err, left)
+			t.Errorf("guest %d: read failed: %v (%d lines outstanding)", self, err, left)
 			return
 		}
-		name, text, said := strings.Cut(strings.TrimSpace(line), ": ")
-		if !said {
-			continue // somebody has come
+		name, text, isChat := strings.Cut(strings.TrimSpace(line), ": ")
+		if !isChat {
+			continue // a join notice
 		}
 		if text != fmt.Sprint(next[name]) || name == fmt.Sprintf("guest-%d", self) {
-			t.Errorf("guest %d heard %q, want line %d of another", self, line, next[name])
+			t.Errorf("guest %d received %q, want line %d of another guest", self, line, next[name])
 			return
 		}
 		next[name]++
@@ -99,73 +99,73 @@ func (c *caller) checkHears(t *testing.T, self, callers, lines int) {
 	}
 }
 
-// The others are told when a visitor goes; when the room closes, all are told so, and
-// then it is the end.
+// TestEnds checks that the other visitors are notified when one leaves, and that all receive a
+// notice followed by EOF when the room closes.
 func TestEnds(t *testing.T) {
-	open(t, func(ctx context.Context, network *embedded.Network, address string, closeRoom func()) {
-		first, _, err := call(ctx, network.Remote(), address)
+	withRoom(t, func(ctx context.Context, network *embedded.Network, address string, closeRoom func()) {
+		first, _, err := dialRoom(ctx, network.Remote(), address)
 		if err != nil {
 			t.Fatal(err)
 		}
-		second, _, err := call(ctx, network.Remote(), address)
+		second, _, err := dialRoom(ctx, network.Remote(), address)
 		if err != nil {
 			t.Fatal(err)
 		}
 		second.conn.Close()
-		for _, want := range []string{"guest-2 has come\n", "guest-2 has gone\n"} {
-			if line, err := first.hear(); line != want {
-				t.Errorf("heard %q, %v, want %q", line, err, want)
+		for _, want := range []string{"guest-2 has joined\n", "guest-2 has left\n"} {
+			if line, err := first.receive(); line != want {
+				t.Errorf("received %q, %v; want %q", line, err, want)
 			}
 		}
 		closeRoom()
-		if line, err := first.hear(); line != "the room closes\n" {
-			t.Errorf("heard %q, %v", line, err)
+		if line, err := first.receive(); line != "the room is closing\n" {
+			t.Errorf("received %q, %v; want the closing notice", line, err)
 		}
-		if line, err := first.hear(); !errors.Is(err, io.EOF) {
-			t.Errorf("heard %q, %v, want the end", line, err)
+		if line, err := first.receive(); !errors.Is(err, io.EOF) {
+			t.Errorf("received %q, %v; want EOF", line, err)
 		}
 	})
 }
 
-// A visitor that does not read is dropped, and holds nobody up. Only printable text is
-// passed on.
+// TestDeafVisitor checks that a visitor that does not read is dropped without blocking the room,
+// and that only printable text is relayed.
 func TestDeafVisitor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &room{visitors: map[*visitor]bool{}}
-		deaf, far := net.Pipe()
+		client, server := net.Pipe()
 		var visits sync.WaitGroup
-		visits.Go(func() { r.host(t.Context(), far) })
+		visits.Go(func() { r.handle(t.Context(), server) })
 		synctest.Wait()
 		for range 2 * backlog {
-			r.say(nil, printable("\x1b[2J\u0085hello"))
+			r.broadcast(nil, printable("\x1b[2J\u0085hello"))
 		}
 		if len(r.visitors) != 0 {
-			t.Errorf("it is still there")
+			t.Errorf("room has %d visitors, want the slow reader dropped", len(r.visitors))
 		}
-		for _, want := range []string{"you are guest-1, of 1 here\n", "?[2J?hello\n"} {
+		for _, want := range []string{"you are guest-1 (1 online)\n", "?[2J?hello\n"} {
 			got := make([]byte, len(want))
-			if _, err := io.ReadFull(deaf, got); err != nil || string(got) != want {
+			if _, err := io.ReadFull(client, got); err != nil || string(got) != want {
 				t.Errorf("read %q, %v, want %q", got, err, want)
 			}
 		}
-		deaf.Close()
+		client.Close()
 		visits.Wait()
 	})
 }
 
-// The program as a user runs it.
+// TestRun checks the program's output on the embedded network, and that real routers require --dir.
 func TestRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		if err := run(t.Context(), nil, &out); err != nil {
 			t.Fatal(err)
 		}
-		if want := "  guest-1 hears: guest-3: hello from the third\n"; !strings.HasSuffix(out.String(), want) {
-			t.Errorf("it showed %q, want %q at the end", out.String(), want)
+		if want := "  guest-1 received: guest-3: hello from the third\n"; !strings.HasSuffix(out.String(), want) {
+			t.Errorf("output = %q, want suffix %q", out.String(), want)
 		}
 	})
 	err := run(t.Context(), []string{"--member", "127.0.0.1:1", "--publisher", "127.0.0.1:2"}, nil)
 	if !errors.Is(err, onelease.ErrConfig) || !strings.Contains(err.Error(), "Dir") {
-		t.Errorf("real routers without a directory: %v", err)
+		t.Errorf("run with real routers and no --dir = %v, want ErrConfig mentioning Dir", err)
 	}
 }

@@ -10,48 +10,48 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-// A caller is one remote in the room, as its user sees it.
-type caller struct {
+// A chatClient is the client side of a connection to the room.
+type chatClient struct {
 	conn  net.Conn
 	lines *bufio.Reader
 }
 
-// call comes in, and returns what the room says to that.
-func call(ctx context.Context, remote *embedded.Remote, address string) (*caller, string, error) {
+// dialRoom connects to the room and returns the client and the room's greeting.
+func dialRoom(ctx context.Context, remote *embedded.Remote, address string) (*chatClient, string, error) {
 	conn, err := remote.DialContext(ctx, "i2p", address)
 	if err != nil {
 		return nil, "", err
 	}
-	c := &caller{conn, bufio.NewReader(conn)}
-	greeting, err := c.hear()
+	c := &chatClient{conn, bufio.NewReader(conn)}
+	greeting, err := c.receive()
 	return c, greeting, err
 }
 
-func (c *caller) say(line string) error {
+func (c *chatClient) send(line string) error {
 	_, err := io.WriteString(c.conn, line+"\n")
 	return err
 }
 
-func (c *caller) hear() (string, error) { return c.lines.ReadString('\n') }
+func (c *chatClient) receive() (string, error) { return c.lines.ReadString('\n') }
 
-// show has three remotes come in one after the other, and the last say something,
-// and prints what the first hears.
-func show(ctx context.Context, network *embedded.Network, address string, out io.Writer) error {
-	var callers []*caller
+// runDemo connects three clients in turn, sends a line from the last, and prints the lines that the
+// first receives.
+func runDemo(ctx context.Context, network *embedded.Network, address string, out io.Writer) error {
+	var clients []*chatClient
 	for range 3 {
-		c, greeting, err := call(ctx, network.Remote(), address)
+		c, greeting, err := dialRoom(ctx, network.Remote(), address)
 		if err != nil {
 			return err
 		}
 		defer c.conn.Close()
 		fmt.Fprint(out, greeting)
-		callers = append(callers, c)
+		clients = append(clients, c)
 	}
-	if err := callers[2].say("hello from the third"); err != nil {
+	if err := clients[2].send("hello from the third"); err != nil {
 		return err
 	}
-	for range 3 { // two have come, and one says hello
-		line, err := callers[0].hear()
+	for range 3 { // two join notices and one greeting
+		line, err := clients[0].receive()
 		if err != nil {
 			return err
 		}

@@ -1,13 +1,13 @@
-// Command embed-http is a web site with all that it needs in one process: a
-// handler, and a Destination on several routers.
+// Command embed-http serves a web site from a single process, which contains both the HTTP handler
+// and a Destination on several routers.
 //
-// It runs as it stands, on an I2P network inside the program, where another
-// Destination fetches its page:
+// Without arguments it runs on an in-process I2P network, where another Destination fetches the
+// page:
 //
 //	go run ./examples/embed-http
-//	go run ./examples/embed-http --serve        # and goes on until Ctrl-C
+//	go run ./examples/embed-http --serve        # keeps running until Ctrl-C
 //
-// and on real routers, by the addresses of their I2CP:
+// To run it on real routers, pass their I2CP addresses:
 //
 //	go run ./examples/embed-http --dir site-state --member 127.0.0.1:7654 --member 127.0.0.1:7664 --publisher 127.0.0.1:7674
 package main
@@ -37,7 +37,7 @@ func main() {
 	}
 }
 
-// page is the whole site.
+// page serves the site's only page.
 func page(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintf(w, "This is one Destination on several routers.\nYou are %s.\n", backend.RemoteOf(r.Context()).Hash.Base32())
 }
@@ -58,7 +58,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	}
 	config.Service = backend.HTTP(80, http.HandlerFunc(page))
 	if len(config.Routers) == 0 {
-		return onEmbedded(ctx, config, *serve, out)
+		return runEmbedded(ctx, config, *serve, out)
 	}
 	config.Service = backend.Services(config.Service, backend.ServiceFunc(func(_ context.Context, node backend.Node) error {
 		fmt.Fprintf(out, "the site is http://%s/\n", node.Destination().Base32())
@@ -73,20 +73,20 @@ func addRouter(config *onelease.Config, r onelease.Router) error {
 	return nil
 }
 
-// onEmbedded runs the site on a network of its own, and shows what a remote there
-// gets of it. It is the service that tells the address: by then it is known.
-func onEmbedded(ctx context.Context, config onelease.Config, serve bool, out io.Writer) error {
+// runEmbedded runs the site on an in-process network and prints the page as a visitor receives it.
+// The fetch runs as a service, because the address is known only once services start.
+func runEmbedded(ctx context.Context, config onelease.Config, serve bool, out io.Writer) error {
 	network := embedded.Start(embedded.Config{})
 	defer network.Close()
 	config.Routers = network.Routers()
-	ctx, end := context.WithCancel(ctx)
-	defer end()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	visit := backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
 		if err := fetch(ctx, network.Remote(), node.Destination().Base32(), out); err != nil {
 			return err
 		}
 		if !serve {
-			end()
+			cancel()
 		}
 		return nil
 	})
@@ -94,7 +94,7 @@ func onEmbedded(ctx context.Context, config onelease.Config, serve bool, out io.
 	return onelease.Run(ctx, config)
 }
 
-// fetch prints the page as remote gets it.
+// fetch requests the page through remote and prints it.
 func fetch(ctx context.Context, remote *embedded.Remote, b32 string, out io.Writer) error {
 	fmt.Fprintf(out, "GET http://%s/\n\n", b32)
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+b32+"/", nil)

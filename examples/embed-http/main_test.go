@@ -12,7 +12,7 @@ import (
 	"github.com/onelease/onelease"
 )
 
-// The program as a user runs it: it shows the page and ends, or goes on if asked to.
+// TestRun checks that the program prints the page and exits, or keeps running with --serve.
 func TestRun(t *testing.T) {
 	for _, serve := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -24,10 +24,10 @@ func TestRun(t *testing.T) {
 				t.Fatal(err)
 			}
 			if !strings.Contains(out.String(), "one Destination on several routers.\nYou are ") || strings.Count(out.String(), ".b32.i2p") != 2 {
-				t.Errorf("it showed %q", out.String())
+				t.Errorf("output = %q, want the page and two b32 addresses", out.String())
 			}
 			if serve != (ctx.Err() != nil) {
-				t.Errorf("with --serve=%v it ended by its context: %v", serve, ctx.Err())
+				t.Errorf("--serve=%v: ctx.Err() after run = %v, want an error only with --serve", serve, ctx.Err())
 			}
 		})
 	}

@@ -1,4 +1,4 @@
-// Package hacluster has the test of run.sh.
+// Package hacluster tests run.sh.
 package hacluster
 
 import (
@@ -16,10 +16,10 @@ import (
 	"github.com/onelease/onelease/test/switches"
 )
 
-// ports is how many the script uses from PORT on.
+// ports is the number of consecutive ports that the script uses, starting at PORT.
 const ports = 16
 
-// TestRun runs the script as it stands: it ends well, and leaves no file and no process.
+// TestRun checks that the unmodified script succeeds and leaves no files or processes behind.
 func TestRun(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -50,23 +50,23 @@ func run(t *testing.T, onelease, routers string) {
 	if err := script.Start(); err != nil {
 		t.Fatal(err)
 	}
-	late := time.AfterFunc(8*time.Minute, func() { script.Process.Signal(syscall.SIGTERM) })
-	defer late.Stop()
+	timeout := time.AfterFunc(8*time.Minute, func() { script.Process.Signal(syscall.SIGTERM) })
+	defer timeout.Stop()
 	if err := script.Wait(); err != nil {
-		t.Errorf("%v\n%s", err, out.Bytes())
+		t.Errorf("run.sh failed: %v\n%s", err, out.Bytes())
 	}
 	t.Logf("%v\n%s", time.Since(began).Round(time.Millisecond), out.Bytes())
 	if err := syscall.Kill(-script.Process.Pid, 0); !errors.Is(err, syscall.ESRCH) {
-		t.Errorf("processes are left: %v", err)
+		t.Errorf("signalling the script's process group = %v, want ESRCH (no processes left)", err)
 		syscall.Kill(-script.Process.Pid, syscall.SIGKILL)
 	}
 	if left, err := os.ReadDir(tmp); len(left) > 0 || err != nil {
-		t.Errorf("files are left: %v, %v", left, err)
+		t.Errorf("files left in TMPDIR = %v, %v; want none", left, err)
 	}
 }
 
-// freePorts is the first of some that were free just now, below those that the kernel
-// gives out.
+// freePorts returns the first port of a range that is currently free and lies below the kernel's
+// ephemeral ports.
 func freePorts(t *testing.T) int {
 	t.Helper()
 	for first := 12000 + os.Getpid()%5000; first < 30000; first += ports {

@@ -1,5 +1,6 @@
-// Command hello serves the files of the directory public on I2P. It embeds a router, which joins
-// the private network of "onelease simnet --network network.toml". Without Network it joins the public one.
+// Command hello serves the files in the directory "public" on I2P. It embeds a router, which joins
+// the private network created by "onelease simnet --network network.toml". If Network is empty, the
+// router joins the public network.
 package main
 
 import (

@@ -1,11 +1,11 @@
-// Command plugin-counter is a plugin that counts its visitors over HTTP. Onelease
-// starts it, hands it the connections of browsers, and starts it again when it dies:
+// Command plugin-counter is a plugin that counts its HTTP visitors. Onelease starts it, passes it
+// the browsers' connections, and restarts it if it exits:
 //
 //	go build -o counter ./examples/plugin-counter
-//	./counter                # says what it is, and which settings it has
+//	./counter                # describes the plugin and its settings
 //	onelease plugin add ./counter
 //
-// The number is kept in a file, so that it survives that.
+// The count is stored in a file so that it survives restarts.
 package main
 
 import (
@@ -45,7 +45,7 @@ func (c *counter) SetDefaults() {
 	}
 }
 
-// Check implements backend.Settings: an error is told before the plugin is ready.
+// Check implements backend.Settings. An error is reported before the plugin becomes ready.
 func (c *counter) Check() error {
 	if c.File == "" {
 		return nil
@@ -54,7 +54,8 @@ func (c *counter) Check() error {
 	return err
 }
 
-// Serve implements backend.Service. When ctx ends, requests under way are finished.
+// Serve implements backend.Service. When ctx is canceled, requests in progress are allowed to
+// finish.
 func (c *counter) Serve(ctx context.Context, node backend.Node) (err error) {
 	c.SetDefaults()
 	c.log = node.Logger()
@@ -95,7 +96,7 @@ func (c *counter) page(w http.ResponseWriter, r *http.Request) {
 	page.Execute(w, map[string]any{"Title": c.Title, "Number": c.next()})
 }
 
-// next counts a visitor.
+// next increments and returns the visitor count.
 func (c *counter) next() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -108,7 +109,7 @@ func (c *counter) next() int {
 	return c.count
 }
 
-// save replaces the file, so that it holds the old number or the new one.
+// save replaces the file atomically, so that it always holds either the old count or the new one.
 func save(file string, n int) error {
 	if err := os.WriteFile(file+".new", strconv.AppendInt(nil, int64(n), 10), 0o600); err != nil {
 		return err

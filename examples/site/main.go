@@ -1,14 +1,13 @@
-// Command site serves the files of a directory over HTTP, on several routers at
-// once.
+// Command site serves the files in a directory over HTTP through several routers.
 //
-// It runs as it stands, against one or more frontends of a Destination:
+// Run it against one or more frontends of a Destination:
 //
 //	go run ./examples/site site.dat ./public 127.0.0.1:7656 127.0.0.1:7657
 //
-// The first argument is the Destination's key file, the second the directory, the
-// others are the SAM addresses of its frontends. With a cluster of balancers the
-// first is the directory that "onelease cluster join" has made for a backend, and
-// the program has no key of the Destination.
+// The first argument is the Destination's key file, the second is the directory, and the others are
+// the SAM addresses of the frontends. With a cluster of balancers, the first argument is instead
+// the directory that "onelease cluster join" created for a backend, and the program does not hold
+// the Destination's key.
 package main
 
 import (
@@ -39,10 +38,10 @@ func run(ctx context.Context, args []string) error {
 	}
 	service := &site.Service{Root: args[1]}
 	if err := service.Check(); err != nil {
-		return err // before there is a network
+		return err // fail before connecting to the network
 	}
 	if info, err := os.Stat(args[0]); err == nil && info.IsDir() {
-		return inCluster(ctx, args[0], args[2:], service)
+		return runInCluster(ctx, args[0], args[2:], service)
 	}
 	keys, err := i2p.ReadKeyFile(args[0])
 	if err != nil {
@@ -60,15 +59,15 @@ func run(ctx context.Context, args []string) error {
 	return backend.Run(ctx, host, service)
 }
 
-// inCluster runs the service as a backend of a cluster, until ctx ends.
-func inCluster(ctx context.Context, dir string, frontends []string, service backend.Service) error {
+// runInCluster runs the service as a backend of a cluster until ctx is canceled.
+func runInCluster(ctx context.Context, dir string, frontends []string, service backend.Service) error {
 	node, err := onelease.Start(onelease.Config{
 		Cluster: &onelease.Cluster{Dir: dir}, Frontends: frontends, Service: service,
 	})
 	if err != nil {
 		return err
 	}
-	if node.Ready(ctx) == nil { // else one of these has happened
+	if node.Ready(ctx) == nil { // on error, one of the channels below is closed
 		fmt.Printf("the site is http://%s/\n", node.Destination().Base32())
 	}
 	select {

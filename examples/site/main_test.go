@@ -61,14 +61,14 @@ func TestSite(t *testing.T) {
 				return remote.Stack.Dial(ctx, streaming.NewRemote(keys.Destination), 0, 80)
 			},
 		}}
-		answer, err := browser.Get("http://site.i2p/page.html")
+		resp, err := browser.Get("http://site.i2p/page.html")
 		if err != nil {
 			t.Fatal(err)
 		}
-		if page, err := io.ReadAll(answer.Body); err != nil || string(page) != "<p>hello" {
-			t.Errorf("page %q, %v", page, err)
+		if page, err := io.ReadAll(resp.Body); err != nil || string(page) != "<p>hello" {
+			t.Errorf("page = %q, %v; want the contents of page.html", page, err)
 		}
-		answer.Body.Close()
+		resp.Body.Close()
 		time.Sleep(time.Minute)
 		cancel()
 		if err := <-done; err != nil {
@@ -83,16 +83,16 @@ func TestWrongUse(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, test := range []struct {
-		args []string
-		says string
+		args    []string
+		wantErr string
 	}{
 		{nil, "usage"},
 		{[]string{file, "."}, "usage"},
 		{[]string{"none.dat", ".", "127.0.0.1:1"}, "none.dat"},
 		{[]string{file, "none", "127.0.0.1:1"}, "no directory"},
 	} {
-		if err := run(t.Context(), test.args); err == nil || !strings.Contains(err.Error(), test.says) {
-			t.Errorf("%q: %v, want %q", test.args, err, test.says)
+		if err := run(t.Context(), test.args); err == nil || !strings.Contains(err.Error(), test.wantErr) {
+			t.Errorf("run(%q) = %v, want an error containing %q", test.args, err, test.wantErr)
 		}
 	}
 }

@@ -1,5 +1,5 @@
-// Command visit prints a page of an I2P site, whose address is its argument. Like hello, it runs on
-// the private network of network.toml:
+// Command visit prints the I2P page whose URL is given as its argument. Like hello, it runs on the
+// private network described by network.toml:
 //
 //	go run ./examples/visit http://....b32.i2p/
 package main
@@ -26,7 +26,7 @@ func main() {
 	io.Copy(os.Stdout, page.Body)
 }
 
-// Without an address no router is started.
+// init checks the arguments before main starts a router.
 func init() {
 	if len(os.Args) != 2 {
 		log.Fatal("usage: visit http://....b32.i2p/")

@@ -22,15 +22,15 @@ const (
 	samSession = "SESSION CREATE STYLE=RAW ID=bad DESTINATION=TRANSIENT"
 )
 
-// TestBadSAM has SAM clients that do not speak SAM, one after the other.
+// TestBadSAM checks the replies to a series of clients that violate the SAM protocol.
 func TestBadSAM(t *testing.T) {
 	long, noise := strings.Repeat("x", 10<<20), make([]byte, 1<<20)
 	rand.NewChaCha8([32]byte{}).Read(noise)
 	whileServing(t, func(v *target) {
 		other := testkit.Keys(t).Destination.Base64()
 		for _, test := range []struct {
-			name, says string
-			want       []string // in the last line of the answer
+			name, input string
+			want        []string // substrings of the last line of the reply
 		}{
 			{"a line of 10 MB", long, []string{"HELLO REPLY RESULT=I2P_ERROR", "8192 bytes"}},
 			{"a HELLO of 10 MB", "HELLO " + long + "\n", []string{"HELLO REPLY RESULT=I2P_ERROR", "8192 bytes"}},
@@ -41,26 +41,26 @@ func TestBadSAM(t *testing.T) {
 			{"HTTP", "GET / HTTP/1.1\r\nHost: x\r\n\r\n", []string{"HELLO REPLY RESULT=I2P_ERROR", "HELLO VERSION"}},
 			{"empty lines, and a short one", "\n\n\nx\n", []string{"HELLO REPLY RESULT=I2P_ERROR", "HELLO VERSION"}},
 			{"SAM 4", "HELLO VERSION MIN=4.0\n", []string{"RESULT=NOVERSION", "3.3"}},
-			{"a version that is none", "HELLO VERSION MIN=new\n", []string{"I2P_ERROR", "MIN=new", "3.3"}},
+			{"an invalid version", "HELLO VERSION MIN=new\n", []string{"I2P_ERROR", "MIN=new", "3.3"}},
 			{"no HELLO", samSession + "\n", []string{"HELLO REPLY RESULT=I2P_ERROR", "HELLO VERSION"}},
 			{"streams", samHello + "STREAM CONNECT ID=x\n", []string{"I2P_ERROR", "STREAM", "RAW SEND"}},
-			{"a style that is not there", samHello + "SESSION CREATE STYLE=STREAM ID=x DESTINATION=TRANSIENT\n", []string{"STYLE=STREAM", "STYLE=RAW"}},
+			{"an unsupported style", samHello + "SESSION CREATE STYLE=STREAM ID=x DESTINATION=TRANSIENT\n", []string{"STYLE=STREAM", "STYLE=RAW"}},
 			{"another Destination", samHello + "SESSION CREATE STYLE=RAW ID=x DESTINATION=" + other + "\n", []string{"INVALID_KEY", v.keys.Destination.Base32(), "TRANSIENT"}},
 			{"no ID", samHello + "SESSION CREATE STYLE=RAW DESTINATION=TRANSIENT\n", []string{"INVALID_ID", "ID"}},
-			{"a port that is none", samHello + samSession + " LISTEN_PORT=70000\n", []string{"I2P_ERROR", "LISTEN_PORT", "65535"}},
-			{"a protocol that is none", samHello + samSession + " PROTOCOL=many\n", []string{"I2P_ERROR", "PROTOCOL", "many"}},
+			{"an invalid port", samHello + samSession + " LISTEN_PORT=70000\n", []string{"I2P_ERROR", "LISTEN_PORT", "65535"}},
+			{"an invalid protocol", samHello + samSession + " PROTOCOL=many\n", []string{"I2P_ERROR", "PROTOCOL", "many"}},
 			{"an option twice", samHello + samSession + " X=1 X=2\n", []string{"I2P_ERROR", `X`, "twice"}},
 			{"an open quote", samHello + samSession + " X=\"1\n", []string{"I2P_ERROR", "quote"}},
 			{"1000 options", samHello + samSession + manyOptions(1000) + "\n", []string{"I2P_ERROR", "128 options"}},
-			{"a packet of no size", samHello + samSession + "\nRAW SEND DESTINATION=" + other + "\n", []string{"I2P_ERROR", "SIZE=n"}},
+			{"a packet without SIZE", samHello + samSession + "\nRAW SEND DESTINATION=" + other + "\n", []string{"I2P_ERROR", "SIZE=n"}},
 			{"a packet too large", samHello + samSession + "\nRAW SEND DESTINATION=" + other + " SIZE=70000\n", []string{"I2P_ERROR", "65536"}},
 			{"half a packet", samHello + samSession + "\nRAW SEND DESTINATION=" + other + " SIZE=1000\nhalf", []string{"SESSION STATUS RESULT=OK"}},
-			{"a packet to nobody", samHello + samSession + " SEND_STATUS=true\nRAW SEND ID=7 DESTINATION=~~~~ SIZE=1\n.", []string{"RAW STATUS ID=7 RESULT="}},
-			// As with stock routers, an option that is not SAM's is for the I2CP
-			// session, which is not this client's to change: it is passed over.
+			{"a packet to an invalid Destination", samHello + samSession + " SEND_STATUS=true\nRAW SEND ID=7 DESTINATION=~~~~ SIZE=1\n.", []string{"RAW STATUS ID=7 RESULT="}},
+			// As with stock routers, a non-SAM option applies to the I2CP session. This client may
+			// not change that session, so the option is ignored.
 			{"an unknown option", samHello + samSession + " inbound.quantity=9 frobnicate=yes\n", []string{"SESSION STATUS RESULT=OK"}},
 		} {
-			v.expect(test.name, v.sam(test.says), test.want...)
+			v.expect(test.name, v.sam(test.input), test.want...)
 		}
 	})
 }
@@ -73,9 +73,9 @@ func manyOptions(n int) string {
 	return b.String()
 }
 
-// sam says something to the SAM server of a member, hangs up, and returns the
-// last line that came back.
-func (v *target) sam(says string) string {
+// sam writes input to a serving frontend's SAM server, closes the write side, and returns the last
+// line of the reply.
+func (v *target) sam(input string) string {
 	v.t.Helper()
 	conn, err := v.node.Frontend("a").DialSAM(context.Background())
 	if err != nil {
@@ -86,20 +86,21 @@ func (v *target) sam(says string) string {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		io.WriteString(conn, says) // the server may hang up at any time
+		io.WriteString(conn, input) // the server may close the connection at any time
 		conn.(interface{ CloseWrite() error }).CloseWrite()
 	}()
-	answer, err := io.ReadAll(conn)
+	reply, err := io.ReadAll(conn)
 	if err != nil {
-		v.t.Errorf("%.60q: %v", says, err)
+		v.t.Errorf("reading the reply to %.60q: %v", input, err)
 	}
 	conn.Close()
 	<-done
-	lines := strings.Split(strings.TrimSpace(string(answer)), "\n")
+	lines := strings.Split(strings.TrimSpace(string(reply)), "\n")
 	return lines[len(lines)-1]
 }
 
-// TestManyConnections has more SAM clients than are served, that say nothing.
+// TestManyConnections checks that idle SAM clients beyond the connection limit cause new clients to
+// be refused only until the idle ones time out.
 func TestManyConnections(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -112,14 +113,14 @@ func TestManyConnections(t *testing.T) {
 			}
 			defer conn.Close()
 		}
-		synctest.Wait() // until all are taken in
+		synctest.Wait() // wait until all are accepted
 		v.expect("one too many", v.sam(samHello), "HELLO REPLY RESULT=I2P_ERROR", "connections are in use", "close some")
-		time.Sleep(90 * time.Second) // those that say nothing are ended
+		time.Sleep(90 * time.Second) // idle clients time out
 		v.expect("later", v.sam(samHello), "HELLO REPLY RESULT=OK")
 	})
 }
 
-// TestBadKeyFiles: an error on a key file names the file, the reason and the cure.
+// TestBadKeyFiles checks that a key file error names the file, the reason and the fix.
 func TestBadKeyFiles(t *testing.T) {
 	good := testkit.Keys(t).Bytes()
 	flipped := bytes.Clone(good)
@@ -144,16 +145,16 @@ func TestBadKeyFiles(t *testing.T) {
 		}
 		_, err := i2p.ReadKeyFile(path)
 		if err == nil {
-			t.Errorf("%s: it was taken", name)
+			t.Errorf("%s: ReadKeyFile succeeded, want an error", name)
 			continue
 		}
 		for _, word := range append(test.want, path) {
 			if !strings.Contains(err.Error(), word) {
-				t.Errorf("%s: %q does not say %q", name, err, word)
+				t.Errorf("%s: error = %q, want it to contain %q", name, err, word)
 			}
 		}
 		if secret := i2p.Base64.EncodeToString(good[len(good)-32:])[:20]; strings.Contains(err.Error(), secret) {
-			t.Errorf("%s: the key is in the message", name)
+			t.Errorf("%s: error contains the private key", name)
 		}
 	}
 }

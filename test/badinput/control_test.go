@@ -16,14 +16,15 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 )
 
-// hello is what a good frontend says first.
+// hello returns the first message of a well-behaved frontend.
 func hello(name string) *controlpb.FrontendMessage {
 	return &controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Hello{
 		Hello: &controlpb.Hello{Version: 1, Name: name, Member: true},
 	}}
 }
 
-// pool reports so many leases, with a gateway of so many bytes.
+// pool returns a report with the given number of leases, each with a gateway hash of the given
+// length in bytes.
 func pool(leases, gateway int, end time.Time) *controlpb.FrontendMessage {
 	p := &controlpb.Pool{Up: true, Requested: true}
 	for i := range leases {
@@ -32,10 +33,10 @@ func pool(leases, gateway int, end time.Time) *controlpb.FrontendMessage {
 	return &controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Pool{Pool: p}}
 }
 
-// TestBadFrontends has frontends attach to the balancer that report what cannot
-// be. Each must be told why, and none of it may get into the LeaseSet.
+// TestBadFrontends checks that the balancer rejects invalid frontend reports with a reason, and
+// that none of their contents reach the LeaseSet.
 func TestBadFrontends(t *testing.T) {
-	soon := time.Date(2000, 1, 1, 0, 10, 0, 0, time.UTC) // the bubble's time begins in 2000
+	soon := time.Date(2000, 1, 1, 0, 10, 0, 0, time.UTC) // synctest's clock starts in 2000
 	named := func(change func(*controlpb.Hello)) *controlpb.FrontendMessage {
 		m := hello("bad")
 		change(m.GetHello())
@@ -44,10 +45,10 @@ func TestBadFrontends(t *testing.T) {
 	heartbeat := &controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Heartbeat{Heartbeat: &controlpb.Heartbeat{}}}
 	whileServing(t, func(v *target) {
 		for _, test := range []struct {
-			name string
-			says []*controlpb.FrontendMessage
-			code codes.Code // any if it is OK
-			want []string
+			name     string
+			messages []*controlpb.FrontendMessage
+			code     codes.Code // OK accepts any code
+			want     []string
 		}{
 			{"no Hello", []*controlpb.FrontendMessage{pool(3, 32, soon)}, codes.InvalidArgument, []string{"first message must be Hello"}},
 			{"an empty message", []*controlpb.FrontendMessage{{}}, codes.InvalidArgument, []string{"first message must be Hello"}},
@@ -65,13 +66,13 @@ func TestBadFrontends(t *testing.T) {
 			{"a message of 5 MB", []*controlpb.FrontendMessage{hello("bad"), hello(strings.Repeat("x", 5<<20))}, codes.ResourceExhausted, []string{"larger than max"}},
 			{"silence", []*controlpb.FrontendMessage{hello("bad"), heartbeat}, codes.DeadlineExceeded, []string{"frontend bad", "silent for 2s"}},
 		} {
-			err := v.attach(test.says)
+			err := v.attach(test.messages)
 			if test.code != codes.OK && status.Code(err) != test.code {
-				t.Errorf("%s: %v, want code %v", test.name, err, test.code)
+				t.Errorf("%s: error = %v, want code %v", test.name, err, test.code)
 			}
 			v.expect(test.name, err.Error(), test.want...)
 		}
-		v.until("its frontend is gone", func() bool {
+		v.until("the bad frontend is detached", func() bool {
 			for _, f := range v.node.Balancer().Status().GetFrontends() {
 				if f.GetName() == "bad" && (f.GetUp() || f.GetAttached()) {
 					return false
@@ -82,8 +83,8 @@ func TestBadFrontends(t *testing.T) {
 	})
 }
 
-// attach says something to the balancer and returns why it ended the stream.
-func (v *target) attach(says []*controlpb.FrontendMessage) error {
+// attach sends messages to the balancer and returns the error with which it closed the stream.
+func (v *target) attach(messages []*controlpb.FrontendMessage) error {
 	v.t.Helper()
 	conn, err := grpc.NewClient("passthrough:///balancer", grpc.WithContextDialer(v.dialBalancer),
 		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy())
@@ -97,7 +98,7 @@ func (v *target) attach(says []*controlpb.FrontendMessage) error {
 	if err != nil {
 		v.t.Fatal(err)
 	}
-	for _, m := range says {
+	for _, m := range messages {
 		if err := stream.Send(m); err != nil && !errors.Is(err, io.EOF) {
 			return err
 		}
@@ -109,7 +110,7 @@ func (v *target) attach(says []*controlpb.FrontendMessage) error {
 	}
 }
 
-// TestNoise has something connect to the balancer that is no frontend.
+// TestNoise checks that the balancer disconnects clients that are not frontends.
 func TestNoise(t *testing.T) {
 	whileServing(t, func(v *target) {
 		for _, noise := range []string{
@@ -123,7 +124,7 @@ func TestNoise(t *testing.T) {
 			done := make(chan struct{})
 			go func() { io.WriteString(conn, noise); close(done) }()
 			if _, err := io.ReadAll(conn); err != nil {
-				t.Errorf("the balancer did not hang up on %.20q: %v", noise, err)
+				t.Errorf("balancer did not close the connection after %.20q: %v", noise, err)
 			}
 			conn.Close()
 			<-done

@@ -12,14 +12,14 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// TestBadLeaseSets has I2CP clients of other Destinations on a member's router
-// that install what is not theirs to install, or not signed.
+// TestBadLeaseSets checks that a serving router rejects LeaseSets from other I2CP clients if they
+// are badly signed or belong to another Destination.
 func TestBadLeaseSets(t *testing.T) {
 	whileServing(t, func(v *target) {
 		for _, test := range []struct {
-			name  string
-			spoil func(ls *i2p.LeaseSet2, signed []byte) []byte
-			said  string // by the router, empty if it takes the LeaseSet
+			name    string
+			corrupt func(ls *i2p.LeaseSet2, signed []byte) []byte
+			wantLog string // expected in the router's log; empty if the LeaseSet is accepted
 		}{
 			{"good", func(_ *i2p.LeaseSet2, signed []byte) []byte { return signed }, ""},
 			{"a bad signature", func(_ *i2p.LeaseSet2, signed []byte) []byte {
@@ -27,16 +27,16 @@ func TestBadLeaseSets(t *testing.T) {
 				return signed
 			}, "signature"},
 			{"a lease that was not signed", func(ls *i2p.LeaseSet2, signed []byte) []byte {
-				signed[len(signed)-64-4] ^= 1 // the last lease's end
+				signed[len(signed)-64-4] ^= 1 // the last lease's end date
 				return signed
 			}, "signature"},
-			{"of the target", func(ls *i2p.LeaseSet2, signed []byte) []byte {
-				// The target's LeaseSet, one hour newer, with the signature that it had.
+			{"the target's LeaseSet, redated", func(ls *i2p.LeaseSet2, signed []byte) []byte {
+				// The target's LeaseSet, dated one hour later but with its original signature.
 				raw, _ := v.network.Lookup(v.keys.Destination.Hash())
 				raw[391+2] ^= 0x10
 				return raw
 			}, "signature"},
-			{"of the target, signed by another", func(ls *i2p.LeaseSet2, signed []byte) []byte {
+			{"the target's LeaseSet, signed by another key", func(ls *i2p.LeaseSet2, signed []byte) []byte {
 				raw, _ := v.network.Lookup(v.keys.Destination.Hash())
 				theirs, _, _ := i2p.ParseLeaseSet2(raw)
 				theirs.Destination = ls.Destination
@@ -44,20 +44,20 @@ func TestBadLeaseSets(t *testing.T) {
 				copy(body, v.keys.Destination.Bytes())
 				return body
 			}, "signature"},
-			{"of the target, as it is", func(ls *i2p.LeaseSet2, signed []byte) []byte {
+			{"the target's LeaseSet, unmodified", func(ls *i2p.LeaseSet2, signed []byte) []byte {
 				raw, _ := v.network.Lookup(v.keys.Destination.Hash())
 				return raw
 			}, "another Destination"},
 		} {
-			v.installBad(test.name, test.spoil, test.said)
+			v.installBad(test.name, test.corrupt, test.wantLog)
 		}
 	})
 }
 
-// installBad opens a session, and answers the router's first request with what
-// spoil makes of a good LeaseSet. A router of i2pd's make drops a bad one in
-// silence, and the session after 10 s without a good one.
-func (v *target) installBad(name string, spoil func(*i2p.LeaseSet2, []byte) []byte, said string) {
+// installBad opens a session and answers the router's first request with a valid LeaseSet modified
+// by corrupt. Like i2pd, the router silently drops an invalid LeaseSet, and closes the session
+// after 10 s without a valid one.
+func (v *target) installBad(name string, corrupt func(*i2p.LeaseSet2, []byte) []byte, wantLog string) {
 	v.t.Helper()
 	keys, router := testkit.Keys(v.t), v.network.Router("a")
 	invalid, logged := router.Stats().Invalid, len(v.log.String())
@@ -65,20 +65,20 @@ func (v *target) installBad(name string, spoil func(*i2p.LeaseSet2, []byte) []by
 	defer conn.Close()
 	frames := i2cp.NewFrameReader(conn)
 	request := v.awaitRequest(frames)
-	conn.Write(v.leaseSetFrame(keys, request, spoil))
-	ended := endsWithin(conn, frames, 11*time.Second)
+	conn.Write(v.leaseSetFrame(keys, request, corrupt))
+	closed := closesWithin(conn, frames, 11*time.Second)
 	_, found := v.network.Lookup(keys.Destination.Hash())
-	taken := said == ""
-	if found != taken || ended == taken || (router.Stats().Invalid == invalid) != taken {
-		v.t.Errorf("%s: in the netDB %v, session ended %v, %d were invalid",
-			name, found, ended, router.Stats().Invalid-invalid)
+	wantAccepted := wantLog == ""
+	if found != wantAccepted || closed == wantAccepted || (router.Stats().Invalid == invalid) != wantAccepted {
+		v.t.Errorf("%s: in netDB = %v, session closed = %v, invalid LeaseSets = %d; want accepted = %v",
+			name, found, closed, router.Stats().Invalid-invalid, wantAccepted)
 	}
-	if !taken {
-		v.expect(name, v.log.String()[logged:], "LeaseSet dropped", said)
+	if !wantAccepted {
+		v.expect(name, v.log.String()[logged:], "LeaseSet dropped", wantLog)
 	}
 }
 
-// openSession asks member a's router for a session.
+// openSession requests a session from serving router "a".
 func (v *target) openSession(keys *i2p.Keys) net.Conn {
 	v.t.Helper()
 	conn, err := v.network.Router("a").DialI2CP(v.t.Context())
@@ -97,8 +97,8 @@ func (v *target) openSession(keys *i2p.Keys) net.Conn {
 	return conn
 }
 
-// leaseSetFrame answers a request with a LeaseSet of keys, spoiled.
-func (v *target) leaseSetFrame(keys *i2p.Keys, request i2cp.RequestVariableLeaseSet, spoil func(*i2p.LeaseSet2, []byte) []byte) []byte {
+// leaseSetFrame returns a reply to request that holds a LeaseSet for keys, modified by corrupt.
+func (v *target) leaseSetFrame(keys *i2p.Keys, request i2cp.RequestVariableLeaseSet, corrupt func(*i2p.LeaseSet2, []byte) []byte) []byte {
 	v.t.Helper()
 	private, err := ecdh.X25519().GenerateKey(rand.Reader)
 	if err != nil {
@@ -116,7 +116,7 @@ func (v *target) leaseSetFrame(keys *i2p.Keys, request i2cp.RequestVariableLease
 		v.t.Fatal(err)
 	}
 	b, err := i2cp.CreateLeaseSet2{
-		Session: request.Session, LeaseSet: spoil(ls, signed),
+		Session: request.Session, LeaseSet: corrupt(ls, signed),
 		Keys: []i2cp.PrivateKey{{Type: i2p.CryptoX25519, Key: private.Bytes()}},
 	}.AppendFrame(nil)
 	if err != nil {
@@ -125,7 +125,7 @@ func (v *target) leaseSetFrame(keys *i2p.Keys, request i2cp.RequestVariableLease
 	return b
 }
 
-// awaitRequest reads up to the router's first request for a LeaseSet.
+// awaitRequest reads frames until the router first requests a LeaseSet.
 func (v *target) awaitRequest(frames *i2cp.FrameReader) i2cp.RequestVariableLeaseSet {
 	v.t.Helper()
 	for {
@@ -143,11 +143,11 @@ func (v *target) awaitRequest(frames *i2cp.FrameReader) i2cp.RequestVariableLeas
 	}
 }
 
-// endsWithin reports whether the router ends the connection in that time.
-func endsWithin(conn net.Conn, frames *i2cp.FrameReader, d time.Duration) bool {
-	ended := make(chan struct{})
+// closesWithin reports whether the router closes the connection within d.
+func closesWithin(conn net.Conn, frames *i2cp.FrameReader, d time.Duration) bool {
+	closed := make(chan struct{})
 	go func() {
-		defer close(ended)
+		defer close(closed)
 		for {
 			if _, _, err := frames.Next(); err != nil {
 				return
@@ -155,11 +155,11 @@ func endsWithin(conn net.Conn, frames *i2cp.FrameReader, d time.Duration) bool {
 		}
 	}()
 	select {
-	case <-ended:
+	case <-closed:
 		return true
 	case <-time.After(d):
 		conn.Close()
-		<-ended
+		<-closed
 		return false
 	}
 }

@@ -12,26 +12,27 @@ import (
 	"github.com/onelease/onelease/internal/app/tally"
 )
 
-// ask waits for the LeaseSet and has two remotes ask until ctx ends.
-func (v *target) ask(ctx context.Context, asking *sync.WaitGroup) {
+// startVisitors waits for the LeaseSet and then starts two visitors that send requests until ctx is
+// canceled.
+func (v *target) startVisitors(ctx context.Context, wg *sync.WaitGroup) {
 	v.t.Helper()
 	v.until("the LeaseSet is in the netDB", func() bool { return v.listed() == 6 })
 	v.tally = tally.New(2)
 	for number := range 2 {
 		remote := v.network.NewRemote(simnet.RemoteConfig{
 			Profile: simnet.I2PD245, Published: true,
-			OnMessage: func(m i2cp.Payload) { v.hear(number, m) },
+			OnMessage: func(m i2cp.Payload) { v.handleReply(number, m) },
 		})
-		v.until("a remote has tunnels", remote.Ready)
-		asking.Go(func() {
+		v.until("a visitor has tunnels", remote.Ready)
+		wg.Go(func() {
 			for ; ctx.Err() == nil; time.Sleep(200 * time.Millisecond) {
-				v.askOnce(number, remote)
+				v.sendRequest(number, remote)
 			}
 		})
 	}
 }
 
-func (v *target) askOnce(number int, remote *simnet.Remote) {
+func (v *target) sendRequest(number int, remote *simnet.Remote) {
 	body := binary.BigEndian.AppendUint64(nil, uint64(v.tally.Send(number, time.Now())))
 	keys := remote.Keys()
 	packet, err := datagram.AppendDatagram1(nil, keys.Destination, keys, body)
@@ -39,11 +40,11 @@ func (v *target) askOnce(number int, remote *simnet.Remote) {
 		err = remote.Send(v.keys.Destination.Hash(), 1, 7, i2cp.ProtocolDatagram, packet)
 	}
 	if err != nil {
-		v.t.Errorf("remote %d: %v", number, err)
+		v.t.Errorf("visitor %d: cannot send request: %v", number, err)
 	}
 }
 
-func (v *target) hear(number int, m i2cp.Payload) {
+func (v *target) handleReply(number int, m i2cp.Payload) {
 	d, err := datagram.ParseDatagram1(m.Data)
 	if m.Protocol == i2cp.ProtocolDatagram && err == nil && len(d.Payload) == 8 {
 		v.tally.Answer(number, int(binary.BigEndian.Uint64(d.Payload)))

@@ -18,29 +18,28 @@ import (
 	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
-// fakeSession is the session that a fake router makes.
+// fakeSession is the ID of the session that a fakeRouter creates.
 const fakeSession = 7
 
-// A fakeRouter answers I2CP clients with what it is told to, one after the
-// other. It makes a session first if it is told to.
+// A fakeRouter sends a configured reply to each I2CP client, optionally after creating a session.
 type fakeRouter struct {
-	mu      sync.Mutex
-	session bool
-	says    []byte
-	hangsUp bool // after that
-	served  int  // clients that got it
-	conns   []net.Conn
+	mu         sync.Mutex
+	session    bool
+	reply      []byte
+	closeAfter bool // close the connection after the reply
+	served     int  // number of clients that were sent the reply
+	conns      []net.Conn
 }
 
-// next is what the next client gets.
-func (r *fakeRouter) next(session bool, says []byte, hangsUp bool) {
+// setReply configures the reply for subsequent clients.
+func (r *fakeRouter) setReply(session bool, reply []byte, closeAfter bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.session, r.says, r.hangsUp, r.served = session, says, hangsUp, 0
+	r.session, r.reply, r.closeAfter, r.served = session, reply, closeAfter, 0
 }
 
-// hangUp ends the connections that there are.
-func (r *fakeRouter) hangUp() {
+// closeConns closes all open connections.
+func (r *fakeRouter) closeConns() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, conn := range r.conns {
@@ -55,12 +54,12 @@ func (r *fakeRouter) hasServed() bool {
 	return r.served > 0
 }
 
-// dial connects to it.
+// dial returns a new connection to the router.
 func (r *fakeRouter) dial(context.Context) (net.Conn, error) {
 	client, server := memconn.Pair("fake router")
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	session, says, hangsUp := r.session, r.says, r.hangsUp
+	session, reply, closeAfter := r.session, r.reply, r.closeAfter
 	r.served++
 	r.conns = append(r.conns, server)
 	go func() {
@@ -68,15 +67,15 @@ func (r *fakeRouter) dial(context.Context) (net.Conn, error) {
 		if session && !makeSession(server) {
 			return
 		}
-		server.Write(says)
-		if !hangsUp {
+		server.Write(reply)
+		if !closeAfter {
 			io.Copy(io.Discard, server)
 		}
 	}()
 	return client, nil
 }
 
-// makeSession answers up to the session.
+// makeSession performs the router's side of the handshake and reports whether it created a session.
 func makeSession(conn net.Conn) bool {
 	frames := i2cp.NewFrameReader(conn)
 	if frames.ReadProtocolByte() != nil {
@@ -102,19 +101,19 @@ func makeSession(conn net.Conn) bool {
 	}
 }
 
-// frame has a header that says size, and so much of a body.
+// frame returns a frame whose header declares size, regardless of the length of body.
 func frame(kind i2cp.MessageType, size uint32, body []byte) []byte {
 	b := []byte{byte(size >> 24), byte(size >> 16), byte(size >> 8), byte(size), byte(kind)}
 	return append(b, body...)
 }
 
-// message is a whole MessagePayload with that payload.
+// message returns a complete MessagePayload frame that carries payload.
 func message(payload []byte) []byte {
 	b, _ := i2cp.MessagePayload{Session: fakeSession, ID: 1, Payload: payload}.AppendFrame(nil)
 	return b
 }
 
-// bomb is a gzip of 30 MB in 30 KB.
+// bomb returns 30 KB of gzip data that expands to 30 MB.
 func bomb() []byte {
 	var b bytes.Buffer
 	w := gzip.NewWriter(&b)
@@ -123,9 +122,8 @@ func bomb() []byte {
 	return b.Bytes()
 }
 
-// TestBadRouter has a frontend of its own, attached to the balancer, whose
-// router does not speak I2CP as it should. The frontend has to say what is
-// wrong, and works as soon as its router does.
+// TestBadRouter attaches an extra frontend whose router violates I2CP. It checks that the frontend
+// reports the problem and recovers as soon as the router behaves correctly.
 func TestBadRouter(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -134,7 +132,7 @@ func TestBadRouter(t *testing.T) {
 	rand.NewChaCha8([32]byte{}).Read(noise)
 	whileServing(t, func(v *target) {
 		router := &fakeRouter{}
-		router.next(false, nil, true)
+		router.setReply(false, nil, true)
 		f, stop := v.startFrontend(router)
 		defer stop()
 		for _, test := range []struct {
@@ -142,10 +140,10 @@ func TestBadRouter(t *testing.T) {
 			session bool
 			says    []byte
 			hangsUp bool
-			want    string // in RouterError; empty: the session stays
+			want    string // substring of RouterError; empty if the session stays up
 		}{
-			{"hangs up", false, nil, true, "router closed the connection"},
-			{"says nothing", false, nil, false, "does not answer"},
+			{"closes immediately", false, nil, true, "router closed the connection"},
+			{"sends nothing", false, nil, false, "does not answer"},
 			{"noise", false, noise, false, "too big"},
 			{"HTTP", false, []byte("HTTP/1.1 400 Bad Request\r\n\r\n"), true, "an HTTP server answers"},
 			{"a frame of 4 GB", false, frame(i2cp.TypeSetDate, 1<<32-1, nil), false, "body of 4294967295 bytes"},
@@ -154,7 +152,7 @@ func TestBadRouter(t *testing.T) {
 			{"a frame over the limit", true, frame(i2cp.TypeMessagePayload, 65536, make([]byte, 65536)), false, "body of 65536 bytes"},
 			{"noise in a session", true, noise, false, "too big"},
 			{"a message cut short", true, frame(i2cp.TypeMessagePayload, 60000, make([]byte, 1000)), true, "router closed the connection"},
-			{"a reason of 255 bytes", true, reason(strings.Repeat("x", 255)), true, "xxx"},
+			{"a reason of 255 bytes", true, disconnectFrame(strings.Repeat("x", 255)), true, "xxx"},
 			{"garbage of every type", true, allTypes(noise), false, ""},
 			{"empty frames", true, bytes.Repeat(frame(i2cp.TypeMessagePayload, 0, nil), 1000), false, ""},
 			{"messages of garbage", true, bytes.Repeat(message(noise[:60000]), 100), false, ""},
@@ -162,19 +160,19 @@ func TestBadRouter(t *testing.T) {
 			{"a tunnel list cut short", true, frame(i2cp.TypeRequestVariableLeaseSet, 3, []byte{0, fakeSession, 16}), false, ""},
 			{"tunnels of another session", true, tunnelList(fakeSession+1, 3), false, ""},
 		} {
-			router.next(test.session, test.says, test.hangsUp)
-			router.hangUp()
+			router.setReply(test.session, test.says, test.hangsUp)
+			router.closeConns()
 			v.until(test.name, router.hasServed)
 			time.Sleep(11 * time.Second) // a router has 10 s to answer
 			s := f.Status()
 			if s.RouterUp != (test.want == "") || !strings.Contains(s.RouterError, test.want) || len(s.RouterError) > 600 || len(s.Pool) > 0 {
-				t.Errorf("%s: %+v, want %q", test.name, s, test.want)
+				t.Errorf("%s: status = %+v, want an empty pool and a short RouterError containing %q", test.name, s, test.want)
 			}
 		}
 	})
 }
 
-// startFrontend starts a member at router.
+// startFrontend starts a serving frontend connected to router.
 func (v *target) startFrontend(router *fakeRouter) (f *frontend.Frontend, stop func()) {
 	v.t.Helper()
 	f, err := frontend.New(frontend.Config{
@@ -197,13 +195,13 @@ func (v *target) startFrontend(router *fakeRouter) (f *frontend.Frontend, stop f
 	return f, func() { cancel(); running.Wait() }
 }
 
-func reason(text string) []byte {
+func disconnectFrame(text string) []byte {
 	b, _ := i2cp.Disconnect{Reason: text}.AppendFrame(nil)
 	return b
 }
 
-// allTypes has a frame of each type with a body that is none of it. Without
-// those that end a session.
+// allTypes returns one frame of each type, each with a random body. It omits the types that close a
+// session.
 func allTypes(noise []byte) []byte {
 	var b []byte
 	for kind := range 256 {

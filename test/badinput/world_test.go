@@ -24,28 +24,28 @@ import (
 	"github.com/onelease/onelease/plugins/echo"
 )
 
-// A target is a node that serves two remotes on an embedded network, while
-// somebody gives it bad input. All is in virtual time.
+// A target is a node that serves two visitors on an embedded network while a test sends it bad
+// input. It runs in virtual time.
 type target struct {
 	t       *testing.T
 	network *simnet.Network
 	keys    *i2p.Keys
 	node    *onelease.Node
-	control *memconn.Listener // the balancer, for frontends of the test's own
+	control *memconn.Listener // connects the test's own frontends to the balancer
 	tally   *tally.Tally
 	log     textLog
 }
 
-// Memory that may be in use more after bad input than before, and that may
-// have been asked of the system for it.
+// Limits on how much the live heap, and the memory obtained from the OS, may grow as a result of
+// bad input.
 const (
-	heapGrowth   = 16 << 20
-	systemGrowth = 128 << 20
+	maxHeapGrowth = 16 << 20
+	maxSysGrowth  = 128 << 20
 )
 
-// whileServing does mischief to a target, during which no request of its
-// remotes may be lost, and after which nothing may be left.
-func whileServing(t *testing.T, mischief func(v *target)) {
+// whileServing runs test against a serving target. It checks that no visitor request is lost
+// meanwhile and that nothing leaks.
+func whileServing(t *testing.T, test func(v *target)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		v := &target{t: t, keys: testkit.Keys(t), control: memconn.Listen("balancer")}
@@ -53,17 +53,17 @@ func whileServing(t *testing.T, mischief func(v *target)) {
 		defer v.network.Close()
 		defer v.start()()
 		ctx, cancel := context.WithCancel(t.Context())
-		var asking sync.WaitGroup
-		defer asking.Wait()
+		var visitors sync.WaitGroup
+		defer visitors.Wait()
 		defer cancel()
-		v.ask(ctx, &asking)
-		v.until("the remotes are answered", func() bool { return v.requests().Answered >= 20 })
+		v.startVisitors(ctx, &visitors)
+		v.until("the visitors receive replies", func() bool { return v.requests().Answered >= 20 })
 
 		before := memory()
-		mischief(v)
+		test(v)
 		time.Sleep(5 * time.Second)
 		cancel()
-		asking.Wait()
+		visitors.Wait()
 		time.Sleep(5 * time.Second)
 		v.check(before)
 	})
@@ -73,8 +73,8 @@ func (v *target) logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(&v.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
-// start starts the node with two members and a publisher, and a second way to
-// its balancer.
+// start starts the node with two serving routers and a publisher, and serves its balancer on
+// v.control as well.
 func (v *target) start() (stop func()) {
 	v.t.Helper()
 	cfg := onelease.Config{Keys: v.keys, Dir: v.t.TempDir(), Service: echo.Service{}, Logger: v.logger()}
@@ -102,8 +102,8 @@ func (v *target) start() (stop func()) {
 	}
 }
 
-// listed is how many leases of the two members the netDB has; anybody else's
-// fail the test.
+// listed returns the number of the two serving routers' leases in the netDB. Any other lease fails
+// the test.
 func (v *target) listed() int {
 	v.t.Helper()
 	raw, ok := v.network.Lookup(v.keys.Destination.Hash())
@@ -128,25 +128,25 @@ func (v *target) listed() int {
 		}
 	}
 	if n < len(ls.Leases) {
-		v.t.Errorf("the netDB has %d leases, %d of them the members'", len(ls.Leases), n)
+		v.t.Errorf("netDB has %d leases, of which %d belong to serving routers; want all", len(ls.Leases), n)
 	}
 	return n
 }
 
-// check is what must hold after the mischief.
+// check verifies the invariants that must hold after the bad input.
 func (v *target) check(before runtime.MemStats) {
 	v.t.Helper()
 	after, q := memory(), v.requests()
-	grown, asked := int64(after.HeapAlloc)-int64(before.HeapAlloc), int64(after.Sys)-int64(before.Sys)
-	v.t.Logf("%+v; heap grew by %d KB, %d KB were asked of the system", q, grown>>10, asked>>10)
+	heapGrowth, sysGrowth := int64(after.HeapAlloc)-int64(before.HeapAlloc), int64(after.Sys)-int64(before.Sys)
+	v.t.Logf("requests: %+v; heap grew by %d KB, OS memory by %d KB", q, heapGrowth>>10, sysGrowth>>10)
 	if q.Lost > 0 || q.Sent < 50 {
-		v.t.Errorf("%d of %d requests lost", q.Lost, q.Sent)
+		v.t.Errorf("%d of %d requests lost, want 0 of at least 50", q.Lost, q.Sent)
 	}
-	if grown > heapGrowth || asked > systemGrowth {
-		v.t.Errorf("the heap grew by %d bytes, and %d were asked of the system", grown, asked)
+	if heapGrowth > maxHeapGrowth || sysGrowth > maxSysGrowth {
+		v.t.Errorf("heap grew by %d bytes and OS memory by %d, want at most %d and %d", heapGrowth, sysGrowth, maxHeapGrowth, maxSysGrowth)
 	}
 	if n := v.listed(); n != 6 {
-		v.t.Errorf("the netDB lists %d leases of the members, want 6", n)
+		v.t.Errorf("netDB lists %d leases of serving routers, want 6", n)
 	}
 }
 
@@ -157,32 +157,32 @@ func memory() runtime.MemStats {
 	return m
 }
 
-// until waits in virtual time until ok.
+// until waits in virtual time until ok returns true.
 func (v *target) until(what string, ok func() bool) {
 	v.t.Helper()
 	for began := time.Now(); !ok(); time.Sleep(50 * time.Millisecond) {
 		if time.Since(began) > 2*time.Minute {
-			v.t.Fatalf("not within 2 min: %s", what)
+			v.t.Fatalf("timed out after 2 min waiting until %s", what)
 		}
 	}
 }
 
-// expect checks that text has all words.
+// expect checks that text contains all of words.
 func (v *target) expect(what, text string, words ...string) {
 	v.t.Helper()
 	for _, word := range words {
 		if !strings.Contains(text, word) {
-			v.t.Errorf("%s: %.400q does not say %q", what, text, word)
+			v.t.Errorf("%s: got %.400q, want it to contain %q", what, text, word)
 		}
 	}
 }
 
-// dialBalancer is for frontends of the test's own.
+// dialBalancer connects one of the test's own frontends to the balancer.
 func (v *target) dialBalancer(ctx context.Context, _ string) (net.Conn, error) {
 	return v.control.Dial(ctx)
 }
 
-// A textLog is a log to look things up in.
+// A textLog is a concurrency-safe buffer for log output.
 type textLog struct {
 	mu sync.Mutex
 	b  bytes.Buffer

@@ -11,23 +11,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// diskSize is that of the disk that is filled, in bytes.
+// diskSize is the size of the tmpfs that the test fills.
 const diskSize = "16m"
 
-// fullDisk moves a balancer's log to a small disk and fills that, for a while.
-func (w *siege) fullDisk(p *process) {
+// fullDisk temporarily moves a balancer's log to a small disk and fills that disk.
+func (w *chaosWorld) fullDisk(p *process) {
 	w.t.Helper()
-	led := p == w.leader()
+	wasLeader := p == w.leader()
 	dir := filepath.Join(p.cfg.Dir, "raft")
 	p.stop()
 	if err := moveToDisk(dir); err != nil {
 		w.t.Fatal(err)
 	}
-	w.t.Cleanup(func() { _ = unix.Unmount(dir, 0) }) // fails if all went well
+	w.t.Cleanup(func() { _ = unix.Unmount(dir, 0) }) // fails harmlessly if already unmounted
 	p.start()
 	w.settle()
-	if led {
-		w.until(formTime, "the lead is handed back", func() bool { return p == w.leads() || w.handOver(p) == nil })
+	if wasLeader {
+		w.until(consensusTimeout, "leadership is transferred back", func() bool { return p == w.currentLeader() || w.handOver(p) == nil })
 		w.settle()
 	}
 	before, began := w.history.last(), time.Now()
@@ -38,12 +38,12 @@ func (w *siege) fullDisk(p *process) {
 	w.until(time.Minute, "the balancer notices that its disk is full", func() bool {
 		return p.logged("no space left")
 	})
-	w.during(cutTime())
+	w.hold(partitionDuration())
 	w.ops.setPolicy()
-	if led {
-		w.succeeded(before, began)
+	if wasLeader {
+		w.awaitFailover(before, began)
 	}
-	w.t.Logf("with its disk full the balancer runs: %v", p.running())
+	w.t.Logf("balancer running with a full disk: %v", p.running())
 	if err := os.Remove(full); err != nil {
 		w.t.Fatal(err)
 	}
@@ -54,7 +54,7 @@ func (w *siege) fullDisk(p *process) {
 	p.start()
 }
 
-// moveToDisk mounts a small disk over dir, with what is in dir.
+// moveToDisk mounts a small disk over dir and copies the contents of dir to it.
 func moveToDisk(dir string) error {
 	old := dir + ".old"
 	if err := errors.Join(os.Rename(dir, old), os.Mkdir(dir, 0o700)); err != nil {
@@ -66,7 +66,7 @@ func moveToDisk(dir string) error {
 	return errors.Join(copyTree(dir, old), os.RemoveAll(old))
 }
 
-// moveFromDisk is moveToDisk the other way.
+// moveFromDisk reverses moveToDisk.
 func moveFromDisk(dir string) error {
 	next := dir + ".new"
 	if err := copyTree(next, dir); err != nil {
@@ -75,8 +75,8 @@ func moveFromDisk(dir string) error {
 	return errors.Join(unix.Unmount(dir, 0), os.Remove(dir), os.Rename(next, dir))
 }
 
-// copyTree leaves holes where there is nothing: room that a file has it need not
-// ask the disk for.
+// copyTree copies a directory tree as sparse files. Otherwise a file could grow into its
+// preallocated space without noticing that the disk is full.
 func copyTree(to, from string) error {
 	return filepath.WalkDir(from, func(path string, d os.DirEntry, err error) error {
 		if err != nil {
@@ -90,11 +90,11 @@ func copyTree(to, from string) error {
 		if err != nil {
 			return err
 		}
-		return writeHoled(target, b)
+		return writeSparse(target, b)
 	})
 }
 
-func writeHoled(path string, b []byte) error {
+func writeSparse(path string, b []byte) error {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
@@ -113,7 +113,7 @@ func writeHoled(path string, b []byte) error {
 	return f.Truncate(int64(len(b)))
 }
 
-// fill writes until there is no room.
+// fill writes to path until the disk is full.
 func fill(path string) error {
 	f, err := os.Create(path)
 	if err != nil {

@@ -1,25 +1,25 @@
-// Package cluster tests a whole service: balancers that are processes of their
-// own, an embedded I2P network, frontends, a backend, and remotes whose requests
-// and streams go on while balancers are killed, stopped, cut off, given wrong
-// clocks and full disks. It has nothing but tests:
+// Package cluster tests a complete service: balancers in separate processes, an embedded I2P
+// network, frontends, a backend, and visitors. The visitors' requests and streams continue while
+// balancers are killed, stopped, partitioned, and given wrong clocks and full disks. The package
+// contains only tests:
 //
 //	go test -race -count=1 -v ./test/cluster
 //	ONELEASE_SOAK=1 go test -race -count=1 -v -timeout 60m ./test/cluster
 //
-// # How it is judged
+// # Verification
 //
-// By the history of the run, as in the robustness tests of etcd and in Jepsen:
-// every LeaseSet that a frontend took or refused, every one that a router was
-// given and that floodfills took, every change that an operator was told was
-// made, every look at the replicated state. model_test.go has what all of it must
-// be explained by, judged_test.go shows that the checks can fail.
+// The tests check the history of each run, as etcd's robustness tests and Jepsen do. The history
+// records every LeaseSet that a frontend accepted or refused, that a router received, or that a
+// floodfill stored; every change acknowledged to an operator; and every read of the replicated
+// state. model_test.go defines the model that the history must satisfy, and judged_test.go shows
+// that the checks can fail.
 //
 // # Processes and networks
 //
-// A balancer is this test binary, started again. For TestRollingUpgrade the go command
-// also builds it with a newer format of the state. On Linux the tests run in new
-// network, PID and mount namespaces, and each balancer of TestPartitions in
-// another network namespace: nothing has a name outside, and the kernel ends and
-// removes all of it when the tests end, however they end. Where namespaces cannot
-// be had TestPartitions is skipped; ONELEASE_TEST=netns makes that a failure.
+// Each balancer is a child process running this test binary. For TestRollingUpgrade, the go command
+// also builds the binary with a newer state format. On Linux the tests run in new network, PID and
+// mount namespaces, and each balancer of TestPartitions runs in a further network namespace.
+// Nothing is visible from outside, and the kernel cleans up everything when the tests exit, even
+// after a crash. If namespaces are unavailable, TestPartitions is skipped; ONELEASE_TEST=netns
+// makes it fail instead.
 package cluster

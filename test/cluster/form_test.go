@@ -11,10 +11,10 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 )
 
-// formTime is how long something may take that balancers have to agree on.
-const formTime = time.Minute
+// consensusTimeout limits the wait for anything that the balancers must agree on.
+const consensusTimeout = time.Minute
 
-// form makes the cluster: the first balancer by Init, the others by invitation.
+// form creates the cluster. The first balancer initialises it, and the others join by invitation.
 func (w *world) form(identity string) {
 	w.t.Helper()
 	secret, err := keystore.IdentityFile(identity)
@@ -34,7 +34,7 @@ func (w *world) form(identity string) {
 	for _, p := range w.balancers[1:] {
 		w.join(pki.Balancer, p.name)
 		p.start()
-		w.until(formTime, p.name+" has a vote", func() bool { return w.votes(p.name) })
+		w.until(consensusTimeout, p.name+" is a voter", func() bool { return w.isVoter(p.name) })
 	}
 	w.join(pki.Operator, operator)
 }
@@ -42,36 +42,36 @@ func (w *world) form(identity string) {
 func (w *world) addresses() []string {
 	var addrs []string
 	for _, p := range w.balancers {
-		addrs = append(addrs, p.ground.address(p.number))
+		addrs = append(addrs, p.network.address(p.number))
 	}
 	return addrs
 }
 
-// leader waits for a balancer that leads and is in office.
+// leader waits until a balancer is the active leader and returns it.
 func (w *world) leader() *process {
 	w.t.Helper()
 	var leader *process
-	w.until(formTime, "a balancer leads", func() bool {
-		leader = w.leads()
+	w.until(consensusTimeout, "a balancer is the leader", func() bool {
+		leader = w.currentLeader()
 		return leader != nil
 	})
 	return leader
 }
 
-// askTime is how long a balancer that runs may take to answer a question.
-const askTime = time.Second
+// queryTimeout limits the wait for a running balancer to answer a query.
+const queryTimeout = time.Second
 
-// leads is the balancer that says it leads, in the latest term if there are two.
-func (w *world) leads() (leader *process) {
+// currentLeader returns a balancer that reports being the leader, or nil if there is none.
+func (w *world) currentLeader() (leader *process) {
 	for _, p := range w.balancers {
-		if a, err := p.ask(false, askTime); err == nil && a.Leads {
+		if a, err := p.state(false, queryTimeout); err == nil && a.Leads {
 			leader = p
 		}
 	}
 	return leader
 }
 
-// others are the balancers but for p.
+// others returns all balancers except p.
 func (w *world) others(p *process) (others []*process) {
 	for _, o := range w.balancers {
 		if o != p {
@@ -81,9 +81,9 @@ func (w *world) others(p *process) (others []*process) {
 	return others
 }
 
-// votes reports whether the cluster counts that balancer's vote.
-func (w *world) votes(name string) bool {
-	reply, err := w.askMembers()
+// isVoter reports whether the named balancer is a voting member of the cluster.
+func (w *world) isVoter(name string) bool {
+	reply, err := w.listMembers()
 	for _, m := range reply.GetMembers() {
 		if err == nil && m.GetId() == name {
 			return m.GetVoter()
@@ -92,8 +92,8 @@ func (w *world) votes(name string) bool {
 	return false
 }
 
-// askMembers asks the leader who the balancers are.
-func (w *world) askMembers() (reply *clusterpb.MembersReply, err error) {
+// listMembers requests the list of balancers from the leader.
+func (w *world) listMembers() (reply *clusterpb.MembersReply, err error) {
 	err = w.withLeader(func(ctx context.Context, leader *cluster.Conn) (err error) {
 		reply, err = leader.Members(ctx, &clusterpb.MembersRequest{})
 		return err
@@ -101,9 +101,9 @@ func (w *world) askMembers() (reply *clusterpb.MembersReply, err error) {
 	return reply, err
 }
 
-// withLeader connects to the leader, once, as an operator.
+// withLeader connects to the leader as an operator and calls do. It does not retry.
 func (w *world) withLeader(do func(ctx context.Context, leader *cluster.Conn) error) error {
-	leader := w.leads()
+	leader := w.currentLeader()
 	if leader == nil {
 		return cluster.ErrNoLeader
 	}
@@ -117,7 +117,7 @@ func (w *world) withBalancer(p *process, do func(ctx context.Context, b *cluster
 	if err != nil {
 		return err
 	}
-	conn, err := client.To(p.ground.address(p.number))
+	conn, err := client.To(p.network.address(p.number))
 	if err != nil {
 		return err
 	}
@@ -125,8 +125,8 @@ func (w *world) withBalancer(p *process, do func(ctx context.Context, b *cluster
 	return do(ctx, conn)
 }
 
-// client has the operator's certificate, or until there is one what the first balancer
-// gives who sits at its machine.
+// client returns a client with the operator's certificate. Until the operator has joined, it uses
+// the credentials that the first balancer grants to local users.
 func (w *world) client(ctx context.Context) (*cluster.Client, error) {
 	if client, err := cluster.NewClient(w.dirOf(operator), w.addresses()...); err == nil {
 		return client, nil
@@ -138,15 +138,15 @@ func (w *world) client(ctx context.Context) (*cluster.Client, error) {
 	return client.Commander(ctx)
 }
 
-// join has a node join by an invitation. The leader may change meanwhile.
+// join adds a node by invitation. It retries, because the leader may change meanwhile.
 func (w *world) join(role pki.Role, name string) {
 	w.t.Helper()
 	var err error
-	tried := func() bool {
+	joined := func() bool {
 		err = w.tryJoin(role, name)
 		return err == nil
 	}
-	w.until(formTime, fmt.Sprintf("%s %s joins", role, name), tried)
+	w.until(consensusTimeout, fmt.Sprintf("%s %s joins", role, name), joined)
 }
 
 func (w *world) tryJoin(role pki.Role, name string) error {
@@ -165,7 +165,7 @@ func (w *world) tryJoin(role pki.Role, name string) error {
 	c := cluster.JoinConfig{Dir: w.dirOf(name), Token: token}
 	for _, p := range w.balancers {
 		if role == pki.Balancer && p.name == name {
-			c.Address = p.ground.address(p.number)
+			c.Address = p.network.address(p.number)
 		}
 	}
 	ctx, cancel := context.WithTimeout(w.t.Context(), 10*time.Second)

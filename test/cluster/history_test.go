@@ -14,28 +14,28 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 )
 
-// A place is a LeaseSet's in the order of all.
-type place struct{ Generation, Term, Seq uint64 }
+// A fencingToken is a LeaseSet's position in the total order of LeaseSets.
+type fencingToken struct{ Generation, Term, Seq uint64 }
 
-func (p place) compare(o place) int {
+func (p fencingToken) compare(o fencingToken) int {
 	return cmp.Or(cmp.Compare(p.Generation, o.Generation), cmp.Compare(p.Term, o.Term), cmp.Compare(p.Seq, o.Seq))
 }
 
-func (p place) String() string { return fmt.Sprintf("{%d %d %d}", p.Generation, p.Term, p.Seq) }
+func (p fencingToken) String() string { return fmt.Sprintf("{%d %d %d}", p.Generation, p.Term, p.Seq) }
 
-// An offer is a LeaseSet that a frontend took or refused. Reserves are offers
-// as well, when their frontend turns to them.
+// An offer is a LeaseSet that a frontend accepted or refused. A fallback LeaseSet counts as an
+// offer when its frontend switches to it.
 type offer struct {
 	at        time.Time
 	frontend  string
-	place     place
+	token     fencingToken
 	merged    bool
 	published int64 // Unix time, seconds
 	refused   bool
 }
 
-// A seen LeaseSet is one that a router was given, or that a floodfill took.
-type seen struct {
+// A sighting is a LeaseSet that a router received or a floodfill stored.
+type sighting struct {
 	at        time.Time
 	where     string // the router, or "netDB"
 	published int64
@@ -43,43 +43,43 @@ type seen struct {
 	leases    []i2p.Lease
 }
 
-// A loss is a router that was killed.
+// A loss records that a router was killed.
 type loss struct {
-	at    time.Time
-	lists func(i2p.Lease) bool // its tunnels
+	at   time.Time
+	owns func(i2p.Lease) bool // reports whether a lease belongs to the router
 }
 
-// A history is all that happened in a run, as far as it was seen from outside
-// the balancers. Its methods may be called by many goroutines.
+// A history records the events of a run that are visible from outside the balancers. It is safe for
+// concurrent use.
 type history struct {
 	began time.Time
 	dest  i2p.Hash
 
 	mu      sync.Mutex
 	offers  []offer
-	seen    []seen
+	seen    []sighting
 	losses  []loss
 	ops     []porcupine.Operation
-	news    chan struct{} // closed, and replaced, with each offer
+	changed chan struct{} // closed and replaced on each offer
 	refusal map[string]int
 }
 
 func newHistory(dest i2p.Hash) *history {
-	return &history{began: time.Now(), dest: dest, news: make(chan struct{}), refusal: map[string]int{}}
+	return &history{began: time.Now(), dest: dest, changed: make(chan struct{}), refusal: map[string]int{}}
 }
 
-// since is a time as porcupine has it.
+// since converts t to a porcupine timestamp.
 func (h *history) since(t time.Time) int64 { return t.Sub(h.began).Nanoseconds() }
 
 func (h *history) addOffer(o offer) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.offers = append(h.offers, o)
-	close(h.news)
-	h.news = make(chan struct{})
+	close(h.changed)
+	h.changed = make(chan struct{})
 }
 
-// observe is simnet.Config.Observe.
+// observe implements simnet.Config.Observe.
 func (h *history) observe(e simnet.Event) {
 	if e.Destination != h.dest || e.LeaseSet == nil || e.Kind == simnet.EventRefused {
 		return
@@ -90,22 +90,22 @@ func (h *history) observe(e simnet.Event) {
 	}
 	ls, _, err := i2p.ParseLeaseSet2(e.LeaseSet)
 	if err != nil {
-		return // simnet takes only what is right
+		return // simnet accepts only valid LeaseSets
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.seen = append(h.seen, seen{e.At, where, ls.Published.Unix(), string(e.LeaseSet), ls.Leases})
+	h.seen = append(h.seen, sighting{e.At, where, ls.Published.Unix(), string(e.LeaseSet), ls.Leases})
 }
 
-// lose notes that a router with these tunnels is killed.
-func (h *history) lose(lists func(i2p.Lease) bool) {
+// recordLoss records that the router whose leases match owns was killed.
+func (h *history) recordLoss(owns func(i2p.Lease) bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.losses = append(h.losses, loss{time.Now(), lists})
+	h.losses = append(h.losses, loss{time.Now(), owns})
 }
 
-// do notes an operation that an operator or a test had done: act does it, and
-// returns its result. Nil is unknown: it may take effect at any later time.
+// do calls act and records it as an operation with the given input. A nil result means that the
+// outcome is unknown, so the operation may take effect at any later time.
 func (h *history) do(input any, act func() any) any {
 	began := time.Now()
 	output := act()
@@ -119,8 +119,8 @@ func (h *history) do(input any, act func() any) any {
 	return output
 }
 
-// noteRead notes what a look at the leader's state has found, which began then.
-func (h *history) noteRead(setting string, value int64, began time.Time) {
+// recordRead records the value returned by a read of the leader's state that started at began.
+func (h *history) recordRead(setting string, value int64, began time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.ops = append(h.ops, porcupine.Operation{
@@ -128,47 +128,47 @@ func (h *history) noteRead(setting string, value int64, began time.Time) {
 	})
 }
 
-// forever is after all that is ever noted.
+// forever is a timestamp later than any recorded event.
 const forever = int64(1) << 62
 
-// last is the highest place that any frontend has taken.
-func (h *history) last() (highest place) {
+// last returns the highest fencing token that any frontend has accepted.
+func (h *history) last() (highest fencingToken) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, o := range h.offers {
-		if !o.refused && o.place.compare(highest) > 0 {
-			highest = o.place
+		if !o.refused && o.token.compare(highest) > 0 {
+			highest = o.token
 		}
 	}
 	return highest
 }
 
-// awaitTerm waits until a frontend takes a LeaseSet of a later term, and
-// returns it.
-func (h *history) awaitTerm(t *testing.T, after place, within time.Duration) offer {
+// awaitTerm waits until a frontend accepts a LeaseSet from a later term than after, and returns
+// that offer.
+func (h *history) awaitTerm(t *testing.T, after fencingToken, within time.Duration) offer {
 	t.Helper()
 	timeout := time.NewTimer(within)
 	defer timeout.Stop()
 	next := 0
 	for {
 		h.mu.Lock()
-		offers, news := h.offers, h.news
+		offers, changed := h.offers, h.changed
 		h.mu.Unlock()
 		for ; next < len(offers); next++ {
 			o := offers[next]
-			if !o.refused && cmp.Or(cmp.Compare(o.place.Generation, after.Generation), cmp.Compare(o.place.Term, after.Term)) > 0 {
+			if !o.refused && cmp.Or(cmp.Compare(o.token.Generation, after.Generation), cmp.Compare(o.token.Term, after.Term)) > 0 {
 				return o
 			}
 		}
 		select {
-		case <-news:
+		case <-changed:
 		case <-timeout.C:
-			t.Fatalf("not within %v: a LeaseSet of a later term than %v", within, after)
+			t.Fatalf("timed out after %v waiting for a LeaseSet from a later term than %v", within, after)
 		}
 	}
 }
 
-// publishedSince counts the merged LeaseSets that floodfills took since then.
+// publishedSince returns the number of published LeaseSets that floodfills stored after then.
 func (h *history) publishedSince(then time.Time) (count int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -180,14 +180,13 @@ func (h *history) publishedSince(then time.Time) (count int) {
 	return count
 }
 
-// newestWithout reports whether the newest LeaseSet in the netDB has none of those
-// leases.
-func (h *history) newestWithout(lists func(i2p.Lease) bool) bool {
+// newestWithout reports whether the newest LeaseSet in the netDB has no lease that matches owns.
+func (h *history) newestWithout(owns func(i2p.Lease) bool) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, s := range slices.Backward(h.seen) {
 		if s.where == "netDB" {
-			return !slices.ContainsFunc(s.leases, lists)
+			return !slices.ContainsFunc(s.leases, owns)
 		}
 	}
 	return false

@@ -10,66 +10,66 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// TestJudge: the checks that find nothing in good histories do find what is
-// wrong in bad ones.
+// TestJudge checks that the history checker accepts valid histories and finds the faults in invalid
+// ones.
 func TestJudge(t *testing.T) {
 	dead := i2p.Lease{Tunnel: 13}
 	for _, test := range []struct {
-		name, want string // want is empty for a good history
+		name, want string // want is empty for a valid history
 		make       func(h *history)
 	}{
-		{"good", "", func(h *history) { h.takes(1, 2, 3, 4) }},
-		{"late on one of two", "", func(h *history) {
-			h.take(1, "a", 1, 5, false)
-			h.take(2, "b", 1, 4, false)
+		{"good", "", func(h *history) { h.acceptAll(1, 2, 3, 4) }},
+		{"late on one of two frontends", "", func(h *history) {
+			h.record(1, "a", 1, 5, false)
+			h.record(2, "b", 1, 4, false)
 		}},
 		{"older refused", "", func(h *history) {
-			h.take(1, "a", 2, 5, false)
-			h.take(2, "a", 1, 4, true)
+			h.record(1, "a", 2, 5, false)
+			h.record(2, "a", 1, 4, true)
 		}},
-		{"older taken", "frontend a", func(h *history) {
-			h.take(1, "a", 2, 5, false)
-			h.take(2, "a", 1, 4, false)
+		{"older accepted", "frontend a", func(h *history) {
+			h.record(1, "a", 2, 5, false)
+			h.record(2, "a", 1, 4, false)
 		}},
 		{"newer refused", "frontend a", func(h *history) {
-			h.take(1, "a", 1, 4, false)
-			h.take(2, "a", 2, 5, true)
+			h.record(1, "a", 1, 4, false)
+			h.record(2, "a", 2, 5, true)
 		}},
 		{"two leaders", "destination", func(h *history) {
-			h.take(1, "a", 1, 4, false)
-			h.take(2, "b", 2, 4, false)
+			h.record(1, "a", 1, 4, false)
+			h.record(2, "b", 2, 4, false)
 		}},
-		{"a deposed leader signs on", "destination", func(h *history) {
-			h.take(1, "a", 2, 5, false)
-			h.take(2, "b", 1, 6, false)
+		{"a deposed leader keeps signing", "destination", func(h *history) {
+			h.record(1, "a", 2, 5, false)
+			h.record(2, "b", 1, 6, false)
 		}},
-		{"date falls", "destination", func(h *history) {
-			h.takes(1, 2)
+		{"date falls", "date decreases", func(h *history) {
+			h.acceptAll(1, 2)
 			h.offers[1].published = h.offers[0].published - 1
 		}},
 		{"same date", "same date", func(h *history) {
-			h.takes(1, 2)
+			h.acceptAll(1, 2)
 			h.offers[1].published = h.offers[0].published
 		}},
 		{"not committed", "destination", func(h *history) {
-			h.takes(1, 2, 3)
-			h.op(lookIssued{}, lastIssued{place{1, 1, 2}, 102}, 10, 11)
+			h.acceptAll(1, 2, 3)
+			h.op(issuedRead{}, lastIssued{fencingToken{1, 1, 2}, 102}, 10, 11)
 		}},
 		{"committed and not seen", "", func(h *history) {
-			h.takes(1, 2)
-			h.op(lookIssued{}, lastIssued{place{1, 1, 4}, 104}, 3, 4)
-			h.take(10, "a", 1, 5, false)
+			h.acceptAll(1, 2)
+			h.op(issuedRead{}, lastIssued{fencingToken{1, 1, 4}, 104}, 3, 4)
+			h.record(10, "a", 1, 5, false)
 		}},
 		{"different bytes", "two LeaseSets", func(h *history) {
-			h.seen = []seen{{published: 1, raw: "x"}, {published: 1, raw: "y"}}
+			h.seen = []sighting{{published: 1, raw: "x"}, {published: 1, raw: "y"}}
 		}},
-		{"netDB falls", "netDB", func(h *history) {
-			h.seen = []seen{{where: "netDB", published: 2}, {where: "netDB", published: 1}}
+		{"netDB date decreases", "netDB", func(h *history) {
+			h.seen = []sighting{{where: "netDB", published: 2}, {where: "netDB", published: 1}}
 		}},
 		{"dead router listed", "lists it", func(h *history) {
-			h.takes(30)
+			h.acceptAll(30)
 			h.offers[0].merged = true
-			h.seen = []seen{{published: 130, leases: []i2p.Lease{dead}}}
+			h.seen = []sighting{{published: 130, leases: []i2p.Lease{dead}}}
 			h.losses = []loss{{h.began, func(l i2p.Lease) bool { return l == dead }}}
 		}},
 		{"write lost", "setting x", func(h *history) {
@@ -92,22 +92,23 @@ func TestJudge(t *testing.T) {
 			test.make(h)
 			faults := strings.Join(h.faults(), "\n")
 			if test.want == "" && faults != "" || !strings.Contains(faults, test.want) {
-				t.Errorf("found %q, want %q in it", faults, test.want)
+				t.Errorf("faults = %q, want %q", faults, test.want)
 			}
 		})
 	}
 }
 
-// takes has a frontend take LeaseSets, each in the second of its seq.
-func (h *history) takes(seqs ...uint64) {
+// acceptAll records that a frontend accepts one LeaseSet for each seq, at seq seconds into the
+// history.
+func (h *history) acceptAll(seqs ...uint64) {
 	for _, seq := range seqs {
-		h.take(int(seq), "a", 1, seq, false)
+		h.record(int(seq), "a", 1, seq, false)
 	}
 }
 
-func (h *history) take(second int, frontend string, term, seq uint64, refused bool) {
+func (h *history) record(second int, frontend string, term, seq uint64, refused bool) {
 	h.addOffer(offer{
-		at: h.second(second), frontend: frontend, place: place{1, term, seq}, published: 100 + int64(seq), refused: refused,
+		at: h.second(second), frontend: frontend, token: fencingToken{1, term, seq}, published: 100 + int64(seq), refused: refused,
 	})
 }
 

@@ -14,41 +14,41 @@ import (
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 )
 
-// TestLeaderKilled kills the leader of three balancers with -9, again and again,
-// and then has the lead handed over: how long until a frontend has a LeaseSet of
-// the next leader? Requests and streams do not notice.
+// TestLeaderKilled repeatedly kills the leader of three balancers with SIGKILL, and then repeatedly
+// transfers leadership. It measures the time until a frontend receives a LeaseSet from the next
+// leader, and checks that requests and streams are unaffected.
 func TestLeaderKilled(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	rounds, most := 5, 10*time.Second
+	rounds, maxMedian := 5, 10*time.Second
 	if soak() {
-		rounds, most = 20, 700*time.Millisecond
+		rounds, maxMedian = 20, 700*time.Millisecond
 	}
 	w := newWorld(t, newLoopback(t, balancers), 2)
 	w.startTraffic()
-	kills, handOvers := w.rounds(rounds, w.killLeader), w.rounds(rounds, w.transfer)
-	t.Logf("killed: %v, handed over: %v", kills, handOvers)
-	sum := w.traffic.endWhole()
-	w.judge()
-	t.Logf("SUMMARY leader killed: first LeaseSet of the next p50 %v, max %v of %d; handed over: p50 %v, max %v; %d requests, %d lost, %d streams broken, longest echo %v",
-		median(kills), slices.Max(kills), rounds, median(handOvers), slices.Max(handOvers), sum.Sent, sum.Lost, sum.Broken, sum.Gap.Round(time.Millisecond))
-	if median(kills) > most {
-		t.Errorf("p50 of %v until the next leader signs, want at most %v", median(kills), most)
+	kills, transfers := w.rounds(rounds, w.killLeader), w.rounds(rounds, w.transfer)
+	t.Logf("failover times after kill: %v, after transfer: %v", kills, transfers)
+	sum := w.traffic.finishLossless()
+	w.verifyHistory()
+	t.Logf("SUMMARY leader killed: next leader's first LeaseSet after p50 %v, max %v in %d rounds; leadership transferred: p50 %v, max %v; %d requests, %d lost, %d streams broken, longest echo %v",
+		median(kills), slices.Max(kills), rounds, median(transfers), slices.Max(transfers), sum.Sent, sum.Lost, sum.Broken, sum.Gap.Round(time.Millisecond))
+	if median(kills) > maxMedian {
+		t.Errorf("median time until the next leader signs = %v, want at most %v", median(kills), maxMedian)
 	}
 }
 
-// rounds does something to the leader again and again, each time when all is
-// well, and returns how long it took until the next one had signed something.
-func (w *world) rounds(count int, strike func(leader *process) time.Time) (took []time.Duration) {
+// rounds applies depose to the leader count times, waiting for the cluster to settle before each.
+// It returns the time until the next leader signed a LeaseSet in each round.
+func (w *world) rounds(count int, depose func(leader *process) time.Time) (took []time.Duration) {
 	w.t.Helper()
 	for range count {
 		w.settle()
-		w.untilDatesFit()
+		w.awaitCurrentDates()
 		before, leader := w.history.last(), w.leader()
-		struck := strike(leader)
+		deposed := depose(leader)
 		o := w.history.awaitTerm(w.t, before, time.Minute)
-		took = append(took, o.at.Sub(struck).Round(time.Millisecond))
+		took = append(took, o.at.Sub(deposed).Round(time.Millisecond))
 		if !leader.running() {
 			leader.start()
 		}
@@ -56,17 +56,18 @@ func (w *world) rounds(count int, strike func(leader *process) time.Time) (took 
 	return took
 }
 
-// datesAhead is how far ahead of the clock LeaseSets may be dated when a leader is
-// struck. Each LeaseSet takes up a second, a new leader signs many at once, and
-// what can wait waits while it is over 30 s.
-const datesAhead = 20 * time.Second
+// maxDateLead is how far ahead of the clock LeaseSets may be dated when a leader is deposed. Each
+// LeaseSet advances the date by a second, a new leader signs many in a burst, and non-urgent
+// LeaseSets are delayed while the lead exceeds 30 s.
+const maxDateLead = 20 * time.Second
 
-// untilDatesFit waits until the next leader has no reason to wait.
-func (w *world) untilDatesFit() {
+// awaitCurrentDates waits until LeaseSet dates are close enough to the clock that the next leader
+// can sign immediately.
+func (w *world) awaitCurrentDates() {
 	w.t.Helper()
 	w.until(2*time.Minute, "LeaseSets are dated near the clock", func() bool {
-		a, err := w.leader().ask(false, askTime)
-		return err == nil && time.Until(time.Unix(int64(a.LastPublished), 0)) < datesAhead
+		a, err := w.leader().state(false, queryTimeout)
+		return err == nil && time.Until(time.Unix(int64(a.LastPublished), 0)) < maxDateLead
 	})
 }
 
@@ -76,8 +77,8 @@ func (w *world) killLeader(leader *process) time.Time {
 	return at
 }
 
-// transfer has the lead handed over as an operator does. On a machine that is busy the
-// answer may be that the outcome is not known; rounds then waits for it.
+// transfer transfers leadership as an operator would. On a busy machine the reply may be that the
+// outcome is unknown, in which case rounds waits for the outcome.
 func (w *world) transfer(leader *process) time.Time {
 	w.t.Helper()
 	at := time.Now()
@@ -89,12 +90,12 @@ func (w *world) transfer(leader *process) time.Time {
 	if status.Code(err) == codes.Unavailable && strings.Contains(err.Error(), "outcome unknown") {
 		w.t.Log(err)
 	} else if err != nil {
-		w.t.Errorf("lead not handed over: %v", err)
+		w.t.Errorf("cannot transfer leadership: %v", err)
 	}
 	return at
 }
 
-// handOver has a certain balancer lead.
+// handOver transfers leadership to the given balancer.
 func (w *world) handOver(to *process) error {
 	return w.withLeader(func(ctx context.Context, leader *cluster.Conn) error {
 		_, err := leader.Change(ctx, &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_TRANSFER, Id: to.name})
@@ -102,21 +103,21 @@ func (w *world) handOver(to *process) error {
 	})
 }
 
-// settle waits until all balancers run and follow one leader that all frontends
-// are attached to.
+// settle waits until all balancers are running and follow one leader, and all frontends are
+// attached to that leader.
 func (w *world) settle() {
 	w.t.Helper()
 	w.until(2*time.Minute, "all balancers and frontends follow one leader", func() bool {
-		leader := w.leads()
+		leader := w.currentLeader()
 		return leader != nil && w.followed(leader) && w.attached(leader)
 	})
 }
 
 func (w *world) followed(leader *process) bool {
-	last, err := leader.ask(true, askTime)
+	last, err := leader.state(true, queryTimeout)
 	for _, p := range w.balancers {
-		a, askErr := p.ask(false, askTime)
-		if err != nil || askErr != nil || a.Leader != leader.name || a.LastSeq < last.LastSeq {
+		a, queryErr := p.state(false, queryTimeout)
+		if err != nil || queryErr != nil || a.Leader != leader.name || a.LastSeq < last.LastSeq {
 			return false
 		}
 	}
@@ -125,7 +126,7 @@ func (w *world) followed(leader *process) bool {
 
 func (w *world) attached(leader *process) bool {
 	for _, name := range w.frontends() {
-		if w.node.Frontend(name).Status().Balancer != leader.ground.address(leader.number) {
+		if w.node.Frontend(name).Status().Balancer != leader.network.address(leader.number) {
 			return false
 		}
 	}

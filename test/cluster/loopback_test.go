@@ -8,11 +8,11 @@ import (
 	"testing"
 )
 
-// loopback is the ground of balancers that nothing is to come between.
+// loopback is a testNetwork for tests that need no partitions.
 type loopback []string
 
-// newLoopback has addresses for so many. On Linux each is one that nothing else
-// uses: a port of 127.0.0.1 could be taken for a connection while its balancer is
+// newLoopback returns a network with count addresses. On Linux each balancer gets its own IP
+// address, because an outgoing connection could take its port on 127.0.0.1 while the balancer is
 // down.
 func newLoopback(t *testing.T, count int) loopback {
 	t.Helper()

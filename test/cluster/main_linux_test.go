@@ -16,9 +16,8 @@ import (
 // envInside marks the process that runs the tests inside the namespaces.
 const envInside = "ONELEASE_CHILD_INSIDE"
 
-// runTests runs this binary again inside new namespaces, as package test/i2pd
-// does, whose way in is for its own routers only. Where that cannot be the tests
-// run here.
+// runTests re-executes this binary inside new namespaces. Package test/i2pd does the same, but its
+// helper is specific to its routers. If namespaces are unavailable, the tests run in this process.
 func runTests(m *testing.M) int {
 	if os.Getenv(envInside) != "" {
 		errNoNamespaces = enter()
@@ -52,7 +51,7 @@ func runInside() (int, error) {
 	child.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags:   syscall.CLONE_NEWNET | syscall.CLONE_NEWPID,
 		Unshareflags: syscall.CLONE_NEWNS, // Go then also makes the mounts private
-		Pdeathsig:    syscall.SIGKILL,     // follows the thread that starts it: the main one, see init
+		Pdeathsig:    syscall.SIGKILL,     // tied to the parent thread, which is the main thread; see init
 	}
 	if err := child.Start(); err != nil {
 		return 0, fmt.Errorf("no network namespaces: %w (in Docker: --cap-add SYS_ADMIN)", err)
@@ -62,7 +61,7 @@ func runInside() (int, error) {
 	defer signal.Stop(signals)
 	go func() {
 		for s := range signals {
-			_ = child.Process.Signal(s) // it may have ended meanwhile
+			_ = child.Process.Signal(s) // the child may have exited already
 		}
 	}()
 	var exit *exec.ExitError
@@ -72,12 +71,12 @@ func runInside() (int, error) {
 	return max(child.ProcessState.ExitCode(), -1) & 0xff, nil
 }
 
-// The main thread stands for the process in /proc, and tests change the namespace
-// of threads: it is kept for the main goroutine, which does not.
+// The main thread represents the process in /proc, and tests change the namespaces of threads.
+// Locking it to the main goroutine keeps it in its original namespace.
 func init() { runtime.LockOSThread() }
 
-// enter finishes the namespaces from within: a /proc that shows their processes,
-// lo up, and packets passed on between the balancers' networks.
+// enter completes the setup from inside the namespaces. It mounts a new /proc, brings up lo, and
+// enables forwarding between the balancers' networks.
 func enter() error {
 	if err := unix.Mount("proc", "/proc", "proc", 0, ""); err != nil {
 		return fmt.Errorf("mount /proc inside the new namespaces: %w", err)
@@ -88,11 +87,12 @@ func enter() error {
 	if err := os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0); err != nil {
 		return err
 	}
-	return localLast()
+	return deferLocalRule()
 }
 
-// localLast has rules of our own come before the one that finds local addresses.
-func localLast() error {
+// deferLocalRule lowers the priority of the routing rule for local addresses, so that the test's
+// rules take precedence.
+func deferLocalRule() error {
 	return errors.Join(ip("rule", "add", "pref", "1000", "lookup", "local"), ip("rule", "del", "pref", "0"))
 }
 
@@ -100,7 +100,7 @@ func localLast() error {
 func ip(args ...string) error {
 	out, err := exec.Command("ip", args...).CombinedOutput()
 	if err != nil {
-		return fmt.Errorf("ip %v: %w: %s (of Debian's iproute2)", args, err, out)
+		return fmt.Errorf("ip %v: %w: %s (ip is in Debian's iproute2 package)", args, err, out)
 	}
 	return nil
 }

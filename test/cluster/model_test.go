@@ -9,44 +9,44 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// The model of a service, in parts that do not depend on each other:
+// The model of a service consists of independent parts:
 //
-//   - the Destination: a register that holds the place and the date of the last
-//     LeaseSet. Each issue must raise both. A look at the leader's state may find
-//     it higher, since not all that is issued is seen, and never lower;
-//   - each frontend: a register that holds the highest place taken. It refuses
-//     lower ones, and no others;
-//   - each setting that operators write: a register.
+//   - The Destination is a register that holds the fencing token and date of the last LeaseSet.
+//     Each issued LeaseSet must increase both. A read of the leader's state may return higher
+//     values, since not every issued LeaseSet is observed, but never lower ones.
+//   - Each frontend is a register that holds the highest token it has accepted. It refuses lower
+//     tokens and no others.
+//   - Each setting that operators write is a register.
 //
-// Operations whose outcome is not known have the output nil. They may take
-// effect at any time after they began, and so never, in effect.
+// An operation with an unknown outcome has a nil output. It may take effect at any time after it
+// starts, which is equivalent to allowing it never to take effect.
 
-// The inputs of operations. Each names its part.
+// Operation inputs. Each identifies the part that it applies to.
 type (
-	// issue is a LeaseSet that was seen. It was issued at any time before.
+	// issue is an observed LeaseSet, which was issued at some earlier time.
 	issue struct {
-		place     place
+		token     fencingToken
 		published int64
 	}
-	// lookIssued is a look at the leader's state; the output is a lastIssued.
-	lookIssued struct{}
-	// offered is one that a frontend was given; the output is whether it took it.
+	// issuedRead is a read of the leader's state. Its output is a lastIssued.
+	issuedRead struct{}
+	// offered is a LeaseSet sent to a frontend. Its output is whether the frontend accepted it.
 	offered struct {
 		frontend string
-		place    place
+		token    fencingToken
 	}
 	// write is a change; the output is true if it was acknowledged.
 	write struct {
 		setting string
 		value   int64
 	}
-	// read is a look at the leader's state; the output is the value.
+	// read is a read of a setting from the leader's state. Its output is the value.
 	read struct{ setting string }
 )
 
 // lastIssued is the state of the Destination's register.
 type lastIssued struct {
-	place     place
+	token     fencingToken
 	published int64
 }
 
@@ -78,27 +78,28 @@ func partition(ops []porcupine.Operation) (parts [][]porcupine.Operation) {
 	return parts
 }
 
-// step is what one operation makes of its part's state, and whether it can be.
-// The state is nil at first: parts are told apart by their operations.
+// step reports whether an operation is legal in the given state of its part, and returns the next
+// state. The initial state is nil for every part, because only the operations distinguish the
+// parts.
 func step(state, input, output any) (bool, any) {
 	switch in := input.(type) {
 	case issue:
 		last := stateOr(state, lastIssued{})
 		next := lastIssued(in)
-		rises := in.place.compare(last.place) > 0 && in.place.Seq > last.place.Seq && in.published > last.published
+		rises := in.token.compare(last.token) > 0 && in.token.Seq > last.token.Seq && in.published > last.published
 		return rises, next
-	case lookIssued:
+	case issuedRead:
 		if output == nil {
 			return true, state
 		}
 		last, found := stateOr(state, lastIssued{}), output.(lastIssued)
-		return found.place.compare(last.place) >= 0 && found.published >= last.published, found
+		return found.token.compare(last.token) >= 0 && found.published >= last.published, found
 	case offered:
-		highest := stateOr(state, place{})
-		if taken := output.(bool); !taken {
-			return in.place.compare(highest) < 0, state
+		highest := stateOr(state, fencingToken{})
+		if accepted := output.(bool); !accepted {
+			return in.token.compare(highest) < 0, state
 		}
-		return in.place.compare(highest) >= 0, in.place
+		return in.token.compare(highest) >= 0, in.token
 	case write:
 		return true, in.value
 	case read:
@@ -126,77 +127,77 @@ var model = porcupine.Model{
 	},
 }
 
-// operations are all of a history as porcupine has them.
+// operations returns the whole history as porcupine operations.
 func (h *history) operations() []porcupine.Operation {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	ops := slices.Clone(h.ops)
 	for _, o := range h.offers {
 		at := h.since(o.at)
-		ops = append(ops, porcupine.Operation{Input: offered{o.frontend, o.place}, Call: at, Output: !o.refused, Return: at})
+		ops = append(ops, porcupine.Operation{Input: offered{o.frontend, o.token}, Call: at, Output: !o.refused, Return: at})
 	}
 	return append(ops, h.issuesLocked()...)
 }
 
-// deliveryTime is how long before it is first seen a LeaseSet may have been made,
-// at least.
-const deliveryTime = 5 * time.Second
+// deliveryWindow is the minimum length of the interval, ending when a LeaseSet is first observed,
+// in which the model allows it to have been issued.
+const deliveryWindow = 5 * time.Second
 
-// issuesLocked are the LeaseSets that were seen, each once. When one was made is
-// not known: before it was first seen, and in the order of their places, as they
-// claim. Whether that can be is for the model; it also bounds its search.
+// issuesLocked returns one operation for each distinct observed LeaseSet. The time of issue is
+// unknown, so each is assumed to precede its first observation and to follow the order of the
+// fencing tokens. The model checks whether that is possible. The assumption also bounds the search.
 func (h *history) issuesLocked() (issues []porcupine.Operation) {
 	known := map[issue]bool{}
 	for _, o := range h.offers {
-		if in := (issue{o.place, o.published}); !known[in] {
+		if in := (issue{o.token, o.published}); !known[in] {
 			known[in] = true
 			at := h.since(o.at)
-			issues = append(issues, porcupine.Operation{Input: in, Call: at - deliveryTime.Nanoseconds(), Output: true, Return: at})
+			issues = append(issues, porcupine.Operation{Input: in, Call: at - deliveryWindow.Nanoseconds(), Output: true, Return: at})
 		}
 	}
 	slices.SortStableFunc(issues, func(a, b porcupine.Operation) int {
-		return a.Input.(issue).place.compare(b.Input.(issue).place)
+		return a.Input.(issue).token.compare(b.Input.(issue).token)
 	})
 	for i, next := range slices.Backward(issues) {
 		if i > 0 {
 			issues[i-1].Call = min(issues[i-1].Call, next.Call-1)
 		}
-		issues[i].Call = min(issues[i].Call, h.lookedUpLocked(next.Input.(issue).place))
+		issues[i].Call = min(issues[i].Call, h.firstReadLocked(next.Input.(issue).token))
 	}
 	return issues
 }
 
-// lookedUpLocked is when a look began that found that place, or a later one.
-func (h *history) lookedUpLocked(p place) int64 {
+// firstReadLocked returns the start time of the first read that returned token p or a later one.
+func (h *history) firstReadLocked(p fencingToken) int64 {
 	first := forever
 	for _, op := range h.ops {
-		if found, ok := op.Output.(lastIssued); ok && found.place.compare(p) >= 0 {
+		if found, ok := op.Output.(lastIssued); ok && found.token.compare(p) >= 0 {
 			first = min(first, op.Call)
 		}
 	}
 	return first
 }
 
-// faults are all reasons for which nothing correct can have this history.
+// faults returns every reason why a correct system could not have produced this history.
 func (h *history) faults() (faults []string) {
 	h.mu.Lock()
 	faults = append(faults, h.sameDateLocked()...)
-	faults = append(faults, h.fallingLocked()...)
-	faults = append(faults, h.deadLocked()...)
+	faults = append(faults, h.rollbacksLocked()...)
+	faults = append(faults, h.staleLeasesLocked()...)
 	h.mu.Unlock()
 	for _, ops := range partition(h.operations()) {
-		if result := porcupine.CheckOperationsTimeout(model, ops, searchTime); result != porcupine.Ok {
-			faults = append(faults, fmt.Sprintf("%s: %s: no order explains its %d operations: %s", part(ops[0].Input), result, len(ops), describe(ops)))
+		if result := porcupine.CheckOperationsTimeout(model, ops, searchTimeout); result != porcupine.Ok {
+			faults = append(faults, fmt.Sprintf("%s: %s: no valid linearization of its %d operations: %s", part(ops[0].Input), result, len(ops), describe(ops)))
 		}
 	}
 	return faults
 }
 
-// searchTime is how long the search for an order of one part may take. There is
-// one at once if all is well.
-const searchTime = time.Minute
+// searchTimeout limits the search for a linearization of one part. For a valid history the search
+// finishes almost immediately.
+const searchTimeout = time.Minute
 
-// describe has the last operations of a part.
+// describe formats the last operations of a part.
 func describe(ops []porcupine.Operation) string {
 	var b strings.Builder
 	for _, op := range ops[max(0, len(ops)-40):] {

@@ -19,56 +19,57 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// envNode has this binary be a balancer; it holds a nodeConfig.
+// envNode is the environment variable that makes this binary run as a balancer. It holds a
+// nodeConfig in JSON.
 const envNode = "ONELEASE_CHILD_NODE"
 
-// A nodeConfig is what a balancer's process is told.
+// A nodeConfig configures a balancer process.
 type nodeConfig struct {
 	Dir, Identity string
-	ClockOff      time.Duration
+	ClockOffset   time.Duration
 }
 
-// policy is what all balancers go by. The routers of simnet have their tunnels at
-// once here, so nobody needs the time that real ones take. Own LeaseSets are
-// renewed less often than by default, since each new leader signs one for every
-// member, and they must not be dated far ahead of the clock.
+// policy is used by all balancers. The simnet routers build their tunnels almost immediately here,
+// so the delays meant for real routers are unnecessary. Per-router LeaseSets are renewed less often
+// than by default, because each new leader signs one for every serving router, and they must not be
+// dated far ahead of the clock.
 var policy = balancer.Policy{HeadStart: 500 * time.Millisecond, OwnRefresh: 25 * time.Second}
 
-// runNode is a balancer: it runs until its standard input ends, and is asked
-// for its state there.
+// runNode runs a balancer and answers queries from standard input until EOF. It returns the exit
+// code.
 func runNode() int {
 	var cfg nodeConfig
 	if err := json.Unmarshal([]byte(os.Getenv(envNode)), &cfg); err != nil {
-		return complain(err)
+		return exitCode(err)
 	}
 	secret, err := keystore.IdentityFile(cfg.Identity)
 	if err != nil {
-		return complain(err)
+		return exitCode(err)
 	}
 	node, err := cluster.Start(cluster.Config{
 		Dir: cfg.Dir, Secret: secret, Policy: policy,
-		Now:    func() time.Time { return time.Now().Add(cfg.ClockOff) },
+		Now:    func() time.Time { return time.Now().Add(cfg.ClockOffset) },
 		Logger: slog.New(slog.NewTextHandler(os.Stderr, nil)),
 	})
 	if err != nil {
-		return complain(err)
+		return exitCode(err)
 	}
-	asked := make(chan struct{})
+	stdinClosed := make(chan struct{})
 	go func() {
-		answer(node)
-		close(asked)
+		serveQueries(node)
+		close(stdinClosed)
 	}()
 	select {
-	case <-asked:
+	case <-stdinClosed:
 		err = node.Close()
 	case <-node.Failed():
 		node.Kill()
 		err = node.Err()
 	}
-	return complain(err)
+	return exitCode(err)
 }
 
-func complain(err error) int {
+func exitCode(err error) int {
 	if err == nil {
 		return 0
 	}
@@ -76,46 +77,47 @@ func complain(err error) int {
 	return 1
 }
 
-// A question to a balancer's process.
-type question struct {
+// A query is a request to a balancer process.
+type query struct {
 	ID int
-	// Barrier wants what was committed before, by any leader; only the leader can.
+	// Barrier makes the reply reflect everything committed earlier by any leader. Only the leader
+	// supports it.
 	Barrier bool
-	// Witness has it commit an invite of that ID first, for the role that only
-	// the newer format has.
+	// Witness, if set, makes the balancer first commit an invitation with this ID for a role that
+	// exists only in the newer format.
 	Witness string
 }
 
-// A nodeState is its answer, from the balancer's copy of the state.
+// A nodeState is the reply to a query, taken from the balancer's copy of the state.
 type nodeState struct {
 	ID    int
 	Error string
 
-	Leads                         bool // and is in office
+	Leads                         bool // is the active leader
 	Leader                        string
 	Written                       uint32 // the newest format that it has applied
 	Generation, LastSeq, LastTerm uint64
 	LastPublished                 uint32
-	DrainLimit                    time.Duration // of the policy
+	DrainLimit                    time.Duration // from the policy
 	Invites, Delegations          []string
 	Drained                       []string // frontends
 }
 
-// answer answers questions until there are no more.
-func answer(node *cluster.Node) {
-	questions, answers := bufio.NewScanner(os.Stdin), json.NewEncoder(os.Stdout)
-	for questions.Scan() {
-		var q question
-		if json.Unmarshal(questions.Bytes(), &q) != nil {
+// serveQueries answers queries from standard input until EOF.
+func serveQueries(node *cluster.Node) {
+	queries, answers := bufio.NewScanner(os.Stdin), json.NewEncoder(os.Stdout)
+	for queries.Scan() {
+		var q query
+		if json.Unmarshal(queries.Bytes(), &q) != nil {
 			return
 		}
-		if answers.Encode(look(node, q)) != nil {
+		if answers.Encode(handleQuery(node, q)) != nil {
 			return
 		}
 	}
 }
 
-func look(node *cluster.Node, q question) nodeState {
+func handleQuery(node *cluster.Node, q query) nodeState {
 	a := nodeState{ID: q.ID, Leader: node.Store().Leader().ID}
 	if err := prepare(node.Store(), q); err != nil {
 		a.Error = err.Error()
@@ -128,8 +130,8 @@ func look(node *cluster.Node, q question) nodeState {
 	return a
 }
 
-// prepare does what a question wants before it is answered.
-func prepare(store *raftstate.Store, q question) (err error) {
+// prepare performs the commit or barrier that q requests.
+func prepare(store *raftstate.Store, q query) (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	switch {
@@ -151,7 +153,7 @@ func (a *nodeState) fill(store *raftstate.Store) {
 			a.Drained = append(a.Drained, name)
 		}
 	}
-	for _, d := range state.Destinations { // there is one
+	for _, d := range state.Destinations { // there is only one
 		a.LastSeq, a.LastTerm, a.LastPublished = d.LastSeq, d.LastTerm, d.LastPublished
 		a.Delegations = slices.Sorted(maps.Keys(d.Delegations))
 		if d.Policy != nil {

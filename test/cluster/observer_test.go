@@ -5,8 +5,8 @@ import (
 	"log/slog"
 )
 
-// An observer is the log of the frontends and the backend: it notes what became
-// of each LeaseSet, and passes the rest on.
+// An observer is the log handler of the frontends and the backend. It records whether each LeaseSet
+// was accepted or refused, and forwards log records to the underlying handler.
 type observer struct {
 	slog.Handler
 	history  *history
@@ -20,7 +20,7 @@ func (o observer) Enabled(context.Context, slog.Level) bool { return true }
 func (o observer) Handle(ctx context.Context, r slog.Record) error {
 	switch r.Message {
 	case "LeaseSet accepted", "LeaseSet refused":
-		o.note(r)
+		o.record(r)
 	}
 	if r.Level < slog.LevelInfo {
 		return nil
@@ -28,24 +28,24 @@ func (o observer) Handle(ctx context.Context, r slog.Record) error {
 	return o.Handler.Handle(ctx, r)
 }
 
-func (o observer) note(r slog.Record) {
-	noted := offer{at: r.Time, frontend: o.frontend, refused: r.Message == "LeaseSet refused"}
+func (o observer) record(r slog.Record) {
+	entry := offer{at: r.Time, frontend: o.frontend, refused: r.Message == "LeaseSet refused"}
 	r.Attrs(func(a slog.Attr) bool {
 		switch a.Key {
 		case "generation":
-			noted.place.Generation = a.Value.Uint64()
+			entry.token.Generation = a.Value.Uint64()
 		case "term":
-			noted.place.Term = a.Value.Uint64()
+			entry.token.Term = a.Value.Uint64()
 		case "seq":
-			noted.place.Seq = a.Value.Uint64()
+			entry.token.Seq = a.Value.Uint64()
 		case "merged":
-			noted.merged = a.Value.Bool()
+			entry.merged = a.Value.Bool()
 		case "published":
-			noted.published = a.Value.Int64()
+			entry.published = a.Value.Int64()
 		}
 		return true
 	})
-	o.history.addOffer(noted)
+	o.history.addOffer(entry)
 }
 
 // WithAttrs implements slog.Handler.

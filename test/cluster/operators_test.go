@@ -13,50 +13,51 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 )
 
-// operators make changes while things go wrong, and note what was acknowledged.
+// operators makes changes to the cluster while faults are injected, and records which ones were
+// acknowledged.
 type operators struct {
 	w       *world
 	stop    context.CancelFunc
 	running sync.WaitGroup
-	policy  int64 // of the last SetPolicy
+	policy  int64 // value of the last SetPolicy call
 
 	mu      sync.Mutex
-	invites []*pki.Token // acknowledged, and not used
-	used    []string     // their IDs
+	invites []*pki.Token // acknowledged and unused
+	used    []string     // IDs of used invitations
 	tried   int
 }
 
 const (
-	// inviteEvery is the pace of invitations. They are light, and what a cluster
-	// loses of them is missed.
-	inviteEvery = 200 * time.Millisecond
-	// lookEvery is the pace of looks at the leader's state.
-	lookEvery = time.Second
+	// inviteInterval is the time between invitations. They are cheap writes whose loss is easy to
+	// detect.
+	inviteInterval = 200 * time.Millisecond
+	// readInterval is the time between reads of the leader's state.
+	readInterval = time.Second
 )
 
 func (w *world) startOperators() *operators {
 	ctx, stop := context.WithCancel(w.t.Context())
 	o := &operators{w: w, stop: stop}
-	o.running.Go(func() { every(ctx, inviteEvery, o.invite) })
-	o.running.Go(func() { every(ctx, lookEvery, func() { _ = w.lookAtState() }) }) // there may be no leader
-	w.t.Cleanup(o.end)
+	o.running.Go(func() { every(ctx, inviteInterval, o.invite) })
+	o.running.Go(func() { every(ctx, readInterval, func() { _ = w.readIssued() }) }) // there may be no leader
+	w.t.Cleanup(o.close)
 	return o
 }
 
-func (o *operators) end() {
+func (o *operators) close() {
 	o.stop()
 	o.running.Wait()
 }
 
-// invite has the leader make an invitation. One whose fate is not told is not
-// missed either: nobody knows its ID.
+// invite asks the leader to create an invitation. If the outcome is unknown, the invitation is not
+// checked later, because its ID is unknown too.
 func (o *operators) invite() {
 	o.mu.Lock()
 	o.tried++
 	name := fmt.Sprintf("guest-%d", o.tried)
 	o.mu.Unlock()
 	_ = o.w.withLeader(func(ctx context.Context, leader *cluster.Conn) error {
-		ctx, cancel := context.WithTimeout(ctx, askTime)
+		ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 		defer cancel()
 		reply, err := leader.Invite(ctx, &clusterpb.InviteRequest{Role: string(pki.Frontend), Name: name})
 		if err != nil {
@@ -73,8 +74,8 @@ func (o *operators) invite() {
 	})
 }
 
-// setPolicy writes another policy. The part of it that tells them apart, the
-// limit of drains, changes nothing here; but the leader takes over anew.
+// setPolicy writes a new policy. Policies differ only in the drain limit, which has no effect here,
+// but each change makes the leader take over again.
 func (o *operators) setPolicy() {
 	o.policy++
 	o.w.history.do(write{"policy", o.policy}, func() any {
@@ -90,7 +91,7 @@ func (o *operators) setPolicy() {
 	})
 }
 
-// drain takes a member out of service, or puts it back.
+// drain takes a serving router out of service, or puts it back.
 func (o *operators) drain(frontend string, on bool) {
 	value := int64(0)
 	if on {
@@ -108,7 +109,7 @@ func (o *operators) drain(frontend string, on bool) {
 	})
 }
 
-// joinOnce has a guest join, and wants its token to be worth nothing from then on.
+// joinOnce joins a node with token and checks that the token cannot be reused.
 func (o *operators) joinOnce(token *pki.Token) {
 	o.w.t.Helper()
 	join := func(dir string) error {
@@ -117,21 +118,21 @@ func (o *operators) joinOnce(token *pki.Token) {
 		return cluster.Join(ctx, cluster.JoinConfig{Dir: o.w.dirOf(dir), Token: token})
 	}
 	if err := join(token.Node.Name); err != nil {
-		o.w.t.Errorf("guest %s cannot join: %v", token.Node.Name, err)
+		o.w.t.Errorf("node %s cannot join: %v", token.Node.Name, err)
 		return
 	}
 	o.mu.Lock()
 	o.used = append(o.used, token.Invite)
 	o.mu.Unlock()
 	if err := join(token.Node.Name + "-again"); !errors.Is(err, cluster.ErrRefused) {
-		o.w.t.Errorf("a token that was used before: %v, want ErrRefused", err)
+		o.w.t.Errorf("Join with a used token = %v, want ErrRefused", err)
 	}
 }
 
 const policyBase = 10 * time.Minute
 
-// check looks whether all that was acknowledged is in the leader's state, and
-// what was used up is not.
+// check verifies that the leader's state contains every acknowledged invitation except those that
+// were used.
 func (o *operators) check() {
 	o.w.t.Helper()
 	o.mu.Lock()
@@ -140,39 +141,39 @@ func (o *operators) check() {
 	a := o.read()
 	for _, token := range acknowledged {
 		if !slices.Contains(a.Invites, token.Invite) {
-			o.w.t.Errorf("invitation %s was acknowledged and is not in the state of %d", token.Invite, len(a.Invites))
+			o.w.t.Errorf("acknowledged invitation %s is missing from the state, which has %d invitations", token.Invite, len(a.Invites))
 		}
 	}
 	for _, id := range used {
 		if slices.Contains(a.Invites, id) {
-			o.w.t.Errorf("invitation %s was used and is in the state still", id)
+			o.w.t.Errorf("used invitation %s is still in the state, want it removed", id)
 		}
 	}
 }
 
-// read reads the leader's state, and notes what it has of each setting.
+// read returns the leader's state and records the value of each setting in the history.
 func (o *operators) read() (a nodeState) {
 	o.w.t.Helper()
 	o.w.until(time.Minute, "the leader's state is read", func() bool {
 		began := time.Now()
 		var err error
-		if a, err = o.w.leader().ask(true, 10*time.Second); err != nil {
+		if a, err = o.w.leader().state(true, 10*time.Second); err != nil {
 			return false
 		}
-		o.w.history.noteRead("policy", policyOf(a), began)
+		o.w.history.recordRead("policy", policyOf(a), began)
 		for _, name := range o.w.frontends() {
 			drained := int64(0)
 			if slices.Contains(a.Drained, name) {
 				drained = 1
 			}
-			o.w.history.noteRead("drain of "+name, drained, began)
+			o.w.history.recordRead("drain of "+name, drained, began)
 		}
 		return true
 	})
 	return a
 }
 
-// takeInvite is an acknowledged invitation that is not used yet.
+// takeInvite removes and returns an acknowledged, unused invitation.
 func (o *operators) takeInvite() *pki.Token {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -189,7 +190,7 @@ func policyOf(a nodeState) int64 {
 	return (a.DrainLimit - policyBase).Milliseconds()
 }
 
-// count is how many invitations were acknowledged, of how many.
+// count returns the number of acknowledged and attempted invitations.
 func (o *operators) count() (acknowledged, tried int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -5,158 +5,157 @@ import (
 	"time"
 )
 
-// A trial is one thing that goes wrong with the balancers of a service.
-type trial struct {
+// A scenario is one kind of balancer failure.
+type scenario struct {
 	name string
-	// strike has it go wrong and, in the end, no longer.
-	strike func(w *siege)
+	// inject causes the failure and eventually reverts it.
+	inject func(w *chaosWorld)
 }
 
-// A siege is a world in which things go wrong on purpose.
-type siege struct {
+// A chaosWorld is a world with fault injection.
+type chaosWorld struct {
 	*world
-	cables *cables
-	ops    *operators
+	veth *vethNetwork
+	ops  *operators
 }
 
-// TestPartitions cuts balancers off in every way, stops them, sets their clocks
-// wrong, fills their disks and kills them in the middle of writes. In all cases
-// the history can be explained, nothing acknowledged is lost, and the remotes
-// notice nothing.
+// TestPartitions partitions the balancers in various ways, stops them, skews their clocks, fills
+// their disks and kills them during writes. It checks that the history is linearizable, that no
+// acknowledged write is lost, and that visitors are unaffected.
 func TestPartitions(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
 	needNamespaces(t)
 	t.Parallel()
-	c := newCables(t, balancers)
-	w := &siege{world: newWorld(t, c, 3), cables: c}
+	c := newVethNetwork(t, balancers)
+	w := &chaosWorld{world: newWorld(t, c, 3), veth: c}
 	w.startTraffic()
 	w.ops = w.startOperators()
-	for _, trial := range []trial{
-		{"leader cut off from the other balancers", (*siege).leaderAlone},
-		{"frontends cut off from the leader", (*siege).leaderUnreached},
-		{"the leader is heard and hears nothing", (*siege).leaderDeaf},
-		{"the leader hears and is not heard", (*siege).leaderMute},
-		{"the leader's link flaps", (*siege).flapping},
-		{"the leader is stopped", (*siege).stopped},
-		{"clock two minutes ahead", func(w *siege) { w.wrongClock(2 * time.Minute) }},
-		{"clock two minutes behind", func(w *siege) { w.wrongClock(-2 * time.Minute) }},
-		{"a follower's disk is full", func(w *siege) { w.fullDisk(w.others(w.leader())[0]) }},
-		{"the leader's disk is full", func(w *siege) { w.fullDisk(w.leader()) }},
-		{"a member is drained, and put back, by leaders that are killed", (*siege).drained},
-		{"killed in the middle of writes", (*siege).killed},
+	for _, s := range []scenario{
+		{"leader cut off from the other balancers", (*chaosWorld).isolateLeader},
+		{"frontends cut off from the leader", (*chaosWorld).cutFrontendsFromLeader},
+		{"the leader can send but not receive", (*chaosWorld).dropLeaderInbound},
+		{"the leader can receive but not send", (*chaosWorld).dropLeaderOutbound},
+		{"the leader's link flaps", (*chaosWorld).flapLeaderLink},
+		{"the leader is stopped", (*chaosWorld).suspendLeader},
+		{"clock two minutes ahead", func(w *chaosWorld) { w.wrongClock(2 * time.Minute) }},
+		{"clock two minutes behind", func(w *chaosWorld) { w.wrongClock(-2 * time.Minute) }},
+		{"a follower's disk is full", func(w *chaosWorld) { w.fullDisk(w.others(w.leader())[0]) }},
+		{"the leader's disk is full", func(w *chaosWorld) { w.fullDisk(w.leader()) }},
+		{"the leader is killed after each drain and undrain", (*chaosWorld).drainAndKill},
+		{"killed in the middle of writes", (*chaosWorld).killRandomly},
 	} {
-		w.try(trial)
+		w.runScenario(s)
 	}
-	w.ops.end()
-	sum := w.traffic.endWhole()
-	w.routerLost()
-	w.judge()
+	w.ops.close()
+	sum := w.traffic.finishLossless()
+	w.killRouterAndLeader()
+	w.verifyHistory()
 	acknowledged, tried := w.ops.count()
-	t.Logf("SUMMARY partitions: %d requests, %d lost, %d streams broken, longest echo %v; %d of %d invitations acknowledged, all there; %d LeaseSets offered to frontends",
+	t.Logf("SUMMARY partitions: %d requests, %d lost, %d streams broken, longest echo %v; %d of %d invitations acknowledged, none lost; %d LeaseSets offered to frontends",
 		sum.Sent, sum.Lost, sum.Broken, sum.Gap.Round(time.Millisecond), acknowledged, tried, len(w.history.offers))
 }
 
-// try has something go wrong, and then looks whether all is well again.
-func (w *siege) try(trial trial) {
+// runScenario injects one failure and checks that the cluster recovers.
+func (w *chaosWorld) runScenario(s scenario) {
 	w.t.Helper()
 	called := time.Now()
 	w.settle()
 	w.ops.setPolicy()
-	w.settle() // the leader began anew
+	w.settle() // the leader has taken over again
 	began := time.Now()
 	before := w.traffic.tally.Since(began.Add(-time.Second)).Answered
-	trial.strike(w)
-	struck := time.Since(began)
-	w.cables.heal()
+	s.inject(w)
+	faultDuration := time.Since(began)
+	w.veth.heal()
 	w.settle()
-	settled := time.Since(began) - struck
+	settled := time.Since(began) - faultDuration
 	w.ops.setPolicy()
 	w.ops.joinOnce(w.ops.takeInvite())
 	w.ops.check()
 	if w.traffic.tally.Since(began).Answered <= before {
-		w.t.Errorf("%s: no traffic", trial.name)
+		w.t.Errorf("%s: too few requests were answered during the scenario", s.name)
 	}
-	w.t.Logf("%s: %.1f s, all well %.1f s after; %.1f s in all", trial.name, struck.Seconds(), settled.Seconds(), time.Since(called).Seconds())
+	w.t.Logf("%s: fault lasted %.1f s, recovery %.1f s, total %.1f s", s.name, faultDuration.Seconds(), settled.Seconds(), time.Since(called).Seconds())
 }
 
-// cutTime is how long balancers are cut off.
-func cutTime() time.Duration {
+// faultDuration returns how long each partition lasts.
+func partitionDuration() time.Duration {
 	if soak() {
 		return 30 * time.Second
 	}
 	return 5 * time.Second
 }
 
-// during lets time pass with something wrong. Nothing tells that it is over.
-func (w *siege) during(d time.Duration) {
+// hold keeps the current fault in place for d. There is no event to wait for instead.
+func (w *chaosWorld) hold(d time.Duration) {
 	select {
 	case <-time.After(d):
 	case <-w.t.Context().Done():
 	}
 }
 
-// succeeded waits for a LeaseSet of another leader, and says how long that took.
-func (w *siege) succeeded(before place, began time.Time) {
+// awaitFailover waits for a LeaseSet from a new leader and logs how long that took.
+func (w *chaosWorld) awaitFailover(before fencingToken, began time.Time) {
 	w.t.Helper()
 	o := w.history.awaitTerm(w.t, before, time.Minute)
 	w.t.Logf("the next leader's first LeaseSet after %v", o.at.Sub(began).Round(time.Millisecond))
 }
 
-// leaderAlone: it cannot commit, so what it signs is nothing, and the frontends
-// find the one that the others elect.
-func (w *siege) leaderAlone() {
+// isolateLeader partitions the leader from the other balancers. It cannot commit, so its signatures
+// have no effect, and the frontends move to the newly elected leader.
+func (w *chaosWorld) isolateLeader() {
 	leader, before, began := w.leader(), w.history.last(), time.Now()
 	for _, o := range w.others(leader) {
-		w.cables.part(leader.number, o.number)
+		w.veth.partition(leader.number, o.number)
 	}
-	w.succeeded(before, began)
-	w.during(cutTime())
+	w.awaitFailover(before, began)
+	w.hold(partitionDuration())
 }
 
-// leaderUnreached: the balancers see nothing wrong, and no frontend can report or
-// be told anything, until the leader has another one try.
-func (w *siege) leaderUnreached() {
+// cutFrontendsFromLeader partitions the frontends from the leader. The balancers detect no fault,
+// but no frontend can send reports or receive LeaseSets until the leader transfers leadership.
+func (w *chaosWorld) cutFrontendsFromLeader() {
 	leader, before, began := w.leader(), w.history.last(), time.Now()
-	w.cables.part(host, leader.number)
-	w.succeeded(before, began)
-	w.during(cutTime())
+	w.veth.partition(host, leader.number)
+	w.awaitFailover(before, began)
+	w.hold(partitionDuration())
 }
 
-func (w *siege) leaderDeaf() {
-	leader, before, began := w.leader(), w.history.last(), time.Now()
-	for _, o := range w.others(leader) {
-		w.cables.cut(o.number, leader.number)
-	}
-	w.cables.cut(host, leader.number)
-	w.succeeded(before, began)
-	w.during(cutTime())
-}
-
-func (w *siege) leaderMute() {
+func (w *chaosWorld) dropLeaderInbound() {
 	leader, before, began := w.leader(), w.history.last(), time.Now()
 	for _, o := range w.others(leader) {
-		w.cables.cut(leader.number, o.number)
+		w.veth.cut(o.number, leader.number)
 	}
-	w.cables.cut(leader.number, host)
-	w.succeeded(before, began)
-	w.during(cutTime())
+	w.veth.cut(host, leader.number)
+	w.awaitFailover(before, began)
+	w.hold(partitionDuration())
 }
 
-// flapping: the link goes and comes faster than anybody gets used to it.
-func (w *siege) flapping() {
+func (w *chaosWorld) dropLeaderOutbound() {
+	leader, before, began := w.leader(), w.history.last(), time.Now()
+	for _, o := range w.others(leader) {
+		w.veth.cut(leader.number, o.number)
+	}
+	w.veth.cut(leader.number, host)
+	w.awaitFailover(before, began)
+	w.hold(partitionDuration())
+}
+
+// flapLeaderLink cuts and restores the leader's links faster than the cluster can adapt.
+func (w *chaosWorld) flapLeaderLink() {
 	leader := w.leader()
-	for began := time.Now(); time.Since(began) < cutTime(); {
+	for began := time.Now(); time.Since(began) < partitionDuration(); {
 		for _, o := range append(w.others(leader), nil) {
 			if other := host; o == nil {
-				w.cables.part(other, leader.number)
+				w.veth.partition(other, leader.number)
 			} else {
-				w.cables.part(o.number, leader.number)
+				w.veth.partition(o.number, leader.number)
 			}
 		}
-		w.during(400 * time.Millisecond)
-		w.cables.heal()
-		w.during(600 * time.Millisecond)
+		w.hold(400 * time.Millisecond)
+		w.veth.heal()
+		w.hold(600 * time.Millisecond)
 	}
 }

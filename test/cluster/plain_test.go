@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// sameDateLocked finds LeaseSets that differ and have the same date.
+// sameDateLocked reports distinct LeaseSets that have the same date.
 func (h *history) sameDateLocked() (faults []string) {
 	byDate := map[int64]string{}
 	for _, s := range h.seen {
@@ -14,42 +14,41 @@ func (h *history) sameDateLocked() (faults []string) {
 		}
 		byDate[s.published] = s.raw
 	}
-	placeOf := map[int64]place{}
+	tokenOf := map[int64]fencingToken{}
 	for _, o := range h.offers {
-		if other, known := placeOf[o.published]; known && other != o.place {
-			faults = append(faults, fmt.Sprintf("LeaseSets %v and %v have the same date %d", other, o.place, o.published))
+		if other, known := tokenOf[o.published]; known && other != o.token {
+			faults = append(faults, fmt.Sprintf("LeaseSets %v and %v have the same date %d", other, o.token, o.published))
 		}
-		placeOf[o.published] = o.place
+		tokenOf[o.published] = o.token
 	}
 	return faults
 }
 
-// fallingLocked finds routers, and the netDB, that were brought back to an older
-// LeaseSet.
-func (h *history) fallingLocked() (faults []string) {
+// rollbacksLocked reports routers, and the netDB, that reverted to an older LeaseSet.
+func (h *history) rollbacksLocked() (faults []string) {
 	last := map[string]int64{}
 	for _, s := range h.seen {
 		if s.published < last[s.where] {
-			faults = append(faults, fmt.Sprintf("%s: a LeaseSet of %d after one of %d", s.where, s.published, last[s.where]))
+			faults = append(faults, fmt.Sprintf("%s: LeaseSet dated %d follows one dated %d", s.where, s.published, last[s.where]))
 		}
 		last[s.where] = s.published
 	}
 	return faults
 }
 
-// lossGrace is how long after a router was killed a merged LeaseSet may still
-// list it: its frontend notices, and another leader may have to take over, which
-// waits for frontends of an earlier one.
+// lossGrace is how long a published LeaseSet may still list a killed router. The frontend must
+// detect the loss, and a new leader may have to take over and wait for the previous leader's
+// frontends.
 const lossGrace = 12 * time.Second
 
-// deadLocked finds merged LeaseSets that were taken after a router was lost, and
-// list it.
-func (h *history) deadLocked() (faults []string) {
+// staleLeasesLocked reports published LeaseSets that list a lost router but were accepted after the
+// grace period.
+func (h *history) staleLeasesLocked() (faults []string) {
 	for _, o := range h.offers {
 		for _, l := range h.losses {
 			if o.merged && !o.refused && o.at.After(l.at.Add(lossGrace)) && h.listsLocked(o.published, l) {
-				faults = append(faults, fmt.Sprintf("%s: LeaseSet %v of %v after a router was lost lists it",
-					o.frontend, o.place, o.at.Sub(l.at).Round(time.Millisecond)))
+				faults = append(faults, fmt.Sprintf("%s: LeaseSet %v, accepted %v after a router was lost, still lists it",
+					o.frontend, o.token, o.at.Sub(l.at).Round(time.Millisecond)))
 			}
 		}
 	}
@@ -62,7 +61,7 @@ func (h *history) listsLocked(published int64, l loss) bool {
 			continue
 		}
 		for _, lease := range s.leases {
-			if l.lists(lease) {
+			if l.owns(lease) {
 				return true
 			}
 		}

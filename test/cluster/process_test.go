@@ -18,29 +18,29 @@ import (
 
 // A process is a balancer that can be killed and started again.
 type process struct {
-	t      *testing.T
-	number int
-	name   string
-	ground ground
-	cfg    nodeConfig
-	// program is that of another version; empty for this binary.
+	t       *testing.T
+	number  int
+	name    string
+	network ground
+	cfg     nodeConfig
+	// program is the path of another version's binary, or empty for this binary.
 	program string
 
 	mu      sync.Mutex
-	cmd     *exec.Cmd // nil while it does not run
+	cmd     *exec.Cmd // nil while not running
 	stdin   io.WriteCloser
-	ended   chan struct{}
-	asked   int
+	exited  chan struct{}
+	lastID  int
 	waiting map[int]chan nodeState
 }
 
-// A ground is where balancers run: it has their addresses, and starts them.
+// A testNetwork provides the balancers' addresses and starts their processes.
 type ground interface {
 	address(number int) string
 	start(number int, cmd *exec.Cmd) error
 }
 
-// start starts it. That it cannot start shows in its log.
+// start starts the process. Startup errors appear in its log.
 func (p *process) start() {
 	p.t.Helper()
 	cfg, err := json.Marshal(p.cfg)
@@ -68,56 +68,56 @@ func (p *process) start() {
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	if err := p.ground.start(p.number, cmd); err != nil {
+	if err := p.network.start(p.number, cmd); err != nil {
 		p.t.Fatalf("start balancer %s: %v", p.name, err)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.cmd, p.stdin, p.ended, p.waiting = cmd, stdin, make(chan struct{}), map[int]chan nodeState{}
-	go p.read(cmd, stdout, p.ended)
+	p.cmd, p.stdin, p.exited, p.waiting = cmd, stdin, make(chan struct{}), map[int]chan nodeState{}
+	go p.read(cmd, stdout, p.exited)
 }
 
 func (p *process) logPath() string { return p.cfg.Dir + ".log" }
 
-// read passes on answers until the process ends.
-func (p *process) read(cmd *exec.Cmd, stdout io.Reader, ended chan struct{}) {
-	defer close(ended)
+// read delivers replies to pending queries until the process exits.
+func (p *process) read(cmd *exec.Cmd, stdout io.Reader, exited chan struct{}) {
+	defer close(exited)
 	lines := bufio.NewScanner(stdout)
 	lines.Buffer(nil, 1<<20)
 	for lines.Scan() {
 		var a nodeState
 		if err := json.Unmarshal(lines.Bytes(), &a); err != nil {
-			continue // another line that the binary prints
+			continue // other output of the binary
 		}
 		p.mu.Lock()
 		to := p.waiting[a.ID]
 		delete(p.waiting, a.ID)
 		p.mu.Unlock()
 		if to != nil {
-			to <- a // has room
+			to <- a // buffered
 		}
 	}
-	_ = cmd.Wait() // how it ended is in its log
+	_ = cmd.Wait() // the exit reason is in the log
 }
 
 var errNoAnswer = errors.New("balancer does not answer")
 
-// ask asks for its state. A process that is stopped, or gone, does not answer.
-func (p *process) ask(barrier bool, within time.Duration) (nodeState, error) {
-	return p.put(question{Barrier: barrier}, within)
+// state queries the balancer's state. A stopped or exited process does not reply.
+func (p *process) state(barrier bool, within time.Duration) (nodeState, error) {
+	return p.send(query{Barrier: barrier}, within)
 }
 
-// put puts any question.
-func (p *process) put(q question, within time.Duration) (nodeState, error) {
+// send sends q and waits for the reply.
+func (p *process) send(q query, within time.Duration) (nodeState, error) {
 	p.mu.Lock()
 	if p.cmd == nil {
 		p.mu.Unlock()
 		return nodeState{}, errNoAnswer
 	}
-	p.asked++
-	answer, ended, stdin := make(chan nodeState, 1), p.ended, p.stdin
-	p.waiting[p.asked] = answer
-	q.ID = p.asked
+	p.lastID++
+	reply, exited, stdin := make(chan nodeState, 1), p.exited, p.stdin
+	p.waiting[p.lastID] = reply
+	q.ID = p.lastID
 	line, _ := json.Marshal(q) // never fails
 	p.mu.Unlock()
 	if _, err := stdin.Write(append(line, '\n')); err != nil {
@@ -126,18 +126,18 @@ func (p *process) put(q question, within time.Duration) (nodeState, error) {
 	timeout := time.NewTimer(within)
 	defer timeout.Stop()
 	select {
-	case a := <-answer:
+	case a := <-reply:
 		if a.Error != "" {
 			return a, fmt.Errorf("balancer %s: %s", p.name, a.Error)
 		}
 		return a, nil
-	case <-ended:
+	case <-exited:
 	case <-timeout.C:
 	}
 	return nodeState{}, errNoAnswer
 }
 
-// running reports whether it has not ended.
+// running reports whether the process has started and not yet exited.
 func (p *process) running() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -145,46 +145,46 @@ func (p *process) running() bool {
 		return false
 	}
 	select {
-	case <-p.ended:
+	case <-p.exited:
 		return false
 	default:
 		return true
 	}
 }
 
-// kill ends it as kill -9 does, and waits until it is gone.
+// kill sends SIGKILL to the process and waits for it to exit.
 func (p *process) kill() {
-	p.end(func(cmd *exec.Cmd, _ io.Closer) { _ = cmd.Process.Kill() })
+	p.terminate(func(cmd *exec.Cmd, _ io.Closer) { _ = cmd.Process.Kill() })
 }
 
-// stop ends it in order: it hands the lead over.
+// stop shuts the process down gracefully, which transfers leadership.
 func (p *process) stop() {
-	p.end(func(_ *exec.Cmd, stdin io.Closer) { stdin.Close() })
+	p.terminate(func(_ *exec.Cmd, stdin io.Closer) { stdin.Close() })
 }
 
-// endTime is how long a balancer may take to end in order.
-const endTime = 30 * time.Second
+// shutdownTimeout limits the wait for a graceful shutdown.
+const shutdownTimeout = 30 * time.Second
 
-func (p *process) end(how func(*exec.Cmd, io.Closer)) {
+func (p *process) terminate(interrupt func(*exec.Cmd, io.Closer)) {
 	p.mu.Lock()
-	cmd, stdin, ended := p.cmd, p.stdin, p.ended
+	cmd, stdin, exited := p.cmd, p.stdin, p.exited
 	p.cmd = nil
 	p.mu.Unlock()
 	if cmd == nil {
 		return
 	}
-	how(cmd, stdin)
+	interrupt(cmd, stdin)
 	select {
-	case <-ended:
-	case <-time.After(endTime):
-		p.t.Errorf("balancer %s did not end in %v", p.name, endTime)
+	case <-exited:
+	case <-time.After(shutdownTimeout):
+		p.t.Errorf("balancer %s did not exit within %v", p.name, shutdownTimeout)
 		_ = cmd.Process.Kill()
-		<-ended
+		<-exited
 	}
 	stdin.Close()
 }
 
-// signal sends it a signal.
+// signal sends s to the process.
 func (p *process) signal(s os.Signal) {
 	p.t.Helper()
 	p.mu.Lock()
@@ -194,7 +194,7 @@ func (p *process) signal(s os.Signal) {
 	}
 }
 
-// tail is the end of its log.
+// tail returns the end of the process's log.
 func (p *process) tail() string {
 	b, err := os.ReadFile(p.logPath())
 	if err != nil {
@@ -203,7 +203,7 @@ func (p *process) tail() string {
 	return fmt.Sprintf("--- %s\n%s", filepath.Base(p.logPath()), b[max(0, len(b)-3000):])
 }
 
-// lastLine is the last of its log: why it ended, if it could not go on.
+// lastLine returns the last line of the log, which gives the reason for a fatal error.
 func (p *process) lastLine() string {
 	b, err := os.ReadFile(p.logPath())
 	if err != nil {
@@ -213,7 +213,7 @@ func (p *process) lastLine() string {
 	return string(b[bytes.LastIndexByte(b, '\n')+1:])
 }
 
-// logged reports whether its log, of all its lives, has that text.
+// logged reports whether the log of any run of the process contains text.
 func (p *process) logged(text string) bool {
 	b, err := os.ReadFile(p.logPath())
 	return err == nil && bytes.Contains(b, []byte(text))

@@ -16,7 +16,7 @@ const (
 	streamPort = 80
 )
 
-// A service echoes datagrams, and what comes on streams.
+// A service echoes datagrams and stream data.
 type service struct{}
 
 // Serve implements backend.Service.

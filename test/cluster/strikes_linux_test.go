@@ -8,59 +8,59 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// stopped: a leader that is stopped for longer than anybody waits wakes up and
-// thinks that it leads. Nobody takes the LeaseSets that it then signs; the history shows.
-func (w *siege) stopped() {
-	rest := 10 * time.Second
+// suspendLeader suspends the leader for longer than any timeout, so that it resumes believing that
+// it still leads. The history shows that no frontend accepts the LeaseSets that it then signs.
+func (w *chaosWorld) suspendLeader() {
+	pause := 10 * time.Second
 	if soak() {
-		rest = 30 * time.Second
+		pause = 30 * time.Second
 	}
 	leader, before, began := w.leader(), w.history.last(), time.Now()
 	leader.signal(syscall.SIGSTOP)
-	w.succeeded(before, began)
-	w.during(time.Until(began.Add(rest)))
+	w.awaitFailover(before, began)
+	w.hold(time.Until(began.Add(pause)))
 	leader.signal(syscall.SIGCONT)
 }
 
-// clockSlack is how far from the clock LeaseSets may be dated: 30 s of what
-// waits, and what a new leader signs at once.
+// clockSlack is how far from the clock LeaseSets may be dated: up to 30 s before non-urgent ones
+// are delayed, plus the burst that a new leader signs.
 const clockSlack = 75 * time.Second
 
-// wrongClock has a balancer lead whose clock is off. LeaseSets are dated by the
-// frontends', which are right: floodfills refuse two minutes of future.
-func (w *siege) wrongClock(off time.Duration) {
+// wrongClock makes a balancer with a skewed clock the leader. LeaseSets must be dated by the
+// frontends' clocks, which are correct, because floodfills refuse a date two minutes in the future.
+func (w *chaosWorld) wrongClock(off time.Duration) {
 	w.t.Helper()
 	next := w.others(w.leader())[0]
-	w.restart(next, func() { next.cfg.ClockOff = off })
+	w.restart(next, func() { next.cfg.ClockOffset = off })
 	w.settle()
 	before, began := w.history.last(), time.Now()
-	w.until(formTime, "the lead is handed over", func() bool { return w.handOver(next) == nil })
+	w.until(consensusTimeout, "leadership is transferred", func() bool { return w.handOver(next) == nil })
 	o := w.history.awaitTerm(w.t, before, time.Minute)
 	w.settle()
-	w.during(2 * time.Second) // heartbeats have told the frontends' clocks
+	w.hold(2 * time.Second) // heartbeats report the frontends' clocks
 	w.ops.setPolicy()
 	w.history.mu.Lock()
 	for _, o := range w.history.offers {
 		if dated := time.Unix(o.published, 0).Sub(o.at); o.at.After(began) && dated.Abs() > clockSlack {
-			w.t.Errorf("LeaseSet %v is dated %v from the clock", o.place, dated)
+			w.t.Errorf("LeaseSet %v is dated %v from the clock, want at most %v", o.token, dated, clockSlack)
 		}
 	}
 	w.history.mu.Unlock()
 	w.t.Logf("first LeaseSet after %v, dated %v from the clock", o.at.Sub(began).Round(time.Millisecond),
 		time.Unix(o.published, 0).Sub(o.at).Round(time.Second))
-	w.restart(next, func() { next.cfg.ClockOff = 0 })
+	w.restart(next, func() { next.cfg.ClockOffset = 0 })
 }
 
-// restart ends a balancer in order, and starts it when change is done.
-func (w *siege) restart(p *process, change func()) {
+// restart stops a balancer gracefully, calls change, and starts the balancer again.
+func (w *chaosWorld) restart(p *process, change func()) {
 	p.stop()
 	change()
 	p.start()
 }
 
-// drained: a drain that an operator began holds with the next leader. In the long form
-// sessions are old enough for the remotes to be moved.
-func (w *siege) drained() {
+// drainAndKill checks that a drain started by an operator persists under the next leader. In a soak
+// run, sessions are old enough for visitors to be migrated.
+func (w *chaosWorld) drainAndKill() {
 	members := w.frontends()[:1]
 	if soak() {
 		members = w.frontends()[:w.members]
@@ -77,29 +77,29 @@ func (w *siege) drained() {
 	}
 }
 
-// killed: any of them, at any moment, while operators write.
-func (w *siege) killed() {
+// killRandomly kills random balancers at random times while operators write.
+func (w *chaosWorld) killRandomly() {
 	rounds := 6
 	if soak() {
 		rounds = 40
 	}
 	for range rounds {
 		p := w.balancers[rand.IntN(balancers)]
-		w.during(300*time.Millisecond + rand.N(700*time.Millisecond))
+		w.hold(300*time.Millisecond + rand.N(700*time.Millisecond))
 		p.kill()
-		w.during(rand.N(300 * time.Millisecond))
+		w.hold(rand.N(300 * time.Millisecond))
 		p.start()
 	}
 }
 
-// routerLost kills a member's router together with the leader: the merged
-// LeaseSets of the next one do not list it, once it knows.
-func (w *siege) routerLost() {
+// killRouterAndLeader kills a serving router together with the leader. It checks that the next
+// leader removes the router from the published LeaseSet once it learns of the loss.
+func (w *chaosWorld) killRouterAndLeader() {
 	w.t.Helper()
 	w.settle()
 	lost := w.frontends()[0]
 	pool := w.node.Frontend(lost).Status().Pool
-	lists := func(l i2p.Lease) bool {
+	owns := func(l i2p.Lease) bool {
 		for _, own := range pool {
 			if own.SameTunnel(l) {
 				return true
@@ -108,12 +108,12 @@ func (w *siege) routerLost() {
 		return false
 	}
 	leader := w.leader()
-	w.history.lose(lists)
+	w.history.recordLoss(owns)
 	w.network.Router(lost).Kill()
 	leader.kill()
 	began := time.Now()
 	w.until(2*time.Minute, "the netDB has a LeaseSet without the router that was lost", func() bool {
-		return w.history.newestWithout(lists)
+		return w.history.newestWithout(owns)
 	})
 	w.t.Logf("a router and the leader killed: the router's leases left the netDB after %v", time.Since(began).Round(time.Second))
 	leader.start()

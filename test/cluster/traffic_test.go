@@ -16,19 +16,20 @@ import (
 )
 
 const (
-	remotes = 6
-	// askEvery is the pace of a remote's requests, echoEvery that of its stream.
-	askEvery  = 100 * time.Millisecond
-	echoEvery = 200 * time.Millisecond
-	// firstAgain is when a first request is sent again.
-	firstAgain = 2 * time.Second
-	// brokenAfter is how long a stream may be silent until it counts as broken.
-	brokenAfter = 90 * time.Second
-	// answerTime is how long the last answers may take.
-	answerTime = 10 * time.Second
+	numVisitors = 6
+	// requestInterval is the time between a visitor's requests, and echoInterval the time between
+	// echoes on its stream.
+	requestInterval = 100 * time.Millisecond
+	echoInterval    = 200 * time.Millisecond
+	// firstRetryDelay is the delay before the first request is resent.
+	firstRetryDelay = 2 * time.Second
+	// streamTimeout is how long a stream may stall before it counts as broken.
+	streamTimeout = 90 * time.Second
+	// replyTimeout limits the wait for the last replies.
+	replyTimeout = 10 * time.Second
 )
 
-// traffic is remotes that ask, and have a stream each, for as long as it lasts.
+// traffic is a set of visitors, each of which sends requests and keeps one stream open.
 type traffic struct {
 	w       *world
 	tally   *tally.Tally
@@ -37,34 +38,34 @@ type traffic struct {
 	running sync.WaitGroup
 }
 
-// A client is a remote. It signs its requests for us, as Datagram2, since the
-// backend's answers are signed by a transient key, which Datagram has no place for.
+// A client is one visitor. It sends its requests as Datagram2, because the backend signs its
+// replies with a transient key, which the original Datagram format cannot carry.
 type client struct {
 	number int
 	remote *simnet.Remote
 	t      *traffic
-	sender *datagram.Sender // of the answers
-	served chan struct{}    // closed with the first answer
+	sender *datagram.Sender // verifies the replies
+	served chan struct{}    // closed on the first reply
 	once   sync.Once
 
 	mu     sync.Mutex
 	echoes int
-	gap    time.Duration // the longest that an echo took
+	gap    time.Duration // longest echo round trip
 	broken error
 }
 
-// startTraffic begins, and returns when all remotes are served.
+// startTraffic starts the visitors and returns once all are being served.
 func (w *world) startTraffic() {
 	w.t.Helper()
 	ctx, stop := context.WithCancel(w.t.Context())
-	t := &traffic{w: w, tally: tally.New(remotes), stop: stop}
+	t := &traffic{w: w, tally: tally.New(numVisitors), stop: stop}
 	w.traffic = t
-	for number := range remotes {
+	for number := range numVisitors {
 		c := &client{
 			number: number, t: t, sender: datagram.NewSender(w.keys.Destination), served: make(chan struct{}),
 		}
 		c.remote = w.network.NewRemote(simnet.RemoteConfig{
-			Profile: simnet.I2PD245, Published: true, Streams: true, OnMessage: c.hear,
+			Profile: simnet.I2PD245, Published: true, Streams: true, OnMessage: c.handleReply,
 		})
 		t.clients = append(t.clients, c)
 	}
@@ -73,10 +74,10 @@ func (w *world) startTraffic() {
 		t.running.Wait()
 	})
 	for _, c := range t.clients {
-		w.until(time.Minute, "a remote has tunnels", c.remote.Ready)
+		w.until(time.Minute, "a visitor has tunnels", c.remote.Ready)
 		t.running.Go(func() { c.run(ctx) })
 	}
-	w.until(time.Minute, "all streams have begun", func() bool {
+	w.until(time.Minute, "all streams have echoed data", func() bool {
 		for _, c := range t.clients {
 			if echoes, _, _ := c.stream(); echoes == 0 {
 				return false
@@ -86,25 +87,26 @@ func (w *world) startTraffic() {
 	})
 }
 
-// run asks until the first answer, and then asks on and has a stream.
+// run retries the first request until it is answered, and then sends requests periodically and
+// opens a stream.
 func (c *client) run(ctx context.Context) {
 	for served := false; !served; {
-		c.ask()
+		c.sendRequest()
 		select {
 		case <-c.served:
 			served = true
 		case <-ctx.Done():
 			return
-		case <-time.After(firstAgain):
+		case <-time.After(firstRetryDelay):
 		}
 	}
 	c.t.running.Go(func() { c.echo(ctx) })
-	every(ctx, askEvery, c.ask)
+	every(ctx, requestInterval, c.sendRequest)
 }
 
-// every calls do at that pace until ctx ends.
-func every(ctx context.Context, pace time.Duration, do func()) {
-	ticker := time.NewTicker(pace)
+// every calls do at the given interval until ctx is canceled.
+func every(ctx context.Context, interval time.Duration, do func()) {
+	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
 	for {
 		select {
@@ -116,8 +118,8 @@ func every(ctx context.Context, pace time.Duration, do func()) {
 	}
 }
 
-// ask sends one request: a datagram with its number.
-func (c *client) ask() {
+// sendRequest sends a datagram that contains the request's number.
+func (c *client) sendRequest() {
 	w, keys := c.t.w, c.remote.Keys()
 	body := binary.BigEndian.AppendUint64(nil, uint64(c.t.tally.Send(c.number, time.Now())))
 	origin := datagram.Origin{Destination: keys.Destination, Signer: keys}
@@ -126,12 +128,12 @@ func (c *client) ask() {
 		err = c.remote.Send(w.keys.Destination.Hash(), 1, echoPort, i2cp.ProtocolDatagram2, packet)
 	}
 	if err != nil {
-		w.t.Errorf("remote %d: %v", c.number, err)
+		w.t.Errorf("visitor %d: cannot send request: %v", c.number, err)
 	}
 }
 
-// hear counts an answer that the service has signed.
-func (c *client) hear(m i2cp.Payload) {
+// handleReply verifies the service's signature on a reply and counts it.
+func (c *client) handleReply(m i2cp.Payload) {
 	if m.Protocol != i2cp.ProtocolDatagram2 {
 		return
 	}
@@ -140,40 +142,40 @@ func (c *client) hear(m i2cp.Payload) {
 		err = d.Verify(c.sender, c.remote.Destination().Hash(), time.Now())
 	}
 	if err != nil || len(d.Payload) != 8 {
-		c.t.w.t.Errorf("remote %d: answer %x: %v", c.number, m.Data, err)
+		c.t.w.t.Errorf("visitor %d: invalid reply %x: %v", c.number, m.Data, err)
 		return
 	}
 	c.t.tally.Answer(c.number, int(binary.BigEndian.Uint64(d.Payload)))
 	c.once.Do(func() { close(c.served) })
 }
 
-// echo uses one stream until ctx ends.
+// echo exchanges data on one stream until ctx is canceled.
 func (c *client) echo(ctx context.Context) {
 	conn, err := c.remote.Stack().Dial(ctx, streaming.NewRemote(c.t.w.keys.Destination), 0, streamPort)
 	if err != nil {
-		c.note(0, err)
+		c.record(0, err)
 		return
 	}
 	defer conn.Close()
 	echo, err := streamservice.NewEcho(conn)
 	if err != nil {
-		c.note(0, err)
+		c.record(0, err)
 		return
 	}
 	n := 0
-	every(ctx, echoEvery, func() {
+	every(ctx, echoInterval, func() {
 		if n < 0 {
 			return
 		}
-		took, err := echo.AskUntil(fmt.Sprintf("%d of %d", n, c.number), time.Now().Add(brokenAfter))
+		took, err := echo.AskUntil(fmt.Sprintf("%d of %d", n, c.number), time.Now().Add(streamTimeout))
 		if n++; err != nil {
 			n = -1
 		}
-		c.note(took, err)
+		c.record(took, err)
 	})
 }
 
-func (c *client) note(took time.Duration, err error) {
+func (c *client) record(took time.Duration, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err != nil {
@@ -184,48 +186,48 @@ func (c *client) note(took time.Duration, err error) {
 	c.gap = max(c.gap, took)
 }
 
-// stream is how the client's stream fares.
+// stream returns the statistics of the client's stream.
 func (c *client) stream() (echoes int, gap time.Duration, broken error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.echoes, c.gap, c.broken
 }
 
-// A toll is what a run cost.
-type toll struct {
+// A trafficSummary holds the results of a run.
+type trafficSummary struct {
 	tally.Requests
 	Broken int
-	Gap    time.Duration // the longest that an echo on a stream took
+	Gap    time.Duration // longest echo round trip on any stream
 }
 
-// end ends the traffic and sums up. Requests under way are waited for.
-func (t *traffic) end() toll {
+// finish stops the traffic, waits for outstanding requests, and returns the results.
+func (t *traffic) finish() trafficSummary {
 	t.w.t.Helper()
 	t.stop()
 	t.running.Wait()
-	for began := time.Now(); t.tally.Requests(time.Now(), 0).Lost > 0 && time.Since(began) < answerTime; {
+	for began := time.Now(); t.tally.Requests(time.Now(), 0).Lost > 0 && time.Since(began) < replyTimeout; {
 		time.Sleep(10 * time.Millisecond)
 	}
-	sum := toll{Requests: t.tally.Requests(time.Now(), 0)}
+	sum := trafficSummary{Requests: t.tally.Requests(time.Now(), 0)}
 	for _, c := range t.clients {
 		echoes, gap, broken := c.stream()
 		sum.Gap = max(sum.Gap, gap)
 		if broken != nil {
 			sum.Broken++
-			t.w.t.Logf("stream of remote %d broke after %d echoes: %v", c.number, echoes, broken)
+			t.w.t.Logf("stream of visitor %d broke after %d echoes: %v", c.number, echoes, broken)
 		}
 	}
 	return sum
 }
 
-// endWhole ends the traffic and wants nothing lost and no stream broken.
-func (t *traffic) endWhole() toll {
+// finishLossless stops the traffic and checks that no request was lost and no stream broke.
+func (t *traffic) finishLossless() trafficSummary {
 	t.w.t.Helper()
-	sum := t.end()
+	sum := t.finish()
 	if sum.Lost > 0 || sum.Broken > 0 || sum.Answered == 0 {
-		t.w.t.Errorf("%+v; network: %v", sum, t.w.network.Stats().Lost)
+		t.w.t.Errorf("traffic = %+v, want replies with no lost requests or broken streams; network losses: %v", sum, t.w.network.Stats().Lost)
 		for _, g := range t.tally.Gaps() {
-			t.w.t.Logf("remote %d: %d requests from %v on", g.Remote, g.Requests, g.From)
+			t.w.t.Logf("visitor %d: %d requests lost starting at %v", g.Remote, g.Requests, g.From)
 		}
 	}
 	return sum

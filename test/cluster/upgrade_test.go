@@ -24,16 +24,16 @@ const (
 	newFormat = oldFormat + 1
 )
 
-// TestRollingUpgrade restarts every balancer under traffic, one by one, with a
-// program that writes a newer format, while LeaseSets are signed, pools reported,
-// members drained and invitations made. Each leads as soon as it is upgraded; yet
-// the newer format is written only when the last old one is gone, which would end
-// if it met it. From then on an old one says so, and does not start.
+// TestRollingUpgrade restarts the balancers one by one, under traffic, with a program that writes a
+// newer format. Meanwhile LeaseSets are signed, pools reported, routers drained and invitations
+// created. Each balancer becomes the leader as soon as it is upgraded. The test checks that the
+// newer format is written only after the last old balancer, which would exit on reading it, has
+// been upgraded. After that, an old program must refuse to start and report why.
 func TestRollingUpgrade(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	newer := newerProgram(t) // while no other test runs: the compiler takes all cores
+	newer := newerProgram(t) // before t.Parallel, because the compiler uses all cores
 	t.Parallel()
 	w := newWorld(t, newLoopback(t, balancers), 3)
 	w.startTraffic()
@@ -47,26 +47,26 @@ func TestRollingUpgrade(t *testing.T) {
 		ops.setPolicy()
 		w.upgrade(p, newer)
 		if a := ops.read(); !slices.Equal(a.Drained, []string{drained}) {
-			t.Errorf("drained are %v, want %s", a.Drained, drained)
+			t.Errorf("drained frontends = %v, want only %s", a.Drained, drained)
 		}
 		w.checkFormats(i + 1)
 		w.commitNewer(p, i+1 == balancers)
 		ops.drain(drained, false)
 	}
 	rolled := time.Since(began)
-	w.goBack(w.balancers[0])
-	ops.end()
+	w.tryDowngrade(w.balancers[0])
+	ops.close()
 	ops.check()
-	sum := w.traffic.endWhole()
-	w.judge()
+	sum := w.traffic.finishLossless()
+	w.verifyHistory()
 	acknowledged, tried := ops.count()
-	t.Logf("SUMMARY %d balancers upgraded in %v, format %d to %d: %d requests, %d lost, %d streams broken, longest echo %v; %d of %d invitations acknowledged, all there",
+	t.Logf("SUMMARY %d balancers upgraded in %v, format %d to %d: %d requests, %d lost, %d streams broken, longest echo %v; %d of %d invitations acknowledged, none lost",
 		balancers, rolled.Round(time.Second), oldFormat, newFormat,
 		sum.Sent, sum.Lost, sum.Broken, sum.Gap.Round(time.Millisecond), acknowledged, tried)
 }
 
-// nextFormat replaces the ledger's format.go in a program whose state has a newer format. An
-// invitation for one more role stands for whatever that format will add.
+// nextFormat replaces the ledger's format.go to build a program with a newer state format. An
+// additional invitation role stands in for whatever that format will add.
 const nextFormat = `package ledger
 
 const Version, BaseVersion = %d, Version
@@ -74,7 +74,7 @@ const Version, BaseVersion = %d, Version
 func init() { inviteRoles["witness"] = Version }
 `
 
-// newerProgram builds this binary as one of a newer version, and returns its path.
+// newerProgram builds this test binary with the newer format and returns its path.
 func newerProgram(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -82,7 +82,7 @@ func newerProgram(t *testing.T) string {
 	args := []string{"test", "-c", "-vet=off", "-overlay", overlay(t, dir), "-ldflags=-s -w", "-o", path}
 	info, _ := debug.ReadBuildInfo() // test binaries have it
 	for _, s := range info.Settings {
-		if s.Key == "-race" { // as this one: then all but our own packages is built already
+		if s.Key == "-race" { // match this binary, so that dependencies come from the build cache
 			args = append(args, "-race="+s.Value)
 		}
 	}
@@ -112,7 +112,7 @@ func overlay(t *testing.T, dir string) string {
 	return path
 }
 
-// upgrade restarts a balancer as another program, and has it lead.
+// upgrade restarts a balancer with another program and makes it the leader.
 func (w *world) upgrade(p *process, program string) {
 	w.t.Helper()
 	w.settle()
@@ -121,18 +121,18 @@ func (w *world) upgrade(p *process, program string) {
 	p.program = program
 	p.start()
 	w.settle()
-	w.until(formTime, p.name+" leads", func() bool {
-		if w.leads() == p {
+	w.until(consensusTimeout, p.name+" is the leader", func() bool {
+		if w.currentLeader() == p {
 			return true
 		}
-		_ = w.handOver(p) // it may be too early
+		_ = w.handOver(p) // may fail if it is too early
 		return false
 	})
 	w.settle()
 }
 
-// checkFormats looks at the formats that operators are told of, and that are in
-// the log, with the first so many balancers upgraded.
+// checkFormats checks the formats that are reported to operators and written to the log, given the
+// number of upgraded balancers.
 func (w *world) checkFormats(upgraded int) {
 	w.t.Helper()
 	written := oldFormat
@@ -142,25 +142,25 @@ func (w *world) checkFormats(upgraded int) {
 	case balancers:
 		written = newFormat
 	}
-	reply, err := w.askMembers()
+	reply, err := w.listMembers()
 	if err != nil || reply.GetFormat() != written {
-		w.t.Errorf("%d upgraded: format %d is said to be written, want %d: %v", upgraded, reply.GetFormat(), written, err)
+		w.t.Errorf("%d upgraded: reported write format = %d, want %d (err %v)", upgraded, reply.GetFormat(), written, err)
 	}
 	for i, p := range w.balancers {
 		reads := oldFormat
 		if i < upgraded {
 			reads = newFormat
 		}
-		if told := formatOf(reply, p.name); told != reads {
-			w.t.Errorf("%d upgraded: %s is said to read format %d, want %d", upgraded, p.name, told, reads)
+		if reported := formatOf(reply, p.name); reported != reads {
+			w.t.Errorf("%d upgraded: reported read format of %s = %d, want %d", upgraded, p.name, reported, reads)
 		}
-		if a, err := p.ask(false, askTime); err != nil || a.Written > written {
-			w.t.Errorf("%d upgraded: %s has met format %d, want up to %d: %v", upgraded, p.name, a.Written, written, err)
+		if a, err := p.state(false, queryTimeout); err != nil || a.Written > written {
+			w.t.Errorf("%d upgraded: %s has applied format %d, want at most %d (err %v)", upgraded, p.name, a.Written, written, err)
 		}
 	}
 }
 
-// formatOf is the newest that a balancer reads.
+// formatOf returns the newest format that balancer id can read.
 func formatOf(reply *clusterpb.MembersReply, id string) uint32 {
 	for _, m := range reply.GetMembers() {
 		if m.GetId() == id {
@@ -170,58 +170,59 @@ func formatOf(reply *clusterpb.MembersReply, id string) uint32 {
 	return 0
 }
 
-// commitNewer has a balancer that is upgraded, and leads, commit what only the newer
-// format has. It refuses, and names who is to be upgraded, until all are; then all
-// get it.
+// commitNewer asks an upgraded leader to commit a command that exists only in the newer format.
+// Until all balancers are upgraded, the leader must refuse and name the balancer to upgrade. After
+// that, all balancers must apply the command.
 func (w *world) commitNewer(leader *process, all bool) {
 	w.t.Helper()
 	witness, refused := "of-"+leader.name, false
-	w.until(formTime, leader.name+" commits what only the newer format has, or refuses to", func() bool {
-		_, err := leader.put(question{Witness: witness}, 10*time.Second)
+	w.until(consensusTimeout, leader.name+" commits or refuses a command of the newer format", func() bool {
+		_, err := leader.send(query{Witness: witness}, 10*time.Second)
 		if refused = err != nil && strings.Contains(err.Error(), "upgrade that node"); refused || err == nil {
 			return true
 		}
-		_ = w.handOver(leader) // on a busy machine another may have been elected
+		_ = w.handOver(leader) // on a busy machine another balancer may have been elected
 		return false
 	})
 	if refused == all {
-		w.t.Fatalf("all are upgraded: %v; a command of the newer format was refused: %v", all, refused)
+		w.t.Fatalf("command of the newer format refused = %v, want %v (all upgraded = %v)", refused, !all, all)
 	}
 	if !all {
 		return
 	}
-	w.until(formTime, "all balancers have what the newer format has", func() bool {
+	w.until(consensusTimeout, "all balancers have applied the command of the newer format", func() bool {
 		return !slices.ContainsFunc(w.balancers, func(p *process) bool {
-			a, err := p.ask(false, askTime)
+			a, err := p.state(false, queryTimeout)
 			return err != nil || a.Written != newFormat || !slices.Contains(a.Invites, witness)
 		})
 	})
 }
 
-// goBack starts a balancer as the old program, and then as it was.
-func (w *world) goBack(p *process) {
+// tryDowngrade checks that the old program refuses the newer state, and then restarts the balancer
+// with the newer program.
+func (w *world) tryDowngrade(p *process) {
 	w.t.Helper()
 	newer := p.program
 	p.stop()
 	p.program = ""
 	before := p.stored()
 	p.start()
-	w.until(time.Minute, "a balancer that cannot read the state ends", func() bool { return !p.running() })
-	said := p.lastLine()
-	w.t.Logf("the old program: %s", said)
-	if !strings.Contains(said, fmt.Sprintf("of version %d", newFormat)) || !strings.Contains(said, "upgrade this program") {
-		w.t.Error("it does not say that the version is why, and what to do")
+	w.until(time.Minute, "a balancer that cannot read the state exits", func() bool { return !p.running() })
+	lastLine := p.lastLine()
+	w.t.Logf("the old program: %s", lastLine)
+	if !strings.Contains(lastLine, fmt.Sprintf("of version %d", newFormat)) || !strings.Contains(lastLine, "upgrade this program") {
+		w.t.Errorf("last log line = %q, want it to name the state's version and suggest an upgrade", lastLine)
 	}
 	p.kill()
 	if p.stored() != before {
-		w.t.Error("it has changed what it cannot read")
+		w.t.Error("the old program modified a database that it cannot read")
 	}
 	p.program = newer
 	p.start()
 	w.settle()
 }
 
-// stored is the digest of all that raft has on disk. It must not run.
+// stored returns a digest of the raft database. The process must not be running.
 func (p *process) stored() (digest [sha256.Size]byte) {
 	p.t.Helper()
 	all := sha256.New()
