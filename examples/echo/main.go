@@ -64,7 +64,7 @@ func shout(ctx context.Context, node backend.Node) error {
 			return err // Run ignores this error once ctx is canceled
 		}
 		if _, err := conn.WriteTo(bytes.ToUpper(buffer[:n]), from); err != nil {
-			node.Logger().Debug("answer not sent", "err", err)
+			node.Logger().Debug("cannot send reply", "err", err)
 		}
 	}
 }

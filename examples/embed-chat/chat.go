@@ -53,7 +53,7 @@ func (r *room) handle(ctx context.Context, conn net.Conn) {
 	v := r.enter(conn)
 	var writing sync.WaitGroup
 	writing.Go(v.write)
-	stop := context.AfterFunc(ctx, func() { r.leave(v, "the room closes") })
+	stop := context.AfterFunc(ctx, func() { r.leave(v, "the room is closing") })
 	lines := bufio.NewScanner(conn)
 	lines.Buffer(make([]byte, maxLine), maxLine)
 	for lines.Scan() {
@@ -62,7 +62,7 @@ func (r *room) handle(ctx context.Context, conn net.Conn) {
 	stop()
 	r.leave(v, "bye")
 	writing.Wait()
-	r.broadcast(v, v.name+" has gone")
+	r.broadcast(v, v.name+" has left")
 }
 
 // enter adds a visitor to the room under an anonymous name.
@@ -70,10 +70,10 @@ func (r *room) enter(conn net.Conn) *visitor {
 	r.mu.Lock()
 	r.lastID++
 	v := &visitor{fmt.Sprintf("guest-%d", r.lastID), conn, make(chan string, backlog)}
-	v.lines <- fmt.Sprintf("you are %s, of %d here", v.name, len(r.visitors)+1)
+	v.lines <- fmt.Sprintf("you are %s (%d online)", v.name, len(r.visitors)+1)
 	r.visitors[v] = true
 	r.mu.Unlock()
-	r.broadcast(v, v.name+" has come")
+	r.broadcast(v, v.name+" has joined")
 	return v
 }
 

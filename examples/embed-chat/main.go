@@ -48,11 +48,11 @@ func newRoom() backend.Service {
 func run(ctx context.Context, args []string, out io.Writer) error {
 	var config onelease.Config
 	flags := flag.NewFlagSet("embed-chat", flag.ContinueOnError)
-	flags.StringVar(&config.Dir, "dir", "", "keep the Destination's keys and state there; with real routers only")
-	flags.Func("member", "host:port of the I2CP of a router that serves; again for each", func(addr string) error {
+	flags.StringVar(&config.Dir, "dir", "", "directory for the Destination's keys and state (real routers only)")
+	flags.Func("member", "I2CP host:port of a serving router (repeatable)", func(addr string) error {
 		return addRouter(&config, onelease.Router{Addr: addr, Member: true})
 	})
-	flags.Func("publisher", "host:port of one that publishes", func(addr string) error {
+	flags.Func("publisher", "I2CP host:port of a publishing router", func(addr string) error {
 		return addRouter(&config, onelease.Router{Addr: addr, Publisher: true, DontPublish: frontend.Auto})
 	})
 	if err := flags.Parse(args); err != nil {
@@ -63,7 +63,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 		return runEmbedded(ctx, config, out)
 	}
 	config.Service = backend.Services(config.Service, backend.ServiceFunc(func(_ context.Context, node backend.Node) error {
-		fmt.Fprintf(out, "the room is %s:%d\n", node.Destination().Base32(), port)
+		fmt.Fprintf(out, "listening on %s:%d\n", node.Destination().Base32(), port)
 		return nil
 	}))
 	return onelease.Run(ctx, config)

@@ -55,7 +55,7 @@ func runDemo(ctx context.Context, network *embedded.Network, address string, out
 		if err != nil {
 			return err
 		}
-		fmt.Fprint(out, "  guest-1 hears: ", line)
+		fmt.Fprint(out, "  guest-1 received: ", line)
 	}
 	return nil
 }

@@ -45,12 +45,12 @@ func page(w http.ResponseWriter, r *http.Request) {
 func run(ctx context.Context, args []string, out io.Writer) error {
 	var config onelease.Config
 	flags := flag.NewFlagSet("embed-http", flag.ContinueOnError)
-	flags.StringVar(&config.Dir, "dir", "", "keep the Destination's keys and state there; with real routers only")
-	serve := flags.Bool("serve", false, "go on until Ctrl-C after the page was fetched")
-	flags.Func("member", "host:port of the I2CP of a router that serves; again for each", func(addr string) error {
+	flags.StringVar(&config.Dir, "dir", "", "directory for the Destination's keys and state (real routers only)")
+	serve := flags.Bool("serve", false, "keep running until Ctrl-C after fetching the page")
+	flags.Func("member", "I2CP host:port of a serving router (repeatable)", func(addr string) error {
 		return addRouter(&config, onelease.Router{Addr: addr, Member: true})
 	})
-	flags.Func("publisher", "host:port of one that publishes", func(addr string) error {
+	flags.Func("publisher", "I2CP host:port of a publishing router", func(addr string) error {
 		return addRouter(&config, onelease.Router{Addr: addr, Publisher: true, DontPublish: frontend.Auto})
 	})
 	if err := flags.Parse(args); err != nil {

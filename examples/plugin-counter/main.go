@@ -28,7 +28,7 @@ func main() { backend.Serve(&counter{}, backend.ServeName("counter")) }
 type counter struct {
 	Port  uint16 `toml:"port" comment:"I2P port; browsers connect to 80"`
 	Title string `toml:"title" comment:"title of the page"`
-	File  string `toml:"file" comment:"absolute path of the file that keeps the number; empty: it begins at 0 with each start"`
+	File  string `toml:"file" comment:"absolute path of the file that stores the count; if empty, the count resets on every start"`
 
 	log   *slog.Logger
 	mu    sync.Mutex
@@ -103,7 +103,7 @@ func (c *counter) next() int {
 	c.count++
 	if c.File != "" {
 		if err := save(c.File, c.count); err != nil {
-			c.log.Error("the number of visitors is not saved", "err", err)
+			c.log.Error("cannot save visitor count", "err", err)
 		}
 	}
 	return c.count

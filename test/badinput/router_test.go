@@ -136,11 +136,11 @@ func TestBadRouter(t *testing.T) {
 		f, stop := v.startFrontend(router)
 		defer stop()
 		for _, test := range []struct {
-			name    string
-			session bool
-			says    []byte
-			hangsUp bool
-			want    string // substring of RouterError; empty if the session stays up
+			name       string
+			session    bool
+			reply      []byte
+			closeAfter bool
+			want       string // substring of RouterError; empty if the session stays up
 		}{
 			{"closes immediately", false, nil, true, "router closed the connection"},
 			{"sends nothing", false, nil, false, "does not answer"},
@@ -160,7 +160,7 @@ func TestBadRouter(t *testing.T) {
 			{"a tunnel list cut short", true, frame(i2cp.TypeRequestVariableLeaseSet, 3, []byte{0, fakeSession, 16}), false, ""},
 			{"tunnels of another session", true, tunnelList(fakeSession+1, 3), false, ""},
 		} {
-			router.setReply(test.session, test.says, test.hangsUp)
+			router.setReply(test.session, test.reply, test.closeAfter)
 			router.closeConns()
 			v.until(test.name, router.hasServed)
 			time.Sleep(11 * time.Second) // a router has 10 s to answer

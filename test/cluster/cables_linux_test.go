@@ -146,4 +146,4 @@ func (c *vethNetwork) rule(do string, from, to int) error {
 	return rule(c.port(from), "to", c.ip(to))
 }
 
-var _ ground = (*vethNetwork)(nil)
+var _ testNetwork = (*vethNetwork)(nil)

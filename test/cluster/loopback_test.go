@@ -36,4 +36,4 @@ func (l loopback) address(number int) string { return l[number] }
 
 func (loopback) start(_ int, cmd *exec.Cmd) error { return cmd.Start() }
 
-var _ ground = loopback(nil)
+var _ testNetwork = loopback(nil)

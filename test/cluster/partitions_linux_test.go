@@ -80,7 +80,7 @@ func (w *chaosWorld) runScenario(s scenario) {
 	w.t.Logf("%s: fault lasted %.1f s, recovery %.1f s, total %.1f s", s.name, faultDuration.Seconds(), settled.Seconds(), time.Since(called).Seconds())
 }
 
-// faultDuration returns how long each partition lasts.
+// partitionDuration returns how long each partition lasts.
 func partitionDuration() time.Duration {
 	if soak() {
 		return 30 * time.Second

@@ -21,7 +21,7 @@ type process struct {
 	t       *testing.T
 	number  int
 	name    string
-	network ground
+	network testNetwork
 	cfg     nodeConfig
 	// program is the path of another version's binary, or empty for this binary.
 	program string
@@ -35,7 +35,7 @@ type process struct {
 }
 
 // A testNetwork provides the balancers' addresses and starts their processes.
-type ground interface {
+type testNetwork interface {
 	address(number int) string
 	start(number int, cmd *exec.Cmd) error
 }

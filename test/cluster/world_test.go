@@ -41,7 +41,7 @@ type world struct {
 
 // newWorld starts a service with three balancers and that many members, and waits
 // until the netDB has the LeaseSet of all.
-func newWorld(t *testing.T, g ground, members int) *world {
+func newWorld(t *testing.T, g testNetwork, members int) *world {
 	t.Helper()
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
@@ -53,7 +53,7 @@ func newWorld(t *testing.T, g ground, members int) *world {
 	for i := range balancers {
 		name := fmt.Sprintf("b%d", i+1)
 		w.balancers = append(w.balancers, &process{
-			t: t, number: i, name: name, ground: g,
+			t: t, number: i, name: name, network: g,
 			cfg: nodeConfig{Dir: w.dirOf(name), Identity: identity},
 		})
 	}
