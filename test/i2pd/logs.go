@@ -8,14 +8,14 @@ import (
 	"testing"
 )
 
-// Bounds of what is read from a log, and of what a failed test prints of each router's.
+// Limits on how much of a log is read, and on how much a failed test prints for each router.
 const (
 	logTail  = 64 << 10 // bytes
 	dumpTail = 15       // lines
 	dumpLine = 200      // bytes
 )
 
-// Log returns the last lines of the router's log, at most max of them. It has warnings and
+// Log returns up to max lines from the end of the router's log. The log contains warnings and
 // errors, unless Config.Args sets another --loglevel.
 func (r *Router) Log(max int) ([]string, error) {
 	lines, err := Tail(r.logPath(), max)
@@ -25,7 +25,7 @@ func (r *Router) Log(max int) ([]string, error) {
 	return lines, nil
 }
 
-// Mentions returns the lines of the router's whole log that have a text in them.
+// Mentions returns all lines of the router's log that contain text.
 func (r *Router) Mentions(text string) ([]string, error) {
 	log, err := os.ReadFile(r.logPath())
 	if err != nil {
@@ -40,14 +40,14 @@ func (r *Router) Mentions(text string) ([]string, error) {
 	return found, nil
 }
 
-// LastWords returns the last lines that the process wrote to stdout and stderr, at most max of
-// them: those of a crash. There are none if it never ran.
+// LastWords returns up to max of the last lines that the process wrote to stdout and stderr, such
+// as a crash report. It returns nil if the process never ran.
 func (p *Process) LastWords(max int) []string {
-	lines, _ := Tail(p.out, max) // missing if it never ran
+	lines, _ := Tail(p.out, max) // the file is missing if the process never ran
 	return lines
 }
 
-// Tail returns the last lines of a file, as far as they are in its last logTail bytes.
+// Tail returns up to max lines from the end of a file. It reads only the last logTail bytes.
 func Tail(path string, max int) ([]string, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -67,21 +67,22 @@ func Tail(path string, max int) ([]string, error) {
 	return lines[len(lines)-min(max, len(lines)):], nil
 }
 
-// dump prints the last warnings of every router, and what it wrote to stderr: the last words
-// of one that crashed.
+// dump logs the last warnings of every router, and its output on stderr, which includes any crash
+// report.
 func (n *Network) dump(tb testing.TB) {
 	for _, r := range n.routers {
 		lines, err := r.Log(logTail)
 		if err != nil {
 			tb.Log(err)
 		}
-		words := r.LastWords(dumpTail)
-		text := strings.Join(append(warnings(lines, dumpTail), words...), "\n")
+		output := r.LastWords(dumpTail)
+		text := strings.Join(append(warnings(lines, dumpTail), output...), "\n")
 		tb.Logf("%s (%s, pid %d), last warnings:\n%s", r, r.addr, r.Pid(), text)
 	}
 }
 
-// warnings returns the last lines that are warnings or worse, cut to a bearable length.
+// warnings returns up to max of the last lines at level warn or above, each truncated to dumpLine
+// bytes.
 func warnings(lines []string, max int) []string {
 	var found []string
 	for _, line := range lines {

@@ -20,10 +20,10 @@ func TestTailReadsOnlyTheEnd(t *testing.T) {
 	}
 	got, err := Tail(path, 2)
 	if want := []string{"line 19998", "line 19999"}; err != nil || !slices.Equal(got, want) {
-		t.Errorf("got %q, %v", got, err)
+		t.Errorf("Tail(2) = %q, %v; want %q", got, err, want)
 	}
 	if got, _ := Tail(path, 20000); len(got) > logTail/len("line 1") {
-		t.Errorf("%d lines of a bounded tail", len(got))
+		t.Errorf("Tail returned %d lines, more than fit in logTail bytes", len(got))
 	}
 }
 
@@ -34,6 +34,6 @@ func TestWarningsAreBounded(t *testing.T) {
 	}
 	got := warnings(lines, 2)
 	if len(got) != 2 || got[0] != lines[2] || len(got[1]) != dumpLine {
-		t.Errorf("got %q", got)
+		t.Errorf("warnings = %q, want the last 2 lines, truncated to dumpLine bytes", got)
 	}
 }

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// lossRules drop what arrives for the routers' own addresses; the bridges' are
-// others. Dropping on the way out would be an error that the sender sees.
+// lossRules drops incoming packets for the routers' own addresses. The bridges use other addresses,
+// and are not affected. Dropping outgoing packets instead would return an error to the sender.
 const lossRules = `table ip onelease_loss
 delete table ip onelease_loss
 table ip onelease_loss {
@@ -19,9 +19,9 @@ table ip onelease_loss {
 }
 `
 
-// Lose has so many percent of all packets between routers get lost, from now on,
-// in the namespace of this test process. It needs nft, Debian's nftables. (Netem,
-// which could delay as well, is not in every kernel.)
+// Lose starts dropping the given percentage of all packets between routers in this test process's
+// namespace. It needs nft, from Debian's nftables package. (Netem could also delay packets, but not
+// every kernel has it.)
 func (n *Network) Lose(ctx context.Context, percent int) error {
 	cmd := exec.CommandContext(ctx, "nft", "-f", "-")
 	cmd.Stdin = strings.NewReader(fmt.Sprintf(lossRules, percent))

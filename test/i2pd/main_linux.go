@@ -15,13 +15,14 @@ import (
 // envInside marks the process that Main started inside the namespaces.
 const envInside = "ONELEASE_CHILD_INSIDE"
 
-// grace is how long the inner test binary may take to end on a signal (SIGQUIT makes it
-// print its goroutines) before it is killed.
-const grace = 5 * time.Second
+// exitTimeout is how long the inner test binary may take to exit after a signal before it is
+// killed. SIGQUIT makes it print its goroutines.
+const exitTimeout = 5 * time.Second
 
-// Main runs the tests of a package, for its TestMain: in a closed network namespace of
-// their own when tests with real routers are wanted, else right here. It returns the exit
-// code. Where no namespace can be had, the tests run here too, and Require says why.
+// Main runs a package's tests from its TestMain, and returns the exit code. If tests with real
+// routers are enabled, they run in an isolated network namespace; otherwise they run in this
+// process. If no namespace can be created, they also run in this process, and Require reports the
+// reason.
 func Main(m *testing.M) int {
 	switch {
 	case os.Getenv(envInside) != "":
@@ -46,7 +47,7 @@ func runInside() (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	// Pdeathsig follows the thread that starts the child, so this thread has to stay.
+	// Pdeathsig is tied to the thread that starts the child, so this thread must stay alive.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	signals := make(chan os.Signal, 4)
@@ -61,7 +62,7 @@ func runInside() (int, error) {
 	go forward(signals, child.Process, done)
 	err = child.Wait()
 	close(done)
-	dir.remove() // before any output, which is the end of us if nobody reads it
+	dir.remove() // before any output, because writing to a closed pipe kills this process
 	return exitCode(err)
 }
 
@@ -81,8 +82,9 @@ func startInside(dir string) (*exec.Cmd, error) {
 	return child, nil
 }
 
-// namespaces asks for the namespaces, and for death with the parent. Without root a user
-// namespace, in which we look like root, makes the others possible.
+// namespaces returns process attributes that create the namespaces and kill the child when its
+// parent dies. For a user other than root, it adds a user namespace in which the process is root,
+// which permits creating the others.
 func namespaces() *syscall.SysProcAttr {
 	attr := &syscall.SysProcAttr{
 		Cloneflags:   syscall.CLONE_NEWNET | syscall.CLONE_NEWPID,
@@ -97,21 +99,22 @@ func namespaces() *syscall.SysProcAttr {
 	return attr
 }
 
-// forward passes signals on until done is closed, and makes sure that the first one ends
-// the child. So does the end of our parent: "go test" killed with -9 tells nobody.
+// forward relays signals to the child until done is closed, and kills the child if it is still
+// running exitTimeout after the first one. It also kills the child if this process's parent exits,
+// because "go test" sends no signal when it is killed with SIGKILL.
 func forward(signals <-chan os.Signal, child *os.Process, done <-chan struct{}) {
 	var kill <-chan time.Time
 	parent := os.Getppid()
-	look := time.NewTicker(time.Second)
-	defer look.Stop()
+	parentCheck := time.NewTicker(time.Second)
+	defer parentCheck.Stop()
 	for {
 		select {
 		case s := <-signals:
-			_ = child.Signal(s) // it may have ended meanwhile
+			_ = child.Signal(s) // the child may already have exited
 			if kill == nil {
-				kill = time.After(grace)
+				kill = time.After(exitTimeout)
 			}
-		case <-look.C:
+		case <-parentCheck.C:
 			if os.Getppid() != parent {
 				_ = child.Kill()
 			}

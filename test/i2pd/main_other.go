@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// Main runs the tests of a package. Real routers need the network namespaces of Linux, so
-// here the tests that want them skip.
+// Main runs a package's tests. Real routers need Linux network namespaces, so the tests that need
+// them cannot run on this platform.
 func Main(m *testing.M) int {
 	setup = errors.New("closed network namespaces need Linux")
 	return m.Run()

@@ -12,15 +12,15 @@ import (
 // ErrNotFound means that a router's netDB has no LeaseSet for a hash.
 var ErrNotFound = errors.New("no such LeaseSet in the netDB")
 
-// A LeaseSet is what a floodfill holds, as its webconsole shows it.
+// A LeaseSet is a LeaseSet that a floodfill holds, as shown by its web console.
 type LeaseSet = webconsole.LeaseSet
 
 // A Lease is one inbound tunnel of a LeaseSet.
 type Lease = webconsole.Lease
 
-// LookupLeaseSet returns the LeaseSet that this floodfill holds for the Destination's hash,
-// or ErrNotFound. The time of publication is not to be had from i2pd; Expires is published
-// plus the LeaseSet's own offset.
+// LookupLeaseSet returns the LeaseSet that this floodfill holds for the Destination's hash, or
+// ErrNotFound. i2pd does not show the publication time. Expires is the publication time plus the
+// LeaseSet's expiry offset.
 func (r *Router) LookupLeaseSet(ctx context.Context, hash [32]byte) (LeaseSet, error) {
 	all, err := r.LeaseSets(ctx)
 	if err != nil {
@@ -32,8 +32,8 @@ func (r *Router) LookupLeaseSet(ctx context.Context, hash [32]byte) (LeaseSet, e
 	return LeaseSet{}, fmt.Errorf("%s: %w", r, ErrNotFound)
 }
 
-// LeaseSets returns all that this floodfill holds, by the Destination's hash. A router that
-// is not a floodfill holds none.
+// LeaseSets returns all LeaseSets that this floodfill holds, by Destination hash. A router that is
+// not a floodfill holds none.
 func (r *Router) LeaseSets(ctx context.Context) (map[[32]byte]LeaseSet, error) {
 	page, err := webconsole.Get(ctx, r.HTTPAddr(), time.UTC)
 	if err != nil {
@@ -42,8 +42,8 @@ func (r *Router) LeaseSets(ctx context.Context) (map[[32]byte]LeaseSet, error) {
 	return page.LeaseSets, nil
 }
 
-// LookupLeaseSet returns what each floodfill holds for the hash, by router index; floodfills
-// without it, or not running, are left out.
+// LookupLeaseSet returns the LeaseSet that each floodfill holds for the hash, by router index.
+// Floodfills that do not hold it or are not running are omitted.
 func (n *Network) LookupLeaseSet(ctx context.Context, hash [32]byte) map[int]LeaseSet {
 	found := make(map[int]LeaseSet)
 	for _, r := range n.Floodfills() {

@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// netDBInterval is how often all floodfills are asked for what they hold.
+// netDBInterval is how often the floodfills are polled for their LeaseSets.
 const netDBInterval = 250 * time.Millisecond
 
-// A netDBWatch asks all floodfills again and again for what they hold, on behalf of many
-// that wait for something: the webconsole is slow, and every page is a TCP connection.
+// A netDBWatch polls all floodfills for their LeaseSets on behalf of many waiters, because the web
+// console is slow and every page needs a TCP connection.
 type netDBWatch struct {
 	network *Network
 
@@ -23,15 +23,15 @@ func (n *Network) newWatch() *netDBWatch {
 	return &netDBWatch{network: n, seen: make(map[[32]byte]bool)}
 }
 
-// run watches until ctx ends or enough returns true.
-func (w *netDBWatch) run(ctx context.Context, enough func() bool) {
+// run polls until ctx is done or done returns true.
+func (w *netDBWatch) run(ctx context.Context, done func() bool) {
 	ticker := time.NewTicker(netDBInterval)
 	defer ticker.Stop()
 	for {
 		for _, r := range w.network.Floodfills() {
-			w.look(ctx, r)
+			w.poll(ctx, r)
 		}
-		if enough() {
+		if done() {
 			return
 		}
 		select {
@@ -42,8 +42,8 @@ func (w *netDBWatch) run(ctx context.Context, enough func() bool) {
 	}
 }
 
-// AwaitLeaseSet returns when any floodfill holds a LeaseSet for the Destination's hash, or
-// an error when ctx ends first.
+// AwaitLeaseSet waits until any floodfill holds a LeaseSet for the Destination's hash. It returns
+// an error if ctx is done first.
 func (n *Network) AwaitLeaseSet(ctx context.Context, hash [32]byte) error {
 	w := n.newWatch()
 	found := func() bool { return w.hasAny([][32]byte{hash}) == nil }
@@ -54,9 +54,9 @@ func (n *Network) AwaitLeaseSet(ctx context.Context, hash [32]byte) error {
 	return nil
 }
 
-// look notes what one floodfill has. One that does not answer is passed over: it may be
-// starting, or killed by the test.
-func (w *netDBWatch) look(ctx context.Context, r *Router) {
+// poll records the LeaseSets of one floodfill. A floodfill that does not respond is skipped, since
+// it may be starting or may have been killed by the test.
+func (w *netDBWatch) poll(ctx context.Context, r *Router) {
 	held, err := r.LeaseSets(ctx)
 	if err != nil {
 		return

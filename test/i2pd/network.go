@@ -20,38 +20,38 @@ const (
 	defaultReadyTimeout = 2 * time.Minute
 )
 
-// ErrConfig means a Config that no network can be made from; the text says what to change.
+// ErrConfig is returned for an invalid Config. The wrapping error describes what to change.
 var ErrConfig = errors.New("i2pd: bad config")
 
-// A Config says what network to start; the zero value is 12 routers, the first 6 of them
-// floodfills.
+// A Config describes the network to start. The zero value means 12 routers, of which the first 6
+// are floodfills.
 type Config struct {
-	Version      string           // Oldest, Newest, "2.56" or the like, of those that versions.sh unpacked; "": the machine's own i2pd
-	Versions     map[int]string   // the same for single routers, by index
-	Routers      int              // 0: 12
-	Floodfills   int              // the first so many routers; 0: 6
-	Killable     []int            // indexes of routers that carry nobody else's tunnels (notransit)
-	Args         map[int][]string // more i2pd arguments of a router, such as "--loglevel=debug"; they win
-	I2CPPorts    map[int]int      // where a router has its I2CP, if a test says so
-	Strangers    [][]byte         // RouterInfos of others, which all routers know from the start
-	ReadyTimeout time.Duration    // 0: 2 minutes
+	Version      string           // Oldest, Newest or a version such as "2.56" that versions.sh unpacked; "" is the installed i2pd
+	Versions     map[int]string   // overrides Version for individual routers, by index
+	Routers      int              // default 12
+	Floodfills   int              // the first Floodfills routers are floodfills; default 6
+	Killable     []int            // indexes of routers that carry no transit tunnels (notransit)
+	Args         map[int][]string // extra i2pd arguments by index, such as "--loglevel=debug"; they override the configuration file
+	I2CPPorts    map[int]int      // overrides a router's I2CP port, by index
+	Strangers    [][]byte         // RouterInfos of other routers that all routers know from the start
+	ReadyTimeout time.Duration    // default 2 minutes
 }
 
-// A Network is a running private network. It ends with the test that started it.
+// A Network is a running private network. It is shut down when the test that started it ends.
 type Network struct {
-	Version string        // of its first router, such as "2.45.1"
-	Booted  time.Duration // from the first process to ready
+	Version string        // version of the first router, such as "2.45.1"
+	Booted  time.Duration // time from starting the first process until all routers were ready
 	dir     string
 	routers []*Router
 
 	strangers [][]byte     // RouterInfos
-	aborted   atomic.Int32 // routers that ended by themselves before they were ready
+	aborted   atomic.Int32 // routers that exited unexpectedly before they were ready
 }
 
-// Start starts a network and returns when every router is ready: a probe session on each
-// has built tunnels and its LeaseSet has arrived at a floodfill. It ends the network when
-// the test ends; when the test has failed, it logs the warnings of all routers then. Where
-// networks cannot run it skips or fails the test, see Require.
+// Start starts a network and returns when every router is ready, which means that a probe session
+// on it has built tunnels and its LeaseSet has reached a floodfill. The network is shut down when
+// the test ends, and the warnings of all routers are logged if the test has failed. If networks
+// cannot run here, Start skips or fails the test; see Require.
 func Start(tb testing.TB, cfg Config) *Network {
 	tb.Helper()
 	cfg, err := cfg.withDefaults()
@@ -66,7 +66,7 @@ func Start(tb testing.TB, cfg Config) *Network {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	tb.Cleanup(func() { n.end(tb) })
+	tb.Cleanup(func() { n.shutdown(tb) })
 	ctx, cancel := context.WithTimeout(tb.Context(), cfg.ReadyTimeout)
 	defer cancel()
 	begin := time.Now()
@@ -142,7 +142,7 @@ func (c Config) releases() ([]release, error) {
 	return all, nil
 }
 
-// newNetwork prepares addresses, directories and configurations; nothing runs yet.
+// newNetwork prepares addresses, directories and configurations, but starts no router.
 func newNetwork(cfg Config) (*Network, error) {
 	releases, err := cfg.releases()
 	if err != nil {
@@ -179,11 +179,11 @@ func (n *Network) Floodfills() []*Router {
 	return found
 }
 
-// end kills all routers and removes their files. A router that had died by itself fails the
-// test: nobody would notice otherwise. But i2pd 2.45.1 corrupts its heap now and then when SAM
-// sessions end with streams open, as at the end of tests. A test notices an earlier crash by the
-// streams that break.
-func (n *Network) end(tb testing.TB) {
+// shutdown kills all routers and removes their files. It fails the test if a router has crashed,
+// which would otherwise go unnoticed. The exception is i2pd 2.45.1, which occasionally corrupts its
+// heap when SAM sessions close with open streams, as they do at the end of tests. A test notices an
+// earlier crash because its streams break.
+func (n *Network) shutdown(tb testing.TB) {
 	report := tb.Errorf
 	if strings.HasPrefix(n.Version, "2.45.") {
 		report = tb.Logf

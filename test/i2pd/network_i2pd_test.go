@@ -15,7 +15,8 @@ import (
 	"github.com/onelease/onelease/test/i2pd/samclient"
 )
 
-// TestNetwork is the harness's own proof, on one network, because starting it costs most.
+// TestNetwork tests the harness itself. The subtests share one network, because starting it takes
+// most of the time.
 func TestNetwork(t *testing.T) {
 	n := Start(t, Config{Killable: []int{10, 11}})
 	t.Logf("resident: %d KiB in all", residentKiB(t, n))
@@ -30,7 +31,7 @@ func TestNetwork(t *testing.T) {
 	}
 	defer a.Close()
 	defer b.Close()
-	t.Run("remotes exchange datagrams", func(t *testing.T) {
+	t.Run("SAM clients exchange datagrams", func(t *testing.T) {
 		exchange(ctx, t, a, b)
 		exchange(ctx, t, b, a)
 	})
@@ -39,12 +40,12 @@ func TestNetwork(t *testing.T) {
 	t.Run("kill and restart", func(t *testing.T) { checkRestart(ctx, t, n.Router(10)) })
 }
 
-// exchange sends from one to the other until something arrives, and checks it.
+// exchange sends datagrams from one client to the other until one arrives, and checks it.
 func exchange(ctx context.Context, t *testing.T, from, to *samclient.Remote) {
 	t.Helper()
 	payload := bytes.Repeat([]byte("datagram "), 100)
-	again := time.NewTicker(time.Second)
-	defer again.Stop()
+	resend := time.NewTicker(time.Second)
+	defer resend.Stop()
 	for {
 		if err := from.Send(to.Destination(), payload); err != nil {
 			t.Fatal(err)
@@ -52,18 +53,18 @@ func exchange(ctx context.Context, t *testing.T, from, to *samclient.Remote) {
 		select {
 		case d := <-to.Datagrams():
 			if d.From != from.Destination() || !bytes.Equal(d.Payload, payload) {
-				t.Fatalf("got %d bytes from %.20s", len(d.Payload), d.From)
+				t.Fatalf("received %d bytes from %.20s, want the payload from the sender", len(d.Payload), d.From)
 			}
 			return
-		case <-again.C:
+		case <-resend.C:
 		case <-ctx.Done():
 			t.Fatal(context.Cause(ctx))
 		}
 	}
 }
 
-// checkNetDB compares what floodfills hold with what must be true of any LeaseSet here:
-// leases in the near future, through routers of this network.
+// checkNetDB checks that the LeaseSets at the floodfills are plausible: their leases expire in the
+// near future, and their gateways are routers of this network.
 func checkNetDB(ctx context.Context, t *testing.T, n *Network, hash [32]byte) {
 	gateways := make(map[[32]byte]bool)
 	for _, r := range n.Routers() {
@@ -71,16 +72,16 @@ func checkNetDB(ctx context.Context, t *testing.T, n *Network, hash [32]byte) {
 	}
 	held := n.LookupLeaseSet(ctx, hash)
 	if len(held) == 0 {
-		t.Fatal("no floodfill holds the LeaseSet of an open remote")
+		t.Fatal("no floodfill holds the LeaseSet of an open session")
 	}
 	for i, ls := range held {
 		if ls.Hash != hash || ls.StoreType != 3 || !ls.Valid || len(ls.Leases) == 0 {
-			t.Errorf("router %d holds %+v", i, ls)
+			t.Errorf("router %d holds %+v, want a valid LeaseSet2 with leases for the session's hash", i, ls)
 		}
 		for _, lease := range ls.Leases {
 			left := time.Until(lease.End)
 			if !gateways[lease.Gateway] || lease.TunnelID == 0 || left < 5*time.Minute || left > 12*time.Minute {
-				t.Errorf("router %d holds lease %+v, %v left", i, lease, left)
+				t.Errorf("router %d holds lease %+v with %v left, want a known gateway, a tunnel ID, and 5m to 12m left", i, lease, left)
 			}
 		}
 	}
@@ -98,7 +99,7 @@ func checkStop(ctx context.Context, t *testing.T, r *Router) {
 			break
 		}
 		if time.Now().After(deadline) {
-			t.Error("a stopped router answers")
+			t.Error("router still responds 10s after Stop")
 			break
 		}
 	}
@@ -114,10 +115,10 @@ func checkRestart(ctx context.Context, t *testing.T, r *Router) {
 	hash, pid := r.Hash(), r.Pid()
 	r.Kill()
 	if err := r.Crash(); err != nil {
-		t.Errorf("our own kill counts as a crash: %v", err)
+		t.Errorf("Crash after Kill = %v, want nil", err)
 	}
 	if err := dialable(ctx, r.I2CPAddr()); err == nil {
-		t.Error("a killed router listens")
+		t.Error("router still accepts I2CP connections after Kill")
 	}
 	begin := time.Now()
 	if err := r.Restart(ctx); err != nil {
@@ -129,7 +130,7 @@ func checkRestart(ctx context.Context, t *testing.T, r *Router) {
 		t.Fatal(err)
 	}
 	if now, err := identHash(info); err != nil || now != hash || r.Pid() == pid {
-		t.Errorf("restart: hash %x, was %x, pid %d, was %d: %v", now, hash, r.Pid(), pid, err)
+		t.Errorf("after Restart: hash %x (was %x), pid %d (was %d), error %v; want the same hash and a new pid", now, hash, r.Pid(), pid, err)
 	}
 }
 

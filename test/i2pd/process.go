@@ -15,33 +15,34 @@ import (
 	"time"
 )
 
-// A Process is a program that runs beside the test, in the same closed namespace, and may be
-// killed and launched again. Its methods may be called from any goroutine.
+// A Process is a program that runs alongside the test in the same isolated namespace, and can be
+// killed and launched again. Its methods are safe for concurrent use.
 type Process struct {
-	name string // in messages
-	out  string // path of the file that gets stdout and stderr
+	name string // used in messages
+	out  string // path of the file that receives stdout and stderr
 
 	mu     sync.Mutex
-	latest *run // nil before the first
+	latest *run // nil before the first Launch
 }
 
-// A run is one process.
+// A run is one execution of a Process.
 type run struct {
 	cmd    *exec.Cmd
-	killed atomic.Bool   // by us
-	ended  chan struct{} // closed when it is gone and err is set
+	killed atomic.Bool   // set by Kill
+	exited chan struct{} // closed when the process has exited and err is set
 	err    error
 }
 
-// NewProcess returns a Process that does not run yet. Its stdout and stderr are appended to
-// the file out.
+// NewProcess returns a Process that is not yet running. Its stdout and stderr are appended to the
+// file out.
 func NewProcess(name, out string) *Process { return &Process{name: name, out: out} }
 
-// String names the process in messages.
+// String returns the name of the process.
 func (p *Process) String() string { return p.name }
 
-// Launch starts the command. The caller kills what ran before. There is no Pdeathsig: that
-// follows the thread that calls, which Go may end; the PID namespace ends all surely.
+// Launch starts the command. The caller must first kill any previous run. Launch does not set
+// Pdeathsig, because that is tied to the calling thread, which Go may terminate. The PID namespace
+// guarantees that the process does not outlive the tests.
 func (p *Process) Launch(cmd *exec.Cmd) error {
 	out, err := os.OpenFile(p.out, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -49,13 +50,13 @@ func (p *Process) Launch(cmd *exec.Cmd) error {
 	}
 	defer out.Close()
 	cmd.Stdout, cmd.Stderr = out, out
-	r := &run{cmd: cmd, ended: make(chan struct{})}
+	r := &run{cmd: cmd, exited: make(chan struct{})}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", p, err)
 	}
 	go func() {
 		r.err = cmd.Wait()
-		close(r.ended)
+		close(r.exited)
 	}()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -69,7 +70,7 @@ func (p *Process) current() *run {
 	return p.latest
 }
 
-// Pid is the process id of the running or last process, 0 before the first.
+// Pid returns the process ID of the current or last run, or 0 before the first.
 func (p *Process) Pid() int {
 	if r := p.current(); r != nil {
 		return r.cmd.Process.Pid
@@ -77,21 +78,21 @@ func (p *Process) Pid() int {
 	return 0
 }
 
-// Kill ends the process at once (SIGKILL) and returns when it is gone.
+// Kill sends SIGKILL to the process and waits for it to exit.
 func (p *Process) Kill() {
 	r := p.current()
 	if r == nil {
 		return
 	}
 	r.killed.Store(true)
-	_ = r.cmd.Process.Kill() // it may be gone
-	<-r.ended
+	_ = r.cmd.Process.Kill() // the process may already have exited
+	<-r.exited
 }
 
-// Stop freezes the process (SIGSTOP): its sockets stay open and nothing answers.
+// Stop freezes the process with SIGSTOP. Its sockets stay open, but it does not respond.
 func (p *Process) Stop() error { return p.signal(syscall.SIGSTOP) }
 
-// Continue ends a Stop.
+// Continue resumes a process that was frozen by Stop.
 func (p *Process) Continue() error { return p.signal(syscall.SIGCONT) }
 
 func (p *Process) signal(s syscall.Signal) error {
@@ -105,14 +106,15 @@ func (p *Process) signal(s syscall.Signal) error {
 	return nil
 }
 
-// Crash returns how the latest process ended by itself, nil if it runs or was killed by Kill.
+// Crash returns the exit error of the latest run if it exited unexpectedly. It returns nil if the
+// process is still running or was killed by Kill.
 func (p *Process) Crash() error {
 	r := p.current()
 	if r == nil || r.killed.Load() {
 		return nil
 	}
 	select {
-	case <-r.ended:
+	case <-r.exited:
 		if r.err == nil {
 			return errors.New("exit status 0")
 		}
@@ -122,20 +124,20 @@ func (p *Process) Crash() error {
 	}
 }
 
-// Await looks until look returns nil, ctx ends, or the process dies; goal says in messages
-// what it should do, such as "open its SAM bridge".
-func (p *Process) Await(ctx context.Context, goal string, look func() error) error {
+// Await polls until check returns nil, ctx is done, or the process exits. goal describes the
+// awaited step in error messages, such as "open its SAM bridge".
+func (p *Process) Await(ctx context.Context, goal string, check func() error) error {
 	r := p.current()
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	for {
-		err := look()
+		err := check()
 		if err == nil {
 			return nil
 		}
 		select {
 		case <-ticker.C:
-		case <-r.ended:
+		case <-r.exited:
 			return fmt.Errorf("%s died before it could %s: %w", p, goal, errors.Join(r.err, p.Crash()))
 		case <-ctx.Done():
 			return fmt.Errorf("%s did not %s: %w: %w", p, goal, context.Cause(ctx), err)
@@ -143,10 +145,11 @@ func (p *Process) Await(ctx context.Context, goal string, look func() error) err
 	}
 }
 
-// ProcessorTime is what a process took of it so far, 0 if there is none.
+// ProcessorTime returns the CPU time that a process has used so far, or 0 if there is no such
+// process.
 func ProcessorTime(pid int) time.Duration {
 	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	// The name, in brackets, may have blanks.
+	// The process name, in parentheses, may contain spaces.
 	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
 	if len(fields) < 13 {
 		return 0

@@ -10,12 +10,12 @@ import (
 	"path/filepath"
 )
 
-// errUnknownInfo means a router.info that is not as i2pd writes it.
+// errUnknownInfo means that a router.info is not in the format that i2pd writes.
 var errUnknownInfo = errors.New("unknown form of router.info")
 
-// markReachable adds the capability R to the router's own router.info, which i2pd keeps at its
-// next start. It finds out by itself that it can be reached, but that takes peer tests and
-// minutes, and until then Java I2P builds no inbound tunnel through it.
+// markReachable adds the capability R to the router's own router.info, which i2pd keeps at its next
+// start. i2pd would find out by itself that it is reachable, but that takes minutes of peer tests,
+// and until then Java I2P builds no inbound tunnel through it.
 func (r *Router) markReachable() error {
 	info, err := r.RouterInfo()
 	if err != nil {
@@ -32,9 +32,9 @@ func (r *Router) markReachable() error {
 	return os.WriteFile(r.infoPath(), info, 0o600)
 }
 
-// withReachable returns the RouterInfo with R among its capabilities, signed anew. Both files
-// end with what is needed: keys with the seed of an Ed25519 key, and info with its options, of
-// which "caps" is the first, and a signature.
+// withReachable returns the RouterInfo with R added to its capabilities and with a new signature.
+// The parts that it needs are at the end of both files: keys ends with the seed of an Ed25519 key,
+// and info ends with its options, of which "caps" is the first, followed by the signature.
 func withReachable(info, keys []byte) ([]byte, error) {
 	const name = "\x04caps="
 	body := info[:max(0, len(info)-ed25519.SignatureSize)]

@@ -14,22 +14,25 @@ import (
 // probeInterval is how long to wait for a probe before opening another.
 const probeInterval = 2 * time.Second
 
-// remoteParams make sessions that are published soon and surely. i2pd 2.45.1 tries to
-// publish when an inbound tunnel is built, gives up if there is no outbound one yet, and
-// tries again only at the next inbound tunnel, which may be minutes later; with one hop each
-// way that strands about a third of all sessions for 10 s and more. An outbound tunnel of no
-// hops is there at once. The price: the session's messages show where they come from,
-// which nobody minds here. Without the encryption type 2.45.1 gives SAM sessions
-// ElGamal only, and they cannot reach a Destination that has X25519 only.
+// remoteParams are session options that make publication fast and reliable.
+//
+// i2pd 2.45.1 tries to publish when an inbound tunnel is built, gives up if there is no outbound
+// tunnel yet, and retries only at the next inbound tunnel, which may be minutes later. With one hop
+// each way, that delays about a third of all sessions by 10 s or more. A zero-hop outbound tunnel
+// exists immediately. It reveals where the session's messages come from, which does not matter in
+// tests.
+//
+// Without the encryption type, 2.45.1 gives SAM sessions only ElGamal, and they cannot reach a
+// Destination that has only X25519.
 var remoteParams = []string{
 	"inbound.length=1", "outbound.length=0", "inbound.quantity=2", "outbound.quantity=1", "i2cp.leaseSetEncType=4",
 }
 
-// ready waits until the routers can serve clients: on each, the inbound tunnels of a probe
-// session have been built through other routers, and its LeaseSet has been found at a
-// floodfill. The netDB is asked rather than SAM, because 2.45.1 answers SESSION CREATE at
-// once or after 20 s, and never between. A router that ends by itself before is started again
-// once: 2.45.1 aborts now and then, and had nothing to do with us yet.
+// ready waits until the routers can serve clients: on each, a probe session has built inbound
+// tunnels through other routers, and its LeaseSet has been found at a floodfill. It polls the netDB
+// rather than SAM, because 2.45.1 answers SESSION CREATE either immediately or after 20 s. A router
+// that exits before it is ready is restarted once, because 2.45.1 occasionally aborts before a test
+// has even used it.
 func (n *Network) ready(ctx context.Context, routers ...*Router) error {
 	ctx, cancel := context.WithCancel(ctx)
 	group, ctx := errgroup.WithContext(ctx)
@@ -54,9 +57,9 @@ func (n *Network) ready(ctx context.Context, routers ...*Router) error {
 	return group.Wait()
 }
 
-// probe opens sessions, one after the other and all kept open, until one of them is
-// published. More than one, because messages are lost while all routers start at once and
-// connect to each other, and 2.45.1 repeats a first publication only after 25 s.
+// probe opens sessions one after another, and keeps them all open until one is published. It needs
+// more than one because messages are lost while all routers start concurrently and connect to each
+// other, and 2.45.1 retries a first publication only after 25 s.
 func (r *Router) probe(ctx context.Context, watch *netDBWatch) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var sessions errgroup.Group
@@ -76,8 +79,8 @@ func (r *Router) probe(ctx context.Context, watch *netDBWatch) error {
 	})
 }
 
-// openProbe opens a session that stays until ctx ends, without waiting for it, and returns
-// the hash of its Destination.
+// openProbe opens a session in the background that stays open until ctx is done, and returns the
+// hash of its Destination.
 func (r *Router) openProbe(ctx context.Context, sessions *errgroup.Group) ([32]byte, error) {
 	public, private, err := samclient.Generate(ctx, r.SAMAddr())
 	if err != nil {
@@ -89,15 +92,15 @@ func (r *Router) openProbe(ctx context.Context, sessions *errgroup.Group) ([32]b
 			<-ctx.Done()
 			remote.Close()
 		}
-		return nil // a probe that fails is not found in the netDB, and that is looked for
+		return nil // the caller detects a failed probe by its absence from the netDB
 	})
 	return samclient.HashOf(public)
 }
 
-// OpenRemote opens a transient SAM user of this router and returns when its LeaseSet is at
-// a floodfill, so that others can answer it; with 2.45.1 that is 20 s, the interval at
-// which it looks whether a session is ready. The caller closes it. Params replace the
-// defaults, which are one inbound hop, two inbound tunnels, and no outbound hop.
+// OpenRemote opens a transient SAM session on this router, and returns when its LeaseSet has
+// reached a floodfill, so that others can reply to it. With 2.45.1 that takes 20 s, the interval at
+// which it checks whether a session is ready. The caller must close the session. Any params replace
+// the defaults, which are one inbound hop, two inbound tunnels, and no outbound hop.
 func (r *Router) OpenRemote(ctx context.Context, params ...string) (*samclient.Remote, error) {
 	if len(params) == 0 {
 		params = remoteParams

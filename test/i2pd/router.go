@@ -12,12 +12,12 @@ import (
 	"strconv"
 )
 
-// A Router is one i2pd process, or what is left of it: addresses, keys and files stay the
-// same over Kill and Restart. Its methods may be called from any goroutine.
+// A Router is one i2pd router. Its addresses, keys and files stay the same across Kill and Restart.
+// Its methods are safe for concurrent use.
 type Router struct {
 	*Process
-	index     int // in its network
-	number    int // in this test process
+	index     int // position in its network
+	number    int // unique within this test process
 	floodfill bool
 	killable  bool
 	release   release
@@ -25,7 +25,7 @@ type Router struct {
 	args      []string
 	i2cp      int // port
 	addr      netip.AddrPort
-	hash      [32]byte // known once it has an identity
+	hash      [32]byte // set once the router has an identity
 	network   *Network
 }
 
@@ -62,13 +62,14 @@ func (r *Router) writeConf() error {
 	return os.WriteFile(filepath.Join(r.dir, "i2pd.conf"), []byte(r.conf()), 0o600)
 }
 
-// Version is the version of its i2pd, such as "2.45.1".
+// Version returns the router's i2pd version, such as "2.45.1".
 func (r *Router) Version() string { return r.release.version }
 
-// Addr is where other routers reach this one (NTCP2 over TCP and SSU2 over UDP).
+// Addr returns the address at which other routers reach this one (NTCP2 over TCP and SSU2 over
+// UDP).
 func (r *Router) Addr() netip.AddrPort { return r.addr }
 
-// HTTPAddr, SAMAddr, SAMUDPAddr and I2CPAddr are the host:port of the webconsole, the SAM
+// HTTPAddr, SAMAddr, SAMUDPAddr and I2CPAddr return the host:port of the web console, the SAM
 // bridge, its datagram port, and the I2CP server.
 func (r *Router) HTTPAddr() string   { return local(httpPort + r.number) }
 func (r *Router) SAMAddr() string    { return local(samPort + r.number) }
@@ -77,13 +78,13 @@ func (r *Router) I2CPAddr() string   { return local(r.i2cp) }
 
 func local(port int) string { return "127.0.0.1:" + strconv.Itoa(port) }
 
-// Hash is the router's ident hash, which its leases name as gateway.
+// Hash returns the router's identity hash, which identifies it as a gateway in leases.
 func (r *Router) Hash() [32]byte { return r.hash }
 
-// Dir is its data directory, with the keys of its tunnels and i2pd.log.
+// Dir returns the router's data directory, which contains the keys of its tunnels and i2pd.log.
 func (r *Router) Dir() string { return r.dir }
 
-// RouterInfo returns the latest RouterInfo that the router made of itself.
+// RouterInfo returns the router's own latest RouterInfo.
 func (r *Router) RouterInfo() ([]byte, error) {
 	info, err := os.ReadFile(r.infoPath())
 	if err != nil {
@@ -95,8 +96,8 @@ func (r *Router) RouterInfo() ([]byte, error) {
 func (r *Router) infoPath() string { return filepath.Join(r.dir, "router.info") }
 func (r *Router) logPath() string  { return filepath.Join(r.dir, "i2pd.log") }
 
-// Restart kills the router if it runs, starts it again with the same keys, and returns when
-// it is ready as Start has it.
+// Restart kills the router if it is running, starts it again with the same keys, and waits until it
+// is ready in the sense of the package-level Start.
 func (r *Router) Restart(ctx context.Context) error {
 	r.Kill()
 	if err := r.Start(); err != nil {
@@ -105,7 +106,7 @@ func (r *Router) Restart(ctx context.Context) error {
 	return r.network.ready(ctx, r)
 }
 
-// Start starts the process and does not wait for it. TZ is for the webconsole, which writes local
+// Start starts the process and does not wait for it. It sets TZ because the web console shows local
 // times.
 func (r *Router) Start() error {
 	args := append([]string{"--datadir=" + r.dir, "--conf=" + filepath.Join(r.dir, "i2pd.conf")}, r.args...)

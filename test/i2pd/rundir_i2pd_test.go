@@ -29,25 +29,25 @@ func TestSweepSparesLiveRuns(t *testing.T) {
 	dead.lock.Close() // as the kernel does when the owner dies
 	sweep(os.TempDir())
 	if _, err := os.Stat(live.path); err != nil {
-		t.Errorf("a live run lost its directory: %v", err)
+		t.Errorf("sweep removed the directory of a live run: %v", err)
 	}
 	if _, err := os.Stat(dead.path); err == nil {
-		t.Error("a dead run's directory was left")
+		t.Error("sweep left the directory of a dead run")
 	}
 	live.remove()
 	if _, err := os.Stat(live.path); err == nil {
-		t.Error("remove left the directory")
+		t.Error("directory exists after remove")
 	}
 }
 
-// envVictim makes TestVictim play a test that is killed while its routers run.
+// envVictim makes TestVictim act as a test that is killed while its routers are running.
 const envVictim = "ONELEASE_CHILD_VICTIM"
 
-const victimReady = "victim: routers run"
+const victimReady = "victim: routers running"
 
 func TestVictim(t *testing.T) {
 	if os.Getenv(envVictim) == "" {
-		return // plays the victim for TestKilledRunLeavesNothing only
+		return // runs only as a child of TestKilledRunLeavesNothing
 	}
 	n, err := newNetwork(Config{Routers: 5, Floodfills: 5})
 	if err != nil {
@@ -57,57 +57,57 @@ func TestVictim(t *testing.T) {
 		t.Fatal(err)
 	}
 	os.Stdout.WriteString(victimReady + "\n")
-	<-t.Context().Done() // the test's own end, which never comes
+	<-t.Context().Done() // blocks until the process is killed
 }
 
-// TestKilledRunLeavesNothing kills a run, a child of this one with namespaces of its own,
-// with the signal that lets nobody clean up, and with the one of Ctrl-C, and kills only
-// its parent, as one kills "go test".
+// TestKilledRunLeavesNothing checks that a killed run leaves no processes or files behind. The run
+// is a child process with its own namespaces. It receives SIGKILL, which prevents any cleanup, or
+// SIGINT, as with Ctrl-C, or only its parent is killed, as when "go test" is killed.
 func TestKilledRunLeavesNothing(t *testing.T) {
 	Require(t)
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
-	shell := []string{"sh", "-c", `"$0" "$@"; exit`, self} // two commands: sh becomes a single one
-	nothing := func(string) {}
-	t.Run("killed", func(t *testing.T) { killRun(t, os.Kill, sweep, self) }) // sweep: the next run does that
-	t.Run("interrupt", func(t *testing.T) { killRun(t, os.Interrupt, nothing, self) })
-	t.Run("parent killed", func(t *testing.T) { killRun(t, os.Kill, nothing, shell...) })
+	shell := []string{"sh", "-c", `"$0" "$@"; exit`, self} // two commands, because sh would exec a single one
+	noCleanup := func(string) {}
+	t.Run("killed", func(t *testing.T) { killRun(t, os.Kill, sweep, self) }) // the next run would call sweep
+	t.Run("interrupt", func(t *testing.T) { killRun(t, os.Interrupt, noCleanup, self) })
+	t.Run("parent killed", func(t *testing.T) { killRun(t, os.Kill, noCleanup, shell...) })
 }
 
-// killRun sends the signal to a command that runs TestVictim, and waits until nothing is
-// left of it; cleanUp may help.
+// killRun sends the signal to a command that runs TestVictim, and waits until its processes and
+// files are gone. It calls cleanUp before each check.
 func killRun(t *testing.T, signal os.Signal, cleanUp func(tmp string), command ...string) {
 	tmp := t.TempDir()
 	run := startVictim(t, tmp, command)
 	if len(processesWith(t, tmp)) < 5 {
-		t.Fatal("no routers to kill")
+		t.Fatal("fewer than 5 router processes are running before the signal")
 	}
 	if err := run.Process.Signal(signal); err != nil {
 		t.Fatal(err)
 	}
-	_ = run.Wait() // killed
+	_ = run.Wait() // fails, because the process was killed
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	for {
 		cleanUp(tmp)
-		left := leftOf(t, tmp)
+		left := leftovers(t, tmp)
 		if len(left) == 0 {
 			return
 		}
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
-			t.Fatalf("left: %q", left)
+			t.Fatalf("processes and files left after a minute: %q", left)
 		}
 	}
 }
 
-// leftOf returns what is left of a run: command lines and files.
-func leftOf(t *testing.T, tmp string) []string {
+// leftovers returns the command lines and file names that remain from a run.
+func leftovers(t *testing.T, tmp string) []string {
 	t.Helper()
 	left := processesWith(t, tmp)
 	files, _ := os.ReadDir(tmp)
@@ -117,8 +117,8 @@ func leftOf(t *testing.T, tmp string) []string {
 	return left
 }
 
-// startVictim runs TestVictim in a new process, with its files under tmp, until its routers
-// run.
+// startVictim runs TestVictim in a new process with its files under tmp, and waits until its
+// routers are running.
 func startVictim(t *testing.T, tmp string, command []string) *exec.Cmd {
 	t.Helper()
 	run := exec.Command(command[0], append(command[1:], "-test.run=^TestVictim$", "-test.v")...)
@@ -137,11 +137,11 @@ func startVictim(t *testing.T, tmp string, command []string) *exec.Cmd {
 			return run
 		}
 	}
-	t.Fatal("the victim ended by itself")
+	t.Fatal("child process exited before its routers were running")
 	return nil
 }
 
-// processesWith returns the command lines of all processes that have word in them.
+// processesWith returns the command lines of all processes that contain word.
 func processesWith(t *testing.T, word string) (found []string) {
 	t.Helper()
 	paths, err := filepath.Glob("/proc/[0-9]*/cmdline")
@@ -149,7 +149,7 @@ func processesWith(t *testing.T, word string) (found []string) {
 		t.Fatal(err)
 	}
 	for _, path := range paths {
-		line, _ := os.ReadFile(path) // it may have ended meanwhile
+		line, _ := os.ReadFile(path) // the process may already have exited
 		if strings.Contains(string(line), word) {
 			found = append(found, strings.ReplaceAll(string(line), "\x00", " "))
 		}

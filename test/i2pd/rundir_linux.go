@@ -10,15 +10,15 @@ import (
 
 const runDirPrefix = "onelease-i2pd-"
 
-// A runDir is the directory of one test run. While its owner lives, the owner holds a lock
-// on it; a lock, unlike a pid, cannot be taken for someone else's.
+// A runDir is the directory of one test run. Its owner holds a lock on it for as long as it lives.
+// Unlike a pid, a lock cannot be mistaken for that of another process.
 type runDir struct {
 	path string
 	lock *os.File
 }
 
-// newRunDir makes and locks a directory. A sweep by another run may take a new directory
-// before it is locked, so it is looked at again under the lock.
+// newRunDir creates and locks a directory. Another run's sweep may remove a new directory before it
+// is locked, so newRunDir checks that it still exists once it holds the lock.
 func newRunDir() (*runDir, error) {
 	for range 10 {
 		path, err := os.MkdirTemp("", runDirPrefix)
@@ -37,14 +37,14 @@ func newRunDir() (*runDir, error) {
 	return nil, fmt.Errorf("make a directory for the routers in %s: taken away every time", os.TempDir())
 }
 
-// remove deletes the directory, then gives up the lock.
+// remove deletes the directory, then releases the lock.
 func (d *runDir) remove() {
 	os.RemoveAll(d.path)
 	d.lock.Close()
 }
 
-// sweep deletes directories of earlier runs in parent that could not clean up. Those of other
-// users stay.
+// sweep deletes the directories in parent that earlier runs could not clean up. It leaves those of
+// other users alone.
 func sweep(parent string) {
 	paths, _ := filepath.Glob(filepath.Join(parent, runDirPrefix+"*")) // the pattern is valid
 	for _, path := range paths {
@@ -54,7 +54,7 @@ func sweep(parent string) {
 	}
 }
 
-// tryLock locks the directory, or fails at once if someone else holds it.
+// tryLock locks the directory, or fails immediately if another process holds the lock.
 func tryLock(path string) (*os.File, error) {
 	f, err := os.Open(path)
 	if err != nil {

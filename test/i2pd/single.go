@@ -14,7 +14,7 @@ type RouterConfig struct {
 	Addr      netip.Addr // must exist in the network namespace that the router is started in
 	Floodfill bool
 	NoTransit bool
-	Args      []string // more i2pd arguments; they override the configuration file
+	Args      []string // extra i2pd arguments; they override the configuration file
 }
 
 // NewRouter prepares a router for a test that builds its own topology. The caller calls

@@ -7,19 +7,18 @@ import (
 	"github.com/onelease/onelease/test/i2pd/samclient"
 )
 
-// StreamOptions say how to open a session for streams.
+// StreamOptions configures a session for streams.
 type StreamOptions struct {
-	// Unpublished keeps the LeaseSet out of the netDB, as i2pd's client tunnels
-	// and HTTP proxy do: only remotes that were sent something can answer. SAM
-	// sessions are published otherwise.
+	// Unpublished keeps the LeaseSet out of the netDB, as i2pd's client tunnels and HTTP proxy do,
+	// so that only peers that have received a message can reply. SAM sessions are published by
+	// default.
 	Unpublished bool
-	// Params replace the defaults, which are OpenRemote's.
+	// Params replaces the default options, which are the same as for OpenRemote.
 	Params []string
 }
 
-// OpenStreams opens a transient SAM user of this router that has streams. Unless
-// it is Unpublished, its LeaseSet is at a floodfill when OpenStreams returns. The
-// caller closes it.
+// OpenStreams opens a transient SAM stream session on this router. Unless Unpublished is set, its
+// LeaseSet has reached a floodfill when OpenStreams returns. The caller must close the session.
 func (r *Router) OpenStreams(ctx context.Context, o StreamOptions) (*samclient.Streams, error) {
 	params := o.Params
 	if len(params) == 0 {
@@ -42,7 +41,7 @@ func (r *Router) OpenStreams(ctx context.Context, o StreamOptions) (*samclient.S
 	return streams, nil
 }
 
-// dontPublish is the session option that keeps a LeaseSet out of the netDB.
+// dontPublish returns the session option that keeps a LeaseSet out of the netDB.
 func (r *Router) dontPublish() string {
 	if InvertsDontPublish(r.Version()) {
 		return "i2cp.dontPublishLeaseSet=false"

@@ -10,18 +10,18 @@ import (
 	"strings"
 )
 
-// Versions that a Config may name besides one such as "2.56": the extremes of those that
-// versions.sh has unpacked.
+// Oldest and Newest may be used in a Config instead of a version number such as "2.56". They select
+// among the versions that versions.sh has unpacked.
 const (
 	Oldest = "oldest"
 	Newest = "newest"
 )
 
-// A release is an i2pd that can be started.
+// A release is an i2pd binary and its version.
 type release struct{ path, version string }
 
-// findVersion returns the i2pd of that version: "" is the machine's own, Oldest and Newest
-// are of those in the cache, and "2.56" is any 2.56.x there.
+// findVersion returns the i2pd of the given version. "" selects the installed one, Oldest and
+// Newest select among those in the cache, and "2.56" selects the newest 2.56.x in the cache.
 func findVersion(want string) (release, error) {
 	if want == "" {
 		path, err := findBinary()
@@ -53,8 +53,8 @@ func findVersion(want string) (release, error) {
 	return found[len(found)-1], nil
 }
 
-// CacheDir is where install scripts put routers for tests: onelease/routers in the user's
-// cache directory.
+// CacheDir returns the directory in which install scripts put routers for tests: onelease/routers
+// in the user's cache directory.
 func CacheDir() (string, error) {
 	dir, err := os.UserCacheDir()
 	if err != nil {
@@ -73,8 +73,8 @@ func compareVersions(a, b string) int {
 	})
 }
 
-// InvertsDontPublish is whether that version of i2pd reads i2cp.dontPublishLeaseSet the other
-// way round: "true" publishes.
+// InvertsDontPublish reports whether the given i2pd version inverts i2cp.dontPublishLeaseSet, so
+// that "true" publishes.
 func InvertsDontPublish(version string) bool {
 	return strings.HasPrefix(version, "2.58.") || strings.HasPrefix(version, "2.59.")
 }

@@ -14,7 +14,7 @@ func TestFindVersion(t *testing.T) {
 	cache := t.TempDir()
 	t.Setenv("XDG_CACHE_HOME", cache)
 	if _, err := findVersion(Newest); !errors.Is(err, ErrNoBinary) || !strings.Contains(err.Error(), "versions.sh") {
-		t.Errorf("none there: %v", err)
+		t.Errorf("findVersion with an empty cache = %v, want ErrNoBinary mentioning versions.sh", err)
 	}
 	for _, v := range []string{"2.9.0", "2.45.1", "2.56.0", "2.56.1"} {
 		dir := filepath.Join(cache, "onelease", "routers", "i2pd-"+v)
@@ -34,7 +34,7 @@ func TestFindVersion(t *testing.T) {
 		}
 		t.Setenv(switches.Env, "i2pd="+want)
 		if path, _ := findBinary(); path != found.path {
-			t.Errorf("i2pd=%s: got %q, want %q", want, path, found.path)
+			t.Errorf("findBinary with i2pd=%s = %q, want %q", want, path, found.path)
 		}
 	}
 }

@@ -8,9 +8,9 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// routerConf makes a router that has tunnels of one hop soon, in a network of a few routers,
-// and never tries to reach the world. With addressSources=local and a status of its own it
-// waits for nobody to tell it its address.
+// routerConf configures a router that quickly builds one-hop tunnels in a small network, and never
+// tries to reach the internet. With addressSources=local and a preset status, it does not wait for
+// peers to report its address.
 const routerConf = `router.networkID=99
 router.reseedDisable=true
 router.updateDisabled=true
@@ -43,11 +43,11 @@ i2cp.hostname=%[3]s
 i2cp.port=%[5]d
 `
 
-// prepare writes the router's configuration and the netDB that it begins with.
+// prepare writes the router's configuration and its initial netDB.
 func (r *Router) prepare(cfg Config, infos [][]byte) error {
 	files := map[string]string{
 		"router.config": fmt.Sprintf(routerConf, r.addr.Addr(), r.addr.Port(), r.i2cp.Addr(), cfg.Floodfill, r.i2cp.Port()) + cfg.Settings,
-		// Without these it would start its console and its own tunnels.
+		// Without these files the router would start its console and its default tunnels.
 		"clients.config": "# none\n",
 		"logger.config":  "logger.defaultLevel=WARN\nlogger.minimumOnScreenLevel=CRIT\n",
 	}

@@ -1,10 +1,10 @@
-// Package javai2p gives tests routers of Java I2P beside those of package i2pd, in the same
-// closed network namespace, and visitors that use its own streaming library. It is not for
-// tests that i2pd alone can serve: each router is a JVM, which takes 15 s of a processor to
-// start and 150 MB.
+// Package javai2p gives tests Java I2P routers alongside those of package i2pd, in the same
+// isolated network namespace, and visitors that use Java I2P's streaming library. It is not for
+// tests that can use i2pd alone, because each router is a JVM that needs 150 MB and 15 s of CPU
+// time to start.
 //
-// First use. The test package hands its TestMain over to package i2pd; then a test starts a
-// network of i2pd, whose floodfills Java needs, and lets Java routers join it:
+// To use it, a test package calls i2pd.Main from its TestMain. A test then starts a network of i2pd
+// routers, which provides the floodfills, and adds Java routers to it:
 //
 //	net := i2pd.Start(t, i2pd.Config{Version: i2pd.Newest, Routers: 6})
 //	java := javai2p.Start(t, net, javai2p.Config{Routers: 2})
@@ -13,6 +13,6 @@
 //	page, err := visitor.HTTPClient().Get("http://" + dest.Base32() + "/")
 //	java[0].Kill()
 //
-// install.sh gets a JDK and Java I2P; the variables that turn these tests on are those of
+// install.sh installs a JDK and Java I2P. These tests are enabled by the same variables as those of
 // package i2pd.
 package javai2p

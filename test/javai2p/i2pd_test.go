@@ -9,7 +9,8 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(i2pd.Main(m)) }
 
-// TestSoakKillAndRestart starts routers of Java I2P beside the newest i2pd, kills one and starts it again.
+// TestSoakKillAndRestart starts Java I2P routers alongside the newest i2pd, and checks that one
+// keeps its identity when it is killed and restarted.
 func TestSoakKillAndRestart(t *testing.T) {
 	net := i2pd.Start(t, i2pd.Config{Version: i2pd.Newest, Routers: 6})
 	java := Start(t, net, Config{Routers: 2})
@@ -26,6 +27,6 @@ func TestSoakKillAndRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	if string(before[:391]) != string(after[:391]) {
-		t.Error("another identity after a restart")
+		t.Error("router identity changed after Restart")
 	}
 }

@@ -15,16 +15,16 @@ import (
 //go:embed *.java
 var sources embed.FS
 
-// internals is a package of the JDK that OwnAddress extends.
+// internals is a JDK-internal package that OwnAddress extends.
 const internals = "java.base/sun.nio.ch=ALL-UNNAMED"
 
-// A java is an installed Java I2P, with our own classes.
+// A java is an installation of Java I2P, plus this package's classes.
 type java struct {
 	version string
-	path    string // of classes
+	path    string // class path
 }
 
-// findJava returns the newest Java I2P in the cache, without our classes.
+// findJava returns the newest Java I2P in the cache, without this package's classes.
 func findJava() (java, error) {
 	if _, err := exec.LookPath("javac"); err != nil {
 		return java{}, fmt.Errorf("%w: run test/javai2p/install.sh", err)
@@ -41,7 +41,8 @@ func findJava() (java, error) {
 	return java{version: strings.TrimPrefix(filepath.Base(dir), "java-i2p-"), path: filepath.Join(dir, "*")}, nil
 }
 
-// compiled is findJava with our classes, which are compiled once in a test process.
+// compiled is like findJava, but adds this package's classes. They are compiled once per test
+// process.
 var compiled = sync.OnceValues(func() (java, error) {
 	j, err := findJava()
 	if err != nil {
@@ -66,7 +67,7 @@ var compiled = sync.OnceValues(func() (java, error) {
 	return j, nil
 })
 
-// command runs a class with its arguments; options are the JVM's.
+// command returns a command that runs a class with the given JVM options and arguments.
 func (j java) command(options []string, class string, args ...string) *exec.Cmd {
 	all := append([]string{"-Xmx160m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto",
 		"-Djava.net.preferIPv4Stack=true", "--add-exports", internals, "-cp", j.path}, options...)

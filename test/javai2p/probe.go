@@ -10,7 +10,7 @@ import (
 	"github.com/onelease/onelease/i2p/i2cp"
 )
 
-// probe returns nil once a session of its own has got leases.
+// probe opens a session, and returns nil once that session has received leases.
 func (r *Router) probe(ctx context.Context) error {
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
@@ -18,7 +18,7 @@ func (r *Router) probe(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	p := &probe{end: cancel}
+	p := &probe{cancel: cancel}
 	client := i2cp.New(i2cp.Config{Addr: r.I2CPAddr(), SignedConfig: func(context.Context) ([]byte, error) {
 		options := i2cp.SessionOptions()
 		options["inbound.length"], options["outbound.length"] = "1", "1"
@@ -33,13 +33,14 @@ func (r *Router) probe(ctx context.Context) error {
 	return errors.Join(p.down, err)
 }
 
-// A probe ends its session with the first leases, or when there is none to be had.
+// A probe is an I2CP handler that cancels its session when the first leases arrive or the session
+// fails.
 type probe struct {
-	end context.CancelFunc
+	cancel context.CancelFunc
 
 	mu     sync.Mutex
 	leases bool
-	down   error // why there is no session
+	down   error // why the session failed
 }
 
 func (p *probe) SessionUp() {}
@@ -48,14 +49,14 @@ func (p *probe) SessionDown(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.down = err
-	p.end()
+	p.cancel()
 }
 
 func (p *probe) LeasesRequested(leases []i2p.Lease) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.leases = len(leases) > 0
-	p.end()
+	p.cancel()
 }
 
 func (p *probe) Message(i2cp.Payload)              {}

@@ -24,27 +24,27 @@ const (
 	defaultReadyTimeout = 4 * time.Minute
 )
 
-// patience is how long a router may take to build its first tunnels, and twice as long at each
-// further try. On a busy machine one sometimes fails to connect to all others in its first
-// seconds, forgets them all, and looks into its netDb directory only at the next start.
-const patience = 50 * time.Second
+// firstTunnelTimeout is how long a router may take to build its first tunnels. It doubles with each
+// restart. On a busy machine a router sometimes fails to connect to any peer in its first seconds,
+// forgets them all, and reads its netDb directory again only at the next start.
+const firstTunnelTimeout = 50 * time.Second
 
-// A Config says what routers to start; the zero value is one that is no floodfill.
+// A Config describes the routers to start. The zero value means one router that is not a floodfill.
 type Config struct {
-	Routers      int           // 0: 1
-	Addrs        []netip.Addr  // of the first routers; the others get one from i2pd.NewAddr
-	Floodfill    bool          // they hold the netDB too
-	Settings     string        // more lines of router.config, which win
-	ReadyTimeout time.Duration // 0: 4 minutes
+	Routers      int           // default 1
+	Addrs        []netip.Addr  // addresses of the first routers; the others get one from i2pd.NewAddr
+	Floodfill    bool          // whether the routers are floodfills
+	Settings     string        // extra lines for router.config, which override the defaults
+	ReadyTimeout time.Duration // default 4 minutes
 }
 
-// A Network is what the routers join, such as an *i2pd.Network.
+// A Network is a network that the routers can join, such as an *i2pd.Network.
 type Network interface {
 	RouterInfos() ([][]byte, error)
 }
 
-// A Router is one process of Java I2P, or what is left of it: addresses, keys and files stay
-// the same over Kill and Restart.
+// A Router is one Java I2P router. Its addresses, keys and files stay the same across Kill and
+// Restart.
 type Router struct {
 	*i2pd.Process
 	dir  string
@@ -53,9 +53,9 @@ type Router struct {
 	i2cp netip.AddrPort
 }
 
-// Start lets routers of Java I2P join a network of i2pd, and returns when each has inbound
-// tunnels for its clients. They end with the test; when it has failed, their last warnings are
-// logged.
+// Start adds Java I2P routers to a network of i2pd routers, and returns when each has inbound
+// tunnels for its clients. The routers are killed when the test ends, and their last warnings are
+// logged if it has failed.
 func Start(tb testing.TB, net Network, cfg Config) []*Router {
 	tb.Helper()
 	i2pd.RequireThat(tb, func() error {
@@ -80,7 +80,7 @@ func Start(tb testing.TB, net Network, cfg Config) []*Router {
 		if err := r.prepare(cfg, infos); err != nil {
 			tb.Fatalf("prepare %s: %v", r, err)
 		}
-		tb.Cleanup(func() { r.end(tb) })
+		tb.Cleanup(func() { r.shutdown(tb) })
 		routers = append(routers, r)
 		group.Go(func() error { return r.Restart(ctx) })
 	}
@@ -98,8 +98,8 @@ func (c Config) addr(tb testing.TB, index int) netip.Addr {
 	return i2pd.NewAddr(tb)
 }
 
-// newRouter gives a router its addresses: the I2CP server is on one of loopback, with the last
-// bytes of the public one.
+// newRouter assigns a router its addresses. The I2CP server listens on a loopback address that
+// shares its last three bytes with the public address.
 func newRouter(tb testing.TB, java java, index int, addr netip.Addr) *Router {
 	dir := tb.TempDir()
 	local := addr.As4()
@@ -113,19 +113,20 @@ func newRouter(tb testing.TB, java java, index int, addr netip.Addr) *Router {
 	}
 }
 
-// Addr is where other routers reach this one (NTCP2 over TCP and SSU2 over UDP).
+// Addr returns the address at which other routers reach this one (NTCP2 over TCP and SSU2 over
+// UDP).
 func (r *Router) Addr() netip.AddrPort { return r.addr }
 
-// I2CPAddr is the host:port of the I2CP server.
+// I2CPAddr returns the host:port of the I2CP server.
 func (r *Router) I2CPAddr() string { return r.i2cp.String() }
 
-// Version is that of Java I2P, such as "2.7.0".
+// Version returns the Java I2P version, such as "2.7.0".
 func (r *Router) Version() string { return r.java.version }
 
-// Dir is its data directory, with netDb, and logs/log-0.txt.
+// Dir returns the router's data directory, which contains netDb and logs/log-0.txt.
 func (r *Router) Dir() string { return r.dir }
 
-// RouterInfo returns the latest RouterInfo that the router made of itself.
+// RouterInfo returns the router's own latest RouterInfo.
 func (r *Router) RouterInfo() ([]byte, error) {
 	info, err := os.ReadFile(filepath.Join(r.dir, "router.info"))
 	if err != nil {
@@ -134,16 +135,16 @@ func (r *Router) RouterInfo() ([]byte, error) {
 	return info, nil
 }
 
-// Restart kills the router if it runs, starts it again with the same keys, and returns when it
-// has inbound tunnels for its clients.
+// Restart kills the router if it is running, starts it again with the same keys, and returns when
+// it has inbound tunnels for its clients.
 func (r *Router) Restart(ctx context.Context) error {
-	for limit := patience; ; limit *= 2 {
+	for timeout := firstTunnelTimeout; ; timeout *= 2 {
 		r.Kill()
 		if err := r.launch(); err != nil {
 			return err
 		}
-		patient, cancel := context.WithTimeout(ctx, limit)
-		err := r.Await(patient, "build tunnels", func() error { return r.probe(patient) })
+		attempt, cancel := context.WithTimeout(ctx, timeout)
+		err := r.Await(attempt, "build tunnels", func() error { return r.probe(attempt) })
 		cancel()
 		if err == nil || ctx.Err() != nil || r.Crash() != nil {
 			return err
@@ -152,7 +153,8 @@ func (r *Router) Restart(ctx context.Context) error {
 }
 
 func (r *Router) launch() error {
-	// By this file it would think that another router runs in this directory, and wait for that.
+	// If this file exists, the router assumes that another one is running in this directory, and
+	// waits for it.
 	if err := os.Remove(filepath.Join(r.dir, "router.ping")); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
@@ -168,7 +170,7 @@ func (r *Router) launch() error {
 	return r.Launch(cmd)
 }
 
-func (r *Router) end(tb testing.TB) {
+func (r *Router) shutdown(tb testing.TB) {
 	if err := r.Crash(); err != nil {
 		tb.Errorf("%s died by itself: %v", r, err)
 	}
@@ -178,9 +180,9 @@ func (r *Router) end(tb testing.TB) {
 	}
 }
 
-// Log returns the last lines of the router's log and of what it wrote to stderr, at most max of
-// each.
+// Log returns up to max lines from the end of the router's log, followed by up to max lines from
+// the end of its stderr output.
 func (r *Router) Log(max int) []string {
-	lines, _ := i2pd.Tail(filepath.Join(r.dir, "logs", "log-0.txt"), max) // missing if it never ran
+	lines, _ := i2pd.Tail(filepath.Join(r.dir, "logs", "log-0.txt"), max) // the file is missing if the router never ran
 	return append(lines, r.LastWords(max)...)
 }

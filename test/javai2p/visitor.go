@@ -15,27 +15,26 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// VisitorOptions say how a Visitor's session is; the zero value is that of Java I2P's HTTP
-// proxy.
+// VisitorOptions configures a Visitor's session. The zero value matches Java I2P's HTTP proxy.
 type VisitorOptions struct {
-	// Published has its LeaseSet in the netDB, as a SAM client's is. It then answers streams
-	// with the bytes that they bring.
+	// Published publishes the session's LeaseSet in the netDB, as for a SAM client. The Visitor
+	// then also echoes incoming streams.
 	Published bool
-	// Hops is the length of its tunnels; 0 means 1.
+	// Hops is the tunnel length; 0 means 1.
 	Hops int
 }
 
-// A Visitor opens streams with Java I2P's own streaming library, from a process of its own. A
-// stream's first packet carries what is written first.
+// A Visitor opens streams with Java I2P's streaming library, in a separate process. A stream's
+// first packet carries the data of the first write.
 type Visitor struct {
 	*i2pd.Process
 	addr, destination string
 }
 
-// Destination is the Visitor's, in base64.
+// Destination returns the Visitor's Destination in base64.
 func (v *Visitor) Destination() string { return v.destination }
 
-// OpenVisitor starts a Visitor with a session on this router. It ends with the test.
+// OpenVisitor starts a Visitor with a session on this router. It is killed when the test ends.
 func (r *Router) OpenVisitor(tb testing.TB, o VisitorOptions) *Visitor {
 	tb.Helper()
 	dir := tb.TempDir()
@@ -64,22 +63,22 @@ func (r *Router) OpenVisitor(tb testing.TB, o VisitorOptions) *Visitor {
 	})
 	ctx, cancel := context.WithTimeout(tb.Context(), defaultReadyTimeout)
 	defer cancel()
-	if err := v.Await(ctx, "open its session", func() error { return v.listens(out) }); err != nil {
+	if err := v.Await(ctx, "open its session", func() error { return v.readAddr(out) }); err != nil {
 		tb.Fatal(err)
 	}
 	return v
 }
 
-// errNotYet is what looks return while nothing is wrong but time.
+// errNotYet is returned by a poll when nothing is wrong, but the process needs more time.
 var errNotYet = errors.New("not yet")
 
-// listens reads its port from what it printed.
-func (v *Visitor) listens(out string) error {
-	said, err := os.ReadFile(out)
+// readAddr parses the Visitor's Destination and port from its output file.
+func (v *Visitor) readAddr(out string) error {
+	output, err := os.ReadFile(out)
 	if err != nil {
 		return err
 	}
-	for line := range bytes.Lines(said) {
+	for line := range bytes.Lines(output) {
 		if destination, ok := strings.CutPrefix(string(line), "destination "); ok {
 			v.destination = strings.TrimSpace(destination)
 		}
@@ -91,9 +90,8 @@ func (v *Visitor) listens(out string) error {
 	return errNotYet
 }
 
-// Dial opens a stream to a b32 address or a Destination in base64, which may have a port after
-// it, that is not used. It returns before the other end has answered: an error closes the
-// connection.
+// Dial opens a stream to a b32 address or a base64 Destination. A port suffix is ignored. Dial
+// returns before the peer has responded, and a later failure closes the connection.
 func (v *Visitor) Dial(ctx context.Context, dest string) (net.Conn, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", v.addr)
 	if err != nil {

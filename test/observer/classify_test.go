@@ -7,22 +7,22 @@ import (
 	"slices"
 )
 
-// numbers accumulates a mean and a standard deviation.
-type numbers struct{ n, sum, squares float64 }
+// stats accumulates a mean and a standard deviation.
+type stats struct{ n, sum, squares float64 }
 
-func (v *numbers) add(x float64) {
+func (v *stats) add(x float64) {
 	v.n++
 	v.sum += x
 	v.squares += x * x
 }
 
-func (v *numbers) mean() float64 { return v.sum / v.n }
+func (v *stats) mean() float64 { return v.sum / v.n }
 
-func (v *numbers) deviation() float64 {
+func (v *stats) deviation() float64 {
 	return math.Sqrt(max(0, v.squares/v.n-v.mean()*v.mean()))
 }
 
-// A group has the samples of each site of one kind.
+// A group holds the samples of each site of one kind.
 type group [][]sample
 
 func (g group) features() []string {
@@ -33,8 +33,8 @@ func (g group) features() []string {
 	return slices.Sorted(maps.Keys(all))
 }
 
-func (g group) values(feature string) *numbers {
-	var v numbers
+func (g group) values(feature string) *stats {
+	var v stats
 	for _, s := range slices.Concat(g...) {
 		v.add(s[feature])
 	}
@@ -42,46 +42,46 @@ func (g group) values(feature string) *numbers {
 }
 
 // split separates every folds-th site, starting at fold, from the rest.
-func (g group) split(fold, folds int) (judged, known []sample) {
+func (g group) split(fold, folds int) (testing, training []sample) {
 	for i, site := range g {
 		if i%folds == fold {
-			judged = append(judged, site...)
+			testing = append(testing, site...)
 		} else {
-			known = append(known, site...)
+			training = append(training, site...)
 		}
 	}
-	return judged, known
+	return testing, training
 }
 
 // A learner returns a rule that reports whether a sample is of kind b rather than a.
 type learner func(a, b []sample, features []string) func(sample) bool
 
-// accuracy returns how often a learner is right if both kinds are equally likely; 0.5 is chance. It
-// is cross-validated: no site is judged by a rule that was trained on it.
+// accuracy returns how often a learner is right if both kinds are equally likely; 0.5 is chance.
+// The result is cross-validated: no site is classified by a rule that was trained on it.
 func accuracy(a, b group, learn learner, features ...string) float64 {
 	right, folds := tally{}, min(len(b), 4)
 	for fold := range folds {
-		judgedA, knownA := a.split(fold, folds)
-		judgedB, knownB := b.split(fold, folds)
-		isB := learn(knownA, knownB, features)
-		for _, s := range judgedA {
+		testA, trainA := a.split(fold, folds)
+		testB, trainB := b.split(fold, folds)
+		isB := learn(trainA, trainB, features)
+		for _, s := range testA {
 			right.share("a", !isB(s))
 		}
-		for _, s := range judgedB {
+		for _, s := range testB {
 			right.share("b", isB(s))
 		}
 	}
 	return (right["a"].mean() + right["b"].mean()) / 2
 }
 
-// tellApart returns the accuracy of the better learner.
-func tellApart(a, b group) float64 {
+// bestAccuracy returns the accuracy of the better learner.
+func bestAccuracy(a, b group) float64 {
 	features := a.features()
 	return max(accuracy(a, b, threshold, features...), accuracy(a, b, discriminant, features...))
 }
 
-// threshold finds the single feature, and the limit for it, that separate the kinds best. Among equally
-// good ones it takes that with the widest gap.
+// threshold finds the single feature and threshold that best separate the two kinds. Ties are
+// broken in favour of the widest gap.
 func threshold(a, b []sample, features []string) func(sample) bool {
 	type value struct {
 		at     float64

@@ -12,8 +12,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A sample has what an observer computes from one site's LeaseSets of one period. The name of a
-// feature starts with the field that it is mainly about.
+// A sample holds the features that an observer computes from one site's LeaseSets in one period.
+// The name of a feature starts with the LeaseSet field that it mainly describes.
 type sample map[string]float64
 
 // Features that tests refer to.
@@ -23,12 +23,12 @@ const (
 	onGrid       = "End: multiple of 5 s apart"
 )
 
-// samples cuts each history into periods.
+// samples splits each history into periods, and computes a sample for each period.
 func (n *network) samples(sites []history, period time.Duration) (g group) {
 	for _, h := range sites {
 		var site []sample
 		for from := n.begin; from.Before(n.end); from = from.Add(period) {
-			site = append(site, n.look(slices.DeleteFunc(slices.Clone(h), func(ls *i2p.LeaseSet2) bool {
+			site = append(site, n.extractFeatures(slices.DeleteFunc(slices.Clone(h), func(ls *i2p.LeaseSet2) bool {
 				return ls.Published.Before(from) || !ls.Published.Before(from.Add(period)) || len(ls.Leases) == 0
 			}), period))
 		}
@@ -38,11 +38,11 @@ func (n *network) samples(sites []history, period time.Duration) (g group) {
 }
 
 // A tally collects the values whose means become features.
-type tally map[string]*numbers
+type tally map[string]*stats
 
 func (t tally) add(name string, x float64) {
 	if t[name] == nil {
-		t[name] = &numbers{}
+		t[name] = &stats{}
 	}
 	t[name].add(x)
 }
@@ -58,8 +58,8 @@ func (t tally) share(name string, holds bool) {
 	}
 }
 
-// look computes the features of h, which it modifies.
-func (n *network) look(h history, period time.Duration) sample {
+// extractFeatures computes the features of h. It modifies h.
+func (n *network) extractFeatures(h history, period time.Duration) sample {
 	s := sample{storeRate: float64(len(h)) / period.Hours()}
 	slices.SortStableFunc(h, func(a, b *i2p.LeaseSet2) int { return a.Published.Compare(b.Published) })
 	h = slices.CompactFunc(h, func(a, b *i2p.LeaseSet2) bool { return a.Published.Equal(b.Published) })
@@ -140,11 +140,11 @@ func (t tally) change(before, ls *i2p.LeaseSet2) {
 	interval := ls.Published.Sub(before.Published)
 	t.time("Published: interval", interval)
 	t.share("Published: within 5 s", interval < 5*time.Second)
-	t.share("Published: within 20 s", interval < publishPause*time.Second)
+	t.share("Published: within 20 s", interval < minPublishInterval*time.Second)
 	t.share("Published: within 60 s", interval < time.Minute)
 	newest := slices.MinFunc(ls.Leases, newestFirst)
 	added := slices.ContainsFunc(ls.Leases, func(l i2p.Lease) bool { return !slices.ContainsFunc(before.Leases, l.SameTunnel) })
-	age := leaseLife*time.Second - newest.End.Sub(ls.Published)
+	age := leaseLifetime*time.Second - newest.End.Sub(ls.Published)
 	t.share("Leases: none is new", !added)
 	if added {
 		t.time("Published: age of a new lease", min(age, tick*time.Second))
@@ -152,11 +152,11 @@ func (t tally) change(before, ls *i2p.LeaseSet2) {
 	}
 	t.share("Published: removal between ticks", !added && age%(poolTick*time.Second) > time.Second)
 	t.share("Leases: one is removed early", slices.ContainsFunc(before.Leases, func(l i2p.Lease) bool {
-		return l.End.Sub(ls.Published) > (leaseLife-rebuiltFrom)*time.Second && !slices.ContainsFunc(ls.Leases, l.SameTunnel)
+		return l.End.Sub(ls.Published) > (leaseLifetime-rebuildAge)*time.Second && !slices.ContainsFunc(ls.Leases, l.SameTunnel)
 	}))
 }
 
-// Every field of a LeaseSet and of its leases has a feature.
+// TestEveryField checks that there is a feature for every field of a LeaseSet and of its leases.
 func TestEveryField(t *testing.T) {
 	n := newNetwork(time.Hour)
 	names := n.samples(many(1, n.i2pdSite), time.Hour).features()

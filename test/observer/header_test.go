@@ -13,8 +13,8 @@ import (
 	"github.com/onelease/onelease/i2p/ratchet"
 )
 
-// Flags, options and keys are those of a site on i2pd since 2.58: types 6 and 4, each with a key of
-// its own.
+// TestHeader checks that flags, options and keys match those of a site on i2pd 2.58 or later: key
+// types 6 and 4, each with its own key.
 func TestHeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		keys, err := i2p.GenerateKeys()
@@ -29,7 +29,7 @@ func TestHeader(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		go publisher.Run(ctx)
 		published := make(chan []byte, 1)
-		publisher.Report("router", []i2p.Lease{{Tunnel: 1, End: time.Now().Add(leaseLife * time.Second)}}, func(_ context.Context, signed []byte) error {
+		publisher.Report("router", []i2p.Lease{{Tunnel: 1, End: time.Now().Add(leaseLifetime * time.Second)}}, func(_ context.Context, signed []byte) error {
 			published <- signed
 			return nil
 		})
@@ -42,10 +42,10 @@ func TestHeader(t *testing.T) {
 			types = append(types, key.Type)
 		}
 		if ls.Flags != 0 || len(ls.Options) != 0 || ls.Offline != nil || !slices.Equal(types, []i2p.CryptoType{i2p.CryptoMLKEM768, i2p.CryptoX25519}) {
-			t.Errorf("flags %d, options %v, offline keys %v, keys of types %v: a site on i2pd has keys of types 6 and 4 alone", ls.Flags, ls.Options, ls.Offline, types)
+			t.Errorf("flags %d, options %v, offline keys %v, key types %v; want only keys of types 6 and 4, as on i2pd", ls.Flags, ls.Options, ls.Offline, types)
 		}
 		if bytes.Equal(ls.Keys[0].Key, ls.Keys[1].Key) {
-			t.Error("both types have the same key: a site on i2pd has one for each")
+			t.Error("both key types have the same key, want a separate key for each, as on i2pd")
 		}
 		cancel()
 		synctest.Wait()

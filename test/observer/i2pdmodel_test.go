@@ -11,31 +11,31 @@ import (
 // The constants of i2pd 2.58 (Tunnel.h, TunnelPool.h, Destination.h, Profiling.h). Untyped times are
 // in seconds.
 const (
-	leaseLife    = 600
-	rebuiltFrom  = 570 // the tunnel's age
-	tick         = 15  // for tunnels; a pool is due after 11 to 15, which is checked every poolTick
-	poolTick     = 5
-	buildsAtOnce = 3
-	quantity     = 5
-	backups      = 2
-	publishPause = 20
+	leaseLifetime       = 600
+	rebuildAge          = 570 // tunnel age at which a replacement is built
+	tick                = 15  // tunnel maintenance interval; a pool is due after 11 to 15 s, which is checked every poolTick
+	poolTick            = 5
+	maxConcurrentBuilds = 3
+	quantity            = 5
+	backups             = 2
+	minPublishInterval  = 20
 
-	slowLatency    = 3 * 250 * time.Millisecond
-	confirmTimeout = 1800 * time.Millisecond
-	declinedFor    = 330 * time.Second
-	suspectFor     = 4400 * time.Second
+	slowLatency      = 3 * 250 * time.Millisecond
+	confirmTimeout   = 1800 * time.Millisecond
+	declineTimeout   = 330 * time.Second
+	suspicionTimeout = 4400 * time.Second
 )
 
-// An i2pdSite models one run of an i2pd with a site. It leaves out the exploratory pool, which is
-// assumed to work, and floodfills that fail.
+// An i2pdSite models one run of an i2pd that hosts a site. It omits floodfill failures and the
+// exploratory pool, which is assumed to work.
 type i2pdSite struct {
 	net      *network
 	header   i2p.LeaseSet2
 	profiles map[*netsim.Peer]profile
 	now      time.Time
-	events   []*event // in order of time
+	events   []*event // sorted by time
 
-	in, out []*tunnel    // the newest first
+	in, out []*tunnel    // newest first
 	failed  [][2]*tunnel // pairs whose last test was lost
 
 	floodfill     *netsim.Peer
@@ -78,7 +78,8 @@ type profile struct {
 func (n *network) i2pdSite() (stored history) {
 	header, profiles, restart := n.newHeader(), map[*netsim.Peer]profile{}, n.restartTime()
 	floodfill := n.pick(n.floodfills, (*netsim.Peer).Running, epoch)
-	// The tunnel thread notices a new second when a message wakes it, so sooner on a busy router.
+	// The tunnel thread notices a new second only when a message wakes it, which happens sooner on
+	// a busy router.
 	lag := 1 + n.within(time.Second)
 	for _, run := range [][2]time.Time{{epoch, restart}, {restart.Add(downtime), n.end}} {
 		s := &i2pdSite{net: n, header: header, profiles: profiles, floodfill: floodfill}
@@ -117,23 +118,24 @@ func (s *i2pdSite) advance(to time.Time) {
 }
 
 // hop draws up to three peers to find one without a bad profile.
-func (s *i2pdSite) hop(is func(*netsim.Peer, time.Time) bool) (p *netsim.Peer) {
+func (s *i2pdSite) hop(eligible func(*netsim.Peer, time.Time) bool) (p *netsim.Peer) {
 	for range 3 {
-		p = s.net.pick(s.net.hops, is, s.now)
+		p = s.net.pick(s.net.hops, eligible, s.now)
 		r := s.profiles[p]
 		since := s.now.Sub(r.lastDeclined)
-		if since <= declinedFor {
+		if since <= declineTimeout {
 			continue
 		}
 		r.lastDeclined = time.Time{}
-		if s.profiles[p] = r; since > suspectFor || 4*r.agreed >= r.declined {
+		if s.profiles[p] = r; since > suspicionTimeout || 4*r.agreed >= r.declined {
 			break
 		}
 	}
 	return p
 }
 
-// choose returns hops for a new tunnel. The neighbour is a connected peer, the others are any.
+// choose returns hops for a new tunnel. The neighbour is a connected peer, and the others are any
+// known peers.
 func (s *i2pdSite) choose(side *[]*tunnel) []*netsim.Peer {
 	hops := []*netsim.Peer{s.hop((*netsim.Peer).Running), s.hop((*netsim.Peer).Known), s.hop((*netsim.Peer).Known)}
 	if side == &s.in {
@@ -151,28 +153,29 @@ func (s *i2pdSite) route(side []*tunnel) []*netsim.Peer {
 	return usable[min(s.net.rng.IntN(len(side)/2+1), len(usable)-1)].hops
 }
 
-// send starts a trip through an outbound tunnel, to a router or else to a gateway.
+// send starts a trip through an outbound tunnel, addressed to a router if toRouter is set, and to a
+// tunnel gateway otherwise.
 func (s *i2pdSite) send(hops []*netsim.Peer, toRouter bool) trip {
 	t, last := trip{net: s.net, at: s.now}, len(hops)-1
-	t.pass(false, hops[0]) // from us to it
+	t.pass(false, hops[0]) // from the site to the first hop
 	t.pass(false, hops[:last]...)
 	t.pass(toRouter, hops[last])
 	return t
 }
 
-// build requests a tunnel, which replaces old if that is an inbound one.
+// build requests a tunnel. An inbound tunnel replaces old, unless old is nil.
 func (s *i2pdSite) build(side *[]*tunnel, hops []*netsim.Peer, old *tunnel) {
-	way := trip{net: s.net, at: s.now}
+	path := trip{net: s.net, at: s.now}
 	if side == &s.in {
-		way = s.send(s.route(s.out), true)
+		path = s.send(s.route(s.out), true)
 	} else {
-		way.pass(false, s.route(s.in)...) // the reply
+		path.pass(false, s.route(s.in)...) // the reply
 	}
-	refusing := way.request(hops)
+	refusing := path.request(hops)
 	for _, p := range hops {
 		r := s.profiles[p]
 		switch {
-		case way.lost:
+		case path.lost:
 			if r.silent++; r.silent > max(2*r.agreed, 3) {
 				r.lastDeclined = s.now
 			}
@@ -183,11 +186,11 @@ func (s *i2pdSite) build(side *[]*tunnel, hops []*netsim.Peer, old *tunnel) {
 		}
 		s.profiles[p] = r
 	}
-	if way.lost || len(refusing) > 0 {
+	if path.lost || len(refusing) > 0 {
 		return
 	}
-	t := &tunnel{hops: hops, lease: i2p.Lease{Gateway: hops[0].Hash, Tunnel: s.net.rng.Uint32(), End: s.now.Truncate(time.Second).Add(leaseLife * time.Second)}}
-	s.at(way.at, func() {
+	t := &tunnel{hops: hops, lease: i2p.Lease{Gateway: hops[0].Hash, Tunnel: s.net.rng.Uint32(), End: s.now.Truncate(time.Second).Add(leaseLifetime * time.Second)}}
+	s.at(path.at, func() {
 		*side = slices.Insert(*side, s.net.rng.IntN(len(*side)+1), t) // memory addresses break ties
 		slices.SortStableFunc(*side, func(a, b *tunnel) int { return newestFirst(a.lease, b.lease) })
 		if side == &s.in {
@@ -199,19 +202,19 @@ func (s *i2pdSite) build(side *[]*tunnel, hops []*netsim.Peer, old *tunnel) {
 	})
 }
 
-// renew tries once to replace each old tunnel: through the same peers, unless it is slow.
+// renew tries once to replace each old tunnel. It uses the same peers, unless the tunnel is slow.
 func (s *i2pdSite) renew(side *[]*tunnel) {
-	age := func(t *tunnel) int64 { return s.now.Unix() - t.lease.End.Unix() + leaseLife }
-	*side = slices.DeleteFunc(*side, func(t *tunnel) bool { return age(t) > leaseLife+60 })
+	age := func(t *tunnel) int64 { return s.now.Unix() - t.lease.End.Unix() + leaseLifetime }
+	*side = slices.DeleteFunc(*side, func(t *tunnel) bool { return age(t) > leaseLifetime+60 })
 	for _, t := range *side {
-		if !t.expiring && !t.rebuilt && age(t) > rebuiltFrom {
+		if !t.expiring && !t.rebuilt && age(t) > rebuildAge {
 			if t.rebuilt = true; t.slow() {
 				s.build(side, s.choose(side), nil)
 			} else {
 				s.build(side, t.hops, t)
 			}
 		}
-		t.expiring = t.expiring || age(t) > leaseLife
+		t.expiring = t.expiring || age(t) > leaseLifetime
 	}
 }
 
@@ -225,7 +228,7 @@ func (s *i2pdSite) fill(side *[]*tunnel) {
 			missing--
 		}
 	}
-	for range min(missing, buildsAtOnce) {
+	for range min(missing, maxConcurrentBuilds) {
 		s.build(side, s.choose(side), nil)
 	}
 }
@@ -242,13 +245,13 @@ func (s *i2pdSite) test() {
 		s.net.rng.Shuffle(len(side), func(i, j int) { side[i], side[j] = side[j], side[i] })
 	}
 	for i := range min(len(out), len(in)) {
-		pair, way := [2]*tunnel{out[i], in[i]}, s.send(out[i].hops, false)
-		if way.pass(false, in[i].hops...); way.lost {
+		pair, path := [2]*tunnel{out[i], in[i]}, s.send(out[i].hops, false)
+		if path.pass(false, in[i].hops...); path.lost {
 			s.failed = append(s.failed, pair)
 			continue
 		}
 		for _, t := range pair {
-			sample := way.at.Sub(s.now) / 2
+			sample := path.at.Sub(s.now) / 2
 			if t.latency != 0 {
 				sample = (t.latency + sample) / 2
 			}
@@ -257,7 +260,8 @@ func (s *i2pdSite) test() {
 	}
 }
 
-// blame gives up a tunnel at its second failed test in a row, unless it is the last.
+// blame records a failed test, and drops the tunnel at the second failure in a row, unless it is
+// the last one.
 func (s *i2pdSite) blame(side *[]*tunnel, t *tunnel) {
 	if t.expiring || !t.testFailed {
 		t.testFailed = true
@@ -309,9 +313,9 @@ func (s *i2pdSite) publish() {
 	if s.confirming {
 		return
 	}
-	if s.now.Unix() < s.submitted.Unix()+publishPause {
+	if s.now.Unix() < s.submitted.Unix()+minPublishInterval {
 		s.delay.cancel()
-		s.delay = s.at(s.now.Add(publishPause*time.Second), s.publish)
+		s.delay = s.at(s.now.Add(minPublishInterval*time.Second), s.publish)
 		return
 	}
 	if !s.floodfill.Running(s.now) {
@@ -321,22 +325,22 @@ func (s *i2pdSite) publish() {
 }
 
 func (s *i2pdSite) store(floodfill *netsim.Peer) {
-	sent, way := s.current, s.send(s.route(s.out), true)
+	sent, path := s.current, s.send(s.route(s.out), true)
 	s.confirming, s.submitted = true, s.now
-	if !way.lost {
+	if !path.lost {
 		s.stored = append(s.stored, sent)
 	}
-	way.pass(true, floodfill)
-	way.pass(false, s.route(s.in)...)
-	rtt := way.at.Sub(s.now)
-	if way.lost || rtt > confirmTimeout {
+	path.pass(true, floodfill)
+	path.pass(false, s.route(s.in)...)
+	rtt := path.at.Sub(s.now)
+	if path.lost || rtt > confirmTimeout {
 		s.at(s.now.Add(confirmTimeout), func() {
 			s.confirming, s.floodfill = false, s.net.pick(s.net.floodfills, (*netsim.Peer).Running, s.now)
 			s.publish()
 		})
 		return
 	}
-	s.at(way.at, func() {
+	s.at(path.at, func() {
 		s.confirming = false
 		s.verify = s.at(s.now.Add(time.Duration(5+s.net.rng.IntN(3))*time.Second+rtt), func() {
 			if s.current != sent {

@@ -10,13 +10,13 @@ import (
 
 // The constants of Java I2P 2.7 (TunnelPool, ExpireJob, RepublishLeaseSetJob).
 const (
-	javaQuantity = 2
-	javaEarly    = 37 * time.Second // a tunnel is given up once to twice this before it expires
-	javaBefore   = 65 * time.Second // its successor is requested this much earlier
-	javaRetry    = 10 * time.Second
-	javaPause    = time.Minute
-	javaDelay    = 3 * time.Second
-	javaQuarter  = 8 // of the fast peers, which are 8 to 40
+	javaQuantity        = 2
+	javaDropMargin      = 37 * time.Second // a tunnel is dropped between one and two times this long before it expires
+	javaRebuildMargin   = 65 * time.Second // its successor is requested this long before it is dropped
+	javaRetryDelay      = 10 * time.Second
+	javaPublishInterval = time.Minute
+	javaPublishDelay    = 3 * time.Second
+	javaQuarter         = 8 // size of a quarter of the fast peers, of which there are 8 to 40
 )
 
 // javaSite is a coarse model of a site on Java I2P, as a control that the observer must recognise.
@@ -40,15 +40,15 @@ func (n *network) javaSite() (stored history) {
 	var changes []time.Time
 	for range javaQuantity {
 		for now := epoch; now.Before(n.end); {
-			hops, way := choose(now), trip{net: n, at: now}
-			if refusing := way.request(hops); len(refusing) > 0 || way.lost {
-				now = now.Add(javaRetry)
+			hops, path := choose(now), trip{net: n, at: now}
+			if refusing := path.request(hops); len(refusing) > 0 || path.lost {
+				now = now.Add(javaRetryDelay)
 				continue
 			}
-			lease := i2p.Lease{Gateway: hops[0].Hash, Tunnel: n.rng.Uint32(), End: now.Add(leaseLife * time.Second).Truncate(time.Second)}
-			until := lease.End.Add(-javaEarly - n.within(javaEarly))
-			listings, changes = append(listings, listing{lease, way.at, until}), append(changes, way.at, until)
-			now = until.Add(-javaBefore)
+			lease := i2p.Lease{Gateway: hops[0].Hash, Tunnel: n.rng.Uint32(), End: now.Add(leaseLifetime * time.Second).Truncate(time.Second)}
+			until := lease.End.Add(-javaDropMargin - n.within(javaDropMargin))
+			listings, changes = append(listings, listing{lease, path.at, until}), append(changes, path.at, until)
+			now = until.Add(-javaRebuildMargin)
 		}
 	}
 	slices.SortFunc(changes, time.Time.Compare)
@@ -58,7 +58,7 @@ func (n *network) javaSite() (stored history) {
 		if change.Before(published) {
 			continue
 		}
-		published = published.Add(max(change.Sub(published)+javaDelay, javaPause))
+		published = published.Add(max(change.Sub(published)+javaPublishDelay, javaPublishInterval))
 		var leases []i2p.Lease
 		for _, l := range listings {
 			if l.from.Before(published) && published.Before(l.until) && len(leases) < javaQuantity {

@@ -23,13 +23,13 @@ const (
 	downtime = 30 * time.Second
 )
 
-// A history has the LeaseSets that a site stored at floodfills, including repeated ones.
+// A history holds the LeaseSets that a site stored at floodfills, including repeated ones.
 type history []*i2p.LeaseSet2
 
 // A network holds the conditions that all kinds of site face.
 type network struct {
 	config     netsim.Config
-	begin, end time.Time // of the observation
+	begin, end time.Time // observation period
 	rng        *rand.Rand
 	// hops are the peers that stock routers use for a site's tunnels: fast, reachable, not congested.
 	hops, floodfills []*netsim.Peer
@@ -55,24 +55,25 @@ func newNetwork(observed time.Duration) *network {
 	return n
 }
 
-// within draws a duration below d.
+// within returns a random duration below d.
 func (n *network) within(d time.Duration) time.Duration { return time.Duration(n.rng.Int64N(int64(d))) }
 
-// restartTime draws when a site restarts one router. Each does so once while it is observed.
+// restartTime returns a random time at which a site restarts one router. Each site does so once
+// during the observation.
 func (n *network) restartTime() time.Time {
 	return n.begin.Add(n.within(n.end.Sub(n.begin) - downtime))
 }
 
-// pick draws one of the peers for which is holds at the given time.
-func (n *network) pick(peers []*netsim.Peer, is func(*netsim.Peer, time.Time) bool, at time.Time) *netsim.Peer {
+// pick returns a random peer that is known and eligible at the given time.
+func (n *network) pick(peers []*netsim.Peer, eligible func(*netsim.Peer, time.Time) bool, at time.Time) *netsim.Peer {
 	for {
-		if p := peers[n.rng.IntN(len(peers))]; p.Known(at) && is(p, at) {
+		if p := peers[n.rng.IntN(len(peers))]; p.Known(at) && eligible(p, at) {
 			return p
 		}
 	}
 }
 
-// A trip is a model's message on its way.
+// A trip tracks a modelled message as it passes through peers.
 type trip struct {
 	net  *network
 	at   time.Time

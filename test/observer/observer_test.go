@@ -13,10 +13,10 @@ import (
 // stockSites is the number of i2pd sites that the observer compares others with.
 const stockSites = 100
 
-var soakSites = flag.Int("sites", 4, "Onelease sites of each kind in TestSoakObserver, 2 to 80")
+var soakSites = flag.Int("sites", 4, "number of Onelease sites of each kind in TestSoakObserver, 2 to 80")
 
-// The observer recognises what is known to differ, and nothing where nothing does. The models are
-// seeded, so the results are always the same.
+// TestControls checks that the observer distinguishes sites that are known to differ, and does not
+// distinguish sites of the same kind. The models are seeded, so the results are deterministic.
 func TestControls(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -24,23 +24,24 @@ func TestControls(t *testing.T) {
 	n := newNetwork(2 * time.Hour)
 	stock := n.samples(many(stockSites, n.i2pdSite), time.Hour)
 	for _, test := range []struct {
-		name        string
-		sites       []history
-		least, most float64
+		name                     string
+		sites                    []history
+		minAccuracy, maxAccuracy float64
 	}{
 		{"other sites on i2pd", many(stockSites, n.i2pdSite), 0.45, 0.55},
 		{"sites on Java I2P", many(8, n.javaSite), 0.99, 1},
 		{"clusters on four i2pd", many(8, n.clusterSite), 0.99, 1},
 	} {
-		got := tellApart(stock, n.samples(test.sites, time.Hour))
-		if t.Logf("%s: %.2f", test.name, got); got < test.least || got > test.most {
-			t.Errorf("%s: accuracy %.2f, want %v to %v", test.name, got, test.least, test.most)
+		got := bestAccuracy(stock, n.samples(test.sites, time.Hour))
+		if t.Logf("%s: %.2f", test.name, got); got < test.minAccuracy || got > test.maxAccuracy {
+			t.Errorf("%s: accuracy %.2f, want %v to %v", test.name, got, test.minAccuracy, test.maxAccuracy)
 		}
 	}
 }
 
-// Sites on Onelease routers publish what a site on i2pd does, and about as often. A router costs two
-// seconds of processor time per hour, so there are too few samples here to assert an accuracy.
+// TestObserver checks that sites on Onelease routers publish LeaseSets like those of a site on
+// i2pd, and about as often. A router costs two seconds of CPU time per simulated hour, so there are
+// too few samples here to assert an accuracy.
 func TestObserver(t *testing.T) {
 	if testing.Short() {
 		t.Skip("simulates a network")
@@ -61,20 +62,20 @@ func TestSoakObserver(t *testing.T) {
 	}
 }
 
-// observe compares Onelease sites with i2pd's for a duration, and logs the accuracy of an observer
-// who has the LeaseSets of each of the periods.
+// observe compares Onelease sites with i2pd sites for the given duration. For each of the periods,
+// it logs the accuracy of an observer that has collected LeaseSets for that long.
 func observe(t *testing.T, sites, routers int, duration time.Duration, periods ...time.Duration) {
 	n := newNetwork(duration)
 	stock, control, ours := many(stockSites, n.i2pdSite), many(sites, n.i2pdSite), n.oneleaseSites(t, sites, routers)
 	requireAlike(t, n.samples(stock, time.Hour), n.samples(ours, time.Hour))
 	for _, period := range periods {
 		a, b := n.samples(stock, period), n.samples(ours, period)
-		t.Logf("accuracy from %v: %.2f; for as many i2pd sites %.2f", period, tellApart(a, b), tellApart(a, n.samples(control, period)))
+		t.Logf("accuracy after %v: %.2f; control with the same number of i2pd sites: %.2f", period, bestAccuracy(a, b), bestAccuracy(a, n.samples(control, period)))
 		logFeatures(t, a, b)
 	}
 }
 
-// invariant matches the features that have one value for every site on i2pd.
+// invariant matches the features that have the same value for every site on i2pd.
 var invariant = regexp.MustCompile(`^(Destination|Flags|Offline|Options|Keys|Signature):|^Expires: after the last|^` + onGrid)
 
 // requireAlike compares the means of features. Real routers are not seeded, so each tolerance exceeds

@@ -26,17 +26,18 @@ import (
 
 const (
 	visitors  = 50
-	bandwidth = 256 << 10 // of the site's router: the default
+	bandwidth = 256 << 10 // limit of the site's router; the default
 	minutes   = 2
 
-	// backlog is how far a sender writes ahead of its receiver. It is less than a stream's buffer,
-	// so that the test ends soon, but all together are still 25 s of the router's bandwidth.
+	// backlog is how far a sender writes ahead of its receiver. It is smaller than a stream's
+	// buffer, so that the test finishes quickly, but the backlogs of all senders still add up to 25
+	// s of the router's bandwidth.
 	backlog   = 128 << 10
 	blockSize = 8 << 10
 )
 
-// In each minute of overload the payload is at least half the bandwidth and the site is reachable.
-// When the load ends, every stream still works.
+// TestOverload checks that, in each minute of overload, goodput is at least half the bandwidth and
+// the site is reachable, and that every stream still works when the load stops.
 func TestOverload(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -86,22 +87,22 @@ func overload(t *testing.T, upload bool) {
 	for minute := range minutes {
 		time.Sleep(time.Minute)
 		rate, status := received.Swap(0)/60, site.OwnRouters()
-		t.Logf("minute %d: %d KiB/s, %d tunnels given up", minute+1, rate>>10, limited[0].Status().Builds.Died)
+		t.Logf("minute %d: %d KiB/s, %d tunnels failed", minute+1, rate>>10, limited[0].Status().Builds.Died)
 		streams := site.Host().Stats().Streams
-		t.Logf("%d of %d packets were repeats", streams.Duplicates+streams.Retransmits, max(streams.PacketsIn, streams.PacketsOut))
+		t.Logf("%d of %d packets were duplicates or retransmissions", streams.Duplicates+streams.Retransmits, max(streams.PacketsIn, streams.PacketsOut))
 		if rate < bandwidth/2 || status.Unreachable != nil {
-			t.Errorf("%d of %d bytes a second; unreachable: %v", rate, bandwidth, status.Unreachable)
+			t.Errorf("goodput = %d of %d bytes/s, unreachable: %v; want at least half, and reachable", rate, bandwidth, status.Unreachable)
 		}
 	}
 	stop.Store(true)
 	for end := time.Now().Add(5 * time.Minute); finished.Load() < visitors; time.Sleep(time.Second) {
 		if time.Now().After(end) {
-			t.Fatalf("%d of %d transfers finished", finished.Load(), visitors)
+			t.Fatalf("only %d of %d transfers finished within 5 minutes", finished.Load(), visitors)
 		}
 	}
 }
 
-// send writes blocks until stop. The last one begins with a 1.
+// send writes blocks until stop is set. The last block begins with a 1.
 func send(ctx context.Context, conn net.Conn, unread chan<- struct{}, stop *atomic.Bool) {
 	for block := make([]byte, blockSize); block[0] == 0; {
 		select {
@@ -118,7 +119,7 @@ func send(ctx context.Context, conn net.Conn, unread chan<- struct{}, stop *atom
 	}
 }
 
-// receive reports whether the last block arrived.
+// receive reads blocks, and reports whether the last one arrived.
 func receive(conn net.Conn, unread <-chan struct{}, count *atomic.Int64) bool {
 	for block := make([]byte, blockSize); block[0] == 0; <-unread {
 		if _, err := io.ReadFull(conn, block); err != nil {
@@ -129,9 +130,10 @@ func receive(conn net.Conn, unread <-chan struct{}, count *atomic.Int64) bool {
 	return true
 }
 
-// start returns a site, its routers of these bandwidths, and a Hosting for visitors on an unlimited one.
+// start returns a site, its routers with the given bandwidths, and a Hosting for visitors on an
+// unlimited router.
 func start(t *testing.T, limits onelease.Visitors, bandwidths ...int) (*onelease.Node, []*router.Router, *onelease.Hosting) {
-	t.Cleanup(func() { time.Sleep(time.Minute) }) // for connections to wind down
+	t.Cleanup(func() { time.Sleep(time.Minute) }) // let connections shut down
 	ctx, cancel := context.WithCancel(context.Background())
 	t.Cleanup(cancel)
 	log := slog.New(slog.DiscardHandler)

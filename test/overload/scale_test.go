@@ -17,12 +17,12 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// A fileSite answers each line with as many bytes as it names.
+// A fileSite reads a size from each line, and responds with that many bytes.
 type fileSite struct {
 	*onelease.Node
 	t        *testing.T
 	hosting  *onelease.Hosting
-	received atomic.Int64 // by all downloads
+	received atomic.Int64 // bytes received by all downloads
 }
 
 func withFileSite(t *testing.T, limits onelease.Visitors, bandwidths []int, test func(*testing.T, *fileSite)) {
@@ -42,7 +42,7 @@ func withFileSite(t *testing.T, limits onelease.Visitors, bandwidths []int, test
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
 		testkit.Check(t, s.Ready(ctx))
-		time.Sleep(20 * time.Second) // until all routers have tunnels
+		time.Sleep(20 * time.Second) // wait until all routers have tunnels
 		test(t, s)
 	})
 }
@@ -57,7 +57,7 @@ func serveFiles(conn net.Conn) {
 	}
 }
 
-// connect returns a stream of a new visitor.
+// connect opens a stream from a new visitor.
 func (s *fileSite) connect() net.Conn {
 	conn, err := s.dial()
 	testkit.Check(s.t, err)
@@ -89,8 +89,9 @@ func (s *fileSite) download(visitors int) {
 	time.Sleep(15 * time.Second)
 }
 
-// Downloads reach three quarters of the routers' summed bandwidth. TestManyRouters in package endpoint has
-// larger sites and unequal routers, with realistic round trips: here acks would fill a slow router.
+// TestEveryRouterSends checks that downloads reach three quarters of the routers' total bandwidth.
+// TestManyRouters in package endpoint covers larger sites and unequal routers with realistic round
+// trips; here, acks would saturate a slow router.
 func TestEveryRouterSends(t *testing.T) {
 	const routers, seconds = 3, 10
 	withFileSite(t, onelease.Visitors{}, slices.Repeat([]int{bandwidth}, routers), func(t *testing.T, s *fileSite) {
@@ -98,8 +99,8 @@ func TestEveryRouterSends(t *testing.T) {
 		s.received.Store(0)
 		time.Sleep(seconds * time.Second)
 		percent := s.received.Load() * 100 / (seconds * routers * bandwidth)
-		if t.Logf("%d %% of the limits", percent); percent < 75 {
-			t.Fail()
+		if t.Logf("downloads use %d%% of the total bandwidth", percent); percent < 75 {
+			t.Errorf("downloads use %d%% of the total bandwidth, want at least 75%%", percent)
 		}
 	})
 }
@@ -120,15 +121,16 @@ func TestPageBesideDownloads(t *testing.T) {
 		}
 		idle := slowest()
 		s.download(20)
-		busy, load, again := slowest(), s.OwnRouters().Routers[0].Traffic.LoadOut, s.Host().Stats().Streams.Retransmits
-		t.Logf("slowest of ten pages: %v idle, %v at a load of %.2f; %d retransmissions", idle, busy, load, again)
+		busy, load, retransmits := slowest(), s.OwnRouters().Routers[0].Traffic.LoadOut, s.Host().Stats().Streams.Retransmits
+		t.Logf("slowest of ten pages: %v idle, %v at a load of %.2f; %d retransmissions", idle, busy, load, retransmits)
 		if busy > 2*idle || load < 0.9 {
-			t.Fail()
+			t.Errorf("slowest page took %v at a load of %.2f, want at most %v at a load of at least 0.9", busy, load, 2*idle)
 		}
 	})
 }
 
-// The limits refuse a second visitor, and status reports that.
+// TestLimits checks that each limit refuses a second visitor, and that the status reports which
+// limit was reached.
 func TestLimits(t *testing.T) {
 	for _, limits := range []onelease.Visitors{{MaxStreams: 1}, {MaxSessions: 1}} {
 		withFileSite(t, limits, []int{bandwidth}, func(t *testing.T, s *fileSite) {
@@ -139,7 +141,7 @@ func TestLimits(t *testing.T) {
 			daemon.CheckReachable(&shown, s.OwnRouters())
 			sessions := slices.ContainsFunc(shown.Checks, func(c admin.Check) bool { return c.Name == "visitor-limit" })
 			if streams := s.Host().Stats().Streams.Full; err == nil || streams != (limits.MaxStreams > 0) || sessions == streams {
-				t.Errorf("%+v: error %v; status reports streams: %v, sessions: %v", limits, err, streams, sessions)
+				t.Errorf("limits %+v: dial error %v, stream limit reported: %v, session limit reported: %v; want an error, and only the configured limit reported", limits, err, streams, sessions)
 			}
 		})
 	}

@@ -7,17 +7,18 @@ import (
 	"fmt"
 )
 
-// i2pBase64 is base64 with I2P's two other characters (common structures, "Base 64").
+// i2pBase64 is base64 with I2P's two substitute characters (common structures, "Base 64").
 var i2pBase64 = base64.NewEncoding("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-~")
 
-// A Destination is 384 bytes of keys and padding, then a certificate: type 1, length 2
-// (big endian), and so many bytes.
+// A Destination consists of 384 bytes of keys and padding, followed by a certificate: a 1-byte
+// type, a 2-byte big-endian length, and the payload.
 const (
 	destinationKeys = 384
 	destinationMin  = destinationKeys + 3
 )
 
-// HashOf returns the SHA-256 of a Destination given in I2P base64: its key in the netDB.
+// HashOf returns the SHA-256 hash of a Destination given in I2P base64, which is its key in the
+// netDB.
 func HashOf(destination string) ([32]byte, error) {
 	raw, err := decodeDestination(destination)
 	if err != nil {
@@ -26,14 +27,14 @@ func HashOf(destination string) ([32]byte, error) {
 	return sha256.Sum256(raw), nil
 }
 
-// destinationOf cuts the Destination out of a PRIV, which begins with it.
+// destinationOf extracts the Destination from the start of a PRIV value.
 func destinationOf(privateKey string) (string, error) {
 	raw, err := decodeDestination(privateKey)
 	return i2pBase64.EncodeToString(raw), err
 }
 
-// decodeDestination decodes base64 and returns the Destination that it begins with. Errors
-// do not quote it, for it may go on with private keys.
+// decodeDestination decodes base64 text and returns the Destination at its start. Errors do not
+// quote the text, because it may also contain private keys.
 func decodeDestination(text string) ([]byte, error) {
 	raw, err := i2pBase64.DecodeString(text)
 	if err != nil {

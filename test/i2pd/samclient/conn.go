@@ -8,20 +8,20 @@ import (
 	"sync"
 )
 
-// A conn is a stream that we began.
+// A conn is an outgoing stream.
 type conn struct {
 	net.Conn
-	lines *bufio.Reader // may have data that came with the bridge's answer
+	lines *bufio.Reader // may hold data that arrived with the bridge's reply
 	to    string
 }
 
-// Read reads what the stream brings.
+// Read reads data from the stream.
 func (c *conn) Read(b []byte) (int, error) { return c.lines.Read(b) }
 
-// RemoteAddr is the Destination, an Addr.
+// RemoteAddr returns the peer's Destination as an Addr.
 func (c *conn) RemoteAddr() net.Addr { return Addr(c.to) }
 
-// An accepted conn begins with a line that says who began the stream.
+// An accepted is an incoming stream. It begins with a line that holds the peer's Destination.
 type accepted struct {
 	net.Conn
 	once  sync.Once
@@ -30,7 +30,7 @@ type accepted struct {
 	err   error
 }
 
-// Read reads what the stream brings after that line.
+// Read reads the data that follows the Destination line.
 func (c *accepted) Read(b []byte) (int, error) {
 	c.once.Do(c.readFrom)
 	if c.err != nil {
@@ -39,7 +39,7 @@ func (c *accepted) Read(b []byte) (int, error) {
 	return c.lines.Read(b)
 }
 
-// RemoteAddr is the Destination, an Addr.
+// RemoteAddr returns the peer's Destination as an Addr.
 func (c *accepted) RemoteAddr() net.Addr {
 	c.once.Do(c.readFrom)
 	return Addr(c.from)
@@ -57,10 +57,10 @@ func (c *accepted) readFrom() {
 // An Addr is a Destination in I2P base64.
 type Addr string
 
-// Network is "i2p".
+// Network returns "i2p".
 func (Addr) Network() string { return "i2p" }
 
-// String is the Destination.
+// String returns the Destination.
 func (a Addr) String() string { return string(a) }
 
 var (

@@ -9,11 +9,11 @@ import (
 	"strings"
 )
 
-// ErrRefused means that the bridge understood a command and said no; the error's text has
-// its answer.
+// ErrRefused means that the bridge understood a command and rejected it. The wrapping error
+// contains the bridge's reply.
 var ErrRefused = errors.New("sam: refused")
 
-// ErrProtocol means an answer that is not SAM 3.1.
+// ErrProtocol means that a reply is not valid SAM 3.1.
 var ErrProtocol = errors.New("sam: unexpected answer")
 
 // A control is a control connection to a bridge, after the handshake.
@@ -22,8 +22,8 @@ type control struct {
 	lines *bufio.Reader
 }
 
-// dial connects and shakes hands. The connection is closed when ctx ends before release
-// is called.
+// dial connects to the bridge and performs the handshake. The connection is closed if ctx is done
+// before release is called.
 func dial(ctx context.Context, bridge string) (c *control, release func() bool, err error) {
 	var d net.Dialer
 	conn, err := d.DialContext(ctx, "tcp", bridge)
@@ -32,7 +32,7 @@ func dial(ctx context.Context, bridge string) (c *control, release func() bool, 
 	}
 	release = context.AfterFunc(ctx, func() { conn.Close() })
 	c = &control{conn, bufio.NewReader(conn)}
-	if _, err := c.ask("HELLO VERSION MIN=3.1 MAX=3.1", "HELLO REPLY"); err != nil {
+	if _, err := c.roundTrip("HELLO VERSION MIN=3.1 MAX=3.1", "HELLO REPLY"); err != nil {
 		release()
 		conn.Close()
 		return nil, nil, firstOf(context.Cause(ctx), err)
@@ -40,9 +40,9 @@ func dial(ctx context.Context, bridge string) (c *control, release func() bool, 
 	return c, release, nil
 }
 
-// ask sends one command and returns the KEY=VALUE pairs of the answer, which must begin
-// with the words given and, where it has a RESULT, say OK.
-func (c *control) ask(command, answer string) (map[string]string, error) {
+// roundTrip sends one command and returns the KEY=VALUE pairs of the reply. The reply must begin
+// with the words in answer, and its RESULT, if present, must be OK.
+func (c *control) roundTrip(command, answer string) (map[string]string, error) {
 	if _, err := c.conn.Write([]byte(command + "\n")); err != nil {
 		return nil, fmt.Errorf("sam: send command: %w", err)
 	}
@@ -53,8 +53,8 @@ func (c *control) ask(command, answer string) (map[string]string, error) {
 	return parseAnswer(line, answer)
 }
 
-// parseAnswer reads an answer line. Errors quote it, which is safe: only an OK carries a
-// private key.
+// parseAnswer parses a reply line. Errors quote the line, which is safe because only a successful
+// reply carries a private key.
 func parseAnswer(line, answer string) (map[string]string, error) {
 	rest, ok := strings.CutPrefix(strings.TrimSpace(line), answer+" ")
 	if !ok {
@@ -78,7 +78,7 @@ func Generate(ctx context.Context, bridge string) (destination, privateKey strin
 	return GenerateOf(ctx, bridge, "7")
 }
 
-// GenerateOf is Generate with another SIGNATURE_TYPE, a name or a number.
+// GenerateOf is like Generate, but takes a SIGNATURE_TYPE, either as a name or as a number.
 func GenerateOf(ctx context.Context, bridge, signatureType string) (destination, privateKey string, err error) {
 	c, release, err := dial(ctx, bridge)
 	if err != nil {
@@ -86,7 +86,7 @@ func GenerateOf(ctx context.Context, bridge, signatureType string) (destination,
 	}
 	defer c.conn.Close()
 	defer release()
-	values, err := c.ask("DEST GENERATE SIGNATURE_TYPE="+signatureType, "DEST REPLY")
+	values, err := c.roundTrip("DEST GENERATE SIGNATURE_TYPE="+signatureType, "DEST REPLY")
 	if err != nil {
 		return "", "", firstOf(context.Cause(ctx), err)
 	}

@@ -12,8 +12,8 @@ import (
 	"sync"
 )
 
-// A Direct is an open DATAGRAM or RAW session without UDP: its datagrams go over the
-// control connection, both ways. Send may be called from any goroutine.
+// A Direct is an open DATAGRAM or RAW session that sends and receives its datagrams over the
+// control connection instead of UDP. Send is safe for concurrent use.
 type Direct struct {
 	session
 	verb      string
@@ -41,11 +41,10 @@ func OpenDirect(ctx context.Context, bridge string, o Options) (*Direct, error) 
 	return d, nil
 }
 
-// Datagrams delivers what is received. It is closed when the session has ended.
+// Datagrams returns the channel of received datagrams. It is closed when the session closes.
 func (d *Direct) Datagrams() <-chan Datagram { return d.datagrams }
 
-// Send hands a datagram for a Destination (I2P base64) to the router. Nothing says whether
-// it arrives.
+// Send passes a datagram for a Destination (I2P base64) to the router. Delivery is not confirmed.
 func (d *Direct) Send(destination string, payload []byte) error {
 	if len(payload) > MaxPayload {
 		return fmt.Errorf("%w: %d bytes, at most %d", ErrTooLarge, len(payload), MaxPayload)
@@ -62,7 +61,7 @@ func (d *Direct) Send(destination string, payload []byte) error {
 	return nil
 }
 
-// Close ends the session and waits for its goroutine.
+// Close closes the session and waits for its goroutine to exit.
 func (d *Direct) Close() error {
 	d.closeOnce.Do(func() {
 		close(d.closing)
@@ -77,7 +76,7 @@ func (d *Direct) receive() {
 	for {
 		got, err := readReceived(d.control.lines, d.verb)
 		if err != nil {
-			return // its end is the news
+			return // closing the channel reports the failure
 		}
 		select {
 		case d.datagrams <- got:

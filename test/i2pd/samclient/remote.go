@@ -12,24 +12,23 @@ import (
 	"sync"
 )
 
-// MaxPayload is the most bytes that a repliable datagram carries over SAM (samv3, "SAM
+// MaxPayload is the maximum payload size of a repliable datagram over SAM, in bytes (samv3, "SAM
 // Repliable Datagrams").
 const MaxPayload = 31744
 
-// ErrTooLarge means a payload of more than MaxPayload bytes.
+// ErrTooLarge is returned for a payload of more than MaxPayload bytes.
 var ErrTooLarge = errors.New("sam: datagram too large")
 
-// backlog is how many received datagrams wait for a slow reader; after that the socket's
-// own buffer fills, and more are lost, as with any UDP.
+// backlog is how many received datagrams are queued for a slow reader. Beyond that the socket's
+// buffer fills, and further datagrams are dropped, as usual with UDP.
 const backlog = 1024
 
-// Options say how to open a session; the zero value is a transient Destination with
-// Ed25519 keys.
+// Options configures a session. The zero value means a transient Destination with Ed25519 keys.
 type Options struct {
-	PrivateKey string   // PRIV in I2P base64; empty: TRANSIENT
-	UDPAddr    string   // of a Remote: the bridge's UDP host:port; empty: its TCP port minus one
-	Raw        bool     // of a Remote or Direct: RAW in place of DATAGRAM; no Datagram says From whom
-	Params     []string // more SESSION CREATE options, such as "inbound.length=1"
+	PrivateKey string   // PRIV in I2P base64; empty means TRANSIENT
+	UDPAddr    string   // Remote only: the bridge's UDP host:port; empty means its TCP port minus one
+	Raw        bool     // Remote and Direct only: use RAW instead of DATAGRAM, so that Datagram.From is empty
+	Params     []string // extra SESSION CREATE options, such as "inbound.length=1"
 }
 
 func (o Options) style() string {
@@ -39,13 +38,13 @@ func (o Options) style() string {
 	return "DATAGRAM"
 }
 
-// A Datagram came from another Destination, whose signature the router has checked.
+// A Datagram is a message from another Destination, whose signature the router has verified.
 type Datagram struct {
 	From    string // Destination in I2P base64
-	Payload []byte // the receiver's to keep
+	Payload []byte // owned by the receiver
 }
 
-// A Remote is an open DATAGRAM session. Its methods may be called from any goroutine.
+// A Remote is an open DATAGRAM session. Its methods are safe for concurrent use.
 type Remote struct {
 	session
 	raw       bool
@@ -57,9 +56,9 @@ type Remote struct {
 	readers   sync.WaitGroup
 }
 
-// Open creates a session and waits until the router has built its tunnels; i2pd 2.45.1
-// looks only every 20 s. When ctx ends first, the session ends too. Sessions are closed by
-// Close, or by the bridge, which shows as a closed Datagrams channel.
+// Open creates a session and waits until the router has built its tunnels, which i2pd 2.45.1 checks
+// only every 20 s. If ctx is done first, the session is closed. Later the session is closed by
+// Close or by the bridge, and its Datagrams channel is then closed too.
 func Open(ctx context.Context, bridge string, o Options) (*Remote, error) {
 	r := &Remote{
 		session:   session{id: "remote-" + rand.Text()},
@@ -100,12 +99,11 @@ func (r *Remote) listen(bridge, udpAddr string) (err error) {
 	return r.udp.SetReadBuffer(4 << 20)
 }
 
-// Datagrams delivers what is received. It is closed when the session has ended, by Close or
-// by the bridge.
+// Datagrams returns the channel of received datagrams. It is closed when Close or the bridge closes
+// the session.
 func (r *Remote) Datagrams() <-chan Datagram { return r.datagrams }
 
-// Send hands a datagram for a Destination (I2P base64) to the router. Nothing says whether
-// it arrives.
+// Send passes a datagram for a Destination (I2P base64) to the router. Delivery is not confirmed.
 func (r *Remote) Send(destination string, payload []byte) error {
 	if len(payload) > MaxPayload {
 		return fmt.Errorf("%w: %d bytes, at most %d", ErrTooLarge, len(payload), MaxPayload)
@@ -117,14 +115,14 @@ func (r *Remote) Send(destination string, payload []byte) error {
 	return nil
 }
 
-// Close ends the session and waits for its goroutines.
+// Close closes the session and waits for its goroutines to exit.
 func (r *Remote) Close() error {
-	r.end()
+	r.shutdown()
 	r.readers.Wait()
 	return nil
 }
 
-func (r *Remote) end() {
+func (r *Remote) shutdown() {
 	r.closeOnce.Do(func() {
 		close(r.closing)
 		r.control.conn.Close()
@@ -132,11 +130,11 @@ func (r *Remote) end() {
 	})
 }
 
-// watch ends the session when the bridge closes the control connection.
+// watch closes the session when the bridge closes the control connection.
 func (r *Remote) watch() {
 	defer r.readers.Done()
-	_, _ = io.Copy(io.Discard, r.control.lines) // its end is the news
-	r.end()
+	_, _ = io.Copy(io.Discard, r.control.lines) // returns when the connection closes
+	r.shutdown()
 }
 
 func (r *Remote) receive() {
@@ -146,7 +144,7 @@ func (r *Remote) receive() {
 	for {
 		n, _, err := r.udp.ReadFromUDPAddrPort(buf)
 		if err != nil {
-			return // closed: nothing else fails on this socket
+			return // the only possible error is that the socket was closed
 		}
 		d, ok := Datagram{Payload: bytes.Clone(buf[:n])}, r.raw
 		if !r.raw {

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// A vector is a line of the keys that a real i2pd generated.
+// A vector is one set of keys that a real i2pd generated.
 type vector struct{ signature, b32, public, private string }
 
 func vectors(tb testing.TB) (all []vector) {
@@ -36,7 +36,7 @@ func TestDestinationOfRealKeys(t *testing.T) {
 	for _, v := range vectors(t) {
 		got, err := destinationOf(v.private)
 		if err != nil || got != v.public {
-			t.Errorf("signature type %s: %.20s, %v", v.signature, got, err)
+			t.Errorf("destinationOf for signature type %s = %.20s, %v; want the public Destination", v.signature, got, err)
 		}
 	}
 }
@@ -46,7 +46,7 @@ func TestDestinationErrorsQuoteNothing(t *testing.T) {
 	for _, bad := range []string{"", "AAAA", private[:200], "!" + private} {
 		_, err := destinationOf(bad)
 		if !errors.Is(err, ErrProtocol) || (bad != "" && strings.Contains(err.Error(), bad)) {
-			t.Errorf("%.10q: %v", bad, err)
+			t.Errorf("destinationOf(%.10q) = %v, want ErrProtocol without the input in its text", bad, err)
 		}
 	}
 }
@@ -54,14 +54,14 @@ func TestDestinationErrorsQuoteNothing(t *testing.T) {
 func TestParseAnswer(t *testing.T) {
 	got, err := parseAnswer("SESSION STATUS RESULT=OK DESTINATION=AA==\n", "SESSION STATUS")
 	if err != nil || got["DESTINATION"] != "AA==" {
-		t.Errorf("got %v, %v", got, err)
+		t.Errorf("parseAnswer = %v, %v; want DESTINATION AA==", got, err)
 	}
 	_, err = parseAnswer("SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"no such style\"\n", "SESSION STATUS")
 	if !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "no such style") {
-		t.Errorf("refusal: %v", err)
+		t.Errorf("parseAnswer of a refusal = %v, want ErrRefused with the bridge's message", err)
 	}
 	if _, err = parseAnswer("HTTP/1.1 400\n", "HELLO REPLY"); !errors.Is(err, ErrProtocol) {
-		t.Errorf("other protocol: %v", err)
+		t.Errorf("parseAnswer of an HTTP response = %v, want ErrProtocol", err)
 	}
 }
 
@@ -72,13 +72,13 @@ func FuzzParseDatagram(f *testing.F) {
 	f.Fuzz(func(t *testing.T, packet []byte) {
 		d, ok := parseDatagram(packet)
 		if ok && (d.From == "" || strings.ContainsAny(d.From, " \n")) {
-			t.Errorf("from %q", d.From)
+			t.Errorf("From = %q, want a single non-empty word", d.From)
 		}
 	})
 }
 
-// A bridge is a SAM bridge for one client, as i2pd's is seen from outside: it answers, and
-// sends every datagram back as if the destination had.
+// A bridge is a fake i2pd SAM bridge for one client. It answers commands, and echoes every datagram
+// as if the destination had sent it back.
 type bridge struct {
 	tcp net.Listener
 	udp *net.UDPConn
@@ -99,8 +99,8 @@ func newBridge(t *testing.T) *bridge {
 	return b
 }
 
-// serve answers the commands of one connection; status is the answer to SESSION CREATE,
-// after which it returns the connection.
+// serve answers the commands on one connection. It replies to SESSION CREATE with status, and then
+// returns the connection and that command.
 func (b *bridge) serve(t *testing.T, status string) (conn net.Conn, forward string) {
 	conn, err := b.tcp.Accept()
 	if err != nil {
@@ -142,7 +142,7 @@ func TestRemote(t *testing.T) {
 	go func() {
 		conn, command := b.serve(t, "SESSION STATUS RESULT=OK DESTINATION="+b.key.private)
 		if !strings.Contains(command, " HOST=127.0.0.1 PORT=") || !strings.HasSuffix(command, " inbound.length=1") {
-			t.Errorf("created with %q", command)
+			t.Errorf("SESSION CREATE command = %q, want HOST, PORT and inbound.length=1", command)
 		}
 		served <- conn
 	}()
@@ -153,20 +153,20 @@ func TestRemote(t *testing.T) {
 	}
 	defer r.Close()
 	if r.Destination() != b.key.public || r.PrivateKey() != b.key.private {
-		t.Error("not the Destination that the bridge gave")
+		t.Error("session keys differ from those that the bridge returned")
 	}
 	if err := r.Send("AAAA", []byte("two\nlines")); err != nil {
 		t.Fatal(err)
 	}
 	if d := <-r.Datagrams(); d.From != "AAAA" || string(d.Payload) != "two\nlines" {
-		t.Errorf("got %+v", d)
+		t.Errorf("received %+v, want the echoed datagram from AAAA", d)
 	}
 	if err := r.Send("AAAA", make([]byte, MaxPayload+1)); !errors.Is(err, ErrTooLarge) {
-		t.Errorf("too large: %v", err)
+		t.Errorf("Send of an oversized payload = %v, want ErrTooLarge", err)
 	}
 	(<-served).Close() // the router dies
 	if _, ok := <-r.Datagrams(); ok {
-		t.Error("a datagram from a dead bridge")
+		t.Error("received a datagram after the bridge closed, want a closed channel")
 	}
 }
 
@@ -175,11 +175,12 @@ func TestOpenRefused(t *testing.T) {
 	go b.serve(t, "SESSION STATUS RESULT=DUPLICATED_ID")
 	_, err := Open(t.Context(), b.tcp.Addr().String(), Options{UDPAddr: b.udp.LocalAddr().String()})
 	if !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "DUPLICATED_ID") {
-		t.Errorf("got %v", err)
+		t.Errorf("Open = %v, want ErrRefused with DUPLICATED_ID", err)
 	}
 }
 
-// TestOpenCanceled: a bridge that never answers holds nobody longer than the context.
+// TestOpenCanceled checks that Open returns when its context is canceled, even if the bridge never
+// replies.
 func TestOpenCanceled(t *testing.T) {
 	b := newBridge(t)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -191,23 +192,23 @@ func TestOpenCanceled(t *testing.T) {
 		}
 		defer conn.Close()
 		cancel()
-		_, _ = bufio.NewReader(conn).ReadString(0) // until the client hangs up
+		_, _ = bufio.NewReader(conn).ReadString(0) // blocks until the client closes the connection
 	}()
 	_, err := Open(ctx, b.tcp.Addr().String(), Options{UDPAddr: b.udp.LocalAddr().String()})
 	if !errors.Is(err, context.Canceled) {
-		t.Errorf("got %v", err)
+		t.Errorf("Open = %v, want context.Canceled", err)
 	}
 }
 
 func TestReadReceived(t *testing.T) {
 	lines := bufio.NewReader(strings.NewReader("DATAGRAM RECEIVED DESTINATION=AAAA SIZE=9\ntwo\nlinesRAW RECEIVED SIZE=1\nxRAW RECEIVED SIZE=99999\n"))
 	if d, err := readReceived(lines, "DATAGRAM"); err != nil || d.From != "AAAA" || string(d.Payload) != "two\nlines" {
-		t.Errorf("got %+v, %v", d, err)
+		t.Errorf("readReceived(DATAGRAM) = %+v, %v; want two lines from AAAA", d, err)
 	}
 	if d, err := readReceived(lines, "RAW"); err != nil || d.From != "" || string(d.Payload) != "x" {
-		t.Errorf("got %+v, %v", d, err)
+		t.Errorf("readReceived(RAW) = %+v, %v; want payload x without a sender", d, err)
 	}
 	if _, err := readReceived(lines, "RAW"); !errors.Is(err, ErrProtocol) {
-		t.Errorf("a size of 99999: %v", err)
+		t.Errorf("readReceived with SIZE=99999 = %v, want ErrProtocol", err)
 	}
 }

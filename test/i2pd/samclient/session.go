@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// A session is a Destination on a router, for as long as its control connection.
+// A session is a Destination on a router. It lasts as long as its control connection.
 type session struct {
 	id          string
 	privateKey  string
@@ -14,14 +14,14 @@ type session struct {
 	control     *control
 }
 
-// create opens the session and waits until the router has built its tunnels;
-// i2pd 2.45.1 looks only every 20 s. When ctx ends first, the session ends too.
+// create opens the session and waits until the router has built its tunnels, which i2pd 2.45.1
+// checks only every 20 s. If ctx is done first, the session is closed.
 func (s *session) create(ctx context.Context, bridge, style string, o Options, more ...string) error {
 	c, release, err := dial(ctx, bridge)
 	if err != nil {
 		return err
 	}
-	values, err := c.ask(createCommand(s.id, style, o, more), "SESSION STATUS")
+	values, err := c.roundTrip(createCommand(s.id, style, o, more), "SESSION STATUS")
 	if err == nil {
 		s.privateKey = values["DESTINATION"]
 		s.destination, err = destinationOf(s.privateKey)
@@ -43,14 +43,14 @@ func createCommand(id, style string, o Options, more []string) string {
 	return strings.Join(append(append(words, more...), o.Params...), " ")
 }
 
-// Destination is the session's public address, in I2P base64.
+// Destination returns the session's public address in I2P base64.
 func (s *session) Destination() string { return s.destination }
 
-// PrivateKey is what to give to Options to open the same Destination again.
+// PrivateKey returns the value for Options.PrivateKey that opens the same Destination again.
 func (s *session) PrivateKey() string { return s.privateKey }
 
-// Hash is the SHA-256 of the Destination, its key in the netDB.
+// Hash returns the SHA-256 hash of the Destination, which is its key in the netDB.
 func (s *session) Hash() [32]byte {
-	hash, _ := HashOf(s.destination) // create has decoded it before
+	hash, _ := HashOf(s.destination) // create has already validated it
 	return hash
 }

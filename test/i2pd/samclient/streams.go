@@ -9,13 +9,11 @@ import (
 	"sync"
 )
 
-// Streams is an open STREAM session: the router terminates the streams, and a
-// TCP connection to the bridge carries each. Its methods may be called from any
-// goroutine.
+// Streams is an open STREAM session. The router terminates the streams, and each is carried by a
+// TCP connection to the bridge. Its methods are safe for concurrent use.
 //
-// SAM and i2pd have no half-closed streams and no resets: a closed TCP
-// connection closes the stream, and a stream that ends, whatever way, shows as a
-// closed TCP connection.
+// SAM and i2pd have neither half-closed streams nor resets. Closing the TCP connection closes the
+// stream, and a stream that closes for any reason appears as a closed TCP connection.
 type Streams struct {
 	session
 	bridge string
@@ -30,15 +28,15 @@ func OpenStreams(ctx context.Context, bridge string, o Options) (*Streams, error
 	return s, nil
 }
 
-// Dial connects to a Destination, in I2P base64. It returns as soon as the
-// router has found the LeaseSet: that somebody answers only the first byte tells.
-// If the router does not find it Dial fails with ErrRefused, after a minute or so.
+// Dial connects to a Destination given in I2P base64. It returns as soon as the router has found
+// the LeaseSet, so only the first byte read shows that the peer responds. If the router does not
+// find the LeaseSet, Dial fails with ErrRefused after about a minute.
 func (s *Streams) Dial(ctx context.Context, destination string) (net.Conn, error) {
 	c, release, err := dial(ctx, s.bridge)
 	if err != nil {
 		return nil, err
 	}
-	_, err = c.ask("STREAM CONNECT ID="+s.id+" DESTINATION="+destination, "STREAM STATUS")
+	_, err = c.roundTrip("STREAM CONNECT ID="+s.id+" DESTINATION="+destination, "STREAM STATUS")
 	if !release() || err != nil {
 		c.conn.Close()
 		return nil, firstOf(context.Cause(ctx), err)
@@ -46,19 +44,19 @@ func (s *Streams) Dial(ctx context.Context, destination string) (net.Conn, error
 	return &conn{c.conn, c.lines, destination}, nil
 }
 
-// Lookup has the session find a Destination's LeaseSet by its b32 address, and keep
-// it; nothing is sent there. (On a connection of its own the bridge would look
-// it up for nobody.)
+// Lookup makes the session fetch and cache the LeaseSet for a b32 address, without sending anything
+// to that Destination. It uses the control connection, because a lookup on a separate connection
+// would not belong to the session.
 func (s *Streams) Lookup(ctx context.Context, name string) error {
 	release := context.AfterFunc(ctx, func() { s.Close() })
 	defer release()
-	_, err := s.control.ask("NAMING LOOKUP NAME="+name, "NAMING REPLY")
+	_, err := s.control.roundTrip("NAMING LOOKUP NAME="+name, "NAMING REPLY")
 	return firstOf(context.Cause(ctx), err)
 }
 
-// Listen has the bridge forward the streams that come in to a TCP port of ours.
-// (STREAM ACCEPT takes one stream at a time, and in 2.58 drops what waits for the
-// next.) Closing the listener ends it. A session has one listener at most.
+// Listen makes the bridge forward incoming streams to a local TCP port, until the listener is
+// closed. A session can have at most one listener. (STREAM ACCEPT takes one stream at a time, and
+// in 2.58 drops the streams that are waiting for the next call.)
 func (s *Streams) Listen(ctx context.Context) (net.Listener, error) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -70,7 +68,7 @@ func (s *Streams) Listen(ctx context.Context) (net.Listener, error) {
 		return nil, err
 	}
 	port := ln.Addr().(*net.TCPAddr).Port
-	_, err = c.ask(fmt.Sprintf("STREAM FORWARD ID=%s PORT=%d SILENT=false", s.id, port), "STREAM STATUS")
+	_, err = c.roundTrip(fmt.Sprintf("STREAM FORWARD ID=%s PORT=%d SILENT=false", s.id, port), "STREAM STATUS")
 	if !release() || err != nil {
 		c.conn.Close()
 		ln.Close()
@@ -79,19 +77,18 @@ func (s *Streams) Listen(ctx context.Context) (net.Listener, error) {
 	return &listener{Listener: ln, forward: c.conn}, nil
 }
 
-// Close ends the session and all its streams.
+// Close closes the session and all its streams.
 func (s *Streams) Close() error { return s.control.conn.Close() }
 
-// A listener accepts forwarded streams, until the connection that asked for
-// them is closed.
+// A listener accepts forwarded streams until the connection that requested them is closed.
 type listener struct {
 	net.Listener
 	forward net.Conn
 	close   sync.Once
 }
 
-// Accept waits for a stream. The first Read reads the Destination that began it, so that a
-// slow one holds up nobody.
+// Accept waits for a stream. The peer's Destination is read by the first Read, so that a slow
+// stream does not block Accept.
 func (l *listener) Accept() (net.Conn, error) {
 	tcp, err := l.Listener.Accept()
 	if err != nil {
@@ -100,7 +97,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	return &accepted{Conn: tcp}, nil
 }
 
-// Close ends the forwarding.
+// Close stops the forwarding.
 func (l *listener) Close() error {
 	err := net.ErrClosed
 	l.close.Do(func() {

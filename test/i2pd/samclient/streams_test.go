@@ -10,9 +10,9 @@ import (
 	"testing"
 )
 
-// serveStreams answers connections like a bridge, until it is closed: a session,
-// a stream to "GOOD" that echoes a line, none to "BAD", and one incoming stream
-// for whoever asks for forwarding.
+// serveStreams acts as a bridge until its listener is closed. It creates sessions, connects to
+// "GOOD", which echoes a line, refuses "BAD", and delivers one incoming stream in response to
+// STREAM FORWARD.
 func (b *bridge) serveStreams(t *testing.T) {
 	for {
 		conn, err := b.tcp.Accept()
@@ -34,7 +34,7 @@ func (b *bridge) serveCommands(t *testing.T, conn net.Conn) {
 		case strings.HasPrefix(line, "SESSION CREATE STYLE=STREAM ID=streams-"):
 			fmt.Fprintln(conn, "SESSION STATUS RESULT=OK DESTINATION="+b.key.private)
 		case strings.HasSuffix(line, " DESTINATION=GOOD"):
-			fmt.Fprint(conn, "STREAM STATUS RESULT=OK\nfirst\n") // in one piece
+			fmt.Fprint(conn, "STREAM STATUS RESULT=OK\nfirst\n") // in a single write
 			if lines.Scan() {
 				fmt.Fprintln(conn, lines.Text())
 			}
@@ -54,7 +54,7 @@ func (b *bridge) serveCommands(t *testing.T, conn net.Conn) {
 	}
 }
 
-// forward has one stream come in.
+// forward delivers one incoming stream.
 func (b *bridge) forward(t *testing.T, command string) {
 	_, rest, _ := strings.Cut(command, " PORT=")
 	port, _, _ := strings.Cut(rest, " ")
@@ -81,19 +81,19 @@ func TestStreams(t *testing.T) {
 	}
 	fmt.Fprintln(conn, "second")
 	if got, err := io.ReadAll(conn); string(got) != "first\nsecond\n" || err != nil {
-		t.Errorf("read %q, %v", got, err)
+		t.Errorf("read %q, %v; want %q", got, err, "first\nsecond\n")
 	}
 	if conn.RemoteAddr() != Addr("GOOD") {
-		t.Errorf("connected to %v", conn.RemoteAddr())
+		t.Errorf("RemoteAddr = %v, want GOOD", conn.RemoteAddr())
 	}
 	if _, err := s.Dial(t.Context(), "BAD"); !errors.Is(err, ErrRefused) {
-		t.Errorf("a Destination that is not found: %v", err)
+		t.Errorf("Dial to an unknown Destination = %v, want ErrRefused", err)
 	}
 	if err := s.Lookup(t.Context(), "there.b32.i2p"); err != nil {
 		t.Error(err)
 	}
 	if err := s.Lookup(t.Context(), "nowhere.b32.i2p"); !errors.Is(err, ErrRefused) {
-		t.Errorf("a name that is not found: %v", err)
+		t.Errorf("Lookup of an unknown name = %v, want ErrRefused", err)
 	}
 	checkForwarded(t, s, b.key.public)
 }
@@ -109,10 +109,10 @@ func checkForwarded(t *testing.T, s *Streams, from string) {
 	}
 	defer conn.Close()
 	if got, err := io.ReadAll(conn); string(got) != "hello" || err != nil || conn.RemoteAddr() != Addr(from) {
-		t.Errorf("read %q from %.20v, %v", got, conn.RemoteAddr(), err)
+		t.Errorf("read %q from %.20v, %v; want %q from %.20v", got, conn.RemoteAddr(), err, "hello", from)
 	}
 	ln.Close()
 	if _, err := ln.Accept(); !errors.Is(err, net.ErrClosed) {
-		t.Errorf("accept when closed: %v", err)
+		t.Errorf("Accept after Close = %v, want net.ErrClosed", err)
 	}
 }

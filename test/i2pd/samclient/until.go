@@ -6,13 +6,13 @@ import (
 	"time"
 )
 
-// Until tries again until there is no error, or returns the last one when limit is over: real
-// routers announce nothing, and lose the first messages.
-func Until(ctx context.Context, limit time.Duration, try func() error) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+// Until calls try until it succeeds, and returns its last error if the timeout expires first. Tests
+// need it because real routers do not announce when they are ready, and lose the first messages.
+func Until(ctx context.Context, timeout time.Duration, try func() error) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	again := time.NewTicker(200 * time.Millisecond)
-	defer again.Stop()
+	retry := time.NewTicker(200 * time.Millisecond)
+	defer retry.Stop()
 	for {
 		err := try()
 		if err == nil {
@@ -20,8 +20,8 @@ func Until(ctx context.Context, limit time.Duration, try func() error) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("not in %v: %w", limit, err)
-		case <-again.C:
+			return fmt.Errorf("not in %v: %w", timeout, err)
+		case <-retry.C:
 		}
 	}
 }
