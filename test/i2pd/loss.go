@@ -26,7 +26,7 @@ func (n *Network) Lose(ctx context.Context, percent int) error {
 	cmd := exec.CommandContext(ctx, "nft", "-f", "-")
 	cmd.Stdin = strings.NewReader(fmt.Sprintf(lossRules, percent))
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("lose packets between routers: nft: %w: %s", err, strings.TrimSpace(string(out)))
+		return fmt.Errorf("set packet loss between routers: nft: %w: %s", err, strings.TrimSpace(string(out)))
 	}
 	return nil
 }

@@ -76,7 +76,7 @@ func startInside(dir string) (*exec.Cmd, error) {
 	child.Env = append(os.Environ(), envInside+"=1", "TMPDIR="+dir)
 	child.SysProcAttr = namespaces()
 	if err := child.Start(); err != nil {
-		return nil, fmt.Errorf("cannot create a closed network namespace: %w: run as root (in Docker: --cap-add SYS_ADMIN), "+
+		return nil, fmt.Errorf("cannot create an isolated network namespace: %w: run as root (in Docker: --cap-add SYS_ADMIN), "+
 			"or let users create namespaces (sysctl kernel.apparmor_restrict_unprivileged_userns=0 on Ubuntu)", err)
 	}
 	return child, nil

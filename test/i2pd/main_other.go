@@ -11,7 +11,7 @@ import (
 // Main runs a package's tests. Real routers need Linux network namespaces, so the tests that need
 // them cannot run on this platform.
 func Main(m *testing.M) int {
-	setup = errors.New("closed network namespaces need Linux")
+	setup = errors.New("isolated network namespaces need Linux")
 	return m.Run()
 }
 

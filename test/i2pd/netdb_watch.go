@@ -49,7 +49,7 @@ func (n *Network) AwaitLeaseSet(ctx context.Context, hash [32]byte) error {
 	found := func() bool { return w.hasAny([][32]byte{hash}) == nil }
 	w.run(ctx, found)
 	if !found() {
-		return fmt.Errorf("%w within the time: %w", ErrNotFound, context.Cause(ctx))
+		return fmt.Errorf("%w before the deadline: %w", ErrNotFound, context.Cause(ctx))
 	}
 	return nil
 }

@@ -76,7 +76,7 @@ func Start(tb testing.TB, cfg Config) *Network {
 	n.Booted = time.Since(begin)
 	tb.Logf("i2pd %s: %d routers ready after %.1f s", n.Version, len(n.routers), n.Booted.Seconds())
 	if aborted := n.aborted.Load(); aborted > 0 {
-		tb.Logf("%d of them ended by themselves, and were started again", aborted)
+		tb.Logf("%d of them exited unexpectedly and were restarted", aborted)
 	}
 	return n
 }
@@ -190,7 +190,7 @@ func (n *Network) shutdown(tb testing.TB) {
 	}
 	for _, r := range n.routers {
 		if err := r.Crash(); err != nil {
-			report("%s died by itself: %v", r, err)
+			report("%s exited unexpectedly: %v", r, err)
 		}
 		r.Kill()
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // errUnknownInfo means that a router.info is not in the format that i2pd writes.
-var errUnknownInfo = errors.New("unknown form of router.info")
+var errUnknownInfo = errors.New("unknown router.info format")
 
 // markReachable adds the capability R to the router's own router.info, which i2pd keeps at its next
 // start. i2pd would find out by itself that it is reachable, but that takes minutes of peer tests,

@@ -23,7 +23,7 @@ func newRunDir() (*runDir, error) {
 	for range 10 {
 		path, err := os.MkdirTemp("", runDirPrefix)
 		if err != nil {
-			return nil, fmt.Errorf("make a directory for the routers: %w", err)
+			return nil, fmt.Errorf("create a directory for the routers: %w", err)
 		}
 		lock, err := tryLock(path)
 		if err != nil {
@@ -34,7 +34,7 @@ func newRunDir() (*runDir, error) {
 		}
 		lock.Close()
 	}
-	return nil, fmt.Errorf("make a directory for the routers in %s: taken away every time", os.TempDir())
+	return nil, fmt.Errorf("create a directory for the routers in %s: removed by another run on every attempt", os.TempDir())
 }
 
 // remove deletes the directory, then releases the lock.

@@ -172,11 +172,11 @@ func (r *Router) launch() error {
 
 func (r *Router) shutdown(tb testing.TB) {
 	if err := r.Crash(); err != nil {
-		tb.Errorf("%s died by itself: %v", r, err)
+		tb.Errorf("%s exited unexpectedly: %v", r, err)
 	}
 	r.Kill()
 	if tb.Failed() {
-		tb.Logf("%s (%s, pid %d), last words:\n%s", r, r.addr, r.Pid(), strings.Join(r.Log(20), "\n"))
+		tb.Logf("%s (%s, pid %d), last output:\n%s", r, r.addr, r.Pid(), strings.Join(r.Log(20), "\n"))
 	}
 }
 

@@ -54,11 +54,11 @@ func (r *Router) OpenVisitor(tb testing.TB, o VisitorOptions) *Visitor {
 	}
 	tb.Cleanup(func() {
 		if err := v.Crash(); err != nil {
-			tb.Errorf("%s ended by itself: %v", v, err)
+			tb.Errorf("%s exited unexpectedly: %v", v, err)
 		}
 		v.Kill()
 		if tb.Failed() {
-			tb.Logf("%s, last words:\n%s", v, strings.Join(v.LastWords(20), "\n"))
+			tb.Logf("%s, last output:\n%s", v, strings.Join(v.LastWords(20), "\n"))
 		}
 	})
 	ctx, cancel := context.WithTimeout(tb.Context(), defaultReadyTimeout)

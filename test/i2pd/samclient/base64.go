@@ -45,7 +45,7 @@ func decodeDestination(text string) ([]byte, error) {
 	}
 	size := destinationMin + int(binary.BigEndian.Uint16(raw[destinationKeys+1:]))
 	if size > len(raw) {
-		return nil, fmt.Errorf("%w: destination of %d bytes is cut off at %d", ErrProtocol, size, len(raw))
+		return nil, fmt.Errorf("%w: destination of %d bytes is truncated at %d", ErrProtocol, size, len(raw))
 	}
 	return raw[:size], nil
 }

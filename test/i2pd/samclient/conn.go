@@ -49,7 +49,7 @@ func (c *accepted) readFrom() {
 	c.lines = bufio.NewReader(c.Conn)
 	line, err := c.lines.ReadString('\n')
 	if err != nil {
-		c.err = fmt.Errorf("sam: read who began the stream: %w", err)
+		c.err = fmt.Errorf("sam: read peer Destination: %w", err)
 	}
 	c.from, _, _ = strings.Cut(strings.TrimSpace(line), " ")
 }

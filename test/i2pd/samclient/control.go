@@ -14,7 +14,7 @@ import (
 var ErrRefused = errors.New("sam: refused")
 
 // ErrProtocol means that a reply is not valid SAM 3.1.
-var ErrProtocol = errors.New("sam: unexpected answer")
+var ErrProtocol = errors.New("sam: unexpected reply")
 
 // A control is a control connection to a bridge, after the handshake.
 type control struct {

@@ -98,7 +98,7 @@ func readReceived(lines *bufio.Reader, verb string) (Datagram, error) {
 	}
 	size, err := strconv.Atoi(strings.TrimSpace(values["SIZE"]))
 	if err != nil || size < 0 || size > 1<<16 {
-		return Datagram{}, fmt.Errorf("%w: a datagram of size %.20q", ErrProtocol, values["SIZE"])
+		return Datagram{}, fmt.Errorf("%w: invalid datagram size %.20q", ErrProtocol, values["SIZE"])
 	}
 	var payload bytes.Buffer
 	if _, err := io.CopyN(&payload, lines, int64(size)); err != nil {

@@ -20,7 +20,7 @@ func Until(ctx context.Context, timeout time.Duration, try func() error) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("not in %v: %w", timeout, err)
+			return fmt.Errorf("timed out after %v: %w", timeout, err)
 		case <-retry.C:
 		}
 	}
