@@ -30,7 +30,7 @@ func TestFindVersion(t *testing.T) {
 	} {
 		found, err := findVersion(want)
 		if found.version != version || (version == "") != (err != nil) {
-			t.Errorf("%s: got %q, %v; want %q", want, found.version, err, version)
+			t.Errorf("findVersion(%s) = %q, %v; want %q", want, found.version, err, version)
 		}
 		t.Setenv(switches.Env, "i2pd="+want)
 		if path, _ := findBinary(); path != found.path {
