@@ -19,7 +19,7 @@ var ErrNoBinary = errors.New("no i2pd found")
 
 // errNotInside is the value of setup until Main has moved the tests into their namespace.
 var errNotInside = errors.New(
-	"not inside a closed network namespace: add func TestMain(m *testing.M) { os.Exit(i2pd.Main(m)) } to this package")
+	"not inside an isolated network namespace: add func TestMain(m *testing.M) { os.Exit(i2pd.Main(m)) } to this package")
 
 // setup is nil once routers can be started in this process. Main sets it before any test runs.
 var setup = errNotInside

@@ -42,15 +42,15 @@ func (g group) values(feature string) *stats {
 }
 
 // split separates every folds-th site, starting at fold, from the rest.
-func (g group) split(fold, folds int) (testing, training []sample) {
+func (g group) split(fold, folds int) (heldOut, training []sample) {
 	for i, site := range g {
 		if i%folds == fold {
-			testing = append(testing, site...)
+			heldOut = append(heldOut, site...)
 		} else {
 			training = append(training, site...)
 		}
 	}
-	return testing, training
+	return heldOut, training
 }
 
 // A learner returns a rule that reports whether a sample is of kind b rather than a.
