@@ -6,12 +6,10 @@
 
 // Commands and snapshots of the balancers' replicated state.
 //
-// Both outlive the program that wrote them: a log is replayed, and a snapshot
-// restored, by later versions, and by the other nodes of a cluster in the
-// middle of an upgrade. So a field keeps its number and its meaning for good,
-// and every change that an older node would apply otherwise, or overlook,
-// takes the next version number. A leader writes a version only when all nodes
-// of its cluster read it.
+// Both outlive the program that wrote them: later releases replay logs and restore snapshots, as do
+// the other nodes of a cluster during an upgrade. A field must therefore never change its number or
+// meaning, and any change that an older node would ignore or apply differently requires a new
+// version number. A leader writes a version only when all nodes of its cluster can read it.
 
 package statepb
 
@@ -30,13 +28,15 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Kind is the kind of LeaseSet that a Record describes.
 type Kind int32
 
 const (
 	Kind_KIND_UNSPECIFIED Kind = 0
-	// Published in the netDB, with the leases of all members.
+	// The merged LeaseSet, which is published in the netDB and has the leases of all serving routers.
 	Kind_KIND_MERGED Kind = 1
-	// Bundled by one member, with its own leases.
+	// A per-router LeaseSet, which one serving router bundles with its messages and which has that
+	// router's leases.
 	Kind_KIND_OWN Kind = 2
 )
 
@@ -84,8 +84,8 @@ func (Kind) EnumDescriptor() ([]byte, []int) {
 // Command is one entry of the raft log.
 type Command struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1 to 4. A node that meets another one stops, since to skip what the others
-	// apply would make its state another than theirs.
+	// The format version, 1 to 4. A node stops when it encounters an unknown version, since skipping
+	// the command would make its state diverge.
 	Version uint32 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
 	// Types that are valid to be assigned to Op:
 	//
@@ -105,8 +105,8 @@ type Command struct {
 	//	*Command_AddDestination
 	//	*Command_RemoveDestination
 	Op isCommand_Op `protobuf_oneof:"op"`
-	// From version 4 on: the hash of the added Destination that op applies to.
-	// Empty for the cluster's first Destination.
+	// Since version 4: the hash of the added Destination that op applies to. Empty for the cluster's
+	// first Destination.
 	Scope         []byte `protobuf:"bytes,17,opt,name=scope,proto3" json:"scope,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -323,7 +323,7 @@ type Command_Issue struct {
 }
 
 type Command_SetGeneration struct {
-	// From version 2 on.
+	// Since version 2.
 	SetGeneration *SetGeneration `protobuf:"bytes,7,opt,name=set_generation,json=setGeneration,proto3,oneof"`
 }
 
@@ -352,12 +352,12 @@ type Command_RemoveInvite struct {
 }
 
 type Command_RewindDate struct {
-	// From version 3 on.
+	// Since version 3.
 	RewindDate *RewindDate `protobuf:"bytes,14,opt,name=rewind_date,json=rewindDate,proto3,oneof"`
 }
 
 type Command_AddDestination struct {
-	// From version 4 on.
+	// Since version 4.
 	AddDestination *AddDestination `protobuf:"bytes,15,opt,name=add_destination,json=addDestination,proto3,oneof"`
 }
 
@@ -494,14 +494,14 @@ func (x *RemoveDestination) GetDestinationHash() []byte {
 	return nil
 }
 
-// RewindDate sets back a Destination's last date, which is too far in the
-// future for floodfills, and forgets its records.
+// RewindDate resets a Destination's last published date when it is too far in the future for
+// floodfills, and drops the Destination's records.
 type RewindDate struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	DestinationHash []byte                 `protobuf:"bytes,1,opt,name=destination_hash,json=destinationHash,proto3" json:"destination_hash,omitempty"`
 	// Must be the Destination's last sequence number.
 	LastSeq uint64 `protobuf:"varint,2,opt,name=last_seq,json=lastSeq,proto3" json:"last_seq,omitempty"`
-	// Must be earlier than its last date.
+	// Must be earlier than the Destination's last published date.
 	PublishedUnix uint32 `protobuf:"varint,3,opt,name=published_unix,json=publishedUnix,proto3" json:"published_unix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -558,15 +558,15 @@ func (x *RewindDate) GetPublishedUnix() uint32 {
 	return 0
 }
 
-// Roles of a frontend's router. None is legal: the router is known, and
-// drained.
+// Roles are the roles of a frontend's router. A router without any is drained.
 type Roles struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Serves traffic; its leases are in the merged LeaseSet.
+	// The router serves traffic, and its leases are in the merged LeaseSet.
 	Member bool `protobuf:"varint,1,opt,name=member,proto3" json:"member,omitempty"`
-	// Publishes the merged LeaseSet.
+	// The router publishes the merged LeaseSet.
 	Publisher bool `protobuf:"varint,2,opt,name=publisher,proto3" json:"publisher,omitempty"`
-	// Takes remotes in after a loss; neither of the others then. From version 2 on.
+	// The router is a standby router, which takes over the visitors of a failed one. It excludes the
+	// other roles. Since version 2.
 	Refuge        bool `protobuf:"varint,3,opt,name=refuge,proto3" json:"refuge,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -623,13 +623,13 @@ func (x *Roles) GetRefuge() bool {
 	return false
 }
 
-// PutFrontend adds a frontend without a pool, or changes the roles of a known
-// one and keeps its pool.
+// PutFrontend adds a frontend without a pool, or changes the roles of an existing one and keeps its
+// pool.
 type PutFrontend struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1 to 64 characters of a-z 0-9 . - _
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// SHA-256 of the Destination, 32 bytes. A known frontend keeps its own.
+	// SHA-256 of the Destination, 32 bytes. It cannot change for an existing frontend.
 	DestinationHash []byte `protobuf:"bytes,2,opt,name=destination_hash,json=destinationHash,proto3" json:"destination_hash,omitempty"`
 	Roles           *Roles `protobuf:"bytes,3,opt,name=roles,proto3" json:"roles,omitempty"`
 	unknownFields   protoimpl.UnknownFields
@@ -687,7 +687,7 @@ func (x *PutFrontend) GetRoles() *Roles {
 	return nil
 }
 
-// RemoveFrontend forgets a frontend, its pool and its own LeaseSet's record.
+// RemoveFrontend removes a frontend, its pool and the record of its per-router LeaseSet.
 type RemoveFrontend struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -795,12 +795,11 @@ func (x *Lease) GetEndUnix() uint32 {
 	return 0
 }
 
-// ReportPool replaces the pool of a known frontend.
+// ReportPool replaces the pool of an existing frontend.
 type ReportPool struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Frontend string                 `protobuf:"bytes,1,opt,name=frontend,proto3" json:"frontend,omitempty"`
-	// Whether the router answers. The leases of a pool that is down are the
-	// last known ones.
+	// Whether the router is responding. If it is not, leases holds the last known leases.
 	Up bool `protobuf:"varint,2,opt,name=up,proto3" json:"up,omitempty"`
 	// At most 18: the 16 that a router may hold, and two being replaced.
 	Leases        []*Lease `protobuf:"bytes,3,rep,name=leases,proto3" json:"leases,omitempty"`
@@ -859,12 +858,12 @@ func (x *ReportPool) GetLeases() []*Lease {
 	return nil
 }
 
-// SetEpoch starts a key epoch, later than the last.
+// SetEpoch starts a key epoch, which must be later than the current one.
 type SetEpoch struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	DestinationHash []byte                 `protobuf:"bytes,1,opt,name=destination_hash,json=destinationHash,proto3" json:"destination_hash,omitempty"`
 	Epoch           uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// For people; up to 200 bytes, without control characters.
+	// Human-readable text of up to 200 bytes, without control characters.
 	Reason        string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -921,19 +920,19 @@ func (x *SetEpoch) GetReason() string {
 	return ""
 }
 
-// Record is the right to sign one LeaseSet.
+// Record authorizes the signing of one LeaseSet.
 type Record struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One more than that of the record before, from 1.
+	// The sequence number: 1 for the first record, then one more than the previous.
 	Seq uint64 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
-	// Seconds since 1970; later than that of every record before.
+	// Seconds since 1970; later than in every previous record.
 	PublishedUnix uint32 `protobuf:"varint,2,opt,name=published_unix,json=publishedUnix,proto3" json:"published_unix,omitempty"`
 	Kind          Kind   `protobuf:"varint,3,opt,name=kind,proto3,enum=onelease.state.v1.Kind" json:"kind,omitempty"`
-	// The member that an own LeaseSet is for; empty for a merged one.
+	// The frontend of a per-router LeaseSet; empty for the merged LeaseSet.
 	Frontend string `protobuf:"bytes,4,opt,name=frontend,proto3" json:"frontend,omitempty"`
 	// SHA-256 of the LeaseSet without its signature, 32 bytes.
 	Digest []byte `protobuf:"bytes,5,opt,name=digest,proto3" json:"digest,omitempty"`
-	// Seconds since 1970; later than published_unix by 660 at most.
+	// Seconds since 1970; at most 660 s after published_unix.
 	ExpiresUnix   uint32 `protobuf:"varint,6,opt,name=expires_unix,json=expiresUnix,proto3" json:"expires_unix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1011,11 +1010,12 @@ func (x *Record) GetExpiresUnix() uint32 {
 	return 0
 }
 
-// Issue is accepted whole or refused whole.
+// Issue commits records atomically: either all are accepted or none.
 type Issue struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	DestinationHash []byte                 `protobuf:"bytes,1,opt,name=destination_hash,json=destinationHash,proto3" json:"destination_hash,omitempty"`
-	// 1 to 257, by rising seq: a merged one, and an own one for every frontend.
+	// 1 to 257 records in order of seq. The limit allows for the merged LeaseSet and one per-router
+	// LeaseSet for every frontend.
 	Records       []*Record `protobuf:"bytes,2,rep,name=records,proto3" json:"records,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1065,11 +1065,11 @@ func (x *Issue) GetRecords() []*Record {
 	return nil
 }
 
-// SetGeneration begins a life of the state, later than the last: raft terms
-// may begin anew with it.
+// SetGeneration starts a new generation of the state, which must be later than the current one.
+// Raft terms may restart in a new generation.
 type SetGeneration struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Milliseconds since 1970 when the state was made or restored.
+	// When the state was created or restored, in milliseconds since 1970.
 	Generation    uint64 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1112,30 +1112,30 @@ func (x *SetGeneration) GetGeneration() uint64 {
 	return 0
 }
 
-// Policy is how a Destination is served. 0 is the default of each value.
+// Policy holds the settings of a Destination. A zero field means the default.
 type Policy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Inbound tunnels of one router, up to 16.
+	// The number of inbound tunnels per router, up to 16.
 	Tunnels uint32 `protobuf:"varint,1,opt,name=tunnels,proto3" json:"tunnels,omitempty"`
-	// Hops of a tunnel, up to 8; -1 for none.
+	// The length of a tunnel, up to 8; -1 means zero hops.
 	Hops int32 `protobuf:"zigzag32,2,opt,name=hops,proto3" json:"hops,omitempty"`
-	// Life of the merged and of own LeaseSets, and how long before its end one
-	// is replaced; up to 660 s.
+	// The lifetimes and refresh intervals of the merged and per-router LeaseSets, up to 660 s each.
 	MergedLifeMs    uint64 `protobuf:"varint,3,opt,name=merged_life_ms,json=mergedLifeMs,proto3" json:"merged_life_ms,omitempty"`
 	MergedRefreshMs uint64 `protobuf:"varint,4,opt,name=merged_refresh_ms,json=mergedRefreshMs,proto3" json:"merged_refresh_ms,omitempty"`
 	OwnLifeMs       uint64 `protobuf:"varint,5,opt,name=own_life_ms,json=ownLifeMs,proto3" json:"own_life_ms,omitempty"`
 	OwnRefreshMs    uint64 `protobuf:"varint,6,opt,name=own_refresh_ms,json=ownRefreshMs,proto3" json:"own_refresh_ms,omitempty"`
-	// When a key epoch ends: up to 16 characters of a-z 0-9 . - _
+	// When keys are rotated; up to 16 characters of a-z 0-9 . - _
 	Rotation     string `protobuf:"bytes,7,opt,name=rotation,proto3" json:"rotation,omitempty"`
 	DrainLimitMs uint64 `protobuf:"varint,8,opt,name=drain_limit_ms,json=drainLimitMs,proto3" json:"drain_limit_ms,omitempty"`
-	// Whether a drained router's keys go to its successor.
+	// Whether backends receive the Destination's master key.
 	HandOverKeys bool `protobuf:"varint,9,opt,name=hand_over_keys,json=handOverKeys,proto3" json:"hand_over_keys,omitempty"`
-	// Of the delegations of backends' keys.
+	// The lifetime of backends' delegations.
 	DelegationLifeMs uint64 `protobuf:"varint,10,opt,name=delegation_life_ms,json=delegationLifeMs,proto3" json:"delegation_life_ms,omitempty"`
-	// From version 3 on.
-	// Leases in the published LeaseSet, up to 16.
+	// The number of leases in the published LeaseSet, up to 16. This field and the following ones
+	// require version 3.
 	Leases uint32 `protobuf:"varint,11,opt,name=leases,proto3" json:"leases,omitempty"`
-	// The leader selects the hops, and if not 0 uses only so many gateways.
+	// Whether the leader selects the hops of tunnels. If gateways is not 0, it limits the number of
+	// inbound gateways.
 	SelectHops    bool   `protobuf:"varint,12,opt,name=select_hops,json=selectHops,proto3" json:"select_hops,omitempty"`
 	Gateways      uint32 `protobuf:"varint,13,opt,name=gateways,proto3" json:"gateways,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1316,8 +1316,8 @@ func (x *PutPolicy) GetPolicy() *Policy {
 	return nil
 }
 
-// Delegate takes the right to sign a backend's transient key. It replaces the
-// last of that backend.
+// Delegate authorizes the signing of a backend's transient key. It replaces the backend's previous
+// delegation.
 type Delegate struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	DestinationHash []byte                 `protobuf:"bytes,1,opt,name=destination_hash,json=destinationHash,proto3" json:"destination_hash,omitempty"`
@@ -1370,13 +1370,14 @@ func (x *Delegate) GetDelegation() *Delegation {
 	return nil
 }
 
+// Delegation permits a backend's transient key to sign for a Destination.
 type Delegation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1 to 64 characters of a-z 0-9 . - _
 	Backend string `protobuf:"bytes,1,opt,name=backend,proto3" json:"backend,omitempty"`
 	// The transient public key, 32 to 132 bytes.
 	Key []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	// Its signature type, as in a LeaseSet2's offline signature.
+	// The key's signature type, as in a LeaseSet2's offline signature.
 	SigType uint32 `protobuf:"varint,3,opt,name=sig_type,json=sigType,proto3" json:"sig_type,omitempty"`
 	// Seconds since 1970, not 0.
 	ExpiresUnix   uint32 `protobuf:"varint,4,opt,name=expires_unix,json=expiresUnix,proto3" json:"expires_unix,omitempty"`
@@ -1442,7 +1443,7 @@ func (x *Delegation) GetExpiresUnix() uint32 {
 	return 0
 }
 
-// RemoveDelegation forgets a delegation. One that is not known is no error.
+// RemoveDelegation removes a delegation. It is not an error if there is none.
 type RemoveDelegation struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	DestinationHash []byte                 `protobuf:"bytes,1,opt,name=destination_hash,json=destinationHash,proto3" json:"destination_hash,omitempty"`
@@ -1495,7 +1496,7 @@ func (x *RemoveDelegation) GetBackend() string {
 	return ""
 }
 
-// Invite is the right of one node to join.
+// Invite permits one node to join.
 type Invite struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1 to 64 characters of a-z 0-9 . - _
@@ -1504,13 +1505,13 @@ type Invite struct {
 	SecretDigest []byte `protobuf:"bytes,2,opt,name=secret_digest,json=secretDigest,proto3" json:"secret_digest,omitempty"`
 	// balancer, frontend, backend or operator.
 	Role string `protobuf:"bytes,3,opt,name=role,proto3" json:"role,omitempty"`
-	// The name that the node must have; empty for any.
+	// The name that the node must have. If it is empty, any name is accepted.
 	Name string `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
-	// Whether a balancer gets a vote.
+	// Whether a balancer joins as a voter.
 	Voter bool `protobuf:"varint,5,opt,name=voter,proto3" json:"voter,omitempty"`
-	// Seconds since 1970, not 0. It is good until the end of that second.
+	// Seconds since 1970, not 0. The invite is valid until the end of that second.
 	ExpiresUnix uint32 `protobuf:"varint,6,opt,name=expires_unix,json=expiresUnix,proto3" json:"expires_unix,omitempty"`
-	// From version 4 on: the added Destination of a backend.
+	// Since version 4: the added Destination of a backend.
 	DestinationHash []byte `protobuf:"bytes,7,opt,name=destination_hash,json=destinationHash,proto3" json:"destination_hash,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -1599,7 +1600,7 @@ func (x *Invite) GetDestinationHash() []byte {
 type PutInvite struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Invite *Invite                `protobuf:"bytes,1,opt,name=invite,proto3" json:"invite,omitempty"`
-	// Seconds since 1970; 0 drops none.
+	// Seconds since 1970. If it is 0, no invites are dropped.
 	NowUnix       uint32 `protobuf:"varint,2,opt,name=now_unix,json=nowUnix,proto3" json:"now_unix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1649,7 +1650,7 @@ func (x *PutInvite) GetNowUnix() uint32 {
 	return 0
 }
 
-// UseInvite takes an invite, which is good for one node.
+// UseInvite consumes an invite, which can be used only once.
 type UseInvite struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1702,7 +1703,7 @@ func (x *UseInvite) GetNowUnix() uint32 {
 	return 0
 }
 
-// RemoveInvite takes an invite back.
+// RemoveInvite revokes an invite.
 type RemoveInvite struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1747,17 +1748,17 @@ func (x *RemoveInvite) GetId() string {
 	return ""
 }
 
-// Snapshot is the whole state. Its lists are sorted, so that equal states
-// have equal bytes.
+// Snapshot is the complete state. Its lists are sorted, so that equal states have identical
+// encodings.
 type Snapshot struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The highest of the commands that have been applied.
+	// The highest version of the commands applied so far.
 	Version uint32 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
 	// Sorted by name.
 	Frontends []*Frontend `protobuf:"bytes,2,rep,name=frontends,proto3" json:"frontends,omitempty"`
 	// Sorted by hash.
 	Destinations []*Destination `protobuf:"bytes,3,rep,name=destinations,proto3" json:"destinations,omitempty"`
-	// From version 2 on.
+	// Since version 2.
 	Generation uint64 `protobuf:"varint,4,opt,name=generation,proto3" json:"generation,omitempty"`
 	// Sorted by id.
 	Invites       []*Invite `protobuf:"bytes,5,rep,name=invites,proto3" json:"invites,omitempty"`
@@ -1830,6 +1831,7 @@ func (x *Snapshot) GetInvites() []*Invite {
 	return nil
 }
 
+// Frontend is the state of one frontend in a Snapshot.
 type Frontend struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Name            string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1906,6 +1908,7 @@ func (x *Frontend) GetLeases() []*Lease {
 	return nil
 }
 
+// Destination is the state of one Destination in a Snapshot.
 type Destination struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	Hash              []byte                 `protobuf:"bytes,1,opt,name=hash,proto3" json:"hash,omitempty"`
@@ -1915,14 +1918,14 @@ type Destination struct {
 	LastTerm    uint64 `protobuf:"varint,4,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"`
 	Epoch       uint64 `protobuf:"varint,5,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	EpochReason string `protobuf:"bytes,6,opt,name=epoch_reason,json=epochReason,proto3" json:"epoch_reason,omitempty"`
-	// The last record of each kind and frontend that is still known; merged
-	// first, then own ones by frontend.
+	// The last record of the merged LeaseSet, followed by the last per-router record of each existing
+	// frontend, sorted by frontend.
 	Records []*IssuedRecord `protobuf:"bytes,7,rep,name=records,proto3" json:"records,omitempty"`
-	// From version 2 on. No policy: none was put.
+	// Since version 2. Unset if no policy was stored.
 	Policy *Policy `protobuf:"bytes,8,opt,name=policy,proto3" json:"policy,omitempty"`
 	// Sorted by backend.
 	Delegations []*Delegation `protobuf:"bytes,9,rep,name=delegations,proto3" json:"delegations,omitempty"`
-	// From version 4 on, for an added Destination.
+	// Since version 4: the name of an added Destination.
 	Name string `protobuf:"bytes,10,opt,name=name,proto3" json:"name,omitempty"`
 	// Sorted by name.
 	Frontends     []*Frontend `protobuf:"bytes,11,rep,name=frontends,proto3" json:"frontends,omitempty"`
@@ -2037,6 +2040,7 @@ func (x *Destination) GetFrontends() []*Frontend {
 	return nil
 }
 
+// IssuedRecord is a Record that has been committed.
 type IssuedRecord struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Record *Record                `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"`
@@ -2090,13 +2094,14 @@ func (x *IssuedRecord) GetTerm() uint64 {
 	return 0
 }
 
-// Backup is the state of a cluster in a file, between a magic and a digest.
+// Backup is the payload of a backup file, where it is preceded by a magic string and followed by a
+// digest.
 type Backup struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Cluster string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
-	// The node that wrote it.
+	// The node that wrote the backup.
 	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
-	// Of the last raft log entry that is in it.
+	// The index and term of the last raft log entry that the backup includes.
 	Index uint64 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
 	Term  uint64 `protobuf:"varint,4,opt,name=term,proto3" json:"term,omitempty"`
 	// Milliseconds since 1970.
