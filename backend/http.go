@@ -67,7 +67,7 @@ func (s *httpService) Serve(ctx context.Context, node Node) error {
 	defer cancel()
 	server := s.server(requests, node.Logger())
 	ended := make(chan error, 1)
-	go func() { ended <- server.Serve(ln) }()
+	go func() { ended <- server.Serve(httpListener{ln}) }()
 	select {
 	case err := <-ended:
 		server.Close()
@@ -97,7 +97,14 @@ func (s *httpService) server(requests context.Context, log *slog.Logger) *httpSe
 		MaxHeaderBytes:    maxHeader,
 		BaseContext:       func(net.Listener) context.Context { return requests },
 		ConnContext:       server.first.await,
-		ConnState:         server.first.note,
+		ConnState: func(conn net.Conn, state http.ConnState) {
+			server.first.note(conn, state)
+			if state == http.StateIdle {
+				conn.(*httpConn).handled.Store(false)
+			}
+		},
+		// The general handler would add a Date.
+		DisableGeneralOptionsHandler: true,
 		// Its messages name remotes.
 		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 	}
@@ -115,11 +122,17 @@ type guard struct {
 func (g guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer g.logPanic()
 	g.first.arrived(r.Context())
-	w.Header()["Date"] = nil
+	r.Context().Value(connKey{}).(*httpConn).handled.Store(true)
+	dateless := datelessWriter{w}
+	defer dateless.omitDate() // if the handler wrote nothing
+	w = dateless
 	if r.Body != http.NoBody {
 		early := answerEarly(w, r)
 		defer early.begin(http.StatusOK) // if the handler wrote nothing
 		w = early
+	}
+	if r.Method == http.MethodOptions && r.RequestURI == "*" {
+		return // an empty 200 response, as from net/http's general handler
 	}
 	g.handler.ServeHTTP(w, r)
 }

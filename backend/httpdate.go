@@ -1,0 +1,119 @@
+package backend
+
+import (
+	"bufio"
+	"io"
+	"net"
+	"net/http"
+	"regexp"
+	"sync/atomic"
+)
+
+// net/http adds a Date header, which reveals the machine's clock. A datelessWriter prevents that in a
+// handler's responses, and an httpConn in the one that net/http sends without calling the handler.
+
+// A datelessWriter sends a Date header only if the handler has set one, even if the handler has
+// cleared the header map, as httputil.ReverseProxy does. It has the optional methods of net/http's own
+// ResponseWriter.
+type datelessWriter struct{ http.ResponseWriter }
+
+func (w datelessWriter) omitDate() {
+	if _, ok := w.Header()["Date"]; !ok {
+		w.Header()["Date"] = nil
+	}
+}
+
+// WriteHeader implements http.ResponseWriter.
+func (w datelessWriter) WriteHeader(status int) {
+	w.omitDate()
+	w.ResponseWriter.WriteHeader(status)
+}
+
+// Write implements http.ResponseWriter.
+func (w datelessWriter) Write(b []byte) (int, error) {
+	w.omitDate()
+	return w.ResponseWriter.Write(b)
+}
+
+// WriteString implements io.StringWriter.
+func (w datelessWriter) WriteString(s string) (int, error) {
+	w.omitDate()
+	return io.WriteString(w.ResponseWriter, s)
+}
+
+// ReadFrom implements io.ReaderFrom.
+func (w datelessWriter) ReadFrom(r io.Reader) (int64, error) {
+	w.omitDate()
+	return io.Copy(w.ResponseWriter, r)
+}
+
+// Flush implements http.Flusher.
+func (w datelessWriter) Flush() { _ = w.FlushError() }
+
+// FlushError is for http.ResponseController.
+func (w datelessWriter) FlushError() error {
+	w.omitDate()
+	return http.NewResponseController(w.ResponseWriter).Flush()
+}
+
+// Hijack implements http.Hijacker. It returns the stream itself.
+func (w datelessWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	conn, buffer, err := http.NewResponseController(w.ResponseWriter).Hijack()
+	if wrapped, ok := conn.(*httpConn); ok {
+		conn = wrapped.Conn
+	}
+	return conn, buffer, err
+}
+
+// CloseNotify implements the deprecated http.CloseNotifier, which some web frameworks require.
+func (w datelessWriter) CloseNotify() <-chan bool {
+	return w.ResponseWriter.(interface{ CloseNotify() <-chan bool }).CloseNotify()
+}
+
+// Unwrap is for http.ResponseController.
+func (w datelessWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+// An httpListener accepts httpConns.
+type httpListener struct{ net.Listener }
+
+func (l httpListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return &httpConn{Conn: conn}, nil
+}
+
+// An httpConn removes the Date from the response to an unknown Expect header, which net/http writes
+// in one piece.
+type httpConn struct {
+	net.Conn
+	handled atomic.Bool // the current request has reached the handler
+}
+
+var dateLine = regexp.MustCompile(`\r\nDate: [^\r]*`)
+
+func (c *httpConn) Write(b []byte) (int, error) {
+	if c.handled.Load() {
+		return c.Conn.Write(b)
+	}
+	if _, err := c.Conn.Write(dateLine.ReplaceAll(b, nil)); err != nil {
+		return 0, err
+	}
+	return len(b), nil
+}
+
+// CloseWrite closes the sending direction if the stream supports that. net/http calls it after
+// refusing a request, so that the response is not lost in a reset.
+func (c *httpConn) CloseWrite() error {
+	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+		return half.CloseWrite()
+	}
+	return nil
+}
+
+var (
+	_ http.Flusher  = datelessWriter{}
+	_ http.Hijacker = datelessWriter{}
+	_ io.ReaderFrom = datelessWriter{}
+)
