@@ -3,6 +3,7 @@ package balancer
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -46,7 +47,7 @@ func (b *Balancer) delegate(ctx context.Context, r *controlpb.DelegateRequest) (
 	}
 	key := i2p.SigningPublicKey{Type: i2p.SigEd25519, Key: r.GetTransientKey()}
 	b.mu.Lock()
-	expires := b.dateLocked(b.cfg.Now()).Add(b.policy.DelegationLife)
+	expires := b.dateLocked(b.cfg.Now()).Add(randomLifetime(b.policy.DelegationLife))
 	handsOver := b.policy.HandOverKeys && r.GetAcceptsKeys()
 	b.mu.Unlock()
 	command := ledger.Delegate(b.hash, ledger.Delegation{
@@ -64,6 +65,16 @@ func (b *Balancer) delegate(ctx context.Context, r *controlpb.DelegateRequest) (
 	}
 	b.log.Info("delegation issued", "backend", r.GetName(), "until", offline.Expires)
 	return &controlpb.DelegateReply{Destination: b.cfg.Keys.Destination.Bytes(), OfflineSignature: offline.AppendTo(nil)}, nil
+}
+
+// randomLifetime shortens a delegation's lifetime by up to half. Visitors see the expiry, which would
+// otherwise date the backend's start, and link sites that start together.
+func randomLifetime(limit time.Duration) time.Duration {
+	const shortest = 10 * time.Minute // twice what a backend accepts
+	if limit <= shortest {
+		return limit
+	}
+	return limit - rand.N(min(limit/2, limit-shortest))
 }
 
 // delegateErrorCode is like errorCode, except that a version error may be retried: a cluster that

@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/raftstate/statepb"
 )
@@ -48,8 +49,8 @@ func TestDelegate(t *testing.T) {
 		if !bytes.Equal(offline.Key.Key, r.GetTransientKey()) || !bytes.Equal(reply.GetDestination(), dest.Bytes()) {
 			t.Error("it is for another key or Destination")
 		}
-		if left := time.Until(offline.Expires); left < 3*time.Hour-2*time.Second || left > 3*time.Hour {
-			t.Errorf("it lasts %v, want 3h", left)
+		if left := time.Until(offline.Expires); left < 90*time.Minute-2*time.Second || left > 3*time.Hour {
+			t.Errorf("lifetime = %v, want 1h30m to 3h", left)
 		}
 		if len(reply.GetPrivateKeys()) > 0 {
 			t.Error("it comes with the Destination's key")
@@ -214,4 +215,19 @@ type failing struct{ Store }
 
 func (failing) Apply(context.Context, *statepb.Command) (ledger.Result, error) {
 	return ledger.Result{}, ledger.ErrUncertain
+}
+
+// TestExpiryDoesNotDateTheRequest checks that delegations issued together expire at different times.
+func TestExpiryDoesNotDateTheRequest(t *testing.T) {
+	inBubble(t, Policy{}, func(w *bench) {
+		expiries := map[int64]bool{}
+		for range 10 {
+			offline, _, err := i2p.ParseOfflineSignature(testkit.Must(w.delegate(request(t))).GetOfflineSignature(), i2p.SigEd25519)
+			testkit.Check(t, err)
+			expiries[offline.Expires.Unix()/60] = true
+		}
+		if len(expiries) < 5 {
+			t.Errorf("10 delegations expire in %d different minutes, want at least 5", len(expiries))
+		}
+	})
 }

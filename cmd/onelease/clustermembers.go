@@ -514,7 +514,7 @@ func (v *policyView) flags(cmd *cobra.Command) map[string]func(*policyView) {
 	f.StringVar(&v.Rotation, "rotation", "", "`when` to rotate the encryption key after losing a router: never, after-hello or at-once")
 	duration(&v.DrainLimit, "drain-limit", "how long a drained router keeps serving")
 	f.BoolVar(&v.HandOverKeys, "hand-over-keys", false, "give backends the Destination's own signing key, at their next start or renewal")
-	duration(&v.DelegationLife, "delegation-life", "lifetime of a backend's delegation")
+	duration(&v.DelegationLife, "delegation-life", "longest lifetime of a backend's delegation")
 	return map[string]func(*policyView){
 		"tunnels":         func(p *policyView) { p.Tunnels = v.Tunnels },
 		"hops":            func(p *policyView) { p.Hops = v.Hops },

@@ -171,3 +171,29 @@ func TestShortJunk(t *testing.T) {
 		}
 	})
 }
+
+// TestOneKeyIsRefusedAfterAnOrdinaryStart checks that a visitor cannot measure the start time by
+// sending type 4 handshakes to the key of type 6.
+func TestOneKeyIsRefusedAfterAnOrdinaryStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var disk memory
+		site := newSide(t, Config{Store: &memoryStore{memory: &disk}})
+		friend, prober := newSide(t, Config{}), newSide(t, Config{Types: []i2p.CryptoType{i2p.CryptoX25519}})
+		friend.dial(t, site)
+		site.open(t, friend.seal(t, 1, Options{}))
+		friend.open(t, site.seal(t, 1, Options{}))
+		synctest.Wait()
+
+		forged := newSide(t, Config{Key: site.key})
+		forged.oneKey = true
+		forged.publish(t)
+		prober.dial(t, forged)
+		for _, when := range []string{"start", "restart"} {
+			if err := site.Open(prober.seal(t, 1, Options{}), &site.m); !errors.Is(err, ErrUnknown) {
+				t.Errorf("type 4 with the key of type 6 after a %s: err = %v, want ErrUnknown", when, err)
+			}
+			site.restart(t, &disk)
+		}
+		synctest.Wait()
+	})
+}

@@ -97,11 +97,6 @@ type ownLeaseSet struct {
 	oneKey  bool   // it lists one key for several types
 }
 
-// oneKeyGracePeriod is how long after a start the first key is accepted for all types. Earlier
-// versions used one key for all types, and the start may follow an upgrade: stock routers use an
-// old LeaseSet until it expires, and their clocks may differ. Peers that run Onelease use the first
-// type.
-const oneKeyGracePeriod = i2p.MaxLeaseSetLife + 2*time.Minute
 
 // New returns the sessions of a Destination.
 func New(config Config) (*Sessions, error) {
@@ -149,7 +144,6 @@ func New(config Config) (*Sessions, error) {
 	for i, suite := range s.suites {
 		s.keys[suite] = static[i]
 	}
-	s.oneKeyUntil.Store(time.Now().Add(oneKeyGracePeriod).UnixNano())
 	if config.Store != nil {
 		s.store.Store, s.persistent = config.Store, true
 		if err := s.load(); err != nil {
@@ -194,7 +188,7 @@ func (s *Sessions) SetLeaseSet(signed []byte) error {
 		return fmt.Errorf("LeaseSet without the key of the sessions: %w", i2p.ErrInvalid)
 	}
 	if oneKey { // a balancer signs such LeaseSets during an upgrade
-		s.oneKeyUntil.Store(time.Now().Add(oneKeyGracePeriod).UnixNano())
+		s.acceptOneKey()
 	}
 	hash := ls.Destination.Hash()
 	store := append(hash[:], i2p.StoreLeaseSet2, 0, 0, 0, 0) // no reply wanted

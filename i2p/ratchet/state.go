@@ -244,6 +244,8 @@ func (x *Session) load(b []byte, now time.Time) (err error) {
 	}
 	if err = x.loadCreators(&b, shares...); err == nil && len(b) > 0 {
 		err = x.loadExtension(b, now)
+	} else if err == nil { // one of the first releases stored the session
+		x.all.acceptOneKey()
 	}
 	// An earlier release stored a zero secret after a restart during a handshake. Its keys are
 	// public.
@@ -404,6 +406,8 @@ func (s *Sessions) load() error {
 			}
 		}
 	}
+	s.loadOneKey(records[oneKeyRecord])
+	delete(records, oneKeyRecord)
 	s.records.Store(&records)
 	s.loadSessions(saved, now)
 	return nil

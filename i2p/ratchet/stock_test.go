@@ -44,6 +44,7 @@ func TestStockRouters(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
+				s.acceptOneKey() // the messages were recorded when all types had one key
 				var m Message
 				for i, garlic := range record.Garlic {
 					if err := s.Open(garlic, &m); err != nil || m.Session == nil {

@@ -46,7 +46,7 @@ func storeKey(number uint64, kind uint64) uint64 { return number<<2 | kind }
 const recordNumber = 1 << 61
 
 // Save stores a record for the next process that holds the sessions; an empty record deletes it. It
-// need not survive a power cut.
+// need not survive a power cut. The id 0 is reserved.
 func (s *Sessions) Save(id uint32, record []byte) error {
 	key := storeKey(recordNumber|uint64(id), leaseSetValue)
 	if len(record) == 0 {

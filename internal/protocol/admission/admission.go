@@ -4,6 +4,7 @@ package admission
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"time"
 
@@ -53,12 +54,21 @@ type Limiter struct {
 	Each, Total Rates
 
 	total    counts
+	started  bool
 	visitors lru.Cache[i2p.Hash, *counts]
 }
 
 // Allow counts a new stream and returns true, unless it would exceed a limit. now is the time since
 // any fixed moment.
 func (l *Limiter) Allow(visitor i2p.Hash, now time.Duration) bool {
+	if !l.started {
+		// On a busy site the periods follow one another, so their ends would reveal when the process
+		// started. A longer first period shifts them, and never admits more than the limit.
+		l.started = true
+		for i, length := range periods {
+			l.total.end[i] = now + length + rand.N(length)
+		}
+	}
 	if !l.total.within(l.Total, now) {
 		return false
 	}
@@ -80,16 +90,17 @@ func (l *Limiter) Allow(visitor i2p.Hash, now time.Duration) bool {
 
 // counts are the streams of the current minute, hour and day.
 type counts struct {
-	period [len(periods)]time.Duration
-	count  Rates
+	end   [len(periods)]time.Duration
+	count Rates
 }
 
-// within reports whether the counts are below limits. They restart with each period.
+// within reports whether the counts are below limits. A period begins with the first
+// stream after the previous one has ended.
 func (c *counts) within(limits Rates, now time.Duration) bool {
 	ok := true
 	for i, length := range periods {
-		if period := now / length; period != c.period[i] {
-			c.period[i], c.count[i] = period, 0
+		if now >= c.end[i] {
+			c.end[i], c.count[i] = now+length, 0
 		}
 		ok = ok && (limits[i] <= 0 || c.count[i] < limits[i])
 	}

@@ -42,3 +42,22 @@ func TestLimiterInACrowd(t *testing.T) {
 		t.Error("refused in the next minute")
 	}
 }
+
+// TestPeriodsDoNotRevealTheStart checks that limiters that start together do not reset together.
+func TestPeriodsDoNotRevealTheStart(t *testing.T) {
+	resets := map[time.Duration]bool{}
+	for range 20 {
+		l := Limiter{Total: Rates{0, 1}}
+		l.Allow(i2p.Hash{}, 0)
+		now := time.Duration(0)
+		for !l.Allow(i2p.Hash{}, now) {
+			now += time.Second
+		}
+		if resets[now] = true; now < time.Hour || now > 2*time.Hour {
+			t.Errorf("second stream admitted after %v, want between one and two hours", now)
+		}
+	}
+	if len(resets) < 10 {
+		t.Errorf("20 limiters reset at %d different times, want at least 10", len(resets))
+	}
+}
