@@ -25,7 +25,7 @@ import (
 type Service struct {
 	Port       uint16         `toml:"port" comment:"I2P port; 0 is every port without a service of its own"`
 	Kinds      []backend.Kind `toml:"kinds" comment:"kinds of datagram to answer"`
-	MaxStreams int            `toml:"max-streams" comment:"concurrent streams; -1 leaves the stream port to other services"`
+	MaxStreams int            `toml:"max-streams" zero:"-1" comment:"concurrent streams; 0 or -1 leaves the stream port to other services"`
 }
 
 // SetDefaults implements backend.Settings.

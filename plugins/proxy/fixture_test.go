@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
@@ -19,6 +20,7 @@ import (
 type world struct {
 	t      testing.TB
 	log    logtest.Buffer
+	site   i2p.Destination
 	remote *i2p.Addr
 	addr   string
 	end    context.CancelFunc
@@ -35,7 +37,7 @@ func newWorld(t testing.TB, s *Service) *world {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &world{t: t, remote: i2p.NewAddr(keys.Destination, 4321), addr: ln.Addr().String(), ended: make(chan error, 1)}
+	w := &world{t: t, site: testkit.Keys(t).Destination, remote: i2p.NewAddr(keys.Destination, 4321), addr: ln.Addr().String(), ended: make(chan error, 1)}
 	ctx, cancel := context.WithCancel(context.Background())
 	w.end = cancel
 	go func() { w.ended <- s.Serve(ctx, node{Node: nil, w: w, ln: ln}) }()
@@ -59,6 +61,8 @@ type node struct {
 }
 
 func (n node) Listen(uint16) (net.Listener, error) { return listener{n.ln, n.w}, nil }
+
+func (n node) Destination() i2p.Destination { return n.w.site }
 
 func (n node) Logger() *slog.Logger { return slog.New(slog.NewTextHandler(&n.w.log, nil)) }
 

@@ -1,16 +1,16 @@
 package proxy
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httputil"
 	"net/netip"
+	"net/url"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -39,7 +39,7 @@ func (p *proxy) handler() *handler {
 		MaxIdleConns:           256,
 		MaxIdleConnsPerHost:    32,
 		IdleConnTimeout:        time.Minute,
-		ResponseHeaderTimeout:  time.Duration(p.ResponseTimeout),
+		ResponseHeaderTimeout:  max(0, time.Duration(p.ResponseTimeout)),
 		ExpectContinueTimeout:  expectTimeout,
 		MaxResponseHeaderBytes: 256 << 10,
 	}
@@ -72,16 +72,18 @@ func (h *handler) close() { h.transport.CloseIdleConnections() }
 
 // ServeHTTP implements http.Handler.
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	w = cleaned{w, func(header http.Header) { h.hide(header, r.Host) }}
-	if r.Method == http.MethodConnect {
-		writeError(w, http.StatusMethodNotAllowed) // a target that is a proxy must not become an open one
+	target, valid := targetURL(r)
+	switch {
+	case refusedMethods[strings.ToUpper(r.Method)]:
+		writeError(w, http.StatusMethodNotAllowed)
 		return
-	}
-	if h.RejectInproxy && fromInproxy(r.Header) {
+	case !valid:
+		writeError(w, http.StatusBadRequest)
+		return
+	case h.RejectInproxy && fromInproxy(r.Header):
 		writeError(w, http.StatusForbidden)
 		return
-	}
-	if r.ContentLength > int64(h.MaxBody) {
+	case h.MaxBody >= 0 && r.ContentLength > int64(h.MaxBody):
 		writeError(w, http.StatusRequestEntityTooLarge)
 		return
 	}
@@ -91,22 +93,36 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer leave()
-	body := &body{ReadCloser: http.MaxBytesReader(w, r.Body, int64(h.MaxBody))}
-	r = r.WithContext(context.WithValue(context.WithValue(r.Context(), bodyKey{}, body), hostKey{}, r.Host))
-	r.Body = body
-	h.reverse.ServeHTTP(w, r)
+	e := &exchange{visit: h.newVisit(r), url: target, body: body{ReadCloser: r.Body}}
+	if h.MaxBody >= 0 {
+		e.body.ReadCloser = http.MaxBytesReader(w, r.Body, int64(h.MaxBody))
+	}
+	r = r.WithContext(context.WithValue(r.Context(), exchangeKey{}, e))
+	r.Body = &e.body
+	h.limitUpgrade(r.Header)
+	h.reverse.ServeHTTP(filteredWriter{w, e.visit}, r)
 }
 
-// A body remembers that it could not be read: that is not the target's fault.
+// refusedMethods would make a target that is a proxy an open one (CONNECT), or show the visitor
+// spoof-host and the added headers (TRACE, TRACK).
+var refusedMethods = setOf(http.MethodConnect, http.MethodTrace, "TRACK")
+
+// An exchange is the state of one request, which the hooks of ReverseProxy find in its context.
+type exchange struct {
+	*visit
+	url  *url.URL // for the target, without a host
+	body body
+}
+
+type exchangeKey struct{}
+
+func exchangeOf(r *http.Request) *exchange { return r.Context().Value(exchangeKey{}).(*exchange) }
+
+// A body records a failure to read it, which is not the target's fault.
 type body struct {
 	io.ReadCloser
 	failed atomic.Bool
 }
-
-type (
-	bodyKey struct{}
-	hostKey struct{} // of the name by which the visitor came
-)
 
 func (b *body) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
@@ -116,78 +132,52 @@ func (b *body) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// rewrite makes of a request what the target gets. ReverseProxy has taken out by now
-// what the visitor's Connection header names, so that cannot take out what is added.
+// rewrite prepares a request for the target. ReverseProxy has already removed the headers that the
+// visitor's Connection header names, so a visitor cannot remove those that are added here.
 func (h *handler) rewrite(r *httputil.ProxyRequest) {
-	visitor := backend.RemoteOf(r.In.Context())
-	r.Out.URL.Scheme, r.Out.URL.Host = "http", h.pool(visitor) // dial adds TLS
-	r.Out.URL.RawQuery = r.In.URL.RawQuery                     // ReverseProxy drops what it cannot parse
-	r.Out.Host = cmp.Or(h.SpoofHost, r.In.Host, "target")
-	stripRequest(r.Out.Header)
+	e, visitor := exchangeOf(r.In), backend.RemoteOf(r.In.Context())
+	r.Out.URL, r.Out.Host, r.Out.Trailer = e.url, e.targetHost, nil
+	r.Out.URL.Host = h.pool(visitor) // dial adds TLS
+	h.stripRequest(r.Out.Header)
+	e.rewriteOrigins(r.Out.Header)
+	restoreCookies(r.Out.Header)
 	introduce(r.Out.Header, visitor)
+	h.addHeaders(r.Out.Header, visitor)
 }
 
-// modify makes of the target's response what the visitor gets.
+// modify prepares the target's response for the visitor.
 func (h *handler) modify(response *http.Response) error {
 	h.health.works()
-	host, _ := response.Request.Context().Value(hostKey{}).(string)
-	h.hide(response.Header, host)
-	expire(response.Header, time.Now())
-	stripResponse(response.Header)
+	exchangeOf(response.Request).filterResponse(response.Header)
+	if response.StatusCode == http.StatusSwitchingProtocols {
+		response.Status = "" // only here would the target's own reason phrase be forwarded
+	} else {
+		replaceServerPage(response)
+		dropTrailers(response)
+	}
 	return nil
 }
 
-// failed answers when there is no response.
+// failed responds when the target has not.
 func (h *handler) failed(w http.ResponseWriter, r *http.Request, err error) {
-	var (
-		tooLarge *http.MaxBytesError
-		op       *net.OpError
-		timeout  net.Error
-	)
-	sent, _ := r.Context().Value(bodyKey{}).(*body)
+	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge):
 		writeError(w, http.StatusRequestEntityTooLarge)
 		return
-	case r.Context().Err() != nil, sent != nil && sent.failed.Load():
+	case r.Context().Err() != nil, exchangeOf(r).body.failed.Load():
 		writeError(w, http.StatusBadRequest) // the visitor has gone, or was too slow
 		return
 	}
 	h.health.fails(err)
 	switch {
-	case errors.As(err, &op) && op.Op == "dial":
+	case isDialError(err):
 		writeError(w, http.StatusServiceUnavailable)
-	case errors.As(err, &timeout) && timeout.Timeout():
+	case isTimeout(err):
 		writeError(w, http.StatusGatewayTimeout)
 	default:
 		writeError(w, http.StatusBadGateway)
 	}
-}
-
-// explained are the statuses that the proxy itself answers with.
-var explained = map[int]string{
-	http.StatusBadRequest:            "The request was incomplete.",
-	http.StatusForbidden:             "This site is for I2P only: it is not served to proxies from the web.",
-	http.StatusMethodNotAllowed:      "This method is not allowed.",
-	http.StatusRequestEntityTooLarge: "The request is too large for this site.",
-	http.StatusTooManyRequests:       "You have too many requests in progress. Please wait for some to finish.",
-	http.StatusBadGateway:            "The site has an internal error. Please try again later.",
-	http.StatusServiceUnavailable:    "The site is not running. Please try again later.",
-	http.StatusGatewayTimeout:        "The site takes too long to answer. Please try again later.",
-}
-
-// writeError answers with a page that names no host, path or address.
-func writeError(w http.ResponseWriter, status int) {
-	clear(w.Header())
-	w.Header().Set("Content-Type", "text/html; charset=utf-8")
-	w.Header().Set("Cache-Control", "no-store")
-	w.Header().Set("X-Content-Type-Options", "nosniff")
-	if status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable {
-		w.Header().Set("Retry-After", "30")
-	}
-	w.WriteHeader(status)
-	fmt.Fprintf(w, "<!doctype html><meta name=color-scheme content=\"light dark\"><title>%d %s</title>\n<h1>%[1]d %[2]s</h1>\n<p>%s\n",
-		status, http.StatusText(status), explained[status])
 }
 
 var _ http.Handler = (*handler)(nil)

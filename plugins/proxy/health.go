@@ -3,10 +3,15 @@ package proxy
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
+	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/netip"
+	"strings"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/onelease/onelease/backend"
@@ -29,7 +34,41 @@ func (h *health) fails(err error) {
 		default:
 		}
 	}
-	h.log.Log(context.Background(), level, "the target does not answer: start it, or correct the setting target", "err", err)
+	h.log.Log(context.Background(), level, explain(err), "err", err)
+}
+
+// explain returns the cause of a target's failure and its fix.
+func explain(err error) string {
+	var (
+		certificate *tls.CertificateVerificationError
+		record      tls.RecordHeaderError
+		handshake   handshakeError
+	)
+	switch {
+	case errors.As(err, &certificate):
+		return "the target's certificate is not trusted: check the settings tls-ca and tls-server-name"
+	case errors.As(err, &record):
+		return "the target does not speak TLS: use http:// or tcp:// in the setting target"
+	case errors.As(err, &handshake):
+		return "the TLS handshake with the target failed: check the setting tls-server-name, and the target's log"
+	case isDialError(err), errors.Is(err, syscall.ECONNREFUSED):
+		return "the target does not answer: start it, or correct the setting target"
+	case isTimeout(err):
+		return "the target did not respond in time: check its load, or raise the setting response-timeout"
+	case strings.Contains(err.Error(), "malformed"): // net/http has no error type for this
+		return "the target's response is not HTTP/1: use tcp:// in the setting target, or https:// if it speaks TLS"
+	}
+	return "the target closed the connection without a valid response: check its log, and the scheme in the setting target"
+}
+
+func isDialError(err error) bool {
+	var op *net.OpError
+	return errors.As(err, &op) && op.Op == "dial"
+}
+
+func isTimeout(err error) bool {
+	var timeout net.Error
+	return errors.As(err, &timeout) && timeout.Timeout()
 }
 
 func (h *health) works() {
@@ -69,7 +108,7 @@ func (p *proxy) watch(ctx context.Context, node backend.Node) {
 			return
 		case err != nil:
 			p.health.fails(err)
-			err = fmt.Errorf("the target %s accepts no connections, so visitors see an error: start it, or correct the setting target: %w", p.Target, err)
+			err = fmt.Errorf("the target %s accepts no connections, so visitors see an error: %s: %w", p.Target, explain(err), err)
 			wait = min(wait, lookWhenGone)
 		default:
 			conn.Close()

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // startTarget is an HTTP server on this host.
@@ -127,31 +128,6 @@ func TestResponseHeaders(t *testing.T) {
 	}
 }
 
-func TestExpire(t *testing.T) {
-	const date = "Mon, 02 Jan 2006 15:04:05 GMT"
-	now, _ := http.ParseTime("Mon, 02 Jan 2006 15:04:00 GMT")
-	for _, test := range []struct{ expires, date, control, want string }{
-		{"Mon, 02 Jan 2006 16:04:05 GMT", date, "", "max-age=3600"},
-		{"Mon, 02 Jan 2006 16:04:05 GMT", "", "private", "private, max-age=3605"},
-		{"Mon, 02 Jan 2006 16:04:05 GMT", date, "no-store", "no-store"},
-		{"Mon, 02 Jan 2006 16:04:05 GMT", date, "public, Max-Age=5", "public, Max-Age=5"},
-		{"Thu, 01 Jan 1970 00:00:00 GMT", date, "", "max-age=0"},
-		{"0", date, "", "max-age=0"},
-	} {
-		h := http.Header{"Expires": {test.expires}}
-		if test.date != "" {
-			h.Set("Date", test.date)
-		}
-		if test.control != "" {
-			h.Set("Cache-Control", test.control)
-		}
-		expire(h, now)
-		if got := strings.Join(h["Cache-Control"], ", "); got != test.want || h["Expires"] != nil {
-			t.Errorf("%+v: %q", test, got)
-		}
-	}
-}
-
 func TestUpgrade(t *testing.T) {
 	target := startTarget(t, func(w http.ResponseWriter, r *http.Request) {
 		conn, both, err := http.NewResponseController(w).Hijack()
@@ -192,5 +168,23 @@ func TestUnixTarget(t *testing.T) {
 	defer server.Close()
 	if _, body := newWorld(t, &Service{Target: "unix:" + socket}).get("/x"); body != "site.i2p/x" {
 		t.Errorf("got %q", body)
+	}
+}
+
+func TestUnixStreamTarget(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "app.sock")
+	ln := testkit.Must(net.Listen("unix", socket))
+	defer ln.Close()
+	go func() {
+		if conn, err := ln.Accept(); err == nil {
+			io.Copy(conn, conn)
+			conn.Close()
+		}
+	}()
+	conn := newWorld(t, &Service{Target: "unix-stream:" + socket}).dial()
+	io.WriteString(conn, "not HTTP")
+	conn.CloseWrite()
+	if got, err := io.ReadAll(conn); string(got) != "not HTTP" || err != nil {
+		t.Errorf("echo = %q, %v; want the bytes that were sent", got, err)
 	}
 }

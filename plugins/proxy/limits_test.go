@@ -43,7 +43,7 @@ func TestLimitsOfRequests(t *testing.T) {
 	if err := <-read; err == nil {
 		t.Error("the target has taken a body that was cut off")
 	}
-	if s := w.log.String(); s != "" {
+	if s := w.log.String(); strings.Contains(s, "level=ERROR") {
 		t.Errorf("the target is blamed:\n%s", s)
 	}
 }

@@ -4,8 +4,9 @@
 //	err := backend.Run(ctx, host, &proxy.Service{Target: "http://127.0.0.1:8080"})
 //
 // An HTTP target learns the visitor's Destination from the same headers as behind those routers
-// (X-I2P-DestB32 and others), which visitors cannot set. Headers that could identify the host are
-// removed from responses.
+// (X-I2P-DestB32 and others), which visitors cannot set. It receives only a path and one of the
+// site's own names as Host. Headers that could identify the machine are removed from responses, and
+// URLs outside I2P are rewritten to the site's name. Bodies are not filtered.
 //
 // Without UniqueLocal all visitors reach the target from this host's address. A target that trusts
 // 127.0.0.1, as status pages and databases often do, then trusts them all.
@@ -17,22 +18,31 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"strings"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/backend"
 )
 
 // Service forwards to one target. Target must be set.
+//
+// In Go, a zero MaxPerRemote, MaxBody or ResponseTimeout selects the default, and -1 is no limit. In a
+// settings file an explicit 0 is no limit.
 type Service struct {
-	Target          string           `toml:"target" comment:"the server: http://, https://, tcp://, tls:// or udp://HOST:PORT, or unix:/PATH for HTTP; required"`
+	Target          string           `toml:"target" comment:"the server: http://, https://, tcp://, tls:// or udp://HOST:PORT, unix:/PATH for HTTP, or unix-stream:/PATH; required"`
 	Port            uint16           `toml:"port" comment:"I2P port; 0 is every port without a service of its own"`
-	MaxPerRemote    int              `toml:"max-per-remote" comment:"concurrent requests, streams or UDP sockets per visitor; -1 is no limit"`
+	MaxPerRemote    int              `toml:"max-per-remote" zero:"-1" comment:"concurrent requests, streams or UDP sockets per visitor; 0 is no limit"`
 	SpoofHost       string           `toml:"spoof-host" comment:"Host header for an HTTP target, instead of the visitor's"`
 	RejectInproxy   bool             `toml:"reject-inproxy" comment:"refuse requests through a proxy from the web"`
-	MaxBody         backend.Size     `toml:"max-body" comment:"largest request body"`
-	ResponseTimeout backend.Duration `toml:"response-timeout" comment:"time for an HTTP target to begin its response"`
+	MaxBody         backend.Size     `toml:"max-body" zero:"-1" comment:"largest request body; 0 is no limit"`
+	ResponseTimeout backend.Duration `toml:"response-timeout" zero:"-1" comment:"time for an HTTP target to begin its response; 0s is no limit"`
 	CheckInterval   backend.Duration `toml:"check-interval" comment:"time between health checks; 0s is 2s on one of several backends, else 1m for HTTP and 10m for TCP"`
+
+	Names    []string `toml:"names" comment:"host names that visitors may use besides the b32 address, or b32 for none; empty accepts every .i2p name"`
+	WebHosts []string `toml:"web-hosts" comment:"hosts outside I2P that headers may name; * is every public DNS name"`
+	Headers  []string `toml:"headers" comment:"request headers to add, as Name: value; {b32} and {ip} stand for the visitor"`
+	Upgrades []string `toml:"upgrades" comment:"protocols that visitors may switch to besides WebSocket; they bypass all filters"`
 
 	DefaultPort bool `toml:"default-port" comment:"besides port, serve visitors that name no port or one without a service"`
 	UniqueLocal bool `toml:"unique-local" comment:"connect from a different 127.x.y.z for each visitor"`
@@ -51,6 +61,9 @@ type Service struct {
 	TLSServerName string `toml:"tls-server-name" comment:"name to request and verify instead of the target's host"`
 	TLSInsecure   bool   `toml:"tls-insecure" comment:"do not verify the target's certificate"`
 }
+
+// noLimit disables MaxPerRemote, MaxBody or ResponseTimeout.
+const noLimit = -1
 
 // SetDefaults implements backend.Settings.
 func (s *Service) SetDefaults() {
@@ -73,21 +86,26 @@ func (s *Service) prepare() (p *proxy, err error) {
 	if p.target, err = parseTarget(s.Target); err != nil {
 		return nil, fmt.Errorf("proxy: setting target: %w", err)
 	}
-	if err := cmp.Or(s.check(p.target), p.prepareTLS(), p.prepareGate(), p.checkUniqueLocal()); err != nil {
+	if err := cmp.Or(s.check(p.target), s.checkNames(), p.prepareHeaders(), p.prepareTLS(), p.prepareGate(), p.checkUniqueLocal()); err != nil {
 		return nil, fmt.Errorf("proxy: %w", err)
 	}
 	return p, nil
 }
 
 func (s *Service) check(t target) error {
+	for _, setting := range []struct {
+		name string
+		set  bool
+	}{
+		{"spoof-host", s.SpoofHost != ""}, {"reject-inproxy", s.RejectInproxy}, {"names", len(s.Names) > 0},
+		{"web-hosts", len(s.WebHosts) > 0}, {"headers", len(s.Headers) > 0}, {"upgrades", len(s.Upgrades) > 0},
+	} {
+		if setting.set && !t.http {
+			return fmt.Errorf("setting %s is for HTTP: remove it, or make target http:// instead of %q", setting.name, s.Target)
+		}
+	}
 	switch {
-	case !t.http && s.SpoofHost != "":
-		return fmt.Errorf("setting spoof-host is for HTTP: remove it, or make target http:// instead of %q", s.Target)
-	case !t.http && s.RejectInproxy:
-		return fmt.Errorf("setting reject-inproxy is for HTTP: remove it, or make target http:// instead of %q", s.Target)
-	case strings.ContainsAny(s.SpoofHost, "/ \t\r\n"):
-		return fmt.Errorf("setting spoof-host: %q is not a host name such as example.i2p or localhost:8080", s.SpoofHost)
-	case s.MaxBody < 0:
+	case s.MaxBody < noLimit:
 		return errors.New("setting max-body is negative: leave it out to get the default")
 	case t.network == "udp" && s.CheckInterval != 0:
 		return errors.New("setting check-interval: a UDP target cannot be checked: remove the setting")
@@ -95,7 +113,7 @@ func (s *Service) check(t target) error {
 	if err := s.CheckInterval.Check(); err != nil {
 		return fmt.Errorf("setting check-interval: %w", err)
 	}
-	if err := s.ResponseTimeout.Check(); err != nil {
+	if err := s.ResponseTimeout.Check(); err != nil && s.ResponseTimeout != noLimit {
 		return fmt.Errorf("setting response-timeout: %w", err)
 	}
 	return nil
@@ -114,6 +132,8 @@ func (s *Service) Serve(ctx context.Context, node backend.Node) error {
 	onPort := func(port uint16) backend.Service { return backend.Listener(port, p.tunnel) }
 	switch {
 	case p.target.http:
+		p.b32 = node.Destination().Base32()
+		p.logWarnings()
 		h := p.handler()
 		defer h.close()
 		onPort = func(port uint16) backend.Service { return backend.HTTP(port, h) }
@@ -138,6 +158,19 @@ func (s *Service) Serve(ctx context.Context, node backend.Node) error {
 	return nil
 }
 
+// logWarnings reports settings that protect less than the strict ones.
+func (p *proxy) logWarnings() {
+	if len(p.Names) == 0 && p.SpoofHost == "" {
+		p.health.log.Warn("visitors can select any .i2p virtual host of the target; to prevent that, set names to this site's names, or to b32")
+	}
+	if slices.Contains(p.WebHosts, anyWebHost) {
+		p.health.log.Warn("web-hosts allows every public name, so the target's redirects can reveal the machine's; list the hosts instead")
+	}
+	if len(p.Upgrades) > 0 {
+		p.health.log.Warn("upgraded connections bypass the header filters", "upgrades", p.Upgrades)
+	}
+}
+
 // A proxy is a running Service.
 type proxy struct {
 	Service
@@ -146,6 +179,12 @@ type proxy struct {
 	gate   *gate       // nil if all visitors are admitted
 	health health
 	turns  turns
+
+	// These are for HTTP targets.
+	b32              string // the site's address
+	scheme           string // the scheme by which the target believes it is visited
+	headers          []addedHeader
+	warnedOfRedirect atomic.Bool
 }
 
 var _ backend.Settings = (*Service)(nil)

@@ -39,18 +39,18 @@ var schemes = map[string]struct {
 	"udp":   {target{network: "udp"}, ""},
 }
 
-var errTarget = errors.New("want http://HOST:PORT, the same with https, tcp, tls or udp, or unix:/PATH; such as http://127.0.0.1:8080")
+var errTarget = errors.New("want http://HOST:PORT, the same with https, tcp, tls or udp, unix:/PATH or unix-stream:/PATH; such as http://127.0.0.1:8080")
 
 func parseTarget(text string) (target, error) {
 	if text == "" {
 		return target{}, fmt.Errorf("it is empty: %w", errTarget)
 	}
-	if path, ok := strings.CutPrefix(text, "unix:"); ok {
+	if kind, path, _ := strings.Cut(text, ":"); kind == "unix" || kind == "unix-stream" {
 		path = strings.TrimPrefix(path, "//")
 		if !filepath.IsAbs(path) {
 			return target{}, fmt.Errorf("%q is not an absolute path: %w", path, errTarget)
 		}
-		return target{http: true, network: "unix", address: path}, nil
+		return target{http: kind == "unix", network: "unix", address: path}, nil
 	}
 	u, err := url.Parse(text)
 	switch {
@@ -118,7 +118,12 @@ func (p *proxy) dial(ctx context.Context, source netip.Addr) (net.Conn, error) {
 	encrypted := tls.Client(conn, p.tls)
 	if err := encrypted.HandshakeContext(ctx); err != nil {
 		conn.Close()
-		return nil, &net.OpError{Op: "dial", Net: "tls", Addr: conn.RemoteAddr(), Err: err}
+		return nil, &net.OpError{Op: "dial", Net: "tls", Addr: conn.RemoteAddr(), Err: handshakeError{err}}
 	}
 	return encrypted, nil
 }
+
+// A handshakeError is a failed TLS handshake with the target.
+type handshakeError struct{ error }
+
+func (e handshakeError) Unwrap() error { return e.error }

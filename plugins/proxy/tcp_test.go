@@ -191,7 +191,7 @@ func TestBadInput(t *testing.T) {
 		{Service{Target: "tcp://127.0.0.1:22", SpoofHost: "x"}, "setting spoof-host is for HTTP"},
 		{Service{Target: "tcp://127.0.0.1:22", RejectInproxy: true}, "setting reject-inproxy is for HTTP"},
 		{Service{Target: "http://127.0.0.1", SpoofHost: "http://x/"}, "is not a host name"},
-		{Service{Target: "http://127.0.0.1", MaxBody: -1}, "setting max-body is negative"},
+		{Service{Target: "http://127.0.0.1", MaxBody: -2}, "setting max-body is negative"},
 		{Service{Target: "http://127.0.0.1", ResponseTimeout: 30}, "setting response-timeout: invalid duration 30ns"},
 	} {
 		err := test.s.Serve(t.Context(), nil)

@@ -47,6 +47,7 @@ func Read(text []byte, into any) (*Document, error) {
 		slices.SortStableFunc(found, func(a, b *Problem) int { return a.Line - b.Line })
 		return d, found
 	}
+	keepZeros(text, into)
 	return d, nil
 }
 

@@ -1,0 +1,111 @@
+package proxy
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/onelease/onelease/i2p"
+)
+
+const (
+	// onlyB32 in Service.Names stands for the site's b32 address, which is always accepted.
+	onlyB32 = "b32"
+	// anyWebHost in Service.WebHosts matches every public DNS name.
+	anyWebHost = "*"
+)
+
+var (
+	validAuthority = regexp.MustCompile(`(?i)^(?:[a-z0-9_](?:[a-z0-9_.-]*[a-z0-9_.])?|\[[0-9a-f:.]+\])(?::[0-9]{1,5})?$`)
+	// i2pName matches a registered name. RFC 9476 reserves the suffix .alt, which routers also accept.
+	i2pName = regexp.MustCompile(`^(?:[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?\.){1,8}i2p(?:\.alt)?$`)
+	// publicName matches a DNS name with a top-level domain, and privateName those of local networks.
+	publicName  = regexp.MustCompile(`^(?:[a-z0-9_*-]+\.)+(?:[a-z]{2,}|xn--[a-z0-9-]+)\.?$`)
+	privateName = regexp.MustCompile(`\.(?:local|localhost|localdomain|lan|home|internal|arpa)\.?$`)
+)
+
+// checkNames validates the settings that contain host names.
+func (s *Service) checkNames() error {
+	if s.SpoofHost != "" && !validAuthority.MatchString(s.SpoofHost) {
+		return fmt.Errorf("setting spoof-host: %q is not a host name such as example.i2p or localhost:8080", s.SpoofHost)
+	}
+	for _, name := range s.Names {
+		if _, port := splitHost(name); port != "" || !validAuthority.MatchString(name) {
+			return fmt.Errorf("setting names: %q is not a host name such as example.i2p", name)
+		}
+	}
+	spoofed, _ := splitHost(s.SpoofHost)
+	for _, host := range s.WebHosts {
+		switch {
+		case host == anyWebHost && isPublic(spoofed):
+			return fmt.Errorf("setting web-hosts: %q would reveal spoof-host to visitors: list the hosts instead", host)
+		case host != anyWebHost && !validAuthority.MatchString(host):
+			return fmt.Errorf("setting web-hosts: %q is not a host name such as login.example.org", host)
+		}
+	}
+	return nil
+}
+
+// A visit holds the names of the site in one request.
+type visit struct {
+	*proxy
+	// asked is the visitor's Host header, unchecked. It is compared only with other request headers.
+	asked string
+	// host is the site's name for this visitor, and targetHost the Host header for the target.
+	host, targetHost string
+}
+
+// newVisit chooses the site's name for a request. A Host that is not one of the site's names becomes
+// the b32 address, so a visitor can neither select another virtual host nor provoke the target's
+// error page for invalid hosts, which often names the machine.
+func (p *proxy) newVisit(r *http.Request) *visit {
+	v := &visit{proxy: p, asked: r.Host, host: p.b32}
+	name, port := splitHost(r.Host)
+	registered := i2pName.MatchString(name) && !strings.Contains(name, ".b32.")
+	if p.isListed(name) || len(p.Names) == 0 && registered {
+		v.host = name
+	}
+	local, _ := r.Context().Value(http.LocalAddrContextKey).(*i2p.Addr)
+	if local != nil && local.Port != 0 && port == strconv.Itoa(int(local.Port)) {
+		v.host = net.JoinHostPort(v.host, port)
+	}
+	v.targetHost = cmp.Or(p.SpoofHost, v.host)
+	return v
+}
+
+// isListed reports whether name is the b32 address or one of Service.Names.
+func (p *proxy) isListed(name string) bool {
+	return name == p.b32 || name != onlyB32 && containsFold(p.Names, name)
+}
+
+// isWebHost reports whether Service.WebHosts has an authority, which is "name" or "name:port".
+func (p *proxy) isWebHost(authority string) bool {
+	name, port := splitHost(authority)
+	return containsFold(p.WebHosts, authority) || containsFold(p.WebHosts, name) ||
+		port == "" && isPublic(name) && slices.Contains(p.WebHosts, anyWebHost)
+}
+
+func isI2P(name string) bool {
+	return strings.HasSuffix(name, ".i2p") || strings.HasSuffix(name, ".i2p.alt")
+}
+
+// isPublic reports whether name has the form of a name in the public DNS.
+func isPublic(name string) bool {
+	return publicName.MatchString(name) && !privateName.MatchString(name) && !isI2P(name)
+}
+
+// splitHost returns the name of an authority in lower case, and its port if it has one.
+func splitHost(authority string) (name, port string) {
+	u := url.URL{Host: authority}
+	return strings.ToLower(u.Hostname()), u.Port()
+}
+
+func containsFold(list []string, s string) bool {
+	return slices.ContainsFunc(list, func(entry string) bool { return strings.EqualFold(entry, s) })
+}

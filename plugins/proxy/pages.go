@@ -1,0 +1,75 @@
+package proxy
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+)
+
+// explanations are the texts for the statuses that the proxy itself responds with.
+var explanations = map[int]string{
+	http.StatusBadRequest:            "The request was incomplete or malformed.",
+	http.StatusForbidden:             "This site is for I2P only: it is not served to proxies from the web.",
+	http.StatusMethodNotAllowed:      "This method is not allowed.",
+	http.StatusRequestEntityTooLarge: "The request is too large for this site.",
+	http.StatusTooManyRequests:       "You have too many requests in progress. Please wait for some to finish.",
+	http.StatusBadGateway:            "The site has an internal error. Please try again later.",
+	http.StatusServiceUnavailable:    "The site is not running. Please try again later.",
+	http.StatusGatewayTimeout:        "The site takes too long to answer. Please try again later.",
+}
+
+const pageType = "text/html; charset=utf-8"
+
+// statusPage returns a page that names no host, path or address.
+func statusPage(status int) string {
+	return fmt.Sprintf("<!doctype html><meta name=color-scheme content=\"light dark\"><title>%d %s</title>\n<h1>%[1]d %[2]s</h1>\n",
+		status, http.StatusText(status))
+}
+
+// writeError responds with one of the statuses in explanations.
+func writeError(w http.ResponseWriter, status int) {
+	clear(w.Header())
+	w.Header().Set("Content-Type", pageType)
+	w.Header().Set("Cache-Control", "no-store")
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	if status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable {
+		w.Header().Set("Retry-After", "30")
+	}
+	w.WriteHeader(status)
+	fmt.Fprintf(w, "%s<p>%s\n", statusPage(status), explanations[status])
+}
+
+// replaceServerPage replaces the two kinds of body that name the machine by default. That of a redirect
+// repeats the Location, and browsers never show it. Apache's built-in error pages end with the server's
+// name, which is the machine's if a visitor makes the request fail before Apache has read its Host.
+func replaceServerPage(r *http.Response) {
+	redirect := r.StatusCode/100 == 3 && r.StatusCode != http.StatusMultipleChoices && r.StatusCode != http.StatusNotModified &&
+		r.Header.Get("Location") != ""
+	if !redirect && !isApachePage(r) {
+		return
+	}
+	page := statusPage(r.StatusCode)
+	r.Body.Close()
+	r.Body, r.ContentLength = io.NopCloser(strings.NewReader(page)), int64(len(page))
+	r.Header.Del("Content-Encoding")
+	r.Header.Set("Content-Type", pageType)
+	r.Header.Set("Content-Length", strconv.Itoa(len(page)))
+}
+
+// isApachePage reports whether r is one of Apache's built-in error pages. It does not consume the body.
+func isApachePage(r *http.Response) bool {
+	const contentType, start = "text/html; charset=iso-8859-1", `<!DOCTYPE HTML PUBLIC "-//`
+	if r.StatusCode < http.StatusBadRequest || r.Header.Get("Content-Type") != contentType {
+		return false
+	}
+	body := bufio.NewReader(r.Body)
+	r.Body = struct {
+		io.Reader
+		io.Closer
+	}{body, r.Body}
+	head, _ := body.Peek(len(start))
+	return string(head) == start || r.Request.Method == http.MethodHead
+}

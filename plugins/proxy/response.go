@@ -1,0 +1,159 @@
+package proxy
+
+import (
+	"io"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// responseNames are the headers that are removed from responses, in lower case.
+var responseNames = setOf(
+	// As Java I2P (I2PTunnelHTTPServer.java, SERVER_SKIPHEADERS) and i2pd
+	// (I2PTunnel.cpp, I2PServerTunnelConnectionHTTP::WriteToStream).
+	"date", "server", "x-powered-by", "x-runtime", // and all that start with "proxy"
+	// The machine's clock, file times and speed.
+	"age", "last-modified", "warning", "x-ratelimit-reset", "x-request-start",
+	"x-timer", "x-response-time", "server-timing", "x-envoy-upstream-service-time",
+	// Software.
+	"x-aspnet-version", "x-aspnetmvc-version", "x-varnish", "x-hacker", "x-nananana", "x-generator",
+	// The names of the target and of proxies in front of it.
+	"via", "cache-status", "x-cache", "x-cache-hits", "x-served-by", "x-server", "x-backend", "x-backend-server", "x-hostname",
+	"x-host", "x-upstream", "x-pantheon-styx-hostname", "x-styx-req-id", "x-cloud-trace-context",
+	// Headers that lead browsers to the web, or to HTTPS.
+	"alt-svc", "strict-transport-security", "public-key-pins", "public-key-pins-report-only", "expect-ct",
+	"report-to", "reporting-endpoints", "nel", "onion-location",
+)
+
+// opaqueHeaders contain identifiers or file names that may look like URLs, and are not rewritten.
+var opaqueHeaders = setOf("content-type", "content-disposition", "accept-patch", "accept-post", "dav", "etag")
+
+// filterResponse rewrites the target's headers for the visitor.
+func (v *visit) filterResponse(h http.Header) {
+	now, ok := parseDate(h.Get("Date"))
+	if !ok {
+		now = time.Now()
+	}
+	replaceExpires(h, now)
+	for name, values := range h {
+		lower := strings.ToLower(name)
+		for i, value := range values {
+			values[i] = v.filterValue(lower, value, now)
+		}
+		emptyPolicy := strings.HasPrefix(lower, "content-security-policy") && slices.Equal(values, []string{""})
+		if responseNames[lower] || strings.HasPrefix(lower, "proxy") || emptyPolicy {
+			delete(h, name)
+		}
+	}
+}
+
+// filterValue rewrites one value of a header, whose name is in lower case.
+func (v *visit) filterValue(name, value string, now time.Time) string {
+	switch name {
+	case "location", "content-location":
+		return v.location(value)
+	case "link":
+		return v.links(value)
+	case "refresh":
+		return v.refresh(value)
+	case "content-security-policy", "content-security-policy-report-only":
+		return v.policy(value)
+	case "set-cookie":
+		return v.setCookie(value, now)
+	case "allow": // Apache's order differs from process to process, which would link its sites
+		methods := strings.Fields(strings.ReplaceAll(value, ",", " "))
+		slices.Sort(methods)
+		return strings.Join(methods, ", ")
+	case "retry-after":
+		if at, ok := parseDate(value); ok {
+			return secondsUntil(at, now)
+		}
+	}
+	if opaqueHeaders[name] {
+		return value
+	}
+	return v.rename(value)
+}
+
+// replaceExpires converts Expires, which reveals the target's clock, to Cache-Control.
+func replaceExpires(h http.Header, now time.Time) {
+	expires, ok := h["Expires"]
+	if !ok {
+		return
+	}
+	delete(h, "Expires")
+	control := strings.ToLower(strings.Join(h.Values("Cache-Control"), ","))
+	for _, directive := range []string{"max-age", "no-store", "no-cache"} {
+		if strings.Contains(control, directive) {
+			return // it overrides Expires (RFC 9111, section 5.3)
+		}
+	}
+	at, _ := parseDate(strings.Join(expires, ",")) // an invalid date, such as "0", is in the past
+	h.Add("Cache-Control", "max-age="+secondsUntil(at, now))
+}
+
+// dateLayouts are the formats of HTTP, and the variants with hyphens that cookies often have.
+var dateLayouts = []string{time.RFC1123, time.RFC1123Z, time.RFC850, time.ANSIC, "Mon, 02-Jan-2006 15:04:05 MST", "Mon, 02-Jan-06 15:04:05 MST"}
+
+func parseDate(text string) (time.Time, bool) {
+	for _, layout := range dateLayouts {
+		if t, err := time.ParseInLocation(layout, text, time.UTC); err == nil {
+			return t, true
+		}
+	}
+	return time.Time{}, false
+}
+
+// secondsUntil returns the time until a date, in seconds. It is rounded and limited to a year,
+// because the exact distance to a fixed date, such as nginx's "expires max", would reveal the clock.
+func secondsUntil(at, now time.Time) string {
+	const day = 24 * time.Hour
+	d := min(max(at.Sub(now), 0), 365*day)
+	for _, unit := range []time.Duration{day, time.Hour, time.Minute} {
+		if d >= 2*unit {
+			d = d.Round(unit)
+			break
+		}
+	}
+	return strconv.FormatInt(int64(d/time.Second), 10)
+}
+
+// dropTrailers removes the trailers of a response, which would bypass the filter.
+func dropTrailers(r *http.Response) {
+	r.Trailer = nil
+	r.Body = trailerlessBody{r.Body, r}
+}
+
+// A trailerlessBody discards the trailers that reading it has added to its response.
+type trailerlessBody struct {
+	io.ReadCloser
+	response *http.Response
+}
+
+func (b trailerlessBody) Close() error {
+	err := b.ReadCloser.Close()
+	b.response.Trailer = nil
+	return err
+}
+
+// A filteredWriter filters informational (1xx) responses, which ReverseProxy forwards without calling
+// ModifyResponse, and keeps net/http from guessing a Content-Type.
+type filteredWriter struct {
+	http.ResponseWriter
+	visit *visit
+}
+
+// WriteHeader implements http.ResponseWriter.
+func (w filteredWriter) WriteHeader(status int) {
+	if status < http.StatusOK {
+		w.visit.filterResponse(w.Header())
+	} else if _, ok := w.Header()["Content-Type"]; !ok {
+		w.Header()["Content-Type"] = nil
+	}
+	w.ResponseWriter.WriteHeader(status)
+}
+
+// Unwrap is for http.ResponseController.
+func (w filteredWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

@@ -1,0 +1,147 @@
+package proxy
+
+import (
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// A target refers to itself by its address, the machine's name, or spoof-host. Such URLs lead a
+// visitor nowhere and reveal the machine, so the site's name replaces them.
+//
+// The proxy never compares a URL with the real address or name. Targets repeat visitors' text in
+// redirects, so a comparison would confirm guesses. Instead it replaces every host that is not known
+// to be harmless, and that knowledge is the same on every machine.
+
+// consoles are the router consoles of Java I2P and i2pd. Sites link to the visitor's own.
+var consoles = setOf("127.0.0.1:7657", "localhost:7657", "127.0.0.1:7070", "localhost:7070")
+
+// replaces reports whether the site's name replaces an authority in a response.
+func (v *visit) replaces(authority string) bool {
+	name, _ := splitHost(authority)
+	visited, _ := splitHost(v.host)
+	sent, _ := splitHost(v.targetHost)
+	switch {
+	case name == visited:
+		return true // the scheme or port may be the target's
+	case v.isWebHost(authority), consoles[strings.ToLower(authority)]:
+		return false
+	case isI2P(name):
+		return name == sent
+	}
+	return !v.isListed(name)
+}
+
+// location rewrites a Location header. A URL of the site becomes a path, which is right for every
+// name by which the site is visited.
+func (v *visit) location(value string) string {
+	value = strings.TrimSpace(value)
+	m := origins.FindStringSubmatchIndex(value)
+	if m == nil || m[0] != 0 || value[m[4]:m[5]] != "//" || !v.replaces(value[m[6]:m[7]]) {
+		return v.rename(value)
+	}
+	v.noteRedirect(value[m[6]:m[7]])
+	// Browsers would read a second slash or a backslash as the start of another host.
+	path := strings.TrimLeft(value[m[1]:], "/\t")
+	if rest, ok := strings.CutPrefix(path, `\`); ok {
+		path = "%5C" + rest
+	}
+	return v.rename("/" + path)
+}
+
+// noteRedirect logs the first redirect to the web that is rewritten, since the operator may want it.
+func (v *visit) noteRedirect(authority string) {
+	name, _ := splitHost(authority)
+	if sent, _ := splitHost(v.targetHost); name != sent && isPublic(name) && !v.warnedOfRedirect.Swap(true) {
+		v.health.log.Warn("redirect to the web was rewritten to this site; to allow it, add the host to the setting web-hosts", "host", name)
+	}
+}
+
+// origins matches the scheme and authority of a URL, also if they are percent-encoded, as in the
+// query of a redirect to a login page. The groups are the colon, the slashes and the host with its
+// port.
+var origins = regexp.MustCompile(`(?i)(?:(?:http|ws)s?(:|%3A)|^)(//|%2F%2F)(?:[^/?#@&\s"<>]*@)?` +
+	`((?:[a-z0-9._*-]|\[[0-9a-z:.%]+\]|%5B[0-9a-f:.%]+?%5D)+(?:(?::|%3A)(?:[0-9]+|\*))?)`)
+
+// rename rewrites all URLs in a header value.
+func (v *visit) rename(value string) string {
+	if !strings.Contains(value, "//") && !strings.Contains(strings.ToLower(value), "%2f%2f") {
+		return value
+	}
+	return origins.ReplaceAllStringFunc(value, func(origin string) string {
+		m := origins.FindStringSubmatch(origin)
+		colon, slashes, authority := m[1], m[2], m[3]
+		if plain, err := url.PathUnescape(authority); err == nil && !v.replaces(plain) {
+			return origin
+		}
+		host := v.host
+		if slashes != "//" {
+			host = url.QueryEscape(host)
+		}
+		switch {
+		case colon == "":
+			return slashes + host
+		case strings.EqualFold(origin[:2], "ws"):
+			return "ws" + colon + slashes + host
+		}
+		return "http" + colon + slashes + host
+	})
+}
+
+var linkTarget = regexp.MustCompile(`<[^>]*>`)
+
+// links rewrites a Link header. URLs outside angle brackets are identifiers of relations, and stay.
+func (v *visit) links(value string) string {
+	return linkTarget.ReplaceAllStringFunc(value, func(link string) string { return "<" + v.rename(link[1:]) })
+}
+
+var refreshDelay = regexp.MustCompile(`(?i)^[0-9.\s]*[;,]?\s*(?:url\s*=\s*)?['"]?`)
+
+// refresh rewrites a Refresh header.
+func (v *visit) refresh(value string) string {
+	delay := refreshDelay.FindString(value)
+	return delay + v.rename(value[len(delay):])
+}
+
+// droppedDirectives make a browser use HTTPS, or report to an endpoint whose header is removed.
+var droppedDirectives = setOf("upgrade-insecure-requests", "block-all-mixed-content", "report-to")
+
+// policy rewrites a Content-Security-Policy, so that it allows over HTTP what it allowed the site
+// over HTTPS.
+func (v *visit) policy(value string) string {
+	var policies []string
+	for policy := range strings.SplitSeq(value, ",") {
+		var directives []string
+		for directive := range strings.SplitSeq(policy, ";") {
+			words := strings.Fields(directive)
+			if len(words) == 0 || droppedDirectives[strings.ToLower(words[0])] {
+				continue
+			}
+			for i, word := range words[1:] {
+				words[i+1] = v.policySource(strings.ToLower(words[0]), word)
+			}
+			directives = append(directives, strings.Join(slices.Compact(words), " "))
+		}
+		if len(directives) > 0 {
+			policies = append(policies, strings.Join(directives, "; "))
+		}
+	}
+	return strings.Join(policies, ", ")
+}
+
+// policySource rewrites one word of a directive.
+func (v *visit) policySource(directive, word string) string {
+	hasSources := strings.Contains(directive, "-src") || directive == "frame-ancestors" || directive == "form-action" || directive == "base-uri"
+	switch lower := strings.ToLower(word); {
+	case !hasSources:
+		return v.rename(word)
+	case lower == "https:", lower == "wss:", lower == "https://*":
+		return "'self'"
+	case strings.Contains(word, "//"):
+		return v.rename(word)
+	case word == "*", strings.HasPrefix(word, "'"), strings.HasSuffix(word, ":"):
+		return word
+	}
+	return strings.TrimPrefix(v.rename("//"+word), "//") // a host without a scheme
+}
