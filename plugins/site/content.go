@@ -47,15 +47,11 @@ func (h *handler) serveFile(w http.ResponseWriter, r *http.Request, root *os.Roo
 
 // open returns a file that is to be closed, and what is known of it.
 func (h *handler) open(root *os.Root, name string) (*os.File, fs.FileInfo, *tag, error) {
-	f, err := root.Open(name)
+	f, info, err := openPublic(root, name)
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	info, err := f.Stat()
-	var tag *tag
-	if err == nil {
-		tag, err = h.tags.of(name, f, info)
-	}
+	tag, err := h.tags.of(name, f, info)
 	if err != nil {
 		f.Close()
 		return nil, nil, nil, err

@@ -69,7 +69,7 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) {
 		h.notFound(w, r, root)
 		return
 	}
-	info, err := root.Stat(name)
+	info, err := statPublic(root, name)
 	wantsDir := strings.HasSuffix(r.URL.Path, "/")
 	switch {
 	case err != nil:
@@ -78,7 +78,7 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) {
 		redirect(w, r)
 	case info.IsDir():
 		h.serveDir(w, r, root, name)
-	case wantsDir || !info.Mode().IsRegular():
+	case wantsDir:
 		h.notFound(w, r, root)
 	default:
 		h.serveFile(w, r, root, name)
@@ -143,10 +143,9 @@ func (h *handler) serveDir(w http.ResponseWriter, r *http.Request, root *os.Root
 	}
 }
 
-// isFile reports whether name is a regular file, or a link to one: others, such as
-// a named pipe, could block for ever.
+// isFile reports whether name is a regular file, or a link to one, that may be served.
 func isFile(root *os.Root, name string) bool {
-	info, err := root.Stat(name)
+	info, err := statPublic(root, name)
 	return err == nil && info.Mode().IsRegular()
 }
 

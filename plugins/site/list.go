@@ -48,8 +48,8 @@ func (h *handler) list(w http.ResponseWriter, r *http.Request, root *os.Root, di
 		if !ok {
 			continue // a request for it would fail
 		}
-		// Stat follows links, as a request would: those that lead out are left out.
-		info, err := root.Stat(name)
+		// Secrets, and links that lead out of the root, are not listed.
+		info, err := statPublic(root, name)
 		if err != nil {
 			continue
 		}

@@ -6,6 +6,9 @@
 // not served, except under /.well-known. Root is reopened for each request, so a rename can deploy
 // a new version of the site.
 //
+// Keys, state directories, access files, tokens and configuration files are never served; see
+// Service.Secrets.
+//
 // Responses carry no modification time, date or server name, which could identify a host and would
 // differ between the hosts of one Destination. Caches are validated by a hash of the content
 // (ETag).
@@ -20,13 +23,16 @@ import (
 	"net/http"
 	"os"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/protocol/secretfile"
 )
 
-// Service serves one directory. Root must be set.
+// Service serves one directory. Root must be set. In Go, a zero MaxAge selects the default, and -1
+// makes browsers validate every time, as "0s" does in a settings file.
 type Service struct {
 	Root      string           `toml:"root" comment:"directory to serve; required"`
 	Port      uint16           `toml:"port" comment:"I2P port; 0 is every port without a service of its own"`
@@ -34,10 +40,10 @@ type Service struct {
 	List      bool             `toml:"list" comment:"list directories without an index"`
 	Hidden    bool             `toml:"hidden" comment:"also serve files whose names begin with a dot"`
 	NotFound  string           `toml:"not-found" comment:"page in root for 404 responses, if it exists"`
-	MaxAge    backend.Duration `toml:"max-age" comment:"how long browsers may cache a file"`
+	MaxAge    backend.Duration `toml:"max-age" zero:"-1" comment:"how long browsers may cache a file"`
 	CSP       string           `toml:"content-security-policy" comment:"sources that pages may load from; none sends no policy"`
 	NoGzip    bool             `toml:"no-gzip" comment:"do not compress text; .br and .gz files are still used"`
-	MinToGzip backend.Size     `toml:"min-to-gzip" comment:"smallest text to compress"`
+	MinToGzip backend.Size     `toml:"min-to-gzip" zero:"1" comment:"smallest text to compress"`
 }
 
 // defaultCSP keeps pages from loading anything from elsewhere, which would show
@@ -96,7 +102,7 @@ func (s *Service) check() error {
 			return fmt.Errorf("setting index: %q is not the name of a file: name files without directories, such as index.html", name)
 		}
 	}
-	if err := s.MaxAge.Check(); err != nil {
+	if err := s.MaxAge.Check(); err != nil && s.MaxAge != -1 {
 		return fmt.Errorf("setting max-age: %w", err)
 	}
 	if s.MinToGzip < 0 {
@@ -108,14 +114,22 @@ func (s *Service) check() error {
 	return nil
 }
 
-// Serve serves until ctx ends, as described at backend.HTTP. It fails if Check does, or if the port
-// cannot be opened.
+// Serve serves until ctx ends, as described at backend.HTTP. It fails if Check does,
+// if Root is a state directory, or if the port cannot be opened.
 func (s *Service) Serve(ctx context.Context, node backend.Node) error {
 	if err := s.Check(); err != nil {
 		return err
 	}
-	log := node.Logger().With("service", "site")
-	if err := backend.HTTP(s.Port, newHandler(*s, log)).Serve(ctx, node); err != nil {
+	if secretfile.IsStateDir(s.Root) {
+		return fmt.Errorf("site: setting root: %q holds keys and state, so none of its files can be served: move the site's files to a directory of their own", s.Root)
+	}
+	h := newHandler(*s, node.Logger().With("service", "site"))
+	scanCtx, stopScan := context.WithCancel(ctx)
+	var scan sync.WaitGroup
+	defer scan.Wait()
+	defer stopScan()
+	scan.Go(func() { h.logSecrets(scanCtx) })
+	if err := backend.HTTP(s.Port, h).Serve(ctx, node); err != nil {
 		return fmt.Errorf("site: %w", err)
 	}
 	return nil

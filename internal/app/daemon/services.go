@@ -316,6 +316,7 @@ func (s *Service) readFile() (string, error) {
 	if err != nil {
 		return "", err
 	}
+	userfile.Protect(s.SettingsFile, "settings file")
 	text, err := userfile.TextOf(b)
 	return string(text), err
 }

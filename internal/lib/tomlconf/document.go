@@ -55,6 +55,7 @@ func ReadFile(path string, into any) (*Document, error) {
 	if err != nil {
 		return nil, err
 	}
+	userfile.Protect(path, "configuration file")
 	d, err := Read(text, into)
 	if err == nil {
 		err = d.resolvePaths(reflect.ValueOf(into).Elem(), filepath.Dir(path), nil)

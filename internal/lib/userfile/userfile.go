@@ -113,6 +113,7 @@ func ReadSecret(path, what string) (string, error) {
 		return "", err
 	}
 	defer clear(b)
+	Protect(path, what+" file")
 	line := strings.Trim(string(Text(b)), "\r\n")
 	switch {
 	case strings.Contains(line, "\x00"): // other bytes that are no UTF-8 may be a password's

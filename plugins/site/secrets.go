@@ -1,0 +1,171 @@
+package site
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+
+	"github.com/onelease/onelease/internal/protocol/secretfile"
+)
+
+// errSecret is the error for a file that is not served. Visitors cannot tell it from a missing one.
+var errSecret = fmt.Errorf("the file is secret: %w", fs.ErrNotExist)
+
+const stateDir = "state directory"
+
+// openPublic opens a file or directory in root, unless it is secret. It examines the open file, so a
+// link that changes meanwhile cannot expose a key.
+func openPublic(root *os.Root, name string) (*os.File, fs.FileInfo, error) {
+	f, err := root.Open(name)
+	if err != nil {
+		return nil, nil, err
+	}
+	info, err := f.Stat()
+	if err == nil && secretKind(root, name, f, info) != "" {
+		err = errSecret
+	}
+	if err != nil {
+		f.Close()
+		return nil, nil, err
+	}
+	return f, info, nil
+}
+
+// statPublic is root.Stat, but fails for secrets and for anything but regular files and directories.
+// Opening others, such as a named pipe, could block forever.
+func statPublic(root *os.Root, name string) (fs.FileInfo, error) {
+	info, err := root.Stat(name)
+	if err != nil {
+		return nil, err
+	}
+	if !info.IsDir() && !info.Mode().IsRegular() {
+		return nil, fs.ErrNotExist
+	}
+	f, _, err := openPublic(root, name)
+	if err == nil {
+		f.Close()
+	} else if err == errSecret {
+		return nil, err
+	}
+	return info, nil // the caller reports an unreadable file when it opens it
+}
+
+// secretKind returns why the open file f is secret, or "" if it is not.
+func secretKind(root *os.Root, name string, f *os.File, info fs.FileInfo) string {
+	switch {
+	case inStateDir(root.Name(), name):
+		return stateDir
+	case info.IsDir():
+		return ""
+	}
+	if kind := secretfile.Kind(f, info); kind != "" {
+		return kind
+	}
+	// Under a strict umask all files are private, so pages and well-known files are exempt.
+	if typeOf(name, "") == "" && !strings.HasPrefix(name, ".well-known/") && secretfile.LooksLikePassword(f, info) {
+		return "password or token file"
+	}
+	return ""
+}
+
+// inStateDir reports whether name, with its links resolved, is a state directory in root or lies in
+// one.
+func inStateDir(root, name string) bool {
+	top, err := filepath.EvalSymlinks(root)
+	if err != nil {
+		return true
+	}
+	dir, err := filepath.EvalSymlinks(filepath.Join(top, filepath.FromSlash(name)))
+	if err != nil {
+		return true
+	}
+	for !secretfile.IsStateDir(dir) {
+		if dir == top || dir == filepath.Dir(dir) {
+			return false
+		}
+		dir = filepath.Dir(dir)
+	}
+	return true
+}
+
+// A Secret is a file or directory in Root that should not be there.
+type Secret struct {
+	// Name is its slash-separated path in Root.
+	Name string
+	// Kind describes it, for example "key file" or "state directory".
+	Kind string
+	// Served is true for a Git repository that Hidden exposes. All other secrets are refused.
+	Served bool
+}
+
+// maxExamined is the number of files after which Secrets stops.
+const maxExamined = 100_000
+
+// Secrets lists the keys, state, access files, tokens and configuration files that visitors could
+// request from Root. It examines at most 100,000 files, and stops when ctx is canceled. Serve checks
+// each request itself, so it also refuses secrets that are added later.
+func (s *Service) Secrets(ctx context.Context) (found []Secret, err error) {
+	root, err := os.OpenRoot(s.Root)
+	if err != nil {
+		return nil, fmt.Errorf("site: setting root: %w", err)
+	}
+	defer root.Close()
+	examined := 0
+	err = fs.WalkDir(root.FS(), ".", func(name string, entry fs.DirEntry, err error) error {
+		if examined++; examined > maxExamined {
+			return fs.SkipAll
+		}
+		if err != nil || !entry.IsDir() && !entry.Type().IsRegular() {
+			return ctx.Err()
+		}
+		switch {
+		case name != "." && !s.Hidden && hidden(name+"/"):
+		case path.Base(name) == ".git":
+			found = append(found, Secret{name, "Git repository", true})
+		default:
+			kind := kindAt(root, name)
+			if kind == "" {
+				return ctx.Err()
+			}
+			found = append(found, Secret{Name: name, Kind: kind})
+		}
+		if entry.IsDir() {
+			return fs.SkipDir
+		}
+		return nil
+	})
+	return found, err
+}
+
+// kindAt is secretKind for a file that is not open.
+func kindAt(root *os.Root, name string) string {
+	f, err := root.Open(name)
+	if err != nil {
+		return ""
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return ""
+	}
+	return secretKind(root, name, f, info)
+}
+
+// maxLogged is the number of secrets that logSecrets names.
+const maxLogged = 20
+
+// logSecrets warns of the secrets in Root.
+func (h *handler) logSecrets(ctx context.Context) {
+	found, _ := h.Secrets(ctx)
+	for _, s := range found[:min(len(found), maxLogged)] {
+		if s.Served {
+			h.log.Warn("the setting hidden exposes a repository, which names its authors and remotes; move it out of root", "file", s.Name)
+		} else {
+			h.log.Warn("secret in root will not be served; move it out of root", "file", s.Name, "kind", s.Kind)
+		}
+	}
+}
