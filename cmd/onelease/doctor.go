@@ -40,6 +40,10 @@ Describe the setup with --dir, --keys, --router or --config. With --dir doctor a
 the cluster's leader or onelease up. With --running the netDB should have the site's LeaseSet.
 With --stopped it should not; if it does, another machine has the key.
 
+Doctor also examines the built-in services as a visitor would: those of --config, of the process
+running in --dir, or of --proxy and --site. It looks for secrets among the files, and for status
+pages and the machine's names in responses. It sends requests only to the configured target.
+
 --console is an i2pd web console. It reveals whether that router hosts the Destination too,
 and, if it is a floodfill that holds the LeaseSet, whose leases are published.
 
@@ -58,6 +62,7 @@ func doctorCommand() *cobra.Command {
 		Example: `  onelease doctor --keys site.dat --router a=127.0.0.1:7654,member --router b=127.0.0.1:7664,member --router c=127.0.0.1:7674,publisher
   onelease doctor --dir /var/lib/onelease/router-1 --router router-1=127.0.0.1:7654,member --running
   onelease doctor --dir site-1 --running
+  onelease doctor --proxy http://127.0.0.1:8080    # what would visitors learn?
   onelease doctor --config /etc/onelease/sam.toml --quick --json
   onelease doctor --keys site.dat --router a=127.0.0.1:7654 --stopped    # does another machine have the key?
   onelease doctor --keys site.dat --router a=127.0.0.1:7654 --console 127.0.0.1:7070    # or a tunnel of that i2pd?`,
@@ -71,6 +76,8 @@ func doctorCommand() *cobra.Command {
 	flags.StringArrayVar(&f.routers, "router", nil, "`name=host:port,role`: a router's I2CP, and member, publisher or refuge, also inverted or auto; or NAME=FILE, an access file; repeatable")
 	flags.StringArrayVar(&f.consoles, "console", nil, "`host:port` of an i2pd's webconsole on this machine; repeatable")
 	flags.StringVar(&f.file, "config", "", "TOML `file` whose name starts with its role, such as frontend.toml; otherwise one for onelease sam")
+	flags.StringVar(&f.proxy, "proxy", "", "`URL` of a server to examine, as for onelease up")
+	flags.StringVar(&f.site, "site", "", "`directory` of files to examine, as for onelease up")
 	flags.BoolVar(&f.running, "running", false, "the site is running, so the netDB should have its LeaseSet")
 	flags.BoolVar(&f.stopped, "stopped", false, "the site has been stopped everywhere for ten minutes, so the netDB should have no LeaseSet")
 	flags.BoolVar(&f.quick, "quick", false, "skip the checks that take up to two minutes: tunnels and publish-option")
@@ -80,7 +87,7 @@ func doctorCommand() *cobra.Command {
 
 // A doctorFlags has the flags of the command.
 type doctorFlags struct {
-	dir, file                          string
+	dir, file, proxy, site             string
 	control                            string // of onelease up, as its file has it
 	balancers, keys, routers, consoles []string
 	running, stopped, quick            bool
@@ -110,8 +117,8 @@ func (f *doctorFlags) run(cmd *cobra.Command, _ []string) error {
 
 // config describes the setup to check.
 func (f *doctorFlags) config(cmd *cobra.Command) (cfg doctor.Config, err error) {
-	if f.dir == "" && f.file == "" && len(f.keys)+len(f.routers) == 0 {
-		return cfg, wrongUse(cmd, errors.New("nothing to check: give --dir, --keys, --router or --config"))
+	if cmp.Or(f.dir, f.file, f.proxy, f.site) == "" && len(f.keys)+len(f.routers) == 0 {
+		return cfg, wrongUse(cmd, errors.New("nothing to check: give --dir, --keys, --router, --config, --proxy or --site"))
 	}
 	if f.dir != "" {
 		if err := needThere(cmd, f.dir); err != nil {
@@ -156,6 +163,7 @@ func (f *doctorFlags) config(cmd *cobra.Command) (cfg doctor.Config, err error) 
 	if cfg.RouterDir != "" {
 		cfg.Status = checksAt(daemon.ControlPath(cfg.RouterDir))
 	}
+	f.addServices(cmd.Context(), &cfg)
 	return cfg, nil
 }
 
@@ -246,10 +254,13 @@ func addRole(cfg *doctor.Config, config any) {
 	case *daemon.Config:
 		dir, balancers = c.Dir, c.Balancers
 		cfg.Keys = appendSet(cfg.Keys, c.Keys)
+		addConfigured(cfg, "", c.Services)
 	case *upd.Config:
 		cfg.Site = c.Dir
 		cfg.Keys = appendSet(cfg.Keys, c.Keys)
+		addConfigured(cfg, "", c.Services)
 		for _, s := range c.Sites {
+			addConfigured(cfg, s.Name+"/", s.Services)
 			cfg.Keys = appendSet(cfg.Keys, s.Keys)
 		}
 	case *routerd.Config:

@@ -12,19 +12,19 @@ import (
 
 var update = flag.Bool("update", false, "write the generated table of docs/troubleshooting.md")
 
-const page = "../../../docs/troubleshooting.md"
+const docsPage = "../../../docs/troubleshooting.md"
 
 // The block is between these, in a page that is otherwise written by hand.
 var block = regexp.MustCompile(`(?s)(<!-- generated: checks; see make generate -->\n).*?(<!-- end -->)`)
 
 // The page says what the table says; -update makes it so.
 func TestDocs(t *testing.T) {
-	old, err := os.ReadFile(page)
+	old, err := os.ReadFile(docsPage)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if len(block.FindAll(old, -1)) != 1 {
-		t.Fatalf("%s: want one block for the checks", page)
+		t.Fatalf("%s: want one block for the checks", docsPage)
 	}
 	made := block.ReplaceAllFunc(old, func(b []byte) []byte {
 		parts := block.FindSubmatch(b)
@@ -34,8 +34,8 @@ func TestDocs(t *testing.T) {
 		return
 	}
 	if !*update {
-		t.Errorf("%s is out of date: run make generate", page)
-	} else if err := os.WriteFile(page, made, 0o644); err != nil {
+		t.Errorf("%s is out of date: run make generate", docsPage)
+	} else if err := os.WriteFile(docsPage, made, 0o644); err != nil {
 		t.Error(err)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"net"
+	"net/netip"
 	"time"
 
 	"github.com/onelease/onelease/frontend"
@@ -32,6 +33,8 @@ type Config struct {
 	Others  bool
 	// Access has the access files of Onelease routers.
 	Access []string
+	// Services are the services to examine.
+	Services []Service
 	// Listeners are ports that the setup opens.
 	Listeners []Listener
 	// Cluster asks the leader of Dir's cluster, or the Site, for its status; nil if there
@@ -58,6 +61,9 @@ type Config struct {
 	Space     func(path string) (Space, error)
 	Addresses func() ([]string, error)
 	Dial      func(ctx context.Context, addr string) (net.Conn, error)
+	// Hostnames and Listening replace the machine's names and its table of sockets, if set.
+	Hostnames func() []string
+	Listening func(network string, port uint16) ([]netip.Addr, error)
 }
 
 // A Router is a router of the setup, by its I2CP port.
@@ -113,6 +119,12 @@ func (c Config) withDefaults() Config {
 	if c.Addresses == nil {
 		c.Addresses = addresses
 	}
+	if c.Hostnames == nil {
+		c.Hostnames = hostnames
+	}
+	if c.Listening == nil {
+		c.Listening = listening
+	}
 	if c.Dial == nil {
 		c.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", addr)
@@ -139,5 +151,6 @@ func Run(ctx context.Context, cfg Config) Report {
 	r.ownRouters()
 	r.cluster()
 	r.ports()
+	r.services()
 	return r.report()
 }

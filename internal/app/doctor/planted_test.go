@@ -95,6 +95,10 @@ func TestEveryFaultIsFound(t *testing.T) {
 	for _, c := range Table {
 		for _, f := range c.Faults {
 			t.Run(f.ID, func(t *testing.T) {
+				if plant := plantedInService[f.ID]; plant != nil {
+					checkFound(t, withService(t, plant), c, f)
+					return
+				}
 				spoil := planted[f.ID]
 				if spoil == nil {
 					t.Fatal("nothing plants it")
@@ -166,7 +170,7 @@ func TestNothingIsWrong(t *testing.T) {
 		}
 	}
 	for _, c := range Table {
-		if !checked[c.Name] && c.Name != checkKeys {
+		if !checked[c.Name] && c.Name != checkKeys && c.Name != checkService && c.Name != checkTarget { // see TestHarmlessServices
 			t.Errorf("%s was not checked", c.Name)
 		}
 	}

@@ -45,6 +45,8 @@ const (
 	checkLeases      = "leases"
 	checkOwnRouter   = "own-router"
 	checkPorts       = "ports"
+	checkService     = "service"
+	checkTarget      = "target"
 )
 
 const (
@@ -204,6 +206,30 @@ var Table = []Check{
 			"Run onelease frontend beside it, or a router here"},
 		{"listener-plain", Warn, "A SAM port is exposed without TLS",
 			"Set --tls-cert and --tls-key, or listen on 127.0.0.1"},
+	}},
+	{checkService, "A service's files and responses reveal nothing about the machine", 30 * time.Second, []Fault{
+		{"service-invalid", Fail, "The service's settings are invalid",
+			"Correct the reported setting; see docs/services.md"},
+		{"root-secret", Fail, "A key, state directory, token or configuration file is inside the site's root",
+			"Move it out of root. It is not served now, but if an earlier release served it, treat it as leaked"},
+		{"root-repository", Fail, "The setting hidden exposes a Git repository",
+			"Move .git out of root, or set hidden = false"},
+		{"target-down", Fail, "The proxy's target gives no valid HTTP response",
+			"Start the server, or correct the setting target"},
+		{"status-page", Fail, "Visitors can read a status page that is meant for local clients",
+			"Disable it (Apache: a2dismod status info; nginx: remove stub_status), or move it to a port that is not the target"},
+		{"machine-named", Fail, "A response contains the machine's name or address",
+			"Remove it from the page or the application's base URL (Apache: ServerName localhost, ServerSignature Off; nginx: absolute_redirect off)"},
+		{"virtual-host", Warn, "The target also serves another site",
+			"Give the I2P site its own server or loopback port, on which it is the default host"},
+	}},
+	{checkTarget, "A proxy's target is on this machine, and reachable only from it", 10 * time.Second, []Fault{
+		{"target-key", Fail, "The target shows visitors a key that it also shows the Internet",
+			"Run a separate instance on 127.0.0.1 with its own host key or certificate"},
+		{"target-exposed", Warn, "The target also listens beyond loopback, where scanners can match its content",
+			"Bind it to 127.0.0.1 (Apache: Listen 127.0.0.1:8080; nginx: listen 127.0.0.1:8080) or to a Unix socket"},
+		{"target-remote", Warn, "The target is another machine or a DNS name, so visitors can cause and time traffic to it",
+			"Run the target on this machine, and give it as 127.0.0.1"},
 	}},
 }
 

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
+	"path"
 	"strings"
 
 	"github.com/onelease/onelease/internal/app/admin"
@@ -26,6 +27,7 @@ func (p *Process) handler(watcher *admin.Watcher) http.Handler {
 			daemon.Answer(w, s.status(), nil)
 		}
 	}))
+	mux.HandleFunc("GET /services", p.describeServices)
 	mux.HandleFunc("POST /retire/{seconds}", p.forSite((*Site).retire))
 	mux.HandleFunc("POST /reload/{name}", p.reloadService)
 	mux.HandleFunc("POST /drain/{name}", p.serveDrain(true))
@@ -56,6 +58,18 @@ func (p *Process) forSite(serve func(*Site, http.ResponseWriter, *http.Request))
 			serve(s, w, r)
 		}
 	}
+}
+
+// describeServices responds with the services of all sites.
+func (p *Process) describeServices(w http.ResponseWriter, _ *http.Request) {
+	var all []daemon.Description
+	for _, s := range p.Sites() {
+		for _, d := range s.set.Describe() {
+			d.Name = path.Join(s.name, d.Name)
+			all = append(all, d)
+		}
+	}
+	daemon.Answer(w, all, nil)
 }
 
 // reloadService reloads SITE/SERVICE, or SERVICE if only one site has it.

@@ -1,0 +1,49 @@
+package main
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/doctor"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+)
+
+// addConfigured adds the services of a configuration file. prefix precedes their names.
+func addConfigured(cfg *doctor.Config, prefix string, services []daemon.Service) {
+	for _, s := range services {
+		d, err := s.Describe()
+		d.Name = prefix + d.Name
+		addDescribed(cfg, d, err)
+	}
+}
+
+func addDescribed(cfg *doctor.Config, d daemon.Description, err error) {
+	s := doctor.Service{Name: d.Name, Err: err}
+	if err == nil {
+		s.Settings, s.Err = d.Open()
+	}
+	cfg.Services = append(cfg.Services, s)
+}
+
+// addServices adds the services of --proxy and --site. If neither they nor a file name any, it asks
+// the process that runs in the directory.
+func (f *doctorFlags) addServices(ctx context.Context, cfg *doctor.Config) {
+	if f.proxy != "" {
+		addConfigured(cfg, "", []daemon.Service{{Builtin: "proxy", Settings: tomlconf.Table{"target": f.proxy}}})
+	}
+	if f.site != "" {
+		addConfigured(cfg, "", []daemon.Service{{Builtin: "site", Settings: tomlconf.Table{"root": f.site}}})
+	}
+	dir := cmp.Or(cfg.Site, cfg.Dir)
+	if len(cfg.Services) > 0 || dir == "" {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, askTime)
+	defer cancel()
+	// Other roles have no services, and other checks report a process that does not respond.
+	running, _ := daemon.AskServices(ctx, cmp.Or(f.control, daemon.ControlPath(dir)))
+	for _, d := range running {
+		addDescribed(cfg, d, nil)
+	}
+}
