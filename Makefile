@@ -127,8 +127,8 @@ test-samclients: ## SAM clients of others against onelease demo --sam: Go, Node,
 	ONELEASE_TEST=clients,tools $(PROGRAM) go test -vet=off -count=1 -timeout 10m -v ./test/samclients
 
 .PHONY: test-page
-test-page: ## The pages of the admin address in a headless Chromium: needs chromium, node and npm
-	ONELEASE_TEST=page $(PROGRAM) go test -vet=off -count=1 -timeout 12m -run '^TestPage$$' -v ./cmd/onelease
+test-page: ## The admin pages, and a login through the proxy, in a headless Chromium: needs chromium, node and npm
+	ONELEASE_TEST=page $(PROGRAM) go test -vet=off -count=1 -timeout 12m -p 1 -run '^(TestPage|TestLoginInABrowser)$$' -v ./cmd/onelease ./test/visitors
 
 .PHONY: package
 package: ## dist/onelease_*.deb for this machine's architecture and its SHA256SUMS; the same input makes the same bytes

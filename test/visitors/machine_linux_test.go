@@ -1,0 +1,113 @@
+package visitors
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
+)
+
+// A machine is everything that differs between two hosts of the same content.
+type machine struct {
+	name, ip, domain string
+	zone, locale     string
+	mimeType         string // of all files, according to /etc/mime.types
+	home             string
+	port             int           // of its web server
+	fileTime         time.Time     // of the site's files
+	clock            time.Duration // offset of the mock target's clock
+}
+
+// A visitor's guesses are right on alice, and wrong on bob.
+var (
+	alice = machine{"alice", "192.0.2.11", "alice.example", "Asia/Tokyo", "ja_JP.UTF-8", "text/x-alice", "home/alice/www", 8080, time.Unix(15e8, 0), 0}
+	bob   = machine{"bob", "198.51.100.22", "bob.example", "America/Lima", "es_PE.UTF-8", "image/x-bob", "srv/bob", 3000, time.Unix(17e8, 0), -1234567 * time.Second}
+)
+
+func (m machine) fullName() string { return m.name + ".isp.example" }
+
+// Variables for the child process that is a machine.
+const (
+	machineEnv = "ONELEASE_CHILD_MACHINE"
+	dirEnv     = "ONELEASE_CHILD_DIR"
+)
+
+// compareMachines calls visit on alice and on bob, and requires equal results. visit returns responses
+// by request. It runs in a child process with its own network, host name, mounts and process IDs, in
+// the machine's home directory. Namespaces share the wall clock, so bob starts at least a second after
+// alice has finished, and every timestamp differs.
+func compareMachines(t *testing.T, visit func(m machine) map[string]string) {
+	if !switches.On(switches.Netns) {
+		t.Skip("needs root and ONELEASE_TEST=netns")
+	}
+	for _, m := range []machine{alice, bob} {
+		if os.Getenv(machineEnv) == m.name {
+			dir := os.Getenv(dirEnv)
+			m.enter(t, dir)
+			testkit.WriteFile(t, filepath.Join(dir, m.name), testkit.Must(json.Marshal(visit(m))), 0o600)
+			return
+		}
+	}
+	t.Parallel()
+	a := alice.run(t)
+	time.Sleep(time.Second)
+	b := bob.run(t)
+	for _, request := range slices.Sorted(maps.Keys(a)) {
+		if a[request] != b[request] {
+			t.Errorf("responses differ for %s\nalice: %.600s\n  bob: %.600s", request, a[request], b[request])
+		}
+	}
+	if len(a) == 0 || len(a) != len(b) {
+		t.Errorf("alice gave %d responses and bob %d, want the same number, and not 0", len(a), len(b))
+	}
+	t.Logf("compared %d responses", len(a))
+}
+
+// run runs the current test again as the machine, and returns its responses.
+func (m machine) run(t *testing.T) (responses map[string]string) {
+	dir := t.TempDir()
+	child := exec.CommandContext(t.Context(), testkit.Must(os.Executable()), "-test.run=^"+t.Name()+"$", "-test.timeout=5m")
+	child.Env = append(os.Environ(), machineEnv+"="+m.name, dirEnv+"="+dir, "TZ="+m.zone, "LANG="+m.locale, "LC_ALL="+m.locale)
+	child.SysProcAttr = &syscall.SysProcAttr{
+		Cloneflags:   syscall.CLONE_NEWNET | syscall.CLONE_NEWUTS | syscall.CLONE_NEWPID,
+		Unshareflags: syscall.CLONE_NEWNS,
+	}
+	if out, err := child.CombinedOutput(); err != nil {
+		t.Fatalf("machine %s: %v\n%s", m.name, err, out)
+	}
+	testkit.Check(t, json.Unmarshal(testkit.Must(os.ReadFile(filepath.Join(dir, m.name))), &responses))
+	return responses
+}
+
+// enter turns the process's namespaces into the machine.
+func (m machine) enter(t *testing.T, dir string) {
+	testkit.Check(t, syscall.Sethostname([]byte(m.name)))
+	command(t, "ip", "link", "set", "lo", "up")
+	command(t, "ip", "address", "add", m.ip+"/32", "dev", "lo")
+	home := filepath.Join(dir, m.home)
+	testkit.Check(t, os.MkdirAll(home, 0o755))
+	t.Chdir(home)
+	t.Setenv("HOME", home)
+	replaceFile(t, "/etc/hosts", fmt.Sprintf("127.0.0.1 localhost\n%s %s %s\n", m.ip, m.fullName(), m.name))
+}
+
+// replaceFile mounts other content over a system file, in this mount namespace only.
+func replaceFile(t *testing.T, path, content string) {
+	testkit.Check(t, syscall.Mount(testkit.TempFile(t, "file", content, 0o644), path, "", syscall.MS_BIND, ""))
+}
+
+func command(t *testing.T, name string, args ...string) {
+	t.Helper()
+	if out, err := exec.Command(name, args...).CombinedOutput(); err != nil {
+		t.Fatalf("%s %q: %v\n%s", name, args, err, out)
+	}
+}

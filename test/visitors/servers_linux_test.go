@@ -1,0 +1,77 @@
+package visitors
+
+import (
+	"fmt"
+	"net"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/onelease/onelease/backend/servicetest"
+	"github.com/onelease/onelease/internal/app/doctor"
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/plugins/proxy"
+	"github.com/onelease/onelease/test/switches"
+)
+
+func TestNginx(t *testing.T) {
+	compareServers(t, "/etc/nginx/conf.d", "server { listen 80; server_name %s; root /var/www/public; }", "target-exposed",
+		"/usr/sbin/nginx", "-g", "daemon off;")
+}
+
+func TestApache(t *testing.T) {
+	compareServers(t, "/etc/apache2/sites-enabled", "<VirtualHost *:80>\nServerName %s\nDocumentRoot /var/www/public\n</VirtualHost>", "status-page target-exposed",
+		"/usr/sbin/apache2ctl", "-D", "FOREGROUND")
+}
+
+// etag matches the header that docs/web-server.md tells operators to disable. It contains a file's time.
+var etag = regexp.MustCompile(`Etag: \\".*?\\"`)
+
+// compareServers runs a web server with Debian's default configuration on both machines. Each also has
+// a public site, as a virtual host in the directory sites. faults are those that doctor must report.
+func compareServers(t *testing.T, sites, virtualHost, faults string, server ...string) {
+	if !switches.On(switches.Tools) {
+		t.Skip("needs nginx, Apache and ONELEASE_TEST=netns,tools")
+	}
+	compareMachines(t, func(m machine) map[string]string {
+		command(t, "cp", "-rL", sites, "sites")
+		testkit.WriteFile(t, "sites/public.conf", fmt.Sprintf(virtualHost, m.domain), 0o644)
+		testkit.Check(t, syscall.Mount("sites", sites, "", syscall.MS_BIND, ""))
+		for _, dir := range []string{"/var/www", "/var/log", "/run"} {
+			testkit.Check(t, syscall.Mount("tmpfs", dir, "tmpfs", 0, "mode=755"))
+		}
+		m.writeSite(t, "/var/www/html")
+		testkit.WriteFile(t, "/var/www/public/index.html", "the public site of "+m.name, 0o644)
+		command(t, "mkdir", "-p", "/var/log/nginx", "/var/log/apache2", "/run/lock")
+		command(t, "chmod", "-R", "a+rX", "/var/www")
+		process := exec.Command(server[0], server[1:]...) // it exits with the machine's first process
+		testkit.Check(t, process.Start())
+		testkit.Until(t, "the server listens", func() bool {
+			conn, err := net.Dial("tcp", "127.0.0.1:80")
+			return err == nil && conn.Close() == nil
+		})
+
+		service := &proxy.Service{Target: "http://127.0.0.1:80", UniqueLocal: true}
+		var found []string
+		for _, r := range doctor.Run(t.Context(), doctor.Config{Services: []doctor.Service{{Name: "web", Settings: service}}}).Results {
+			if r.Fault != "" {
+				found = append(found, r.Fault)
+			}
+		}
+		if strings.Join(slices.Compact(found), " ") != faults {
+			t.Errorf("doctor reports %q, want %q", found, faults)
+		}
+
+		responses := exchange(t, servicetest.Start(t, service, servicetest.Options{}), map[string]uint16{"proxy": 80}, fixedRequests())
+		if home := responses[fmt.Sprintf("proxy: %q", get("/"))]; !strings.Contains(home, "<h1>hello") {
+			t.Errorf("GET / = %s, want the home page", home)
+		}
+		for request, response := range responses {
+			responses[request] = etag.ReplaceAllString(response, "Etag")
+		}
+		return responses
+	})
+}
