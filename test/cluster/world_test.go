@@ -17,7 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 )
 
-// Numbers of a world's parts, besides members.
+// The number of balancers in a world, and the names of its other nodes.
 const (
 	balancers   = 3
 	publisher   = "publisher"
@@ -25,8 +25,8 @@ const (
 	backendName = "service"
 )
 
-// A world is a service on an embedded network, with its balancers in processes
-// of their own, and the history of what happens to it.
+// A world is a service on an embedded network, with its balancers in separate processes, and the
+// history of its events.
 type world struct {
 	t         *testing.T
 	members   int
@@ -39,8 +39,8 @@ type world struct {
 	traffic   *traffic
 }
 
-// newWorld starts a service with three balancers and that many members, and waits
-// until the netDB has the LeaseSet of all.
+// newWorld starts a service with three balancers and the given number of serving routers. It waits
+// until the LeaseSet in the netDB lists all of them.
 func newWorld(t *testing.T, g testNetwork, members int) *world {
 	t.Helper()
 	keys, err := i2p.GenerateKeys()
@@ -62,7 +62,8 @@ func newWorld(t *testing.T, g testNetwork, members int) *world {
 	return w
 }
 
-// identity writes one that opens the keys in no time, unlike a passphrase.
+// identity writes an age identity file and returns its path. Unlike a passphrase, an identity
+// decrypts the keys quickly.
 func (w *world) identity() string {
 	const identity = "AGE-SECRET-KEY-184JMZMVQH3E6U0PSL869004Y3U2NYV7R30EU99CSEDNPH02YUVFSZW44VU\n"
 	path := filepath.Join(w.dir, "identity")
@@ -74,7 +75,7 @@ func (w *world) identity() string {
 
 func (w *world) dirOf(name string) string { return filepath.Join(w.dir, name) }
 
-// serve starts the network and all that is not a balancer.
+// serve starts the network, the frontends and the backend.
 func (w *world) serve() {
 	w.t.Helper()
 	w.network = simnet.New(simnet.Config{
@@ -103,10 +104,10 @@ func (w *world) serve() {
 			w.t.Errorf("Close: %v", err)
 		}
 	})
-	w.until(time.Minute, "the netDB has all members' tunnels", w.published)
+	w.until(time.Minute, "the netDB lists the tunnels of all serving routers", w.published)
 }
 
-// router adds a router to the network and has a frontend join for it.
+// router adds a router to the network and joins a frontend for it to the cluster.
 func (w *world) router(name string, member bool) onelease.Router {
 	w.t.Helper()
 	r := w.network.NewRouter(simnet.RouterConfig{Name: name, Profile: simnet.I2PD245})
@@ -114,7 +115,7 @@ func (w *world) router(name string, member bool) onelease.Router {
 	return onelease.Router{Name: name, Dial: r.DialI2CP, Member: member, Publisher: !member, Dir: w.dirOf(name)}
 }
 
-// frontends are the names of all, which are those of their routers.
+// frontends returns the names of all frontends, which are also the names of their routers.
 func (w *world) frontends() (names []string) {
 	for i := range w.members {
 		names = append(names, fmt.Sprintf("m%d", i+1))
@@ -122,9 +123,9 @@ func (w *world) frontends() (names []string) {
 	return append(names, publisher)
 }
 
-// published reports whether the netDB has what the members' routers have, which
-// may be fewer tunnels than they are to have: while one waits for a LeaseSet it
-// does not ask for another, as i2pd does not.
+// published reports whether the netDB lists every tunnel of the serving routers. A router may have
+// fewer tunnels than configured because, like i2pd, it does not request another LeaseSet while one
+// request is outstanding.
 func (w *world) published() bool {
 	raw, ok := w.network.Lookup(w.keys.Destination.Hash())
 	if !ok {
@@ -161,7 +162,7 @@ func (w *world) logHandler() slog.Handler {
 	return slog.NewTextHandler(file, nil)
 }
 
-// showLogs shows the ends of all logs if the test has failed.
+// showLogs prints the tail of each log if the test has failed.
 func (w *world) showLogs() {
 	if !w.t.Failed() {
 		return
@@ -174,12 +175,13 @@ func (w *world) showLogs() {
 	}
 }
 
-// until polls, since what is waited for happens in other processes.
+// until waits until ok returns true and returns the time that took. It polls, because the events
+// happen in other processes.
 func (w *world) until(within time.Duration, what string, ok func() bool) time.Duration {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), within)
 	defer cancel()
-	tick := time.NewTicker(50 * time.Millisecond) // questions take the processor from the balancers
+	tick := time.NewTicker(50 * time.Millisecond) // frequent queries would take CPU time from the balancers
 	defer tick.Stop()
 	for began := time.Now(); ; {
 		if ok() {
@@ -188,12 +190,12 @@ func (w *world) until(within time.Duration, what string, ok func() bool) time.Du
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			w.t.Fatalf("not within %v: %s", within, what)
+			w.t.Fatalf("timed out after %v waiting until %s", within, what)
 		}
 	}
 }
 
-// each calls do for all balancers at once.
+// each calls do for all balancers concurrently.
 func (w *world) each(do func(*process)) {
 	var group sync.WaitGroup
 	for _, p := range w.balancers {

@@ -17,7 +17,8 @@ var (
 	declared   = regexp.MustCompile(`^\w+(\.\w+)?$`)
 )
 
-// TestArchitecture: in the tables of ARCHITECTURE.md a file is there, and has what is named after it.
+// TestArchitecture checks that each file named in the tables of ARCHITECTURE.md exists and declares
+// the identifiers listed after it.
 func TestArchitecture(t *testing.T) {
 	text, err := os.ReadFile("../../ARCHITECTURE.md")
 	if err != nil {
@@ -28,7 +29,7 @@ func TestArchitecture(t *testing.T) {
 		if !strings.HasPrefix(line, "|") {
 			continue
 		}
-		var names map[string]bool // of the file before
+		var names map[string]bool // declarations of the most recently named file
 		for _, found := range codeWords.FindAllStringSubmatch(line, -1) {
 			switch word := found[1]; {
 			case sourceFile.MatchString(word):
@@ -38,17 +39,18 @@ func TestArchitecture(t *testing.T) {
 			case names != nil && declared.MatchString(word):
 				checked++
 				if !names[word] {
-					t.Errorf("ARCHITECTURE.md: %s is not in the file before it: %s", word, line)
+					t.Errorf("ARCHITECTURE.md: %s is not declared in the preceding file: %s", word, line)
 				}
 			}
 		}
 	}
 	if checked < 40 {
-		t.Errorf("found %d names, which are too few: the page is written in another way now", checked)
+		t.Errorf("found %d names, want at least 40; has the page's format changed?", checked)
 	}
 }
 
-// declarations are the functions and types of a file; methods as Type.Method.
+// declarations returns the names of the functions and types in a file. Methods have the form
+// Type.Method.
 func declarations(path string) (map[string]bool, error) {
 	file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
 	if err != nil {
@@ -65,7 +67,7 @@ func declarations(path string) (map[string]bool, error) {
 			names[name] = true
 		case *ast.GenDecl:
 			for _, spec := range d.Specs {
-				if typed, is := spec.(*ast.TypeSpec); is {
+				if typed, ok := spec.(*ast.TypeSpec); ok {
 					names[typed.Name.Name] = true
 				}
 			}
@@ -74,8 +76,8 @@ func declarations(path string) (map[string]bool, error) {
 	return names, nil
 }
 
-func receiver(of ast.Expr) string {
-	switch of := of.(type) {
+func receiver(expr ast.Expr) string {
+	switch of := expr.(type) {
 	case *ast.StarExpr:
 		return receiver(of.X)
 	case *ast.IndexExpr:

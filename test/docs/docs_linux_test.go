@@ -12,23 +12,24 @@ import (
 	"github.com/onelease/onelease/test/switches"
 )
 
-// long runs what takes minutes too.
+// long enables the steps that take minutes.
 var long = os.Getenv("ONELEASE_SOAK") == "1"
 
-// pageLimit is for a page as a whole.
-func pageLimit() time.Duration {
+// pageTimeout returns the time limit for a whole page.
+func pageTimeout() time.Duration {
 	if long {
 		return 20 * time.Minute
 	}
 	return 8 * time.Minute
 }
 
-// TestDocs runs the pages, side by side. With ONELEASE_TEST=netns it fails where it cannot.
+// TestDocs runs the pages in parallel. If namespaces are unavailable it is skipped, or fails with
+// ONELEASE_TEST=netns.
 func TestDocs(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	if err := namespaces(t.Context(), t.TempDir()); err != nil {
+	if err := checkNamespaces(t.Context(), t.TempDir()); err != nil {
 		if switches.On(switches.Netns) {
 			t.Fatal(err)
 		}
@@ -47,17 +48,17 @@ func TestDocs(t *testing.T) {
 	}
 	for page := range plans {
 		if _, err := os.Stat(filepath.Join("../..", page)); err != nil {
-			t.Errorf("there is a plan of a page that is not there: %v", err)
+			t.Errorf("plan refers to a missing page: %v", err)
 		}
 	}
 }
 
-// runPage runs one in namespaces, or right here looks that all of it is left out.
+// runPage runs a page in new namespaces, unless all of its steps are skipped.
 func runPage(t *testing.T, page Page, program string) {
-	if allLeft(t, page.Path, Steps(page.Text)) {
+	if allSkipped(t, page.Path, Steps(page.Text)) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), pageLimit()+10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), pageTimeout()+10*time.Second)
 	defer cancel()
 	began := time.Now()
 	output, err := runInside(ctx, page.Path, program, t.TempDir())
@@ -67,15 +68,15 @@ func runPage(t *testing.T, page Page, program string) {
 	}
 }
 
-// allLeft reports whether nothing of the page is to be run.
-func allLeft(t *testing.T, page string, steps []Step) bool {
+// allSkipped reports whether every step of the page is skipped.
+func allSkipped(t *testing.T, page string, steps []Step) bool {
 	t.Helper()
 	notes, err := plans[page].notes(steps)
 	if err != nil {
 		t.Error(err)
 	}
 	for i := range steps {
-		if notes[i].left(long) == "" {
+		if notes[i].skipReason(long) == "" {
 			return false
 		}
 	}

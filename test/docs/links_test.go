@@ -15,7 +15,7 @@ var (
 	noAnchors = regexp.MustCompile(`[^\p{L}\p{N}_ -]`)
 )
 
-// anchors are those of a page's headings, as GitHub makes them.
+// anchors returns the anchors that GitHub generates for a page's headings.
 func anchors(text string) map[string]bool {
 	found := map[string]bool{}
 	for _, h := range heading.FindAllStringSubmatch(fence.ReplaceAllString(text, ""), -1) {
@@ -24,7 +24,7 @@ func anchors(text string) map[string]bool {
 	return found
 }
 
-// TestLinks: the files and headings that pages link to are there.
+// TestLinks checks that the files and headings that pages link to exist.
 func TestLinks(t *testing.T) {
 	const root = "../.."
 	pages, err := AllPages(root)
@@ -35,7 +35,7 @@ func TestLinks(t *testing.T) {
 	for _, page := range pages {
 		for _, found := range link.FindAllStringSubmatch(page.Text, -1) {
 			if strings.Contains(found[1], ":") {
-				continue // elsewhere
+				continue // external link
 			}
 			checked++
 			target := filepath.Join(root, page.Path)
@@ -46,12 +46,12 @@ func TestLinks(t *testing.T) {
 				t.Errorf("%s: %v", page.Path, err)
 				continue
 			}
-			if there, _ := os.ReadFile(target); found[2] != "" && !anchors(string(there))[found[2]] {
+			if content, _ := os.ReadFile(target); found[2] != "" && !anchors(string(content))[found[2]] {
 				t.Errorf("%s: %s has no heading #%s", page.Path, filepath.Base(target), found[2])
 			}
 		}
 	}
 	if checked < 50 {
-		t.Errorf("found %d links, which are too few: the pages are written in another way now", checked)
+		t.Errorf("found %d links, want at least 50; has the pages' format changed?", checked)
 	}
 }

@@ -18,35 +18,36 @@ import (
 	"github.com/onelease/onelease/test/programs"
 )
 
-// envPage has the test binary run a page, inside of the page's own namespaces.
+// envPage is the environment variable that makes the test binary run one page inside that page's
+// namespaces.
 const envPage = "ONELEASE_CHILD_PAGE"
 
-// envProgram is the directory with the program.
+// envProgram is the environment variable that names the directory containing the program.
 const envProgram = "ONELEASE_CHILD_PROGRAM"
 
 func TestMain(m *testing.M) {
 	page := os.Getenv(envPage)
 	if page == "" {
 		flag.Parse()
-		if err := flag.Set("test.parallel", "8"); err != nil { // pages mostly wait
+		if err := flag.Set("test.parallel", "8"); err != nil { // pages spend most of their time waiting
 			panic(err)
 		}
 		os.Exit(m.Run())
 	}
-	if err := inside(page); err != nil {
+	if err := runInSandbox(page); err != nil {
 		fmt.Println("FAIL:", err)
 		os.Exit(1)
 	}
 }
 
-// runInside runs this binary again in new namespaces, as process 1 of its own, so that all it
-// has started ends with it. Its files go with dir.
+// runInside re-executes this binary as PID 1 of new namespaces, so that every process it starts
+// exits with it. Its temporary files are created in dir.
 func runInside(ctx context.Context, page, program, dir string) (output []byte, err error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
-	// Pdeathsig follows the thread that starts the child, so this thread has to stay.
+	// Pdeathsig is tied to the thread that starts the child, so this thread must not exit.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	child := exec.CommandContext(ctx, self, "-test.run", "^$")
@@ -59,23 +60,23 @@ func runInside(ctx context.Context, page, program, dir string) (output []byte, e
 	return child.CombinedOutput()
 }
 
-// noPage has the machine of a page made, and nothing run there.
+// noPage is a page name that sets up the sandbox and runs nothing in it.
 const noPage = "none"
 
-// namespaces says why there are none here, or nil.
-func namespaces(ctx context.Context, dir string) error {
+// checkNamespaces returns an error if namespaces are unavailable.
+func checkNamespaces(ctx context.Context, dir string) error {
 	if os.Geteuid() != 0 {
 		return errors.New("namespaces need root")
 	}
 	if out, err := runInside(ctx, noPage, "", dir); err != nil {
-		return fmt.Errorf("no namespaces here: %w: %s (in Docker: --cap-add SYS_ADMIN)", err, out)
+		return fmt.Errorf("cannot create namespaces: %w: %s (in Docker: --cap-add SYS_ADMIN)", err, out)
 	}
 	return nil
 }
 
-// inside makes the machine of a page and runs that.
-func inside(page string) error {
-	if err := machine(); err != nil || page == noPage {
+// runInSandbox sets up the sandbox and runs the page in it.
+func runInSandbox(page string) error {
+	if err := setUpSandbox(); err != nil || page == noPage {
 		return err
 	}
 	root, err := filepath.Abs("../..")
@@ -89,41 +90,41 @@ func inside(page string) error {
 	if err := overlay(root); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), pageLimit())
+	ctx, cancel := context.WithTimeout(context.Background(), pageTimeout())
 	defer cancel()
 	runner := Runner{
 		Dir:  root,
 		Env:  append([]string{"PATH=" + os.Getenv(envProgram) + ":" + os.Getenv("PATH")}, programs.Env...),
 		Plan: plans[page],
-		Long: long, Limit: commandLimit(),
+		Long: long, Limit: commandTimeout(),
 		Log: func(format string, args ...any) { fmt.Printf(format+"\n", args...) },
 	}
 	if err := runner.Run(ctx, Steps(string(text))); err != nil {
 		return err
 	}
 	began := time.Now()
-	err = runner.Stop("") // commands that go on end as they should, too
-	runner.log("%5.1f s  until all has ended", time.Since(began).Seconds())
+	err = runner.Stop("") // long-running commands must also exit cleanly
+	runner.log("%5.1f s  until all processes exited", time.Since(began).Seconds())
 	return err
 }
 
-// commandLimit is for one command of a page.
-func commandLimit() time.Duration {
+// commandTimeout returns the time limit for one command of a page.
+func commandTimeout() time.Duration {
 	if long {
 		return 5 * time.Minute
 	}
 	return 3 * time.Minute
 }
 
-// machine is a loopback with the addresses that pages use, and directories of the system that
-// can be written to, and are as they were afterwards.
-func machine() error {
+// setUpSandbox configures a loopback interface with the addresses that pages use, and overlays
+// system directories so that writes to them are discarded afterwards.
+func setUpSandbox() error {
 	if err := unix.Mount("proc", "/proc", "proc", 0, ""); err != nil {
 		return fmt.Errorf("mount /proc inside the new namespaces: %w", err)
 	}
 	for _, args := range [][]string{{"link", "set", "lo", "up"}, {"address", "add", "10.0.0.1/24", "dev", "lo"}} {
 		if out, err := exec.Command("ip", args...).CombinedOutput(); err != nil {
-			return fmt.Errorf("ip %v: %w: %s (of Debian's iproute2)", args, err, out)
+			return fmt.Errorf("ip %v: %w: %s (ip is in Debian's iproute2 package)", args, err, out)
 		}
 	}
 	for _, dir := range []string{"/etc", "/var/lib", "/srv", "/run"} {
@@ -134,7 +135,7 @@ func machine() error {
 	return nil
 }
 
-// overlay has what is written to dir go to memory.
+// overlay redirects writes to dir into memory.
 func overlay(dir string) error {
 	top, err := os.MkdirTemp("", "overlay-")
 	if err != nil {

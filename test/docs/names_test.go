@@ -11,9 +11,10 @@ import (
 
 var testName = regexp.MustCompile(`\b(Test|Benchmark)[A-Z]\w*`)
 
-// TestNamedTests: a test that a page names, or that is the reason why something is left out, is there.
+// TestNamedTests checks that every test named in a page, or in a plan as the reason for skipping a
+// step, exists.
 func TestNamedTests(t *testing.T) {
-	named := map[string]string{} // by its name, where
+	named := map[string]string{} // maps a test's declaration to the page that names it
 	pages, err := AllPages("../..")
 	if err != nil {
 		t.Fatal(err)
@@ -46,6 +47,6 @@ func TestNamedTests(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, page := range named {
-		t.Errorf("%s or its plan names a test that is not there: %s", page, name)
+		t.Errorf("%s or its plan names a missing test: %s", page, name)
 	}
 }

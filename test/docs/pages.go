@@ -7,14 +7,14 @@ import (
 	"strings"
 )
 
-// A Page is a text in Markdown.
+// A Page is a Markdown document.
 type Page struct {
-	// Path is from the root of the repository.
+	// Path is relative to the root of the repository.
 	Path string
 	Text string
 }
 
-// Pages are README.md and docs/ of the repository that has its root there.
+// Pages returns README.md and the pages in docs/ of the repository at root.
 func Pages(root string) ([]Page, error) {
 	paths, err := filepath.Glob(filepath.Join(root, "docs", "*.md"))
 	if err != nil {
@@ -23,7 +23,7 @@ func Pages(root string) ([]Page, error) {
 	return read(root, append(paths, filepath.Join(root, "README.md")))
 }
 
-// AllPages are those, and all that packages have beside their code.
+// AllPages returns every Markdown file under root, including those next to the packages' code.
 func AllPages(root string) ([]Page, error) {
 	var paths []string
 	err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {

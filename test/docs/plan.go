@@ -5,42 +5,44 @@ import (
 	"strings"
 )
 
-// A Plan is what a page leaves to its reader, and what is not done with it. Its zero value
-// runs all that the page has.
+// A Plan describes the setup that a page leaves to its reader and the steps that are skipped. The
+// zero Plan runs every step.
 type Plan struct {
-	// Given are commands before the page's, for things that its reader has, such as routers.
+	// Given lists commands to run before the page's own, to set up things that the reader already
+	// has, such as routers.
 	Given []string
-	// Web is where a web server of the reader's listens; empty for none.
+	// Web is the address of the reader's web server, or empty for none.
 	Web string
-	// Notes are about single steps. One that fits no step is an error.
+	// Notes adjust individual steps. A Note that matches no step is an error.
 	Notes []Note
 }
 
-// A Note is about the first step that begins with Of and has no such Note yet, or with Each about all.
+// A Note applies to the first step that begins with Of and has no Note yet. If Each is set, it
+// applies to all such steps.
 type Note struct {
 	Of   string
 	Each bool
-	// Not says why a command is not run, or shown lines are not compared.
+	// Not is the reason why the command is not run or the shown output is not compared.
 	Not string
-	// Slow says the same of one that only the long form runs.
+	// Slow is the reason why the step runs only if Runner.Long is set.
 	Slow string
-	// Stop are commands that go on and are ended before, by how they begin.
+	// Stop lists prefixes of long-running commands to stop before the step.
 	Stop []string
-	// Before are commands that a sentence before the step has the reader do.
+	// Before lists commands that the text before the step asks the reader to run.
 	Before []string
-	// Except is how shown lines begin that say one thing or another, with the time.
+	// Except is the prefix of shown lines that vary over time and are not compared.
 	Except string
-	// Again has a command repeated until it says what it must, as those that ask for a state are.
+	// Again repeats the command until its output matches, as is always done for status commands.
 	Again bool
-	// Typed are lines for its questions at the terminal.
+	// Typed lists the lines to enter at the command's terminal prompts.
 	Typed []string
-	// Prints is what it must print.
+	// Prints is text that the command's output must contain.
 	Prints string
-	// Code is its exit code.
+	// Code is the expected exit code.
 	Code int
 }
 
-// notes are the plan's, by the step.
+// notes returns the plan's notes, keyed by step index.
 func (p Plan) notes(steps []Step) (map[int]Note, error) {
 	found := map[int]Note{}
 	for _, note := range p.Notes {
@@ -58,8 +60,8 @@ func (p Plan) notes(steps []Step) (map[int]Note, error) {
 	return found, nil
 }
 
-// left says which part of the step is left out, and why; empty if all is to be done.
-func (n Note) left(long bool) string {
+// skipReason returns why the step is skipped, or "" if it is not.
+func (n Note) skipReason(long bool) string {
 	if n.Slow != "" && !long {
 		return "only in the long form: " + n.Slow
 	}

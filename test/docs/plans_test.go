@@ -2,11 +2,11 @@ package docs
 
 import "filippo.io/age"
 
-// drawing is why a picture made of characters is not compared.
+// drawing is the reason for not comparing an ASCII diagram.
 const drawing = "a drawing"
 
-// The commands of a reader who has a cluster already: its directories are in given, so that
-// those that the page makes are free. Its routers are an embedded network's.
+// Setup for a reader who already has a cluster. Its directories are under given/, so that they do
+// not collide with those that the page creates. Its routers belong to an embedded network.
 const (
 	simnet     = "onelease simnet --i2cp 127.0.0.1:7654 --i2cp 127.0.0.1:7664 --i2cp 127.0.0.1:7674"
 	makeKey    = "onelease key generate site.dat"
@@ -15,21 +15,21 @@ const (
 
 var cluster = sealed("--identity-file", identity())
 
-// sealed has the keys sealed by what the flag's file has. A passphrase takes seconds, while
-// other pages do the same.
+// sealed returns commands that start a cluster whose keys are encrypted with secret, passed in the
+// file named by flag. A passphrase takes seconds to process while other pages run in parallel.
 func sealed(flag, secret string) []string {
-	by := " " + flag + " given/secret"
+	secretFlag := " " + flag + " given/secret"
 	return []string{
 		simnet,
 		"onelease key generate given.dat",
 		"mkdir -p given /var/lib/onelease /etc/onelease /run/onelease",
 		"(umask 077; echo " + secret + " > given/secret)",
-		"onelease cluster init --dir given/b1 --name b1 --address 127.0.0.1:7666 --keys given.dat" + by,
-		"onelease balancer --dir given/b1" + by,
+		"onelease cluster init --dir given/b1 --name b1 --address 127.0.0.1:7666 --keys given.dat" + secretFlag,
+		"onelease balancer --dir given/b1" + secretFlag,
 	}
 }
 
-// identity is an age identity.
+// identity returns a new age identity.
 func identity() string {
 	id, err := age.GenerateX25519Identity()
 	if err != nil {
@@ -38,7 +38,7 @@ func identity() string {
 	return id.String()
 }
 
-// join is how a node gets its directory.
+// join returns the commands that create a node's directory by joining the cluster.
 func join(role, name, dir string) []string {
 	return []string{
 		"onelease cluster invite --dir given/b1 --role " + role + " --name " + name + " > given/token",
@@ -46,14 +46,14 @@ func join(role, name, dir string) []string {
 	}
 }
 
-// siteSettings are those of the plugin site.
+// siteSettings returns a command that writes the site plugin's settings to path.
 func siteSettings(path string) string {
 	return `printf 'root = "/srv"\n' > ` + path
 }
 
 const buildSite = "go build ./plugins/site/cmd/site"
 
-// concat puts scripts one after the other.
+// concat concatenates lists of commands.
 func concat(scripts ...[]string) (all []string) {
 	for _, s := range scripts {
 		all = append(all, s...)
@@ -63,7 +63,7 @@ func concat(scripts ...[]string) (all []string) {
 
 const joinsPublic = "it would join the public network; test/ownrouters runs such commands on a private one"
 
-// plans are the pages'. A page without one has no block that is not run or compared.
+// plans maps pages to their plans. If a page has no plan, all of its blocks are run or compared.
 var plans = map[string]Plan{
 	"README.md": {
 		Given: []string{makeKey},
@@ -72,7 +72,7 @@ var plans = map[string]Plan{
 			{Of: "+--> router a", Not: drawing},
 			{Of: "make demo", Slow: "it compiles first"},
 			{Of: "onelease up", Before: []string{simnet}},
-			{Of: "make ", Each: true, Not: "this is run by one of them"},
+			{Of: "make ", Each: true, Not: "one of these targets runs this test"},
 		},
 	},
 	"docs/cluster.md": {
@@ -105,7 +105,7 @@ var plans = map[string]Plan{
 	"docs/configuration.md": {Given: []string{simnet}},
 	"docs/keys.md": {
 		Given: []string{simnet},
-		Notes: []Note{{Of: "onelease lookup zzz.i2p --console", Not: "an embedded network's routers have no webconsole; TestOperator has i2pd's"}},
+		Notes: []Note{{Of: "onelease lookup zzz.i2p --console", Not: "embedded routers have no webconsole; TestOperator covers i2pd's"}},
 	},
 	"docs/metrics.md": {
 		Given: concat(sealed("--passphrase-file", passphrase), join("frontend", "router-1", "router-1"), []string{"ln -s given/b1 b1"}),
@@ -127,7 +127,7 @@ var plans = map[string]Plan{
 		{Of: "make ", Each: true, Not: "it takes an hour; TestWAN runs the same network"},
 	}},
 	"docs/packaging.md": {Notes: []Note{
-		{Of: "make ", Each: true, Not: "packaging/test.sh is one of them"},
+		{Of: "make ", Each: true, Not: "one of these targets runs packaging/test.sh"},
 		{Of: "onelease config example", Each: true, Not: "packaging/testunits.sh runs the units"},
 		{Of: "sudo", Each: true, Not: "packaging/testunits.sh runs the units"},
 		{Of: "ready()", Not: "packaging/testupgrade.sh runs it"},
@@ -151,7 +151,7 @@ var plans = map[string]Plan{
 		},
 		Web: "127.0.0.1:8080",
 		Notes: []Note{
-			{Of: "[i2cp]", Not: "of an i2pd; TestTenMinutes has it"},
+			{Of: "[i2cp]", Not: "i2pd configuration, covered by TestTenMinutes"},
 			{Of: "curl -x", Prints: WebPage, Again: true},
 		},
 	},
@@ -190,8 +190,8 @@ var plans = map[string]Plan{
 				"onelease config example frontend > /etc/onelease/frontend.toml",
 			}),
 		Notes: []Note{
-			{Of: "warn  roles", Not: "of a setup with faults, which TestEveryFaultIsFound has"},
-			{Of: "onelease doctor --dir /var/lib/onelease/b1", Not: "an embedded network's routers have no webconsole; TestOperator has i2pd's"},
+			{Of: "warn  roles", Not: "output of a faulty setup, covered by TestEveryFaultIsFound"},
+			{Of: "onelease doctor --dir /var/lib/onelease/b1", Not: "embedded routers have no webconsole; TestOperator covers i2pd's"},
 		},
 	},
 }

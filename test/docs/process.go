@@ -16,23 +16,23 @@ import (
 	"github.com/onelease/onelease/internal/app/admin"
 )
 
-// goesOn are commands that run until they are ended.
-var goesOn = regexp.MustCompile(`^onelease (up|simnet|router|balancer|frontend|backend|sam) --|^onelease demo --sam|^onelease status [^#]*--watch|^go run \./examples/`)
+// longRunning matches commands that run until they are stopped.
+var longRunning = regexp.MustCompile(`^onelease (up|simnet|router|balancer|frontend|backend|sam) --|^onelease demo --sam|^onelease status [^#]*--watch|^go run \./examples/`)
 
-// A process is a command that goes on.
+// A process is a long-running command.
 type process struct {
 	command  string
 	cmd      *exec.Cmd
-	log      string // file of its output
-	ended    chan struct{}
+	log      string // path of the output file
+	exited   chan struct{}
 	err      error
 	ready    func(context.Context) error
-	settled  bool
+	wasReady bool
 	terminal *terminal
 }
 
-// start starts one. It is awaited before the next command that ends, so those that follow
-// each other on a page start side by side.
+// start starts a long-running command. Readiness is awaited only before the next short-lived
+// command, so consecutive long-running commands start concurrently.
 func (r *Runner) start(ctx context.Context, command string, note Note) error {
 	r.started++
 	name := fmt.Sprintf("log-%d", r.started)
@@ -42,13 +42,13 @@ func (r *Runner) start(ctx context.Context, command string, note Note) error {
 	}
 	defer log.Close()
 	watched, ready := readiness(command, filepath.Join(os.TempDir(), name+".sock"))
-	p := &process{command: command, log: log.Name(), ready: ready, ended: make(chan struct{})}
+	p := &process{command: command, log: log.Name(), ready: ready, exited: make(chan struct{})}
 	if ready == nil {
 		p.ready = p.hasPrinted
 	}
-	p.cmd = r.shell(ctx, "exec "+watched) // signals are for it, not for a shell
+	p.cmd = r.shell(ctx, "exec "+watched) // exec, so that signals reach the command instead of the shell
 	p.cmd.Stdout, p.cmd.Stderr = log, log
-	if p.terminal, err = typed(p.cmd, note.Typed); err != nil {
+	if p.terminal, err = attachTerminal(p.cmd, note.Typed); err != nil {
 		return err
 	}
 	if err := p.cmd.Start(); err != nil {
@@ -58,40 +58,41 @@ func (r *Runner) start(ctx context.Context, command string, note Note) error {
 	go func() {
 		p.err = p.cmd.Wait()
 		p.terminal.close()
-		close(p.ended)
+		close(p.exited)
 	}()
 	return nil
 }
 
-// settle awaits all that goes on.
-func (r *Runner) settle(ctx context.Context) error {
+// awaitReady waits until all long-running commands are ready.
+func (r *Runner) awaitReady(ctx context.Context) error {
 	for _, p := range r.running {
 		began := time.Now()
-		limited, cancel := context.WithTimeout(ctx, r.limit())
+		limited, cancel := context.WithTimeout(ctx, r.timeout())
 		err := p.await(limited)
 		cancel()
 		if err != nil {
 			return fmt.Errorf("%s: %w; its log:\n%s", p.command, err, p.output())
 		}
-		if !p.settled {
+		if !p.wasReady {
 			r.log("%5.1f s  until ready: %s", time.Since(began).Seconds(), p.command)
 		}
-		p.settled = true
+		p.wasReady = true
 	}
 	return nil
 }
 
-// await returns when the process is ready; once it was, only whether it still runs.
+// await waits until the process is ready. If it was ready before, await only checks that it is
+// still running.
 func (p *process) await(ctx context.Context) error {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
 		select {
-		case <-p.ended:
+		case <-p.exited:
 			return fmt.Errorf("it has ended: %v", p.err)
 		default:
 		}
-		if p.settled {
+		if p.wasReady {
 			return nil
 		}
 		err := p.ready(ctx)
@@ -100,7 +101,7 @@ func (p *process) await(ctx context.Context) error {
 		}
 		select {
 		case <-tick.C:
-		case <-p.ended:
+		case <-p.exited:
 		case <-ctx.Done():
 			return fmt.Errorf("it does not get ready: %w", err)
 		}
@@ -122,7 +123,8 @@ func (p *process) hasPrinted(context.Context) error {
 	return nil
 }
 
-// Stop ends, as Ctrl-C does, what goes on and begins so, and wants exit code 0.
+// Stop sends SIGINT to the long-running commands that begin with command, and returns an error
+// unless they exit with code 0.
 func (r *Runner) Stop(command string) error {
 	for i := len(r.running) - 1; i >= 0; i-- {
 		p := r.running[i]
@@ -130,33 +132,33 @@ func (r *Runner) Stop(command string) error {
 			continue
 		}
 		r.running = append(r.running[:i], r.running[i+1:]...)
-		if err := p.end(); err != nil {
+		if err := p.interrupt(); err != nil {
 			return fmt.Errorf("%s: at its end: %w; its log:\n%s", p.command, err, p.output())
 		}
 	}
 	return nil
 }
 
-func (p *process) end() error {
+func (p *process) interrupt() error {
 	if err := syscall.Kill(-p.cmd.Process.Pid, syscall.SIGINT); err != nil {
 		return err
 	}
 	select {
-	case <-p.ended:
+	case <-p.exited:
 		if strings.HasPrefix(p.command, "go run ") {
-			return nil // it ends with 1 whatever the program does
+			return nil // go run exits with 1 regardless of the program's exit code
 		}
 		return p.err
-	case <-time.After(defaultLimit):
+	case <-time.After(defaultTimeout):
 		return errors.New("it does not end")
 	}
 }
 
-// Close kills what goes on.
+// Close kills all long-running commands.
 func (r *Runner) Close() {
 	for _, p := range r.running {
-		_ = syscall.Kill(-p.cmd.Process.Pid, syscall.SIGKILL) // it may be gone
-		<-p.ended
+		_ = syscall.Kill(-p.cmd.Process.Pid, syscall.SIGKILL) // the process may have exited already
+		<-p.exited
 	}
 	r.running = nil
 }
@@ -167,8 +169,9 @@ var (
 	role      = regexp.MustCompile(`^onelease (up|router|balancer|frontend|backend|sam)\b`)
 )
 
-// readiness is the command with an admin address, if it is one that may have it, and how to
-// see there, or at the ports that it opens, that it is ready. It is nil if there is no way.
+// readiness returns the command to run, with an admin address added if it supports one, and a
+// function that checks readiness at that address or at the ports that the command opens. The
+// function is nil if readiness cannot be checked.
 func readiness(command, socket string) (string, func(context.Context) error) {
 	if !role.MatchString(command) {
 		if ports := listens.FindAllStringSubmatch(command, -1); ports != nil && !strings.HasPrefix(command, "onelease status") {
@@ -179,16 +182,16 @@ func readiness(command, socket string) (string, func(context.Context) error) {
 	given := adminFlag.FindStringSubmatch(command)
 	if given == nil {
 		addr := admin.Unix + socket
-		return role.ReplaceAllString(command, "$0 --admin "+addr), func(ctx context.Context) error { return saysReady(ctx, addr) }
+		return role.ReplaceAllString(command, "$0 --admin "+addr), func(ctx context.Context) error { return checkReady(ctx, addr) }
 	}
 	if strings.Contains(command, "--admin-tls-cert") {
 		return command, func(ctx context.Context) error { return reachable(ctx, given[1]) }
 	}
-	return command, func(ctx context.Context) error { return saysReady(ctx, given[1]) }
+	return command, func(ctx context.Context) error { return checkReady(ctx, given[1]) }
 }
 
-// saysReady asks a node, at its admin address, whether it is.
-func saysReady(ctx context.Context, addr string) error {
+// checkReady returns an error unless the node at the admin address addr reports that it is ready.
+func checkReady(ctx context.Context, addr string) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	report, err := (&admin.Client{Addr: addr}).Report(ctx)

@@ -16,14 +16,14 @@ import (
 	"time"
 )
 
-// run runs a command to its end.
+// run runs a command to completion.
 func (r *Runner) run(ctx context.Context, command string, note Note) error {
-	ctx, cancel := context.WithTimeout(ctx, r.limit())
+	ctx, cancel := context.WithTimeout(ctx, r.timeout())
 	defer cancel()
 	cmd := r.shell(ctx, command)
-	var out, said bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &said
-	terminal, err := typed(cmd, note.Typed)
+	var out, stderr bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &out, &stderr
+	terminal, err := attachTerminal(cmd, note.Typed)
 	if err != nil {
 		return err
 	}
@@ -40,22 +40,22 @@ func (r *Runner) run(ctx context.Context, command string, note Note) error {
 		err = fmt.Errorf("does not print %q", note.Prints)
 	}
 	if err != nil {
-		return fmt.Errorf("%w: it printed %s%s", err, &out, &said)
+		return fmt.Errorf("%w: it printed %s%s", err, &out, &stderr)
 	}
 	return nil
 }
 
-// Output runs a command that is not on the page, and returns what it prints.
+// Output runs a command that is not on the page and returns its standard output.
 func (r *Runner) Output(ctx context.Context, command string) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, r.limit())
+	ctx, cancel := context.WithTimeout(ctx, r.timeout())
 	defer cancel()
-	if err := r.settle(ctx); err != nil {
+	if err := r.awaitReady(ctx); err != nil {
 		return nil, err
 	}
 	return r.shell(ctx, command).Output()
 }
 
-// shell is a command that is killed with what it has started when ctx ends.
+// shell returns a bash command whose process group is killed when ctx is canceled.
 func (r *Runner) shell(ctx context.Context, command string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "bash", "-euc", command)
 	cmd.Dir = r.Dir
@@ -68,7 +68,7 @@ func (r *Runner) shell(ctx context.Context, command string) *exec.Cmd {
 
 var shortened = regexp.MustCompile(`\b[a-z2-7]+\.\.\.[a-z2-7]*\.b32\.i2p\b`)
 
-// address puts the Destination's address where the page has one that is shortened.
+// address replaces abbreviated b32 addresses in command with the Destination's full address.
 func (r *Runner) address(ctx context.Context, command string) (string, error) {
 	if !shortened.MatchString(command) {
 		return command, nil
@@ -85,9 +85,9 @@ func (r *Runner) address(ctx context.Context, command string) (string, error) {
 	return shortened.ReplaceAllString(command, string(found)), nil
 }
 
-// talk says every second of these lines, beginning with the first, and returns all that both
-// have said.
-func talk(ctx context.Context, addr string, lines []string) (said string, err error) {
+// converse sends every second line to addr, starting with the first, and returns a transcript of
+// the requests and replies.
+func converse(ctx context.Context, addr string, lines []string) (transcript string, err error) {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return "", err
@@ -100,14 +100,14 @@ func talk(ctx context.Context, addr string, lines []string) (said string, err er
 		fmt.Fprintln(conn, lines[i])
 		answer, err := answers.ReadString('\n')
 		if err != nil {
-			return said, fmt.Errorf("no answer to %q: %w", lines[i], err)
+			return transcript, fmt.Errorf("no answer to %q: %w", lines[i], err)
 		}
-		said += lines[i] + "\n" + answer
+		transcript += lines[i] + "\n" + answer
 	}
-	return said, nil
+	return transcript, nil
 }
 
-// serveWeb is the reader's web server.
+// serveWeb starts the reader's web server, if the plan has one.
 func (r *Runner) serveWeb(ctx context.Context) error {
 	if r.Plan.Web == "" {
 		return nil
@@ -124,5 +124,5 @@ func (r *Runner) serveWeb(ctx context.Context) error {
 	return nil
 }
 
-// WebPage is what the reader's web server serves.
+// WebPage is the content served by the reader's web server.
 const WebPage = "the reader's page"

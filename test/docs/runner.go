@@ -9,38 +9,38 @@ import (
 	"time"
 )
 
-// Limits of a Runner's.
 const (
-	defaultLimit = time.Minute
-	pollInterval = 200 * time.Millisecond
+	defaultTimeout = time.Minute
+	pollInterval   = 200 * time.Millisecond
 )
 
-// A Runner runs the steps of a page, one after the other. Fields may be set until Run.
+// A Runner runs the steps of a page in order. Its fields may be changed until Run is called.
 type Runner struct {
-	// Dir is where commands run.
+	// Dir is the working directory of commands.
 	Dir string
-	// Env is their environment besides that of this process.
+	// Env is added to the environment of this process for each command.
 	Env  []string
 	Plan Plan
-	// Long has it run the plan's slow steps too.
+	// Long enables the plan's slow steps.
 	Long bool
-	// Rewrite changes commands before they run, where a page's paths are another's; nil does
-	// nothing.
+	// Rewrite, if not nil, changes each command before it runs, for example to replace a page's
+	// paths.
 	Rewrite func(command string) string
-	// Limit is for each command to end, or to be ready if it goes on; 0 is a minute.
+	// Limit is the time that each command has to exit, or to become ready if it is long-running.
+	// Zero means one minute.
 	Limit time.Duration
-	// Keys is the key file in Dir whose address stands where a page shortens one; empty is
-	// site.dat.
+	// Keys is the key file in Dir whose address replaces abbreviated addresses in a page. Empty
+	// means site.dat.
 	Keys string
-	// Log is told what is done; nil for nobody.
+	// Log, if not nil, receives progress messages.
 	Log func(format string, args ...any)
 
 	running []*process
-	started int    // processes, those that have ended too
-	printed string // by the last command that ended
+	started int    // number of processes started, including those that have exited
+	printed string // output of the last completed command
 }
 
-// Run takes all steps. Commands that go on run until Close.
+// Run runs all steps. Long-running commands keep running until Close.
 func (r *Runner) Run(ctx context.Context, steps []Step) error {
 	notes, err := r.Plan.notes(steps)
 	if err != nil {
@@ -55,25 +55,25 @@ func (r *Runner) Run(ctx context.Context, steps []Step) error {
 		}
 	}
 	for i, step := range steps {
-		if why := notes[i].left(r.Long); why != "" {
+		if why := notes[i].skipReason(r.Long); why != "" {
 			r.log("line %d: left out: %s: %s", step.Line, step.Start(), why)
 			continue
 		}
 		next := expected{}
-		if i+1 < len(steps) && notes[i+1].left(r.Long) == "" {
+		if i+1 < len(steps) && notes[i+1].skipReason(r.Long) == "" {
 			next = expected{steps[i+1].Shown, notes[i+1].Except}
 		}
 		if err := r.step(ctx, step, notes[i], next); err != nil {
 			return fmt.Errorf("line %d: %s: %w", step.Line, step.Start(), err)
 		}
 	}
-	return r.settle(ctx)
+	return r.awaitReady(ctx)
 }
 
-// step takes one; next is what the page shows after it.
+// step runs one step. next is the output that the page shows after it.
 func (r *Runner) step(ctx context.Context, step Step, note Note, next expected) error {
 	for _, command := range note.Stop {
-		if err := errors.Join(r.settle(ctx), r.Stop(command)); err != nil {
+		if err := errors.Join(r.awaitReady(ctx), r.Stop(command)); err != nil {
 			return err
 		}
 	}
@@ -88,14 +88,14 @@ func (r *Runner) step(ctx context.Context, step Step, note Note, next expected) 
 		}
 	}
 	if step.Command == "" {
-		return shown.fits(r.printed)
+		return shown.match(r.printed)
 	}
 	return r.command(ctx, step.Command, note, next)
 }
 
-// asks are commands that are asked again until they say what is shown, or no more than that
-// all is well, since that takes its time.
-var asks = regexp.MustCompile(`^onelease (status|lookup|cluster (status|members)|backend status) `)
+// statusCommand matches commands that are repeated until their output matches the page, or until
+// they succeed if the page shows none, because the state takes time to converge.
+var statusCommand = regexp.MustCompile(`^onelease (status|lookup|cluster (status|members)|backend status) `)
 
 func (r *Runner) command(ctx context.Context, command string, note Note, next expected) error {
 	if r.Rewrite != nil {
@@ -105,35 +105,35 @@ func (r *Runner) command(ctx context.Context, command string, note Note, next ex
 	if err != nil {
 		return err
 	}
-	if goesOn.MatchString(command) {
+	if longRunning.MatchString(command) {
 		return r.start(ctx, command, note)
 	}
-	if err := r.settle(ctx); err != nil {
+	if err := r.awaitReady(ctx); err != nil {
 		return err
 	}
-	if addr, is := strings.CutPrefix(command, "nc "); is {
-		r.printed, err = talk(ctx, strings.Replace(addr, " ", ":", 1), next.lines)
+	if addr, ok := strings.CutPrefix(command, "nc "); ok {
+		r.printed, err = converse(ctx, strings.Replace(addr, " ", ":", 1), next.lines)
 		return err
 	}
-	again, began := note.Again || asks.MatchString(command), time.Now()
+	retry, began := note.Again || statusCommand.MatchString(command), time.Now()
 	for {
 		err = r.run(ctx, command, note)
-		if err == nil && again {
-			err = next.fits(r.printed)
+		if err == nil && retry {
+			err = next.match(r.printed)
 		}
-		if err == nil || !again || time.Since(began) > r.limit() {
+		if err == nil || !retry || time.Since(began) > r.timeout() {
 			r.log("%5.1f s  %s", time.Since(began).Seconds(), command)
 			return err
 		}
-		time.Sleep(pollInterval) // of real processes
+		time.Sleep(pollInterval) // real processes must be polled
 	}
 }
 
-func (r *Runner) limit() time.Duration {
+func (r *Runner) timeout() time.Duration {
 	if r.Limit > 0 {
 		return r.Limit
 	}
-	return defaultLimit
+	return defaultTimeout
 }
 
 func (r *Runner) log(format string, args ...any) {

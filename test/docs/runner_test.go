@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// runText runs a page that has these lines as a block.
+// runText runs a page that consists of the given lines as one block.
 func runText(t *testing.T, plan Plan, lines ...string) (log string, err error) {
 	t.Helper()
 	t.Setenv("TMPDIR", t.TempDir())
@@ -17,10 +17,11 @@ func runText(t *testing.T, plan Plan, lines ...string) (log string, err error) {
 	return runner.printed, err
 }
 
-// TestRunnerTellsFaults: a page with a fault fails, whatever the fault is, and says which.
+// TestRunnerTellsFaults checks that each kind of fault in a page causes an error that identifies
+// it.
 func TestRunnerTellsFaults(t *testing.T) {
 	for _, test := range []struct {
-		want  string // of the error; empty for none
+		want  string // substring of the error; empty for none
 		plan  Plan
 		lines []string
 	}{
@@ -31,10 +32,10 @@ func TestRunnerTellsFaults(t *testing.T) {
 		{"exit code 0, want 1", Plan{Notes: []Note{{Of: "sh", Code: 1}}}, []string{"sh -c 'exit 0'"}},
 		{`shows "two"`, Plan{}, []string{"echo one", "two"}},
 		{`shows "frobnicate --now"`, Plan{}, []string{"frobnicate --now"}},
-		{"", Plan{Notes: []Note{{Of: "frobnicate", Not: "it is not there"}}}, []string{"frobnicate --now"}},
-		{`note of "frobnicate"`, Plan{Notes: []Note{{Of: "frobnicate", Not: "it is not there"}}}, []string{"echo one"}},
+		{"", Plan{Notes: []Note{{Of: "frobnicate", Not: "not installed"}}}, []string{"frobnicate --now"}},
+		{`note of "frobnicate"`, Plan{Notes: []Note{{Of: "frobnicate", Not: "not installed"}}}, []string{"echo one"}},
 		{`does not print "two"`, Plan{Notes: []Note{{Of: "echo", Prints: "two"}}}, []string{"echo one"}},
-		{"a command before the page's", Plan{Given: []string{"sh -c 'exit 3'"}}, []string{"echo one"}},
+		{"setup command", Plan{Given: []string{"sh -c 'exit 3'"}}, []string{"echo one"}},
 		{"", Plan{Notes: []Note{{Of: "cat", Before: []string{"echo x > f"}}}}, []string{"cat f", "x"}},
 		{"", Plan{Notes: []Note{{Of: "sh", Typed: []string{"horse"}}}}, []string{`sh -c 'read -r x && echo "$x"'`, "horse"}},
 		{"line 2", Plan{}, []string{"echo one", "sh -c 'exit 1'"}},
@@ -42,14 +43,15 @@ func TestRunnerTellsFaults(t *testing.T) {
 		_, err := runText(t, test.plan, test.lines...)
 		switch {
 		case test.want == "" && err != nil:
-			t.Errorf("%q: %v", test.lines, err)
+			t.Errorf("Run(%q) = %v, want nil", test.lines, err)
 		case test.want != "" && (err == nil || !strings.Contains(err.Error(), test.want)):
-			t.Errorf("%q: %v, want %q", test.lines, err, test.want)
+			t.Errorf("Run(%q) = %v, want an error containing %q", test.lines, err, test.want)
 		}
 	}
 }
 
-// TestRunnerLogs: each command has a log of its own, also after another has ended.
+// TestRunnerLogs checks that each command has its own log file, even after another command has
+// exited.
 func TestRunnerLogs(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	dir := t.TempDir()
@@ -68,7 +70,7 @@ func TestRunnerLogs(t *testing.T) {
 	}
 	for i, want := range []string{"second\n", "third\n"} {
 		if got := runner.running[i].output(); got != want {
-			t.Errorf("the log of %s is %q", runner.running[i].command, got)
+			t.Errorf("log of %s = %q, want %q", runner.running[i].command, got, want)
 		}
 	}
 }

@@ -11,8 +11,8 @@ var (
 	number  = regexp.MustCompile(`[+-]?\d+`)
 )
 
-// shape is what fits a line as it is shown: with other numbers, another address, other
-// space between the words.
+// shape returns a pattern that matches line with any numbers, any b32 address and any spacing
+// between words.
 func shape(line string) *regexp.Regexp {
 	var words []string
 	for _, word := range strings.Fields(line) {
@@ -29,16 +29,16 @@ func shape(line string) *regexp.Regexp {
 	return regexp.MustCompile(`^\s*` + strings.Join(words, `\s+`) + `\s*$`)
 }
 
-// An expected is what a page shows of an output.
+// An expected is the output that a page shows for a command.
 type expected struct {
 	lines  []string
-	except string // lines that begin so are not compared; empty for none
+	except string // lines with this prefix are not compared; empty for none
 }
 
-// fits returns nil if the output has lines of the shape of those that are shown, in that
-// order, and perhaps others between. A line "..." stands for such.
-func (e expected) fits(output string) error {
-	left := strings.Split(output, "\n")
+// match returns nil if output contains lines with the shapes of the shown ones, in the same order.
+// Other lines may come between them, and a shown line "..." stands for such lines.
+func (e expected) match(output string) error {
+	remaining := strings.Split(output, "\n")
 next:
 	for _, line := range e.lines {
 		text := strings.TrimSpace(line)
@@ -46,9 +46,9 @@ next:
 			continue
 		}
 		want := shape(line)
-		for i, got := range left {
+		for i, got := range remaining {
 			if want.MatchString(got) {
-				left = left[i+1:]
+				remaining = remaining[i+1:]
 				continue next
 			}
 		}

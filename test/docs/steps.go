@@ -5,17 +5,17 @@ import (
 	"strings"
 )
 
-// A Step is a command of a page, or lines that it shows and that are none.
+// A Step is either a command in a page or a run of other lines that the page shows.
 type Step struct {
-	// Line is its first one in the page, from 1.
+	// Line is the number of the step's first line in the page, starting at 1.
 	Line int
-	// Command is for a shell, and may have several lines; empty if Shown is set.
+	// Command is a shell command, possibly of several lines. It is empty if Shown is set.
 	Command string
-	// Shown are lines, without those that are blank.
+	// Shown holds the non-blank lines that are shown.
 	Shown []string
 }
 
-// Start is what names the step in a Plan and in messages: its first line.
+// Start returns the step's first line, which identifies it in a Plan and in messages.
 func (s Step) Start() string {
 	if s.Command == "" {
 		return s.Shown[0]
@@ -25,14 +25,15 @@ func (s Step) Start() string {
 }
 
 var (
-	// command begins with a program that pages use. A prompt before it is not part of it.
+	// command matches a line that starts with a program used by the pages. A leading prompt is not
+	// part of the command.
 	command = regexp.MustCompile(`^(\$ )?((\(umask \d+; |[A-Z_]+=\S+ |sudo (-u \w+ )?)*` +
 		`(onelease|go|make|curl|for \w+ in|head|nc|openssl|podman|mkdir|sh|sudoedit|systemctl|apt|xdg-open|printf|echo|cat|chmod|examples/[a-z/-]+\.sh)( .*|$))`)
-	here = regexp.MustCompile(`<<-?'?(\w+)'?`)
+	heredoc = regexp.MustCompile(`<<-?'?(\w+)'?`)
 )
 
-// Steps are those of a page in Markdown, in their order: of blocks that are indented, and of
-// fenced ones that have no language or that of a shell.
+// Steps returns the steps of a Markdown page in order. It reads indented blocks, and fenced blocks
+// that have no language or a shell language.
 func Steps(page string) (steps []Step) {
 	p := reader{lines: strings.Split(page, "\n")}
 	for p.next < len(p.lines) {
@@ -50,16 +51,16 @@ func Steps(page string) (steps []Step) {
 	return steps
 }
 
-// A reader goes through a page's lines.
+// A reader iterates over the lines of a page.
 type reader struct {
 	lines []string
 	next  int
 }
 
-// indented is the next line without its indent, if the block goes on.
+// indented returns the next line without its indent, and reports whether the block continues.
 func (p *reader) indented() (string, bool) {
 	for i := p.next; i < len(p.lines); i++ {
-		if text, is := strings.CutPrefix(p.lines[i], "    "); is && strings.TrimSpace(text) != "" {
+		if text, ok := strings.CutPrefix(p.lines[i], "    "); ok && strings.TrimSpace(text) != "" {
 			p.next = i
 			return strings.TrimRight(text, " "), true
 		}
@@ -70,7 +71,7 @@ func (p *reader) indented() (string, bool) {
 	return "", false
 }
 
-// fenced are the steps up to the closing fence; of another language than a shell's there are none.
+// fenced returns the steps up to the closing fence, or nil if the language is not a shell.
 func (p *reader) fenced(language string) (steps []Step) {
 	inside := func() (string, bool) {
 		return p.lines[p.next], p.next < len(p.lines)-1 && p.lines[p.next] != "```"
@@ -84,7 +85,7 @@ func (p *reader) fenced(language string) (steps []Step) {
 	return nil
 }
 
-// block is what peek, which tells the next line, has until it has no more.
+// block returns the steps of one block. peek returns the block's next line, or false at its end.
 func (p *reader) block(peek func() (string, bool)) (steps []Step) {
 	for {
 		line, more := peek()
@@ -96,7 +97,7 @@ func (p *reader) block(peek func() (string, bool)) (steps []Step) {
 		words := command.FindStringSubmatch(strings.TrimLeft(line, " "))
 		switch last := len(steps) - 1; {
 		case words != nil:
-			steps = append(steps, Step{Line: at, Command: p.whole(words[2], peek)})
+			steps = append(steps, Step{Line: at, Command: p.completeCommand(words[2], peek)})
 		case strings.TrimSpace(line) == "":
 		case last >= 0 && steps[last].Command == "":
 			steps[last].Shown = append(steps[last].Shown, line)
@@ -106,16 +107,16 @@ func (p *reader) block(peek func() (string, bool)) (steps []Step) {
 	}
 }
 
-// whole adds the lines to a command that its first one asks for.
-func (p *reader) whole(command string, peek func() (string, bool)) string {
-	ends := func(line string) bool { return !strings.HasSuffix(line, `\`) }
-	switch document := here.FindStringSubmatch(command); {
+// completeCommand appends the continuation lines that the first line of command requires.
+func (p *reader) completeCommand(command string, peek func() (string, bool)) string {
+	isLast := func(line string) bool { return !strings.HasSuffix(line, `\`) }
+	switch document := heredoc.FindStringSubmatch(command); {
 	case document != nil:
-		ends = func(line string) bool { return strings.TrimSpace(line) == document[1] }
+		isLast = func(line string) bool { return strings.TrimSpace(line) == document[1] }
 	case strings.HasPrefix(command, "for "):
-		ends = func(line string) bool { return strings.TrimSpace(line) == "done" }
+		isLast = func(line string) bool { return strings.TrimSpace(line) == "done" }
 	}
-	for last := command; !ends(last); {
+	for last := command; !isLast(last); {
 		line, more := peek()
 		if !more {
 			break

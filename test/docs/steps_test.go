@@ -37,7 +37,8 @@ Then
     picture [onelease]
 `
 
-// TestSteps: commands are told from what is shown, and are whole.
+// TestSteps checks that commands are distinguished from shown output and include their continuation
+// lines.
 func TestSteps(t *testing.T) {
 	var got []string
 	for _, s := range Steps(samplePage) {
@@ -47,7 +48,7 @@ func TestSteps(t *testing.T) {
 			got = append(got, strings.Join(s.Shown, "\n"))
 		}
 		if line := strings.Split(samplePage, "\n")[s.Line-1]; !strings.Contains(line, strings.TrimSpace(s.Start())) {
-			t.Errorf("%q is said to be in line %d, %q", s.Start(), s.Line, line)
+			t.Errorf("step %q has Line = %d, but that line is %q", s.Start(), s.Line, line)
 		}
 	}
 	want := []string{
@@ -67,12 +68,12 @@ func TestSteps(t *testing.T) {
 	}
 }
 
-// TestFits: numbers, addresses and space may differ, and nothing else.
+// TestFits checks that only numbers, addresses and spacing may differ from the shown output.
 func TestFits(t *testing.T) {
 	output := "\nDestination  " + strings.Repeat("a", 52) + ".b32.i2p\nother\nLeaseSet   3 leases, 15 s old\nok    tunnels: it built some\n"
 	for _, test := range []struct {
-		shown string
-		fits  bool
+		shown     string
+		wantMatch bool
 	}{
 		{"Destination abc...xyz.b32.i2p\n...\nLeaseSet  6 leases, 5 s old", true},
 		{"ok    tunnels: it built some", true},
@@ -83,8 +84,8 @@ func TestFits(t *testing.T) {
 		{"other\nother", false},
 		{"netDB  not looked up yet\nother", true},
 	} {
-		if err := (expected{lines: strings.Split(test.shown, "\n"), except: "netDB"}).fits(output); (err == nil) != test.fits {
-			t.Errorf("%q: %v, want it to fit: %v", test.shown, err, test.fits)
+		if err := (expected{lines: strings.Split(test.shown, "\n"), except: "netDB"}).match(output); (err == nil) != test.wantMatch {
+			t.Errorf("match with shown lines %q = %v, want match = %v", test.shown, err, test.wantMatch)
 		}
 	}
 }

@@ -10,48 +10,48 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A terminal is that of a command, with its other end.
-type terminal struct{ person, program *os.File }
+// A terminal holds both ends of a command's pseudoterminal.
+type terminal struct{ user, program *os.File }
 
-// typed gives the command a terminal where these lines have been typed ahead. Without lines it
-// gets nothing.
-func typed(cmd *exec.Cmd, lines []string) (*terminal, error) {
+// attachTerminal gives cmd a terminal in which lines have been typed ahead. It does nothing if
+// there are no lines.
+func attachTerminal(cmd *exec.Cmd, lines []string) (*terminal, error) {
 	if len(lines) == 0 {
 		return nil, nil
 	}
-	person, program, err := OpenTerminal()
+	user, program, err := OpenTerminal()
 	if err != nil {
 		return nil, err
 	}
 	cmd.Stdin = program
-	_, err = fmt.Fprintln(person, strings.Join(lines, "\n"))
-	return &terminal{person, program}, err
+	_, err = fmt.Fprintln(user, strings.Join(lines, "\n"))
+	return &terminal{user, program}, err
 }
 
-// OpenTerminal returns both ends of a pseudoterminal: the person's and the program's.
-func OpenTerminal() (person, program *os.File, err error) {
-	person, err = os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)
+// OpenTerminal returns both ends of a new pseudoterminal: the user's and the program's.
+func OpenTerminal() (user, program *os.File, err error) {
+	user, err = os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)
 	if err != nil {
 		return nil, nil, fmt.Errorf("no pseudoterminals here: %w", err)
 	}
-	err = unix.IoctlSetPointerInt(int(person.Fd()), unix.TIOCSPTLCK, 0)
+	err = unix.IoctlSetPointerInt(int(user.Fd()), unix.TIOCSPTLCK, 0)
 	var n int
 	if err == nil {
-		n, err = unix.IoctlGetInt(int(person.Fd()), unix.TIOCGPTN)
+		n, err = unix.IoctlGetInt(int(user.Fd()), unix.TIOCGPTN)
 	}
 	if err == nil {
 		program, err = os.OpenFile(fmt.Sprintf("/dev/pts/%d", n), os.O_RDWR|syscall.O_NOCTTY, 0)
 	}
 	if err != nil {
-		person.Close()
+		user.Close()
 		return nil, nil, fmt.Errorf("no pseudoterminals here: %w", err)
 	}
-	return person, program, nil
+	return user, program, nil
 }
 
 func (t *terminal) close() {
 	if t != nil {
-		t.person.Close()
+		t.user.Close()
 		t.program.Close()
 	}
 }

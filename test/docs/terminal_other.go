@@ -9,7 +9,7 @@ import (
 
 type terminal struct{}
 
-func typed(_ *exec.Cmd, lines []string) (*terminal, error) {
+func attachTerminal(_ *exec.Cmd, lines []string) (*terminal, error) {
 	if len(lines) > 0 {
 		return nil, errors.New("pseudoterminals are made on Linux only")
 	}

@@ -12,17 +12,17 @@ import (
 )
 
 var (
-	// headless finds "who" in place of a noun behind a preposition, and "what" or "who" in place
-	// of the noun that begins a thought. A question may begin so.
+	// headless matches "who" used as a noun after a preposition, and "what" or "who" used as the
+	// subject at the start of a clause. Questions are allowed to start that way.
 	headless = regexp.MustCompile(`(?i)\b(?:for|to|by|from|with|than) who\b[^.;]{0,30}|` +
 		`(?:^|[.;:!] )(?:what|who|whom)(?:ever)? [^.;:!?]+(?:\?|$|.)`)
 	goFile = regexp.MustCompile(`[\w/.-]*\w\.go\b`)
-	// paragraph ends one: an empty line, or a new item, row or cell of Markdown.
+	// paragraph matches the end of a paragraph: an empty line, or a new Markdown item, row or cell.
 	paragraph = regexp.MustCompile(`\n\s*\n|\n *- |\|`)
 )
 
-// TestWords: pages and comments say by a noun what a sentence is about, and name files of ours
-// that there are.
+// TestWords checks that sentences in pages and comments name their subject with a noun, and that
+// the Go files they mention exist.
 func TestWords(t *testing.T) {
 	const root = "../.."
 	texts, files := comments(t, root), map[string]bool{}
@@ -40,20 +40,20 @@ func TestWords(t *testing.T) {
 		for _, part := range paragraph.Split(text, -1) {
 			for _, found := range headless.FindAllString(strings.Join(strings.Fields(part), " "), -1) {
 				if !strings.HasSuffix(found, "?") {
-					t.Errorf("%s: %q: say by a noun who or what that is", path, found)
+					t.Errorf("%s: %q: name the subject with a noun", path, found)
 				}
 			}
 		}
 		for _, found := range goFile.FindAllString(text, -1) {
 			if !files[filepath.Base(found)] {
-				t.Errorf("%s names %s, which is not there", path, found)
+				t.Errorf("%s names %s, which does not exist", path, found)
 			}
 		}
 	}
 }
 
-// comments are those of each Go file that was written by hand, by its path from the root; of
-// files that are no tests also the messages: strings of several words.
+// comments returns the comments of each hand-written Go file, keyed by its path relative to root.
+// For non-test files it also includes messages, that is, strings of several words.
 func comments(t *testing.T, root string) map[string]string {
 	t.Helper()
 	texts := map[string]string{}
@@ -71,7 +71,7 @@ func comments(t *testing.T, root string) map[string]string {
 		}
 		if !strings.HasSuffix(path, "_test.go") {
 			ast.Inspect(file, func(n ast.Node) bool {
-				if l, is := n.(*ast.BasicLit); is && l.Kind == token.STRING && strings.Contains(l.Value, " ") {
+				if l, ok := n.(*ast.BasicLit); ok && l.Kind == token.STRING && strings.Contains(l.Value, " ") {
 					text.WriteString("\n" + strings.Trim(l.Value, "`\"") + "\n\n")
 				}
 				return true

@@ -54,8 +54,8 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// opening is when the first tunnels of a Destination are there.
-const opening = 800 * time.Millisecond
+// firstTunnelDelay is the time that a Destination's first tunnels take to build.
+const firstTunnelDelay = 800 * time.Millisecond
 
 // A Network is a running network. Its simnet.Network supports inspection and fault injection:
 // network.Router("member-1").Kill() simulates a power cut.
@@ -67,14 +67,14 @@ type Network struct {
 	quiet   *log.Logger
 }
 
-// Start starts a Network. Close it when the Destinations on it have ended.
+// Start starts a Network. Close it after the Destinations on it have stopped.
 func Start(cfg Config) *Network {
 	if cfg.Profile.Name == "" {
 		cfg.Profile = simnet.I2PD258
 	}
 	sim := simnet.Config{Seed: cfg.Seed, Link: cfg.Link, Logger: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))}
 	if !cfg.Slow {
-		sim.Tunnels.Opening = opening
+		sim.Tunnels.Opening = firstTunnelDelay
 	}
 	n := &Network{Network: simnet.New(sim), profile: cfg.Profile, quiet: slog.NewLogLogger(sim.Logger.Handler(), slog.LevelDebug)}
 	for i := range cmp.Or(cfg.Members, 2) {
@@ -87,9 +87,9 @@ func Start(cfg Config) *Network {
 	return n
 }
 
-// add adds a router of that name and roles.
+// add adds a router with the name and roles of r.
 func (n *Network) add(r onelease.Router) {
-	// Destinations on the same routers talk through tunnels, as those of other routers do.
+	// Destinations on the same router communicate through tunnels, like those on different routers.
 	r.Dial = n.NewRouter(simnet.RouterConfig{Name: r.Name, Profile: n.profile, NoLoopback: true}).DialI2CP
 	r.Addr, r.Embedded, r.DontPublish = r.Name, true, frontend.Normal // the address is for logs
 	if n.profile.I2CP.DontPublishInverted {

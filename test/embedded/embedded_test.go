@@ -23,7 +23,7 @@ var hello = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprint(w, "hello ", backend.RemoteOf(r.Context()) != nil)
 })
 
-// serve runs a Destination on the network until what it returns is called.
+// serve runs a Destination on the network until stop is called.
 func serve(t *testing.T, network *embedded.Network) (b32 string, stop func()) {
 	t.Helper()
 	keys, err := i2p.GenerateKeys()
@@ -31,21 +31,21 @@ func serve(t *testing.T, network *embedded.Network) (b32 string, stop func()) {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
+	done := make(chan error, 1)
 	go func() {
-		ended <- onelease.Run(ctx, onelease.Config{
+		done <- onelease.Run(ctx, onelease.Config{
 			Keys: keys, Routers: network.Routers(), Service: backend.HTTP(80, hello), Logger: slog.New(slog.DiscardHandler),
 		})
 	}()
 	return keys.Destination.Base32(), func() {
 		cancel()
-		if err := <-ended; err != nil {
+		if err := <-done; err != nil {
 			t.Error(err)
 		}
 	}
 }
 
-// fetch asks by a connection of its own.
+// fetch requests the page over a new connection.
 func fetch(remote *embedded.Remote, b32 string) error {
 	client := http.Client{Transport: &http.Transport{DialContext: remote.DialContext, DisableKeepAlives: true}}
 	response, err := client.Get("http://" + b32 + "/")
@@ -55,12 +55,12 @@ func fetch(remote *embedded.Remote, b32 string) error {
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
 	if err == nil && string(body) != "hello true" {
-		err = fmt.Errorf("answered %s %q", response.Status, body)
+		err = fmt.Errorf("unexpected response: %s %q", response.Status, body)
 	}
 	return err
 }
 
-// In a program: the first request is answered in a second or two.
+// TestFetch checks, in real time, that the first request is answered promptly.
 func TestFetch(t *testing.T) {
 	network := embedded.Start(embedded.Config{})
 	defer network.Close()
@@ -71,13 +71,14 @@ func TestFetch(t *testing.T) {
 		t.Fatal(err)
 	}
 	if took := time.Since(began); took > 10*time.Second {
-		t.Errorf("the first request took %v", took)
+		t.Errorf("first request took %v, want at most 10s", took)
 	} else {
 		t.Logf("the first request took %v", took)
 	}
 }
 
-// A host name leads to a site, on whatever port; another name to nothing.
+// TestNames checks that a configured host name reaches a site on any port, and that an unknown name
+// fails.
 func TestNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := embedded.Start(embedded.Config{Names: []string{"zzz.i2p", "idk.i2p"}})
@@ -92,16 +93,17 @@ func TestNames(t *testing.T) {
 			body, err := io.ReadAll(response.Body)
 			response.Body.Close()
 			if name, _, _ := strings.Cut(host, ":"); err != nil || !strings.Contains(string(body), name) || !strings.Contains(string(body), "/a&lt;b") {
-				t.Errorf("%s: %q, %v", host, body, err)
+				t.Errorf("GET %s = %q, %v; want a page with the host name and the escaped path", host, body, err)
 			}
 		}
 		if _, err := client.Get("http://nobody.i2p/"); !errors.Is(err, i2p.ErrInvalid) {
-			t.Errorf("a name that nobody has: %v", err)
+			t.Errorf("GET of an unknown name = %v, want ErrInvalid", err)
 		}
 	})
 }
 
-// In a bubble: by each make of router, and as slow as those are.
+// TestInBubble checks, in virtual time, that a request succeeds with each router profile, and that
+// Config.Slow delays it.
 func TestInBubble(t *testing.T) {
 	for _, profile := range []simnet.Profile{simnet.I2PD245, simnet.I2PD258, simnet.JavaI2P} {
 		for _, slow := range []bool{false, true} {
@@ -118,7 +120,7 @@ func TestInBubble(t *testing.T) {
 					}
 					t.Logf("the first request took %v", time.Since(began))
 					if took := time.Since(began); slow != (took > 10*time.Second) {
-						t.Errorf("the first request took %v", took)
+						t.Errorf("first request took %v, want more than 10s = %v", took, slow)
 					}
 				})
 			})

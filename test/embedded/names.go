@@ -7,20 +7,20 @@ import (
 	"time"
 )
 
-// addSite puts a remote with a small site behind a host name. It answers on every
-// port: programs that dial a host name often give none.
+// addSite starts a remote with a small site and registers it under a host name. The site answers on
+// every port, because programs that dial a host name often specify none.
 func (n *Network) addSite(host string) {
 	remote := n.Remote()
 	n.SetName(host, remote.Destination().Hash())
 	listener, err := remote.Stack().Listen(0)
 	if err != nil {
-		panic(fmt.Sprintf("embedded: %v", err)) // nobody else has that port
+		panic(fmt.Sprintf("embedded: %v", err)) // the port cannot be in use on a new remote
 	}
 	site := &http.Server{Handler: page(host), ReadHeaderTimeout: time.Minute, ErrorLog: n.quiet}
 	n.sites.Go(func() { site.Serve(listener) }) // until the remote is closed
 }
 
-// page is what a site shows.
+// page returns the handler of host's site.
 func page(host string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")

@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	// dialTime bounds a DialContext whose context has no deadline.
-	dialTime = time.Minute
-	// lookAgain is how often it looks whether it can begin.
-	lookAgain = 10 * time.Millisecond
+	// dialTimeout bounds a DialContext whose context has no deadline.
+	dialTimeout = time.Minute
+	// pollInterval is how often DialContext checks whether it can dial yet.
+	pollInterval = 10 * time.Millisecond
 )
 
 // A Remote is a client on the network: a Destination with a published LeaseSet, on a separate
@@ -32,10 +32,10 @@ func (n *Network) Remote() *Remote {
 }
 
 // DialContext opens a stream to "host:port", where the host is a b32 address or one of
-// Config.Names, and fits http.Transport.DialContext. Unlike on a real router it waits until the
-// Destination is in the netDB, so that a program can start one and dial it immediately; it waits
-// for a minute if ctx has no deadline. The errors are those of Stack.Dial, simnet.ErrRouterDown and
-// ErrClosed, and that of ctx.
+// Config.Names. It can be used as http.Transport.DialContext. Unlike a real router, it waits until
+// the Destination is in the netDB, so that a program can start one and dial it immediately; it
+// waits for a minute if ctx has no deadline. It returns the errors of Stack.Dial,
+// simnet.ErrRouterDown, ErrClosed, or the context's error.
 func (r *Remote) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
 	conn, err := r.dial(ctx, address)
 	if err != nil {
@@ -55,7 +55,7 @@ func (r *Remote) dial(ctx context.Context, address string) (*streaming.Stream, e
 		return nil, err
 	}
 	if _, ok := ctx.Deadline(); !ok {
-		limited, cancel := context.WithTimeout(ctx, dialTime)
+		limited, cancel := context.WithTimeout(ctx, dialTimeout)
 		defer cancel()
 		ctx = limited
 	}
@@ -72,7 +72,7 @@ func (r *Remote) dial(ctx context.Context, address string) (*streaming.Stream, e
 
 // await waits until r has tunnels and the netDB has the LeaseSet of hash.
 func (r *Remote) await(ctx context.Context, hash i2p.Hash) (*streaming.Remote, error) {
-	ticker := time.NewTicker(lookAgain)
+	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	for {
 		raw, published := r.network.Lookup(hash)

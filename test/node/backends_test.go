@@ -27,8 +27,8 @@ const (
 	webTwo = "web-2"
 )
 
-// startBackends starts a node on three members, with backends that serve one
-// list of streams, and as many remotes.
+// startBackends starts a node with three serving routers and the given backends, which share one
+// list of streams. It also adds the given number of visitors.
 func (w *world) startBackends(remotes int, backends ...onelease.Backend) (s *streamRuns, stop func()) {
 	w.t.Helper()
 	s = &streamRuns{w: w}
@@ -50,8 +50,8 @@ func (w *world) startBackends(remotes int, backends ...onelease.Backend) (s *str
 	return s, stop
 }
 
-// keysFor makes keys of a remote that goes to the first of the two backends, while
-// both take new streams, or to the second.
+// keysFor generates keys for a visitor that is assigned to the first backend, or to the second if
+// first is false, while both accept new streams.
 func keysFor(t *testing.T, first bool) *i2p.Keys {
 	t.Helper()
 	one, two := affinity.Tag(webOne), affinity.Tag(webTwo)
@@ -67,16 +67,16 @@ func keysFor(t *testing.T, first bool) *i2p.Keys {
 	}
 }
 
-// addEach has each remote begin a stream, one after the other.
-func (s *streamRuns) addEach(chunks int, every time.Duration) []*streamRun {
+// addEach starts one stream for each visitor, at staggered times.
+func (s *streamRuns) addEach(chunks int, interval time.Duration) []*streamRun {
 	before := len(s.all())
 	for i, remote := range s.w.remotes {
-		s.add(remote, i%3 == 1, askersApart*time.Duration(i), chunks, every)
+		s.add(remote, i%3 == 1, visitorStagger*time.Duration(i), chunks, interval)
 	}
 	return s.all()[before:]
 }
 
-// untilServed waits until all of these carry data.
+// untilServed waits until all of runs carry data.
 func (s *streamRuns) untilServed(runs []*streamRun) {
 	s.w.t.Helper()
 	s.w.until(time.Minute, "all streams carry data", func() bool {
@@ -89,27 +89,27 @@ func (s *streamRuns) untilServed(runs []*streamRun) {
 	})
 }
 
-// by are those of the streams that a backend serves.
-func by(backend string, runs []*streamRun) (of []*streamRun) {
+// servedBy returns those of runs that the named backend serves.
+func servedBy(backend string, runs []*streamRun) (served []*streamRun) {
 	for _, r := range runs {
 		if r.server() == backend {
-			of = append(of, r)
+			served = append(served, r)
 		}
 	}
-	return of
+	return served
 }
 
-// longest is the longest stall of any of them since then.
-func longest(runs []*streamRun, since time.Time) (stall time.Duration) {
+// longestStall returns the longest stall of any of runs since the given time.
+func longestStall(runs []*streamRun, since time.Time) (stall time.Duration) {
 	for _, r := range runs {
 		stall = max(stall, r.stall(since))
 	}
 	return stall
 }
 
-// TestBackendKilled kills one of two under load: the streams of the other do not
-// notice, those of the lost one end, and new streams of all remotes are served
-// within a second.
+// TestBackendKilled kills one of two backends under load. It checks that the other backend's
+// streams are unaffected, that the killed backend's streams do not complete, and that new streams
+// of all visitors are served within a second.
 func TestBackendKilled(t *testing.T) {
 	profiles := []simnet.Profile{simnet.I2PD258}
 	if soak() {
@@ -123,39 +123,39 @@ func TestBackendKilled(t *testing.T) {
 				runs := s.addEach(300, 200*time.Millisecond)
 				time.Sleep(20 * time.Second)
 				s.untilServed(runs)
-				own, others := by(webOne, runs), by(webTwo, runs)
+				own, others := servedBy(webOne, runs), servedBy(webTwo, runs)
 				if len(own) != len(runs)/2 || len(others) != len(runs)/2 {
-					t.Fatalf("%d streams on the one backend, %d on the other", len(own), len(others))
+					t.Fatalf("backends serve %d and %d streams, want an even split", len(own), len(others))
 				}
-				usual := longest(others, time.Now().Add(-10*time.Second))
+				baseline := longestStall(others, time.Now().Add(-10*time.Second))
 				lost := time.Now()
 				w.node.KillBackend(webOne)
-				again := s.addEach(1, 0)
-				time.Sleep(20 * time.Second) // then some come to their ends, which takes a while
-				stall := longest(others, lost)
-				s.w.until(2*time.Minute, "the other's streams have ended", func() bool { return allDone(others) && allDone(again) })
-				t.Logf("%d streams lost; the other %d stalled for %v, before that for %v; new ones waited %v",
-					len(own), len(others), stall, usual, waits(again))
-				if stall > usual+100*time.Millisecond {
-					t.Errorf("a stream of the other backend stalled for %v, before that for %v", stall, usual)
+				newer := s.addEach(1, 0)
+				time.Sleep(20 * time.Second) // after this some streams finish, which takes a while
+				stall := longestStall(others, lost)
+				s.w.until(2*time.Minute, "the other backend's streams have finished", func() bool { return allDone(others) && allDone(newer) })
+				t.Logf("%d streams lost; the other %d stalled for %v (%v before the kill); new streams waited %v",
+					len(own), len(others), stall, baseline, longestWait(newer))
+				if stall > baseline+100*time.Millisecond {
+					t.Errorf("stall on the other backend = %v, want at most 100ms more than the %v before the kill", stall, baseline)
 				}
-				for _, r := range again {
+				for _, r := range newer {
 					if waited, ok := r.waited(); r.server() != webTwo || !ok || waited > time.Second {
-						t.Errorf("a new stream was served by %q, after %v", r.server(), waited)
+						t.Errorf("new stream served by %q after %v, want %q within 1s", r.server(), waited, webTwo)
 					}
 				}
 				if anyDone(own) {
-					t.Error("a stream of the lost backend came to its end")
+					t.Error("a stream of the killed backend completed, want none to")
 				}
 				if lost := w.orphaned(); lost == 0 {
-					t.Error("no packet for the lost backend was counted")
+					t.Error("orphaned packets = 0, want some for the killed backend")
 				}
 			})
 		})
 	}
 }
 
-func waits(runs []*streamRun) (longest time.Duration) {
+func longestWait(runs []*streamRun) (longest time.Duration) {
 	for _, r := range runs {
 		waited, _ := r.waited()
 		longest = max(longest, waited)
@@ -188,8 +188,8 @@ func (w *world) orphaned() (n uint64) {
 	return n
 }
 
-// TestBackendDrained drains one of two: it finishes what it has, the other gets
-// what is new, and Drain returns when nothing is left.
+// TestBackendDrained checks that a draining backend finishes its streams, that the other backend
+// gets the new ones, and that Drain returns when no streams remain.
 func TestBackendDrained(t *testing.T) {
 	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *world) {
 		s, stop := w.startBackends(8, onelease.Backend{Name: webOne}, onelease.Backend{Name: webTwo})
@@ -200,37 +200,37 @@ func TestBackendDrained(t *testing.T) {
 		host := w.node.Backend(webOne)
 		ctx, cancel := context.WithTimeout(w.ctx, time.Second)
 		if err := host.Drain(ctx); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("with %d streams left, drained: %v", len(by(webOne, runs)), err)
+			t.Errorf("Drain with %d open streams = %v, want DeadlineExceeded", len(servedBy(webOne, runs)), err)
 		}
 		cancel()
-		again := s.addEach(20, 100*time.Millisecond)
+		newer := s.addEach(20, 100*time.Millisecond)
 		if err := host.Drain(w.ctx); err != nil {
 			t.Fatal(err)
 		}
-		if left := host.Stats().Streams.Open; left != 0 || !allDone(by(webOne, runs)) {
-			t.Errorf("drained, and %d streams are left", left)
+		if left := host.Stats().Streams.Open; left != 0 || !allDone(servedBy(webOne, runs)) {
+			t.Errorf("after Drain: %d streams open, want 0 and all streams complete", left)
 		}
 		s.finish(2 * time.Minute)
-		if n := len(by(webTwo, again)); n != len(again) {
-			t.Errorf("%d of %d new streams went to the other backend", n, len(again))
+		if n := len(servedBy(webTwo, newer)); n != len(newer) {
+			t.Errorf("%d of %d new streams went to the other backend, want all", n, len(newer))
 		}
 		host.SetWeight(1)
-		back := s.addEach(1, 0)
+		afterDrain := s.addEach(1, 0)
 		s.finish(time.Minute)
-		if n := len(by(webOne, back)); n != len(back)/2 {
-			t.Errorf("of %d streams after the drain %d went to who was drained", len(back), n)
+		if n := len(servedBy(webOne, afterDrain)); n != len(afterDrain)/2 {
+			t.Errorf("of %d streams after the drain, %d went to the restored backend, want half", len(afterDrain), n)
 		}
 	})
 }
 
-// TestStandbyBackend: a standby serves when no primary does, and no longer.
+// TestStandbyBackend checks that a standby backend serves only while no primary backend does.
 func TestStandbyBackend(t *testing.T) {
 	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *world) {
 		s, stop := w.startBackends(6, onelease.Backend{Name: webOne}, onelease.Backend{Name: webTwo, Standby: true})
 		defer stop()
 		for _, step := range []struct {
-			serves string
-			before func()
+			wantBackend string
+			before      func()
 		}{
 			{webOne, func() {}},
 			{webTwo, func() { w.node.KillBackend(webOne) }},
@@ -244,28 +244,28 @@ func TestStandbyBackend(t *testing.T) {
 			step.before()
 			runs := s.addEach(3, 100*time.Millisecond)
 			s.finish(time.Minute)
-			if n := len(by(step.serves, runs)); n != len(runs) {
-				t.Errorf("%s served %d of %d", step.serves, n, len(runs))
+			if n := len(servedBy(step.wantBackend, runs)); n != len(runs) {
+				t.Errorf("%s served %d of %d streams, want all", step.wantBackend, n, len(runs))
 			}
 		}
 	})
 }
 
-// TestRouterLostUnderTwoBackends loses, or drains, a router whose remotes have
-// streams on both backends. Both must bring them to the same other one, or they
-// would take them from each other. The second backend may have heard the remotes
-// just before: it takes their sessions for too young to be moved, and must learn
-// that the first has moved them. TestStreamsSurvive has all strikes on both makes of router;
-// here the short form has each strike once.
+// TestRouterLostUnderTwoBackends kills, freezes or drains a router whose visitors have streams on
+// both backends. Both backends must migrate each visitor to the same router, or they would keep
+// undoing each other's migrations. The second backend may have first seen the visitors just before.
+// It then considers their sessions too young to migrate, and must learn that the first backend has
+// migrated them. TestStreamsSurvive covers every fault on both router versions, so without soak
+// this test runs each fault only once.
 func TestRouterLostUnderTwoBackends(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
 	for _, test := range []struct {
-		name   string
-		short  string        // the rest of the name of the one that the short form has
-		most   time.Duration // that a stream may stall
-		strike func(w *world)
+		name     string
+		short    string        // name suffix of the variant that runs without soak
+		maxStall time.Duration // longest acceptable stall
+		fault    func(w *world)
 	}{
 		{"kill", " late i2pd 2.45.1", time.Second, func(w *world) { w.network.Router(memberA).Kill() }},
 		{"hang", " i2pd 2.58", 3 * time.Second, func(w *world) { w.network.Router(memberA).Freeze() }},
@@ -277,13 +277,13 @@ func TestRouterLostUnderTwoBackends(t *testing.T) {
 	} {
 		for _, profile := range []simnet.Profile{simnet.I2PD245, simnet.I2PD258} {
 			for late, before := range map[string]time.Duration{"": 130 * time.Second, " late": 5 * time.Second} {
-				rest := late + " " + profile.Name
-				if !soak() && rest != test.short {
+				suffix := late + " " + profile.Name
+				if !soak() && suffix != test.short {
 					continue
 				}
-				t.Run(test.name+rest, func(t *testing.T) {
+				t.Run(test.name+suffix, func(t *testing.T) {
 					inWorld(t, simnet.Config{Seed: 1}, profile, func(w *world) {
-						w.loseRouterUnderTwo(before, test.most, test.strike)
+						w.loseRouterUnderTwo(before, test.maxStall, test.fault)
 					})
 				})
 			}
@@ -291,45 +291,45 @@ func TestRouterLostUnderTwoBackends(t *testing.T) {
 	}
 }
 
-// loseRouterUnderTwo has streams on both backends, those on the second begun so
-// long before the strike.
-func (w *world) loseRouterUnderTwo(before, most time.Duration, strike func(*world)) {
+// loseRouterUnderTwo starts streams on both backends and then injects the fault. The second
+// backend's streams start the given time before the fault.
+func (w *world) loseRouterUnderTwo(before, maxStall time.Duration, fault func(*world)) {
 	w.t.Helper()
-	const sessions = 136 * time.Second // their age at the strike
+	const sessionAge = 136 * time.Second // at the time of the fault
 	s, stop := w.startBackends(6, onelease.Backend{Name: webOne})
 	defer stop()
-	const pace, rest = 400 * time.Millisecond, 20 * time.Second // of streams, and what they last beyond the strike
-	older := s.addEach(int((sessions+rest)/pace), pace)
+	const interval, tail = 400 * time.Millisecond, 20 * time.Second // time between chunks, and how long streams outlast the fault
+	older := s.addEach(int((sessionAge+tail)/interval), interval)
 	time.Sleep(5 * time.Second)
 	if err := w.node.AddBackend(onelease.Backend{Name: webTwo, Service: s.on(webTwo)}); err != nil {
 		w.t.Fatal(err)
 	}
-	time.Sleep(sessions - before - 5*time.Second)
-	newer := s.addEach(int((before+rest)/pace), pace)
+	time.Sleep(sessionAge - before - 5*time.Second)
+	newer := s.addEach(int((before+tail)/interval), interval)
 	time.Sleep(before)
 	if w.remotesOf(memberA) == 0 {
-		w.t.Fatal("nobody is at the member that is to be lost")
+		w.t.Fatal("no visitor uses the router that is about to fail")
 	}
-	if n := len(by(webTwo, newer)); n != len(newer)/2 || len(by(webOne, older)) != len(older) {
-		w.t.Fatalf("the second backend serves %d streams", n)
+	if n := len(servedBy(webTwo, newer)); n != len(newer)/2 || len(servedBy(webOne, older)) != len(older) {
+		w.t.Fatalf("second backend serves %d of %d newer streams, want half, with all older streams on the first", n, len(newer))
 	}
 	lost := time.Now()
-	strike(w)
+	fault(w)
 	s.finish(6 * time.Minute)
 	w.t.Logf("stalls %v", s.stalls(lost))
-	if stall := longest(s.all(), lost); stall > most {
-		w.t.Errorf("a stream stalled for %v", stall)
+	if stall := longestStall(s.all(), lost); stall > maxStall {
+		w.t.Errorf("longest stall = %v, want at most %v", stall, maxStall)
 	}
 }
 
-// A site is a Destination whose parts are all by themselves: balancers,
-// frontends, and a backend that holds no key.
+// A site is a Destination whose parts run separately: balancers, frontends, and a backend that
+// holds no master key.
 type site struct {
 	w         *world
 	dir       string
 	balancers *cluster.Local
 	sam       map[string]*memconn.Listener // by address
-	stopping  []func()
+	stops     []func()
 }
 
 // startSite starts three balancers, a frontend for each router, and the backend.
@@ -348,13 +348,13 @@ func (w *world) startSite(service backend.Service) *site {
 	return s
 }
 
-// backend starts one with a certificate of that name.
+// backend starts a backend with a certificate for the given name.
 func (s *site) backend(name string, service backend.Service) *onelease.Node {
 	s.w.t.Helper()
 	if _, err := s.balancers.Join(s.w.ctx, pki.Backend, name); err != nil {
 		s.w.t.Fatal(err)
 	}
-	s.stopping = append(s.stopping, s.w.start(onelease.Config{
+	s.stops = append(s.stops, s.w.start(onelease.Config{
 		Cluster:   &onelease.Cluster{Dir: filepath.Join(s.dir, "backend-"+name), Balancers: s.balancers.Addresses(), Dial: s.dial},
 		Frontends: []string{"127.0.0.1:1", "127.0.0.1:2"},
 		Service:   service,
@@ -363,7 +363,7 @@ func (s *site) backend(name string, service backend.Service) *onelease.Node {
 	return s.w.node
 }
 
-// frontend runs one beside the router of its name, with backends at addr.
+// frontend runs a frontend for the router of the same name. It accepts backends at addr.
 func (s *site) frontend(addr string, cfg frontend.Config) {
 	s.w.t.Helper()
 	creds, err := s.balancers.Join(s.w.ctx, pki.Frontend, cfg.Name)
@@ -389,7 +389,7 @@ func (s *site) frontend(addr string, cfg frontend.Config) {
 			s.w.t.Error(err)
 		}
 	})
-	s.stopping = append(s.stopping, func() {
+	s.stops = append(s.stops, func() {
 		cancel()
 		running.Wait()
 	})
@@ -403,7 +403,7 @@ func (s *site) dial(ctx context.Context, addr string) (net.Conn, error) {
 	return s.balancers.Dial(ctx, addr)
 }
 
-// untilListed waits until the netDB has all tunnels of both members.
+// untilListed waits until the netDB lists all tunnels of both serving routers.
 func (s *site) untilListed() {
 	s.w.t.Helper()
 	s.w.until(2*time.Minute, "all tunnels are in the netDB", func() bool {
@@ -412,18 +412,18 @@ func (s *site) untilListed() {
 	})
 }
 
-// stop ends the backend first and the balancers last.
+// stop stops the backend first and the balancers last.
 func (s *site) stop() {
-	for i := range s.stopping {
-		s.stopping[len(s.stopping)-1-i]()
+	for i := range s.stops {
+		s.stops[len(s.stops)-1-i]()
 	}
 	if err := s.balancers.Close(); err != nil {
 		s.w.t.Error(err)
 	}
 }
 
-// TestBackendWithoutKey has streams signed by a permission of the leader, whose
-// death in their midst they do not notice.
+// TestBackendWithoutKey checks that a backend serves streams with a delegation from the leader, and
+// that the streams survive the leader's failure.
 func TestBackendWithoutKey(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -435,20 +435,20 @@ func TestBackendWithoutKey(t *testing.T) {
 		s.untilListed()
 		w.addStreamRemotes(3, w.profile, true)
 		for i, remote := range w.remotes {
-			runs.add(remote, i%2 == 1, askersApart*time.Duration(i), 300, 200*time.Millisecond)
+			runs.add(remote, i%2 == 1, visitorStagger*time.Duration(i), 300, 200*time.Millisecond)
 		}
 		time.Sleep(20 * time.Second)
-		w.until(time.Minute, "a balancer leads", func() bool { return s.balancers.Leader() != nil })
+		w.until(time.Minute, "a balancer is the leader", func() bool { return s.balancers.Leader() != nil })
 		s.balancers.Leader().Kill()
 		runs.finish(5 * time.Minute)
 		if stats := w.node.Host().Stats(); stats.SignsUntil.IsZero() || time.Until(stats.SignsUntil) > 25*time.Hour {
-			t.Errorf("the backend signs until %v: it should have a permission for a day", stats.SignsUntil)
+			t.Errorf("SignsUntil = %v, want a delegation valid for about a day", stats.SignsUntil)
 		}
 	})
 }
 
-// TestTwoBackendsOfACluster: backends that know nothing of each other share the
-// visitors by the names in their certificates, and sign with keys of their own.
+// TestTwoBackendsOfACluster checks that independent backends divide visitors according to the names
+// in their certificates, and that each signs with its own key.
 func TestTwoBackendsOfACluster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -457,14 +457,14 @@ func TestTwoBackendsOfACluster(t *testing.T) {
 		runs := &streamRuns{w: w}
 		s := w.startSite(runs.on(webOne))
 		defer s.stop()
-		first := w.node.Host() // whose name, "web", is not that of its service
+		first := w.node.Host() // its name, "web", differs from its service's
 		second := s.backend(webTwo, runs.on(webTwo)).Host()
 		s.untilListed()
-		w.until(time.Minute, "both backends are at work", func() bool { return first.Stats().Weight == 1 && second.Stats().Weight == 1 })
+		w.until(time.Minute, "both backends accept streams", func() bool { return first.Stats().Weight == 1 && second.Stats().Weight == 1 })
 		one, two := affinity.Tag("web"), affinity.Tag(webTwo)
 		w.addStreamRemotes(8, w.profile, true)
 		for i, remote := range w.remotes {
-			runs.add(remote, i%2 == 1, askersApart*time.Duration(i), 20, 100*time.Millisecond)
+			runs.add(remote, i%2 == 1, visitorStagger*time.Duration(i), 20, 100*time.Millisecond)
 		}
 		runs.finish(2 * time.Minute)
 		for i, r := range runs.all() {
@@ -478,7 +478,7 @@ func TestTwoBackendsOfACluster(t *testing.T) {
 			}
 		}
 		if name := first.Stats().Name; name != "web" || !first.Stats().Frontends[0].TellsApart {
-			t.Errorf("the first is %q: %+v", name, first.Stats().Frontends[0])
+			t.Errorf("first backend has name %q and frontend %+v, want name web and TellsApart", name, first.Stats().Frontends[0])
 		}
 	})
 }

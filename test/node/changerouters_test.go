@@ -15,7 +15,7 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-// A site moves from one stock router to another while it runs.
+// TestChangeRouters checks that a running site can move from one stock router to another.
 func TestChangeRouters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := embedded.Start(embedded.Config{})
@@ -39,7 +39,7 @@ func TestChangeRouters(t *testing.T) {
 			node.ChangeRouters([]onelease.Router{{Name: "own", Own: &onelease.OwnRouter{Dial: byName["member-2"].Dial}}}, "member-1", "publisher"),
 		} {
 			if !errors.Is(err, onelease.ErrConfig) {
-				t.Errorf("an invalid change: %v", err)
+				t.Errorf("ChangeRouters with an invalid change = %v, want ErrConfig", err)
 			}
 		}
 		if err := node.ChangeRouters([]onelease.Router{byName["member-2"]}); err != nil {
@@ -51,7 +51,7 @@ func TestChangeRouters(t *testing.T) {
 		}
 		options, _ := network.Router("member-2").Session(node.Destination().Hash())
 		if spec.Outbound.Quantity = 3; (i2p.TunnelSpec{}).With(options) != spec {
-			t.Errorf("the new router's session has %v", options)
+			t.Errorf("new router's session options = %v, want tunnels %+v", options, spec)
 		}
 		if err := node.ChangeRouters(nil, "member-1"); err != nil {
 			t.Fatal(err)
@@ -59,7 +59,7 @@ func TestChangeRouters(t *testing.T) {
 		time.Sleep(time.Minute)
 		s := node.Status()
 		if len(s.Frontends) != 2 || len(s.Leader.GetFrontends()) != 2 || len(s.Backend.Frontends) != 1 || s.Leader.GetMerged().GetRouters() != 1 {
-			t.Errorf("after the removal: %+v", s)
+			t.Errorf("status after removal = %+v, want 2 frontends, of which 1 serves", s)
 		}
 		if _, open := network.Router("member-1").Session(node.Destination().Hash()); open {
 			t.Error("the removed router still has the session")
@@ -72,7 +72,7 @@ func TestChangeRouters(t *testing.T) {
 		}
 		defer response.Body.Close()
 		if body, _ := io.ReadAll(response.Body); string(body) != "hello" {
-			t.Errorf("the page is %q", body)
+			t.Errorf("page = %q, want hello", body)
 		}
 	})
 }

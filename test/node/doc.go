@@ -1,3 +1,3 @@
-// Package node tests whole nodes: Destinations with all their parts in one process, on the
-// embedded network and on routers of Onelease. It has tests only.
+// Package node tests complete nodes, that is, Destinations with all their parts in one process, on
+// the embedded network and on Onelease routers. It contains only tests.
 package node

@@ -19,7 +19,7 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-// echoOn returns what streams bring until ln is closed.
+// echoOn accepts streams from ln and echoes their data until ln is closed.
 func echoOn(ln net.Listener) {
 	for {
 		c, err := ln.Accept()
@@ -33,8 +33,8 @@ func echoOn(ln net.Listener) {
 	}
 }
 
-// One that only dials has no LeaseSet in the netDB and no session on the publisher.
-// Its streams survive the loss of either of its routers.
+// TestHostingOutboundOnly checks that an outbound-only Destination has no LeaseSet in the netDB and
+// no session on the publisher, and that its streams survive the loss of either router.
 func TestHostingOutboundOnly(t *testing.T) {
 	for _, killed := range []string{"member-1", "member-2"} {
 		t.Run(killed, func(t *testing.T) {
@@ -45,30 +45,31 @@ func TestHostingOutboundOnly(t *testing.T) {
 				w.untilPublished(server)
 				c := w.dial(client, server, 7)
 				defer c.Close()
-				if err := ask(c, "before\n"); err != nil {
+				if err := checkEcho(c, "before\n"); err != nil {
 					t.Fatal(err)
 				}
 				hash := client.Keys().Destination.Hash()
 				if _, ok := w.network.Lookup(hash); ok {
-					t.Error("it is in the netDB")
+					t.Error("outbound-only Destination is in the netDB, want it unpublished")
 				}
 				if _, ok := w.network.Router("publisher").Session(hash); ok {
-					t.Error("it has a session on the publisher")
+					t.Error("outbound-only Destination has a session on the publisher, want none")
 				}
-				time.Sleep(130 * time.Second) // sessions that are younger cannot be taken over
+				time.Sleep(130 * time.Second) // younger sessions cannot be migrated
 				w.network.Router(killed).Kill()
 				began := time.Now()
-				if err := ask(c, "after\n"); err != nil {
+				if err := checkEcho(c, "after\n"); err != nil {
 					t.Fatalf("%v\n%s", err, w.log.tail())
 				}
-				t.Logf("the stream went on after %v", time.Since(began))
+				t.Logf("stream resumed after %v", time.Since(began))
 			})
 		})
 	}
 }
 
-// The LeaseSet that a remote gets of one that only dials says that the netDB has none, which
-// saves it the search; once that is published, no LeaseSet says so.
+// TestHostingUnpublishedFlag checks that the LeaseSet of an outbound-only Destination is flagged as
+// unpublished, which saves peers a netDB lookup, and that the flag is cleared once the Destination
+// is published.
 func TestHostingUnpublishedFlag(t *testing.T) {
 	inHosting(t, embedded.Config{Profile: simnet.JavaI2P}, onelease.HostingConfig{}, func(w *hostingWorld) {
 		remote := w.network.NewRemote(simnet.RemoteConfig{Profile: simnet.JavaI2P, Published: true})
@@ -76,12 +77,12 @@ func TestHostingUnpublishedFlag(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		fresh, brought := w.open(onelease.Opening{}), w.open(onelease.Opening{Keys: keys})
-		time.Sleep(20 * time.Second) // the remote is in the netDB
-		heard := func(d *onelease.Hosted) *i2p.LeaseSet2 {
+		fresh, imported := w.open(onelease.Opening{}), w.open(onelease.Opening{Keys: keys})
+		time.Sleep(20 * time.Second) // wait for the remote to be published
+		received := func(d *onelease.Hosted) *i2p.LeaseSet2 {
 			ctx, cancel := context.WithTimeout(w.t.Context(), 30*time.Second)
 			defer cancel()
-			d.Host().DialContext(ctx, "i2p", remote.Destination().Base32()) // nobody accepts
+			d.Host().DialContext(ctx, "i2p", remote.Destination().Base32()) // the remote is not listening
 			raw, _ := remote.LeaseSet(d.Keys().Destination.Hash())
 			ls, _, err := i2p.ParseLeaseSet2(raw)
 			if err != nil {
@@ -89,21 +90,21 @@ func TestHostingUnpublishedFlag(t *testing.T) {
 			}
 			return ls
 		}
-		if flags := heard(fresh).Flags; flags != i2p.FlagUnpublished {
-			t.Errorf("one that only dials has flags %b", flags)
+		if flags := received(fresh).Flags; flags != i2p.FlagUnpublished {
+			t.Errorf("flags of an outbound-only Destination = %b, want FlagUnpublished", flags)
 		}
-		if flags := heard(brought).Flags; flags != 0 {
-			t.Errorf("with keys that may be published elsewhere it has flags %b", flags)
+		if flags := received(imported).Flags; flags != 0 {
+			t.Errorf("flags with imported keys, which may be published elsewhere = %b, want 0", flags)
 		}
 		fresh.Publish()
-		if flags := w.untilPublished(fresh).Flags | heard(fresh).Flags; flags != 0 {
-			t.Errorf("published, it has flags %b", flags)
+		if flags := w.untilPublished(fresh).Flags | received(fresh).Flags; flags != 0 {
+			t.Errorf("flags after Publish = %b, want 0", flags)
 		}
 	})
 }
 
-// Destinations that are near reach each other when all routers are gone, published or
-// not, with streams that began before and with new ones.
+// TestHostingNear checks that with Near, local Destinations reach each other after all routers have
+// failed, whether published or not, on both existing and new streams.
 func TestHostingNear(t *testing.T) {
 	inHosting(t, embedded.Config{}, onelease.HostingConfig{Near: true}, func(w *hostingWorld) {
 		server, client := w.open(onelease.Opening{}), w.open(onelease.Opening{})
@@ -117,17 +118,17 @@ func TestHostingNear(t *testing.T) {
 		defer after.Close()
 		for _, c := range []net.Conn{before, after} {
 			began := time.Now()
-			if err := ask(c, "neighbor\n"); err != nil {
+			if err := checkEcho(c, "neighbor\n"); err != nil {
 				t.Fatal(err)
 			}
 			if took := time.Since(began); took > time.Second {
-				t.Errorf("it took %v", took)
+				t.Errorf("echo took %v, want at most 1s", took)
 			}
 		}
 	})
 }
 
-// A Destination can be found from when it is published.
+// TestHostingPublish checks that a Destination is reachable after Publish.
 func TestHostingPublish(t *testing.T) {
 	inHosting(t, embedded.Config{}, onelease.HostingConfig{}, func(w *hostingWorld) {
 		server, client := w.open(onelease.Opening{}), w.open(onelease.Opening{})
@@ -135,27 +136,27 @@ func TestHostingPublish(t *testing.T) {
 		server.Publish()
 		server.Publish()
 		if ls := w.untilPublished(server); len(ls.Leases) != 4 {
-			t.Errorf("%d leases, want two of each member", len(ls.Leases))
+			t.Errorf("LeaseSet has %d leases, want two from each serving router", len(ls.Leases))
 		}
 		c := w.dial(client, server, 7)
 		defer c.Close()
-		if err := ask(c, "hello\n"); err != nil {
+		if err := checkEcho(c, "hello\n"); err != nil {
 			t.Fatal(err)
 		}
 	})
 }
 
-// A closed Destination leaves nothing: no session on a router, no goroutine. It is
-// opened again with the same keys, and its LeaseSets are newer then.
+// TestHostingAgain checks that a closed Destination leaves no router session or goroutine behind,
+// and that it issues newer LeaseSets when it is reopened with the same keys.
 func TestHostingAgain(t *testing.T) {
 	inHosting(t, embedded.Config{}, onelease.HostingConfig{MaxPerOwner: 1}, func(w *hostingWorld) {
-		time.Sleep(time.Minute) // after the time that a last run is thought of
+		time.Sleep(time.Minute) // until dates from a previous run no longer matter
 		keys, err := i2p.GenerateKeys()
 		if err != nil {
 			t.Fatal(err)
 		}
 		client := w.open(onelease.Opening{Owner: "other"})
-		time.Sleep(10 * time.Second) // both its routers are ready
+		time.Sleep(10 * time.Second) // wait until both of its routers are ready
 		synctest.Wait()
 		before := runtime.NumGoroutine()
 		var last *i2p.LeaseSet2
@@ -170,17 +171,17 @@ func TestHostingAgain(t *testing.T) {
 				time.Sleep(time.Second)
 			}
 			if _, err := w.tryOpen(onelease.Opening{Keys: keys, Owner: "other"}); !errors.Is(err, onelease.ErrHosted) {
-				t.Errorf("opened twice: %v", err)
+				t.Errorf("second Open with the same keys = %v, want ErrHosted", err)
 			}
 			if _, err := w.tryOpen(onelease.Opening{}); !errors.Is(err, onelease.ErrQuota) {
-				t.Errorf("a second one of the same owner: %v", err)
+				t.Errorf("second Open by the same owner = %v, want ErrQuota", err)
 			}
 			c := w.dial(client, d, 7)
-			if err := ask(c, "hello\n"); err != nil {
+			if err := checkEcho(c, "hello\n"); err != nil {
 				t.Fatal(err)
 			}
 			c.Close()
-			time.Sleep(2 * time.Second) // both ends know: see docs/limits.md
+			time.Sleep(2 * time.Second) // let both ends see the close; see docs/limits.md
 			if err := d.Close(); err != nil {
 				t.Error(err)
 			}
@@ -188,43 +189,43 @@ func TestHostingAgain(t *testing.T) {
 			time.Sleep(2 * time.Second)
 			for _, name := range []string{"member-1", "member-2", "publisher"} {
 				if _, ok := w.network.Router(name).Session(keys.Destination.Hash()); ok {
-					t.Errorf("%s has a session still", name)
+					t.Errorf("%s still has a session after Close", name)
 				}
 			}
 		}
 		left := runtime.NumGoroutine()
-		for range 60 { // some of the client's come and go; leaked ones would stay
+		for range 60 { // the client's goroutines come and go, but leaked ones would stay
 			if synctest.Wait(); left > before {
 				time.Sleep(500 * time.Millisecond)
 				left = runtime.NumGoroutine()
 			}
 		}
 		if left > before {
-			t.Errorf("%d goroutines, before %d", left, before)
+			t.Errorf("%d goroutines after Close, want at most %d", left, before)
 		}
 		if n := w.hosting.Destinations(); n != 1 {
-			t.Errorf("%d Destinations are on the books, want 1", n)
+			t.Errorf("Destinations() = %d, want 1", n)
 		}
 	})
 }
 
-// An Open that fails, or is given up, leaves nothing behind.
+// TestHostingOpenFails checks that a failed or canceled Open leaves nothing behind.
 func TestHostingOpenFails(t *testing.T) {
 	inHosting(t, embedded.Config{Profile: simnet.I2PD245}, onelease.HostingConfig{Max: 1}, func(w *hostingWorld) {
 		ctx, cancel := context.WithTimeout(w.t.Context(), 100*time.Millisecond)
 		defer cancel()
 		if _, err := w.hosting.Open(ctx, onelease.Opening{}); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("too little time: %v", err)
+			t.Errorf("Open with a short deadline = %v, want DeadlineExceeded", err)
 		}
 		began := time.Now()
 		if _, err := w.tryOpen(onelease.Opening{Keys: offlineKeys(t)}); !errors.Is(err, onelease.ErrRefused) {
-			t.Errorf("offline keys on i2pd: %v", err)
+			t.Errorf("Open with offline keys on i2pd = %v, want ErrRefused", err)
 		}
 		if took := time.Since(began); took > 2*time.Second {
-			t.Errorf("the refusal took %v", took)
+			t.Errorf("refusal took %v, want at most 2s", took)
 		}
 		if n := w.hosting.Destinations(); n != 0 {
-			t.Errorf("%d are on the books", n)
+			t.Errorf("Destinations() = %d, want 0", n)
 		}
 		done := make(chan error)
 		go func() {
@@ -234,10 +235,10 @@ func TestHostingOpenFails(t *testing.T) {
 		synctest.Wait()
 		w.hosting.Close()
 		if err := <-done; !errors.Is(err, net.ErrClosed) {
-			t.Errorf("closed while it opened: %v", err)
+			t.Errorf("Open interrupted by Close = %v, want ErrClosed", err)
 		}
 		if _, err := w.tryOpen(onelease.Opening{}); !errors.Is(err, net.ErrClosed) {
-			t.Errorf("after Close: %v", err)
+			t.Errorf("Open after Close = %v, want ErrClosed", err)
 		}
 	})
 }
@@ -247,13 +248,13 @@ type hostingWorld struct {
 	t       *testing.T
 	network *embedded.Network
 	hosting *onelease.Hosting
-	log     logBuffer // which names nobody above debug level
+	log     logBuffer // must not name any Destination above debug level
 
 	mu     sync.Mutex
 	opened []i2p.Destination
 }
 
-// inHosting runs test in a bubble, in which nothing may be left when it ends.
+// inHosting runs test in a synctest bubble, which fails if any goroutine is left behind.
 func inHosting(t *testing.T, network embedded.Config, cfg onelease.HostingConfig, test func(w *hostingWorld)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -265,7 +266,7 @@ func inHosting(t *testing.T, network embedded.Config, cfg onelease.HostingConfig
 		if w.hosting, err = onelease.NewHosting(cfg); err != nil {
 			t.Fatal(err)
 		}
-		defer func() { w.log.KeepsQuiet(t, w.opened...) }() // closed, it has said all
+		defer func() { w.log.KeepsQuiet(t, w.opened...) }() // runs after Close, when the log is complete
 		defer w.hosting.Close()
 		test(w)
 	})
@@ -293,7 +294,7 @@ func (w *hostingWorld) tryOpen(o onelease.Opening) (*onelease.Hosted, error) {
 	return d, err
 }
 
-// serveEcho has d echo on a port until it is closed.
+// serveEcho makes d echo streams on port until d is closed.
 func serveEcho(t *testing.T, d *onelease.Hosted, port uint16) {
 	t.Helper()
 	ln, err := d.Host().Listen(port)
@@ -303,7 +304,7 @@ func serveEcho(t *testing.T, d *onelease.Hosted, port uint16) {
 	go echoOn(ln)
 }
 
-// untilPublished waits until the netDB has d.
+// untilPublished waits until d is in the netDB and returns its LeaseSet.
 func (w *hostingWorld) untilPublished(d *onelease.Hosted) *i2p.LeaseSet2 {
 	w.t.Helper()
 	for began := time.Now(); time.Since(began) < 2*time.Minute; time.Sleep(50 * time.Millisecond) {
@@ -320,12 +321,12 @@ func (w *hostingWorld) untilPublished(d *onelease.Hosted) *i2p.LeaseSet2 {
 		}
 		return ls
 	}
-	w.t.Fatalf("not in the netDB\n%s", w.log.tail())
+	w.t.Fatalf("timed out waiting for the LeaseSet to reach the netDB\n%s", w.log.tail())
 	return nil
 }
 
-// ask sends a line by c and wants it back.
-func ask(c net.Conn, line string) error {
+// checkEcho writes line to c and returns an error unless it is echoed back.
+func checkEcho(c net.Conn, line string) error {
 	c.SetDeadline(time.Now().Add(3 * time.Minute))
 	if _, err := io.WriteString(c, line); err != nil {
 		return err
@@ -335,12 +336,13 @@ func ask(c net.Conn, line string) error {
 		return err
 	}
 	if string(got) != line {
-		return fmt.Errorf("%q came back as %q", line, got)
+		return fmt.Errorf("echo of %q = %q", line, got)
 	}
 	return nil
 }
 
-// dial may take as long as a router keeps a LeaseSet whose tunnels are gone.
+// dial opens a stream between two Destinations. It may take as long as a router caches a LeaseSet
+// whose tunnels no longer exist.
 func (w *hostingWorld) dial(from, to *onelease.Hosted, port uint16) net.Conn {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), 3*time.Minute)

@@ -17,8 +17,8 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-// Right after the start keys that were brought are dated as if this program had
-// run until just now with `published` ahead of the clock.
+// TestHostingDatesBroughtKeys checks that, just after startup, LeaseSets for imported keys are
+// dated as if a previous run had just stopped with `published` ahead of the clock.
 func TestHostingDatesBroughtKeys(t *testing.T) {
 	inHosting(t, embedded.Config{}, onelease.HostingConfig{}, func(w *hostingWorld) {
 		began := time.Now()
@@ -26,26 +26,26 @@ func TestHostingDatesBroughtKeys(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		brought := w.untilPublished(w.open(onelease.Opening{Keys: keys, Publish: true}))
+		imported := w.untilPublished(w.open(onelease.Opening{Keys: keys, Publish: true}))
 		fresh := w.untilPublished(w.open(onelease.Opening{Publish: true}))
-		made, err := i2p.GenerateKeys()
+		generated, err := i2p.GenerateKeys()
 		if err != nil {
 			t.Fatal(err)
 		}
-		given := w.untilPublished(w.open(onelease.Opening{Keys: made, Fresh: true, Publish: true}))
+		given := w.untilPublished(w.open(onelease.Opening{Keys: generated, Fresh: true, Publish: true}))
 		if ahead := time.Until(given.Published); ahead > 10*time.Second {
-			t.Errorf("keys that were made just now: published %v ahead", ahead)
+			t.Errorf("keys marked Fresh: LeaseSet dated %v ahead, want at most 10s", ahead)
 		}
-		if ahead := brought.Published.Sub(began); ahead < 40*time.Second || ahead > time.Minute {
-			t.Errorf("brought keys: published %v ahead", ahead)
+		if ahead := imported.Published.Sub(began); ahead < 40*time.Second || ahead > time.Minute {
+			t.Errorf("imported keys: LeaseSet dated %v ahead, want 40s to 1m", ahead)
 		}
 		if ahead := time.Until(fresh.Published); ahead > 10*time.Second {
-			t.Errorf("new keys: published %v ahead", ahead)
+			t.Errorf("new keys: LeaseSet dated %v ahead, want at most 10s", ahead)
 		}
 	})
 }
 
-// offlineKeys are those of a Destination whose own key is elsewhere.
+// offlineKeys returns keys for a Destination whose master key is kept offline.
 func offlineKeys(t *testing.T) *i2p.Keys {
 	t.Helper()
 	keys, err := i2p.GenerateKeys()
@@ -63,7 +63,8 @@ func offlineKeys(t *testing.T) *i2p.Keys {
 	return &i2p.Keys{Destination: keys.Destination, Encryption: keys.Encryption, Signing: transient.Signing, Offline: offline}
 }
 
-// Where routers take them, offline-signed keys serve and dial.
+// TestHostingOfflineKeys checks that offline-signed keys can serve and dial on routers that support
+// them.
 func TestHostingOfflineKeys(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -77,22 +78,22 @@ func TestHostingOfflineKeys(t *testing.T) {
 		}
 		c := w.dial(client, server, 7)
 		defer c.Close()
-		if err := ask(c, "hello\n"); err != nil {
+		if err := checkEcho(c, "hello\n"); err != nil {
 			t.Fatal(err)
 		}
 		select {
 		case <-server.Done():
-			t.Error("it has ended before its keys expire")
+			t.Error("Destination closed before its keys expired")
 		case <-time.After(9 * time.Minute):
 		}
 		<-server.Done()
 		if err := server.Close(); err == nil || !strings.Contains(err.Error(), "permission") {
-			t.Errorf("ended with %v", err)
+			t.Errorf("Close = %v, want an error about the expired delegation", err)
 		}
 	})
 }
 
-// Keys of every type that can sign serve and dial.
+// TestHostingSignatureTypes checks that keys of every signing type can serve and dial.
 func TestHostingSignatureTypes(t *testing.T) {
 	types := []i2p.SigType{
 		i2p.SigDSASHA1, i2p.SigECDSAP256, i2p.SigECDSAP384, i2p.SigECDSAP521, i2p.SigEd25519, i2p.SigEd25519ph, i2p.SigRedDSAEd25519,
@@ -113,7 +114,7 @@ func TestHostingSignatureTypes(t *testing.T) {
 				w.untilPublished(server)
 				c := w.dial(client, server, 7)
 				defer c.Close()
-				if err := ask(c, "hello\n"); err != nil {
+				if err := checkEcho(c, "hello\n"); err != nil {
 					t.Fatal(err)
 				}
 			})
@@ -121,8 +122,9 @@ func TestHostingSignatureTypes(t *testing.T) {
 	}
 }
 
-// An application's options reach the routers, divided over the members; those that
-// Onelease sets itself, and those for a client library, do not.
+// TestHostingOptions checks that an application's options reach the routers, with quantities
+// divided among the serving routers. Options that Onelease sets itself, and options for a client
+// library, are not passed on.
 func TestHostingOptions(t *testing.T) {
 	inHosting(t, embedded.Config{}, onelease.HostingConfig{}, func(w *hostingWorld) {
 		d := w.open(onelease.Opening{Publish: true, Options: i2p.Mapping{
@@ -145,27 +147,28 @@ func TestHostingOptions(t *testing.T) {
 		} {
 			got, ok := w.network.Router(router).Session(d.Keys().Destination.Hash())
 			if !ok || !maps.Equal(got, want) {
-				t.Errorf("%s has %v\nwant %v", router, got, want)
+				t.Errorf("session options on %s = %v\nwant %v", router, got, want)
 			}
 		}
 	})
 }
 
-// The encryption types that an application asks for are listed where the routers read them.
+// TestHostingEncryptionTypes checks that the LeaseSet lists those of the requested encryption types
+// that the routers support.
 func TestHostingEncryptionTypes(t *testing.T) {
 	for _, test := range []struct {
-		asked, want string
-		profile     simnet.Profile
+		requested, want string
+		profile         simnet.Profile
 	}{
 		{"", "6,4", simnet.I2PD260}, {"5,4,0", "5,4", simnet.I2PD260}, {"4", "4", simnet.I2PD260}, {"6,4", "4", simnet.I2PD259},
 	} {
-		t.Run(fmt.Sprintf("%q on %s", test.asked, test.profile.Name), func(t *testing.T) {
+		t.Run(fmt.Sprintf("%q on %s", test.requested, test.profile.Name), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				network := embedded.Start(embedded.Config{Profile: test.profile})
 				defer network.Close()
 				routers := network.Routers()
 				for i := range routers {
-					routers[i].Embedded = false // so that they are tested
+					routers[i].Embedded = false // so that they are probed
 				}
 				hosting, err := onelease.NewHosting(onelease.HostingConfig{Routers: routers, Logger: slog.New(slog.DiscardHandler)})
 				if err != nil {
@@ -173,8 +176,8 @@ func TestHostingEncryptionTypes(t *testing.T) {
 				}
 				defer hosting.Close()
 				options := i2p.Mapping{}
-				if test.asked != "" {
-					options["i2cp.leaseSetEncType"] = test.asked
+				if test.requested != "" {
+					options["i2cp.leaseSetEncType"] = test.requested
 				}
 				d, err := hosting.Open(t.Context(), onelease.Opening{Publish: true, Options: options})
 				if err != nil {
@@ -184,10 +187,10 @@ func TestHostingEncryptionTypes(t *testing.T) {
 				time.Sleep(2 * time.Minute)
 				visitor, err := network.Remote().DialContext(t.Context(), "i2p", d.Keys().Destination.Base32()+":7")
 				if err == nil {
-					err = ask(visitor, "hello\n")
+					err = checkEcho(visitor, "hello\n")
 				}
 				if err != nil {
-					t.Errorf("a visitor: %v", err)
+					t.Errorf("visitor cannot exchange data: %v", err)
 				}
 				raw, _ := network.Lookup(d.Keys().Destination.Hash())
 				ls, _, err := i2p.ParseLeaseSet2(raw)
@@ -206,19 +209,21 @@ func TestHostingEncryptionTypes(t *testing.T) {
 	}
 }
 
-// An application that says so is never published.
+// TestHostingNeverPublished checks that a Destination with i2cp.dontPublishLeaseSet is never
+// published.
 func TestHostingNeverPublished(t *testing.T) {
 	inHosting(t, embedded.Config{}, onelease.HostingConfig{}, func(w *hostingWorld) {
 		d := w.open(onelease.Opening{Publish: true, Options: i2p.Mapping{"i2cp.dontPublishLeaseSet": "true"}})
 		d.Publish()
 		time.Sleep(2 * time.Minute)
 		if _, ok := w.network.Lookup(d.Keys().Destination.Hash()); ok {
-			t.Error("it is in the netDB")
+			t.Error("Destination is in the netDB despite i2cp.dontPublishLeaseSet")
 		}
 	})
 }
 
-// An option that a router would not take is named, and nothing is opened.
+// TestHostingBadOptions checks that Open rejects an option that a router would refuse, names it in
+// the error, and opens nothing.
 func TestHostingBadOptions(t *testing.T) {
 	network := embedded.Start(embedded.Config{})
 	defer network.Close()
@@ -234,10 +239,10 @@ func TestHostingBadOptions(t *testing.T) {
 	} {
 		_, err := hosting.Open(t.Context(), onelease.Opening{Options: i2p.Mapping{name: value}})
 		if !errors.Is(err, onelease.ErrOption) || !strings.Contains(err.Error(), name) {
-			t.Errorf("%s=%s: %v", name, value, err)
+			t.Errorf("Open with %s=%s = %v, want ErrOption naming the option", name, value, err)
 		}
 	}
 	if n := hosting.Destinations(); n != 0 {
-		t.Errorf("%d are on the books", n)
+		t.Errorf("Destinations() = %d, want 0", n)
 	}
 }

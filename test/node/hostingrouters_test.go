@@ -24,7 +24,8 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-// Names and addresses are looked up without a Destination, by whichever router answers.
+// TestHostingLookup checks that names and addresses are resolved without a Destination, by
+// whichever router responds.
 func TestHostingLookup(t *testing.T) {
 	for _, profile := range []simnet.Profile{simnet.I2PD245, simnet.JavaI2P} {
 		t.Run(profile.Name, func(t *testing.T) {
@@ -35,35 +36,35 @@ func TestHostingLookup(t *testing.T) {
 				w.network.SetName("site.i2p", dest.Hash())
 				w.network.Router("member-1").Kill()
 				w.network.Router("publisher").Freeze()
-				for range 5 { // since the order is any
+				for range 5 { // routers are tried in random order
 					for _, name := range []string{"site.i2p", dest.Base32()} {
 						began := time.Now()
 						got, options, err := w.hosting.LookupOptions(w.t.Context(), name)
 						if err != nil || got != dest || profile.I2CP.LooksUpOptions != (options["_web._tcp"] == "0 7 80 site") {
-							t.Errorf("%s: %v, options %v, error %v", name, got.Base32(), options, err)
+							t.Errorf("LookupOptions(%s) = %v, %v, %v; want the site, with its options if the router supports them", name, got.Base32(), options, err)
 						}
 						if took := time.Since(began); took > 4*time.Second {
-							t.Errorf("it took %v", took)
+							t.Errorf("lookup took %v, want at most 4s", took)
 						}
 					}
 				}
 				if got, err := w.hosting.Lookup(w.t.Context(), "site.i2p"); err != nil || got != dest {
-					t.Errorf("%v, %v", got, err)
+					t.Errorf("Lookup(site.i2p) = %v, %v; want %v", got, err, dest)
 				}
 				if _, err := w.hosting.Lookup(w.t.Context(), "nobody.i2p"); !errors.Is(err, i2cp.ErrNotFound) {
-					t.Errorf("a name that nobody has: %v", err)
+					t.Errorf("Lookup of an unknown name = %v, want ErrNotFound", err)
 				}
 				w.hosting.Close()
 				if _, err := w.hosting.Lookup(w.t.Context(), "site.i2p"); !errors.Is(err, net.ErrClosed) {
-					t.Errorf("after Close: %v", err)
+					t.Errorf("Lookup after Close = %v, want ErrClosed", err)
 				}
 			})
 		})
 	}
 }
 
-// Where the way with an option is to be found out, that is done once for each router, and
-// nothing is published that should not be.
+// TestHostingFindsQuirks checks that router compatibility is probed only once for each router, and
+// that an outbound-only Destination stays unpublished.
 func TestHostingFindsQuirks(t *testing.T) {
 	for _, profile := range []simnet.Profile{simnet.I2PD245, simnet.I2PD258} {
 		t.Run(profile.Name, func(t *testing.T) {
@@ -83,28 +84,28 @@ func TestHostingFindsQuirks(t *testing.T) {
 				client, server := w.open(onelease.Opening{}), w.open(onelease.Opening{Publish: true})
 				w.untilPublished(server)
 				if _, ok := network.Lookup(client.Keys().Destination.Hash()); ok {
-					t.Error("one that only dials is in the netDB")
+					t.Error("outbound-only Destination is in the netDB, want it unpublished")
 				}
 				began := time.Now()
 				w.open(onelease.Opening{})
 				if took := time.Since(began); took > 2*time.Second {
-					t.Errorf("it took %v once the routers were known", took)
+					t.Errorf("Open after the routers were probed took %v, want at most 2s", took)
 				}
 			})
 		})
 	}
 }
 
-// Destinations are spread over the routers that are there.
+// TestHostingSpreads checks that Destinations are distributed over the available routers.
 func TestHostingSpreads(t *testing.T) {
 	inHosting(t, embedded.Config{Members: 4}, onelease.HostingConfig{}, func(w *hostingWorld) {
-		synctest.Wait() // all are known to be there
+		synctest.Wait() // wait until all routers are connected
 		for range 6 {
 			w.open(onelease.Opening{})
 		}
 		for _, r := range w.hosting.Routers() {
 			if want := 3; r.Name != "publisher" && (r.Destinations != want || !r.Up) {
-				t.Errorf("%+v, want %d Destinations", r, want)
+				t.Errorf("router = %+v, want up with %d Destinations", r, want)
 			}
 		}
 		w.network.Router("member-1").Kill()
@@ -117,19 +118,19 @@ func TestHostingSpreads(t *testing.T) {
 			switch r.Name {
 			case "member-1", "member-2":
 				if r.Destinations != 3 || r.Up {
-					t.Errorf("%+v, which is lost", r)
+					t.Errorf("killed router = %+v, want down with 3 Destinations", r)
 				}
 			case "member-3", "member-4":
 				if r.Destinations != 6 || !r.Up {
-					t.Errorf("%+v, want 6 Destinations", r)
+					t.Errorf("router = %+v, want up with 6 Destinations", r)
 				}
 			}
 		}
 	})
 }
 
-// Where every router serves and publishes, a Destination's routers do both from the start, and it
-// can be found and can dial.
+// TestHostingBothRoles checks that if every router both serves and publishes, a Destination is
+// published from the start and can be dialled and dial.
 func TestHostingBothRoles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := embedded.Start(embedded.Config{})
@@ -149,37 +150,38 @@ func TestHostingBothRoles(t *testing.T) {
 		w.untilPublished(server)
 		c := w.dial(client, server, 7)
 		defer c.Close()
-		if err := ask(c, "hello\n"); err != nil {
+		if err := checkEcho(c, "hello\n"); err != nil {
 			t.Fatal(err)
 		}
 	})
 }
 
-// A Destination is opened while one of its routers is away, is found, and takes the router in
-// when that is back.
+// TestHostingMemberAway checks that a Destination can be opened and published while one of its
+// routers is down, and that it uses the router once it returns.
 func TestHostingMemberAway(t *testing.T) {
 	inHosting(t, embedded.Config{}, onelease.HostingConfig{}, func(w *hostingWorld) {
-		away := w.network.Router("member-1")
-		away.Kill()
+		down := w.network.Router("member-1")
+		down.Kill()
 		began := time.Now()
 		d := w.open(onelease.Opening{Publish: true})
 		if took := time.Since(began); took > 3*time.Second {
-			t.Errorf("open after %v", took)
+			t.Errorf("Open took %v, want at most 3s", took)
 		}
 		if ls := w.untilPublished(d); len(ls.Leases) != 2 {
-			t.Errorf("%d leases, want two of the member that is there", len(ls.Leases))
+			t.Errorf("LeaseSet has %d leases, want two from the running router", len(ls.Leases))
 		}
-		t.Logf("found after %v", time.Since(began))
-		away.Restart()
-		for until := time.Now().Add(3 * time.Minute); len(w.untilPublished(d).Leases) < 4; time.Sleep(time.Second) {
-			if time.Now().After(until) {
-				t.Fatalf("the router that is back has no leases\n%s", w.log.tail())
+		t.Logf("published after %v", time.Since(began))
+		down.Restart()
+		for deadline := time.Now().Add(3 * time.Minute); len(w.untilPublished(d).Leases) < 4; time.Sleep(time.Second) {
+			if time.Now().After(deadline) {
+				t.Fatalf("timed out waiting for leases of the restarted router\n%s", w.log.tail())
 			}
 		}
 	})
 }
 
-// startProcesses starts one for each router of the network, and says how to reach them.
+// startProcesses starts a frontend process for each router of the network and returns a
+// configuration for reaching them.
 func startProcesses(network *embedded.Network, log *slog.Logger) (map[string]*guesttest.Process, onelease.HostingConfig) {
 	processes, cfg := map[string]*guesttest.Process{}, onelease.HostingConfig{Logger: log}
 	for _, r := range network.Routers() {
@@ -192,8 +194,8 @@ func startProcesses(network *embedded.Network, log *slog.Logger) (map[string]*gu
 	return processes, cfg
 }
 
-// withoutPools runs test after what sync.Pools hold is gone: yamux shares timers between
-// its sessions, and those of a bubble must not be used in another.
+// withoutPools runs test after emptying all sync.Pools. yamux shares timers between its sessions,
+// and a timer from one synctest bubble must not be used in another.
 func withoutPools(test func()) {
 	for range 2 {
 		runtime.GC()
@@ -201,9 +203,9 @@ func withoutPools(test func()) {
 	test()
 }
 
-// TestHostingElsewhere: Destinations whose frontends run beside their routers, in other
-// processes. One such process is killed, and comes back; then the other is. Streams
-// survive, and in the end nothing is left anywhere.
+// TestHostingElsewhere checks Destinations whose frontends run in other processes, next to their
+// routers. It kills and restarts each of two such processes in turn. Streams must survive, and
+// nothing may be left behind at the end.
 func TestHostingElsewhere(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -225,14 +227,14 @@ func hostElsewhere(t *testing.T) {
 	}
 	defer w.hosting.Close()
 	hosted := []*onelease.Hosted{w.open(onelease.Opening{Publish: true}), w.open(onelease.Opening{}), w.open(onelease.Opening{Publish: true})}
-	streams := w.begin(hosted)
-	w.askAll(streams, "begun")
+	streams := w.openStreams(hosted)
+	w.checkAllEcho(streams, "at the start")
 	for _, name := range []string{"member-1", "member-2"} {
-		time.Sleep(130 * time.Second) // sessions that are younger cannot be taken over
+		time.Sleep(130 * time.Second) // younger sessions cannot be migrated
 		processes[name].Kill()
-		w.askAll(streams, name+" is killed")
+		w.checkAllEcho(streams, name+" is killed")
 		processes[name].Start()
-		w.until("its guests are back", func() bool { return processes[name].Status().Guests == 3 })
+		w.until("the tenants have reconnected", func() bool { return processes[name].Status().Guests == 3 })
 	}
 	w.checkCut(processes["member-1"], streams)
 	for _, c := range streams {
@@ -245,15 +247,16 @@ func hostElsewhere(t *testing.T) {
 	}
 	for name, p := range processes {
 		if n := p.Status().Guests; n != 0 {
-			t.Errorf("%s has %d guests after their end", name, n)
+			t.Errorf("%s has %d tenants after Close, want 0", name, n)
 		}
 	}
 }
 
-// begin has each dial, and is dialled by, a remote of its own. Their routers are not the
-// Destinations': those would lose both ends at once. And a router takes in one new session
-// in 200 ms, so one remote for all would miss most of what they say when they lose theirs.
-func (w *hostingWorld) begin(hosted []*onelease.Hosted) (streams []net.Conn) {
+// openStreams opens streams in both directions between the Destinations and separate remotes. The
+// remotes use their own routers, since otherwise a router failure would hit both ends of a stream.
+// Each stream has its own remote, because a router accepts only one new session every 200 ms, so a
+// shared remote would miss most of the session pings sent after a router failure.
+func (w *hostingWorld) openStreams(hosted []*onelease.Hosted) (streams []net.Conn) {
 	w.t.Helper()
 	for _, d := range hosted {
 		remote := w.network.Remote()
@@ -262,7 +265,7 @@ func (w *hostingWorld) begin(hosted []*onelease.Hosted) (streams []net.Conn) {
 			w.t.Fatal(err)
 		}
 		go echoOn(ln)
-		w.until("the remote can be found", func() bool {
+		w.until("the remote is published", func() bool {
 			_, published := w.network.Lookup(remote.Destination().Hash())
 			return published && remote.Ready()
 		})
@@ -283,34 +286,35 @@ func (w *hostingWorld) begin(hosted []*onelease.Hosted) (streams []net.Conn) {
 		streams = append(streams, in)
 	}
 	if dest, err := w.hosting.Lookup(w.t.Context(), hosted[0].Keys().Destination.Base32()); err != nil || dest.Hash() != hosted[0].Keys().Destination.Hash() {
-		w.t.Errorf("lookup: %v, %v", dest, err)
+		w.t.Errorf("Lookup = %v, %v; want the first Destination", dest, err)
 	}
 	return streams
 }
 
-// checkCut breaks the connection: the frontends keep their sessions with the router.
+// checkCut breaks the connection to p and checks that its frontends keep their sessions with the
+// router.
 func (w *hostingWorld) checkCut(p *guesttest.Process, streams []net.Conn) {
 	w.t.Helper()
 	before := p.Dials()
 	time.Sleep(130 * time.Second)
 	p.Cut()
-	w.askAll(streams, "the connection is cut")
-	time.Sleep(20 * time.Second) // longer than the grace
+	w.checkAllEcho(streams, "the connection is cut")
+	time.Sleep(20 * time.Second) // longer than the grace period
 	if after := p.Dials(); after != before {
-		w.t.Errorf("%d connections to the router more", after-before)
+		w.t.Errorf("%d new connections to the router after the cut, want 0", after-before)
 	}
 	if s := p.Status(); s.Guests != 3 || s.Lingering != 0 {
-		w.t.Errorf("after the cut: %+v", s)
+		w.t.Errorf("status after the cut = %+v, want 3 tenants and none lingering", s)
 	}
 }
 
-// askAll sends a line by each stream and waits until all are back.
-func (w *hostingWorld) askAll(streams []net.Conn, when string) {
+// checkAllEcho sends a line on each stream and waits for all the echoes.
+func (w *hostingWorld) checkAllEcho(streams []net.Conn, when string) {
 	w.t.Helper()
 	began := time.Now()
 	answers := make(chan error)
 	for _, c := range streams {
-		go func() { answers <- ask(c, when+"\n") }()
+		go func() { answers <- checkEcho(c, when+"\n") }()
 	}
 	for range streams {
 		if err := <-answers; err != nil {
@@ -327,12 +331,12 @@ func (w *hostingWorld) until(what string, ok func() bool) {
 	w.t.Helper()
 	for began := time.Now(); !ok(); time.Sleep(50 * time.Millisecond) {
 		if time.Since(began) > time.Minute {
-			w.t.Fatalf("not within a minute: %s\n%s", what, w.log.tail())
+			w.t.Fatalf("timed out after a minute waiting until %s\n%s", what, w.log.tail())
 		}
 	}
 }
 
-// TestHostingFrontendsConfig: an error names the setting that cannot work.
+// TestHostingFrontendsConfig checks that a configuration error names the invalid setting.
 func TestHostingFrontendsConfig(t *testing.T) {
 	good := onelease.RemoteFrontend{Name: "router-1", Addr: "127.0.0.1:1", Member: true, Publisher: true}
 	for want, change := range map[string]func(*onelease.HostingConfig){
@@ -349,13 +353,13 @@ func TestHostingFrontendsConfig(t *testing.T) {
 		cfg := onelease.HostingConfig{Frontends: []onelease.RemoteFrontend{good}}
 		change(&cfg)
 		if _, err := onelease.NewHosting(cfg); !errors.Is(err, onelease.ErrConfig) || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want one that says %q", err, want)
+			t.Errorf("NewHosting = %v, want ErrConfig containing %q", err, want)
 		}
 	}
 }
 
-// Many Destinations dial one remote in the same moment, and lose their router in the
-// same moment: all get through to it, though it takes in one new session in 200 ms.
+// TestHostingCrowd checks that many Destinations can dial one remote simultaneously, and lose their
+// router simultaneously, although the remote accepts only one new session every 200 ms.
 func TestHostingCrowd(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -372,47 +376,47 @@ func TestHostingCrowd(t *testing.T) {
 		for range 8 {
 			all = append(all, w.open(onelease.Opening{}))
 		}
-		time.Sleep(20 * time.Second) // the remote is in the netDB
+		time.Sleep(20 * time.Second) // wait for the remote to be published
 		streams := make([]net.Conn, len(all))
-		took := together(len(all), func(i int) error {
+		took := concurrently(len(all), func(i int) error {
 			ctx, cancel := context.WithTimeout(w.t.Context(), time.Minute)
 			defer cancel()
 			var err error
 			if streams[i], err = all[i].Host().DialContext(ctx, "i2p", fmt.Sprintf("%s:7", remote.Destination().Base32())); err != nil {
 				return err
 			}
-			return ask(streams[i], "hello\n")
+			return checkEcho(streams[i], "hello\n")
 		}, w.t)
 		if w.t.Failed() {
 			return
 		}
-		if most := slices.Max(took); most > 5*time.Second {
-			w.t.Errorf("dials took %v", took)
+		if slowest := slices.Max(took); slowest > 5*time.Second {
+			w.t.Errorf("dials took %v, want at most 5s each", took)
 		}
-		time.Sleep(130 * time.Second) // sessions that are younger cannot be taken over
+		time.Sleep(130 * time.Second) // younger sessions cannot be migrated
 		for _, c := range streams {
 			defer c.Close()
-			if err := ask(c, "before\n"); err != nil {
+			if err := checkEcho(c, "before\n"); err != nil {
 				w.t.Fatal(err)
 			}
 		}
 		w.network.Router("member-1").Kill()
-		took = together(len(all), func(i int) error { return ask(streams[i], "after\n") }, w.t)
-		if most := slices.Max(took); most > 8*time.Second {
-			w.t.Errorf("after the loss it took %v", took)
+		took = concurrently(len(all), func(i int) error { return checkEcho(streams[i], "after\n") }, w.t)
+		if slowest := slices.Max(took); slowest > 8*time.Second {
+			w.t.Errorf("echoes after the router loss took %v, want at most 8s each", took)
 		}
 	})
 }
 
-// together has n do something at once, and returns how long each took.
-func together(n int, do func(i int) error, t *testing.T) []time.Duration {
+// concurrently runs n concurrent calls of do and returns how long each took.
+func concurrently(n int, do func(i int) error, t *testing.T) []time.Duration {
 	t.Helper()
 	took, began := make([]time.Duration, n), time.Now()
 	var group sync.WaitGroup
 	for i := range n {
 		group.Go(func() {
 			if err := do(i); err != nil {
-				t.Errorf("%d: %v after %v", i, err, time.Since(began))
+				t.Errorf("call %d: %v after %v", i, err, time.Since(began))
 			}
 			took[i] = time.Since(began).Round(time.Millisecond)
 		})

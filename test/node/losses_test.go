@@ -21,57 +21,58 @@ import (
 	"github.com/onelease/onelease/internal/app/tally"
 )
 
-// A survival is streams over members of which one is lost every lossEvery and
-// comes back after downTime, on links that lose and reorder.
+// A survival configures a run of streams over lossy, reordering links, in which one serving router
+// fails every lossInterval and returns after downTime.
 type survival struct {
 	members, remotes, perRemote int
-	losses                      time.Duration // how long members are lost
-	every                       time.Duration // between the chunks of a stream
+	lossPhase                   time.Duration // duration of the phase in which routers fail
+	interval                    time.Duration // time between the chunks of a stream
 	seed                        uint64
 }
 
 const (
-	lossEvery = 10 * time.Second
-	downTime  = 25 * time.Second
-	// settleTime is how long streams that are stranded at the end may take: a
-	// session must be 120 s old, some hellos and answers are lost, so they are said
-	// for five minutes, and then what waited is sent.
-	settleTime = 7 * time.Minute
-	// resendTime is how long a stream that came to a member may take to send
-	// again, with hellos and resends 8 s apart.
-	resendTime = 16 * time.Second
+	lossInterval = 10 * time.Second
+	downTime     = 25 * time.Second
+	// settleTimeout limits the wait for streams that are stranded at the end. A session must be 120
+	// s old before it can be migrated, session pings are retried for five minutes because some
+	// pings and replies are lost, and then the queued data must be sent.
+	settleTimeout = 7 * time.Minute
+	// resendDelay is how long a stream may take to retransmit after migrating to a router, given
+	// that session pings and retransmissions are 8 s apart.
+	resendDelay = 16 * time.Second
 )
 
-// survivalLink is what lies between routers.
+// survivalLink is the link between any two routers.
 var survivalLink = simnet.Link{Latency: 40 * time.Millisecond, Jitter: 20 * time.Millisecond, Loss: 0.05, Reorder: 0.05}
 
-// TestSurvival: no byte is wrong, and no stream breaks that had a way to
-// survive, though sessions are always young: a stream that was moved to a
-// member waits, if that is lost too, until the session is two minutes old.
-// So all downloads have a way, and uploads from i2pd 2.45.1, whose clients
-// wait for 280 s; those from 2.58 give up after 82 s and are not among them.
-// Those without a way are streams of a remote whose LeaseSet was not in the netDB
-// while it was stranded; one that its router had given a session that no other
-// can take the place of (Remote.StuckStreams); and one whose next two members
-// were each lost within resendTime after it had come to them, or before: nothing was
-// sent again, and each time it then had to wait two minutes, the last time for
-// longer than it lived.
+// TestSurvival checks that no data is corrupted and that no stream breaks if it could have
+// survived, even though sessions are always young. If a stream is migrated to a router that also
+// fails, it waits until the session is two minutes old. All downloads can therefore survive, as can
+// uploads from i2pd 2.45.1, whose clients wait for 280 s. Uploads from 2.58 time out after 82 s and
+// are not included.
 //
-// ONELEASE_SOAK=1 has a thousand streams for an hour, ONELEASE_SEED=2 other chances.
+// A stream cannot survive if:
+//   - its visitor's LeaseSet was not in the netDB while the stream was stranded;
+//   - its router bound it to a session that cannot be replaced (Remote.StuckStreams); or
+//   - each of its next two routers failed before the stream migrated to it or within resendDelay
+//     afterwards. Nothing is then retransmitted and the stream waits two minutes each time, so that
+//     it times out during the last wait.
+//
+// ONELEASE_SOAK=1 runs a thousand streams for an hour. ONELEASE_SEED=2 selects another random seed.
 func TestSurvival(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	s := survival{members: 6, remotes: 16, perRemote: 3, losses: 3 * time.Minute, every: time.Second}
+	s := survival{members: 6, remotes: 16, perRemote: 3, lossPhase: 3 * time.Minute, interval: time.Second}
 	if soak() {
-		s = survival{members: 8, remotes: 200, perRemote: 5, losses: time.Hour, every: 4 * time.Second}
+		s = survival{members: 8, remotes: 200, perRemote: 5, lossPhase: time.Hour, interval: 4 * time.Second}
 	}
 	s.seed = survivalSeed(t)
 	inWorld(t, simnet.Config{Seed: s.seed}, simnet.I2PD245, func(w *world) { s.run(w) })
 }
 
-// survivalSeed is ONELEASE_SEED, or 1. Two runs with one seed still differ, as
-// goroutines do not take turns in the same order.
+// survivalSeed returns ONELEASE_SEED, or 1 if it is unset. Two runs with the same seed still
+// differ, because goroutines are scheduled differently.
 func survivalSeed(t *testing.T) uint64 {
 	text := os.Getenv("ONELEASE_SEED")
 	if text == "" {
@@ -79,7 +80,7 @@ func survivalSeed(t *testing.T) uint64 {
 	}
 	seed, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		t.Fatalf("ONELEASE_SEED is to be a number: %v", err)
+		t.Fatalf("ONELEASE_SEED must be a number: %v", err)
 	}
 	return seed
 }
@@ -92,9 +93,9 @@ func (s survival) run(w *world) {
 	w.network.SetLink(survivalLink)
 	began := time.Now()
 	ways := newWays(w)
-	s.lose(w, ways)
+	s.failRouters(w, ways)
 	losses := time.Since(began)
-	runs.finishSurvivors(ways, settleTime)
+	runs.finishSurvivors(ways, settleTimeout)
 	stalls := runs.stalls(began)
 	w.t.Logf("%d streams, %v of losses, stalls: p50 %v, p90 %v, max %v; %+v", len(stalls), losses,
 		stalls[len(stalls)/2], stalls[len(stalls)*9/10], stalls[len(stalls)-1], w.node.Host().Stats())
@@ -102,7 +103,7 @@ func (s survival) run(w *world) {
 
 func (s survival) untilListed(w *world) {
 	w.t.Helper()
-	w.until(2*time.Minute, "all members are in the netDB", func() bool {
+	w.until(2*time.Minute, "all serving routers are in the netDB", func() bool {
 		for _, name := range s.names() {
 			if w.lists(name) == 0 {
 				return false
@@ -138,21 +139,21 @@ func (s survival) config(w *world, runs *streamRuns) onelease.Config {
 	return cfg
 }
 
-// begin has all streams begin, and waits until they have.
+// begin starts all streams and waits until they carry data.
 func (s survival) begin(w *world, runs *streamRuns) {
 	profiles := []simnet.Profile{simnet.I2PD245, simnet.I2PD258}
 	for i := range s.remotes {
 		w.addStreamRemotes(1, profiles[i%2], true)
 	}
-	chunks := int(s.losses / s.every)
+	chunks := int(s.lossPhase / s.interval)
 	for i, remote := range w.remotes {
 		for k := range s.perRemote {
 			upload := i%2 == 0 && k%2 == 1
-			delay := askersApart*time.Duration(i) + time.Second*time.Duration(k)
-			runs.add(remote, upload, delay, chunks, s.every)
+			delay := visitorStagger*time.Duration(i) + time.Second*time.Duration(k)
+			runs.add(remote, upload, delay, chunks, s.interval)
 		}
 	}
-	w.until(5*time.Minute, "all streams have begun", func() bool {
+	w.until(5*time.Minute, "all streams carry data", func() bool {
 		for _, r := range runs.all() {
 			if r.heard() == 0 {
 				return false
@@ -162,17 +163,18 @@ func (s survival) begin(w *world, runs *streamRuns) {
 	})
 }
 
-// lose has members lost in turn by chance, half of them killed and half hung.
-func (s survival) lose(w *world, ways *ways) {
+// failRouters repeatedly fails a random serving router, by killing or freezing it with equal
+// probability.
+func (s survival) failRouters(w *world, ways *ways) {
 	rng := rand.New(rand.NewPCG(s.seed, 1))
-	back := map[string]time.Time{} // when one that is lost is back and of use
+	usableAt := map[string]time.Time{} // when each failed router is usable again
 	names := s.names()
-	for began := time.Now(); time.Since(began) < s.losses; ways.watch(lossEvery) {
+	for began := time.Now(); time.Since(began) < s.lossPhase; ways.watch(lossInterval) {
 		name := names[rng.IntN(len(names))]
-		for time.Now().Before(back[name]) {
+		for time.Now().Before(usableAt[name]) {
 			name = names[rng.IntN(len(names))]
 		}
-		back[name] = time.Now().Add(2 * downTime)
+		usableAt[name] = time.Now().Add(2 * downTime)
 		router := w.network.Router(name)
 		if rng.IntN(2) == 0 {
 			router.Kill()
@@ -185,11 +187,11 @@ func (s survival) lose(w *world, ways *ways) {
 	time.Sleep(downTime)
 }
 
-// finishSurvivors is finish for streams of which some may have had no way on. An
-// upload of which all has come, and the end, is whole, though its remote may
-// still wait for our end: when that and the member are lost in the same moment, it is
-// not sent for longer than 15 s (i2p/streaming, closedGiveUp). i2pd does not wait for
-// it: it has no half-closed streams.
+// finishSurvivors is like finish, but tolerates streams that could not have survived. An upload
+// counts as complete once all its data and its close have arrived, even if the visitor is still
+// waiting for our close. If that close is lost together with the router, it is retransmitted for
+// only 15 s (see closedGiveUp in i2p/streaming). i2pd does not wait for it, because it has no
+// half-closed streams.
 func (s *streamRuns) finishSurvivors(ways *ways, limit time.Duration) {
 	t, began := s.w.t, time.Now()
 	for !s.ended() && time.Since(began) < limit {
@@ -200,29 +202,30 @@ func (s *streamRuns) finishSurvivors(ways *ways, limit time.Duration) {
 		done, wrong, err := r.state()
 		switch {
 		case wrong:
-			t.Errorf("stream %d: wrong bytes", r.number)
+			t.Errorf("stream %d: received corrupt data", r.number)
 		case done, r.whole():
 		case ways.had(r):
 			broken++
-			t.Logf("stream %d, upload %v, of %s, last heard of %v ago, broke: %v",
+			t.Logf("stream %d (upload %v, %s) last received data %v ago and broke: %v",
 				r.number, r.upload, r.remote.Router().Profile().Name, time.Since(r.last()).Round(time.Second), err)
 		default:
 			unreachable++
 		}
 	}
-	t.Logf("%d streams, %d had no way on, %d broke that had one", len(s.all()), unreachable, broken)
+	t.Logf("%d streams: %d could not survive, %d broke although they could", len(s.all()), unreachable, broken)
 	if broken > 0 {
-		t.Errorf("%d streams broke that had a way to survive", broken)
+		t.Errorf("%d streams broke although they could have survived, want 0", broken)
 	}
 }
 
-// TestSurvivalOfTwoBackends is TestSurvival with each remote's streams on two
-// backends: the second comes when the first has some of each, and gets the rest.
+// TestSurvivalOfTwoBackends is like TestSurvival, with each visitor's streams on two backends. The
+// second backend starts after the first has streams from every visitor, and receives all later
+// streams.
 func TestSurvivalOfTwoBackends(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	s := survival{members: 6, remotes: 16, perRemote: 2, losses: 3 * time.Minute, every: time.Second}
+	s := survival{members: 6, remotes: 16, perRemote: 2, lossPhase: 3 * time.Minute, interval: time.Second}
 	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *world) {
 		runs := &streamRuns{w: w}
 		cfg := s.config(w, runs)
@@ -237,39 +240,41 @@ func TestSurvivalOfTwoBackends(t *testing.T) {
 		time.Sleep(time.Second)
 		before := len(runs.all())
 		for i, remote := range w.remotes { // no uploads: see TestSurvival
-			runs.add(remote, false, askersApart*time.Duration(i), int(s.losses/s.every), s.every)
+			runs.add(remote, false, visitorStagger*time.Duration(i), int(s.lossPhase/s.interval), s.interval)
 		}
 		newer := runs.all()[before:]
 		runs.untilServed(newer)
-		if n := len(by(webTwo, newer)); n != len(newer) {
-			t.Fatalf("the second backend has %d of %d streams", n, len(newer))
+		if n := len(servedBy(webTwo, newer)); n != len(newer) {
+			t.Fatalf("second backend serves %d of %d new streams, want all", n, len(newer))
 		}
 		w.network.SetLink(survivalLink)
 		ways := newWays(w)
-		s.lose(w, ways)
-		runs.finishSurvivors(ways, settleTime)
+		s.failRouters(w, ways)
+		runs.finishSurvivors(ways, settleTimeout)
 	})
 }
 
 const refuge = "refuge"
 
-// TestRefuge loses a member whose remotes no hello can reach, since they publish
-// no LeaseSet, and has all begin a new stream every few seconds. Without a refuge
-// those of the lost member wait for as long as their routers keep its session.
+// TestRefuge kills a serving router whose visitors publish no LeaseSet, so that session pings
+// cannot reach them, while each visitor opens a new stream every few seconds. It checks that a
+// standby router shortens the outage. Without one, the visitors wait for as long as their routers
+// keep the old session.
 func TestRefuge(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
 	for _, profile := range []simnet.Profile{simnet.I2PD245, simnet.I2PD258} {
-		for _, with := range []bool{false, true} {
-			name := profile.Name + map[bool]string{false: " without", true: " with"}[with]
+		for _, withRefuge := range []bool{false, true} {
+			name := profile.Name + map[bool]string{false: " without", true: " with"}[withRefuge]
 			t.Run(name, func(t *testing.T) {
 				inWorld(t, simnet.Config{Seed: 1}, profile, func(w *world) {
-					slowest := w.slowestAfterLoss(with)
+					slowest := w.slowestAfterLoss(withRefuge)
 					t.Logf("the last new stream worked after %v", slowest)
-					// One is begun every 5 s: the last that may work is of 30 s after the loss.
-					if with != (slowest < 31*time.Second) {
-						t.Errorf("the last new stream worked after %v", slowest)
+					// A stream is opened every 5 s, so the latest acceptable one starts 30 s after
+					// the loss.
+					if withRefuge != (slowest < 31*time.Second) {
+						t.Errorf("last visitor recovered after %v, want under 31s if and only if there is a standby router", slowest)
 					}
 				})
 			})
@@ -277,18 +282,19 @@ func TestRefuge(t *testing.T) {
 	}
 }
 
-// slowestAfterLoss is how long the last remote had no new stream that worked.
+// slowestAfterLoss kills a router and returns the time until every visitor has completed a new
+// stream.
 func (w *world) slowestAfterLoss(withRefuge bool) time.Duration {
 	s := &streamRuns{w: w}
 	defer w.start(w.configWith(s, withRefuge))()
 	w.untilPublished(memberA, memberB)
 	w.addStreamRemotes(6, w.profile, false)
 	for i, remote := range w.remotes {
-		s.add(remote, false, askersApart*time.Duration(i), 10, 100*time.Millisecond)
+		s.add(remote, false, visitorStagger*time.Duration(i), 10, 100*time.Millisecond)
 	}
 	s.finish(time.Minute)
 	if w.remotesOf(memberA) == 0 {
-		w.t.Fatal("nobody is at the member that is to be lost")
+		w.t.Fatal("no visitor uses the router that is about to fail")
 	}
 	lost := time.Now()
 	w.network.Router(memberA).Kill()
@@ -299,30 +305,30 @@ func (w *world) slowestAfterLoss(withRefuge bool) time.Duration {
 			}
 		})
 	}
-	return w.until(3*time.Minute, "all have a new stream", func() bool { return s.servedSince(lost) == len(w.remotes) })
+	return w.until(3*time.Minute, "every visitor has completed a new stream", func() bool { return s.servedSince(lost) == len(w.remotes) })
 }
 
-// servedSince is how many remotes had a whole stream that began since then.
+// servedSince returns the number of visitors that completed a stream started after since.
 func (s *streamRuns) servedSince(since time.Time) int {
 	served := map[*simnet.Remote]bool{}
 	for _, r := range s.all() {
-		if done, _, _ := r.state(); done && r.begin().After(since) {
+		if done, _, _ := r.state(); done && r.startTime().After(since) {
 			served[r.remote] = true
 		}
 	}
 	return len(served)
 }
 
-// begin is when the stream began.
-func (r *streamRun) begin() time.Time {
+// startTime returns when the stream started.
+func (r *streamRun) startTime() time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.began
 }
 
-// TestNodeRestarts starts a node on its directory again and again: each time its
-// LeaseSets are newer than all before, by a new term of the state that the directory
-// has, and remotes are answered.
+// TestNodeRestarts restarts a node in the same directory several times. It checks that each run
+// uses a new term of the stored state, issues newer LeaseSets than all earlier runs, and answers
+// visitors.
 func TestNodeRestarts(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -344,15 +350,15 @@ func TestNodeRestarts(t *testing.T) {
 				return ls != nil && !ls.Published.Before(began.Truncate(time.Second)) && w.lists(memberA) == 3 && w.lists(memberB) == 3
 			})
 			if at := w.leaseSet().Published; !at.After(published) {
-				t.Errorf("published at %v, after %v", at, published)
+				t.Errorf("LeaseSet published at %v, want later than %v", at, published)
 			}
 			published = w.leaseSet().Published
 			now := w.node.Frontend(memberA).Status()
 			if before.Term > 0 && (now.Generation != before.Generation || now.Term <= before.Term) {
-				t.Errorf("generation %d, term %d, after %d and %d", now.Generation, now.Term, before.Generation, before.Term)
+				t.Errorf("generation, term = %d, %d; want generation %d and a term above %d", now.Generation, now.Term, before.Generation, before.Term)
 			}
 			before = now
-			finish := w.asking(200 * time.Millisecond)
+			finish := w.startRequests(200 * time.Millisecond)
 			w.untilAnswered(3 * time.Minute)
 			finish()
 			stop()
@@ -360,21 +366,21 @@ func TestNodeRestarts(t *testing.T) {
 	})
 }
 
-// TestReturningVisitors has visitors load a page, read it for half a minute to
-// three, and load another. Between, their member's LeaseSet runs out, and must
-// not before their router would begin a new session.
+// TestReturningVisitors simulates visitors that load a page, read it for 30 s to 3 min, and load
+// another. Their per-router LeaseSet expires in between, which must not happen before their router
+// would start a new session.
 func TestReturningVisitors(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
 	for _, profile := range []simnet.Profile{simnet.I2PD245, simnet.I2PD258} {
-		for _, with := range []bool{false, true} {
-			if !soak() && with != (profile.Name == simnet.I2PD258.Name) {
+		for _, withRefuge := range []bool{false, true} {
+			if !soak() && withRefuge != (profile.Name == simnet.I2PD258.Name) {
 				continue
 			}
-			name := profile.Name + map[bool]string{false: "", true: " with a refuge"}[with]
+			name := profile.Name + map[bool]string{false: "", true: " with a standby router"}[withRefuge]
 			t.Run(name, func(t *testing.T) {
-				inWorld(t, simnet.Config{Seed: 1}, profile, func(w *world) { w.visitorsReturn(with) })
+				inWorld(t, simnet.Config{Seed: 1}, profile, func(w *world) { w.visitorsReturn(withRefuge) })
 			})
 		}
 	}
@@ -386,20 +392,20 @@ func (w *world) visitorsReturn(withRefuge bool) {
 	w.untilPublished(memberA, memberB)
 	w.addStreamRemotes(36, w.profile, false)
 	for i, remote := range w.remotes {
-		loads := askersApart * time.Duration(i)
-		reads := 30*time.Second + 4*time.Second*time.Duration(i)
-		s.add(remote, false, loads, 10, 0)
-		s.add(remote, false, loads+reads, 10, 0)
+		loadDelay := visitorStagger * time.Duration(i)
+		readTime := 30*time.Second + 4*time.Second*time.Duration(i)
+		s.add(remote, false, loadDelay, 10, 0)
+		s.add(remote, false, loadDelay+readTime, 10, 0)
 	}
 	s.finish(6 * time.Minute)
 	for _, r := range s.all() {
-		if waited := r.last().Sub(r.begin()); waited > 3*time.Second {
-			w.t.Errorf("stream %d took %v", r.number, waited)
+		if waited := r.last().Sub(r.startTime()); waited > 3*time.Second {
+			w.t.Errorf("stream %d took %v, want at most 3s", r.number, waited)
 		}
 	}
 }
 
-// configWith is a configuration for streams, maybe with a refuge.
+// configWith returns a configuration that serves s, optionally with a standby router.
 func (w *world) configWith(s *streamRuns, withRefuge bool) onelease.Config {
 	cfg := w.config()
 	cfg.Service = s
@@ -413,31 +419,31 @@ func (w *world) configWith(s *streamRuns, withRefuge bool) onelease.Config {
 	return cfg
 }
 
-// TestDrain takes a router out of service while remotes ask all the time: it
-// leaves the LeaseSet, nobody loses a request, and it comes back.
+// TestDrain drains a router while visitors send requests continuously. It checks that the router
+// leaves the LeaseSet, that no request is lost, and that the router can return.
 func TestDrain(t *testing.T) {
 	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *world) {
 		defer w.start(w.config())()
 		w.addRemotes(6)
 		w.untilPublished(memberA, memberB)
-		finish := w.asking(200 * time.Millisecond)
+		finish := w.startRequests(200 * time.Millisecond)
 		w.untilAnswered(2 * time.Minute)
 		finish()
-		finish = w.asking(200 * time.Millisecond)
+		finish = w.startRequests(200 * time.Millisecond)
 		if err := w.node.Drain(memberA, true); err != nil {
 			t.Fatal(err)
 		}
 		w.until(time.Minute, "the LeaseSet has no lease of the drained router", func() bool { return w.lists(memberA) == 0 })
 		time.Sleep(2 * time.Minute)
 		if q := finish(); q.Lost > 0 {
-			t.Errorf("%d of %d requests lost", q.Lost, q.Sent)
+			t.Errorf("%d of %d requests lost, want 0", q.Lost, q.Sent)
 		}
 		if err := w.node.Drain(memberA, false); err != nil {
 			t.Fatal(err)
 		}
 		w.untilPublished(memberA, memberB)
 		if err := w.node.Drain("c", true); err == nil || !strings.Contains(err.Error(), "there are a, b, publisher") {
-			t.Errorf("drain of an unknown router: %v", err)
+			t.Errorf("Drain of an unknown router = %v, want an error listing the routers", err)
 		}
 	})
 }
@@ -448,16 +454,16 @@ func (w *world) addRemotes(count int) {
 	for number := range count {
 		w.remotes = append(w.remotes, w.network.NewRemote(simnet.RemoteConfig{
 			Profile: w.profile, Published: true,
-			OnMessage: func(m i2cp.Payload) { w.hear(number, m) },
+			OnMessage: func(m i2cp.Payload) { w.handleReply(number, m) },
 		}))
 	}
 	for _, r := range w.remotes {
-		w.until(time.Minute, "a remote has tunnels", r.Ready)
+		w.until(time.Minute, "a visitor has tunnels", r.Ready)
 	}
 }
 
-// hear counts an answer; other messages, such as pings, are not counted.
-func (w *world) hear(number int, m i2cp.Payload) {
+// handleReply counts a reply. It ignores other messages, such as pings.
+func (w *world) handleReply(number int, m i2cp.Payload) {
 	d, err := datagram.ParseDatagram1(m.Data)
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -466,18 +472,18 @@ func (w *world) hear(number int, m i2cp.Payload) {
 	}
 }
 
-// asking has all remotes ask from now on. finish ends that, waits for the last
-// answers and returns the sum.
-func (w *world) asking(every time.Duration) (finish func() tally.Requests) {
+// startRequests makes all visitors send requests at the given interval. finish stops them, waits
+// for the last replies and returns the totals.
+func (w *world) startRequests(interval time.Duration) (finish func() tally.Requests) {
 	w.mu.Lock()
 	w.tally = tally.New(len(w.remotes))
 	w.mu.Unlock()
 	ctx, stop := context.WithCancel(w.ctx)
 	for number, remote := range w.remotes {
 		w.askers.Go(func() {
-			time.Sleep(askersApart * time.Duration(number))
-			for ; ctx.Err() == nil; time.Sleep(every) {
-				w.ask(number, remote)
+			time.Sleep(visitorStagger * time.Duration(number))
+			for ; ctx.Err() == nil; time.Sleep(interval) {
+				w.sendRequest(number, remote)
 			}
 		})
 	}
@@ -489,12 +495,12 @@ func (w *world) asking(every time.Duration) (finish func() tally.Requests) {
 	}
 }
 
-// askersApart is how long after each other remotes begin to ask: a router of
-// i2pd 2.58 takes in one new session in 200 ms.
-const askersApart = 250 * time.Millisecond
+// visitorStagger is the delay between the starts of successive visitors. i2pd 2.58 accepts only one
+// new session every 200 ms.
+const visitorStagger = 250 * time.Millisecond
 
-// ask sends one request, unless the remote has just lost all its tunnels.
-func (w *world) ask(number int, remote *simnet.Remote) {
+// sendRequest sends one request, unless the visitor has just lost all its tunnels.
+func (w *world) sendRequest(number int, remote *simnet.Remote) {
 	if !remote.Ready() {
 		return
 	}
@@ -505,6 +511,6 @@ func (w *world) ask(number int, remote *simnet.Remote) {
 		err = remote.Send(w.keys.Destination.Hash(), 1, 7, i2cp.ProtocolDatagram, packet)
 	}
 	if err != nil {
-		w.t.Errorf("remote %d: %v", number, err)
+		w.t.Errorf("visitor %d: cannot send request: %v", number, err)
 	}
 }

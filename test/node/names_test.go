@@ -16,7 +16,8 @@ import (
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
-// A Node with an embedded router dials names from a hosts file and from a subscription.
+// TestDialHostNames checks that a Node with an embedded router dials names from a hosts file and
+// from a subscription.
 func TestDialHostNames(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for a publication in real time")
@@ -48,7 +49,7 @@ func TestDialHostNames(t *testing.T) {
 	}
 	visitor.Close()
 	if cache, err := os.ReadFile(filepath.Join(config.Dir, "subscribed-hosts.txt")); !strings.Contains(string(cache), entry("listed.i2p")) {
-		t.Errorf("the cache has %q, %v", cache, err)
+		t.Errorf("subscription cache = %q, %v; want an entry for listed.i2p", cache, err)
 	}
 }
 
@@ -63,7 +64,7 @@ func TestBadNamesAndNetwork(t *testing.T) {
 	} {
 		config.Dir, config.Logger = t.TempDir(), ct.Quiet
 		if _, err := onelease.Start(config); !errors.Is(err, onelease.ErrConfig) || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %q", err, want)
+			t.Errorf("Start = %v, want ErrConfig containing %q", err, want)
 		}
 	}
 }

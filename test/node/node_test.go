@@ -76,10 +76,10 @@ func (w *world) checkServes(b32 string) {
 	if raw, ok := w.network.Lookup(hash); !ok || w.leaseSet().Destination.Base32() != b32 {
 		w.t.Fatalf("the netDB has %x under %s, found %v", raw, b32, ok)
 	}
-	finish := w.asking(200 * time.Millisecond)
+	finish := w.startRequests(200 * time.Millisecond)
 	took := w.untilAnswered(2 * time.Minute)
 	finish()
-	finish = w.asking(200 * time.Millisecond)
+	finish = w.startRequests(200 * time.Millisecond)
 	time.Sleep(10 * time.Second)
 	q := finish()
 	w.t.Logf("answered after %v, from then on %+v", took, q)
@@ -391,7 +391,7 @@ func TestServiceFails(t *testing.T) {
 
 // ways notes when remotes' LeaseSets were not in the netDB, how many of their
 // streams were stuck at most, and when they came to a member in vain: it was lost
-// within resendTime, or already when the remote took the session that it was given.
+// within resendDelay, or already when the remote took the session that it was given.
 // A router that hangs, too, may give one when it goes on, by a hello of before,
 // though nobody holds its I2CP session any more.
 type ways struct {
@@ -424,7 +424,7 @@ func (s *ways) watch(during time.Duration) {
 func (s *ways) watchSession(r *simnet.Remote) {
 	dest := s.w.keys.Destination.Hash()
 	age, ok := r.SessionAge(dest)
-	if !ok || age > resendTime || !r.SessionLost(dest) {
+	if !ok || age > resendDelay || !r.SessionLost(dest) {
 		return
 	}
 	began := time.Now().Add(-age)
@@ -437,7 +437,7 @@ func (s *ways) watchSession(r *simnet.Remote) {
 // remote as were stuck are taken for those that were.
 func (s *ways) had(r *streamRun) bool {
 	vain := r.stoodStill(s.vain[r.remote])
-	if len(vain) >= 2 && r.diedBefore(vain[len(vain)-1].Add(simnet.TakeoverAge+resendTime)) {
+	if len(vain) >= 2 && r.diedBefore(vain[len(vain)-1].Add(simnet.TakeoverAge+resendDelay)) {
 		return false
 	}
 	if len(r.stoodStill(s.missing[r.remote])) > 0 {
@@ -486,7 +486,7 @@ func TestLogNamesNoRemote(t *testing.T) {
 		s.untilListed()
 		w.addStreamRemotes(4, w.profile, true)
 		for i, remote := range w.remotes[:3] {
-			runs.add(remote, i%2 == 1, askersApart*time.Duration(i), 600, 200*time.Millisecond)
+			runs.add(remote, i%2 == 1, visitorStagger*time.Duration(i), 600, 200*time.Millisecond)
 		}
 		time.Sleep(10 * time.Second)
 		w.annoy(w.node.Host(), w.remotes[3])

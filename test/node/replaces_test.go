@@ -71,7 +71,7 @@ func (w *world) replace(most time.Duration, routers []onelease.Router, members .
 
 	w.addStreamRemotes(20, w.profile, false)
 	for i, remote := range w.remotes {
-		loads, reads := askersApart*time.Duration(i), 30*time.Second+8*time.Second*time.Duration(i)
+		loads, reads := visitorStagger*time.Duration(i), 30*time.Second+8*time.Second*time.Duration(i)
 		if i%5 == 0 {
 			s.add(remote, i%10 == 0, loads, 1500, 200*time.Millisecond) // five minutes
 			continue
@@ -79,7 +79,7 @@ func (w *world) replace(most time.Duration, routers []onelease.Router, members .
 		s.add(remote, false, loads, 10, 0)
 		s.add(remote, false, loads+reads, 40, 0)
 	}
-	time.Sleep(askersApart * time.Duration(len(w.remotes)))
+	time.Sleep(visitorStagger * time.Duration(len(w.remotes)))
 	s.untilServed(slices.DeleteFunc(s.all(), func(r *streamRun) bool { return r.chunks != 1500 }))
 
 	last := w.leaseSet()
@@ -93,12 +93,12 @@ func (w *world) replace(most time.Duration, routers []onelease.Router, members .
 	s.finish(8 * time.Minute)
 	served := map[string]int{}
 	for _, r := range s.all() {
-		if r.begin().After(taken) {
+		if r.startTime().After(taken) {
 			served[r.server()]++
 		}
 		if waited, ok := r.waited(); !ok || waited > most || r.stall(time.Time{}) > 3*time.Second {
 			w.t.Errorf("stream %d of %d chunks waited for %v, and stood still for %v; it went to the %s node, %v after the change",
-				r.number, r.chunks, waited, r.stall(time.Time{}), r.server(), r.begin().Sub(taken))
+				r.number, r.chunks, waited, r.stall(time.Time{}), r.server(), r.startTime().Sub(taken))
 		}
 	}
 	w.t.Logf("streams begun after the change: %v", served)
@@ -106,7 +106,7 @@ func (w *world) replace(most time.Duration, routers []onelease.Router, members .
 	time.Sleep(3 * time.Minute)
 	count := len(s.all())
 	for i, remote := range w.remotes {
-		s.add(remote, false, askersApart*time.Duration(i), 10, 0)
+		s.add(remote, false, visitorStagger*time.Duration(i), 10, 0)
 	}
 	s.finish(3 * time.Minute)
 	for _, r := range s.all()[count:] {

@@ -95,7 +95,7 @@ func TestStreamsSurvive(t *testing.T) {
 					s, stop := w.startStreams(remotes, true)
 					defer stop()
 					for i, remote := range w.remotes {
-						s.add(remote, i%2 == 1, askersApart*time.Duration(i), 800, 200*time.Millisecond)
+						s.add(remote, i%2 == 1, visitorStagger*time.Duration(i), 800, 200*time.Millisecond)
 					}
 					time.Sleep(130 * time.Second)
 					if w.remotesOf(memberA) == 0 {
@@ -123,7 +123,7 @@ func TestYoungStreams(t *testing.T) {
 		s, stop := w.startStreams(4, true)
 		defer stop()
 		for i, remote := range w.remotes {
-			s.add(remote, i%2 == 1, askersApart*time.Duration(i), 300, 200*time.Millisecond)
+			s.add(remote, i%2 == 1, visitorStagger*time.Duration(i), 300, 200*time.Millisecond)
 		}
 		time.Sleep(20 * time.Second)
 		lost := time.Now()
@@ -148,7 +148,7 @@ func TestStreamsBeginTogether(t *testing.T) {
 				defer stop()
 				for i, remote := range w.remotes {
 					for k := range 3 {
-						s.add(remote, k == 1, 2*askersApart*time.Duration(i), 200, 100*time.Millisecond)
+						s.add(remote, k == 1, 2*visitorStagger*time.Duration(i), 200, 100*time.Millisecond)
 					}
 				}
 				s.finish(3 * time.Minute)
@@ -174,7 +174,7 @@ func inService(t *testing.T, test func(w *world, finish func() tally.Requests)) 
 		defer w.start(w.config())()
 		w.untilPublished(memberA, memberB)
 		w.addRemotes(4)
-		finish := w.asking(500 * time.Millisecond)
+		finish := w.startRequests(500 * time.Millisecond)
 		w.untilAnswered(time.Minute)
 		// Sessions younger than 120 s cannot be taken over by another router.
 		time.Sleep(125 * time.Second)
@@ -647,11 +647,11 @@ func TestLongRun(t *testing.T) {
 		defer w.start(w.config())()
 		w.untilPublished(memberA, memberB)
 		w.addRemotes(2)
-		finish := w.asking(time.Second)
+		finish := w.startRequests(time.Second)
 		w.untilAnswered(2 * time.Minute)
 		finish()
 
-		finish = w.asking(time.Second)
+		finish = w.startRequests(time.Second)
 		longest := w.watchNetDB(30 * time.Minute)
 		q := finish()
 		lost := float64(q.Lost) / float64(q.Sent)
