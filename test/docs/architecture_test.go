@@ -77,13 +77,13 @@ func declarations(path string) (map[string]bool, error) {
 }
 
 func receiver(expr ast.Expr) string {
-	switch of := expr.(type) {
+	switch expr := expr.(type) {
 	case *ast.StarExpr:
-		return receiver(of.X)
+		return receiver(expr.X)
 	case *ast.IndexExpr:
-		return receiver(of.X)
+		return receiver(expr.X)
 	case *ast.Ident:
-		return of.Name
+		return expr.Name
 	}
 	return ""
 }

@@ -54,7 +54,7 @@ func (p Plan) notes(steps []Step) (map[int]Note, error) {
 			found[i], used = note, true
 		}
 		if !used {
-			return nil, fmt.Errorf("the plan has a note of %q, and no step (left) begins so: take it out of the plan", note.Of)
+			return nil, fmt.Errorf("note of %q matches no remaining step; remove it from the plan", note.Of)
 		}
 	}
 	return found, nil
@@ -63,7 +63,7 @@ func (p Plan) notes(steps []Step) (map[int]Note, error) {
 // skipReason returns why the step is skipped, or "" if it is not.
 func (n Note) skipReason(long bool) string {
 	if n.Slow != "" && !long {
-		return "only in the long form: " + n.Slow
+		return "only in a long run: " + n.Slow
 	}
 	return n.Not
 }

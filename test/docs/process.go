@@ -89,7 +89,7 @@ func (p *process) await(ctx context.Context) error {
 	for {
 		select {
 		case <-p.exited:
-			return fmt.Errorf("it has ended: %v", p.err)
+			return fmt.Errorf("process exited: %v", p.err)
 		default:
 		}
 		if p.wasReady {
@@ -103,7 +103,7 @@ func (p *process) await(ctx context.Context) error {
 		case <-tick.C:
 		case <-p.exited:
 		case <-ctx.Done():
-			return fmt.Errorf("it does not get ready: %w", err)
+			return fmt.Errorf("process did not become ready: %w", err)
 		}
 	}
 }
@@ -118,7 +118,7 @@ func (p *process) output() string {
 
 func (p *process) hasPrinted(context.Context) error {
 	if p.output() == "" {
-		return errors.New("it has printed nothing")
+		return errors.New("process has printed nothing")
 	}
 	return nil
 }
@@ -133,7 +133,7 @@ func (r *Runner) Stop(command string) error {
 		}
 		r.running = append(r.running[:i], r.running[i+1:]...)
 		if err := p.interrupt(); err != nil {
-			return fmt.Errorf("%s: at its end: %w; its log:\n%s", p.command, err, p.output())
+			return fmt.Errorf("%s: stop: %w; its log:\n%s", p.command, err, p.output())
 		}
 	}
 	return nil
@@ -150,7 +150,7 @@ func (p *process) interrupt() error {
 		}
 		return p.err
 	case <-time.After(defaultTimeout):
-		return errors.New("it does not end")
+		return errors.New("process did not exit after SIGINT")
 	}
 }
 
@@ -196,7 +196,7 @@ func checkReady(ctx context.Context, addr string) error {
 	defer cancel()
 	report, err := (&admin.Client{Addr: addr}).Report(ctx)
 	if err == nil && !report.Ready {
-		err = fmt.Errorf("it is not ready: %v", report.Checks)
+		err = fmt.Errorf("node is not ready: %v", report.Checks)
 	}
 	return err
 }

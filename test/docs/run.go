@@ -40,7 +40,7 @@ func (r *Runner) run(ctx context.Context, command string, note Note) error {
 		err = fmt.Errorf("does not print %q", note.Prints)
 	}
 	if err != nil {
-		return fmt.Errorf("%w: it printed %s%s", err, &out, &stderr)
+		return fmt.Errorf("%w; output: %s%s", err, &out, &stderr)
 	}
 	return nil
 }
@@ -80,7 +80,7 @@ func (r *Runner) address(ctx context.Context, command string) (string, error) {
 	out, err := r.shell(ctx, "onelease key show "+keys+" --json").Output()
 	found := regexp.MustCompile(`[a-z2-7]{52}\.b32\.i2p`).Find(out)
 	if err != nil || found == nil {
-		return "", fmt.Errorf("its address: %v: %s", err, out)
+		return "", fmt.Errorf("read the Destination's address: %v: %s", err, out)
 	}
 	return shortened.ReplaceAllString(command, string(found)), nil
 }

@@ -51,12 +51,12 @@ func (r *Runner) Run(ctx context.Context, steps []Step) error {
 	}
 	for _, command := range r.Plan.Given {
 		if err := r.command(ctx, command, Note{}, expected{}); err != nil {
-			return fmt.Errorf("a command before the page's: %w", err)
+			return fmt.Errorf("setup command: %w", err)
 		}
 	}
 	for i, step := range steps {
 		if why := notes[i].skipReason(r.Long); why != "" {
-			r.log("line %d: left out: %s: %s", step.Line, step.Start(), why)
+			r.log("line %d: skipped: %s: %s", step.Line, step.Start(), why)
 			continue
 		}
 		next := expected{}
@@ -84,7 +84,7 @@ func (r *Runner) step(ctx context.Context, step Step, note Note, next expected) 
 			own = shown
 		}
 		if err := r.command(ctx, command, Note{}, own); err != nil {
-			return fmt.Errorf("before it: %s: %w", command, err)
+			return fmt.Errorf("preparing the step: %s: %w", command, err)
 		}
 	}
 	if step.Command == "" {

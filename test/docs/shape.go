@@ -52,7 +52,7 @@ next:
 				continue next
 			}
 		}
-		return fmt.Errorf("shows %q, and there is no such line, or not in that order, in\n%s", line, output)
+		return fmt.Errorf("page shows %q, which is missing or out of order in the output:\n%s", line, output)
 	}
 	return nil
 }

@@ -32,7 +32,7 @@ func attachTerminal(cmd *exec.Cmd, lines []string) (*terminal, error) {
 func OpenTerminal() (user, program *os.File, err error) {
 	user, err = os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)
 	if err != nil {
-		return nil, nil, fmt.Errorf("no pseudoterminals here: %w", err)
+		return nil, nil, fmt.Errorf("open pseudoterminal: %w", err)
 	}
 	err = unix.IoctlSetPointerInt(int(user.Fd()), unix.TIOCSPTLCK, 0)
 	var n int
@@ -44,7 +44,7 @@ func OpenTerminal() (user, program *os.File, err error) {
 	}
 	if err != nil {
 		user.Close()
-		return nil, nil, fmt.Errorf("no pseudoterminals here: %w", err)
+		return nil, nil, fmt.Errorf("open pseudoterminal: %w", err)
 	}
 	return user, program, nil
 }

@@ -11,7 +11,7 @@ type terminal struct{}
 
 func attachTerminal(_ *exec.Cmd, lines []string) (*terminal, error) {
 	if len(lines) > 0 {
-		return nil, errors.New("pseudoterminals are made on Linux only")
+		return nil, errors.New("pseudoterminals are supported only on Linux")
 	}
 	return nil, nil
 }

@@ -85,7 +85,7 @@ func (r *Remote) await(ctx context.Context, hash i2p.Hash) (*streaming.Remote, e
 		}
 		select {
 		case <-ctx.Done():
-			return nil, fmt.Errorf("not in the netDB, or this remote has no tunnels: %w", context.Cause(ctx))
+			return nil, fmt.Errorf("no LeaseSet in the netDB, or the remote has no tunnels: %w", context.Cause(ctx))
 		case <-ticker.C:
 		}
 	}
