@@ -24,9 +24,10 @@ import (
 	"github.com/onelease/onelease/test/javai2p"
 )
 
-// Of two backends above the routers the one that serves is killed. Visitors behind i2pd and Java I2P
-// keep their sessions, which are two seconds old, and get the next page from the other one. Then backends
-// with SAM addresses replace these, and transfers outlive their owner.
+// TestBackends kills the serving one of two backends that share the routers. Visitors behind i2pd
+// and Java I2P keep their sessions, which are two seconds old, and get the next page from the other
+// backend. Backends with SAM addresses then replace both, and transfers survive the loss of the
+// owner.
 func TestBackends(t *testing.T) {
 	const port = "4444"
 	w := newWorld(t, i2pd.Config{Version: i2pd.Newest, Routers: 8, Floodfills: 5, Args: map[int][]string{6: httpProxy(port)}})
@@ -42,9 +43,9 @@ func TestBackends(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { balancers.Close() })
-	var power cables
-	w.backend(ctx, balancers, dir, "web-1", &power, "", handler)
-	second := w.backend(ctx, balancers, dir, "web-2", &cables{}, "", handler)
+	var firstConns connSet
+	w.backend(ctx, balancers, dir, "web-1", &firstConns, "", handler)
+	second := w.backend(ctx, balancers, dir, "web-2", &connSet{}, "", handler)
 
 	java := javai2p.Start(t, w.net, javai2p.Config{})
 	visitors := []visitor{
@@ -62,59 +63,60 @@ func TestBackends(t *testing.T) {
 	for second.OwnRouters().Copies < len(visitors) && ctx.Err() == nil {
 		time.Sleep(10 * time.Millisecond)
 	}
-	var open []<-chan struct{}
+	var transfersDone []<-chan struct{}
 	for _, v := range visitors {
-		open = append(open, v.transfers(ctx))
+		transfersDone = append(transfersDone, v.transfers(ctx))
 	}
-	power.cut()
+	firstConns.cut()
 	began := time.Now()
 	var all sync.WaitGroup
 	for i, v := range visitors {
 		all.Go(func() {
 			select {
-			case <-open[i]:
-				t.Logf("%s: a download and an upload end after %v", v.name, time.Since(began))
-			case <-time.After(patience):
-				t.Errorf("%s: a download or an upload neither goes on nor ends", v.name)
+			case <-transfersDone[i]:
+				t.Logf("%s: the download and the upload terminated after %v", v.name, time.Since(began))
+			case <-time.After(pageTimeout):
+				t.Errorf("%s: the download or the upload hangs, want both to continue or fail", v.name)
 			}
 		})
 		all.Go(func() {
 			took, err := v.page(ctx)
-			t.Logf("%s: the next page comes after %v", v.name, took)
+			t.Logf("%s: the next page arrived after %v", v.name, took)
 			if err != nil || took > maxPause {
-				t.Errorf("%s: the next page took %v, %v", v.name, took, err)
+				t.Errorf("%s: the next page took %v with error %v, want at most %v and nil", v.name, took, err, maxPause)
 			}
-			again, err := v.page(ctx)
-			t.Logf("%s: the one after that in %v, %v", v.name, again, err)
+			tookNext, err := v.page(ctx)
+			t.Logf("%s: the following page took %v, error %v", v.name, tookNext, err)
 		})
 	}
 	all.Wait()
 	if own := second.OwnRouters(); own.StandsBy {
-		t.Errorf("the second backend stands by: %+v", own)
+		t.Errorf("the second backend is still a standby, want it to be the owner: %+v", own)
 	}
 
-	var ownerPower cables
+	var ownerConns connSet
 	killed := make(chan struct{})
 	mux := http.NewServeMux()
 	mux.Handle("/", handler)
 	mux.HandleFunc("/gated", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.Copy(w, gated(killed)) })
-	owner := w.backend(ctx, balancers, dir, "web-3", &ownerPower, "127.0.0.1:0", mux)
-	successor := w.backend(ctx, balancers, dir, "web-4", &cables{}, "127.0.0.1:0", mux)
-	w.backend(ctx, balancers, dir, "web-5", &cables{}, "127.0.0.1:0", mux)
+	owner := w.backend(ctx, balancers, dir, "web-3", &ownerConns, "127.0.0.1:0", mux)
+	successor := w.backend(ctx, balancers, dir, "web-4", &connSet{}, "127.0.0.1:0", mux)
+	w.backend(ctx, balancers, dir, "web-5", &connSet{}, "127.0.0.1:0", mux)
 	if err := errors.Join(owner.Host().SetWeight(0), successor.Host().SetWeight(0), second.Close()); err != nil {
 		t.Fatal(err)
 	}
 	transferAcross(ctx, t, visitors, killed, func() {
 		if owner.OwnRouters().StandsBy {
-			t.Errorf("the owner is %s", owner.OwnRouters().Owner)
+			t.Errorf("owner = %s, want web-3", owner.OwnRouters().Owner)
 		}
-		ownerPower.cut()
+		ownerConns.cut()
 	})
 }
 
 const gatedSize = 2_000_000
 
-// gated yields content(gatedSize) slowly, and its last quarter only after open is closed.
+// gated returns a reader that yields content(gatedSize) slowly, and its last quarter only after
+// open is closed.
 func gated(open <-chan struct{}) io.Reader {
 	b := content(gatedSize)
 	return slowReader{io.MultiReader(bytes.NewReader(b[:gatedSize*3/4]), gate(open), bytes.NewReader(b[gatedSize*3/4:]))}
@@ -127,7 +129,8 @@ func (g gate) Read([]byte) (int, error) {
 	return 0, io.EOF
 }
 
-// transferAcross calls kill during a download and an upload of each visitor, which must complete.
+// transferAcross starts a download and an upload for each visitor, calls kill while they run, and
+// checks that they complete.
 func transferAcross(ctx context.Context, t *testing.T, visitors []visitor, killed chan struct{}, kill func()) {
 	for _, v := range visitors {
 		if _, err := v.page(ctx); err != nil {
@@ -135,13 +138,13 @@ func transferAcross(ctx context.Context, t *testing.T, visitors []visitor, kille
 		}
 	}
 	var all sync.WaitGroup
-	var flowing []*pauses
+	var flowing []*pauseMeter
 	for _, v := range visitors {
-		down, up := newPauses(gatedSize/2), newPauses(gatedSize/2)
+		down, up := newPauseMeter(gatedSize/2), newPauseMeter(gatedSize/2)
 		flowing = append(flowing, down, up)
 		all.Go(func() {
 			if got, err := v.do(ctx, http.MethodGet, "gated", nil, down); err != nil || !bytes.Equal(got, content(gatedSize)) {
-				t.Errorf("%s: the download broke after %d bytes: %v", v.name, len(got), err)
+				t.Errorf("%s: download failed or is corrupt after %d bytes: %v", v.name, len(got), err)
 			}
 			t.Logf("%s: the download paused for %v", v.name, down.longest)
 		})
@@ -150,7 +153,7 @@ func transferAcross(ctx context.Context, t *testing.T, visitors []visitor, kille
 			want := sha256.Sum256(content(gatedSize))
 			pause, same := bytes.CutPrefix(got, want[:])
 			if err != nil || !same {
-				t.Errorf("%s: the upload broke: %v", v.name, err)
+				t.Errorf("%s: upload failed or is corrupt: %v", v.name, err)
 			}
 			t.Logf("%s: the upload paused for %s", v.name, pause)
 		})
@@ -166,8 +169,9 @@ func transferAcross(ctx context.Context, t *testing.T, visitors []visitor, kille
 	all.Wait()
 }
 
-// backend starts a backend above the routers, whose connections can be cut.
-func (w *world) backend(ctx context.Context, balancers *cluster.Local, dir, name string, power *cables, sam string, h http.Handler) *onelease.Node {
+// backend starts a backend on the routers. Its connections are tracked in conns, so that the test
+// can cut them.
+func (w *world) backend(ctx context.Context, balancers *cluster.Local, dir, name string, conns *connSet, sam string, h http.Handler) *onelease.Node {
 	w.t.Helper()
 	if _, err := balancers.Join(ctx, pki.Backend, name); err != nil {
 		w.t.Fatal(err)
@@ -177,9 +181,9 @@ func (w *world) backend(ctx context.Context, balancers *cluster.Local, dir, name
 		SAM: sam,
 		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
 			if slices.Contains(balancers.Addresses(), addr) {
-				return power.plug(balancers.Dial(ctx, addr))
+				return conns.track(balancers.Dial(ctx, addr))
 			}
-			return power.plug(new(net.Dialer).DialContext(ctx, "tcp", addr))
+			return conns.track(new(net.Dialer).DialContext(ctx, "tcp", addr))
 		},
 	}}
 	for i, r := range w.routers {
@@ -188,7 +192,7 @@ func (w *world) backend(ctx context.Context, balancers *cluster.Local, dir, name
 			w.t.Fatal(err)
 		}
 		cfg.Routers = append(cfg.Routers, onelease.Router{Name: names[i], Own: &onelease.OwnRouter{
-			Length: 2, Dial: func(ctx context.Context) (net.Conn, error) { return power.plug(access.Dial(ctx)) },
+			Length: 2, Dial: func(ctx context.Context) (net.Conn, error) { return conns.track(access.Dial(ctx)) },
 		}})
 	}
 	node, err := onelease.Start(cfg)
@@ -202,14 +206,14 @@ func (w *world) backend(ctx context.Context, balancers *cluster.Local, dir, name
 	return node
 }
 
-// cables are a backend's connections.
-type cables struct {
+// A connSet tracks a backend's connections.
+type connSet struct {
 	mu    sync.Mutex
 	isCut bool
 	conns []net.Conn
 }
 
-func (c *cables) plug(conn net.Conn, err error) (net.Conn, error) {
+func (c *connSet) track(conn net.Conn, err error) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -223,7 +227,7 @@ func (c *cables) plug(conn net.Conn, err error) (net.Conn, error) {
 	return conn, nil
 }
 
-func (c *cables) cut() {
+func (c *connSet) cut() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.isCut = true

@@ -25,14 +25,15 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// share is how much of one processor a site's processes may take together, in percent. The hops and
-// the visitor's router, all stock, would otherwise take all that a machine with few processors has,
-// and so set the pace of both sites. As it is, each site has a small machine of its own.
-const share = 15
+// cpuShare is the percentage of one CPU that a site's processes may use together. Without a limit,
+// the hops and the visitor's router, which are all stock routers, would saturate a machine with few
+// CPUs, and so set the pace for both sites. With the limit, each site in effect runs on its own
+// small machine.
+const cpuShare = 15
 
-// BenchmarkDownload has a visitor behind i2pd fetch from a site above three routers of Onelease
-// and from one that a server tunnel of a stock i2pd serves, in turns. Both have tunnels of two
-// hops and pass on to the same web server.
+// BenchmarkDownload makes a visitor behind i2pd download alternately from a site on three Onelease
+// routers and from a site behind a stock i2pd server tunnel. Both sites have two-hop tunnels and
+// forward to the same web server.
 func BenchmarkDownload(b *testing.B) {
 	web := httptest.NewServer(handler)
 	b.Cleanup(web.Close)
@@ -55,21 +56,21 @@ func BenchmarkDownload(b *testing.B) {
 	}
 	defer client.Close()
 	sites := []struct {
-		name   string
-		to     i2p.Destination
-		serves []*i2pd.Process
+		name      string
+		to        i2p.Destination
+		processes []*i2pd.Process
 	}{
 		{"i2pd", stockKeys.Destination, []*i2pd.Process{w.net.Router(7).Process}},
 		{"onelease", ownKeys.Destination, []*i2pd.Process{up.Process, w.routers[0].Process, w.routers[1].Process, w.routers[2].Process}},
 	}
 	for _, site := range sites {
-		limit(b, site.name, site.serves)
+		limitCPU(b, site.name, site.processes)
 	}
-	for _, at := range []int{1, 16} {
-		b.Run(fmt.Sprint(at, " at once"), func(b *testing.B) {
+	for _, streams := range []int{1, 16} {
+		b.Run(fmt.Sprint(streams, "concurrent"), func(b *testing.B) {
 			rates := make([][]float64, len(sites)) // MB/s
-			costs := make([][]float64, len(sites)) // processor time for a MB, in ms
-			size := transfer / at
+			costs := make([][]float64, len(sites)) // CPU time per MB, in ms
+			size := transfer / streams
 			for b.Loop() {
 				for i, site := range sites {
 					v := visitor{"", &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -79,23 +80,23 @@ func BenchmarkDownload(b *testing.B) {
 						b.Fatal(err)
 					}
 					ctx, cancel := context.WithTimeout(b.Context(), 20*time.Second)
-					began, busy := time.Now(), processorTime(site.serves)
-					var came counter
+					began, busy := time.Now(), processorTime(site.processes)
+					var received counter
 					var all errgroup.Group
-					for range at {
+					for range streams {
 						all.Go(func() error {
-							_, err := v.do(ctx, http.MethodGet, "?size="+strconv.Itoa(size), nil, &came)
+							_, err := v.do(ctx, http.MethodGet, "?size="+strconv.Itoa(size), nil, &received)
 							return err
 						})
 					}
 					err := all.Wait()
 					cancel()
-					megabytes, took := came.until(began)
-					if err != nil { // i2pd's SAM bridge drops what its client has not read when the server closes
-						b.Logf("%s, %d at once: %.2f of %.2f MB came, the last after %v: %v", site.name, at, megabytes, float64(size*at)/1e6, took, err)
+					megabytes, took := received.since(began)
+					if err != nil { // i2pd's SAM bridge drops data that its client has not read when the server closes
+						b.Logf("%s, %d concurrent: received %.2f of %.2f MB, the last byte after %v: %v", site.name, streams, megabytes, float64(size*streams)/1e6, took, err)
 					}
 					rates[i] = append(rates[i], megabytes/took.Seconds())
-					costs[i] = append(costs[i], float64((processorTime(site.serves)-busy).Milliseconds())/megabytes)
+					costs[i] = append(costs[i], float64((processorTime(site.processes)-busy).Milliseconds())/megabytes)
 				}
 			}
 			for i, site := range sites {
@@ -112,7 +113,8 @@ func BenchmarkDownload(b *testing.B) {
 	}
 }
 
-// cryptographicFloor returns how long the ciphers and hashes take that send one MB through two hops.
+// cryptographicFloor returns the time that the ciphers and hashes alone need to send one MB through
+// two hops.
 func cryptographicFloor() time.Duration {
 	const packet, garlic, tunnelMessage = 1812, 1930, 1008
 	var key [32]byte
@@ -148,28 +150,28 @@ func serverTunnel(b *testing.B, to net.Addr) (*i2p.Keys, string) {
 	if err := i2p.WriteKeyFile(file, keys, i2p.KeyBinary); err != nil {
 		b.Fatal(err)
 	}
-	below, err := filepath.Rel(os.TempDir(), file) // i2pd's own directory is two below that
+	relative, err := filepath.Rel(os.TempDir(), file) // i2pd's data directory is two levels below os.TempDir
 	if err != nil {
 		b.Fatal(err)
 	}
 	host, port, _ := strings.Cut(to.String(), ":")
 	conf := filepath.Join(dir, "tunnels.conf")
 	text := fmt.Sprintf("[site]\ntype = server\nhost = %s\nport = %s\nkeys = ../../%s\ni2cp.leaseSetEncType = 4\n"+
-		"inbound.length = 2\noutbound.length = 2\ninbound.quantity = 3\noutbound.quantity = 3\n", host, port, below)
+		"inbound.length = 2\noutbound.length = 2\ninbound.quantity = 3\noutbound.quantity = 3\n", host, port, relative)
 	if err := os.WriteFile(conf, []byte(text), 0o600); err != nil {
 		b.Fatal(err)
 	}
 	return keys, conf
 }
 
-// limit gives the processes their share, by a control group.
-func limit(b *testing.B, name string, processes []*i2pd.Process) {
+// limitCPU restricts the processes to cpuShare with a control group.
+func limitCPU(b *testing.B, name string, processes []*i2pd.Process) {
 	b.Helper()
 	const period = 50_000 // µs
-	root, settings := "/sys/fs/cgroup", map[string]string{"cpu.max": fmt.Sprint(period*share/100, " ", period)}
+	root, settings := "/sys/fs/cgroup", map[string]string{"cpu.max": fmt.Sprint(period*cpuShare/100, " ", period)}
 	if _, err := os.Stat(root + "/cgroup.controllers"); err != nil {
 		root += "/cpu" // version 1
-		settings = map[string]string{"cpu.cfs_period_us": fmt.Sprint(period), "cpu.cfs_quota_us": fmt.Sprint(period * share / 100)}
+		settings = map[string]string{"cpu.cfs_period_us": fmt.Sprint(period), "cpu.cfs_quota_us": fmt.Sprint(period * cpuShare / 100)}
 	}
 	group, err := os.MkdirTemp(root, "onelease-"+name+"-")
 	if err != nil {
@@ -199,7 +201,7 @@ func limit(b *testing.B, name string, processes []*i2pd.Process) {
 type counter struct {
 	mu    sync.Mutex
 	bytes int
-	last  time.Time // when they came
+	last  time.Time // time of the last write
 }
 
 func (c *counter) Write(b []byte) (int, error) {
@@ -210,16 +212,16 @@ func (c *counter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// until returns how much came, and how long that took.
-func (c *counter) until(began time.Time) (megabytes float64, took time.Duration) {
+// since returns how much data was received, and the time from began to the last write.
+func (c *counter) since(began time.Time) (megabytes float64, took time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return float64(c.bytes) / 1e6, c.last.Sub(began)
 }
 
-// processorTime is that of a site's processes.
-func processorTime(serves []*i2pd.Process) (total time.Duration) {
-	for _, p := range serves {
+// processorTime returns the total CPU time of the processes.
+func processorTime(processes []*i2pd.Process) (total time.Duration) {
+	for _, p := range processes {
 		total += i2pd.ProcessorTime(p.Pid())
 	}
 	return total

@@ -1,3 +1,3 @@
-// Package ownrouters tests sites above routers of Onelease in networks of stock routers,
-// whose users visit them. It has tests only.
+// Package ownrouters tests sites on Onelease routers in networks of stock routers, whose users
+// visit them. It contains only tests.
 package ownrouters

@@ -10,9 +10,9 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// The program that README.md shows, in a module elsewhere that gets the library from a git URL,
-// serves a page that a browser behind a stock i2pd's HTTP proxy loads. The program brings its own
-// router, to which nobody can connect.
+// TestFirstProgram builds the program from README.md in a separate module that fetches the library
+// from a git URL, and checks that a browser behind a stock i2pd's HTTP proxy can load its page. The
+// program runs its own router, which accepts no incoming connections.
 func TestFirstProgram(t *testing.T) {
 	i2pd.Require(t)
 	const port = "4444"
@@ -41,5 +41,5 @@ func TestFirstProgram(t *testing.T) {
 	if date := response.Header.Get("Date"); date != "" {
 		t.Errorf("the program reveals its clock: Date: %s", date)
 	}
-	t.Logf("the page was there %v after the program's start", took.Round(time.Millisecond))
+	t.Logf("the page loaded %v after the program started", took.Round(time.Millisecond))
 }

@@ -17,35 +17,36 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// TestSoakHour has a stock router killed each minute of an hour, and started again. The site's
-// routers always have tunnels, a visitor gets its pages, and memory does not grow.
+// TestSoakHour kills and restarts a stock router every minute for an hour. It checks that the
+// site's routers always have tunnels, that a visitor gets its pages, and that memory use does not
+// grow.
 func TestSoakHour(t *testing.T) {
 	soakOnly(t)
 	const (
-		lasts, every, away = time.Hour, time.Minute, 30 * time.Second
-		pageEvery          = 200 * time.Millisecond
-		late               = 10 * time.Second
-		visitorAt          = 13
+		duration, killInterval, downtime = time.Hour, time.Minute, 30 * time.Second
+		pageInterval                     = 200 * time.Millisecond
+		pageTimeout                      = 10 * time.Second
+		visitorRouter                    = 13
 	)
 	victims := []int{8, 9, 10, 11, 12}
-	w := newWorld(t, i2pd.Config{Version: i2pd.Newest, Routers: visitorAt + 1, Floodfills: 8, Killable: victims})
+	w := newWorld(t, i2pd.Config{Version: i2pd.Newest, Routers: visitorRouter + 1, Floodfills: 8, Killable: victims})
 	node := w.site(filepath.Join(t.TempDir(), "site"), 2, handler)
-	v := behindSAM(t, w.net.Router(visitorAt), node.Host().Destination())
+	v := behindSAM(t, w.net.Router(visitorRouter), node.Host().Destination())
 	if _, err := v.page(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	kills := time.NewTicker(every)
+	kills := time.NewTicker(killInterval)
 	defer kills.Stop()
 	began := time.Now()
-	pages, lost, slow, empty := 0, 0, time.Duration(0), 0
+	pages, lost, slowest, empty := 0, 0, time.Duration(0), 0
 	var early, now [3]int
-	for time.Since(began) < lasts {
+	for time.Since(began) < duration {
 		select {
 		case <-kills.C:
-			minute := int(time.Since(began) / every)
+			minute := int(time.Since(began) / killInterval)
 			victim := w.net.Router(victims[minute%len(victims)])
 			victim.Kill()
-			time.AfterFunc(away, func() {
+			time.AfterFunc(downtime, func() {
 				if err := victim.Restart(t.Context()); err != nil {
 					t.Error(err)
 				}
@@ -55,47 +56,47 @@ func TestSoakHour(t *testing.T) {
 				early = now
 			}
 			if minute%5 == 0 {
-				t.Logf("after %d minutes: %d of %d pages lost, the slowest took %v, %d times a router had no tunnel, memory %d KB", minute, lost, pages, slow, empty, now)
+				t.Logf("after %d minutes: %d of %d pages lost, the slowest took %v, %d times a router had no tunnel, memory %d KB", minute, lost, pages, slowest, empty, now)
 			}
-		case <-time.After(pageEvery):
+		case <-time.After(pageInterval):
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), late)
-		asked := time.Now()
+		ctx, cancel := context.WithTimeout(t.Context(), pageTimeout)
+		requested := time.Now()
 		if err := v.once(ctx); err != nil {
 			lost++
-			t.Logf("after %v: %v", asked.Sub(began).Round(time.Second), err)
+			t.Logf("after %v: %v", requested.Sub(began).Round(time.Second), err)
 		}
 		cancel()
 		pages++
-		slow = max(slow, time.Since(asked).Round(time.Millisecond))
+		slowest = max(slowest, time.Since(requested).Round(time.Millisecond))
 		empty += withoutTunnels(node)
 	}
-	t.Logf("%d of %d pages lost, the slowest took %v, %d times a router had no tunnel, memory after 15 minutes %d KB, at the end %d KB", lost, pages, slow, empty, early, now)
+	t.Logf("%d of %d pages lost, the slowest took %v, %d times a router had no tunnel, memory after 15 minutes %d KB, at the end %d KB", lost, pages, slowest, empty, early, now)
 	if lost*1000 > pages || empty > 0 {
-		t.Error("too much was lost")
+		t.Errorf("%d of %d pages lost, and a router had no tunnel %d times; want at most 0.1%% lost and tunnels at all times", lost, pages, empty)
 	}
 	for i := range now {
 		if now[i] > early[i]*5/4 {
 			t.Errorf("%v grew from %d to %d KB", w.routers[i], early[i], now[i])
 		}
 	}
-	w.complaints()
+	w.checkStockLogs()
 }
 
-// TestSoakLosses has one of the site's own routers lost each minute of an hour, killed or hung,
-// while two visitors download all the time, slowly, so that the routers need not all of the
-// processor. No stream breaks.
+// TestSoakLosses kills or hangs one of the site's own routers every minute for an hour, and checks
+// that no stream breaks. Two visitors download continuously, but slowly, so that the routers do not
+// saturate the CPU.
 func TestSoakLosses(t *testing.T) {
 	soakOnly(t)
 	const (
-		lasts, every, away = time.Hour, time.Minute, 10 * time.Second
-		size               = 4_000_000
-		port               = "4444"
+		duration, lossInterval, downtime = time.Hour, time.Minute, 10 * time.Second
+		size                             = 4_000_000
+		port                             = "4444"
 	)
 	w := newWorld(t, i2pd.Config{Version: i2pd.Newest, Routers: 8, Floodfills: 5, Args: map[int][]string{6: httpProxy(port)}})
 	node := w.site(filepath.Join(t.TempDir(), "site"), 2, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handler(slowWriter{w}, r) }))
 	site := node.Host().Destination()
-	ctx, cancel := context.WithTimeout(t.Context(), lasts)
+	ctx, cancel := context.WithTimeout(t.Context(), duration)
 	defer cancel()
 	var visiting sync.WaitGroup
 	for _, v := range []visitor{behindProxy(port, site.Base32()), behindSAM(t, w.net.Router(7), site)} {
@@ -103,12 +104,12 @@ func TestSoakLosses(t *testing.T) {
 			t.Fatal(err)
 		}
 		visiting.Go(func() {
-			downloads, again, broken, longest := 0, 0, 0, time.Duration(0)
+			downloads, retried, broken, longest := 0, 0, 0, time.Duration(0)
 			for ctx.Err() == nil {
 				pause, err := v.download(t.Context(), size, nil)
 				switch {
-				case err != nil && pause == 0: // i2pd ends a stream whose first answer is lost
-					again++
+				case err != nil && pause == 0: // i2pd closes a stream whose first reply is lost
+					retried++
 				case err != nil:
 					broken++
 					t.Errorf("%s: download %d: %v", v.name, downloads, err)
@@ -120,13 +121,13 @@ func TestSoakLosses(t *testing.T) {
 				case <-time.After(500 * time.Millisecond):
 				}
 			}
-			t.Logf("%s: %d of %d downloads broken, %d asked for again, the longest pause %v", v.name, broken, downloads, again, longest.Round(time.Millisecond))
-			if again > downloads/500 {
-				t.Errorf("%s: %d of %d downloads did not begin", v.name, again, downloads)
+			t.Logf("%s: %d of %d downloads broken, %d retried, longest pause %v", v.name, broken, downloads, retried, longest.Round(time.Millisecond))
+			if retried > downloads/500 {
+				t.Errorf("%s: %d of %d downloads did not start, want at most 0.2%%", v.name, retried, downloads)
 			}
 		})
 	}
-	ticker := time.NewTicker(every)
+	ticker := time.NewTicker(lossInterval)
 	defer ticker.Stop()
 	for n := 0; ; n++ {
 		select {
@@ -141,7 +142,7 @@ func TestSoakLosses(t *testing.T) {
 		} else {
 			r.hang()
 		}
-		time.Sleep(away)
+		time.Sleep(downtime)
 		r.Kill()
 		r.launch()
 		r.awaitReady()
@@ -158,7 +159,7 @@ func withoutTunnels(node *onelease.Node) (n int) {
 	return n
 }
 
-// memory returns the resident memory of each of our routers, in KB.
+// memory returns the resident memory of each Onelease router, in KB.
 func (w *world) memory() (kb [3]int) {
 	w.t.Helper()
 	for i, r := range w.routers {
@@ -174,8 +175,9 @@ func (w *world) memory() (kb [3]int) {
 	return kb
 }
 
-// complaints fails the test if a stock router's log has a warning that names one of ours.
-func (w *world) complaints() {
+// checkStockLogs fails the test if a stock router's log has a warning that mentions one of the
+// Onelease routers.
+func (w *world) checkStockLogs() {
 	w.t.Helper()
 	for _, ours := range w.routers {
 		info, err := router.Describe(router.Config{Dir: ours.dir, Network: &router.Network{ID: 99}})
@@ -190,8 +192,8 @@ func (w *world) complaints() {
 					w.t.Error(err)
 				}
 				for _, line := range lines {
-					if !strings.Contains(line, "Profiling: No profile yet for") { // said once of every router
-						w.t.Errorf("%v says of %v: %s", stock, ours, line)
+					if !strings.Contains(line, "Profiling: No profile yet for") { // logged once for every router
+						w.t.Errorf("%v logged a warning about %v: %s", stock, ours, line)
 					}
 				}
 			}

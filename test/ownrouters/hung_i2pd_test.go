@@ -15,23 +15,24 @@ import (
 	"github.com/onelease/onelease/test/javai2p"
 )
 
-// TestSoakHung has the router that serves a download hang, or the cable to it cut: the connection
-// stays open, and nothing comes. Visitors wait for a second or so, unless their own routers'
-// timers have them wait for longer.
+// TestSoakHung hangs the router that serves a download, or silently cuts the connection to it, so
+// that the connection stays open but carries no data. Visitors pause for about a second, unless the
+// timers of their own routers make them wait longer.
 func TestSoakHung(t *testing.T) {
 	soakOnly(t)
 	const (
 		port   = "4444"
 		rounds = 10
 		size   = 8_000_000
-		// away is how long the router stays so at least: the site gives it up. A loss has the site
-		// make several LeaseSets, each dated a second after the one before, and a doubt has none
-		// made that would be dated far ahead: so losses must not follow each other faster.
-		away = 6 * time.Second
+		// minOutage is the minimum duration of each fault, which is long enough for the site to
+		// drop the router. A loss makes the site sign several LeaseSets, each dated a second after
+		// the previous one, and on mere suspicion it signs none that would be dated far ahead.
+		// Losses must therefore not follow each other faster than this.
+		minOutage = 6 * time.Second
 	)
 	w := newWorld(t, i2pd.Config{Version: i2pd.Newest, Routers: 8, Floodfills: 5, Args: map[int][]string{6: httpProxy(port)}})
 	cfg := onelease.Config{Dir: filepath.Join(t.TempDir(), "site"), Service: service(handler)}
-	var cables [3]atomic.Pointer[cable]
+	var conns [3]atomic.Pointer[cuttableConn]
 	for i, r := range w.routers {
 		access, err := link.ReadAccess(filepath.Join(r.dir, "router.access"))
 		if err != nil {
@@ -42,8 +43,8 @@ func TestSoakHung(t *testing.T) {
 			if err != nil {
 				return nil, err
 			}
-			c := &cable{Conn: conn}
-			cables[i].Store(c)
+			c := &cuttableConn{Conn: conn}
+			conns[i].Store(c)
 			return c, nil
 		}}})
 	}
@@ -67,7 +68,7 @@ func TestSoakHung(t *testing.T) {
 			lose, restore func(*ownRouter)
 		}{
 			{"hung", (*ownRouter).hang, func(r *ownRouter) { _ = r.Continue() }},
-			{"cut off", func(r *ownRouter) { cables[slices.Index(w.routers, r)].Load().cut.Store(true) }, func(*ownRouter) {}},
+			{"cut off", func(r *ownRouter) { conns[slices.Index(w.routers, r)].Load().cut.Store(true) }, func(*ownRouter) {}},
 		} {
 			var pauses []time.Duration
 			for range rounds {
@@ -79,25 +80,25 @@ func TestSoakHung(t *testing.T) {
 					act.lose(lost)
 				})
 				if err != nil || pause > maxPause {
-					t.Fatalf("%s: its router %s: pause of %v, %v", v.name, act.name, pause, err)
+					t.Fatalf("%s: router %s: pause = %v, error %v; want at most %v and nil", v.name, act.name, pause, err, maxPause)
 				}
 				pauses = append(pauses, pause.Round(time.Millisecond))
-				time.Sleep(away)
+				time.Sleep(minOutage)
 				act.restore(lost)
 			}
 			slices.Sort(pauses)
-			t.Logf("%s: its router %s: pauses %v", v.name, act.name, pauses)
+			t.Logf("%s: router %s: pauses %v", v.name, act.name, pauses)
 		}
 	}
 }
 
-// A cable is a connection that can be cut without either side being told.
-type cable struct {
+// A cuttableConn is a connection that can be cut without either side noticing.
+type cuttableConn struct {
 	net.Conn
 	cut atomic.Bool
 }
 
-func (c *cable) Read(b []byte) (int, error) {
+func (c *cuttableConn) Read(b []byte) (int, error) {
 	for {
 		n, err := c.Conn.Read(b)
 		if err != nil || !c.cut.Load() {
@@ -106,7 +107,7 @@ func (c *cable) Read(b []byte) (int, error) {
 	}
 }
 
-func (c *cable) Write(b []byte) (int, error) {
+func (c *cuttableConn) Write(b []byte) (int, error) {
 	if c.cut.Load() {
 		return len(b), nil
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/onelease/onelease/i2p/router/link"
 )
 
-// changeKeys has one stream to a server behind a stock router, which answers with the bytes that
-// come, go on while its session changes keys 25 times.
+// changeKeys checks that a stream to an echo server behind a stock router keeps working while its
+// session changes keys 25 times.
 func (w *world) changeKeys(server string) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), 2*time.Minute)
@@ -29,20 +29,20 @@ func (w *world) changeKeys(server string) {
 		w.t.Fatal(err)
 	}
 	defer conn.Close()
-	const size = 20_000 // few bytes, so that the tests beside this one have the processor
+	const size = 20_000 // small, to leave CPU time for parallel tests
 	changes, echoed := 0, 0
 	for began := time.Now(); changes < 25; echoed += size {
 		if err := echo(conn, size); err != nil {
-			w.t.Fatalf("after %d changes of keys in %v: %v", changes, time.Since(began), err)
+			w.t.Fatalf("echo after %d key changes in %v: %v", changes, time.Since(began), err)
 		}
 		for _, session := range sessions.All() {
 			changes = max(changes, session.KeyChanges())
 		}
 	}
-	w.t.Logf("%d changes of keys within %d KB each way", changes, echoed/1000)
+	w.t.Logf("%d key changes within %d KB each way", changes, echoed/1000)
 }
 
-// client returns what dials by the first router, with sessions of its own.
+// client returns a Host that dials through the first router and uses the given sessions.
 func (w *world) client(ctx context.Context, sessions *ratchet.Sessions) *backend.Host {
 	w.t.Helper()
 	keys, err := i2p.GenerateKeys()
@@ -50,8 +50,8 @@ func (w *world) client(ctx context.Context, sessions *ratchet.Sessions) *backend
 		w.t.Fatal(err)
 	}
 	quiet := slog.New(slog.DiscardHandler)
-	end := endpoint.New(endpoint.Config{Sessions: sessions, Log: quiet})
-	host, err := backend.NewHost(backend.Config{Endpoint: end, Destination: keys.Destination, Signer: keys, Logger: quiet})
+	ep := endpoint.New(endpoint.Config{Sessions: sessions, Log: quiet})
+	host, err := backend.NewHost(backend.Config{Endpoint: ep, Destination: keys.Destination, Signer: keys, Logger: quiet})
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -63,17 +63,17 @@ func (w *world) client(ctx context.Context, sessions *ratchet.Sessions) *backend
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	publisher := endpoint.NewPublisher(endpoint.PublisherConfig{Keys: keys, Endpoint: end, Unpublished: true, Log: quiet})
-	way := &struct{ *link.Session }{}
-	l := end.Connect("client", way)
-	way.Session, err = link.NewConn(dialled).Open(ctx, link.Config{
+	publisher := endpoint.NewPublisher(endpoint.PublisherConfig{Keys: keys, Endpoint: ep, Unpublished: true, Log: quiet})
+	transport := &struct{ *link.Session }{}
+	l := ep.Connect("client", transport)
+	transport.Session, err = link.NewConn(dialled).Open(ctx, link.Config{
 		Key: [32]byte(keys.Destination.Hash()), Receive: l.Receive,
 		Changed: func(leases []i2p.Lease) { publisher.Report(l, leases, nil) },
 	})
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	w.t.Cleanup(func() { way.Session.Close() })
+	w.t.Cleanup(func() { transport.Session.Close() })
 	go publisher.Run(w.t.Context())
 	go func() { _ = host.Run(w.t.Context()) }()
 	return host

@@ -9,7 +9,8 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// The netDB has as many leases of a site above three routers as of one on i2pd, of all together.
+// TestLeaseSet checks that a site on three routers has as many leases in the netDB, in total, as a
+// site on i2pd.
 func TestLeaseSet(t *testing.T) {
 	w := newWorld(t, i2pd.Config{Version: i2pd.Newest, Routers: 8, Floodfills: 5})
 	node := w.site(filepath.Join(t.TempDir(), "site"), 2, handler)

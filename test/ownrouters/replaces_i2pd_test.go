@@ -19,9 +19,9 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// A site moves from stock routers to those of Onelease, and back to stock ones. One visitor has a
-// download and pages all the time, another is idle meanwhile: neither waits. Newcomers go to where
-// the site is.
+// TestSoakReplaces moves a site from stock routers to Onelease routers, and back. One visitor
+// downloads and fetches pages throughout, while another is idle, and neither has to wait. New
+// visitors reach the site at its new location.
 func TestSoakReplaces(t *testing.T) {
 	soakOnly(t)
 	w := newWorld(t, i2pd.Config{Routers: 8, Floodfills: 5})
@@ -45,39 +45,39 @@ func TestSoakReplaces(t *testing.T) {
 		to      string
 		routers []string
 	}{{"own", own}, {"stock again", w.stock(3, 4, 5)}} {
-		busy, idle := visitors.of(ctx, s), visitors.of(ctx, s)
+		busy, idle := visitors.reaching(ctx, s), visitors.reaching(ctx, s)
 		stop, worst := busy.browse(ctx)
 		download := s.download(ctx, busy)
 		began := time.Now()
 		next := w.up(move.to, file, append(move.routers, "--replaces", s.dir)...)
 		took := time.Since(began)
-		visitors.of(ctx, next)
+		visitors.reaching(ctx, next)
 		pause, err := download()
 		if err != nil {
-			t.Errorf("to %s: the download ended with %v", move.to, err)
+			t.Errorf("move to %s: download failed: %v", move.to, err)
 		}
 		stop()
 		page, err := worst()
 		if err != nil {
-			t.Errorf("to %s: a page did not come: %v", move.to, err)
+			t.Errorf("move to %s: page request failed: %v", move.to, err)
 		}
-		again, err := idle.page(ctx)
+		idlePage, err := idle.page(ctx)
 		if err != nil {
-			t.Errorf("to %s: the idle visitor gets no page: %v", move.to, err)
+			t.Errorf("move to %s: the idle visitor's page request failed: %v", move.to, err)
 		}
-		t.Logf("to %s: taken over after %v; longest pause of the download %v, slowest page %v, that of the idle visitor %v", move.to, took, pause, page, again)
-		if longest := max(pause, page, again); longest > patience {
-			t.Errorf("to %s: a visitor waited for %v", move.to, longest)
+		t.Logf("move to %s: took over after %v; longest download pause %v, slowest page %v, idle visitor's page %v", move.to, took, pause, page, idlePage)
+		if longest := max(pause, page, idlePage); longest > pageTimeout {
+			t.Errorf("move to %s: a visitor waited %v, want at most %v", move.to, longest, pageTimeout)
 		}
 		status, err := upd.Ask(ctx, daemon.ControlPath(s.dir))
 		if err != nil || status.Retired == nil {
-			t.Errorf("to %s: the site before says that it publishes; %v", move.to, err)
+			t.Errorf("move to %s: the previous site does not report that it is retired (error: %v)", move.to, err)
 		}
 		s = next
 	}
 }
 
-// stock are flags for stock routers: two members and a publisher.
+// stock returns the flags for three stock routers: two serving routers and a publisher.
 func (w *world) stock(a, b, publisher int) (args []string) {
 	for i, roles := range map[int]string{a: "member", b: "member", publisher: "publisher"} {
 		args = append(args, fmt.Sprintf("--router=r%d=%s,%s", i, w.net.Router(i).I2CPAddr(), roles))
@@ -85,14 +85,14 @@ func (w *world) stock(a, b, publisher int) (args []string) {
 	return args
 }
 
-// A movingSite has a web server of its own, so that visitors see which process they reach.
+// A movingSite has its own web server, so that visitors can see which process they reach.
 type movingSite struct {
 	*site
 	name   string
-	finish chan struct{} // closed when its downloads are to end
+	finish chan struct{} // closed to finish its downloads
 }
 
-// up has "onelease up" serve a site with the keys in that file.
+// up starts "onelease up" with the given key file.
 func (w *world) up(name, keys string, args ...string) *movingSite {
 	w.t.Helper()
 	dir := filepath.Join(w.t.TempDir(), "site")
@@ -112,17 +112,17 @@ func (w *world) up(name, keys string, args ...string) *movingSite {
 	w.t.Cleanup(func() {
 		s.Kill()
 		if w.t.Failed() {
-			w.t.Logf("%v said last: %q", s, s.LastWords(40))
+			w.t.Logf("last output of %v: %q", s, s.LastWords(40))
 		}
 	})
 	s.launch()
 	return s
 }
 
-// block is what feed writes each time.
+// block is the size of each write in feed.
 const block = 10_000
 
-// feed writes a block every 50 ms until the download is to end.
+// feed writes a block every 50 ms until s.finish is closed.
 func (s *movingSite) feed(rw http.ResponseWriter, r *http.Request) {
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
@@ -141,14 +141,15 @@ func (s *movingSite) feed(rw http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// download has a visitor begin one. The returned function has it end, and returns the longest pause.
+// download starts a download by v. The returned function finishes it, and returns the longest
+// pause.
 func (s *movingSite) download(ctx context.Context, v visitor) func() (time.Duration, error) {
-	p, failed := newPauses(2), make(chan error, 1)
+	p, failed := newPauseMeter(2), make(chan error, 1)
 	go func() {
 		got, err := v.do(ctx, http.MethodGet, "?download", nil, p)
 		for ; err == nil && len(got) > 0; got = got[min(block, len(got)):] {
 			if !bytes.HasPrefix(got, content(block)) {
-				err = errors.New("other bytes came than were sent")
+				err = errors.New("received data differs from sent data")
 			}
 		}
 		failed <- err
@@ -164,8 +165,8 @@ func (s *movingSite) download(ctx context.Context, v visitor) func() (time.Durat
 	}
 }
 
-// stockVisitors are sessions on a stock router that publish nothing, each of a visitor of its own. They
-// are opened ahead, since i2pd may take 20 s for each.
+// stockVisitors supplies unpublished sessions on a stock router, one per visitor. They are opened
+// in advance, since i2pd may take 20 s for each.
 type stockVisitors struct {
 	t      *testing.T
 	router *i2pd.Router
@@ -205,9 +206,10 @@ func openVisitors(t *testing.T, r *i2pd.Router, site i2p.Destination, ahead int)
 	return v
 }
 
-// of returns a newcomer that has loaded a page of that process. A floodfill that has missed the newest
-// LeaseSet keeps the one before for up to 150 s, and sends newcomers there: they are served too.
-func (v *stockVisitors) of(ctx context.Context, s *movingSite) visitor {
+// reaching returns a new visitor that has loaded a page from s. A floodfill that has missed the
+// newest LeaseSet keeps the previous one for up to 150 s, and directs new visitors to the previous
+// process, which must serve them too.
+func (v *stockVisitors) reaching(ctx context.Context, s *movingSite) visitor {
 	v.t.Helper()
 	for {
 		next := <-v.opened
@@ -216,11 +218,11 @@ func (v *stockVisitors) of(ctx context.Context, s *movingSite) visitor {
 		}
 		// i2pd may not find a LeaseSet that has just been published.
 		if _, err := next.page(ctx); err != nil {
-			v.t.Fatalf("a newcomer to %v gets no page: %v", s, err)
+			v.t.Fatalf("first page for a new visitor to %v: %v", s, err)
 		}
 		got, err := next.do(ctx, http.MethodGet, "?who", nil, nil)
 		if err != nil {
-			v.t.Fatalf("a newcomer to %v gets no second page: %v", s, err)
+			v.t.Fatalf("second page for a new visitor to %v: %v", s, err)
 		}
 		if string(got) == s.name {
 			return next.visitor

@@ -13,8 +13,8 @@ import (
 	"github.com/onelease/onelease/test/i2pd/samclient"
 )
 
-// "onelease sam" has sessions of SAM clients on the routers: one behind i2pd's bridge and one
-// behind the same bridge reach a server there, also when a router is killed.
+// TestSAM checks that "onelease sam" runs the sessions of SAM clients on the routers. A client of
+// i2pd's bridge and a client of the same bridge both reach a server that uses it.
 func TestSAM(t *testing.T) {
 	w := newWorld(t, i2pd.Config{Routers: 8, Floodfills: 5})
 	bridge := i2pd.NewProcess("onelease sam", filepath.Join(t.TempDir(), "log"))
@@ -28,7 +28,7 @@ func TestSAM(t *testing.T) {
 	t.Cleanup(func() {
 		bridge.Kill()
 		if t.Failed() {
-			t.Logf("%v said last: %q", bridge, bridge.LastWords(40))
+			t.Logf("last output of %v: %q", bridge, bridge.LastWords(40))
 		}
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
@@ -66,20 +66,20 @@ func TestSAM(t *testing.T) {
 		began := time.Now()
 		for conn == nil {
 			if conn, err = client.Dial(ctx, server.Destination()); err != nil && ctx.Err() != nil {
-				t.Fatalf("a client %s: %v", name, err)
+				t.Fatalf("client %s: dial: %v", name, err)
 			}
 		}
 		for range w.routers {
 			if err := echo(conn, 3_000_000); err != nil {
-				t.Fatalf("a client %s: %v", name, err)
+				t.Fatalf("client %s: echo: %v", name, err)
 			}
 		}
 		conn.Close()
-		t.Logf("a client %s: echoes after %v", name, time.Since(began))
+		t.Logf("client %s: echoes finished after %v", name, time.Since(began))
 	}
 }
 
-// echoAll sends all back that comes by a listener's connections.
+// echoAll echoes the data on every connection that ln accepts.
 func echoAll(ln net.Listener) {
 	for {
 		conn, err := ln.Accept()
@@ -90,7 +90,7 @@ func echoAll(ln net.Listener) {
 	}
 }
 
-// echo sends so many bytes and wants them back.
+// echo sends size bytes and checks that they are echoed back.
 func echo(conn net.Conn, size int) error {
 	sent := make(chan error, 1)
 	go func() {

@@ -20,8 +20,8 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// "onelease up" has a site on two of the routers. A browser behind i2pd's HTTP proxy notices
-// nothing when one is drained and restarted, and waits for a moment when the site is.
+// TestUp runs "onelease up" on two of the routers. A browser behind i2pd's HTTP proxy is unaffected
+// when a router is drained and restarted, and waits only briefly when the site is restarted.
 func TestUp(t *testing.T) {
 	const port = "4444"
 	w := newWorld(t, i2pd.Config{Routers: 8, Floodfills: 5, Args: map[int][]string{6: httpProxy(port)}})
@@ -35,7 +35,7 @@ func TestUp(t *testing.T) {
 	t.Cleanup(func() {
 		s.Kill()
 		if t.Failed() {
-			t.Logf("%v said last: %q", s, s.LastWords(40))
+			t.Logf("last output of %v: %q", s, s.LastWords(40))
 		}
 	})
 	s.launch()
@@ -50,10 +50,10 @@ func TestUp(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// Pages are asked for all the time, and none fails or waits.
+	// Request pages continuously. None may fail or stall.
 	stop, worst := v.browse(ctx)
 	for i, r := range w.routers[:2] {
-		// It is refused until the other one has tunnels again.
+		// The drain is refused until the other router has tunnels again.
 		if err := s.Await(ctx, "drain "+names[i], func() error { return s.run("drain", names[i]) }); err != nil {
 			t.Fatal(err)
 		}
@@ -67,19 +67,19 @@ func TestUp(t *testing.T) {
 	stop()
 	longest, err := worst()
 	t.Logf("both routers drained and restarted: the slowest page took %v", longest)
-	if err != nil || longest > patience {
-		t.Errorf("a page took %v, %v", longest, err)
+	if err != nil || longest > pageTimeout {
+		t.Errorf("slowest page took %v with error %v, want at most %v and nil", longest, err, pageTimeout)
 	}
 
-	// Restarts of the site, planned and by force, in the midst of a download and an upload.
-	waits, ends := map[syscall.Signal][]time.Duration{}, map[syscall.Signal][]time.Duration{}
+	// Restart the site, gracefully and by force, during a download and an upload.
+	waits, closeTimes := map[syscall.Signal][]time.Duration{}, map[syscall.Signal][]time.Duration{}
 	for range rounds(15) {
 		for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
-			ended := v.transfers(ctx)
+			transfersDone := v.transfers(ctx)
 			if err := syscall.Kill(s.Pid(), signal); err != nil {
 				t.Fatal(err)
 			}
-			s.awaitEnd(ctx)
+			s.awaitExit(ctx)
 			began := time.Now()
 			s.launch()
 			if _, err := v.page(ctx); err != nil {
@@ -87,15 +87,15 @@ func TestUp(t *testing.T) {
 			}
 			waits[signal] = append(waits[signal], time.Since(began))
 			select {
-			case <-ended:
-			case <-time.After(patience):
-				t.Fatalf("after a restart with %v a download or an upload neither goes on nor ends", signal)
+			case <-transfersDone:
+			case <-time.After(pageTimeout):
+				t.Fatalf("after a restart with %v the download or the upload hangs, want both to continue or fail", signal)
 			}
-			ends[signal] = append(ends[signal], time.Since(began))
+			closeTimes[signal] = append(closeTimes[signal], time.Since(began))
 		}
 	}
-	// A finished page leaves nothing to wait for, although i2pd never acknowledges our CLOSE. Waiting
-	// for that takes 15 s.
+	// After a finished page the site has nothing to wait for, although i2pd never acknowledges its
+	// CLOSE. Waiting for that acknowledgement would take 15 s.
 	s.Kill()
 	s.args = append(s.args, "--drain-limit", "5m")
 	s.launch()
@@ -108,22 +108,22 @@ func TestUp(t *testing.T) {
 	if err := syscall.Kill(s.Pid(), syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	s.awaitEnd(ctx)
+	s.awaitExit(ctx)
 	if t.Logf("SIGTERM without a transfer: exit after %v", time.Since(began)); time.Since(began) > 10*time.Second {
-		t.Error("the site waits for a finished stream")
+		t.Error("exit took more than 10s, want no wait for a finished stream")
 	}
 	for signal, all := range waits {
 		slices.Sort(all)
-		middle, longest := all[(len(all)-1)/2].Round(time.Millisecond), all[len(all)-1].Round(time.Millisecond)
-		t.Logf("%d restarts with %v: the next page after %v, at most %v, and open streams ended after %v at most",
-			len(all), signal, middle, longest, slices.Max(ends[signal]).Round(time.Millisecond))
-		if len(all) > 2 && middle > 3*time.Second || longest > patience {
-			t.Errorf("after a restart with %v the next page took %v, at most %v", signal, middle, longest)
+		median, longest := all[(len(all)-1)/2].Round(time.Millisecond), all[len(all)-1].Round(time.Millisecond)
+		t.Logf("%d restarts with %v: next page after %v (median), %v (max); open streams closed after at most %v",
+			len(all), signal, median, longest, slices.Max(closeTimes[signal]).Round(time.Millisecond))
+		if len(all) > 2 && median > 3*time.Second || longest > pageTimeout {
+			t.Errorf("after a restart with %v the next page took %v (median), %v (max); want at most 3s and %v", signal, median, longest, pageTimeout)
 		}
 	}
 }
 
-// A site is a process of "onelease up".
+// A site is an "onelease up" process.
 type site struct {
 	*i2pd.Process
 	world *world
@@ -147,7 +147,7 @@ func (s *site) awaitReady() {
 	ctx, cancel := context.WithTimeout(s.world.t.Context(), time.Minute)
 	defer cancel()
 	client := admin.Client{Addr: admin.Unix + daemon.ControlPath(s.dir)}
-	err := s.Await(ctx, "be ready", func() error {
+	err := s.Await(ctx, "become ready", func() error {
 		report, err := client.Report(ctx)
 		if err == nil && !report.Ready {
 			err = errNotReady
@@ -159,13 +159,13 @@ func (s *site) awaitReady() {
 	}
 }
 
-// awaitEnd returns when the process has ended.
-func (s *site) awaitEnd(ctx context.Context) {
+// awaitExit waits for the process to exit.
+func (s *site) awaitExit(ctx context.Context) {
 	s.world.t.Helper()
 	for s.Crash() == nil {
 		select {
 		case <-ctx.Done():
-			s.world.t.Fatalf("%v does not end", s)
+			s.world.t.Fatalf("%v did not exit", s)
 		case <-time.After(20 * time.Millisecond):
 		}
 	}
@@ -180,8 +180,8 @@ func (s *site) run(args ...string) error {
 	return nil
 }
 
-// browse asks for a page every tenth of a second until stop is called. worst then has the
-// longest time that one took, and the first error.
+// browse requests a page every 100 ms until stop is called. After that, worst returns the longest
+// response time and the first error.
 func (v *visitor) browse(ctx context.Context) (stop func(), worst func() (time.Duration, error)) {
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})

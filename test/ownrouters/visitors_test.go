@@ -20,8 +20,8 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// handler has pages at /, as many bytes as asked for by ?size, slowly with &slow, and takes uploads,
-// of which it answers the hash and the longest pause.
+// handler serves a page at /. With ?size it serves that many bytes instead, and with &slow it does
+// so slowly. It responds to an upload with the hash of the body and the longest pause.
 var handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 	size, _ := strconv.Atoi(r.URL.Query().Get("size"))
 	if r.URL.Query().Has("slow") {
@@ -29,7 +29,7 @@ var handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 	}
 	switch {
 	case r.Method == http.MethodPost:
-		hash, p := sha256.New(), newPauses(0)
+		hash, p := sha256.New(), newPauseMeter(0)
 		if _, err := io.Copy(io.MultiWriter(hash, p), r.Body); err == nil {
 			_, _ = w.Write(append(hash.Sum(nil), p.longest.String()...))
 		}
@@ -43,25 +43,26 @@ var handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 
 func service(h http.Handler) backend.Service { return backend.HTTP(0, h) }
 
-// content is always the same for a size.
+// content returns pseudorandom bytes that depend only on size.
 func content(size int) []byte {
 	b := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{byte(size)}).Read(b) // never fails
 	return b
 }
 
-// patience is how long a visitor may wait for a page: stock routers send a lost packet again after
-// 9 s, and a busy machine loses some. After a restart on stock routers it would be 90.
-const patience = 15 * time.Second
+// pageTimeout is how long a visitor may wait for a page. Stock routers retransmit a lost packet
+// after 9 s, and a busy machine loses some. After a restart on stock routers the wait would be 90
+// s.
+const pageTimeout = 15 * time.Second
 
 // A visitor is a client behind a stock router.
 type visitor struct {
 	name   string
 	client *http.Client
-	site   string // as the client has to name it
+	site   string // the host name that the client must use
 }
 
-// httpProxy are the arguments of an i2pd with an HTTP proxy, whose LeaseSet is not published.
+// httpProxy returns the i2pd arguments for an HTTP proxy, whose LeaseSet is not published.
 func httpProxy(port string) []string {
 	return []string{
 		"--httpproxy.enabled=1", "--httpproxy.address=127.0.0.1", "--httpproxy.port=" + port,
@@ -74,7 +75,7 @@ func behindProxy(port, site string) visitor {
 	return visitor{"HTTP proxy of i2pd", &http.Client{Transport: &http.Transport{Proxy: http.ProxyURL(proxy), DisableKeepAlives: true}}, site}
 }
 
-// behindSAM is a program that uses a router's SAM bridge.
+// behindSAM returns a visitor that uses a router's SAM bridge.
 func behindSAM(t *testing.T, r *i2pd.Router, site i2p.Destination) visitor {
 	t.Helper()
 	streams, err := r.OpenStreams(t.Context(), i2pd.StreamOptions{Unpublished: true})
@@ -86,7 +87,7 @@ func behindSAM(t *testing.T, r *i2pd.Router, site i2p.Destination) visitor {
 	return visitor{"SAM of i2pd", &http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}, site.Base32()}
 }
 
-// page asks for a page until it comes, and returns how long that took.
+// page requests a page until it succeeds, and returns how long that took.
 func (v *visitor) page(ctx context.Context) (time.Duration, error) {
 	began := time.Now()
 	for {
@@ -96,7 +97,7 @@ func (v *visitor) page(ctx context.Context) (time.Duration, error) {
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(200 * time.Millisecond): // proxies answer errors at once
+		case <-time.After(200 * time.Millisecond): // proxies report errors immediately
 		}
 	}
 }
@@ -104,7 +105,7 @@ func (v *visitor) page(ctx context.Context) (time.Duration, error) {
 func (v *visitor) once(ctx context.Context) error {
 	got, err := v.do(ctx, http.MethodGet, "", nil, nil)
 	if err == nil && string(got) != "hello" {
-		err = fmt.Errorf("the page is %.80q", got)
+		err = fmt.Errorf("unexpected page %.80q", got)
 	}
 	return err
 }
@@ -128,19 +129,19 @@ func (v *visitor) do(ctx context.Context, method, query string, body io.Reader, 
 	return io.ReadAll(io.TeeReader(response.Body, progress))
 }
 
-// pauses is a Writer that knows the longest time without data.
-type pauses struct {
+// A pauseMeter is a Writer that records the longest gap between writes.
+type pauseMeter struct {
 	mu      sync.Mutex
 	last    time.Time
 	longest time.Duration
 	size    int
-	begun   chan struct{} // closed when half of want is there
+	begun   chan struct{} // closed when half of want has been written
 	want    int
 }
 
-func newPauses(want int) *pauses { return &pauses{begun: make(chan struct{}), want: want} }
+func newPauseMeter(want int) *pauseMeter { return &pauseMeter{begun: make(chan struct{}), want: want} }
 
-func (p *pauses) Write(b []byte) (int, error) {
+func (p *pauseMeter) Write(b []byte) (int, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
@@ -156,23 +157,23 @@ func (p *pauses) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// download fetches so many bytes. half is called in the middle, and may be nil. It returns the
-// longest pause.
+// download fetches size bytes, and returns the longest pause. It calls half, if not nil, halfway
+// through.
 func (v *visitor) download(ctx context.Context, size int, half func()) (time.Duration, error) {
-	p := newPauses(size)
+	p := newPauseMeter(size)
 	stop := onHalf(p, half)
 	got, err := v.do(ctx, http.MethodGet, "?size="+strconv.Itoa(size), nil, p)
 	stop()
 	if err == nil && !bytes.Equal(got, content(size)) {
-		err = fmt.Errorf("the %d bytes that came are not those that were sent", len(got))
+		err = fmt.Errorf("the %d bytes received differ from those sent", len(got))
 	}
 	return p.longest, err
 }
 
-// upload is download the other way. The pause is the site's: a visitor's router takes data in pieces,
-// half a second apart.
+// upload is like download, in the other direction. The pause is measured at the site, because a
+// visitor's router accepts data in bursts half a second apart.
 func (v *visitor) upload(ctx context.Context, size int, half func()) (pause time.Duration, err error) {
-	p := newPauses(size)
+	p := newPauseMeter(size)
 	stop := onHalf(p, half)
 	got, err := v.do(ctx, http.MethodPost, "", io.TeeReader(bytes.NewReader(content(size)), p), nil)
 	stop()
@@ -182,28 +183,28 @@ func (v *visitor) upload(ctx context.Context, size int, half func()) (pause time
 	want := sha256.Sum256(content(size))
 	text, same := bytes.CutPrefix(got, want[:])
 	if !same {
-		return p.longest, fmt.Errorf("other bytes came than were sent")
+		return p.longest, fmt.Errorf("uploaded data differs from sent data")
 	}
 	return time.ParseDuration(string(text))
 }
 
-func onHalf(p *pauses, half func()) (stop func()) {
+func onHalf(p *pauseMeter, half func()) (stop func()) {
 	if half == nil {
 		return func() {}
 	}
 	var done sync.WaitGroup
-	ended := make(chan struct{})
+	stopped := make(chan struct{})
 	done.Go(func() {
 		select {
 		case <-p.begun:
 			half()
-		case <-ended:
+		case <-stopped:
 		}
 	})
-	return func() { close(ended); done.Wait() }
+	return func() { close(stopped); done.Wait() }
 }
 
-// Slow transfers are open for as long as a test needs, and leave the processor to others.
+// Slow transfers stay open for as long as a test needs, and use little CPU time.
 const (
 	slowPiece = 20_000
 	slowPause = 50 * time.Millisecond
@@ -231,23 +232,23 @@ func (r slowReader) Read(b []byte) (int, error) {
 	return r.Reader.Read(b[:min(len(b), slowPiece)])
 }
 
-// transfers begins a slow download and a slow upload that take longer than the site has, and returns
-// when both flow. ended is closed when both have ended.
-func (v *visitor) transfers(ctx context.Context) (ended <-chan struct{}) {
+// transfers starts a slow download and a slow upload that outlast the site, and returns when both
+// are under way. The returned channel is closed when both have terminated.
+func (v *visitor) transfers(ctx context.Context) (finished <-chan struct{}) {
 	const flows, size = 400_000, 3 * transfer
-	down, up := newPauses(flows), newPauses(flows)
+	down, up := newPauseMeter(flows), newPauseMeter(flows)
 	var both sync.WaitGroup
 	both.Go(func() { _, _ = v.do(ctx, http.MethodGet, "?slow&size="+strconv.Itoa(size), nil, down) })
 	both.Go(func() {
 		_, _ = v.do(ctx, http.MethodPost, "", io.TeeReader(slowReader{bytes.NewReader(content(size))}, up), nil)
 	})
-	for _, p := range []*pauses{down, up} {
+	for _, p := range []*pauseMeter{down, up} {
 		select {
 		case <-p.begun:
 		case <-ctx.Done():
 		}
 	}
-	_, _ = v.page(ctx) // i2pd takes some of an upload before the site has heard of it
+	_, _ = v.page(ctx) // i2pd accepts part of an upload before the site has seen the stream
 	done := make(chan struct{})
 	go func() { defer close(done); both.Wait() }()
 	return done

@@ -18,13 +18,15 @@ import (
 // transfer is the size of downloads and uploads, in bytes.
 const transfer = 20_000_000
 
-// maxPause is what a stock router's own timers allow at worst when the router that served its
-// user is lost: i2pd repeats the first packet of a stream after 9 s, and 2.45 any packet that it
-// had to repeat twice, which on a busy machine happens again.
+// maxPause is the longest pause that a stock router's own timers can cause when the router that
+// served its user is lost. i2pd retransmits the first packet of a stream after 9 s. Version 2.45
+// does the same for any packet that it has already retransmitted twice, which can recur on a busy
+// machine.
 const maxPause = 30 * time.Second
 
-// Visitors behind the oldest and the newest i2pd go on within a second or so when the router
-// that serves them is killed with -9: in a download, an upload and between two pages.
+// TestVisits checks that visitors behind the oldest and the newest i2pd continue within about a
+// second when the router that serves them is killed with SIGKILL: during a download, during an
+// upload, and between two pages.
 func TestVisits(t *testing.T) {
 	for _, version := range []string{i2pd.Oldest, i2pd.Newest} {
 		t.Run(version, func(t *testing.T) {
@@ -50,7 +52,7 @@ func TestVisits(t *testing.T) {
 	}
 }
 
-// So do visitors of Java I2P, whose HTTP proxy is what a Visitor is.
+// TestJavaVisits is like TestVisits for Java I2P. A Visitor behaves like its HTTP proxy.
 func TestJavaVisits(t *testing.T) {
 	w := newWorld(t, i2pd.Config{Version: i2pd.Newest, Routers: 8, Floodfills: 5})
 	node := w.site(filepath.Join(t.TempDir(), "site"), 2, handler)
@@ -62,7 +64,7 @@ func TestJavaVisits(t *testing.T) {
 	w.changeKeys(server)
 }
 
-// soakOnly skips a test that takes minutes or an hour, unless the long form is wanted.
+// soakOnly skips a test that takes minutes or an hour, unless ONELEASE_SOAK=1 is set.
 func soakOnly(t *testing.T) {
 	t.Helper()
 	if os.Getenv("ONELEASE_SOAK") != "1" {
@@ -70,7 +72,7 @@ func soakOnly(t *testing.T) {
 	}
 }
 
-// rounds is how often something is done: once, or in the long form so many times.
+// rounds returns long in a soak run, and 1 otherwise.
 func rounds(long int) int {
 	if os.Getenv("ONELEASE_SOAK") == "1" {
 		return long
@@ -78,8 +80,8 @@ func rounds(long int) int {
 	return 1
 }
 
-// visit has a visitor download, upload and ask for a page, and each time the router that serves
-// it is lost: killed, or once hung.
+// visit makes a visitor download, upload and request a page, and each time kills the router that
+// serves it. In a second download it hangs that router instead.
 func (w *world) visit(node *onelease.Node, v visitor) {
 	w.t.Helper()
 	rounds := rounds(10)
@@ -116,7 +118,7 @@ func (w *world) visit(node *onelease.Node, v visitor) {
 				act.lose(lost)
 			})
 			if err != nil || pause > maxPause {
-				w.t.Fatalf("%s: %s: pause of %v, %v", v.name, act.name, pause, err)
+				w.t.Fatalf("%s: %s: pause = %v, error %v; want at most %v and nil", v.name, act.name, pause, err, maxPause)
 			}
 			pauses = append(pauses, pause)
 			lost.Kill()
@@ -125,13 +127,13 @@ func (w *world) visit(node *onelease.Node, v visitor) {
 			w.awaitTunnels(ctx, node)
 		}
 		slices.Sort(pauses)
-		w.t.Logf("%s: %s: longest pause %v, in the middle of %d runs %v", v.name, act.name,
+		w.t.Logf("%s: %s: longest pause %v, median of %d runs %v", v.name, act.name,
 			pauses[rounds-1].Round(time.Millisecond), rounds, pauses[(rounds-1)/2].Round(time.Millisecond))
 	}
 }
 
-// dial has the Destination connect to a server behind a stock router, which answers with the
-// bytes that come, and send and get 1 MB.
+// dial connects from the Destination to an echo server behind a stock router, and exchanges 1 MB
+// with it.
 func (w *world) dial(node *onelease.Node, server string) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), 2*time.Minute)
@@ -149,23 +151,23 @@ func (w *world) dial(node *onelease.Node, server string) {
 	}
 	defer conn.Close()
 	if err := echo(conn, 1_000_000); err != nil {
-		w.t.Errorf("a server behind a stock router: %v", err)
+		w.t.Errorf("echo from a server behind a stock router: %v", err)
 	}
 }
 
-// hang stops the process: its sockets stay open, and nothing answers.
+// hang freezes the process. Its sockets stay open, but it does not respond.
 func (r *ownRouter) hang() {
 	if err := r.Stop(); err != nil {
 		r.world.t.Error(err)
 	}
 }
 
-// busiest returns the router that had most to do between two times.
+// busiest returns the router that carried the most traffic between two status snapshots.
 func (w *world) busiest(before, after *onelease.OwnStatus) *ownRouter {
-	busiest, most := 0, uint64(0)
+	busiest, maxBytes := 0, uint64(0)
 	for i, r := range after.Routers {
-		if done := r.Traffic.BytesOut + r.Traffic.BytesIn - before.Routers[i].Traffic.BytesOut - before.Routers[i].Traffic.BytesIn; done > most {
-			busiest, most = i, done
+		if carried := r.Traffic.BytesOut + r.Traffic.BytesIn - before.Routers[i].Traffic.BytesOut - before.Routers[i].Traffic.BytesIn; carried > maxBytes {
+			busiest, maxBytes = i, carried
 		}
 	}
 	return w.routers[busiest]
@@ -192,13 +194,13 @@ func (w *world) awaitTunnels(ctx context.Context, node *onelease.Node) {
 	}
 }
 
-// TestSoakKeys has one stream go on while its session changes keys 25 times.
+// TestSoakKeys checks that a stream keeps working while its session changes keys 25 times.
 func TestSoakKeys(t *testing.T) {
 	soakOnly(t)
 	const (
 		port = "4444"
-		// exchange is after how many messages i2pd asks for new keys, and message what one has
-		// at most.
+		// exchange is the number of messages after which i2pd requests new keys. message is the
+		// maximum size of a message.
 		exchange = 8192
 		message  = 1800
 		size     = 25 * exchange * message

@@ -32,16 +32,16 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(i2pd.Main(m)) }
 
-// A world has three processes of "onelease router" in a network of stock routers.
+// A world has three "onelease router" processes in a network of stock routers.
 type world struct {
 	t       testing.TB
 	program string
-	reseed  string // the file of the private network
+	reseed  string // path of the file that describes the private network
 	net     *i2pd.Network
 	routers []*ownRouter
 }
 
-// An ownRouter is one of these processes.
+// An ownRouter is an "onelease router" process.
 type ownRouter struct {
 	*i2pd.Process
 	world   *world
@@ -49,10 +49,10 @@ type ownRouter struct {
 	address string
 }
 
-// names of the routers, in their order.
+// names holds the names of the routers, in order.
 var names = []string{"a", "b", "c"}
 
-// newWorld starts the routers, which find the network by a reseed server.
+// newWorld starts the routers, which join the network through a reseed server.
 func newWorld(t testing.TB, cfg i2pd.Config) *world {
 	i2pd.Require(t)
 	w := &world{t: t, program: programs.Build(t, "cmd/onelease")}
@@ -73,7 +73,7 @@ func newWorld(t testing.TB, cfg i2pd.Config) *world {
 		t.Cleanup(func() {
 			r.Kill()
 			if t.Failed() {
-				t.Logf("%v said last: %q", r, r.LastWords(30))
+				t.Logf("last output of %v: %q", r, r.LastWords(30))
 			}
 		})
 	}
@@ -85,8 +85,8 @@ func newWorld(t testing.TB, cfg i2pd.Config) *world {
 
 func (r *ownRouter) launch() {
 	r.world.t.Helper()
-	// It carries nothing for others: a visitor whose own tunnel went through the router that is
-	// killed would wait for its own router to notice.
+	// The router carries no transit tunnels. Otherwise a visitor whose own tunnel passed through
+	// the killed router would have to wait for its own router to notice.
 	cmd := exec.Command(r.world.program, "router", "--dir", r.dir, "--network", r.world.reseed, "--address", r.address, "--bandwidth", "1000000", "--share", "-1")
 	cmd.Env = append(os.Environ(), "SSL_CERT_FILE="+filepath.Join(filepath.Dir(r.world.reseed), webCertificate))
 	if err := r.Launch(cmd); err != nil {
@@ -94,13 +94,13 @@ func (r *ownRouter) launch() {
 	}
 }
 
-// awaitReady returns once the router has tunnels, as its status says.
+// awaitReady waits until the router's status reports that it has tunnels.
 func (r *ownRouter) awaitReady() {
 	r.world.t.Helper()
 	ctx, cancel := context.WithTimeout(r.world.t.Context(), 2*time.Minute)
 	defer cancel()
 	client := admin.Client{Addr: admin.Unix + daemon.ControlPath(r.dir)}
-	err := r.Await(ctx, "be ready", func() error {
+	err := r.Await(ctx, "become ready", func() error {
 		report, err := client.Report(ctx)
 		if err == nil && !report.Ready {
 			err = fmt.Errorf("not ready: %v", report.Checks)
@@ -112,7 +112,7 @@ func (r *ownRouter) awaitReady() {
 	}
 }
 
-// site starts a Destination above the routers, with tunnels of that length.
+// site starts a Destination on the routers, with tunnels of the given length.
 func (w *world) site(dir string, length int, handler http.Handler) *onelease.Node {
 	w.t.Helper()
 	cfg := onelease.Config{Dir: dir, Service: service(handler)}
@@ -163,7 +163,7 @@ func reseedServer(t testing.TB, infos [][]byte) string {
 	return filepath.Join(dir, "network.toml")
 }
 
-// signed makes a su3 file, as the specification "Updates" has it.
+// signed returns an su3 file, as described in the "Updates" specification.
 func signed(t testing.TB, infos [][]byte, name string, key *rsa.PrivateKey) []byte {
 	var content bytes.Buffer
 	archive := zip.NewWriter(&content)

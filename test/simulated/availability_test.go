@@ -42,7 +42,7 @@ func simulate(t *testing.T, c netsim.Config, f func(*testing.T, *netsim.Network)
 	})
 }
 
-// waitServed returns how long it takes until a new visitor is served.
+// waitServed waits until a new visitor is served, and returns how long that took.
 func waitServed(t *testing.T, site *netsim.Site, limit time.Duration) time.Duration {
 	t.Helper()
 	for waited := time.Duration(0); waited <= limit; waited += netsim.VisitDuration {
@@ -54,7 +54,7 @@ func waitServed(t *testing.T, site *netsim.Site, limit time.Duration) time.Durat
 	return 0
 }
 
-// startSite returns a machine's router with a site that is being served.
+// startSite starts a machine's router with a site, and waits until the site is served.
 func startSite(t *testing.T, n *netsim.Network, m *netsim.Machine) (*router.Router, *netsim.Site) {
 	t.Helper()
 	r := m.Start()
@@ -74,11 +74,11 @@ func (r *ratio) add(good bool) {
 func (r ratio) percent() float64 { return 100 * float64(r.good) / float64(max(r.all, 1)) }
 func (r ratio) String() string   { return fmt.Sprintf("%.2f %% (%d of %d)", r.percent(), r.good, r.all) }
 
-// A survey visits a site every 15 s, and has it look up another site every minute.
+// A survey visits a site every 15 s, and makes it look up another site every minute.
 type survey struct {
 	served, leases, lookups ratio
 	lookupTimes             []time.Duration
-	remotes                 [30]*i2p.Keys // every other lookup is of one of these
+	remotes                 [30]*i2p.Keys // every other lookup reuses one of these
 }
 
 func (s *survey) run(t *testing.T, n *netsim.Network, site *netsim.Site, d time.Duration) {
@@ -124,8 +124,8 @@ func (s *survey) String() string {
 		s.served, s.leases, s.lookups, percentile(s.lookupTimes, 50), percentile(s.lookupTimes, 95))
 }
 
-// require checks the targets of 99.9 % and 99 %. A short run has too few samples to resolve them,
-// and may miss a few more.
+// require checks the targets of 99.9 % for visits and 99 % for lookups. A short run has too few
+// samples to resolve them, so it may have a few more failures.
 func (s *survey) require(t *testing.T) {
 	t.Helper()
 	slack := either(3, 0)
@@ -153,8 +153,9 @@ func liveHeap() float64 {
 	return float64(m.HeapAlloc) / (1 << 20)
 }
 
-// A site on one new router without an address stays reachable, and keeps finding others, while
-// routers come and go, RouterInfos expire and the routing keys rotate.
+// TestAvailability checks that a site on one new router without an address stays reachable, and
+// keeps finding other sites, while routers come and go, RouterInfos expire and the routing keys
+// rotate.
 func TestAvailability(t *testing.T) {
 	var stores atomic.Int64
 	simulate(t, netsim.Config{Seed: 1, Stored: func(*i2p.LeaseSet2) { stores.Add(1) }}, func(t *testing.T, n *netsim.Network) {
@@ -171,7 +172,7 @@ func TestAvailability(t *testing.T) {
 			heaps = append(heaps, liveHeap()-base)
 			t.Logf("%v; %d routers, %d floodfills, %d connected, heap %.1f MiB", &s, status.Known, status.Floodfills, status.Connected, heaps[len(heaps)-1])
 			if status.Floodfills < 200 || status.Known > 5000 || len(status.Problems) > 0 {
-				t.Errorf("%d routers, %d floodfills, problems %v", status.Known, status.Floodfills, status.Problems)
+				t.Errorf("%d routers, %d floodfills, problems %v; want at most 5000 routers, at least 200 floodfills and no problems", status.Known, status.Floodfills, status.Problems)
 			}
 		}
 		s.require(t)
@@ -190,7 +191,8 @@ func TestAvailability(t *testing.T) {
 	})
 }
 
-// The router recovers unaided from a period in which 5 % of builds succeed.
+// TestCongestion checks that the router recovers unaided from a period in which only 5 % of builds
+// succeed.
 func TestCongestion(t *testing.T) {
 	simulate(t, netsim.Config{Seed: 2}, func(t *testing.T, n *netsim.Network) {
 		r, site := startSite(t, n, n.NewMachine())
@@ -201,7 +203,7 @@ func TestCongestion(t *testing.T) {
 		during.run(t, n, site, either(30*time.Minute, day))
 		t.Logf("during: builds %v, %v", builds(before, r.Status().Builds), &during)
 		n.SetBuildSuccess(0.25)
-		t.Logf("served %v after it", waitServed(t, site, 3*time.Minute))
+		t.Logf("served %v after the congestion", waitServed(t, site, 3*time.Minute))
 		time.Sleep(5 * time.Minute)
 		after.run(t, n, site, either(30*time.Minute, 6*time.Hour))
 		t.Logf("after: %v", &after)
@@ -209,14 +211,15 @@ func TestCongestion(t *testing.T) {
 	})
 }
 
-// Three routers share one LeaseSet, and the site outlives two of them.
+// TestSeveralRouters checks that three routers share one LeaseSet, and that the site survives the
+// loss of two of them.
 func TestSeveralRouters(t *testing.T) {
 	simulate(t, netsim.Config{Seed: 3}, func(t *testing.T, n *netsim.Network) {
 		a, b := n.NewMachine(), n.NewMachine()
 		site := n.NewSite(n.NewMachine().Start(), a.Start(), b.Start())
 		time.Sleep(5 * time.Minute)
 		if s := site.Publisher.Status(); s.Routers < 2 || s.Found.IsZero() {
-			t.Errorf("publisher: %+v", s)
+			t.Errorf("publisher status = %+v, want at least 2 routers and a confirmed publication", s)
 		}
 		a.SetUnplugged(true)
 		b.SetUnplugged(true)

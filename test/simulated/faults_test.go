@@ -16,8 +16,8 @@ import (
 	"github.com/onelease/onelease/internal/testkit/netsim"
 )
 
-// small is cheap to create. Most builds succeed in it, so that time limits measure the router's
-// reaction rather than its luck.
+// small is a network that is cheap to create. Most builds succeed in it, so that time limits
+// measure the router's reaction rather than its luck.
 var small = netsim.Config{Seed: 5, Routers: 3000, Floodfills: 400, BuildSuccess: 1}
 
 var (
@@ -75,7 +75,7 @@ func (h *host) warmUp() {
 	time.Sleep(3 * time.Minute)
 }
 
-// runBefore leaves the directory of a router that has run.
+// runBefore runs and closes a router, so that its directory holds saved state.
 func (h *host) runBefore() {
 	r := h.Start()
 	r.NewPool(router.PoolConfig{})
@@ -97,7 +97,7 @@ func (h *host) wantProblem(kind router.ProblemKind, text string) {
 func (h *host) wantNoLeases() {
 	h.t.Helper()
 	if leases := h.site.Pools[0].Leases(); len(leases) > 0 {
-		h.t.Errorf("%d leases are still reported", len(leases))
+		h.t.Errorf("%d leases are still reported, want 0", len(leases))
 	}
 }
 
@@ -135,7 +135,7 @@ func unplugged(d time.Duration) func(*host) {
 	}
 }
 
-// Each fault's function returns at the moment when its cause ends.
+// Each fault's run function returns as soon as the cause of the fault is gone.
 var faults = []struct {
 	name  string
 	limit time.Duration
@@ -205,7 +205,8 @@ var faults = []struct {
 	}},
 }
 
-// New visitors are served soon after a fault of the machine ends, without a restart.
+// TestMachineFaults checks that new visitors are served soon after a machine fault is over, without
+// a restart.
 func TestMachineFaults(t *testing.T) {
 	for _, fault := range faults {
 		t.Run(fault.name, func(t *testing.T) {
@@ -215,17 +216,18 @@ func TestMachineFaults(t *testing.T) {
 				t.Logf("served after %v", waitServed(t, h.site, fault.limit))
 				time.Sleep(30 * time.Second)
 				if problems := h.router.Status().Problems; len(problems) > 0 {
-					t.Errorf("still reported: %v", problems)
+					t.Errorf("problems after recovery = %v, want none", problems)
 				}
 				if h.logged(`"joining a private I2P network" id=99`) == 0 || h.logged("level=WARN") > 10 {
-					t.Errorf("want the network's name and few warnings in the log; got %d warnings", h.logged("level=WARN"))
+					t.Errorf("log has %d warnings, want at most 10, and a line with the network ID", h.logged("level=WARN"))
 				}
 			})
 		})
 	}
 }
 
-// The same faults at the public network's build success, where the time depends on luck.
+// TestSoakRecoveryTimes runs the same faults at the public network's build success rate, where the
+// recovery time depends on luck.
 func TestSoakRecoveryTimes(t *testing.T) {
 	if !soak {
 		t.Skip("set ONELEASE_SOAK=1")
@@ -247,15 +249,16 @@ func TestSoakRecoveryTimes(t *testing.T) {
 			}
 			t.Logf("median %v, maximum %v, within %v: %v", percentile(times, 50), slices.Max(times), fault.limit, inTime)
 			if percentile(times, 50) > fault.limit {
-				t.Fail()
+				t.Errorf("median recovery time = %v, want at most %v", percentile(times, 50), fault.limit)
 			}
 		})
 	}
 }
 
-// A local outage leaves no mark on the peers' profiles, whether it ends or the router stops first.
+// TestOutageBlamesNobody checks that a local outage does not affect the peers' profiles, whether
+// the network returns or the router stops first.
 func TestOutageBlamesNobody(t *testing.T) {
-	for _, ends := range []bool{false, true} {
+	for _, recovers := range []bool{false, true} {
 		simulate(t, small, func(t *testing.T, n *netsim.Network) {
 			h := newHost(t, n)
 			h.warmUp()
@@ -264,9 +267,9 @@ func TestOutageBlamesNobody(t *testing.T) {
 			time.Sleep(5 * time.Minute)
 			until := time.Now()
 			if failed := h.router.Status().Builds.NoConnection; failed < 50 {
-				t.Fatalf("only %d connections failed", failed)
+				t.Fatalf("%d connections failed, want at least 50", failed)
 			}
-			if ends {
+			if recovers {
 				h.SetAddress(oldAddress)
 				waitServed(t, h.site, time.Minute)
 			}
@@ -289,7 +292,8 @@ func TestOutageBlamesNobody(t *testing.T) {
 	}
 }
 
-// A router that cannot write keeps serving, reports it, and saves again when it can.
+// TestUnwritableDirectory checks that a router that cannot write its directory keeps serving,
+// reports the problem, and saves again when it can.
 func TestUnwritableDirectory(t *testing.T) {
 	simulate(t, small, func(t *testing.T, n *netsim.Network) {
 		h := newHost(t, n)
@@ -301,12 +305,13 @@ func TestUnwritableDirectory(t *testing.T) {
 		h.check(os.Mkdir(h.Config.Dir, 0o700))
 		time.Sleep(time.Minute)
 		if _, err := os.Stat(h.path("netdb")); err != nil || len(h.router.Status().Problems) > 0 {
-			t.Errorf("%v, problems %v", err, h.router.Status().Problems)
+			t.Errorf("after recreating the directory: stat netdb: %v, problems %v; want the file saved and no problems", err, h.router.Status().Problems)
 		}
 	})
 }
 
-// Seeds beyond i2pd's age limit are reported, and the servers are asked again with backoff.
+// TestOutdatedReseedServers checks that seeds beyond i2pd's age limit are reported, and that the
+// servers are retried with backoff.
 func TestOutdatedReseedServers(t *testing.T) {
 	simulate(t, small, func(t *testing.T, n *netsim.Network) {
 		n.SetSeedAge(300 * time.Hour)
@@ -315,7 +320,7 @@ func TestOutdatedReseedServers(t *testing.T) {
 		time.Sleep(time.Hour)
 		h.wantProblem(router.ProblemSeeds, "older than 270h")
 		if failed := h.router.Status().ReseedsFailed; failed < 2 || failed > 15 {
-			t.Errorf("%d attempts in an hour", failed)
+			t.Errorf("%d failed reseeds in an hour, want 2 to 15", failed)
 		}
 		n.SetSeedAge(0)
 		waitServed(t, h.site, 22*time.Minute)

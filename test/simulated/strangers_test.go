@@ -10,8 +10,9 @@ import (
 	"github.com/onelease/onelease/internal/testkit/netsim"
 )
 
-// 2,000 identities in one /16, beside 2,000 honest routers, rarely become our neighbour and cannot
-// block publication, although they are half of all floodfills and discard every store.
+// TestCrowd checks that 2,000 identities in one /16, alongside 2,000 honest routers, rarely become
+// the router's neighbour and cannot block publication, although they are half of all floodfills and
+// discard every store.
 func TestCrowd(t *testing.T) {
 	simulate(t, netsim.Config{Seed: 4, Routers: 2000, Floodfills: 2000, Crowd: 2000}, func(t *testing.T, n *netsim.Network) {
 		r := n.NewMachine().Start()
@@ -30,7 +31,7 @@ func TestCrowd(t *testing.T) {
 				}
 			}
 			if inCrowd > 1 {
-				t.Errorf("%d hops of a tunnel are in one /16", inCrowd)
+				t.Errorf("%d hops of a tunnel are in one /16, want at most 1", inCrowd)
 			}
 			neighbours.add(n.InCrowd(hops[neighbour]))
 			anywhere.add(inCrowd > 0)
@@ -52,17 +53,17 @@ func TestCrowd(t *testing.T) {
 		}
 		t.Logf("neighbour in %v of tunnels, any hop in %v; publication confirmed %v; stock visitors served %v", neighbours, anywhere, confirmed, served)
 		t.Logf("neighbour for at most %v of outbound traffic", attracted)
-		if attracted.all > 600 && attracted.percent() >= 5 { // in one hour a single tunnel is a sixth
-			t.Error("want a neighbour for under 5 % of traffic")
+		if attracted.all > 600 && attracted.percent() >= 5 { // in a one-hour run, a single tunnel would account for a sixth
+			t.Errorf("crowd is the neighbour for %v of outbound traffic, want under 5 %%", attracted)
 		}
 		if neighbours.all < 50 || neighbours.percent() >= 5 || confirmed.percent() < 90 {
-			t.Error("want a neighbour in under 5 % of tunnels, and a confirmed publication 90 % of the time")
+			t.Errorf("crowd is the neighbour in %v of tunnels, publication confirmed %v of the time; want under 5 %% of at least 50 tunnels, and 90 %%", neighbours, confirmed)
 		}
 	})
 }
 
-// Routers that only introduce themselves to our router never see its Destinations: not as
-// floodfills, hops or gateways. Otherwise they would learn which sites it serves.
+// TestStrangersAreNotUsed checks that routers known only from their own introduction are never used
+// as floodfills, hops or gateways. Otherwise they would learn which sites the router serves.
 func TestStrangersAreNotUsed(t *testing.T) {
 	simulate(t, small, func(t *testing.T, n *netsim.Network) {
 		r, before := startSite(t, n, n.NewMachine())
@@ -72,7 +73,7 @@ func TestStrangersAreNotUsed(t *testing.T) {
 		waitServed(t, before, time.Minute)
 		waitServed(t, after, time.Minute)
 		if got := received(); got != 0 {
-			t.Errorf("the strangers received %d messages", got)
+			t.Errorf("the strangers received %d messages, want 0", got)
 		}
 	})
 }

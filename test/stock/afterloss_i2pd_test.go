@@ -19,52 +19,52 @@ import (
 type visitors struct {
 	name        string
 	unpublished bool
-	// old ones begin their session ageTime before the loss, others a few
-	// seconds; newcomers begin it after the loss.
+	// Old visitors start their session ageTime before the loss, and newcomers start it after the
+	// loss. The others start it a few seconds before the loss.
 	old, newcomers bool
-	// late is how long after the loss newcomers begin.
+	// late is how long after the loss newcomers start.
 	late time.Duration
 	all  []*visitor
 }
 
-// A visitor is one client, with a stream of its own.
+// A visitor is one client with its own stream.
 type visitor struct {
 	client *samclient.Streams
 	echo   *streamservice.Echo
-	// live is when the stream that there was went on, again when a new one
-	// worked, both after the loss; 0 is never.
-	live, again time.Duration
+	// resumed is how long after the loss the existing stream continued, and reopened is how long
+	// after it a new stream worked. Zero means never.
+	resumed, reopened time.Duration
 }
 
-// visitorsEach is how many of each kind there are on each of the remotes' routers.
+// visitorsEach is the number of visitors of each kind on each of the visitors' routers.
 const visitorsEach = 2
 
-// afterTime is how long visitors are watched after the loss.
-const afterTime = 150 * time.Second
+// watchDuration is how long visitors are watched after the loss.
+const watchDuration = 150 * time.Second
 
-var withRefuge = flag.Bool("refuge", false, "TestSoakAfterLoss has a standby router, too")
+var withRefuge = flag.Bool("refuge", false, "add a standby router to TestSoakAfterLoss")
 
-// refuge is the number of the standby router in the network.
-const refuge = 13
+// standbyRouter is the index of the standby router in the network.
+const standbyRouter = 13
 
-// maybeRefuge are the routers of the main job, and a standby router if one is wanted.
-func maybeRefuge(net *i2pd.Network) []onelease.Router {
+// routersWithStandby returns the routers of the main job, plus a standby router if -refuge is set.
+func routersWithStandby(net *i2pd.Network) []onelease.Router {
 	routers := threeMembers(net)
 	if *withRefuge {
-		r := memberAt(net, refuge)
+		r := memberAt(net, standbyRouter)
 		r.Member, r.Refuge = false, true
 		routers = append(routers, r)
 	}
 	return routers
 }
 
-// TestSoakAfterLoss measures what visitors of each kind see of a member that is
-// killed with -9: when their live stream goes on, and when a new stream works.
-// It is how the policies of key rotation and the lives of LeaseSets are compared.
+// TestSoakAfterLoss measures how visitors of each kind are affected when a serving router is killed
+// with SIGKILL: when their open stream resumes, and when a new stream works. It is used to compare
+// key rotation policies and LeaseSet lifetimes.
 func TestSoakAfterLoss(t *testing.T) {
 	soakOnly(t)
 	net := i2pd.Start(t, i2pd.Config{Routers: 14, Floodfills: floodfills, Killable: members})
-	s := &survival{t: t, net: net, loss: loss{name: "after", members: members}, host: startHost(t, "after", maybeRefuge(net))}
+	s := &survival{t: t, net: net, loss: loss{name: "after", members: members}, host: startHost(t, "after", routersWithStandby(net))}
 	kinds := []*visitors{
 		{name: "published, old", old: true}, {name: "unpublished, old", old: true, unpublished: true},
 		{name: "published, young"}, {name: "unpublished, young", unpublished: true},
@@ -88,7 +88,7 @@ func TestSoakAfterLoss(t *testing.T) {
 	victim, remotes := s.busiest()
 	killRouter(s, victim)
 	lost := time.Now()
-	t.Logf("policy %+v: router %d killed with %d remotes", testPolicy, victim, remotes)
+	t.Logf("policy %+v: killed router %d with %d visitors", testPolicy, victim, remotes)
 	var watching sync.WaitGroup
 	for _, k := range kinds {
 		for _, v := range k.all {
@@ -105,20 +105,20 @@ func TestSoakAfterLoss(t *testing.T) {
 	t.Log(s.stalls())
 }
 
-// open opens the clients; no stream yet.
+// open opens the clients' sessions, but no streams.
 func (k *visitors) open(s *survival) {
-	k.all = make([]*visitor, visitorsEach*len(remoteRouters))
+	k.all = make([]*visitor, visitorsEach*len(visitorRouters))
 	var opening sync.WaitGroup
 	for i := range k.all {
 		opening.Go(func() {
-			router := s.net.Router(remoteRouters[i%len(remoteRouters)])
+			router := s.net.Router(visitorRouters[i%len(visitorRouters)])
 			client, err := tryStreams(s.t, router, i2pd.StreamOptions{Unpublished: k.unpublished})
 			if err != nil {
 				s.t.Error(err)
 			}
 			k.all[i] = &visitor{client: client}
 		})
-		time.Sleep(startEvery) // see there
+		time.Sleep(startEvery)
 	}
 	opening.Wait()
 	if s.t.Failed() {
@@ -126,7 +126,7 @@ func (k *visitors) open(s *survival) {
 	}
 }
 
-// begin has each open a stream.
+// begin opens a stream for each visitor.
 func (k *visitors) begin(s *survival) {
 	var opening sync.WaitGroup
 	for i, v := range k.all {
@@ -139,7 +139,7 @@ func (k *visitors) begin(s *survival) {
 				s.t.Errorf("%s: visitor %d was never served: %v", k.name, i, err)
 			}
 		})
-		time.Sleep(startEvery) // see there
+		time.Sleep(startEvery)
 	}
 	opening.Wait()
 	if s.t.Failed() {
@@ -147,46 +147,47 @@ func (k *visitors) begin(s *survival) {
 	}
 }
 
-// talk uses each stream once.
+// talk sends one echo request on each stream.
 func (k *visitors) talk(t *testing.T) {
 	for i, v := range k.all {
 		if took, err := v.echo.Ask("still there?"); err != nil || took > streamservice.StallTime {
-			t.Logf("%s: visitor %d, nothing lost: echo after %v: %v", k.name, i, took, err)
+			t.Logf("%s: visitor %d, before the loss: echo after %v: %v", k.name, i, took, err)
 		}
 	}
 }
 
-// watch uses the live stream, and tries new ones, until both work; lost is when
-// it begins.
+// watch uses the existing stream, and tries new ones, until both work. Times are measured from
+// lost.
 func (v *visitor) watch(ctx context.Context, host *streamHost, lost time.Time) {
-	ctx, cancel := context.WithDeadline(ctx, lost.Add(afterTime))
+	ctx, cancel := context.WithDeadline(ctx, lost.Add(watchDuration))
 	defer cancel()
 	var live sync.WaitGroup
 	defer live.Wait()
 	if v.echo != nil {
 		live.Go(func() {
-			if _, err := v.echo.AskUntil("alive?", lost.Add(afterTime)); err == nil {
-				v.live = time.Since(lost)
+			if _, err := v.echo.AskUntil("alive?", lost.Add(watchDuration)); err == nil {
+				v.resumed = time.Since(lost)
 			}
 		})
 	}
-	for ctx.Err() == nil && v.again == 0 {
+	for ctx.Err() == nil && v.reopened == 0 {
 		r := host.start(ctx, v.client, false, streamservice.Transfer{Size: 1000, Seed: 1}, 10*time.Second)
 		<-r.done
 		if r.err == nil {
-			v.again = time.Since(lost)
+			v.reopened = time.Since(lost)
 		}
 	}
 }
 
-// String is the times of all, in seconds, those of the live streams first.
+// String returns the recovery times of all visitors in seconds, first for the existing streams and
+// then for new ones.
 func (k *visitors) String() string {
-	var live, again []string
+	var resumed, reopened []string
 	for _, v := range k.all {
-		live, again = append(live, seconds(v.live)), append(again, seconds(v.again))
+		resumed, reopened = append(resumed, seconds(v.resumed)), append(reopened, seconds(v.reopened))
 	}
-	return fmt.Sprintf("%s: the live stream went on after %s s; a new one worked after %s s",
-		k.name, strings.Join(live, " "), strings.Join(again, " "))
+	return fmt.Sprintf("%s: the open stream resumed after %s s; a new one worked after %s s",
+		k.name, strings.Join(resumed, " "), strings.Join(reopened, " "))
 }
 
 func seconds(d time.Duration) string {

@@ -17,19 +17,18 @@ import (
 )
 
 const (
-	// i2pdPayload is about what streaming sends in a packet, in bytes.
+	// i2pdPayload is the approximate size of a streaming packet's payload, in bytes.
 	i2pdPayload = 1024
-	// i2pdWindow is how many datagrams are under way, i2pdBatch how many are
-	// sent for one iteration.
+	// i2pdWindow is the number of datagrams in flight, and i2pdBatch is the number sent per
+	// iteration.
 	i2pdWindow = 64
 	i2pdBatch  = 2000
-	// i2pdLost is after how long without an answer a datagram counts as lost.
-	i2pdLost = 2 * time.Second
+	// i2pdLossTimeout is how long a datagram may go unanswered before it counts as lost.
+	i2pdLossTimeout = 2 * time.Second
 )
 
-// BenchmarkI2PD measures through real i2pd routers, tunnels of one hop: a remote
-// that is an ordinary SAM program sends datagrams to the echo service of a
-// Destination on one other router, and gets them back.
+// BenchmarkI2PD measures datagram round trips through real i2pd routers with one-hop tunnels. An
+// ordinary SAM client sends datagrams to the echo service of a Destination on another router.
 func BenchmarkI2PD(b *testing.B) {
 	routers := i2pd.Start(b, i2pd.Config{Routers: 10})
 	keys := testkit.Keys(b)
@@ -47,25 +46,25 @@ func BenchmarkI2PD(b *testing.B) {
 		b.Fatal(err)
 	}
 	b.Cleanup(func() { node.Close() })
-	remote := openEchoed(b, routers.Router(9), keys.Destination)
+	remote := openEchoClient(b, routers.Router(9), keys.Destination)
 	b.Run("RoundTrip", remote.benchRoundTrip)
 	b.Run("Window64", remote.benchWindow)
 }
 
-// An echoed is a remote of the echo service.
-type echoed struct {
+// An echoClient is a visitor of the echo service.
+type echoClient struct {
 	*samclient.Remote
 	to     string
-	number uint64 // of the last datagram
+	number uint64 // sequence number of the last datagram
 }
 
-// openEchoed opens a remote and waits until it is answered for the first time.
-func openEchoed(b *testing.B, router *i2pd.Router, to i2p.Destination) *echoed {
+// openEchoClient opens a SAM session and waits for its first reply.
+func openEchoClient(b *testing.B, router *i2pd.Router, to i2p.Destination) *echoClient {
 	b.Helper()
 	ctx, cancel := context.WithTimeout(b.Context(), time.Minute)
 	defer cancel()
-	// Not Router.OpenRemote, which waits until the LeaseSet is published: with an
-	// outbound hop that may take minutes on 2.45.1, and its datagrams carry it.
+	// Router.OpenRemote would wait until the LeaseSet is published, which may take minutes on
+	// 2.45.1 with an outbound hop. That is unnecessary, because the datagrams carry the LeaseSet.
 	remote, err := samclient.Open(ctx, router.SAMAddr(), samclient.Options{Params: []string{
 		"inbound.length=1", "outbound.length=1", "inbound.quantity=3", "outbound.quantity=3", "i2cp.leaseSetEncType=4",
 	}})
@@ -73,20 +72,20 @@ func openEchoed(b *testing.B, router *i2pd.Router, to i2p.Destination) *echoed {
 		b.Fatal(err)
 	}
 	b.Cleanup(func() { remote.Close() })
-	e := &echoed{Remote: remote, to: to.Base64()}
+	e := &echoClient{Remote: remote, to: to.Base64()}
 	for began := time.Now(); ; {
 		e.send(b)
-		if e.receive(i2pdLost) > 0 {
+		if e.receive(i2pdLossTimeout) > 0 {
 			return e
 		}
 		if time.Since(began) > 90*time.Second {
-			b.Fatal("the remote was never answered")
+			b.Fatal("no reply within 90s")
 		}
 	}
 }
 
 // send sends the next datagram.
-func (e *echoed) send(b *testing.B) {
+func (e *echoClient) send(b *testing.B) {
 	e.number++
 	payload := make([]byte, i2pdPayload)
 	binary.BigEndian.PutUint64(payload, e.number)
@@ -95,10 +94,10 @@ func (e *echoed) send(b *testing.B) {
 	}
 }
 
-// receive returns the number of the next datagram that comes back, 0 if none
-// does within that time.
-func (e *echoed) receive(within time.Duration) uint64 {
-	timer := time.NewTimer(within)
+// receive returns the sequence number of the next echoed datagram, or 0 if none arrives within the
+// timeout.
+func (e *echoClient) receive(timeout time.Duration) uint64 {
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
 	case d := <-e.Datagrams():
@@ -111,15 +110,15 @@ func (e *echoed) receive(within time.Duration) uint64 {
 }
 
 // benchRoundTrip sends one datagram at a time.
-func (e *echoed) benchRoundTrip(b *testing.B) {
+func (e *echoClient) benchRoundTrip(b *testing.B) {
 	var took []time.Duration
 	lost := 0
 	for b.Loop() {
 		began := time.Now()
 		e.send(b)
-		got := e.receive(i2pdLost)
+		got := e.receive(i2pdLossTimeout)
 		for got != 0 && got != e.number {
-			got = e.receive(i2pdLost) // one that was given up before
+			got = e.receive(i2pdLossTimeout) // skip a late reply to an earlier datagram
 		}
 		if got == 0 {
 			lost++
@@ -128,7 +127,7 @@ func (e *echoed) benchRoundTrip(b *testing.B) {
 		took = append(took, time.Since(began))
 	}
 	if len(took) == 0 {
-		b.Fatal("nothing came back")
+		b.Fatal("no datagram was echoed")
 	}
 	slices.Sort(took)
 	b.ReportMetric(milliseconds(took[len(took)/2]), "p50-ms")
@@ -138,9 +137,9 @@ func (e *echoed) benchRoundTrip(b *testing.B) {
 
 func milliseconds(d time.Duration) float64 { return d.Seconds() * 1000 }
 
-// benchWindow keeps a window of datagrams under way. When nothing comes back
-// for a while, the whole window counts as lost.
-func (e *echoed) benchWindow(b *testing.B) {
+// benchWindow keeps a window of datagrams in flight. If no reply arrives within i2pdLossTimeout,
+// the whole window counts as lost.
+func (e *echoClient) benchWindow(b *testing.B) {
 	b.SetBytes(i2pdPayload * i2pdBatch)
 	returned, lost := 0, 0
 	for b.Loop() {
@@ -151,7 +150,7 @@ func (e *echoed) benchWindow(b *testing.B) {
 				sent++
 				continue
 			}
-			switch got := e.receive(i2pdLost); {
+			switch got := e.receive(i2pdLossTimeout); {
 			case got == 0:
 				lost += sent - settled
 				settled, first = sent, e.number+1

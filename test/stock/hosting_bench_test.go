@@ -19,13 +19,13 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-// benchHosted is how many Destinations BenchmarkHosting opens at once.
+// benchHosted is how many Destinations BenchmarkHosting opens concurrently.
 const benchHosted = 200
 
-// BenchmarkHosting says what a Destination costs that comes and goes while it is open and does
-// nothing, on two members, and with a publisher besides: memory, goroutines, and the time of a processor.
-// The embedded routers' part is counted too. Guests are those whose frontends are in other
-// processes; here they are in this one, and both ends are counted.
+// BenchmarkHosting measures the memory, goroutines and CPU time of an idle hosted Destination on
+// two serving routers, with and without a publisher. The embedded routers' share is included.
+// Tenants (guests) normally use frontends in other processes; here the frontends run in this
+// process, so both sides are counted.
 func BenchmarkHosting(b *testing.B) {
 	for _, guests := range []bool{false, true} {
 		for _, publish := range []bool{false, true} {
@@ -69,11 +69,11 @@ func benchHosting(b *testing.B, guests, publish bool) {
 		})
 	}
 	group.Wait()
-	time.Sleep(20 * time.Second) // all tunnels are there
+	time.Sleep(20 * time.Second) // wait for all tunnels to be built
 	const span = 10 * time.Second
 	began := footprint()
 	time.Sleep(span)
-	open := footprint() // footprint's own memory is in it
+	open := footprint() // includes the memory that footprint itself uses
 	each := func(from, to float64) float64 { return (to - from) / benchHosted }
 	b.ReportMetric(each(before.memory, open.memory)/1024, "KiB/destination")
 	b.ReportMetric(each(before.goroutines, open.goroutines), "goroutines/destination")
@@ -81,20 +81,20 @@ func benchHosting(b *testing.B, guests, publish bool) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// A use is what this process has and has used.
-type use struct {
+// A usage is a snapshot of this process's resource use.
+type usage struct {
 	memory     float64 // bytes of heap and stacks in use
 	goroutines float64
 	cpu        float64 // seconds
 }
 
-func footprint() use {
+func footprint() usage {
 	runtime.GC()
-	runtime.GC() // the first one's finalizers
+	runtime.GC() // collect what the first cycle's finalizers released
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	var r syscall.Rusage
-	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &r) // fails only for what is not there
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &r) // fails only for invalid arguments
 	cpu := time.Duration(r.Utime.Nano() + r.Stime.Nano())
-	return use{float64(m.HeapInuse + m.StackInuse), float64(runtime.NumGoroutine()), cpu.Seconds()}
+	return usage{float64(m.HeapInuse + m.StackInuse), float64(runtime.NumGoroutine()), cpu.Seconds()}
 }

@@ -20,37 +20,37 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// TestHosting has Destinations that come and go on stock routers: one that only dials and is
-// in no netDB, one that serves, and one with offline-signed keys, which these refuse. The
-// stream between the first two outlives the router that carries it. All routers but one
-// are reached as from another process, by guests of their frontends.
+// TestHosting opens and closes Destinations on stock routers: one that only dials and is not in the
+// netDB, one that serves, and one with offline-signed keys, which the routers refuse. The stream
+// between the first two survives the loss of the router that carries it. All routers but one are
+// reached as if from another process, as tenants of their frontends.
 func TestHosting(t *testing.T) {
 	i2pd.Require(t)
-	t.Parallel() // with others that mostly wait
+	t.Parallel() // this test mostly waits
 	x := &hostingOnI2PD{routers: i2pd.Start(t, i2pd.Config{Routers: 13, Floodfills: floodfills, Killable: members})}
 	x.start(t)
 	keys := testkit.Keys(t)
 	if err := x.open(t, onelease.Opening{Keys: keys}).Close(); err != nil {
 		t.Error(err)
 	}
-	server, client := x.open(t, onelease.Opening{Keys: keys, Publish: true}), x.open(t, onelease.Opening{}) // one of them at once again
+	server, client := x.open(t, onelease.Opening{Keys: keys, Publish: true}), x.open(t, onelease.Opening{}) // the server reuses the keys that were just closed
 	x.checkOffline(t)
 	x.serve(t, server)
 	x.checkLookup(t, server)
 	conn := x.dial(t, client, server)
 	x.ask(t, conn, "the first")
 	for began := time.Now(); time.Since(began) < ageTime; time.Sleep(5 * time.Second) {
-		x.ask(t, conn, "more") // as sessions grow old
+		x.ask(t, conn, "more") // let the sessions age
 	}
 	if held := x.routers.LookupLeaseSet(t.Context(), client.Keys().Destination.Hash()); len(held) > 0 {
-		t.Errorf("one that only dials is in the netDB of %d routers", len(held))
+		t.Errorf("a dial-only Destination is in the netDB of %d routers, want 0", len(held))
 	}
 	victim := busiest(client)
 	x.routers.Router(victim).Kill()
 	if took := x.ask(t, conn, "after the loss"); took > 20*time.Second {
-		t.Errorf("the stream stood still for %v", took)
+		t.Errorf("the stream stalled for %v, want at most 20s", took)
 	} else {
-		t.Logf("%s, killed: the stream went on after %.2f s", routerName(victim), took.Seconds())
+		t.Logf("killed %s: the stream resumed after %.2f s", routerName(victim), took.Seconds())
 	}
 	if err := errors.Join(client.Close(), server.Close()); err != nil {
 		t.Error(err)
@@ -76,7 +76,7 @@ func (x *hostingOnI2PD) start(t *testing.T) {
 	t.Cleanup(func() { x.hosting.Close() })
 }
 
-// asGuest starts what a frontend process has for guests on that router.
+// asGuest starts the tenant server of a frontend process for the router.
 func asGuest(t *testing.T, r onelease.Router) onelease.RemoteFrontend {
 	t.Helper()
 	server := guest.ServerConfig{Name: r.Name, Member: r.Member, Publisher: r.Publisher, Logger: quiet(t)}
@@ -95,7 +95,7 @@ func (x *hostingOnI2PD) open(t *testing.T, o onelease.Opening) *onelease.Hosted 
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Logf("a Destination is open after %.1f s", time.Since(began).Seconds())
+	t.Logf("Destination opened after %.1f s", time.Since(began).Seconds())
 	return d
 }
 
@@ -110,7 +110,7 @@ func (x *hostingOnI2PD) checkOffline(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	if d, err := x.hosting.Open(ctx, onelease.Opening{Keys: keys}); !errors.Is(err, onelease.ErrRefused) {
-		t.Errorf("offline-signed keys: %v, %v; if this i2pd takes them, say so in docs/limits.md", d, err)
+		t.Errorf("Open with offline-signed keys = %v, %v; want ErrRefused (if this i2pd accepts them, update docs/limits.md)", d, err)
 	}
 }
 
@@ -134,7 +134,8 @@ func (x *hostingOnI2PD) serve(t *testing.T, d *onelease.Hosted) {
 	}()
 }
 
-// checkLookup asks without a Destination, as one does before there is a session.
+// checkLookup looks up an address without using a Destination, as a client does before it has a
+// session.
 func (x *hostingOnI2PD) checkLookup(t *testing.T, d *onelease.Hosted) {
 	t.Helper()
 	want := d.Keys().Destination
@@ -146,7 +147,7 @@ func (x *hostingOnI2PD) checkLookup(t *testing.T, d *onelease.Hosted) {
 	})
 	t.Logf("found after %.1f s", took.Seconds())
 	if _, err := x.hosting.Lookup(t.Context(), "nobody.i2p"); !errors.Is(err, i2cp.ErrNotFound) {
-		t.Errorf("a name that no address book has: %v", err)
+		t.Errorf("Lookup of an unknown name = %v, want ErrNotFound", err)
 	}
 }
 
@@ -162,7 +163,7 @@ func (x *hostingOnI2PD) dial(t *testing.T, from, to *onelease.Hosted) net.Conn {
 	return conn
 }
 
-// ask sends a line, wants it back, and returns how long that took.
+// ask sends a line, checks that it is echoed, and returns how long that took.
 func (x *hostingOnI2PD) ask(t *testing.T, conn net.Conn, line string) time.Duration {
 	t.Helper()
 	began := time.Now()
@@ -174,18 +175,18 @@ func (x *hostingOnI2PD) ask(t *testing.T, conn net.Conn, line string) time.Durat
 	}
 	got := make([]byte, len(line))
 	if _, err := io.ReadFull(conn, got); err != nil || string(got) != line {
-		t.Fatalf("%q came back as %q, %v", line, got, err)
+		t.Fatalf("echo of %q = %q, %v", line, got, err)
 	}
 	return time.Since(began)
 }
 
-// busiest is the router by which d has heard most.
+// busiest returns the index of the router through which d has received the most packets.
 func busiest(d *onelease.Hosted) (number int) {
-	var most uint64
+	var maxIn uint64
 	for _, f := range d.Host().Stats().Frontends {
 		for _, i := range members {
-			if f.Name == routerName(i) && f.In > most {
-				number, most = i, f.In
+			if f.Name == routerName(i) && f.In > maxIn {
+				number, maxIn = i, f.In
 			}
 		}
 	}

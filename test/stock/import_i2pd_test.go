@@ -20,8 +20,9 @@ import (
 	"github.com/onelease/onelease/test/programs"
 )
 
-// TestImport serves one tunnels.conf by i2pd, and then by what "onelease config import" makes of it. The
-// visitors are i2pd's client tunnels. They and the web servers must see the same both times.
+// TestImport serves a tunnels.conf with i2pd, and then with the configuration that "onelease config
+// import" generates from it. The visitors are i2pd client tunnels. They and the web servers must
+// observe the same behaviour both times.
 func TestImport(t *testing.T) {
 	i2pd.Require(t)
 	t.Parallel()
@@ -60,7 +61,7 @@ func TestImport(t *testing.T) {
 		server("private", "server", "blog", "inport = 22\naccesslist = "+strings.TrimSuffix(keys["alice"].Destination.Base32(), ".b32.i2p"))+
 		server("store", "http", "shop", ""))
 
-	// Bob's refusal comes after a visit that has proved that he reaches the site.
+	// Bob is refused only after an earlier visit has shown that he can reach the site.
 	visits := []struct {
 		visitor, site string
 		port          int
@@ -83,7 +84,7 @@ func TestImport(t *testing.T) {
 	visitAll := func(router int) (seen []string) {
 		for i, v := range visits {
 			var text string
-			testkit.Within(t, 3*time.Minute, fmt.Sprintf("%+v by router %d", v, router), func() bool {
+			testkit.Within(t, 3*time.Minute, fmt.Sprintf("%+v through router %d", v, router), func() bool {
 				text = visitThrough(net.JoinHostPort(entries[router], fmt.Sprint(2000+i)))
 				return strings.Contains(text, v.answers+" saw GET") || v.answers == "" && text != "timeout"
 			})
@@ -120,12 +121,12 @@ func TestImport(t *testing.T) {
 	}
 	for i, after := range visitAll(secondVisitor) {
 		if t.Logf("%+v: %.150s", visits[i], after); after != before[i] || (after == "refused") != (visits[i].answers == "") {
-			t.Errorf("%+v\nby i2pd:     %s\nby Onelease: %s", visits[i], before[i], after)
+			t.Errorf("visit %+v differs\nwith i2pd:     %s\nwith Onelease: %s", visits[i], before[i], after)
 		}
 	}
 }
 
-// visitThrough sends a request into a client tunnel, and describes the answer.
+// visitThrough sends a request through a client tunnel, and describes the response.
 func visitThrough(address string) string {
 	conn, err := net.Dial("tcp", address)
 	if err != nil {

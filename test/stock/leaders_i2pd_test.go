@@ -9,8 +9,8 @@ import (
 	"github.com/onelease/onelease/test/streamservice"
 )
 
-// TestSoakLeaders kills the leader three times in ten minutes, under requests and
-// under downloads that take as long.
+// TestSoakLeaders kills the leader three times in ten minutes, while visitors send requests and run
+// downloads that last as long.
 func TestSoakLeaders(t *testing.T) {
 	soakOnly(t)
 	j := startJob(t, balancer.Policy{Tunnels: 3, Hops: 1})
@@ -33,22 +33,22 @@ func TestSoakLeaders(t *testing.T) {
 	}
 	if requests := j.tally.Since(warm); requests.Lost > 0 {
 		j.logGaps()
-		t.Errorf("requests: %+v", requests)
+		t.Errorf("requests = %+v, want none lost", requests)
 	} else {
 		t.Logf("requests: %+v", requests)
 	}
 }
 
-// download begins one slow download for each of the remotes' routers, which
-// take about that long.
-func (j *job) download(during time.Duration) (runs []*streamRun) {
+// download starts one slow download on each of the visitors' routers. Each takes about the given
+// duration.
+func (j *job) download(duration time.Duration) (runs []*streamRun) {
 	j.t.Helper()
 	host := &streamHost{name: "cluster", dest: j.keys.Destination.Base64(), server: j.server}
 	const rate = 20_000
-	for n, i := range remoteRouters {
+	for n, i := range visitorRouters {
 		client := openStreams(j.t, j.net.Router(i), i2pd.StreamOptions{})
-		transfer := streamservice.Transfer{Size: int64(rate * during.Seconds()), Rate: rate, Seed: uint64(n + 1)}
-		runs = append(runs, host.start(j.ctx, client, false, transfer, during+2*time.Minute))
+		transfer := streamservice.Transfer{Size: int64(rate * duration.Seconds()), Rate: rate, Seed: uint64(n + 1)}
+		runs = append(runs, host.start(j.ctx, client, false, transfer, duration+2*time.Minute))
 	}
 	return runs
 }

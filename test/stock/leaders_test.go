@@ -5,13 +5,12 @@ import (
 	"time"
 )
 
-// killLeader kills the balancer that leads, and starts it again when another
-// has signed a LeaseSet.
+// killLeader kills the leading balancer, and restarts it once another one has signed a LeaseSet.
 func (j *job) killLeader() {
 	j.t.Helper()
 	leader := j.balancers.Leader()
 	if leader == nil {
-		j.t.Error("no balancer leads")
+		j.t.Error("the cluster has no leader")
 		return
 	}
 	term, _ := j.balancers.Issued()
@@ -32,12 +31,12 @@ func (j *job) killLeader() {
 	}()
 }
 
-// watchNetDB looks every 5 s whether all floodfills that have the LeaseSet find
-// it good and some lease of it alive, and one has it at all. stop ends that.
+// watchNetDB checks every 5 s that at least one floodfill has the LeaseSet, and that every copy is
+// valid and has an unexpired lease. It runs until stop is called.
 func (j *job) watchNetDB() (stop func()) {
 	done := make(chan struct{})
 	var watching sync.WaitGroup
-	looks := 0
+	lookups := 0
 	watching.Go(func() {
 		ticker := time.NewTicker(5 * time.Second)
 		defer ticker.Stop()
@@ -47,14 +46,14 @@ func (j *job) watchNetDB() (stop func()) {
 				return
 			case <-ticker.C:
 			}
-			looks++
+			lookups++
 			j.lookUp()
 		}
 	})
 	return func() {
 		close(done)
 		watching.Wait()
-		j.t.Logf("looked the Destination up %d times", looks)
+		j.t.Logf("looked up the Destination %d times", lookups)
 	}
 }
 

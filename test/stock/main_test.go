@@ -11,7 +11,7 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// TestMain has the test binary be a plugin too: that of TestProxyPlugin.
+// TestMain lets the test binary also act as the plugin of TestProxyPlugin.
 func TestMain(m *testing.M) {
 	if os.Getenv("ONELEASE_PLUGIN") != "" {
 		backend.Serve(&proxy.Service{}, backend.ServeName("proxy"))

@@ -26,28 +26,28 @@ import (
 	"github.com/onelease/onelease/test/streamservice"
 )
 
-// The routers of the main job, by their number in the network: floodfills
-// first, then the remotes' own, then ours.
+// The routers of the main job, by their index in the network: first the floodfills, then the
+// visitors' routers, then the site's.
 var (
-	floodfills    = 6
-	remoteRouters = []int{6, 7, 8}
-	publisher     = 9
-	members       = []int{10, 11, 12}
+	floodfills     = 6
+	visitorRouters = []int{6, 7, 8}
+	publisher      = 9
+	members        = []int{10, 11, 12}
 )
 
 const (
 	// warmUpTime is how long sessions have to settle before losses count.
 	warmUpTime = 15 * time.Second
-	// remotesEach is how many remotes live on each of the remotes' routers.
-	remotesEach = 2
-	askEvery    = 200 * time.Millisecond
-	// lastAnswers is how long the last answers have when all is sent.
-	lastAnswers = 5 * time.Second
+	// remotesEach is the number of SAM clients on each of the visitors' routers.
+	remotesEach     = 2
+	requestInterval = 200 * time.Millisecond
+	// finalReplyTimeout is how long to wait for replies after the last request.
+	finalReplyTimeout = 5 * time.Second
 )
 
-// steadyTime is how long nothing is killed: long enough for all sessions to be
-// older than 120 s, before which a stock router does not let a new one take
-// over. Five minutes in the long form.
+// steadyTime returns how long the test runs before a router is killed. That is long enough for all
+// sessions to be older than 120 s, the age below which a stock router does not let a new session
+// take over. A soak run uses five minutes.
 func steadyTime() time.Duration {
 	if os.Getenv("ONELEASE_SOAK") == "1" {
 		return 5 * time.Minute
@@ -55,9 +55,9 @@ func steadyTime() time.Duration {
 	return 2*time.Minute + 10*time.Second
 }
 
-// TestMainJob is the job itself on stock i2pd: three members and one publisher
-// host a Destination, remotes that are ordinary SAM programs ask it, the leader
-// of three balancers is killed, which nobody notices, and then a member, with -9.
+// TestMainJob tests Onelease's main use on stock i2pd. Three serving routers and one publisher host
+// a Destination, and ordinary SAM clients send it requests. The leader of three balancers is
+// killed, which must go unnoticed, and then a serving router is killed with SIGKILL.
 func TestMainJob(t *testing.T) {
 	j := startJob(t, testPolicy)
 	j.checkLeaseSet(members)
@@ -74,7 +74,7 @@ func TestMainJob(t *testing.T) {
 	t.Logf("steady state, %v: %+v", steadyTime(), steady)
 	if steady.Lost > 0 {
 		j.logGaps()
-		t.Errorf("%d of %d requests lost with nothing but a balancer killed", steady.Lost, steady.Sent)
+		t.Errorf("%d of %d requests lost with only a balancer killed, want 0", steady.Lost, steady.Sent)
 	}
 
 	victim, stranded := j.busiestMember()
@@ -89,7 +89,7 @@ func TestMainJob(t *testing.T) {
 	j.checkLeaseSet(survivors)
 }
 
-// A job is the Destination on real routers, with remotes that ask it.
+// A job is a Destination on real routers, with visitors that send it requests.
 type job struct {
 	t         *testing.T
 	ctx       context.Context
@@ -136,7 +136,7 @@ func startJob(t *testing.T, policy balancer.Policy) *job {
 	return j
 }
 
-// serve echoes datagrams, and is the stream service.
+// serve echoes datagrams, and runs the stream service.
 func (j *job) serve(ctx context.Context, node backend.Node) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return echo.Service{MaxStreams: -1}.Serve(ctx, node) })
@@ -163,26 +163,26 @@ func (j *job) router(i int) onelease.Router {
 	}
 }
 
-// checkLeaseSet waits until the netDB has the leases of those members, all of
-// them and no other, and fails the test if that does not come about.
-func (j *job) checkLeaseSet(of []int) {
+// checkLeaseSet waits until the netDB has leases of all the given routers and of no others, and
+// fails the test on timeout.
+func (j *job) checkLeaseSet(routers []int) {
 	j.t.Helper()
 	began := time.Now()
-	var wrong error
+	var mismatch error
 	for time.Since(began) < 2*time.Minute {
-		if wrong = j.leaseSetError(of); wrong == nil {
-			j.t.Logf("the netDB has the leases of %d members after %.1f s", len(of), time.Since(began).Seconds())
+		if mismatch = j.leaseSetError(routers); mismatch == nil {
+			j.t.Logf("the netDB has the leases of %d routers after %.1f s", len(routers), time.Since(began).Seconds())
 			return
 		}
 		j.pause(500 * time.Millisecond)
 	}
-	j.t.Fatalf("LeaseSet in the netDB: %v", wrong)
+	j.t.Fatalf("LeaseSet in the netDB: %v", mismatch)
 }
 
-// leaseSetError says what is wrong with what floodfills return: each must have
-// leases of each of those members, and nothing else. (How many, real routers
-// do not promise: a tunnel that fails a test is gone for some seconds.)
-func (j *job) leaseSetError(of []int) error {
+// leaseSetError returns an error unless every floodfill's LeaseSet has leases of each of the given
+// routers and of no others. It does not check the number of leases, because on real routers a
+// tunnel that fails a test disappears for a few seconds.
+func (j *job) leaseSetError(routers []int) error {
 	owner := map[tunnel]int{}
 	for _, i := range append(slices.Clone(members), publisher) {
 		for _, l := range j.node.Frontend(routerName(i)).Status().Pool {
@@ -191,33 +191,33 @@ func (j *job) leaseSetError(of []int) error {
 	}
 	found := j.net.LookupLeaseSet(j.ctx, j.keys.Destination.Hash())
 	if len(found) == 0 {
-		return fmt.Errorf("no floodfill has it")
+		return fmt.Errorf("no floodfill has the LeaseSet")
 	}
 	for floodfill, ls := range found {
 		count := map[int]int{}
 		for _, l := range ls.Leases {
-			count[owner[tunnel{l.Gateway, l.TunnelID}]]++ // 0: nobody's, which is never ours
+			count[owner[tunnel{l.Gateway, l.TunnelID}]]++ // unknown tunnels count as router 0, which never serves the site
 		}
-		for _, i := range of {
+		for _, i := range routers {
 			if count[i] == 0 {
 				return fmt.Errorf("floodfill %d lists no lease of router %d", floodfill, i)
 			}
 			delete(count, i)
 		}
 		if len(count) > 0 {
-			return fmt.Errorf("floodfill %d lists leases, by router, that are not to be there: %v", floodfill, count)
+			return fmt.Errorf("floodfill %d lists unexpected leases (count by router): %v", floodfill, count)
 		}
 	}
 	return nil
 }
 
-// tunnel names an inbound tunnel.
+// A tunnel identifies an inbound tunnel.
 type tunnel struct {
 	gateway i2p.Hash
 	id      uint32
 }
 
-// pause waits between two looks at real routers.
+// pause sleeps for d, or until the job's context is done.
 func (j *job) pause(d time.Duration) {
 	select {
 	case <-time.After(d):
@@ -225,16 +225,16 @@ func (j *job) pause(d time.Duration) {
 	}
 }
 
-// addRemotes opens the remotes and lets each ask until it is answered once:
-// the first message of a session may be lost, since a stock router takes in
-// one new session in 200 ms.
+// addRemotes opens the visitors' sessions, and lets each send requests until it gets a reply. The
+// first message of a session may be lost, since a stock router accepts only one new session per 200
+// ms.
 func (j *job) addRemotes() {
 	j.t.Helper()
-	j.tally = tally.New(len(remoteRouters) * remotesEach)
-	opened := make([]*samclient.Remote, len(remoteRouters)*remotesEach)
+	j.tally = tally.New(len(visitorRouters) * remotesEach)
+	opened := make([]*samclient.Remote, len(visitorRouters)*remotesEach)
 	var opening sync.WaitGroup
 	for n := range opened {
-		opening.Go(func() { opened[n] = j.openRemote(j.net.Router(remoteRouters[n/remotesEach])) })
+		opening.Go(func() { opened[n] = j.openRemote(j.net.Router(visitorRouters[n/remotesEach])) })
 	}
 	opening.Wait()
 	for n, remote := range opened {
@@ -245,24 +245,24 @@ func (j *job) addRemotes() {
 	}
 	j.remotes = opened
 	for n, remote := range opened {
-		go j.hear(n, remote)
+		go j.countReplies(n, remote)
 	}
 }
 
-// openRemote opens a remote whose LeaseSet the netDB has, as hellos need it.
+// openRemote opens a SAM session whose LeaseSet is in the netDB, which session pings require.
 func (j *job) openRemote(router *i2pd.Router) *samclient.Remote {
 	ctx, cancel := context.WithTimeout(j.ctx, 90*time.Second)
 	defer cancel()
 	remote, err := router.OpenRemote(ctx)
 	if err != nil {
-		j.t.Errorf("remote on %s: %v", router, err)
+		j.t.Errorf("open a session on %s: %v", router, err)
 		return nil
 	}
 	j.t.Cleanup(func() { remote.Close() })
 	return remote
 }
 
-// greet asks until the first answer.
+// greet sends requests until the first reply arrives.
 func (j *job) greet(n int, remote *samclient.Remote) {
 	j.t.Helper()
 	hello := []byte("hello")
@@ -273,17 +273,17 @@ func (j *job) greet(n int, remote *samclient.Remote) {
 		select {
 		case d := <-remote.Datagrams():
 			if bytes.Equal(d.Payload, hello) {
-				j.t.Logf("remote %d is answered after %.1f s", n, time.Since(began).Seconds())
+				j.t.Logf("visitor %d got its first reply after %.1f s", n, time.Since(began).Seconds())
 				return
 			}
 		case <-time.After(2 * time.Second):
 		}
 	}
-	j.t.Fatalf("remote %d was never answered", n)
+	j.t.Fatalf("visitor %d got no reply within 90s", n)
 }
 
-// hear counts answers until the remote is closed.
-func (j *job) hear(n int, remote *samclient.Remote) {
+// countReplies counts replies until the session is closed.
+func (j *job) countReplies(n int, remote *samclient.Remote) {
 	for d := range remote.Datagrams() {
 		if len(d.Payload) == 8 && d.From == j.keys.Destination.Base64() {
 			j.tally.Answer(n, int(binary.BigEndian.Uint64(d.Payload)))
@@ -291,14 +291,14 @@ func (j *job) hear(n int, remote *samclient.Remote) {
 	}
 }
 
-// ask lets all remotes ask for a while, calls act after a second, and waits for
-// the last answers.
-func (j *job) ask(during time.Duration, act func()) {
+// ask makes all visitors send requests for the given duration, calls act after a second, and waits
+// for the last replies.
+func (j *job) ask(duration time.Duration, act func()) {
 	j.t.Helper()
 	began := time.Now()
-	ticker := time.NewTicker(askEvery)
+	ticker := time.NewTicker(requestInterval)
 	defer ticker.Stop()
-	for time.Since(began) < during {
+	for time.Since(began) < duration {
 		j.askAll()
 		if act != nil && time.Since(began) > time.Second {
 			act()
@@ -306,7 +306,7 @@ func (j *job) ask(during time.Duration, act func()) {
 		}
 		<-ticker.C
 	}
-	j.pause(lastAnswers)
+	j.pause(finalReplyTimeout)
 }
 
 func (j *job) askAll() {
@@ -319,15 +319,15 @@ func (j *job) askAll() {
 	}
 }
 
-// logGaps says who lost what, and when.
+// logGaps logs which visitors lost requests, and when.
 func (j *job) logGaps() {
 	for _, g := range j.tally.Gaps() {
-		j.t.Logf("remote %d: %d requests not answered, from %s to %s",
+		j.t.Logf("visitor %d: %d requests not answered, from %s to %s",
 			g.Remote, g.Requests, g.From.Format("15:04:05.0"), g.To.Format("15:04:05.0"))
 	}
 }
 
-// busiestMember is the member with the most remotes, and how many they are.
+// busiestMember returns the serving router with the most visitors, and their number.
 func (j *job) busiestMember() (member, remotes int) {
 	for _, f := range j.node.Host().Stats().Frontends {
 		for _, i := range members {
@@ -337,26 +337,26 @@ func (j *job) busiestMember() (member, remotes int) {
 		}
 	}
 	if remotes == 0 {
-		j.t.Fatal("no member has a remote")
+		j.t.Fatal("no serving router has a visitor")
 	}
 	return member, remotes
 }
 
-// report prints what the kill did, and fails the test if it did more than it may.
+// report logs the effects of the kill, and fails the test if they exceed the limits.
 func (j *job) report(victim, stranded int, warm, killed time.Time) {
 	j.t.Helper()
 	requests, affected := j.tally.Since(warm), j.tally.Affected(killed)
 	took, ok := j.tally.Recovery(killed)
-	j.t.Logf("kill -9 of router %d with %d remotes: %d remotes lost requests, %d requests cut; all answered again after %v",
+	j.t.Logf("kill -9 of router %d with %d visitors: %d visitors lost requests, %d requests interrupted; all recovered after %v",
 		victim, stranded, affected, requests.Cut, took)
 	j.logGaps()
 	if !ok || took > tally.RecoverTime {
-		j.t.Errorf("not all remotes are answered again within %v: %v", tally.RecoverTime, took)
+		j.t.Errorf("not all visitors recovered within %v: took %v", tally.RecoverTime, took)
 	}
 	if requests.Lost > 0 {
 		j.t.Errorf("%d requests lost that the kill does not explain", requests.Lost)
 	}
 	if affected > stranded {
-		j.t.Errorf("%d remotes lost requests, but only %d were on the killed member", affected, stranded)
+		j.t.Errorf("%d visitors lost requests, but only %d were on the killed router", affected, stranded)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 )
 
-// awaitNetDB waits until the leader says that of the netDB, and returns how long it took.
+// awaitNetDB waits until the leader's netDB status satisfies ok, and returns how long that took.
 func (j *job) awaitNetDB(limit time.Duration, what string, ok func(*controlpb.NetDB) bool) time.Duration {
 	j.t.Helper()
 	var last *controlpb.NetDB
@@ -20,20 +20,20 @@ func (j *job) awaitNetDB(limit time.Duration, what string, ok func(*controlpb.Ne
 			return time.Since(began)
 		}
 	}
-	j.t.Errorf("not within %v: %s; the leader says %v", limit, what, last)
+	j.t.Errorf("timed out after %v waiting for netDB status %s; the leader reports %v", limit, what, last)
 	return limit
 }
 
-// checkLookedUp wants the leader to know that the netDB has the Destination.
+// checkLookedUp checks that the leader has found the Destination in the netDB.
 func (j *job) checkLookedUp() {
 	j.t.Helper()
 	took := j.awaitNetDB(2*time.Minute, "found", func(n *controlpb.NetDB) bool { return n.GetFound() && n.GetMisses() == 0 })
-	j.t.Logf("the leader knows after %.1f s that the netDB has it", took.Seconds())
+	j.t.Logf("the leader found the Destination in the netDB after %.1f s", took.Seconds())
 }
 
-// TestSoakNetDBIsLookedAt: on stock i2pd a member that looks the Destination up finds it
-// once it is published, and not for long when nobody publishes it any more, though the
-// member's own router holds a LeaseSet of it all the time.
+// TestSoakNetDBIsLookedAt checks that, on stock i2pd, a serving router's lookup finds the
+// Destination once it is published, and stops finding it soon after publication stops, although
+// that router holds its own LeaseSet for the Destination throughout.
 func TestSoakNetDBIsLookedAt(t *testing.T) {
 	soakOnly(t)
 	j := startJob(t, balancer.Policy{Tunnels: 3, Hops: 1})
@@ -41,5 +41,5 @@ func TestSoakNetDBIsLookedAt(t *testing.T) {
 	j.checkLookedUp()
 	j.node.KillFrontend(routerName(publisher))
 	took := j.awaitNetDB(7*time.Minute, "missed", func(n *controlpb.NetDB) bool { return n.GetMisses() >= balancer.MissesUntilGone })
-	t.Logf("missed %.0f s after the publisher's end", took.Seconds())
+	t.Logf("lookups failed %.0f s after the publisher was killed", took.Seconds())
 }

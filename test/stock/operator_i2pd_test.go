@@ -14,26 +14,26 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// TestOperator is what an operator sees on stock routers: every fault of a router that doctor
-// knows and that can be planted in a real one is found with its cure, a setup that is well is
-// found so, before it runs and while it does, and lookup tells whose leases there are.
+// TestOperator tests the operator's tools on stock routers. It checks that doctor reports, with a
+// fix, every router fault that can be reproduced on a real router, that a healthy setup passes both
+// before and while it runs, and that lookup attributes leases to their routers.
 func TestOperator(t *testing.T) {
 	i2pd.Require(t)
-	t.Parallel() // with others that mostly wait
+	t.Parallel() // this test mostly waits
 	o := newOperator(t)
-	o.atOnce(o.checkWell, o.checkPorts, o.checkWays, o.checkDuplicate, o.checkClock, o.checkDisk, o.checkOption)
+	o.concurrently(o.checkWell, o.checkPorts, o.checkWays, o.checkDuplicate, o.checkClock, o.checkDisk, o.checkOption)
 	o.startCluster()
 	o.checkNoPublisher()
 	o.startPublisher()
 	o.checkRunning()
-	o.atOnce(o.checkLookup, o.checkLookupNothing)
+	o.concurrently(o.checkLookup, o.checkLookupNothing)
 	o.checkStranger()
 	o.checkWrongSetting()
 	o.checkMemberAway()
 }
 
-// The routers of TestOperator: two members and a publisher, one with all other ports that a
-// router may have, and one whose tunnels.conf has a key that somebody uses.
+// The routers of TestOperator: two serving routers, a publisher, one with all optional ports
+// enabled, and one whose tunnels.conf uses one of the keys.
 const (
 	operatorMember  = 10
 	operatorOther   = 11
@@ -42,14 +42,14 @@ const (
 	tunnelRouter    = 8
 )
 
-// Ports of portsRouter, which networks of other tests have not.
+// Ports of portsRouter. The networks of other tests do not use them.
 const (
 	httpProxyPort = "127.0.0.1:24444"
 	socksPort     = "127.0.0.1:24447"
 	controlPort   = "127.0.0.1:24650"
 )
 
-// An operator has the program, routers and two keys, one of which is in use.
+// An operator holds the program, the routers and two keys, one of which is already in use.
 type operator struct {
 	*program
 	t           *testing.T
@@ -57,7 +57,7 @@ type operator struct {
 	dir         string
 	site, taken *i2p.Keys
 	frontends   map[string]*service
-	sam         map[string]string // addresses of the members
+	sam         map[string]string // SAM addresses of the serving routers' frontends
 }
 
 func newOperator(t *testing.T) *operator {
@@ -77,7 +77,8 @@ func newOperator(t *testing.T) *operator {
 
 func (o *operator) path(name string) string { return filepath.Join(o.dir, name) }
 
-// otherPorts turns on what a router may listen with besides, and has I2CP open to the network.
+// otherPorts returns arguments that enable a router's optional listeners, and expose I2CP to the
+// network.
 func otherPorts() (args []string) {
 	args = []string{"--i2cp.address=0.0.0.0"}
 	for name, addr := range map[string]string{"httpproxy": httpProxyPort, "socksproxy": socksPort, "i2pcontrol": controlPort} {
@@ -87,8 +88,8 @@ func otherPorts() (args []string) {
 	return args
 }
 
-// tunnels is a tunnels.conf with the key that is in use. i2pd looks for key files below its
-// own directory, which is two below TMPDIR.
+// tunnels writes a tunnels.conf with the key that is in use, and returns its path. i2pd resolves
+// key files relative to its data directory, which is two levels below TMPDIR.
 func (o *operator) tunnels() string {
 	key, err := filepath.Rel(os.TempDir(), o.path("taken.dat"))
 	if err != nil {
@@ -101,8 +102,8 @@ func (o *operator) tunnels() string {
 	return o.path("tunnels.conf")
 }
 
-// atOnce makes several checks at once, since each mostly waits.
-func (o *operator) atOnce(checks ...func()) {
+// concurrently runs the checks in parallel, since each mostly waits.
+func (o *operator) concurrently(checks ...func()) {
 	var checking sync.WaitGroup
 	for _, check := range checks {
 		checking.Go(check)
@@ -110,14 +111,14 @@ func (o *operator) atOnce(checks ...func()) {
 	checking.Wait()
 }
 
-// until looks again and again until it is so: real routers announce nothing. It may be called
-// beside other checks, and so does not end the test.
-func (o *operator) until(limit time.Duration, what string, so func() bool) {
+// until polls until ok returns true, because real routers do not announce changes. It may run
+// concurrently with other checks, so a timeout fails the test without stopping it.
+func (o *operator) until(timeout time.Duration, what string, ok func() bool) {
 	o.t.Helper()
 	began := time.Now()
-	for !so() {
-		if time.Since(began) > limit {
-			o.t.Errorf("no sign of %s in %v", what, limit)
+	for !ok() {
+		if time.Since(began) > timeout {
+			o.t.Errorf("timed out waiting for %s after %v", what, timeout)
 			return
 		}
 		time.Sleep(200 * time.Millisecond)
@@ -125,12 +126,13 @@ func (o *operator) until(limit time.Duration, what string, so func() bool) {
 	o.t.Logf("%s after %.1f s", what, time.Since(began).Seconds())
 }
 
-// router is one for --router.
+// router returns a --router flag.
 func (o *operator) router(name string, number int, roles string) string {
 	return fmt.Sprintf("--router=%s=%s,%s", name, o.net.Router(number).I2CPAddr(), roles)
 }
 
-// routers are those of the setup. quirk is how they read the option not to publish.
+// routers returns the --router flags of the setup. quirk is how the routers interpret
+// i2cp.dontPublishLeaseSet.
 func (o *operator) routers(quirk string) []string {
 	return []string{
 		o.router("a", operatorMember, "member,"+quirk), o.router("b", operatorOther, "member,"+quirk),
@@ -138,13 +140,14 @@ func (o *operator) routers(quirk string) []string {
 	}
 }
 
-// right is how this version of i2pd reads the option, and wrong the other way.
+// right returns how this version of i2pd interprets i2cp.dontPublishLeaseSet, and wrong returns the
+// opposite.
 func (o *operator) right() string { return string(quirkOf(o.net.Version)) }
 func (o *operator) wrong() string {
 	return map[string]string{"normal": "inverted", "inverted": "normal"}[o.right()]
 }
 
-// consoles has doctor and lookup look into all floodfills.
+// consoles returns flags that make doctor and lookup query the consoles of all floodfills.
 func (o *operator) consoles() (args []string) {
 	for _, r := range o.net.Floodfills() {
 		args = append(args, "--console="+r.HTTPAddr())

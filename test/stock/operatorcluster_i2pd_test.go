@@ -11,7 +11,7 @@ import (
 	"github.com/onelease/onelease/test/i2pd/samclient"
 )
 
-// startCluster starts a balancer, and frontends beside both members: nobody publishes yet.
+// startCluster starts a balancer, and a frontend for each serving router, but no publisher.
 func (o *operator) startCluster() {
 	o.t.Helper()
 	if err := os.WriteFile(o.path("identity"), []byte(ageIdentity), 0o600); err != nil {
@@ -20,7 +20,7 @@ func (o *operator) startCluster() {
 	sealed := []string{"--dir", o.path("b1"), "--identity-file", o.path("identity")}
 	o.must("", append([]string{"cluster", "init", "--name", "b1", "--address", freeAddr(o.t), "--keys", o.path("site.dat")}, sealed...)...)
 	o.start(append([]string{"balancer"}, sealed...)...)
-	o.until(20*time.Second, "a balancer that leads", func() bool { return o.run("cluster", "status", "--dir", o.path("b1")).code == 0 })
+	o.until(20*time.Second, "a leader", func() bool { return o.run("cluster", "status", "--dir", o.path("b1")).code == 0 })
 	for _, name := range []string{"a", "b", "c"} {
 		token := o.must("", "cluster", "invite", "--dir", o.path("b1"), "--role", "frontend", "--name", name)
 		o.must(token, "cluster", "join", "--dir", o.path(name))
@@ -31,10 +31,10 @@ func (o *operator) startCluster() {
 	o.start("backend", "--dir", o.path("web"), "--frontend", "a="+o.sam["a"], "--frontend", "b="+o.sam["b"], "--builtin", "echo")
 }
 
-// ageIdentity seals keys in no time, unlike a passphrase.
+// ageIdentity encrypts keys quickly, unlike a passphrase.
 const ageIdentity = "AGE-SECRET-KEY-184JMZMVQH3E6U0PSL869004Y3U2NYV7R30EU99CSEDNPH02YUVFSZW44VU\n"
 
-// startFrontends starts them, told that routers read the option not to publish like that.
+// startFrontends starts the named frontends with the given --dont-publish setting.
 func (o *operator) startFrontends(quirk string, names ...string) {
 	o.t.Helper()
 	for _, name := range names {
@@ -46,16 +46,16 @@ func (o *operator) startFrontends(quirk string, names ...string) {
 
 func (o *operator) startPublisher() { o.startFrontends(o.right(), "c") }
 
-// running asks doctor about the cluster, by the balancer's directory.
+// running runs doctor on the running cluster, using the balancer's directory.
 func (o *operator) running(args ...string) *diagnosis {
 	o.t.Helper()
 	return o.doctor(append([]string{"--quick", "--running", "--dir=" + o.path("b1")}, args...)...)
 }
 
-// checkNoPublisher has members that are well, and nobody who publishes.
+// checkNoPublisher checks the diagnosis for healthy serving routers without a publisher.
 func (o *operator) checkNoPublisher() {
 	var d *diagnosis
-	o.until(time.Minute, "two members", func() bool {
+	o.until(time.Minute, "two serving routers", func() bool {
 		d = o.running(o.router("a", operatorMember, "member"))
 		return !d.has("frontend-away", "a") && !d.has("frontend-away", "b")
 	})
@@ -63,20 +63,20 @@ func (o *operator) checkNoPublisher() {
 	d.want("netdb-nothing", "a", "see that a publisher has its session")
 }
 
-// checkRunning waits until nothing is wrong, and wants it all checked.
+// checkRunning waits until doctor finds no fault, and verifies that it has run all checks.
 func (o *operator) checkRunning() {
 	args := append(o.consoles(), o.routers(o.right())...)
 	var d *diagnosis
-	// After the lookups that failed without a publisher, the leader looks only once a minute. Its next one
-	// may come before the first publication.
-	o.until(3*time.Minute, "a LeaseSet of both members in the netDB", func() bool {
+	// After the lookups that failed without a publisher, the leader looks up the Destination only
+	// once a minute. Its next lookup may come before the first publication.
+	o.until(3*time.Minute, "a LeaseSet with both serving routers in the netDB", func() bool {
 		d = o.running(args...)
-		return d.Failed == 0 && d.made("leases")
+		return d.Failed == 0 && d.passed("leases")
 	})
-	d.wantWell("node", "certificate", "files", "disk", "cluster", "roles", "router", "clock", "session", "netdb", "leases", "duplicate", "ports")
+	d.wantHealthy("node", "certificate", "files", "disk", "cluster", "roles", "router", "clock", "session", "netdb", "leases", "duplicate", "ports")
 }
 
-// A lookup is what the command found, in short.
+// A lookup holds the parts of the lookup command's output that the test checks.
 type lookup struct {
 	Routers    []struct{ Result string }
 	Floodfills []struct {
@@ -98,12 +98,13 @@ func (o *operator) lookup(want int, args ...string) (l lookup) {
 	return l
 }
 
-// checkLookup asks for ours, by a router of the setup and by one that has nothing to do with
-// it: the leases are those of both members.
+// checkLookup looks up the site through one of its own routers and through an unrelated one, and
+// checks that the leases belong to both serving routers.
 func (o *operator) checkLookup() {
 	args := append(o.consoles(), "--dir="+o.path("b1"), "--router="+o.net.Router(operatorMember).I2CPAddr(), "--router="+o.net.Router(portsRouter).I2CPAddr())
-	// A floodfill that missed the newest LeaseSet has the one before until that ends, after 150 s.
-	o.until(3*time.Minute, "the members' leases alone at all floodfills", func() bool {
+	// A floodfill that missed the newest LeaseSet keeps the previous one until it expires, after
+	// 150 s.
+	o.until(3*time.Minute, "only the serving routers' leases at all floodfills", func() bool {
 		l := o.lookup(0, append([]string{o.site.Destination.Base32()}, args...)...)
 		owners := map[string]int{}
 		for _, f := range l.Floodfills {
@@ -118,24 +119,24 @@ func (o *operator) checkLookup() {
 	})
 }
 
-// checkLookupNothing asks for a Destination that is nowhere, and for a stock router's Destination that has been
-// killed: its leases are in the netDB until they end, and nobody's.
+// checkLookupNothing looks up a Destination that does not exist, and one whose stock router has
+// been killed. The latter's leases stay in the netDB until they expire, and belong to no frontend.
 func (o *operator) checkLookupNothing() {
 	router := "--router=" + o.net.Router(portsRouter).I2CPAddr()
 	if l := o.lookup(1, testkit.Keys(o.t).Destination.Base32(), router); l.Routers[0].Result != "not_found" {
-		o.t.Errorf("%+v", l)
+		o.t.Errorf("lookup of an unknown Destination = %+v, want not_found", l)
 	}
 	args := append(o.consoles(), "--dir="+o.path("b1"), router)
 	if l := o.lookup(0, append([]string{o.taken.Destination.Base64()}, args...)...); l.Cluster.Ours || l.Cluster.Strange == 0 {
-		o.t.Errorf("%+v", l)
+		o.t.Errorf("lookup of another Destination = %+v, want leases that are not the cluster's", l)
 	}
 }
 
-// checkStranger has a program on another router open a session with the same keys. Its leases
-// are seen only while they are newer than ours, which may be never.
+// checkStranger opens a SAM session with the site's keys on another router. Its leases are visible
+// only while they are newer than the site's, which may never happen.
 func (o *operator) checkStranger() {
-	r := o.net.Router(remoteRouters[0])
-	ended := make(chan error, 1)
+	r := o.net.Router(visitorRouters[0])
+	closed := make(chan error, 1)
 	ctx, cancel := context.WithCancel(o.t.Context())
 	go func() {
 		stranger, err := samclient.Open(ctx, r.SAMAddr(), samclient.Options{
@@ -145,7 +146,7 @@ func (o *operator) checkStranger() {
 			<-ctx.Done()
 			err = stranger.Close()
 		}
-		ended <- err
+		closed <- err
 	}()
 	var d *diagnosis
 	strange := false
@@ -155,41 +156,41 @@ func (o *operator) checkStranger() {
 		return d.has("duplicate-here", r.HTTPAddr())
 	})
 	d.want("duplicate-here", r.HTTPAddr(), "tunnels.conf")
-	o.t.Logf("its leases were seen meanwhile: %v", strange)
+	o.t.Logf("the other session's leases were seen: %v", strange)
 	cancel()
-	<-ended
+	<-closed
 }
 
-// checkWrongSetting has all frontends be told the wrong way how their routers read the option. They
-// go by the version, and no member publishes leases of its own.
+// checkWrongSetting starts all frontends with the wrong --dont-publish setting. They follow the
+// router's version instead, so no serving router publishes its own leases.
 func (o *operator) checkWrongSetting() {
 	for _, name := range []string{"a", "b", "c"} {
 		o.frontends[name].end()
 	}
 	o.startFrontends(o.wrong(), "a", "b", "c")
 	args := o.consoles()
-	// Of two members one has its tunnels first, and the netDB has it alone for some seconds.
-	o.until(4*time.Minute, "the members' new leases in the netDB", func() bool {
+	// One serving router has its tunnels first, and is the only one in the netDB for a few seconds.
+	o.until(4*time.Minute, "the serving routers' new leases in the netDB", func() bool {
 		d := o.running(args...)
-		return d.made("leases") && !d.hasAnywhere("leases-own")
+		return d.passed("leases") && !d.hasAnywhere("leases-own")
 	})
 	for began := time.Now(); time.Since(began) < 30*time.Second; time.Sleep(time.Second) {
 		if d := o.running(args...); d.hasAnywhere("leases-own") {
-			o.t.Errorf("a member publishes its own leases: %s", d.out)
+			o.t.Errorf("a serving router publishes its own leases: %s", d.out)
 			return
 		}
 	}
 }
 
-// checkMemberAway kills a member's router.
+// checkMemberAway kills a serving router, and checks the diagnosis.
 func (o *operator) checkMemberAway() {
 	var d *diagnosis
-	o.until(time.Minute, "a member that serves again", func() bool {
+	o.until(time.Minute, "router a to serve again", func() bool {
 		d = o.running()
 		return !d.has("frontend-away", "a")
 	})
 	o.net.Router(operatorMember).Kill()
-	o.until(30*time.Second, "the loss of a member", func() bool {
+	o.until(30*time.Second, "the loss of router a", func() bool {
 		d = o.running(o.router("a", operatorMember, "member"))
 		return d.has("frontend-away", "a")
 	})

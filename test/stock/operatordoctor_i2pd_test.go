@@ -9,14 +9,14 @@ import (
 	"github.com/onelease/onelease/internal/app/doctor"
 )
 
-// A diagnosis is a report of doctor, and how it ended.
+// A diagnosis is doctor's report, together with the outcome of the process.
 type diagnosis struct {
 	doctor.Report
 	outcome
 	o *operator
 }
 
-// doctor runs the command.
+// doctor runs "onelease doctor" with the given arguments.
 func (o *operator) doctor(args ...string) *diagnosis {
 	o.t.Helper()
 	return o.diagnose(exec.Command(o.program.path, append([]string{"doctor", "--json"}, args...)...))
@@ -29,12 +29,13 @@ func (o *operator) diagnose(cmd *exec.Cmd) *diagnosis {
 		o.t.Errorf("%s: %v, exit code %d: %s", cmd, err, d.code, d.said)
 	}
 	if want := min(d.Failed, 1); d.code != want {
-		o.t.Errorf("%s: exit code %d with %d failed", cmd, d.code, d.Failed)
+		o.t.Errorf("%s: exit code %d with %d failed checks, want %d", cmd, d.code, d.Failed, want)
 	}
 	return d
 }
 
-// has says whether the fault was found there, hasAnywhere whether it was found at all.
+// has reports whether the fault was found on the given subject, and hasAnywhere whether it was
+// found at all.
 func (d *diagnosis) has(fault, on string) bool {
 	return slices.ContainsFunc(d.Results, func(r doctor.Result) bool { return r.Fault == fault && r.On == on })
 }
@@ -43,37 +44,38 @@ func (d *diagnosis) hasAnywhere(fault string) bool {
 	return slices.ContainsFunc(d.Results, func(r doctor.Result) bool { return r.Fault == fault })
 }
 
-// made says whether the check was made, and something was well.
-func (d *diagnosis) made(check string) bool {
+// passed reports whether the check has at least one successful result.
+func (d *diagnosis) passed(check string) bool {
 	return slices.ContainsFunc(d.Results, func(r doctor.Result) bool { return r.Check == check && r.State == doctor.OK })
 }
 
-// want wants the fault found there, and a cure that says so.
-func (d *diagnosis) want(fault, on, cure string) {
+// want checks that the fault was found on the given subject, and that the suggested fix contains
+// wantHint.
+func (d *diagnosis) want(fault, on, wantHint string) {
 	d.o.t.Helper()
 	for _, r := range d.Results {
 		if r.Fault == fault && r.On == on {
-			if !strings.Contains(r.Cure, cure) {
-				d.o.t.Errorf("%s on %s: the cure is %q, which does not say %q", fault, on, r.Cure, cure)
+			if !strings.Contains(r.Cure, wantHint) {
+				d.o.t.Errorf("%s on %s: suggested fix = %q, want it to contain %q", fault, on, r.Cure, wantHint)
 			}
 			return
 		}
 	}
-	d.o.t.Errorf("%s was not found on %q in %s", fault, on, d.out)
+	d.o.t.Errorf("fault %s was not found on %q; output: %s", fault, on, d.out)
 }
 
-// wantWell wants nothing found, and each of these checks made.
-func (d *diagnosis) wantWell(checks ...string) {
+// wantHealthy checks that no fault was found, and that each of the given checks passed.
+func (d *diagnosis) wantHealthy(checks ...string) {
 	d.o.t.Helper()
 	for _, r := range d.Results {
 		if r.Fault != "" {
-			d.o.t.Errorf("%s on %s: %s", r.Fault, r.On, r.Found)
+			d.o.t.Errorf("unexpected fault %s on %s: %s", r.Fault, r.On, r.Found)
 		}
 	}
 	for _, check := range checks {
-		if !d.made(check) {
-			d.o.t.Errorf("%s was not checked: %s", check, d.out)
+		if !d.passed(check) {
+			d.o.t.Errorf("check %s did not pass; output: %s", check, d.out)
 		}
 	}
-	d.o.t.Logf("doctor: %d checks, none failed, %d could not be made, after %.1f s", len(d.Results), d.Unknown, d.took.Seconds())
+	d.o.t.Logf("doctor: %d checks, none failed, %d could not run, after %.1f s", len(d.Results), d.Unknown, d.took.Seconds())
 }

@@ -17,7 +17,7 @@ import (
 // checkWell has a setup that is well, before it runs.
 func (o *operator) checkWell() {
 	o.doctor(append(o.routers(o.right()), "--keys="+o.path("site.dat"), "--stopped")...).
-		wantWell("keys", "files", "disk", "roles", "router", "clock", "session", "tunnels", "publish-option", "duplicate", "ports")
+		wantHealthy("keys", "files", "disk", "roles", "router", "clock", "session", "tunnels", "publish-option", "duplicate", "ports")
 }
 
 // checkPorts gives ports that are not I2CP's, and one that is nobody's.
@@ -38,7 +38,7 @@ func (o *operator) checkPorts() {
 
 // checkWays has one router of the setup hang, and the key in a file that is others' to read.
 func (o *operator) checkWays() {
-	r := o.net.Router(remoteRouters[0])
+	r := o.net.Router(visitorRouters[0])
 	if err := r.Stop(); err != nil {
 		o.t.Error(err)
 	}
@@ -47,7 +47,7 @@ func (o *operator) checkWays() {
 	if err := os.Chmod(open, 0o644); err != nil {
 		o.t.Error(err)
 	}
-	d := o.doctor("--quick", "--keys="+open, o.router("hangs", remoteRouters[0], "member"), o.router("hangs-too", remoteRouters[0], "publisher"))
+	d := o.doctor("--quick", "--keys="+open, o.router("hangs", visitorRouters[0], "member"), o.router("hangs-too", visitorRouters[0], "publisher"))
 	d.want("router-silent", "hangs", "The router hangs")
 	d.want("router-twice", "hangs-too", "Name each router once")
 	d.want("file-open", open, "chmod 600 FILE")
@@ -78,7 +78,7 @@ func (o *operator) checkDuplicate() {
 // checkOption says that a router reads the option the other way. Its version tells better.
 func (o *operator) checkOption() {
 	d := o.doctor(o.router("c", operatorPublish, "publisher,"+o.wrong()))
-	if d.has("option-inverted", "c") || !d.made("publish-option") {
+	if d.has("option-inverted", "c") || !d.passed("publish-option") {
 		o.t.Errorf("a wrong setting misleads doctor: %s", d.out)
 	}
 }

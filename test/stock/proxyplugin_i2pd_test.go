@@ -34,7 +34,7 @@ func TestProxyPlugin(t *testing.T) {
 	t.Parallel() // with others that mostly wait
 	i2pd.Require(t)
 	server := startNginx(t)
-	visitor := remoteRouters[0]
+	visitor := visitorRouters[0]
 	net := i2pd.Start(t, i2pd.Config{
 		Routers: 13, Floodfills: floodfills, Killable: members,
 		Args: map[int][]string{visitor: {

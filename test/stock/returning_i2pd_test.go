@@ -17,8 +17,8 @@ import (
 func TestSoakReturningVisitors(t *testing.T) {
 	soakOnly(t)
 	net := i2pd.Start(t, i2pd.Config{Routers: 14, Floodfills: floodfills})
-	host := startHost(t, "returning", maybeRefuge(net))
-	streamHosts{host}.await(t, openStreams(t, net.Router(remoteRouters[0]), i2pd.StreamOptions{}))
+	host := startHost(t, "returning", routersWithStandby(net))
+	streamHosts{host}.await(t, openStreams(t, net.Router(visitorRouters[0]), i2pd.StreamOptions{}))
 	s := &survival{t: t, net: net, host: host}
 	var reading sync.WaitGroup
 	for _, reads := range []time.Duration{45 * time.Second, 85 * time.Second, 100 * time.Second, 113 * time.Second} {

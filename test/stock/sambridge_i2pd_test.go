@@ -72,7 +72,7 @@ func startApps(t *testing.T, net *i2pd.Network) *samApps {
 	t.Helper()
 	a := &samApps{t: t, net: net, carried: map[int]*atomic.Int64{}}
 	sam, udp := a.startBridge()
-	stock := net.Router(remoteRouters[0])
+	stock := net.Router(visitorRouters[0])
 	where := []samPlace{{"accepting", sam, udp, nil}, {"dialling", sam, udp, nil}, {name: "stock", router: stock}}
 	streams, datagrams := make([]*samclient.Streams, len(where)), make([]*samclient.Remote, len(where))
 	var opening sync.WaitGroup

@@ -30,7 +30,7 @@ const (
 func BenchmarkStreams(b *testing.B) {
 	routers := i2pd.Start(b, i2pd.Config{Routers: 13, Floodfills: floodfills})
 	hosts := startHosts(b, routers)
-	client := openStreams(b, routers.Router(remoteRouters[0]), i2pd.StreamOptions{})
+	client := openStreams(b, routers.Router(visitorRouters[0]), i2pd.StreamOptions{})
 	hosts.await(b, client)
 	hosts.bench(b, client)
 	b.Run(fmt.Sprintf("Loss%d", benchLoss), func(b *testing.B) {

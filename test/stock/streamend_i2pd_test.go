@@ -71,7 +71,7 @@ func (x *interop) checkRefused(t *testing.T) {
 		<-ctx.Done()
 		return nil
 	})
-	closer := openStreams(t, x.routers.Router(remoteRouters[1]), i2pd.StreamOptions{})
+	closer := openStreams(t, x.routers.Router(visitorRouters[1]), i2pd.StreamOptions{})
 	t.Run("by ours", func(t *testing.T) {
 		var conn net.Conn
 		testkit.Within(t, 2*time.Minute, "its LeaseSet", func() (ok bool) {

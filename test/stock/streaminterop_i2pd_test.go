@@ -58,7 +58,7 @@ func startInterop(t *testing.T) *interop {
 		acceptInto(ctx, ln, x.conns)
 		return nil
 	})
-	x.stock = openStreams(t, x.routers.Router(remoteRouters[0]), i2pd.StreamOptions{})
+	x.stock = openStreams(t, x.routers.Router(visitorRouters[0]), i2pd.StreamOptions{})
 	ln, err := x.stock.Listen(t.Context())
 	if err != nil {
 		t.Fatal(err)

@@ -55,7 +55,7 @@ func startOffline(t *testing.T) *offline {
 		conns:   make(chan net.Conn), stockConns: make(chan net.Conn),
 	}}
 	x.startOurs(t)
-	x.stock = openStreams(t, x.routers.Router(remoteRouters[0]), i2pd.StreamOptions{})
+	x.stock = openStreams(t, x.routers.Router(visitorRouters[0]), i2pd.StreamOptions{})
 	ln, err := x.stock.Listen(t.Context())
 	if err != nil {
 		t.Fatal(err)

@@ -63,7 +63,7 @@ func startStalls(t *testing.T, setup stallSetup) *stalls {
 	t.Helper()
 	s := &stalls{stallSetup: setup, net: i2pd.Start(t, i2pd.Config{Routers: 13, Floodfills: floodfills})}
 	s.hosts = startHosts(t, s.net)
-	s.hosts.await(t, openStreams(t, s.net.Router(remoteRouters[0]), i2pd.StreamOptions{}))
+	s.hosts.await(t, openStreams(t, s.net.Router(visitorRouters[0]), i2pd.StreamOptions{}))
 	return s
 }
 
@@ -91,7 +91,7 @@ func (s *stalls) run(t *testing.T) {
 // 2.45.1 has crashed when they came and went.
 func (s *stalls) one(t *testing.T, n int, host *streamHost, up bool) {
 	// Not n modulo: then each host would be asked from one router only.
-	router := s.net.Router(remoteRouters[n/len(s.hosts)/2%len(remoteRouters)])
+	router := s.net.Router(visitorRouters[n/len(s.hosts)/2%len(visitorRouters)])
 	client, err := tryStreams(t, router, i2pd.StreamOptions{})
 	if err != nil {
 		t.Logf("client %d: no session: %v", n, err)

@@ -19,7 +19,7 @@ func addAllClients(t *testing.T, all []*survival) {
 	t.Helper()
 	var opening sync.WaitGroup
 	for _, s := range all {
-		n := clientsEach * len(remoteRouters)
+		n := clientsEach * len(visitorRouters)
 		s.clients, s.echoes = make([]*samclient.Streams, n), make([]*streamservice.Echo, n)
 		for i := range n {
 			opening.Go(func() { s.addClient(i) })
@@ -33,7 +33,7 @@ func addAllClients(t *testing.T, all []*survival) {
 }
 
 func (s *survival) addClient(i int) {
-	router := s.net.Router(remoteRouters[i%len(remoteRouters)])
+	router := s.net.Router(visitorRouters[i%len(visitorRouters)])
 	var err error
 	if s.clients[i], err = tryStreams(s.t, router, i2pd.StreamOptions{Unpublished: s.loss.unpublished && i%2 == 0}); err != nil {
 		s.t.Error(err)

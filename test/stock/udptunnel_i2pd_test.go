@@ -29,7 +29,7 @@ func TestUDPTunnel(t *testing.T) {
 }
 
 func udpTunnel(t *testing.T, version string) {
-	keys, visitor := testkit.Keys(t), remoteRouters[0]
+	keys, visitor := testkit.Keys(t), visitorRouters[0]
 	local, err := net.ListenPacket("udp", "127.0.0.1:0") // a port that is free
 	if err != nil {
 		t.Fatal(err)

@@ -124,7 +124,7 @@ func (c *classic) checkNoTakeover(router *i2pd.Router, host *fallback) {
 // answered: answers[remote][host].
 func (c *classic) ask(during time.Duration) (asked int, answers [2][2]int) {
 	before := c.answers()
-	ticker := time.NewTicker(askEvery)
+	ticker := time.NewTicker(requestInterval)
 	defer ticker.Stop()
 	for began := time.Now(); time.Since(began) < during; asked++ {
 		for _, remote := range c.remotes {
