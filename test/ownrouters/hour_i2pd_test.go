@@ -77,7 +77,7 @@ func TestSoakHour(t *testing.T) {
 	}
 	for i := range now {
 		if now[i] > early[i]*5/4 {
-			t.Errorf("%v grew from %d to %d KB", w.routers[i], early[i], now[i])
+			t.Errorf("memory of %v grew from %d to %d KB, want at most 25%% growth", w.routers[i], early[i], now[i])
 		}
 	}
 	w.checkStockLogs()

@@ -186,7 +186,7 @@ func TestAvailability(t *testing.T) {
 		}
 		// Profiles are kept for 36 hours, so the second day is the first in a steady state.
 		if soak && min(heaps[5], heaps[6]) > 1.15*max(heaps[1], heaps[2]) {
-			t.Errorf("the heap grows: %.1f MiB", heaps)
+			t.Errorf("daily heap sizes = %.1f MiB, want at most 15%% growth", heaps)
 		}
 	})
 }
