@@ -67,7 +67,7 @@ func BenchmarkDownload(b *testing.B) {
 		limitCPU(b, site.name, site.processes)
 	}
 	for _, streams := range []int{1, 16} {
-		b.Run(fmt.Sprint(streams, "concurrent"), func(b *testing.B) {
+		b.Run(fmt.Sprint("streams=", streams), func(b *testing.B) {
 			rates := make([][]float64, len(sites)) // MB/s
 			costs := make([][]float64, len(sites)) // CPU time per MB, in ms
 			size := transfer / streams

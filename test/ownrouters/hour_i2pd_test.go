@@ -25,7 +25,7 @@ func TestSoakHour(t *testing.T) {
 	const (
 		duration, killInterval, downtime = time.Hour, time.Minute, 30 * time.Second
 		pageInterval                     = 200 * time.Millisecond
-		pageTimeout                      = 10 * time.Second
+		requestTimeout                   = 10 * time.Second
 		visitorRouter                    = 13
 	)
 	victims := []int{8, 9, 10, 11, 12}
@@ -60,7 +60,7 @@ func TestSoakHour(t *testing.T) {
 			}
 		case <-time.After(pageInterval):
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), pageTimeout)
+		ctx, cancel := context.WithTimeout(t.Context(), requestTimeout)
 		requested := time.Now()
 		if err := v.once(ctx); err != nil {
 			lost++
