@@ -81,7 +81,7 @@ func (s *streamRuns) untilServed(runs []*streamRun) {
 	s.w.t.Helper()
 	s.w.until(time.Minute, "all streams carry data", func() bool {
 		for _, r := range runs {
-			if r.heard() == 0 {
+			if r.numReads() == 0 {
 				return false
 			}
 		}
@@ -89,7 +89,7 @@ func (s *streamRuns) untilServed(runs []*streamRun) {
 	})
 }
 
-// servedBy returns those of runs that the named backend serves.
+// setServer returns those of runs that the named backend serves.
 func servedBy(backend string, runs []*streamRun) (served []*streamRun) {
 	for _, r := range runs {
 		if r.server() == backend {

@@ -92,7 +92,7 @@ func (s survival) run(w *world) {
 	s.begin(w, runs)
 	w.network.SetLink(survivalLink)
 	began := time.Now()
-	ways := newWays(w)
+	ways := newReachability(w)
 	s.failRouters(w, ways)
 	losses := time.Since(began)
 	runs.finishSurvivors(ways, settleTimeout)
@@ -155,7 +155,7 @@ func (s survival) begin(w *world, runs *streamRuns) {
 	}
 	w.until(5*time.Minute, "all streams carry data", func() bool {
 		for _, r := range runs.all() {
-			if r.heard() == 0 {
+			if r.numReads() == 0 {
 				return false
 			}
 		}
@@ -165,7 +165,7 @@ func (s survival) begin(w *world, runs *streamRuns) {
 
 // failRouters repeatedly fails a random serving router, by killing or freezing it with equal
 // probability.
-func (s survival) failRouters(w *world, ways *ways) {
+func (s survival) failRouters(w *world, ways *reachability) {
 	rng := rand.New(rand.NewPCG(s.seed, 1))
 	usableAt := map[string]time.Time{} // when each failed router is usable again
 	names := s.names()
@@ -192,9 +192,9 @@ func (s survival) failRouters(w *world, ways *ways) {
 // waiting for our close. If that close is lost together with the router, it is retransmitted for
 // only 15 s (see closedAckTimeout in i2p/streaming). i2pd does not wait for it, because it has no
 // half-closed streams.
-func (s *streamRuns) finishSurvivors(ways *ways, limit time.Duration) {
+func (s *streamRuns) finishSurvivors(ways *reachability, limit time.Duration) {
 	t, began := s.w.t, time.Now()
-	for !s.ended() && time.Since(began) < limit {
+	for !s.finished() && time.Since(began) < limit {
 		ways.watch(time.Second)
 	}
 	unreachable, broken := 0, 0
@@ -203,8 +203,8 @@ func (s *streamRuns) finishSurvivors(ways *ways, limit time.Duration) {
 		switch {
 		case wrong:
 			t.Errorf("stream %d: received corrupt data", r.number)
-		case done, r.whole():
-		case ways.had(r):
+		case done, r.uploadComplete():
+		case ways.couldSurvive(r):
 			broken++
 			t.Logf("stream %d (upload %v, %s) last received data %v ago and broke: %v",
 				r.number, r.upload, r.remote.Router().Profile().Name, time.Since(r.last()).Round(time.Second), err)
@@ -248,7 +248,7 @@ func TestSurvivalOfTwoBackends(t *testing.T) {
 			t.Fatalf("second backend serves %d of %d new streams, want all", n, len(newer))
 		}
 		w.network.SetLink(survivalLink)
-		ways := newWays(w)
+		ways := newReachability(w)
 		s.failRouters(w, ways)
 		runs.finishSurvivors(ways, settleTimeout)
 	})
@@ -299,7 +299,7 @@ func (w *world) slowestAfterLoss(withRefuge bool) time.Duration {
 	lost := time.Now()
 	w.network.Router(memberA).Kill()
 	for _, remote := range w.remotes {
-		w.askers.Go(func() {
+		w.visitors.Go(func() {
 			for ; w.ctx.Err() == nil; time.Sleep(5 * time.Second) {
 				s.add(remote, false, 0, 1, 0)
 			}
@@ -480,7 +480,7 @@ func (w *world) startRequests(interval time.Duration) (finish func() tally.Reque
 	w.mu.Unlock()
 	ctx, stop := context.WithCancel(w.ctx)
 	for number, remote := range w.remotes {
-		w.askers.Go(func() {
+		w.visitors.Go(func() {
 			time.Sleep(visitorStagger * time.Duration(number))
 			for ; ctx.Err() == nil; time.Sleep(interval) {
 				w.sendRequest(number, remote)
@@ -489,7 +489,7 @@ func (w *world) startRequests(interval time.Duration) (finish func() tally.Reque
 	}
 	return func() tally.Requests {
 		stop()
-		w.askers.Wait()
+		w.visitors.Wait()
 		time.Sleep(5 * time.Second)
 		return w.tally.Requests(time.Now(), 0)
 	}

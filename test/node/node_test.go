@@ -30,14 +30,14 @@ import (
 	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
-// TestExistingKeys moves a Destination that i2pd made from one node to
-// another, which reads it from a file of the other format.
+// TestExistingKeys checks that a Destination created by i2pd can move from one node to another,
+// which reads its keys from a file in the other format.
 func TestExistingKeys(t *testing.T) {
 	for _, test := range []struct {
 		name, b32   string
-		golden      string // as i2pd wrote it
+		golden      string // key file written by i2pd
 		secondAs    i2p.KeyFormat
-		sameMachine bool // the second node has the state of the first
+		sameMachine bool // the second node reuses the first node's state
 	}{
 		{"from .dat to PRIV", tunnelB32(t, "tunnel-sig7.dat"), "../../i2p/testdata/tunnel-sig7.dat", i2p.KeyBase64, true},
 		{"from PRIV to .dat", privB32(t), privFile(t), i2p.KeyBinary, false},
@@ -53,7 +53,7 @@ func TestExistingKeys(t *testing.T) {
 				stop()
 
 				second := w.config()
-				second.Keys = readKeys(t, rewritten(t, w.keys, test.secondAs))
+				second.Keys = readKeys(t, writeKeys(t, w.keys, test.secondAs))
 				if test.sameMachine {
 					second.Dir = first.Dir
 				}
@@ -64,8 +64,8 @@ func TestExistingKeys(t *testing.T) {
 	}
 }
 
-// checkServes waits until the netDB has the Destination under its golden name,
-// and its remote is answered.
+// checkServes checks that the Destination is published under the expected address and answers its
+// visitor without loss.
 func (w *world) checkServes(b32 string) {
 	w.t.Helper()
 	hash, err := i2p.ParseBase32(b32)
@@ -74,7 +74,7 @@ func (w *world) checkServes(b32 string) {
 	}
 	w.untilPublished(memberA, memberB)
 	if raw, ok := w.network.Lookup(hash); !ok || w.leaseSet().Destination.Base32() != b32 {
-		w.t.Fatalf("the netDB has %x under %s, found %v", raw, b32, ok)
+		w.t.Fatalf("netDB entry = %x under %s (found %v), want that Destination's LeaseSet", raw, b32, ok)
 	}
 	finish := w.startRequests(200 * time.Millisecond)
 	took := w.untilAnswered(2 * time.Minute)
@@ -82,17 +82,17 @@ func (w *world) checkServes(b32 string) {
 	finish = w.startRequests(200 * time.Millisecond)
 	time.Sleep(10 * time.Second)
 	q := finish()
-	w.t.Logf("answered after %v, from then on %+v", took, q)
+	w.t.Logf("first reply after %v; subsequent requests: %+v", took, q)
 	if q.Lost > 0 {
-		w.t.Errorf("%d of %d requests lost", q.Lost, q.Sent)
+		w.t.Errorf("%d of %d requests lost, want 0", q.Lost, q.Sent)
 	}
 }
 
-// untilAnswered waits until every remote was answered since now.
+// untilAnswered waits until every visitor has received a new reply.
 func (w *world) untilAnswered(limit time.Duration) time.Duration {
 	w.t.Helper()
 	began := time.Now()
-	return w.until(limit, "all remotes are answered", func() bool {
+	return w.until(limit, "all visitors receive replies", func() bool {
 		_, ok := w.tally.Recovery(began)
 		return ok
 	})
@@ -107,8 +107,8 @@ func readKeys(t *testing.T, path string) *i2p.Keys {
 	return keys
 }
 
-// rewritten is a file with keys in that format.
-func rewritten(t *testing.T, keys *i2p.Keys, format i2p.KeyFormat) string {
+// writeKeys writes keys to a new file in the given format and returns its path.
+func writeKeys(t *testing.T, keys *i2p.Keys, format i2p.KeyFormat) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "keys")
 	if err := i2p.WriteKeyFile(path, keys, format); err != nil {
@@ -117,13 +117,13 @@ func rewritten(t *testing.T, keys *i2p.Keys, format i2p.KeyFormat) string {
 	return path
 }
 
-// tunnelB32 is the address that i2pd logged for one of its key files.
+// tunnelB32 returns the address that i2pd logged for one of its key files.
 func tunnelB32(t *testing.T, file string) string {
 	return row(t, "../../i2p/testdata/tunnels.tsv", file)[5]
 }
 
-// privB32 and privFile are what i2pd answered to DEST GENERATE for an Ed25519
-// Destination with an X25519 key.
+// privB32 and privFile return i2pd's reply to DEST GENERATE for an Ed25519 Destination with an
+// X25519 key.
 func privB32(t *testing.T) string { return row(t, "../../i2p/testdata/dest-generate.tsv", "7", "4")[2] }
 
 func privFile(t *testing.T) string {
@@ -134,7 +134,7 @@ func privFile(t *testing.T) string {
 	return path
 }
 
-// row is the first line of a table that begins with those fields.
+// row returns the first row of a TSV file that begins with the given fields.
 func row(t *testing.T, path string, fields ...string) []string {
 	t.Helper()
 	f, err := os.Open(path)
@@ -147,11 +147,11 @@ func row(t *testing.T, path string, fields ...string) []string {
 			return strings.Split(lines.Text(), "\t")
 		}
 	}
-	t.Fatalf("%s has no line of %v", path, fields)
+	t.Fatalf("%s has no row starting with %v", path, fields)
 	return nil
 }
 
-// runOnce runs a service that notes its Destination and ends at once.
+// runOnce runs a service that records its Destination and returns immediately.
 func (w *world) runOnce(cfg onelease.Config) (dest i2p.Destination, err error) {
 	cfg.Service = backend.ServiceFunc(func(_ context.Context, node backend.Node) error {
 		dest = node.Destination()
@@ -160,7 +160,8 @@ func (w *world) runOnce(cfg onelease.Config) (dest i2p.Destination, err error) {
 	return dest, onelease.Run(w.ctx, cfg)
 }
 
-// embeddedRouters has the world's routers be as those of test/embedded.
+// embeddedRouters marks the routers in cfg as embedded, like those of test/embedded, and clears Dir
+// and Keys.
 func embeddedRouters(cfg onelease.Config) onelease.Config {
 	for i := range cfg.Routers {
 		cfg.Routers[i].Embedded = true
@@ -179,22 +180,22 @@ func TestKeysAreKept(t *testing.T) {
 		}
 		path := filepath.Join(cfg.Dir, "destination.dat")
 		if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
-			t.Errorf("key file: %v, %v", info.Mode(), err)
+			t.Errorf("key file mode = %v, %v; want 0600", info.Mode(), err)
 		}
 		if !strings.Contains(w.log.String(), first.Base32()) {
-			t.Errorf("the log does not say %s", first.Base32())
+			t.Errorf("log does not contain %s", first.Base32())
 		}
 		if again, err := w.runOnce(cfg); err != nil || again != first {
-			t.Errorf("at the next start it is %s, %v; want %s", again.Base32(), err, first.Base32())
+			t.Errorf("Destination after restart = %s, %v; want %s", again.Base32(), err, first.Base32())
 		}
 		if err := os.Remove(path); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := w.runOnce(cfg); !errors.Is(err, onelease.ErrConfig) || !strings.Contains(err.Error(), "destination.dat") {
-			t.Errorf("without its keys: %v", err)
+			t.Errorf("Run with the key file removed = %v, want ErrConfig naming the file", err)
 		}
 		if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("other keys were made: %v", err)
+			t.Errorf("Stat of the removed key file = %v, want ErrNotExist", err)
 		}
 	})
 }
@@ -206,83 +207,84 @@ func TestTemporary(t *testing.T) {
 		first, err := w.runOnce(embeddedRouters(w.config()))
 		second, err2 := w.runOnce(embeddedRouters(w.config()))
 		if err != nil || err2 != nil || first == second || first.IsZero() {
-			t.Errorf("two Destinations %s, %s; %v, %v", first.Base32(), second.Base32(), err, err2)
+			t.Errorf("two runs got Destinations %s and %s (errors %v, %v), want distinct ones", first.Base32(), second.Base32(), err, err2)
 		}
 	})
 	if left, err := os.ReadDir(tmp); err != nil || len(left) > 0 {
-		t.Errorf("left behind: %v, %v", left, err)
+		t.Errorf("files left in TMPDIR = %v, %v; want none", left, err)
 	}
 }
 
-// TestRunEnds has Run end with ctx, and give the service time for its last words;
-// with the service's error; and without a service that does not end.
+// TestRunEnds checks that Run returns when ctx is canceled, after giving the service time to shut
+// down. It also checks that Run returns the service's error, and does not wait forever for a
+// service that never returns.
 func TestRunEnds(t *testing.T) {
 	broken := errors.New("no disk space")
 	for _, test := range []struct {
 		name  string
-		serve func(ctx context.Context, over <-chan struct{}) error // over: Run has returned
+		serve func(ctx context.Context, runDone <-chan struct{}) error // runDone is closed after Run returns
 		want  error
 		after time.Duration
 	}{
-		{"at once", func(ctx context.Context, _ <-chan struct{}) error { <-ctx.Done(); return ctx.Err() }, nil, time.Minute},
-		{"last words", func(ctx context.Context, _ <-chan struct{}) error {
+		{"immediate", func(ctx context.Context, _ <-chan struct{}) error { <-ctx.Done(); return ctx.Err() }, nil, time.Minute},
+		{"slow shutdown", func(ctx context.Context, _ <-chan struct{}) error {
 			<-ctx.Done()
 			time.Sleep(20 * time.Second)
 			return nil
 		}, nil, 80 * time.Second},
 		{"done", func(context.Context, <-chan struct{}) error { return nil }, nil, 0},
 		{"broken", func(context.Context, <-chan struct{}) error { return broken }, broken, 0},
-		{"deaf", func(_ context.Context, over <-chan struct{}) error { <-over; return nil }, onelease.ErrPatience, 105 * time.Second},
+		{"ignores cancellation", func(_ context.Context, runDone <-chan struct{}) error { <-runDone; return nil }, onelease.ErrPatience, 105 * time.Second},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *world) {
-				over := make(chan struct{})
-				defer close(over)
+				runDone := make(chan struct{})
+				defer close(runDone)
 				cfg := embeddedRouters(w.config())
-				cfg.Service = backend.ServiceFunc(func(ctx context.Context, _ backend.Node) error { return test.serve(ctx, over) })
+				cfg.Service = backend.ServiceFunc(func(ctx context.Context, _ backend.Node) error { return test.serve(ctx, runDone) })
 				ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 				defer cancel()
 				began := time.Now()
 				err := onelease.Run(ctx, cfg)
 				if !errors.Is(err, test.want) || err != nil && test.want == nil {
-					t.Errorf("error %v, want %v", err, test.want)
+					t.Errorf("Run = %v, want %v", err, test.want)
 				}
 				if took := time.Since(began); took < test.after || took > test.after+20*time.Second {
-					t.Errorf("it took %v, want about %v", took, test.after)
+					t.Errorf("Run took %v, want about %v", took, test.after)
 				}
 			})
 		})
 	}
 }
 
-// TestPatienceIsTold: a service knows how long it may take.
+// TestPatienceIsTold checks that a service can find out how long it has to shut down.
 func TestPatienceIsTold(t *testing.T) {
-	for patience, want := range map[time.Duration]time.Duration{0: 30 * time.Second, 5 * time.Minute: 285 * time.Second} {
+	for timeout, want := range map[time.Duration]time.Duration{0: 30 * time.Second, 5 * time.Minute: 285 * time.Second} {
 		inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *world) {
 			cfg := embeddedRouters(w.config())
-			cfg.Patience = patience
-			var told time.Duration
+			cfg.Patience = timeout
+			var got time.Duration
 			cfg.Service = backend.ServiceFunc(func(ctx context.Context, _ backend.Node) error {
 				<-ctx.Done()
-				told = backend.TimeToEnd(ctx)
+				got = backend.TimeToEnd(ctx)
 				return nil
 			})
 			ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 			defer cancel()
-			if err := onelease.Run(ctx, cfg); err != nil || told != want {
-				t.Errorf("with a Patience of %v it is told %v, %v; want %v", patience, told, err, want)
+			if err := onelease.Run(ctx, cfg); err != nil || got != want {
+				t.Errorf("Patience %v: TimeToEnd = %v, Run = %v; want %v and nil", timeout, got, err, want)
 			}
 		})
 	}
 }
 
-// inCluster has balancers elsewhere.
+// inCluster configures c to use the balancers of an external cluster.
 func inCluster(c *onelease.Config, dir string) {
 	c.Keys, c.Dir, c.Cluster = nil, "", &onelease.Cluster{Dir: dir}
 }
 
-// TestConfigErrors has one mistake in each Config: Start must say which field
-// it is, and leave nothing running.
+// TestConfigErrors checks that Start names the invalid field of a Config and leaves nothing
+// running.
 func TestConfigErrors(t *testing.T) {
 	unsigned := *readKeys(t, "../../i2p/testdata/tunnel-sig1.dat")
 	unsigned.Signing = nil
@@ -293,7 +295,7 @@ func TestConfigErrors(t *testing.T) {
 	for _, test := range []struct {
 		name    string
 		mistake func(*onelease.Config)
-		want    []string // in the message
+		want    []string // substrings of the error
 	}{
 		{"balancers and no keys", func(c *onelease.Config) { c.Keys, c.Balancers = nil, new(cluster.Local) }, []string{"Balancers", "Keys"}},
 		{"no directory for keys", func(c *onelease.Config) { c.Keys, c.Dir = nil, "" }, []string{"Dir", "keys"}},
@@ -319,15 +321,15 @@ func TestConfigErrors(t *testing.T) {
 		{"too many tunnels", func(c *onelease.Config) { c.Policy.Tunnels = 17 }, []string{"Tunnels", "17", "16"}},
 		{"too frequent", func(c *onelease.Config) { c.Policy.PublishGap = time.Second }, []string{"PublishGap", "20 s"}},
 		{"balancers and a directory", func(c *onelease.Config) { c.Balancers = new(cluster.Local) }, []string{"Balancers", "Dir"}},
-		{"frontends elsewhere and no cluster", func(c *onelease.Config) { c.Frontends = []string{"127.0.0.1:1"} }, []string{"Frontends", "Cluster"}},
+		{"remote frontends and no cluster", func(c *onelease.Config) { c.Frontends = []string{"127.0.0.1:1"} }, []string{"Frontends", "Cluster"}},
 		{"a cluster and keys", func(c *onelease.Config) { c.Cluster = &onelease.Cluster{Dir: "d"} }, []string{"Cluster", "Keys"}},
 		{"a cluster without a directory", func(c *onelease.Config) { inCluster(c, "") }, []string{"Cluster.Dir", "onelease cluster join"}},
-		{"a router of a cluster without one", func(c *onelease.Config) { inCluster(c, "d") }, []string{"Router", "Dir", "onelease cluster join"}},
-		{"routers here and frontends elsewhere", func(c *onelease.Config) {
+		{"a cluster router without a directory", func(c *onelease.Config) { inCluster(c, "d") }, []string{"Router", "Dir", "onelease cluster join"}},
+		{"local routers and remote frontends", func(c *onelease.Config) {
 			inCluster(c, "d")
 			c.Frontends = []string{"127.0.0.1:1"}
 		}, []string{"Frontends", "Routers"}},
-		{"no directory of a node", func(c *onelease.Config) {
+		{"not a node directory", func(c *onelease.Config) {
 			inCluster(c, filepath.Dir(file))
 			c.Routers, c.Frontends = nil, []string{"127.0.0.1:1"}
 		}, []string{filepath.Dir(file), "onelease cluster join"}},
@@ -340,11 +342,11 @@ func TestConfigErrors(t *testing.T) {
 				node, err := onelease.Start(cfg)
 				if err == nil {
 					node.Close()
-					t.Fatal("it was taken")
+					t.Fatal("Start succeeded, want an error")
 				}
 				for _, word := range test.want {
 					if !strings.Contains(err.Error(), word) {
-						t.Errorf("%q does not say %q", err, word)
+						t.Errorf("error = %q, want it to contain %q", err, word)
 					}
 				}
 			})
@@ -352,27 +354,28 @@ func TestConfigErrors(t *testing.T) {
 	}
 }
 
-// Run has nothing to run without a Service, which Start does not need.
+// TestRunNeedsService checks that Run, unlike Start, requires a Service.
 func TestRunNeedsService(t *testing.T) {
 	err := onelease.Run(t.Context(), onelease.Config{Dir: t.TempDir(), OwnRouter: true})
 	if !errors.Is(err, onelease.ErrConfig) || !strings.Contains(err.Error(), "Service") {
-		t.Errorf("Run without a Service: %v", err)
+		t.Errorf("Run without a Service = %v, want ErrConfig naming Service", err)
 	}
 }
 
-// TestSecondNode has two nodes on one directory: the second must say so.
+// TestSecondNode checks that a second node on the same directory fails and reports that the
+// directory is in use.
 func TestSecondNode(t *testing.T) {
 	inWorld(t, simnet.Config{}, simnet.I2PD245, func(w *world) {
 		cfg := w.config()
 		defer w.start(cfg)()
 		if _, err := onelease.Start(cfg); err == nil || !strings.Contains(err.Error(), cfg.Dir) ||
 			!strings.Contains(err.Error(), "in use") {
-			t.Errorf("second node on one directory: %v", err)
+			t.Errorf("second Start on the same directory = %v, want an error that it is in use", err)
 		}
 	})
 }
 
-// TestServiceFails has the service end with an error, which Close returns.
+// TestServiceFails checks that Close returns the service's error.
 func TestServiceFails(t *testing.T) {
 	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *world) {
 		broken := errors.New("no disk space")
@@ -384,32 +387,32 @@ func TestServiceFails(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		if err := node.Close(); !errors.Is(err, broken) {
-			t.Errorf("Close: %v", err)
+			t.Errorf("Close = %v, want %v", err, broken)
 		}
 	})
 }
 
-// ways notes when remotes' LeaseSets were not in the netDB, how many of their
-// streams were stuck at most, and when they came to a member in vain: it was lost
-// within resendDelay, or already when the remote took the session that it was given.
-// A router that hangs, too, may give one when it goes on, by a hello of before,
-// though nobody holds its I2CP session any more.
-type ways struct {
+// A reachability records the conditions under which a visitor's streams cannot survive: when its
+// LeaseSet was missing from the netDB, the maximum number of its streams that were stuck, and when
+// it migrated in vain. A migration is in vain if the new router fails within resendDelay, or had
+// already failed when the visitor adopted the session. A frozen router can also cause one when it
+// resumes and sends an old session ping, although its I2CP session is no longer in use.
+type reachability struct {
 	w       *world
 	missing map[*simnet.Remote][]time.Time
 	stuck   map[*simnet.Remote]int
-	vain    map[*simnet.Remote][]time.Time // when they took the session
+	futile  map[*simnet.Remote][]time.Time // when each visitor adopted such a session
 }
 
-func newWays(w *world) *ways {
-	return &ways{
+func newReachability(w *world) *reachability {
+	return &reachability{
 		w: w, missing: map[*simnet.Remote][]time.Time{},
-		stuck: map[*simnet.Remote]int{}, vain: map[*simnet.Remote][]time.Time{},
+		stuck: map[*simnet.Remote]int{}, futile: map[*simnet.Remote][]time.Time{},
 	}
 }
 
-func (s *ways) watch(during time.Duration) {
-	for began := time.Now(); time.Since(began) < during; time.Sleep(time.Second) {
+func (s *reachability) watch(duration time.Duration) {
+	for began := time.Now(); time.Since(began) < duration; time.Sleep(time.Second) {
 		for _, r := range s.w.remotes {
 			if _, ok := s.w.network.Lookup(r.Destination().Hash()); !ok {
 				s.missing[r] = append(s.missing[r], time.Now())
@@ -420,63 +423,63 @@ func (s *ways) watch(during time.Duration) {
 	}
 }
 
-// watchSession notes a session that was begun in vain, once.
-func (s *ways) watchSession(r *simnet.Remote) {
+// watchSession records each futile session once.
+func (s *reachability) watchSession(r *simnet.Remote) {
 	dest := s.w.keys.Destination.Hash()
 	age, ok := r.SessionAge(dest)
 	if !ok || age > resendDelay || !r.SessionLost(dest) {
 		return
 	}
 	began := time.Now().Add(-age)
-	if n := len(s.vain[r]); n == 0 || !s.vain[r][n-1].Equal(began) {
-		s.vain[r] = append(s.vain[r], began)
+	if n := len(s.futile[r]); n == 0 || !s.futile[r][n-1].Equal(began) {
+		s.futile[r] = append(s.futile[r], began)
 	}
 }
 
-// had reports whether a stream that broke could have gone on. As many of a
-// remote as were stuck are taken for those that were.
-func (s *ways) had(r *streamRun) bool {
-	vain := r.stoodStill(s.vain[r.remote])
-	if len(vain) >= 2 && r.diedBefore(vain[len(vain)-1].Add(simnet.TakeoverAge+resendDelay)) {
+// couldSurvive reports whether a broken stream could have survived. If n of a visitor's streams
+// were stuck, the first n broken ones are assumed to be those.
+func (s *reachability) couldSurvive(r *streamRun) bool {
+	futile := r.duringStall(s.futile[r.remote])
+	if len(futile) >= 2 && r.failedBefore(futile[len(futile)-1].Add(simnet.TakeoverAge+resendDelay)) {
 		return false
 	}
-	if len(r.stoodStill(s.missing[r.remote])) > 0 {
+	if len(r.duringStall(s.missing[r.remote])) > 0 {
 		return false
 	}
 	s.stuck[r.remote]--
 	return s.stuck[r.remote] < 0
 }
 
-// stoodStill are those of the times that are between when the stream was last heard
-// and when it failed. Data that came by a member that was lost before the ack is no
-// help to a sender that waits for it: that fails patience after the last.
-func (r *streamRun) stoodStill(times []time.Time) (within []time.Time) {
-	const patience = 280 * time.Second
+// duringStall returns those of times that lie between the stream's last progress and its failure.
+// Data that arrived through a router that failed before the ACK does not count as progress, because
+// the sender keeps waiting and fails senderTimeout after the last ACK.
+func (r *streamRun) duringStall(times []time.Time) (within []time.Time) {
+	const senderTimeout = 280 * time.Second
 	last := r.last()
-	if r.mu.Lock(); !r.failed.IsZero() && r.failed.Add(-patience).Before(last) {
-		last = r.failed.Add(-patience)
+	if r.mu.Lock(); !r.failed.IsZero() && r.failed.Add(-senderTimeout).Before(last) {
+		last = r.failed.Add(-senderTimeout)
 	}
 	r.mu.Unlock()
 	for _, at := range times {
-		if at.After(last) && !r.diedBefore(at) {
+		if at.After(last) && !r.failedBefore(at) {
 			within = append(within, at)
 		}
 	}
 	return within
 }
 
-// diedBefore reports whether the stream had failed by then.
-func (r *streamRun) diedBefore(at time.Time) bool {
+// failedBefore reports whether the stream failed before at.
+func (r *streamRun) failedBefore(at time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return !r.failed.IsZero() && r.failed.Before(at)
 }
 
-// TestLogNamesNoRemote runs all parts at debug level, raft's log among it, and has happen
-// what is worth a line: streams and datagrams, remotes that cannot be reached, refused
-// streams, packets that make no sense, a router and a leader killed. The address of a remote is
-// in the log at debug level, and in no other line. (The other tests of this package want the
-// latter too: see inWorld.)
+// TestLogNamesNoRemote checks that visitors' addresses are logged at debug level and never above
+// it. It runs all parts, including raft, at debug level and causes every kind of logged event:
+// streams and datagrams, unreachable visitors, refused streams, malformed packets, and the loss of
+// a router and a leader. The other tests in this package also check the lines above debug level;
+// see inWorld.
 func TestLogNamesNoRemote(t *testing.T) {
 	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *world) {
 		w.level = slog.LevelDebug
@@ -489,35 +492,34 @@ func TestLogNamesNoRemote(t *testing.T) {
 			runs.add(remote, i%2 == 1, visitorStagger*time.Duration(i), 600, 200*time.Millisecond)
 		}
 		time.Sleep(10 * time.Second)
-		w.annoy(w.node.Host(), w.remotes[3])
+		w.provokeErrors(w.node.Host(), w.remotes[3])
 		s.balancers.Leader().Kill()
 		w.network.Router(memberA).Kill()
 		time.Sleep(time.Minute)
-		w.network.Router(memberB).Kill() // streams have no way left
+		w.network.Router(memberB).Kill() // leaves streams without a route
 		time.Sleep(10 * time.Second)
 		named := 0
 		for _, r := range w.remotes {
 			named += len(w.log.Naming(false, logtest.Names(r.Destination())...))
 		}
 		if named == 0 {
-			t.Error("nothing names a remote at debug level: this test would see nothing")
+			t.Error("no debug line names a visitor, so the test checks nothing")
 		}
 		for _, want := range []string{"component=raft", "part=balancer", "part=frontend", "part=backend", "level=WARN"} {
 			if !strings.Contains(w.log.String(), want) {
-				t.Errorf("no line with %q in the log: this test would see nothing of it", want)
+				t.Errorf("log has no line with %q, so the test does not cover it", want)
 			}
 		}
 	})
 }
 
-// annoy has remote and h fail each other in as many ways as there are; at the end the remote is
-// gone.
-func (w *world) annoy(h *backend.Host, remote *simnet.Remote) {
+// provokeErrors causes every kind of failure between remote and h, and finally closes remote.
+func (w *world) provokeErrors(h *backend.Host, remote *simnet.Remote) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 	defer cancel()
 	hash, us := remote.Destination().Hash(), w.keys.Destination.Hash()
-	if c, err := remote.Stack().Dial(ctx, streaming.NewRemote(w.keys.Destination), 0, 9); err == nil { // where nobody listens
+	if c, err := remote.Stack().Dial(ctx, streaming.NewRemote(w.keys.Destination), 0, 9); err == nil { // a port without a listener
 		c.Close()
 	}
 	for _, protocol := range []uint8{i2cp.ProtocolStreaming, i2cp.ProtocolDatagram, 18, 99} {
@@ -527,7 +529,7 @@ func (w *world) annoy(h *backend.Host, remote *simnet.Remote) {
 	}
 	if c, err := h.DialContext(ctx, "i2p", hash.Base32()+":9"); err == nil {
 		c.Close()
-		w.t.Error("a stream to where nobody listens")
+		w.t.Error("dial to a port without a listener succeeded, want an error")
 	}
 	remote.Close()
 	packets, err := h.ListenPacket(backend.Datagram2, 5)
@@ -535,35 +537,36 @@ func (w *world) annoy(h *backend.Host, remote *simnet.Remote) {
 		w.t.Fatal(err)
 	}
 	defer packets.Close()
-	_, _ = packets.WriteTo([]byte("into the void"), &i2p.Addr{Hash: hash, Port: 7}) // it may be lost silently, as any
+	_, _ = packets.WriteTo([]byte("into the void"), &i2p.Addr{Hash: hash, Port: 7}) // like any datagram, it may be lost silently
 	if c, err := h.DialContext(ctx, "i2p", hash.Base32()+":80"); err == nil {
 		c.Close()
-		w.t.Error("a stream to one who is gone")
+		w.t.Error("dial to a closed visitor succeeded, want an error")
 	}
 }
 
-// The leader has the netDB looked at: it knows that the Destination is there, and soon that
-// it is not when no router publishes it any more.
+// TestNetDBIsLookedAt checks that the leader monitors the netDB: it finds the Destination, and soon
+// detects its absence once no router publishes it.
 func TestNetDBIsLookedAt(t *testing.T) {
 	inWorld(t, simnet.Config{}, simnet.I2PD245, func(w *world) {
 		defer w.start(w.config())()
-		says := func(ok func(*controlpb.NetDB) bool) func() bool {
+		netDBStatus := func(ok func(*controlpb.NetDB) bool) func() bool {
 			return func() bool { s := w.node.Balancer().Status().GetNetDb(); return s != nil && ok(s) }
 		}
 		w.untilPublished(memberA, memberB)
-		w.until(time.Minute, "it is found", says(func(n *controlpb.NetDB) bool {
+		w.until(time.Minute, "the LeaseSet is found", netDBStatus(func(n *controlpb.NetDB) bool {
 			return n.GetFound() && n.GetError() == "" && (n.GetBy() == memberA || n.GetBy() == memberB)
 		}))
 		w.network.Router(publish).Kill()
-		took := w.until(6*time.Minute, "it is missed", says(func(n *controlpb.NetDB) bool { return n.GetMisses() >= balancer.MissesUntilGone }))
-		t.Logf("missed %.0f s after the publisher's end", took.Seconds())
+		took := w.until(6*time.Minute, "the LeaseSet is reported missing", netDBStatus(func(n *controlpb.NetDB) bool { return n.GetMisses() >= balancer.MissesUntilGone }))
+		t.Logf("reported missing %.0f s after the publisher was killed", took.Seconds())
 		w.network.Router(publish).Restart()
-		w.until(4*time.Minute, "it is found again", says((*controlpb.NetDB).GetFound))
+		w.until(4*time.Minute, "the LeaseSet is found again", netDBStatus((*controlpb.NetDB).GetFound))
 	})
 }
 
-// Java I2P publishes once a minute what it has then. A lost member's leases are gone with the
-// next one, whenever the loss was: nothing that is newer waits for the time that i2pd needs.
+// TestLostMemberLeavesWhereJavaPublishes checks that a lost router's leases disappear with the next
+// publication, whenever the loss occurs. Java I2P publishes its current LeaseSet once a minute, so
+// newer LeaseSets must not be held back by the delay that i2pd needs.
 func TestLostMemberLeavesWhereJavaPublishes(t *testing.T) {
 	var worst time.Duration
 	for _, after := range []time.Duration{0, 30 * time.Second, 105 * time.Second} {
@@ -574,20 +577,20 @@ func TestLostMemberLeavesWhereJavaPublishes(t *testing.T) {
 			time.Sleep(2*time.Minute + after)
 			lost := w.node.Frontend(memberB).Status().Pool
 			w.network.Router(memberB).Kill()
-			worst = max(worst, w.until(3*time.Minute, "they are gone", func() bool {
+			worst = max(worst, w.until(3*time.Minute, "the lost router's leases are removed", func() bool {
 				ls := w.leaseSet()
 				return ls != nil && !slices.ContainsFunc(lost, func(l i2p.Lease) bool { return lists(ls, l) })
 			}))
 		})
 	}
-	if t.Logf("they were gone after %v at most", worst); worst > 65*time.Second {
-		t.Error("want a minute, and what it takes to publish")
+	if t.Logf("leases were removed after at most %v", worst); worst > 65*time.Second {
+		t.Errorf("leases were removed after %v, want at most a minute plus the time to publish", worst)
 	}
 }
 
-// TestDontPublishQuirk has routers of both kinds and each setting, which counts only for those
-// whose version does not tell. With the wrong one the members publish, and the netDB has a
-// LeaseSet of one of them.
+// TestDontPublishQuirk checks each DontPublish setting on both kinds of router. The setting matters
+// only if the router's version does not determine its behaviour. With the wrong setting the serving
+// routers publish, and the netDB holds a per-router LeaseSet.
 func TestDontPublishQuirk(t *testing.T) {
 	for _, test := range []struct {
 		profile simnet.Profile
@@ -596,10 +599,10 @@ func TestDontPublishQuirk(t *testing.T) {
 	}{
 		{simnet.I2PD258, frontend.Auto, true},
 		{simnet.I2PD258, frontend.Normal, true},
-		{simnet.I2PD245, "", true}, // which is Normal
+		{simnet.I2PD245, "", true}, // defaults to Normal
 		{simnet.I2PD245, frontend.Inverted, true},
-		{stranger(), frontend.Auto, true},
-		{stranger(), frontend.Normal, false},
+		{unknownRouter(), frontend.Auto, true},
+		{unknownRouter(), frontend.Normal, false},
 	} {
 		t.Run(fmt.Sprintf("%s as %q", test.profile.Name, test.quirk), func(t *testing.T) {
 			publishers := map[string]int{}
@@ -613,26 +616,27 @@ func TestDontPublishQuirk(t *testing.T) {
 				dest = w.keys.Destination.Hash()
 				w.checkQuirk(test.quirk, test.works)
 			})
-			t.Logf("LeaseSets in the netDB, by who published them: %v", publishers)
+			t.Logf("publications by router: %v", publishers)
 			members := publishers[memberA] + publishers[memberB]
 			if test.works != (members == 0 && publishers[publish] > 0) {
-				t.Errorf("published by %v, works: want %v", publishers, test.works)
+				t.Errorf("publications by router = %v, want only the publisher = %v", publishers, test.works)
 			}
 		})
 	}
 }
 
-// stranger is a router of neither make, which reads the option as i2pd 2.58 does.
-func stranger() simnet.Profile {
+// unknownRouter returns the profile of an unrecognised router that reads the option as i2pd 2.58
+// does.
+func unknownRouter() simnet.Profile {
 	p := simnet.I2PD258
-	p.Name, p.I2CP.Limits = "another make", i2cp.BandwidthLimits{}
+	p.Name, p.I2CP.Limits = "unknown implementation", i2cp.BandwidthLimits{}
 	return p
 }
 
-// TestUpgradeUnderARunningNode has all routers of a node go from i2pd 2.59 to 2.60, one after the
-// other, which reads the option the other way round.
+// TestUpgradeUnderARunningNode upgrades a node's routers one by one from i2pd 2.59 to 2.60, which
+// reads the option the opposite way, and checks that only the publisher publishes.
 func TestUpgradeUnderARunningNode(t *testing.T) {
-	var byPublisher, byMembers atomic.Int64 // LeaseSets in the netDB, of the node's Destination
+	var byPublisher, byMembers atomic.Int64 // publications of the node's Destination
 	var dest atomic.Value
 	cfg := simnet.Config{Seed: 1, Observe: func(e simnet.Event) {
 		switch {
@@ -647,7 +651,7 @@ func TestUpgradeUnderARunningNode(t *testing.T) {
 		dest.Store(w.keys.Destination.Hash())
 		node := w.config()
 		for i := range node.Routers {
-			node.Routers[i].DontPublish = frontend.Inverted // as an operator of 2.59 has set
+			node.Routers[i].DontPublish = frontend.Inverted // as an operator would set it for 2.59
 		}
 		defer w.start(node)()
 		w.untilPublished(memberA, memberB)
@@ -658,15 +662,15 @@ func TestUpgradeUnderARunningNode(t *testing.T) {
 		before := byPublisher.Load()
 		time.Sleep(3 * time.Minute)
 		if a, b := w.lists(memberA), w.lists(memberB); a < 3 || b < 3 || byPublisher.Load() == before {
-			w.t.Errorf("the netDB lists %d and %d tunnels of the members, published %d times since", a, b, byPublisher.Load()-before)
+			w.t.Errorf("netDB lists %d and %d tunnels of the serving routers after %d new publications, want 3 each and a publication", a, b, byPublisher.Load()-before)
 		}
 	})
 	if n := byMembers.Load(); n > 0 {
-		t.Errorf("the members have published %d times", n)
+		t.Errorf("serving routers published %d times, want 0", n)
 	}
 }
 
-// checkQuirk runs a node for some minutes and checks what the netDB has.
+// checkQuirk runs a node for a few minutes and checks the contents of the netDB.
 func (w *world) checkQuirk(quirk frontend.Quirk, works bool) {
 	w.t.Helper()
 	node := w.config()
@@ -681,18 +685,18 @@ func (w *world) checkQuirk(quirk frontend.Quirk, works bool) {
 	for began := time.Now(); time.Since(began) < 3*time.Minute; time.Sleep(5 * time.Second) {
 		a, b := w.lists(memberA), w.lists(memberB)
 		if works && (a < 3 || b < 3) {
-			w.t.Errorf("after %v the netDB lists %d and %d tunnels of the members", time.Since(began), a, b)
+			w.t.Errorf("after %v the netDB lists %d and %d tunnels of the serving routers, want 3 each", time.Since(began), a, b)
 		}
 		if !works && a > 0 && b > 0 {
-			w.t.Errorf("after %v the netDB lists %d and %d tunnels, with the wrong setting", time.Since(began), a, b)
+			w.t.Errorf("after %v the netDB lists %d and %d tunnels, want only one router's with the wrong setting", time.Since(began), a, b)
 		}
 	}
 	if !works && w.leaseSet() == nil {
-		w.t.Error("the netDB has nothing, want a member's own LeaseSet")
+		w.t.Error("netDB is empty, want a per-router LeaseSet")
 	}
 }
 
-// checkFound checks that the frontends know how their routers read the option.
+// checkFound checks that the frontends have detected how their routers read the option.
 func (w *world) checkFound() {
 	w.t.Helper()
 	want := frontend.Normal
@@ -702,14 +706,14 @@ func (w *world) checkFound() {
 	for _, name := range []string{memberA, memberB, publish} {
 		s := w.node.Frontend(name).Status()
 		if s.Quirk != want || !s.QuirkProbed {
-			w.t.Errorf("%s: quirk %q, found out %v; want %q", name, s.Quirk, s.QuirkProbed, want)
+			w.t.Errorf("%s: quirk = %q, probed = %v; want %q, probed", name, s.Quirk, s.QuirkProbed, want)
 		}
 	}
 }
 
-// TestJavaVisitor is the HTTP proxy of Java I2P: it publishes no LeaseSet, and the first packet of
-// a stream has the request, with the receiver's hash as NACKs. It is answered, and nothing of it
-// ends the process.
+// TestJavaVisitor imitates the HTTP proxy of Java I2P, which publishes no LeaseSet and sends the
+// request in a stream's first packet, with the receiver's hash in the NACK field. It checks that
+// the request is answered and does not crash the process.
 func TestJavaVisitor(t *testing.T) {
 	for _, profile := range []simnet.Profile{simnet.I2PD245, simnet.I2PD260, simnet.JavaI2P} {
 		t.Run(profile.Name, func(t *testing.T) {
@@ -739,7 +743,7 @@ func TestJavaVisitor(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				took := w.until(10*time.Second, "the request comes back from the echo", func() bool {
+				took := w.until(10*time.Second, "the request is echoed", func() bool {
 					mu.Lock()
 					defer mu.Unlock()
 					return string(got) == request

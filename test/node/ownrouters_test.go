@@ -37,20 +37,20 @@ func startProgram(t *testing.T, config onelease.Config) (node *onelease.Node, st
 	}
 }
 
-// visit has one program serve a page and another load it, and returns the site's address.
-// Nothing goes wrong, so nothing is logged, at the end neither.
+// visit serves a page from one program, loads it from another, and returns the site's address. It
+// checks that nothing is logged, even during shutdown.
 func visit(t *testing.T, site, visitor onelease.Config) i2p.Destination {
 	t.Helper()
-	var said bytes.Buffer
+	var logged bytes.Buffer
 	defer func(old *slog.Logger, out io.Writer, flags int) {
 		slog.SetDefault(old)
 		log.SetOutput(out)
 		log.SetFlags(flags)
-		if said.Len() > 0 {
-			t.Errorf("the log has\n%s", said.Bytes())
+		if logged.Len() > 0 {
+			t.Errorf("log = %s, want it empty", logged.Bytes())
 		}
 	}(slog.Default(), log.Writer(), log.Flags())
-	slog.SetDefault(slog.New(slog.NewTextHandler(&said, nil)))
+	slog.SetDefault(slog.New(slog.NewTextHandler(&logged, nil)))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 
@@ -66,7 +66,7 @@ func visit(t *testing.T, site, visitor onelease.Config) i2p.Destination {
 	defer func() {
 		ln.Close()
 		if err := <-served; !errors.Is(err, net.ErrClosed) {
-			t.Errorf("http.Serve: %v", err)
+			t.Errorf("http.Serve = %v, want ErrClosed", err)
 		}
 	}()
 	if err := host.Ready(ctx); err != nil {
@@ -86,13 +86,13 @@ func visit(t *testing.T, site, visitor onelease.Config) i2p.Destination {
 	}
 	defer response.Body.Close()
 	if got, err := io.ReadAll(response.Body); err != nil || string(got) != "hello" {
-		t.Errorf("the page is %q, %v", got, err)
+		t.Errorf("page = %q, %v; want hello", got, err)
 	}
 	return host.Destination()
 }
 
-// A site and its visitor, each on a router of its own: the page comes, also after a restart
-// of the site, whose address stays.
+// TestOwnRouters checks that a visitor can load a site when each embeds its own router, and that
+// the site keeps its address across a restart.
 func TestOwnRouters(t *testing.T) {
 	network, err := privatenet.Start(t.Context(), privatenet.Config{Dir: t.TempDir()})
 	if err != nil {
@@ -102,7 +102,7 @@ func TestOwnRouters(t *testing.T) {
 	dir := t.TempDir()
 	program := func(name string) onelease.Config {
 		config := network.Config(name, router.Config{})
-		config.Log = nil // the Node's
+		config.Log = nil // use the Node's logger
 		return onelease.Config{
 			Dir:     filepath.Join(dir, name),
 			Routers: []onelease.Router{{Name: "own", Own: &onelease.OwnRouter{Length: 2, Config: config}}},
@@ -111,11 +111,11 @@ func TestOwnRouters(t *testing.T) {
 	site := program("site")
 	address := visit(t, site, program("visitor"))
 	if again := visit(t, site, program("visitor-2")); again != address {
-		t.Error("another address after a restart")
+		t.Errorf("address after restart = %s, want %s", again.Base32(), address.Base32())
 	}
 }
 
-// The same two programs on stock routers.
+// TestProgramOnStockRouters runs the two programs of TestOwnRouters on stock routers.
 func TestProgramOnStockRouters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := embedded.Start(embedded.Config{})
@@ -125,7 +125,7 @@ func TestProgramOnStockRouters(t *testing.T) {
 	})
 }
 
-// Ready ends with its context, and with the Node.
+// TestReadyEnds checks that Ready returns when its context expires or the Node is closed.
 func TestReadyEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node, stop := startProgram(t, onelease.Config{Routers: []onelease.Router{
@@ -134,11 +134,11 @@ func TestReadyEnds(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if err := node.Ready(ctx); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("no router is there: %v", err)
+			t.Errorf("Ready without a router = %v, want DeadlineExceeded", err)
 		}
 		time.AfterFunc(time.Second, stop)
 		if err := node.Ready(t.Context()); !errors.Is(err, net.ErrClosed) {
-			t.Errorf("the Node was closed: %v", err)
+			t.Errorf("Ready after Close = %v, want ErrClosed", err)
 		}
 		synctest.Wait()
 	})

@@ -20,15 +20,15 @@ import (
 	"github.com/onelease/onelease/internal/testkit/linktest"
 )
 
-// TestReplaced has a second node take the Destination over on other routers, while visitors that
-// publish nothing download, and others read a page for half a minute to three before they load
-// another. None waits, and no download breaks.
+// TestReplaced makes a second node take over the Destination on other routers. Meanwhile some
+// unpublished visitors download, and others read a page for 30 s to 3 min before they load another.
+// It checks that no visitor waits and no download breaks.
 func TestReplaced(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
 	profiles := []simnet.Profile{simnet.I2PD245, simnet.JavaI2P}
-	if soak() { // TestOnlyRouterReplaced always has it
+	if soak() { // TestOnlyRouterReplaced always covers this profile
 		profiles = append(profiles, simnet.I2PD258)
 	}
 	for _, profile := range profiles {
@@ -38,15 +38,15 @@ func TestReplaced(t *testing.T) {
 	}
 }
 
-// TestOnlyRouterReplaced is TestReplaced for a site on one stock router, which goes on to publish. So
-// visitors that come back when their LeaseSet is about to end hold one that is newer than the old
-// node's, and wait until it has made another.
+// TestOnlyRouterReplaced is like TestReplaced for a site on one stock router, which keeps
+// publishing. Visitors that return just before their LeaseSet expires therefore hold one that is
+// newer than the old node's, and wait until the old node issues another.
 func TestOnlyRouterReplaced(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
 	profiles := []simnet.Profile{simnet.I2PD258}
-	if soak() { // TestReplaced always has it
+	if soak() { // TestReplaced always covers this profile
 		profiles = append(profiles, simnet.I2PD245)
 	}
 	for _, profile := range profiles {
@@ -60,8 +60,8 @@ func TestOnlyRouterReplaced(t *testing.T) {
 	}
 }
 
-// replace has each new stream wait for most at most.
-func (w *world) replace(most time.Duration, routers []onelease.Router, members ...string) {
+// replace replaces a node and checks that no new stream waits longer than maxWait.
+func (w *world) replace(maxWait time.Duration, routers []onelease.Router, members ...string) {
 	s := &streamRuns{w: w}
 	before := w.config()
 	before.Routers, before.Service = routers, s.on("old")
@@ -71,13 +71,13 @@ func (w *world) replace(most time.Duration, routers []onelease.Router, members .
 
 	w.addStreamRemotes(20, w.profile, false)
 	for i, remote := range w.remotes {
-		loads, reads := visitorStagger*time.Duration(i), 30*time.Second+8*time.Second*time.Duration(i)
+		loadDelay, readTime := visitorStagger*time.Duration(i), 30*time.Second+8*time.Second*time.Duration(i)
 		if i%5 == 0 {
-			s.add(remote, i%10 == 0, loads, 1500, 200*time.Millisecond) // five minutes
+			s.add(remote, i%10 == 0, loadDelay, 1500, 200*time.Millisecond) // five minutes
 			continue
 		}
-		s.add(remote, false, loads, 10, 0)
-		s.add(remote, false, loads+reads, 40, 0)
+		s.add(remote, false, loadDelay, 10, 0)
+		s.add(remote, false, loadDelay+readTime, 40, 0)
 	}
 	time.Sleep(visitorStagger * time.Duration(len(w.remotes)))
 	s.untilServed(slices.DeleteFunc(s.all(), func(r *streamRun) bool { return r.chunks != 1500 }))
@@ -85,24 +85,24 @@ func (w *world) replace(most time.Duration, routers []onelease.Router, members .
 	last := w.leaseSet()
 	defer w.start(w.successor(old, s.on("new")))()
 	w.untilPublished("d", "e")
-	taken := time.Now()
+	takeover := time.Now()
 	if ls := w.leaseSet(); string(ls.Keys[0].Key) == string(last.Keys[0].Key) || !ls.Published.After(last.Published) {
-		w.t.Errorf("published %v after %v, with the same key or an older date", ls.Published, last.Published)
+		w.t.Errorf("successor's LeaseSet is dated %v, want a new key and a date after %v", ls.Published, last.Published)
 	}
 
 	s.finish(8 * time.Minute)
 	served := map[string]int{}
 	for _, r := range s.all() {
-		if r.startTime().After(taken) {
+		if r.startTime().After(takeover) {
 			served[r.server()]++
 		}
-		if waited, ok := r.waited(); !ok || waited > most || r.stall(time.Time{}) > 3*time.Second {
-			w.t.Errorf("stream %d of %d chunks waited for %v, and stood still for %v; it went to the %s node, %v after the change",
-				r.number, r.chunks, waited, r.stall(time.Time{}), r.server(), r.startTime().Sub(taken))
+		if waited, ok := r.waited(); !ok || waited > maxWait || r.stall(time.Time{}) > 3*time.Second {
+			w.t.Errorf("stream %d of %d chunks waited %v and stalled for %v, want a prompt reply; it went to the %s node %v after the takeover",
+				r.number, r.chunks, waited, r.stall(time.Time{}), r.server(), r.startTime().Sub(takeover))
 		}
 	}
-	w.t.Logf("streams begun after the change: %v", served)
-	// All have been away for longer than a LeaseSet of the old node lives.
+	w.t.Logf("streams started after the takeover: %v", served)
+	// Let all visitors idle for longer than the lifetime of the old node's LeaseSets.
 	time.Sleep(3 * time.Minute)
 	count := len(s.all())
 	for i, remote := range w.remotes {
@@ -111,12 +111,12 @@ func (w *world) replace(most time.Duration, routers []onelease.Router, members .
 	s.finish(3 * time.Minute)
 	for _, r := range s.all()[count:] {
 		if waited, _ := r.waited(); r.server() != "new" || waited > 3*time.Second {
-			w.t.Errorf("a visitor that comes back later waits for %v, for the %s node", waited, r.server())
+			w.t.Errorf("returning visitor waited %v for the %s node, want the new node within 3s", waited, r.server())
 		}
 	}
 }
 
-// successor is the configuration of a node on other routers.
+// successor returns the configuration of a node on other routers that replaces the given one.
 func (w *world) successor(replaces onelease.Predecessor, service backend.Service) onelease.Config {
 	cfg := w.config()
 	cfg.Replaces, cfg.Service = replaces, service
@@ -127,7 +127,8 @@ func (w *world) successor(replaces onelease.Predecessor, service backend.Service
 	return cfg
 }
 
-// TestSuccessorLost: the second node is lost, and the first one publishes again after a restart.
+// TestSuccessorLost checks that if the successor is lost, the first node publishes again after a
+// restart.
 func TestSuccessorLost(t *testing.T) {
 	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *world) {
 		s := &streamRuns{w: w}
@@ -143,19 +144,20 @@ func TestSuccessorLost(t *testing.T) {
 		defer w.start(cfg)()
 		w.untilPublished(memberA, memberB)
 		if again := w.leaseSet().Published; !again.After(last) {
-			t.Errorf("published %v after %v", again, last)
+			t.Errorf("LeaseSet after restart is dated %v, want later than %v", again, last)
 		}
 		w.addStreamRemotes(1, w.profile, false)
 		s.add(w.remotes[0], false, 0, 10, 0)
 		s.finish(time.Minute)
 		if r := s.all()[0]; r.server() != "first" {
-			t.Errorf("a newcomer is served by %q", r.server())
+			t.Errorf("new visitor served by %q, want first", r.server())
 		}
 	})
 }
 
-// TestOwnRoutersReplaced is the same above a router of Onelease, which both nodes use: a download goes
-// on, the visitor of the old node stays there, and a newcomer goes to the new one.
+// TestOwnRoutersReplaced is like TestReplaced on a Onelease router that both nodes share. It checks
+// that a download continues, that the old node's visitor stays with it, and that a new visitor
+// reaches the new node.
 func TestOwnRoutersReplaced(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -166,7 +168,7 @@ func TestOwnRoutersReplaced(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { network.Close() }) // after the programs on it
+	t.Cleanup(func() { network.Close() }) // runs after the programs on it have stopped
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
 		t.Fatal(err)
@@ -179,7 +181,7 @@ func TestOwnRoutersReplaced(t *testing.T) {
 		}
 	}
 	const size = 1 << 20
-	taken := make(chan struct{})
+	takenOver := make(chan struct{})
 	_, shared := linktest.Serve(ctx, t, network, "shared")
 	site := func(name string, replaces onelease.Predecessor) *onelease.Node {
 		cfg := onelease.Config{Dir: filepath.Join(dir, name), Keys: keys, Replaces: replaces,
@@ -188,7 +190,7 @@ func TestOwnRoutersReplaced(t *testing.T) {
 			fmt.Fprint(w, name)
 			if r.URL.Path == "/large" {
 				w.(http.Flusher).Flush()
-				<-taken
+				<-takenOver
 				fmt.Fprint(w, strings.Repeat("x", size))
 			}
 		}))
@@ -229,21 +231,21 @@ func TestOwnRoutersReplaced(t *testing.T) {
 	download := first("/large")
 	began := time.Now()
 	next := site("new", old)
-	t.Logf("taken over after %v", time.Since(began))
-	close(taken)
+	t.Logf("takeover took %v", time.Since(began))
+	close(takenOver)
 	if publishes, _ := old.Publishes(ctx); publishes {
-		t.Error("the old node says that it publishes")
+		t.Error("old node's Publishes = true, want false")
 	}
-	if was, is := old.OwnRouters().LeaseSet, next.OwnRouters().LeaseSet; !was.Published.After(is.Published) {
-		t.Errorf("the old node's visitors have a LeaseSet of %v, and the new one has published one of %v", was.Published, is.Published)
+	if oldSet, newSet := old.OwnRouters().LeaseSet, next.OwnRouters().LeaseSet; !oldSet.Published.After(newSet.Published) {
+		t.Errorf("old node's LeaseSet is dated %v, want later than the new node's %v", oldSet.Published, newSet.Published)
 	}
 	if got := read(download); got != "old"+strings.Repeat("x", size) {
-		t.Errorf("%d bytes of the download came", len(got))
+		t.Errorf("download has %d bytes, want %d from the old node", len(got), len("old")+size)
 	}
 	if got := read(first("/")); got != "old" {
-		t.Errorf("a visitor of the old node gets the page %q", got)
+		t.Errorf("page for the old node's visitor = %q, want old", got)
 	}
 	if got := read(visitor("visitor-2")("/")); got != "new" {
-		t.Errorf("a newcomer gets the page %q", got)
+		t.Errorf("page for a new visitor = %q, want new", got)
 	}
 }

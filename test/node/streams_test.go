@@ -22,8 +22,8 @@ import (
 	"github.com/onelease/onelease/internal/app/tally"
 )
 
-// startStreams starts a node whose service has streams, with that many remotes
-// that can begin some.
+// startStreams starts a node with a stream service, and adds the given number of visitors that can
+// open streams.
 func (w *world) startStreams(remotes int, published bool) (s *streamRuns, stop func()) {
 	w.t.Helper()
 	s = &streamRuns{w: w}
@@ -38,7 +38,7 @@ func (w *world) startStreams(remotes int, published bool) (s *streamRuns, stop f
 	return s, stop
 }
 
-// quirkOf is how a router of that make reads i2cp.dontPublishLeaseSet.
+// quirkOf returns how a router with the given profile reads i2cp.dontPublishLeaseSet.
 func quirkOf(profile simnet.Profile) frontend.Quirk {
 	if profile.I2CP.DontPublishInverted {
 		return frontend.Inverted
@@ -46,7 +46,7 @@ func quirkOf(profile simnet.Profile) frontend.Quirk {
 	return frontend.Normal
 }
 
-// addStreamRemotes adds remotes whose streams are as those of i2pd's SAM.
+// addStreamRemotes adds visitors whose streams behave like those of i2pd's SAM bridge.
 func (w *world) addStreamRemotes(count int, profile simnet.Profile, published bool) {
 	w.t.Helper()
 	for range count {
@@ -58,32 +58,32 @@ func (w *world) addStreamRemote(profile simnet.Profile, published bool, keys *i2
 	w.t.Helper()
 	r := w.network.NewRemote(simnet.RemoteConfig{Profile: profile, Published: published, Streams: true, Keys: keys})
 	w.remotes = append(w.remotes, r)
-	w.until(time.Minute, "a remote has tunnels", r.Ready)
+	w.until(time.Minute, "a visitor has tunnels", r.Ready)
 }
 
-// finish waits until the streams have ended and checks each of them.
+// finish waits until all streams have finished and checks each of them.
 func (s *streamRuns) finish(limit time.Duration) {
 	s.w.t.Helper()
-	s.w.until(limit, "all streams have ended", s.ended)
+	s.w.until(limit, "all streams have finished", s.finished)
 	for _, r := range s.all() {
 		if done, wrong, err := r.state(); !done || wrong {
-			s.w.t.Errorf("stream %d, upload %v: wrong bytes %v, last heard of %v ago, ended with %v",
+			s.w.t.Errorf("stream %d (upload %v): corrupt = %v, last data %v ago, error %v; want it complete and intact",
 				r.number, r.upload, wrong, time.Since(r.last()).Round(time.Second), err)
 		}
 	}
 }
 
-// TestStreamsSurvive loses a member in the middle of downloads and uploads whose
-// sessions are old enough to be taken over.
+// TestStreamsSurvive checks that downloads and uploads survive the loss of a serving router if
+// their sessions are old enough to be migrated.
 func TestStreamsSurvive(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
 	const remotes = 4
 	for _, test := range []struct {
-		name   string
-		most   time.Duration // that a stream may stall
-		strike func(w *world)
+		name     string
+		maxStall time.Duration // longest acceptable stall
+		fault    func(w *world)
 	}{
 		{"kill", time.Second, func(w *world) { w.network.Router(memberA).Kill() }},
 		{"hang", 3 * time.Second, func(w *world) { w.network.Router(memberA).Freeze() }},
@@ -99,15 +99,15 @@ func TestStreamsSurvive(t *testing.T) {
 					}
 					time.Sleep(130 * time.Second)
 					if w.remotesOf(memberA) == 0 {
-						t.Fatal("nobody is at the member that is to be lost")
+						t.Fatal("no visitor uses the router that is about to fail")
 					}
 					lost := time.Now()
-					test.strike(w)
+					test.fault(w)
 					s.finish(5 * time.Minute)
 					stalls := s.stalls(lost)
 					t.Logf("stalls %v", stalls)
-					if longest := stalls[len(stalls)-1]; longest > test.most {
-						t.Errorf("a stream stalled for %v", longest)
+					if longest := stalls[len(stalls)-1]; longest > test.maxStall {
+						t.Errorf("longest stall = %v, want at most %v", longest, test.maxStall)
 					}
 				})
 			})
@@ -115,9 +115,9 @@ func TestStreamsSurvive(t *testing.T) {
 	}
 }
 
-// TestYoungStreams loses a member when the sessions are too young to be taken
-// over: streams wait for that, and come to their ends. Uploads from i2pd 2.58
-// do not, which gives up after 82 s.
+// TestYoungStreams kills a serving router while the sessions are too young to be migrated. It
+// checks that streams wait until they can be, and then complete. Uploads from i2pd 2.58 would not,
+// because it times out after 82 s.
 func TestYoungStreams(t *testing.T) {
 	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *world) {
 		s, stop := w.startStreams(4, true)
@@ -132,14 +132,14 @@ func TestYoungStreams(t *testing.T) {
 		stalls := s.stalls(lost)
 		t.Logf("stalls %v", stalls)
 		if longest := stalls[len(stalls)-1]; longest < 90*time.Second || longest > 125*time.Second {
-			t.Errorf("the longest stall was %v, want it until the session was 120 s old", longest)
+			t.Errorf("longest stall = %v, want it to last until the session is 120 s old", longest)
 		}
 	})
 }
 
-// TestStreamsBeginTogether has each remote begin several streams before it is
-// served: its router begins a session for each, maybe with several members, and a
-// remote that is answered on more than one is torn between them.
+// TestStreamsBeginTogether makes each visitor open several streams before its first reply. Its
+// router then starts a session for each stream, possibly with different serving routers. The test
+// checks that replies do not leave the visitor split between routers.
 func TestStreamsBeginTogether(t *testing.T) {
 	for _, profile := range []simnet.Profile{simnet.I2PD245, simnet.I2PD258} {
 		t.Run(profile.Name, func(t *testing.T) {
@@ -159,15 +159,15 @@ func TestStreamsBeginTogether(t *testing.T) {
 				stalls := s.stalls(time.Time{})
 				t.Logf("stalls p50 %v, max %v", stalls[len(stalls)/2], stalls[len(stalls)-1])
 				if stuck > 0 {
-					t.Errorf("%d of %d streams would end with their member", stuck, len(stalls))
+					t.Errorf("%d of %d streams are stuck on their router, want 0", stuck, len(stalls))
 				}
 			})
 		})
 	}
 }
 
-// inService is inWorld with a node whose LeaseSet is complete and whose remotes
-// ask. finish ends that and returns what came of it.
+// inService is like inWorld, with a fully published node and visitors that send requests. finish
+// stops the requests and returns the totals.
 func inService(t *testing.T, test func(w *world, finish func() tally.Requests)) {
 	t.Helper()
 	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *world) {
@@ -182,7 +182,7 @@ func inService(t *testing.T, test func(w *world, finish func() tally.Requests)) 
 	})
 }
 
-// remotesOf is how many remotes a member serves.
+// remotesOf returns the number of visitors that a router serves.
 func (w *world) remotesOf(member string) int {
 	for _, f := range w.node.Host().Stats().Frontends {
 		if f.Name == member {
@@ -192,13 +192,13 @@ func (w *world) remotesOf(member string) int {
 	return 0
 }
 
-// fault does something to a member and waits until its leases have left the
-// netDB and all remotes are answered.
-func (w *world) fault(member string, do func()) (gone, back time.Duration) {
+// fault calls do to fail a serving router, and waits until its leases have left the netDB and all
+// visitors receive replies. It returns the time until each.
+func (w *world) fault(member string, do func()) (removed, recovered time.Duration) {
 	w.t.Helper()
 	remotes := w.remotesOf(member)
 	if remotes == 0 {
-		w.t.Fatalf("%s has no remote: nothing to see", member)
+		w.t.Fatalf("%s has no visitors, so the fault would have no effect", member)
 	}
 	began := time.Now()
 	before := w.node.Frontend(member).Status().Pool
@@ -213,66 +213,67 @@ func (w *world) fault(member string, do func()) (gone, back time.Duration) {
 		}
 		return true
 	})
-	gone = time.Since(began)
-	w.until(tally.RecoverTime, "all remotes are answered", func() bool {
+	removed = time.Since(began)
+	w.until(tally.RecoverTime, "all visitors receive replies", func() bool {
 		_, ok := w.tally.Recovery(began)
 		return ok
 	})
-	back, _ = w.tally.Recovery(began)
-	w.t.Logf("%s, %d remotes: leases gone after %v, all answered after %v", member, remotes, gone, back)
-	return gone, back
+	recovered, _ = w.tally.Recovery(began)
+	w.t.Logf("%s with %d visitors: leases removed after %v, all visitors recovered after %v", member, remotes, removed, recovered)
+	return removed, recovered
 }
 
-// TestRouterRestarts kills a router, starts it anew, and then kills the other, whose
-// visitors it must take.
+// TestRouterRestarts kills and restarts one router, then kills the other, and checks that the
+// restarted router takes over its visitors.
 func TestRouterRestarts(t *testing.T) {
 	inService(t, func(w *world, finish func() tally.Requests) {
-		if _, back := w.fault(memberA, w.network.Router(memberA).Kill); back > 5*time.Second {
-			t.Errorf("answered again only after %v", back)
+		if _, recovered := w.fault(memberA, w.network.Router(memberA).Kill); recovered > 5*time.Second {
+			t.Errorf("recovery took %v, want at most 5s", recovered)
 		}
 		w.network.Router(memberA).Restart()
 		took := w.until(2*time.Minute, "the router's leases are back", func() bool { return w.lists(memberA) == 3 })
 		t.Logf("leases back after %v", took)
 		if s := w.node.Frontend(memberA).Status(); !s.RouterUp || !s.Serving || s.RouterError != "" {
-			t.Errorf("status after the restart: %+v", s)
+			t.Errorf("status after restart = %+v, want up and serving", s)
 		}
-		time.Sleep(130 * time.Second) // sessions grow old, and the next key epoch may begin
-		if _, back := w.fault(memberB, w.network.Router(memberB).Kill); back > 5*time.Second {
-			t.Errorf("answered by the restarted router only after %v", back)
+		time.Sleep(130 * time.Second) // let sessions age, so that the next key rotation may start
+		if _, recovered := w.fault(memberB, w.network.Router(memberB).Kill); recovered > 5*time.Second {
+			t.Errorf("recovery on the restarted router took %v, want at most 5s", recovered)
 		}
 		time.Sleep(30 * time.Second)
 		q := finish()
-		t.Logf("%+v", q)
+		t.Logf("requests: %+v", q)
 		if q.Lost > 0 {
-			t.Errorf("%d of %d requests lost that no kill explains", q.Lost, q.Sent)
+			t.Errorf("%d of %d requests lost apart from the kills, want 0", q.Lost, q.Sent)
 		}
 		if served := w.remotesOf(memberA); served != 4 {
-			t.Errorf("the restarted router serves %d of 4 remotes", served)
+			t.Errorf("restarted router serves %d visitors, want 4", served)
 		}
 	})
 }
 
-// TestRouterHangs freezes a router: its connections stay, and nothing is answered.
+// TestRouterHangs checks recovery from a frozen router, which keeps its connections open but stops
+// responding.
 func TestRouterHangs(t *testing.T) {
 	inService(t, func(w *world, finish func() tally.Requests) {
-		if _, back := w.fault(memberA, w.network.Router(memberA).Freeze); back > 15*time.Second {
-			t.Errorf("answered again only after %v", back)
+		if _, recovered := w.fault(memberA, w.network.Router(memberA).Freeze); recovered > 15*time.Second {
+			t.Errorf("recovery took %v, want at most 15s", recovered)
 		}
 		if s := w.node.Frontend(memberA).Status(); s.RouterUp || s.RouterError == "" {
-			t.Errorf("status while the router hangs: %+v", s)
+			t.Errorf("status of the frozen router = %+v, want down with an error", s)
 		}
 		w.network.Router(memberA).Thaw()
 		w.until(2*time.Minute, "the router's leases are back", func() bool { return w.lists(memberA) == 3 })
 		q := finish()
-		t.Logf("%+v", q)
+		t.Logf("requests: %+v", q)
 		if q.Lost > 0 {
-			t.Errorf("%d of %d requests lost that the hang does not explain", q.Lost, q.Sent)
+			t.Errorf("%d of %d requests lost apart from the freeze, want 0", q.Lost, q.Sent)
 		}
 	})
 }
 
-// TestPublisherAway has the publisher's router gone for good: the leases run
-// out of the netDB, and remotes that are there already are served on.
+// TestPublisherAway checks that during a long outage of the publisher the LeaseSet expires from the
+// netDB, while existing visitors are still served.
 func TestPublisherAway(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -284,14 +285,15 @@ func TestPublisherAway(t *testing.T) {
 		w.network.Router(publish).Restart()
 		took := w.until(2*time.Minute, "the LeaseSet is back", func() bool { return w.leaseSet() != nil })
 		q := finish()
-		t.Logf("back after %v, %+v", took, q)
+		t.Logf("republished after %v; requests: %+v", took, q)
 		if q.Lost > 0 {
-			t.Errorf("%d of %d requests lost though no member was", q.Lost, q.Sent)
+			t.Errorf("%d of %d requests lost although no serving router failed, want 0", q.Lost, q.Sent)
 		}
 	})
 }
 
-// TestRoutersAway starts before its routers do, and is closed after they went.
+// TestRoutersAway checks that a node can start before its routers, and closes promptly after they
+// fail.
 func TestRoutersAway(t *testing.T) {
 	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *world) {
 		for _, name := range []string{memberA, memberB, publish} {
@@ -300,7 +302,7 @@ func TestRoutersAway(t *testing.T) {
 		stop := w.start(w.config())
 		time.Sleep(time.Minute)
 		if s := w.node.Frontend(memberA).Status(); s.RouterUp || s.RouterError == "" {
-			t.Errorf("status without a router: %+v", s)
+			t.Errorf("status without a router = %+v, want down with an error", s)
 		}
 		for _, name := range []string{memberA, memberB, publish} {
 			w.network.Router(name).Restart()
@@ -311,12 +313,12 @@ func TestRoutersAway(t *testing.T) {
 		began := time.Now()
 		stop()
 		if took := time.Since(began); took > 3*time.Second {
-			t.Errorf("Close took %v", took)
+			t.Errorf("Close took %v, want at most 3s", took)
 		}
 	})
 }
 
-// TestNothingThere has no router at all, in one way or the other.
+// TestNothingThere checks a node whose routers refuse connections or never respond.
 func TestNothingThere(t *testing.T) {
 	inWorld(t, simnet.Config{}, simnet.I2PD245, func(w *world) {
 		cfg := w.config()
@@ -326,72 +328,72 @@ func TestNothingThere(t *testing.T) {
 		stop := w.start(cfg)
 		time.Sleep(10 * time.Minute)
 		if s := w.node.Frontend(memberA).Status(); s.RouterUp || s.RouterError == "" {
-			t.Errorf("status without a router: %+v", s)
+			t.Errorf("status without a router = %+v, want down with an error", s)
 		}
 		began := time.Now()
 		stop()
 		stop()
 		if took := time.Since(began); took > 3*time.Second {
-			t.Errorf("Close took %v", took)
+			t.Errorf("Close took %v, want at most 3s", took)
 		}
 	})
 }
 
 const (
 	streamPort = 80
-	// streamChunk is what a stream carries each time, in bytes: one packet.
+	// streamChunk is the size of each write in bytes. It fits in one packet.
 	streamChunk = 1024
 )
 
-// A streamRun is one stream of a remote that carries seeded bytes at a pace,
-// down to the remote or up to the service. The receiver notes how it goes.
+// A streamRun is one visitor's stream, which carries pseudorandom data at a fixed rate as a
+// download or an upload. The receiver records its progress.
 type streamRun struct {
-	number uint32
-	remote *simnet.Remote
-	upload bool
-	chunks int
-	every  time.Duration
+	number   uint32
+	remote   *simnet.Remote
+	upload   bool
+	chunks   int
+	interval time.Duration
 
-	mu      sync.Mutex
-	backend string // that serves it; empty before, and if there is only one
-	began   time.Time
-	came    []time.Time // when a read returned bytes
-	wrong   bool
-	err     error     // of either side
-	failed  time.Time // when err came
-	allCame bool
-	taken   bool // the receiver has come to the end of it, in good order
-	done    bool // both sides ended as they should
+	mu          sync.Mutex
+	backend     string // name of the serving backend; empty until known, or if there is only one
+	began       time.Time
+	reads       []time.Time // times at which a read returned data
+	corrupt     bool
+	err         error     // from either side
+	failed      time.Time // time of the first error
+	allReceived bool
+	sawEOF      bool // the receiver read all data and then EOF
+	done        bool // both sides finished cleanly
 }
 
-// carry sends all, and ends that direction. It keeps to the pace even if
-// the stream stalls: the rest is sent at once when it goes on.
-func (r *streamRun) carry(conn net.Conn) error {
+// send writes all chunks and closes the write side. It keeps its pace even if the stream stalls, so
+// the backlog is sent in a burst when the stream resumes.
+func (r *streamRun) send(conn net.Conn) error {
 	bytes, b := r.bytes(), make([]byte, streamChunk)
 	for range r.chunks {
 		bytes.Read(b)
 		if _, err := conn.Write(b); err != nil {
 			return err
 		}
-		time.Sleep(r.every)
+		time.Sleep(r.interval)
 	}
 	return conn.(interface{ CloseWrite() error }).CloseWrite()
 }
 
-// take reads to the end and compares.
-func (r *streamRun) take(conn net.Conn) error {
+// receive reads until EOF and verifies the data.
+func (r *streamRun) receive(conn net.Conn) error {
 	expected := r.bytes()
 	got, want := make([]byte, 16*streamChunk), make([]byte, 16*streamChunk)
 	for left := r.chunks * streamChunk; ; {
 		n, err := conn.Read(got)
 		expected.Read(want[:n])
 		left -= n
-		if n > 0 { // not for an error, which is no sign of life
-			r.note(!bytes.Equal(got[:n], want[:n]) || left < 0, left == 0)
+		if n > 0 { // an error does not count as progress
+			r.recordRead(!bytes.Equal(got[:n], want[:n]) || left < 0, left == 0)
 		}
 		switch {
 		case errors.Is(err, io.EOF) && left == 0:
-			r.takenAll()
+			r.recordEOF()
 			return nil
 		case err != nil:
 			return fmt.Errorf("%d bytes before the end: %w", left, err)
@@ -399,14 +401,14 @@ func (r *streamRun) take(conn net.Conn) error {
 	}
 }
 
-func (r *streamRun) note(wrong, all bool) {
+func (r *streamRun) recordRead(corrupt, all bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.came = append(r.came, time.Now())
-	r.wrong, r.allCame = r.wrong || wrong, all
+	r.reads = append(r.reads, time.Now())
+	r.corrupt, r.allReceived = r.corrupt || corrupt, all
 }
 
-func (r *streamRun) end(err error) {
+func (r *streamRun) fail(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.err == nil {
@@ -427,21 +429,20 @@ func (r *streamRun) bytes() *rand.ChaCha8 {
 	return rand.NewChaCha8(seed)
 }
 
-// stall is the longest time without bytes that began after start, and whether
-// it has ended.
+// stall returns the longest gap between reads that ended after start.
 func (r *streamRun) stall(start time.Time) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var longest time.Duration
-	for i := 1; i < len(r.came); i++ {
-		if r.came[i].After(start) {
-			longest = max(longest, r.came[i].Sub(r.came[i-1]))
+	for i := 1; i < len(r.reads); i++ {
+		if r.reads[i].After(start) {
+			longest = max(longest, r.reads[i].Sub(r.reads[i-1]))
 		}
 	}
 	return longest
 }
 
-func (r *streamRun) servedBy(backend string) {
+func (r *streamRun) setServer(backend string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.backend = backend
@@ -453,54 +454,54 @@ func (r *streamRun) server() string {
 	return r.backend
 }
 
-// waited is how long it took from the dial to the first bytes; false if none came.
+// waited returns the time from the dial to the first data, or false if none arrived.
 func (r *streamRun) waited() (time.Duration, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.came) == 0 {
+	if len(r.reads) == 0 {
 		return 0, false
 	}
-	return r.came[0].Sub(r.began), true
+	return r.reads[0].Sub(r.began), true
 }
 
-// state is what became of the stream.
-func (r *streamRun) state() (done, wrong bool, err error) {
+// state returns the stream's outcome.
+func (r *streamRun) state() (done, corrupt bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.done, r.wrong, r.err
+	return r.done, r.corrupt, r.err
 }
 
-func (r *streamRun) takenAll() {
+func (r *streamRun) recordEOF() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.taken = true
+	r.sawEOF = true
 }
 
-// whole reports whether an upload has come to its end.
-func (r *streamRun) whole() bool {
+// uploadComplete reports whether the stream is an upload that the service has read to the end.
+func (r *streamRun) uploadComplete() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.upload && r.taken
+	return r.upload && r.sawEOF
 }
 
-// heard is how often something came.
-func (r *streamRun) heard() int {
+// numReads returns the number of reads that returned data.
+func (r *streamRun) numReads() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return len(r.came)
+	return len(r.reads)
 }
 
-// last is when something came, or the stream began.
+// last returns the time of the last read, or the start time if there was none.
 func (r *streamRun) last() time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.came) == 0 {
+	if len(r.reads) == 0 {
 		return r.began
 	}
-	return r.came[len(r.came)-1]
+	return r.reads[len(r.reads)-1]
 }
 
-// streamRuns are streams of a world, and the service that they go to.
+// streamRuns holds the streams of a world and implements the service that they connect to.
 type streamRuns struct {
 	w *world
 
@@ -508,7 +509,7 @@ type streamRuns struct {
 	list []*streamRun
 }
 
-// all are the streams so far.
+// all returns the streams added so far.
 func (s *streamRuns) all() []*streamRun {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -520,7 +521,7 @@ func (s *streamRuns) Serve(ctx context.Context, node backend.Node) error {
 	return s.serveAs(ctx, node, "")
 }
 
-// on is the service of one of several backends.
+// on returns the service for the named backend.
 func (s *streamRuns) on(name string) backend.Service {
 	return backend.ServiceFunc(func(ctx context.Context, node backend.Node) error { return s.serveAs(ctx, node, name) })
 }
@@ -546,35 +547,35 @@ func (s *streamRuns) serveAs(ctx context.Context, node backend.Node, name string
 	}
 }
 
-// serve does the service's side of the stream whose number comes first.
+// serve runs the service's side of a stream, which starts with the stream's number.
 func (s *streamRuns) serve(conn net.Conn, backend string) {
 	var head [4]byte
 	if _, err := io.ReadFull(conn, head[:]); err != nil {
-		return // its remote says so as well
+		return // the visitor reports the error too
 	}
 	r := s.all()[binary.BigEndian.Uint32(head[:])]
-	r.servedBy(backend)
-	side := r.carry
+	r.setServer(backend)
+	side := r.send
 	if r.upload {
-		side = r.take
+		side = r.receive
 	}
 	if err := side(conn); err != nil {
-		r.end(fmt.Errorf("service: %w", err))
+		r.fail(fmt.Errorf("service: %w", err))
 	}
 }
 
-// add has a remote begin a stream after a delay, which carries that many chunks.
-func (s *streamRuns) add(remote *simnet.Remote, upload bool, delay time.Duration, chunks int, every time.Duration) {
+// add makes remote open a stream after delay and transfer the given number of chunks.
+func (s *streamRuns) add(remote *simnet.Remote, upload bool, delay time.Duration, chunks int, interval time.Duration) {
 	s.mu.Lock()
-	r := &streamRun{number: uint32(len(s.list)), remote: remote, upload: upload, chunks: chunks, every: every}
+	r := &streamRun{number: uint32(len(s.list)), remote: remote, upload: upload, chunks: chunks, interval: interval}
 	s.list = append(s.list, r)
 	s.mu.Unlock()
-	s.w.askers.Go(func() {
+	s.w.visitors.Go(func() {
 		time.Sleep(delay)
 		err := s.dial(r)
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.done = err == nil && r.err == nil && r.allCame
+		r.done = err == nil && r.err == nil && r.allReceived
 		if err != nil {
 			r.err = errors.Join(r.err, fmt.Errorf("remote: %w", err))
 			r.failLocked()
@@ -582,8 +583,8 @@ func (s *streamRuns) add(remote *simnet.Remote, upload bool, delay time.Duration
 	})
 }
 
-// dial does the remote's side. An upload has arrived when the service has
-// closed its direction after it.
+// dial runs the visitor's side of a stream. An upload is complete once the service has closed its
+// side in response.
 func (s *streamRuns) dial(r *streamRun) error {
 	r.mu.Lock()
 	r.began = time.Now()
@@ -598,19 +599,19 @@ func (s *streamRuns) dial(r *streamRun) error {
 		return err
 	}
 	if !r.upload {
-		return r.take(conn)
+		return r.receive(conn)
 	}
-	if err := r.carry(conn); err != nil {
+	if err := r.send(conn); err != nil {
 		return err
 	}
 	if n, err := conn.Read(make([]byte, 1)); n > 0 || !errors.Is(err, io.EOF) {
-		return fmt.Errorf("after the upload: %d bytes, %w", n, err)
+		return fmt.Errorf("after the upload: read %d bytes, %w; want EOF", n, err)
 	}
 	return nil
 }
 
-// ended reports whether no stream goes on.
-func (s *streamRuns) ended() bool {
+// finished reports whether every stream has completed or failed.
+func (s *streamRuns) finished() bool {
 	for _, r := range s.all() {
 		if done, _, err := r.state(); !done && err == nil {
 			return false
@@ -619,7 +620,7 @@ func (s *streamRuns) ended() bool {
 	return true
 }
 
-// stalls are the streams' longest stalls since start, in order.
+// stalls returns each stream's longest stall since start, sorted.
 func (s *streamRuns) stalls(start time.Time) []time.Duration {
 	var all []time.Duration
 	for _, r := range s.all() {
@@ -631,8 +632,8 @@ func (s *streamRuns) stalls(start time.Time) []time.Duration {
 
 var _ backend.Service = (*streamRuns)(nil)
 
-// TestLongRun serves for half an hour: every tunnel is rebuilt three times,
-// others fail, and 2 % of all messages are lost.
+// TestLongRun serves for half an hour, during which every tunnel is rebuilt three times, some
+// tunnels fail, and 2 % of all messages are lost.
 func TestLongRun(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -658,36 +659,35 @@ func TestLongRun(t *testing.T) {
 		stats := w.network.Stats()
 		t.Logf("%+v, %.1f %% lost; %d tunnels built, %d failed; %d LeaseSets, %d in the netDB; dead lease for %v at most",
 			q, 100*lost, stats.TunnelsBuilt, stats.TunnelsLost, len(issued.byPublished), issued.published, longest)
-		if lost > 2*2*linkLoss { // a request and its answer, and twice that for what hangs on lost handshakes
-			t.Errorf("%.1f %% of requests lost", 100*lost)
+		if lost > 2*2*linkLoss { // a request and its reply, doubled for requests that depend on lost handshakes
+			t.Errorf("%.1f %% of requests lost, want at most %.1f %%", 100*lost, 100*2*2*linkLoss)
 		}
 		if stats.TunnelsLost < 3 || issued.published < 40 {
-			t.Errorf("%d tunnels failed, %d LeaseSets were published: too little happened", stats.TunnelsLost, issued.published)
+			t.Errorf("%d tunnels failed and %d LeaseSets were published, want at least 3 and 40", stats.TunnelsLost, issued.published)
 		}
 	})
 }
 
-// deadLimit is how long the netDB may list a tunnel that is gone: the change
-// waits for the balancer's PublishGap; then for 20 s, if the publisher's router
-// has just stored what it got for a tunnel of its own; a store may be lost,
-// which is noticed after 5 s; and there is the way to the floodfill, and 1 s
-// between looks.
+// deadLimit is how long the netDB may list a tunnel that no longer exists. The change waits for the
+// balancer's PublishGap, and then for 20 s if the publisher's router has just stored a LeaseSet
+// because of one of its own tunnels. A lost store is detected after 5 s. The rest covers the path
+// to the floodfill and the 1 s polling interval.
 const deadLimit = 21*time.Second + 20*time.Second + 5*time.Second + 2*time.Second
 
-// watchNetDB looks at the netDB every second, and returns for how long it had
-// a lease of a tunnel that was gone.
-func (w *world) watchNetDB(during time.Duration) (longest time.Duration) {
+// watchNetDB polls the netDB every second and returns the longest time for which it listed a dead
+// tunnel.
+func (w *world) watchNetDB(duration time.Duration) (longest time.Duration) {
 	w.t.Helper()
 	deadSince := map[i2p.Hash]time.Time{} // by gateway
 	last := time.Time{}
-	for began := time.Now(); time.Since(began) < during; time.Sleep(time.Second) {
+	for began := time.Now(); time.Since(began) < duration; time.Sleep(time.Second) {
 		ls := w.leaseSet()
 		if ls == nil {
 			w.t.Errorf("%v: the netDB has no LeaseSet", time.Since(began))
 			continue
 		}
 		if ls.Published.Before(last) {
-			w.t.Errorf("%v: published %v after %v", time.Since(began), ls.Published, last)
+			w.t.Errorf("%v: LeaseSet date went back to %v from %v", time.Since(began), ls.Published, last)
 		}
 		last = ls.Published
 		dead := w.deadLeases(ls)
@@ -703,14 +703,14 @@ func (w *world) watchNetDB(during time.Duration) (longest time.Duration) {
 			age := time.Since(deadSince[gateway])
 			longest = max(longest, age)
 			if age > deadLimit {
-				w.t.Errorf("%v: a lease is listed whose tunnel is gone for %v", time.Since(began), age)
+				w.t.Errorf("%v: netDB lists a tunnel that has been dead for %v, longer than deadLimit", time.Since(began), age)
 			}
 		}
 	}
 	return longest
 }
 
-// deadLeases are the gateways of leases that lead to no tunnel of a member.
+// deadLeases returns the gateways of unexpired leases that match no tunnel of a serving router.
 func (w *world) deadLeases(ls *i2p.LeaseSet2) map[i2p.Hash]bool {
 	alive := map[i2p.Hash]bool{}
 	for _, m := range []string{memberA, memberB} {
@@ -727,15 +727,15 @@ func (w *world) deadLeases(ls *i2p.LeaseSet2) map[i2p.Hash]bool {
 	return dead
 }
 
-// issuedLeaseSets checks that no two LeaseSets have the same `published`, and
-// that it rises on each router and in the netDB.
+// issuedLeaseSets checks that no two LeaseSets have the same `published` date, and that the date
+// increases on each router and in the netDB.
 type issuedLeaseSets struct {
 	t    *testing.T
 	dest i2p.Hash
 
 	mu          sync.Mutex
 	byPublished map[time.Time][]byte
-	last        map[string]time.Time // by router, and in the netDB
+	last        map[string]time.Time // keyed by router name, or "netDB"
 	published   int
 }
 
@@ -763,7 +763,7 @@ func (s *issuedLeaseSets) observe(e simnet.Event) {
 		s.last = map[string]time.Time{}
 	}
 	if ls.Published.Before(s.last[where]) {
-		s.t.Errorf("%s: published %v after %v", where, ls.Published, s.last[where])
+		s.t.Errorf("%s: LeaseSet date went back to %v from %v", where, ls.Published, s.last[where])
 	}
 	s.last[where] = ls.Published
 }

@@ -20,39 +20,39 @@ import (
 	"github.com/onelease/onelease/plugins/echo"
 )
 
-// Routers of most tests: two members and a publisher.
+// The routers of most tests: two serving routers and a publisher.
 const (
 	memberA = "a"
 	memberB = "b"
 	publish = "publisher"
 )
 
-// soak reports whether the long forms are wanted, and variations that only repeat others.
+// soak reports whether to run the long versions of tests, including redundant variations.
 func soak() bool { return os.Getenv("ONELEASE_SOAK") != "" }
 
-// A world is an embedded network with routers and remotes, in one bubble of
-// virtual time. It outlives the nodes that a test starts on it.
+// A world is an embedded network with routers and visitors in one synctest bubble. It outlives the
+// nodes that a test starts on it.
 type world struct {
 	t       *testing.T
 	network *simnet.Network
 	keys    *i2p.Keys
 	profile simnet.Profile
-	node    *onelease.Node // the last that was started
-	log     logBuffer      // which names no remote above debug level
-	level   slog.Level     // of the log
+	node    *onelease.Node // most recently started
+	log     logBuffer      // must not name any visitor above debug level
+	level   slog.Level     // log level
 
-	published []byte // the netDB's LeaseSet when it was last looked at
+	published []byte // the netDB's LeaseSet at the last lookup
 	verified  *i2p.LeaseSet2
 
-	remotes []*simnet.Remote
-	ctx     context.Context // ends with the test
-	askers  sync.WaitGroup
+	remotes  []*simnet.Remote
+	ctx      context.Context // canceled when the test finishes
+	visitors sync.WaitGroup
 
 	mu    sync.Mutex
-	tally *tally.Tally // nil while nobody has asked
+	tally *tally.Tally // nil until requests start
 }
 
-// inWorld runs test in a bubble, in which nothing may be left when it ends.
+// inWorld runs test in a synctest bubble, which fails if any goroutine is left behind.
 func inWorld(t *testing.T, cfg simnet.Config, profile simnet.Profile, test func(w *world)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -66,7 +66,7 @@ func inWorld(t *testing.T, cfg simnet.Config, profile simnet.Profile, test func(
 		defer w.network.Close()
 		ctx, cancel := context.WithCancel(t.Context())
 		w.ctx = ctx
-		defer w.askers.Wait()
+		defer w.visitors.Wait()
 		defer cancel()
 		for _, name := range []string{memberA, memberB, publish} {
 			w.network.NewRouter(simnet.RouterConfig{Name: name, Profile: profile})
@@ -78,12 +78,12 @@ func inWorld(t *testing.T, cfg simnet.Config, profile simnet.Profile, test func(
 	})
 }
 
-// logger is for all parts.
+// logger returns the logger shared by all parts.
 func (w *world) logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(&w.log, &slog.HandlerOptions{Level: w.level}))
 }
 
-// config is what a user would write for the routers of the world.
+// config returns the configuration that a user would write for the world's routers.
 func (w *world) config() onelease.Config {
 	return onelease.Config{
 		Keys: w.keys,
@@ -113,7 +113,7 @@ func (w *world) start(cfg onelease.Config) (stop func()) {
 	})
 }
 
-// until waits in virtual time until ok, and returns how long that took.
+// until waits in virtual time until ok returns true, and returns how long that took.
 func (w *world) until(limit time.Duration, what string, ok func() bool) time.Duration {
 	w.t.Helper()
 	for began := time.Now(); ; time.Sleep(50 * time.Millisecond) {
@@ -121,13 +121,13 @@ func (w *world) until(limit time.Duration, what string, ok func() bool) time.Dur
 			return time.Since(began)
 		}
 		if time.Since(began) > limit {
-			w.t.Fatalf("not within %v: %s\n%s", limit, what, w.log.tail())
+			w.t.Fatalf("timed out after %v waiting until %s\n%s", limit, what, w.log.tail())
 		}
 	}
 }
 
-// leaseSet is what the netDB has, nil if nothing. It must be valid, for it got
-// past a floodfill.
+// leaseSet returns the LeaseSet in the netDB, or nil. It must be valid, because a floodfill
+// accepted it.
 func (w *world) leaseSet() *i2p.LeaseSet2 {
 	w.t.Helper()
 	raw, ok := w.network.Lookup(w.keys.Destination.Hash())
@@ -135,20 +135,20 @@ func (w *world) leaseSet() *i2p.LeaseSet2 {
 		return nil
 	}
 	if w.verified != nil && bytes.Equal(raw, w.published) {
-		return w.verified // until looks at it twenty times a second
+		return w.verified // cached, because until polls twenty times a second
 	}
 	ls, _, err := i2p.ParseLeaseSet2(raw)
 	if err == nil {
 		err = ls.Verify()
 	}
 	if err != nil {
-		w.t.Fatalf("the netDB has %x: %v", raw, err)
+		w.t.Fatalf("invalid LeaseSet %x in the netDB: %v", raw, err)
 	}
 	w.published, w.verified = raw, ls
 	return ls
 }
 
-// lists counts the leases of the netDB's LeaseSet that are of this router now.
+// lists returns how many of the router's current tunnels the netDB's LeaseSet lists.
 func (w *world) lists(router string) int {
 	n := 0
 	if ls := w.leaseSet(); ls != nil {
@@ -170,7 +170,7 @@ func lists(ls *i2p.LeaseSet2, lease i2p.Lease) bool {
 	return false
 }
 
-// untilPublished waits until the netDB has all tunnels of those members.
+// untilPublished waits until the netDB lists all tunnels of the given serving routers.
 func (w *world) untilPublished(members ...string) {
 	w.t.Helper()
 	took := w.until(2*time.Minute, "all tunnels are in the netDB", func() bool {
@@ -184,7 +184,7 @@ func (w *world) untilPublished(members ...string) {
 	w.t.Logf("%s: in the netDB after %.1f s", members, took.Seconds())
 }
 
-// refused is a router that is not there, hangs one behind a firewall.
+// refused simulates a router that is not running, and hangs one behind a firewall.
 func refused(context.Context) (net.Conn, error) { return nil, syscall.ECONNREFUSED }
 
 func hangs(ctx context.Context) (net.Conn, error) {
@@ -195,7 +195,7 @@ func hangs(ctx context.Context) (net.Conn, error) {
 // A logBuffer keeps the log for when a test fails.
 type logBuffer struct{ logtest.Buffer }
 
-// tail is the end of it.
+// tail returns the end of the log.
 func (l *logBuffer) tail() string {
 	text := l.String()
 	return text[max(0, len(text)-4000):]

@@ -1,5 +1,5 @@
-// Package page has the program that looks at the page of the admin address as people do, in
-// a headless Chromium: page.mjs and what it is made of, with puppeteer-core and axe-core from
-// npm. TestPage of cmd/onelease runs it against nodes that it starts, and kills a router
-// when asked to: "make test-page".
+// Package page holds a program that tests the admin web page in headless Chromium, as a user would
+// see it. It consists of page.mjs and its modules, and uses puppeteer-core and axe-core from npm.
+// TestPage in cmd/onelease starts nodes, runs the program against them, and kills a router on its
+// request. Run it with "make test-page".
 package page

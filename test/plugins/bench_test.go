@@ -13,8 +13,8 @@ import (
 	"github.com/onelease/onelease/test/programs"
 )
 
-// BenchmarkDownload is a file of 20 MB through the whole: a remote's streaming stack,
-// a network in memory, the Host's stack and the site, as a plugin or in process.
+// BenchmarkDownload downloads a 20 MB file through the full path: a visitor's streaming stack, an
+// in-memory network, the Host's stack, and the site, which runs either as a plugin or in process.
 func BenchmarkDownload(b *testing.B) {
 	const size = 20_000_000
 	root, _ := siteOf(b, size)
@@ -37,7 +37,7 @@ func BenchmarkDownload(b *testing.B) {
 				defer response.Body.Close()
 				return io.Copy(io.Discard, response.Body)
 			}
-			for { // until it listens, and its tags are computed
+			for { // wait until the site listens and has computed its ETags
 				if _, err := get(); err == nil {
 					break
 				}
@@ -45,7 +45,7 @@ func BenchmarkDownload(b *testing.B) {
 			}
 			for b.Loop() {
 				if n, err := get(); n != size || err != nil {
-					b.Fatalf("%d bytes, %v", n, err)
+					b.Fatalf("download = %d bytes, %v; want %d", n, err, size)
 				}
 			}
 		})

@@ -11,7 +11,7 @@ import (
 	"github.com/onelease/onelease/test/switches"
 )
 
-// Our own plugins do what is asked of others'.
+// TestConform runs the conformance tests for third-party plugins on the bundled ones.
 func TestConform(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -32,8 +32,8 @@ func TestConform(t *testing.T) {
 	})
 }
 
-// needsPython skips a test where Debian's python3-grpcio is not installed, or fails it
-// where that must be.
+// needsPython skips the test if Debian's python3-grpcio is not installed, or fails it if tools are
+// required.
 func needsPython(t *testing.T) {
 	t.Helper()
 	out, err := exec.Command("/usr/bin/python3", "-c", "import grpc, tomllib").CombinedOutput()

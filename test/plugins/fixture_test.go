@@ -1,5 +1,5 @@
-// Package plugins_test has whole plugins: programs as users build them, started by
-// plugin.Supervisor, behind a Host, with remotes that speak I2P's streams to it.
+// Package plugins_test tests complete plugins. They are built as users build them, started by
+// plugin.Supervisor behind a Host, and reached by visitors over I2P streams.
 package plugins_test
 
 import (
@@ -20,10 +20,10 @@ import (
 	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
-// patience is how long what should come at once is waited for.
-const patience = time.Minute
+// waitTimeout limits the wait for events that should happen immediately.
+const waitTimeout = time.Minute
 
-// A world is a Host with a plugin as its service, and a remote.
+// A world is a Host with a plugin as its service, and one visitor.
 type world struct {
 	t        *testing.T
 	dest     i2p.Destination
@@ -31,7 +31,7 @@ type world struct {
 	remote   *backendtest.StreamRemote
 	sup      *plugin.Supervisor
 	log      logtest.Buffer
-	end      func() error
+	stop     func() error
 }
 
 func start(t *testing.T, cfg plugin.Config) *world {
@@ -58,9 +58,9 @@ func start(t *testing.T, cfg plugin.Config) *world {
 	go func() { done <- backend.Run(ctx, host, w.sup) }()
 	network := backendtest.NewNet(t, []*backendtest.Frontend{w.frontend})
 	w.remote = network.NewRemote(0, false)
-	w.end = sync.OnceValue(func() error { cancel(); return <-done })
+	w.stop = sync.OnceValue(func() error { cancel(); return <-done })
 	t.Cleanup(func() {
-		if err := w.end(); err != nil {
+		if err := w.stop(); err != nil {
 			t.Error(err)
 		}
 		network.Close()
@@ -76,19 +76,19 @@ func start(t *testing.T, cfg plugin.Config) *world {
 
 func (w *world) awaitRunning() {
 	w.t.Helper()
-	for by := time.Now().Add(patience); ; time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(waitTimeout); ; time.Sleep(5 * time.Millisecond) {
 		for _, i := range w.sup.Stats().Instances {
 			if i.State == plugin.Running {
 				return
 			}
 		}
-		if time.Now().After(by) {
-			w.t.Fatal("the plugin does not run")
+		if time.Now().After(deadline) {
+			w.t.Fatal("timed out waiting for the plugin to run")
 		}
 	}
 }
 
-// dial begins a stream of the remote, which may come before the port is open.
+// dial opens a stream from the visitor. It retries, because the port may not be open yet.
 func (w *world) dial(ctx context.Context, port uint16) (net.Conn, error) {
 	for {
 		c, err := w.remote.Stack.Dial(ctx, streaming.NewRemote(w.dest), 0, port)
@@ -98,51 +98,51 @@ func (w *world) dial(ctx context.Context, port uint16) (net.Conn, error) {
 	}
 }
 
-// get is what a browser gets.
+// get returns the body of the page at path.
 func (w *world) get(path string) string {
 	w.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	browser := http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return w.dial(ctx, 80)
 	}}}
 	defer browser.CloseIdleConnections()
 	request, _ := http.NewRequestWithContext(ctx, "GET", "http://plugin.i2p"+path, nil)
-	answer, err := browser.Do(request)
+	resp, err := browser.Do(request)
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	defer answer.Body.Close()
-	body, err := io.ReadAll(answer.Body)
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	return string(body)
 }
 
-// say sends text on a stream and returns all that comes.
-func (w *world) say(port uint16, text string) string {
+// exchange sends text on a new stream and returns the whole reply.
+func (w *world) exchange(port uint16, text string) string {
 	w.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	c, err := w.dial(ctx, port)
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	defer c.Close()
-	c.SetDeadline(time.Now().Add(patience))
+	c.SetDeadline(time.Now().Add(waitTimeout))
 	go func() {
 		io.WriteString(c, text)
 		c.(*streaming.Stream).CloseWrite()
 	}()
-	answer, err := io.ReadAll(c)
+	reply, err := io.ReadAll(c)
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	return string(answer)
+	return string(reply)
 }
 
-// idle is a Node for a plugin that does not get as far as to use it.
+// idle is a Node for plugins that fail before using it.
 type idle struct{ dest i2p.Destination }
 
 func (n idle) Destination() i2p.Destination { return n.dest }

@@ -23,8 +23,8 @@ func TestEcho(t *testing.T) {
 	t.Parallel()
 	w := start(t, plugin.Config{Name: "echo", Path: programs.Build(t, "plugins/echo/cmd/echo"), Settings: "port = 7\n"})
 	text := strings.Repeat("There and back again. ", 20_000)
-	if got := w.say(7, text); got != text {
-		t.Errorf("%d bytes of %d came back", len(got), len(text))
+	if got := w.exchange(7, text); got != text {
+		t.Errorf("echo of %d bytes differs from the %d bytes sent", len(got), len(text))
 	}
 	sent := make(chan sam.Packet, 10)
 	w.frontend.OnSend(func(p sam.Packet) { p.Data = bytes.Clone(p.Data); sent <- p })
@@ -34,14 +34,14 @@ func TestEcho(t *testing.T) {
 		select {
 		case p := <-sent:
 			if p.Protocol != uint8(backend.Datagram) {
-				continue // of the stream's end
+				continue // left over from closing the stream
 			}
 			if text := remote.Open(p); text != "hello" {
-				t.Errorf("%q came back", text)
+				t.Errorf("datagram echo = %q, want hello", text)
 			}
 			return
-		case <-time.After(patience):
-			t.Fatal("no datagram came back")
+		case <-time.After(waitTimeout):
+			t.Fatal("timed out waiting for the datagram echo")
 		}
 	}
 }
@@ -57,7 +57,7 @@ func TestSite(t *testing.T) {
 	}
 	w := start(t, plugin.Config{Name: "site", Path: programs.Build(t, "plugins/site/cmd/site"), Settings: fmt.Sprintf("root = %q\n", root)})
 	if page := w.get("/"); page != "<p>hello" {
-		t.Errorf("page %q", page)
+		t.Errorf("page = %q, want the contents of index.html", page)
 	}
 }
 
@@ -70,11 +70,11 @@ func TestProxy(t *testing.T) {
 	defer target.Close()
 	w := start(t, plugin.Config{Name: "proxy", Path: programs.Build(t, "plugins/proxy/cmd/proxy"), Settings: fmt.Sprintf("target = %q\n", target.URL)})
 	if page := w.get("/it"); page != "behind /it" {
-		t.Errorf("page %q", page)
+		t.Errorf("page = %q, want the target's response for /it", page)
 	}
 }
 
-// The counter counts on after its process was killed.
+// TestCounter checks that the counter keeps its count after its process is killed.
 func TestCounter(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -88,14 +88,14 @@ func TestCounter(t *testing.T) {
 	for n := 1; n <= 3; n++ {
 		page := w.get("/")
 		if !strings.Contains(page, fmt.Sprintf("visitor number %d.", n)) || !strings.Contains(page, "Hello &amp; welcome") {
-			t.Errorf("visitor %d gets %q", n, page)
+			t.Errorf("page for visitor %d = %q, want that number and the escaped title", n, page)
 		}
 		if n == 2 {
 			syscall.Kill(w.sup.Stats().Instances[0].PID, syscall.SIGKILL)
 		}
 	}
 	if w.sup.Stats().Restarts != 1 {
-		t.Errorf("%+v", w.sup.Stats())
+		t.Errorf("stats = %+v, want 1 restart", w.sup.Stats())
 	}
 }
 
@@ -108,23 +108,23 @@ func TestPython(t *testing.T) {
 	cfg := plugin.Config{Name: "shout", Path: "../../examples/plugin-python/shout.py", Settings: "port = 70", NoTLS: true}
 	w := start(t, cfg)
 	text := strings.Repeat("it is not in Go. ", 20_000)
-	if got := w.say(70, text); got != strings.ToUpper(text) {
-		t.Errorf("%d bytes of %d came back", len(got), len(text))
+	if got := w.exchange(70, text); got != strings.ToUpper(text) {
+		t.Errorf("reply of %d bytes is not the upper case of the %d bytes sent", len(got), len(text))
 	}
-	if err := w.end(); err != nil {
+	if err := w.stop(); err != nil {
 		t.Error(err)
 	}
 	if log := w.log.String(); !strings.Contains(log, `status="exit status 0"`) {
-		t.Errorf("it did not end by itself:\n%s", log)
+		t.Errorf("plugin did not exit with status 0; log:\n%s", log)
 	}
-	for settings, says := range map[string]string{"prt = 1": "unknown key 'prt'", "[": "settings of shout", "port = 70000": "0 to 65535"} {
+	for settings, wantErr := range map[string]string{"prt = 1": "unknown key 'prt'", "[": "settings of shout", "port = 70000": "0 to 65535"} {
 		cfg.Settings, cfg.MustStart = settings, true
 		sup, err := plugin.New(cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := sup.Serve(t.Context(), idle{w.dest}); err == nil || !strings.Contains(err.Error(), says) {
-			t.Errorf("%q: %v, want %q", settings, err, says)
+		if err := sup.Serve(t.Context(), idle{w.dest}); err == nil || !strings.Contains(err.Error(), wantErr) {
+			t.Errorf("Serve with settings %q = %v, want an error containing %q", settings, err, wantErr)
 		}
 	}
 }

@@ -19,9 +19,8 @@ import (
 	"github.com/onelease/onelease/test/programs"
 )
 
-// TestHotUpgrade replaces a plugin while a hundred visitors download: downloads that have
-// begun end as they would have, and new ones are served. ONELEASE_SOAK=1 does so
-// twenty times.
+// TestHotUpgrade replaces a plugin while a hundred visitors download. It checks that running
+// downloads complete and new ones are served. With ONELEASE_SOAK=1 it does so twenty times.
 func TestHotUpgrade(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -37,7 +36,7 @@ func TestHotUpgrade(t *testing.T) {
 	}
 	w := servicetest.Start(t, s, servicetest.Options{Frontends: 3})
 	for s.Stats().Ports == 0 {
-		time.Sleep(5 * time.Millisecond) // the process starts
+		time.Sleep(5 * time.Millisecond) // wait for the process to start
 	}
 	clients := []*http.Client{w.Remote().Client(), w.Remote().Client(), w.Remote().Client()}
 	upgrades := 1
@@ -50,12 +49,12 @@ func TestHotUpgrade(t *testing.T) {
 		})
 	}
 	if st := s.Stats(); st.Broken != 0 || st.Unaccepted != 0 || st.Reloads != uint64(upgrades) {
-		t.Errorf("%+v", st)
+		t.Errorf("stats = %+v, want %d reloads and no broken or unaccepted streams", st, upgrades)
 	}
 }
 
-// upgrade has that many visitors visit, and replaces the plugin when half of them have
-// begun: the others are on their way, or come when the new one has taken over.
+// upgrade starts the given number of visits and replaces the plugin once half of them have started.
+// The others are in flight, or arrive after the new plugin has taken over.
 func upgrade(t *testing.T, s *plugin.Supervisor, visitors int, visit func(ctx context.Context, i int, begun chan<- struct{}) error) {
 	begun := make(chan struct{}, visitors)
 	downloads, ctx := errgroup.WithContext(t.Context())
@@ -87,8 +86,8 @@ func siteOf(t testing.TB, size int) (root string, want [sha256.Size]byte) {
 	return root, sha256.Sum256(file)
 }
 
-// download gets the file as slowly as I2P would bring it, says when it has begun, and
-// compares.
+// download fetches the file at I2P's speed and verifies its hash. It signals begun when the
+// response starts.
 func download(ctx context.Context, client *http.Client, address string, begun chan<- struct{}, want [sha256.Size]byte) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/file", nil)
 	if err != nil {
@@ -112,7 +111,7 @@ func download(ctx context.Context, client *http.Client, address string, begun ch
 		}
 	}
 	if got := [sha256.Size]byte(hash.Sum(nil)); got != want {
-		return fmt.Errorf("%d bytes are not those of the file", response.ContentLength)
+		return fmt.Errorf("download of %d bytes has the wrong hash", response.ContentLength)
 	}
 	return nil
 }

@@ -1,5 +1,5 @@
-// Package programs builds programs of this module for tests, as they are released. All tests,
-// and packaging/build.sh, have the go command compile with the same flags, so that it does once.
+// Package programs builds this module's programs for tests, the same way as for a release. All
+// tests and packaging/build.sh use the same compiler flags, so that they share the build cache.
 package programs
 
 import (
@@ -9,11 +9,11 @@ import (
 	"testing"
 )
 
-// Env has the go command compile what it needs for a released program, and nothing anew that
-// another test or a package needed.
+// Env holds the go command's environment for a release build. Using it everywhere avoids
+// recompiling packages that another test or a release has already built.
 var Env = []string{"CGO_ENABLED=0", "GOFLAGS=-trimpath -buildvcs=false"}
 
-// Build builds the program of a main package, such as "cmd/onelease", and returns its path.
+// Build builds a main package, such as "cmd/onelease", and returns the path of the program.
 func Build(t testing.TB, pkg string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), filepath.Base(pkg))

@@ -18,49 +18,50 @@ import (
 	"github.com/onelease/onelease/plugins/sambridge"
 )
 
-// An abuse is something that clients do to a bridge until ctx ends, n of them at a time.
+// An abuse is a misbehaviour that n clients direct at a bridge concurrently until ctx is canceled.
 type abuse struct {
 	name string
 	do   func(ctx context.Context, w *world, n int) error
-	// short and long are n in the two forms.
+	// short and long are the values of n in a normal run and a soak run.
 	short, long int
-	// each is how many bytes each may take besides meanwhileMost.
-	each int64
+	// perClient is the memory in bytes that each client may use in addition to maxPeakGrowth.
+	perClient int64
 }
 
-// abuses are what strangers might do.
+// abuses lists what untrusted clients might do.
 var abuses = []abuse{
-	{"never say HELLO", silent, 1500, 10_000, 0},
+	{"no HELLO", silent, 1500, 10_000, 0},
 	{"half lines", halfLines, 500, 5000, 0},
 	{"slow writers", slowWriters, 300, 2000, 0},
 	{"endless lines", endlessLines, 4, 16, 0},
 	{"binary garbage", garbage, 16, 64, 0},
 	{"wrong passwords", wrongPasswords, 4, 16, 0},
-	{"sessions come and go", comeAndGo, 4, 8, 0},
-	{"streams to nowhere", nowhere, 16, 64, 0},
-	{"readers that do not read", deaf, 4, 32, deafMost},
+	{"session churn", churnSessions, 4, 8, 0},
+	{"streams to unknown Destinations", dialUnknown, 16, 64, 0},
+	{"readers that do not read", neverRead, 4, 32, maxUnreadGrowth},
 	{"garbage by UDP", udpGarbage, 4, 8, 0},
 }
 
-// Limits of its effect on others.
+// Limits on the effects of an abuse.
 const (
-	// delayMost is how long a good client may wait for an answer. The tests' machines
-	// are small and busy; it must not be minutes.
-	delayMost = 10 * time.Second
-	// growthMost is by how many bytes the process may have grown when it is over.
-	growthMost = 6 << 20
-	// meanwhileMost is by how many bytes it may have grown before that, deafMost how
-	// many more for a session that is sent datagrams and reads none: its queues, in the
-	// bridge and to two frontends, are full.
-	meanwhileMost = 64 << 20
-	deafMost      = 8 << 20
-	// during is how long each abuse lasts at least in the short form.
-	during     = 1500 * time.Millisecond
-	duringLong = 20 * time.Second
+	// maxDelay is how long a well-behaved client may wait for a reply. It is generous because test
+	// machines are small and busy, but it rules out delays of minutes.
+	maxDelay = 10 * time.Second
+	// maxGrowth is how many bytes the process may have grown by after an abuse.
+	maxGrowth = 6 << 20
+	// maxPeakGrowth is how many bytes the process may grow by during an abuse. maxUnreadGrowth is
+	// the additional allowance for a session that receives datagrams and reads none, so that its
+	// queues in the bridge and to two frontends are full.
+	maxPeakGrowth   = 64 << 20
+	maxUnreadGrowth = 8 << 20
+	// abuseDuration is the minimum duration of each abuse, and soakAbuseDuration that in a soak
+	// run.
+	abuseDuration     = 1500 * time.Millisecond
+	soakAbuseDuration = 20 * time.Second
 )
 
-// TestAbuse has bad clients do what they can while a good one uses a stream, a connection
-// and a session. It is served all the time, and nothing of the others stays.
+// TestAbuse runs misbehaving clients while a well-behaved one uses a stream, a connection and a
+// session. It checks that the latter is always served, and that the former leave nothing behind.
 func TestAbuse(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -73,42 +74,42 @@ func TestAbuse(t *testing.T) {
 }
 
 func (a abuse) run(t *testing.T, w *world, good *goodClient) {
-	n, lasting := a.short, during
+	n, duration := a.short, abuseDuration
 	if soaking() {
-		n, lasting = a.long, duringLong
+		n, duration = a.long, soakAbuseDuration
 	}
 	before := w.memory()
-	ctx, cancel := context.WithCancel(t.Context()) // not a deadline: that would be each Dial's too
+	ctx, cancel := context.WithCancel(t.Context()) // no deadline, because each Dial would inherit it
 	defer cancel()
-	defer time.AfterFunc(lasting, cancel).Stop()
+	defer time.AfterFunc(duration, cancel).Stop()
 	sampled := make(chan memory, 1)
-	time.AfterFunc(lasting*3/4, func() { sampled <- w.memory().since(before) })
+	time.AfterFunc(duration*3/4, func() { sampled <- w.memory().since(before) })
 	done := make(chan error, 1)
 	go func() { done <- a.do(ctx, w, n) }()
-	asked, slowest := good.use(ctx, t)
+	served, slowest := good.use(ctx, t)
 	if err := <-done; err != nil {
-		t.Errorf("it could not even try: %v", err)
+		t.Errorf("cannot run the abuse: %v", err)
 	}
-	most := <-sampled
+	peak := <-sampled
 	left := w.settled(20*time.Second, func(m memory) bool {
 		m = m.since(before)
-		return m.Goroutines <= 5 && m.Heap <= growthMost/2
+		return m.Goroutines <= 5 && m.Heap <= maxGrowth/2
 	}).since(before)
-	t.Logf("%d of them: the good client was served %d times, within %v; meanwhile heap %+.0f KiB, stacks %+.0f KiB, %+d goroutines; afterwards heap %+.0f KiB, %+d goroutines",
-		n, asked, slowest.Round(time.Millisecond), kib(most.Heap), kib(most.Stacks), most.Goroutines, kib(left.Heap), left.Goroutines)
-	if left.Goroutines > 5 || left.Heap > growthMost {
-		t.Errorf("something stayed: %s; goroutines: %s", largest(left.HeapOf, 1024, "%s %.0f KiB"), largest(left.StartedBy, 1, "%s %.0f"))
+	t.Logf("%d clients: the good client was served %d times, within %v; peak heap %+.0f KiB, stacks %+.0f KiB, %+d goroutines; afterwards heap %+.0f KiB, %+d goroutines",
+		n, served, slowest.Round(time.Millisecond), kib(peak.Heap), kib(peak.Stacks), peak.Goroutines, kib(left.Heap), left.Goroutines)
+	if left.Goroutines > 5 || left.Heap > maxGrowth {
+		t.Errorf("leaked memory: %s; goroutines: %s", largest(left.HeapOf, 1024, "%s %.0f KiB"), largest(left.StartedBy, 1, "%s %.0f"))
 	}
-	if limit := meanwhileMost + int64(n)*a.each; most.total() > limit {
-		t.Errorf("it took %.0f KiB, of %.0f KiB: %s", kib(most.total()), kib(limit), largest(most.HeapOf, 1024, "%s %.0f KiB"))
+	if limit := maxPeakGrowth + int64(n)*a.perClient; peak.total() > limit {
+		t.Errorf("peak memory growth = %.0f KiB, want at most %.0f KiB: %s", kib(peak.total()), kib(limit), largest(peak.HeapOf, 1024, "%s %.0f KiB"))
 	}
-	if slowest > delayMost || asked == 0 {
-		t.Errorf("the good client was served %d times, once after %v; want %v at most", asked, slowest, delayMost)
+	if slowest > maxDelay || served == 0 {
+		t.Errorf("good client was served %d times, slowest in %v; want at least once and within %v", served, slowest, maxDelay)
 	}
 }
 
-// each runs do in n goroutines until ctx ends; an error before that ends all.
-func each(ctx context.Context, n int, do func(ctx context.Context) error) error {
+// inParallel runs do in n goroutines until ctx is canceled. An earlier error cancels all of them.
+func inParallel(ctx context.Context, n int, do func(ctx context.Context) error) error {
 	group, inner := errgroup.WithContext(ctx)
 	for range n {
 		group.Go(func() error {
@@ -121,8 +122,8 @@ func each(ctx context.Context, n int, do func(ctx context.Context) error) error 
 	return group.Wait()
 }
 
-// again does something until ctx ends.
-func again(ctx context.Context, do func() error) error {
+// repeat calls do until ctx is canceled or do fails.
+func repeat(ctx context.Context, do func() error) error {
 	for ctx.Err() == nil {
 		if err := do(); err != nil {
 			return err
@@ -131,9 +132,9 @@ func again(ctx context.Context, do func() error) error {
 	return nil
 }
 
-// holding opens n connections, says something on each, and holds them until ctx ends. The
-// bridge may close any.
-func holding(ctx context.Context, w *world, n int, say string) error {
+// holdConns opens n connections, writes text to each, and keeps them open until ctx is canceled.
+// The bridge may close any of them.
+func holdConns(ctx context.Context, w *world, n int, text string) error {
 	var mu sync.Mutex
 	var conns []net.Conn
 	defer func() { closeAll(conns) }()
@@ -141,14 +142,14 @@ func holding(ctx context.Context, w *world, n int, say string) error {
 	group.SetLimit(50)
 	for range n {
 		group.Go(func() error {
-			conn, err := w.knock(inner)
+			conn, err := w.connect(inner)
 			if err != nil {
-				return unlessOver(inner, err)
+				return unlessCanceled(inner, err)
 			}
 			mu.Lock()
 			defer mu.Unlock()
 			conns = append(conns, conn)
-			_, _ = io.WriteString(conn, say) // it may be closed already
+			_, _ = io.WriteString(conn, text) // the connection may be closed already
 			return nil
 		})
 	}
@@ -159,30 +160,30 @@ func holding(ctx context.Context, w *world, n int, say string) error {
 	return nil
 }
 
-func unlessOver(ctx context.Context, err error) error {
+func unlessCanceled(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil
 	}
 	return err
 }
 
-// knock connects to the bridge and says nothing.
-func (w *world) knock(ctx context.Context) (net.Conn, error) {
+// connect opens a TCP connection to the bridge without sending anything.
+func (w *world) connect(ctx context.Context) (net.Conn, error) {
 	var d net.Dialer
 	return d.DialContext(ctx, "tcp", w.addrs.SAM)
 }
 
-func silent(ctx context.Context, w *world, n int) error { return holding(ctx, w, n, "") }
+func silent(ctx context.Context, w *world, n int) error { return holdConns(ctx, w, n, "") }
 
 func halfLines(ctx context.Context, w *world, n int) error {
-	return holding(ctx, w, n, "HELLO VERSION MIN=3.0 MA")
+	return holdConns(ctx, w, n, "HELLO VERSION MIN=3.0 MA")
 }
 
-// slowWriters send a byte now and then, and begin again when they are closed.
+// slowWriters sends one byte at a time, and reconnects when the bridge closes the connection.
 func slowWriters(ctx context.Context, w *world, n int) error {
-	return each(ctx, n, func(ctx context.Context) error {
-		return again(ctx, func() error {
-			conn, err := w.knock(ctx)
+	return inParallel(ctx, n, func(ctx context.Context) error {
+		return repeat(ctx, func() error {
+			conn, err := w.connect(ctx)
 			if err != nil {
 				return err
 			}
@@ -203,11 +204,11 @@ func slowWriters(ctx context.Context, w *world, n int) error {
 	})
 }
 
-// endlessLines send 100 MB without an end of line, or as much as is taken.
+// endlessLines sends 100 MB without a newline, or as much as the bridge accepts.
 func endlessLines(ctx context.Context, w *world, n int) error {
 	chunk := []byte(strings.Repeat("HELLO VERSION ", 4096))
-	return each(ctx, n, func(ctx context.Context) error {
-		return again(ctx, func() error { return pour(ctx, w, "", func() []byte { return chunk }, 100<<20) })
+	return inParallel(ctx, n, func(ctx context.Context) error {
+		return repeat(ctx, func() error { return flood(ctx, w, "", func() []byte { return chunk }, 100<<20) })
 	})
 }
 
@@ -218,23 +219,23 @@ func garbage(ctx context.Context, w *world, n int) error {
 		_, _ = rand.Read(chunk)
 		return chunk
 	}
-	return each(ctx, n, func(ctx context.Context) error {
-		return again(ctx, func() error {
-			return errors.Join(pour(ctx, w, "", next, 1<<20), pour(ctx, w, "HELLO VERSION\n", next, 1<<20))
+	return inParallel(ctx, n, func(ctx context.Context) error {
+		return repeat(ctx, func() error {
+			return errors.Join(flood(ctx, w, "", next, 1<<20), flood(ctx, w, "HELLO VERSION\n", next, 1<<20))
 		})
 	})
 }
 
-// pour writes so many bytes to a connection, after what is said first, until it is closed
-// or ctx ends.
-func pour(ctx context.Context, w *world, say string, next func() []byte, size int) error {
-	conn, err := w.knock(ctx)
+// flood writes prefix and then size bytes to a new connection, until it is closed or ctx is
+// canceled.
+func flood(ctx context.Context, w *world, prefix string, next func() []byte, size int) error {
+	conn, err := w.connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	_, _ = io.WriteString(conn, say)
+	_, _ = io.WriteString(conn, prefix)
 	go io.Copy(io.Discard, conn)
 	for sent := 0; sent < size; {
 		n, err := conn.Write(next())
@@ -245,20 +246,20 @@ func pour(ctx context.Context, w *world, say string, next func() []byte, size in
 	return nil
 }
 
-// wrongPasswords try one after the other, from another address than the good client's.
+// wrongPasswords tries wrong passwords repeatedly, from a different address than the good client's.
 func wrongPasswords(ctx context.Context, w *world, n int) error {
-	return each(ctx, n, func(ctx context.Context) error {
-		return again(ctx, func() error {
+	return inParallel(ctx, n, func(ctx context.Context) error {
+		return repeat(ctx, func() error {
 			answer, err := w.guess(ctx, goodUser, rand.Text())
 			if err == nil && !strings.Contains(answer, "RESULT=I2P_ERROR") {
-				err = fmt.Errorf("a wrong password was answered %q", answer)
+				err = fmt.Errorf("reply to a wrong password = %q, want I2P_ERROR", answer)
 			}
 			return err
 		})
 	})
 }
 
-// guess says HELLO with a password and returns the answer, "" if there is none.
+// guess sends HELLO with a password and returns the reply, or "" if there is none.
 func (w *world) guess(ctx context.Context, user, password string) (string, error) {
 	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
 	conn, err := d.DialContext(ctx, "tcp", w.addrs.SAM)
@@ -271,18 +272,18 @@ func (w *world) guess(ctx context.Context, user, password string) (string, error
 	return bufio.NewReader(conn).ReadString('\n')
 }
 
-// comeAndGo opens sessions and leaves, some before they are there.
-func comeAndGo(ctx context.Context, w *world, n int) error {
-	return each(ctx, n, func(ctx context.Context) error {
-		hasty := false
-		return again(ctx, func() error {
+// churnSessions creates sessions and disconnects, half of the time before the session is ready.
+func churnSessions(ctx context.Context, w *world, n int) error {
+	return inParallel(ctx, n, func(ctx context.Context) error {
+		abortEarly := false
+		return repeat(ctx, func() error {
 			c, err := w.dialogue(ctx)
 			if err != nil {
 				return err
 			}
 			defer c.Close()
 			fmt.Fprintf(c, "SESSION CREATE STYLE=STREAM ID=%s DESTINATION=TRANSIENT SIGNATURE_TYPE=7\n", rand.Text())
-			if hasty = !hasty; hasty {
+			if abortEarly = !abortEarly; abortEarly {
 				return nil
 			}
 			_, err = c.line()
@@ -291,18 +292,18 @@ func comeAndGo(ctx context.Context, w *world, n int) error {
 	})
 }
 
-// nowhere dials Destinations that nobody has.
-func nowhere(ctx context.Context, w *world, n int) error {
+// dialUnknown dials Destinations that do not exist.
+func dialUnknown(ctx context.Context, w *world, n int) error {
 	s, err := w.open(ctx)
 	if err != nil {
-		return unlessOver(ctx, err)
+		return unlessCanceled(ctx, err)
 	}
 	defer s.Close()
-	return each(ctx, n, func(ctx context.Context) error {
-		return again(ctx, func() error {
-			few, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
+	return inParallel(ctx, n, func(ctx context.Context) error {
+		return repeat(ctx, func() error {
+			dialCtx, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 			defer cancel()
-			if conn, err := s.Dial(few, newDestination()); err == nil {
+			if conn, err := s.Dial(dialCtx, newDestination()); err == nil {
 				conn.Close()
 			}
 			return nil
@@ -310,29 +311,29 @@ func nowhere(ctx context.Context, w *world, n int) error {
 	})
 }
 
-// deaf sessions are sent datagrams that their clients do not read.
-func deaf(ctx context.Context, w *world, n int) error {
-	return each(ctx, n, func(ctx context.Context) error {
-		return again(ctx, func() error { return w.beDeaf(ctx) })
+// neverRead opens sessions that receive datagrams and never read them.
+func neverRead(ctx context.Context, w *world, n int) error {
+	return inParallel(ctx, n, func(ctx context.Context) error {
+		return repeat(ctx, func() error { return w.floodSelf(ctx) })
 	})
 }
 
-// beDeaf opens a session that sends to itself until the bridge ends it, or ctx.
-func (w *world) beDeaf(ctx context.Context) error {
+// floodSelf opens a session that sends to itself until the bridge closes it or ctx is canceled.
+func (w *world) floodSelf(ctx context.Context) error {
 	c, err := w.dialogue(ctx)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { c.Close() })()
-	answer, err := c.ask("SESSION CREATE STYLE=RAW ID=" + rand.Text() + " DESTINATION=TRANSIENT SIGNATURE_TYPE=7")
+	answer, err := c.roundTrip("SESSION CREATE STYLE=RAW ID=" + rand.Text() + " DESTINATION=TRANSIENT SIGNATURE_TYPE=7")
 	if err == nil && !strings.Contains(answer, "RESULT=OK") {
-		err = fmt.Errorf("SESSION CREATE was answered %.80q", answer)
+		err = fmt.Errorf("reply to SESSION CREATE = %.80q, want OK", answer)
 	}
 	if err != nil {
 		return err
 	}
-	answer, err = c.ask("NAMING LOOKUP NAME=ME")
+	answer, err = c.roundTrip("NAMING LOOKUP NAME=ME")
 	if err != nil {
 		return err
 	}
@@ -344,21 +345,21 @@ func (w *world) beDeaf(ctx context.Context) error {
 	return nil
 }
 
-// udpGarbage sends what is no datagram, and some for sessions that are not there.
+// udpGarbage sends malformed datagrams, and datagrams for sessions that do not exist.
 func udpGarbage(ctx context.Context, w *world, n int) error {
-	return each(ctx, n, func(ctx context.Context) error {
+	return inParallel(ctx, n, func(ctx context.Context) error {
 		conn, err := net.Dial("udp", w.addrs.UDP)
 		if err != nil {
 			return err
 		}
 		defer conn.Close()
 		random := make([]byte, 1200)
-		return again(ctx, func() error {
+		return repeat(ctx, func() error {
 			_, _ = rand.Read(random)
 			for _, head := range []string{"", "3.0 ", "3.3 nobody nowhere\n", "3.0 nobody " + newDestination() + " FROM_PORT=99999\n", "\n", "3.1\n"} {
 				_, _ = conn.Write(append([]byte(head), random...))
 			}
-			time.Sleep(time.Millisecond) // to leave others the machine
+			time.Sleep(time.Millisecond) // leave CPU time for other processes
 			return nil
 		})
 	})

@@ -21,8 +21,8 @@ import (
 	"github.com/onelease/onelease/test/streamservice"
 )
 
-// The routers' roles: the first are floodfills, one is the far end's, one publishes and
-// three serve. The stock bridge is that of the first that serves.
+// The routers' roles. The first ones are floodfills, one hosts the far end, one publishes and three
+// serve. The stock bridge belongs to the first serving router.
 const (
 	floodfills = 6
 	farRouter  = 6
@@ -31,41 +31,41 @@ const (
 
 var members = []int{8, 9, 10}
 
-// benchRounds is how often all bridges take turns in one iteration, so that what else
-// goes on hits all alike.
+// benchRounds is the number of turns that each bridge gets in one iteration, so that background
+// load affects all of them equally.
 const benchRounds = 3
 
-// sessionParams are those of all sessions: short tunnels, which are there soon.
+// sessionParams are the options of all sessions. They select short tunnels, which build quickly.
 var sessionParams = []string{
 	"inbound.length=1", "outbound.length=1", "inbound.quantity=3", "outbound.quantity=3", "i2cp.leaseSetEncType=4",
 }
 
-// BenchmarkSAM compares bridges on the same routers at the same time: a stock router's
-// own, ours on that router alone, and ours on three. The far end is always a stock
-// router's bridge, on another router.
+// BenchmarkSAM compares three bridges on the same routers at the same time: a stock router's own,
+// ours on that router alone, and ours on three routers. The far end is always the stock bridge of
+// another router.
 func BenchmarkSAM(b *testing.B) {
 	routers := i2pd.Start(b, i2pd.Config{Routers: 11, Floodfills: floodfills})
 	far := startFar(b, routers)
 	sides := startSides(b, routers)
 	sides.openStreams(b, far)
 	b.Run("Streams", func(b *testing.B) { sides.benchStreams(b, far) })
-	for _, d := range datagramWays {
+	for _, d := range datagramModes {
 		b.Run(d.name, func(b *testing.B) { sides.benchDatagrams(b, far, d) })
 	}
 }
 
-// A side is a bridge that is measured, with what is open on it.
+// A side is a bridge under measurement, with its open sessions.
 type side struct {
 	name    string
 	bridge  string // host:port
-	udp     string // host:port of its datagrams
+	udp     string // host:port for datagrams
 	streams *samclient.Streams
-	// sessions are one for each round, since tunnels are quick or slow by chance; streams
-	// is the one whose turn it is.
+	// sessions holds one session for each round, because tunnel speed varies randomly. streams is
+	// the session of the current round.
 	sessions [benchRounds]*samclient.Streams
 }
 
-// sides are compared with each other; the first is the yardstick.
+// sides are the bridges being compared. The first is the baseline.
 type sides []*side
 
 func startSides(b *testing.B, routers *i2pd.Network) sides {
@@ -82,7 +82,7 @@ func startSides(b *testing.B, routers *i2pd.Network) sides {
 	}
 }
 
-// routerAt is a router of the network for ours.
+// routerAt returns the configuration of router i for our bridge.
 func routerAt(routers *i2pd.Network, i int, member, publisher bool) onelease.Router {
 	r := onelease.Router{
 		Name: fmt.Sprintf("i2pd-%d", i), Addr: routers.Router(i).I2CPAddr(), Member: member, Publisher: publisher, DontPublish: frontend.Normal,
@@ -93,8 +93,8 @@ func routerAt(routers *i2pd.Network, i int, member, publisher bool) onelease.Rou
 	return r
 }
 
-// startOurs starts our bridge in this process, until the benchmark ends. (The programs that
-// use it are in this process whichever bridge they use.)
+// startOurs runs our bridge in this process until the benchmark finishes. Its clients run in this
+// process too, as do those of every other bridge.
 func startOurs(b *testing.B, name string, routers []onelease.Router, members int) *side {
 	b.Helper()
 	log := slog.New(slog.NewTextHandler(b.Output(), &slog.HandlerOptions{Level: slog.LevelError}))
@@ -112,21 +112,21 @@ func startOurs(b *testing.B, name string, routers []onelease.Router, members int
 		b.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan error, 1)
-	go func() { ended <- bridge.Run(ctx) }()
+	done := make(chan error, 1)
+	go func() { done <- bridge.Run(ctx) }()
 	b.Cleanup(func() {
 		cancel()
-		if err := errors.Join(<-ended, hosting.Close()); err != nil {
+		if err := errors.Join(<-done, hosting.Close()); err != nil {
 			b.Error(err)
 		}
 	})
 	return &side{name: name, bridge: cfg.Listeners[0].Addr().String(), udp: cfg.Packets.LocalAddr().String()}
 }
 
-// A far is the other end of all: it serves streams, and returns datagrams.
+// A far is the far end of all measurements. It serves streams and echoes datagrams.
 type far struct {
 	routers *i2pd.Network
-	streams string // I2P base64 of its Destinations
+	streams string // Destination of the stream service, in I2P base64
 }
 
 func startFar(b *testing.B, routers *i2pd.Network) *far {
@@ -145,7 +145,7 @@ func startFar(b *testing.B, routers *i2pd.Network) *far {
 	return &far{routers: routers, streams: streams.Destination()}
 }
 
-// openStreams opens a session that ends with the test.
+// openStreams opens a session that is closed when the test finishes.
 func openStreams(tb testing.TB, bridge string) (*samclient.Streams, error) {
 	ctx, cancel := context.WithTimeout(tb.Context(), 90*time.Second)
 	defer cancel()
@@ -156,7 +156,7 @@ func openStreams(tb testing.TB, bridge string) (*samclient.Streams, error) {
 	return streams, err
 }
 
-// openStreams opens each side's sessions, and waits until they have been served once.
+// openStreams opens each side's sessions and waits until each has completed one request.
 func (s sides) openStreams(b *testing.B, f *far) {
 	s.each(b, func(side *side) error {
 		var group errgroup.Group
@@ -174,15 +174,15 @@ func (s sides) openStreams(b *testing.B, f *far) {
 	})
 }
 
-// each does something for all sides at once.
+// each calls do for all sides concurrently.
 func (s sides) each(b *testing.B, do func(*side) error) {
 	b.Helper()
 	errs := make([]error, len(s))
-	var doing sync.WaitGroup
+	var wg sync.WaitGroup
 	for i, side := range s {
-		doing.Go(func() { errs[i] = do(side) })
+		wg.Go(func() { errs[i] = do(side) })
 	}
-	doing.Wait()
+	wg.Wait()
 	for i, err := range errs {
 		if err != nil {
 			b.Fatalf("%s: %v", s[i].name, err)
@@ -190,7 +190,7 @@ func (s sides) each(b *testing.B, do func(*side) error) {
 	}
 }
 
-// dial opens a stream to the far end that lives a minute at most.
+// dial opens a stream to the far end with a deadline of one minute.
 func dial(ctx context.Context, s *samclient.Streams, f *far) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -201,12 +201,13 @@ func dial(ctx context.Context, s *samclient.Streams, f *far) (net.Conn, error) {
 	return conn, err
 }
 
-// A value is what one turn of a side brought.
-type value func(*side) (float64, error)
+// A measurement runs one turn of a side and returns the result.
+type measurement func(*side) (float64, error)
 
-// compare has all sides take turns, and reports the median of each and its ratio to the
-// first's. Where less is better the ratio is upside down: above 1 is better than i2pd.
-func (s sides) compare(b *testing.B, unit string, less bool, measure value) {
+// compare measures the sides in turns, and reports each side's median and its ratio to the first
+// side's. If less is set, lower values are better and the ratio is inverted, so a ratio above 1
+// always beats i2pd.
+func (s sides) compare(b *testing.B, unit string, less bool, measure measurement) {
 	b.Helper()
 	all := make([][]float64, len(s))
 	for b.Loop() {
@@ -225,7 +226,7 @@ func (s sides) compare(b *testing.B, unit string, less bool, measure value) {
 }
 
 func (s sides) report(b *testing.B, unit string, less bool, all [][]float64) {
-	b.ReportMetric(0, "ns/op") // of all sides together it says nothing
+	b.ReportMetric(0, "ns/op") // meaningless, because it sums over all sides
 	for i, side := range s {
 		b.Logf("%s: %.4g", side.name, all[i])
 		b.ReportMetric(median(all[i]), side.name+"-"+unit)
@@ -238,7 +239,7 @@ func (s sides) report(b *testing.B, unit string, less bool, all [][]float64) {
 	}
 }
 
-// median sorts values.
+// median sorts values and returns the median.
 func median(values []float64) float64 {
 	slices.Sort(values)
 	return values[len(values)/2]

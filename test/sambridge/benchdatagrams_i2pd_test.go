@@ -12,27 +12,27 @@ import (
 )
 
 const (
-	// payloadSize is about what a program sends in a datagram, in bytes.
+	// payloadSize is the size in bytes of a typical datagram.
 	payloadSize = 1024
-	// window is how many datagrams are under way, batch how many are sent in a turn.
+	// window is the number of datagrams in flight, and batch the number sent in one turn.
 	window = 64
 	batch  = 2000
-	// lostAfter is after how long without an answer what is under way counts as lost.
-	lostAfter = time.Second
+	// lossTimeout is how long to wait for a reply before counting all datagrams in flight as lost.
+	lossTimeout = time.Second
 )
 
-// A datagramWay is how a program sends and receives datagrams.
-type datagramWay struct {
+// A datagramMode selects how a program sends and receives datagrams.
+type datagramMode struct {
 	name string
 	raw  bool
-	udp  bool // by UDP, else over the control connection
+	udp  bool // use UDP instead of the control connection
 }
 
-var datagramWays = []datagramWay{
+var datagramModes = []datagramMode{
 	{"Datagram", false, false}, {"DatagramUDP", false, true}, {"Raw", true, false}, {"RawUDP", true, true},
 }
 
-// A messenger is a session for datagrams.
+// A messenger is a datagram session.
 type messenger interface {
 	Send(destination string, payload []byte) error
 	Datagrams() <-chan samclient.Datagram
@@ -45,62 +45,62 @@ var (
 	_ messenger = (*samclient.Direct)(nil)
 )
 
-// open opens a session that ends with the benchmark.
-func (w datagramWay) open(b *testing.B, bridge, udp string) (messenger, error) {
+// open opens a session that is closed when the benchmark finishes.
+func (w datagramMode) open(b *testing.B, bridge, udp string) (messenger, error) {
 	ctx, cancel := context.WithTimeout(b.Context(), 90*time.Second)
 	defer cancel()
 	o := samclient.Options{Raw: w.raw, UDPAddr: udp, Params: sessionParams}
 	if w.udp {
 		m, err := samclient.Open(ctx, bridge, o)
-		return closing(b, m, err)
+		return closeOnCleanup(b, m, err)
 	}
 	m, err := samclient.OpenDirect(ctx, bridge, o)
-	return closing(b, m, err)
+	return closeOnCleanup(b, m, err)
 }
 
-func closing(b *testing.B, m messenger, err error) (messenger, error) {
+func closeOnCleanup(b *testing.B, m messenger, err error) (messenger, error) {
 	if err == nil {
 		b.Cleanup(func() { m.Close() })
 	}
 	return m, err
 }
 
-// benchDatagrams sends datagrams to the far end, which returns each, with a window of
-// them under way. Losses are reported, and cost time.
-func (s sides) benchDatagrams(b *testing.B, f *far, w datagramWay) {
-	returns := &returning{to: map[byte]string{}}
-	far, err := datagramWay{raw: w.raw, udp: true}.open(b, f.routers.Router(farRouter).SAMAddr(), f.routers.Router(farRouter).SAMUDPAddr())
+// benchDatagrams sends datagrams to the far end, which echoes them, with a fixed window in flight.
+// Losses are reported, and lower the rate.
+func (s sides) benchDatagrams(b *testing.B, f *far, w datagramMode) {
+	echo := &echoServer{to: map[byte]string{}}
+	far, err := datagramMode{raw: w.raw, udp: true}.open(b, f.routers.Router(farRouter).SAMAddr(), f.routers.Router(farRouter).SAMUDPAddr())
 	if err != nil {
 		b.Fatal(err)
 	}
-	go returns.run(far)
+	go echo.run(far)
 	var mu sync.Mutex
-	talks := map[*side]*talk{}
+	senders := map[*side]*echoClient{}
 	s.each(b, func(side *side) error {
 		m, err := w.open(b, side.bridge, side.udp)
 		if err != nil {
 			return err
 		}
-		t := &talk{messenger: m, to: far.Destination()}
+		t := &echoClient{messenger: m, to: far.Destination()}
 		mu.Lock()
-		talks[side] = t
-		t.index = returns.add(m.Destination())
+		senders[side] = t
+		t.index = echo.add(m.Destination())
 		mu.Unlock()
 		return samclient.Until(b.Context(), 2*time.Minute, t.once)
 	})
-	s.compare(b, "answers/s", false, func(side *side) (float64, error) { return talks[side].batch() })
+	s.compare(b, "answers/s", false, func(side *side) (float64, error) { return senders[side].batch() })
 	for _, side := range s {
-		b.ReportMetric(float64(talks[side].lost), side.name+"-lost")
+		b.ReportMetric(float64(senders[side].lost), side.name+"-lost")
 	}
 }
 
-// A returning end sends datagrams back. Their ninth byte names the receiver.
-type returning struct {
+// An echoServer sends datagrams back to their senders, which it identifies by the ninth byte.
+type echoServer struct {
 	mu sync.Mutex
 	to map[byte]string
 }
 
-func (r *returning) add(destination string) byte {
+func (r *echoServer) add(destination string) byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	index := byte(len(r.to))
@@ -108,7 +108,7 @@ func (r *returning) add(destination string) byte {
 	return index
 }
 
-func (r *returning) run(m messenger) {
+func (r *echoServer) run(m messenger) {
 	for d := range m.Datagrams() {
 		if len(d.Payload) != payloadSize {
 			continue
@@ -116,20 +116,20 @@ func (r *returning) run(m messenger) {
 		r.mu.Lock()
 		to := r.to[d.Payload[8]]
 		r.mu.Unlock()
-		_ = m.Send(to, d.Payload) // a datagram that is not sent is counted as lost
+		_ = m.Send(to, d.Payload) // the sender counts a failed send as lost
 	}
 }
 
-// A talk is a session that talks to a returning end.
-type talk struct {
+// An echoClient is a session that sends to an echoServer.
+type echoClient struct {
 	messenger
 	to     string
 	index  byte
-	number uint64 // of the last datagram
+	number uint64 // number of the last datagram sent
 	lost   int
 }
 
-func (t *talk) send() error {
+func (t *echoClient) send() error {
 	t.number++
 	payload := make([]byte, payloadSize)
 	binary.BigEndian.PutUint64(payload, t.number)
@@ -137,9 +137,9 @@ func (t *talk) send() error {
 	return t.Send(t.to, payload)
 }
 
-// receive returns the number of the next datagram that comes back, 0 if none does in time.
-func (t *talk) receive(timer *time.Timer) uint64 {
-	timer.Reset(lostAfter)
+// receive returns the number of the next echoed datagram, or 0 on timeout.
+func (t *echoClient) receive(timer *time.Timer) uint64 {
+	timer.Reset(lossTimeout)
 	select {
 	case d := <-t.Datagrams():
 		if len(d.Payload) == payloadSize {
@@ -152,8 +152,8 @@ func (t *talk) receive(timer *time.Timer) uint64 {
 
 var errUnanswered = errors.New("a datagram was not answered")
 
-// once sends one datagram and waits for it.
-func (t *talk) once() error {
+// once sends one datagram and waits for its echo.
+func (t *echoClient) once() error {
 	if err := t.send(); err != nil {
 		return err
 	}
@@ -163,8 +163,8 @@ func (t *talk) once() error {
 	return nil
 }
 
-// batch sends a batch, and returns how many were answered in a second.
-func (t *talk) batch() (float64, error) {
+// batch sends one batch and returns the number of replies per second.
+func (t *echoClient) batch() (float64, error) {
 	begun, timer, answered := time.Now(), time.NewTimer(0), 0
 	first := t.number + 1
 	for settled, sent := 0, 0; settled < batch; {

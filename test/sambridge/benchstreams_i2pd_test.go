@@ -14,16 +14,17 @@ import (
 )
 
 const (
-	// oneSize is what a stream transfers when it is alone, in bytes, and manySize when
-	// it is one of many.
+	// oneSize is the number of bytes that a single stream transfers, and manySize the number that
+	// each of many concurrent streams transfers.
 	oneSize  = 12 << 20
 	manySize = 1 << 20
 	many     = 16
-	// opened is how many streams are opened in a turn, opening how many at a time.
-	opened  = 64
-	opening = 8
-	// asked is how many bytes make their round trip in a turn.
-	asked = 200
+	// opensPerTurn is the number of streams opened in one turn, and concurrentOpens the number
+	// opened at a time.
+	opensPerTurn    = 64
+	concurrentOpens = 8
+	// roundTrips is the number of one-byte round trips in one turn.
+	roundTrips = 200
 )
 
 func (s sides) benchStreams(b *testing.B, f *far) {
@@ -39,7 +40,7 @@ func (s sides) benchStreams(b *testing.B, f *far) {
 	b.Run("RoundTrip", func(b *testing.B) { s.benchRoundTrip(b, f) })
 }
 
-// benchTransfer moves bytes by so many streams at once.
+// benchTransfer measures the throughput of the given number of concurrent streams.
 func (s sides) benchTransfer(b *testing.B, f *far, up bool, streams int, size int64) {
 	s.compare(b, "MB/s", false, func(side *side) (float64, error) {
 		begun := time.Now()
@@ -57,7 +58,7 @@ func (s sides) benchTransfer(b *testing.B, f *far, up bool, streams int, size in
 	})
 }
 
-// get downloads by a stream of its own.
+// get downloads size bytes over a new stream.
 func get(ctx context.Context, s *samclient.Streams, f *far, size int64) error {
 	conn, err := dial(ctx, s, f)
 	if err != nil {
@@ -68,7 +69,7 @@ func get(ctx context.Context, s *samclient.Streams, f *far, size int64) error {
 	return streamservice.Get(conn, streamservice.Transfer{Size: size, Seed: 1}, &streamservice.Meter{})
 }
 
-// put uploads.
+// put uploads size bytes over a new stream.
 func put(ctx context.Context, s *samclient.Streams, f *far, size int64) error {
 	conn, err := dial(ctx, s, f)
 	if err != nil {
@@ -79,26 +80,26 @@ func put(ctx context.Context, s *samclient.Streams, f *far, size int64) error {
 	return streamservice.Put(conn, streamservice.Transfer{Size: size, Seed: 1})
 }
 
-// benchOpen opens streams, some at a time, and has each bring a byte: STREAM CONNECT
-// alone says only that the LeaseSet is known.
+// benchOpen opens streams, several at a time, and downloads one byte on each, because a successful
+// STREAM CONNECT shows only that the LeaseSet is known.
 func (s sides) benchOpen(b *testing.B, f *far) {
 	s.compare(b, "streams/s", false, func(side *side) (float64, error) {
 		begun := time.Now()
 		group, ctx := errgroup.WithContext(b.Context())
-		group.SetLimit(opening)
-		for range opened {
+		group.SetLimit(concurrentOpens)
+		for range opensPerTurn {
 			group.Go(func() error { return get(ctx, side.streams, f, 1) })
 		}
 		err := group.Wait()
-		return opened / time.Since(begun).Seconds(), err
+		return opensPerTurn / time.Since(begun).Seconds(), err
 	})
 }
 
-// benchRoundTrip sends a few bytes there and back on a stream that is open.
+// benchRoundTrip measures round trips of a few bytes on an open stream.
 func (s sides) benchRoundTrip(b *testing.B, f *far) {
 	p99s := map[*side][]float64{}
 	s.compare(b, "p50-ms", true, func(side *side) (float64, error) {
-		took, err := askMany(b.Context(), side.streams, f)
+		took, err := measureRoundTrips(b.Context(), side.streams, f)
 		if err != nil {
 			return 0, err
 		}
@@ -110,8 +111,8 @@ func (s sides) benchRoundTrip(b *testing.B, f *far) {
 	}
 }
 
-// askMany returns how long each round trip took, in milliseconds, the shortest first.
-func askMany(ctx context.Context, s *samclient.Streams, f *far) (took []float64, err error) {
+// measureRoundTrips returns the round-trip times in milliseconds, sorted.
+func measureRoundTrips(ctx context.Context, s *samclient.Streams, f *far) (took []float64, err error) {
 	conn, err := dial(ctx, s, f)
 	if err != nil {
 		return nil, err
@@ -121,7 +122,7 @@ func askMany(ctx context.Context, s *samclient.Streams, f *far) (took []float64,
 	if err != nil {
 		return nil, err
 	}
-	for range asked {
+	for range roundTrips {
 		d, err := echo.AskUntil("x", time.Now().Add(time.Minute))
 		if err != nil {
 			return nil, err

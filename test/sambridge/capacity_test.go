@@ -14,20 +14,19 @@ import (
 	"github.com/onelease/onelease/test/streamservice"
 )
 
-// Limits of a session and of an idle stream in the bridge's process, in bytes of heap and
-// stacks. A session has a Destination's whole machinery: I2CP sessions on three routers,
-// frontends, a balancer. The limits are twice the measured values.
+// Memory budgets of a session and of an idle stream in the bridge's process, in bytes of heap and
+// stacks. A session includes all of a Destination's parts: I2CP sessions on three routers,
+// frontends and a balancer. The budgets are twice the measured values.
 const (
 	sessionBudget = 1 << 20
 	streamBudget  = 40 << 10
 )
 
-// goroutineKept is what the runtime keeps of each goroutine that has ended, for the next,
-// in bytes.
-const goroutineKept = 640
+// goroutineResidue is the number of bytes that the runtime keeps for reuse after a goroutine exits.
+const goroutineResidue = 640
 
-// TestCapacity holds sessions with idle streams, and says what each costs. When they have
-// ended, their memory is free again.
+// TestCapacity holds sessions with idle streams, logs the memory that each uses, and checks that it
+// is freed when they close.
 func TestCapacity(t *testing.T) {
 	sessions, streams, limit := 10, 500, 4*time.Minute
 	if soaking() {
@@ -67,18 +66,18 @@ func TestCapacity(t *testing.T) {
 	for _, s := range held {
 		s.Close()
 	}
-	most := full.since(empty).Heap/10 + 1<<20 + goroutineKept*int64(full.Goroutines)
+	maxHeap := full.since(empty).Heap/10 + 1<<20 + goroutineResidue*int64(full.Goroutines)
 	left := w.settled(time.Minute, func(m memory) bool {
 		m = m.since(empty)
-		return m.Goroutines <= 10 && m.Heap <= most
+		return m.Goroutines <= 10 && m.Heap <= maxHeap
 	}).since(empty)
-	t.Logf("after all: heap %.1f KiB, %d goroutines more than before: %s", kib(left.Heap), left.Goroutines, largest(left.HeapOf, 1024, "%s %.0f KiB"))
-	if left.Goroutines > 10 || left.Heap > most {
-		t.Errorf("not all is free again: %s; goroutines: %s", largest(left.HeapOf, 1024, "%s %.0f KiB"), largest(left.StartedBy, 1, "%s %.0f"))
+	t.Logf("after closing: heap %.1f KiB and %d goroutines more than before: %s", kib(left.Heap), left.Goroutines, largest(left.HeapOf, 1024, "%s %.0f KiB"))
+	if left.Goroutines > 10 || left.Heap > maxHeap {
+		t.Errorf("memory not freed: %s; goroutines: %s", largest(left.HeapOf, 1024, "%s %.0f KiB"), largest(left.StartedBy, 1, "%s %.0f"))
 	}
 }
 
-// warmUp has one session come and go, so that what is made once is not counted.
+// warmUp opens and closes one session, so that one-time allocations are not counted.
 func (w *world) warmUp(ctx context.Context, peers []string) {
 	w.t.Helper()
 	held := w.openAll(ctx, 1)
@@ -88,7 +87,7 @@ func (w *world) warmUp(ctx context.Context, peers []string) {
 	w.settled(2*time.Second, func(m memory) bool { return m.Goroutines < base })
 }
 
-// openAll opens so many sessions, some at a time.
+// openAll opens n sessions, several at a time.
 func (w *world) openAll(ctx context.Context, n int) []*samclient.Streams {
 	w.t.Helper()
 	held := make([]*samclient.Streams, n)
@@ -109,8 +108,8 @@ func (w *world) openAll(ctx context.Context, n int) []*samclient.Streams {
 	return held
 }
 
-// dialAll begins so many streams, by all sessions in turn, each of which has sent a line
-// there and back and is idle then.
+// dialAll opens n streams, using the sessions in turn. Each stream echoes one line and is then left
+// idle.
 func (w *world) dialAll(ctx context.Context, held []*samclient.Streams, peers []string, n int) []net.Conn {
 	w.t.Helper()
 	conns := make([]net.Conn, n)
@@ -134,7 +133,7 @@ func (w *world) dialAll(ctx context.Context, held []*samclient.Streams, peers []
 	return conns
 }
 
-// dialEcho begins a stream to the stream service, which has echoed once.
+// dialEcho opens a stream to the stream service and echoes one line on it.
 func dialEcho(ctx context.Context, s *samclient.Streams, to string) (net.Conn, error) {
 	conn, err := s.Dial(ctx, to)
 	if err != nil {
@@ -155,28 +154,28 @@ func closeAll(conns []net.Conn) {
 	}
 }
 
-// checkEach compares what each of n costs with what it may.
+// checkEach checks that m divided by n is within budget.
 func checkEach(t *testing.T, what string, m memory, n int, budget int64) {
 	t.Helper()
 	each := m.total() / int64(n)
 	t.Logf("each %s: %.1f KiB", what, kib(each))
 	if each > budget {
-		t.Errorf("each %s takes %.1f KiB, of %.1f KiB: %s", what, kib(each), kib(budget), m.per(n))
+		t.Errorf("each %s uses %.1f KiB, want at most %.1f KiB: %s", what, kib(each), kib(budget), m.per(n))
 	}
 }
 
-// checkAlive has streams echo once more, some of them.
+// checkAlive checks that a sample of the streams still echoes.
 func checkAlive(t *testing.T, conns []net.Conn) {
 	t.Helper()
 	for i := 0; i < len(conns); i += max(1, len(conns)/50) {
-		if err := echoes(conns[i], time.Minute); err != nil {
-			t.Errorf("stream %d after it was idle: %v", i, err)
+		if err := checkEcho(conns[i], time.Minute); err != nil {
+			t.Errorf("echo on stream %d after idling: %v", i, err)
 		}
 	}
 }
 
-// echoes sends a line on a stream that echoes, and waits for it.
-func echoes(conn net.Conn, limit time.Duration) error {
+// checkEcho sends a line on conn and waits for its echo.
+func checkEcho(conn net.Conn, limit time.Duration) error {
 	if err := conn.SetDeadline(time.Now().Add(limit)); err != nil {
 		return err
 	}

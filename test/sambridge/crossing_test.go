@@ -11,39 +11,39 @@ import (
 	"github.com/onelease/onelease/test/i2pd/samclient"
 )
 
-// TestCrossing has a client try everything on the sessions of another user, and of nobody's:
-// they are not there for it, and receive nothing meanwhile.
+// TestCrossing checks that a client cannot use the sessions of another user or of the anonymous
+// user with any command, and that those sessions receive nothing as a result.
 func TestCrossing(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
 	w := startWorld(t, processConfig{Users: [][2]string{{"alice", "a"}, {"bob", "b"}}})
 	alice := w.victim(t, "USER=alice PASSWORD=a")
-	nobody := w.victim(t, "")
+	anonymous := w.victim(t, "")
 	for _, intruder := range []struct {
-		name, who string
-		victim    *victim
+		name, credentials string
+		victim            *victim
 	}{
 		{"bob on alice's", "USER=bob PASSWORD=b", alice},
-		{"nobody on alice's", "", alice},
-		{"bob on nobody's", "USER=bob PASSWORD=b", nobody},
+		{"anonymous on alice's", "", alice},
+		{"bob on anonymous sessions", "USER=bob PASSWORD=b", anonymous},
 	} {
-		t.Run(intruder.name, func(t *testing.T) { w.intrude(t, intruder.who, intruder.victim) })
+		t.Run(intruder.name, func(t *testing.T) { w.intrude(t, intruder.credentials, intruder.victim) })
 	}
 	t.Run("by UDP on alice's", func(t *testing.T) { w.intrudeByUDP(t, alice) })
 	alice.checkQuiet(t)
-	nobody.checkQuiet(t)
+	anonymous.checkQuiet(t)
 }
 
-// A victim is a user's control connections with a session of each style, and a PRIMARY one
-// with a subsession of each.
+// A victim holds a user's control connections, with one session of each style and a PRIMARY session
+// with one subsession of each style.
 type victim struct {
 	user     string
 	sessions map[string]*dialogue // by ID
 	subs     []string
 }
 
-// ids are the sessions' IDs, for whoever guesses them.
+// ids returns the IDs of the sessions, which an intruder might guess.
 func (v *victim) ids() []string {
 	ids := append([]string(nil), v.subs...)
 	for id := range v.sessions {
@@ -52,18 +52,18 @@ func (v *victim) ids() []string {
 	return ids
 }
 
-func (w *world) victim(t *testing.T, who string) *victim {
+func (w *world) victim(t *testing.T, credentials string) *victim {
 	t.Helper()
-	name := cmp.Or(strings.TrimPrefix(strings.Split(who, " ")[0], "USER="), "nobody")
-	v := &victim{user: who, sessions: map[string]*dialogue{}}
+	name := cmp.Or(strings.TrimPrefix(strings.Split(credentials, " ")[0], "USER="), "nobody")
+	v := &victim{user: credentials, sessions: map[string]*dialogue{}}
 	for _, style := range []string{"STREAM", "DATAGRAM", "RAW", "PRIMARY"} {
 		id := name + "-" + style
-		c := w.mustDialogue(t, who)
+		c := w.mustDialogue(t, credentials)
 		c.expect(t, fmt.Sprintf("SESSION CREATE STYLE=%s ID=%s DESTINATION=TRANSIENT SIGNATURE_TYPE=7 inbound.quantity=1 outbound.quantity=1", style, id), "RESULT=OK")
 		v.sessions[id] = c
 	}
 	primary := v.sessions[name+"-PRIMARY"]
-	for i, style := range []string{"STREAM", "DATAGRAM PORT=9", "RAW PORT=9"} { // where nobody listens
+	for i, style := range []string{"STREAM", "DATAGRAM PORT=9", "RAW PORT=9"} { // ports without a listener
 		id := fmt.Sprintf("%s-sub-%d", name, i)
 		primary.expect(t, fmt.Sprintf("SESSION ADD STYLE=%s ID=%s FROM_PORT=%d", style, id, 100+i), "RESULT=OK")
 		v.subs = append(v.subs, id)
@@ -71,10 +71,10 @@ func (w *world) victim(t *testing.T, who string) *victim {
 	return v
 }
 
-// mustDialogue begins a dialogue that ends with the test.
-func (w *world) mustDialogue(t *testing.T, who string) *dialogue {
+// mustDialogue opens a control connection that is closed when the test finishes.
+func (w *world) mustDialogue(t *testing.T, credentials string) *dialogue {
 	t.Helper()
-	c, err := w.dialogueAs(t.Context(), who)
+	c, err := w.dialogueAs(t.Context(), credentials)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,19 +82,19 @@ func (w *world) mustDialogue(t *testing.T, who string) *dialogue {
 	return c
 }
 
-// expect asks and wants an answer with that in it.
+// expect sends line and checks that the reply contains want.
 func (c *dialogue) expect(t *testing.T, line, want string) string {
 	t.Helper()
-	answer, err := c.ask(line)
+	answer, err := c.roundTrip(line)
 	if err != nil || !strings.Contains(answer, want) {
-		t.Fatalf("%.60q was answered %.100q, %v; want %q", line, answer, err, want)
+		t.Fatalf("reply to %.60q = %.100q, %v; want %q", line, answer, err, want)
 	}
 	return answer
 }
 
-// intrude tries all commands that name a session, each on a connection of its own, since
-// some end theirs.
-func (w *world) intrude(t *testing.T, who string, v *victim) {
+// intrude tries every command that names a session. Each uses a new connection, because some
+// commands close theirs.
+func (w *world) intrude(t *testing.T, credentials string, v *victim) {
 	to := newDestination()
 	for _, id := range v.ids() {
 		for _, line := range []string{
@@ -102,24 +102,24 @@ func (w *world) intrude(t *testing.T, who string, v *victim) {
 			"STREAM ACCEPT ID=" + id,
 			"STREAM FORWARD ID=" + id + " PORT=9",
 		} {
-			w.mustDialogue(t, who).expect(t, line, "RESULT=INVALID_ID")
+			w.mustDialogue(t, credentials).expect(t, line, "RESULT=INVALID_ID")
 		}
-		answer, err := w.mustDialogue(t, who).ask("SESSION REMOVE ID=" + id)
+		answer, err := w.mustDialogue(t, credentials).roundTrip("SESSION REMOVE ID=" + id)
 		if err == nil && strings.Contains(answer, "RESULT=OK") {
-			t.Errorf("SESSION REMOVE of %s was answered %q", id, answer)
+			t.Errorf("reply to SESSION REMOVE of %s = %q, want an error", id, answer)
 		}
 	}
-	w.intrudeFromOwn(t, who, v)
+	w.intrudeFromOwn(t, credentials, v)
 }
 
-// intrudeFromOwn tries from a PRIMARY session of its own: it removes and adds only its own
-// subsessions, even under names of others.
-func (w *world) intrudeFromOwn(t *testing.T, who string, v *victim) {
-	own := w.mustDialogue(t, who)
+// intrudeFromOwn checks that a PRIMARY session adds and removes only its own subsessions, even if
+// it uses another user's IDs.
+func (w *world) intrudeFromOwn(t *testing.T, credentials string, v *victim) {
+	own := w.mustDialogue(t, credentials)
 	own.expect(t, "SESSION CREATE STYLE=PRIMARY ID=intruder DESTINATION=TRANSIENT SIGNATURE_TYPE=7 inbound.quantity=1 outbound.quantity=1", "RESULT=OK")
 	for _, id := range v.ids() {
-		if answer, err := own.ask("SESSION REMOVE ID=" + id); err != nil || strings.Contains(answer, "RESULT=OK") {
-			t.Errorf("SESSION REMOVE of %s was answered %q, %v", id, answer, err)
+		if answer, err := own.roundTrip("SESSION REMOVE ID=" + id); err != nil || strings.Contains(answer, "RESULT=OK") {
+			t.Errorf("reply to SESSION REMOVE of %s = %q, %v; want an error reply", id, answer, err)
 		}
 	}
 	for i, id := range v.subs {
@@ -129,7 +129,8 @@ func (w *world) intrudeFromOwn(t *testing.T, who string, v *victim) {
 	own.Close()
 }
 
-// intrudeByUDP sends in alice's name to a session of nobody, who must not get it.
+// intrudeByUDP sends datagrams with alice's session IDs to an anonymous session, and checks that
+// they do not arrive.
 func (w *world) intrudeByUDP(t *testing.T, alice *victim) {
 	listening, err := samclient.Open(t.Context(), w.addrs.SAM, samclient.Options{UDPAddr: w.addrs.UDP})
 	if err != nil {
@@ -151,22 +152,22 @@ func (w *world) intrudeByUDP(t *testing.T, alice *victim) {
 		select {
 		case d := <-listening.Datagrams():
 			if string(d.Payload) != "honest" {
-				t.Errorf("got %q", d.Payload)
+				t.Errorf("received %q, want only the honest datagram", d.Payload)
 			}
 			return
 		case <-time.After(200 * time.Millisecond):
 		}
 	}
-	t.Error("a datagram in the client's own name never came")
+	t.Error("timed out waiting for the datagram sent with the client's own ID")
 }
 
-// checkQuiet asks each session's connection something: the answer is the first line that
-// has come since.
+// checkQuiet checks that each session's connection received nothing, by verifying that the reply to
+// a PING is its first line.
 func (v *victim) checkQuiet(t *testing.T) {
 	t.Helper()
 	for id, c := range v.sessions {
-		if answer, err := c.ask("PING " + id); err != nil || answer != "PONG "+id {
-			t.Errorf("%s heard %.60q, %v", id, answer, err)
+		if answer, err := c.roundTrip("PING " + id); err != nil || answer != "PONG "+id {
+			t.Errorf("%s received %.60q, %v; want PONG", id, answer, err)
 		}
 	}
 }

@@ -1,5 +1,4 @@
-// Package sambridge measures the SAM bridge of package plugins/sambridge, and does to it
-// what strangers might: through real routers beside their own bridge, with thousands of
-// streams and hundreds of sessions, and with clients that mean harm. Lines of clients and
-// their answers are tested by package samconform.
+// Package sambridge benchmarks and stresses the SAM bridge of package plugins/sambridge. It
+// compares the bridge with that of real routers, and loads it with thousands of streams, hundreds
+// of sessions, and hostile clients. Package samconform tests individual commands and replies.
 package sambridge

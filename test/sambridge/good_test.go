@@ -13,14 +13,13 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// The one user that the bridge under abuse has. Nobody has to say who he is on the
-// loopback.
+// The only user of the bridge in TestAbuse. Authentication is optional on the loopback interface.
 const (
 	goodUser     = "good"
 	goodPassword = "correct horse"
 )
 
-// newDestination is one that nobody serves, in I2P base64.
+// newDestination returns an unused Destination in I2P base64.
 func newDestination() string {
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
@@ -29,28 +28,28 @@ func newDestination() string {
 	return keys.Destination.Base64()
 }
 
-// A dialogue is a control connection, after HELLO.
+// A dialogue is a control connection that has completed HELLO.
 type dialogue struct {
 	net.Conn
 	lines *bufio.Reader
 }
 
-// dialogue begins one without a user, whose reads and writes end after a minute.
+// dialogue opens an anonymous control connection with a deadline of one minute.
 func (w *world) dialogue(ctx context.Context) (*dialogue, error) {
 	return w.dialogueAs(ctx, "")
 }
 
-// dialogueAs begins one with "USER=... PASSWORD=...".
-func (w *world) dialogueAs(ctx context.Context, who string) (*dialogue, error) {
-	conn, err := w.knock(ctx)
+// dialogueAs opens a control connection with credentials of the form "USER=... PASSWORD=...".
+func (w *world) dialogueAs(ctx context.Context, credentials string) (*dialogue, error) {
+	conn, err := w.connect(ctx)
 	if err != nil {
 		return nil, err
 	}
 	_ = conn.SetDeadline(time.Now().Add(time.Minute))
 	c := &dialogue{conn, bufio.NewReader(conn)}
-	answer, err := c.ask("HELLO VERSION MIN=3.1 MAX=3.3 " + who)
+	answer, err := c.roundTrip("HELLO VERSION MIN=3.1 MAX=3.3 " + credentials)
 	if err == nil && !strings.Contains(answer, "RESULT=OK") {
-		err = fmt.Errorf("HELLO was answered %q", answer)
+		err = fmt.Errorf("reply to HELLO = %q, want OK", answer)
 	}
 	if err != nil {
 		conn.Close()
@@ -64,22 +63,22 @@ func (c *dialogue) line() (string, error) {
 	return strings.TrimSpace(line), err
 }
 
-// ask sends a line and returns the next.
-func (c *dialogue) ask(line string) (string, error) {
+// roundTrip sends a line and returns the reply.
+func (c *dialogue) roundTrip(line string) (string, error) {
 	if _, err := fmt.Fprintln(c, line); err != nil {
 		return "", err
 	}
 	return c.line()
 }
 
-// A goodClient uses the bridge as it is meant to be used.
+// A goodClient is a well-behaved client of the bridge.
 type goodClient struct {
 	w      *world
 	peer   string
 	stream net.Conn
 }
 
-// startGood opens its session and a stream.
+// startGood returns a goodClient with an open session and stream.
 func (w *world) startGood(t *testing.T) *goodClient {
 	t.Helper()
 	g := &goodClient{w: w, peer: w.addPeer()}
@@ -87,8 +86,8 @@ func (w *world) startGood(t *testing.T) *goodClient {
 	return g
 }
 
-// use has it use its stream, and new connections, until ctx ends; it returns how often,
-// and the longest that something took.
+// use exercises the stream and new connections until ctx is canceled. It returns the number of
+// operations and the duration of the slowest.
 func (g *goodClient) use(ctx context.Context, t *testing.T) (times int, slowest time.Duration) {
 	pause := time.NewTicker(50 * time.Millisecond)
 	defer pause.Stop()
@@ -96,7 +95,7 @@ func (g *goodClient) use(ctx context.Context, t *testing.T) (times int, slowest 
 		for what, do := range map[string]func() error{"echo on the stream": g.echo, "new connection": g.ping} {
 			began := time.Now()
 			if err := do(); err != nil {
-				t.Errorf("the good client's %s: %v", what, err)
+				t.Errorf("good client: %s: %v", what, err)
 				return times, slowest
 			}
 			slowest = max(slowest, time.Since(began))
@@ -107,9 +106,9 @@ func (g *goodClient) use(ctx context.Context, t *testing.T) (times int, slowest 
 	return times, slowest
 }
 
-func (g *goodClient) echo() error { return echoes(g.stream, time.Minute) }
+func (g *goodClient) echo() error { return checkEcho(g.stream, time.Minute) }
 
-// ping says PING on a connection of its own.
+// ping sends PING on a new connection.
 func (g *goodClient) ping() error {
 	c, err := g.w.dialogue(context.Background())
 	if err != nil {
@@ -117,9 +116,9 @@ func (g *goodClient) ping() error {
 	}
 	defer c.Close()
 	word := rand.Text()
-	answer, err := c.ask("PING " + word)
+	answer, err := c.roundTrip("PING " + word)
 	if err == nil && answer != "PONG "+word {
-		err = fmt.Errorf("PING was answered %.40q", answer)
+		err = fmt.Errorf("reply to PING = %.40q, want PONG", answer)
 	}
 	return err
 }

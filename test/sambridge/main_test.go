@@ -7,7 +7,7 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// TestMain has the test binary be a bridge too, in a process of its own: see startProcess.
+// TestMain also lets the test binary run as a bridge in a child process; see startProcess.
 func TestMain(m *testing.M) {
 	if text := os.Getenv(envBridge); text != "" {
 		os.Exit(bridgeMain(text))

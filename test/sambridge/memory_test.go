@@ -12,18 +12,18 @@ import (
 // profileRate is the mean number of bytes between two samples of the heap.
 const profileRate = 4096
 
-// A memory is what a process holds, after its garbage is gone.
+// A memory is a snapshot of a process's memory use after garbage collection.
 type memory struct {
 	Heap, Stacks int64 // bytes in use
 	Goroutines   int
-	// HeapOf is the heap by the innermost package of ours that asked for it, from a
-	// profile, so about. StartedBy are goroutines by the package that began them.
+	// HeapOf estimates the heap by the innermost package of this module that allocated it, from a
+	// profile. StartedBy counts goroutines by the package that started them.
 	HeapOf, StartedBy map[string]int64
 }
 
-// measure measures this process.
+// measure returns the memory use of this process.
 func measure() memory {
-	for range 3 { // objects with finalizers go with the second
+	for range 3 { // objects with finalizers need a second cycle
 		runtime.GC()
 	}
 	var stats runtime.MemStats
@@ -44,14 +44,14 @@ func heapByPackage() map[string]int64 {
 		}
 		records = make([]runtime.MemProfileRecord, n+1000)
 	}
-	of := map[string]int64{}
+	byPackage := map[string]int64{}
 	for _, r := range records {
-		of[packageOf(r.Stack(), false)] += scaled(r.InUseBytes(), r.InUseObjects())
+		byPackage[packageOf(r.Stack(), false)] += scaled(r.InUseBytes(), r.InUseObjects())
 	}
-	return of
+	return byPackage
 }
 
-// scaled is what a sample stands for, as pprof reckons it.
+// scaled estimates the bytes that a profile sample represents, as pprof does.
 func scaled(bytes, objects int64) int64 {
 	if objects == 0 {
 		return 0
@@ -63,16 +63,16 @@ func scaled(bytes, objects int64) int64 {
 func goroutinesByPackage() map[string]int64 {
 	records := make([]runtime.StackRecord, runtime.NumGoroutine()+1000)
 	n, _ := runtime.GoroutineProfile(records)
-	by := map[string]int64{}
+	byPackage := map[string]int64{}
 	for _, r := range records[:n] {
-		by[packageOf(r.Stack(), true)]++
+		byPackage[packageOf(r.Stack(), true)]++
 	}
-	return by
+	return byPackage
 }
 
 const module = "github.com/onelease/onelease/"
 
-// packageOf is the package of ours that is innermost in a stack, or outermost.
+// packageOf returns the innermost, or outermost, package of this module in a stack.
 func packageOf(stack []uintptr, outermost bool) string {
 	found := "other"
 	for frames := runtime.CallersFrames(stack); ; {
@@ -89,7 +89,7 @@ func packageOf(stack []uintptr, outermost bool) string {
 	}
 }
 
-// since is what has come between two measurements.
+// since returns the growth from before to m.
 func (m memory) since(before memory) memory {
 	return memory{
 		Heap: m.Heap - before.Heap, Stacks: m.Stacks - before.Stacks, Goroutines: m.Goroutines - before.Goroutines,
@@ -105,7 +105,7 @@ func difference(now, before map[string]int64) map[string]int64 {
 	return d
 }
 
-// per is the memory of one of n, for logs.
+// per formats m divided by n, for logs.
 func (m memory) per(n int) string {
 	return fmt.Sprintf("heap %.1f KiB, stacks %.1f KiB, %.2f goroutines; heap by package: %s; goroutines: %s",
 		kib(m.Heap)/float64(n), kib(m.Stacks)/float64(n), float64(m.Goroutines)/float64(n),
@@ -114,14 +114,14 @@ func (m memory) per(n int) string {
 
 func kib(n int64) float64 { return float64(n) / 1024 }
 
-// total is heap and stacks in bytes.
+// total returns the sum of heap and stacks in bytes.
 func (m memory) total() int64 { return m.Heap + m.Stacks }
 
-// largest lists what is more than a twentieth of a unit, the largest first.
-func largest(of map[string]int64, unit float64, format string) string {
+// largest formats the entries that exceed a twentieth of unit, in descending order.
+func largest(amounts map[string]int64, unit float64, format string) string {
 	var parts []string
-	for _, key := range slices.SortedFunc(maps.Keys(of), func(a, b string) int { return int(of[b] - of[a]) }) {
-		if n := float64(of[key]) / unit; n > 0.05 {
+	for _, key := range slices.SortedFunc(maps.Keys(amounts), func(a, b string) int { return int(amounts[b] - amounts[a]) }) {
+		if n := float64(amounts[key]) / unit; n > 0.05 {
 			parts = append(parts, fmt.Sprintf(format, key, n))
 		}
 	}

@@ -11,15 +11,15 @@ import (
 	"github.com/onelease/onelease/test/i2pd/samclient"
 )
 
-// A session on Onelease routers shares its connections, so it needs far less than one on stock routers.
-// The race detector has larger stacks.
+// A session on Onelease routers shares its connections, so it needs far less memory than one on
+// stock routers. The budget allows for the race detector's larger stacks.
 const (
 	ownSessionBudget = 100 << 10
 	ownGoroutines    = 8
 )
 
-// TestOwnCapacity holds sessions above routers of Onelease, which are not in the bridge's
-// process, and says what each costs.
+// TestOwnCapacity holds sessions on Onelease routers outside the bridge's process, and checks the
+// memory that each uses.
 func TestOwnCapacity(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -40,21 +40,21 @@ func TestOwnCapacity(t *testing.T) {
 	empty := w.memory()
 	began := time.Now()
 	held := w.openAll(ctx, sessions)
-	// On a busy machine some still publish, which takes more for a moment.
+	// On a busy machine some sessions are still publishing, which briefly uses more memory.
 	each := w.settled(time.Minute, func(m memory) bool {
 		m = m.since(empty)
 		return m.Goroutines <= ownGoroutines*sessions && m.total() <= ownSessionBudget*int64(sessions)
 	}).since(empty)
 	t.Logf("%d sessions in %.1f s; each: %s", sessions, time.Since(began).Seconds(), each.per(sessions))
-	checkEach(t, "session above routers of Onelease", each, sessions, ownSessionBudget)
+	checkEach(t, "session on Onelease routers", each, sessions, ownSessionBudget)
 	if each.Goroutines > ownGoroutines*sessions {
-		t.Errorf("%d sessions have %d goroutines: %s", sessions, each.Goroutines, largest(each.StartedBy, 1, "%s %.0f"))
+		t.Errorf("%d sessions use %d goroutines, want at most ownGoroutines each: %s", sessions, each.Goroutines, largest(each.StartedBy, 1, "%s %.0f"))
 	}
 	exchangeLine(ctx, t, held[0], held[1])
 }
 
-// ownRouters starts routers in a private network, and returns the files by which the bridge
-// reaches them, by their names.
+// ownRouters starts routers on a private network and returns their access files, keyed by router
+// name.
 func ownRouters(ctx context.Context, t *testing.T, names ...string) map[string]string {
 	t.Helper()
 	network, err := privatenet.Start(ctx, privatenet.Config{Dir: t.TempDir()})
@@ -69,7 +69,7 @@ func ownRouters(ctx context.Context, t *testing.T, names ...string) map[string]s
 	return files
 }
 
-// exchangeLine has one session dial the other, and a line go there and back.
+// exchangeLine dials one session from the other and echoes a line.
 func exchangeLine(ctx context.Context, t *testing.T, from, to *samclient.Streams) {
 	t.Helper()
 	ln, err := to.Listen(ctx)
@@ -93,7 +93,7 @@ func exchangeLine(ctx context.Context, t *testing.T, from, to *samclient.Streams
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	if err := echoes(conn, time.Minute); err != nil {
+	if err := checkEcho(conn, time.Minute); err != nil {
 		t.Error(err)
 	}
 }

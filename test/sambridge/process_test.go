@@ -17,33 +17,33 @@ import (
 	"github.com/onelease/onelease/plugins/sambridge"
 )
 
-// envBridge has what a bridge in a process of its own is made of, a processConfig.
+// envBridge is the environment variable that passes a processConfig, in JSON, to a bridge process.
 const envBridge = "ONELEASE_CHILD_BRIDGE"
 
-// A processConfig says what the process serves, on the loopback.
+// A processConfig configures a bridge process, which listens on the loopback interface.
 type processConfig struct {
 	Routers []processRouter
-	// Own, in place of Routers, are the access files of routers of Onelease, by name.
+	// Own maps names to the access files of Onelease routers. It is an alternative to Routers.
 	Own map[string]string
-	// Users are names and passwords. Nobody has to say who he is.
+	// Users holds names and passwords. Authentication is optional.
 	Users [][2]string
-	// Limits are the bridge's.
+	// Limits holds the bridge's limits.
 	Limits sambridge.Limits
 }
 
-// A processRouter is one on the embedded network, which is in the other process.
+// A processRouter is a router of the embedded network, which runs in the parent process.
 type processRouter struct {
 	Name, Addr        string
 	Member, Publisher bool
 	DontPublish       frontend.Quirk
 }
 
-// A processAddrs is the first that the process says: where it listens.
+// A processAddrs holds the process's listening addresses. It is the first line that the process
+// prints.
 type processAddrs struct{ SAM, UDP string }
 
-// bridgeMain is the process: a bridge with all that is under it, and nothing else, so
-// that its memory is theirs. It ends with its standard input, and answers each line there
-// with a memory.
+// bridgeMain runs a bridge and its Hosting and nothing else, so that the process's memory is theirs
+// alone. It replies to each line on standard input with a memory, and exits at EOF.
 func bridgeMain(text string) int {
 	runtime.MemProfileRate = profileRate
 	if err := runProcess(text); err != nil {
@@ -78,17 +78,17 @@ func runProcess(text string) error {
 		return err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan error, 1)
-	go func() { ended <- bridge.Run(ctx) }()
+	done := make(chan error, 1)
+	go func() { done <- bridge.Run(ctx) }()
 	out := json.NewEncoder(os.Stdout)
 	_ = out.Encode(processAddrs{serving.Listeners[0].Addr().String(), serving.Packets.LocalAddr().String()})
-	answer(os.Stdin, out)
+	serveMeasurements(os.Stdin, out)
 	cancel()
-	return <-ended
+	return <-done
 }
 
-// answer answers lines until there are no more.
-func answer(in io.Reader, out *json.Encoder) {
+// serveMeasurements writes a measurement for each line of in, until EOF.
+func serveMeasurements(in io.Reader, out *json.Encoder) {
 	for lines := bufio.NewScanner(in); lines.Scan(); {
 		if out.Encode(measure()) != nil {
 			return

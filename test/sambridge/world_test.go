@@ -19,10 +19,10 @@ import (
 	"github.com/onelease/onelease/test/streamservice"
 )
 
-// policy is that of all Destinations: short tunnels.
+// policy returns the policy of all Destinations, which selects short tunnels.
 func policy() balancer.Policy { return balancer.Policy{Tunnels: 3, Hops: 1} }
 
-// soaking is whether the long forms run.
+// soaking reports whether the long versions of the tests were requested.
 func soaking() bool { return os.Getenv("ONELEASE_SOAK") == "1" }
 
 // A world is an embedded network in this process, and a bridge in another.
@@ -31,16 +31,16 @@ type world struct {
 	network *embedded.Network
 	addrs   processAddrs
 
-	mu  sync.Mutex // guards what follows: one question at a time
+	mu  sync.Mutex // guards in and out, allowing one request at a time
 	in  io.Writer
 	out *bufio.Reader
 }
 
-// startWorld starts both, until the test ends.
+// startWorld starts the network and the bridge, which run until the test finishes.
 func startWorld(t *testing.T, cfg processConfig) *world {
 	t.Helper()
-	// 2.58 takes in a new session for a Destination every 200 ms at most; 2.45 has no such
-	// limit, and hundreds can begin at once.
+	// i2pd 2.58 accepts at most one new session per Destination every 200 ms. 2.45 has no such
+	// limit, so hundreds can start concurrently.
 	w := &world{t: t, network: embedded.Start(embedded.Config{Profile: simnet.I2PD245})}
 	t.Cleanup(func() { w.network.Close() })
 	cfg.Routers = w.serveRouters()
@@ -52,7 +52,7 @@ func startWorld(t *testing.T, cfg processConfig) *world {
 	return w
 }
 
-// serveRouters has the routers listen on the loopback.
+// serveRouters makes the routers listen on the loopback interface.
 func (w *world) serveRouters() (routers []processRouter) {
 	for _, r := range w.network.Routers() {
 		ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -92,7 +92,7 @@ func (w *world) startProcess(config string) {
 	w.t.Cleanup(func() {
 		in.Close()
 		if err := child.Wait(); err != nil {
-			w.t.Errorf("the bridge's process: %v", err)
+			w.t.Errorf("bridge process: %v", err)
 		}
 	})
 	w.in, w.out = in, bufio.NewReader(out)
@@ -106,35 +106,35 @@ func (w *world) read(into any) {
 		err = json.Unmarshal(line, into)
 	}
 	if err != nil {
-		w.t.Fatalf("ask the bridge's process: %v", err)
+		w.t.Fatalf("read from the bridge process: %v", err)
 	}
 }
 
-// memory measures the bridge's process.
+// memory returns the memory use of the bridge's process.
 func (w *world) memory() (m memory) {
 	w.t.Helper()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if _, err := io.WriteString(w.in, "\n"); err != nil {
-		w.t.Fatalf("ask the bridge's process: %v", err)
+		w.t.Fatalf("write to the bridge process: %v", err)
 	}
 	w.read(&m)
 	return m
 }
 
-// settled measures until what is left is little enough, or the time is over.
-func (w *world) settled(limit time.Duration, little func(memory) bool) memory {
+// settled measures repeatedly until done returns true or limit has elapsed, and returns the last
+// measurement.
+func (w *world) settled(limit time.Duration, done func(memory) bool) memory {
 	w.t.Helper()
 	for began := time.Now(); ; time.Sleep(200 * time.Millisecond) {
 		m := w.memory()
-		if little(m) || time.Since(began) > limit {
+		if done(m) || time.Since(began) > limit {
 			return m
 		}
 	}
 }
 
-// addPeer adds somebody else on the network, who runs the stream service, and returns the
-// Destination.
+// addPeer adds a peer that runs the stream service to the network and returns its Destination.
 func (w *world) addPeer() (dest string) {
 	w.t.Helper()
 	remote := w.network.Remote()
@@ -146,7 +146,7 @@ func (w *world) addPeer() (dest string) {
 	return remote.Destination().Base64()
 }
 
-// open opens a session for streams at the bridge. The caller closes it.
+// open opens a stream session on the bridge. The caller must close it.
 func (w *world) open(ctx context.Context) (*samclient.Streams, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()

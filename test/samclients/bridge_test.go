@@ -13,21 +13,21 @@ import (
 	"github.com/onelease/onelease/test/switches"
 )
 
-// limit is how long all clients together may take.
-const limit = 4 * time.Minute
+// timeout limits the run time of the clients, which run concurrently.
+const timeout = 4 * time.Minute
 
-// A bridge is a process of "onelease demo --sam".
+// A bridge holds the addresses of an "onelease demo --sam" process.
 type bridge struct {
 	SAM []string `json:"sam"`
 	UDP string   `json:"udp"`
 }
 
-// startBridge starts one on the ports that clients look for, and ends it with the test.
+// startBridge starts a bridge on the default SAM ports and stops it when the test finishes.
 func startBridge(t *testing.T) bridge {
 	t.Helper()
 	demo := exec.Command(programs.Build(t, "cmd/onelease"), "demo", "--sam", "127.0.0.1:7656", "--json")
-	var said bytes.Buffer
-	demo.Stderr = &said
+	var stderr bytes.Buffer
+	demo.Stderr = &stderr
 	out, err := demo.StdoutPipe()
 	if err == nil {
 		err = demo.Start()
@@ -35,46 +35,46 @@ func startBridge(t *testing.T) bridge {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { endBridge(t, demo, &said) })
+	t.Cleanup(func() { stopBridge(t, demo, &stderr) })
 	var b bridge
 	if err := json.NewDecoder(out).Decode(&b); err != nil {
-		t.Fatalf("the bridge does not serve: %v", err)
+		t.Fatalf("cannot read the bridge's addresses: %v", err)
 	}
 	return b
 }
 
-// endBridge has the bridge end as Ctrl-C does.
-func endBridge(t *testing.T, demo *exec.Cmd, said *bytes.Buffer) {
-	late := time.AfterFunc(20*time.Second, func() { demo.Process.Kill() })
-	defer late.Stop()
+// stopBridge sends SIGINT to the bridge and waits for it to exit.
+func stopBridge(t *testing.T, demo *exec.Cmd, stderr *bytes.Buffer) {
+	killTimer := time.AfterFunc(20*time.Second, func() { demo.Process.Kill() })
+	defer killTimer.Stop()
 	demo.Process.Signal(syscall.SIGINT)
 	err := demo.Wait()
-	if err != nil || said.Len() > 0 || t.Failed() {
-		t.Logf("the bridge said:\n%s", said.Bytes())
+	if err != nil || stderr.Len() > 0 || t.Failed() {
+		t.Logf("bridge's stderr:\n%s", stderr.Bytes())
 	}
 	if err != nil {
-		t.Errorf("the bridge ended with %v", err)
+		t.Errorf("bridge exited with %v, want success", err)
 	}
 }
 
-// run runs a client, which is to end well, and returns what it said.
+// run runs a client, checks that it succeeds, and returns its output.
 func run(t *testing.T, dir, name string, args ...string) []byte {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), limit)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	client := exec.CommandContext(ctx, name, args...)
 	client.Dir, client.WaitDelay = dir, time.Second
 	began := time.Now()
 	out, err := client.CombinedOutput()
 	if err != nil {
-		t.Errorf("%v", err)
+		t.Errorf("%s failed: %v", name, err)
 	}
 	t.Logf("after %.1f s:\n%s", time.Since(began).Seconds(), out)
 	return out
 }
 
-// needs skips a test where a client's tool is missing, or fails it where that must be
-// there. The command shows whether it is.
+// needs runs a command to check for a tool. If the command fails, it skips the test, or fails it if
+// tools are required.
 func needs(t *testing.T, hint, name string, args ...string) {
 	t.Helper()
 	out, err := exec.Command(name, args...).CombinedOutput()

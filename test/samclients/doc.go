@@ -1,12 +1,12 @@
-// Package samclients has SAM clients that others wrote, each with a small program that
-// uses it, and the tests that run them against our bridge on an embedded network:
+// Package samclients runs third-party SAM clients against our bridge on an embedded network, each
+// through a small program that uses it:
 //
-//   - the Go library sam3, by its own tests, unchanged;
-//   - @diva.exchange/i2p-sam for Node (node/): streams, datagrams and raw ones;
+//   - the Go library sam3, through its own unmodified tests;
+//   - @diva.exchange/i2p-sam for Node (node/): streams, repliable datagrams and raw datagrams;
 //   - txi2p for Twisted (python/): lines over streams;
-//   - libtorrent (python/): a torrent from peer to peer.
+//   - libtorrent (python/): a peer-to-peer torrent.
 //
-// The tests take a minute and need SAM's own ports, 7656 and 7655, so they run only with
-// ONELEASE_TEST=clients: "make test-samclients". Without a tool that one needs it is
-// skipped; with ONELEASE_TEST=clients,tools it fails.
+// The tests take a minute and need the default SAM ports, 7656 and 7655, so they run only with
+// ONELEASE_TEST=clients ("make test-samclients"). A test whose tool is missing is skipped, or fails
+// with ONELEASE_TEST=clients,tools.
 package samclients

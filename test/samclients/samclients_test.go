@@ -11,10 +11,10 @@ import (
 	"github.com/onelease/onelease/test/switches"
 )
 
-// Clients of others, all at once on one bridge.
+// TestClients runs all third-party clients concurrently against one bridge.
 func TestClients(t *testing.T) {
 	if !switches.On(switches.Clients) {
-		t.Skip("takes a minute, and the ports 7656 and 7655: run make test-samclients")
+		t.Skip("takes a minute and needs ports 7656 and 7655; run make test-samclients")
 	}
 	b := startBridge(t)
 	host, port, err := net.SplitHostPort(b.SAM[0])
@@ -38,18 +38,18 @@ func TestClients(t *testing.T) {
 	}
 }
 
-// runSAM3 runs the tests of the library itself, which is a module of ours. They are not
-// vetted: newer versions of go vet refuse the names of its examples.
+// runSAM3 runs the library's own tests; the library is a dependency of this module. Vet is disabled
+// because newer versions reject the names of its examples.
 func runSAM3(t *testing.T) {
-	out := run(t, "", "go", "test", "-count=1", "-vet=off", "-v", "-timeout", (limit - time.Minute).String(), "github.com/eyedeekay/sam3/...")
+	out := run(t, "", "go", "test", "-count=1", "-vet=off", "-v", "-timeout", (timeout - time.Minute).String(), "github.com/eyedeekay/sam3/...")
 	for _, test := range []string{"Test_PrimaryDatagramServerClient", "Test_StreamingServerClient", "ExampleDatagramSession", "ExampleStreamListener"} {
 		if !bytes.Contains(out, []byte("--- PASS: "+test+" ")) {
-			t.Errorf("%s of sam3 did not run", test)
+			t.Errorf("sam3's %s did not pass", test)
 		}
 	}
 }
 
-// runNode installs the library into a directory of its own, and runs what uses it.
+// runNode installs the library into a temporary directory and runs the program that uses it.
 func runNode(t *testing.T, args ...string) {
 	needs(t, "install Node and npm", "npm", "--version")
 	dir := t.TempDir()
@@ -61,22 +61,22 @@ func runNode(t *testing.T, args ...string) {
 	run(t, dir, "node", append([]string{"clients.mjs"}, args...)...)
 }
 
-// runPython runs a program that needs a Debian package: its Python modules are not those
-// of another Python that may come first in PATH.
+// runPython runs a program that needs a Debian package. It uses the system's Python, because
+// another one earlier in PATH would not see the package's modules.
 func runPython(t *testing.T, module, debian, program string, args ...string) {
 	const python = "/usr/bin/python3"
 	needs(t, "install python3-"+debian, python, "-c", "import "+module)
 	run(t, "", python, append([]string{program}, args...)...)
 }
 
-// runLibtorrent needs a libtorrent that works: up to 2.0.8 it reads each answer of a bridge
-// twice at once, and fails with "parse failed" whatever bridge it is (arvidn/libtorrent
-// issue 7247). Debian 12 has that one.
+// runLibtorrent requires libtorrent 2.0.9 or later. Earlier versions, including Debian 12's, start
+// two concurrent reads for each reply and fail with "parse failed" on any bridge (arvidn/libtorrent
+// issue 7247).
 func runLibtorrent(t *testing.T, args ...string) {
 	const works = "import libtorrent, sys; sys.exit(tuple(map(int, libtorrent.__version__.split('.'))) < (2, 0, 9))"
 	if err := exec.Command("/usr/bin/python3", "-c", "import libtorrent").Run(); err == nil {
 		if err := exec.Command("/usr/bin/python3", "-c", works).Run(); err != nil {
-			t.Skip("this libtorrent is older than 2.0.9, and can speak to no SAM bridge")
+			t.Skip("libtorrent is older than 2.0.9 and cannot use any SAM bridge")
 		}
 	}
 	runPython(t, "libtorrent", "libtorrent", "python/libtorrent_swarm.py", args...)
