@@ -92,10 +92,10 @@ func (s survival) run(w *world) {
 	s.begin(w, runs)
 	w.network.SetLink(survivalLink)
 	began := time.Now()
-	ways := newReachability(w)
-	s.failRouters(w, ways)
+	reach := newReachability(w)
+	s.failRouters(w, reach)
 	losses := time.Since(began)
-	runs.finishSurvivors(ways, settleTimeout)
+	runs.finishSurvivors(reach, settleTimeout)
 	stalls := runs.stalls(began)
 	w.t.Logf("%d streams, %v of losses, stalls: p50 %v, p90 %v, max %v; %+v", len(stalls), losses,
 		stalls[len(stalls)/2], stalls[len(stalls)*9/10], stalls[len(stalls)-1], w.node.Host().Stats())
@@ -165,11 +165,11 @@ func (s survival) begin(w *world, runs *streamRuns) {
 
 // failRouters repeatedly fails a random serving router, by killing or freezing it with equal
 // probability.
-func (s survival) failRouters(w *world, ways *reachability) {
+func (s survival) failRouters(w *world, reach *reachability) {
 	rng := rand.New(rand.NewPCG(s.seed, 1))
 	usableAt := map[string]time.Time{} // when each failed router is usable again
 	names := s.names()
-	for began := time.Now(); time.Since(began) < s.lossPhase; ways.watch(lossInterval) {
+	for began := time.Now(); time.Since(began) < s.lossPhase; reach.watch(lossInterval) {
 		name := names[rng.IntN(len(names))]
 		for time.Now().Before(usableAt[name]) {
 			name = names[rng.IntN(len(names))]
@@ -192,10 +192,10 @@ func (s survival) failRouters(w *world, ways *reachability) {
 // waiting for our close. If that close is lost together with the router, it is retransmitted for
 // only 15 s (see closedAckTimeout in i2p/streaming). i2pd does not wait for it, because it has no
 // half-closed streams.
-func (s *streamRuns) finishSurvivors(ways *reachability, limit time.Duration) {
+func (s *streamRuns) finishSurvivors(reach *reachability, limit time.Duration) {
 	t, began := s.w.t, time.Now()
 	for !s.finished() && time.Since(began) < limit {
-		ways.watch(time.Second)
+		reach.watch(time.Second)
 	}
 	unreachable, broken := 0, 0
 	for _, r := range s.all() {
@@ -204,7 +204,7 @@ func (s *streamRuns) finishSurvivors(ways *reachability, limit time.Duration) {
 		case wrong:
 			t.Errorf("stream %d: received corrupt data", r.number)
 		case done, r.uploadComplete():
-		case ways.couldSurvive(r):
+		case reach.couldSurvive(r):
 			broken++
 			t.Logf("stream %d (upload %v, %s) last received data %v ago and broke: %v",
 				r.number, r.upload, r.remote.Router().Profile().Name, time.Since(r.last()).Round(time.Second), err)
@@ -248,9 +248,9 @@ func TestSurvivalOfTwoBackends(t *testing.T) {
 			t.Fatalf("second backend serves %d of %d new streams, want all", n, len(newer))
 		}
 		w.network.SetLink(survivalLink)
-		ways := newReachability(w)
-		s.failRouters(w, ways)
-		runs.finishSurvivors(ways, settleTimeout)
+		reach := newReachability(w)
+		s.failRouters(w, reach)
+		runs.finishSurvivors(reach, settleTimeout)
 	})
 }
 
