@@ -118,7 +118,7 @@ func (k *visitors) open(s *survival) {
 			}
 			k.all[i] = &visitor{client: client}
 		})
-		time.Sleep(startEvery)
+		time.Sleep(startInterval)
 	}
 	opening.Wait()
 	if s.t.Failed() {
@@ -139,7 +139,7 @@ func (k *visitors) begin(s *survival) {
 				s.t.Errorf("%s: visitor %d was never served: %v", k.name, i, err)
 			}
 		})
-		time.Sleep(startEvery)
+		time.Sleep(startInterval)
 	}
 	opening.Wait()
 	if s.t.Failed() {

@@ -21,7 +21,7 @@ func TestOperator(t *testing.T) {
 	i2pd.Require(t)
 	t.Parallel() // this test mostly waits
 	o := newOperator(t)
-	o.concurrently(o.checkWell, o.checkPorts, o.checkWays, o.checkDuplicate, o.checkClock, o.checkDisk, o.checkOption)
+	o.concurrently(o.checkHealthy, o.checkPorts, o.checkHungRouter, o.checkDuplicate, o.checkClock, o.checkDisk, o.checkOption)
 	o.startCluster()
 	o.checkNoPublisher()
 	o.startPublisher()

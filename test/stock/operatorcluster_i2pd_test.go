@@ -92,7 +92,7 @@ func (o *operator) lookup(want int, args ...string) (l lookup) {
 	o.t.Helper()
 	r := o.run(append([]string{"lookup", "--json"}, args...)...)
 	if err := json.Unmarshal([]byte(r.out), &l); err != nil || r.code != want {
-		o.t.Errorf("lookup %s: exit code %d, want %d, %v: %s%s", strings.Join(args, " "), r.code, want, err, r.out, r.said)
+		o.t.Errorf("lookup %s: exit code %d, want %d, %v: %s%s", strings.Join(args, " "), r.code, want, err, r.out, r.stderr)
 	}
 	o.t.Logf("lookup of %s: exit code %d after %.1f s", args[0], r.code, r.took.Seconds())
 	return l
@@ -165,7 +165,7 @@ func (o *operator) checkStranger() {
 // router's version instead, so no serving router publishes its own leases.
 func (o *operator) checkWrongSetting() {
 	for _, name := range []string{"a", "b", "c"} {
-		o.frontends[name].end()
+		o.frontends[name].stop()
 	}
 	o.startFrontends(o.wrong(), "a", "b", "c")
 	args := o.consoles()

@@ -26,7 +26,7 @@ func (o *operator) diagnose(cmd *exec.Cmd) *diagnosis {
 	o.t.Helper()
 	d := &diagnosis{outcome: o.finish(cmd, ""), o: o}
 	if err := json.Unmarshal([]byte(d.out), &d.Report); err != nil {
-		o.t.Errorf("%s: %v, exit code %d: %s", cmd, err, d.code, d.said)
+		o.t.Errorf("%s: %v, exit code %d: %s", cmd, err, d.code, d.stderr)
 	}
 	if want := min(d.Failed, 1); d.code != want {
 		o.t.Errorf("%s: exit code %d with %d failed checks, want %d", cmd, d.code, d.Failed, want)

@@ -14,13 +14,13 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// checkWell has a setup that is well, before it runs.
-func (o *operator) checkWell() {
+// checkHealthy checks that doctor passes a healthy setup before it runs.
+func (o *operator) checkHealthy() {
 	o.doctor(append(o.routers(o.right()), "--keys="+o.path("site.dat"), "--stopped")...).
 		wantHealthy("keys", "files", "disk", "roles", "router", "clock", "session", "tunnels", "publish-option", "duplicate", "ports")
 }
 
-// checkPorts gives ports that are not I2CP's, and one that is nobody's.
+// checkPorts passes doctor ports that are not I2CP ports, and one on which nothing listens.
 func (o *operator) checkPorts() {
 	r := o.net.Router(portsRouter)
 	d := o.doctor("--quick", "--router=sam="+r.SAMAddr(), "--router=console="+r.HTTPAddr(), "--router=proxy="+httpProxyPort,
@@ -36,8 +36,9 @@ func (o *operator) checkPorts() {
 	d.want("no-publisher", "", "Give one the role publisher")
 }
 
-// checkWays has one router of the setup hang, and the key in a file that is others' to read.
-func (o *operator) checkWays() {
+// checkHungRouter checks the diagnosis for a hung router that is listed twice, and for a
+// world-readable key file.
+func (o *operator) checkHungRouter() {
 	r := o.net.Router(visitorRouters[0])
 	if err := r.Stop(); err != nil {
 		o.t.Error(err)
@@ -61,8 +62,8 @@ func (o *operator) keyFile(dir, name string) string {
 	return path
 }
 
-// checkDuplicate finds the tunnel of another router by the netDB, and by that router's
-// webconsole. Then it is killed.
+// checkDuplicate checks that doctor finds another router's tunnel with the same key, both in the
+// netDB and on that router's web console. It then kills the router, and checks that diagnosis too.
 func (o *operator) checkDuplicate() {
 	r, key := o.net.Router(tunnelRouter), "--keys="+o.path("taken.dat")
 	o.until(time.Minute, "the LeaseSet of the tunnel", func() bool {
@@ -75,22 +76,24 @@ func (o *operator) checkDuplicate() {
 	o.doctor("--quick", o.router("killed", tunnelRouter, "member")).want("router-refused", "killed", "Start the router")
 }
 
-// checkOption says that a router reads the option the other way. Its version tells better.
+// checkOption passes the wrong setting for i2cp.dontPublishLeaseSet, and checks that doctor relies
+// on the router's version instead.
 func (o *operator) checkOption() {
 	d := o.doctor(o.router("c", operatorPublish, "publisher,"+o.wrong()))
 	if d.has("option-inverted", "c") || !d.passed("publish-option") {
-		o.t.Errorf("a wrong setting misleads doctor: %s", d.out)
+		o.t.Errorf("doctor with a wrong setting: want publish-option to pass without option-inverted; output: %s", d.out)
 	}
 }
 
-// checkDisk has a key on a disk that is full, which nobody may read who has no more rights than others.
+// checkDisk checks the diagnosis for a key on a full disk, and for a key that an unprivileged
+// process cannot read.
 func (o *operator) checkDisk() {
 	small := o.path("small")
 	if err := os.Mkdir(small, 0o700); err != nil {
 		o.t.Error(err)
 	}
 	if err := syscall.Mount("tmpfs", small, "tmpfs", 0, "size=1m"); err != nil {
-		o.t.Errorf("a small disk: %v", err)
+		o.t.Errorf("mount a small tmpfs: %v", err)
 		return
 	}
 	defer syscall.Unmount(small, 0)
@@ -99,12 +102,12 @@ func (o *operator) checkDisk() {
 		o.t.Error(err)
 	}
 	o.doctor("--keys="+key).want("disk-full", small, "Make room")
-	powerless := exec.Command("setpriv", "--bounding-set=-all", o.program.path, "doctor", "--json", "--keys="+key)
-	o.diagnose(powerless).want("keys-unreadable", key, "chown USER FILE")
+	unprivileged := exec.Command("setpriv", "--bounding-set=-all", o.program.path, "doctor", "--json", "--keys="+key)
+	o.diagnose(unprivileged).want("keys-unreadable", key, "chown USER FILE")
 }
 
-// checkClock has a router whose clock is two minutes ahead, as its time server tells it. No
-// other router talks to one of these.
+// checkClock checks the diagnosis for a router whose time server sets its clock two minutes ahead.
+// No other router talks to such a router.
 func (o *operator) checkClock() {
 	const addr = "127.0.0.1:24002"
 	dir := o.t.TempDir()
@@ -137,7 +140,7 @@ ntpservers = 127.0.0.1
 	if err := os.WriteFile(filepath.Join(dir, "i2pd.conf"), []byte(conf), 0o600); err != nil {
 		o.t.Error(err)
 	}
-	defer o.tellTime(2 * time.Minute)()
+	defer o.serveTime(2 * time.Minute)()
 	router := exec.Command(i2pd.Binary(o.t), "--datadir="+dir, "--conf="+filepath.Join(dir, "i2pd.conf"))
 	if err := router.Start(); err != nil {
 		o.t.Error(err)
@@ -150,18 +153,18 @@ ntpservers = 127.0.0.1
 	})
 }
 
-// tellTime answers who asks for the time with one that is ahead (RFC 4330), until it is told
-// to end.
-func (o *operator) tellTime(ahead time.Duration) (end func()) {
+// serveTime answers SNTP requests (RFC 4330) with a time that is ahead by the given offset, until
+// stop is called.
+func (o *operator) serveTime(ahead time.Duration) (stop func()) {
 	conn, err := net.ListenPacket("udp", "127.0.0.1:123")
 	if err != nil {
 		o.t.Error(err)
 		return func() {}
 	}
 	go func() {
-		ask := make([]byte, 48)
+		request := make([]byte, 48)
 		for {
-			_, from, err := conn.ReadFrom(ask)
+			_, from, err := conn.ReadFrom(request)
 			if err != nil {
 				return
 			}

@@ -20,14 +20,13 @@ import (
 
 const (
 	benchPacket = 1400 // bytes of payload, about what streaming sends
-	benchWindow = 512  // packets under way: more than a stage gathers at once
+	benchWindow = 512  // packets in flight; more than any stage batches
 )
 
-// BenchmarkPacketPath sends packets from a router through frontend and backend
-// and back to the router, over loopback TCP, in turn with a bare loop that
-// reads and writes the same I2CP frames. It reports both rates and their ratio,
-// and the allocations per packet of the whole process. It does so with one backend
-// without a name, with one that has a name, and with two of those.
+// BenchmarkPacketPath sends packets from a router through frontend and backend and back to the
+// router, over loopback TCP. It alternates with a bare loop that reads and writes the same I2CP
+// frames, and reports both rates, their ratio, and the whole process's allocations per packet. It
+// runs with one unnamed backend, one named backend, and two named backends.
 func BenchmarkPacketPath(b *testing.B) {
 	for backends, name := range []string{"plain", "one named", "two named"} {
 		b.Run(name, func(b *testing.B) { benchPacketPath(b, backends) })
@@ -55,7 +54,7 @@ func benchPacketPath(b *testing.B, backends int) {
 	b.ReportMetric(float64(allocs)/packets, "allocs/packet")
 }
 
-// benchBatch is how many packets go through at a time.
+// benchBatch is the number of packets per iteration.
 const benchBatch = 100_000
 
 func mallocs() uint64 {
@@ -64,10 +63,11 @@ func mallocs() uint64 {
 	return m.Mallocs
 }
 
-// A pipe is a tapped router: injected packets come back as if they had been sent.
+// A pipe is a tapped router. It injects packets into a session, and observes those that the session
+// sends back.
 type pipe struct {
 	tap     *simnet.Tap
-	back    chan struct{} // one for each packet that came back
+	back    chan struct{} // receives a value for each returned packet
 	payload []byte
 }
 
@@ -83,10 +83,10 @@ func newPipe(b *testing.B, router *simnet.Router, dest i2p.Hash) *pipe {
 	return p
 }
 
-// run sends so many packets, a window at a time, and waits for all of them.
+// run sends the given number of packets, a window at a time, and waits for all of them to return.
 func (p *pipe) run(b *testing.B, packets int) time.Duration {
 	began := time.Now()
-	late := time.After(time.Minute)
+	timeout := time.After(time.Minute)
 	for sent, returned := 0, 0; returned < packets; {
 		if sent < packets && sent-returned < benchWindow {
 			if err := p.tap.Inject(p.payload); err != nil {
@@ -98,15 +98,15 @@ func (p *pipe) run(b *testing.B, packets int) time.Duration {
 		select {
 		case <-p.back:
 			returned++
-		case <-late:
-			b.Fatalf("%d of %d packets came back", returned, packets)
+		case <-timeout:
+			b.Fatalf("only %d of %d packets returned within a minute", returned, packets)
 		}
 	}
 	return time.Since(began)
 }
 
-// benchOnelease is a whole node on a router over TCP, whose service returns
-// every raw packet to one remote; with so many backends that have names.
+// benchOnelease starts a whole node on a router over TCP, with the given number of named backends.
+// Its service sends every raw packet back to one visitor.
 func benchOnelease(b *testing.B, network *simnet.Network, backends int) *pipe {
 	b.Helper()
 	keys := benchKeys(b)
@@ -131,11 +131,11 @@ func benchOnelease(b *testing.B, network *simnet.Network, backends int) *pipe {
 	}
 	b.Cleanup(func() { node.Close() })
 	benchWait(b, func() bool {
-		takes := 0
+		active := 0
 		for _, named := range node.Frontend("router").Status().Named {
-			takes += min(named.Weight, 1)
+			active += min(named.Weight, 1)
 		}
-		return takes == backends && node.Host().Stats().Frontends[0].State == backend.LinkUp
+		return active == backends && node.Host().Stats().Frontends[0].State == backend.LinkUp
 	})
 	return newPipe(b, router, keys.Destination.Hash())
 }
@@ -155,8 +155,7 @@ func returnRaw(to *i2p.Addr) backend.Service {
 			if err != nil {
 				return nil
 			}
-			// A remote that is not to know us is greeted with no ping, which this one would not
-			// answer.
+			// NoLeaseSet suppresses the session ping, which this visitor would not answer.
 			message := backend.Message{Kind: backend.Raw, Protocol: uint8(backend.Raw), FromPort: 1, ToPort: 1, Peer: to, Data: buffer[:n]}
 			if err := host.SendMessage(message, backend.SendOptions{NoLeaseSet: true}); err != nil {
 				return err
@@ -195,14 +194,14 @@ func benchWait(b *testing.B, ready func() bool) {
 	}
 }
 
-// benchBare is the bare loop: a session made by hand, and then each
-// MessagePayload goes back as a SendMessage.
+// benchBare starts the bare loop: a hand-made session that returns each MessagePayload as a
+// SendMessage.
 func benchBare(b *testing.B, network *simnet.Network) *pipe {
 	b.Helper()
 	keys := benchKeys(b)
-	patient := simnet.I2PD258
-	patient.I2CP.AnswerWithin = time.Hour // the bare loop has no LeaseSet to answer with
-	router := network.NewRouter(simnet.RouterConfig{Name: "bare", Profile: patient})
+	profile := simnet.I2PD258
+	profile.I2CP.AnswerWithin = time.Hour // the bare loop has no LeaseSet to answer with
+	router := network.NewRouter(simnet.RouterConfig{Name: "bare", Profile: profile})
 	conn, err := net.Dial("tcp", benchServe(b, router))
 	if err != nil {
 		b.Fatal(err)
@@ -216,7 +215,7 @@ func benchBare(b *testing.B, network *simnet.Network) *pipe {
 	return newPipe(b, router, keys.Destination.Hash())
 }
 
-// bareSession opens a session as the I2CP specification has it.
+// bareSession opens a session as described in the I2CP specification.
 func bareSession(conn net.Conn, keys *i2p.Keys) (*i2cp.FrameReader, uint16, error) {
 	config, err := i2cp.BuildSessionConfig(keys, keys.Destination, i2cp.SessionOptions(), time.Now())
 	if err != nil {
@@ -246,8 +245,8 @@ func bareSession(conn net.Conn, keys *i2p.Keys) (*i2cp.FrameReader, uint16, erro
 	}
 }
 
-// bareLoop is as little as can be between two frames; writes are gathered as
-// everywhere here, or the bare loop would be the slower one.
+// bareLoop does the minimum work per frame. It coalesces writes as the production code does, since
+// it would otherwise be the slower of the two.
 func bareLoop(conn net.Conn, frames *i2cp.FrameReader, session uint16, to i2p.Destination) {
 	w := coalesce.New(conn, 4<<20)
 	defer w.Close()

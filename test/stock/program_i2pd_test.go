@@ -21,73 +21,73 @@ type program struct {
 	path string
 }
 
-// buildProgram builds it.
+// buildProgram builds the onelease command.
 func buildProgram(t testing.TB) *program {
 	t.Helper()
 	return &program{t, programs.Build(t, "cmd/onelease")}
 }
 
-// An outcome is what a command came to.
+// An outcome is the result of running a command.
 type outcome struct {
-	out, said string
-	code      int
-	took      time.Duration
+	out, stderr string
+	code        int
+	took        time.Duration
 }
 
-// run runs a command to its end.
+// run runs a command and waits for it to exit.
 func (p *program) run(args ...string) outcome { return p.pipe("", args...) }
 
-// pipe is run with that on stdin.
+// pipe is like run, with the given standard input.
 func (p *program) pipe(stdin string, args ...string) outcome {
 	return p.finish(exec.Command(p.path, args...), stdin)
 }
 
 func (p *program) finish(cmd *exec.Cmd, stdin string) outcome {
 	p.t.Helper()
-	var out, said bytes.Buffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &out, &said
+	var out, stderr bytes.Buffer
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &out, &stderr
 	began := time.Now()
 	err := cmd.Run()
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {
 		p.t.Errorf("%s: %v", cmd, err)
 	}
-	return outcome{out.String(), said.String(), cmd.ProcessState.ExitCode(), time.Since(began)}
+	return outcome{out.String(), stderr.String(), cmd.ProcessState.ExitCode(), time.Since(began)}
 }
 
-// must is run for what has to work, and returns what it printed.
+// must is like pipe, but stops the test if the command fails. It returns the standard output.
 func (p *program) must(stdin string, args ...string) string {
 	p.t.Helper()
 	r := p.pipe(stdin, args...)
 	if r.code != 0 {
-		p.t.Fatalf("onelease %s: exit code %d: %s", strings.Join(args, " "), r.code, r.said)
+		p.t.Fatalf("onelease %s: exit code %d: %s", strings.Join(args, " "), r.code, r.stderr)
 	}
 	return r.out
 }
 
-// A service is a command that runs until it is told to end.
+// A service is a command that runs until it is stopped.
 type service struct {
 	program *program
 	cmd     *exec.Cmd
 
-	mu   sync.Mutex
-	said bytes.Buffer
+	mu     sync.Mutex
+	stderr bytes.Buffer
 }
 
-// Write takes what it says on stderr.
+// Write records the service's standard error.
 func (s *service) Write(b []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.said.Write(b)
+	return s.stderr.Write(b)
 }
 
 func (s *service) log() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.said.String()
+	return s.stderr.String()
 }
 
-// start starts one, which ends with the test at the latest.
+// start starts a service, which is stopped at the end of the test at the latest.
 func (p *program) start(args ...string) *service {
 	p.t.Helper()
 	s := p.prepare(args...)
@@ -108,15 +108,16 @@ func (s *service) begin() {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		s.end()
+		s.stop()
 		if t.Failed() {
-			t.Logf("onelease %s said:\n%s", strings.Join(s.cmd.Args[1:], " "), s.log())
+			t.Logf("stderr of onelease %s:\n%s", strings.Join(s.cmd.Args[1:], " "), s.log())
 		}
 	})
 }
 
-// startSaying is start of a command that prints what it serves, as JSON, when it does.
-func (p *program) startSaying(v any, args ...string) *service {
+// startJSON is like start for a command that prints a JSON description once it is serving. It
+// decodes that into v.
+func (p *program) startJSON(v any, args ...string) *service {
 	p.t.Helper()
 	s := p.prepare(args...)
 	out, err := s.cmd.StdoutPipe()
@@ -125,19 +126,19 @@ func (p *program) startSaying(v any, args ...string) *service {
 	}
 	s.begin()
 	if err := json.NewDecoder(out).Decode(v); err != nil {
-		p.t.Fatalf("onelease %s serves nothing: %v: %s", args[0], err, s.log())
+		p.t.Fatalf("onelease %s printed no JSON: %v: %s", args[0], err, s.log())
 	}
 	return s
 }
 
-// end is SIGTERM, after which it must exit with 0.
-func (s *service) end() {
+// stop sends SIGTERM, and checks that the service exits with status 0.
+func (s *service) stop() {
 	if s.cmd.ProcessState != nil {
 		return
 	}
-	late := time.AfterFunc(20*time.Second, func() { s.cmd.Process.Kill() })
-	defer late.Stop()
-	_ = s.cmd.Process.Signal(syscall.SIGTERM) // it may have ended
+	killTimer := time.AfterFunc(20*time.Second, func() { s.cmd.Process.Kill() })
+	defer killTimer.Stop()
+	_ = s.cmd.Process.Signal(syscall.SIGTERM) // the process may already have exited
 	if err := s.cmd.Wait(); err != nil {
 		s.program.t.Errorf("%s: %v", fmt.Sprint(s.cmd.Args[1:]), err)
 	}

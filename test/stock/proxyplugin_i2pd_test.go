@@ -21,17 +21,17 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// proxyPort is where the visitor's router has its HTTP proxy.
+// proxyPort is the port of the HTTP proxy on the visitor's router.
 const proxyPort = "24444"
 
-// fileSize is what a download of the visitor has, in bytes.
+// fileSize is the size of the downloaded file, in bytes.
 const fileSize = 5_000_000
 
-// TestProxyPlugin is what most sites are: a web server that knows nothing of I2P, here
-// nginx, behind the reverse proxy as a plugin on three members, and visitors that come by a
-// stock router's HTTP proxy. It is there again at once when the plugin is killed.
+// TestProxyPlugin tests the most common kind of site: a web server that is unaware of I2P, here
+// nginx, behind the reverse proxy plugin on three serving routers. Visitors use a stock router's
+// HTTP proxy. The site must be back immediately after the plugin is killed.
 func TestProxyPlugin(t *testing.T) {
-	t.Parallel() // with others that mostly wait
+	t.Parallel() // this test mostly waits
 	i2pd.Require(t)
 	server := startNginx(t)
 	visitor := visitorRouters[0]
@@ -43,7 +43,7 @@ func TestProxyPlugin(t *testing.T) {
 		}},
 	})
 	supervisor, err := plugin.New(plugin.Config{
-		Name: "proxy", Path: own(t), Settings: fmt.Sprintf("target = %q\n", "http://"+server.addr), MustStart: true,
+		Name: "proxy", Path: testBinary(t), Settings: fmt.Sprintf("target = %q\n", "http://"+server.addr), MustStart: true,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -64,8 +64,8 @@ func TestProxyPlugin(t *testing.T) {
 	server.checkFile(t, site)
 }
 
-// own is the test binary, which is the plugin: see TestMain.
-func own(t *testing.T) string {
+// testBinary returns the path of the test binary, which acts as the plugin; see TestMain.
+func testBinary(t *testing.T) string {
 	t.Helper()
 	self, err := os.Executable()
 	if err != nil {
@@ -74,75 +74,75 @@ func own(t *testing.T) string {
 	return self
 }
 
-// curl asks through the visitor's router.
+// curl runs curl through the HTTP proxy of the visitor's router.
 func curl(t *testing.T, args ...string) ([]byte, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	var said bytes.Buffer
+	var stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, "curl", append([]string{"-sS", "--fail", "-x", "http://127.0.0.1:" + proxyPort}, args...)...)
-	cmd.Stderr = &said
+	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		err = fmt.Errorf("%w: %s", err, &said)
+		err = fmt.Errorf("%w: %s", err, &stderr)
 	}
 	return out, err
 }
 
-// awaitSite waits until the site can be found: its tunnels and those of the visitor are
-// being built, and the LeaseSet is on its way. A router that has looked it up in vain is slow
-// to do so again, so nobody asks before it is there.
+// awaitSite waits until the site is reachable, which requires tunnels for both the site and the
+// visitor, and a published LeaseSet. A router is slow to retry a failed lookup, so no request is
+// made before the LeaseSet is in the netDB.
 func awaitSite(t *testing.T, net *i2pd.Network, dest i2p.Destination, url string) {
 	t.Helper()
 	began := time.Now()
 	for {
-		err := errors.New("no floodfill has its LeaseSet")
+		err := errors.New("no floodfill has the site's LeaseSet")
 		if found := net.LookupLeaseSet(t.Context(), dest.Hash()); len(found) > 0 {
 			_, err = curl(t, url)
 		}
 		if err == nil {
-			t.Logf("the site is there after %.1f s", time.Since(began).Seconds())
+			t.Logf("the site is reachable after %.1f s", time.Since(began).Seconds())
 			return
 		}
 		if time.Since(began) > 90*time.Second {
-			t.Fatalf("the site is not to be found: %v", err)
+			t.Fatalf("the site is not reachable: %v", err)
 		}
-		time.Sleep(500 * time.Millisecond) // of real routers
+		time.Sleep(500 * time.Millisecond)
 	}
 }
 
-// timeOf is how long a page takes now.
+// timeOf fetches a page, and returns how long that took.
 func timeOf(t *testing.T, url string) time.Duration {
 	t.Helper()
 	began := time.Now()
 	if page, err := curl(t, url); err != nil || !strings.Contains(string(page), nginxPage) {
-		t.Errorf("the page is %q: %v", page, err)
+		t.Errorf("page = %q, %v; want it to contain %q", page, err, nginxPage)
 	}
 	return time.Since(began)
 }
 
-// killPluginAndFetch kills it with -9, and asks for a page in the same moment.
+// killPluginAndFetch kills the plugin with SIGKILL, and immediately requests a page.
 func killPluginAndFetch(t *testing.T, s *plugin.Supervisor, site string, usual time.Duration) {
 	t.Helper()
 	stats := s.Stats()
 	if len(stats.Instances) != 1 {
-		t.Fatalf("not one process: %+v", stats)
+		t.Fatalf("plugin stats = %+v, want 1 instance", stats)
 	}
 	if err := syscall.Kill(stats.Instances[0].PID, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
 	took := timeOf(t, site+"/")
 	t.Logf("a page took %d ms, and %d ms right after kill -9 of the plugin", usual.Milliseconds(), took.Milliseconds())
-	// A second for the plugin's start, and what the network may take more than before.
-	if most := time.Second + 2*usual + 2*time.Second; took > most {
-		t.Errorf("the page took %v after the kill, want at most %v", took, most)
+	// Allow a second for the plugin to start, plus a margin for variation in the network.
+	if limit := time.Second + 2*usual + 2*time.Second; took > limit {
+		t.Errorf("the page took %v after the kill, want at most %v", took, limit)
 	}
 	if after := s.Stats(); after.Restarts != 1 || after.LastExit.Reason == "" {
-		t.Errorf("after the kill: %+v", after)
+		t.Errorf("plugin stats after the kill = %+v, want 1 restart and an exit reason", after)
 	}
 }
 
-// freeAddr is a port of the loopback that was free just now.
+// freeAddr returns a loopback address whose port was free at the time of the call.
 func freeAddr(t *testing.T) string {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -155,14 +155,15 @@ func freeAddr(t *testing.T) string {
 
 const nginxPage = "served by nginx"
 
-// A nginxServer is a stock nginx with a configuration and files of its own.
+// An nginxServer is a stock nginx with its own configuration and files.
 type nginxServer struct {
 	addr string
 	dir  string
-	sum  [32]byte // of the file
+	sum  [32]byte // hash of the large file
 }
 
-// nginxConf has no user, since there is one process; its log has all that it knows of visitors.
+// nginxConf sets no user, since nginx runs as a single process. The access log records all the
+// visitor headers.
 const nginxConf = `
 daemon off;
 master_process off;
@@ -184,8 +185,8 @@ http {
 }
 `
 
-// startNginx runs one on the loopback until the test ends. Without nginx or curl the test
-// is skipped, or fails, as it is without i2pd.
+// startNginx runs nginx on loopback until the test ends. If nginx or curl is missing, the test is
+// skipped or fails, as it does without i2pd.
 func startNginx(t *testing.T) *nginxServer {
 	t.Helper()
 	i2pd.RequireTool(t, "curl")
@@ -202,11 +203,11 @@ func startNginx(t *testing.T) *nginxServer {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
+	exited := make(chan error, 1)
+	go func() { exited <- cmd.Wait() }()
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill()
-		<-ended
+		<-exited
 	})
 	for began := time.Now(); ; time.Sleep(20 * time.Millisecond) {
 		conn, err := net.Dial("tcp", s.addr)
@@ -214,9 +215,9 @@ func startNginx(t *testing.T) *nginxServer {
 			conn.Close()
 			return s
 		}
-		if len(ended) > 0 || time.Since(began) > time.Minute {
+		if len(exited) > 0 || time.Since(began) > time.Minute {
 			log, _ := os.ReadFile(filepath.Join(s.dir, "error.log"))
-			t.Fatalf("nginx does not run: %v: %s", err, log)
+			t.Fatalf("nginx did not start: %v: %s", err, log)
 		}
 	}
 }
@@ -233,7 +234,8 @@ func (s *nginxServer) write(t *testing.T, name string, content []byte) {
 	}
 }
 
-// checkVisitor wants nginx to be told who the visitor is, and nothing that they say.
+// checkVisitor checks that nginx receives the visitor's real identity, and not the headers that the
+// visitor forged.
 func (s *nginxServer) checkVisitor(t *testing.T, site string) {
 	t.Helper()
 	forged := strings.Repeat("a", 52) + ".b32.i2p"
@@ -248,40 +250,40 @@ func (s *nginxServer) checkVisitor(t *testing.T, site string) {
 	line, _, _ = strings.Cut(line, "\n")
 	fields := strings.Split(line, "|")
 	if !found || len(fields) != 3 {
-		t.Fatalf("nginx has logged %q", log)
+		t.Fatalf("access log = %q, want a line for /?who with 3 fields", log)
 	}
-	who, err := i2p.ParseDestinationBase64(fields[2])
-	hash := who.Hash()
-	if err != nil || fields[0] != who.Base32() || fields[1] != i2p.Base64.EncodeToString(hash[:]) {
-		t.Errorf("the visitor is %.60q, hash %q, Destination %.20q: %v", fields[0], fields[1], fields[2], err)
+	visitor, err := i2p.ParseDestinationBase64(fields[2])
+	hash := visitor.Hash()
+	if err != nil || fields[0] != visitor.Base32() || fields[1] != i2p.Base64.EncodeToString(hash[:]) {
+		t.Errorf("visitor headers: address %.60q, hash %q, Destination %.20q, error %v; want all to identify the same Destination", fields[0], fields[1], fields[2], err)
 	}
 }
 
-// checkHeaders wants no more to be told of the server than i2pd's own tunnels tell.
+// checkHeaders checks that responses reveal no more about the server than i2pd's own tunnels do.
 func (s *nginxServer) checkHeaders(t *testing.T, site string) {
 	t.Helper()
 	direct, err := exec.Command("curl", "-sS", "-D", "-", "-o", os.DevNull, "http://"+s.addr+"/").Output()
 	if err != nil || !bytes.Contains(direct, []byte("\r\nServer: nginx")) || !bytes.Contains(direct, []byte("\r\nDate: ")) {
-		t.Fatalf("nginx itself sends %q, %v", direct, err)
+		t.Fatalf("headers directly from nginx = %q, %v; want Server and Date", direct, err)
 	}
 	headers, err := curl(t, "-D", "-", "-o", os.DevNull, site+"/")
 	if err != nil || !bytes.Contains(headers, []byte(" 200 ")) {
-		t.Fatalf("%q, %v", headers, err)
+		t.Fatalf("headers through the proxy = %q, %v; want status 200", headers, err)
 	}
 	for _, name := range []string{"Server", "Date", "X-Powered-By"} {
 		if bytes.Contains(bytes.ToLower(headers), []byte("\r\n"+strings.ToLower(name)+":")) {
-			t.Errorf("visitors are told %s: %q", name, headers)
+			t.Errorf("visitors receive the %s header: %q", name, headers)
 		}
 	}
 }
 
-// checkFile downloads a large one.
+// checkFile downloads the large file, and verifies its hash.
 func (s *nginxServer) checkFile(t *testing.T, site string) {
 	t.Helper()
 	began := time.Now()
 	file, err := curl(t, site+"/file.bin")
 	if err != nil || sha256.Sum256(file) != s.sum {
-		t.Errorf("the file came with %d bytes of %d: %v", len(file), fileSize, err)
+		t.Errorf("download failed or is corrupt: got %d of %d bytes: %v", len(file), fileSize, err)
 		return
 	}
 	t.Logf("%.1f MB in %.1f s", float64(len(file))/1e6, time.Since(began).Seconds())

@@ -20,13 +20,12 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// TestStockRouters asks stock routers two things that the rest takes for
-// granted: that a frontend can tell how its router reads
-// i2cp.dontPublishLeaseSet, and what multihoming is worth without Onelease. Both
-// are on one network and at the same time, since they mostly wait.
+// TestStockRouters checks two assumptions about stock routers: that a frontend can detect how its
+// router interprets i2cp.dontPublishLeaseSet, and how multihoming behaves without Onelease. Both
+// subtests run concurrently on one network, since they mostly wait.
 func TestStockRouters(t *testing.T) {
 	i2pd.Require(t)
-	t.Parallel() // with others that mostly wait
+	t.Parallel() // this test mostly waits
 	routers := i2pd.Start(t, i2pd.Config{Routers: 12, Killable: []int{secondRouter}})
 	t.Run("dontPublish", func(t *testing.T) {
 		t.Parallel()
@@ -38,13 +37,13 @@ func TestStockRouters(t *testing.T) {
 	})
 }
 
-// The routers of checkQuirk, by their number in the network.
+// The routers of checkQuirk, by their index in the network.
 const (
-	toldRouter = 10
-	autoRouter = 11
+	configuredRouter = 10
+	autoRouter       = 11
 )
 
-// quirkOf is how that version of i2pd reads i2cp.dontPublishLeaseSet.
+// quirkOf returns how the given version of i2pd interprets i2cp.dontPublishLeaseSet.
 func quirkOf(version string) frontend.Quirk {
 	if i2pd.InvertsDontPublish(version) {
 		return frontend.Inverted
@@ -52,15 +51,15 @@ func quirkOf(version string) frontend.Quirk {
 	return frontend.Normal
 }
 
-// probeOptions make throwaway sessions that 2.45.1 publishes at once. With an
-// outbound hop it may try in vain at first, and each lookup that comes too early
-// costs 40 s. (Not for the real network: it tells floodfills who asks.)
+// probeOptions configures throwaway sessions that 2.45.1 publishes immediately. With an outbound
+// hop, its first attempt may fail, and each lookup that comes too early costs 40 s. (These options
+// are unsafe on the real network, because floodfills can see which router makes a request.)
 var probeOptions = i2p.Mapping{"inbound.length": "1", "outbound.length": "0"}
 
-// checkQuirk has one frontend find out by itself how its router reads the
-// option, and a balancer probe another, which is told: both must find what is
-// known of this version. The probe must find the Destination as well, which is
-// in the netDB only if the frontend makes of the option what its router does.
+// checkQuirk makes one frontend detect how its router interprets the option, and makes a balancer
+// probe another frontend, which is configured explicitly. Both results must match the known
+// behaviour of this version. The probe must also find the Destination, which is in the netDB only
+// if the frontend interprets the option as its router does.
 func checkQuirk(t *testing.T, routers *i2pd.Network) {
 	want, keys := quirkOf(routers.Version), testkit.Keys(t)
 	leader, control := startBalancer(t, keys)
@@ -70,17 +69,17 @@ func checkQuirk(t *testing.T, routers *i2pd.Network) {
 		Router: frontend.RouterConfig{Addr: routers.Router(autoRouter).I2CPAddr()},
 	})
 	startFrontend(t, frontend.Config{
-		Name: "told", Member: true, Publisher: true, DontPublish: want, ProbeOptions: probeOptions, Control: control,
-		Router: frontend.RouterConfig{Addr: routers.Router(toldRouter).I2CPAddr()},
+		Name: "configured", Member: true, Publisher: true, DontPublish: want, ProbeOptions: probeOptions, Control: control,
+		Router: frontend.RouterConfig{Addr: routers.Router(configuredRouter).I2CPAddr()},
 	})
 	var status frontend.Status
-	testkit.Within(t, 2*time.Minute, "the self-test's end", func() bool {
+	testkit.Within(t, 2*time.Minute, "the self-test to finish", func() bool {
 		status = auto.Status()
 		return status.Quirk != frontend.Auto
 	})
-	t.Logf("i2pd %s reads i2cp.dontPublishLeaseSet as %q, found out in %.1f s", routers.Version, status.Quirk, time.Since(began).Seconds())
+	t.Logf("i2pd %s interprets i2cp.dontPublishLeaseSet as %q, detected in %.1f s", routers.Version, status.Quirk, time.Since(began).Seconds())
 	if status.Quirk != want || !status.QuirkProbed {
-		t.Errorf("quirk %q, found out %v; want %q, true", status.Quirk, status.QuirkProbed, want)
+		t.Errorf("Quirk = %q, QuirkProbed = %v; want %q, true", status.Quirk, status.QuirkProbed, want)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -88,18 +87,18 @@ func checkQuirk(t *testing.T, routers *i2pd.Network) {
 		t.Fatal(err)
 	}
 	began = time.Now()
-	reply, err := leader.Probe(t.Context(), "told")
+	reply, err := leader.Probe(t.Context(), "configured")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Logf("the probe took %.1f s: %v", time.Since(began).Seconds(), reply)
 	if reply.GetDontPublishInverted() != (want == frontend.Inverted) || !reply.GetDestinationFound() {
-		t.Errorf("the probe found inverted %v, Destination in the netDB %v", reply.GetDontPublishInverted(), reply.GetDestinationFound())
+		t.Errorf("probe: inverted = %v, Destination found = %v; want %v, true", reply.GetDontPublishInverted(), reply.GetDestinationFound(), want == frontend.Inverted)
 	}
 }
 
-// startBalancer starts a cluster of one, which ends with the test, and returns
-// the way to it.
+// startBalancer starts a single-node cluster that runs until the test ends, and returns its
+// balancer and the configuration for connecting to it.
 func startBalancer(t *testing.T, keys *i2p.Keys) (*balancer.Balancer, frontend.ControlConfig) {
 	t.Helper()
 	store, err := raftstate.Open(raftstate.Config{ID: "local", Dir: t.TempDir(), Logger: quiet(t)})
@@ -150,7 +149,7 @@ func startFrontend(t *testing.T, cfg frontend.Config) *frontend.Frontend {
 	return f
 }
 
-// quiet logs errors only: much is tried in vain until routers are ready.
+// quiet returns a logger for errors only, because many attempts fail until the routers are ready.
 func quiet(tb testing.TB) *slog.Logger {
 	return slog.New(slog.NewTextHandler(tb.Output(), &slog.HandlerOptions{Level: slog.LevelError}))
 }

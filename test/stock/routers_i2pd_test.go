@@ -25,45 +25,45 @@ import (
 	"github.com/onelease/onelease/test/javai2p"
 )
 
-// TestRouters has a browser behind Java I2P visit two sites of "onelease up": one on the oldest
-// and the newest i2pd that Debian has, and one on Java I2P. Each serves a page, 20 MB and a thousand
-// small requests. Meanwhile doctor judges the Java routers. TestSoakRouters is the long form, with
-// losses.
+// TestRouters makes a browser behind Java I2P visit two "onelease up" sites: one on the oldest and
+// the newest i2pd in Debian, and one on Java I2P. Each serves a page, 20 MB and a thousand small
+// requests. Meanwhile doctor checks the Java routers. TestSoakRouters is the long form, which adds
+// router losses.
 func TestRouters(t *testing.T) {
 	i2pd.Require(t)
-	t.Parallel() // with others that mostly wait
+	t.Parallel() // this test mostly waits
 	const oldest, newest, publisher = 6, 7, 8
 	routers := i2pd.Start(t, i2pd.Config{
 		Version: i2pd.Newest, Routers: 9, Floodfills: floodfills, Versions: map[int]string{oldest: i2pd.Oldest},
 	})
 	java := javai2p.Start(t, routers, javai2p.Config{Routers: 2})
 	p, web := buildProgram(t), startWeb(t)
-	publishes := router{"p", routers.Router(publisher), "publisher"}
+	publishing := router{"p", routers.Router(publisher), "publisher"}
 	sites := []*site{
-		p.putUp("i2pd", "http://"+web.addr, router{"a", routers.Router(oldest), "member"}, router{"b", routers.Router(newest), "member"}, publishes),
-		p.putUp("Java I2P", "http://"+web.addr, router{"a", java[0], "member"}, publishes),
+		p.startSite("i2pd", "http://"+web.addr, router{"a", routers.Router(oldest), "member"}, router{"b", routers.Router(newest), "member"}, publishing),
+		p.startSite("Java I2P", "http://"+web.addr, router{"a", java[0], "member"}, publishing),
 	}
 	visitor := java[1].OpenVisitor(t, javai2p.VisitorOptions{})
 	var visiting sync.WaitGroup
 	for _, s := range sites {
-		s.awaitPublished(routers) // Java I2P does not look again for two minutes after a failed lookup
+		s.awaitPublished(routers) // Java I2P does not retry for two minutes after a failed lookup
 		visiting.Go(func() { web.visit(t, visitor.HTTPClient(), s) })
 	}
-	judged := []router{{"a", java[0], "member"}, {"b", java[1], "publisher"}}
+	checked := []router{{"a", java[0], "member"}, {"b", java[1], "publisher"}}
 	for range 2 {
 		visiting.Go(func() {
-			for range 2 { // as long as visits take
-				t.Logf("doctor took %.1f and %.1f s", judgeJava(p, judged, nil).Seconds(), judgeJava(p, judged, sites[0]).Seconds())
+			for range 2 { // takes about as long as the visits
+				t.Logf("doctor took %.1f and %.1f s", checkJavaDoctor(p, checked, nil).Seconds(), checkJavaDoctor(p, checked, sites[0]).Seconds())
 			}
 		})
 	}
 	visiting.Wait()
 	for _, s := range sites {
-		s.up.end() // while the visitor is there to say that its streams have ended
+		s.up.stop() // while the visitor can still confirm that its streams have closed
 	}
 }
 
-// A stock router is one that serves Destinations by I2CP, whatever its make.
+// A stock is a router of any implementation that serves Destinations over I2CP.
 type stock interface {
 	fmt.Stringer
 	I2CPAddr() string
@@ -71,7 +71,7 @@ type stock interface {
 	Kill()
 }
 
-// A router is what --router names.
+// A router is the value of a --router flag.
 type router struct {
 	name string
 	stock
@@ -87,7 +87,7 @@ func flags(routers []router) (all []string) {
 	return all
 }
 
-// A site is what "onelease up" serves.
+// A site is a site served by "onelease up".
 type site struct {
 	program *program
 	name    string
@@ -98,8 +98,8 @@ type site struct {
 	up      *service
 }
 
-// putUp starts "onelease up" before what it serves.
-func (p *program) putUp(name, target string, routers ...router) *site {
+// startSite starts "onelease up" as a proxy for target.
+func (p *program) startSite(name, target string, routers ...router) *site {
 	p.t.Helper()
 	s := &site{program: p, name: name, dir: filepath.Join(p.t.TempDir(), "site"), keys: testkit.Keys(p.t), keyFile: filepath.Join(p.t.TempDir(), "site.dat")}
 	if err := i2p.WriteKeyFile(s.keyFile, s.keys, i2p.KeyBinary); err != nil {
@@ -121,17 +121,18 @@ func (s *site) awaitPublished(net *i2pd.Network) {
 	}
 }
 
-// A web is a server behind sites, with a page, 20 MB, and as many small answers as there are numbers.
+// A web is the web server behind the sites. It serves a page, a 20 MB file, and a small response
+// for any number.
 type web struct {
 	addr  string
 	large []byte
 }
 
 const (
-	webPage       = "<title>a site on many routers</title>"
-	largeSize     = 20 << 20
-	smallRequests = 1000
-	smallAtOnce   = 10
+	webPage          = "<title>a site on many routers</title>"
+	largeSize        = 20 << 20
+	smallRequests    = 1000
+	smallConcurrency = 10
 )
 
 func startWeb(t *testing.T) *web {
@@ -143,16 +144,16 @@ func startWeb(t *testing.T) *web {
 	w := &web{ln.Addr().String(), make([]byte, largeSize)}
 	rand.NewChaCha8([32]byte{}).Read(w.large)
 	mux := http.NewServeMux()
-	mux.HandleFunc("/{$}", func(to http.ResponseWriter, _ *http.Request) { io.WriteString(to, webPage) })
-	mux.HandleFunc("/large", func(to http.ResponseWriter, _ *http.Request) { to.Write(w.large) })
-	mux.HandleFunc("/small/{n}", func(to http.ResponseWriter, r *http.Request) { io.WriteString(to, r.PathValue("n")) })
+	mux.HandleFunc("/{$}", func(rw http.ResponseWriter, _ *http.Request) { io.WriteString(rw, webPage) })
+	mux.HandleFunc("/large", func(rw http.ResponseWriter, _ *http.Request) { rw.Write(w.large) })
+	mux.HandleFunc("/small/{n}", func(rw http.ResponseWriter, r *http.Request) { io.WriteString(rw, r.PathValue("n")) })
 	server := &http.Server{Handler: mux}
 	go server.Serve(ln)
 	t.Cleanup(func() { server.Close() })
 	return w
 }
 
-// visit gets all that the site has, byte by byte.
+// visit fetches everything that the site serves, and verifies the content.
 func (w *web) visit(t *testing.T, client *http.Client, s *site) {
 	began := time.Now()
 	get := func(limit time.Duration, path string, want []byte) error {
@@ -161,7 +162,7 @@ func (w *web) visit(t *testing.T, client *http.Client, s *site) {
 		return fetch(ctx, client, "http://"+s.keys.Destination.Base32()+path, want)
 	}
 	if err := samclient.Until(t.Context(), 2*time.Minute, func() error { return get(20*time.Second, "/", []byte(webPage)) }); err != nil {
-		t.Errorf("%s: a page: %v", s.name, err)
+		t.Errorf("%s: first page: %v", s.name, err)
 		return
 	}
 	page := time.Since(began)
@@ -171,10 +172,10 @@ func (w *web) visit(t *testing.T, client *http.Client, s *site) {
 	}
 	large := time.Since(began)
 	began = time.Now()
-	var asking sync.WaitGroup
-	for first := range smallAtOnce {
-		asking.Go(func() {
-			for n := first; n < smallRequests; n += smallAtOnce {
+	var requests sync.WaitGroup
+	for first := range smallConcurrency {
+		requests.Go(func() {
+			for n := first; n < smallRequests; n += smallConcurrency {
 				if err := get(time.Minute, fmt.Sprint("/small/", n), []byte(strconv.Itoa(n))); err != nil {
 					t.Errorf("%s: small request %d: %v", s.name, n, err)
 					return
@@ -182,7 +183,7 @@ func (w *web) visit(t *testing.T, client *http.Client, s *site) {
 			}
 		})
 	}
-	asking.Wait()
+	requests.Wait()
 	t.Logf("%s: the first page after %.1f s, 20 MB in %.1f s, %d small requests in %.1f s",
 		s.name, page.Seconds(), large.Seconds(), smallRequests, time.Since(began).Seconds())
 }
@@ -192,26 +193,26 @@ func fetch(ctx context.Context, client *http.Client, url string, want []byte) er
 	if err != nil {
 		return err
 	}
-	answer, err := client.Do(request)
+	response, err := client.Do(request)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
-	got, err := io.ReadAll(answer.Body)
+	defer response.Body.Close()
+	got, err := io.ReadAll(response.Body)
 	if err == nil && !bytes.Equal(got, want) {
-		err = errors.New("other bytes")
+		err = errors.New("unexpected content")
 	}
 	if err != nil {
-		return fmt.Errorf("%s, %d bytes of %d: %w", answer.Status, len(got), len(want), err)
+		return fmt.Errorf("%s, %d bytes of %d: %w", response.Status, len(got), len(want), err)
 	}
 	return nil
 }
 
-// judgeJava has doctor look at routers of Java I2P, and wants it to be right in all that it says:
-// they build tunnels, read the option not to publish as it is meant, hand what their clients send
-// each other over themselves where they publish, and find the key elsewhere if another site has
-// it, which nil is not.
-func judgeJava(p *program, routers []router, elsewhere *site) (took time.Duration) {
+// checkJavaDoctor runs doctor on Java I2P routers, and checks its findings: the routers build
+// tunnels, interpret i2cp.dontPublishLeaseSet as specified, and, as publishers, deliver messages
+// between their own clients locally. If elsewhere is not nil, doctor uses that site's key and must
+// report it as a duplicate.
+func checkJavaDoctor(p *program, routers []router, elsewhere *site) (took time.Duration) {
 	p.t.Helper()
 	keys := filepath.Join(p.t.TempDir(), "new.dat")
 	if elsewhere != nil {
@@ -222,7 +223,7 @@ func judgeJava(p *program, routers []router, elsewhere *site) (took time.Duratio
 	r := p.run(append([]string{"doctor", "--json", "--stopped", "--keys=" + keys}, flags(routers)...)...)
 	var report doctor.Report
 	if err := json.Unmarshal([]byte(r.out), &report); err != nil {
-		p.t.Errorf("doctor: %v, exit code %d: %s", err, r.code, r.said)
+		p.t.Errorf("doctor: %v, exit code %d: %s", err, r.code, r.stderr)
 		return r.took
 	}
 	for _, router := range routers {
@@ -235,7 +236,7 @@ func judgeJava(p *program, routers []router, elsewhere *site) (took time.Duratio
 		}
 		for check, state := range want {
 			if !slices.ContainsFunc(report.Results, func(r doctor.Result) bool { return r.Check == check && r.On == router.name && r.State == state }) {
-				p.t.Errorf("doctor does not say %s of %s on %s, another has the key: %v: %s", state, check, router.name, elsewhere != nil, r.out)
+				p.t.Errorf("doctor has no result %s for check %s on %s (key in use elsewhere: %v); output: %s", state, check, router.name, elsewhere != nil, r.out)
 			}
 		}
 	}

@@ -16,20 +16,20 @@ import (
 	"github.com/onelease/onelease/test/streamservice"
 )
 
-// TestSoakRouters has each kind of router be a site's members, its publisher and its visitor's
-// router, in all combinations, and measures how long visitors wait: for the first page, while their
-// member is drained or killed in the midst of a download, and when "onelease up" is restarted. Some
-// visitors have their LeaseSet in the netDB, as SAM programs do, others have not, as HTTP proxies.
-// Doctor judges routers of Java I2P twelve times meanwhile.
+// TestSoakRouters tries all combinations of router kinds as a site's serving routers, its publisher
+// and its visitor's router. It measures how long visitors wait: for the first page, while their
+// serving router is drained or killed during a download, and when "onelease up" is restarted. Some
+// visitors publish their LeaseSet, as SAM programs do, and others do not, like HTTP proxies.
+// Meanwhile doctor checks the Java I2P routers twelve times.
 //
-// Each combination has two sites. The first member of one is killed. That of the other is drained,
-// and then its "onelease up" is restarted. All visitors are on the first member, since the second
-// is drained until they are there.
+// Each combination has two sites. The first serving router of one site is killed. That of the other
+// site is drained, and then its "onelease up" is restarted. All visitors use the first serving
+// router, because the second is drained until they have connected.
 func TestSoakRouters(t *testing.T) {
 	soakOnly(t)
 	m := startMatrix(t)
 	m.openVisits()
-	m.growOld()
+	m.ageSessions()
 	for _, k := range m.kinds {
 		m.drain(k)
 	}
@@ -37,12 +37,12 @@ func TestSoakRouters(t *testing.T) {
 	for _, k := range m.kinds {
 		m.kill(k)
 	}
-	m.judgeJava()
+	m.checkJavaDoctor()
 	m.waiting.Wait()
 	m.report()
 }
 
-// A matrix is the routers, sites and visits of TestSoakRouters.
+// A matrix holds the routers, sites and visits of TestSoakRouters.
 type matrix struct {
 	*program
 	t       *testing.T
@@ -50,20 +50,20 @@ type matrix struct {
 	kinds   []*routerKind
 	sites   []*matrixSite
 	visits  []*visit
-	waiting sync.WaitGroup // for those who are not served again yet
+	waiting sync.WaitGroup // visitors that have not yet recovered
 	began   time.Time
-	loads   []float64 // averages, after each step
+	loads   []float64 // load average after each step
 }
 
 // A routerKind is one version of i2pd or Java I2P, with a router for each task.
 type routerKind struct {
 	name                  string
-	killed, steady, other stock // members
+	killed, steady, other stock // serving routers
 	publisher             stock
 	visitors              []*visitorSession
 }
 
-// routersEach is how many a kind has: the last is the visitors'.
+// routersEach is the number of routers of each kind. The last one hosts the visitors.
 const routersEach = 5
 
 // A visitorSession dials sites.
@@ -73,11 +73,11 @@ type visitorSession struct {
 	dial      func(ctx context.Context, dest string) (net.Conn, error)
 }
 
-// A matrixSite has members of one kind, and a publisher of one.
+// A matrixSite has serving routers of one kind, and a publisher of the same or another kind.
 type matrixSite struct {
 	*site
 	members, publisher *routerKind
-	loses              bool // its first member
+	loses              bool // whether its first serving router is killed
 }
 
 func startMatrix(t *testing.T) *matrix {
@@ -95,13 +95,14 @@ func startMatrix(t *testing.T) *matrix {
 		for _, r := range m.net.Routers()[first : first+routersEach] {
 			routers = append(routers, r)
 		}
-		of := m.net.Router(first + routersEach - 1)
-		k := m.addKind("i2pd "+of.Version(), routers)
+		visitorRouter := m.net.Router(first + routersEach - 1)
+		k := m.addKind("i2pd "+visitorRouter.Version(), routers)
 		for _, published := range []bool{true, false} {
-			k.addVisitor(published, openStreams(t, of, i2pd.StreamOptions{Unpublished: !published}).Dial)
+			k.addVisitor(published, openStreams(t, visitorRouter, i2pd.StreamOptions{Unpublished: !published}).Dial)
 		}
 	}
-	// They carry nobody else's tunnels, or a loss would be that of more than a member.
+	// These routers carry no transit tunnels. Otherwise killing one would affect more than the
+	// sites that it serves.
 	java := javai2p.Start(t, m.net, javai2p.Config{Routers: routersEach, Settings: "router.maxParticipatingTunnels=0\n"})
 	var routers []stock
 	for _, r := range java {
@@ -111,7 +112,7 @@ func startMatrix(t *testing.T) *matrix {
 	for _, published := range []bool{true, false} {
 		k.addVisitor(published, java[routersEach-1].OpenVisitor(t, javai2p.VisitorOptions{Published: published}).Dial)
 	}
-	m.putUpAll()
+	m.startSites()
 	return m
 }
 
@@ -125,9 +126,9 @@ func (k *routerKind) addVisitor(published bool, dial func(context.Context, strin
 	k.visitors = append(k.visitors, &visitorSession{k, published, dial})
 }
 
-// putUpAll starts the sites, before one server for all, and waits until what is published sends
-// visitors to the first members.
-func (m *matrix) putUpAll() {
+// startSites starts the sites, which share one server, and waits until the published LeaseSets
+// direct visitors to the first serving routers.
+func (m *matrix) startSites() {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		m.t.Fatal(err)
@@ -145,25 +146,25 @@ func (m *matrix) putUpAll() {
 				if loses {
 					first, second = members.killed, members.steady
 				}
-				s := m.program.putUp(members.name+", published by "+publisher.name, "tcp://"+ln.Addr().String(),
+				s := m.program.startSite(members.name+", published by "+publisher.name, "tcp://"+ln.Addr().String(),
 					router{"first", first, "member"}, router{"second", second, "member"}, router{"publisher", publisher.publisher, "publisher"})
 				m.t.Cleanup(s.kill)
 				m.sites = append(m.sites, &matrixSite{s, members, publisher, loses})
 			}
 		}
 	}
-	m.each(func(s *matrixSite) error { return s.ask("drain", "second") })
+	m.each(func(s *matrixSite) error { return s.command("drain", "second") })
 	for _, s := range m.sites {
 		s.awaitPublished(m.net)
 	}
 	time.Sleep(publishTime)
 }
 
-// publishTime is how long the netDB may have a LeaseSet from before a drain: Java I2P publishes
-// once a minute.
+// publishTime is how long the netDB may keep a LeaseSet from before a drain, since Java I2P
+// publishes once a minute.
 const publishTime = 65 * time.Second
 
-// each does something with each site, until it works.
+// each calls do for each site, and retries until it succeeds.
 func (m *matrix) each(do func(*matrixSite) error) {
 	m.t.Helper()
 	for _, s := range m.sites {
@@ -173,15 +174,15 @@ func (m *matrix) each(do func(*matrixSite) error) {
 	}
 }
 
-// ask runs a command about a router of the site.
-func (s *site) ask(command, router string) error {
-	if r := s.program.run(command, router, "--dir="+s.dir); r.code != 0 {
-		return fmt.Errorf("%s: onelease %s %s: exit code %d: %s", s.name, command, router, r.code, r.said)
+// command runs a onelease command on one of the site's routers.
+func (s *site) command(name, router string) error {
+	if r := s.program.run(name, router, "--dir="+s.dir); r.code != 0 {
+		return fmt.Errorf("%s: onelease %s %s: exit code %d: %s", s.name, name, router, r.code, r.stderr)
 	}
 	return nil
 }
 
-// kill ends the site at once: of streams that were lost nobody has to hear.
+// kill stops the site immediately, without resetting its streams.
 func (s *site) kill() {
 	if s.up.cmd.ProcessState == nil {
 		s.up.cmd.Process.Kill()
@@ -189,8 +190,8 @@ func (s *site) kill() {
 	}
 }
 
-// openVisits has each visitor load a page of each site. They begin at different sites, since a
-// router takes in one new session in 200 ms.
+// openVisits makes each visitor load a page from each site. The visitors start at different sites,
+// since a router accepts only one new session per 200 ms.
 func (m *matrix) openVisits() {
 	var opening sync.WaitGroup
 	for _, k := range m.kinds {
@@ -205,7 +206,7 @@ func (m *matrix) openVisits() {
 				for i := range own {
 					v := own[(begin+i)%len(own)]
 					opening.Go(func() { v.page = v.await(m.t.Context(), time.Now()) })
-					time.Sleep(startEvery) // see there
+					time.Sleep(startInterval)
 				}
 			})
 		}
@@ -214,19 +215,20 @@ func (m *matrix) openVisits() {
 	m.note("first pages loaded")
 }
 
-// growOld has all visitors talk until their sessions are old enough to be taken over.
-func (m *matrix) growOld() {
+// ageSessions keeps all visitors active until their sessions are old enough to be taken over.
+func (m *matrix) ageSessions() {
 	for _, v := range m.visits {
-		v.talk(m.t.Context())
+		v.keepAlive(m.t.Context())
 	}
 	time.Sleep(ageTime / 2)
-	m.each(func(s *matrixSite) error { return s.ask("undrain", "second") })
+	m.each(func(s *matrixSite) error { return s.command("undrain", "second") })
 	time.Sleep(ageTime / 2)
-	m.note("sessions grown old")
+	m.note("sessions aged")
 }
 
-// of are the visits to sites with members of that kind that lose one, or do not.
-func (m *matrix) of(k *routerKind, lose bool) (found []*visit) {
+// visitsTo returns the visits to sites with serving routers of kind k. lose selects the sites that
+// lose a router, or those that do not.
+func (m *matrix) visitsTo(k *routerKind, lose bool) (found []*visit) {
 	for _, v := range m.visits {
 		if v.site.members == k && v.site.loses == lose {
 			found = append(found, v)
@@ -235,42 +237,44 @@ func (m *matrix) of(k *routerKind, lose bool) (found []*visit) {
 	return found
 }
 
-// Transfers while something happens to a member: eighteen in a drain, nine in a loss.
+// The transfers that run while a serving router is drained (eighteen at a time) or killed (nine at
+// a time).
 var (
 	drainTransfer = streamservice.Transfer{Size: 4 << 20, Rate: 150_000, Seed: 1}
 	killTransfer  = streamservice.Transfer{Size: 20 << 20, Rate: 300_000, Seed: 2}
 )
 
-// transferTime is how long a transfer may take. Nobody but its visitor waits longer than
-// transferWait.
+// transferTimeout is how long a transfer may take. The test moves on to its next step after
+// transferWait, while the transfer continues.
 const (
-	transferTime = 5 * time.Minute
-	transferWait = 80 * time.Second
+	transferTimeout = 5 * time.Minute
+	transferWait    = 80 * time.Second
 )
 
-// drain drains the first member of the sites that lose none, while all visitors download.
+// drain drains the first serving router of the sites that do not lose one, while all visitors
+// download.
 func (m *matrix) drain(k *routerKind) {
-	visits := m.of(k, false)
+	visits := m.visitsTo(k, false)
 	m.duringDownloads(visits, drainTransfer, func() {
 		for _, s := range m.sites {
 			if s.members == k && !s.loses {
-				if err := s.ask("drain", "first"); err != nil {
+				if err := s.command("drain", "first"); err != nil {
 					m.t.Error(err)
 				}
 			}
 		}
 	}, func(v *visit) *time.Duration { return &v.drained })
 	for _, v := range visits {
-		v.talk(m.t.Context())
+		v.keepAlive(m.t.Context())
 	}
-	m.note("members on " + k.name + " drained")
+	m.note("serving routers on " + k.name + " drained")
 }
 
-// kill kills the first member of the others. Visitors whose LeaseSet is in the netDB download
-// meanwhile; the others have to begin anew.
+// kill kills the first serving router of the other sites. Visitors with a published LeaseSet
+// download meanwhile. The others have to open new streams.
 func (m *matrix) kill(k *routerKind) {
 	var published, proxies []*visit
-	for _, v := range m.of(k, true) {
+	for _, v := range m.visitsTo(k, true) {
 		if v.by.published {
 			published = append(published, v)
 		} else {
@@ -279,7 +283,7 @@ func (m *matrix) kill(k *routerKind) {
 	}
 	m.duringDownloads(published, killTransfer, func() {
 		for _, v := range proxies {
-			v.rest()
+			v.stopKeepAlive()
 		}
 		k.killed.Kill()
 		for _, v := range proxies {
@@ -287,22 +291,22 @@ func (m *matrix) kill(k *routerKind) {
 			m.waiting.Go(func() { v.killed = v.await(m.t.Context(), killed) })
 		}
 	}, func(v *visit) *time.Duration { return &v.killed })
-	m.note("members on " + k.name + " killed")
+	m.note("serving routers on " + k.name + " killed")
 }
 
-// duringDownloads has visitors download, acts when all have a quarter, and notes the longest pause of each
-// since. Of one that fails there is none.
+// duringDownloads starts a download for each visit, calls act when all are a quarter done, and
+// records each download's longest pause after that. A failed download records no pause.
 func (m *matrix) duringDownloads(visits []*visit, t streamservice.Transfer, act func(), pause func(*visit) *time.Duration) {
 	m.t.Helper()
 	meters := make([]streamservice.Meter, len(visits))
 	var loading sync.WaitGroup
 	for i, v := range visits {
-		v.rest()
+		v.stopKeepAlive()
 		m.waiting.Add(1)
 		loading.Go(func() {
 			defer m.waiting.Done()
-			if err := v.get(m.t.Context(), t, &meters[i], transferTime); err != nil {
-				m.t.Logf("%v: a download ended: %v: %v", v, meters[i].Report(), err)
+			if err := v.get(m.t.Context(), t, &meters[i], transferTimeout); err != nil {
+				m.t.Logf("%v: download failed: %v: %v", v, meters[i].Report(), err)
 				return
 			}
 			*pause(v) = max(meters[i].Report().Gap, time.Millisecond)
@@ -320,30 +324,30 @@ func (m *matrix) duringDownloads(visits []*visit, t streamservice.Transfer, act 
 		meters[i].Mark()
 	}
 	act()
-	ended := make(chan struct{})
+	finished := make(chan struct{})
 	go func() {
 		loading.Wait()
-		close(ended)
+		close(finished)
 	}()
 	select {
-	case <-ended:
+	case <-finished:
 	case <-time.After(transferWait):
 	}
 }
 
-// restart restarts "onelease up" of all sites that lose no member.
+// restart restarts "onelease up" for all sites that do not lose a router.
 func (m *matrix) restart() {
 	began := map[*matrixSite]time.Time{}
 	for _, v := range m.visits {
 		if !v.site.loses {
-			v.rest()
+			v.stopKeepAlive()
 		}
 	}
 	for _, s := range m.sites {
 		if s.loses {
 			continue
 		}
-		if err := s.ask("undrain", "first"); err != nil {
+		if err := s.command("undrain", "first"); err != nil {
 			m.t.Error(err)
 		}
 		began[s] = time.Now()
@@ -351,7 +355,7 @@ func (m *matrix) restart() {
 	}
 	for s := range began {
 		if err := s.up.cmd.Wait(); err != nil {
-			m.t.Logf("%s, told to end: %v", s.name, err) // its last streams were cut
+			m.t.Logf("%s: exit after SIGTERM: %v", s.name, err) // its last streams were reset
 		}
 		s.up = m.program.start(s.args...)
 		m.t.Cleanup(s.kill)
@@ -364,22 +368,22 @@ func (m *matrix) restart() {
 	m.note("sites restarted")
 }
 
-// judgeJava has doctor judge the routers of Java I2P that are left, three times at once. Every
-// second time another site has the key.
-func (m *matrix) judgeJava() {
+// checkJavaDoctor runs doctor on the remaining Java I2P routers, in three concurrent loops. Every
+// second run uses a key that another site is serving.
+func (m *matrix) checkJavaDoctor() {
 	k := m.kinds[len(m.kinds)-1]
 	routers := []router{{"a", k.steady, "member"}, {"b", k.other, "member"}, {"c", k.publisher, "publisher"}}
-	var judging sync.WaitGroup
+	var checking sync.WaitGroup
 	for range 3 {
-		judging.Go(func() {
+		checking.Go(func() {
 			for try := range 4 {
 				elsewhere := m.sites[1].site
 				if try%2 == 0 {
 					elsewhere = nil
 				}
-				m.t.Logf("doctor judged three routers of %s in %.1f s", k.name, judgeJava(m.program, routers, elsewhere).Seconds())
+				m.t.Logf("doctor checked three routers of %s in %.1f s", k.name, checkJavaDoctor(m.program, routers, elsewhere).Seconds())
 			}
 		})
 	}
-	judging.Wait()
+	checking.Wait()
 }

@@ -16,16 +16,19 @@ import (
 	"github.com/onelease/onelease/test/streamservice"
 )
 
-// A visit is a visitor at a site, and how long it waited, 0 if for ever: for its first page, in a
-// download while its member was drained, in one while that was killed or until the next page, and
-// until the next page when the site was restarted.
+// A visit is one visitor at one site. It records how long the visitor waited, or 0 if it was never
+// served:
+//   - page: for its first page
+//   - drained: during a download while its serving router was drained
+//   - killed: during a download, or for the next page, after that router was killed
+//   - restarted: for the next page after the site was restarted
 type visit struct {
 	site                             *matrixSite
 	by                               *visitorSession
 	page, drained, killed, restarted time.Duration
 
-	hush    context.CancelFunc // ends talk
-	talking sync.WaitGroup
+	cancel  context.CancelFunc // stops keepAlive
+	running sync.WaitGroup
 }
 
 func (v *visit) String() string {
@@ -40,16 +43,16 @@ func (v *visitorSession) String() string {
 }
 
 const (
-	// pageSize is that of a small page.
+	// pageSize is the size of a small page.
 	pageSize = 10_000
-	// tryTime is how long a visitor waits for a page before it tries again, and patienceTime how
-	// long it does so: Java I2P keeps to a session for 8 minutes.
-	tryTime      = 10 * time.Second
-	patienceTime = 10 * time.Minute
-	talkEvery    = 15 * time.Second
+	// attemptTimeout is how long a visitor waits for a page before it retries. giveUpTimeout is how
+	// long it keeps retrying, since Java I2P holds on to a session for 8 minutes.
+	attemptTimeout    = 10 * time.Second
+	giveUpTimeout     = 10 * time.Minute
+	keepAliveInterval = 15 * time.Second
 )
 
-// get has the site send something.
+// get downloads a transfer from the site.
 func (v *visit) get(ctx context.Context, t streamservice.Transfer, m *streamservice.Meter, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -62,29 +65,29 @@ func (v *visit) get(ctx context.Context, t streamservice.Transfer, m *streamserv
 	return streamservice.Get(conn, t, m)
 }
 
-// await tries until a page comes, and returns how long after began that is.
+// await retries until a page loads, and returns the time since began, or 0 if it gives up.
 func (v *visit) await(ctx context.Context, began time.Time) time.Duration {
-	for time.Since(began) < patienceTime && ctx.Err() == nil {
+	for time.Since(began) < giveUpTimeout && ctx.Err() == nil {
 		tried := time.Now()
-		if v.get(ctx, streamservice.Transfer{Size: pageSize, Seed: 3}, new(streamservice.Meter), tryTime) == nil {
+		if v.get(ctx, streamservice.Transfer{Size: pageSize, Seed: 3}, new(streamservice.Meter), attemptTimeout) == nil {
 			return time.Since(began)
 		}
 		select {
-		case <-time.After(time.Until(tried.Add(time.Second))): // it may have failed at once
+		case <-time.After(time.Until(tried.Add(time.Second))): // the attempt may have failed immediately
 		case <-ctx.Done():
 		}
 	}
 	return 0
 }
 
-// talk has the visitor load a page now and then, until rest.
-func (v *visit) talk(ctx context.Context) {
-	ctx, v.hush = context.WithCancel(ctx)
-	v.talking.Go(func() {
+// keepAlive makes the visitor load a page periodically, until stopKeepAlive is called.
+func (v *visit) keepAlive(ctx context.Context) {
+	ctx, v.cancel = context.WithCancel(ctx)
+	v.running.Go(func() {
 		for {
-			_ = v.get(ctx, streamservice.Transfer{Size: 100, Seed: 3}, new(streamservice.Meter), tryTime) // the next one may come
+			_ = v.get(ctx, streamservice.Transfer{Size: 100, Seed: 3}, new(streamservice.Meter), attemptTimeout) // the next attempt may succeed
 			select {
-			case <-time.After(talkEvery):
+			case <-time.After(keepAliveInterval):
 			case <-ctx.Done():
 				return
 			}
@@ -92,13 +95,13 @@ func (v *visit) talk(ctx context.Context) {
 	})
 }
 
-func (v *visit) rest() {
-	v.hush()
-	v.talking.Wait()
+func (v *visit) stopKeepAlive() {
+	v.cancel()
+	v.running.Wait()
 }
 
-// note logs how far the test is, and keeps the machine's load average, on which all that is
-// measured depends.
+// note logs the test's progress, and records the machine's load average, which affects all
+// measurements.
 func (m *matrix) note(done string) {
 	text, _ := os.ReadFile("/proc/loadavg")
 	load, _ := strconv.ParseFloat(strings.Split(string(text), " ")[0], 64) // 0 on other systems
@@ -106,14 +109,14 @@ func (m *matrix) note(done string) {
 	m.t.Logf("%s after %.0f s, load average %.1f", done, time.Since(m.began).Seconds(), load)
 }
 
-var update = flag.Bool("update", false, "TestSoakRouters writes its table into docs/performance.md")
+var update = flag.Bool("update", false, "make TestSoakRouters write its table to docs/performance.md")
 
 const performancePage = "../../docs/performance.md"
 
 var routersBlock = regexp.MustCompile(`(?s)(<!-- generated: routers; see make test-routers -->\n).*?(<!-- end -->)`)
 
-// report prints the table. It fails the test if a visitor was not served any more, or if one with a
-// published LeaseSet waited long for another member.
+// report prints the table. It fails the test if a visitor was never served again, or if one with a
+// published LeaseSet waited long for another serving router.
 func (m *matrix) report() {
 	m.t.Helper()
 	table := fmt.Sprintf("%s\nLoad average of the machine meanwhile: %.0f to %.0f, with %d processors.\n",
@@ -121,10 +124,10 @@ func (m *matrix) report() {
 	m.t.Log("\n" + table)
 	for _, v := range m.visits {
 		if v.page == 0 || !v.site.loses && (v.drained == 0 || v.restarted == 0) || v.site.loses && v.killed == 0 {
-			m.t.Errorf("%v, 0 is for ever: the first page after %v, a drain %v, a loss %v, a restart %v", v, v.page, v.drained, v.killed, v.restarted)
+			m.t.Errorf("%v was not served in some step (shown as 0): first page %v, drain %v, loss %v, restart %v", v, v.page, v.drained, v.killed, v.restarted)
 		}
 		if v.by.published && max(v.drained, v.killed) > time.Minute {
-			m.t.Errorf("%v waited for %v when its member was drained, or %v when it was killed", v, v.drained, v.killed)
+			m.t.Errorf("%v waited %v after a drain and %v after a kill, want at most 1m", v, v.drained, v.killed)
 		}
 	}
 	if !*update {
@@ -142,10 +145,11 @@ func (m *matrix) report() {
 	}
 }
 
-// columns of the table, and whether a visit has such a time.
+// columns lists the columns of the table. Each has a function that returns a visit's time, and
+// whether the column applies to that visit.
 var columns = []struct {
-	name string
-	of   func(v *visit) (waited time.Duration, has bool)
+	name  string
+	value func(v *visit) (waited time.Duration, has bool)
 }{
 	{"first page", func(v *visit) (time.Duration, bool) { return v.page, true }},
 	{"router drained", func(v *visit) (time.Duration, bool) { return v.drained, !v.site.loses }},
@@ -153,8 +157,8 @@ var columns = []struct {
 	{"`onelease up` restarted", func(v *visit) (time.Duration, bool) { return v.restarted, !v.site.loses }},
 }
 
-// table has a line for each kind of serving routers and visitors, with the seconds that they waited:
-// the least and the most for all publishers.
+// table returns a row for each kind of serving router and visitor, with the minimum and maximum
+// wait in seconds across all publishers.
 func (m *matrix) table() string {
 	var b strings.Builder
 	b.WriteString("| serving routers | visitor |")
@@ -167,7 +171,7 @@ func (m *matrix) table() string {
 			for _, by := range k.visitors {
 				fmt.Fprintf(&b, "| %s | %s |", members.name, by)
 				for _, c := range columns {
-					fmt.Fprintf(&b, " %s |", m.waited(members, by, c.of))
+					fmt.Fprintf(&b, " %s |", m.waited(members, by, c.value))
 				}
 				b.WriteString("\n")
 			}
@@ -176,26 +180,26 @@ func (m *matrix) table() string {
 	return b.String()
 }
 
-// waited is how long the visitor did at sites on those routers.
-func (m *matrix) waited(members *routerKind, by *visitorSession, of func(*visit) (time.Duration, bool)) string {
+// waited formats the range of a visitor's waits at sites on the given routers.
+func (m *matrix) waited(members *routerKind, by *visitorSession, value func(*visit) (time.Duration, bool)) string {
 	var all []time.Duration
 	for _, v := range m.visits {
-		if waited, has := of(v); has && v.site.members == members && v.by == by {
+		if waited, has := value(v); has && v.site.members == members && v.by == by {
 			all = append(all, waited)
 		}
 	}
-	least, most := inSeconds(slices.Min(all)), inSeconds(slices.Max(all))
-	if least == most {
-		return most
+	shortest, longest := inSeconds(slices.Min(all)), inSeconds(slices.Max(all))
+	if shortest == longest {
+		return longest
 	}
-	return least + " to " + most
+	return shortest + " to " + longest
 }
 
-// inSeconds has a decimal where that says something.
+// inSeconds formats d in seconds, with one decimal below 10 s.
 func inSeconds(d time.Duration) string {
 	switch {
 	case d == 0:
-		return "for ever"
+		return "never"
 	case d < 10*time.Second:
 		return fmt.Sprintf("%.1f", d.Seconds())
 	}

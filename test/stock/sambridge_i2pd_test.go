@@ -18,16 +18,16 @@ import (
 	"github.com/onelease/onelease/test/streamservice"
 )
 
-// bridgeMembers serve the bridge's sessions; one of them is killed.
+// bridgeMembers are the routers that serve the bridge's sessions. One of them is killed.
 var bridgeMembers = []int{10, 11}
 
-// TestSAMBridgeSurvives has two programs on our bridge, a process of "onelease sam", and one on a stock router's, which
-// know SAM and nothing of us. They exchange streams and datagrams, all ways; the member
-// that carries most is killed, when the sessions are old enough to be taken over. Every
-// stream goes on, with the right bytes, and new ones work.
+// TestSAMBridgeSurvives runs two plain SAM programs on an "onelease sam" process, and one on a
+// stock router's bridge. They exchange streams and datagrams in all directions. Once the sessions
+// are old enough to be taken over, the serving router with the most traffic is killed. Every stream
+// must continue with the right data, and new streams must work.
 func TestSAMBridgeSurvives(t *testing.T) {
 	i2pd.Require(t)
-	t.Parallel() // with others that mostly wait
+	t.Parallel() // this test mostly waits
 	apps := startApps(t, i2pd.Start(t, i2pd.Config{Routers: 12, Floodfills: floodfills, Killable: bridgeMembers}))
 	apps.begin()
 	for began := time.Now(); time.Since(began) < ageTime; {
@@ -49,16 +49,16 @@ func TestSAMBridgeSurvives(t *testing.T) {
 	checking.Wait()
 }
 
-// samApps are the programs.
+// samApps holds the SAM programs of the test.
 type samApps struct {
 	t       *testing.T
 	net     *i2pd.Network
-	carried map[int]*atomic.Int64 // bytes, by member
+	carried map[int]*atomic.Int64 // bytes carried, by serving router
 	pairs   []*samPair
 	talks   []*samTalk
 }
 
-// A samPair is a client and a host, of two programs.
+// A samPair is a client in one program and a host in another.
 type samPair struct {
 	name   string
 	client *samclient.Streams
@@ -66,17 +66,17 @@ type samPair struct {
 	echo   *streamservice.Echo
 }
 
-// startApps opens the sessions of all programs: each has one for streams and one for
-// datagrams. Between two programs, one is the client.
+// startApps opens the sessions of all programs. Each has one session for streams and one for
+// datagrams. In each pair of programs, one is the client.
 func startApps(t *testing.T, net *i2pd.Network) *samApps {
 	t.Helper()
 	a := &samApps{t: t, net: net, carried: map[int]*atomic.Int64{}}
 	sam, udp := a.startBridge()
 	stock := net.Router(visitorRouters[0])
-	where := []samPlace{{"accepting", sam, udp, nil}, {"dialling", sam, udp, nil}, {name: "stock", router: stock}}
-	streams, datagrams := make([]*samclient.Streams, len(where)), make([]*samclient.Remote, len(where))
+	places := []samPlace{{"accepting", sam, udp, nil}, {"dialling", sam, udp, nil}, {name: "stock", router: stock}}
+	streams, datagrams := make([]*samclient.Streams, len(places)), make([]*samclient.Remote, len(places))
 	var opening sync.WaitGroup
-	for i, w := range where {
+	for i, w := range places {
 		opening.Go(func() { streams[i] = a.openStreams(w) })
 		opening.Go(func() { datagrams[i] = a.openDatagrams(w) })
 	}
@@ -84,21 +84,21 @@ func startApps(t *testing.T, net *i2pd.Network) *samApps {
 	if t.Failed() {
 		t.FailNow()
 	}
-	hosts := make([]*streamHost, len(where))
-	for i, w := range where {
+	hosts := make([]*streamHost, len(places))
+	for i, w := range places {
 		hosts[i] = hostOn(t, w.name, streams[i])
 		go returnDatagrams(datagrams[i])
 	}
 	for _, p := range [][2]int{{1, 0}, {1, 2}, {2, 0}} {
-		name := where[p[0]].name + " to " + where[p[1]].name
+		name := places[p[0]].name + " to " + places[p[1]].name
 		a.pairs = append(a.pairs, &samPair{name: name, client: streams[p[0]], host: hosts[p[1]]})
 	}
-	a.openTalks(where, datagrams)
+	a.openTalks(places, datagrams)
 	return a
 }
 
-// startBridge starts ours, the command, and returns where it listens. It reaches members by a
-// relay, which counts what they carry.
+// startBridge starts "onelease sam", and returns its addresses. It reaches the routers through
+// relays that count their traffic.
 func (a *samApps) startBridge() (sam, udp string) {
 	a.t.Helper()
 	args := []string{"sam", "--json", "--listen", "127.0.0.1:0", "--udp", "127.0.0.1:0", "--log-level", "error"}
@@ -113,11 +113,11 @@ func (a *samApps) startBridge() (sam, udp string) {
 		SAM []string
 		UDP string
 	}
-	buildProgram(a.t).startSaying(&bridge, args...)
+	buildProgram(a.t).startJSON(&bridge, args...)
 	return bridge.SAM[0], bridge.UDP
 }
 
-// relay is an address that leads to the router.
+// relay starts a TCP relay to the router, and returns its address.
 func (a *samApps) relay(r onelease.Router) (addr string) {
 	a.t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -137,14 +137,15 @@ func (a *samApps) relay(r onelease.Router) (addr string) {
 			if err != nil {
 				return
 			}
-			go pass(client, r.Addr, carried)
+			go forward(client, r.Addr, carried)
 		}
 	}()
 	return ln.Addr().String()
 }
 
-// pass has a client talk to the router until one of them ends it, and counts bytes.
-func pass(client net.Conn, router string, carried *atomic.Int64) {
+// forward copies data between a client and the router until either side closes, and counts the
+// bytes.
+func forward(client net.Conn, router string, carried *atomic.Int64) {
 	defer client.Close()
 	server, err := net.Dial("tcp", router)
 	if err != nil {
@@ -152,9 +153,9 @@ func pass(client net.Conn, router string, carried *atomic.Int64) {
 	}
 	defer server.Close()
 	done := make(chan struct{}, 2)
-	for _, way := range [][2]net.Conn{{client, server}, {server, client}} {
+	for _, direction := range [][2]net.Conn{{client, server}, {server, client}} {
 		go func() {
-			_, _ = io.Copy(countingWriter{way[1], carried}, way[0])
+			_, _ = io.Copy(countingWriter{direction[1], carried}, direction[0])
 			done <- struct{}{}
 		}()
 	}
@@ -171,13 +172,13 @@ func (w countingWriter) Write(b []byte) (int, error) {
 	return w.Writer.Write(b)
 }
 
-// A samPlace is where a program runs: a bridge of ours, or a router's own.
+// A samPlace is the bridge that a program uses: Onelease's, or a stock router's.
 type samPlace struct {
 	name, sam, udp string
-	router         *i2pd.Router // if it is not ours
+	router         *i2pd.Router // nil for Onelease's bridge
 }
 
-// appParams are those of the sessions on ours.
+// appParams are the options of the sessions on Onelease's bridge.
 var appParams = []string{"inbound.length=1", "outbound.length=1", "inbound.quantity=2", "outbound.quantity=2"}
 
 func (a *samApps) openStreams(w samPlace) *samclient.Streams {
@@ -233,8 +234,8 @@ func hostOn(t *testing.T, name string, streams *samclient.Streams) *streamHost {
 	return &streamHost{name: name, dest: streams.Destination(), server: server}
 }
 
-// begin has each pair begin a stream and each talk be answered: then their routers'
-// sessions begin to grow old.
+// begin opens a stream for each pair and gets a first reply for each datagram exchange. From then
+// on, the routers' sessions age.
 func (a *samApps) begin() {
 	a.t.Helper()
 	var beginning sync.WaitGroup
@@ -258,28 +259,28 @@ func (a *samApps) begin() {
 	}
 }
 
-// dialEcho begins a stream that stays open.
+// dialEcho opens an echo stream that stays open.
 func (p *samPair) dialEcho(t *testing.T) (*streamservice.Echo, error) {
 	return (&survival{t: t, host: p.host}).tryEcho(p.client)
 }
 
-// keepTalking uses all once, within half a second or so: after 90 s of silence routers
-// begin sessions anew.
+// keepTalking uses every stream and datagram session once, and takes about half a second. Routers
+// would start new sessions after 90 s of silence.
 func (a *samApps) keepTalking() {
 	var talking sync.WaitGroup
 	for _, p := range a.pairs {
 		talking.Go(func() {
 			if took, err := p.echo.AskUntil("still there?", time.Now().Add(time.Minute)); err != nil || took > streamservice.StallTime {
-				a.t.Logf("%s, nothing lost: echo after %v: %v", p.name, took, err)
+				a.t.Logf("%s, before the loss: echo after %v: %v", p.name, took, err)
 			}
 		})
 	}
 	a.talkAll()
 	talking.Wait()
-	time.Sleep(500 * time.Millisecond) // the pace of a program that has little to say
+	time.Sleep(500 * time.Millisecond) // the pace of a mostly idle program
 }
 
-// transferAll has each pair down- and upload.
+// transferAll starts a download and an upload for each pair.
 func (a *samApps) transferAll() (runs []*streamRun) {
 	for i, p := range a.pairs {
 		transfer, limit := survivalTransfer()
@@ -289,7 +290,7 @@ func (a *samApps) transferAll() (runs []*streamRun) {
 		runs = append(runs, p.host.start(a.t.Context(), p.client, true, transfer, limit))
 	}
 	for _, carried := range a.carried {
-		carried.Store(0) // from now on
+		carried.Store(0) // count only the transfers
 	}
 	return runs
 }
@@ -302,7 +303,7 @@ func awaitHalf(t *testing.T, runs []*streamRun) {
 	})
 }
 
-// busiest is the member that has carried most since the transfers began.
+// busiest returns the serving router that has carried the most data since the transfers began.
 func (a *samApps) busiest() int {
 	a.t.Helper()
 	sorted := slices.Clone(bridgeMembers)
@@ -311,12 +312,12 @@ func (a *samApps) busiest() int {
 		a.t.Logf("router %d carried %d bytes", m, a.carried[m].Load())
 	}
 	if a.carried[sorted[0]].Load() < 1<<20 {
-		a.t.Fatal("no member carried what was transferred")
+		a.t.Fatal("no serving router carried 1 MiB of the transfers")
 	}
 	return sorted[0]
 }
 
-// checkTransfers wants every one to end with the right bytes.
+// checkTransfers checks that every transfer completes with the right data.
 func (a *samApps) checkTransfers(runs []*streamRun) {
 	a.t.Helper()
 	for i, r := range runs {
@@ -329,7 +330,7 @@ func (a *samApps) checkTransfers(runs []*streamRun) {
 	}
 }
 
-// checkNew wants each pair to begin a new stream soon.
+// checkNew checks that each pair can soon open a new stream.
 func (a *samApps) checkNew(killed time.Time) {
 	a.t.Helper()
 	for _, p := range a.pairs {
@@ -337,6 +338,6 @@ func (a *samApps) checkNew(killed time.Time) {
 		if err != nil {
 			a.t.Errorf("%s: no new stream: %v", p.name, err)
 		}
-		a.t.Logf("%s: a new stream, %.1f s after the kill", p.name, time.Since(killed).Seconds())
+		a.t.Logf("%s: opened a new stream %.1f s after the kill", p.name, time.Since(killed).Seconds())
 	}
 }

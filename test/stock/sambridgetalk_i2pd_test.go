@@ -11,13 +11,13 @@ import (
 )
 
 const (
-	// talkSize is what a datagram carries, in bytes, talkLost after how long without an
-	// answer it counts as lost.
-	talkSize = 800
-	talkLost = 2 * time.Second
+	// talkSize is the payload size of a datagram, in bytes. talkTimeout is how long a datagram may
+	// go unanswered before it counts as lost.
+	talkSize    = 800
+	talkTimeout = 2 * time.Second
 )
 
-// A samTalk is a program that sends datagrams to another, which returns them.
+// A samTalk is a datagram exchange in which one program sends datagrams and another echoes them.
 type samTalk struct {
 	name string
 	from *samclient.Remote
@@ -26,9 +26,9 @@ type samTalk struct {
 	asked, answered int
 }
 
-// openTalks has the second program talk to the others, and the stock one to the first,
-// each time by a session of its own.
-func (a *samApps) openTalks(where []samPlace, returning []*samclient.Remote) {
+// openTalks sets up exchanges from the second program to the other two, and from the stock program
+// to the first. Each uses its own session.
+func (a *samApps) openTalks(places []samPlace, returning []*samclient.Remote) {
 	a.t.Helper()
 	a.talks = []*samTalk{
 		{name: "dialling to accepting by datagrams", to: returning[0].Destination()},
@@ -38,9 +38,9 @@ func (a *samApps) openTalks(where []samPlace, returning []*samclient.Remote) {
 	var opening sync.WaitGroup
 	for i, talk := range a.talks {
 		opening.Go(func() {
-			from := where[1]
+			from := places[1]
 			if i == 2 {
-				from = where[2]
+				from = places[2]
 			}
 			talk.from = a.openDatagrams(from)
 		})
@@ -51,16 +51,16 @@ func (a *samApps) openTalks(where []samPlace, returning []*samclient.Remote) {
 	}
 }
 
-// returnDatagrams sends each back to whom it is from, until the session ends.
+// returnDatagrams echoes each datagram to its sender, until the session closes.
 func returnDatagrams(r *samclient.Remote) {
 	for d := range r.Datagrams() {
-		_ = r.Send(d.From, d.Payload) // a lost answer counts as none
+		_ = r.Send(d.From, d.Payload) // a failed send counts as a lost datagram
 	}
 }
 
 var errUnanswered = errors.New("a datagram was not answered")
 
-// ask sends random bytes and waits until they come back.
+// ask sends random bytes and waits for their echo.
 func (s *samTalk) ask() error {
 	payload := make([]byte, talkSize)
 	_, _ = rand.Read(payload) // never fails
@@ -68,8 +68,8 @@ func (s *samTalk) ask() error {
 	if err := s.from.Send(s.to, payload); err != nil {
 		return err
 	}
-	late := time.NewTimer(talkLost)
-	defer late.Stop()
+	timeout := time.NewTimer(talkTimeout)
+	defer timeout.Stop()
 	for {
 		select {
 		case d := <-s.from.Datagrams():
@@ -77,17 +77,18 @@ func (s *samTalk) ask() error {
 				s.answered++
 				return nil
 			}
-		case <-late.C:
+		case <-timeout.C:
 			return errUnanswered
 		}
 	}
 }
 
-// talkAll has each ask once, and returns how many of those so far were not answered.
+// talkAll sends one datagram in each exchange, and returns the total number of unanswered datagrams
+// so far.
 func (a *samApps) talkAll() (lost int) {
 	var talking sync.WaitGroup
 	for _, talk := range a.talks {
-		talking.Go(func() { _ = talk.ask() }) // it counts itself
+		talking.Go(func() { _ = talk.ask() }) // ask updates the counters
 	}
 	talking.Wait()
 	for _, talk := range a.talks {
@@ -96,27 +97,27 @@ func (a *samApps) talkAll() (lost int) {
 	return lost
 }
 
-// checkTalks wants all to be answered again soon after the kill; lost is how many were not
-// before it.
+// checkTalks checks that all exchanges recover soon after the kill. lost is the number of datagrams
+// that went unanswered before it.
 func (a *samApps) checkTalks(lost int, killed time.Time) {
 	a.t.Helper()
-	var again sync.WaitGroup
+	var recovering sync.WaitGroup
 	for _, talk := range a.talks {
-		again.Go(func() {
+		recovering.Go(func() {
 			asked := talk.asked
 			if err := samclient.Until(a.t.Context(), time.Minute, talk.ask); err != nil {
 				a.t.Errorf("%s: not answered after the kill: %v", talk.name, err)
 			}
-			a.t.Logf("%s: answered again %.1f s after the kill, asked %d times; %d of %d answered in all",
+			a.t.Logf("%s: recovered %.1f s after the kill, with %d attempts; %d of %d answered in total",
 				talk.name, time.Since(killed).Seconds(), talk.asked-asked, talk.answered, talk.asked)
 		})
 	}
-	again.Wait()
+	recovering.Wait()
 	asked := 0
 	for _, talk := range a.talks {
 		asked += talk.asked
 	}
 	if 10*lost > asked {
-		a.t.Errorf("%d of %d datagrams were not answered before anything was lost", lost, asked)
+		a.t.Errorf("%d of %d datagrams were not answered before the kill, want at most 10%%", lost, asked)
 	}
 }

@@ -12,21 +12,21 @@ import (
 )
 
 const (
-	// benchSize is what a stream transfers when it is alone, in bytes, and
-	// benchManySize when it is one of benchMany.
+	// benchSize is the size of a single stream's transfer, in bytes. benchManySize is the size of
+	// each of benchMany concurrent transfers.
 	benchSize     = 16 << 20
 	benchManySize = 2 << 20
 	benchMany     = 16
-	// benchRounds is how often all hosts take turns in one iteration, so that
-	// what else goes on hits all alike.
+	// benchRounds is how many turns each host gets per iteration, so that background load affects
+	// all hosts equally.
 	benchRounds = 3
 	// benchLoss is the loss between routers, in percent.
 	benchLoss = 2
 )
 
-// BenchmarkStreams measures streams to a Destination of ours on one router, on
-// three, and to one whose streams a stock router terminates, all on the same
-// routers at the same time. The other end is always a stock router's.
+// BenchmarkStreams measures streams to an Onelease Destination on one router, to one on three
+// routers, and to a Destination whose streams a stock router terminates. All use the same routers
+// at the same time. The other end is always a stock router.
 func BenchmarkStreams(b *testing.B) {
 	routers := i2pd.Start(b, i2pd.Config{Routers: 13, Floodfills: floodfills})
 	hosts := startHosts(b, routers)
@@ -53,17 +53,17 @@ func (hosts streamHosts) bench(b *testing.B, client *samclient.Streams) {
 	b.Run("FirstByte", func(b *testing.B) { hosts.benchFirstByte(b, client) })
 }
 
-// benchTransfer has all hosts take turns with so many streams at once.
+// benchTransfer makes the hosts take turns at the given number of concurrent streams.
 func (hosts streamHosts) benchTransfer(b *testing.B, client *samclient.Streams, up bool, streams int, size int64) {
 	rates := make([][]float64, len(hosts)) // bytes per second
-	seed := uint64(time.Now().UnixNano())  // uploads are told apart by it
+	seed := uint64(time.Now().UnixNano())  // identifies each upload
 	for b.Loop() {
 		for range benchRounds {
 			for i, h := range hosts {
-				begun := time.Now()
-				h.all(b, client, up, streams, streamservice.Transfer{Size: size, Seed: seed})
+				start := time.Now()
+				h.transferAll(b, client, up, streams, streamservice.Transfer{Size: size, Seed: seed})
 				seed += uint64(streams)
-				rates[i] = append(rates[i], float64(size)*float64(streams)/time.Since(begun).Seconds())
+				rates[i] = append(rates[i], float64(size)*float64(streams)/time.Since(start).Seconds())
 			}
 		}
 	}
@@ -75,8 +75,8 @@ func (hosts streamHosts) benchTransfer(b *testing.B, client *samclient.Streams, 
 	}
 }
 
-// all transfers so many at once, and waits for all.
-func (h *streamHost) all(b *testing.B, client *samclient.Streams, up bool, streams int, t streamservice.Transfer) {
+// transferAll runs the given number of transfers concurrently, and waits for all of them.
+func (h *streamHost) transferAll(b *testing.B, client *samclient.Streams, up bool, streams int, t streamservice.Transfer) {
 	b.Helper()
 	var runs []*streamRun
 	for range streams {
@@ -85,7 +85,7 @@ func (h *streamHost) all(b *testing.B, client *samclient.Streams, up bool, strea
 	}
 	for _, r := range runs {
 		if <-r.done; r.err != nil {
-			b.Errorf("%v", r)
+			b.Errorf("transfer failed: %v", r)
 		}
 	}
 }
@@ -110,7 +110,7 @@ func (hosts streamHosts) benchFirstByte(b *testing.B, client *samclient.Streams)
 	}
 }
 
-// median sorts values.
+// median sorts values, and returns their median.
 func median(values []float64) float64 {
 	slices.Sort(values)
 	return values[len(values)/2]

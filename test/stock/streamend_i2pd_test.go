@@ -18,10 +18,9 @@ import (
 	"github.com/onelease/onelease/test/streamservice"
 )
 
-// checkTail has a server close right after its last byte, as HTTP servers do. i2pd
-// 2.58 then keeps back from its SAM client what it has not handed over yet, and
-// leaves the connection open; with its own streaming at both ends it loses up to
-// 46 KB of 1 MiB that way, in 4 of 5 runs.
+// checkTail makes a server close right after its last byte, as HTTP servers do. i2pd 2.58 then
+// withholds any data that it has not yet delivered to its SAM client, and leaves the connection
+// open. With i2pd's streaming at both ends, that loses up to 46 KB of 1 MiB in 4 of 5 runs.
 func (x *interop) checkTail(t *testing.T) {
 	serve(t, x.conns)
 	lost := 0
@@ -37,12 +36,12 @@ func (x *interop) checkTail(t *testing.T) {
 		}
 	}
 	if lost > 0 {
-		t.Errorf("%d of %d downloads were cut at the end", lost, runs)
+		t.Errorf("%d of %d downloads were truncated", lost, runs)
 	}
 }
 
-// checkHalfClose closes our direction. i2pd has no half-closed streams: it closes
-// its direction too, and drops what it has not sent.
+// checkHalfClose closes the Onelease side for writing. i2pd has no half-closed streams, so it
+// closes its direction too, and drops any unsent data.
 func (x *interop) checkHalfClose(t *testing.T) {
 	theirs := x.dialOurs(t)
 	fmt.Fprintln(theirs, "request")
@@ -58,23 +57,23 @@ func (x *interop) checkHalfClose(t *testing.T) {
 		t.Fatal(err)
 	}
 	if answer, err := io.ReadAll(theirs); err != nil || string(answer) != "answer\n" {
-		t.Errorf("i2pd read %q, %v", answer, err)
+		t.Errorf("i2pd's client read %q, %v; want %q", answer, err, "answer\n")
 	}
 	if rest, err := io.ReadAll(ours); err != nil || len(rest) > 0 {
-		t.Errorf("we read %q, %v; want EOF, since i2pd closes when the other side does", rest, err)
+		t.Errorf("Onelease read %q, %v; want EOF, since i2pd closes when the other side does", rest, err)
 	}
 }
 
-// checkRefused dials where nobody listens.
+// checkRefused dials Destinations that have no listener.
 func (x *interop) checkRefused(t *testing.T) {
 	silent := startService(t, "silent", threeMembers(x.routers)[:2], func(ctx context.Context, _ backend.Node) error {
 		<-ctx.Done()
 		return nil
 	})
 	closer := openStreams(t, x.routers.Router(visitorRouters[1]), i2pd.StreamOptions{})
-	t.Run("by ours", func(t *testing.T) {
+	t.Run("by Onelease", func(t *testing.T) {
 		var conn net.Conn
-		testkit.Within(t, 2*time.Minute, "its LeaseSet", func() (ok bool) {
+		testkit.Within(t, 2*time.Minute, "the LeaseSet of the silent service", func() (ok bool) {
 			var err error
 			conn, err = x.stock.Dial(t.Context(), silent.dest)
 			return err == nil
@@ -84,9 +83,9 @@ func (x *interop) checkRefused(t *testing.T) {
 		_ = conn.SetDeadline(began.Add(30 * time.Second))
 		fmt.Fprintln(conn, "hello")
 		n, err := io.Copy(io.Discard, conn)
-		t.Logf("i2pd saw the end of a refused stream after %.2f s: %v", time.Since(began).Seconds(), err)
+		t.Logf("i2pd closed the refused stream after %.2f s: %v", time.Since(began).Seconds(), err)
 		if n > 0 || errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("i2pd was not told that nobody listens: %d bytes, %v", n, err)
+			t.Errorf("i2pd's client read %d bytes, %v; want the refused stream to close without data", n, err)
 		}
 	})
 	t.Run("by i2pd", func(t *testing.T) {
@@ -99,18 +98,18 @@ func (x *interop) checkRefused(t *testing.T) {
 			return
 		}
 		defer conn.Close()
-		// i2pd takes every stream, and closes it when nobody wants it for 10 s.
+		// i2pd accepts every stream, and closes it if no client takes it within 10 s.
 		_ = conn.SetDeadline(time.Now().Add(time.Minute))
 		_, err = conn.Read(make([]byte, 1))
-		t.Logf("i2pd took a stream that nobody wants, and closed it after %.2f s: %v", time.Since(began).Seconds(), err)
+		t.Logf("i2pd accepted the stream without a listener, and closed it after %.2f s: %v", time.Since(began).Seconds(), err)
 		if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) {
-			t.Errorf("want EOF or a reset: %v", err)
+			t.Errorf("Read = %v, want EOF or a reset", err)
 		}
 	})
 }
 
-// checkReset has us end a stream at once, when i2pd's client has read what there
-// is: see checkTail for what becomes of the rest.
+// checkReset resets a stream once i2pd's client has read all pending data. See checkTail for what
+// happens to unread data.
 func (x *interop) checkReset(t *testing.T) {
 	theirs := x.dialOurs(t)
 	fmt.Fprintln(theirs, "request")
@@ -127,13 +126,12 @@ func (x *interop) checkReset(t *testing.T) {
 	n, err := io.Copy(io.Discard, theirs)
 	t.Logf("i2pd saw the reset after %.2f s: %d bytes more, %v", time.Since(began).Seconds(), n, err)
 	if n > 0 || errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Error("i2pd was not told")
+		t.Errorf("i2pd's client read %d more bytes, %v; want the stream to close after Reset", n, err)
 	}
 }
 
-// checkGone: i2pd's client goes away in the middle of a download. i2pd says
-// that it closes, forgets the stream and answers nothing any more; a writer must
-// learn it long before the stream gives up.
+// checkGone closes i2pd's client in the middle of a download. i2pd then sends CLOSE, forgets the
+// stream and stops responding. The writer must notice that long before the stream times out.
 func (x *interop) checkGone(t *testing.T) {
 	theirs := x.dialOurs(t)
 	fmt.Fprintln(theirs, "request")
@@ -155,8 +153,8 @@ func (x *interop) checkGone(t *testing.T) {
 	began := time.Now()
 	theirs.Close()
 	err := <-wrote
-	t.Logf("our writer learnt after %.2f s that i2pd's client is gone: %v", time.Since(began).Seconds(), err)
+	t.Logf("the writer noticed after %.2f s that i2pd's client is gone: %v", time.Since(began).Seconds(), err)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("it took too long: %v", err)
+		t.Errorf("Write = %v, want a failure before the deadline", err)
 	}
 }

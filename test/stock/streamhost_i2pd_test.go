@@ -16,13 +16,13 @@ import (
 	"github.com/onelease/onelease/test/streamservice"
 )
 
-// A streamHost is a Destination that runs the stream service: ours, or one
-// whose streams a stock router terminates, to compare.
+// A streamHost is a Destination that runs the stream service, either on Onelease or, for
+// comparison, with a stock router terminating its streams.
 type streamHost struct {
 	name   string
 	dest   string // I2P base64
 	server *streamservice.Server
-	node   *onelease.Node // nil of a stock router's
+	node   *onelease.Node // nil if a stock router terminates the streams
 }
 
 // startStock runs the service on a SAM session of a stock router.
@@ -44,7 +44,7 @@ func startStock(tb testing.TB, router *i2pd.Router, params ...string) *streamHos
 	return &streamHost{name: "stock", dest: streams.Destination(), server: server}
 }
 
-// startHost runs the stream service on a Destination of ours, on those routers.
+// startHost runs the stream service on an Onelease Destination on the given routers.
 func startHost(tb testing.TB, name string, routers []onelease.Router) *streamHost {
 	tb.Helper()
 	server := streamservice.NewServer()
@@ -55,7 +55,7 @@ func startHost(tb testing.TB, name string, routers []onelease.Router) *streamHos
 	return h
 }
 
-// startService runs a service on a Destination of ours, on those routers.
+// startService runs a service on an Onelease Destination on the given routers.
 func startService(tb testing.TB, name string, routers []onelease.Router, service backend.ServiceFunc) *streamHost {
 	tb.Helper()
 	keys := testkit.Keys(tb)
@@ -78,11 +78,11 @@ func startService(tb testing.TB, name string, routers []onelease.Router, service
 	return &streamHost{name: name, dest: keys.Destination.Base64(), server: streamservice.NewServer(), node: node}
 }
 
-// testPolicy is the default one for networks with short tunnels. Set Rotation or OwnLife
-// here to compare others by TestMainJob and TestSoakAfterLoss.
+// testPolicy is the default policy for networks with short tunnels. Set Rotation or OwnLife here to
+// compare other policies with TestMainJob and TestSoakAfterLoss.
 var testPolicy = balancer.Policy{Tunnels: 3, Hops: 1}
 
-// serveStreams runs the server on all ports until ctx ends.
+// serveStreams runs the server on all ports until ctx is done.
 func serveStreams(ctx context.Context, node backend.Node, server *streamservice.Server) error {
 	ln, err := node.Listen(0)
 	if err != nil {
@@ -92,7 +92,7 @@ func serveStreams(ctx context.Context, node backend.Node, server *streamservice.
 	return server.Serve(ln)
 }
 
-// openStreams opens a session that ends with the test.
+// openStreams opens a session that is closed when the test ends.
 func openStreams(tb testing.TB, router *i2pd.Router, o i2pd.StreamOptions) *samclient.Streams {
 	tb.Helper()
 	streams, err := tryStreams(tb, router, o)
@@ -102,7 +102,7 @@ func openStreams(tb testing.TB, router *i2pd.Router, o i2pd.StreamOptions) *samc
 	return streams
 }
 
-// tryStreams is openStreams for other goroutines.
+// tryStreams is like openStreams, but returns the error, so that other goroutines can call it.
 func tryStreams(tb testing.TB, router *i2pd.Router, o i2pd.StreamOptions) (*samclient.Streams, error) {
 	ctx, cancel := context.WithTimeout(tb.Context(), 90*time.Second)
 	defer cancel()
@@ -113,30 +113,30 @@ func tryStreams(tb testing.TB, router *i2pd.Router, o i2pd.StreamOptions) (*samc
 	return streams, err
 }
 
-// A streamRun is one transfer between a client and a host, and what came of it.
+// A streamRun is one transfer between a client and a host, and its result.
 type streamRun struct {
 	host     *streamHost
 	client   *samclient.Streams
 	up       bool
 	transfer streamservice.Transfer
 
-	begun   time.Time     // before the connection was asked for
-	dialled time.Duration // until STREAM CONNECT said OK: the LeaseSet is known
+	begun   time.Time     // just before the dial
+	dialled time.Duration // until STREAM CONNECT returned OK, which means that the LeaseSet is known
 	meter   *streamservice.Meter
 	err     error
 	done    chan struct{}
 }
 
-// start begins a transfer; it is over when done is closed, at the latest when
-// limit has passed.
-func (h *streamHost) start(ctx context.Context, client *samclient.Streams, up bool, t streamservice.Transfer, limit time.Duration) *streamRun {
+// start starts a transfer. The run's done channel is closed when it finishes, after timeout at the
+// latest.
+func (h *streamHost) start(ctx context.Context, client *samclient.Streams, up bool, t streamservice.Transfer, timeout time.Duration) *streamRun {
 	r := &streamRun{host: h, client: client, up: up, transfer: t, begun: time.Now(), meter: &streamservice.Meter{}, done: make(chan struct{})}
 	if up {
 		r.meter = h.server.Put(t.Seed)
 	}
 	go func() {
 		defer close(r.done)
-		ctx, cancel := context.WithTimeout(ctx, limit)
+		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		r.err = r.run(ctx)
 	}()
@@ -160,7 +160,7 @@ func (r *streamRun) run(ctx context.Context) error {
 	return streamservice.Get(conn, r.transfer, r.meter)
 }
 
-// first is how long the first byte took from the beginning, connecting included.
+// first returns the time to the first byte, including the dial.
 func (r *streamRun) first() time.Duration {
 	report := r.meter.Lasting()
 	if report.Bytes == 0 {
@@ -169,7 +169,7 @@ func (r *streamRun) first() time.Duration {
 	return report.Begun.Add(report.First).Sub(r.begun)
 }
 
-// String is for logs.
+// String describes the run for logs.
 func (r *streamRun) String() string {
 	direction := "download"
 	if r.up {

@@ -11,11 +11,11 @@ import (
 	"github.com/onelease/onelease/test/streamservice"
 )
 
-// streamHosts are compared with each other: "stock", whose streams a stock router
-// terminates, and Destinations of ours on "one" and on "three" routers.
+// streamHosts are hosts to compare: "stock", whose streams a stock router terminates, and Onelease
+// Destinations on "one" and on "three" routers.
 type streamHosts []*streamHost
 
-// startHosts starts them all on the same routers: those of the main job.
+// startHosts starts all the hosts on the routers of the main job.
 func startHosts(tb testing.TB, net *i2pd.Network) streamHosts {
 	tb.Helper()
 	both := memberAt(net, members[0])
@@ -27,10 +27,10 @@ func startHosts(tb testing.TB, net *i2pd.Network) streamHosts {
 	}
 }
 
-// threeMembers are the routers of the main job.
+// threeMembers returns the routers of the main job.
 func threeMembers(net *i2pd.Network) []onelease.Router { return withPublisher(net, members) }
 
-// withPublisher are those members, and the publisher.
+// withPublisher returns the publisher and the given serving routers.
 func withPublisher(net *i2pd.Network, members []int) []onelease.Router {
 	routers := []onelease.Router{memberAt(net, publisher)}
 	routers[0].Member, routers[0].Publisher = false, true
@@ -40,12 +40,12 @@ func withPublisher(net *i2pd.Network, members []int) []onelease.Router {
 	return routers
 }
 
-// memberAt is that router of the network as a member.
+// memberAt returns router i of the network as a serving router.
 func memberAt(net *i2pd.Network, i int) onelease.Router {
 	return onelease.Router{Name: routerName(i), Addr: net.Router(i).I2CPAddr(), Member: true, DontPublish: quirkOf(net.Version)}
 }
 
-// await waits until each has served the client once.
+// await waits until each host has served the client once.
 func (hosts streamHosts) await(tb testing.TB, client *samclient.Streams) {
 	tb.Helper()
 	for _, h := range hosts {

@@ -12,22 +12,21 @@ import (
 	"time"
 )
 
-// checkHTTPServer has net/http serve on our listener, and be asked through i2pd.
+// checkHTTPServer runs a net/http server on Onelease's listener, with a client behind i2pd.
 func (x *interop) checkHTTPServer(t *testing.T) {
-	checkHTTP(t, newHandedListener(x.conns), func(ctx context.Context, _, _ string) (net.Conn, error) {
+	checkHTTP(t, newChanListener(x.conns), func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return x.stock.Dial(ctx, x.ours.dest)
 	})
 }
 
-// checkHTTPClient has net/http ask by our dialer, and serve through i2pd.
+// checkHTTPClient runs a net/http client on Onelease's dialer, with a server behind i2pd.
 func (x *interop) checkHTTPClient(t *testing.T) {
-	checkHTTP(t, newHandedListener(x.stockConns), func(ctx context.Context, _, _ string) (net.Conn, error) {
+	checkHTTP(t, newChanListener(x.stockConns), func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return x.ours.node.Host().DialContext(ctx, "i2p", x.stock.Destination())
 	})
 }
 
-// checkHTTP echoes bodies over HTTP, on connections that are kept and on some
-// that are closed after the answer.
+// checkHTTP echoes bodies over HTTP, with and without keep-alive.
 func checkHTTP(t *testing.T, ln net.Listener, dial func(ctx context.Context, network, address string) (net.Conn, error)) {
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body) // HTTP/1 cannot echo while it reads
@@ -40,14 +39,14 @@ func checkHTTP(t *testing.T, ln net.Listener, dial func(ctx context.Context, net
 		client := &http.Client{Transport: transport, Timeout: time.Minute}
 		for n := range 3 {
 			if err := echoHTTP(client, 200_000+n); err != nil {
-				t.Errorf("kept connection %v, request %d: %v", keep, n, err)
+				t.Errorf("keep-alive %v, request %d: %v", keep, n, err)
 			}
 		}
 		transport.CloseIdleConnections()
 	}
 }
 
-// echoHTTP posts a body of that size and wants it back.
+// echoHTTP posts a body of the given size, and checks that it is echoed.
 func echoHTTP(client *http.Client, size int) error {
 	body := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{byte(size)}).Read(body) // never fails
@@ -61,7 +60,7 @@ func echoHTTP(client *http.Client, size int) error {
 		return fmt.Errorf("after %d of %d bytes: %w", len(got), size, err)
 	}
 	if !bytes.Equal(got, body) {
-		return fmt.Errorf("got %d bytes back that are not the %d that were sent", len(got), size)
+		return fmt.Errorf("the %d bytes received differ from the %d bytes sent", len(got), size)
 	}
 	return nil
 }

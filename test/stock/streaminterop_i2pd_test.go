@@ -13,18 +13,18 @@ import (
 	"github.com/onelease/onelease/test/streamservice"
 )
 
-// interopSize is what is transferred each way, in bytes.
+// interopSize is the size of the transfer in each direction, in bytes.
 const interopSize = 20 << 20
 
-// TestStreamInterop has streams between a Destination of ours and stock i2pd's
-// own streaming, which its SAM bridge hands to the test.
+// TestStreamInterop tests streams between an Onelease Destination and stock i2pd's own streaming
+// implementation, which the test uses through i2pd's SAM bridge.
 func TestStreamInterop(t *testing.T) {
 	i2pd.Require(t)
-	t.Parallel() // with others that mostly wait
+	t.Parallel() // this test mostly waits
 	x := startInterop(t)
 	t.Run("from i2pd", x.checkAccept)
 	t.Run("to i2pd", x.checkDial)
-	t.Run("closed at once", x.checkTail)
+	t.Run("closed after last byte", x.checkTail)
 	t.Run("half closed", x.checkHalfClose)
 	t.Run("refused", x.checkRefused)
 	t.Run("reset", x.checkReset)
@@ -33,13 +33,13 @@ func TestStreamInterop(t *testing.T) {
 	t.Run("http to i2pd", x.checkHTTPClient)
 }
 
-// An interop is a Destination of ours, on three routers, and a stock router's,
-// which is client and server.
+// An interop is an Onelease Destination on three routers, and a Destination on a stock router that
+// acts as both client and server.
 type interop struct {
 	routers *i2pd.Network
 	ours    *streamHost
 	stock   *samclient.Streams
-	// conns are the streams that come in at ours, stockConns at the stock router's.
+	// conns receives the incoming streams of ours, and stockConns those of stock.
 	conns, stockConns chan net.Conn
 }
 
@@ -73,7 +73,7 @@ func startInterop(t *testing.T) *interop {
 	return x
 }
 
-// acceptInto hands out what ln accepts until ctx ends or ln is closed.
+// acceptInto sends the connections that ln accepts to conns, until ctx is done or ln is closed.
 func acceptInto(ctx context.Context, ln net.Listener, conns chan<- net.Conn) {
 	for {
 		conn, err := ln.Accept()
@@ -88,29 +88,30 @@ func acceptInto(ctx context.Context, ln net.Listener, conns chan<- net.Conn) {
 	}
 }
 
-// awaitFirst waits until the routers have published and found all there is.
+// awaitFirst waits for a first successful download, which shows that the LeaseSets have been
+// published and found.
 func (x *interop) awaitFirst(t *testing.T) {
 	t.Helper()
 	server := x.ours.server
-	ln := newHandedListener(x.conns)
+	ln := newChanListener(x.conns)
 	go func() { _ = server.Serve(ln) }()
 	defer ln.Close()
 	streamHosts{x.ours}.await(t, x.stock)
 }
 
-// A handedListener is a net.Listener of streams that others accepted, so that
-// the tests, one after the other, can serve the same Destination.
-type handedListener struct {
+// A chanListener is a net.Listener for streams that were accepted elsewhere, so that consecutive
+// tests can serve the same Destination.
+type chanListener struct {
 	conns  <-chan net.Conn
 	closed chan struct{}
 	close  sync.Once
 }
 
-func newHandedListener(conns <-chan net.Conn) *handedListener {
-	return &handedListener{conns: conns, closed: make(chan struct{})}
+func newChanListener(conns <-chan net.Conn) *chanListener {
+	return &chanListener{conns: conns, closed: make(chan struct{})}
 }
 
-func (l *handedListener) Accept() (net.Conn, error) {
+func (l *chanListener) Accept() (net.Conn, error) {
 	select {
 	case conn := <-l.conns:
 		return conn, nil
@@ -119,17 +120,17 @@ func (l *handedListener) Accept() (net.Conn, error) {
 	}
 }
 
-func (l *handedListener) Close() error {
+func (l *chanListener) Close() error {
 	l.close.Do(func() { close(l.closed) })
 	return nil
 }
 
-func (l *handedListener) Addr() net.Addr { return samclient.Addr("handed out") }
+func (l *chanListener) Addr() net.Addr { return samclient.Addr("channel") }
 
-// serve runs the stream service on a channel of streams until the test ends. Dial
-// after it, so that the streams are closed before it waits for them.
+// serve runs the stream service on a channel of streams until the test ends. Call it before
+// dialing, so that the streams are closed before its cleanup waits for them.
 func serve(t *testing.T, conns <-chan net.Conn) *streamservice.Server {
-	server, ln := streamservice.NewServer(), newHandedListener(conns)
+	server, ln := streamservice.NewServer(), newChanListener(conns)
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(ln) })
 	t.Cleanup(func() {
@@ -139,7 +140,8 @@ func serve(t *testing.T, conns <-chan net.Conn) *streamservice.Server {
 	return server
 }
 
-// dialOurs is a stream of the stock router's to ours, dialStock the other way.
+// dialOurs opens a stream from the stock router to Onelease, and dialStock opens one in the other
+// direction.
 func (x *interop) dialOurs(t *testing.T) net.Conn {
 	t.Helper()
 	return x.dialled(t, func(ctx context.Context) (net.Conn, error) { return x.stock.Dial(ctx, x.ours.dest) })
@@ -152,7 +154,7 @@ func (x *interop) dialStock(t *testing.T) net.Conn {
 	})
 }
 
-// dialled gives the stream two minutes, and closes it with the test.
+// dialled dials a stream, sets a two-minute deadline on it, and closes it when the test ends.
 func (x *interop) dialled(t *testing.T, dial func(context.Context) (net.Conn, error)) net.Conn {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -169,7 +171,7 @@ func (x *interop) dialled(t *testing.T, dial func(context.Context) (net.Conn, er
 func (x *interop) checkAccept(t *testing.T) { checkBothWays(t, serve(t, x.conns), x.dialOurs(t)) }
 func (x *interop) checkDial(t *testing.T)   { checkBothWays(t, serve(t, x.stockConns), x.dialStock(t)) }
 
-// checkBothWays moves bytes down and up the same stream.
+// checkBothWays downloads and then uploads on the same stream.
 func checkBothWays(t *testing.T, server *streamservice.Server, conn net.Conn) {
 	var down streamservice.Meter
 	if err := streamservice.Get(conn, streamservice.Transfer{Size: interopSize, Seed: 1}, &down); err != nil {

@@ -19,26 +19,26 @@ import (
 	"github.com/onelease/onelease/test/streamservice"
 )
 
-// offlineSize is what is transferred each way, in bytes.
+// offlineSize is the size of the transfer in each direction, in bytes.
 const offlineSize = 1 << 20
 
-// TestOfflineSignedStreams has streams between stock i2pd and a Destination of
-// ours whose service signs with a transient key, while its LeaseSets are signed
-// by its own. The transient key is renewed before each part and within one.
+// TestOfflineSignedStreams tests streams between stock i2pd and an Onelease Destination whose
+// service signs with a transient key, while its LeaseSets are signed with the master key. The
+// transient key is renewed before each subtest, and during one of them.
 func TestOfflineSignedStreams(t *testing.T) {
 	i2pd.Require(t)
-	t.Parallel() // with others that mostly wait
+	t.Parallel() // this test mostly waits
 	x := startOffline(t)
 	t.Run("from i2pd", x.checkAccept)
 	t.Run("to i2pd", x.checkDial)
-	t.Run("renewed meanwhile", x.checkRenewed)
-	t.Run("outlives its permission", x.checkOutlived)
+	t.Run("key renewed", x.checkRenewed)
+	t.Run("delegation expired", x.checkOutlived)
 	t.Run("reset", x.checkReset)
 	t.Run("ping", x.checkPing)
 	s := x.ours.node.Host().Stats()
 	t.Logf("signs until %v; unsigned %d; streams %+v", s.SignsUntil, s.Unsigned, s.Streams)
 	if s.Unsigned != 0 {
-		t.Errorf("%d were not signed", s.Unsigned)
+		t.Errorf("Unsigned = %d, want 0", s.Unsigned)
 	}
 }
 
@@ -70,7 +70,7 @@ func startOffline(t *testing.T) *offline {
 	return x
 }
 
-// startOurs starts the Destination on one member and a publisher.
+// startOurs starts the Destination on one serving router and a publisher.
 func (x *offline) startOurs(t *testing.T) {
 	t.Helper()
 	keys := testkit.Keys(t)
@@ -78,7 +78,7 @@ func (x *offline) startOurs(t *testing.T) {
 	x.credentials.Permit(24 * time.Hour)
 	node, err := onelease.Start(onelease.Config{
 		Keys: keys, Dir: t.TempDir(), Routers: withPublisher(x.routers, members[:1]), Policy: testPolicy,
-		Credentials: x.credentials, Service: backend.ServiceFunc(x.handOut), Logger: quiet(t),
+		Credentials: x.credentials, Service: backend.ServiceFunc(x.acceptStreams), Logger: quiet(t),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -91,8 +91,8 @@ func (x *offline) startOurs(t *testing.T) {
 	x.ours = &streamHost{name: "ours", dest: keys.Destination.Base64(), server: streamservice.NewServer(), node: node}
 }
 
-// handOut serves streams through x.conns.
-func (x *offline) handOut(ctx context.Context, node backend.Node) error {
+// acceptStreams sends incoming streams to x.conns.
+func (x *offline) acceptStreams(ctx context.Context, node backend.Node) error {
 	ln, err := node.Listen(0)
 	if err != nil {
 		return err
@@ -112,12 +112,12 @@ func (x *offline) checkDial(t *testing.T) {
 	x.checkTransfers(t, x.dialStock(t), x.stockConns)
 }
 
-// checkTransfers moves bytes down and up the same stream, and ends it from the
-// side that began it.
+// checkTransfers downloads and then uploads on the same stream, and closes it from the side that
+// opened it.
 func (x *offline) checkTransfers(t *testing.T, conn net.Conn, accepted <-chan net.Conn) {
 	server := streamservice.NewServer()
 	served := make(chan time.Time, 1)
-	far := takeEnd(t, accepted)
+	far := acceptPeer(t, accepted)
 	go func() {
 		server.ServeConn(far)
 		served <- time.Now()
@@ -135,66 +135,67 @@ func (x *offline) checkTransfers(t *testing.T, conn net.Conn, accepted <-chan ne
 	case at := <-served:
 		t.Logf("download: %v; upload: %v; the other end saw the close after %.2f s", down.Report(), server.Put(2).Report(), at.Sub(closed).Seconds())
 	case <-time.After(30 * time.Second):
-		t.Error("the other end has seen no close for 30 s")
+		t.Error("the other end did not see the close within 30s")
 	}
 }
 
-// checkRenewed has the transient key renewed while a stream is open, and ends
-// that from both sides.
+// checkRenewed renews the transient key while streams are open in both directions, and then closes
+// them.
 func (x *offline) checkRenewed(t *testing.T) {
-	x.checkEndings(t, func() { x.credentials.Permit(24 * time.Hour) })
+	x.checkClose(t, func() { x.credentials.Permit(24 * time.Hour) })
 }
 
-// checkOutlived does so when the permission of the stream's key is over.
+// checkOutlived is like checkRenewed, but lets the delegation of the streams' key expire first.
 func (x *offline) checkOutlived(t *testing.T) {
-	const life = 64 * time.Second // of which the last minute does not count
-	x.credentials.Permit(life)
-	x.checkEndings(t, func() {
+	const lifetime = 64 * time.Second // a delegation is not used in its last minute
+	x.credentials.Permit(lifetime)
+	x.checkClose(t, func() {
 		time.Sleep(5 * time.Second)
 		x.credentials.Permit(24 * time.Hour)
 	})
 }
 
-// checkEndings has streams of both sides, which are closed by ours after change.
-func (x *offline) checkEndings(t *testing.T, change func()) {
+// checkClose opens a stream from each side, calls change, and closes both streams from the Onelease
+// side.
+func (x *offline) checkClose(t *testing.T, change func()) {
 	before := x.open()
 	theirs := x.dialOurs(t)
-	ourEnd := takeEnd(t, x.conns)
+	ourEnd := acceptPeer(t, x.conns)
 	ours := x.dialStock(t)
-	theirEnd := takeEnd(t, x.stockConns)
+	theirEnd := acceptPeer(t, x.stockConns)
 	for _, pair := range [][2]net.Conn{{theirs, ourEnd}, {ours, theirEnd}} {
-		sayHello(t, pair[0], pair[1])
+		sendHello(t, pair[0], pair[1])
 	}
 	change()
 	for name, pair := range map[string][2]net.Conn{"accepted": {ourEnd, theirs}, "dialled": {ours, theirEnd}} {
-		sayHello(t, pair[0], pair[1])
+		sendHello(t, pair[0], pair[1])
 		began := time.Now()
 		pair[0].Close()
-		awaitEnd(t, pair[1], "the stock end of a stream that ours "+name)
+		awaitClose(t, pair[1], "the stock end of a stream that Onelease "+name)
 		t.Logf("%s: the stock end saw the close after %.2f s", name, time.Since(began).Seconds())
 	}
-	// A stream of a part before may be left: one that i2pd closed first, and knows no more.
+	// An earlier subtest may have left a stream that i2pd closed first and has since forgotten.
 	testkit.Within(t, 10*time.Second, "acks of both closes", func() bool { return x.open() <= before })
 }
 
-// open is how many streams ours has.
+// open returns the number of open streams at the Onelease Destination.
 func (x *offline) open() int { return x.ours.node.Host().Stats().Streams.Open }
 
-// takeEnd is the other end of a stream that was just begun.
-func takeEnd(t *testing.T, conns <-chan net.Conn) net.Conn {
+// acceptPeer returns the other end of a stream that was just opened.
+func acceptPeer(t *testing.T, conns <-chan net.Conn) net.Conn {
 	t.Helper()
 	select {
 	case conn := <-conns:
 		t.Cleanup(func() { conn.Close() })
 		return conn
 	case <-time.After(time.Minute):
-		t.Fatal("the stream has not come in a minute")
+		t.Fatal("no incoming stream within a minute")
 		return nil
 	}
 }
 
-// sayHello sends a word from one end to the other.
-func sayHello(t *testing.T, from, to net.Conn) {
+// sendHello sends "hello" from one end of a stream, and checks that the other end receives it.
+func sendHello(t *testing.T, from, to net.Conn) {
 	t.Helper()
 	_ = to.SetReadDeadline(time.Now().Add(30 * time.Second))
 	if _, err := from.Write([]byte("hello")); err != nil {
@@ -202,22 +203,22 @@ func sayHello(t *testing.T, from, to net.Conn) {
 	}
 	b := make([]byte, 5)
 	if _, err := io.ReadFull(to, b); err != nil || string(b) != "hello" {
-		t.Fatalf("%q, %v", b, err)
+		t.Fatalf("read %q, %v; want %q", b, err, "hello")
 	}
 }
 
-// awaitEnd fails the test unless conn ends within half a minute.
-func awaitEnd(t *testing.T, conn net.Conn, what string) {
+// awaitClose fails the test unless conn is closed within half a minute.
+func awaitClose(t *testing.T, conn net.Conn, what string) {
 	t.Helper()
 	_ = conn.SetReadDeadline(time.Now().Add(30 * time.Second))
 	n, err := conn.Read(make([]byte, 1))
 	if timeout, ok := err.(net.Error); n > 0 || err == nil || ok && timeout.Timeout() {
-		t.Errorf("%s: read %d bytes, %v; want its end", what, n, err)
+		t.Errorf("%s: read %d bytes, %v; want the stream closed", what, n, err)
 	}
 	conn.Close()
 }
 
-// checkPing has ours ask the stock router for a pong, as a hello does.
+// checkPing pings the stock router from Onelease, as a session ping does.
 func (x *offline) checkPing(t *testing.T) {
 	to, err := i2p.ParseDestinationBase64(x.stock.Destination())
 	if err != nil {
@@ -249,7 +250,7 @@ func (x *offline) checkPing(t *testing.T) {
 	}
 }
 
-// attach is one more backend of the Destination, which sees all its packets.
+// attach connects an additional backend to the Destination, which sees all its packets.
 func (x *offline) attach(t *testing.T, received func(sam.Packet)) *sam.PacketClient {
 	t.Helper()
 	client, err := sam.Dial(t.Context(), sam.ClientConfig{

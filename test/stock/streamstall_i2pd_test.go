@@ -10,46 +10,46 @@ import (
 	"github.com/onelease/onelease/test/streamservice"
 )
 
-// startEvery is the least time between two transfers' starts: a router takes in
-// one new session in 200 ms.
-const startEvery = 300 * time.Millisecond
+// startInterval is the minimum time between the starts of two transfers, since a router accepts
+// only one new session per 200 ms.
+const startInterval = 300 * time.Millisecond
 
-// TestSoakUploadStall looks for transfers of fresh clients that stall: each has a
-// session of its own, a few seconds old. Destinations on three routers, on one
-// and a stock router's take turns.
+// TestSoakUploadStall looks for stalls in the transfers of new clients, each of which has its own
+// session that is a few seconds old. It alternates between Destinations on three routers, on one
+// router, and on a stock router.
 func TestSoakUploadStall(t *testing.T) {
 	soakOnly(t)
-	s := startStalls(t, stallSetup{runs: 20, atOnce: 10, seconds: 30, rate: 100_000})
+	s := startStalls(t, stallSetup{runs: 20, concurrency: 10, seconds: 30, rate: 100_000})
 	s.run(t)
 	s.summary(t)
 }
 
-// TestSoakSteadyStreams has many long transfers at once with nothing killed.
+// TestSoakSteadyStreams runs many long transfers concurrently, without killing anything.
 func TestSoakSteadyStreams(t *testing.T) {
 	soakOnly(t)
-	s := startStalls(t, stallSetup{runs: 20, atOnce: 120, seconds: 600, rate: 8000})
+	s := startStalls(t, stallSetup{runs: 20, concurrency: 120, seconds: 600, rate: 8000})
 	s.run(t)
 	if got := s.summary(t); got["three"].stalls > got["one"].stalls+got["stock"].stalls {
 		t.Errorf("a Destination on three routers stalled more often than those on one: %+v", got)
 	}
 }
 
-// soakOnly skips a test that takes long.
+// soakOnly skips a long test unless ONELEASE_SOAK=1 is set.
 func soakOnly(t *testing.T) {
 	t.Helper()
 	if os.Getenv("ONELEASE_SOAK") != "1" {
-		t.Skip("takes long: set ONELEASE_SOAK=1 to run it")
+		t.Skip("long test: set ONELEASE_SOAK=1 to run it")
 	}
 }
 
 type stallSetup struct {
-	runs    int // uploads, and as many downloads, of each host
-	atOnce  int // of all hosts together
-	seconds int // that each takes if nothing holds it up
-	rate    int // in bytes a second
+	runs        int // number of uploads, and of downloads, per host
+	concurrency int // concurrent transfers across all hosts
+	seconds     int // duration of each transfer without stalls
+	rate        int // bytes per second
 }
 
-// stalls are transfers of fresh clients to several hosts.
+// A stalls runs transfers from new clients to several hosts.
 type stalls struct {
 	stallSetup
 	net   *i2pd.Network
@@ -67,10 +67,10 @@ func startStalls(t *testing.T, setup stallSetup) *stalls {
 	return s
 }
 
-// run does all transfers, hosts and directions taking turns.
+// run runs all transfers, alternating between hosts and directions.
 func (s *stalls) run(t *testing.T) {
-	slots := make(chan struct{}, s.atOnce)
-	pace := time.NewTicker(startEvery)
+	slots := make(chan struct{}, s.concurrency)
+	pace := time.NewTicker(startInterval)
 	defer pace.Stop()
 	var all sync.WaitGroup
 	for n := range 2 * s.runs * len(s.hosts) {
@@ -79,18 +79,18 @@ func (s *stalls) run(t *testing.T) {
 		host := s.hosts[n%len(s.hosts)]
 		up := n/len(s.hosts)%2 == 0
 		all.Go(func() {
-			s.one(t, n, host, up)
+			s.runOne(t, n, host, up)
 			<-slots
 		})
 	}
 	all.Wait()
 }
 
-// one has a fresh client do one transfer. A session that does not come about
-// says nothing about streams, and is only logged. Sessions stay open to the end:
-// 2.45.1 has crashed when they came and went.
-func (s *stalls) one(t *testing.T, n int, host *streamHost, up bool) {
-	// Not n modulo: then each host would be asked from one router only.
+// runOne runs one transfer from a new client. A session that fails to open is irrelevant to
+// streams, and is only logged. Sessions stay open until the test ends, because 2.45.1 has crashed
+// when many were opened and closed.
+func (s *stalls) runOne(t *testing.T, n int, host *streamHost, up bool) {
+	// A plain n modulo the number of routers would pair each host with a single router.
 	router := s.net.Router(visitorRouters[n/len(s.hosts)/2%len(visitorRouters)])
 	client, err := tryStreams(t, router, i2pd.StreamOptions{})
 	if err != nil {
@@ -106,14 +106,14 @@ func (s *stalls) one(t *testing.T, n int, host *streamHost, up bool) {
 	s.done = append(s.done, r)
 }
 
-// A stallCount sums up the transfers of a host.
+// A stallCount summarizes the transfers of a host.
 type stallCount struct {
 	runs, failed, stalls int
-	longest              time.Duration // between two bytes
-	slowest              time.Duration // until the first byte
+	longest              time.Duration // longest gap between two bytes
+	slowest              time.Duration // longest time to the first byte
 }
 
-// summary logs what the hosts did, by direction, and returns it by host.
+// summary logs the results by host and direction, and returns them by host.
 func (s *stalls) summary(t *testing.T) map[string]stallCount {
 	t.Helper()
 	all := map[string]stallCount{}

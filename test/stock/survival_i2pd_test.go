@@ -13,26 +13,26 @@ import (
 	"github.com/onelease/onelease/test/streamservice"
 )
 
-// A loss is a way in which a member goes while streams run.
+// A loss is a way in which a serving router becomes unavailable while streams are running.
 type loss struct {
-	name string
-	lose func(*survival, int)
-	mend func(*survival, int)
-	// p50 is how long half of the streams of the lost member may stand still.
+	name    string
+	lose    func(*survival, int)
+	restore func(*survival, int)
+	// p50 is the maximum median stall of the lost router's streams.
 	p50 time.Duration
-	// unpublished has half of the clients publish no LeaseSet.
+	// unpublished makes half of the clients not publish their LeaseSet.
 	unpublished bool
 	members     []int
 }
 
-// otherMembers are routers that hang or are drained for others than those that
-// are killed: a visitor that moves has a young session again.
+// otherMembers are the routers that are hung or drained. They are separate from those that are
+// killed, because a visitor that migrates has a young session again.
 var otherMembers = []int{13, 14, 15}
 
 var losses = []loss{
-	{name: "drain", lose: drainOn, mend: drainOff, p50: time.Second, unpublished: true, members: otherMembers},
+	{name: "drain", lose: drainOn, restore: drainOff, p50: time.Second, unpublished: true, members: otherMembers},
 	{name: "frontend killed", lose: killFrontend, p50: time.Second, members: members},
-	{name: "hang", lose: stopRouter, mend: continueRouter, p50: 3 * time.Second, members: otherMembers},
+	{name: "hang", lose: stopRouter, restore: continueRouter, p50: 3 * time.Second, members: otherMembers},
 	{name: "kill -9", lose: killRouter, p50: time.Second, members: members},
 }
 
@@ -53,47 +53,46 @@ func (s *survival) check(err error) {
 	}
 }
 
-// ageTime is how old sessions get before a loss: older than 120 s, before which
-// a stock router does not let a new one take over.
+// ageTime is the age of the sessions at the time of a loss. It exceeds 120 s, the age below which a
+// stock router does not let a new session take over.
 const ageTime = 125 * time.Second
 
-// survivalTransfer is long enough to lose a member in the midst of, and has
-// failed if it takes longer than limit.
-func survivalTransfer() (t streamservice.Transfer, limit time.Duration) {
+// survivalTransfer returns a transfer that is long enough to lose a serving router in the middle of
+// it, and the timeout after which it has failed.
+func survivalTransfer() (t streamservice.Transfer, timeout time.Duration) {
 	if os.Getenv("ONELEASE_SOAK") == "1" {
 		return streamservice.Transfer{Size: 20 << 20, Rate: 700_000}, 4 * time.Minute
 	}
 	return streamservice.Transfer{Size: 6 << 20, Rate: 350_000}, 100 * time.Second
 }
 
-// TestStreamsSurvive is the promise: stock i2pd clients down- and upload, their
-// sessions older than 120 s, and the member that serves them goes in the midst
-// of it. Every transfer ends with the right bytes.
+// TestStreamsSurvive checks Onelease's main promise. Stock i2pd clients with sessions older than
+// 120 s download and upload, and the router that serves them is lost halfway through. Every
+// transfer must complete with the right data.
 func TestStreamsSurvive(t *testing.T) {
 	i2pd.Require(t)
-	t.Parallel() // with others that mostly wait
+	t.Parallel() // this test mostly waits
 	rounds := 1
 	if os.Getenv("ONELEASE_SOAK") == "1" {
 		rounds = 5
 	}
 	results, version := map[string]*survivalResult{}, ""
 	for range rounds {
-		// A network of its own for each round: a router that was killed is
-		// back after minutes only.
+		// Each round uses a new network, because a killed router takes minutes to come back.
 		t.Run("round", func(t *testing.T) { version = surviveAll(t, results) })
 	}
 	all := survivalResult{}
 	for _, l := range losses {
 		if r := results[l.name]; r != nil {
-			r.judge(t, l, version)
+			r.check(t, l, version)
 			all.transfers, all.failed = all.transfers+r.transfers, all.failed+r.failed
 		}
 	}
-	all.judgeFailed(t, "all losses")
+	all.checkFailures(t, "all losses")
 }
 
-// surviveAll has each loss meet a Destination of its own, so that all sessions
-// grow old at the same time. It returns i2pd's version.
+// surviveAll applies each loss to its own Destination, so that all sessions age at the same time.
+// It returns the i2pd version.
 func surviveAll(t *testing.T, results map[string]*survivalResult) string {
 	net := i2pd.Start(t, i2pd.Config{
 		Routers: 16, Floodfills: floodfills, Killable: slices.Concat(members, otherMembers),
@@ -121,7 +120,7 @@ func surviveAll(t *testing.T, results map[string]*survivalResult) string {
 	return net.Version
 }
 
-// A survival is a Destination with clients that is to lose a member.
+// A survival is a Destination with clients that is going to lose a serving router.
 type survival struct {
 	t       *testing.T
 	net     *i2pd.Network
@@ -136,7 +135,7 @@ func startSurvival(t *testing.T, net *i2pd.Network, l loss) *survival {
 	return &survival{t: t, net: net, loss: l, host: startHost(t, l.name, withPublisher(net, l.members))}
 }
 
-// run loses the member that serves most.
+// run starts the transfers, and applies the loss to the router with the most visitors.
 func (s *survival) run(result *survivalResult) {
 	runs := s.startTransfers()
 	half := runs[0].transfer.Size / 2
@@ -147,7 +146,7 @@ func (s *survival) run(result *survivalResult) {
 	for _, r := range runs {
 		r.meter.Mark()
 	}
-	s.t.Logf("%s: router %d with %d of %d remotes", s.loss.name, victim, remotes, len(runs))
+	s.t.Logf("%s: router %d with %d of %d visitors", s.loss.name, victim, remotes, len(runs))
 	s.loss.lose(s, victim)
 	for _, r := range runs {
 		<-r.done
@@ -155,17 +154,17 @@ func (s *survival) run(result *survivalResult) {
 	}
 	result.add(runs, remotes)
 	s.t.Logf("%s: %s", s.loss.name, s.stalls())
-	if s.loss.mend != nil {
-		s.loss.mend(s, victim)
+	if s.loss.restore != nil {
+		s.loss.restore(s, victim)
 	}
 }
 
-// stalls is what the backend itself saw.
+// stalls describes the stalls that the backend observed.
 func (s *survival) stalls() string {
-	return fmt.Sprintf("as the backend saw it: %+v", s.host.node.Host().Stats().Stalls)
+	return fmt.Sprintf("stalls seen by the backend: %+v", s.host.node.Host().Stats().Stalls)
 }
 
-// startTransfers has half of the clients download, the others upload.
+// startTransfers makes half of the clients download and the others upload.
 func (s *survival) startTransfers() []*streamRun {
 	var runs []*streamRun
 	for i, client := range s.clients {
@@ -176,7 +175,7 @@ func (s *survival) startTransfers() []*streamRun {
 	return runs
 }
 
-// busiest is the member with the most remotes.
+// busiest returns the serving router with the most visitors, and their number.
 func (s *survival) busiest() (member, remotes int) {
 	for _, f := range s.host.node.Host().Stats().Frontends {
 		for _, i := range s.loss.members {
@@ -186,7 +185,7 @@ func (s *survival) busiest() (member, remotes int) {
 		}
 	}
 	if remotes == 0 {
-		s.t.Fatalf("%s: no member has a remote", s.loss.name)
+		s.t.Fatalf("%s: no serving router has a visitor", s.loss.name)
 	}
 	return member, remotes
 }

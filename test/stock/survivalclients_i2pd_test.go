@@ -10,11 +10,11 @@ import (
 	"github.com/onelease/onelease/test/streamservice"
 )
 
-// clientsEach is how many clients live on each of the remotes' routers.
+// clientsEach is the number of clients on each of the visitors' routers.
 const clientsEach = 2
 
-// addAllClients opens the clients of all and has each begin its session, with a
-// stream that stays open.
+// addAllClients opens the clients of all survivals, and starts each client's session with a stream
+// that stays open.
 func addAllClients(t *testing.T, all []*survival) {
 	t.Helper()
 	var opening sync.WaitGroup
@@ -23,7 +23,7 @@ func addAllClients(t *testing.T, all []*survival) {
 		s.clients, s.echoes = make([]*samclient.Streams, n), make([]*streamservice.Echo, n)
 		for i := range n {
 			opening.Go(func() { s.addClient(i) })
-			time.Sleep(startEvery) // see there
+			time.Sleep(startInterval)
 		}
 	}
 	opening.Wait()
@@ -47,7 +47,7 @@ func (s *survival) addClient(i int) {
 	s.t.Errorf("client %d of %q was never served: %v", i, s.loss.name, err)
 }
 
-// tryEcho opens a stream and says hello.
+// tryEcho opens an echo stream, and checks that it works.
 func (s *survival) tryEcho(client *samclient.Streams) (*streamservice.Echo, error) {
 	conn, err := client.Dial(s.t.Context(), s.host.dest)
 	if err != nil {
@@ -66,9 +66,9 @@ func (s *survival) tryEcho(client *samclient.Streams) (*streamservice.Echo, erro
 	return echo, conn.SetDeadline(time.Time{})
 }
 
-// keepAllTalking has those talk on whose turn is yet to come, until what it
-// returns is called: after 90 s of silence their routers would begin sessions
-// anew, too young to be taken over when their member is lost.
+// keepAllTalking keeps the clients of the given survivals active until stop is called. After 90 s
+// of silence their routers would start new sessions, which would be too young to be taken over when
+// their serving router is lost.
 func keepAllTalking(all []*survival) (stop func()) {
 	var talking sync.WaitGroup
 	done := make(chan struct{})
@@ -90,11 +90,11 @@ func keepAllTalking(all []*survival) (stop func()) {
 	}
 }
 
-// keepTalking uses each stream once, within a second or so.
+// keepTalking uses each stream once, and takes about a second.
 func (s *survival) keepTalking() {
 	for i, echo := range s.echoes {
 		if took, err := echo.AskUntil("still there?", time.Now().Add(time.Minute)); err != nil || took > streamservice.StallTime {
-			s.t.Logf("client %d of %q, nothing lost: echo after %v: %v", i, s.loss.name, took, err)
+			s.t.Logf("client %d of %q, before the loss: echo after %v: %v", i, s.loss.name, took, err)
 		}
 		time.Sleep(50 * time.Millisecond)
 	}

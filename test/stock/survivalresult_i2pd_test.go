@@ -8,46 +8,46 @@ import (
 	"time"
 )
 
-// A survivalResult sums up what one kind of loss did.
+// A survivalResult summarizes the effects of one kind of loss.
 type survivalResult struct {
 	transfers, failed int
-	// How long the lost member's streams stood still.
+	// downloads and uploads hold the longest stall of each stream on the lost router.
 	downloads, uploads []time.Duration
 }
 
-func (r *survivalResult) judge(t *testing.T, l loss, version string) {
+func (r *survivalResult) check(t *testing.T, l loss, version string) {
 	t.Helper()
-	t.Logf("i2pd %s, %s: %d transfers, %d failed; streams of the lost member stood still: downloads %s, uploads %s",
+	t.Logf("i2pd %s, %s: %d transfers, %d failed; stalls on the lost router: downloads %s, uploads %s",
 		version, l.name, r.transfers, r.failed, quantiles(r.downloads), quantiles(r.uploads))
-	if r.transfers >= 10 { // of fewer, one that fails says little
-		r.judgeFailed(t, l.name)
+	if r.transfers >= 10 { // with fewer transfers, a single failure is not significant
+		r.checkFailures(t, l.name)
 	}
-	judged, most := slices.Concat(r.downloads, r.uploads), l.p50
+	stalls, limit := slices.Concat(r.downloads, r.uploads), l.p50
 	if strings.HasPrefix(version, "2.45.") {
-		// It sends again after a round trip and a half, after two more, and
-		// then after 9 s, whatever it is told meanwhile (Streaming.cpp,
-		// HandleResendTimer): with the round trips of this network that is
-		// before anybody knows of the loss, and now and then without one.
-		judged = r.downloads
+		// i2pd 2.45 retransmits after one and a half round trips, again after two more, and then
+		// only after 9 s, regardless of what it receives meanwhile (Streaming.cpp,
+		// HandleResendTimer). With this network's round trips, the 9 s wait starts before the loss
+		// is detected, and occasionally without any loss. Only downloads are therefore checked.
+		stalls = r.downloads
 		if r.transfers < 20 {
-			most = 10 * time.Second
+			limit = 10 * time.Second
 		}
 	}
-	slices.Sort(judged)
-	if n := len(judged); n > 0 && judged[n/2] > most {
-		t.Errorf("%s: want them to stand still for p50 %v at most", l.name, most)
+	slices.Sort(stalls)
+	if n := len(stalls); n > 0 && stalls[n/2] > limit {
+		t.Errorf("%s: median stall = %v, want at most %v", l.name, stalls[n/2], limit)
 	}
 }
 
-// judgeFailed wants nine of ten transfers to be right.
-func (r *survivalResult) judgeFailed(t *testing.T, what string) {
+// checkFailures checks that at least nine in ten transfers succeeded.
+func (r *survivalResult) checkFailures(t *testing.T, what string) {
 	t.Helper()
 	if 10*r.failed > r.transfers {
-		t.Errorf("%s: %d of %d transfers failed", what, r.failed, r.transfers)
+		t.Errorf("%s: %d of %d transfers failed, want at most 10%%", what, r.failed, r.transfers)
 	}
 }
 
-// quantiles is p50 and the most of d, in seconds.
+// quantiles formats the median and the maximum of d, in seconds.
 func quantiles(d []time.Duration) string {
 	if len(d) == 0 {
 		return "(none)"
@@ -56,8 +56,9 @@ func quantiles(d []time.Duration) string {
 	return fmt.Sprintf("p50 %.2f s, max %.2f s (%d)", d[len(d)/2].Seconds(), d[len(d)-1].Seconds(), len(d))
 }
 
-// add takes what became of the transfers. Which of them were on the lost member
-// only the routers know: it counts those that stood still longest, as many as it had.
+// add records the results of the transfers. Only the routers know which transfers were on the lost
+// router, so add assumes that they are the ones that stalled longest, as many as that router had
+// visitors.
 func (r *survivalResult) add(runs []*streamRun, remotes int) {
 	slices.SortFunc(runs, func(a, b *streamRun) int { return int(b.meter.Report().Gap - a.meter.Report().Gap) })
 	for i, run := range runs {

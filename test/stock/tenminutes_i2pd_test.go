@@ -23,22 +23,23 @@ import (
 	"github.com/onelease/onelease/test/i2pd/samclient"
 )
 
-// The routers of TestTenMinutes, by their number in the network.
+// The routers of TestTenMinutes, by their index in the network.
 const (
-	tenVisitor   = 6 // its HTTP proxy is the one that the page has
-	tenReader    = 7 // another, who knew the site before
+	tenVisitor   = 6 // runs the HTTP proxy that the document uses
+	tenReader    = 7 // a second visitor, which knew the site before the migration
 	tenPublisher = 9
 )
 
 var tenMembers = []int{10, 11}
 
-// fetchTime is for one page, and so how exactly an outage is measured.
-const fetchTime = 5 * time.Second
+// fetchTimeout is the timeout for one page, and thus the precision with which an outage is
+// measured.
+const fetchTimeout = 5 * time.Second
 
-// readerPort is where tenReader has its HTTP proxy.
+// readerPort is the port of tenReader's HTTP proxy.
 const readerPort = "24446"
 
-// tunnelsConf has the site as i2pd alone serves it.
+// tunnelsConf configures the site as served by i2pd alone.
 const tunnelsConf = `[site]
 type = http
 host = 127.0.0.1
@@ -49,12 +50,12 @@ outbound.length = 1
 i2cp.leaseSetEncType = 4
 `
 
-// TestTenMinutes is docs/migration.md, as the Debian package has it, with the package's program,
-// on stock i2pd: a site that one router serves becomes one on two routers, its visitor
-// fetches it through the HTTP proxy of another, and the member that serves them is killed with
-// -9. Doctor and status are asked before and after.
+// TestTenMinutes follows docs/migration.md on stock i2pd, using the document and the program from
+// the Debian package. A site on one router becomes a site on two, a visitor fetches it through the
+// HTTP proxy of another router, and the router that serves the visitor is killed with SIGKILL.
+// Doctor and status are run before and after.
 func TestTenMinutes(t *testing.T) {
-	t.Parallel() // with others that mostly wait
+	t.Parallel() // this test mostly waits
 	i2pd.Require(t)
 	p := prepareTen(t)
 	p.before()
@@ -62,29 +63,29 @@ func TestTenMinutes(t *testing.T) {
 	began := time.Now()
 	p.retire()
 	p.follow()
-	t.Logf("the first page came %.1f s after the old tunnel was taken out", time.Since(began).Seconds())
+	t.Logf("the first page loaded %.1f s after the old tunnel was removed", time.Since(began).Seconds())
 	p.kill()
 	took := time.Since(began)
-	t.Logf("all of it took %.0f s", took.Seconds())
+	t.Logf("the migration took %.0f s", took.Seconds())
 	if took > 10*time.Minute {
-		t.Errorf("it took %v, which is more than ten minutes", took)
+		t.Errorf("the migration took %v, want at most 10m", took)
 	}
 }
 
-// A tenMinutes is one run of it.
+// A tenMinutes is one run of TestTenMinutes.
 type tenMinutes struct {
 	t       *testing.T
 	net     *i2pd.Network
 	page    []docs.Step
-	conf    string // tunnels.conf of the first member
-	dir     string // where commands run
+	conf    string // tunnels.conf of the first serving router
+	dir     string // working directory of the commands
 	path    string // PATH with the package's program
 	address string // of the site
 	runner  *docs.Runner
-	old     map[tunnel]bool // leases of the site before
+	old     map[tunnel]bool // the site's leases before the migration
 }
 
-// prepareTen has the package built and the routers started, side by side.
+// prepareTen builds the package and starts the routers, concurrently.
 func prepareTen(t *testing.T) *tenMinutes {
 	t.Helper()
 	i2pd.RequireTool(t, "curl")
@@ -116,7 +117,7 @@ func prepareTen(t *testing.T) *tenMinutes {
 	return p
 }
 
-// proxyArgs give an i2pd an HTTP proxy.
+// proxyArgs returns the i2pd arguments for an HTTP proxy.
 func proxyArgs(port string) []string {
 	return []string{
 		"--httpproxy.enabled=1", "--httpproxy.address=127.0.0.1", "--httpproxy.port=" + port,
@@ -124,14 +125,14 @@ func proxyArgs(port string) []string {
 	}
 }
 
-// unpack makes the Debian package, and puts what it has into the directory.
+// unpack builds the Debian package, and extracts it into dir.
 func unpack(dir string) error {
-	build := exec.Command("nice", "../../packaging/build.sh") // routers start meanwhile
-	var said bytes.Buffer
-	build.Stderr = &said
+	build := exec.Command("nice", "../../packaging/build.sh") // niced, because the routers start meanwhile
+	var stderr bytes.Buffer
+	build.Stderr = &stderr
 	deb, err := build.Output()
 	if err != nil {
-		return fmt.Errorf("make the package: %w: %s", err, &said)
+		return fmt.Errorf("build the package: %w: %s", err, &stderr)
 	}
 	out, err := exec.Command("dpkg-deb", "-x", filepath.Join("../..", strings.TrimSpace(string(deb))), dir).CombinedOutput()
 	if err != nil {
@@ -140,7 +141,7 @@ func unpack(dir string) error {
 	return nil
 }
 
-// before has the site on one router, served by i2pd itself.
+// before serves the site with i2pd alone, on one router.
 func (p *tenMinutes) before() {
 	p.t.Helper()
 	p.runner = &docs.Runner{
@@ -151,10 +152,10 @@ func (p *tenMinutes) before() {
 	}
 	p.t.Cleanup(p.runner.Close)
 	p.run(p.page[:0], docs.Plan{Web: "127.0.0.1:8080"})
-	address := strings.Fields(string(p.ask("onelease key show " + p.net.Router(tenMembers[0]).Dir() + "/site.dat")))
+	address := strings.Fields(string(p.output("onelease key show " + p.net.Router(tenMembers[0]).Dir() + "/site.dat")))
 	at := slices.IndexFunc(address, func(w string) bool { return strings.HasSuffix(w, ".b32.i2p") })
 	if at < 0 {
-		p.t.Fatalf("key show says %q", address)
+		p.t.Fatalf("output of key show = %q, want a b32 address", address)
 	}
 	p.address = address[at]
 	p.until(2*time.Minute, "the old site", func() error { return p.fetch(readerPort, p.address) })
@@ -163,10 +164,10 @@ func (p *tenMinutes) before() {
 	}
 }
 
-// retire imports the old tunnel, takes it out, and restarts its router.
+// retire imports the old tunnel, removes it, and restarts its router.
 func (p *tenMinutes) retire() {
 	p.t.Helper()
-	p.run(p.page[:p.step("onelease doctor")], docs.Plan{Notes: []docs.Note{{Of: "[i2cp]", Not: "the routers are there"}}})
+	p.run(p.page[:p.step("onelease doctor")], docs.Plan{Notes: []docs.Note{{Of: "[i2cp]", Not: "the routers are already configured"}}})
 	if err := os.WriteFile(p.conf, nil, 0o600); err != nil {
 		p.t.Fatal(err)
 	}
@@ -175,17 +176,17 @@ func (p *tenMinutes) retire() {
 	}
 }
 
-// follow is the page, from step 2 to where a router is killed.
+// follow runs the document's commands from step 2 up to the point where a router is killed.
 func (p *tenMinutes) follow() {
 	p.t.Helper()
 	doctor, curl, drain := p.step("onelease doctor"), p.step("curl"), p.step("onelease drain")
-	p.stopped(p.page[doctor].Command)
+	p.checkStopped(p.page[doctor].Command)
 	p.run(p.page[doctor+1:curl], docs.Plan{})
 	p.until(3*time.Minute, "the new LeaseSet at the floodfills", p.replaced)
 	p.run(p.page[curl:drain], docs.Plan{Notes: []docs.Note{{Of: "curl", Prints: docs.WebPage, Again: true}}})
 }
 
-// listed are the leases that floodfills have for the site, and at how many.
+// listed returns the site's leases in the netDB, and how many floodfills have each.
 func (p *tenMinutes) listed() map[tunnel]int {
 	p.t.Helper()
 	hash, err := i2p.ParseBase32(p.address)
@@ -201,37 +202,39 @@ func (p *tenMinutes) listed() map[tunnel]int {
 	return leases
 }
 
-// replaced wants the old LeaseSet gone from all floodfills but one at most: a visitor that gets it
-// dials tunnels that are gone, and is slow to ask again. It asks the closest to the Destination,
-// which a new one is sent to; a floodfill farther away may keep the old one until that ends.
+// replaced returns nil once at most one floodfill still has the old LeaseSet. A visitor that gets
+// the old one dials tunnels that no longer exist, and is slow to look it up again. Visitors query
+// the floodfills closest to the Destination, which receive the new LeaseSet; a more distant
+// floodfill may keep the old one until it expires.
 func (p *tenMinutes) replaced() error {
 	leases := p.listed()
 	if len(leases) == 0 {
-		return errors.New("no floodfill has one")
+		return errors.New("no floodfill has a LeaseSet")
 	}
-	for t, at := range leases {
-		if p.old[t] && at > 1 {
-			return fmt.Errorf("%d floodfills have the old one", at)
+	for t, count := range leases {
+		if p.old[t] && count > 1 {
+			return fmt.Errorf("%d floodfills have the old LeaseSet", count)
 		}
 	}
 	return nil
 }
 
-// step is where the page has the first command that begins so.
+// step returns the index of the document's first command with the given prefix.
 func (p *tenMinutes) step(command string) int {
 	p.t.Helper()
 	at := slices.IndexFunc(p.page, func(s docs.Step) bool { return strings.HasPrefix(s.Command, command) })
 	if at < 0 {
-		p.t.Fatalf("the page has no %s", command)
+		p.t.Fatalf("the document has no command %s", command)
 	}
 	return at
 }
 
-// stopped wants doctor to find nothing wrong, but for what the old tunnel has left.
-func (p *tenMinutes) stopped(command string) {
+// checkStopped runs doctor before the site starts. It must find nothing wrong, except for remains
+// of the old tunnel.
+func (p *tenMinutes) checkStopped(command string) {
 	p.t.Helper()
 	began := time.Now()
-	out, _ := p.runner.Output(p.t.Context(), strings.Replace(command, "doctor", "doctor --json", 1)) // 1 if the old tunnel is found
+	out, _ := p.runner.Output(p.t.Context(), strings.Replace(command, "doctor", "doctor --json", 1)) // exits with 1 if the old tunnel is found
 	p.t.Logf("doctor took %.1f s", time.Since(began).Seconds())
 	var report doctor.Report
 	if err := json.Unmarshal(out, &report); err != nil {
@@ -243,7 +246,7 @@ func (p *tenMinutes) stopped(command string) {
 		case r.Fault == "duplicate":
 			p.t.Logf("the old tunnel is still found: %s", r.Found)
 		case r.State != doctor.OK:
-			p.t.Errorf("doctor: %+v", r)
+			p.t.Errorf("doctor result = %+v, want OK", r)
 		}
 		found[r.Check] = true
 	}
@@ -262,8 +265,8 @@ func (p *tenMinutes) run(steps []docs.Step, plan docs.Plan) {
 	}
 }
 
-// ask is what a command prints, which must end well.
-func (p *tenMinutes) ask(command string) []byte {
+// output runs a command, which must succeed, and returns its output.
+func (p *tenMinutes) output(command string) []byte {
 	p.t.Helper()
 	out, err := p.runner.Output(p.t.Context(), command)
 	if err != nil {
@@ -272,22 +275,22 @@ func (p *tenMinutes) ask(command string) []byte {
 	return out
 }
 
-func (p *tenMinutes) until(within time.Duration, what string, done func() error) {
+func (p *tenMinutes) until(timeout time.Duration, what string, done func() error) {
 	p.t.Helper()
 	began := time.Now()
-	if err := samclient.Until(p.t.Context(), within, done); err != nil {
+	if err := samclient.Until(p.t.Context(), timeout, done); err != nil {
 		p.t.Fatalf("%s: %v", what, err)
 	}
-	p.t.Logf("%s: there after %.1f s", what, time.Since(began).Seconds())
+	p.t.Logf("%s: ready after %.1f s", what, time.Since(began).Seconds())
 }
 
 // fetch gets the page through a router's HTTP proxy.
 func (p *tenMinutes) fetch(proxy, address string) error {
-	ctx, cancel := context.WithTimeout(p.t.Context(), fetchTime)
+	ctx, cancel := context.WithTimeout(p.t.Context(), fetchTimeout)
 	defer cancel()
 	page, err := exec.CommandContext(ctx, "curl", "-sS", "-x", "http://127.0.0.1:"+proxy, "http://"+address+"/").CombinedOutput()
 	if err == nil && !strings.Contains(string(page), docs.WebPage) {
-		err = errors.New("another page")
+		err = errors.New("unexpected page")
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %.200s", err, page)

@@ -17,8 +17,8 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// TestUDPTunnel is a program that reaches a UDP service by a stock router's UDP tunnel, of the
-// oldest i2pd and of the newest: its packets come and are answered, and go on coming.
+// TestUDPTunnel checks that a program can reach a UDP service through the UDP tunnel of the oldest
+// and the newest i2pd, and that its packets keep arriving and being answered.
 func TestUDPTunnel(t *testing.T) {
 	for _, version := range []string{i2pd.Oldest, i2pd.Newest} {
 		t.Run(version, func(t *testing.T) {
@@ -30,7 +30,7 @@ func TestUDPTunnel(t *testing.T) {
 
 func udpTunnel(t *testing.T, version string) {
 	keys, visitor := testkit.Keys(t), visitorRouters[0]
-	local, err := net.ListenPacket("udp", "127.0.0.1:0") // a port that is free
+	local, err := net.ListenPacket("udp", "127.0.0.1:0") // find a free port
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,14 +46,14 @@ func udpTunnel(t *testing.T, version string) {
 		Version: version, Routers: 13, Floodfills: floodfills, Killable: members,
 		Args: map[int][]string{visitor: {"--tunconf=" + tunnels}},
 	})
-	var came atomic.Int64
+	var received atomic.Int64
 	service := backend.Packets(backend.UDP, 7, func(_ context.Context, conn net.PacketConn) error {
-		for b := make([]byte, 2000); ; came.Add(1) {
+		for b := make([]byte, 2000); ; received.Add(1) {
 			n, from, err := conn.ReadFrom(b)
 			if err != nil {
 				return err
 			}
-			conn.WriteTo(b[:n], from) // or it is lost, as packets are
+			conn.WriteTo(b[:n], from) // a failed write counts as packet loss
 		}
 	})
 	node, err := onelease.Start(onelease.Config{
@@ -74,10 +74,10 @@ func udpTunnel(t *testing.T, version string) {
 	}
 	defer program.Close()
 	awaitEcho(t, program)
-	came.Store(0)
+	received.Store(0)
 
-	// Bursts, of more packets than a tunnel sends without an answer that they arrive. In each
-	// the first has its sender, and the others are raw.
+	// Send more packets than a tunnel sends without an acknowledgement, in bursts. The first packet
+	// of each burst identifies its sender, and the others are raw.
 	const packets, burst = 600, 10
 	answered := make(chan int)
 	go func() {
@@ -104,13 +104,13 @@ func udpTunnel(t *testing.T, version string) {
 		}
 	}
 	got := <-answered
-	t.Logf("i2pd %s: of %d packets %d came and %d were answered", routers.Version, packets, came.Load(), got)
-	if got < packets/2 { // they may be lost, and are while a tunnel looks for another path
-		t.Errorf("%d of %d packets were answered", got, packets)
+	t.Logf("i2pd %s: of %d packets, %d arrived and %d were answered", routers.Version, packets, received.Load(), got)
+	if got < packets/2 { // packets may be lost, and are while a tunnel looks for another path
+		t.Errorf("%d of %d packets were answered, want at least half", got, packets)
 	}
 }
 
-// awaitEcho sends until there is an answer: the tunnels of both ends are being built.
+// awaitEcho sends packets until one is answered, since both ends are still building tunnels.
 func awaitEcho(t *testing.T, program *net.UDPConn) {
 	t.Helper()
 	for began := time.Now(); time.Since(began) < 2*time.Minute; {
@@ -118,7 +118,7 @@ func awaitEcho(t *testing.T, program *net.UDPConn) {
 		program.SetReadDeadline(time.Now().Add(time.Second))
 		if _, err := program.Read(make([]byte, 100)); err == nil {
 			t.Logf("the first answer after %.1f s", time.Since(began).Seconds())
-			for err == nil { // answers that are still on their way
+			for err == nil { // drain the replies that are still in flight
 				program.SetReadDeadline(time.Now().Add(2 * time.Second))
 				_, err = program.Read(make([]byte, 100))
 			}

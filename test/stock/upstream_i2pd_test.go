@@ -14,8 +14,8 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// The routers of checkUpstream, by their number in the network. The first two
-// host the same Destination; a remote is on each of the others.
+// The routers of checkUpstream, by their index in the network. The first two host the same
+// Destination, and each of the others hosts a visitor.
 const (
 	firstRouter  = 6
 	secondRouter = 7
@@ -23,7 +23,7 @@ const (
 	lateRouter   = 9
 )
 
-// baselineTime is how long the remotes ask after the last publisher is killed.
+// baselineTime returns how long the visitors send requests after the last publisher is killed.
 func baselineTime() time.Duration {
 	if os.Getenv("ONELEASE_SOAK") == "1" {
 		return 5 * time.Minute
@@ -31,16 +31,16 @@ func baselineTime() time.Duration {
 	return 10 * time.Second
 }
 
-// checkUpstream runs what there is without Onelease: the same keys on two
-// routers, through their SAM bridges. The router that published last gets all
-// remotes that come after, and when it dies none takes them over.
+// checkUpstream tests multihoming without Onelease: the same keys on two routers, through their SAM
+// bridges. The router that published last gets all new visitors, and when it dies, no router takes
+// them over.
 func checkUpstream(t *testing.T, routers *i2pd.Network) {
 	keys, remoteKeys := testkit.Keys(t), testkit.Keys(t)
 	first := startFallback(t, "first", 0, routers.Router(firstRouter), keys)
 	early := startFallback(t, "early", 0, routers.Router(earlyRouter), remoteKeys)
 	first.attach()
 	early.attach()
-	took := testkit.Within(t, time.Minute, "an answer of the first host", func() bool {
+	took := testkit.Within(t, time.Minute, "a reply from the first host", func() bool {
 		early.ask(keys.Destination)
 		return early.answers[0].Load() > 0
 	})
@@ -55,16 +55,16 @@ func checkUpstream(t *testing.T, routers *i2pd.Network) {
 	late := startFallback(t, "late", 0, routers.Router(lateRouter), testkit.Keys(t))
 	second.attach()
 	late.attach()
-	took = testkit.Within(t, time.Minute, "the second host's LeaseSet in place of the first's", func() bool {
+	took = testkit.Within(t, time.Minute, "the second host's LeaseSet to replace the first's", func() bool {
 		return disjoint(old, tunnels(t, routers, keys))
 	})
-	t.Logf("all leases in the netDB are the second host's, waited %.1f s for it", took.Seconds())
+	t.Logf("all leases in the netDB belong to the second host after %.1f s", took.Seconds())
 	c := classic{t, keys.Destination, [2]*fallback{early, late}}
 	c.checkLastWins()
 	c.checkNoTakeover(routers.Router(secondRouter), second)
 }
 
-// tunnels are those that floodfills list for the Destination.
+// tunnels returns the tunnels that floodfills list for the Destination.
 func tunnels(t *testing.T, routers *i2pd.Network, keys *i2p.Keys) map[tunnel]bool {
 	found := map[tunnel]bool{}
 	for _, ls := range routers.LookupLeaseSet(t.Context(), keys.Destination.Hash()) {
@@ -75,7 +75,7 @@ func tunnels(t *testing.T, routers *i2pd.Network, keys *i2p.Keys) map[tunnel]boo
 	return found
 }
 
-// disjoint says whether both have tunnels, and none in common.
+// disjoint reports whether both sets are non-empty and have no tunnel in common.
 func disjoint(a, b map[tunnel]bool) bool {
 	for tunnel := range a {
 		if b[tunnel] {
@@ -85,54 +85,55 @@ func disjoint(a, b map[tunnel]bool) bool {
 	return len(a) > 0 && len(b) > 0
 }
 
-// A classic is classic multihoming, two hosts of one Destination that know
-// nothing of each other, and the remotes of it.
+// A classic is a classic multihoming setup: two hosts of one Destination that are unaware of each
+// other, and its visitors.
 type classic struct {
 	t       *testing.T
 	dest    i2p.Destination
 	remotes [2]*fallback
 }
 
-// checkLastWins lets the remotes ask while both hosts are well.
+// checkLastWins makes the visitors send requests while both hosts are running, and checks that the
+// last publisher gets the new visitor.
 func (c *classic) checkLastWins() {
 	c.t.Helper()
 	asked, answers := c.ask(5 * time.Second)
 	for r, remote := range c.remotes {
-		c.t.Logf("the %s remote asked %d times: %d answers of the first host, %d of the second, last to publish",
+		c.t.Logf("the %s visitor sent %d requests: %d replies from the first host, %d from the second, which published last",
 			remote.name, asked, answers[r][0], answers[r][1])
 	}
 	if late := answers[1]; late[0] > 0 || late[1] == 0 {
-		c.t.Errorf("the late remote has %d answers of the first host and %d of the second; want all of the second", late[0], late[1])
+		c.t.Errorf("the late visitor got %d replies from the first host and %d from the second, want all from the second", late[0], late[1])
 	}
 }
 
-// checkNoTakeover kills the router of the last publisher. The remotes' losses are
-// only logged, for comparison with Onelease; the frontend must notice.
+// checkNoTakeover kills the router of the last publisher, and checks that its frontend notices. The
+// visitors' losses are only logged, for comparison with Onelease.
 func (c *classic) checkNoTakeover(router *i2pd.Router, host *fallback) {
 	c.t.Helper()
 	router.Kill()
 	asked, answers := c.ask(baselineTime())
 	for r, remote := range c.remotes {
-		c.t.Logf("kill -9 of the last publisher's router: %d of %d requests of the %s remote answered in the %v after",
+		c.t.Logf("kill -9 of the last publisher's router: %d of %d requests of the %s visitor answered in the next %v",
 			answers[r][0]+answers[r][1], asked, remote.name, baselineTime())
 	}
 	testkit.Within(c.t, 10*time.Second, "the loss in the frontend's status", func() bool { return !host.frontend.Status().RouterUp })
 	c.t.Logf("status of the second frontend: %s", host.frontend.Status().RouterError)
 }
 
-// ask lets the remotes ask for a while. It returns how often each did and which host
-// answered: answers[remote][host].
-func (c *classic) ask(during time.Duration) (asked int, answers [2][2]int) {
+// ask makes the visitors send requests for the given duration. It returns the number of requests
+// per visitor, and the reply counts as answers[visitor][host].
+func (c *classic) ask(duration time.Duration) (asked int, answers [2][2]int) {
 	before := c.answers()
 	ticker := time.NewTicker(requestInterval)
 	defer ticker.Stop()
-	for began := time.Now(); time.Since(began) < during; asked++ {
+	for began := time.Now(); time.Since(began) < duration; asked++ {
 		for _, remote := range c.remotes {
 			remote.ask(c.dest)
 		}
 		<-ticker.C
 	}
-	<-time.After(time.Second) // for the last answers
+	<-time.After(time.Second) // wait for the last replies
 	answers = c.answers()
 	for r := range answers {
 		for h := range answers[r] {
@@ -151,10 +152,10 @@ func (c *classic) answers() (n [2][2]int) {
 	return n
 }
 
-// A fallback is a frontend on a router's SAM bridge, with a backend. Its
-// requests are its Destination, since a raw datagram does not say who sent it.
-// An answer is the request and the number of the host: the number by itself
-// would not arrive, since i2pd drops what its gzip makes shorter than 23 bytes.
+// A fallback is a frontend on a router's SAM bridge, with a backend. A request consists of the
+// sender's Destination, since a raw datagram does not identify its sender. A reply is the request
+// followed by the host's number. The number alone would not arrive, since i2pd drops payloads that
+// are shorter than 23 bytes after gzip.
 type fallback struct {
 	t        *testing.T
 	name     string
@@ -162,10 +163,10 @@ type fallback struct {
 	keys     *i2p.Keys
 	frontend *frontend.Frontend
 	client   atomic.Pointer[sam.PacketClient]
-	answers  [2]atomic.Int64 // by the number of the host
+	answers  [2]atomic.Int64 // indexed by the host's number
 }
 
-// startFallback starts one that ends with the test.
+// startFallback starts a fallback that runs until the test ends.
 func startFallback(t *testing.T, name string, number byte, router *i2pd.Router, keys *i2p.Keys) *fallback {
 	t.Helper()
 	f := startFrontend(t, frontend.Config{
@@ -174,8 +175,8 @@ func startFallback(t *testing.T, name string, number byte, router *i2pd.Router, 
 			Addr:    router.SAMAddr(),
 			UDPPort: int(netip.MustParseAddrPort(router.SAMUDPAddr()).Port()),
 			Keys:    keys,
-			// 2.45.1 publishes a session with no outbound hop at once, and
-			// others now and then only at a later tunnel.
+			// 2.45.1 immediately publishes a session that has no outbound hop. It sometimes
+			// publishes other sessions only when a later tunnel is built.
 			Options: []string{"inbound.length=1", "outbound.length=0", "inbound.quantity=2", "outbound.quantity=1"},
 		}},
 	})
@@ -186,17 +187,17 @@ func startFallback(t *testing.T, name string, number byte, router *i2pd.Router, 
 func (f *fallback) attach() {
 	f.t.Helper()
 	took := testkit.Within(f.t, time.Minute, "a SAM session of "+f.name, func() bool { return f.frontend.Status().RouterUp })
-	client, err := sam.Dial(f.t.Context(), sam.ClientConfig{Dial: f.frontend.DialSAM, OnPacket: f.take})
+	client, err := sam.Dial(f.t.Context(), sam.ClientConfig{Dial: f.frontend.DialSAM, OnPacket: f.handle})
 	if err != nil {
 		f.t.Fatal(err)
 	}
 	f.t.Cleanup(func() { client.Close() })
 	f.client.Store(client)
-	f.t.Logf("%s: SAM session, waited %.1f s for it", f.name, took.Seconds())
+	f.t.Logf("%s: SAM session opened after %.1f s", f.name, took.Seconds())
 }
 
-// take answers requests and counts answers.
-func (f *fallback) take(p sam.Packet) {
+// handle answers requests and counts replies.
+func (f *fallback) handle(p sam.Packet) {
 	from, n, err := i2p.ParseDestination(p.Data)
 	switch rest := p.Data[n:]; {
 	case err == nil && len(rest) == 0:
@@ -204,13 +205,13 @@ func (f *fallback) take(p sam.Packet) {
 	case err == nil && len(rest) == 1 && int(rest[0]) < len(f.answers):
 		f.answers[rest[0]].Add(1)
 	default:
-		f.t.Errorf("%s received what is neither request nor answer: %d bytes, %v", f.name, len(p.Data), err)
+		f.t.Errorf("%s received a packet that is neither a request nor a reply: %d bytes, %v", f.name, len(p.Data), err)
 	}
 }
 
 func (f *fallback) ask(host i2p.Destination) { f.send(host, f.keys.Destination.Bytes()) }
 
-// send loses the packet if the router is gone, as datagrams are lost.
+// send sends a raw datagram, which is dropped if the router is gone.
 func (f *fallback) send(to i2p.Destination, data []byte) {
 	if client := f.client.Load(); client != nil {
 		_ = client.Send(sam.Packet{Peer: to, Protocol: sam.ProtocolRaw, Data: data})
