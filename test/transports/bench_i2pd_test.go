@@ -24,8 +24,8 @@ import (
 const (
 	benchRounds = 5
 	roundTime   = 4 * time.Second
-	// A message fills one tunnel message. benchWindow of them exceed the congestion window of both
-	// implementations, and overflow no queue.
+	// A message of benchMessage bytes fills one tunnel message. benchWindow messages exceed the
+	// congestion window of both implementations, but do not overflow any queue.
 	benchMessage = 940
 	benchWindow  = 500
 
@@ -35,12 +35,13 @@ const (
 // A machine runs one hop.
 type machine struct {
 	ip netip.Addr
-	do func(func() error) error // calls a function in its network namespace
+	do func(func() error) error // calls a function in the machine's network namespace
 }
 
-// BenchmarkSSU2 loads a tunnel through two "onelease router" processes and one through two of the
-// newest i2pd, in alternating rounds. All links are SSU2, and the one between the two hops has the
-// delay and the loss. It reports medians; CPU time is that of both hops, tunnel cryptography included.
+// BenchmarkSSU2 loads a tunnel through two "onelease router" processes and one through two routers
+// of the newest i2pd, in alternating rounds. All links use SSU2, and delay and loss apply to the
+// link between the two hops. It reports medians. The CPU time covers both hops, including tunnel
+// cryptography.
 func BenchmarkSSU2(b *testing.B) {
 	i2pd.Require(b)
 	program := programs.Build(b, "cmd/onelease")
@@ -113,10 +114,11 @@ func compareSpeed(b *testing.B, program string, here netip.Addr, newPair func() 
 			return m.do(r.Start)
 		})
 	}
-	// Routers avoid a peer for minutes after a failed dial, so each knows only those that already run.
+	// Routers avoid a peer for minutes after a failed dial, so each is given only the routers that
+	// are already running.
 	for i, info := range slices.Concat(ours.infos, stock.infos) {
 		testkit.Check(b, starts[i](known))
-		eventually(b, startTimeout, "a hop listens", func() error { return sink.Connect(b.Context(), info) })
+		eventually(b, startTimeout, "a hop accepts connections", func() error { return sink.Connect(b.Context(), info) })
 		known = append(known, info)
 	}
 	source := startRouter(b, sourceConfig, known)
@@ -147,7 +149,8 @@ func compareSpeed(b *testing.B, program string, here netip.Addr, newPair func() 
 	b.Logf("load average: %s", testkit.Must(os.ReadFile("/proc/loadavg")))
 }
 
-// load keeps benchWindow messages in a tunnel for a round, and returns how many arrived.
+// load keeps benchWindow messages in flight in a tunnel for one round, and returns how many
+// arrived.
 func load(out *tunnel.Outbound, to i2p.Hash, arrived <-chan struct{}) (count int) {
 	body, end := make([]byte, benchMessage), time.After(roundTime)
 	for sent := 0; ; count++ {

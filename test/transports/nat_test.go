@@ -17,8 +17,8 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// A namespace is a network namespace, named by a process in it. The zero value is the test's own,
-// which plays the Internet.
+// A namespace is a network namespace, identified by the pid of a process in it. The zero value is
+// the test's own namespace, which acts as the Internet.
 type namespace int
 
 func newNamespace(tb testing.TB) namespace {
@@ -42,11 +42,11 @@ func (ns namespace) command(args ...string) *exec.Cmd {
 func (ns namespace) shell(tb testing.TB, format string, args ...any) {
 	tb.Helper()
 	if out, err := ns.command("sh", "-ec", fmt.Sprintf(format, args...)).CombinedOutput(); err != nil {
-		tb.Fatalf("%v: %s", err, out)
+		tb.Fatalf("shell script failed: %v: %s", err, out)
 	}
 }
 
-// run starts a program until the end of the test.
+// run starts a program that runs until the end of the test.
 func (ns namespace) run(tb testing.TB, args ...string) *i2pd.Process {
 	p := i2pd.NewProcess(filepath.Base(args[0]), filepath.Join(tb.TempDir(), "log"))
 	testkit.Check(tb, p.Launch(ns.command(args...)))
@@ -70,7 +70,8 @@ type home struct {
 
 var lastHome atomic.Int32
 
-// The input chain keeps an early hole punch from taking the port in the connection table.
+// natRules configures the NAT. The input chain keeps an early hole punch from taking the port in
+// the connection table.
 const natRules = `table ip home {
 	chain out { type nat hook postrouting priority 100; oifname "wan" masquerade; }
 	chain ports { type nat hook prerouting priority -100; }
@@ -93,7 +94,8 @@ func newHome(tb testing.TB) *home {
 	return h
 }
 
-// setAddress restarts the NAT with another public address. The machine behind it keeps its own.
+// setAddress restarts the NAT with another public address, and returns that address. The machine
+// behind it keeps its private address.
 func (h *home) setAddress(tb testing.TB, host int) string {
 	next := newNamespace(h.tb)
 	h.gateway.shell(tb, "ip link set wan netns %[1]d; ip link set lan netns %[1]d", next)
@@ -124,7 +126,7 @@ func eventually(tb testing.TB, timeout time.Duration, what string, try func() er
 	start := time.Now()
 	for err := try(); err != nil; err = try() {
 		if time.Sleep(time.Second); time.Since(start) > timeout {
-			tb.Fatalf("%s: not within %v: %v", what, timeout, err)
+			tb.Fatalf("%s: timed out after %v: %v", what, timeout, err)
 		}
 	}
 	tb.Logf("%s: after %.0f s", what, time.Since(start).Seconds())

@@ -29,11 +29,12 @@ import (
 	"github.com/onelease/onelease/test/programs"
 )
 
-// Indexes of routers from startUDPOnly.
+// Indexes of the routers that startUDPOnly returns.
 const oldest, newest = 5, 7
 
-// startUDPOnly starts five floodfills and three other i2pd. Each starts after those that it knows:
-// i2pd sends a Token Request only once, and two that dial each other at the same time both fail.
+// startUDPOnly starts five floodfills and three other i2pd routers. Each starts after the routers
+// that it knows, because i2pd sends a Token Request only once, and two routers that dial each other
+// at the same time both fail.
 func startUDPOnly(t *testing.T) (routers []*i2pd.Router, infos []*i2p.RouterInfo) {
 	for i := range newest + 1 {
 		cfg := i2pd.RouterConfig{Version: i2pd.Newest, Dir: t.TempDir(), Addr: i2pd.NewAddr(t), Floodfill: i < oldest, Args: []string{"--ntcp2.enabled=false"}}
@@ -43,7 +44,7 @@ func startUDPOnly(t *testing.T) (routers []*i2pd.Router, infos []*i2p.RouterInfo
 		r := i2pd.NewRouter(t, cfg)
 		info := testkit.Must(r.MakeIdentity(t.Context()))
 		if bytes.Contains(info, []byte("NTCP2")) {
-			t.Fatal("i2pd has NTCP2")
+			t.Fatal("i2pd publishes an NTCP2 address, want SSU2 only")
 		}
 		seed(t, r.Dir(), infos)
 		testkit.Check(t, r.Start())
@@ -69,16 +70,17 @@ func (db netDB) RouterInfos() (all [][]byte, _ error) {
 	return all, nil
 }
 
-// The subtests share a network of the oldest and the newest i2pd and Java I2P, none with NTCP2.
+// TestSSU2OnlyNetwork runs its subtests on one network of the oldest and the newest i2pd and Java
+// I2P, all without NTCP2.
 func TestSSU2OnlyNetwork(t *testing.T) {
 	i2pd.Require(t)
 	t.Parallel()
 	program := programs.Build(t, "cmd/onelease")
-	// Our routers always publish NTCP2, and would use it among themselves.
+	// Onelease routers always publish NTCP2, and would use it among themselves.
 	namespace(0).shell(t, `nft 'add table ip udponly; add chain ip udponly in { type filter hook input priority 0; }; add rule ip udponly in tcp dport 20000 reject with tcp reset'`)
 	stock, infos := startUDPOnly(t)
 	networkFile := seed(t, t.TempDir(), infos)
-	// Java I2P chooses no hop without an NTCP2 address, so its tunnels go through routers of ours.
+	// Java I2P chooses no hop without an NTCP2 address, so its tunnels go through Onelease routers.
 	known := slices.Clone(infos)
 	for range 2 {
 		c, info := routerConfig(t, newEndpoint(t))
@@ -93,7 +95,7 @@ func TestSSU2OnlyNetwork(t *testing.T) {
 	}
 
 	parent := t // a router that stopped with its subtest would break the tunnels of the others
-	// serve runs "onelease up" with an embedded router, and has all visitors fetch a page.
+	// serve runs "onelease up" with an embedded router, and makes all visitors fetch a page.
 	serve := func(t *testing.T, ns namespace, settings string) (url string) {
 		dir, keys := parent.TempDir(), testkit.Must(i2p.GenerateKeys())
 		testkit.WriteFile(t, filepath.Join(dir, "www", "page"), page, 0o600)
@@ -109,7 +111,8 @@ func TestSSU2OnlyNetwork(t *testing.T) {
 	move := func(t *testing.T, h *home, settings string) {
 		url := serve(t, h.namespace, settings)
 		h.setAddress(t, 3)
-		// A visitor who has the old LeaseSet would measure its own router's cache.
+		// Use a new visitor, since one with the old LeaseSet would only measure its own router's
+		// cache.
 		eventually(t, 2*time.Minute, "a visit after an address change", func() error { return fetch(t, samVisitor(t, stock[newest]), url) })
 	}
 	var all sync.WaitGroup
@@ -145,13 +148,13 @@ func fetch(t *testing.T, client *http.Client, url string) error {
 	}
 	defer response.Body.Close()
 	if body, err := io.ReadAll(response.Body); err != nil || !bytes.Equal(body, page) {
-		return fmt.Errorf("%s with %d bytes: %v", response.Status, len(body), err)
+		return fmt.Errorf("unexpected response %s with %d bytes: %v", response.Status, len(body), err)
 	}
 	return nil
 }
 
-// testTransit sends a message out and back through tunnels in which our router is the middle hop
-// between an i2pd without SSU2 and one without NTCP2.
+// testTransit sends a message out and back through tunnels in which an Onelease router is the
+// middle hop between an i2pd without SSU2 and one without NTCP2.
 func testTransit(t *testing.T, network []*i2p.RouterInfo, udpOnly ...*i2p.RouterInfo) {
 	stock := i2pd.NewRouter(t, i2pd.RouterConfig{Version: i2pd.Newest, Dir: t.TempDir(), Addr: i2pd.NewAddr(t), Args: []string{"--ssu2.enabled=false"}})
 	tcpOnly := testkit.Must(i2p.ParseRouterInfo(testkit.Must(stock.MakeIdentity(t.Context()))))
@@ -181,6 +184,6 @@ func testTransit(t *testing.T, network []*i2p.RouterInfo, udpOnly ...*i2p.Router
 		})
 	}
 	if s := middle.Status(); s.Tunnels.Transit < 2*len(udpOnly) || s.NTCP2Peers == 0 || s.SSU2Peers == 0 {
-		t.Errorf("%+v", s)
+		t.Errorf("middle hop status = %+v, want at least %d transit tunnels, and peers on both transports", s, 2*len(udpOnly))
 	}
 }

@@ -39,8 +39,8 @@ httpproxy.enabled = false
 socksproxy.enabled = false
 `
 
-// A panel serves peer tests and introductions. It is for one router, which knows only the Bobs,
-// so that the Charlies are strangers.
+// A panel provides peer tests and introductions for one router. That router knows only the Bobs, so
+// that the Charlies are unknown to it.
 type panel struct {
 	bobs []*i2p.RouterInfo
 	seen sync.Map // i2p.Hash to the last *i2p.RouterInfo that a Bob received
@@ -48,7 +48,7 @@ type panel struct {
 
 func newPanel(t *testing.T) *panel {
 	p := &panel{}
-	for range 8 { // five test, and the oldest i2pd needs others as introducers
+	for range 8 { // five run peer tests, and the oldest i2pd needs different ones as introducers
 		var self atomic.Pointer[ssu2.Transport]
 		ping := func(peer i2p.Hash) {
 			_ = self.Load().SendConnected(peer, i2np.New(i2np.TypeDeliveryStatus, i2np.DeliveryStatus{At: time.Now()}.Body()))
@@ -82,7 +82,7 @@ func (p *panel) startOurs(t *testing.T, h *home, program string, args ...string)
 		if ri, ok := p.seen.Load(hash); ok {
 			return ri.(*i2p.RouterInfo), nil
 		}
-		return nil, errors.New("it has not connected")
+		return nil, errors.New("the router has not connected to a Bob")
 	}
 }
 
@@ -108,7 +108,7 @@ func (s subject) await(t *testing.T, what string, texts ...string) (ri *i2p.Rout
 	return ri
 }
 
-// shape describes everything in a RouterInfo but keys, addresses, times and the version.
+// shape describes everything in a RouterInfo except keys, addresses, times and the version.
 func shape(ri *i2p.RouterInfo) string {
 	options := func(m i2p.Mapping) (all []string) {
 		for _, name := range slices.Sorted(maps.Keys(m)) {
@@ -130,8 +130,9 @@ func shape(ri *i2p.RouterInfo) string {
 	return text
 }
 
-// Behind the same NATs, our router and i2pd come to the same RouterInfo. i2pd gets there by our peer
-// tests and introducers.
+// TestRouterInfoMatchesI2PD checks that an Onelease router and i2pd arrive at equivalent
+// RouterInfos behind the same kinds of NAT. i2pd relies on Onelease's peer tests and introducers
+// for that.
 func TestRouterInfoMatchesI2PD(t *testing.T) {
 	i2pd.Require(t)
 	t.Parallel()
@@ -144,16 +145,16 @@ func TestRouterInfoMatchesI2PD(t *testing.T) {
 	}
 	compare := func(ours, stock *i2p.RouterInfo) {
 		if t.Log(shape(stock)); shape(ours) != shape(stock) {
-			t.Errorf("ours differs:\n%s", shape(ours))
+			t.Errorf("RouterInfo shape differs from i2pd's:\ngot:  %s\nwant: %s", shape(ours), shape(stock))
 		}
 	}
 	moving := newHome(t).forwardPorts(t)
 	auto, reachable := panel().startOurs(t, moving, program, "--address", "auto"), panel().startStock(t, newHome(t).forwardPorts(t), i2pd.Newest)
 	ours, newest, oldest := panel().startOurs(t, newHome(t), program), panel().startStock(t, newHome(t), i2pd.Newest), panel().startStock(t, newHome(t), i2pd.Oldest)
 
-	compare(auto.await(t, "ours is reachable", "\x02OR;"), reachable.await(t, "i2pd is reachable", "\x02OR;", "\x04host"))
-	auto.await(t, "ours publishes its new address", "\x02OR;", moving.setAddress(t, 3))
-	compare(ours.await(t, "ours has introducers", "itag2"), newest.await(t, "i2pd has introducers", "itag2"))
+	compare(auto.await(t, "Onelease is reachable", "\x02OR;"), reachable.await(t, "i2pd is reachable", "\x02OR;", "\x04host"))
+	auto.await(t, "Onelease publishes its new address", "\x02OR;", moving.setAddress(t, 3))
+	compare(ours.await(t, "Onelease has introducers", "itag2"), newest.await(t, "i2pd has introducers", "itag2"))
 
 	alice := startBarePeer(t, newEndpoint(t), ssu2.Config{Find: func(_ context.Context, hash i2p.Hash) (*i2p.RouterInfo, error) {
 		if i := slices.IndexFunc(bobs, func(ri *i2p.RouterInfo) bool { return ri.Hash() == hash }); i >= 0 {
@@ -161,8 +162,8 @@ func TestRouterInfoMatchesI2PD(t *testing.T) {
 		}
 		return nil, router.ErrUnknownRouter
 	}})
-	for name, s := range map[string]subject{"ours": ours, "the newest i2pd": newest, "the oldest i2pd": oldest} {
-		eventually(t, startTimeout, "we dial "+name+" through an introducer", func() error {
+	for name, s := range map[string]subject{"Onelease": ours, "the newest i2pd": newest, "the oldest i2pd": oldest} {
+		eventually(t, startTimeout, "a connection to "+name+" through an introducer", func() error {
 			ri, err := s()
 			if err != nil {
 				return err

@@ -46,7 +46,8 @@ func startRouter(tb testing.TB, c router.Config, known []*i2p.RouterInfo) *route
 	return r
 }
 
-// seed writes RouterInfos into a directory as i2pd expects them, and returns a network file with them.
+// seed writes RouterInfos into a directory in i2pd's layout, and returns the path of a network file
+// that refers to them.
 func seed(tb testing.TB, dir string, infos []*i2p.RouterInfo) string {
 	for i, ri := range infos {
 		testkit.WriteFile(tb, filepath.Join(dir, "netDb", "rA", fmt.Sprintf("routerInfo-%d.dat", i)), ri.Bytes(), 0o600)

@@ -24,7 +24,7 @@ var (
 	sitesFlag     = flag.String("sites", "near,far stock,stock-far", "sites beside i2pd, each KIND or KIND=PROGRAM; a space starts another run")
 	phasesFlag    = flag.String("phases", "pages,six,down1:5,down8:5,up1:5,kill,hole", "phases in order, each NAME or NAME:TIMES; also back, up8 and idle")
 	strangers     = flag.Int("strangers", 5, "visitors that begin with six parallel requests")
-	transfersFlag = flag.Int("transfers", 2, "visitors of each site that download or upload at a time; each is a sample")
+	transfersFlag = flag.Int("transfers", 2, "number of visitors per site that download or upload concurrently; each is a sample")
 	aloneFlag     = flag.Bool("alone", false, "sites take turns in each phase instead of competing for the hops")
 	hopRateFlag   = flag.Int("hop-rate", defaultHopRate/kB, "bandwidth of the hops that are not slow, in kB/s")
 	othersFlag    = flag.Bool("others", true, "add a Java I2P visitor and an Onelease visitor")
@@ -34,7 +34,8 @@ var (
 )
 
 const (
-	// maxLate is the fraction of late packets above which a phase measures the machine, and is discarded.
+	// maxLate is the fraction of late packets above which a phase is discarded, because it would
+	// measure the machine rather than the sites.
 	maxLate = 0.02
 	// warmUp is how long hops and visitors run before the sites start.
 	warmUp = 40 * time.Second
@@ -59,7 +60,7 @@ func BenchmarkWAN(b *testing.B) {
 	if program == "" {
 		program = programs.Build(b, "cmd/onelease")
 	}
-	logs := cmp.Or(*logsFlag, b.TempDir()) // that of a sub-benchmark is too long for socket paths
+	logs := cmp.Or(*logsFlag, b.TempDir()) // a sub-benchmark's TempDir would be too long for socket paths
 	for number := range strings.SplitSeq(*profilesFlag, ",") {
 		p, err := strconv.Atoi(number)
 		if err != nil || profile(p) < withDelay || profile(p) > withChurn {
@@ -150,8 +151,9 @@ func (c *comparison) phase(name string, run func(*trial)) {
 	}
 }
 
-// count records how the counters of site i changed in a trial. False alarms count even if the phase is
-// discarded: a busy machine does not excuse them. The rest describes only trials without faults.
+// count records how the counters of site i changed in a trial. False alarms count even if the phase
+// is discarded, because a busy machine does not excuse them. The other counters are recorded only
+// for trials without faults.
 func (c *comparison) count(i int, t *trial, took time.Duration) {
 	before, after := c.last[i], c.counters(t.site)
 	c.last[i] = after
@@ -161,7 +163,7 @@ func (c *comparison) count(i int, t *trial, took time.Duration) {
 	for name, value := range after {
 		change := value - before[name]
 		if name == suspicions || name == losses {
-			c.results[i].add(falsely(name), max(0, change-float64(t.faults)))
+			c.results[i].add(unexplained(name), max(0, change-float64(t.faults)))
 		} else if t.faults == 0 {
 			t.add(name, change)
 		}

@@ -12,7 +12,7 @@ import (
 	"strings"
 )
 
-// Names of counters. Those of Onelease are metrics, summed over labels.
+// Names of counters. Onelease's counters are metrics, summed over their labels.
 const (
 	suspicions  = "onelease_backend_router_suspicions_total"
 	losses      = "onelease_backend_router_losses_total"
@@ -76,15 +76,15 @@ func (w *world) scrape(n *node) (string, error) {
 	return text.String(), os.WriteFile(filepath.Join(w.dir, n.String(), "metrics"), []byte(text.String()), 0o600)
 }
 
-// leaseSetsSeen returns the most versions of a site's LeaseSet that any floodfill has stored. This is
-// the one count taken from a log, because i2pd has no metrics.
-func (w *world) leaseSetsSeen(s *site) (most int) {
+// leaseSetsSeen returns the highest number of versions of a site's LeaseSet that any floodfill has
+// stored. This is the only count taken from a log, because i2pd has no metrics.
+func (w *world) leaseSetsSeen(s *site) (highest int) {
 	for _, r := range w.floodfills {
 		lines, err := r.Mentions("LeaseSet2 updated: " + strings.TrimSuffix(s.b32, ".b32.i2p"))
 		if err != nil {
 			w.tb.Error(err)
 		}
-		most = max(most, len(lines))
+		highest = max(highest, len(lines))
 	}
-	return most
+	return highest
 }

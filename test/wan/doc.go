@@ -1,12 +1,12 @@
 // Package wan tests and measures sites in a private I2P network of real routers with wide-area
-// latency, slow hops and churn. It has tests only.
+// latency, slow hops and churn. It contains only tests.
 //
-// TestWAN is the short functional run of "make test-i2pd". BenchmarkWAN, "make bench-wan", prints
-// Onelease beside a server tunnel of i2pd; docs/performance.md describes the method.
-// Both need root, ip and /dev/net/tun. Each router runs in a network namespace, and package netem
-// forwards packets between them; nothing leaves the machine.
+// TestWAN is the short functional run that is part of "make test-i2pd". BenchmarkWAN, run by "make
+// bench-wan", compares Onelease with an i2pd server tunnel; docs/performance.md describes the
+// method. Both need root, ip and /dev/net/tun. Each router runs in a network namespace, and package
+// netem forwards packets between them; nothing leaves the machine.
 //
-// Flags go into ARGS:
+// Pass flags in the make variable ARGS:
 //
 //	-profiles      networks to measure in: 1, 2, 3
 //	-sites         sites beside i2pd, separated by commas; a space starts another run.

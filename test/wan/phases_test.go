@@ -34,7 +34,7 @@ func pageOf(visitor string) string { return "30 kB to " + visitor }
 
 func speedOf(d direction, streams int) string { return fmt.Sprintf("%s x %d, kB/s", d, streams) }
 
-// stall is the pause from which a transfer does not count as steady.
+// stall is the shortest pause that makes a transfer count as unsteady.
 const stall = 5 * time.Second
 
 func steadyOf(d direction, streams int) string {
@@ -45,7 +45,7 @@ func pauseOf(f fault, d direction, unit string) string {
 	return fmt.Sprintf("router %s: %s pause, %s", f, d, unit)
 }
 
-// An audience is the visitors of all sites.
+// An audience holds the visitors, which all sites share.
 type audience struct {
 	scouts    []*visitor // wait for a site's first page
 	readers   []*visitor // at least five
@@ -59,8 +59,8 @@ type trial struct {
 	*audience
 	samples
 	site    *site
-	timeout time.Duration // of a page
-	faults  int           // routers taken away
+	timeout time.Duration // timeout for one page
+	faults  int           // number of injected router faults
 }
 
 var phases = map[string]func(*trial){
@@ -76,7 +76,7 @@ var phases = map[string]func(*trial){
 	"idle":  func(*trial) { time.Sleep(time.Minute) },
 }
 
-// page fetches a page and records the time that it took.
+// page fetches a page, records how long that took, and reports whether it succeeded.
 func (t *trial) page(v *visitor, kind string, size int) bool {
 	ctx, cancel := context.WithTimeout(t.tb.Context(), t.timeout)
 	defer cancel()
@@ -125,7 +125,7 @@ func (t *trial) start() {
 	}
 }
 
-// pages has visitors arrive one after another and browse, for two minutes.
+// pages makes visitors arrive one after another and browse for two minutes.
 func (t *trial) pages() {
 	end := time.Now().Add(2 * time.Minute)
 	visitors := slices.Concat(t.others, t.readers)
@@ -147,8 +147,8 @@ func (t *trial) pages() {
 	})
 }
 
-// six has visitors request six files in parallel, as browsers do. The strangers have no session if
-// their last request was over two minutes ago.
+// six makes visitors request six files in parallel, as browsers do. The strangers have no session
+// if their last request was over two minutes ago.
 func (t *trial) six() {
 	each(slices.Concat(t.strangers, t.readers[:2]), func(i int, v *visitor) {
 		time.Sleep(time.Duration(i) * 3 * time.Second)
@@ -189,9 +189,9 @@ func (t *trial) bulk(d direction, streams int) {
 	})
 }
 
-// failover takes the site's busiest router away during three slow downloads and two slow uploads. It
-// records the longest pause in each direction, because only some transfers use that router. The
-// control loses nothing: its pauses are those of the network.
+// failover makes the site's busiest router fail during three slow downloads and two slow uploads.
+// It records the longest pause in each direction, because only some transfers use that router. The
+// control site loses no router, so its pauses are caused by the network alone.
 func (t *trial) failover(f fault) {
 	const (
 		rate   = 4 * kB

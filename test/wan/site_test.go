@@ -23,13 +23,14 @@ import (
 	"github.com/onelease/onelease/test/wan/netem"
 )
 
-// Every host has its own loopback, so all use the same ports.
+// Every host has its own loopback, so all hosts use the same ports.
 const (
 	originAddr = "127.0.0.1:8080"
 	adminAddr  = "127.0.0.1:7680"
 )
 
-// serverTunnel offers no ML-KEM: with latency, that makes most first visits between two i2pd 2.59 fail.
+// serverTunnel does not offer ML-KEM, which under latency makes most first visits between two i2pd
+// 2.59 routers fail.
 const serverTunnel = `[site]
 type = http
 host = 127.0.0.1
@@ -39,10 +40,10 @@ i2cp.leaseSetEncType = 4
 keys = site.dat
 `
 
-// A siteKind says what serves a site.
+// A siteKind describes how a site is served.
 type siteKind struct {
 	control bool // a server tunnel of i2pd instead of "onelease up" on three routers
-	stock   bool // the routers are i2pd: two members and a publisher
+	stock   bool // the routers are i2pd: two serving routers and a publisher
 	far     bool // the routers are 30, 55 and 80 ms away, with 1 % loss
 }
 
@@ -62,7 +63,7 @@ type site struct {
 	server  *node
 	routers []*node
 	origin  origin
-	visited sync.Map // the visitors that have had a page
+	visited sync.Map // the visitors that have received a page
 }
 
 // newSite prepares a site from KIND or KIND=PROGRAM; the second form compares builds of onelease.
@@ -110,7 +111,7 @@ func (w *world) newSite(spec string) *site {
 	return s
 }
 
-// newOnelease prepares a command. It fails the test if it exits by itself.
+// newOnelease prepares a onelease command. The test fails if the command exits unexpectedly.
 func (w *world) newOnelease(name string, host *netem.Host, program string, args ...string) *node {
 	p := i2pd.NewProcess(name, w.path(name+"/log"))
 	w.tb.Cleanup(func() {
@@ -198,7 +199,8 @@ func (w *world) startSite(ctx context.Context, s *site) error {
 	return s.server.start()
 }
 
-// busiestRouter returns the router that the site sends most to in the given time, or nil for the control.
+// busiestRouter returns the router to which the site sends the most data in the given time, or nil
+// for the control.
 func (s *site) busiestRouter(d time.Duration) *node {
 	before := map[*node]int64{}
 	for _, r := range s.routers {

@@ -122,13 +122,13 @@ func rows() []row {
 		ratioRow("lookups that found, %", lookups+`{result="found"}`, lookups, 100),
 		sumRow("messages that routers dropped", drops),
 		ratioRow("LeaseSets at a floodfill per 10 min", leaseSets, seconds, 600),
-		sumRow("false router suspicions", falsely(suspicions)),
-		sumRow("false router losses", falsely(losses)),
+		sumRow("false router suspicions", unexplained(suspicions)),
+		sumRow("false router losses", unexplained(losses)),
 	)
 }
 
-// falsely returns the kind for the part of a counter that injected faults do not explain.
-func falsely(counter string) string { return counter + " (false)" }
+// unexplained returns the kind for the part of a counter that injected faults do not explain.
+func unexplained(counter string) string { return counter + " (false)" }
 
 // table formats a column for each site, without the rows that have no samples.
 func table(sites []*site, results []samples) string {

@@ -19,14 +19,15 @@ const pacingInterval = 200 * ms
 
 var errCorrupt = errors.New("received bytes differ from those sent")
 
-// content is what all transfers carry, repeated as needed. It cannot be compressed.
+// content is the incompressible data that all transfers carry, repeated as needed.
 var content = func() []byte {
 	b := make([]byte, 1<<20)
 	rand.Read(b)
 	return b
 }()
 
-// A source reads as size bytes of content, at rate bytes per second unless that is 0.
+// A source is a Reader of size bytes of content. Unless rate is 0, it is limited to rate bytes per
+// second.
 type source struct{ size, rate, offset int }
 
 func (s *source) Read(b []byte) (int, error) {
@@ -69,7 +70,8 @@ func (m *meter) received() int {
 	return m.bytes
 }
 
-// longestPause returns the longest gap after an arrival that ended after since or still lasts.
+// longestPause returns the longest gap between arrivals that ended after since, including the gap
+// from the last arrival until now.
 func (m *meter) longestPause(since time.Time) (longest time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

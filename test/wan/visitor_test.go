@@ -15,7 +15,7 @@ import (
 	"github.com/onelease/onelease/test/javai2p"
 )
 
-// A visitor has a Destination of its own, and opens a stream for each request.
+// A visitor has its own Destination, and opens a stream for each request.
 type visitor struct {
 	name   string
 	client *http.Client
@@ -46,7 +46,7 @@ func (w *world) newProxies(name string, n int) []*visitor {
 	return visitors
 }
 
-// newJavaVisitor starts Java I2P in the test's own namespace, where package javai2p reaches it.
+// newJavaVisitor starts Java I2P in the test's own namespace, where package javai2p can reach it.
 func (w *world) newJavaVisitor(hops int) *visitor {
 	host, err := w.net.AddSelf(edgeLink)
 	w.check(err)

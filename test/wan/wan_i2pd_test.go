@@ -20,9 +20,10 @@ func TestMain(m *testing.M) {
 	os.Exit(i2pd.Main(m))
 }
 
-// With round trips over a second, a site on distant Onelease routers and one on stock routers serve
-// i2pd, Java I2P and Onelease. The first also serves parallel first requests, and survives a black
-// hole. The test counts results and times nothing.
+// TestWAN checks that, with round trips over a second, a site on distant Onelease routers and one
+// on stock routers serve visitors on i2pd, Java I2P and Onelease. The first site must also serve
+// parallel first requests, and survive a black hole. The test counts successes, and checks no
+// timing.
 func TestWAN(t *testing.T) {
 	i2pd.Require(t)
 	w := newWorld(t, worldConfig{dir: t.TempDir(), program: programs.Build(t, "cmd/onelease"), profile: withDelay, hops: 20, seed: 1})
@@ -54,7 +55,7 @@ func TestWAN(t *testing.T) {
 
 	for _, kind := range []string{sixCold, sixWarm, survivors, pageAtFault} {
 		if ok, all := far.served(kind); ok != all || all == 0 {
-			t.Errorf("%s: %d of %d", kind, ok, all)
+			t.Errorf("%s: %d of %d succeeded, want all", kind, ok, all)
 		}
 	}
 	if n := w.counters(far.site)[losses]; n != 1 {
@@ -62,7 +63,8 @@ func TestWAN(t *testing.T) {
 	}
 }
 
-// eventuallyServes allows a few attempts: a visitor that has just started may lack tunnels.
+// eventuallyServes reports whether v gets a page within a few attempts. A visitor that has just
+// started may lack tunnels.
 func (t *trial) eventuallyServes(v *visitor) bool {
 	for range 4 {
 		if t.page(v, pageOf(v.name), 30*kB) {

@@ -41,7 +41,7 @@ const (
 	withChurn                       // half of the netDB is dead; hops refuse tunnels, lack a transport, are firewalled, and fail
 )
 
-// firewall admits only answers. i2pd detects it by peer tests, and publishes introducers.
+// firewall admits only replies. i2pd detects it by peer tests, and publishes introducers.
 const firewall = `add table ip firewall
 add chain ip firewall in { type filter hook input priority 0; }
 add rule ip firewall in iifname wan ct state new drop`
@@ -49,7 +49,8 @@ add rule ip firewall in iifname wan ct state new drop`
 // edgeLink connects the routers of sites and visitors.
 var edgeLink = netem.Link{Delay: 20 * ms, Rate: 10_000 * kB}
 
-// slowHops lists the slow hops. Class L admits to being slow; class P has little bandwidth left.
+// slowHops lists the slow hops. Those of class L advertise their low bandwidth; those of class P
+// advertise more than they have.
 var slowHops = []struct {
 	class string
 	rate  int
@@ -139,7 +140,8 @@ func (w *world) startHops() {
 		w.check(routers[i].Learn(slices.Concat(w.infos[:i], w.infos[i+1:])))
 		w.check(n.start())
 	}
-	// Java I2P forgets peers that it cannot reach at its start. i2pd opens its I2CP port last.
+	// Java I2P forgets peers that it cannot reach at startup, so wait for the I2CP port, which i2pd
+	// opens last.
 	for i, n := range w.relays {
 		w.check(n.Await(ctx, "listen", func() error {
 			conn, err := n.host.Dial(ctx, routers[i].I2CPAddr())
@@ -197,7 +199,8 @@ func (w *world) newTunnels(name string, host *netem.Host, conf string) *node {
 // RouterInfos implements javai2p.Network.
 func (w *world) RouterInfos() ([][]byte, error) { return w.infos, nil }
 
-// startChurn takes a hop away each minute, killed and black-holed in turn, for two minutes.
+// startChurn makes one hop fail every minute, for two minutes. Hops are alternately killed and
+// black-holed.
 func (w *world) startChurn() {
 	var churn sync.WaitGroup
 	w.tb.Cleanup(churn.Wait)
@@ -255,7 +258,7 @@ func (w *world) write(name string, content []byte) (path string) {
 	return path
 }
 
-// check is for the test's own goroutine.
+// check stops the test if err is not nil. It must be called from the test's own goroutine.
 func (w *world) check(err error) {
 	w.tb.Helper()
 	if err != nil {
@@ -263,7 +266,7 @@ func (w *world) check(err error) {
 	}
 }
 
-// sleep reports false if ctx is canceled first.
+// sleep waits for d, and reports false if ctx is canceled first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():

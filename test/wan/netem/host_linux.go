@@ -15,15 +15,15 @@ import (
 
 const threadNamespace = "/proc/thread-self/ns/net"
 
-// deviceSetup is input for ip(8). The route names the congestion control, so that results do not
-// depend on the machine's default.
+// deviceSetup is input for ip(8). The route specifies the congestion control algorithm, so that
+// results do not depend on the machine's default.
 const deviceSetup = `link set lo up
 link set wan mtu %d txqueuelen 4000 up
 addr add %v/32 dev wan
 route add %d.0.0.0/8 dev wan congctl cubic
 `
 
-// A Host is a network namespace whose only way out is a TUN device.
+// A Host is a network namespace whose only external interface is a TUN device.
 type Host struct {
 	Addr netip.Addr
 

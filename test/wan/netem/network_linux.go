@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// Host i has the address 30.(i+1).0.1. It looks public to I2P routers, and no two hops of a tunnel
-	// may share a /16.
+	// Host i has the address 30.(i+1).0.1. That looks public to I2P routers, and gives each host
+	// its own /16, which no two hops of a tunnel may share.
 	firstOctet = 30
 	maxHosts   = 250
 )
@@ -83,7 +83,7 @@ func (n *Network) AddSelf(link Link) (*Host, error) {
 	return h, unix.EpollCtl(n.epoll, unix.EPOLL_CTL_ADD, h.tun, &unix.EpollEvent{Events: unix.EPOLLIN, Fd: int32(index)})
 }
 
-// Connect gives two hosts a direct link, which their packets to each other take.
+// Connect adds a direct link between two hosts, which carries all packets between them.
 func (n *Network) Connect(a, b *Host, link Link) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -98,17 +98,17 @@ func (n *Network) Stats() Stats {
 	return n.scheduler.stats
 }
 
-// forward runs until Close. It sleeps in the kernel on its own thread: waking from a Go timer would
-// depend on threads of lower priority.
+// forward runs until Close. It sleeps in the kernel on its own thread, because waking from a Go
+// timer would depend on threads of lower priority.
 func (n *Network) forward() {
-	runtime.LockOSThread() // never unlocked, so the priority dies with the thread
-	// Without the privilege more packets are late, which Stats reports.
+	runtime.LockOSThread() // never unlocked, so that the high-priority thread exits with this goroutine
+	// If this is not permitted, more packets are late, which Stats reports.
 	_ = unix.Setpriority(unix.PRIO_PROCESS, unix.Gettid(), -20)
 	events := make([]unix.EpollEvent, maxHosts)
 	start := time.Now()
 	for {
 		pause := unix.NsecToTimespec(int64(tick - time.Since(start)%tick))
-		_ = unix.Nanosleep(&pause, nil) // an interruption only adds a round
+		_ = unix.Nanosleep(&pause, nil) // an interruption only causes an extra iteration
 		ready, _ := unix.EpollWait(n.epoll, events, 0)
 		if !n.step(events[:max(ready, 0)], time.Since(start)) {
 			return

@@ -7,13 +7,13 @@ import (
 )
 
 const (
-	// LateAfter is the forwarding delay from which a packet counts as late.
+	// LateAfter is the forwarding delay above which a packet counts as late.
 	LateAfter = 20 * time.Millisecond
 
 	// tick is the forwarder's resolution. Waking once per tick costs far less than waking per packet,
 	// and lets the receivers handle packets in batches too.
 	tick = 4 * time.Millisecond
-	// maxQueueDelay is the size of a link's queue: it drops packets that would wait longer.
+	// maxQueueDelay is the size of a link's queue. Packets that would wait longer are dropped.
 	maxQueueDelay = 300 * time.Millisecond
 	// jitter is the fraction by which a delay varies.
 	jitter = 0.05
@@ -28,7 +28,8 @@ type Link struct {
 	Loss  float64 // fraction of packets
 }
 
-// Stats count delivered packets. Late ones mean that the machine, not the links, set the pace.
+// Stats counts delivered packets. Late packets indicate that the machine, not the links, limited
+// the speed.
 type Stats struct{ Packets, Late int64 }
 
 // LateSince returns the fraction of packets that were late since an earlier reading.
@@ -65,7 +66,7 @@ func (p *port) pathTo(to *port) *path {
 type packet struct {
 	to       *port
 	due      time.Duration
-	received bool // it has passed the receiver's link
+	received bool // whether the packet has passed the receiver's link
 	size     int
 	data     [mtu]byte
 }
@@ -74,7 +75,7 @@ type packet struct {
 type scheduler struct {
 	random *rand.Rand
 	wheel  [1024][]*packet
-	next   int // the first tick that is not done
+	next   int // the first tick that has not been processed
 	free   []*packet
 	stats  Stats
 }

@@ -50,14 +50,14 @@ func TestLinks(t *testing.T) {
 	slow := Link{Delay: 50 * ms, Rate: 1e5}
 	lossy := Link{Delay: 50 * ms, Rate: 1e7, Loss: 0.1}
 	for _, c := range []struct {
-		name        string
-		from, to    Link
-		direct      *Link
-		delay       time.Duration
-		least, most int
+		name                   string
+		from, to               Link
+		direct                 *Link
+		delay                  time.Duration
+		minPackets, maxPackets int
 	}{
 		{"delays add up", fast, fast, nil, 100 * ms, 1000, 1000},
-		{"slow sender", slow, fast, nil, 110 * ms, 425, 435}, // 4 s and a full queue
+		{"slow sender", slow, fast, nil, 110 * ms, 425, 435}, // 4 s of sending, plus a full queue
 		{"slow receiver", fast, slow, nil, 110 * ms, 425, 435},
 		{"losses add up", lossy, lossy, nil, 100 * ms, 770, 850},
 		{"direct", slow, lossy, &fast, 50 * ms, 1000, 1000},
@@ -66,8 +66,8 @@ func TestLinks(t *testing.T) {
 			p := newPair(c.from, c.to)
 			p.from.pathTo(p.to).direct = c.direct
 			p.run(tick)
-			if n := len(p.got); n < c.least || n > c.most || !slices.IsSorted(p.got) {
-				t.Errorf("%d packets arrived (in order: %t), want %d to %d", n, slices.IsSorted(p.got), c.least, c.most)
+			if n := len(p.got); n < c.minPackets || n > c.maxPackets || !slices.IsSorted(p.got) {
+				t.Errorf("%d packets arrived (in order: %t), want %d to %d", n, slices.IsSorted(p.got), c.minPackets, c.maxPackets)
 			}
 			if (p.first-c.delay).Abs() > 10*ms || p.stats.Late != 0 {
 				t.Errorf("delay %v with %d late packets, want %v and none", p.first, p.stats.Late, c.delay)
@@ -81,7 +81,7 @@ func TestBlackHole(t *testing.T) {
 	for _, end := range []*port{p.from, p.to} {
 		end.cut.Store(true)
 		if p.run(tick); len(p.got) != 0 {
-			t.Errorf("%d packets passed a black hole", len(p.got))
+			t.Errorf("%d packets passed a black hole, want 0", len(p.got))
 		}
 		end.cut.Store(false)
 	}
