@@ -10,43 +10,43 @@ import (
 	"time"
 )
 
-// A target is a bridge to be asked.
+// A target is a bridge under test.
 type target struct {
 	name, tcp, udp string
-	// speaks is the newest version that it speaks; findNewest asks.
-	speaks string
-	// params are options of every session, so that tunnels are fast.
+	// version is the newest SAM version that the bridge supports; see findNewest.
+	version string
+	// params holds options added to every session to make its tunnels fast.
 	params string
-	// quick is how long the bridge may take for what it can answer by itself,
-	// slow for what takes tunnels, delivery for a datagram whose way is known; resend lies
-	// between two copies of it.
-	quick, slow, delivery, resend time.Duration
-	// host is a name that resolves to a live Destination; empty: there is none.
+	// localTimeout limits replies that the bridge can give by itself, tunnelTimeout those that need
+	// tunnels, and deliveryTimeout the delivery of a datagram to a known Destination.
+	// resendInterval is the time between retransmissions of a datagram.
+	localTimeout, tunnelTimeout, deliveryTimeout, resendInterval time.Duration
+	// host is a name that resolves to a live Destination, or empty if there is none.
 	host string
-	// aside is a bridge that a row may set up anew, with AUTH; tls one whose control
-	// socket is TLS, empty if there is none.
-	aside, tls string
-	// impatient is a bridge with HELLO and command timeouts of a second or so; empty
-	// if they cannot be set.
-	impatient string
-	// certificate is for listeners that streams are forwarded to over TLS.
+	// authAddr is the address of a bridge that rows may reconfigure with AUTH. tls is the address
+	// of one whose control socket uses TLS, or empty if there is none.
+	authAddr, tls string
+	// shortTimeoutAddr is the address of a bridge whose HELLO and command timeouts are about a
+	// second, or empty if they cannot be configured.
+	shortTimeoutAddr string
+	// certificate is used by listeners that receive forwarded streams over TLS.
 	certificate tls.Certificate
 	pools       pools
-	asideBusy   sync.Mutex
+	authMu      sync.Mutex
 }
 
-// A check is one row that runs against a target. It fails by fail, which ends the
-// row's goroutine, so only that may call it.
+// A check is one run of a row against a target. Its fail method exits the row's goroutine, so only
+// that goroutine may call it.
 type check struct {
 	*target
 	ctx     context.Context
 	failure string
 	skipped string
 	cleanup []func()
-	spoiled bool
+	dirty   bool
 }
 
-// A result is how a row went; failure is what the bridge did instead.
+// A result is the outcome of a row. failure describes what the bridge did wrong.
 type result struct {
 	row     row
 	failure string
@@ -56,9 +56,9 @@ type result struct {
 
 func (r result) ok() bool { return r.failure == "" && r.skipped == "" }
 
-// examine runs the row against the target.
-func examine(ctx context.Context, t *target, r row) result {
-	ctx, cancel := context.WithTimeout(ctx, 2*t.slow)
+// runRow runs r against the target.
+func runRow(ctx context.Context, t *target, r row) result {
+	ctx, cancel := context.WithTimeout(ctx, 2*t.tunnelTimeout)
 	defer cancel()
 	c := &check{target: t, ctx: ctx}
 	begin, done := time.Now(), make(chan struct{})
@@ -71,18 +71,18 @@ func examine(ctx context.Context, t *target, r row) result {
 	return result{r, c.failure, c.skipped, time.Since(begin)}
 }
 
-// clean ends all that the row opened, the latest first. An error there is no failure of the
-// row.
+// clean releases everything that the row opened, in reverse order. Errors during cleanup do not
+// fail the row.
 func (c *check) clean() {
 	failure := c.failure
 	for i := len(c.cleanup) - 1; i >= 0; i-- {
-		runTo(c.cleanup[i])
+		runIsolated(c.cleanup[i])
 	}
 	c.failure = failure
 }
 
-// runTo runs f in a goroutine that f may end.
-func runTo(f func()) {
+// runIsolated runs f in a new goroutine, which f may exit, and waits for it.
+func runIsolated(f func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -91,16 +91,16 @@ func runTo(f func()) {
 	<-done
 }
 
-func (c *check) defers(f func()) { c.cleanup = append(c.cleanup, f) }
+func (c *check) addCleanup(f func()) { c.cleanup = append(c.cleanup, f) }
 
-// fail ends the row: the bridge did something else than it should.
+// fail records that the bridge misbehaved and stops the row.
 func (c *check) fail(format string, args ...any) {
 	c.failure = redact(fmt.Sprintf(format, args...))
-	c.spoiled = true
+	c.dirty = true
 	runtime.Goexit()
 }
 
-// skip ends the row: the target has no way to be asked.
+// skip records that the row cannot run on this target and stops it.
 func (c *check) skip(why string) {
 	c.skipped = why
 	runtime.Goexit()
@@ -114,36 +114,36 @@ func (c *check) must(err error) {
 
 var keys = regexp.MustCompile(`[A-Za-z0-9~-]{43,}=*`)
 
-// redact shortens Destinations and keys, of which nobody wants to read more.
+// redact abbreviates Destinations and keys, which are too long to read.
 func redact(s string) string {
 	return keys.ReplaceAllStringFunc(s, func(k string) string { return fmt.Sprintf("%s..(%d)", k[:4], len(k)) })
 }
 
-// until calls f again and again until it says true, for at most the slow time.
+// until calls f repeatedly until it returns true, for at most tunnelTimeout.
 func (c *check) until(what string, f func() bool) {
-	for end := time.Now().Add(c.slow); !f(); {
+	for end := time.Now().Add(c.tunnelTimeout); !f(); {
 		if time.Now().After(end) {
-			c.fail("%s: not within %v", what, c.slow)
+			c.fail("waiting for %s: timed out after %v", what, c.tunnelTimeout)
 		}
 		select {
-		case <-time.After(c.resend):
+		case <-time.After(c.resendInterval):
 		case <-c.ctx.Done():
-			c.fail("%s: %v", what, c.ctx.Err())
+			c.fail("waiting for %s: %v", what, c.ctx.Err())
 		}
 	}
 }
 
-// findNewest asks for the newest version that the bridge speaks.
+// findNewest determines the newest version that the bridge supports.
 func (t *target) findNewest(ctx context.Context) (failure string) {
-	ask := func(c *check) {
+	probe := func(c *check) {
 		for _, version := range []string{"3.3", "3.2", "3.1", "3.0"} {
-			if r := c.dial().asks("HELLO VERSION MIN=3.0 MAX=%s", version); r.has("RESULT=OK") {
-				t.speaks = max(t.speaks, r.options["VERSION"])
+			if r := c.dial().requestLocal("HELLO VERSION MIN=3.0 MAX=%s", version); r.has("RESULT=OK") {
+				t.version = max(t.version, r.options["VERSION"])
 			}
 		}
-		if t.speaks == "" {
+		if t.version == "" {
 			c.fail("no answer to HELLO at %s", t.tcp)
 		}
 	}
-	return examine(ctx, t, row{run: ask}).failure
+	return runRow(ctx, t, row{run: probe}).failure
 }

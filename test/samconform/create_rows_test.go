@@ -17,7 +17,7 @@ var createRows = []row{
 	{creation, "3.0", "STYLE=RAW with PORT alone", creates("3.1", "RAW", "PORT=9"), ""},
 	{creation, "3.2", "FROM_PORT and TO_PORT", creates(newest, "STREAM", "FROM_PORT=80 TO_PORT=65535"), ""},
 	{creation, "3.2", "STYLE=RAW with PROTOCOL and HEADER", creates(newest, "RAW", "PORT=9 PROTOCOL=200 HEADER=true"), ""},
-	{creation, "3.0", "sam.udp.host and sam.udp.port are no error", creates(newest, "DATAGRAM",
+	{creation, "3.0", "sam.udp.host and sam.udp.port are accepted", creates(newest, "DATAGRAM",
 		"PORT=9 sam.udp.host=127.0.0.1 sam.udp.port=7655"), "Java I2P only in the specification"},
 	{creation, "3.0", "other options go to I2CP and streaming, known or not", creates(newest, "STREAM",
 		`inbound.nickname="two words" outbound.nickname=x i2p.streaming.profile=1 foo.bar=baz i2cp.closeOnIdle=false`), ""},
@@ -33,49 +33,49 @@ var createRows = []row{
 	{creation, "3.2", "FROM_PORT=http is I2P_ERROR", createError("STYLE=STREAM ID=%s DESTINATION=TRANSIENT FROM_PORT=http", "I2P_ERROR"), ""},
 	{creation, "3.0", "PORT=70000 is I2P_ERROR", createError("STYLE=DATAGRAM ID=%s DESTINATION=TRANSIENT HOST=127.0.0.1 PORT=70000", "I2P_ERROR"), ""},
 	badProtocol("6"), badProtocol("17"), badProtocol("19"), badProtocol("20"), badProtocol("256"),
-	{creation, "3.0", "after a refused SESSION CREATE the connection takes another", func(c *check) {
+	{creation, "3.0", "after a refused SESSION CREATE the connection accepts another", func(c *check) {
 		d := c.hello("3.1")
-		d.asks("SESSION CREATE STYLE=STREAM ID=%s DESTINATION=rubbish", newID()).is("SESSION STATUS", "RESULT=INVALID_KEY")
-		d.ask("%s", c.createLine("STREAM", newID(), "")).is("SESSION STATUS", "RESULT=OK", "DESTINATION")
+		d.requestLocal("SESSION CREATE STYLE=STREAM ID=%s DESTINATION=rubbish", newID()).is("SESSION STATUS", "RESULT=INVALID_KEY")
+		d.request("%s", c.createLine("STREAM", newID(), "")).is("SESSION STATUS", "RESULT=OK", "DESTINATION")
 	}, java},
-	{creation, "3.0", "another SESSION command is I2P_ERROR", func(c *check) {
-		c.hello(newest).asks("SESSION ATTACH ID=%s", newID()).is("SESSION STATUS", "RESULT=I2P_ERROR")
+	{creation, "3.0", "an unknown SESSION command is I2P_ERROR", func(c *check) {
+		c.hello(newest).requestLocal("SESSION ATTACH ID=%s", newID()).is("SESSION STATUS", "RESULT=I2P_ERROR")
 	}, java},
 	{"SAM Sessions", "3.0", "a second SESSION CREATE on the same socket is I2P_ERROR", func(c *check) {
 		two := c.pair(newest, "STREAM")
-		two.a.asks("%s", c.createLine("STREAM", newID(), "")).is("SESSION STATUS", "RESULT=I2P_ERROR")
+		two.a.requestLocal("%s", c.createLine("STREAM", newID(), "")).is("SESSION STATUS", "RESULT=I2P_ERROR")
 	}, java},
 	{"Session Creation Response", "3.0", "an ID that is in use is DUPLICATED_ID", func(c *check) {
 		two := c.pair(newest, "STREAM")
-		c.hello("3.0").asks("%s", c.createLine("STREAM", two.a.id, "")).is("SESSION STATUS", "RESULT=DUPLICATED_ID")
+		c.hello("3.0").requestLocal("%s", c.createLine("STREAM", two.a.id, "")).is("SESSION STATUS", "RESULT=DUPLICATED_ID")
 	}, ""},
 	{"Session Creation Response", "3.0", "a Destination that is in use is DUPLICATED_DEST", func(c *check) {
 		two := c.pair(newest, "STREAM")
-		c.hello("3.0").asks("%s", c.createLine("STREAM", newID(), "DESTINATION="+two.a.private)).
+		c.hello("3.0").requestLocal("%s", c.createLine("STREAM", newID(), "DESTINATION="+two.a.private)).
 			is("SESSION STATUS", "RESULT=DUPLICATED_DEST")
 	}, ""},
-	{"Session Creation Response", "3.0", "DUPLICATED_ID leaves the session that has it alone", func(c *check) {
+	{"Session Creation Response", "3.0", "DUPLICATED_ID does not affect the existing session", func(c *check) {
 		two := c.pair(newest, "STREAM")
-		c.hello("3.0").asks("%s", c.createLine("STREAM", two.a.id, "")).is("SESSION STATUS", "RESULT=DUPLICATED_ID")
-		two.a.asks("NAMING LOOKUP NAME=ME").is("NAMING REPLY", "RESULT=OK", "VALUE="+two.a.public)
+		c.hello("3.0").requestLocal("%s", c.createLine("STREAM", two.a.id, "")).is("SESSION STATUS", "RESULT=DUPLICATED_ID")
+		two.a.requestLocal("NAMING LOOKUP NAME=ME").is("NAMING REPLY", "RESULT=OK", "VALUE="+two.a.public)
 	}, ""},
 }
 
-// creates is a SESSION CREATE that must succeed.
+// creates returns a check that SESSION CREATE succeeds.
 func creates(version, style, options string) func(*check) {
 	return func(c *check) {
 		s := c.create(version, style, options)
 		if got := c.typeOf(s.public); got != 7 {
-			c.fail("signature type %d, want the 7 that was asked for", got)
+			c.fail("signature type = %d, want 7", got)
 		}
 	}
 }
 
-// createError is a SESSION CREATE that must be refused with one of the results; %s in it is
-// an ID.
+// createError returns a check that SESSION CREATE fails with one of the results. Each %s in options
+// is replaced by a new ID.
 func createError(options, results string) func(*check) {
 	return func(c *check) {
-		c.hello(newest).asks("SESSION CREATE %s", strings.ReplaceAll(options, "%s", newID())).
+		c.hello(newest).requestLocal("SESSION CREATE %s", strings.ReplaceAll(options, "%s", newID())).
 			is("SESSION STATUS", "RESULT="+results)
 	}
 }

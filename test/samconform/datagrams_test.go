@@ -9,43 +9,44 @@ import (
 	"time"
 )
 
-// A next waits for the next datagram. It returns the datagram's line and content.
-type next func(wait time.Duration) (about reply, body string, ok bool)
+// A receiveFunc waits for the next datagram and returns its header line and body.
+type receiveFunc func(wait time.Duration) (header reply, body string, ok bool)
 
-// deliver sends until the body arrives, since datagrams may be lost, and returns what is
-// said of it. The forbidden body must not arrive meanwhile.
-func (c *check) deliver(send func(body string), receive next, body, forbidden string) reply {
-	for end := time.Now().Add(c.delivery); time.Now().Before(end); {
+// deliver resends body until it arrives, since datagrams may be lost, and returns its header line.
+// It fails if the forbidden body arrives meanwhile.
+func (c *check) deliver(send func(body string), receive receiveFunc, body, forbidden string) reply {
+	for end := time.Now().Add(c.deliveryTimeout); time.Now().Before(end); {
 		send(body)
-		for until := time.Now().Add(c.resend); time.Now().Before(until); {
-			about, got, ok := receive(time.Until(until))
+		for resendAt := time.Now().Add(c.resendInterval); time.Now().Before(resendAt); {
+			header, got, ok := receive(time.Until(resendAt))
 			switch {
 			case ok && got == body:
-				return about
+				return header
 			case ok && forbidden != "" && got == forbidden:
-				c.fail("delivered what should not be: %s", about)
+				c.fail("received a datagram that should have been dropped: %s", header)
 			}
 		}
 	}
-	c.fail("no datagram arrived in %v", c.delivery)
+	c.fail("no datagram arrived in %v", c.deliveryTimeout)
 	return reply{}
 }
 
-// send is DATAGRAM SEND or RAW SEND on the session's control socket.
+// send returns a function that issues DATAGRAM SEND or RAW SEND on the session's control socket.
 func (s *session) send(verb, to, options string) func(body string) {
 	return func(body string) {
 		s.put(fmt.Sprintf("%s SEND DESTINATION=%s SIZE=%d %s\n%s", verb, to, len(body), options, body))
 	}
 }
 
-// received is DATAGRAM RECEIVED or RAW RECEIVED on the session's control socket.
-func (s *session) received(verb string) next {
+// received returns a function that reads DATAGRAM RECEIVED or RAW RECEIVED from the session's
+// control socket.
+func (s *session) received(verb string) receiveFunc {
 	return func(wait time.Duration) (reply, string, bool) {
-		r := s.hearIn(wait)
+		r := s.readReplyWithin(wait)
 		if r.closed {
 			s.c.fail("closed the session instead of %s RECEIVED", verb)
 		}
-		if r.ended != "" || r.verb != verb+" RECEIVED" {
+		if r.readErr != "" || r.verb != verb+" RECEIVED" {
 			return r, "", false
 		}
 		size, err := strconv.Atoi(r.options["SIZE"])
@@ -53,16 +54,16 @@ func (s *session) received(verb string) next {
 			s.c.fail("%s; want a SIZE", r)
 		}
 		body := make([]byte, size)
-		_ = s.SetReadDeadline(time.Now().Add(s.c.quick))
+		_ = s.SetReadDeadline(time.Now().Add(s.c.localTimeout))
 		if _, err := io.ReadFull(s.in, body); err != nil {
-			s.c.fail("%s and fewer bytes: %v", r, err)
+			s.c.fail("%s: short body: %v", r, err)
 		}
 		return r, string(body), true
 	}
 }
 
-// A socket is a UDP socket of the client, for datagrams to the bridge and those forwarded by
-// it.
+// A socket is a client's UDP socket, which sends datagrams to the bridge and receives forwarded
+// ones.
 type socket struct {
 	*net.UDPConn
 	c    *check
@@ -72,11 +73,11 @@ type socket struct {
 func (c *check) socket() *socket {
 	u, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	c.must(err)
-	c.defers(func() { u.Close() })
+	c.addCleanup(func() { u.Close() })
 	return &socket{u, c, u.LocalAddr().(*net.UDPAddr).Port}
 }
 
-// send is a datagram to the bridge's UDP port: a line, then the body.
+// send returns a function that sends a header line and a body to the bridge's UDP port.
 func (u *socket) send(version, id, to, options string) func(body string) {
 	bridge, err := net.ResolveUDPAddr("udp", u.c.udp)
 	u.c.must(err)
@@ -87,7 +88,7 @@ func (u *socket) send(version, id, to, options string) func(body string) {
 	}
 }
 
-// forwarded is what comes with a line before it.
+// forwarded receives a datagram that has a header line.
 func (u *socket) forwarded(wait time.Duration) (reply, string, bool) {
 	r, packet, ok := u.plain(wait)
 	if !ok {
@@ -97,21 +98,20 @@ func (u *socket) forwarded(wait time.Duration) (reply, string, bool) {
 	return parse(u.c, "FORWARDED "+line), body, ok
 }
 
-// plain is what comes without one.
+// plain receives a datagram that has no header line.
 func (u *socket) plain(wait time.Duration) (reply, string, bool) {
 	_ = u.SetReadDeadline(time.Now().Add(wait))
 	b := make([]byte, 1<<16)
 	n, err := u.Read(b)
-	return reply{c: u.c, line: "a datagram without a line"}, string(b[:n]), err == nil
+	return reply{c: u.c, line: "a datagram without a header line"}, string(b[:n]), err == nil
 }
 
-// here are the options that have a session's datagrams forwarded to the socket.
-func (u *socket) here(more string) string {
+// forwardOptions returns the session options that forward datagrams to u, followed by more.
+func (u *socket) forwardOptions(more string) string {
 	return fmt.Sprintf("HOST=127.0.0.1 PORT=%d %s", u.port, more)
 }
 
-// from fails unless the line before a forwarded datagram has the Destination and after it
-// exactly what is said.
+// from fails unless a forwarded datagram's header line consists of exactly destination and after.
 func (r reply) from(destination, after string) {
 	want := strings.TrimRight("FORWARDED "+destination+" "+after, " ")
 	if r.line != want {

@@ -23,144 +23,143 @@ var forwardRows = []row{
 		for range 2 {
 			near := c.connect(a, b.public, "")
 			far := l.next()
-			far.caller(a, "")
-			c.talk(near, far, 100)
+			far.expectCaller(a, "")
+			c.exchange(near, far, 100)
 		}
 	}), ""},
 	{forwarding, "3.0", "on 3.1 the line has the Destination alone", onPair(func(c *check, a, b *session) {
 		l := c.listen()
-		c.hello("3.1").ask("STREAM FORWARD ID=%s PORT=%d HOST=127.0.0.1", b.id, l.port).is("STREAM STATUS", "RESULT=OK")
+		c.hello("3.1").request("STREAM FORWARD ID=%s PORT=%d HOST=127.0.0.1", b.id, l.port).is("STREAM STATUS", "RESULT=OK")
 		c.connect(a, b.public, "")
-		if r := l.next().hear(); r.line != a.public {
+		if r := l.next().readReply(); r.line != a.public {
 			c.fail("%s; want the Destination and nothing after it", r)
 		}
 	}), ""},
-	{forwarding, "3.0", "without HOST it is the address of the client's socket", onPair(func(c *check, a, b *session) {
+	{forwarding, "3.0", "HOST defaults to the address of the client's socket", onPair(func(c *check, a, b *session) {
 		l := c.listen()
-		c.hello(newest).ask("STREAM FORWARD ID=%s PORT=%d", b.id, l.port).is("STREAM STATUS", "RESULT=OK")
+		c.hello(newest).request("STREAM FORWARD ID=%s PORT=%d", b.id, l.port).is("STREAM STATUS", "RESULT=OK")
 		near := c.connect(a, b.public, "")
 		far := l.next()
-		far.caller(a, "")
-		c.talk(near, far, 10)
+		far.expectCaller(a, "")
+		c.exchange(near, far, 10)
 	}), ""},
 	{forwarding, "3.0", "HOST may be a name", onPair(func(c *check, a, b *session) {
 		l := c.listen()
-		c.hello(newest).ask("STREAM FORWARD ID=%s PORT=%d HOST=localhost", b.id, l.port).is("STREAM STATUS", "RESULT=OK")
+		c.hello(newest).request("STREAM FORWARD ID=%s PORT=%d HOST=localhost", b.id, l.port).is("STREAM STATUS", "RESULT=OK")
 		c.connect(a, b.public, "")
-		l.next().caller(a, "")
+		l.next().expectCaller(a, "")
 	}), ""},
-	{forwarding, "3.0", "SILENT=true: OK all the same, then only the stream's bytes", onPair(func(c *check, a, b *session) {
+	{forwarding, "3.0", "SILENT=true: still OK, then only the stream's bytes", onPair(func(c *check, a, b *session) {
 		l := c.listen()
 		c.forward(b, l, "SILENT=true")
 		near, token := c.connect(a, b.public, ""), newToken()
 		near.put(token)
-		l.next().get(token)
+		l.next().expectBytes(token)
 	}), ""},
 	{forwarding, "3.2", "ports of the stream are in the line", onPair(func(c *check, a, b *session) {
 		l := c.listen()
 		c.forward(b, l, "")
 		c.connect(a, b.public, "FROM_PORT=7 TO_PORT=8")
-		l.next().caller(a, "FROM_PORT=7 TO_PORT=8")
+		l.next().expectCaller(a, "FROM_PORT=7 TO_PORT=8")
 	}), ""},
 	{forwarding, "3.2", "SSL=true: the connection to PORT is TLS", onPair(func(c *check, a, b *session) {
 		l := c.listen()
 		c.forward(b, l, "SSL=true")
 		near := c.connect(a, b.public, "")
 		far := l.nextTLS()
-		far.caller(a, "")
-		c.talk(near, far, 100)
+		far.expectCaller(a, "")
+		c.exchange(near, far, 100)
 	}), ""},
-	{forwarding, "3.0", "an ID that there is not is INVALID_ID", func(c *check) {
-		c.hello(newest).asks("STREAM FORWARD ID=%s PORT=9", newID()).is("STREAM STATUS", "RESULT=INVALID_ID")
+	{forwarding, "3.0", "an unknown ID is INVALID_ID", func(c *check) {
+		c.hello(newest).requestLocal("STREAM FORWARD ID=%s PORT=9", newID()).is("STREAM STATUS", "RESULT=INVALID_ID")
 	}, ""},
-	{forwarding, "3.0", "without PORT it is I2P_ERROR", onPair(func(c *check, a, _ *session) {
-		c.hello(newest).asks("STREAM FORWARD ID=%s", a.id).is("STREAM STATUS", "RESULT=I2P_ERROR")
+	{forwarding, "3.0", "a missing PORT is I2P_ERROR", onPair(func(c *check, a, _ *session) {
+		c.hello(newest).requestLocal("STREAM FORWARD ID=%s", a.id).is("STREAM STATUS", "RESULT=I2P_ERROR")
 	}), ""},
 	{forwarding, "3.0", "PORT=70000 is I2P_ERROR", onPair(func(c *check, a, _ *session) {
-		c.hello(newest).asks("STREAM FORWARD ID=%s PORT=70000", a.id).is("STREAM STATUS", "RESULT=I2P_ERROR")
+		c.hello(newest).requestLocal("STREAM FORWARD ID=%s PORT=70000", a.id).is("STREAM STATUS", "RESULT=I2P_ERROR")
 	}), ""},
 	{forwarding, "3.0", "FORWARD while an ACCEPT waits is an error", onPair(func(c *check, _, b *session) {
 		c.accept(b, "")
-		c.hello(newest).asks("STREAM FORWARD ID=%s PORT=9", b.id).refused("STREAM STATUS")
+		c.hello(newest).requestLocal("STREAM FORWARD ID=%s PORT=9", b.id).refused("STREAM STATUS")
 	}), ""},
 	{forwarding, "3.0", "a second FORWARD is an error", onPair(func(c *check, _, b *session) {
 		l := c.listen()
 		c.forward(b, l, "")
-		c.hello(newest).asks("STREAM FORWARD ID=%s PORT=%d", b.id, l.port).refused("STREAM STATUS")
+		c.hello(newest).requestLocal("STREAM FORWARD ID=%s PORT=%d", b.id, l.port).refused("STREAM STATUS")
 	}), java},
-	{forwarding, "3.0", "it ends with its socket: then an ACCEPT may wait", func(c *check) {
+	{forwarding, "3.0", "FORWARD stops when its socket is closed, and ACCEPT is allowed again", func(c *check) {
 		two := c.pair(newest, "STREAM")
 		c.forward(two.b, c.listen(), "").Close()
 		var far *conn
 		c.until("an ACCEPT after a FORWARD", func() bool {
 			far = c.hello(newest)
-			return far.asks("STREAM ACCEPT ID=%s", two.b.id).has("RESULT=OK")
+			return far.requestLocal("STREAM ACCEPT ID=%s", two.b.id).has("RESULT=OK")
 		})
 		near := c.connect(two.a, two.b.public, "")
-		far.caller(two.a, "")
-		c.talk(near, far, 10)
+		far.expectCaller(two.a, "")
+		c.exchange(near, far, 10)
 	}, ""},
-	{forwarding, "3.0", "a stream ends when nobody listens at PORT", onPair(func(c *check, a, b *session) {
+	{forwarding, "3.0", "a stream is closed if nothing listens on PORT", onPair(func(c *check, a, b *session) {
 		l := c.listen()
 		l.Close()
 		c.forward(b, l, "")
 		d := c.hello(newest)
-		if r := d.ask("STREAM CONNECT ID=%s DESTINATION=%s", a.id, b.public); r.ended == "" && r.has("RESULT=OK") {
-			d.gone("a stream that was forwarded to nobody")
+		if r := d.request("STREAM CONNECT ID=%s DESTINATION=%s", a.id, b.public); r.readErr == "" && r.has("RESULT=OK") {
+			d.expectClose("a stream forwarded to a closed port")
 		}
 	}), ""},
 }
 
-// A listener is where streams are forwarded to.
+// A listener receives forwarded streams.
 type listener struct {
 	*net.TCPListener
 	c    *check
 	port int
 }
 
-// listen listens for the row. The sessions are for no other row then: that must not find
-// this one's FORWARD.
+// listen opens a listener for the row. It marks the row's sessions as dirty, so that no other row
+// encounters this row's FORWARD.
 func (c *check) listen() *listener {
-	c.spoiled = true
+	c.dirty = true
 	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	c.must(err)
-	c.defers(func() { l.Close() })
+	c.addCleanup(func() { l.Close() })
 	return &listener{l, c, l.Addr().(*net.TCPAddr).Port}
 }
 
-// forward has the session's streams forwarded, until the connection that it returns is
-// closed.
+// forward forwards the session's streams to l until the returned connection is closed.
 func (c *check) forward(s *session, l *listener, options string) *conn {
 	d := c.hello(newest)
-	c.defers(d.leave)
-	d.ask("STREAM FORWARD ID=%s PORT=%d HOST=127.0.0.1 %s", s.id, l.port, options).is("STREAM STATUS", "RESULT=OK")
+	c.addCleanup(d.closeAndWait)
+	d.request("STREAM FORWARD ID=%s PORT=%d HOST=127.0.0.1 %s", s.id, l.port, options).is("STREAM STATUS", "RESULT=OK")
 	return d
 }
 
-// next takes the next connection.
+// next accepts the next connection.
 func (l *listener) next() *conn {
-	_ = l.SetDeadline(time.Now().Add(l.c.slow))
+	_ = l.SetDeadline(time.Now().Add(l.c.tunnelTimeout))
 	raw, err := l.AcceptTCP()
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		l.c.fail("nothing was forwarded in %v", l.c.slow)
+		l.c.fail("nothing was forwarded in %v", l.c.tunnelTimeout)
 	}
 	l.c.must(err)
-	l.c.defers(func() { raw.Close() })
+	l.c.addCleanup(func() { raw.Close() })
 	return l.c.wrap(raw)
 }
 
-// nextTLS is next with TLS.
+// nextTLS is like next, but also performs a TLS handshake.
 func (l *listener) nextTLS() *conn {
 	d := l.next()
 	secure := tls.Server(d.Conn, &tls.Config{Certificates: []tls.Certificate{l.c.certificate}})
-	_ = secure.SetDeadline(time.Now().Add(l.c.slow))
+	_ = secure.SetDeadline(time.Now().Add(l.c.tunnelTimeout))
 	if err := secure.HandshakeContext(l.c.ctx); err != nil {
-		l.c.fail("no TLS: %v", err)
+		l.c.fail("TLS handshake: %v", err)
 	}
 	return l.c.wrap(secure)
 }
 
-// selfSigned makes a certificate of 127.0.0.1.
+// selfSigned returns a self-signed certificate for 127.0.0.1.
 func selfSigned() (tls.Certificate, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

@@ -17,8 +17,8 @@ var (
 // private keys they follow the Destination and 256 bytes of private encryption key.
 var privateSizes = map[int]int{0: 20, 1: 32, 2: 48, 3: 66, 4: 512, 5: 768, 6: 1024, 7: 32, 8: 32, 11: 32}
 
-// destinationSize is that of the Destination at the start of b: 384 bytes of keys, then
-// the certificate's type, length and content; 0 if b is too short.
+// destinationSize returns the size of the Destination at the start of b, or 0 if b is too short. A
+// Destination is 384 bytes of keys followed by the certificate's type, length and content.
 func destinationSize(b []byte) int {
 	const keys = 384
 	if len(b) < keys+3 {
@@ -30,8 +30,8 @@ func destinationSize(b []byte) int {
 	return 0
 }
 
-// signatureType reads the type of the Destination's signing key: DSA-SHA1 (0) unless a
-// key certificate (5) names another.
+// signatureType returns the type of the Destination's signing key, which is DSA-SHA1 (0) unless a
+// key certificate (5) specifies another.
 func signatureType(destination []byte) int {
 	if destination[384] != 5 || len(destination) < 389 {
 		return 0
@@ -39,7 +39,7 @@ func signatureType(destination []byte) int {
 	return int(binary.BigEndian.Uint16(destination[387:]))
 }
 
-// public takes the Destination out of SAM's private keys, both in base64.
+// public extracts the Destination from a SAM private key. Both are in base64.
 func (c *check) public(private string) string {
 	b, err := base64i2p.DecodeString(private)
 	if err != nil {
@@ -47,12 +47,12 @@ func (c *check) public(private string) string {
 	}
 	size := destinationSize(b)
 	if size == 0 || len(b) < 663 {
-		c.fail("a private key of %d bytes, want 663 or more", len(b))
+		c.fail("private key has %d bytes, want at least 663", len(b))
 	}
 	return base64i2p.EncodeToString(b[:size])
 }
 
-// typeOf is the signature type of a Destination in base64.
+// typeOf returns the signature type of a base64 Destination.
 func (c *check) typeOf(public string) int {
 	b, err := base64i2p.DecodeString(public)
 	if err != nil || destinationSize(b) != len(b) {
@@ -61,27 +61,27 @@ func (c *check) typeOf(public string) int {
 	return signatureType(b)
 }
 
-// hashOf is the SHA-256 of a Destination in base64.
+// hashOf returns the SHA-256 hash of a base64 Destination.
 func hashOf(public string) []byte {
 	b, _ := base64i2p.DecodeString(public)
 	hash := sha256.Sum256(b)
 	return hash[:]
 }
 
-// b32 is the address of a Destination, or of a hash of one.
+// b32 returns the b32 address of a base64 Destination.
 func b32(public string) string { return b32OfHash(hashOf(public)) }
 
 func b32OfHash(hash []byte) string { return base32i2p.EncodeToString(hash) + ".b32.i2p" }
 
-// nobody is the address of a Destination that there is not.
-func nobody(seed string) string {
+// unknownB32 returns the b32 address of a Destination that does not exist.
+func unknownB32(seed string) string {
 	hash := sha256.Sum256([]byte("nobody " + seed))
 	return b32OfHash(hash[:])
 }
 
-// stranger is a well-formed Destination, in base64, that nobody hosts: an Ed25519 one
-// whose key is made up (certificate 05 0004 0007 0000).
-func stranger(seed string) string {
+// unknownDest returns a well-formed base64 Destination that is not hosted anywhere. It has a
+// made-up Ed25519 key (certificate 05 0004 0007 0000).
+func unknownDest(seed string) string {
 	var b strings.Builder
 	for i := range 12 {
 		h := sha256.Sum256([]byte{byte(i)})

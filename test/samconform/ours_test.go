@@ -16,33 +16,33 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-// ours are the results of our own bridge: examined once, for all tests that want them.
+// ours caches the results of our own bridge, which several tests use.
 var ours struct {
 	once    sync.Once
 	results []result
 }
 
-// TestOnelease runs the suite against our bridge on the embedded network. It must support
+// TestOnelease runs the suite against our bridge on the embedded network, and checks that it passes
 // every row.
 func TestOnelease(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
 	t.Parallel()
-	for _, r := range examineOurs(t) {
-		t.Run(r.row.section+": "+r.row.says, func(t *testing.T) {
+	for _, r := range runOnOurs(t) {
+		t.Run(r.row.section+": "+r.row.description, func(t *testing.T) {
 			switch {
 			case r.failure != "":
 				t.Error(r.failure)
 			case r.skipped != "":
-				t.Error("not asked: " + r.skipped)
+				t.Error("row skipped: " + r.skipped)
 			}
 		})
 	}
 }
 
-// examineOurs returns ours.
-func examineOurs(t *testing.T) []result {
+// runOnOurs runs the suite against our bridge, once, and returns the results.
+func runOnOurs(t *testing.T) []result {
 	ours.once.Do(func() {
 		begin := time.Now()
 		target := startOurs(t)
@@ -52,12 +52,12 @@ func examineOurs(t *testing.T) []result {
 	return ours.results
 }
 
-// host is a name that the embedded routers know.
+// host is a name in the embedded routers' address books.
 const host = "conform.i2p"
 
-// startOurs starts our bridge, and beside it one for authorization, one with TLS and one that
-// does not wait. The routers are Java's: they take offline-signed keys, which i2pd's do
-// not, and a raw datagram behind the first one is not lost if nobody has answered.
+// startOurs starts our main bridge, and three more for authorization, TLS and short timeouts. The
+// routers use the Java profile because, unlike i2pd, Java accepts offline-signed keys and does not
+// drop the raw datagrams that follow the first before any reply.
 func startOurs(t *testing.T) *target {
 	certificate, err := selfSigned()
 	if err != nil {
@@ -65,14 +65,15 @@ func startOurs(t *testing.T) *target {
 	}
 	hosting, packets := newHosting(t), listenPackets(t)
 	return &target{
-		name: "Onelease", speaks: "3.3", host: host, certificate: certificate, udp: packets.LocalAddr().String(),
-		tcp:       startBridge(t, sambridge.Config{Hosting: hosting, Packets: packets, ForwardTLS: trusting(certificate)}),
-		aside:     startBridge(t, sambridge.Config{Hosting: hosting}),
-		tls:       startBridge(t, sambridge.Config{Hosting: hosting, TLS: &tls.Config{Certificates: []tls.Certificate{certificate}}}),
-		impatient: startBridge(t, sambridge.Config{Hosting: hosting, Limits: sambridge.Limits{HelloTime: time.Second}}),
-		// Nothing waits for these to pass. On a machine that stands still for two seconds the routers
-		// seem lost, and a visitor's session is not moved before it is two minutes old.
-		quick: 15 * time.Second, slow: 3 * time.Minute, delivery: 3 * time.Minute, resend: 500 * time.Millisecond,
+		name: "Onelease", version: "3.3", host: host, certificate: certificate, udp: packets.LocalAddr().String(),
+		tcp:              startBridge(t, sambridge.Config{Hosting: hosting, Packets: packets, ForwardTLS: trusting(certificate)}),
+		authAddr:         startBridge(t, sambridge.Config{Hosting: hosting}),
+		tls:              startBridge(t, sambridge.Config{Hosting: hosting, TLS: &tls.Config{Certificates: []tls.Certificate{certificate}}}),
+		shortTimeoutAddr: startBridge(t, sambridge.Config{Hosting: hosting, Limits: sambridge.Limits{HelloTime: time.Second}}),
+		// A passing run never waits for these timeouts. They are long because the routers appear
+		// lost if the machine stalls for two seconds, and a visitor's session cannot be migrated
+		// until it is two minutes old.
+		localTimeout: 15 * time.Second, tunnelTimeout: 3 * time.Minute, deliveryTimeout: 3 * time.Minute, resendInterval: 500 * time.Millisecond,
 	}
 }
 
@@ -101,7 +102,7 @@ func listenPackets(t *testing.T) net.PacketConn {
 	return packets
 }
 
-// startBridge runs a bridge until the test ends, and returns where it listens.
+// startBridge runs a bridge until the test finishes, and returns its address.
 func startBridge(t *testing.T, cfg sambridge.Config) string {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -113,11 +114,11 @@ func startBridge(t *testing.T, cfg sambridge.Config) string {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan error, 1)
-	go func() { ended <- bridge.Run(ctx) }()
+	done := make(chan error, 1)
+	go func() { done <- bridge.Run(ctx) }()
 	t.Cleanup(func() {
 		cancel()
-		<-ended
+		<-done
 	})
 	return listener.Addr().String()
 }

@@ -8,23 +8,23 @@ import (
 	"testing"
 )
 
-// page is where the result is published, by section of the specification.
+// page is the file that publishes the results by section of the specification.
 const page = "RESULTS.md"
 
-// A column is how a bridge did.
+// A column holds the results of one bridge.
 type column struct {
 	name    string
 	results []result
 }
 
-// sideBySide is the table for a terminal, with what a bridge said in place of what it should.
+// sideBySide formats the results as a table for a terminal, including each unexpected reply.
 func sideBySide(columns []column) string {
 	var b strings.Builder
 	for i, r := range columns[0].results {
 		for _, c := range columns {
 			fmt.Fprintf(&b, "%s %-4s", c.name, verdict(c.results[i]))
 		}
-		fmt.Fprintf(&b, " %s  %s: %s", r.row.since, r.row.section, r.row.says)
+		fmt.Fprintf(&b, " %s  %s: %s", r.row.since, r.row.section, r.row.description)
 		if r.row.note != "" {
 			fmt.Fprintf(&b, " (%s)", r.row.note)
 		}
@@ -48,7 +48,7 @@ func verdict(r result) string {
 	return "yes"
 }
 
-// introduction explains the table; the name is that of the other bridge.
+// introduction explains the table. Its argument is the name of the other bridge.
 const introduction = `# SAM conformance
 
 This package checks a bridge's replies against the SAM 3.0 to 3.3 specification, in short dialogues. Onelease must pass
@@ -58,7 +58,7 @@ every check; %s runs the same ones for comparison. To print the replies of both:
 
 `
 
-// markdown is the page.
+// markdown returns the contents of the page.
 func markdown(columns []column) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, introduction, columns[len(columns)-1].name)
@@ -68,13 +68,13 @@ func markdown(columns []column) string {
 	}
 	b.WriteString("\n|---|---|" + strings.Repeat("---|", len(columns)) + "\n")
 	for _, section := range sections(columns[0].results) {
-		asked := 0
+		total := 0
 		for _, r := range columns[0].results {
 			if r.row.section == section {
-				asked++
+				total++
 			}
 		}
-		b.WriteString(cells(section, asked))
+		b.WriteString(cells(section, total))
 		for _, c := range columns {
 			in := slices.DeleteFunc(slices.Clone(c.results), func(r result) bool { return r.row.section != section })
 			fmt.Fprintf(&b, " %d |", supported(in))
@@ -89,10 +89,10 @@ func markdown(columns []column) string {
 	return b.String()
 }
 
-// cells begin a section's line: its name, and how much is asked of it.
-func cells(section string, asked int) string { return fmt.Sprintf("| %s | %d |", section, asked) }
+// cells returns the first cells of a section's table row: its name and its number of rows.
+func cells(section string, total int) string { return fmt.Sprintf("| %s | %d |", section, total) }
 
-// sections are those of the specification, each once.
+// sections returns the distinct sections of the specification, in order.
 func sections(results []result) (names []string) {
 	for _, r := range results {
 		if !slices.Contains(names, r.row.section) {
@@ -102,34 +102,33 @@ func sections(results []result) (names []string) {
 	return names
 }
 
-// writePage writes the page.
 func writePage(t *testing.T, columns []column) {
 	if *onlyRows != "" {
-		t.Fatal("-update writes all rows: leave -rows away")
+		t.Fatal("-update needs all rows; omit -rows")
 	}
 	if err := os.WriteFile(page, []byte(markdown(columns)), 0o644); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// TestPage: the page has each section with as many rows as there are, all of them supported by
-// ours. i2pd's column is not checked.
+// TestPage checks that the page lists each section with its current number of rows, all passed by
+// our bridge. It does not check i2pd's column.
 func TestPage(t *testing.T) {
 	text, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)
 	}
-	asked := map[string]int{}
+	counts := map[string]int{}
 	for _, r := range rows() {
-		asked[r.section]++
-		asked["**all**"]++
+		counts[r.section]++
+		counts["**all**"]++
 	}
-	for section, n := range asked {
+	for section, n := range counts {
 		if line := fmt.Sprintf("\n%s %d |", cells(section, n), n); !strings.Contains(string(text), line) {
-			t.Errorf("%s has no line %s\nwrite it anew with ONELEASE_TEST=i2pd go test ./test/samconform -update", page, line)
+			t.Errorf("%s has no line %s\nregenerate it with ONELEASE_TEST=i2pd go test ./test/samconform -update", page, line)
 		}
 	}
-	if got, want := strings.Count(string(text), "\n| "), len(asked)+1; got != want {
-		t.Errorf("%s has %d lines, want %d: write it anew", page, got, want)
+	if got, want := strings.Count(string(text), "\n| "), len(counts)+1; got != want {
+		t.Errorf("%s has %d lines, want %d; regenerate it", page, got, want)
 	}
 }

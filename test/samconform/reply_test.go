@@ -4,26 +4,26 @@ import (
 	"strings"
 )
 
-// A reply is a line of the bridge, or why there is none.
+// A reply is a line from the bridge, or the reason why none was read.
 type reply struct {
 	c       *check
 	line    string
-	ended   string
+	readErr string
 	closed  bool
 	verb    string            // the words before the first option
 	options map[string]string // by key, unquoted
 }
 
-// String is the line as it came, or what came in place of it.
+// String returns the line as received, or the reason why there is none.
 func (r reply) String() string {
-	if r.ended != "" {
-		return r.ended
+	if r.readErr != "" {
+		return r.readErr
 	}
 	return redact(r.line)
 }
 
-// parse takes a line apart: up to two words, then key=value pairs, whose values may be
-// quoted with \ before " and \ ("Encoding and Escaping").
+// parse splits a line into up to two words and key=value pairs. Values may be quoted, with \
+// escaping " and \ ("Encoding and Escaping").
 func parse(c *check, line string) reply {
 	r := reply{c: c, line: line, options: map[string]string{}}
 	var words []string
@@ -41,7 +41,7 @@ func parse(c *check, line string) reply {
 	return r
 }
 
-// token takes one word off the text, with quotes and escapes undone.
+// token returns the first word of s, with quotes and escapes removed.
 func token(s string) (word string, quoted bool, rest string) {
 	var b strings.Builder
 	inside := false
@@ -61,11 +61,11 @@ func token(s string) (word string, quoted bool, rest string) {
 	return b.String(), quoted, ""
 }
 
-// is fails unless the reply has these words and options: "KEY=value", "KEY=a|b" for one of
-// several values, "KEY" for any value, "!KEY" for none. With RESULT=I2P_ERROR there
-// must be a MESSAGE, as the specification has it in each such line.
+// is fails unless the reply has the given verb and options. An option is "KEY=value", "KEY=a|b" for
+// one of several values, "KEY" for any value, or "!KEY" for an absent key. RESULT=I2P_ERROR also
+// requires a MESSAGE, as in every such line of the specification.
 func (r reply) is(verb string, wants ...string) reply {
-	if r.ended != "" || r.verb != verb {
+	if r.readErr != "" || r.verb != verb {
 		r.c.fail("%s; want %s %s", r, verb, strings.Join(wants, " "))
 	}
 	for _, want := range wants {
@@ -81,23 +81,23 @@ func (r reply) is(verb string, wants ...string) reply {
 
 func (r reply) has(want string) bool {
 	if key, absent := strings.CutPrefix(want, "!"); absent {
-		_, there := r.options[key]
-		return !there
+		_, present := r.options[key]
+		return !present
 	}
 	key, values, pair := strings.Cut(want, "=")
-	got, there := r.options[key]
+	got, present := r.options[key]
 	if !pair {
-		return there
+		return present
 	}
 	for value := range strings.SplitSeq(values, "|") {
-		if there && got == value {
+		if present && got == value {
 			return true
 		}
 	}
 	return false
 }
 
-// refused fails unless the reply is an error of that verb.
+// refused fails unless the reply is an error with the given verb.
 func (r reply) refused(verb string) reply {
 	r.is(verb, "RESULT")
 	if r.options["RESULT"] == "OK" {
@@ -106,8 +106,8 @@ func (r reply) refused(verb string) reply {
 	return r
 }
 
-// refusedOrClosed is refused, or a connection that the bridge closed: where the
-// specification does not say which.
+// refusedOrClosed is like refused, but also accepts a closed connection. It is for cases where the
+// specification allows either.
 func (r reply) refusedOrClosed(verb string) reply {
 	if r.closed {
 		return r
@@ -115,10 +115,10 @@ func (r reply) refusedOrClosed(verb string) reply {
 	return r.refused(verb)
 }
 
-// errorOrEnd fails unless the bridge answered with an error of whatever verb, or closed the
+// errorOrClosed fails unless the bridge replied with an error, with any verb, or closed the
 // connection.
-func (r reply) errorOrEnd() {
-	if r.ended != "" && !r.closed || r.ended == "" && (!r.has("RESULT") || r.has("RESULT=OK")) {
-		r.c.fail("%s; want an error or the end", r)
+func (r reply) errorOrClosed() {
+	if r.readErr != "" && !r.closed || r.readErr == "" && (!r.has("RESULT") || r.has("RESULT=OK")) {
+		r.c.fail("%s; want an error or a disconnect", r)
 	}
 }

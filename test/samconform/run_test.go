@@ -16,29 +16,29 @@ import (
 
 var (
 	update   = flag.Bool("update", false, "rewrite RESULTS.md; needs real routers")
-	onlyRows = flag.String("rows", "", "run only the rows whose section or words match this regular expression")
+	onlyRows = flag.String("rows", "", "run only the rows whose section or description match this regular expression")
 )
 
 func TestMain(m *testing.M) { os.Exit(i2pd.Main(m)) }
 
-// runAll examines the rows, so many at once: most of them wait for tunnels most of the
-// time. The results are in the order of the rows.
-func runAll(ctx context.Context, t *target, rows []row, atOnce int) []result {
+// runAll runs the rows with the given concurrency, since they spend most of their time waiting for
+// tunnels. The results are in the order of the rows.
+func runAll(ctx context.Context, t *target, rows []row, concurrency int) []result {
 	defer t.pools.close()
-	results, turns := make([]result, len(rows)), make(chan struct{}, atOnce)
-	var wait sync.WaitGroup
+	results, sem := make([]result, len(rows)), make(chan struct{}, concurrency)
+	var wg sync.WaitGroup
 	for i, r := range rows {
-		turns <- struct{}{}
-		wait.Go(func() {
-			defer func() { <-turns }()
-			results[i] = examine(ctx, t, r)
+		sem <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-sem }()
+			results[i] = runRow(ctx, t, r)
 		})
 	}
-	wait.Wait()
+	wg.Wait()
 	return results
 }
 
-// chosen are the rows that -rows asks for.
+// chosen returns the rows selected by -rows.
 func chosen(t testing.TB) []row {
 	only, err := regexp.Compile(*onlyRows)
 	if err != nil {
@@ -46,29 +46,30 @@ func chosen(t testing.TB) []row {
 	}
 	var found []row
 	for _, r := range rows() {
-		if only.MatchString(r.section + " " + r.says) {
+		if only.MatchString(r.section + " " + r.description) {
 			found = append(found, r)
 		}
 	}
 	return found
 }
 
-// TestRowsAreNamedOnce: two rows of one section must not say the same.
+// TestRowsAreNamedOnce checks that the descriptions within a section are unique, and that each row
+// is complete.
 func TestRowsAreNamedOnce(t *testing.T) {
 	names := map[string]bool{}
 	for _, r := range rows() {
-		name := r.section + ": " + r.says
+		name := r.section + ": " + r.description
 		if names[name] {
-			t.Errorf("twice: %s", name)
+			t.Errorf("duplicate row: %s", name)
 		}
 		names[name] = true
 		if r.since < "3.0" || r.since > "3.3" || r.run == nil {
-			t.Errorf("%s: since %q, run %v", name, r.since, r.run != nil)
+			t.Errorf("%s: since = %q, has run = %v; want 3.0 to 3.3 and a run function", name, r.since, r.run != nil)
 		}
 	}
 }
 
-// supported counts.
+// supported returns the number of passed rows.
 func supported(results []result) (n int) {
 	for _, r := range results {
 		if r.ok() {
@@ -78,9 +79,9 @@ func supported(results []result) (n int) {
 	return n
 }
 
-// summary is a line for the log.
+// summary formats results as one log line.
 func summary(results []result) string {
 	longest := slices.MaxFunc(results, func(a, b result) int { return cmp.Compare(a.took, b.took) })
 	return fmt.Sprintf("%d of %d rows supported, the longest took %.1f s (%s)",
-		supported(results), len(results), longest.took.Seconds(), longest.row.says)
+		supported(results), len(results), longest.took.Seconds(), longest.row.description)
 }

@@ -8,24 +8,24 @@ import (
 
 var ids atomic.Int64
 
-// newID is a session ID that nobody else has.
+// newID returns a unique session ID.
 func newID() string { return fmt.Sprintf("conform-%d", ids.Add(1)) }
 
-// A session is one that the row may use, with its control connection.
+// A session is a SAM session available to a row, with its control connection.
 type session struct {
 	*conn
 	id, private, public string
 }
 
-// create opens a session of the style on a connection of its own. With no DESTINATION in
-// options it gets a new one.
+// create opens a session of the given style on a new connection. It gets a new Destination unless
+// options has a DESTINATION.
 func (c *check) create(version, style, options string) *session {
 	d, id := c.hello(version), newID()
-	r := d.ask("%s", c.createLine(style, id, options)).is("SESSION STATUS", "RESULT=OK", "DESTINATION")
+	r := d.request("%s", c.createLine(style, id, options)).is("SESSION STATUS", "RESULT=OK", "DESTINATION")
 	return &session{d, id, r.options["DESTINATION"], c.public(r.options["DESTINATION"])}
 }
 
-// createLine is a SESSION CREATE with the target's params.
+// createLine returns a SESSION CREATE command that includes the target's params.
 func (c *check) createLine(style, id, options string) string {
 	return fmt.Sprintf("SESSION CREATE STYLE=%s ID=%s %s%s %s", style, id, transient(options), c.params, options)
 }
@@ -37,12 +37,11 @@ func transient(options string) string {
 	return "DESTINATION=TRANSIENT SIGNATURE_TYPE=7 "
 }
 
-// A pair is two sessions of one style that can reach each other; a row that has it has it
-// alone.
+// A pair is two sessions of one style that can reach each other. Only one row uses it at a time.
 type pair struct{ a, b *session }
 
-// pools are pairs that rows are done with, by how they were made. Sessions take
-// seconds, on real routers 20 s, so that rows share them, one after the other.
+// pools holds idle pairs, keyed by version and style. Rows reuse them, because creating a session
+// takes seconds, and 20 s on real routers.
 type pools struct {
 	mu   sync.Mutex
 	idle map[string][]pair
@@ -80,8 +79,8 @@ func (p *pools) close() {
 	p.idle = nil
 }
 
-// pair lends two sessions. They go back when the row ends, unless it failed or spoiled
-// them.
+// pair lends two sessions to the row. They return to the pool when the row finishes, unless it
+// failed or marked them dirty.
 func (c *check) pair(version, style string) pair {
 	key := version + " " + style
 	two, ok := c.pools.take(key)
@@ -89,8 +88,8 @@ func (c *check) pair(version, style string) pair {
 		two = c.newPair(version, style)
 	}
 	two.a.c, two.b.c = c, c
-	c.defers(func() {
-		if c.spoiled {
+	c.addCleanup(func() {
+		if c.dirty {
 			two.a.Close()
 			two.b.Close()
 			return
@@ -100,41 +99,41 @@ func (c *check) pair(version, style string) pair {
 	return two
 }
 
-// newPair opens two sessions at the same time, whose connections outlive the row. Their
-// checks are of their own, since a check must fail in its own goroutine.
+// newPair concurrently opens two sessions whose connections outlive the row. Each has its own
+// check, because a check must fail in its own goroutine.
 func (c *check) newPair(version, style string) pair {
 	var sides [2]*check
-	var made [2]*session
-	var wait sync.WaitGroup
+	var created [2]*session
+	var wg sync.WaitGroup
 	for i := range sides {
 		side := &check{target: c.target, ctx: c.ctx}
 		sides[i] = side
-		wait.Go(func() { runTo(func() { made[i] = side.create(version, style, "") }) })
+		wg.Go(func() { runIsolated(func() { created[i] = side.create(version, style, "") }) })
 	}
-	wait.Wait()
+	wg.Wait()
 	for _, side := range sides {
 		if side.failure != "" {
-			c.defers(sides[0].clean)
-			c.defers(sides[1].clean)
-			c.fail("a session for the row: %s", side.failure)
+			c.addCleanup(sides[0].clean)
+			c.addCleanup(sides[1].clean)
+			c.fail("cannot create a session for the row: %s", side.failure)
 		}
 	}
-	two := pair{made[0], made[1]}
-	c.acquaint(style, two.a, two.b)
-	c.acquaint(style, two.b, two.a)
+	two := pair{created[0], created[1]}
+	c.awaitReachable(style, two.a, two.b)
+	c.awaitReachable(style, two.b, two.a)
 	return two
 }
 
-// acquaint waits until to can be found by from. A bridge may publish a STREAM session
-// when it accepts first.
-func (c *check) acquaint(style string, from, to *session) {
+// awaitReachable waits until from can look up to. A bridge may publish a STREAM session only once
+// it accepts.
+func (c *check) awaitReachable(style string, from, to *session) {
 	if style == "STREAM" {
-		defer c.accept(to, "").leave()
+		defer c.accept(to, "").closeAndWait()
 	}
 	own := from.c
 	from.c = c
 	defer func() { from.c = own }()
-	c.until("a session's Destination is found", func() bool {
-		return from.ask("NAMING LOOKUP NAME=%s", b32(to.public)).has("RESULT=OK")
+	c.until("the session's Destination to be published", func() bool {
+		return from.request("NAMING LOOKUP NAME=%s", b32(to.public)).has("RESULT=OK")
 	})
 }

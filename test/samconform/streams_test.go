@@ -6,59 +6,59 @@ import (
 	"strings"
 )
 
-// accept has the session wait for a stream, on a connection that comes back once the bridge
-// has said OK. A bridge may first publish the session.
+// accept issues STREAM ACCEPT for the session and returns the connection once the bridge replies
+// OK. The bridge may publish the session first.
 func (c *check) accept(s *session, options string) *conn { return c.acceptAs(newest, s, options) }
 
 func (c *check) acceptAs(version string, s *session, options string) *conn {
 	d := c.hello(version)
-	c.defers(d.leave)
-	d.ask("STREAM ACCEPT ID=%s %s", s.id, options).is("STREAM STATUS", "RESULT=OK")
+	c.addCleanup(d.closeAndWait)
+	d.request("STREAM ACCEPT ID=%s %s", s.id, options).is("STREAM STATUS", "RESULT=OK")
 	return d
 }
 
-// connect begins a stream of the session to the address.
+// connect opens a stream from the session to address.
 func (c *check) connect(s *session, address, options string) *conn {
 	d := c.hello(newest)
-	d.ask("STREAM CONNECT ID=%s DESTINATION=%s %s", s.id, address, options).is("STREAM STATUS", "RESULT=OK")
+	d.request("STREAM CONNECT ID=%s DESTINATION=%s %s", s.id, address, options).is("STREAM STATUS", "RESULT=OK")
 	return d
 }
 
-// stream begins a stream from one session and accepts it at the other; far has had the line
-// that says who calls.
+// stream opens a stream from one session and accepts it at the other. The caller line has already
+// been read from far.
 func (c *check) stream(from, to *session) (near, far *conn) {
 	far = c.accept(to, "")
 	near = c.connect(from, to.public, "")
-	far.caller(from, "")
+	far.expectCaller(from, "")
 	return near, far
 }
 
-// caller reads the line of an accepted stream: the base64 Destination of the other end, and
-// after it exactly what is said ("Accept Response").
-func (d *conn) caller(from *session, after string) {
-	r := d.hear()
-	if r.ended != "" {
-		d.c.fail("instead of the line that says who calls: %s", r)
+// expectCaller reads the first line of an accepted stream. It must hold the peer's base64
+// Destination, followed by exactly after if that is not empty ("Accept Response").
+func (d *conn) expectCaller(from *session, after string) {
+	r := d.readReply()
+	if r.readErr != "" {
+		d.c.fail("%s; want the caller line", r)
 	}
 	destination, rest, _ := strings.Cut(r.line, " ")
 	if destination != from.public {
-		d.c.fail("the line that says who calls: %s", r)
+		d.c.fail("caller line = %s, want the dialer's Destination", r)
 	}
 	if after != "" && rest != after {
 		d.c.fail("after the Destination: %q, want %q", rest, after)
 	}
 }
 
-// talk sends bytes both ways and wants them whole.
-func (c *check) talk(near, far *conn, size int) {
-	there, back := noise(size), noise(size)
-	near.put(there)
-	far.get(there)
-	far.put(back)
-	near.get(back)
+// exchange sends size bytes in each direction and checks that they arrive intact.
+func (c *check) exchange(near, far *conn, size int) {
+	outbound, inbound := noise(size), noise(size)
+	near.put(outbound)
+	far.expectBytes(outbound)
+	far.put(inbound)
+	near.expectBytes(inbound)
 }
 
-// noise is text of random letters, which no other row sends.
+// noise returns random letters, which no other row sends.
 func noise(size int) string {
 	b := make([]byte, size)
 	for i := range b {

@@ -6,49 +6,49 @@ const (
 )
 
 var utilityRows = []row{
-	{ping, "3.2", "PING is answered PONG, without a session", func(c *check) { c.hello(newest).asks("PING").pong("PONG") }, ""},
+	{ping, "3.2", "PING is answered PONG, without a session", func(c *check) { c.hello(newest).requestLocal("PING").pong("PONG") }, ""},
 	{ping, "3.2", "PING with text is answered PONG with that text", func(c *check) {
-		c.hello(newest).asks("PING some arbitrary=text 1").pong("PONG some arbitrary=text 1")
+		c.hello(newest).requestLocal("PING some arbitrary=text 1").pong("PONG some arbitrary=text 1")
 	}, ""},
-	{ping, "3.2", "PING again and again", func(c *check) {
+	{ping, "3.2", "repeated PINGs", func(c *check) {
 		d := c.hello(newest)
 		for _, text := range []string{"a", "b", "c"} {
-			d.asks("PING %s", text).pong("PONG " + text)
+			d.requestLocal("PING %s", text).pong("PONG " + text)
 		}
 	}, ""},
-	{ping, "3.2", "PING on the socket of a session, which goes on", onPair(func(_ *check, a, _ *session) {
-		a.asks("PING 1").pong("PONG 1")
-		a.asks("NAMING LOOKUP NAME=ME").is("NAMING REPLY", "RESULT=OK")
+	{ping, "3.2", "PING on the socket of a session, which stays open", onPair(func(_ *check, a, _ *session) {
+		a.requestLocal("PING 1").pong("PONG 1")
+		a.requestLocal("NAMING LOOKUP NAME=ME").is("NAMING REPLY", "RESULT=OK")
 	}), ""},
-	{ping, "3.2", "a PONG that was not asked for is passed over", func(c *check) {
-		c.hello(newest).asks("PONG 1\nDEST GENERATE SIGNATURE_TYPE=7").is("DEST REPLY", "PUB")
+	{ping, "3.2", "an unsolicited PONG is ignored", func(c *check) {
+		c.hello(newest).requestLocal("PONG 1\nDEST GENERATE SIGNATURE_TYPE=7").is("DEST REPLY", "PUB")
 	}, java},
 	quits("QUIT"), quits("STOP"), quits("EXIT"),
-	{quit, "3.2", "QUIT ends the session", func(c *check) {
+	{quit, "3.2", "QUIT closes the session", func(c *check) {
 		s := c.create(newest, "STREAM", "")
-		s.say("QUIT")
-		s.gone("QUIT")
-		c.until("INVALID_ID", func() bool { return c.hello(newest).asks("STREAM ACCEPT ID=%s", s.id).has("RESULT=INVALID_ID") })
+		s.sendLine("QUIT")
+		s.expectClose("QUIT")
+		c.until("INVALID_ID", func() bool { return c.hello(newest).requestLocal("STREAM ACCEPT ID=%s", s.id).has("RESULT=INVALID_ID") })
 	}, "optional in the specification"},
-	{"HELP", "3.2", "HELP says something, and the connection goes on", func(c *check) {
+	{"HELP", "3.2", "HELP is answered, and the connection stays open", func(c *check) {
 		d := c.hello(newest)
-		if r := d.asks("HELP"); r.ended != "" {
-			c.fail("%s", r)
+		if r := d.requestLocal("HELP"); r.readErr != "" {
+			c.fail("%s; want a reply to HELP", r)
 		}
-		d.say("PING after help")
+		d.sendLine("PING after help")
 		for {
-			r := d.hearIn(c.quick)
+			r := d.readReplyWithin(c.localTimeout)
 			if r.line == "PONG after help" {
 				return
 			}
-			if r.ended != "" {
+			if r.readErr != "" {
 				c.fail("after HELP: %s", r)
 			}
 		}
 	}, "optional in the specification"},
 }
 
-// pong wants exactly the line.
+// pong fails unless the reply is exactly line.
 func (r reply) pong(line string) {
 	if r.line != line {
 		r.c.fail("%s; want %s", r, line)
@@ -58,7 +58,7 @@ func (r reply) pong(line string) {
 func quits(command string) row {
 	return row{quit, "3.2", command + " closes the socket", func(c *check) {
 		d := c.hello(newest)
-		d.say("%s", command)
-		d.gone(command)
+		d.sendLine("%s", command)
+		d.expectClose(command)
 	}, "optional in the specification"}
 }

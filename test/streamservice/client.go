@@ -10,11 +10,11 @@ import (
 	"time"
 )
 
-// ErrAnswer says that the server did not answer "ok".
+// ErrAnswer is returned when the server's reply is not "ok".
 var ErrAnswer = errors.New("the server answered")
 
-// Get has the server send t; m notes how it arrives. It fails with ErrBytes if
-// one byte is wrong.
+// Get asks the server to send t and records its arrival in m. It returns ErrBytes if any byte is
+// wrong.
 func Get(conn net.Conn, t Transfer, m *Meter) error {
 	m.begin()
 	if _, err := fmt.Fprintf(conn, "get %d %d %d\n", t.Size, t.Seed, t.Rate); err != nil {
@@ -23,8 +23,8 @@ func Get(conn net.Conn, t Transfer, m *Meter) error {
 	return t.receive(conn, m)
 }
 
-// GetLast is Get with a server that closes the connection right after the last
-// byte; the connection must then end with io.EOF.
+// GetLast is like Get, but the server closes the connection immediately after the last byte, and
+// the next read must return io.EOF.
 func GetLast(conn net.Conn, t Transfer, m *Meter) error {
 	m.begin()
 	if _, err := fmt.Fprintf(conn, "last %d %d %d\n", t.Size, t.Seed, t.Rate); err != nil {
@@ -39,7 +39,7 @@ func GetLast(conn net.Conn, t Transfer, m *Meter) error {
 	return nil
 }
 
-// Put sends t and waits until the server says that it has every byte.
+// Put sends t and waits until the server confirms that it received every byte.
 func Put(conn net.Conn, t Transfer) error {
 	if _, err := fmt.Fprintf(conn, "put %d %d\n", t.Size, t.Seed); err != nil {
 		return err
@@ -57,28 +57,28 @@ func Put(conn net.Conn, t Transfer) error {
 	return nil
 }
 
-// An Echo is a connection that sends back what it is sent, for streams that
-// are idle most of the time.
+// An Echo is a connection on which the server echoes everything. It is for streams that are mostly
+// idle.
 type Echo struct {
 	conn  net.Conn
 	lines *bufio.Reader
 }
 
-// NewEcho begins to use the connection that way.
+// NewEcho switches conn to echo mode.
 func NewEcho(conn net.Conn) (*Echo, error) {
 	_, err := fmt.Fprintln(conn, "echo")
 	return &Echo{conn, bufio.NewReader(conn)}, err
 }
 
-// AskUntil is Ask that fails at a time.
-func (e *Echo) AskUntil(line string, until time.Time) (time.Duration, error) {
-	if err := e.conn.SetDeadline(until); err != nil {
+// AskUntil is like Ask, with a deadline.
+func (e *Echo) AskUntil(line string, deadline time.Time) (time.Duration, error) {
+	if err := e.conn.SetDeadline(deadline); err != nil {
 		return 0, err
 	}
 	return e.Ask(line)
 }
 
-// Ask sends a line, without its end, and returns how long it took to come back.
+// Ask sends line, which must not end in a newline, and returns the round-trip time.
 func (e *Echo) Ask(line string) (time.Duration, error) {
 	began := time.Now()
 	if _, err := fmt.Fprintln(e.conn, line); err != nil {

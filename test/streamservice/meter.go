@@ -6,36 +6,36 @@ import (
 	"time"
 )
 
-// A Meter notes when bytes arrive. Its zero value is ready; its methods may be
-// called by many goroutines.
+// A Meter records when bytes arrive. The zero value is ready to use, and it is safe for concurrent
+// use.
 type Meter struct {
 	mu     sync.Mutex
 	last   time.Time
 	report Report
 }
 
-// A Report is what a Meter has seen.
+// A Report holds a Meter's measurements.
 type Report struct {
-	Begun time.Time // when the request was made or, of an upload, arrived
+	Begun time.Time // when the request was sent or, for an upload, received
 	Bytes int64
 	First time.Duration // from the request to the first byte; 0 while there is none
 	Total time.Duration // from the request to the last byte so far
-	Gap   time.Duration // the longest time without a byte, also before the first
-	GapAt time.Duration // when that began, from the request
-	// Stalls are the gaps of StallTime or more.
+	Gap   time.Duration // longest time without data, including before the first byte
+	GapAt time.Duration // start of that gap, relative to the request
+	// Stalls is the number of gaps of StallTime or longer.
 	Stalls int
 }
 
-// StallTime is what a user notices.
+// StallTime is the shortest gap that a user would notice.
 const StallTime = 3 * time.Second
 
-// String is for logs.
+// String formats r for logs.
 func (r Report) String() string {
 	return fmt.Sprintf("%d bytes in %.2f s, first after %.2f s, longest gap %.2f s from %.2f s on",
 		r.Bytes, r.Total.Seconds(), r.First.Seconds(), r.Gap.Seconds(), r.GapAt.Seconds())
 }
 
-// begin is called when the request is made.
+// begin resets the Meter at the start of a request.
 func (m *Meter) begin() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -59,7 +59,7 @@ func (m *Meter) add(n int) {
 	m.last = now
 }
 
-// gap notes that there was none between two times.
+// gap records that no data arrived between from and to.
 func (r *Report) gap(from, to time.Time) {
 	d := to.Sub(from)
 	if d > r.Gap {
@@ -70,30 +70,29 @@ func (r *Report) gap(from, to time.Time) {
 	}
 }
 
-// Bytes is how many have arrived.
+// Bytes returns the number of bytes received.
 func (m *Meter) Bytes() int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.report.Bytes
 }
 
-// Mark forgets all gaps but the one that may last now, so that Report tells what
-// happened since.
+// Mark resets the longest gap, so that later reports cover only the current gap and those after it.
 func (m *Meter) Mark() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.report.Gap, m.report.GapAt = 0, 0
 }
 
-// Report is what was seen up to the last byte.
+// Report returns the measurements up to the last byte received.
 func (m *Meter) Report() Report {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.report
 }
 
-// Lasting is like Report, but counts the time since the last byte as a gap: for
-// a transfer that is not over.
+// Lasting is like Report, but counts the time since the last byte as a gap. It is for unfinished
+// transfers.
 func (m *Meter) Lasting() Report {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -10,20 +10,20 @@ import (
 	"time"
 )
 
-// chunk is how much is sent or checked at a time, in bytes.
+// chunk is the number of bytes sent or verified at a time.
 const chunk = 16 << 10
 
-// ErrBytes says that what arrived is not what was sent.
+// ErrBytes is returned when the received data differs from the data sent.
 var ErrBytes = errors.New("wrong bytes")
 
-// A Transfer is bytes to move.
+// A Transfer describes the data to transfer.
 type Transfer struct {
 	Size int64 // bytes
 	Seed uint64
-	Rate int64 // bytes in a second at most; 0: as many as the connection takes
+	Rate int64 // maximum bytes per second; 0 means unlimited
 }
 
-// source returns the endless bytes of a seed.
+// source returns the infinite byte stream for seed.
 func source(seed uint64) io.Reader {
 	var key [32]byte
 	binary.BigEndian.PutUint64(key[:], seed)
@@ -33,7 +33,7 @@ func source(seed uint64) io.Reader {
 // send writes the bytes to w.
 func (t Transfer) send(w io.Writer) error {
 	from, buf, begun := source(t.Seed), make([]byte, chunk), time.Now()
-	if t.Rate > 0 { // at least 20 writes in a second, so that the pace is even
+	if t.Rate > 0 { // at least 20 writes per second, for an even pace
 		buf = buf[:max(1, min(chunk, t.Rate/20))]
 	}
 	for sent := int64(0); sent < t.Size; {
@@ -50,7 +50,7 @@ func (t Transfer) send(w io.Writer) error {
 	return nil
 }
 
-// receive reads the bytes from r and compares each.
+// receive reads the bytes from r and verifies them.
 func (t Transfer) receive(r io.Reader, m *Meter) error {
 	from, buf, want := source(t.Seed), make([]byte, chunk), make([]byte, chunk)
 	for got := int64(0); got < t.Size; {

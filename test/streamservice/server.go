@@ -11,7 +11,7 @@ import (
 	"sync"
 )
 
-// A Server answers requests. Make one with NewServer.
+// A Server answers requests. Use NewServer to create one.
 type Server struct {
 	mu   sync.Mutex
 	puts map[uint64]*Meter
@@ -20,8 +20,7 @@ type Server struct {
 // NewServer returns a Server that has no connections yet.
 func NewServer() *Server { return &Server{puts: map[uint64]*Meter{}} }
 
-// Put is the Meter of what the server is sent with that seed: uploads are
-// measured where they arrive.
+// Put returns the Meter of the upload with the given seed. Uploads are measured at the server.
 func (s *Server) Put(seed uint64) *Meter {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -31,8 +30,7 @@ func (s *Server) Put(seed uint64) *Meter {
 	return s.puts[seed]
 }
 
-// Serve answers all connections of ln until ln is closed, and then closes those
-// that are left.
+// Serve serves connections from ln until ln is closed, and then closes the remaining ones.
 func (s *Server) Serve(ln net.Listener) error {
 	var conns sync.WaitGroup
 	defer conns.Wait()
@@ -53,8 +51,7 @@ func (s *Server) Serve(ln net.Listener) error {
 	}
 }
 
-// ServeConn answers requests until the connection ends, or asks for nothing
-// that is known, and closes it.
+// ServeConn answers requests until conn is closed or a request is unknown, and then closes conn.
 func (s *Server) ServeConn(conn net.Conn) {
 	defer conn.Close()
 	lines := bufio.NewReader(conn)
@@ -66,13 +63,13 @@ func (s *Server) ServeConn(conn net.Conn) {
 	}
 }
 
-// errLast says that a connection is to be closed after this request.
+// errLast signals that the connection must be closed after this request.
 var errLast = errors.New("last request")
 
 func (s *Server) answer(conn io.Writer, lines *bufio.Reader, line string) error {
 	var t Transfer
 	var verb string
-	// Fields that are left out stay zero.
+	// Omitted fields stay zero.
 	_, _ = fmt.Sscan(line, &verb, &t.Size, &t.Seed, &t.Rate)
 	switch verb {
 	case "get":
@@ -90,7 +87,7 @@ func (s *Server) answer(conn io.Writer, lines *bufio.Reader, line string) error 
 	return fmt.Errorf("unknown request %.20q", line)
 }
 
-// reply tells the other end what became of its bytes.
+// reply reports the result of an upload to the client.
 func reply(conn io.Writer, result error) error {
 	answer := "ok"
 	if result != nil {

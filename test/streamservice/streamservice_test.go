@@ -29,13 +29,13 @@ func TestRequests(t *testing.T) {
 			t.Fatal(err)
 		}
 		if r := meter.Report(); r.Bytes != 100_000 || r.Total < 4*time.Second || r.Total > 6*time.Second || r.Gap > 100*time.Millisecond {
-			t.Errorf("at 20,000 bytes/s: %v", r)
+			t.Errorf("download at 20,000 bytes/s: %v; want 100000 bytes in about 5 s with no gaps", r)
 		}
 		if err := Put(conn, Transfer{Size: 70_001, Seed: 2, Rate: 35_000}); err != nil {
 			t.Fatal(err)
 		}
 		if r := server.Put(2).Report(); r.Bytes != 70_001 || r.Total < time.Second {
-			t.Errorf("upload: %v", r)
+			t.Errorf("upload: %v; want 70001 bytes in at least 1 s", r)
 		}
 		if err := GetLast(conn, Transfer{Size: 1, Seed: 3}, &meter); err != nil {
 			t.Fatal(err)
@@ -58,7 +58,8 @@ func TestEcho(t *testing.T) {
 	})
 }
 
-// TestMeterTellsTheGap: the longest gap, when it began, and after Mark only a later one.
+// TestMeterTellsTheGap checks that a Meter reports the longest gap and its start, and only later
+// gaps after Mark.
 func TestMeterTellsTheGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var m Meter
@@ -68,12 +69,12 @@ func TestMeterTellsTheGap(t *testing.T) {
 			m.add(10)
 		}
 		if r := m.Report(); r.Gap != 7*time.Second || r.GapAt != time.Second || r.First != time.Second {
-			t.Errorf("got %v", r)
+			t.Errorf("report = %v; want the first byte after 1 s and a 7 s gap from 1 s", r)
 		}
 		m.Mark()
 		time.Sleep(3 * time.Second)
 		if r := m.Lasting(); r.Gap != 3*time.Second || r.GapAt != 10*time.Second {
-			t.Errorf("after the mark: %v", r)
+			t.Errorf("report after Mark = %v; want a 3 s gap from 10 s", r)
 		}
 	})
 }
@@ -89,11 +90,11 @@ func TestWrongBytesAreSeen(t *testing.T) {
 	} {
 		err := Transfer{Size: 5000, Seed: 1}.receive(strings.NewReader(bad), &Meter{})
 		if !errors.Is(err, ErrBytes) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: receive = %v, want ErrBytes", name, err)
 		}
 	}
 	err = Transfer{Size: 5000, Seed: 1}.receive(strings.NewReader(string(good[:4000])), &Meter{})
 	if !errors.Is(err, io.EOF) {
-		t.Errorf("cut short: %v", err)
+		t.Errorf("receive of truncated data = %v, want EOF", err)
 	}
 }

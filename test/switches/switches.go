@@ -1,12 +1,12 @@
-// Package switches says which tests are wanted that need more than Go. One variable names
-// them, with commas between:
+// Package switches reports which of the tests that need more than Go are enabled. One environment
+// variable lists them, separated by commas:
 //
 //	ONELEASE_TEST=i2pd,tools go test ./...
 //	ONELEASE_TEST=i2pd=newest go test ./test/stock    # another i2pd: a version or a path
 //
-// A test that is named fails where something it needs is missing; the others are skipped.
-// ONELEASE_SOAK=1 has the long forms run, ONELEASE_SEED sets the seed of those that draw.
-// Variables that begin with ONELEASE_CHILD are set by tests for processes that they start.
+// If a prerequisite is missing, an enabled test fails and any other is skipped. ONELEASE_SOAK=1
+// runs the long versions of tests, and ONELEASE_SEED seeds the randomised ones. Tests set variables
+// that begin with ONELEASE_CHILD for their child processes.
 package switches
 
 import (
@@ -14,19 +14,19 @@ import (
 	"strings"
 )
 
-// Env is the variable.
+// Env is the name of the environment variable.
 const Env = "ONELEASE_TEST"
 
-// Names of needs.
+// Kinds of tests.
 const (
 	I2PD    = "i2pd"    // tests on real routers: see package i2pd
 	Netns   = "netns"   // tests in network namespaces of their own, which need root
 	Tools   = "tools"   // tests with other languages' tools
-	Clients = "clients" // SAM clients of others: see package samclients
-	Page    = "page"    // the page of the admin address in a browser
+	Clients = "clients" // third-party SAM clients: see package samclients
+	Page    = "page"    // the admin web page in a browser
 )
 
-// On reports whether a kind of tests is named, or "all" is.
+// On reports whether the given kind of test, or "all", is enabled.
 func On(kind string) bool {
 	for name := range strings.SplitSeq(os.Getenv(Env), ",") {
 		if name, _, _ = strings.Cut(name, "="); name == kind || name == "all" {
@@ -36,10 +36,10 @@ func On(kind string) bool {
 	return false
 }
 
-// Value returns the text behind the name of a kind and "=", empty if there is none.
+// Value returns the value given as kind=value, or "" if there is none.
 func Value(kind string) string {
 	for name := range strings.SplitSeq(os.Getenv(Env), ",") {
-		if value, is := strings.CutPrefix(name, kind+"="); is {
+		if value, ok := strings.CutPrefix(name, kind+"="); ok {
 			return value
 		}
 	}
