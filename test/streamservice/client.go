@@ -11,7 +11,7 @@ import (
 )
 
 // ErrAnswer is returned when the server's reply is not "ok".
-var ErrAnswer = errors.New("the server answered")
+var ErrAnswer = errors.New("unexpected server reply")
 
 // Get asks the server to send t and records its arrival in m. It returns ErrBytes if any byte is
 // wrong.
