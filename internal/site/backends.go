@@ -21,7 +21,7 @@ var errRemoteBackend = fmt.Errorf("%w: one more backend in the Node of a Cluster
 // A worker is a running backend. kill closes its connections.
 type worker struct {
 	host   *backend.Host
-	port   *dispatch.Port // see sessions.newPort
+	port   *dispatch.Port // see dataPath.newPort
 	ctx    context.Context
 	stop   context.CancelCauseFunc
 	served chan struct{} // closed when its service has returned
@@ -60,7 +60,7 @@ func (s *Site) startBackend(b Backend, returned func()) error {
 	if old != nil && old.isKilled() {
 		<-old.served
 	}
-	w := &worker{port: s.sessions.newPort(b), served: make(chan struct{}), conns: map[string]net.Conn{}}
+	w := &worker{port: s.path.newPort(b), served: make(chan struct{}), conns: map[string]net.Conn{}}
 	w.ctx, w.stop = context.WithCancelCause(context.Background())
 	var err error
 	if w.host, err = backend.NewHost(w.config(s.spec.Backend, b)); err != nil {
@@ -71,13 +71,9 @@ func (s *Site) startBackend(b Backend, returned func()) error {
 	if s.workers[b.Name] != old || old != nil && !old.isKilled() {
 		return fmt.Errorf("%w: a backend of the name %q runs", ErrConfig, b.Name)
 	}
-	if w.port != nil && s.member == nil {
-		hub := s.sessions.hub.Load()
-		if hub == nil {
-			return fmt.Errorf("%w: on Onelease routers AddBackend requires a running Node with Config.Backends", ErrConfig)
-		}
-		if err := hub.Attach(w.port); err != nil {
-			return fmt.Errorf("%w: %w", ErrConfig, err)
+	if w.port != nil {
+		if err := s.path.attachPort(w.port); err != nil {
+			return err
 		}
 	}
 	s.workers[b.Name] = w

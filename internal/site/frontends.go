@@ -6,9 +6,7 @@ import (
 	"maps"
 	"net"
 
-	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/frontend"
-	"github.com/onelease/onelease/internal/cluster/dialer"
 )
 
 // A routerFrontend is a router's frontend for one Destination, in this process or as a guest of
@@ -22,28 +20,6 @@ type routerFrontend interface {
 type running struct {
 	routerFrontend
 	part
-}
-
-// startStockRouters starts a frontend for each router, and lists all frontends for the backends.
-func (s *Site) startStockRouters() error {
-	var all []backend.Frontend
-	for _, r := range s.spec.Routers {
-		f, err := s.startFrontend(r)
-		if err != nil {
-			return err
-		}
-		if r.Member || r.Refuge {
-			all = append(all, backend.Frontend{Name: r.Name, Dial: f.DialSAM})
-		}
-	}
-	for _, f := range s.spec.Frontends {
-		if f.Dial = dialer.ToFrontend(f.Addr, nil, nil); s.member != nil {
-			f.Dial = s.member.dialFrontend(f.Addr)
-		}
-		all = append(all, f)
-	}
-	s.spec.Backend.Frontends = all
-	return nil
 }
 
 func (s *Site) startFrontend(r Router) (f routerFrontend, err error) {

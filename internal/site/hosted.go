@@ -117,9 +117,7 @@ func (d *Hosted) Close() error {
 		if s.store != nil {
 			d.published = s.store.State().Destination(d.hash).LastPublished
 		}
-		if s.sessions != nil {
-			d.hosting.drops.remove(s.sessions.endpoint)
-		}
+		d.hosting.drops.remove(s.path)
 		d.hosting.forget(d, d.published)
 		s.fail(net.ErrClosed)
 	}
@@ -141,9 +139,7 @@ func (d *Hosted) start(o Opening) error {
 	if err == nil {
 		err = d.site.start(spec)
 	}
-	if d.site.sessions != nil {
-		d.hosting.drops.add(d.site.sessions.endpoint)
-	}
+	d.hosting.drops.add(d.site.path)
 	if err != nil {
 		return err
 	}
@@ -242,11 +238,7 @@ func (d *Hosted) awaitReady(ctx context.Context) error {
 		}
 		cancel(d.refusal(refusals))
 	}()
-	wait := d.Host().WaitReady
-	if d.site.sessions != nil {
-		wait = d.site.sessions.endpoint.Ready
-	}
-	err := wait(ctx)
+	err := d.site.path.awaitRouter(ctx)
 	if err == nil {
 		return nil
 	}
@@ -273,7 +265,7 @@ func (d *Hosted) refusal(refusals []error) error {
 func (d *Hosted) AwaitPublished(ctx context.Context) error {
 	tick := time.NewTicker(publishedPoll)
 	defer tick.Stop()
-	for !d.unpublished && !d.atPublisher() {
+	for !d.unpublished && !d.site.path.atPublisher() {
 		select {
 		case <-tick.C:
 		case <-d.Done():
@@ -287,19 +279,6 @@ func (d *Hosted) AwaitPublished(ctx context.Context) error {
 
 // publishedPoll is how often the frontends are polled, since they send no notification.
 const publishedPoll = 50 * time.Millisecond
-
-// atPublisher reports whether a publishing router has the LeaseSet.
-func (d *Hosted) atPublisher() bool {
-	if own := d.site.OwnRouters(); own != nil {
-		return !own.LeaseSet.Found.IsZero()
-	}
-	for _, f := range d.site.running() {
-		if s := f.Status(); s.Publisher && s.Serving {
-			return true
-		}
-	}
-	return false
-}
 
 // past holds the last `published` date of closed Destinations, in Unix seconds, for as long as
 // anyone may hold their LeaseSets. The date must keep increasing when a Destination is opened again

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"sync"
-
-	"github.com/onelease/onelease/i2p/endpoint"
 )
 
 // Destinations returns the number of Destinations, including those that are opening or closing.
@@ -51,27 +49,27 @@ func (h *Hosting) OwnRouters() *OwnStatus {
 	return s
 }
 
-// dropTotals sums the drop counters of endpoints that come and go. No total ever falls.
+// dropTotals sums the drop counters of Destinations that come and go. No total ever falls.
 type dropTotals struct {
 	mu     sync.Mutex
-	open   map[*endpoint.Endpoint]bool
+	open   map[dataPath]bool
 	closed map[string]uint64
 }
 
-func (t *dropTotals) add(e *endpoint.Endpoint) {
+func (t *dropTotals) add(p dataPath) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.open == nil {
-		t.open, t.closed = map[*endpoint.Endpoint]bool{}, map[string]uint64{}
+		t.open, t.closed = map[dataPath]bool{}, map[string]uint64{}
 	}
-	t.open[e] = true
+	t.open[p] = true
 }
 
-func (t *dropTotals) remove(e *endpoint.Endpoint) {
+func (t *dropTotals) remove(p dataPath) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	delete(t.open, e)
-	for reason, n := range e.Drops() {
+	delete(t.open, p)
+	for reason, n := range p.dropCounts() {
 		t.closed[reason] += n
 	}
 }
@@ -80,8 +78,8 @@ func (t *dropTotals) sum() map[string]uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	sum := maps.Clone(t.closed)
-	for e := range t.open {
-		for reason, n := range e.Drops() {
+	for p := range t.open {
+		for reason, n := range p.dropCounts() {
 			sum[reason] += n
 		}
 	}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/internal/lib/quietlog"
 	"github.com/onelease/onelease/internal/protocol/addressbook"
 )
@@ -49,26 +48,12 @@ func (s *Site) openNames() (err error) {
 func (s *Site) transientConfig() HostingConfig {
 	cfg := HostingConfig{Policy: balancer.Policy{Hops: s.spec.Balancer.Policy.Hops}, AllowShorterTunnels: s.spec.AllowShorterTunnels, Logger: s.log}
 	for _, r := range s.Routers() {
-		if r.Own != nil && r.Own.Dial == nil {
-			own := *r.Own
-			own.Running, r.Own = s.sessions.embedded(r.Name), &own
-		}
-		if r.Member || r.Own != nil {
+		if r = s.path.shareRouter(r); r.Member || r.Own != nil {
 			r.Publisher = true // a Hosting needs one, although nothing is published
 			cfg.Routers = append(cfg.Routers, r)
 		}
 	}
 	return cfg
-}
-
-// embedded returns the named router if it runs in this process, or else nil.
-func (o *sessions) embedded(name string) *router.Router {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if c := o.routers[name]; c != nil {
-		return c.Embedded
-	}
-	return nil
 }
 
 // openTransient opens a new, unpublished Destination. It has a Hosting to itself, so that it counts

@@ -19,7 +19,7 @@ import (
 // A candidate is a backend of a cluster on Onelease routers. It owns the Destination while the leader
 // has appointed it, and stands by otherwise.
 type candidate struct {
-	*sessions
+	*ownPath
 	client  *ownership.Client
 	sharing *sharing // nil without Cluster.SAM
 	running part
@@ -30,8 +30,8 @@ type candidate struct {
 	probed   atomic.Pointer[error]       // see keepProbing
 }
 
-func newCandidate(o *sessions) (_ *candidate, err error) {
-	c, m := &candidate{sessions: o, left: make(chan struct{})}, o.site.member
+func newCandidate(o *ownPath) (_ *candidate, err error) {
+	c, m := &candidate{ownPath: o, left: make(chan struct{})}, o.site.member
 	c.running.init()
 	c.probed.Store(&errNotProbed)
 	config := ownership.Config{
@@ -170,7 +170,7 @@ func (c *candidate) leave() {
 			time.Sleep(idlePoll)
 		}
 	}
-	c.site.HandOver()
+	c.handOver()
 	close(c.left)
 }
 
@@ -200,14 +200,13 @@ func (c *candidate) dropDeadStreams(ctx context.Context) {
 	}
 }
 
-// HandOver lets another backend take over. If that would cut streams, it first waits for a moment
-// without any.
-func (s *Site) HandOver() {
-	if s.sessions == nil || s.sessions.cluster == nil || !s.sessions.cluster.client.Status().Owns {
+// handOver implements Site.HandOver.
+func (c *candidate) handOver() {
+	if !c.client.Status().Owns {
 		return
 	}
-	for deadline := time.Now().Add(idleTimeout); !s.Host().Idle() && !s.sessions.cluster.streamsSurvive() && time.Now().Before(deadline); {
+	for deadline := time.Now().Add(idleTimeout); !c.site.Host().Idle() && !c.streamsSurvive() && time.Now().Before(deadline); {
 		time.Sleep(idlePoll)
 	}
-	s.sessions.cluster.resign(context.Background())
+	c.resign(context.Background())
 }

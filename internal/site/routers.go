@@ -3,15 +3,11 @@ package site
 import (
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"slices"
-
-	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/frontend"
 )
 
-// Routers returns the current routers. They differ from Spec.Routers after AddRouter and RemoveRouter.
+// Routers returns the current routers. They differ from Spec.Routers after SetRouters.
 func (s *Site) Routers() []Router {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -55,30 +51,12 @@ func (s *Site) SetRouters(add []Router, remove []string) error {
 }
 
 func (s *Site) addRouter(r Router) error {
-	add := s.addStockRouter
-	if s.sessions != nil {
-		add = s.sessions.addRouter
-	}
-	if err := add(r); err != nil {
+	if err := s.path.addRouter(r); err != nil {
 		return err
 	}
 	s.setRouters(append(slices.Clone(s.Routers()), r))
 	s.log.Info("router added", "router", r.Name)
 	return nil
-}
-
-func (s *Site) addStockRouter(r Router) error {
-	started, err := s.startFrontend(r)
-	if err != nil || !r.Member && !r.Refuge {
-		return err
-	}
-	f := backend.Frontend{Name: r.Name, Dial: started.DialSAM}
-	s.spec.Backend.Frontends = append(slices.Clone(s.spec.Backend.Frontends), f)
-	for _, w := range s.allWorkers() {
-		cuttable := w.config(backend.Config{Frontends: []backend.Frontend{f}}, Backend{}).Frontends[0]
-		err = errors.Join(err, w.host.AddFrontend(cuttable))
-	}
-	return err
 }
 
 func (s *Site) allWorkers() (all []*worker) {
@@ -91,53 +69,13 @@ func (s *Site) allWorkers() (all []*worker) {
 }
 
 // removeRouter stops a router's frontend. Its visitors move to the others, as after a loss.
-func (s *Site) removeRouter(name string) (err error) {
+func (s *Site) removeRouter(name string) error {
 	s.KillFrontend(name)
 	s.mu.Lock()
 	delete(s.frontends, name)
 	s.routers = slices.DeleteFunc(slices.Clone(s.routers), func(r Router) bool { return r.Name == name })
 	s.mu.Unlock()
-	if s.sessions != nil {
-		err = s.sessions.removeRouter(name)
-	} else {
-		s.spec.Backend.Frontends = slices.DeleteFunc(slices.Clone(s.spec.Backend.Frontends), func(f backend.Frontend) bool { return f.Name == name })
-		for _, w := range s.allWorkers() {
-			w.host.RemoveFrontend(name)
-		}
-	}
+	err := s.path.removeRouter(name)
 	s.log.Info("router removed", "router", name)
 	return errors.Join(err, s.lead.balancer.Forget(name))
-}
-
-func (o *sessions) addRouter(r Router) error {
-	o.mu.Lock()
-	err := o.openRouter(r)
-	config, own := o.routers[r.Name], o.owner
-	o.mu.Unlock()
-	var f *frontend.Frontend
-	if err == nil {
-		f, err = frontend.New(frontend.Config{Name: r.Name, Router: frontend.RouterConfig{Own: config}, Logger: o.site.log})
-	}
-	if err != nil {
-		return errors.Join(fmt.Errorf("router %s: %w", r.Name, err), o.removeRouter(r.Name))
-	}
-	own.AddFrontend(r.Name, f.Driver())
-	o.site.runFrontend(r.Name, f)
-	return nil
-}
-
-// removeRouter closes what openRouter has opened.
-func (o *sessions) removeRouter(name string) error {
-	o.mu.Lock()
-	config, own := o.routers[name], o.owner
-	delete(o.routers, name)
-	o.mu.Unlock()
-	own.RemoveFrontend(name)
-	i := slices.IndexFunc(o.closers, func(c io.Closer) bool { return c == io.Closer(config.Link) || c == io.Closer(config.Embedded) })
-	if i < 0 {
-		return nil
-	}
-	closer := o.closers[i]
-	o.closers = slices.Delete(o.closers, i, i+1)
-	return closer.Close()
 }

@@ -23,7 +23,6 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/internal/protocol/addressbook"
-	"github.com/onelease/onelease/raftstate/ledger"
 )
 
 // Spec describes a Site. The caller has validated it. Fields without a comment are as in onelease.Config.
@@ -74,12 +73,12 @@ type Site struct {
 	closing atomic.Bool
 	once    sync.Once
 
-	store    *solo.Store       // nil unless the Site has a balancer of its own
-	lead     *lead             // likewise
-	member   *member           // nil without a Cluster
-	sessions *sessions         // nil on stock routers
-	names    *addressbook.Book // nil without Spec.Names
-	upkeep   part              // certificates and delegations
+	store  *solo.Store // nil unless the Site has a balancer of its own
+	lead   *lead       // likewise
+	member *member     // nil without a Cluster
+	path   dataPath
+	names  *addressbook.Book // nil without Spec.Names
+	upkeep part              // certificates and delegations
 
 	served chan struct{} // closed when the services of Spec.Backends have returned
 	done   chan struct{} // closed when failed is set
@@ -124,6 +123,7 @@ func Start(spec Spec) (*Site, error) {
 
 func newSite() *Site {
 	s := &Site{frontends: map[string]*running{}, workers: map[string]*worker{}, served: make(chan struct{}), done: make(chan struct{})}
+	s.path = &stockPath{s}
 	s.upkeep.init()
 	return s
 }
@@ -135,11 +135,10 @@ func (s *Site) start(spec Spec) error {
 	}
 	s.spec.Backends = slices.Clone(spec.Backends)
 	s.setRouters(slices.Clone(spec.Routers))
-	steps := []func() error{s.startControl, s.startStockRouters, s.openNames, s.startBackends}
 	if spec.OwnRouters() {
-		steps = []func() error{s.startControl, s.openSessions, s.openNames, s.startBackends, s.serveSessions}
+		s.path = newOwnPath(s)
 	}
-	for _, step := range steps {
+	for _, step := range []func() error{s.startControl, s.path.open, s.openNames, s.startBackends, s.path.start} {
 		if err := step(); err != nil {
 			return err
 		}
@@ -181,22 +180,18 @@ func (s *Site) Served() <-chan struct{} { return s.served }
 func (s *Site) Logger() *slog.Logger { return s.log }
 
 // Publish starts publishing a Site that was started with Spec.Unpublished.
-func (s *Site) Publish() {
-	if s.sessions != nil {
-		s.sessions.publish()
-	}
-}
+func (s *Site) Publish() { s.path.publish() }
+
+// HandOver lets another backend take over. If that would cut streams, it first waits for a moment
+// without any.
+func (s *Site) HandOver() { s.path.handOver() }
 
 // Drain takes a router out of service, or puts it back.
 func (s *Site) Drain(name string, on bool) error {
 	if b := s.Balancer(); b != nil {
 		return b.Drain(name, on)
 	}
-	err := fmt.Errorf("%w: ask the cluster, with \"onelease cluster drain\"", ledger.ErrNotLeader)
-	if s.sessions != nil {
-		err = s.sessions.drain(name, on)
-	}
-	if err != nil {
+	if err := s.path.drain(name, on); err != nil {
 		return fmt.Errorf("drain %s: %w", name, err)
 	}
 	return nil
@@ -216,7 +211,7 @@ func (s *Site) Stop(cause error) error {
 		s.changing.Lock()
 		s.stopped = true
 		s.changing.Unlock()
-		s.note("routers", s.sessions.close())
+		s.note("routers", s.path.close())
 		s.stopFrontends()
 		s.upkeep.end()
 		if s.lead != nil {
@@ -232,7 +227,7 @@ func (s *Site) Stop(cause error) error {
 // Leave begins a shutdown: the backend hands the Destination over, and never becomes its owner
 // again.
 func (s *Site) Leave() {
-	if !s.closing.Swap(true) && s.sessions != nil && s.sessions.cluster != nil && s.host != nil {
-		s.sessions.cluster.leave()
+	if !s.closing.Swap(true) {
+		s.path.leave()
 	}
 }

@@ -3,7 +3,6 @@ package site
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -16,8 +15,6 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
-	"github.com/onelease/onelease/internal/ownrouter/owner"
 )
 
 // Status is a snapshot of all parts that a Site runs or knows of.
@@ -129,114 +126,20 @@ func (s *Site) Leader() *controlpb.Status {
 	if b := s.Balancer(); b != nil {
 		return b.Status()
 	}
-	if s.sessions == nil {
-		return nil
-	}
-	c := s.sessions.cluster
-	known := c.client.Status()
-	if planner := c.fallback.Load(); planner != nil && known.Owns && known.Site == nil {
-		known.Site = planner.Status()
-		known.Site.Owner = known.Owner
-	}
-	return known.Site
+	return s.path.leader()
 }
 
 // OwnRouters returns Status.Own.
-func (s *Site) OwnRouters() *OwnStatus {
-	if s.sessions == nil {
-		return nil
-	}
-	return s.sessions.status()
-}
-
-func (o *sessions) status() *OwnStatus {
-	leader, s := o.site.Leader(), &OwnStatus{Drops: o.endpoint.Drops(), Usage: o.endpoint.Usage()}
-	o.drops.AddTo(s.Drops)
-	own, published := o.current()
-	if c := o.cluster; c != nil {
-		known := c.client.Status()
-		s.LeaderErr = known.Err
-		if s.Owner, s.Copies, s.StandsBy = known.Owner, known.Copies, own == nil; s.StandsBy {
-			s.Unfit = cmp.Or(known.Err, c.routersErr(), o.site.host.Health())
-		}
-		s.Shares, s.Detached = c.sharing != nil, c.detached()
-	}
-	if own == nil {
-		for _, r := range o.site.Routers() {
-			s.Routers = append(s.Routers, OwnRouterStatus{Name: r.Name, Err: errStandsBy})
-		}
-		return s
-	}
-	routes := own.Routes()
-	s.LeaseSet, s.Routers = leaseSetStatus(leader), o.routerStatus(routes, leader)
-	switch s.Unreachable = cmp.Or(routesErr(routes), o.endpoint.CheckStore()); {
-	case s.Unreachable != nil:
-	case leader == nil || leader.GetOwner() != s.Owner || published && leader.GetUnpublished():
-		s.Unreachable = errors.New("the leader has not published a LeaseSet for this backend yet")
-	case leader.GetUnreachable() != "":
-		s.Unreachable = errors.New(leader.GetUnreachable())
-	case leader.GetMerged() != nil && time.Now().After(s.LeaseSet.Expires):
-		s.Unreachable = errors.New("the LeaseSet has expired, and no leader has signed another")
-	}
-	return s
-}
-
-func leaseSetStatus(leader *controlpb.Status) endpoint.PublisherStatus {
-	s := endpoint.PublisherStatus{Unpublished: leader.GetUnpublished()}
-	if m := leader.GetMerged(); m != nil {
-		s.Published, s.Expires = time.Unix(m.GetPublished(), 0), time.Unix(m.GetExpires(), 0)
-		s.Leases, s.Routers = int(m.GetLeases()), int(m.GetRouters())
-	}
-	if ms := leader.GetNetDb().GetFoundMs(); ms != 0 {
-		s.Found = time.UnixMilli(ms)
-	}
-	if text := leader.GetNetDb().GetError(); text != "" {
-		s.Err = errors.New(text)
-	}
-	return s
-}
-
-func (o *sessions) routerStatus(routes []owner.RouteStatus, leader *controlpb.Status) (all []OwnRouterStatus) {
-	traffic := o.endpoint.Stats()
-	for _, route := range routes {
-		r := OwnRouterStatus{
-			Name: route.Name, Up: route.Err == nil, Err: route.Err, Draining: route.Drained,
-			Suspected: route.Suspected, Suspicions: route.Suspicions, Losses: route.Losses,
-		}
-		for _, f := range leader.GetFrontends() {
-			if f.GetName() == r.Name {
-				r.Leases, _ = ctlwire.ParseLeases(f.GetLeases()) // the leader has checked them
-				r.Serving, r.Draining, r.Tunnels = r.Up && f.GetServing(), r.Draining || f.GetDraining(), ctlwire.ParseSpec(f.GetSpec())
-			}
-		}
-		for _, stats := range traffic {
-			if stats.Name == r.Name {
-				r.Traffic = stats
-			}
-		}
-		o.mu.Lock()
-		if config := o.routers[r.Name]; config != nil {
-			r.Embedded = config.Embedded
-		}
-		o.mu.Unlock()
-		all = append(all, r)
-	}
-	configured := o.site.Routers()
-	place := func(r OwnRouterStatus) uint { // last if it is not configured
-		return uint(slices.IndexFunc(configured, func(c Router) bool { return c.Name == r.Name }))
-	}
-	slices.SortStableFunc(all, func(a, b OwnRouterStatus) int { return cmp.Compare(place(a), place(b)) })
-	return all
-}
+func (s *Site) OwnRouters() *OwnStatus { return s.path.status() }
 
 const readyPoll = 100 * time.Millisecond
 
 // Ready waits until visitors can find the Destination, as far as this process can know.
-func (s *Site) Ready(ctx context.Context) error {
-	if s.member != nil && s.sessions == nil {
-		return s.host.WaitReady(ctx)
-	}
-	for !s.ready() {
+func (s *Site) Ready(ctx context.Context) error { return s.path.awaitReady(ctx) }
+
+// pollReady waits until ready returns true, or the Site stops.
+func (s *Site) pollReady(ctx context.Context, ready func() bool) error {
+	for !ready() {
 		select {
 		case <-time.After(readyPoll):
 		case <-s.done:
@@ -248,15 +151,4 @@ func (s *Site) Ready(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-func (s *Site) ready() bool {
-	switch own := s.OwnRouters(); {
-	case own == nil:
-		return s.Leader().GetNetDb().GetFoundMs() > 0
-	case own.StandsBy:
-		return own.Owner != "" && own.Owner != s.member.info.Name && own.Unfit == nil && !s.sessions.cluster.attaching()
-	default:
-		return own.Unreachable == nil && !own.LeaseSet.Published.IsZero()
-	}
 }

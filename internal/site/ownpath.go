@@ -24,10 +24,10 @@ import (
 	"github.com/onelease/onelease/internal/ownrouter/owner"
 )
 
-// sessions holds the parts that a Site has only on Onelease routers: the Endpoint that decrypts,
-// and the owner that connects it to frontends. Without a Cluster the Site is always the owner; see
-// ownership.go for the other case.
-type sessions struct {
+// An ownPath is the dataPath of Onelease routers. It has the Endpoint that decrypts, and the owner that
+// connects it to frontends. Without a Cluster the Site is always the owner; see ownership.go for the
+// other case.
+type ownPath struct {
 	site     *Site
 	endpoint *endpoint.Endpoint
 	routers  map[string]*driver.Config // those whose frontends the owner runs
@@ -43,11 +43,17 @@ type sessions struct {
 
 var errStandsBy = errors.New("another backend owns the Destination")
 
-// openSessions creates the backend's Endpoint, and starts the embedded routers.
-func (s *Site) openSessions() error {
-	o := &sessions{site: s, routers: map[string]*driver.Config{}, published: !s.spec.Unpublished}
-	o.endpoint = endpoint.New(endpoint.Config{Log: s.log, NoPathSelection: s.spec.Visitors.NoPathSelection})
-	s.sessions, s.spec.Backend.Endpoint = o, o.endpoint
+func newOwnPath(s *Site) *ownPath {
+	return &ownPath{
+		site: s, routers: map[string]*driver.Config{}, published: !s.spec.Unpublished,
+		endpoint: endpoint.New(endpoint.Config{Log: s.log, NoPathSelection: s.spec.Visitors.NoPathSelection}),
+	}
+}
+
+// open gives the backends the Endpoint, and starts the embedded routers.
+func (o *ownPath) open() error {
+	s := o.site
+	s.spec.Backend.Endpoint = o.endpoint
 	var err error
 	if s.member != nil {
 		o.cluster, err = newCandidate(o)
@@ -66,7 +72,7 @@ func (s *Site) openSessions() error {
 }
 
 // shareLocally starts the Hub for several backends in this process.
-func (o *sessions) shareLocally() error {
+func (o *ownPath) shareLocally() error {
 	keys := o.site.spec.Keys
 	key, err := keys.StreamIDKey()
 	if err != nil {
@@ -77,16 +83,15 @@ func (o *sessions) shareLocally() error {
 	return err
 }
 
-func (o *sessions) startHub(config dispatch.Config) (*dispatch.Hub, error) {
+func (o *ownPath) startHub(config dispatch.Config) (*dispatch.Hub, error) {
 	config.Endpoint, config.Drops, config.Log = o.endpoint, &o.drops, o.site.log
 	return dispatch.NewHub(config)
 }
 
-// newPort returns the backend.Config.Owner of a backend, which is nil unless it is one of several on
-// Onelease routers.
-func (o *sessions) newPort(b Backend) *dispatch.Port {
+// newPort returns the backend.Config.Owner of a backend, which is nil unless it is one of several.
+func (o *ownPath) newPort(b Backend) *dispatch.Port {
 	switch {
-	case o == nil || b.Name == "":
+	case b.Name == "":
 		return nil
 	case o.cluster != nil:
 		return o.cluster.sharing.port
@@ -94,8 +99,22 @@ func (o *sessions) newPort(b Backend) *dispatch.Port {
 	return dispatch.NewPort(&o.drops)
 }
 
+func (o *ownPath) attachPort(port *dispatch.Port) error {
+	if o.cluster != nil {
+		return nil // the port follows the owner: see candidate.followOwners
+	}
+	hub := o.hub.Load()
+	if hub == nil {
+		return fmt.Errorf("%w: on Onelease routers AddBackend requires a running Node with Config.Backends", ErrConfig)
+	}
+	if err := hub.Attach(port); err != nil {
+		return fmt.Errorf("%w: %w", ErrConfig, err)
+	}
+	return nil
+}
+
 // resume gives the Endpoint the sessions in Spec.Dir, so that visitors do not notice a restart.
-func (o *sessions) resume() error {
+func (o *ownPath) resume() error {
 	spec := &o.site.spec
 	epoch := o.site.store.State().Destination(spec.Keys.Destination.Hash()).Epoch // see takeKey
 	key, err := spec.Keys.EpochKey(endpoint.KeyEpoch + epoch)
@@ -116,7 +135,7 @@ func (o *sessions) resume() error {
 	return err
 }
 
-func (o *sessions) take(config ratchet.Config) error {
+func (o *ownPath) take(config ratchet.Config) error {
 	// ML-KEM-512 is not implemented. The default, ML-KEM-768, replaces it.
 	if types := o.site.spec.Balancer.EncryptionTypes; types != nil && !slices.Contains(types, i2p.CryptoMLKEM512) {
 		config.Types = append(slices.Clone(types), i2p.CryptoX25519)
@@ -137,7 +156,7 @@ func (s *Spec) Driver(r *OwnRouter) *driver.Config {
 	}
 }
 
-func (o *sessions) openRouter(r Router) (err error) {
+func (o *ownPath) openRouter(r Router) (err error) {
 	spec := &o.site.spec
 	c := spec.Driver(r.Own)
 	o.routers[r.Name] = c
@@ -158,14 +177,60 @@ func (o *sessions) openRouter(r Router) (err error) {
 	return err
 }
 
-// serveSessions makes the Site the owner, or a candidate for the ownership.
-func (s *Site) serveSessions() error {
-	o := s.sessions
+func (o *ownPath) addRouter(r Router) error {
+	o.mu.Lock()
+	err := o.openRouter(r)
+	config, own := o.routers[r.Name], o.owner
+	o.mu.Unlock()
+	var f *frontend.Frontend
+	if err == nil {
+		f, err = frontend.New(frontend.Config{Name: r.Name, Router: frontend.RouterConfig{Own: config}, Logger: o.site.log})
+	}
+	if err != nil {
+		return errors.Join(fmt.Errorf("router %s: %w", r.Name, err), o.removeRouter(r.Name))
+	}
+	own.AddFrontend(r.Name, f.Driver())
+	o.site.runFrontend(r.Name, f)
+	return nil
+}
+
+// removeRouter closes what openRouter has opened.
+func (o *ownPath) removeRouter(name string) error {
+	o.mu.Lock()
+	config, own := o.routers[name], o.owner
+	delete(o.routers, name)
+	o.mu.Unlock()
+	own.RemoveFrontend(name)
+	i := slices.IndexFunc(o.closers, func(c io.Closer) bool { return c == io.Closer(config.Link) || c == io.Closer(config.Embedded) })
+	if i < 0 {
+		return nil
+	}
+	closer := o.closers[i]
+	o.closers = slices.Delete(o.closers, i, i+1)
+	return closer.Close()
+}
+
+func (o *ownPath) shareRouter(r Router) Router {
+	if r.Own.Dial != nil {
+		return r
+	}
+	own := *r.Own
+	own.Running, r.Own = nil, &own
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if c := o.routers[r.Name]; c != nil {
+		own.Running = c.Embedded
+	}
+	return r
+}
+
+// start makes the Site the owner, or a candidate for the ownership.
+func (o *ownPath) start() error {
 	if o.cluster != nil {
 		o.cluster.start()
 		return nil
 	}
-	planner, err := s.lead.balancer.Fleet()
+	planner, err := o.site.lead.balancer.Fleet()
 	if err != nil {
 		return err
 	}
@@ -177,13 +242,13 @@ func (s *Site) serveSessions() error {
 }
 
 // attach connects the owner to a planner in this process.
-func (o *sessions) attach(own *owner.Owner, planner *fleet.Fleet, fence []byte) {
+func (o *ownPath) attach(own *owner.Owner, planner *fleet.Fleet, fence []byte) {
 	keys := func([]i2p.CryptoType) ([]i2p.EncryptionKey, error) { return o.endpoint.Keys(), nil }
 	own.SetLeader(planner.AttachOwner(fleet.Identity{Fence: fence, Keys: keys, Check: o.endpoint.CheckStore}, own.Handle).Handle, false)
 }
 
 // begin starts the owner and its frontends.
-func (o *sessions) begin(config owner.Config) (*owner.Owner, error) {
+func (o *ownPath) begin(config owner.Config) (*owner.Owner, error) {
 	frontends := map[string]*frontend.Frontend{}
 	config.Endpoint, config.Frontends, config.Log = o.endpoint, map[string]*driver.Driver{}, o.site.log
 	for name, router := range o.routers {
@@ -204,7 +269,7 @@ func (o *sessions) begin(config owner.Config) (*owner.Owner, error) {
 }
 
 // end undoes begin.
-func (o *sessions) end() {
+func (o *ownPath) end() {
 	if hub := o.hub.Swap(nil); hub != nil {
 		hub.Close()
 	}
@@ -218,13 +283,13 @@ func (o *sessions) end() {
 	}
 }
 
-func (o *sessions) current() (own *owner.Owner, published bool) {
+func (o *ownPath) current() (own *owner.Owner, published bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.owner, o.published
 }
 
-func (o *sessions) publish() {
+func (o *ownPath) publish() {
 	o.mu.Lock()
 	own := o.owner
 	o.published = true
@@ -235,7 +300,7 @@ func (o *sessions) publish() {
 }
 
 // drain drains a router of a cluster for as long as this backend is the owner.
-func (o *sessions) drain(name string, on bool) error {
+func (o *ownPath) drain(name string, on bool) error {
 	own, _ := o.current()
 	if own == nil {
 		return fmt.Errorf("%w: ask there", errStandsBy)
@@ -247,10 +312,19 @@ func (o *sessions) drain(name string, on bool) error {
 	return err
 }
 
-func (o *sessions) close() (err error) {
-	if o == nil {
-		return nil
+func (o *ownPath) handOver() {
+	if o.cluster != nil {
+		o.cluster.handOver()
 	}
+}
+
+func (o *ownPath) leave() {
+	if o.cluster != nil && o.site.host != nil {
+		o.cluster.leave()
+	}
+}
+
+func (o *ownPath) close() (err error) {
 	if o.cluster != nil {
 		o.cluster.running.end()
 	}
@@ -260,3 +334,5 @@ func (o *sessions) close() (err error) {
 	}
 	return err
 }
+
+var _ dataPath = (*ownPath)(nil)

@@ -1,0 +1,47 @@
+package site
+
+import (
+	"context"
+
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/internal/ownrouter/dispatch"
+)
+
+// A dataPath connects a Site's backends to one kind of router. It is a *stockPath or an *ownPath.
+//
+// A Site calls open, starts its backends, and calls start. To stop it calls leave, stops the backends,
+// and calls close. The last two are also called after a failed start.
+type dataPath interface {
+	// open connects to the routers, and completes Spec.Backend.
+	open() error
+	start() error
+	// leave sends new visitors to the other backends of a Cluster.
+	leave()
+	close() error
+
+	// newPort returns a backend's backend.Config.Owner, or nil. attachPort connects one that is not nil.
+	newPort(Backend) *dispatch.Port
+	attachPort(*dispatch.Port) error
+
+	addRouter(Router) error
+	// removeRouter is called after the router's frontend has stopped.
+	removeRouter(name string) error
+	// shareRouter returns the router as another Destination in this process can use it.
+	shareRouter(Router) Router
+
+	publish()
+	handOver()
+	// drain and leader are used only if the leading balancer is not in this process.
+	drain(name string, on bool) error
+	leader() *controlpb.Status
+
+	// awaitRouter waits until the Destination can dial, and awaitReady until visitors can find it.
+	awaitRouter(context.Context) error
+	awaitReady(context.Context) error
+	// atPublisher reports whether a publishing router has the LeaseSet.
+	atPublisher() bool
+	// status returns Status.Own, and dropCounts the messages that were dropped by reason. Both are nil
+	// on stock routers.
+	status() *OwnStatus
+	dropCounts() map[string]uint64
+}
