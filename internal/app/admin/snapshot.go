@@ -82,6 +82,12 @@ func (s *Snapshot) Need(name string, ok bool, good, bad string) { s.check(name, 
 // Advise adds an Advisory check: the node is ready even if it fails.
 func (s *Snapshot) Advise(name string, ok bool, good, bad string) { s.check(name, ok, true, good, bad) }
 
+// NeedRoles adds the checks that at least one member and one publisher are up.
+func (s *Snapshot) NeedRoles(members, publishers int) {
+	s.Need("members", members > 0, fmt.Sprintf("%d up", members), "none is up: no visitor can be served")
+	s.Need("publishers", publishers > 0, fmt.Sprintf("%d up", publishers), "none is up: LeaseSets are not published, so new visitors will not find the address")
+}
+
 func (s *Snapshot) check(name string, ok, advisory bool, good, bad string) {
 	text := good
 	if !ok {

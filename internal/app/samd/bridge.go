@@ -288,9 +288,7 @@ func (b *Bridge) checkRouters(s *admin.Snapshot, hosts []onelease.RouterStatus) 
 		}
 		s.Advise("router "+r.Name, r.Up, "up", down)
 	}
-	members, publishers := up[routers.Member], up[routers.Publisher]
-	s.Need("members", members > 0, fmt.Sprintf("%d up", members), "none is up: no session can be served")
-	s.Need("publishers", publishers > 0, fmt.Sprintf("%d up", publishers), "none is up: nobody can find new sessions")
+	s.NeedRoles(up[routers.Member], up[routers.Publisher])
 }
 
 func (b *Bridge) rolesOf(name string) (roles []string) {

@@ -144,8 +144,8 @@ func TestWatch(t *testing.T) {
 		line string
 	}{
 		"ab": {200, "[+] members: 1 up\n[+] publishers: 1 up\n"},
-		"a":  {503, "[+] members: 1 up\n[-] publishers: none is up: nobody can find new sessions\n"},
-		"b":  {503, "[-] members: none is up: no session can be served\n[+] publishers: 1 up\n"},
+		"a":  {503, "[+] members: 1 up\n[-] publishers: none is up: LeaseSets are not published, so new visitors will not find the address\n"},
+		"b":  {503, "[-] members: none is up: no visitor can be served\n[+] publishers: 1 up\n"},
 	} {
 		s := &admin.Snapshot{Role: admin.RoleSAM}
 		b.checkRouters(s, []onelease.RouterStatus{{Name: "a", Up: strings.Contains(up, "a")}, {Name: "b", Up: strings.Contains(up, "b")}})

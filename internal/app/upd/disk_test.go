@@ -59,7 +59,7 @@ func TestUnreachableIsNotServed(t *testing.T) {
 	p := progress{site: &Site{log: slog.New(slog.NewTextHandler(log, nil))}, routers: map[string]routerProgress{}}
 	own := &onelease.OwnStatus{Routers: []onelease.OwnRouterStatus{{Name: "a", Up: true, Serving: true}}}
 	for _, own.Unreachable = range []error{os.ErrPermission, nil} {
-		l := &state{own: own, leader: &controlpb.Status{Merged: &controlpb.LeaseSetStatus{Routers: 1}}}
+		l := &state{Status: onelease.Status{Own: own, Leader: &controlpb.Status{Merged: &controlpb.LeaseSetStatus{Routers: 1}}}}
 		if p.log(l); strings.Contains(log.String(), "the site is served") != (own.Unreachable == nil) {
 			t.Errorf("unreachable: %v; log:\n%s", own.Unreachable, log)
 		}

@@ -270,7 +270,7 @@ func (s *Site) watchVisitors(ctx context.Context) {
 		case <-ticker.C:
 		}
 		messages := uint64(0)
-		for _, f := range s.state().frontends {
+		for _, f := range s.state().Frontends {
 			messages += f.PacketsIn
 		}
 		if s.retirement.note(messages, time.Now()) {

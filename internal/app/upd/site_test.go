@@ -113,7 +113,7 @@ func TestWatch(t *testing.T) {
 func TestNoLeader(t *testing.T) {
 	v := View{Name: "site"}
 	for _, leads := range []bool{true, false} {
-		shown := v.show(&state{at: time.Now(), leader: &controlpb.Status{Leader: leads, Publishes: 3}}, &daemon.Set{})
+		shown := v.show(&state{at: time.Now(), Status: onelease.Status{Leader: &controlpb.Status{Leader: leads, Publishes: 3}}}, &daemon.Set{})
 		if lines := strings.Join(admintest.Lines(t, shown), "\n"); strings.Contains(lines, "onelease_balancer_") != leads {
 			t.Errorf("leads %v:\n%s", leads, lines)
 		}
@@ -175,7 +175,7 @@ func TestWatchChecks(t *testing.T) {
 	}{
 		"all well":     {[]frontend.Status{up("a", member), up("b", publisher)}, 200, "[+] members: 1 up\n[+] publishers: 1 up\n"},
 		"one away":     {[]frontend.Status{up("a", member), up("x", down), up("b", publisher)}, 200, "[!] router x: no session: refused\n"},
-		"no member":    {[]frontend.Status{up("x", down), up("b", publisher)}, 503, "[-] members: none is up: nobody is served\n"},
+		"no member":    {[]frontend.Status{up("x", down), up("b", publisher)}, 503, "[-] members: none is up: no visitor can be served\n"},
 		"a refuge":     {[]frontend.Status{up("r", refuge), up("b", publisher)}, 503, "[-] members: none is up"},
 		"no publisher": {[]frontend.Status{up("a", member)}, 503, "[-] publishers: none is up: "},
 		"one drains":   {[]frontend.Status{up("a", drains), up("b", publisher)}, 200, "[!] drain a: taken out of service, until 2027-01-15T08:00:00Z\n"},
@@ -206,7 +206,7 @@ func TestWatchChecks(t *testing.T) {
 
 func TestReachableOnStockRouters(t *testing.T) {
 	for reason, want := range map[string]string{"": "[+] reachable", "no tunnels": "[-] reachable: no tunnels"} {
-		shown := (&View{}).show(&state{leader: &controlpb.Status{Leader: true, Unreachable: reason}}, &daemon.Set{})
+		shown := (&View{}).show(&state{Status: onelease.Status{Leader: &controlpb.Status{Leader: true, Unreachable: reason}}}, &daemon.Set{})
 		if _, text := admintest.Readiness(shown); !strings.Contains(text, want) {
 			t.Errorf("want %q in\n%s", want, text)
 		}

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/internal/app/admin"
@@ -48,7 +47,7 @@ func (s *Site) state() *state {
 	l := s.view.state()
 	l.draining, l.retired = s.draining.Load(), s.retirement.status()
 	if l.retired != nil { // the routers that only publish have ended
-		l.frontends = slices.DeleteFunc(l.frontends, func(f frontend.Status) bool { return f.Publisher && !f.Member })
+		l.Frontends = slices.DeleteFunc(l.Frontends, func(f frontend.Status) bool { return f.Publisher && !f.Member })
 	}
 	return l
 }
@@ -69,41 +68,38 @@ type View struct {
 func (v *View) Snapshot() *admin.Snapshot {
 	state := v.state()
 	shown := v.show(state, &daemon.Set{})
-	if state.own != nil {
-		for _, r := range state.own.Routers {
+	if state.Own != nil {
+		for _, r := range state.Own.Routers {
 			routerd.AddEmbedded(shown, r.Name, r.Embedded)
 		}
 	}
 	return shown
 }
 
-// A state has the status of all parts at one time.
+// A state is a Node's status at one time, with what only its Site knows.
 type state struct {
-	at        time.Time
-	leader    *controlpb.Status
-	frontends []frontend.Status // in the order of the routers
-	stats     backend.Stats
-	draining  bool
-	diskErr   error
-	retired   *Retirement         // nil while it publishes
-	own       *onelease.OwnStatus // nil on stock routers
+	onelease.Status
+	at       time.Time
+	draining bool
+	retired  *Retirement // nil while it publishes
 }
 
 func (v *View) state() *state {
-	s := v.Node.Status()
-	return &state{at: time.Now(), leader: cmp.Or(s.Leader, &controlpb.Status{}), frontends: s.Frontends, stats: s.Backend, diskErr: s.StoreErr, own: s.Own}
+	s := &state{Status: v.Node.Status(), at: time.Now()}
+	s.Leader = cmp.Or(s.Leader, &controlpb.Status{})
+	return s
 }
 
 func (v *View) status(l *state, set *daemon.Set) Parts {
 	status := Parts{
-		Destination: v.Destination, Balancer: watch.ClusterStatusOf(l.leader, l.at),
-		Backend: daemon.StatusOf(l.stats, set, v.Since), Retired: l.retired,
+		Destination: v.Destination, Balancer: watch.ClusterStatusOf(l.Leader, l.at),
+		Backend: daemon.StatusOf(l.Backend, set, v.Since), Retired: l.retired,
 	}
 	if status.Balancer.LeaderAddress == "" { // there is no other balancer
 		status.Balancer.Leader = ""
 	}
 	status.Backend.Destination, status.Backend.Draining = v.Destination, l.draining
-	for _, f := range l.frontends {
+	for _, f := range l.Frontends {
 		status.Frontends = append(status.Frontends, watch.StatusOf(f))
 	}
 	return status
@@ -114,28 +110,28 @@ func (v *View) status(l *state, set *daemon.Set) Parts {
 func (v *View) show(l *state, set *daemon.Set) *admin.Snapshot {
 	status := v.status(l, set)
 	shown := &admin.Snapshot{Role: admin.RoleUp, Name: v.Name, Status: Status{Parts: status}}
-	if aRouter := func(f frontend.Status) bool { return f.Draining }; l.draining || !slices.ContainsFunc(l.frontends, aRouter) {
+	if aRouter := func(f frontend.Status) bool { return f.Draining }; l.draining || !slices.ContainsFunc(l.Frontends, aRouter) {
 		shown.Need("drain", !l.draining, "none", "it is stopping, and accepts no new streams") // else "drain NAME" follows
 	}
 	shown.Brief = brief(l)
-	shown.Need("disk", l.diskErr == nil, "the last write succeeded",
-		fmt.Sprintf("no LeaseSet can be signed: %v; check free space and permissions of --dir", l.diskErr))
-	if l.own != nil {
-		daemon.CheckReachable(shown, l.own)
-		daemon.MeasureOwn(shown, l.own)
+	shown.Need("disk", l.StoreErr == nil, "the last write succeeded",
+		fmt.Sprintf("no LeaseSet can be signed: %v; check free space and permissions of --dir", l.StoreErr))
+	if l.Own != nil {
+		daemon.CheckReachable(shown, l.Own)
+		daemon.MeasureOwn(shown, l.Own)
 	} else {
-		shown.Need("reachable", l.leader.GetLeader() && l.leader.GetUnreachable() == "", "a member has inbound tunnels", cmp.Or(l.leader.GetUnreachable(), "the balancer does not run"))
+		shown.Need("reachable", l.Leader.GetLeader() && l.Leader.GetUnreachable() == "", "a member has inbound tunnels", cmp.Or(l.Leader.GetUnreachable(), "the balancer does not run"))
 	}
-	checkLeader(shown, l.leader, l.at)
-	checkRoles(shown, l.frontends)
+	checkLeader(shown, l.Leader, l.at)
+	checkRoles(shown, l.Frontends)
 	l.retired.show(shown, l.at)
-	daemon.CheckFrontends(shown, l.stats.Frontends)
+	daemon.CheckFrontends(shown, l.Backend.Frontends)
 	set.Watch(shown, status.Backend.Services)
-	daemon.Measure(shown, l.stats, l.draining)
-	if l.leader.GetLeader() { // else its counters would fall to 0, and rise by all they had
-		watch.MeasureLeader(shown, l.leader)
+	daemon.Measure(shown, l.Backend, l.draining)
+	if l.Leader.GetLeader() { // else its counters would fall to 0, and rise by all they had
+		watch.MeasureLeader(shown, l.Leader)
 	}
-	for _, f := range l.frontends {
+	for _, f := range l.Frontends {
 		shown.Join(watch.Frontend(f, nil, l.at), f.Name)
 	}
 	return shown
@@ -189,12 +185,12 @@ func (p *Process) Watch() *admin.Snapshot {
 // brief describes a site in a few words.
 func brief(l *state) string {
 	up := 0
-	for _, f := range l.frontends {
+	for _, f := range l.Frontends {
 		if f.RouterUp {
 			up++
 		}
 	}
-	return fmt.Sprintf("%d of %d routers%s", up, len(l.frontends), watch.Brief(l.leader.GetMerged(), l.at))
+	return fmt.Sprintf("%d of %d routers%s", up, len(l.Frontends), watch.Brief(l.Leader.GetMerged(), l.at))
 }
 
 // checkLeader makes the LeaseSet necessary for a site to be ready; the balancer's other checks
@@ -226,8 +222,7 @@ func checkRoles(shown *admin.Snapshot, frontends []frontend.Status) {
 			publishers++
 		}
 	}
-	shown.Need("members", members > 0, fmt.Sprintf("%d up", members), "none is up: nobody is served")
-	shown.Need("publishers", publishers > 0, fmt.Sprintf("%d up", publishers), "none is up: the LeaseSet expires within minutes, and visitors cannot find the site")
+	shown.NeedRoles(members, publishers)
 }
 
 func orConnecting(text string) string {
@@ -286,17 +281,17 @@ func (s *Site) logProgress(ctx context.Context) (stop func()) {
 func (p *progress) log(l *state) {
 	after := l.at.Sub(p.site.since).Round(100 * time.Millisecond)
 	members := uint32(0)
-	for _, f := range l.frontends {
+	for _, f := range l.Frontends {
 		p.logRouter(f, after)
 		if f.Member && !f.Refuge {
 			members++
 		}
 	}
-	m := l.leader.GetMerged()
-	if m == nil || l.diskErr != nil || l.own != nil && l.own.Unreachable != nil {
+	m := l.Leader.GetMerged()
+	if m == nil || l.StoreErr != nil || l.Own != nil && l.Own.Unreachable != nil {
 		return
 	}
-	p.published = p.published || l.own != nil || isPublished(l.leader)
+	p.published = p.published || l.Own != nil || isPublished(l.Leader)
 	if p.published && m.GetRouters() > p.served {
 		p.served = m.GetRouters()
 		p.site.log.Info("the site is served", "address", p.site.URL(), "routers", p.served, "of", members, "leases", m.GetLeases(), "after", after)
