@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/internal/lib/mirror"
 	"github.com/onelease/onelease/internal/site"
 )
 
@@ -76,22 +77,53 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Visitors has the fields MaxStreams (20,000 if 0), and for Onelease routers MaxSessions (50,000),
-// MaxHandshakes per second (1,000) and NoPathSelection. See docs/performance.md.
-type Visitors = site.Visitors
+// KeysFile is the file in Config.Dir that has the keys of a Node without Config.Keys. i2p.ReadKeyFile
+// reads it.
+const KeysFile = site.KeysFile
 
-// Names has the fields Hosts, a list of hosts.txt files, and Subscriptions, a list of URLs of feeds that a
-// transient Destination fetches over I2P. HostsCache is the file that keeps subscribed names, by default
-// in Config.Dir. See docs/keys.md.
-type Names = site.Names
+// Visitors has the settings for serving many visitors. Zero means the default. All but MaxStreams
+// need Onelease routers. See docs/performance.md.
+type Visitors struct {
+	// MaxStreams bounds the open streams of each backend: 20,000 by default.
+	MaxStreams int `toml:"max-streams" example:"40000" comment:"limit of open streams; 20000 by default"`
+	// MaxSessions bounds the encrypted sessions: 50,000 by default.
+	MaxSessions int `toml:"max-sessions" example:"100000" comment:"on Onelease routers, limit of encrypted sessions; 50000 by default"`
+	// MaxHandshakes bounds the key exchanges per second, of which a new visitor takes one or two: 1,000
+	// by default.
+	MaxHandshakes int `toml:"max-handshakes" example:"4000" comment:"on Onelease routers, limit of key exchanges per second; 1000 by default"`
+	// NoPathSelection prevents moving slow transfers to faster tunnels.
+	NoPathSelection bool `toml:"no-path-selection" default:"false" comment:"on Onelease routers, never move slow transfers to faster tunnels"`
+}
+
+// Validate returns an error for the first setting that is invalid, or has no effect on this kind of router.
+func (v Visitors) Validate(ownRouters bool) error { return site.Visitors(v).Validate(ownRouters) }
+
+// Names lists the sources of host names. The zero value has none. See docs/keys.md.
+type Names struct {
+	// Hosts are hosts.txt files, which are read again when they change. The first entry for a name wins.
+	Hosts []string `toml:"hosts" value:"file" example:"/etc/onelease/hosts.txt" comment:"hosts.txt file that resolves host names"`
+	// Subscriptions are URLs of hosts.txt feeds in I2P, for names that Hosts lack. A transient
+	// Destination fetches them.
+	Subscriptions []string `toml:"subscriptions" flag:"subscription" value:"URL" example:"http://reg.i2p/hosts.txt" comment:"URL of a hosts.txt feed to fetch over I2P twice a day"`
+	// HostsCache is the file that keeps the names from Subscriptions across restarts. By default it is in
+	// Config.Dir.
+	HostsCache string `toml:"hosts-cache" value:"file" example:"/var/lib/onelease/subscribed.txt" comment:"file that keeps subscribed names across restarts"`
+}
+
+// Empty reports whether n has no source.
+func (n Names) Empty() bool { return site.Names(n).Empty() }
+
+// Validate returns an error for the first invalid setting. It reads no file.
+func (n Names) Validate() error { return site.Names(n).Validate() }
 
 // spec translates c for the assembly.
 func (c *Config) spec() site.Spec {
 	spec := site.Spec{
-		Keys: c.Keys, Dir: c.Dir, Replaces: c.Replaces, Balancers: c.Balancers, Cluster: c.Cluster,
+		Keys: c.Keys, Dir: c.Dir, Replaces: c.Replaces, Balancers: c.Balancers, Cluster: (*site.Cluster)(c.Cluster),
 		Balancer: balancer.Config{Policy: c.Policy, LookEvery: balancer.LookEvery},
-		Routers:  c.Routers, AllowShorterTunnels: c.AllowShorterTunnels, Unpublished: c.Service == nil && len(c.Backends) == 0,
-		Visitors: c.Visitors, Names: c.Names, Backends: c.Backends, Backend: backend.Config{Credentials: c.Credentials}, Patience: c.Patience, Logger: c.Logger,
+		Routers:  mirror.Copy[[]site.Router](c.Routers), AllowShorterTunnels: c.AllowShorterTunnels, Unpublished: c.Service == nil && len(c.Backends) == 0,
+		Visitors: site.Visitors(c.Visitors), Names: site.Names(c.Names), Backends: mirror.Copy[[]site.Backend](c.Backends),
+		Backend: backend.Config{Credentials: c.Credentials}, Patience: c.Patience, Logger: c.Logger,
 	}
 	if c.Tunnels != nil {
 		c.applyTunnels(&spec)
@@ -100,7 +132,7 @@ func (c *Config) spec() site.Spec {
 		spec.Frontends = append(spec.Frontends, backend.Frontend{Addr: addr})
 	}
 	if len(c.Backends) == 0 {
-		spec.Backends = []Backend{{Service: c.Service}}
+		spec.Backends = []site.Backend{{Service: c.Service}}
 	}
 	if spec.Unpublished {
 		spec.Backends[0].Service = backend.ServiceFunc(untilClosed)
@@ -155,7 +187,7 @@ func untilClosed(ctx context.Context, _ backend.Node) error {
 // checkOwnRouter checks what applies only to an Onelease router.
 func (c Config) checkOwnRouter(r Router) error {
 	spec := c.spec()
-	switch err := spec.Driver(r.Own).CheckTunnels(); {
+	switch err := spec.Driver((*site.OwnRouter)(r.Own)).CheckTunnels(); {
 	case err != nil:
 		return fmt.Errorf("%w: router %s: %w", ErrConfig, r.Name, err)
 	case c.Balancers != nil || len(c.Frontends) > 0:
@@ -188,7 +220,7 @@ func (c Config) check() error {
 	if err := c.checkTunnels(spec.OwnRouters()); err != nil {
 		return err
 	}
-	members, publishers, err := site.CheckRouters(c.Routers, c.Policy)
+	members, publishers, err := site.CheckRouters(spec.Routers, c.Policy)
 	for _, r := range c.Routers {
 		if err == nil && r.Own != nil {
 			err = c.checkOwnRouter(r)

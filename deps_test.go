@@ -47,8 +47,8 @@ func TestFacade(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(root.GoFiles) > 6 || slices.Contains(root.Imports, "github.com/onelease/onelease/i2p/ratchet") {
-		t.Errorf("it has the files %v, and imports %v", root.GoFiles, root.Imports)
+	if slices.Contains(root.Imports, "github.com/onelease/onelease/i2p/ratchet") {
+		t.Errorf("the root package imports %v, want no i2p/ratchet", root.Imports)
 	}
 }
 

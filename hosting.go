@@ -1,37 +1,175 @@
 package onelease
 
 import (
+	"context"
+	"crypto/tls"
+	"log/slog"
+	"net"
+
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/balancer"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/lib/mirror"
 	"github.com/onelease/onelease/internal/site"
 )
 
-type (
-	// A Hosting runs many short-lived Destinations on the same routers. Open adds one, and Lookup
-	// resolves names. It stores no keys, and is safe for concurrent use.
-	Hosting = site.Hosting
-	// HostingConfig has a Hosting's routers, policy and quotas.
-	HostingConfig = site.HostingConfig
-	// A RemoteFrontend is a frontend process that takes guests, for HostingConfig.Frontends.
-	RemoteFrontend = site.RemoteFrontend
-	// An Opening describes a Destination for Hosting.Open: its Keys, its I2CP Options, and whether to
-	// Publish it. The zero value is a new, unpublished one.
-	Opening = site.Opening
-	// A Hosted is one open Destination. Its Host listens and dials until Close.
-	Hosted = site.Hosted
-	// RouterStatus is the status of one of a Hosting's routers.
-	RouterStatus = site.RouterStatus
-)
+// HostingConfig configures a Hosting.
+type HostingConfig struct {
+	// Routers are stock routers as in Config, with at least one member and one publisher but no Refuge, or
+	// Onelease routers, each with Own.Dial or Own.Running. Their Dir is not used.
+	Routers []Router
+	// Frontends are a cluster's remote frontends that accept guests. They are used instead of Routers, or
+	// with them.
+	Frontends []RemoteFrontend
+	// Dir is a guest's directory from "onelease cluster join". Its certificate is presented to the
+	// Frontends whose TLS is nil.
+	Dir string
+	// Members is the number of routers that serve each Destination: 2 if 0, and at most all. Destinations
+	// are spread over the routers.
+	Members int
+	// Policy is the policy of each Destination's balancer. Its Tunnels default to 2 per member, unless
+	// Opening.Options set a quantity.
+	Policy balancer.Policy
+	// AllowShorterTunnels is as in Config. It also confirms an outbound.length below inbound.length,
+	// and a negative lengthVariance, in Opening.Options.
+	AllowShorterTunnels bool
+	// Near delivers traffic between the Hosting's Destinations within the process, as a router does for
+	// its clients. Through the network such traffic can stall for two minutes when both ends lose the same
+	// router.
+	Near bool
+	// Max limits the number of Destinations: 1000 if 0. MaxPerOwner limits those of one Opening.Owner: Max
+	// if 0.
+	Max, MaxPerOwner int
+	// Logger is as in Config. Destinations appear at debug level only.
+	Logger *slog.Logger
+	// Names are the sources of host names, as in Config.
+	Names Names
+}
 
-// Errors of Hosting.Open, besides ErrConfig and net.ErrClosed.
-var (
-	// ErrHosted means that the Destination is already open.
-	ErrHosted = site.ErrHosted
-	// ErrQuota means that an owner, or the Hosting, has as many Destinations as it may.
-	ErrQuota = site.ErrQuota
-	// ErrOption means that an I2CP option is invalid. The message names it.
-	ErrOption = site.ErrOption
-	// ErrRefused means that all routers refuse the Destination.
-	ErrRefused = site.ErrRefused
-)
+// A RemoteFrontend is a frontend process that accepts guests ("onelease frontend --guests"). It runs a
+// frontend for each Destination of a Hosting, while keys, balancers and streams stay in this process.
+// The Hosting reconnects to it after a failure.
+type RemoteFrontend struct {
+	// Name is the name in the frontend's certificate.
+	Name string
+	// Addr is the host:port of its --guests.
+	Addr string
+	// Dial, if set, replaces TCP to Addr.
+	Dial func(ctx context.Context) (net.Conn, error)
+	// TLS has a client certificate, and must verify the frontend. If it is nil, the certificate in
+	// HostingConfig.Dir is used. Without that, Dial must return secured connections.
+	TLS *tls.Config
+	// Member and Publisher are the router's roles. It must have them for the frontend's own Destination
+	// too.
+	Member, Publisher bool
+}
+
+// A Hosting runs many short-lived Destinations on the same routers. It keeps their keys in memory and
+// stores nothing. It is safe for concurrent use.
+type Hosting struct{ hosting *site.Hosting }
 
 // NewHosting returns a Hosting without Destinations. The error is ErrConfig.
-func NewHosting(cfg HostingConfig) (*Hosting, error) { return site.NewHosting(cfg) }
+func NewHosting(cfg HostingConfig) (*Hosting, error) {
+	h, err := site.NewHosting(mirror.Copy[site.HostingConfig](cfg))
+	if err != nil {
+		return nil, err
+	}
+	return &Hosting{h}, nil
+}
+
+// An Opening describes a Destination to open. The zero value is a new, unpublished one.
+type Opening struct {
+	// Keys are generated if nil. They may be offline-signed, except on i2pd.
+	Keys *i2p.Keys
+	// Fresh means that Keys were just generated, so that no earlier LeaseSet exists.
+	Fresh bool
+	// Owner selects the quota that the Destination counts against.
+	Owner string
+	// Options are I2CP options such as "inbound.quantity". Those for client libraries, and those that
+	// Onelease sets itself, are ignored. "i2cp.dontPublishLeaseSet" overrides Publish.
+	Options i2p.Mapping
+	// Publish publishes the LeaseSet from the start, instead of when Hosted.Publish is called. A
+	// Destination that only dials need not be published.
+	Publish bool
+	// Backend is the template for the Destination's Host, with the limits and timeouts of its streams.
+	Backend backend.Config
+}
+
+// Open opens a Destination and waits until one router is ready for it. The error is that of ctx,
+// ErrHosted, ErrQuota, ErrOption, ErrRefused, ErrConfig for an invalid Opening.Backend,
+// i2p.ErrUnsupported for keys that cannot sign, or net.ErrClosed.
+func (h *Hosting) Open(ctx context.Context, o Opening) (*Hosted, error) {
+	d, err := h.hosting.Open(ctx, site.Opening(o))
+	if err != nil {
+		return nil, err
+	}
+	return &Hosted{d}, nil
+}
+
+// Lookup resolves a b32 address or a host name, for callers without a Destination. It consults Names,
+// and then the routers in random order, moving on after a negative reply or three seconds. The error
+// is i2cp.ErrNotFound if a router reports that and none succeeds. Otherwise it is the routers' errors,
+// that of ctx, or net.ErrClosed.
+func (h *Hosting) Lookup(ctx context.Context, name string) (i2p.Destination, error) {
+	return h.hosting.Lookup(ctx, name)
+}
+
+// LookupOptions is like Lookup, and also returns the LeaseSet's options. They are nil, rather than
+// empty, if the router does not report them, as i2pd does not. The error may also be
+// i2cp.ErrNoLeaseSet, together with the Destination if a router knows it.
+func (h *Hosting) LookupOptions(ctx context.Context, name string) (i2p.Destination, i2p.Mapping, error) {
+	return h.hosting.LookupOptions(ctx, name)
+}
+
+// Destinations returns the number of Destinations, including those that are opening or closing.
+func (h *Hosting) Destinations() int { return h.hosting.Destinations() }
+
+// RouterStatus is the status of one of a Hosting's routers.
+type RouterStatus struct {
+	Name string
+	// Up reports whether the router is reachable.
+	Up bool
+	// Destinations is the number of Destinations assigned to the router.
+	Destinations int
+}
+
+// Routers returns a snapshot in the order of HostingConfig, remote routers first.
+func (h *Hosting) Routers() []RouterStatus { return mirror.Copy[[]RouterStatus](h.hosting.Routers()) }
+
+// OwnRouters returns the status of the Hosting's Onelease routers, or nil on stock routers. Drops
+// covers all Destinations, closed ones too. The rest is as seen by the unpublished Destination
+// that the Hosting keeps for lookups, which shares each router's connection with the others.
+func (h *Hosting) OwnRouters() *OwnStatus { return mirror.Copy[*OwnStatus](h.hosting.OwnRouters()) }
+
+// Close closes all Destinations and waits for them. Open then fails with net.ErrClosed.
+func (h *Hosting) Close() error { return h.hosting.Close() }
+
+// A Hosted is one open Destination of a Hosting. Its Host listens and dials until Close.
+type Hosted struct{ hosted *site.Hosted }
+
+// Host returns the host of the Destination's streams and datagrams.
+func (d *Hosted) Host() *backend.Host { return d.hosted.Host() }
+
+// Keys returns the Destination's keys.
+func (d *Hosted) Keys() *i2p.Keys { return d.hosted.Keys() }
+
+// LeaseSetOptions returns the options of its LeaseSets, as requested by Opening.Options.
+func (d *Hosted) LeaseSetOptions() i2p.Mapping { return d.hosted.LeaseSetOptions() }
+
+// Publish starts publishing the LeaseSet, so that others can find the Destination. It does not wait
+// for the publication, which takes as long as a router needs to build two tunnels. It does nothing
+// if the Destination is already published or closed, or if its Options forbid publishing.
+func (d *Hosted) Publish() { d.hosted.Publish() }
+
+// AwaitPublished waits, after Publish, until a publishing router has the LeaseSet. The netDB has it
+// shortly afterwards. It fails with ctx's cause or net.ErrClosed, and returns immediately for a
+// Destination that is never published.
+func (d *Hosted) AwaitPublished(ctx context.Context) error { return d.hosted.AwaitPublished(ctx) }
+
+// Done returns a channel that is closed when the Destination is no longer served: it was closed, or
+// one of its parts has failed and the caller should Close it.
+func (d *Hosted) Done() <-chan struct{} { return d.hosted.Done() }
+
+// Close closes the Destination's streams, removes it from the routers, and waits for that, for a
+// second if a router does not respond. It returns the error of any part that failed earlier.
+func (d *Hosted) Close() error { return d.hosted.Close() }

@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/internal/lib/mirror"
 	"github.com/onelease/onelease/internal/site"
 )
 
@@ -125,7 +126,7 @@ func (n *Node) ChangeRouters(add []Router, remove ...string) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	next := n.config
-	next.Routers = slices.Clone(n.site.Routers())
+	next.Routers = mirror.Copy[[]Router](n.site.Routers())
 	for _, name := range remove {
 		i := slices.IndexFunc(next.Routers, func(r Router) bool { return r.Name == name })
 		if i < 0 {
@@ -140,7 +141,7 @@ func (n *Node) ChangeRouters(add []Router, remove ...string) error {
 	if was, is := n.config.spec(), next.spec(); was.OwnRouters() != is.OwnRouters() {
 		return fmt.Errorf("%w: the other kind of router needs a new Node: see Config.Replaces", ErrConfig)
 	}
-	return n.site.SetRouters(add, remove)
+	return n.site.SetRouters(mirror.Copy[[]site.Router](add), remove)
 }
 
 // KillFrontend stops a frontend permanently, and waits for it. Its router loses the session, and its
@@ -158,17 +159,17 @@ func (n *Node) Close() error { return n.site.Close() }
 func (n *Node) HandOver() { n.site.HandOver() }
 
 // Status returns a snapshot of all parts.
-func (n *Node) Status() Status { return n.site.Status() }
+func (n *Node) Status() Status { return mirror.Copy[Status](n.site.Status()) }
 
 // OwnRouters returns Status().Own, which is nil on stock routers.
-func (n *Node) OwnRouters() *OwnStatus { return n.site.OwnRouters() }
+func (n *Node) OwnRouters() *OwnStatus { return mirror.Copy[*OwnStatus](n.site.OwnRouters()) }
 
 // AddBackend starts another backend beside Config.Backends, or replaces a killed one. It fails with a
 // Cluster, where each backend is a Node of its own.
 func (n *Node) AddBackend(b Backend) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.site.AddBackend(b)
+	return n.site.AddBackend(site.Backend(b))
 }
 
 // Backend returns the host of a backend, for its Stats or to Drain it; nil if there is none of that name.

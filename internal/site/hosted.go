@@ -69,18 +69,16 @@ func (h *Hosting) newHosted(o Opening) (_ *Hosted, err error) {
 	return d, nil
 }
 
-// Host returns the host of the Destination's streams and datagrams.
+// Host implements onelease.Hosted.Host.
 func (d *Hosted) Host() *backend.Host { return d.site.Host() }
 
-// LeaseSetOptions returns the options of its LeaseSets, as requested by Opening.Options.
+// LeaseSetOptions implements onelease.Hosted.LeaseSetOptions.
 func (d *Hosted) LeaseSetOptions() i2p.Mapping { return maps.Clone(d.options.leaseSet) }
 
-// Keys returns the Destination's keys.
+// Keys implements onelease.Hosted.Keys.
 func (d *Hosted) Keys() *i2p.Keys { return d.keys }
 
-// Publish starts publishing the LeaseSet, so that others can find the Destination. It does not wait
-// for the publication, which takes as long as a router needs to build two tunnels. It does nothing
-// if the Destination is already published or closed, or if its Options forbid publishing.
+// Publish implements onelease.Hosted.Publish.
 func (d *Hosted) Publish() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -100,12 +98,10 @@ func (d *Hosted) publishLocked() {
 	}
 }
 
-// Done returns a channel that is closed when the Destination is no longer served: it was closed, or
-// one of its parts has failed and the caller should Close it.
+// Done implements onelease.Hosted.Done.
 func (d *Hosted) Done() <-chan struct{} { return d.site.done }
 
-// Close closes the Destination's streams, removes it from the routers, and waits for that, for a
-// second if a router does not respond. It returns the error of any part that failed earlier.
+// Close implements onelease.Hosted.Close.
 func (d *Hosted) Close() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -259,9 +255,7 @@ func (d *Hosted) refusal(refusals []error) error {
 	return err
 }
 
-// AwaitPublished waits, after Publish, until a publishing router has the LeaseSet. The netDB has it
-// shortly afterwards. It fails with ctx's cause or net.ErrClosed, and returns immediately for a
-// Destination that is never published.
+// AwaitPublished implements onelease.Hosted.AwaitPublished.
 func (d *Hosted) AwaitPublished(ctx context.Context) error {
 	tick := time.NewTicker(publishedPoll)
 	defer tick.Stop()

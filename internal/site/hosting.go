@@ -32,37 +32,18 @@ var (
 	ErrRefused = errors.New("the routers refuse the Destination")
 )
 
-// HostingConfig configures a Hosting.
+// HostingConfig mirrors onelease.HostingConfig.
 type HostingConfig struct {
-	// Routers are stock routers as in Config, with at least one member and one publisher but no Refuge, or
-	// Onelease routers, each with Own.Dial or Own.Running. Their Dir is not used.
-	Routers []Router
-	// Frontends are a cluster's remote frontends that accept guests. They are used instead of Routers, or
-	// with them.
-	Frontends []RemoteFrontend
-	// Dir is a guest's directory from "onelease cluster join". Its certificate is presented to the
-	// Frontends whose TLS is nil.
-	Dir string
-	// Members is the number of routers that serve each Destination: 2 if 0, and at most all. Destinations
-	// are spread over the routers.
-	Members int
-	// Policy is the policy of each Destination's balancer. Its Tunnels default to 2 per member, unless
-	// Opening.Options set a quantity.
-	Policy balancer.Policy
-	// AllowShorterTunnels is as in Config. It also confirms an outbound.length below inbound.length,
-	// and a negative lengthVariance, in Opening.Options.
+	Routers             []Router
+	Frontends           []RemoteFrontend
+	Dir                 string
+	Members             int
+	Policy              balancer.Policy
 	AllowShorterTunnels bool
-	// Near delivers traffic between the Hosting's Destinations within the process, as a router does for
-	// its clients. Through the network such traffic can stall for two minutes when both ends lose the same
-	// router.
-	Near bool
-	// Max limits the number of Destinations: 1000 if 0. MaxPerOwner limits those of one Opening.Owner: Max
-	// if 0.
-	Max, MaxPerOwner int
-	// Logger is as in Config. Destinations appear at debug level only.
-	Logger *slog.Logger
-	// Names are the sources of host names, as in Config.
-	Names Names
+	Near                bool
+	Max, MaxPerOwner    int
+	Logger              *slog.Logger
+	Names               Names
 }
 
 // A Hosting runs many short-lived Destinations on the same routers. It keeps their keys in memory and
@@ -90,21 +71,13 @@ type Hosting struct {
 	conns     part                    // to routers and Frontends; they end last
 }
 
-// An Opening describes a Destination to open.
+// Opening mirrors onelease.Opening.
 type Opening struct {
-	// Keys are generated if nil. They may be offline-signed, except on i2pd.
-	Keys *i2p.Keys
-	// Fresh means that Keys were just generated, so that no earlier LeaseSet exists.
-	Fresh bool
-	// Owner selects the quota that the Destination counts against.
-	Owner string
-	// Options are I2CP options such as "inbound.quantity". Those for client libraries, and those that
-	// Onelease sets itself, are ignored. "i2cp.dontPublishLeaseSet" overrides Publish.
+	Keys    *i2p.Keys
+	Fresh   bool
+	Owner   string
 	Options i2p.Mapping
-	// Publish publishes the LeaseSet from the start, instead of when Hosted.Publish is called. A
-	// Destination that only dials need not be published.
 	Publish bool
-	// Backend is the template for the Destination's Host, with the limits and timeouts of its streams.
 	Backend backend.Config
 }
 
@@ -165,9 +138,7 @@ func (c HostingConfig) check() error {
 	return nil
 }
 
-// Open opens a Destination and waits until one router is ready for it. The error is that of ctx,
-// ErrHosted, ErrQuota, ErrOption, ErrRefused, ErrConfig for an invalid Opening.Backend,
-// i2p.ErrUnsupported for keys that cannot sign, or net.ErrClosed.
+// Open implements onelease.Hosting.Open.
 func (h *Hosting) Open(ctx context.Context, o Opening) (*Hosted, error) {
 	d, err := h.newHosted(o)
 	if err != nil {
@@ -224,7 +195,7 @@ func (h *Hosting) forget(d *Hosted, published uint32) {
 	}
 }
 
-// Close closes all Destinations and waits for them. Open then fails with net.ErrClosed.
+// Close implements onelease.Hosting.Close.
 func (h *Hosting) Close() error {
 	h.mu.Lock()
 	h.stop()

@@ -19,18 +19,13 @@ const nextLookup = 3 * time.Second
 // lookupTime bounds a lookup. i2pd gives up after 12 s.
 const lookupTime = 20 * time.Second
 
-// Lookup resolves a b32 address or a host name, for callers without a Destination. It consults Names,
-// and then the routers in random order, moving on after a negative reply or three seconds. The error
-// is i2cp.ErrNotFound if a router reports that and none succeeds. Otherwise it is the routers' errors,
-// that of ctx, or net.ErrClosed.
+// Lookup implements onelease.Hosting.Lookup.
 func (h *Hosting) Lookup(ctx context.Context, name string) (i2p.Destination, error) {
 	a := h.lookup(ctx, question{name: name})
 	return a.dest, a.err
 }
 
-// LookupOptions is like Lookup, and also returns the LeaseSet's options. They are nil, rather than
-// empty, if the router does not report them, as i2pd does not. The error may also be
-// i2cp.ErrNoLeaseSet, together with the Destination if a router knows it.
+// LookupOptions implements onelease.Hosting.LookupOptions.
 func (h *Hosting) LookupOptions(ctx context.Context, name string) (i2p.Destination, i2p.Mapping, error) {
 	a := h.lookup(ctx, question{name, true})
 	return a.dest, a.options, a.err

@@ -202,21 +202,12 @@ func (s *sharedRouter) i2cp() i2cp.Config {
 	return i2cp.Config{Addr: s.Addr, Dial: s.Dial, TLS: s.TLS, User: s.User, Password: s.Password}
 }
 
-// A RemoteFrontend is a frontend process that accepts guests ("onelease frontend --guests"). It runs a
-// frontend for each Destination of a Hosting, while keys, balancers and streams stay in this process.
-// The Hosting reconnects to it after a failure.
+// RemoteFrontend mirrors onelease.RemoteFrontend.
 type RemoteFrontend struct {
-	// Name is the name in the frontend's certificate.
-	Name string
-	// Addr is the host:port of its --guests.
-	Addr string
-	// Dial, if set, replaces TCP to Addr.
-	Dial func(ctx context.Context) (net.Conn, error)
-	// TLS has a client certificate, and must verify the frontend. If it is nil, the certificate in
-	// HostingConfig.Dir is used. Without that, Dial must return secured connections.
-	TLS *tls.Config
-	// Member and Publisher are the router's roles. It must have them for the frontend's own Destination
-	// too.
+	Name              string
+	Addr              string
+	Dial              func(ctx context.Context) (net.Conn, error)
+	TLS               *tls.Config
 	Member, Publisher bool
 }
 

@@ -6,23 +6,21 @@ import (
 	"sync"
 )
 
-// Destinations returns the number of Destinations, including those that are opening or closing.
+// Destinations implements onelease.Hosting.Destinations.
 func (h *Hosting) Destinations() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return len(h.hosted)
 }
 
-// RouterStatus is the status of one of a Hosting's routers.
+// RouterStatus mirrors onelease.RouterStatus.
 type RouterStatus struct {
-	Name string
-	// Up reports whether the router is reachable.
-	Up bool
-	// Destinations is the number of Destinations assigned to the router.
+	Name         string
+	Up           bool
 	Destinations int
 }
 
-// Routers returns a snapshot in the order of HostingConfig, remote routers first.
+// Routers implements onelease.Hosting.Routers.
 func (h *Hosting) Routers() []RouterStatus {
 	own := cmp.Or(h.OwnRouters(), &OwnStatus{})
 	h.mu.Lock()
@@ -37,9 +35,7 @@ func (h *Hosting) Routers() []RouterStatus {
 	return all
 }
 
-// OwnRouters returns the status of the Hosting's Onelease routers, or nil on stock routers. Drops
-// covers all Destinations, closed ones too. The rest is as seen by the unpublished Destination
-// that the Hosting keeps for lookups, which shares each router's connection with the others.
+// OwnRouters implements onelease.Hosting.OwnRouters.
 func (h *Hosting) OwnRouters() *OwnStatus {
 	if h.visitor == nil {
 		return nil

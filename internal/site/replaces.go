@@ -16,15 +16,9 @@ import (
 // The published LeaseSet lists one Node's tunnels only. The new one has another encryption key, because
 // visitors select a session by that key, and the Nodes do not share their sessions.
 
-// A Predecessor is a program that publishes a Destination until another Replaces it. It may be another
-// process. A *Node is one.
+// Predecessor mirrors onelease.Predecessor.
 type Predecessor interface {
-	// Publishes reports whether it publishes the Destination's LeaseSets. One that has exited does
-	// not.
 	Publishes(ctx context.Context) (bool, error)
-	// Retire stops it from publishing. published is the date of the successor's next LeaseSet. Retire
-	// returns that date or a later one, which the LeaseSet must then have. It is called before each
-	// LeaseSet.
 	Retire(ctx context.Context, published time.Time) (time.Time, error)
 }
 

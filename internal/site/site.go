@@ -4,6 +4,9 @@
 //
 //	s, err := site.Start(site.Spec{Dir: dir, Routers: routers, Backends: backends, Logger: log})
 //	defer s.Close()
+//
+// Package onelease declares and documents the public types, so that "go doc" shows their fields. Their
+// mirrors here must have the same fields in the same order.
 package site
 
 import (

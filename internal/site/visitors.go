@@ -6,17 +6,12 @@ import (
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
-// Visitors has the settings for serving many visitors. Zero is the default. All but MaxStreams need
-// Onelease routers.
+// Visitors mirrors onelease.Visitors.
 type Visitors struct {
-	// MaxStreams bounds the open streams of each backend: 20,000.
-	MaxStreams int `toml:"max-streams" example:"40000" comment:"limit of open streams; 20000 by default"`
-	// MaxSessions bounds the encrypted sessions: 50,000.
-	MaxSessions int `toml:"max-sessions" example:"100000" comment:"on Onelease routers, limit of encrypted sessions; 50000 by default"`
-	// MaxHandshakes bounds the key exchanges per second, of which a new visitor takes one or two: 1,000.
-	MaxHandshakes int `toml:"max-handshakes" example:"4000" comment:"on Onelease routers, limit of key exchanges per second; 1000 by default"`
-	// NoPathSelection is that of endpoint.Config.
-	NoPathSelection bool `toml:"no-path-selection" default:"false" comment:"on Onelease routers, never move slow transfers to faster tunnels"`
+	MaxStreams      int
+	MaxSessions     int
+	MaxHandshakes   int
+	NoPathSelection bool
 }
 
 // Validate returns an error for the first setting that is invalid, or has no effect on this kind of router.

@@ -24,6 +24,7 @@ import (
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/mirror"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/site"
@@ -145,7 +146,7 @@ const stopMargin = 20 * time.Second
 // describe translates the configuration into a site.Spec, and reads the files that it names.
 func (d *Daemon) describe() error {
 	c := d.cfg
-	d.spec = site.Spec{Visitors: c.Visitors, Names: site.Names{Hosts: c.Hosts}, AllowShorterTunnels: c.AllowShorterTunnels, Patience: time.Duration(c.DrainLimit) + stopMargin, Logger: d.log}
+	d.spec = site.Spec{Visitors: site.Visitors(c.Visitors), Names: site.Names{Hosts: c.Hosts}, AllowShorterTunnels: c.AllowShorterTunnels, Patience: time.Duration(c.DrainLimit) + stopMargin, Logger: d.log}
 	if d.spec.Backends = []site.Backend{{}}; len(c.Frontends) > 0 {
 		d.spec.Backends[0] = site.Backend{Name: c.Name, Weight: c.Weight, Standby: c.Standby}
 	}
@@ -160,7 +161,7 @@ func (d *Daemon) describe() error {
 		if err != nil {
 			return err
 		}
-		d.spec.Routers = append(d.spec.Routers, router)
+		d.spec.Routers = append(d.spec.Routers, mirror.Copy[site.Router](router))
 	}
 	return nil
 }

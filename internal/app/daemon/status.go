@@ -5,12 +5,14 @@ import (
 	"os"
 	"time"
 
+	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/delegate"
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/lib/mirror"
 	"github.com/onelease/onelease/internal/site"
 )
 
@@ -227,7 +229,7 @@ func (d *Daemon) show(parts site.Status) *admin.Snapshot {
 	s := &admin.Snapshot{Role: admin.RoleBackend, Name: status.Name, Status: status}
 	s.Brief = fmt.Sprintf("%d streams, %d remotes", status.Streams, status.Remotes)
 	s.Need("drain", !status.Draining, "none", "it was told to end, and takes nothing new")
-	if own := parts.Own; own != nil {
+	if own := mirror.Copy[*onelease.OwnStatus](parts.Own); own != nil {
 		checkOwner(s, own)
 		if c := status.Cluster; c != nil && own.StandsBy {
 			s.Need("reachable", c.Unreachable == "", "new visitors can be served", c.Unreachable)

@@ -19,7 +19,6 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/protocol/addressbook"
 )
 
 // ErrConfig says that a Config cannot work; the message names the key or flag.
@@ -71,7 +70,7 @@ type Config struct {
 	// Address says where it can be watched.
 	admin.Address
 	// Names are the sources of host names.
-	addressbook.Names
+	onelease.Names
 	// Routers are those that host the Destinations of sessions.
 	Routers []routers.Router `toml:"router" shown:"yes" comment:"a stock router on this machine; repeatable"`
 	// Frontends are those of a cluster that take guests, in place of Routers or with them.

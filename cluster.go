@@ -1,0 +1,68 @@
+package onelease
+
+import (
+	"context"
+	"net"
+	"time"
+
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/balancer"
+	"github.com/onelease/onelease/frontend"
+)
+
+// A Cluster is a group of balancers that run elsewhere.
+type Cluster struct {
+	// Dir is the backend's directory, created by "onelease cluster join".
+	Dir string
+	// Balancers are their addresses. If empty, those in the directories are used.
+	Balancers []string
+	// Standby means that this backend gets new visitors, and on Onelease routers owns the Destination,
+	// only while no other can.
+	Standby bool
+	// Weight is this backend's share of new visitors, 1 to 65535; 0 means 1. On Onelease routers it
+	// requires SAM.
+	Weight int
+	// SAM, on Onelease routers, lets this backend serve together with all others that set it. It is
+	// the host:port at which they attach, with mutual TLS, while this one owns the Destination. If
+	// it is empty no port is opened, and the backend serves only as the owner.
+	SAM string
+	// Advertise is the host:port at which the others reach SAM, if that differs.
+	Advertise string
+	// Listen, if set, opens SAM instead of TCP.
+	Listen func(addr string) (net.Listener, error)
+	// Dial connects to balancers, frontends and the owner instead of TCP.
+	Dial func(ctx context.Context, addr string) (net.Conn, error)
+}
+
+// Balancers are several balancers in this process, which outlive the Node. The interface keeps Raft
+// and its database out of programs that do not use them.
+type Balancers interface {
+	// Control returns how a router's frontend reaches them.
+	Control(ctx context.Context, router string) (frontend.ControlConfig, error)
+	// Balancer returns the working leader, or nil.
+	Balancer() *balancer.Balancer
+}
+
+// A Backend is one of several that serve the Destination concurrently. Each new visitor goes to one of
+// them, and the loss of one affects only its own streams. Within one process this only demonstrates
+// failover.
+type Backend struct {
+	// Name, Weight and Standby are those of backend.Config.
+	Name    string
+	Weight  int
+	Standby bool
+	// Service runs on it.
+	Service backend.Service
+}
+
+// A Predecessor is a program that publishes a Destination until another Replaces it. It may be another
+// process. A *Node is one.
+type Predecessor interface {
+	// Publishes reports whether it publishes the Destination's LeaseSets. One that has exited does
+	// not.
+	Publishes(ctx context.Context) (bool, error)
+	// Retire stops it from publishing. published is the date of the successor's next LeaseSet. Retire
+	// returns that date or a later one, which the LeaseSet must then have. It is called before each
+	// LeaseSet.
+	Retire(ctx context.Context, published time.Time) (time.Time, error)
+}

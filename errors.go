@@ -1,0 +1,26 @@
+package onelease
+
+import (
+	"github.com/onelease/onelease/internal/site"
+)
+
+var (
+	// ErrConfig means that a configuration cannot work. The message names the field.
+	ErrConfig = site.ErrConfig
+	// ErrKeysLost is an ErrConfig: Config.Dir has the state of a Destination, but not its keys.
+	ErrKeysLost = site.ErrKeysLost
+	// ErrPatience means that the service did not return within Config.Patience. Its streams are reset.
+	ErrPatience = site.ErrPatience
+)
+
+// Errors of Hosting.Open, besides ErrConfig and net.ErrClosed.
+var (
+	// ErrHosted means that the Destination is already open.
+	ErrHosted = site.ErrHosted
+	// ErrQuota means that an owner, or the Hosting, has as many Destinations as it may.
+	ErrQuota = site.ErrQuota
+	// ErrOption means that an I2CP option is invalid. The message names it.
+	ErrOption = site.ErrOption
+	// ErrRefused means that all routers refuse the Destination.
+	ErrRefused = site.ErrRefused
+)

@@ -1,0 +1,63 @@
+package onelease
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+
+	"github.com/onelease/onelease/frontend"
+	"github.com/onelease/onelease/i2p/router"
+)
+
+// A Router is one router to use.
+type Router struct {
+	// Name is unique among the routers: 1 to 64 of a-z, 0-9, ".", "_" and "-".
+	Name string
+	// Addr is its I2CP address, "host:port".
+	Addr string
+	// Dial, if set, replaces the TCP connection to Addr.
+	Dial func(ctx context.Context) (net.Conn, error)
+	// TLS, if set, encrypts the connection. Without it the LeaseSets' private keys are sent in the
+	// clear, so the router must be on this machine.
+	TLS *tls.Config
+	// User and Password are for Java I2P with i2cp.auth.
+	User, Password string
+	// Member means that the router serves visitors, and Publisher that it publishes the LeaseSet. A
+	// router that is both occasionally loses visitors to other members.
+	Member, Publisher bool
+	// Refuge makes it a standby router. After a loss it takes the visitors that no member could serve
+	// for minutes. It normally serves nobody, so it can be small. It excludes Member and Publisher.
+	Refuge bool
+	// DontPublish is how the router interprets i2cp.dontPublishLeaseSet: frontend.Normal if empty,
+	// or frontend.Auto to detect it.
+	DontPublish frontend.Quirk
+	// Own makes it an Onelease router, and replaces all fields but Name. All Routers must be of one
+	// kind.
+	Own *OwnRouter
+	// Dir stores the fencing token across restarts: see frontend.Config. With a Cluster it is
+	// required, and is the directory that "onelease cluster join" made for a frontend of this Name.
+	Dir string
+	// Embedded means that the router is simulated and exits with the program. Package test/embedded
+	// sets it. If all Routers are, Config.Dir is optional.
+	Embedded bool
+}
+
+// An OwnRouter is an Onelease router. The Node, not the router, holds the Destination's encrypted
+// sessions. So when one router is lost, visitors continue on the others within a few round trips, even
+// those that publish no LeaseSet, such as browsers.
+type OwnRouter struct {
+	// Dial connects to "onelease router", which may run on another machine. The connection must be
+	// private: see package i2p/router/link.
+	Dial func(ctx context.Context) (net.Conn, error)
+	// Config describes an embedded router, if Dial is nil. Its Dir defaults to a subdirectory of the
+	// Node's.
+	Config router.Config
+	// Running, instead of Dial and Config, is a router in this process that several Nodes can share.
+	// The caller starts it, and closes it after them.
+	Running *router.Router
+	// Length is the number of hops of its tunnels. If 0, the policy decides: 3 by default.
+	Length int
+	// Tunnels is the Destination's number of outbound tunnels there. If 0, the policy decides: 5 by
+	// default, as in i2pd. Its inbound tunnels are a share of the LeaseSet's.
+	Tunnels int
+}
