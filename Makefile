@@ -64,6 +64,10 @@ soak-upgrade: ## Running clusters of release 4a45c36, upgraded node by node unde
 lint: vet staticcheck ## Vet and staticcheck on both modules, then shellcheck, ruff and mypy, which must be installed
 	.ci/lint
 
+.PHONY: apidiff
+apidiff: ## Compare the Go API with those of the releases
+	$(PROGRAM) tools/apidiff.sh
+
 .PHONY: cross
 cross: ## Compile the command for macOS, FreeBSD and Windows; only Linux is tested
 	for system in darwin/arm64 freebsd/amd64 windows/amd64; do \

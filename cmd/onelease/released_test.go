@@ -73,11 +73,10 @@ func TestReleasedNames(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	added, err := os.ReadFile(filepath.Join(released, "testdata/4a45c36/commands.txt"))
-	if err != nil {
-		t.Fatal(err)
+	for _, release := range []string{"4a45c36", "3aa7bf25"} {
+		text = append(text, testkit.Must(os.ReadFile(filepath.Join(released, "testdata", release, "commands.txt")))...)
 	}
-	for line := range strings.Lines(string(text) + string(added)) {
+	for line := range strings.Lines(string(text)) {
 		if line = strings.TrimSpace(line); !now[line] {
 			t.Errorf("released, and not there any more: %s", line)
 		}
@@ -152,7 +151,7 @@ func addMetrics(all map[string]bool) {
 // TestReleasedFiles: files of settings that the released version took are taken.
 func TestReleasedFiles(t *testing.T) {
 	t.Parallel()
-	for _, dir := range []string{"testdata/config", "testdata/4a45c36/config"} {
+	for _, dir := range []string{"testdata/config", "testdata/4a45c36/config", "testdata/3aa7bf25/config"} {
 		files, err := os.ReadDir(filepath.Join(released, dir))
 		if err != nil {
 			t.Fatal(err)

@@ -146,6 +146,17 @@ func (m *Module) Run(name string, args ...string) string {
 	return string(out)
 }
 
+// Join makes an example use the private network that Know describes, unless it does already.
+func (m *Module) Join(example string) {
+	m.t.Helper()
+	const own, private = "OwnRouter: true", `, Network: "network.toml"`
+	program := strings.ReplaceAll(m.Read(example+"/main.go"), own+private, own)
+	if n := strings.Count(program, own); n != 1 {
+		m.t.Fatalf("examples/%s has %q %d times, want once", example, own, n)
+	}
+	m.Write(example+"/main.go", []byte(strings.Replace(program, own, own+private, 1)))
+}
+
 // Know writes the network file that the examples read, for a private network with these RouterInfos.
 func (m *Module) Know(infos ...[]byte) {
 	m.t.Helper()

@@ -136,3 +136,14 @@ func awaitFound(t *testing.T, network *privatenet.Network, url string) {
 		}
 	}
 }
+
+func TestJoin(t *testing.T) {
+	const want = `onelease.Config{OwnRouter: true, Network: "network.toml"}`
+	m := &Module{Dir: t.TempDir(), t: t}
+	m.Write("own/main.go", []byte("onelease.Config{OwnRouter: true}"))
+	for range 2 {
+		if m.Join("own"); m.Read("own/main.go") != want {
+			t.Errorf("program after Join = %s, want %s", m.Read("own/main.go"), want)
+		}
+	}
+}

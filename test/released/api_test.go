@@ -18,16 +18,21 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/programs"
 )
 
 var record = flag.Bool("record", false, "write api.txt anew: only for what was never released")
 
+// releases are those that have a directory in testdata. The files of the first, a2b961f, are in testdata
+// itself.
+var releases = []string{"4a45c36", "3aa7bf25"}
+
 const module = "github.com/onelease/onelease"
 
 // TestAPI: programs that were written against the released packages compile. api.txt has
-// what those export, one a line, and testdata/4a45c36/api.txt what that release added.
+// what those export, one a line, and testdata/RELEASE/api.txt what each later release added.
 // To rename something, leave the old name as an alias.
 func TestAPI(t *testing.T) {
 	t.Parallel()
@@ -42,9 +47,10 @@ func TestAPI(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	added, err := os.ReadFile("testdata/4a45c36/api.txt")
-	testkit.Check(t, err)
-	for line := range strings.Lines(string(text) + string(added)) {
+	for _, release := range releases {
+		text = append(text, testkit.Must(os.ReadFile("testdata/"+release+"/api.txt"))...)
+	}
+	for line := range strings.Lines(string(text)) {
 		// A type may have become an alias of another.
 		name, of, _ := strings.Cut(strings.TrimSpace(line), ": ")
 		of = typeName.ReplaceAllStringFunc(of, func(old string) string { return cmp.Or(aliases[old], old) })
@@ -57,9 +63,8 @@ func TestAPI(t *testing.T) {
 // typeName is a type of a package as go/types writes it.
 var typeName = regexp.MustCompile(`[\w./-]+\.\w+`)
 
-// exported is all that programs can use of our packages, one string each, and what types
-// that are aliases stand for.
-func exported(t *testing.T) (all map[string]bool, aliases map[string]string) {
+// publicPackages returns the packages that programs can import.
+func publicPackages(t *testing.T) (packages []*types.Package) {
 	t.Helper()
 	list := exec.CommandContext(t.Context(), "go", "list", "-export", "-deps", "-f", "{{.ImportPath}} {{.Export}} {{.Name}}", "./...")
 	list.Dir, list.Env, list.Stderr = "../..", append(os.Environ(), programs.Env...), t.Output()
@@ -80,19 +85,25 @@ func exported(t *testing.T) (all map[string]bool, aliases map[string]string) {
 		}
 	}
 	from := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) { return os.Open(files[path]) })
-	all, aliases = map[string]bool{}, map[string]string{}
 	for _, path := range ours {
-		pkg, err := from.Import(path)
-		if err != nil {
-			t.Fatal(err)
-		}
+		packages = append(packages, testkit.Must(from.Import(path)))
+	}
+	return packages
+}
+
+// exported returns a string for everything that programs can use of our packages, and the
+// types that aliases stand for.
+func exported(t *testing.T) (all map[string]bool, aliases map[string]string) {
+	t.Helper()
+	all, aliases = map[string]bool{}, map[string]string{}
+	for _, pkg := range publicPackages(t) {
 		for _, name := range pkg.Scope().Names() {
 			if object := pkg.Scope().Lookup(name); object.Exported() {
 				for _, line := range describe(object) {
 					all[line] = true
 				}
 				if alias, is := object.Type().(*types.Alias); is {
-					aliases[short(path)+"."+name] = typeString(types.Unalias(alias))
+					aliases[short(pkg.Path())+"."+name] = typeString(types.Unalias(alias))
 				}
 			}
 		}
@@ -104,8 +115,10 @@ func exported(t *testing.T) (all map[string]bool, aliases map[string]string) {
 func isReleased(pkg string) bool {
 	rest, ours := strings.CutPrefix(pkg, module)
 	top, _, _ := strings.Cut(strings.TrimPrefix(rest, "/"), "/")
-	return ours && (rest == "/test/embedded" || !slices.Contains([]string{"internal", "cmd", "examples", "test", "tools"}, top))
+	return ours && !isInternal(pkg) && (rest == "/test/embedded" || !slices.Contains([]string{"cmd", "examples", "test", "tools"}, top))
 }
+
+func isInternal(pkg string) bool { return strings.Contains(pkg+"/", "/internal/") }
 
 // short is a package's path without the module's.
 func short(pkg string) string {
@@ -203,3 +216,10 @@ func typeString(t types.Type) string {
 		return types.TypeString(t, func(p *types.Package) string { return short(p.Path()) })
 	}
 }
+
+// These types were comparable in 3aa7bf25. apidiff does not check them, because they were aliases then.
+var (
+	_ map[onelease.Visitors]bool
+	_ map[onelease.Backend]bool
+	_ map[onelease.RouterStatus]bool
+)

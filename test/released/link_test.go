@@ -18,8 +18,8 @@ import (
 	"github.com/onelease/onelease/test/released/linkscript"
 )
 
-func transcript(t *testing.T) linkscript.Transcript {
-	return readJSON[linkscript.Transcript](t, "4a45c36/link/transcript.json")
+func transcript(t *testing.T, release string) linkscript.Transcript {
+	return readJSON[linkscript.Transcript](t, release+"/link/transcript.json")
 }
 
 // releasedPeer keeps conn alive as the release does, and returns the other frames. If silence is
@@ -73,8 +73,12 @@ func matches(got, recorded linkscript.Frame, varying ...string) bool {
 
 // The current client sends what the released one sent, and understands the released router.
 func TestLinkToReleasedRouter(t *testing.T) {
+	eachRelease(t, testLinkToReleasedRouter)
+}
+
+func testLinkToReleasedRouter(t *testing.T, release string) {
 	synctest.Test(t, func(t *testing.T) {
-		recorded := transcript(t)
+		recorded := transcript(t, release)
 		time.Sleep(time.Until(recorded.At))
 		client, router := memconn.Pair("router")
 		result := make(chan error)
@@ -99,6 +103,11 @@ func TestLinkToReleasedRouter(t *testing.T) {
 // The current router answers the released client as the released router did.
 func TestLinkFromReleasedClient(t *testing.T) {
 	t.Parallel()
+	eachRelease(t, testLinkFromReleasedClient)
+}
+
+func testLinkFromReleasedClient(t *testing.T, release string) {
+	t.Parallel()
 	_, access := linktest.Serve(t.Context(), t, privateNetwork(t), "a")
 	conn, err := access.Dial(t.Context())
 	testkit.Check(t, err)
@@ -116,7 +125,7 @@ func TestLinkFromReleasedClient(t *testing.T) {
 		}
 		return f
 	}
-	for i, f := range transcript(t).Frames {
+	for i, f := range transcript(t, release).Frames {
 		switch {
 		case f.Kind == "L":
 			return // the rest is valid only on the recorded network
@@ -128,7 +137,7 @@ func TestLinkFromReleasedClient(t *testing.T) {
 				copy(f.Body, lease)
 			}
 			conn.Write(f.Bytes())
-		case f.Kind != "T":
+		case f.Kind != "T" && f.Kind != "c":
 			got := next()
 			for got.Kind == "T" || got.Kind == "c" { // the release ignores the clock that precedes each "T"
 				got = next()
@@ -154,7 +163,12 @@ func TestLinkFromReleasedClient(t *testing.T) {
 // A released access file yields the same TLS key, so that both versions accept each other.
 func TestAccessFile(t *testing.T) {
 	t.Parallel()
-	access, err := link.ReadAccess(filepath.Join(copyOf(t, "4a45c36/router"), "router.access"))
+	eachRelease(t, testAccessFile)
+}
+
+func testAccessFile(t *testing.T, release string) {
+	t.Parallel()
+	access, err := link.ReadAccess(filepath.Join(copyOf(t, release+"/router"), "router.access"))
 	testkit.Check(t, err)
 	if access.Address != "127.0.0.1:7670" {
 		t.Errorf("address %q", access.Address)
@@ -173,7 +187,7 @@ func TestAccessFile(t *testing.T) {
 	conn, err := access.Dial(t.Context())
 	testkit.Check(t, err)
 	defer conn.Close()
-	if !linkscript.ServerKey(conn).Equal(transcript(t).ServerKey) {
+	if !linkscript.ServerKey(conn).Equal(transcript(t, release).ServerKey) {
 		t.Error("the router's TLS key has changed")
 	}
 }

@@ -1,6 +1,7 @@
 package released_test
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"log/slog"
@@ -35,6 +36,13 @@ func readJSON[T any](t *testing.T, name string) (v T) {
 	return v
 }
 
+// eachRelease runs a subtest for each of the releases.
+func eachRelease(t *testing.T, test func(t *testing.T, release string)) {
+	for _, release := range releases {
+		t.Run(release, func(t *testing.T) { test(t, release) })
+	}
+}
+
 func privateNetwork(t *testing.T) *privatenet.Network {
 	t.Helper()
 	network, err := privatenet.Start(t.Context(), privatenet.Config{Dir: t.TempDir()})
@@ -46,25 +54,30 @@ func privateNetwork(t *testing.T) *privatenet.Network {
 // A router keeps its identity, the routers that it knew and their profiles. The caches are loaded
 // directly, since a router starts without one that it cannot read.
 func TestRouterDirectory(t *testing.T) {
+	eachRelease(t, testRouterDirectory)
+}
+
+func testRouterDirectory(t *testing.T, release string) {
 	synctest.Test(t, func(t *testing.T) {
-		was := readJSON[struct{ Status routerd.Status }](t, "4a45c36/router-status.json").Status
+		was := readJSON[struct{ Status routerd.Status }](t, release+"/router-status.json").Status
 		time.Sleep(time.Until(was.Since) + 10*time.Minute)
-		network, err := router.ReadNetwork("testdata/4a45c36/network/network.toml")
+		network, err := router.ReadNetwork("testdata/" + release + "/network/network.toml")
 		testkit.Check(t, err)
-		if network.ID != 99 || len(network.Routers) != 1 || network.Routers[0] != filepath.FromSlash("testdata/4a45c36/network/routers") {
+		if network.ID != 99 || len(network.Routers) != 1 || network.Routers[0] != filepath.FromSlash("testdata/"+release+"/network/routers") {
 			t.Fatalf("network %+v", network)
 		}
-		dir := copyOf(t, "4a45c36/router")
+		dir := copyOf(t, release+"/router")
 		info, err := router.Describe(router.Config{Dir: dir, Network: network})
 		testkit.Check(t, err)
 		if hash := info.Hash(); i2p.Base64.EncodeToString(hash[:]) != was.Router {
 			t.Errorf("the router is %v, want %s", hash, was.Router)
 		}
-		upgraded, err := router.Start(t.Context(), router.Config{Dir: copyOf(t, "4a45c36/router"), Network: &router.Network{ID: 99, Sockets: unplugged{}}, Log: slog.New(slog.DiscardHandler)})
+		upgraded, err := router.Start(t.Context(), router.Config{Dir: copyOf(t, release+"/router"), Network: &router.Network{ID: 99, Sockets: unplugged{}}, Log: slog.New(slog.DiscardHandler)})
 		testkit.Check(t, err)
 		defer upgraded.Close()
-		if s := upgraded.Status(); s.Hash != info.Hash() || s.SSU2 != router.SSU2Outbound {
-			t.Errorf("an upgrade must keep the identity and expose nothing: %+v", s)
+		mode := cmp.Or(router.SSU2Mode(was.SSU2), router.SSU2Outbound) // 4a45c36 had no SSU2
+		if s := upgraded.Status(); s.Hash != info.Hash() || s.SSU2 != mode {
+			t.Errorf("an upgrade must keep the identity and expose nothing new: %+v", s)
 		}
 		db := netdb.New(netdb.Config{Network: network.ID, Self: info.Hash(), Private: true})
 		_, err = db.Load(filepath.Join(dir, "netdb"))
@@ -109,7 +122,12 @@ func servesOnOwnRouter(t *testing.T, cfg onelease.Config, dest i2p.Destination) 
 
 func TestSiteOnOwnRouters(t *testing.T) {
 	t.Parallel()
-	dir := copyOf(t, "4a45c36/up")
+	eachRelease(t, testSiteOnOwnRouters)
+}
+
+func testSiteOnOwnRouters(t *testing.T, release string) {
+	t.Parallel()
+	dir := copyOf(t, release+"/up")
 	keys, err := i2p.ReadKeyFile(filepath.Join(dir, onelease.KeysFile))
 	testkit.Check(t, err)
 	servesOnOwnRouter(t, onelease.Config{Dir: dir}, keys.Destination)
@@ -118,7 +136,13 @@ func TestSiteOnOwnRouters(t *testing.T) {
 // The backend that stood by in the released cluster takes over and serves.
 func TestClusterOnOwnRouters(t *testing.T) {
 	t.Parallel()
-	dir, keys := copyOf(t, "4a45c36/cluster"), siteKeys(t)
+	t.Run("4a45c36", func(t *testing.T) { testClusterOnOwnRouters(t, "4a45c36/cluster", 2) })
+	t.Run("3aa7bf25", func(t *testing.T) { testClusterOnOwnRouters(t, "3aa7bf25/cluster-v3", 3) })
+}
+
+func testClusterOnOwnRouters(t *testing.T, name string, version uint32) {
+	t.Parallel()
+	dir, keys := copyOf(t, name), siteKeys(t)
 	local, err := cluster.StartLocal(t.Context(), cluster.LocalConfig{Dir: dir, Balancers: 1, Keys: keys, Logger: quiet(t)})
 	testkit.Check(t, err)
 	defer local.Close()
@@ -130,6 +154,9 @@ func TestClusterOnOwnRouters(t *testing.T) {
 	servesOnOwnRouter(t, onelease.Config{Cluster: backend}, keys.Destination)
 	if _, after := local.Issued(); before == 0 || after <= before {
 		t.Errorf("the newest LeaseSet is number %d, and it was %d", after, before)
+	}
+	if got := local.Nodes()[0].Store().State().Version; got != version {
+		t.Errorf("state version = %d, want %d", got, version)
 	}
 }
 

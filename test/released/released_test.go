@@ -1,6 +1,6 @@
 // Package released_test holds Onelease to its promise: every version opens the files of all
 // released ones before it, and goes on with them. testdata was written by the program of
-// that version; see make.sh and make-4a45c36.sh.
+// that version; see the scripts make*.sh.
 package released_test
 
 import (

@@ -1,5 +1,5 @@
 // Command record writes the golden files that no onelease command makes, below the working
-// directory. make-4a45c36.sh compiles it against that release.
+// directory. The scripts make-COMMIT.sh compile it against their release.
 //
 //	record network    run a private network until SIGTERM, and describe it in network/
 //	record link       write link/transcript.json, by talking to the router in router/

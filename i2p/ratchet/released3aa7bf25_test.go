@@ -1,0 +1,59 @@
+//go:build linux
+
+package ratchet
+
+import (
+	"crypto/ecdh"
+	"encoding/json"
+	"errors"
+	"os"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease/internal/testkit"
+)
+
+// The session store of release 3aa7bf25, the first with marker files, decodes. Each of its sessions and
+// incoming handshakes opens the message that was in flight. test/released/record wrote both.
+func TestReleasedStoreWithMarkers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		testkit.Check(t, os.CopyFS(dir, os.DirFS("../../test/released/testdata/3aa7bf25/sessions")))
+		var recorded struct {
+			At            time.Time
+			Key, LeaseSet []byte
+			InFlight      map[string][]byte
+		}
+		testkit.Check(t, json.Unmarshal(testkit.Must(os.ReadFile(dir+"/messages.json")), &recorded))
+		time.Sleep(time.Until(recorded.At) + time.Second)
+
+		// A copy is never resumed, so give this one the identity of an original.
+		f := testkit.Must(os.OpenFile(filePath(dir, 1), os.O_RDWR, 0))
+		defer f.Close()
+		identity := identityOf(f)
+		testkit.Must(f.WriteAt(identity[:], int64(len(fileMagic)+saltSize)))
+		values, err := readFile(dir, 1, [32]byte{})
+		testkit.Check(t, err)
+
+		sessions, err := New(Config{Key: testkit.Must(ecdh.X25519().NewPrivateKey(recorded.Key)), Store: NewCopyStore(values)})
+		testkit.Check(t, err)
+		testkit.Check(t, sessions.SetLeaseSet(recorded.LeaseSet))
+		if len(recorded.InFlight) != 8 {
+			t.Fatalf("%d messages in flight, want 8", len(recorded.InFlight))
+		}
+		for stage, garlic := range recorded.InFlight {
+			var m Message
+			if err := sessions.Open(garlic, &m); strings.HasPrefix(stage, "outgoing") {
+				if !errors.Is(err, ErrUnknown) { // the release stored no handshake that it began itself
+					t.Errorf("%s: Open = %v, want ErrUnknown", stage, err)
+				}
+			} else if err != nil || len(m.Cloves) != 1 || string(m.Cloves[0].Body) != stage {
+				t.Errorf("%s: Open gave cloves %v and error %v, want the stage's name", stage, m.Cloves, err)
+			} else if _, err := m.Session.Seal(nil, m.Cloves, Options{}); err != nil {
+				t.Errorf("%s: reply: %v", stage, err)
+			}
+		}
+	})
+}

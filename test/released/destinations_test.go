@@ -1,0 +1,139 @@
+package released_test
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/keystore"
+	"github.com/onelease/onelease/balancer/solo"
+	"github.com/onelease/onelease/frontend"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/linktest"
+	"github.com/onelease/onelease/raftstate"
+	"github.com/onelease/onelease/test/embedded"
+)
+
+// Each site of a released "onelease up" keeps its address, and continues its sequence of LeaseSets.
+func TestSeveralSites(t *testing.T) {
+	t.Parallel()
+	dir, was := copyOf(t, "3aa7bf25/up"), readJSON[struct{ Status upd.Status }](t, "3aa7bf25/up-status.json").Status.Sites
+	issued := func() (all []uint64) {
+		for i, name := range []string{"", "blog", "shop"} {
+			store := testkit.Must(solo.Open(upd.SiteDir(dir, name)))
+			all = append(all, store.State().Destination(testkit.Must(i2p.ParseBase32(was[i].Destination))).LastSeq)
+			testkit.Check(t, store.Close())
+		}
+		return all
+	}
+	before := issued()
+	access, _ := linktest.Serve(t.Context(), t, privateNetwork(t), "a")
+	echo := func() []daemon.Service { return []daemon.Service{{Builtin: "echo"}} }
+	cfg := upd.Default()
+	cfg.Dir, cfg.Hops, cfg.Services, cfg.Logger = dir, 2, echo(), quiet(t)
+	cfg.OwnRouters = []upd.OwnRouter{{Name: "a", Access: access}}
+	cfg.Sites = []upd.SiteConfig{{Name: "blog", Services: echo()}, {Name: "shop", Services: echo()}}
+	process, err := upd.Start(cfg)
+	testkit.Check(t, err)
+	for i, s := range process.Sites() {
+		if s.Name() != was[i].Name || s.Address() != was[i].Destination {
+			t.Errorf("site %d is %s at %s, want %s at %s", i, s.Name(), s.Address(), was[i].Name, was[i].Destination)
+		}
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	result := make(chan error, 1)
+	go func() { result <- process.Run(ctx, t.Context()) }()
+	testkit.Within(t, 2*time.Minute, "all sites are ready", func() bool { return process.Watch().Ready() })
+	stop()
+	testkit.Check(t, <-result)
+	for i, after := range issued() {
+		if before[i] == 0 || after <= before[i] {
+			t.Errorf("site %s: sequence number went from %d to %d, want an increase from above 0", was[i].Name, before[i], after)
+		}
+	}
+}
+
+// In a cluster of state version 4, the balancer opens the keys in its "destinations" and signs for the
+// added Destination, the frontend accepts that LeaseSet after the fencing token in its own, and the
+// backend serves.
+func TestAddedDestination(t *testing.T) {
+	t.Parallel()
+	dir := copyOf(t, "3aa7bf25/cluster-v4")
+	shop := testkit.Must(i2p.ReadKeyFile(filepath.Join(dir, "shop.dat"))).Destination
+	fenceFile := filepath.Join(dir, "f1", "destinations", shop.Base32(), "fence.json")
+	fence := string(testkit.Must(os.ReadFile(fenceFile)))
+	local, err := cluster.StartLocal(t.Context(), cluster.LocalConfig{Dir: dir, Balancers: 1, Keys: siteKeys(t), Logger: quiet(t)})
+	testkit.Check(t, err)
+	defer local.Close()
+
+	network := embedded.Start(embedded.Config{Members: 1})
+	defer network.Close()
+	router, credentials := network.Routers()[0], testkit.Must(pki.NewReloader(filepath.Join(dir, "f1")))
+	sam := testkit.Must(net.Listen("tcp", "127.0.0.1:0"))
+	f, err := frontend.New(frontend.Config{
+		Name: "f1", Dir: filepath.Join(dir, "f1"), Member: true, Publisher: true, AllDestinations: true, Logger: slog.New(slog.DiscardHandler),
+		SAM: []net.Listener{sam}, SAMTLS: pki.DemandTLS(credentials, []pki.Role{pki.Backend}),
+		Router:  frontend.RouterConfig{Addr: router.Addr, Dial: router.Dial},
+		Control: frontend.ControlConfig{Balancers: local.Addresses(), Dial: local.Dial, TLS: pki.ClientTLS(credentials, pki.Balancer, "")},
+	})
+	testkit.Check(t, err)
+	ctx, stop := context.WithCancel(t.Context())
+	result := make(chan error, 1)
+	go func() { result <- f.Run(ctx) }()
+	defer func() { stop(); <-result }()
+	testkit.Until(t, "the frontend stores a newer fencing token for shop", func() bool { return string(testkit.Must(os.ReadFile(fenceFile))) != fence })
+
+	dial := func(ctx context.Context, addr string) (net.Conn, error) {
+		if addr == sam.Addr().String() {
+			return new(net.Dialer).DialContext(ctx, "tcp", addr)
+		}
+		return local.Dial(ctx, addr)
+	}
+	backend := &onelease.Cluster{Dir: filepath.Join(dir, "web"), Balancers: local.Addresses(), Dial: dial}
+	node, err := onelease.Start(onelease.Config{Cluster: backend, Frontends: []string{sam.Addr().String()}, Service: hello, Logger: quiet(t)})
+	testkit.Check(t, err)
+	defer node.Close()
+	client := network.Remote().Client()
+	defer client.CloseIdleConnections()
+	client.Timeout = 10 * time.Second
+	testkit.Until(t, "a visitor gets the page of shop", func() bool {
+		response, err := client.Get("http://" + shop.Base32() + "/")
+		return err == nil && response.Body.Close() == nil
+	})
+
+	state := local.Nodes()[0].Store().State()
+	if policy := state.Destination(shop.Hash()).Policy; state.Version != 4 || policy == nil || policy.OwnLife != 70*time.Second {
+		t.Errorf("state version %d, policy of shop %+v; want version 4 and an own life of 70 s", state.Version, policy)
+	}
+}
+
+// Backups of state versions 3 and 4 restore their cluster, and the latter also the added Destination's keys.
+func TestBackupsOfLaterVersions(t *testing.T) {
+	t.Parallel()
+	secret := testkit.Must(keystore.IdentityFile(filepath.Join(copyOf(t, "cluster"), "identity")))
+	for name, added := range map[string]int{"cluster-v3": 0, "cluster-v4": 1} {
+		dir := copyOf(t, "3aa7bf25/"+name)
+		file := testkit.Must(os.Open(filepath.Join(dir, "state.backup")))
+		defer file.Close()
+		backup, err := raftstate.ReadBackup(file)
+		testkit.Check(t, err)
+		b1 := filepath.Join(dir, "b1")
+		testkit.Check(t, os.RemoveAll(filepath.Join(b1, "raft")))
+		testkit.Check(t, os.RemoveAll(filepath.Join(b1, "destinations")))
+		testkit.Check(t, cluster.RestoreDir(b1, backup))
+		leads(t, b1, secret)
+		if keys, _ := filepath.Glob(filepath.Join(b1, "destinations", "*.sealed")); len(keys) != added {
+			t.Errorf("%s: restored keys %q, want %d", name, keys, added)
+		}
+	}
+}

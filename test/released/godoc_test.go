@@ -1,0 +1,86 @@
+package released_test
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/onelease/onelease/internal/testkit"
+)
+
+// "go doc" shows the fields and methods of a type only in the package that declares it. So no type of
+// the root package may be an alias, be defined as another named type, or embed one.
+func TestRootTypesAreDeclared(t *testing.T) {
+	t.Parallel()
+	count := 0
+	for _, file := range testkit.Must(filepath.Glob("../../*.go")) {
+		ast.Inspect(testkit.Must(parser.ParseFile(token.NewFileSet(), file, nil, 0)), func(n ast.Node) bool {
+			spec, ok := n.(*ast.TypeSpec)
+			if !ok || !spec.Name.IsExported() {
+				return true
+			}
+			count++
+			var members *ast.FieldList
+			switch literal := spec.Type.(type) {
+			case *ast.StructType:
+				members = literal.Fields
+			case *ast.InterfaceType:
+				members = literal.Methods
+			}
+			if members == nil || slices.ContainsFunc(members.List, func(f *ast.Field) bool { return f.Names == nil }) {
+				t.Errorf("%s: go doc does not show all fields and methods of %s", filepath.Base(file), spec.Name)
+			}
+			return true
+		})
+	}
+	if count < 19 {
+		t.Errorf("found %d types, want at least 19", count)
+	}
+}
+
+// A program cannot name an internal type, and its documentation is not published. docs/go-api.md must
+// therefore explain each public name that leads to one.
+func TestInternalTypesAreDocumented(t *testing.T) {
+	t.Parallel()
+	internal := regexp.MustCompile(`[\w/]*\binternal/[\w/]+\.\w+`)
+	found := map[string]string{}
+	for _, pkg := range publicPackages(t) {
+		for _, name := range pkg.Scope().Names() {
+			object := pkg.Scope().Lookup(name)
+			if !object.Exported() {
+				continue
+			}
+			lines := describe(object)
+			if _, isType := object.(*types.TypeName); isType {
+				lines = append(lines, short(pkg.Path())+"."+name+": "+typeString(object.Type())) // an alias's target
+			}
+			for _, line := range lines {
+				if name, signature, _ := strings.Cut(line, ": "); internal.MatchString(signature) {
+					found[name] = internal.FindString(signature)
+				}
+			}
+		}
+	}
+	documented := map[string]bool{}
+	page := string(testkit.Must(os.ReadFile("../../docs/go-api.md")))
+	for _, row := range regexp.MustCompile("(?m)^\\| (`[^|]+)\\|").FindAllStringSubmatch(page, -1) {
+		for name := range strings.FieldsFuncSeq(row[1], func(r rune) bool { return strings.ContainsRune("`, ", r) }) {
+			if documented[name] = true; found[name] == "" {
+				t.Errorf("docs/go-api.md lists %s, which leads to no internal type", name)
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(found)) {
+		if !documented[name] {
+			t.Errorf("%s leads to %s: use a public type, or explain it in docs/go-api.md", name, found[name])
+		}
+	}
+}
