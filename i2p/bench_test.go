@@ -35,7 +35,7 @@ func BenchmarkLeaseSet2ParseVerify(b *testing.B) {
 	}
 }
 
-// BenchmarkVerify has one signature by i2pd of each type.
+// BenchmarkVerify verifies one i2pd signature of each type.
 func BenchmarkVerify(b *testing.B) {
 	for _, row := range readVectors(b, "signatures.tsv") {
 		dest, err := ParseDestinationBase64(row[1])
@@ -57,7 +57,7 @@ func BenchmarkVerify(b *testing.B) {
 	}
 }
 
-// BenchmarkSign has keys of each type.
+// BenchmarkSign signs with a key of each type.
 func BenchmarkSign(b *testing.B) {
 	for _, kind := range slices.Sorted(maps.Keys(sigInfos)) {
 		b.Run(kind.String(), func(b *testing.B) {

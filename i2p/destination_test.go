@@ -23,21 +23,21 @@ func TestDestinationOfI2PD(t *testing.T) {
 		}
 		crypto := CryptoType(sigType(t, row[1]))
 		if dest.SigType() == SigDSASHA1 {
-			crypto = CryptoElGamal // has no certificate to say otherwise
+			crypto = CryptoElGamal // DSA has no key certificate, so the default applies
 		}
 		if dest.SigType() != sigType(t, row[0]) || dest.CryptoType() != crypto {
-			t.Errorf("types %v and %d, want %s and %s", dest.SigType(), dest.CryptoType(), row[0], row[1])
+			t.Errorf("signature and crypto types = %v and %d, want %s and %s", dest.SigType(), dest.CryptoType(), row[0], row[1])
 		}
 		if dest.Base32() != row[2] || dest.Base64() != row[3] || dest.Size() != len(dest.Bytes()) {
-			t.Errorf("is %s, want %s", dest.Base32(), row[2])
+			t.Errorf("Base32 = %s, want %s (or Base64 or Size differs)", dest.Base32(), row[2])
 		}
 		hash, err := ParseBase32(strings.ToUpper(row[2]))
 		if err != nil || hash != dest.Hash() {
-			t.Errorf("%s reads as %v, %v", row[2], hash, err)
+			t.Errorf("ParseBase32 of upper-case %s = %v, %v; want the Destination's hash", row[2], hash, err)
 		}
 		unpadded, err := ParseDestinationBase64(strings.TrimRight(row[3], "="))
 		if err != nil || unpadded != dest {
-			t.Errorf("not padded: %v", err)
+			t.Errorf("ParseDestinationBase64 without padding failed or differs: %v", err)
 		}
 	}
 }
@@ -46,10 +46,10 @@ func TestParseDestinationLeavesTheRest(t *testing.T) {
 	dest := mustGenerate(t).Destination
 	again, n, err := ParseDestination(append(dest.Bytes(), "more"...))
 	if err != nil || n != dest.Size() || again != dest {
-		t.Errorf("%v of %d bytes, %v", again, n, err)
+		t.Errorf("ParseDestination = %v, %d, %v; want %v, %d, nil", again, n, err, dest, dest.Size())
 	}
 	if _, err := ParseDestinationBase64(Base64.EncodeToString(append(dest.Bytes(), 0))); !errors.Is(err, ErrInvalid) {
-		t.Errorf("error %v, want ErrInvalid", err)
+		t.Errorf("ParseDestinationBase64 with a trailing byte = %v, want ErrInvalid", err)
 	}
 }
 
@@ -90,7 +90,7 @@ func TestParseBase32Refuses(t *testing.T) {
 	}
 }
 
-// readVectors returns the rows of a file in testdata, see its README.
+// readVectors returns the rows of a file in testdata. The README there describes the files.
 func readVectors(t testing.TB, name string) [][]string {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join("testdata", name))

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// The targets check that parsers do not panic, and that a parsed value is encoded to the same
-// bytes, if the format has only one encoding.
+// The fuzz targets check that parsers do not panic and, if a format has only one encoding, that a
+// parsed value encodes to the same bytes.
 
 func FuzzParseDestination(f *testing.F) {
 	for _, row := range readVectors(f, "dest-generate.tsv") {
@@ -18,7 +18,7 @@ func FuzzParseDestination(f *testing.F) {
 			return
 		}
 		if !bytes.Equal(dest.Bytes(), b[:n]) {
-			t.Error("changed on the way")
+			t.Error("Destination does not encode to the parsed bytes")
 		}
 		key := dest.SigningKey()
 		_ = key.Verify(b, make([]byte, key.Type.SignatureSize()))
@@ -36,7 +36,7 @@ func FuzzParseMapping(f *testing.F) {
 		}
 		again, err := m.AppendTo(nil)
 		if err != nil || len(again) != n {
-			t.Errorf("%d bytes became %d: %v", n, len(again), err)
+			t.Errorf("parsed %d bytes, but encoded %d, error %v", n, len(again), err)
 		}
 	})
 }
@@ -59,10 +59,10 @@ func FuzzParseLeaseSet2(f *testing.F) {
 		_ = ls.Verify()
 		body, err := ls.AppendBody(nil)
 		if err != nil || len(body)+len(ls.Signature) != n {
-			t.Errorf("%d bytes became %d: %v", n, len(body)+len(ls.Signature), err)
+			t.Errorf("parsed %d bytes, but encoded %d, error %v", n, len(body)+len(ls.Signature), err)
 		}
 		if same := bytes.Equal(body, b[:len(body)]); same != (ls.original == nil) {
-			t.Errorf("same %v, but foreign %v", same, ls.original)
+			t.Errorf("encodes to the parsed bytes: %v, but original = %v; want original set only if they differ", same, ls.original)
 		}
 	})
 }
@@ -77,7 +77,7 @@ func FuzzParseKeys(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		k, err := ParseKeys(b)
 		if err == nil && !bytes.Equal(k.Bytes(), b) {
-			t.Error("changed on the way")
+			t.Error("Keys do not encode to the parsed bytes")
 		}
 	})
 }
@@ -89,7 +89,7 @@ func FuzzParseOfflineSignature(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte, by uint16) {
 		o, n, err := ParseOfflineSignature(b, SigType(by))
 		if err == nil && !bytes.Equal(o.AppendTo(nil), b[:n]) {
-			t.Error("changed on the way")
+			t.Error("OfflineSignature does not encode to the parsed bytes")
 		}
 	})
 }

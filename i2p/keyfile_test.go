@@ -30,11 +30,11 @@ func TestReadKeyFileOfI2PD(t *testing.T) {
 			continue
 		}
 		if k.Destination.Base32() != b32 {
-			t.Errorf("%s is %v, want %s", name, k, b32)
+			t.Errorf("%s: address = %v, want %s", name, k, b32)
 		}
 		raw, _ := os.ReadFile(filepath.Join("testdata", name))
 		if !bytes.Equal(k.Bytes(), raw) {
-			t.Errorf("%s is not written as it was read", name)
+			t.Errorf("%s: Bytes differs from the file", name)
 		}
 	}
 }
@@ -52,13 +52,13 @@ func TestWriteKeyFile(t *testing.T) {
 				t.Fatal(err)
 			}
 			if !bytes.Equal(again.Bytes(), k.Bytes()) {
-				t.Errorf("format %d: keys changed on the way", format)
+				t.Errorf("format %d: keys differ after a write and a read", format)
 			}
 			if err := CheckKeyFile(path); err != nil {
 				t.Error(err)
 			}
 			if files, _ := os.ReadDir(filepath.Dir(path)); len(files) != 1 {
-				t.Errorf("%d files left behind, want 1", len(files))
+				t.Errorf("directory has %d files, want 1", len(files))
 			}
 		}
 	}
@@ -68,13 +68,13 @@ func TestReadKeyFileBase64(t *testing.T) {
 	k := mustGenerate(t)
 	text := k.Base64()
 	for name, content := range map[string]string{
-		"as SAM says it":  text,
+		"bare":            text,
 		"newline":         text + "\n",
 		"Windows newline": text + "\r\n",
 		"not padded":      strings.TrimRight(text, "=") + "\n",
 		"wrapped":         text[:400] + "\n" + text[400:] + "\n",
 		"indented":        "  " + text[:400] + "\n  " + text[400:] + "\n",
-		"UTF-8 mark":      "\ufeff" + text + "\r\n",
+		"UTF-8 BOM":       "\ufeff" + text + "\r\n",
 		"UTF-16":          string(utf16Bytes(text)),
 		"quotes":          `"` + text + `"` + "\n",
 		"DEST REPLY":      "DEST REPLY PUB=" + k.Destination.Base64() + " PRIV=" + text + "\n",
@@ -87,7 +87,7 @@ func TestReadKeyFileBase64(t *testing.T) {
 			t.Fatal(err)
 		}
 		if again, err := ReadKeyFile(path); err != nil || again.Destination != k.Destination {
-			t.Errorf("%s: %v, %v", name, again, err)
+			t.Errorf("%s: ReadKeyFile = %v, %v; want the original keys", name, again, err)
 		}
 	}
 }
@@ -112,10 +112,10 @@ func TestWriteKeyFileNeverOverwrites(t *testing.T) {
 		t.Errorf("error %v, want fs.ErrExist that names %s", err, path)
 	}
 	if k, err := ReadKeyFile(path); err != nil || k.Destination != first.Destination {
-		t.Errorf("the first keys are gone: %v, %v", k, err)
+		t.Errorf("ReadKeyFile after the refused write = %v, %v; want the first keys", k, err)
 	}
 	if files, _ := os.ReadDir(filepath.Dir(path)); len(files) != 1 {
-		t.Errorf("%d files left behind, want 1", len(files))
+		t.Errorf("directory has %d files, want 1", len(files))
 	}
 }
 
@@ -127,7 +127,7 @@ func TestWriteKeyFileRefusesBrokenKeys(t *testing.T) {
 		t.Errorf("error %v, want ErrTruncated", err)
 	}
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
-		t.Error("a file was written")
+		t.Error("key file exists after WriteKeyFile failed")
 	}
 }
 
@@ -137,9 +137,9 @@ func TestReadKeyFileErrors(t *testing.T) {
 	wrong := bytes.Clone(good)
 	wrong[len(wrong)-1] ^= 1
 	for name, c := range map[string]struct {
-		content []byte
-		want    error
-		says    string
+		content  []byte
+		want     error
+		wantText string
 	}{
 		"empty":         {nil, ErrTruncated, "want a private key file"},
 		"large":         {make([]byte, maxKeyFile+1), ErrInvalid, "key file is larger than"},
@@ -156,11 +156,11 @@ func TestReadKeyFileErrors(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err := ReadKeyFile(path)
-		if !errors.Is(err, c.want) || !strings.Contains(err.Error(), c.says) || !strings.Contains(err.Error(), path) {
-			t.Errorf("%s: error %v, want %v that says %q and names the file", name, err, c.want, c.says)
+		if !errors.Is(err, c.want) || !strings.Contains(err.Error(), c.wantText) || !strings.Contains(err.Error(), path) {
+			t.Errorf("%s: error %v, want %v that contains %q and the path", name, err, c.want, c.wantText)
 		}
 		if err != nil && strings.Contains(err.Error(), "secret") {
-			t.Errorf("%s: error shows the content: %v", name, err)
+			t.Errorf("%s: error reveals the file's content: %v", name, err)
 		}
 	}
 	if _, err := ReadKeyFile(filepath.Join(t.TempDir(), "none")); !errors.Is(err, fs.ErrNotExist) {
@@ -178,11 +178,12 @@ func TestCheckKeyFile(t *testing.T) {
 	}
 	err := CheckKeyFile(path)
 	if !errors.Is(err, ErrPermissions) || !strings.Contains(err.Error(), "chmod 600 "+path) {
-		t.Errorf("error %v, want ErrPermissions with the remedy", err)
+		t.Errorf("error %v, want ErrPermissions with the chmod command", err)
 	}
 }
 
-// TestReplaceKeyFile replaces only transient keys: other files may be the only copy.
+// TestReplaceKeyFile checks that only transient keys can replace a file, since any other key file
+// may be the only copy.
 func TestReplaceKeyFile(t *testing.T) {
 	plain := mustGenerate(t)
 	path := filepath.Join(t.TempDir(), "keys")
@@ -194,7 +195,7 @@ func TestReplaceKeyFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := ReplaceKeyFile(path, plain, KeyBinary); !errors.Is(err, ErrInvalid) {
-		t.Errorf("the Destination's own key: %v", err)
+		t.Errorf("ReplaceKeyFile with the master key = %v, want ErrInvalid", err)
 	}
 	f, err := os.Open(path)
 	if err != nil {
@@ -203,7 +204,7 @@ func TestReplaceKeyFile(t *testing.T) {
 	defer f.Close()
 	got, format, err := ReadKeys(f)
 	if err != nil || format != KeyBinary || !bytes.Equal(got.Bytes(), second.Bytes()) {
-		t.Errorf("format %v, %v", format, err)
+		t.Errorf("ReadKeys: format %v, error %v; want the second keys in KeyBinary", format, err)
 	}
 	if err := CheckKeyFile(path); err != nil {
 		t.Error(err)
@@ -226,27 +227,27 @@ func TestKeysOfI2PD(t *testing.T) {
 				t.Fatal(err)
 			}
 			if k.Destination.Base32() != b32 || k.Destination.Base64() != public || k.SigType() != kind {
-				t.Errorf("read %v of type %v, want %s", k, k.SigType(), b32)
+				t.Errorf("parsed %v of type %v, want %s", k, k.SigType(), b32)
 			}
 			if k.Base64() != private {
-				t.Error("does not write what it read")
+				t.Error("Base64 differs from the parsed text")
 			}
 		})
 	}
 }
 
-// TestOfflineKeysOfI2PD does the same with offline keys, and verifies what the
-// transient key signed.
+// TestOfflineKeysOfI2PD is like TestKeysOfI2PD for offline keys. It also verifies a signature of
+// the transient key.
 func TestOfflineKeysOfI2PD(t *testing.T) {
 	for _, row := range readVectors(t, "offline.tsv") {
 		b32, private, message, signature := row[2], row[3], fromHex(t, row[4]), fromHex(t, row[5])
-		t.Run(row[0]+" permits "+row[1], func(t *testing.T) {
+		t.Run(row[0]+" delegates to "+row[1], func(t *testing.T) {
 			k, err := ParseKeysBase64(private)
 			if err != nil {
 				t.Fatal(err)
 			}
 			if k.Destination.Base32() != b32 || k.Destination.SigType() != sigType(t, row[0]) || k.SigType() != sigType(t, row[1]) {
-				t.Errorf("read %v, want %s", k, b32)
+				t.Errorf("parsed %v, want %s with the vector's signature types", k, b32)
 			}
 			if want := time.Unix(0x7fffffff, 0); !k.Offline.Expires.Equal(want) {
 				t.Errorf("expires %v, want %v", k.Offline.Expires, want)
@@ -255,7 +256,7 @@ func TestOfflineKeysOfI2PD(t *testing.T) {
 				t.Error(err)
 			}
 			if k.Base64() != private {
-				t.Error("does not write what it read")
+				t.Error("Base64 differs from the parsed text")
 			}
 		})
 	}
@@ -272,18 +273,18 @@ func TestParseKeysRefuses(t *testing.T) {
 		return b
 	}
 	for name, c := range map[string]struct {
-		in   []byte
-		want error
-		says string
+		in       []byte
+		want     error
+		wantText string
 	}{
 		"empty":               {nil, ErrTruncated, "destination"},
 		"public part only":    {k.Destination.Bytes(), ErrInvalid, "the public part"},
-		"cut":                 {good[:len(good)-1], ErrTruncated, "287 bytes after the Destination, want 288"},
+		"truncated":           {good[:len(good)-1], ErrTruncated, "287 bytes after the Destination, want 288"},
 		"too long":            {append(bytes.Clone(good), 0), ErrInvalid, "1 trailing bytes"},
 		"other private key":   {broken(good, len(good)-1), ErrInvalid, "does not match"},
 		"other public key":    {broken(good, keysSize-1), ErrInvalid, "does not match"},
 		"no key at all":       {append(bytes.Clone(good[:seed]), make([]byte, 32)...), ErrTruncated, "all zeros"},
-		"offline, cut":        {offline[:len(offline)-1], ErrTruncated, "offline signature"},
+		"offline, truncated":  {offline[:len(offline)-1], ErrTruncated, "offline signature"},
 		"offline, unsigned":   {broken(offline, len(good)+40), ErrSignature, "offline signature"},
 		"offline, other key":  {broken(offline, len(offline)-1), ErrInvalid, "does not match"},
 		"other encryption":    {broken(good, keysSize+5), ErrUnsupported, "encryption type 256"},
@@ -291,14 +292,14 @@ func TestParseKeysRefuses(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := ParseKeys(c.in)
-			if !errors.Is(err, c.want) || !strings.Contains(err.Error(), c.says) {
-				t.Errorf("error %v, want %v that says %q", err, c.want, c.says)
+			if !errors.Is(err, c.want) || !strings.Contains(err.Error(), c.wantText) {
+				t.Errorf("error %v, want %v that contains %q", err, c.want, c.wantText)
 			}
 		})
 	}
 }
 
-// offlineKeys makes keys with a transient key, signed by k.
+// offlineKeys returns keys with a transient key that is signed by k.
 func offlineKeys(t testing.TB, k *Keys) *Keys {
 	t.Helper()
 	transient := mustGenerate(t)
@@ -320,7 +321,7 @@ func TestKeysRoundTrip(t *testing.T) {
 			rt.Fatal(err)
 		}
 		if !bytes.Equal(again.Bytes(), k.Bytes()) || again.SigType() != k.SigType() {
-			rt.Fatal("keys changed on the way")
+			rt.Fatal("keys differ after Bytes and ParseKeys")
 		}
 	})
 }

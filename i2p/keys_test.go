@@ -14,7 +14,7 @@ import (
 	"testing"
 )
 
-// TestKeysShowNoSecret prints keys in every way that a log may.
+// TestKeysShowNoSecret checks that no form of logging or formatting reveals the private key.
 func TestKeysShowNoSecret(t *testing.T) {
 	k := mustGenerate(t)
 	var log bytes.Buffer
@@ -29,21 +29,21 @@ func TestKeysShowNoSecret(t *testing.T) {
 		seen += fmt.Sprintf(verb+verb, k, *k)
 	}
 	if !strings.Contains(seen, k.Destination.Base32()) {
-		t.Error("the address is not shown")
+		t.Error("output does not contain the address")
 	}
 	for _, secret := range []string{
 		string(k.Signing), hex.EncodeToString(k.Signing), fmt.Sprint(k.Signing), fmt.Sprintf("%#v", k.Signing)[6:],
 		Base64.EncodeToString(k.Signing)[:40], strings.NewReplacer("-", "+", "~", "/").Replace(Base64.EncodeToString(k.Signing)),
 	} {
 		if strings.Contains(seen, secret) {
-			t.Errorf("the private key is shown as %q", secret)
+			t.Errorf("output contains the private key as %q", secret)
 		}
 	}
 }
 
 func TestSignFollowsSigning(t *testing.T) {
 	k, other := mustGenerate(t), mustGenerate(t)
-	k.Signing = other.Signing // by hand: the key expanded before no longer counts
+	k.Signing = other.Signing // set directly, so the cached expanded key must not be used
 	signature, err := k.Sign([]byte("message"))
 	if err != nil {
 		t.Fatal(err)
@@ -53,8 +53,8 @@ func TestSignFollowsSigning(t *testing.T) {
 	}
 }
 
-// TestSignWithKeysOfI2PD signs with keys of a router. Its verifiers are tested with a router's
-// signatures.
+// TestSignWithKeysOfI2PD signs with keys that i2pd generated. The verifiers are tested separately,
+// with i2pd's signatures.
 func TestSignWithKeysOfI2PD(t *testing.T) {
 	signed := map[SigType]bool{}
 	for _, row := range readVectors(t, "dest-generate.tsv") {
@@ -68,13 +68,13 @@ func TestSignWithKeysOfI2PD(t *testing.T) {
 		message := []byte("I2P signs this.")
 		signature, err := k.Sign(message)
 		if err != nil {
-			t.Fatalf("%v: %v", k.SigType(), err)
+			t.Fatalf("Sign with %v: %v", k.SigType(), err)
 		}
 		checkVerifier(t, k.Destination.SigningKey(), message, signature)
 		signed[k.SigType()] = true
 	}
-	if len(signed) != 6 { // DSA, three of ECDSA, Ed25519, RedDSA
-		t.Errorf("%d types: %v", len(signed), signed)
+	if len(signed) != 6 { // DSA, three ECDSA curves, Ed25519, RedDSA
+		t.Errorf("signed with %d types, want 6: %v", len(signed), signed)
 	}
 }
 
@@ -91,11 +91,11 @@ func TestSignRefusesKeys(t *testing.T) {
 func TestGenerateKeysPadding(t *testing.T) {
 	raw := mustGenerate(t).Destination.Bytes()
 	if len(raw) != 391 {
-		t.Fatalf("%d bytes, want 391", len(raw))
+		t.Fatalf("Destination has %d bytes, want 391", len(raw))
 	}
 	for at := 32; at < 352; at += 32 { // proposal 161
 		if !bytes.Equal(raw[at:at+32], raw[:32]) {
-			t.Fatalf("block at %d is not the first one again", at)
+			t.Fatalf("padding block at %d differs from the first block", at)
 		}
 	}
 }
@@ -116,7 +116,7 @@ func TestEpochKey(t *testing.T) {
 		t.Errorf("%d different keys, want 9", len(seen))
 	}
 	if _, err := (&Keys{}).EpochKey(0); err == nil {
-		t.Error("a key was derived from nothing")
+		t.Error("EpochKey of zero Keys succeeded, want an error")
 	}
 }
 
@@ -133,11 +133,11 @@ func TestEpochKeyStays(t *testing.T) {
 	}
 	const want = "bb9a025975835119381e28ab9222273396d5cd6176b6c9383adebdf6d749d56f"
 	if got := hex.EncodeToString(key.Bytes()); got != want {
-		t.Errorf("epoch 7 has %s, want %s", got, want)
+		t.Errorf("EpochKey(7) = %s, want %s", got, want)
 	}
 }
 
-// TestGenerateKeysOf makes keys of each type, encodes and parses them, and signs with the
+// TestGenerateKeysOf generates keys of each type, encodes and parses them, and signs with the
 // result.
 func TestGenerateKeysOf(t *testing.T) {
 	sizes := map[SigType]int{SigDSASHA1: 387, SigECDSAP521: 395, SigRSA2048: 519, SigRSA3072: 647, SigRSA4096: 775}
@@ -149,11 +149,11 @@ func TestGenerateKeysOf(t *testing.T) {
 				t.Fatal(err)
 			}
 			if want := max(sizes[kind], 387); want != k.Destination.Size() && (sizes[kind] != 0 || k.Destination.Size() != 391) {
-				t.Errorf("%d bytes", k.Destination.Size())
+				t.Errorf("Destination size = %d, want %d (0 means 387 or 391)", k.Destination.Size(), sizes[kind])
 			}
 			again, err := ParseKeysBase64(k.Base64())
 			if err != nil || again.SigType() != kind || again.Destination != k.Destination {
-				t.Fatalf("read again: %v, %v", again, err)
+				t.Fatalf("ParseKeysBase64 = %v, %v; want the generated keys", again, err)
 			}
 			signature, err := again.Sign([]byte("message"))
 			if err != nil {
@@ -167,7 +167,8 @@ func TestGenerateKeysOf(t *testing.T) {
 	}
 }
 
-// Random keys of the right size are refused.
+// TestParseKeysRefusesPrivate checks that a private key of the right size is refused if it does not
+// match the public key.
 func TestParseKeysRefusesPrivate(t *testing.T) {
 	for _, kind := range []SigType{SigDSASHA1, SigECDSAP256, SigRSA2048, SigRedDSAEd25519} {
 		k, err := GenerateKeysOf(kind)
@@ -196,25 +197,25 @@ func TestParseSigType(t *testing.T) {
 		{"dsa_sha1", SigDSASHA1}, {"RSA_SHA256_2048", SigRSA2048}, {"RedDSA_SHA512_Ed25519", SigRedDSAEd25519},
 	} {
 		if got, err := ParseSigType(test.in); got != test.want || err != nil {
-			t.Errorf("%s is %v, %v", test.in, got, err)
+			t.Errorf("ParseSigType(%q) = %v, %v; want %v", test.in, got, err, test.want)
 		}
 	}
 	for kind := range sigInfos {
 		for _, name := range []string{kind.Code(), strings.ToLower(kind.Code()), strconv.Itoa(int(kind))} {
 			if got, err := ParseSigType(name); got != kind || err != nil {
-				t.Errorf("%s is %v, %v", name, got, err)
+				t.Errorf("ParseSigType(%q) = %v, %v; want %v", name, got, err, kind)
 			}
 		}
 	}
 	for _, bad := range []string{"", "9", "12", "-1", "65536", "7 ", "Ed448", "GOST_GOSTR3411256_GOSTR3410CRYPTOPROA"} {
 		if got, err := ParseSigType(bad); !errors.Is(err, ErrUnsupported) {
-			t.Errorf("%q is %v, %v", bad, got, err)
+			t.Errorf("ParseSigType(%q) = %v, %v; want ErrUnsupported", bad, got, err)
 		}
 	}
 }
 
-// The key is the same each time, different for each Destination, and not a key for another
-// purpose.
+// TestStreamIDKey checks that the key is deterministic, differs between Destinations, and differs
+// from keys derived for other purposes.
 func TestStreamIDKey(t *testing.T) {
 	one, err := GenerateKeys()
 	if err != nil {
@@ -223,15 +224,15 @@ func TestStreamIDKey(t *testing.T) {
 	two, _ := GenerateKeys()
 	a, err := one.StreamIDKey()
 	if err != nil || len(a) != 32 {
-		t.Fatalf("%d bytes, %v", len(a), err)
+		t.Fatalf("StreamIDKey returned %d bytes, %v; want 32 bytes", len(a), err)
 	}
 	again, _ := one.StreamIDKey()
 	b, _ := two.StreamIDKey()
 	epoch, _ := one.EpochKey(0)
 	if !bytes.Equal(a, again) || bytes.Equal(a, b) || bytes.Equal(a, epoch.Bytes()) {
-		t.Errorf("%x, again %x, of another %x", a, again, b)
+		t.Errorf("StreamIDKey = %x, then %x, and %x for another Destination; want the first two equal, and distinct from the third and from the epoch key", a, again, b)
 	}
 	if _, err := (&Keys{}).StreamIDKey(); err == nil {
-		t.Error("a key of nothing")
+		t.Error("StreamIDKey of zero Keys succeeded, want an error")
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// someLeaseSet has n leases and the keys of k.
+// someLeaseSet returns a LeaseSet for k with n leases.
 func someLeaseSet(k *Keys, n int) *LeaseSet2 {
 	ls := &LeaseSet2{
 		Destination: k.Destination,
@@ -36,7 +36,7 @@ func TestLeaseSet2OfI2PD(t *testing.T) {
 				t.Fatal(err)
 			}
 			if n != len(raw) {
-				t.Errorf("took %d bytes, want %d", n, len(raw))
+				t.Errorf("parsed %d bytes, want %d", n, len(raw))
 			}
 			if err := ls.Verify(); err != nil {
 				t.Error(err)
@@ -44,7 +44,7 @@ func TestLeaseSet2OfI2PD(t *testing.T) {
 			checkI2PDFields(t, ls, row)
 			body, err := ls.AppendBody(nil)
 			if err != nil || !bytes.Equal(append(body, ls.Signature...), raw) {
-				t.Errorf("does not encode to what was read (%v)", err)
+				t.Errorf("LeaseSet does not encode to the parsed bytes (error: %v)", err)
 			}
 		})
 	}
@@ -53,16 +53,16 @@ func TestLeaseSet2OfI2PD(t *testing.T) {
 func checkI2PDFields(t *testing.T, ls *LeaseSet2, row []string) {
 	t.Helper()
 	if offline := row[1] != "-1"; offline != (ls.Offline != nil) {
-		t.Errorf("offline %v, want %v", ls.Offline, offline)
+		t.Errorf("Offline = %v, want present: %v", ls.Offline, offline)
 	}
 	if unpublished := row[2] == "0"; unpublished != (ls.Flags&FlagUnpublished != 0) {
-		t.Errorf("flags %b, unpublished %v", ls.Flags, unpublished)
+		t.Errorf("Flags = %b, want FlagUnpublished set: %v", ls.Flags, unpublished)
 	}
 	if len(ls.Keys) != 2 || ls.Keys[0].Type != CryptoX25519 || ls.Keys[1].Type != CryptoElGamal || ls.Keys[0].Key[31] != 32 {
-		t.Errorf("keys %v", ls.Keys)
+		t.Errorf("Keys = %v, want the vector's X25519 and ElGamal keys", ls.Keys)
 	}
 	if len(ls.Leases) != 0 || !ls.Expires.Equal(ls.Published) {
-		t.Errorf("%d leases until %v, want none", len(ls.Leases), ls.Expires)
+		t.Errorf("%d leases, Expires = %v; want no leases and Expires equal to Published", len(ls.Leases), ls.Expires)
 	}
 }
 
@@ -74,7 +74,7 @@ func genLeaseSet(k *Keys) *rapid.Generator[*LeaseSet2] {
 		ls := &LeaseSet2{
 			Destination: k.Destination,
 			Published:   time.Unix(published, 0),
-			Expires:     time.Unix(published+rapid.Int64Range(0, 660).Draw(t, "life"), 0),
+			Expires:     time.Unix(published+rapid.Int64Range(0, 660).Draw(t, "lifetime"), 0),
 			Flags:       rapid.Uint16().Draw(t, "flags") &^ FlagOffline,
 			Offline:     k.Offline,
 			Options:     genMapping().Draw(t, "options"),
@@ -115,17 +115,17 @@ func TestLeaseSet2RoundTrip(t *testing.T) {
 		}
 		again, n, err := ParseLeaseSet2(signed)
 		if err != nil || n != len(signed) {
-			rt.Fatalf("took %d of %d bytes: %v", n, len(signed), err)
+			rt.Fatalf("parsed %d of %d bytes: %v", n, len(signed), err)
 		}
 		if err := again.Verify(); err != nil {
 			rt.Fatal(err)
 		}
 		if again.original != nil {
-			rt.Fatal("our own encoding counts as foreign")
+			rt.Fatal("original is set for the canonical encoding, want nil")
 		}
 		twice, err := again.Sign(k) // Ed25519 is deterministic
 		if err != nil || !bytes.Equal(twice, signed) {
-			rt.Fatalf("changed on the way (%v)", err)
+			rt.Fatalf("signing the parsed LeaseSet gives different bytes (error: %v)", err)
 		}
 	})
 }
@@ -143,7 +143,7 @@ func TestParseLeaseSet2Truncated(t *testing.T) {
 	}
 }
 
-// foreignLeaseSet is signed over options that are not sorted.
+// foreignLeaseSet returns a LeaseSet whose signature covers unsorted options.
 func foreignLeaseSet(t *testing.T, k *Keys) []byte {
 	t.Helper()
 	ls := someLeaseSet(k, 2)
@@ -152,11 +152,11 @@ func foreignLeaseSet(t *testing.T, k *Keys) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
-	sorted, turned := []byte("\x01a=\x011;\x01b=\x012;"), []byte("\x01b=\x012;\x01a=\x011;")
+	sorted, reversed := []byte("\x01a=\x011;\x01b=\x012;"), []byte("\x01b=\x012;\x01a=\x011;")
 	if !bytes.Contains(body, sorted) {
-		t.Fatal("options are not where the test wants them")
+		t.Fatal("encoded LeaseSet does not contain the sorted options")
 	}
-	body = bytes.Replace(body, sorted, turned, 1)
+	body = bytes.Replace(body, sorted, reversed, 1)
 	signature, err := k.Sign(body)
 	if err != nil {
 		t.Fatal(err)
@@ -178,21 +178,21 @@ func TestVerifyForeignOrder(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := again.Verify(); err != nil {
-		t.Errorf("unchanged and signed again: %v", err)
+		t.Errorf("Verify after signing again: %v", err)
 	}
 	ls.Options["a"] = "3"
 	if err := ls.Verify(); !errors.Is(err, ErrSignature) {
-		t.Errorf("changed: error %v, want ErrSignature", err)
+		t.Errorf("Verify after a change = %v, want ErrSignature", err)
 	}
 	if _, err := ls.Sign(k); err != nil {
 		t.Fatal(err)
 	}
 	if err := ls.Verify(); err != nil {
-		t.Errorf("changed and signed again: %v", err)
+		t.Errorf("Verify after a change and signing again: %v", err)
 	}
 }
 
-// TestVerifyAfterChange changes each field of a parsed LeaseSet.
+// TestVerifyAfterChange checks that Verify fails after a change to any field of a parsed LeaseSet.
 func TestVerifyAfterChange(t *testing.T) {
 	k := offlineKeys(t, mustGenerate(t))
 	raw, err := someLeaseSet(k, 2).Sign(k)
@@ -216,7 +216,7 @@ func TestVerifyAfterChange(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := ls.Verify(); err != nil {
-			t.Fatalf("before: %v", err)
+			t.Fatalf("Verify before the change: %v", err)
 		}
 		change(ls)
 		if err := ls.Verify(); !errors.Is(err, ErrSignature) {
@@ -227,7 +227,7 @@ func TestVerifyAfterChange(t *testing.T) {
 
 func TestSignRefuses(t *testing.T) {
 	k := mustGenerate(t)
-	for says, change := range map[string]func(*LeaseSet2){
+	for wantText, change := range map[string]func(*LeaseSet2){
 		"no Destination":             func(ls *LeaseSet2) { *ls = LeaseSet2{} },
 		"1970 to 2106":               func(ls *LeaseSet2) { ls.Published, ls.Expires = time.Time{}, time.Time{} },
 		"lease expires":              func(ls *LeaseSet2) { ls.Leases[0].End = time.Time{} },
@@ -245,20 +245,20 @@ func TestSignRefuses(t *testing.T) {
 		ls := someLeaseSet(k, MaxLeases)
 		change(ls)
 		signer := Signer(k)
-		if says == "no Destination" {
+		if wantText == "no Destination" {
 			signer = signerOfDSA{}
 		}
-		if _, err := ls.Sign(signer); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), says) {
-			t.Errorf("error %v, want ErrInvalid that says %q", err, says)
+		if _, err := ls.Sign(signer); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), wantText) {
+			t.Errorf("error %v, want ErrInvalid that contains %q", err, wantText)
 		}
 	}
 }
 
-// A signerOfDSA has the type of a Destination's zero value.
+// A dsaSigner has the signature type of the zero Destination.
 type signerOfDSA struct{}
 
 func (signerOfDSA) SigType() SigType            { return SigDSASHA1 }
-func (signerOfDSA) Sign([]byte) ([]byte, error) { return nil, errors.New("not to be reached") }
+func (signerOfDSA) Sign([]byte) ([]byte, error) { return nil, errors.New("unexpected call to Sign") }
 
 func TestParseStored(t *testing.T) {
 	k := mustGenerate(t)
@@ -267,9 +267,9 @@ func TestParseStored(t *testing.T) {
 		t.Fatal(err)
 	}
 	if ls, err := ParseStored(append([]byte{StoreLeaseSet2}, raw...)); err != nil || ls.Destination != k.Destination {
-		t.Errorf("%v, %v", ls, err)
+		t.Errorf("ParseStored = %v, %v; want the LeaseSet", ls, err)
 	}
-	for says, c := range map[string]struct {
+	for wantText, c := range map[string]struct {
 		in   []byte
 		want error
 	}{
@@ -281,8 +281,8 @@ func TestParseStored(t *testing.T) {
 		"netDB entry":            {nil, ErrTruncated},
 		"with 1 bytes after it:": {append(append([]byte{3}, raw...), 0), ErrInvalid},
 	} {
-		if _, err := ParseStored(c.in); !errors.Is(err, c.want) || !strings.Contains(err.Error(), says) {
-			t.Errorf("error %v, want %v that says %q", err, c.want, says)
+		if _, err := ParseStored(c.in); !errors.Is(err, c.want) || !strings.Contains(err.Error(), wantText) {
+			t.Errorf("error %v, want %v that contains %q", err, c.want, wantText)
 		}
 	}
 }
@@ -302,11 +302,11 @@ func TestLeaseRoundTrip(t *testing.T) {
 		lease := genLease().Draw(t, "lease")
 		again, err := ParseLease(lease.AppendLease(nil))
 		if err != nil || again != lease {
-			t.Fatalf("%v, %v", again, err)
+			t.Fatalf("ParseLease = %v, %v; want %v", again, err, lease)
 		}
 		again, err = ParseLease2(lease.AppendLease2(nil))
 		if want := lease.End.Truncate(time.Second); err != nil || !again.SameTunnel(lease) || !again.End.Equal(want) {
-			t.Fatalf("%v, %v", again, err)
+			t.Fatalf("ParseLease2 = %v, %v; want %v, truncated to seconds", again, err, lease)
 		}
 	})
 }
@@ -328,10 +328,10 @@ func TestParseLeaseRefuses(t *testing.T) {
 func TestSameTunnel(t *testing.T) {
 	a := Lease{Gateway: Hash{1}, Tunnel: 2, End: time.Unix(3, 0)}
 	if b := (Lease{Gateway: Hash{1}, Tunnel: 2, End: time.Unix(4, 0)}); !a.SameTunnel(b) {
-		t.Error("another end date makes another tunnel")
+		t.Error("SameTunnel = false for leases that differ only in End, want true")
 	}
 	if b := (Lease{Gateway: Hash{1}, Tunnel: 3, End: a.End}); a.SameTunnel(b) {
-		t.Error("another number makes the same tunnel")
+		t.Error("SameTunnel = true for different tunnel IDs, want false")
 	}
 }
 
@@ -346,17 +346,17 @@ func TestMappingGolden(t *testing.T) {
 	got, err := Mapping{"b": "", "a": "=;", "": "x"}.AppendTo([]byte("before"))
 	want := "before\x00\x11\x00=\x01x;\x01a=\x02=;;\x01b=\x00;"
 	if err != nil || string(got) != want {
-		t.Errorf("%q, %v, want %q", got, err, want)
+		t.Errorf("AppendTo = %q, %v; want %q", got, err, want)
 	}
 }
 
-// TestMappingOrder is that of Java's String.compareTo: the surrogates of
-// U+10000 come before U+FFFD, though its UTF-8 comes after.
+// TestMappingOrder checks that keys are sorted as by Java's String.compareTo: the surrogates of
+// U+10000 come before U+FFFD, although its UTF-8 encoding comes after.
 func TestMappingOrder(t *testing.T) {
 	got, err := Mapping{"\U00010000": "", "\uFFFD": "", "z": "", "\xff": ""}.AppendTo(nil)
 	want := "\x00\x19\x01z=\x00;\x04\U00010000=\x00;\x03\uFFFD=\x00;\x01\xff=\x00;"
 	if err != nil || string(got) != want {
-		t.Errorf("%q, %v, want %q", got, err, want)
+		t.Errorf("AppendTo = %q, %v; want %q", got, err, want)
 	}
 }
 
@@ -369,7 +369,7 @@ func TestMappingRoundTrip(t *testing.T) {
 		}
 		again, n, err := ParseMapping(append(bytes.Clone(b), "more"...))
 		if err != nil || n != len(b) || !maps.Equal(again, m) {
-			t.Fatalf("read %v of %d bytes, %v", again, n, err)
+			t.Fatalf("ParseMapping = %v, %d, %v; want %v, %d, nil", again, n, err, m, len(b))
 		}
 	})
 }
@@ -393,7 +393,7 @@ func TestParseMappingRefuses(t *testing.T) {
 		"\x00\x03\x01a=":                 ErrTruncated,
 		"\x00\x06\x01a=\x01b=":           ErrInvalid,
 		"\x00\x06\x01a;\x01b;":           ErrInvalid,
-		"\x00\x0a\x01a=\x00;\x01a=\x00;": ErrInvalid, // twice
+		"\x00\x0a\x01a=\x00;\x01a=\x00;": ErrInvalid, // duplicate key
 	} {
 		if _, _, err := ParseMapping([]byte(in)); !errors.Is(err, want) {
 			t.Errorf("%q: error %v, want %v", in, err, want)

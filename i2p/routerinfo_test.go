@@ -39,18 +39,18 @@ func TestRouterInfo(t *testing.T) {
 	}
 	if !again.Published.Equal(time.UnixMilli(1_700_000_000_123)) || len(again.Addresses) != 2 ||
 		again.Addresses[0].Cost != 3 || again.Addresses[0].Options["host"] != "192.0.2.1" || again.Options["caps"] != "LR" {
-		t.Errorf("read back: %+v", again)
+		t.Errorf("parsed RouterInfo = %+v, want the sample's fields", again)
 	}
 	if key, ok := again.Identity.EncryptionKey(); !ok || !bytes.Equal(key[:], keys.Encryption.PublicKey().Bytes()) {
-		t.Errorf("encryption key %x, %v", key, ok)
+		t.Errorf("EncryptionKey = %x, %v; want the router's public key", key, ok)
 	}
 	if again.Hash() != keys.Identity.Hash() {
-		t.Error("the identity has another hash than its keys")
+		t.Error("RouterInfo hash differs from the identity's hash")
 	}
 	changed := bytes.Clone(ri.Bytes())
 	changed[len(changed)-100]++
 	if other, err := ParseRouterInfo(changed); err == nil && !errors.Is(other.Verify(), ErrSignature) {
-		t.Error("a changed RouterInfo verifies")
+		t.Error("Verify of a modified RouterInfo did not return ErrSignature")
 	}
 }
 
@@ -61,7 +61,7 @@ func TestRouterInfoTooLong(t *testing.T) {
 		options[fmt.Sprint("family", i)] = strings.Repeat("x", 200)
 	}
 	if _, err := SignRouterInfo(RouterInfo{Published: time.Now(), Options: options}, keys); !errors.Is(err, ErrInvalid) {
-		t.Errorf("%v, want ErrInvalid: i2pd would drop it without a word", err)
+		t.Errorf("SignRouterInfo = %v, want ErrInvalid, because i2pd would silently drop it", err)
 	}
 }
 
@@ -70,7 +70,7 @@ func TestRouterKeysStaySecret(t *testing.T) {
 	secret := fmt.Sprintf("%x", keys.Signing.Seed()[:8])
 	for _, format := range []string{"%v", "%+v", "%#v", "%s"} {
 		if text := fmt.Sprintf(format, *keys); strings.Contains(text, secret) || len(text) > 60 {
-			t.Errorf("%s prints %q", format, text)
+			t.Errorf("%s prints %q, want a short text without the private key", format, text)
 		}
 	}
 }
@@ -84,7 +84,7 @@ func FuzzParseRouterInfo(f *testing.F) {
 			return
 		}
 		if !bytes.Equal(ri.Bytes(), b) {
-			t.Error("changed on the way")
+			t.Error("RouterInfo does not encode to the parsed bytes")
 		}
 		_ = ri.Verify()
 	})

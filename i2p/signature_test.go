@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// TestVerifySignaturesOfI2PD has every type that i2pd can sign with.
+// TestVerifySignaturesOfI2PD verifies a signature of every type that i2pd can sign with.
 func TestVerifySignaturesOfI2PD(t *testing.T) {
 	for _, row := range readVectors(t, "signatures.tsv") {
 		dest, err := ParseDestinationBase64(row[1])
@@ -28,7 +28,7 @@ func TestVerifySignaturesOfI2PD(t *testing.T) {
 func checkVerifier(t *testing.T, key SigningPublicKey, message, signature []byte) {
 	t.Helper()
 	if err := key.Verify(message, signature); err != nil {
-		t.Errorf("%v: %v", key.Type, err)
+		t.Errorf("%v, valid signature: %v", key.Type, err)
 	}
 	other := append([]byte("x"), message...)
 	if err := key.Verify(other, signature); !errors.Is(err, ErrSignature) {
@@ -54,7 +54,7 @@ func checkVerifier(t *testing.T, key SigningPublicKey, message, signature []byte
 	}
 }
 
-// TestVerifyRSA has signatures by OpenSSL: i2pd has dropped RSA.
+// TestVerifyRSA uses signatures made by OpenSSL, because i2pd has dropped RSA.
 func TestVerifyRSA(t *testing.T) {
 	for _, row := range readVectors(t, "rsa.tsv") {
 		key := SigningPublicKey{Type: sigType(t, row[0]), Key: fromHex(t, row[1])}
@@ -62,8 +62,8 @@ func TestVerifyRSA(t *testing.T) {
 	}
 }
 
-// TestVerifyEd25519ph has a signature by the standard library: no router signs
-// with this type.
+// TestVerifyEd25519ph uses a signature made by the standard library, because no router signs with
+// this type.
 func TestVerifyEd25519ph(t *testing.T) {
 	k := mustGenerate(t)
 	message := []byte("I2P signs this.")
@@ -89,7 +89,7 @@ func TestVerifyBadSizes(t *testing.T) {
 	}
 }
 
-// TestDerivePublicRefuses has private keys of 0 and above the group's order.
+// TestDerivePublicRefuses checks that private keys of 0 and above the group's order are refused.
 func TestDerivePublicRefuses(t *testing.T) {
 	for _, kind := range []SigType{SigECDSAP256, SigECDSAP384, SigECDSAP521} {
 		for _, b := range []byte{0, 0xff} {
@@ -101,20 +101,20 @@ func TestDerivePublicRefuses(t *testing.T) {
 	}
 }
 
-// TestDerivePublicPads has the only DSA key that is known to be a small number: that of
-// exponent 0.
+// TestDerivePublicPads checks that a short public key is padded. It uses exponent 0, the only DSA
+// key whose public key is known to be a small number.
 func TestDerivePublicPads(t *testing.T) {
 	got, err := derivePublic(SigDSASHA1, make([]byte, 20))
 	want := append(make([]byte, 127), 1)
 	if err != nil || !bytes.Equal(got, want) {
-		t.Errorf("%x, %v, want %x", got, err, want)
+		t.Errorf("derivePublic = %x, %v; want %x", got, err, want)
 	}
 }
 
 func TestEveryTypeIsServed(t *testing.T) {
 	for kind := range sigInfos {
 		if verifiers[kind] == nil || signers[kind] == nil {
-			t.Errorf("%v has none", kind)
+			t.Errorf("%v has no verifier or no signer", kind)
 		}
 	}
 }
@@ -122,7 +122,7 @@ func TestEveryTypeIsServed(t *testing.T) {
 func TestSignOfflineRefuses(t *testing.T) {
 	k := mustGenerate(t)
 	key := k.Destination.SigningKey()
-	for says, try := range map[string]struct {
+	for wantText, c := range map[string]struct {
 		key     SigningPublicKey
 		expires time.Time
 	}{
@@ -130,8 +130,8 @@ func TestSignOfflineRefuses(t *testing.T) {
 		"signature type 9 key": {SigningPublicKey{Type: 9}, time.Unix(1, 0)},
 		"from 1970 to 2106":    {key, time.Time{}},
 	} {
-		if _, err := SignOffline(k, try.key, try.expires); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), says) {
-			t.Errorf("error %v, want ErrInvalid that says %q", err, says)
+		if _, err := SignOffline(k, c.key, c.expires); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), wantText) {
+			t.Errorf("error %v, want ErrInvalid that contains %q", err, wantText)
 		}
 	}
 }
@@ -148,7 +148,7 @@ func TestOfflineSignatureVerify(t *testing.T) {
 	later := *offline
 	later.Expires = later.Expires.Add(time.Hour)
 	if err := later.Verify(k.Destination); !errors.Is(err, ErrSignature) {
-		t.Errorf("prolonged: error %v, want ErrSignature", err)
+		t.Errorf("extended expiry: error %v, want ErrSignature", err)
 	}
 }
 

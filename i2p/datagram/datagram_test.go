@@ -19,8 +19,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// The vectors of this file are made by hand from the specification, with signatures of package
-// crypto/ed25519. Those of a real i2pd are in testdata.
+// The vectors in this file were made by hand from the specification, with signatures from package
+// crypto/ed25519. Vectors from a real i2pd are in testdata.
 
 var (
 	seed    = bytes.Repeat([]byte{0x5e}, ed25519.SeedSize)
@@ -29,7 +29,7 @@ var (
 	hello   = []byte("hello")
 )
 
-// testKeys are an Ed25519 Destination of that seed.
+// testKeys returns the keys of an Ed25519 Destination derived from seed.
 func testKeys(t testing.TB) *i2p.Keys {
 	t.Helper()
 	raw := bytes.Repeat([]byte{0x11}, keysSize-ed25519.PublicKeySize)
@@ -61,10 +61,10 @@ func TestDatagram1Vector(t *testing.T) {
 	want := slices.Concat(keys.Destination.Bytes(), ed25519.Sign(private, hello), hello)
 	got, err := AppendDatagram1([]byte("x"), keys.Destination, keys, hello)
 	if err != nil || !bytes.Equal(got, append([]byte("x"), want...)) {
-		t.Fatalf("got %x, %v\nwant %x", got, err, want)
+		t.Fatalf("AppendDatagram1 = %x, %v\nwant %x", got, err, want)
 	}
 	if len(want) != Overhead1(keys.Destination)+len(hello) {
-		t.Errorf("Overhead1 is %d for %d bytes", Overhead1(keys.Destination), len(want))
+		t.Errorf("Overhead1 = %d, which does not match a datagram of %d bytes", Overhead1(keys.Destination), len(want))
 	}
 	// Ed25519 is deterministic, so the vector can be pinned.
 	const sum = "40c9cd1f638919aa09b71e7f4e904af800d57f1b26c8ff92bdb6b3fe62200828"
@@ -73,18 +73,18 @@ func TestDatagram1Vector(t *testing.T) {
 	}
 	d, err := ParseDatagram1(want)
 	if err != nil || !bytes.Equal(d.From, keys.Destination.Bytes()) || !bytes.Equal(d.Payload, hello) {
-		t.Fatalf("parsed %+v, %v", d, err)
+		t.Fatalf("ParseDatagram1 = %+v, %v; want the vector's sender and payload", d, err)
 	}
 	sender, err := ParseSender(d.From)
 	if err != nil || sender.Destination != keys.Destination || sender.Hash != keys.Destination.Hash() {
-		t.Fatalf("sender %+v, %v", sender, err)
+		t.Fatalf("ParseSender = %+v, %v; want the test Destination", sender, err)
 	}
 	if err := d.Verify(sender); err != nil {
 		t.Error(err)
 	}
 	d.Payload = []byte("jello")
 	if err := d.Verify(sender); !errors.Is(err, i2p.ErrSignature) {
-		t.Errorf("a changed payload verifies: %v", err)
+		t.Errorf("Verify with a modified payload = %v, want ErrSignature", err)
 	}
 }
 
@@ -96,7 +96,7 @@ func TestDatagram2Vector(t *testing.T) {
 	origin := Origin{Destination: keys.Destination, Signer: keys}
 	got, err := AppendDatagram2([]byte("x"), origin, target, i2p.Mapping{"a": "b"}, hello)
 	if err != nil || !bytes.Equal(got, append([]byte("x"), want...)) {
-		t.Fatalf("got %x, %v\nwant %x", got, err, want)
+		t.Fatalf("AppendDatagram2 = %x, %v\nwant %x", got, err, want)
 	}
 	const sum = "663470a056b2993555b1f8f211b27af06761436f4ef887b9dd957802ab225317"
 	if h := sha256.Sum256(want); hex.EncodeToString(h[:]) != sum {
@@ -104,18 +104,18 @@ func TestDatagram2Vector(t *testing.T) {
 	}
 	d, err := ParseDatagram2(want)
 	if err != nil || !bytes.Equal(d.Payload, hello) || d.Offline != nil {
-		t.Fatalf("parsed %+v, %v", d, err)
+		t.Fatalf("ParseDatagram2 = %+v, %v; want the vector's payload and no offline signature", d, err)
 	}
 	options, _, err := i2p.ParseMapping(d.Options)
 	if err != nil || options["a"] != "b" {
-		t.Errorf("options %v, %v", options, err)
+		t.Errorf("options = %v, %v; want a=b", options, err)
 	}
 	sender := NewSender(keys.Destination)
 	if err := d.Verify(sender, target, time.Now()); err != nil {
 		t.Error(err)
 	}
 	if err := d.Verify(sender, i2p.Hash{}, time.Now()); !errors.Is(err, i2p.ErrSignature) {
-		t.Errorf("verifies for another receiver: %v", err)
+		t.Errorf("Verify for another receiver = %v, want ErrSignature", err)
 	}
 }
 
@@ -127,22 +127,22 @@ func TestDatagram2Offline(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(b) != origin.Overhead2()+len(hello) {
-		t.Errorf("Overhead2 is %d, %d bytes in all", origin.Overhead2(), len(b))
+		t.Errorf("Overhead2 = %d, which does not match a datagram of %d bytes", origin.Overhead2(), len(b))
 	}
 	d, err := ParseDatagram2(b)
 	if err != nil || d.Offline == nil || !bytes.Equal(d.Payload, hello) {
-		t.Fatalf("parsed %+v, %v", d, err)
+		t.Fatalf("ParseDatagram2 = %+v, %v; want the payload and an offline signature", d, err)
 	}
 	sender := NewSender(origin.Destination)
 	if err := d.Verify(sender, target, now); err != nil {
 		t.Error(err)
 	}
 	if err := d.Verify(sender, target, now.Add(2*time.Hour)); !errors.Is(err, ErrExpired) {
-		t.Errorf("after its end: %v", err)
+		t.Errorf("Verify after the delegation expired = %v, want ErrExpired", err)
 	}
 	d.Offline.Expires = now.Add(24 * time.Hour)
 	if err := d.Verify(sender, target, now); !errors.Is(err, i2p.ErrSignature) {
-		t.Errorf("with a permission that was changed: %v", err)
+		t.Errorf("Verify with a modified delegation = %v, want ErrSignature", err)
 	}
 }
 
@@ -150,15 +150,15 @@ func TestDatagram3Vector(t *testing.T) {
 	want := slices.Concat(target[:], []byte{0, 3}, hello)
 	got, err := AppendDatagram3(nil, target, nil, hello)
 	if err != nil || !bytes.Equal(got, want) {
-		t.Fatalf("got %x, %v", got, err)
+		t.Fatalf("AppendDatagram3 = %x, %v; want %x", got, err, want)
 	}
 	d, err := ParseDatagram3(want)
 	if err != nil || d.From != target || !bytes.Equal(d.Payload, hello) || d.Options != nil {
-		t.Fatalf("parsed %+v, %v", d, err)
+		t.Fatalf("ParseDatagram3 = %+v, %v; want the vector's sender and payload, and no options", d, err)
 	}
 }
 
-// A signerFunc signs as a key of some type.
+// A signerFunc is a Signer of the given type that calls a function.
 type signerFunc struct {
 	kind i2p.SigType
 	sign func(message []byte) ([]byte, error)
@@ -182,13 +182,13 @@ func TestDSASignsTheHashInDatagram1Only(t *testing.T) {
 		t.Fatal(err)
 	}
 	if sum := sha256.Sum256(hello); !bytes.Equal(signed, sum[:]) {
-		t.Errorf("datagram1 signs %x", signed)
+		t.Errorf("Datagram1 signed %x, want the payload's hash", signed)
 	}
 	if _, err := AppendDatagram2(nil, Origin{Destination: dest, Signer: signer}, target, nil, hello); err != nil {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(signed, slices.Concat(target[:], []byte{0, 2}, hello)) {
-		t.Errorf("datagram2 signs %x", signed)
+		t.Errorf("Datagram2 signed %x, want the target, flags and payload", signed)
 	}
 }
 
@@ -232,27 +232,27 @@ func TestAppendRefuses(t *testing.T) {
 	origin := Origin{Destination: keys.Destination, Signer: keys}
 	large := make([]byte, MaxSize)
 	if _, err := AppendDatagram1(nil, keys.Destination, keys, large); !errors.Is(err, ErrTooLarge) {
-		t.Errorf("datagram1: %v", err)
+		t.Errorf("AppendDatagram1 = %v, want ErrTooLarge", err)
 	}
 	if _, err := AppendDatagram2(nil, origin, target, nil, large); !errors.Is(err, ErrTooLarge) {
-		t.Errorf("datagram2: %v", err)
+		t.Errorf("AppendDatagram2 = %v, want ErrTooLarge", err)
 	}
 	if _, err := AppendDatagram3(nil, target, nil, large); !errors.Is(err, ErrTooLarge) {
-		t.Errorf("datagram3: %v", err)
+		t.Errorf("AppendDatagram3 = %v, want ErrTooLarge", err)
 	}
 	if _, err := AppendDatagram1(nil, keys.Destination, signerFunc{kind: i2p.SigECDSAP256}, hello); !errors.Is(err, i2p.ErrInvalid) {
-		t.Errorf("datagram1 by a key of another type: %v", err)
+		t.Errorf("AppendDatagram1 with a key of another type = %v, want ErrInvalid", err)
 	}
 	fits := large[:MaxSize-origin.Overhead2()]
 	if b, err := AppendDatagram2(nil, origin, target, nil, fits); err != nil || len(b) != MaxSize {
-		t.Errorf("the largest datagram2: %d bytes, %v", len(b), err)
+		t.Errorf("AppendDatagram2 of the largest payload = %d bytes, %v; want MaxSize bytes", len(b), err)
 	}
 }
 
 func TestParseRefuses(t *testing.T) {
 	keys := testKeys(t)
 	dest := keys.Destination.Bytes()
-	ff := func(at int, with ...byte) []byte {
+	patched := func(at int, with ...byte) []byte {
 		b := append(bytes.Clone(dest), make([]byte, 100)...)
 		copy(b[at:], with)
 		return b
@@ -264,32 +264,33 @@ func TestParseRefuses(t *testing.T) {
 	}{
 		{"nothing", nil, i2p.ErrTruncated},
 		{"half a Destination", dest[:200], i2p.ErrTruncated},
-		{"a long certificate", ff(keysSize+1, 0xff, 0xff), i2p.ErrTruncated},
-		{"an unknown certificate", ff(keysSize, 2), i2p.ErrUnsupported},
-		{"a short key certificate", ff(keysSize+1, 0, 3), i2p.ErrUnsupported},
-		{"an unknown key", ff(headSize, 0xee), i2p.ErrUnsupported},
+		{"a long certificate", patched(keysSize+1, 0xff, 0xff), i2p.ErrTruncated},
+		{"an unknown certificate", patched(keysSize, 2), i2p.ErrUnsupported},
+		{"a short key certificate", patched(keysSize+1, 0, 3), i2p.ErrUnsupported},
+		{"an unknown key", patched(headSize, 0xee), i2p.ErrUnsupported},
 		{"no signature", dest, i2p.ErrTruncated},
 	} {
 		if _, err := ParseDatagram1(c.b); !errors.Is(err, c.want) {
-			t.Errorf("datagram1, %s: %v", c.name, err)
+			t.Errorf("ParseDatagram1 of %s = %v, want %v", c.name, err, c.want)
 		}
 		if _, err := ParseDatagram2(c.b); !errors.Is(err, c.want) {
-			t.Errorf("datagram2, %s: %v", c.name, err)
+			t.Errorf("ParseDatagram2 of %s = %v, want %v", c.name, err, c.want)
 		}
 	}
 	for _, flags := range [][]byte{{0, 3}, {0, 0x12}, {0, 0x12, 0xff, 0xff}, {0, 0x22, 1}, {0}} {
 		if _, err := ParseDatagram2(append(bytes.Clone(dest), flags...)); err == nil {
-			t.Errorf("datagram2 with flags %x is taken", flags)
+			t.Errorf("ParseDatagram2 with flags %x succeeded, want an error", flags)
 		}
 	}
 	for _, tail := range [][]byte{{0}, {0, 2}, {0, 0x13, 0}, {0, 0x13, 0, 9}} {
 		if _, err := ParseDatagram3(append(target[:], tail...)); err == nil {
-			t.Errorf("datagram3 with %x is taken", tail)
+			t.Errorf("ParseDatagram3 with %x succeeded, want an error", tail)
 		}
 	}
 }
 
-// Datagrams verify for each type of key of a Destination, and for transient keys of each type.
+// TestEveryTypeOfKey checks that datagrams verify for every type of Destination key and of
+// transient key.
 func TestEveryTypeOfKey(t *testing.T) {
 	own := testKeys(t)
 	for _, kind := range []i2p.SigType{
@@ -303,11 +304,11 @@ func TestEveryTypeOfKey(t *testing.T) {
 			}
 			one, err := AppendDatagram1(nil, keys.Destination, keys, hello)
 			if err != nil || len(one) != Overhead1(keys.Destination)+len(hello) {
-				t.Fatalf("%d bytes, %v", len(one), err)
+				t.Fatalf("AppendDatagram1 = %d bytes, %v; want Overhead1 plus the payload", len(one), err)
 			}
 			d, err := ParseDatagram1(one)
 			if err != nil || !bytes.Equal(d.Payload, hello) {
-				t.Fatalf("%q, %v", d.Payload, err)
+				t.Fatalf("parsed payload = %q, %v; want %q", d.Payload, err, hello)
 			}
 			if err := d.Verify(NewSender(keys.Destination)); err != nil {
 				t.Error(err)
@@ -326,11 +327,11 @@ func checkSigned2(t *testing.T, o Origin) {
 	t.Helper()
 	b, err := AppendDatagram2(nil, o, target, nil, hello)
 	if err != nil || len(b) != o.Overhead2()+len(hello) {
-		t.Fatalf("%d bytes, want %d: %v", len(b), o.Overhead2()+len(hello), err)
+		t.Fatalf("AppendDatagram2 = %d bytes, want %d; error %v", len(b), o.Overhead2()+len(hello), err)
 	}
 	d, err := ParseDatagram2(b)
 	if err != nil || !bytes.Equal(d.Payload, hello) {
-		t.Fatalf("%q, %v", d.Payload, err)
+		t.Fatalf("parsed payload = %q, %v; want %q", d.Payload, err, hello)
 	}
 	if err := d.Verify(NewSender(o.Destination), target, time.Now()); err != nil {
 		t.Error(err)
@@ -383,33 +384,33 @@ func TestDatagramsOfI2PD(t *testing.T) {
 		case "1":
 			d, err := ParseDatagram1(v.datagram)
 			if err != nil || !bytes.Equal(d.Payload, v.payload) || !bytes.Equal(d.From, v.sender.Destination.Bytes()) {
-				t.Errorf("%s: %+v, %v", name, d, err)
+				t.Errorf("%s: parsed %+v, %v; want the vector's sender and payload", name, d, err)
 			} else if err := d.Verify(v.sender); err != nil {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: Verify: %v", name, err)
 			}
 		case "2":
 			checkDatagram2(t, name, v)
 		case "3":
 			d, err := ParseDatagram3(v.datagram)
 			if err != nil || !bytes.Equal(d.Payload, v.payload) || d.From != v.sender.Hash {
-				t.Errorf("%s: %+v, %v", name, d, err)
+				t.Errorf("%s: parsed %+v, %v; want the vector's sender and payload", name, d, err)
 			}
 		}
 	}
 }
 
-// checkDatagram2 checks i2pd's departures from the specification, see the package comment.
+// checkDatagram2 checks i2pd's departures from the specification; see the package comment.
 func checkDatagram2(t *testing.T, name string, v vector) {
 	t.Helper()
 	d, err := ParseDatagram2(v.datagram)
 	if err != nil || !bytes.Equal(d.Payload, v.payload) || !bytes.Equal(d.From, v.sender.Destination.Bytes()) {
-		t.Errorf("%s: %+v, %v", name, d, err)
+		t.Errorf("%s: parsed %+v, %v; want the vector's sender and payload", name, d, err)
 		return
 	}
 	if err := d.Verify(v.sender, v.sender.Hash, time.Now()); err != nil {
-		t.Errorf("%s, over the sender's hash: %v", name, err)
+		t.Errorf("%s: Verify with the sender's hash: %v", name, err)
 	}
 	if err := d.Verify(v.sender, v.target, time.Now()); !errors.Is(err, i2p.ErrSignature) {
-		t.Errorf("%s, over the receiver's hash: %v, want ErrSignature", name, err)
+		t.Errorf("%s: Verify with the receiver's hash = %v, want ErrSignature", name, err)
 	}
 }

@@ -24,19 +24,19 @@ func TestRoundTrips(t *testing.T) {
 		b, err := AppendDatagram1(nil, keys.Destination, keys, payload)
 		d1, err1 := ParseDatagram1(b)
 		if err != nil || err1 != nil || !bytes.Equal(d1.Payload, payload) || d1.Verify(sender) != nil {
-			t.Fatalf("datagram1: %v, %v", err, err1)
+			t.Fatalf("Datagram1 round trip failed: append: %v, parse: %v", err, err1)
 		}
 		origin := rapid.SampledFrom(origins).Draw(t, "origin")
 		b, err = AppendDatagram2(nil, origin, target, options, payload)
 		d2, err2 := ParseDatagram2(b)
 		if err != nil || err2 != nil || !bytes.Equal(d2.Payload, payload) || d2.Verify(sender, target, now) != nil {
-			t.Fatalf("datagram2: %v, %v, %v", err, err2, d2.Verify(sender, target, now))
+			t.Fatalf("Datagram2 round trip failed: append: %v, parse: %v, verify: %v", err, err2, d2.Verify(sender, target, now))
 		}
 		checkOptions(t, d2.Options, options)
 		b, err = AppendDatagram3(nil, target, options, payload)
 		d3, err3 := ParseDatagram3(b)
 		if err != nil || err3 != nil || !bytes.Equal(d3.Payload, payload) || d3.From != target {
-			t.Fatalf("datagram3: %v, %v", err, err3)
+			t.Fatalf("Datagram3 round trip failed: append: %v, parse: %v", err, err3)
 		}
 		checkOptions(t, d3.Options, options)
 	})
@@ -55,8 +55,8 @@ func checkOptions(t *rapid.T, encoded []byte, want i2p.Mapping) {
 	}
 }
 
-// After a change of any bit the datagram does not parse, has another sender, or does not
-// verify.
+// TestChangesAreNoticed checks that flipping any bit makes a datagram fail to parse, change its
+// sender, or fail to verify.
 func TestChangesAreNoticed(t *testing.T) {
 	keys := testKeys(t)
 	one, err := AppendDatagram1(nil, keys.Destination, keys, []byte("payload"))
@@ -72,12 +72,12 @@ func TestChangesAreNoticed(t *testing.T) {
 		bit := rapid.IntRange(0, 8*len(one)-1).Draw(t, "bit of 1")
 		d1, err := ParseDatagram1(flip(one, bit))
 		if err == nil && bytes.Equal(d1.From, one[:len(d1.From)]) && d1.Verify(sender) == nil {
-			t.Fatalf("datagram1 with bit %d changed is taken", bit)
+			t.Fatalf("Datagram1 with bit %d flipped verifies", bit)
 		}
 		bit = rapid.IntRange(0, 8*len(two)-1).Draw(t, "bit of 2")
 		d2, err := ParseDatagram2(flip(two, bit))
 		if err == nil && bytes.Equal(d2.From, two[:len(d2.From)]) && d2.Verify(sender, target, time.Now()) == nil {
-			t.Fatalf("datagram2 with bit %d changed is taken", bit)
+			t.Fatalf("Datagram2 with bit %d flipped verifies", bit)
 		}
 	})
 }
@@ -100,7 +100,7 @@ func FuzzParse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if d, err := ParseDatagram1(b); err == nil {
 			if len(d.From)+len(d.Signature)+len(d.Payload) != len(b) {
-				t.Errorf("datagram1 of %d bytes: %d + %d + %d", len(b), len(d.From), len(d.Signature), len(d.Payload))
+				t.Errorf("Datagram1 of %d bytes has parts of %d + %d + %d bytes", len(b), len(d.From), len(d.Signature), len(d.Payload))
 			}
 			if sender, err := ParseSender(d.From); err == nil {
 				d.Verify(sender)
@@ -112,7 +112,7 @@ func FuzzParse(f *testing.F) {
 			}
 		}
 		if d, err := ParseDatagram3(b); err == nil && !bytes.HasSuffix(b, d.Payload) {
-			t.Error("datagram3: the payload is not the end")
+			t.Error("Datagram3 payload is not a suffix of the input")
 		}
 	})
 }
@@ -126,11 +126,11 @@ func TestReadingAKnownSenderDoesNotAllocate(t *testing.T) {
 	allocs := testing.AllocsPerRun(100, func() {
 		d1, err := ParseDatagram1(one)
 		if err != nil || d1.Verify(sender) != nil {
-			t.Fatal("datagram1", err)
+			t.Fatalf("Datagram1 failed to parse or verify: %v", err)
 		}
 		d2, err := ParseDatagram2(two)
 		if err != nil || d2.Verify(sender, target, now) != nil {
-			t.Fatal("datagram2", err)
+			t.Fatalf("Datagram2 failed to parse or verify: %v", err)
 		}
 	})
 	if allocs > 0 {

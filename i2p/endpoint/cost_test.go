@@ -14,12 +14,13 @@ import (
 	"github.com/onelease/onelease/internal/testkit/sessiontest"
 )
 
-// A cost is what a site spends on strangers. Allocations stand for processor time, which a test cannot
-// assert on.
+// A cost is what a site spends on new visitors. Allocations are a proxy for CPU time, which a test
+// cannot assert on.
 type cost struct{ diskEach, allocationsEach, heap int64 }
 
-// strangers sends a site first messages of that many new Destinations per second, for two seconds.
-func strangers(t *testing.T, perSecond int64) (c cost) {
+// newcomerCost sends a site first messages from perSecond new Destinations per second for two
+// seconds, and returns the cost.
+func newcomerCost(t *testing.T, perSecond int64) (c cost) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		store, err := ratchet.NewFileStore(dir, [32]byte{1})
@@ -55,14 +56,15 @@ func strangers(t *testing.T, perSecond int64) (c cost) {
 	return c
 }
 
-// At ten times the rate of newcomers each costs the same, and MaxSessions bounds the memory.
+// TestStrangersCostIsConstant checks that the cost per new visitor stays the same at ten times the
+// rate, and that MaxSessions bounds the memory.
 func TestStrangersCostIsConstant(t *testing.T) {
 	if testing.Short() {
 		t.Skip("2,200 handshakes")
 	}
-	usual, tenfold := strangers(t, 100), strangers(t, 1000)
+	usual, tenfold := newcomerCost(t, 100), newcomerCost(t, 1000)
 	t.Logf("100 a second: %+v; 1,000 a second: %+v", usual, tenfold)
 	if tenfold.diskEach > usual.diskEach*5/4 || tenfold.allocationsEach > usual.allocationsEach*5/4 || tenfold.heap > 150*30_000 {
-		t.Error("the cost grows with the load")
+		t.Errorf("cost at ten times the rate = %+v, want at most 25%% above %+v per visitor, and a heap of at most 4.5 MB", tenfold, usual)
 	}
 }

@@ -27,7 +27,8 @@ import (
 
 const defaultBandwidth = 256 << 10
 
-// A crowdSite has its sessions on disk, and routers without a network behind them.
+// A crowdSite is a site with its sessions on disk, and with routers that have no network behind
+// them.
 type crowdSite struct {
 	host
 	*sessiontest.Destination
@@ -82,8 +83,8 @@ func (s *crowdSite) onSend(sent func(i2p.Hash, []byte, time.Time)) {
 	s.sent = sent
 }
 
-// admit has 400 new visitors a second complete a handshake, by each router in turn. The first ones open a
-// stream. Then they are silent for eight minutes, like an idle i2pd.
+// admit makes 400 new visitors per second complete a handshake, through each router in turn. The
+// first streams visitors open a stream. They then stay silent for eight minutes, like an idle i2pd.
 func (s *crowdSite) admit(t *testing.T, visitors, streams int) (hashes []i2p.Hash) {
 	replies := make(chan []byte, 1)
 	for i := range visitors {
@@ -105,7 +106,7 @@ func (s *crowdSite) admit(t *testing.T, visitors, streams int) (hashes []i2p.Has
 			s.endpoint.Send(v.Hash, payload.Payload{})
 		}
 		if len(replies) == 0 {
-			t.Fatalf("visitor %d is refused: %v", i, s.endpoint.Drops())
+			t.Fatalf("visitor %d got no reply; drops: %v", i, s.endpoint.Drops())
 		}
 		v.Open(<-replies)
 		l.Dispatch(1, v.Message(s.Destination, second))
@@ -118,7 +119,7 @@ func (s *crowdSite) admit(t *testing.T, visitors, streams int) (hashes []i2p.Has
 	return hashes
 }
 
-// crowdSize returns n with ONELEASE_SOAK, and otherwise few.
+// crowdSize returns n if ONELEASE_SOAK is set, and few otherwise.
 func crowdSize(t *testing.T, few, n int) int {
 	if testing.Short() {
 		t.Skip("hundreds of handshakes")
@@ -137,23 +138,24 @@ func liveHeap() int {
 	return int(m.HeapAlloc)
 }
 
-// The default limits admit 50,000 sessions and 20,000 streams.
+// TestManyVisitors checks that the default limits admit 50,000 sessions and 20,000 streams.
 func TestManyVisitors(t *testing.T) {
 	visitors := crowdSize(t, 500, 50_000)
 	synctest.Test(t, func(t *testing.T) {
 		s, streams := newCrowdSite(t, ratchet.Config{}, 8), visitors*2/5
 		before := liveHeap()
 		s.admit(t, visitors, streams)
-		time.Sleep(14 * time.Minute) // until the visitors have freed their side
+		time.Sleep(14 * time.Minute) // wait until the visitors have freed their side
 		each, sessions, open := (liveHeap()-before)/visitors, s.endpoint.Usage().Sessions, s.stack.Stats().Open
 		t.Logf("%d sessions and %d streams, %d bytes for each session", sessions, open, each)
 		if sessions != visitors || open != streams || each > 15_000 {
-			t.Errorf("want %d sessions of 15,000 bytes at most, and %d streams", visitors, streams)
+			t.Errorf("%d sessions of %d bytes each and %d streams, want %d sessions of at most 15,000 bytes and %d streams", sessions, each, open, visitors, streams)
 		}
 	})
 }
 
-// The visitors of a lost router are notified first, and notices do not overrun the other routers.
+// TestNoticesInACrowd checks that the visitors of a lost router are notified first, and that the
+// notices do not overload the other routers.
 func TestNoticesInACrowd(t *testing.T) {
 	const routers = 8
 	visitors := crowdSize(t, 800, 10_000)
@@ -182,15 +184,16 @@ func TestNoticesInACrowd(t *testing.T) {
 				affected, last = max(affected, notified[hash]), max(last, order[hash])
 			}
 		}
-		t.Logf("its visitors after %v (the first %d), %d of %d after %v; longest queue %v", affected, last+1, len(notified), visitors, all, queue)
-		// Some others were answered by the lost router.
+		t.Logf("lost router's visitors notified after %v (among the first %d), %d of %d visitors after %v; longest queue %v", affected, last+1, len(notified), visitors, all, queue)
+		// Some other visitors were also answered through the lost router, hence the factor of 2.
 		if affected > 3*time.Second || last > 2*visitors/routers || len(notified) != visitors || queue > 2*time.Second {
-			t.Fail()
+			t.Errorf("want the lost router's visitors notified within 3s and among the first %d, all %d visitors notified, and a queue of at most 2s", 2*visitors/routers, visitors)
 		}
 	})
 }
 
-// A sender that ignores the bandwidth gets an error, and no unbounded queue.
+// TestFullRouterPushesBack checks that a sender that exceeds the bandwidth gets an error instead of
+// an unbounded queue.
 func TestFullRouterPushesBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newCrowdSite(t, ratchet.Config{}, 1)
@@ -202,15 +205,15 @@ func TestFullRouterPushesBack(t *testing.T) {
 			}
 		}
 		if counted := s.endpoint.Drops()["no_tunnel"]; refused < 60 || refused > 75 || counted != refused || s.endpoint.Admit(visitor, true) == 0 {
-			t.Errorf("%d of 100 messages were refused and %d counted, or streams need not wait", refused, counted)
+			t.Errorf("%d of 100 messages refused and %d counted as drops; want 60 to 75 of both, and a delay from Admit", refused, counted)
 		}
 		if time.Sleep(time.Second); send() != nil {
-			t.Error("the router is still full a second later")
+			t.Error("Send still fails a second later, want the queue drained")
 		}
 	})
 }
 
-// An answerer replies to each message, and reports that.
+// An answerer replies to each message, and marks it done.
 type answerer struct {
 	*host
 	done *sync.WaitGroup
@@ -221,7 +224,8 @@ func (a answerer) Receive(p endpoint.Packet) {
 	a.done.Done()
 }
 
-// BenchmarkHandshake answers new visitors with ML-KEM who all come by one router. Run it with -cpu 1,2.
+// BenchmarkHandshake answers new ML-KEM visitors that all arrive through one router. Run it with
+// -cpu 1,2.
 func BenchmarkHandshake(b *testing.B) {
 	s := newCrowdSite(b, ratchet.Config{MaxNewPerSecond: 1 << 30}, 0)
 	var done sync.WaitGroup
@@ -238,7 +242,7 @@ func BenchmarkHandshake(b *testing.B) {
 	done.Wait()
 }
 
-// BenchmarkHandshakeFloor is the public-key cryptography of that.
+// BenchmarkHandshakeFloor measures only the public-key cryptography of BenchmarkHandshake.
 func BenchmarkHandshakeFloor(b *testing.B) {
 	kem := testkit.Must(mlkem.GenerateKey768()).EncapsulationKey().Bytes()
 	public, private, _ := ed25519.GenerateKey(nil)

@@ -11,12 +11,12 @@ import (
 	"github.com/onelease/onelease/i2p/endpoint"
 )
 
-// However often tunnels change, LeaseSets are not dated ahead of the clock: only a lost router's is,
-// which is made at once.
+// TestDates checks that LeaseSets are not dated ahead of the clock, however often tunnels change.
+// The only exception is the LeaseSet after a router loss, which is signed immediately.
 func TestDates(t *testing.T) {
-	onLanes(t, func(ctx context.Context, t *testing.T, network *lanes) {
+	withNetwork(t, func(ctx context.Context, t *testing.T, network *fakeNetwork) {
 		site := newHost(ctx, t, false)
-		routers := []*lane{network.join(ctx, site), network.join(ctx, site), network.join(ctx, site)}
+		routers := []*fakeRouter{network.join(ctx, site), network.join(ctx, site), network.join(ctx, site)}
 		for i := range 100 {
 			r := routers[i%len(routers)]
 			r.lease.Tunnel = uint32(1000 + i)
@@ -30,7 +30,7 @@ func TestDates(t *testing.T) {
 			t.Fatal(err)
 		}
 		if n := site.publisher.Status().Leases; n != 2 {
-			t.Errorf("%d tunnels are listed of two routers and a lost one", n)
+			t.Errorf("%d leases after losing one of three routers, want 2", n)
 		}
 		time.Sleep(3 * time.Second)
 		published, err := routers[0].FindLeaseSet(ctx, site.keys.Destination.Hash())
@@ -42,15 +42,15 @@ func TestDates(t *testing.T) {
 			listed[l.Tunnel] = true
 		}
 		if len(listed) != 2 || !listed[routers[1].lease.Tunnel] || !listed[routers[2].lease.Tunnel] {
-			t.Errorf("published are the tunnels %v, not the newest of the two routers", listed)
+			t.Errorf("published tunnels = %v, want the newest tunnel of each remaining router", listed)
 		}
 	})
 }
 
-// When the clock was set back, or the cluster's leader has another one, LeaseSets are dated ahead
-// whatever is done. New tunnels are listed soon all the same.
+// TestClockBehind checks that new tunnels are still listed promptly when LeaseSets must be dated
+// ahead, because the clock was set back or the leader's clock differs.
 func TestClockBehind(t *testing.T) {
-	onLanes(t, func(ctx context.Context, t *testing.T, network *lanes) {
+	withNetwork(t, func(ctx context.Context, t *testing.T, network *fakeNetwork) {
 		site := newHost(ctx, t, false)
 		last := time.Now().Add(time.Hour)
 		publisher := endpoint.NewPublisher(endpoint.PublisherConfig{Keys: site.keys, Endpoint: site.endpoint, Commit: func(ls *i2p.LeaseSet2) error {
@@ -63,21 +63,22 @@ func TestClockBehind(t *testing.T) {
 			publisher.Report(i, []i2p.Lease{{Tunnel: uint32(i + 1), End: time.Now().Add(9 * time.Minute)}}, network.publish)
 			time.Sleep(6 * time.Second)
 			if n := publisher.Status().Leases; n != i+1 {
-				t.Errorf("%d tunnels are listed of %d", n, i+1)
+				t.Errorf("%d leases are listed, want %d", n, i+1)
 			}
 		}
 	})
 }
 
-// A program that listens soon after its start publishes no LeaseSet that says it is not to be found.
+// TestPublishSoon checks that a program that starts listening soon after startup publishes no
+// LeaseSet with the unpublished flag.
 func TestPublishSoon(t *testing.T) {
-	onLanes(t, func(ctx context.Context, t *testing.T, network *lanes) {
+	withNetwork(t, func(ctx context.Context, t *testing.T, network *fakeNetwork) {
 		site := newHost(ctx, t, true)
 		var published atomic.Int32
 		publish := func(_ context.Context, signed []byte) error {
 			ls, _, err := i2p.ParseLeaseSet2(signed)
 			if err == nil && ls.Flags&i2p.FlagUnpublished != 0 {
-				t.Error("a LeaseSet is published that says it is not")
+				t.Error("published a LeaseSet with FlagUnpublished")
 			}
 			published.Add(1)
 			return err
@@ -94,9 +95,10 @@ func TestPublishSoon(t *testing.T) {
 	})
 }
 
-// When the floodfills that had a LeaseSet are gone, it is published again, though no tunnel has changed.
+// TestPublishAgain checks that a LeaseSet is published again when the floodfills that held it are
+// gone, even if no tunnel has changed.
 func TestPublishAgain(t *testing.T) {
-	onLanes(t, func(ctx context.Context, t *testing.T, network *lanes) {
+	withNetwork(t, func(ctx context.Context, t *testing.T, network *fakeNetwork) {
 		site := newHost(ctx, t, false)
 		r := network.join(ctx, site)
 		self := site.keys.Destination.Hash()
@@ -112,10 +114,10 @@ func TestPublishAgain(t *testing.T) {
 	})
 }
 
-// The netDB gets LeaseSets as seldom as from i2pd, the newest one in the end, and at once when a router
-// is lost.
+// TestPublishSeldom checks that LeaseSets are published as rarely as by i2pd, that the newest one
+// is eventually published, and that a router loss is published immediately.
 func TestPublishSeldom(t *testing.T) {
-	onLanes(t, func(ctx context.Context, t *testing.T, network *lanes) {
+	withNetwork(t, func(ctx context.Context, t *testing.T, network *fakeNetwork) {
 		site := newHost(ctx, t, false)
 		var newest atomic.Pointer[i2p.LeaseSet2]
 		var published atomic.Int32
@@ -135,11 +137,11 @@ func TestPublishSeldom(t *testing.T) {
 			time.Sleep(5 * time.Second)
 		}
 		if n := published.Load(); n < 8 || n > 5*changes/20+1 {
-			t.Errorf("%d LeaseSets were published in %d s, want one in 20 s or so", n, 5*changes)
+			t.Errorf("%d LeaseSets were published in %d s, want about one per 20 s", n, 5*changes)
 		}
 		time.Sleep(20 * time.Second)
 		if l := newest.Load().Leases; len(l) != 2 || l[0].Tunnel != changes {
-			t.Errorf("the netDB has %v, not the newest", l)
+			t.Errorf("published leases = %v, want 2 with the newest tunnel first", l)
 		}
 		site.publisher.Report("other", lease(changes+1), publish)
 		time.Sleep(time.Second)
@@ -148,22 +150,22 @@ func TestPublishSeldom(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		if l := newest.Load().Leases; len(l) != 1 {
-			t.Errorf("a second after a loss the netDB has %v", l)
+			t.Errorf("published leases a second after a loss = %v, want 1 lease", l)
 		}
 	})
 }
 
-// A router is lost while the cluster's leader is away for a moment: as soon as it is back, the netDB has
-// a LeaseSet without that router's tunnels.
+// TestLostWithoutLeader loses a router while the cluster's leader is briefly unavailable. As soon
+// as the leader is back, a LeaseSet without that router's tunnels must be published.
 func TestLostWithoutLeader(t *testing.T) {
-	onLanes(t, func(ctx context.Context, t *testing.T, _ *lanes) {
+	withNetwork(t, func(ctx context.Context, t *testing.T, _ *fakeNetwork) {
 		site := newHost(ctx, t, false)
-		var away atomic.Bool
+		var leaderDown atomic.Bool
 		publisher := endpoint.NewPublisher(endpoint.PublisherConfig{Endpoint: site.endpoint, Sign: func(ls *i2p.LeaseSet2) ([]byte, error) {
-			if away.Load() {
+			if leaderDown.Load() {
 				return nil, errors.New("no leader")
 			}
-			ls.Destination, ls.Published = site.keys.Destination, time.Now().Add(3*time.Second).Truncate(time.Second) // its clock is ahead
+			ls.Destination, ls.Published = site.keys.Destination, time.Now().Add(3*time.Second).Truncate(time.Second) // the leader's clock is ahead
 			ls.Expires = endpoint.Expiry(ls.Published, ls.Leases)
 			return ls.Sign(site.keys)
 		}})
@@ -180,12 +182,12 @@ func TestLostWithoutLeader(t *testing.T) {
 		publisher.Report("lost", lease(1), publish)
 		publisher.Report("other", lease(2), publish)
 		time.Sleep(5 * time.Second)
-		publisher.Report("other", lease(3), publish) // waits to be published
+		publisher.Report("other", lease(3), publish) // leaves a publication pending
 		time.Sleep(300 * time.Millisecond)
-		away.Store(true)
+		leaderDown.Store(true)
 		_ = publisher.Forget("lost")
 		time.Sleep(500 * time.Millisecond)
-		away.Store(false)
+		leaderDown.Store(false)
 		lost := time.Now()
 		for range 60 {
 			time.Sleep(time.Second)
@@ -194,7 +196,7 @@ func TestLostWithoutLeader(t *testing.T) {
 			}
 		}
 		if d := time.Since(lost); d > 5*time.Second {
-			t.Errorf("the netDB had the lost router's tunnels for %v after the leader was back", d)
+			t.Errorf("the lost router's tunnels stayed published for %v after the leader returned, want at most 5s", d)
 		}
 	})
 }

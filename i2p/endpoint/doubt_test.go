@@ -14,23 +14,23 @@ import (
 	"github.com/onelease/onelease/i2p/endpoint"
 )
 
-// lanes are a network in which each router has one tunnel, of a fixed delay.
-type lanes struct {
+// A fakeNetwork is a network in which each router has one tunnel with a fixed delay.
+type fakeNetwork struct {
 	mu        sync.Mutex
-	byTunnel  map[uint32]*lane
+	byTunnel  map[uint32]*fakeRouter
 	leaseSets map[i2p.Hash]*i2p.LeaseSet2
 	delay     time.Duration // one way
 
-	lose func(from *lane, flow uint64) bool // may be nil
-	// queue, if set, returns how long a message waits before it takes its delay.
-	queue func(from, to *lane, flow uint64, size int) time.Duration
+	lose func(from *fakeRouter, flow uint64) bool // may be nil
+	// queue, if set, returns how long a message is queued before the delay starts.
+	queue func(from, to *fakeRouter, flow uint64, size int) time.Duration
 
 	lookups, stores atomic.Int32
 }
 
-// A lane is a router in it.
-type lane struct {
-	net      *lanes
+// A fakeRouter is a router in a fakeNetwork.
+type fakeRouter struct {
+	net      *fakeNetwork
 	hung     atomic.Bool
 	limit    atomic.Int64 // the bandwidth that it reports
 	link     *endpoint.Link
@@ -44,20 +44,20 @@ type message struct {
 	due    time.Time
 }
 
-const laneDelay = 20 * time.Millisecond
+const defaultDelay = 20 * time.Millisecond
 
-// onLanes runs a test in such a network, in synctest's time.
-func onLanes(t *testing.T, test func(ctx context.Context, t *testing.T, network *lanes)) {
+// withNetwork runs a test in a fakeNetwork, on synctest's virtual clock.
+func withNetwork(t *testing.T, test func(ctx context.Context, t *testing.T, network *fakeNetwork)) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		test(ctx, t, &lanes{delay: laneDelay, byTunnel: map[uint32]*lane{}, leaseSets: map[i2p.Hash]*i2p.LeaseSet2{}})
+		test(ctx, t, &fakeNetwork{delay: defaultDelay, byTunnel: map[uint32]*fakeRouter{}, leaseSets: map[i2p.Hash]*i2p.LeaseSet2{}})
 	})
 }
 
-// join connects a Destination to a router of its own.
-func (n *lanes) join(ctx context.Context, h *host) *lane {
-	r := &lane{net: n, messages: make(chan message, 10_000)}
+// join connects a Destination to a new router.
+func (n *fakeNetwork) join(ctx context.Context, h *host) *fakeRouter {
+	r := &fakeRouter{net: n, messages: make(chan message, 10_000)}
 	r.link = h.endpoint.Connect("", r)
 	h.links = append(h.links, r.link)
 	r.replaceTunnel(h)
@@ -82,8 +82,8 @@ func (n *lanes) join(ctx context.Context, h *host) *lane {
 	return r
 }
 
-// replaceTunnel lists a new tunnel instead of the router's last one.
-func (r *lane) replaceTunnel(h *host) {
+// replaceTunnel reports a new tunnel that replaces the router's previous one.
+func (r *fakeRouter) replaceTunnel(h *host) {
 	r.net.mu.Lock()
 	lease := i2p.Lease{Tunnel: uint32(len(r.net.byTunnel) + 1), End: time.Now().Add(9 * time.Minute)}
 	r.lease, r.net.byTunnel[lease.Tunnel] = lease, r
@@ -91,7 +91,7 @@ func (r *lane) replaceTunnel(h *host) {
 	h.publisher.Report(r.link, []i2p.Lease{lease}, r.net.publish)
 }
 
-func (n *lanes) publish(_ context.Context, signed []byte) error {
+func (n *fakeNetwork) publish(_ context.Context, signed []byte) error {
 	n.stores.Add(1)
 	ls, _, err := i2p.ParseLeaseSet2(signed)
 	if err != nil {
@@ -103,7 +103,7 @@ func (n *lanes) publish(_ context.Context, signed []byte) error {
 	return nil
 }
 
-func (r *lane) Send(to i2p.Lease, flow uint64, garlic []byte) error {
+func (r *fakeRouter) Send(to i2p.Lease, flow uint64, garlic []byte) error {
 	r.net.mu.Lock()
 	defer r.net.mu.Unlock()
 	if r.net.lose != nil && r.net.lose(r, flow) {
@@ -124,9 +124,9 @@ func (r *lane) Send(to i2p.Lease, flow uint64, garlic []byte) error {
 	return nil
 }
 
-func (r *lane) Capacity() (send, receive int) { return int(r.limit.Load()), int(r.limit.Load()) }
+func (r *fakeRouter) Capacity() (send, receive int) { return int(r.limit.Load()), int(r.limit.Load()) }
 
-func (r *lane) FindLeaseSet(_ context.Context, remote i2p.Hash) (*i2p.LeaseSet2, error) {
+func (r *fakeRouter) FindLeaseSet(_ context.Context, remote i2p.Hash) (*i2p.LeaseSet2, error) {
 	r.net.lookups.Add(1)
 	r.net.mu.Lock()
 	defer r.net.mu.Unlock()
@@ -136,16 +136,16 @@ func (r *lane) FindLeaseSet(_ context.Context, remote i2p.Hash) (*i2p.LeaseSet2,
 	return nil, i2p.ErrNotFound
 }
 
-// A download goes on soon after its router is suspected, which is not given up: once it answers again
-// it is in the LeaseSet as before.
+// TestDoubt checks that a download resumes soon after its router comes under suspicion, and that
+// the router is not dropped: once it responds again, it returns to the LeaseSet.
 func TestDoubt(t *testing.T) {
-	onLanes(t, func(ctx context.Context, t *testing.T, network *lanes) {
+	withNetwork(t, func(ctx context.Context, t *testing.T, network *fakeNetwork) {
 		const (
-			every = 10 * time.Millisecond  // comes some data
-			hangs = 200 * time.Millisecond // until it is suspected
+			writeInterval = 10 * time.Millisecond  // time between writes
+			suspectDelay  = 200 * time.Millisecond // time from the hang to the suspicion
 		)
 		site, visitor := newHost(ctx, t, false), newHost(ctx, t, true)
-		routers := []*lane{network.join(ctx, site), network.join(ctx, site), network.join(ctx, site)}
+		routers := []*fakeRouter{network.join(ctx, site), network.join(ctx, site), network.join(ctx, site)}
 		network.join(ctx, visitor)
 		for _, h := range []*host{site, visitor} {
 			if err := h.endpoint.Ready(ctx); err != nil {
@@ -161,15 +161,15 @@ func TestDoubt(t *testing.T) {
 			for err == nil && ctx.Err() == nil {
 				_, err = conn.Write(make([]byte, 1000))
 				select {
-				case <-time.After(every):
+				case <-time.After(writeInterval):
 				case <-ctx.Done():
 				}
 			}
 		}()
 		conn := visitor.dial(ctx, t, site.keys.Destination)
-		longest := func(lasts time.Duration) (pause time.Duration) {
+		longest := func(duration time.Duration) (pause time.Duration) {
 			b := make([]byte, 64<<10)
-			for end, last := time.Now().Add(lasts), time.Now(); last.Before(end); last = time.Now() {
+			for end, last := time.Now().Add(duration), time.Now(); last.Before(end); last = time.Now() {
 				if _, err := conn.Read(b); err != nil && err != io.EOF {
 					t.Fatal(err)
 				}
@@ -186,26 +186,26 @@ func TestDoubt(t *testing.T) {
 		}
 		lost := routers[busiest]
 		lost.hung.Store(true)
-		time.AfterFunc(hangs, func() {
+		time.AfterFunc(suspectDelay, func() {
 			if err := site.publisher.Doubt(lost.link, true); err != nil {
 				t.Error(err)
 			}
 		})
-		if pause := longest(10 * time.Second); pause > hangs+5*laneDelay {
-			t.Errorf("the download paused for %v", pause)
+		if pause := longest(10 * time.Second); pause > suspectDelay+5*defaultDelay {
+			t.Errorf("download paused for %v, want at most %v", pause, suspectDelay+5*defaultDelay)
 		}
 		if n := site.publisher.Status().Leases; n != 2 {
-			t.Errorf("%d tunnels are listed while one router of three is suspected", n)
+			t.Errorf("%d leases while one of three routers is suspected, want 2", n)
 		}
 		lost.hung.Store(false)
 		if err := site.publisher.Doubt(lost.link, false); err != nil {
 			t.Error(err)
 		}
-		if pause := longest(10 * time.Second); pause > 5*laneDelay {
-			t.Errorf("the download paused for %v when the router answered again", pause)
+		if pause := longest(10 * time.Second); pause > 5*defaultDelay {
+			t.Errorf("download paused for %v when the router recovered, want at most %v", pause, 5*defaultDelay)
 		}
 		if n := site.publisher.Status().Leases; n != 3 {
-			t.Errorf("%d tunnels are listed once it answers", n)
+			t.Errorf("%d leases after the router recovered, want 3", n)
 		}
 	})
 }

@@ -23,7 +23,7 @@ import (
 	"github.com/onelease/onelease/i2p/streaming"
 )
 
-// host is a Destination with streams above some routers.
+// A host is a Destination with a streaming stack on some routers.
 type host struct {
 	keys      *i2p.Keys
 	endpoint  *endpoint.Endpoint
@@ -72,9 +72,9 @@ func startHostWith(ctx context.Context, t testing.TB, config endpoint.Config, ke
 
 // connect gives the Destination tunnels on a router.
 func (h *host) connect(r *router.Router) *endpoint.Link {
-	way := &way{}
-	l := h.endpoint.Connect("", way)
-	way.Pool = r.NewPool(router.PoolConfig{
+	transport := &poolTransport{}
+	l := h.endpoint.Connect("", transport)
+	transport.Pool = r.NewPool(router.PoolConfig{
 		Inbound: 2, Outbound: 2, InboundLength: 2, OutboundLength: 2, Key: [32]byte(h.keys.Destination.Hash()),
 		Receive: func(_ *tunnel.Inbound, m i2np.Message) {
 			if sealed, err := i2np.Sealed(m.Body); err == nil && m.Type == i2np.TypeGarlic {
@@ -82,13 +82,13 @@ func (h *host) connect(r *router.Router) *endpoint.Link {
 			}
 		},
 		Changed: func(leases []i2p.Lease) {
-			h.publisher.Report(l, leases, way.PublishLeaseSet)
+			h.publisher.Report(l, leases, transport.PublishLeaseSet)
 		},
 	})
 	return l
 }
 
-type way struct{ *router.Pool } // set once its functions know the link
+type poolTransport struct{ *router.Pool } // Pool is set after the link that its callbacks need
 
 func (h *host) Active(remote i2p.Hash) bool           { return h.stack.Streams(remote) > 0 }
 func (h *host) Moved(remote i2p.Hash, lost time.Time) { h.stack.Nudge(remote, lost) }
@@ -128,7 +128,7 @@ func (h *host) dial(ctx context.Context, t testing.TB, remote i2p.Destination) n
 		}
 		select {
 		case <-ctx.Done():
-			t.Fatalf("the Destination is not found: %v", err)
+			t.Fatalf("Destination not found: %v", err)
 		case <-time.After(100 * time.Millisecond):
 		}
 	}
@@ -139,8 +139,8 @@ func (h *host) dial(ctx context.Context, t testing.TB, remote i2p.Destination) n
 	return conn
 }
 
-// A download goes on when the router that serves it ends without a word, and the visitor
-// publishes nothing.
+// TestRouterLost checks that a download continues when the router that serves it stops abruptly,
+// even though the visitor publishes no LeaseSet.
 func TestRouterLost(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
@@ -212,11 +212,11 @@ func TestRouterLost(t *testing.T) {
 		if err == io.EOF {
 			break
 		} else if err != nil {
-			t.Fatalf("after %d bytes: %v", got, err)
+			t.Fatalf("Read after %d bytes: %v", got, err)
 		}
 	}
 	if want := sha256.Sum256(data); !bytes.Equal(sum.Sum(nil), want[:]) {
-		t.Errorf("%d bytes arrived, with another hash", got)
+		t.Errorf("the %d bytes received differ from those sent", got)
 	}
 	took := time.Since(started)
 	t.Logf("%.1f MB/s, longest pause %v; %+v", float64(got)/1e6/took.Seconds(), pause, site.stack.Stats())

@@ -9,12 +9,12 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// Somebody publishes a LeaseSet with a visitor's encryption key, and has the site look it up. The
-// visitor is answered all the same, at its own tunnels.
+// TestForeignKey makes the site look up another Destination's LeaseSet that contains a visitor's
+// encryption key. The visitor must still receive its replies at its own tunnels.
 func TestForeignKey(t *testing.T) {
-	for name, early := range map[string]bool{"before the visitor comes": true, "while it is there": false} {
+	for name, early := range map[string]bool{"before the first visit": true, "after the first visit": false} {
 		t.Run(name, func(t *testing.T) {
-			onLanes(t, func(ctx context.Context, t *testing.T, network *lanes) {
+			withNetwork(t, func(ctx context.Context, t *testing.T, network *fakeNetwork) {
 				site, visitor, thief := newHost(ctx, t, false), newHost(ctx, t, true), newHost(ctx, t, true)
 				for _, h := range []*host{site, visitor, thief} {
 					network.join(ctx, h)
@@ -40,7 +40,7 @@ func TestForeignKey(t *testing.T) {
 					defer conn.Close()
 					conn.SetDeadline(time.Now().Add(20 * time.Second))
 					if page, err := io.ReadAll(conn); string(page) != "page" {
-						t.Errorf("the visitor gets %q, %v", page, err)
+						t.Errorf("visitor read %q, %v; want %q", page, err, "page")
 					}
 				}
 				if !early {
@@ -48,7 +48,7 @@ func TestForeignKey(t *testing.T) {
 				}
 				end := time.Now().Add(9 * time.Minute)
 				forged := &i2p.LeaseSet2{Destination: thief.keys.Destination, Published: time.Now().Add(time.Second), Expires: end, Keys: visitor.endpoint.Keys(),
-					Leases: []i2p.Lease{{Tunnel: 3, End: end}}} // the thief's
+					Leases: []i2p.Lease{{Tunnel: 3, End: end}}} // the thief's tunnel
 				network.leaseSets[thief.keys.Destination.Hash()] = forged
 				_ = site.endpoint.Find(ctx, thief.keys.Destination.Hash())
 				visit()

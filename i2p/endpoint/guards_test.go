@@ -19,7 +19,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit/sessiontest"
 )
 
-// A sink is a router that finds nobody, and records what it is given.
+// A sink is a router that records what it is asked to send, and whose lookups all fail.
 type sink struct {
 	mu      sync.Mutex
 	flows   []uint64
@@ -61,13 +61,13 @@ func TestJunkDoesNotShutOutNewcomers(t *testing.T) {
 				if i%200 == 0 {
 					v := sessiontest.New(t, ratchet.Config{}, nil)
 					if good.ReceiveFrom(2, v.Message(site, payload.Payload{})); e.LeaseSet(v.Hash) == nil {
-						t.Fatalf("faulty router: %v: a newcomer is refused after %d junk messages", faultyRouter, i)
+						t.Fatalf("faulty router: %v: a new visitor was refused after %d junk messages", faultyRouter, i)
 					}
 				}
 				time.Sleep(time.Millisecond)
 			}
 			if drops := e.Drops(); drops["unreadable"] > 350 || drops["unreadable"]+drops["session_limit"] != 5000 {
-				t.Errorf("drops: %v", drops)
+				t.Errorf("drops = %v, want at most 350 unreadable, and the rest of 5000 as session_limit", drops)
 			}
 		})
 	}
@@ -83,7 +83,7 @@ func TestPeersAreBounded(t *testing.T) {
 			time.Sleep(20 * time.Millisecond)
 		}
 		if n := e.Stats()[0].Remotes; n > 21 {
-			t.Errorf("%d peers for 10 sessions", n)
+			t.Errorf("%d peers for 10 sessions, want at most 21", n)
 		}
 		options := i2p.Mapping{}
 		for i := range 400 {
@@ -91,12 +91,13 @@ func TestPeersAreBounded(t *testing.T) {
 		}
 		large := sessiontest.New(t, ratchet.Config{}, options)
 		if l.Receive(large.Message(site, payload.Payload{})); e.LeaseSet(large.Hash) != nil {
-			t.Error("a LeaseSet with 400 options is kept")
+			t.Error("a LeaseSet with 400 options was kept, want it dropped")
 		}
 	})
 }
 
-// Two sites on one router give it different keys for the same visitor.
+// TestFlowRevealsNothing checks that two sites on one router give it different flow keys for the
+// same visitor.
 func TestFlowRevealsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		visitor, r := sessiontest.New(t, ratchet.Config{}, nil), &sink{}
@@ -107,7 +108,7 @@ func TestFlowRevealsNothing(t *testing.T) {
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if len(r.flows) != 2 || r.flows[0] == r.flows[1] {
-			t.Errorf("the router saw the keys %x", r.flows)
+			t.Errorf("flow keys = %x, want 2 different ones", r.flows)
 		}
 	})
 }
@@ -122,12 +123,13 @@ func TestLookupsAreLimited(t *testing.T) {
 		}
 		synctest.Wait()
 		if dropped := e.Drops()["no_leaseset"]; r.lookups < 4 || r.lookups > 8 || dropped != 1200 {
-			t.Errorf("1,200 messages in two minutes: %d lookups, %d drops", r.lookups, dropped)
+			t.Errorf("1,200 messages in two minutes caused %d lookups and %d drops, want 4 to 8 lookups and 1200 drops", r.lookups, dropped)
 		}
 	})
 }
 
-// One router can neither fill the LeaseSet, nor make it invalid, nor move its date.
+// TestFaultyRouter checks that a single router cannot fill the LeaseSet, make it invalid, or push
+// its date ahead.
 func TestFaultyRouter(t *testing.T) {
 	onWAN(t, 3, echo, func(t *testing.T, w *wan) {
 		p := w.site.publisher
@@ -146,14 +148,15 @@ func TestFaultyRouter(t *testing.T) {
 			p.Report(i%2, []i2p.Lease{{Tunnel: 200 + i, End: time.Now().Add(time.Minute)}}, w.publish)
 			p.Forget((i + 1) % 2)
 			if ahead := time.Until(p.Status().Published); ahead > 5*time.Second {
-				t.Fatalf("after %d losses the LeaseSet is dated %v ahead", i, ahead)
+				t.Fatalf("after %d losses the LeaseSet is dated %v ahead, want at most 5s", i, ahead)
 			}
 			time.Sleep(50 * time.Millisecond)
 		}
 	})
 }
 
-// A router that confirms publications without making them is found out before the old leases end.
+// TestFalseConfirmation checks that a router that confirms publications without making them is
+// detected before the old leases expire.
 func TestFalseConfirmation(t *testing.T) {
 	onWAN(t, 2, echo, func(t *testing.T, w *wan) {
 		good, faulty := w.routers[0], w.routers[1]
@@ -179,7 +182,8 @@ func (c *counter) Receive(p endpoint.Packet) { c.packets++; c.from = p.From }
 func (*counter) Active(i2p.Hash) bool        { return false }
 func (*counter) Moved(i2p.Hash, time.Time)   {}
 
-// After any input from a remote or a router, the remote's next packet arrives under its name.
+// FuzzReceive checks that, after any input from a visitor or a router, the visitor's next packet is
+// delivered with the right sender.
 func FuzzReceive(f *testing.F) {
 	other := sessiontest.New(f, ratchet.Config{}, nil)
 	framed := payload.Append(nil, 1, 2, payload.ProtocolStreaming, []byte("data"))
@@ -201,7 +205,7 @@ func FuzzReceive(f *testing.F) {
 			*user = counter{}
 			l.Receive(visitor.Message(site, payload.Payload{}))
 			if time.Sleep(time.Second); *user != (counter{1, visitor.Hash}) {
-				t.Errorf("%d packets from %v", user.packets, user.from)
+				t.Errorf("received %d packets from %v, want 1 from %v", user.packets, user.from, visitor.Hash)
 			}
 		})
 	})

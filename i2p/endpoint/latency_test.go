@@ -20,21 +20,21 @@ const roundTrip = 1400 * time.Millisecond
 
 // A wan is a site on several routers, in a network with latency.
 type wan struct {
-	*lanes
+	*fakeNetwork
 	ctx     context.Context
 	t       *testing.T
 	site    *host
-	routers []*lane
+	routers []*fakeRouter
 }
 
 func onWAN(t *testing.T, routers int, serve func(net.Conn), test func(*testing.T, *wan)) {
-	onLanes(t, func(ctx context.Context, t *testing.T, network *lanes) {
+	withNetwork(t, func(ctx context.Context, t *testing.T, network *fakeNetwork) {
 		network.delay = roundTrip / 2
-		w := &wan{lanes: network, ctx: ctx, t: t}
+		w := &wan{fakeNetwork: network, ctx: ctx, t: t}
 		w.start(newHost(ctx, t, false), routers, serve)
 		test(t, w)
 		w.site.stack.Close()
-		time.Sleep(time.Second) // for serve to return
+		time.Sleep(time.Second) // let serve return
 	})
 }
 
@@ -59,7 +59,7 @@ func (w *wan) start(site *host, routers int, serve func(net.Conn)) {
 }
 
 // visitor returns a Destination that publishes no LeaseSet, and its router.
-func (w *wan) visitor() (*host, *lane) {
+func (w *wan) visitor() (*host, *fakeRouter) {
 	h := newHost(w.ctx, w.t, true)
 	r := w.join(w.ctx, h)
 	time.Sleep(time.Second)
@@ -69,7 +69,7 @@ func (w *wan) visitor() (*host, *lane) {
 func (w *wan) dial(from *host) net.Conn { return from.dial(w.ctx, w.t, w.site.keys.Destination) }
 
 // serving returns the router of the site's only visitor.
-func (w *wan) serving() *lane {
+func (w *wan) serving() *fakeRouter {
 	for i, s := range w.site.endpoint.Stats() {
 		if s.Remotes > 0 {
 			return w.routers[i]
@@ -79,15 +79,15 @@ func (w *wan) serving() *lane {
 	return nil
 }
 
-// failTunnel has a router's tunnel stop working, and the router replace it.
-func (w *wan) failTunnel(r *lane) {
+// failTunnel makes a router's tunnel stop working, and makes the router replace it.
+func (w *wan) failTunnel(r *fakeRouter) {
 	w.mu.Lock()
 	w.byTunnel[r.lease.Tunnel] = nil
 	w.mu.Unlock()
 	r.replaceTunnel(w.site)
 }
 
-func (w *wan) knows(visitor *host, r *lane) bool {
+func (w *wan) knows(visitor *host, r *fakeRouter) bool {
 	return slices.ContainsFunc(visitor.endpoint.LeaseSet(w.site.keys.Destination.Hash()).Leases, r.lease.SameTunnel)
 }
 
@@ -99,20 +99,20 @@ func trickle(conn net.Conn) {
 	}
 }
 
-// pass sends a byte, which must arrive in time.
-func pass(t *testing.T, from, to net.Conn, within time.Duration) {
+// sendByte sends a byte, and checks that it arrives within the timeout.
+func sendByte(t *testing.T, from, to net.Conn, timeout time.Duration) {
 	t.Helper()
-	to.SetReadDeadline(time.Now().Add(within))
+	to.SetReadDeadline(time.Now().Add(timeout))
 	from.Write([]byte{1})
 	if _, err := to.Read(make([]byte, 1)); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func longestPause(t *testing.T, conn net.Conn, during time.Duration) (pause time.Duration) {
+func longestPause(t *testing.T, conn net.Conn, duration time.Duration) (pause time.Duration) {
 	t.Helper()
 	b := make([]byte, 1<<20)
-	for end, last := time.Now().Add(during), time.Now(); last.Before(end); last = time.Now() {
+	for end, last := time.Now().Add(duration), time.Now(); last.Before(end); last = time.Now() {
 		if _, err := conn.Read(b); err != nil {
 			t.Fatal(err)
 		}
@@ -135,14 +135,14 @@ func TestParallelFirstRequests(t *testing.T) {
 			})
 		}
 		all.Wait()
-		if took, again := time.Since(start), w.site.stack.Stats().Retransmits; took > 5*roundTrip || again > 0 {
-			t.Errorf("six files took %v, with %d retransmissions", took, again)
+		if took, retransmits := time.Since(start), w.site.stack.Stats().Retransmits; took > 5*roundTrip || retransmits > 0 {
+			t.Errorf("six files took %v with %d retransmissions, want at most %v and none", took, retransmits, 5*roundTrip)
 		}
 	})
 }
 
 func TestFailoverPause(t *testing.T) {
-	const suspectTimeout, lossTimeout = 1300 * time.Millisecond, 6 * time.Second // of a far router
+	const suspectTimeout, lossTimeout = 1300 * time.Millisecond, 6 * time.Second // the values for a distant router
 	for name, limit := range map[string]time.Duration{"killed": 2 * roundTrip, "black hole": 4 * roundTrip} {
 		onWAN(t, 3, trickle, func(t *testing.T, w *wan) {
 			visitor, _ := w.visitor()
@@ -160,18 +160,19 @@ func TestFailoverPause(t *testing.T) {
 				r.link.Close()
 			}()
 			if pause := longestPause(t, conn, 30*time.Second); pause > limit {
-				t.Errorf("%s: the download paused for %v, want %v at most", name, pause, limit)
+				t.Errorf("%s: the download paused for %v, want at most %v", name, pause, limit)
 			}
 		})
 	}
 }
 
-// watchFlows counts the site's outbound tunnels that carry data. The first one loses that many messages of ten.
+// watchFlows returns a function that counts the site's outbound tunnels that carry data. The first
+// tunnel loses the given number of messages in ten.
 func (w *wan) watchFlows(tenths int) (count func() int) {
 	random, flows, first := rand.New(rand.NewPCG(1, 2)), map[uint64]int{}, uint64(0)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.lose = func(from *lane, flow uint64) bool {
+	w.lose = func(from *fakeRouter, flow uint64) bool {
 		if !slices.Contains(w.routers, from) {
 			return false
 		}
@@ -190,8 +191,9 @@ func (w *wan) watchFlows(tenths int) (count func() int) {
 	}
 }
 
-// A congested path is never silent, but is left all the same. That takes a packet that is lost twice,
-// which is a matter of chance: about one run in 30 needs more than four round trips.
+// TestLossyPathIsLeft checks that a congested path is abandoned although it is never silent. That
+// requires a packet to be lost twice, which is a matter of chance: about one run in 30 needs more
+// than four round trips.
 func TestLossyPathIsLeft(t *testing.T) {
 	const runs = 11
 	late := 0
@@ -211,16 +213,17 @@ func TestLossyPathIsLeft(t *testing.T) {
 		})
 	}
 	if late > runs/2 {
-		t.Errorf("%d of %d runs kept the path for over four round trips", late, runs)
+		t.Errorf("%d of %d runs kept the path for over four round trips, want at most half", late, runs)
 	}
 }
 
-// i2pd never acks the CLOSE that answers its own. The path that served it is kept for its next page.
+// TestWorkingPathIsKept checks that a working path is kept for a visitor's next page, although i2pd
+// never acks the CLOSE that answers its own.
 func TestWorkingPathIsKept(t *testing.T) {
 	onWAN(t, 1, echo, func(t *testing.T, w *wan) {
 		visitor, r := w.visitor()
 		conn := w.dial(visitor)
-		pass(t, conn, conn, 2*roundTrip)
+		sendByte(t, conn, conn, 2*roundTrip)
 		time.Sleep(2 * roundTrip)
 		paths := w.watchFlows(0)
 		conn.Close()
@@ -231,14 +234,15 @@ func TestWorkingPathIsKept(t *testing.T) {
 	})
 }
 
-// A suspicion publishes nothing, and only the suspected router's visitors notice it.
+// TestSuspicionIsCheap checks that a suspicion publishes nothing, and affects only the suspected
+// router's visitors.
 func TestSuspicionIsCheap(t *testing.T) {
 	onWAN(t, 3, trickle, func(t *testing.T, w *wan) {
 		visitor, _ := w.visitor()
 		conn := w.dial(visitor)
 		longestPause(t, conn, 10*time.Second)
 		serving, stores := w.serving(), w.stores.Load()
-		suspect := func(r *lane) {
+		suspect := func(r *fakeRouter) {
 			w.site.publisher.Doubt(r.link, true)
 			longestPause(t, conn, time.Second)
 			w.site.publisher.Doubt(r.link, false)
@@ -249,20 +253,21 @@ func TestSuspicionIsCheap(t *testing.T) {
 				continue
 			}
 			if suspect(r); !w.knows(visitor, r) || w.site.stack.Stats().Retransmits > 0 {
-				t.Error("the visitor of another router is disturbed")
+				t.Error("suspecting another router removed its lease from the visitor or caused retransmissions")
 			}
 		}
 		suspect(serving)
 		if n := w.site.stack.Stats().Retransmits; w.knows(visitor, serving) || n > 2 {
-			t.Errorf("its visitor still lists the router: %v; %d retransmissions", w.knows(visitor, serving), n)
+			t.Errorf("visitor still has the suspected router's lease: %v, %d retransmissions; want false and at most 2", w.knows(visitor, serving), n)
 		}
 		if n := w.stores.Load() - stores; n != 0 {
-			t.Errorf("%d LeaseSets were published", n)
+			t.Errorf("%d LeaseSets were published, want 0", n)
 		}
 	})
 }
 
-// Either side can write to a stream that was idle for hours, although the visitor is not in the netDB.
+// TestIdleStream checks that either side can write to a stream that was idle for hours, although
+// the visitor is not in the netDB.
 func TestIdleStream(t *testing.T) {
 	accepted := make(chan net.Conn, 1)
 	onWAN(t, 1, func(conn net.Conn) { accepted <- conn; echo(conn) }, func(t *testing.T, w *wan) {
@@ -276,28 +281,29 @@ func TestIdleStream(t *testing.T) {
 				w.routers[0].replaceTunnel(w.site)
 			}
 			time.Sleep(3 * time.Minute)
-			pass(t, writer, conn, 2*roundTrip)
+			sendByte(t, writer, conn, 2*roundTrip)
 		}
 		if n := w.site.endpoint.Stats()[0].MessagesOut; n > 600 {
-			t.Errorf("%d messages in six idle hours", n)
+			t.Errorf("%d messages in six idle hours, want at most 600", n)
 		}
 	})
 }
 
-// A server returns with other tunnels and without its sessions, while its old leases are still valid.
+// TestServerRestarted checks that a client reconnects to a server that restarts with new tunnels
+// and without its sessions, while its old leases are still valid.
 func TestServerRestarted(t *testing.T) {
 	onWAN(t, 1, echo, func(t *testing.T, w *wan) {
 		visitor, _ := w.visitor()
 		conn := w.dial(visitor)
-		pass(t, conn, conn, 2*roundTrip)
+		sendByte(t, conn, conn, 2*roundTrip)
 		time.Sleep(time.Minute)
 		w.routers[0].hung.Store(true)
 		w.start(startHost(w.ctx, t, w.site.keys, false), 1, echo)
 		start, lookups := time.Now(), w.lookups.Load()
 		conn = w.dial(visitor)
-		pass(t, conn, conn, 2*roundTrip)
+		sendByte(t, conn, conn, 2*roundTrip)
 		if took, n := time.Since(start), w.lookups.Load()-lookups; took > 15*time.Second || n != 1 {
-			t.Errorf("the server was found again after %v and %d lookups", took, n)
+			t.Errorf("reconnected after %v and %d lookups, want at most 15s and 1 lookup", took, n)
 		}
 	})
 }
@@ -333,13 +339,13 @@ func TestCheck(t *testing.T) {
 			fault()
 			time.Sleep(50 * time.Second)
 			if err := p.Check(); err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("Check: %v, want %q", err, want)
+				t.Errorf("Check = %v, want an error that contains %q", err, want)
 			}
 			r.replaceTunnel(w.site)
 			time.Sleep(time.Second)
-			for range 3 { // a renewal is no fault
+			for range 3 { // a renewal is not a fault
 				if err := p.Check(); err != nil {
-					t.Errorf("after %q: %v", want, err)
+					t.Errorf("Check after recovering from %q = %v, want nil", want, err)
 				}
 				r.replaceTunnel(w.site)
 				time.Sleep(10 * time.Second)

@@ -12,20 +12,20 @@ import (
 	"github.com/onelease/onelease/internal/protocol/capacity"
 )
 
-// limitRouters adds routers without a lease until the site has that many, and gives each a bandwidth with
-// a queue in both directions.
+// limitRouters adds routers without a lease until the site has the given number, and limits each to
+// the bandwidth, with a queue in both directions.
 func (w *wan) limitRouters(routers, bandwidth int) {
 	for len(w.routers) < routers {
-		r := &lane{net: w.lanes}
+		r := &fakeRouter{net: w.fakeNetwork}
 		r.link, w.routers = w.site.endpoint.Connect("", r), append(w.routers, r)
 	}
 	for _, r := range w.routers {
 		r.limit.Store(int64(bandwidth))
 	}
-	in, out := map[*lane]time.Time{}, map[*lane]time.Time{}
+	in, out := map[*fakeRouter]time.Time{}, map[*fakeRouter]time.Time{}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.queue = func(from, to *lane, _ uint64, size int) time.Duration {
+	w.queue = func(from, to *fakeRouter, _ uint64, size int) time.Duration {
 		r, busy := from, out
 		if to.limit.Load() > 0 {
 			r, busy = to, in
@@ -36,9 +36,9 @@ func (w *wan) limitRouters(routers, bandwidth int) {
 	}
 }
 
-// crowd has each of n new visitors use a stream until stop is called.
+// crowd makes each of n new visitors use a stream until stop is called.
 func (w *wan) crowd(n int, use func(net.Conn)) (visitors []*host, stop func()) {
-	time.Sleep(time.Minute) // until the netDB has all leases
+	time.Sleep(time.Minute) // wait until the netDB has all leases
 	var running sync.WaitGroup
 	for range n {
 		v := newHost(w.ctx, w.t, true)
@@ -60,13 +60,13 @@ func (w *wan) crowd(n int, use func(net.Conn)) (visitors []*host, stop func()) {
 
 func discard(conn net.Conn) { io.Copy(io.Discard, conn) }
 
-// Downloads reach three quarters of the summed bandwidth, although few routers have a lease and some are slow.
-// ONELEASE_SOAK adds the large sites.
+// TestManyRouters checks that downloads reach three quarters of the total bandwidth, although few
+// routers have a lease and some are slow. ONELEASE_SOAK adds the large sites.
 func TestManyRouters(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	type site struct{ routers, leases, bandwidth, slow int } // slow routers have a quarter of it
+	type site struct{ routers, leases, bandwidth, slow int } // slow routers have a quarter of the bandwidth
 	sites := []site{{6, 3, defaultBandwidth / 2, 2}}
 	if os.Getenv("ONELEASE_SOAK") != "" {
 		sites = append(sites, site{3, 3, defaultBandwidth, 0}, site{20, 5, defaultBandwidth, 0}, site{100, 16, defaultBandwidth, 0})
@@ -95,7 +95,7 @@ func TestManyRouters(t *testing.T) {
 				percent := rate / ((4*c.routers - 3*c.slow) * c.bandwidth / 400)
 				t.Logf("%d KiB/s, %d %% of the limits; highest inbound load %.2f", rate>>10, percent, inbound)
 				if percent < 75 || w.site.endpoint.Usage().InboundLimited {
-					t.Fail()
+					t.Errorf("downloads use %d%% of the bandwidth, want at least 75%% without InboundLimited", percent)
 				}
 			})
 		})
@@ -111,7 +111,7 @@ func TestInboundLimited(t *testing.T) {
 		stop()
 		time.Sleep(20 * time.Second)
 		if after := w.site.endpoint.Usage().InboundLimited; !during || after {
-			t.Errorf("inbound tunnels are the bottleneck during uploads: %v, and afterwards: %v", during, after)
+			t.Errorf("InboundLimited = %v during uploads and %v afterwards, want true and false", during, after)
 		}
 	})
 }

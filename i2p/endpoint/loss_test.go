@@ -12,14 +12,14 @@ import (
 	"github.com/onelease/onelease/i2p/endpoint"
 )
 
-// A router is lost together with the cluster's leader, as on one machine. Visitors that are idle hear
-// of it once the next leader has signed.
+// TestLostWithLeader loses a router together with the cluster's leader, as when both run on one
+// machine. Idle visitors must be notified once the next leader has signed a LeaseSet.
 func TestLostWithLeader(t *testing.T) {
-	onLanes(t, func(ctx context.Context, t *testing.T, network *lanes) {
+	withNetwork(t, func(ctx context.Context, t *testing.T, network *fakeNetwork) {
 		site, visitor := newHost(ctx, t, false), newHost(ctx, t, true)
-		var away atomic.Bool
+		var leaderDown atomic.Bool
 		site.publisher = endpoint.NewPublisher(endpoint.PublisherConfig{Keys: site.keys, Endpoint: site.endpoint, Commit: func(*i2p.LeaseSet2) error {
-			if away.Load() {
+			if leaderDown.Load() {
 				return errors.New("no leader")
 			}
 			return nil
@@ -42,19 +42,19 @@ func TestLostWithLeader(t *testing.T) {
 			return slices.ContainsFunc(visitor.endpoint.LeaseSet(site.keys.Destination.Hash()).Leases, lost.lease.SameTunnel)
 		}
 		if !knows() {
-			t.Fatal("the visitor does not know the router's tunnel")
+			t.Fatal("the visitor lacks the router's lease before the loss")
 		}
-		away.Store(true)
+		leaderDown.Store(true)
 		lost.hung.Store(true)
 		if site.publisher.Forget(lost.link) == nil {
-			t.Error("a LeaseSet is signed without a leader")
+			t.Error("Forget without a leader succeeded, want an error")
 		}
 		lost.link.Close()
 		time.Sleep(time.Second)
-		away.Store(false)
+		leaderDown.Store(false)
 		time.Sleep(3 * time.Second)
 		if knows() {
-			t.Error("the visitor still has the lost router's tunnel")
+			t.Error("the visitor still has the lost router's lease after a new leader signed")
 		}
 	})
 }

@@ -6,9 +6,10 @@ import (
 	"time"
 )
 
-// Whenever another program publishes a LeaseSet, visitors that are here get a newer one at once.
+// TestRetire checks that existing visitors immediately get a newer LeaseSet whenever a successor
+// process publishes one.
 func TestRetire(t *testing.T) {
-	onLanes(t, func(ctx context.Context, t *testing.T, network *lanes) {
+	withNetwork(t, func(ctx context.Context, t *testing.T, network *fakeNetwork) {
 		site := newHost(ctx, t, false)
 		network.join(ctx, site)
 		for i := range 20 {
@@ -16,7 +17,7 @@ func TestRetire(t *testing.T) {
 			successors := site.publisher.Retire(time.Now())
 			time.Sleep(time.Second)
 			if ours := site.publisher.Status().Published; !ours.After(successors) {
-				t.Fatalf("LeaseSet %d of the other program is dated %v after the one that visitors get here", i, successors.Sub(ours))
+				t.Fatalf("the successor's LeaseSet %d is dated %v after the one sent to existing visitors, want it earlier", i, successors.Sub(ours))
 			}
 		}
 	})

@@ -19,37 +19,38 @@ func endless(conn net.Conn) {
 	}
 }
 
-// probesPerPath is the most that a search sends through a path.
+// probesPerPath is the maximum number of probes that a search sends through a path.
 const probesPerPath = 2
 
-// A download is what a visitor got in a minute, and what that took.
+// A download holds the statistics of a one-minute download.
 type download struct {
 	rate         int // bytes per second
 	pause, queue time.Duration
-	repeated     float64 // fraction of packets
-	paths        int     // that carried data
-	probed       int     // other paths
+	repeated     float64 // fraction of packets retransmitted
+	paths        int     // paths that carried data
+	probed       int     // paths that were only probed
 }
 
-// downloadBy runs streams to one visitor. The site's nth path has the bandwidth rate(n) and an unbounded
-// queue, like hops that are connected by TCP; with 0 it is dead.
+// downloadBy runs the given number of streams to one visitor. The site's nth path has the bandwidth
+// rate(n) and an unbounded queue, like hops that are connected by TCP. A rate of 0 makes the path
+// dead.
 func downloadBy(t *testing.T, config endpoint.Config, streams int, rate func(n int) int) (d download) {
 	if testing.Short() {
 		t.Skip("a minute of downloads")
 	}
-	onLanes(t, func(ctx context.Context, t *testing.T, network *lanes) {
+	withNetwork(t, func(ctx context.Context, t *testing.T, network *fakeNetwork) {
 		keys, err := i2p.GenerateKeys()
 		if err != nil {
 			t.Fatal(err)
 		}
 		network.delay = roundTrip / 2
-		w := &wan{lanes: network, ctx: ctx, t: t}
+		w := &wan{fakeNetwork: network, ctx: ctx, t: t}
 		w.start(startHostWith(ctx, t, config, keys, false), 3, endless)
 		visitor, home := w.visitor()
 		rates, busy, start, stores := map[uint64]int{}, map[uint64]time.Time{}, time.Now(), w.stores.Load()
 		w.mu.Lock()
 		messages := map[uint64]int{}
-		w.lose = func(from *lane, flow uint64) bool {
+		w.lose = func(from *fakeRouter, flow uint64) bool {
 			if from != home {
 				if messages[flow]++; messages[flow] == probesPerPath+1 {
 					d.paths++
@@ -60,7 +61,7 @@ func downloadBy(t *testing.T, config endpoint.Config, streams int, rate func(n i
 			}
 			return from != home && rates[flow] == 0
 		}
-		w.queue = func(from, _ *lane, flow uint64, size int) time.Duration {
+		w.queue = func(from, _ *fakeRouter, flow uint64, size int) time.Duration {
 			if from == home {
 				return 0
 			}
@@ -85,8 +86,8 @@ func downloadBy(t *testing.T, config endpoint.Config, streams int, rate func(n i
 		all.Wait()
 		sent := w.site.stack.Stats()
 		d.rate, d.repeated = int(visitor.stack.Stats().BytesIn/60), float64(sent.Retransmits)/float64(sent.PacketsOut)
-		if n := w.stores.Load() - stores; n > 1 { // the last router's lease may have been waiting
-			t.Errorf("the download caused %d publications", n)
+		if n := w.stores.Load() - stores; n > 1 { // the last router's lease may still have been pending
+			t.Errorf("the download caused %d publications, want at most 1", n)
 		}
 		w.site.stack.Close()
 	})
@@ -94,12 +95,13 @@ func downloadBy(t *testing.T, config endpoint.Config, streams int, rate func(n i
 	return d
 }
 
-// Streams fill a slow path with a bounded queue, and the search for a better one is bounded.
+// TestAllPathsSlow checks that streams fill a slow path with a bounded queue, and that the search
+// for a better path is bounded.
 func TestAllPathsSlow(t *testing.T) {
 	for _, streams := range []int{1, 8} {
 		d := downloadBy(t, endpoint.Config{}, streams, func(int) int { return 100_000 })
 		if d.rate < 55_000 || d.pause >= 2*roundTrip || d.repeated > 0.01 || d.queue > roundTrip*5/4 || d.paths > 5 || d.paths+d.probed > 13 {
-			t.Errorf("%d streams: %+v", streams, d)
+			t.Errorf("%d streams: download = %+v; want at least 55000 B/s, short pauses and queues, few retransmissions, and at most 5 paths used of 13 tried", streams, d)
 		}
 	}
 }
@@ -109,24 +111,26 @@ func TestSlowPathIsLeft(t *testing.T) {
 	kept := downloadBy(t, endpoint.Config{NoPathSelection: true}, 1, thirdIsFast)
 	left := downloadBy(t, endpoint.Config{}, 1, thirdIsFast)
 	if kept.paths != 1 || kept.probed != 0 || left.paths != 2 || left.rate < 3*kept.rate || left.repeated > 0.01 {
-		t.Errorf("without selection %+v, with it %+v", kept, left)
+		t.Errorf("download without path selection = %+v, with it = %+v; want 1 path without, and 2 paths at three times the rate with it", kept, left)
 	}
 }
 
-// A transfer returns to its path if another passes the probes but is slower.
+// TestBestPathIsKept checks that a transfer returns to its path if another path passes the probes
+// but is slower.
 func TestBestPathIsKept(t *testing.T) {
 	d := downloadBy(t, endpoint.Config{}, 1, func(n int) int { return []int{128_000, 32_000}[min(n, 1)] })
 	if d.rate < 45_000 || d.pause > 2*roundTrip || d.paths < 2 || d.paths > 5 {
-		t.Errorf("%+v", d)
+		t.Errorf("download = %+v, want at least 45000 B/s, pauses of at most two round trips, and 2 to 5 paths", d)
 	}
 }
 
-// No data enters a path that is dead or very slow, so the search for a better one costs the transfer nothing.
+// TestProbesRejectBadPaths checks that no data enters a dead or very slow path, so that the search
+// for a better one does not slow the transfer.
 func TestProbesRejectBadPaths(t *testing.T) {
 	for _, others := range []int{0, 5_000} {
 		d := downloadBy(t, endpoint.Config{}, 8, func(n int) int { return []int{128_000, others}[min(n, 1)] })
 		if d.paths != 1 || d.probed == 0 || d.probed > 12 || d.repeated > 0 || d.rate < 85_000 {
-			t.Errorf("other paths of %d B/s: %+v", others, d)
+			t.Errorf("other paths at %d B/s: download = %+v, want 1 path, 1 to 12 probed, no retransmissions, and at least 85000 B/s", others, d)
 		}
 	}
 }

@@ -19,7 +19,7 @@ func TestSession(t *testing.T) {
 		}
 		got, err := ParseCreateLeaseSet2(end.expect(TypeCreateLeaseSet2))
 		if err != nil || got.Session != testSession || !bytes.Equal(got.LeaseSet, signed) || !bytes.Equal(got.Keys[0].Key, keys[0].Key) {
-			t.Errorf("router got %+v, %v", got, err)
+			t.Errorf("CreateLeaseSet2 = %+v, %v; want the session, LeaseSet and keys that were installed", got, err)
 		}
 		exchange(r, end)
 		destroyed := make(chan error)
@@ -35,12 +35,12 @@ func TestSession(t *testing.T) {
 		}
 		next[down](r)
 		if err := <-r.done; err != context.Canceled {
-			t.Errorf("Run returned %v", err)
+			t.Errorf("Run = %v, want context.Canceled", err)
 		}
 	})
 }
 
-// exchange passes a message each way and a status.
+// exchange passes one message in each direction, and a message status.
 func exchange(r *rig, end *routerEnd) {
 	expires := time.UnixMilli(time.Now().UnixMilli() + 500)
 	err := r.Send(testKeys.Destination, 1, 2, ProtocolDatagram, []byte("out"), SendOptions{Nonce: 9, Expires: expires})
@@ -49,22 +49,22 @@ func exchange(r *rig, end *routerEnd) {
 	}
 	m, err := ParseSendMessage(TypeSendMessageExpires, end.expect(TypeSendMessageExpires))
 	if err != nil || m.Session != testSession || m.To != testKeys.Destination || m.Nonce != 9 || !m.Expires.Equal(expires) {
-		r.Errorf("router got %+v, %v", m, err)
+		r.Errorf("SendMessageExpires = %+v, %v; want the session, target, nonce and expiry that were sent", m, err)
 	}
 	if p, err := new(Inflater).Parse(m.Payload); err != nil || p.FromPort != 1 || p.ToPort != 2 || p.Protocol != ProtocolDatagram || string(p.Data) != "out" {
-		r.Errorf("payload %+v, %v", p, err)
+		r.Errorf("sent payload = %+v, %v; want datagram \"out\" from port 1 to 2", p, err)
 	}
 	end.send(MessageStatus{Session: testSession, Status: StatusHandedOn, Nonce: 9})
 	if got := next[MessageStatus](r); got.Nonce != 9 || got.Status != StatusHandedOn {
-		r.Errorf("status %+v", got)
+		r.Errorf("status = %+v, want StatusHandedOn for nonce 9", got)
 	}
 	end.send(MessagePayload{testSession, 1, AppendPayload(nil, 3, 4, ProtocolRaw, []byte("in"))})
 	if p := next[Payload](r); p.FromPort != 3 || p.ToPort != 4 || p.Protocol != ProtocolRaw || string(p.Data) != "in" {
-		r.Errorf("handler got %+v", p)
+		r.Errorf("received payload = %+v, want raw \"in\" from port 3 to 4", p)
 	}
 }
 
-// Run returns even if the router does not answer DestroySession.
+// TestCloseDoesNotHang checks that Run returns even if the router does not answer DestroySession.
 func TestCloseDoesNotHang(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)
@@ -72,7 +72,7 @@ func TestCloseDoesNotHang(t *testing.T) {
 		start := time.Now()
 		r.stop()
 		if took := time.Since(start); took != closeTimeout {
-			t.Errorf("closing took %v", took)
+			t.Errorf("closing took %v, want %v", took, closeTimeout)
 		}
 	})
 }
@@ -87,21 +87,21 @@ func TestKeepAlive(t *testing.T) {
 			end.send(SetDate{time.Now(), Version})
 		}
 		if len(r.events) > 0 {
-			r.Fatalf("a router that answers was left: %+v", <-r.events)
+			r.Fatalf("unexpected event while the router responds: %+v", <-r.events)
 		}
 		silent := time.Now()
 		go end.discard()
 		if err := next[down](r).err; !errors.Is(err, ErrUnresponsive) {
-			r.Errorf("down with %v", err)
+			r.Errorf("SessionDown error = %v, want ErrUnresponsive", err)
 		}
 		if took := time.Since(silent); took < 1500*time.Millisecond || took > 2*time.Second {
-			r.Errorf("noticed after %v", took)
+			r.Errorf("silence detected after %v, want 1.5s to 2s", took)
 		}
 	})
 }
 
-// Messages count as answers to keep-alives too: a busy router that sends its date late stays
-// connected.
+// TestKeepAliveByMessages checks that messages also count as keep-alive replies, so that a busy
+// router that sends its date late stays connected.
 func TestKeepAliveByMessages(t *testing.T) {
 	bubble(t, nil, func(r *rig) {
 		end := r.establish()
@@ -114,8 +114,8 @@ func TestKeepAliveByMessages(t *testing.T) {
 	})
 }
 
-// A router that stops reading, as a stopped process does, costs no more than the queue, and no
-// call hangs.
+// TestRouterStopsReading checks that a router that stops reading, like a stopped process, costs no
+// more memory than the queue, and that no call hangs.
 func TestRouterStopsReading(t *testing.T) {
 	bubble(t, func(c *Config) { c.QueueSize = 10000 }, func(r *rig) {
 		r.establish()
@@ -123,19 +123,19 @@ func TestRouterStopsReading(t *testing.T) {
 		sent := 0
 		for ; err == nil; sent++ {
 			err = r.Send(testKeys.Destination, 1, 2, ProtocolRaw, make([]byte, 1000), SendOptions{})
-			synctest.Wait() // the first is being written
+			synctest.Wait() // let the writer pick up the first message
 		}
 		if err != ErrQueueFull || sent < 5 || sent > 10 {
-			r.Errorf("message %d: %v", sent, err)
+			r.Errorf("Send %d = %v, want ErrQueueFull after 5 to 10 messages", sent, err)
 		}
 		if s := r.Stats(); s.Dropped != 1 || s.Sent != uint64(sent-1) {
-			r.Errorf("stats %+v after %d messages", s, sent)
+			r.Errorf("Stats = %+v after %d messages, want 1 dropped and the rest sent", s, sent)
 		}
 		if err := next[down](r).err; !errors.Is(err, ErrUnresponsive) {
-			r.Errorf("down with %v", err)
+			r.Errorf("SessionDown error = %v, want ErrUnresponsive", err)
 		}
 		if err := r.Send(testKeys.Destination, 1, 2, ProtocolRaw, nil, SendOptions{}); err != ErrNoSession {
-			r.Errorf("send without a session: %v", err)
+			r.Errorf("Send without a session = %v, want ErrNoSession", err)
 		}
 	})
 }

@@ -37,24 +37,24 @@ func TestUnreachable(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		err := next[down](r).err
 		if !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), "router.test:7654") || !strings.Contains(err.Error(), "I2CP is enabled") {
-			t.Errorf("error %q", err)
+			t.Errorf("SessionDown error = %q, want ErrUnreachable with the address and a hint", err)
 		}
 		r.stop()
 		limit := 500 * time.Millisecond
 		for i, wait := range waits[1:] {
 			if wait < limit/2 || wait > limit {
-				t.Errorf("wait %d is %v, want %v to %v", i, wait, limit/2, limit)
+				t.Errorf("retry delay %d = %v, want %v to %v", i, wait, limit/2, limit)
 			}
 			limit = min(2*limit, 30*time.Second)
 		}
 		if len(waits) < 15 {
-			t.Errorf("%d attempts in 5 minutes", len(waits))
+			t.Errorf("%d attempts in 5 minutes, want at least 15", len(waits))
 		}
 	})
 }
 
-// A server of another protocol at the router's address is named, also if it waits for the end of a
-// line before it says anything.
+// TestOtherServers checks that the error identifies a server of another protocol at the router's
+// address, even one that waits for a complete line before it responds.
 func TestOtherServers(t *testing.T) {
 	afterLine := func(answer string) func(net.Conn) {
 		return func(conn net.Conn) {
@@ -64,14 +64,14 @@ func TestOtherServers(t *testing.T) {
 		}
 	}
 	for name, c := range map[string]struct {
-		serve func(net.Conn)
-		says  string
+		serve    func(net.Conn)
+		wantText string
 	}{
-		"HTTP":     {nil, "an HTTP server answers at "},
-		"SAM":      {afterLine("HELLO REPLY RESULT=I2P_ERROR\n"), "a SAM bridge answers at "},
-		"SSH":      {func(conn net.Conn) { io.WriteString(conn, "SSH-2.0-x\r\n") }, "an SSH server answers at "},
-		"lines":    {afterLine(""), "speaks a line-based text protocol"},
-		"no words": {func(conn net.Conn) { io.ReadFull(conn, make([]byte, 10)) }, "its I2CP port?"},
+		"HTTP":   {nil, "an HTTP server answers at "},
+		"SAM":    {afterLine("HELLO REPLY RESULT=I2P_ERROR\n"), "a SAM bridge answers at "},
+		"SSH":    {func(conn net.Conn) { io.WriteString(conn, "SSH-2.0-x\r\n") }, "an SSH server answers at "},
+		"lines":  {afterLine(""), "speaks a line-based text protocol"},
+		"silent": {func(conn net.Conn) { io.ReadFull(conn, make([]byte, 10)) }, "its I2CP port?"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ln := memconn.Listen("other")
@@ -89,8 +89,8 @@ func TestOtherServers(t *testing.T) {
 				}()
 			}
 			client := New(Config{Addr: "router.test:7654", Dial: ln.Dial}, nil)
-			if _, err := client.connect(t.Context()); err == nil || !strings.Contains(err.Error(), c.says) || !strings.Contains(err.Error(), "router.test:7654") {
-				t.Errorf("%s: error %q, want one that says %q and the address", name, err, c.says)
+			if _, err := client.connect(t.Context()); err == nil || !strings.Contains(err.Error(), c.wantText) || !strings.Contains(err.Error(), "router.test:7654") {
+				t.Errorf("%s: error %q, want one that contains %q and the address", name, err, c.wantText)
 			}
 		})
 	}
@@ -102,16 +102,16 @@ func TestReconnect(t *testing.T) {
 			end := r.establish()
 			end.conn.Close()
 			if err := next[down](r).err; !errors.Is(err, ErrDisconnected) {
-				r.Errorf("down with %v", err)
+				r.Errorf("SessionDown error = %v, want ErrDisconnected", err)
 			}
 		}
 		if n := r.Stats().Sessions; n != 3 {
-			r.Errorf("%d sessions", n)
+			r.Errorf("Sessions = %d, want 3", n)
 		}
 	})
 }
 
-// refusals are answers of routers in place of a session.
+// refusals lists ways in which a router can respond instead of creating a session.
 var refusals = []struct {
 	name  string
 	act   func(*routerEnd)
@@ -123,13 +123,13 @@ var refusals = []struct {
 	{"speaks HTTP", func(e *routerEnd) { e.expect(TypeGetDate); e.conn.Write([]byte("HTTP/1.1 400")) }, ErrProtocol, false},
 	{"invalid", func(e *routerEnd) { e.greet(); e.send(SessionStatus{0, SessionInvalid}) }, ErrInvalidSession, true},
 	{"refused", func(e *routerEnd) { e.greet(); e.send(SessionStatus{0, SessionRefused}) }, ErrRefused, false},
-	{"odd", func(e *routerEnd) { e.greet(); e.send(SessionStatus{0, SessionUpdated}) }, ErrProtocol, false},
+	{"unexpected status", func(e *routerEnd) { e.greet(); e.send(SessionStatus{0, SessionUpdated}) }, ErrProtocol, false},
 	{"bad password", func(e *routerEnd) {
 		e.expect(TypeGetDate)
 		e.send(Disconnect{"Authorization failed, user = x"})
 	}, ErrUnauthorized, true},
 	{"duplicate", func(e *routerEnd) { e.greet(); e.send(Disconnect{"Duplicate destination"}) }, ErrInvalidSession, true},
-	{"crowded", func(e *routerEnd) { e.greet(); e.send(Disconnect{"Session limit exceeded"}) }, ErrRefused, false},
+	{"session limit", func(e *routerEnd) { e.greet(); e.send(Disconnect{"Session limit exceeded"}) }, ErrRefused, false},
 	{"shutting down", func(e *routerEnd) { e.greet(); e.send(Disconnect{"Router shutdown"}) }, ErrDisconnected, false},
 }
 
@@ -140,7 +140,7 @@ func TestRefusals(t *testing.T) {
 				end := r.accept()
 				go func() { c.act(end); end.discard() }()
 				if err := next[down](r).err; !errors.Is(err, c.want) {
-					r.Errorf("down with %v, want %v", err, c.want)
+					r.Errorf("SessionDown error = %v, want %v", err, c.want)
 				}
 				if !c.final {
 					r.establish()
@@ -148,7 +148,7 @@ func TestRefusals(t *testing.T) {
 				}
 				err := <-r.done
 				if !errors.Is(err, c.want) {
-					r.Errorf("Run returned %v", err)
+					r.Errorf("Run = %v, want %v", err, c.want)
 				}
 				r.done <- err
 			})
@@ -156,8 +156,8 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// A router that has not noticed the end of our last connection calls the next session a
-// duplicate. The client tries again.
+// TestRetriesInvalidAfterSuccess checks that the client retries when a router that has not yet
+// noticed the previous disconnect rejects the next session as a duplicate.
 func TestRetriesInvalidAfterSuccess(t *testing.T) {
 	bubble(t, nil, func(r *rig) {
 		r.establish().conn.Close()
@@ -166,7 +166,7 @@ func TestRetriesInvalidAfterSuccess(t *testing.T) {
 		end.greet()
 		end.send(SessionStatus{0, SessionInvalid})
 		if err := next[down](r).err; !errors.Is(err, ErrInvalidSession) {
-			r.Errorf("down with %v", err)
+			r.Errorf("SessionDown error = %v, want ErrInvalidSession", err)
 		}
 		r.establish()
 	})
@@ -177,11 +177,11 @@ func TestCredentials(t *testing.T) {
 		end := r.accept()
 		m, err := ParseGetDate(end.expect(TypeGetDate))
 		if err != nil || m.Version != Version || m.Options["i2cp.username"] != "user" || m.Options["i2cp.password"] != "secret" {
-			r.Errorf("router got %+v, %v", m, err)
+			r.Errorf("GetDate = %+v, %v; want the version, user name and password", m, err)
 		}
 		end.conn.Close()
 		if err := next[down](r).err; strings.Contains(err.Error(), "secret") {
-			r.Errorf("error tells the password: %v", err)
+			r.Errorf("error reveals the password: %v", err)
 		}
 	})
 }
@@ -191,19 +191,19 @@ func TestSendRefusals(t *testing.T) {
 		end := r.establish()
 		go end.discard()
 		if err := r.Send(testKeys.Destination, 0, 0, ProtocolRaw, make([]byte, MaxData+1), SendOptions{}); !errors.Is(err, ErrTooBig) {
-			r.Errorf("too big: %v", err)
+			r.Errorf("Send of MaxData+1 bytes = %v, want ErrTooBig", err)
 		}
 		if err := r.Send(testKeys.Destination, 0, 0, ProtocolRaw, make([]byte, MaxData), SendOptions{}); err != nil {
-			r.Errorf("as big as can be: %v", err)
+			r.Errorf("Send of MaxData bytes = %v, want nil", err)
 		}
 		if err := r.Send(i2p.Destination{}, 0, 0, ProtocolRaw, nil, SendOptions{}); !errors.Is(err, i2p.ErrInvalid) {
-			r.Errorf("to nobody: %v", err)
+			r.Errorf("Send to the zero Destination = %v, want ErrInvalid", err)
 		}
 	})
 }
 
-// Strange frames of a hostile or future router are counted and do no harm, unless they break
-// the framing.
+// TestStrangeFrames checks that unexpected frames from a hostile or future router are counted and
+// otherwise harmless, unless they break the framing.
 func TestStrangeFrames(t *testing.T) {
 	bubble(t, nil, func(r *rig) {
 		end := r.establish()
@@ -211,20 +211,20 @@ func TestStrangeFrames(t *testing.T) {
 		good := AppendPayload(nil, 1, 2, ProtocolRaw, []byte("x"))
 		end.conn.Write([]byte{0, 0, 0, 1, 200, 9})                        // unknown type
 		end.send(MessagePayload{testSession + 1, 1, good})                // another session
-		end.send(SessionStatus{testSession, SessionCreated})              // once more
-		end.send(MessagePayload{testSession, 1, good[:20]})               // cut short
-		end.conn.Write([]byte{0, 0, 0, 1, byte(TypeMessagePayload), 0})   // cut shorter
+		end.send(SessionStatus{testSession, SessionCreated})              // duplicate
+		end.send(MessagePayload{testSession, 1, good[:20]})               // truncated payload
+		end.conn.Write([]byte{0, 0, 0, 1, byte(TypeMessagePayload), 0})   // truncated header
 		end.conn.Write([]byte{0, 0, 0, 0, byte(TypeSessionStatus)})       // empty
-		end.send(HostReply{Session: testSession, Request: 99, Result: 1}) // nobody asked
-		end.send(SessionStatus{testSession, SessionInvalid})              // nobody asked
+		end.send(HostReply{Session: testSession, Request: 99, Result: 1}) // unsolicited
+		end.send(SessionStatus{testSession, SessionInvalid})              // unsolicited
 		end.send(MessagePayload{testSession, 1, good})
 		next[Payload](r)
 		if s := r.Stats(); s.Ignored != 3 || s.Malformed != 3 || s.Received != 1 {
-			r.Errorf("stats %+v", s)
+			r.Errorf("Stats = %+v, want 3 ignored, 3 malformed and 1 received", s)
 		}
 		end.conn.Write([]byte{0xff, 0, 0, 0, 1})
 		if err := next[down](r).err; !errors.Is(err, ErrTooBig) {
-			r.Errorf("down with %v", err)
+			r.Errorf("SessionDown error = %v, want ErrTooBig", err)
 		}
 	})
 }
@@ -260,7 +260,7 @@ func TestReceiveOverTCPDoesNotAllocate(t *testing.T) {
 	defer s.close()
 	receive(t, s)
 	if n := testing.AllocsPerRun(1000, func() { receive(t, s) }); n > 0 {
-		t.Errorf("%v allocations per frame", n)
+		t.Errorf("%v allocations per frame, want 0", n)
 	}
 }
 
@@ -270,14 +270,14 @@ func TestNothingListens(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	h := &quitter{cancel: cancel}
 	if err := New(Config{Addr: l.Addr().String()}, h).Run(ctx); err != context.Canceled {
-		t.Errorf("Run returned %v", err)
+		t.Errorf("Run = %v, want context.Canceled", err)
 	}
 	if !errors.Is(h.err, ErrUnreachable) {
-		t.Errorf("down with %v", h.err)
+		t.Errorf("SessionDown error = %v, want ErrUnreachable", h.err)
 	}
 }
 
-// A quitter is a Handler that ends Run when there is no session.
+// A quitter is a Handler that cancels Run when the session goes down.
 type quitter struct {
 	counter
 	cancel context.CancelFunc
@@ -286,7 +286,7 @@ type quitter struct {
 
 func (q *quitter) SessionDown(err error) { q.err = err; q.cancel() }
 
-// certificate returns a self-signed certificate, as routers make it.
+// certificate returns a self-signed certificate like those that routers generate.
 func certificate(t *testing.T, host string) (tls.Certificate, *x509.CertPool) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -312,7 +312,7 @@ func certificate(t *testing.T, host string) (tls.Certificate, *x509.CertPool) {
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, pool
 }
 
-// acceptTLS takes a connection as a router with TLS does.
+// acceptTLS accepts a connection as a router with TLS does.
 func (r *rig) acceptTLS(cert tls.Certificate) *routerEnd {
 	conn := tls.Server(<-r.dials, &tls.Config{Certificates: []tls.Certificate{cert}})
 	return &routerEnd{r.T, conn, NewFrameReader(conn)}
@@ -345,12 +345,13 @@ func TestTLSOfAnotherRouter(t *testing.T) {
 		end := r.acceptTLS(cert)
 		go end.in.ReadProtocolByte()
 		if err := next[down](r).err; !errors.Is(err, ErrUnreachable) {
-			r.Errorf("down with %v", err)
+			r.Errorf("SessionDown error = %v, want ErrUnreachable", err)
 		}
 	})
 }
 
-// A flooded router answers late, but reads; a hanging one does not.
+// TestFloodedRouterIsKept checks that the client stays connected to a flooded router, which
+// responds late but keeps reading, and disconnects from a hung router, which does not read.
 func TestFloodedRouterIsKept(t *testing.T) {
 	bubble(t, nil, func(r *rig) {
 		end := r.establish()
@@ -363,15 +364,15 @@ func TestFloodedRouterIsKept(t *testing.T) {
 		}()
 		for b := make([]byte, 4096); reading.Err() == nil; time.Sleep(20 * time.Millisecond) {
 			if _, err := end.conn.Read(b); err != nil {
-				r.Fatalf("a router that reads was left: %v", err)
+				r.Fatalf("client disconnected from a router that is reading: %v", err)
 			}
 		}
-		hangs := time.Now()
+		hungAt := time.Now()
 		if err := next[down](r).err; !errors.Is(err, ErrUnresponsive) {
-			r.Errorf("down with %v", err)
+			r.Errorf("SessionDown error = %v, want ErrUnresponsive", err)
 		}
-		if took := time.Since(hangs); took > 2*time.Second {
-			r.Errorf("noticed after %v", took)
+		if took := time.Since(hungAt); took > 2*time.Second {
+			r.Errorf("hang detected after %v, want at most 2s", took)
 		}
 	})
 }

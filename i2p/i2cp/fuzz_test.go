@@ -9,7 +9,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// seeds are frames of every type.
+// seeds returns frames of every type.
 func seeds(tb testing.TB) [][]byte {
 	config, err := BuildSessionConfig(testKeys, testKeys.Destination, SessionOptions(), time.UnixMilli(1_700_000_000_000))
 	if err != nil {
@@ -90,8 +90,8 @@ func parseAny(kind MessageType, body []byte) (any, error) {
 	return nil, nil
 }
 
-// FuzzFrames reads a stream of frames. A parsed message can be encoded, and parses to the same
-// value again.
+// FuzzFrames reads a stream of frames, and checks that every parsed message encodes to bytes that
+// parse to the same value.
 func FuzzFrames(f *testing.F) {
 	for _, b := range seeds(f) {
 		f.Add(b)
@@ -106,27 +106,28 @@ func FuzzFrames(f *testing.F) {
 			}
 			m, err := parseAny(kind, body)
 			if encodes, ok := m.(frame); ok && err == nil {
-				checkAgain(t, kind, encodes)
+				checkRoundTrip(t, kind, encodes)
 			}
 		}
 	})
 }
 
-func checkAgain(t *testing.T, kind MessageType, m frame) {
+func checkRoundTrip(t *testing.T, kind MessageType, m frame) {
 	b, err := m.AppendFrame(nil)
 	if err != nil {
-		return // does not fit a frame with the header
+		return // too large for a frame once the header is added
 	}
 	if s, ok := m.(SendMessage); ok && !s.expires() {
 		kind = TypeSendMessage
 	}
 	again, err := parseAny(kind, b[HeaderSize:])
 	if err != nil || !reflect.DeepEqual(again, m) {
-		t.Fatalf("%v: %+v became %+v, %v", kind, m, again, err)
+		t.Fatalf("%v: round trip of %+v = %+v, %v", kind, m, again, err)
 	}
 }
 
-// All seeds are well-formed, so that the fuzz targets begin with valid messages.
+// TestSeedsParse checks that all seeds are well-formed, so that the fuzz targets start from valid
+// messages.
 func TestSeedsParse(t *testing.T) {
 	for _, b := range seeds(t) {
 		kind, body, err := NewFrameReader(bytes.NewReader(b)).Next()
@@ -134,7 +135,7 @@ func TestSeedsParse(t *testing.T) {
 			t.Fatal(err)
 		}
 		if m, err := parseAny(kind, body); err != nil || m == nil {
-			t.Errorf("%v: %+v, %v", kind, m, err)
+			t.Errorf("%v: parsed %+v, %v; want a message", kind, m, err)
 		}
 	}
 }
