@@ -246,7 +246,7 @@ func TestSignRefuses(t *testing.T) {
 		change(ls)
 		signer := Signer(k)
 		if wantText == "no Destination" {
-			signer = signerOfDSA{}
+			signer = stubDSASigner{}
 		}
 		if _, err := ls.Sign(signer); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), wantText) {
 			t.Errorf("error %v, want ErrInvalid that contains %q", err, wantText)
@@ -255,10 +255,10 @@ func TestSignRefuses(t *testing.T) {
 }
 
 // A dsaSigner has the signature type of the zero Destination.
-type signerOfDSA struct{}
+type stubDSASigner struct{}
 
-func (signerOfDSA) SigType() SigType            { return SigDSASHA1 }
-func (signerOfDSA) Sign([]byte) ([]byte, error) { return nil, errors.New("unexpected call to Sign") }
+func (stubDSASigner) SigType() SigType            { return SigDSASHA1 }
+func (stubDSASigner) Sign([]byte) ([]byte, error) { return nil, errors.New("unexpected call to Sign") }
 
 func TestParseStored(t *testing.T) {
 	k := mustGenerate(t)
