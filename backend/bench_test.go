@@ -16,7 +16,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// startHost runs a Host outside synctest, with one frontend; sent packets are dropped.
+// startHost runs a Host with one frontend, outside synctest. Sent packets are dropped.
 func startHost(t testing.TB) (*Host, *backendtest.Frontend) {
 	t.Helper()
 	keys := testkit.Keys(t)
@@ -26,7 +26,7 @@ func startHost(t testing.TB) (*Host, *backendtest.Frontend) {
 		Frontends: []Frontend{{Name: "f", Dial: f.Dial}},
 		Signer:    keys,
 		Logger:    slog.New(slog.DiscardHandler),
-		// On a busy machine the whole process may stand still for longer than the default.
+		// On a busy machine the whole process may stall for longer than the default.
 		HangTimeout: time.Minute,
 	})
 	if err != nil {
@@ -42,8 +42,8 @@ func startHost(t testing.TB) (*Host, *backendtest.Frontend) {
 	return host, f
 }
 
-// receiveAndAnswer takes one packet through the whole package: from the frontend to a reader,
-// and back to the frontend.
+// receiveAndAnswer passes one packet through the whole package: from the frontend to a reader, and
+// back to the frontend.
 func receiveAndAnswer(t testing.TB, host *Host, conn net.PacketConn, p sam.Packet, to *Addr, buffer []byte) {
 	frontendsOf(host).conns[0].receive(p)
 	n, from, err := conn.ReadFrom(buffer)
@@ -53,13 +53,13 @@ func receiveAndAnswer(t testing.TB, host *Host, conn net.PacketConn, p sam.Packe
 	if to == nil {
 		to = from.(*Addr)
 	}
-	// The connection may be full for a moment, since this loop does not wait.
+	// The connection may be briefly full, since this loop does not wait.
 	if _, err := conn.WriteTo(buffer[:n], to); err != nil && frontendsOf(host).conns[0].dropped.Load() == 0 {
 		t.Fatal(err)
 	}
 }
 
-// scenarios returns a packet of each kind, and the address of the answer.
+// scenarios returns a packet of each kind, with the address to reply to.
 func scenarios(t testing.TB, host *Host) map[Kind]struct {
 	packet sam.Packet
 	to     *Addr
@@ -93,7 +93,7 @@ func TestPacketPathAllocations(t *testing.T) {
 		buffer := make([]byte, 2048)
 		got := testing.AllocsPerRun(500, func() { receiveAndAnswer(t, host, conn, s.packet, s.to, buffer) })
 		if got > want[kind] {
-			t.Errorf("%v: %v allocations per packet in and out, want %v", kind, got, want[kind])
+			t.Errorf("%v: %v allocations per packet in and out, want at most %v", kind, got, want[kind])
 		}
 	}
 }
@@ -116,7 +116,8 @@ func BenchmarkPacket(b *testing.B) {
 	}
 }
 
-// tapAndAnswer takes one packet from the frontend to a Tap, and back to the frontend.
+// tapAndAnswer returns a function that passes one packet from the frontend to a Tap, and back to
+// the frontend.
 func tapAndAnswer(t testing.TB, host *Host, in sam.Packet, out Message) func() {
 	stop, err := host.Tap(Match{Kind: out.Kind, Protocol: out.Protocol, Port: in.ToPort}, func(m Message) {
 		out.FromPort, out.ToPort, out.Data = m.ToPort, m.FromPort, m.Data
@@ -144,7 +145,7 @@ func TestTapAllocations(t *testing.T) {
 			want = 1 // signing returns a new slice
 		}
 		if got := testing.AllocsPerRun(500, echo); got > want {
-			t.Errorf("%v: %v allocations per message in and out, want %v", kind, got, want)
+			t.Errorf("%v: %v allocations per message in and out, want at most %v", kind, got, want)
 		}
 	}
 }
@@ -163,8 +164,8 @@ func BenchmarkTap(b *testing.B) {
 	}
 }
 
-// For each packet of a stream, the Host notes the frontend that it came in by, and finds the
-// one for the answer.
+// TestStreamPathAllocations checks that recording a stream packet's frontend and choosing the
+// frontend for the reply do not allocate.
 func TestStreamPathAllocations(t *testing.T) {
 	if raceEnabled {
 		t.Skip("the race detector allocates")
@@ -172,24 +173,24 @@ func TestStreamPathAllocations(t *testing.T) {
 	host, _ := startHost(t)
 	path := hostPath(t, host)
 	if n := testing.AllocsPerRun(500, path); n > 0 {
-		t.Errorf("%v allocations for a packet in and one out", n)
+		t.Errorf("%v allocations per packet in and out, want 0", n)
 	}
 }
 
-// hostPath returns a function that takes one packet in and one out.
+// hostPath returns a function that receives one packet and sends one.
 func hostPath(t testing.TB, host *Host) func() {
 	remote := streaming.NewRemote(testkit.Keys(t).Destination)
 	link, packet := streamLink{host}, make([]byte, 1800)
 	return func() {
 		link.Heard(remote, frontendsOf(host).conns[0])
-		// The connection may be full for a moment, since this loop does not wait.
+		// The connection may be briefly full, since this loop does not wait.
 		if err := link.Send(remote, 80, 1, packet); err != nil && frontendsOf(host).conns[0].dropped.Load() == 0 {
 			t.Fatal(err)
 		}
 	}
 }
 
-// A directLink joins a remote's streams to a frontend, without a network.
+// A directLink connects a peer's streams directly to a frontend.
 type directLink struct{ frontend *backendtest.Frontend }
 
 func (l directLink) Send(_ *streaming.Remote, fromPort, toPort uint16, packet []byte) error {
@@ -199,8 +200,8 @@ func (l directLink) Send(_ *streaming.Remote, fromPort, toPort uint16, packet []
 
 func (l directLink) Heard(*streaming.Remote, any) {}
 
-// BenchmarkStream moves 64 KiB at a time over one stream, from a Host to a
-// remote, by way of SAM; both ends run here.
+// BenchmarkStream sends 64 KiB at a time over one stream from a Host to a peer, through SAM. Both
+// ends run in this process.
 func BenchmarkStream(b *testing.B) {
 	host, frontend := startHost(b)
 	keys := testkit.Keys(b)
@@ -243,7 +244,7 @@ func BenchmarkStream(b *testing.B) {
 	}
 	near.Close()
 	if n := <-read; n != int64(b.N*len(chunk)) {
-		b.Fatalf("%d bytes came, want %d", n, b.N*len(chunk))
+		b.Fatalf("received %d bytes, want %d", n, b.N*len(chunk))
 	}
 	b.ReportMetric(float64(packets(host)-before)/float64(b.N), "packets/op")
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// withCredentials has a rig sign with Credentials in place of its keys.
+// withCredentials configures a rig to sign with Credentials instead of its keys.
 func withCredentials(credentials **backendtest.Credentials, t testing.TB) func(*Config) {
 	return func(c *Config) {
 		*credentials = backendtest.NewCredentials(t, c.Signer.(*i2p.Keys))
@@ -26,11 +26,11 @@ func withCredentials(credentials **backendtest.Credentials, t testing.TB) func(*
 	}
 }
 
-// wantNoSigner fails the test unless err is ErrNoSigner and has that text.
-func wantNoSigner(t *testing.T, err error, says string) {
+// wantNoSigner fails the test unless err is ErrNoSigner and contains text.
+func wantNoSigner(t *testing.T, err error, text string) {
 	t.Helper()
-	if !errors.Is(err, ErrNoSigner) || !strings.Contains(err.Error(), says) {
-		t.Errorf("error %v, want ErrNoSigner that says %q", err, says)
+	if !errors.Is(err, ErrNoSigner) || !strings.Contains(err.Error(), text) {
+		t.Errorf("error = %v, want ErrNoSigner containing %q", err, text)
 	}
 }
 
@@ -40,35 +40,35 @@ func TestHostWaitsForItsFirstPermission(t *testing.T) {
 		r := newStreamRig(t, 1, withCredentials(&c, t))
 		defer r.stop()
 		remote := r.net.NewRemote(0, false)
-		brief, cancel := context.WithTimeout(t.Context(), time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		err := r.host.WaitReady(brief)
+		err := r.host.WaitReady(ctx)
 		wantNoSigner(t, err, "no delegation from the balancers yet")
 		if !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("WaitReady: %v", err)
+			t.Errorf("WaitReady = %v, want DeadlineExceeded", err)
 		}
 		_, err = r.host.DialContext(t.Context(), "", remote.Destination.Base64())
 		wantNoSigner(t, err, "no delegation from the balancers yet")
 		_, err = r.listen(Datagram2, 7).WriteTo([]byte("x"), i2p.NewAddr(remote.Destination, 1))
 		wantNoSigner(t, err, "no delegation from the balancers yet")
 		if s := r.host.Stats(); s.Unsigned != 2 || !s.SignsUntil.IsZero() {
-			t.Errorf("unsigned %d, want 2; until %v", s.Unsigned, s.SignsUntil)
+			t.Errorf("Unsigned = %d, SignsUntil = %v; want 2 and the zero time", s.Unsigned, s.SignsUntil)
 		}
 
-		until := time.Now().Add(25 * time.Hour)
+		expiry := time.Now().Add(25 * time.Hour)
 		time.AfterFunc(time.Hour, func() { c.Permit(24 * time.Hour) })
 		if err := r.host.WaitReady(t.Context()); err != nil {
 			t.Error(err)
 		}
-		if s := r.host.Stats(); !s.SignsUntil.Equal(until) {
-			t.Errorf("signs until %v, want %v", s.SignsUntil, until)
+		if s := r.host.Stats(); !s.SignsUntil.Equal(expiry) {
+			t.Errorf("SignsUntil = %v, want %v", s.SignsUntil, expiry)
 		}
 		r.open(remote, 80)
 	})
 }
 
-// Listen works before there is a permission. Streams that remotes began meanwhile come
-// again.
+// TestListenBeforeThePermission checks that Listen works before the first delegation arrives, and
+// that streams opened by peers in the meantime succeed when they retry.
 func TestListenBeforeThePermission(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c *backendtest.Credentials
@@ -79,10 +79,10 @@ func TestListenBeforeThePermission(t *testing.T) {
 		began := time.Now()
 		r.open(remote, 80)
 		if took := time.Since(began); took < 10*time.Second {
-			t.Errorf("a stream after %v, without a permission", took)
+			t.Errorf("stream opened after %v, before the delegation arrived at 10s", took)
 		}
 		if s := r.host.Stats(); s.Unsigned == 0 || s.Streams.Accepted != 1 {
-			t.Errorf("unsigned %d, accepted %d", s.Unsigned, s.Streams.Accepted)
+			t.Errorf("Unsigned = %d, Accepted = %d; want some and 1", s.Unsigned, s.Streams.Accepted)
 		}
 	})
 }
@@ -98,11 +98,11 @@ func TestDatagramsTakeTheNewestPermission(t *testing.T) {
 			write(t, conn, i2p.NewAddr(remote.Destination, 1), "x")
 			sent := r.sentBy()[0]
 			if got := remote.Open(sent[0]); got != "x" {
-				t.Errorf("payload %q", got)
+				t.Errorf("payload = %q, want x", got)
 			}
 			d, err := datagram.ParseDatagram2(sent[0].Data)
 			if err != nil || !bytes.Equal(d.Offline.Key.Key, o.Offline.Key.Key) {
-				t.Errorf("signed by %v, %v", d.Offline, err)
+				t.Errorf("datagram's offline signature = %v, %v; want the newest delegation", d.Offline, err)
 			}
 		}
 	})
@@ -117,21 +117,21 @@ func TestExpiredPermissionSignsNothingNew(t *testing.T) {
 		o := c.Permit(time.Hour)
 		conn := r.listen(Datagram2, 7)
 		near, far := r.open(remote, 80)
-		time.Sleep(59*time.Minute + time.Second) // remotes' clocks may be ahead
+		time.Sleep(59*time.Minute + time.Second) // peers' clocks may be ahead
 		before := r.host.Stats().Unsigned
 		_, err := conn.WriteTo([]byte("x"), i2p.NewAddr(remote.Destination, 1))
 		wantNoSigner(t, err, o.Offline.Expires.UTC().Format(time.RFC3339))
 		if !errors.Is(err, datagram.ErrExpired) {
-			t.Errorf("%v", err)
+			t.Errorf("WriteTo = %v, want ErrExpired", err)
 		}
 		_, err = r.host.DialContext(t.Context(), "", remote.Destination.Base64())
 		wantNoSigner(t, err, "no newer one")
 		if s := r.host.Stats(); s.Unsigned != before+2 || !s.SignsUntil.Equal(o.Offline.Expires) {
-			t.Errorf("unsigned %d, want %d; until %v", s.Unsigned, before+2, s.SignsUntil)
+			t.Errorf("Unsigned = %d, SignsUntil = %v; want %d, %v", s.Unsigned, s.SignsUntil, before+2, o.Offline.Expires)
 		}
-		want := seeded(50_000) // open streams go on
+		want := seeded(50_000) // open streams keep working
 		if got, _ := transfer(near, far, want); !bytes.Equal(got, want) {
-			t.Errorf("%d bytes of %d came", len(got), len(want))
+			t.Errorf("received %d bytes, want the %d sent", len(got), len(want))
 		}
 		c.Permit(time.Hour)
 		write(t, conn, i2p.NewAddr(remote.Destination, 1), "x")
@@ -143,15 +143,15 @@ func TestUselessPermissions(t *testing.T) {
 	good := backendtest.NewCredentials(t, keys).Permit(time.Hour)
 	foreign := backendtest.NewCredentials(t, other).Permit(time.Hour)
 	for name, c := range map[string]struct {
-		origin *datagram.Origin
-		is     error
+		origin  *datagram.Origin
+		wantErr error
 	}{
-		"of another Destination":   {foreign, ErrMismatch},
-		"signed by another":        {&datagram.Origin{Destination: keys.Destination, Signer: foreign.Signer, Offline: foreign.Offline}, i2p.ErrSignature},
-		"another's key":            {&datagram.Origin{Destination: keys.Destination, Signer: foreign.Signer, Offline: good.Offline}, i2p.ErrSignature},
-		"without the permission":   {&datagram.Origin{Destination: keys.Destination, Signer: good.Signer}, i2p.ErrSignature},
-		"already over":             {backendtest.NewCredentials(t, keys).Permit(-time.Hour), datagram.ErrExpired},
-		"over before it is of use": {backendtest.NewCredentials(t, keys).Permit(10 * time.Second), datagram.ErrExpired},
+		"for another Destination":      {foreign, ErrMismatch},
+		"signed by another master key": {&datagram.Origin{Destination: keys.Destination, Signer: foreign.Signer, Offline: foreign.Offline}, i2p.ErrSignature},
+		"another delegation's key":     {&datagram.Origin{Destination: keys.Destination, Signer: foreign.Signer, Offline: good.Offline}, i2p.ErrSignature},
+		"no offline signature":         {&datagram.Origin{Destination: keys.Destination, Signer: good.Signer}, i2p.ErrSignature},
+		"expired":                      {backendtest.NewCredentials(t, keys).Permit(-time.Hour), datagram.ErrExpired},
+		"expires too soon":             {backendtest.NewCredentials(t, keys).Permit(10 * time.Second), datagram.ErrExpired},
 	} {
 		t.Run(name, func(t *testing.T) {
 			credentials := backendtest.NewCredentials(t, keys)
@@ -162,18 +162,19 @@ func TestUselessPermissions(t *testing.T) {
 			}
 			credentials.Set(c.origin)
 			_, err = host.DialContext(t.Context(), "", other.Destination.Base64())
-			if !errors.Is(err, ErrNoSigner) || !errors.Is(err, c.is) {
-				t.Errorf("error %v, want ErrNoSigner and %v", err, c.is)
+			if !errors.Is(err, ErrNoSigner) || !errors.Is(err, c.wantErr) {
+				t.Errorf("DialContext = %v, want ErrNoSigner and %v", err, c.wantErr)
 			}
 			credentials.Set(good)
 			if err := host.checkSigner(); err != nil {
-				t.Errorf("with a good one then: %v", err)
+				t.Errorf("checkSigner with a valid delegation = %v, want nil", err)
 			}
 		})
 	}
 }
 
-// A Datagram has no place for an offline signature.
+// TestTransientKeysSignNoDatagram checks that a transient key cannot sign the original Datagram
+// format, which has no field for an offline signature.
 func TestTransientKeysSignNoDatagram(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c *backendtest.Credentials
@@ -182,21 +183,21 @@ func TestTransientKeysSignNoDatagram(t *testing.T) {
 		early, remote := r.listen(Datagram, 7), r.remote()
 		c.Permit(time.Hour)
 		if _, err := early.WriteTo([]byte("x"), i2p.NewAddr(remote.Destination, 1)); !errors.Is(err, ErrConfig) {
-			t.Errorf("WriteTo: %v", err)
+			t.Errorf("WriteTo = %v, want ErrConfig", err)
 		}
 		if _, err := r.host.ListenPacket(Datagram, 8); !errors.Is(err, ErrConfig) {
-			t.Errorf("ListenPacket: %v", err)
+			t.Errorf("ListenPacket = %v, want ErrConfig", err)
 		}
-		c.Set(&datagram.Origin{Destination: r.keys.Destination, Signer: r.keys}) // handed over
+		c.Set(&datagram.Origin{Destination: r.keys.Destination, Signer: r.keys}) // the master key is handed over
 		write(t, early, i2p.NewAddr(remote.Destination, 1), "x")
 		if got := remote.Open(r.sentBy()[0][0]); got != "x" {
-			t.Errorf("payload %q", got)
+			t.Errorf("payload = %q, want x", got)
 		}
 	})
 }
 
-// The peers of a lost frontend accept a ping that is signed by a transient key, even if the
-// stream began with another.
+// TestPingOfATransientKeyMovesStreams checks that the peers of a lost frontend accept a ping signed
+// by a transient key, even if the stream was opened with another key.
 func TestPingOfATransientKeyMovesStreams(t *testing.T) {
 	for name, direction := range transfers {
 		t.Run(name, func(t *testing.T) {
@@ -213,20 +214,21 @@ func TestPingOfATransientKeyMovesStreams(t *testing.T) {
 				want := seeded(1 << 20)
 				got, gap := transfer(from, to, want)
 				if !bytes.Equal(got, want) || gap > time.Second {
-					t.Errorf("%d bytes of %d came, stood still for %v", len(got), len(want), gap)
+					t.Errorf("received %d of %d bytes with a stall of %v, want all with at most 1s", len(got), len(want), gap)
 				}
 				near.Close()
 				far.Close()
 				time.Sleep(5 * time.Second)
 				if s := r.host.Stats(); s.Stalls.Resumed != 1 || s.Streams.Open != 0 || s.Unsigned != 0 {
-					t.Errorf("%+v; keys %v, %v", s, first.Offline.Key, second.Offline.Key)
+					t.Errorf("stats = %+v, want 1 resumed stall, no open streams and nothing unsigned; keys %v, %v", s, first.Offline.Key, second.Offline.Key)
 				}
 			})
 		})
 	}
 }
 
-// A ping has the newest permission, and is not sent without one.
+// TestPingHasTheNewestPermission checks that a ping uses the newest delegation, and is not sent
+// without a valid one.
 func TestPingHasTheNewestPermission(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c *backendtest.Credentials
@@ -236,20 +238,20 @@ func TestPingHasTheNewestPermission(t *testing.T) {
 		c.Permit(time.Hour)
 		remote := r.remote()
 		r.frontends[0].Deliver(remote.Datagram2(7, "here"))
-		// Its session is new then, so the ping is due at 60:03.
+		// The session is new at that point, so the ping is due at 60:03.
 		time.Sleep(58 * time.Minute)
 		r.frontends[0].Deliver(remote.Datagram2(7, "here"))
 		synctest.Wait()
 		r.frontends[0].Kill()
 		time.Sleep(125 * time.Second)
 		if n := len(r.pingsBy()[1]); n != 0 || r.host.Stats().Unsigned == 0 {
-			t.Errorf("%d pings by an expired key, %d unsigned", n, r.host.Stats().Unsigned)
+			t.Errorf("with an expired delegation: %d pings, %d unsigned; want 0 and some", n, r.host.Stats().Unsigned)
 		}
 		o := c.Permit(time.Hour)
 		time.Sleep(10 * time.Second)
 		pings := r.pingsBy()[1]
 		if len(pings) == 0 {
-			t.Fatal("no ping with the new permission")
+			t.Fatal("no ping was sent after the delegation was renewed")
 		}
 		checkPing(t, pings[0], o)
 	})
@@ -264,14 +266,14 @@ func checkPing(t *testing.T, ping sam.Packet, o *datagram.Origin) {
 	sender := datagram.NewSender(o.Destination)
 	key, err := p.SigningKey(sender, time.Now())
 	if err != nil || !bytes.Equal(key.Key, o.Offline.Key.Key) {
-		t.Errorf("signed by %v, %v", key, err)
+		t.Errorf("ping's signing key = %v, %v; want the newest transient key", key, err)
 	}
 	if err := p.Verify(sender, time.Now()); err != nil {
 		t.Error(err)
 	}
 }
 
-// A transient key adds bytes to each datagram, but no allocations.
+// TestCredentialsAllocateNothing checks that a transient key adds no allocations per datagram.
 func TestCredentialsAllocateNothing(t *testing.T) {
 	if raceEnabled {
 		t.Skip("the race detector allocates")
@@ -290,7 +292,7 @@ func TestCredentialsAllocateNothing(t *testing.T) {
 		}
 	})
 	if got > 1 { // the signature
-		t.Errorf("%v allocations for a datagram", got)
+		t.Errorf("%v allocations per datagram, want at most 1", got)
 	}
 }
 

@@ -13,17 +13,17 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 )
 
-// A tapped has the messages that Taps got, as texts.
-type tapped struct{ got []string }
+// A tapRecorder records the messages that Taps receive, as strings.
+type tapRecorder struct{ got []string }
 
-func (g *tapped) tap(t *testing.T, h *Host, name string, m Match) (stop func()) {
+func (g *tapRecorder) tap(t *testing.T, h *Host, name string, m Match) (stop func()) {
 	t.Helper()
 	stop, err := h.Tap(m, func(m Message) {
-		who := "nobody"
+		peer := "nobody"
 		if m.Peer != nil {
-			who = m.Peer.String()
+			peer = m.Peer.String()
 		}
-		g.got = append(g.got, fmt.Sprintf("%s: %s %v %d %d>%d %s", name, m.Data, m.Kind, m.Protocol, m.FromPort, m.ToPort, who))
+		g.got = append(g.got, fmt.Sprintf("%s: %s %v %d %d>%d %s", name, m.Data, m.Kind, m.Protocol, m.FromPort, m.ToPort, peer))
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -36,7 +36,7 @@ func TestTapsAreFoundFromExactToAny(t *testing.T) {
 		r := newRig(t, 1, nil)
 		defer r.stop()
 		remote := r.remote()
-		var got tapped
+		var got tapRecorder
 		got.tap(t, r.host, "exact", Match{Kind: Raw, Protocol: 18, Port: 7})
 		got.tap(t, r.host, "protocol", Match{Kind: Raw, Protocol: 18})
 		got.tap(t, r.host, "port", Match{Kind: Raw, Port: 7})
@@ -61,7 +61,7 @@ func TestTapsAreFoundFromExactToAny(t *testing.T) {
 			"signed: y datagram 17 1000>7 " + i2p.NewAddr(remote.Destination, 1000).String(),
 		}
 		if !slices.Equal(got.got, want) {
-			t.Errorf("got  %q\nwant %q", got.got, want)
+			t.Errorf("messages = %q\nwant %q", got.got, want)
 		}
 		if s := r.host.Stats(); s.Invalid != 1 || s.Unclaimed != 1 {
 			t.Errorf("%d invalid, %d unclaimed, want 1 each", s.Invalid, s.Unclaimed)
@@ -69,7 +69,8 @@ func TestTapsAreFoundFromExactToAny(t *testing.T) {
 	})
 }
 
-// A raw Tap of another kind's protocol gets the whole packet.
+// TestRawTapOfAnotherProtocol checks that a raw Tap on another kind's protocol receives the whole
+// packet.
 func TestRawTapOfAnotherProtocol(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, nil)
@@ -82,7 +83,7 @@ func TestRawTapOfAnotherProtocol(t *testing.T) {
 		r.frontends[0].Deliver(p)
 		synctest.Wait()
 		if !bytes.Equal(got, p.Data) {
-			t.Errorf("got %d bytes, want the %d of the packet", len(got), len(p.Data))
+			t.Errorf("Tap received %d bytes, want the whole packet of %d", len(got), len(p.Data))
 		}
 	})
 }
@@ -92,15 +93,15 @@ func TestTapRefuses(t *testing.T) {
 		r := newRig(t, 1, nil)
 		defer r.stop()
 		for name, m := range map[string]Match{
-			"streams": {Kind: Raw, Protocol: ProtocolStreaming}, "a kind that is none": {Kind: 6},
+			"streams": {Kind: Raw, Protocol: ProtocolStreaming}, "unknown kind": {Kind: 6},
 		} {
 			if _, err := r.host.Tap(m, func(Message) {}); err == nil {
-				t.Errorf("%s: no error", name)
+				t.Errorf("%s: Tap succeeded, want an error", name)
 			}
 		}
 		r.listen(Datagram2, 7)
 		if _, err := r.host.Tap(Match{Kind: Raw, Protocol: 19, Port: 7}, func(Message) {}); !errors.Is(err, ErrPortInUse) {
-			t.Errorf("the same protocol and port: %v", err)
+			t.Errorf("Tap on a protocol and port in use = %v, want ErrPortInUse", err)
 		}
 	})
 }
@@ -122,9 +123,9 @@ func TestSendMessage(t *testing.T) {
 			}
 			sent := r.sentBy()[0]
 			if len(sent) != 1 || sent[0].Protocol != want || sent[0].FromPort != 4 || sent[0].ToPort != 5 || sent[0].Options != o {
-				t.Errorf("%v: sent %+v", kind, sent)
+				t.Errorf("%v: sent %+v, want one packet of protocol %d from port 4 to 5 with options %+v", kind, sent, want, o)
 			} else if got := remote.Open(sent[0]); got != "out" {
-				t.Errorf("%v: sent %q", kind, got)
+				t.Errorf("%v: payload = %q, want out", kind, got)
 			}
 		}
 	})
@@ -136,26 +137,27 @@ func TestSendMessageRefuses(t *testing.T) {
 		defer r.stop()
 		to := i2p.NewAddr(r.remote().Destination, 0)
 		for name, m := range map[string]Message{
-			"nobody":              {Kind: Raw, Protocol: 18, Data: []byte("x")},
-			"only a hash":         {Kind: Raw, Protocol: 18, Peer: &Addr{Hash: to.Hash}, Data: []byte("x")},
-			"streams":             {Kind: Raw, Protocol: 6, Peer: to, Data: []byte("x")},
-			"raw as datagram2":    {Kind: Raw, Protocol: 19, Peer: to, Data: []byte("x")},
-			"nothing":             {Kind: Raw, Protocol: 18, Peer: to},
-			"too much":            {Kind: Datagram3, Peer: to, Data: make([]byte, 40000)},
-			"a kind that is none": {Kind: 6, Peer: to, Data: []byte("x")},
+			"no peer":          {Kind: Raw, Protocol: 18, Data: []byte("x")},
+			"only a hash":      {Kind: Raw, Protocol: 18, Peer: &Addr{Hash: to.Hash}, Data: []byte("x")},
+			"streams":          {Kind: Raw, Protocol: 6, Peer: to, Data: []byte("x")},
+			"raw as datagram2": {Kind: Raw, Protocol: 19, Peer: to, Data: []byte("x")},
+			"empty":            {Kind: Raw, Protocol: 18, Peer: to},
+			"too large":        {Kind: Datagram3, Peer: to, Data: make([]byte, 40000)},
+			"unknown kind":     {Kind: 6, Peer: to, Data: []byte("x")},
 		} {
 			if err := r.host.SendMessage(m, SendOptions{}); err == nil {
-				t.Errorf("%s: no error", name)
+				t.Errorf("%s: SendMessage succeeded, want an error", name)
 			}
 		}
 		if sent := r.sentBy()[0]; len(sent) != 0 {
-			t.Errorf("sent %+v", sent)
+			t.Errorf("sent %+v, want nothing", sent)
 		}
 	})
 }
 
-// A peer that sends datagrams gets a LeaseSet from time to time, even if the sender of the
-// answers wants none sent: without its router's own one it would go to another router.
+// TestNoLeaseSetIsNotForLong checks that a peer that sends datagrams periodically receives a
+// LeaseSet even if replies request none. Without its per-router LeaseSet, the peer would move to
+// another router.
 func TestNoLeaseSetIsNotForLong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, nil)
@@ -169,15 +171,15 @@ func TestNoLeaseSetIsNotForLong(t *testing.T) {
 			return !r.sentBy()[0][0].Options.NoLeaseSet
 		}
 		if send() {
-			t.Error("a peer that was never heard gets our LeaseSet")
+			t.Error("LeaseSet was bundled for a peer that has sent nothing, want none")
 		}
 		r.listen(Datagram, 7)
-		r.hear(0, remote)
+		r.deliverFrom(0, remote)
 		for i, want := range []bool{true, false, false, true} {
 			if got := send(); got != want {
-				t.Errorf("message %d after %d s: LeaseSet %v, want %v", i, i*9, got, want)
+				t.Errorf("message %d after %d s: LeaseSet bundled = %v, want %v", i, i*9, got, want)
 			}
-			time.Sleep(9 * time.Second) // the bubble's clock
+			time.Sleep(9 * time.Second) // virtual time
 		}
 	})
 }

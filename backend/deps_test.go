@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// An application that imports this package must not link the cluster: neither Raft,
-// nor its database, nor the other parts. gRPC and go-plugin are linked for Serve. The
-// SAM bridge, which hosts Destinations of its own, is no service of one Host.
+// TestImports checks that an application importing this package does not link the cluster: Raft,
+// its database, or the other roles. gRPC and go-plugin are linked for Serve. The SAM bridge is not
+// checked, because it hosts its own Destinations instead of serving one Host.
 func TestImports(t *testing.T) {
 	out, err := exec.Command("go", "list", "-deps", ".", "../plugins/echo/...", "../plugins/proxy/...", "../plugins/site/...", "../examples/echo").Output()
 	if err != nil {
@@ -16,7 +16,7 @@ func TestImports(t *testing.T) {
 	}
 	deps := strings.Fields(string(out))
 	if len(deps) < 50 {
-		t.Fatalf("go list knows %d packages only", len(deps))
+		t.Fatalf("go list returned %d packages, want at least 50", len(deps))
 	}
 	for _, dep := range deps {
 		for _, unwanted := range []string{

@@ -13,17 +13,17 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// chat writes a word each way now and then, and fails the test if one takes
-// longer than a round trip.
-func chat(t *testing.T, near, far net.Conn, last time.Duration) {
+// chat periodically sends a word in each direction for the given duration, and fails the test if
+// one takes longer than a round trip.
+func chat(t *testing.T, near, far net.Conn, duration time.Duration) {
 	t.Helper()
-	for start := time.Now(); time.Since(start) < last; time.Sleep(100 * time.Millisecond) {
+	for start := time.Now(); time.Since(start) < duration; time.Sleep(100 * time.Millisecond) {
 		for _, ends := range [][2]net.Conn{{near, far}, {far, near}} {
 			at := time.Now()
 			ends[0].Write([]byte("word"))
 			b := make([]byte, 4)
 			if _, err := io.ReadFull(ends[1], b); err != nil || time.Since(at) > 5*backendtest.Latency {
-				t.Fatalf("after %v: %q, %v in %v", time.Since(start), b, err, time.Since(at))
+				t.Fatalf("after %v: read %q, %v in %v; want the word within a round trip", time.Since(start), b, err, time.Since(at))
 			}
 		}
 	}
@@ -40,29 +40,29 @@ func TestDrainMovesStreams(t *testing.T) {
 		r.frontends[0].SetDraining(true)
 		chat(t, near, far, 90*time.Second)
 		if remote.Frontend() != 0 || r.host.Stats().Frontends[0].Remotes != 1 {
-			t.Fatal("moved before its session could be")
+			t.Fatal("peer migrated before its session was old enough")
 		}
 		if s := r.host.Stats(); !s.Frontends[0].Draining || s.Frontends[1].Hellos+s.Frontends[2].Hellos != 0 {
-			t.Errorf("%+v", s)
+			t.Errorf("stats = %+v, want frontend 0 draining and no pings yet", s)
 		}
 		chat(t, near, far, 20*time.Second)
 		if remote.Frontend() == 0 {
-			t.Fatal("not moved though its session is old")
+			t.Fatal("peer did not migrate although its session is old enough")
 		}
 		if s := r.host.Stats(); s.Moved != 1 || s.Frontends[0].Remotes != 0 || s.Lost+s.Stalled != 0 || len(frontendsOf(r.host).migrations) != 0 {
-			t.Errorf("%+v", s)
+			t.Errorf("stats after the migration = %+v, want 1 peer moved and none lost or stalled", s)
 		}
 		r.frontends[0].Kill()
 		chat(t, near, far, 10*time.Second)
 		chat(t, idleNear, idleFar, time.Second)
 		if s := r.host.Stats(); s.Lost != 0 || s.Stalls != (StallStats{}) || s.Streams.Resets != 0 {
-			t.Errorf("%+v", s)
+			t.Errorf("stats after killing the drained frontend = %+v, want no losses, stalls or resets", s)
 		}
 	})
 }
 
-// The other frontend may come up only after the drain began, as when one router after the
-// other is drained. Even then a peer is not pinged before its session is old.
+// TestDrainBeforeAnotherIsUp checks that a peer is not pinged before its session is old enough,
+// even if the other frontend comes up only after the drain started, as in a rolling drain.
 func TestDrainBeforeAnotherIsUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newStreamRig(t, 2, nil)
@@ -76,11 +76,11 @@ func TestDrainBeforeAnotherIsUp(t *testing.T) {
 		r.frontends[1].Up()
 		chat(t, near, far, 90*time.Second)
 		if s := r.host.Stats(); s.Frontends[1].State != LinkUp || s.Frontends[1].Hellos != 0 || remote.Frontend() != 0 {
-			t.Errorf("before its session could be moved: %+v", s)
+			t.Errorf("stats while the session is young = %+v, want frontend 1 up, no pings and no migration", s)
 		}
 		chat(t, near, far, 30*time.Second)
 		if s := r.host.Stats(); remote.Frontend() != 1 || s.Lost+s.Stalled != 0 {
-			t.Errorf("not moved though its session is old: %+v", s)
+			t.Errorf("stats once the session is old = %+v, want the peer migrated without loss", s)
 		}
 	})
 }
@@ -94,13 +94,13 @@ func TestDrainServesUnpublishedPeersToTheEnd(t *testing.T) {
 		r.frontends[0].SetDraining(true)
 		chat(t, near, far, 5*time.Minute)
 		pings := r.host.Stats().Frontends[1].Hellos
-		if pings < 20 || pings > 38 { // one in 8 to 15 s
-			t.Errorf("%d pings in 5 minutes", pings)
+		if pings < 20 || pings > 38 { // one every 8 to 15 s
+			t.Errorf("%d pings in 5 minutes, want 20 to 38", pings)
 		}
 		r.frontends[0].SetDraining(false)
 		chat(t, near, far, time.Minute)
 		if s := r.host.Stats(); s.Frontends[0].Draining || s.Frontends[1].Hellos != pings || s.Frontends[0].Remotes != 1 {
-			t.Errorf("after its end: %+v", s)
+			t.Errorf("stats after the drain was canceled = %+v, want no more pings and the peer on frontend 0", s)
 		}
 	})
 }
@@ -116,31 +116,31 @@ func TestDrainingFrontendsGetNoNewPeers(t *testing.T) {
 			for range 30 {
 				write(t, conn, i2p.NewAddr(testkit.Keys(t).Destination, 9), "x")
 			}
-			time.Sleep(minSearchTimeout) // the bubble's clock
+			time.Sleep(minSearchTimeout) // virtual time
 			sent := r.sentBy()
 			if n := total(sent); n != 30 {
-				t.Errorf("%d packets of 30 went out", n)
+				t.Errorf("sent %d packets, want 30", n)
 			}
-			return map[bool]string{true: "by the draining one", false: "by others"}[len(sent[1]) > 0]
+			return map[bool]string{true: "draining", false: "others"}[len(sent[1]) > 0]
 		}
-		if got := sendAll(); got != "by others" {
+		if got := sendAll(); got != "others" {
 			t.Errorf("packets to unknown peers go %s", got)
 		}
 		r.frontends[0].Kill()
 		r.frontends[2].Kill()
 		synctest.Wait()
-		if got := sendAll(); got != "by the draining one" {
+		if got := sendAll(); got != "draining" {
 			t.Errorf("without others, packets to unknown peers go %s", got)
 		}
 	})
 }
 
-// The loss of the draining frontend, or of the one that was to take its peers, is an
-// ordinary loss.
+// TestLossesDuringADrain checks that losing the draining frontend, or the one that was to take over
+// its peers, is handled like any other loss.
 func TestLossesDuringADrain(t *testing.T) {
 	for name, lose := range map[string]func(*streamRig){
-		"the draining one": func(r *streamRig) { r.frontends[0].Kill() },
-		"the other":        func(r *streamRig) { r.frontends[1].Kill(); time.Sleep(30 * time.Second); r.frontends[1].Up() },
+		"draining frontend": func(r *streamRig) { r.frontends[0].Kill() },
+		"target frontend":   func(r *streamRig) { r.frontends[1].Kill(); time.Sleep(30 * time.Second); r.frontends[1].Up() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -153,20 +153,20 @@ func TestLossesDuringADrain(t *testing.T) {
 				time.AfterFunc(time.Second, func() { lose(r) })
 				want := seeded(1 << 20)
 				if got, gap := transfer(near, far, want); !bytes.Equal(got, want) || gap > time.Second {
-					t.Errorf("%d bytes of %d, stood still for %v", len(got), len(want), gap)
+					t.Errorf("received %d of %d bytes with a stall of %v, want all with at most 1s", len(got), len(want), gap)
 				}
 				time.Sleep(time.Minute)
 				if remote.Frontend() != 1 {
-					t.Error("the remote is not with the other frontend")
+					t.Errorf("peer uses frontend %d, want 1", remote.Frontend())
 				}
 			})
 		})
 	}
 }
 
-// The other routers' LeaseSets are newer only some time after a drain began. A peer that is
-// pinged before keeps the LeaseSet that it has, and sends to that router by the session of
-// the ping.
+// TestDrainPingsLater checks that pings are delayed after a drain starts, because the other routers
+// get newer LeaseSets only some time later. A peer pinged earlier would keep its current LeaseSet,
+// and send to the draining router through the ping's session.
 func TestDrainPingsLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newStreamRig(t, 2, nil)
@@ -181,13 +181,13 @@ func TestDrainPingsLater(t *testing.T) {
 			chat(t, near, far, time.Second)
 		}
 		if s := r.host.Stats(); s.Frontends[1].Hellos != 0 || remote.Frontend() != 0 {
-			t.Errorf("%d pings, the peer is with frontend %d", s.Frontends[1].Hellos, remote.Frontend())
+			t.Errorf("%d pings, peer on frontend %d; want 0 and 0", s.Frontends[1].Hellos, remote.Frontend())
 		}
 	})
 }
 
-// Packets that a peer has sent by the draining frontend before it moved do not move it back,
-// but a new session there does, for a while.
+// TestStragglersDoNotMoveAPeerBack checks that packets a peer sent through the draining frontend
+// before it migrated do not move it back, whereas a new session there does, temporarily.
 func TestStragglersDoNotMoveAPeerBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newStreamRig(t, 2, nil)
@@ -206,25 +206,25 @@ func TestStragglersDoNotMoveAPeerBack(t *testing.T) {
 			return -1
 		}
 		if served() != 1 {
-			t.Fatal("not moved")
+			t.Fatal("peer did not migrate to frontend 1")
 		}
-		say := func() {
+		sendWord := func() {
 			far.Write([]byte("word"))
 			io.ReadFull(near, make([]byte, 4))
 		}
 		remote.Use(0)
-		say()
+		sendWord()
 		if served() != 1 {
-			t.Error("a straggler took it back")
+			t.Error("a late packet moved the peer back to the draining frontend")
 		}
 		time.Sleep(settleDuration)
-		say()
+		sendWord()
 		if served() != 0 {
-			t.Error("it has a new session at the draining frontend, and is answered by the other")
+			t.Error("peer with a new session at the draining frontend is still served by the other")
 		}
 		chat(t, near, far, minSessionAge+15*time.Second)
 		if served() != 1 {
-			t.Error("not moved again")
+			t.Error("peer did not migrate to frontend 1 again")
 		}
 	})
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// A rig is a Host that runs with frontends in memory, inside a synctest bubble.
+// A rig is a Host with in-memory frontends, inside a synctest bubble.
 type rig struct {
 	t         *testing.T
 	keys      *i2p.Keys
@@ -26,7 +26,7 @@ type rig struct {
 	stop      func()
 }
 
-// makeRig makes a Host with n frontends. Nothing runs.
+// makeRig creates a Host with n frontends without starting it.
 func makeRig(t *testing.T, n int, change func(*Config)) *rig {
 	t.Helper()
 	r := &rig{t: t, keys: testkit.Keys(t)}
@@ -65,7 +65,7 @@ func newRig(t *testing.T, n int, change func(*Config)) *rig {
 		if err := <-done; err != nil {
 			t.Errorf("Run: %v", err)
 		}
-		synctest.Wait() // the frontends read what the Host said last
+		synctest.Wait() // let the frontends read the Host's last messages
 		closeFrontends()
 	}
 	synctest.Wait()
@@ -87,19 +87,19 @@ func (r *rig) remote() *backendtest.Remote {
 	return backendtest.NewRemote(r.t, r.keys.Destination)
 }
 
-// hear has a datagram of a peer come in by frontend f.
-func (r *rig) hear(f int, from *backendtest.Remote) {
+// deliverFrom delivers a datagram from a peer through frontend f.
+func (r *rig) deliverFrom(f int, from *backendtest.Remote) {
 	r.t.Helper()
 	r.frontends[f].Deliver(from.Datagram(7, "here"))
 	synctest.Wait()
 }
 
-// sentBy returns the packets that went out by each frontend, without pings.
+// sentBy returns the packets sent through each frontend, excluding pings.
 func (r *rig) sentBy() [][]sam.Packet {
 	return r.collect(func(p sam.Packet) bool { return !isPing(p) && !isPlainPing(p) })
 }
 
-// pingsBy returns the pings of migrations and searches that went out by each frontend.
+// pingsBy returns the migration and search pings sent through each frontend.
 func (r *rig) pingsBy() [][]sam.Packet { return r.collect(isPing) }
 
 func (r *rig) collect(want func(sam.Packet) bool) [][]sam.Packet {
@@ -124,7 +124,7 @@ func isPlainPing(p sam.Packet) bool {
 	return p.Protocol == ProtocolStreaming && ping.Parse(p.Data) == nil && ping.Flags&streaming.FlagEcho != 0 && len(ping.Payload) == 0
 }
 
-// counts returns the lengths of lists, for short expectations.
+// counts formats the lengths of lists, for concise comparisons.
 func counts(lists [][]sam.Packet) string {
 	var b strings.Builder
 	for _, l := range lists {
@@ -133,7 +133,7 @@ func counts(lists [][]sam.Packet) string {
 	return strings.TrimSpace(b.String())
 }
 
-// read reads one datagram that is there already.
+// read reads one datagram that has already arrived.
 func read(t *testing.T, c net.PacketConn) (string, *Addr) {
 	t.Helper()
 	c.SetReadDeadline(time.Now().Add(time.Second))
@@ -148,7 +148,7 @@ func read(t *testing.T, c net.PacketConn) (string, *Addr) {
 func write(t *testing.T, c net.PacketConn, to net.Addr, payload string) {
 	t.Helper()
 	if n, err := c.WriteTo([]byte(payload), to); err != nil || n != len(payload) {
-		t.Fatalf("WriteTo: %d, %v", n, err)
+		t.Fatalf("WriteTo = %d, %v; want %d, nil", n, err, len(payload))
 	}
 }
 

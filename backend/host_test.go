@@ -39,7 +39,7 @@ func TestConfigIsChecked(t *testing.T) {
 		{"signer does not belong to", Config{Frontends: front, Destination: keys.Destination, Signer: other}},
 	} {
 		if _, err := NewHost(c.cfg); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("want %q: %v", c.want, err)
+			t.Errorf("NewHost = %v, want ErrConfig containing %q", err, c.want)
 		}
 	}
 }
@@ -55,14 +55,14 @@ func TestAFrontendOfAnotherDestinationIsRefused(t *testing.T) {
 		conn := r.listen(Raw, 0)
 		s := r.host.Stats().Frontends
 		if s[0].State != LinkUp || s[1].State != LinkRefused || !strings.Contains(s[1].Error, r.keys.Destination.Base32()) {
-			t.Fatalf("%+v", s)
+			t.Fatalf("frontends = %+v, want the first up and the second refused", s)
 		}
 		for range 20 {
 			write(t, conn, i2p.NewAddr(testkit.Keys(t).Destination, 1), "x")
 		}
-		time.Sleep(minSearchTimeout) // the bubble's clock
+		time.Sleep(minSearchTimeout) // virtual time
 		if sent := r.sentBy(); len(sent[0]) != 20 {
-			t.Errorf("%d of 20 went to the right frontend", len(sent[0]))
+			t.Errorf("%d packets went to the valid frontend, want 20", len(sent[0]))
 		}
 	})
 }
@@ -72,11 +72,11 @@ func TestTheFirstFrontendDecidesTheDestination(t *testing.T) {
 		r := newRig(t, 2, func(c *Config) { c.Destination = i2p.Destination{} })
 		defer r.stop()
 		if r.host.Destination() != r.keys.Destination {
-			t.Error("the Destination is not known")
+			t.Error("Host did not adopt the frontends' Destination")
 		}
 		for _, f := range r.host.Stats().Frontends {
 			if f.State != LinkUp {
-				t.Errorf("%+v", f)
+				t.Errorf("frontend = %+v, want LinkUp", f)
 			}
 		}
 	})
@@ -87,7 +87,7 @@ func TestASignerOfAnotherDestinationIsRefused(t *testing.T) {
 		r := newRig(t, 1, func(c *Config) { c.Destination, c.Signer = i2p.Destination{}, testkit.Keys(t) })
 		defer r.stop()
 		if s := r.host.Stats().Frontends[0]; s.State != LinkRefused || !strings.Contains(s.Error, "key file") {
-			t.Errorf("%+v", s)
+			t.Errorf("frontend = %+v, want LinkRefused with an error about the key file", s)
 		}
 	})
 }
@@ -99,7 +99,7 @@ func TestListenNeedsASigner(t *testing.T) {
 	}
 	for kind, want := range map[Kind]error{Datagram: ErrNoSigner, Datagram2: ErrNoSigner, Raw: nil, Datagram3: nil} {
 		if _, err := host.ListenPacket(kind, 1); !errors.Is(err, want) {
-			t.Errorf("%v: %v", kind, err)
+			t.Errorf("ListenPacket(%v) = %v, want %v", kind, err, want)
 		}
 	}
 }
@@ -113,19 +113,19 @@ func TestFrontendsComeBack(t *testing.T) {
 			loss.lose(r.frontends[0])
 			time.Sleep(time.Minute)
 			if s := r.host.Stats().Frontends[0]; s.State == LinkUp || s.Error == "" {
-				t.Errorf("%s: %+v", loss.name, s)
+				t.Errorf("%s: frontend = %+v, want down with an error", loss.name, s)
 			}
 			r.frontends[0].Up()
 			time.Sleep(maxRetryDelay * 3 / 2)
 			if s := r.host.Stats().Frontends[0]; s.State != LinkUp || s.Connects != connects+1 {
-				t.Errorf("%s, up again: %+v", loss.name, s)
+				t.Errorf("%s: frontend after recovery = %+v, want up after one reconnect", loss.name, s)
 			}
 		}
 	})
 }
 
-// dials counts how often a Host dials a frontend.
-func dials(n *atomic.Int64) func(*Config) {
+// countDials makes a Host count its dials of the first frontend in n.
+func countDials(n *atomic.Int64) func(*Config) {
 	return func(c *Config) {
 		dial := c.Frontends[0].Dial
 		c.Frontends[0].Dial = func(ctx context.Context) (net.Conn, error) { n.Add(1); return dial(ctx) }
@@ -135,23 +135,23 @@ func dials(n *atomic.Int64) func(*Config) {
 func TestRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var dialled atomic.Int64
-		r := newRig(t, 1, dials(&dialled))
+		r := newRig(t, 1, countDials(&dialled))
 		defer r.stop()
 		r.frontends[0].Kill()
 		time.Sleep(10 * time.Minute)
-		// Waits of 5 s on average; 2.5 s and 7.5 s are the limits.
+		// The delay averages 5 s, and lies between 2.5 s and 7.5 s.
 		if n := dialled.Load(); n < 600/7.5 || n > 10+600/2.5 {
-			t.Errorf("%d attempts in 10 minutes", n)
+			t.Errorf("%d dials in 10 minutes, want 80 to 250", n)
 		}
 		r.frontends[0].Up()
 		time.Sleep(maxRetryDelay * 3 / 2)
-		// Once it was up, the first attempt is soon again.
+		// A successful connection resets the backoff.
 		r.frontends[0].SessionDown()
 		synctest.Wait()
 		r.frontends[0].Up()
 		time.Sleep(firstRetryDelay * 3 / 2)
 		if s := r.host.Stats().Frontends[0]; s.State != LinkUp {
-			t.Errorf("a frontend that was gone for a moment: %+v", s)
+			t.Errorf("frontend after a brief outage = %+v, want LinkUp", s)
 		}
 	})
 }
@@ -159,17 +159,18 @@ func TestRetries(t *testing.T) {
 func TestARefusalIsRetriedRarely(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var dialled atomic.Int64
-		count := dials(&dialled)
+		count := countDials(&dialled)
 		r := newRig(t, 1, func(c *Config) { count(c); c.Destination, c.Signer = testkit.Keys(t).Destination, nil })
 		defer r.stop()
 		time.Sleep(10 * time.Minute)
 		if n := dialled.Load(); n < 600/45 || n > 1+600/15 {
-			t.Errorf("%d attempts in 10 minutes at a frontend of another Destination", n)
+			t.Errorf("%d dials of another Destination's frontend in 10 minutes, want 13 to 41", n)
 		}
 	})
 }
 
-// Packets that a frontend delivers before its Destination is checked are dropped.
+// TestPacketsOfAnUncheckedFrontendAreDropped checks that packets are dropped if a frontend delivers
+// them before its Destination is verified.
 func TestPacketsOfAnUncheckedFrontendAreDropped(t *testing.T) {
 	host, err := NewHost(Config{Frontends: []Frontend{{Addr: "127.0.0.1:1"}}})
 	if err != nil {
@@ -182,7 +183,7 @@ func TestPacketsOfAnUncheckedFrontendAreDropped(t *testing.T) {
 	frontendsOf(host).conns[0].receive(sam.Packet{Protocol: 18, Data: []byte("x")})
 	conn.SetReadDeadline(time.Now())
 	if _, _, err := conn.ReadFrom(nil); !errors.Is(err, os.ErrDeadlineExceeded) || host.Stats().Unclaimed != 1 {
-		t.Errorf("%v, %+v", err, host.Stats())
+		t.Errorf("ReadFrom = %v, stats = %+v; want a timeout and 1 unclaimed packet", err, host.Stats())
 	}
 }
 
@@ -192,15 +193,15 @@ func TestAQuietFrontendStaysUp(t *testing.T) {
 		defer r.stop()
 		time.Sleep(time.Hour)
 		if s := r.host.Stats().Frontends[0]; s.State != LinkUp || s.Connects != 1 {
-			t.Errorf("%+v", s)
+			t.Errorf("frontend = %+v, want up on its first connection", s)
 		}
 	})
 }
 
 func TestDatagram2OverTheSendersHash(t *testing.T) {
-	for _, taken := range []bool{false, true} {
+	for _, accept := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			r := newRig(t, 1, func(c *Config) { c.SenderTarget = taken })
+			r := newRig(t, 1, func(c *Config) { c.SenderTarget = accept })
 			defer r.stop()
 			conn := r.listen(Datagram2, 7)
 			remote := r.remote()
@@ -208,10 +209,10 @@ func TestDatagram2OverTheSendersHash(t *testing.T) {
 			asI2PD.Keys = remote.Keys // from remote, signed for remote
 			r.frontends[0].Deliver(asI2PD.Datagram2(7, "x"))
 			synctest.Wait()
-			if s := r.host.Stats(); (s.Invalid == 0) != taken {
-				t.Errorf("SenderTarget %v: %+v", taken, s)
+			if s := r.host.Stats(); (s.Invalid == 0) != accept {
+				t.Errorf("SenderTarget %v: stats = %+v, want the datagram valid only with SenderTarget", accept, s)
 			}
-			if taken {
+			if accept {
 				read(t, conn)
 			}
 		})
@@ -221,14 +222,14 @@ func TestDatagram2OverTheSendersHash(t *testing.T) {
 func TestRun(t *testing.T) {
 	failed := errors.New("service has failed")
 	for _, c := range []struct {
-		name  string
-		serve ServiceFunc
-		end   bool // ctx ends
-		want  error
+		name   string
+		serve  ServiceFunc
+		cancel bool // whether ctx is canceled
+		want   error
 	}{
 		{"done", func(context.Context, Node) error { return nil }, false, nil},
 		{"failed", func(context.Context, Node) error { return failed }, false, failed},
-		{"ended", func(ctx context.Context, _ Node) error { <-ctx.Done(); return failed }, true, nil},
+		{"canceled", func(ctx context.Context, _ Node) error { <-ctx.Done(); return failed }, true, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -240,21 +241,21 @@ func TestRun(t *testing.T) {
 					t.Fatal(err)
 				}
 				ctx, cancel := context.WithCancel(t.Context())
-				if c.end {
+				if c.cancel {
 					time.AfterFunc(time.Second, cancel)
 				}
 				defer cancel()
 				err = Run(ctx, host, ServiceFunc(func(ctx context.Context, node Node) error {
 					if node.Destination() != keys.Destination || node.Logger() == nil {
-						t.Error("the node is not ready")
+						t.Error("service started before the node was ready")
 					}
 					return c.serve(ctx, node)
 				}))
 				if !errors.Is(err, c.want) || (c.want == nil && err != nil) {
-					t.Errorf("Run: %v, want %v", err, c.want)
+					t.Errorf("Run = %v, want %v", err, c.want)
 				}
 				if err := host.Run(t.Context()); err == nil {
-					t.Error("a Host runs twice")
+					t.Error("second Run succeeded, want an error")
 				}
 			})
 		})
@@ -272,9 +273,9 @@ func TestRunEndsWhileNoFrontendIsUp(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		err = Run(ctx, host, ServiceFunc(func(context.Context, Node) error { t.Error("the service was started"); return nil }))
+		err = Run(ctx, host, ServiceFunc(func(context.Context, Node) error { t.Error("service started although no frontend is up"); return nil }))
 		if err != nil {
-			t.Errorf("Run: %v", err)
+			t.Errorf("Run = %v, want nil", err)
 		}
 	})
 }
@@ -284,14 +285,14 @@ func TestAddr(t *testing.T) {
 	a := i2p.NewAddr(keys.Destination, 80)
 	got, err := i2p.ParseAddr(a.String())
 	if err != nil || got.Hash != a.Hash || got.Port != 80 || !got.Destination.IsZero() {
-		t.Errorf("%v, %v", got, err)
+		t.Errorf("ParseAddr(%q) = %v, %v; want the hash and port only", a, got, err)
 	}
 	if got, err := i2p.ParseAddr(keys.Destination.Base32()); err != nil || got.Port != 0 {
-		t.Errorf("without a port: %v, %v", got, err)
+		t.Errorf("ParseAddr without a port = %v, %v; want port 0", got, err)
 	}
 	for _, s := range []string{"", "x:1", keys.Destination.Base32() + ":70000", keys.Destination.Base32() + ":"} {
 		if got, err := i2p.ParseAddr(s); err == nil {
-			t.Errorf("%q is taken for %v", s, got)
+			t.Errorf("ParseAddr(%q) = %v, want an error", s, got)
 		}
 	}
 }
@@ -303,15 +304,15 @@ func TestLookup(t *testing.T) {
 		remote := r.remote()
 		r.frontends[0].Name("some.i2p", remote.Destination)
 		if d, err := r.host.Lookup(t.Context(), "some.i2p"); err != nil || d != remote.Destination {
-			t.Errorf("%v, %v", d, err)
+			t.Errorf("Lookup = %v, %v; want %v", d, err, remote.Destination)
 		}
 		if _, err := r.host.Lookup(t.Context(), "none.i2p"); !errors.Is(err, sam.ResultKeyNotFound) {
-			t.Error(err)
+			t.Errorf("Lookup of an unknown name = %v, want ResultKeyNotFound", err)
 		}
 	})
 }
 
-// A panickingSigner panics once when it is told to.
+// A panickingSigner panics once each time it is armed.
 type panickingSigner struct {
 	i2p.Signer
 	armed atomic.Bool
@@ -324,10 +325,11 @@ func (s *panickingSigner) Sign(message []byte) ([]byte, error) {
 	return s.Signer.Sign(message)
 }
 
-// A panic costs one packet or action: the Host goes on serving that peer and all others.
+// TestFaultsAreContained checks that a panic affects only one packet or action, and that the Host
+// keeps serving that peer and all others.
 func TestFaultsAreContained(t *testing.T) {
 	for name, cause := range map[string]func(r *streamRig, signer *panickingSigner){
-		"a stream begins": func(r *streamRig, signer *panickingSigner) {
+		"a stream is opened": func(r *streamRig, signer *panickingSigner) {
 			go r.net.NewRemote(0, false).Stack.Dial(r.t.Context(), streaming.NewRemote(r.keys.Destination), 0, 80)
 		},
 		"a datagram is delivered": func(r *streamRig, signer *panickingSigner) {
@@ -342,7 +344,7 @@ func TestFaultsAreContained(t *testing.T) {
 			r.frontends[0].Deliver(packet)
 			synctest.Wait()
 		},
-		"a datagram gets an ack": func(r *streamRig, signer *panickingSigner) { r.hear(0, r.remote()) },
+		"a datagram gets an ack": func(r *streamRig, signer *panickingSigner) { r.deliverFrom(0, r.remote()) },
 		"a frontend is lost": func(r *streamRig, signer *panickingSigner) {
 			signer.armed.Store(false)
 			r.open(r.net.NewRemote(0, false), 81)
@@ -367,7 +369,7 @@ func TestFaultsAreContained(t *testing.T) {
 				cause(r, signer)
 				time.Sleep(time.Second)
 				if s := r.host.Stats(); s.Faults+s.Streams.Faults != 1 {
-					t.Errorf("%d faults and %d of streams, want 1", s.Faults, s.Streams.Faults)
+					t.Errorf("%d Host faults and %d stream faults, want 1 in total", s.Faults, s.Streams.Faults)
 				}
 				ln.Close()
 				r.open(r.net.NewRemote(1, false), 80)

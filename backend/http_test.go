@@ -19,7 +19,7 @@ import (
 	"github.com/onelease/onelease/i2p/streaming"
 )
 
-// dial begins a stream of remote to a port of r's Destination.
+// dial opens a stream from remote to a port of r's Destination.
 func (r *streamRig) dial(remote *backendtest.StreamRemote, port uint16) net.Conn {
 	r.t.Helper()
 	conn, err := remote.Stack.Dial(r.t.Context(), streaming.NewRemote(r.keys.Destination), 0, port)
@@ -38,19 +38,19 @@ func (r *streamRig) browser(remote *backendtest.StreamRemote) *http.Client {
 	return &http.Client{Transport: transport}
 }
 
-// fetch returns the body of an answer.
+// fetch requests path and returns the response and its body.
 func fetch(t *testing.T, client *http.Client, path string) (*http.Response, string) {
 	t.Helper()
-	answer, err := client.Get("http://site.i2p" + path)
+	resp, err := client.Get("http://site.i2p" + path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer answer.Body.Close()
-	body, err := io.ReadAll(answer.Body)
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return answer, string(body)
+	return resp, string(body)
 }
 
 func TestHTTPRequestsCarryTheirRemote(t *testing.T) {
@@ -63,29 +63,29 @@ func TestHTTPRequestsCarryTheirRemote(t *testing.T) {
 		remote := r.net.NewRemote(0, false)
 		browser := r.browser(remote)
 		for range 2 {
-			answer, body := fetch(t, browser, "/")
+			resp, body := fetch(t, browser, "/")
 			addr, dest, _ := strings.Cut(body, " ")
 			if !strings.HasPrefix(addr, remote.Destination.Base32()+":") || dest != remote.Destination.Base64() {
-				t.Errorf("the remote is %.80s", body)
+				t.Errorf("handler saw remote %.80s, want the visitor's address and Destination", body)
 			}
-			if date, ok := answer.Header["Date"]; ok {
-				t.Errorf("the answer is dated %q", date)
+			if date, ok := resp.Header["Date"]; ok {
+				t.Errorf("response has Date %q, want none", date)
 			}
 		}
 		if s := r.host.Stats(); s.Streams.Accepted != 1 {
-			t.Errorf("%d streams for two requests", s.Streams.Accepted)
+			t.Errorf("two requests used %d streams, want 1", s.Streams.Accepted)
 		}
 		if err := stop(); err != nil {
 			t.Error(err)
 		}
 		if RemoteOf(t.Context()) != nil {
-			t.Error("a context without a request has a remote")
+			t.Error("RemoteOf a context without a request is non-nil, want nil")
 		}
 	})
 }
 
-// A response that is under way when the service is told to end arrives whole, idle
-// connections are closed, and no new one is accepted.
+// TestHTTPDrain checks that when the service is stopped, a response in progress arrives complete,
+// idle connections are closed, and new connections are refused.
 func TestHTTPDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 200 << 10
@@ -109,26 +109,27 @@ func TestHTTPDrain(t *testing.T) {
 			got <- body
 		}()
 		<-begun
-		ended := make(chan error)
-		go func() { ended <- stop() }()
+		stopped := make(chan error)
+		go func() { stopped <- stop() }()
 		time.Sleep(10 * time.Second)
 		if open := r.host.Stats().Streams.Open; open != 1 {
-			t.Errorf("%d streams while one request is in flight", open)
+			t.Errorf("%d streams open with one request in flight, want 1", open)
 		}
 		if _, err := remote.Stack.Dial(t.Context(), streaming.NewRemote(r.keys.Destination), 0, 80); !errors.Is(err, streaming.ErrRefused) {
-			t.Errorf("a new stream: %v", err)
+			t.Errorf("Dial during shutdown = %v, want ErrRefused", err)
 		}
-		if err := <-ended; err != nil {
+		if err := <-stopped; err != nil {
 			t.Error(err)
 		}
 		r.host.settle(time.Minute)
 		if body := <-got; body != string(seeded(size)) {
-			t.Errorf("%d bytes of the response, want %d", len(body), size)
+			t.Errorf("response has %d bytes, want %d", len(body), size)
 		}
 	})
 }
 
-// Run ends a service and its Host, and the data that the service wrote arrives all the same.
+// TestRunLetsResponsesArrive checks that data written by the service still arrives when Run stops
+// the service and its Host.
 func TestRunLetsResponsesArrive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := makeRig(t, 1, nil).withNet()
@@ -144,7 +145,7 @@ func TestRunLetsResponsesArrive(t *testing.T) {
 		synctest.Wait()
 		_, body := fetch(t, r.browser(r.net.NewRemote(0, false)), "/")
 		if body != string(seeded(size)) {
-			t.Errorf("%d bytes of the response, want %d", len(body), size)
+			t.Errorf("response has %d bytes, want %d", len(body), size)
 		}
 		if err := <-done; err != nil {
 			t.Error(err)
@@ -164,9 +165,9 @@ func TestHTTPCutsOffWhatNeverEnds(t *testing.T) {
 		conn := r.dial(r.net.NewRemote(0, false), 80)
 		io.WriteString(conn, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
 		<-begun
-		told := time.Now()
-		if err := stop(); err == nil || time.Since(told) != defaultShutdownTimeout {
-			t.Errorf("ended after %v: %v", time.Since(told), err)
+		stopAt := time.Now()
+		if err := stop(); err == nil || time.Since(stopAt) != defaultShutdownTimeout {
+			t.Errorf("stop returned %v after %v, want an error after %v", err, time.Since(stopAt), defaultShutdownTimeout)
 		}
 	})
 }
@@ -198,7 +199,7 @@ func TestHTTPEndsSlowRequests(t *testing.T) {
 				began := time.Now()
 				io.Copy(io.Discard, conn)
 				if took := time.Since(began); took < test.after || took > test.after+5*time.Second {
-					t.Errorf("ended after %v, want %v", took, test.after)
+					t.Errorf("connection closed after %v, want %v", took, test.after)
 				}
 				conn.Close()
 				if err := stop(); err != nil {
@@ -209,14 +210,15 @@ func TestHTTPEndsSlowRequests(t *testing.T) {
 	}
 }
 
-// A long body without long pauses is read to its end, and the connection works afterwards.
+// TestHTTPTakesLongBodies checks that a slow body without long pauses is read completely, and that
+// the connection still works afterwards.
 func TestHTTPTakesLongBodies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newStreamRig(t, 1, nil)
 		defer r.stop()
 		stop := r.serve(HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 			body, err := io.ReadAll(req.Body)
-			req.Body.Read(make([]byte, 1)) // as some do, to be sure
+			req.Body.Read(make([]byte, 1)) // some handlers read again after EOF
 			time.Sleep(2 * bodyStallTimeout)
 			fmt.Fprint(w, string(body), err, req.Context().Err())
 		})))
@@ -226,12 +228,12 @@ func TestHTTPTakesLongBodies(t *testing.T) {
 			time.Sleep(bodyStallTimeout - time.Second)
 			io.WriteString(conn, string(b))
 		}
-		answer, err := http.ReadResponse(bufio.NewReader(conn), nil)
+		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if body, _ := io.ReadAll(answer.Body); string(body) != "hello<nil> <nil>" {
-			t.Errorf("got %q", body)
+		if body, _ := io.ReadAll(resp.Body); string(body) != "hello<nil> <nil>" {
+			t.Errorf("response = %q, want the body and no errors", body)
 		}
 		conn.Close()
 		if err := stop(); err != nil {
@@ -246,15 +248,15 @@ func TestHTTPLogsNoRemotes(t *testing.T) {
 		r := newStreamRig(t, 1, func(c *Config) { c.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
 		stop := r.serve(HTTP(80, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("oh no") })))
 		remote := r.net.NewRemote(0, false)
-		if answer, err := r.browser(remote).Get("http://x.i2p/"); err == nil {
-			t.Errorf("answer %v to a panic", answer.Status)
+		if resp, err := r.browser(remote).Get("http://x.i2p/"); err == nil {
+			t.Errorf("panicking handler produced response %v, want an error", resp.Status)
 		}
 		if err := stop(); err != nil {
 			t.Error(err)
 		}
 		r.stop()
 		if s := log.String(); !strings.Contains(s, "oh no") || strings.Contains(s, ".b32.i2p") {
-			t.Errorf("log: %s", s)
+			t.Errorf("log = %s, want the panic and no b32 address", s)
 		}
 	})
 }
@@ -265,28 +267,29 @@ func TestHTTPFailsOnATakenPort(t *testing.T) {
 		defer r.stop()
 		both := Services(HTTP(80, http.NotFoundHandler()), HTTP(80, http.NotFoundHandler()))
 		if err := both.Serve(t.Context(), r.host); !errors.Is(err, streaming.ErrPortInUse) || !strings.Contains(err.Error(), "a port of its own") {
-			t.Errorf("got %v", err)
+			t.Errorf("Serve = %v, want ErrPortInUse with a hint", err)
 		}
 	})
 }
 
-// A client that has asked whether to send its body, or is sending it, gets the answer at once.
+// TestHTTPAnswersBeforeTheBody checks that a client gets an immediate response while it waits for
+// 100 Continue or is still sending its body.
 func TestHTTPAnswersBeforeTheBody(t *testing.T) {
-	const atOnce = 200 * time.Millisecond
+	const maxDelay = 200 * time.Millisecond
 	const expects = "Expect: 100-continue\r\n"
 	for name, test := range map[string]struct {
 		path, header, body string
 		status             int
 		closes             bool
 	}{
-		"taken, if asked first":       {"/take", expects + "Content-Length: 5\r\n", "hello", 200, false},
-		"refused, if asked first":     {"/refuse", expects + "Content-Length: 5\r\n", "", 405, true},
-		"refused, if it would be big": {"/refuse", expects + "Content-Length: 10000000\r\n", "", 405, true},
-		"refused while it comes":      {"/refuse", "Content-Length: 100000\r\n", "a part", 405, true},
-		"refused, of any size":        {"/refuse", "Transfer-Encoding: chunked\r\n", "6\r\na part\r\n", 405, true},
-		"refused, and all there":      {"/refuse", "Content-Length: 5\r\n", "hello", 405, false},
-		"not of interest":             {"/ignore", "Content-Length: 5000\r\n", "a part", 200, true},
-		"refused after a part":        {"/limit", "Content-Length: 100000\r\n", strings.Repeat("x", 2000), 413, true},
+		"Expect, accepted":           {"/take", expects + "Content-Length: 5\r\n", "hello", 200, false},
+		"Expect, refused":            {"/refuse", expects + "Content-Length: 5\r\n", "", 405, true},
+		"Expect, large body refused": {"/refuse", expects + "Content-Length: 10000000\r\n", "", 405, true},
+		"refused during the body":    {"/refuse", "Content-Length: 100000\r\n", "a part", 405, true},
+		"chunked body refused":       {"/refuse", "Transfer-Encoding: chunked\r\n", "6\r\na part\r\n", 405, true},
+		"complete body refused":      {"/refuse", "Content-Length: 5\r\n", "hello", 405, false},
+		"body ignored":               {"/ignore", "Content-Length: 5000\r\n", "a part", 200, true},
+		"body over the limit":        {"/limit", "Content-Length: 100000\r\n", strings.Repeat("x", 2000), 413, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -309,23 +312,23 @@ func TestHTTPAnswersBeforeTheBody(t *testing.T) {
 				began := time.Now()
 				io.WriteString(conn, "POST "+test.path+" HTTP/1.1\r\nHost: x\r\n"+test.header+"\r\n")
 				if strings.Contains(test.header, expects) && test.status == 200 {
-					if answer, err := http.ReadResponse(in, nil); err != nil || answer.StatusCode != 100 {
-						t.Fatalf("%v, %v, want 100 Continue", answer, err)
+					if resp, err := http.ReadResponse(in, nil); err != nil || resp.StatusCode != 100 {
+						t.Fatalf("first response = %v, %v; want 100 Continue", resp, err)
 					}
 				}
 				io.WriteString(conn, test.body)
-				answer, err := http.ReadResponse(in, nil)
+				resp, err := http.ReadResponse(in, nil)
 				if err != nil {
 					t.Fatal(err)
 				}
-				io.Copy(io.Discard, answer.Body)
-				if took := time.Since(began); answer.StatusCode != test.status || answer.Close != test.closes || took > atOnce {
-					t.Errorf("%s after %v, closes: %v", answer.Status, took, answer.Close)
+				io.Copy(io.Discard, resp.Body)
+				if took := time.Since(began); resp.StatusCode != test.status || resp.Close != test.closes || took > maxDelay {
+					t.Errorf("response = %s after %v, Close = %v; want %d within %v, Close = %v", resp.Status, took, resp.Close, test.status, maxDelay, test.closes)
 				}
 				if test.closes {
 					io.Copy(io.Discard, in)
 					if took := time.Since(began); took > 10*time.Second {
-						t.Errorf("closed after %v", took)
+						t.Errorf("connection closed after %v, want at most 10s", took)
 					}
 				}
 				conn.Close()
@@ -337,8 +340,8 @@ func TestHTTPAnswersBeforeTheBody(t *testing.T) {
 	}
 }
 
-// A connection is accepted, and then the service is told to end: a request that is still on
-// its way is answered.
+// TestHTTPAnswersAcceptedConnections checks that a request is answered if its connection was
+// accepted before the service was stopped, even if the request arrives afterwards.
 func TestHTTPAnswersAcceptedConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newStreamRig(t, 1, nil)
@@ -349,15 +352,15 @@ func TestHTTPAnswersAcceptedConnections(t *testing.T) {
 		fmt.Fprint(conn, "GET / HTTP/1.1\r\n")
 		synctest.Wait()
 		time.Sleep(time.Second)
-		ended := make(chan error, 1)
-		go func() { ended <- stop() }()
+		stopped := make(chan error, 1)
+		go func() { stopped <- stop() }()
 		time.Sleep(time.Second)
 		fmt.Fprint(conn, "Host: x\r\n\r\n")
 		response, err := io.ReadAll(conn)
 		if err != nil || !strings.HasSuffix(string(response), "hello") {
-			t.Errorf("%q, %v", response, err)
+			t.Errorf("response = %q, %v; want the page", response, err)
 		}
-		if err := <-ended; err != nil {
+		if err := <-stopped; err != nil {
 			t.Error(err)
 		}
 	})

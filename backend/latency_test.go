@@ -32,7 +32,8 @@ func TestRetransmissionsDoNotLoseAFrontend(t *testing.T) {
 	})
 }
 
-// After one late pong, datagrams wait long enough for the next.
+// TestSearchFollowsRoundTrips checks that after one late pong, datagrams wait long enough for the
+// next.
 func TestSearchFollowsRoundTrips(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 2, nil)
@@ -40,10 +41,10 @@ func TestSearchFollowsRoundTrips(t *testing.T) {
 		for i, want := range []int{1, 0, 0} {
 			m, _ := toUnknown(t)
 			r.send(m, SendOptions{})
-			by, ping := r.searchedBy()
+			via, ping := r.searchedBy()
 			time.Sleep(3 * time.Second)
 			early := total(r.sentBy())
-			r.frontends[by].Deliver(pongOf(t, ping))
+			r.frontends[via].Deliver(pongOf(t, ping))
 			if late := total(r.sentBy()); early != want || early+late != 1 {
 				t.Errorf("search %d: %d sent before the pong and %d after, want %d before", i, early, late, want)
 			}
@@ -51,22 +52,23 @@ func TestSearchFollowsRoundTrips(t *testing.T) {
 	})
 }
 
-// A visitor that returns with parallel requests begins sessions with several routers. Only one may
-// answer, also if that is the router of the last visit.
+// TestReturningPeerSettlesAgain checks that only one router answers a visitor that returns with
+// parallel requests and starts sessions with several routers, even if it is the router of the last
+// visit.
 func TestReturningPeerSettlesAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 2, nil)
 		defer r.stop()
 		conn, remote := r.listen(Datagram, 7), r.remote()
-		r.hear(0, remote)
+		r.deliverFrom(0, remote)
 		_, from := read(t, conn)
 		time.Sleep(150 * time.Second)
 		r.sentBy()
-		r.hear(0, remote)
-		r.hear(1, remote)
+		r.deliverFrom(0, remote)
+		r.deliverFrom(1, remote)
 		write(t, conn, from, "x")
 		if sent := r.sentBy(); len(sent[0]) != 1 || len(sent[1]) != 0 {
-			t.Errorf("sent by %s, want by the first frontend only", counts(sent))
+			t.Errorf("packets per frontend = %s, want only the first", counts(sent))
 		}
 	})
 }

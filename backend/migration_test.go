@@ -18,8 +18,8 @@ import (
 	"github.com/onelease/onelease/i2p/streaming"
 )
 
-// pongTo returns the answer of a peer's streaming library to a ping, as i2pd
-// makes it (libi2pd/Streaming.cpp, HandlePing).
+// pongTo returns the reply of a peer's streaming library to a ping, as i2pd builds it
+// (libi2pd/Streaming.cpp, HandlePing).
 func pongTo(ping sam.Packet) sam.Packet {
 	b := ping.Data
 	payload := b[streamHeader+int(binary.BigEndian.Uint16(b[streamOptions:])):]
@@ -29,12 +29,11 @@ func pongTo(ping sam.Packet) sam.Packet {
 	return sam.Packet{Protocol: HelloProtocol, Data: append(pong, payload...)}
 }
 
-// losses are the ways in which a frontend goes, and how long that takes to be
-// noticed at most.
+// losses lists the ways in which a frontend can fail, with the maximum time to detect each.
 var losses = []struct {
-	name   string
-	lose   func(*backendtest.Frontend)
-	notice time.Duration
+	name        string
+	lose        func(*backendtest.Frontend)
+	detectDelay time.Duration
 }{
 	{"killed", (*backendtest.Frontend).Kill, 0},
 	{"session closed", (*backendtest.Frontend).SessionDown, 0},
@@ -48,28 +47,28 @@ func TestPeersOfALostFrontendArePinged(t *testing.T) {
 				r := newRig(t, 3, nil)
 				defer r.stop()
 				conn := r.listen(Datagram, 7)
-				hit, other := r.remote(), r.remote()
-				r.hear(0, hit)
-				r.hear(1, other)
+				affected, other := r.remote(), r.remote()
+				r.deliverFrom(0, affected)
+				r.deliverFrom(1, other)
 				_, from := read(t, conn)
 				loss.lose(r.frontends[0])
-				time.Sleep(loss.notice + firstPingDelay)
+				time.Sleep(loss.detectDelay + firstPingDelay)
 				pings := slices.Concat(r.pingsBy()...)
 				if len(pings) == 0 {
-					t.Fatalf("no ping: %+v", r.host.Stats())
+					t.Fatalf("no ping was sent; stats = %+v", r.host.Stats())
 				}
 				for _, p := range pings {
-					if p.Peer != hit.Destination {
-						t.Error("a ping to a peer of another frontend")
+					if p.Peer != affected.Destination {
+						t.Error("pinged a peer of a healthy frontend")
 					}
 				}
 				if s := r.host.Stats(); s.Stranded != 1 || s.Lost != 1 || s.Frontends[0].State == LinkUp {
-					t.Errorf("%+v", s)
+					t.Errorf("stats = %+v, want 1 lost and stranded peer, and frontend 0 down", s)
 				}
-				// Meanwhile answers go through the frontend that pings.
+				// Meanwhile, replies go through the frontend that pings.
 				write(t, conn, from, "x")
 				if sent := r.sentBy(); len(sent[0]) != 0 || total(sent) != 1 {
-					t.Errorf("sent by %s", counts(sent))
+					t.Errorf("packets per frontend = %s, want one through a healthy frontend", counts(sent))
 				}
 			})
 		})
@@ -81,7 +80,7 @@ func TestPingSchedule(t *testing.T) {
 		r := newRig(t, 2, nil)
 		defer r.stop()
 		r.listen(Datagram, 7)
-		r.hear(0, r.remote())
+		r.deliverFrom(0, r.remote())
 		var at []time.Duration
 		var packets [][]byte
 		start := time.Now()
@@ -104,22 +103,22 @@ func TestPingSchedule(t *testing.T) {
 		}
 		for _, p := range packets[1:] {
 			if !bytes.Equal(p, packets[0]) {
-				t.Error("the pings differ: a late answer would be ignored")
+				t.Error("pings differ, so a late pong would be ignored")
 			}
 		}
 		if s := r.host.Stats(); s.Stalled != 1 || s.Stranded != 0 || s.Moved != 0 || s.Frontends[1].Hellos != uint64(len(want)) {
-			t.Errorf("%+v", s)
+			t.Errorf("stats = %+v, want 1 stalled peer after %d pings", s, len(want))
 		}
 	})
 }
 
 func TestPingsEndWhenThePeerIsHeard(t *testing.T) {
-	for name, heard := range map[string]func(*rig, *backendtest.Remote, sam.Packet){
-		"datagram":                    func(r *rig, remote *backendtest.Remote, _ sam.Packet) { r.hear(1, remote) },
-		"pong":                        func(r *rig, _ *backendtest.Remote, ping sam.Packet) { r.frontends[1].Deliver(pongTo(ping)) },
-		"through a third frontend":    func(r *rig, remote *backendtest.Remote, _ sam.Packet) { r.hear(2, remote) },
-		"pong through another":        func(r *rig, _ *backendtest.Remote, ping sam.Packet) { r.frontends[2].Deliver(pongTo(ping)) },
-		"the lost one is back sooner": func(r *rig, remote *backendtest.Remote, _ sam.Packet) { r.hear(0, remote) },
+	for name, respond := range map[string]func(*rig, *backendtest.Remote, sam.Packet){
+		"datagram":                        func(r *rig, remote *backendtest.Remote, _ sam.Packet) { r.deliverFrom(1, remote) },
+		"pong":                            func(r *rig, _ *backendtest.Remote, ping sam.Packet) { r.frontends[1].Deliver(pongTo(ping)) },
+		"through a third frontend":        func(r *rig, remote *backendtest.Remote, _ sam.Packet) { r.deliverFrom(2, remote) },
+		"pong through another":            func(r *rig, _ *backendtest.Remote, ping sam.Packet) { r.frontends[2].Deliver(pongTo(ping)) },
+		"the lost frontend returns first": func(r *rig, remote *backendtest.Remote, _ sam.Packet) { r.deliverFrom(0, remote) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -127,30 +126,30 @@ func TestPingsEndWhenThePeerIsHeard(t *testing.T) {
 				defer r.stop()
 				r.listen(Datagram, 7)
 				remote := r.remote()
-				r.hear(0, remote)
+				r.deliverFrom(0, remote)
 				r.frontends[0].Kill()
 				if early := r.pingsBy(); total(early) != 0 {
-					t.Errorf("%s pings before the other routers had time for a newer LeaseSet", counts(early))
+					t.Errorf("pings per frontend = %s, want none before the other routers can have a newer LeaseSet", counts(early))
 				}
 				time.Sleep(firstPingDelay)
 				pings := slices.Concat(r.pingsBy()...)
 				if len(pings) != 1 {
-					t.Fatalf("%d pings at first, want 1", len(pings))
+					t.Fatalf("%d pings after firstPingDelay, want 1", len(pings))
 				}
 				r.frontends[0].Up()
 				time.Sleep(450 * time.Millisecond)
 				r.pingsBy()
-				heard(r, remote, pings[0])
+				respond(r, remote, pings[0])
 				time.Sleep(5 * time.Minute)
 				if late := r.pingsBy(); total(late) != 0 {
-					t.Errorf("%s pings after the peer was heard", counts(late))
+					t.Errorf("pings per frontend after the peer responded = %s, want none", counts(late))
 				}
 				want := uint64(1)
-				if name == "the lost one is back sooner" {
+				if name == "the lost frontend returns first" {
 					want = 0
 				}
 				if s := r.host.Stats(); s.Stranded != 0 || s.Moved != want || s.Stalled != 0 || s.Lost != 1 {
-					t.Errorf("%+v", s)
+					t.Errorf("stats = %+v, want 1 lost, %d moved and none stranded or stalled", s, want)
 				}
 			})
 		})
@@ -162,7 +161,7 @@ func TestForeignPongsAreIgnored(t *testing.T) {
 		r := newRig(t, 2, nil)
 		defer r.stop()
 		r.listen(Datagram, 7)
-		r.hear(0, r.remote())
+		r.deliverFrom(0, r.remote())
 		r.frontends[0].Kill()
 		time.Sleep(firstPingDelay)
 		pong := pongTo(slices.Concat(r.pingsBy()...)[0])
@@ -171,7 +170,7 @@ func TestForeignPongsAreIgnored(t *testing.T) {
 		r.frontends[1].Deliver(sam.Packet{Protocol: HelloProtocol, Data: pong.Data[:10]})
 		synctest.Wait()
 		if s := r.host.Stats(); s.Stranded != 1 {
-			t.Errorf("a forged pong ended the migration: %+v", s)
+			t.Errorf("stats after a forged pong = %+v, want the peer still stranded", s)
 		}
 	})
 }
@@ -183,19 +182,19 @@ func TestManyMigrationsArePaced(t *testing.T) {
 		defer r.stop()
 		r.listen(Datagram, 7)
 		for range remotes {
-			r.hear(0, r.remote())
+			r.deliverFrom(0, r.remote())
 		}
 		r.frontends[0].Kill()
 		time.Sleep(firstPingDelay)
 		pinged := map[string]bool{}
 		for second := range 5 {
 			for f, pings := range r.pingsBy() {
-				most := rate
+				limit := rate
 				if second == 0 {
-					most = pingBurst
+					limit = pingBurst
 				}
-				if len(pings) > most || (f > 0 && len(pings) < most-2) {
-					t.Errorf("second %d: %d pings by frontend %d, want %d", second, len(pings), f, most)
+				if len(pings) > limit || (f > 0 && len(pings) < limit-2) {
+					t.Errorf("second %d: %d pings through frontend %d, want %d", second, len(pings), f, limit)
 				}
 				for _, p := range pings {
 					pinged[p.Peer.Base32()] = true
@@ -203,17 +202,18 @@ func TestManyMigrationsArePaced(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
-		// First pings go before second ones: 2 frontends, 50 a second.
+		// Every peer's first ping precedes any second ping, at 50 per second on each of 2
+		// frontends.
 		if len(pinged) != remotes {
-			t.Errorf("%d of %d peers were pinged after 4 s", len(pinged), remotes)
+			t.Errorf("%d of %d peers were pinged after 4 s, want all", len(pinged), remotes)
 		}
-		// No peer waits for a frontend that is lost too.
+		// No peer keeps waiting for a frontend that has also been lost.
 		r.frontends[1].Kill()
 		r.pingsBy()
 		time.Sleep(20 * time.Second)
 		s := r.host.Stats()
 		if s.Frontends[2].Stranded != remotes || s.Lost != remotes {
-			t.Errorf("after a second loss: %+v", s)
+			t.Errorf("stats after a second loss = %+v, want all peers stranded on frontend 2", s)
 		}
 	})
 }
@@ -224,17 +224,17 @@ func TestMigrationsWaitForAFrontend(t *testing.T) {
 		defer r.stop()
 		r.listen(Datagram, 7)
 		remote := r.remote()
-		r.hear(0, remote)
+		r.deliverFrom(0, remote)
 		r.frontends[1].Kill()
 		r.frontends[0].Kill()
 		time.Sleep(20 * time.Second)
 		if n := total(r.pingsBy()); n != 0 {
-			t.Fatalf("%d pings without a frontend", n)
+			t.Fatalf("%d pings without a frontend, want 0", n)
 		}
 		r.frontends[1].Up()
 		time.Sleep(maxRetryDelay * 3 / 2)
 		if pings := r.pingsBy(); len(pings[1]) == 0 || pings[1][0].Peer != remote.Destination {
-			t.Errorf("pings by %s: %+v", counts(pings), r.host.Stats())
+			t.Errorf("pings per frontend = %s, want one to the peer through frontend 1; stats = %+v", counts(pings), r.host.Stats())
 		}
 	})
 }
@@ -245,42 +245,43 @@ func TestOnlyPeersHeardLatelyMigrate(t *testing.T) {
 		defer r.stop()
 		conn := r.listen(Datagram, 7)
 		silent := r.remote()
-		r.hear(0, silent)
+		r.deliverFrom(0, silent)
 		_, from := read(t, conn)
 		time.Sleep(6 * time.Minute)
 		r.frontends[0].Kill()
 		time.Sleep(time.Minute)
 		if n := total(r.pingsBy()); n != 0 {
-			t.Errorf("%d pings to a peer that was silent for 6 minutes", n)
+			t.Errorf("%d pings to a peer that was silent for 6 minutes, want 0", n)
 		}
-		write(t, conn, from, "x") // but it can be written to
+		write(t, conn, from, "x") // writing to it still works
 		if sent := r.sentBy(); len(sent[1]) != 1 {
-			t.Errorf("sent by %s", counts(sent))
+			t.Errorf("packets per frontend = %s, want one through frontend 1", counts(sent))
 		}
 	})
 }
 
-// A peer may be heard just while a ping to it goes out.
+// TestAPingThatCrossesThePeersPacketIsTheLast checks that pings stop if a packet from the peer
+// arrives just as a ping is being sent.
 func TestAPingThatCrossesThePeersPacketIsTheLast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 2, nil)
 		defer r.stop()
 		r.listen(Datagram, 7)
 		remote := r.remote()
-		r.hear(0, remote)
+		r.deliverFrom(0, remote)
 		r.frontends[0].Kill()
 		synctest.Wait()
-		time.Sleep(firstPingDelay + 50*time.Millisecond) // the second is due in 50 ms more
+		time.Sleep(firstPingDelay + 50*time.Millisecond) // the second ping is due 50 ms later
 		ping, _ := frontendsOf(r.host).next(time.Now().Add(time.Second))
 		if ping == nil {
 			t.Fatal("no ping is due")
 		}
-		r.hear(1, remote)
+		r.deliverFrom(1, remote)
 		ping()
 		r.pingsBy()
 		time.Sleep(5 * time.Minute)
 		if n := total(r.pingsBy()); n != 0 || len(frontendsOf(r.host).migrations) != 0 {
-			t.Errorf("%d pings after the peer was heard", n)
+			t.Errorf("%d pings after the peer responded, want 0 and no migration left", n)
 		}
 	})
 }
@@ -300,17 +301,17 @@ func TestStreamsSurviveTheLossOfTheirFrontend(t *testing.T) {
 					want := seeded(1 << 20)
 					got, gap := transfer(from, to, want)
 					if !bytes.Equal(got, want) {
-						t.Errorf("%d bytes of %d came, or others", len(got), len(want))
+						t.Errorf("received %d bytes that differ from the %d sent", len(got), len(want))
 					}
-					// The nudge brings the answer, not the remote's own timer.
-					if most := loss.notice + firstPingDelay + 900*time.Millisecond; gap > most {
-						t.Errorf("stood still for %v, want %v at most", gap, most)
+					// The reply is triggered by the nudge, not by the peer's own timer.
+					if limit := loss.detectDelay + firstPingDelay + 900*time.Millisecond; gap > limit {
+						t.Errorf("stall = %v, want at most %v", gap, limit)
 					}
 					synctest.Wait()
 					time.Sleep(time.Second)
 					s := r.host.Stats()
 					if s.Stalls.Resumed != 1 || s.Stalls.Max > firstPingDelay+500*time.Millisecond || s.Stranded != 0 || s.Streams.Open != 1 {
-						t.Errorf("%+v", s)
+						t.Errorf("stats = %+v, want 1 short resumed stall, 1 open stream and no stranded peer", s)
 					}
 				})
 			})
@@ -318,7 +319,8 @@ func TestStreamsSurviveTheLossOfTheirFrontend(t *testing.T) {
 	}
 }
 
-// Neither end sends anything, so only the nudge shows the peer the new frontend.
+// TestIdleStreamsSurvive checks that idle streams survive a loss. Neither end sends anything, so
+// only the nudge shows the peer the new frontend.
 func TestIdleStreamsSurvive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newStreamRig(t, 2, nil)
@@ -334,11 +336,11 @@ func TestIdleStreamsSurvive(t *testing.T) {
 			ends[0].Write([]byte("still here"))
 			b := make([]byte, 10)
 			if _, err := io.ReadFull(ends[1], b); err != nil || time.Since(start) > time.Second {
-				t.Errorf("write %d: %q, %v after %v", i, b, err, time.Since(start))
+				t.Errorf("write %d: read %q, %v after %v; want the data within 1s", i, b, err, time.Since(start))
 			}
 		}
 		if s := r.host.Stats(); s.Stalls.Resumed != 1 || s.Stalls.Max > time.Second || len(frontendsOf(r.host).migrations) != 0 {
-			t.Errorf("%+v", s)
+			t.Errorf("stats = %+v, want 1 resumed stall of at most 1s and no migration left", s)
 		}
 	})
 }
@@ -353,7 +355,7 @@ func TestYoungSessionsResumeWhenTheyAreOld(t *testing.T) {
 		want := seeded(1 << 20)
 		got, gap := transfer(near, far, want)
 		if !bytes.Equal(got, want) || gap < 100*time.Second || gap > 120*time.Second {
-			t.Errorf("%d bytes, stood still for %v, want about 109 s", len(got), gap)
+			t.Errorf("received %d bytes with a stall of %v, want all with about 109 s", len(got), gap)
 		}
 	})
 }
@@ -369,16 +371,16 @@ func TestUnreachablePeersAreCounted(t *testing.T) {
 		near.Write([]byte("hello?"))
 		time.Sleep(streamMigrationTimeout + time.Second)
 		if s := r.host.Stats(); s.Stalls != (StallStats{Unreachable: 1}) || s.Stalled != 1 {
-			t.Errorf("%+v", s)
+			t.Errorf("stats = %+v, want 1 unreachable, stalled peer", s)
 		}
 		_, err := near.Read(make([]byte, 1))
 		if !errors.Is(err, streaming.ErrTimeout) {
-			t.Errorf("the stream ends with %v", err)
+			t.Errorf("Read = %v, want ErrTimeout", err)
 		}
 	})
 }
 
-// A second loss before the streams are back begins the migration again.
+// TestStreamsSurviveTwoLosses checks that a second loss during a migration restarts it.
 func TestStreamsSurviveTwoLosses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newStreamRig(t, 3, nil)
@@ -397,15 +399,16 @@ func TestStreamsSurviveTwoLosses(t *testing.T) {
 		})
 		want := seeded(1 << 20)
 		if got, gap := transfer(near, far, want); !bytes.Equal(got, want) || gap > time.Second {
-			t.Errorf("%d bytes of %d, stood still for %v", len(got), len(want), gap)
+			t.Errorf("received %d of %d bytes with a stall of %v, want all with at most 1s", len(got), len(want), gap)
 		}
 		if s := r.host.Stats(); s.Stalls.Resumed != 1 || s.Lost != 1 {
-			t.Errorf("%+v", s)
+			t.Errorf("stats = %+v, want 1 lost peer and 1 resumed stall", s)
 		}
 	})
 }
 
-// The first packet through another frontend must be the ping, however much data waits.
+// TestNothingIsSentBeforeThePing checks that the first packet through another frontend is the ping,
+// however much data is queued.
 func TestNothingIsSentBeforeThePing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newStreamRig(t, 2, nil)
@@ -437,8 +440,8 @@ func TestNothingIsSentBeforeThePing(t *testing.T) {
 	})
 }
 
-// Each packet that is sent while the router looks a LeaseSet up begins a session, which
-// i2pd 2.58 cannot handle.
+// TestNothingIsSentWhileThePingWaits checks that nothing is sent while the router looks up the
+// peer's LeaseSet. Each such packet would start a session, which i2pd 2.58 cannot handle.
 func TestNothingIsSentWhileThePingWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newStreamRig(t, 2, nil)
@@ -453,20 +456,21 @@ func TestNothingIsSentWhileThePingWaits(t *testing.T) {
 		r.frontends[0].Kill()
 		time.Sleep(lookup)
 		if _, err := conn.WriteTo([]byte("x"), i2p.NewAddr(to, 1)); !errors.Is(err, ErrNoFrontend) {
-			t.Errorf("a datagram meanwhile: %v", err)
+			t.Errorf("WriteTo during the lookup = %v, want ErrNoFrontend", err)
 		}
 		if f := r.host.Stats().Frontends[1]; f.Out != before.Out || f.Hellos != 0 {
-			t.Errorf("%+v", f)
+			t.Errorf("frontend during the lookup = %+v, want no packets or pings sent", f)
 		}
 		time.Sleep(firstPingDelay + pingIntervals[0])
 		write(t, conn, i2p.NewAddr(to, 1), "x")
 		if f := r.host.Stats().Frontends[1]; f.Hellos != 1 || f.Out == before.Out {
-			t.Errorf("after the lookup: %+v", f)
+			t.Errorf("frontend after the lookup = %+v, want 1 ping and some packets sent", f)
 		}
 	})
 }
 
-// If a router does not find the peer's LeaseSet, another may.
+// TestPingsTryAnotherFrontend checks that another router is tried if one cannot find the peer's
+// LeaseSet.
 func TestPingsTryAnotherFrontend(t *testing.T) {
 	for name, status := range map[string]error{"no LeaseSet": sam.ResultCantReachPeer, "lost": nil} {
 		t.Run(name, func(t *testing.T) {
@@ -486,18 +490,19 @@ func TestPingsTryAnotherFrontend(t *testing.T) {
 				want := seeded(1 << 20)
 				got, gap := transfer(near, far, want)
 				if !bytes.Equal(got, want) || gap > 10*time.Second {
-					t.Errorf("%d bytes of %d, stood still for %v", len(got), len(want), gap)
+					t.Errorf("received %d of %d bytes with a stall of %v, want all with at most 10s", len(got), len(want), gap)
 				}
 				if remote.Frontend() != 3-next {
-					t.Error("the remote is not with the third frontend")
+					t.Errorf("peer uses frontend %d, want %d", remote.Frontend(), 3-next)
 				}
 			})
 		})
 	}
 }
 
-// A peer whose session is known to be young is not pinged until that is old enough: the
-// only ping that i2pd 2.58 sends would be wasted.
+// TestYoungSessionsArePingedWhenTheyAreOld checks that a peer whose session is known to be young is
+// not pinged until the session is old enough. An earlier ping would waste the only one that i2pd
+// 2.58 sends.
 func TestYoungSessionsArePingedWhenTheyAreOld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newStreamRig(t, 2, nil)
@@ -509,20 +514,20 @@ func TestYoungSessionsArePingedWhenTheyAreOld(t *testing.T) {
 		r.frontends[0].Kill()
 		time.Sleep(60 * time.Second)
 		if s := r.host.Stats(); s.Frontends[1].Out+s.Frontends[1].Hellos != 0 || s.Stranded != 1 {
-			t.Errorf("%+v", s)
+			t.Errorf("stats while the session is young = %+v, want 1 stranded peer and nothing sent", s)
 		}
 		near.Write([]byte("word"))
 		io.ReadFull(far, make([]byte, 4))
 		if age := time.Since(began); age < minSessionAge || age > minSessionAge+time.Second {
-			t.Errorf("went on after %v", age)
+			t.Errorf("stream resumed at session age %v, want %v", age, minSessionAge)
 		}
 		if s := r.host.Stats(); s.Frontends[1].Hellos != 1 {
-			t.Errorf("%+v", s)
+			t.Errorf("stats = %+v, want 1 ping through frontend 1", s)
 		}
 	})
 }
 
-// pings has the frontends note all pings from now on. The result may be read after a
+// pings makes the frontends record all subsequent pings. The result may be read after
 // synctest.Wait.
 func (r *rig) pings() *[]sentPing {
 	var mu sync.Mutex
@@ -541,13 +546,13 @@ func (r *rig) pings() *[]sentPing {
 	return &all
 }
 
-// A sentPing went out by a frontend, some time after the call of pings.
+// A sentPing records a ping's frontend and its time since the call to pings.
 type sentPing struct {
 	frontend int
 	at       time.Duration
 }
 
-// byRank returns the frontends but for the first, in the order in which a peer gets them.
+// byRank returns all frontends except the first, in the order of preference for remote.
 func (r *rig) byRank(remote *backendtest.Remote) []int {
 	hash := remote.Destination.Hash()
 	order := []int{}
@@ -563,18 +568,19 @@ func (r *rig) byRank(remote *backendtest.Remote) []int {
 	return order
 }
 
-// A peer takes no older LeaseSet than that of the router that it has lost.
+// TestAPingWaitsForANewerLeaseSet checks that a ping waits until its router has a newer LeaseSet
+// than the lost router, because a peer does not accept an older one.
 func TestAPingWaitsForANewerLeaseSet(t *testing.T) {
 	for name, test := range map[string]struct {
-		renewed int           // which of the other two routers gets a newer one; -1: none
-		after   time.Duration // the loss
-		by      int           // which of them sends the first ping
+		renewed int           // which of the other two routers gets a newer LeaseSet; -1 for none
+		after   time.Duration // time from the loss to the renewal
+		sender  int           // which of them sends the first ping
 		at      time.Duration
 	}{
-		"it comes":                   {0, 450 * time.Millisecond, 0, 450 * time.Millisecond},
-		"another has one":            {1, 0, 1, firstPingDelay + leaseSetSwitchDelay},
-		"another has got one":        {1, 3 * time.Second, 1, 3 * time.Second},
-		"no balancer has signed one": {-1, 0, 0, firstPingDelay + leaseSetTimeout},
+		"preferred router is renewed":         {0, 450 * time.Millisecond, 0, 450 * time.Millisecond},
+		"other router is renewed immediately": {1, 0, 1, firstPingDelay + leaseSetSwitchDelay},
+		"other router is renewed later":       {1, 3 * time.Second, 1, 3 * time.Second},
+		"no router is renewed":                {-1, 0, 0, firstPingDelay + leaseSetTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -582,7 +588,7 @@ func TestAPingWaitsForANewerLeaseSet(t *testing.T) {
 				defer r.stop()
 				r.listen(Datagram, 7)
 				remote := r.remote()
-				r.hear(0, remote)
+				r.deliverFrom(0, remote)
 				order := r.byRank(remote)
 				for i, published := range []uint32{100, 90, 91} {
 					r.frontends[i].SetPublished(published)
@@ -597,25 +603,26 @@ func TestAPingWaitsForANewerLeaseSet(t *testing.T) {
 				time.Sleep(15 * time.Second)
 				synctest.Wait()
 				if len(*pings) == 0 {
-					t.Fatal("no ping")
+					t.Fatal("no ping was sent")
 				}
 				first := (*pings)[0]
-				if first.frontend != order[test.by] || first.at < test.at || first.at > test.at+2*firstPingDelay {
-					t.Errorf("the first ping by %d after %v, want %d after %v", first.frontend, first.at, order[test.by], test.at)
+				if first.frontend != order[test.sender] || first.at < test.at || first.at > test.at+2*firstPingDelay {
+					t.Errorf("first ping through frontend %d after %v, want %d after %v", first.frontend, first.at, order[test.sender], test.at)
 				}
 			})
 		})
 	}
 }
 
-// The LeaseSet of each ping must be newer than that of the last.
+// TestEachPingBringsANewerLeaseSet checks that each ping carries a newer LeaseSet than the previous
+// one.
 func TestEachPingBringsANewerLeaseSet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 3, nil)
 		defer r.stop()
 		r.listen(Datagram, 7)
 		remote := r.remote()
-		r.hear(0, remote)
+		r.deliverFrom(0, remote)
 		order := r.byRank(remote)
 		r.frontends[0].SetPublished(100)
 		r.frontends[order[0]].SetPublished(102)
@@ -630,23 +637,23 @@ func TestEachPingBringsANewerLeaseSet(t *testing.T) {
 		synctest.Wait()
 		at := slices.IndexFunc(*pings, func(s sentPing) bool { return s.frontend == order[1] })
 		if at < 0 {
-			t.Fatalf("no ping by the second: %v", *pings)
+			t.Fatalf("pings = %v, want one through the second router", *pings)
 		}
 		if when := (*pings)[at].at; when < renewed || when > renewed+maxPingInterval {
-			t.Errorf("a ping went out after %v, the router's LeaseSet was newer after %v", when, renewed)
+			t.Errorf("second router pinged after %v, want soon after its renewal at %v", when, renewed)
 		}
 	})
 }
 
-// i2pd 2.58 sends nothing for two minutes after a ping without a reply, so each router has
-// its turn.
+// TestAllFrontendsPingInTurn checks that the routers take turns, because i2pd 2.58 sends nothing
+// for two minutes after an unanswered ping.
 func TestAllFrontendsPingInTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 5, nil)
 		defer r.stop()
 		r.listen(Datagram, 7)
 		remote := r.remote()
-		r.hear(0, remote)
+		r.deliverFrom(0, remote)
 		pings := r.pings()
 		r.frontends[0].Kill()
 		time.Sleep(migrationTimeout)
@@ -656,35 +663,35 @@ func TestAllFrontendsPingInTurn(t *testing.T) {
 			order = append(order, s.frontend)
 		}
 		want := r.byRank(remote)
-		for i, by := range order {
-			if by != want[i%len(want)] {
-				t.Fatalf("pings by %v, want %v again and again", order, want)
+		for i, frontend := range order {
+			if frontend != want[i%len(want)] {
+				t.Fatalf("ping order = %v, want %v repeated", order, want)
 			}
 		}
 		if len(order) < 2*len(want) {
-			t.Errorf("%d pings", len(order))
+			t.Errorf("%d pings, want at least %d", len(order), 2*len(want))
 		}
 	})
 }
 
-// A peer that is heard again by its lost frontend, after a ping, has a new session there,
-// which is young.
+// TestASessionWithAFrontendThatCameBackIsYoung checks that a peer that answers a ping through its
+// recovered frontend is treated as having a new, young session.
 func TestASessionWithAFrontendThatCameBackIsYoung(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 2, nil)
 		defer r.stop()
 		r.listen(Datagram, 7)
 		remote := r.remote()
-		r.hear(0, remote)
+		r.deliverFrom(0, remote)
 		time.Sleep(5 * time.Minute)
-		r.hear(0, remote)
+		r.deliverFrom(0, remote)
 		r.frontends[1].Kill()
 		r.frontends[0].Kill()
 		r.frontends[0].Up()
 		time.Sleep(time.Second)
 		first := slices.Concat(r.pingsBy()...)
 		if len(first) == 0 {
-			t.Fatal("no ping by the frontend that is back")
+			t.Fatal("no ping was sent through the recovered frontend")
 		}
 		r.frontends[0].Deliver(pongTo(first[0]))
 		r.frontends[1].Up()
@@ -695,12 +702,13 @@ func TestASessionWithAFrontendThatCameBackIsYoung(t *testing.T) {
 		synctest.Wait()
 		// The pong was a minute ago.
 		if want := minSessionAge - time.Minute; len(*pings) == 0 || (*pings)[0].at < want-time.Second || (*pings)[0].at > want+time.Second {
-			t.Errorf("pings %v, want the first after %v", *pings, want)
+			t.Errorf("pings = %v, want the first after %v", *pings, want)
 		}
 	})
 }
 
-// A peer may come within reach as long as its streams wait.
+// TestPingsLastAsLongAsStreams checks that a peer is pinged for as long as its streams wait, since
+// it may become reachable.
 func TestPingsLastAsLongAsStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newStreamRig(t, 2, nil)
@@ -713,15 +721,15 @@ func TestPingsLastAsLongAsStreams(t *testing.T) {
 		synctest.Wait()
 		last := (*pings)[len(*pings)-1].at
 		if last < streamMigrationTimeout-maxPingInterval || last > streamMigrationTimeout {
-			t.Errorf("the last ping after %v, want about %v", last, streamMigrationTimeout)
+			t.Errorf("last ping after %v, want about %v", last, streamMigrationTimeout)
 		}
 		if s := r.host.Stats(); s.Stalls.Unreachable != 1 || s.Stranded != 0 {
-			t.Errorf("%+v", s)
+			t.Errorf("stats = %+v, want 1 unreachable peer and none stranded", s)
 		}
 	})
 }
 
-// After a second loss a stream has the whole time once more.
+// TestStreamsWaitAnewAfterEachLoss checks that a second loss restarts a stream's migration timeout.
 func TestStreamsWaitAnewAfterEachLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newStreamRig(t, 2, nil)
@@ -734,11 +742,11 @@ func TestStreamsWaitAnewAfterEachLoss(t *testing.T) {
 		r.frontends[1].Up()
 		time.Sleep(streamMigrationTimeout - time.Second)
 		if s := r.host.Stats(); s.Streams.Timeouts != 0 || s.Stranded != 1 {
-			t.Errorf("the second time: %+v", s)
+			t.Errorf("stats before the second timeout = %+v, want 1 stranded peer and no timeouts", s)
 		}
 		time.Sleep(2 * time.Second)
 		if s := r.host.Stats(); s.Streams.Timeouts != 1 || s.Stranded != 0 {
-			t.Errorf("after it: %+v", s)
+			t.Errorf("stats after the second timeout = %+v, want 1 timeout and no stranded peer", s)
 		}
 	})
 }

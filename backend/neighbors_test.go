@@ -12,8 +12,8 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// Packets between neighbors arrive and pass no frontend, even when all frontends are lost.
-// Packets to a neighbor that has ended go out like any others.
+// TestNeighbors checks that packets between neighbors bypass the frontends, even when all are lost,
+// and that packets to a stopped neighbor are routed like any others.
 func TestNeighbors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var neighbors Neighbors
@@ -27,7 +27,7 @@ func TestNeighbors(t *testing.T) {
 		write(t, from, i2p.NewAddr(b.keys.Destination, 8), "over the fence")
 		synctest.Wait()
 		if payload, addr := read(t, to); payload != "over the fence" || addr.Hash != a.keys.Destination.Hash() || addr.Port != 7 {
-			t.Errorf("%q from %v", payload, addr)
+			t.Errorf("read %q from %v, want the neighbor's datagram from port 7", payload, addr)
 		}
 		echo(t, b.rig)
 		conn, err := a.host.DialContext(t.Context(), "i2p", b.keys.Destination.Base32()+":80")
@@ -38,16 +38,16 @@ func TestNeighbors(t *testing.T) {
 		go conn.Write(want)
 		got := make([]byte, len(want))
 		if _, err := io.ReadFull(conn, got); err != nil || !bytes.Equal(got, want) {
-			t.Errorf("the echo is wrong, %v", err)
+			t.Errorf("echo differs from the data sent (err %v)", err)
 		}
 		b.stop()
 		if _, err := from.WriteTo([]byte("gone"), i2p.NewAddr(b.keys.Destination, 8)); !errors.Is(err, ErrNoFrontend) {
-			t.Errorf("to one that has ended: %v", err)
+			t.Errorf("WriteTo a stopped neighbor = %v, want ErrNoFrontend", err)
 		}
 	})
 }
 
-// echo sends the data of all streams to port 80 back.
+// echo echoes all streams to port 80.
 func echo(t *testing.T, r *rig) {
 	t.Helper()
 	ln, err := r.host.Listen(80)
@@ -68,7 +68,8 @@ func echo(t *testing.T, r *rig) {
 	}()
 }
 
-// Neighbors find each other by their Destinations.
+// TestNeighborsNeedADestination checks that Neighbors requires a Destination and no Name, because
+// neighbors are identified by Destination.
 func TestNeighborsNeedADestination(t *testing.T) {
 	for name, change := range map[string]func(*Config){
 		"no Destination": func(c *Config) { c.Destination = i2p.Destination{} },
@@ -78,12 +79,13 @@ func TestNeighborsNeedADestination(t *testing.T) {
 		cfg := Config{Signer: keys, Destination: keys.Destination, Neighbors: new(Neighbors), Frontends: []Frontend{{Addr: "127.0.0.1:1"}}}
 		change(&cfg)
 		if _, err := NewHost(cfg); !errors.Is(err, ErrConfig) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: NewHost = %v, want ErrConfig", name, err)
 		}
 	}
 }
 
-// Packets from a Host to itself arrive like any others, and pass no frontend.
+// TestDatagramsToSelf checks that a Host's packets to itself are delivered without passing through
+// a frontend.
 func TestDatagramsToSelf(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 2, nil)
@@ -94,7 +96,7 @@ func TestDatagramsToSelf(t *testing.T) {
 			synctest.Wait()
 			payload, addr := read(t, to)
 			if payload != "to myself" || addr.Port != 7 || kind != Raw && addr.Hash != r.keys.Destination.Hash() {
-				t.Errorf("%v: %q from %v", kind, payload, addr)
+				t.Errorf("%v: read %q from %v, want the Host's own datagram from port 7", kind, payload, addr)
 			}
 			if kind == Raw {
 				continue
@@ -102,34 +104,36 @@ func TestDatagramsToSelf(t *testing.T) {
 			write(t, to, addr, "back")
 			synctest.Wait()
 			if payload, _ := read(t, from); payload != "back" {
-				t.Errorf("%v: the answer is %q", kind, payload)
+				t.Errorf("%v: reply = %q, want back", kind, payload)
 			}
 		}
 		for i, sent := range r.sentBy() {
 			if len(sent) > 0 {
-				t.Errorf("frontend %d got %d packets", i, len(sent))
+				t.Errorf("frontend %d got %d packets, want 0", i, len(sent))
 			}
 		}
 	})
 }
 
-// Packets that do not fit are dropped and counted, and the others arrive.
+// TestTooMuchToSelf checks that loopback packets beyond the queue limit are dropped and counted,
+// and that the others are kept.
 func TestTooMuchToSelf(t *testing.T) {
 	h, err := NewHost(Config{Signer: testkit.Keys(t), Frontends: []Frontend{{Addr: "127.0.0.1:1"}}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.loopback.running = true // nobody takes any
+	h.loopback.running = true // so that nothing drains the queue
 	const size = 1 << 10
 	for range maxLoopbackBytes/size + 3 {
 		h.deliverLocal(sam.Packet{Data: make([]byte, size)})
 	}
 	if got := h.overflow.Load(); got != 3 || h.loopback.bytes != maxLoopbackBytes {
-		t.Errorf("%d dropped, %d bytes wait", got, h.loopback.bytes)
+		t.Errorf("%d packets dropped, %d bytes queued; want 3 and %d", got, h.loopback.bytes, maxLoopbackBytes)
 	}
 }
 
-// A stream to oneself carries bytes both ways, and ends.
+// TestStreamToSelf checks that a Host's stream to itself carries data in both directions and
+// closes.
 func TestStreamToSelf(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newStreamRig(t, 2, nil)

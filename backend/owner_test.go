@@ -56,7 +56,8 @@ func (o testOwner) remote(name string, weight int) *Host {
 	return host
 }
 
-// Ten backends of an owner get 11,000 senders in proportion to their weights.
+// TestWeights checks that ten backends of an owner receive 11,000 senders in proportion to their
+// weights.
 func TestWeights(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		site := sessiontest.New(t, ratchet.Config{}, nil)
@@ -75,7 +76,7 @@ func TestWeights(t *testing.T) {
 			owner.Receive(endpoint.Packet{Payload: payload.Payload{Protocol: uint8(Datagram3), Data: datagram}})
 		}
 		if n := len(owner.Sessions()); n != 10 {
-			t.Fatalf("%d backends are attached", n)
+			t.Fatalf("%d backends are attached, want 10", n)
 		}
 		for _, s := range owner.Sessions() {
 			if want := float64(200 * s.Backend.Weight); want == 0 || math.Abs(float64(s.Delivered)-want) > 3*math.Sqrt(want) {
@@ -85,7 +86,8 @@ func TestWeights(t *testing.T) {
 	})
 }
 
-// A service that keeps failing gets its visitors back once, and then only when it is stable.
+// TestHealthDoesNotFlap checks that a service that keeps failing gets its visitors back immediately
+// only once, and afterwards only when it is stable.
 func TestHealthDoesNotFlap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		site := sessiontest.New(t, ratchet.Config{}, nil)
@@ -99,7 +101,7 @@ func TestHealthDoesNotFlap(t *testing.T) {
 			t.Helper()
 			ReportHealth(host, err)
 			if time.Sleep(wait); owner.Sessions()[0].Backend.Unhealthy == wantHealthy {
-				t.Fatalf("%v after a report of %v: want healthy=%v", wait, err, wantHealthy)
+				t.Fatalf("%v after reporting %v: healthy is not %v", wait, err, wantHealthy)
 			}
 		}
 		for i := range 10 {

@@ -21,8 +21,8 @@ import (
 	"github.com/onelease/onelease/internal/testkit/sessiontest"
 )
 
-// A cable joins Endpoints, as routers would: one message takes 10 ms, and the next one waits for it.
-type cable struct {
+// A fakeNetwork connects Endpoints as routers would. Each message takes 10 ms, and delays the next.
+type fakeNetwork struct {
 	ctx context.Context
 
 	mu        sync.Mutex
@@ -30,17 +30,17 @@ type cable struct {
 	leaseSets map[i2p.Hash]*i2p.LeaseSet2
 }
 
-func (c *cable) Send(to i2p.Lease, _ uint64, garlic []byte) error {
+func (c *fakeNetwork) Send(to i2p.Lease, _ uint64, garlic []byte) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	select {
 	case c.tunnels[to.Tunnel] <- slices.Clone(garlic):
-	default: // lost
+	default: // dropped
 	}
 	return nil
 }
 
-func (c *cable) FindLeaseSet(_ context.Context, remote i2p.Hash) (*i2p.LeaseSet2, error) {
+func (c *fakeNetwork) FindLeaseSet(_ context.Context, remote i2p.Hash) (*i2p.LeaseSet2, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if ls := c.leaseSets[remote]; ls != nil {
@@ -49,7 +49,7 @@ func (c *cable) FindLeaseSet(_ context.Context, remote i2p.Hash) (*i2p.LeaseSet2
 	return nil, i2p.ErrNotFound
 }
 
-func (c *cable) publish(_ context.Context, signed []byte) error {
+func (c *fakeNetwork) publish(_ context.Context, signed []byte) error {
 	ls, _, err := i2p.ParseLeaseSet2(signed)
 	if err != nil {
 		return err
@@ -60,13 +60,13 @@ func (c *cable) publish(_ context.Context, signed []byte) error {
 	return nil
 }
 
-// A process has a Destination on the cable, and sessions in a directory.
+// A process is a Destination on the fakeNetwork that stores its sessions in a directory.
 type process struct {
 	*Host
-	kill context.CancelFunc // it says and hears nothing from then on
+	kill context.CancelFunc // stops all sending and receiving
 }
 
-func (c *cable) launch(t *testing.T, keys *i2p.Keys, dir string) process {
+func (c *fakeNetwork) launch(t *testing.T, keys *i2p.Keys, dir string) process {
 	t.Helper()
 	store, err := ratchet.NewFileStore(dir, [32]byte{1})
 	if err != nil {
@@ -81,17 +81,17 @@ func (c *cable) launch(t *testing.T, keys *i2p.Keys, dir string) process {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { store.Close() })
-	quiet := slog.New(slog.DiscardHandler)
-	end := endpoint.New(endpoint.Config{Sessions: sessions, Log: quiet})
-	host, err := NewHost(Config{Endpoint: end, Destination: keys.Destination, Signer: keys, Logger: quiet})
+	logger := slog.New(slog.DiscardHandler)
+	ep := endpoint.New(endpoint.Config{Sessions: sessions, Log: logger})
+	host, err := NewHost(Config{Endpoint: ep, Destination: keys.Destination, Signer: keys, Logger: logger})
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, kill := context.WithCancel(c.ctx)
 	go host.Run(c.ctx)
-	publisher := endpoint.NewPublisher(endpoint.PublisherConfig{Keys: keys, Endpoint: end, Log: quiet})
+	publisher := endpoint.NewPublisher(endpoint.PublisherConfig{Keys: keys, Endpoint: ep, Log: logger})
 	go publisher.Run(ctx)
-	link, incoming := end.Connect("", c), make(chan []byte, 1000)
+	link, incoming := ep.Connect("", c), make(chan []byte, 1000)
 	c.mu.Lock()
 	tunnel := uint32(len(c.tunnels) + 1)
 	c.tunnels[tunnel] = incoming
@@ -108,19 +108,19 @@ func (c *cable) launch(t *testing.T, keys *i2p.Keys, dir string) process {
 		}
 	}()
 	publisher.Report(link, []i2p.Lease{{Gateway: i2p.Hash{1}, Tunnel: tunnel, End: time.Now().Add(10 * time.Minute)}}, c.publish)
-	if err := end.Ready(ctx); err != nil {
+	if err := ep.Ready(ctx); err != nil {
 		t.Fatal(err)
 	}
 	return process{host, kill}
 }
 
-// A process is killed while a visitor listens to it. The next one, with the same directory, ends the
-// visitor's stream within a second.
+// TestOpenStreamsAfterRestart kills a process while a visitor reads from it. It checks that the
+// next process in the same directory resets the visitor's stream within a second.
 func TestOpenStreamsAfterRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		c := &cable{ctx: ctx, tunnels: map[uint32]chan []byte{}, leaseSets: map[i2p.Hash]*i2p.LeaseSet2{}}
+		c := &fakeNetwork{ctx: ctx, tunnels: map[uint32]chan []byte{}, leaseSets: map[i2p.Hash]*i2p.LeaseSet2{}}
 		keys, err := i2p.GenerateKeys()
 		if err != nil {
 			t.Fatal(err)
@@ -154,12 +154,13 @@ func TestOpenStreamsAfterRestart(t *testing.T) {
 		c.launch(t, keys, dir)
 		began := time.Now()
 		if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, streaming.ErrReset) || time.Since(began) > time.Second {
-			t.Errorf("the visitor reads %v after %v", err, time.Since(began))
+			t.Errorf("visitor's Read = %v after %v, want ErrReset within 1s", err, time.Since(began))
 		}
 	})
 }
 
-// A signed packet counts only if it comes by its signer's session.
+// TestSenderIsAuthentic checks that a signed packet is accepted only if it arrives through its
+// signer's session.
 func TestSenderIsAuthentic(t *testing.T) {
 	t.Run("alone", func(t *testing.T) { testSender(t, false) })
 	t.Run("through SAM", func(t *testing.T) { testSender(t, true) })
@@ -169,7 +170,7 @@ func testSender(t *testing.T, remote bool) {
 	synctest.Test(t, func(t *testing.T) {
 		site, alice, other := sessiontest.New(t, ratchet.Config{}, nil), sessiontest.New(t, ratchet.Config{}, nil), sessiontest.New(t, ratchet.Config{}, nil)
 		e := site.Endpoint()
-		link := e.Connect("", &cable{})
+		link := e.Connect("", &fakeNetwork{})
 		host, err := NewHost(Config{Endpoint: e, Destination: site.Keys.Destination, Signer: site.Keys})
 		if err != nil {
 			t.Fatal(err)
@@ -192,7 +193,7 @@ func testSender(t *testing.T, remote bool) {
 			port.SetReadDeadline(time.Now().Add(time.Second))
 			_, _, err := port.ReadFrom(make([]byte, 10))
 			if accepted, want := host.Stats().Streams.Accepted == 1, sender == alice; accepted != want || (err == nil) != want {
-				t.Errorf("by Alice's session: %v; stream accepted: %v; datagram: %v", want, accepted, err)
+				t.Errorf("through Alice's session = %v: stream accepted = %v, datagram error = %v; want both accepted only through her session", want, accepted, err)
 			}
 		}
 	})

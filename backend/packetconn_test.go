@@ -38,28 +38,28 @@ func TestEveryKindRoundTrips(t *testing.T) {
 			synctest.Wait()
 			payload, from := read(t, conn)
 			if payload != "in" || from.Port != 1000 || from.Network() != "i2p" {
-				t.Errorf("%v: %q from %v", kind, payload, from)
+				t.Errorf("%v: read %q from %v, want the datagram from I2P port 1000", kind, payload, from)
 			}
 			to := from
 			if kind == Raw {
 				if from.Hash != (i2p.Hash{}) || from.String() != "unknown:1000" {
-					t.Errorf("raw: from %v", from)
+					t.Errorf("raw: sender = %v, want unknown:1000", from)
 				}
 				if _, err := conn.WriteTo([]byte("x"), from); err == nil {
-					t.Error("raw: an answer to nobody was taken")
+					t.Error("raw: WriteTo an unknown sender succeeded, want an error")
 				}
 				to = i2p.NewAddr(remote.Destination, 1000)
 			} else if from.String() != remote.Destination.Base32()+":1000" {
-				t.Errorf("%v: from %v", kind, from)
+				t.Errorf("%v: sender = %v, want the peer's b32 address and port 1000", kind, from)
 			}
 			write(t, conn, to, "out")
-			time.Sleep(minSearchTimeout) // of a raw one, by the bubble's clock
+			time.Sleep(minSearchTimeout) // raw datagrams wait for a search, in virtual time
 			sent := r.sentBy()[0]
 			if len(sent) != 1 || Kind(sent[0].Protocol) != kind || sent[0].ToPort != 1000 || sent[0].FromPort != 7 {
-				t.Fatalf("%v: sent %+v", kind, sent)
+				t.Fatalf("%v: sent %+v, want one packet of that kind from port 7 to 1000", kind, sent)
 			}
 			if got := remote.Open(sent[0]); got != "out" {
-				t.Errorf("%v: sent %q", kind, got)
+				t.Errorf("%v: payload = %q, want out", kind, got)
 			}
 		}
 	})
@@ -75,22 +75,22 @@ func TestDatagram3LooksItsSenderUpOnce(t *testing.T) {
 		synctest.Wait()
 		_, from := read(t, conn)
 		if !from.Destination.IsZero() {
-			t.Fatal("a Datagram3 has no Destination")
+			t.Fatal("sender of a Datagram3 has a Destination, want only a hash")
 		}
 		if _, err := conn.WriteTo([]byte("x"), from); !errors.Is(err, sam.ResultKeyNotFound) {
-			t.Errorf("unknown sender: %v", err)
+			t.Errorf("WriteTo an unknown sender = %v, want ResultKeyNotFound", err)
 		}
 		third := &Addr{Hash: testkit.Keys(t).Destination.Hash()}
 		r.frontends[0].Name(third.Hash.Base32(), other.Destination)
 		if _, err := conn.WriteTo([]byte("x"), third); !errors.Is(err, i2p.ErrInvalid) {
-			t.Errorf("lookup with a wrong answer: %v", err)
+			t.Errorf("WriteTo after a lookup returned the wrong Destination = %v, want ErrInvalid", err)
 		}
 		r.frontends[0].Name(remote.Destination.Base32(), remote.Destination)
 		write(t, conn, from, "x")
-		r.frontends[0].OnLookup(func(string) { t.Error("the name is looked up again") })
+		r.frontends[0].OnLookup(func(string) { t.Error("name was looked up again, want it cached") })
 		write(t, conn, from, "x")
 		if sent := r.sentBy()[0]; len(sent) != 2 {
-			t.Errorf("%d packets", len(sent))
+			t.Errorf("sent %d packets, want 2", len(sent))
 		}
 	})
 }
@@ -108,21 +108,21 @@ func TestPacketConnDeadlines(t *testing.T) {
 		if got := time.Since(start); got != time.Second {
 			t.Errorf("ReadFrom returned after %v, want 1s", got)
 		}
-		_, _, err = conn.ReadFrom(buffer) // it stays passed
+		_, _, err = conn.ReadFrom(buffer) // the deadline stays expired
 		checkOpError(t, err, "read", os.ErrDeadlineExceeded)
 		var timeout net.Error
 		if !errors.As(err, &timeout) || !timeout.Timeout() {
-			t.Errorf("%v is no timeout", err)
+			t.Errorf("ReadFrom = %v, want a net.Error with Timeout", err)
 		}
-		// After its deadline ReadFrom fails, even if a datagram waits.
+		// After its deadline ReadFrom fails, even if a datagram is queued.
 		r.frontends[0].Deliver(sam.Packet{ToPort: 7, Protocol: 18, Data: []byte("x")})
 		synctest.Wait()
 		_, _, err = conn.ReadFrom(buffer)
 		checkOpError(t, err, "read", os.ErrDeadlineExceeded)
-		if payload, _ := read(t, conn); payload != "x" { // which moves it
-			t.Errorf("read %q", payload)
+		if payload, _ := read(t, conn); payload != "x" { // read resets the deadline
+			t.Errorf("read %q, want x", payload)
 		}
-		// It may be moved under a waiting reader, both ways.
+		// The deadline may be moved in either direction while a reader is blocked.
 		conn.SetReadDeadline(time.Time{})
 		failed := make(chan error, 1)
 		go func() { _, _, err := conn.ReadFrom(buffer); failed <- err }()
@@ -140,7 +140,7 @@ func checkOpError(t *testing.T, err error, op string, want error) {
 	t.Helper()
 	var opError *net.OpError
 	if !errors.Is(err, want) || !errors.As(err, &opError) || opError.Op != op || opError.Net != "i2p" {
-		t.Errorf("got %v, want a net.OpError of %s with %v", err, op, want)
+		t.Errorf("error = %v, want a net.OpError for %s wrapping %v", err, op, want)
 	}
 }
 
@@ -168,7 +168,7 @@ func TestPacketConnClose(t *testing.T) {
 		r.stop()
 		checkOpError(t, <-failed, "read", net.ErrClosed)
 		if _, err := r.host.ListenPacket(Raw, 9); !errors.Is(err, net.ErrClosed) {
-			t.Errorf("listen on a host that has ended: %v", err)
+			t.Errorf("ListenPacket on a stopped Host = %v, want ErrClosed", err)
 		}
 	})
 }
@@ -193,16 +193,16 @@ func TestPortsAndKinds(t *testing.T) {
 			}
 		}
 		if s := r.host.Stats(); s.Unclaimed != 2 || s.Frontends[0].In != 5 {
-			t.Errorf("%+v", s)
+			t.Errorf("stats = %+v, want 5 packets in and 2 unclaimed", s)
 		}
 		if _, err := r.host.ListenPacket(Raw, 7); !errors.Is(err, ErrPortInUse) {
-			t.Errorf("a port twice: %v", err)
+			t.Errorf("ListenPacket on a port in use = %v, want ErrPortInUse", err)
 		}
 		if _, err := r.host.ListenPacket(6, 7); err == nil {
-			t.Error("an unknown kind is taken")
+			t.Error("ListenPacket with an unknown kind succeeded, want an error")
 		}
 		if a := seven.LocalAddr().(*Addr); a.Destination != r.keys.Destination || a.Port != 7 {
-			t.Errorf("local address %v", a)
+			t.Errorf("LocalAddr = %v, want the Host's Destination and port 7", a)
 		}
 	})
 }
@@ -218,32 +218,32 @@ func TestReadFromCutsAndWriteToRefuses(t *testing.T) {
 		synctest.Wait()
 		buffer := make([]byte, 3)
 		if n, _, err := conn.ReadFrom(buffer); n != 3 || err != nil || string(buffer) != "123" {
-			t.Errorf("%d, %v, %q", n, err, buffer)
+			t.Errorf("ReadFrom into a short buffer = %d, %v, %q; want 3, nil, 123", n, err, buffer)
 		}
 		if payload, _ := read(t, conn); payload != "67890" {
-			t.Errorf("after a cut one: %q", payload)
+			t.Errorf("datagram after a truncated one = %q, want 67890", payload)
 		}
 		to := i2p.NewAddr(testkit.Keys(t).Destination, 1)
 		large := make([]byte, datagram.MaxSize+1)
 		for _, c := range []net.PacketConn{conn, signed} {
 			if _, err := c.WriteTo(large, to); !errors.Is(err, ErrTooLarge) || !strings.Contains(err.Error(), "32768") {
-				t.Errorf("a payload that does not fit: %v", err)
+				t.Errorf("WriteTo with an oversized payload = %v, want ErrTooLarge naming the limit", err)
 			}
 			if _, err := c.WriteTo([]byte("x"), &net.UDPAddr{}); err == nil {
-				t.Error("a UDP address is taken")
+				t.Error("WriteTo a UDP address succeeded, want an error")
 			}
 			if _, err := c.WriteTo([]byte("x"), nil); err == nil {
-				t.Error("no address is taken")
+				t.Error("WriteTo a nil address succeeded, want an error")
 			}
 		}
 		if _, err := conn.WriteTo(nil, to); err == nil {
-			t.Error("an empty raw datagram is taken")
+			t.Error("WriteTo with an empty raw datagram succeeded, want an error")
 		}
-		write(t, signed, to, "") // the signature makes it not empty
+		write(t, signed, to, "") // allowed, because the packet still has a signature
 		r.frontends[0].Kill()
 		synctest.Wait()
 		if _, err := conn.WriteTo([]byte("x"), to); !errors.Is(err, ErrNoFrontend) {
-			t.Errorf("without a frontend: %v", err)
+			t.Errorf("WriteTo without a frontend = %v, want ErrNoFrontend", err)
 		}
 	})
 }
@@ -261,7 +261,7 @@ func TestReceiveBufferIsBounded(t *testing.T) {
 		fit := datagram.MaxSize / (size + entryCost)
 		for i := range fit {
 			if payload, _ := read(t, conn); payload != strings.Repeat(string([]byte{byte(i)}), size) {
-				t.Fatalf("packet %d is wrong", i)
+				t.Fatalf("packet %d differs from the one delivered", i)
 			}
 		}
 		if s := r.host.Stats(); s.Overflow != uint64(packets-fit) {
@@ -270,7 +270,7 @@ func TestReceiveBufferIsBounded(t *testing.T) {
 	})
 }
 
-// Readers and writers at once, for the race detector.
+// TestPacketConnConcurrency runs concurrent readers and writers, for the race detector.
 func TestPacketConnConcurrency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 2, nil)
@@ -280,7 +280,7 @@ func TestPacketConnConcurrency(t *testing.T) {
 		for _, f := range r.frontends { // echoes the Host's datagrams
 			f.OnSend(func(p sam.Packet) { p.FromPort = p.ToPort; f.Deliver(p) })
 		}
-		const writers, each = 4, 50
+		const writers, perWriter = 4, 50
 		var group, readers sync.WaitGroup
 		var mu sync.Mutex
 		seen := map[string]int{}
@@ -300,7 +300,7 @@ func TestPacketConnConcurrency(t *testing.T) {
 		}
 		for w := range writers {
 			group.Go(func() {
-				for i := range each {
+				for i := range perWriter {
 					if _, err := conn.WriteTo([]byte{byte(w), byte(i)}, to); err != nil {
 						t.Error(err)
 					}
@@ -311,13 +311,13 @@ func TestPacketConnConcurrency(t *testing.T) {
 		synctest.Wait()
 		conn.Close()
 		readers.Wait()
-		if len(seen) != writers*each {
-			t.Errorf("%d different datagrams came back, want %d", len(seen), writers*each)
+		if len(seen) != writers*perWriter {
+			t.Errorf("%d distinct datagrams were echoed, want %d", len(seen), writers*perWriter)
 		}
 	})
 }
 
-// A queue returns payloads in order, and stays within its limit.
+// TestQueue checks that a queue returns payloads in order and stays within its limit.
 func TestQueue(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		limit := rapid.IntRange(100, 3000).Draw(t, "limit")
@@ -329,7 +329,7 @@ func TestQueue(t *testing.T) {
 				payload := rapid.SliceOfN(rapid.Byte(), 0, 400).Draw(t, "payload")
 				fits := used+len(payload)+entryCost <= limit
 				if got := q.push(payload, nil); got != fits {
-					t.Fatalf("push of %d with %d of %d used: %v", len(payload), used, limit, got)
+					t.Fatalf("push of %d bytes with %d of %d used = %v, want %v", len(payload), used, limit, got, fits)
 				}
 				if fits {
 					model = append(model, payload)
@@ -340,7 +340,7 @@ func TestQueue(t *testing.T) {
 			buffer := make([]byte, rapid.IntRange(0, 500).Draw(t, "buffer"))
 			n, _, ok := q.pop(buffer)
 			if ok != (len(model) > 0) {
-				t.Fatalf("pop: %v with %d in it", ok, len(model))
+				t.Fatalf("pop ok = %v with %d payloads queued", ok, len(model))
 			}
 			if !ok {
 				continue
@@ -348,30 +348,31 @@ func TestQueue(t *testing.T) {
 			want := model[0]
 			model, used = model[1:], used-len(want)-entryCost
 			if !bytes.Equal(buffer[:n], want[:min(len(want), len(buffer))]) {
-				t.Fatalf("pop gave %x, want %x", buffer[:n], want)
+				t.Fatalf("pop = %x, want %x", buffer[:n], want)
 			}
 		}
 	})
 }
 
-// Whenever it is called, a pingLimiter allows a burst and then the rate.
+// TestPace checks that a pingLimiter allows one burst and then the configured rate, whenever it is
+// called.
 func TestPace(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		const every = 20 * time.Millisecond
+		const interval = 20 * time.Millisecond
 		var p pingLimiter
 		now := time.Unix(1_800_000_000, 0)
-		var given []time.Time
+		var reserved []time.Time
 		for range 100 {
 			now = now.Add(time.Duration(rapid.IntRange(0, 100).Draw(t, "ms")) * time.Millisecond)
-			at := p.reserve(now, every)
+			at := p.reserve(now, interval)
 			if at.Before(now) {
-				t.Fatalf("a moment %v in the past", now.Sub(at))
+				t.Fatalf("reserved a time %v in the past", now.Sub(at))
 			}
-			given = append(given, at)
+			reserved = append(reserved, at)
 		}
-		for i := pingBurst; i < len(given); i++ {
-			if span := given[i].Sub(given[i-pingBurst]); span < every {
-				t.Fatalf("%d moments within %v", pingBurst+1, span)
+		for i := pingBurst; i < len(reserved); i++ {
+			if span := reserved[i].Sub(reserved[i-pingBurst]); span < interval {
+				t.Fatalf("%d reservations within %v, want at least %v", pingBurst+1, span, interval)
 			}
 		}
 	})

@@ -20,18 +20,18 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// FuzzRemotes has remotes, frontends, keys and the application act on a Host in any order.
-// An input is a byte that says how the Host is made, and then steps of three bytes: the
-// action and two details. Nothing may panic, and when all remotes are silent no stream is left.
+// FuzzRemotes applies actions of peers, frontends, keys and the application to a Host in any order.
+// An input is one configuration byte followed by steps of three bytes: an action and two
+// parameters. Nothing may panic, and no stream may remain once all peers are silent.
 //
-// Seeds of whole dialogues are below, inputs that failed once in testdata.
+// Seeds with complete dialogues are below. Inputs that have failed are in testdata.
 func FuzzRemotes(f *testing.F) {
 	for i, s := range dialogues {
-		for signs := range byte(3) {
-			f.Add(append([]byte{signs | byte(i%2)*named}, s...))
+		for signMode := range byte(3) {
+			f.Add(append([]byte{signMode | byte(i%2)*named}, s...))
 		}
 	}
-	keys := [...]*i2p.Keys{testkit.Keys(f), testkit.Keys(f), testkit.Keys(f)} // of the Host and the remotes
+	keys := [...]*i2p.Keys{testkit.Keys(f), testkit.Keys(f), testkit.Keys(f)} // for the Host and the peers
 	f.Fuzz(func(t *testing.T, input []byte) {
 		if len(input) == 0 || len(input) > 3*200 {
 			return
@@ -54,24 +54,24 @@ func FuzzRemotes(f *testing.F) {
 			for _, f := range w.frontends {
 				f.Kill()
 			}
-			w.end()
+			w.closeApp()
 			time.Sleep(20 * time.Minute)
 			if s := w.host.Stats(); s.Faults+s.Streams.Faults != 0 || s.Streams.Open != 0 {
-				t.Errorf("%d panics and %d within streams; %d streams are left", s.Faults, s.Streams.Faults, s.Streams.Open)
+				t.Errorf("%d Host panics, %d stream panics, %d streams left; want 0", s.Faults, s.Streams.Faults, s.Streams.Open)
 			}
 			w.stop()
 		})
 	})
 }
 
-// How a Host is made: which keys it signs with, and whether it shares its Destination.
+// Configuration bits: which keys the Host signs with, and whether it shares its Destination.
 const (
-	permitted = 1 // transient keys from the start
-	awaiting  = 2 // transient keys that come later
+	delegated = 1 // transient keys from the start
+	awaiting  = 2 // transient keys that arrive later
 	named     = 4
 )
 
-// The steps.
+// Actions.
 const (
 	doSYN = iota
 	doData
@@ -91,14 +91,14 @@ const (
 	numSteps
 )
 
-// dialogues are inputs without their first byte.
+// dialogues holds seed inputs without their configuration byte.
 var dialogues = [][]byte{
 	{doSYN, 0, 1, doAccept, 0, 0, doUse, 0, 9, doWait, 1, 0, doAck, 0, 1, doData, 0, 1, doUse, 1, 0, doUse, 2, 0, doAck, 0, 2, doData, 0, 2 | 1<<4},                                   // Java's request within the SYN
 	{doSYN, 0, 1, doEager, 0, 1, doEager, 0, 2 | 1<<4, doAccept, 0, 0, doUse, 1, 0, doUse, 0, 3, doWait, 3, 0, doAck, 0, 1},                                                           // a small upload
-	{doEager, 0, 1, doEager, 0, 2 | 1<<4, doWait, 4, 0, doSYN, 0, 1, doAccept, 0, 0, doUse, 1, 0, doUse, 3, 0, doWait, 6, 0},                                                          // its SYN came late
-	{doKeys, 2, 0, doSYN, 0, 1, doWait, 4, 0, doKeys, 0, 0, doSYN, 0, 1, doAccept, 0, 0, doUse, 0, 40, doWait, 8, 0, doUse, 3, 0},                                                     // no permission at first
-	{doSYN, 0, 1, doAccept, 0, 0, doUse, 0, 200, doAck, 0, 1, doWait, 7, 0, doFrontend, 0, 0, doWait, 5, 0, doPing, 8, 1, doWait, 3, 0, doData, 8, 1, doFrontend, 1, 0, doWait, 7, 0}, // its frontend is lost
-	{doSYN, 1, 1, doAccept, 0, 0, doWait, 7, 0, doFrontend, 3, 0, doWait, 5, 0, doWait, 5, 0, doPing, 8, 1, doFrontend, 4, 0, doUse, 0, 9, doWait, 7, 0},                              // it drains
+	{doEager, 0, 1, doEager, 0, 2 | 1<<4, doWait, 4, 0, doSYN, 0, 1, doAccept, 0, 0, doUse, 1, 0, doUse, 3, 0, doWait, 6, 0},                                                          // the SYN arrives late
+	{doKeys, 2, 0, doSYN, 0, 1, doWait, 4, 0, doKeys, 0, 0, doSYN, 0, 1, doAccept, 0, 0, doUse, 0, 40, doWait, 8, 0, doUse, 3, 0},                                                     // no delegation at first
+	{doSYN, 0, 1, doAccept, 0, 0, doUse, 0, 200, doAck, 0, 1, doWait, 7, 0, doFrontend, 0, 0, doWait, 5, 0, doPing, 8, 1, doWait, 3, 0, doData, 8, 1, doFrontend, 1, 0, doWait, 7, 0}, // the frontend is lost
+	{doSYN, 1, 1, doAccept, 0, 0, doWait, 7, 0, doFrontend, 3, 0, doWait, 5, 0, doWait, 5, 0, doPing, 8, 1, doFrontend, 4, 0, doUse, 0, 9, doWait, 7, 0},                              // the frontend drains
 	{doDial, 0, 0, doWait, 3, 0, doData, 0, 1, doReply, 0, 1, doData, 0, 1, doUse, 1, 0, doUse, 4, 0, doReply, 0, 1},                                                                  // the Host dials
 	{doDatagram, 0, 0, doSendDatagram, 0, 1, doWait, 2, 0, doDatagram, 1, 3, doSendDatagram, 1, 2, doPing, 8, 1, doFrontend, 0, 0, doWait, 7, 0, doPing, 8, 1},                        // datagrams
 	{doSYN, 0, 1, doAccept, 0, 0, doUse, 0, 200, doAck, 0, 1, doWait, 1, 0, doAck, 6, 7, doWait, 3, 0, doAck, 4, 0, doAck, 240, 64, doWait, 6, 0, doAck, 0, 7, doWait, 9, 0},          // losses, and a choke
@@ -106,31 +106,31 @@ var dialogues = [][]byte{
 	{doSYN, 0, 1, doSYN, 0, 8, doSYN, 0, 16, doSYN, 0, 32, doSYN, 0, 3, doPing, 0, 0, doGarble, 12, 255, doGarble, 19, 4, doData, 0, 3, doData, 200, 1 << 6, doData, 0, 1 << 5},       // bad packets
 }
 
-// A fuzzRig is a Host, and all that can be done to it.
+// A fuzzRig is a Host with everything that the fuzzer can act on.
 type fuzzRig struct {
 	*rig
 	keys        *i2p.Keys
-	credentials *backendtest.Credentials // nil if the Destination's own keys sign
+	credentials *backendtest.Credentials // nil if the master key signs
 	listener    net.Listener
 	packets     net.PacketConn
 	remotes     []*fuzzRemote
 	conns       []net.Conn
-	last        sam.Packet // that came in
-	end         func()     // of the application
+	last        sam.Packet // last packet delivered
+	closeApp    func()     // closes the application's listeners and streams
 }
 
-// A fuzzRemote makes its packets by hand, by what it got.
+// A fuzzRemote is a peer that builds its packets by hand, based on those it has received.
 type fuzzRemote struct {
 	origin datagram.Origin
 
-	mu sync.Mutex // the Host sends while packets are made
+	mu sync.Mutex // the Host sends while packets are being built
 	received
 }
 
-// received is what a remote got last.
+// received holds the latest packets that a peer has received.
 type received struct {
-	newest streaming.Packet // of a stream
-	began  uint32           // ID of the Host's last stream to it
+	newest streaming.Packet // latest stream packet
+	dialID uint32           // ID of the last stream that the Host opened to the peer
 	ping   []byte
 }
 
@@ -140,11 +140,11 @@ func (r *fuzzRemote) last() received {
 	return r.received
 }
 
-func newFuzzRig(t *testing.T, how byte, keys *i2p.Keys) *fuzzRig {
+func newFuzzRig(t *testing.T, mode byte, keys *i2p.Keys) *fuzzRig {
 	w := &fuzzRig{keys: keys}
 	var frontends []*backendtest.Frontend
 	for i := range 2 {
-		if how&named != 0 {
+		if mode&named != 0 {
 			frontends = append(frontends, backendtest.NewShared(keys.Destination, string(rune('a'+i)), bytes.Repeat([]byte{3}, affinity.KeySize)))
 		} else {
 			frontends = append(frontends, backendtest.NewFrontend(keys.Destination))
@@ -153,13 +153,13 @@ func newFuzzRig(t *testing.T, how byte, keys *i2p.Keys) *fuzzRig {
 	w.rig = newRig(t, 0, func(c *Config) {
 		c.Signer, c.Destination = keys, keys.Destination
 		c.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelError}))
-		if how&(permitted|awaiting) != 0 {
+		if mode&(delegated|awaiting) != 0 {
 			withCredentials(&w.credentials, t)(c)
 		}
-		if how&(permitted|awaiting) == permitted {
+		if mode&(delegated|awaiting) == delegated {
 			w.credentials.Permit(time.Hour)
 		}
-		if how&named != 0 {
+		if mode&named != 0 {
 			c.Name = "one"
 		}
 		for i, f := range frontends {
@@ -182,7 +182,7 @@ func newFuzzRig(t *testing.T, how byte, keys *i2p.Keys) *fuzzRig {
 		t.Fatal(err)
 	}
 	w.packets = w.listen(Datagram2, 7)
-	w.end = func() {
+	w.closeApp = func() {
 		w.listener.Close()
 		w.packets.Close()
 		for _, c := range w.conns {
@@ -192,16 +192,16 @@ func newFuzzRig(t *testing.T, how byte, keys *i2p.Keys) *fuzzRig {
 	return w
 }
 
-// sent takes what the Host sends.
+// sent passes a packet sent by the Host to its peer.
 func (w *fuzzRig) sent(p sam.Packet) {
 	for _, r := range w.remotes {
 		if r.origin.Destination == p.Peer && p.Protocol == ProtocolStreaming {
-			r.take(bytes.Clone(p.Data))
+			r.receive(bytes.Clone(p.Data))
 		}
 	}
 }
 
-func (r *fuzzRemote) take(b []byte) {
+func (r *fuzzRemote) receive(b []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var p streaming.Packet
@@ -210,23 +210,23 @@ func (r *fuzzRemote) take(b []byte) {
 	case p.Flags&streaming.FlagEcho != 0:
 		r.ping = b
 	case p.SendID == 0:
-		r.began, r.newest = p.ReceiveID, p
+		r.dialID, r.newest = p.ReceiveID, p
 	default:
 		r.newest = p
 	}
 }
 
-// waits are the times that may pass.
+// waits lists the durations of doWait.
 var waits = [...]time.Duration{
 	time.Millisecond, 12 * time.Millisecond, 100 * time.Millisecond, time.Second, 3 * time.Second, 9 * time.Second,
 	61 * time.Second, 125 * time.Second, 5 * time.Minute, 11 * time.Minute,
 }
 
-func (w *fuzzRig) step(what, a, b byte) {
+func (w *fuzzRig) step(action, a, b byte) {
 	r := w.remotes[int(a)%len(w.remotes)]
-	switch what % numSteps {
+	switch action % numSteps {
 	case doSYN, doData, doEager, doAck, doReply, doPing:
-		w.packet(what%numSteps, r, a/2, b)
+		w.packet(action%numSteps, r, a/2, b)
 	case doGarble:
 		if len(w.last.Data) > 0 {
 			w.last.Data = bytes.Clone(w.last.Data)
@@ -237,7 +237,7 @@ func (w *fuzzRig) step(what, a, b byte) {
 		time.Sleep(waits[int(a)%len(waits)])
 	case doAccept:
 		if s := w.host.Stats().Streams; s.Accepted > uint64(len(w.conns)) {
-			go func() { // it may have been refused
+			go func() { // may block if the stream was refused
 				if c, err := w.listener.Accept(); err == nil {
 					w.conns = append(w.conns, c)
 				}
@@ -261,16 +261,16 @@ func (w *fuzzRig) step(what, a, b byte) {
 		}()
 	case doDatagram:
 		remote := backendtest.NewRemote(w.t, w.keys.Destination)
-		make := [...]func(uint16, string) sam.Packet{remote.Datagram, remote.Datagram2, remote.Datagram3}[b%3]
-		w.deliver(a, make(7, "datagram"))
+		build := [...]func(uint16, string) sam.Packet{remote.Datagram, remote.Datagram2, remote.Datagram3}[b%3]
+		w.deliver(a, build(7, "datagram"))
 	case doSendDatagram:
 		kind := [...]Kind{Raw, Datagram2, Datagram3}[b%3]
 		w.host.SendMessage(Message{Kind: kind, Protocol: uint8(kind), Peer: i2p.NewAddr(r.origin.Destination, 7), Data: []byte("x")}, SendOptions{NoLeaseSet: b > 127})
 	}
 }
 
-// packet has a remote send one. The bits of how are what it has.
-func (w *fuzzRig) packet(what byte, r *fuzzRemote, a, how byte) {
+// packet makes a peer send a stream packet. The bits of features select its contents.
+func (w *fuzzRig) packet(action byte, r *fuzzRemote, a, features byte) {
 	const (
 		payload = 1 << (iota + 3)
 		closes
@@ -280,39 +280,39 @@ func (w *fuzzRig) packet(what byte, r *fuzzRemote, a, how byte) {
 	)
 	got := r.last()
 	id := 1 + uint32(a)%4
-	p := streaming.Packet{SendID: got.newest.ReceiveID, ReceiveID: got.newest.SendID, Seq: uint32(how % 8), AckThrough: got.newest.Seq}
-	if what == doSYN || what == doReply || how&payload != 0 || how%8 != 0 {
+	p := streaming.Packet{SendID: got.newest.ReceiveID, ReceiveID: got.newest.SendID, Seq: uint32(features % 8), AckThrough: got.newest.Seq}
+	if action == doSYN || action == doReply || features&payload != 0 || features%8 != 0 {
 		p.Payload = make([]byte, 10+100*int(a%16))
 	}
 	for bit, flag := range map[byte]streaming.Flags{
 		closes: streaming.FlagClose, resets: streaming.FlagReset, delays: streaming.FlagDelay, noAck: streaming.FlagNoAck,
 	} {
-		if how&bit != 0 {
+		if features&bit != 0 {
 			p.Flags |= flag
 		}
 	}
-	p.Delay = uint16(a) << 9 // from 118 on it is choked
+	p.Delay = uint16(a) << 9 // a value of 118 or more means choked
 	port, hash := uint16(80), w.keys.Destination.Hash()
-	switch what {
+	switch action {
 	case doSYN:
 		p.SendID, p.ReceiveID, p.Seq, p.Flags = 0, id, 0, p.Flags|streaming.FlagSync|streaming.FlagFrom|streaming.FlagMaxSize
 		p.MaxSize = uint16(a) * 16
-		if how&1 != 0 {
+		if features&1 != 0 {
 			p.NACKs = hash[:]
 		}
-		port += uint16(how & 2)
+		port += uint16(features & 2)
 	case doEager:
 		p.SendID, p.ReceiveID = 0, id
 	case doAck:
-		p.Seq, p.AckThrough = 0, got.newest.Seq+uint32(how%8)
+		p.Seq, p.AckThrough = 0, got.newest.Seq+uint32(features%8)
 		for i := range int(a % 8) {
 			p.NACKs = binary.BigEndian.AppendUint32(p.NACKs, p.AckThrough-uint32(i*i))
 		}
 	case doReply:
-		p.SendID, p.ReceiveID, p.Seq, p.Flags = got.began, id, 0, p.Flags|streaming.FlagSync|streaming.FlagFrom
+		p.SendID, p.ReceiveID, p.Seq, p.Flags = got.dialID, id, 0, p.Flags|streaming.FlagSync|streaming.FlagFrom
 	case doPing:
-		p.SendID, p.Flags = uint32(how), streaming.FlagEcho|streaming.FlagFrom
-		if how&1 != 0 && got.ping != nil { // a pong
+		p.SendID, p.Flags = uint32(features), streaming.FlagEcho|streaming.FlagFrom
+		if features&1 != 0 && got.ping != nil { // a pong
 			var ping streaming.Packet
 			ping.Parse(got.ping)
 			p = streaming.Packet{ReceiveID: ping.SendID, Flags: streaming.FlagEcho, Payload: ping.Payload}
@@ -325,15 +325,15 @@ func (w *fuzzRig) packet(what byte, r *fuzzRemote, a, how byte) {
 	w.deliver(a, sam.Packet{FromPort: 5, ToPort: port, Protocol: ProtocolStreaming, Data: b})
 }
 
-func (w *fuzzRig) deliver(by byte, p sam.Packet) {
+func (w *fuzzRig) deliver(via byte, p sam.Packet) {
 	w.last = p
-	w.frontends[by/4%2].Deliver(p)
+	w.frontends[via/4%2].Deliver(p)
 }
 
-// use is what an application does with a stream.
-func use(c *streaming.Stream, how, size byte) {
+// use performs one application operation on a stream.
+func use(c *streaming.Stream, op, size byte) {
 	c.SetDeadline(time.Now().Add(time.Millisecond))
-	switch how {
+	switch op {
 	case 0:
 		c.Write(make([]byte, 500*int(size)))
 	case 1:
@@ -347,8 +347,8 @@ func use(c *streaming.Stream, how, size byte) {
 	}
 }
 
-func (w *fuzzRig) frontend(f *backendtest.Frontend, what, detail byte) {
-	switch what % 8 {
+func (w *fuzzRig) frontend(f *backendtest.Frontend, action, detail byte) {
+	switch action % 8 {
 	case 0:
 		f.Kill()
 	case 1:
@@ -356,7 +356,7 @@ func (w *fuzzRig) frontend(f *backendtest.Frontend, what, detail byte) {
 	case 2:
 		f.Freeze()
 	case 3, 4:
-		f.SetDraining(what%8 == 3)
+		f.SetDraining(action%8 == 3)
 	case 5:
 		f.SessionDown()
 	case 6:
@@ -366,18 +366,18 @@ func (w *fuzzRig) frontend(f *backendtest.Frontend, what, detail byte) {
 	}
 }
 
-func (w *fuzzRig) changeKeys(what byte) {
+func (w *fuzzRig) changeKeys(action byte) {
 	if w.credentials == nil {
 		return
 	}
-	switch what % 4 {
+	switch action % 4 {
 	case 0:
 		w.credentials.Permit(time.Hour)
 	case 1:
 		w.credentials.Permit(62 * time.Second)
 	case 2:
 		w.credentials.Set(nil)
-	case 3: // handed over
+	case 3: // the master key is handed over
 		w.credentials.Set(&datagram.Origin{Destination: w.keys.Destination, Signer: w.keys})
 	}
 }

@@ -15,28 +15,28 @@ func TestAnswersGoThroughThePeersFrontend(t *testing.T) {
 		r := newRig(t, 4, nil)
 		defer r.stop()
 		conn := r.listen(Datagram, 7)
-		for f := range r.frontends { // the choice for an unknown one is right for one of them at most
+		for f := range r.frontends { // the default choice for an unknown peer matches at most one of them
 			remote := r.remote()
-			r.hear(f, remote)
+			r.deliverFrom(f, remote)
 			payload, from := read(t, conn)
 			if payload != "here" || from.Destination != remote.Destination || from.Port != remote.Port {
-				t.Fatalf("read %q from %v", payload, from)
+				t.Fatalf("read %q from %v, want the peer's datagram", payload, from)
 			}
 			for range 3 {
 				write(t, conn, from, "answer")
 			}
 			sent := r.sentBy()
 			if len(sent[f]) != 3 || total(sent) != 3 {
-				t.Fatalf("answers by frontend: %s, want all 3 by %d", counts(sent), f)
+				t.Fatalf("replies per frontend = %s, want all 3 through %d", counts(sent), f)
 			}
 			remote.Port++
-			r.hear(f, remote)
-			if _, again := read(t, conn); again.Port != remote.Port || from.Port == again.Port {
-				t.Errorf("from port %d: %v, and the address before is %v", remote.Port, again, from)
+			r.deliverFrom(f, remote)
+			if _, next := read(t, conn); next.Port != remote.Port || from.Port == next.Port {
+				t.Errorf("sender from port %d = %v, earlier sender = %v; want distinct addresses", remote.Port, next, from)
 			}
 			remote.Port--
 			if p := sent[f][0]; remote.Open(p) != "answer" || p.FromPort != 7 || p.ToPort != remote.Port {
-				t.Errorf("answer %+v", p)
+				t.Errorf("reply = %+v, want the payload from port 7 to the peer's port", p)
 			}
 		}
 	})
@@ -57,21 +57,21 @@ func TestTheNewerFrontendIsFollowed(t *testing.T) {
 		remote := r.remote()
 		for moves, f := range []int{2, 0, 1} {
 			time.Sleep(settleDuration)
-			r.hear(f, remote)
+			r.deliverFrom(f, remote)
 			_, from := read(t, conn)
 			write(t, conn, from, "x")
 			if sent := r.sentBy(); len(sent[f]) != 1 || total(sent) != 1 {
-				t.Errorf("heard by %d, sent by %s", f, counts(sent))
+				t.Errorf("received through %d, replies per frontend = %s; want one through the same", f, counts(sent))
 			}
 			if s := r.host.Stats(); s.Moved != uint64(moves) || s.Remotes != 1 || s.Frontends[f].Remotes != 1 {
-				t.Errorf("heard by %d: %+v", f, s)
+				t.Errorf("received through %d: stats = %+v, want the peer there after %d moves", f, s, moves)
 			}
 		}
 	})
 }
 
-// A peer that begins two streams at once begins a session for each, which may be with two
-// routers. Only one of them may answer.
+// TestANewcomerIsAnsweredByOneFrontend checks that only one router answers a new peer that opens
+// two streams concurrently, and so starts sessions with two routers.
 func TestANewcomerIsAnsweredByOneFrontend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 2, nil)
@@ -79,21 +79,21 @@ func TestANewcomerIsAnsweredByOneFrontend(t *testing.T) {
 		conn := r.listen(Datagram, 7)
 		remote := r.remote()
 		for _, f := range []int{1, 0, 1, 0} {
-			r.hear(f, remote)
+			r.deliverFrom(f, remote)
 			_, from := read(t, conn)
 			write(t, conn, from, "x")
 			if sent := r.sentBy(); len(sent[1]) != 1 || total(sent) != 1 {
-				t.Errorf("heard by %d, sent by %s", f, counts(sent))
+				t.Errorf("received through %d, replies per frontend = %s; want one through 1", f, counts(sent))
 			}
 		}
 		r.frontends[1].Kill()
 		time.Sleep(time.Second)
-		r.hear(0, remote)
+		r.deliverFrom(0, remote)
 		_, from := read(t, conn)
 		r.sentBy()
 		write(t, conn, from, "x")
 		if sent := r.sentBy(); len(sent[0]) != 1 {
-			t.Errorf("the frontend is lost, sent by %s", counts(sent))
+			t.Errorf("after losing frontend 1, replies per frontend = %s; want one through 0", counts(sent))
 		}
 	})
 }
@@ -108,10 +108,10 @@ func TestUnknownPeersAreSpreadAndKeepTheirFrontend(t *testing.T) {
 			to := i2p.NewAddr(testkit.Keys(t).Destination, 9)
 			write(t, conn, to, "one")
 			write(t, conn, to, "two")
-			time.Sleep(minSearchTimeout) // the bubble's clock
+			time.Sleep(minSearchTimeout) // virtual time
 			for f, sent := range r.sentBy() {
 				if n := len(sent); n == 1 {
-					t.Fatal("two packets to one unknown remote took two frontends")
+					t.Fatal("two packets to one unknown peer used different frontends")
 				} else if n == 2 {
 					spread[f]++
 				}
@@ -119,25 +119,26 @@ func TestUnknownPeersAreSpreadAndKeepTheirFrontend(t *testing.T) {
 		}
 		for f, n := range spread {
 			if n < 10 || n > 45 { // 25 expected; beyond 10 or 45 is 3.5 sigma
-				t.Errorf("frontend %d got %d of 100 remotes: %v", f, n, spread)
+				t.Errorf("frontend %d got %d of 100 peers, want 10 to 45: %v", f, n, spread)
 			}
 		}
 	})
 }
 
-// A peer cannot be moved by a datagram that only claims its hash.
+// TestUnsignedDatagramsMoveNoPeer checks that a datagram that merely claims a peer's hash cannot
+// move that peer.
 func TestUnsignedDatagramsMoveNoPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 2, nil)
 		defer r.stop()
 		conn, unsigned := r.listen(Datagram, 7), r.listen(Datagram3, 7)
 		remote := r.remote()
-		r.hear(0, remote)
+		r.deliverFrom(0, remote)
 		_, from := read(t, conn)
 		r.frontends[1].Deliver(remote.Datagram3(7, "it's me"))
 		synctest.Wait()
 		if payload, claimed := read(t, unsigned); payload != "it's me" || claimed.Hash != from.Hash {
-			t.Fatalf("read %q from %v", payload, claimed)
+			t.Fatalf("read %q from %v, want the unsigned datagram with the peer's hash", payload, claimed)
 		}
 		forged := remote.Datagram(7, "forged")
 		forged.Data[len(forged.Data)-1]++
@@ -145,10 +146,10 @@ func TestUnsignedDatagramsMoveNoPeer(t *testing.T) {
 		synctest.Wait()
 		write(t, conn, from, "x")
 		if sent := r.sentBy(); len(sent[0]) != 1 {
-			t.Errorf("sent by %s, want the first", counts(sent))
+			t.Errorf("replies per frontend = %s, want one through the first", counts(sent))
 		}
 		if s := r.host.Stats(); s.Invalid != 1 || s.Moved != 0 {
-			t.Errorf("%+v", s)
+			t.Errorf("stats = %+v, want 1 invalid packet and no move", s)
 		}
 	})
 }
@@ -161,23 +162,23 @@ func TestIdlePeersAreForgotten(t *testing.T) {
 		remotes := make([]*backendtest.Remote, 4)
 		for i := range remotes {
 			remotes[i] = r.remote()
-			r.hear(0, remotes[i])
+			r.deliverFrom(0, remotes[i])
 		}
 		known := func(i int) bool { return r.host.transport.sender(remotes[i].Destination.Hash(), false) != nil }
 		if known(0) || !known(1) || !known(3) {
-			t.Error("want the oldest of four removed, and only it")
+			t.Error("want only the oldest of four peers evicted")
 		}
-		r.hear(0, remotes[1]) // 2 is the oldest now
-		r.hear(0, remotes[0])
+		r.deliverFrom(0, remotes[1]) // makes 2 the oldest
+		r.deliverFrom(0, remotes[0])
 		if known(2) || !known(1) {
-			t.Error("want the one removed that was heard least recently")
+			t.Error("want the least recently seen peer evicted")
 		}
 		time.Sleep(9 * time.Minute)
-		r.hear(0, remotes[1])
+		r.deliverFrom(0, remotes[1])
 		time.Sleep(3 * time.Minute)
 		synctest.Wait()
 		if s := r.host.Stats(); s.Remotes != 1 || !known(1) {
-			t.Errorf("after 12 min: %d remotes, want the one that was heard after 9", s.Remotes)
+			t.Errorf("after 12 min: %d peers, want only the one seen at 9 min", s.Remotes)
 		}
 	})
 }
@@ -194,38 +195,39 @@ func newStandbyRig(t *testing.T, n int) *rig {
 	return r
 }
 
-// A standby router serves the peers that come to it, and is chosen neither for peers that
-// were not heard, nor for pings.
+// TestStandbyRouterServesOnlyPeersThatCome checks that a standby router serves peers that arrive
+// through it, but is not chosen for unknown peers or for pings.
 func TestStandbyRouterServesOnlyPeersThatCome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newStandbyRig(t, 3)
 		defer r.stop()
 		conn := r.listen(Datagram, 7)
-		for range 20 { // each is for another frontend with the same chance
+		for range 20 { // each peer is equally likely to rank any frontend first
 			write(t, conn, &Addr{Destination: r.remote().Destination, Port: 1}, "x")
 		}
 		if sent := r.sentBy(); len(sent[2]) != 0 || total(sent) != 20 {
-			t.Errorf("to unknown peers by %s", counts(sent))
+			t.Errorf("packets to unknown peers per frontend = %s, want 20 and none through the standby", counts(sent))
 		}
-		comes := r.remote()
-		r.hear(2, comes)
+		visitor := r.remote()
+		r.deliverFrom(2, visitor)
 		_, from := read(t, conn)
 		write(t, conn, from, "answer")
 		if sent := r.sentBy(); len(sent[2]) != 1 {
-			t.Errorf("the answer went by %s", counts(sent))
+			t.Errorf("replies per frontend = %s, want one through the standby", counts(sent))
 		}
 		for range 5 {
-			r.hear(0, r.remote())
+			r.deliverFrom(0, r.remote())
 		}
 		r.frontends[0].Kill()
 		time.Sleep(migrationTimeout)
 		if pings := r.pingsBy(); len(pings[2]) != 0 || len(pings[1]) < 5 {
-			t.Errorf("pings by %s", counts(pings))
+			t.Errorf("pings per frontend = %s, want at least 5 through frontend 1 and none through the standby", counts(pings))
 		}
 	})
 }
 
-// A standby router is chosen if there is no other; draining ones come first.
+// TestStandbyRouterIsTheLastResort checks that a standby router is chosen only if no other is up,
+// not even a draining one.
 func TestStandbyRouterIsTheLastResort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newStandbyRig(t, 3)
@@ -237,28 +239,29 @@ func TestStandbyRouterIsTheLastResort(t *testing.T) {
 		to := &Addr{Destination: r.remote().Destination, Port: 1}
 		write(t, conn, to, "x")
 		if sent := counts(r.sentBy()); sent != "0 1 0" {
-			t.Errorf("sent by %s while a draining frontend is up", sent)
+			t.Errorf("packets per frontend with a draining one up = %s, want 0 1 0", sent)
 		}
 		r.frontends[1].Kill()
 		synctest.Wait()
 		write(t, conn, to, "x")
 		if sent := counts(r.sentBy()); sent != "0 0 1" {
-			t.Errorf("sent by %s with the standby router alone", sent)
+			t.Errorf("packets per frontend with only the standby up = %s, want 0 0 1", sent)
 		}
 	})
 }
 
-// The peers of a lost standby router are pinged by the others.
+// TestPeersOfALostStandbyRouterMigrate checks that the other routers ping the peers of a lost
+// standby router.
 func TestPeersOfALostStandbyRouterMigrate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newStandbyRig(t, 2)
 		defer r.stop()
 		r.listen(Datagram, 7)
-		r.hear(1, r.remote())
+		r.deliverFrom(1, r.remote())
 		r.frontends[1].Kill()
 		time.Sleep(2 * firstPingDelay)
 		if pings := r.pingsBy(); len(pings[0]) == 0 {
-			t.Error("no ping")
+			t.Error("no ping was sent through the serving router")
 		}
 	})
 }

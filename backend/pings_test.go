@@ -27,8 +27,8 @@ const (
 	streamEcho      = 1 << 9
 )
 
-// Stock streaming libraries answer a ping with these flags, FROM, the offline signature and
-// the signature over all of it.
+// TestPingIsSigned checks that a ping has the form that stock streaming libraries answer: the right
+// flags, FROM, the offline signature, and a signature over the whole packet.
 func TestPingIsSigned(t *testing.T) {
 	keys, transient := testkit.Keys(t), testkit.Keys(t)
 	offline, err := i2p.SignOffline(keys, transient.Destination.SigningKey(), time.Now().Add(time.Hour))
@@ -46,7 +46,7 @@ func TestPingIsSigned(t *testing.T) {
 		}
 		b = b[1:]
 		if !bytes.Equal(b[:4], nonce[:4]) || !bytes.HasSuffix(b, nonce[4:]) || !bytes.Equal(b[4:18], make([]byte, 14)) {
-			t.Errorf("header or payload: %x", b)
+			t.Errorf("ping = %x, want the token in the stream ID and payload, and zeros elsewhere in the header", b)
 		}
 		flags, key := uint16(0x228), keys.Destination.SigningKey()
 		options := keys.Destination.Bytes()
@@ -55,14 +55,14 @@ func TestPingIsSigned(t *testing.T) {
 			options = offline.AppendTo(options)
 		}
 		if got := binary.BigEndian.Uint16(b[18:]); got != flags {
-			t.Errorf("flags %#x, want %#x", got, flags)
+			t.Errorf("flags = %#x, want %#x", got, flags)
 		}
 		if got := int(binary.BigEndian.Uint16(b[20:])); got != len(options)+64 {
 			t.Errorf("%d bytes of options, want %d", got, len(options)+64)
 		}
 		at := 22 + len(options)
 		if !bytes.Equal(b[22:at], options) {
-			t.Error("the options are not FROM and the offline signature")
+			t.Error("options differ from FROM followed by the offline signature")
 		}
 		signature := bytes.Clone(b[at : at+64])
 		copy(b[at:], make([]byte, 64))
@@ -75,24 +75,24 @@ func TestPingIsSigned(t *testing.T) {
 func TestParsePongRefuses(t *testing.T) {
 	good := pongTo(sam.Packet{Data: append(make([]byte, streamHeader), make([]byte, 16)...)}).Data
 	if _, ok := parsePong(good); !ok {
-		t.Fatal("a pong is refused")
+		t.Fatal("parsePong rejected a valid pong")
 	}
 	for name, b := range map[string][]byte{
-		"a ping":          with(good, 0, 1),
-		"no echo flag":    with(good, streamFlags, 0),
-		"NACKs":           with(good, streamNACKCount, 1),
-		"options":         with(good, streamOptions, 1),
+		"a ping":          withByte(good, 0, 1),
+		"no echo flag":    withByte(good, streamFlags, 0),
+		"NACKs":           withByte(good, streamNACKCount, 1),
+		"options":         withByte(good, streamOptions, 1),
 		"a short payload": good[:len(good)-1],
 		"a header only":   good[:streamHeader-1],
 	} {
 		if _, ok := parsePong(b); ok {
-			t.Errorf("%s is taken for a pong", name)
+			t.Errorf("parsePong accepted %s, want it rejected", name)
 		}
 	}
 }
 
-// with returns b with one byte changed.
-func with(b []byte, at int, value byte) []byte {
+// withByte returns a copy of b with one byte changed.
+func withByte(b []byte, at int, value byte) []byte {
 	b = bytes.Clone(b)
 	b[at] = value
 	return b
@@ -102,12 +102,12 @@ func FuzzParsePong(f *testing.F) {
 	f.Add(make([]byte, streamHeader+16))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if nonce, ok := parsePong(b); ok && !bytes.Equal(nonce[:4], b[4:8]) {
-			t.Error("the token does not begin with the receive stream ID")
+			t.Error("token does not start with the receive stream ID")
 		}
 	})
 }
 
-// toUnknown returns a raw message to a peer that was never heard.
+// toUnknown returns a raw message to an unknown peer.
 func toUnknown(t *testing.T) (Message, i2p.Hash) {
 	to := i2p.NewAddr(testkit.Keys(t).Destination, 0)
 	return Message{Kind: Raw, Protocol: 18, Peer: to, Data: []byte("x")}, to.Hash
@@ -120,20 +120,19 @@ func (r *rig) send(m Message, o SendOptions) {
 	}
 }
 
-// searchedBy returns the ping of a search, and the frontend that it went out by; -1 if there
-// was none.
-func (r *rig) searchedBy() (by int, ping sam.Packet) {
+// searchedBy returns the frontend that sent a search ping, or -1 if none did, and the ping.
+func (r *rig) searchedBy() (via int, ping sam.Packet) {
 	r.t.Helper()
-	by = -1
+	via = -1
 	for i, packets := range r.pingsBy() {
 		for _, p := range packets {
-			if by >= 0 {
-				r.t.Fatal("more than one ping")
+			if via >= 0 {
+				r.t.Fatal("more than one search ping was sent")
 			}
-			by, ping = i, p
+			via, ping = i, p
 		}
 	}
-	return by, ping
+	return via, ping
 }
 
 func pongOf(t *testing.T, ping sam.Packet) sam.Packet {
@@ -145,10 +144,10 @@ func pongOf(t *testing.T, ping sam.Packet) sam.Packet {
 	return sam.Packet{Protocol: ProtocolStreaming, Data: pong.AppendTo(nil)}
 }
 
-// The datagrams that wait go by the frontend that the pong came in by, and so do all later
-// ones.
+// TestSearchFindsTheFrontend checks that queued datagrams, and all later ones, use the frontend
+// through which the pong arrived.
 func TestSearchFindsTheFrontend(t *testing.T) {
-	for by := range 3 {
+	for via := range 3 {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRig(t, 3, nil)
 			defer r.stop()
@@ -156,32 +155,33 @@ func TestSearchFindsTheFrontend(t *testing.T) {
 			r.send(m, SendOptions{})
 			r.send(m, SendOptions{})
 			_, ping := r.searchedBy()
-			r.frontends[by].Deliver(pongOf(t, ping))
+			r.frontends[via].Deliver(pongOf(t, ping))
 			synctest.Wait()
 			r.send(m, SendOptions{})
 			_, unsent := r.searchedBy()
 			if unsent.Data != nil {
-				t.Error("searched again")
+				t.Error("peer was searched again after its pong")
 			}
 			time.Sleep(searchRetryDelay)
 			r.send(m, SendOptions{})
 			frontendsOf(r.host).mu.Lock()
 			known := frontendsOf(r.host).peers.byHash[hash]
 			frontendsOf(r.host).mu.Unlock()
-			if known == nil || known.conn != frontendsOf(r.host).conns[by] {
-				t.Error("the peer is not with that frontend")
+			if known == nil || known.conn != frontendsOf(r.host).conns[via] {
+				t.Error("peer is not assigned to the frontend of its pong")
 			}
 			for i := range 3 {
-				if i != by && len(r.frontends[i].Sent()) > 0 {
-					t.Errorf("sent by %d, want all by %d", i, by)
+				if i != via && len(r.frontends[i].Sent()) > 0 {
+					t.Errorf("packets were sent through frontend %d, want all through %d", i, via)
 				}
 			}
 		})
 	}
 }
 
-// A peer that answers no pings gets the datagrams that waited after a moment, the others at
-// once, and is searched by another frontend later.
+// TestSearchWithoutAnAnswer checks that if a peer does not answer pings, queued datagrams are sent
+// after a timeout, later ones are sent immediately, and the search is later repeated through
+// another frontend.
 func TestSearchWithoutAnAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 2, nil)
@@ -192,25 +192,25 @@ func TestSearchWithoutAnAnswer(t *testing.T) {
 		}
 		first, _ := r.searchedBy()
 		if n := total(r.sentBy()); first < 0 || n != 0 || r.host.Stats().Overflow != 3 {
-			t.Errorf("searched by %d, %d sent, %d lost", first, n, r.host.Stats().Overflow)
+			t.Errorf("search through frontend %d, %d sent, %d dropped; want a search, 0 and 3", first, n, r.host.Stats().Overflow)
 		}
 		time.Sleep(minSearchTimeout)
 		if n := total(r.sentBy()); n != maxSearchPackets {
-			t.Errorf("%d sent after a moment", n)
+			t.Errorf("%d packets sent after the search timeout, want %d", n, maxSearchPackets)
 		}
 		r.send(m, SendOptions{})
 		if n := total(r.sentBy()); n != 1 {
-			t.Errorf("%d sent at once", n)
+			t.Errorf("%d packets sent immediately after a failed search, want 1", n)
 		}
 		time.Sleep(searchRetryDelay)
 		r.send(m, SendOptions{})
 		if second, _ := r.searchedBy(); second != 1-first {
-			t.Errorf("searched by %d, and then by %d", first, second)
+			t.Errorf("searches used frontends %d and %d, want different ones", first, second)
 		}
 	})
 }
 
-// A pong with another token changes nothing.
+// TestFalsePong checks that a pong with the wrong token is ignored.
 func TestFalsePong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, nil)
@@ -223,33 +223,34 @@ func TestFalsePong(t *testing.T) {
 		r.frontends[0].Deliver(pong)
 		synctest.Wait()
 		if n := total(r.sentBy()); n != 0 || frontendsOf(r.host).peers.byHash[hash] != nil {
-			t.Errorf("%d sent", n)
+			t.Errorf("%d packets sent after a false pong, want 0 and the peer still unknown", n)
 		}
 	})
 }
 
-// A datagram soon after a raw one that came in is probably the answer, so the search begins
-// at the same frontend.
+// TestSearchBeginsWhereRawCameIn checks that a search starts at the frontend that just received a
+// raw datagram, since the outgoing datagram is probably the reply.
 func TestSearchBeginsWhereRawCameIn(t *testing.T) {
-	for by := range 3 {
+	for via := range 3 {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRig(t, 3, nil)
 			defer r.stop()
 			r.listen(Raw, 0)
 			for range 5 {
-				r.frontends[by].Deliver(sam.Packet{Protocol: 18, Data: []byte("question")})
+				r.frontends[via].Deliver(sam.Packet{Protocol: 18, Data: []byte("question")})
 				synctest.Wait()
 				m, _ := toUnknown(t)
 				r.send(m, SendOptions{})
-				if got, _ := r.searchedBy(); got != by {
-					t.Errorf("searched by %d, want %d", got, by)
+				if got, _ := r.searchedBy(); got != via {
+					t.Errorf("search through frontend %d, want %d", got, via)
 				}
 			}
 		})
 	}
 }
 
-// A peer is not pinged if it must not get our LeaseSet, or by a Host that cannot sign.
+// TestNoSearch checks that a peer is not pinged if it must not receive our LeaseSet, or if the Host
+// cannot sign.
 func TestNoSearch(t *testing.T) {
 	for _, c := range []struct {
 		signs bool
@@ -268,14 +269,14 @@ func TestNoSearch(t *testing.T) {
 				synctest.Wait()
 				sent := r.frontends[0].Sent()
 				if len(sent) != 1 || sent[0].Protocol != 18 {
-					t.Errorf("sent %d packets, want the message alone and at once", len(sent))
+					t.Errorf("sent %d packets, want only the message, immediately", len(sent))
 				}
 			})
 		})
 	}
 }
 
-// acks counts the acks and keep-alives that went out.
+// acks returns the number of acks and keep-alives sent.
 func (r *rig) acks() int {
 	n := 0
 	for _, packets := range r.collect(isPlainPing) {
@@ -284,7 +285,7 @@ func (r *rig) acks() int {
 	return n
 }
 
-// A peer whose datagrams get no answer is pinged now and then.
+// TestDatagramsAreAcked checks that a peer whose datagrams get no reply is pinged periodically.
 func TestDatagramsAreAcked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 2, nil)
@@ -292,8 +293,8 @@ func TestDatagramsAreAcked(t *testing.T) {
 		remote := r.remote()
 		r.listen(Datagram, 7)
 		for i, want := range []int{1, 0, 0, 1} {
-			r.hear(1, remote)
-			time.Sleep(ackDelay) // the bubble's clock
+			r.deliverFrom(1, remote)
+			time.Sleep(ackDelay) // virtual time
 			if got := r.acks(); got != want {
 				t.Errorf("%d acks after %d s, want %d", got, 7*i, want)
 			}
@@ -302,7 +303,8 @@ func TestDatagramsAreAcked(t *testing.T) {
 	})
 }
 
-// A peer that gets answers is not pinged, nor is one that does not sign.
+// TestNoAckNeeded checks that neither a peer that gets replies nor one that does not sign is
+// pinged.
 func TestNoAckNeeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, nil)
@@ -319,12 +321,12 @@ func TestNoAckNeeded(t *testing.T) {
 			r.frontends[0].Deliver(answered.Datagram2(7, "x"))
 		}
 		if got := r.acks(); got > 1 { // one may be a keep-alive
-			t.Errorf("%d pings to a peer that gets answers", got)
+			t.Errorf("%d pings to a peer that gets replies, want at most 1", got)
 		}
 	})
 }
 
-// An ack needs a key to sign with.
+// TestNoAckWithoutSigner checks that a Host without a signing key sends no acks.
 func TestNoAckWithoutSigner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, func(c *Config) { c.Signer = nil })
@@ -332,60 +334,61 @@ func TestNoAckWithoutSigner(t *testing.T) {
 		r.listen(Datagram3, 7)
 		r.frontends[0].Deliver(backendtest.NewRemote(t, r.keys.Destination).Datagram3(7, "x"))
 		if got := r.acks(); got != 0 {
-			t.Errorf("%d acks", got)
+			t.Errorf("%d acks, want 0", got)
 		}
 	})
 }
 
-// A peer that falls silent while its session is young gets one ping by its own frontend; a
-// peer that goes on sending gets none.
+// TestSilentVisitorsGetOnePing checks that a peer that goes silent while its session is young gets
+// one ping through its own frontend, and that an active peer gets none.
 func TestSilentVisitorsGetOnePing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 3, nil)
 		defer r.stop()
 		conn := r.listen(Datagram, 7)
-		silent, talker := r.remote(), r.remote()
-		r.hear(1, silent)
-		r.hear(2, talker)
+		silent, active := r.remote(), r.remote()
+		r.deliverFrom(1, silent)
+		r.deliverFrom(2, active)
 		time.Sleep(ackDelay)
 		if got := r.acks(); got != 2 {
-			t.Errorf("%d acks, want one for each", got)
+			t.Errorf("%d acks, want one for each peer", got)
 		}
 		for range 20 {
-			r.hear(2, talker)
-			write(t, conn, i2p.NewAddr(talker.Destination, 7), "answer") // or it would be acked
+			r.deliverFrom(2, active)
+			write(t, conn, i2p.NewAddr(active.Destination, 7), "answer") // otherwise it would be acked
 			time.Sleep(keepAliveAge / 20)
 		}
 		time.Sleep(time.Second)
 		synctest.Wait()
 		sent := r.collect(isPlainPing)
 		if len(sent[1]) != 1 || total(sent) != 1 {
-			t.Fatalf("pings by frontend: %s, want one by 1", counts(sent))
+			t.Fatalf("pings per frontend = %s, want one through 1", counts(sent))
 		}
 		p := sent[1][0]
 		if p.Peer != silent.Destination {
-			t.Error("the ping goes to the one that talks")
+			t.Error("ping went to the active peer, want the silent one")
 		}
 		time.Sleep(10 * time.Minute)
 		synctest.Wait()
 		if sent := r.collect(isPlainPing); total(sent) != 0 {
-			t.Errorf("more pings: %s", counts(sent))
+			t.Errorf("later pings per frontend = %s, want none", counts(sent))
 		}
 	})
 }
 
-// With a standby router, a silent peer is pinged for five minutes.
+// TestSilentVisitorsArePingedOnWithAStandbyRouter checks that with a standby router, a silent peer
+// is pinged for five minutes.
 func TestSilentVisitorsArePingedOnWithAStandbyRouter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newStandbyRig(t, 2)
 		defer r.stop()
 		r.listen(Datagram, 7)
-		r.hear(0, r.remote())
+		r.deliverFrom(0, r.remote())
 		time.Sleep(ackDelay)
-		r.acks() // that of the datagram
+		r.acks() // discard the datagram's ack
 		time.Sleep(20 * time.Minute)
 		if pings := total(r.collect(isPlainPing)); pings != int(keepAliveDuration/keepAliveAge)+1 {
-			t.Errorf("%d pings, want one each %v for %v", pings, keepAliveAge, keepAliveDuration)
+			t.Errorf("%d pings, want one every %v for %v", pings, keepAliveAge, keepAliveDuration)
 		}
 	})
 }

@@ -66,7 +66,7 @@ func TestServicesShareADestination(t *testing.T) {
 			t.Errorf("%q, %v", got, err)
 		}
 		conn.Close()
-		r.hear(0, r.remote()) // a datagram to port 7
+		r.deliverFrom(0, r.remote()) // a datagram to port 7
 		if s := r.host.Stats(); s.Frontends[0].Out == 0 || s.Unclaimed != 0 {
 			t.Errorf("%+v", s)
 		}
