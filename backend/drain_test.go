@@ -124,13 +124,13 @@ func TestDrainingFrontendsGetNoNewPeers(t *testing.T) {
 			return map[bool]string{true: "draining", false: "others"}[len(sent[1]) > 0]
 		}
 		if got := sendAll(); got != "others" {
-			t.Errorf("packets to unknown peers go %s", got)
+			t.Errorf("frontend for packets to unknown peers = %s, want others", got)
 		}
 		r.frontends[0].Kill()
 		r.frontends[2].Kill()
 		synctest.Wait()
 		if got := sendAll(); got != "draining" {
-			t.Errorf("without others, packets to unknown peers go %s", got)
+			t.Errorf("frontend for packets to unknown peers with no other up = %s, want draining", got)
 		}
 	})
 }

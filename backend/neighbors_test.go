@@ -160,7 +160,7 @@ func TestStreamToSelf(t *testing.T) {
 		}()
 		got, err := io.ReadAll(conn)
 		if err != nil || !bytes.Equal(got, want) {
-			t.Errorf("%d of %d bytes came, %v", len(got), len(want), err)
+			t.Errorf("received %d of %d bytes, %v; want all intact", len(got), len(want), err)
 		}
 		conn.Close()
 	})
