@@ -16,13 +16,12 @@ import (
 	"github.com/onelease/onelease/test/i2pd/samclient"
 )
 
-// The tests of this file run against stock i2pd; see package test/i2pd for
-// how to turn them on.
+// The tests in this file run against stock i2pd. See package test/i2pd for how to enable them.
 func TestMain(m *testing.M) { os.Exit(i2pd.Main(m)) }
 
-var record = flag.String("record", "", "`file` for the frames of TestLive's first client, as in testdata")
+var record = flag.String("record", "", "record the frames of TestLive's first client to `file`, in the format of testdata")
 
-// TestLive tests all functions of a Client, on two routers of a network.
+// TestLive tests all methods of a Client, on two routers of a network.
 func TestLive(t *testing.T) {
 	net := i2pd.Start(t, i2pd.Config{Killable: []int{10, 11}})
 	a := newParty(t, net.Router(10).I2CPAddr(), *record)
@@ -36,7 +35,7 @@ func TestLive(t *testing.T) {
 	t.Run("latency", func(t *testing.T) { liveLatency(t, a, b) })
 	t.Run("reconfigure", func(t *testing.T) { liveReconfigure(t, a) })
 	t.Run("duplicate", func(t *testing.T) { liveDuplicate(t, a) })
-	t.Run("unasked", func(t *testing.T) { liveUnasked(t, a, b) })
+	t.Run("unsolicited LeaseSet", func(t *testing.T) { liveUnsolicited(t, a, b) })
 	t.Run("unanswered", func(t *testing.T) { liveUnanswered(t, net.Router(10).I2CPAddr()) })
 	t.Run("frozen", func(t *testing.T) { liveFrozen(t, net.Router(10), a) })
 	t.Run("restart", func(t *testing.T) { liveRestart(t, net.Router(10), a) })
@@ -48,7 +47,7 @@ func liveLookups(t *testing.T, a, b *party) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	begin := time.Now()
-	for again := time.Tick(200 * time.Millisecond); ; <-again { // i2pd finds nothing before it has tunnels
+	for retry := time.Tick(200 * time.Millisecond); ; <-retry { // i2pd's lookups fail until it has tunnels
 		dest, err := a.LookupHash(ctx, b.keys.Destination.Hash())
 		if err == nil && dest == b.keys.Destination {
 			break
@@ -59,35 +58,35 @@ func liveLookups(t *testing.T, a, b *party) {
 	}
 	t.Logf("b found after %v", time.Since(begin))
 	if dest, err := a.LookupName(ctx, b.keys.Destination.Base32()); err != nil || dest != b.keys.Destination {
-		t.Errorf("look up b by b32: %v", err)
+		t.Errorf("LookupName of b's b32 address failed or returned another Destination: %v", err)
 	}
 	for _, name := range []string{"nobody.i2p", "x.b32.i2p", ""} {
 		begin = time.Now()
 		_, err := a.LookupName(ctx, name)
 		t.Logf("look up %q: %v after %v", name, err, time.Since(begin))
 		if !errors.Is(err, i2cp.ErrNotFound) {
-			t.Errorf("look up %q: %v", name, err)
+			t.Errorf("LookupName(%q) = %v, want ErrNotFound", name, err)
 		}
 	}
 	begin = time.Now()
 	_, err := a.LookupHash(ctx, i2p.Hash{1})
-	t.Logf("look up nobody's hash: %v after %v", err, time.Since(begin))
+	t.Logf("look up an unknown hash: %v after %v", err, time.Since(begin))
 	if !errors.Is(err, i2cp.ErrNotFound) {
-		t.Errorf("look up nobody's hash: %v", err)
+		t.Errorf("LookupHash of an unknown hash = %v, want ErrNotFound", err)
 	}
 }
 
-// liveMessages lets b answer first: i2pd 2.58 sends nothing between the first message of a new
-// session and its answer, but reports that it did.
+// liveMessages lets b reply first, because i2pd 2.58 sends nothing between the first message of a
+// new session and its reply, although it reports success.
 func liveMessages(t *testing.T, a, b *party) {
-	a.until(t, b, []byte("there"))
-	b.until(t, a, []byte("back"))
+	a.deliver(t, b, []byte("there"))
+	b.deliver(t, a, []byte("back"))
 	for _, size := range []int{0, 1, 1000, 30000, i2cp.MaxData} {
 		data := make([]byte, size)
 		begin := time.Now()
-		got := a.until(t, b, data)
+		got := a.deliver(t, b, data)
 		if got.FromPort != 11 || got.ToPort != 22 || got.Protocol != i2cp.ProtocolRaw || len(got.Data) != size {
-			t.Errorf("b got ports %d, %d, protocol %d, %d bytes", got.FromPort, got.ToPort, got.Protocol, len(got.Data))
+			t.Errorf("b received ports %d, %d, protocol %d, %d bytes; want 11, 22, raw, %d bytes", got.FromPort, got.ToPort, got.Protocol, len(got.Data), size)
 		}
 		t.Logf("%d bytes after %v", size, time.Since(begin))
 	}
@@ -99,26 +98,26 @@ func liveMessages(t *testing.T, a, b *party) {
 		t.Fatal(err)
 	}
 	if status := a.status(t, 99); status != i2cp.StatusNoLeaseSet {
-		t.Errorf("message to nobody: %v", status)
+		t.Errorf("status of a message to an unknown Destination = %v, want StatusNoLeaseSet", status)
 	}
 }
 
-// liveLatency sends two messages at a time in both directions: i2pd leaves Nagle's algorithm
-// on, so that the second waits if we acknowledge late.
+// liveLatency sends two messages at a time in both directions. i2pd leaves Nagle's algorithm on, so
+// the second message is delayed if the client acknowledges late.
 func liveLatency(t *testing.T, a, b *party) {
 	var trips []time.Duration
 	for range 200 {
 		begin := time.Now()
-		a.two(t, b)
-		b.two(t, a)
+		a.sendTwo(t, b)
+		b.sendTwo(t, a)
 		trips = append(trips, time.Since(begin))
 	}
 	slices.Sort(trips)
-	t.Logf("two messages to and fro: p50 %v, p90 %v, p99 %v, most %v", trips[100], trips[180], trips[198], trips[199])
+	t.Logf("round trip of two messages: p50 %v, p90 %v, p99 %v, max %v", trips[100], trips[180], trips[198], trips[199])
 }
 
-// two sends two messages and waits for both.
-func (p *party) two(t *testing.T, to *party) {
+// sendTwo sends two messages and waits for both.
+func (p *party) sendTwo(t *testing.T, to *party) {
 	t.Helper()
 	for range 2 {
 		if err := p.Send(to.keys.Destination, 0, 0, i2cp.ProtocolRaw, make([]byte, 100), i2cp.SendOptions{}); err != nil {
@@ -148,7 +147,7 @@ func liveReconfigure(t *testing.T, a *party) {
 		t.Fatal(err)
 	}
 	if err := a.Reconfigure(t.Context(), signed); !errors.Is(err, i2cp.ErrInvalidSession) {
-		t.Errorf("with another Destination: %v", err)
+		t.Errorf("Reconfigure with another Destination = %v, want ErrInvalidSession", err)
 	}
 }
 
@@ -160,32 +159,32 @@ func liveDuplicate(t *testing.T, a *party) {
 	case err := <-twin.done:
 		t.Logf("Run returned: %v", err)
 		if !errors.Is(err, i2cp.ErrInvalidSession) {
-			t.Errorf("Run returned %v", err)
+			t.Errorf("Run = %v, want ErrInvalidSession", err)
 		}
 	case <-time.After(time.Minute):
-		t.Error("the router took the Destination twice")
+		t.Error("the router accepted a second session for the same Destination")
 	}
 }
 
-// liveUnasked installs a newer LeaseSet without a request.
-func liveUnasked(t *testing.T, a, b *party) {
+// liveUnsolicited installs a newer LeaseSet without a request.
+func liveUnsolicited(t *testing.T, a, b *party) {
 	if err := a.install(); err != nil {
 		t.Fatal(err)
 	}
-	b.until(t, a, []byte("after an unasked LeaseSet"))
+	b.deliver(t, a, []byte("after an unsolicited LeaseSet"))
 }
 
-// liveUnanswered does not answer a request and measures the router's patience.
+// liveUnanswered ignores a LeaseSet request, and measures the router's timeout.
 func liveUnanswered(t *testing.T, addr string) {
 	mute := newParty(t, addr, "")
 	mute.mute.Store(true)
 	mute.start()
-	asked := <-mute.asked
+	asked := <-mute.requested
 	err := <-mute.downs
 	took := time.Since(asked)
 	t.Logf("unanswered: %v after %v", err, took)
 	if !errors.Is(err, i2cp.ErrDisconnected) || took < 9*time.Second || took > 30*time.Second {
-		t.Errorf("unanswered: %v after %v", err, took)
+		t.Errorf("SessionDown error = %v after %v, want ErrDisconnected after 9s to 30s", err, took)
 	}
 }
 
@@ -199,7 +198,7 @@ func liveFrozen(t *testing.T, r *i2pd.Router, a *party) {
 	err := <-a.downs
 	t.Logf("frozen: %v after %v", err, time.Since(begin))
 	if !errors.Is(err, i2cp.ErrUnresponsive) {
-		t.Errorf("frozen: %v", err)
+		t.Errorf("SessionDown error for a frozen router = %v, want ErrUnresponsive", err)
 	}
 	if err := r.Continue(); err != nil {
 		t.Fatal(err)
@@ -217,12 +216,12 @@ func liveRestart(t *testing.T, r *i2pd.Router, a *party) {
 	err := <-a.downs
 	t.Logf("killed: %v after %v", err, time.Since(begin))
 	if !errors.Is(err, i2cp.ErrDisconnected) {
-		t.Errorf("killed: %v", err)
+		t.Errorf("SessionDown error for a killed router = %v, want ErrDisconnected", err)
 	}
 	err = <-a.downs
-	t.Logf("then: %v", err)
+	t.Logf("reconnect: %v", err)
 	if !errors.Is(err, i2cp.ErrUnreachable) {
-		t.Errorf("then: %v", err)
+		t.Errorf("SessionDown error on reconnect = %v, want ErrUnreachable", err)
 	}
 	if err := r.Restart(t.Context()); err != nil {
 		t.Fatal(err)
@@ -232,10 +231,10 @@ func liveRestart(t *testing.T, r *i2pd.Router, a *party) {
 	t.Logf("up again after %v", time.Since(begin))
 }
 
-// TestLiveSignatureTypes has a Destination for each type of key that i2pd can make, with keys
-// of its SAM bridge and of ours. We sign the session and the LeaseSet; i2pd checks the first,
-// and the routers that store and look up the LeaseSet check that. A message must arrive, and an
-// Ed25519 Destination on another router must find it.
+// TestLiveSignatureTypes runs a Destination for each key type that i2pd can generate, with keys
+// from its SAM bridge and from package i2p. The client signs the session, which i2pd verifies, and
+// the LeaseSet, which the routers that store and look it up verify. An Ed25519 Destination on
+// another router must find each Destination and deliver a message to it.
 func TestLiveSignatureTypes(t *testing.T) {
 	net := i2pd.Start(t, i2pd.Config{Killable: []int{10, 11}})
 	finder := newParty(t, net.Router(11).I2CPAddr(), "")
@@ -247,7 +246,7 @@ func TestLiveSignatureTypes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for name, keys := range map[string]*i2p.Keys{"ours": ours, "theirs": theirKeys(t, net.Router(10).SAMAddr(), kind)} {
+		for name, keys := range map[string]*i2p.Keys{"ours": ours, "theirs": generateWithSAM(t, net.Router(10).SAMAddr(), kind)} {
 			p := newParty(t, net.Router(10).I2CPAddr(), "")
 			p.keys = keys
 			p.start()
@@ -259,8 +258,8 @@ func TestLiveSignatureTypes(t *testing.T) {
 	}
 }
 
-// theirKeys returns keys of i2pd's DEST GENERATE.
-func theirKeys(t *testing.T, bridge string, kind i2p.SigType) *i2p.Keys {
+// generateWithSAM returns keys from i2pd's DEST GENERATE.
+func generateWithSAM(t *testing.T, bridge string, kind i2p.SigType) *i2p.Keys {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -270,7 +269,7 @@ func theirKeys(t *testing.T, bridge string, kind i2p.SigType) *i2p.Keys {
 	}
 	keys, err := i2p.ParseKeysBase64(private)
 	if err != nil || keys.SigType() != kind || keys.Destination.Base64() != public {
-		t.Fatalf("%v: read as %v, %v", kind, keys, err)
+		t.Fatalf("%v: ParseKeysBase64 = %v, %v; want the generated keys", kind, keys, err)
 	}
 	return keys
 }
@@ -280,7 +279,7 @@ func liveType(t *testing.T, p, finder *party) {
 	p.waitUp()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	for again := time.Tick(200 * time.Millisecond); ; <-again {
+	for retry := time.Tick(200 * time.Millisecond); ; <-retry {
 		dest, err := finder.LookupHash(ctx, p.keys.Destination.Hash())
 		if err == nil && dest == p.keys.Destination {
 			break
@@ -289,6 +288,6 @@ func liveType(t *testing.T, p, finder *party) {
 			t.Fatalf("look up: %v", err)
 		}
 	}
-	finder.until(t, p, []byte("there"))
+	finder.deliver(t, p, []byte("there"))
 	t.Logf("found and reached after %v", time.Since(begin))
 }

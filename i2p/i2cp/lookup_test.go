@@ -10,23 +10,24 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// found is the result of a lookup.
-type found struct {
+// A lookupResult is the result of a lookup.
+type lookupResult struct {
 	dest i2p.Destination
 	err  error
 }
 
-// ask starts a lookup, and lets the router's end read it.
-func ask(end *routerEnd, lookup func() (i2p.Destination, error)) (HostLookup, <-chan found) {
+// startLookup starts a lookup, and returns the request that the router received and a channel for
+// the result.
+func startLookup(end *routerEnd, lookup func() (i2p.Destination, error)) (HostLookup, <-chan lookupResult) {
 	end.Helper()
-	result := make(chan found, 1)
+	result := make(chan lookupResult, 1)
 	go func() {
 		dest, err := lookup()
-		result <- found{dest, err}
+		result <- lookupResult{dest, err}
 	}()
 	m, err := ParseHostLookup(end.expect(TypeHostLookup))
 	if err != nil || m.Session != testSession {
-		end.Fatalf("router got %+v, %v", m, err)
+		end.Fatalf("HostLookup = %+v, %v; want one for the test session", m, err)
 	}
 	return m, result
 }
@@ -34,28 +35,28 @@ func ask(end *routerEnd, lookup func() (i2p.Destination, error)) (HostLookup, <-
 func TestLookups(t *testing.T) {
 	bubble(t, nil, func(r *rig) {
 		end, dest := r.establish(), testKeys.Destination
-		m1, hash := ask(end, func() (i2p.Destination, error) { return r.LookupHash(r.Context(), dest.Hash()) })
-		m2, name := ask(end, func() (i2p.Destination, error) { return r.LookupName(r.Context(), "a.i2p") })
-		m3, b32 := ask(end, func() (i2p.Destination, error) { return r.LookupName(r.Context(), dest.Base32()) })
+		m1, hash := startLookup(end, func() (i2p.Destination, error) { return r.LookupHash(r.Context(), dest.Hash()) })
+		m2, name := startLookup(end, func() (i2p.Destination, error) { return r.LookupName(r.Context(), "a.i2p") })
+		m3, b32 := startLookup(end, func() (i2p.Destination, error) { return r.LookupName(r.Context(), dest.Base32()) })
 		if m1.Kind != LookupByHash || m1.Hash != dest.Hash() || m1.Timeout != lookupTimeout {
-			r.Errorf("by hash: %+v", m1)
+			r.Errorf("request for a hash = %+v, want LookupByHash with the hash and the default timeout", m1)
 		}
 		if m2.Kind != LookupByName || m2.Name != "a.i2p" {
-			r.Errorf("by name: %+v", m2)
+			r.Errorf("request for a name = %+v, want LookupByName for a.i2p", m2)
 		}
 		if m3.Kind != LookupByHash || m3.Hash != dest.Hash() {
-			r.Errorf("by b32: %+v", m3)
+			r.Errorf("request for a b32 address = %+v, want LookupByHash with its hash", m3)
 		}
-		end.send(HostReply{testSession, m3.Request, HostFound, dest, nil}) // in another order
+		end.send(HostReply{testSession, m3.Request, HostFound, dest, nil}) // reply out of order
 		end.send(HostReply{testSession, m2.Request, HostFailure, i2p.Destination{}, nil})
 		end.send(HostReply{testSession, m1.Request, HostFound, dest, nil})
-		for i, result := range []<-chan found{hash, b32} {
+		for i, result := range []<-chan lookupResult{hash, b32} {
 			if got := <-result; got.err != nil || got.dest != dest {
-				r.Errorf("lookup %d: %+v", i, got)
+				r.Errorf("lookup %d = %+v, want the Destination", i, got)
 			}
 		}
 		if got := <-name; !errors.Is(got.err, ErrNotFound) {
-			r.Errorf("not found: %v", got.err)
+			r.Errorf("lookup of an unknown name = %v, want ErrNotFound", got.err)
 		}
 	})
 }
@@ -63,10 +64,10 @@ func TestLookups(t *testing.T) {
 func TestLookupOfAnotherHash(t *testing.T) {
 	bubble(t, nil, func(r *rig) {
 		end := r.establish()
-		m, result := ask(end, func() (i2p.Destination, error) { return r.LookupHash(r.Context(), i2p.Hash{1}) })
+		m, result := startLookup(end, func() (i2p.Destination, error) { return r.LookupHash(r.Context(), i2p.Hash{1}) })
 		end.send(HostReply{testSession, m.Request, HostFound, testKeys.Destination, nil})
 		if got := <-result; !errors.Is(got.err, ErrNotFound) || !got.dest.IsZero() {
-			r.Errorf("got %+v", got)
+			r.Errorf("lookup answered with another Destination = %+v, want ErrNotFound", got)
 		}
 	})
 }
@@ -74,28 +75,29 @@ func TestLookupOfAnotherHash(t *testing.T) {
 func TestLookupEnds(t *testing.T) {
 	bubble(t, nil, func(r *rig) {
 		if _, err := r.LookupName(r.Context(), "a.i2p"); !errors.Is(err, ErrNoSession) {
-			r.Errorf("without a session: %v", err)
+			r.Errorf("lookup without a session = %v, want ErrNoSession", err)
 		}
 		end := r.establish()
 		ctx, cancel := context.WithTimeout(r.Context(), time.Second)
 		defer cancel()
-		m, result := ask(end, func() (i2p.Destination, error) { return r.LookupHash(ctx, i2p.Hash{}) })
+		m, result := startLookup(end, func() (i2p.Destination, error) { return r.LookupHash(ctx, i2p.Hash{}) })
 		if m.Timeout != time.Second {
-			r.Errorf("the router is told %v", m.Timeout)
+			r.Errorf("request timeout = %v, want 1s", m.Timeout)
 		}
 		if got := <-result; !errors.Is(got.err, context.DeadlineExceeded) {
-			r.Errorf("no answer: %v", got.err)
+			r.Errorf("unanswered lookup = %v, want context.DeadlineExceeded", got.err)
 		}
-		_, result = ask(end, func() (i2p.Destination, error) { return r.LookupName(r.Context(), "a.i2p") })
+		_, result = startLookup(end, func() (i2p.Destination, error) { return r.LookupName(r.Context(), "a.i2p") })
 		end.conn.Close()
 		if got := <-result; !errors.Is(got.err, ErrNoSession) {
-			r.Errorf("end of session: %v", got.err)
+			r.Errorf("lookup when the session closes = %v, want ErrNoSession", got.err)
 		}
 		next[down](r)
 	})
 }
 
-// Unanswered lookups are limited and leave nothing behind.
+// TestLookupsAreBounded checks that the number of unanswered lookups is limited, and that they are
+// removed when they time out.
 func TestLookupsAreBounded(t *testing.T) {
 	bubble(t, nil, func(r *rig) {
 		end := r.establish()
@@ -105,12 +107,12 @@ func TestLookupsAreBounded(t *testing.T) {
 		}
 		synctest.Wait()
 		if _, err := r.LookupHash(r.Context(), i2p.Hash{}); !errors.Is(err, ErrQueueFull) {
-			r.Errorf("one too many: %v", err)
+			r.Errorf("lookup beyond maxLookups = %v, want ErrQueueFull", err)
 		}
 		time.Sleep(lookupTimeout)
 		synctest.Wait()
 		if n := len(r.current.Load().lookups.waiting); n != 0 {
-			r.Errorf("%d lookups are left", n)
+			r.Errorf("%d lookups are pending after the timeout, want 0", n)
 		}
 	})
 }
@@ -122,7 +124,7 @@ func TestReconfigure(t *testing.T) {
 			r.Fatal(err)
 		}
 		if err := r.Reconfigure(r.Context(), signed); err != ErrNoSession {
-			r.Errorf("without a session: %v", err)
+			r.Errorf("Reconfigure without a session = %v, want ErrNoSession", err)
 		}
 		end := r.establish()
 		for state, want := range map[SessionState]error{SessionUpdated: nil, SessionInvalid: ErrInvalidSession} {
@@ -130,68 +132,68 @@ func TestReconfigure(t *testing.T) {
 			go func() { result <- r.Reconfigure(r.Context(), signed) }()
 			m, err := ParseReconfigureSession(end.expect(TypeReconfigureSession))
 			if err != nil || m.Session != testSession || string(m.Config) != string(signed) {
-				r.Errorf("router got %+v, %v", m, err)
+				r.Errorf("ReconfigureSession = %+v, %v; want the session and its signed configuration", m, err)
 			}
 			end.send(SessionStatus{testSession, state})
 			if err := <-result; !errors.Is(err, want) {
-				r.Errorf("%v: %v", state, err)
+				r.Errorf("Reconfigure answered with %v = %v, want %v", state, err, want)
 			}
 		}
 		go end.answer()
 		start := time.Now()
 		if err := r.Reconfigure(r.Context(), signed); !errors.Is(err, ErrUnresponsive) || time.Since(start) != 10*time.Second {
-			r.Errorf("no answer: %v after %v", err, time.Since(start))
+			r.Errorf("unanswered Reconfigure = %v after %v, want ErrUnresponsive after 10s", err, time.Since(start))
 		}
-		end.send(SessionStatus{testSession, SessionUpdated}) // too late, and not for the next
+		end.send(SessionStatus{testSession, SessionUpdated}) // a late reply must not count for the next call
 		synctest.Wait()
 		if err := r.Reconfigure(r.Context(), signed); !errors.Is(err, ErrUnresponsive) {
-			r.Errorf("no answer but to the last: %v", err)
+			r.Errorf("Reconfigure after a late reply to the previous call = %v, want ErrUnresponsive", err)
 		}
 	})
 }
 
-// Routers answer lookups with options in these ways.
+// TestLookupOptions covers the ways in which routers answer a lookup with options.
 func TestLookupOptions(t *testing.T) {
 	dest, service := testKeys.Destination, i2p.Mapping{"_smtp._tcp": "1 86400 0 0 25 a.b32.i2p"}
 	for name, c := range map[string]struct {
 		answer  HostReply
-		then    *HostReply // to the lookup without options, if there is one
+		then    *HostReply // reply to the follow-up lookup without options, if one is expected
 		dest    i2p.Destination
 		options i2p.Mapping
 		err     error
 	}{
-		"found":        {HostReply{Result: HostFound, Destination: dest, Options: service}, nil, dest, service, nil},
-		"no options":   {HostReply{Result: HostFound, Destination: dest, Options: i2p.Mapping{}}, nil, dest, i2p.Mapping{}, nil},
-		"no LeaseSet":  {HostReply{Result: HostNoLeaseSet, Destination: dest}, nil, dest, nil, ErrNoLeaseSet},
-		"neither":      {HostReply{Result: HostNoLeaseSet}, nil, i2p.Destination{}, nil, ErrNoLeaseSet},
-		"i2pd knows":   {HostReply{Result: HostFailure}, &HostReply{Result: HostFound, Destination: dest}, dest, nil, nil},
-		"old Java":     {HostReply{Result: HostUnsupported}, &HostReply{Result: HostFound, Destination: dest}, dest, nil, nil},
-		"nobody knows": {HostReply{Result: HostFailure}, &HostReply{Result: HostFailure}, i2p.Destination{}, nil, ErrNotFound},
+		"found":         {HostReply{Result: HostFound, Destination: dest, Options: service}, nil, dest, service, nil},
+		"no options":    {HostReply{Result: HostFound, Destination: dest, Options: i2p.Mapping{}}, nil, dest, i2p.Mapping{}, nil},
+		"no LeaseSet":   {HostReply{Result: HostNoLeaseSet, Destination: dest}, nil, dest, nil, ErrNoLeaseSet},
+		"neither":       {HostReply{Result: HostNoLeaseSet}, nil, i2p.Destination{}, nil, ErrNoLeaseSet},
+		"i2pd fallback": {HostReply{Result: HostFailure}, &HostReply{Result: HostFound, Destination: dest}, dest, nil, nil},
+		"old Java":      {HostReply{Result: HostUnsupported}, &HostReply{Result: HostFound, Destination: dest}, dest, nil, nil},
+		"unknown name":  {HostReply{Result: HostFailure}, &HostReply{Result: HostFailure}, i2p.Destination{}, nil, ErrNotFound},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, nil, func(r *rig) {
 				end := r.establish()
 				var options i2p.Mapping
-				m, result := ask(end, func() (d i2p.Destination, err error) {
+				m, result := startLookup(end, func() (d i2p.Destination, err error) {
 					d, options, err = r.LookupOptions(r.Context(), "a.i2p")
 					return d, err
 				})
 				if m.Kind != LookupOptionsByName || m.Name != "a.i2p" {
-					t.Errorf("asked %+v", m)
+					t.Errorf("request = %+v, want LookupOptionsByName for a.i2p", m)
 				}
 				c.answer.Session, c.answer.Request = testSession, m.Request
 				end.send(c.answer)
 				if c.then != nil {
 					plain, err := ParseHostLookup(end.expect(TypeHostLookup))
 					if err != nil || plain.Kind != LookupByName {
-						t.Fatalf("then asked %+v, %v", plain, err)
+						t.Fatalf("follow-up request = %+v, %v; want LookupByName", plain, err)
 					}
 					c.then.Session, c.then.Request = testSession, plain.Request
 					end.send(*c.then)
 				}
 				got := <-result
 				if got.dest != c.dest || !errors.Is(got.err, c.err) || len(options) != len(c.options) || (options == nil) != (c.options == nil) {
-					t.Errorf("got %v, %v, %v", got.dest, options, got.err)
+					t.Errorf("LookupOptions = %v, %v, %v; want %v, %v, %v", got.dest, options, got.err, c.dest, c.options, c.err)
 				}
 			})
 		})

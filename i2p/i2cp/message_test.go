@@ -18,7 +18,7 @@ import (
 	_ "github.com/onelease/onelease/internal/testkit/seeded"
 )
 
-// testKeys are made once, since new ones for each case are slow.
+// testKeys is generated once, because generating keys for each case is slow.
 var testKeys = func() *i2p.Keys {
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
@@ -52,8 +52,8 @@ type frame interface {
 	AppendFrame(b []byte) ([]byte, error)
 }
 
-// roundTrip encodes m after some other bytes, reads it back through a
-// FrameReader and compares.
+// roundTrip encodes m after a prefix, reads it back through a FrameReader, and compares the result
+// with m.
 func roundTrip[M frame](t *rapid.T, m M, want MessageType, parse func([]byte) (M, error)) {
 	prefix := []byte("prefix")
 	b, err := m.AppendFrame(prefix)
@@ -61,11 +61,11 @@ func roundTrip[M frame](t *rapid.T, m M, want MessageType, parse func([]byte) (M
 		t.Fatalf("%v: %v", want, err)
 	}
 	if !bytes.HasPrefix(b, prefix) {
-		t.Fatalf("%v: the buffer's content before it is gone", want)
+		t.Fatalf("%v: AppendFrame overwrote the buffer's prefix", want)
 	}
 	kind, body, err := NewFrameReader(bytes.NewReader(b[len(prefix):])).Next()
 	if err != nil || kind != want {
-		t.Fatalf("read back %v, %v, want %v", kind, err, want)
+		t.Fatalf("frame type = %v, %v; want %v", kind, err, want)
 	}
 	got, err := parse(body)
 	if err != nil {
@@ -76,7 +76,7 @@ func roundTrip[M frame](t *rapid.T, m M, want MessageType, parse func([]byte) (M
 	}
 	for n := range body {
 		if _, err := parse(body[:n]); err != nil && !errors.Is(err, i2p.ErrTruncated) && !errors.Is(err, i2p.ErrInvalid) {
-			t.Fatalf("%v cut to %d bytes: %v", want, n, err)
+			t.Fatalf("%v truncated to %d bytes: error %v, want ErrTruncated or ErrInvalid", want, n, err)
 		}
 	}
 }
@@ -151,9 +151,9 @@ func TestRoundTripLookup(t *testing.T) {
 	})
 }
 
-func drawLeases(t *rapid.T, most int) []i2p.Lease {
+func drawLeases(t *rapid.T, maxLeases int) []i2p.Lease {
 	var leases []i2p.Lease
-	for i := rapid.IntRange(0, most).Draw(t, "leases"); i > 0; i-- {
+	for i := rapid.IntRange(0, maxLeases).Draw(t, "leases"); i > 0; i-- {
 		end := rapid.Int64Range(0, 0xffffffff).Draw(t, "end")
 		leases = append(leases, i2p.Lease{Gateway: drawHash(t, "gateway"), Tunnel: rapid.Uint32().Draw(t, "tunnel"), End: time.UnixMilli(end * 1000)})
 	}
@@ -171,7 +171,7 @@ func TestRoundTripLeaseSets(t *testing.T) {
 	})
 }
 
-// signLeaseSet returns a LeaseSet of testKeys for ten minutes.
+// signLeaseSet returns a ten-minute LeaseSet signed with testKeys.
 func signLeaseSet(t interface{ Fatal(...any) }, published time.Time, leases []i2p.Lease) []byte {
 	ls := i2p.LeaseSet2{
 		Destination: testKeys.Destination,
@@ -199,19 +199,19 @@ func TestSessionConfig(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got.Destination != testKeys.Destination || !reflect.DeepEqual(got.Options, options) || !got.Date.Equal(date) {
-		t.Errorf("got %+v", got)
+		t.Errorf("ParseSessionConfig = %+v, want the Destination, options and date that were signed", got)
 	}
 	if err := got.Verify(); err != nil {
 		t.Error(err)
 	}
 	got.Options["inbound.quantity"] = "4"
 	if err := got.Verify(); !errors.Is(err, i2p.ErrSignature) {
-		t.Errorf("changed options verify: %v", err)
+		t.Errorf("Verify with modified options = %v, want ErrSignature", err)
 	}
 }
 
-// A configuration signed by a transient key verifies if the Destination has signed that key,
-// and not with the offline signature of another key.
+// TestOfflineSessionConfig checks that a configuration signed by a transient key verifies only if
+// its own Destination has signed that key.
 func TestOfflineSessionConfig(t *testing.T) {
 	transient, err := i2p.GenerateKeys()
 	if err != nil {
@@ -234,7 +234,7 @@ func TestOfflineSessionConfig(t *testing.T) {
 	}
 	got.Destination = transient.Destination
 	if err := got.Verify(); !errors.Is(err, i2p.ErrSignature) {
-		t.Errorf("with another's permission: %v, want ErrSignature", err)
+		t.Errorf("Verify with another Destination's delegation = %v, want ErrSignature", err)
 	}
 	for _, bad := range []i2p.Mapping{
 		{optionTransientKey: "7:AAAA"},
@@ -260,7 +260,7 @@ func TestEncodeTooBig(t *testing.T) {
 	} {
 		b, err := m.AppendFrame([]byte("before"))
 		if err == nil || string(b) != "before" {
-			t.Errorf("%T: error %v, left %d bytes", m, err, len(b))
+			t.Errorf("%T: AppendFrame returned error %v and %d bytes, want an error and the buffer unchanged", m, err, len(b))
 		}
 	}
 }
@@ -274,19 +274,19 @@ func TestFrameReaderLimits(t *testing.T) {
 		{"half a header", "\x00\x00", io.ErrUnexpectedEOF},
 		{"half a body", "\x00\x00\x00\x05\x01abc", io.ErrUnexpectedEOF},
 		{"too long", "\x00\x01\x00\x00\x01", ErrTooBig},
-		{"absurd", "\xff\xff\xff\xff\x01", ErrTooBig},
+		{"maximum length", "\xff\xff\xff\xff\x01", ErrTooBig},
 	} {
 		if _, _, err := NewFrameReader(bytes.NewReader([]byte(c.in))).Next(); !errors.Is(err, c.want) {
-			t.Errorf("%s: %v, want %v", c.name, err, c.want)
+			t.Errorf("%s: Next = %v, want %v", c.name, err, c.want)
 		}
 	}
 }
 
-// Dates that would overflow are refused.
+// TestAbsurdDates checks that dates that would overflow are refused.
 func TestAbsurdDates(t *testing.T) {
 	for _, body := range []string{"\xff\xff\xff\xff\xff\xff\xff\xff\x00", "\x7f\xff\xff\xff\xff\xff\xff\xff\x00"} {
 		if m, err := ParseSetDate([]byte(body)); !errors.Is(err, i2p.ErrInvalid) {
-			t.Errorf("%x: %v, %v", body, m, err)
+			t.Errorf("ParseSetDate(%x) = %v, %v; want ErrInvalid", body, m, err)
 		}
 	}
 }
@@ -300,18 +300,18 @@ func TestFrameReaderWhole(t *testing.T) {
 		t.Fatal(err)
 	}
 	if kind, got, err := r.Next(); kind != 99 || len(got) != 0 || err != nil {
-		t.Errorf("empty frame: %v, %d bytes, %v", kind, len(got), err)
+		t.Errorf("empty frame = type %v, %d bytes, %v; want type 99 and no body", kind, len(got), err)
 	}
 	if kind, got, err := r.Next(); kind != 31 || !bytes.Equal(got, body) || err != nil {
-		t.Errorf("biggest frame: %v, %d bytes, %v", kind, len(got), err)
+		t.Errorf("largest frame = type %v, %d bytes, %v; want type 31 and the whole body", kind, len(got), err)
 	}
 	if _, _, err := r.Next(); err != io.EOF {
-		t.Errorf("end: %v", err)
+		t.Errorf("Next after the last frame = %v, want io.EOF", err)
 	}
 }
 
 // golden returns the recorded frames of a session with a real router.
-func golden(t *testing.T) (who []string, kinds []MessageType, bodies [][]byte) {
+func golden(t *testing.T) (senders []string, kinds []MessageType, bodies [][]byte) {
 	file, err := os.ReadFile("testdata/i2pd-2.45.1.frames")
 	if err != nil {
 		t.Fatal(err)
@@ -323,36 +323,36 @@ func golden(t *testing.T) (who []string, kinds []MessageType, bodies [][]byte) {
 			continue
 		}
 		if _, err := fmt.Sscanf(line, "%s %d %s", &from, &kind, &text); err != nil {
-			t.Fatalf("%q: %v", line, err)
+			t.Fatalf("parse line %q: %v", line, err)
 		}
 		body, err := hex.DecodeString(text)
 		if err != nil {
 			t.Fatal(err)
 		}
-		who, kinds, bodies = append(who, from), append(kinds, kind), append(bodies, body)
+		senders, kinds, bodies = append(senders, from), append(kinds, kind), append(bodies, body)
 	}
-	return who, kinds, bodies
+	return senders, kinds, bodies
 }
 
-// The messages to and from i2pd are parsed, and encoded again to the same bytes.
+// TestGolden checks that recorded messages to and from i2pd parse, and encode to the same bytes.
 func TestGolden(t *testing.T) {
-	who, kinds, bodies := golden(t)
+	senders, kinds, bodies := golden(t)
 	seen := map[string]bool{}
 	for i, body := range bodies {
 		m, err := parseAny(kinds[i], body)
 		if err != nil {
-			t.Errorf("%v: %v", kinds[i], err)
+			t.Errorf("parse %v: %v", kinds[i], err)
 			continue
 		}
 		again, err := encodeAny(m, body)
 		if err != nil || !bytes.Equal(again[HeaderSize:], body) || MessageType(again[4]) != kinds[i] {
-			t.Errorf("%v %x: encoded to %x, %v", kinds[i], body, again, err)
+			t.Errorf("%v %x encodes to %x, %v; want the same bytes", kinds[i], body, again, err)
 		}
-		seen[fmt.Sprint(who[i], " ", kinds[i])] = true
+		seen[fmt.Sprint(senders[i], " ", kinds[i])] = true
 		checkGolden(t, m)
 	}
 	if len(seen) < 13 {
-		t.Errorf("only %d kinds of frames: %v", len(seen), seen)
+		t.Errorf("%d kinds of frame, want at least 13: %v", len(seen), seen)
 	}
 }
 
@@ -368,19 +368,19 @@ func checkGolden(t *testing.T, m any) {
 	switch m := m.(type) {
 	case SessionConfig:
 		if err := m.Verify(); err != nil || m.Options["inbound.quantity"] != "3" {
-			t.Errorf("%+v: %v", m.Options, err)
+			t.Errorf("session options = %+v, Verify = %v; want inbound.quantity 3 and nil", m.Options, err)
 		}
 	case SetDate:
 		if m.Version != Version || m.Date.Year() < 2024 {
-			t.Errorf("%+v", m)
+			t.Errorf("SetDate = %+v, want the client's version and a date since 2024", m)
 		}
 	case MessagePayload:
 		if p, err := new(Inflater).Parse(m.Payload); err != nil || p.FromPort != 11 || p.ToPort != 22 || p.Protocol != ProtocolRaw {
-			t.Errorf("%+v, %v", p, err)
+			t.Errorf("payload = %+v, %v; want a raw datagram from port 11 to 22", p, err)
 		}
 	case RequestVariableLeaseSet:
 		if len(m.Leases) == 0 || m.Leases[0].End.Year() < 2024 {
-			t.Errorf("%+v", m)
+			t.Errorf("RequestVariableLeaseSet = %+v, want leases dated 2024 or later", m)
 		}
 	case CreateLeaseSet2:
 		ls, _, err := i2p.ParseLeaseSet2(m.LeaseSet)
@@ -398,7 +398,7 @@ func TestTagFlags(t *testing.T) {
 		{0, 0, 0}, {1, 1, 0x11}, {2, 2, 0x11}, {3, 5, 0x21}, {40, 30, 0x79}, {159, 191, 0xee}, {160, 192, 0xff}, {65535, 65535, 0xff},
 	} {
 		if got := TagFlags(c.tags, c.threshold); got != c.want {
-			t.Errorf("%d tags, threshold %d: flags %#x, want %#x", c.tags, c.threshold, got, c.want)
+			t.Errorf("TagFlags(%d, %d) = %#x, want %#x", c.tags, c.threshold, got, c.want)
 		}
 	}
 }

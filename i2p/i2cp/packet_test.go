@@ -12,7 +12,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A sink is a connection that accepts all writes and reads as loop, repeated.
+// A sink is a connection that discards all writes, and whose reads return loop over and over.
 type sink struct {
 	net.Conn
 	loop []byte
@@ -40,7 +40,7 @@ func (c *counter) LeasesRequested([]i2p.Lease)          {}
 func (c *counter) Message(p Payload)                    { c.n += len(p.Data) }
 func (c *counter) MessageStatus(nonce uint32, _ Status) { c.n += int(nonce) }
 
-// packetClient has a session on a sink that brings the given frames.
+// packetClient returns a Client with a session on a sink that repeats the given frames.
 func packetClient(tb testing.TB, frames ...frame) (*Client, *session) {
 	var loop []byte
 	for _, m := range frames {
@@ -72,15 +72,15 @@ func send(tb testing.TB, c *Client, data []byte, expires time.Time) {
 func TestSendDoesNotAllocate(t *testing.T) {
 	c, _ := packetClient(t)
 	data, expires := make([]byte, 1730), time.Now()
-	for range 20000 { // both buffers of the queue grow to what they need
+	for range 20000 { // let both buffers of the queue grow to their working size
 		send(t, c, data, expires)
 	}
 	if n := testing.AllocsPerRun(2000, func() { send(t, c, data, expires) }); n > 0 {
-		t.Errorf("%v allocations per message", n)
+		t.Errorf("%v allocations per message, want 0", n)
 	}
 }
 
-// inbound are frames as i2pd sends them: a stored payload and a status.
+// inbound returns frames as i2pd sends them: an uncompressed payload and a status.
 func inbound() []frame {
 	return []frame{
 		MessagePayload{0, 1, AppendPayload(nil, 1, 2, ProtocolStreaming, make([]byte, 1730))},
@@ -104,14 +104,14 @@ func TestReceiveDoesNotAllocate(t *testing.T) {
 		receive(t, s)
 	}
 	if n := testing.AllocsPerRun(3000, func() { receive(t, s) }); n > 0 {
-		t.Errorf("%v allocations per frame", n)
+		t.Errorf("%v allocations per frame, want 0", n)
 	}
 	if got := c.Stats(); got.Malformed > 0 || got.Received < 1500 {
-		t.Errorf("stats %+v", got)
+		t.Errorf("Stats = %+v, want none malformed and at least 1500 received", got)
 	}
 }
 
-// Java routers compress payloads.
+// TestReceiveCompressed checks compressed payloads, as Java routers send them.
 func TestReceiveCompressed(t *testing.T) {
 	text := bytes.Repeat([]byte("GET / HTTP/1.1\r\nHost: example.i2p\r\n"), 40)
 	var packed bytes.Buffer
@@ -124,7 +124,7 @@ func TestReceiveCompressed(t *testing.T) {
 		receive(t, s)
 	}
 	if got := c.handler.(*counter).n; got != 3*len(text) {
-		t.Errorf("got %d bytes, want %d", got, 3*len(text))
+		t.Errorf("handler received %d bytes, want %d", got, 3*len(text))
 	}
 }
 

@@ -20,27 +20,27 @@ import (
 	"github.com/onelease/onelease/i2p/i2cp"
 )
 
-// A party is a Client with its own keys that answers each request for a LeaseSet at once.
+// A party is a Client with its own keys that immediately answers each request for a LeaseSet.
 type party struct {
 	*i2cp.Client
 	t       *testing.T
 	addr    string
 	record  string
 	keys    *i2p.Keys
-	private *ecdh.PrivateKey // of the LeaseSets' encryption key
-	mute    atomic.Bool      // does not answer requests
+	private *ecdh.PrivateKey // encryption key of the LeaseSets
+	mute    atomic.Bool      // set to ignore requests
 
 	mu        sync.Mutex
 	leases    []i2p.Lease
 	published time.Time
 
-	done     chan error
-	served   atomic.Bool    // the session has a LeaseSet
-	ups      chan time.Time // the first LeaseSet of each session
-	downs    chan error
-	asked    chan time.Time
-	messages chan i2cp.Payload
-	statuses chan i2cp.MessageStatus
+	done      chan error
+	served    atomic.Bool    // whether the session has a LeaseSet
+	ups       chan time.Time // receives the time of each session's first LeaseSet
+	downs     chan error
+	requested chan time.Time
+	messages  chan i2cp.Payload
+	statuses  chan i2cp.MessageStatus
 }
 
 func newParty(t *testing.T, addr, record string) *party {
@@ -55,11 +55,11 @@ func newParty(t *testing.T, addr, record string) *party {
 	return &party{
 		t: t, addr: addr, record: record, keys: keys, private: private,
 		done: make(chan error, 1), ups: make(chan time.Time, 100), downs: make(chan error, 100),
-		asked: make(chan time.Time, 100), messages: make(chan i2cp.Payload, 1000), statuses: make(chan i2cp.MessageStatus, 1000),
+		requested: make(chan time.Time, 100), messages: make(chan i2cp.Payload, 1000), statuses: make(chan i2cp.MessageStatus, 1000),
 	}
 }
 
-// config returns a signed configuration with short tunnels, which are built soon.
+// config returns a signed configuration with short tunnels, which are built quickly.
 func (p *party) config(more i2p.Mapping) ([]byte, error) {
 	options := i2cp.SessionOptions()
 	maps.Copy(options, i2p.Mapping{
@@ -81,19 +81,19 @@ func (p *party) start() {
 	}
 	p.Client = i2cp.New(cfg, p)
 	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan struct{})
+	exited := make(chan struct{})
 	go func() {
 		p.done <- p.Run(ctx)
-		close(ended)
+		close(exited)
 	}()
-	p.t.Cleanup(func() { cancel(); <-ended })
+	p.t.Cleanup(func() { cancel(); <-exited })
 }
 
 func (p *party) SessionUp()            { p.served.Store(false) }
 func (p *party) SessionDown(err error) { p.downs <- err }
 
 func (p *party) LeasesRequested(leases []i2p.Lease) {
-	p.asked <- time.Now()
+	p.requested <- time.Now()
 	p.mu.Lock()
 	p.leases = leases
 	p.mu.Unlock()
@@ -108,7 +108,7 @@ func (p *party) LeasesRequested(leases []i2p.Lease) {
 	}
 }
 
-// install signs a LeaseSet with the leases that the router listed last.
+// install signs and installs a LeaseSet with the leases that the router listed last.
 func (p *party) install() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -150,7 +150,7 @@ func (p *party) waitUp() {
 	select {
 	case <-p.ups:
 	case <-time.After(time.Minute):
-		p.t.Fatal("no session for a minute")
+		p.t.Fatal("no session within a minute")
 	}
 }
 
@@ -164,8 +164,8 @@ func (p *party) drain() {
 	}
 }
 
-// until sends a message to another party each second, until it arrives.
-func (p *party) until(t *testing.T, to *party, data []byte) i2cp.Payload {
+// deliver sends a message to another party every second, until it arrives.
+func (p *party) deliver(t *testing.T, to *party, data []byte) i2cp.Payload {
 	t.Helper()
 	for nonce := uint32(1000); nonce < 1060; nonce++ {
 		err := p.Send(to.keys.Destination, 11, 22, i2cp.ProtocolRaw, data, i2cp.SendOptions{Nonce: nonce, Expires: time.Now().Add(time.Minute)})
@@ -185,7 +185,7 @@ func (p *party) until(t *testing.T, to *party, data []byte) i2cp.Payload {
 			}
 		}
 	}
-	t.Fatalf("%d bytes did not arrive in a minute", len(data))
+	t.Fatalf("%d bytes did not arrive within a minute", len(data))
 	return i2cp.Payload{}
 }
 
@@ -200,13 +200,13 @@ func (p *party) status(t *testing.T, nonce uint32) i2cp.Status {
 				return m.Status
 			}
 		case <-timeout:
-			t.Fatalf("no status of message %d", nonce)
+			t.Fatalf("no status for message %d within 30s", nonce)
 		}
 	}
 }
 
-// dialRecorded connects and writes each frame of the connection to a file: a
-// line with its sender ("client" or "router") and its bytes in hex.
+// dialRecorded connects, and writes each frame of the connection to a file as one line with its
+// sender ("client" or "router"), its type and its body in hex.
 func (p *party) dialRecorded(ctx context.Context) (net.Conn, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", p.addr)
 	if err != nil {
@@ -217,7 +217,7 @@ func (p *party) dialRecorded(ctx context.Context) (net.Conn, error) {
 		return nil, err
 	}
 	var mu sync.Mutex
-	tap := func(who string, prefix int) io.Writer {
+	tap := func(sender string, prefix int) io.Writer {
 		r, w := io.Pipe()
 		go func() {
 			io.CopyN(io.Discard, r, int64(prefix))
@@ -227,28 +227,28 @@ func (p *party) dialRecorded(ctx context.Context) (net.Conn, error) {
 					return
 				}
 				mu.Lock()
-				fmt.Fprintf(file, "%s %d %s\n", who, kind, hex.EncodeToString(body))
+				fmt.Fprintf(file, "%s %d %s\n", sender, kind, hex.EncodeToString(body))
 				mu.Unlock()
 			}
 		}()
 		return w
 	}
-	return &recorded{Conn: conn, sent: tap("client", 1), got: tap("router", 0)}, nil
+	return &recordedConn{Conn: conn, sent: tap("client", 1), got: tap("router", 0)}, nil
 }
 
-// A recorded is a connection that copies all data to a file.
-type recorded struct {
+// A recordedConn is a connection that copies all data to a file.
+type recordedConn struct {
 	net.Conn
 	sent, got io.Writer
 }
 
-func (r *recorded) Read(b []byte) (int, error) {
+func (r *recordedConn) Read(b []byte) (int, error) {
 	n, err := r.Conn.Read(b)
 	r.got.Write(b[:n])
 	return n, err
 }
 
-func (r *recorded) Write(b []byte) (int, error) {
+func (r *recordedConn) Write(b []byte) (int, error) {
 	n, err := r.Conn.Write(b)
 	r.sent.Write(b[:n])
 	return n, err

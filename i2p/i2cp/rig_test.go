@@ -13,18 +13,19 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A rig is a running Client whose connections end in the test, which plays the router. It is
-// for a synctest bubble.
+// A rig is a running Client whose connections are accepted by the test, which acts as the router.
+// It must be used in a synctest bubble.
 type rig struct {
 	*testing.T
 	*Client
 	events chan any      // the Handler's calls, in order
-	dials  chan net.Conn // the router's ends
+	dials  chan net.Conn // the router's side of each connection
 	cancel context.CancelFunc
 	done   chan error // Run's result
 }
 
-// events of a rig, beside i2p.Lease slices, Payloads and MessageStatus.
+// up and down are events of a rig. The other events are []i2p.Lease, Payload and MessageStatus
+// values.
 type (
 	up   struct{}
 	down struct{ err error }
@@ -81,12 +82,12 @@ func next[T any](r *rig) T {
 		}
 		return got
 	case <-time.After(time.Hour):
-		r.Fatal("no event for an hour")
+		r.Fatal("no event within an hour")
 		panic("unreachable")
 	}
 }
 
-// stop ends Run and waits for it.
+// stop cancels Run and waits for it to return.
 func (r *rig) stop() error {
 	r.cancel()
 	return <-r.done
@@ -116,7 +117,7 @@ func (e *routerEnd) expect(want MessageType) []byte {
 	for {
 		kind, body, err := e.in.Next()
 		if err != nil {
-			e.Fatalf("router waits for %v: %v", want, err)
+			e.Fatalf("router waiting for %v: %v", want, err)
 		}
 		if kind == want {
 			return body
@@ -140,7 +141,8 @@ func (e *routerEnd) send(m frame) {
 
 const testSession = 77
 
-// greet plays the router up to the configuration, which it returns.
+// greet performs the router's side of the handshake up to the session configuration, which it
+// returns.
 func (e *routerEnd) greet() SessionConfig {
 	e.Helper()
 	e.expect(TypeGetDate)
@@ -174,7 +176,7 @@ func (r *rig) establish() *routerEnd {
 	return end
 }
 
-// ready creates the session and asks for a LeaseSet.
+// ready creates the session and requests a LeaseSet.
 func (r *rig) ready() *routerEnd {
 	r.Helper()
 	end := r.establish()
@@ -183,7 +185,7 @@ func (r *rig) ready() *routerEnd {
 	return end
 }
 
-// answer answers GetDates until the connection ends.
+// answer replies to GetDate messages until the connection closes.
 func (e *routerEnd) answer() {
 	for {
 		kind, _, err := e.in.Next()
@@ -196,7 +198,7 @@ func (e *routerEnd) answer() {
 	}
 }
 
-// discard reads without an answer until the connection ends.
+// discard reads without replying until the connection closes.
 func (e *routerEnd) discard() { io.Copy(io.Discard, e.conn) }
 
 func testLeases() []i2p.Lease {
@@ -234,7 +236,7 @@ func bubble(t *testing.T, change func(*Config), test func(*rig)) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, change)
 		test(r)
-		go func() { // refuses a Client that still dials
+		go func() { // refuse any further dials
 			for conn := range r.dials {
 				conn.Close()
 			}

@@ -15,21 +15,21 @@ import (
 	_ "github.com/onelease/onelease/internal/testkit/seeded"
 )
 
-// i2pd's bytes for "hello" from port 1 to port 2 as a raw datagram: the layout
-// of its GzipNoCompression, then the ports and the protocol filled in. It
-// leaves the extra flags 2 and its checksum is that of zlib.
+// i2pdHello is i2pd's encoding of "hello" as a raw datagram from port 1 to port 2. It has the
+// layout of i2pd's GzipNoCompression, with the ports and the protocol filled in. i2pd leaves the
+// extra flags at 2, and uses zlib's checksum.
 const i2pdHello = "1f8b0800000100020212" + "01" + "0500faff" + "68656c6c6f" + "86a61036" + "05000000"
 
 func TestPayloadGolden(t *testing.T) {
 	want, _ := hex.DecodeString(i2pdHello)
 	got := Append(nil, 1, 2, ProtocolRaw, []byte("hello"))
 	if !bytes.Equal(got, want) {
-		t.Errorf("got  %x\nwant %x", got, want)
+		t.Errorf("Append = %x\nwant     %x", got, want)
 	}
 	var d Inflater
 	p, err := d.Parse(want)
 	if err != nil || p.FromPort != 1 || p.ToPort != 2 || p.Protocol != ProtocolRaw || string(p.Data) != "hello" {
-		t.Errorf("got %+v, %v", p, err)
+		t.Errorf("Parse = %+v, %v; want raw \"hello\" from port 1 to 2", p, err)
 	}
 }
 
@@ -39,19 +39,19 @@ func TestPayloadRoundTrip(t *testing.T) {
 		want := Payload{rapid.Uint16().Draw(t, "from"), rapid.Uint16().Draw(t, "to"), rapid.Byte().Draw(t, "protocol"), rapid.SliceOfN(rapid.Byte(), 0, 300).Draw(t, "data")}
 		b := Append([]byte("before"), want.FromPort, want.ToPort, want.Protocol, want.Data)[len("before"):]
 		if len(b) != want.FramedSize() {
-			t.Fatalf("%d bytes, FramedSize says %d", len(b), want.FramedSize())
+			t.Fatalf("Append wrote %d bytes, but FramedSize = %d", len(b), want.FramedSize())
 		}
 		got, err := d.Parse(b)
 		if err != nil || got.FromPort != want.FromPort || got.ToPort != want.ToPort || got.Protocol != want.Protocol || !bytes.Equal(got.Data, want.Data) {
-			t.Fatalf("got %+v, %v, want %+v", got, err, want)
+			t.Fatalf("Parse = %+v, %v; want %+v", got, err, want)
 		}
 		if len(want.Data) > 0 && &got.Data[0] != &b[gzipHeaderSize+storedHeaderSize] {
-			t.Fatal("a stored payload was copied")
+			t.Fatal("Parse copied an uncompressed payload, want it to alias the input")
 		}
 	})
 }
 
-// gzipped is what a router that compresses sends.
+// gzipped returns data as a router that compresses payloads would send it.
 func gzipped(t testing.TB, data []byte, level int) []byte {
 	var b bytes.Buffer
 	w, err := gzip.NewWriterLevel(&b, level)
@@ -67,14 +67,14 @@ func gzipped(t testing.TB, data []byte, level int) []byte {
 	return b.Bytes()
 }
 
-// samples are data that make deflate use all of its ways.
+// samples returns inputs that exercise all of deflate's block types.
 func samples() map[string][]byte {
 	random := rand.New(rand.NewPCG(1, 2))
 	noise, text := make([]byte, 40000), []byte{}
 	for i := range noise {
 		noise[i] = byte(random.Uint32())
 	}
-	for len(text) < 30000 { // letters of very different frequency: codes of many lengths
+	for len(text) < 30000 { // very uneven letter frequencies give codes of many lengths
 		text = append(text, byte('a'+int(random.ExpFloat64()*4)))
 	}
 	return map[string][]byte{
@@ -89,7 +89,7 @@ func TestInflateAllLevels(t *testing.T) {
 		for level := flate.HuffmanOnly; level <= flate.BestCompression; level++ {
 			p, err := d.Parse(gzipped(t, data, level))
 			if err != nil || !bytes.Equal(p.Data, data) {
-				t.Errorf("%s at level %d: %d bytes of %d, %v", name, level, len(p.Data), len(data), err)
+				t.Errorf("%s at level %d: inflated %d of %d bytes, error %v; want the original data", name, level, len(p.Data), len(data), err)
 			}
 		}
 	}
@@ -100,12 +100,12 @@ func TestInflateBomb(t *testing.T) {
 	bomb := gzipped(t, make([]byte, 50<<20), flate.BestCompression)
 	t.Logf("%d bytes would unpack to 50 MiB", len(bomb))
 	if _, err := d.Parse(bomb); !errors.Is(err, ErrPayload) || !errors.Is(err, errInflated) {
-		t.Errorf("got %v", err)
+		t.Errorf("Parse of a gzip bomb = %v, want ErrPayload and errInflated", err)
 	}
 	data := make([]byte, maxInflated+1)
 	for level := flate.HuffmanOnly; level <= flate.BestCompression; level++ {
 		if _, err := d.Parse(gzipped(t, data, level)); !errors.Is(err, errInflated) {
-			t.Errorf("one byte too many at level %d: %v", level, err)
+			t.Errorf("Parse of maxInflated+1 bytes at level %d = %v, want errInflated", level, err)
 		}
 	}
 }
@@ -115,7 +115,7 @@ func TestInflateDamaged(t *testing.T) {
 	whole := gzipped(t, []byte("some text, some text, some text"), flate.BestCompression)
 	for n := range whole {
 		if _, err := d.Parse(whole[:n]); !errors.Is(err, ErrPayload) {
-			t.Errorf("cut to %d bytes: %v", n, err)
+			t.Errorf("Parse truncated to %d bytes = %v, want ErrPayload", n, err)
 		}
 	}
 	for i := range whole {
@@ -123,15 +123,15 @@ func TestInflateDamaged(t *testing.T) {
 		damaged[i] ^= 0x10
 		unused := i >= 4 && i < gzipHeaderSize
 		if _, err := d.Parse(damaged); err == nil && !unused {
-			t.Errorf("byte %d changed: no error", i)
+			t.Errorf("Parse with byte %d modified succeeded, want an error", i)
 		}
 	}
 	if _, err := d.Parse(append(bytes.Clone(whole), 0)); !errors.Is(err, ErrPayload) {
-		t.Errorf("a byte too many: %v", err)
+		t.Errorf("Parse with a trailing byte = %v, want ErrPayload", err)
 	}
 	inside := slices.Insert(bytes.Clone(whole), len(whole)-gzipTrailerSize, 0)
 	if _, err := d.Parse(inside); !errors.Is(err, ErrPayload) {
-		t.Errorf("a byte too many before the checksum: %v", err)
+		t.Errorf("Parse with an extra byte before the checksum = %v, want ErrPayload", err)
 	}
 }
 
@@ -144,21 +144,21 @@ func TestStoredDoesNotAllocate(t *testing.T) {
 			t.Fatal(err)
 		}
 	}); n > 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("%v allocations, want 0", n)
 	}
 }
 
-// The reader and the buffer are used again: the allocations left are
-// compress/flate's own, whether the payload is good or a bomb.
+// TestInflateReuses checks that the reader and the buffer are reused. The remaining allocations are
+// those of compress/flate, whether the payload is valid or a bomb.
 func TestInflateReuses(t *testing.T) {
 	var d Inflater
 	for name, gz := range map[string][]byte{
 		"message": gzipped(t, samples()["text"][:1730], flate.DefaultCompression),
 		"bomb":    gzipped(t, make([]byte, 1<<20), flate.BestCompression),
 	} {
-		const most = 8 // 3 for the message; 5 for the bomb, mostly its error
-		if n := testing.AllocsPerRun(100, func() { d.Parse(gz) }); n > most {
-			t.Errorf("%s: %v allocations, want at most %d", name, n, most)
+		const maxAllocs = 8 // 3 for the message; 5 for the bomb, mostly its error
+		if n := testing.AllocsPerRun(100, func() { d.Parse(gz) }); n > maxAllocs {
+			t.Errorf("%s: %v allocations, want at most %d", name, n, maxAllocs)
 		}
 	}
 }
@@ -172,13 +172,13 @@ func FuzzPayload(f *testing.F) {
 		p, err := d.Parse(b)
 		if err != nil {
 			if !errors.Is(err, ErrPayload) {
-				t.Fatalf("%v is not ErrPayload", err)
+				t.Fatalf("Parse = %v, want ErrPayload", err)
 			}
 			return
 		}
 		again, err := new(Inflater).Parse(Append(nil, p.FromPort, p.ToPort, p.Protocol, p.Data))
 		if len(p.Data) < MaxData && (err != nil || !bytes.Equal(again.Data, p.Data)) {
-			t.Fatalf("%x does not survive: %v", b, err)
+			t.Fatalf("%x does not round-trip: %v", b, err)
 		}
 	})
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// established returns two sides that know each other.
+// established returns two sides that have completed a handshake.
 func established(t tester, config Config) (a, b *side) {
 	a, b = newSide(t, config), newSide(t, config)
 	meet(t, a, b)
@@ -23,12 +23,13 @@ func meet(t tester, a, b *side) {
 	b.open(t, a.seal(t, 2, Options{}))
 }
 
-// A message of 1,900 bytes fills two messages of a tunnel.
+// BenchmarkSealOpen uses messages of 1,900 bytes, which fill two tunnel messages.
 func BenchmarkSealOpen(b *testing.B) {
 	benchmarkSealOpen(b, newSide(b, Config{}), newSide(b, Config{}))
 }
 
-// The same by sessions that outlive the process, as those of a site.
+// BenchmarkSealOpenStored is like BenchmarkSealOpen, with sessions that outlive the process, as a
+// site's do.
 func BenchmarkSealOpenStored(b *testing.B) {
 	stored := func() Config {
 		store, err := NewFileStore(b.TempDir(), [32]byte{1})
@@ -60,8 +61,8 @@ func benchmarkSealOpen(b *testing.B, a, c *side) {
 	}
 }
 
-// Memory of a session that its remote may use again at any moment: after a few
-// messages, after thousands, and once it has been idle for a minute after those.
+// BenchmarkSessionMemory measures the memory of a session that its peer may use again at any
+// moment: after a few messages, after thousands, and after a further idle minute.
 func BenchmarkSessionMemory(b *testing.B) {
 	for _, test := range []struct {
 		name           string
@@ -97,7 +98,7 @@ func BenchmarkSessionMemory(b *testing.B) {
 	}
 }
 
-// heapInUse is what is left after the garbage is gone.
+// heapInUse returns the size of the heap after garbage collection.
 func heapInUse() uint64 {
 	runtime.GC()
 	runtime.GC()
@@ -106,7 +107,7 @@ func heapInUse() uint64 {
 	return m.HeapAlloc
 }
 
-// How long the next process takes until it goes on with 10,000 sessions, of which 1,000
+// BenchmarkTakeOver measures how long a new process takes to resume 10,000 sessions, of which 1,000
 // are in use.
 func BenchmarkTakeOver(b *testing.B) {
 	var disk memory

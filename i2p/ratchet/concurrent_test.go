@@ -7,10 +7,10 @@ import (
 	"testing"
 )
 
-// Streams of several remotes use the sessions at once, over changes of keys and with a
-// disk: every message is opened once, and no tag is sent twice.
+// TestConcurrentUse makes streams of several peers use the sessions concurrently, across key
+// changes and with a FileStore. Every message must be opened once, and no tag sent twice.
 func TestConcurrentUse(t *testing.T) {
-	const remotes, streams, messages = 3, 4, 150
+	const peers, streams, messages = 3, 4, 150
 	server := newSide(t, Config{Store: openStore(t, t.TempDir())})
 	server.newKeysAfter = 100
 	var tags sync.Map
@@ -20,13 +20,13 @@ func TestConcurrentUse(t *testing.T) {
 			t.Error(err)
 			return nil
 		}
-		if _, again := tags.LoadOrStore(tagOf(garlic), true); again {
+		if _, duplicate := tags.LoadOrStore(tagOf(garlic), true); duplicate {
 			t.Error("a tag was sent twice")
 		}
 		return garlic
 	}
 	var all sync.WaitGroup
-	for range remotes {
+	for range peers {
 		client := newSide(t, Config{})
 		client.newKeysAfter = 120
 		client.dial(t, server)
@@ -39,16 +39,16 @@ func TestConcurrentUse(t *testing.T) {
 				var m Message
 				for i := range uint32(messages) {
 					number := stream<<16 | i
-					for at, way := range []struct {
+					for side, dir := range []struct {
 						from *Session
 						to   *side
 					}{{client.session, server}, {answers, client}} {
-						if err := way.to.Open(seal(way.from, number), &m); err != nil {
+						if err := dir.to.Open(seal(dir.from, number), &m); err != nil {
 							t.Errorf("message %d of stream %d: %v", i, stream, err)
 							return
 						}
-						if _, again := got[at].LoadOrStore(binary.BigEndian.Uint32(m.Cloves[0].Body), true); again {
-							t.Error("a clove came twice")
+						if _, duplicate := got[side].LoadOrStore(binary.BigEndian.Uint32(m.Cloves[0].Body), true); duplicate {
+							t.Error("a clove was received twice")
 						}
 					}
 				}
@@ -57,6 +57,6 @@ func TestConcurrentUse(t *testing.T) {
 	}
 	all.Wait()
 	if err := server.Open(make([]byte, 100), &server.m); !errors.Is(err, ErrUnknown) {
-		t.Errorf("junk after all that: %v", err)
+		t.Errorf("Open of junk = %v, want ErrUnknown", err)
 	}
 }

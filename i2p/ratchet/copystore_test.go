@@ -11,10 +11,10 @@ import (
 	_ "github.com/onelease/onelease/internal/testkit/seeded"
 )
 
-// copied is what another machine has of a CopyStore.
-type copied map[uint64][]byte
+// A replica is another machine's copy of a CopyStore.
+type replica map[uint64][]byte
 
-func (c copied) update(s *CopyStore) {
+func (c replica) update(s *CopyStore) {
 	for whole := false; !whole; {
 		var changes map[uint64][]byte
 		if changes, whole = s.Changes(1 << 10); len(changes) == 0 {
@@ -28,9 +28,9 @@ func (c copied) update(s *CopyStore) {
 	}
 }
 
-// takeOver has the next process go on with the copy, while the one before would go on too if the
-// routers let it.
-func (s *side) takeOver(t tester, copy copied) *CopyStore {
+// takeOver starts a new process from the replica. The previous process is not stopped, and would
+// continue if the routers let it.
+func (s *side) takeOver(t tester, copy replica) *CopyStore {
 	t.Helper()
 	old := s.session
 	store := NewCopyStore(copy)
@@ -41,13 +41,14 @@ func (s *side) takeOver(t tester, copy copied) *CopyStore {
 	return store
 }
 
-// However young a session is, and if the last messages were not copied: the remote understands the
-// next process at once. After an answer or two that has a tag set of its own.
+// TestNextOwner checks that the peer immediately understands a new owner, however young the session
+// is and even if the last messages were not replicated. After one or two replies the new owner has
+// its own tag set.
 func TestNextOwner(t *testing.T) {
 	for _, messages := range []uint32{0, 1, 2, 3, 5, 8, 13, 40} {
 		for _, late := range []uint32{0, 5} {
 			synctest.Test(t, func(t *testing.T) {
-				a, copy := newSide(t, Config{}), copied{}
+				a, copy := newSide(t, Config{}), replica{}
 				store := NewCopyStore(nil)
 				b := newSide(t, Config{Store: store, Owner: 7})
 				a.dial(t, b)
@@ -67,20 +68,20 @@ func TestNextOwner(t *testing.T) {
 				for owner := range uint32(5) {
 					store = b.takeOver(t, copy)
 					if b.session == nil || b.session.LeaseSet() == nil {
-						t.Fatalf("after %d messages the session is lost", messages)
+						t.Fatalf("after %d messages and a takeover, the session or its LeaseSet is missing", messages)
 					}
 					b.open(t, a.seal(t, 200+owner, Options{}))
 					for i := range uint32(3) {
 						a.open(t, b.seal(t, 1000*owner+200+i, Options{}))
 					}
-					// Every other tag set comes from the key for the one before, which the earlier process
-					// has: then it takes two answers.
+					// Every other tag set derives from the key of the previous one, which the
+					// earlier process has. In that case it takes two replies.
 					for i := range 1 + owner/2 {
 						b.open(t, a.seal(t, 100*i+300+owner, Options{}))
 						a.open(t, b.seal(t, 1000*owner+300+i, Options{}))
 					}
 					if p := b.session.pair; p == nil || p.out.share != creatorShare {
-						t.Fatalf("after %d messages, %d more and an answer owner %d has %+v", messages, late, owner, p)
+						t.Fatalf("after %d replicated messages, %d more and a reply, owner %d has pair %+v, want its own outbound tag set", messages, late, owner, p)
 					}
 					b.open(t, a.seal(t, 900+owner, Options{}))
 					synctest.Wait()
@@ -91,11 +92,12 @@ func TestNextOwner(t *testing.T) {
 	}
 }
 
-// However old the copy is that each process has, and if those before go on to send: no cipher is used
-// twice, and the remote and the last process understand each other in the end.
+// TestOldCopies checks that no key and nonce are used twice, however old each process's replica is
+// and even if earlier processes keep sending, and that the peer and the last process eventually
+// understand each other.
 func TestOldCopies(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
-		var stopped any // rapid ends a run by a panic, which must not leave the bubble
+		var stopped any // rapid ends a run with a panic, which must not leave the bubble
 		synctest.Test(t, func(*testing.T) {
 			defer func() { stopped = recover() }()
 			oldCopies(r)
@@ -108,7 +110,7 @@ func TestOldCopies(t *testing.T) {
 
 func oldCopies(t *rapid.T) {
 	n := &network{tags: map[[tagSize]byte]bool{}, next: 2}
-	a, copy := newSide(t, Config{}), copied{}
+	a, copy := newSide(t, Config{}), replica{}
 	store := NewCopyStore(nil)
 	b := newSide(t, Config{Store: store, Owner: 1})
 	a.newKeysAfter, b.newKeysAfter = 40, 30
@@ -118,9 +120,9 @@ func oldCopies(t *rapid.T) {
 	open := func(to int, garlic []byte) bool {
 		s := n.sides[to]
 		if s.Open(garlic, &s.m) != nil {
-			return false // may have been for the process before
+			return false // the message may have been for the previous process
 		}
-		s.take(t)
+		s.record(t)
 		return true
 	}
 	t.Repeat(map[string]func(*rapid.T){
@@ -142,12 +144,13 @@ func oldCopies(t *rapid.T) {
 		},
 		"deliver": func(t *rapid.T) {
 			to := rapid.IntRange(0, 1).Draw(t, "to")
-			for range min(len(n.onWay[to]), rapid.IntRange(1, 10).Draw(t, "messages")) {
-				garlic := n.onWay[to][0]
-				n.onWay[to] = n.onWay[to][1:]
+			for range min(len(n.inFlight[to]), rapid.IntRange(1, 10).Draw(t, "messages")) {
+				garlic := n.inFlight[to][0]
+				n.inFlight[to] = n.inFlight[to][1:]
 				if to == 1 && len(before) > 0 && rapid.Bool().Draw(t, "also to an earlier process") {
 					old := rapid.SampledFrom(before).Draw(t, "process")
-					// Two that answer one New Session message have the same tag, and each its own key.
+					// Two processes that reply to the same New Session message use the same tag,
+					// but different keys.
 					if in, _ := old.index.find(tagOf(garlic)); in != nil && old.Open(bytes.Clone(garlic), &old.m) == nil {
 						old.session = old.m.Session
 					}
@@ -155,7 +158,7 @@ func oldCopies(t *rapid.T) {
 				open(to, garlic)
 			}
 		},
-		"lose": func(t *rapid.T) { n.onWay[rapid.IntRange(0, 1).Draw(t, "to")] = nil },
+		"lose": func(t *rapid.T) { n.inFlight[rapid.IntRange(0, 1).Draw(t, "to")] = nil },
 		"copy": func(*rapid.T) { copy.update(store) },
 		"take over": func(t *rapid.T) {
 			old := *b
@@ -167,16 +170,16 @@ func oldCopies(t *rapid.T) {
 			time.Sleep(time.Duration(rapid.IntRange(0, 100).Draw(t, "seconds")) * time.Second)
 		},
 	})
-	n.onWay = [2][][]byte{}
+	n.inFlight = [2][][]byte{}
 	b.dial(t, a)
 	for from := range n.sides {
 		for tries := 0; ; tries++ {
 			n.send(t, from, Options{})
-			if sent := n.onWay[1-from]; len(sent) > 0 && open(1-from, sent[len(sent)-1]) {
+			if sent := n.inFlight[1-from]; len(sent) > 0 && open(1-from, sent[len(sent)-1]) {
 				break
 			}
 			if tries == 15 {
-				t.Fatalf("side %d is not understood any more", from)
+				t.Fatalf("messages from side %d can no longer be opened", from)
 			}
 			time.Sleep(ackTimeout + time.Second)
 		}

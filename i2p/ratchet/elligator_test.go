@@ -14,8 +14,8 @@ func unhex(t *testing.T, s string) []byte {
 	return b
 }
 
-// i2pd tests its Elligator2 with these values. It takes the first key as a number
-// of 256 bits; here it is modulo the prime.
+// TestElligatorVectors uses the values of i2pd's Elligator2 tests. i2pd treats the first key as a
+// 256-bit number; here it is reduced modulo the prime.
 func TestElligatorVectors(t *testing.T) {
 	key := unhex(t, "46951964003c940878063ccfd0348af42150ca16d2646f2c5856e8338377d800")
 	for high, want := range map[bool]string{
@@ -46,7 +46,7 @@ func TestHiddenKey(t *testing.T) {
 			t.Fatal(err)
 		}
 		if public := publicOf(rep[:]); !bytes.Equal(public[:], key.PublicKey().Bytes()) {
-			t.Fatalf("%x stands for %x, want %x", rep, public, key.PublicKey().Bytes())
+			t.Fatalf("publicOf(%x) = %x, want %x", rep, public, key.PublicKey().Bytes())
 		}
 		for i := range bits {
 			bits[i] |= rep[i]

@@ -42,14 +42,14 @@ func put(t testing.TB, store *FileStore, key uint64, value string, sync bool) {
 	}
 }
 
-// The next holder finds the newest values, and locks the one before out although it
-// did not close the store.
+// TestFileStore checks that the next holder finds the newest values, and locks out the previous
+// holder even though that one did not close the store.
 func TestFileStore(t *testing.T) {
 	dir := t.TempDir()
 	want := map[uint64]string{1: "one", 2: "zwei"}
 	first, found := take(t, dir)
 	if len(found) > 0 {
-		t.Errorf("a new store has %v", found)
+		t.Errorf("a new store contains %v, want nothing", found)
 	}
 	put(t, first, 1, "one", true)
 	put(t, first, 2, "two", true)
@@ -61,22 +61,23 @@ func TestFileStore(t *testing.T) {
 	for range 3 {
 		second, found := take(t, dir)
 		if !maps.Equal(found, want) {
-			t.Errorf("found %v, want %v", found, want)
+			t.Errorf("Take = %v, want %v", found, want)
 		}
 		if err := first.Check(); !errors.Is(err, ErrTakenOver) {
-			t.Errorf("Check by the one before: %v, want ErrTakenOver", err)
+			t.Errorf("Check by the previous holder = %v, want ErrTakenOver", err)
 		}
 		if err := first.Put(1, []byte("late"), false); !errors.Is(err, ErrTakenOver) {
-			t.Errorf("Put by the one before: %v, want ErrTakenOver", err)
+			t.Errorf("Put by the previous holder = %v, want ErrTakenOver", err)
 		}
 		first = second
 	}
 	if files, _ := os.ReadDir(dir); len(files) != 2 {
-		t.Errorf("%d files are left, want one and its marker", len(files))
+		t.Errorf("directory has %d files, want one and its marker", len(files))
 	}
 }
 
-// Of several that take over at once each finds all, and one remains.
+// TestFileStoreTakenAtOnce checks that, when several stores take over concurrently, each that
+// succeeds finds all values, and exactly one remains the holder.
 func TestFileStoreTakenAtOnce(t *testing.T) {
 	dir := t.TempDir()
 	store, _ := take(t, dir)
@@ -91,7 +92,7 @@ func TestFileStoreTakenAtOnce(t *testing.T) {
 				t.Errorf("Take: %v", err)
 			}
 			if err == nil && string(values[1]) != "one" {
-				t.Errorf("found %v", values)
+				t.Errorf("Take = %v, want \"one\" at key 1", values)
 			}
 		})
 	}
@@ -103,7 +104,7 @@ func TestFileStoreTakenAtOnce(t *testing.T) {
 		}
 	}
 	if holders != 1 {
-		t.Errorf("%d hold the store, want 1", holders)
+		t.Errorf("%d holders, want 1", holders)
 	}
 }
 
@@ -111,7 +112,7 @@ func TestFileStoreDamage(t *testing.T) {
 	newest := func(dir string) string {
 		files, err := filepath.Glob(filepath.Join(dir, filePrefix+"*"))
 		if err != nil || len(files) != 1 {
-			t.Fatal(files, err)
+			t.Fatalf("store files = %v, %v; want exactly one", files, err)
 		}
 		return files[0]
 	}
@@ -131,12 +132,12 @@ func TestFileStoreDamage(t *testing.T) {
 			return errors.Join(os.Remove(path), os.WriteFile(path, content, 0o600))
 		}, 0},
 		"a power cut": {func(path string, content []byte) error {
-			// Without the last value, which says that the file was closed, and as
-			// in another run of the machine.
+			// Remove the last value, which marks the file as closed, and clear the boot ID as if
+			// the machine had rebooted.
 			copy(content[headerSize-bootSize:], make([]byte, bootSize))
 			return errors.Join(overwrite(path, content), os.Truncate(path, int64(len(content)-28)))
 		}, 0},
-		"closed, then the machine started again": {func(path string, content []byte) error {
+		"closed, then rebooted": {func(path string, content []byte) error {
 			copy(content[headerSize-bootSize:], make([]byte, bootSize))
 			return overwrite(path, content)
 		}, 10},
@@ -144,7 +145,7 @@ func TestFileStoreDamage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if runtime.GOOS != "linux" && (name == "restored from a backup" || name == "a power cut") {
-				t.Skip("recognized on Linux only")
+				t.Skip("detected only on Linux")
 			}
 			dir := t.TempDir()
 			store, _ := take(t, dir)
@@ -166,7 +167,7 @@ func TestFileStoreDamage(t *testing.T) {
 	}
 }
 
-// overwrite keeps the identity of a file.
+// overwrite replaces a file's content in place, which keeps its identity.
 func overwrite(path string, content []byte) error {
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err != nil {
@@ -176,7 +177,7 @@ func overwrite(path string, content []byte) error {
 	return errors.Join(err, f.Close())
 }
 
-// A file that is full of old values is replaced while it is in use.
+// TestFileStoreReplaced checks that a file full of outdated values is replaced while it is in use.
 func TestFileStoreReplaced(t *testing.T) {
 	dir := t.TempDir()
 	store, _ := take(t, dir)
@@ -189,17 +190,18 @@ func TestFileStoreReplaced(t *testing.T) {
 		}
 	}
 	if store.file.number != 3 {
-		t.Errorf("file %d, want the third one", store.file.number)
+		t.Errorf("file number = %d, want 3", store.file.number)
 	}
 	if _, found := take(t, dir); found[1] != "one" || found[2] != "value 199" {
-		t.Errorf("found %v", found)
+		t.Errorf("Take = %v, want the newest values", found)
 	}
 	if err := store.Put(1, nil, true); !errors.Is(err, ErrTakenOver) {
-		t.Errorf("Put by the one before: %v, want ErrTakenOver", err)
+		t.Errorf("Put by the previous holder = %v, want ErrTakenOver", err)
 	}
 }
 
-// A process that hung while another one took over can neither send nor read.
+// TestTakeover checks that a process that hung while another took over can neither seal nor open
+// messages.
 func TestTakeover(t *testing.T) {
 	dir := t.TempDir()
 	a, b := newSide(t, Config{}), newSide(t, Config{Store: openStore(t, dir)})
@@ -220,8 +222,8 @@ func TestTakeover(t *testing.T) {
 	a.open(t, b.seal(t, 6, Options{}))
 }
 
-// The cost of a store: a reservation for some messages each, and a position for each
-// message that is opened.
+// BenchmarkFileStore measures the cost of a store: one reservation per batch of sealed messages,
+// and one position per opened message.
 func BenchmarkFileStore(b *testing.B) {
 	benchmarkSealOpen(b, newSide(b, Config{Store: openStore(b, b.TempDir())}), newSide(b, Config{Store: openStore(b, b.TempDir())}))
 }

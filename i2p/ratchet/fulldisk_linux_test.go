@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// limitFiles has no file grow beyond size, like a full disk.
+// limitFiles prevents files from growing beyond size, like a full disk.
 func limitFiles(t *testing.T, size uint64) {
 	t.Helper()
 	var limit unix.Rlimit
@@ -20,7 +20,8 @@ func limitFiles(t *testing.T, size uint64) {
 	}
 }
 
-// A file that could not be replaced while the disk was full is replaced later: it would grow for ever.
+// TestFileStoreFullDisk checks that a file that could not be replaced while the disk was full is
+// replaced later. It would otherwise grow without bound.
 func TestFileStoreFullDisk(t *testing.T) {
 	signal.Ignore(unix.SIGXFSZ)
 	defer signal.Reset(unix.SIGXFSZ)
@@ -37,11 +38,12 @@ func TestFileStoreFullDisk(t *testing.T) {
 	store.file.limit = 1
 	put(t, store, 1, "two", true)
 	if store.file.number == full {
-		t.Error("the file is not replaced once there is room")
+		t.Error("the file was not replaced after space became available")
 	}
 }
 
-// CheckStore reports a full disk and, without any traffic, its end. The session then continues.
+// TestCheckStore checks that CheckStore reports a full disk, and reports the recovery even without
+// traffic. The session then continues.
 func TestCheckStore(t *testing.T) {
 	signal.Ignore(unix.SIGXFSZ)
 	defer signal.Reset(unix.SIGXFSZ)
@@ -57,7 +59,7 @@ func TestCheckStore(t *testing.T) {
 	opened, full := b.Open(a.seal(t, 4, Options{}), &b.m), b.CheckStore()
 	limitFiles(t, unix.RLIM_INFINITY)
 	if after := b.CheckStore(); opened == nil || full == nil || after != nil {
-		t.Fatalf("on a full disk Open: %v, CheckStore: %v; afterwards: %v", opened, full, after)
+		t.Fatalf("on a full disk Open = %v, CheckStore = %v; afterwards CheckStore = %v; want two errors, then nil", opened, full, after)
 	}
 	b.open(t, a.seal(t, 5, Options{}))
 	a.open(t, b.seal(t, 5, Options{}))

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// No message from the network causes a panic, and the sessions go on.
+// FuzzOpen checks that no message from the network causes a panic or breaks an existing session.
 func FuzzOpen(f *testing.F) {
 	a, b := established(f, Config{MaxNewPerSecond: 1 << 30})
 	stranger := newSide(f, Config{})
@@ -21,7 +21,7 @@ func FuzzOpen(f *testing.F) {
 	})
 }
 
-// A remote that has the keys may put anything into its messages.
+// FuzzPayload checks that an authenticated peer cannot cause a panic with any message content.
 func FuzzPayload(f *testing.F) {
 	now := time.Now()
 	for _, payload := range [][]byte{
@@ -46,7 +46,7 @@ func FuzzPayload(f *testing.F) {
 	})
 }
 
-// A state that cannot be read is refused, one that can be is taken up whole.
+// FuzzState checks that a stored state is either refused or loaded into a usable session.
 func FuzzState(f *testing.F) {
 	var disk memory
 	_, b := established(f, Config{Store: &memoryStore{memory: &disk}})
@@ -63,7 +63,7 @@ func FuzzState(f *testing.F) {
 		}
 		for _, x := range s.sessions {
 			if _, err := x.Seal(nil, nil, Options{}); err != nil {
-				t.Errorf("Seal with a state that was taken up: %v", err)
+				t.Errorf("Seal with a loaded state: %v", err)
 			}
 		}
 	})

@@ -16,7 +16,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// keyOf is the key that a LeaseSet lists for a type.
+// keyOf returns the key that a LeaseSet lists for a type.
 func keyOf(ls *i2p.LeaseSet2, kind i2p.CryptoType) []byte {
 	for _, key := range ls.Keys {
 		if key.Type == kind {
@@ -26,10 +26,10 @@ func keyOf(ls *i2p.LeaseSet2, kind i2p.CryptoType) []byte {
 	return nil
 }
 
-// Two Destinations understand each other by each type that both offer, whoever begins, and
-// whether their LeaseSets list a key for each type or one for all, as those of earlier versions.
-// Each names itself by the key that its LeaseSet lists for the type: i2pd drops the LeaseSet, and
-// with it the way back, if that is another.
+// TestKeyOfEachType checks that two Destinations can communicate with each type that both offer. It
+// does not matter which side initiates, nor whether their LeaseSets list a key per type or, as
+// earlier versions did, one key for all. Each side must use the static key that its LeaseSet lists
+// for the type, because i2pd otherwise drops the LeaseSet and cannot reply.
 func TestKeyOfEachType(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		offers := rapid.SampledFrom([][]i2p.CryptoType{
@@ -47,47 +47,48 @@ func TestKeyOfEachType(t *testing.T) {
 			s.publish(t)
 		}
 		a.dial(t, b)
-		if b.oneKey && rapid.Bool().Draw(t, "b is upgraded") { // a has the old LeaseSet
+		if b.oneKey && rapid.Bool().Draw(t, "b is upgraded") { // a keeps the old LeaseSet
 			b.oneKey = false
 			b.publish(t)
 		}
-		long := make([]byte, rapid.SampledFrom([]int{0, 3000}).Draw(t, "length")) // as an ML-KEM key has
-		for i, begins := range []*side{a, b} {
-			answers := []*side{b, a}[i]
-			if begins.session == nil {
-				t.Fatalf("side %d does not know the other", i)
+		long := make([]byte, rapid.SampledFrom([]int{0, 3000}).Draw(t, "length")) // long enough to hold an ML-KEM key
+		for i, initiator := range []*side{a, b} {
+			responder := []*side{b, a}[i]
+			if initiator.session == nil {
+				t.Fatalf("side %d has no session with the other side", i)
 			}
-			for _, s := range []*side{begins, answers} { // the next message is the first of a session
+			for _, s := range []*side{initiator, responder} { // make the next message start a new session
 				if s.session != nil {
 					s.session.mu.Lock()
 					s.session.end()
 					s.session.mu.Unlock()
 				}
 			}
-			garlic, err := begins.session.Seal(nil, []Clove{{Type: TypeData, Body: long}}, Options{})
+			garlic, err := initiator.session.Seal(nil, []Clove{{Type: TypeData, Body: long}}, Options{})
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := answers.Open(garlic, &answers.m); err != nil {
-				t.Fatalf("side %d begins by type %d: %v", i, begins.session.suite.kind, err)
+			if err := responder.Open(garlic, &responder.m); err != nil {
+				t.Fatalf("Open of side %d's first message with type %d: %v", i, initiator.session.suite.kind, err)
 			}
-			answers.session = answers.m.Session
-			if answers.session.LeaseSet() == nil {
-				t.Fatalf("side %d is not known by its LeaseSet", i)
+			responder.session = responder.m.Session
+			if responder.session.LeaseSet() == nil {
+				t.Fatalf("the responder has no LeaseSet for side %d", i)
 			}
-			used := begins.session.suite.kind
-			if static := begins.session.initiators[len(begins.session.initiators)-1].initiator.own.PublicKey().Bytes(); !bytes.Equal(static, keyOf(begins.signed, used)) {
-				t.Fatalf("side %d begins by type %d with another key than its LeaseSet lists", i, used)
+			used := initiator.session.suite.kind
+			if static := initiator.session.initiators[len(initiator.session.initiators)-1].initiator.own.PublicKey().Bytes(); !bytes.Equal(static, keyOf(initiator.signed, used)) {
+				t.Fatalf("side %d initiates type %d with a key that its LeaseSet does not list", i, used)
 			}
-			begins.open(t, answers.seal(t, 1, Options{}))
-			answers.open(t, begins.seal(t, 2, Options{}))
-			begins.open(t, answers.seal(t, 3, Options{}))
+			initiator.open(t, responder.seal(t, 1, Options{}))
+			responder.open(t, initiator.seal(t, 2, Options{}))
+			initiator.open(t, responder.seal(t, 3, Options{}))
 		}
 	})
 }
 
-// A LeaseSet lists the types and keys as a site on i2pd does: type 6, then 4, each with its own.
-// Config.Key, which earlier versions listed for both, is that of type 6.
+// TestKeysAreListed checks that a LeaseSet lists types and keys as a site on i2pd does: type 6,
+// then type 4, each with its own key. Config.Key, which earlier versions listed for both, is the
+// key of type 6.
 func TestKeysAreListed(t *testing.T) {
 	key, err := ecdh.X25519().NewPrivateKey(bytes.Repeat([]byte{1}, keySize))
 	if err != nil {
@@ -97,24 +98,24 @@ func TestKeysAreListed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// All versions must derive the same, or visitors are lost in a cluster that has two of them.
+	// All versions must derive the same key, or a cluster with mixed versions loses visitors.
 	derived, err := hex.DecodeString("6f5fe1a8c5da5851de7a20598aefff3fa900ed8e361500d50bfde2a925247763")
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := []i2p.EncryptionKey{{Type: i2p.CryptoMLKEM768, Key: key.PublicKey().Bytes()}, {Type: i2p.CryptoX25519, Key: derived}}
 	if keys := s.Keys(); !reflect.DeepEqual(keys, want) {
-		t.Errorf("keys %x, want %x", keys, want)
+		t.Errorf("Keys = %x, want %x", keys, want)
 	}
 	keys, err := EncryptionKeys(key, []i2p.CryptoType{i2p.CryptoMLKEM768, i2p.CryptoX25519})
 	if err != nil || !reflect.DeepEqual(keys, want) {
-		t.Errorf("EncryptionKeys: %x, %v, want what Keys returns", keys, err)
+		t.Errorf("EncryptionKeys = %x, %v; want the same as Keys", keys, err)
 	}
 }
 
-// A site is upgraded whose LeaseSet listed one key for all types. A visitor's session goes on, and
-// is begun anew by the old key for as long as it likes. Another visitor, which has the LeaseSet of
-// before and reads type 4 only, is served until that must have ended.
+// TestUpgrade upgrades a site whose LeaseSet listed one key for all types. A visitor's session
+// continues, and the visitor can start new sessions with the old key indefinitely. A visitor that
+// has the old LeaseSet and supports only type 4 is served until that LeaseSet must have expired.
 func TestUpgrade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var disk memory
@@ -134,11 +135,11 @@ func TestUpgrade(t *testing.T) {
 		site.restart(t, &disk)
 		garlic := visitor.seal(t, 3, Options{})
 		if len(garlic) > 1000 {
-			t.Error("the visitor begins anew for no reason")
+			t.Error("the visitor started a new session after the upgrade, want it to continue")
 		}
 		site.open(t, garlic)
 		if m := visitor.open(t, site.seal(t, 3, Options{})); m.LeaseSet == nil {
-			t.Error("the visitor does not get the new LeaseSet")
+			t.Error("the visitor did not receive the new LeaseSet")
 		}
 		time.Sleep(i2p.MaxLeaseSetLife)
 		site.open(t, plain.seal(t, 1, Options{}))
@@ -148,13 +149,14 @@ func TestUpgrade(t *testing.T) {
 		site.open(t, visitor.seal(t, 4, Options{}))
 		visitor.open(t, site.seal(t, 4, Options{}))
 		if err := site.Open(late.seal(t, 1, Options{}), &site.m); !errors.Is(err, ErrUnknown) {
-			t.Errorf("type 4 by the key of type 6, %v after the upgrade: %v, want ErrUnknown", oneKeyGracePeriod, err)
+			t.Errorf("Open of type 4 with the key of type 6, %v after the upgrade = %v, want ErrUnknown", oneKeyGracePeriod, err)
 		}
 		synctest.Wait()
 	})
 }
 
-// A message that is too short for an ML-KEM key is tried with one key.
+// TestShortJunk checks that a message that is too short for an ML-KEM key is tried with only one
+// key.
 func TestShortJunk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSide(t, Config{MaxNewPerSecond: 50})

@@ -11,8 +11,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// Junk and a crowd of new remotes cost those that have a session nothing: they go on
-// without a loss while newcomers are refused.
+// TestFlood checks that junk and a crowd of new peers do not affect existing sessions, which lose
+// no messages while newcomers are refused.
 func TestFlood(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := established(t, Config{MaxSessions: 40, MaxNewPerSecond: 50})
@@ -22,25 +22,25 @@ func TestFlood(t *testing.T) {
 			if err := b.Open(junk, &b.m); errors.Is(err, ErrBusy) {
 				refused++
 			} else if !errors.Is(err, ErrUnknown) {
-				t.Fatalf("junk: %v", err)
+				t.Fatalf("Open of junk = %v, want ErrUnknown or ErrBusy", err)
 			}
 			b.open(t, a.seal(t, 100+i, Options{}))
 			a.open(t, b.seal(t, 100+i, Options{}))
 		}
 		if refused < 370 {
-			t.Errorf("%d of 400 messages at once were refused, want 25 tried, each with both keys", refused)
+			t.Errorf("%d of a burst of 400 messages were refused, want only 25 tried, each with both keys", refused)
 		}
 		time.Sleep(time.Second)
 		for i := range uint32(100) {
 			c := newSide(t, Config{})
 			c.dial(t, b)
 			if err := b.Open(c.seal(t, i, Options{}), &b.m); err != nil && !errors.Is(err, ErrBusy) {
-				t.Fatalf("a new remote: %v", err)
+				t.Fatalf("Open from a new peer = %v, want nil or ErrBusy", err)
 			}
 			time.Sleep(30 * time.Millisecond)
 		}
 		if n := len(b.All()); n > 40 {
-			t.Errorf("%d sessions, want 40 at most", n)
+			t.Errorf("%d sessions, want at most 40", n)
 		}
 		b.open(t, a.seal(t, 1000, Options{}))
 		a.open(t, b.seal(t, 1000, Options{}))
@@ -48,7 +48,7 @@ func TestFlood(t *testing.T) {
 	})
 }
 
-// Everything ends some time: an idle session first has fewer tags, then none.
+// TestIdleSession checks that an idle session first shrinks its tag window, and then expires.
 func TestIdleSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := established(t, Config{})
@@ -59,30 +59,30 @@ func TestIdleSession(t *testing.T) {
 			}
 		}
 		if tags := b.index.size(); tags < 500 {
-			t.Errorf("%d tags after 1,000 messages, want a window of 500 at least", tags)
+			t.Errorf("%d tags after 1,000 messages, want a window of at least 500", tags)
 		}
 		time.Sleep(idleAfter + 2*sweepInterval)
 		if tags := b.index.size(); tags > idleWindow+2*firstWindow {
 			t.Errorf("%d tags for an idle session, want about %d", tags, idleWindow)
 		}
-		for range 100 { // lost
+		for range 100 { // these messages are lost
 			a.seal(t, 1, Options{})
 		}
 		b.open(t, a.seal(t, 2000, Options{}))
 		if tags := b.index.size(); tags < 500 {
-			t.Errorf("%d tags once the remote is back, want the whole window", tags)
+			t.Errorf("%d tags after the peer returned, want the whole window", tags)
 		}
 		time.Sleep(idleTimeout + 2*sweepInterval)
 		if tags, sessions := b.index.size(), len(b.All()); tags > 0 || sessions > 0 {
-			t.Errorf("%d tags and %d sessions are left after %v", tags, sessions, idleTimeout)
+			t.Errorf("%d tags and %d sessions are left after %v, want none", tags, sessions, idleTimeout)
 		}
-		b.open(t, a.seal(t, 2001, Options{})) // begins anew
+		b.open(t, a.seal(t, 2001, Options{})) // starts a new session
 		a.open(t, b.seal(t, 2001, Options{}))
 	})
 }
 
-// Our LeaseSet goes along until the remote has acknowledged it, but not with every
-// message meanwhile.
+// TestLeaseSetIsRepeated checks that the local LeaseSet is bundled until the peer acknowledges it,
+// but not with every message.
 func TestLeaseSetIsRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := established(t, Config{})
@@ -94,37 +94,37 @@ func TestLeaseSetIsRepeated(t *testing.T) {
 			return len(garlic) > 500
 		}
 		if bundled(Options{LeaseSet: true}) {
-			t.Error("a LeaseSet that the remote has goes along")
+			t.Error("bundled a LeaseSet that the peer already has")
 		}
 		b.publish(t)
 		if !bundled(Options{}) || bundled(Options{}) || !bundled(Options{LeaseSet: true}) {
-			t.Error("want the new LeaseSet once, and when it is asked for")
+			t.Error("want the new LeaseSet bundled once, and again when Options.LeaseSet is set")
 		}
 		time.Sleep(leaseSetAckTimeout + time.Second)
 		garlic := b.seal(t, 4, Options{Token: 5})
 		if m := a.open(t, garlic); m.LeaseSet == nil || !m.LeaseSet.Published.Equal(b.signed.Published) {
-			t.Errorf("LeaseSet %v, want the new one again, since it was not acknowledged", m.LeaseSet)
+			t.Errorf("bundled LeaseSet = %v, want the new one again, since it was not acknowledged", m.LeaseSet)
 		}
 		if !a.session.Due() || b.session.Told() {
-			t.Errorf("acknowledgement due: %v, already there: %v", a.session.Due(), b.session.Told())
+			t.Errorf("before the acknowledgement: Due = %v, Told = %v; want true, false", a.session.Due(), b.session.Told())
 		}
 		if m := b.open(t, a.seal(t, 4, Options{})); len(m.Acked) != 1 || m.Acked[0] != 5 || !b.session.Told() {
-			t.Errorf("acknowledged %v, want 5", m.Acked)
+			t.Errorf("Acked = %v, want [5] and Told", m.Acked)
 		}
 		time.Sleep(leaseSetAckTimeout + time.Second)
 		if bundled(Options{}) {
-			t.Error("an acknowledged LeaseSet goes along again")
+			t.Error("bundled an acknowledged LeaseSet again")
 		}
 	})
 }
 
-// A remote that ended the session, or lost it, is understood by its next message, and
-// we by ours.
+// TestRemoteBeginsAnew checks that communication resumes with the next message in either direction
+// after a peer has terminated or lost its session.
 func TestRemoteBeginsAnew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := established(t, Config{})
 		if m := b.open(t, a.seal(t, 5, Options{End: true})); !m.Ended {
-			t.Error("the end is not told")
+			t.Error("Ended = false for a message sealed with End, want true")
 		}
 		a.open(t, b.seal(t, 5, Options{}))
 		b.open(t, a.seal(t, 6, Options{}))
@@ -140,7 +140,7 @@ func TestRemoteBeginsAnew(t *testing.T) {
 		time.Sleep(minSilenceAge + time.Second)
 		b.start(t, Config{Key: b.key})
 		if err := b.Open(a.seal(t, 9, Options{}), &b.m); err != nil {
-			t.Errorf("after %v of silence: %v, want a message that any successor understands", minSilenceAge, err)
+			t.Errorf("Open after %v of silence = %v, want a message that a process without the session can open", minSilenceAge, err)
 		}
 	})
 }
@@ -152,18 +152,19 @@ func TestSealOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := b.Open(garlic, &b.m); err != nil || b.m.Session != nil || len(b.m.Cloves) != 1 {
-		t.Errorf("Open: %v, session %v, %d cloves", err, b.m.Session, len(b.m.Cloves))
+		t.Errorf("Open = %v with session %v and %d cloves, want nil, no session and 1 clove", err, b.m.Session, len(b.m.Cloves))
 	}
 	b.signed.Keys = []i2p.EncryptionKey{{Type: i2p.CryptoElGamal, Key: make([]byte, 256)}}
 	if _, err := a.SealOnce(nil, b.signed, nil); !errors.Is(err, ErrNoKey) {
-		t.Errorf("to a Destination with ElGamal only: %v, want ErrNoKey", err)
+		t.Errorf("SealOnce to an ElGamal-only Destination = %v, want ErrNoKey", err)
 	}
 	if _, err := a.To(b.signed); !errors.Is(err, ErrNoKey) {
-		t.Errorf("session with a Destination with ElGamal only: %v, want ErrNoKey", err)
+		t.Errorf("To an ElGamal-only Destination = %v, want ErrNoKey", err)
 	}
 }
 
-// A LeaseSet counts only if it has the key of the session that brings it.
+// TestForeignLeaseSet checks that a bundled LeaseSet is accepted only if it has the key of the
+// session that carries it.
 func TestForeignLeaseSet(t *testing.T) {
 	a, b := established(t, Config{})
 	c := newSide(t, Config{})
@@ -172,12 +173,13 @@ func TestForeignLeaseSet(t *testing.T) {
 		t.Fatal(err)
 	}
 	if m := b.open(t, garlic); m.LeaseSet != nil || b.session.LeaseSet().Destination != a.keys.Destination {
-		t.Error("the LeaseSet of another Destination was taken for the remote's")
+		t.Error("another Destination's LeaseSet was accepted as the peer's")
 	}
 }
 
-// A remote that can't read us any more, since too many messages in a row were lost, goes on
-// to speak. It is reached again soon, and sooner by a message that has to bring a LeaseSet.
+// TestLostInARow loses so many messages in a row that the peer can no longer open any, although it
+// keeps sending. The peer must be reached again soon, and sooner by a message that has to carry a
+// LeaseSet.
 func TestLostInARow(t *testing.T) {
 	for _, test := range []struct {
 		options Options
@@ -195,33 +197,33 @@ func TestLostInARow(t *testing.T) {
 			began := time.Now()
 			for i := uint32(1000); b.got[i-1] == 0; i++ {
 				if time.Since(began) > test.within {
-					t.Fatalf("not understood %v after the loss", time.Since(began))
+					t.Fatalf("the peer still cannot open messages %v after the loss, want at most %v", time.Since(began), test.within)
 				}
 				time.Sleep(250 * time.Millisecond)
-				b.session.unacked = unackedState{} // i2pd has none
+				b.session.unacked = unackedState{} // i2pd does not track this
 				a.open(t, b.seal(t, i, Options{}))
 				if garlic := a.seal(t, i, test.options); b.Open(garlic, &b.m) == nil {
-					b.take(t)
+					b.record(t)
 				}
 			}
 		})
 	}
 }
 
-// A message of padding alone has the size that was asked for, and is acknowledged.
+// TestPadding checks that a padding-only message has the requested size, and is acknowledged.
 func TestPadding(t *testing.T) {
 	a, b := established(t, Config{})
 	garlic, err := a.session.Seal(nil, nil, Options{Token: 7, Padding: 12_000})
 	if err != nil || len(garlic) < 12_000 || len(garlic) > 12_100 {
-		t.Fatalf("%d bytes, error %v", len(garlic), err)
+		t.Fatalf("Seal returned %d bytes, error %v; want 12000 to 12100 bytes", len(garlic), err)
 	}
 	if m := b.open(t, garlic); len(m.Cloves) != 0 {
-		t.Errorf("%d cloves", len(m.Cloves))
+		t.Errorf("%d cloves, want 0", len(m.Cloves))
 	}
 	if m := a.open(t, b.sealEmpty(t)); !slices.Contains(m.Acked, 7) {
-		t.Errorf("acknowledged %v, want 7", m.Acked)
+		t.Errorf("Acked = %v, want it to contain 7", m.Acked)
 	}
 	if _, err := a.session.Seal(nil, nil, Options{Padding: 65_535}); err == nil {
-		t.Error("a message that no tunnel carries was sealed")
+		t.Error("Seal of a message too large for a tunnel succeeded, want an error")
 	}
 }

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// A backup that is restored in place lacks later reservations, and must not be resumed.
+// TestRestoreInPlace checks that a backup that is restored in place is not resumed, since it lacks
+// later reservations.
 func TestRestoreInPlace(t *testing.T) {
 	for name, restoreMarker := range map[string]func(old, current string) error{
 		"file only": func(_, _ string) error { return nil },
@@ -33,7 +34,7 @@ func TestRestoreInPlace(t *testing.T) {
 			t.Fatal(err)
 		}
 		if next, values := take(t, dir); len(values) != 0 || next.Discarded() == nil {
-			t.Errorf("%s: %d values are resumed, reason: %v", name, len(values), next.Discarded())
+			t.Errorf("%s: %d values resumed, Discarded = %v; want none and a reason", name, len(values), next.Discarded())
 		}
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// parallelStreams returns n sides of one Destination that each run their own handshake with site, as
-// the streams of an i2pd without a session do.
+// parallelStreams returns n sides of one Destination that each run their own handshake with site,
+// as the streams of an i2pd without a session do.
 func parallelStreams(t tester, site *side, n int) []*side {
 	first := newSide(t, Config{})
 	streams := []*side{first}
@@ -43,11 +43,12 @@ func deliverToAny(t tester, streams []*side, garlic []byte) *side {
 			return s
 		}
 	}
-	t.Fatalf("no stream can read a message of %d bytes", len(garlic))
+	t.Fatalf("no stream can open a message of %d bytes", len(garlic))
 	return nil
 }
 
-// All handshakes are answered, read and acknowledged, whenever the site restarts.
+// TestConcurrentHandshakes checks that all handshakes are answered, opened and acknowledged,
+// whenever the site restarts.
 func TestConcurrentHandshakes(t *testing.T) {
 	for restartAt := -1; restartAt < 18; restartAt += 2 {
 		t.Run(fmt.Sprint("restart at ", restartAt), func(t *testing.T) {
@@ -74,13 +75,13 @@ func TestConcurrentHandshakes(t *testing.T) {
 					opened = append(opened, bytes.Clone(garlic))
 					site.open(t, garlic)
 					if m := s.open(t, site.sealEmpty(t)); len(m.Acked) != 1 || site.session.Owes() {
-						t.Fatalf("message %d: acknowledged %v, still due: %v", i, m.Acked, site.session.Owes())
+						t.Fatalf("message %d: Acked = %v, Owes = %v; want 1 acknowledgement and false", i, m.Acked, site.session.Owes())
 					}
 				}
 				site.restart(t, &disk)
 				for i, garlic := range opened {
 					if site.Open(garlic, &site.m) == nil {
-						t.Errorf("message %d is opened again after a restart", i)
+						t.Errorf("message %d was opened again after a restart", i)
 					}
 				}
 			})
@@ -88,7 +89,8 @@ func TestConcurrentHandshakes(t *testing.T) {
 	}
 }
 
-// Data moves to the pair that the remote still uses, and idle siblings stay readable until they expire.
+// TestFollowSibling checks that data moves to the pair that the peer still uses, and that idle
+// siblings stay readable until they expire.
 func TestFollowSibling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		site := newSide(t, Config{})
@@ -111,7 +113,7 @@ func TestFollowSibling(t *testing.T) {
 			streams[2].open(t, site.seal(t, 4, Options{}))
 		}
 		if n := len(site.session.others); n != 0 {
-			t.Errorf("%d idle pairs are left", n)
+			t.Errorf("%d idle pairs are left, want 0", n)
 		}
 	})
 }
@@ -126,10 +128,10 @@ func TestHandshakesAreBounded(t *testing.T) {
 		}
 		x := site.session
 		if _, err := x.Seal(nil, clove(1), Options{}); !errors.Is(err, ErrUnanswered) {
-			t.Errorf("another reply: %v, want ErrUnanswered", err)
+			t.Errorf("Seal of another reply = %v, want ErrUnanswered", err)
 		}
 		if len(x.others) != maxProposals || len(x.responders) != maxHandshakes {
-			t.Errorf("%d proposals for %d handshakes", len(x.others), len(x.responders))
+			t.Errorf("%d proposals for %d handshakes, want %d and %d", len(x.others), len(x.responders), maxProposals, maxHandshakes)
 		}
 		for _, s := range streams[len(streams)-maxProposals:] {
 			site.open(t, s.seal(t, 2, Options{}))
@@ -140,7 +142,8 @@ func TestHandshakesAreBounded(t *testing.T) {
 	})
 }
 
-// An idle i2pd replies to our handshake only with its next request, and accepts no other for two minutes.
+// TestLateReply checks that a late handshake reply is accepted. An idle i2pd replies to a handshake
+// only with its next request, and accepts no other handshake for two minutes.
 func TestLateReply(t *testing.T) {
 	for _, idle := range []time.Duration{time.Second, 47 * time.Second, silenceTimeout - time.Second} {
 		synctest.Test(t, func(t *testing.T) {
@@ -156,7 +159,8 @@ func TestLateReply(t *testing.T) {
 	}
 }
 
-// A New Session message that was delayed does not end the pair that the remote keeps using.
+// TestDelayedHandshake checks that a delayed New Session message does not replace the pair that the
+// peer keeps using.
 func TestDelayedHandshake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		site := newSide(t, Config{})
@@ -173,7 +177,8 @@ func TestDelayedHandshake(t *testing.T) {
 	})
 }
 
-// On a slow path, an acknowledgement that is still in flight causes no new handshake.
+// TestTimeoutsFollowRoundTrip checks that, on a slow path, an acknowledgement that is still in
+// flight does not cause a new handshake.
 func TestTimeoutsFollowRoundTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const roundTrip = 3 * time.Second
@@ -183,7 +188,7 @@ func TestTimeoutsFollowRoundTrip(t *testing.T) {
 		time.Sleep(roundTrip)
 		a.open(t, b.seal(t, 1, Options{}))
 		if got := a.session.RoundTrip(); got != roundTrip {
-			t.Errorf("RoundTrip is %v, want %v", got, roundTrip)
+			t.Errorf("RoundTrip = %v, want %v", got, roundTrip)
 		}
 		for range 100 {
 			deliverToAny(t, []*side{b}, a.seal(t, 2, Options{LeaseSet: true}))

@@ -8,8 +8,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A visitor sends several first messages, gets several replies, and both go over to
-// short messages.
+// TestHandshake checks that a visitor can send several first messages and get several replies, and
+// that both sides then switch to short messages.
 func TestHandshake(t *testing.T) {
 	for name, types := range map[string][]i2p.CryptoType{
 		"default":     nil,
@@ -26,18 +26,18 @@ func TestHandshake(t *testing.T) {
 			copied := bytes.Clone(first)
 			b.open(t, second)
 			if m := b.open(t, first); m.LeaseSet != nil || b.session.LeaseSet() == nil || b.session.LeaseSet().Destination != a.keys.Destination {
-				t.Errorf("LeaseSet of the sender: %v, then %v", b.session.LeaseSet(), m.LeaseSet)
+				t.Errorf("session's LeaseSet = %v, repeated message's LeaseSet = %v; want the sender's and nil", b.session.LeaseSet(), m.LeaseSet)
 			}
 			copied[31] ^= 0xc0 // these bits are random
 			if err := b.Open(copied, &b.m); !errors.Is(err, ErrReplay) {
-				t.Errorf("the same message again: %v, want ErrReplay", err)
+				t.Errorf("Open of a replayed message = %v, want ErrReplay", err)
 			}
 			r1, r2, r3 := b.seal(t, 1, Options{}), b.seal(t, 2, Options{Token: 22}), b.seal(t, 3, Options{})
 			if a.session.Ready() || !b.session.Due() {
-				t.Error("ready before an answer came")
+				t.Error("before a reply arrived: want the initiator not Ready, and the responder Due")
 			}
 			if m := a.open(t, r2); len(m.Acked) != 1 || m.Acked[0] != 11 || !a.session.Ready() || !a.session.Due() {
-				t.Errorf("the reply acknowledges %v, ready %v, due %v", m.Acked, a.session.Ready(), a.session.Due())
+				t.Errorf("after the reply: Acked = %v, Ready = %v, Due = %v; want [11], true, true", m.Acked, a.session.Ready(), a.session.Due())
 			}
 			a.open(t, r1)
 			short := a.seal(t, 3, Options{})
@@ -45,14 +45,14 @@ func TestHandshake(t *testing.T) {
 			if m := b.open(t, short); len(m.Acked) != 1 || m.Acked[0] != 22 {
 				t.Errorf("the first short message acknowledges %v, want the reply that was chosen", m.Acked)
 			}
-			a.open(t, b.seal(t, 4, Options{})) // with the newest LeaseSet
-			b.open(t, a.seal(t, 4, Options{})) // which it acknowledges
+			a.open(t, b.seal(t, 4, Options{})) // carries the newest LeaseSet
+			b.open(t, a.seal(t, 4, Options{})) // acknowledges that LeaseSet
 			if short = b.seal(t, 5, Options{}); len(short) > 150 {
-				t.Errorf("%d bytes, want a short message", len(short))
+				t.Errorf("message has %d bytes, want at most 150", len(short))
 			}
 			for i := uint32(1); i <= 4; i++ {
 				if a.got[i] != 1 || b.got[i] != 1 {
-					t.Errorf("clove %d came %d and %d times", i, a.got[i], b.got[i])
+					t.Errorf("clove %d was received %d and %d times, want once by each side", i, a.got[i], b.got[i])
 				}
 			}
 		})

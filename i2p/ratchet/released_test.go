@@ -13,8 +13,9 @@ import (
 	"time"
 )
 
-// The session store of release 4a45c36 decodes, and each of its sessions and pending handshakes
-// opens the message that was in flight. test/released/record wrote both.
+// TestReleasedStore checks that the session store of release 4a45c36 decodes, and that each of its
+// sessions and pending handshakes opens the message that was in flight. test/released/record wrote
+// the store and the messages.
 func TestReleasedStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		check := func(err error) {
@@ -56,11 +57,11 @@ func TestReleasedStore(t *testing.T) {
 		for stage, garlic := range recorded.InFlight {
 			var m Message
 			if err := sessions.Open(garlic, &m); strings.HasPrefix(stage, "outgoing") {
-				if !errors.Is(err, ErrUnknown) { // the release stored no handshake that it began itself
-					t.Errorf("%s: %v, want ErrUnknown", stage, err)
+				if !errors.Is(err, ErrUnknown) { // that release did not store outgoing handshakes
+					t.Errorf("%s: Open = %v, want ErrUnknown", stage, err)
 				}
 			} else if err != nil || len(m.Cloves) != 1 || string(m.Cloves[0].Body) != stage {
-				t.Errorf("%s: cloves %v, error %v", stage, m.Cloves, err)
+				t.Errorf("%s: cloves %v, error %v; want one clove with the stage's name", stage, m.Cloves, err)
 			} else if _, err := m.Session.Seal(nil, m.Cloves, Options{}); err != nil {
 				t.Errorf("%s: reply: %v", stage, err)
 			}

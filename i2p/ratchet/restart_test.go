@@ -13,8 +13,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A memory is what the processes of a test share in place of a disk, and a
-// memoryStore the access of one of them.
+// A memory is shared by the simulated processes of a test, instead of a disk. A memoryStore is one
+// process's access to it.
 type memory struct {
 	mu     sync.Mutex
 	holder int
@@ -68,8 +68,8 @@ func (s *memoryStore) Check() error {
 	return nil
 }
 
-// restart replaces the process of a side by one that takes over, while the old one
-// would go on if it could.
+// restart replaces a side's process with a new one that takes over, and checks that the old one can
+// no longer seal.
 func (s *side) restart(t tester, disk *memory) {
 	t.Helper()
 	old, key := s.session, s.Sessions.key
@@ -86,8 +86,8 @@ func (s *side) restart(t tester, disk *memory) {
 	s.session = s.sessions[old.remote]
 }
 
-// A restart costs no message, however young the session is: the remote understands the
-// next one, and is understood.
+// TestRestartAtAnyMessage checks that a restart loses no message in either direction, however young
+// the session is.
 func TestRestartAtAnyMessage(t *testing.T) {
 	var disk memory
 	b := newSide(t, Config{Store: &memoryStore{memory: &disk}})
@@ -100,9 +100,9 @@ func TestRestartAtAnyMessage(t *testing.T) {
 			b.open(t, a.seal(t, 10+i, Options{}))
 			a.open(t, b.seal(t, 10+i, Options{}))
 		}
-		again := a.seal(t, 3, Options{})
-		copied := bytes.Clone(again)
-		b.open(t, again)
+		last := a.seal(t, 3, Options{})
+		copied := bytes.Clone(last)
+		b.open(t, last)
 		b.restart(t, &disk)
 		if b.session == nil {
 			t.Fatalf("no session is left after %d messages", messages)
@@ -111,16 +111,17 @@ func TestRestartAtAnyMessage(t *testing.T) {
 			t.Fatal("a message was opened again after a restart")
 		}
 		if b.session.LeaseSet() == nil {
-			t.Fatal("the remote's LeaseSet is lost")
+			t.Fatal("the peer's LeaseSet is missing after a restart")
 		}
 		if m := a.open(t, b.seal(t, 4, Options{})); m.LeaseSet == nil {
-			t.Errorf("after %d messages and a restart the new LeaseSet does not come along", messages)
+			t.Errorf("after %d messages and a restart, the new LeaseSet is not bundled", messages)
 		}
 		b.open(t, a.seal(t, 5, Options{}))
 	}
 }
 
-// A session in which a message comes now and then is as good as one in full use.
+// TestRestartOfSlowSession checks that a rarely used session survives a restart as well as a busy
+// one.
 func TestRestartOfSlowSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var disk memory
@@ -137,15 +138,16 @@ func TestRestartOfSlowSession(t *testing.T) {
 		synctest.Wait()
 		b.open(t, a.seal(t, 100, Options{}))
 		if b.got[100] != 1 || len(b.session.initiators) > 0 || b.session.pair == nil {
-			t.Error("the session is lost")
+			t.Error("the session did not survive the restart")
 		}
 		a.open(t, b.seal(t, 100, Options{}))
 		synctest.Wait()
 	})
 }
 
-// A remote gives up what its answer proposed if we do not use it soon, because the answer was
-// late or we had nothing to say. Then the next message begins anew, and is not lost.
+// TestUnusedAnswer covers a peer that discards the tag sets that its reply proposed, because the
+// reply was late or there was nothing to send. The next message must then start a new session
+// instead of being lost.
 func TestUnusedAnswer(t *testing.T) {
 	for late, wait := range map[time.Duration]time.Duration{proposalLifetime + sweepInterval: time.Second, 0: proposalLifetime + sweepInterval + time.Second} {
 		synctest.Test(t, func(t *testing.T) {
@@ -162,16 +164,17 @@ func TestUnusedAnswer(t *testing.T) {
 	}
 }
 
-// Messages are lost, late and repeated, and processes end at any time: no cipher is used
-// twice, nothing is opened twice, and after all that the two still understand each other.
+// TestRestarts loses, delays and repeats messages, and restarts processes at any time. No key and
+// nonce may be used twice, no message may be opened twice, and both sides must still understand
+// each other at the end.
 func TestRestarts(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
-		var stopped any // rapid ends a run by a panic, which must not leave the bubble
+		var stopped any // rapid ends a run with a panic, which must not leave the bubble
 		synctest.Test(t, func(*testing.T) {
 			defer func() { stopped = recover() }()
 			restarts(r)
 		})
-		if fmt.Sprintf("%T", stopped) == "rapid.invalidData" { // a line of its own: rapid tells failures apart by their traces
+		if fmt.Sprintf("%T", stopped) == "rapid.invalidData" { // a separate line, because rapid distinguishes failures by their stack traces
 			panic(stopped)
 		}
 		if stopped != nil {
@@ -197,7 +200,7 @@ func restarts(t *rapid.T) {
 		s := n.sides[to]
 		err := s.Open(garlic, &s.m)
 		if err == nil {
-			s.take(t)
+			s.record(t)
 		}
 		return err
 	}
@@ -212,16 +215,16 @@ func restarts(t *rapid.T) {
 		"deliver": func(t *rapid.T) {
 			to := side.Draw(t, "to")
 			for range rapid.IntRange(1, 10).Draw(t, "messages") {
-				if len(n.onWay[to]) > 0 {
-					i := rapid.IntRange(0, min(3, len(n.onWay[to])-1)).Draw(t, "message")
-					garlic := n.onWay[to][i]
-					n.onWay[to] = append(n.onWay[to][:i], n.onWay[to][i+1:]...)
+				if len(n.inFlight[to]) > 0 {
+					i := rapid.IntRange(0, min(3, len(n.inFlight[to])-1)).Draw(t, "message")
+					garlic := n.inFlight[to][i]
+					n.inFlight[to] = append(n.inFlight[to][:i], n.inFlight[to][i+1:]...)
 					n.opened[to] = appendLast(n.opened[to], bytes.Clone(garlic), 50)
-					_ = open(to, garlic) // may have been for the process before
+					_ = open(to, garlic) // the message may have been for the previous process
 				}
 			}
 		},
-		"lose": func(t *rapid.T) { n.onWay[side.Draw(t, "to")] = nil },
+		"lose": func(t *rapid.T) { n.inFlight[side.Draw(t, "to")] = nil },
 		"repeat": func(t *rapid.T) {
 			if to := side.Draw(t, "to"); len(n.opened[to]) > 0 {
 				_ = open(to, bytes.Clone(rapid.SampledFrom(n.opened[to]).Draw(t, "message")))
@@ -240,22 +243,22 @@ func restarts(t *rapid.T) {
 			for i, s := range n.sides {
 				for clove, times := range s.got {
 					if times > 1 {
-						t.Fatalf("side %d got clove %d %d times", i, clove, times)
+						t.Fatalf("side %d received clove %d %d times, want once", i, clove, times)
 					}
 				}
 			}
 		},
 	})
-	n.onWay = [2][][]byte{}
+	n.inFlight = [2][][]byte{}
 	for from := range n.sides {
 		dial(t, from)
 		for tries := 0; ; tries++ {
 			n.send(t, from, Options{})
-			if sent := n.onWay[1-from]; len(sent) > 0 && open(1-from, sent[len(sent)-1]) == nil {
+			if sent := n.inFlight[1-from]; len(sent) > 0 && open(1-from, sent[len(sent)-1]) == nil {
 				break
 			}
 			if tries == 5 {
-				t.Fatalf("side %d is not understood any more", from)
+				t.Fatalf("messages from side %d can no longer be opened", from)
 			}
 			time.Sleep(ackTimeout + time.Second)
 		}

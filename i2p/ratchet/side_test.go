@@ -7,7 +7,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A side is one Destination of a test and what it knows of the other.
+// A side is one Destination in a test, with its session to the other.
 type side struct {
 	*Sessions
 	keys    *i2p.Keys
@@ -15,7 +15,7 @@ type side struct {
 	session *Session
 	got     map[uint32]int
 	m       Message
-	oneKey  bool // its LeaseSets list one key for all types, as those of earlier versions
+	oneKey  bool // its LeaseSets list one key for all types, as in earlier versions
 }
 
 func newSide(t tester, config Config) *side {
@@ -29,7 +29,7 @@ func newSide(t tester, config Config) *side {
 	return s
 }
 
-// start makes the sessions, the first ones or those after a restart.
+// start creates the side's Sessions, initially or after a restart.
 func (s *side) start(t tester, config Config) {
 	t.Helper()
 	sessions, err := New(config)
@@ -73,7 +73,7 @@ func (s *side) dial(t tester, other *side) {
 	s.session = x
 }
 
-// clove is number i of a test's messages.
+// clove returns the cloves of a test's message number i.
 func clove(i uint32) []Clove {
 	return []Clove{{Delivery: ToDestination, To: i2p.Hash{1}, Type: TypeData, Body: binary.BigEndian.AppendUint32(nil, i)}}
 }
@@ -87,22 +87,22 @@ func (s *side) seal(t tester, i uint32, o Options) []byte {
 	return b
 }
 
-// open takes a message, and the sender's session as the one to answer by.
+// open opens a message, and makes the sender's session the one that the side replies on.
 func (s *side) open(t tester, garlic []byte) *Message {
 	t.Helper()
 	if err := s.Open(garlic, &s.m); err != nil {
 		t.Fatalf("Open of %d bytes: %v", len(garlic), err)
 	}
-	s.take(t)
+	s.record(t)
 	return &s.m
 }
 
-func (s *side) take(t tester) {
+func (s *side) record(t tester) {
 	t.Helper()
 	s.session = s.m.Session
 	for _, c := range s.m.Cloves {
 		if c.Delivery != ToDestination || c.To != (i2p.Hash{1}) || c.Type != TypeData || len(c.Body) != 4 {
-			t.Fatalf("another clove than was sent: %+v", c)
+			t.Fatalf("received a clove that was not sent: %+v", c)
 		}
 		s.got[binary.BigEndian.Uint32(c.Body)]++
 	}

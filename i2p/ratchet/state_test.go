@@ -28,7 +28,8 @@ func checkRoundTrip(t tester, s *Sessions) {
 	}
 }
 
-// TestRestarts checks the same property for the states that time and restarts lead to.
+// TestStateRoundTrip checks that session states round-trip. TestRestarts checks the same for the
+// states that time and restarts lead to.
 func TestStateRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		site := newSide(t, Config{Owner: rapid.Uint64Range(0, 1).Draw(t, "owner"), NewKeysAfter: 3, MaxNewPerSecond: 1 << 20})
@@ -44,14 +45,15 @@ func TestStateRoundTrip(t *testing.T) {
 			}
 			garlic := from.seal(t, 2, Options{End: rapid.IntRange(0, 20).Draw(t, "end") == 20})
 			for _, s := range to {
-				_ = s.Open(bytes.Clone(garlic), &s.m) // it is for one of them
+				_ = s.Open(bytes.Clone(garlic), &s.m) // only one of the sides can open the message
 			}
 			checkRoundTrip(t, site.Sessions)
 		}
 	})
 }
 
-// Neither restarts during a handshake nor a store that already has zeros lead to a public key.
+// TestZeroSecret checks that an all-zero secret, which anyone could use, never becomes usable:
+// neither through restarts during a handshake, nor from a store that already contains zeros.
 func TestZeroSecret(t *testing.T) {
 	for name, damage := range map[string]func(*Session){
 		"restarts":        func(*Session) {},
@@ -73,7 +75,7 @@ func TestZeroSecret(t *testing.T) {
 			stranger.dial(t, site)
 			stranger.session.adopt(stranger.session.newPair([32]byte{}, true, time.Now()))
 			if site.Open(stranger.seal(t, 9, Options{}), &site.m) == nil {
-				t.Errorf("%s: a message under the zero secret is opened", name)
+				t.Errorf("%s: opened a message sealed with the zero secret", name)
 			}
 		})
 	}
@@ -81,7 +83,7 @@ func TestZeroSecret(t *testing.T) {
 
 func TestGuardsSurviveTakeover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		store, copy := NewCopyStore(nil), copied{}
+		store, copy := NewCopyStore(nil), replica{}
 		visitor, site, other := newSide(t, Config{}), newSide(t, Config{Store: store, Owner: 1}), newSide(t, Config{})
 		meet(t, visitor, site)
 		var first [][]byte
@@ -100,7 +102,7 @@ func TestGuardsSurviveTakeover(t *testing.T) {
 		site.takeOver(t, copy)
 		for _, garlic := range first {
 			if err := site.Open(garlic, &site.m); err != ErrReplay {
-				t.Fatalf("a first message again: %v, want ErrReplay", err)
+				t.Fatalf("Open of a replayed first message = %v, want ErrReplay", err)
 			}
 		}
 		other.signed.Keys = visitor.Keys()

@@ -13,9 +13,9 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// Messages that stock routers sent to sessions of ours, at that time and to that key.
-// Those within a session come with its state as it was stored then: each later version
-// must take it up.
+// TestStockRouters opens messages that stock routers sent to Onelease sessions, with the recorded
+// time and key. Messages within a session come with its stored state, which every later version
+// must be able to load.
 func TestStockRouters(t *testing.T) {
 	content, err := os.ReadFile("testdata/stock.json")
 	if err != nil {
@@ -48,17 +48,17 @@ func TestStockRouters(t *testing.T) {
 				var m Message
 				for i, garlic := range record.Garlic {
 					if err := s.Open(garlic, &m); err != nil || m.Session == nil {
-						t.Fatalf("message %d: %v", i, err)
+						t.Fatalf("Open of message %d failed or gave no session: %v", i, err)
 					}
 					if len(m.Cloves) != 1 || !bytes.Equal(m.Cloves[0].Body, record.Bodies[i]) {
 						t.Errorf("message %d has %d cloves, want one with %x", i, len(m.Cloves), record.Bodies[i])
 					}
 				}
 				if m.Session.LeaseSet() == nil && strings.HasPrefix(record.From, "i2pd") {
-					t.Error("the LeaseSet that i2pd sends along is not known")
+					t.Error("the LeaseSet that i2pd bundled is missing from the session")
 				}
 				if _, err := m.Session.Seal(nil, nil, Options{}); err != nil {
-					t.Errorf("answer: %v", err)
+					t.Errorf("Seal of a reply: %v", err)
 				}
 				synctest.Wait()
 			})

@@ -8,13 +8,13 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A network is what two sides have on the way to each other.
+// A network holds the messages in flight between two sides.
 type network struct {
-	sides  [2]*side
-	onWay  [2][][]byte // to sides[i]
-	opened [2][][]byte
-	// tags are those of all messages ever sent. A tag goes with one key and one
-	// nonce, so that one seen twice is a cipher used twice.
+	sides    [2]*side
+	inFlight [2][][]byte // to sides[i]
+	opened   [2][][]byte
+	// tags holds the tags of all messages ever sent. A tag identifies one key and nonce, so a
+	// repeated tag means that they were used twice.
 	tags map[[tagSize]byte]bool
 	next uint32
 }
@@ -33,27 +33,27 @@ func (n *network) send(t *rapid.T, from int, o Options) {
 		t.Fatalf("Seal: %v", err)
 	}
 	if tag := [tagSize]byte(garlic); n.tags[tag] {
-		t.Fatalf("side %d sent tag %x before", from, tag)
+		t.Fatalf("side %d sent tag %x twice", from, tag)
 	} else {
 		n.tags[tag] = true
 	}
-	n.onWay[1-from] = append(n.onWay[1-from], garlic)
+	n.inFlight[1-from] = append(n.inFlight[1-from], garlic)
 }
 
-// deliver takes message i off the way to a side.
+// deliver delivers in-flight message i to a side.
 func (n *network) deliver(t *rapid.T, to, i int) {
-	garlic := n.onWay[to][i]
-	n.onWay[to] = append(n.onWay[to][:i], n.onWay[to][i+1:]...)
+	garlic := n.inFlight[to][i]
+	n.inFlight[to] = append(n.inFlight[to][:i], n.inFlight[to][i+1:]...)
 	n.opened[to] = appendLast(n.opened[to], bytes.Clone(garlic), 50)
 	s := n.sides[to]
 	if err := s.Open(garlic, &s.m); err != nil {
 		t.Fatalf("side %d: Open of %d bytes: %v", to, len(garlic), err)
 	}
-	s.take(t)
+	s.record(t)
 }
 
-// Messages may come in any order: if few enough are lost every one of them is opened,
-// once, through changes of keys in both directions.
+// TestTalk checks that messages may arrive in any order. If few enough are lost, each is opened
+// exactly once, across key changes in both directions.
 func TestTalk(t *testing.T) { rapid.Check(t, talk) }
 
 func FuzzTalk(f *testing.F) { f.Fuzz(rapid.MakeFuzz(talk)) }
@@ -69,19 +69,19 @@ func talk(t *rapid.T) {
 			for range rapid.IntRange(1, 12).Draw(t, "messages") {
 				n.send(t, from, Options{LeaseSet: true})
 			}
-			for len(n.onWay[1-from]) > 12 {
+			for len(n.inFlight[1-from]) > 12 {
 				n.deliver(t, 1-from, 0)
 			}
 		},
 		"deliver": func(t *rapid.T) {
 			to := side.Draw(t, "to")
-			if len(n.onWay[to]) > 0 {
-				n.deliver(t, to, rapid.IntRange(0, len(n.onWay[to])-1).Draw(t, "message"))
+			if len(n.inFlight[to]) > 0 {
+				n.deliver(t, to, rapid.IntRange(0, len(n.inFlight[to])-1).Draw(t, "message"))
 			}
 		},
 		"lose": func(t *rapid.T) {
-			if to := side.Draw(t, "to"); len(n.onWay[to]) > 0 {
-				n.onWay[to] = n.onWay[to][1:]
+			if to := side.Draw(t, "to"); len(n.inFlight[to]) > 0 {
+				n.inFlight[to] = n.inFlight[to][1:]
 			}
 		},
 		"repeat": func(t *rapid.T) {
@@ -95,8 +95,8 @@ func talk(t *rapid.T) {
 		},
 		"mangle": func(t *rapid.T) {
 			to := side.Draw(t, "to")
-			if len(n.onWay[to]) > 0 {
-				mangled := bytes.Clone(rapid.SampledFrom(n.onWay[to]).Draw(t, "message"))
+			if len(n.inFlight[to]) > 0 {
+				mangled := bytes.Clone(rapid.SampledFrom(n.inFlight[to]).Draw(t, "message"))
 				mangled[rapid.IntRange(0, len(mangled)-1).Draw(t, "byte")] ^= 1
 				if err := n.sides[to].Open(mangled, &n.sides[to].m); err == nil {
 					t.Fatalf("side %d opened a mangled message", to)
@@ -108,7 +108,7 @@ func talk(t *rapid.T) {
 			for i, s := range n.sides {
 				for clove, times := range s.got {
 					if times > 1 {
-						t.Fatalf("side %d got clove %d %d times", i, clove, times)
+						t.Fatalf("side %d received clove %d %d times, want once", i, clove, times)
 					}
 				}
 			}
@@ -116,13 +116,13 @@ func talk(t *rapid.T) {
 	})
 }
 
-// 25 changes of keys in each direction.
+// TestManyKeys runs 25 key changes in each direction.
 func TestManyKeys(t *testing.T) {
 	a, b := established(t, Config{})
 	a.newKeysAfter, b.newKeysAfter = 30, 50
 	for i := uint32(10); a.session.pair.out.id < 25 || b.session.pair.out.id < 25; i++ {
 		if i > 3000 {
-			t.Fatalf("tag sets %d and %d after %d messages", a.session.pair.out.id, b.session.pair.out.id, i)
+			t.Fatalf("tag sets %d and %d after %d messages, want at least 25 each", a.session.pair.out.id, b.session.pair.out.id, i)
 		}
 		b.open(t, a.seal(t, i, Options{}))
 		a.open(t, b.seal(t, i, Options{}))

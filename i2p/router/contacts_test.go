@@ -17,13 +17,13 @@ import (
 	"github.com/onelease/onelease/internal/protocol/routerenv"
 )
 
-// A recorder is a machine whose transport only records what the router asks of it.
+// A recorder is a machine whose transport only records the router's calls.
 type recorder struct {
 	routerenv.Host
 	*ntcp2.Transport
 
 	mu     sync.Mutex
-	remote netip.Addr // of all peers; invalid if none is connected
+	remote netip.Addr // address of every peer; invalid if none is connected
 	dialed []i2p.Hash
 	sent   []i2np.Message
 }
@@ -52,7 +52,7 @@ func (m *recorder) SendConnected(_ i2p.Hash, message i2np.Message) error {
 	return nil
 }
 
-// withRecorder runs f with a router that knows nobody, under the rules of the public network.
+// withRecorder runs f with a router that knows no peers, under the rules of the public network.
 func withRecorder(t *testing.T, f func(*testing.T, *Router, *recorder)) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &recorder{}
@@ -73,7 +73,8 @@ func newPeer(t *testing.T) *i2p.RouterInfo {
 	return ri
 }
 
-// A reconnect depends on the build messages that a peer has seen, not on whether a tunnel is ours.
+// TestReconnectIsUniform checks that reconnecting depends only on the build messages that a peer
+// has seen, not on whether a tunnel is the router's own.
 func TestReconnectIsUniform(t *testing.T) {
 	withRecorder(t, func(t *testing.T, r *Router, m *recorder) {
 		previous, next, unrelated := newPeer(t), newPeer(t), newPeer(t)
@@ -94,7 +95,8 @@ func TestReconnectIsUniform(t *testing.T) {
 	})
 }
 
-// A connected peer gets our RouterInfo without being looked up. Its own only becomes a contact.
+// TestDirectNetDBMessages checks that a connected peer gets the router's RouterInfo without being
+// looked up, and that the peer's own RouterInfo only becomes a contact.
 func TestDirectNetDBMessages(t *testing.T) {
 	withRecorder(t, func(t *testing.T, r *Router, m *recorder) {
 		peer := newPeer(t)
@@ -107,10 +109,10 @@ func TestDirectNetDBMessages(t *testing.T) {
 		lookUp(peer.Hash(), peer.Hash())
 		lookUp(r.Hash(), i2p.Hash{1})
 		if len(m.sent) != 1 || i2p.Hash(m.sent[0].Body) != r.Hash() || r.Status().Drops.Unexpected != 2 {
-			t.Errorf("%d replies and %+v, want our RouterInfo and two drops", len(m.sent), r.Status().Drops)
+			t.Errorf("%d replies, drops %+v; want the router's RouterInfo and 2 unexpected messages", len(m.sent), r.Status().Drops)
 		}
 		if r.addressOf(peer.Hash()) == nil || r.Status().Known != 0 {
-			t.Error("want the peer among the contacts only")
+			t.Error("want the peer to be a contact, but not in the netDB")
 		}
 	})
 }
@@ -120,7 +122,7 @@ func TestNeighbourMustBeWhereItClaims(t *testing.T) {
 		peer := newPeer(t)
 		for from, want := range map[string]bool{"127.1.0.1": true, "127.2.0.1": false, "::1": false} {
 			if m.remote = netip.MustParseAddr(from); r.reachable(peer) != want {
-				t.Errorf("connected from %s: reachable is %v", from, !want)
+				t.Errorf("peer connected from %s: reachable = %v, want %v", from, !want, want)
 			}
 		}
 	})
@@ -129,7 +131,7 @@ func TestNeighbourMustBeWhereItClaims(t *testing.T) {
 func TestBuildThroughItself(t *testing.T) {
 	withRecorder(t, func(t *testing.T, r *Router, _ *recorder) {
 		if err := r.NewPool(PoolConfig{}).BuildThrough(t.Context(), []i2p.Hash{r.Hash()}, false); !errors.Is(err, i2p.ErrInvalid) {
-			t.Errorf("%v, want ErrInvalid", err)
+			t.Errorf("BuildThrough = %v, want ErrInvalid", err)
 		}
 	})
 }
@@ -138,7 +140,7 @@ func TestUnpublishableAddress(t *testing.T) {
 	for address, ok := range map[string]bool{"0.0.0.0:1": false, "[::]:1": false, "192.168.1.5:1": false, "100.64.0.1:1": false, "91.1.1.2:1": true} {
 		c := Config{Dir: "unused", Network: &Network{ID: 99, Simulated: &recorder{}}, Addresses: []netip.AddrPort{netip.MustParseAddrPort(address)}}
 		if err := c.complete(); (err == nil) != ok {
-			t.Errorf("%s: %v", address, err)
+			t.Errorf("address %s: complete = %v, want accepted: %v", address, err, ok)
 		}
 	}
 }

@@ -65,12 +65,12 @@ func startPublished(t *testing.T, network *udpsim.Network, n byte, known ...*i2p
 	return udpHost{network: network, at: hostAddress(n)}.start(t, Config{Addresses: []netip.AddrPort{hostAddress(n)}}, known...)
 }
 
-// startHelpers returns routers that are each connected to a tester whom nobody else knows.
+// startHelpers returns routers that are each connected to a tester that no other router knows.
 func startHelpers(t *testing.T, network *udpsim.Network, count byte) (infos []*i2p.RouterInfo) {
 	for n := range count {
 		bob, charlie := startPublished(t, network, 10+n), startPublished(t, network, 20+n)
 		infos = append(infos, bob.Info())
-		go func() { // in silence they would consider themselves offline
+		go func() { // without traffic they would consider themselves offline
 			for ok := true; ok; ok = retry.Sleep(t.Context(), 10*time.Second) {
 				_ = bob.transport.Send(charlie.Info(), i2np.New(i2np.TypeData, nil))
 				_ = charlie.transport.SendConnected(bob.Hash(), i2np.New(i2np.TypeData, nil))
@@ -81,7 +81,8 @@ func startHelpers(t *testing.T, network *udpsim.Network, count byte) (infos []*i
 	return infos
 }
 
-// oldDir returns a directory as versions without SSU2 leave it, but for the marker if that is not nil.
+// oldDir returns a directory as left by versions without SSU2. If marker is not nil, it is written
+// as the introducers marker.
 func oldDir(t *testing.T, marker []byte) string {
 	dir := t.TempDir()
 	_, err := openDir(dir)
@@ -95,7 +96,8 @@ func oldDir(t *testing.T, marker []byte) string {
 	return dir
 }
 
-// A stranger who has the RouterInfo tries to learn the router's IP address.
+// TestExposure checks, for each configuration, whether a stranger that has the RouterInfo can learn
+// the router's IP address.
 func TestExposure(t *testing.T) {
 	at := hostAddress(1)
 	fixed, foreign := []netip.AddrPort{at}, []byte(i2p.Base64.EncodeToString(make([]byte, 32)))
@@ -123,12 +125,12 @@ func TestExposure(t *testing.T) {
 				network := udpsim.New(1, udpsim.Link{Delay: 10 * time.Millisecond})
 				host, helpers := udpHost{network, at, test.firewall}, startHelpers(t, network, 3)
 				first := host.start(t, test.config)
-				first.Close() // the second start must not take the directory for a new one
+				first.Close() // the second start must not mistake the directory for a new one
 				test.config.Dir = first.config.Dir
 				r := host.start(t, test.config, helpers...)
-				// This falls back from NTCP2.
+				// NTCP2 fails here, so Connect falls back to SSU2.
 				if err := r.transport.Connect(t.Context(), helpers[0]); (err != nil) != (test.config.SSU2 == SSU2Off) {
-					t.Errorf("dialing out: %v", err)
+					t.Errorf("Connect = %v, want an error only with SSU2Off", err)
 				}
 				time.Sleep(70 * time.Second)
 
@@ -137,7 +139,7 @@ func TestExposure(t *testing.T) {
 				_, dialable := stranger.transport.Remote(r.Hash())
 				listed := bytes.Contains(r.Info().Bytes(), []byte(at.Addr().String()))
 				if s := r.Status(); s.Exposure != test.exposure || s.Flags != test.flags || listed != test.listed || dialable != test.dialable {
-					t.Errorf("%s, flags %s, listed %v, dialable %v: %v", s.Exposure, s.Flags, listed, dialable, r.Info().Addresses)
+					t.Errorf("exposure %s, flags %s, listed %v, dialable %v; want %s, %s, %v, %v; addresses: %v", s.Exposure, s.Flags, listed, dialable, test.exposure, test.flags, test.listed, test.dialable, r.Info().Addresses)
 				}
 			})
 		})
@@ -151,12 +153,12 @@ func TestSiblingIsNoHelper(t *testing.T) {
 		r := udpHost{network, hostAddress(1), udpsim.Stateful}.start(t, Config{Siblings: []i2p.Hash{helpers[0].Hash()}}, helpers...)
 		network.SetFilter(func(p udpsim.Packet) bool {
 			if p.From == hostAddress(1) && p.To == hostAddress(10) {
-				t.Error("it dials its sibling")
+				t.Error("the router dialed its sibling")
 			}
 			return true
 		})
 		if time.Sleep(12 * time.Second); r.Status().Reachability[0].Introducers != 3 {
-			t.Errorf("%+v", r.Status().Reachability)
+			t.Errorf("Reachability = %+v, want 3 introducers", r.Status().Reachability)
 		}
 	})
 }
@@ -165,15 +167,16 @@ func TestStrangerIsNoHelper(t *testing.T) {
 	withRecorder(t, func(t *testing.T, r *Router, _ *recorder) {
 		peer := newPeer(t)
 		if r.addContact(peer); len(r.helpers()) != 0 {
-			t.Error("a contact can become an introducer")
+			t.Error("a mere contact is offered as an introducer")
 		}
 		if err := r.db.Add(peer); err != nil || len(r.helpers()) != 1 {
-			t.Errorf("a router in db cannot: %v", err)
+			t.Errorf("a router in the netDB is not offered as an introducer (Add: %v)", err)
 		}
 	})
 }
 
-// A peer could publish a false NTCP2 address, and have the fallback lead to its real one.
+// TestIntroducersDoNotHideANetwork checks that a peer with introducers is not used as a neighbour.
+// It could publish a false NTCP2 address, and have the SSU2 fallback lead to its real one.
 func TestIntroducersDoNotHideANetwork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := udpHost{network: udpsim.New(1, udpsim.Link{}), at: hostAddress(1)}
@@ -189,7 +192,7 @@ func TestIntroducersDoNotHideANetwork(t *testing.T) {
 		} {
 			peer := &i2p.RouterInfo{Identity: newPeer(t).Identity, Addresses: []i2p.RouterAddress{k.ntcp2.Address(claimed), udp}}
 			if r.reachable(peer) != want {
-				t.Errorf("can be a neighbour: %v, with %v", !want, udp)
+				t.Errorf("reachable with SSU2 address %v = %v, want %v", udp, !want, want)
 			}
 		}
 	})
@@ -200,7 +203,7 @@ func TestClosedPortsAreFlaggedUnreachable(t *testing.T) {
 		network, at := udpsim.New(1, udpsim.Link{}), hostAddress(1)
 		r := udpHost{network, at, udpsim.Stateful}.start(t, Config{Addresses: []netip.AddrPort{at}}, startHelpers(t, network, 2)...)
 		if time.Sleep(tcpOpenTimeout + time.Minute); r.Status().Flags != "OUG" {
-			t.Errorf("flags %s, %+v", r.Status().Flags, r.Status().Reachability)
+			t.Errorf("flags = %s, want OUG; reachability: %+v", r.Status().Flags, r.Status().Reachability)
 		}
 	})
 }
@@ -227,10 +230,10 @@ func TestUDPPortIsTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := startPublished(t, nil, 1)
 		if s := r.Status(); s.SSU2 != SSU2Off || len(r.Info().Addresses) != 1 || !slices.ContainsFunc(s.Problems, func(p Problem) bool { return p.Kind == ProblemUDP }) {
-			t.Errorf("by default: %+v", s)
+			t.Errorf("Status with the default setting = %+v, want SSU2Off, one address and ProblemUDP", s)
 		}
 		if _, err := Start(t.Context(), Config{Dir: t.TempDir(), SSU2: SSU2Introducers, Network: r.config.Network}); err == nil {
-			t.Error("an explicit setting was ignored")
+			t.Error("Start with an explicit SSU2 setting succeeded, want an error")
 		}
 	})
 }

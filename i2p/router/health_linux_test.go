@@ -11,7 +11,8 @@ import (
 	"github.com/onelease/onelease/internal/lib/retry"
 )
 
-// Over real NTCP2 sessions, a router that publishes another address than it has reports that.
+// TestWrongAddress checks, over real NTCP2 sessions, that a router reports a problem if it
+// publishes an address that it does not have.
 func TestWrongAddress(t *testing.T) {
 	r := join(t, startNetwork(t), "moved", router.Config{
 		Addresses: []netip.AddrPort{netip.MustParseAddrPort("127.254.0.1:23456")},
@@ -21,7 +22,7 @@ func TestWrongAddress(t *testing.T) {
 	defer cancel()
 	for !slices.ContainsFunc(r.Status().Problems, func(p router.Problem) bool { return p.Kind == router.ProblemAddress }) {
 		if !retry.Sleep(ctx, 50*time.Millisecond) {
-			t.Fatalf("the address is not reported: %+v", r.Status())
+			t.Fatalf("Status = %+v, want ProblemAddress", r.Status())
 		}
 	}
 }
