@@ -254,7 +254,7 @@ func TestSignRefuses(t *testing.T) {
 	}
 }
 
-// A dsaSigner has the signature type of the zero Destination.
+// A stubDSASigner has the signature type of the zero Destination.
 type stubDSASigner struct{}
 
 func (stubDSASigner) SigType() SigType            { return SigDSASHA1 }
