@@ -30,8 +30,8 @@ import (
 	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
-// testService is the variable that names the service of the test binary when that is
-// started as a plugin.
+// testService is the environment variable that selects the service when the test binary runs as a
+// plugin.
 const testService = "ONELEASE_CHILD_SERVICE"
 
 func TestMain(m *testing.M) {
@@ -41,8 +41,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// A fakeHost stands for Onelease: it starts this test's binary as a plugin, and the test is
-// the network.
+// A fakeHost plays the part of Onelease. It starts the test binary as a plugin, and the test acts
+// as the network.
 type fakeHost struct {
 	t      *testing.T
 	cmd    *exec.Cmd
@@ -54,17 +54,17 @@ type fakeHost struct {
 	log    *logtest.Buffer
 
 	run     pluginpb.Plugin_RunClient
-	cancel  context.CancelFunc // ends run
+	cancel  context.CancelFunc // cancels run
 	runErr  chan error
 	opened  chan *pluginpb.Open
 	closed  chan uint64
 	dials   chan *hostDial
 	packets chan *pluginwire.PacketConn
-	// openError and lookupError are the answers to Open and Lookup; nil is success.
+	// openError and lookupError are the replies to Open and Lookup. Nil means success.
 	openError, lookupError error
 
 	mu      sync.Mutex
-	last    uint64
+	lastID  uint64
 	waiting map[uint64]chan *pluginwire.Conn
 }
 
@@ -76,7 +76,7 @@ func (clientOnly) GRPCClient(_ context.Context, _ *plugin.GRPCBroker, c *grpc.Cl
 	return pluginpb.NewPluginClient(c), nil
 }
 
-// startPlugin starts a test service, up to Describe.
+// startPlugin starts a test service and connects to it, without calling Run.
 func startPlugin(t *testing.T, service string) *fakeHost {
 	t.Helper()
 	dir := t.TempDir()
@@ -122,7 +122,7 @@ func (h *fakeHost) begin(settings string) error {
 	if h.run, err = h.calls.Run(ctx); err != nil {
 		return err
 	}
-	h.tell(&pluginpb.ToPlugin{Message: &pluginpb.ToPlugin_Start{Start: &pluginpb.Start{
+	h.send(&pluginpb.ToPlugin{Message: &pluginpb.ToPlugin_Start{Start: &pluginpb.Start{
 		Destination: h.dest.Bytes(), DataSocket: h.ln.Addr().String(), Token: h.token[:], Settings: settings, Name: "test",
 	}}})
 	first, err := h.run.Recv()
@@ -130,21 +130,21 @@ func (h *fakeHost) begin(settings string) error {
 		return err
 	}
 	if first.GetReady() == nil {
-		h.t.Errorf("first message %v", first)
+		h.t.Errorf("first message = %v, want Ready", first)
 	}
-	go func() { h.runErr <- h.hear() }()
+	go func() { h.runErr <- h.receiveLoop() }()
 	return nil
 }
 
-func (h *fakeHost) tell(m *pluginpb.ToPlugin) {
+func (h *fakeHost) send(m *pluginpb.ToPlugin) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if err := h.run.Send(m); err != nil && err != io.EOF { // EOF: Recv says why
+	if err := h.run.Send(m); err != nil && err != io.EOF { // on EOF, Recv returns the cause
 		h.t.Error(err)
 	}
 }
 
-func (h *fakeHost) hear() error {
+func (h *fakeHost) receiveLoop() error {
 	for {
 		m, err := h.run.Recv()
 		if err == io.EOF {
@@ -169,7 +169,7 @@ func (h *fakeHost) answerOpen(m *pluginpb.Open) {
 	if e := pluginwire.Of(h.openError); e != nil {
 		a.Error, a.Code = e.Text, pluginpb.ErrorCode(e.Code)
 	}
-	h.tell(&pluginpb.ToPlugin{Message: &pluginpb.ToPlugin_Opened{Opened: a}})
+	h.send(&pluginpb.ToPlugin{Message: &pluginpb.ToPlugin_Opened{Opened: a}})
 	if a.Error == "" {
 		h.opened <- m
 	}
@@ -180,19 +180,19 @@ func (h *fakeHost) answerLookup(m *pluginpb.Lookup) {
 	if e := pluginwire.Of(h.lookupError); e != nil {
 		a.Error, a.Code, a.Destination = e.Text, pluginpb.ErrorCode(e.Code), nil
 	}
-	h.tell(&pluginpb.ToPlugin{Message: &pluginpb.ToPlugin_LookedUp{LookedUp: a}})
+	h.send(&pluginpb.ToPlugin{Message: &pluginpb.ToPlugin_LookedUp{LookedUp: a}})
 }
 
 func (h *fakeHost) drain(limit time.Duration) {
-	h.tell(&pluginpb.ToPlugin{Message: &pluginpb.ToPlugin_Drain{Drain: &pluginpb.Drain{LimitMs: limit.Milliseconds()}}})
+	h.send(&pluginpb.ToPlugin{Message: &pluginpb.ToPlugin_Drain{Drain: &pluginpb.Drain{LimitMs: limit.Milliseconds()}}})
 }
 
 // exit waits for the process and returns its exit code.
 func (h *fakeHost) exit() int {
 	h.t.Helper()
-	for by := time.Now().Add(testTimeout); !h.client.Exited(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(by) {
-			h.t.Fatalf("the process did not exit; log: %s", h.log)
+	for deadline := time.Now().Add(testTimeout); !h.client.Exited(); time.Sleep(5 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			h.t.Fatalf("plugin process did not exit; log: %s", h.log)
 		}
 	}
 	return h.cmd.ProcessState.ExitCode()
@@ -207,12 +207,12 @@ func within[T any](t *testing.T, what string, c <-chan T) T {
 	case v := <-c:
 		return v
 	case <-time.After(testTimeout):
-		t.Fatalf("waited in vain until %s", what)
+		t.Fatalf("timed out waiting until %s", what)
 		panic("unreachable")
 	}
 }
 
-// A hostDial is a dial of the plugin that the test is to answer.
+// A hostDial is a dial from the plugin that the test must answer.
 type hostDial struct {
 	*pluginwire.Conn
 	address string
@@ -229,7 +229,7 @@ func (h *fakeHost) serveData() {
 		}
 		p, err := pluginwire.ReadPreface(raw)
 		if err != nil || !p.Token.Equal(h.token) {
-			h.t.Errorf("preface %v, %v", p, err)
+			h.t.Errorf("preface = %v, %v; want one with the host's token", p, err)
 		}
 		switch p.Role {
 		case pluginwire.Packets:
@@ -252,15 +252,15 @@ func (h *fakeHost) serveData() {
 // offer announces a stream to a port.
 func (h *fakeHost) offer(port *pluginpb.Open) chan *pluginwire.Conn {
 	h.mu.Lock()
-	h.last++
-	id, c := h.last, make(chan *pluginwire.Conn, 1)
+	h.lastID++
+	id, c := h.lastID, make(chan *pluginwire.Conn, 1)
 	h.waiting[id] = c
 	h.mu.Unlock()
-	h.tell(&pluginpb.ToPlugin{Message: &pluginpb.ToPlugin_Incoming{Incoming: &pluginpb.Incoming{Listener: port.Id, Stream: id}}})
+	h.send(&pluginpb.ToPlugin{Message: &pluginpb.ToPlugin_Incoming{Incoming: &pluginpb.Incoming{Listener: port.Id, Stream: id}}})
 	return c
 }
 
-// stream returns the remote's end of a stream that the plugin has accepted on a port.
+// stream returns the peer's end of a stream that the plugin has accepted on port.
 func (h *fakeHost) stream(port *pluginpb.Open) *pluginwire.Conn {
 	h.t.Helper()
 	c := within(h.t, "a stream is accepted", h.offer(port))
@@ -278,8 +278,7 @@ var testServices = map[string]func() Service{
 	"plain": func() Service { return ServiceFunc(func(context.Context, Node) error { return nil }) },
 }
 
-// A probe executes the commands that come by streams to its port, and answers with the
-// results.
+// A probe executes commands received on streams to its port, and replies with the results.
 type probe struct {
 	Port     uint16   `toml:"port" comment:"I2P port"`
 	Greeting string   `toml:"greeting" comment:"sent first"`
@@ -308,14 +307,14 @@ func (p *probe) Serve(ctx context.Context, node Node) error {
 	if err != nil {
 		return err
 	}
-	end := make(chan error)
+	exit := make(chan error)
 	go func() {
 		for {
 			c, err := ln.Accept()
 			if err != nil {
 				return
 			}
-			go s.obey(c, end)
+			go s.handleCommand(c, exit)
 		}
 	}()
 	select {
@@ -323,13 +322,13 @@ func (p *probe) Serve(ctx context.Context, node Node) error {
 		if s.Greeting == "stubborn" {
 			select {}
 		}
-		return errors.New("told to end")
-	case err := <-end:
+		return errors.New("service canceled")
+	case err := <-exit:
 		return err
 	}
 }
 
-func (p *probe) obey(c net.Conn, end chan<- error) {
+func (p *probe) handleCommand(c net.Conn, exit chan<- error) {
 	defer c.Close()
 	in := bufio.NewReader(c)
 	line, err := in.ReadString('\n')
@@ -349,24 +348,24 @@ func (p *probe) obey(c net.Conn, end chan<- error) {
 		defer cancel()
 		to, err := p.node.DialContext(ctx, "tcp", arg)
 		if err != nil {
-			fmt.Fprint(c, tell(err))
+			fmt.Fprint(c, describeError(err))
 			return
 		}
 		io.Copy(to, in)
 		to.Close()
 	case "lookup":
 		dest, err := p.node.Lookup(context.Background(), arg)
-		fmt.Fprint(c, dest.Base32(), tell(err))
+		fmt.Fprint(c, dest.Base32(), describeError(err))
 	case "listen":
 		_, err := p.node.Listen(7)
-		fmt.Fprint(c, tell(err))
+		fmt.Fprint(c, describeError(err))
 	case "read":
 		_, err := io.Copy(io.Discard, in)
-		p.node.Logger().Warn("read", "err", tell(err), "n", 7)
+		p.node.Logger().Warn("read", "err", describeError(err), "n", 7)
 	case "packets":
 		conn, err := p.node.ListenPacket(Datagram, 7)
 		if err != nil {
-			fmt.Fprint(c, tell(err))
+			fmt.Fprint(c, describeError(err))
 			return
 		}
 		echoAll(conn)
@@ -376,18 +375,18 @@ func (p *probe) obey(c net.Conn, end chan<- error) {
 		p.node.Logger().Debug("not to be seen")
 		slog.Info("by slog")
 	case "panic":
-		go panic("a bug") // in a goroutine that closes nothing on its way out
+		go panic("a bug") // in a goroutine with no deferred cleanup
 		select {}
 	case "end":
 		var err error
 		if arg != "" {
 			err = errors.New(arg)
 		}
-		end <- err
+		exit <- err
 	}
 }
 
-// echoAll answers datagrams; an empty one is answered by its error.
+// echoAll echoes datagrams, and replies with the error if a write fails.
 func echoAll(conn net.PacketConn) {
 	buffer := make([]byte, 2000)
 	for {
@@ -396,11 +395,11 @@ func echoAll(conn net.PacketConn) {
 			return
 		}
 		if _, err = conn.WriteTo(buffer[:n], from); err != nil {
-			conn.WriteTo([]byte(tell(err)), i2p.NewAddr(from.(*Addr).Destination, 1))
+			conn.WriteTo([]byte(describeError(err)), i2p.NewAddr(from.(*Addr).Destination, 1))
 		}
 		if string(buffer[:n]) == "big" {
 			_, err = conn.WriteTo(make([]byte, 32<<10-391), from)
-			conn.WriteTo([]byte(tell(err)), from)
+			conn.WriteTo([]byte(describeError(err)), from)
 		}
 		if string(buffer[:n]) == "close" {
 			conn.Close()
@@ -408,8 +407,8 @@ func echoAll(conn net.PacketConn) {
 	}
 }
 
-// tell returns the names of the errors that err is, by errors.Is.
-func tell(err error) string {
+// describeError returns the names of the sentinel errors that err matches, followed by its text.
+func describeError(err error) string {
 	text := ""
 	for name, target := range map[string]error{
 		"refused": streaming.ErrRefused, "ECONNREFUSED": syscall.ECONNREFUSED, "reset": streaming.ErrReset, "timeout": streaming.ErrTimeout,

@@ -2,6 +2,6 @@
 
 package backend
 
-// raceEnabled: sync.Pool drops some of what is put in under the race detector,
-// so allocations cannot be counted.
+// raceEnabled reports whether the race detector is on. It makes sync.Pool drop items at random, so
+// allocations cannot be counted.
 const raceEnabled = true

@@ -15,7 +15,7 @@ import (
 	"github.com/onelease/onelease/i2p/streaming"
 )
 
-// serve runs a service on r's Host; stop ends its ctx and returns its error.
+// serve runs a service on r's Host. stop cancels its context and returns its error.
 func (r *rig) serve(s Service) (stop func() error) {
 	ctx, cancel := context.WithCancel(r.t.Context())
 	done := make(chan error, 1)
@@ -39,8 +39,8 @@ func sayHello(_ context.Context, ln net.Listener) error {
 	}
 }
 
-// repeat sends datagrams back.
-func repeat(_ context.Context, conn net.PacketConn) error {
+// echoPackets echoes datagrams.
+func echoPackets(_ context.Context, conn net.PacketConn) error {
 	buffer := make([]byte, 1000)
 	for {
 		n, from, err := conn.ReadFrom(buffer)
@@ -56,25 +56,25 @@ func TestServicesShareADestination(t *testing.T) {
 		r := newStreamRig(t, 1, nil)
 		defer r.stop()
 		done := ServiceFunc(func(context.Context, Node) error { return nil })
-		stop := r.serve(Services(Listener(80, sayHello), done, Packets(Datagram, 7, repeat)))
+		stop := r.serve(Services(Listener(80, sayHello), done, Packets(Datagram, 7, echoPackets)))
 		remote := r.net.NewRemote(0, false)
 		conn, err := remote.Stack.Dial(t.Context(), streaming.NewRemote(r.keys.Destination), 0, 80)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if got, err := io.ReadAll(conn); string(got) != "hello" || err != nil {
-			t.Errorf("%q, %v", got, err)
+			t.Errorf("read %q, %v; want hello", got, err)
 		}
 		conn.Close()
 		r.deliverFrom(0, r.remote()) // a datagram to port 7
 		if s := r.host.Stats(); s.Frontends[0].Out == 0 || s.Unclaimed != 0 {
-			t.Errorf("%+v", s)
+			t.Errorf("stats = %+v, want packets sent and none unclaimed", s)
 		}
 		if err := stop(); err != nil {
-			t.Errorf("told to end: %v", err)
+			t.Errorf("Serve after cancellation = %v, want nil", err)
 		}
 		if err := r.serve(Listener(80, sayHello))(); err != nil {
-			t.Errorf("the port is still open: %v", err)
+			t.Errorf("second service on the same port = %v, want the port free again", err)
 		}
 	})
 }
@@ -92,13 +92,13 @@ func TestServicesEndTogether(t *testing.T) {
 			service Service
 			want    error
 		}{
-			"one fails":       {Services(Listener(80, sayHello), fails, Packets(Raw, 1, repeat)), broken},
-			"same port":       {Services(Listener(80, sayHello), Listener(80, sayHello)), streaming.ErrPortInUse},
-			"same kind":       {Services(Packets(Raw, 1, repeat), Packets(Raw, 1, repeat)), ErrPortInUse},
-			"all are done":    {Services(ServiceFunc(func(context.Context, Node) error { return nil })), nil},
-			"there are none":  {Services(), nil},
-			"serve has ended": {Listener(80, func(context.Context, net.Listener) error { return nil }), nil},
-			"serve fails":     {Listener(80, func(context.Context, net.Listener) error { return broken }), broken},
+			"one fails":     {Services(Listener(80, sayHello), fails, Packets(Raw, 1, echoPackets)), broken},
+			"same port":     {Services(Listener(80, sayHello), Listener(80, sayHello)), streaming.ErrPortInUse},
+			"same kind":     {Services(Packets(Raw, 1, echoPackets), Packets(Raw, 1, echoPackets)), ErrPortInUse},
+			"all are done":  {Services(ServiceFunc(func(context.Context, Node) error { return nil })), nil},
+			"no services":   {Services(), nil},
+			"serve returns": {Listener(80, func(context.Context, net.Listener) error { return nil }), nil},
+			"serve fails":   {Listener(80, func(context.Context, net.Listener) error { return broken }), broken},
 			"its own ErrClosed": {Packets(Raw, 1, func(context.Context, net.PacketConn) error {
 				return net.ErrClosed
 			}), net.ErrClosed},
@@ -110,8 +110,8 @@ func TestServicesEndTogether(t *testing.T) {
 	})
 }
 
-// A response that its remote reads slowly arrives to the end, even if the service has closed
-// the stream when Run is told to end.
+// TestSlowResponseArrives checks that a response that the peer reads slowly arrives complete, even
+// if the service has already closed the stream when Run is canceled.
 func TestSlowResponseArrives(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := makeRig(t, 1, nil).withNet()
@@ -122,7 +122,7 @@ func TestSlowResponseArrives(t *testing.T) {
 			w.Write(want)
 			close(written)
 		}))
-		ctx, end := context.WithCancelCause(t.Context())
+		ctx, cancel := context.WithCancelCause(t.Context())
 		done := make(chan error, 1)
 		go func() { done <- Run(ctx, r.host, service) }()
 		synctest.Wait()
@@ -130,7 +130,7 @@ func TestSlowResponseArrives(t *testing.T) {
 		io.WriteString(conn, "GET / HTTP/1.0\r\n\r\n")
 		go func() {
 			<-written
-			end(&Ending{Limit: 5 * time.Minute})
+			cancel(&Ending{Limit: 5 * time.Minute})
 		}()
 		var got []byte
 		var err error
@@ -140,7 +140,7 @@ func TestSlowResponseArrives(t *testing.T) {
 			got = append(got, part[:n]...)
 		}
 		if err != io.EOF || !bytes.HasSuffix(got, want) {
-			t.Errorf("%d bytes, with the header, of %d: %v", len(got), len(want), err)
+			t.Errorf("read %d bytes including the header, want a body of %d; error %v", len(got), len(want), err)
 		}
 		conn.Close()
 		if err := <-done; err != nil {
@@ -149,7 +149,7 @@ func TestSlowResponseArrives(t *testing.T) {
 	})
 }
 
-// An Ending limits how long requests in flight may take.
+// TestTimeToEnd checks that an Ending limits how long requests in flight may take.
 func TestTimeToEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newStreamRig(t, 1, nil)
@@ -159,17 +159,17 @@ func TestTimeToEnd(t *testing.T) {
 			close(begun)
 			<-req.Context().Done()
 		}))
-		ctx, end := context.WithCancelCause(t.Context())
-		ended := make(chan error, 1)
-		go func() { ended <- Services(service).Serve(ctx, r.host) }()
+		ctx, cancel := context.WithCancelCause(t.Context())
+		done := make(chan error, 1)
+		go func() { done <- Services(service).Serve(ctx, r.host) }()
 		synctest.Wait()
 		conn := r.dial(r.net.NewRemote(0, false), 80)
 		io.WriteString(conn, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
 		<-begun
-		told := time.Now()
-		end(&Ending{Limit: 5 * time.Minute})
-		if err := <-ended; err == nil || time.Since(told) != 5*time.Minute {
-			t.Errorf("ended after %v: %v", time.Since(told), err)
+		canceledAt := time.Now()
+		cancel(&Ending{Limit: 5 * time.Minute})
+		if err := <-done; err == nil || time.Since(canceledAt) != 5*time.Minute {
+			t.Errorf("Serve returned after %v with %v, want an error after 5m", time.Since(canceledAt), err)
 		}
 	})
 }
@@ -191,16 +191,16 @@ func TestDuration(t *testing.T) {
 	} {
 		var d Duration
 		if err := d.UnmarshalText([]byte(text)); err != nil || time.Duration(d) != want.d {
-			t.Errorf("%q: %v, %v", text, time.Duration(d), err)
+			t.Errorf("UnmarshalText(%q) = %v, %v; want %v", text, time.Duration(d), err, want.d)
 		}
 		if got, err := d.MarshalText(); err != nil || string(got) != want.text {
-			t.Errorf("%q is written %q, %v", text, got, err)
+			t.Errorf("MarshalText of %q = %q, %v; want %q", text, got, err, want.text)
 		}
 	}
 	for _, text := range []string{"", "30", "-5s", "5 minutes", "soon"} {
 		d := Duration(7)
 		if err := d.UnmarshalText([]byte(text)); err == nil || d != 7 {
-			t.Errorf("%q: %v, %v", text, d, err)
+			t.Errorf("UnmarshalText(%q) = %v, %v; want an error and the value unchanged", text, d, err)
 		}
 	}
 }
@@ -208,7 +208,7 @@ func TestDuration(t *testing.T) {
 func TestDurationCheck(t *testing.T) {
 	for d, ok := range map[Duration]bool{0: true, Duration(time.Millisecond): true, 30: false, -1: false} {
 		if err := d.Check(); (err == nil) != ok {
-			t.Errorf("%v: %v", d, err)
+			t.Errorf("Duration(%v).Check() = %v, want valid = %v", d, err, ok)
 		}
 	}
 }
@@ -230,16 +230,16 @@ func TestSize(t *testing.T) {
 	} {
 		var s Size
 		if err := s.UnmarshalText([]byte(text)); err != nil || s != want.s {
-			t.Errorf("%q: %d, %v", text, int64(s), err)
+			t.Errorf("UnmarshalText(%q) = %d, %v; want %d", text, int64(s), err, int64(want.s))
 		}
 		if got, err := s.MarshalText(); err != nil || string(got) != want.text {
-			t.Errorf("%q is written %q, %v", text, got, err)
+			t.Errorf("MarshalText of %q = %q, %v; want %q", text, got, err, want.text)
 		}
 	}
 	for _, text := range []string{"", "MB", "-1", "1.5GiB", "10 elephants", "10MiBi", "9223372036854775808", "9TiB9", "9999999TiB"} {
 		s := Size(7)
 		if err := s.UnmarshalText([]byte(text)); !errors.Is(err, errSize) || s != 7 {
-			t.Errorf("%q: %d, %v", text, int64(s), err)
+			t.Errorf("UnmarshalText(%q) = %d, %v; want errSize and the value unchanged", text, int64(s), err)
 		}
 	}
 }
@@ -249,14 +249,14 @@ func TestKindText(t *testing.T) {
 		text, err := k.MarshalText()
 		var got Kind
 		if err != nil || got.UnmarshalText(text) != nil || got != k {
-			t.Errorf("%v is written %q, %v, and read as %v", k, text, err, got)
+			t.Errorf("%v marshals to %q, %v, and unmarshals to %v; want a round trip", k, text, err, got)
 		}
 	}
 	var k Kind
 	if err := k.UnmarshalText([]byte("datagram4")); err == nil {
-		t.Errorf("datagram4 is %v", k)
+		t.Errorf("UnmarshalText(datagram4) = %v, want an error", k)
 	}
 	if text, err := Kind(3).MarshalText(); err == nil {
-		t.Errorf("kind 3 is written %q", text)
+		t.Errorf("Kind(3).MarshalText() = %q, want an error", text)
 	}
 }

@@ -33,7 +33,7 @@ func newStreamRig(t *testing.T, n int, change func(*Config)) *streamRig {
 	return newRig(t, n, change).withNet()
 }
 
-// withNet has remotes with streams.
+// withNet adds a network of peers with streams to r.
 func (r *rig) withNet() *streamRig {
 	s := &streamRig{r, backendtest.NewNet(r.t, r.frontends)}
 	stop := r.stop
@@ -44,15 +44,15 @@ func (r *rig) withNet() *streamRig {
 	return s
 }
 
-// seeded returns n bytes, always the same.
+// seeded returns n deterministic pseudorandom bytes.
 func seeded(n int) []byte {
 	b := make([]byte, n)
 	rand.NewChaCha8(sha256.Sum256([]byte("seed"))).Read(b)
 	return b
 }
 
-// transfer writes want in small pieces with pauses, which takes a while, and
-// returns what the other end read and the longest pause between two reads.
+// transfer writes want slowly, in small pieces. It returns the data read at the other end and the
+// longest pause between two reads.
 func transfer(from io.Writer, to io.Reader, want []byte) (got []byte, gap time.Duration) {
 	go func() {
 		for at := 0; at < len(want); at += 4096 {
@@ -73,13 +73,13 @@ func transfer(from io.Writer, to io.Reader, want []byte) (got []byte, gap time.D
 	return got, gap
 }
 
-// transfers are the two directions of a stream, as the end that writes and the one that reads.
+// transfers maps each direction of a stream to its writing and reading ends.
 var transfers = map[string]func(near, far net.Conn) (io.Writer, io.Reader){
 	"download": func(near, far net.Conn) (io.Writer, io.Reader) { return near, far },
 	"upload":   func(near, far net.Conn) (io.Writer, io.Reader) { return far, near },
 }
 
-// open begins a stream of remote, and returns both its ends.
+// open opens a stream from remote and returns both ends.
 func (r *streamRig) open(remote *backendtest.StreamRemote, port uint16) (near, far net.Conn) {
 	r.t.Helper()
 	accepted := make(chan net.Conn, 1)
@@ -100,7 +100,8 @@ func (r *streamRig) open(remote *backendtest.StreamRemote, port uint16) (near, f
 	return <-accepted, far
 }
 
-// A peer may send by two frontends at a time; answers go by the newer one.
+// TestStreamsFollowTheNewerFrontend checks that when a peer sends through two frontends, replies
+// use the more recent one.
 func TestStreamsFollowTheNewerFrontend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newStreamRig(t, 2, nil)
@@ -112,20 +113,21 @@ func TestStreamsFollowTheNewerFrontend(t *testing.T) {
 			remote.Use(i % 2)
 			want := seeded(20_000)
 			if got, gap := transfer(far, near, want); !bytes.Equal(got, want) || gap > time.Second {
-				t.Fatalf("by %d: %d bytes, stood still for %v", i%2, len(got), gap)
+				t.Fatalf("through frontend %d: received %d bytes with a stall of %v, want all with at most 1s", i%2, len(got), gap)
 			}
 			before := r.host.Stats().Frontends[i%2].Out
 			near.Write([]byte("x"))
 			io.ReadFull(far, make([]byte, 1))
 			if s := r.host.Stats(); s.Frontends[i%2].Out == before || s.Moved != uint64(i) || s.Streams.Accepted != 1 {
-				t.Errorf("by %d: %+v", i%2, s)
+				t.Errorf("through frontend %d: stats = %+v, want the reply there, on the same stream", i%2, s)
 			}
 		}
 	})
 }
 
-// Java I2P's HTTP proxy sends a request within the SYN, with the receiver's hash as
-// NACKs. An answer that is written at once goes within the SYN reply.
+// TestRequestWithinTheSYN imitates Java I2P's HTTP proxy, which sends the request in the SYN with
+// the receiver's hash in the NACK field. It checks that an immediate response is carried in the SYN
+// reply.
 func TestRequestWithinTheSYN(t *testing.T) {
 	for name, change := range map[string]func(*testing.T, *Config){
 		"own keys": func(*testing.T, *Config) {},
@@ -156,22 +158,23 @@ func TestRequestWithinTheSYN(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				answer := seeded(4000)
-				conn.Write(answer)
+				response := seeded(4000)
+				conn.Write(response)
 				time.Sleep(100 * time.Millisecond)
 				var reply streaming.Packet
 				if sent := r.frontends[0].Sent(); len(sent) == 0 || reply.Parse(sent[0].Data) != nil {
-					t.Fatalf("%d packets sent, no SYN reply", len(sent))
+					t.Fatalf("sent %d packets, want a SYN reply first", len(sent))
 				}
-				if n := len(reply.Payload); reply.Flags&streaming.FlagSync == 0 || n == 0 || !bytes.HasPrefix(answer, reply.Payload) {
-					t.Errorf("the SYN reply has flags %b and %d bytes of the answer", reply.Flags, n)
+				if n := len(reply.Payload); reply.Flags&streaming.FlagSync == 0 || n == 0 || !bytes.HasPrefix(response, reply.Payload) {
+					t.Errorf("SYN reply has flags %b and %d bytes of payload, want SYN and the start of the response", reply.Flags, n)
 				}
 			})
 		})
 	}
 }
 
-// When a Host ends, it resets its streams before it disconnects from the frontends.
+// TestStreamsEndWithTheHost checks that a stopping Host resets its streams before it disconnects
+// from the frontends.
 func TestStreamsEndWithTheHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, nil)
@@ -184,17 +187,17 @@ func TestStreamsEndWithTheHost(t *testing.T) {
 		}
 		r.stop()
 		if _, err := far.Read(make([]byte, 1)); !errors.Is(err, streaming.ErrReset) {
-			t.Errorf("the remote reads %v", err)
+			t.Errorf("peer's Read = %v, want ErrReset", err)
 		}
 		network.Close()
 		if _, err := ln.Accept(); !errors.Is(err, net.ErrClosed) {
-			t.Errorf("Accept: %v", err)
+			t.Errorf("Accept = %v, want ErrClosed", err)
 		}
 		if _, err := r.host.Listen(82); !errors.Is(err, net.ErrClosed) {
-			t.Errorf("Listen: %v", err)
+			t.Errorf("Listen = %v, want ErrClosed", err)
 		}
 		if _, err := r.host.DialContext(context.Background(), "", r.keys.Destination.Base64()); !errors.Is(err, net.ErrClosed) {
-			t.Errorf("DialContext: %v", err)
+			t.Errorf("DialContext = %v, want ErrClosed", err)
 		}
 	})
 }
@@ -205,25 +208,26 @@ func TestStreamsNeedASigner(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := host.Listen(1); !errors.Is(err, ErrNoSigner) {
-		t.Error(err)
+		t.Errorf("Listen = %v, want ErrNoSigner", err)
 	}
 	if _, err := host.DialContext(t.Context(), "", "x.i2p"); !errors.Is(err, ErrNoSigner) {
-		t.Error(err)
+		t.Errorf("DialContext = %v, want ErrNoSigner", err)
 	}
 	host, err = NewHost(Config{Frontends: []Frontend{{Addr: "x"}}, Signer: testkit.Keys(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := host.Listen(1); !errors.Is(err, ErrNoFrontend) {
-		t.Errorf("before the Destination is known: %v", err)
+		t.Errorf("Listen before the Destination is known = %v, want ErrNoFrontend", err)
 	}
 	cfg := Config{Frontends: []Frontend{{Addr: "x"}}, Streams: streaming.Config{Link: streamLink{host}}}
 	if _, err := NewHost(cfg); !errors.Is(err, ErrConfig) {
-		t.Errorf("with a Link of its own: %v", err)
+		t.Errorf("NewHost with Streams.Link set = %v, want ErrConfig", err)
 	}
 }
 
-// A peer with an idle stream must stay reachable, so its frontend is remembered.
+// TestPeersWithStreamsAreNotForgotten checks that the frontend of a peer with an idle stream is
+// remembered, so that the peer stays reachable.
 func TestPeersWithStreamsAreNotForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newStreamRig(t, 2, func(c *Config) { c.RemoteIdle = 2 * time.Minute })
@@ -231,17 +235,17 @@ func TestPeersWithStreamsAreNotForgotten(t *testing.T) {
 		near, _ := r.open(r.net.NewRemote(1, false), 80)
 		time.Sleep(9 * time.Minute)
 		if s := r.host.Stats(); s.Remotes != 1 || s.Frontends[1].Remotes != 1 {
-			t.Errorf("%+v", s)
+			t.Errorf("stats = %+v, want the peer still on frontend 1", s)
 		}
 		near.(*streaming.Stream).Reset()
 		time.Sleep(5 * time.Minute)
 		if s := r.host.Stats(); s.Remotes != 0 {
-			t.Errorf("%d remotes after the last stream has ended", s.Remotes)
+			t.Errorf("%d peers after the last stream closed, want 0", s.Remotes)
 		}
 	})
 }
 
-// greet has a remote accept streams on a port, and write "hello" to each.
+// greet makes remote accept streams on port and write "hello" to each.
 func greet(t *testing.T, remote *backendtest.StreamRemote, port uint16) {
 	t.Helper()
 	ln, err := remote.Stack.Listen(port)
@@ -268,18 +272,18 @@ func TestDialByName(t *testing.T) {
 		greet(t, remote, 80)
 		greet(t, remote, 0)
 		b32, b64 := remote.Destination.Base32(), remote.Destination.Base64()
-		r.frontends[1].Name("peer.i2p", remote.Destination) // the first does not find it
+		r.frontends[1].Name("peer.i2p", remote.Destination) // the first frontend cannot resolve it
 		for _, c := range []struct{ network, address string }{
 			{"", "peer.i2p:80"}, {"i2p", b32 + ":80"}, {"tcp", b64 + ":80"}, {"", b32}, {"", strings.ToUpper(b32) + ":80"},
 			{"", (&Addr{Hash: remote.Destination.Hash(), Port: 80}).String()},
 		} {
 			conn, err := r.host.DialContext(t.Context(), c.network, c.address)
 			if err != nil {
-				t.Errorf("%q %.20q: %v", c.network, c.address, err)
+				t.Errorf("DialContext(%q, %.20q): %v", c.network, c.address, err)
 				continue
 			}
 			if b, err := io.ReadAll(conn); err != nil || string(b) != "hello" {
-				t.Errorf("%q %.20q: read %q, %v", c.network, c.address, b, err)
+				t.Errorf("DialContext(%q, %.20q): read %q, %v; want hello", c.network, c.address, b, err)
 			}
 			conn.Close()
 		}
@@ -299,23 +303,23 @@ func TestDialFails(t *testing.T) {
 			"closed.i2p:80":                streaming.ErrRefused,
 			"unknown.i2p:80":               sam.ResultKeyNotFound,
 			gone.Base64() + ":80":          sam.ResultKeyNotFound,
-			other.Base32():                 i2p.ErrInvalid, // the answer is of another
+			other.Base32():                 i2p.ErrInvalid, // resolves to a different Destination
 			"peer.i2p:70000":               i2p.ErrInvalid,
 			"x.b32.i2p":                    i2p.ErrInvalid,
 			gone.Base64()[:520]:            i2p.ErrTruncated,
 			strings.Repeat("a", 520):       i2p.ErrInvalid,
-			strings.Repeat("a", 56) + ":1": sam.ResultKeyNotFound, // a host name, if a strange one
+			strings.Repeat("a", 56) + ":1": sam.ResultKeyNotFound, // an unusual but valid host name
 		} {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 			_, err := r.host.DialContext(ctx, "", address)
 			cancel()
 			var op *net.OpError
 			if !errors.Is(err, want) || !errors.As(err, &op) {
-				t.Errorf("%.30q: %v, want %v", address, err, want)
+				t.Errorf("DialContext(%.30q) = %v, want a net.OpError wrapping %v", address, err, want)
 			}
 		}
 		if _, err := r.host.DialContext(t.Context(), "udp", "x.i2p"); !errors.As(err, new(net.UnknownNetworkError)) {
-			t.Errorf("network udp: %v", err)
+			t.Errorf("DialContext on network udp = %v, want UnknownNetworkError", err)
 		}
 	})
 }
@@ -331,7 +335,7 @@ func TestDialWaitsForAFrontend(t *testing.T) {
 		synctest.Wait()
 		start := time.Now()
 		if _, err := r.host.DialContext(t.Context(), "", "peer.i2p:80"); !errors.Is(err, context.DeadlineExceeded) || time.Since(start) != dialTimeout {
-			t.Errorf("%v after %v", err, time.Since(start))
+			t.Errorf("DialContext without a frontend = %v after %v, want DeadlineExceeded after %v", err, time.Since(start), dialTimeout)
 		}
 		time.AfterFunc(10*time.Second, r.frontends[0].Up)
 		conn, err := r.host.DialContext(t.Context(), "", "peer.i2p:80")
@@ -379,7 +383,7 @@ func TestHTTP(t *testing.T) {
 			got, err := io.ReadAll(response.Body)
 			response.Body.Close()
 			if err != nil || string(got) != body+"and this" {
-				t.Errorf("as %s: %d bytes, %v", name, len(got), err)
+				t.Errorf("as %s: response has %d bytes, %v; want the body followed by the request's", name, len(got), err)
 			}
 			transport.CloseIdleConnections()
 		}

@@ -23,21 +23,22 @@ func tunnelled(t *testing.T, r *backendtest.Remote, options i2p.Mapping, payload
 	return sam.Packet{FromPort: r.Port, ToPort: 7, Protocol: datagram.Protocol3, Data: b}
 }
 
-// A UDP tunnel of i2pd that asks for an ack gets one with its last number, and goes on
-// sending. Packets without a payload do not come to the service.
+// TestUDPTunnelIsAnswered checks that an i2pd UDP tunnel that requests an ack gets one with its
+// last sequence number, so that it keeps sending. Packets without a payload are not passed to the
+// service.
 func TestUDPTunnelIsAnswered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, nil)
 		defer r.stop()
 		conn, remote, f := r.listen(Datagram3, 7), r.remote(), r.frontends[0]
 		f.Name(remote.Destination.Base32(), remote.Destination)
-		question := tunnelled(t, remote, i2p.Mapping{"flags": "3"}, "")
-		question.FromPort, question.ToPort = 0, 0
+		ackRequest := tunnelled(t, remote, i2p.Mapping{"flags": "3"}, "")
+		ackRequest.FromPort, ackRequest.ToPort = 0, 0
 		for _, p := range []sam.Packet{
-			question,
+			ackRequest,
 			tunnelled(t, remote, i2p.Mapping{"seqn": "41", "flags": "2"}, "one"),
 			tunnelled(t, remote, i2p.Mapping{"seqn": "42"}, "two"),
-			question,
+			ackRequest,
 			tunnelled(t, remote, i2p.Mapping{"acked": "5"}, ""),
 		} {
 			f.Deliver(p)
@@ -48,7 +49,7 @@ func TestUDPTunnelIsAnswered(t *testing.T) {
 		for _, p := range r.sentBy()[0] {
 			d, err := datagram.ParseDatagram3(p.Data)
 			if err != nil || p.Protocol != datagram.Protocol3 || p.Peer != remote.Destination || len(d.Payload) > 0 {
-				t.Fatalf("sent %+v, %v", p, err)
+				t.Fatalf("sent %+v, %v; want an empty Datagram3 to the peer", p, err)
 			}
 			options, _, err := i2p.ParseMapping(d.Options)
 			if err != nil {
@@ -57,7 +58,7 @@ func TestUDPTunnelIsAnswered(t *testing.T) {
 			acked = append(acked, fmt.Sprintf("%s from %d to %d", options["acked"], p.FromPort, p.ToPort))
 		}
 		if want := []string{"0 from 0 to 0", "41 from 7 to 1000", "42 from 0 to 0"}; !slices.Equal(acked, want) {
-			t.Errorf("answered %q, want %q", acked, want)
+			t.Errorf("acks = %q, want %q", acked, want)
 		}
 		for _, want := range []string{"one", "two"} {
 			if got, _ := read(t, conn); got != want {
@@ -66,13 +67,13 @@ func TestUDPTunnelIsAnswered(t *testing.T) {
 		}
 		conn.SetReadDeadline(time.Now().Add(time.Second))
 		if n, _, err := conn.ReadFrom(make([]byte, 10)); err == nil {
-			t.Errorf("%d bytes came of a packet that has none for the service", n)
+			t.Errorf("read %d bytes from a packet without a payload, want a timeout", n)
 		}
 	})
 }
 
-// A port for UDP takes the datagrams of old and of new versions of tunnels, with the raw ones
-// that follow, and answers each tunnel in its own kind.
+// TestUDP checks that a UDP port receives datagrams from old and new tunnel versions, including the
+// raw ones that follow, and replies to each tunnel with its own kind.
 func TestUDP(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, nil)
@@ -91,7 +92,7 @@ func TestUDP(t *testing.T) {
 			{old, old.Datagram(7, "first"), Datagram},
 			{recent, tunnelled(t, recent, i2p.Mapping{"seqn": "1"}, "first"), Datagram3},
 		} {
-			f.Deliver(raw(3000)) // nobody knows whose
+			f.Deliver(raw(3000)) // from an unknown sender
 			f.Deliver(c.first)
 			f.Deliver(raw(c.remote.Port))
 			synctest.Wait()
@@ -104,11 +105,11 @@ func TestUDP(t *testing.T) {
 			}
 			sent := r.sentBy()[0]
 			if len(sent) != 2 || Kind(sent[0].Protocol) != c.kind || c.remote.Open(sent[1]) != "answer" {
-				t.Errorf("%v: sent %+v", c.kind, sent)
+				t.Errorf("%v: sent %+v, want two replies, the first of that kind", c.kind, sent)
 			}
 		}
 		if _, err := r.host.ListenPacket(Raw, 7); err == nil {
-			t.Error("the port could be opened again")
+			t.Error("ListenPacket(Raw) on the UDP port succeeded, want an error")
 		}
 		conn.Close()
 		r.listen(Raw, 7)

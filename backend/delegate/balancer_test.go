@@ -20,7 +20,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// A cluster is fake balancers by address, on memory.
+// A cluster is a set of in-memory fake balancers, keyed by address.
 type cluster struct {
 	mu        sync.Mutex
 	balancers map[string]*fake
@@ -31,12 +31,12 @@ func (c *cluster) dial(ctx context.Context, addr string) (net.Conn, error) {
 	b := c.balancers[addr]
 	c.mu.Unlock()
 	if b == nil {
-		return nil, errors.New("nobody is there")
+		return nil, errors.New("no such balancer")
 	}
 	return b.dial(ctx)
 }
 
-// A fake is a balancer that delegates.
+// A fake is a balancer that issues delegations.
 type fake struct {
 	controlpb.UnimplementedControlServer
 	t    *testing.T
@@ -45,21 +45,21 @@ type fake struct {
 	mu       sync.Mutex
 	listener *memconn.Listener // nil while it is down
 	server   *grpc.Server
-	redirect *controlpb.Redirect // set if it does not lead
-	fails    error
-	mute     bool // it does not answer
+	redirect *controlpb.Redirect // set if the balancer is not the leader
+	err      error
+	mute     bool // never reply
 	lifetime time.Duration
-	handOver bool                           // the operator allows it
-	spoil    func(*controlpb.DelegateReply) // changes the reply
-	asked    []asked
+	handOver bool                           // whether the operator allows handing over the master key
+	corrupt  func(*controlpb.DelegateReply) // modifies the reply
+	calls    []call
 }
 
-type asked struct {
+type call struct {
 	at      time.Time
 	request *controlpb.DelegateRequest
 }
 
-// add starts a fake that leads and gives permissions for 24 h.
+// add starts a fake leader that issues delegations for 24 h.
 func (c *cluster) add(t *testing.T, addr string, keys *i2p.Keys) *fake {
 	b := &fake{t: t, keys: keys, lifetime: 24 * time.Hour}
 	b.start()
@@ -82,7 +82,7 @@ func (b *fake) start(options ...grpc.ServerOption) {
 	go server.Serve(ln)
 }
 
-// stop ends it as a crash does.
+// stop stops the balancer abruptly, like a crash.
 func (b *fake) stop() {
 	b.mu.Lock()
 	server := b.server
@@ -103,18 +103,18 @@ func (b *fake) dial(ctx context.Context) (net.Conn, error) {
 	return ln.Dial(ctx)
 }
 
-// set changes what it does.
+// set calls change with the balancer's lock held.
 func (b *fake) set(change func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	change()
 }
 
-// requests are those so far.
-func (b *fake) requests() []asked {
+// requests returns the requests received so far.
+func (b *fake) requests() []call {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return append([]asked(nil), b.asked...)
+	return append([]call(nil), b.calls...)
 }
 
 // Delegate implements controlpb.ControlServer.
@@ -125,9 +125,9 @@ func (b *fake) Delegate(ctx context.Context, r *controlpb.DelegateRequest) (*con
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	b.asked = append(b.asked, asked{time.Now(), r})
-	if b.fails != nil {
-		return nil, b.fails
+	b.calls = append(b.calls, call{time.Now(), r})
+	if b.err != nil {
+		return nil, b.err
 	}
 	if b.redirect != nil {
 		return &controlpb.DelegateReply{Redirect: b.redirect}, nil
@@ -139,14 +139,14 @@ func (b *fake) Delegate(ctx context.Context, r *controlpb.DelegateRequest) (*con
 		key := i2p.SigningPublicKey{Type: i2p.SigType(r.GetSigType()), Key: r.GetTransientKey()}
 		reply.OfflineSignature = signOffline(b.t, b.keys, key, time.Now().Add(b.lifetime))
 	}
-	if b.spoil != nil {
-		b.spoil(reply)
+	if b.corrupt != nil {
+		b.corrupt(reply)
 	}
 	return reply, nil
 }
 
-func signOffline(t *testing.T, keys *i2p.Keys, key i2p.SigningPublicKey, until time.Time) []byte {
-	o, err := i2p.SignOffline(keys, key, until)
+func signOffline(t *testing.T, keys *i2p.Keys, key i2p.SigningPublicKey, expires time.Time) []byte {
+	o, err := i2p.SignOffline(keys, key, expires)
 	if err != nil {
 		t.Error(err)
 		return nil
@@ -154,8 +154,8 @@ func signOffline(t *testing.T, keys *i2p.Keys, key i2p.SigningPublicKey, until t
 	return o.AppendTo(nil)
 }
 
-// A running Client, with one balancer at "b1".
-type running struct {
+// A fixture is a Client with one balancer at "b1".
+type fixture struct {
 	*Client
 	t       *testing.T
 	keys    *i2p.Keys
@@ -165,10 +165,10 @@ type running struct {
 }
 
 // inBubble runs a test of a Client in virtual time.
-func inBubble(t *testing.T, change func(*Config), test func(t *testing.T, r *running)) {
+func inBubble(t *testing.T, change func(*Config), test func(t *testing.T, r *fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		r := &running{t: t, keys: testkit.Keys(t), log: &strings.Builder{}}
+		r := &fixture{t: t, keys: testkit.Keys(t), log: &strings.Builder{}}
 		r.leader = r.cluster.add(t, "b1", r.keys)
 		cfg := Config{Name: "web-1", Balancers: []string{"b1"}, Dial: r.cluster.dial, Logger: logger(r.log)}
 		if change != nil {
@@ -183,12 +183,12 @@ func inBubble(t *testing.T, change func(*Config), test func(t *testing.T, r *run
 	})
 }
 
-// run runs the Client until the test's part ends.
-func (r *running) run(part func()) {
+// run runs the Client for the duration of body.
+func (r *fixture) run(body func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- r.Run(ctx) }()
-	part()
+	body()
 	cancel()
 	if err := <-done; err != nil {
 		r.t.Errorf("Run: %v", err)
@@ -196,17 +196,17 @@ func (r *running) run(part func()) {
 	r.leader.stop()
 }
 
-// within waits until so is true, for that long at most.
-func (r *running) within(limit time.Duration, what string, so func() bool) {
+// within waits up to limit until cond returns true.
+func (r *fixture) within(limit time.Duration, what string, cond func() bool) {
 	r.t.Helper()
-	for began := time.Now(); !so(); time.Sleep(10 * time.Millisecond) {
+	for began := time.Now(); !cond(); time.Sleep(10 * time.Millisecond) {
 		if time.Since(began) > limit {
-			r.t.Fatalf("no sign of %s in %v: %+v", what, limit, r.Status())
+			r.t.Fatalf("timed out waiting for %s after %v; status = %+v", what, limit, r.Status())
 		}
 	}
 }
 
-// A lockedWriter may be written to by many goroutines.
+// A lockedWriter is a writer that is safe for concurrent use.
 type lockedWriter struct {
 	mu sync.Mutex
 	w  io.Writer

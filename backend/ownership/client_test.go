@@ -22,26 +22,26 @@ import (
 	"github.com/onelease/onelease/raftstate"
 )
 
-// A member is a backend that does nothing but own the Destination.
+// A member is a backend that only competes for ownership of the Destination.
 type member struct {
 	t *testing.T
 	*ownership.Client
 	began chan ownership.Ownership
 	ended chan bool
 
-	mu    sync.Mutex
-	cut   bool   // off from all balancers
-	lost  string // the address of one that can't be reached
-	conns []net.Conn
+	mu          sync.Mutex
+	cut         bool   // disconnected from all balancers
+	unreachable string // address of an unreachable balancer
+	conns       []net.Conn
 }
 
 func join(ctx context.Context, t *testing.T, balancers *cluster.Local, name string) *member {
 	t.Helper()
-	return joinBy(ctx, t, balancers, name, func(conn net.Conn, err error) (net.Conn, error) { return conn, err })
+	return joinWith(ctx, t, balancers, name, func(conn net.Conn, err error) (net.Conn, error) { return conn, err })
 }
 
-// joinBy passes the backend's connections through wrap.
-func joinBy(ctx context.Context, t *testing.T, balancers *cluster.Local, name string, wrap func(net.Conn, error) (net.Conn, error)) *member {
+// joinWith is like join, but passes the backend's connections through wrap.
+func joinWith(ctx context.Context, t *testing.T, balancers *cluster.Local, name string, wrap func(net.Conn, error) (net.Conn, error)) *member {
 	t.Helper()
 	creds, err := balancers.Join(ctx, pki.Backend, name)
 	if err != nil {
@@ -53,7 +53,7 @@ func joinBy(ctx context.Context, t *testing.T, balancers *cluster.Local, name st
 		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
 			m.mu.Lock()
 			defer m.mu.Unlock()
-			if m.cut || addr == m.lost {
+			if m.cut || addr == m.unreachable {
 				return nil, net.ErrClosed
 			}
 			conn, err := wrap(balancers.Dial(ctx, addr))
@@ -98,12 +98,12 @@ func await[T any](ctx context.Context, t *testing.T, what string, c <-chan T) (v
 	select {
 	case value = <-c:
 	case <-ctx.Done():
-		t.Fatalf("not in time: %s", what)
+		t.Fatalf("timed out waiting until %s", what)
 	}
 	return value
 }
 
-// request has the leader sign a LeaseSet with one tunnel.
+// request asks the leader to sign a LeaseSet with one tunnel.
 func (m *member) request() (*i2p.LeaseSet2, error) { return m.requestFor(5 * time.Minute) }
 
 func (m *member) requestFor(lifetime time.Duration) (*i2p.LeaseSet2, error) {
@@ -121,7 +121,8 @@ func (m *member) requestFor(lifetime time.Duration) (*i2p.LeaseSet2, error) {
 	return ls, nil
 }
 
-// sign checks what request returns: it must list the keys that sessions with that one have.
+// sign calls request and checks that the LeaseSet is valid and lists the public keys of sessions
+// that use key.
 func (m *member) sign(key *ecdh.PrivateKey) (*i2p.LeaseSet2, error) {
 	ls, err := m.request()
 	if err != nil {
@@ -132,15 +133,15 @@ func (m *member) sign(key *ecdh.PrivateKey) (*i2p.LeaseSet2, error) {
 		m.t.Fatal(err)
 	}
 	if err := ls.Verify(); err != nil || !reflect.DeepEqual(ls.Keys, sessions.Keys()) {
-		m.t.Errorf("the LeaseSet %+v: %v, want one with the sessions' keys", ls, err)
+		m.t.Errorf("LeaseSet = %+v, Verify = %v; want a valid one with the sessions' keys", ls, err)
 	}
 	return ls, nil
 }
 
-func (m *member) refused() {
+func (m *member) checkRefused() {
 	m.t.Helper()
 	if _, err := m.sign(nil); !errors.Is(err, ownership.ErrRefused) {
-		m.t.Errorf("a LeaseSet for a backend that stands by: %v, want ErrRefused", err)
+		m.t.Errorf("Sign by a standby backend = %v, want ErrRefused", err)
 	}
 }
 
@@ -154,9 +155,9 @@ func startCluster(t *testing.T, n int) (context.Context, *cluster.Local) {
 		t.Fatal(err)
 	}
 	// Slower than the default, so that a busy machine does not lose its leader.
-	calm := raftstate.Preset{Heartbeat: 500 * time.Millisecond, LeaderLease: 500 * time.Millisecond, Commit: 50 * time.Millisecond}
+	relaxed := raftstate.Preset{Heartbeat: 500 * time.Millisecond, LeaderLease: 500 * time.Millisecond, Commit: 50 * time.Millisecond}
 	balancers, err := cluster.StartLocal(ctx, cluster.LocalConfig{
-		Dir: t.TempDir(), Balancers: n, Keys: keys, Preset: calm, Logger: slog.New(slog.DiscardHandler),
+		Dir: t.TempDir(), Balancers: n, Keys: keys, Preset: relaxed, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -165,7 +166,8 @@ func startCluster(t *testing.T, n int) (context.Context, *cluster.Local) {
 	return ctx, balancers
 }
 
-// A leader that no backend reaches hands over to another balancer, and LeaseSets are signed again.
+// TestIsolatedLeader checks that a leader that no backend can reach transfers leadership, after
+// which LeaseSets are signed again.
 func TestIsolatedLeader(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -173,31 +175,31 @@ func TestIsolatedLeader(t *testing.T) {
 	t.Parallel()
 	ctx, balancers := startCluster(t, 3)
 	m := join(ctx, t, balancers, "a")
-	owned := await(ctx, t, "it owns the Destination", m.began)
+	owned := await(ctx, t, "the backend owns the Destination", m.began)
 	m.mu.Lock()
-	m.lost = balancers.Leader().Address()
+	m.unreachable = balancers.Leader().Address()
 	m.mu.Unlock()
 	m.disconnect(true)
 	m.disconnect(false)
 	_, err := m.sign(owned.Key)
 	if !errors.Is(err, ownership.ErrNoLeader) {
-		t.Errorf("the leader can't be reached: %v, want ErrNoLeader", err)
+		t.Errorf("Sign with an unreachable leader = %v, want ErrNoLeader", err)
 	}
 	for errors.Is(err, ownership.ErrNoLeader) && ctx.Err() == nil {
 		_, err = m.sign(owned.Key)
 	}
 	if err != nil || len(m.ended) > 0 {
-		t.Errorf("by another leader: %v, and the ownership ended %d times", err, len(m.ended))
+		t.Errorf("Sign through the new leader = %v, ownership ended %d times; want nil and 0", err, len(m.ended))
 	}
 }
 
-// A standby that claims to have one key for all encryption types does not change the listed keys,
-// which would mark the site.
+// TestStandbyCannotChangeKeys checks that a standby that claims one key for all encryption types
+// does not change the listed keys, which would make the site identifiable.
 func TestStandbyCannotChangeKeys(t *testing.T) {
 	t.Parallel()
 	ctx, balancers := startCluster(t, 3)
 	m := join(ctx, t, balancers, "a")
-	owned := await(ctx, t, "it owns the Destination", m.began)
+	owned := await(ctx, t, "the backend owns the Destination", m.began)
 	if _, err := m.sign(owned.Key); err != nil {
 		t.Fatal(err)
 	}
@@ -217,16 +219,16 @@ func TestStandbyCannotChangeKeys(t *testing.T) {
 	if err := stream.Send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Hello{Hello: &clusterpb.BackendHello{Version: 1}}}); err != nil {
 		t.Fatal(err)
 	}
-	if answer, err := stream.Recv(); err != nil || answer.GetOwner().GetBackend() != "a" {
-		t.Fatalf("the leader answers %v, %v, want the owner's name", answer, err)
+	if reply, err := stream.Recv(); err != nil || reply.GetOwner().GetBackend() != "a" {
+		t.Fatalf("leader's reply = %v, %v; want the owner's name", reply, err)
 	}
 	if _, err := m.sign(owned.Key); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// Only the owner gets LeaseSets signed, whatever happens to it and the leaders, and each is
-// newer than all before.
+// TestOwner checks that only the owner gets LeaseSets signed, across failures of owners and
+// leaders, and that each is newer than all earlier ones.
 func TestOwner(t *testing.T) {
 	t.Parallel()
 	ctx, balancers := startCluster(t, 3)
@@ -237,34 +239,34 @@ func TestOwner(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// On a busy machine the owner may need longer to find the next leader than it has if
-	// another backend waits to take over.
+	// Kill the leader before b joins. On a busy machine, the owner may need longer to find the next
+	// leader than it is allowed when another backend is waiting to take over.
 	balancers.Leader().Kill()
 	second, err := a.sign(ownedByA.Key)
 	for errors.Is(err, ownership.ErrNoLeader) && ctx.Err() == nil {
 		second, err = a.sign(ownedByA.Key)
 	}
 	if err != nil || !second.Published.After(first.Published) {
-		t.Fatalf("after the leader's loss: %+v, %v, want one later than %v", second, err, first.Published)
+		t.Fatalf("LeaseSet after losing the leader = %+v, %v; want one later than %v", second, err, first.Published)
 	}
 	b := join(ctx, t, balancers, "b")
-	b.refused()
+	b.checkRefused()
 
 	a.disconnect(true)
 	ownedByB := await(ctx, t, "b owns the Destination", b.began)
 	third, err := b.sign(ownedByB.Key)
 	if err != nil || !third.Published.After(second.Published) {
-		t.Fatalf("after the owner's loss: %+v, %v, want one later than %v", third, err, second.Published)
+		t.Fatalf("LeaseSet after losing the owner = %+v, %v; want one later than %v", third, err, second.Published)
 	}
 	if bytes.Compare(ownedByB.Fence(), ownedByA.Fence()) <= 0 || !ownedByA.Key.Equal(ownedByB.Key) {
-		t.Error("the successor's fencing token is not later, or its sessions have another key")
+		t.Error("successor must have a later fencing token and the same session key")
 	}
 	if len(a.ended) > 0 {
-		t.Error("a backend gave the Destination up that nobody had told")
+		t.Error("disconnected owner gave up the Destination without being notified")
 	}
 	a.disconnect(false)
 	await(ctx, t, "a stands by", a.ended)
-	a.refused()
+	a.checkRefused()
 
 	b.Resign(ctx)
 	await(ctx, t, "b stands by", b.ended)

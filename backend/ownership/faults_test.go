@@ -10,20 +10,20 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// A distant owner keeps the Destination through retransmissions and a broken connection, although a
-// nearby backend stands by. It loses it by a long silence.
+// TestDistantOwner checks that a distant owner keeps the Destination through retransmissions and a
+// broken connection although a nearby backend stands by, and loses it after a long silence.
 func TestDistantOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, balancers := startCluster(t, 1)
 		path := &tcptest.Path{RoundTrip: 300 * time.Millisecond}
-		far := joinBy(ctx, t, balancers, "far", path.Connect)
+		far := joinWith(ctx, t, balancers, "far", path.Connect)
 		owned := await(ctx, t, "far owns the Destination", far.began)
 		near := join(ctx, t, balancers, "near")
 		time.Sleep(5 * time.Second)
 
 		path.Lose(3)
 		if _, err := far.sign(owned.Key); err != nil || path.Connections() != 1 {
-			t.Errorf("during retransmissions: %v, with %d connections", err, path.Connections())
+			t.Errorf("Sign during retransmissions = %v with %d connections, want nil with 1", err, path.Connections())
 		}
 		path.Break()
 		time.Sleep(10 * time.Second)
@@ -33,14 +33,14 @@ func TestDistantOwner(t *testing.T) {
 		path.Lose(5)
 		time.Sleep(8 * time.Second)
 		if len(near.began) == 0 {
-			t.Error("a silent owner was not replaced")
+			t.Error("silent owner was not replaced")
 		}
-		time.Sleep(20 * time.Second) // until no dial is under way
+		time.Sleep(20 * time.Second) // wait until no dial is in progress
 	})
 }
 
-// An owner that asks without pause, for leases that end tomorrow, gets valid LeaseSets at a bounded
-// rate, and its successor is served.
+// TestGreedyOwner checks that an owner that continuously requests leases lasting a day gets valid
+// LeaseSets at a bounded rate, and that its successor is served.
 func TestGreedyOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, balancers := startCluster(t, 1)
@@ -53,12 +53,12 @@ func TestGreedyOwner(t *testing.T) {
 				t.Fatal(err)
 			}
 			if time.Until(ls.Published) > ledger.MaxAhead || ls.Leases[0].End.Sub(ls.Published) > i2p.MaxLeaseSetLife {
-				t.Fatalf("at %v: dated %v, with a lease until %v", time.Now(), ls.Published, ls.Leases[0].End)
+				t.Fatalf("at %v: LeaseSet dated %v with a lease until %v, want both within their limits", time.Now(), ls.Published, ls.Leases[0].End)
 			}
 		}
 		greedy.disconnect(true)
 		if _, err := next.sign(await(ctx, t, "b owns the Destination", next.began).Key); err != nil {
-			t.Errorf("the successor: %v", err)
+			t.Errorf("successor's Sign = %v, want nil", err)
 		}
 	})
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 )
 
-// After any messages, an owner has a key, and inherits only values that were sealed under their
-// own number.
+// FuzzMessages checks that after any messages an owner has a key, and inherits only values that
+// were sealed under their own number.
 func FuzzMessages(f *testing.F) {
 	const key, value = 7, "a session"
 	owner := Ownership{Generation: 1, Number: 2, secret: bytes.Repeat([]byte{1}, 32)}
@@ -48,7 +48,7 @@ func FuzzMessages(f *testing.F) {
 			}
 		}
 		if c.Status().Owns && c.owned.Key == nil {
-			t.Error("it owns the Destination without a key")
+			t.Error("client owns the Destination but has no key")
 		}
 		values, err := c.copies.open(owner)
 		if err != nil {
@@ -56,7 +56,7 @@ func FuzzMessages(f *testing.F) {
 		}
 		for k, v := range values {
 			if k != key || string(v) != value {
-				t.Errorf("inherited %q under number %d", v, k)
+				t.Errorf("inherited %q under number %d, want only the sealed value under its own number", v, k)
 			}
 		}
 	})

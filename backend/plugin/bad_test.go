@@ -14,16 +14,17 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// A service that fails is started again, ever more seldom, and nothing else suffers.
+// TestServicesThatFail checks that a failing service is restarted with backoff, and that other
+// services are unaffected.
 func TestServicesThatFail(t *testing.T) {
 	r := start(t, Config{Path: program(t, "fails")}, fast)
-	n := beside(t, r.node)
+	n := startNeighbour(t, r.node)
 	testkit.Until(t, "restarts", func() bool { return r.sup.Stats().Restarts >= 3 })
 	n.check(t)
 	r.stop()
 	r.untilLogged("the database is away")
 	if s := r.sup.Stats(); !strings.Contains(s.LastExit.Reason, "the database is away") {
-		t.Errorf("%+v", s)
+		t.Errorf("stats = %+v, want the service's error in LastExit", s)
 	}
 }
 
@@ -34,18 +35,18 @@ func TestADoneServiceEndsServe(t *testing.T) {
 
 func TestALogThatFloods(t *testing.T) {
 	r := start(t, Config{Path: program(t, "floods")}, fast)
-	n := beside(t, r.node)
+	n := startNeighbour(t, r.node)
 	c := r.node.await(t, echoPort)
 	echo(t, c, "hello")
 	r.untilLogged("log rate limit exceeded")
-	testkit.Until(t, "a second of it", func() bool { return strings.Count(r.logs.String(), "log rate limit exceeded") >= 3 })
+	testkit.Until(t, "a second of it", func() bool { return strings.Count(r.logs.String(), "repeated rate limit warnings") >= 3 })
 	echo(t, c, "still here")
 	c.Close()
 	n.check(t)
 	r.stop()
 	lines := strings.Count(r.logs.String(), `msg="all work`)
 	if lines < logBurst || lines > logBurst+10*logRate || r.sup.Stats().LogSuppressed == 0 {
-		t.Errorf("%d lines passed on, %d left out", lines, r.sup.Stats().LogSuppressed)
+		t.Errorf("%d lines forwarded and %d suppressed, want the burst plus a few seconds' worth, and some suppressed", lines, r.sup.Stats().LogSuppressed)
 	}
 }
 
@@ -72,7 +73,7 @@ func (r *rig) child() int {
 	return pid
 }
 
-func lives(pid int) bool {
+func alive(pid int) bool {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	return err == nil && !strings.Contains(string(b), ") Z ")
 }
@@ -80,16 +81,16 @@ func lives(pid int) bool {
 func TestChildrenDieWithThePlugin(t *testing.T) {
 	r := start(t, Config{Path: program(t, "forks")}, fast)
 	child := r.child()
-	if !lives(child) {
-		t.Fatal("no child")
+	if !alive(child) {
+		t.Fatal("plugin's child process is not running")
 	}
 	syscall.Kill(r.untilRunning(), syscall.SIGKILL)
-	testkit.Until(t, "the child's end", func() bool { return !lives(child) })
+	testkit.Until(t, "the child to exit", func() bool { return !alive(child) })
 	r.stop()
 }
 
-// A process that leaves the plugin's group lives on: that is a limit. The log names it, and
-// nothing waits for it.
+// TestWhatLeavesTheGroupIsNamed checks a known limitation: a process that leaves the plugin's
+// process group survives. The log must report it, and Serve must not wait for it.
 func TestWhatLeavesTheGroupIsNamed(t *testing.T) {
 	r := start(t, Config{Path: program(t, "escapes")}, fast)
 	child := r.child()
@@ -98,10 +99,10 @@ func TestWhatLeavesTheGroupIsNamed(t *testing.T) {
 	began := time.Now()
 	r.stop()
 	if took := time.Since(began); took > 3*time.Second {
-		t.Errorf("it was waited for %v", took)
+		t.Errorf("stop took %v, want at most 3s", took)
 	}
-	if !lives(child) || !strings.Contains(r.logs.String(), "left the process group") {
-		t.Errorf("lives: %v; the log does not name it", lives(child))
+	if !alive(child) || !strings.Contains(r.logs.String(), "left the process group") {
+		t.Errorf("child alive = %v, want it alive and reported in the log", alive(child))
 	}
 }
 
@@ -111,34 +112,34 @@ func TestAPluginThatIgnoresDrainIsKilled(t *testing.T) {
 	began := time.Now()
 	r.stop()
 	if took := time.Since(began); took < 300*time.Millisecond || took > 3*time.Second {
-		t.Errorf("it took %v", took)
+		t.Errorf("stop took %v, want 300ms to 3s", took)
 	}
 	r.untilLogged("did not stop within its drain limit")
 }
 
 func TestAStoppedPluginIsKilled(t *testing.T) {
 	r := start(t, Config{Path: program(t, "good")}, fast)
-	n := beside(t, r.node)
+	n := startNeighbour(t, r.node)
 	c := r.node.await(t, echoPort)
 	echo(t, c, "hello")
 	pid := r.untilRunning()
 	syscall.Kill(pid, syscall.SIGSTOP)
 	if _, err := io.ReadAll(c); err == nil {
-		t.Error("its stream ended as if it were whole")
+		t.Error("stream of a killed plugin ended with EOF, want an error")
 	}
 	r.untilLogged("it is hung or suspended")
 	again := r.node.await(t, echoPort)
 	echo(t, again, "again")
 	again.Close()
 	if r.untilRunning() == pid {
-		t.Error("the same process")
+		t.Error("plugin has the same PID, want a new process")
 	}
 	n.check(t)
 }
 
 func TestStreamsThatAreRefused(t *testing.T) {
 	r := start(t, Config{Path: program(t, "refuses")}, fast)
-	n := beside(t, r.node)
+	n := startNeighbour(t, r.node)
 	for range 50 {
 		c := r.node.await(t, echoPort)
 		if b, err := io.ReadAll(c); err == nil {
@@ -147,22 +148,22 @@ func TestStreamsThatAreRefused(t *testing.T) {
 	}
 	n.check(t)
 	if s := r.sup.Stats(); s.Streams != 50 || s.Broken != 50 || s.Restarts != 0 {
-		t.Errorf("%+v", s)
+		t.Errorf("stats = %+v, want 50 broken streams and no restart", s)
 	}
 }
 
-// Streams that the plugin does not accept are reset in time, and no more than 128
-// are told of at once.
+// TestStreamsThatNobodyAccepts checks that streams that the plugin does not accept are reset after
+// a timeout, and that at most 128 are announced at a time.
 func TestStreamsThatNobodyAccepts(t *testing.T) {
 	for _, kind := range []string{"sleeps", "deaf"} {
 		r := start(t, Config{Path: program(t, kind), DrainLimit: 100 * time.Millisecond}, fast, func(s *Supervisor) { s.timing.accept = 500 * time.Millisecond })
-		n := beside(t, r.node)
+		n := startNeighbour(t, r.node)
 		var streams []io.Reader
 		for range maxIncoming + 50 {
 			streams = append(streams, r.node.await(t, echoPort))
 		}
 		if s := r.sup.Stats(); s.Waiting > maxIncoming {
-			t.Errorf("%s: %d streams wait", kind, s.Waiting)
+			t.Errorf("%s: %d streams waiting, want at most %d", kind, s.Waiting, maxIncoming)
 		}
 		for _, c := range streams {
 			if b, err := io.ReadAll(c); err == nil {
@@ -171,7 +172,7 @@ func TestStreamsThatNobodyAccepts(t *testing.T) {
 		}
 		n.check(t)
 		if s := r.sup.Stats(); s.Unaccepted != uint64(len(streams)) || s.Waiting != 0 {
-			t.Errorf("%s: %+v", kind, s)
+			t.Errorf("%s: stats = %+v, want all streams unaccepted and none waiting", kind, s)
 		}
 		r.stop()
 	}
@@ -179,17 +180,18 @@ func TestStreamsThatNobodyAccepts(t *testing.T) {
 
 func TestAPluginThatBreaksTheProtocol(t *testing.T) {
 	r := start(t, Config{Path: program(t, "breaks")}, fast)
-	n := beside(t, r.node)
+	n := startNeighbour(t, r.node)
 	r.untilLogged("no such stream: ")
 	r.untilLogged("not waiting for this plugin")
 	echo(t, r.node.await(t, versionPort), "")
 	n.check(t)
 	if s := r.sup.Stats(); s.Restarts != 0 {
-		t.Errorf("%+v", s)
+		t.Errorf("stats = %+v, want no restart", s)
 	}
 }
 
-// The log says why a connection of a plugin was closed.
+// TestTheLogTellsWhatBreaksTheProtocol checks that the log gives the reason for closing a plugin's
+// connection.
 func TestTheLogTellsWhatBreaksTheProtocol(t *testing.T) {
 	for kind, want := range map[string]string{"breaks": "preface does not begin", "misspeaks": "datagram: not the plugin protocol"} {
 		r := start(t, Config{Path: program(t, kind)}, fast)
@@ -199,16 +201,17 @@ func TestTheLogTellsWhatBreaksTheProtocol(t *testing.T) {
 	}
 }
 
-// A plugin that takes memory without end is ended by its limit. Its last message
-// depends on whether a thread or the heap wanted more.
+// TestMemoryIsLimited checks that a plugin that allocates without bound is stopped by its limit.
+// Its last message is not checked, because it depends on whether a thread or the heap hit the
+// limit.
 func TestMemoryIsLimited(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
 	r := start(t, Config{Path: program(t, "hungry"), MustStart: true, StartLimit: time.Minute, Limits: Limits{MemoryMiB: 512}})
-	n := beside(t, r.node)
+	n := startNeighbour(t, r.node)
 	if err := <-r.done; err == nil || !strings.Contains(err.Error(), "exited before it was ready") {
-		t.Errorf("Serve: %v", err)
+		t.Errorf("Serve = %v, want an error that the plugin exited before it was ready", err)
 	}
 	n.check(t)
 }
@@ -216,13 +219,13 @@ func TestMemoryIsLimited(t *testing.T) {
 func TestStreamsAreLimited(t *testing.T) {
 	r := start(t, Config{Path: program(t, "good"), Limits: Limits{Streams: 5}}, fast)
 	var open []io.Closer
-	for range 4 { // and the port for datagrams
+	for range 4 { // the datagram port takes the fifth slot
 		c := r.node.await(t, echoPort)
 		echo(t, c, "one of four")
 		open = append(open, c)
 	}
 	if b, err := io.ReadAll(r.node.await(t, echoPort)); err == nil {
-		t.Errorf("the fifth reads %q, want an error", b)
+		t.Errorf("fifth stream read %q, want an error", b)
 	}
 	r.untilLogged("stream limit reached")
 	for _, c := range open {

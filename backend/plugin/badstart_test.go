@@ -10,14 +10,15 @@ import (
 	"time"
 )
 
-// The error names the reason why a program does not become a ready plugin.
+// TestProgramsThatAreNoPlugins checks that the error explains why a program did not become a ready
+// plugin.
 func TestProgramsThatAreNoPlugins(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
 	for kind, want := range map[string]struct {
-		is   error
-		says string
+		err  error
+		text string
 	}{
 		"garbage":  {ErrNotPlugin, `Hello, World!`},
 		"quiet":    {ErrNotPlugin, "first line"},
@@ -35,29 +36,29 @@ func TestProgramsThatAreNoPlugins(t *testing.T) {
 			t.Parallel()
 			path := program(t, kind)
 			r := start(t, Config{Path: path, StartLimit: 3 * time.Second, MustStart: true})
-			n := beside(t, r.node)
+			n := startNeighbour(t, r.node)
 			err := <-r.done
-			if err == nil || want.is != nil && !errors.Is(err, want.is) || !strings.Contains(err.Error(), want.says) {
-				t.Fatalf("Serve: %v; want %v, and %q", err, want.is, want.says)
+			if err == nil || want.err != nil && !errors.Is(err, want.err) || !strings.Contains(err.Error(), want.text) {
+				t.Fatalf("Serve = %v, want %v containing %q", err, want.err, want.text)
 			}
 			if kind != "settings" && !strings.Contains(err.Error(), path) {
-				t.Errorf("%v does not name the program", err)
+				t.Errorf("Serve = %v, want it to name the program", err)
 			}
 			n.check(t)
 			s := r.sup.Stats()
 			if len(s.Instances) != 0 || s.LastExit.Reason == "" || !strings.Contains(r.logs.String(), "cannot start plugin") {
-				t.Errorf("%+v", s)
+				t.Errorf("stats = %+v, want no instances, an exit reason and a logged start failure", s)
 			}
 			if kind == "dies" && !strings.Contains(r.logs.String(), "cannot find my files") {
 				t.Error("the program's output is not in the log")
 			}
-			noneOf(t, path)
+			checkNotRunning(t, path)
 		})
 	}
 }
 
-// noneOf fails if a process of that program lives.
-func noneOf(t *testing.T, path string) {
+// checkNotRunning fails the test if any process is running the program at path.
+func checkNotRunning(t *testing.T, path string) {
 	t.Helper()
 	commands, err := filepath.Glob("/proc/[0-9]*/cmdline")
 	if err != nil {
@@ -65,7 +66,7 @@ func noneOf(t *testing.T, path string) {
 	}
 	for _, file := range commands {
 		if b, err := os.ReadFile(file); err == nil && bytes.HasPrefix(b, []byte(path)) {
-			t.Errorf("%s lives: %q", file, b)
+			t.Errorf("process is still running: %s = %q", file, b)
 		}
 	}
 }
@@ -78,13 +79,13 @@ func TestFilesThatAreNoPrograms(t *testing.T) {
 	for path, want := range map[string]error{text: ErrNotPlugin, "/bin/true": ErrNotPlugin} {
 		r := start(t, Config{Path: path, MustStart: true})
 		if err := <-r.done; !errors.Is(err, want) || !strings.Contains(err.Error(), path) {
-			t.Errorf("%s: %v", path, err)
+			t.Errorf("Serve with %s = %v, want %v naming the file", path, err, want)
 		}
 	}
 	os.Chmod(text, 0o644)
 	for _, path := range []string{text, t.TempDir(), filepath.Join(t.TempDir(), "none")} {
 		if _, err := New(Config{Name: "site", Path: path}); err == nil || !strings.Contains(err.Error(), path) {
-			t.Errorf("%s: %v", path, err)
+			t.Errorf("New with %s = %v, want an error naming the file", path, err)
 		}
 	}
 }
@@ -92,7 +93,7 @@ func TestFilesThatAreNoPrograms(t *testing.T) {
 func TestWrongChecksums(t *testing.T) {
 	path := program(t, "good")
 	if _, err := New(Config{Name: "site", Path: path, SHA256: strings.Repeat("0", 64)}); !errors.Is(err, ErrChecksum) {
-		t.Errorf("New: %v", err)
+		t.Errorf("New = %v, want ErrChecksum", err)
 	}
 	script := filepath.Join(t.TempDir(), "script")
 	write := func(s string) {
@@ -102,7 +103,7 @@ func TestWrongChecksums(t *testing.T) {
 	}
 	write("#!/bin/sh\nexec " + path)
 	r := start(t, Config{Path: script}, fast)
-	n := beside(t, r.node)
+	n := startNeighbour(t, r.node)
 	r.untilRunning()
 	write("#!/bin/sh\nexec " + path + " # changed")
 	r.sup.killAll()
@@ -111,7 +112,7 @@ func TestWrongChecksums(t *testing.T) {
 		t.Error("the changed program was started")
 	}
 	n.check(t)
-	if err := r.sup.Reload(t.Context()); err != nil { // the operator wants it
+	if err := r.sup.Reload(t.Context()); err != nil { // an explicit reload accepts the change
 		t.Error(err)
 	}
 	r.untilRunning()

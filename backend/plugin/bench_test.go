@@ -11,7 +11,7 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 )
 
-// inProcess is what a fake that is good does, without a process.
+// inProcess runs the services of a "good" fake without a separate process.
 func inProcess(b *testing.B) *memNode {
 	node := newMemNode(b, slog.New(slog.DiscardHandler))
 	ln, err := node.Listen(echoPort)
@@ -55,8 +55,8 @@ func bothWays(b *testing.B, f func(*testing.B, *memNode)) {
 	})
 }
 
-// BenchmarkStream echoes 64 KiB at a time over one stream: MB/s are of one direction,
-// while the other has as many.
+// BenchmarkStream echoes 64 KiB at a time over one stream. The MB/s figure counts one direction
+// only.
 func BenchmarkStream(b *testing.B) {
 	bothWays(b, func(b *testing.B, node *memNode) {
 		c := node.await(b, echoPort)
@@ -75,7 +75,7 @@ func BenchmarkStream(b *testing.B) {
 	})
 }
 
-// BenchmarkConnection makes a stream, gets a byte back, and ends it.
+// BenchmarkConnection opens a stream, echoes one byte, and closes it.
 func BenchmarkConnection(b *testing.B) {
 	bothWays(b, func(b *testing.B, node *memNode) {
 		b.ReportAllocs()
@@ -92,7 +92,7 @@ func BenchmarkConnection(b *testing.B) {
 	})
 }
 
-// BenchmarkRoundTrip sends a byte back and forth on a stream that is open.
+// BenchmarkRoundTrip echoes one byte on an open stream.
 func BenchmarkRoundTrip(b *testing.B) {
 	bothWays(b, func(b *testing.B, node *memNode) {
 		c := node.await(b, echoPort)
@@ -107,7 +107,7 @@ func BenchmarkRoundTrip(b *testing.B) {
 	})
 }
 
-// BenchmarkPacket echoes datagrams of 1,400 bytes, 256 on their way at once.
+// BenchmarkPacket echoes datagrams of 1,400 bytes, with 256 in flight.
 func BenchmarkPacket(b *testing.B) {
 	bothWays(b, func(b *testing.B, node *memNode) {
 		node.mu.Lock()
@@ -131,8 +131,8 @@ func BenchmarkPacket(b *testing.B) {
 	})
 }
 
-// BenchmarkLaunch is from Serve to the first byte of a stream, without the checksum's
-// time at New.
+// BenchmarkLaunch measures the time from Serve to the first byte of a stream. It excludes the
+// checksum computed by New.
 func BenchmarkLaunch(b *testing.B) {
 	for name, noTLS := range map[string]bool{"tls": false, "plain": true} {
 		b.Run(name, func(b *testing.B) {
@@ -151,8 +151,8 @@ func BenchmarkLaunch(b *testing.B) {
 	}
 }
 
-// BenchmarkRestart is from the kill of a plugin to the first byte of a stream through
-// the next one.
+// BenchmarkRestart measures the time from killing a plugin to the first byte of a stream through
+// its replacement.
 func BenchmarkRestart(b *testing.B) {
 	r := start(b, Config{Path: program(b, "good")}, func(s *Supervisor) { s.timing.backoff.stable = 0 })
 	var took []time.Duration
@@ -165,7 +165,7 @@ func BenchmarkRestart(b *testing.B) {
 		began := time.Now()
 		r.sup.killAll()
 		if _, err := io.ReadAll(open); err == nil {
-			b.Fatal("no reset")
+			b.Fatal("stream of a killed plugin ended with EOF, want a reset")
 		}
 		firstByte(b, r.node)
 		took = append(took, time.Since(began))

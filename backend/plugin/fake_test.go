@@ -17,7 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
-// A fake is a plugin that keeps to the protocol by itself.
+// A fake is a plugin that implements the protocol directly.
 type fake struct {
 	pluginpb.UnimplementedPluginServer
 	version                    string
@@ -29,7 +29,7 @@ type fake struct {
 	out     pluginpb.Plugin_RunServer
 	start   *pluginpb.Start
 	streams sync.WaitGroup
-	looked  chan *pluginpb.LookedUp
+	lookups chan *pluginpb.LookedUp
 }
 
 func (f *fake) serve(h goplugin.HandshakeConfig) {
@@ -63,7 +63,7 @@ func (f *fake) Run(out pluginpb.Plugin_RunServer) error {
 	if err != nil {
 		return err
 	}
-	f.out, f.start, f.looked = out, first.GetStart(), make(chan *pluginpb.LookedUp, 1)
+	f.out, f.start, f.lookups = out, first.GetStart(), make(chan *pluginpb.LookedUp, 1)
 	return f.run(f)
 }
 
@@ -87,12 +87,12 @@ func (f *fake) token() pluginwire.Token { return pluginwire.Token(f.start.Token)
 
 // The ports of a fake.
 const (
-	echoPort    = 7 // streams, and raw datagrams
-	proxyPort   = 8 // dials what the first line says
-	versionPort = 9 // says its version
+	echoPort    = 7 // echoes streams and raw datagrams
+	proxyPort   = 8 // dials the address in the first line
+	versionPort = 9 // replies with the version
 )
 
-// work is what a good plugin does: ids of streams are their ports.
+// work runs a well-behaved plugin. The ID of each stream listener is its port number.
 func (f *fake) work() error {
 	f.ready()
 	if !f.portless {
@@ -116,7 +116,7 @@ func (f *fake) work() error {
 				f.streams.Go(func() { f.serveStream(m.Incoming) })
 			}
 		case *pluginpb.ToPlugin_LookedUp:
-			f.looked <- m.LookedUp
+			f.lookups <- m.LookedUp
 		case *pluginpb.ToPlugin_Drain:
 			if f.stubborn {
 				select {}
@@ -148,14 +148,14 @@ func (f *fake) serveStream(m *pluginpb.Incoming) {
 	}
 }
 
-// proxy dials what the first line of a stream says; "?name" is looked up.
+// proxy dials the address in the first line of a stream. A line of the form "?name" is a lookup.
 func (f *fake) proxy(c *pluginwire.Conn) {
 	in := bufio.NewReader(c)
 	line, _ := in.ReadString('\n')
 	line = strings.TrimSpace(line)
 	if name, ok := strings.CutPrefix(line, "?"); ok {
 		f.send(&pluginpb.FromPlugin{Message: &pluginpb.FromPlugin_Lookup{Lookup: &pluginpb.Lookup{Id: 1, Name: name}}})
-		found := <-f.looked
+		found := <-f.lookups
 		fmt.Fprintf(c, "%d %s", len(found.Destination), found.Code)
 		return
 	}
@@ -186,7 +186,7 @@ func (f *fake) echoPackets(id uint64) {
 	}
 }
 
-// served is work by backend.Serve, as far as streams go that are echoed, and raw datagrams.
+// served is like work but built on backend.Serve. It only echoes streams and raw datagrams.
 func served(ctx context.Context, node backend.Node) error {
 	ln, err := node.Listen(echoPort)
 	if err != nil {

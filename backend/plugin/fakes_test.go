@@ -20,8 +20,8 @@ import (
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
-// The test binary is its own plugin: by a link to it with the name of a kind in
-// fakes, and what follows a dash is its version.
+// TestMain also lets the test binary run as a plugin. It is then invoked through a symlink named
+// after a kind in fakes, optionally followed by a dash and a version.
 func TestMain(m *testing.M) {
 	if os.Getenv(handshake.MagicCookieKey) == "" {
 		os.Exit(m.Run())
@@ -42,10 +42,11 @@ func TestMain(m *testing.M) {
 	f.serve(handshake)
 }
 
-// sleep is no select{}: without cgo the runtime would end a program that waits for nothing.
+// sleep blocks for a long time. It avoids select{}, which without cgo makes the runtime exit with a
+// deadlock error.
 func sleep() { time.Sleep(time.Hour) }
 
-// earlyFakes misbehave before they are plugins.
+// earlyFakes misbehave before completing the plugin handshake.
 var earlyFakes = map[string]func(){
 	"garbage": func() { fmt.Println("Hello, World!\x1b[31m") },
 	"quiet":   func() {},
@@ -62,7 +63,7 @@ var earlyFakes = map[string]func(){
 	},
 }
 
-// fakes are services of plugins, by name. Run ends with their error.
+// fakes maps names to plugin behaviours. Run returns their error.
 var fakes = map[string]func(*fake) error{
 	"good":     (*fake).work,
 	"unready":  func(f *fake) error { sleep(); return nil },

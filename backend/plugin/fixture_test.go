@@ -16,7 +16,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
-// program is the path of a fake of that kind, "good" or "good-2".
+// program returns the path of a fake of the given kind, such as "good" or "good-2".
 func program(t testing.TB, kind string) string {
 	t.Helper()
 	self, err := os.Executable()
@@ -30,19 +30,19 @@ func program(t testing.TB, kind string) string {
 	return path
 }
 
-// A rig is a Supervisor at work.
+// A rig is a running Supervisor.
 type rig struct {
-	t    testing.TB
-	node *memNode
-	sup  *Supervisor
-	logs *logtest.Buffer
-	end  context.CancelFunc
-	done chan error
+	t      testing.TB
+	node   *memNode
+	sup    *Supervisor
+	logs   *logtest.Buffer
+	cancel context.CancelFunc
+	done   chan error
 
-	began time.Time // Serve
+	began time.Time // when Serve was called
 }
 
-// fast makes what takes seconds take less.
+// fast shortens the Supervisor's timeouts.
 func fast(s *Supervisor) {
 	s.timing.health = 200 * time.Millisecond
 	s.timing.accept = 2 * time.Second
@@ -73,7 +73,7 @@ func startOn(t testing.TB, node *memNode, logs *logtest.Buffer, c Config, change
 	}
 	r := &rig{t: t, node: node, sup: sup, logs: logs, done: make(chan error, 1)}
 	ctx, cancel := context.WithCancel(context.Background())
-	r.end, r.began = cancel, time.Now()
+	r.cancel, r.began = cancel, time.Now()
 	go func() { r.done <- sup.Serve(ctx, node) }()
 	t.Cleanup(func() {
 		cancel()
@@ -86,7 +86,7 @@ func startOn(t testing.TB, node *memNode, logs *logtest.Buffer, c Config, change
 	return r
 }
 
-// idle is closed when Serve does not run.
+// idle returns a channel that is closed once Serve is not running.
 func (s *Supervisor) idle() <-chan struct{} {
 	c := make(chan struct{})
 	go func() {
@@ -104,10 +104,10 @@ func (s *Supervisor) idle() <-chan struct{} {
 	return c
 }
 
-// stop ends Serve, and wants nil of it.
+// stop cancels Serve and checks that it returns nil.
 func (r *rig) stop() {
 	r.t.Helper()
-	r.end()
+	r.cancel()
 	r.wait(nil)
 }
 
@@ -116,16 +116,16 @@ func (r *rig) wait(want error) {
 	select {
 	case err := <-r.done:
 		if err != want {
-			r.t.Errorf("Serve: %v, want %v", err, want)
+			r.t.Errorf("Serve = %v, want %v", err, want)
 		}
 	case <-time.After(30 * time.Second):
-		r.t.Fatal("Serve does not end")
+		r.t.Fatal("timed out waiting for Serve to return")
 	}
 }
 
 func (r *rig) untilLogged(text string) {
 	r.t.Helper()
-	testkit.Until(r.t, "the log to say "+text, func() bool { return strings.Contains(r.logs.String(), text) })
+	testkit.Until(r.t, "the log to contain "+text, func() bool { return strings.Contains(r.logs.String(), text) })
 }
 
 func (r *rig) pid() int {
@@ -143,7 +143,7 @@ func (r *rig) untilRunning() (pid int) {
 	return pid
 }
 
-// A neighbour is another service on the same Node, which must feel nothing.
+// A neighbour is another service on the same Node, which the plugin must not affect.
 type neighbour struct {
 	cancel context.CancelFunc
 	done   chan struct{}
@@ -155,7 +155,7 @@ type neighbour struct {
 
 const neighbourPort = 99
 
-func beside(t *testing.T, node *memNode) *neighbour {
+func startNeighbour(t *testing.T, node *memNode) *neighbour {
 	t.Helper()
 	ln, err := node.Listen(neighbourPort)
 	if err != nil {
@@ -202,14 +202,14 @@ func (n *neighbour) round(node *memNode) {
 	}
 }
 
-// check wants that nothing failed, and that nothing took as long as a plugin's troubles.
+// check stops the neighbour and verifies that it was neither broken nor delayed by the plugin.
 func (n *neighbour) check(t *testing.T) {
 	t.Helper()
 	n.cancel()
 	<-n.done
-	t.Logf("the service beside: %d rounds, the longest took %v", n.rounds, n.worst)
+	t.Logf("neighbour service: %d rounds, the longest took %v", n.rounds, n.worst)
 	if n.err != nil || n.rounds == 0 || n.worst > time.Second {
-		t.Errorf("the service beside: %d rounds, longest %v, error %v", n.rounds, n.worst, n.err)
+		t.Errorf("neighbour service: %d rounds, longest %v, error %v; want each within 1s and no error", n.rounds, n.worst, n.err)
 	}
 }
 

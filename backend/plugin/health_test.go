@@ -23,7 +23,7 @@ func TestHealth(t *testing.T) {
 	t.Parallel()
 	await := func(r *rig, want string) {
 		t.Helper()
-		testkit.Until(t, "the health is "+want, func() bool { return strings.Contains(fmt.Sprint(r.sup.Health()), want) })
+		testkit.Until(t, "Health to report "+want, func() bool { return strings.Contains(fmt.Sprint(r.sup.Health()), want) })
 	}
 	await(start(t, Config{Path: program(t, "sick")}), "no database")
 

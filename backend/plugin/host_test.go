@@ -17,7 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// A directLink joins a remote's streams to a frontend, without a network.
+// A directLink connects a peer's streams directly to a frontend.
 type directLink struct{ frontend *backendtest.Frontend }
 
 func (l directLink) Send(_ *streaming.Remote, fromPort, toPort uint16, packet []byte) error {
@@ -27,20 +27,20 @@ func (l directLink) Send(_ *streaming.Remote, fromPort, toPort uint16, packet []
 
 func (l directLink) Heard(*streaming.Remote, any) {}
 
-// realHost is a Host with one frontend, and a remote's streams.
+// realHost returns a Host with one frontend, and a peer's streaming stack.
 func realHost(t *testing.T) (*backend.Host, *streaming.Stack) {
 	t.Helper()
 	ours, theirs := testkit.Keys(t), testkit.Keys(t)
 	f := backendtest.NewFrontend(ours.Destination)
-	quiet := slog.New(slog.DiscardHandler)
+	logger := slog.New(slog.DiscardHandler)
 	host, err := backend.NewHost(backend.Config{
-		Frontends: []backend.Frontend{{Name: "f", Dial: f.Dial}}, Destination: ours.Destination, Signer: ours, Logger: quiet,
+		Frontends: []backend.Frontend{{Name: "f", Dial: f.Dial}}, Destination: ours.Destination, Signer: ours, Logger: logger,
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	remote, err := streaming.New(streaming.Config{
-		Origin: datagram.Origin{Destination: theirs.Destination, Signer: theirs}, Link: directLink{f}, Logger: quiet,
+		Origin: datagram.Origin{Destination: theirs.Destination, Signer: theirs}, Link: directLink{f}, Logger: logger,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -53,7 +53,8 @@ func realHost(t *testing.T) (*backend.Host, *streaming.Stack) {
 	return host, remote
 }
 
-// The streams of I2P go through a plugin, and its death is a reset to their remotes.
+// TestOnAHost checks that I2P streams pass through a plugin, and that their peers see a reset when
+// it is killed.
 func TestOnAHost(t *testing.T) {
 	host, remote := realHost(t)
 	sup, err := New(Config{Name: "site", Path: program(t, "good"), DrainLimit: time.Second})
@@ -67,13 +68,13 @@ func TestOnAHost(t *testing.T) {
 	echo(t, first, "through the network")
 	sup.killAll()
 	if _, err := io.ReadAll(first); !errors.Is(err, streaming.ErrReset) {
-		t.Errorf("its plugin was killed, and the remote reads %v", err)
+		t.Errorf("peer's read after the plugin was killed = %v, want ErrReset", err)
 	}
 	second := dialHost(t, host, remote)
 	echo(t, second, "again")
 	second.(*streaming.Stream).CloseWrite()
 	if rest, err := io.ReadAll(second); err != nil || len(rest) != 0 {
-		t.Errorf("at the end %q, %v", rest, err)
+		t.Errorf("read %q, %v after CloseWrite; want EOF", rest, err)
 	}
 	cancel()
 	if err := <-done; err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/syncutil"
 )
 
-// A load makes streams all the time, none of which may be refused or broken.
+// A load opens streams continuously and records those that are refused or broken.
 type load struct {
 	quit    chan struct{}
 	all     sync.WaitGroup
@@ -57,7 +57,7 @@ func oneStream(node *memNode) error {
 	return err
 }
 
-func (l *load) end() (streams int, errs []error) {
+func (l *load) finish() (streams int, errs []error) {
 	close(l.quit)
 	l.all.Wait()
 	return l.streams, l.errs
@@ -65,8 +65,8 @@ func (l *load) end() (streams int, errs []error) {
 
 func (l *load) stop(t *testing.T) {
 	t.Helper()
-	streams, errs := l.end()
-	t.Logf("%d streams meanwhile", streams)
+	streams, errs := l.finish()
+	t.Logf("%d streams under load", streams)
 	if streams == 0 || len(errs) > 0 {
 		t.Errorf("%d of %d streams failed: %v", len(errs), streams, errors.Join(errs...))
 	}

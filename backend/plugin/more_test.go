@@ -18,25 +18,25 @@ import (
 
 func TestDialAndLookup(t *testing.T) {
 	r := start(t, Config{Path: program(t, "good-1")}, fast)
-	for ask, want := range map[string]string{
+	for request, want := range map[string]string{
 		"self.i2p:9":   "1",
 		"self.i2p:500": "error: stream refused",
 		"other.i2p:1":  "error: KEY_NOT_FOUND",
 		"?self.i2p":    fmt.Sprintf("%d ERROR_CODE_NONE", r.node.dest.Size()),
 		"?other.i2p":   "0 ERROR_CODE_UNREACHABLE",
 	} {
-		if got := r.ask(ask); got != want {
-			t.Errorf("%s: %q, want %q", ask, got, want)
+		if got := r.proxyRequest(request); got != want {
+			t.Errorf("reply to %s = %q, want %q", request, got, want)
 		}
 	}
 	began := time.Now()
-	if got := r.ask("nobody.i2p:1"); !strings.HasPrefix(got, "error: ") || time.Since(began) < 950*time.Millisecond {
-		t.Errorf("a dial with a limit of a second: %q after %v", got, time.Since(began))
+	if got := r.proxyRequest("nobody.i2p:1"); !strings.HasPrefix(got, "error: ") || time.Since(began) < 950*time.Millisecond {
+		t.Errorf("dial with a 1s timeout = %q after %v, want an error after 1s", got, time.Since(began))
 	}
 }
 
-// ask sends a line to the proxy port.
-func (r *rig) ask(line string) string {
+// proxyRequest sends a line to the proxy port and returns the reply.
+func (r *rig) proxyRequest(line string) string {
 	r.t.Helper()
 	c := r.node.await(r.t, proxyPort)
 	defer c.Close()
@@ -53,7 +53,7 @@ func (r *rig) ask(line string) string {
 func (r *rig) packets() *memPackets {
 	r.t.Helper()
 	var p *memPackets
-	testkit.Until(r.t, "the port for datagrams", func() bool {
+	testkit.Until(r.t, "the datagram port", func() bool {
 		r.node.mu.Lock()
 		defer r.node.mu.Unlock()
 		p = r.node.packets[portKey{18, echoPort}]
@@ -71,7 +71,7 @@ func TestDatagrams(t *testing.T) {
 func testDatagrams(t *testing.T, kind string) {
 	r := start(t, Config{Path: program(t, kind)}, fast)
 	p := r.packets()
-	for round := range 3 { // it dies in between
+	for round := range 3 { // the plugin is killed after each round
 		pid := r.untilRunning()
 		for i := range 100 {
 			p.in <- fmt.Append(nil, round, " ", i)
@@ -80,24 +80,25 @@ func testDatagrams(t *testing.T, kind string) {
 			select {
 			case got := <-p.out:
 				if string(got) != fmt.Sprint(round, " ", i) {
-					t.Fatalf("round %d: %q, want %d", round, got, i)
+					t.Fatalf("round %d: echo = %q, want datagram %d", round, got, i)
 				}
 			case <-time.After(20 * time.Second):
-				t.Fatalf("round %d: datagram %d did not come back", round, i)
+				t.Fatalf("round %d: timed out waiting for the echo of datagram %d", round, i)
 			}
 		}
 		r.sup.killAll()
 		testkit.Until(t, "a restart", func() bool { now := r.pid(); return now != 0 && now != pid })
 	}
 	if s := r.sup.Stats(); s.PacketsIn != 300 || s.PacketsOut != 300 || s.DroppedIn != 0 || s.DroppedOut != 0 {
-		t.Errorf("%+v", s)
+		t.Errorf("stats = %+v, want 300 packets each way and no drops", s)
 	}
 }
 
-// A plugin that does not read datagrams loses them, and holds up nobody.
+// TestDatagramsThatAreNotRead checks that datagrams that a plugin does not read are dropped without
+// blocking other services.
 func TestDatagramsThatAreNotRead(t *testing.T) {
 	r := start(t, Config{Path: program(t, "good")}, fast)
-	n := beside(t, r.node)
+	n := startNeighbour(t, r.node)
 	p := r.packets()
 	p.in <- []byte("one")
 	testkit.Until(t, "an answer", func() bool { return len(p.out) == 1 })
@@ -112,7 +113,8 @@ func TestDatagramsThatAreNotRead(t *testing.T) {
 	n.check(t)
 }
 
-// Streams under load break with their plugin, each with an error, and later ones are served.
+// TestKillUnderLoad checks that when a plugin is killed under load, its streams fail with an error
+// and later ones are served.
 func TestKillUnderLoad(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -124,7 +126,7 @@ func TestKillUnderLoad(t *testing.T) {
 
 func testKills(t *testing.T, kind string) {
 	r := start(t, Config{Path: program(t, kind)}, fast)
-	n := beside(t, r.node)
+	n := startNeighbour(t, r.node)
 	r.node.await(t, echoPort).Close()
 	load := r.load(8)
 	for round := range 3 {
@@ -133,14 +135,14 @@ func testKills(t *testing.T, kind string) {
 		syscall.Kill(pid, syscall.SIGKILL)
 		testkit.Until(t, "a restart", func() bool { now := r.pid(); return now != 0 && now != pid })
 	}
-	streams, errs := load.end()
+	streams, errs := load.finish()
 	t.Logf("%d streams, %d broke", streams, len(errs))
 	if len(errs) > 3*8 {
-		t.Errorf("%d of %d streams failed, want those at most that were open: %v", len(errs), streams, errs)
+		t.Errorf("%d of %d streams failed, want at most those that were open: %v", len(errs), streams, errs)
 	}
 	for _, err := range errs {
 		if !strings.Contains(err.Error(), "reset") && !strings.Contains(err.Error(), "pipe") {
-			t.Errorf("a stream ended by %v, want a reset", err)
+			t.Errorf("stream failed with %v, want a reset", err)
 		}
 	}
 	n.check(t)
@@ -149,16 +151,16 @@ func testKills(t *testing.T, kind string) {
 	oneMore.Close()
 	r.stop()
 	if s := r.sup.Stats(); s.StreamsOpen != 0 || s.Waiting != 0 || s.Ports != 0 {
-		t.Errorf("%+v", s)
+		t.Errorf("stats after stop = %+v, want no streams or ports", s)
 	}
 }
 
-// At the end of Serve streams are finished.
+// TestDrainFinishesStreams checks that open streams may finish when Serve is canceled.
 func TestDrainFinishesStreams(t *testing.T) {
 	r := start(t, Config{Path: program(t, "good")}, fast)
 	c := r.node.await(t, echoPort)
 	echo(t, c, "before")
-	r.end()
+	r.cancel()
 	r.untilLogged("draining plugin")
 	testkit.Until(t, "the port to close", func() bool { return r.sup.Stats().Ports == 0 })
 	echo(t, c, "while it drains")
@@ -172,25 +174,25 @@ func TestDrainFinishesStreams(t *testing.T) {
 func TestDescribe(t *testing.T) {
 	d, err := Describe(t.Context(), Config{Name: "site", Path: program(t, "good-3"), Logger: slog.New(slog.DiscardHandler)})
 	if err != nil || d.GetVersion() != "3" || d.GetName() != "fake" {
-		t.Errorf("%v, %v", d, err)
+		t.Errorf("Describe = %v, %v; want fake, version 3", d, err)
 	}
 	path := program(t, "hang")
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	if _, err := Describe(ctx, Config{Name: "site", Path: path, Logger: slog.New(slog.DiscardHandler)}); err == nil {
-		t.Error("one that hangs was described")
+		t.Error("Describe of a hanging plugin succeeded, want an error")
 	}
-	noneOf(t, path)
+	checkNotRunning(t, path)
 }
 
-// hostEnv has the path of a plugin for TestHost.
+// hostEnv is the environment variable that passes a plugin's path to TestHost.
 const hostEnv = "ONELEASE_CHILD_HOST"
 
-// TestHost is a host of its own process, for TestPluginsEndWithTheirHost.
+// TestHost runs a plugin host in a child process for TestPluginsEndWithTheirHost.
 func TestHost(t *testing.T) {
 	path := os.Getenv(hostEnv)
 	if path == "" {
-		t.Skip("for another test")
+		t.Skip("helper process for TestPluginsEndWithTheirHost")
 	}
 	r := start(t, Config{Path: path})
 	fmt.Printf("plugin %d\n", r.untilRunning())
@@ -203,7 +205,7 @@ func TestPluginsEndWithTheirHost(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer os.RemoveAll(dir) // the host cannot
+	defer os.RemoveAll(dir) // the killed host cannot clean up
 	host.Env = append(os.Environ(), hostEnv+"="+program(t, "good"), "TMPDIR="+dir)
 	out, err := host.StdoutPipe()
 	if err != nil {
@@ -218,11 +220,11 @@ func TestPluginsEndWithTheirHost(t *testing.T) {
 	for lines := bufio.NewScanner(out); pid == 0 && lines.Scan(); {
 		fmt.Sscanf(lines.Text(), "plugin %d", &pid)
 	}
-	if pid == 0 || !lives(pid) {
-		t.Fatalf("plugin %d does not run", pid)
+	if pid == 0 || !alive(pid) {
+		t.Fatalf("plugin %d is not running", pid)
 	}
 	host.Process.Kill()
-	testkit.Until(t, "the plugin's end", func() bool { return !lives(pid) })
+	testkit.Until(t, "the plugin to exit", func() bool { return !alive(pid) })
 }
 
 func TestLimitsAreSet(t *testing.T) {
@@ -233,13 +235,13 @@ func TestLimitsAreSet(t *testing.T) {
 	}
 	for _, want := range []string{"Max data size 4294967296 4294967296", "Max open files 333 333", "Max processes 4444 4444", "Max core file size 0 0"} {
 		if !strings.Contains(strings.Join(strings.Fields(string(b)), " "), want) {
-			t.Errorf("no %q in\n%s", want, b)
+			t.Errorf("process limits lack %q:\n%s", want, b)
 		}
 	}
 	env, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", r.untilRunning()))
 	for _, v := range strings.Split(strings.TrimRight(string(env), "\x00"), "\x00") {
 		if name, _, _ := strings.Cut(v, "="); !strings.HasPrefix(name, "PLUGIN_") && name != "ONELEASE_PLUGIN" && name != "GOMEMLIMIT" && !strings.HasPrefix(v, "\n") {
-			t.Errorf("in its environment: %.60q", v)
+			t.Errorf("unexpected variable in the plugin's environment: %.60q", v)
 		}
 	}
 }
@@ -252,7 +254,7 @@ func TestConfigs(t *testing.T) {
 		{Name: "site", Path: path, Limits: Limits{OpenFiles: 1}},
 	} {
 		if _, err := New(c); err == nil || !strings.Contains(err.Error(), "plugin configuration") {
-			t.Errorf("%+v: %v", c, err)
+			t.Errorf("New(%+v) = %v, want a configuration error", c, err)
 		}
 	}
 }

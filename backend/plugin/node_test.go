@@ -20,7 +20,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
-// A memNode is a backend.Node without a network: streams are connections through memory.
+// A memNode is a backend.Node whose streams are in-memory connections.
 type memNode struct {
 	dest i2p.Destination
 	log  *slog.Logger
@@ -42,7 +42,7 @@ func newMemNode(t testing.TB, log *slog.Logger) *memNode {
 func (n *memNode) Destination() i2p.Destination { return n.dest }
 func (n *memNode) Logger() *slog.Logger         { return n.log }
 
-// Lookup knows itself only.
+// Lookup resolves only "self.i2p".
 func (n *memNode) Lookup(_ context.Context, name string) (i2p.Destination, error) {
 	if name != "self.i2p" {
 		return i2p.Destination{}, sam.ResultKeyNotFound
@@ -61,7 +61,7 @@ func (n *memNode) Listen(port uint16) (net.Listener, error) {
 	return l, nil
 }
 
-// DialContext dials "self.i2p:port", and is silent for "nobody.i2p:1".
+// DialContext dials "self.i2p:port". For "nobody.i2p:1" it blocks until ctx is canceled.
 func (n *memNode) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
 	if strings.HasPrefix(address, "nobody") {
 		<-ctx.Done()
@@ -132,7 +132,7 @@ func (n *memNode) ListenPacket(kind backend.Kind, port uint16) (net.PacketConn, 
 	return p, nil
 }
 
-// memPackets has datagrams from and to one address.
+// memPackets is a PacketConn that exchanges datagrams with a single address.
 type memPackets struct {
 	net.PacketConn
 	node    *memNode
@@ -175,7 +175,7 @@ func (p *memPackets) Close() error {
 	return nil
 }
 
-// await dials a port until it is open, as a remote would that is patient.
+// await dials port repeatedly until it is open.
 func (n *memNode) await(t testing.TB, port uint16) net.Conn {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
@@ -187,12 +187,12 @@ func (n *memNode) await(t testing.TB, port uint16) net.Conn {
 		select {
 		case <-time.After(5 * time.Millisecond):
 		case <-ctx.Done():
-			t.Fatalf("port %d is not open", port)
+			t.Fatalf("timed out waiting for port %d to open", port)
 		}
 	}
 }
 
-// echo sends over a stream and wants it back.
+// echo writes text to c and checks that it is echoed.
 func echo(t testing.TB, c net.Conn, text string) {
 	t.Helper()
 	c.SetDeadline(time.Now().Add(20 * time.Second))
@@ -201,7 +201,7 @@ func echo(t testing.TB, c net.Conn, text string) {
 	}
 	got := make([]byte, len(text))
 	if _, err := io.ReadFull(c, got); err != nil || string(got) != text {
-		t.Fatalf("%q came back, %v; want %q", got, err, text)
+		t.Fatalf("echo = %q, %v; want %q", got, err, text)
 	}
 }
 

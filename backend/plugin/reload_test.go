@@ -52,7 +52,7 @@ func (r *rig) version() string {
 func TestReload(t *testing.T) {
 	p := install(t, "good-1")
 	r := start(t, Config{Path: p.path}, fast)
-	n := beside(t, r.node)
+	n := startNeighbour(t, r.node)
 	old := r.node.await(t, echoPort)
 	echo(t, old, "begun with the old one")
 	load := r.load(4)
