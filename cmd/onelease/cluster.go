@@ -441,7 +441,7 @@ func checkJoin(cmd *cobra.Command, cfg cluster.JoinConfig) error {
 	case role == pki.Balancer && cfg.Address == "":
 		return need(cmd, "address", "the token is for a balancer: give the host:port at which other nodes reach it")
 	case role != pki.Balancer && cfg.Address != "":
-		return wrongUse(cmd, fmt.Errorf("--address %s: the token is for a %s, and only balancers are connected to", cfg.Address, role))
+		return wrongUse(cmd, fmt.Errorf("--address %s: the token is for a %s, and only balancers accept connections", cfg.Address, role))
 	}
 	return nil
 }
