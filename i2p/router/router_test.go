@@ -37,8 +37,8 @@ func join(t testing.TB, n *privatenet.Network, name string, c router.Config) *ro
 	return r
 }
 
-// Tunnels of two and three hops carry messages of every size, and the netDB has what
-// is published through them.
+// TestNetwork checks that tunnels of two and three hops carry messages of every size, and that a
+// LeaseSet published through them can be found in the netDB.
 func TestNetwork(t *testing.T) {
 	network := startNetwork(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -60,7 +60,7 @@ func TestNetwork(t *testing.T) {
 			select {
 			case got := <-received:
 				if !bytes.Equal(got, m.Body) {
-					t.Errorf("%d hops: another message of %d bytes came back", length, size)
+					t.Errorf("%d hops: a message of %d bytes came back modified", length, size)
 				}
 			case <-ctx.Done():
 				t.Fatalf("%d hops: a message of %d bytes was lost", length, size)
@@ -76,7 +76,7 @@ func checkNetDB(ctx context.Context, t *testing.T, pool *router.Pool) {
 		t.Fatal(err)
 	}
 	if _, err := pool.FindLeaseSet(ctx, keys.Destination.Hash()); !errors.Is(err, netdb.ErrNotFound) {
-		t.Errorf("an unpublished LeaseSet: %v, want ErrNotFound", err)
+		t.Errorf("FindLeaseSet before publication = %v, want ErrNotFound", err)
 	}
 	ls := i2p.LeaseSet2{Destination: keys.Destination, Published: time.Now(), Expires: time.Now().Add(10 * time.Minute),
 		Keys: []i2p.EncryptionKey{{Type: i2p.CryptoX25519, Key: make([]byte, 32)}}, Leases: pool.Leases()}
@@ -89,11 +89,11 @@ func checkNetDB(ctx context.Context, t *testing.T, pool *router.Pool) {
 	}
 	found, err := pool.FindLeaseSet(ctx, keys.Destination.Hash())
 	if err != nil || len(found.Leases) != len(ls.Leases) {
-		t.Errorf("found %v, %v", found, err)
+		t.Errorf("FindLeaseSet = %v, %v; want the published LeaseSet", found, err)
 	}
 }
 
-// A lookup waits for the pool's first tunnels.
+// TestLookupAtStart checks that a lookup waits for the pool's first tunnels.
 func TestLookupAtStart(t *testing.T) {
 	network := startNetwork(t)
 	r := join(t, network, "visitor", router.Config{})
@@ -101,12 +101,12 @@ func TestLookupAtStart(t *testing.T) {
 	defer cancel()
 	pool := r.NewPool(router.PoolConfig{InboundLength: 2, OutboundLength: 2})
 	if _, err := pool.FindLeaseSet(ctx, i2p.Hash{1}); !errors.Is(err, netdb.ErrNotFound) {
-		t.Errorf("%v, want ErrNotFound", err)
+		t.Errorf("FindLeaseSet = %v, want ErrNotFound", err)
 	}
 }
 
-// A router keeps its identity over a restart, and without an open port it has tunnels
-// too.
+// TestRestart checks that a router keeps its identity across a restart, and can build tunnels
+// without an open port.
 func TestRestart(t *testing.T) {
 	network := startNetwork(t)
 	first := join(t, network, "mine", router.Config{})
@@ -115,7 +115,7 @@ func TestRestart(t *testing.T) {
 	}
 	again := join(t, network, "mine", router.Config{Addresses: []netip.AddrPort{}})
 	if again.Hash() != first.Hash() {
-		t.Error("another identity after a restart")
+		t.Error("router identity changed after a restart")
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
@@ -127,6 +127,6 @@ func TestRestart(t *testing.T) {
 func TestNoPublicNetworkInTests(t *testing.T) {
 	if r, err := router.Start(t.Context(), router.Config{Dir: t.TempDir()}); err == nil {
 		r.Close()
-		t.Error("a test reached the public network")
+		t.Error("Start on the public network succeeded in a test, want an error")
 	}
 }

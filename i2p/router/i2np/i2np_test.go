@@ -17,16 +17,16 @@ func TestMessage(t *testing.T) {
 	m := Message{Type: TypeData, ID: 7, Expires: at, Body: []byte("text")}
 	long, err := Parse(m.AppendTo(nil))
 	if err != nil || !reflect.DeepEqual(long, m) {
-		t.Errorf("with the standard header: %+v, %v", long, err)
+		t.Errorf("Parse = %+v, %v; want %+v", long, err, m)
 	}
 	short, err := ParseShort(m.AppendShort(nil))
 	if err != nil || !reflect.DeepEqual(short, m) {
-		t.Errorf("with the short header: %+v, %v", short, err)
+		t.Errorf("ParseShort = %+v, %v; want %+v", short, err, m)
 	}
 	changed := m.AppendTo(nil)
 	changed[len(changed)-1]++
 	if _, err := Parse(changed); err == nil {
-		t.Error("a message with a wrong checksum was taken")
+		t.Error("Parse with a wrong checksum succeeded, want an error")
 	}
 }
 
@@ -37,7 +37,7 @@ func TestNetDB(t *testing.T) {
 		{Key: key, Type: i2p.StoreLeaseSet2, Token: 5, Tunnel: 6, Gateway: gateway, Data: []byte("entry")},
 	} {
 		if got, err := ParseDatabaseStore(s.Body()); err != nil || !reflect.DeepEqual(got, s) {
-			t.Errorf("%+v, %v, want %+v", got, err, s)
+			t.Errorf("ParseDatabaseStore = %+v, %v; want %+v", got, err, s)
 		}
 	}
 	for _, l := range []DatabaseLookup{
@@ -45,16 +45,16 @@ func TestNetDB(t *testing.T) {
 		{Key: key, Kind: LookupLeaseSet, Gateway: gateway, Tunnel: 9, Excluded: []i2p.Hash{{3}, {4}}, Reply: &ReplyKey{Key: [32]byte{5}, Tag: [8]byte{6}}},
 	} {
 		if got, err := ParseDatabaseLookup(l.Body()); err != nil || !reflect.DeepEqual(got, l) {
-			t.Errorf("%+v, %v, want %+v", got, err, l)
+			t.Errorf("ParseDatabaseLookup = %+v, %v; want %+v", got, err, l)
 		}
 	}
 	r := SearchReply{Key: key, Peers: []i2p.Hash{{7}, {8}}, From: gateway}
 	if got, err := ParseSearchReply(r.Body()); err != nil || !reflect.DeepEqual(got, r) {
-		t.Errorf("%+v, %v, want %+v", got, err, r)
+		t.Errorf("ParseSearchReply = %+v, %v; want %+v", got, err, r)
 	}
 	s := DeliveryStatus{ID: 1, At: at}
 	if got, err := ParseDeliveryStatus(s.Body()); err != nil || !reflect.DeepEqual(got, s) {
-		t.Errorf("%+v, %v, want %+v", got, err, s)
+		t.Errorf("ParseDeliveryStatus = %+v, %v; want %+v", got, err, s)
 	}
 }
 
@@ -69,11 +69,11 @@ func TestStoredRouterInfo(t *testing.T) {
 	}
 	s := DatabaseStore{Key: ri.Hash(), Data: StoredRouterInfo(ri)}
 	if got, err := s.RouterInfo(); err != nil || !bytes.Equal(got.Bytes(), ri.Bytes()) {
-		t.Errorf("%v, %v", got, err)
+		t.Errorf("RouterInfo = %v, %v; want the stored one", got, err)
 	}
 	s.Key[0]++
 	if _, err := s.RouterInfo(); err == nil {
-		t.Error("a RouterInfo was taken under another router's key")
+		t.Error("RouterInfo under another router's key succeeded, want an error")
 	}
 }
 
@@ -92,19 +92,19 @@ func TestGarlic(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := OpenForRouter(private, m.Body); err != nil || !reflect.DeepEqual(got, cloves) {
-		t.Errorf("for a router: %+v, %v", got, err)
+		t.Errorf("OpenForRouter = %+v, %v; want %+v", got, err, cloves)
 	}
 	key := ReplyKey{Key: [32]byte{1}, Tag: [8]byte{2}}
 	m = SealTagged(key, cloves...)
 	if tag, ok := TagOf(m.Body); !ok || tag != key.Tag {
-		t.Errorf("tag %x, %v", tag, ok)
+		t.Errorf("TagOf = %x, %v; want %x, true", tag, ok, key.Tag)
 	}
 	if got, err := OpenTagged(key, m.Body); err != nil || !reflect.DeepEqual(got, cloves) {
-		t.Errorf("tagged: %+v, %v", got, err)
+		t.Errorf("OpenTagged = %+v, %v; want %+v", got, err, cloves)
 	}
 }
 
-// Nothing that a neighbour sends makes a parser panic.
+// FuzzParse checks that no input from a neighbour makes a parser panic.
 func FuzzParse(f *testing.F) {
 	f.Add(New(TypeData, []byte("x")).AppendTo(nil))
 	f.Add(DatabaseStore{Token: 1, Data: []byte{0, 1, 0}}.Body())
@@ -113,7 +113,7 @@ func FuzzParse(f *testing.F) {
 	f.Add(appendClove(nil, Clove{Delivery: ToTunnel, Message: New(TypeData, nil)}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if m, err := Parse(b); err == nil && !bytes.Equal(m.AppendTo(nil), b) {
-			t.Error("a message changed on the way")
+			t.Error("Message does not encode to the parsed bytes")
 		}
 		if s, err := ParseDatabaseStore(b); err == nil {
 			_, _ = s.RouterInfo()

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// exchange has one side say something to the other, and returns what arrived.
+// exchange sends "hello" from the client to the server, and returns what arrived.
 func exchange(t *testing.T, server, client *Access) (string, error) {
 	t.Helper()
 	ln, err := server.Listen()
@@ -42,7 +42,8 @@ func exchange(t *testing.T, server, client *Access) (string, error) {
 	return <-got, err
 }
 
-// The file of an Access lets its holder in, by a socket and by TLS; another key does not.
+// TestAccess checks that an access file admits its holder over a unix socket and over TLS, and that
+// another key does not.
 func TestAccess(t *testing.T) {
 	dir := t.TempDir()
 	for _, address := range []string{Unix + filepath.Join(dir, "s"), "127.0.0.1:0"} {
@@ -56,7 +57,7 @@ func TestAccess(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := exchange(t, server, client); got != "hello" || err != nil {
-			t.Errorf("%s: %q, %v", address, got, err)
+			t.Errorf("%s: received %q, %v; want %q", address, got, err, "hello")
 		}
 	}
 	other, err := KeepAccess(filepath.Join(dir, "other"), "127.0.0.1:0")
@@ -68,11 +69,11 @@ func TestAccess(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := exchange(t, server, other); got != "" || err == nil || !strings.Contains(err.Error(), "access file") {
-		t.Errorf("a client with another key: %q, %v", got, err)
+		t.Errorf("client with another key: received %q, %v; want an error that mentions the access file", got, err)
 	}
 }
 
-// A client without the key gets nothing, whatever certificate it shows.
+// TestAccessPlain checks that the router reads nothing from a client that skips the TLS handshake.
 func TestAccessPlain(t *testing.T) {
 	server, err := KeepAccess(filepath.Join(t.TempDir(), "a"), "127.0.0.1:0")
 	if err != nil {
@@ -101,11 +102,12 @@ func TestAccessPlain(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := <-read; err == nil {
-		t.Error("the router reads what is in the clear")
+		t.Error("Read of plaintext succeeded, want a handshake error")
 	}
 }
 
-// An access file is copied by hand: Windows' Notepad puts a mark before it.
+// TestReadSavedAccess checks that an access file may start with a byte order mark, which Windows'
+// Notepad adds when the file is copied by hand.
 func TestReadSavedAccess(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "a")
 	made, err := KeepAccess(path, "127.0.0.1:7670")
@@ -120,12 +122,12 @@ func TestReadSavedAccess(t *testing.T) {
 		t.Fatal(err)
 	}
 	if read, err := ReadAccess(path); err != nil || *read != *made {
-		t.Errorf("%v, %v", read, err)
+		t.Errorf("ReadAccess = %v, %v; want %v", read, err, made)
 	}
 }
 
-// A restart keeps the key, so that copies of the file go on working; a file that others may
-// read, or that is something else, is refused with what to do.
+// TestKeepAccess checks that a restart keeps the key, so that copies of the file keep working, and
+// that a world-readable or invalid file is refused with a suggested fix.
 func TestKeepAccess(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "a")
 	first, err := KeepAccess(path, "unix:/a")
@@ -134,13 +136,13 @@ func TestKeepAccess(t *testing.T) {
 	}
 	second, err := KeepAccess(path, "127.0.0.1:7670")
 	if err != nil || second.key != first.key || second.Address != "127.0.0.1:7670" {
-		t.Errorf("%+v, %v", second, err)
+		t.Errorf("second KeepAccess = %+v, %v; want the same key and the new address", second, err)
 	}
 	if err := os.Chmod(path, 0o644); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := ReadAccess(path); err == nil || !strings.Contains(err.Error(), "chmod") {
-		t.Error("a file that others may read:", err)
+		t.Errorf("ReadAccess of a world-readable file = %v, want an error that mentions chmod", err)
 	}
 	if err := os.WriteFile(path, []byte("{}"), 0o600); err != nil {
 		t.Fatal(err)
@@ -149,6 +151,6 @@ func TestKeepAccess(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := ReadAccess(path); err == nil || !strings.Contains(err.Error(), "router.access") {
-		t.Error("another file:", err)
+		t.Errorf("ReadAccess of an invalid file = %v, want an error that mentions router.access", err)
 	}
 }

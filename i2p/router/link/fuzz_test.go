@@ -43,14 +43,14 @@ func newServer(t testing.TB, r *router.Router) *Server {
 }
 
 func (s *Server) connect(t *testing.T) *Conn {
-	here, there := net.Pipe()
-	go s.serve(t.Context(), there)
-	conn := NewConn(here)
+	clientConn, routerConn := net.Pipe()
+	go s.serve(t.Context(), routerConn)
+	conn := NewConn(clientConn)
 	t.Cleanup(func() { conn.Close() })
 	return conn
 }
 
-// After any input from one client, the router serves the next.
+// FuzzServer checks that, after any input from one client, the router still serves the next.
 func FuzzServer(f *testing.F) {
 	r := isolatedRouter(f)
 	self := r.Hash()
@@ -61,42 +61,43 @@ func FuzzServer(f *testing.F) {
 	f.Add(slices.Concat(open, frameOf(frameSend, make([]byte, 60)), frameOf(frameList, []byte{200}), frameOf(framePing, nil), frameOf(frameEnd, nil), open))
 	f.Fuzz(func(t *testing.T, input []byte) {
 		s := newServer(t, r)
-		here, there := net.Pipe()
-		go io.Copy(io.Discard, here)
+		clientConn, routerConn := net.Pipe()
+		go io.Copy(io.Discard, clientConn)
 		go func() {
-			here.Write(input)
-			here.Close()
+			clientConn.Write(input)
+			clientConn.Close()
 		}()
-		s.serve(t.Context(), there)
+		s.serve(t.Context(), routerConn)
 		if _, err := s.connect(t).Open(t.Context(), Config{Key: self}); err != nil {
 			t.Error(err)
 		}
 	})
 }
 
-// For any input from a router, the client gets a bounded number of leases and no forged LeaseSet.
+// FuzzClient checks that, for any input from a router, the client gets a bounded number of leases
+// and no forged LeaseSet.
 func FuzzClient(f *testing.F) {
 	opened := frameOf(frameOpened, openReply{Version: version, Router: make([]byte, i2p.HashSize)})
 	f.Add(opened, slices.Concat(frameOf(frameTunnels, make([]byte, 1+20*i2p.Lease2Size)), frameOf(frameReceive, make([]byte, 9))))
 	f.Add(opened, slices.Concat(frameOf(frameReply, reply{ID: 1, LeaseSet: make([]byte, 500)}), frameOf(frameEnded, []byte("why"))))
 	f.Fuzz(func(t *testing.T, first, second []byte) {
 		synctest.Test(t, func(t *testing.T) {
-			here, there := net.Pipe()
-			go io.Copy(io.Discard, there)
-			time.AfterFunc(time.Millisecond, func() { there.Write(first) })
-			time.AfterFunc(2*time.Millisecond, func() { there.Write(second); there.Close() })
-			conn := NewConn(here)
+			clientConn, routerConn := net.Pipe()
+			go io.Copy(io.Discard, routerConn)
+			time.AfterFunc(time.Millisecond, func() { routerConn.Write(first) })
+			time.AfterFunc(2*time.Millisecond, func() { routerConn.Write(second); routerConn.Close() })
+			conn := NewConn(clientConn)
 			defer conn.Close()
 			s, err := conn.Open(t.Context(), Config{Changed: func(leases []i2p.Lease) {
 				if len(leases) > i2p.MaxLeases {
-					t.Errorf("%d leases", len(leases))
+					t.Errorf("%d leases, want at most MaxLeases", len(leases))
 				}
 			}})
 			if err != nil {
 				return
 			}
 			if _, err := s.FindLeaseSet(t.Context(), i2p.Hash{1}); err == nil {
-				t.Error("a LeaseSet of another Destination is accepted")
+				t.Error("FindLeaseSet accepted another Destination's LeaseSet")
 			}
 		})
 	})
@@ -107,7 +108,7 @@ func TestQuotas(t *testing.T) {
 	conn := s.connect(t)
 	for _, config := range []Config{{Outbound: 300}, {Inbound: -1}, {Listed: 17}, {Length: 9}, {Tunnels: i2p.TunnelSpec{Inbound: i2p.TunnelSide{Quantity: 1}, Outbound: i2p.TunnelSide{Quantity: 1}}}} {
 		if _, err := conn.Open(t.Context(), config); err == nil {
-			t.Errorf("%+v is accepted", config)
+			t.Errorf("Open with %+v succeeded, want an error", config)
 		}
 	}
 	var last *Session
@@ -122,7 +123,7 @@ func TestQuotas(t *testing.T) {
 	}
 	for _, hops := range [][]i2p.Hash{nil, {s.Router.Hash()}, make([]i2p.Hash, 9)} {
 		if last.BuildTunnel(t.Context(), hops, true) == nil {
-			t.Errorf("a tunnel through %v is built", hops)
+			t.Errorf("BuildTunnel through %v succeeded, want an error", hops)
 		}
 	}
 	s.mu.Lock()
@@ -132,7 +133,8 @@ func TestQuotas(t *testing.T) {
 	}
 }
 
-// Kept tunnels are replaced when the lengths change, but not by a client that is fenced off.
+// TestChangedLength checks that retained tunnels are replaced when the lengths change, unless the
+// client is fenced off.
 func TestChangedLength(t *testing.T) {
 	conn := newServer(t, isolatedRouter(t)).connect(t)
 	for i, step := range []struct {

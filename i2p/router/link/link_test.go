@@ -15,7 +15,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/privatenet"
 )
 
-// client is a Destination at a router behind a link.
+// A client is a Destination that uses a router through a link.
 type client struct {
 	*link.Session
 	conn     *link.Conn
@@ -25,11 +25,11 @@ type client struct {
 
 func open(ctx context.Context, t *testing.T, socket string, key byte) *client {
 	t.Helper()
-	return openBy(ctx, t, socket, link.Config{Key: [32]byte{key}})
+	return openWith(ctx, t, socket, link.Config{Key: [32]byte{key}})
 }
 
-// openBy opens a session with the Key, Program and Fence of a configuration.
-func openBy(ctx context.Context, t *testing.T, socket string, cfg link.Config) *client {
+// openWith opens a session with the Key, Program and Fence of cfg.
+func openWith(ctx context.Context, t *testing.T, socket string, cfg link.Config) *client {
 	t.Helper()
 	conn, err := net.Dial("unix", socket)
 	if err != nil {
@@ -47,7 +47,7 @@ func openBy(ctx context.Context, t *testing.T, socket string, cfg link.Config) *
 	return c
 }
 
-// lease waits until there are tunnels both ways, and returns an inbound one.
+// lease waits until there are tunnels in both directions, and returns an inbound one.
 func (c *client) lease(ctx context.Context, t *testing.T) i2p.Lease {
 	t.Helper()
 	for {
@@ -57,7 +57,7 @@ func (c *client) lease(ctx context.Context, t *testing.T) i2p.Lease {
 				return leases[0]
 			}
 		case <-ctx.Done():
-			t.Fatal("no tunnels")
+			t.Fatal("timed out waiting for tunnels")
 		}
 	}
 }
@@ -76,7 +76,8 @@ func (c *client) expect(ctx context.Context, t *testing.T, want string) {
 	}
 }
 
-// serveRouter starts a network with one more router, whose clients connect at a socket.
+// serveRouter starts a network with an additional router, and returns the socket on which that
+// router serves clients.
 func serveRouter(ctx context.Context, t *testing.T) (socket string) {
 	t.Helper()
 	network, err := privatenet.Start(ctx, privatenet.Config{Dir: t.TempDir()})
@@ -105,24 +106,24 @@ func serveRouter(ctx context.Context, t *testing.T) (socket string) {
 	return socket
 }
 
-// A client with a later fencing token cuts the one before off, which can't come back; neither
-// can it send what it had begun to.
+// TestTakenOver checks that a client with a later fencing token disconnects its predecessor, which
+// can neither reconnect nor send any more.
 func TestTakenOver(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	socket := serveRouter(ctx, t)
-	first := openBy(ctx, t, socket, link.Config{Key: [32]byte{1}, Fence: []byte{1, 9}})
+	first := openWith(ctx, t, socket, link.Config{Key: [32]byte{1}, Fence: []byte{1, 9}})
 	lease := first.lease(ctx, t)
-	next := openBy(ctx, t, socket, link.Config{Key: [32]byte{1}, Fence: []byte{2, 1}})
+	next := openWith(ctx, t, socket, link.Config{Key: [32]byte{1}, Fence: []byte{2, 1}})
 	defer next.Close()
 	if !next.Resumed() {
-		t.Error("the successor has other tunnels")
+		t.Error("Resumed = false for the successor, want true")
 	}
-	_ = first.Send(lease, 1, []byte("from the grave"))
+	_ = first.Send(lease, 1, []byte("from the predecessor"))
 	select {
 	case <-first.Done():
 	case <-ctx.Done():
-		t.Fatal("the predecessor was not cut off")
+		t.Fatal("the predecessor was not disconnected")
 	}
 	for _, fence := range [][]byte{{1, 9}, {1, 10}, nil} {
 		conn, err := net.Dial("unix", socket)
@@ -131,7 +132,7 @@ func TestTakenOver(t *testing.T) {
 		}
 		late := link.NewConn(conn)
 		if _, err := late.Open(ctx, link.Config{Key: [32]byte{1}, Fence: fence}); !errors.Is(err, link.ErrTakenOver) {
-			t.Errorf("fencing token %v: %v, want ErrTakenOver", fence, err)
+			t.Errorf("Open with fencing token %v = %v, want ErrTakenOver", fence, err)
 		}
 		late.Close()
 	}
@@ -143,7 +144,7 @@ func TestTakenOver(t *testing.T) {
 		select {
 		case got := <-next.received:
 			switch string(got) {
-			case "from the grave":
+			case "from the predecessor":
 				t.Error("the predecessor's message was sent")
 			case "from the successor":
 				return
@@ -154,8 +155,8 @@ func TestTakenOver(t *testing.T) {
 	}
 }
 
-// All messages of proposal 140 work, and the tunnels outlive the client: it is reached by
-// the same lease after a restart.
+// TestLink checks that all messages of proposal 140 work, and that tunnels outlive the client, so
+// that the same lease reaches it after a restart.
 func TestLink(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
@@ -169,14 +170,14 @@ func TestLink(t *testing.T) {
 
 	tier, err := c.FastTier(ctx) // Get Fast Tier
 	if err != nil || len(tier) < 3 {
-		t.Fatalf("fast tier %v, %v", tier, err)
+		t.Fatalf("FastTier = %v, %v; want at least 3 peers", tier, err)
 	}
 	if err := c.BuildTunnel(ctx, tier[:2], true); err != nil { // Create Tunnel
 		t.Error(err)
 	}
 	in, out, err := c.Tunnels(ctx) // Get Tunnel Pool
 	if err != nil || len(in) < 2 || len(out) < 1 {
-		t.Errorf("%d inbound and %d outbound tunnels, %v", len(in), len(out), err)
+		t.Errorf("Tunnels = %d inbound, %d outbound, %v; want at least 2 and 1", len(in), len(out), err)
 	}
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
@@ -189,23 +190,23 @@ func TestLink(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := c.FindLeaseSet(ctx, keys.Destination.Hash()); !errors.Is(err, link.ErrNotFound) {
-		t.Errorf("%v, want ErrNotFound", err)
+		t.Errorf("FindLeaseSet before publication = %v, want ErrNotFound", err)
 	}
 	if err := c.PublishLeaseSet(ctx, signed); err != nil { // Publish LeaseSet
 		t.Error(err)
 	}
 	if found, err := c.FindLeaseSet(ctx, keys.Destination.Hash()); err != nil || len(found.Leases) != 1 {
-		t.Errorf("found %v, %v", found, err)
+		t.Errorf("FindLeaseSet = %v, %v; want the published LeaseSet", found, err)
 	}
 
-	other := openBy(ctx, t, socket, link.Config{Key: [32]byte{1}, Program: 1}) // replaces the first
+	other := openWith(ctx, t, socket, link.Config{Key: [32]byte{1}, Program: 1}) // a second program for the same Destination
 	defer other.Close()
 	other.lease(ctx, t)
 	if other.Resumed() || c.Err() != nil {
-		t.Errorf("a second program has the first one's tunnels (%v), which ended with %v", other.Resumed(), c.Err())
+		t.Errorf("second program: Resumed = %v, first program's Err = %v; want false and nil", other.Resumed(), c.Err())
 	}
 	c.Close()
-	for { // a message is lost if it comes just before the router notices that the client is gone
+	for { // a message is lost if it arrives just before the router notices that the client is gone
 		if err := other.Send(lease, 1, []byte("after the restart")); err != nil {
 			t.Fatal(err)
 		}
@@ -217,18 +218,18 @@ func TestLink(t *testing.T) {
 		case got := <-again.received:
 			again.Close()
 			if string(got) != "after the restart" {
-				t.Errorf("%q came", got)
+				t.Errorf("received %q, want %q", got, "after the restart")
 			}
 			return
 		case <-time.After(time.Second):
 			again.Close()
 		case <-ctx.Done():
-			t.Fatal("nothing comes by the old tunnels")
+			t.Fatal("no message arrived through the old tunnels")
 		}
 	}
 }
 
-// The client learns the router's capacity, and that a packet was refused.
+// TestPushBack checks that the client learns the router's capacity, and that a packet was refused.
 func TestPushBack(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
@@ -236,10 +237,10 @@ func TestPushBack(t *testing.T) {
 	lease := c.lease(ctx, t)
 	for send, refused := 0, false; send == 0 || !refused; time.Sleep(20 * time.Millisecond) {
 		if ctx.Err() != nil {
-			t.Fatalf("capacity %d, refused: %v", send, refused)
+			t.Fatalf("timed out with capacity %d, refused: %v; want a capacity and a refusal", send, refused)
 		}
 		send, _ = c.Capacity()
-		refused = errors.Is(c.Send(lease, 7, make([]byte, 70_000)), link.ErrRefused) // no tunnel takes that
+		refused = errors.Is(c.Send(lease, 7, make([]byte, 70_000)), link.ErrRefused) // too large for any tunnel
 	}
 	if err := c.Send(lease, 8, []byte("another flow")); err != nil {
 		t.Error(err)

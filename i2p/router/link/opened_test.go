@@ -8,12 +8,13 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A session that the router had opened is returned, even if it has ended by then: its user has heard
-// of tunnels, and learns by Done that they are lost.
+// TestOpenedAndLost checks that a session that the router has opened is returned even if it has
+// closed in the meantime. Its user has already been notified of tunnels, and learns from Done that
+// they are lost.
 func TestOpenedAndLost(t *testing.T) {
 	for range 50 {
-		here, there := net.Pipe()
-		router, conn := newWire(there), NewConn(here)
+		clientConn, routerConn := net.Pipe()
+		router, conn := newWire(routerConn), NewConn(clientConn)
 		s := &Session{conn: conn, opened: make(chan openReply, 1), done: make(chan struct{})}
 		s.opened <- openReply{Version: version, Router: make([]byte, i2p.HashSize)}
 		s.end(ErrSilent)

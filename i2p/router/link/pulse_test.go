@@ -13,24 +13,24 @@ import (
 	"github.com/onelease/onelease/internal/lib/liveness"
 )
 
-// rig is a session with a router that is nothing but its end of the connection, in time that the
-// test has for itself.
+// A rig is a session with a fake router that only serves its end of the connection. It runs on
+// virtual time.
 type rig struct {
 	*Session
 	wire *wire
 	runs chan struct{} // empty while the router hangs
 	done chan struct{}
-	slow time.Duration // an answer takes up to that
-	old  bool          // an earlier version
+	slow time.Duration // maximum delay of a reply
+	old  bool          // whether the router is an earlier version, which ignores pings
 }
 
 func newRig(t *testing.T, slow time.Duration, old bool) *rig {
-	here, there := net.Pipe()
-	r := &rig{wire: newWire(there), runs: make(chan struct{}, 1), done: make(chan struct{}), slow: slow, old: old}
+	clientConn, routerConn := net.Pipe()
+	r := &rig{wire: newWire(routerConn), runs: make(chan struct{}, 1), done: make(chan struct{}), slow: slow, old: old}
 	r.runs <- struct{}{}
 	go r.serve()
 	go r.beat()
-	conn := NewConn(here)
+	conn := NewConn(clientConn)
 	t.Cleanup(func() {
 		close(r.done)
 		r.wire.close()
@@ -79,13 +79,13 @@ func (r *rig) sleep(d time.Duration) bool {
 	}
 }
 
-// send sends messages all the time until there is news of the router, and returns that.
-func (r *rig) send(ctx context.Context) (doubted bool, err error) {
+// send sends messages continuously until the router's state changes, and returns the change.
+func (r *rig) send(ctx context.Context) (suspected bool, err error) {
 	for {
 		_ = r.Send(i2p.Lease{End: time.Now()}, 0, make([]byte, 1000))
 		select {
-		case doubted := <-r.Doubts():
-			return doubted, nil
+		case suspected := <-r.Doubts():
+			return suspected, nil
 		case <-r.Done():
 			return false, r.Err()
 		case <-ctx.Done():
@@ -95,55 +95,57 @@ func (r *rig) send(ctx context.Context) (doubted bool, err error) {
 	}
 }
 
-// A router that hangs is doubted long before it is given up, and no longer once it answers. One that
-// is slow is not.
+// TestDoubts checks that a hung router is suspected long before it is declared lost, that the
+// suspicion is lifted once it responds, and that a slow router is not suspected.
 func TestDoubts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 80*time.Millisecond, false)
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
-		if doubted, err := r.send(ctx); !errors.Is(err, context.DeadlineExceeded) {
-			t.Fatalf("a slow router: doubted %v, %v", doubted, err)
+		if suspected, err := r.send(ctx); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("slow router: suspected = %v, error %v; want no change", suspected, err)
 		}
 		<-r.runs
-		hangs := time.Now()
-		if doubted, err := r.send(t.Context()); !doubted || time.Since(hangs) > 1100*time.Millisecond {
-			t.Errorf("a router hangs: after %v doubted %v, %v", time.Since(hangs), doubted, err)
+		hungAt := time.Now()
+		if suspected, err := r.send(t.Context()); !suspected || time.Since(hungAt) > 1100*time.Millisecond {
+			t.Errorf("hung router: after %v, suspected = %v, error %v; want a suspicion within 1.1s", time.Since(hungAt), suspected, err)
 		}
 		r.runs <- struct{}{}
-		if doubted, err := r.send(t.Context()); doubted || err != nil {
-			t.Errorf("the router goes on: doubted %v, %v", doubted, err)
+		if suspected, err := r.send(t.Context()); suspected || err != nil {
+			t.Errorf("recovered router: suspected = %v, error %v; want the suspicion lifted", suspected, err)
 		}
 		<-r.runs
-		hangs = time.Now()
-		if doubted, err := r.send(t.Context()); !doubted || time.Since(hangs) < 1200*time.Millisecond {
-			t.Errorf("it hangs again after a false alarm: after %v doubted %v, %v", time.Since(hangs), doubted, err)
+		hungAt = time.Now()
+		if suspected, err := r.send(t.Context()); !suspected || time.Since(hungAt) < 1200*time.Millisecond {
+			t.Errorf("hang after a false alarm: after %v, suspected = %v, error %v; want a suspicion after at least 1.2s", time.Since(hungAt), suspected, err)
 		}
 		if _, err := r.send(t.Context()); !errors.Is(err, ErrSilent) {
-			t.Errorf("it stays so: %v, want ErrSilent", err)
+			t.Errorf("router that stays hung: error %v, want ErrSilent", err)
 		}
 		r.runs <- struct{}{}
 	})
 }
 
-// Earlier versions of the router answer no ping, and are given up only.
+// TestNoDoubtWithoutAnswers checks that an earlier version of the router, which does not answer
+// pings, is never suspected, but is declared lost when it hangs.
 func TestNoDoubtWithoutAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, true)
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
-		if doubted, err := r.send(ctx); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("doubted %v, %v", doubted, err)
+		if suspected, err := r.send(ctx); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("running router: suspected = %v, error %v; want no change", suspected, err)
 		}
 		<-r.runs
-		if doubted, err := r.send(t.Context()); !errors.Is(err, ErrSilent) {
-			t.Errorf("it hangs: doubted %v, %v, want ErrSilent", doubted, err)
+		if suspected, err := r.send(t.Context()); !errors.Is(err, ErrSilent) {
+			t.Errorf("hung router: suspected = %v, error %v; want ErrSilent", suspected, err)
 		}
 		r.runs <- struct{}{}
 	})
 }
 
-// One or two TCP retransmissions of a segment raise no suspicion, and four lose no router.
+// TestRetransmissionIsNoFailure checks that one or two TCP retransmissions of a segment raise no
+// suspicion, and that four do not lose the router.
 func TestRetransmissionIsNoFailure(t *testing.T) {
 	for _, roundTrip := range []time.Duration{time.Millisecond, 60 * time.Millisecond, 160 * time.Millisecond, 400 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {

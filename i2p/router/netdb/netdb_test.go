@@ -18,16 +18,16 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 )
 
-// router is somebody's router; a floodfill answers what it is asked, in memory.
+// A router is a fake peer. As a floodfill, it answers queries in memory.
 type router struct {
 	keys     *i2p.RouterKeys
 	info     *i2p.RouterInfo
 	mu       sync.Mutex
 	entries  map[i2p.Hash]i2np.DatabaseStore
-	names    []i2p.Hash // in answers in place of an entry
+	names    []i2p.Hash // peers to list in search replies when it has no entry
 	silent   bool
 	discards bool // acknowledges stores without keeping them
-	clear    bool // answers without garlic, as Java's does from the gateway
+	clear    bool // replies without garlic, as Java I2P does when it is the gateway
 }
 
 func newRouter(t testing.TB, caps string, published time.Time) *router {
@@ -60,25 +60,25 @@ func (r *router) sign(t testing.TB, caps string, published time.Time, host strin
 	}
 }
 
-// network joins a client with floodfills.
+// A network connects a Client to fake floodfills.
 type network struct {
-	db     *Database
-	client *Client
-	all    map[i2p.Hash]*router
-	mu     sync.Mutex
-	tagged map[[8]byte]func(i2np.Message)
-	asked  int
-	delay  time.Duration // of replies
+	db      *Database
+	client  *Client
+	all     map[i2p.Hash]*router
+	mu      sync.Mutex
+	tagged  map[[8]byte]func(i2np.Message)
+	queries int
+	delay   time.Duration // delay of replies
 }
 
 func newNetwork(t testing.TB, floodfills int) *network {
 	n := &network{db: New(Config{Network: 99}), all: map[i2p.Hash]*router{}, tagged: map[[8]byte]func(i2np.Message){}}
-	n.client = NewClient(n.db, func(key i2np.ReplyKey, take func([]i2np.Clove)) func() {
+	n.client = NewClient(n.db, func(key i2np.ReplyKey, deliver func([]i2np.Clove)) func() {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		n.tagged[key.Tag] = func(m i2np.Message) {
 			if cloves, err := i2np.OpenTagged(key, m.Body); err == nil {
-				take(cloves)
+				deliver(cloves)
 			}
 		}
 		return func() { n.mu.Lock(); defer n.mu.Unlock(); delete(n.tagged, key.Tag) }
@@ -99,7 +99,8 @@ func (n *network) add(t testing.TB, r *router, known bool) *router {
 	return r
 }
 
-// route is one tunnel out and one back; messages go in garlic for the floodfill.
+// route returns a Route with one tunnel in each direction. Messages are sent in garlic for the
+// floodfill.
 func (n *network) route() (Route, error) {
 	return Route{Gateway: i2p.Hash{1}, Tunnel: 2, Send: func(to *i2p.RouterInfo, m i2np.Message) error {
 		r := n.all[to.Hash()]
@@ -108,7 +109,7 @@ func (n *network) route() (Route, error) {
 			return err
 		}
 		n.mu.Lock()
-		n.asked++
+		n.queries++
 		n.mu.Unlock()
 		time.AfterFunc(n.delay, func() { r.answer(n, cloves[0].Message) })
 		return nil
@@ -141,10 +142,10 @@ func (r *router) answer(n *network, m i2np.Message) {
 		return
 	}
 	n.mu.Lock()
-	take := n.tagged[l.Reply.Tag]
+	deliver := n.tagged[l.Reply.Tag]
 	n.mu.Unlock()
-	if take != nil {
-		take(i2np.SealTagged(*l.Reply, i2np.Clove{Message: reply}))
+	if deliver != nil {
+		deliver(i2np.SealTagged(*l.Reply, i2np.Clove{Message: reply}))
 	}
 }
 
@@ -170,11 +171,11 @@ func TestAdd(t *testing.T) {
 		want error
 	}{{time.Minute, nil}, {28 * time.Hour, ErrOutOfDate}, {-3 * time.Minute, ErrOutOfDate}} {
 		if err := db.Add(newRouter(t, "LR", now.Add(-row.age)).info); !errors.Is(err, row.want) {
-			t.Errorf("published %v ago: %v, want %v", row.age, err, row.want)
+			t.Errorf("Add of a RouterInfo published %v ago = %v, want %v", row.age, err, row.want)
 		}
 	}
 	if err := New(Config{Network: 2}).Add(newRouter(t, "LR", now).info); !errors.Is(err, ErrOtherNetwork) {
-		t.Errorf("%v, want ErrOtherNetwork", err)
+		t.Errorf("Add from another network = %v, want ErrOtherNetwork", err)
 	}
 	b := slices.Clone(newRouter(t, "LR", now).info.Bytes())
 	b[len(b)-1]++
@@ -183,11 +184,12 @@ func TestAdd(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := db.Add(forged); !errors.Is(err, i2p.ErrSignature) {
-		t.Errorf("forged: %v, want ErrSignature", err)
+		t.Errorf("Add with a forged signature = %v, want ErrSignature", err)
 	}
 }
 
-// The order changes with the day, is the same for everybody, and leaves out nobody.
+// TestFloodfills checks that all floodfills are returned, sorted by distance to the routing key,
+// and that the order changes with the day.
 func TestFloodfills(t *testing.T) {
 	now := time.Now()
 	clock := now
@@ -219,7 +221,7 @@ func TestFloodfills(t *testing.T) {
 	}
 	clock = now.Add(24 * time.Hour)
 	if slices.Equal(today, db.Floodfills(key, nil)) {
-		t.Error("the same order a day later")
+		t.Error("the order is unchanged a day later")
 	}
 }
 
@@ -239,7 +241,7 @@ func TestFiles(t *testing.T) {
 		}
 	}
 	if n, err := db.Load(dir); n != 2 || err != nil {
-		t.Errorf("a stock router's folder: %d, %v, want 2", n, err)
+		t.Errorf("Load of a stock router's directory = %d, %v; want 2", n, err)
 	}
 	file := filepath.Join(dir, "saved")
 	if err := db.Save(file); err != nil {
@@ -247,22 +249,22 @@ func TestFiles(t *testing.T) {
 	}
 	again := New(Config{Network: 99})
 	if n, err := again.Load(file); n != 2 || err != nil {
-		t.Errorf("a saved file: %d, %v, want 2", n, err)
+		t.Errorf("Load of a saved file = %d, %v; want 2", n, err)
 	}
 	if _, err := again.Load(filepath.Join(dir, "nothing")); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("%v, want ErrNotExist", err)
+		t.Errorf("Load of a missing file = %v, want ErrNotExist", err)
 	}
 }
 
-// A LeaseSet counts as published once a floodfill other than the one that took it
-// has it; until then it is stored again.
+// TestPublish checks that a LeaseSet counts as published only once a floodfill other than the one
+// that accepted it has it. Until then it is stored again.
 func TestPublish(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 4)
 		signed, key := newLeaseSet(t)
 		near := n.db.Floodfills(key, nil)
 		n.all[near[0].Hash()].silent = true
-		go func() { // the second closest took it, and passes it on late
+		go func() { // the second closest floodfill accepts the LeaseSet, and floods it late
 			time.Sleep(10 * time.Second)
 			synctest.Wait()
 			from, to := n.all[near[1].Hash()], n.all[near[2].Hash()]
@@ -284,13 +286,13 @@ func TestPublish(t *testing.T) {
 			n.all[near[1].Hash()].clear = clear
 			ls, err := n.client.FindLeaseSet(t.Context(), key, n.route)
 			if err != nil || ls.Destination.Hash() != key {
-				t.Errorf("found %v, %v (in clear: %v)", ls, err, clear)
+				t.Errorf("FindLeaseSet = %v, %v; want the LeaseSet (cleartext reply: %v)", ls, err, clear)
 			}
 		}
 	})
 }
 
-// Floodfills name closer ones that we do not know; these are asked next.
+// TestFindFollowsNames checks that unknown floodfills listed in a search reply are queried next.
 func TestFindFollowsNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 1)
@@ -307,13 +309,13 @@ func TestFindFollowsNames(t *testing.T) {
 			t.Error(err)
 		}
 		if n.db.Get(other.info.Hash()) == nil {
-			t.Error("the named floodfill did not become known")
+			t.Error("the listed floodfill was not added to the database")
 		}
 	})
 }
 
-// Floodfills that lie cost some time, no more: the next one is asked, and nothing that
-// they made up is kept.
+// TestLies checks that lying floodfills only cost time: the next one is queried, and no forged
+// entry is kept.
 func TestLies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 6)
@@ -333,32 +335,32 @@ func TestLies(t *testing.T) {
 			n.all[near[i].Hash()].entries[key] = lie
 		}
 		liar := n.all[near[len(lies)].Hash()]
-		for i := range 200 { // names routers that don't exist
+		for i := range 200 { // list routers that do not exist
 			liar.names = append(liar.names, i2p.Hash{1, byte(i)})
 		}
 		honest := n.all[near[len(lies)+1].Hash()]
 		honest.entries[key] = i2np.DatabaseStore{Key: key, Type: i2p.StoreLeaseSet2, Data: signed}
 		if ls, err := n.client.FindLeaseSet(t.Context(), key, n.route); err != nil || ls.Destination.Hash() != key {
-			t.Errorf("%v, %v", ls, err)
+			t.Errorf("FindLeaseSet = %v, %v; want the honest floodfill's LeaseSet", ls, err)
 		}
-		if n.asked > 20 {
-			t.Errorf("%d questions to floodfills", n.asked)
+		if n.queries > 20 {
+			t.Errorf("%d queries to floodfills, want at most 20", n.queries)
 		}
 
 		wanted := newRouter(t, "XR", time.Now()).info
 		near = n.db.Floodfills(wanted.Hash(), nil)
 		for i, r := range near {
-			told := stranger
+			served := stranger
 			if i == 3 {
-				told = wanted
+				served = wanted
 			}
-			n.all[r.Hash()].entries[wanted.Hash()] = i2np.DatabaseStore{Key: wanted.Hash(), Data: i2np.StoredRouterInfo(told)}
+			n.all[r.Hash()].entries[wanted.Hash()] = i2np.DatabaseStore{Key: wanted.Hash(), Data: i2np.StoredRouterInfo(served)}
 		}
 		if ri, err := n.client.FindRouter(t.Context(), wanted.Hash(), n.route); err != nil || ri.Hash() != wanted.Hash() {
-			t.Errorf("%v", err)
+			t.Errorf("FindRouter failed or returned another router: %v", err)
 		}
 		if routers, _ := n.db.Len(); routers != 7 {
-			t.Errorf("%d routers are known, want the floodfills and the one that was asked for", routers)
+			t.Errorf("%d routers are known, want 7: the floodfills and the one that was looked up", routers)
 		}
 	})
 }
@@ -367,29 +369,30 @@ func TestFindFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 10)
 		if _, err := n.client.FindLeaseSet(t.Context(), i2p.Hash{9}, n.route); !errors.Is(err, ErrNotFound) {
-			t.Errorf("%v, want ErrNotFound", err)
+			t.Errorf("FindLeaseSet = %v, want ErrNotFound", err)
 		}
-		if n.asked > maxAsked {
-			t.Errorf("%d floodfills were asked, at most %d", n.asked, maxAsked)
+		if n.queries > maxAsked {
+			t.Errorf("%d floodfills were queried, want at most %d", n.queries, maxAsked)
 		}
 		for _, r := range n.all {
 			r.silent = true
 		}
 		if _, err := n.client.FindLeaseSet(t.Context(), i2p.Hash{9}, n.route); !errors.Is(err, ErrNoAnswer) {
-			t.Errorf("%v, want ErrNoAnswer", err)
+			t.Errorf("FindLeaseSet with silent floodfills = %v, want ErrNoAnswer", err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := n.client.FindLeaseSet(ctx, i2p.Hash{9}, n.route); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("%v, want the context's end", err)
+			t.Errorf("FindLeaseSet with a short deadline = %v, want context.DeadlineExceeded", err)
 		}
 		if len(n.client.asked)+len(n.client.waiting)+len(n.tagged) != 0 {
-			t.Error("something is still waited for")
+			t.Error("queries are still registered after all lookups returned")
 		}
 	})
 }
 
-// Floodfills are chosen for each lookup, from some thousands in the public network.
+// BenchmarkFloodfills measures the choice of floodfills for a lookup, from a few thousand as in the
+// public network.
 func BenchmarkFloodfills(b *testing.B) {
 	db := New(Config{Network: 99})
 	for range 4000 {

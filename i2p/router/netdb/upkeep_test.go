@@ -14,7 +14,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// closest returns the known floodfills, the closest to key first.
+// closest returns the known floodfills, sorted by distance to key.
 func (n *network) closest(key i2p.Hash) (all []*router) {
 	for _, ri := range n.db.Floodfills(key, nil) {
 		all = append(all, n.all[ri.Hash()])
@@ -26,7 +26,7 @@ func (r *router) holdLeaseSet(key i2p.Hash, signed []byte) {
 	r.entries[key] = i2np.DatabaseStore{Key: key, Type: i2p.StoreLeaseSet2, Data: signed}
 }
 
-// name makes r point to others, and serve their RouterInfos.
+// name makes r list others in its search replies, and serve their RouterInfos.
 func (r *router) name(others ...*router) {
 	for _, other := range others {
 		hash := other.info.Hash()
@@ -34,7 +34,8 @@ func (r *router) name(others ...*router) {
 	}
 }
 
-// A floodfill with an older RouterInfo is still asked first if it is the closest.
+// TestLookupByDistance checks that the closest floodfill is queried first even if its RouterInfo is
+// older.
 func TestLookupByDistance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 20)
@@ -46,13 +47,14 @@ func TestLookupByDistance(t *testing.T) {
 			n.add(t, r, true)
 		}
 		all[0].holdLeaseSet(key, signed)
-		if _, err := n.client.FindLeaseSet(t.Context(), key, n.route); err != nil || n.asked != 1 {
-			t.Errorf("%v after %d queries, want success after 1", err, n.asked)
+		if _, err := n.client.FindLeaseSet(t.Context(), key, n.route); err != nil || n.queries != 1 {
+			t.Errorf("FindLeaseSet = %v after %d queries, want success after 1", err, n.queries)
 		}
 	})
 }
 
-// Late replies count, and the timeout adapts so that later exchanges need a single query.
+// TestSlowReplies checks that late replies count, and that the timeout adapts so that later
+// exchanges need a single query.
 func TestSlowReplies(t *testing.T) {
 	for _, delay := range []time.Duration{2 * time.Second, 5 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
@@ -62,17 +64,18 @@ func TestSlowReplies(t *testing.T) {
 			n.closest(key)[0].holdLeaseSet(key, signed)
 			start := time.Now()
 			if _, err := n.client.FindLeaseSet(t.Context(), key, n.route); err != nil || time.Since(start) != delay {
-				t.Errorf("replies after %v: %v after %v", delay, err, time.Since(start))
+				t.Errorf("reply delay %v: FindLeaseSet = %v after %v, want success after the delay", delay, err, time.Since(start))
 			}
-			before := n.asked
-			if _, err := n.client.Store(t.Context(), key, i2p.StoreLeaseSet2, signed, n.route); err != nil || n.asked != before+1 {
-				t.Errorf("replies after %v: %v with %d stores, want 1", delay, err, n.asked-before)
+			before := n.queries
+			if _, err := n.client.Store(t.Context(), key, i2p.StoreLeaseSet2, signed, n.route); err != nil || n.queries != before+1 {
+				t.Errorf("reply delay %v: Store = %v after %d stores, want success after 1", delay, err, n.queries-before)
 			}
 		})
 	}
 }
 
-// Publication is confirmed by a floodfill that only the lookup's replies reveal.
+// TestPublishWithFewKnown checks that a publication can be confirmed by a floodfill that only the
+// lookup's replies reveal.
 func TestPublishWithFewKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 3)
@@ -81,12 +84,13 @@ func TestPublishWithFewKnown(t *testing.T) {
 		unknown.holdLeaseSet(key, signed)
 		n.closest(key)[1].name(unknown)
 		if err := n.client.PublishLeaseSet(t.Context(), signed, n.route); err != nil || n.db.Stats().StoresConfirmed != 1 {
-			t.Errorf("%v, %+v; want success after one store", err, n.db.Stats())
+			t.Errorf("PublishLeaseSet = %v with stats %+v, want success after one store", err, n.db.Stats())
 		}
 	})
 }
 
-// Acknowledgements alone confirm nothing, nor does a reply that nobody was asked for.
+// TestPublishUnconfirmed checks that neither acknowledgements nor unsolicited replies confirm a
+// publication.
 func TestPublishUnconfirmed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 10)
@@ -104,17 +108,18 @@ func TestPublishUnconfirmed(t *testing.T) {
 		}()
 		err := n.client.PublishLeaseSet(ctx, signed, n.route)
 		if stores := n.db.Stats().StoresConfirmed; !errors.Is(err, context.DeadlineExceeded) || stores < 3 || stores > 7 {
-			t.Errorf("%v after %d stores, want a timeout after 3 to 7", err, stores)
+			t.Errorf("PublishLeaseSet = %v after %d stores, want a timeout after 3 to 7", err, stores)
 		}
 		time.Sleep(time.Second)
 	})
 }
 
-// Silent floodfills that are closest to a key do not keep it from being stored.
+// TestSilentFloodfills checks that silent floodfills closest to a key do not prevent it from being
+// stored.
 func TestSilentFloodfills(t *testing.T) {
 	for name, row := range map[string]struct {
 		host    func() string
-		queries int // until a store is acknowledged
+		queries int // expected number of queries until a store is acknowledged
 	}{
 		"no address":    {func() string { return "" }, 1},
 		"IPv6 only":     {func() string { return "2a00::1" }, 1},
@@ -132,15 +137,16 @@ func TestSilentFloodfills(t *testing.T) {
 			if err != nil {
 				_, err = n.client.Store(t.Context(), key, i2p.StoreLeaseSet2, nil, n.route)
 			}
-			if err != nil || n.asked != row.queries {
-				t.Errorf("%s: %v after %d queries, want success after %d", name, err, n.asked, row.queries)
+			if err != nil || n.queries != row.queries {
+				t.Errorf("%s: Store = %v after %d queries, want success after %d", name, err, n.queries, row.queries)
 			}
 		})
 	}
 }
 
-// A Destination asks for a named router whether its router knows it, is it, or neither. It does
-// not use floodfills that the router learns later, and what it learns stays with it.
+// TestForkIsIsolated checks that a Destination looks up a listed router regardless of whether its
+// own router knows that router or is that router. It does not use floodfills that the router learns
+// later, and does not share what it learns.
 func TestForkIsIsolated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, key := newNetwork(t, 2*forkMinimum), i2p.Hash{1}
@@ -155,15 +161,15 @@ func TestForkIsIsolated(t *testing.T) {
 		if _, err := n.client.FindLeaseSet(t.Context(), key, n.route); !errors.Is(err, ErrNotFound) {
 			t.Fatal(err)
 		}
-		if n.asked != maxAsked+3 || n.client.db.Get(self.info.Hash()) == nil {
-			t.Errorf("%d queries, want %d and one for each of 3 named routers", n.asked, maxAsked)
+		if n.queries != maxAsked+3 || n.client.db.Get(self.info.Hash()) == nil {
+			t.Errorf("%d queries, want %d plus one for each of 3 listed routers", n.queries, maxAsked)
 		}
 		if sibling.maintainFork(); n.db.Get(unknown.info.Hash()) != nil || sibling.Get(unknown.info.Hash()) != nil {
-			t.Error("what a Destination learned reached the router or another Destination")
+			t.Error("a floodfill that a Destination learned leaked to the router or another Destination")
 		}
 		later := n.add(t, newRouter(t, "XfR", time.Now()), true)
 		if n.client.db.maintainFork(); n.client.db.Get(later.info.Hash()) != nil {
-			t.Error("what the router learned reached a running Destination")
+			t.Error("a floodfill that the router learned leaked to a running Destination")
 		}
 		time.Sleep(2 * maxAge)
 		if n.client.db.maintainFork(); n.client.db.Get(later.info.Hash()) == nil {
@@ -190,19 +196,20 @@ func TestFindOwnRouter(t *testing.T) {
 		n.db.config.Self = self.info.Hash()
 		n.closest(i2p.Hash{})[0].name(self)
 		if ri, err := n.client.FindRouter(t.Context(), self.info.Hash(), n.route); ri == nil || err != nil {
-			t.Errorf("got %v, %v", ri, err)
+			t.Errorf("FindRouter of the own router = %v, %v; want its RouterInfo", ri, err)
 		}
 	})
 }
 
-// A site with another type of LeaseSet is not reported as absent.
+// TestUnsupportedLeaseSet checks that a site with another type of LeaseSet is not reported as
+// absent.
 func TestUnsupportedLeaseSet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 5)
 		signed, key := newLeaseSet(t)
 		n.closest(key)[0].entries[key] = i2np.DatabaseStore{Key: key, Type: i2p.StoreLeaseSet, Data: signed}
 		if _, err := n.client.FindLeaseSet(t.Context(), key, n.route); !errors.Is(err, i2p.ErrUnsupported) {
-			t.Errorf("%v, want ErrUnsupported", err)
+			t.Errorf("FindLeaseSet = %v, want ErrUnsupported", err)
 		}
 		n.closest(key)[4].holdLeaseSet(key, signed)
 		if _, err := n.client.FindLeaseSet(t.Context(), key, n.route); err != nil {
@@ -226,15 +233,16 @@ func TestExpiredOfflineSignature(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		if _, err := n.client.FindLeaseSet(t.Context(), key, n.route); !errors.Is(err, ErrNotFound) {
-			t.Errorf("lookup: %v, want ErrNotFound", err)
+			t.Errorf("FindLeaseSet = %v, want ErrNotFound", err)
 		}
 		if err := n.client.PublishLeaseSet(t.Context(), signed, n.route); !errors.Is(err, i2p.ErrSignature) {
-			t.Errorf("publication: %v, want ErrSignature", err)
+			t.Errorf("PublishLeaseSet = %v, want ErrSignature", err)
 		}
 	})
 }
 
-// Expiry leaves enough of each kind, and the routers in use.
+// TestExpiryFloor checks that expiry keeps a minimum number of routers of each kind, and the
+// routers in use.
 func TestExpiryFloor(t *testing.T) {
 	now := time.Now()
 	inUse := newRouter(t, "XR", now.Add(-20*time.Hour)).info
@@ -246,7 +254,7 @@ func TestExpiryFloor(t *testing.T) {
 	for _, extra := range []int{1, 0} {
 		db.Expire()
 		if routers, floodfills := db.Len(); floodfills != floodfillFloor || routers != floodfillFloor+routerFloor+extra {
-			t.Errorf("%d routers and %d floodfills are left", routers, floodfills)
+			t.Errorf("%d routers and %d floodfills are left, want %d and %d", routers, floodfills, floodfillFloor+routerFloor+extra, floodfillFloor)
 		}
 		now = now.AddDate(0, 1, 0)
 	}
@@ -258,11 +266,11 @@ func TestSeedAges(t *testing.T) {
 	for age, want := range map[time.Duration]error{30 * time.Hour: nil, 179 * day: nil, 181 * day: ErrOutOfDate, -day: nil} {
 		r := newRouter(t, "XR", time.Now().Add(-age))
 		if err := db.Seed(r.info); !errors.Is(err, want) {
-			t.Errorf("%v old: %v, want %v", age, err, want)
+			t.Errorf("Seed of a RouterInfo %v old = %v, want %v", age, err, want)
 		}
 		r.sign(t, "XR", time.Now(), nextHost())
 		if err := db.Add(r.info); err != nil {
-			t.Errorf("%v old: not replaced by a current one: %v", age, err)
+			t.Errorf("seed %v old was not replaced by a current RouterInfo: %v", age, err)
 		}
 	}
 }
@@ -272,22 +280,23 @@ func TestLimitPerNetwork(t *testing.T) {
 		db := New(Config{Network: 99})
 		for i := range 2 * maxPerNetwork {
 			r := newRouter(t, "XR", time.Now().Add(-time.Minute))
-			testkit.Must(0, db.Add(r.info)) // moving there later is no way around the limit
+			testkit.Must(0, db.Add(r.info)) // moving to the network later must not bypass the limit
 			r.sign(t, "XR", time.Now(), fmt.Sprintf(format, i))
 			if err := db.Add(r.info); errors.Is(err, ErrTooMany) != (i >= maxPerNetwork) {
-				t.Errorf("%s, router %d: %v", format, i, err)
+				t.Errorf("%s, router %d: Add = %v, want ErrTooMany only beyond maxPerNetwork", format, i, err)
 			}
 		}
 		for _, ri := range db.Routers() {
 			db.Remove(ri.Hash())
 		}
 		if len(db.networks) != 0 {
-			t.Errorf("an empty database counts %v", db.networks)
+			t.Errorf("network counts of an empty database = %v, want none", db.networks)
 		}
 	}
 }
 
-// No reply makes a lookup panic, hang or return another Destination's LeaseSet.
+// FuzzReply checks that no reply makes a lookup panic, hang or return another Destination's
+// LeaseSet.
 func FuzzReply(f *testing.F) {
 	signed, _ := newLeaseSet(f)
 	key, floodfill := i2p.Hash{1}, newRouter(f, "XfR", time.Now()).info
@@ -308,7 +317,7 @@ func FuzzReply(f *testing.F) {
 			}}
 			_, err := n.client.FindLeaseSet(t.Context(), key, func() (Route, error) { return route, nil })
 			if queries := n.db.Stats().Queries; err == nil || queries > 1+maxNamed || len(n.client.asked) > 0 {
-				t.Errorf("%v after %d queries; %d still registered", err, queries, len(n.client.asked))
+				t.Errorf("FindLeaseSet = %v after %d queries with %d still registered, want an error, bounded queries and none registered", err, queries, len(n.client.asked))
 			}
 		})
 	})

@@ -16,8 +16,8 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// BenchmarkSend has one session carry messages of tunnel data as fast as it can. It
-// reports the CPU time of both sides.
+// BenchmarkSend sends tunnel data messages over one session as fast as possible. It reports the CPU
+// time of both sides.
 func BenchmarkSend(b *testing.B) {
 	const size = 1028
 	var received atomic.Int64
@@ -41,7 +41,7 @@ func BenchmarkSend(b *testing.B) {
 	b.ReportMetric(float64((cpuTime()-before).Microseconds())/(float64(b.N)*size/1e6), "cpu-µs/MB")
 }
 
-// flood sends messages of tunnel data as fast as the peer takes them.
+// flood sends tunnel data messages as fast as the peer accepts them.
 func (n *node) flood(to *i2p.RouterInfo, messages, size int) {
 	m := i2np.New(i2np.TypeTunnelData, make([]byte, size))
 	m.Expires = time.Now().Add(time.Hour)
@@ -59,8 +59,8 @@ func (n *node) flood(to *i2p.RouterInfo, messages, size int) {
 	}
 }
 
-// BenchmarkSendToI2PD has a stock i2pd receive what it then drops, and reports the
-// CPU time of both.
+// BenchmarkSendToI2PD sends messages to a stock i2pd, which drops them, and reports the CPU time of
+// both sides.
 func BenchmarkSendToI2PD(b *testing.B) {
 	const messages, size = 200_000, 1028
 	router := i2pd.Start(b, i2pd.Config{Routers: 6}).Router(0)
@@ -69,7 +69,7 @@ func BenchmarkSendToI2PD(b *testing.B) {
 	for b.Loop() {
 		ours, theirs := cpuTime(), cpuTimeOf(b, router.Pid())
 		from.flood(to, messages, size)
-		for last := time.Duration(0); last < cpuTimeOf(b, router.Pid()); { // until it rests
+		for last := time.Duration(0); last < cpuTimeOf(b, router.Pid()); { // wait until i2pd is idle
 			last = cpuTimeOf(b, router.Pid())
 			time.Sleep(100 * time.Millisecond)
 		}
@@ -78,7 +78,7 @@ func BenchmarkSendToI2PD(b *testing.B) {
 	}
 }
 
-// BenchmarkHandshake is the work of both sides.
+// BenchmarkHandshake measures the work of both sides.
 func BenchmarkHandshake(b *testing.B) {
 	from, to := start(b, hidden), start(b, nil)
 	from.cfg.Skew = func(i2p.Hash, time.Duration) {}
@@ -105,14 +105,14 @@ func cpuTime() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// cpuTimeOf reads that of another process, which Linux counts in hundredths of a second.
+// cpuTimeOf returns the CPU time of another process, which Linux counts in hundredths of a second.
 func cpuTimeOf(b *testing.B, pid int) time.Duration {
 	b.Helper()
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		b.Fatal(err)
 	}
-	_, rest, _ := strings.Cut(string(stat), ") ") // the name may have spaces
+	_, rest, _ := strings.Cut(string(stat), ") ") // the process name may contain spaces
 	var user, system int
 	if _, err := fmt.Sscan(strings.Join(strings.Fields(rest)[11:13], " "), &user, &system); err != nil {
 		b.Fatal(err)

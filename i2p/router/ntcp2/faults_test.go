@@ -13,8 +13,8 @@ import (
 	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
-// Connections break in many ways and orders: once that is over, every two routers can
-// talk again, and nothing is left behind.
+// TestFaults breaks connections in many ways and orders. Afterwards, every pair of routers must be
+// able to communicate again, and no state may be left behind.
 func TestFaults(t *testing.T) {
 	for seed := range uint64(5) {
 		synctest.Test(t, func(t *testing.T) {
@@ -80,7 +80,7 @@ func TestFaults(t *testing.T) {
 						<-to.got
 					}
 					if err := from.Send(to.info, message("after")); err != nil {
-						t.Errorf("seed %d: %v", seed, err)
+						t.Errorf("seed %d: Send after the faults: %v", seed, err)
 						continue
 					}
 					for string(next(t, to.got).Body) != "after" {
@@ -91,7 +91,7 @@ func TestFaults(t *testing.T) {
 			synctest.Wait()
 			for _, n := range nodes {
 				if len(n.peers) > 0 || n.incoming.total > 0 {
-					t.Errorf("seed %d: left behind: %d peers, %d connections", seed, len(n.peers), n.incoming.total)
+					t.Errorf("seed %d: %d peers and %d connections are left, want none", seed, len(n.peers), n.incoming.total)
 				}
 			}
 		})

@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// A feed is a connection from which a fixed text is read, without waiting.
+// A feed is a connection whose reads return fixed data without blocking.
 type feed struct {
 	net.Conn
 	unread  *bytes.Reader
 	written bytes.Buffer
-	answer  func(written []byte) []byte // makes the text from the first write
+	answer  func(written []byte) []byte // if set, computes the data from the first write
 }
 
 func newFeed(b []byte) *feed { return &feed{unread: bytes.NewReader(b)} }

@@ -13,15 +13,16 @@ import (
 	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
-// The authors' test vector for 8 bytes.
+// TestSipHash uses the SipHash authors' test vector for 8 bytes.
 func TestSipHash(t *testing.T) {
 	key := [2]uint64{0x0706050403020100, 0x0f0e0d0c0b0a0908}
 	if got := sipHash(key, 0x0706050403020100); got != 0x93f5f5799a932462 {
-		t.Errorf("sipHash = %#x", got)
+		t.Errorf("sipHash = %#x, want 0x93f5f5799a932462", got)
 	}
 }
 
-// A handshake with a real i2pd comes out the same, byte for byte.
+// TestRecordedHandshake checks that a recorded handshake with a real i2pd is reproduced byte for
+// byte.
 func TestRecordedHandshake(t *testing.T) {
 	b, err := os.ReadFile("testdata/i2pd.json")
 	if err != nil {
@@ -39,23 +40,23 @@ func TestRecordedHandshake(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	said := r.Handshake
-	ephemeral, static := privateKey(t, said.Ephemeral), privateKey(t, said.Static)
+	recorded := r.Handshake
+	ephemeral, static := privateKey(t, recorded.Ephemeral), privateKey(t, recorded.Static)
 	to := targets(responder)[0]
 	h := newHandshake(responder.Hash(), to.static, to.iv, ephemeral)
 	payload := appendRouterInfo(nil, initiator)
-	request := options{network: testNetwork, version: protocolVersion, payload: len(payload) + noise.TagSize, clock: time.Unix(said.Clock, 0)}
-	hello, err := h.sendHello(to.static, request, said.Hello[helloSize:])
-	if err != nil || !bytes.Equal(hello, said.Hello) {
-		t.Fatalf("message 1 is %x, %v", hello, err)
+	request := options{network: testNetwork, version: protocolVersion, payload: len(payload) + noise.TagSize, clock: time.Unix(recorded.Clock, 0)}
+	hello, err := h.sendHello(to.static, request, recorded.Hello[helloSize:])
+	if err != nil || !bytes.Equal(hello, recorded.Hello) {
+		t.Fatalf("message 1 = %x, %v; want the recorded bytes", hello, err)
 	}
-	created, err := h.readHello(said.Created, ephemeral)
-	if err != nil || created.padding != len(said.Created)-helloSize || created.clock.Sub(request.clock).Abs() > 2*time.Second {
-		t.Fatalf("message 2 says %+v, %v", created, err)
+	created, err := h.readHello(recorded.Created, ephemeral)
+	if err != nil || created.padding != len(recorded.Created)-helloSize || created.clock.Sub(request.clock).Abs() > 2*time.Second {
+		t.Fatalf("options of message 2 = %+v, %v; want the recorded padding and clock", created, err)
 	}
-	h.readPadding(said.Created[helloSize:])
-	if confirm, err := h.confirm(static, payload); err != nil || !bytes.Equal(confirm, said.Confirm) {
-		t.Fatalf("message 3 is %x, %v", confirm, err)
+	h.readPadding(recorded.Created[helloSize:])
+	if confirm, err := h.confirm(static, payload); err != nil || !bytes.Equal(confirm, recorded.Confirm) {
+		t.Fatalf("message 3 = %x, %v; want the recorded bytes", confirm, err)
 	}
 	_, rx := h.directions()
 	reader := frameReader{conn: newFeed(r.Frame), rx: rx, beforeRead: func() {}, afterRead: func(int) error { return nil }}
@@ -65,14 +66,14 @@ func TestRecordedHandshake(t *testing.T) {
 	}
 	kind, data, _, err := nextBlock(blocks)
 	if err != nil || kind != blockMessage {
-		t.Fatalf("the first block is %d, %v", kind, err)
+		t.Fatalf("type of the first block = %d, %v; want blockMessage", kind, err)
 	}
 	m, err := i2np.ParseShort(data)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if m.Type != i2np.TypeDatabaseStore || !bytes.Equal(m.Body, storeBody(responder)) {
-		t.Errorf("i2pd's first message is %x, ours would be %x", m.Body, storeBody(responder))
+		t.Errorf("i2pd's first message = %x, want %x", m.Body, storeBody(responder))
 	}
 }
 
@@ -85,8 +86,8 @@ func privateKey(t *testing.T, b []byte) *ecdh.PrivateKey {
 	return k
 }
 
-// For any content of message 1 the responder ends the connection in time, and sends
-// nothing that a stock router would not.
+// FuzzResponder checks that, for any content of message 1, the responder closes the connection in
+// time and sends nothing that a stock router would not.
 func FuzzResponder(f *testing.F) {
 	f.Add([]byte{99, 2, 0, 3, 0, 20}, make([]byte, 3+staticSize+20))
 	f.Add([]byte{2, 1, 255, 255, 255, 255}, []byte{})
@@ -104,32 +105,33 @@ func FuzzResponder(f *testing.F) {
 		}
 		conn := newFeed(append(hello, rest...))
 		if s, _, err := b.respond(conn, loopback.Addr()); err == nil {
-			t.Errorf("a session: %+v", s)
+			t.Errorf("respond established a session: %+v", s)
 		}
 		if n := conn.written.Len(); n != 0 && (n < helloSize || n > helloSize+maxHelloPadding) {
-			t.Errorf("answered by %d bytes", n)
+			t.Errorf("the responder wrote %d bytes, want none or one message 2", n)
 		}
 	})
 }
 
-// sealOptions is sendHello with any options, and the time of now if they have none.
+// sealOptions is like sendHello with arbitrary options. If raw is too short to include a clock, the
+// current time is used.
 func sealOptions(h *handshake, remote, raw []byte) ([]byte, error) {
 	b, err := h.sendHello(remote, options{}, nil)
 	if err != nil {
 		return nil, err
 	}
-	// The key and the hash are those that the options were sealed with.
-	again := newHandshake(i2p.Hash{}, remote, h.iv, h.ephemeral)
-	again.noise.MixHash(h.ephemeral.PublicKey().Bytes())
-	if err := again.noise.MixDH(h.ephemeral, remote); err != nil {
+	// Recompute the key and the hash that the options were sealed with.
+	fresh := newHandshake(i2p.Hash{}, remote, h.iv, h.ephemeral)
+	fresh.noise.MixHash(h.ephemeral.PublicKey().Bytes())
+	if err := fresh.noise.MixDH(h.ephemeral, remote); err != nil {
 		return nil, err
 	}
 	plain := options{clock: time.Now()}.encode()
 	copy(plain, raw)
-	return again.noise.Seal(b[:keySize], plain), nil
+	return fresh.noise.Seal(b[:keySize], plain), nil
 }
 
-// The initiator survives any message 2.
+// FuzzInitiator checks that the initiator survives any message 2.
 func FuzzInitiator(f *testing.F) {
 	f.Add([]byte{0, 0, 0, 3}, []byte("padding"))
 	f.Add([]byte{0, 0, 255, 255}, []byte{})
@@ -162,12 +164,13 @@ func FuzzInitiator(f *testing.F) {
 		}
 		s, err := a.initiate(conn, b.info, targets(b.info)[0])
 		if err == nil && conn.written.Len() < staticSize {
-			t.Errorf("a session without message 3: %+v", s)
+			t.Errorf("initiate established a session without sending message 3: %+v", s)
 		}
 	})
 }
 
-// No frame of an authenticated peer makes the reader panic, nor does message 3.
+// FuzzBlocks checks that neither a frame from an authenticated peer nor the payload of message 3
+// makes the reader panic.
 func FuzzBlocks(f *testing.F) {
 	f.Add(appendPadding(appendDateTime([]byte{0, 0}, time.Now()))[lengthSize:])
 	f.Add(appendTermination(nil, reasonIdle, 5))
@@ -183,13 +186,14 @@ func FuzzBlocks(f *testing.F) {
 		s := n.newSession(newFeed(tx.seal(append(make([]byte, lengthSize), blocks...))))
 		s.peer, s.reader.rx = &peer{hash: n.info.Hash()}, rx
 		if err := s.read(); err == nil || err == errFrame {
-			t.Errorf("ended with %v", err)
+			t.Errorf("read = %v, want an error other than errFrame", err)
 		}
 		_, _ = n.readInfo(blocks, n.cfg.Keys.Static.PublicKey().Bytes(), loopback.Addr())
 	})
 }
 
-// Peers may pad their hello as far as the specification allows, which is more than we do.
+// TestLongPadding checks that peers may pad their hello as much as the specification allows, which
+// is more than this package does.
 func TestLongPadding(t *testing.T) {
 	key, err := newEphemeral()
 	if err != nil {
@@ -202,7 +206,7 @@ func TestLongPadding(t *testing.T) {
 			_, err = newHandshake([32]byte{}, static, [16]byte{}, key).readHello(hello, key)
 		}
 		if (err == nil) != ok {
-			t.Errorf("%d bytes of padding: %v", padding, err)
+			t.Errorf("hello with %d bytes of padding: error %v, want accepted: %v", padding, err, ok)
 		}
 	}
 }

@@ -23,7 +23,7 @@ func TestMain(m *testing.M) { os.Exit(i2pd.Main(m)) }
 
 var record = flag.Bool("record", false, "write testdata/i2pd.json, from a handshake with i2pd")
 
-// A stock i2pd takes our sessions and makes its own to us, and answers by both.
+// TestI2PD checks that a stock i2pd accepts sessions and dials its own, and replies on both.
 func TestI2PD(t *testing.T) {
 	network := i2pd.Start(t, i2pd.Config{Routers: 6})
 	stock := readInfo(t, network.Router(0))
@@ -36,10 +36,11 @@ func TestI2PD(t *testing.T) {
 			Token: i2np.RandomID(), Gateway: answer.info.Hash(),
 		}
 		asker.Send(stock, i2np.New(i2np.TypeDatabaseStore, store.Body()))
-		return answer.got // the DeliveryStatus; nothing else comes
+		return answer.got // receives only the DeliveryStatus
 	})
 
-	// It has one handshake at a time with an address; several of ours may share one.
+	// i2pd allows one handshake at a time per address, but several Onelease routers may share an
+	// address.
 	var all sync.WaitGroup
 	for range 5 {
 		n := start(t, hidden)
@@ -52,7 +53,7 @@ func TestI2PD(t *testing.T) {
 	all.Wait()
 }
 
-// Java I2P does too.
+// TestJavaI2P is like TestI2PD for Java I2P.
 func TestJavaI2P(t *testing.T) {
 	i2pd.Require(t)
 	java := javai2p.Start(t, i2pd.Start(t, i2pd.Config{Version: i2pd.Newest, Routers: 6}), javai2p.Config{})[0]
@@ -71,22 +72,23 @@ func TestJavaI2P(t *testing.T) {
 	})
 }
 
-// exchange has a stock router answer on our session, and on one that it makes
-// itself. ask has asker send a question, and returns what comes to answer with it.
+// exchange checks that a stock router replies on a session that a node dialed, and on one that the
+// router dials itself. ask makes asker send a request whose reply goes to answer, and returns the
+// channel on which that reply arrives.
 func exchange(t *testing.T, stock *i2p.RouterInfo, ask func(asker, answer *node) chan i2np.Message) {
-	at := netip.AddrPortFrom(i2pd.NewAddr(t), 0) // one that looks public
+	at := netip.AddrPortFrom(i2pd.NewAddr(t), 0) // an address that looks public
 	asker, open := start(t, hidden), start(t, func(c *Config) { c.Listen = []netip.AddrPort{at} })
 	open.connectTo(stock)
 	expect := func(answer *node) {
 		t.Helper()
-		for range 10 { // the first may be answered on a session that has just ended
+		for range 10 { // the first reply may be sent on a session that has just closed
 			select {
 			case <-ask(asker, answer):
 				return
 			case <-time.After(3 * time.Second):
 			}
 		}
-		t.Fatalf("no answer: %+v", answer.Stats())
+		t.Fatalf("no reply from the stock router; stats: %+v", answer.Stats())
 	}
 	expect(asker)
 	expect(open)
@@ -98,7 +100,7 @@ func exchange(t *testing.T, stock *i2p.RouterInfo, ask func(asker, answer *node)
 	next(t, open.closed)
 	expect(open)
 	if peers := open.Peers(); len(peers) != 1 || !peers[0].Incoming {
-		t.Errorf("it did not connect: %+v", peers)
+		t.Errorf("Peers = %+v, want one incoming session from the stock router", peers)
 	}
 }
 
@@ -124,10 +126,10 @@ type recording struct {
 
 type teeConn struct {
 	net.Conn
-	heard *bytes.Buffer
+	received *bytes.Buffer
 }
 
-func (c teeConn) Read(b []byte) (int, error) { return io.TeeReader(c.Conn, c.heard).Read(b) }
+func (c teeConn) Read(b []byte) (int, error) { return io.TeeReader(c.Conn, c.received).Read(b) }
 
 func recordHandshake(t *testing.T, with *i2p.RouterInfo) {
 	conn, err := net.Dial("tcp", targets(with)[0].host.String())
@@ -136,16 +138,16 @@ func recordHandshake(t *testing.T, with *i2p.RouterInfo) {
 	}
 	defer conn.Close()
 	n := start(t, hidden)
-	var heard bytes.Buffer
+	var received bytes.Buffer
 	s := &stock{node: n, infoSent: n.info, conn: conn, request: options{network: testNetwork, version: protocolVersion, clock: time.Now().Truncate(time.Second)}}
 	if _, err := s.initiate(with); err != nil {
 		t.Fatal(err)
 	}
-	s.conn = teeConn{conn, &heard}
+	s.conn = teeConn{conn, &received}
 	if _, err := s.read(); err != nil {
 		t.Fatal(err)
 	}
-	b, err := json.MarshalIndent(recording{with.Bytes(), n.info.Bytes(), s.said, heard.Bytes()}, "", "\t")
+	b, err := json.MarshalIndent(recording{with.Bytes(), n.info.Bytes(), s.transcript, received.Bytes()}, "", "\t")
 	if err == nil {
 		err = os.WriteFile("testdata/i2pd.json", append(b, '\n'), 0o644)
 	}

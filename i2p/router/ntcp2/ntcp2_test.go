@@ -15,21 +15,21 @@ import (
 
 var loopback = netip.MustParseAddrPort("127.0.0.1:0")
 
-// A node is a router with nothing but its transport, on a private network.
+// A node is a router that consists of only its transport, on a private network.
 type node struct {
 	*Transport
 	t      testing.TB
 	keys   *i2p.RouterKeys
 	info   *i2p.RouterInfo
-	got    chan i2np.Message // copies of what Receive took
-	hellos chan i2np.Message // but of peers' own RouterInfos, with which sessions begin
+	got    chan i2np.Message // copies of received messages
+	hellos chan i2np.Message // received RouterInfos of the peers themselves, which start a session
 	closed chan error
 	learnt chan *i2p.RouterInfo
 }
 
 const testNetwork = 99
 
-// start starts a node that listens on loopback, unless change says otherwise.
+// start starts a node that listens on loopback, unless change overrides that.
 func start(t testing.TB, change func(*Config)) *node {
 	t.Helper()
 	keys, err := i2p.GenerateRouterKeys()
@@ -91,7 +91,7 @@ func next[T any](t testing.TB, c chan T) (v T) {
 	select {
 	case v = <-c:
 	case <-time.After(time.Minute):
-		t.Fatal("nothing came")
+		t.Fatal("no value received within a minute")
 	}
 	return v
 }
@@ -105,11 +105,12 @@ func (n *node) connectTo(to *i2p.RouterInfo) {
 
 func message(text string) i2np.Message { return i2np.New(i2np.TypeData, []byte(text)) }
 
-// Messages pass both ways, by both versions of IP, also to a router without an open port.
+// TestSend checks that messages pass in both directions, over IPv4 and IPv6, including to a router
+// without an open port.
 func TestSend(t *testing.T) {
 	ipv6 := func(c *Config) { c.Listen = []netip.AddrPort{netip.MustParseAddrPort("[::1]:0")} }
 	changes := [][2]func(*Config){{nil, nil}, {hidden, nil}}
-	if ln, err := net.Listen("tcp6", "[::1]:0"); err == nil { // some containers have none
+	if ln, err := net.Listen("tcp6", "[::1]:0"); err == nil { // some containers have no IPv6
 		ln.Close()
 		changes = append(changes, [2]func(*Config){ipv6, ipv6})
 	}
@@ -119,29 +120,29 @@ func TestSend(t *testing.T) {
 			t.Fatal(err)
 		}
 		if m := next(t, b.got); string(m.Body) != "there" || m.Type != i2np.TypeData {
-			t.Errorf("got %+v", m)
+			t.Errorf("received %+v, want a data message with %q", m, "there")
 		}
 		if ri := next(t, b.learnt); ri.Hash() != a.info.Hash() {
-			t.Errorf("learned of %v", ri.Hash())
+			t.Errorf("learned RouterInfo of %v, want %v", ri.Hash(), a.info.Hash())
 		}
 		if err := b.Send(a.info, message("back")); err != nil {
 			t.Fatal(err)
 		}
 		if m := next(t, a.got); string(m.Body) != "back" {
-			t.Errorf("got %+v", m)
+			t.Errorf("received %+v, want body %q", m, "back")
 		}
 		if !a.Connected(b.info.Hash()) || len(b.Peers()) != 1 {
-			t.Error("there is no session")
+			t.Error("the nodes have no session after exchanging messages")
 		}
 		a.Close()
 		next(t, b.closed)
 		if b.Connected(a.info.Hash()) {
-			t.Error("there is a session after its end")
+			t.Error("Connected = true after the peer closed, want false")
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		if err := b.Connect(ctx, a.info); err == nil {
-			t.Error("connected to a closed transport")
+			t.Error("Connect to a closed transport succeeded, want an error")
 		}
 	}
 }

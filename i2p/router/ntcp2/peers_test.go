@@ -19,8 +19,8 @@ import (
 	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
-// Routers that connect to each other at the same moment end with sessions that
-// lose nothing.
+// TestBothConnectAtOnce checks that no message is lost when two routers dial each other
+// simultaneously.
 func TestBothConnectAtOnce(t *testing.T) {
 	for round := range 6 {
 		inBubble(t, func(t *testing.T, a, b *node) {
@@ -32,7 +32,7 @@ func TestBothConnectAtOnce(t *testing.T) {
 							t.Error(err)
 						}
 						if i%3 == round%3 {
-							time.Sleep(time.Nanosecond) // until everything rests
+							time.Sleep(time.Nanosecond) // let all goroutines block
 						}
 					}
 				})
@@ -44,15 +44,15 @@ func TestBothConnectAtOnce(t *testing.T) {
 					t.Errorf("%d of 20 messages arrived", len(n.got))
 				}
 				if len(n.closed) > 0 {
-					t.Errorf("closed: %v", <-n.closed)
+					t.Errorf("unexpected Closed call: %v", <-n.closed)
 				}
 			}
 		})
 	}
 }
 
-// A router that comes back after a crash is answered on its new session, though the
-// old one has not ended yet.
+// TestNewSessionReplacesOld checks that a router that reconnects after a crash gets replies on its
+// new session, although the old one is still open.
 func TestNewSessionReplacesOld(t *testing.T) {
 	inBubble(t, func(t *testing.T, _, b *node) {
 		old := newStock(t, b)
@@ -60,9 +60,9 @@ func TestNewSessionReplacesOld(t *testing.T) {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		again := *old
-		again.conn = b.dialled()
-		if _, err := again.initiate(b.info); err != nil {
+		renewed := *old
+		renewed.conn = b.dialled()
+		if _, err := renewed.initiate(b.info); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
@@ -70,7 +70,7 @@ func TestNewSessionReplacesOld(t *testing.T) {
 			t.Fatal(err)
 		}
 		for {
-			blocks, err := again.read()
+			blocks, err := renewed.read()
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -80,37 +80,38 @@ func TestNewSessionReplacesOld(t *testing.T) {
 		}
 		old.send(message("late").AppendShort([]byte{blockMessage, 0, 13}))
 		next(t, b.got)
-		again.conn.Close()
+		renewed.conn.Close()
 		synctest.Wait()
 		if len(b.closed) > 0 || !b.Connected(old.info.Hash()) {
-			t.Error("the old session does not count any more")
+			t.Error("the peer counts as disconnected although the old session is still open")
 		}
 		old.conn.Close()
 		next(t, b.closed)
 	})
 }
 
-// A message that comes when the peer has just ended the session makes a new one.
+// TestMessageAtTheEndOfASession checks that a message sent just as the peer closes the session
+// opens a new session.
 func TestMessageAtTheEndOfASession(t *testing.T) {
 	inBubble(t, func(t *testing.T, a, b *node) {
 		a.Send(b.info, message("first"))
 		next(t, b.got)
 		time.Sleep(time.Minute)
 		p := a.peers[b.info.Hash()]
-		p.sessions[0].current.Store(false) // the writer takes nothing any more
+		p.sessions[0].current.Store(false) // the writer accepts no more messages
 		a.Send(b.info, message("second"))
 		p.sessions[0].conn.Close()
 		if m := next(t, b.got); string(m.Body) != "second" {
-			t.Errorf("got %q", m.Body)
+			t.Errorf("received %q, want %q", m.Body, "second")
 		}
 		if len(a.closed) > 0 {
-			t.Error("the peer was said to be lost")
+			t.Error("Closed was called, want a seamless reconnect")
 		}
 	})
 }
 
-// A peer that is busy with another router at our address closes without a word, and
-// is asked again.
+// TestBusyPeer checks that a peer is dialed again if it closes the connection silently, as it does
+// while busy with another router at the same address.
 func TestBusyPeer(t *testing.T) {
 	inBubble(t, func(t *testing.T, a, b *node) {
 		dials := 0
@@ -126,19 +127,20 @@ func TestBusyPeer(t *testing.T) {
 	})
 }
 
-// A peer that ends sessions at once is not asked again and again.
+// TestPeerThatDoesNotWantUs checks that a peer that terminates sessions immediately is not redialed
+// repeatedly.
 func TestPeerThatDoesNotWantUs(t *testing.T) {
 	inBubble(t, func(t *testing.T, a, b *node) {
 		dials := 0
 		a.connect = func(context.Context, netip.Addr, netip.AddrPort) (net.Conn, error) { dials++; return b.dialled(), nil }
 		right := a.info
-		a.info = b.info // with another static key
+		a.info = b.info // has another static key
 		a.Send(b.info, message("x"))
-		if told := (*TerminatedError)(nil); !errors.As(next(t, a.closed), &told) || told.Reason != byte(reasonStaticKey) {
-			t.Errorf("told %v", told)
+		if terminated := (*TerminatedError)(nil); !errors.As(next(t, a.closed), &terminated) || terminated.Reason != byte(reasonStaticKey) {
+			t.Errorf("termination = %v, want reasonStaticKey", terminated)
 		}
 		if err := a.Connect(t.Context(), b.info); !errors.Is(err, ErrRefused) || dials != 1 {
-			t.Errorf("connected %d times: %v", dials, err)
+			t.Errorf("%d dials, Connect = %v; want 1 and ErrRefused", dials, err)
 		}
 		time.Sleep(refusalBackoff)
 		a.info = right
@@ -146,7 +148,8 @@ func TestPeerThatDoesNotWantUs(t *testing.T) {
 	})
 }
 
-// A peer whose message 2 says another time is told of and left.
+// TestClockOfResponder checks that a skewed clock in message 2 is reported, and that the handshake
+// is aborted.
 func TestClockOfResponder(t *testing.T) {
 	inBubble(t, func(t *testing.T, a, b *node) {
 		var ahead time.Duration
@@ -158,61 +161,62 @@ func TestClockOfResponder(t *testing.T) {
 			return client, nil
 		}
 		if err := a.Connect(t.Context(), b.info); !errors.Is(err, errClock) || ahead.Round(time.Minute) != 5*time.Minute {
-			t.Errorf("%v, ahead %v", err, ahead)
+			t.Errorf("Connect = %v with skew %v, want errClock and 5m", err, ahead)
 		}
 		if err := <-refused; !errors.Is(err, io.EOF) {
-			t.Errorf("instead of message 3: %v", err)
+			t.Errorf("responder's read of message 3 = %v, want EOF", err)
 		}
 	})
 }
 
-// When a stock router and ours connect to each other at once, the stock one ends the
-// session that it made. Nothing is lost on it.
+// TestStockConnectsAtOnce checks that nothing is lost when a stock router and a node dial each
+// other simultaneously, and the stock router closes the session that it dialed.
 func TestStockConnectsAtOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T, a, b *node) {
-		made := newStock(t, a)
-		made.info = made.sign(time.Now(), made.cfg.Keys.Address(netip.MustParseAddrPort("127.0.0.1:1")))
-		made.infoSent = made.info
-		got := *made
+		dialer := newStock(t, a)
+		dialer.info = dialer.sign(time.Now(), dialer.cfg.Keys.Address(netip.MustParseAddrPort("127.0.0.1:1")))
+		dialer.infoSent = dialer.info
+		acceptor := *dialer
 		client, server := memconn.Pair("stock")
 		a.connect = func(context.Context, netip.Addr, netip.AddrPort) (net.Conn, error) { return client, nil }
 		connected := make(chan error)
-		go func() { connected <- a.Connect(t.Context(), made.info) }()
-		if err := got.respond(server, time.Now()); err != nil {
+		go func() { connected <- a.Connect(t.Context(), dialer.info) }()
+		if err := acceptor.respond(server, time.Now()); err != nil {
 			t.Fatal(err)
 		}
 		if err := <-connected; err != nil {
 			t.Fatal(err)
 		}
-		if _, err := made.initiate(a.info); err != nil { // before it has read message 3, as it were
+		if _, err := dialer.initiate(a.info); err != nil { // as if it had not yet read message 3
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		a.Send(made.info, message("x"))
-		if blocks, err := got.read(); err != nil || len(blocks[blockMessage]) != 1 {
-			t.Errorf("%v, %v", blocks, err)
+		a.Send(dialer.info, message("x"))
+		if blocks, err := acceptor.read(); err != nil || len(blocks[blockMessage]) != 1 {
+			t.Errorf("frame on the node's outgoing session = %v, %v; want 1 message", blocks, err)
 		}
-		made.conn.Close()
+		dialer.conn.Close()
 		synctest.Wait()
-		if len(a.closed) > 0 || !a.Connected(made.info.Hash()) {
-			t.Error("there is no session left")
+		if len(a.closed) > 0 || !a.Connected(dialer.info.Hash()) {
+			t.Error("no session is left after the stock router closed the one that it dialed")
 		}
 	})
 }
 
-// A connection that had no use is not just dropped: Java I2P would refuse the next.
+// TestCloseOfUnusedSession checks that an unused session is terminated properly instead of being
+// dropped, after which Java I2P would refuse the next one.
 func TestCloseOfUnusedSession(t *testing.T) {
 	inBubble(t, func(t *testing.T, a, b *node) {
 		a.connectTo(b.info)
 		a.Close()
-		if told := (*TerminatedError)(nil); !errors.As(next(t, b.closed), &told) || told.Reason != byte(reasonNone) {
-			t.Errorf("told %v", told)
+		if terminated := (*TerminatedError)(nil); !errors.As(next(t, b.closed), &terminated) || terminated.Reason != byte(reasonNone) {
+			t.Errorf("termination = %v, want reasonNone", terminated)
 		}
 	})
 }
 
-// Thousands of connections that never say anything right leave nothing behind, and
-// others still get in.
+// TestFlood checks that thousands of connections that send only junk leave no state behind, and do
+// not keep other peers out.
 func TestFlood(t *testing.T) {
 	inBubble(t, func(t *testing.T, a, b *node) {
 		before := runtime.NumGoroutine()
@@ -227,19 +231,20 @@ func TestFlood(t *testing.T) {
 		}
 		synctest.Wait()
 		if n := runtime.NumGoroutine() - before; n > 3*b.cfg.MaxHandshakes {
-			t.Errorf("%d goroutines serve them", n)
+			t.Errorf("%d goroutines serve the junk connections, want at most 3*MaxHandshakes", n)
 		}
 		time.Sleep(slowHandshakeTimeout + 1)
-		a.connectTo(b.info) // though they all wait for more
+		a.connectTo(b.info) // succeeds although the junk connections are still pending
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if b.incoming.total != 1 || len(b.incoming.handshakes) != 0 || len(b.incoming.sites) != 1 {
-			t.Errorf("left behind: %d connections", b.incoming.total)
+			t.Errorf("%d connections are left, want 1 and no handshakes", b.incoming.total)
 		}
 	})
 }
 
-// Handshakes that begin well and never go on do not keep others out either.
+// TestHalfHandshakes checks that valid handshakes that are never completed do not keep other peers
+// out.
 func TestHalfHandshakes(t *testing.T) {
 	inBubble(t, func(t *testing.T, a, b *node) {
 		at := targets(b.info)[0]
@@ -257,19 +262,19 @@ func TestHalfHandshakes(t *testing.T) {
 		}
 		synctest.Wait()
 		if n := len(b.incoming.handshakes); n == 0 || n > b.cfg.MaxHandshakes {
-			t.Errorf("%d handshakes wait", n)
+			t.Errorf("%d pending handshakes, want 1 to MaxHandshakes", n)
 		}
 		time.Sleep(slowHandshakeTimeout + 1)
 		a.connectTo(b.info)
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if b.incoming.total != 1 || len(b.incoming.handshakes) != 0 {
-			t.Errorf("left behind: %d connections", b.incoming.total)
+			t.Errorf("%d connections are left, want 1 and no handshakes", b.incoming.total)
 		}
 	})
 }
 
-// The same on real sockets, as many as a busy router has.
+// TestManySessions opens as many sessions as a busy router has, on real sockets.
 func TestManySessions(t *testing.T) {
 	const clients = 50
 	b := start(t, nil)
@@ -287,7 +292,7 @@ func TestManySessions(t *testing.T) {
 		next(t, b.got)
 	}
 	if n := len(b.Peers()); n != clients {
-		t.Errorf("%d sessions", n)
+		t.Errorf("%d sessions, want %d", n, clients)
 	}
 }
 
@@ -305,18 +310,19 @@ func TestBandwidth(t *testing.T) {
 				next(t, b.got)
 			}
 			if rate := 200_000 / time.Since(began).Seconds(); rate < 45_000 || rate > 55_000 {
-				t.Errorf("%+v: %.0f bytes a second", c, rate)
+				t.Errorf("limits %+v: rate = %.0f bytes/s, want 45000 to 55000", c, rate)
 			}
 		})
 	}
 }
 
-// Without Private no connection goes to an address that is not public, or comes from one.
+// TestPublicNetworkHasPublicAddresses checks that, without Private, no connection goes to or comes
+// from a non-public address.
 func TestPublicNetworkHasPublicAddresses(t *testing.T) {
 	public := func(c *Config) { c.Private = false }
 	a, b := start(t, public), start(t, public)
 	if err := a.Send(b.info, message("x")); !errors.Is(err, ErrNoAddress) || a.Reachable(b.info) {
-		t.Errorf("sent to %v: %v", b.Ports(), err)
+		t.Errorf("Send to %v = %v, want ErrNoAddress", b.Ports(), err)
 	}
 	conn, err := net.Dial("tcp", b.Ports()[0].String())
 	if err != nil {
@@ -324,10 +330,10 @@ func TestPublicNetworkHasPublicAddresses(t *testing.T) {
 	}
 	defer conn.Close()
 	if _, err := conn.Read(make([]byte, 1)); err == nil {
-		t.Error("an answer")
+		t.Error("a connection from loopback received data, want it closed")
 	}
 	if s := b.Stats(); s.Refused != 1 {
-		t.Errorf("%+v", s)
+		t.Errorf("Stats = %+v, want 1 refused", s)
 	}
 }
 
@@ -339,47 +345,49 @@ func TestIsPublic(t *testing.T) {
 		"8.8.8.8": true, "30.11.21.1": true, "2a00:1450::1": true,
 	} {
 		if got := IsPublic(netip.MustParseAddr(address)); got != want {
-			t.Errorf("IsPublic(%s) = %v", address, got)
+			t.Errorf("IsPublic(%s) = %v, want %v", address, got, want)
 		}
 	}
 	if IsPublic(netip.Addr{}) {
-		t.Error("no address is public")
+		t.Error("IsPublic of the zero Addr = true, want false")
 	}
 }
 
-// One address gets a share of the connections, and none after many bad handshakes.
+// TestAdmit checks that one address gets only a share of the connections, and none after many
+// failed handshakes.
 func TestAdmit(t *testing.T) {
 	tr := &Transport{cfg: Config{MaxIncoming: 100, MaxHandshakes: 50, MaxPerAddress: 3}}
 	one, same, other := netip.MustParseAddr("2a00:1::1"), netip.MustParseAddr("2a00:1::ffff:1"), netip.MustParseAddr("2a00:2::1")
-	var ended []func(error)
+	var callbacks []func(error)
 	for i, want := range []bool{true, true, true, false} {
 		established, ok := tr.admit(&memconn.Conn{}, []netip.Addr{one, same}[i%2])
 		if ok != want {
-			t.Fatalf("connection %d: %v", i, ok)
+			t.Fatalf("connection %d admitted: %v, want %v", i, ok, want)
 		}
-		ended = append(ended, established)
+		callbacks = append(callbacks, established)
 	}
 	if _, ok := tr.admit(&memconn.Conn{}, other); !ok {
-		t.Error("another site has no place")
+		t.Error("a connection from another site was refused")
 	}
-	for _, established := range ended[:3] {
+	for _, established := range callbacks[:3] {
 		established(nil)
 		tr.incoming.leave(one)
 	}
 	for range maxFailures {
 		established, ok := tr.admit(&memconn.Conn{}, one)
 		if !ok {
-			t.Fatal("refused too early")
+			t.Fatal("refused before maxFailures failed handshakes")
 		}
 		established(errHandshake)
 		tr.incoming.leave(one)
 	}
 	if _, ok := tr.admit(&memconn.Conn{}, same); ok {
-		t.Error("admitted after many bad handshakes")
+		t.Error("admitted after maxFailures failed handshakes")
 	}
 }
 
-// Targets come from what others publish, and from what we do.
+// TestTargets checks which addresses are dialed, given the peer's published addresses and the
+// router's own.
 func TestTargets(t *testing.T) {
 	k, err := GenerateKeys()
 	if err != nil {
@@ -396,7 +404,7 @@ func TestTargets(t *testing.T) {
 	var hosts []netip.AddrPort
 	for _, a := range targets(ri) {
 		if !bytes.Equal(a.static, k.Static.PublicKey().Bytes()) {
-			t.Errorf("static key %x", a.static)
+			t.Errorf("target's static key = %x, want the published one", a.static)
 		}
 		hosts = append(hosts, a.host)
 	}
@@ -408,7 +416,7 @@ func TestTargets(t *testing.T) {
 		ipv4, ipv6 bool
 	}{{k.Address(v4), true, false}, {k.Address(v6), false, true}, {k.HiddenAddress(true, true), true, true}, {k.HiddenAddress(false, true), false, true}} {
 		if ipv4, ipv6 := versions(&i2p.RouterInfo{Addresses: []i2p.RouterAddress{c.address}}); ipv4 != c.ipv4 || ipv6 != c.ipv6 {
-			t.Errorf("connects by IPv4 %v, IPv6 %v with %v", ipv4, ipv6, c.address)
+			t.Errorf("versions with %v = IPv4 %v, IPv6 %v; want %v, %v", c.address, ipv4, ipv6, c.ipv4, c.ipv6)
 		}
 	}
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 )
 
-// A queue gives the messages in their order, without the expired ones, in frames
-// that i2pd takes, and never holds more than its bounds.
+// TestQueue checks that a queue returns messages in order, drops expired ones, builds frames that
+// i2pd accepts, and never exceeds its limits.
 func TestQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var expired atomic.Uint64
@@ -40,20 +40,20 @@ func TestQueue(t *testing.T) {
 					want = live
 					if f == nil {
 						if len(want) > 0 {
-							t.Fatalf("seed %d: %d messages are lost", seed, len(want))
+							t.Fatalf("seed %d: pop = nil, but %d messages should be queued", seed, len(want))
 						}
 						break
 					}
 					if n := len(f.b) - lengthSize; n > maxFrame-frameEnd || f.messages > 1 && n > 18<<10 {
-						t.Fatalf("seed %d: a frame of %d messages has %d bytes", seed, f.messages, n)
+						t.Fatalf("seed %d: a frame of %d messages has %d bytes, which is too large", seed, f.messages, n)
 					}
 					for rest := f.b[lengthSize:]; len(rest) > 0; want = want[1:] {
 						_, data, next, err := nextBlock(rest)
 						if err != nil || len(want) == 0 {
-							t.Fatalf("seed %d: %v, %d wanted", seed, err, len(want))
+							t.Fatalf("seed %d: nextBlock error %v with %d messages expected", seed, err, len(want))
 						}
 						if m, err := i2np.ParseShort(data); err != nil || !reflect.DeepEqual(m, want[0]) {
-							t.Fatalf("seed %d: got %v %v, %v", seed, m.ID, m.Expires, err)
+							t.Fatalf("seed %d: popped message %v expiring %v, error %v; want the oldest unexpired one", seed, m.ID, m.Expires, err)
 						}
 						rest = next
 					}
@@ -72,37 +72,38 @@ func TestQueue(t *testing.T) {
 						want = append(want, m)
 						size += messageHeader + n
 					} else if !errors.Is(err, ErrFull) || len(want) < 50 && size+n+messageHeader <= 100_000 {
-						t.Fatalf("seed %d: %d messages of %d bytes wait: %v", seed, len(want), size, err)
+						t.Fatalf("seed %d: push with %d messages of %d bytes queued = %v, want nil", seed, len(want), size, err)
 					}
 				}
 				if q.messages > 50 || q.bytes > 100_000 {
-					t.Fatalf("seed %d: %d messages of %d bytes wait", seed, q.messages, q.bytes)
+					t.Fatalf("seed %d: %d messages of %d bytes are queued, want at most 50 and 100000", seed, q.messages, q.bytes)
 				}
 			}
 			q.clear()
 		}
 		if expired.Load() == 0 {
-			t.Error("none expired")
+			t.Error("no message expired, want the test to cover expiry")
 		}
 	})
 }
 
-// The largest message passes, one byte more does not.
+// TestLargestMessage checks that a body of MaxBody bytes is delivered, and a larger one refused.
 func TestLargestMessage(t *testing.T) {
 	a, b := start(t, nil), start(t, nil)
 	body := make([]byte, MaxBody+1)
 	if err := a.Send(b.info, i2np.New(i2np.TypeData, body)); !errors.Is(err, ErrTooLong) {
-		t.Errorf("too long: %v", err)
+		t.Errorf("Send of MaxBody+1 bytes = %v, want ErrTooLong", err)
 	}
 	if err := a.Send(b.info, i2np.New(i2np.TypeData, body[:MaxBody])); err != nil {
 		t.Fatal(err)
 	}
 	if m := next(t, b.got); len(m.Body) != MaxBody {
-		t.Errorf("%d bytes came", len(m.Body))
+		t.Errorf("received %d bytes, want MaxBody", len(m.Body))
 	}
 }
 
-// Urgent messages fit into a full queue, within a bound, and leave it first.
+// TestQueueUrgent checks that a limited number of urgent messages fit into a full queue, and leave
+// it first.
 func TestQueueUrgent(t *testing.T) {
 	q := &queue{maxMessages: 80, maxBytes: 1 << 20, expired: new(atomic.Uint64)}
 	m := i2np.New(i2np.TypeTunnelData, make([]byte, 1028))

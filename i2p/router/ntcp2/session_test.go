@@ -14,8 +14,8 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 )
 
-// A session without traffic ends after two minutes or so; the next message makes
-// another one.
+// TestIdle checks that an idle session closes after about two minutes, and that the next message
+// opens a new one.
 func TestIdle(t *testing.T) {
 	inBubble(t, func(t *testing.T, a, b *node) {
 		a.connectTo(b.info)
@@ -26,22 +26,23 @@ func TestIdle(t *testing.T) {
 			next(t, b.got)
 		}
 		if len(a.closed)+len(b.closed) > 0 {
-			t.Fatalf("a session in use ended after %v", time.Since(began))
+			t.Fatalf("an active session closed after %v", time.Since(began))
 		}
 		began = time.Now()
 		err, other := <-a.closed, <-b.closed
 		if took := time.Since(began); took < 115*time.Second || took > 155*time.Second {
-			t.Errorf("ended after %v", took)
+			t.Errorf("the idle session closed after %v, want 115s to 155s", took)
 		}
-		if told := (*TerminatedError)(nil); err == errIdle && (!errors.As(other, &told) || told.Reason != byte(reasonIdle)) {
-			t.Errorf("the peer was told %v", other)
+		if terminated := (*TerminatedError)(nil); err == errIdle && (!errors.As(other, &terminated) || terminated.Reason != byte(reasonIdle)) {
+			t.Errorf("the peer's close error = %v, want reasonIdle", other)
 		}
 		a.Send(b.info, message("again"))
 		next(t, b.got)
 	})
 }
 
-// Our RouterInfo and the time go out again every 25 to 50 minutes.
+// TestInfoIsSentAgain checks that the RouterInfo and the time are sent again every 25 to 50
+// minutes.
 func TestInfoIsSentAgain(t *testing.T) {
 	inBubble(t, func(t *testing.T, a, b *node) {
 		a.connectTo(b.info)
@@ -55,15 +56,16 @@ func TestInfoIsSentAgain(t *testing.T) {
 			next(t, b.got)
 		}
 		if took := time.Since(began); took < 25*time.Minute || took > 52*time.Minute {
-			t.Errorf("sent after %v", took)
+			t.Errorf("RouterInfo resent after %v, want 25m to 52m", took)
 		}
 		if ri := next(t, b.learnt); !ri.Published.Equal(newer.Published) {
-			t.Errorf("learned the RouterInfo of %v", ri.Published)
+			t.Errorf("learned a RouterInfo published at %v, want %v", ri.Published, newer.Published)
 		}
 	})
 }
 
-// A scanner gets no byte from the port, and can't tell by the time what was wrong.
+// TestProbes checks that a scanner receives no data from the port, and cannot infer from the timing
+// what was wrong.
 func TestProbes(t *testing.T) {
 	inBubble(t, func(t *testing.T, a, b *node) {
 		junk := make([]byte, 1000)
@@ -74,23 +76,23 @@ func TestProbes(t *testing.T) {
 			conn := b.dialled()
 			conn.Write(junk[:size])
 			if got, _ := io.ReadAll(conn); len(got) > 0 {
-				t.Errorf("%d bytes were answered by %d", size, len(got))
+				t.Errorf("a probe of %d bytes got a reply of %d bytes, want none", size, len(got))
 			}
 			took := time.Since(began)
 			if took > 40*time.Second || size < helloSize && took < 10*time.Second {
-				t.Errorf("after %d bytes the connection ended after %v", size, took)
+				t.Errorf("a probe of %d bytes was disconnected after %v, want at most 40s, and at least 10s for an incomplete hello", size, took)
 			}
 			times = append(times, took)
 		}
 		if times[0] == times[1] && times[1] == times[2] {
-			t.Errorf("always the same time: %v", times)
+			t.Errorf("disconnect delays = %v, want them to vary", times)
 		}
 		a.connectTo(b.info)
 	})
 }
 
-// A peer whose message 1 proves that it knows the router, but is not as it should
-// be, gets no answer either.
+// TestRefusedRequests checks that an invalid or replayed message 1 gets no reply, even though it
+// proves knowledge of the router's keys.
 func TestRefusedRequests(t *testing.T) {
 	inBubble(t, func(t *testing.T, _, b *node) {
 		for name, change := range map[string]func(*stock){
@@ -100,7 +102,7 @@ func TestRefusedRequests(t *testing.T) {
 			s := newStock(t, b)
 			change(s)
 			if _, err := s.initiate(b.info); !errors.Is(err, errSilence) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: initiate = %v, want errSilence", name, err)
 			}
 		}
 		s := newStock(t, b)
@@ -108,15 +110,16 @@ func TestRefusedRequests(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		again := b.dialled()
-		again.Write(s.said.Hello)
-		if got, _ := io.ReadAll(again); len(got) > 0 {
-			t.Errorf("a replayed message was answered by %d bytes", len(got))
+		replay := b.dialled()
+		replay.Write(s.transcript.Hello)
+		if got, _ := io.ReadAll(replay); len(got) > 0 {
+			t.Errorf("a replayed message got a reply of %d bytes, want none", len(got))
 		}
 	})
 }
 
-// A peer whose clock is off learns the time from us, and no more.
+// TestClockOfPeer checks that a peer with a skewed clock learns the correct time, but gets no
+// session.
 func TestClockOfPeer(t *testing.T) {
 	inBubble(t, func(t *testing.T, _, b *node) {
 		for _, off := range []time.Duration{-2 * time.Minute, 2 * time.Minute} {
@@ -124,16 +127,17 @@ func TestClockOfPeer(t *testing.T) {
 			s.request.clock = time.Now().Add(off)
 			created, err := s.initiate(b.info)
 			if d := time.Until(created.clock).Abs(); d > time.Second {
-				t.Errorf("message 2 is %v off (%v)", d, err)
+				t.Errorf("the clock in message 2 is off by %v, want at most 1s (error: %v)", d, err)
 			}
 			if _, err := s.read(); err == nil || len(b.learnt) > 0 {
-				t.Error("there is a session")
+				t.Error("a session was established despite the clock skew")
 			}
 		}
 	})
 }
 
-// Sessions by a RouterInfo that stock routers refuse end with their reasons.
+// TestRefusedInfo checks that a RouterInfo that stock routers would refuse terminates the session
+// with the same reason as they give.
 func TestRefusedInfo(t *testing.T) {
 	inBubble(t, func(t *testing.T, a, b *node) {
 		s := newStock(t, b)
@@ -154,17 +158,17 @@ func TestRefusedInfo(t *testing.T) {
 			if _, err := s.initiate(b.info); err != nil {
 				t.Fatal(err)
 			}
-			if got := s.reasonOf(); got != c.want {
-				t.Errorf("ended with reason %d, want %d", got, c.want)
+			if got := s.terminationReason(); got != c.want {
+				t.Errorf("termination reason = %d, want %d", got, c.want)
 			}
 		}
 		if len(b.learnt) > 0 || len(b.Peers()) > 0 {
-			t.Error("one was taken")
+			t.Error("an invalid RouterInfo was accepted")
 		}
 	})
 }
 
-// After a frame that can't be read the session ends, but not at once.
+// TestBadFrame checks that an unreadable frame terminates the session, after a delay.
 func TestBadFrame(t *testing.T) {
 	inBubble(t, func(t *testing.T, _, b *node) {
 		s := newStock(t, b)
@@ -174,19 +178,20 @@ func TestBadFrame(t *testing.T) {
 		next(t, b.learnt)
 		s.send(message("good").AppendShort([]byte{blockMessage, 0, 13}))
 		next(t, b.got)
-		junk := make([]byte, lengthSize+maxFrame) // enough for any length that it begins with
+		junk := make([]byte, lengthSize+maxFrame) // long enough for any length prefix
 		rand.Read(junk)
 		s.conn.Write(junk)
-		if got := s.reasonOf(); got != reasonFrame {
-			t.Errorf("ended with reason %d", got)
+		if got := s.terminationReason(); got != reasonFrame {
+			t.Errorf("termination reason = %d, want reasonFrame", got)
 		}
 		if err := next(t, b.closed); err != errFrame {
-			t.Errorf("closed with %v", err)
+			t.Errorf("close error = %v, want errFrame", err)
 		}
 	})
 }
 
-// The reason for an end is told even if messages wait for bandwidth.
+// TestBadFrameWhileSending checks that the termination reason is sent even if messages are waiting
+// for bandwidth.
 func TestBadFrameWhileSending(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := start(t, func(c *Config) { c.Listen, c.BytesOut = nil, 1000 })
@@ -196,21 +201,21 @@ func TestBadFrameWhileSending(t *testing.T) {
 			t.Fatal(err)
 		}
 		ri := next(t, b.learnt)
-		synctest.Wait() // until the session counts
+		synctest.Wait() // wait until the session is registered
 		for range 100 {
 			b.Send(ri, message(string(make([]byte, 1000))))
 		}
 		junk := make([]byte, lengthSize+maxFrame)
 		rand.Read(junk)
 		s.conn.Write(junk)
-		if got := s.reasonOf(); got != reasonFrame {
-			t.Errorf("ended with reason %d", got)
+		if got := s.terminationReason(); got != reasonFrame {
+			t.Errorf("termination reason = %d, want reasonFrame", got)
 		}
 	})
 }
 
-// A slow peer gets frames that stock routers take, and no message that had expired
-// before it left.
+// TestSlowPeer checks that a slow peer receives frames that stock routers accept, and no message
+// that expired before it was sent.
 func TestSlowPeer(t *testing.T) {
 	inBubble(t, func(t *testing.T, _, b *node) {
 		s := newStock(t, b)
@@ -218,11 +223,11 @@ func TestSlowPeer(t *testing.T) {
 			t.Fatal(err)
 		}
 		ri := next(t, b.learnt)
-		synctest.Wait()                                        // until the session counts
-		const rate = 60_000                                    // bytes a second
-		const onTheWay = (256 + 64) << 10 * time.Second / rate // memconn's buffer, and a frame
+		synctest.Wait()                                          // wait until the session is registered
+		const rate = 60_000                                      // bytes per second
+		const maxTransit = (256 + 64) << 10 * time.Second / rate // time to drain memconn's buffer and one frame
 		random := mathrand.New(mathrand.NewPCG(1, 2))
-		taken := 0
+		accepted := 0
 		go func() {
 			for range 5000 {
 				size := 1028
@@ -232,7 +237,7 @@ func TestSlowPeer(t *testing.T) {
 				m := message(string(make([]byte, size)))
 				m.Expires = time.Now().Add(time.Duration(1+random.IntN(8)) * time.Second)
 				if b.Send(ri, m) == nil {
-					taken++
+					accepted++
 				}
 				time.Sleep(10 * time.Millisecond)
 			}
@@ -250,8 +255,8 @@ func TestSlowPeer(t *testing.T) {
 			}
 			for _, data := range blocks[blockMessage] {
 				m, _ := i2np.ParseShort(data)
-				if time.Since(m.Expires) > onTheWay+time.Second {
-					t.Errorf("a message came %v late", time.Since(m.Expires))
+				if time.Since(m.Expires) > maxTransit+time.Second {
+					t.Errorf("a message arrived %v after it expired", time.Since(m.Expires))
 				}
 				if m.Type == i2np.TypeData {
 					got++
@@ -259,13 +264,14 @@ func TestSlowPeer(t *testing.T) {
 				time.Sleep(time.Duration(len(data)) * time.Second / rate)
 			}
 		}
-		if expired := int(b.Stats().Expired); got+expired != taken || got < 500 || expired == 0 {
-			t.Errorf("%d messages came and %d expired of %d", got, expired, taken)
+		if expired := int(b.Stats().Expired); got+expired != accepted || got < 500 || expired == 0 {
+			t.Errorf("%d messages arrived and %d expired, of %d accepted; want them to add up, with at least 500 arrived and some expired", got, expired, accepted)
 		}
 	})
 }
 
-// Messages that a peer does not read are bounded, expire, and end the session at last.
+// TestPeerThatStopsReading checks that the messages queued for a peer that does not read are
+// bounded and expire, and that the session eventually closes.
 func TestPeerThatStopsReading(t *testing.T) {
 	inBubble(t, func(t *testing.T, _, b *node) {
 		s := newStock(t, b)
@@ -273,7 +279,7 @@ func TestPeerThatStopsReading(t *testing.T) {
 			t.Fatal(err)
 		}
 		ri := next(t, b.learnt)
-		synctest.Wait() // until the session counts
+		synctest.Wait() // wait until the session is registered
 		full := func() (sent int) {
 			for b.Send(ri, message(string(make([]byte, 1000)))) == nil {
 				sent++
@@ -283,17 +289,17 @@ func TestPeerThatStopsReading(t *testing.T) {
 		}
 		const inKernel = 256 + 17 // memconn's buffer, and a frame
 		if n := full(); n < 249 || n > 249+inKernel {
-			t.Errorf("%d messages were taken", n)
+			t.Errorf("%d messages were accepted, want 249 plus at most the connection's buffer", n)
 		}
 		if n := full(); n != 0 {
-			t.Errorf("%d more were taken", n)
+			t.Errorf("%d more messages were accepted by a full queue, want 0", n)
 		}
 		time.Sleep(12 * time.Second)
 		if n := full(); n != 249 || b.Stats().Expired != 249 {
-			t.Errorf("%d were taken after %d had expired", n, b.Stats().Expired)
+			t.Errorf("%d messages were accepted after %d had expired, want 249 and 249", n, b.Stats().Expired)
 		}
 		if err := <-b.closed; err == nil || time.Since(s.request.clock) > time.Minute {
-			t.Errorf("closed after %v: %v", time.Since(s.request.clock), err)
+			t.Errorf("closed after %v with %v, want an error within a minute", time.Since(s.request.clock), err)
 		}
 	})
 }

@@ -18,8 +18,7 @@ import (
 	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
-// inBubble runs a test with two nodes that are connected through memory, in a time
-// of its own.
+// inBubble runs a test on virtual time, with two nodes that are connected in memory.
 func inBubble(t *testing.T, test func(t *testing.T, a, b *node)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -30,7 +29,7 @@ func inBubble(t *testing.T, test func(t *testing.T, a, b *node)) {
 	})
 }
 
-// link has from connect to the node to, whatever the address.
+// link makes all of from's dials reach to, regardless of the address.
 func link(from, to *node) {
 	to.info = to.sign(time.Now(), to.cfg.Keys.Address(netip.MustParseAddrPort("127.0.0.1:1")))
 	from.connect = func(context.Context, netip.Addr, netip.AddrPort) (net.Conn, error) { return to.dialled(), nil }
@@ -43,18 +42,18 @@ func (n *node) dialled() *memconn.Conn {
 	return client
 }
 
-// A stock is a router played by a test, byte for byte. Like i2pd it ends the
-// connection at whatever it would not take, but with an error that the test sees.
+// A stock is a stock router simulated by the test, byte for byte. Like i2pd, it rejects anything
+// invalid, but with an error that the test can see.
 type stock struct {
-	*node    // has its keys only
-	conn     net.Conn
-	tx, rx   direction
-	request  options // of the first message that it sends
-	infoSent *i2p.RouterInfo
-	said     transcript
+	*node      // used only for its keys
+	conn       net.Conn
+	tx, rx     direction
+	request    options // options of the first message that it sends
+	infoSent   *i2p.RouterInfo
+	transcript transcript
 }
 
-// A transcript is what a handshake needed and said.
+// A transcript holds the inputs and messages of a handshake.
 type transcript struct {
 	Clock             int64    // in message 1
 	Ephemeral, Static hexBytes // private keys of the initiator
@@ -80,9 +79,9 @@ func newStock(t *testing.T, to *node) *stock {
 	}
 }
 
-var errSilence = errors.New("the connection ended without an answer")
+var errSilence = errors.New("connection closed without a reply")
 
-// initiate does the handshake, and returns the options of message 2.
+// initiate performs the handshake, and returns the options of message 2.
 func (s *stock) initiate(to *i2p.RouterInfo) (created options, err error) {
 	ephemeral, err := newEphemeral()
 	if err != nil {
@@ -96,7 +95,7 @@ func (s *stock) initiate(to *i2p.RouterInfo) (created options, err error) {
 	if err != nil {
 		return created, err
 	}
-	s.said = transcript{Clock: s.request.clock.Unix(), Ephemeral: ephemeral.Bytes(), Static: s.cfg.Keys.Static.Bytes(), Hello: hello}
+	s.transcript = transcript{Clock: s.request.clock.Unix(), Ephemeral: ephemeral.Bytes(), Static: s.cfg.Keys.Static.Bytes(), Hello: hello}
 	if _, err = s.conn.Write(hello); err != nil {
 		return created, err
 	}
@@ -112,17 +111,17 @@ func (s *stock) initiate(to *i2p.RouterInfo) (created options, err error) {
 		return created, err
 	}
 	h.readPadding(padding)
-	s.said.Created = append(b, padding...)
-	if s.said.Confirm, err = h.confirm(s.cfg.Keys.Static, payload); err != nil {
+	s.transcript.Created = append(b, padding...)
+	if s.transcript.Confirm, err = h.confirm(s.cfg.Keys.Static, payload); err != nil {
 		return created, err
 	}
-	_, err = s.conn.Write(s.said.Confirm)
+	_, err = s.conn.Write(s.transcript.Confirm)
 	s.tx, s.rx = h.directions()
 	return created, err
 }
 
-// respond does the other side's part of the handshake on a new connection. clock is
-// what message 2 says.
+// respond performs the responder's side of the handshake on a new connection. clock is the time to
+// send in message 2.
 func (s *stock) respond(conn net.Conn, clock time.Time) error {
 	s.conn = conn
 	own := s.cfg.Keys
@@ -167,8 +166,7 @@ func (s *stock) send(blocks []byte) {
 	}
 }
 
-// read returns the blocks of the next frame, by kind, after the checks that stock
-// routers do.
+// read returns the blocks of the next frame by type, after the checks that stock routers make.
 func (s *stock) read() (map[byte][][]byte, error) {
 	var length [lengthSize]byte
 	if _, err := io.ReadFull(s.conn, length[:]); err != nil {
@@ -189,11 +187,11 @@ func (s *stock) read() (map[byte][][]byte, error) {
 			return nil, err
 		}
 		if len(blocks[blockPadding]) > 0 {
-			return nil, errors.New("something follows the padding")
+			return nil, errors.New("block after the padding")
 		}
 		if kind == blockMessage {
 			if _, err := i2np.ParseShort(data); err != nil || len(data) > 62708 {
-				return nil, errors.New("a message that i2pd drops")
+				return nil, errors.New("message that i2pd would drop")
 			}
 		}
 		blocks[kind] = append(blocks[kind], data)
@@ -202,17 +200,17 @@ func (s *stock) read() (map[byte][][]byte, error) {
 	return blocks, nil
 }
 
-// reasonOf reads on until the session ends, and returns the reason that was given.
-func (s *stock) reasonOf() reason {
+// terminationReason reads until the session terminates, and returns the reason that was given.
+func (s *stock) terminationReason() reason {
 	s.t.Helper()
 	for {
 		blocks, err := s.read()
 		if err != nil {
-			s.t.Fatalf("the session ended without a reason: %v", err)
+			s.t.Fatalf("the session closed without a termination block: %v", err)
 		}
 		if end := blocks[blockTermination]; len(end) > 0 {
 			if _, err := s.read(); !errors.Is(err, io.EOF) {
-				s.t.Errorf("after its end: %v", err)
+				s.t.Errorf("read after the termination block = %v, want EOF", err)
 			}
 			return reason(end[0][terminationSize-1])
 		}

@@ -21,7 +21,8 @@ func (w *world) add(t testing.TB, n int, format, caps string) (added []i2p.Hash)
 	return added
 }
 
-// Routers that the other hops cannot reach, or that claim to be slow, are not chosen.
+// TestUnsuitableHops checks that routers that the other hops cannot reach, or that claim to be
+// slow, are not chosen.
 func TestUnsuitableHops(t *testing.T) {
 	w := newWorld(t, 100, nil)
 	w.config.Reachable = func(ri *i2p.RouterInfo) bool { return !strings.Contains(ri.Addresses[0].Options["host"], ":") }
@@ -38,18 +39,20 @@ func TestUnsuitableHops(t *testing.T) {
 			}
 		}
 	}
-	choose(t, newWorld(t, 10, i2p.Mapping{"caps": "LR"}), Request{Length: 3}) // unless all are slow
+	choose(t, newWorld(t, 10, i2p.Mapping{"caps": "LR"}), Request{Length: 3}) // slow routers are chosen if there are no others
 }
 
-// With SSU2 off, an SSU2 address is a claim that no connection of ours would check.
+// TestUncheckedAddress checks that an SSU2 address does not count with SSU2 off, since no
+// connection would verify it.
 func TestUncheckedAddress(t *testing.T) {
 	ri := newRouter(t, "1.2.3.4", nil)
 	if ri.Addresses[0].Style = "SSU2"; eligible(ri, false) || !eligible(ri, true) {
-		t.Error("a router with only an SSU2 address must be eligible exactly if we use SSU2")
+		t.Error("a router with only an SSU2 address must be eligible if and only if SSU2 is enabled")
 	}
 }
 
-// A peer's network is where it connects from, not what it writes into an address that was never dialed.
+// TestClaimedNetwork checks that a peer's network is the one that it connects from, not one that it
+// claims in an address that was never dialed.
 func TestClaimedNetwork(t *testing.T) {
 	w := newWorld(t, 4, nil)
 	for _, ri := range w.routers {
@@ -59,7 +62,7 @@ func TestClaimedNetwork(t *testing.T) {
 	from := map[i2p.Hash]netip.Addr{liar: netip.MustParseAddr("99.1.0.1"), honest: netip.MustParseAddr("1.2.7.7")}
 	w.config.SSU2, w.config.Remote = true, func(h i2p.Hash) (netip.Addr, bool) { return from[h], from[h].IsValid() }
 	if fast := w.Fast(); len(fast) != 3 || slices.Contains(fast, liar) {
-		t.Errorf("%d fast peers, the liar among them: %v", len(fast), slices.Contains(fast, liar))
+		t.Errorf("%d fast peers, liar included: %v; want 3 without the liar", len(fast), slices.Contains(fast, liar))
 	}
 }
 
@@ -72,7 +75,8 @@ func TestProvenPeersComeFirst(t *testing.T) {
 	}
 }
 
-// Many identities in one network get few places, however well they perform.
+// TestOneNetwork checks that many identities in one network are rarely chosen, however well they
+// perform.
 func TestOneNetwork(t *testing.T) {
 	for identities, wantFast := range map[int]int{5: 1, 200: 0} {
 		w := newWorld(t, 200, nil)
@@ -86,11 +90,11 @@ func TestOneNetwork(t *testing.T) {
 		for i := range 2000 {
 			hops := choose(t, w, Request{Length: 3, Listed: true, Key: [32]byte{byte(i), byte(i >> 8)}})
 			if neighbours, gateways = neighbours+count(hops[:1]), gateways+count(hops[2:]); count(hops) > 1 {
-				t.Fatal("two hops of one network")
+				t.Fatal("a tunnel has two hops in one network")
 			}
 		}
 		if count(w.Fast()) != wantFast || neighbours > 100*wantFast || gateways > 60 {
-			t.Errorf("%d identities: %d fast, neighbour of %d and gateway of %d in 2000 tunnels", identities, count(w.Fast()), neighbours, gateways)
+			t.Errorf("%d identities: %d fast, neighbour in %d and gateway in %d of 2000 tunnels; want them rarely chosen", identities, count(w.Fast()), neighbours, gateways)
 		}
 	}
 }
@@ -103,12 +107,13 @@ func TestStrictNeverRelaxes(t *testing.T) {
 		w.config.Strict = true
 		w.Reload()
 		if _, err := w.Choose(Request{Length: 3}); !errors.Is(err, ErrTooFew) {
-			t.Errorf("%v, want ErrTooFew", err)
+			t.Errorf("Choose = %v, want ErrTooFew", err)
 		}
 	}
 }
 
-// When every peer has failed, they are tried again; unconfirmed failures can be undone.
+// TestForgive checks that peers are tried again when all have failed, and that unconfirmed failures
+// can be undone.
 func TestForgive(t *testing.T) {
 	w := newWorld(t, 0, nil)
 	all := w.add(t, 10, "50.%d.0.1", "XR")
@@ -136,7 +141,7 @@ func TestProfilesAge(t *testing.T) {
 	}
 	w.clock = w.clock.Add(profileLifetime)
 	if w.Declined(i2p.Hash{2}); w.profiles[refuser] != nil {
-		t.Error("an old profile stays in memory")
+		t.Error("an expired profile is still in memory")
 	}
 }
 

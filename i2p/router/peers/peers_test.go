@@ -11,7 +11,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// world is a table over made-up routers, each in a network of its own, with a clock.
+// A world is a Table of fake routers, each in its own network, with a manual clock.
 type world struct {
 	*Table
 	routers []*i2p.RouterInfo
@@ -61,8 +61,8 @@ func choose(t testing.TB, w *world, r Request) []i2p.Hash {
 	return list
 }
 
-// Over many tunnels of a pool the hop next to us and the far end are never the same
-// peers, and few of all stand next to us; another pool has others there.
+// TestPlaces checks that, over many tunnels of a pool, no peer takes more than one position, and
+// that only a few peers are neighbours. Another pool must have other neighbours.
 func TestPlaces(t *testing.T) {
 	w := newWorld(t, 400, nil)
 	places := func(key byte) (near, middle, far map[i2p.Hash]bool) {
@@ -76,16 +76,16 @@ func TestPlaces(t *testing.T) {
 	near, middle, far := places(1)
 	for hash := range near {
 		if middle[hash] || far[hash] {
-			t.Fatal("a peer stands at two places of a pool's tunnels")
+			t.Fatal("a peer takes two positions in a pool's tunnels")
 		}
 	}
 	for hash := range far {
 		if middle[hash] {
-			t.Fatal("a peer stands at two places of a pool's tunnels")
+			t.Fatal("a peer takes two positions in a pool's tunnels")
 		}
 	}
 	if len(near) > maxFast/2 {
-		t.Errorf("%d peers stand next to us, of %d fast ones", len(near), maxFast)
+		t.Errorf("%d peers are neighbours, want at most half of %d fast ones", len(near), maxFast)
 	}
 	other, _, _ := places(2)
 	same := 0
@@ -99,7 +99,8 @@ func TestPlaces(t *testing.T) {
 	}
 }
 
-// Gateways in a LeaseSet are as many as there are peers, and yet none ever stands next to us.
+// TestListedEnds checks that the gateways in a LeaseSet are drawn from nearly all peers, but are
+// never neighbours in another tunnel.
 func TestListedEnds(t *testing.T) {
 	for _, length := range []int{2, 3} {
 		w := newWorld(t, 400, nil)
@@ -110,30 +111,30 @@ func TestListedEnds(t *testing.T) {
 		}
 		for hash := range near {
 			if far[hash] {
-				t.Fatalf("%d hops: a gateway stands next to us in another tunnel", length)
+				t.Fatalf("%d hops: a gateway is the neighbour in another tunnel", length)
 			}
 		}
 		if len(near) > maxFast/length+10 || len(far) < 250 {
-			t.Errorf("%d hops: %d peers stand next to us, %d are gateways, of 400: want few and many", length, len(near), len(far))
+			t.Errorf("%d hops: %d neighbours and %d gateways of 400 peers, want few neighbours and at least 250 gateways", length, len(near), len(far))
 		}
 	}
 }
 
 func TestRelated(t *testing.T) {
 	w := newWorld(t, 4, nil)
-	w.routers = append(w.routers, newRouter(t, "1.0.99.1", nil)) // beside the first
+	w.routers = append(w.routers, newRouter(t, "1.0.99.1", nil)) // in the same /16 as the first
 	for range 200 {
 		hops, err := w.Choose(Request{Length: 4})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if slices.Contains(hops, w.routers[0]) && slices.Contains(hops, w.routers[4]) {
-			t.Fatal("two hops of one /16")
+			t.Fatal("a tunnel has two hops in one /16")
 		}
 	}
 	w = newWorld(t, 3, i2p.Mapping{"family": "one"})
 	if hops, err := w.Choose(Request{Length: 3}); err != nil || len(hops) != 3 {
-		t.Errorf("%d hops, %v: with nobody else the rules give way", len(hops), err)
+		t.Errorf("Choose with only one family = %d hops, %v; want the rules relaxed and 3 hops", len(hops), err)
 	}
 }
 
@@ -151,13 +152,13 @@ func TestEligible(t *testing.T) {
 		{i2p.Mapping{"router.version": "x"}, false},
 	} {
 		if got := eligible(newRouter(t, "1.2.3.4", row.options), false); got != row.want {
-			t.Errorf("%v: %v", row.options, got)
+			t.Errorf("eligible with options %v = %v, want %v", row.options, got, row.want)
 		}
 	}
 }
 
-// Peers that refuse, are silent or can't be reached are left out for a while; with
-// none better they come again. Siblings never do.
+// TestFailures checks that peers that decline or are unreachable are excluded for a while, and are
+// used again if there are no better ones. Siblings are never used.
 func TestFailures(t *testing.T) {
 	w := newWorld(t, 30, nil)
 	bad, gone, sibling := w.routers[0].Hash(), w.routers[1].Hash(), w.routers[2].Hash()
@@ -167,25 +168,26 @@ func TestFailures(t *testing.T) {
 	fast := w.Fast()
 	for _, hash := range []i2p.Hash{bad, gone, sibling} {
 		if slices.Contains(fast, hash) {
-			t.Errorf("%v is still chosen", hash)
+			t.Errorf("%v is still in the fast tier", hash)
 		}
 	}
 	w.clock = w.clock.Add(10 * time.Minute)
 	w.routers = w.routers[:3]
 	w.tiers.builtAt = time.Time{}
 	if fast = w.Fast(); !slices.Contains(fast, bad) || !slices.Contains(fast, gone) || slices.Contains(fast, sibling) {
-		t.Errorf("%d peers are left, want both that failed long ago, never a sibling", len(fast))
+		t.Errorf("%d fast peers, want both that failed long ago, and not the sibling", len(fast))
 	}
 	if _, err := w.Choose(Request{Length: 3}); !errors.Is(err, ErrTooFew) {
-		t.Errorf("%v, want ErrTooFew", err)
+		t.Errorf("Choose = %v, want ErrTooFew", err)
 	}
 }
 
-// Failures do not have all routers looked through again, of which there are thousands.
+// TestFailuresAreCheap checks that failures do not cause a rescan of all routers, of which there
+// are thousands.
 func TestFailuresAreCheap(t *testing.T) {
 	w := newWorld(t, 200, nil)
-	looked := 0
-	w.config.Routers = func() []*i2p.RouterInfo { looked++; return w.routers }
+	scans := 0
+	w.config.Routers = func() []*i2p.RouterInfo { scans++; return w.routers }
 	for range 60 {
 		hops := choose(t, w, Request{Length: 3})
 		w.Declined(hops[0])
@@ -193,18 +195,19 @@ func TestFailuresAreCheap(t *testing.T) {
 			t.Fatal("a peer that has just declined is chosen again")
 		}
 	}
-	if looked > 5 {
-		t.Errorf("looked through all routers %d times for 60 failures", looked)
+	if scans > 5 {
+		t.Errorf("scanned all routers %d times for 60 failures, want at most 5", scans)
 	}
 }
 
-// A router that knew nobody builds tunnels as soon as it knows some.
+// TestFirstPeers checks that a router that knew no peers can build tunnels as soon as it learns of
+// some.
 func TestFirstPeers(t *testing.T) {
 	w := newWorld(t, 30, nil)
 	all := w.routers
 	w.routers = nil
 	if _, err := w.Choose(Request{Length: 2}); !errors.Is(err, ErrTooFew) {
-		t.Errorf("%v, want ErrTooFew", err)
+		t.Errorf("Choose without peers = %v, want ErrTooFew", err)
 	}
 	w.routers = all
 	w.clock = w.clock.Add(time.Second)
@@ -213,7 +216,7 @@ func TestFirstPeers(t *testing.T) {
 	}
 }
 
-// The quick and reliable ones become the fast tier.
+// TestTiers checks that quick and reliable peers form the fast tier.
 func TestTiers(t *testing.T) {
 	w := newWorld(t, 100, nil)
 	for i, ri := range w.routers {
@@ -224,7 +227,7 @@ func TestTiers(t *testing.T) {
 	w.tiers.builtAt = time.Time{}
 	fast := w.Fast()
 	if !slices.Contains(fast, w.routers[0].Hash()) || slices.Contains(fast, w.routers[99].Hash()) {
-		t.Error("the quickest is not fast, or the slowest is")
+		t.Error("want the quickest peer in the fast tier, and not the slowest")
 	}
 }
 
@@ -243,18 +246,19 @@ func TestProfilesAreKept(t *testing.T) {
 	w.Accepted([]i2p.Hash{w.routers[0].Hash()}, time.Second)
 	file := filepath.Join(t.TempDir(), "peers.json")
 	if err := w.Load(file); err != nil {
-		t.Errorf("without a file: %v", err)
+		t.Errorf("Load without a file = %v, want nil", err)
 	}
 	if err := w.Save(file); err != nil {
 		t.Fatal(err)
 	}
 	again := New(w.config)
 	if err := again.Load(file); err != nil || again.profiles[w.routers[0].Hash()].Latency != time.Second {
-		t.Errorf("read back: %v, %v", again.profiles, err)
+		t.Errorf("loaded profiles = %v, %v; want the saved latency", again.profiles, err)
 	}
 }
 
-// Choosing among 10,000 routers, and choosing after a failure, when the tiers are made anew.
+// BenchmarkChoose measures choosing among 10,000 routers, both repeatedly and after a failure,
+// which rebuilds the tiers.
 func BenchmarkChoose(b *testing.B) {
 	w := newWorld(b, 10_000, nil)
 	b.Run("again", func(b *testing.B) {

@@ -12,14 +12,14 @@ import (
 	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
-// No router tries to reach another before that listens: it would not try again for minutes,
-// and on a busy machine most would be lost to each other.
+// TestStart checks that no router dials another before that one listens. It would not retry for
+// minutes, and on a busy machine most routers would lose each other.
 func TestStart(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	var said logtest.Buffer
+	var log logtest.Buffer
 	network, err := privatenet.Start(ctx, privatenet.Config{
-		Dir: t.TempDir(), Log: slog.New(slog.NewTextHandler(&said, &slog.HandlerOptions{Level: slog.LevelDebug})),
+		Dir: t.TempDir(), Log: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug})),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -32,9 +32,9 @@ func TestStart(t *testing.T) {
 	if err := r.NewPool(router.PoolConfig{}).Ready(ctx); err != nil {
 		t.Error(err)
 	}
-	for line := range strings.Lines(said.String()) {
+	for line := range strings.Lines(log.String()) {
 		if strings.Contains(line, "connection refused") {
-			t.Error(line)
+			t.Errorf("a router dialed too early: %s", line)
 		}
 	}
 }

@@ -25,7 +25,7 @@ import (
 
 const signerName = "test@example.i2p"
 
-// signer has a throw-away key.
+// signer is a throwaway signing key.
 var signer = func() *rsa.PrivateKey {
 	b, err := os.ReadFile("testdata/signer.pem")
 	if err != nil {
@@ -54,7 +54,7 @@ func routerInfo(t testing.TB, network int) *i2p.RouterInfo {
 	return ri
 }
 
-// archive is a zip file of these texts.
+// archive returns a zip file with the given contents.
 func archive(t testing.TB, files ...[]byte) []byte {
 	t.Helper()
 	var b bytes.Buffer
@@ -72,7 +72,7 @@ func archive(t testing.TB, files ...[]byte) []byte {
 	return b.Bytes()
 }
 
-// seal is a su3 file with that content, made at that time.
+// seal returns an su3 file with the given content and creation time.
 func seal(t testing.TB, content []byte, made time.Time) []byte {
 	t.Helper()
 	version := fmt.Appendf(nil, "%d\x00\x00\x00\x00\x00\x00", made.Unix())
@@ -89,30 +89,31 @@ func seal(t testing.TB, content []byte, made time.Time) []byte {
 	return append(b, signature...)
 }
 
-// serve starts a server of that file, which counts requests.
+// serve starts a server for the file, and returns it with its request counter.
 func serve(t *testing.T, file []byte, status int) (*httptest.Server, *int) {
 	t.Helper()
-	asked := new(int)
+	requests := new(int)
 	s := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		*asked++
+		*requests++
 		if r.URL.Path != "/i2pseeds.su3" || r.URL.RawQuery != "netid=99" || r.UserAgent() != "Wget/1.11.4" || r.Header.Get("Accept-Encoding") != "" {
-			t.Errorf("asked for %v with %v", r.URL, r.Header)
+			t.Errorf("request for %v with headers %v, want it to look like a stock router's", r.URL, r.Header)
 		}
 		w.WriteHeader(status)
 		w.Write(file)
 	}))
 	t.Cleanup(s.Close)
-	return s, asked
+	return s, requests
 }
 
 func TestFetch(t *testing.T) {
-	// Two servers have one router in common; one is broken; invalid routers are left out.
+	// Two servers have one router in common, and a third is broken. Invalid routers must be
+	// skipped.
 	common, one, two := routerInfo(t, 99), routerInfo(t, 99), routerInfo(t, 99)
 	forged := bytes.Clone(two.Bytes())
 	forged[len(forged)-1]++
 	good, _ := serve(t, seal(t, archive(t, common.Bytes(), one.Bytes(), forged, make([]byte, 10_000_000), routerInfo(t, 2).Bytes()), time.Now()), 200)
 	other, _ := serve(t, seal(t, archive(t, common.Bytes(), two.Bytes()), time.Now()), 200)
-	broken, asked := serve(t, nil, 503)
+	broken, requests := serve(t, nil, 503)
 	client := good.Client()
 	client.Transport.(*http.Transport).DisableCompression = true
 	cfg := Config{
@@ -120,12 +121,12 @@ func TestFetch(t *testing.T) {
 		Servers: []string{good.URL + "/", broken.URL + "/", other.URL + "/"},
 	}
 	infos, err := Fetch(t.Context(), cfg)
-	if err != nil || len(infos) != 3 || *asked != 1 {
-		t.Errorf("%d RouterInfos after %d questions to the broken server, %v", len(infos), *asked, err)
+	if err != nil || len(infos) != 3 || *requests != 1 {
+		t.Errorf("Fetch returned %d RouterInfos after %d requests to the broken server, error %v; want 3 after 1", len(infos), *requests, err)
 	}
 	cfg.Servers = cfg.Servers[1:2]
 	if _, err := Fetch(t.Context(), cfg); err == nil {
-		t.Error("nothing is no error")
+		t.Error("Fetch from only the broken server succeeded, want an error")
 	}
 }
 
@@ -144,7 +145,7 @@ func TestReadFile(t *testing.T) {
 		"changed":        {changed, testSigners, ErrSignature},
 		"unknown signer": {file, nil, ErrSignature},
 		"old":            {seal(t, content, time.Now().Add(-31*24*time.Hour)), testSigners, ErrOld},
-		"cut off":        {file[:len(file)-1], testSigners, ErrFormat},
+		"truncated":      {file[:len(file)-1], testSigners, ErrFormat},
 		"no zip":         {seal(t, []byte("text"), time.Now()), testSigners, ErrFormat},
 		"too large":      {seal(t, make([]byte, maxFile), time.Now()), testSigners, ErrFormat},
 		"empty":          {nil, testSigners, ErrFormat},
@@ -155,26 +156,27 @@ func TestReadFile(t *testing.T) {
 		}
 		infos, err := ReadFile(path, Config{Network: 99, Signers: c.signers})
 		if !errors.Is(err, c.want) || err == nil && (len(infos) != 1 || infos[0].Hash() != ri.Hash()) {
-			t.Errorf("%s: %d RouterInfos, %v", name, len(infos), err)
+			t.Errorf("%s: ReadFile returned %d RouterInfos, error %v; want error %v", name, len(infos), err, c.want)
 		}
 	}
 }
 
-// refuser is a client without a network: it fails the test if it is asked.
+// A refuser is an HTTP transport that fails the test on any request.
 type refuser struct{ t *testing.T }
 
 func (r refuser) RoundTrip(request *http.Request) (*http.Response, error) {
-	r.t.Errorf("asked for %v", request.URL)
+	r.t.Errorf("unexpected request for %v", request.URL)
 	return nil, http.ErrNotSupported
 }
 
-// No test, and no router of a private network, asks the public servers.
+// TestPublicServersAreRefused checks that neither a test nor a router of a private network contacts
+// the public servers.
 func TestPublicServersAreRefused(t *testing.T) {
 	cfg := Config{Client: &http.Client{Transport: refuser{t}}, Logger: slog.New(slog.DiscardHandler)}
 	for _, network := range []int{0, 99} {
 		cfg.Network = network
 		if _, err := Fetch(t.Context(), cfg); !errors.Is(err, ErrPrivate) {
-			t.Errorf("network %d: %v", network, err)
+			t.Errorf("network %d: Fetch = %v, want ErrPrivate", network, err)
 		}
 	}
 }
@@ -182,11 +184,11 @@ func TestPublicServersAreRefused(t *testing.T) {
 func TestDefaultSigners(t *testing.T) {
 	all := DefaultSigners()
 	if len(all) < 10 {
-		t.Errorf("%d signers", len(all))
+		t.Errorf("%d default signers, want at least 10", len(all))
 	}
 	for name, key := range all {
 		if key.Size() != signatureSize {
-			t.Errorf("%s has a key of %d bytes", name, key.Size())
+			t.Errorf("%s has a key of %d bytes, want %d", name, key.Size(), signatureSize)
 		}
 	}
 }

@@ -13,7 +13,8 @@ import (
 	"github.com/onelease/onelease/internal/testkit/udpsim"
 )
 
-// An ACK block never covers a missing packet, and omits none between its first and its last.
+// TestAckProperty checks that an ACK block never covers a missing packet, and omits no received
+// packet between its first and its last.
 func TestAckProperty(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var h history
@@ -22,7 +23,7 @@ func TestAckProperty(t *testing.T) {
 			first := rapid.Int64Range(0, 3000).Draw(t, "first")
 			for n := range rapid.SampledFrom([]int64{1, 1, 1, 1, 1, 1, 2, 3, 300}).Draw(t, "length") {
 				if n += first; h.has(n) != (model[n] || n < h.floor) {
-					t.Fatalf("has(%d) is wrong", n)
+					t.Fatalf("has(%d) disagrees with the model", n)
 				} else if !h.has(n) {
 					h.add(n)
 					model[n] = true
@@ -33,11 +34,11 @@ func TestAckProperty(t *testing.T) {
 		block := h.appendAck(nil, room)
 		spans := parseAck(make([]span, 0, 100), block[blockHeader:])
 		if len(block) > room || len(h.spans) > maxSpans || spans[0].last != h.highest() {
-			t.Fatalf("%d bytes for %v", len(block), h.spans)
+			t.Fatalf("ACK block of %d bytes for spans %v exceeds a limit or omits the highest packet", len(block), h.spans)
 		}
 		for n := spans[len(spans)-1].first; n <= h.highest(); n++ {
 			if slices.ContainsFunc(spans, func(s span) bool { return s.first <= n && n <= s.last }) != model[n] {
-				t.Fatalf("packet %d: %v became %v", n, h.spans, spans)
+				t.Fatalf("ACK block is wrong for packet %d: spans %v were encoded as %v", n, h.spans, spans)
 			}
 		}
 	})
@@ -63,7 +64,8 @@ func seedPayloads() (all [][]byte) {
 	}
 }
 
-// FuzzPacket sends what a stranger with our RouterInfo can: it must leave no state.
+// FuzzPacket sends any packet that a stranger with the router's RouterInfo could send. It must
+// leave no state, and must not be amplified.
 func FuzzPacket(f *testing.F) {
 	for kind, payload := range seedPayloads() {
 		f.Add(byte(kind+1), payload)
@@ -85,7 +87,8 @@ func FuzzPacket(f *testing.F) {
 	})
 }
 
-// FuzzPayload sends what an authenticated peer can: all state must go when its session does.
+// FuzzPayload sends any payload that an authenticated peer could send. All state must be released
+// when its session closes.
 func FuzzPayload(f *testing.F) {
 	for _, payload := range seedPayloads() {
 		f.Add(payload, payload)
@@ -118,7 +121,7 @@ func FuzzAddress(f *testing.F) {
 		}}}}
 		for _, family := range []Family{IPv4, IPv6} {
 			if a := addressOf(ri, family); a != nil && a.host.IsValid() && (FamilyOf(a.host) != family || a.host.Addr().Zone() != "") {
-				t.Errorf("%v as an %v address", a.host, family)
+				t.Errorf("addressOf returned %v as an %v address", a.host, family)
 			}
 		}
 	})

@@ -12,14 +12,15 @@ import (
 	"github.com/onelease/onelease/internal/testkit/udpsim"
 )
 
-// firstPacketTo returns a Session Request of n, or a Token Request if token is 0.
+// firstPacketTo returns a Session Request from n, or a Token Request if token is 0.
 func (n *node) firstPacketTo(to *node, token uint64) []byte {
 	d := dial{t: n.Transport, addr: addressOf(to.info(), FamilyOf(to.at)), id: randomID(), peerID: randomID(), token: token}
 	_, p, err := d.firstPacket()
 	return testkit.Must(p, err)
 }
 
-// Damaged copies of every packet arrive before the original, and change nothing.
+// TestForgeriesHaveNoEffect checks that damaged copies of every packet, arriving before the
+// original, change nothing.
 func TestForgeriesHaveNoEffect(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		a, b := w.start(spec{}), w.start(spec{})
@@ -38,7 +39,7 @@ func TestForgeriesHaveNoEffect(t *testing.T) {
 		a.dial(b.info())
 		talk(a, b)
 		if s := b.Stats(); s.Accepted != 1 || s.FailedIn != 0 || b.Counters().Invalid == 0 {
-			t.Errorf("%+v, %+v", s, b.Counters())
+			t.Errorf("Stats = %+v, Counters = %+v; want 1 accepted, no failures, and invalid packets counted", s, b.Counters())
 		}
 	})
 }
@@ -73,7 +74,7 @@ func TestUnvalidatedAddressGetsOneShortAnswer(t *testing.T) {
 			w.Inject(udpsim.Packet{From: victim, To: b.at, Data: randomBytes(100)})
 			sleep(time.Minute)
 			if got := bytesTo(victim, stop()); got == 0 || got > max(len(request), bare) {
-				t.Errorf("%d bytes for a request of %d", got, len(request))
+				t.Errorf("replied with %d bytes to a request of %d, want one short reply", got, len(request))
 			}
 		}
 		if l := &b.listener; b.footprint()+l.issued.Len()+l.replays.Len()+l.rates.Len()+b.contacted.Len() != 0 {
@@ -82,7 +83,8 @@ func TestUnvalidatedAddressGetsOneShortAnswer(t *testing.T) {
 	})
 }
 
-// A peer sends valid packets from a victim's address while we have much to send.
+// TestForgedMigration makes a peer send valid packets from a victim's address while the router has
+// much to send. The victim must not receive more than the peer sent.
 func TestForgedMigration(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		a, b := w.pair()
@@ -106,7 +108,7 @@ func TestForgedMigration(t *testing.T) {
 		}
 		w.SetFilter(nil)
 		if at, _ := b.Remote(a.hash); at != a.at.Addr() || received == 0 || received > spent {
-			t.Errorf("the peer is at %v; the victim received %d bytes for %d", at, received, spent)
+			t.Errorf("the peer is at %v, and the victim received %d bytes for %d sent; want the old address and no amplification", at, received, spent)
 		}
 	})
 }
@@ -133,7 +135,7 @@ func TestHandshakeTableIsBounded(t *testing.T) {
 			if got := len(b.listener.pending); got != test.want {
 				t.Errorf("%s: %d handshakes, want %d", name, got, test.want)
 			}
-			a.dial(b.info()) // abandoned handshakes keep nobody else out
+			a.dial(b.info()) // abandoned handshakes must not keep other peers out
 		})
 	}
 }
@@ -154,7 +156,7 @@ func TestBadRouterInfoIsRefused(t *testing.T) {
 				a.current.Store(testkit.Must(i2p.ParseRouterInfo(bytes.Replace(a.info().Bytes(), []byte("0.9.68"), []byte("0.9.69"), 1))))
 			}
 			if err := a.Connect(t.Context(), b.info()); err == nil || b.Stats().FailedIn != 1 || b.footprint() != 0 {
-				t.Errorf("%s: %v, %+v", name, err, b.Stats())
+				t.Errorf("%s: Connect = %v, Stats = %+v; want an error, 1 failure and no state", name, err, b.Stats())
 			}
 		})
 	}
@@ -167,7 +169,7 @@ func TestWrongClockIsRefused(t *testing.T) {
 		sleep(2 * maxSkew)
 		w.Inject(udpsim.Packet{From: a.at, To: b.at, Data: request})
 		if sleep(time.Second); b.Stats().Refused != 1 || b.footprint() != 0 {
-			t.Errorf("%+v", b.Stats())
+			t.Errorf("Stats = %+v, want 1 refused and no state", b.Stats())
 		}
 	})
 }
@@ -178,7 +180,7 @@ func TestIdentityIsWithheldAtAnotherAddress(t *testing.T) {
 		a.conn.Move(w.newAddr().Addr(), udpsim.Open)
 		stop := w.capture()
 		if err := a.Connect(t.Context(), b.info()); err != errMoved || bytesTo(b.at, stop()) > 200 {
-			t.Errorf("%v, want errMoved before Session Confirmed", err)
+			t.Errorf("Connect = %v, want errMoved before Session Confirmed", err)
 		}
 	})
 }
@@ -193,19 +195,19 @@ func TestReassemblyIsBounded(t *testing.T) {
 			r.add(id, fragment{number: 1, data: make([]byte, 1400)}, now)
 		}
 		if r.used > maxPeerReassembly || budget.used > maxReassembly+len(peers)*minPeerReassembly {
-			t.Fatalf("%d bytes for one peer, %d for all", r.used, budget.used)
+			t.Fatalf("reassembly uses %d bytes for one peer and %d in total, which exceeds a limit", r.used, budget.used)
 		}
 	}
 	honest := reassembly{budget: &budget}
 	honest.add(1, fragment{1, true, []byte("b")}, now)
 	if got := honest.add(1, fragment{0, false, []byte("a")}, now); string(got) != "ab" {
-		t.Errorf("another peer's message is %q", got)
+		t.Errorf("another peer's message = %q, want %q", got, "ab")
 	}
 	for i := range peers {
 		peers[i].expire(now.Add(reassemblyTimeout))
 	}
 	if budget.used != 0 || budget.abandoned != 50*500 {
-		t.Errorf("after the timeout: %+v", budget)
+		t.Errorf("budget after the timeout = %+v, want none used and 25000 abandoned", budget)
 	}
 	for number := range 128 {
 		if honest.add(2, fragment{number, number == 127, make([]byte, 1400)}, now) != nil {

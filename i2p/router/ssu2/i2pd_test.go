@@ -21,19 +21,20 @@ func TestMain(m *testing.M) { os.Exit(i2pd.Main(m)) }
 
 var lastIPv6 atomic.Uint32
 
-// stockAddr adds an address that looks public to the test's closed namespace.
+// stockAddr adds an address that looks public to the test's isolated namespace.
 func stockAddr(t *testing.T, f Family) netip.Addr {
 	if f == IPv4 {
 		return i2pd.NewAddr(t)
 	}
 	ip := netip.AddrFrom16([16]byte{0x2a, 0, 0, byte(lastIPv6.Add(1)), 15: 1})
 	if out, err := exec.Command("ip", "addr", "add", ip.String()+"/128", "dev", "lo", "nodad").CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("ip addr add: %v: %s", err, out)
 	}
 	return ip
 }
 
-// A stock router plays each role that a reachable one can. Package test/transports has the others.
+// TestI2PD makes a stock i2pd play each role that a reachable router can. Package test/transports
+// covers the other roles.
 func TestI2PD(t *testing.T) {
 	i2pd.Require(t)
 	t.Parallel()
@@ -41,7 +42,8 @@ func TestI2PD(t *testing.T) {
 		for _, f := range []Family{IPv4, IPv6} {
 			t.Run(version+"/"+f.String(), func(t *testing.T) {
 				t.Parallel()
-				// The newest i2pd is no introducer as a floodfill, and dials on request only as one.
+				// The newest i2pd is not an introducer if it is a floodfill, but dials on request
+				// only if it is one.
 				newProbe(t, startI2PD(t, version, f, false), f).serverRoles()
 				newProbe(t, startI2PD(t, version, f, true), f).clientRoles()
 			})
@@ -88,7 +90,7 @@ func newProbe(t *testing.T, stock *i2p.RouterInfo, f Family) *probe {
 	p := &probe{world: world{tb: t, family: f}, t: t, stock: stock}
 	p.netDB.Store(stock.Hash(), stock)
 	p.open = p.add(spec{})
-	eventually(t, "it accepts a session", func() bool { return p.open.Connect(t.Context(), stock) == nil })
+	eventually(t, "the stock router accepts a session", func() bool { return p.open.Connect(t.Context(), stock) == nil })
 	return p
 }
 
@@ -107,27 +109,27 @@ func (p *probe) addIntroduced(by *i2p.RouterInfo) *node {
 
 func (p *probe) serverRoles() {
 	large := p.add(spec{hidden: true, edit: bloat(1400)})
-	eventually(p.t, "it accepts a compressed RouterInfo in fragments", func() bool { return large.Connect(p.t.Context(), p.stock) == nil })
+	eventually(p.t, "the stock router accepts a compressed RouterInfo in fragments", func() bool { return large.Connect(p.t.Context(), p.stock) == nil })
 	for role, via := range map[string]*i2p.RouterInfo{"Charlie": p.open.info(), "Bob": p.stock} {
-		eventually(p.t, "it is "+role+" in a peer test", func() bool {
-			alice := p.add(spec{hidden: true}) // a stranger to Charlie
+		eventually(p.t, "the stock router is "+role+" in a peer test", func() bool {
+			alice := p.add(spec{hidden: true}) // unknown to Charlie
 			defer alice.Close()
 			bob, err := alice.connect(p.t.Context(), via, alice.routes(via))
 			return err == nil && alice.test(bob, alice.at) == Reachable
 		})
 	}
 	charlie := p.addIntroduced(p.stock)
-	eventually(p.t, "it is Bob in an introduction", func() bool { return p.open.Connect(p.t.Context(), charlie.info()) == nil })
+	eventually(p.t, "the stock router is Bob in an introduction", func() bool { return p.open.Connect(p.t.Context(), charlie.info()) == nil })
 }
 
 func (p *probe) clientRoles() {
-	p.answerTo("it answers a fragmented message", p.open)
-	p.answerTo("it dials", p.add(spec{}))
+	p.answerTo("the stock router answers a fragmented message", p.open)
+	p.answerTo("the stock router dials", p.add(spec{}))
 	// Java I2P 2.7 gives up unless it is already connected to an introducer.
-	p.answerTo("it is Alice in an introduction", p.addIntroduced(p.open.info()))
+	p.answerTo("the stock router is Alice in an introduction", p.addIntroduced(p.open.info()))
 }
 
-// answerTo has the stock router send its RouterInfo to a node. The request takes three fragments.
+// answerTo makes the stock router send its RouterInfo to a node. The request takes three fragments.
 func (p *probe) answerTo(what string, n *node) {
 	stock := p.stock.Hash()
 	store := i2np.DatabaseStore{Key: n.hash, Type: i2p.StoreRouterInfo, Data: i2np.StoredRouterInfo(n.info())}
@@ -150,7 +152,7 @@ func eventually(t *testing.T, what string, done func() bool) {
 	begin := time.Now()
 	for ; !done(); time.Sleep(500 * ms) {
 		if time.Since(begin) > time.Minute {
-			t.Fatalf("%s: failed", what)
+			t.Fatalf("timed out waiting until %s", what)
 		}
 	}
 	t.Logf("%s: %.1f s", what, time.Since(begin).Seconds())
