@@ -39,7 +39,7 @@ func TestConcurrentUse(t *testing.T) {
 				var m Message
 				for i := range uint32(messages) {
 					number := stream<<16 | i
-					for side, dir := range []struct {
+					for d, dir := range []struct {
 						from *Session
 						to   *side
 					}{{client.session, server}, {answers, client}} {
@@ -47,7 +47,7 @@ func TestConcurrentUse(t *testing.T) {
 							t.Errorf("message %d of stream %d: %v", i, stream, err)
 							return
 						}
-						if _, duplicate := got[side].LoadOrStore(binary.BigEndian.Uint32(m.Cloves[0].Body), true); duplicate {
+						if _, duplicate := got[d].LoadOrStore(binary.BigEndian.Uint32(m.Cloves[0].Body), true); duplicate {
 							t.Error("a clove was received twice")
 						}
 					}
