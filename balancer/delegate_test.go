@@ -16,7 +16,7 @@ import (
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 
-// request returns a request to permit a new transient key.
+// request returns a delegation request for a new transient key.
 func request(t *testing.T) *controlpb.DelegateRequest {
 	t.Helper()
 	keys, err := i2p.GenerateKeys()
@@ -27,13 +27,14 @@ func request(t *testing.T) *controlpb.DelegateRequest {
 	return &controlpb.DelegateRequest{Version: 1, Name: "w1", SigType: uint32(key.Type), TransientKey: key.Key}
 }
 
-func (w *bench) delegate(r *controlpb.DelegateRequest) (*controlpb.DelegateReply, error) {
+func (w *fixture) delegate(r *controlpb.DelegateRequest) (*controlpb.DelegateReply, error) {
 	return w.b.Control().Delegate(w.ctx, r)
 }
 
-// A permission is valid, lasts as long as the policy says, and is committed first.
+// TestDelegate checks that a delegation is valid, has the policy's lifetime, and is committed
+// before it is returned.
 func TestDelegate(t *testing.T) {
-	inBubble(t, Policy{DelegationLife: 3 * time.Hour}, func(w *bench) {
+	inBubble(t, Policy{DelegationLife: 3 * time.Hour}, func(w *fixture) {
 		r, dest := request(t), w.b.cfg.Keys.Destination
 		reply, err := w.delegate(r)
 		if err != nil {
@@ -41,29 +42,29 @@ func TestDelegate(t *testing.T) {
 		}
 		offline, n, err := i2p.ParseOfflineSignature(reply.GetOfflineSignature(), dest.SigType())
 		if err != nil || n != len(reply.GetOfflineSignature()) {
-			t.Fatalf("%d bytes of %d: %v", n, len(reply.GetOfflineSignature()), err)
+			t.Fatalf("ParseOfflineSignature consumed %d of %d bytes: %v", n, len(reply.GetOfflineSignature()), err)
 		}
 		if err := offline.Verify(dest); err != nil {
 			t.Error(err)
 		}
 		if !bytes.Equal(offline.Key.Key, r.GetTransientKey()) || !bytes.Equal(reply.GetDestination(), dest.Bytes()) {
-			t.Error("it is for another key or Destination")
+			t.Error("delegation is for the wrong key or Destination")
 		}
 		if left := time.Until(offline.Expires); left < 90*time.Minute-2*time.Second || left > 3*time.Hour {
 			t.Errorf("lifetime = %v, want 1h30m to 3h", left)
 		}
 		if len(reply.GetPrivateKeys()) > 0 {
-			t.Error("it comes with the Destination's key")
+			t.Error("reply contains the master key, want only a delegation")
 		}
-		kept := w.store.State().Destination(dest.Hash()).Delegations["w1"]
-		if !bytes.Equal(kept.Key, r.GetTransientKey()) || int64(kept.Expires) != offline.Expires.Unix() {
-			t.Errorf("the state has %+v", kept)
+		stored := w.store.State().Destination(dest.Hash()).Delegations["w1"]
+		if !bytes.Equal(stored.Key, r.GetTransientKey()) || int64(stored.Expires) != offline.Expires.Unix() {
+			t.Errorf("stored delegation = %+v, want the key and expiry of the reply", stored)
 		}
 	})
 }
 
 func TestDelegateRefuses(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		for _, wrong := range []struct {
 			what   string
 			change func(*controlpb.DelegateRequest)
@@ -82,15 +83,15 @@ func TestDelegateRefuses(t *testing.T) {
 			wrong.change(r)
 			reply, err := w.delegate(r)
 			if status.Code(err) != wrong.code {
-				t.Errorf("%s: %v, %v; want %v", wrong.what, reply, err, wrong.code)
+				t.Errorf("%s: Delegate = %v, %v; want %v", wrong.what, reply, err, wrong.code)
 			}
 		}
 	})
 }
 
-// A transient key cannot permit another one.
+// TestDelegateWithOfflineKeys checks that a transient key cannot delegate to another key.
 func TestDelegateWithOfflineKeys(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		own, err := i2p.GenerateKeys()
 		if err != nil {
 			t.Fatal(err)
@@ -107,15 +108,15 @@ func TestDelegateWithOfflineKeys(t *testing.T) {
 		cfg.Keys = &keys
 		w.start(cfg)
 		if _, err := w.delegate(request(t)); status.Code(err) != codes.FailedPrecondition {
-			t.Errorf("%v, want FailedPrecondition", err)
+			t.Errorf("Delegate = %v, want FailedPrecondition", err)
 		}
 	})
 }
 
-// The Destination's key is handed over if the policy allows it. A change of the policy takes
-// effect when the balancer wakes up.
+// TestHandOver checks that the master key is handed over only if the policy allows it. A policy
+// change takes effect when the balancer wakes up.
 func TestHandOver(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		r := &controlpb.DelegateRequest{Version: 1, Name: "w1", HandOver: true}
 		allow := func(on bool) {
 			t.Helper()
@@ -133,20 +134,20 @@ func TestHandOver(t *testing.T) {
 		}
 		keys, err := i2p.ParseKeys(reply.GetPrivateKeys())
 		if err != nil || keys.Destination != w.b.cfg.Keys.Destination {
-			t.Errorf("handed over %v, %v", keys, err)
+			t.Errorf("handed-over keys = %v, %v; want the Destination's", keys, err)
 		}
 		allow(false)
 		if _, err := w.delegate(r); status.Code(err) != codes.PermissionDenied {
-			t.Errorf("after it was forbidden: %v", err)
+			t.Errorf("Delegate after handover was disallowed = %v, want PermissionDenied", err)
 		}
 	})
 }
 
 func TestDelegateIsAuthorized(t *testing.T) {
-	inBubble(t, Policy{HandOverKeys: true}, func(w *bench) {
+	inBubble(t, Policy{HandOverKeys: true}, func(w *fixture) {
 		w.b.cfg.Authorize = func(_ context.Context, role, name string) error {
 			if role != RoleBackend || name != "other" {
-				return errNotYou
+				return errWrongName
 			}
 			return nil
 		}
@@ -154,14 +155,14 @@ func TestDelegateIsAuthorized(t *testing.T) {
 			r := request(t)
 			r.HandOver = handOver
 			if _, err := w.delegate(r); status.Code(err) != codes.PermissionDenied {
-				t.Errorf("hand-over %v in another's name: %v", handOver, err)
+				t.Errorf("Delegate under another name with HandOver %v = %v, want PermissionDenied", handOver, err)
 			}
 		}
 	})
 }
 
 func TestFollowerRedirectsDelegate(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		store := &following{Store: w.store, changed: make(chan struct{})}
 		store.addr.Store("next:1")
 		b, err := New(Config{Keys: w.b.cfg.Keys, Store: store})
@@ -170,20 +171,20 @@ func TestFollowerRedirectsDelegate(t *testing.T) {
 		}
 		reply, err := b.Control().Delegate(w.ctx, request(t))
 		if err != nil || reply.GetRedirect().GetLeader() != "next:1" || len(reply.GetOfflineSignature()) > 0 {
-			t.Errorf("%v, %v: want a redirect to next:1", reply, err)
+			t.Errorf("Delegate = %v, %v; want a redirect to next:1", reply, err)
 		}
 	})
 }
 
-// A Store that cannot commit gives no permission away.
+// TestNoPermissionWithoutACommit checks that no delegation is issued if the Store cannot commit.
 func TestNoPermissionWithoutACommit(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
-		w.stop() // its Run reads cfg; it still counts as the leader
+	inBubble(t, Policy{}, func(w *fixture) {
+		w.stop() // because Run reads cfg; the balancer still counts as the leader
 		w.b.cfg.Store = failing{w.store}
 		w.b.leading = true
 		reply, err := w.delegate(request(t))
 		if status.Code(err) != codes.Unavailable || reply != nil {
-			t.Errorf("%v, %v: want Unavailable", reply, err)
+			t.Errorf("Delegate = %v, %v; want Unavailable", reply, err)
 		}
 	})
 }
@@ -195,17 +196,17 @@ func TestReplicatedPolicy(t *testing.T) {
 		ok     bool
 	}{
 		{"none", ledger.Policy{}, true},
-		{"an own life", ledger.Policy{OwnLife: 200 * time.Second}, true},
+		{"a per-router lifetime", ledger.Policy{OwnLife: 200 * time.Second}, true},
 		{"too many tunnels", ledger.Policy{Tunnels: 17}, false},
-		{"a refresh that outlives what it renews", ledger.Policy{MergedLife: 60 * time.Second, MergedRefresh: 90 * time.Second}, false},
-		{"a refresh beyond the default life", ledger.Policy{OwnRefresh: 2 * time.Minute}, false},
-		{"a rotation that is none", ledger.Policy{Rotation: "daily"}, false},
-		{"permissions of a minute", ledger.Policy{DelegationLife: time.Minute}, true},
-		{"permissions of a second", ledger.Policy{DelegationLife: time.Second}, false},
-		{"permissions of a year", ledger.Policy{DelegationLife: 365 * 24 * time.Hour}, false},
+		{"a refresh interval beyond the lifetime", ledger.Policy{MergedLife: 60 * time.Second, MergedRefresh: 90 * time.Second}, false},
+		{"a refresh interval beyond the default lifetime", ledger.Policy{OwnRefresh: 2 * time.Minute}, false},
+		{"an unknown rotation", ledger.Policy{Rotation: "daily"}, false},
+		{"delegations of a minute", ledger.Policy{DelegationLife: time.Minute}, true},
+		{"delegations of a second", ledger.Policy{DelegationLife: time.Second}, false},
+		{"delegations of a year", ledger.Policy{DelegationLife: 365 * 24 * time.Hour}, false},
 	} {
 		if err := (Policy{}).CheckWith(c.policy); (err == nil) != c.ok {
-			t.Errorf("%s: %v", c.what, err)
+			t.Errorf("%s: CheckWith = %v, want valid = %v", c.what, err, c.ok)
 		}
 	}
 }
@@ -219,7 +220,7 @@ func (failing) Apply(context.Context, *statepb.Command) (ledger.Result, error) {
 
 // TestExpiryDoesNotDateTheRequest checks that delegations issued together expire at different times.
 func TestExpiryDoesNotDateTheRequest(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		expiries := map[int64]bool{}
 		for range 10 {
 			offline, _, err := i2p.ParseOfflineSignature(testkit.Must(w.delegate(request(t))).GetOfflineSignature(), i2p.SigEd25519)

@@ -67,7 +67,7 @@ func (f *frontend) isDraining() bool { return !f.drainUntil.IsZero() }
 // canBeListed reports whether the router's leases belong in the published LeaseSet.
 func (f *frontend) canBeListed() bool { return f.isMember() && f.up && !f.isDraining() }
 
-// isMember reports whether this is a serving router, and not a standby router.
+// checkListed reports whether this is a serving router, and not a standby router.
 func (f *frontend) isMember() bool { return f.member && !f.refuge }
 
 // awaitsFirst reports whether the router is waiting for its first LeaseSet, in which case its

@@ -8,7 +8,7 @@ import (
 )
 
 func TestDistantFrontendHasTimeToReattach(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		far := w.attachWith(&controlpb.Hello{Version: controlVersion, Name: "far", Member: true, RoundTripMs: 300})
 		far.report(1, 3, true)
 		w.b.detach(far.f, far.l)

@@ -20,38 +20,38 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// A bench is a balancer with a store in memory and the frontends of a test, in virtual time.
-type bench struct {
+// A fixture is a balancer with an in-memory store, running in virtual time.
+type fixture struct {
 	t     *testing.T
 	ctx   context.Context
 	b     *Balancer
 	store *raftstate.Store
-	seen  map[int64]bool // every `published` that was sent out
-	stop  func()         // ends b's Run
+	seen  map[int64]bool // every `published` date issued so far
+	stop  func()         // stops b.Run
 }
 
-// inBubble runs do in virtual time with a balancer of that policy.
-func inBubble(t *testing.T, policy Policy, do func(*bench)) {
+// inBubble runs do in virtual time with a balancer that has the given policy.
+func inBubble(t *testing.T, policy Policy, do func(*fixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		keys, err := i2p.GenerateKeys()
 		if err != nil {
 			t.Fatal(err)
 		}
-		quiet := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
-		store, err := raftstate.Open(raftstate.Config{ID: "balancer-1", InMemory: true, Logger: quiet})
+		logger := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
+		store, err := raftstate.Open(raftstate.Config{ID: "balancer-1", InMemory: true, Logger: logger})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer store.Close()
-		w := &bench{t: t, ctx: t.Context(), store: store, seen: map[int64]bool{}}
-		w.start(Config{Keys: keys, Store: store, Policy: policy, Logger: quiet})
+		w := &fixture{t: t, ctx: t.Context(), store: store, seen: map[int64]bool{}}
+		w.start(Config{Keys: keys, Store: store, Policy: policy, Logger: logger})
 		defer func() { w.stop() }()
 		do(w)
 	})
 }
 
-// start runs a balancer and waits until it leads.
-func (w *bench) start(cfg Config) {
+// start runs a balancer and waits until it is the leader.
+func (w *fixture) start(cfg Config) {
 	w.t.Helper()
 	b, err := New(cfg)
 	if err != nil {
@@ -69,37 +69,37 @@ func (w *bench) start(cfg Config) {
 		running.Wait()
 	}
 	if _, ok := b.awaitLeadership(w.ctx, ""); !ok {
-		w.t.Fatal("it does not lead")
+		w.t.Fatal("balancer did not become the leader")
 	}
 }
 
-// succeed replaces the balancer by another one with the same state.
-func (w *bench) succeed() {
+// replaceLeader replaces the balancer with a new one that has the same state.
+func (w *fixture) replaceLeader() {
 	w.t.Helper()
 	w.stop()
 	w.start(w.b.cfg)
 }
 
-// A caller is the client of one attached frontend.
-type caller struct {
-	*bench
+// A testFrontend is the frontend side of an attached control stream.
+type testFrontend struct {
+	*fixture
 	f      *frontend
 	l      *controlStream
-	hybrid bool // its router reads encryption types 5 to 7
+	hybrid bool // its router supports encryption types 5 to 7
 }
 
-func (w *bench) attach(name string, member, publisher bool) *caller {
+func (w *fixture) attach(name string, member, publisher bool) *testFrontend {
 	w.t.Helper()
 	c := w.attachWith(&controlpb.Hello{Version: controlVersion, Name: name, Member: member, Publisher: publisher})
 	if c.next().GetWelcome() == nil {
-		w.t.Fatal("no Welcome")
+		w.t.Fatal("first message is not Welcome")
 	}
 	return c
 }
 
-// next returns the oldest unread message once the balancer has done what is due, nil if there is
+// next waits until the balancer is idle and returns the oldest unread message, or nil if there is
 // none.
-func (c *caller) next() *controlpb.BalancerMessage {
+func (c *testFrontend) next() *controlpb.BalancerMessage {
 	time.Sleep(time.Millisecond)
 	synctest.Wait()
 	select {
@@ -110,8 +110,8 @@ func (c *caller) next() *controlpb.BalancerMessage {
 	}
 }
 
-// installed checks and returns the newest unread LeaseSet, nil if there is none.
-func (c *caller) installed() *i2p.LeaseSet2 {
+// installed verifies and returns the newest unread LeaseSet, or nil if there is none.
+func (c *testFrontend) installed() *i2p.LeaseSet2 {
 	c.t.Helper()
 	var newest *i2p.LeaseSet2
 	for m := c.next(); m != nil; m = c.next() {
@@ -122,8 +122,8 @@ func (c *caller) installed() *i2p.LeaseSet2 {
 	return newest
 }
 
-// report reports a pool of that many tunnels, all of them ten minutes long.
-func (c *caller) report(router, tunnels int, requested bool) {
+// report reports a pool with the given number of tunnels, each valid for ten minutes.
+func (c *testFrontend) report(router, tunnels int, requested bool) {
 	c.t.Helper()
 	pool := &controlpb.Pool{Up: true, Requested: requested, Hybrid: c.hybrid}
 	for n := range tunnels {
@@ -136,14 +136,14 @@ func (c *caller) report(router, tunnels int, requested bool) {
 	}
 }
 
-func (c *caller) routerDown() {
+func (c *testFrontend) routerDown() {
 	c.t.Helper()
 	if err := c.b.handlePool(c.ctx, c.f, c.l, &controlpb.Pool{}); err != nil {
 		c.t.Fatal(err)
 	}
 }
 
-// gateways returns the routers of a LeaseSet's leases, by the numbers of leaseOf.
+// gateways counts a LeaseSet's leases by the router numbers of leaseOf.
 func gateways(ls *i2p.LeaseSet2) map[byte]int {
 	count := map[byte]int{}
 	for _, l := range ls.Leases {
@@ -153,34 +153,34 @@ func gateways(ls *i2p.LeaseSet2) map[byte]int {
 }
 
 func TestFourMembersOneLeaseSet(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		publisher := w.attach("publisher", false, true)
-		var members []*caller
+		var members []*testFrontend
 		for i, name := range []string{"m1", "m2", "m3", "m4"} {
 			members = append(members, w.attach(name, true, false))
 			members[i].report(i, 3, true)
 			own := members[i].installed()
 			if own == nil || len(own.Leases) != 3 || gateways(own)[byte(i)] != 3 {
-				t.Fatalf("own LeaseSet of %s: %+v", name, own)
+				t.Fatalf("per-router LeaseSet of %s = %+v, want its 3 leases", name, own)
 			}
 		}
 		publisher.report(9, 1, true)
 		merged := publisher.installed()
 		if merged == nil || len(merged.Leases) != 12 || len(gateways(merged)) != 4 || gateways(merged)[9] != 0 {
-			t.Fatalf("merged LeaseSet: %+v", merged)
+			t.Fatalf("published LeaseSet = %+v, want 12 leases of the 4 serving routers", merged)
 		}
 		for _, m := range members {
 			if ls := m.installed(); ls == nil || !ls.Published.After(merged.Published) {
-				t.Errorf("new visitors hold the published LeaseSet and would not accept %s's: %+v", m.f.name, ls)
+				t.Errorf("per-router LeaseSet of %s = %+v, want one newer than the published LeaseSet", m.f.name, ls)
 			}
 		}
 	})
 }
 
-// After a restart, `published` may be far ahead of the clock. The per-router LeaseSets still
-// follow the first published one at once.
+// TestOwnLeaseSetsFollowTheFirstMerged checks that per-router LeaseSets immediately follow the
+// first published one, even if `published` is far ahead of the clock after a restart.
 func TestOwnLeaseSetsFollowTheFirstMerged(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		ahead := uint32(time.Now().Add(MaxAhead + DefaultPolicy().FirstWait + 10*time.Second).Unix())
 		publisher, member := w.attach("p", false, true), w.attach("m", true, false)
 		record := ledger.Record{Seq: 1, Published: ahead, Expires: ahead + 60, Frontend: "m"}
@@ -193,45 +193,45 @@ func TestOwnLeaseSetsFollowTheFirstMerged(t *testing.T) {
 		time.Sleep(DefaultPolicy().FirstWait)
 		merged := publisher.installed()
 		if merged == nil {
-			t.Fatal("no merged LeaseSet")
+			t.Fatal("nothing was published")
 		}
 		if own := member.installed(); own == nil || !own.Published.After(merged.Published) {
-			t.Errorf("merged published %v, own LeaseSet behind it: %+v", merged.Published, own)
+			t.Errorf("after a publication dated %v, per-router LeaseSet = %+v, want a newer one", merged.Published, own)
 		}
 	})
 }
 
-// A LeaseSet lists post-quantum encryption only while each of its routers reads that: all routers
-// for the published LeaseSet, and one for a per-router LeaseSet.
+// TestEncryptionTypes checks that a LeaseSet lists post-quantum encryption only while all of its
+// routers support it: every router for the published LeaseSet, and one for a per-router LeaseSet.
 func TestEncryptionTypes(t *testing.T) {
 	typesOf := func(ls *i2p.LeaseSet2) string {
 		var types []i2p.CryptoType
 		for _, key := range ls.Keys {
 			types = append(types, key.Type)
 			if !bytes.Equal(key.Key, ls.Keys[0].Key) {
-				t.Errorf("the key of type %d is another than that of type %d", key.Type, ls.Keys[0].Type)
+				t.Errorf("key of type %d differs from the key of type %d, want the same", key.Type, ls.Keys[0].Type)
 			}
 		}
 		return i2cp.EncryptionTypes(types)
 	}
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		publisher, member, other := w.attach("p", false, true), w.attach("m1", true, false), w.attach("m2", true, false)
 		for _, step := range []struct {
 			what                     string
 			publisher, member, other bool
-			want                     [3]string // merged, and of either member
+			want                     [3]string // for the publisher and each serving router
 		}{
 			{"nothing is known yet", false, false, false, [3]string{"4", "4", "4"}},
-			{"the publisher does not read it", false, true, true, [3]string{"4", "6,4", "6,4"}},
-			{"all do", true, true, true, [3]string{"6,4", "6,4", "6,4"}},
-			{"one is another version now", true, true, false, [3]string{"4", "6,4", "4"}},
+			{"the publisher lacks support", false, true, true, [3]string{"4", "6,4", "6,4"}},
+			{"all support it", true, true, true, [3]string{"6,4", "6,4", "6,4"}},
+			{"one router is downgraded", true, true, false, [3]string{"4", "6,4", "4"}},
 		} {
 			publisher.hybrid, member.hybrid, other.hybrid = step.publisher, step.member, step.other
 			publisher.report(9, 1, true)
 			member.report(1, 3, true)
 			other.report(2, 3, true)
 			time.Sleep(DefaultPolicy().MergedRefresh)
-			for i, c := range []*caller{publisher, member, other} {
+			for i, c := range []*testFrontend{publisher, member, other} {
 				if ls := c.installed(); ls == nil || typesOf(ls) != step.want[i] {
 					t.Errorf("%s: %s has %+v, want types %s", step.what, c.f.name, ls, step.want[i])
 				}
@@ -241,7 +241,7 @@ func TestEncryptionTypes(t *testing.T) {
 }
 
 func TestLostMemberLeavesAndKeyRotates(t *testing.T) {
-	inBubble(t, Policy{Rotation: RotateAtOnce}, func(w *bench) {
+	inBubble(t, Policy{Rotation: RotateAtOnce}, func(w *fixture) {
 		publisher, m1, m2 := w.attach("p", false, true), w.attach("m1", true, false), w.attach("m2", true, false)
 		m1.report(1, 3, true)
 		m2.report(2, 3, true)
@@ -252,59 +252,59 @@ func TestLostMemberLeavesAndKeyRotates(t *testing.T) {
 		m2.routerDown()
 		own := m1.installed()
 		if own == nil || bytes.Equal(own.Keys[0].Key, old.Keys[0].Key) || !own.Published.After(before.Published) {
-			t.Fatalf("survivor did not get a newer LeaseSet with a new key at once: %+v", own)
+			t.Fatalf("surviving router's LeaseSet = %+v, want an immediate, newer one with a new key", own)
 		}
 		if early := publisher.installed(); early != nil {
-			t.Errorf("publisher was pushed again within the gap")
+			t.Errorf("published again within PublishGap")
 		}
 		time.Sleep(DefaultPolicy().PublishGap)
 		after := publisher.installed()
 		if after == nil || gateways(after)[2] != 0 || gateways(after)[1] != 3 || bytes.Equal(after.Keys[0].Key, before.Keys[0].Key) {
-			t.Fatalf("merged LeaseSet after the loss: %+v", after)
+			t.Fatalf("published LeaseSet after the loss = %+v, want only m1's leases and a new key", after)
 		}
 	})
 }
 
 func TestRotationFollowsTheSessionPings(t *testing.T) {
-	inBubble(t, Policy{Rotation: RotateAfterHello}, func(w *bench) {
+	inBubble(t, Policy{Rotation: RotateAfterHello}, func(w *fixture) {
 		m1, m2 := w.attach("m1", true, false), w.attach("m2", true, false)
 		m1.report(1, 3, true)
 		m2.report(2, 3, true)
 		m2.routerDown()
 		time.Sleep(DefaultPolicy().HelloTime - 10*time.Millisecond)
 		if epoch := w.b.Status().GetEpoch(); epoch != 0 {
-			t.Errorf("key epoch %d began before the session pings had their time", epoch)
+			t.Errorf("key epoch = %d before HelloTime has passed, want 0", epoch)
 		}
 		time.Sleep(20 * time.Millisecond)
 		if epoch := w.b.Status().GetEpoch(); epoch != 1 {
-			t.Errorf("key epoch %d after the session pings, want 1", epoch)
+			t.Errorf("key epoch = %d after HelloTime, want 1", epoch)
 		}
 	})
 }
 
 func TestSecondLossDoesNotRotateAgainSoon(t *testing.T) {
-	inBubble(t, Policy{Rotation: RotateAtOnce}, func(w *bench) {
+	inBubble(t, Policy{Rotation: RotateAtOnce}, func(w *fixture) {
 		m1, m2, m3 := w.attach("m1", true, false), w.attach("m2", true, false), w.attach("m3", true, false)
-		for i, m := range []*caller{m1, m2, m3} {
+		for i, m := range []*testFrontend{m1, m2, m3} {
 			m.report(i, 3, true)
 		}
 		m2.routerDown()
 		time.Sleep(DefaultPolicy().RotationGap / 2)
-		m1.report(0, 3, false) // before its tunnels end
+		m1.report(0, 3, false) // before its tunnels expire
 		m3.routerDown()
 		time.Sleep(time.Second)
 		if epoch := w.b.Status().GetEpoch(); epoch != 1 {
-			t.Errorf("key epoch %d after a second loss within the gap, want 1", epoch)
+			t.Errorf("key epoch = %d after a second loss within RotationGap, want 1", epoch)
 		}
 	})
 }
 
-// The visitors of a lost router hold its last LeaseSet, and accept another router's only if that
-// is newer.
+// TestSurvivorsGetNewerLeaseSets checks that the other routers get newer LeaseSets after a loss.
+// The lost router's visitors hold its last LeaseSet and accept only a newer one.
 func TestSurvivorsGetNewerLeaseSets(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		m1, m2, m3 := w.attach("m1", true, false), w.attach("m2", true, false), w.attach("m3", true, false)
-		for i, m := range []*caller{m1, m2, m3} {
+		for i, m := range []*testFrontend{m1, m2, m3} {
 			m.report(i, 3, true)
 		}
 		m1.installed()
@@ -314,7 +314,7 @@ func TestSurvivorsGetNewerLeaseSets(t *testing.T) {
 			lose()
 			ls := m1.installed()
 			if ls == nil || !ls.Published.After(last) {
-				t.Fatalf("the survivor did not get a newer LeaseSet at once: %+v", ls)
+				t.Fatalf("surviving router's LeaseSet = %+v, want an immediate, newer one", ls)
 			}
 			last = ls.Published
 		}
@@ -322,7 +322,7 @@ func TestSurvivorsGetNewerLeaseSets(t *testing.T) {
 }
 
 func TestRotateNeverKeepsTheKey(t *testing.T) {
-	inBubble(t, Policy{Rotation: RotateNever}, func(w *bench) {
+	inBubble(t, Policy{Rotation: RotateNever}, func(w *fixture) {
 		m1, m2 := w.attach("m1", true, false), w.attach("m2", true, false)
 		m1.report(1, 3, true)
 		m2.report(2, 3, true)
@@ -330,13 +330,13 @@ func TestRotateNeverKeepsTheKey(t *testing.T) {
 		m2.routerDown()
 		time.Sleep(time.Minute)
 		if after := m1.installed(); !bytes.Equal(after.Keys[0].Key, before.Keys[0].Key) {
-			t.Error("the key changed")
+			t.Error("encryption key changed with RotateNever")
 		}
 	})
 }
 
 func TestFrontendThatAttachesAgainIsNotLost(t *testing.T) {
-	inBubble(t, Policy{Rotation: RotateAtOnce}, func(w *bench) {
+	inBubble(t, Policy{Rotation: RotateAtOnce}, func(w *fixture) {
 		m1, m2 := w.attach("m1", true, false), w.attach("m2", true, false)
 		m1.report(1, 3, true)
 		m2.report(2, 3, true)
@@ -346,18 +346,18 @@ func TestFrontendThatAttachesAgainIsNotLost(t *testing.T) {
 		m2.report(2, 3, false)
 		time.Sleep(DefaultPolicy().ReattachTime)
 		if epoch := w.b.Status().GetEpoch(); epoch != 0 {
-			t.Errorf("key epoch %d began", epoch)
+			t.Errorf("key epoch = %d after a prompt reattach, want 0", epoch)
 		}
 		w.b.detach(m2.f, m2.l)
 		time.Sleep(DefaultPolicy().ReattachTime + time.Second)
 		if epoch := w.b.Status().GetEpoch(); epoch != 1 {
-			t.Errorf("key epoch %d after the frontend stayed away, want 1", epoch)
+			t.Errorf("key epoch = %d after the frontend stayed detached, want 1", epoch)
 		}
 	})
 }
 
 func TestPublisherSessionWaitsForAMember(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		publisher, member := w.attach("p", false, true), w.attach("m", true, false)
 		if err := w.b.handleSessionRequest(publisher.f, &controlpb.SessionRequest{}); err != nil {
 			t.Fatal(err)
@@ -379,7 +379,7 @@ func TestPublisherSessionWaitsForAMember(t *testing.T) {
 }
 
 // checkSession reads up to the next session configuration and checks it.
-func (c *caller) checkSession(dontPublish string) {
+func (c *testFrontend) checkSession(dontPublish string) {
 	c.t.Helper()
 	m := c.next()
 	for m != nil && m.GetSession() == nil {
@@ -397,12 +397,12 @@ func (c *caller) checkSession(dontPublish string) {
 	}
 }
 
-// Many routers report without pause. Every LeaseSet is checked by the rules of visitors and
-// floodfills.
+// TestPublishedRises makes many routers report continuously, and checks every LeaseSet against the
+// rules of visitors and floodfills.
 func TestPublishedRises(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		publisher := w.attach("p", false, true)
-		members := make([]*caller, 30)
+		members := make([]*testFrontend, 30)
 		for i := range members {
 			members[i] = w.attach(fmt.Sprintf("m%d", i), true, false)
 		}
@@ -417,12 +417,12 @@ func TestPublishedRises(t *testing.T) {
 			w.checkAll(append(members, publisher))
 		}
 		if d := w.store.State().Destination(w.b.hash); d.LastSeq != uint64(len(w.seen)) {
-			t.Errorf("%d LeaseSets committed, %d handed out", d.LastSeq, len(w.seen))
+			t.Errorf("%d LeaseSets committed and %d sent, want them equal", d.LastSeq, len(w.seen))
 		}
 	})
 }
 
-func (w *bench) checkAll(callers []*caller) {
+func (w *fixture) checkAll(callers []*testFrontend) {
 	w.t.Helper()
 	for _, c := range callers {
 		for m := c.next(); m != nil; m = c.next() {
@@ -433,11 +433,11 @@ func (w *bench) checkAll(callers []*caller) {
 	}
 }
 
-func (w *bench) check(install *controlpb.Install, merged bool) {
+func (w *fixture) check(install *controlpb.Install, merged bool) {
 	w.t.Helper()
 	ls := w.parse(install.GetLeaseSet())
 	if install.GetMerged() != merged {
-		w.t.Errorf("a publisher got its own, or a member the merged LeaseSet")
+		w.t.Errorf("Install.Merged = %v, want %v", install.GetMerged(), merged)
 	}
 	w.checkDates(ls)
 	if install.GetReserve() == nil {
@@ -446,11 +446,11 @@ func (w *bench) check(install *controlpb.Install, merged bool) {
 	fallback := w.parse(install.GetReserve().GetLeaseSet())
 	w.checkDates(fallback)
 	if !fallback.Published.After(ls.Published) {
-		w.t.Errorf("a fallback of %v, for a LeaseSet of %v", fallback.Published, ls.Published)
+		w.t.Errorf("fallback LeaseSet is dated %v, want later than %v", fallback.Published, ls.Published)
 	}
 }
 
-func (w *bench) parse(raw []byte) *i2p.LeaseSet2 {
+func (w *fixture) parse(raw []byte) *i2p.LeaseSet2 {
 	w.t.Helper()
 	ls, _, err := i2p.ParseLeaseSet2(raw)
 	if err == nil {
@@ -462,23 +462,23 @@ func (w *bench) parse(raw []byte) *i2p.LeaseSet2 {
 	return ls
 }
 
-func (w *bench) checkDates(ls *i2p.LeaseSet2) {
+func (w *fixture) checkDates(ls *i2p.LeaseSet2) {
 	w.t.Helper()
 	published := ls.Published.Unix()
 	if w.seen[published] {
-		w.t.Errorf("published %d twice", published)
+		w.t.Errorf("date %d was used twice", published)
 	}
 	w.seen[published] = true
 	if ahead := time.Until(ls.Published); ahead > 90*time.Second {
-		w.t.Errorf("published is %v ahead of the clock", ahead)
+		w.t.Errorf("LeaseSet is dated %v ahead of the clock, want at most 90s", ahead)
 	}
 	if time.Until(ls.Expires) > 12*time.Minute {
-		w.t.Errorf("expires in %v", time.Until(ls.Expires))
+		w.t.Errorf("LeaseSet expires in %v, want at most 12m", time.Until(ls.Expires))
 	}
 }
 
 func TestCommittedDigestIsOfWhatWasSigned(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		m := w.attach("m", true, false)
 		m.report(1, 3, true)
 		install := m.next().GetInstall()
@@ -488,27 +488,27 @@ func TestCommittedDigestIsOfWhatWasSigned(t *testing.T) {
 		}
 		record := w.store.State().Destination(w.b.hash).Own["m"]
 		if record.Digest != sha256.Sum256(body) || record.Seq != install.GetReserve().GetSeq() {
-			t.Error("the digest in the log is not that of the last signed LeaseSet")
+			t.Error("committed digest does not match the last signed LeaseSet")
 		}
 	})
 }
 
 func TestSilentStoreSignsNothing(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		m := w.attach("m", true, false)
 		w.store.Close()
 		err := w.b.handlePool(w.ctx, m.f, m.l, &controlpb.Pool{Up: true})
 		if err == nil {
-			t.Error("a pool was accepted that could not be committed")
+			t.Error("handlePool succeeded with a closed store, want an error")
 		}
 		if ls := m.installed(); ls != nil {
-			t.Error("a LeaseSet was signed that could not be committed")
+			t.Error("a LeaseSet was signed with a closed store")
 		}
 	})
 }
 
 func TestHelloIsChecked(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		for _, hello := range []*controlpb.Hello{
 			nil,
 			{Version: 2, Name: "m", Member: true},
@@ -520,16 +520,16 @@ func TestHelloIsChecked(t *testing.T) {
 				_, _, err = w.b.attach(w.ctx, hello)
 			}
 			if err == nil {
-				t.Errorf("%v was accepted", hello)
+				t.Errorf("Hello %v was accepted, want an error", hello)
 			}
 		}
 	})
 }
 
 func TestProbe(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		if _, err := w.b.Probe(w.ctx, "m"); !errors.Is(err, ErrNotAttached) {
-			t.Errorf("probe by an unknown frontend: %v", err)
+			t.Errorf("Probe of an unknown frontend = %v, want ErrNotAttached", err)
 		}
 		m := w.attach("m", true, false)
 		answered := make(chan *controlpb.ProbeReply, 1)
@@ -541,24 +541,24 @@ func TestProbe(t *testing.T) {
 			answered <- reply
 		}()
 		id := m.next().GetProbe().GetId()
-		w.b.handleProbe(m.f, &controlpb.ProbeReply{Id: id + 1}) // to an earlier probe
+		w.b.handleProbe(m.f, &controlpb.ProbeReply{Id: id + 1}) // a reply to another probe
 		w.b.handleProbe(m.f, &controlpb.ProbeReply{Id: id, DestinationFound: true})
 		if reply := <-answered; !reply.GetDestinationFound() {
-			t.Errorf("reply %v", reply)
+			t.Errorf("reply = %v, want DestinationFound", reply)
 		}
 		if _, err := w.b.Probe(w.ctx, "m"); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("probe that is not answered: %v", err)
+			t.Errorf("unanswered Probe = %v, want DeadlineExceeded", err)
 		}
 	})
 }
 
 func TestRecoversFromAFutureDate(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		future := uint32(time.Now().Add(24 * time.Hour).Unix())
 		if _, err := w.store.Apply(w.ctx, ledger.Issue(w.b.hash, ledger.Record{Seq: 1, Published: future, Expires: future + 60})); err != nil {
 			t.Fatal(err)
 		}
-		w.succeed()
+		w.replaceLeader()
 		time.Sleep(time.Minute)
 		if w.b.issued().LastPublished != future || w.store.State().Version != ledger.BaseVersion {
 			t.Error("the date or the state's version changed before a frontend confirmed the clock")
@@ -568,7 +568,7 @@ func TestRecoversFromAFutureDate(t *testing.T) {
 		member.report(1, 3, true)
 		publisher.report(9, 1, true)
 		time.Sleep(DefaultPolicy().FirstWait)
-		for _, c := range []*caller{member, publisher} {
+		for _, c := range []*testFrontend{member, publisher} {
 			if ls := c.installed(); ls == nil || time.Until(ls.Published) > MaxAhead {
 				t.Errorf("%s got %+v, want a LeaseSet dated now", c.f.name, ls)
 			}

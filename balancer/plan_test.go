@@ -20,7 +20,7 @@ import (
 
 var epochStart = time.Unix(1_800_000_000, 0)
 
-// leaseOf returns a lease of a router's tunnel n that ends after life.
+// leaseOf returns a lease for tunnel n of a router that expires left after epochStart.
 func leaseOf(router, n int, left time.Duration) i2p.Lease {
 	return i2p.Lease{Gateway: i2p.Hash{byte(router), byte(n)}, Tunnel: uint32(router*100 + n), End: epochStart.Add(left)}
 }
@@ -75,7 +75,7 @@ func TestChooseIsFair(t *testing.T) {
 		pools := drawPools(t)
 		chosen := choose(pools, epochStart, time.Minute, rapid.IntRange(0, 1000).Draw(t, "turn"))
 		if len(chosen) > i2p.MaxLeases {
-			t.Fatalf("%d leases", len(chosen))
+			t.Fatalf("chose %d leases, want at most %d", len(chosen), i2p.MaxLeases)
 		}
 		checkFair(t, pools, chosen)
 	})
@@ -94,26 +94,26 @@ func drawPools(t *rapid.T) []pool {
 	return pools
 }
 
-// checkFair fails if an expired lease was chosen, if one was chosen twice, or if a router has two
-// more leases listed than another one that has more.
+// checkFair fails if a chosen lease is expired or duplicated, or if one router has at least two
+// more leases listed than another that still has unlisted ones.
 func checkFair(t *rapid.T, pools []pool, chosen []i2p.Lease) {
 	count, seen := map[byte]int{}, map[tunnelKey]bool{}
-	least := epochStart
+	minEnd := epochStart
 	for _, l := range chosen {
 		if !l.End.After(epochStart) || seen[keyOf(l)] {
-			t.Fatalf("lease %v had expired, or came twice", l)
+			t.Fatalf("chosen lease %v is expired or a duplicate", l)
 		}
 		seen[keyOf(l)] = true
 		count[l.Gateway[0]]++
 		if l.End.After(epochStart.Add(time.Minute)) {
-			least = epochStart.Add(time.Minute)
+			minEnd = epochStart.Add(time.Minute)
 		}
 	}
 	for router, p := range pools {
-		have := len(longest(p.leases, least))
+		have := len(longest(p.leases, minEnd))
 		for other, n := range count {
 			if got := count[byte(router)]; got < have && n > got+1 {
-				t.Fatalf("router %d has %d of %d leases listed, router %d has %d", router, got, have, other, n)
+				t.Fatalf("router %d has %d of %d leases listed while router %d has %d, want a difference of at most 1", router, got, have, other, n)
 			}
 		}
 	}
@@ -123,7 +123,7 @@ func TestClipLeavesTheOriginalAlone(t *testing.T) {
 	leases := []i2p.Lease{leaseOf(0, 0, time.Minute), leaseOf(0, 1, time.Hour)}
 	got := clip(leases, epochStart.Add(2*time.Minute))
 	if got[0].End != epochStart.Add(time.Minute) || got[1].End != epochStart.Add(2*time.Minute) {
-		t.Errorf("clipped to %v", got)
+		t.Errorf("clip = %v, want leases ending after 1m and 2m", got)
 	}
 	if leases[1].End != epochStart.Add(time.Hour) {
 		t.Error("clip changed its argument")
@@ -133,157 +133,159 @@ func TestClipLeavesTheOriginalAlone(t *testing.T) {
 // refugeRouter is the standby router's number for leaseOf.
 const refugeRouter = 7
 
-func (w *bench) attachRefuge() *caller {
+func (w *fixture) attachRefuge() *testFrontend {
 	w.t.Helper()
 	c := w.attachWith(&controlpb.Hello{Version: controlVersion, Name: "refuge", Refuge: true})
 	c.report(refugeRouter, 3, true)
 	return c
 }
 
-// withRefuge is three with a standby router. It returns after PublishGap, so that the next
-// LeaseSet is published at once.
-func (w *bench) withRefuge() (publisher, m1, m2, refuge *caller) {
+// withRefuge is like attachThree with a standby router. It returns after PublishGap, so that the
+// next LeaseSet is published immediately.
+func (w *fixture) withRefuge() (publisher, m1, m2, refuge *testFrontend) {
 	w.t.Helper()
-	publisher, m1, m2 = w.three()
+	publisher, m1, m2 = w.attachThree()
 	refuge = w.attachRefuge()
 	time.Sleep(DefaultPolicy().PublishGap)
-	for _, c := range []*caller{publisher, m1, m2} {
+	for _, c := range []*testFrontend{publisher, m1, m2} {
 		c.installed()
 	}
 	return publisher, m1, m2, refuge
 }
 
-// hasKey fails unless ls has the key of that epoch.
-func (w *bench) hasKey(ls *i2p.LeaseSet2, epoch uint64) {
+// checkKey fails unless ls has the key of the given epoch.
+func (w *fixture) checkKey(ls *i2p.LeaseSet2, epoch uint64) {
 	w.t.Helper()
 	key, err := w.b.cfg.Keys.EpochKey(epoch)
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	if !bytes.Equal(ls.Keys[0].Key, key.PublicKey().Bytes()) {
-		w.t.Errorf("LeaseSet with another key than that of epoch %d", epoch)
+		w.t.Errorf("LeaseSet does not have the key of epoch %d", epoch)
 	}
 }
 
-// lists fails unless the next published LeaseSet has the leases of exactly these routers, and the
-// key of that epoch.
-func (publisher *caller) isMember(epoch uint64, routers ...byte) {
+// checkListed fails unless the next published LeaseSet has the leases of exactly these routers, and
+// the key of the given epoch.
+func (publisher *testFrontend) checkListed(epoch uint64, routers ...byte) {
 	publisher.t.Helper()
 	ls := publisher.installed()
 	if ls == nil {
 		publisher.t.Fatal("nothing was published")
 	}
-	publisher.hasKey(ls, epoch)
+	publisher.checkKey(ls, epoch)
 	listed := gateways(ls)
 	for _, router := range routers {
 		if listed[router] != 3 {
-			publisher.t.Errorf("%d leases of router %d", listed[router], router)
+			publisher.t.Errorf("%d leases listed for router %d, want 3", listed[router], router)
 		}
 		delete(listed, router)
 	}
 	if len(listed) > 0 {
-		publisher.t.Errorf("also listed: %v", listed)
+		publisher.t.Errorf("unexpected leases by router: %v", listed)
 	}
 }
 
-// stays fails if a LeaseSet with other routers' leases is published in that time.
-func (publisher *caller) stays(d time.Duration, epoch uint64, routers ...byte) {
+// checkStaysListed repeats checkListed at each refresh for the duration d.
+func (publisher *testFrontend) checkStaysListed(d time.Duration, epoch uint64, routers ...byte) {
 	publisher.t.Helper()
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(DefaultPolicy().MergedRefresh) {
-		publisher.isMember(epoch, routers...)
+		publisher.checkListed(epoch, routers...)
 	}
 }
 
-// Without a loss the standby router is not listed, its own LeaseSets have the next epoch's key,
-// and no other LeaseSet waits for it.
+// TestRefugeServesNobody checks that without a loss the standby router is not listed, its
+// per-router LeaseSets have the next epoch's key, and no other LeaseSet waits for it.
 func TestRefugeServesNobody(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		refuge := w.attachWith(&controlpb.Hello{Version: controlVersion, Name: "refuge", Refuge: true})
-		publisher, m1, _ := w.three() // fails if the first LeaseSet waits for the refuge
-		w.hasKey(m1.installed(), 0)
+		publisher, m1, _ := w.attachThree() // fails if the first LeaseSet waits for the standby router
+		w.checkKey(m1.installed(), 0)
 		refuge.report(refugeRouter, 3, true)
 		own := refuge.installed()
 		if own == nil || gateways(own)[refugeRouter] != 3 {
-			t.Fatalf("own LeaseSet of the refuge: %+v", own)
+			t.Fatalf("standby router's LeaseSet = %+v, want its 3 leases", own)
 		}
-		w.hasKey(own, 1)
+		w.checkKey(own, 1)
 		time.Sleep(DefaultPolicy().MergedRefresh)
-		publisher.isMember(0, 1, 2)
+		publisher.checkListed(0, 1, 2)
 		s := w.b.Status()
 		if f := s.GetFrontends()[3]; !f.GetRefuge() || f.GetMember() || s.GetRefugeUntilMs() != 0 {
-			t.Errorf("status %v", s)
+			t.Errorf("status = %v, want a standby router that is not listed", s)
 		}
 	})
 }
 
-// The first published LeaseSet needs a serving router.
+// TestRefugeIsNoMember checks that the first published LeaseSet needs a serving router.
 func TestRefugeIsNoMember(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		publisher := w.attach("p", false, true)
 		w.attachRefuge()
 		publisher.report(9, 1, true)
 		time.Sleep(time.Minute)
 		if ls := publisher.installed(); ls != nil {
-			t.Errorf("published: %+v", ls)
+			t.Errorf("published %+v with only a standby router, want nothing", ls)
 		}
 	})
 }
 
-// After a loss only the standby router is listed, for RefugeTime, and then the others again.
-// Their keys do not change, and all get LeaseSets that are newer than the published one.
+// TestLossOpensTheRefuge checks that after a loss only the standby router is listed for RefugeTime,
+// and then the others again. Keys do not change, and all routers get LeaseSets newer than the
+// published one.
 func TestLossOpensTheRefuge(t *testing.T) {
-	const open = 133 * time.Second // does not end with the renewal of another LeaseSet
-	inBubble(t, Policy{RefugeTime: open}, func(w *bench) {
+	const refugeTime = 133 * time.Second // does not coincide with the renewal of another LeaseSet
+	inBubble(t, Policy{RefugeTime: refugeTime}, func(w *fixture) {
 		publisher, m1, m2, refuge := w.withRefuge()
 		m2.routerDown()
-		publisher.isMember(1, refugeRouter)
-		if until := time.UnixMilli(w.b.Status().GetRefugeUntilMs()); time.Until(until).Round(time.Second) != open {
-			t.Errorf("until %v", until)
+		publisher.checkListed(1, refugeRouter)
+		if until := time.UnixMilli(w.b.Status().GetRefugeUntilMs()); time.Until(until).Round(time.Second) != refugeTime {
+			t.Errorf("standby router is listed until %v, want RefugeTime from now", until)
 		}
 		merged := w.publishedAt()
-		for c, epoch := range map[*caller]uint64{m1: 0, refuge: 1} {
+		for c, epoch := range map[*testFrontend]uint64{m1: 0, refuge: 1} {
 			own := c.installed()
-			w.hasKey(own, epoch)
+			w.checkKey(own, epoch)
 			if !own.Published.After(merged) {
-				t.Errorf("own LeaseSet of %s is not newer than the merged one", c.f.name)
+				t.Errorf("per-router LeaseSet of %s is not newer than the published one", c.f.name)
 			}
 		}
-		end := time.Now().Add(open)
+		end := time.Now().Add(refugeTime)
 		time.Sleep(DefaultPolicy().MergedRefresh)
-		publisher.stays(time.Until(end)-DefaultPolicy().MergedRefresh, 1, refugeRouter)
+		publisher.checkStaysListed(time.Until(end)-DefaultPolicy().MergedRefresh, 1, refugeRouter)
 		time.Sleep(time.Until(end))
-		publisher.isMember(0, 1)
-		w.hasKey(refuge.installed(), 1)
+		publisher.checkListed(0, 1)
+		w.checkKey(refuge.installed(), 1)
 		if s := w.b.Status(); s.GetEpoch() != 0 || s.GetRefugeUntilMs() != 0 {
-			t.Errorf("status %v", s)
+			t.Errorf("status = %v, want epoch 0 and the standby router unlisted", s)
 		}
 	})
 }
 
 // publishedAt returns the date of the published LeaseSet.
-func (w *bench) publishedAt() time.Time {
+func (w *fixture) publishedAt() time.Time {
 	w.b.mu.Lock()
 	defer w.b.mu.Unlock()
 	return w.b.merged.leaseSet.Published
 }
 
-// Both changes wait for PublishGap only.
+// TestRefugeSwitchesKeepTheGap checks that switching to the standby router waits only for
+// PublishGap.
 func TestRefugeSwitchesKeepTheGap(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		publisher, m1, m2, _ := w.withRefuge()
-		m1.report(1, 2, true) // publishes
+		m1.report(1, 2, true) // triggers a publication
 		publisher.installed()
 		m2.routerDown()
 		if ls := publisher.installed(); ls != nil {
-			t.Error("published within the gap")
+			t.Error("published within PublishGap")
 		}
 		time.Sleep(DefaultPolicy().PublishGap)
-		publisher.isMember(1, refugeRouter)
+		publisher.checkListed(1, refugeRouter)
 	})
 }
 
 func TestSecondLossKeepsTheRefugeOpen(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		publisher, m1, m2, _ := w.withRefuge()
 		m3 := w.attach("m3", true, false)
 		m3.report(3, 3, true)
@@ -291,35 +293,37 @@ func TestSecondLossKeepsTheRefugeOpen(t *testing.T) {
 		time.Sleep(100 * time.Second)
 		m3.routerDown()
 		time.Sleep(100 * time.Second)
-		publisher.isMember(1, refugeRouter)
+		publisher.checkListed(1, refugeRouter)
 		m1.report(1, 3, true)
 		time.Sleep(30*time.Second + DefaultPolicy().PublishGap)
-		publisher.isMember(0, 1)
+		publisher.checkListed(0, 1)
 	})
 }
 
-// A standby router without tunnels is not listed after a loss, but as soon as it has some.
+// TestRefugeThatIsDown checks that a standby router without tunnels is listed after a loss only
+// once it has some.
 func TestRefugeThatIsDown(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		publisher, _, m2, refuge := w.withRefuge()
 		refuge.routerDown()
 		if w.b.Status().GetRefugeUntilMs() != 0 {
-			t.Error("the loss of the standby router lists a standby router")
+			t.Error("losing the standby router started RefugeTime")
 		}
 		m2.routerDown()
-		publisher.isMember(0, 1)
+		publisher.checkListed(0, 1)
 		refuge.report(refugeRouter, 3, true)
 		time.Sleep(DefaultPolicy().PublishGap)
-		publisher.isMember(1, refugeRouter)
+		publisher.checkListed(1, refugeRouter)
 		refuge.routerDown()
 		time.Sleep(DefaultPolicy().PublishGap)
-		publisher.isMember(0, 1)
+		publisher.checkListed(0, 1)
 	})
 }
 
-// A session that is lost while routers start had no visitors.
+// TestNoRefugeBeforeTheFirstLeaseSet checks that a session lost during startup does not activate
+// the standby router, since it had no visitors.
 func TestNoRefugeBeforeTheFirstLeaseSet(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		w.attachRefuge()
 		publisher, m1, m2 := w.attach("p", false, true), w.attach("m1", true, false), w.attach("m2", true, false)
 		m1.report(1, 3, true)
@@ -327,40 +331,41 @@ func TestNoRefugeBeforeTheFirstLeaseSet(t *testing.T) {
 		m2.routerDown()
 		m2.report(2, 3, true)
 		publisher.report(9, 1, true)
-		publisher.isMember(0, 1, 2)
+		publisher.checkListed(0, 1, 2)
 	})
 }
 
-// A drain is no loss. A standby router cannot be drained, since no other can take over its
-// visitors.
+// TestDrainOpensNoRefuge checks that a drain does not count as a loss, and that a standby router
+// cannot be drained, since no other router can take over its visitors.
 func TestDrainOpensNoRefuge(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		publisher, _, m2, _ := w.withRefuge()
 		w.drain("m2", true)
-		publisher.isMember(0, 1)
+		publisher.checkListed(0, 1)
 		m2.routerDown()
 		time.Sleep(DefaultPolicy().MergedRefresh)
-		publisher.isMember(0, 1)
+		publisher.checkListed(0, 1)
 		if err := w.b.Drain("refuge", true); !errors.Is(err, ErrNotMember) {
-			t.Errorf("drain of the refuge: %v", err)
+			t.Errorf("Drain of the standby router = %v, want ErrNotMember", err)
 		}
 	})
 }
 
-// A standby router does not make it possible to drain the last serving router.
+// TestRefugeIsNoReplacement checks that a standby router does not allow draining the last serving
+// router.
 func TestRefugeIsNoReplacement(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		w.withRefuge()
 		w.drain("m2", true)
 		if err := w.b.Drain("m1", true); !errors.Is(err, ErrLastMember) {
-			t.Errorf("drain of the last member: %v", err)
+			t.Errorf("Drain of the last serving router = %v, want ErrLastMember", err)
 		}
 	})
 }
 
-// The standby router is listed while there is no other.
+// TestRefugeWithoutMembers checks that the standby router stays listed while no other router is up.
 func TestRefugeWithoutMembers(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		publisher, m1, m2, refuge := w.withRefuge()
 		m1.routerDown()
 		m2.routerDown()
@@ -368,47 +373,50 @@ func TestRefugeWithoutMembers(t *testing.T) {
 		refuge.report(refugeRouter, 3, true)
 		publisher.installed()
 		time.Sleep(DefaultPolicy().MergedRefresh)
-		publisher.isMember(1, refugeRouter)
+		publisher.checkListed(1, refugeRouter)
 		m1.report(1, 3, true)
 		time.Sleep(DefaultPolicy().PublishGap)
-		publisher.isMember(0, 1)
+		publisher.checkListed(0, 1)
 	})
 }
 
-// A router that serves and publishes would send the standby router's leases to its visitors.
+// TestNoRefugeBesideAMemberThatPublishes checks that the standby router is not used if a router
+// both serves and publishes, because that router would send the standby router's leases to its
+// visitors.
 func TestNoRefugeBesideAMemberThatPublishes(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		publisher, _, m2, _ := w.withRefuge()
 		both := w.attach("both", true, true)
 		both.report(4, 3, true)
 		publisher.installed()
 		m2.routerDown()
 		time.Sleep(DefaultPolicy().PublishGap)
-		publisher.isMember(0, 1, 4)
+		publisher.checkListed(0, 1, 4)
 	})
 }
 
-// ownLeft returns how long the caller's own LeaseSet is still valid.
-func (c *caller) ownLeft() time.Duration {
+// ownLeft returns the remaining lifetime of c's per-router LeaseSet.
+func (c *testFrontend) ownLeft() time.Duration {
 	c.b.mu.Lock()
 	defer c.b.mu.Unlock()
 	return time.Until(c.f.own.leaseSet.Expires)
 }
 
-// With a standby router, visitors of a lost one look the Destination up in time.
+// TestOwnLifeWithRefuge checks that with a standby router, per-router LeaseSets are short enough
+// that a lost router's visitors look up the Destination in time.
 func TestOwnLifeWithRefuge(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		_, m1, m2, refuge := w.withRefuge()
 		w.drain("m2", true)
 		for second := range 120 {
-			for _, c := range []*caller{m1, refuge} {
+			for _, c := range []*testFrontend{m1, refuge} {
 				if ls := c.installed(); ls != nil && time.Until(ls.Leases[0].End) > 76*time.Second {
-					t.Fatalf("leases of %s have %v left", c.f.name, time.Until(ls.Leases[0].End))
+					t.Fatalf("leases of %s have %v left, want at most 76s", c.f.name, time.Until(ls.Leases[0].End))
 				}
 			}
-			for _, c := range []*caller{m1, m2, refuge} {
+			for _, c := range []*testFrontend{m1, m2, refuge} {
 				if left := c.ownLeft(); left < 56*time.Second {
-					t.Fatalf("after %d s the LeaseSet of %s has %v left: the fallback is used", second, c.f.name, left)
+					t.Fatalf("after %d s the LeaseSet of %s has %v left, want at least 56s to avoid the fallback", second, c.f.name, left)
 				}
 			}
 			time.Sleep(time.Second)
@@ -416,55 +424,56 @@ func TestOwnLifeWithRefuge(t *testing.T) {
 	})
 }
 
-// A new leader lists the serving routers, knows the standby router, and handles a lost frontend
-// as any other loss.
+// TestNextLeaderKnowsTheRefuge checks that a new leader lists the serving routers, knows the
+// standby router, and treats a missing frontend like any other loss.
 func TestNextLeaderKnowsTheRefuge(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		publisher, m1, _, _ := w.withRefuge()
 		atPublisher, atM1 := ctlwire.LeaseMessages(publisher.f.leases), ctlwire.LeaseMessages(m1.f.leases)
-		w.succeed()
+		w.replaceLeader()
 		if f := w.b.Status().GetFrontends()[3]; !f.GetRefuge() {
-			t.Errorf("the next leader has %v", f)
+			t.Errorf("new leader's frontend status = %v, want a standby router", f)
 		}
-		publisher, m1 = publisher.again(atPublisher), m1.again(atM1)
-		w.hasKey(w.attachRefuge().installed(), 1)
+		publisher, m1 = publisher.reattach(atPublisher), m1.reattach(atM1)
+		w.checkKey(w.attachRefuge().installed(), 1)
 		time.Sleep(DefaultPolicy().TakeoverTime + DefaultPolicy().PublishGap)
-		publisher.isMember(1, refugeRouter)
+		publisher.checkListed(1, refugeRouter)
 
-		w.succeed()
-		publisher = publisher.again(atPublisher)
-		m1.again(atM1)
+		w.replaceLeader()
+		publisher = publisher.reattach(atPublisher)
+		m1.reattach(atM1)
 		w.attachRefuge()
 		time.Sleep(DefaultPolicy().TakeoverTime + DefaultPolicy().PublishGap)
-		publisher.isMember(0, 1)
+		publisher.checkListed(0, 1)
 	})
 }
 
-// Key rotation would give the standby router's key to the others.
+// TestRefugeNeedsTheOldKey checks that a standby router is refused if key rotation is enabled,
+// because rotation would give its key to the other routers.
 func TestRefugeNeedsTheOldKey(t *testing.T) {
-	inBubble(t, Policy{Rotation: RotateAfterHello}, func(w *bench) {
+	inBubble(t, Policy{Rotation: RotateAfterHello}, func(w *fixture) {
 		_, _, err := w.b.attach(w.ctx, &controlpb.Hello{Version: controlVersion, Name: "refuge", Refuge: true})
 		if status.Code(err) != codes.FailedPrecondition {
-			t.Errorf("with rotation: %v", err)
+			t.Errorf("attach with key rotation = %v, want FailedPrecondition", err)
 		}
 	})
 }
 
 func TestRefugeHasNoOtherRole(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		for _, hello := range []*controlpb.Hello{
 			{Version: controlVersion, Name: "refuge", Refuge: true, Member: true},
 			{Version: controlVersion, Name: "refuge", Refuge: true, Publisher: true},
 		} {
 			if err := w.b.checkHello(w.ctx, hello); status.Code(err) != codes.InvalidArgument {
-				t.Errorf("%v: %v", hello, err)
+				t.Errorf("checkHello(%v) = %v, want InvalidArgument", hello, err)
 			}
 		}
 	})
 }
 
-// BenchmarkMergeAndSign makes a published LeaseSet without its commit: it chooses 16 leases of
-// 100 routers with 16 tunnels each, builds the LeaseSet and signs it.
+// BenchmarkMergeAndSign measures creating a published LeaseSet, without the commit. It chooses 16
+// leases from 100 routers with 16 tunnels each, builds the LeaseSet and signs it.
 func BenchmarkMergeAndSign(b *testing.B) {
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
@@ -485,11 +494,11 @@ func BenchmarkMergeAndSign(b *testing.B) {
 	}
 	for turn := 0; b.Loop(); turn++ {
 		d := pendingLeaseSet{leases: choose(pools, epochStart, minLeaseLifetime, turn), lifetime: leader.policy.MergedLife}
-		made, _, err := leader.build([]pendingLeaseSet{d}, epochStart)
+		built, _, err := leader.build([]pendingLeaseSet{d}, epochStart)
 		if err != nil {
 			b.Fatal(err)
 		}
-		if err := leader.sign(&made[0], 1); err != nil {
+		if err := leader.sign(&built[0], 1); err != nil {
 			b.Fatal(err)
 		}
 	}

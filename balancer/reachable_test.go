@@ -24,7 +24,7 @@ func TestUnreachable(t *testing.T) {
 		issued.Merged.Expires = uint32(now.Unix() + 60)
 		edit(b, f, &issued)
 		if got := b.unreachableLocked(issued, now); !strings.HasPrefix(got, want) || (got == "") != (want == "") {
-			t.Errorf("got %q, want %q", got, want)
+			t.Errorf("unreachableLocked = %q, want prefix %q", got, want)
 		}
 	}
 }

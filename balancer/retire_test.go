@@ -6,20 +6,21 @@ import (
 	"time"
 )
 
-// After Retire nothing is published. Each router's own LeaseSet is newer than the last one of the
-// successor, so that a stream goes on whose visitor looks the Destination up.
+// TestRetire checks that nothing is published after Retire, and that each per-router LeaseSet is
+// newer than the successor's last one, so that a stream survives if its visitor looks up the
+// Destination.
 func TestRetire(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
-		publisher, m1, m2 := w.three()
+	inBubble(t, Policy{}, func(w *fixture) {
+		publisher, m1, m2 := w.attachThree()
 		for round := range 4 {
 			wanted := time.Now().Truncate(time.Second)
 			published := w.b.Retire(wanted)
 			if published.Before(wanted) || published.After(wanted.Add(MaxAhead)) {
-				t.Fatalf("round %d: the successor wants %v, and gets %v", round, wanted, published)
+				t.Fatalf("round %d: Retire(%v) = %v, want at most MaxAhead later", round, wanted, published)
 			}
-			for _, m := range []*caller{m1, m2} {
+			for _, m := range []*testFrontend{m1, m2} {
 				if own := m.installed(); own == nil || !own.Published.After(published) || len(own.Leases) != 3 {
-					t.Errorf("round %d: the successor published %v, and %s has %+v", round, published, m.f.name, own)
+					t.Errorf("round %d: successor published %v and %s has %+v, want a newer LeaseSet with 3 leases", round, published, m.f.name, own)
 				}
 			}
 			time.Sleep(45 * time.Second)
@@ -27,23 +28,24 @@ func TestRetire(t *testing.T) {
 		m1.report(1, 2, true)
 		m1.installed()
 		if ls := publisher.installed(); ls != nil {
-			t.Errorf("published after it was to retire: %+v", ls)
+			t.Errorf("published %+v after Retire, want nothing", ls)
 		}
 		if !w.b.Retired() || w.b.Status().GetMerged() != nil {
-			t.Error("the status says that it publishes")
+			t.Error("status still shows publishing after Retire")
 		}
 	})
 }
 
-// A router that is member and publisher publishes what it gets, so that is older than what the
-// successor publishes. Its visitors are served all the same.
+// TestRetirePublishingMember checks a retired router that both serves and publishes. It publishes
+// every LeaseSet it gets, so those must be older than the successor's, and its visitors must still
+// be served.
 func TestRetirePublishingMember(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		only := w.attach("a", true, true)
 		only.report(1, 3, true)
 		last := only.installed()
 		if last == nil {
-			t.Fatal("no LeaseSet before")
+			t.Fatal("no LeaseSet before Retire")
 		}
 		var successor time.Time
 		for second := range 900 {
@@ -53,39 +55,40 @@ func TestRetirePublishingMember(t *testing.T) {
 			}
 			if ls := only.installed(); ls != nil {
 				if !ls.Published.After(last.Published) || !ls.Published.Before(successor) {
-					t.Fatalf("after %d s: published %v, after %v; the successor's is of %v", second, ls.Published, last.Published, successor)
+					t.Fatalf("after %d s: LeaseSet dated %v, want after %v and before the successor's %v", second, ls.Published, last.Published, successor)
 				}
 				last = ls
 			}
 			if left := time.Until(last.Expires); left < 50*time.Second {
-				t.Fatalf("after %d s: the visitors' LeaseSet has %v left", second, left)
+				t.Fatalf("after %d s: the visitors' LeaseSet has %v left, want at least 50s", second, left)
 			}
 			time.Sleep(time.Second)
 		}
 	})
 }
 
-// The successor has the other program retire before its first LeaseSet, and dates that as told.
+// TestPredecessor checks that a successor retires its predecessor before its first LeaseSet, and
+// uses the date that the predecessor returns.
 func TestPredecessor(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
-		ahead, asked := time.Now().Add(20*time.Second).Truncate(time.Second), 0
+	inBubble(t, Policy{}, func(w *fixture) {
+		ahead, calls := time.Now().Add(20*time.Second).Truncate(time.Second), 0
 		w.stop()
 		cfg := w.b.cfg
 		cfg.Predecessor = func(_ context.Context, published time.Time) (time.Time, error) {
-			asked++
+			calls++
 			return later(published, ahead), nil
 		}
 		w.start(cfg)
 		member := w.attach("m", true, false)
 		publisher := w.attach("p", false, true)
-		if asked > 0 {
-			t.Error("it was to retire before there are tunnels")
+		if calls > 0 {
+			t.Error("Predecessor was called before there were tunnels")
 		}
 		member.report(1, 3, true)
 		publisher.report(9, 1, true)
 		time.Sleep(DefaultPolicy().FirstWait)
-		if ls := publisher.installed(); ls == nil || ls.Published.Before(ahead) || asked == 0 {
-			t.Errorf("asked %d times, published %+v", asked, ls)
+		if ls := publisher.installed(); ls == nil || ls.Published.Before(ahead) || calls == 0 {
+			t.Errorf("Predecessor was called %d times and %+v was published, want a call and its date", calls, ls)
 		}
 	})
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// again attaches a frontend to the next leader, with its present pool.
-func (c *caller) again(leases []*controlpb.Lease) *caller {
+// reattach attaches the frontend to the new leader and reports the given leases.
+func (c *testFrontend) reattach(leases []*controlpb.Lease) *testFrontend {
 	c.t.Helper()
 	next := c.attach(c.f.name, c.f.member, c.f.publisher)
 	if err := c.b.handlePool(c.ctx, next.f, next.l, &controlpb.Pool{Up: true, Leases: leases}); err != nil {
@@ -23,146 +23,150 @@ func (c *caller) again(leases []*controlpb.Lease) *caller {
 	return next
 }
 
-// A new leader signs for each router as soon as its frontend has attached, continues the sequence
-// of the earlier one, and keeps PublishGap.
+// TestNextLeaderGoesOn checks that a new leader signs for each router as soon as its frontend
+// attaches, continues the previous leader's sequence, and respects PublishGap.
 func TestNextLeaderGoesOn(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
-		publisher, m1, m2 := w.three()
+	inBubble(t, Policy{}, func(w *fixture) {
+		publisher, m1, m2 := w.attachThree()
 		m1.installed()
 		before := m2.installed()
 		pools := [][]*controlpb.Lease{ctlwire.LeaseMessages(publisher.f.leases), ctlwire.LeaseMessages(m1.f.leases), ctlwire.LeaseMessages(m2.f.leases)}
 		time.Sleep(5 * time.Second)
-		w.succeed()
+		w.replaceLeader()
 
-		m1 = m1.again(pools[1])
+		m1 = m1.reattach(pools[1])
 		own := m1.installed()
 		if own == nil || !own.Published.After(before.Published) {
-			t.Fatalf("the first frontend that attached got %+v", own)
+			t.Fatalf("first reattached frontend got %+v, want a newer LeaseSet", own)
 		}
-		publisher = publisher.again(pools[0])
-		m2.again(pools[2])
+		publisher = publisher.reattach(pools[0])
+		m2.reattach(pools[2])
 		if ls := publisher.installed(); ls != nil {
-			t.Error("published within PublishGap after the earlier leader")
+			t.Error("published within PublishGap of the previous leader's publication")
 		}
 		time.Sleep(DefaultPolicy().PublishGap + 5*time.Second) // `published` was ahead of the clock
 		if ls := publisher.installed(); ls == nil || len(ls.Leases) != 6 || !ls.Published.After(own.Published) {
-			t.Errorf("after the gap: %+v", ls)
+			t.Errorf("published LeaseSet after PublishGap = %+v, want a newer one with 6 leases", ls)
 		}
 	})
 }
 
-// A router that was lost together with the leader is listed until TakeoverTime is over.
+// TestNextLeaderDropsMissingFrontends checks that a router lost together with the leader stays
+// listed until TakeoverTime has passed.
 func TestNextLeaderDropsMissingFrontends(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
-		publisher, m1, m2 := w.three()
+	inBubble(t, Policy{}, func(w *fixture) {
+		publisher, m1, m2 := w.attachThree()
 		pools := [][]*controlpb.Lease{ctlwire.LeaseMessages(publisher.f.leases), ctlwire.LeaseMessages(m1.f.leases)}
 		time.Sleep(2 * DefaultPolicy().PublishGap)
-		w.succeed()
-		publisher, m1 = publisher.again(pools[0]), m1.again(pools[1])
+		w.replaceLeader()
+		publisher, m1 = publisher.reattach(pools[0]), m1.reattach(pools[1])
 		m1.installed()
 		if ls := publisher.installed(); ls != nil {
-			t.Errorf("published before all had time to attach: %+v", ls)
+			t.Errorf("published %+v before TakeoverTime, want nothing", ls)
 		}
 		time.Sleep(DefaultPolicy().TakeoverTime)
 		if ls := publisher.installed(); ls == nil || gateways(ls)[2] != 0 || gateways(ls)[1] != 3 {
-			t.Errorf("after TakeoverTime: %+v", ls)
+			t.Errorf("published LeaseSet after TakeoverTime = %+v, want only m1's leases", ls)
 		}
 		if w.store.State().Frontends[m2.f.name].Pool.Up {
-			t.Error("the loss is not in the replicated state")
+			t.Error("replicated state still shows the lost router as up")
 		}
 	})
 }
 
-// After a restart of all parts the tunnels are new, and publishing waits for all of them.
+// TestRestartWaitsForAllTunnels checks that after a restart of all parts, publishing waits for all
+// the new tunnels.
 func TestRestartWaitsForAllTunnels(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
-		w.three()
+	inBubble(t, Policy{}, func(w *fixture) {
+		w.attachThree()
 		time.Sleep(time.Minute)
-		w.succeed()
+		w.replaceLeader()
 		publisher, m1 := w.attach("p", false, true), w.attach("m1", true, false)
 		w.attach("m2", true, false)
 		m1.report(5, 1, true)
 		publisher.report(9, 1, false)
 		time.Sleep(DefaultPolicy().TakeoverTime + time.Second)
 		if ls := publisher.installed(); ls != nil {
-			t.Errorf("published one tunnel of six: %+v", ls)
+			t.Errorf("published %+v with one tunnel of six, want nothing", ls)
 		}
 	})
 }
 
-// A balancer that leads again ignores the streams of its earlier leadership.
+// TestStreamsEndWithTheLeadership checks that a re-elected balancer ignores the streams of its
+// earlier term.
 func TestStreamsEndWithTheLeadership(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
-		_, m1, _ := w.three()
+	inBubble(t, Policy{}, func(w *fixture) {
+		_, m1, _ := w.attachThree()
 		w.b.stepDown()
 		w.b.wake()
 		m1.next()
 		select {
 		case <-m1.l.done:
 		default:
-			t.Error("the stream goes on")
+			t.Error("control stream is still open after stepping down")
 		}
 		if err := w.b.handlePool(w.ctx, m1.f, m1.l, &controlpb.Pool{Up: true}); err == nil {
-			t.Error("a pool was accepted on a stream of an earlier leadership")
+			t.Error("a pool was accepted on a stream from an earlier term")
 		}
 	})
 }
 
-// If the frontends' clocks agree, the balancer's clock is the wrong one.
+// TestLeaseSetsAreDatedByTheFrontendsClocks checks that the frontends' clocks, if they agree,
+// override the balancer's.
 func TestLeaseSetsAreDatedByTheFrontendsClocks(t *testing.T) {
-	for name, off := range map[string]time.Duration{"behind": -2 * time.Minute, "ahead": 2 * time.Minute, "a little": 2 * time.Second} {
+	for name, offset := range map[string]time.Duration{"behind": -2 * time.Minute, "ahead": 2 * time.Minute, "a little": 2 * time.Second} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, Policy{}, func(w *bench) {
-				theirs := func() time.Time { return time.Now().Add(off) }
-				m := w.attachWith(&controlpb.Hello{Version: 1, Name: "m", Member: true, ClockMs: theirs().UnixMilli()})
-				pool := &controlpb.Pool{Up: true, Leases: ctlwire.LeaseMessages([]i2p.Lease{{Tunnel: 1, End: theirs().Add(10 * time.Minute)}})}
+			inBubble(t, Policy{}, func(w *fixture) {
+				frontendNow := func() time.Time { return time.Now().Add(offset) }
+				m := w.attachWith(&controlpb.Hello{Version: 1, Name: "m", Member: true, ClockMs: frontendNow().UnixMilli()})
+				pool := &controlpb.Pool{Up: true, Leases: ctlwire.LeaseMessages([]i2p.Lease{{Tunnel: 1, End: frontendNow().Add(10 * time.Minute)}})}
 				if err := w.b.handlePool(w.ctx, m.f, m.l, pool); err != nil {
 					t.Fatal(err)
 				}
 				ls := m.installed()
 				if ls == nil {
-					t.Fatal("nothing signed")
+					t.Fatal("no LeaseSet was signed")
 				}
-				if apart := ls.Published.Sub(theirs()).Abs(); apart > clockTolerance {
-					t.Errorf("published is %v off from the frontend's clock", apart)
+				if skew := ls.Published.Sub(frontendNow()).Abs(); skew > clockTolerance {
+					t.Errorf("LeaseSet date is %v from the frontend's clock, want at most %v", skew, clockTolerance)
 				}
-				if life := ls.Expires.Sub(theirs()); (life - DefaultPolicy().OwnLife).Abs() > 5*time.Second {
-					t.Errorf("expires in %v by the frontend's clock", life)
+				if lifetime := ls.Expires.Sub(frontendNow()); (lifetime - DefaultPolicy().OwnLife).Abs() > 5*time.Second {
+					t.Errorf("LeaseSet expires in %v by the frontend's clock, want OwnLife", lifetime)
 				}
 			})
 		})
 	}
 }
 
-// One frontend of three with a wrong clock changes nothing.
+// TestOneWrongClockIsOutvoted checks that one wrong clock among three frontends has no effect.
 func TestOneWrongClockIsOutvoted(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
-		for name, off := range map[string]time.Duration{"a": 0, "b": time.Hour, "c": 0} {
-			w.attachWith(&controlpb.Hello{Version: 1, Name: name, Member: true, ClockMs: time.Now().Add(off).UnixMilli()})
+	inBubble(t, Policy{}, func(w *fixture) {
+		for name, offset := range map[string]time.Duration{"a": 0, "b": time.Hour, "c": 0} {
+			w.attachWith(&controlpb.Hello{Version: 1, Name: name, Member: true, ClockMs: time.Now().Add(offset).UnixMilli()})
 		}
 		w.b.mu.Lock()
 		defer w.b.mu.Unlock()
 		if w.b.clock.offset != 0 {
-			t.Errorf("LeaseSets would be dated %v off", w.b.clock.offset)
+			t.Errorf("clock offset = %v, want 0", w.b.clock.offset)
 		}
 	})
 }
 
-func (w *bench) attachWith(hello *controlpb.Hello) *caller {
+func (w *fixture) attachWith(hello *controlpb.Hello) *testFrontend {
 	w.t.Helper()
 	f, l, err := w.b.attach(w.ctx, hello)
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	return &caller{bench: w, f: f, l: l}
+	return &testFrontend{fixture: w, f: f, l: l}
 }
 
-var errNotYou = errors.New("not you")
+var errWrongName = errors.New("wrong name")
 
-// following is a Store that does not lead.
+// following is a Store that is not the leader.
 type following struct {
 	Store
-	addr    atomic.Value // of the leader
+	addr    atomic.Value // the leader's address
 	changed chan struct{}
 }
 
@@ -172,9 +176,10 @@ func (f *following) Leader() ledger.Leader {
 
 func (f *following) LeaderChanged() <-chan struct{} { return f.changed }
 
-// A follower does not name a leader that the frontend could not reach. It waits for the next one.
+// TestFollowerWaitsForTheNextLeader checks that a follower does not redirect to a leader that the
+// frontend could not reach, but waits for the next one.
 func TestFollowerWaitsForTheNextLeader(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		store := &following{Store: w.store, changed: make(chan struct{})}
 		store.addr.Store("old:1")
 		b, err := New(Config{Keys: w.b.cfg.Keys, Store: store})
@@ -182,11 +187,11 @@ func TestFollowerWaitsForTheNextLeader(t *testing.T) {
 			t.Fatal(err)
 		}
 		if leader, ok := b.awaitLeadership(w.ctx, ""); ok || leader.Addr != "old:1" {
-			t.Errorf("named %+v", leader)
+			t.Errorf("awaitLeadership = %+v, want a redirect to old:1", leader)
 		}
 		began := time.Now()
 		if leader, ok := b.awaitLeadership(w.ctx, "old:1"); ok || leader.Addr != "" || time.Since(began) != leaderTimeout {
-			t.Errorf("with the old one away, named %+v after %v", leader, time.Since(began))
+			t.Errorf("awaitLeadership with old:1 unreachable = %+v after %v, want no leader after leaderTimeout", leader, time.Since(began))
 		}
 		time.AfterFunc(300*time.Millisecond, func() {
 			store.addr.Store("next:1")
@@ -194,16 +199,16 @@ func TestFollowerWaitsForTheNextLeader(t *testing.T) {
 		})
 		began = time.Now()
 		if leader, _ := b.awaitLeadership(w.ctx, "old:1"); leader.Addr != "next:1" || time.Since(began) != 300*time.Millisecond {
-			t.Errorf("named %+v after %v", leader, time.Since(began))
+			t.Errorf("awaitLeadership = %+v after %v, want next:1 after 300ms", leader, time.Since(began))
 		}
 	})
 }
 
 func TestAttachIsAuthorized(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
+	inBubble(t, Policy{}, func(w *fixture) {
 		w.b.cfg.Authorize = func(_ context.Context, role, name string) error {
 			if role != RoleFrontend || name != "m" {
-				return errNotYou
+				return errWrongName
 			}
 			return nil
 		}
@@ -211,16 +216,17 @@ func TestAttachIsAuthorized(t *testing.T) {
 			t.Error(err)
 		}
 		if err := w.b.checkHello(w.ctx, &controlpb.Hello{Version: 1, Name: "other", Member: true}); err == nil {
-			t.Error("it attached in another's name")
+			t.Error("Hello under another name was accepted, want an error")
 		}
 	})
 }
 
-// When routers are lost one after the other, the others get newer LeaseSets at once: none waits
-// because `published` is ahead of the clock. Later they have fallbacks again.
+// TestFallbacksDoNotDelayLeaseSets checks that during repeated losses the other routers get newer
+// LeaseSets immediately, without waiting because `published` is ahead of the clock. Afterwards they
+// must get fallback LeaseSets again.
 func TestFallbacksDoNotDelayLeaseSets(t *testing.T) {
-	inBubble(t, Policy{}, func(w *bench) {
-		members := make([]*caller, 8)
+	inBubble(t, Policy{}, func(w *fixture) {
+		members := make([]*testFrontend, 8)
 		for i := range members {
 			members[i] = w.attach(string(rune('a'+i)), true, false)
 			members[i].report(i, 3, true)
@@ -231,7 +237,7 @@ func TestFallbacksDoNotDelayLeaseSets(t *testing.T) {
 			witness.installed()
 			lost.routerDown()
 			if witness.installed() == nil {
-				t.Fatalf("loss %d: another router did not get a newer LeaseSet at once", round)
+				t.Fatalf("loss %d: another router did not get a newer LeaseSet immediately", round)
 			}
 			lost.report(round%8, 3, true)
 		}
@@ -241,13 +247,13 @@ func TestFallbacksDoNotDelayLeaseSets(t *testing.T) {
 		}
 		time.Sleep(100 * time.Second)
 		for _, m := range members {
-			with := 0
+			fallbacks := 0
 			for msg := m.next(); msg != nil; msg = m.next() {
 				if msg.GetInstall().GetReserve() != nil {
-					with++
+					fallbacks++
 				}
 			}
-			if with == 0 {
+			if fallbacks == 0 {
 				t.Errorf("%s got no fallback in 100 seconds without a loss", m.f.name)
 			}
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// installed has the kinds of fakes one after the other under one path.
+// installed is a path at which different fakes are installed in turn.
 type installed struct {
 	t    *testing.T
 	path string
@@ -26,7 +26,7 @@ func install(t *testing.T, kind string) *installed {
 	return p
 }
 
-// put has the path be that fake, at once. Each has a checksum of its own.
+// put atomically installs a fake of the given kind. Each kind has a different checksum.
 func (p *installed) put(kind string) {
 	p.t.Helper()
 	next := p.path + ".new"
@@ -36,7 +36,7 @@ func (p *installed) put(kind string) {
 	}
 }
 
-// version is what a new stream is told.
+// version returns the version reported on a new stream.
 func (r *rig) version() string {
 	r.t.Helper()
 	c := r.node.await(r.t, versionPort)
@@ -56,30 +56,30 @@ func TestReload(t *testing.T) {
 	old := r.node.await(t, echoPort)
 	echo(t, old, "begun with the old one")
 	load := r.load(4)
-	p.put("late-2") // it takes a while to be ready
+	p.put("late-2") // slow to become ready
 	if err := r.sup.Reload(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if v := r.version(); v != "2" {
-		t.Errorf("new streams get version %q", v)
+		t.Errorf("version on a new stream = %q, want 2", v)
 	}
 	echo(t, old, "goes on with the old one")
 	if s := r.sup.Stats(); len(s.Instances) != 2 || s.Instances[0].State != Running || s.Instances[1].State != Draining || s.Instances[1].Version != "1" {
-		t.Errorf("%+v", s)
+		t.Errorf("stats = %+v, want the new instance running and the old one draining", s)
 	}
 	old.(memStream).CloseWrite()
 	if _, err := io.ReadAll(old); err != nil {
-		t.Errorf("the old stream: %v", err)
+		t.Errorf("stream of the old instance failed: %v", err)
 	}
-	testkit.Until(t, "the end of the old one", func() bool { return len(r.sup.Stats().Instances) == 1 })
+	testkit.Until(t, "the old instance to exit", func() bool { return len(r.sup.Stats().Instances) == 1 })
 	load.stop(t)
 	n.check(t)
 	if s := r.sup.Stats(); s.Broken != 0 || s.Reloads != 1 || s.Restarts != 0 || s.Ports != 4 {
-		t.Errorf("%+v", s)
+		t.Errorf("stats = %+v, want 1 reload, 4 ports, and no restarts or broken streams", s)
 	}
 }
 
-// The same with backend.Serve, again and again.
+// TestReloads is like TestReload with backend.Serve, and reloads several times.
 func TestReloads(t *testing.T) {
 	p := install(t, "served-0")
 	r := start(t, Config{Path: p.path}, fast)
@@ -95,7 +95,7 @@ func TestReloads(t *testing.T) {
 	}
 	load.stop(t)
 	if s := r.sup.Stats(); s.Broken != 0 || s.Unaccepted != 0 || s.Restarts != 0 || s.Reloads != 3 {
-		t.Errorf("%+v", s)
+		t.Errorf("stats = %+v, want 3 reloads, and no restarts or failed streams", s)
 	}
 }
 
@@ -110,24 +110,25 @@ func TestReloadOfWhatDoesNotStart(t *testing.T) {
 	for kind, want := range map[string]error{"garbage": ErrNotPlugin, "settings": ErrSettings, "hang": ErrStartLimit, "future": ErrVersion} {
 		p.put(kind)
 		if err := r.sup.Reload(t.Context()); !errors.Is(err, want) {
-			t.Errorf("%s: %v, want %v", kind, err, want)
+			t.Errorf("Reload with %s = %v, want %v", kind, err, want)
 		}
 	}
 	p.put("fails")
 	if err := r.sup.Reload(t.Context()); err == nil || !strings.Contains(err.Error(), "database") {
-		t.Errorf("one that fails before it opens a port: %v", err)
+		t.Errorf("Reload with a plugin that fails before opening a port = %v, want its error", err)
 	}
 	os.Remove(p.path)
 	if err := r.sup.Reload(t.Context()); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("none: %v", err)
+		t.Errorf("Reload with a missing program = %v, want ErrNotExist", err)
 	}
 	load.stop(t)
 	if s := r.sup.Stats(); r.pid() != pid || s.Reloads != 0 || s.Restarts != 0 || s.Broken != 0 {
-		t.Errorf("pid %d, was %d; %+v", r.pid(), pid, s)
+		t.Errorf("PID = %d, want %d unchanged; stats = %+v", r.pid(), pid, s)
 	}
 }
 
-// Streams that the old one was told of and did not accept go to the new one.
+// TestReloadTakesStreamsAlong checks that streams announced to the old instance but not accepted go
+// to the new one.
 func TestReloadTakesStreamsAlong(t *testing.T) {
 	p := install(t, "sleeps-1")
 	r := start(t, Config{Path: p.path}, fast, func(s *Supervisor) { s.timing.accept = time.Minute })
@@ -141,8 +142,8 @@ func TestReloadTakesStreamsAlong(t *testing.T) {
 	c.Close()
 }
 
-// A port that the new one does not open any more is closed in the end, and its streams
-// of before are finished.
+// TestReloadMayDropPorts checks that a port that the new instance does not open is eventually
+// closed, and that its existing streams can finish.
 func TestReloadMayDropPorts(t *testing.T) {
 	p := install(t, "good-1")
 	r := start(t, Config{Path: p.path}, fast)
@@ -162,7 +163,7 @@ func TestReloadWhenTheOldOneDies(t *testing.T) {
 	r.untilRunning()
 	p.put("late-2")
 	go func() {
-		testkit.Until(t, "both", func() bool { return len(r.sup.Stats().Instances) == 2 })
+		testkit.Until(t, "both instances", func() bool { return len(r.sup.Stats().Instances) == 2 })
 		r.sup.mu.Lock()
 		r.sup.instances[0].killProcess()
 		r.sup.mu.Unlock()
@@ -171,7 +172,7 @@ func TestReloadWhenTheOldOneDies(t *testing.T) {
 		t.Fatal(err)
 	}
 	if v := r.version(); v != "2" {
-		t.Errorf("version %q", v)
+		t.Errorf("version = %q, want 2", v)
 	}
 }
 
@@ -181,11 +182,12 @@ func TestReloadWithoutServe(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := sup.Reload(t.Context()); !errors.Is(err, ErrNotServing) {
-		t.Error(err)
+		t.Errorf("Reload = %v, want ErrNotServing", err)
 	}
 }
 
-// With a catalog: add in place, reload; an old program goes when nothing runs it.
+// TestReloadFromTheCatalog checks that Reload picks up a program replaced in the catalog, and that
+// the old program is deleted once nothing runs it.
 func TestReloadFromTheCatalog(t *testing.T) {
 	c, err := catalog.Create(filepath.Join(t.TempDir(), "plugins"))
 	if err != nil {
@@ -205,15 +207,15 @@ func TestReloadFromTheCatalog(t *testing.T) {
 	r.sup.killAll()
 	testkit.Until(t, "a restart", func() bool { return r.sup.Stats().Restarts == 1 && r.pid() != 0 })
 	if v := r.version(); v != "1" {
-		t.Errorf("a restart runs version %q, want the old one until a Reload", v)
+		t.Errorf("version after a restart = %q, want the old one until Reload", v)
 	}
 	if err := r.sup.Reload(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if v := r.version(); v != "2" {
-		t.Errorf("version %q", v)
+		t.Errorf("version after Reload = %q, want 2", v)
 	}
-	testkit.Until(t, "the old program's end", func() bool {
+	testkit.Until(t, "the old program to be deleted", func() bool {
 		_, err := os.Stat(c.Path(first))
 		return errors.Is(err, os.ErrNotExist)
 	})
@@ -221,11 +223,11 @@ func TestReloadFromTheCatalog(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := r.sup.Reload(t.Context()); !errors.Is(err, catalog.ErrNotFound) {
-		t.Errorf("removed: %v", err)
+		t.Errorf("Reload of a removed plugin = %v, want ErrNotFound", err)
 	}
 	r.version()
 	r.stop()
 	if left, _ := filepath.Glob(filepath.Join(c.Dir(), "*.plugin")); len(left) != 0 {
-		t.Errorf("left: %v", left)
+		t.Errorf("programs left in the catalog = %v, want none", left)
 	}
 }

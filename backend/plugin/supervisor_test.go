@@ -21,19 +21,19 @@ func testStreams(t *testing.T, kind string) {
 	big := make([]byte, 3<<20)
 	go c.Write(big)
 	if n, err := io.CopyN(io.Discard, c, int64(len(big))); err != nil {
-		t.Fatalf("%d of %d bytes, %v", n, len(big), err)
+		t.Fatalf("echoed %d of %d bytes: %v", n, len(big), err)
 	}
 	c.(memStream).CloseWrite()
 	if rest, err := io.ReadAll(c); err != nil || len(rest) != 0 {
-		t.Errorf("at the end: %q, %v", rest, err)
+		t.Errorf("read %q, %v after CloseWrite; want EOF", rest, err)
 	}
 	s := r.sup.Stats()
 	if len(s.Instances) != 1 || s.Instances[0].Version != "1.0" || s.Streams != 1 || s.BytesIn != 3<<20+5 || s.BytesOut != 3<<20+5 || s.Broken != 0 {
-		t.Errorf("%+v", s)
+		t.Errorf("stats = %+v, want one instance of version 1.0 and one intact stream with all its bytes counted", s)
 	}
 	r.stop()
 	if s := r.sup.Stats(); len(s.Instances) != 0 || s.StreamsOpen != 0 || s.Streams != 1 {
-		t.Errorf("at the end %+v", s)
+		t.Errorf("stats after stop = %+v, want no instances and one closed stream", s)
 	}
 }
 
@@ -47,16 +47,16 @@ func TestKilledPluginIsBackWithinASecond(t *testing.T) {
 	began, killed := time.Now(), r.pid()
 	r.sup.killAll()
 	if _, err := io.ReadAll(open); err == nil {
-		t.Error("its stream ended as if it were whole")
+		t.Error("stream of a killed plugin ended with EOF, want an error")
 	}
 	testkit.Until(t, "another process", func() bool { pid := r.pid(); return pid != 0 && pid != killed })
 	c := r.node.await(t, echoPort)
 	echo(t, c, "again")
 	c.Close()
 	took := time.Since(began)
-	t.Logf("it took %v", took)
+	t.Logf("restart took %v", took)
 	if took > time.Second && !raceEnabled { // certificates take ten times as long with -race
-		t.Error("that is over a second")
+		t.Errorf("restart took %v, want at most 1s", took)
 	}
 }
 

@@ -17,43 +17,43 @@ func TestBackoff(t *testing.T) {
 		waits = append(waits, b.next(time.Second))
 	}
 	if waits[0] != 0 {
-		t.Errorf("the first restart waits %v", waits[0])
+		t.Errorf("first restart delay = %v, want 0", waits[0])
 	}
-	for i, most := 1, b.first; i < len(waits); i, most = i+1, min(2*most, b.limit) {
-		if waits[i] > most || waits[i] < most*3/4 {
-			t.Errorf("restart %d waits %v, want 3/4 of %v at least", i+1, waits[i], most)
+	for i, ceiling := 1, b.first; i < len(waits); i, ceiling = i+1, min(2*ceiling, b.limit) {
+		if waits[i] > ceiling || waits[i] < ceiling*3/4 {
+			t.Errorf("restart %d: delay = %v, want 75 to 100 percent of %v", i+1, waits[i], ceiling)
 		}
 	}
 	if wait := b.next(b.stable); wait != 0 {
-		t.Errorf("after a stable minute %v", wait)
+		t.Errorf("delay after a stable run = %v, want 0", wait)
 	}
 }
 
 func TestLogLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var l logLimit
-		passed, told := 0, uint64(0)
-		for range 10 { // seconds, with 10,000 lines each
+		passed, reported := 0, uint64(0)
+		for range 10 { // ten seconds of 10,000 lines each
 			for range 1000 {
 				for range 10 {
-					ok, tell := l.allow(time.Now())
+					ok, report := l.allow(time.Now())
 					if ok {
 						passed++
 					}
-					told += tell
+					reported += report
 				}
 				time.Sleep(time.Millisecond)
 			}
 		}
 		if passed < logBurst+9*logRate || passed > logBurst+10*logRate {
-			t.Errorf("%d lines passed", passed)
+			t.Errorf("%d lines passed, want the burst plus 9 to 10 seconds' worth", passed)
 		}
-		if all := told + l.takeUnreported(); all != uint64(100_000-passed) || l.totalSuppressed() != all || told == 0 {
-			t.Errorf("%d left out, told %d of %d", 100_000-passed, told, all)
+		if all := reported + l.takeUnreported(); all != uint64(100_000-passed) || l.totalSuppressed() != all || reported == 0 {
+			t.Errorf("%d lines suppressed, but %d reported early and %d in total; want all reported, some early", 100_000-passed, reported, all)
 		}
 		time.Sleep(time.Minute)
 		if ok, _ := l.allow(time.Now()); !ok {
-			t.Error("nothing passes later")
+			t.Error("line after a quiet minute was suppressed, want it allowed")
 		}
 	})
 }
@@ -77,7 +77,7 @@ func TestParseLine(t *testing.T) {
 			got += " " + a.String()
 		}
 		if got != want {
-			t.Errorf("%s: %q, want %q", line, got, want)
+			t.Errorf("parseLine(%s) = %q, want %q", line, got, want)
 		}
 	}
 }
@@ -87,7 +87,7 @@ func FuzzParseLine(f *testing.F) {
 	f.Add([]byte("plain"), 7)
 	f.Fuzz(func(t *testing.T, line []byte, cut int) {
 		if l := parseLine(line, max(cut, 0)); len(l.attrs) > maxAttrs {
-			t.Errorf("%d attributes", len(l.attrs))
+			t.Errorf("%d attributes, want at most %d", len(l.attrs), maxAttrs)
 		}
 	})
 }
@@ -98,7 +98,7 @@ func TestReadLine(t *testing.T) {
 	for _, want := range []struct{ length, cut int }{{3, 0}, {0, 0}, {maxLine, len(long) - maxLine + 1}, {maxLine, 1}, {4, 0}} {
 		line, cut, err := readLine(in)
 		if len(line) != want.length || cut != want.cut {
-			t.Errorf("line of %d bytes, %d cut, %v; want %+v", len(line), cut, err, want)
+			t.Errorf("readLine = %d bytes, %d cut, %v; want %+v", len(line), cut, err, want)
 		}
 	}
 }
@@ -111,6 +111,6 @@ func TestTail(t *testing.T) {
 	}
 	last := l.last()
 	if len(last) != tailLines+1 || last[0] != "panic: lost" || last[tailLines] != "goroutine 19" {
-		t.Errorf("%q", last)
+		t.Errorf("last() = %q, want the panic line followed by the tail", last)
 	}
 }

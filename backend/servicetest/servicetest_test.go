@@ -32,12 +32,12 @@ func get(remote *servicetest.Remote, address string) error {
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
 	if err == nil && !bytes.Equal(body, big) {
-		err = fmt.Errorf("%d bytes came, other than the %d", len(body), len(big))
+		err = fmt.Errorf("response of %d bytes differs from the %d sent", len(body), len(big))
 	}
 	return err
 }
 
-// A megabyte arrives whole, also where packets are lost.
+// TestStreams checks that a megabyte arrives intact, with and without packet loss.
 func TestStreams(t *testing.T) {
 	for _, loss := range []float64{0, 0.05} {
 		synctest.Test(t, func(t *testing.T) {
@@ -47,16 +47,16 @@ func TestStreams(t *testing.T) {
 				if err := get(world.Remote(), world.Address(80)); err != nil {
 					t.Error(err)
 				}
-				t.Logf("with loss %v it took %v", loss, time.Since(began))
+				t.Logf("download with loss %v took %v", loss, time.Since(began))
 			}
 			if lost := world.Lost(); (lost > 50) != (loss > 0) {
-				t.Errorf("with loss %v, %d packets were lost", loss, lost)
+				t.Errorf("loss %v: %d packets were lost, want more than 50 only with loss", loss, lost)
 			}
 		})
 	}
 }
 
-// Outside a bubble it works as well.
+// TestInRealTime checks that a World also works outside a synctest bubble.
 func TestInRealTime(t *testing.T) {
 	world := servicetest.Start(t, site, servicetest.Options{})
 	if err := get(world.Remote(), world.Address(80)); err != nil {
@@ -64,7 +64,7 @@ func TestInRealTime(t *testing.T) {
 	}
 }
 
-// A download goes on when its frontend is killed.
+// TestKilledFrontend checks that a download continues when its frontend is killed.
 func TestKilledFrontend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		killed := make(chan struct{})
@@ -84,7 +84,7 @@ func TestKilledFrontend(t *testing.T) {
 			t.Error(err)
 		}
 		if remote.At.Frontend() != 1 {
-			t.Error("the remote is where it was")
+			t.Errorf("remote uses frontend %d, want 1", remote.At.Frontend())
 		}
 	})
 }
@@ -104,19 +104,18 @@ func TestDatagrams(t *testing.T) {
 			if err := conn.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
 				t.Fatal(err)
 			}
-			answer := make([]byte, 100)
-			n, from, err := conn.ReadFrom(answer)
-			if err != nil || string(answer[:n]) != "hello" {
-				t.Errorf("%v: answered %q, %v", kind, answer[:n], err)
+			reply := make([]byte, 100)
+			n, from, err := conn.ReadFrom(reply)
+			if err != nil || string(reply[:n]) != "hello" {
+				t.Errorf("%v: reply = %q, %v; want hello", kind, reply[:n], err)
 			} else if from.(*i2p.Addr).Hash != world.Destination().Hash() {
-				t.Errorf("%v: answered by %v", kind, from)
+				t.Errorf("%v: reply came from %v, want the service", kind, from)
 			}
 		}
 	})
 }
 
-// A service can also begin streams to remotes, but not to those that cannot be
-// found.
+// TestServiceDials checks that a service can dial published remotes but not unpublished ones.
 func TestServiceDials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		calls := make(chan string)
@@ -142,7 +141,7 @@ func TestServiceDials(t *testing.T) {
 			defer ln.Close()
 			calls <- i2p.NewAddr(test.remote.Destination(), 9).String()
 			if err := <-answers; (err == nil) != test.found {
-				t.Errorf("found %v, error %v", test.found, err)
+				t.Errorf("published = %v: DialContext = %v, want success only if published", test.found, err)
 			}
 		}
 		close(calls)
@@ -150,8 +149,8 @@ func TestServiceDials(t *testing.T) {
 	})
 }
 
-// The data that a service wrote before it was told to end arrives. An error of a service
-// is returned by Stop.
+// TestStop checks that data written by a stopping service arrives, and that Stop returns the
+// service's error.
 func TestStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		world := servicetest.Start(t, backend.Listener(80, func(ctx context.Context, ln net.Listener) error {
@@ -172,8 +171,8 @@ func TestStop(t *testing.T) {
 		if err := world.Stop(); err != nil {
 			t.Error(err)
 		}
-		if said, err := io.ReadAll(conn); string(said) != "bye" || err != nil {
-			t.Errorf("last words %q, %v", said, err)
+		if got, err := io.ReadAll(conn); string(got) != "bye" || err != nil {
+			t.Errorf("read %q, %v; want bye", got, err)
 		}
 	})
 	broken := errors.New("no disk space")
@@ -182,16 +181,16 @@ func TestStop(t *testing.T) {
 		world := servicetest.Start(failed, backend.ServiceFunc(func(context.Context, backend.Node) error { return broken }), servicetest.Options{})
 		<-world.Done()
 		if err := world.Stop(); !errors.Is(err, broken) {
-			t.Errorf("error %v", err)
+			t.Errorf("Stop = %v, want %v", err, broken)
 		}
 		failed.cleanup()
 		if !strings.Contains(failed.message, broken.Error()) {
-			t.Errorf("the test is told %q", failed.message)
+			t.Errorf("reported failure = %q, want the service's error", failed.message)
 		}
 	})
 }
 
-// failures is a test that fails without failing this one.
+// failures is a testing.TB that records failures instead of failing the test.
 type failures struct {
 	testing.TB
 	cleanup func()

@@ -17,8 +17,8 @@ import (
 	"github.com/onelease/onelease/raftstate"
 )
 
-// A restore brings back the policy and begins a new generation. Nodes that were removed since the
-// backup stay removed.
+// TestRestoreBringsBackThePolicy checks that a restore brings back the policy and starts a new
+// generation, and that nodes removed since the backup stay removed.
 func TestRestoreBringsBackThePolicy(t *testing.T) {
 	r := newRig(t)
 	r.form(2)
@@ -27,9 +27,9 @@ func TestRestoreBringsBackThePolicy(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer leader.Close()
-	set := func(life time.Duration) {
+	set := func(lifetime time.Duration) {
 		t.Helper()
-		_, err := leader.SetPolicy(t.Context(), &clusterpb.SetPolicyRequest{Policy: &clusterpb.Policy{OwnLifeMs: life.Milliseconds()}})
+		_, err := leader.SetPolicy(t.Context(), &clusterpb.SetPolicyRequest{Policy: &clusterpb.Policy{OwnLifeMs: lifetime.Milliseconds()}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -38,7 +38,7 @@ func TestRestoreBringsBackThePolicy(t *testing.T) {
 	var file bytes.Buffer
 	info, err := leader.BackupTo(t.Context(), &file)
 	if err != nil || info.Cluster != r.nodes[0].info.Cluster {
-		t.Fatalf("backup %+v, error %v", info, err)
+		t.Fatalf("BackupTo = %+v, %v; want a backup of this cluster", info, err)
 	}
 	set(100 * time.Second)
 	remove := &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_REMOVE_OPERATOR, Id: "mallory"}
@@ -47,24 +47,25 @@ func TestRestoreBringsBackThePolicy(t *testing.T) {
 	}
 	generation, err := leader.RestoreFrom(t.Context(), file.Bytes())
 	if err != nil || generation <= info.Generation {
-		t.Fatalf("generation %d after %d, error %v", generation, info.Generation, err)
+		t.Fatalf("generation after restore = %d, want above %d (err %v)", generation, info.Generation, err)
 	}
 	policy, err := leader.GetPolicy(t.Context(), &clusterpb.GetPolicyRequest{})
 	if got := policy.GetPolicy().GetOwnLifeMs(); err != nil || got != 80_000 {
-		t.Errorf("own life %d ms, error %v", got, err)
+		t.Errorf("restored OwnLife = %d ms, %v; want 80000", got, err)
 	}
 	if marks := r.awaitLeader().marks(); len(marks) != 1 || marks[0].Name != "mallory" {
-		t.Errorf("removed are %v: a node removed since the backup was let in again", marks)
+		t.Errorf("removed nodes = %v, want only the one removed since the backup", marks)
 	}
 	for _, n := range r.nodes {
-		r.until("all have the new generation", func() bool { return n.store.State().Generation == generation })
+		r.until("all nodes have the new generation", func() bool { return n.store.State().Generation == generation })
 	}
 	if _, err := leader.RestoreFrom(t.Context(), []byte("nonsense")); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "not an Onelease backup") {
-		t.Errorf("nonsense: error %v", err)
+		t.Errorf("RestoreFrom with garbage = %v, want ErrRefused", err)
 	}
 }
 
-// AwaitLeader does not return a dead leader that a follower still names.
+// TestAwaitLeader checks that AwaitLeader does not return a dead leader that a follower still
+// reports.
 func TestAwaitLeader(t *testing.T) {
 	r := newRig(t)
 	r.form(3)
@@ -76,11 +77,11 @@ func TestAwaitLeader(t *testing.T) {
 	}
 	defer leader.Close()
 	if next := r.awaitLeader(); next.Address() != leader.addr {
-		t.Errorf("found %s, and %s leads", leader.addr, next.Address())
+		t.Errorf("AwaitLeader = %s, want %s", leader.addr, next.Address())
 	}
 }
 
-// RestoreDir refuses the backup of another cluster.
+// TestRestoreDirRefuses checks that RestoreDir refuses another cluster's backup.
 func TestRestoreDirRefuses(t *testing.T) {
 	r := newRig(t)
 	if err := Init(InitConfig{Dir: r.nodeDir(0), ID: "b1", Address: "127.0.0.1:1", Keys: r.keys}); err != nil {
@@ -88,12 +89,12 @@ func TestRestoreDirRefuses(t *testing.T) {
 	}
 	err := RestoreDir(r.nodeDir(0), &raftstate.Backup{BackupInfo: raftstate.BackupInfo{Cluster: "other"}})
 	if !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), "other") {
-		t.Errorf("error %v", err)
+		t.Errorf("RestoreDir = %v, want ErrInvalid naming the other cluster", err)
 	}
 }
 
-// One of three balancers gets another address, by Recover or by a peers.json on each. All nodes
-// then use the new address.
+// TestRecoverElsewhere changes the address of one of three balancers, by Recover or by a peers.json
+// on each, and checks that all nodes then use the new address.
 func TestRecoverElsewhere(t *testing.T) {
 	t.Parallel()
 	for name, recover := range map[string]func(dir string, members []raftstate.Member) error{"Recover": Recover, "peers.json": writePeers} {
@@ -126,13 +127,13 @@ func TestRecoverElsewhere(t *testing.T) {
 			}
 			for i, ln := range listeners {
 				if n := r.start(i, ln); n.Address() != addrs[i] {
-					t.Errorf("%s says that it is at %s, and is at %s", n.Name(), n.Address(), addrs[i])
+					t.Errorf("address of %s = %s, want %s", n.Name(), n.Address(), addrs[i])
 				}
 			}
 			if err := r.leader().conn.Close(); err != nil { // an operator finds the leader by its address
 				t.Error(err)
 			}
-			r.until("the frontend has learned of the address", func() bool {
+			r.until("the frontend has learned the new address", func() bool {
 				client, err := NewClient(frontend)
 				if err != nil {
 					t.Fatal(err)

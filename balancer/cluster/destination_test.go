@@ -39,8 +39,8 @@ func (r *rig) joinBackend(destination, name string) string {
 	return dir
 }
 
-// Two backends with the same name get the delegation, ownership and status of their own Destination
-// only, and are removed separately.
+// TestBackendsAreConfinedToTheirDestination checks that two backends with the same name get only
+// their own Destination's delegation, ownership and status, and are removed separately.
 func TestBackendsAreConfinedToTheirDestination(t *testing.T) {
 	r := newRig(t)
 	r.form(1)
@@ -59,13 +59,13 @@ func TestBackendsAreConfinedToTheirDestination(t *testing.T) {
 			return delegation.GetDestination() != nil
 		})
 		if !bytes.Equal(delegation.GetDestination(), c.keys.Destination.Bytes()) {
-			t.Errorf("%s: delegation for another Destination", c.name)
+			t.Errorf("%s: delegation is for another Destination", c.name)
 		}
 		if got := testkit.Must(conn.Control.GetStatus(ctx, &controlpb.StatusRequest{Destination: c.other})).GetDestination(); got != address {
-			t.Errorf("%s: status of %s, want %s", c.name, got, address)
+			t.Errorf("%s: GetStatus is for %s, want %s", c.name, got, address)
 		}
 		if all := testkit.Must(conn.Destinations(ctx)); len(all) != 1 || all[0].GetAddress() != address {
-			t.Errorf("%s: sees %v", c.name, all)
+			t.Errorf("%s: Destinations = %v, want only its own", c.name, all)
 		}
 		_, err := conn.FetchKeys(ctx, &clusterpb.FetchKeysRequest{})
 		wantCode(t, "FetchKeys", err, codes.PermissionDenied)
@@ -88,10 +88,10 @@ func TestBackendsAreConfinedToTheirDestination(t *testing.T) {
 		t.Error("the removed backend got a delegation")
 	}
 	if _, err := conns[FirstDestination].Control.Delegate(ctx, request); err != nil {
-		t.Errorf("its namesake: %v", err)
+		t.Errorf("Delegate by the other Destination's backend of the same name = %v, want nil", err)
 	}
 	if got := r.nodes[0].first.revocations().GetNodes(); len(got) != 0 {
-		t.Errorf("the first Destination's backends learn of %v", got)
+		t.Errorf("first Destination's revocations = %v, want none", got)
 	}
 
 	// A backend of a removed Destination does not fall back to the first.
@@ -102,7 +102,8 @@ func TestBackendsAreConfinedToTheirDestination(t *testing.T) {
 	wantCode(t, "Delegate after the removal", err, codes.NotFound)
 }
 
-// A balancer that was down fetches the keys, also over a damaged file, and can then lead.
+// TestBalancerFetchesKeys checks that a balancer that was down fetches the keys, replacing a
+// damaged file, and can then lead.
 func TestBalancerFetchesKeys(t *testing.T) {
 	r := newRig(t)
 	r.form(3)
@@ -112,7 +113,7 @@ func TestBalancerFetchesKeys(t *testing.T) {
 	r.nodes[2].Kill()
 	keys, pending := r.addDestination("shop")
 	if !slices.Contains(pending, "b3") {
-		t.Errorf("pending balancers %v, want b3", pending)
+		t.Errorf("pending balancers = %v, want b3", pending)
 	}
 	hash := keys.Destination.Hash()
 	if err := keyDirOf(r.nodeDir(2)).write(hash, []byte("damaged")); err != nil {
@@ -150,7 +151,7 @@ func TestAddDestinationNeedsVersion4(t *testing.T) {
 	wantCode(t, "AddDestination", err, codes.FailedPrecondition, `"b2"`, "version 4")
 	r.until("the keys are deleted", func() bool { return len(n.keyDir.list()) == 0 })
 	if got := n.store.State().Version; got != ledger.BaseVersion {
-		t.Errorf("state version %d, want %d", got, ledger.BaseVersion)
+		t.Errorf("state version = %d, want %d", got, ledger.BaseVersion)
 	}
 }
 
@@ -158,14 +159,14 @@ func FuzzOpenKeys(f *testing.F) {
 	first, keys := testkit.Must(i2p.GenerateKeys()), testkit.Must(i2p.GenerateKeys())
 	hash, sealed := keys.Destination.Hash(), testkit.Must(sealKeys(first, keys))
 	if _, err := openKeys(first, i2p.Hash{1}, sealed); err == nil {
-		f.Error("the file opens for another Destination")
+		f.Error("openKeys for another Destination succeeded, want an error")
 	}
 	f.Add(sealed)
 	f.Add(sealed[:20])
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, file []byte) {
 		if _, err := openKeys(first, hash, file); (err == nil) != bytes.Equal(file, sealed) {
-			t.Errorf("error %v", err)
+			t.Errorf("openKeys = %v, want success only for the original file", err)
 		}
 	})
 }

@@ -17,7 +17,8 @@ import (
 )
 
 // This example serves a site with three balancers on an embedded network, and kills the leader. In
-// production each balancer is a process of "onelease balancer", or of cluster.Start.
+// production each balancer is a separate process that runs "onelease balancer" or calls
+// cluster.Start.
 func Example() {
 	ctx, quiet := context.Background(), slog.New(slog.DiscardHandler)
 	dir, err := os.MkdirTemp("", "cluster")

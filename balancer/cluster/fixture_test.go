@@ -26,21 +26,21 @@ import (
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 
-// A rig is a cluster on the loopback.
+// A rig is a cluster on the loopback interface.
 type rig struct {
 	t      *testing.T
 	dir    string
 	keys   *i2p.Keys
-	secret *keystore.Secret // nil: the nodes have keys in memory only
+	secret *keystore.Secret // if nil, nodes keep keys in memory only
 	logger *slog.Logger
 	policy balancer.Policy
 	preset raftstate.Preset
 	nodes  []*Node
 }
 
-// calm is twice as slow as LAN, and a leader goes on for as long as the others wait for it, so that
-// a busy machine does not lose its leader.
-var calm = raftstate.Preset{Heartbeat: 500 * time.Millisecond, LeaderLease: 500 * time.Millisecond, Commit: 50 * time.Millisecond}
+// relaxed is half as fast as LAN, with a leader lease as long as the heartbeat timeout, so that a
+// busy machine does not lose its leader.
+var relaxed = raftstate.Preset{Heartbeat: 500 * time.Millisecond, LeaderLease: 500 * time.Millisecond, Commit: 50 * time.Millisecond}
 
 func newRig(t *testing.T) *rig {
 	t.Helper()
@@ -48,10 +48,10 @@ func newRig(t *testing.T) *rig {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &rig{t: t, dir: t.TempDir(), keys: keys, secret: testSecret(t), logger: quiet(t), preset: calm}
+	return &rig{t: t, dir: t.TempDir(), keys: keys, secret: testSecret(t), logger: errorLogger(t), preset: relaxed}
 }
 
-// testSecret is an age identity, which is much faster than a passphrase.
+// testSecret returns an age identity, which is much faster than a passphrase.
 func testSecret(t *testing.T) *keystore.Secret {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "identity")
@@ -66,12 +66,12 @@ func testSecret(t *testing.T) *keystore.Secret {
 	return secret
 }
 
-// quiet logs errors only: most tests kill nodes.
-func quiet(t *testing.T) *slog.Logger {
+// errorLogger returns a logger for errors only, because most tests kill nodes.
+func errorLogger(t *testing.T) *slog.Logger {
 	return slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelError}))
 }
 
-// listen takes a free port of the loopback.
+// listen listens on a free loopback port.
 func listen(t *testing.T) net.Listener {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -83,7 +83,7 @@ func listen(t *testing.T) net.Listener {
 
 func (r *rig) nodeDir(i int) string { return filepath.Join(r.dir, fmt.Sprintf("b%d", i+1)) }
 
-// form makes a cluster of n balancers, and returns when all are members.
+// form creates a cluster of n balancers and returns once all are members.
 func (r *rig) form(n int) {
 	r.t.Helper()
 	ln := listen(r.t)
@@ -103,7 +103,7 @@ func (r *rig) form(n int) {
 	}
 }
 
-// add lets another balancer join.
+// add joins and starts another balancer.
 func (r *rig) add(i int) {
 	r.t.Helper()
 	ln := listen(r.t)
@@ -111,11 +111,11 @@ func (r *rig) add(i int) {
 	r.enter(i, ln)
 }
 
-// enter starts a balancer that has joined, and returns when it is a member.
+// enter starts a balancer that has joined, and returns once it is a voting member.
 func (r *rig) enter(i int, ln net.Listener) {
 	r.t.Helper()
 	r.start(i, ln)
-	r.until("it is a member with a vote", func() bool {
+	r.until("the new balancer is a voter", func() bool {
 		reply, err := r.client().Members(r.t.Context())
 		return err == nil && len(reply.GetMembers()) == i+1 && reply.GetMembers()[i].GetVoter()
 	})
@@ -135,7 +135,7 @@ func (r *rig) start(i int, ln net.Listener) *Node {
 	return node
 }
 
-// addrs returns the addresses of the balancers that run.
+// addrs returns the addresses of the running balancers.
 func (r *rig) addrs() []string {
 	var addrs []string
 	for _, n := range r.nodes {
@@ -170,7 +170,7 @@ func (r *rig) leaderFor(dir string) *Conn {
 	return conn
 }
 
-// operator returns a Client that may give commands.
+// operator returns a Client with operator rights.
 func (r *rig) operator() *Client {
 	r.t.Helper()
 	leader := r.awaitLeader()
@@ -207,8 +207,8 @@ func (r *rig) invite(role, name string) *pki.Token {
 	return token
 }
 
-// passed reports whether err is nil. After a temporary error, such as a lost leader on a busy
-// machine, the caller tries again. Other errors end the test.
+// passed reports whether err is nil. It returns false for a temporary error, such as a lost leader
+// on a busy machine, so that the caller retries. Other errors fail the test.
 func (r *rig) passed(err error) bool {
 	r.t.Helper()
 	if err != nil && status.Code(err) != codes.Unavailable && status.Code(err) != codes.FailedPrecondition && errors.Is(err, ErrRefused) {
@@ -217,7 +217,7 @@ func (r *rig) passed(err error) bool {
 	return err == nil
 }
 
-// join makes a node of that role and name and returns its directory.
+// join creates a node with the given role and name, and returns its directory.
 func (r *rig) join(role, name string) string {
 	r.t.Helper()
 	c := JoinConfig{Dir: filepath.Join(r.t.TempDir(), name)}
@@ -228,8 +228,8 @@ func (r *rig) join(role, name string) string {
 	return c.Dir
 }
 
-// redeem has a node join by an invitation, or by another one if an election on a busy machine has
-// used that up, and its answer was lost.
+// redeem joins a node by invitation. It retries with a new invitation if an election on a busy
+// machine consumed the first and lost the reply.
 func (r *rig) redeem(role, name string, c JoinConfig) {
 	r.t.Helper()
 	r.until(role+" "+name+" has joined", func() bool {
@@ -239,7 +239,7 @@ func (r *rig) redeem(role, name string, c JoinConfig) {
 	})
 }
 
-// tlsOf returns the TLS configuration by which the node in dir connects to balancers.
+// tlsOf returns the TLS configuration that the node in dir uses to connect to balancers.
 func (r *rig) tlsOf(dir string) *tls.Config {
 	r.t.Helper()
 	files, err := pki.NewReloader(dir)
@@ -249,25 +249,25 @@ func (r *rig) tlsOf(dir string) *tls.Config {
 	return pki.ClientTLS(files, pki.Balancer, "")
 }
 
-// wantCode fails the test unless err has that code and text.
-func wantCode(t *testing.T, what string, err error, code codes.Code, trimGRPC ...string) {
+// wantCode fails the test unless err has the given code and contains each of substrings.
+func wantCode(t *testing.T, what string, err error, code codes.Code, substrings ...string) {
 	t.Helper()
 	if status.Code(err) != code {
-		t.Errorf("%s: error %v, want %v", what, err, code)
+		t.Errorf("%s: error = %v, want %v", what, err, code)
 		return
 	}
-	for _, w := range trimGRPC {
+	for _, w := range substrings {
 		if !strings.Contains(err.Error(), w) {
-			t.Errorf("%s: error %q does not say %q", what, err, w)
+			t.Errorf("%s: error = %q, want it to contain %q", what, err, w)
 		}
 	}
 }
 
-// awaitLeader returns the node that leads and works.
+// awaitLeader waits for an active leader and returns it.
 func (r *rig) awaitLeader() *Node {
 	r.t.Helper()
 	var leader *Node
-	r.until("somebody leads", func() bool {
+	r.until("a balancer is the leader", func() bool {
 		for _, n := range r.nodes {
 			if b := n.Balancer(); b != nil && n.ctx.Err() == nil && b.Status().GetLeader() {
 				leader = n
@@ -279,7 +279,7 @@ func (r *rig) awaitLeader() *Node {
 	return leader
 }
 
-// follow has another balancer lead if n does: on a busy machine there may have been an election.
+// follow transfers leadership away from n, which may have won an election on a busy machine.
 func (r *rig) follow(n *Node) {
 	r.t.Helper()
 	r.until(n.Name()+" follows", func() bool {
@@ -303,7 +303,7 @@ func (r *rig) until(what string, ok func() bool) {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			r.t.Fatalf("not within a minute: %s", what)
+			r.t.Fatalf("timed out after a minute waiting until %s", what)
 		}
 	}
 }
@@ -322,7 +322,7 @@ func transient(t *testing.T, own *i2p.Keys) *i2p.Keys {
 	return &i2p.Keys{Destination: own.Destination, Encryption: own.Encryption, Signing: fresh.Signing, Offline: offline}
 }
 
-// otherSecret cannot open files that testSecret has sealed.
+// otherSecret returns a secret that cannot open files sealed by testSecret.
 func otherSecret(t *testing.T) *keystore.Secret {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "passphrase")
@@ -340,7 +340,7 @@ func otherSecret(t *testing.T) *keystore.Secret {
 func (r *rig) lockedLeader() *Node {
 	r.t.Helper()
 	var leader *Node
-	r.until("somebody leads", func() bool {
+	r.until("a balancer is the raft leader", func() bool {
 		for _, n := range r.nodes {
 			if n.store.Leader().Self {
 				leader = n
@@ -363,8 +363,8 @@ func TestThreeBalancersReplaceTheirLeader(t *testing.T) {
 	began := time.Now()
 	old.Kill()
 	next := r.awaitLeader()
-	t.Logf("%s leads %v after %s was killed", next.Name(), time.Since(began), old.Name())
+	t.Logf("%s became the leader %v after %s was killed", next.Name(), time.Since(began), old.Name())
 	if next == old {
-		t.Error("the dead one leads")
+		t.Error("killed balancer is still the leader")
 	}
 }

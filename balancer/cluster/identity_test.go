@@ -18,17 +18,17 @@ import (
 	"github.com/onelease/onelease/raftstate"
 )
 
-// attach attaches as the frontend of that name, and returns the stream and the first answer.
+// attach attaches as the named frontend, and returns the stream and the first reply.
 func attach(ctx context.Context, c controlpb.ControlClient, name string) (controlpb.Control_AttachClient, *controlpb.BalancerMessage, error) {
-	line, err := c.Attach(ctx)
+	stream, err := c.Attach(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
 	hello := &controlpb.Hello{Version: 1, Name: name, Member: true, ClockMs: time.Now().UnixMilli()}
 	// Recv returns the reason if Send fails.
-	_ = line.Send(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Hello{Hello: hello}})
-	first, err := line.Recv()
-	return line, first, err
+	_ = stream.Send(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Hello{Hello: hello}})
+	first, err := stream.Recv()
+	return stream, first, err
 }
 
 // A call is one request to a balancer.
@@ -39,7 +39,7 @@ type call struct {
 
 func errorOf[T any](_ T, err error) error { return err }
 
-// calls has all requests. None does harm to a cluster of one if it is accepted.
+// calls lists all requests. None of them harms a single-node cluster if it is accepted.
 var calls = []call{
 	{"Renew", func(ctx context.Context, c *Conn) error { return errorOf(c.Renew(ctx, &clusterpb.RenewRequest{})) }},
 	{"Members", func(ctx context.Context, c *Conn) error { return errorOf(c.Members(ctx, &clusterpb.MembersRequest{})) }},
@@ -79,57 +79,57 @@ var calls = []call{
 	}},
 }
 
-// reaches reports whether a call was authorized.
-func reaches(err error) bool {
+// authorized reports whether a call that returned err passed authorization.
+func authorized(err error) bool {
 	code := status.Code(err)
 	return code != codes.PermissionDenied && code != codes.Unauthenticated
 }
 
-// Each role may call only its own methods.
+// TestPermissions checks that each role may call only its own methods.
 func TestPermissions(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.form(1)
-	for _, who := range []struct{ role, name, may string }{
+	for _, node := range []struct{ role, name, methods string }{
 		{"frontend", "f1", "Renew Members Status Attach"},
 		{"backend", "w1", "Renew Members Status Delegate"},
 		{"guest", "sam-1", "Renew Members"},
 		{"operator", "op", "Renew Members Status Invite Change SetPolicy Drain Unlock Backup Restore"},
 		{"balancer", "new", "Members Enter"},
 	} {
-		r.checkRights(who.role, r.leaderFor(r.join(who.role, who.name)), who.may)
+		r.checkRights(node.role, r.leaderFor(r.join(node.role, node.name)), node.methods)
 	}
 	r.checkRights("member", r.leaderFor(r.nodeDir(0)), "Members Status Unlock Enter")
-	nobody, err := connect(r.addrs()[0], dialTCP, pki.JoinTLS(r.invite("frontend", "f2")))
+	anonymous, err := connect(r.addrs()[0], dialTCP, pki.JoinTLS(r.invite("frontend", "f2")))
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer nobody.Close()
-	r.checkRights("nobody", nobody, "")
-	_, err = nobody.Members(t.Context(), &clusterpb.MembersRequest{})
-	wantCode(t, "nobody", err, codes.Unauthenticated, "join the cluster first")
+	defer anonymous.Close()
+	r.checkRights("anonymous", anonymous, "")
+	_, err = anonymous.Members(t.Context(), &clusterpb.MembersRequest{})
+	wantCode(t, "anonymous", err, codes.Unauthenticated, "join the cluster first")
 }
 
-func (r *rig) checkRights(who string, c *Conn, may string) {
+func (r *rig) checkRights(role string, c *Conn, methods string) {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.t.Context(), 2*time.Minute)
 	defer cancel()
-	allowed := strings.Fields(may)
+	allowed := strings.Fields(methods)
 	for _, call := range calls {
 		want := false
 		for _, name := range allowed {
 			want = want || name == call.name
 		}
 		err := call.do(ctx, c)
-		r.until("an answer to "+call.name, func() bool {
+		r.until(call.name+" is answered", func() bool {
 			if want || status.Code(err) != codes.Unavailable {
 				return true
 			}
 			err = call.do(ctx, c) // a removal closes existing connections, so the call is repeated
 			return false
 		})
-		if reaches(err) != want {
-			r.t.Errorf("%s calls %s: %v, want allowed %v", who, call.name, err, want)
+		if authorized(err) != want {
+			r.t.Errorf("%s calling %s = %v, want authorized = %v", role, call.name, err, want)
 		}
 	}
 }
@@ -142,13 +142,14 @@ func TestCallersActForThemselves(t *testing.T) {
 	_, _, err := attach(t.Context(), frontend.Control, "f2")
 	wantCode(t, "attach as another", err, codes.PermissionDenied, `may not act as frontend "f2"`)
 	if _, first, err := attach(t.Context(), frontend.Control, "f1"); err != nil || first.GetWelcome() == nil {
-		t.Errorf("attach as oneself: %v, %v", first, err)
+		t.Errorf("attach under its own name = %v, %v; want Welcome", first, err)
 	}
 	_, err = backend.Control.Delegate(t.Context(), &controlpb.DelegateRequest{Version: 1, Name: "w2", SigType: 7})
 	wantCode(t, "delegate as another", err, codes.PermissionDenied, `may not act as backend "w2"`)
 }
 
-// Certificates of other clusters, and expired ones, are refused.
+// TestForeignCertificates checks that certificates of other clusters, and expired ones, are
+// refused.
 func TestForeignCertificates(t *testing.T) {
 	t.Parallel()
 	r, other := newRig(t), newRig(t)
@@ -169,7 +170,7 @@ func TestForeignCertificates(t *testing.T) {
 		{"of this cluster", issue(t, leader.ca.Load(), 0, now), true},
 		{"of another CA with its ID", issue(t, forged, 0, now), false},
 		{"that has expired", issue(t, leader.ca.Load(), 0, now.Add(-2*pki.DefaultLife)), false},
-		{"that is not good yet", issue(t, leader.ca.Load(), 0, now.Add(time.Hour)), false},
+		{"that is not valid yet", issue(t, leader.ca.Load(), 0, now.Add(time.Hour)), false},
 		{"of another cluster", issue(t, other.awaitLeader().ca.Load(), 0, now), false},
 	} {
 		conn, err := connect(leader.Address(), dialTCP, &tls.Config{
@@ -181,19 +182,19 @@ func TestForeignCertificates(t *testing.T) {
 		_, err = conn.Members(t.Context(), &clusterpb.MembersRequest{})
 		conn.Close()
 		if (err == nil) != c.ok {
-			t.Errorf("a certificate %s: %v", c.what, err)
+			t.Errorf("Members with a certificate %s = %v, want accepted = %v", c.what, err, c.ok)
 		}
 	}
 }
 
 // issue returns an operator's certificate.
-func issue(t *testing.T, ca *pki.CA, life time.Duration, now time.Time) tls.Certificate {
+func issue(t *testing.T, ca *pki.CA, lifetime time.Duration, now time.Time) tls.Certificate {
 	t.Helper()
 	key, err := pki.NewKey()
 	if err != nil {
 		t.Fatal(err)
 	}
-	pem, err := ca.Issue(pki.Identity{Cluster: ca.Cluster(), Role: pki.Operator, Name: "op"}, key.Public(), life, now)
+	pem, err := ca.Issue(pki.Identity{Cluster: ca.Cluster(), Role: pki.Operator, Name: "op"}, key.Public(), lifetime, now)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -212,7 +213,7 @@ func issue(t *testing.T, ca *pki.CA, life time.Duration, now time.Time) tls.Cert
 	return cert
 }
 
-// raftTo begins a raft connection to the first balancer, with the certificate in dir and that
+// raftTo opens a raft connection to the first balancer, with the certificate in dir and the given
 // node ID.
 func (r *rig) raftTo(dir, id string) error {
 	r.t.Helper()
@@ -233,24 +234,24 @@ func (r *rig) raftTo(dir, id string) error {
 	return err
 }
 
-// Only members can use raft, each with its own name.
+// TestRaftIsForMembers checks that only members can use raft, each under its own name.
 func TestRaftIsForMembers(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.form(2)
 	if err := r.raftTo(r.nodeDir(1), "b2"); err != nil {
-		t.Fatalf("a member: %v", err)
+		t.Fatalf("raft connection by a member = %v, want nil", err)
 	}
-	for _, c := range []struct{ what, dir, id, says string }{
+	for _, c := range []struct{ what, dir, id, wantErr string }{
 		{"a member with another's ID", r.nodeDir(1), "b3", "not authorized"},
 		{"a frontend", r.join("frontend", "b2"), "b2", ""},
 		{"a backend", r.join("backend", "b2"), "b2", ""},
 		{"an operator", r.join("operator", "b2"), "b2", ""},
 		{"a guest", r.join("guest", "b2"), "b2", ""},
-		{"a balancer that is no member", r.join("balancer", "b9"), "b9", "is not a member"},
+		{"a balancer that is not a member", r.join("balancer", "b9"), "b9", "is not a member"},
 	} {
-		if err := r.raftTo(c.dir, c.id); err == nil || !strings.Contains(err.Error(), c.says) {
-			t.Errorf("%s: %v, want a refusal that says %q", c.what, err, c.says)
+		if err := r.raftTo(c.dir, c.id); err == nil || !strings.Contains(err.Error(), c.wantErr) {
+			t.Errorf("%s: error = %v, want a refusal containing %q", c.what, err, c.wantErr)
 		}
 	}
 }
@@ -265,7 +266,7 @@ func TestEnterWithAWrongAddress(t *testing.T) {
 	for _, c := range []struct {
 		address string
 		code    codes.Code
-		says    string
+		wantErr string
 	}{
 		{free.Addr().String(), codes.FailedPrecondition, "start it first"},
 		{r.nodes[0].Address(), codes.InvalidArgument, "remove that one first"},
@@ -273,9 +274,9 @@ func TestEnterWithAWrongAddress(t *testing.T) {
 		{"0.0.0.0:7660", codes.InvalidArgument, "name this machine"},
 	} {
 		_, err := conn.Enter(t.Context(), &clusterpb.EnterRequest{Address: c.address, Voter: true})
-		wantCode(t, c.address, err, c.code, c.says)
+		wantCode(t, c.address, err, c.code, c.wantErr)
 	}
 	if reply, err := r.client().Members(t.Context()); err != nil || len(reply.GetMembers()) != 1 {
-		t.Errorf("members %v, %v: want b1 alone", reply.GetMembers(), err)
+		t.Errorf("Members = %v, %v; want only b1", reply.GetMembers(), err)
 	}
 }

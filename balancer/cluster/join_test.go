@@ -17,8 +17,8 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// ask redeems a token at the leader, with a request that change has altered.
-func (r *rig) ask(token *pki.Token, change func(*clusterpb.JoinRequest)) (*clusterpb.JoinReply, error) {
+// sendJoin redeems a token at the leader, with a request modified by change.
+func (r *rig) sendJoin(token *pki.Token, change func(*clusterpb.JoinRequest)) (*clusterpb.JoinReply, error) {
 	r.t.Helper()
 	key, err := pki.NewKey()
 	if err != nil {
@@ -42,7 +42,8 @@ func (r *rig) ask(token *pki.Token, change func(*clusterpb.JoinRequest)) (*clust
 	return conn.Join(r.t.Context(), request)
 }
 
-// otherRequest replaces the certificate request, as an attacker on the way would.
+// otherRequest returns a different certificate request, such as an attacker on the path might
+// substitute.
 func (r *rig) otherRequest() []byte {
 	r.t.Helper()
 	key, err := pki.NewKey()
@@ -56,28 +57,29 @@ func (r *rig) otherRequest() []byte {
 	return csr
 }
 
-// Programs of an earlier version send the secret itself.
+// TestOlderJoin checks that older programs, which send the secret itself, can still join.
 func TestOlderJoin(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.form(1)
 	token := r.invite("frontend", "f1")
-	if _, err := r.ask(token, func(j *clusterpb.JoinRequest) { j.Version, j.Secret = 1, token.Secret() }); err != nil {
+	if _, err := r.sendJoin(token, func(j *clusterpb.JoinRequest) { j.Version, j.Secret = 1, token.Secret() }); err != nil {
 		t.Error(err)
 	}
 }
 
-// A token works once, under any leader, and an invalid request does not use it up.
+// TestTokenIsForOne checks that a token works only once, under any leader, and that an invalid
+// request does not consume it.
 func TestTokenIsForOne(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.form(3)
 	token := r.invite("frontend", "f1")
 	for _, wrong := range []struct {
-		what   string
-		change func(*clusterpb.JoinRequest)
-		code   codes.Code
-		says   string
+		what    string
+		change  func(*clusterpb.JoinRequest)
+		code    codes.Code
+		wantErr string
 	}{
 		{"another version", func(j *clusterpb.JoinRequest) { j.Version = 3 }, codes.FailedPrecondition, "version 3"},
 		{"a wrong secret", func(j *clusterpb.JoinRequest) { j.Secret[0]++ }, codes.PermissionDenied, "onelease cluster invite"},
@@ -87,43 +89,43 @@ func TestTokenIsForOne(t *testing.T) {
 		{"the proof of another request", func(j *clusterpb.JoinRequest) { j.Request = r.otherRequest() }, codes.PermissionDenied, "not known"},
 		{"a clock ahead", func(j *clusterpb.JoinRequest) { j.ClockMs += 61_000 }, codes.FailedPrecondition, "use the same token again"},
 		{"a clock behind", func(j *clusterpb.JoinRequest) { j.ClockMs -= 61_000 }, codes.FailedPrecondition, "NTP"},
-		{"a request that is none", func(j *clusterpb.JoinRequest) { j.Request, j.Secret = []byte("please"), token.Proof([]byte("please")) }, codes.InvalidArgument, "certificate request"},
+		{"a malformed request", func(j *clusterpb.JoinRequest) { j.Request, j.Secret = []byte("please"), token.Proof([]byte("please")) }, codes.InvalidArgument, "certificate request"},
 	} {
-		_, err := r.ask(token, wrong.change)
-		wantCode(t, wrong.what, err, wrong.code, wrong.says)
+		_, err := r.sendJoin(token, wrong.change)
+		wantCode(t, wrong.what, err, wrong.code, wrong.wantErr)
 	}
-	reply, err := r.ask(token, nil)
+	reply, err := r.sendJoin(token, nil)
 	if err != nil {
-		t.Fatalf("after the mistakes: %v", err)
+		t.Fatalf("Join after the invalid requests = %v, want nil", err)
 	}
 	if len(reply.GetAuthority()) > 0 || len(reply.GetSealedKeys()) > 0 {
 		t.Error("a frontend got the CA's or the Destination's keys")
 	}
-	_, err = r.ask(token, nil)
-	wantCode(t, "the same again", err, codes.PermissionDenied, "was used")
+	_, err = r.sendJoin(token, nil)
+	wantCode(t, "reused token", err, codes.PermissionDenied, "was used")
 	r.awaitLeader().Kill()
-	r.until("one leads again", func() bool {
-		_, err = r.ask(token, nil)
+	r.until("a new leader is elected", func() bool {
+		_, err = r.sendJoin(token, nil)
 		return status.Code(err) != codes.Unavailable
 	})
-	wantCode(t, "the same at the next leader", err, codes.PermissionDenied, "was used")
+	wantCode(t, "reused token at the next leader", err, codes.PermissionDenied, "was used")
 }
 
-// Only a new balancer gets the sealed keys.
+// TestBalancerGetsTheKeys checks that only a new balancer gets the sealed keys.
 func TestBalancerGetsTheKeys(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.form(1)
-	reply, err := r.ask(r.invite("balancer", "b2"), nil)
+	reply, err := r.sendJoin(r.invite("balancer", "b2"), nil)
 	if err != nil || len(reply.GetAuthority()) == 0 || len(reply.GetSealedKeys()) == 0 || !reply.GetVoter() {
-		t.Errorf("authority of %d bytes, keys of %d, voter %v, error %v",
+		t.Errorf("Join returned %d bytes of authority, %d bytes of keys, voter %v, error %v; want both and a vote",
 			len(reply.GetAuthority()), len(reply.GetSealedKeys()), reply.GetVoter(), err)
 	}
-	_, err = r.ask(r.marked(), nil)
-	wantCode(t, "a mark for a token", err, codes.PermissionDenied)
+	_, err = r.sendJoin(r.marked(), nil)
+	wantCode(t, "a removal mark used as a token", err, codes.PermissionDenied)
 }
 
-// marked returns a token with the ID of a mark, which no secret fits.
+// marked returns a token with the ID of a removal mark, which matches no secret.
 func (r *rig) marked() *pki.Token {
 	r.t.Helper()
 	token := r.invite("operator", "eve")
@@ -150,17 +152,17 @@ func TestExpiredToken(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = r.ask(token, nil)
+	_, err = r.sendJoin(token, nil)
 	wantCode(t, "an expired token", err, codes.PermissionDenied, "expired", "onelease cluster invite")
 
-	for _, life := range []time.Duration{time.Millisecond, 8 * 24 * time.Hour} {
-		_, err := r.leader().Invite(t.Context(), &clusterpb.InviteRequest{Role: "frontend", Name: "f1", LifeMs: life.Milliseconds()})
-		wantCode(t, "an invitation for "+life.String(), err, codes.InvalidArgument, "want 1s to 168h")
+	for _, lifetime := range []time.Duration{time.Millisecond, 8 * 24 * time.Hour} {
+		_, err := r.leader().Invite(t.Context(), &clusterpb.InviteRequest{Role: "frontend", Name: "f1", LifeMs: lifetime.Milliseconds()})
+		wantCode(t, "an invitation for "+lifetime.String(), err, codes.InvalidArgument, "want 1s to 168h")
 	}
 	_, err = r.leader().Invite(t.Context(), &clusterpb.InviteRequest{Role: "balancer", Name: "b1"})
-	wantCode(t, "the name of a balancer that there is", err, codes.AlreadyExists, "choose another name")
+	wantCode(t, "the name of an existing balancer", err, codes.AlreadyExists, "choose another name")
 	_, err = r.leader().Invite(t.Context(), &clusterpb.InviteRequest{Role: "king", Name: "b2"})
-	wantCode(t, "no role", err, codes.InvalidArgument)
+	wantCode(t, "unknown role", err, codes.InvalidArgument)
 }
 
 func TestTokenCutInTheMiddle(t *testing.T) {
@@ -170,11 +172,12 @@ func TestTokenCutInTheMiddle(t *testing.T) {
 	text := r.invite("frontend", "f1").Text()
 	_, err := pki.ParseToken(text[:len(text)/2])
 	if !errors.Is(err, pki.ErrTokenTruncated) || strings.Contains(err.Error(), text[20:40]) {
-		t.Errorf("half a token: %v, want ErrTokenTruncated without the token", err)
+		t.Errorf("ParseToken of half a token = %v, want ErrTokenTruncated without the token", err)
 	}
 }
 
-// A node refuses a balancer of another cluster than its token's before it sends the secret.
+// TestTokenOfAnotherCluster checks that a node rejects a balancer that is not in its token's
+// cluster before it sends the secret.
 func TestTokenOfAnotherCluster(t *testing.T) {
 	t.Parallel()
 	r, other := newRig(t), newRig(t)
@@ -185,15 +188,15 @@ func TestTokenOfAnotherCluster(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "f1")
 	err := Join(t.Context(), JoinConfig{Dir: dir, Token: token})
 	if err == nil || !strings.Contains(err.Error(), "check the token and the address") {
-		t.Errorf("at another cluster: %v", err)
+		t.Errorf("Join at another cluster = %v, want an error with a hint", err)
 	}
 	token.Balancers = other.addrs()
 	if err := Join(t.Context(), JoinConfig{Dir: dir, Token: token}); err != nil {
-		t.Errorf("at its own, with the same directory: %v", err)
+		t.Errorf("Join at the token's cluster with the same directory = %v, want nil", err)
 	}
 }
 
-// A node that joins while the balancers hold an election waits for the new leader.
+// TestJoinInAnElection checks that a node that joins during an election waits for the new leader.
 func TestJoinInAnElection(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -205,25 +208,25 @@ func TestJoinInAnElection(t *testing.T) {
 	}
 }
 
-// Two invitations for the same name make only one balancer.
+// TestNameIsTakenMeanwhile checks that two invitations for the same name create only one balancer.
 func TestNameIsTakenMeanwhile(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.form(1)
 	second := r.invite("balancer", "b2")
 	r.add(1)
-	_, err := r.ask(second, nil)
+	_, err := r.sendJoin(second, nil)
 	wantCode(t, "b2 again", err, codes.AlreadyExists, "remove that one first")
 }
 
-// Invalid settings do not use an invitation up.
+// TestJoinChecksFirst checks that invalid settings do not consume an invitation.
 func TestJoinChecksFirst(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.form(1)
 	token := r.invite("balancer", "b2")
-	left := t.TempDir() // with the files of an interrupted Join
-	if err := os.WriteFile(filepath.Join(left, "node.key"), []byte("half"), 0o600); err != nil {
+	interrupted := t.TempDir() // holds the files of an interrupted Join
+	if err := os.WriteFile(filepath.Join(interrupted, "node.key"), []byte("half"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	file := filepath.Join(t.TempDir(), "file")
@@ -231,30 +234,30 @@ func TestJoinChecksFirst(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, wrong := range []struct {
-		what   string
-		config JoinConfig
-		err    error
-		says   string
+		what    string
+		config  JoinConfig
+		err     error
+		wantErr string
 	}{
 		{"no token", JoinConfig{Dir: t.TempDir()}, ErrInvalid, "onelease cluster invite"},
 		{"no directory", JoinConfig{Token: token, Address: "10.0.0.2:7660"}, ErrInvalid, "Dir"},
 		{"a directory in use", JoinConfig{Dir: r.nodeDir(0), Token: token, Address: "10.0.0.2:7660"}, ErrExists, "b1"},
-		{"an interrupted try", JoinConfig{Dir: left, Token: token, Address: "10.0.0.2:7660"}, ErrExists, "interrupted"},
+		{"an interrupted attempt", JoinConfig{Dir: interrupted, Token: token, Address: "10.0.0.2:7660"}, ErrExists, "interrupted"},
 		{"a file", JoinConfig{Dir: file, Token: token, Address: "10.0.0.2:7660"}, nil, file},
 		{"no address", JoinConfig{Dir: t.TempDir(), Token: token}, ErrInvalid, "host:port"},
 		{"any address", JoinConfig{Dir: t.TempDir(), Token: token, Address: "0.0.0.0:7660"}, ErrInvalid, "name this machine"},
 		{"no port", JoinConfig{Dir: t.TempDir(), Token: token, Address: "10.0.0.2"}, ErrInvalid, "host:port"},
 	} {
 		err := Join(t.Context(), wrong.config)
-		if err == nil || wrong.err != nil && !errors.Is(err, wrong.err) || !strings.Contains(err.Error(), wrong.says) {
-			t.Errorf("%s: %v, want %v that says %q", wrong.what, err, wrong.err, wrong.says)
+		if err == nil || wrong.err != nil && !errors.Is(err, wrong.err) || !strings.Contains(err.Error(), wrong.wantErr) {
+			t.Errorf("%s: Join = %v, want %v containing %q", wrong.what, err, wrong.err, wrong.wantErr)
 		}
 	}
 	if err := Join(t.Context(), JoinConfig{Dir: t.TempDir(), Token: token, Address: "127.0.0.1:1"}); err != nil {
-		t.Errorf("the token after all that: %v", err)
+		t.Errorf("Join after the invalid attempts = %v, want nil", err)
 	}
-	if _, err := Start(Config{Dir: left}); err == nil || !strings.Contains(err.Error(), "onelease cluster join") {
-		t.Errorf("Start after an interrupted join: %v", err)
+	if _, err := Start(Config{Dir: interrupted}); err == nil || !strings.Contains(err.Error(), "onelease cluster join") {
+		t.Errorf("Start after an interrupted Join = %v, want an error suggesting a new join", err)
 	}
 }
 
@@ -277,20 +280,20 @@ func TestInitChecksFirst(t *testing.T) {
 		c := good
 		wrong.change(&c)
 		if err := Init(c); !errors.Is(err, ErrInvalid) {
-			t.Errorf("%s: %v, want ErrInvalid", wrong.what, err)
+			t.Errorf("%s: Init = %v, want ErrInvalid", wrong.what, err)
 		}
 	}
 	if _, err := os.Stat(good.Dir); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("a refused Init has left files: %v", err)
+		t.Errorf("Stat of the directory after a refused Init = %v, want ErrNotExist", err)
 	}
 	if err := Init(good); err != nil {
 		t.Fatal(err)
 	}
 	before, _ := os.ReadFile(filepath.Join(good.Dir, nodedir.FileName))
 	if err := Init(good); !errors.Is(err, ErrExists) {
-		t.Errorf("again: %v, want ErrExists", err)
+		t.Errorf("second Init = %v, want ErrExists", err)
 	}
 	if after, _ := os.ReadFile(filepath.Join(good.Dir, nodedir.FileName)); string(after) != string(before) || len(before) == 0 {
-		t.Error("a second Init has changed the directory")
+		t.Error("second Init changed the directory")
 	}
 }

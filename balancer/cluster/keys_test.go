@@ -225,7 +225,7 @@ func TestSecretsStaySecret(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "f1")
 	for range 2 { // the second time it was used already
 		seen = append(seen, fmt.Sprint(Join(t.Context(), JoinConfig{Dir: dir, Token: token})))
-		_, err := r.ask(token, nil)
+		_, err := r.sendJoin(token, nil)
 		seen = append(seen, fmt.Sprint(err))
 	}
 	if _, _, err := attach(t.Context(), r.leaderFor(dir).Control, "f1"); err != nil {

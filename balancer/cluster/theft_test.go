@@ -141,9 +141,9 @@ func TestWrittenInvitation(t *testing.T) {
 		if _, err := leader.store.Apply(t.Context(), ledger.PutInvite(invite, time.Now())); err != nil {
 			t.Fatal(err)
 		}
-		_, err := r.ask(r.invite(role, "eve"), func(j *clusterpb.JoinRequest) { j.Version, j.Invite, j.Secret = 1, invite.ID, secret })
+		_, err := r.sendJoin(r.invite(role, "eve"), func(j *clusterpb.JoinRequest) { j.Version, j.Invite, j.Secret = 1, invite.ID, secret })
 		wantCode(t, role, err, codes.PermissionDenied, "not known")
-		_, err = r.ask(r.invite(role, "eve"), func(j *clusterpb.JoinRequest) {
+		_, err = r.sendJoin(r.invite(role, "eve"), func(j *clusterpb.JoinRequest) {
 			mac := hmac.New(sha256.New, secret)
 			mac.Write(j.GetRequest())
 			j.Invite, j.Secret = invite.ID, mac.Sum(nil)
@@ -162,7 +162,7 @@ func TestGuestInvitation(t *testing.T) {
 		t.Errorf("the state has an invitation for %q", got)
 	}
 	token.Node.Role = pki.Backend // as a dishonest guest would
-	if reply, err := r.ask(token, nil); err != nil || !bytes.Contains(reply.GetCertificates(), []byte("CERTIFICATE")) {
+	if reply, err := r.sendJoin(token, nil); err != nil || !bytes.Contains(reply.GetCertificates(), []byte("CERTIFICATE")) {
 		t.Fatal(err)
 	} else if got := identityIn(t, reply.GetCertificates()); got.Role != pki.Guest || got.Name != "sam-1" {
 		t.Errorf("the certificate is of %v", got)

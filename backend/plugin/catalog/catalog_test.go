@@ -56,25 +56,25 @@ func TestAddListRemove(t *testing.T) {
 	}
 	list, err := again.List()
 	if err != nil || len(list) != 2 || list[0].Name != "echo" || list[1] != site {
-		t.Fatalf("listed %+v, %v; want echo and %+v", list, err, site)
+		t.Fatalf("List = %+v, %v; want echo and %+v", list, err, site)
 	}
 	if err := again.Verify("site"); err != nil {
 		t.Error(err)
 	}
 	if b, err := os.ReadFile(c.Path(site)); err != nil || string(b) != "one" {
-		t.Errorf("program is %q, %v", b, err)
+		t.Errorf("program = %q, %v; want one", b, err)
 	}
 	if err := c.Remove("site"); err != nil {
 		t.Error(err)
 	}
 	if _, err := c.Info("site"); !errors.Is(err, ErrNotFound) {
-		t.Errorf("once removed: %v", err)
+		t.Errorf("Info after Remove = %v, want ErrNotFound", err)
 	}
 	if err := c.Remove("site"); !errors.Is(err, ErrNotFound) {
-		t.Errorf("removed twice: %v", err)
+		t.Errorf("second Remove = %v, want ErrNotFound", err)
 	}
 	if left := programs(t, c); len(left) != 1 {
-		t.Errorf("left %v, want echo's", left)
+		t.Errorf("programs left = %v, want only echo's", left)
 	}
 }
 
@@ -90,24 +90,24 @@ func TestAReplacedProgramStaysWhileItRuns(t *testing.T) {
 		t.Fatal(err)
 	}
 	replaced := add(t, c, Entry{Name: "site"}, "new")
-	add(t, c, Entry{Name: "other"}, "other") // sweeps
+	add(t, c, Entry{Name: "other"}, "other") // triggers a sweep
 	if b, err := os.ReadFile(first.Path()); err != nil || string(b) != "old" || first.Path() != c.Path(old) {
-		t.Fatalf("the old program is %q, %v", b, err)
+		t.Fatalf("old program = %q, %v; want it kept while in use", b, err)
 	}
 	first.Release()
 	first.Release()
 	if _, err := os.Stat(second.Path()); err != nil {
-		t.Errorf("while another runs it: %v", err)
+		t.Errorf("old program was deleted while still in use: %v", err)
 	}
 	second.Release()
 	if _, err := os.Stat(second.Path()); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("nobody runs it, and it is there: %v", err)
+		t.Errorf("Stat of the released old program = %v, want ErrNotExist", err)
 	}
-	now, err := c.Acquire("site")
-	if err != nil || now.SHA256 != replaced.SHA256 {
-		t.Fatalf("acquired %+v, %v", now, err)
+	current, err := c.Acquire("site")
+	if err != nil || current.SHA256 != replaced.SHA256 {
+		t.Fatalf("Acquire = %+v, %v; want the new program", current, err)
 	}
-	now.Release()
+	current.Release()
 	if err := c.Verify("site"); err != nil {
 		t.Error(err)
 	}
@@ -118,14 +118,14 @@ func TestAChangedProgramIsNamed(t *testing.T) {
 	e := add(t, c, Entry{Name: "site"}, "good")
 	overwrite(t, c.Path(e), "evil", 0o555)
 	if err := c.Verify("site"); !errors.Is(err, ErrChecksum) || !strings.Contains(err.Error(), c.Path(e)) {
-		t.Errorf("verify: %v", err)
+		t.Errorf("Verify = %v, want ErrChecksum naming the file", err)
 	}
 	add(t, c, e, "good")
 	if err := c.Verify("site"); err != nil {
-		t.Errorf("once it was added again: %v", err)
+		t.Errorf("Verify after adding the program again = %v, want nil", err)
 	}
 	if _, err := c.Add(e, program(t, "another")); !errors.Is(err, ErrChecksum) {
-		t.Errorf("add with another checksum: %v", err)
+		t.Errorf("Add with the wrong checksum = %v, want ErrChecksum", err)
 	}
 }
 
@@ -135,18 +135,18 @@ func overwrite(t *testing.T, path, content string, mode fs.FileMode) {
 	if err := os.WriteFile(path, []byte(content), mode); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Chmod(path, mode); err != nil { // in spite of the umask
+	if err := os.Chmod(path, mode); err != nil { // regardless of the umask
 		t.Fatal(err)
 	}
 }
 
 func TestUnsafePlaces(t *testing.T) {
-	for name, spoil := range map[string]func(t *testing.T, c *Catalog, e Entry){
-		"directory written by all":   func(t *testing.T, c *Catalog, _ Entry) { os.Chmod(c.Dir(), 0o777) },
-		"directory written by group": func(t *testing.T, c *Catalog, _ Entry) { os.Chmod(c.Dir(), 0o770) },
-		"catalog written by all":     func(t *testing.T, c *Catalog, _ Entry) { os.Chmod(c.file(fileName), 0o666) },
-		"program written by group":   func(t *testing.T, c *Catalog, e Entry) { os.Chmod(c.Path(e), 0o575) },
-		"settings written by all":    func(t *testing.T, c *Catalog, e Entry) { os.Chmod(c.file(e.Settings), 0o666) },
+	for name, makeUnsafe := range map[string]func(t *testing.T, c *Catalog, e Entry){
+		"directory writable by all":   func(t *testing.T, c *Catalog, _ Entry) { os.Chmod(c.Dir(), 0o777) },
+		"directory writable by group": func(t *testing.T, c *Catalog, _ Entry) { os.Chmod(c.Dir(), 0o770) },
+		"catalog writable by all":     func(t *testing.T, c *Catalog, _ Entry) { os.Chmod(c.file(fileName), 0o666) },
+		"program writable by group":   func(t *testing.T, c *Catalog, e Entry) { os.Chmod(c.Path(e), 0o575) },
+		"settings writable by all":    func(t *testing.T, c *Catalog, e Entry) { os.Chmod(c.file(e.Settings), 0o666) },
 		"directory is a link": func(t *testing.T, c *Catalog, _ Entry) {
 			link := filepath.Join(t.TempDir(), "link")
 			if err := os.Symlink(c.Dir(), link); err != nil {
@@ -160,7 +160,7 @@ func TestUnsafePlaces(t *testing.T) {
 				t.Fatal(err)
 			}
 		},
-		"another user's": func(t *testing.T, c *Catalog, _ Entry) {
+		"directory owned by another user": func(t *testing.T, c *Catalog, _ Entry) {
 			if err := os.Chown(c.Dir(), 4711, -1); err != nil {
 				t.Skip("needs root")
 			}
@@ -170,9 +170,9 @@ func TestUnsafePlaces(t *testing.T) {
 			c := newCatalog(t)
 			overwrite(t, c.file("site.toml"), "a = 1", 0o600)
 			e := add(t, c, Entry{Name: "site", Settings: "site.toml"}, "good")
-			spoil(t, c, e)
+			makeUnsafe(t, c, e)
 			if err := c.Verify("site"); !errors.Is(err, ErrUnsafe) {
-				t.Errorf("verify: %v, want ErrUnsafe", err)
+				t.Errorf("Verify = %v, want ErrUnsafe", err)
 			}
 		})
 	}
@@ -186,7 +186,7 @@ func TestProgramsThatCannotBeAdded(t *testing.T) {
 	os.Chmod(open, 0o777)
 	for _, path := range []string{text, open, t.TempDir(), filepath.Join(t.TempDir(), "none")} {
 		if _, err := c.Add(Entry{Name: "x"}, path); err == nil || !strings.Contains(err.Error(), path) {
-			t.Errorf("%s: error %v does not name it", path, err)
+			t.Errorf("Add(%s) = %v, want an error naming the path", path, err)
 		}
 	}
 	for _, e := range []Entry{
@@ -194,21 +194,21 @@ func TestProgramsThatCannotBeAdded(t *testing.T) {
 		{Name: "x", Settings: "../x.toml"}, {Name: "x", Limits: Limits{MemoryMiB: 1}}, {Name: "x", Limits: Limits{Streams: -1}},
 	} {
 		if _, err := c.Add(e, program(t, "x")); !errors.Is(err, ErrInvalid) {
-			t.Errorf("%+v: %v", e, err)
+			t.Errorf("Add(%+v) = %v, want ErrInvalid", e, err)
 		}
 	}
 	if _, err := c.Add(Entry{Name: "x", Settings: "none.toml"}, program(t, "x")); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("settings that are not there: %v", err)
+		t.Errorf("Add with missing settings = %v, want ErrNotExist", err)
 	}
 	if list, err := c.List(); err != nil || len(list) != 0 || len(programs(t, c)) != 0 {
-		t.Errorf("left %v, %v, %v", list, programs(t, c), err)
+		t.Errorf("after failed Adds: List = %v, programs = %v, error %v; want an empty catalog", list, programs(t, c), err)
 	}
 }
 
 func TestDamagedCatalogs(t *testing.T) {
 	sum := strings.Repeat("0", 64)
 	entry := "[[plugin]]\nname='x'\nfile='x-0123456789abcdef.plugin'\nsha256='" + sum + "'\n"
-	for content, says := range map[string]string{
+	for content, wantErr := range map[string]string{
 		"format = 1\n=":                                             "line 2",
 		"format = 2":                                                "this version reads 1",
 		"format = 1\ncolour = 'red'":                                "colour",
@@ -221,8 +221,8 @@ func TestDamagedCatalogs(t *testing.T) {
 		c := newCatalog(t)
 		overwrite(t, c.file(fileName), content, 0o644)
 		_, err := Open(c.Dir())
-		if !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), says) || !strings.Contains(err.Error(), c.file(fileName)) {
-			t.Errorf("%q: error %v does not say %q", content, err, says)
+		if !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), wantErr) || !strings.Contains(err.Error(), c.file(fileName)) {
+			t.Errorf("Open with %q = %v, want ErrInvalid naming the file and containing %q", content, err, wantErr)
 		}
 	}
 }
